@@ -244,6 +244,7 @@ var allowed = map[string][]string{
 	"test/powerloss":                   {"test/memory"},
 	"test/property":                    {},
 	"test/roundtrip":                   {},
+	"test/seeds":                       {},
 	"test/servers":                     {"test/loopback"},
 	"test/vm":                          {},
 	"test/interop":                     {},

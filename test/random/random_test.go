@@ -4,40 +4,16 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
+
+	"incusd/test/seeds"
 )
 
 // stepsPerSeed is the number of operations that a seed draws.
 const stepsPerSeed = 40
-
-// seeds parses RANDOM_SEEDS, a list such as "7,100-199".
-func seeds(t *testing.T) (all []uint64) {
-	list := os.Getenv("RANDOM_SEEDS")
-	if list == "" {
-		list = "19,20,24"
-	}
-	for part := range strings.SplitSeq(list, ",") {
-		from, to, isRange := strings.Cut(part, "-")
-		if !isRange {
-			to = from
-		}
-		first, err1 := strconv.ParseUint(from, 10, 63)
-		last, err2 := strconv.ParseUint(to, 10, 63)
-		if err1 != nil || err2 != nil || last < first {
-			t.Fatalf("RANDOM_SEEDS: %q is not a number or a range such as 1-200", part)
-		}
-		for seed := first; seed <= last; seed++ {
-			all = append(all, seed)
-		}
-	}
-	return all
-}
 
 func TestMarkersSurvive(t *testing.T) {
 	var mu sync.Mutex
@@ -47,7 +23,7 @@ func TestMarkersSurvive(t *testing.T) {
 			t.Logf("%6d %s", total[name], name)
 		}
 	})
-	for _, seed := range seeds(t) {
+	for _, seed := range seeds.FromEnv(t, "RANDOM_SEEDS", "19,20,24") {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
