@@ -19,6 +19,8 @@ import (
 
 const (
 	imageSize = 64 << 20
+	// busyTimeout is how long the last users of a file system may take to close their files.
+	busyTimeout = time.Minute
 
 	// From linux/ext4.h.
 	ext4Shutdown   = 0x8004587d // EXT4_IOC_SHUTDOWN
@@ -30,13 +32,13 @@ type Disk struct {
 	// Dir is the mount point.
 	Dir string
 
-	t     testing.TB
-	image string
+	t       testing.TB
+	image   string
+	mounted bool
 }
 
-// New creates and mounts a file system, which is removed when the test ends. It skips the test without root
-// privileges, loop devices or mkfs.ext4.
-func New(t testing.TB) *Disk {
+// Need skips the test without root privileges, loop devices or mkfs.ext4.
+func Need(t testing.TB) {
 	t.Helper()
 	if err := unix.Access("/dev/loop-control", unix.W_OK); err != nil || os.Geteuid() != 0 {
 		t.Skip("power-loss tests need root and loop devices")
@@ -44,12 +46,29 @@ func New(t testing.TB) *Disk {
 	if _, err := exec.LookPath("mkfs.ext4"); err != nil {
 		t.Skip("power-loss tests need mkfs.ext4")
 	}
-	d := &Disk{Dir: t.TempDir(), t: t, image: filepath.Join(memory.TempDir(t), "disk.img")}
+}
+
+// New creates and mounts a small file system, which is removed when the test ends. It skips the test as Need does.
+func New(t testing.TB) *Disk {
+	t.Helper()
+	return NewAt(t, t.TempDir(), imageSize)
+}
+
+// NewAt is New with a mount point and a size in bytes.
+func NewAt(t testing.TB, dir string, size int64) *Disk {
+	t.Helper()
+	Need(t)
+	d := &Disk{Dir: dir, t: t, image: filepath.Join(memory.TempDir(t), "disk.img")}
+	d.check(os.MkdirAll(dir, 0o711))
 	d.check(os.WriteFile(d.image, nil, 0o600))
-	d.check(os.Truncate(d.image, imageSize))
+	d.check(os.Truncate(d.image, size))
 	d.run("mkfs.ext4", "-q", "-b", "4096", d.image)
-	d.mount()
-	t.Cleanup(func() { d.check(unix.Unmount(d.Dir, unix.MNT_DETACH)) })
+	d.Mount()
+	t.Cleanup(func() {
+		if d.mounted {
+			d.check(unix.Unmount(d.Dir, unix.MNT_DETACH))
+		}
+	})
 	return d
 }
 
@@ -71,19 +90,29 @@ func (d *Disk) Cut() {
 // Restore mounts the file system again, which discards its page cache. All files on it must be closed.
 func (d *Disk) Restore() {
 	d.t.Helper()
+	d.Unmount()
+	d.Mount()
+}
+
+// Unmount is the first half of Restore. Without a Cut before it, it loses nothing.
+func (d *Disk) Unmount() {
+	d.t.Helper()
 	err := unix.Unmount(d.Dir, 0)
-	for deadline := time.Now().Add(10 * time.Second); err == unix.EBUSY && time.Now().Before(deadline); {
+	for deadline := time.Now().Add(busyTimeout); err == unix.EBUSY && time.Now().Before(deadline); {
 		runtime.GC() // after a write error, Raft's snapshot sink leaves its file to the finalizer
+		time.Sleep(10 * time.Millisecond)
 		err = unix.Unmount(d.Dir, 0)
 	}
 	d.check(err)
-	d.mount()
+	d.mounted = false
 }
 
-// mount disables the periodic journal commit and the implicit flush on rename, which would hide a missing sync.
-func (d *Disk) mount() {
+// Mount is the second half of Restore. It disables the periodic journal commit and the implicit flush on rename, which
+// would hide a missing sync.
+func (d *Disk) Mount() {
 	d.t.Helper()
 	d.run("mount", "-t", "ext4", "-o", "loop,commit=600,noauto_da_alloc", d.image, d.Dir)
+	d.mounted = true
 }
 
 func (d *Disk) run(name string, args ...string) {

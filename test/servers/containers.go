@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// tinyImage is a script that makes an image whose containers ask for an address by DHCP.
+// tinyImage is a script that creates the files of an image whose containers ask for an address by DHCP.
 const tinyImage = `
 set -e
 mkdir -p rootfs/bin rootfs/sbin rootfs/dev rootfs/proc rootfs/sys rootfs/etc rootfs/root rootfs/usr/share/udhcpc
@@ -23,15 +23,20 @@ ip route add default via $router
 END
 chmod +x rootfs/root/configure
 printf 'architecture: %s\ncreation_date: 1767312000\n' "$(uname -m)" > metadata.yaml
-tar cf image.tar metadata.yaml rootfs
 `
 
 // TinyImage returns the file of an image of busybox.
 func TinyImage(t *testing.T) string {
 	t.Helper()
+	return Image(t, "")
+}
+
+// Image returns the file of a TinyImage whose directory rootfs a shell script has changed.
+func Image(t *testing.T, script string) string {
+	t.Helper()
 	Need(t, "busybox")
 	dir := t.TempDir()
-	Must(t, dir, nil, "sh", "-c", tinyImage)
+	Must(t, dir, nil, "sh", "-c", tinyImage+script+"\ntar cf image.tar metadata.yaml rootfs")
 	return filepath.Join(dir, "image.tar")
 }
 
