@@ -15,6 +15,8 @@ DEADCODE    ?= golang.org/x/tools/cmd/deadcode@v0.52.0
 FUZZTIME    ?= 10s
 # How long `make test-saturation` keeps the CPUs busy.
 SATURATION  ?= 20m
+# How many seeds `make chaos` runs at a time.
+PARALLEL    = 3
 # The tests that `make test-vm` runs, as a pattern for `go test -run`; empty selects all.
 RUN         =
 
@@ -27,7 +29,7 @@ GOBUILD = CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -ldflags "-s -w -X
 STATIC  = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) -trimpath"
 
 .DEFAULT_GOAL := help
-.PHONY: help build install uninstall package check test test-tools test-vm lint deadcode fuzz histories random failures test-failover test-saturation bench demo demo-stop docs clean
+.PHONY: help build install uninstall package check test test-tools test-vm lint deadcode fuzz histories random chaos failures test-failover test-saturation bench demo demo-stop docs clean
 
 help: ## list the commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-10s %s\n", $$1, $$2}' Makefile
@@ -95,6 +97,9 @@ histories: build ## check histories under faults that no run has had yet
 
 random: ## interleave disasters and container operations; SEEDS=7,100-199 selects the runs
 	RANDOM_SEEDS=$(or $(SEEDS),1-200) $(GO) test ./test/random -run TestMarkersSurvive -count=1 -v -timeout 24h
+
+chaos: build ## run databases in real containers under random commands and faults; SEEDS=7,100-199 selects the runs; needs root
+	INCUS_BIN_DIR="$(CURDIR)/bin" CHAOS_SEEDS=$(or $(SEEDS),1-50) $(GO) test ./test/hosts -run TestChaos -count=1 -v -parallel $(PARALLEL) -timeout 24h
 
 failures: build ## let one and two members fail at every step, in clusters of every size; takes hours
 	INCUS_BIN_DIR="$(CURDIR)/bin" FORM_ALL=1 $(GO) test ./test/hosts -run TestFormingThatIsCutOff -count=1
