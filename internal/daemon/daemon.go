@@ -198,10 +198,11 @@ type Daemon struct {
 
 	evacuation *evacuation.Service
 
-	rest      *restapi.Server
-	listeners *listen.Reconciler
-	unix      *listen.Server
-	requests  listen.Requests
+	rest       *restapi.Server
+	listeners  *listen.Reconciler
+	unix       *listen.Server
+	unixSocket net.Listener
+	requests   listen.Requests
 
 	process  string        // a unique ID for this run of the daemon
 	begun    time.Time     // monotonic
@@ -423,9 +424,10 @@ func (d *Daemon) serveUnix() error {
 	if err != nil {
 		return err
 	}
+	d.unixSocket = ln
 	d.unix = listen.NewServer(d.requests.Track(d.awaitStandalone(d.rest.Handler(restapi.UnixListener))), restapi.ConnContext, d.log)
 	d.wg.Go(func() {
-		if err := d.unix.Serve(ln); err != nil && !errors.Is(err, http.ErrServerClosed) {
+		if err := d.unix.Serve(listen.Linger(ln)); err != nil && !errors.Is(err, http.ErrServerClosed) {
 			d.log.Error("unix socket listener failed", "err", err)
 		}
 	})

@@ -144,6 +144,7 @@ func (d *Daemon) close() {
 	}
 	if d.unix != nil {
 		d.unix.End(short)
+		defer d.unixSocket.Close() // incus admin shutdown returns then
 	}
 	if d.placement != nil {
 		d.placement.Close()

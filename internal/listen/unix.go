@@ -52,3 +52,16 @@ func setOwner(path, group string) error {
 	}
 	return os.Chown(path, -1, gid)
 }
+
+// Linger returns a listener whose Close only ends Accept. Clients that connect afterwards wait until the caller closes ln, so
+// they can tell when the daemon has released its files.
+func Linger(ln net.Listener) net.Listener {
+	if socket, ok := ln.(*net.UnixListener); ok {
+		return lingering{socket}
+	}
+	return ln
+}
+
+type lingering struct{ *net.UnixListener }
+
+func (l lingering) Close() error { return l.SetDeadline(time.Now()) }
