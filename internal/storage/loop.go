@@ -230,6 +230,17 @@ func (h host) detachLoop(ctx context.Context, p Pool) error {
 	if err != nil || device == "" {
 		return err
 	}
-	_, err = h.run(ctx, "losetup", "--detach", device)
+	// A device that an unmount is releasing could be given to another file at any moment. An open descriptor delays that.
+	if held, err := os.Open(device); err == nil {
+		defer held.Close()
+	}
+	if now, err := loopDevice(h.loopFile(p)); err != nil || now != device {
+		return err
+	}
+	if _, err = h.run(ctx, "losetup", "--detach", device); err != nil {
+		if now, unknown := loopDevice(h.loopFile(p)); unknown == nil && now == "" { // its release had already begun
+			return nil
+		}
+	}
 	return err
 }
