@@ -11,6 +11,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
+	"incusd/internal/instances/idmap"
 	"incusd/internal/replication"
 	"incusd/internal/state"
 	"incusd/internal/storage"
@@ -70,6 +71,13 @@ func TestHolderThatIsNotReadyDoesNotTakeOver(t *testing.T) {
 			b.holder.Hardware.SetFree(1<<30, 1<<39)
 			time.Sleep(time.Minute)
 		}, "lacks the memory"),
+		"ID range taken": unready(func(b *failoverBed) {
+			isolated := api.ConfigMap{"security.idmap.isolated": "true", "security.idmap.size": fmt.Sprint(idmap.HostRange().Size / 2)}
+			must(b.t, b.patch(api.InstancePut{Config: isolated}))
+			rival := emptyInstance("rival")
+			rival.Config = isolated
+			must(b.t, b.holder.Run(b.Context(), "POST", "/1.0/instances?target=m3", rival))
+		}, "Not enough uid/gid"),
 		"rounds that fail on the owner do not count": func(b *failoverBed) {
 			failOn(b.owner, "send", errors.New("input/output error"))
 			time.Sleep(4 * time.Minute)

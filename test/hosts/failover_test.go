@@ -62,6 +62,7 @@ func TestFailoverScenarios(t *testing.T) {
 		{"frozen and thawed", newFailoverLab, frozenAndThawed},
 		{"timeout changes, then the owner hangs", newFailoverLab, timeoutChanges},
 		{"all members lose power", newFailoverLab, allLosePower},
+		{"port taken on the holder", newFailoverLab, portTakenOnTheHolder},
 		{"rolling upgrade", newFailoverLab, rollingUpgrade},
 		{"witness: rolling upgrade", newWitnessLab, rollingUpgrade},
 		{"witness: owner dies as leader", newWitnessLab, ledBy(owner, ownerDies)},
