@@ -584,7 +584,7 @@ var cases = []struct {
 		func(e *Evidence) {
 			e.Entities = []Entity{{Kind: "storage pool", Name: "local", Member: "m2", Errored: true, Failed: true, Reason: "I/O error"}}
 		},
-		[]string{"error pool_failed m2"}, []string{"storage pool local has failed on m2: I/O error"},
+		[]string{"error pool_failed m2"}, []string{"A disk has failed on m2: I/O error", "the pool local"},
 	},
 	{
 		"a pool that could not be made", 3,

@@ -149,6 +149,6 @@ func (d *diagnosis) entities() {
 
 func (d *diagnosis) poolFailed(pool, member, reason string) {
 	d.found(api.SeverityError, PoolFailed, []string{member},
-		fmt.Sprintf("The disk of the storage pool %s has failed on %s: %s", pool, member, reason),
-		"repair or replace the disk; incus replica list shows the instances that have a replica on another member")
+		fmt.Sprintf("A disk has failed on %s: %s", member, reason),
+		fmt.Sprintf("repair or replace the disk of the pool %s; incus replica list shows the instances that can run elsewhere", pool))
 }

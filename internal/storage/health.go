@@ -86,6 +86,8 @@ type prober struct {
 	shortage string
 	// blocked is the error for operations on the pool while they would hang, and otherwise nil.
 	blocked error
+	// latest is the result of the last finished write.
+	latest Health
 }
 
 // A probeWrite is one write and its result.
@@ -98,7 +100,10 @@ type probeWrite struct {
 }
 
 func (m *Manager) proberOf(p Pool) *prober {
-	r, _ := m.probers.LoadOrStore(p.key(), &prober{m: m})
+	r, ok := m.probers.Load(p.key())
+	if !ok {
+		r, _ = m.probers.LoadOrStore(p.key(), &prober{m: m})
+	}
 	return r.(*prober)
 }
 
@@ -112,7 +117,7 @@ func (m *Manager) ProbePool(ctx context.Context, p Pool) Health {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if r.write == w {
-			r.write = nil
+			r.write, r.latest = nil, w.health
 		}
 		return w.health
 	case <-time.After(writeTimeout):
@@ -275,14 +280,21 @@ func (r *prober) block(p Pool, health Health) Health {
 
 // checkResponsive fails with api.Unavailable if the last probe has shown that I/O on the pool hangs.
 func (m *Manager) checkResponsive(p Pool) error {
-	found, ok := m.probers.Load(p.key())
-	if !ok {
-		return nil
-	}
-	r := found.(*prober)
+	r := m.proberOf(p)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.blocked
+}
+
+// checkWritable fails with api.Unavailable if the last write of a probe has shown a failed disk.
+func (m *Manager) checkWritable(p Pool) error {
+	r := m.proberOf(p)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.latest.Condition != Failed {
+		return nil
+	}
+	return r.latest.Err(p.Name)
 }
 
 // Err returns the cause and the remedy as an api.Unavailable about the pool of that name.

@@ -163,6 +163,9 @@ func TestConformanceProbeOfAFullPoolIsNoFailure(t *testing.T) {
 
 func TestConformanceProbeOnAFullDiskIsNoFailure(t *testing.T) {
 	withProbeBeds(t, func(b *probeBed) {
+		if b.pool.Driver == "lvm" { // a thin pool that cannot write its metadata needs a manual repair
+			(&diskBed{T: b.T, pool: b.pool, loopFile: b.loopFile}).allocateMetadata()
+		}
 		filler, err := os.Create(filepath.Join(b.disk, "filler"))
 		must(b.T, err)
 		defer filler.Close()
@@ -208,6 +211,7 @@ func TestConformanceProbeFindsAFailedDisk(t *testing.T) {
 		for range 2 {
 			awaitCondition(b.T, b.m, b.pool, Failed)
 		}
+		requireError(b.T, b.m.CheckAvailable(b.Context(), b.pool), api.Unavailable, "has failed")
 		repair()
 		b.m.ProbePool(b.Context(), b.pool) // may return the failure of a write from before the repair
 		awaitCondition(b.T, b.m, b.pool, Healthy)

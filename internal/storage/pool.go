@@ -98,8 +98,9 @@ func (m *Manager) syncPool(ctx context.Context, d driver, p Pool) error {
 }
 
 // CheckAvailable fails as an operation on one of the pool's volumes would, for example because its disk is not mounted.
+// It also fails if the last probe has found a failed disk.
 func (m *Manager) CheckAvailable(ctx context.Context, p Pool) error {
-	return m.usePool(ctx, p, func(driver) error { return nil })
+	return m.usePool(ctx, p, func(driver) error { return m.checkWritable(p) })
 }
 
 // MountPool activates an existing pool, as after a reboot, and cleans up after interrupted operations on its volumes.
