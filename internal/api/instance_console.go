@@ -83,7 +83,7 @@ func (s *Server) consolePost(c *call, _ *raftstore.View, i *state.Instance) (rep
 	default:
 		return reply{}, api.Errorf(api.BadRequest, "Unknown console type %q", post.Type)
 	}
-	console, err := s.cfg.Instances.Exec.Console(c.Context(), i)
+	console, err := s.cfg.Instances.Exec.Console(i)
 	if err != nil {
 		return reply{}, err
 	}

@@ -41,7 +41,7 @@ func (s *Server) execPost(c *call, view *raftstore.View, i *state.Instance) (rep
 	case post.RecordOutput && post.Interactive:
 		return reply{}, api.Errorf(api.BadRequest, `Cannot use "interactive" in combination with "record-output"`)
 	}
-	command, err := s.cfg.Instances.Exec.Command(c.Context(), view.View, i, post)
+	command, err := s.cfg.Instances.Exec.Command(view.View, i, post)
 	if err != nil {
 		return reply{}, err
 	}

@@ -66,9 +66,9 @@ type InstanceStatus interface {
 
 // InstanceExec runs commands and opens consoles; see instances.Exec.
 type InstanceExec interface {
-	Command(ctx context.Context, view *state.View, i *state.Instance, post api.InstanceExecPost) (runtime.Command, error)
+	Command(view *state.View, i *state.Instance, post api.InstanceExecPost) (runtime.Command, error)
 	Start(ctx context.Context, i *state.Instance, c runtime.Command) (*runtime.Process, error)
-	Console(ctx context.Context, i *state.Instance) (runtime.Terminal, error)
+	Console(i *state.Instance) (runtime.Terminal, error)
 }
 
 // InstanceFiles gives access to files, metadata and templates; see instances.Files.

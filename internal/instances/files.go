@@ -21,12 +21,13 @@ func (f Files) Open(ctx context.Context, i *state.Instance) (io.ReadWriteCloser,
 	if err != nil {
 		return nil, err
 	}
-	before, err := f.stateAfterCopy(ctx, i.ID)
-	switch {
-	case err != nil:
+	before, entered, err := f.awaitThaw(ctx, i)
+	if err != nil {
 		return nil, err
-	case before.Status == api.Frozen:
-		return nil, api.Errorf(api.BadRequest, "Instance is frozen").WithHint("incus resume %s", commandTarget(i))
+	}
+	defer entered()
+	if before.Status == api.Frozen {
+		return nil, errFrozen(i)
 	}
 	leave, err := f.sessions.enter(ctx, i.ID, asSession)
 	if err != nil {

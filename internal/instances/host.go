@@ -37,6 +37,9 @@ type host struct {
 	overlay  overlayCache
 	mounted  mountedVolumes
 	sessions fileSessions
+	// entries orders the starts of commands in a container, which share its lock, and the freezes for copies. The key is the
+	// instance's ID.
+	entries volumelock.Table
 
 	// ctx ends with Service.Run, which then waits for the goroutines in tasks. mu orders spawn before that wait.
 	ctx    context.Context

@@ -2,22 +2,31 @@ package instances
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"time"
 
 	"incusd/api"
 	"incusd/internal/runtime"
+	"incusd/internal/state"
 	"incusd/internal/storage"
+	"incusd/internal/volumelock"
 	"incusd/internal/wait"
 )
 
-// freezeTimeout bounds the freezing of a container for a copy.
-const freezeTimeout = 30 * time.Second
+const (
+	// freezeTimeout bounds the freezing of a container for a copy.
+	freezeTimeout = 30 * time.Second
+	// thawTimeout is how long a command or a file session waits for the end of such a freeze.
+	thawTimeout = 10 * time.Minute
+)
 
 // copies counts the requests that share an opCopy.
 type copies struct {
 	readers  int // guarded by runnerSet.mu
 	freezers int // those that need the container frozen; guarded by host.locks under the instance's ID
+	// admit lets commands enter the container again. It is set while there are freezers.
+	admit func()
 }
 
 // joinCopy adds a reader to op if it is a copy, and reports whether it is. The caller holds runnerSet.mu.
@@ -74,33 +83,62 @@ func (l *readLock) quiesce(ctx context.Context, pool storage.Pool, root storage.
 
 // freeze freezes the container until every copy that needs that has ended. One that a user has frozen is left as it is.
 func (l *readLock) freeze(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, freezeTimeout)
-	defer cancel()
 	defer l.r.locks.Lock(l.r.id)()
 	if l.op.copies.freezers == 0 {
 		if now, err := l.r.cfg.Runtime.State(l.r.id); err != nil || now.Status == api.Frozen && !now.Suspended { // a suspension may end at any time
 			return err
 		}
-		if err := l.r.cfg.Runtime.Hold(ctx, l.r.id); err != nil {
+		admit, err := l.r.hold(ctx, l.r.id)
+		if err != nil {
 			return err
 		}
+		l.op.copies.admit = admit
 	}
 	l.frozen = true
 	l.op.copies.freezers++
 	return nil
 }
 
-// stateAfterCopy returns the state of a container, but first waits up to freezeTimeout while a copy or a replication round
-// has it frozen.
-func (h *host) stateAfterCopy(ctx context.Context, id string) (runtime.State, error) {
-	ctx, cancel := context.WithTimeout(ctx, freezeTimeout)
+// hold freezes a container once the commands that are entering it have started. Further ones wait until admit is called.
+func (h *host) hold(ctx context.Context, id string) (admit func(), err error) {
+	waiting, cancel := context.WithTimeout(ctx, operationTimeout)
 	defer cancel()
-	for {
-		if now, err := h.cfg.Runtime.State(id); err != nil || !now.Held || ctx.Err() != nil {
-			return now, err
-		}
-		wait.Sleep(ctx, 20*time.Millisecond)
+	admit, err = h.entries.Wait(waiting, id, volumelock.Request{Mode: volumelock.Exclusive})
+	if err != nil {
+		return nil, fmt.Errorf("wait for commands to start in the container: %w", err)
 	}
+	ctx, cancel = context.WithTimeout(ctx, freezeTimeout)
+	defer cancel()
+	if err := h.cfg.Runtime.Hold(ctx, id); err != nil {
+		admit()
+		return nil, err
+	}
+	return admit, nil
+}
+
+// awaitThaw waits while a copy or a replication round has a container frozen, and returns its state. No such freeze begins until
+// entered is called.
+func (h *host) awaitThaw(ctx context.Context, i *state.Instance) (now runtime.State, entered func(), err error) {
+	tooLong := api.Errorf(api.Conflict, "Instance %q has been frozen for a copy or a replication round for %v", i.Name, thawTimeout).
+		WithHint("see incus operation list; try again when it has ended")
+	ctx, cancel := context.WithTimeoutCause(ctx, thawTimeout, tooLong)
+	defer cancel()
+	for ctx.Err() == nil {
+		entered, err = h.entries.Wait(ctx, i.ID, volumelock.Request{Mode: volumelock.Shared})
+		if err != nil {
+			return now, nil, err
+		}
+		now, err = h.cfg.Runtime.State(i.ID)
+		if err == nil && !now.Held {
+			return now, entered, nil
+		}
+		entered()
+		if err != nil {
+			return now, nil, err
+		}
+		wait.Sleep(ctx, 20*time.Millisecond) // the reconciler thaws what a crash or a failed thaw has left frozen
+	}
+	return now, nil, context.Cause(ctx)
 }
 
 // unlock ends the copy's access. It may be called more than once.
@@ -129,6 +167,7 @@ func (l *readLock) thaw() {
 	if l.op.copies.freezers--; l.op.copies.freezers > 0 {
 		return
 	}
+	defer l.op.copies.admit()
 	if err := r.cfg.Runtime.Release(r.id); err != nil {
 		r.cfg.Log.Warn("cannot thaw a container after a copy; retrying", "id", r.id, "err", err)
 		r.cleanup.thawed = false
