@@ -54,6 +54,7 @@ type Manager struct {
 
 	imageDigests imageDigests
 	upkeep       upkeep
+	rounds       backgroundReads // the sources of the preemptible rounds
 
 	probing    sync.Mutex // guards the fields below
 	found      []api.StorageDriverInfo

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"incusd/api"
 	"incusd/internal/archive"
 	"incusd/internal/storage/delta"
 	"incusd/internal/storage/link"
@@ -25,6 +26,8 @@ type Outgoing struct {
 	// Freeze suspends the writers of the sources until thaw is called. It is called at most once: for the snapshots on btrfs, ZFS
 	// and thin LVM, or else for a last pass after one without it. If it is nil, a volume that is in use may arrive
 	// inconsistent, and a later round corrects that.
+	//
+	// With Checkpoint, the freeze does not wait for the receiver; see transfer_spool.go.
 	Freeze func(ctx context.Context) (thaw func(), err error)
 	// Release, if set, is called when the source volumes have been captured. It is not called after an early error.
 	Release func()
@@ -37,7 +40,12 @@ type Outgoing struct {
 	Idle bool
 	// Retention, if set, lets other rounds of the chains run beside this one.
 	Retention *Retention
+	// Preemptible lets DeleteVolume of a source end the round with ErrPreempted.
+	Preemptible bool
 }
+
+// ErrPreempted ends a round that was in the way of a deletion; see Outgoing.Preemptible.
+var ErrPreempted = api.Errorf(api.Conflict, "The transfer was interrupted by the deletion of a volume").WithHint("try again")
 
 // A Source is a container volume, a custom volume or a snapshot to send. A running container cannot lead the sender out of it.
 type Source struct {
@@ -90,6 +98,8 @@ type Round struct {
 	Number uint64
 	// Unchanged is set if the latest checkpoint was still current, so that no other was created.
 	Unchanged bool
+	// InPlace says that Send has read a volume itself, because no snapshot of it could be taken.
+	InPlace bool
 	// Bytes counts both directions.
 	Bytes int64
 	// Missing has the IDs of the source's snapshots that were wanted but skipped, because their data are gone.

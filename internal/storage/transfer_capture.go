@@ -61,13 +61,14 @@ func (s *sender) capture(ctx context.Context) error {
 		thaw = sync.OnceFunc(resume)
 	}
 	defer s.release()
-	defer thaw()
+	limit := &freezeLimit{thaw: thaw}
+	defer limit.stop()
 	var live []*outgoing // those that need a snapshot
 	for _, o := range s.sources {
 		s.name = o.Name
 		switch {
 		case o.inPlace:
-			if err := s.sendInPlace(ctx, o); err != nil {
+			if err := s.lastPass(ctx, o, limit); err != nil {
 				return err
 			}
 		case o.Volume.Kind == KindSnapshot:
@@ -76,11 +77,18 @@ func (s *sender) capture(ctx context.Context) error {
 			live = append(live, o)
 		}
 	}
-	return s.takeSnapshots(ctx, live, thaw)
+	if err := s.takeSnapshots(ctx, live, limit.stop); err != nil {
+		return err
+	}
+	return limit.err()
 }
 
-// sendInPlace is the last pass over a volume that is read in place.
-func (s *sender) sendInPlace(ctx context.Context, o *outgoing) error {
+// lastPass captures a volume that is read in place.
+func (s *sender) lastPass(ctx context.Context, o *outgoing, limit *freezeLimit) (err error) {
+	if s.spools() {
+		o.verifyPass, err = s.recordVerification(ctx, o, func() error { return s.spoolLastPass(ctx, o, limit) })
+		return err
+	}
 	verify := s.planInPlaceVerification(o)
 	if err := s.patch(ctx, o, o.Volume, time.Now(), s.Checkpoint); err != nil {
 		return err

@@ -121,8 +121,13 @@ func (s *sender) fetchIndex(o *outgoing) (err error) {
 
 // patch sends the file delta from the base to v, which becomes the base. Its index is kept if index is set; asOf is that of
 // delta.Options.
-func (s *sender) patch(ctx context.Context, o *outgoing, v Volume, asOf time.Time, index bool) (err error) {
-	options, next, diff := delta.Options{Base: o.base.reader(), AsOf: asOf}, sendBase{}, delta.Diff
+func (s *sender) patch(ctx context.Context, o *outgoing, v Volume, asOf time.Time, index bool) error {
+	return s.callWith(request{Op: opPatch, Target: o.position}, func(w io.Writer) error { return s.writeDelta(ctx, o, v, asOf, index, w) })
+}
+
+// writeDelta is the local part of patch. After an error the base is unchanged.
+func (s *sender) writeDelta(ctx context.Context, o *outgoing, v Volume, asOf time.Time, index bool, w io.Writer) (err error) {
+	options, next, diff := delta.Options{Base: o.base.reader(), AsOf: asOf, Delta: w}, sendBase{}, delta.Diff
 	if index {
 		if next.index, err = s.host.newIndex(); err != nil {
 			return err
@@ -132,9 +137,10 @@ func (s *sender) patch(ctx context.Context, o *outgoing, v Volume, asOf time.Tim
 	if o.Block {
 		diff = delta.DiffImage
 	}
-	defer o.setBase(next)
-	return s.callWith(request{Op: opPatch, Target: o.position}, func(w io.Writer) error {
-		options.Delta = w
-		return s.read(ctx, o, v, func(path string) error { return diff(ctx, path, options) })
-	})
+	if err := s.read(ctx, o, v, func(path string) error { return diff(ctx, path, options) }); err != nil {
+		next.close()
+		return err
+	}
+	o.setBase(next)
+	return nil
 }

@@ -19,7 +19,7 @@ import (
 	"incusd/internal/storage/link"
 )
 
-// requestsPerState is the most that a sender needs: lineage, index, begin, two patches, three comparisons, resend and commit.
+// requestsPerState is the most that a sender needs: index, begin, five patches, two comparisons and commit.
 const requestsPerState = 10
 
 // Receive is the receiving end of one round of a transfer from any pool on any host. It closes conn. The data are on disk when

@@ -18,6 +18,14 @@ import (
 
 // Send is the sending end of one round; see Receive. It closes conn. If it succeeds, the data are on the receiver's disk.
 func (m *Manager) Send(ctx context.Context, conn io.ReadWriteCloser, out Outgoing) (Round, error) {
+	if out.Preemptible {
+		var preempt context.CancelCauseFunc
+		ctx, preempt = context.WithCancelCause(ctx)
+		defer preempt(nil)
+		for _, source := range out.Sources {
+			defer m.rounds.begin(volumeLockKey(source.Pool, source.Volume), func(error) { preempt(ErrPreempted) })()
+		}
+	}
 	s := &sender{Manager: m, Outgoing: out}
 	defer s.cleanUp() // after the receiver has been told the result
 	err := link.Run(ctx, conn, func(ctx context.Context, conn *link.Conn) error {
@@ -63,6 +71,9 @@ type outgoing struct {
 	// captured is the state to send, unless the volume is read in place. asOf is its delta.Options.AsOf.
 	captured *Volume
 	asOf     time.Time
+	// spool has the last pass over a volume that is read in place, until that is sent. verifyPass is called afterwards.
+	spool      *spool
+	verifyPass func(context.Context) error
 	// verified is nil unless the round verifies this source.
 	verified *verifiedSource
 }
@@ -81,17 +92,22 @@ func (b sendBase) reader() io.Reader {
 	return io.NewSectionReader(b.index, 0, math.MaxInt64)
 }
 
+func (b sendBase) close() {
+	if b.index != nil {
+		b.index.Close()
+	}
+}
+
 // setBase closes the index of the previous base.
 func (o *outgoing) setBase(b sendBase) {
-	if o.base.index != nil {
-		o.base.index.Close()
-	}
+	o.base.close()
 	o.base = b
 }
 
 func (s *sender) cleanUp() {
 	for _, o := range s.sources {
 		o.setBase(sendBase{})
+		o.dropSpool()
 	}
 	for _, f := range s.cleanups {
 		f()
@@ -259,8 +275,9 @@ func (s *sender) sendAll(ctx context.Context) error {
 		return err
 	}
 	steps := []func(context.Context) error{s.capture, s.each(s.sendSnapshots)}
-	if slices.ContainsFunc(s.sources, func(o *outgoing) bool { return o.inPlace }) {
-		steps = []func(context.Context) error{s.each(s.sendSnapshots), s.each(s.precopy), s.capture}
+	s.round.InPlace = slices.ContainsFunc(s.sources, func(o *outgoing) bool { return o.inPlace })
+	if s.round.InPlace {
+		steps = []func(context.Context) error{s.each(s.sendSnapshots), s.precopyAll, s.capture, s.each(s.sendSpooled)}
 	}
 	for _, step := range append(steps, s.each(s.sendCaptured), s.each(s.commitResult)) {
 		if err := step(ctx); err != nil {

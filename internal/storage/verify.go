@@ -44,6 +44,14 @@ type verifiedSource struct {
 	damaged bool
 }
 
+// knownOf returns the entries that were equal in earlier copies of a state.
+func (v *verifiedSource) knownOf(state stateRef) *compare.Known {
+	if state.Snapshot == "" && v.scrubbed != nil {
+		return v.scrubbed
+	}
+	return &v.known
+}
+
 func (v *Verification) of(s Source) *verifiedSource {
 	key := volumeLockKey(s.Pool, s.Volume)
 	if v.sources == nil {
@@ -152,26 +160,42 @@ func (s *sender) planInPlaceVerification(o *outgoing) (verify func(context.Conte
 		return func(ctx context.Context) error { return s.prepareVerification(ctx, o) }
 	}
 	begun := compare.NextTick()
-	return func(ctx context.Context) error {
-		result, err := s.compare(ctx, o, o.Volume, s.result(), compare.Options{ChangesFrom: begun})
-		if err != nil {
-			return err
-		}
-		if result.Excused { // a file session writes despite a freeze
-			s.round.Verified = false
-			s.cfg.Log.Info("files were changed during their transfer, and are not verified", "pool", o.Pool.Name, "volume", o.Volume.Key())
-		}
-		return s.judge(o, s.result(), result)
+	return func(ctx context.Context) error { return s.verifyLastPass(ctx, o, compare.Options{ChangesFrom: begun}) }
+}
+
+// recordVerification calls pass, the last pass over a volume that is read in place, and then reads what its comparison needs.
+// verify may therefore be called after the thaw.
+func (s *sender) recordVerification(ctx context.Context, o *outgoing, pass func() error) (verify func(context.Context) error, err error) {
+	if o.verified == nil {
+		return func(context.Context) error { return nil }, pass()
 	}
+	options := compare.Options{ChangesFrom: compare.NextTick()}
+	if err := pass(); err != nil {
+		return nil, err
+	}
+	err = s.read(ctx, o, o.Volume, func(path string) (err error) {
+		options.Recording, err = compare.Record(ctx, compare.Tree{Path: path, Image: o.Block}, o.verified.knownOf(s.result()))
+		return err
+	})
+	return func(ctx context.Context) error { return s.verifyLastPass(ctx, o, options) }, s.explainComparison(err)
+}
+
+func (s *sender) verifyLastPass(ctx context.Context, o *outgoing, options compare.Options) error {
+	result, err := s.compare(ctx, o, o.Volume, s.result(), options)
+	if err != nil {
+		return err
+	}
+	if result.Excused { // a file session writes despite a freeze
+		s.round.Verified = false
+		s.cfg.Log.Info("files were changed during their transfer, and are not verified", "pool", o.Pool.Name, "volume", o.Volume.Key())
+	}
+	return s.judge(o, s.result(), result)
 }
 
 // compare runs the source's end of a comparison.
 func (s *sender) compare(ctx context.Context, o *outgoing, v Volume, state stateRef, options compare.Options) (result compare.Result, err error) {
 	baseline := o.verified.baseline
-	options.Known, options.NoDevices = &o.verified.known, o.NoDevices
-	if state.Snapshot == "" && o.verified.scrubbed != nil {
-		options.Known = o.verified.scrubbed
-	}
+	options.Known, options.NoDevices = o.verified.knownOf(state), o.NoDevices
 	options.Streamed = baseline != stateRef{} && o.Pool.Driver == "zfs" && o.Native == "zfs"
 	if o.Volume.Kind == KindContainer || o.Volume.Image != "" {
 		options.TimedDirectory = "rootfs" // the other files may come from the receiver's copy of the image
@@ -185,10 +209,8 @@ func (s *sender) compare(ctx context.Context, o *outgoing, v Volume, state state
 			return err
 		}
 		tree.Path = path
-		if result, err = compare.Run(ctx, s.conn, tree, options); errors.Is(err, syscall.EIO) {
-			return api.Errorf(api.SourceUnreadable, "The data of %s cannot be read: %v", s.name, err)
-		} else if err != nil {
-			return explainComparison(err)
+		if result, err = compare.Run(ctx, s.conn, tree, options); err != nil {
+			return s.explainComparison(err)
 		}
 		return s.conn.Receive(new(response))
 	}
@@ -222,6 +244,13 @@ func baselinePath(d driver, p Pool, v Volume) string {
 		return blockFile(btrfs.root(p), v)
 	}
 	return v.pathIn(btrfs.root(p))
+}
+
+func (s *sender) explainComparison(err error) error {
+	if errors.Is(err, syscall.EIO) {
+		return api.Errorf(api.SourceUnreadable, "The data of %s cannot be read: %v", s.name, err)
+	}
+	return explainComparison(err)
 }
 
 func explainComparison(err error) error {

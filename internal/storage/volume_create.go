@@ -220,6 +220,7 @@ func (m *Manager) cloneImage(ctx context.Context, d driver, p Pool, image, to Vo
 // DeleteVolume removes a snapshot, a volume that no running container uses, or the remains of either. Clones and
 // snapshots of it are unaffected. It is idempotent, and fails with api.InUse while a snapshot is being read.
 func (m *Manager) DeleteVolume(ctx context.Context, p Pool, v Volume) error {
+	m.rounds.preempt(ctx, volumeLockKey(p, v)) // before the lock, which the round may need to end
 	return m.withVolume(ctx, p, v, func(d driver) error {
 		if err := m.checkUnread(p, v); err != nil {
 			return err

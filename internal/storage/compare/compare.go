@@ -49,6 +49,8 @@ type Options struct {
 	// Streamed says that both ends are on ZFS, and that an earlier state of them was equal. A very large file with the same inode
 	// number and change time on both is then not read: only a ZFS stream, whose checksums the kernel verifies, can have written it.
 	Streamed bool
+	// Recording, if set, is the state of the source to compare. It must have been made with the same Known.
+	Recording *Recording
 }
 
 // Known remembers the entries that were equal, with the stamps that they had on both ends. The zero value knows none.
@@ -56,28 +58,27 @@ type Known struct {
 	// AnyCopy disregards the stamps of the copy. That suits a search for old damage, in a copy whose files get further hard links,
 	// which changes their stamps.
 	AnyCopy bool
-	// stamps has a hash of the stamps, by the key of the entry.
-	stamps map[uint64]uint64
+	// stamps has the stamps by the key of the entry.
+	stamps map[uint64]stampPair
 }
 
-func (k *Known) hash(source, copy *entry) uint64 {
-	if k.AnyCopy {
-		return source.Stamp
-	}
-	return hashNumbers(source.Stamp, copy.Stamp)
+type stampPair struct{ source, copy uint64 }
+
+func (k *Known) hasSource(source *entry) bool {
+	stamps, ok := k.stamps[source.key]
+	return ok && stamps.source == source.Stamp
 }
 
 func (k *Known) has(source, copy *entry) bool {
-	stamps, ok := k.stamps[source.key]
-	return ok && stamps == k.hash(source, copy)
+	return k.hasSource(source) && (k.AnyCopy || k.stamps[source.key].copy == copy.Stamp)
 }
 
 func (k *Known) add(source, copy *entry) {
 	if k.stamps == nil {
-		k.stamps = map[uint64]uint64{}
+		k.stamps = map[uint64]stampPair{}
 	}
 	if source.Settled && (copy.Settled || k.AnyCopy) {
-		k.stamps[source.key] = k.hash(source, copy)
+		k.stamps[source.key] = stampPair{source.Stamp, copy.Stamp}
 	}
 }
 

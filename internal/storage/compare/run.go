@@ -47,6 +47,9 @@ func Run(ctx context.Context, conn Conn, source Tree, options Options) (Result, 
 		Options: options, conn: conn, source: source,
 		walker: newWalker(source), inspector: newInspector(source, prepare), baseline: opener{top: source.Baseline},
 	}
+	if options.Recording != nil {
+		r.queue = options.Recording.entries
+	}
 	defer r.walker.close()
 	defer r.inspector.opener.close()
 	defer r.baseline.close()
@@ -116,7 +119,7 @@ func (r *runner) compareBatch(ctx context.Context) (more bool, err error) {
 }
 
 func (r *runner) fillQueue() error {
-	for len(r.queue) < batchSize {
+	for r.Recording == nil && len(r.queue) < batchSize {
 		e, err := r.walker.next()
 		if e == nil {
 			return err
@@ -276,7 +279,9 @@ func (r *runner) compareFindings(ctx context.Context, pairs []pair) error {
 	var tasks []task
 	for _, p := range pairs {
 		req.Items = append(req.Items, item{p.position, p.parts})
-		tasks = append(tasks, task{p.source, p.parts})
+		if p.source.recorded == nil {
+			tasks = append(tasks, task{p.source, p.parts})
+		}
 		for _, part := range p.parts {
 			r.result.Read += part.To - part.From
 		}
@@ -296,7 +301,11 @@ func (r *runner) compareFindings(ctx context.Context, pairs []pair) error {
 		return ErrProtocol
 	}
 	for n, p := range pairs {
-		switch source, copy := findings[n], answer.Findings[n]; {
+		source := p.source.recorded
+		if source == nil {
+			source, findings = &findings[0], findings[1:]
+		}
+		switch copy := answer.Findings[n]; {
 		case source.changed:
 			p.source.changed = kernelTime()
 			r.differ(p.source, "was changed in the source")

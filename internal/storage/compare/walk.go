@@ -64,6 +64,8 @@ type entry struct {
 	key uint64
 	// changed is the latest time at which the entry is known to have changed.
 	changed time.Time
+	// recorded is the finding for all of its content, if Record has inspected the entry.
+	recorded *finding
 }
 
 // path returns the path of an entry from the top, which is "/".
