@@ -86,7 +86,7 @@ func (s *Service) setAside(ctx context.Context, view *state.View, d *state.Diver
 			return err
 		}
 	}
-	return nil
+	return s.deleteSpareRoot(ctx, d)
 }
 
 func (s *Service) setVolumeAside(ctx context.Context, view *state.View, d *state.DivergedCopy, n int) error {
