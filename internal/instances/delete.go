@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 
 	"incusd/api"
 	"incusd/internal/state"
@@ -131,6 +132,9 @@ func (r *runner) purge(ctx context.Context, i *state.Instance) error {
 	if err := r.removeContainer(ctx); err != nil {
 		return err
 	}
+	if err := r.endRound(ctx); err != nil {
+		return err
+	}
 	if err := r.cfg.Snapshots.Purge(ctx, i.ID); err != nil {
 		return err
 	}
@@ -141,6 +145,21 @@ func (r *runner) purge(ctx context.Context, i *state.Instance) error {
 		return err
 	}
 	return r.propose(ctx, state.KindInstanceSettle, state.InstanceSettle{ID: i.ID, Generation: i.Generation, Gone: true}, nil)
+}
+
+// endRound ends the replication round of a deleted instance, which may be reading its snapshots. No other round can begin.
+func (r *runner) endRound(ctx context.Context) error {
+	if r.cfg.Replicas == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
+	defer cancel()
+	resume, err := r.cfg.Replicas.PauseRounds(ctx, r.id)
+	if err != nil {
+		return fmt.Errorf("end its replication round: %w", err)
+	}
+	resume()
+	return nil
 }
 
 // removeContainer kills a container and removes its NICs, runtime configuration and logs. It touches no volume.

@@ -13,6 +13,7 @@ type Replicas interface {
 	Activate(ctx context.Context, view *state.View, id string) error
 	// CheckPools fails if a protected instance is to be handed over because a pool has failed.
 	CheckPools(ctx context.Context, view *state.View, id string) error
+	PauseRounds(ctx context.Context, id string) (resume func(), err error)
 }
 
 // activate completes the promotion of an instance to this member. The container is then started like one that an evacuation

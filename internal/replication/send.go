@@ -140,7 +140,7 @@ func (s *Service) round(ctx context.Context, id string, verify *storage.Verifica
 		err = s.awaitCommit(ctx, r, result.Number)
 	}
 	if err != nil {
-		if r != nil && ctx.Err() == nil && s.isCurrent(r) {
+		if r != nil && ctx.Err() == nil && !errors.Is(err, errInterrupted) && s.isCurrent(r) {
 			_ = s.report(ctx, state.RoundResult{Instance: id, Epoch: r.Epoch, Rounds: r.Rounds, Failure: api.AsError(err).Message}) // the next round reports again
 		}
 		return result, took, err
@@ -230,7 +230,7 @@ func (s *Service) send(ctx context.Context, id string, verify *storage.Verificat
 	holder, _ := view.Member(r.Receiver())
 	conn, err := s.dial(ctx, holder, RoundPath, call)
 	if err == nil {
-		result, err = s.cfg.Storage.Send(ctx, conn, out)
+		result, err = s.transfer(ctx, conn, id, out)
 	}
 	return r, out, result, err
 }

@@ -109,6 +109,7 @@ type Service struct {
 	wake    chan struct{}
 	reports chan report
 	locks   locks
+	freezes freezes
 	// Each channel has one element for each round of its class in progress.
 	rounds, firstRounds, restrictedRounds chan struct{}
 	// scrubs has an element while a verification runs in the background.

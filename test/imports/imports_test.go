@@ -264,7 +264,7 @@ var libraries = map[string][]string{
 	"github.com/golang-jwt/jwt/v5":     {"internal/trust"},
 	"github.com/google/renameio/v2":    {"internal/durable"},
 	"github.com/google/go-cmp":         {cli + "clitest"},
-	"github.com/google/uuid":           {"internal/api", "internal/remotecopy", "internal/volumes", "internal/moves", "internal/backups", "internal/snapshots", "internal/images", "internal/audit", "internal/catalog", "internal/daemon", "internal/entities", "internal/instances", "internal/join", "internal/membership", "internal/operations", "internal/raftstore", "internal/recovery", "internal/replica", "internal/tokens"},
+	"github.com/google/uuid":           {"internal/api", "internal/remotecopy", "internal/volumes", "internal/moves", "internal/backups", "internal/snapshots", "internal/images", "internal/audit", "internal/catalog", "internal/daemon", "internal/entities", "internal/instances", "internal/join", "internal/membership", "internal/operations", "internal/raftstore", "internal/recovery", "internal/replica", "internal/replication", "internal/tokens"},
 	"github.com/gorilla/mux":           {"internal/api"},
 	"github.com/hashicorp/go-hclog":    {"internal/raftstore"},
 	"github.com/hashicorp/go-memdb":    {"internal/state"},
