@@ -145,6 +145,7 @@ func TestDeletionsSucceedWhileARoundReadsASnapshot(t *testing.T) {
 				if err := <-done; (err == nil) != (name == "snapshot") {
 					t.Errorf("the round: %v", err)
 				}
+				time.Sleep(20 * time.Second) // virtual: the data in flight reach the holder, which is cheaper than polling for that
 				if name == "instance" {
 					b.requireSettled("nothing is left")
 					return
