@@ -83,17 +83,21 @@ func (b *probeBed) fill(size int64) (ended <-chan error) {
 	return done
 }
 
-// remount does what the remedy of a stopped pool says.
+// remount does what the remedy of a stopped pool says. Removing a mount point also detaches the copies of its mount in the
+// namespaces of other tests, which would keep the file system read-only.
 func (b *probeBed) remount() {
 	switch d := b.m.drivers[b.pool.Driver].(type) {
 	case *zfsDriver:
 		mustRun(b.T, "zpool", "clear", d.zpool(b.pool))
 	case *btrfsDriver:
 		mustRun(b.T, "umount", d.root(b.pool))
+		must(b.T, os.Remove(d.root(b.pool)))
 		must(b.T, b.m.MountPool(b.Context(), b.pool))
 	case *dirDriver:
-		mustRun(b.T, "umount", filepath.Dir(d.root(b.pool)))
-		mustRun(b.T, "mount", "-o", "loop", b.loopFile, filepath.Dir(d.root(b.pool)))
+		at := filepath.Dir(d.root(b.pool))
+		mustRun(b.T, "umount", at)
+		must(b.T, errors.Join(os.Remove(at), os.Mkdir(at, 0o700)))
+		mustRun(b.T, "mount", "-o", "loop", b.loopFile, at)
 	}
 }
 

@@ -119,8 +119,10 @@ func (m *Manager) MountPool(ctx context.Context, p Pool) error {
 		if err := d.CheckPresent(ctx, p); err != nil {
 			return err
 		}
-		m.sweepTemporary(ctx, d, p)
-		m.sweepInterrupted(ctx, d, p)
+		if m.checkWritable(p) == nil { // a failed pool is mounted every few seconds, until it has recovered
+			m.sweepTemporary(ctx, d, p)
+			m.sweepInterrupted(ctx, d, p)
+		}
 		return nil
 	})
 }

@@ -1,6 +1,7 @@
 package hosts
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -22,7 +23,8 @@ func TestFailedPoolIsReportedAndItsContainersCanBeStopped(t *testing.T) {
 	h := l.host("server1", "192.0.2.101")
 	attach := fmt.Sprintf("mkdir -p %[1]s/files %[1]s/disks %[2]s %[3]s/disks; mount --bind %[1]s/files %[2]s; mount --bind %[1]s/disks %[3]s/disks",
 		disk.Dir, files, h.state)
-	detach := fmt.Sprintf("umount --lazy %s %[2]s/storage-pools/loop %[2]s/disks", files, h.state)
+	// Removing a mount point also detaches the copies of its mount in the namespaces of other tests.
+	detach := fmt.Sprintf("for at in %s %[2]s/disks %[2]s/storage-pools/loop; do umount --lazy $at; rmdir $at; done", files, h.state)
 	servers.Must(t, l.dir, nil, "sh", "-ec", attach)
 	t.Cleanup(func() {
 		_, _ = h.try("incus stop --all --force")
@@ -49,7 +51,12 @@ func TestFailedPoolIsReportedAndItsContainersCanBeStopped(t *testing.T) {
 	h.sh(statuses, "^files,UNAVAILABLE loop,UNAVAILABLE$")
 
 	servers.Must(t, l.dir, nil, "sh", "-ec", detach)
-	disk.Restore()
+	l.eventually("the disk works", func() error { // not while a probe or the loop device still uses it
+		disk.Unmount()
+		l.must(errors.Join(os.Remove(disk.Dir), os.Mkdir(disk.Dir, 0o700)))
+		disk.Mount()
+		return os.WriteFile(filepath.Join(disk.Dir, "test"), nil, 0o600)
+	})
 	servers.Must(t, l.dir, nil, "sh", "-ec", attach)
 	h.await(statuses, "^files,CREATED loop,CREATED$")
 	h.sh("incus start a b; incus delete --force a b; incus storage delete loop; incus storage delete files", "")
