@@ -34,7 +34,8 @@ func TestDialogueForgivesMistakesOnATerminal(t *testing.T) {
 	say.answer("The token is cut off so far.", "")
 	say.expect("it is cut off after 100 characters")
 	say.answer("Do you have a join token? (yes/no/[token]) [default=no]: ", "yes")
-	say.answer("Please provide join token: ", strings.Join(lines, "\r\n")+"\r")
+	say.answer("Please provide join token: ", token[:100])
+	say.answer("The token is cut off so far.", strings.Join(lines, "\r\n")+"\r")
 	say.expect("Joining as server2, with the address 192.0.2.102:8443.")
 	say.answer("All existing data is lost when joining a cluster, continue? (yes/no) [default=no] ", "yes")
 	say.answer(`Choose "source" property for storage pool "local": `, "")
@@ -42,6 +43,9 @@ func TestDialogueForgivesMistakesOnATerminal(t *testing.T) {
 	say.expect("server2 is a member of the cluster, which has 2 members.")
 	if err := say.end(); err != nil {
 		t.Fatalf("join: %v\n%s", err, say.text())
+	}
+	if n := strings.Count(say.text(), "Invalid join token"); n != 1 {
+		t.Errorf("%d tokens were refused; one that is pasted again replaces its beginning:\n%s", n, say.text())
 	}
 	requireJoined(t, one, two)
 

@@ -23,9 +23,26 @@ func NewGroup(use, short string, children ...*cobra.Command) *cobra.Command {
 		if suggestions := cmd.SuggestionsFor(args[0]); len(suggestions) > 0 {
 			return err.WithHint("did you mean %s? See %s --help", strings.Join(suggestions, " or "), cmd.CommandPath())
 		}
+		if paths := commandsNamed(cmd.Root(), args[0]); len(paths) > 0 && len(paths) <= maxSuggestions {
+			return err.WithHint("did you mean %s? See %s --help", strings.Join(paths, " or "), cmd.CommandPath())
+		}
 		return err.WithHint("see %s --help", cmd.CommandPath())
 	}
 	return cmd
+}
+
+// maxSuggestions excludes names such as "list", which most groups have.
+const maxSuggestions = 2
+
+// commandsNamed returns the paths of the commands below parent that have a name.
+func commandsNamed(parent *cobra.Command, name string) (paths []string) {
+	for _, child := range parent.Commands() {
+		if child.Name() == name && !child.Hidden {
+			paths = append(paths, child.CommandPath())
+		}
+		paths = append(paths, commandsNamed(child, name)...)
+	}
+	return paths
 }
 
 // ArgsRange validates the number of arguments and adds the usage line to the error. A negative maxArgs means no limit.

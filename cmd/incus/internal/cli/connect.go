@@ -222,8 +222,20 @@ func ValidateAddress(text string) error {
 	if n, atoiErr := strconv.Atoi(port); atoiErr == nil && (n < 1 || n > 65535) {
 		return errors.New("A port is a number from 1 to 65535")
 	}
-	if ip := net.ParseIP(host); err != nil || host == "" || strings.ContainsAny(host, " \t/") || ip != nil && ip.IsUnspecified() {
-		return errors.New("Invalid IP address or DNS name")
+	const invalid = "Invalid IP address or DNS name"
+	ip := net.ParseIP(host)
+	before, _, hasSlash := strings.Cut(text, "/")
+	switch {
+	case hasSlash && net.ParseIP(before) != nil:
+		return errors.New(invalid + ": omit the prefix length, as in " + before)
+	case strings.Contains(text, "://"):
+		return errors.New(invalid + ": omit the scheme, and give only HOST or HOST:PORT")
+	case err != nil, text == "", strings.ContainsAny(host, " \t/"):
+		return errors.New(invalid)
+	case host == "", ip.IsUnspecified():
+		return errors.New(invalid + ": other hosts cannot connect to a wildcard; give one address of the server")
+	case ip == nil && strings.Trim(host, "0123456789.") == "":
+		return errors.New(invalid + ": an IPv4 address is four numbers from 0 to 255")
 	}
 	return nil
 }

@@ -60,7 +60,8 @@ func parseEdited[T any](a *App, data []byte) (T, error) {
 	object, doc, err := document.Read[T](data)
 	a.WarnDocument(doc)
 	if err == nil && doc.Empty() {
-		err = api.Errorf(api.BadRequest, "The text is empty; nothing was changed").WithHint("to remove all values, write {}")
+		err = api.Errorf(api.BadRequest, "The text is empty; nothing was changed").
+			WithHint("give the whole object, as the show command prints it; to remove a key, omit it there or use the unset command")
 	}
 	return object, err
 }

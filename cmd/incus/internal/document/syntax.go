@@ -44,7 +44,11 @@ func findErrorLine(lines []string, first int, message string) (int, string) {
 		}
 	}
 	// A line without a colon continues on the next one, where the library detects the error.
-	for i := len(lines); i >= max(1, len(lines)-1); i-- {
+	for i, seen := len(lines), 0; i >= 1 && seen < 2; i-- {
+		if isBlank(lines[i-1]) {
+			continue
+		}
+		seen++
 		if cause := truncationHint(lines[i-1]); cause != "" {
 			return i, cause
 		}
@@ -94,7 +98,7 @@ var alias = regexp.MustCompile(`^\*[\w-]+\s*([,\]}#].*)?$`)
 
 // These match line prefixes with a missing space or a typographic dash.
 var (
-	noSpace     = regexp.MustCompile(`^[ -]*([a-z_]+:)[^\s:/]`)
+	noSpace     = regexp.MustCompile(`^(?: *([A-Za-z_][\w./-]*:)|[ -]*([a-z_]+:))(?:[^\s:/]|/[^/]|/$)`) // a list item may be HOST:PORT
 	joinedEntry = regexp.MustCompile(`^ *-[a-z_]+:`)
 	bullet      = regexp.MustCompile(`^ *([–—−•·*]) *[a-z_]+:`)
 )
@@ -109,7 +113,7 @@ func truncationHint(line string) string {
 		return `has no space after "-"`
 	}
 	if found := noSpace.FindStringSubmatch(line); found != nil {
-		return fmt.Sprintf("has no space after %q", found[1])
+		return fmt.Sprintf("has no space after %q", found[1]+found[2])
 	}
 	if text == "" || strings.ContainsAny(text, ":{}[]\"',") {
 		return ""

@@ -22,8 +22,11 @@ func (p *Prompter) Token(ctx context.Context, question string) (string, error) {
 		if !ok {
 			return text, nil
 		}
-		if api.BareToken(text) != "" && beginsToken(next) { // a second attempt, which answers the repeated question
-			return text, nil
+		if api.BareToken(text) != "" && beginsToken(next) { // a second attempt
+			if !p.IsTerminal() {
+				return text, nil // the attempt answers the repeated question
+			}
+			text = ""
 		}
 		if _, err := p.Line(ctx, ""); err != nil {
 			return "", err

@@ -168,13 +168,15 @@ func TestDialogueJoins(t *testing.T) {
 func TestDialogueRepeatsAfterAnInvalidAnswer(t *testing.T) {
 	c := newFakeCluster(t)
 	s := c.joiner(t)
-	answers := "maybe\nyes\n0.0.0.0\n[::]:8443\na b\n10.0.0.2\nperhaps\nyes\nno-token\nyes\nbm90IGEgdG9rZW4=\n\n" + c.token.String() + "\nok\nyes\nx\nno\n"
+	answers := "maybe\nyes\n0.0.0.0\n[::]:8443\na b\n10.0.0.2/24\n10.0.0.2222\n10.0.0.2\nperhaps\nyes\nno-token\nyes\nbm90IGEgdG9rZW4=\n\n" + c.token.String() + "\nok\nyes\nx\nno\n"
 	if !s.Run(answers, "admin", "init") {
 		t.Fatal(&s.Stderr)
 	}
 	again := "Invalid input, try again.\n"
-	address := "Invalid IP address or DNS name\n" + again
-	want := again + address + address + address + again +
+	address := func(cause string) string { return "Invalid IP address or DNS name" + cause + "\n" + again }
+	wildcard := address(": other hosts cannot connect to a wildcard; give one address of the server")
+	want := again + wildcard + wildcard + address("") + address(": omit the prefix length, as in 10.0.0.2") +
+		address(": an IPv4 address is four numbers from 0 to 255") + again +
 		"Invalid join token: not base64\n" + again +
 		"Invalid join token: malformed JSON object\n" + again +
 		"Invalid join token: malformed JSON object\n" + again +

@@ -40,6 +40,6 @@ func TestConfigSet(t *testing.T) {
 // A failed command in a pipeline produces empty input, which must not erase the object.
 func TestEditRejectsEmptyInput(t *testing.T) {
 	s := clitest.Clustered(t)
-	s.MustFail(t, "Error: The text is empty; nothing was changed\nHint: to remove all values, write {}\n", "\n", "config", "edit")
+	s.MustFail(t, "Error: The text is empty; nothing was changed\nHint: give the whole object, as the show command prints it; to remove a key, omit it there or use the unset command\n", "\n", "config", "edit")
 	s.WantNoWrites(t)
 }

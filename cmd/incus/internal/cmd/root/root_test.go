@@ -126,6 +126,7 @@ func TestUnknownCommandsAndWrongArgumentsAreErrors(t *testing.T) {
 	s := clitest.NewShell(t)
 	s.MustFail(t, "Error: unknown command \"frobnicate\" for \"incus cluster\"\nHint: see incus cluster --help\n", "", "cluster", "frobnicate")
 	s.MustFail(t, "Error: unknown command \"lits\" for \"incus cluster\"\nHint: did you mean list? See incus cluster --help\n", "", "cluster", "lits")
+	s.MustFail(t, "Error: unknown command \"doctor\" for \"incus admin\"\nHint: did you mean incus cluster doctor? See incus admin --help\n", "", "admin", "doctor")
 	s.MustFail(t, "Error: Invalid number of arguments\nHint: usage: incus cluster show [<remote>:]<member> [flags]\n", "", "cluster", "show")
 	s.MustFail(t, "Error: Invalid format \"xml\": use one of csv, json, table, yaml, compact, markdown\n", "", "cluster", "list", "-f", "xml")
 	for _, args := range []string{"--version", "delete web1 --version", "cluster --version"} {
