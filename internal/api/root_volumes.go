@@ -162,7 +162,9 @@ func errRootVolume(c *call) error {
 		return api.Errorf(api.BadRequest, `Snapshots of storage volumes of type "container" cannot be changed with the storage API`).
 			WithHint("they are the instance's snapshots; see incus snapshot --help")
 	case c.Method == http.MethodDelete:
-		what, command = "deleted", "incus delete %s"
+		return api.Errorf(api.BadRequest, `Storage volumes of type "container" cannot be deleted with the storage API`).
+			WithHint("the volume is an instance's root disk; only this deletes it, with the instance and all its data and snapshots: incus delete %s%s",
+				c.name("volume"), api.ProjectFlag(c.param("project")))
 	case c.Method != http.MethodPost:
 		what, command = "restored", "incus snapshot restore %s SNAPSHOT"
 	}

@@ -23,6 +23,11 @@ func TestOneRequestCreatesANetworkOnAllMembersOrOnNone(t *testing.T) {
 		if _, _, err := all[1].Client().Network(c.Context(), "br0"); !errors.Is(err, api.NotFound) {
 			t.Errorf("after the rollback: %v", err)
 		}
+		for _, s := range all {
+			if _, ok := s.Hardware.Has("network br0"); ok {
+				t.Errorf("%s has the network after the rollback", s.Host)
+			}
+		}
 
 		fix()
 		if err := all[1].Client().CreateNetwork(c.Context(), post); err != nil {
@@ -33,6 +38,7 @@ func TestOneRequestCreatesANetworkOnAllMembersOrOnNone(t *testing.T) {
 				t.Errorf("%s has no network after the repeated request", s.Host)
 			}
 		}
+		requireMentions(t, all[0].Client().CreateNetwork(c.Context(), post), "incus network set br0 KEY=VALUE")
 		c.RequireConverged()
 	})
 }

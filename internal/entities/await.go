@@ -93,6 +93,7 @@ func (s *Service) await(ctx context.Context, row state.EntityResult, waiting fun
 		}
 		names := waiting(view, now)
 		if len(names) == 0 {
+			warnAboutOffline(ctx, view, now)
 			return view, now, nil
 		}
 		if changed(ctx, view, row.ID) != nil {

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -48,7 +49,7 @@ func (s *Service) create(ctx context.Context, view *raftstore.View, row state.En
 		return api.AsError(err).WithHint("%s", firstStepHint(s.store.Local(), row, nil))
 	}
 	if err != nil {
-		return err
+		return explainExisting(s.store.Local(), row, err)
 	}
 	err = s.awaitReports(ctx, created)
 	if created.ID == body.ID && errors.Is(err, api.EntityFailed) {
@@ -58,6 +59,19 @@ func (s *Service) create(ctx context.Context, view *raftstore.View, row state.En
 		return api.Errorf(api.Conflict, "Another request has deleted %q, or has undone its creation", row.Name).WithHint("repeat the command")
 	}
 	return err
+}
+
+// explainExisting gives the rejection of a repeated creation a hint that does not suggest deleting the entity.
+func explainExisting(view *raftstore.View, row state.Entity, err error) error {
+	if existing, ok := stored(view, row); !ok || !existing.Created || existing.HasFailed() || !errors.Is(err, api.Conflict) {
+		return err
+	}
+	noun := "storage"
+	if row.Kind == state.EntityNetwork {
+		noun = "network"
+	}
+	return api.AsError(err).WithHint("see it with \"incus %[1]s show %[2]s\", and change it with \"incus %[1]s set %[2]s KEY=VALUE\"; "+
+		"a second one needs another name", noun, row.Name)
 }
 
 // stored returns the existing row with the name of a new pool or network.
@@ -129,15 +143,24 @@ func (s *Service) checkHere(ctx context.Context, view *raftstore.View, row state
 	return s.machine.check(ctx, goalOf(&row, state.EntityMember{}, s.store.ID()))
 }
 
+// rollbackTimeout limits the wait for a rollback, which follows a wait of up to settleTimeout in the same request.
+const rollbackTimeout = 10 * time.Second
+
 // rollBackCreate removes an entity whose creation in one step has failed, so that the same request can be repeated. It proposes
 // without a requestor, whose permissions may have been revoked by now.
 func (s *Service) rollBackCreate(ctx context.Context, row state.EntityResult, why error, single bool) error {
-	if _, err := s.propose(ctx, state.KindEntityDelete, state.EntityDelete{ID: row.ID}, nil); err != nil {
+	deleted, err := s.propose(ctx, state.KindEntityDelete, state.EntityDelete{ID: row.ID}, nil)
+	if err != nil {
 		s.log.Warn("cannot roll back a failed creation; the entity stays Errored", "kind", row.Kind, "name", row.Name, "err", err)
 		return api.AsError(why).WithHint("it has the status Errored; fix the cause, then repeat the command without keys")
 	}
 	if single {
 		return why
+	}
+	ctx, cancel := context.WithTimeout(ctx, rollbackTimeout)
+	defer cancel()
+	if err := s.awaitReports(ctx, deleted); err != nil {
+		return api.AsError(why).WithHint("the creation is still being rolled back; fix the cause, then run the same command again")
 	}
 	return api.AsError(why).WithHint("the creation was rolled back on all members; fix the cause, then run the same command again")
 }

@@ -1,6 +1,7 @@
 package entities
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -37,12 +38,29 @@ func (at VolumeAt) rows(view *raftstore.View) (on, row *state.Entity, err error)
 		err := api.Errorf(api.NotFound, "Storage pool volume not found")
 		if len(all) > 0 {
 			err = err.WithHint("member %s has no volume %q; it is on: %s", member.Name, at.Name, homes(view, all))
+		} else if hint := at.rootDiskHint(view); hint != "" {
+			err = err.WithHint("%s", hint)
 		}
 		return nil, nil, err
 	case 1:
 		return on, found[0], nil
 	}
 	return nil, nil, api.Errorf(api.VolumeAmbiguous, "More than one cluster member has a volume named %q. Please target a specific member: %s", at.Name, homes(view, found))
+}
+
+// rootDiskHint returns the next step if a missing custom volume may have been meant as a root disk; otherwise "". Where a path or a
+// snapshot may follow a volume's name, container/NAME arrives as the volume "container".
+func (at VolumeAt) rootDiskHint(view *raftstore.View) string {
+	const commands = "use incus copy %[1]s NEW-NAME, incus move %[1]s --storage POOL, incus export %[1]s or incus file pull %[1]s/PATH TARGET"
+	if kind, _, _ := strings.Cut(at.Name, "/"); kind == api.VolumeContainer {
+		return fmt.Sprintf("container/%[1]s is the root disk of an instance, and no custom volume; "+commands, "NAME")
+	}
+	if i, ok := view.InstanceNamed(at.Project, at.Name); ok {
+		if parent, _ := view.SnapshotParent(i.ID); parent.Pool == at.Pool {
+			return fmt.Sprintf("the root disk of the instance is the read-only volume container/%[1]s; for its data, "+commands, at.Name)
+		}
+	}
+	return ""
 }
 
 // volumesOn returns the volumes that reside on the member.
