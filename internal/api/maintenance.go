@@ -93,6 +93,7 @@ func (s *Server) memberEmptyPost(c *call) (reply, error) {
 		}
 		c.caller.record.HasSteps()
 	}
+	s.warnAboutFailover(c)
 	req := evacuation.Request{Member: m.ID, By: c.caller.requestor()}
 	return begun(s.cfg.Operations.Run(emptyingMember, nil, true, func(ctx context.Context, op *operations.Op) error {
 		req.Progress = func(text string) { op.SetMetadata(map[string]any{evacuation.ProgressKey: text}) }

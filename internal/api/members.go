@@ -209,6 +209,7 @@ func (s *Server) memberDelete(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
+	s.warnAboutFailover(c)
 	return empty, memberError(s.cfg.Members.RemoveMember(c.Context(), c.name("name"), force, rotate, c.caller.requestor()))
 }
 

@@ -13,7 +13,7 @@ import (
 	"incusd/internal/support"
 )
 
-// withWarnings runs a handler and, if it succeeds, reports the settings of the request that do not work: in the log, and
+// withWarnings runs a handler and, if it succeeds, reports its warnings, such as settings that do not work: in the log, and
 // in a header that clients of Incus ignore.
 func (s *Server) withWarnings(c *call, handle func(*Server, *call) (reply, error)) (reply, error) {
 	ctx, warnings := support.Collect(c.Context())
@@ -27,7 +27,7 @@ func (s *Server) withWarnings(c *call, handle func(*Server, *call) (reply, error
 			rep.header = http.Header{}
 		}
 		rep.header.Add(api.WarningHeader, warning)
-		s.cfg.Log.Warn("unsupported setting", "path", c.URL.Path, "warning", warning)
+		s.cfg.Log.Warn("request succeeded with a warning", "path", c.URL.Path, "warning", warning)
 	}
 	return rep, nil
 }
@@ -40,5 +40,18 @@ func warnAboutInstance(c *call, view *raftstore.View, project string, before, af
 		if idmap.IsKey(key) && before.Config[key] != "" && before.Config[key] != after.Config[key] {
 			support.Warn(c.Context(), []string{fmt.Sprintf("%q has no effect: the daemon chooses the ID map", key)})
 		}
+	}
+}
+
+// warnAboutFailover warns if the removal of the member that the path names ends automatic failover.
+func (s *Server) warnAboutFailover(c *call) {
+	view := s.cfg.Store.Local()
+	m, ok := view.MemberByName(c.name("name"))
+	if !ok {
+		return
+	}
+	if all := view.FailoverEndsWithout(m.ID); len(all) > 0 {
+		support.Warn(c.Context(), []string{fmt.Sprintf("Automatic failover needs three members, so it ends for %d of the instances, such as %q; "+
+			"to restore it, add a member or a witness: incus cluster add NAME --witness", len(all), all[0].Name)})
 	}
 }

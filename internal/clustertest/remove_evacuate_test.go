@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/client"
 	"incusd/internal/clustertest"
 	"incusd/internal/moves"
 	"incusd/internal/state"
@@ -65,12 +66,13 @@ func TestMemberIsEmptiedOnlyIfEverythingCanMove(t *testing.T) {
 		requireMentions(t, remove(b.Context(), b.m1, "m2", false), "incus cluster remove m2 --evacuate")
 		requireMentions(t, empty(b.m3, "m2"),
 			"incus config set pinned cluster.evacuate=migrate", "incus storage volume detach local shared INSTANCE",
-			`volume "local/everywhere"`, "rename or delete one of the two volumes", `replica of "db"`)
+			`volume "local/everywhere"`, "incus storage volume rename local everywhere NEW-NAME --target m2",
+			`replica of "db"`, "incus config set db replication.target=m3")
 		b.want(b.m2, ": idle one* pinned* two*")
 
 		b.patch("pinned", map[string]any{"config": api.ConfigMap{"cluster.evacuate": "migrate"}})
 		b.patch("two", map[string]any{"devices": map[string]api.ConfigMap{"data": {"type": "none"}}})
-		b.patch("db", map[string]any{"config": api.ConfigMap{state.ReplicationTarget: ""}})
+		b.patch("db", map[string]any{"config": api.ConfigMap{state.ReplicationTarget: "m3"}})
 		must(t, b.m2.Do(b.Context(), "POST", customVolumes+"/everywhere?target=m2", api.StorageVolumePost{Name: "renamed"}, nil))
 		must(t, empty(b.m3, "m2"))
 		b.want(b.m2, "evacuated:")
@@ -92,6 +94,42 @@ func TestMemberIsEmptiedOnlyIfEverythingCanMove(t *testing.T) {
 		if volumes := view.Entities(state.EntityVolume); len(volumes) != 6 || len(view.ImageHolders(image)) == 0 {
 			t.Errorf("%d volumes and %d copies of the image are left", len(volumes), len(view.ImageHolders(image)))
 		}
+	})
+}
+
+func TestEvacuationAndRemovalSayWhatHappensToFailover(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newFailoverBed(t, 1)
+		maintain := func(action string) {
+			must(t, b.owner.Run(b.Context(), "POST", "/1.0/cluster/members/m3/state", api.ClusterMemberStatePost{Action: action}))
+		}
+		maintain("evacuate")
+		b.awaitState(b.owner, api.FailoverUnprotected, "incus cluster restore m3")
+		maintain("restore")
+
+		var warnings []string
+		c := b.owner.ClientWith(client.Options{OnWarning: func(text string) { warnings = append(warnings, text) }})
+		must(t, c.RemoveMember(b.Context(), b.third.Host, false, false))
+		if len(warnings) != 1 || !strings.Contains(warnings[0], `it ends for 1 of the instances, such as "db0"`) {
+			t.Errorf("warnings: %q", warnings)
+		}
+		requireMentions(t, empty(b.owner, b.holder.Host),
+			"incus config set db0 replication.failover=manual, then incus config unset db0 replication.interval")
+	})
+}
+
+func TestProxyOnAnAddressOfTheMemberPreventsEmptyingIt(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newEvacuationBed(t, api.ConfigMap{"ipv4.address": "10.9.0.1/24"})
+		listen := func(address string) map[string]api.ConfigMap {
+			return map[string]api.ConfigMap{"web": {"type": "proxy", "listen": "tcp:" + address + ":8080", "connect": "tcp:127.0.0.1:80"}}
+		}
+		b.launch("px", "m2", withKey("cluster.evacuate", "migrate"))
+		b.patch("px", map[string]any{"devices": listen("192.0.2.103")})
+		requireMentions(t, empty(b.m1, "m2"), "incus config device set px web listen=tcp:0.0.0.0:8080")
+		b.want(b.m2, ": px*")
+		b.patch("px", map[string]any{"devices": listen("10.9.0.1")})
+		must(t, empty(b.m1, "m2"))
 	})
 }
 

@@ -104,6 +104,7 @@ func (s *Service) instanceObstacles(ctx context.Context, view *state.View, membe
 	targets = map[string]string{}
 	planner := s.cfg.Placement.NewPlanner(view, view.InstancesOn(member)...)
 	for _, i := range instancesOn(view, member) {
+		all = append(all, proxyObstacles(view, i)...)
 		st := s.planDeparture(ctx, view, planner, i, state.ModeAuto, nil)
 		switch {
 		case st.action == api.EvacuationMigrate:
@@ -127,13 +128,11 @@ func replicaObstacles(view *state.View, member string, targets map[string]string
 		if !ok || r.Holder != member && !switchesOver {
 			continue
 		}
-		if !slices.ContainsFunc(view.Hosts(), func(m *state.Member) bool {
-			return m.ID != r.Owner && m.ID != r.Holder && m.Removal == nil && !m.Offline && m.Maintenance == "" &&
-				view.CheckHolder(r, m.ID) == nil && (switchesOver || m.MatchesTarget(view.ReplicaTarget(r)))
-		}) {
-			hint := fmt.Sprintf("add a member or change %s; to do without a replica: incus config unset %s %s%s",
-				state.ReplicationTarget, i.Name, state.ReplicationInterval, api.ProjectFlag(i.Project))
-			all = append(all, obstacle{"replica of " + describe(i), "no other member can hold it", hint})
+		able := slices.DeleteFunc(view.Hosts(), func(m *state.Member) bool {
+			return m.ID == r.Owner || m.ID == r.Holder || m.Removal != nil || m.Offline || m.Maintenance != "" || view.CheckHolder(r, m.ID) != nil
+		})
+		if !slices.ContainsFunc(able, func(m *state.Member) bool { return switchesOver || m.MatchesTarget(view.ReplicaTarget(r)) }) {
+			all = append(all, replicaObstacle(view, i, r, able))
 		}
 	}
 	return all
@@ -162,7 +161,7 @@ func (s *Service) placeVolume(ctx context.Context, view *state.View, e *state.En
 		if err == nil {
 			return m, nil
 		}
-		reasons, hint = append(reasons, m.Name+": "+err.Error()), cmp.Or(hint, api.AsError(err).Hint)
+		reasons, hint = append(reasons, m.Name+": "+err.Error()), cmp.Or(hint, renameHint(view, e, m), api.AsError(err).Hint)
 	}
 	return nil, api.Errorf(api.Unavailable, "no member can take it (%s)", strings.Join(truncate(reasons), "; ")).WithHint("%s", hint)
 }

@@ -81,11 +81,11 @@ func (s *Admissions) awaitHandover(ctx context.Context, id string) string {
 		view, err := s.store.Read(ctx)
 		switch {
 		case ctx.Err() != nil:
-			return "It still has its database role: no other member has been promoted yet"
+			return "The member still has its database role: no other member has been promoted yet"
 		case err != nil:
-			return "Its database role is unknown: " + err.Error()
+			return "The member's database role is unknown: " + err.Error()
 		case mayStop(view, id) && view.IsVoter(id):
-			return "It remains a voter: no other member can be promoted"
+			return "Member " + view.MemberName(id) + " remains a voter: no other member can be promoted"
 		case mayStop(view, id):
 			return ""
 		}

@@ -23,7 +23,7 @@ func (v *View) FailoverState(r *Replication, now time.Time) (state, reason strin
 		return api.FailoverInactive, ""
 	}
 	if err := v.CheckClaim(r, now); err != nil {
-		return api.FailoverUnprotected, api.AsError(err).Message
+		return api.FailoverUnprotected, v.describeRefusedClaim(r, err)
 	}
 	owner, hasOwner := v.Member(r.Owner)
 	switch holder, _ := v.Member(r.Holder); {

@@ -4,6 +4,10 @@ package state
 // in the same order.
 var rewordings = []struct{ released, current string }{
 	{
+		"rename or delete one of the two volumes first",
+		"rename one of the volumes first: incus storage volume rename POOL VOLUME NEW-NAME --target MEMBER",
+	},
+	{
 		"use an IP address; incus list shows those of the instances",
 		"use the name of an instance, or an IP address",
 	},

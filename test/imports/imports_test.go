@@ -121,7 +121,7 @@ var allowed = map[string][]string{
 	"internal/instances/validate": {"internal/instances/spec", "internal/instances/idmap", "internal/network", "internal/schema", "internal/state", "api"},
 	"internal/instances/spec":     {"internal/proxy", "internal/instances/idmap", "internal/network", "internal/runtime", "internal/schema", "internal/state", "api"},
 	"internal/instances/idmap":    {"internal/runtime", "internal/state", "api"},
-	"internal/evacuation":         {"internal/wait", "internal/instances", "internal/moves", "internal/operations", "internal/peer", "internal/placement", "internal/raftstore", "internal/state", "api"},
+	"internal/evacuation":         {"internal/wait", "internal/proxy", "internal/instances", "internal/moves", "internal/operations", "internal/peer", "internal/placement", "internal/raftstore", "internal/state", "api"},
 	"internal/placement":          {"internal/peer", "internal/raftstore", "internal/state", "api"},
 
 	// Each of these does one thing, for whoever needs it, and knows of no other.
