@@ -71,6 +71,8 @@ type JoinReport struct {
 	Entities []JoinEntity `json:"entities"`
 	// Problems are all reasons why the server would be refused. It is empty if the server may join.
 	Problems []Error `json:"problems"`
+	// Addresses are the members' present addresses. An older member omits them.
+	Addresses []string `json:"addresses,omitempty"`
 	// NewKey says that the server can solve the problem CertTaken by making itself a new key, and that nothing is
 	// lost by it.
 	NewKey bool `json:"new_key,omitempty"`

@@ -213,7 +213,7 @@ func (j *Joiner) Join(ctx context.Context, req api.ClusterPut, by *api.EventRequ
 	a := &attempt{Joiner: j, req: req, by: by, progress: progress}
 	release, err := j.cfg.Listen(req.ServerAddress)
 	if err != nil {
-		return err
+		return a.explainListen(err)
 	}
 	defer release()
 	if err := a.prepare(ctx); err != nil {

@@ -49,6 +49,18 @@ func (a *attempt) readToken() error {
 	return nil
 }
 
+// explainListen replaces the failure to listen on a member's address, whose hint would suggest NAT.
+func (a *attempt) explainListen(err error) error {
+	if a.readToken() != nil {
+		return err
+	}
+	if members, _, _ := a.target(); !slices.Contains(members, a.req.ServerAddress) {
+		return err
+	}
+	return api.Errorf(api.AddressTaken, "The cluster already has a member with address: %s", a.req.ServerAddress).
+		WithHint("specify the joining server's own address (ip address); incus cluster list on a member shows the members' addresses")
+}
+
 // preflight reports all problems in one error. This server may have the key of a member, because it is a copy of that
 // member's machine. If nothing else is wrong, it makes itself a new key and asks again.
 func (a *attempt) preflight(ctx context.Context) error {
@@ -82,9 +94,12 @@ func (a *attempt) checkWithCluster(ctx context.Context) (newKey bool, err error)
 	if a.formerID, err = a.cfg.Vet(report); err != nil {
 		return false, err
 	}
+	if len(report.Addresses) == 0 {
+		report.Addresses, _, _ = a.target() // find has accepted them
+	}
 	problems := append(report.Problems, a.cfg.Builder.Check(ctx, report, a.req)...)
 	if len(report.Problems) == 0 {
-		problems = append(problems, a.verifyNames(ctx)...)
+		problems = append(problems, a.verifyNames(ctx, report.Addresses)...)
 	}
 	isKey := func(p api.Error) bool { return p.Reason == api.CertTaken }
 	if others := slices.DeleteFunc(slices.Clone(problems), isKey); report.NewKey && a.cfg.Own().Generated() && len(others) > 0 {
@@ -94,8 +109,9 @@ func (a *attempt) checkWithCluster(ctx context.Context) (newKey bool, err error)
 }
 
 // verifyNames returns the problems of name resolution between this server and the token's other members. Each has its own
-// /etc/hosts, so the member that has run the preflight cannot speak for them.
-func (a *attempt) verifyNames(ctx context.Context) []api.Error {
+// /etc/hosts, so the member that has run the preflight cannot speak for them. present has the members' addresses, which may
+// have changed since the token was issued.
+func (a *attempt) verifyNames(ctx context.Context, present []string) []api.Error {
 	if !a.cfg.VerifyNames || a.token == nil {
 		return nil
 	}
@@ -104,7 +120,8 @@ func (a *attempt) verifyNames(ctx context.Context) []api.Error {
 	found, problems := a.found.Load(), make([][]api.Error, len(a.token.Addresses))
 	var asking sync.WaitGroup
 	for i, address := range a.token.Addresses {
-		if address != found.address && (resolve.Name(address) != "" || resolve.Name(a.req.ServerAddress) != "") {
+		usesName := resolve.Name(address) != "" || resolve.Name(a.req.ServerAddress) != ""
+		if usesName && address != found.address && slices.Contains(present, address) {
 			asking.Go(func() { problems[i] = a.verifyNamesWith(ctx, address, found.cert) })
 		}
 	}
@@ -125,7 +142,7 @@ func (a *attempt) verifyNamesWith(ctx context.Context, address string, cert *x50
 		}
 		if cause := a.cfg.Lookup.Explain(ctx, address, err); cause != "" {
 			return []api.Error{*api.Errorf(api.AddressUnreach, "This server cannot reach the member at %s: %s", address, cause).
-				WithHint("fix the name on this host (DNS or /etc/hosts); if that member is offline or has been removed, issue a new token")}
+				WithHint("fix the name on this host (DNS or /etc/hosts); if that member is offline, removed or readdressed, issue a new token")}
 		}
 	}
 	return nil

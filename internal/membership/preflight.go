@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"net"
 	"net/netip"
 	"slices"
 	"syscall"
@@ -48,7 +49,7 @@ func (s *Admissions) Preflight(ctx context.Context, caller, source string, req J
 	a.checkVersion(view)
 	s.checkKey(ctx, view, a)
 	if a.dialBack {
-		s.dialBack(ctx, view, a)
+		s.dialBack(ctx, view, a, source)
 	}
 	offline := ""
 	if m, ok := view.Member(a.replaces()); ok && m.Fenced == 0 {
@@ -65,6 +66,11 @@ func (s *Admissions) Preflight(ctx context.Context, caller, source string, req J
 		NewKey:       a.newKey,
 		Replacement:  a.token != nil && a.token.IsReplacement(),
 		Offline:      offline,
+	}
+	for _, m := range view.Members() {
+		if m.ID != a.replaces() {
+			report.Addresses = append(report.Addresses, m.Address)
+		}
 	}
 	if a.token != nil && a.token.Witness {
 		report.Witness, report.MemberConfig, report.Entities = true, []api.ClusterMemberConfigKey{}, []api.JoinEntity{}
@@ -252,16 +258,21 @@ func (a *applicant) checkVersion(view *raftstore.View) {
 	}
 }
 
-// dialBack checks that this member reaches the joining server at the address that the server gave.
-func (s *Admissions) dialBack(ctx context.Context, view *raftstore.View, a *applicant) {
+// dialBack checks that this member reaches the joining server at the address that the server gave. source is the
+// host from which the server calls.
+func (s *Admissions) dialBack(ctx context.Context, view *raftstore.View, a *applicant, source string) {
 	probeCtx, cancel := context.WithTimeout(ctx, s.set.ProbeTimeout)
 	defer cancel()
 	got, err := s.prober.Probe(probeCtx, a.address)
-	cause := ""
-	if err != nil || got != a.fingerprint {
-		cause = s.set.Lookup.Explain(ctx, a.address, err)
+	if err == nil && got == a.fingerprint {
+		return
 	}
+	host, _, _ := net.SplitHostPort(a.address) // MemberAddress has accepted it
+	cause := s.set.Lookup.Explain(ctx, a.address, err)
 	switch {
+	case isLoopback(host) && !isLoopback(source):
+		a.add(api.Errorf(api.AddressUnreach, "Address %s cannot be reached from the cluster: it is a loopback address", a.address).
+			WithHint("specify the address at which the other hosts reach the joining server (ip address)"))
 	case cause != "":
 		a.add(api.Errorf(api.AddressUnreach, "Address %s cannot be reached from member %s: %s", a.address, view.MemberName(s.store.ID()), cause).
 			WithHint("%s", resolve.Hint))
@@ -270,11 +281,13 @@ func (s *Admissions) dialBack(ctx context.Context, view *raftstore.View, a *appl
 	case err != nil:
 		s.log.Debug("A joining server is unreachable", "address", a.address, "err", err)
 		a.add(api.Errorf(api.AddressUnreach, "Address %s cannot be reached from the cluster: %s", a.address, probeFailure(err)))
-	case got != a.fingerprint:
+	default:
 		a.add(api.Errorf(api.AddressUnreach, "Another server answers at %s: its certificate has the fingerprint %.12s, expected %.12s", a.address, got, a.fingerprint).
 			WithHint("specify the joining server's own address"))
 	}
 }
+
+func isLoopback(host string) bool { return resolve.IsLocalhost(host) || net.ParseIP(host).IsLoopback() }
 
 // probeFailure says in fixed words why an address was not reached. The error itself would tell the caller about the
 // cluster's network.
