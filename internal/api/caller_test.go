@@ -221,6 +221,7 @@ var mayCall = map[string]Callers{
 	"GET /internal/instances/files/{id}":            Member,
 	"POST /internal/instances/copy/{id}":            Member,
 	"POST /internal/volumes/copy/{id}":              Member,
+	"GET /internal/networks/subnet-check":           Member,
 	"GET /internal/volumes/states":                  Member,
 	"POST /internal/moves/check":                    Member,
 	"POST /internal/moves/round":                    Member,

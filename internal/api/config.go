@@ -17,6 +17,7 @@ import (
 	"incusd/internal/forwards"
 	"incusd/internal/membership"
 	"incusd/internal/metrics"
+	"incusd/internal/network"
 	"incusd/internal/operations"
 	"incusd/internal/placement"
 	"incusd/internal/raftstore"
@@ -63,6 +64,8 @@ type Config struct {
 	Instances  Instances
 	Placement  *placement.Service
 	Evacuation *evacuation.Service
+	// CheckSubnets, if set, is network.CheckSubnets for this host and the members' addresses.
+	CheckSubnets func(ctx context.Context, before, next network.Network) (overlaps []string, err error)
 	// Failover answers the guards of members.
 	Failover *failover.Holder
 	// Backups exports and imports instances and volumes. StoredBackups has the archives that this member keeps.

@@ -124,6 +124,9 @@ func (s *Server) networksPost(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
+	if err := s.checkNewSubnets(c, project, post); err != nil {
+		return reply{}, err
+	}
 	if err := s.cfg.Entities.CreateNetwork(c.Context(), project, post, s.targetOf(c), c.caller.requestor()); err != nil {
 		return reply{}, err
 	}
@@ -144,6 +147,9 @@ func (s *Server) networkPut(c *call) (reply, error) {
 		put, err := next(now)
 		if err == nil {
 			err = c.caller.maySet(now.Config, put.Config)
+		}
+		if err == nil {
+			err = s.checkSubnets(c, project, now.Type, now.Name, put.Config)
 		}
 		return put, err
 	}

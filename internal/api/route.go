@@ -303,6 +303,7 @@ func routeTable() []Route {
 		{"GET", pathStates, Member, anyMember, (*Server).statesGet},
 		{"GET", migration.LegacyPath + "{id}", Member, anyMember, (*Server).instanceSendLegacy},
 		{"POST", migration.InstancePath + "{id}", Member, anyMember, (*Server).instanceSend},
+		{"GET", pathSubnetCheck, Member, anyMember, (*Server).subnetCheckGet},
 		{"GET", pathVolumeStates, Member, anyMember, (*Server).volumeStatesGet},
 		{"POST", migration.VolumePath + "{id}", Member, anyMember, (*Server).volumeSend},
 		{"POST", replication.RoundPath, Member, longRunning, (*Server).replicaRound},

@@ -46,7 +46,7 @@ func (d *Daemon) buildCluster() {
 		Keys:           d.keys,
 		RegenerateKey:  d.renewer.Regenerate,
 		Listeners:      d.listeners,
-		Builder:        d.builder,
+		Builder:        joinBuilder{d.builder, d},
 		ConfigLock:     d.settings,
 		SetLocalConfig: d.settings.SetLocal,
 		Dial:           d.cfg.Dial,

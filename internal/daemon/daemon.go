@@ -396,6 +396,7 @@ func (d *Daemon) buildServices() error {
 		Instances:       restapi.InstancesOf(d.instances),
 		Placement:       d.placement,
 		Evacuation:      d.evacuation,
+		CheckSubnets:    d.checkSubnets,
 		Failover:        d.failover.Holder,
 		Resources:       resources.Read,
 		StorageDrivers:  d.cfg.Storage.Supported,

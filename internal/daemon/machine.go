@@ -57,6 +57,7 @@ func (d *Daemon) openMachine() {
 		manager := network.New(network.Config{
 			Dir: d.cfg.Paths.Dir, Owner: func() string { return d.builder.ClusterID() }, Log: d.log,
 			OnHealthChange: func(id string) { d.applier.Recheck(id) }, MACPattern: d.macPattern, ContainerPID: d.containerPID,
+			Peers: d.protectedPeers,
 		})
 		defer d.wg.Go(func() { manager.WatchFirewall(d.ctx) }) // once the applier exists
 		d.cfg.Network, d.cfg.NICs = manager, manager

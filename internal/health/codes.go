@@ -46,6 +46,9 @@ const (
 	Unprotected     Code = "unprotected"
 	ForwardDead     Code = "forward_dead"
 
+	RouteCaptured Code = "route_captured"
+	SubnetOverlap Code = "subnet_overlap"
+
 	TunnelBlocked   Code = "tunnel_blocked"
 	TunnelMTU       Code = "tunnel_mtu"
 	TunnelUnchecked Code = "tunnel_unchecked"
@@ -69,7 +72,7 @@ func Codes() []Code {
 		NoQuorum, MemberOffline, MemberHangs, MemberSlow, MemberUnheard, MemberRefuses, WrongServer, AddressWrong, OneWay, LinkBroken, Partition, ClockSkew,
 		VersionsDiffer, CommandVersion, DiskHangs, DiskSlow, DiskFull, DiskLow, Lag, CertExpired, CertNotYetValid, CertExpires,
 		TooFewVoters, NoSlack, Fenced, Copied, Rival, Removed, NotReturned, RemovalStuck, MaintenanceLong, NoneInService, EntityErrored, EntityPending, UnknownData,
-		ReplicaDegraded, DivergedCopy, Unprotected, ForwardDead, TunnelBlocked, TunnelMTU, TunnelUnchecked,
+		ReplicaDegraded, DivergedCopy, Unprotected, ForwardDead, RouteCaptured, SubnetOverlap, TunnelBlocked, TunnelMTU, TunnelUnchecked,
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, HostUnchecked,
 		NotListening, PoolFailed, PoolDegraded, PoolCleanup, ZFSEncryption,
 	}

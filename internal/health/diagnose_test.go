@@ -655,6 +655,25 @@ var cases = []struct {
 			"error not_listening m2", "notice host_unchecked m3",
 		}, []string{"On m2, a check fails", "repair the host"},
 	},
+	{
+		"a bridge overlaps the subnets of a host without instances", 3,
+		func(e *Evidence) {
+			e.Members[1].Report.Host = &api.MemberHost{Problems: []api.HostProblem{
+				{Severity: api.SeverityError, Code: string(RouteCaptured), Cause: "br0 has the route", Remedy: "delete the address"},
+				{Severity: api.SeverityWarning, Code: string(SubnetOverlap), Cause: "br1 overlaps eth0", Remedy: "choose another subnet"},
+			}}
+		},
+		[]string{"error route_captured m2", "warning subnet_overlap m2"}, []string{"On m2, br0 has the route", "delete the address"},
+	},
+}
+
+func TestLostQuorumPointsToACapturedRoute(t *testing.T) {
+	e := healthy(3)
+	e.Stale, e.Members[1].Report, e.Members[2].Report = true, nil, nil
+	e.Members[0].Report.Host = &api.MemberHost{Problems: []api.HostProblem{{Severity: api.SeverityError, Code: string(RouteCaptured)}}}
+	if f := Diagnose(*e)[0]; f.Code != string(NoQuorum) || !strings.Contains(f.NextStep, string(RouteCaptured)) {
+		t.Errorf("%+v", f)
+	}
 }
 
 func TestDiagnose(t *testing.T) {

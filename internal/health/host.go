@@ -42,7 +42,7 @@ func hostFindings(e Evidence) (findings, notes []api.Finding) {
 			g := group{p, !affects(m, Code(p.Code))}
 			if g.note {
 				g.Severity = api.SeverityNotice
-			} else if g.Severity == api.SeverityError && !m.HasInstances {
+			} else if g.Severity == api.SeverityError && !m.HasInstances && Code(p.Code) != RouteCaptured {
 				g.Severity = api.SeverityWarning
 			}
 			if members[g] == nil {
@@ -86,6 +86,8 @@ func hostProblems(m Member) []api.HostProblem {
 func affects(m Member, code Code) bool {
 	switch code {
 	case FirewallBlocks, NotListening, PoolCleanup, PoolDegraded, ZFSEncryption:
+		return true
+	case RouteCaptured, SubnetOverlap:
 		return true
 	case AppArmorDisabled:
 		return m.HasPrivileged

@@ -85,11 +85,19 @@ func (d *diagnosis) quorum() {
 	if by, ok := d.member(d.By); ok && d.addressWrong(by) {
 		next = fmt.Sprintf("fix the address of %s first, see below; if all members have new addresses, stop all daemons, and set the new list on each with incus admin cluster edit, see docs/recover.md", d.By)
 	}
+	if by, ok := d.member(d.By); ok && hasCapturedRoute(by) {
+		next = fmt.Sprintf("restore the routes of %s first, see %s below", d.By, RouteCaptured)
+	}
 	if len(answer)+len(startable) < need {
 		out := slices.DeleteFunc(slices.Clone(missing), func(m Member) bool { return !m.excluded() })
 		next = fmt.Sprintf("%s can no longer vote in this cluster: recover it on a member that is not fenced; see docs/recover.md", list(names(out)))
 	}
 	d.found(api.SeverityError, NoQuorum, names(missing), strings.Join(parts, "; "), next)
+}
+
+// hasCapturedRoute reports whether a bridge of a member takes its traffic to another member or a gateway.
+func hasCapturedRoute(m Member) bool {
+	return slices.ContainsFunc(hostProblems(m), func(p api.HostProblem) bool { return Code(p.Code) == RouteCaptured })
 }
 
 // mayBeLost reports whether the disk of a member may be lost. If its machine refuses connections, or accepts them and

@@ -39,7 +39,9 @@ type Config struct {
 	MACPattern func(project string) string
 	// ContainerPID returns the PID of a container's init process; 0 if it is not running. Overlays require it.
 	ContainerPID func(container string) int
-	Log          *slog.Logger
+	// Peers, if set, returns the addresses whose routes a new subnet must not capture.
+	Peers func(ctx context.Context) []Peer
+	Log   *slog.Logger
 }
 
 // A Manager manages the networks in the network namespace of the process. It is safe for concurrent use: operations on
@@ -76,7 +78,7 @@ func (m *Manager) FillIn(kind string, config map[string]string) (map[string]stri
 }
 
 // Check reports why Create would fail, without changing anything. It fails with api.ConfigInvalid, or with api.Conflict
-// if another interface has the network's name or one of its addresses.
+// if another interface has the network's name or one of its addresses, or if CheckSubnets does.
 func (m *Manager) Check(ctx context.Context, n Network) error {
 	defer m.networks.Lock(n.Name)()
 	n = normalized(n)
@@ -86,7 +88,15 @@ func (m *Manager) Check(ctx context.Context, n Network) error {
 	if err != nil {
 		return explain(err)
 	}
-	return explain(n.driver().checkServices(ctx, m, Network{}, n))
+	return m.checkEffects(ctx, Network{}, n)
+}
+
+// checkEffects rejects a change that would capture a route, or that the network's services would not accept.
+func (m *Manager) checkEffects(ctx context.Context, before, next Network) error {
+	if err := m.checkPeers(ctx, before, next); err != nil {
+		return err
+	}
+	return explain(next.driver().checkServices(ctx, m, before, next))
 }
 
 // checkChange rejects a change of interfaces from before to next; before is zero for a new network. Start skips the
@@ -103,8 +113,8 @@ func (m *Manager) Create(ctx context.Context, n Network) error {
 	defer m.networks.Lock(n.Name)()
 	n = normalized(n)
 	d := n.driver()
-	if err := d.checkServices(ctx, m, Network{}, n); err != nil {
-		return explain(err)
+	if err := m.checkEffects(ctx, Network{}, n); err != nil {
+		return err
 	}
 	missing, begun, err := m.createLinks(n)
 	if err == nil {

@@ -120,6 +120,9 @@ func (m *Manager) set(ctx context.Context, n NIC, hostName string) error {
 	if err != nil {
 		return err
 	}
+	if err := m.checkNICRoutes(ctx, n, hostName); err != nil {
+		return err
+	}
 	return addRoutes(n, hostName)
 }
 

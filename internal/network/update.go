@@ -19,8 +19,8 @@ func (e RollbackError) Unwrap() error { return e.error }
 func (m *Manager) Update(ctx context.Context, before, next Network) error {
 	defer m.lockNames(before, next)()
 	before, next = normalized(before), normalized(next)
-	if err := next.driver().checkServices(ctx, m, before, next); err != nil {
-		return explain(err)
+	if err := m.checkEffects(ctx, before, next); err != nil {
+		return err
 	}
 	missing, begun, err := m.change(ctx, before, next, true)
 	if err != nil && !begun {

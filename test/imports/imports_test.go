@@ -77,7 +77,7 @@ var allowed = map[string][]string{
 		"internal/support", "internal/schema", "internal/webui", "internal/metrics", "internal/audit", "buildinfo", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events", "internal/filter",
 		"internal/config", "internal/trust", "internal/raftstore", "internal/state", "api",
 		"internal/images", "internal/instances", "internal/instances/idmap", "internal/migration", "internal/evacuation", "internal/placement", "internal/runtime", /* the streams of commands */
-		"internal/doctor", "internal/peer", "internal/resources", "internal/listen", /* where a client comes from */
+		"internal/doctor", "internal/network", "internal/peer", "internal/resources", "internal/listen", /* where a client comes from */
 	},
 	"internal/doctor": {
 		"internal/resolve", "buildinfo", "internal/health", "internal/membership", "internal/entities", "internal/network", "internal/peer", "internal/raftstore", "internal/state", "api",

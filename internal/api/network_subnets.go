@@ -1,0 +1,121 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/network"
+	"incusd/internal/state"
+	"incusd/internal/support"
+)
+
+// pathSubnetCheck is where a member says whether its host can take the subnets of a bridge.
+const pathSubnetCheck = "/internal/networks/subnet-check"
+
+// subnetCheckTimeout leaves a member time to resolve the other members' names.
+const subnetCheckTimeout = 3 * time.Second
+
+// subnetKeys are the cluster-wide keys that route subnets to a bridge.
+var subnetKeys = []string{"ipv4.address", "ipv6.address", "ipv4.routes", "ipv6.routes"}
+
+// A subnetVerdict is one member's answer at pathSubnetCheck.
+type subnetVerdict struct {
+	Refusal  *api.Error `json:"refusal,omitempty"`
+	Overlaps []string   `json:"overlaps,omitempty"`
+}
+
+// bridgeChange returns a bridge as this member has it, and as it would be with config. before is zero for a new bridge.
+func (s *Server) bridgeChange(name string, config map[string]string) (before, next network.Network) {
+	next = network.Network{Name: name, Type: network.DefaultType, Config: state.WithoutEmpty(config)}
+	view := s.cfg.Store.Local()
+	row, ok := view.Network(defaultName, name)
+	if !ok || row.Deleting {
+		return before, next
+	}
+	if row.Created {
+		before = network.Network{Name: name, Type: row.Type, Config: row.Config}
+	}
+	if view.Cluster().Enabled || !row.Created { // otherwise config has the member-specific keys
+		maps.Copy(next.Config, row.Members[s.cfg.Store.ID()].Config)
+	}
+	return before, next
+}
+
+func (s *Server) subnetVerdict(ctx context.Context, name string, config map[string]string) subnetVerdict {
+	if s.cfg.CheckSubnets == nil || s.cfg.Store.Local().IsWitness(s.cfg.Store.ID()) {
+		return subnetVerdict{}
+	}
+	before, next := s.bridgeChange(name, config)
+	overlaps, err := s.cfg.CheckSubnets(ctx, before, next)
+	if err != nil {
+		return subnetVerdict{Refusal: api.AsError(err)}
+	}
+	return subnetVerdict{Overlaps: overlaps}
+}
+
+// subnetCheckGet answers checkSubnets of another member: GET /internal/networks/subnet-check?name=NAME&KEY=VALUE.
+func (s *Server) subnetCheckGet(c *call) (reply, error) {
+	config := map[string]string{}
+	for _, key := range subnetKeys {
+		config[key] = c.param(key)
+	}
+	return reply{metadata: s.subnetVerdict(c.Context(), c.param("name"), config)}, nil
+}
+
+// checkNewSubnets is checkSubnets for a request that creates a network.
+func (s *Server) checkNewSubnets(c *call, project string, post api.NetworksPost) error {
+	if before, _ := s.bridgeChange(post.Name, nil); before.Name != "" || network.ValidateName(network.DefaultType, post.Name) != nil {
+		return nil // the request is refused, or repeats a failed creation
+	}
+	return s.checkSubnets(c, project, cmp.Or(post.Type, network.DefaultType), post.Name, post.Config)
+}
+
+// checkSubnets asks the online members about the new subnets of a bridge, before any host changes. It fails if they would cut a
+// member off, and warns about other overlaps. A member that does not answer checks them when it applies the change.
+func (s *Server) checkSubnets(c *call, project, kind, name string, config map[string]string) error {
+	view := s.cfg.Store.Local()
+	// The verdicts describe the hosts, so a caller that may not change the network gets none.
+	mayChange := view.Owner(project, state.FeatureNetworks) == defaultName && c.caller.mayUse(defaultName) == nil
+	if !mayChange || !network.TraitsOf(kind).OwnsBridge || s.targetOf(c) != "" || !network.AddsSubnets(s.bridgeChange(name, config)) {
+		return nil
+	}
+	query := url.Values{"name": {name}}
+	for _, key := range subnetKeys {
+		query.Set(key, config[key])
+	}
+	own := view.MemberName(s.cfg.Store.ID())
+	verdicts := map[string]subnetVerdict{own: s.subnetVerdict(c.Context(), name, config)}
+	if verdicts[own].Refusal == nil {
+		for m, v := range askWithin[subnetVerdict](c.Context(), s, subnetCheckTimeout, s.online(view), pathSubnetCheck+"?"+query.Encode()) {
+			verdicts[m.Name] = v
+		}
+	}
+	on := func(members ...string) string {
+		if !view.Cluster().Enabled {
+			return ""
+		}
+		return " on " + strings.Join(members, ", ")
+	}
+	having := map[string][]string{} // the members, by overlap
+	for _, member := range slices.Sorted(maps.Keys(verdicts)) {
+		if refusal := verdicts[member].Refusal; refusal != nil {
+			return api.Errorf(refusal.Reason, "Cannot configure network %q%s: %s", name, on(member), refusal.Message).WithHint("%s", refusal.Hint)
+		}
+		for _, overlap := range verdicts[member].Overlaps {
+			having[overlap] = append(having[overlap], member)
+		}
+	}
+	for _, overlap := range slices.Sorted(maps.Keys(having)) {
+		support.Warn(c.Context(), []string{
+			fmt.Sprintf("%s%s; a host reaches the common addresses on only one of the two interfaces", overlap, on(having[overlap]...)),
+		})
+	}
+	return nil
+}
