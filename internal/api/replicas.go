@@ -63,13 +63,16 @@ func (c *call) lists(scope projectScope, project string) bool {
 
 func (s *Server) showReplica(c *call, view *raftstore.View, r *state.Replication) api.Replica {
 	shown := replication.Render(view.View, r, s.cfg.Now())
-	if shown.Failure != "" {
-		shown.Failure = refusalOf(c.caller.maskPlaces(api.Errorf(api.Internal, "%s", shown.Failure))).Message
-	}
-	if shown.FailoverReason != "" {
-		shown.FailoverReason = refusalOf(c.caller.maskPlaces(api.Errorf(api.Internal, "%s", shown.FailoverReason))).Message
-	}
+	shown.Failure, shown.FailoverReason = c.maskText(shown.Failure), c.maskText(shown.FailoverReason)
 	return shown
+}
+
+// maskText hides the host's paths in the text of a failure from a restricted caller.
+func (c *call) maskText(text string) string {
+	if text == "" {
+		return ""
+	}
+	return refusalOf(c.caller.maskPlaces(api.Errorf(api.Internal, "%s", text))).Message
 }
 
 func findReplication(view *raftstore.View, i *state.Instance) (*state.Replication, error) {
@@ -165,7 +168,9 @@ func (s *Server) replicaTakeOver(c *call) (reply, error) {
 		return reply{}, err
 	}
 	if err := s.checkTakeOver(c.Context(), view, r, post); err != nil {
-		return reply{}, err
+		refusal := *api.AsError(err)
+		refusal.Message = c.maskText(refusal.Message)
+		return reply{}, &refusal
 	}
 	by := c.caller.requestor()
 	c.caller.record.HasSteps()

@@ -107,6 +107,17 @@ func TestHolderThatIsNotReadyDoesNotTakeOver(t *testing.T) {
 			b.third.Containers.FailOn(nil)
 			b.awaitHolder(b.third)
 		},
+		"a member that is not ready gets the replica of a lost holder, however long that takes": func(b *failoverBed) {
+			b.third.Containers.FailOn(func(action, _ string) error {
+				if action == "receive" {
+					time.Sleep(45 * time.Second)
+				}
+				return map[string]error{"space": errPoolFull}[action]
+			})
+			b.unpin()
+			b.holder.PowerCut()
+			b.within(3*time.Minute, "the holder changes", func() bool { return b.third.View().MemberName(b.replication(b.id).Holder) == "m1" })
+		},
 		"an evacuated holder is replaced": func(b *failoverBed) {
 			b.unpin()
 			must(b.t, b.third.Run(b.Context(), "POST", "/1.0/cluster/members/m3/state", api.ClusterMemberStatePost{Action: "evacuate"}))
@@ -175,6 +186,7 @@ func TestFailoverThatCannotStartReturnsToThePartitionedOwner(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		b := newFailoverBed(t, 1)
 		b.unpin()
+		must(t, b.patch(api.InstancePut{Config: api.ConfigMap{"boot.autostart": "false"}}))
 		failOn(b.holder, "start", errors.New("no such cgroup"))
 		b.isolateOwner()
 		b.awaitState(b.third, api.FailoverUnprotected, "has not started after its takeover")

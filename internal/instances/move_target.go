@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 
@@ -35,7 +36,7 @@ func (s *Service) CheckArrival(before, after *state.View, id string) error {
 	if !next.Running && next.MemberID == former.MemberID {
 		return validate.ChangedDevices(after, former, next)
 	}
-	if err := s.checkDevices(after, next); err != nil {
+	if err := checkDevices(after, next, s.cfg.Log); err != nil {
 		return api.Errorf(api.BadRequest, "The instance cannot run on member %q: %v", after.MemberName(next.MemberID), err).
 			WithHint("provide the device there, change it with --device, or choose another member")
 	}
@@ -56,7 +57,7 @@ func (s *Service) CheckArrival(before, after *state.View, id string) error {
 }
 
 // checkDevices rejects an instance with a device that this host lacks.
-func (h *host) checkDevices(view *state.View, i *state.Instance) error {
+func checkDevices(view *state.View, i *state.Instance, log *slog.Logger) error {
 	reject := func(name string, err error) error { return fmt.Errorf("device %q: %w", name, err) }
 	config, devices := view.Expand(i)
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
@@ -64,7 +65,7 @@ func (h *host) checkDevices(view *state.View, i *state.Instance) error {
 		if err == nil && spec.IsAttachedNIC(devices[name]) {
 			// A conflict on an overlay is the same on every member, and must not pin a stopped instance.
 			if _, err = spec.NIC(view, i, name, devices[name]); err == nil && (i.Running || !view.HasIncompleteEndpoint(i.ID)) {
-				err = validate.NICAtStart(view, i, name, devices[name], h.cfg.Log)
+				err = validate.NICAtStart(view, i, name, devices[name], log)
 			}
 		}
 		if err != nil {

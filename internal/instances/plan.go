@@ -244,7 +244,7 @@ func desiredState(view *state.View, i *state.Instance, member string) desired {
 		d.owner = ownedThere
 	}
 	autostart, set := api.ParseBool(config["boot.autostart"])
-	d.alwaysStart, d.neverStart = autostart && !i.Held, set && !autostart
+	d.alwaysStart, d.neverStart = autostart && !i.Held, set && !autostart && !view.AwaitsStartAfterPromotion(i)
 	d.autorestart, _ = api.ParseBool(config["boot.autorestart"])
 	return d
 }

@@ -28,10 +28,15 @@ func (r *runner) startProxies(ctx context.Context, view *state.View, i *state.In
 	}
 	err := r.cfg.Proxies.Apply(ctx, r.id, spec.Proxies(view, i), allDevices, runtime.Missing{})
 	if err != nil {
-		return errors.Join(err, r.kill(context.WithoutCancel(ctx), r.id))
+		return killedAfterStart{errors.Join(err, r.kill(context.WithoutCancel(ctx), r.id))}
 	}
 	return nil
 }
+
+// A killedAfterStart is the failure of a start during which the container has run, and may have written.
+type killedAfterStart struct{ error }
+
+func (e killedAfterStart) Unwrap() error { return e.error }
 
 // changeProxies gives a running container the proxy devices of i. It comes after the other devices, on whose mounts and
 // addresses they depend. It fails with a partialChangeError.

@@ -2,9 +2,11 @@ package instances
 
 import (
 	"fmt"
+	"log/slog"
 	"maps"
 	"net"
 	"slices"
+	"time"
 
 	"incusd/internal/instances/idmap"
 	"incusd/internal/instances/spec"
@@ -34,7 +36,7 @@ func (s *Service) CheckTakeover(view *state.View, id string) error {
 	if err := idmap.Assign(view, next); err != nil {
 		return err
 	}
-	if err := s.checkDevices(view, next); err != nil {
+	if err := checkDevices(view, next, slog.New(slog.DiscardHandler)); err != nil {
 		return err
 	}
 	if err := s.checkPorts(id, spec.Proxies(view, next)); err != nil {
@@ -44,7 +46,21 @@ func (s *Service) CheckTakeover(view *state.View, id string) error {
 	if err := spec.CheckStartable(config); err != nil {
 		return err
 	}
-	return s.cfg.Runtime.Check()
+	return s.checkRuntime()
+}
+
+// runtimeCheckValidity is how long a successful check of the runtime is reused, because it runs a program.
+const runtimeCheckValidity = time.Minute
+
+func (s *Service) checkRuntime() error {
+	if at := s.runtimeChecked.Load(); at != nil && time.Since(*at) < runtimeCheckValidity {
+		return nil
+	}
+	err := s.cfg.Runtime.Check()
+	if err == nil {
+		s.runtimeChecked.Store(new(time.Now()))
+	}
+	return err
 }
 
 // checkParents fails if this host lacks an unmanaged interface that a NIC attaches to.

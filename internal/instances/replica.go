@@ -75,6 +75,9 @@ func (r *runner) beginFirstStart(ctx context.Context, view *state.View, i *state
 		ctx, cancel := cleanupContext(ctx)
 		defer cancel()
 		step.Step, step.Failure = state.TakeoverFailed, api.AsError(failure).Message
+		if errors.As(failure, new(killedAfterStart)) {
+			step.Step = state.TakeoverKeep
+		}
 		if err := r.propose(ctx, state.KindReplicaTakeover, step, nil); err != nil {
 			r.cfg.Log.Warn("cannot record a failed start after a takeover", "instance", i.Name, "project", i.Project, "err", err)
 		}

@@ -1,6 +1,10 @@
 package instances
 
-import "context"
+import (
+	"context"
+	"sync/atomic"
+	"time"
+)
 
 // A Service carries out the lifecycle requests for the instances of this member. Requests that take time have a Prepare
 // method, which refuses at once what it can and returns the rest as a Task.
@@ -17,6 +21,8 @@ type Service struct {
 	rescan signal
 	// publishing admits one publication at a time.
 	publishing chan struct{}
+	// runtimeChecked is the time of the last success of checkRuntime.
+	runtimeChecked atomic.Pointer[time.Time]
 }
 
 // A Task is the asynchronous part of a request.

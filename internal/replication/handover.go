@@ -22,7 +22,11 @@ func (c *scheduler) wantHandover(ctx context.Context, view *state.View, r *state
 		return
 	}
 	unmounted[r.Instance] = cmp.Or(c.unmounted[r.Instance], time.Now())
-	if !failed && !c.isDue(unmounted[r.Instance].Add(view.FailoverGrace())) || view.CheckClaim(r, c.cfg.Now()) != nil {
+	since := unmounted[r.Instance]
+	if !failed && !c.isDue(since.Add(view.FailoverGrace())) {
+		return
+	}
+	if view.CheckClaim(r, c.cfg.Now().Add(-time.Since(since))) != nil { // the wait does not count towards the replica's age
 		return
 	}
 	c.wantStep(ctx, job{"hand over", r.Instance}, func(ctx context.Context) error {

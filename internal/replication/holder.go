@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"incusd/api"
 	"incusd/internal/state"
@@ -17,18 +15,6 @@ import (
 type assignment struct {
 	instance string
 	lost     bool
-}
-
-// refusalMemory is how long a member that was not ready for an instance is not asked again.
-const refusalMemory = time.Minute
-
-// A candidate is a member as the possible holder of an instance's replica.
-type candidate struct{ instance, member string }
-
-// A refusal is a candidate's obstacle at one time.
-type refusal struct {
-	obstacle string
-	at       time.Time
 }
 
 // isReviewDue reports whether a review would change the row, or ask a candidate.
@@ -58,6 +44,9 @@ func (s *Service) assignHolders(ctx context.Context, all []assignment) error {
 		case holder == "" && r.Holder == "":
 			unassigned.Results = append(unassigned.Results, state.RoundResult{Instance: r.Instance, Epoch: r.Epoch, Rounds: r.Rounds, Failure: why})
 		case holder != r.Receiver():
+			if view.MemberObstacle(r, r.Receiver()) != "" {
+				s.refusals.penalize(candidate{r.Instance, r.Receiver()})
+			}
 			failures = append(failures, s.propose(ctx, state.KindReplicaAssign, state.ReplicaAssign{Instance: r.Instance, Epoch: r.Epoch, Holder: holder}, nil))
 		}
 	}
@@ -73,39 +62,18 @@ func (s *Service) chooseReadyHolder(ctx context.Context, view *state.View, r *st
 	for {
 		holder, why = s.chooseHolder(view, r, lost)
 		m, ok := view.Member(holder)
-		if !ok || holder == r.Holder || holder == r.NextHolder || s.refusalOf(r.Instance, holder) != "" {
+		if !ok || holder == r.Holder || holder == r.NextHolder || s.refusals.has(candidate{r.Instance, holder}) {
 			return holder, why
 		}
-		obstacle := "it does not answer"
 		if !silent[holder] {
-			answer, err := s.askObstacle(ctx, view, r, m)
-			if err == nil {
-				obstacle = answer
+			obstacle, err := s.askObstacle(ctx, view, r, m)
+			if err == nil && obstacle == "" {
+				return holder, why
 			}
 			silent[holder] = err != nil
 		}
-		if obstacle == "" {
-			return holder, why
-		}
-		s.recordRefusal(r.Instance, holder, obstacle)
+		s.refusals.add(candidate{r.Instance, holder})
 	}
-}
-
-func (s *Service) recordRefusal(instance, member, obstacle string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	maps.DeleteFunc(s.refusals, func(_ candidate, r refusal) bool { return time.Since(r.at) >= refusalMemory })
-	s.refusals[candidate{instance, member}] = refusal{obstacle, time.Now()}
-}
-
-// refusalOf returns the obstacle that a member has named within refusalMemory, or "".
-func (s *Service) refusalOf(instance, member string) string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if r := s.refusals[candidate{instance, member}]; time.Since(r.at) < refusalMemory {
-		return r.obstacle
-	}
-	return ""
 }
 
 // isFit reports whether the receiver of the rounds can keep its role. An evacuated member is expected back, even if it is
@@ -115,7 +83,11 @@ func isFit(view *state.View, r *state.Replication) bool {
 	if ok && m.Maintenance != "" {
 		return !r.Protection.Auto
 	}
-	return ok && isUsable(view, r, m) && view.MemberObstacle(r, m.ID) == ""
+	if !ok || !isUsable(view, r, m) {
+		return false
+	}
+	// After an undone takeover the holder has the only other copy, which would be deleted before its successor has one.
+	return view.MemberObstacle(r, m.ID) == "" || r.Last == nil && r.FailedTakeover.Member == m.ID
 }
 
 // isUsable reports whether a member can receive the rounds now.
@@ -134,7 +106,7 @@ func (s *Service) chooseHolder(view *state.View, r *state.Replication, lost bool
 	}
 	c := choice{view: view, r: r, owner: owner, target: view.ReplicaTarget(r)}
 	c.isReady = func(m *state.Member) bool {
-		return view.MemberObstacle(r, m.ID) == "" && s.refusalOf(r.Instance, m.ID) == ""
+		return view.MemberObstacle(r, m.ID) == "" && !s.refusals.has(candidate{r.Instance, m.ID})
 	}
 	if c.holderQualifiesAgain() {
 		return r.Holder, ""
@@ -152,6 +124,9 @@ func (s *Service) chooseHolder(view *state.View, r *state.Replication, lost bool
 	staysUsable := ok && !receiver.IsHandingOver() && receiver.MatchesTarget(c.target) && (receiver.Maintenance != "" || isUsable(view, r, receiver))
 	if best != nil && (c.isReady(best) || !staysUsable) {
 		return best.ID, ""
+	}
+	if staysUsable && r.NextHolder != "" { // the holder is no better, or it would have qualified again
+		return receiver.ID, ""
 	}
 	if m, ok := view.Member(r.Holder); ok && m.IsHandingOver() {
 		return "", noHolder(c.target, reasons)

@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"net/http"
 	"slices"
+	"sync"
 	"time"
 
 	"incusd/api"
@@ -26,7 +28,7 @@ const (
 	readinessPause    = 200 * time.Millisecond
 	// checkTimeout bounds the wait for a pool's free space. A disk that takes longer is slow, which is no obstacle.
 	checkTimeout = 500 * time.Millisecond
-	// spaceValidity is how long that result is reused.
+	// spaceValidity is how long a measurement of space or memory is reused.
 	spaceValidity = time.Second
 	// maxReadinessBatch bounds the instances in one report.
 	maxReadinessBatch = 256
@@ -53,19 +55,31 @@ type hostCheck struct {
 	*Service
 	view *state.View
 	// held has the replications that this member holds or receives.
-	held []*state.Replication
+	held  []*state.Replication
+	begun time.Time
+	// memory is measured at its first use.
+	memory func() memoryPlan
 }
 
-func (s *Service) newHostCheck(view *state.View) *hostCheck {
+// hostCheck returns the check for a view, which the instances of one takeover share.
+func (s *Service) hostCheck(view *state.View) *hostCheck {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if c := s.check; c != nil && c.view == view && time.Since(c.begun) < spaceValidity {
+		return c
+	}
 	member := s.cfg.Store.ID()
 	held := slices.DeleteFunc(view.ReplicationsOn(member), func(r *state.Replication) bool { return r.Owner == member })
-	return &hostCheck{Service: s, view: view, held: held}
+	c := &hostCheck{Service: s, view: view, held: held, begun: time.Now()}
+	c.memory = sync.OnceValue(c.planMemory)
+	s.check = c
+	return c
 }
 
 // Obstacle returns why this host could not start another member's instance now; "" if it could. It adds to what
 // state.View.HolderObstacle shows, and is the source of the reports that this includes.
 func (s *Service) Obstacle(ctx context.Context, view *state.View, r *state.Replication) string {
-	return s.newHostCheck(view).obstacle(ctx, r)
+	return s.hostCheck(view).obstacle(ctx, r)
 }
 
 func (c *hostCheck) obstacle(ctx context.Context, r *state.Replication) string {
@@ -151,26 +165,39 @@ func (s *Service) beginSpaceCheck(ctx context.Context, pool storage.Pool) *space
 	return check
 }
 
-// memoryObstacle compares the available memory with what a container used at its last round. The failure of its owner would also
-// bring the owner's other protected containers here, of which those with a lower ID come first.
-func (c *hostCheck) memoryObstacle(r *state.Replication) string {
-	if r.Last == nil || r.Last.Memory == 0 {
-		return ""
+// A memoryPlan divides the available memory among the protected containers of each owner, whose failure would bring them all here.
+type memoryPlan struct {
+	// available is in bytes. taken has the sum of those that fit, by owner ID, and fits has each one's result, by instance ID.
+	available int64
+	taken     map[string]int64
+	fits      map[string]bool
+}
+
+func (c *hostCheck) planMemory() memoryPlan {
+	plan := memoryPlan{available: math.MaxInt64, taken: map[string]int64{}, fits: map[string]bool{}}
+	if memory, err := c.cfg.Memory(); err == nil && memory.Total > 0 {
+		plan.available = int64(memory.Total) - int64(memory.Used)
 	}
-	memory, err := c.cfg.Memory()
-	if err != nil || memory.Total == 0 {
-		return ""
-	}
-	member := c.cfg.Store.ID()
-	available := int64(memory.Total) - int64(memory.Used)
-	for _, other := range c.held {
-		// For a member that is only asked, all that it holds already come first.
-		precedes := other.Instance < r.Instance || r.Holder != member && other.Instance != r.Instance
-		if precedes && other.Owner == r.Owner && other.Protection.Auto && other.Last != nil && other.Last.Memory <= available {
-			available -= other.Last.Memory
+	for _, r := range c.held {
+		if i, _ := c.view.Instance(r.Instance); !r.Protection.Auto || r.Last == nil || !i.Running {
+			continue
+		}
+		plan.fits[r.Instance] = plan.hasRoomFor(r)
+		if plan.fits[r.Instance] {
+			plan.taken[r.Owner] += r.Last.Memory
 		}
 	}
-	if r.Last.Memory <= available {
+	return plan
+}
+
+// hasRoomFor compares what is left with what a container used at its last round.
+func (p memoryPlan) hasRoomFor(r *state.Replication) bool {
+	return r.Last == nil || r.Last.Memory <= p.available-p.taken[r.Owner]
+}
+
+func (c *hostCheck) memoryObstacle(r *state.Replication) string {
+	plan := c.memory()
+	if fits, planned := plan.fits[r.Instance]; fits || !planned && plan.hasRoomFor(r) {
 		return ""
 	}
 	return "it lacks the memory that the container uses"
@@ -197,7 +224,7 @@ func (s *Service) watchReadiness(ctx context.Context) {
 			wait.Sleep(ctx, retryInterval)
 			continue
 		}
-		begun, check := time.Now(), s.newHostCheck(view.View)
+		begun, check := time.Now(), s.hostCheck(view.View)
 		var due <-chan time.Time
 		if len(check.held) > 0 {
 			due = time.After(readinessInterval)

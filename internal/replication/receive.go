@@ -57,6 +57,9 @@ func (s *Service) Receive(ctx context.Context, call RoundCall, conn io.ReadWrite
 	}
 	if view := s.cfg.Store.Local().View; view.CommandVersion() >= 4 {
 		round.Memory = call.Memory
+		if call.Memory == 0 && r.Last != nil { // a stopped container will need as much as before
+			round.Memory = r.Last.Memory
+		}
 	} else if r.Protection.Auto {
 		round.Obstacle = s.Obstacle(ctx, view, r)
 	}

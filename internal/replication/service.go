@@ -115,12 +115,14 @@ type Service struct {
 	// scrubs has an element while a verification runs in the background.
 	scrubs chan struct{}
 
+	refusals refusals
+
 	mu sync.Mutex
 	// space has the latest check of each pool, and failures the failed rounds, by instance ID.
 	space    map[string]*spaceCheck
 	failures map[string]roundFailure
-	// refusals has the members that were recently not ready for an instance.
-	refusals map[candidate]refusal
+	// check is the latest check of the host.
+	check *hostCheck
 	// synced is when the latest requested round of each instance in a restricted project has begun.
 	synced map[string]time.Time
 }
@@ -130,7 +132,7 @@ func New(cfg Config) *Service {
 	return &Service{
 		cfg: cfg, wake: make(chan struct{}, 1), reports: make(chan report), locks: locks{held: map[string]*heldLock{}}, synced: map[string]time.Time{},
 		rounds: make(chan struct{}, maxRounds), firstRounds: make(chan struct{}, maxFirstRounds), restrictedRounds: make(chan struct{}, maxRestrictedRounds),
-		scrubs: make(chan struct{}, 1), space: map[string]*spaceCheck{}, failures: map[string]roundFailure{}, refusals: map[candidate]refusal{},
+		scrubs: make(chan struct{}, 1), space: map[string]*spaceCheck{}, failures: map[string]roundFailure{},
 	}
 }
 

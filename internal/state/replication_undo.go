@@ -134,6 +134,12 @@ func (tx *transaction) followTakeover(r *Replication, i *Instance) {
 		r.Takeover = nil
 		return
 	}
+	d, ok := divergedTable.get(tx.Txn, primary, r.Takeover.Diverged)
+	// Nothing keeps users from changing a promoted volume that is not attached.
+	if !ok || slices.ContainsFunc(d.Volumes, func(v DivergedVolume) bool { return !r.Covers(v.Parent, v.From.Pool) }) {
+		r.Takeover = nil
+		return
+	}
 	for _, s := range tx.snapshots {
 		switch {
 		case !r.Covers(s.Parent, s.Pool), slices.Contains(r.Takeover.Taken, s.ID):
@@ -146,6 +152,13 @@ func (tx *transaction) followTakeover(r *Replication, i *Instance) {
 			return
 		}
 	}
+}
+
+// AwaitsStartAfterPromotion reports whether an instance should run, and has not been started since a promotion, even one that
+// was undone. boot.autostart=false does not apply to that start.
+func (v *View) AwaitsStartAfterPromotion(i *Instance) bool {
+	r, ok := v.Replication(i.ID)
+	return ok && r.Promotion != nil && i.Running && i.LastUsedAt.Before(r.Promotion.At)
 }
 
 // OpenTakeover returns the replication whose Takeover would return a diverged copy to its instance.
@@ -207,7 +220,7 @@ func (tx *transaction) undoTakeover(r *Replication, promoted *Instance) error {
 
 	view := &View{txn: tx.Txn}
 	location := view.MemberName(d.Member)
-	tx.emitInstance(i, "promotion-undone", map[string]any{"old_location": view.MemberName(r.Owner), "location": location, "failure": failure})
+	tx.emitInstance(i, "promotion-undone", map[string]any{"old_location": view.MemberName(r.Owner), "location": location})
 	tx.auditPromotion(i, location, "undone")
 	return nil
 }
