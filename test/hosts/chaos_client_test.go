@@ -100,12 +100,11 @@ type database struct {
 	expected     map[row]period
 	acknowledged int
 	// served is when the last acknowledged write was sent, and problem why the client has last disconnected.
-	served   time.Time
-	problem  error
-	losses   []loss
-	restores []*restore
-	// snapshots has the time before the creation of each snapshot.
-	snapshots map[string]time.Time
+	served    time.Time
+	problem   error
+	losses    []loss
+	restores  []*restore
+	snapshots []snapshot
 	// boots is keyed by the MAC address of each start of the container.
 	boots map[string]boot
 }
@@ -113,7 +112,7 @@ type database struct {
 func (c *chaos) launchDatabase(number int, pool string) *database {
 	db := &database{
 		name: fmt.Sprint("db", number), address: fmt.Sprint("192.0.2.", 50+number), number: number,
-		expected: map[row]period{}, snapshots: map[string]time.Time{}, boots: map[string]boot{},
+		expected: map[row]period{}, boots: map[string]boot{},
 	}
 	owner, volume, volumePool := pick(c.rng, c.servers).name, db.name+"-data", pool
 	if c.rng.IntN(4) == 0 {

@@ -29,7 +29,7 @@ var chaosOperations = []chaosOperation{
 	{weight: 4, run: func(u *user, db *database) { u.incus("replica", "sync", db.name) }},
 	{weight: 2, run: func(u *user, db *database) { u.incus("replica", "verify", db.name) }},
 	{weight: 3, run: (*user).snapshot},
-	{weight: 1, run: func(u *user, db *database) { u.incus("snapshot", "delete", db.name, u.anySnapshot(db)) }},
+	{weight: 1, run: (*user).deleteSnapshot},
 	{weight: 1, run: func(u *user, db *database) { u.incus("config", "set", db.name, "user.note="+u.newName("note")) }},
 	{weight: 1, run: func(u *user, db *database) { u.incus("export", db.name, "-", "--compression", "none") }},
 	{weight: 1, run: (*user).copy},
@@ -147,23 +147,41 @@ func (u *user) stopAndStart(db *database) {
 }
 
 func (u *user) snapshot(db *database) {
-	name := u.newName("snap")
-	db.mu.Lock()
-	db.snapshots[name] = time.Now()
-	db.mu.Unlock()
-	u.incus("snapshot", "create", db.name, name)
+	s := snapshot{name: u.newName("snap"), requested: time.Now()}
+	if u.incus("snapshot", "create", db.name, s.name) {
+		db.mu.Lock()
+		defer db.mu.Unlock()
+		db.snapshots = append(db.snapshots, s)
+	}
 }
 
-// anySnapshot returns the name of a snapshot that the database may have.
-func (u *user) anySnapshot(db *database) string {
+// A snapshot has all writes that were acknowledged before it was requested.
+type snapshot struct {
+	name      string
+	requested time.Time
+}
+
+// claimSnapshot returns a snapshot that no other user will delete or restore. It creates one if there is none.
+func (u *user) claimSnapshot(db *database) (s snapshot, ok bool) {
 	db.mu.Lock()
-	names := slices.Sorted(maps.Keys(db.snapshots))
+	none := len(db.snapshots) == 0
 	db.mu.Unlock()
-	if len(names) == 0 {
+	if none {
 		u.snapshot(db)
-		return u.anySnapshot(db)
 	}
-	return pick(u.rng, names)
+	db.mu.Lock()
+	defer db.mu.Unlock()
+	if len(db.snapshots) == 0 {
+		return snapshot{}, false
+	}
+	s, db.snapshots = db.snapshots[0], db.snapshots[1:]
+	return s, true
+}
+
+func (u *user) deleteSnapshot(db *database) {
+	if s, ok := u.claimSnapshot(db); ok {
+		u.incus("snapshot", "delete", db.name, s.name)
+	}
 }
 
 // A restore discards the root disk's writes between a snapshot and its own end.
@@ -174,12 +192,15 @@ type restore struct {
 }
 
 func (u *user) restore(db *database) {
-	name := u.anySnapshot(db)
+	s, ok := u.claimSnapshot(db)
+	if !ok {
+		return
+	}
 	db.mu.Lock()
-	r := &restore{snapshot: db.snapshots[name], period: period{began: time.Now()}}
+	r := &restore{snapshot: s.requested, period: period{began: time.Now()}}
 	db.restores = append(db.restores, r)
 	db.mu.Unlock()
-	if u.incus("snapshot", "restore", db.name, name, "--diskonly="+pick(u.rng, []string{"true", "false"})) {
+	if u.incus("snapshot", "restore", db.name, s.name, "--diskonly="+pick(u.rng, []string{"true", "false"})) {
 		db.mu.Lock()
 		r.ended = time.Now()
 		db.mu.Unlock()
