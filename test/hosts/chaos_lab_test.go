@@ -268,14 +268,23 @@ func (c *chaos) responsive() *machine {
 	return nil
 }
 
-// admin runs a command that must succeed. It is repeated only if an overloaded host has cost the cluster its leader.
+// admin runs a command that must succeed. It is repeated only if an overloaded host has made a member miss a deadline, in which
+// case the first attempt may have had its effect.
 func (c *chaos) admin(args ...string) string {
 	c.t.Helper()
-	transient := regexp.MustCompile(`(?i)no quorum|no leader|is behind`)
+	transient := regexp.MustCompile(`(?i)no quorum|no leader|is behind|not responding|is offline|outcome unknown|pending WebSocket`)
+	needless := regexp.MustCompile(`already|not found`)
 	var output string
+	var repeated bool
 	c.require("incus "+strings.Join(args, " "), func() (err error) {
 		output, err = c.runLogged("admin", c.responsive(), args...)
-		if err != nil && !transient.MatchString(err.Error()) {
+		switch {
+		case err == nil:
+		case transient.MatchString(err.Error()):
+			repeated = true
+		case repeated && needless.MatchString(err.Error()):
+			return nil
+		default:
 			c.violated("incus %s: %v", strings.Join(args, " "), err)
 			c.t.FailNow()
 		}
