@@ -15,8 +15,9 @@ DEADCODE    ?= golang.org/x/tools/cmd/deadcode@v0.52.0
 FUZZTIME    ?= 10s
 # How long `make test-saturation` keeps the CPUs busy.
 SATURATION  ?= 20m
-# How many seeds `make chaos` runs at a time.
+# How many seeds `make chaos` runs at a time, and how many faults each has.
 PARALLEL    = 3
+EPISODES    = 2
 # The tests that `make test-vm` runs, as a pattern for `go test -run`; empty selects all.
 RUN         =
 
@@ -99,7 +100,8 @@ random: ## interleave disasters and container operations; SEEDS=7,100-199 select
 	RANDOM_SEEDS=$(or $(SEEDS),1-200) $(GO) test ./test/random -run TestMarkersSurvive -count=1 -v -timeout 24h
 
 chaos: build ## run databases in real containers under random commands and faults; SEEDS=7,100-199 selects the runs; needs root
-	INCUS_BIN_DIR="$(CURDIR)/bin" CHAOS_SEEDS=$(or $(SEEDS),1-50) $(GO) test ./test/hosts -run TestChaos -count=1 -v -parallel $(PARALLEL) -timeout 24h
+	INCUS_BIN_DIR="$(CURDIR)/bin" CHAOS_SEEDS=$(or $(SEEDS),1-50) CHAOS_EPISODES=$(EPISODES) \
+		$(GO) test ./test/hosts -run TestChaos -count=1 -v -parallel $(PARALLEL) -timeout 24h
 
 failures: build ## let one and two members fail at every step, in clusters of every size; takes hours
 	INCUS_BIN_DIR="$(CURDIR)/bin" FORM_ALL=1 $(GO) test ./test/hosts -run TestFormingThatIsCutOff -count=1

@@ -8,6 +8,7 @@ package hosts
 // The seed does not fix the timing, so a race may need several runs.
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -16,6 +17,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"runtime"
+	"strconv"
 	"syscall"
 	"testing"
 	"time"
@@ -30,19 +32,20 @@ import (
 const (
 	// chaosDirVariable has the lab's directory in the process that runs a seed.
 	chaosDirVariable = "CHAOS_DIR"
-	episodesPerSeed  = 2
 	// seedTimeout ends a run whose own timeouts have not, such as one that is blocked in the kernel.
 	seedTimeout = 45 * time.Minute
 )
 
+// TestChaos by default runs one episode each of two seeds: a power cut of an owner, and the failure of its pool.
 func TestChaos(t *testing.T) {
 	selected := seeds.FromEnv(t, "CHAOS_SEEDS", "1-2")
 	if dir := os.Getenv(chaosDirVariable); dir != "" {
-		newChaos(t, dir, selected[0]).play()
+		episodes, err := strconv.Atoi(cmp.Or(os.Getenv("CHAOS_EPISODES"), "1"))
+		if err != nil || episodes < 1 {
+			t.Fatalf("CHAOS_EPISODES: %q is not a positive number", os.Getenv("CHAOS_EPISODES"))
+		}
+		newChaos(t, dir, selected[0]).play(episodes)
 		return
-	}
-	if os.Getenv("CHAOS_SEEDS") == "" {
-		t.Skip("run make chaos")
 	}
 	servers.NeedContainers(t)
 	servers.Need(t, "busybox", "dnsmasq", "nft", "sqlite3", "unshare")
@@ -103,17 +106,20 @@ func runIsolated(ctx context.Context, t *testing.T, seed uint64) {
 		timeline, _ := os.ReadFile(filepath.Join(dir, timelineFile))
 		t.Fatalf("%v\n%s\n%s\nThe logs are in %s. Repeat with: make chaos SEEDS=%d", err, timeline, report, dir, seed)
 	}
-	t.Logf("%s", summaryOf(report))
 	if os.Getenv("CHAOS_KEEP") == "" {
 		os.RemoveAll(dir)
 	}
+	if summaryOf(report) == nil {
+		t.Skipf("%s", report)
+	}
+	t.Logf("%s", summaryOf(report))
 }
 
 // play runs the episodes. The first fault follows from the seed's number, so that consecutive seeds cover the table.
-func (c *chaos) play() {
+func (c *chaos) play(episodes int) {
 	c.settle()
 	next := chaosFaults[(c.seed+uint64(len(chaosFaults))-1)%uint64(len(chaosFaults))]
-	for range episodesPerSeed {
+	for range episodes {
 		c.playEpisode(next)
 		if c.t.Failed() {
 			return
