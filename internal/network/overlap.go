@@ -196,10 +196,16 @@ func IsCapture(message string) bool { return strings.Contains(message, capturesT
 
 // check is CheckSubnets for a known routing.
 func (r routing) check(before, next Network, peers []Peer) (overlaps []string, err error) {
+	// A server that has neither other members nor a configured address can undo the change, and Incus accepts it there.
+	alone := !slices.ContainsFunc(peers, func(p Peer) bool { return !p.Address.IsLoopback() })
 	peers = r.withGateways(peers)
 	for _, c := range addedClaims(before, next) {
 		for _, p := range peers {
 			if !r.captures(next, c, p) {
+				continue
+			}
+			if alone {
+				overlaps = append(overlaps, fmt.Sprintf("%s of network %q takes over the route to %s, which is %s", c, next.Name, p.Address, p.Role))
 				continue
 			}
 			hint := fmt.Sprintf("choose a subnet that the hosts do not use, or set %s=auto; to put containers on an existing LAN, "+
@@ -214,8 +220,8 @@ func (r routing) check(before, next Network, peers []Peer) (overlaps []string, e
 	return overlaps, nil
 }
 
-// CheckSubnets fails with api.Conflict if a change of a network would capture the route to a peer or a gateway. Otherwise it
-// describes the new subnets that overlap those of other interfaces. before is zero for a new network. It changes nothing.
+// CheckSubnets fails with api.Conflict if a change of a network would capture the route to a peer or a gateway, unless
+// there are no peers but on loopback. Otherwise it describes the new subnets that overlap those of other interfaces. before is zero for a new network. It changes nothing.
 func CheckSubnets(before, next Network, peers []Peer) (overlaps []string, err error) {
 	r, err := readRouting()
 	if err != nil {

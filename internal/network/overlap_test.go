@@ -1,6 +1,7 @@
 package network
 
 import (
+	"context"
 	"errors"
 	"net/netip"
 	"os/exec"
@@ -28,6 +29,7 @@ func TestSubnetsThatCaptureARouteAreRefused(t *testing.T) {
 	for _, address := range []string{"192.0.2.102", "2001:db8::102", "198.51.100.7", "172.20.0.5", "10.2.0.50", "127.0.0.1"} {
 		members = append(members, Peer{Address: addr(address), Role: "a member"})
 	}
+	distant := Peer{Address: addr("100.64.0.1"), Role: "a member"}
 	const external = " bridge.external_interfaces=eth2"
 	for _, tt := range []struct {
 		config           string
@@ -48,10 +50,11 @@ func TestSubnetsThatCaptureARouteAreRefused(t *testing.T) {
 		{"ipv4.address=10.1.0.2/24", members, "", `"other"`},
 		{"ipv4.address=10.2.0.2/24", members, "", ""}, // the member is attached to this bridge
 		{"ipv4.address=10.3.0.1/24", members, "", ""},
-		{"ipv4.address=192.0.2.1/24", nil, "the default gateway", ""},
-		{"ipv4.address=192.0.2.200/24", nil, "the default gateway", ""},
-		{"ipv4.address=192.0.2.1/24" + external, nil, "the default gateway", ""},
-		{"ipv4.address=192.0.2.200/24" + external, nil, "", `"eth0"`},
+		{"ipv4.address=192.0.2.1/24", []Peer{distant}, "the default gateway", ""},
+		{"ipv4.address=192.0.2.200/24", []Peer{distant}, "the default gateway", ""},
+		{"ipv4.address=192.0.2.1/24" + external, []Peer{distant}, "the default gateway", ""},
+		{"ipv4.address=192.0.2.200/24" + external, []Peer{distant}, "", `"eth0"`},
+		{"ipv4.address=192.0.2.1/24", nil, "", "the default gateway"},
 		{"ipv4.address=172.16.0.9/24", []Peer{{addr("172.16.0.2"), "this server", true}}, "this server", ""},
 		{"ipv4.address=203.0.113.1/24", []Peer{{addr("203.0.113.9"), "this server, behind NAT", true}}, "", ""},
 	} {
@@ -75,6 +78,7 @@ func TestSubnetsThatCaptureARouteAreRefused(t *testing.T) {
 
 func TestExistingBridgeOnTheGatewaysSubnetStartsAndIsReported(t *testing.T) {
 	m := newTestManager(t, t.TempDir(), "cluster")
+	m.cfg.Peers = func(context.Context) []Peer { return []Peer{{Address: netip.MustParseAddr("100.64.0.1")}} }
 	ip := func(script string) {
 		t.Helper()
 		if out, err := exec.Command("sh", "-ec", script).CombinedOutput(); err != nil {
