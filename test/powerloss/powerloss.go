@@ -105,6 +105,14 @@ func (d *Disk) Unmount() {
 	}
 	d.check(err)
 	d.mounted = false
+	// Another test may have copied the mount into its namespace, which would keep the file system alive. Removing the mount point
+	// detaches those copies.
+	info, err := os.Stat(d.Dir)
+	d.check(err)
+	if os.Remove(d.Dir) == nil {
+		d.check(os.Mkdir(d.Dir, 0o700))
+		d.check(os.Chmod(d.Dir, info.Mode().Perm()))
+	}
 }
 
 // Mount is the second half of Restore. It disables the periodic journal commit and the implicit flush on rename, which
