@@ -184,6 +184,9 @@ func (l *Listeners) openOne(address string, want []string) (ln net.Listener, gon
 	if ln, err = l.cfg.Listen(networkOf(address), address); err == nil {
 		return ln, nil, nil
 	}
+	if shared := l.share(err); shared != nil {
+		return shared, nil, nil
+	}
 	for a, old := range l.open {
 		if !config.Covers(address, a) && !config.Covers(a, address) || slices.Contains(want, a) || l.held[a] > 0 {
 			continue

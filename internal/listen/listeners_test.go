@@ -3,6 +3,7 @@ package listen
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
@@ -67,6 +68,25 @@ func TestUnknownHostNameIsNotReportedAsAddressInUse(t *testing.T) {
 	}
 	if err := l.set("nowhere.invalid:8443"); !errors.Is(err, api.AddressInvalid) || err.Error() != `Couldn't resolve "nowhere.invalid": no such host` {
 		t.Errorf("got %v; listening on %v", err, m.Addresses())
+	}
+}
+
+func TestHostNameAndItsAddressReplaceEachOther(t *testing.T) {
+	_, l := newMachine(t, "10.0.0.1:9999")
+	l.cfg.Listen = net.Listen
+	if err := l.set("127.0.0.1:0"); err != nil {
+		t.Fatal(err)
+	}
+	bound := l.Bound()["127.0.0.1:0"]
+	for _, address := range []string{fmt.Sprint("localhost:", bound.Port()), bound.String()} {
+		if err := l.set(address); err != nil {
+			t.Fatalf("%s: %v", address, err)
+		}
+		conn, err := net.Dial("tcp", bound.String())
+		if err != nil {
+			t.Fatalf("%s: %v", address, err)
+		}
+		conn.Close()
 	}
 }
 

@@ -2,9 +2,14 @@ package listen
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
+	"syscall"
+
+	"golang.org/x/sys/unix"
 
 	"incusd/internal/resolve"
 )
@@ -49,4 +54,33 @@ func (l *Listeners) Drop(addresses []string) {
 			delete(l.open, address)
 		}
 	}
+}
+
+// share returns a second listener on the socket that has made an attempt to listen fail, if that is one of l's. A host name and
+// its IP address can then both be configured, and replace each other. The caller holds l.mu.
+func (l *Listeners) share(failure error) (shared net.Listener) {
+	attempt, ok := errors.AsType[*net.OpError](failure)
+	if !ok || attempt.Addr == nil || !errors.Is(failure, syscall.EADDRINUSE) {
+		return nil
+	}
+	for _, ln := range l.open {
+		socket, ok := ln.(*net.TCPListener)
+		if !ok || ln.Addr().String() != attempt.Addr.String() {
+			continue
+		}
+		raw, err := socket.SyscallConn()
+		if err != nil {
+			return nil
+		}
+		// TCPListener.File would make the socket blocking for a moment. After any error, the caller reports failure.
+		_ = raw.Control(func(fd uintptr) {
+			if copied, err := unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0); err == nil {
+				file := os.NewFile(uintptr(copied), ln.Addr().String())
+				defer file.Close()
+				shared, _ = net.FileListener(file)
+			}
+		})
+		return shared
+	}
+	return nil
 }
