@@ -9,6 +9,10 @@ const (
 	EvacuationWait = "wait"
 	// EvacuationFail means that the instance must move and cannot, which fails the evacuation.
 	EvacuationFail = "fail"
+	// EvacuationMoveReplica and EvacuationKeepReplica are for another member's container with automatic failover, whose replica
+	// the evacuated member holds. The replica passes to a third member, or stays because none can take it.
+	EvacuationMoveReplica = "move-replica"
+	EvacuationKeepReplica = "keep-replica"
 )
 
 // ClusterEvacuationStep is an item of GET /internal/cluster/members/NAME/evacuation: what an evacuation would do with an
@@ -21,6 +25,8 @@ type ClusterEvacuationStep struct {
 	Target string `json:"target" yaml:"target"`
 	// Reason explains the target, or why the instance does not move.
 	Reason string `json:"reason" yaml:"reason"`
+	// Unprotected is why a container with automatic failover would run without it after the evacuation.
+	Unprotected string `json:"unprotected,omitempty" yaml:"unprotected,omitempty"`
 	// Excluded has the other members, except those that only have more instances.
 	Excluded []ClusterExclusion `json:"excluded,omitempty" yaml:"excluded,omitempty"`
 }

@@ -7640,6 +7640,9 @@ components:
         target:
           description: '`target` is the member that the instance moves to; empty for other actions.'
           type: string
+        unprotected:
+          description: '`unprotected` is why a container with automatic failover would run without it after the evacuation.'
+          type: string
     ClusterExclusion:
       description: ClusterExclusion says why placement has not chosen a member.
       type: object

@@ -351,6 +351,7 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 		Instances: InstancesOf(containers), VolumeSnapshots: snaps, Placement: placer, Moves: mover, Replication: replicas,
 		Evacuation: evacuation.New(evacuation.Config{
 			Store: b.store, Members: service, Instances: containers, Placement: placer, Operations: ops, Peer: b.peer, Now: b.now, Log: slog.New(slog.DiscardHandler),
+			Replicas: replicas,
 		}),
 		Volumes: volumes.New(volumes.Config{
 			Store: b.store, Storage: b.machine, Locks: new(volumelock.Table), Entities: configured.Service, Snapshots: snaps, Instances: containers, ServeFiles: b.machine.Files,

@@ -48,9 +48,14 @@ func (s *Server) memberStatePost(c *call) (reply, error) {
 	if moves = moves && m.ID == s.cfg.Store.ID(); moves {
 		c.caller.record.HasSteps()
 	}
-	return begun(s.cfg.Operations.Run(description, nil, moves, func(ctx context.Context, op *operations.Op) error {
+	replicated := evacuation.Affected(view.View, m.ID)
+	mayCancel := moves || len(replicated) > 0
+	return begun(s.cfg.Operations.Run(description, nil, mayCancel, func(ctx context.Context, op *operations.Op) error {
 		req.Progress = func(text string) { op.SetMetadata(map[string]any{evacuation.ProgressKey: text}) }
 		notes, err := work(ctx, req)
+		if err == nil && len(replicated) > 0 {
+			notes = append(notes, s.cfg.Evacuation.AwaitProtection(ctx, req, replicated)...)
+		}
 		if len(notes) > 0 && err == nil { // Incus's client prints each progress, also into pipes, and nothing at the end
 			op.SetMetadata(map[string]any{"remains": strings.Join(notes, "\n")})
 		}

@@ -7,5 +7,7 @@
 //
 // If a move fails, the others continue, and the member returns to service with the remaining containers running.
 //
+// The owners of replicated instances replace an evacuated holder by themselves. AwaitProtection only waits for that, and reports.
+//
 // Before a removal, Empty moves all instances and the custom volumes too, or refuses.
 package evacuation

@@ -27,6 +27,8 @@ type step struct {
 	// target is set for api.EvacuationMigrate.
 	target   *state.Member
 	excluded []placement.Exclusion
+	// unprotected is that of api.ClusterEvacuationStep. Only Plan sets it.
+	unprotected string
 }
 
 func (s step) waits() bool { return s.action == api.EvacuationWait }
@@ -43,8 +45,10 @@ func (s *Service) Plan(ctx context.Context, view *state.View, member, mode strin
 		}
 	}
 	shown := []api.ClusterEvacuationStep{}
-	for _, st := range steps {
-		out := api.ClusterEvacuationStep{Project: st.instance.Project, Instance: st.instance.Name, Action: st.action, Reason: st.reason}
+	for _, st := range s.planProtection(ctx, view, member, steps) {
+		out := api.ClusterEvacuationStep{
+			Project: st.instance.Project, Instance: st.instance.Name, Action: st.action, Reason: st.reason, Unprotected: st.unprotected,
+		}
 		if st.target != nil {
 			out.Target = st.target.Name
 		}

@@ -51,6 +51,7 @@ type Config struct {
 	Members    Members
 	Instances  *instances.Service
 	Volumes    Volumes
+	Replicas   Replicas
 	Placement  *placement.Service
 	Operations *operations.Registry
 	// Peer returns a transport to another member.

@@ -31,6 +31,7 @@ func evacuateCommand(a *cli.App) *cobra.Command {
 	cmd.Long = "Evacuate a member for maintenance.\n\n" +
 		"Its instances move to other members, and running ones restart there. Those that cannot move are stopped\n" +
 		"until the member is restored. Its database role moves to another member if one is eligible.\n\n" +
+		"The command waits until containers with automatic failover are protected again, and names those that are not.\n\n" +
 		"If a move fails, the member stays in service. Repeat the command to continue."
 	cmd.Example = "  incus cluster evacuate server2 --dry-run\n  incus cluster evacuate server2\n  incus cluster evacuate server2 --action stop --force"
 	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "Print the plan with its reasons, and change nothing")
@@ -45,7 +46,8 @@ func restoreCommand(a *cli.App) *cobra.Command {
 	cmd.Use = "restore [<remote>:]<member>"
 	cmd.Short = "Return an evacuated member to service"
 	cmd.Long = "Return an evacuated member to service.\n\n" +
-		"The instances that its evacuation stopped start again, and those that it moved return, with a restart."
+		"The instances that its evacuation stopped start again, and those that it moved return, with a restart.\n" +
+		"The command waits until containers with automatic failover are protected again, and names those that are not."
 	cmd.Example = "  incus cluster restore server2\n  incus cluster restore server2 --action skip"
 	return cmd
 }
@@ -129,12 +131,16 @@ func planColumns() []listing.Column[api.ClusterEvacuationStep] {
 	}
 }
 
-// planReason adds some of the excluded members to the reason for a target. The reason for a stop names them already.
+// planReason adds the loss of protection to a reason, and some of the excluded members to the reason for a target. The reason
+// for a stop names them already.
 func planReason(s api.ClusterEvacuationStep) string {
 	const most = 3
 	lines := []string{s.Reason}
+	if s.Unprotected != "" {
+		lines = append(lines, "not protected afterwards: "+s.Unprotected)
+	}
 	if s.Target == "" {
-		return s.Reason
+		return strings.Join(lines, "\n")
 	}
 	for _, e := range s.Excluded[:min(len(s.Excluded), most)] {
 		lines = append(lines, fmt.Sprintf("not %s: %s", e.Member, e.Reason))

@@ -48,9 +48,11 @@ func TestDryRunPrintsThePlanAndChangesNothing(t *testing.T) {
 	s.Reply(route, []api.ClusterEvacuationStep{
 		{Project: "default", Instance: "c1", Action: "migrate", Target: "node2", Reason: "only eligible member", Excluded: []api.ClusterExclusion{{Member: "node3", Reason: "offline"}}},
 		{Project: "web", Instance: "c2", Action: "stop", Reason: "cluster.evacuate is stop"},
+		{Project: "web", Instance: "db", Action: "keep-replica", Reason: "it is the holder", Unprotected: "no third member"},
 	})
 	got := s.MustRun(t, "", "cluster", "evacuate", "node1", "--dry-run", "--format", "csv")
-	if got != "default,c1,migrate,node2,\"only eligible member\nnot node3: offline\"\nweb,c2,stop,,cluster.evacuate is stop\n" {
+	if got != "default,c1,migrate,node2,\"only eligible member\nnot node3: offline\"\nweb,c2,stop,,cluster.evacuate is stop\n"+
+		"web,db,keep-replica,,\"it is the holder\nnot protected afterwards: no third member\"\n" {
 		t.Errorf("it printed %q", got)
 	}
 	s.Refuse(route, 404, "not found", nil)
