@@ -49,6 +49,20 @@ func TestPromotionAfterACleanShutdownLosesNothing(t *testing.T) {
 	})
 }
 
+func TestStopStartsARound(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newReplicaBed(t)
+		m1, m2 := b.Servers()[0], b.Servers()[1]
+		b.writeAtExit(m2, "at the exit")
+		before := b.replica().Round
+		must(t, m1.Run(b.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "stop"}))
+		b.Eventually("a round is committed", func() error { return map[bool]error{true: errors.New("not yet")}[b.replica().Round == before] })
+		b.crash(m2)
+		must(t, b.post(m1, api.ReplicaTakeOver))
+		b.requireData("c1", "at the exit")
+	})
+}
+
 func TestLastRoundDoesNotHoldUpAShutdown(t *testing.T) {
 	for name, c := range map[string]struct {
 		fault func(b replicaBed, m1, m3 *clustertest.Server)

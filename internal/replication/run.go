@@ -31,6 +31,8 @@ type jobState struct {
 	version any
 	// logged is the last error that was logged.
 	logged string
+	// containerRan is for a round: the container was running at the last scan.
+	containerRan bool
 }
 
 // A scheduler derives this member's jobs from the state.
@@ -94,6 +96,7 @@ func (c *scheduler) scan(ctx context.Context, view *state.View) bool {
 		if a := (assignment{r.Instance, c.isLost(view, r, unfit)}); c.isReviewDue(view, r, a) {
 			assign = append(assign, a)
 		} else if view.CheckRound(r) == nil && isOnline(view, r.Receiver()) {
+			c.followStop(view, r)
 			c.want(ctx, job{"round", r.Instance}, roundVersionOf(view, r), func(ctx context.Context) (time.Time, error) { return c.scheduledRound(ctx, r) })
 			c.wantVerification(ctx, view, r)
 		}
