@@ -94,3 +94,12 @@ func TestMaintenanceReportsAFirstRoundThatFails(t *testing.T) {
 		}
 	})
 }
+
+func TestOwnerOfAProtectedContainerIsEmptiedAndRemoved(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newProtectedBed(t)
+		must(t, b.m1.Run(b.Context(), "POST", "/internal/cluster/members/m2/empty", nil))
+		must(t, b.m1.Do(b.Context(), "DELETE", "/1.0/cluster/members/m2", nil, nil))
+		b.Eventually("the replica is complete", func() error { return b.checkProtection("m3", "m1", api.FailoverUnprotected) }) // two members
+	})
+}
