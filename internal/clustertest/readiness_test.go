@@ -222,6 +222,24 @@ func TestOwnerWithAFailedPoolHandsOver(t *testing.T) {
 			failPool(b, b.owner)
 			b.requireNoTakeover()
 		},
+		"after the grace period if it boots without the pool, but not while the container runs": func(b *failoverBed) {
+			must(b.t, set(b.third, "cluster.failover_grace", "30"))
+			missing := api.Errorf(api.Unavailable, "the disk is missing")
+			b.owner.Hardware.FailOn(func(action, _ string) error { return map[string]error{"start": missing}[action] })
+			b.owner.Kill()
+			b.owner.MustStart()
+			b.within(time.Minute, "the pool is unavailable", func() bool {
+				r := b.replication(b.id)
+				pool, _ := b.third.View().UnavailablePool(r, r.Owner)
+				return pool != ""
+			})
+			b.requireUndisturbed()
+			failOn(b.owner, "start", missing)
+			b.owner.PowerCut()
+			b.owner.MustStart()
+			b.within(2*time.Minute, "the takeover", func() bool { return b.replication(b.id).Promotion != nil })
+			handedOver(b)
+		},
 		"but not for a full or slow pool": func(b *failoverBed) {
 			for _, condition := range []storage.Condition{storage.Full, storage.Slow} {
 				b.owner.Hardware.SetPoolHealth(b.replication(b.id).Volumes[0].Pool, storage.Health{Condition: condition})

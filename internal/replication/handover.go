@@ -12,7 +12,9 @@ import (
 
 // wantHandover takes over a protected instance whose pool is unavailable on its owner. The holder does that, because the disk of
 // the owner's database may have failed too. As after a manual takeover, the container starts when the owner's lease has expired.
-// A pool that only cannot be mounted gets the grace period, because disks may appear late after a boot. The caller holds jobsMu.
+//
+// If a pool only cannot be mounted, the container may still be running from it, and disks may appear late after a boot. The holder
+// then waits for the start to fail, and for the grace period. The caller holds jobsMu.
 func (c *scheduler) wantHandover(ctx context.Context, view *state.View, r *state.Replication, unmounted map[string]time.Time) {
 	if !r.Protection.Armed {
 		return
@@ -23,7 +25,8 @@ func (c *scheduler) wantHandover(ctx context.Context, view *state.View, r *state
 	}
 	unmounted[r.Instance] = cmp.Or(c.unmounted[r.Instance], time.Now())
 	since := unmounted[r.Instance]
-	if !failed && !c.isDue(since.Add(view.FailoverGrace())) {
+	i, _ := view.Instance(r.Instance)
+	if !failed && (i.Failure == "" || !c.isDue(since.Add(view.FailoverGrace()))) {
 		return
 	}
 	if view.CheckClaim(r, c.cfg.Now().Add(-time.Since(since))) != nil { // the wait does not count towards the replica's age
@@ -33,7 +36,6 @@ func (c *scheduler) wantHandover(ctx context.Context, view *state.View, r *state
 		if obstacle := c.Obstacle(ctx, view, r); obstacle != "" {
 			return errors.New(obstacle)
 		}
-		i, _ := view.Instance(r.Instance)
 		c.cfg.Log.Warn("the pool of a protected instance is unavailable on its owner; taking over",
 			"instance", i.Name, "project", i.Project, "member", view.MemberName(r.Owner), "pool", pool)
 		ctx, cancel := context.WithTimeout(ctx, commitTimeout)
