@@ -80,14 +80,17 @@ func (s *Service) chooseReadyHolder(ctx context.Context, view *state.View, r *st
 // offline, but automatic failover cannot wait for that.
 func isFit(view *state.View, r *state.Replication) bool {
 	m, ok := view.Member(r.Receiver())
-	if ok && m.Maintenance != "" {
-		return !r.Protection.Auto
-	}
-	if !ok || !isUsable(view, r, m) {
+	switch {
+	case ok && m.Maintenance != "" && !r.Protection.Auto:
+		return true
+	case !ok || !isUsable(view, r, m):
 		return false
+	case r.Last == nil && r.Rounds > 0 && (m.Maintenance != "" || r.FailedTakeover.Member == m.ID):
+		// After a switchover or an undone takeover the holder has the only other copy, and needs only the changes. Without a
+		// complete round, that copy would be deleted before a successor has one.
+		return true
 	}
-	// After an undone takeover the holder has the only other copy, which would be deleted before its successor has one.
-	return view.MemberObstacle(r, m.ID) == "" || r.Last == nil && r.FailedTakeover.Member == m.ID
+	return m.Maintenance == "" && view.MemberObstacle(r, m.ID) == ""
 }
 
 // isUsable reports whether a member can receive the rounds now.
