@@ -82,8 +82,10 @@ func runIsolated(ctx context.Context, t *testing.T, seed uint64) {
 		t.Fatal(err)
 	}
 	defer output.Close()
-	// The shell stays as the namespace's init, which reaps the orphans.
-	const script = `mount -t tmpfs tmpfs /run && mount -t tmpfs tmpfs /dev/shm && "$@"; exit`
+	// The namespace's copies of other tests' mounts would keep their loop devices in use. The shell stays as the namespace's
+	// init, which reaps the orphans.
+	const script = `awk '$1 ~ "^/dev/loop" && $2 ~ "^/tmp/" { print $2 }' /proc/mounts | xargs -r -d '\n' umount --lazy --quiet
+		mount -t tmpfs tmpfs /run && mount -t tmpfs tmpfs /dev/shm && "$@"; exit`
 	cmd := exec.CommandContext(ctx, "unshare", "--pid", "--kill-child", "--mount-proc", "sh", "-c", script, "sh",
 		os.Args[0], "-test.run=^TestChaos$", "-test.v", "-test.timeout="+seedTimeout.String())
 	cmd.Env = append(os.Environ(), chaosDirVariable+"="+dir, fmt.Sprint("CHAOS_SEEDS=", seed), "INCUS_BIN_DIR="+binaries.Dir)
