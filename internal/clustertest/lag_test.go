@@ -1,6 +1,7 @@
 package clustertest_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -298,7 +299,10 @@ func TestTakeoverOnALaggingHolderReportsTheStart(t *testing.T) {
 				b.crash(m2)
 				newActionLog(m3).setFailure("start c1", fails)
 				m3.Lag(lag)
-				err := b.post(m3, api.ReplicaTakeOver)
+				// Each of the three attempts commits its beginning and its failure, and waits for the lag of both.
+				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+				defer cancel()
+				err := m3.Run(ctx, "POST", "/1.0/instances/c1/replica", api.ReplicaPost{Action: api.ReplicaTakeOver})
 				if fails && (err == nil || !strings.Contains(err.Error(), "cannot start it")) {
 					t.Errorf("the takeover has returned %v", err)
 				}
