@@ -77,6 +77,7 @@ func TestInstancesSpreadOverTheMembersAndAnswerThroughEach(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+		c.RequireConverged() // the list of a member that is behind may be stale
 		for _, s := range all {
 			if n := len(s.Containers.Running()); n != 2 {
 				t.Errorf("%s runs %d instances", s.Host, n)

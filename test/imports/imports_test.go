@@ -295,7 +295,7 @@ var libraries = map[string][]string{
 	"go.yaml.in/yaml/v3":             {"api", "yamltext", cli + "conf", cli + "document", "test/openapi"},
 	"golang.org/x/crypto":            {"internal/trust", cli + "cmd/file"},
 	"golang.org/x/sync":              {"internal/api", "internal/catalog", "internal/instances"},
-	"golang.org/x/sys":               {"internal/fence", "internal/guard", "internal/proxy", "internal/proxy/relay", "internal/firewall", "internal/forwards", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/archive", "internal/durable", "internal/images", "internal/instances/spec", "internal/network", "internal/raftstore", "internal/resources", "internal/runtime", "internal/storage", "internal/storage/compare", "internal/storage/delta", "test/bench", "test/ownnet", "test/powerloss"},
+	"golang.org/x/sys":               {"internal/listen", "internal/fence", "internal/guard", "internal/proxy", "internal/proxy/relay", "internal/firewall", "internal/forwards", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/archive", "internal/durable", "internal/images", "internal/instances/spec", "internal/network", "internal/raftstore", "internal/resources", "internal/runtime", "internal/storage", "internal/storage/compare", "internal/storage/delta", "test/bench", "test/ownnet", "test/powerloss"},
 	"golang.org/x/term":              {cli + "cli", "cmd/incusd"},
 	"golang.org/x/time":              {"internal/proxy/relay", cli + "session", "internal/api"},
 }
