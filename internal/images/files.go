@@ -133,6 +133,7 @@ type Upload struct {
 
 // newUpload creates an empty directory for an image that arrives.
 func (s *Service) newUpload() (*Upload, error) {
+	s.sweepOnce()
 	parent := filepath.Join(s.cfg.Dir, incoming)
 	if err := os.MkdirAll(parent, 0o700); err != nil {
 		return nil, err
@@ -147,6 +148,15 @@ func (s *Service) newUpload() (*Upload, error) {
 // Discard removes the received files, unless they were committed.
 func (u *Upload) Discard() {
 	_ = os.RemoveAll(u.dir) // the next start of the daemon removes what is left
+}
+
+// sweepOnce runs sweepIncoming before the first upload, which may arrive before Run has begun.
+func (s *Service) sweepOnce() {
+	s.swept.Do(func() {
+		if err := s.sweepIncoming(); err != nil {
+			s.cfg.Log.Warn("cannot remove interrupted uploads", "err", err)
+		}
+	})
 }
 
 // sweepIncoming removes uploads, and completes removals, that a daemon exit has interrupted.

@@ -17,9 +17,7 @@ const retryInterval = 10 * time.Second
 // Run reconciles this member's files with the cluster state until ctx ends: it removes deleted images, also from
 // storage pools, and reports which images this member has, known or not. It also replicates images from other members.
 func (s *Service) Run(ctx context.Context) {
-	if err := s.sweepIncoming(); err != nil {
-		s.cfg.Log.Warn("cannot remove interrupted uploads", "err", err)
-	}
+	s.sweepOnce()
 	var copying sync.WaitGroup
 	copying.Go(func() { s.upkeep(ctx) })
 	copying.Go(func() { s.keepUpdated(ctx) })

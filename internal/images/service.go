@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"incusd/api"
@@ -62,6 +63,7 @@ type Service struct {
 	inPools inPools
 	pinned  pinned
 	ledger  ledger
+	swept   sync.Once
 	// listed identifies the pools of the last complete listing, and logged has the unknown images that were logged.
 	// Only Run uses them.
 	listed, logged []string

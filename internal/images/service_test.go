@@ -79,6 +79,10 @@ func TestUploadThatIsCutOffLeavesNothing(t *testing.T) {
 	if _, err := m.Receive(t.Context(), "", bytes.NewReader(tarOf(t, tiny()...)), math.MaxInt64); err != nil {
 		t.Fatal(err)
 	}
+	m.sweepOnce() // as Run does, perhaps after the first upload has begun
+	if left, _ := os.ReadDir(filepath.Join(m.cfg.Dir, incoming)); len(left) != 1 {
+		t.Errorf("this daemon's own upload is gone: %v", left)
+	}
 	if err := m.sweepIncoming(); err != nil {
 		t.Fatal(err)
 	}
