@@ -168,6 +168,7 @@ func (r *prober) run(ctx context.Context, p Pool) Health {
 	stack := r.currentStack()
 	switch gone := stack.vanishedDisk(); {
 	case err == nil:
+		r.block(p, Health{}) // the write may have hung until the pool was repaired
 		t.btrfsErrors = btrfs.errors
 		r.setShortage(stack.fullLoopFile())
 		return Health{}

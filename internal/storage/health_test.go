@@ -199,6 +199,7 @@ func TestConformanceProbeOnAFullDiskIsNoFailure(t *testing.T) {
 		awaitCondition(b.T, b.m, b.pool, Healthy)
 		if b.pool.Driver == "zfs" {
 			<-ended
+			must(b.T, deleteWithVolumes(b.m, b.pool))
 		}
 	})
 }
