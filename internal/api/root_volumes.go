@@ -127,11 +127,7 @@ func (s *Server) rootVolumePut(c *call) (reply, error) {
 	refusal := api.Errorf(api.BadRequest, `Storage volumes of type "container" have no settings of their own`)
 	if size := config["size"]; size != now.Config["size"] {
 		device, _ := rootDevice(view, i)
-		verb := "set"
-		if i.Devices[device] == nil {
-			verb = "override"
-		}
-		return reply{}, refusal.WithHint("resize the root disk: incus config device %s %s %s size=%.40s%s", verb, i.Name, device, size, projectFlag)
+		return reply{}, refusal.WithHint("resize the root disk: %s size=%.40s%s", i.DeviceEditCommand(device), size, projectFlag)
 	}
 	for _, key := range slices.Sorted(maps.Keys(config)) {
 		if strings.HasPrefix(key, "user.") || strings.HasPrefix(key, "snapshots.") {

@@ -76,7 +76,7 @@ func (p *planner) planReplicas(unknown []*unknownVolume) {
 	}
 	subjects := map[string]string{} // by chain
 	for _, i := range p.view.Instances("") {
-		for _, v := range p.view.ReplicaContentOf(i).Volumes {
+		for _, v := range p.view.ReplicaVolumesOf(i) {
 			parent, _ := p.view.SnapshotParent(v.Parent)
 			subjects[state.ReplicaChain(i.ID, v.Parent)] = fmt.Sprintf("%s in project %q", parent, parent.Project)
 		}

@@ -21,7 +21,8 @@ func (d *Daemon) buildObservers() {
 	if d.cfg.Runtime == nil {
 		checker := hostcheck.New(func() error { return d.cfg.Runtime.Check() }) // openMachine creates the runtime
 		d.host = doctor.NewHostMonitor(func(ctx context.Context) []api.HostProblem {
-			return slices.Concat(checker.Check(ctx, d.current.Local().View, d.current.ID()), d.poolProblems(), d.listenerProblems(), d.subnetProblems(ctx))
+			hostProblems := checker.Check(ctx, d.current.Local().View, d.current.ID())
+			return slices.Concat(hostProblems, d.poolProblems(), d.listenerProblems(), d.subnetProblems(ctx))
 		})
 	}
 	own := &doctor.Reporter{

@@ -129,7 +129,8 @@ func replicaObstacles(view *state.View, member string, targets map[string]string
 			continue
 		}
 		able := slices.DeleteFunc(view.Hosts(), func(m *state.Member) bool {
-			return m.ID == r.Owner || m.ID == r.Holder || m.Removal != nil || m.Offline || m.Maintenance != "" || view.CheckHolder(r, m.ID) != nil
+			outOfService := m.Removal != nil || m.Offline || m.Maintenance != ""
+			return m.ID == r.Owner || m.ID == r.Holder || outOfService || view.CheckHolder(r, m.ID) != nil
 		})
 		if !slices.ContainsFunc(able, func(m *state.Member) bool { return switchesOver || m.MatchesTarget(view.ReplicaTarget(r)) }) {
 			all = append(all, replicaObstacle(view, i, r, able))

@@ -26,18 +26,15 @@ func proxyObstacles(view *state.View, i *state.Instance) (all []obstacle) {
 		if err != nil || d.InInstance || !ip.IsGlobalUnicast() || existsElsewhere(view, ip, i.MemberID) {
 			continue
 		}
-		verb, wildcard := "set", "0.0.0.0"
-		if i.Devices[name] == nil {
-			verb = "override"
-		}
+		wildcard := "0.0.0.0"
 		if ip.Is6() {
 			wildcard = "[::]"
 		}
 		ports := device["listen"][strings.LastIndex(device["listen"], ":")+1:]
 		all = append(all, obstacle{
 			"instance " + describe(i), fmt.Sprintf("device %q listens on %s, an address of this member", name, ip),
-			fmt.Sprintf("listen on all addresses, or stop the instance: incus config device %s %s %s listen=%s:%s:%s%s",
-				verb, i.Name, name, d.Listen.Network, wildcard, ports, api.ProjectFlag(i.Project)),
+			fmt.Sprintf("listen on all addresses, or stop the instance: %s listen=%s:%s:%s%s",
+				i.DeviceEditCommand(name), d.Listen.Network, wildcard, ports, api.ProjectFlag(i.Project)),
 		})
 	}
 	return all

@@ -118,10 +118,6 @@ func (r *resolver) leaseOf(i *state.Instance, nic state.BridgedNIC) string {
 
 // pinCommand returns the command that gives a NIC a static address.
 func (r *resolver) pinCommand(i *state.Instance, nic state.BridgedNIC, address string) string {
-	verb := "set"
-	if _, isLocal := i.Devices[nic.Device]; !isLocal {
-		verb = "override"
-	}
-	command := fmt.Sprintf("incus config device %s %s %s %s.address=%s", verb, i.Name, nic.Device, strings.ToLower(r.version()), address)
+	command := fmt.Sprintf("%s %s.address=%s", i.DeviceEditCommand(nic.Device), strings.ToLower(r.version()), address)
 	return command + api.ProjectFlag(i.Project)
 }

@@ -64,10 +64,11 @@ func (s Status) Footprint(ctx context.Context, view *state.View, i *state.Instan
 			disk = map[string]int64{root.pool.Name: used}
 		}
 	}
-	return s.memoryUsage(i.ID), disk
+	return s.MemoryUsage(i.ID), disk
 }
 
-func (h *host) memoryUsage(id string) (memory int64) {
+// MemoryUsage returns the bytes that an instance's container uses without the page cache; 0 if it does not run.
+func (h *host) MemoryUsage(id string) (memory int64) {
 	metrics, _ := h.cfg.Runtime.Metrics(id) // the container may just have exited
 	for _, m := range metrics {
 		switch m.Name {

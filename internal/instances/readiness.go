@@ -68,7 +68,8 @@ func checkParents(view *state.View, i *state.Instance) error {
 	_, devices := view.Expand(i)
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
 		parent := devices[name]["parent"]
-		if _, managed := view.Network(view.Owner(i.Project, state.FeatureNetworks), parent); parent == "" || managed || !spec.IsAttachedNIC(devices[name]) {
+		_, managed := view.Network(view.Owner(i.Project, state.FeatureNetworks), parent)
+		if parent == "" || managed || !spec.IsAttachedNIC(devices[name]) {
 			continue
 		}
 		if _, err := net.InterfaceByName(parent); err != nil {
@@ -89,6 +90,3 @@ func (s *Service) checkPorts(id string, devices map[string]proxy.Device) error {
 	}
 	return s.cfg.Proxies.Check(id, devices, func(name string) bool { return devices[name].NAT && !devices[name].Listen.IP.IsLoopback() })
 }
-
-// MemoryUsage returns the bytes that an instance's container uses without the page cache; 0 if it does not run.
-func (s *Service) MemoryUsage(id string) int64 { return s.memoryUsage(id) }

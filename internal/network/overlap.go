@@ -46,14 +46,9 @@ type routing struct {
 	addresses []hostAddress
 }
 
-func addrOf(ip net.IP) netip.Addr {
-	address, _ := netip.AddrFromSlice(ip) // zero for nil
-	return address.Unmap()
-}
-
 func prefixOf(n *net.IPNet) netip.Prefix {
 	bits, _ := n.Mask.Size()
-	return netip.PrefixFrom(addrOf(n.IP), bits)
+	return netip.PrefixFrom(toAddr(n.IP), bits)
 }
 
 func readRouting() (r routing, err error) {
@@ -74,10 +69,10 @@ func readRouting() (r routing, err error) {
 			continue // not an IP route
 		}
 		if route.LinkIndex != 0 {
-			r.routes = append(r.routes, hostRoute{prefixOf(route.Dst), names[route.LinkIndex], addrOf(route.Gw)})
+			r.routes = append(r.routes, hostRoute{prefixOf(route.Dst), names[route.LinkIndex], toAddr(route.Gw)})
 		}
 		for _, hop := range route.MultiPath {
-			r.routes = append(r.routes, hostRoute{prefixOf(route.Dst), names[hop.LinkIndex], addrOf(hop.Gw)})
+			r.routes = append(r.routes, hostRoute{prefixOf(route.Dst), names[hop.LinkIndex], toAddr(hop.Gw)})
 		}
 	}
 	addresses, err := addressesOf(nil)
@@ -205,7 +200,8 @@ func (r routing) check(before, next Network, peers []Peer) (overlaps []string, e
 				continue
 			}
 			if alone {
-				overlaps = append(overlaps, fmt.Sprintf("%s of network %q takes over the route to %s, which is %s", c, next.Name, p.Address, p.Role))
+				warning := fmt.Sprintf("%s of network %q takes over the route to %s, which is %s", c, next.Name, p.Address, p.Role)
+				overlaps = append(overlaps, warning)
 				continue
 			}
 			hint := fmt.Sprintf("choose a subnet that the hosts do not use, or set %s=auto; to put containers on an existing LAN, "+
@@ -221,7 +217,8 @@ func (r routing) check(before, next Network, peers []Peer) (overlaps []string, e
 }
 
 // CheckSubnets fails with api.Conflict if a change of a network would capture the route to a peer or a gateway, unless
-// there are no peers but on loopback. Otherwise it describes the new subnets that overlap those of other interfaces. before is zero for a new network. It changes nothing.
+// there are no peers but on loopback. Otherwise it describes the new subnets that overlap those of other interfaces. before
+// is zero for a new network. It changes nothing.
 func CheckSubnets(before, next Network, peers []Peer) (overlaps []string, err error) {
 	r, err := readRouting()
 	if err != nil {
@@ -315,6 +312,6 @@ func isNeighbor(name string, address netip.Addr) bool {
 	}
 	neighbors, _ := retryDump(func() ([]netlink.Neigh, error) { return netlink.NeighList(link.Attrs().Index, netlink.FAMILY_ALL) })
 	return slices.ContainsFunc(neighbors, func(n netlink.Neigh) bool {
-		return addrOf(n.IP) == address && n.State&(netlink.NUD_INCOMPLETE|netlink.NUD_FAILED) == 0 && len(n.HardwareAddr) > 0
+		return toAddr(n.IP) == address && n.State&(netlink.NUD_INCOMPLETE|netlink.NUD_FAILED) == 0 && len(n.HardwareAddr) > 0
 	})
 }

@@ -51,7 +51,7 @@ func (s *Service) CheckPools(ctx context.Context, view *state.View, id string) e
 		return nil
 	}
 	i, _ := view.Instance(id)
-	for _, v := range view.ReplicaContentOf(i).Volumes {
+	for _, v := range view.ReplicaVolumesOf(i) {
 		if err := s.cfg.Volumes.ProbePool(ctx, v.Pool); errors.Is(err, api.Unavailable) {
 			return err
 		}

@@ -115,7 +115,8 @@ func (s *Service) chooseHolder(view *state.View, r *state.Replication, lost bool
 		return r.Holder, ""
 	}
 	receiver, ok := view.Member(r.Receiver())
-	if ok && !lost && !receiver.IsHandingOver() && receiver.MatchesTarget(c.target) {
+	mayStay := ok && !receiver.IsHandingOver() && receiver.MatchesTarget(c.target)
+	if mayStay && !lost {
 		if c.rank(receiver) == sameDomain && receiver.Maintenance == "" {
 			if best, _ := c.best(otherDomain); best != nil && c.isReady(best) {
 				return best.ID, ""
@@ -124,7 +125,7 @@ func (s *Service) chooseHolder(view *state.View, r *state.Replication, lost bool
 		return receiver.ID, ""
 	}
 	best, reasons := c.best(sameDomain)
-	staysUsable := ok && !receiver.IsHandingOver() && receiver.MatchesTarget(c.target) && (receiver.Maintenance != "" || isUsable(view, r, receiver))
+	staysUsable := mayStay && (receiver.Maintenance != "" || isUsable(view, r, receiver))
 	if best != nil && (c.isReady(best) || !staysUsable) {
 		return best.ID, ""
 	}

@@ -281,7 +281,8 @@ func (s *Service) askObstacle(ctx context.Context, view *state.View, r *state.Re
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	call := peer.Call{Method: http.MethodPost, Address: m.Address, Path: ReadinessPath, Agent: peer.Agent, Body: ReadinessCall{Instance: r.Instance}}
+	body := ReadinessCall{Instance: r.Instance}
+	call := peer.Call{Method: http.MethodPost, Address: m.Address, Path: ReadinessPath, Agent: peer.Agent, Body: body}
 	err = peer.Do(ctx, s.cfg.Peer(m), call, &obstacle)
 	return obstacle, err
 }

@@ -97,7 +97,9 @@ func (c *scheduler) scan(ctx context.Context, view *state.View) bool {
 			assign = append(assign, a)
 		} else if view.CheckRound(r) == nil && isOnline(view, r.Receiver()) {
 			c.followStop(view, r)
-			c.want(ctx, job{"round", r.Instance}, roundVersionOf(view, r), func(ctx context.Context) (time.Time, error) { return c.scheduledRound(ctx, r) })
+			c.want(ctx, job{"round", r.Instance}, roundVersionOf(view, r), func(ctx context.Context) (time.Time, error) {
+				return c.scheduledRound(ctx, r)
+			})
 			c.wantVerification(ctx, view, r)
 		}
 	}

@@ -276,7 +276,8 @@ func recoveredSnapshot(p SnapshotParent, s DivergedSnapshot) Snapshot {
 		row.Phase = SnapshotDeleting
 	}
 	if i := p.Instance; i != nil {
-		row.Config, row.Instance = i.Config, &InstanceSnapshot{Architecture: i.Architecture, Profiles: i.Profiles, Devices: i.Devices, Image: i.Image}
+		row.Config = i.Config
+		row.Instance = &InstanceSnapshot{Architecture: i.Architecture, Profiles: i.Profiles, Devices: i.Devices, Image: i.Image}
 	}
 	return row
 }

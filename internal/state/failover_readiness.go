@@ -39,7 +39,7 @@ func (v *View) FailoverObstacle(r *Replication) string {
 // owner to disarm, so that a partition does not fence the only usable copy. The lease of a silent owner stays armed, and the
 // takeover follows when the holder is ready again.
 func (v *View) MayArm(r *Replication) bool {
-	return !v.OwnerIsEvacuated(r) && v.FailoverObstacle(r) == "" && v.HolderObstacle(r) == "" && !v.AwaitsReadiness(r)
+	return !v.OwnerIsEvacuated(r) && v.FailoverObstacle(r) == "" && v.HolderObstacle(r) == "" && !v.awaitsReadiness(r)
 }
 
 // OwnerIsEvacuated reports whether an instance's member runs no instances. That is a reason for the owner to disarm, but no

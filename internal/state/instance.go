@@ -2,6 +2,7 @@ package state
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -179,6 +180,15 @@ func (v *View) WithVolumes(rows []*Entity) *View {
 // InstancesOn returns the instances that a member owns, in every phase.
 func (v *View) InstancesOn(member string) []*Instance {
 	return instanceTable.list(v.txn, "member", member)
+}
+
+// DeviceEditCommand returns the command that changes an option of a device: "set", or "override" if a profile provides it.
+func (i *Instance) DeviceEditCommand(device string) string {
+	verb := "set"
+	if _, isLocal := i.Devices[device]; !isLocal {
+		verb = "override"
+	}
+	return fmt.Sprintf("incus config device %s %s %s", verb, i.Name, device)
 }
 
 // HWAddr returns the MAC address of a NIC: its device's, or the assigned one.

@@ -2,6 +2,7 @@ package state
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -139,7 +140,8 @@ func (m *Member) MatchesTarget(target string) bool {
 func (tx *transaction) setNextHolder(r *Replication, member string) {
 	tx.releaseReplica(r, r.NextHolder)
 	r.NextHolder, r.Failure, r.Takeover = member, "", nil
-	r.keepObstaclesOf(r.Holder)
+	r.Obstacles = maps.Clone(r.Obstacles)
+	maps.DeleteFunc(r.Obstacles, func(reporter, _ string) bool { return reporter != r.Holder })
 	r.Epoch, r.Since = r.Epoch+1, tx.now
 	tx.topics |= topicEntities
 }

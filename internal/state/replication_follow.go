@@ -168,12 +168,16 @@ func describesRoot(key string) bool {
 	return strings.HasPrefix(key, "image.") || key == "volatile.base_image" || key == "volatile.apply_template"
 }
 
+// ReplicaVolumesOf returns the root volume of an instance and the custom volumes that it has attached now, without snapshots.
+func (v *View) ReplicaVolumesOf(i *Instance) []ReplicaVolume {
+	_, devices := v.Expand(i)
+	return append([]ReplicaVolume{{Parent: i.ID, Pool: RootPool(devices)}}, attachedVolumes(v.txn, i, devices)...)
+}
+
 // ReplicaContentOf returns what a round of an instance has if it begins now.
 func (v *View) ReplicaContentOf(i *Instance) *ReplicaContent {
-	_, devices := v.Expand(i)
-	c := &ReplicaContent{Image: i.Image, Config: WithoutEmpty(i.Config), Volumes: []ReplicaVolume{{Parent: i.ID, Pool: RootPool(devices)}}}
+	c := &ReplicaContent{Image: i.Image, Config: WithoutEmpty(i.Config), Volumes: v.ReplicaVolumesOf(i)}
 	maps.DeleteFunc(c.Config, func(key, _ string) bool { return !describesRoot(key) })
-	c.Volumes = append(c.Volumes, attachedVolumes(v.txn, i, devices)...)
 	for n, volume := range c.Volumes {
 		for _, s := range v.Snapshots(volume.Parent) {
 			c.Volumes[n].Snapshots = append(c.Volumes[n].Snapshots, s.ID)

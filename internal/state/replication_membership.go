@@ -89,8 +89,10 @@ func (v *View) OnlyCopiesOn(member string) map[string][]string {
 			byPool[pool] = append(byPool[pool], text)
 		}
 	}
+	tx := &transaction{Txn: v.txn, needed: v.CommandVersion()}
 	for _, r := range v.ReplicationsOn(member) {
-		if i, _ := v.Instance(r.Instance); r.Holder == member && (&transaction{Txn: v.txn, needed: v.CommandVersion()}).checkReplicaExpendable(r) != nil {
+		if r.Holder == member && tx.checkReplicaExpendable(r) != nil {
+			i, _ := v.Instance(r.Instance)
 			for _, volume := range r.Last.Content.Volumes {
 				add(volume.Pool, "replica", i)
 			}

@@ -48,12 +48,6 @@ func applyReplicaReadiness(tx *transaction, b *ReplicaReadiness) (any, error) {
 	return nil, nil
 }
 
-// keepObstaclesOf drops the reports of all other members. r is a copy, which the caller stores.
-func (r *Replication) keepObstaclesOf(members ...string) {
-	r.Obstacles = maps.Clone(r.Obstacles)
-	maps.DeleteFunc(r.Obstacles, func(member, _ string) bool { return !slices.Contains(members, member) })
-}
-
 // ReplicaRetry is the body of "replica.retry", version 1: it clears Replication.FailedTakeover.
 type ReplicaRetry struct {
 	Instance string `json:"instance"`
@@ -81,19 +75,13 @@ func (v *View) MemberObstacle(r *Replication, member string) string {
 }
 
 func (v *View) poolObstacle(r *Replication, member string) string {
-	for _, volume := range v.replicatedVolumes(r) {
+	i, _ := v.Instance(r.Instance)
+	for _, volume := range v.ReplicaVolumesOf(i) {
 		if hasFailedPool(v.txn, member, volume.Pool) {
 			return fmt.Sprintf("storage pool %q is unavailable", volume.Pool)
 		}
 	}
 	return ""
-}
-
-// replicatedVolumes returns the root volume of a replicated instance, and the custom volumes that it has attached now.
-func (v *View) replicatedVolumes(r *Replication) []ReplicaVolume {
-	i, _ := v.Instance(r.Instance)
-	_, devices := v.Expand(i)
-	return append([]ReplicaVolume{{Parent: i.ID, Pool: RootPool(devices)}}, attachedVolumes(v.txn, i, devices)...)
 }
 
 // HolderObstacle returns why the holder could not start an instance with all its volumes now, or "". The state of failover,
@@ -114,7 +102,7 @@ func (v *View) MissingVolume(r *Replication) string {
 	}
 	i, _ := v.Instance(r.Instance)
 	promoted := (&transaction{Txn: v.txn}).promotedVolumes(r, i)
-	for _, volume := range v.replicatedVolumes(r)[1:] {
+	for _, volume := range v.ReplicaVolumesOf(i)[1:] {
 		if e, _ := v.Entity(volume.Parent); !hasVolume(promoted, volume.Parent) {
 			return fmt.Sprintf("the replica lacks the volume %q", e.Name)
 		}
@@ -122,8 +110,8 @@ func (v *View) MissingVolume(r *Replication) string {
 	return ""
 }
 
-// AwaitsReadiness reports whether the holder of an instance with automatic failover has yet to check its host.
-func (v *View) AwaitsReadiness(r *Replication) bool {
+// awaitsReadiness reports whether the holder of an instance with automatic failover has yet to check its host.
+func (v *View) awaitsReadiness(r *Replication) bool {
 	_, checked := r.Obstacles[r.Holder]
 	return !checked && !r.Protection.Armed && v.CommandVersion() >= 4
 }
@@ -131,7 +119,8 @@ func (v *View) AwaitsReadiness(r *Replication) bool {
 // UnavailablePool returns the name of a pool of an instance that is unavailable on a member, or "". failed says that a probe has
 // shown its disk to have failed.
 func (v *View) UnavailablePool(r *Replication, member string) (name string, failed bool) {
-	for _, volume := range v.replicatedVolumes(r) {
+	i, _ := v.Instance(r.Instance)
+	for _, volume := range v.ReplicaVolumesOf(i) {
 		pool, ok := v.Pool(volume.Pool)
 		if !ok || pool.Members[member].Status != EntityUnavailable {
 			continue

@@ -79,16 +79,19 @@ func applyReplicaReport(tx *transaction, b *ReplicaReport) (any, error) {
 			continue
 		}
 		next := *r
-		if next.Failure = TruncateReason(result.Failure); result.Round != nil {
+		next.Failure = TruncateReason(result.Failure)
+		if result.Round != nil {
 			round := tx.acceptedRound(r, *result.Round)
 			if round == nil {
 				continue
 			}
-			if next.Recovered = false; r.NextHolder != "" {
+			next.Recovered = false
+			if r.NextHolder != "" {
 				tx.replaceHolder(&next, r.NextHolder)
 			}
 			next.Last = round
-			if next.Rounds++; result.Round.Content != nil { // a detached volume may have left the replica
+			next.Rounds++
+			if result.Round.Content != nil { // a detached volume may have left the replica
 				tx.replicated = append(tx.replicated, r.Instance)
 			}
 		}
@@ -104,7 +107,8 @@ func (tx *transaction) acceptedRound(r *Replication, round ReplicaRound) *Replic
 	}
 	c := round.Content
 	switch {
-	case tx.cmd.Origin != "" && tx.cmd.Origin != r.Receiver(), r.Holder == "", c == nil, len(c.Volumes) == 0, c.Volumes[0].Parent != r.Instance,
+	case tx.cmd.Origin != "" && tx.cmd.Origin != r.Receiver(), r.Holder == "",
+		c == nil, len(c.Volumes) == 0, c.Volumes[0].Parent != r.Instance,
 		slices.ContainsFunc(c.Volumes, func(v ReplicaVolume) bool { return !r.Covers(v.Parent, v.Pool) }),
 		isCleaning(tx.Txn, r, r.Receiver()):
 		return nil
@@ -155,7 +159,7 @@ func (v *View) CheckRoundPools(r *Replication) error {
 		return nil // the usual case, without expanding the instance
 	}
 	i, _ := v.Instance(r.Instance)
-	return checkPoolsOfRound(v.txn, r, v.ReplicaContentOf(i).Volumes)
+	return checkPoolsOfRound(v.txn, r, v.ReplicaVolumesOf(i))
 }
 
 func checkPoolsOfRound(txn *memdb.Txn, r *Replication, volumes []ReplicaVolume) error {

@@ -179,7 +179,8 @@ func (tx *transaction) endTakeover(d *DivergedCopy) {
 // checkTakeoverFinal rejects access to the data of an instance or a custom volume that an undo would discard.
 func checkTakeoverFinal(txn *memdb.Txn, id string) error {
 	for _, r := range replicationTable.list(txn, "parent", id) {
-		if i, _ := instanceTable.get(txn, primary, r.Instance); r.Takeover != nil {
+		if r.Takeover != nil {
+			i, _ := instanceTable.get(txn, primary, r.Instance)
 			return api.Errorf(api.Conflict, "Instance %q has not started since its takeover, which is undone if its former owner returns", i.Name).
 				WithHint("start it, or keep it on its new owner: incus stop %s --project %s", i.Name, i.Project)
 		}
@@ -194,7 +195,9 @@ func (tx *transaction) undoTakeover(r *Replication, promoted *Instance) error {
 	if !ok || d.Phase != DivergedPending || tx.cmd.Origin != "" && tx.cmd.Origin != d.Member {
 		return refuse(api.NotOwner)
 	}
-	unused := &DivergedCopy{ID: tx.derivedID("undone", promoted.ID), Member: r.Owner, Phase: DivergedUndone, Former: promoted, CreatedAt: tx.now}
+	unused := &DivergedCopy{
+		ID: tx.derivedID("undone", promoted.ID), Member: r.Owner, Phase: DivergedUndone, Former: promoted, CreatedAt: tx.now,
+	}
 	for _, v := range d.Volumes {
 		unused.Volumes = append(unused.Volumes, tx.returnVolume(r, promoted, d.Member, v))
 	}
@@ -253,13 +256,15 @@ func (tx *transaction) returnedInstance(promoted *Instance, d *DivergedCopy) *In
 	restored := maps.Clone(former.Config)
 	maps.DeleteFunc(restored, func(key, _ string) bool { return !describesHost(key) })
 	i.setConfig(restored)
+	formerDevices := expanded(tx.Txn, former).Devices
 	for _, name := range slices.Sorted(maps.Keys(promoted.Devices)) {
-		if promoted.Devices[name]["type"] == "none" && former.Devices[name]["type"] != "none" && IsVolumeDevice(expanded(tx.Txn, former).Devices[name]) {
+		newlyMasked := promoted.Devices[name]["type"] == "none" && former.Devices[name]["type"] != "none"
+		if newlyMasked && IsVolumeDevice(formerDevices[name]) {
 			delete(i.Devices, name) // the promotion has masked the disk of a profile
 		}
 	}
 	// A volume that the promotion has left behind may have passed to another instance.
-	volumes := slices.DeleteFunc(attachedVolumes(tx.Txn, former, expanded(tx.Txn, former).Devices), func(v ReplicaVolume) bool {
+	volumes := slices.DeleteFunc(attachedVolumes(tx.Txn, former, formerDevices), func(v ReplicaVolume) bool {
 		e, _ := entityTable.get(tx.Txn, primary, v.Parent)
 		return e.Deleting || tx.isShared(e, i)
 	})

@@ -18,26 +18,23 @@ func (m *Manager) CheckSpace(ctx context.Context, p Pool) error {
 		}
 		space, inodes := resources.Space, resources.Inodes
 		free := space.Total - min(space.Used, space.Total)
-		switch d := d.(type) { // a file system may keep blocks back
-		case *dirDriver:
-			free, err = freeSpace(d.root(p))
-		case *btrfsDriver:
-			free, err = freeSpace(d.root(p))
-		case *lvmDriver:
-			if d.thinPool(p) == "" { // the volumes have their extents already
-				return nil
-			}
+		if root := m.rootOf(p); root != "" { // a file system may keep blocks back
+			free, err = freeSpace(root)
 		}
+		if lvm, ok := d.(*lvmDriver); ok && lvm.thinPool(p) == "" { // the volumes have their extents already
+			return nil
+		}
+		needed := min(startSpace, space.Total/20)
 		switch {
 		case err != nil:
 			return err
-		case free < min(startSpace, space.Total/20):
+		case free < needed:
 			return api.Errorf(api.DiskFull, "storage pool %q is full", p.Name)
 		case inodes.Total > 0 && inodes.Used >= inodes.Total:
 			return api.Errorf(api.DiskFull, "storage pool %q has no free inodes", p.Name)
 		}
 		guard := m.Guard(ctx, p)
 		defer guard.Close()
-		return guard.Check(int64(min(startSpace, space.Total/20)))
+		return guard.Check(int64(needed))
 	})
 }

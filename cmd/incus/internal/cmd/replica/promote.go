@@ -95,7 +95,8 @@ func takeOver(ctx context.Context, a *cli.App, c *client.Client, r *api.Replica,
 	if err := a.ConfirmUnless(ctx, flags.yes, fmt.Sprintf("Take over on %s? (yes/no) [default=no]: ", r.Holder)); err != nil {
 		return err
 	}
-	op, err := c.UpdateReplica(ctx, r.Instance, api.ReplicaPost{Action: api.ReplicaTakeOver, Epoch: r.Epoch, SkipReadiness: flags.skipReadiness})
+	request := api.ReplicaPost{Action: api.ReplicaTakeOver, Epoch: r.Epoch, SkipReadiness: flags.skipReadiness}
+	op, err := c.UpdateReplica(ctx, r.Instance, request)
 	if err != nil {
 		return err
 	}
