@@ -15,8 +15,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"incusd/api"
+	"incusd/internal/cluster/recovery"
 	"incusd/internal/daemon"
-	"incusd/internal/recovery"
 )
 
 // clusterCommand has the commands that work on the stores of a server itself, most of them while the daemon is

@@ -6,8 +6,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"incusd/client"
+	"incusd/internal/cluster/recovery"
 	"incusd/internal/daemon"
-	"incusd/internal/recovery"
 )
 
 // The commands in this file talk to the running daemon. They are in incusd because the client of Incus runs "admin

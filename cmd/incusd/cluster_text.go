@@ -17,7 +17,7 @@ import (
 	"golang.org/x/term"
 
 	"incusd/api"
-	"incusd/internal/recovery"
+	"incusd/internal/cluster/recovery"
 	"incusd/yamltext"
 )
 

@@ -8,9 +8,9 @@ import (
 	"fmt"
 	"os"
 
-	"incusd/internal/guard"
-	"incusd/internal/images"
-	"incusd/internal/proxy/relay"
+	"incusd/internal/host/proxy/relay"
+	"incusd/internal/workload/guard"
+	"incusd/internal/workload/images"
 )
 
 func main() {

@@ -21,9 +21,9 @@ import (
 	"incusd/buildinfo"
 	"incusd/cmd/internal/help"
 	"incusd/internal/daemon"
+	"incusd/internal/host/runtime"
 	"incusd/internal/raftstore"
-	"incusd/internal/runtime"
-	"incusd/internal/webui"
+	"incusd/internal/server/webui"
 )
 
 // options are the flags of the daemon.

@@ -2,8 +2,8 @@ package api
 
 import (
 	"incusd/api"
-	"incusd/internal/entities"
 	"incusd/internal/raftstore"
+	"incusd/internal/workload/entities"
 )
 
 // Incus has objects that this daemon does not have yet. Clients ask for them all the same: whoever shows a network asks for

@@ -4,9 +4,9 @@ import (
 	"net/netip"
 
 	"incusd/api"
-	"incusd/internal/entities"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/workload/entities"
 )
 
 // allocationsGet lists the addresses of networks and of the instances there: GET /1.0/network-allocations. As in Incus, the

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/listen"
+	"incusd/internal/server/listen"
 )
 
 const (

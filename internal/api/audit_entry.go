@@ -11,8 +11,8 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/entities"
 	"incusd/internal/raftstore"
+	"incusd/internal/workload/entities"
 )
 
 // This file turns a call into an entry of the audit log.

@@ -7,12 +7,12 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/backups"
-	"incusd/internal/entities"
-	"incusd/internal/instances/adapt"
-	"incusd/internal/operations"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
+	"incusd/internal/workload/backups"
+	"incusd/internal/workload/entities"
+	"incusd/internal/workload/instances/adapt"
 )
 
 // forBody returns the variant of a route for a request. A POST with a binary body imports an archive into its list.

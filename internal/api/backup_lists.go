@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/backups"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/workload/backups"
 )
 
 // pathBackups is where a member lists its stored backups for another.

@@ -13,11 +13,11 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/backups"
-	"incusd/internal/operations"
+	"incusd/internal/config/support"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
-	"incusd/internal/support"
+	"incusd/internal/workload/backups"
 )
 
 const binaryType = "application/octet-stream"

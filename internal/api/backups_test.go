@@ -13,12 +13,12 @@ import (
 	"testing"
 
 	"incusd/api"
-	"incusd/internal/backups"
-	"incusd/internal/instances"
-	"incusd/internal/snapshots"
+	"incusd/internal/host/storage"
 	"incusd/internal/state"
-	"incusd/internal/storage"
-	"incusd/internal/volumes"
+	"incusd/internal/workload/backups"
+	"incusd/internal/workload/instances"
+	"incusd/internal/workload/snapshots"
+	"incusd/internal/workload/volumes"
 )
 
 // fakeArchives has unconfined streams, like ZFS, and panics if it is asked to receive one. Reading a volume fails, after dir

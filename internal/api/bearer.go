@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/listen"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/listen"
 	"incusd/internal/state"
 	"incusd/internal/trust"
 )

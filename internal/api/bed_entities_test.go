@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/entities"
+	"incusd/internal/host/network"
+	"incusd/internal/host/storage"
 	"incusd/internal/localstore"
-	"incusd/internal/network"
 	"incusd/internal/raftstore"
-	"incusd/internal/storage"
+	"incusd/internal/workload/entities"
 )
 
 // fakeDrivers supports every pool and network, and makes nothing.

@@ -21,32 +21,32 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
-	"incusd/internal/audit"
-	"incusd/internal/backups"
 	"incusd/internal/config"
 	"incusd/internal/doctor"
-	"incusd/internal/evacuation"
-	"incusd/internal/events"
-	"incusd/internal/forwards"
-	"incusd/internal/images"
-	"incusd/internal/instances"
-	"incusd/internal/instances/instancestest"
+	"incusd/internal/doctor/metrics"
+	"incusd/internal/host/hardware"
+	"incusd/internal/host/storage"
 	"incusd/internal/membership"
-	"incusd/internal/metrics"
-	"incusd/internal/moves"
-	"incusd/internal/operations"
-	"incusd/internal/placement"
 	"incusd/internal/raftstore"
-	"incusd/internal/remotecopy"
-	"incusd/internal/replication"
-	"incusd/internal/resources"
-	"incusd/internal/snapshots"
+	"incusd/internal/server/audit"
+	"incusd/internal/server/events"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
-	"incusd/internal/storage"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"
 	"incusd/internal/volumelock"
-	"incusd/internal/volumes"
+	"incusd/internal/workload/backups"
+	"incusd/internal/workload/evacuation"
+	"incusd/internal/workload/forwards"
+	"incusd/internal/workload/images"
+	"incusd/internal/workload/instances"
+	"incusd/internal/workload/instances/instancestest"
+	"incusd/internal/workload/moves"
+	"incusd/internal/workload/placement"
+	"incusd/internal/workload/remotecopy"
+	"incusd/internal/workload/replication"
+	"incusd/internal/workload/snapshots"
+	"incusd/internal/workload/volumes"
 )
 
 // A fakeStore is one member's replica of a replicated store that is in this process. It applies each command at once.
@@ -371,7 +371,7 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 			ID: b.store.ID, Report: func() api.MemberReport { return api.MemberReport{} }, Health: doctor.Health, Operations: ops.Len,
 		}),
 		Settings: b.settings, TrustStore: fakeTrust{b}, Daemon: b.daemon, Recovery: &b.recovery, Operations: ops, Events: hub,
-		Facts: resources.Facts{
+		Facts: hardware.Facts{
 			Hostname: "host1", Architectures: []string{"x86_64", "i686"}, Kernel: "Linux", KernelArchitecture: "x86_64",
 		},
 		Certificate: func() (string, string) {

@@ -8,7 +8,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/config"
-	"incusd/internal/webui"
+	"incusd/internal/server/webui"
 )
 
 // routeUI adds the web interface to a router, and leads browsers there. Its files are no calls of the API: they are

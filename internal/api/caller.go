@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/audit"
 	"incusd/internal/config"
-	"incusd/internal/listen"
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/audit"
+	"incusd/internal/server/listen"
 	"incusd/internal/state"
 	"incusd/internal/trust"
 )

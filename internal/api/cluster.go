@@ -7,12 +7,12 @@ import (
 
 	"incusd/api"
 	"incusd/internal/config"
-	"incusd/internal/entities"
-	"incusd/internal/operations"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"
+	"incusd/internal/workload/entities"
 )
 
 // clusterGet says whether this server is clustered: GET /1.0/cluster. Clients ask this before every other call about

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"incusd/api"
-	"incusd/internal/operations"
+	"incusd/internal/server/operations"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"
 )

@@ -8,24 +8,24 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/audit"
-	"incusd/internal/backups"
-	"incusd/internal/entities"
-	"incusd/internal/evacuation"
-	"incusd/internal/events"
-	"incusd/internal/failover"
-	"incusd/internal/forwards"
+	"incusd/internal/doctor/metrics"
+	"incusd/internal/host/hardware"
+	"incusd/internal/host/network"
 	"incusd/internal/membership"
-	"incusd/internal/metrics"
-	"incusd/internal/network"
-	"incusd/internal/operations"
-	"incusd/internal/placement"
 	"incusd/internal/raftstore"
-	"incusd/internal/remotecopy"
-	"incusd/internal/resources"
+	"incusd/internal/server/audit"
+	"incusd/internal/server/events"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"
+	"incusd/internal/workload/backups"
+	"incusd/internal/workload/entities"
+	"incusd/internal/workload/evacuation"
+	"incusd/internal/workload/failover"
+	"incusd/internal/workload/forwards"
+	"incusd/internal/workload/placement"
+	"incusd/internal/workload/remotecopy"
 )
 
 // Config is what a Server works with. All fields but Authority, UI, Activated and HostStopping are required.
@@ -76,7 +76,7 @@ type Config struct {
 	// Resources describes this machine. StorageDrivers lists the drivers that can make pools on it.
 	Resources      func() (*api.Resources, error)
 	StorageDrivers func() []api.StorageDriverInfo
-	Facts          resources.Facts
+	Facts          hardware.Facts
 	Certificate    NetworkCertificate
 	// Peer returns a transport that reaches m, shows this server's own certificate, and accepts no other server than
 	// m. It is used with URLs of m.Address.

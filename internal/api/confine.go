@@ -11,9 +11,9 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/entities"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/workload/entities"
 )
 
 // The table of routes lets a restricted client in. Its projects decide what it may do there. This is checked here,

@@ -6,10 +6,10 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/operations"
 	"incusd/internal/raftstore"
-	"incusd/internal/replication"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
+	"incusd/internal/workload/replication"
 )
 
 // divergedCopiesGet lists diverged copies, oldest first: GET /1.0/diverged-copies.

@@ -16,7 +16,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/config"
-	"incusd/internal/events"
+	"incusd/internal/server/events"
 )
 
 const (

@@ -21,8 +21,8 @@ import (
 	"github.com/coder/websocket"
 
 	"incusd/api"
-	"incusd/internal/operations"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"

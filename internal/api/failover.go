@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/failover"
-	"incusd/internal/guard"
+	"incusd/internal/workload/failover"
+	"incusd/internal/workload/guard"
 )
 
 // leasesPost answers the guard of a member: POST /internal/cluster/leases.

@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/config/schema"
+	"incusd/internal/config/support"
 	"incusd/internal/membership"
-	"incusd/internal/schema"
-	"incusd/internal/support"
 )
 
 func groupURL(g api.ClusterGroup) string { return resource("cluster/groups", g.Name) }

@@ -7,10 +7,10 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/images"
-	"incusd/internal/operations"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
+	"incusd/internal/workload/images"
 )
 
 // formatSplit is the format of an image whose root file system is a file of its own.

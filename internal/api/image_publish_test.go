@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"incusd/api"
+	"incusd/internal/host/storage"
 	"incusd/internal/state"
-	"incusd/internal/storage"
 )
 
 // published is what the protocol's client sends for incus publish c2 os=x.

@@ -9,10 +9,10 @@ import (
 	"strconv"
 
 	"incusd/api"
-	"incusd/internal/images"
-	"incusd/internal/operations"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
+	"incusd/internal/workload/images"
 )
 
 // maxImageRequest limits the JSON that says where to get an image, in bytes.

@@ -14,11 +14,11 @@ import (
 	"strconv"
 
 	"incusd/api"
-	"incusd/internal/images"
-	"incusd/internal/operations"
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
+	"incusd/internal/workload/images"
 )
 
 // Images has the images of this member and changes those of the cluster; see *images.Service.

@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"incusd/api"
-	"incusd/internal/instances"
-	"incusd/internal/operations"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances"
 )
 
 // bulkFailed is the prefix of the protocol's error for a bulk change. One line per failed instance follows.

@@ -11,9 +11,9 @@ import (
 	"github.com/coder/websocket"
 
 	"incusd/api"
-	"incusd/internal/operations"
+	"incusd/internal/host/runtime"
 	"incusd/internal/raftstore"
-	"incusd/internal/runtime"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
 )
 

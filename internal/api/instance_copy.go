@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/instances"
-	"incusd/internal/migration"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances"
+	"incusd/internal/workload/migration"
 )
 
 // peek decodes the body of a request, and reports whether that has succeeded. The body can be read again afterwards.

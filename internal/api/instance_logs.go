@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/operations"
-	"incusd/internal/proxy"
+	"incusd/internal/host/proxy"
+	"incusd/internal/host/runtime"
 	"incusd/internal/raftstore"
-	"incusd/internal/runtime"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
 )
 

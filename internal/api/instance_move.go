@@ -8,10 +8,10 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/instances"
-	"incusd/internal/placement"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances"
+	"incusd/internal/workload/placement"
 )
 
 // instanceMove moves an instance to another member, pool or project: POST /1.0/instances/NAME with "migration".

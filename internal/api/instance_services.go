@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/images"
-	"incusd/internal/instances"
+	"incusd/internal/host/runtime"
 	"incusd/internal/raftstore"
-	"incusd/internal/runtime"
 	"incusd/internal/state"
+	"incusd/internal/workload/images"
+	"incusd/internal/workload/instances"
 )
 
 // Instances holds the instance services that the handlers use.

@@ -4,10 +4,10 @@ import (
 	"context"
 
 	"incusd/api"
-	"incusd/internal/instances"
-	"incusd/internal/operations"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances"
 )
 
 // snapshotResource is the kind of an operation's resources that has the URL of an instance snapshot.

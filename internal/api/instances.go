@@ -8,12 +8,12 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/filter"
-	"incusd/internal/instances"
-	"incusd/internal/operations"
-	"incusd/internal/placement"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/filter"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances"
+	"incusd/internal/workload/placement"
 )
 
 // instanceTag returns the value that an instance's ETag is computed from.

@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"incusd/api"
-	"incusd/internal/runtime"
+	"incusd/internal/host/runtime"
+	"incusd/internal/host/storage"
 	"incusd/internal/state"
-	"incusd/internal/storage"
 )
 
 // instance makes an instance of this member with files on the pool local.

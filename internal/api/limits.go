@@ -6,7 +6,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"incusd/api"
-	"incusd/internal/listen"
+	"incusd/internal/server/listen"
 	"incusd/internal/tokens"
 )
 

@@ -1,7 +1,7 @@
 package api
 
 import (
-	"incusd/internal/filter"
+	"incusd/internal/server/filter"
 )
 
 // A list of the protocol is made from rows. Its objects are made one by one, while they are encoded or filtered. If a

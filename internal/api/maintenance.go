@@ -7,12 +7,12 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/evacuation"
-	"incusd/internal/instances"
 	"incusd/internal/membership"
-	"incusd/internal/operations"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
+	"incusd/internal/workload/evacuation"
+	"incusd/internal/workload/instances"
 )
 
 // memberStatePost evacuates or restores a member: POST /1.0/cluster/members/NAME/state. The member itself handles the

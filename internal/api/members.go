@@ -7,12 +7,12 @@ import (
 	"maps"
 
 	"incusd/api"
-	"incusd/internal/entities"
+	"incusd/internal/host/hardware"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
-	"incusd/internal/resources"
 	"incusd/internal/state"
 	"incusd/internal/tokens"
+	"incusd/internal/workload/entities"
 )
 
 func memberURL(m api.ClusterMember) string { return resource("cluster/members", m.ServerName) }
@@ -227,7 +227,7 @@ func (s *Server) memberStateGet(c *call) (reply, error) {
 	if other != nil {
 		return s.forward(c, other), nil
 	}
-	measured, err := resources.State()
+	measured, err := hardware.State()
 	if err != nil {
 		return reply{}, err
 	}

@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	"incusd/internal/config"
-	"incusd/internal/schema"
+	"incusd/internal/config/schema"
 )
 
 // A configurationKey describes a key as GET /1.0/metadata/configuration does.

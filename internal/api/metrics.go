@@ -6,7 +6,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/config"
-	"incusd/internal/metrics"
+	"incusd/internal/doctor/metrics"
 	"incusd/internal/raftstore"
 )
 

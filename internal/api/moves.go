@@ -5,8 +5,8 @@ import (
 	"io"
 
 	"incusd/api"
-	"incusd/internal/moves"
 	"incusd/internal/state"
+	"incusd/internal/workload/moves"
 )
 
 // Moves carries out this member's part of moves; see moves.Service.

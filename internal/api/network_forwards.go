@@ -2,8 +2,8 @@ package api
 
 import (
 	"incusd/api"
-	"incusd/internal/forwards"
 	"incusd/internal/state"
+	"incusd/internal/workload/forwards"
 )
 
 // pathForwards is the route of a network's forwards.

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/network"
+	"incusd/internal/config/support"
+	"incusd/internal/host/network"
 	"incusd/internal/state"
-	"incusd/internal/support"
 )
 
 // pathSubnetCheck is where a member says whether its host can take the subnets of a bridge.

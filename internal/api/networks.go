@@ -6,9 +6,9 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/entities"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/workload/entities"
 )
 
 // networkTag returns the value from which a network's ETag is made.

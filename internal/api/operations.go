@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/operations"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
 	"incusd/internal/tokens"
 )

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/operations"
 	"incusd/internal/peer"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"

@@ -8,11 +8,11 @@ import (
 	"maps"
 
 	"incusd/api"
-	"incusd/internal/images"
-	"incusd/internal/instances"
-	"incusd/internal/placement"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/workload/images"
+	"incusd/internal/workload/instances"
+	"incusd/internal/workload/placement"
 )
 
 // launchOf describes the instance that a request would create, without validating it. source is nil except for a copy.

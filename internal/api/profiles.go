@@ -2,8 +2,8 @@ package api
 
 import (
 	"incusd/api"
-	"incusd/internal/entities"
 	"incusd/internal/state"
+	"incusd/internal/workload/entities"
 )
 
 // profileTag returns the value from which a profile's ETag is made.

@@ -9,10 +9,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"incusd/api"
-	"incusd/internal/instances"
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances"
 )
 
 // parallelRemovals is how many instances of a project are removed at the same time.

@@ -4,10 +4,10 @@ import (
 	"context"
 
 	"incusd/api"
-	"incusd/internal/entities"
-	"incusd/internal/operations"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
+	"incusd/internal/workload/entities"
 )
 
 // projectTag returns the value from which a project's ETag is made.

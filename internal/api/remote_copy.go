@@ -5,11 +5,11 @@ import (
 	"context"
 
 	"incusd/api"
-	"incusd/internal/entities"
-	"incusd/internal/placement"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
-	"incusd/internal/volumes"
+	"incusd/internal/workload/entities"
+	"incusd/internal/workload/placement"
+	"incusd/internal/workload/volumes"
 )
 
 // A migrationBody has the fields that tell a copy to another cluster from a move within this one.

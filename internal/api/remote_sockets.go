@@ -11,10 +11,10 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
-	"incusd/internal/operations"
 	"incusd/internal/raftstore"
-	"incusd/internal/remotecopy"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
+	"incusd/internal/workload/remotecopy"
 )
 
 // pathRemoteSocket is where a member passes on the WebSocket of a server in another cluster. The operation's ID follows.

@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/instances"
-	"incusd/internal/operations"
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
-	"incusd/internal/replication"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances"
+	"incusd/internal/workload/replication"
 )
 
 // ownerProbeTimeout is how long a takeover waits for an answer from an owner that the leader has not declared offline yet.

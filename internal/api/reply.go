@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/operations"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/operations"
 )
 
 // A reply is what a handler answers. The zero value is a sync answer without content.

@@ -9,9 +9,9 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/entities"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/workload/entities"
 )
 
 // The storage API shows the root disk of an instance as the volume container/NAME. Such a volume has no row: it is a

@@ -5,13 +5,13 @@ import (
 	"slices"
 
 	"incusd/internal/doctor"
-	"incusd/internal/forwards"
-	"incusd/internal/guard"
-	"incusd/internal/images"
-	"incusd/internal/migration"
-	"incusd/internal/moves"
-	"incusd/internal/placement"
-	"incusd/internal/replication"
+	"incusd/internal/workload/forwards"
+	"incusd/internal/workload/guard"
+	"incusd/internal/workload/images"
+	"incusd/internal/workload/migration"
+	"incusd/internal/workload/moves"
+	"incusd/internal/workload/placement"
+	"incusd/internal/workload/replication"
 )
 
 // Callers is a set of kinds of callers.

@@ -15,8 +15,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/doctor"
-	"incusd/internal/listen"
 	"incusd/internal/peer"
+	"incusd/internal/server/listen"
 )
 
 const (

@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/entities"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/workload/entities"
 )
 
 // poolTag returns the value from which a pool's ETag is made.

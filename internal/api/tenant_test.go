@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"incusd/api"
-	"incusd/internal/operations"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
 
 	"context"

@@ -7,10 +7,10 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/instances/idmap"
+	"incusd/internal/config/schema"
+	"incusd/internal/config/support"
 	"incusd/internal/raftstore"
-	"incusd/internal/schema"
-	"incusd/internal/support"
+	"incusd/internal/workload/instances/idmap"
 )
 
 // withWarnings runs a handler and, if it succeeds, reports its warnings, such as settings that do not work: in the log, and

@@ -8,12 +8,12 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/entities"
-	"incusd/internal/migration"
-	"incusd/internal/operations"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
-	"incusd/internal/volumes"
+	"incusd/internal/workload/entities"
+	"incusd/internal/workload/migration"
+	"incusd/internal/workload/volumes"
 )
 
 // A volumeCopyBody is the source in the body of a new volume.

@@ -5,10 +5,10 @@ import (
 	"context"
 
 	"incusd/api"
-	"incusd/internal/entities"
-	"incusd/internal/operations"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
+	"incusd/internal/workload/entities"
 )
 
 // findVolume returns the custom volume that the path names.

@@ -4,10 +4,10 @@ import (
 	"cmp"
 
 	"incusd/api"
-	"incusd/internal/entities"
-	"incusd/internal/moves"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/workload/entities"
+	"incusd/internal/workload/moves"
 )
 
 // isVolumeMove reports whether a POST to a volume changes more than its name.

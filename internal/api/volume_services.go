@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/entities"
 	"incusd/internal/raftstore"
-	"incusd/internal/snapshots"
 	"incusd/internal/state"
-	"incusd/internal/volumes"
+	"incusd/internal/workload/entities"
+	"incusd/internal/workload/snapshots"
+	"incusd/internal/workload/volumes"
 )
 
 // Volumes works on the content of this member's custom volumes; see volumes.Service.

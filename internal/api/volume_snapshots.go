@@ -6,12 +6,12 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/entities"
-	"incusd/internal/operations"
 	"incusd/internal/raftstore"
-	"incusd/internal/snapshots"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
-	"incusd/internal/volumes"
+	"incusd/internal/workload/entities"
+	"incusd/internal/workload/snapshots"
+	"incusd/internal/workload/volumes"
 )
 
 // restoreTimeout bounds the restore of a volume, which copies all its data on some pools.

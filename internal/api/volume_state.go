@@ -7,10 +7,10 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/entities"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
-	"incusd/internal/volumes"
+	"incusd/internal/workload/entities"
+	"incusd/internal/workload/volumes"
 )
 
 // pathVolumeStates is where a member says how full its volumes on a pool are, or one of them.

@@ -3,7 +3,7 @@ package api
 import (
 	"net/http"
 
-	"incusd/internal/migration"
+	"incusd/internal/workload/migration"
 )
 
 // transferReply answers a request of migration.Dial with one end of a transfer. That end reports its errors on the connection.

@@ -7,10 +7,10 @@ import (
 	"sync"
 
 	"incusd/api"
-	"incusd/internal/entities"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
-	"incusd/internal/volumes"
+	"incusd/internal/workload/entities"
+	"incusd/internal/workload/volumes"
 )
 
 func volumeTag(v api.StorageVolume) any { return []any{v.Name, v.Type, v.Description, v.Config} }

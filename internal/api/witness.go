@@ -1,9 +1,9 @@
 package api
 
 import (
-	"incusd/internal/placement"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/workload/placement"
 )
 
 // delegate returns the member that handles a request in place of this one, if this one is a witness; otherwise nil. It is

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/cluster/presence"
 	"incusd/internal/clustertest"
-	"incusd/internal/presence"
 	"incusd/internal/raftstore"
 )
 

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/cluster/join"
+	"incusd/internal/cluster/lifecycle"
 	"incusd/internal/clustertest"
-	"incusd/internal/join"
-	"incusd/internal/replica"
 )
 
 // slowly makes a server take its time to remove what it has, as real disks do.
@@ -123,7 +123,7 @@ func TestServerThatDoesNotKnowOfItsRemovalYetJoins(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 1)
 		first := c.Servers()[0]
-		hold := newTrap(replica.PointLeft)
+		hold := newTrap(lifecycle.PointLeft)
 		joiner := c.AddServer(clustertest.OnFailpoint(hold.failpoint))
 		joiner.MustJoin(first)
 		removed := make(chan error, 1)

@@ -25,10 +25,10 @@ import (
 	"incusd/api"
 	"incusd/client"
 	"incusd/internal/daemon"
-	"incusd/internal/instances/instancestest"
 	"incusd/internal/localstore"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
+	"incusd/internal/workload/instances/instancestest"
 	"incusd/test/memory"
 )
 

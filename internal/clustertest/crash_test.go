@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"incusd/api"
+	"incusd/internal/cluster/lifecycle"
 	"incusd/internal/clustertest"
-	"incusd/internal/replica"
 	"incusd/internal/state"
 )
 
@@ -96,7 +96,7 @@ func requireRestored(t *testing.T, c *clustertest.Cluster, s *clustertest.Server
 }
 
 func TestRestoreCutOffAtEachStep(t *testing.T) {
-	for point, done := range map[string]bool{replica.PointRebuilt: false, replica.PointSwitched: true} {
+	for point, done := range map[string]bool{lifecycle.PointRebuilt: false, lifecycle.PointSwitched: true} {
 		t.Run(point, func(t *testing.T) {
 			virtual(t, func(t *testing.T) {
 				c, backup := backupOfOne(t)
@@ -136,7 +136,7 @@ func TestRestoreThatFailsLeavesTheServerAsItWas(t *testing.T) {
 		var full atomic.Bool
 		full.Store(true)
 		fresh := c.AddServer(clustertest.OnFailpoint(func(point string) error {
-			if point == replica.PointRebuilt && full.Load() {
+			if point == lifecycle.PointRebuilt && full.Load() {
 				return api.Errorf(api.DiskFull, "no space")
 			}
 			return nil
@@ -181,7 +181,7 @@ func holdAt(point string) (f func(*clustertest.Server), caught <-chan struct{}, 
 func TestNothingIsAcknowledgedWhileARestoreRuns(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c, backup := backupOfOne(t)
-		hold, caught, release := holdAt(replica.PointRebuilt)
+		hold, caught, release := holdAt(lifecycle.PointRebuilt)
 		fresh := c.AddServer(hold)
 		done := make(chan error, 1)
 		go func() { done <- fresh.Restore(c.Context(), backup, "", fresh.Address()) }()
@@ -211,7 +211,7 @@ func TestRestoreThatCountsIsDone(t *testing.T) {
 			slow := &slowDisk{}
 			fresh := c.AddServer(clustertest.OnDisk(func(l raft.LogStore) raft.LogStore { return &slowLog{l, slow} }),
 				clustertest.OnFailpoint(func(point string) error {
-					if point == replica.PointSwitched {
+					if point == lifecycle.PointSwitched {
 						slow.take(15 * time.Second)
 					}
 					return nil
@@ -226,7 +226,7 @@ func TestRestoreThatCountsIsDone(t *testing.T) {
 	t.Run("cut off", func(t *testing.T) {
 		virtual(t, func(t *testing.T) {
 			c, backup := backupOfOne(t)
-			hold, caught, release := holdAt(replica.PointRebuilt)
+			hold, caught, release := holdAt(lifecycle.PointRebuilt)
 			fresh := c.AddServer(hold)
 			ctx, cancel := context.WithCancel(c.Context())
 			done := make(chan error, 1)
@@ -260,7 +260,7 @@ func (l *slowLog) StoreLogs(e []*raft.Log) error {
 func TestStopWaitsForARestore(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c, backup := backupOfOne(t)
-		hold, caught, release := holdAt(replica.PointSwitched)
+		hold, caught, release := holdAt(lifecycle.PointSwitched)
 		fresh := c.AddServer(hold)
 		go fresh.Restore(c.Context(), backup, "", fresh.Address())
 		<-caught
@@ -290,7 +290,7 @@ func requireFollows(t *testing.T, c *clustertest.Cluster, by, s *clustertest.Ser
 }
 
 // followPoints are those of a member that follows a recovered cluster.
-var followPoints = []string{replica.PointFenced, replica.PointRebuilt, replica.PointSwitched, replica.PointReadmitted}
+var followPoints = []string{lifecycle.PointFenced, lifecycle.PointRebuilt, lifecycle.PointSwitched, lifecycle.PointReadmitted}
 
 // recovered is a cluster of five, whose voters m1 and m2 are lost, recovered on m3; m5 follows. The
 // trap catches m4 on its way.
@@ -377,7 +377,7 @@ func TestFollowerIsOvertakenByASecondRecovery(t *testing.T) {
 
 // A former voter that is shut out stays so, wherever it dies, until it is reset, wherever that dies.
 func TestResetOfAFencedVoterCutOffAtEachStep(t *testing.T) {
-	for _, point := range []string{replica.PointFenced, replica.PointEmptyCreated, replica.PointResetCommitted} {
+	for _, point := range []string{lifecycle.PointFenced, lifecycle.PointEmptyCreated, lifecycle.PointResetCommitted} {
 		t.Run(point, func(t *testing.T) {
 			virtual(t, func(t *testing.T) {
 				trap := newTrap(point)
@@ -390,7 +390,7 @@ func TestResetOfAFencedVoterCutOffAtEachStep(t *testing.T) {
 				all[0].MustStart()
 				isOut := func() error { return wantReason(set(all[0], "user.y", "1"), api.MemberFenced) }
 				done := make(chan error, 1)
-				if point == replica.PointFenced {
+				if point == lifecycle.PointFenced {
 					done <- nil
 				} else {
 					c.Eventually("it is out", isOut)
@@ -400,7 +400,7 @@ func TestResetOfAFencedVoterCutOffAtEachStep(t *testing.T) {
 				killHeld(c, all[0], trap.release)
 				<-done
 				all[0].MustStart()
-				if point == replica.PointResetCommitted {
+				if point == lifecycle.PointResetCommitted {
 					if err := reset(all[0]); !errors.Is(err, api.NotClustered) {
 						t.Errorf("the same command again: %v", err)
 					}

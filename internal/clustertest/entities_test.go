@@ -13,8 +13,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/entities"
 	"incusd/internal/state"
+	"incusd/internal/workload/entities"
 )
 
 var errDisk = errors.New("no space left on device")

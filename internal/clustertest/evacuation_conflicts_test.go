@@ -11,9 +11,9 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/instances"
-	"incusd/internal/moves"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances"
+	"incusd/internal/workload/moves"
 )
 
 // ignoreShutdowns makes the containers of a server run until they are killed.

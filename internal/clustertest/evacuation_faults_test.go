@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/evacuation"
-	"incusd/internal/moves"
 	"incusd/internal/state"
+	"incusd/internal/workload/evacuation"
+	"incusd/internal/workload/moves"
 )
 
 // TestMaintenanceSurvivesAFaultAtEachStep fails the member, its peer or the leader at each step of an evacuation, and of the

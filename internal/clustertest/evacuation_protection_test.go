@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"incusd/api"
-	"incusd/internal/replication"
 	"incusd/internal/state"
+	"incusd/internal/workload/replication"
 )
 
 // newProtectedBed is an evacuationBed whose m2 runs the protected "db", with its replica on m3.

@@ -16,10 +16,10 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/moves"
-	"incusd/internal/runtime"
-	"incusd/internal/snapshots"
+	"incusd/internal/host/runtime"
 	"incusd/internal/state"
+	"incusd/internal/workload/moves"
+	"incusd/internal/workload/snapshots"
 )
 
 // An evacuationBed is a cluster of three with the real dir pool "local" and the network "br0". Whenever a container exits,

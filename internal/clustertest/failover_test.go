@@ -14,9 +14,9 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/instances"
-	"incusd/internal/lease"
 	"incusd/internal/state"
+	"incusd/internal/state/lease"
+	"incusd/internal/workload/instances"
 )
 
 // A failoverBed is a cluster of three. m2 runs the protected instances, whose replicas are on m3, and the unprotected "plain".

@@ -8,8 +8,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/lease"
 	"incusd/internal/state"
+	"incusd/internal/state/lease"
 )
 
 func (b *failoverBed) setTimeout(timeout lease.Timeout) {

@@ -18,11 +18,11 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/cluster/lifecycle"
+	"incusd/internal/cluster/presence"
 	"incusd/internal/clustertest"
 	"incusd/internal/config"
-	"incusd/internal/presence"
 	"incusd/internal/raftstore"
-	"incusd/internal/replica"
 	"incusd/internal/state"
 )
 
@@ -77,8 +77,8 @@ var procedures = []procedure{
 	{name: "rest", from: 1, points: func(int) []string { return []string{""} }},
 	{name: "removal", about: 'L', from: 2, points: whenRemoved(true), begin: (*trial).remove, finish: (*trial).requireRemoved},
 	{name: "removal", about: 'V', from: 3, points: whenRemoved(false), begin: (*trial).remove, finish: (*trial).requireRemoved},
-	{name: "removal", about: 'S', from: 2, points: proposedThen(replica.PointLeft), begin: (*trial).remove, finish: (*trial).requireRemoved},
-	{name: "removal", about: '-', from: 6, points: proposedThen(replica.PointLeft), begin: (*trial).remove, finish: (*trial).requireRemoved},
+	{name: "removal", about: 'S', from: 2, points: proposedThen(lifecycle.PointLeft), begin: (*trial).remove, finish: (*trial).requireRemoved},
+	{name: "removal", about: '-', from: 6, points: proposedThen(lifecycle.PointLeft), begin: (*trial).remove, finish: (*trial).requireRemoved},
 	{name: "handover", about: 'L', from: 2, points: whenStopped(true), begin: (*trial).stop},
 	{name: "handover", about: 'V', from: 3, points: whenStopped(false), begin: (*trial).stop},
 	{name: "promotion", from: 5, points: proposedThen(raftstore.PointPromote, raftstore.PointPromoted), begin: wantVoters("5"), finish: requireVoters("5")},
@@ -113,7 +113,7 @@ func whenRemoved(leads bool) func(size int) []string {
 		if leads {
 			points = slices.Concat(points, handOn)
 		}
-		return slices.Concat(points, demote, []string{replica.PointLeft})
+		return slices.Concat(points, demote, []string{lifecycle.PointLeft})
 	}
 }
 

@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"incusd/api"
+	"incusd/internal/cluster/join"
 	"incusd/internal/clustertest"
-	"incusd/internal/join"
 )
 
 func set(s *clustertest.Server, key, value string) error {

@@ -10,8 +10,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/daemon"
-	"incusd/internal/guard"
-	"incusd/internal/lease"
+	"incusd/internal/state/lease"
+	"incusd/internal/workload/guard"
 )
 
 // A Guard is the failover guard of a server, with fake fences. Like the process, it outlives the daemon, and each connection

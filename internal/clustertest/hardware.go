@@ -8,8 +8,8 @@ import (
 	"sync"
 
 	"incusd/api"
-	"incusd/internal/network"
-	"incusd/internal/storage"
+	"incusd/internal/host/network"
+	"incusd/internal/host/storage"
 )
 
 // Hardware stands for the disks and links of a server: it remembers what was made on them, across

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/cluster/identity"
 	"incusd/internal/clustertest"
-	"incusd/internal/identity"
 	"incusd/internal/trust"
 )
 

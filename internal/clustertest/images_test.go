@@ -11,7 +11,7 @@ import (
 	"incusd/api"
 	"incusd/client"
 	"incusd/internal/clustertest"
-	"incusd/internal/resources"
+	"incusd/internal/host/hardware"
 )
 
 // importImage imports a public image with the alias "tiny", and returns its fingerprint.
@@ -20,7 +20,7 @@ func importImage(t *testing.T, s *clustertest.Server) string {
 	var archive bytes.Buffer
 	w := tar.NewWriter(&archive)
 	for _, file := range [][2]string{
-		{"metadata.yaml", fmt.Sprintf("{architecture: %s, creation_date: 1}", resources.Architecture())},
+		{"metadata.yaml", fmt.Sprintf("{architecture: %s, creation_date: 1}", hardware.Architecture())},
 		{"rootfs/init", "init"},
 	} {
 		must(t, w.WriteHeader(&tar.Header{Name: file[0], Size: int64(len(file[1])), Mode: 0o644, Uid: os.Getuid(), Gid: os.Getgid()}))

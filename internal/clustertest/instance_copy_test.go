@@ -9,7 +9,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/instances"
+	"incusd/internal/workload/instances"
 )
 
 // copyOf returns a request for a copy of c1.

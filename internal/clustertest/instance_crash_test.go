@@ -12,7 +12,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/instances"
+	"incusd/internal/workload/instances"
 )
 
 // commitHint waits until a server's commit hint, which it writes every second, is up to date, and returns that file. At

@@ -9,8 +9,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
+	"incusd/internal/host/storage"
 	"incusd/internal/state"
-	"incusd/internal/storage"
 )
 
 // reassign gives an instance of m2, with a copy of its root volume, to m1.

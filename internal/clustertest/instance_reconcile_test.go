@@ -9,8 +9,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/instances"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances"
 )
 
 // runningOnM2 returns a cluster of three voters, and the ID of the instance c1, which runs on m2.

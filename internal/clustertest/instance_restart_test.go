@@ -10,8 +10,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/instances"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances"
 )
 
 // has fails unless the diary has an entry since it was last read.

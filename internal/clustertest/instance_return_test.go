@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/host/storage"
 	"incusd/internal/state"
-	"incusd/internal/storage"
 )
 
 func TestFencedServerManagesItsContainersAndReturnsWithItsDecisions(t *testing.T) {

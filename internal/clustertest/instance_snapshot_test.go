@@ -12,9 +12,9 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/instances"
-	"incusd/internal/snapshots"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances"
+	"incusd/internal/workload/snapshots"
 )
 
 // A snapshotBed drives the instance c1 on its owner.

@@ -7,7 +7,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/instances"
+	"incusd/internal/workload/instances"
 )
 
 // mountsOf returns the mounts of a server's only container.

@@ -10,8 +10,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/instances"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances"
 )
 
 // emptyInstance returns a request to create and start an instance without an image.

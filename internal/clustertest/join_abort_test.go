@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"incusd/api"
+	"incusd/internal/cluster/join"
 	"incusd/internal/clustertest"
-	"incusd/internal/join"
 )
 
 // revokeAll revokes all live tokens.

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"incusd/api"
+	"incusd/internal/cluster/join"
 	"incusd/internal/clustertest"
-	"incusd/internal/join"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )

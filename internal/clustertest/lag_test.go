@@ -17,9 +17,9 @@ import (
 	"incusd/api"
 	"incusd/client"
 	"incusd/internal/clustertest"
-	"incusd/internal/evacuation"
-	"incusd/internal/instances"
 	"incusd/internal/state"
+	"incusd/internal/workload/evacuation"
+	"incusd/internal/workload/instances"
 )
 
 // lag is how late a lagging member applies the log.

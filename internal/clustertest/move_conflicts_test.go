@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/moves"
-	"incusd/internal/snapshots"
+	"incusd/internal/workload/moves"
+	"incusd/internal/workload/snapshots"
 )
 
 func TestMoveBetweenPoolsStartsFromTheNewRootOnALaggingFollower(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/moves"
+	"incusd/internal/workload/moves"
 )
 
 var movePoints = []string{

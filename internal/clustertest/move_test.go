@@ -17,10 +17,10 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/moves"
+	"incusd/internal/host/runtime"
 	"incusd/internal/raftstore"
-	"incusd/internal/runtime"
 	"incusd/internal/state"
+	"incusd/internal/workload/moves"
 )
 
 // A moveBed is a cluster of three with the real dir pools "local" and "fast". m2 runs c1, which has a snapshot and the volume

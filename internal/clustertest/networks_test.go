@@ -8,7 +8,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/network"
+	"incusd/internal/host/network"
 )
 
 func networkOf(t *testing.T, by *clustertest.Server, name string) api.Network {

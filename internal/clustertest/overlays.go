@@ -7,7 +7,7 @@ import (
 	"strings"
 	"sync"
 
-	"incusd/internal/network"
+	"incusd/internal/host/network"
 )
 
 // lookup resolves the host mN to 192.0.2.N.

@@ -13,8 +13,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
+	"incusd/internal/host/storage"
 	"incusd/internal/state"
-	"incusd/internal/storage"
 )
 
 // probedPart returns the part of the pool "local" on a server, as by knows it.

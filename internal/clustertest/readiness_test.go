@@ -11,10 +11,10 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/instances/idmap"
-	"incusd/internal/replication"
+	"incusd/internal/host/storage"
 	"incusd/internal/state"
-	"incusd/internal/storage"
+	"incusd/internal/workload/instances/idmap"
+	"incusd/internal/workload/replication"
 )
 
 // failOn makes one action of a server's containers and volumes fail.

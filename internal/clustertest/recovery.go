@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/cluster/recovery"
 	"incusd/internal/daemon"
-	"incusd/internal/recovery"
 )
 
 // Stopped opens the stores of a server that is stopped.

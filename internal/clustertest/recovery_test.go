@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/cluster/recovery"
 	"incusd/internal/clustertest"
-	"incusd/internal/recovery"
 	"incusd/internal/state"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/instances"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances"
 )
 
 // awaitSnapshot advances the virtual clock until an instance or volume has a snapshot of that name.

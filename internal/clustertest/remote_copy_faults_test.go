@@ -11,7 +11,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/instances"
+	"incusd/internal/workload/instances"
 )
 
 func TestInterruptedCopyToAnotherClusterLeavesNothing(t *testing.T) {

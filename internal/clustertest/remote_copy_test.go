@@ -19,8 +19,8 @@ import (
 	"incusd/api"
 	"incusd/client"
 	"incusd/internal/clustertest"
-	"incusd/internal/instances"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances"
 )
 
 var remoteModes = []string{api.ModePull, api.ModePush, api.ModeRelay}

@@ -10,8 +10,8 @@ import (
 	"incusd/api"
 	"incusd/client"
 	"incusd/internal/clustertest"
-	"incusd/internal/moves"
 	"incusd/internal/state"
+	"incusd/internal/workload/moves"
 )
 
 // empty does the first half of "incus cluster remove --evacuate".

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/cluster/join"
+	"incusd/internal/cluster/lifecycle"
 	"incusd/internal/clustertest"
-	"incusd/internal/join"
 	"incusd/internal/raftstore"
-	"incusd/internal/replica"
 )
 
 // remove removes the member called name, as an administrator at by would.
@@ -250,7 +250,7 @@ func killAt(c *clustertest.Cluster, trap *trap, by, victim *clustertest.Server, 
 }
 
 func TestMemberKilledAtEachStepOfItsRemovalIsGone(t *testing.T) {
-	for _, point := range []string{raftstore.PointForward, raftstore.PointForwarded, replica.PointLeft, replica.PointEmptyCreated, replica.PointResetCommitted} {
+	for _, point := range []string{raftstore.PointForward, raftstore.PointForwarded, lifecycle.PointLeft, lifecycle.PointEmptyCreated, lifecycle.PointResetCommitted} {
 		t.Run(point, func(t *testing.T) {
 			virtual(t, func(t *testing.T) {
 				c, trap := caughtAt(t, 2, point)

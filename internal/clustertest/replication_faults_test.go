@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/replication"
+	"incusd/internal/workload/replication"
 )
 
 // TestReplicaSurvivesACrashAtEachStep takes over after each crash, so the roles alternate.

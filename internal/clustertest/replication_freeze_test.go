@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/instances"
-	"incusd/internal/replication"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances"
+	"incusd/internal/workload/replication"
 )
 
 // syncWith runs a round, and calls during while that has frozen the container.

@@ -12,8 +12,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/replication"
 	"incusd/internal/state"
+	"incusd/internal/workload/replication"
 )
 
 // These tests cover the cases in which the replica is the last copy of a volume.

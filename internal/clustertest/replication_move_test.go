@@ -11,9 +11,9 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/moves"
-	"incusd/internal/replication"
 	"incusd/internal/state"
+	"incusd/internal/workload/moves"
+	"incusd/internal/workload/replication"
 )
 
 // holdAt returns a point that blocks the next member that reaches it.

@@ -8,8 +8,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/replication"
-	"incusd/internal/runtime"
+	"incusd/internal/host/runtime"
+	"incusd/internal/workload/replication"
 )
 
 // shutDown shuts a member's host down, and returns how long its containers and their last rounds have taken.

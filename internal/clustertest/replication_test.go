@@ -14,8 +14,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/replication"
 	"incusd/internal/state"
+	"incusd/internal/workload/replication"
 )
 
 // A replicaBed is a moveBed whose c1 runs on m2, and is replicated to m3. The interval is long, so only the tests start rounds.

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/cluster/lifecycle"
 	"incusd/internal/clustertest"
 	"incusd/internal/raftstore"
-	"incusd/internal/replica"
 	"incusd/internal/state"
 )
 
@@ -85,7 +85,7 @@ func TestResetDoesNotEmptyAMemberThatIsReadmittedMeanwhile(t *testing.T) {
 // An error after the moment at which the empty replica counts must not close it: the server goes
 // on with what its local store says, without being started again.
 func TestServerGoesOnWithTheReplicaThatCounts(t *testing.T) {
-	for point, left := range map[string]bool{replica.PointEmptyCreated: false, replica.PointResetCommitted: true} {
+	for point, left := range map[string]bool{lifecycle.PointEmptyCreated: false, lifecycle.PointResetCommitted: true} {
 		t.Run(point, func(t *testing.T) {
 			virtual(t, func(t *testing.T) {
 				c := &clustertest.Cluster{T: t, Net: clustertest.NewNetwork()}

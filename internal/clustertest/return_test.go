@@ -7,9 +7,9 @@ import (
 	"testing"
 
 	"incusd/api"
+	"incusd/internal/cluster/join"
+	"incusd/internal/cluster/lifecycle"
 	"incusd/internal/clustertest"
-	"incusd/internal/join"
-	"incusd/internal/replica"
 )
 
 func launchOn(s *clustertest.Server, name string) {
@@ -191,7 +191,7 @@ func TestReturnSurvivesACrashAtEachStep(t *testing.T) {
 
 func TestServerReturnsAfterAResetThatDidNotCommit(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		trap := newTrap(replica.PointResetPrepared)
+		trap := newTrap(lifecycle.PointResetPrepared)
 		close(trap.release)
 		c, m1, m2, m3 := withInstanceOnM2(t, trapOn("m2", trap))
 		forbidLosses(m2)

@@ -16,9 +16,9 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/instances"
-	"incusd/internal/replication"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances"
+	"incusd/internal/workload/replication"
 )
 
 // An undoBed is a replicaBed whose owner m2 has crashed with an unreplicated write and snapshot, and whose holder cannot start c1.

@@ -11,9 +11,9 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/moves"
-	"incusd/internal/replication"
 	"incusd/internal/state"
+	"incusd/internal/workload/moves"
+	"incusd/internal/workload/replication"
 )
 
 // damageMarkers changes the first byte of the marker files in a member's checkpoints and snapshots, and keeps their times.

@@ -13,9 +13,9 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/entities"
-	"incusd/internal/instances"
 	"incusd/internal/state"
+	"incusd/internal/workload/entities"
+	"incusd/internal/workload/instances"
 )
 
 const customVolumes = "/1.0/storage-pools/local/volumes/custom"

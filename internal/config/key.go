@@ -9,7 +9,7 @@ import (
 	"unicode"
 
 	"incusd/api"
-	"incusd/internal/support"
+	"incusd/internal/config/support"
 )
 
 // A Scope says whether a key belongs to one member or to the cluster.

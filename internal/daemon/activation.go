@@ -5,8 +5,8 @@ import (
 	"os"
 
 	"incusd/api"
-	"incusd/internal/listen"
 	"incusd/internal/localstore"
+	"incusd/internal/server/listen"
 )
 
 // NeedsStart reports whether this server's daemon, which is stopped, has work to do even without a client: it must

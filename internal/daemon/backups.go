@@ -5,11 +5,11 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/backups"
 	"incusd/internal/config"
+	"incusd/internal/durable/reserve"
+	"incusd/internal/host/storage"
 	"incusd/internal/peer"
-	"incusd/internal/reserve"
-	"incusd/internal/storage"
+	"incusd/internal/workload/backups"
 )
 
 // openBackups constructs the service for exports and imports. Injected storage drivers have none.

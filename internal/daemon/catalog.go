@@ -7,16 +7,16 @@ import (
 
 	"incusd/api"
 	restapi "incusd/internal/api"
-	"incusd/internal/catalog"
-	"incusd/internal/resources"
-	"incusd/internal/storage"
+	"incusd/internal/host/hardware"
+	"incusd/internal/host/storage"
+	"incusd/internal/workload/catalog"
 )
 
 // openCatalog constructs the service for the records in this host's pools. Injected storage drivers have none.
 func (d *Daemon) openCatalog() {
 	if manager, ok := d.cfg.Storage.(*storage.Manager); ok {
 		d.catalog = catalog.New(catalog.Config{
-			Store: d.current, Storage: manager, Containers: hostContainers{&d.cfg}, Architecture: resources.Architecture(), Now: d.cfg.Now, Log: d.log,
+			Store: d.current, Storage: manager, Containers: hostContainers{&d.cfg}, Architecture: hardware.Architecture(), Now: d.cfg.Now, Log: d.log,
 			Pool: func(name string) (storage.Pool, error) { return d.machine.Pool(d.current.ID(), name) },
 		})
 	}

@@ -5,14 +5,14 @@ import (
 	"crypto/x509"
 	"time"
 
+	"incusd/internal/cluster/identity"
+	"incusd/internal/cluster/join"
+	"incusd/internal/cluster/lifecycle"
+	"incusd/internal/cluster/presence"
 	"incusd/internal/doctor"
-	"incusd/internal/identity"
-	"incusd/internal/join"
+	"incusd/internal/host/hardware"
 	"incusd/internal/membership"
-	"incusd/internal/presence"
 	"incusd/internal/raftstore"
-	"incusd/internal/replica"
-	"incusd/internal/resources"
 	"incusd/internal/state"
 	"incusd/internal/trust"
 )
@@ -31,7 +31,7 @@ func (d *Daemon) buildCluster() {
 		OnInstall:   d.peers.Renew,
 		Failpoint:   d.cfg.Failpoint,
 	})
-	d.replica = replica.New(d.ctx, replica.Config{
+	d.replica = lifecycle.New(d.ctx, lifecycle.Config{
 		Dir:      d.cfg.Paths.replicas(),
 		Current:  d.current,
 		Local:    d.local,
@@ -42,7 +42,7 @@ func (d *Daemon) buildCluster() {
 			Reserve: d.cfg.Reserve, Ballast: d.ballast(), Lookup: d.cfg.Lookup,
 		},
 		Membership:     d.cfg.Membership,
-		Architecture:   resources.Architecture(),
+		Architecture:   hardware.Architecture(),
 		Keys:           d.keys,
 		RegenerateKey:  d.renewer.Regenerate,
 		Listeners:      d.listeners,

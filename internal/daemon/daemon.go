@@ -18,43 +18,43 @@ import (
 
 	"incusd/api"
 	restapi "incusd/internal/api"
-	"incusd/internal/audit"
-	"incusd/internal/backups"
-	"incusd/internal/catalog"
+	"incusd/internal/cluster/identity"
+	"incusd/internal/cluster/lifecycle"
+	"incusd/internal/cluster/presence"
+	"incusd/internal/cluster/settings"
 	"incusd/internal/doctor"
+	"incusd/internal/doctor/metrics"
 	"incusd/internal/durable"
-	"incusd/internal/entities"
-	"incusd/internal/evacuation"
-	"incusd/internal/events"
-	"incusd/internal/failover"
-	"incusd/internal/forwards"
-	"incusd/internal/guest"
-	"incusd/internal/identity"
-	"incusd/internal/images"
-	"incusd/internal/instances"
-	"incusd/internal/listen"
+	"incusd/internal/host/hardware"
+	"incusd/internal/host/network"
 	"incusd/internal/localstore"
 	"incusd/internal/membership"
-	"incusd/internal/metrics"
-	"incusd/internal/moves"
-	"incusd/internal/network"
-	"incusd/internal/operations"
-	"incusd/internal/overlay"
 	"incusd/internal/peer"
-	"incusd/internal/placement"
-	"incusd/internal/presence"
-	"incusd/internal/publish"
 	"incusd/internal/raftstore"
-	"incusd/internal/replica"
-	"incusd/internal/replication"
 	"incusd/internal/resolve"
-	"incusd/internal/resources"
-	"incusd/internal/settings"
-	"incusd/internal/snapshots"
+	"incusd/internal/server/audit"
+	"incusd/internal/server/events"
+	"incusd/internal/server/listen"
+	"incusd/internal/server/operations"
+	"incusd/internal/server/publish"
 	"incusd/internal/state"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"
-	"incusd/internal/volumes"
+	"incusd/internal/workload/backups"
+	"incusd/internal/workload/catalog"
+	"incusd/internal/workload/entities"
+	"incusd/internal/workload/evacuation"
+	"incusd/internal/workload/failover"
+	"incusd/internal/workload/forwards"
+	"incusd/internal/workload/guest"
+	"incusd/internal/workload/images"
+	"incusd/internal/workload/instances"
+	"incusd/internal/workload/moves"
+	"incusd/internal/workload/overlay"
+	"incusd/internal/workload/placement"
+	"incusd/internal/workload/replication"
+	"incusd/internal/workload/snapshots"
+	"incusd/internal/workload/volumes"
 )
 
 // Config is what a daemon needs to start. Only Paths is required.
@@ -136,7 +136,7 @@ func (c *Config) setDefaults() {
 		c.Reserve = 4 << 20
 	}
 	if c.Memory == nil {
-		c.Memory = resources.Memory
+		c.Memory = hardware.Memory
 	}
 	if c.Now == nil {
 		c.Now = time.Now
@@ -158,8 +158,8 @@ type Daemon struct {
 	renewer   *identity.Renewer
 	authority *trust.Authority // nil without server.ca
 	local     *localstore.Store
-	current   *replica.Current
-	replica   *replica.Lifecycle
+	current   *lifecycle.Current
+	replica   *lifecycle.Lifecycle
 	endpoint  *raftstore.Endpoint
 	announcer *presence.Announcer
 	clones    presence.CloneDetector
@@ -259,7 +259,7 @@ func newDaemon(cfg Config) *Daemon {
 	}
 	d.ctx, d.cancel = context.WithCancel(context.Background())
 	d.failed, d.fail = context.WithCancelCause(context.Background())
-	d.current = replica.NewCurrent(func(cmd *state.Command) { d.audit.Attach(cmd) })
+	d.current = lifecycle.NewCurrent(func(cmd *state.Command) { d.audit.Attach(cmd) })
 	d.publisher = publish.New(d.events, d.current, cfg.Now, cfg.Logger.Handler())
 	d.log = d.publisher.Logger()
 	d.audit = audit.New(d.current, cfg.Now, d.log)
@@ -341,7 +341,7 @@ func (d *Daemon) openLocal() error {
 
 // buildServices constructs the services that live as long as the daemon. They access the replica through d.current.
 func (d *Daemon) buildServices() error {
-	facts, err := resources.ReadFacts()
+	facts, err := hardware.ReadFacts()
 	if err != nil {
 		return err
 	}
@@ -398,7 +398,7 @@ func (d *Daemon) buildServices() error {
 		Evacuation:      d.evacuation,
 		CheckSubnets:    d.checkSubnets,
 		Failover:        d.failover.Holder,
-		Resources:       resources.Read,
+		Resources:       hardware.Read,
 		StorageDrivers:  d.cfg.Storage.Supported,
 		Facts:           facts,
 		Certificate:     d.keys.PublicCertificate,

@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"incusd/api"
-	"incusd/internal/listen"
-	"incusd/internal/listen/listentest"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/listen"
+	"incusd/internal/server/listen/listentest"
 )
 
 func testConfig(t *testing.T) Config {

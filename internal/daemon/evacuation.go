@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"incusd/internal/config"
-	"incusd/internal/evacuation"
 	"incusd/internal/state"
+	"incusd/internal/workload/evacuation"
 )
 
 // shutdownEvacuationTimeout limits the evacuation before a shutdown. TimeoutStopSec in incus.service leaves time beyond it

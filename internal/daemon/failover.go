@@ -5,10 +5,10 @@ import (
 	"crypto/tls"
 
 	"incusd/api"
-	"incusd/internal/failover"
-	"incusd/internal/forwards"
-	"incusd/internal/guard"
 	"incusd/internal/state"
+	"incusd/internal/workload/failover"
+	"incusd/internal/workload/forwards"
+	"incusd/internal/workload/guard"
 )
 
 // openFailover constructs the service that maintains the leases.

@@ -9,11 +9,11 @@ import (
 	"incusd/api"
 	"incusd/internal/config"
 	"incusd/internal/doctor"
-	"incusd/internal/health"
-	"incusd/internal/hostcheck"
-	"incusd/internal/metrics"
+	"incusd/internal/doctor/findings"
+	"incusd/internal/doctor/hostcheck"
+	"incusd/internal/doctor/metrics"
+	"incusd/internal/host/storage"
 	"incusd/internal/state"
-	"incusd/internal/storage"
 )
 
 // buildObservers constructs the doctor and the metrics.
@@ -45,7 +45,7 @@ func (d *Daemon) maintainPools() {
 func (d *Daemon) poolProblems() (problems []api.HostProblem) {
 	for _, p := range d.entities.DegradedPools() {
 		problems = append(problems, api.HostProblem{
-			Severity: api.SeverityWarning, Code: string(health.PoolDegraded), PoolID: p.ID,
+			Severity: api.SeverityWarning, Code: string(findings.PoolDegraded), PoolID: p.ID,
 			Cause: fmt.Sprintf("the storage pool %q %s", p.Name, p.Cause), Remedy: p.Remedy,
 		})
 	}
@@ -53,7 +53,7 @@ func (d *Daemon) poolProblems() (problems []api.HostProblem) {
 	if !ok {
 		return problems
 	}
-	codes := map[storage.ProblemKind]health.Code{storage.CleanupFailed: health.PoolCleanup, storage.UnsafeEncryption: health.ZFSEncryption}
+	codes := map[storage.ProblemKind]findings.Code{storage.CleanupFailed: findings.PoolCleanup, storage.UnsafeEncryption: findings.ZFSEncryption}
 	for _, p := range manager.Problems() {
 		problems = append(problems, api.HostProblem{
 			Severity: api.SeverityWarning, Code: string(codes[p.Kind]), Cause: p.Cause, Remedy: p.Remedy, PoolID: p.PoolID,
@@ -72,7 +72,7 @@ func (d *Daemon) listenerProblems() []api.HostProblem {
 		return nil
 	}
 	return []api.HostProblem{{
-		Severity: api.SeverityWarning, Code: string(health.NotListening),
+		Severity: api.SeverityWarning, Code: string(findings.NotListening),
 		Cause:  "a configured address is unavailable: " + strings.Join(causes, "; "),
 		Remedy: "add the address to the host or free its port, and the daemon binds it within a second; or configure another address",
 	}}

@@ -14,7 +14,7 @@ import (
 
 	"incusd/api"
 	"incusd/client"
-	"incusd/internal/listen"
+	"incusd/internal/server/listen"
 	"incusd/internal/trust"
 	"incusd/test/crowd"
 	"incusd/test/loopback"

@@ -7,22 +7,22 @@ import (
 	"os"
 
 	"incusd/api"
-	"incusd/internal/backups"
-	"incusd/internal/entities"
-	"incusd/internal/forwards"
-	"incusd/internal/guest"
-	"incusd/internal/images"
-	"incusd/internal/instances"
-	"incusd/internal/moves"
-	"incusd/internal/network"
-	"incusd/internal/overlay"
-	"incusd/internal/replication"
-	"incusd/internal/resources"
-	"incusd/internal/runtime"
-	"incusd/internal/snapshots"
-	"incusd/internal/storage"
+	"incusd/internal/host/hardware"
+	"incusd/internal/host/network"
+	"incusd/internal/host/runtime"
+	"incusd/internal/host/storage"
 	"incusd/internal/volumelock"
-	"incusd/internal/volumes"
+	"incusd/internal/workload/backups"
+	"incusd/internal/workload/entities"
+	"incusd/internal/workload/forwards"
+	"incusd/internal/workload/guest"
+	"incusd/internal/workload/images"
+	"incusd/internal/workload/instances"
+	"incusd/internal/workload/moves"
+	"incusd/internal/workload/overlay"
+	"incusd/internal/workload/replication"
+	"incusd/internal/workload/snapshots"
+	"incusd/internal/workload/volumes"
 )
 
 // Volumes manages the content of this host's root and custom volumes.
@@ -84,7 +84,7 @@ func (d *Daemon) openMachine() {
 	d.entities = entities.NewService(d.current, d.machine, d.cfg.Now, d.log)
 	d.images = images.New(images.Config{
 		Dir: d.cfg.Paths.images(), DatabaseDir: d.cfg.Paths.database(), Store: d.current, Peer: d.peers.To, Unpacked: unpacked, Now: d.cfg.Now, Log: d.log,
-		Architectures: resources.Architectures(), Agent: "Incus " + api.Version + " (Linux; " + resources.Architecture() + ")",
+		Architectures: hardware.Architectures(), Agent: "Incus " + api.Version + " (Linux; " + hardware.Architecture() + ")",
 		Dial: d.cfg.DialImages,
 	})
 	pool := func(name string) (storage.Pool, error) { return d.machine.Pool(d.current.ID(), name) }
@@ -107,7 +107,7 @@ func (d *Daemon) openMachine() {
 	d.instances = instances.NewService(instances.Config{
 		Store: d.current, Runtime: d.cfg.Runtime, Volumes: d.cfg.Volumes, Images: d.images, NICs: d.cfg.NICs, Peer: d.peers.To,
 		Pool: pool, Snapshots: d.snapshots, Moves: d.moves, Replicas: d.replication, VolumeLocks: locks, AttachAudit: d.audit.Attach, Records: d.local,
-		Leases: d.failover, Proxies: proxies, GuestDir: guests, Architecture: resources.Architecture(), Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
+		Leases: d.failover, Proxies: proxies, GuestDir: guests, Architecture: hardware.Architecture(), Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
 	})
 	d.volumes = volumes.New(volumes.Config{
 		Store: d.current, Storage: d.cfg.Volumes, Locks: locks, Entities: d.entities, Snapshots: d.snapshots, Instances: d.instances,

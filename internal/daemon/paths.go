@@ -8,9 +8,9 @@ import (
 	"path/filepath"
 
 	"incusd/api"
+	"incusd/internal/cluster/recovery"
 	"incusd/internal/localstore"
 	"incusd/internal/raftstore"
-	"incusd/internal/recovery"
 )
 
 // Paths is the layout of a server's files.

@@ -1,8 +1,8 @@
 package daemon
 
 import (
-	"incusd/internal/proxy"
-	"incusd/internal/runtime"
+	"incusd/internal/host/proxy"
+	"incusd/internal/host/runtime"
 )
 
 // openProxies adopts and supervises the proxy devices. It returns nil if the runtime or the network is a test's.

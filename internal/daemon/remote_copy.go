@@ -1,6 +1,6 @@
 package daemon
 
-import "incusd/internal/remotecopy"
+import "incusd/internal/workload/remotecopy"
 
 // newRemoteCopies constructs the service for copies between clusters.
 func (d *Daemon) newRemoteCopies() *remotecopy.Service {

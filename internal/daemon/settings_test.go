@@ -9,8 +9,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/config"
-	"incusd/internal/listen/listentest"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/listen/listentest"
 )
 
 const ownKey, ownAddress, sharedKey = config.CoreAddress, "10.0.0.1:8443", "user.x"

@@ -8,8 +8,8 @@ import (
 	"incusd/api"
 	"incusd/internal/config"
 	"incusd/internal/membership"
-	"incusd/internal/operations"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/operations"
 )
 
 // Done is closed when the daemon has stopped.

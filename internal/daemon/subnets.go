@@ -11,11 +11,11 @@ import (
 
 	"incusd/api"
 	"incusd/internal/config"
-	"incusd/internal/entities"
-	"incusd/internal/health"
-	"incusd/internal/network"
+	"incusd/internal/doctor/findings"
+	"incusd/internal/host/network"
 	"incusd/internal/resolve"
 	"incusd/internal/state"
+	"incusd/internal/workload/entities"
 )
 
 // peerLookupTimeout limits the resolution of the members' host names. A name that takes longer is not protected.
@@ -118,14 +118,14 @@ func (d *Daemon) subnetProblems(ctx context.Context) (problems []api.HostProblem
 	overlaps, err := network.FindOverlaps(networks, d.peersOf(ctx, view.View, members))
 	if err != nil {
 		return []api.HostProblem{{
-			Severity: api.SeverityNotice, Code: string(health.HostUnchecked),
+			Severity: api.SeverityNotice, Code: string(findings.HostUnchecked),
 			Cause: "the routes could not be checked: " + err.Error(), Remedy: "check that `ip route` works",
 		}}
 	}
 	for _, o := range overlaps {
-		problem := api.HostProblem{Severity: api.SeverityWarning, Code: string(health.SubnetOverlap), Cause: o.Cause, Remedy: o.Remedy}
+		problem := api.HostProblem{Severity: api.SeverityWarning, Code: string(findings.SubnetOverlap), Cause: o.Cause, Remedy: o.Remedy}
 		if o.Captures {
-			problem.Severity, problem.Code = api.SeverityError, string(health.RouteCaptured)
+			problem.Severity, problem.Code = api.SeverityError, string(findings.RouteCaptured)
 		}
 		problems = append(problems, problem)
 	}

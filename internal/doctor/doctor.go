@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/health"
+	"incusd/internal/doctor/findings"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -65,9 +65,9 @@ func (d *Doctor) diagnoseStandalone(ctx context.Context, view *raftstore.View) a
 		e.Members[i].Name = e.By
 	}
 	out := diagnosisOf(e)
-	out.Findings = append(health.StorageFindings(e), health.HostFindings(e)...)
-	out.Findings = append(out.Findings, health.ForwardFindings(e)...)
-	out.Checked = []string{"the disk", "network forwards", health.HostChecks}
+	out.Findings = append(findings.StorageFindings(e), findings.HostFindings(e)...)
+	out.Findings = append(out.Findings, findings.ForwardFindings(e)...)
+	out.Checked = []string{"the disk", "network forwards", findings.HostChecks}
 	return out
 }
 

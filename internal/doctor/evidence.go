@@ -4,16 +4,16 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/entities"
-	"incusd/internal/health"
+	"incusd/internal/doctor/findings"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/workload/entities"
 )
 
 // evidenceOf combines what the replicated state says with what the members have answered.
-func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string]examination) health.Evidence {
-	e := health.Evidence{Now: now, By: "this server", Stale: !view.HasQuorum(), Wanted: membership.WantedVoters(view)}
+func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string]examination) findings.Evidence {
+	e := findings.Evidence{Now: now, By: "this server", Stale: !view.HasQuorum(), Wanted: membership.WantedVoters(view)}
 	if e.Stale && view.Stale.Reason != api.NoQuorum {
 		e.Out = view.Stale.Reason
 	}
@@ -31,7 +31,7 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 			e.By = m.Name
 		}
 		x := seen[m.ID]
-		row := health.Member{
+		row := findings.Member{
 			Name: m.Name, ID: m.ID, Address: m.Address, Role: membership.RoleOf(view, m), Voter: view.IsVoter(m.ID), Witness: m.Witness,
 			Offline: m.Offline, Maintenance: m.Maintenance, MaintenanceSince: m.MaintenanceSince, Stopping: m.Stopping, Fenced: m.Fenced != 0, Rival: view.SplitBrain[m.ID],
 			Report: x.report, Problem: x.problem, Detail: x.detail, Offset: x.offset, Error: x.uncertain, ClockKnown: x.clockKnown,
@@ -55,17 +55,17 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 	}
 	for _, r := range view.AwaitedMembers() {
 		data := view.DataOf(r.ID)
-		e.Awaited = append(e.Awaited, health.Awaited{Name: r.Name, Instances: len(data.Instances), Volumes: len(data.Volumes)})
+		e.Awaited = append(e.Awaited, findings.Awaited{Name: r.Name, Instances: len(data.Instances), Volumes: len(data.Volumes)})
 	}
-	e.Overlays = map[string]health.Overlay{}
+	e.Overlays = map[string]findings.Overlay{}
 	for _, n := range view.Entities(state.EntityNetwork) {
 		if n.IsOverlay() {
 			ipv6 := n.Config["ipv6.address"]
-			e.Overlays[n.Name] = health.Overlay{IPv6: ipv6 != "" && ipv6 != "none", Payload: view.OverlayPayload(n)}
+			e.Overlays[n.Name] = findings.Overlay{IPv6: ipv6 != "" && ipv6 != "none", Payload: view.OverlayPayload(n)}
 		}
 	}
 	for _, u := range entities.AllUnfinished(view) {
-		e.Entities = append(e.Entities, health.Entity{
+		e.Entities = append(e.Entities, findings.Entity{
 			Kind: entityWords[u.Kind], Name: u.Name, Member: u.Member.Name, Errored: u.Errored, Reason: u.Reason, Failed: u.Failed,
 		})
 	}
@@ -77,10 +77,10 @@ var entityWords = map[string]string{
 	state.EntityPool: "storage pool", state.EntityNetwork: "network", state.EntityVolume: "storage volume",
 }
 
-func diagnosisOf(e health.Evidence) api.Diagnosis {
+func diagnosisOf(e findings.Evidence) api.Diagnosis {
 	out := api.Diagnosis{
-		CheckedAt: e.Now.UTC(), By: e.By, Stale: e.Stale, Checked: health.Checked(), Notes: health.Notes(e),
-		Findings: append([]api.Finding{}, health.Diagnose(e)...), Members: []api.DiagnosedMember{},
+		CheckedAt: e.Now.UTC(), By: e.By, Stale: e.Stale, Checked: findings.Checked(), Notes: findings.Notes(e),
+		Findings: append([]api.Finding{}, findings.Diagnose(e)...), Members: []api.DiagnosedMember{},
 	}
 	for _, m := range e.Members {
 		row := api.DiagnosedMember{

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/health"
+	"incusd/internal/doctor/findings"
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -57,7 +57,7 @@ func examinePeer(ctx context.Context, peer http.RoundTripper, m *state.Member, n
 	received := now()
 	switch {
 	case err != nil:
-		out := examination{problem: health.Problem(err), detail: err.Error()}
+		out := examination{problem: findings.Problem(err), detail: err.Error()}
 		if !date.IsZero() { // a refusal has the time; a wrong clock may be its cause
 			out.offset, out.uncertain, out.clockKnown = date.Sub(received), received.Sub(sent)+time.Second, true
 		}

@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"incusd/api"
-	"incusd/internal/network"
+	"incusd/internal/host/network"
 	"incusd/internal/state"
 )
 

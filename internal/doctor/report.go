@@ -8,7 +8,7 @@ import (
 
 	"incusd/api"
 	"incusd/buildinfo"
-	"incusd/internal/health"
+	"incusd/internal/doctor/findings"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -136,7 +136,7 @@ func (r *Reporter) probe(ctx context.Context, store *raftstore.Store, members []
 			if err == nil {
 				return
 			}
-			out[i].Problem, out[i].Detail = health.Problem(err), err.Error()
+			out[i].Problem, out[i].Detail = findings.Problem(err), err.Error()
 			if cause := r.Addresses.Lookup.Explain(ctx, m.Address, err); cause != "" {
 				out[i].Problem, out[i].Detail = api.ReachFailed, cause
 			}

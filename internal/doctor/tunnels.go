@@ -9,7 +9,7 @@ import (
 	"sync"
 
 	"incusd/api"
-	"incusd/internal/network"
+	"incusd/internal/host/network"
 	"incusd/internal/state"
 )
 

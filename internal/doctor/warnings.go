@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"incusd/api"
-	"incusd/internal/health"
+	"incusd/internal/doctor/findings"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -17,31 +17,31 @@ import (
 func MemberWarnings(ctx context.Context, store *raftstore.Store) (seen []state.Problem) {
 	view := store.Local()
 	members := view.Members()
-	evidence := health.Evidence{Members: make([]health.Member, len(members))}
+	evidence := findings.Evidence{Members: make([]findings.Member, len(members))}
 	var wg sync.WaitGroup
 	for i, m := range members {
-		evidence.Members[i] = health.Member{Name: m.Name, ID: m.ID, Offline: m.Offline}
+		evidence.Members[i] = findings.Member{Name: m.Name, ID: m.ID, Offline: m.Offline}
 		if !m.Offline {
 			wg.Go(func() { evidence.Members[i].Report = shortReport(ctx, store, view, m) })
 		}
 	}
 	wg.Wait()
-	for _, s := range health.Slow(evidence) {
+	for _, s := range findings.Slow(evidence) {
 		seen = append(seen, state.Problem{Type: state.WarnSlow, Member: s.Member, Entity: s.Cause, Severity: api.WarningModerate, Message: s.Text})
 	}
 	for _, m := range evidence.Members {
 		seen = append(seen, firewallWarnings(view, m)...)
 		seen = append(seen, diskWarnings(view, m)...)
-		seen = append(seen, hostWarnings(view, m, health.PoolCleanup, state.WarnPoolCleanup, api.WarningLow)...)
-		seen = append(seen, hostWarnings(view, m, health.PoolDegraded, state.WarnPoolDegraded, api.WarningModerate)...)
-		seen = append(seen, hostWarnings(view, m, health.ZFSEncryption, state.WarnZFSEncryption, api.WarningHigh)...)
-		seen = append(seen, hostWarnings(view, m, health.NotListening, state.WarnListener, api.WarningModerate)...)
+		seen = append(seen, hostWarnings(view, m, findings.PoolCleanup, state.WarnPoolCleanup, api.WarningLow)...)
+		seen = append(seen, hostWarnings(view, m, findings.PoolDegraded, state.WarnPoolDegraded, api.WarningModerate)...)
+		seen = append(seen, hostWarnings(view, m, findings.ZFSEncryption, state.WarnZFSEncryption, api.WarningHigh)...)
+		seen = append(seen, hostWarnings(view, m, findings.NotListening, state.WarnListener, api.WarningModerate)...)
 	}
 	return seen
 }
 
 // firewallWarnings returns one warning for each blocked bridge of a member. Without an answer, the open ones stay.
-func firewallWarnings(view *raftstore.View, m health.Member) (seen []state.Problem) {
+func firewallWarnings(view *raftstore.View, m findings.Member) (seen []state.Problem) {
 	if m.Report == nil {
 		return slices.DeleteFunc(view.OpenWarnings(state.WarnFirewall), func(s state.Problem) bool { return s.Member != m.ID })
 	}
@@ -59,7 +59,7 @@ func firewallWarnings(view *raftstore.View, m health.Member) (seen []state.Probl
 }
 
 // hostWarnings returns a warning for each of a member's host problems with a code. Without an answer, the open ones stay.
-func hostWarnings(view *raftstore.View, m health.Member, code health.Code, kind, severity string) (seen []state.Problem) {
+func hostWarnings(view *raftstore.View, m findings.Member, code findings.Code, kind, severity string) (seen []state.Problem) {
 	if m.Report == nil {
 		return slices.DeleteFunc(view.OpenWarnings(kind), func(s state.Problem) bool { return s.Member != m.ID })
 	}
@@ -67,7 +67,7 @@ func hostWarnings(view *raftstore.View, m health.Member, code health.Code, kind,
 		return nil
 	}
 	for _, p := range m.Report.Host.Problems {
-		if health.Code(p.Code) == code {
+		if findings.Code(p.Code) == code {
 			seen = append(seen, state.Problem{Type: kind, Member: m.ID, Entity: p.PoolID, Severity: severity, Message: p.Cause + "; " + p.Remedy})
 		}
 	}
@@ -75,7 +75,7 @@ func hostWarnings(view *raftstore.View, m health.Member, code health.Code, kind,
 }
 
 // diskWarnings returns a warning if a member's disk is full. Without an answer, an open one stays.
-func diskWarnings(view *raftstore.View, m health.Member) []state.Problem {
+func diskWarnings(view *raftstore.View, m findings.Member) []state.Problem {
 	switch {
 	case m.Report == nil:
 		return slices.DeleteFunc(view.OpenWarnings(state.WarnDiskFull), func(s state.Problem) bool { return s.Member != m.ID })
@@ -105,11 +105,11 @@ func shortReport(ctx context.Context, store *raftstore.Store, view *raftstore.Vi
 }
 
 // warnedSlow returns what the warnings say about slow members that the leader still hears, by member ID.
-func warnedSlow(view *raftstore.View) map[string][]health.Slowness {
-	slow := make(map[string][]health.Slowness)
+func warnedSlow(view *raftstore.View) map[string][]findings.Slowness {
+	slow := make(map[string][]findings.Slowness)
 	for _, w := range view.OpenWarnings(state.WarnSlow) {
 		if _, silent := view.Silent[w.Member]; view.HasQuorum() && !silent {
-			slow[w.Member] = append(slow[w.Member], health.Slowness{Member: w.Member, Cause: w.Entity, Text: w.Message})
+			slow[w.Member] = append(slow[w.Member], findings.Slowness{Member: w.Member, Cause: w.Entity, Text: w.Message})
 		}
 	}
 	return slow

@@ -4,7 +4,7 @@ import (
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
-	"incusd/internal/lease"
+	"incusd/internal/state/lease"
 )
 
 // Standalone is the name of the only member while clustering is not enabled.

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/lease"
+	"incusd/internal/state/lease"
 )
 
 // update writes golden files that are missing. It never changes one, because everything that was once in a log or

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/lease"
+	"incusd/internal/state/lease"
 )
 
 const (

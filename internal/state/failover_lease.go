@@ -2,7 +2,7 @@ package state
 
 import (
 	"incusd/api"
-	"incusd/internal/lease"
+	"incusd/internal/state/lease"
 )
 
 // Verbs of a LeaseChange besides those of package lease.

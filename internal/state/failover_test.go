@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/lease"
+	"incusd/internal/state/lease"
 )
 
 // armed is replicated, with an armed lease.

@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"time"
 
-	"incusd/internal/lease"
+	"incusd/internal/state/lease"
 )
 
 // Keys of the server that command version 4 introduced, both in seconds.

@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"testing"
 
-	"incusd/internal/lease"
+	"incusd/internal/state/lease"
 )
 
 func (w *world) setFailoverTimeout(seconds int) {

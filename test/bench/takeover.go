@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"incusd/internal/fence"
+	"incusd/internal/host/fence"
 )
 
 const (

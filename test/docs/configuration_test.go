@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"incusd/internal/config"
-	"incusd/internal/support"
+	"incusd/internal/config/support"
 )
 
 const configurationIntro = `# Configuration keys

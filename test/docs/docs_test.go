@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"incusd/api"
-	"incusd/internal/health"
+	"incusd/internal/doctor/findings"
 )
 
 // root is the project's folder, seen from this one.
@@ -21,7 +21,7 @@ func TestEveryFindingIsDocumented(t *testing.T) {
 	for _, match := range regexp.MustCompile("(?m)^\\| `([a-z_]+)` \\|").FindAllStringSubmatch(page, -1) {
 		documented[match[1]] = true
 	}
-	for _, code := range health.Codes() {
+	for _, code := range findings.Codes() {
 		if !documented[string(code)] {
 			t.Errorf("docs/doctor.md has no row for %s", code)
 		}

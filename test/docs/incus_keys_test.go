@@ -10,9 +10,9 @@ import (
 
 	"incusd/api"
 	"incusd/internal/config"
-	"incusd/internal/network"
-	"incusd/internal/schema"
-	"incusd/internal/storage"
+	"incusd/internal/config/schema"
+	"incusd/internal/host/network"
+	"incusd/internal/host/storage"
 )
 
 // unknownKey matches the errors for keys that no schema has.

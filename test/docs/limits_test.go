@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"incusd/api"
-	"incusd/internal/archive"
+	"incusd/internal/host/archive"
 	"incusd/internal/state"
 	"incusd/yamltext"
 )

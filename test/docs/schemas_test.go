@@ -6,10 +6,10 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/network"
-	"incusd/internal/schema"
-	"incusd/internal/storage"
-	"incusd/internal/support"
+	"incusd/internal/config/schema"
+	"incusd/internal/config/support"
+	"incusd/internal/host/network"
+	"incusd/internal/host/storage"
 )
 
 // keySections pairs the schemas with the descriptions of their keys.

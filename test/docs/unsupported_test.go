@@ -6,10 +6,10 @@ import (
 	"strings"
 	"testing"
 
-	"incusd/internal/network"
-	"incusd/internal/schema"
-	"incusd/internal/storage"
-	"incusd/internal/support"
+	"incusd/internal/config/schema"
+	"incusd/internal/config/support"
+	"incusd/internal/host/network"
+	"incusd/internal/host/storage"
 )
 
 const unsupportedIntro = `# Unsupported settings

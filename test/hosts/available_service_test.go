@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"incusd/internal/fence"
+	"incusd/internal/host/fence"
 	"incusd/test/servers"
 )
 

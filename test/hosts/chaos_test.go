@@ -22,7 +22,7 @@ import (
 	"testing"
 	"time"
 
-	"incusd/internal/fence"
+	"incusd/internal/host/fence"
 	"incusd/test/binaries"
 	"incusd/test/powerloss"
 	"incusd/test/seeds"

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/fence"
-	"incusd/internal/lease"
+	"incusd/internal/host/fence"
+	"incusd/internal/state/lease"
 	"incusd/test/servers"
 )
 

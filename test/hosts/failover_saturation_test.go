@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/lease"
+	"incusd/internal/state/lease"
 )
 
 // TestSaturatedCPUsCauseNoFailover runs two containers per CPU, and db itself, with two busy loops each. A container is a

@@ -12,7 +12,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"incusd/internal/lease"
+	"incusd/internal/state/lease"
 )
 
 // TestServiceAnswersWithinTenSecondsAtTheShortestTimeout measures the outage of a floating address for a client outside the

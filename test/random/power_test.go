@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"incusd/internal/clustertest"
-	"incusd/internal/runtime"
+	"incusd/internal/host/runtime"
 )
 
 // A powerMonitor fails the test when a container starts or exits without a request, or runs twice. It identifies a

@@ -13,7 +13,7 @@ const udevUnits = "systemd-udevd{-control.socket,-kernel.socket,}"
 
 func TestStorageConformance(t *testing.T) {
 	g := newGuest(t, "server1")
-	servers.Must(t, sources, []string{"CGO_ENABLED=0"}, "go", "test", "-c", "-trimpath", "-o", shared("storage.test"), "./internal/storage")
+	servers.Must(t, sources, []string{"CGO_ENABLED=0"}, "go", "test", "-c", "-trimpath", "-o", shared("storage.test"), "./internal/host/storage")
 	tests := strings.Fields(g.sh("cp /share/storage.test .; ./storage.test -test.list '^TestConformance'"))
 	for _, variant := range []string{"dir", "btrfs", "zfs", "lvm", "lvm-thick"} {
 		g.run(variant, func(g *guest) {

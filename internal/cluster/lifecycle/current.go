@@ -1,0 +1,182 @@
+package lifecycle
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+)
+
+// Current delegates to the replica in use, so that services are unaffected when it is replaced. Calls in flight on a
+// replaced replica fail. Before the replica is open, methods that return an error fail with api.Unavailable.
+type Current struct {
+	store         atomic.Pointer[raftstore.Store]
+	beforePropose func(*state.Command)
+
+	mu      sync.Mutex
+	swapped chan struct{} // closed and replaced at each swap
+}
+
+// NewCurrent returns a Current without a replica. beforePropose may amend each command that Propose is given.
+func NewCurrent(beforePropose func(*state.Command)) *Current {
+	return &Current{beforePropose: beforePropose, swapped: make(chan struct{})}
+}
+
+// Store returns the replica in use; nil before it is open.
+func (c *Current) Store() *raftstore.Store { return c.store.Load() }
+
+func (c *Current) get() (*raftstore.Store, error) {
+	if s := c.store.Load(); s != nil {
+		return s, nil
+	}
+	return nil, errStarting()
+}
+
+func errStarting() error { return api.Errorf(api.Unavailable, "Daemon is starting up") }
+
+// Swapped returns a channel that is closed when the replica is next replaced. A loop calls it before Store or Local, so
+// that it misses no swap.
+func (c *Current) Swapped() <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.swapped
+}
+
+func (c *Current) notifySwap() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	close(c.swapped)
+	c.swapped = make(chan struct{})
+}
+
+// ID returns this server's member ID; "" before the store is open.
+func (c *Current) ID() string {
+	if s := c.store.Load(); s != nil {
+		return s.ID()
+	}
+	return ""
+}
+
+// NameOf returns the name of a member, or its ID if it is unknown. It takes no lock.
+func (c *Current) NameOf(id string) string {
+	if s := c.store.Load(); s != nil {
+		return s.NameOf(id)
+	}
+	return id
+}
+
+// IsMember reports whether the local view has a member with that ID. It returns true before the store is open.
+func (c *Current) IsMember(id string) bool {
+	view := c.Local()
+	if view == nil {
+		return true
+	}
+	_, ok := view.Member(id)
+	return ok
+}
+
+// Contacts returns the state of the leader's connections to the members.
+func (c *Current) Contacts(ctx context.Context) (raftstore.Contacts, error) {
+	s, err := c.get()
+	if err != nil {
+		return raftstore.Contacts{}, err
+	}
+	return s.Contacts(ctx), nil
+}
+
+// Propose proposes cmd; see raftstore.Store.Propose.
+func (c *Current) Propose(ctx context.Context, cmd state.Command) (state.Result, error) {
+	s, err := c.get()
+	if err != nil {
+		return state.Result{}, err
+	}
+	c.beforePropose(&cmd)
+	return s.Propose(ctx, cmd)
+}
+
+// Read is linearizable; see raftstore.Store.Read.
+func (c *Current) Read(ctx context.Context) (*raftstore.View, error) {
+	s, err := c.get()
+	if err != nil {
+		return nil, err
+	}
+	return s.Read(ctx)
+}
+
+// Basis returns a view for preparing a command; see raftstore.Store.Basis.
+func (c *Current) Basis(ctx context.Context) (*raftstore.View, error) {
+	s, err := c.get()
+	if err != nil {
+		return nil, err
+	}
+	return s.Basis(ctx)
+}
+
+// ReadOrStale returns a view to describe; see raftstore.Store.ReadOrStale.
+func (c *Current) ReadOrStale(ctx context.Context) (*raftstore.View, error) {
+	s, err := c.get()
+	if err != nil {
+		return nil, err
+	}
+	return s.ReadOrStale(ctx)
+}
+
+// ReadOrOffline returns a view to act on; see raftstore.Store.ReadOrOffline.
+func (c *Current) ReadOrOffline(ctx context.Context) (*raftstore.View, error) {
+	s, err := c.get()
+	if err != nil {
+		return nil, err
+	}
+	return s.ReadOrOffline(ctx)
+}
+
+// MoveLeadership transfers leadership; see raftstore.Store.MoveLeadership.
+func (c *Current) MoveLeadership(ctx context.Context, to string) (leader string, err error) {
+	s, err := c.get()
+	if err != nil {
+		return "", err
+	}
+	return s.MoveLeadership(ctx, to)
+}
+
+// Departed calls raftstore.Store.Departed. It returns false before the store is open.
+func (c *Current) Departed(ctx context.Context, m *state.Member) bool {
+	s, err := c.get()
+	return err == nil && s.Departed(ctx, m)
+}
+
+// Probe contacts a member; see raftstore.Store.Probe.
+func (c *Current) Probe(ctx context.Context, id string) (time.Duration, error) {
+	s, err := c.get()
+	if err != nil {
+		return 0, err
+	}
+	return s.Probe(ctx, id)
+}
+
+// Local returns the local view; nil before the store is open. The view's watch channels are also closed when the
+// replica is replaced.
+func (c *Current) Local() *raftstore.View {
+	for {
+		s := c.store.Load()
+		if s == nil {
+			return nil
+		}
+		// A view taken after the replacement may have missed the wake-up.
+		if view := s.Local(); c.store.Load() == s {
+			return view
+		}
+	}
+}
+
+// Excluded returns why this server is excluded from its cluster; nil if it is not.
+func (c *Current) Excluded() *api.Error {
+	if s := c.store.Load(); s != nil {
+		return s.Excluded()
+	}
+	return nil
+}

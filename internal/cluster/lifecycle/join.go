@@ -1,0 +1,177 @@
+package lifecycle
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/cluster/join"
+	"incusd/internal/config"
+	"incusd/internal/localstore"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+	"incusd/internal/tokens"
+	"incusd/internal/trust"
+)
+
+// Join makes this server a member of an existing cluster. It first waits for the work that a crash, a reset or a removal
+// has left. If an interrupted join with the same token turns out to have succeeded, Join succeeds too.
+func (l *Lifecycle) Join(ctx context.Context, req api.ClusterPut, requestor *api.EventRequestor, progress func(string)) error {
+	l.awaitReset(ctx)
+	if store := l.current.Store(); store.Local().Cluster().Enabled {
+		if reason := store.FenceReason(); reason != nil && reason.Reason == api.MemberCopied {
+			return reason
+		}
+		if req.ClusterToken == "" {
+			return l.errNeedsReplacement()
+		}
+	}
+	req.ServerAddress = config.CanonicalAddress(req.ServerAddress, config.DefaultPort)
+	if req.ClusterAddress != "" {
+		req.ClusterAddress = config.CanonicalAddress(req.ClusterAddress, config.DefaultPort)
+	}
+	err := l.join(ctx, req, requestor, progress)
+	if err != nil && !errors.Is(err, api.JoinRunning) {
+		l.resumeJoin()
+	}
+	return err
+}
+
+func (l *Lifecycle) join(ctx context.Context, req api.ClusterPut, requestor *api.EventRequestor, progress func(string)) error {
+	unblock, err := l.joiner.BeginSettled(ctx)
+	if err != nil {
+		return err
+	}
+	defer unblock()
+	view := l.current.Local()
+	clustered := view.Cluster().Enabled
+	if clustered && l.current.Excluded() == nil && joinedWith(view, l.current.ID(), req.ClusterToken) {
+		return nil
+	}
+	if err := l.revokeUncommittedReset(); err != nil {
+		return err
+	}
+	if err := l.cfg.Builder.AwaitCleanup(ctx, progress); err != nil {
+		l.log.Warn("joining despite resources of a former cluster", "err", err) // the preflight reports those that conflict
+	}
+	if pair := l.cfg.Keys.Server(); !clustered && pair.Generated() && trust.RenewalDue(pair.Cert, l.cfg.Now()) {
+		if err := l.cfg.RegenerateKey(ctx); err != nil { // the cluster rejects the certificate if it must
+			l.log.Warn("cannot renew the server certificate before the join", "err", err)
+		}
+	}
+	defer l.cfg.Builder.JoinEnded()
+	err = l.joiner.Join(ctx, req, requestor, progress)
+	if clustered && (errors.Is(err, api.TokenUsed) || errors.Is(err, api.TokenUnknown) || errors.Is(err, api.TokenExpired) || errors.Is(err, api.TokenRevoked)) {
+		return api.AsError(err).WithHint("%s", state.ReturnHint(l.memberName()))
+	}
+	return err
+}
+
+// joinedWith reports whether the member with that ID has joined with token.
+func joinedWith(view *raftstore.View, id, token string) bool {
+	parsed, err := api.ParseJoinToken(token)
+	self, ok := view.Member(id)
+	return err == nil && ok && self.Token == tokens.Hash(parsed.Secret)
+}
+
+// resumeJoin resolves an interrupted join, if there is one, in the background.
+func (l *Lifecycle) resumeJoin() {
+	l.wg.Go(func() {
+		l.joiner.Resume(l.ctx)
+		l.cfg.Builder.JoinEnded()
+	})
+}
+
+// holdAddress listens on address until release is called. The listener then stays only if the address is configured.
+func (l *Lifecycle) holdAddress(address string) (release func(), err error) {
+	unhold, err := l.cfg.Listeners.Hold(address)
+	if err != nil {
+		return nil, err
+	}
+	return func() {
+		unhold()
+		l.cfg.Listeners.Reconcile()
+	}, nil
+}
+
+// joiningReplica is a replica that a join is filling, beside the one in use.
+type joiningReplica struct {
+	*raftstore.Store
+	lifecycle *Lifecycle
+}
+
+func (j *joiningReplica) Close() error { return j.lifecycle.closeStore(j.Store) }
+
+// openJoining opens the replica of a join. It creates the replica only until the server has requested its activation:
+// from then on the replica may have voted, and an empty one must not take its place.
+func (l *Lifecycle) openJoining(rec *localstore.JoinRecord) (join.Replica, error) {
+	store, err := l.openStore(rec.Replica, l.raftPeers(rec.Peers), !rec.Activating, false)
+	if err != nil {
+		return nil, err
+	}
+	l.cfg.Endpoint.Attach(store)
+	return &joiningReplica{store, l}, nil
+}
+
+// discardJoining deletes the replica of a failed join, and the pools and networks that were created for it.
+func (l *Lifecycle) discardJoining(rep localstore.Replica) error {
+	if err := l.cfg.Builder.Abandon(context.WithoutCancel(l.ctx), rep.ID); err != nil {
+		l.log.Warn("cannot remove the pools and networks of a failed join; retrying", "err", err)
+	}
+	l.removeDir(rep.Dir)
+	return nil
+}
+
+// commitJoin puts the filled replica in use. After a crash before FinishJoin, the next start resumes the join.
+func (l *Lifecycle) commitJoin(rec *localstore.JoinRecord, r join.Replica) error {
+	l.cfg.ConfigLock.Lock()
+	defer l.cfg.ConfigLock.Unlock()
+	next, ok := r.(*joiningReplica)
+	if !ok {
+		return errors.New("not a replica of this daemon")
+	}
+	if l.current.Local().Cluster().Enabled && !rec.Returning {
+		return api.Errorf(api.AlreadyClustered, "This server has become a member of another cluster, whose data a join would drop")
+	}
+	if err := l.local.SetConfig(l.addressKeys(rec.Address)); err != nil {
+		return err
+	}
+	if err := l.local.SetPeers(rec.Peers); err != nil {
+		return err
+	}
+	l.flushCommitHint(next.Store)
+	if err := l.cfg.Builder.SetFates(fateAtJoin(l.current.ID(), rec.Returning)); err != nil {
+		return err
+	}
+	if err := l.cfg.Builder.Adopt(next.Local(), next.ID()); err != nil {
+		return err
+	}
+	if _, err := l.local.FinishJoin(); err != nil {
+		return err
+	}
+	l.passFailpoint(join.PointFinished)
+	l.swap(next.Store)
+	l.log.Info("joined the cluster", "name", rec.Name, "address", rec.Address)
+	return nil
+}
+
+// flushCommitHint saves the commit hint immediately. A new member that is killed right after its join and restarts
+// without a quorum must know that it is a member.
+func (l *Lifecycle) flushCommitHint(store *raftstore.Store) {
+	ctx, cancel := context.WithTimeout(l.ctx, time.Second)
+	defer cancel()
+	if _, err := store.Read(ctx); err != nil {
+		l.log.Debug("the new replica has not caught up", "err", err)
+	}
+	l.saveCommitHint(store.ID(), store.Applied())
+}
+
+// addressKeys returns the local keys to set for a member at address. The caller holds ConfigLock.
+func (l *Lifecycle) addressKeys(address string) map[string]string {
+	set := map[string]string{config.ClusterAddress: address}
+	if l.local.Config()[config.CoreAddress] == "" {
+		set[config.CoreAddress] = address
+	}
+	return set
+}

@@ -1,0 +1,203 @@
+package lifecycle
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"log/slog"
+	"net"
+	"sync"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/cluster/join"
+	"incusd/internal/localstore"
+	"incusd/internal/membership"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+	"incusd/internal/trust"
+)
+
+// Keys provides this server's key pair.
+type Keys interface {
+	Server() *trust.KeyPair
+	// ServerTLS returns the certificate that this server presents to other members.
+	ServerTLS() *tls.Certificate
+	// ExportCluster updates the files of the cluster's key pair from the replica in use.
+	ExportCluster()
+}
+
+// Listeners are the server's HTTPS listeners.
+type Listeners interface {
+	// Hold listens on an additional address until release is called and Reconcile follows.
+	Hold(address string) (release func(), err error)
+	// Reconcile makes the listeners match the local configuration.
+	Reconcile()
+}
+
+// Builder creates and removes the storage pools and networks that belong to a replica.
+type Builder interface {
+	join.Builder
+	// Abandon removes those of a failed join.
+	Abandon(ctx context.Context, replicaID string) error
+	// AwaitCleanup waits for a limited time until those of former replicas are removed.
+	AwaitCleanup(ctx context.Context, progress func(string)) error
+	// SetFates records what happens to each of them once its replica has been replaced.
+	SetFates(fate func(localstore.Made) localstore.Fate) error
+	// Adopt transfers those that view has for the member self to that member.
+	Adopt(view *raftstore.View, self string) error
+	// LocalData lists them, with the instances and volumes on this host.
+	LocalData(ctx context.Context) (api.MemberData, error)
+	JoinEnded()
+	ReplicaSwapped()
+}
+
+// Config configures a Lifecycle. All fields but Failpoint are required.
+type Config struct {
+	// Dir has one subdirectory per replica.
+	Dir     string
+	Current *Current
+	Local   *localstore.Store
+	// Endpoint routes incoming Raft connections to the open replicas.
+	Endpoint *raftstore.Endpoint
+	// Store is the template for the configuration of every replica, with the timing and the observers. Lifecycle sets
+	// the fields about identity, membership, the network, the clock and the log.
+	Store      raftstore.Config
+	Membership membership.Settings
+	// Architecture is that of this host, such as "x86_64".
+	Architecture string
+
+	Keys Keys
+	// RegenerateKey gives a standalone or returning server a new key pair. It is called with joins blocked.
+	RegenerateKey func(ctx context.Context) error
+	Listeners     Listeners
+	Builder       Builder
+	// ConfigLock serializes changes of the local configuration.
+	ConfigLock sync.Locker
+	// SetLocalConfig changes local keys and the listeners. It is called with ConfigLock held.
+	SetLocalConfig func(set map[string]string) (undo func() error, err error)
+	Dial           func(ctx context.Context, network, address string) (net.Conn, error)
+	VerifyNames    bool // see join.Config
+	// Connect returns a client for the cluster at address, which must present cert.
+	Connect func(address string, cert *x509.Certificate) join.Cluster
+
+	// OnLeader runs the leader's loops for store until ctx ends.
+	OnLeader func(ctx context.Context, store *raftstore.Store)
+	// OnEvent is called for the events of each entry that the replica in use applies.
+	OnEvent func(state.Event)
+	// OnSwap is called when the replica in use has been replaced.
+	OnSwap func()
+	// OnFailure is called when the server has no working replica and must stop. It must not block.
+	OnFailure func(error)
+	// Stopping reports whether the daemon has begun to shut down.
+	Stopping func() bool
+
+	Now func() time.Time
+	Log *slog.Logger
+	// Failpoint is called at each Point of this package and of packages join and raftstore. It may return an error or
+	// block. It is for tests.
+	Failpoint func(point string) error
+}
+
+// A Lifecycle opens and replaces the replica behind a Current. Call Open, then Start. To shut down, cancel the context
+// given to New and end all calls of Join, then call Wait and Close.
+type Lifecycle struct {
+	cfg     Config
+	ctx     context.Context
+	current *Current
+	local   *localstore.Store
+	log     *slog.Logger
+	joiner  *join.Joiner
+
+	// wg tracks the goroutines, each of which may replace the replica.
+	wg      sync.WaitGroup
+	started chan struct{}
+	// resetting is held during a reset, and during a readmission: a recovered cluster must not count a member that has
+	// just been emptied.
+	resetting lock
+	// tasks carries the functions of runTask to watchRemoval.
+	tasks chan func()
+	// fenced wakes watchFencing.
+	fenced chan struct{}
+}
+
+// New returns a Lifecycle whose background work ends with ctx.
+func New(ctx context.Context, cfg Config) *Lifecycle {
+	l := &Lifecycle{
+		cfg: cfg, ctx: ctx, current: cfg.Current, local: cfg.Local, log: cfg.Log,
+		started: make(chan struct{}), resetting: make(lock, 1), tasks: make(chan func()), fenced: make(chan struct{}, 1),
+	}
+	l.joiner = join.New(join.Config{
+		Notes:        cfg.Local,
+		Own:          cfg.Keys.Server,
+		NewKey:       cfg.RegenerateKey,
+		Vet:          l.vetJoin,
+		Dial:         cfg.Dial,
+		Lookup:       cfg.Store.Lookup,
+		VerifyNames:  cfg.VerifyNames,
+		Connect:      cfg.Connect,
+		Listen:       l.holdAddress,
+		Open:         l.openJoining,
+		Builder:      cfg.Builder,
+		Discard:      l.discardJoining,
+		Adopt:        l.commitJoin,
+		Architecture: cfg.Architecture,
+		Now:          cfg.Now,
+		Log:          cfg.Log,
+		Failpoint:    cfg.Failpoint,
+	})
+	return l
+}
+
+// Start resumes an interrupted join, and begins to watch for the removal and the fencing of this member.
+func (l *Lifecycle) Start() {
+	close(l.started)
+	l.resumeJoin()
+	l.wg.Go(l.watchRemoval)
+	l.wg.Go(l.watchFencing)
+}
+
+// Wait blocks until the background work has ended.
+func (l *Lifecycle) Wait() { l.wg.Wait() }
+
+// Close closes the replica in use, and with it the connections to other members.
+func (l *Lifecycle) Close() error {
+	store := l.current.Store()
+	if store == nil {
+		return nil
+	}
+	return l.closeStore(store)
+}
+
+// BlockJoins keeps joins and all other replacements of the replica from starting until unblock is called. It fails with
+// api.JoinRunning while one is running, or an interrupted join is unresolved.
+func (l *Lifecycle) BlockJoins() (unblock func(), err error) { return l.joiner.Begin() }
+
+// failpoint returns an error if a test wants the server to fail at point.
+func (l *Lifecycle) failpoint(point string) error {
+	if l.cfg.Failpoint == nil {
+		return nil
+	}
+	return l.cfg.Failpoint(point)
+}
+
+// passFailpoint is failpoint for a step after the commit, which cannot fail any more.
+func (l *Lifecycle) passFailpoint(point string) {
+	if err := l.failpoint(point); err != nil {
+		l.log.Debug("ignoring a failpoint after the commit", "point", point, "err", err)
+	}
+}
+
+// A lock is a mutex whose acquisition can be canceled. Its capacity must be 1.
+type lock chan struct{}
+
+func (k lock) acquire(ctx context.Context) error {
+	select {
+	case k <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (k lock) release() { <-k }

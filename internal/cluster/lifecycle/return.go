@@ -1,0 +1,133 @@
+package lifecycle
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"incusd/api"
+	"incusd/internal/localstore"
+	"incusd/internal/state"
+)
+
+// A server returns by joining with a replacement token while it still has the replica of its former membership. Its
+// containers keep running, and nothing on its disks is deleted.
+
+// vetJoin implements join.Config.Vet.
+func (l *Lifecycle) vetJoin(report *api.JoinReport) (formerID string, err error) {
+	view, self := l.current.Local(), l.current.ID()
+	if data := view.DataOf(self); report.Witness && report.Replacement && len(data.Instances)+len(data.Volumes) > 0 {
+		return "", api.Errorf(api.InUse, "This server has instances or volumes, and the token replaces the witness %q", report.Name).
+			WithHint("%s", state.ReturnHint(cmp.Or(l.memberName(), "NAME")))
+	}
+	if view.Cluster().Enabled {
+		switch name := l.memberName(); {
+		case !report.Replacement:
+			return "", l.errNeedsReplacement()
+		case name != "" && name != report.Name && !l.hasPoolOfPredecessor(report):
+			return "", api.Errorf(api.TokenWrongName, "This server was member %q, but the token replaces %q", name, report.Name).
+				WithHint("%s", state.ReturnHint(name))
+		case report.Offline == self && l.current.Excluded() == nil:
+			return "", api.Errorf(api.AlreadyClustered, "This server is still member %q of that cluster, and needs no join", name).
+				WithHint("run incus cluster doctor to find out why it is offline")
+		}
+		return self, nil
+	}
+	shared := slices.ContainsFunc(report.Entities, func(e api.JoinEntity) bool {
+		n, ok := l.local.MadeOf(e.ID)
+		return ok && n.Owner == self
+	})
+	instances := view.InstancesOn(self)
+	switch {
+	case shared && report.Replacement: // it has disabled clustering, or recovered its pools into an empty database
+		return self, nil
+	case len(instances) == 0:
+		return "", nil
+	}
+	refusal := api.Errorf(api.InUse, "This server cannot join a cluster because it has instances: %s", instanceNames(instances))
+	if shared {
+		return "", refusal.WithHint("%s", state.ReturnHint("NAME"))
+	}
+	return "", refusal.WithHint("move them into the cluster first: add it with incus remote add, then run incus move NAME REMOTE: for each; " +
+		"or bootstrap a cluster on this server: incus cluster enable NAME")
+}
+
+// hasPoolOfPredecessor reports whether this server has a pool of the member that the token replaces. The names differ if
+// the member was renamed in a part of the history that only one side has.
+func (l *Lifecycle) hasPoolOfPredecessor(report *api.JoinReport) bool {
+	return slices.ContainsFunc(report.Entities, func(e api.JoinEntity) bool {
+		n, ok := l.local.MadeOf(e.ID)
+		return ok && slices.ContainsFunc(e.Former, func(f api.FormerPool) bool { return f.Mark == cmp.Or(n.Mark, n.Owner) })
+	})
+}
+
+func instanceNames(all []*state.Instance) string {
+	var names []string
+	for _, i := range all {
+		names = append(names, i.Name)
+	}
+	slices.Sort(names)
+	return strings.Join(names, ", ")
+}
+
+// memberName returns the name that this server has or had in its cluster; "" if its replica does not know.
+func (l *Lifecycle) memberName() string {
+	if r, removed := l.current.Store().Removal(); removed && r.Name != "" {
+		return r.Name
+	}
+	return l.current.Local().MemberName(l.current.ID())
+}
+
+// errNeedsReplacement rejects an ordinary join of a server that has the replica of a cluster.
+func (l *Lifecycle) errNeedsReplacement() error {
+	name := cmp.Or(l.memberName(), "NAME")
+	refusal := api.Errorf(api.AlreadyClustered, "This server still has the data of member %q, and can only join with a replacement token", name)
+	if excluded := l.current.Excluded(); excluded != nil {
+		refusal = api.Errorf(excluded.Reason, "%s. It can only join with a replacement token", excluded.Message)
+	}
+	return refusal.WithHint("%s. All members must run this version. To delete its data instead: incus admin cluster reset", state.ReturnHint(name))
+}
+
+// fateAtJoin returns the fates for a join that replaces the replica old. A standalone server gives up its volumes by
+// joining. A returning server keeps everything.
+func fateAtJoin(old string, returning bool) func(localstore.Made) localstore.Fate {
+	return func(n localstore.Made) localstore.Fate {
+		switch volume := n.Kind == state.EntityVolume; {
+		case n.Owner != old:
+			return n.Fate
+		case volume && returning:
+			return "" // only its record is deleted, unless it is adopted
+		case volume:
+			return localstore.FateDiscard
+		case returning && n.Done:
+			return localstore.FateKeep
+		}
+		return n.Fate
+	}
+}
+
+// Data lists the instances and volumes that have rows for the current or awaited member called name. With an empty name,
+// it lists the resources on this host, with or without rows.
+func (l *Lifecycle) Data(ctx context.Context, name string) (api.MemberData, error) {
+	store, err := l.current.get()
+	if err != nil {
+		return api.MemberData{}, err
+	}
+	if name == "" {
+		return l.cfg.Builder.LocalData(ctx)
+	}
+	view, err := store.Read(ctx)
+	if err != nil {
+		return api.MemberData{}, err
+	}
+	if m, ok := view.MemberByName(name); ok {
+		return view.DataOf(m.ID), nil
+	}
+	for _, r := range view.AwaitedMembers() {
+		if r.Name == name {
+			return view.DataOf(r.ID), nil
+		}
+	}
+	return api.MemberData{}, api.Errorf(api.MemberNotFound, "Failed to get member %q: Cluster member not found", name)
+}

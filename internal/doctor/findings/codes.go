@@ -1,0 +1,79 @@
+package findings
+
+// A Code names a kind of finding. Codes are stable: scripts compare them.
+type Code string
+
+// Kinds of findings; docs/doctor.md explains each.
+const (
+	NoQuorum        Code = "no_quorum"
+	MemberOffline   Code = "member_offline"
+	MemberHangs     Code = "member_hangs"
+	MemberSlow      Code = "member_slow"
+	MemberUnheard   Code = "member_unheard"
+	MemberRefuses   Code = "member_refuses"
+	WrongServer     Code = "wrong_server"
+	AddressWrong    Code = "address_wrong"
+	OneWay          Code = "one_way"
+	LinkBroken      Code = "link_broken"
+	Partition       Code = "partition"
+	ClockSkew       Code = "clock_skew"
+	VersionsDiffer  Code = "versions_differ"
+	CommandVersion  Code = "command_version"
+	DiskHangs       Code = "disk_hangs"
+	DiskSlow        Code = "disk_slow"
+	DiskFull        Code = "disk_full"
+	DiskLow         Code = "disk_low"
+	Lag             Code = "lag"
+	CertExpired     Code = "certificate_expired"
+	CertNotYetValid Code = "certificate_not_yet_valid"
+	CertExpires     Code = "certificate_expires"
+	TooFewVoters    Code = "too_few_voters"
+	NoSlack         Code = "no_slack"
+	Fenced          Code = "fenced"
+	Copied          Code = "copied"
+	Rival           Code = "rival"
+	Removed         Code = "removed"
+	NotReturned     Code = "not_returned"
+	RemovalStuck    Code = "removal_stuck"
+	MaintenanceLong Code = "maintenance_long"
+	NoneInService   Code = "none_in_service"
+	EntityErrored   Code = "entity_errored"
+	EntityPending   Code = "entity_pending"
+	PoolFailed      Code = "pool_failed"
+	UnknownData     Code = "unknown_data"
+	ReplicaDegraded Code = "replica_degraded"
+	DivergedCopy    Code = "diverged_copy"
+	Unprotected     Code = "unprotected"
+	ForwardDead     Code = "forward_dead"
+
+	RouteCaptured Code = "route_captured"
+	SubnetOverlap Code = "subnet_overlap"
+
+	TunnelBlocked   Code = "tunnel_blocked"
+	TunnelMTU       Code = "tunnel_mtu"
+	TunnelUnchecked Code = "tunnel_unchecked"
+
+	LXCUnavailable        Code = "lxc_unavailable"
+	IDRange               Code = "id_range"
+	CgroupMissing         Code = "cgroup_missing"
+	AppArmorDisabled      Code = "apparmor_disabled"
+	AppArmorParserMissing Code = "apparmor_parser_missing"
+	FirewallBlocks        Code = "firewall_blocks"
+	NotListening          Code = "not_listening"
+	PoolCleanup           Code = "pool_cleanup"
+	PoolDegraded          Code = "pool_degraded"
+	ZFSEncryption         Code = "zfs_encryption"
+	HostUnchecked         Code = "host_unchecked"
+)
+
+// Codes lists all codes.
+func Codes() []Code {
+	return []Code{
+		NoQuorum, MemberOffline, MemberHangs, MemberSlow, MemberUnheard, MemberRefuses, WrongServer, AddressWrong, OneWay, LinkBroken, Partition, ClockSkew,
+		VersionsDiffer, CommandVersion, DiskHangs, DiskSlow, DiskFull, DiskLow, Lag, CertExpired, CertNotYetValid, CertExpires,
+		TooFewVoters, NoSlack, Fenced, Copied, Rival, Removed, NotReturned, RemovalStuck, MaintenanceLong, NoneInService, EntityErrored, EntityPending, UnknownData,
+		ReplicaDegraded, DivergedCopy, Unprotected, ForwardDead, RouteCaptured, SubnetOverlap, TunnelBlocked, TunnelMTU, TunnelUnchecked,
+		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, HostUnchecked,
+		NotListening, PoolFailed, PoolDegraded, PoolCleanup, ZFSEncryption,
+	}
+}

@@ -1,0 +1,52 @@
+package findings
+
+import (
+	"fmt"
+
+	"incusd/api"
+)
+
+// ForwardFindings returns the findings about network forwards, which also apply to a standalone server.
+func ForwardFindings(e Evidence) []api.Finding {
+	d := newDiagnosis(e)
+	d.forwards()
+	return d.findings
+}
+
+// forwards reports the forwards that lead nowhere. The target of a cluster-wide forward may be a guest that only its own member
+// reaches, so all members must agree.
+func (d *diagnosis) forwards() {
+	hosts, votes := 0, map[api.DeadTarget]int{}
+	for _, m := range d.Members {
+		if !m.Witness {
+			hosts++
+		}
+	}
+	for _, m := range d.reported() {
+		for _, t := range m.Report.DeadTargets {
+			votes[t]++
+			if !t.ClusterWide {
+				d.deadTarget(t, []string{m.Name}, m.Report.Name)
+			} else if votes[t] == hosts {
+				d.deadTarget(t, nil, "")
+			}
+		}
+	}
+}
+
+// deadTarget adds the finding for a target. owner is the cluster member that the forward belongs to, if any.
+func (d *diagnosis) deadTarget(t api.DeadTarget, members []string, owner string) {
+	args, where := t.Network+" "+t.Listen+api.ProjectFlag(t.Project), "network "+t.Network
+	if owner != "" {
+		args, where = args+" --target "+owner, where+" on "+owner
+	}
+	if t.Target == "" {
+		d.found(api.SeverityNotice, ForwardDead, members, fmt.Sprintf("The forward %s of %s has no target", t.Listen, where),
+			fmt.Sprintf("add one with `incus network forward port add %s tcp PORTS INSTANCE`", args))
+		return
+	}
+	d.found(api.SeverityWarning, ForwardDead, members,
+		fmt.Sprintf("The forward %s of %s leads to %s, where nothing answers and no instance has a fixed address", t.Listen, where, t.Target),
+		fmt.Sprintf("start, import or move back the instance that had the address, or replace the address with an instance's name: "+
+			"`incus network forward edit %s`", args))
+}

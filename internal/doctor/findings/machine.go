@@ -1,0 +1,220 @@
+package findings
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"incusd/api"
+	"incusd/buildinfo"
+)
+
+// clocks compares the members' clocks. Whether a member is online does not depend on them, but the expiry of tokens
+// and the dates of certificates do.
+func (d *diagnosis) clocks() {
+	known := slices.DeleteFunc(slices.Clone(d.Members), func(m Member) bool { return !m.ClockKnown })
+	if len(known) < 2 {
+		return
+	}
+	right := agreed(known)
+	if len(known) == 2 {
+		d.twoClocks(known[0], known[1])
+		return
+	}
+	for _, m := range known {
+		off := m.Offset - right
+		if severity := skewSeverity(off, m.Error); severity != "" {
+			d.found(severity, ClockSkew, []string{m.Name},
+				fmt.Sprintf("The clock of %s is %s %s the other members' clocks", m.Name, length(off.Abs()), aheadOrBehind(off)), clockStep(m.Name))
+		}
+	}
+}
+
+// agreed returns how far the clock on which most members agree is ahead of By's.
+func agreed(known []Member) time.Duration {
+	offsets := make([]time.Duration, len(known))
+	for i, m := range known {
+		offsets[i] = m.Offset
+	}
+	slices.Sort(offsets)
+	return offsets[(len(offsets)-1)/2]
+}
+
+// today returns the time by which certificates are judged. If By's clock is wrong, that is the time of the other
+// members.
+func (d *diagnosis) today() time.Time {
+	known := slices.DeleteFunc(slices.Clone(d.Members), func(m Member) bool { return !m.ClockKnown })
+	if len(known) < 3 {
+		return d.Now
+	}
+	if off := agreed(known); off.Abs() > clockError {
+		return d.Now.Add(off)
+	}
+	return d.Now
+}
+
+// twoClocks compares two clocks. If they differ, nobody knows which one is wrong.
+func (d *diagnosis) twoClocks(a, b Member) {
+	off := b.Offset - a.Offset
+	if severity := skewSeverity(off, max(a.Error, b.Error)); severity != "" {
+		d.found(severity, ClockSkew, []string{a.Name, b.Name},
+			fmt.Sprintf("The clock of %s is %s %s that of %s", b.Name, length(off.Abs()), aheadOrBehind(off), a.Name),
+			clockStep(a.Name+" and "+b.Name))
+	}
+}
+
+// skewSeverity judges a difference between clocks, without the part that is uncertain.
+func skewSeverity(off, uncertain time.Duration) string {
+	switch certain := off.Abs() - uncertain; {
+	case certain > clockError:
+		return api.SeverityError
+	case certain > clockWarning:
+		return api.SeverityWarning
+	}
+	return ""
+}
+
+func aheadOrBehind(off time.Duration) string {
+	if off > 0 {
+		return "ahead of"
+	}
+	return "behind"
+}
+
+func clockStep(where string) string {
+	return fmt.Sprintf("synchronize the clock of %s with NTP (chronyc tracking, timedatectl); token and certificate expiry depend on it, and a skew above one minute prevents joins", where)
+}
+
+func (d *diagnosis) versions() {
+	byVersion := make(map[string][]string)
+	oldest, newest := 0, 0
+	for i, m := range d.reported() {
+		version := cmp.Or(m.Report.Build, buildinfo.Unnumbered)
+		byVersion[version] = append(byVersion[version], m.Name)
+		if i == 0 {
+			oldest = m.Report.CommandVersion
+		}
+		oldest, newest = min(oldest, m.Report.CommandVersion), max(newest, m.Report.CommandVersion)
+	}
+	if len(byVersion) > 1 {
+		var parts, all []string
+		for _, version := range slices.Sorted(maps.Keys(byVersion)) {
+			parts = append(parts, fmt.Sprintf("%s on %s", version, list(byVersion[version])))
+			all = append(all, byVersion[version]...)
+		}
+		d.found(api.SeverityNotice, VersionsDiffer, all, fmt.Sprintf("The members run different versions: %s", strings.Join(parts, "; ")),
+			"upgrade all members to the newest of these versions; see docs/upgrade.md")
+	}
+	if oldest < newest {
+		var old []string
+		for _, m := range d.reported() {
+			if m.Report.CommandVersion == oldest {
+				old = append(old, m.Name)
+			}
+		}
+		d.found(api.SeverityWarning, CommandVersion, old,
+			fmt.Sprintf("%s %s only command version %d, and other members version %d; newer features are disabled until all support them", list(old), verb(old, "supports", "support"), oldest, newest),
+			fmt.Sprintf("upgrade %s", list(old)))
+	}
+}
+
+func (d *diagnosis) disks() {
+	for _, m := range d.reported() {
+		d.diskHangs(m, m.Report.Disk)
+		d.diskSpace(m, m.Report.Disk)
+	}
+}
+
+// StorageFindings returns the findings about a standalone server's disk, failed pools and unknown data. It never returns nil.
+func StorageFindings(e Evidence) []api.Finding {
+	d := newDiagnosis(e)
+	d.disks()
+	for _, pool := range e.Entities {
+		if pool.Failed {
+			d.poolFailed(pool.Name, e.By, pool.Reason)
+		}
+	}
+	d.unknownData()
+	for i, f := range d.findings {
+		if f.Code == string(UnknownData) { // a member that has lost its database starts as a standalone server
+			d.findings[i].NextStep += ". If it was a cluster member, instead " + returnStep("NAME")
+		}
+	}
+	return append([]api.Finding{}, d.findings...)
+}
+
+func (d *diagnosis) diskHangs(m Member, disk api.MemberDisk) {
+	if stalled := milliseconds(disk.StalledMS); stalled > hangingWrite && !disk.Full { // a write waits for space on a full disk
+		d.found(api.SeverityError, DiskHangs, []string{m.Name},
+			fmt.Sprintf("A write to the disk of %s has been blocked for %s", m.Name, length(stalled)),
+			fmt.Sprintf("on %s, check the disk for errors and stalls (dmesg, iostat -x 1)", m.Name))
+	}
+}
+
+func (d *diagnosis) diskSpace(m Member, disk api.MemberDisk) {
+	if disk.TotalBytes == 0 {
+		return
+	}
+	below := func(bytes uint64, percent float64) bool {
+		return disk.FreeBytes < bytes && float64(disk.FreeBytes)*100 < percent*float64(disk.TotalBytes)
+	}
+	left := fmt.Sprintf("%d MiB of %d MiB are free", disk.FreeBytes>>20, disk.TotalBytes>>20)
+	next := fmt.Sprintf("free space on the disk of %s's state directory (du -xh, df -i): stop the instance that fills it; then enlarge the disk, or delete unused images, or files with incus file delete on that host", m.Name)
+	switch {
+	case disk.Full && !below(fullBytes, fullPercent):
+		d.found(api.SeverityError, DiskFull, []string{m.Name}, fmt.Sprintf("The disk of %s is out of blocks, inodes or quota: %s", m.Name, left), next)
+	case below(fullBytes, fullPercent):
+		d.found(api.SeverityError, DiskFull, []string{m.Name}, fmt.Sprintf("The disk of %s is full: %s", m.Name, left), next)
+	case below(lowBytes, lowPercent):
+		d.found(api.SeverityWarning, DiskLow, []string{m.Name}, fmt.Sprintf("The disk of %s is nearly full: %s", m.Name, left), next)
+	}
+}
+
+// certificates judges each certificate once, because all members show the same certificate of the cluster.
+func (d *diagnosis) certificates() {
+	seen, now := make(map[string]bool), d.today()
+	for _, m := range d.reported() {
+		for _, c := range m.Report.Certificates {
+			if !seen[c.Fingerprint] {
+				seen[c.Fingerprint] = true
+				d.certificate(m, c, now)
+			}
+		}
+	}
+}
+
+// notYetStep returns the next step for a certificate that is not valid yet. Either this clock is behind, or a clock
+// that was ahead made the certificate.
+func (d *diagnosis) notYetStep(m Member, c api.MemberCertificate) string {
+	who := m.Name + " renews it"
+	if c.Kind == api.ClusterCertificate {
+		who = "the leader renews it"
+	}
+	return fmt.Sprintf("run date on %s: if its clock is wrong, set it. Otherwise the certificate was issued while a clock was ahead: "+
+		"%s automatically once the members' clocks agree; replace a custom certificate manually (docs/certificates.md)", d.By, who)
+}
+
+func (d *diagnosis) certificate(m Member, c api.MemberCertificate, now time.Time) {
+	what, members := "The certificate of "+m.Name, []string{m.Name}
+	next := fmt.Sprintf("its daemon renews it automatically unless the clocks differ; the log of %s shows why renewal failed", m.Name)
+	effect := "members running an older version reject the requests that it forwards"
+	if c.Kind == api.ClusterCertificate {
+		what, members = "The cluster's certificate", nil
+		next = "replace it: incus cluster update-certificate CERT KEY; the leader renews a generated certificate automatically, and its log shows why renewal failed"
+		effect = "clients that check the validity period reject the cluster"
+	}
+	switch {
+	case now.Before(c.NotBefore):
+		d.found(api.SeverityError, CertNotYetValid, members,
+			fmt.Sprintf("%s is valid only from %s: until then %s", what, stamp(c.NotBefore), effect),
+			d.notYetStep(m, c))
+	case !now.Before(c.NotAfter):
+		d.found(api.SeverityError, CertExpired, members, fmt.Sprintf("%s expired on %s: %s", what, stamp(c.NotAfter), effect), next)
+	case c.NotAfter.Sub(now) < certificateTime:
+		d.found(api.SeverityWarning, CertExpires, members,
+			fmt.Sprintf("%s expires on %s, in %s; then %s", what, stamp(c.NotAfter), length(c.NotAfter.Sub(now)), effect), next)
+	}
+}

@@ -1,0 +1,300 @@
+package findings
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"incusd/api"
+	"incusd/internal/resolve"
+)
+
+// A link is the direction from one member to another. Members are named.
+type link struct{ from, to string }
+
+func newDiagnosis(e Evidence) *diagnosis {
+	d := &diagnosis{Evidence: e, tried: make(map[link]api.PeerReach)}
+	for _, m := range d.Members {
+		// At first this has the result of asking each member for its report. If the member also tried a new
+		// connection, that result replaces it below.
+		d.tried[link{d.By, m.Name}] = api.PeerReach{Name: m.Name, Reached: m.Report != nil, Problem: m.Problem, Detail: m.Detail}
+	}
+	for _, m := range d.reported() {
+		for _, p := range m.Report.Peers {
+			if to, _ := d.member(p.Name); !onlySlow(m, p.Problem) && !onlySlow(to, p.Problem) {
+				d.tried[link{m.Name, p.Name}] = p
+			}
+		}
+	}
+	return d
+}
+
+// reachedBy returns the members that reach m, in the order of the members.
+func (d *diagnosis) reachedBy(m Member) []string {
+	return d.from(m, func(p api.PeerReach) bool { return p.Reached })
+}
+
+func (d *diagnosis) from(to Member, match func(api.PeerReach) bool) []string {
+	var out []string
+	for _, m := range d.Members {
+		if p, ok := d.tried[link{m.Name, to.Name}]; ok && m.Name != to.Name && match(p) {
+			out = append(out, m.Name)
+		}
+	}
+	return out
+}
+
+// addresses finds members whose host does not have the address that the cluster has for them. That is no problem if
+// another member reaches them there, as behind one-to-one NAT.
+func (d *diagnosis) addresses() {
+	for _, m := range d.reported() {
+		next := fmt.Sprintf("on %s, set an IP address that the other members can reach: incus admin cluster set-address ADDRESS", m.Name)
+		switch {
+		case d.addressWrong(m):
+			d.found(api.SeverityError, AddressWrong, []string{m.Name},
+				fmt.Sprintf("Other servers cannot reach %s at %s: %s", m.Name, m.Address, m.Report.AddressProblem), next)
+		case m.Report.AddressProblem != "" && len(d.reachedBy(m)) == 0:
+			d.found(api.SeverityNotice, AddressWrong, []string{m.Name},
+				fmt.Sprintf("No other member confirms that %s is reachable at %s: %s", m.Name, m.Address, m.Report.AddressProblem),
+				"if a router translates the address to this host (one-to-one NAT), nothing is wrong; otherwise, "+next)
+		}
+	}
+}
+
+// addressWrong reports whether the evidence rules out that m is reachable at its address.
+func (d *diagnosis) addressWrong(m Member) bool {
+	if m.Report == nil || m.Report.AddressProblem == "" || len(d.reachedBy(m)) > 0 {
+		return false
+	}
+	failed := d.from(m, func(p api.PeerReach) bool { return !p.Reached })
+	return len(failed) > 0 || !m.Report.ListensOnAll
+}
+
+// absent judges the members that did not answer. Some are reached by no other member; others accept connections, but
+// do not answer on them.
+func (d *diagnosis) absent() {
+	for _, m := range d.Members {
+		reached := d.reachedBy(m)
+		switch {
+		case m.Fenced, onlySlow(m, m.Problem):
+		case m.Report != nil:
+			if m.Offline && !d.Stale {
+				d.found(api.SeverityWarning, MemberUnheard, []string{m.Name},
+					fmt.Sprintf("%s responds to this member, but the leader has had no contact with it %s", m.Name, d.since(m.Since)),
+					"if it has just restarted, retry in a few seconds; otherwise see the findings about broken links")
+			}
+		case m.Problem == api.ReachRejected:
+			d.refuses(m, []string{d.By}, m.Detail)
+		case len(reached) == 0:
+			d.offline(m)
+		case slices.Contains(reached, d.By):
+			d.found(api.SeverityError, MemberHangs, []string{m.Name},
+				fmt.Sprintf("%s accepts connections at %s, but its daemon returned no report (%s)", m.Name, m.Address, m.Detail),
+				fmt.Sprintf("on %s, check the load, memory, disk and daemon log; if the problem persists, restart incusd", m.Name))
+		}
+	}
+}
+
+func (d *diagnosis) refuses(m Member, callers []string, detail string) {
+	if i := slices.IndexFunc(callers, d.outOfDate); i >= 0 {
+		d.found(api.SeverityError, MemberRefuses, append([]string{m.Name}, callers...),
+			fmt.Sprintf("%s responds, but rejects %s as a member because the certificate of %s is expired or not yet valid: %s", m.Name, list(callers), callers[i], detail),
+			fmt.Sprintf("upgrade %s, which then verifies only the key; see below for the certificate of %s", m.Name, callers[i]))
+		return
+	}
+	d.found(api.SeverityError, MemberRefuses, append([]string{m.Name}, callers...),
+		fmt.Sprintf("%s responds, but rejects %s as a member: %s", m.Name, list(callers), detail),
+		fmt.Sprintf("compare the clocks (run date on %s and %s): a certificate is accepted only during its validity period; if the clocks agree, one of the members was removed, or fenced by a recovery", m.Name, list(callers)))
+}
+
+// outOfDate reports whether the member of that name says that its own certificate is not valid at present.
+func (d *diagnosis) outOfDate(name string) bool {
+	m, ok := d.member(name)
+	return ok && m.Report != nil && slices.ContainsFunc(m.Report.Certificates, func(c api.MemberCertificate) bool {
+		return c.Kind == api.ServerCertificate && (d.Now.Before(c.NotBefore) || d.Now.After(c.NotAfter))
+	})
+}
+
+// offline finds the cause from the errors of all members that tried to reach m.
+func (d *diagnosis) offline(m Member) {
+	severity, cause := api.SeverityError, ""
+	kind, detail := d.worst(m)
+	host, port := splitAddress(m.Address)
+	next := fmt.Sprintf("start incusd on %s; its log shows why it stopped (journalctl -u incus)", m.Name)
+	switch kind {
+	case api.ReachRefused:
+		cause = fmt.Sprintf("%s is down: its host responds, but nothing listens at %s", m.Name, m.Address)
+	case api.ReachTimeout:
+		cause = fmt.Sprintf("Connections to %s at %s time out: its host is down or hung, or the network or a firewall drops packets", m.Name, m.Address)
+		next = fmt.Sprintf("check the host of %s (power, console); if it is up, test the connection: nc -vz %s %s", m.Name, host, port)
+	case api.ReachSilent:
+		cause = fmt.Sprintf("%s accepts connections at %s but does not respond: its daemon is hung, or its host is overloaded", m.Name, m.Address)
+		next = fmt.Sprintf("on %s, check the load, memory and disk; if the problem persists, restart incusd", m.Name)
+	case api.ReachWrongServer:
+		d.wrongServer(m, detail)
+		return
+	default:
+		cause = fmt.Sprintf("%s is unreachable at %s: %s", m.Name, m.Address, detail)
+		next = fmt.Sprintf("check name resolution and routes to %s", host)
+	}
+	if m.Offline && !m.Since.IsZero() {
+		cause += ", " + d.since(m.Since)
+	}
+	if m.Stopping {
+		severity = api.SeverityNotice
+		cause += "; it was stopped deliberately"
+	} else if m.Maintenance != "" {
+		severity = api.SeverityWarning
+		cause += "; it is evacuated"
+	}
+	d.found(severity, MemberOffline, []string{m.Name}, cause, next)
+}
+
+func (d *diagnosis) wrongServer(m Member, detail string) {
+	d.found(api.SeverityError, WrongServer, []string{m.Name},
+		fmt.Sprintf("The server at %s is not %s (%s)", m.Address, m.Name, detail),
+		fmt.Sprintf("restore the address of %s, or set its new address: on %s, incus admin cluster set-address ADDRESS", m.Name, m.Name))
+}
+
+// telling has the kinds of problems, in the order of how much each one tells. A refused connection comes from the
+// machine itself, but the cause of a time-out may be anywhere on the way.
+var telling = []string{api.ReachWrongServer, api.ReachRefused, api.ReachSilent, api.ReachRejected, api.ReachTimeout, api.ReachFailed}
+
+// worst returns the problem that tells most about why no other member reaches m.
+func (d *diagnosis) worst(m Member) (kind, detail string) {
+	for _, kind := range telling {
+		for _, from := range d.from(m, func(p api.PeerReach) bool { return p.Problem == kind }) {
+			return kind, d.tried[link{from, m.Name}].Detail
+		}
+	}
+	return api.ReachFailed, m.Detail
+}
+
+// links judges the broken links between members that run.
+func (d *diagnosis) links() {
+	broken := d.brokenLinks()
+	for _, g := range d.groups(broken) {
+		d.linkFinding(g)
+	}
+}
+
+// brokenLinks returns the links that failed although both members run, in the order of the members.
+func (d *diagnosis) brokenLinks() []link {
+	var out []link
+	for _, to := range d.Members {
+		if to.Fenced || to.excluded() || !d.alive(to) {
+			continue // absent and transitions report it
+		}
+		for _, from := range d.from(to, func(p api.PeerReach) bool { return !p.Reached }) {
+			switch source, _ := d.member(from); {
+			case source.Fenced, source.excluded():
+			case to.Problem == api.ReachRejected && from == d.By: // absent reports it
+			default:
+				out = append(out, link{from, to.Name})
+			}
+		}
+	}
+	return out
+}
+
+// A linkGroup has the members that meet the same problem when they connect to one member.
+type linkGroup struct {
+	to      string
+	from    []string
+	problem string
+	// both is true if the other direction is broken, too.
+	both bool
+}
+
+// groups combines links to the same member. If a link is broken in both directions, it keeps only one of them: the
+// one to the member with more broken links, which is more probably the cause.
+func (d *diagnosis) groups(broken []link) []linkGroup {
+	degree := make(map[string]int)
+	for _, l := range broken {
+		degree[l.to]++
+		degree[l.from]++
+	}
+	var out []linkGroup
+	for _, l := range broken {
+		both := slices.Contains(broken, link{l.to, l.from})
+		if both && cmp.Or(cmp.Compare(degree[l.from], degree[l.to]), strings.Compare(l.to, l.from)) > 0 {
+			continue // the other direction stands for both
+		}
+		problem := d.tried[l].Problem
+		i := slices.IndexFunc(out, func(g linkGroup) bool { return g.to == l.to && g.both == both && g.problem == problem })
+		if i < 0 {
+			out = append(out, linkGroup{to: l.to, problem: problem, both: both})
+			i = len(out) - 1
+		}
+		out[i].from = append(out[i].from, l.from)
+	}
+	return out
+}
+
+// inWords says how each problem looks to the member that tries to connect.
+var inWords = map[string]string{
+	api.ReachRefused: "connection refused", api.ReachTimeout: "connection timed out", api.ReachSilent: "connection accepted, but no response",
+	api.ReachFailed: "connection failed",
+}
+
+func (d *diagnosis) linkFinding(g linkGroup) {
+	to, _ := d.member(g.to)
+	all := append([]string{g.to}, g.from...)
+	detail := d.tried[link{g.from[0], g.to}].Detail
+	host, port := splitAddress(to.Address)
+	switch {
+	case g.problem == api.ReachWrongServer:
+		d.wrongServer(to, detail)
+	case g.problem == api.ReachRejected:
+		d.refuses(to, g.from, detail)
+	case strings.HasPrefix(detail, resolve.Failure):
+		code := OneWay
+		if g.both {
+			code = LinkBroken
+		}
+		d.found(d.linkSeverity(g), code, all,
+			fmt.Sprintf("%s %s not reach %s at %s: %s", list(g.from), verb(g.from, "does", "do"), g.to, to.Address, detail), resolve.Hint)
+	case g.both:
+		d.found(d.linkSeverity(g), LinkBroken, all,
+			fmt.Sprintf("%s and %s cannot reach each other (%s), although they are running", g.to, list(g.from), inWords[g.problem]),
+			fmt.Sprintf("fix the network or the firewalls between %s and %s", g.to, list(g.from)))
+	default:
+		d.found(d.linkSeverity(g), OneWay, all,
+			fmt.Sprintf("%s %s not reach %s at %s (%s), although %s is running%s", list(g.from), verb(g.from, "does", "do"), g.to, to.Address,
+				inWords[g.problem], g.to, d.wayBack(g)),
+			fmt.Sprintf("on %s, try: nc -vz %s %s; then check the firewalls and routes of %s", g.from[0], host, port, g.to))
+	}
+}
+
+// splitAddress returns host and port as nc takes them.
+func splitAddress(address string) (host, port string) {
+	i := strings.LastIndexByte(address, ':')
+	if i < 0 {
+		return address, ""
+	}
+	return strings.Trim(address[:i], "[]"), address[i+1:]
+}
+
+// wayBack says what is known about the other direction.
+func (d *diagnosis) wayBack(g linkGroup) string {
+	for _, from := range g.from {
+		if !d.tried[link{g.to, from}].Reached {
+			return ""
+		}
+	}
+	return " and reaches " + list(g.from)
+}
+
+// linkSeverity returns how serious a broken link is. The cluster depends on the links between voters and on those of
+// the leader.
+func (d *diagnosis) linkSeverity(g linkGroup) string {
+	to, _ := d.member(g.to)
+	for _, name := range g.from {
+		from, _ := d.member(name)
+		if to.Voter && from.Voter || leads(to) || leads(from) {
+			return api.SeverityError
+		}
+	}
+	return api.SeverityWarning
+}

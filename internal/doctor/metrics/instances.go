@@ -1,0 +1,28 @@
+package metrics
+
+import (
+	"strings"
+
+	"incusd/api"
+	"incusd/internal/host/runtime"
+)
+
+// An Instance is a running container, as it was measured.
+type Instance struct {
+	Name, Project string
+	Values        []runtime.Metric
+}
+
+// addInstances adds containers under the names of Incus. Clients take every series with the label "name" for one of these.
+func (s *samples) addInstances(all []Instance) {
+	for _, i := range all {
+		for _, v := range i.Values {
+			add := s.gauge
+			if strings.HasSuffix(v.Name, "_total") && v.Name != "procs_total" && v.Name != "cpu_effective_total" {
+				add = s.counter
+			}
+			labels := append([]string{"name", i.Name, "project", i.Project, "type", api.InstanceContainer}, v.Labels...)
+			add("incus_"+v.Name, "Instance metric: "+strings.ReplaceAll(v.Name, "_", " ")+".", max(v.Value, 0), labels...)
+		}
+	}
+}

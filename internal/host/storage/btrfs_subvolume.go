@@ -1,0 +1,168 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"incusd/api"
+	"incusd/internal/host/archive"
+)
+
+// Programs in a container, such as Docker, create subvolumes in its volumes. btrfs neither includes those in a snapshot
+// nor deletes them with their parent.
+
+const (
+	// subvolumeInode is the inode number of the top directory of a subvolume: BTRFS_FIRST_FREE_OBJECTID.
+	subvolumeInode = 256
+	// placeholderInode is that of the empty directory that a snapshot has in place of a nested subvolume.
+	placeholderInode = archive.PlaceholderInode
+)
+
+// isSubvolumeRoot reports whether a path on a btrfs is a subvolume.
+func isSubvolumeRoot(path string) bool {
+	var s unix.Stat_t
+	return unix.Lstat(path, &s) == nil && s.Ino == subvolumeInode
+}
+
+func setReadOnly(path string) error {
+	subvolume, err := openDir(path)
+	if err != nil {
+		return err
+	}
+	defer subvolume.Close()
+	return setFlags(subvolume, btrfsReadOnly)
+}
+
+// removeSubvolume removes a subvolume, if it exists, with its nested subvolumes.
+func (d *btrfsDriver) removeSubvolume(ctx context.Context, path string) error {
+	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err := checkNoMounts(path); err != nil {
+		return err
+	}
+	if isSubvolumeRoot(path) {
+		if err := d.removeNested(ctx, path); err != nil {
+			return err
+		}
+	}
+	_, err := d.run(ctx, "btrfs", "subvolume", "delete", path)
+	return err
+}
+
+func (d *btrfsDriver) removeNested(ctx context.Context, path string) error {
+	subvolume, err := openDir(path)
+	if err != nil {
+		return err
+	}
+	defer subvolume.Close()
+	nested, err := listNested(subvolume)
+	if err != nil || len(nested) == 0 {
+		return err
+	}
+	if err := setFlags(subvolume, 0); err != nil { // a read-only subvolume keeps its children
+		return err
+	}
+	for _, inner := range nested {
+		if err := d.removeSubvolume(ctx, filepath.Join(path, inner)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// snapshotTree snapshots a subvolume with its nested subvolumes, which keep their own read-only flags.
+func snapshotTree(from, to string, readOnly bool) error {
+	if !isSubvolumeRoot(from) {
+		return api.Errorf(api.Conflict, "'%s' is a plain directory, which btrfs cannot snapshot", from).
+			WithHint("copy it to another pool, or move its files into a subvolume of that name")
+	}
+	source, err := openDir(from)
+	if err != nil {
+		return err
+	}
+	defer source.Close()
+	parent, err := os.Open(filepath.Dir(to))
+	if err != nil {
+		return err
+	}
+	defer parent.Close()
+	return snapshotInto(source, parent, filepath.Base(to), readOnly)
+}
+
+func snapshotInto(source, parent *os.File, name string, readOnly bool) error {
+	nested, err := listNested(source)
+	if err != nil {
+		return err
+	}
+	sourceReadOnly, err := isReadOnly(source)
+	if err != nil {
+		return err
+	}
+	// A snapshot that is read-only from the start saves a commit. That of a received subvolume would inherit its identity,
+	// however, and be confused with it by btrfs send.
+	if len(nested) == 0 && !(readOnly && sourceReadOnly) {
+		return createSnapshot(source, parent, name, readOnly)
+	}
+	if err := createSnapshot(source, parent, name, false); err != nil {
+		return err
+	}
+	target, err := openBeneath(parent, name)
+	if err != nil {
+		return err
+	}
+	defer target.Close()
+	for _, path := range nested {
+		if err := snapshotNested(source, target, path); err != nil {
+			return fmt.Errorf("copy the subvolume %s: %w", path, err)
+		}
+	}
+	if !readOnly {
+		return nil
+	}
+	return setFlags(target, btrfsReadOnly)
+}
+
+// snapshotNested replaces the placeholder of a nested subvolume in target, a snapshot of source, with a snapshot of it. It
+// skips a subvolume that has been moved or deleted since it was listed. A running container can rearrange the source
+// meanwhile, so the path is opened beneath it.
+func snapshotNested(source, target *os.File, path string) error {
+	placeholder, err := openBeneath(target, path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer placeholder.Close()
+	var s unix.Stat_t
+	if err := unix.Fstat(int(placeholder.Fd()), &s); err != nil || s.Ino != placeholderInode {
+		return err
+	}
+	subvolume, err := openBeneath(source, path)
+	if err != nil {
+		return err
+	}
+	defer subvolume.Close()
+	readOnly, err := isReadOnly(subvolume)
+	if err != nil {
+		return err
+	}
+	return graft(subvolume, target, path, readOnly)
+}
+
+// graft snapshots a subvolume to a path beneath target, where there may be an empty directory.
+func graft(subvolume, target *os.File, path string, readOnly bool) error {
+	return editParent(target, path, func(parent *os.File, name string) error {
+		if err := removePlaceholder(parent, name); err != nil {
+			return err
+		}
+		return snapshotInto(subvolume, parent, name, readOnly)
+	})
+}

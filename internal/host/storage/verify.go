@@ -1,0 +1,297 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"syscall"
+
+	"incusd/api"
+	"incusd/internal/host/storage/compare"
+	"incusd/internal/host/storage/link"
+)
+
+// A Verification makes the rounds of a transfer compare each state with its source before the receiver commits it. A difference
+// fails the round with api.CopyDiffers. The Verification remembers what was equal, so that a later round reads only what has
+// changed. It serves one round at a time.
+//
+// A receiver of release 8d79d80 or earlier cannot compare; see Round.Verified.
+type Verification struct {
+	// Existing also compares the snapshots that the receiver already has. Without it, a round that adds snapshots to those is not
+	// verified, because that would read whole volumes for the sake of small increments.
+	Existing bool
+	// Repair sends such a snapshot again if it differs. After a volume has differed, the next round sends it without building on
+	// any checkpoint.
+	Repair bool
+
+	sources map[string]*verifiedSource // by volumeLockKey
+	// differences has the message of each state that has differed.
+	differences []string
+	recurring   bool
+}
+
+// A verifiedSource is what a Verification knows about the copies of one Source.
+type verifiedSource struct {
+	known compare.Known
+	// scrubbed, if set, replaces known for the volume itself. It says nothing about the copies of snapshots.
+	scrubbed *compare.Known
+	// snapshots says for the ID of each compared snapshot whether it was equal.
+	snapshots map[string]bool
+	// baseline is the latest snapshot or checkpoint that was equal.
+	baseline stateRef
+	// damaged says that the receiver's checkpoints are not to be trusted.
+	damaged bool
+}
+
+// knownOf returns the entries that were equal in earlier copies of a state.
+func (v *verifiedSource) knownOf(state stateRef) *compare.Known {
+	if state.Snapshot == "" && v.scrubbed != nil {
+		return v.scrubbed
+	}
+	return &v.known
+}
+
+func (v *Verification) of(s Source) *verifiedSource {
+	key := volumeLockKey(s.Pool, s.Volume)
+	if v.sources == nil {
+		v.sources = map[string]*verifiedSource{}
+	}
+	if v.sources[key] == nil {
+		v.sources[key] = &verifiedSource{snapshots: map[string]bool{}}
+	}
+	return v.sources[key]
+}
+
+// Repairable reports whether another round may repair the differences: no volume has differed although it was sent in full.
+func (v *Verification) Repairable() bool { return !v.recurring }
+
+// Difference returns an api.CopyDiffers with the differences so far, even if they have been repaired; nil if there were none.
+func (v *Verification) Difference() error {
+	if len(v.differences) == 0 {
+		return nil
+	}
+	return api.Errorf(api.CopyDiffers, "%s", strings.Join(v.differences, ". "))
+}
+
+func (v *Verification) record(difference *api.Error) {
+	if len(v.differences) < compare.MaxDifferences && !slices.Contains(v.differences, difference.Message) {
+		v.differences = append(v.differences, difference.Message)
+	}
+}
+
+// planVerification decides whether a round verifies a source.
+func (s *sender) planVerification(o *outgoing) {
+	incremental := len(o.Present) > 0 && len(o.Wanted) > 0
+	if s.Verify == nil || !o.Compares || incremental && !s.Verify.Existing {
+		s.round.Verified = false
+		return
+	}
+	o.verified = s.Verify.of(o.Source)
+	if o.verified.damaged && s.Verify.Repair {
+		o.Checkpoints = nil
+	}
+}
+
+// hasSnapshot reports whether the receiver's copy of a snapshot can stay. Otherwise the receiver expects it again.
+func (s *sender) hasSnapshot(ctx context.Context, o *outgoing, snapshot NamedSnapshot) (bool, error) {
+	if o.verified == nil || !s.Verify.Existing {
+		return true, nil
+	}
+	v, state := o.Volume.Snapshot(snapshot.ID), stateRef{Snapshot: snapshot.ID}
+	equal, compared := o.verified.snapshots[snapshot.ID]
+	if !compared {
+		unpin, found, err := s.hold(ctx, o, v)
+		defer unpin()
+		if err != nil || !found {
+			return true, err
+		}
+		err = s.verify(ctx, o, v, state)
+		if err != nil && !(s.Verify.Repair && errors.Is(err, api.CopyDiffers)) {
+			return false, err
+		}
+		equal = err == nil
+	}
+	if equal {
+		return true, nil
+	}
+	_, err := s.call(request{Op: opResend, Target: o.position, State: state})
+	return false, err
+}
+
+// verify compares a volume or snapshot with a state of the receiver, which may be the uncommitted one. Nothing may change either.
+func (s *sender) verify(ctx context.Context, o *outgoing, v Volume, state stateRef) error {
+	if o.verified == nil {
+		return nil
+	}
+	_, atomic := o.driver.(Snapshotter)
+	result, err := s.compare(ctx, o, v, state, compare.Options{UnstoredTimes: atomic && s.Idle && state.Snapshot == ""})
+	if err != nil {
+		return err
+	}
+	return s.judge(o, state, result)
+}
+
+// verifyCaptured compares the state that has been sent from a snapshot. An idle volume is read itself, because that, and not the
+// snapshot, is what a move deletes.
+func (s *sender) verifyCaptured(ctx context.Context, o *outgoing) error {
+	if s.Idle {
+		return s.verify(ctx, o, o.Volume, s.result())
+	}
+	return s.verify(ctx, o, *o.captured, s.result())
+}
+
+// prepareVerification reads the files of a volume that is in use, so that a later comparison need not.
+func (s *sender) prepareVerification(ctx context.Context, o *outgoing) error {
+	if o.verified == nil {
+		return nil
+	}
+	_, err := s.compare(ctx, o, o.Volume, s.result(), compare.Options{Live: true})
+	return err
+}
+
+// planInPlaceVerification is called before the last pass over a volume that is read in place, and its result after that pass.
+func (s *sender) planInPlaceVerification(o *outgoing) (verify func(context.Context) error) {
+	switch {
+	case o.verified == nil || s.Idle:
+		return func(ctx context.Context) error { return s.verify(ctx, o, o.Volume, s.result()) }
+	case s.Checkpoint && s.Freeze == nil: // the container runs, and a later round corrects this one
+		s.round.Verified = false
+		return func(ctx context.Context) error { return s.prepareVerification(ctx, o) }
+	}
+	begun := compare.NextTick()
+	return func(ctx context.Context) error { return s.verifyLastPass(ctx, o, compare.Options{ChangesFrom: begun}) }
+}
+
+// recordVerification calls pass, the last pass over a volume that is read in place, and then reads what its comparison needs.
+// verify may therefore be called after the thaw.
+func (s *sender) recordVerification(ctx context.Context, o *outgoing, pass func() error) (verify func(context.Context) error, err error) {
+	if o.verified == nil {
+		return func(context.Context) error { return nil }, pass()
+	}
+	options := compare.Options{ChangesFrom: compare.NextTick()}
+	if err := pass(); err != nil {
+		return nil, err
+	}
+	err = s.read(ctx, o, o.Volume, func(path string) (err error) {
+		options.Recording, err = compare.Record(ctx, compare.Tree{Path: path, Image: o.Block}, o.verified.knownOf(s.result()))
+		return err
+	})
+	return func(ctx context.Context) error { return s.verifyLastPass(ctx, o, options) }, s.explainComparison(err)
+}
+
+func (s *sender) verifyLastPass(ctx context.Context, o *outgoing, options compare.Options) error {
+	result, err := s.compare(ctx, o, o.Volume, s.result(), options)
+	if err != nil {
+		return err
+	}
+	if result.Excused { // a file session writes despite a freeze
+		s.round.Verified = false
+		s.cfg.Log.Info("files were changed during their transfer, and are not verified", "pool", o.Pool.Name, "volume", o.Volume.Key())
+	}
+	return s.judge(o, s.result(), result)
+}
+
+// compare runs the source's end of a comparison.
+func (s *sender) compare(ctx context.Context, o *outgoing, v Volume, state stateRef, options compare.Options) (result compare.Result, err error) {
+	baseline := o.verified.baseline
+	options.Known, options.NoDevices = o.verified.knownOf(state), o.NoDevices
+	options.Streamed = baseline != stateRef{} && o.Pool.Driver == "zfs" && o.Native == "zfs"
+	if o.Volume.Kind == KindContainer || o.Volume.Image != "" {
+		options.TimedDirectory = "rootfs" // the other files may come from the receiver's copy of the image
+	}
+	tree := compare.Tree{Image: o.Block, Slow: s.slow}
+	if baseline != (stateRef{}) && o.Native == o.Pool.Driver {
+		tree.Baseline = baselinePath(o.driver, o.Pool, o.localVolume(baseline))
+	}
+	run := func(path string) (err error) {
+		if err := s.conn.Send(request{Op: opCompare, Target: o.position, State: state, Baseline: baseline, Slow: s.slow, Name: s.name}); err != nil {
+			return err
+		}
+		tree.Path = path
+		if result, err = compare.Run(ctx, s.conn, tree, options); err != nil {
+			return s.explainComparison(err)
+		}
+		return s.conn.Receive(new(response))
+	}
+	if s.report != nil {
+		s.report(s.name + ": verifying")
+	}
+	if s.preempt != nil {
+		err = s.readInBackground(ctx, o.driver, o.Pool, v, s.preempt, run)
+	} else {
+		err = s.read(ctx, o, v, run)
+	}
+	s.round.Compared += result.Read
+	return result, err
+}
+
+// localVolume returns the sender's snapshot of a snapshot or a checkpoint.
+func (o *outgoing) localVolume(state stateRef) Volume {
+	if state.Snapshot != "" {
+		return o.Volume.Snapshot(state.Snapshot)
+	}
+	return o.Volume.Snapshot(state.Checkpoint.id(o.Chain))
+}
+
+// baselinePath returns compare.Tree.Baseline for a snapshot, which need not exist any more.
+func baselinePath(d driver, p Pool, v Volume) string {
+	btrfs, ok := d.(*btrfsDriver)
+	switch {
+	case !ok:
+		return ""
+	case v.isBlock():
+		return blockFile(btrfs.root(p), v)
+	}
+	return v.pathIn(btrfs.root(p))
+}
+
+func (s *sender) explainComparison(err error) error {
+	if errors.Is(err, syscall.EIO) {
+		return api.Errorf(api.SourceUnreadable, "The data of %s cannot be read: %v", s.name, err)
+	}
+	return explainComparison(err)
+}
+
+func explainComparison(err error) error {
+	if errors.Is(err, compare.ErrProtocol) {
+		return link.ErrProtocol
+	}
+	return err
+}
+
+// judge records the result of a comparison, and returns its differences as an error.
+func (s *sender) judge(o *outgoing, state stateRef, result compare.Result) error {
+	equal, verified := len(result.Differences) == 0, o.verified
+	if state.Snapshot != "" {
+		verified.snapshots[state.Snapshot] = equal
+	}
+	if equal {
+		verified.baseline = state
+		return nil
+	}
+	if state.Snapshot == "" {
+		s.distrustCheckpoints(o)
+	}
+	err := errDiffers(s.name, result.Differences)
+	s.Verify.record(err)
+	return err
+}
+
+// distrustCheckpoints records that a state differs which may have been built on a checkpoint.
+func (s *sender) distrustCheckpoints(o *outgoing) {
+	s.Verify.recurring = s.Verify.recurring || o.verified.damaged
+	o.verified.damaged = true
+	o.verified.scrubbed = nil // the repair replaces all files
+}
+
+func errDiffers(name string, differences []compare.Difference) *api.Error {
+	var files []string
+	for _, difference := range differences {
+		files = append(files, difference.String())
+	}
+	if len(files) == compare.MaxDifferences {
+		files = append(files, "there may be more")
+	}
+	return api.Errorf(api.CopyDiffers, "The copy of %s differs from its source: %s", name, strings.Join(files, "; "))
+}

@@ -1,0 +1,154 @@
+package backups
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"slices"
+
+	"incusd/api"
+	"incusd/internal/config/schema"
+	"incusd/internal/config/support"
+	"incusd/internal/host/storage"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+	"incusd/internal/workload/backups/format"
+	"incusd/internal/workload/entities"
+	"incusd/internal/workload/instances/adapt"
+	"incusd/internal/workload/volumes"
+)
+
+// An Import is an archive whose settings have been read. Its Close must be called.
+type Import struct {
+	service *Service
+	reader  *format.Reader
+	meter   *meter
+	spool   *spoolDisk
+}
+
+// OpenImport reads the settings of an archive, which may require reading all of it. project is the one whose limits apply.
+// ctx must last as long as the import.
+func (s *Service) OpenImport(ctx context.Context, view *raftstore.View, project string, from io.Reader) (*Import, error) {
+	if err := s.checkStorage(); err != nil {
+		return nil, err
+	}
+	m := &meter{}
+	spool := &spoolDisk{ctx: ctx, service: s, project: project, restricted: view.IsRestricted(project), room: view.DiskRoom(project)}
+	reader, err := format.Open(ctx, from, spool, func(n int) error {
+		m.add(n)
+		return nil
+	})
+	if err != nil {
+		spool.release()
+		return nil, err
+	}
+	return &Import{s, reader, m, spool}, nil
+}
+
+// Close waits for a pending read of the archive, and ends the import.
+func (im *Import) Close() {
+	im.reader.Close()
+	im.spool.release()
+}
+
+// Name returns the name of the instance or volume in the archive.
+func (im *Import) Name() string {
+	x := im.reader.Index
+	if x.Type == api.InstanceContainer {
+		return cmp.Or(x.Name, x.Config.Container.Name)
+	}
+	return cmp.Or(x.Name, x.Config.Volume.Name)
+}
+
+// PrepareInstance validates the archive as a new instance on this member. It adds its warnings to ctx.
+func (im *Import) PrepareInstance(ctx context.Context, view *raftstore.View, project, name string, overrides adapt.Overrides, by *api.EventRequestor) (Task, error) {
+	x, cfg := im.reader.Index, &im.service.cfg
+	if x.Type != api.InstanceContainer {
+		return nil, api.Errorf(api.BadRequest, "The archive contains a custom volume, not an instance").WithHint("import it with incus storage volume import POOL FILE")
+	}
+	a := adapt.Archive{Instance: *x.Config.Container, Snapshots: x.Config.Snapshots, Pool: x.Pool, Overrides: overrides}
+	a.Instance.Name = name
+	config, dropped := withoutInvalid(a.Instance.Config, checkInstanceKey)
+	a.Instance.Config = config
+	plan, err := cfg.Instances.DraftImport(ctx, view, project, a)
+	if err != nil {
+		return nil, err
+	}
+	if err := im.checkStreams(view, project, plan.Pool.Name, by); err != nil {
+		return nil, err
+	}
+	settings := api.ProfilePut{Config: plan.Row.Config, Devices: state.APIDevices(plan.Row.Devices)}
+	support.Warn(ctx, schema.InstanceWarnings(api.ProfilePut{}, settings, view.NetworkTypes(project), view.PoolDriver))
+	support.Warn(ctx, slices.Concat(im.reader.Warnings, dropped, plan.Warnings))
+	support.Warn(ctx, fixTimes(plan.Snapshots, cfg.Now()))
+	markImported(view.View, plan.Snapshots, x.Origin)
+	support.Warn(ctx, fixNames(plan.Snapshots))
+	addresses, lost := view.PlanAddresses(plan.Row, x.Origin.Addresses)
+	plan.Addresses = addresses
+	support.Warn(ctx, lost)
+	return func(ctx context.Context, progress func(string)) error {
+		im.meter.start(progress)
+		return cfg.Instances.Import(ctx, plan, by, func() error { return im.fill(ctx, plan.Pool, plan.Volume, plan.Snapshots) })
+	}, nil
+}
+
+// PrepareVolume validates the archive as a new custom volume on this member. It adds its warnings to ctx.
+func (im *Import) PrepareVolume(ctx context.Context, view *raftstore.View, at entities.VolumeAt, by *api.EventRequestor) (Task, error) {
+	x, cfg := im.reader.Index, &im.service.cfg
+	if x.Type != api.VolumeCustom {
+		return nil, api.Errorf(api.BadRequest, "The archive contains an instance, not a custom volume").WithHint("import it with incus import FILE")
+	}
+	from, driver, project := x.Config.Volume, view.PoolDriver(at.Pool), view.Owner(at.Project, state.FeatureVolumes)
+	post := api.StorageVolumesPost{Name: at.Name, Type: api.VolumeCustom, ContentType: cmp.Or(from.ContentType, api.VolumeFilesystem)}
+	config, dropped := volumeOptions(driver, post.ContentType, from.Config)
+	post.Description, post.Config = from.Description, config
+	run, err := cfg.Entities.PrepareFill(ctx, view, at, post, from.CreatedAt, by)
+	if errors.Is(err, api.ProjectLimit) && post.Config["size"] == "" {
+		return nil, api.AsError(err).WithHint("the archive has no size; set it on the volume before the export, or ask an administrator to set the pool's volume.size")
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := im.checkStreams(view, project, at.Pool, by); err != nil {
+		return nil, err
+	}
+	originals := slices.Clone(x.Config.VolumeSnapshots)
+	for n := range originals {
+		originals[n].Config, _ = volumeOptions(driver, post.ContentType, originals[n].Config)
+	}
+	snaps, err := volumes.DraftSnapshots(driver, post.ContentType, originals)
+	if err != nil {
+		return nil, err
+	}
+	support.Warn(ctx, fixTimes(snaps, cfg.Now()))
+	markImported(view.View, snaps, x.Origin)
+	support.Warn(ctx, slices.Concat(im.reader.Warnings, dropped, fixNames(snaps)))
+	return func(ctx context.Context, progress func(string)) error {
+		im.meter.start(progress)
+		return run(ctx, func(ctx context.Context, pool storage.Pool, v storage.Volume) error {
+			if err := cfg.Snapshots.AddInitial(ctx, v.ID, snaps, by); err != nil {
+				return err
+			}
+			v.EnforceSize = view.LimitsDisk(project, at.Pool)
+			return im.fill(ctx, pool, v, snaps)
+		})
+	}, nil
+}
+
+// checkStreams refuses an optimized archive that a pool cannot receive, or cannot receive safely from this source.
+func (im *Import) checkStreams(view *raftstore.View, project, pool string, by *api.EventRequestor) error {
+	x, driver := im.reader.Index, view.PoolDriver(pool)
+	native := im.service.cfg.Storage.NativeFormat(storage.Pool{Driver: driver})
+	switch {
+	case !x.Optimized:
+		return nil
+	case x.Backend != driver || !native.Supported:
+		return api.Errorf(api.BadRequest, "Optimized backup storage driver %.40q differs from the target storage pool driver %q", x.Backend, driver).
+			WithHint("choose a pool with that driver, or export again without --optimized-storage")
+	case !native.Confined && (view.IsLimited(by) || !view.AllowsLowLevel(project)):
+		return api.Errorf(api.ProjectRestricted, "Optimized %s archives cannot be imported by a restricted client or into a restricted project", driver).
+			WithHint("the kernel trusts their streams; export again without --optimized-storage")
+	}
+	return nil
+}

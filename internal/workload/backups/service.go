@@ -1,0 +1,79 @@
+// Package backups exports and imports the instances and custom volumes of this member, and stores backups of them.
+//
+// Invariants:
+//
+//   - An archive is streamed; only a stored backup, and an upload whose entries are in another order, is written to a file.
+//   - An export that fails lacks the end of its tar and of its compression, so no reader takes it for complete.
+//   - An import validates the archive's configuration before it unpacks any data, and succeeds only after the archive's last
+//     byte. The services that record the instance or volume delete the remains of a failure or a crash.
+//   - Neither an import nor a stored backup takes the last free space of the database's disk.
+//
+// The package knows nothing of HTTP.
+package backups
+
+import (
+	"archive/tar"
+	"context"
+	"io"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/host/storage"
+	"incusd/internal/raftstore"
+	"incusd/internal/workload/entities"
+	"incusd/internal/workload/instances"
+	"incusd/internal/workload/snapshots"
+	"incusd/internal/workload/volumes"
+)
+
+// Storage reads and writes volumes in this member's pools; *storage.Manager implements it.
+type Storage interface {
+	AtomicSnapshots(p storage.Pool) bool
+	NativeFormat(p storage.Pool) storage.NativeFormat
+	ReadVolume(ctx context.Context, p storage.Pool, v storage.Volume, release func(), read func(path string) error) error
+	SendNative(ctx context.Context, p storage.Pool, v storage.Volume, snapshots []storage.NamedSnapshot, backupFile []byte, release func(), w *tar.Writer) error
+	CreateVolume(ctx context.Context, p storage.Pool, v storage.Volume, fill storage.Filler) error
+	CreateBlockVolume(ctx context.Context, p storage.Pool, v storage.Volume, size int64, image io.Reader) error
+	ReceiveNative(ctx context.Context, p storage.Pool, v storage.Volume, snapshots []storage.NamedSnapshot, r storage.TarReader, edits map[int]storage.Filler) error
+}
+
+// Config has the dependencies of a Service.
+type Config struct {
+	Instances *instances.Service
+	Volumes   *volumes.Service
+	Entities  *entities.Service
+	Snapshots *snapshots.Service
+	// Storage is nil if the pools have no archives, as with injected drivers.
+	Storage Storage
+	Stored  *Store
+	Now     func() time.Time
+}
+
+// A Service exports and imports.
+type Service struct {
+	cfg    Config
+	spools spoolUsage
+}
+
+// New returns a Service.
+func New(cfg Config) *Service {
+	return &Service{cfg: cfg, spools: spoolUsage{bytes: map[string]int64{}}}
+}
+
+// A Task is the asynchronous part of a request. progress receives texts such as "12.30MB (4.10MB/s)".
+type Task func(ctx context.Context, progress func(string)) error
+
+func (s *Service) checkStorage() error {
+	if s.cfg.Storage == nil {
+		return api.Errorf(api.NotImplemented, "The storage drivers of this server cannot export or import volumes")
+	}
+	return nil
+}
+
+// requireUpgraded refuses what an older member would not know of.
+func requireUpgraded(view *raftstore.View) error {
+	if view.CommandVersion() < 3 {
+		return api.Errorf(api.UpgradeUnfinished, "Backups can be stored only when all members run a version that supports them")
+	}
+	return nil
+}

@@ -1,0 +1,113 @@
+package catalog
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"time"
+
+	"incusd/internal/host/storage"
+	"incusd/internal/state"
+)
+
+// recordVersion changes only if an older reader would misread a record. Readers ignore unknown fields, so a new one
+// needs no new version.
+const recordVersion = 1
+
+// A record describes a pool, an instance, a custom volume or a snapshot. It is a stored format, independent of that of the rows.
+type record struct {
+	Version int `json:"version"`
+	// WrittenAt tells the current root volume of an instance from the one that an interrupted rebuild has left.
+	WrittenAt time.Time `json:"written_at,omitzero"`
+	// Key is that of the volume, or storage.PoolKey.
+	Key         string            `json:"key"`
+	ID          string            `json:"id"`
+	Pool        string            `json:"pool"`
+	Project     string            `json:"project,omitempty"`
+	Name        string            `json:"name"`
+	Description string            `json:"description,omitempty"`
+	Config      map[string]string `json:"config,omitempty"`
+	CreatedAt   time.Time         `json:"created_at"`
+	// Type is the driver of a pool, or the content type of a custom volume.
+	Type     string          `json:"type,omitempty"`
+	Instance *instanceRecord `json:"instance,omitempty"`
+	Snapshot *snapshotRecord `json:"snapshot,omitempty"`
+}
+
+type instanceRecord struct {
+	Architecture string                       `json:"architecture"`
+	Ephemeral    bool                         `json:"ephemeral,omitempty"`
+	Profiles     []string                     `json:"profiles"`
+	Devices      map[string]map[string]string `json:"devices,omitempty"`
+	Image        string                       `json:"image,omitempty"`
+	LastUsedAt   time.Time                    `json:"last_used_at,omitzero"`
+	// RootDisk is the root disk device named RootDevice, which may come from a profile.
+	RootDevice string            `json:"root_device"`
+	RootDisk   map[string]string `json:"root_disk"`
+}
+
+func rootKey(id string) string { return storage.ContainerVolume(id).Key() }
+
+func customKey(e *state.Entity) string { return storage.Volume{Project: e.Project, Name: e.Name}.Key() }
+
+// recordOfInstance leaves out the power state, so that stopping an instance writes nothing.
+func recordOfInstance(view *state.View, i *state.Instance) *record {
+	_, devices := view.Expand(i)
+	name, disk := state.RootDisk(devices)
+	config := maps.Clone(i.Config)
+	delete(config, state.PowerKey)
+	delete(config, state.ReadyKey)
+	return &record{
+		Key: rootKey(i.Root()), ID: i.ID, Pool: disk["pool"], Project: i.Project, Name: i.Name, Description: i.Description, Config: config, CreatedAt: i.CreatedAt,
+		Instance: &instanceRecord{
+			Architecture: i.Architecture, Ephemeral: i.Ephemeral, Profiles: i.Profiles, Devices: i.Devices, Image: i.Image, LastUsedAt: i.LastUsedAt,
+			RootDevice: name, RootDisk: disk,
+		},
+	}
+}
+
+func recordOfVolume(e *state.Entity) *record {
+	return &record{Key: customKey(e), ID: e.ID, Pool: e.Pool, Project: e.Project, Name: e.Name, Description: e.Description, Config: e.Config, CreatedAt: e.CreatedAt, Type: e.Type}
+}
+
+func recordOfPool(e *state.Entity, member string) *record {
+	config := merge(e.Config, e.Members[member].Config)
+	return &record{Key: storage.PoolKey, ID: e.ID, Pool: e.Name, Name: e.Name, Description: e.Description, Config: config, CreatedAt: e.CreatedAt, Type: e.Type}
+}
+
+// encode returns the record as written at a time.
+func (r record) encode(at time.Time) []byte {
+	r.Version, r.WrittenAt = recordVersion, at.UTC()
+	data, _ := json.Marshal(r) // all times have been decoded from JSON or come from the clock
+	return append(data, '\n')
+}
+
+// decodeRecord decodes the record with a key. data is nil if there is none.
+func decodeRecord(key string, data []byte) (*record, error) {
+	if data == nil {
+		return nil, errors.New("it has no record")
+	}
+	var r record
+	err := json.Unmarshal(data, &r)
+	v, isVolume := storage.ParseKey(key)
+	isRoot := isVolume && v.Kind == storage.KindContainer
+	isSnapshot := isVolume && v.Kind == storage.KindSnapshot
+	_, validID := storage.ParseKey(rootKey(r.ID)) // the ID of an instance names files
+	switch {
+	case r.Version > recordVersion:
+		return nil, fmt.Errorf("its record has version %d, and needs a newer daemon", r.Version)
+	case err != nil, r.Version != recordVersion, r.Key != key, !validID, r.Name == "", isRoot != (r.Instance != nil), isRoot && r.Project == "",
+		isSnapshot != (r.Snapshot != nil), !isRoot && !isSnapshot && r.Type == "":
+		return nil, errors.New("its record is damaged")
+	}
+	return &r, nil
+}
+
+// merge returns a new map with the keys of both; those of more take precedence.
+func merge(config, more map[string]string) map[string]string {
+	out := make(map[string]string, len(config)+len(more))
+	maps.Copy(out, config)
+	maps.Copy(out, more)
+	return out
+}

@@ -1,0 +1,107 @@
+package catalog
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/host/storage"
+	"incusd/internal/keyedmutex"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+)
+
+// stepTimeout bounds one access to the store or to a pool.
+const stepTimeout = time.Minute
+
+// Store is the replicated store.
+type Store interface {
+	// ID returns this server's member ID.
+	ID() string
+	// Local returns this member's replica, which may be stale, or nil before the store is open.
+	Local() *raftstore.View
+	Read(ctx context.Context) (*raftstore.View, error)
+	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
+}
+
+// Containers are the containers on this host, by instance ID.
+type Containers interface {
+	// Running lists the containers that have processes.
+	Running() ([]string, error)
+	// Remove kills a container and removes everything of it but its volumes.
+	Remove(ctx context.Context, id string) error
+}
+
+// Config configures a Service. All fields are required.
+type Config struct {
+	Store      Store
+	Storage    *storage.Manager
+	Containers Containers
+	// Pool returns a pool that this member has created or adopted.
+	Pool func(name string) (storage.Pool, error)
+	// Architecture is that of this host.
+	Architecture string
+	Now          func() time.Time
+	Log          *slog.Logger
+}
+
+// A Service keeps the records in this member's pools, and recovers from them.
+type Service struct {
+	cfg  Config
+	wake chan struct{}
+	// admin serializes Scan, Import and Discard, which may mount pools.
+	admin keyedmutex.Mutex
+	// reporting serializes the updates of the warnings, and guards logged.
+	reporting keyedmutex.Mutex
+	// logged has the last message about unknown data by pool ID; "" is the key for containers.
+	logged map[string]string
+}
+
+// New returns a Service.
+func New(cfg Config) *Service {
+	return &Service{cfg: cfg, wake: make(chan struct{}, 1), logged: map[string]string{}}
+}
+
+// Trigger makes Run examine all pools, as it must after the replica was swapped. It does not block.
+func (s *Service) Trigger() {
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+// lockAdmin waits until no other Scan, Import or Discard runs. It fails with api.InUse if ctx ends first.
+func (s *Service) lockAdmin(ctx context.Context) (unlock func(), err error) {
+	if unlock, err = s.admin.LockContext(ctx, ""); err != nil {
+		return nil, api.Errorf(api.InUse, "Another recovery is running on this server").WithHint("retry when it has finished")
+	}
+	return unlock, nil
+}
+
+func (s *Service) read(ctx context.Context) (*state.View, error) {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	view, err := s.cfg.Store.Read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return view.View, nil
+}
+
+func (s *Service) propose(ctx context.Context, kind string, body any, by *api.EventRequestor) error {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	_, err := raftstore.Propose(ctx, s.cfg.Store, kind, s.cfg.Now(), by, body)
+	return err
+}
+
+// localPools returns the pools of the cluster that this member has.
+func (s *Service) localPools(view *state.View) (pools []storage.Pool) {
+	for _, row := range view.Entities(state.EntityPool) {
+		if p, err := s.cfg.Pool(row.Name); err == nil && p.ID == row.ID {
+			pools = append(pools, p)
+		}
+	}
+	return pools
+}

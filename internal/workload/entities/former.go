@@ -1,0 +1,191 @@
+package entities
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"incusd/api"
+	"incusd/internal/host/storage"
+	"incusd/internal/localstore"
+	"incusd/internal/state"
+)
+
+// When a server replaces its replica, the entities of the former one stay on the host. Those that the new replica has
+// rows for are adopted. The others follow their recorded localstore.Fate: data is deleted only with FateDiscard.
+
+// setFate records the fate of an entity, unless its record has changed owner. It returns false in that case.
+func (m *Machine) setFate(n localstore.Made, fate localstore.Fate) (bool, error) {
+	defer m.lockQueue(n)()
+	now, ok := m.record(n.ID)
+	if !ok || now.Owner != n.Owner {
+		return false, nil
+	}
+	if now.Fate == fate {
+		return true, nil
+	}
+	now.Fate = fate
+	return true, m.cfg.Records.SetMade(now)
+}
+
+// isAdoptable reports whether another replica may take over the entity of a record.
+func isAdoptable(n localstore.Made) bool { return n.Done && n.Fate != localstore.FateDiscard }
+
+// adopt transfers an entity of a former replica to the member of g. It changes nothing on the host.
+func (m *Machine) adopt(g goal) error {
+	defer m.lockQueue(g.record())()
+	n, ok := m.record(g.ID)
+	if !ok || n.Owner == g.Member {
+		return nil
+	}
+	if n.Kind == state.EntityPool {
+		n.Mark, n.Used = poolFrom(n).Owner, true
+	}
+	n.Owner, n.Fate, n.Revision = g.Member, "", 0 // revisions of different replicas are not comparable
+	if g.matches(n) {
+		n.Revision = g.Revision
+	}
+	return m.cfg.Records.SetMade(n)
+}
+
+// isAdoptedOntoOther reports whether a volume that was just adopted could not get the name of its row, because another volume
+// has it on the disk. That happens when a restore has undone a rename, and the name was reused after the backup. As on a server
+// without records, the row then refers to the volume with its name, and the renamed one is left for incus admin recover.
+func isAdoptedOntoOther(before, next localstore.Made, err error) bool {
+	return before.Kind == state.EntityVolume && before.Revision == 0 && before.Name != next.Name && errors.Is(err, api.Conflict)
+}
+
+// matches reports whether the recorded entity needs no change.
+func (g goal) matches(n localstore.Made) bool {
+	return n.Name == g.Name && maps.Equal(n.Config, g.Config)
+}
+
+// supersede forgets the kept entities that have the name of n, which is about to be created. A kept pool stays on its
+// disk. A kept network is reconfigured in place, so that running containers stay connected.
+func (m *Machine) supersede(ctx context.Context, n localstore.Made) error {
+	candidates := m.cfg.Records.MadeNamed(n.Kind, n.Name)
+	if n.Kind == state.EntityPool && n.Mark != "" { // a kept pool may have been recovered under another name
+		candidates = append(candidates, slices.DeleteFunc(m.cfg.Records.Made(), func(old localstore.Made) bool {
+			return old.Kind != n.Kind || old.Config["source"] != n.Config["source"]
+		})...)
+	}
+	for _, old := range candidates {
+		if old.Fate != localstore.FateKeep || old.ID == n.ID || old.Owner == n.Owner {
+			continue
+		}
+		if n.Kind == state.EntityNetwork && old.Type == n.Type {
+			if err := m.cfg.Network.Update(ctx, networkFrom(old), networkFrom(n)); err != nil {
+				return err
+			}
+		}
+		if err := m.cfg.Records.ClearMade(old.ID); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// disown applies the fate of an entity whose replica this server has abandoned.
+func (m *Machine) disown(ctx context.Context, n localstore.Made) error {
+	defer m.lockQueue(n)()
+	owner := n.Owner
+	n, ok := m.record(n.ID)
+	switch {
+	case !ok || n.Owner != owner:
+		return nil // another goroutine was faster, and the next join may have created the entity again
+	case n.Fate == localstore.FateKeep:
+		return nil
+	case n.Kind == state.EntityPool && n.Done:
+		return m.disownPool(ctx, n)
+	case n.Kind == state.EntityVolume && n.Done && n.Fate != localstore.FateDiscard:
+		return m.forget(n)
+	}
+	return m.clear(ctx, n)
+}
+
+func (m *Machine) disownPool(ctx context.Context, n localstore.Made) error {
+	if n.Fate == localstore.FateDiscard {
+		return m.discardPool(ctx, n)
+	}
+	if n.Mark != "" && !n.Used { // a failed join has found it on a disk
+		if err := m.cfg.Storage.ReleasePool(ctx, poolFrom(n)); err != nil {
+			return err
+		}
+		return m.forget(n)
+	}
+	contents, err := m.contents(ctx, n)
+	switch {
+	case errors.Is(err, api.Unavailable):
+		return m.forget(n)
+	case err != nil:
+		return err
+	case len(contents) > 0:
+		n.Fate = localstore.FateKeep
+		return m.cfg.Records.SetMade(n)
+	}
+	return m.clear(ctx, n)
+}
+
+// discardPool removes a pool with its containers and volumes.
+func (m *Machine) discardPool(ctx context.Context, n localstore.Made) error {
+	if m.cfg.RemoveContainers != nil {
+		if err := m.cfg.RemoveContainers(ctx); err != nil {
+			return err
+		}
+	}
+	contents, err := m.contents(ctx, n)
+	if err != nil && !errors.Is(err, api.Unavailable) { // DeletePool leaves a missing disk alone
+		return err
+	}
+	for _, v := range contents {
+		if err := m.cfg.Storage.DeleteVolume(ctx, poolFrom(n), v); err != nil {
+			return err
+		}
+	}
+	return m.clear(ctx, n)
+}
+
+// contents is listPool for a pool that may have to be mounted first.
+func (m *Machine) contents(ctx context.Context, pool localstore.Made) ([]storage.Volume, error) {
+	contents, err := m.listPool(ctx, poolFrom(pool))
+	if errors.Is(err, api.Unavailable) && m.cfg.Storage.MountPool(ctx, poolFrom(pool)) == nil {
+		return m.listPool(ctx, poolFrom(pool))
+	}
+	return contents, err
+}
+
+// listPool lists the container volumes, custom volumes, snapshots and replicas in a pool.
+func (m *Machine) listPool(ctx context.Context, pool storage.Pool) ([]storage.Volume, error) {
+	volumes, err := m.cfg.Storage.Volumes(ctx, pool)
+	if err != nil {
+		return nil, err
+	}
+	replicas, err := m.cfg.Storage.LatestCheckpoints(ctx, pool, state.ReplicaChainPrefix)
+	return append(volumes, replicas...), err
+}
+
+// forget deletes the record of an entity, and leaves the entity on the host.
+func (m *Machine) forget(n localstore.Made) error {
+	m.usable.set(n.ID, false)
+	return m.cfg.Records.ClearMade(n.ID)
+}
+
+// Abandon removes the resources created for the replica owner. Those that cannot be removed stay recorded, and the
+// applier retries.
+func (m *Machine) Abandon(ctx context.Context, owner string) error {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	all := slices.DeleteFunc(m.cfg.Records.Made(), func(n localstore.Made) bool { return n.Owner != owner })
+	all = inOrder(all, func(n localstore.Made) localstore.Made { return n })
+	slices.SortStableFunc(all, func(x, y localstore.Made) int { return byKind(x.Kind, y.Kind) })
+	slices.Reverse(all)
+	var errs []error
+	for _, n := range all {
+		if err := m.disown(ctx, n); err != nil {
+			errs = append(errs, fmt.Errorf("remove %s %q: %w", kindText(n.Kind), n.Name, err))
+		}
+	}
+	return errors.Join(errs...)
+}

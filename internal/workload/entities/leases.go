@@ -1,0 +1,47 @@
+package entities
+
+import (
+	"maps"
+	"slices"
+
+	"incusd/api"
+	"incusd/internal/host/network"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+)
+
+// ownLeases lists the static addresses of a member's instances on a network, and the SLAAC addresses of the running
+// ones.
+func ownLeases(view *raftstore.View, on *state.Entity, member string) []api.NetworkLease {
+	var own []api.NetworkLease
+	for _, i := range view.InstancesOn(member) {
+		if i.Phase == state.InstanceDeleting {
+			continue
+		}
+		_, devices := view.Expand(i)
+		for _, name := range slices.Sorted(maps.Keys(devices)) {
+			nic := devices[name]
+			if bridge := view.BridgeOf(i.Project, nic); bridge == nil || bridge.ID != on.ID {
+				continue
+			}
+			lease := api.NetworkLease{Hostname: i.Name, Hwaddr: i.HWAddr(name, nic), Type: "static"}
+			for _, key := range []string{"ipv4.address", "ipv6.address"} {
+				if lease.Address = nic[key]; lease.Address != "" && lease.Address != "none" {
+					own = append(own, lease)
+				}
+			}
+			if lease.Address = network.SLAACAddress(on.Config, lease.Hwaddr); i.Running && nic["ipv6.address"] == "" && lease.Address != "" {
+				lease.Type = "dynamic"
+				own = append(own, lease)
+			}
+		}
+	}
+	return own
+}
+
+// withOwn adds the addresses of instances to those that the DHCP server has given out, which may be the same.
+func withOwn(given, own []api.NetworkLease) []api.NetworkLease {
+	return append(slices.DeleteFunc(given, func(g api.NetworkLease) bool {
+		return slices.ContainsFunc(own, func(o api.NetworkLease) bool { return o.Address == g.Address })
+	}), own...)
+}

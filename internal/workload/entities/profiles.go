@@ -1,0 +1,140 @@
+package entities
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"incusd/api"
+	"incusd/internal/config/schema"
+	"incusd/internal/config/support"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+)
+
+// CreateProfile creates a profile. It belongs to project, or to the default project if project has no profiles of its
+// own.
+func (s *Service) CreateProfile(ctx context.Context, project string, post api.ProfilesPost, by *api.EventRequestor) error {
+	view, err := s.store.Read(ctx)
+	if err != nil {
+		return err
+	}
+	if err := checkProfile(ctx, view, project, api.ProfilePut{}, post.ProfilePut); err != nil {
+		return err
+	}
+	_, err = s.decide(ctx, state.KindProfileCreate, state.ProfileCreate{
+		Profile: profileRow(view.Owner(project, state.FeatureProfiles), post.Name, post.ProfilePut),
+	}, by)
+	return err
+}
+
+func profileRow(project, name string, put api.ProfilePut) state.Profile {
+	row := state.Profile{Project: project, Name: name, Description: put.Description, Config: set(put.Config), Devices: map[string]map[string]string{}}
+	for device, config := range put.Devices {
+		row.Devices[device] = set(config)
+	}
+	return row
+}
+
+// set returns a configuration without the keys whose value is empty.
+func set(config map[string]string) map[string]string {
+	out := maps.Clone(config)
+	maps.DeleteFunc(out, func(_, value string) bool { return value == "" })
+	return out
+}
+
+// UpdateProfile changes a profile; see UpdatePool.
+func (s *Service) UpdateProfile(ctx context.Context, project, name string, change func(api.Profile) (api.ProfilePut, error), by *api.EventRequestor) error {
+	return repeat(func() error {
+		view, err := s.store.Read(ctx)
+		if err != nil {
+			return err
+		}
+		row, ok := view.Profile(view.Owner(project, state.FeatureProfiles), name)
+		if !ok {
+			return api.Errorf(api.NotFound, "Failed to retrieve profile %q: Profile not found", name)
+		}
+		now := ShowProfile(row) // a copy of its own, since change may modify what it gets
+		put, err := change(ShowProfile(row))
+		if err != nil {
+			return err
+		}
+		if err := checkProfile(ctx, view, row.Project, now.ProfilePut, put); err != nil {
+			return err
+		}
+		if err := checkUsersCredentials(view, row, put.Config); err != nil {
+			return err
+		}
+		_, err = s.decide(ctx, state.KindProfileUpdate, state.ProfileUpdate{Profile: profileRow(row.Project, name, put), Expect: row.Hash()}, by)
+		return markStale(err)
+	})
+}
+
+// checkUsersCredentials refuses a profile's new configuration if an instance would get two values for a systemd credential.
+func checkUsersCredentials(view *raftstore.View, p *state.Profile, config map[string]string) error {
+	addsCredential := func(key string) bool { return strings.HasPrefix(key, "systemd.credential") && p.Config[key] == "" }
+	if !slices.ContainsFunc(slices.Collect(maps.Keys(config)), addsCredential) {
+		return nil
+	}
+	for _, i := range view.Instances("") {
+		if !slices.Contains(i.Profiles, p.Name) || view.Owner(i.Project, state.FeatureProfiles) != p.Project {
+			continue
+		}
+		without := *i
+		without.Profiles = slices.DeleteFunc(slices.Clone(i.Profiles), func(name string) bool { return name == p.Name })
+		before, _ := view.Expand(i)
+		others, _ := view.Expand(&without)
+		if err := schema.CheckCredentials(before, merged(config, others)); err != nil {
+			return fmt.Errorf("an instance of the profile has the other key: %w", err)
+		}
+	}
+	return nil
+}
+
+// RenameProfile gives a profile another name.
+func (s *Service) RenameProfile(ctx context.Context, project, name, newName string, by *api.EventRequestor) error {
+	owner, err := s.owner(ctx, project, state.FeatureProfiles)
+	if err != nil {
+		return err
+	}
+	_, err = s.decide(ctx, state.KindProfileRename, state.ProfileRename{Project: owner, Name: name, NewName: newName}, by)
+	return err
+}
+
+// DeleteProfile removes a profile.
+func (s *Service) DeleteProfile(ctx context.Context, project, name string, by *api.EventRequestor) error {
+	owner, err := s.owner(ctx, project, state.FeatureProfiles)
+	if err != nil {
+		return err
+	}
+	_, err = s.decide(ctx, state.KindProfileDelete, state.ProfileDelete{Project: owner, Name: name}, by)
+	return err
+}
+
+func (s *Service) owner(ctx context.Context, project, feature string) (string, error) {
+	view, err := s.store.Read(ctx)
+	if err != nil {
+		return "", err
+	}
+	return view.Owner(project, feature), nil
+}
+
+// checkProfile checks the keys and values that a change of a project's profile sets.
+func checkProfile(ctx context.Context, view *raftstore.View, project string, before, after api.ProfilePut) error {
+	if err := schema.CheckProfile(before.Config, after.Config); err != nil {
+		return err
+	}
+	if err := view.CheckPlacementGroup(after.Config); err != nil {
+		return err
+	}
+	if err := view.CheckReplicationKeys(after.Config); err != nil {
+		return err
+	}
+	if err := schema.CheckDevices(before.Devices, after.Devices, view.NetworkTypes(project)); err != nil {
+		return err
+	}
+	support.Warn(ctx, schema.InstanceWarnings(before, after, view.NetworkTypes(project), view.PoolDriver))
+	return checkProfileNICs(view, project, before.Devices, after.Devices)
+}

@@ -1,0 +1,186 @@
+package entities
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"incusd/api"
+	"incusd/internal/config/schema"
+	"incusd/internal/config/support"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+)
+
+// defaultFeatures are the features that a new project has, unless its configuration says otherwise.
+var defaultFeatures = []string{"features.images", state.FeatureProfiles, "features.storage.buckets", state.FeatureVolumes}
+
+// CreateProject creates a project.
+func (s *Service) CreateProject(ctx context.Context, post api.ProjectsPost, by *api.EventRequestor) error {
+	if err := checkProjectName(post.Name); err != nil {
+		return err
+	}
+	view, err := s.store.Read(ctx)
+	if err != nil {
+		return err
+	}
+	support.Warn(ctx, schema.ProjectWarnings(nil, post.Config))
+	config := merged(post.Config, nil)
+	for _, feature := range defaultFeatures {
+		if config[feature] == "" {
+			config[feature] = "true"
+		}
+	}
+	if config, err = projectConfig(view, nil, config); err != nil {
+		return err
+	}
+	_, err = s.decide(ctx, state.KindProjectCreate, state.ProjectCreate{
+		Project: state.Project{Name: post.Name, Description: post.Description, Config: config},
+	}, by)
+	return err
+}
+
+// UpdateProject changes a project; see UpdatePool.
+func (s *Service) UpdateProject(ctx context.Context, name string, change func(api.Project) (api.ProjectPut, error), by *api.EventRequestor) error {
+	return repeat(func() error {
+		view, err := s.store.Read(ctx)
+		if err != nil {
+			return err
+		}
+		row, ok := view.Project(name)
+		if !ok {
+			return api.Errorf(api.NotFound, "Project not found")
+		}
+		put, err := change(Show(view).Project(row))
+		if err != nil {
+			return err
+		}
+		support.Warn(ctx, append(schema.ProjectWarnings(row.Config, put.Config), diskLimitWarnings(view, name, put.Config)...))
+		config, err := projectConfig(view, row.Config, put.Config)
+		if err != nil {
+			return err
+		}
+		_, err = s.decide(ctx, state.KindProjectUpdate, state.ProjectUpdate{
+			Project: state.Project{Name: name, Description: put.Description, Config: config}, Expect: row.Hash(),
+		}, by)
+		return markStale(err)
+	})
+}
+
+// RenameProject gives an empty project another name.
+func (s *Service) RenameProject(ctx context.Context, name, newName string, by *api.EventRequestor) error {
+	if err := checkProjectName(newName); err != nil {
+		return err
+	}
+	_, err := s.decide(ctx, state.KindProjectRename, state.ProjectRename{Name: name, NewName: newName}, by)
+	return err
+}
+
+// DeleteProject removes an empty project.
+func (s *Service) DeleteProject(ctx context.Context, name string, by *api.EventRequestor) error {
+	_, err := s.decide(ctx, state.KindProjectDelete, state.ProjectDelete{Name: name}, by)
+	return err
+}
+
+// checkProjectName rejects an empty name, "*", "." and "..", and names with quotes, with underscores or with other
+// characters that api.ValidateName rejects.
+func checkProjectName(name string) error {
+	invalid := func(format string, args ...any) error {
+		return api.Errorf(api.NameInvalid, format, args...).
+			WithHint("use at most 64 letters, digits, dots and dashes, with a letter or digit at both ends")
+	}
+	switch {
+	case name == "":
+		return invalid("No name provided")
+	case strings.Contains(name, "_"):
+		return invalid("Project names may not contain underscores")
+	case name == "*":
+		return invalid("Reserved project name")
+	case strings.ContainsAny(name, `'"`), name == ".", name == "..":
+		return invalid("Invalid project name %q", name)
+	}
+	if err := api.ValidateName(name); err != nil {
+		return invalid("Invalid project name %q: %v", name, err)
+	}
+	return nil
+}
+
+// projectConfig checks a change of a project's configuration, and returns the configuration in the form that is stored.
+func projectConfig(view *raftstore.View, before, after map[string]string) (map[string]string, error) {
+	if err := schema.CheckProject(before, after); err != nil {
+		return nil, err
+	}
+	if err := view.CheckReplicationKeys(after); err != nil {
+		return nil, err
+	}
+	out := set(after)
+	own, _ := api.ParseBool(out[state.FeatureNetworks])
+	if had, _ := api.ParseBool(before[state.FeatureNetworks]); own && !had {
+		return nil, api.Errorf(api.ConfigInvalid, "Invalid project configuration key %q value: per-project networks require OVN, which is not supported", state.FeatureNetworks).
+			WithHint("remove the key; the project then uses the networks of project %q, which %s can restrict", api.DefaultProject, "restricted.networks.access")
+	}
+	if view.CommandVersion() < 2 {
+		plainFeatures(out)
+	}
+	return out, nil
+}
+
+// plainFeatures writes the booleans of a project as "true" and "false". Members that know only version 1 of the
+// commands take a feature to be on only if its value is "true".
+func plainFeatures(config map[string]string) {
+	for key, value := range config {
+		if on, ok := api.ParseBool(value); ok && (key == "restricted" || strings.HasPrefix(key, "features.")) {
+			config[key] = strconv.FormatBool(on)
+		}
+	}
+}
+
+// ProjectState returns how much a project uses, and its limits.
+func ProjectState(view *raftstore.View, name string) (*api.ProjectState, error) {
+	row, ok := view.Project(name)
+	if !ok {
+		return nil, api.Errorf(api.NotFound, "Project not found")
+	}
+	out := api.ProjectState{Resources: map[string]api.ProjectStateResource{}}
+	for _, resource := range []string{"containers", "cpu", "disk", "instances", "memory", "networks", "processes", "virtual-machines"} {
+		out.Resources[resource] = api.ProjectStateResource{Limit: limitOf(row.Config["limits."+resource]), Usage: view.ProjectUse(name, resource)}
+	}
+	for key, value := range row.Config {
+		if pool, ok := strings.CutPrefix(key, "limits.disk.pool."); ok {
+			resource := "disk." + pool
+			out.Resources[resource] = api.ProjectStateResource{Limit: limitOf(value), Usage: view.ProjectUse(name, resource)}
+		}
+	}
+	return &out, nil
+}
+
+// limitOf returns a limit as a number; -1 if there is none.
+func limitOf(value string) int64 {
+	if n, err := api.ParseSize(value); err == nil {
+		return n
+	}
+	return -1
+}
+
+// mayBorrow checks a project whose volumes are created in the default project: it rejects a pool that the project may
+// not use. For a project with volumes of its own, the command checks that.
+func mayBorrow(view *raftstore.View, project, pool string) error {
+	if view.Owner(project, state.FeatureVolumes) == project || view.ShowsPool(project, pool) {
+		return nil
+	}
+	return api.Errorf(api.ProjectRestricted, "Storage pool %q is not accessible from this project", pool)
+}
+
+// diskLimitWarnings names the instances that a project's new disk limit keeps from starting.
+func diskLimitWarnings(view *raftstore.View, project string, config map[string]string) (warnings []string) {
+	for _, i := range view.Instances(project) {
+		_, devices := view.Expand(i)
+		_, root := state.RootDisk(devices)
+		pool := root["pool"]
+		if config["limits.disk"]+config["limits.disk.pool."+pool] != "" && !view.LimitsDisk(project, pool) && view.PoolDriver(pool) == "dir" {
+			warnings = append(warnings, fmt.Sprintf("The disk limit prevents instance %q from starting: %s", i.Name, support.NoQuotas.Reason))
+		}
+	}
+	return warnings
+}

@@ -1,0 +1,43 @@
+package entities
+
+import (
+	"context"
+
+	"incusd/internal/host/storage"
+	"incusd/internal/localstore"
+	"incusd/internal/state"
+	"incusd/internal/volumelock"
+)
+
+// LocalVolume returns a custom volume as it is on this member's disk. That stays true while the caller holds its lock. It
+// fails with api.Unavailable if the volume has not been created.
+func (s *Service) LocalVolume(row *state.Entity) (storage.Pool, storage.Volume, error) {
+	record, err := s.localRecord(row)
+	if err != nil {
+		return storage.Pool{}, storage.Volume{}, err
+	}
+	pool, err := s.machine.poolOf(record)
+	return pool, volumeFrom(record), err
+}
+
+// lockVolume locks an entity that is a volume against its other users.
+func (m *Machine) lockVolume(ctx context.Context, n localstore.Made, mode volumelock.Mode, purpose string) (unlock func(), err error) {
+	if n.Kind != state.EntityVolume {
+		return func() {}, nil
+	}
+	if unlock, err = m.cfg.Locks.Lock(ctx, n.ID, volumelock.Request{Mode: mode, Purpose: purpose}); err != nil {
+		return nil, untouched{err}
+	}
+	return unlock, nil
+}
+
+// purgeSnapshots deletes the snapshots of a deleted entity that is a volume, unless they have gone with their pool.
+func (m *Machine) purgeSnapshots(ctx context.Context, g goal) error {
+	if g.Kind != state.EntityVolume || m.cfg.PurgeSnapshots == nil {
+		return nil
+	}
+	if _, err := m.Pool(g.Member, g.Pool); err != nil {
+		return nil
+	}
+	return m.cfg.PurgeSnapshots(ctx, g.ID)
+}

@@ -1,0 +1,146 @@
+package entities
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/google/uuid"
+
+	"incusd/api"
+	"incusd/internal/config/schema"
+	"incusd/internal/config/support"
+	"incusd/internal/host/storage"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+)
+
+// CreateVolume creates a custom volume, and returns the name of the member that it is on. That is the member that at
+// names, or this one.
+func (s *Service) CreateVolume(ctx context.Context, at VolumeAt, post api.StorageVolumesPost, by *api.EventRequestor) (location string, err error) {
+	view, err := s.store.Read(ctx)
+	if err != nil {
+		return "", err
+	}
+	row, member, err := s.newVolume(view, at, post)
+	if err != nil {
+		return "", err
+	}
+	on, _ := view.Pool(at.Pool) // newVolume has found it
+	support.Warn(ctx, storage.VolumeWarnings(storage.Pool{Driver: on.Type, Config: on.Config}, cmp.Or(post.ContentType, api.VolumeFilesystem), nil, post.Config))
+	made, err := s.propose(ctx, state.KindEntityCreate, row, by)
+	if err != nil {
+		return "", err
+	}
+	if member.Offline {
+		return member.Name, nil // it is created when the member is back
+	}
+	err = s.awaitReports(ctx, made)
+	if made.ID == row.ID && errors.Is(err, api.EntityFailed) {
+		// A volume that was there before the call, and was only tried again, may have data. It is not removed.
+		return "", s.rollBackCreate(ctx, made, err, true)
+	}
+	return member.Name, err
+}
+
+// newVolume computes the command that creates a volume, and the member that will hold it.
+func (s *Service) newVolume(view *raftstore.View, at VolumeAt, post api.StorageVolumesPost) (state.EntityCreate, *state.Member, error) {
+	var body state.EntityCreate
+	on, ok := view.Pool(at.Pool)
+	if !ok || on.Deleting {
+		return body, nil, api.Errorf(api.NotFound, "Storage pool not found")
+	}
+	if err := mayBorrow(view, at.Project, at.Pool); err != nil {
+		return body, nil, err
+	}
+	if post.ContentType == "" {
+		post.ContentType = api.VolumeFilesystem
+	}
+	config, err := storage.ValidateVolume(on.Type, post.ContentType, nil, withDefaults(on, post.ContentType, post.Config))
+	if err != nil {
+		return body, nil, err
+	}
+	if err := cmp.Or(schema.CheckSnapshots("", nil, post.Config), checkKeyVersions(view, config)); err != nil {
+		return body, nil, err
+	}
+	member, err := targeted(view, at.Target)
+	if err != nil {
+		return body, nil, err
+	}
+	if member == nil {
+		if member, ok = view.Member(s.store.ID()); !ok {
+			return body, nil, api.MemberNotFound
+		}
+	}
+	return state.EntityCreate{
+		ID: uuid.NewString(), Kind: state.EntityVolume, Project: view.Owner(at.Project, state.FeatureVolumes), Pool: at.Pool, Name: at.Name, Type: post.ContentType,
+		Description: post.Description, Config: config, MemberID: member.ID,
+	}, member, nil
+}
+
+// withDefaults adds the values that the pool has for new volumes, unless config has its own.
+func withDefaults(pool *state.Entity, contentType string, config map[string]string) map[string]string {
+	return merged(storage.VolumeDefaults(pool.Type, contentType, pool.Config), config)
+}
+
+// UpdateVolume changes a custom volume. change works as in UpdatePool.
+func (s *Service) UpdateVolume(ctx context.Context, at VolumeAt, change func(api.StorageVolume) (api.StorageVolumePut, error), by *api.EventRequestor) error {
+	return repeat(func() error {
+		view, row, on, err := s.volume(ctx, at)
+		if err != nil {
+			return err
+		}
+		put, err := change(Show(view).Volume(row))
+		if err != nil {
+			return err
+		}
+		support.Warn(ctx, storage.VolumeWarnings(storage.Pool{Driver: on.Type, Config: on.Config}, row.Type, merged(row.Config, nil), put.Config))
+		config, err := storage.ValidateVolume(on.Type, row.Type, row.Config, put.Config)
+		if err != nil {
+			return err
+		}
+		if err := cmp.Or(schema.CheckSnapshots("", row.Config, put.Config), checkKeyVersions(view, config)); err != nil {
+			return err
+		}
+		return s.change(ctx, row, state.KindEntityUpdate, state.EntityUpdate{
+			ID: row.ID, Expect: row.Hash(), Description: put.Description, Config: config,
+		}, by)
+	})
+}
+
+// RenameVolume gives a custom volume another name, and returns the name of the member that it is on.
+func (s *Service) RenameVolume(ctx context.Context, at VolumeAt, newName string, by *api.EventRequestor) (location string, err error) {
+	view, row, _, err := s.volume(ctx, at)
+	if err != nil {
+		return "", err
+	}
+	return homes(view, []*state.Entity{row}), s.rename(ctx, row, newName, by)
+}
+
+func (s *Service) rename(ctx context.Context, row *state.Entity, name string, by *api.EventRequestor) error {
+	return repeat(func() error {
+		if now, ok := s.store.Local().Entity(row.ID); ok {
+			row = now // another change may have ended meanwhile
+		}
+		return s.change(ctx, row, state.KindEntityRename, state.EntityRename{ID: row.ID, Name: name}, by)
+	})
+}
+
+// DeleteVolume removes a custom volume.
+func (s *Service) DeleteVolume(ctx context.Context, at VolumeAt, by *api.EventRequestor) error {
+	_, row, _, err := s.volume(ctx, at)
+	if err != nil {
+		return err
+	}
+	return s.remove(ctx, row, by)
+}
+
+// volume returns the rows of a volume and of its pool.
+func (s *Service) volume(ctx context.Context, at VolumeAt) (*raftstore.View, *state.Entity, *state.Entity, error) {
+	view, err := s.store.Read(ctx)
+	if err != nil {
+		return nil, nil, nil, err
+	}
+	on, row, err := at.rows(view)
+	return view, row, on, err
+}

@@ -1,0 +1,233 @@
+package evacuation
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/state"
+	"incusd/internal/wait"
+	"incusd/internal/workload/instances"
+)
+
+const (
+	// parallelism is how many instances move at the same time.
+	parallelism = 4
+	// maxFailures is how often the move of an instance may fail. Each failure may have restarted its container.
+	maxFailures = 2
+	// busyTimeout is how long a drain waits for other operations on its instances after its last successful move.
+	busyTimeout = time.Minute
+	// passInterval is the pause before failed and busy instances are planned again.
+	passInterval = time.Second
+)
+
+// An attempt has the failed moves of an instance.
+type attempt struct {
+	// err is the last error. busy says that another operation on the instance has caused it, which is not a failure.
+	err  error
+	busy bool
+	// targets has the member ID of each failure, or "" if the guest has caused it.
+	targets []string
+}
+
+// A drain moves instances, off this member or back to it, until none can move any more.
+type drain struct {
+	*Service
+	req Request
+	// during and after are the member's maintenance states.
+	during, after string
+	// list returns the instances that have yet to move, in their order. plan is called just before the move of each.
+	list func(view *state.View, member string) []*state.Instance
+	plan func(ctx context.Context, now situation, i *state.Instance) step
+	// begunIn is the member's state after the drain has begun. It is the final one if a complete maintenance is repeated.
+	begunIn string
+
+	mu sync.Mutex
+	// tried and moving are by instance ID.
+	tried  map[string]*attempt
+	moving map[string]bool
+	// lastMove is when the drain began, or a move last succeeded.
+	lastMove time.Time
+}
+
+// A situation is what a drain knows when it plans the step of an instance.
+type situation struct {
+	view   *state.View
+	member *state.Member
+	// moving has the IDs of the instances that the drain is moving.
+	moving map[string]bool
+	// tried is nil unless a move of this instance has failed.
+	tried *attempt
+	// overdue says that the drain has stopped waiting for busy instances.
+	overdue bool
+}
+
+// run begins the maintenance, moves the instances, and calls finish with the steps of those that stay. After a failure it
+// returns the member to service.
+func (d *drain) run(ctx context.Context, from, mode string, finish func(left []step) error) error {
+	begin := state.MemberMaintenance{ID: d.req.Member, From: from, To: d.during, Mode: mode}
+	if m, ok := d.cfg.Store.Local().Member(d.req.Member); ok && m.IsMovingInstances() && m.Maintenance != d.during {
+		return state.MaintenanceConflict(m, d.during)
+	}
+	select {
+	case d.busy <- struct{}{}: // a repeated request waits for the first, and then finds little to do
+		defer func() { <-d.busy }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if err := d.propose(ctx, begin, d.req.By); err != nil {
+		return err
+	}
+	left, err := d.moveAll(ctx)
+	if err == nil {
+		err = finish(left)
+	}
+	if m, ok := d.cfg.Store.Local().Member(d.req.Member); err == nil || !ok || !m.IsMovingInstances() || m.Maintenance != d.during {
+		return err
+	}
+	if d.propose(context.WithoutCancel(ctx), state.MemberMaintenance{ID: d.req.Member, From: d.during}, d.req.By) != nil {
+		return api.AsError(err).WithHint("the member continues when it reaches the cluster again; see incus cluster list")
+	}
+	return err
+}
+
+// moveAll repeats passes until one finds nothing to move or to wait for, and returns the steps of that one.
+func (d *drain) moveAll(ctx context.Context) (left []step, err error) {
+	view := d.cfg.Store.Local()
+	if m, ok := view.Member(d.req.Member); ok {
+		d.begunIn = m.Maintenance
+	}
+	if err := d.failpoint(PointBegun); err != nil {
+		return nil, err
+	}
+	d.tried, d.moving, d.lastMove = map[string]*attempt{}, map[string]bool{}, time.Now()
+	for {
+		left, done, err := d.pass(ctx, d.list(view.View, d.req.Member))
+		if err == nil && !done && (len(d.tried) > 0 || slices.ContainsFunc(left, step.waits)) {
+			wait.Sleep(ctx, passInterval)
+		}
+		if err == nil {
+			view, err = d.read(ctx)
+		}
+		switch {
+		case err != nil:
+			return nil, err
+		case done:
+			if m, err := d.member(view.View); err != nil && (m == nil || m.Maintenance != d.after) { // a repeated request may have finished it
+				return nil, err
+			}
+			return left, cmp.Or(d.failpoint(PointDrained), d.failure(view.View, left))
+		}
+	}
+}
+
+// pass plans each instance when there is a slot for its move, so that the plan is recent. It returns the steps that it has not
+// executed, and whether there was nothing to move or to wait for.
+func (d *drain) pass(ctx context.Context, all []*state.Instance) (left []step, done bool, err error) {
+	var moves sync.WaitGroup
+	defer moves.Wait()
+	slots, done := make(chan struct{}, parallelism), true
+	for _, listed := range all {
+		slots <- struct{}{}
+		now, err := d.situation(listed)
+		if err := cmp.Or(ctx.Err(), err); err != nil {
+			return nil, false, err
+		}
+		switch i, ok := now.view.Instance(listed.ID); {
+		case !ok || i.MemberID != listed.MemberID || i.Phase == state.InstanceDeleting:
+			done = false
+		case now.tried == nil || len(now.tried.targets) < maxFailures:
+			st := d.plan(ctx, now, i)
+			if st.action == api.EvacuationMigrate && !(now.overdue && now.tried != nil && now.tried.busy) {
+				done = false
+				d.mu.Lock()
+				d.moving[i.ID] = true
+				d.mu.Unlock()
+				moves.Go(func() {
+					d.record(st, d.move(ctx, i, st.target))
+					<-slots
+				})
+				continue
+			}
+			left, done = append(left, st), done && (!st.waits() || now.overdue)
+		}
+		<-slots
+	}
+	return left, done, ctx.Err()
+}
+
+// member returns the member's row, if it has one, and an error if that no longer asks for this drain.
+func (d *drain) member(view *state.View) (*state.Member, error) {
+	m, ok := view.Member(d.req.Member)
+	if !ok || m.Maintenance != d.begunIn || !state.MovesInstances(m.MaintenanceMode) {
+		return m, api.Errorf(api.Conflict, "A later request has changed the maintenance of the cluster member").WithHint("see incus cluster list")
+	}
+	return m, nil
+}
+
+func (d *drain) situation(i *state.Instance) (situation, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	view := d.cfg.Store.Local().View
+	m, err := d.member(view)
+	return situation{view, m, maps.Clone(d.moving), d.tried[i.ID], time.Since(d.lastMove) >= busyTimeout}, err
+}
+
+// record stores the result of a move.
+func (d *drain) record(st step, err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	i := st.instance
+	if delete(d.moving, i.ID); err == nil {
+		delete(d.tried, i.ID)
+		d.lastMove = time.Now()
+		return
+	}
+	a := cmp.Or(d.tried[i.ID], &attempt{})
+	if d.tried[i.ID], a.err, a.busy = a, err, d.isBusy(i, err); !a.busy {
+		d.cfg.Log.Warn("cannot move an instance for maintenance", "instance", i.Name, "project", i.Project, "member", st.target.Name, "err", err)
+		if a.targets = append(a.targets, st.target.ID); instances.IsExitDuringMove(err) {
+			a.targets[len(a.targets)-1] = ""
+		}
+	}
+}
+
+// failure returns the error that lists the instances which should have moved and have not; nil if there are none.
+func (d *drain) failure(view *state.View, steps []step) error {
+	reasons := map[string]string{}
+	for _, st := range steps {
+		if st.action != api.EvacuationStop && st.action != api.EvacuationForceStop {
+			reasons[describe(st.instance)] = st.reason
+		}
+	}
+	for id, a := range d.tried {
+		i, ok := view.Instance(id)
+		if !ok || i.Phase == state.InstanceDeleting {
+			continue
+		}
+		here := i.MemberID == d.req.Member
+		if arrived := here == (d.during == state.MaintenanceRestoring); !arrived || i.Operation().Kind != "" {
+			reasons[describe(i)] = a.err.Error()
+		}
+	}
+	if len(reasons) == 0 {
+		return nil
+	}
+	var lines []string
+	for _, name := range slices.Sorted(maps.Keys(reasons)) {
+		lines = append(lines, fmt.Sprintf("%s: %s", name, reasons[name]))
+	}
+	list, name := strings.Join(truncate(lines), "\n - "), view.MemberName(d.req.Member)
+	if d.during == state.MaintenanceRestoring {
+		return api.Errorf(api.Unavailable, "Failed to restore instances:\n - %s", list).
+			WithHint("the member is in service; fix the cause and repeat: incus cluster restore %s", name)
+	}
+	return api.Errorf(api.Unavailable, "Failed to evacuate instances:\n - %s", list).
+		WithHint("fix the cause and repeat, or stop the remaining instances: incus cluster evacuate %s --action stop", name)
+}

@@ -1,0 +1,200 @@
+package evacuation
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"incusd/api"
+	"incusd/internal/state"
+	"incusd/internal/workload/instances"
+	"incusd/internal/workload/placement"
+)
+
+// A step is the plan for one instance.
+type step struct {
+	instance *state.Instance
+	// action is one of api's Evacuation constants.
+	action string
+	// requested says that a user has asked for the stop, which then needs no explanation.
+	requested bool
+	reason    string
+	// hint is the remedy for the first refusal by a target, if no member can take the instance.
+	hint string
+	// target is set for api.EvacuationMigrate.
+	target   *state.Member
+	excluded []placement.Exclusion
+	// unprotected is that of api.ClusterEvacuationStep. Only Plan sets it.
+	unprotected string
+}
+
+func (s step) waits() bool { return s.action == api.EvacuationWait }
+
+// Plan returns what Evacuate would do now. It changes nothing, and blocks while it asks the targets.
+func (s *Service) Plan(ctx context.Context, view *state.View, member, mode string) ([]api.ClusterEvacuationStep, error) {
+	steps := stopAll(view, member, mode)
+	if member == s.cfg.Store.ID() && MovesOut(view, member, mode) {
+		planner := s.cfg.Placement.NewPlanner(view, view.InstancesOn(member)...)
+		for n, st := range steps {
+			if steps[n] = s.planDeparture(ctx, view, planner, st.instance, mode, nil); ctx.Err() != nil {
+				return nil, ctx.Err()
+			}
+		}
+	}
+	shown := []api.ClusterEvacuationStep{}
+	for _, st := range s.planProtection(ctx, view, member, steps) {
+		out := api.ClusterEvacuationStep{
+			Project: st.instance.Project, Instance: st.instance.Name, Action: st.action, Reason: st.reason, Unprotected: st.unprotected,
+		}
+		if st.target != nil {
+			out.Target = st.target.Name
+		}
+		for _, e := range st.excluded {
+			out.Excluded = append(out.Excluded, api.ClusterExclusion{Member: e.Member, Reason: e.Reason})
+		}
+		shown = append(shown, out)
+	}
+	return shown, nil
+}
+
+// stopAll is the plan of an evacuation that moves nothing.
+func stopAll(view *state.View, member, mode string) (steps []step) {
+	for _, i := range instancesOn(view, member) {
+		a := actionOf(view, i, mode)
+		st := step{instance: i, action: a.kind, requested: a.explicit, reason: a.reason}
+		if a.kind == api.EvacuationMigrate {
+			st = step{instance: i, action: api.EvacuationStop, reason: cmp.Or(WhyNoMoves(view), "its member is offline")}
+		}
+		steps = append(steps, st)
+	}
+	return steps
+}
+
+// planDeparture returns the step for an instance of this member. tried is nil unless a move of it has failed.
+func (s *Service) planDeparture(ctx context.Context, view *state.View, planner *placement.Planner, i *state.Instance, mode string, tried *attempt) step {
+	a := actionOf(view, i, mode)
+	switch {
+	case a.kind != api.EvacuationMigrate:
+		return step{instance: i, action: a.kind, requested: a.explicit, reason: a.reason}
+	case view.BusyWith(i) != "":
+		return waitFor(view, i)
+	}
+	st := s.place(ctx, view, planner, i, tried)
+	if st.action == api.EvacuationStop && (a.explicit || tried != nil) {
+		st.action = api.EvacuationFail
+	}
+	return st
+}
+
+// place returns the step that moves an instance. If no member can take it, the step stops it, or waits if that may change.
+func (s *Service) place(ctx context.Context, view *state.View, planner *placement.Planner, i *state.Instance, tried *attempt) step {
+	isTransient, hint := false, ""
+	move := placement.Move{Instance: i, Verify: func(ctx context.Context, m *state.Member) (map[string]int64, error) {
+		if tried != nil && slices.Contains(tried.targets, m.ID) {
+			return nil, errors.New("the move to it has failed")
+		}
+		needed, err := s.cfg.Instances.VerifyMove(ctx, view, i, departure(view, i, m))
+		isTransient = isTransient || s.isBusy(i, err) || isRestarting(view, i, err)
+		if err != nil && hint == "" {
+			hint = api.AsError(err).Hint
+		}
+		return needed, err
+	}}
+	move.Memory, move.Disk = s.cfg.Instances.Status.Footprint(ctx, view, i)
+	d, err := planner.Place(ctx, move)
+	d.Excluded = slices.DeleteFunc(d.Excluded, func(e placement.Exclusion) bool { return e.Member == view.MemberName(i.MemberID) })
+	switch {
+	case err != nil:
+		return step{instance: i, action: api.EvacuationStop, reason: err.Error()}
+	case d.Member != nil:
+		return step{instance: i, action: api.EvacuationMigrate, target: d.Member, reason: d.Reason, excluded: d.Excluded}
+	case isTransient || d.MayChange():
+		return step{instance: i, action: api.EvacuationWait, reason: "no member can take it at the moment (" + d.Explain() + ")", excluded: d.Excluded}
+	}
+	return step{instance: i, action: api.EvacuationStop, reason: "no member can take it (" + d.Explain() + ")", hint: hint, excluded: d.Excluded}
+}
+
+// isRestarting reports whether the refusal of a move says that its target or the quorum is gone for the moment. A target that
+// is still mounting its pools is unavailable, but so is an instance whose own pool has failed.
+func isRestarting(view *state.View, i *state.Instance, err error) bool {
+	if !errors.Is(err, api.Unavailable) {
+		transient := []api.Reason{api.MemberOffline, api.ShuttingDown, api.NoQuorum, api.MemberBehind}
+		return slices.ContainsFunc(transient, func(reason api.Reason) bool { return errors.Is(err, reason) })
+	}
+	_, devices := view.Expand(i)
+	for _, device := range devices {
+		if pool, ok := view.Pool(device["pool"]); ok && pool.Members[i.MemberID].Status != state.EntityCreated {
+			return false
+		}
+	}
+	return true
+}
+
+// isBusy reports whether another operation on an instance explains the refusal of its move.
+func (s *Service) isBusy(i *state.Instance, err error) bool {
+	view := s.cfg.Store.Local()
+	now, ok := view.Instance(i.ID)
+	return state.IsInstanceBusy(err) || ok && errors.Is(err, api.Conflict) && now.Operation().Kind == "" && view.BusyWith(now) != ""
+}
+
+// departure returns the move of an evacuated instance. The instance keeps an earlier origin until it returns there.
+func departure(view *state.View, i *state.Instance, target *state.Member) instances.MoveRequest {
+	origin, ok := view.MemberByName(i.Config[state.EvacuationOriginKey])
+	if !ok {
+		origin, ok = view.Member(i.MemberID)
+	}
+	req := instances.MoveRequest{Member: target.ID, Restart: true}
+	if ok && origin.ID != target.ID {
+		req.Config = map[string]string{state.EvacuationOriginKey: origin.Name}
+	}
+	return req
+}
+
+// planReturn returns the step for an instance that belongs on a member.
+func planReturn(view *state.View, i *state.Instance, home *state.Member) step {
+	switch owner, ok := view.Member(i.MemberID); {
+	case !ok || owner.Offline:
+		return step{instance: i, action: api.EvacuationFail, reason: fmt.Sprintf("its member %q is offline", view.MemberName(i.MemberID))}
+	case view.BusyWith(i) != "":
+		return waitFor(view, i)
+	}
+	return step{instance: i, action: api.EvacuationMigrate, target: home}
+}
+
+func waitFor(view *state.View, i *state.Instance) step {
+	return step{instance: i, action: api.EvacuationWait, reason: fmt.Sprintf("it is busy running a %q operation", view.BusyWith(i))}
+}
+
+// maxListed bounds the lines of notes and errors.
+const maxListed = 20
+
+// explainStops returns why instances stay on their member although no user has asked for that. It reports the same as
+// progress, because Incus's client shows nothing else.
+func explainStops(steps []step, progress func(string)) (notes []string) {
+	byReason := map[string][]*state.Instance{}
+	for _, st := range steps {
+		if !st.requested {
+			byReason[st.reason] = append(byReason[st.reason], st.instance)
+		}
+	}
+	for _, reason := range slices.Sorted(maps.Keys(byReason)) {
+		notes = append(notes, fmt.Sprintf("Not moving %s: %s", instances.Summarize(byReason[reason]), reason))
+	}
+	notes = truncate(notes)
+	for _, note := range notes {
+		progress(note)
+	}
+	return notes
+}
+
+func truncate(lines []string) []string {
+	if len(lines) <= maxListed {
+		return lines
+	}
+	return append(lines[:maxListed], fmt.Sprintf("and %d more", len(lines)-maxListed))
+}
+
+func describe(i *state.Instance) string { return fmt.Sprintf("%q in project %q", i.Name, i.Project) }

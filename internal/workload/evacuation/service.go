@@ -1,0 +1,217 @@
+package evacuation
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/http"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/raftstore"
+	"incusd/internal/server/operations"
+	"incusd/internal/state"
+	"incusd/internal/wait"
+	"incusd/internal/workload/instances"
+	"incusd/internal/workload/placement"
+)
+
+const (
+	// storeTimeout limits a read or a proposal.
+	storeTimeout = 15 * time.Second
+	// resumeInterval is the pause before interrupted work is resumed, and between the attempts.
+	resumeInterval = 2 * time.Second
+)
+
+// Store is the replicated store.
+type Store interface {
+	raftstore.Proposer
+	// ID is this member's ID.
+	ID() string
+	// Read is linearizable. Local may be stale.
+	Read(ctx context.Context) (*raftstore.View, error)
+	Local() *raftstore.View
+}
+
+// Members completes the change of a member's state; see membership.Admissions.
+type Members interface {
+	Evacuate(ctx context.Context, id, mode string, by *api.EventRequestor) (kept string, err error)
+	Restore(ctx context.Context, id string, by *api.EventRequestor) error
+}
+
+// Failpoints. Each is named after the step that precedes it.
+const (
+	PointBegun   = "maintenance.begun"   // the member is evacuating or restoring, and nothing has moved
+	PointDrained = "maintenance.drained" // all moves have ended, and the member's state is unchanged
+)
+
+// Config is what a Service needs. All fields but Failpoint are required.
+type Config struct {
+	Store      Store
+	Members    Members
+	Instances  *instances.Service
+	Volumes    Volumes
+	Replicas   Replicas
+	Placement  *placement.Service
+	Operations *operations.Registry
+	// Peer returns a transport to another member.
+	Peer func(*state.Member) http.RoundTripper
+	Now  func() time.Time
+	Log  *slog.Logger
+	// Failpoint lets tests fail or block a maintenance at one of the points above.
+	Failpoint func(point string) error
+}
+
+// A Service evacuates and restores members. Its methods may be called from any goroutine.
+type Service struct {
+	cfg Config
+	// busy is held by the evacuation or restoration that moves this member's instances.
+	busy chan struct{}
+	// emptying is held by Empty, around busy.
+	emptying chan struct{}
+}
+
+// New returns a Service. It resumes nothing until Run is called.
+func New(cfg Config) *Service {
+	return &Service{cfg: cfg, busy: make(chan struct{}, 1), emptying: make(chan struct{}, 1)}
+}
+
+// A Request is an evacuation or a restoration.
+type Request struct {
+	// Member is the member's ID. Instances move only if that is this member.
+	Member string
+	// Mode is that of api.ClusterMemberStatePost.
+	Mode string
+	// By is nil for the daemon's own requests. Behalf has the headers that name the requestor to another member.
+	By     *api.EventRequestor
+	Behalf http.Header
+	// Progress may be called from several goroutines.
+	Progress func(text string)
+}
+
+// Evacuate takes a member out of service, and returns notes for the user. It blocks until the instances have moved, but not
+// until the others have stopped. After an error the member is in service again, unless it was evacuated before or has lost
+// the quorum.
+func (s *Service) Evacuate(ctx context.Context, req Request) (notes []string, err error) {
+	view, err := s.read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	finish := func(mode string, steps []step) error {
+		notes = explainStops(steps, req.Progress)
+		for _, note := range notes { // Incus's client misses the progress of a short operation
+			s.cfg.Log.Info("evacuation leaves instances on their member", "member", view.MemberName(req.Member), "reason", note)
+		}
+		kept, err := s.cfg.Members.Evacuate(ctx, req.Member, mode, req.By)
+		if kept != "" {
+			notes = append(notes, kept)
+		}
+		return err
+	}
+	if req.Member != s.cfg.Store.ID() || !MovesOut(view.View, req.Member, req.Mode) {
+		err = finish(req.Mode, stopAll(view.View, req.Member, req.Mode))
+		return notes, err
+	}
+	mode := state.ModeAuto
+	if isMigration(req.Mode) {
+		mode = state.ModeMigrate
+	}
+	d := &drain{Service: s, req: req, during: state.MaintenanceEvacuating, after: state.MaintenanceEvacuated, list: instancesOn}
+	planner := s.cfg.Placement.NewPlanner(view.View)
+	d.plan = func(ctx context.Context, now situation, i *state.Instance) step {
+		planner.Update(now.view, now.moving, now.view.InstancesOn(req.Member)...)
+		return s.planDeparture(ctx, now.view, planner, i, mode, now.tried)
+	}
+	err = d.run(ctx, "", mode, func(left []step) error { return finish("", left) })
+	return notes, err
+}
+
+// Restore takes a member back into service. It blocks until the instances that were evacuated from it have moved back. The
+// member is in service also if some of them could not.
+func (s *Service) Restore(ctx context.Context, req Request) error {
+	view, err := s.read(ctx)
+	if err != nil {
+		return err
+	}
+	if req.Member != s.cfg.Store.ID() || !MovesBack(view.View, req.Member, req.Mode) {
+		return s.cfg.Members.Restore(ctx, req.Member, req.By)
+	}
+	d := &drain{Service: s, req: req, during: state.MaintenanceRestoring, list: evacuatedFrom}
+	d.plan = func(_ context.Context, now situation, i *state.Instance) step {
+		return planReturn(now.view, i, now.member)
+	}
+	return d.run(ctx, state.MaintenanceEvacuated, state.ModeMigrate, func([]step) error { return s.cfg.Members.Restore(ctx, req.Member, req.By) })
+}
+
+// Run resumes this member's evacuation or restoration whenever a restart or a lost quorum has interrupted it, until ctx ends.
+func (s *Service) Run(ctx context.Context) {
+	for ctx.Err() == nil {
+		view := s.cfg.Store.Local()
+		if m, ok := view.Member(s.cfg.Store.ID()); !ok || !m.IsMovingInstances() {
+			select {
+			case <-view.WatchMembers():
+			case <-time.After(time.Minute): // the replica may have been replaced
+			case <-ctx.Done():
+			}
+			continue
+		}
+		wait.Sleep(ctx, resumeInterval)
+		if len(s.busy) == 0 {
+			s.resume(ctx)
+		}
+	}
+}
+
+func (s *Service) resume(ctx context.Context) {
+	view, err := s.read(ctx)
+	if err != nil {
+		return
+	}
+	m, ok := view.Member(s.cfg.Store.ID())
+	if !ok || !m.IsMovingInstances() || m.Offline || len(s.busy) > 0 {
+		return
+	}
+	s.cfg.Log.Info("resuming interrupted maintenance", "state", m.Maintenance)
+	description := "Evacuating cluster member"
+	if m.Maintenance == state.MaintenanceRestoring {
+		description = "Restoring cluster member"
+	}
+	op, err := s.cfg.Operations.Run(description, nil, true, func(ctx context.Context, op *operations.Op) (err error) {
+		req := Request{Member: m.ID, Progress: func(text string) { op.SetMetadata(map[string]any{ProgressKey: text}) }}
+		if m.Maintenance == state.MaintenanceRestoring {
+			return s.Restore(ctx, req)
+		}
+		req.Mode = m.MaintenanceMode
+		_, err = s.Evacuate(ctx, req)
+		return err
+	})
+	if err == nil {
+		err = op.Wait(ctx)
+	}
+	if err != nil && ctx.Err() == nil && !errors.Is(err, api.ShuttingDown) {
+		s.cfg.Log.Warn("resumed maintenance failed", "state", m.Maintenance, "err", err)
+	}
+}
+
+// ProgressKey is the key of the progress in an operation's metadata.
+const ProgressKey = "evacuation_progress"
+
+func (s *Service) failpoint(point string) error {
+	if s.cfg.Failpoint == nil {
+		return nil
+	}
+	return s.cfg.Failpoint(point)
+}
+
+func (s *Service) read(ctx context.Context) (*raftstore.View, error) {
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+	return s.cfg.Store.Read(ctx)
+}
+
+func (s *Service) propose(ctx context.Context, body state.MemberMaintenance, by *api.EventRequestor) error {
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+	_, err := raftstore.Propose(ctx, s.cfg.Store, state.KindMemberMaintenance, s.cfg.Now(), by, body)
+	return err
+}

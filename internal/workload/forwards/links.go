@@ -1,0 +1,126 @@
+package forwards
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"incusd/internal/host/network"
+)
+
+// forever is the infinite lifetime of an address, 0xffffffff, as an int of any size.
+const forever = -1
+
+var errNoRoute = errors.New("the host has no route to it")
+
+func familyOf(a netip.Addr) int {
+	if a.Is4() {
+		return netlink.FAMILY_V4
+	}
+	return netlink.FAMILY_V6
+}
+
+// linkWith returns the interface that has an address; nil if none has.
+func linkWith(a netip.Addr) (netlink.Link, error) {
+	all, err := netlink.AddrList(nil, familyOf(a))
+	for try := 0; errors.Is(err, netlink.ErrDumpInterrupted) && try < 10; try++ {
+		all, err = netlink.AddrList(nil, familyOf(a))
+	}
+	if err != nil {
+		return nil, fmt.Errorf("list the host's addresses: %w", err)
+	}
+	for _, found := range all {
+		if found.IP.Equal(a.AsSlice()) {
+			return netlink.LinkByIndex(found.LinkIndex)
+		}
+	}
+	return nil, nil
+}
+
+// routeTo returns the interface of the route to an address, and whether the address is on-link; nil without a route.
+func routeTo(a netip.Addr) (link netlink.Link, onLink bool) {
+	routes, err := netlink.RouteGet(a.AsSlice())
+	if err != nil || len(routes) == 0 {
+		return nil, false
+	}
+	if link, err = netlink.LinkByIndex(routes[0].LinkIndex); err != nil {
+		return nil, false
+	}
+	return link, routes[0].Gw == nil && routes[0].Via == nil
+}
+
+// hostAddress returns a floating address in the form in which the host never selects it as a source address.
+func hostAddress(a netip.Addr) *netlink.Addr {
+	address := &netlink.Addr{IPNet: &net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(a.BitLen(), a.BitLen())}}
+	if a.Is6() {
+		// Duplicate address detection would fail while the previous holder is still withdrawing the address.
+		address.Flags, address.PreferedLft, address.ValidLft = unix.IFA_F_NODAD|unix.IFA_F_NOPREFIXROUTE, 0, forever
+	}
+	return address
+}
+
+// addAddress adds a floating address to the interface of its route or, without a route, to that with the address own.
+func addAddress(a, own netip.Addr) (link netlink.Link, err error) {
+	if link, _ = routeTo(a); link == nil && own.IsValid() {
+		link, err = linkWith(own)
+	}
+	switch {
+	case err != nil:
+		return nil, err
+	case link == nil:
+		return nil, errNoRoute
+	}
+	return link, netlink.AddrReplace(link, hostAddress(a))
+}
+
+// removeAddress removes a floating address, if the host has it.
+func removeAddress(a netip.Addr) error {
+	link, err := linkWith(a)
+	if err == nil && link != nil {
+		err = netlink.AddrDel(link, hostAddress(a))
+	}
+	if err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) { // with another prefix length it belongs to another program
+		return fmt.Errorf("remove the floating address %s: %w", a, err)
+	}
+	return nil
+}
+
+// neighborAt returns the MAC address of the host that answers for an on-link address; nil if there is none. An answer for
+// any other address would be a router's proxy ARP.
+func neighborAt(ctx context.Context, a netip.Addr) net.HardwareAddr {
+	link, onLink := routeTo(a)
+	if !onLink {
+		return nil
+	}
+	return network.Resolve(ctx, link.Attrs().Index, a)
+}
+
+// enableHairpin lets a port of one of the bridges receive its own frames. That is necessary only with br_netfilter, which
+// bridges a translated packet instead of routing it. A missing port is ignored.
+func enableHairpin(port string, bridges []string) error {
+	if !slices.ContainsFunc([]string{"iptables", "ip6tables"}, func(family string) bool {
+		value, _ := os.ReadFile("/proc/sys/net/bridge/bridge-nf-call-" + family) // missing without the module
+		return strings.TrimSpace(string(value)) == "1"
+	}) {
+		return nil
+	}
+	link, err := netlink.LinkByName(port)
+	if err != nil || link.Attrs().MasterIndex == 0 {
+		return nil
+	}
+	if bridge, err := netlink.LinkByIndex(link.Attrs().MasterIndex); err != nil || !slices.Contains(bridges, bridge.Attrs().Name) {
+		return nil
+	}
+	if err := netlink.LinkSetHairpin(link, true); err != nil && !errors.Is(err, unix.ENODEV) {
+		return fmt.Errorf("set hairpin mode of %s: %w", port, err)
+	}
+	return nil
+}

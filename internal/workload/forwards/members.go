@@ -1,0 +1,163 @@
+package forwards
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/config/support"
+	"incusd/internal/host/network"
+	"incusd/internal/peer"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+)
+
+// Paths of the calls between members.
+const (
+	// PathInspect is followed by an address; see Service.Inspect.
+	PathInspect = "/internal/network-forwards/addresses/"
+	// PathApply is the path of Service.Apply.
+	PathApply = "/internal/network-forwards/apply"
+)
+
+const (
+	// inspectTimeout and applyTimeout limit the wait for the members.
+	inspectTimeout = 2 * time.Second
+	applyTimeout   = 10 * time.Second
+)
+
+// An Inspection says whether a member can serve a listen address.
+type Inspection struct {
+	// Local is true if the address is on one of the member's interfaces.
+	Local bool `json:"local,omitempty"`
+	// Neighbor is the MAC address of another host that answers for the address.
+	Neighbor string `json:"neighbor,omitempty"`
+	// NoFirewall is true if nft is not installed.
+	NoFirewall bool `json:"no_firewall,omitempty"`
+}
+
+// Inspect examines an address on this member. With floating, it also looks for another host that has the address.
+func (s *Service) Inspect(ctx context.Context, a netip.Addr, floating bool) (Inspection, error) {
+	if s.cfg.Host == nil {
+		return Inspection{}, nil
+	}
+	found := Inspection{NoFirewall: network.Firewall() == "none"}
+	if !floating {
+		return found, nil
+	}
+	if err := s.Apply(ctx); err != nil { // a deleted forward may still have the address
+		s.cfg.Host.log.Debug("cannot apply network forwards before an inspection", "err", err)
+	}
+	link, err := linkWith(a)
+	if found.Local = link != nil; err == nil && link == nil {
+		found.Neighbor = neighborAt(ctx, a).String()
+	}
+	return found, err
+}
+
+// Apply returns when this member has applied all committed changes of forwards.
+func (s *Service) Apply(ctx context.Context) error { return s.cfg.Host.Apply(ctx) }
+
+// locate returns the member that a new forward belongs to. That is key.MemberID, unless a cluster-wide forward has the
+// address of a member, which cannot float. It fails if a member cannot serve the forward.
+func (s *Service) locate(ctx context.Context, view *raftstore.View, key state.ForwardKey, listen netip.Addr) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
+	defer cancel()
+	floating := key.MemberID == ""
+	answers := onMembers(ctx, s, view, key, fmt.Sprintf("%s%s?floating=%t", PathInspect, listen, floating), func() (Inspection, error) {
+		return s.Inspect(ctx, listen, floating)
+	})
+	var owners []*state.Member
+	var neighbor string
+	for _, a := range answers {
+		if a.value.Local {
+			owners = append(owners, a.member)
+		}
+		neighbor = max(neighbor, a.value.Neighbor)
+	}
+	switch {
+	case len(owners) > 1:
+		return "", api.Errorf(api.Conflict, "Listen address %s is configured on several members", listen).WithHint("create a forward on each with --target")
+	case len(owners) == 1:
+		key.MemberID = owners[0].ID
+	case neighbor != "":
+		return "", api.Errorf(api.Conflict, "Listen address %s is in use by the host with the MAC address %s", listen, neighbor).
+			WithHint("choose an unused address, since the cluster announces it as its own")
+	}
+	for _, a := range answers {
+		if a.value.NoFirewall && key.AppliesTo(a.member.ID) {
+			return "", api.Errorf(api.DriverUnavailable, "Network forwards require nft, which is not installed%s", on(view, a.member)).
+				WithHint("install the nftables package")
+		}
+	}
+	return key.MemberID, nil
+}
+
+// await waits until the members of a forward have applied a committed change. It warns about those that do not respond,
+// and fails if one cannot apply the change.
+func (s *Service) await(ctx context.Context, key state.ForwardKey) error {
+	ctx, cancel := context.WithTimeout(ctx, applyTimeout)
+	defer cancel()
+	view := s.cfg.Store.Local()
+	failures := map[string]bool{}
+	for _, a := range onMembers(ctx, s, view, key, PathApply, func() (struct{}, error) { return struct{}{}, s.Apply(ctx) }) {
+		switch _, silent := errors.AsType[*peer.ConnectionError](a.err); {
+		case silent || errors.Is(a.err, api.MemberOffline):
+			support.Warn(ctx, []string{fmt.Sprintf("Member %s is not responding; it keeps its previous forwards until its daemon is back", a.member.Name)})
+		case a.err != nil:
+			failures[fmt.Sprintf("%s: %v", on(view, a.member), a.err)] = true
+		}
+	}
+	if len(failures) == 0 {
+		return nil
+	}
+	return api.Errorf(api.EntityFailed, "The change was saved, but could not be applied%s", strings.Join(slices.Sorted(maps.Keys(failures)), ";")).
+		WithHint("fix the cause; the daemon retries in the background")
+}
+
+// on names a member in a message, unless the server is standalone.
+func on(view *raftstore.View, m *state.Member) string {
+	if !view.Cluster().Enabled {
+		return ""
+	}
+	return " on " + m.Name
+}
+
+type answer[T any] struct {
+	member *state.Member
+	value  T
+	err    error
+}
+
+// onMembers concurrently posts to path on the members that have a forward's rules. For this member it calls local.
+func onMembers[T any](ctx context.Context, s *Service, view *raftstore.View, key state.ForwardKey, path string, local func() (T, error)) []*answer[T] {
+	var answers []*answer[T]
+	var calls sync.WaitGroup
+	for _, m := range view.Hosts() {
+		if !key.AppliesTo(m.ID) {
+			continue
+		}
+		a := &answer[T]{member: m}
+		answers = append(answers, a)
+		calls.Go(func() {
+			switch {
+			case m.ID == s.cfg.Store.ID():
+				a.value, a.err = local()
+			case m.Offline:
+				a.err = api.MemberOffline
+			default:
+				a.err = peer.Do(ctx, s.cfg.Peer(m), peer.Call{Method: http.MethodPost, Address: m.Address, Path: path, Agent: peer.Agent}, &a.value)
+			}
+		})
+	}
+	calls.Wait()
+	return answers
+}

@@ -1,0 +1,123 @@
+package forwards
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"incusd/api"
+	"incusd/internal/config/support"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+)
+
+// A resolver replaces the instance names among the targets of a request with addresses. Only addresses are stored, so Incus's
+// clients and older members never see a name.
+type resolver struct {
+	view    *raftstore.View
+	ref     Ref
+	network *state.Entity
+	key     state.ForwardKey
+	listen  netip.Addr
+	// leases is nil until ref.Leases has been called.
+	leases map[string][]api.NetworkLease
+}
+
+// resolveNames returns the row of a forward, with an address for each target that names an instance in the project of ref.
+func resolveNames(ctx context.Context, view *raftstore.View, ref Ref, key state.ForwardKey, put api.NetworkForwardPut) (state.Forward, error) {
+	f := state.Forward{ForwardKey: key, Description: put.Description, Config: maps.Clone(put.Config), Ports: slices.Clone(put.Ports)}
+	network, err := ref.network(view)
+	if err != nil || network.Type != "bridge" || !network.Created {
+		return f, err // the command rejects other networks
+	}
+	r := resolver{view: view, ref: ref, network: network, key: key}
+	if r.listen, err = state.ListenAddress(key.Listen); err != nil {
+		return f, err
+	}
+	if target := f.Config[api.ForwardTargetKey]; target != "" {
+		if f.Config[api.ForwardTargetKey], err = r.resolve(ctx, target); err != nil {
+			return f, err
+		}
+	}
+	for n, port := range f.Ports {
+		if f.Ports[n].TargetAddress, err = r.resolve(ctx, port.TargetAddress); err != nil {
+			return f, err
+		}
+	}
+	return f, nil
+}
+
+// resolve returns the address for a target. An instance name has neither dots nor colons, so no text is both a name and an
+// address. Any text that is not a name is left for the command to validate.
+func (r *resolver) resolve(ctx context.Context, target string) (string, error) {
+	name := strings.TrimSpace(target)
+	if api.ValidateInstanceName(name) != nil {
+		return target, nil
+	}
+	i, ok := r.view.InstanceNamed(r.ref.Project, name)
+	if !ok {
+		return "", api.Errorf(api.ConfigInvalid, "Target %q is neither an IP address nor an instance in project %q", name, r.ref.Project).
+			WithHint("see incus list; for an instance in another project, add --project PROJECT")
+	}
+	nics := r.view.BridgedNICs(i, r.network, r.listen)
+	switch {
+	case len(nics) == 0:
+		return "", api.Errorf(api.ConfigInvalid, "Instance %q has no NIC on network %q", name, r.network.Name).
+			WithHint("create the forward on the instance's network, or add a NIC: incus network attach %s %s", r.network.Name, name)
+	case !r.network.SubnetOf(r.listen).IsValid():
+		return "", api.Errorf(api.ConfigInvalid, "Instance %q has no %s address, since network %q has no such subnet", name, r.version(), r.network.Name).
+			WithHint("use a listen address of the other IP version")
+	case !r.network.IsOverlay() && i.MemberID != r.key.MemberID:
+		owner := r.view.MemberName(i.MemberID)
+		return "", api.Errorf(api.ConfigInvalid, "Instance %q is on %s, and a forward of %s reaches only that member's bridge", name, owner, r.view.MemberName(r.key.MemberID)).
+			WithHint("use a forward with --target %s, or connect the bridges: incus network set %s bridge.mode=overlay", owner, r.network.Name)
+	}
+	for _, nic := range nics {
+		if nic.Address.IsValid() {
+			return nic.Address.String(), nil
+		}
+		if address := r.leaseOf(i, nic); address != "" {
+			support.Warn(ctx, []string{fmt.Sprintf("The address of %s is a DHCP lease, which may change; to keep it: %s", name, r.pinCommand(i, nic, address))})
+			return address, nil
+		}
+	}
+	hint := "give it a static one: " + r.pinCommand(i, nics[0], "ADDRESS")
+	if !r.network.IsOverlay() && r.listen.Is4() {
+		hint = fmt.Sprintf("start it and wait for its lease with incus wait %s ipv4, or %s", name, hint)
+	}
+	return "", api.Errorf(api.ConfigInvalid, "Instance %q has no %s address on network %q", name, r.version(), r.network.Name).WithHint("%s", hint)
+}
+
+// version names the IP version of the listen address.
+func (r *resolver) version() string {
+	if r.listen.Is4() {
+		return "IPv4"
+	}
+	return "IPv6"
+}
+
+// leaseOf returns the address that a NIC has leased from an ordinary bridge; "" if there is none. A DHCPv6 lease has no MAC
+// address, and its host name is the client's choice, so it is never attributed to an instance.
+func (r *resolver) leaseOf(i *state.Instance, nic state.BridgedNIC) string {
+	if r.network.IsOverlay() || !r.listen.Is4() || nic.HWAddr == "" {
+		return ""
+	}
+	if r.leases == nil {
+		r.leases = r.ref.Leases(r.view)
+	}
+	for _, lease := range r.leases[i.MemberID] {
+		if address, err := netip.ParseAddr(lease.Address); err == nil && address.Is4() && lease.Hwaddr == nic.HWAddr {
+			return lease.Address
+		}
+	}
+	return ""
+}
+
+// pinCommand returns the command that gives a NIC a static address.
+func (r *resolver) pinCommand(i *state.Instance, nic state.BridgedNIC, address string) string {
+	command := fmt.Sprintf("%s %s.address=%s", i.DeviceEditCommand(nic.Device), strings.ToLower(r.version()), address)
+	return command + api.ProjectFlag(i.Project)
+}

@@ -1,0 +1,124 @@
+package forwards
+
+import (
+	"net/netip"
+
+	"incusd/api"
+	"incusd/internal/host/network"
+	"incusd/internal/state"
+)
+
+// A plan is the desired state of one member.
+type plan struct {
+	// networks has the networks with rules, by ID.
+	networks map[string]networkPlan
+	floating []netip.Addr
+	// local has the targets on overlays that are this member's instances.
+	local []netip.Addr
+}
+
+type networkPlan struct {
+	bridge  string
+	overlay bool
+	rules   []network.DNAT
+}
+
+func planFor(view *state.View, member string) plan {
+	p := plan{networks: map[string]networkPlan{}}
+	for _, e := range view.Entities(state.EntityNetwork) {
+		if _, ok := e.Members[member]; !ok {
+			continue
+		}
+		n := networkPlan{bridge: e.Name, overlay: e.IsOverlay()}
+		for _, f := range view.Forwards(e.ID) {
+			listen, err := netip.ParseAddr(f.Listen)
+			if err != nil || !f.AppliesTo(member) {
+				continue
+			}
+			holds := Holder(view, f) == member
+			// Replies to a translated source address arrive at the member that has it.
+			n.rules = append(n.rules, rulesOf(f, listen, e.SubnetOf(listen), holds || f.MemberID == member)...)
+			if holds { // the last rule keeps the other ports from proxy devices that listen on all addresses
+				p.floating, n.rules = append(p.floating, listen), append(n.rules, network.DNAT{Listen: listen, Target: listen})
+			}
+			for _, target := range f.Targets() {
+				if i, ok := instanceAt(view, e.ID, target); ok && i.MemberID == member {
+					p.local = append(p.local, target)
+				}
+			}
+		}
+		if len(n.rules) > 0 {
+			p.networks[e.ID] = n
+		}
+	}
+	return p
+}
+
+// Holder returns the ID of the member that announces a cluster-wide forward: the owner of the first target that is
+// running or, failing that, of the first that is an instance. It returns "" if there is none, and for other forwards.
+func Holder(view *state.View, f *state.Forward) string {
+	if i := anchor(view, f); i != nil {
+		return i.MemberID
+	}
+	return ""
+}
+
+// anchor returns the instance that the address of a forward follows, or nil.
+func anchor(view *state.View, f *state.Forward) (first *state.Instance) {
+	if f.MemberID != "" {
+		return nil
+	}
+	for _, target := range f.Targets() {
+		switch i, ok := instanceAt(view, f.NetworkID, target); {
+		case !ok:
+		case i.Running:
+			return i
+		case first == nil:
+			first = i
+		}
+	}
+	return first
+}
+
+// FloatingAddresses returns the floating addresses that follow the instances of a member, by instance ID.
+func FloatingAddresses(view *state.View, member string) map[string][]netip.Addr {
+	all := map[string][]netip.Addr{}
+	for _, e := range view.Entities(state.EntityNetwork) {
+		for _, f := range view.Forwards(e.ID) {
+			listen, err := netip.ParseAddr(f.Listen)
+			if i := anchor(view, f); err == nil && i != nil && i.MemberID == member {
+				all[i.ID] = append(all[i.ID], listen)
+			}
+		}
+	}
+	return all
+}
+
+// instanceAt returns the instance that has an address on an overlay, if its owner is a member.
+func instanceAt(view *state.View, networkID string, address netip.Addr) (*state.Instance, bool) {
+	endpoint, ok := view.EndpointAt(networkID, address)
+	if !ok {
+		return nil, false
+	}
+	i, ok := view.Instance(endpoint.InstanceID)
+	if ok {
+		_, ok = view.Member(i.MemberID)
+	}
+	return i, ok
+}
+
+// rulesOf returns the rules of a forward that Apply has validated, with the default target last.
+func rulesOf(f *state.Forward, listen netip.Addr, subnet netip.Prefix, snat bool) []network.DNAT {
+	var rules []network.DNAT
+	for _, p := range f.Ports {
+		r := network.DNAT{Protocol: p.Protocol, Listen: listen, Subnet: subnet, SNAT: p.SNAT && snat}
+		r.Target, _ = netip.ParseAddr(p.TargetAddress)
+		r.ListenPorts, _ = api.ParsePorts(p.ListenPort)
+		r.TargetPorts, _ = api.ParsePorts(p.TargetPort) // none if it is empty
+		rules = append(rules, r)
+	}
+	if target, err := netip.ParseAddr(f.Config[api.ForwardTargetKey]); err == nil {
+		rules = append(rules, network.DNAT{Listen: listen, Target: target, Subnet: subnet})
+	}
+	return rules
+}

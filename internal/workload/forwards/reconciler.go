@@ -1,0 +1,372 @@
+package forwards
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"net/netip"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"incusd/internal/durable"
+	"incusd/internal/host/network"
+	"incusd/internal/raftstore"
+)
+
+const (
+	// refreshInterval is the time between two repairs and announcements of the floating addresses.
+	refreshInterval = 30 * time.Second
+	// retryInterval is the time until a failed pass or a new announcement is repeated, or a stale replica read again.
+	retryInterval = time.Second
+)
+
+// A Reconciler applies the forwards to this host. A nil Reconciler applies nothing.
+type Reconciler struct {
+	store   Store
+	manager *network.Manager
+	file    string
+	// expired reports whether an instance has lost its failover lease.
+	expired func(instance string) bool
+	log     *slog.Logger
+
+	mu sync.Mutex
+	// record is nil until the file has been read.
+	record *record
+	// applied is the plan of the last pass; the zero value after a failure.
+	applied plan
+	// current is the member ID whose replica has caught up since the daemon's start.
+	current string
+	// local has the targets that were last seen on this member, and departed those whose flows are yet to be dropped.
+	local, departed []netip.Addr
+	// hairpins has the interfaces that have been considered for hairpin mode.
+	hairpins map[string]bool
+	// fresh is signaled by Refresh.
+	fresh chan struct{}
+}
+
+// A record lists what may exist on the host, so that a later daemon can remove it.
+type record struct {
+	Networks []string     `json:"networks"` // IDs
+	Floating []netip.Addr `json:"floating"`
+}
+
+// NewReconciler returns a Reconciler that keeps its record in file.
+func NewReconciler(store Store, manager *network.Manager, file string, expired func(instance string) bool, log *slog.Logger) *Reconciler {
+	return &Reconciler{store: store, manager: manager, file: file, expired: expired, log: log, fresh: make(chan struct{}, 1)}
+}
+
+// Run reconciles until ctx ends. Rules and addresses stay afterwards.
+func (r *Reconciler) Run(ctx context.Context) {
+	if r == nil {
+		return
+	}
+	ticker := time.NewTicker(refreshInterval)
+	defer ticker.Stop()
+	var retry <-chan time.Time
+	var logged string
+	for refresh := true; ctx.Err() == nil; {
+		view := r.store.Local()
+		current, err := r.pass(ctx, refresh)
+		if err == nil {
+			logged = ""
+		} else if ctx.Err() == nil && err.Error() != logged {
+			logged = err.Error()
+			r.log.Warn("cannot apply network forwards; retrying", "err", err)
+		}
+		if refresh = false; err != nil || !current {
+			retry = time.After(retryInterval)
+		}
+		select {
+		case <-view.WatchEntities():
+		case <-r.fresh: // an announcement is a single unacknowledged packet
+			retry = time.After(retryInterval)
+		case <-retry:
+			refresh = true
+		case <-ticker.C:
+			refresh = true
+		case <-ctx.Done():
+		}
+	}
+}
+
+// Refresh makes Run repair and announce the floating addresses soon. It does not block.
+func (r *Reconciler) Refresh() {
+	if r == nil {
+		return
+	}
+	select {
+	case r.fresh <- struct{}{}:
+	default:
+	}
+}
+
+// Apply returns when the host has all changes that were committed before the call.
+func (r *Reconciler) Apply(ctx context.Context) error {
+	if r == nil {
+		return nil
+	}
+	if _, err := r.store.Read(ctx); err != nil {
+		return err
+	}
+	_, err := r.pass(context.WithoutCancel(ctx), false)
+	return err
+}
+
+// pass reconciles the host with the local replica. Without refresh, it does nothing for an unchanged plan. current is
+// false while the replica may be older than the host's rules; nothing is removed then.
+func (r *Reconciler) pass(ctx context.Context, refresh bool) (current bool, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err := r.load(); err != nil {
+		return false, err
+	}
+	member := r.store.ID()
+	if len(r.record.Networks)+len(r.record.Floating)+len(planFor(r.store.Local().View, member).networks) == 0 {
+		return true, nil
+	}
+	if r.current != member {
+		if view, err := r.store.ReadOrOffline(ctx); err == nil && view.Stale == nil {
+			r.current, refresh = member, true
+		}
+	}
+	view, current := r.store.Local(), r.current == member
+	p := planFor(view.View, member)
+	if refresh || !reflect.DeepEqual(p, r.applied) {
+		r.applied, r.hairpins = plan{}, nil
+		if err := r.apply(ctx, view, p, current, refresh); err != nil {
+			return current, err
+		}
+		r.applied = p
+	}
+	return current, errors.Join(r.dropDepartedFlows(p, refresh), r.setHairpins(view, member, p))
+}
+
+// dropDepartedFlows makes the UDP clients of a target that has moved away start new flows, which are masqueraded. It waits for
+// the next refresh, by which the overlay has its route to the target.
+func (r *Reconciler) dropDepartedFlows(p plan, refresh bool) error {
+	if refresh {
+		if err := network.DropFlowsTo(r.departed); err != nil {
+			return err
+		}
+		r.departed = nil
+	}
+	if left := slices.DeleteFunc(slices.Clone(r.local), func(a netip.Addr) bool { return slices.Contains(p.local, a) }); len(left) > 0 {
+		r.departed = union(r.departed, left)
+		r.Refresh()
+	}
+	r.local = p.local
+	return nil
+}
+
+// apply changes the host in an order in which a floating address never exists without its rules.
+func (r *Reconciler) apply(ctx context.Context, view *raftstore.View, p plan, current, refresh bool) error {
+	ids := slices.Sorted(maps.Keys(p.networks))
+	added, err := r.newAddresses(p)
+	if err != nil {
+		return err
+	}
+	all := record{Networks: union(r.record.Networks, ids), Floating: union(r.record.Floating, added)}
+	if err := r.save(all); err != nil {
+		return err
+	}
+	var problems error
+	for _, id := range ids {
+		problems = errors.Join(problems, r.setRules(ctx, id, p.networks[id]))
+	}
+	if err := r.manager.SetChain(ctx, guardChain(all.Floating)); err != nil {
+		return errors.Join(problems, err)
+	}
+	left, unleased := record{Networks: ids}, r.unleased(view)
+	for _, a := range all.Floating {
+		switch wanted := slices.Contains(p.floating, a); {
+		case wanted && slices.Contains(unleased, a): // the guard lets it expire, and restores it with the lease
+		case wanted:
+			problems = errors.Join(problems, r.hold(ctx, view, a, current, refresh))
+		case current:
+			err := removeAddress(a)
+			if problems = errors.Join(problems, err); err == nil {
+				r.log.Info("withdrew the floating address of a forward", "address", a)
+				continue
+			}
+		}
+		left.Floating = append(left.Floating, a)
+	}
+	if !current {
+		return problems
+	}
+	for _, id := range all.Networks {
+		if _, wanted := p.networks[id]; !wanted {
+			problems = errors.Join(problems, r.setRules(ctx, id, networkPlan{}))
+		}
+	}
+	if problems = errors.Join(problems, r.manager.SetChain(ctx, guardChain(left.Floating))); problems != nil {
+		return problems
+	}
+	return r.save(left)
+}
+
+// unleased returns the floating addresses of the instances that another member may have taken over.
+func (r *Reconciler) unleased(view *raftstore.View) (all []netip.Addr) {
+	for instance, addresses := range FloatingAddresses(view.View, r.store.ID()) {
+		if r.expired(instance) {
+			all = append(all, addresses...)
+		}
+	}
+	return all
+}
+
+// newAddresses returns the floating addresses to record. It omits those that another program has configured here.
+func (r *Reconciler) newAddresses(p plan) ([]netip.Addr, error) {
+	var added []netip.Addr
+	for _, a := range p.floating {
+		if slices.Contains(r.record.Floating, a) {
+			continue
+		}
+		link, err := linkWith(a)
+		if err != nil {
+			return nil, err
+		}
+		if link == nil {
+			added = append(added, a)
+		}
+	}
+	return added, nil
+}
+
+// hold adds a floating address if it is missing, and announces it then. With refresh it announces it in any case, unless
+// the replica is stale.
+func (r *Reconciler) hold(ctx context.Context, view *raftstore.View, a netip.Addr, current, refresh bool) error {
+	link, err := linkWith(a)
+	if err != nil || link != nil && !(refresh && current) {
+		return err
+	}
+	if link == nil {
+		if !current && neighborAt(ctx, a) != nil {
+			return nil // the address has moved, which a stale replica does not show
+		}
+		if link, err = addAddress(a, clusterAddress(view, r.store.ID())); errors.Is(err, errNoRoute) {
+			// Traffic that is routed here is forwarded without the address, and the next refresh tries again.
+			r.log.Warn("cannot announce a floating address", "address", a, "err", err)
+			return nil
+		} else if err != nil {
+			return fmt.Errorf("add the floating address %s: %w", a, err)
+		}
+		r.log.Info("announcing the floating address of a forward", "address", a, "interface", link.Attrs().Name)
+		r.Refresh()
+	}
+	if err := announce(link, a); err != nil {
+		r.log.Debug("cannot announce a floating address", "address", a, "err", err) // repeated at the next refresh
+	}
+	return nil
+}
+
+func clusterAddress(view *raftstore.View, member string) (own netip.Addr) {
+	if m, ok := view.Member(member); ok {
+		address, _ := netip.ParseAddrPort(m.Address) // the zero value for a host name
+		own = address.Addr()
+	}
+	return own
+}
+
+// setRules replaces the rules of a network, or removes them if n is the zero value.
+func (r *Reconciler) setRules(ctx context.Context, id string, n networkPlan) error {
+	// A target on another member would reply through its own gateway, so the source must be this member's own address.
+	remote := network.Chain{Name: network.ChainName("fwdremote.", id), Hook: "type nat hook postrouting priority 98"}
+	if n.overlay {
+		remote.Rules = []string{fmt.Sprintf("ct status dnat oifname %q masquerade", network.HostLink(n.bridge))}
+	}
+	if err := r.manager.SetChain(ctx, remote); err != nil {
+		return err
+	}
+	return r.manager.SetDNAT(ctx, network.ForwardOwner+strings.ReplaceAll(id, "-", ""), n.bridge, n.rules)
+}
+
+// guardChain keeps the ports that are not forwarded from reaching the host's own services.
+func guardChain(floating []netip.Addr) network.Chain {
+	c := network.Chain{Name: "floating", Hook: "type filter hook input priority 0"}
+	for _, a := range floating {
+		header, icmp := "ip6", "ipv6-icmp"
+		if a.Is4() {
+			header, icmp = "ip", "icmp"
+		}
+		c.Rules = append(c.Rules, fmt.Sprintf("%s daddr %s ct direction original meta l4proto != %s reject", header, a, icmp))
+	}
+	return c
+}
+
+// setHairpins lets the running containers on bridges with forwards reach themselves through a listen address.
+func (r *Reconciler) setHairpins(view *raftstore.View, member string, p plan) (problems error) {
+	var bridges []string
+	for _, n := range p.networks {
+		bridges = append(bridges, n.bridge)
+	}
+	if len(bridges) == 0 {
+		return nil
+	}
+	seen := map[string]bool{}
+	for _, i := range view.InstancesOn(member) {
+		for key, port := range i.Config {
+			if !i.Running || !strings.HasPrefix(key, "volatile.") || !strings.HasSuffix(key, ".host_name") {
+				continue
+			}
+			id := port + " " + i.LastUsedAt.String() // a restart may reuse the name
+			if seen[id] = true; !r.hairpins[id] {
+				problems = errors.Join(problems, enableHairpin(port, bridges))
+			}
+		}
+	}
+	r.hairpins = seen
+	return problems
+}
+
+func (r *Reconciler) load() error {
+	if r.record != nil {
+		return nil
+	}
+	data, err := os.ReadFile(r.file)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	r.record = new(record)
+	if err == nil {
+		if err := json.Unmarshal(data, r.record); err != nil {
+			r.log.Warn("ignoring a damaged record of network forwards; deleted ones may keep working until a reboot", "file", r.file, "err", err)
+		}
+	}
+	return nil
+}
+
+func (r *Reconciler) save(next record) error {
+	if slices.Equal(next.Networks, r.record.Networks) && slices.Equal(next.Floating, r.record.Floating) {
+		return nil
+	}
+	data, err := json.Marshal(next)
+	if err == nil {
+		err = durable.WriteFile(r.file, data, 0o600)
+	}
+	// A record that lists too much is harmless, so a full disk does not fail a removal.
+	if grows := len(next.Networks) > len(r.record.Networks) || len(next.Floating) > len(r.record.Floating); err != nil && grows {
+		return fmt.Errorf("record the network forwards: %w", err)
+	}
+	*r.record = next
+	return nil
+}
+
+// union returns a copy of list with the missing elements of more appended.
+func union[T comparable](list, more []T) []T {
+	list = slices.Clone(list)
+	for _, element := range more {
+		if !slices.Contains(list, element) {
+			list = append(list, element)
+		}
+	}
+	return list
+}

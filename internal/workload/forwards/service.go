@@ -1,0 +1,278 @@
+package forwards
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/config/support"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+)
+
+// maxAttempts limits how often an update is recomputed after a concurrent one.
+const maxAttempts = 50
+
+// Store is the replicated store, as this package uses it.
+type Store interface {
+	ID() string
+	Local() *raftstore.View
+	Read(ctx context.Context) (*raftstore.View, error)
+	ReadOrOffline(ctx context.Context) (*raftstore.View, error)
+	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
+}
+
+// Config configures a Service.
+type Config struct {
+	Store Store
+	// Host is nil if the daemon does not manage the host's networks.
+	Host *Reconciler
+	// Peer returns the transport to another member.
+	Peer func(*state.Member) http.RoundTripper
+	Now  func() time.Time
+}
+
+// A Service changes forwards. Its methods return when the members that respond have applied the change.
+type Service struct{ cfg Config }
+
+// New returns a Service.
+func New(cfg Config) *Service { return &Service{cfg} }
+
+// A Ref names a forward as a request does.
+type Ref struct {
+	Project, Network, Listen string
+	// Target is the name of a member, or empty.
+	Target string
+	// Leases returns the network's DHCP leases by member ID. Create and Update need it for targets that are instance names.
+	Leases func(*raftstore.View) map[string][]api.NetworkLease
+}
+
+// network returns the network of a reference.
+func (ref Ref) network(view *raftstore.View) (*state.Entity, error) {
+	row, ok := view.Network(view.Owner(ref.Project, state.FeatureNetworks), ref.Network)
+	if !ok || !view.ShowsNetwork(ref.Project, ref.Network, true) {
+		return nil, api.Errorf(api.NotFound, "Network not found")
+	}
+	return row, nil
+}
+
+// List returns the network of a reference, and its forwards on all members.
+func List(view *raftstore.View, ref Ref) (*state.Entity, []*state.Forward, error) {
+	network, err := ref.network(view)
+	if err != nil {
+		return nil, nil, err
+	}
+	return network, view.Forwards(network.ID), nil
+}
+
+// Find returns the forward of a reference. Without a target it must be unique among the members.
+func Find(view *raftstore.View, ref Ref) (*state.Forward, error) {
+	_, all, err := List(view, ref)
+	if err != nil {
+		return nil, err
+	}
+	listen, err := state.ListenAddress(ref.Listen)
+	all = slices.DeleteFunc(all, func(f *state.Forward) bool { return err != nil || f.Listen != listen.String() })
+	if ref.Target != "" {
+		m, err := view.FindHost(ref.Target)
+		if err != nil {
+			return nil, err
+		}
+		all = slices.DeleteFunc(all, func(f *state.Forward) bool { return !f.AppliesTo(m.ID) })
+	}
+	switch len(all) {
+	case 0:
+		return nil, state.ErrNoForward()
+	case 1:
+		return all[0], nil
+	}
+	return nil, api.Errorf(api.Conflict, "Network forward found on more than one cluster member. Please target a specific member").WithHint("add --target MEMBER")
+}
+
+// findForChange is Find for an update or a deletion. As in Incus, those default to this member's forward, and reach that
+// of another member only with a target. On an overlay they reach any forward that is unique.
+func (s *Service) findForChange(view *raftstore.View, ref Ref, by *api.EventRequestor) (*state.Forward, error) {
+	if network, err := ref.network(view); err == nil {
+		if err := view.AuthorizeForward(state.ForwardKey{NetworkID: network.ID, Listen: ref.Listen}, by); err != nil {
+			return nil, err
+		}
+	}
+	self, ok := view.Member(s.cfg.Store.ID())
+	if ref.Target != "" || !ok || !view.Cluster().Enabled {
+		return Find(view, ref)
+	}
+	local := ref
+	local.Target = self.Name
+	f, missing := Find(view, local)
+	if missing == nil {
+		return f, nil
+	}
+	f, err := Find(view, ref)
+	if errors.Is(err, api.NotFound) {
+		return nil, err
+	}
+	if network, _ := ref.network(view); network.IsOverlay() {
+		return f, err
+	}
+	return nil, state.ErrNoForward().WithHint("it belongs to another member; add --target MEMBER")
+}
+
+// Show returns a forward as the API has it.
+func Show(view *raftstore.View, f *state.Forward) api.NetworkForward {
+	out := api.NetworkForward{
+		NetworkForwardPut: api.NetworkForwardPut{Description: f.Description, Config: api.ConfigMap{}, Ports: append([]api.NetworkForwardPort{}, f.Ports...)},
+		ListenAddress:     f.Listen, Location: view.MemberName(f.MemberID), AnnouncedBy: view.MemberName(Holder(view.View, f)),
+	}
+	maps.Copy(out.Config, f.Config)
+	return out
+}
+
+// Create creates the forward ref, and returns its URL. It belongs to the target. Without one it is cluster-wide on an
+// overlay, unless its address is a member's own, and belongs to this member on other bridges.
+func (s *Service) Create(ctx context.Context, ref Ref, put api.NetworkForwardPut, by *api.EventRequestor) (string, error) {
+	view, err := s.cfg.Store.Read(ctx)
+	if err != nil {
+		return "", err
+	}
+	network, err := ref.network(view)
+	if err != nil {
+		return "", err
+	}
+	if err := view.AuthorizeForward(state.ForwardKey{NetworkID: network.ID, Listen: ref.Listen}, by); err != nil {
+		return "", failed("creating", err)
+	}
+	f, err := s.prepare(ctx, view, network, ref, put)
+	if err == nil {
+		err = s.commit(ctx, f.ForwardKey, state.KindForwardCreate, state.ForwardCreate{Forward: f}, by)
+	}
+	return f.URL(network), failed("creating", err)
+}
+
+// prepare returns the row of a new forward.
+func (s *Service) prepare(ctx context.Context, view *raftstore.View, network *state.Entity, ref Ref, put api.NetworkForwardPut) (f state.Forward, err error) {
+	listen, err := state.ListenAddress(ref.Listen)
+	if err != nil {
+		return f, err
+	}
+	key := state.ForwardKey{NetworkID: network.ID, Listen: listen.String()}
+	switch owner, isOwn := view.MemberAt(listen); {
+	case ref.Target != "":
+		m, err := view.FindHost(ref.Target)
+		if err != nil {
+			return f, err
+		}
+		key.MemberID = m.ID
+	case !network.IsOverlay():
+		key.MemberID = s.cfg.Store.ID()
+	case isOwn && owner.Witness:
+		return f, owner.CheckHost()
+	case isOwn:
+		key.MemberID = owner.ID
+	}
+	if f, err = resolveNames(ctx, view, ref, key, put); err != nil {
+		return f, err
+	}
+	// An older member cannot be inspected. The leader rejects the command then, and names that member.
+	if err = view.CheckNewForward(f); err == nil && view.CommandVersion() >= 3 {
+		f.MemberID, err = s.locate(ctx, view, key, listen)
+	}
+	return f, err
+}
+
+// Update replaces the writable part of a forward with the result of change, which may be called repeatedly.
+func (s *Service) Update(ctx context.Context, ref Ref, change func(api.NetworkForward) (api.NetworkForwardPut, error), by *api.EventRequestor) error {
+	for attempt := 1; ; attempt++ {
+		view, err := s.cfg.Store.Read(ctx)
+		if err != nil {
+			return err
+		}
+		f, err := s.findForChange(view, ref, by)
+		if err != nil {
+			return failed("updating", err)
+		}
+		put, err := change(Show(view, f))
+		if err != nil {
+			return err
+		}
+		next, err := resolveNames(ctx, view, ref, f.ForwardKey, put)
+		if err == nil {
+			err = s.commit(ctx, f.ForwardKey, state.KindForwardUpdate, state.ForwardUpdate{Forward: next, Expect: f.Hash()}, by)
+		}
+		if attempt == maxAttempts || !errors.Is(err, api.PreconditionFail) {
+			return failed("updating", err)
+		}
+	}
+}
+
+// Delete deletes a forward.
+func (s *Service) Delete(ctx context.Context, ref Ref, by *api.EventRequestor) error {
+	view, err := s.cfg.Store.Read(ctx)
+	if err != nil {
+		return err
+	}
+	f, err := s.findForChange(view, ref, by)
+	if err == nil {
+		err = s.commit(ctx, f.ForwardKey, state.KindForwardDelete, state.ForwardDelete{Forward: f.ForwardKey}, by)
+	}
+	return failed("deleting", err)
+}
+
+// DeleteNetwork calls remove, which deletes a network, and then waits until the members have removed its forwards.
+func (s *Service) DeleteNetwork(ctx context.Context, ref Ref, remove func() error) error {
+	view, err := s.cfg.Store.Read(ctx)
+	if err != nil {
+		return err
+	}
+	_, had, _ := List(view, ref) // remove reports a missing network
+	if err := remove(); err != nil || len(had) == 0 {
+		return err
+	}
+	return s.await(ctx, state.ForwardKey{})
+}
+
+// commit proposes a command, and waits for the members of the forward.
+func (s *Service) commit(ctx context.Context, key state.ForwardKey, kind string, body any, by *api.EventRequestor) error {
+	if _, err := raftstore.Propose(ctx, s.cfg.Store, kind, s.cfg.Now(), by, body); err != nil {
+		return err
+	}
+	err := s.await(ctx, key)
+	view := s.cfg.Store.Local()
+	for _, f := range view.Forwards(key.NetworkID) {
+		if f.ForwardKey == key {
+			support.Warn(ctx, warnings(view, f))
+		}
+	}
+	return err
+}
+
+// warnings names the targets on an overlay that are unreachable, or do not see their clients' addresses.
+func warnings(view *raftstore.View, f *state.Forward) (all []string) {
+	if network, ok := view.Entity(f.NetworkID); !ok || !network.IsOverlay() {
+		return nil
+	}
+	entry := cmp.Or(f.MemberID, Holder(view.View, f))
+	for _, target := range f.Targets() {
+		switch i, ok := instanceAt(view.View, f.NetworkID, target); {
+		case entry == "":
+			all = append(all, fmt.Sprintf("No member announces %s until an instance has the address %s", f.Listen, target))
+		case ok && i.MemberID != entry:
+			all = append(all, fmt.Sprintf("Instance %s does not see its clients' addresses, since it is on %s and the traffic for %s arrives at %s",
+				i.Name, view.MemberName(i.MemberID), f.Listen, view.MemberName(entry)))
+		}
+	}
+	return all
+}
+
+// failed adds Incus's prefix to an error.
+func failed(doing string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("Failed %s forward: %w", doing, err)
+}

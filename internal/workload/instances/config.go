@@ -1,0 +1,161 @@
+package instances
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"log/slog"
+	"net/http"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/host/network"
+	"incusd/internal/host/proxy"
+	"incusd/internal/host/runtime"
+	"incusd/internal/host/storage"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+	"incusd/internal/volumelock"
+	"incusd/internal/workload/images"
+	"incusd/internal/workload/moves"
+	"incusd/internal/workload/snapshots"
+)
+
+// Store is the replicated store.
+type Store interface {
+	// ID returns this server's member ID. It changes at a join.
+	ID() string
+	// Local returns this member's tables, which may be stale. It returns nil before the store is open.
+	Local() *raftstore.View
+	Read(ctx context.Context) (*raftstore.View, error)
+	ReadOrOffline(ctx context.Context) (*raftstore.View, error)
+	// Excluded returns why this server takes no part in its cluster, or nil.
+	Excluded() *api.Error
+	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
+}
+
+// Records stores the power states that the replicated store lacks, by instance ID; *localstore.Store implements it.
+type Records interface {
+	PowerRecords() (map[string]json.RawMessage, error)
+	// SetPowerRecord returns when the record is on disk. nil deletes it.
+	SetPowerRecord(id string, record json.RawMessage) error
+}
+
+// Runtime runs containers; *runtime.Runtime implements it.
+type Runtime interface {
+	Check() error
+	Start(ctx context.Context, s runtime.Spec) error
+	Stop(ctx context.Context, name string) error
+	Kill(ctx context.Context, name string) error
+	Change(ctx context.Context, s runtime.Spec, must func(device string) bool, missing runtime.Missing, plugs runtime.Plugs) error
+	Freeze(ctx context.Context, name string) error
+	Unfreeze(ctx context.Context, name string) error
+	Hold(ctx context.Context, name string) error
+	Release(name string) error
+	RunAgain(name string, wanted bool) error
+	State(name string) (runtime.State, error)
+	Usage(name string) (api.InstanceState, error)
+	Metrics(name string) ([]runtime.Metric, error)
+	Wait(ctx context.Context, name string) (runtime.End, error)
+	Remove(ctx context.Context, name string) error
+	Names() ([]string, error)
+	Exec(ctx context.Context, name string, c runtime.Command) (*runtime.Process, error)
+	Files(ctx context.Context, s runtime.Spec) (io.ReadWriteCloser, error)
+	Console(name string) (runtime.Terminal, error)
+	ConsoleLog(name string) ([]byte, error)
+	ClearConsoleLog(name string) error
+	Log(name string) ([]byte, error)
+}
+
+// Volumes manages volumes on this member's pools; *storage.Manager implements it.
+type Volumes interface {
+	snapshots.Volumes
+	DeleteVolume(ctx context.Context, p storage.Pool, v storage.Volume) error
+	CheckAvailable(ctx context.Context, p storage.Pool) error
+	CreateVolume(ctx context.Context, p storage.Pool, v storage.Volume, fill storage.Filler) error
+	CloneVolume(ctx context.Context, p storage.Pool, from, to storage.Volume) error
+	CreateSnapshot(ctx context.Context, p storage.Pool, source storage.Volume, id string) error
+	ReadVolume(ctx context.Context, p storage.Pool, v storage.Volume, release func(), read func(path string) error) error
+	AtomicSnapshots(p storage.Pool) bool
+	NeedsFreeze(p storage.Pool, v storage.Volume) bool
+	Send(ctx context.Context, conn io.ReadWriteCloser, out storage.Outgoing) (storage.Round, error)
+	Receive(ctx context.Context, conn io.ReadWriteCloser, in storage.Incoming) (storage.Round, error)
+	DeleteCheckpoints(ctx context.Context, p storage.Pool, chain string, keep uint64) error
+	// SendVolume and ReceiveVolume are for members before command version 3.
+	SendVolume(ctx context.Context, p storage.Pool, v storage.Volume, to io.Writer, release func()) error
+	ReceiveVolume(ctx context.Context, p storage.Pool, v storage.Volume, from io.Reader) error
+	MountVolume(ctx context.Context, p storage.Pool, v storage.Volume) (path string, err error)
+	ResizeVolume(ctx context.Context, p storage.Pool, v storage.Volume) error
+	VolumeUsage(ctx context.Context, p storage.Pool, v storage.Volume) (used, total int64, err error)
+}
+
+// Images resolves, unpacks and publishes images; *images.Service implements it.
+type Images interface {
+	ResolveWith(ctx context.Context, view *raftstore.View, project string, source api.InstanceSource, by *api.EventRequestor, progress func(string)) (*state.Image, error)
+	Unpack(ctx context.Context, fingerprint, into string, limit int64, progress func(string)) error
+	Publish(ctx context.Context, dir string, m api.ImageMetadata, p images.Publication, by *api.EventRequestor, progress func(string)) (fingerprint string, err error)
+}
+
+// NICs manages the host side of containers' NICs; *network.Manager implements it.
+type NICs interface {
+	Plug(ctx context.Context, n network.NIC) (network.Plugged, error)
+	Unplug(ctx context.Context, container, device string) error
+	Reserve(networkID, network string, hosts map[string]network.Host) error
+	Adjust(ctx context.Context, n network.NIC) (done bool, err error)
+	RefreshCarrier(container, device string) error
+	HostLinks(container string) (map[string]int, error)
+	Retained() []network.Retained
+	ReleaseLeases(r network.Retained) error
+}
+
+// Config has the dependencies of a Service. All but Leases, Moves, Replicas, Proxies, VolumeLocks, AttachAudit, GuestDir and Failpoint are required.
+type Config struct {
+	Store     Store
+	Runtime   Runtime
+	Volumes   Volumes
+	Snapshots *snapshots.Service
+	Moves     *moves.Service
+	Replicas  Replicas
+	Records   Records
+	Images    Images
+	NICs      NICs
+	Leases    Leases
+	// Proxies runs the proxy devices. It is nil with a Runtime whose containers have no processes.
+	Proxies *proxy.Manager
+	// VolumeLocks coordinates the users of custom volumes.
+	VolumeLocks *volumelock.Table
+	// Peer returns the transport to another member.
+	Peer func(*state.Member) http.RoundTripper
+	// Pool returns a storage pool with this member's configuration.
+	Pool func(name string) (storage.Pool, error)
+	// AttachAudit gives a command the audit entry of its requestor's request.
+	AttachAudit func(*state.Command)
+	// GuestDir has the socket of the guest API.
+	GuestDir string
+	// Architecture is the host's, such as "x86_64".
+	Architecture string
+	Now          func() time.Time
+	Log          *slog.Logger
+	// Failpoint lets tests fail or block an operation at one of the points below.
+	Failpoint func(point string) error
+}
+
+// Failpoints. Each is named after the step that precedes it.
+const (
+	PointCreateRecorded = "instance.create-recorded" // the row exists
+	PointVolumeCreated  = "instance.volume-created"  // the new root volume is complete
+	PointCreated        = "instance.created"         // the row says so
+
+	PointStartRecorded = "instance.start-recorded" // the row says that the container should run
+	PointStarted       = "instance.started"        // it runs, and that is not reported yet
+	PointStopped       = "instance.stopped"        // it has exited, and that is not recorded yet
+
+	PointDeleteRecorded = "instance.delete-recorded" // the name is free
+	PointVolumeDeleted  = "instance.volume-deleted"  // only the row is left
+
+	PointRebuildRecorded = "instance.rebuild-recorded" // the row names the new root volume, also of a restore
+	PointRebuilt         = "instance.rebuilt"          // the new volume is in use, and the old one still exists
+
+	PointFrozenForCopy = "instance.frozen-for-copy" // the source of a copy is frozen
+	PointConfigured    = "instance.configured"      // the container has a change that its row lacks
+)

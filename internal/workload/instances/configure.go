@@ -1,0 +1,180 @@
+package instances
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"incusd/api"
+	"incusd/internal/host/runtime"
+	"incusd/internal/state"
+	"incusd/internal/workload/instances/spec"
+	"incusd/internal/workload/instances/validate"
+)
+
+const (
+	// configRetryInterval is the delay before a container is offered again what it could not get.
+	configRetryInterval = 30 * time.Second
+	// profileWait is how long a profile change waits for a request on one of its instances.
+	profileWait = 30 * time.Second
+)
+
+// appliedConfig is the result of the last attempt to configure a running container.
+type appliedConfig struct {
+	digest spec.Digest
+	// failure says what the container lacks, and retry when to try again. Both are zero after a success.
+	failure string
+	retry   time.Time
+}
+
+func (a appliedConfig) isStale(current spec.Digest, now time.Time) bool {
+	return a.digest != current || a.failure != "" && !now.Before(a.retry)
+}
+
+// ApplyProfile applies a changed profile to this member's running containers. It returns the reasons why some could not
+// take all of it, by instance ID. The reconciler retries those.
+func (s *Service) ApplyProfile(ctx context.Context, project, profile string) (map[string]string, error) {
+	view, err := s.cfg.Store.Read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	users := slices.DeleteFunc(view.InstancesOn(s.cfg.Store.ID()), func(i *state.Instance) bool {
+		return !i.Running || view.Owner(i.Project, state.FeatureProfiles) != project || !slices.Contains(i.Profiles, profile)
+	})
+	results := make([]error, len(users))
+	var group errgroup.Group
+	group.SetLimit(parallelism)
+	for n, i := range users {
+		group.Go(func() error {
+			results[n] = s.reconfigure(ctx, i.ID)
+			return nil
+		})
+	}
+	_ = group.Wait() // no goroutine fails
+	failures := map[string]string{}
+	for n, err := range results {
+		if err != nil {
+			failures[users[n].ID] = api.AsError(err).Message
+		}
+	}
+	return failures, nil
+}
+
+// reconfigure applies the current row to a running container, after any request in progress other than a copy.
+func (s *Service) reconfigure(ctx context.Context, id string) error {
+	waiting, cancel := context.WithTimeout(ctx, profileWait)
+	defer cancel()
+	var busy *operation
+	op := newOperation(opReconcile)
+	r, holder, err := s.runners.lock(waiting, id, op, func(holder *operation) bool {
+		busy = holder
+		return !holder.joinCopy() && !holder.halting.Load()
+	})
+	switch {
+	case err != nil:
+		return errBusy(busy)
+	case holder.name == opCopy:
+		defer (&readLock{r: r, op: holder}).unlock()
+		defer s.locks.Lock(id)() // excludes the others that share the copy
+		return r.configureFromStore(ctx)
+	case holder != op: // it is shutting down, and gets everything at its next start
+		return nil
+	}
+	defer s.runners.release(r, nil)
+	return r.configureFromStore(ctx)
+}
+
+// configureFromStore applies the current row to the container. It runs to its end even if ctx does not.
+func (r *runner) configureFromStore(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), operationTimeout)
+	defer cancel()
+	view, i, err := r.loadLinearizably(ctx)
+	if errors.Is(err, api.NotFound) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return r.configure(ctx, view, i)
+}
+
+// configure applies as much of a stored configuration as the running container can take, and returns the reasons for the
+// rest. It runs to its end even if ctx does not.
+func (r *runner) configure(ctx context.Context, view *state.View, i *state.Instance) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), operationTimeout)
+	defer cancel()
+	result, missing := appliedConfig{digest: spec.DigestOf(view, i)}, runtime.Missing{}
+	next := i.Clone()
+	volatile, err := spec.AssignNICs(view, next) // a profile may have gained one
+	if err == nil {
+		err = r.change(ctx, view, next, func(string) bool { return false }, missing, volatile)
+		err = errors.Join(err, r.recordVolatile(ctx, i, volatile))
+	}
+	for _, name := range slices.Sorted(maps.Keys(missing)) {
+		err = errors.Join(err, missing[name])
+	}
+	if err != nil {
+		result.failure, result.retry = err.Error(), time.Now().Add(configRetryInterval)
+		if result.failure != r.config.failure {
+			r.cfg.Log.Warn("cannot apply the whole configuration to a container; retrying", "instance", i.Name, "project", i.Project, "err", err)
+		}
+	}
+	r.config = result
+	return err
+}
+
+// change gives a running container the configuration of i. See runtime.Change for required and missing. The volatile keys
+// that change with the container are added to volatile.
+func (r *runner) change(ctx context.Context, view *state.View, i *state.Instance, required func(device string) bool, missing runtime.Missing, volatile map[string]string) error {
+	now, err := r.cfg.Runtime.State(r.id)
+	if err != nil || now.PID == 0 {
+		return err
+	}
+	reject := func(name string, err error) error {
+		err = validate.DeviceError(name, err)
+		if required(name) {
+			return err
+		}
+		missing[name] = err
+		return nil
+	}
+	attach, applied := &attachment{host: r.host, instance: r.id}, false
+	defer func() { attach.end(applied && len(missing) == 0) }()
+	container, _, err := r.buildSpec(ctx, view, i, attach, reject)
+	if err != nil {
+		return err
+	}
+	// A limit that is already stored, as by a profile, cannot be refused, and the project counts on it.
+	if p, ok := view.Project(i.Project); ok && p.Config["limits.memory"] != "" {
+		container.ForceMemory = !required("")
+	}
+	if container.NICs, err = spec.RuntimeNICs(view, i, reject); err != nil {
+		return err
+	}
+	if err := r.checkProxies(view, i, required); err != nil {
+		return err
+	}
+	if err := r.cfg.Runtime.Change(ctx, container, required, missing, hotplug{host: r.host, volatile: volatile}); err != nil {
+		if now, stateErr := r.cfg.Runtime.State(r.id); stateErr == nil && now.PID == 0 {
+			return nil // it has exited meanwhile, and gets everything at its next start
+		}
+		return err
+	}
+	applied = true
+	r.refreshCarriers(i, volatile)
+	return r.changeProxies(ctx, view, i, required, missing)
+}
+
+// recordVolatile stores the volatile keys that have changed with a container.
+func (r *runner) recordVolatile(ctx context.Context, i *state.Instance, changed map[string]string) error {
+	next := i.Clone()
+	setConfig(next, changed)
+	if maps.Equal(next.Config, i.Config) {
+		return nil
+	}
+	return r.recordUpdate(ctx, i, next, nil)
+}

@@ -1,0 +1,123 @@
+package instances
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"incusd/api"
+	"incusd/internal/host/storage"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+	"incusd/internal/workload/instances/spec"
+	"incusd/internal/workload/instances/validate"
+)
+
+// PrepareCreate prepares a new instance on this member, and returns its name, which it generates if the request has none.
+// If the task fails, nothing is left of the instance, unless only its start has failed.
+func (s *Service) PrepareCreate(ctx context.Context, view *raftstore.View, project string, post api.InstancesPost, by *api.EventRequestor) (name string, task Task, err error) {
+	if post.Name == "" {
+		post.Name = RandomName(view.View, project)
+	}
+	if err := validate.NewVolatile(view.View, project, post.Name, post.Config); err != nil {
+		return "", nil, err
+	}
+	var draft *state.Instance
+	if post.Source.Server == "" {
+		draft, err = s.draftNew(ctx, view, project, post, by, func(string) {})
+	} else { // the image may have to be downloaded, which is part of the task
+		_, err = parseInstanceType(post.InstanceType)
+		err = cmp.Or(view.PermitOneMore(project), validate.Name(view.View, project, post.Name), err)
+	}
+	if err != nil {
+		return "", nil, err
+	}
+	return post.Name, func(ctx context.Context, progress Progress) (err error) {
+		i := draft
+		if i == nil {
+			if i, err = s.draftNew(ctx, view, project, post, by, progress.under(progressDownload)); err != nil {
+				return err
+			}
+		}
+		return s.create(ctx, state.InstanceCreate{Instance: *i}, post.Start, by, func(i *state.Instance) error { return s.unpackImage(ctx, i, progress) })
+	}, nil
+}
+
+// A populateFunc creates the root volume of an instance.
+type populateFunc func(i *state.Instance) error
+
+// create creates an instance from its draft, and starts it if asked to.
+func (s *Service) create(ctx context.Context, record state.InstanceCreate, start bool, by *api.EventRequestor, populate populateFunc) error {
+	i := &record.Instance
+	settle := state.InstanceSettle{ID: i.ID}
+	if view := s.cfg.Store.Local(); start && view != nil && view.CommandVersion() >= 3 {
+		if config, _ := view.Expand(i); spec.CheckStartable(config) == nil { // what recordStart would propose
+			settle.Start, settle.Config = true, map[string]string{"volatile.idmap.current": i.Config["volatile.idmap.next"]}
+		}
+	}
+	return s.runners.do(ctx, i.ID, opCreate, func(r *runner) error {
+		if err := r.create(ctx, record, settle, by, populate); err != nil || !start {
+			return err
+		}
+		r.continueAs(opStart)
+		r.op.launch = true
+		return r.handleStart(ctx, by)
+	})
+}
+
+// create records an instance, creates its root volume, and marks it complete. The reconciler deletes what a crash or a
+// failed cleanup leaves.
+func (r *runner) create(ctx context.Context, record state.InstanceCreate, settle state.InstanceSettle, by *api.EventRequestor, populate populateFunc) error {
+	i := &record.Instance
+	r.cleanup, r.powerDecided = cleanup{unplugged: true, thawed: true}, true // nothing is left to find out
+	if err := r.propose(ctx, state.KindInstanceCreate, record, by); err != nil {
+		return fmt.Errorf("Failed creating instance record: %w", err) //nolint // text of the protocol
+	}
+	err := r.failpoint(PointCreateRecorded)
+	if err == nil {
+		err = r.populate(i, populate)
+	}
+	if err == nil {
+		err = r.propose(ctx, state.KindInstanceSettle, settle, nil)
+	}
+	if err == nil {
+		return r.failpoint(PointCreated)
+	}
+	ctx, cancel := cleanupContext(ctx)
+	defer cancel()
+	if left := r.abandon(ctx, i); left != nil {
+		return errors.Join(err, left)
+	}
+	return err
+}
+
+func (r *runner) populate(i *state.Instance, populate populateFunc) error {
+	if err := populate(i); err != nil {
+		return err
+	}
+	return r.failpoint(PointVolumeCreated)
+}
+
+// unpackImage creates the root volume of an instance from its image, or empty if it has none.
+func (h *host) unpackImage(ctx context.Context, i *state.Instance, progress Progress) error {
+	view, err := h.cfg.Store.Read(ctx)
+	if err != nil {
+		return err
+	}
+	root, err := h.rootVolume(view.View, i)
+	if err != nil {
+		return err
+	}
+	var unpack storage.Filler
+	if i.Image != "" {
+		var limit int64
+		if root.volume.EnforceSize {
+			limit, _ = api.ParseSize(root.volume.Config["size"]) // a root disk that predates the limit may have no size
+		}
+		unpack = func(ctx context.Context, into string) error {
+			return h.cfg.Images.Unpack(ctx, i.Image, into, limit, progress.under(progressUnpack))
+		}
+	}
+	return h.cfg.Volumes.CreateVolume(ctx, root.pool, root.volume, unpack)
+}

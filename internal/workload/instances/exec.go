@@ -1,0 +1,86 @@
+package instances
+
+import (
+	"context"
+	"maps"
+
+	"incusd/api"
+	"incusd/internal/host/runtime"
+	"incusd/internal/state"
+	"incusd/internal/workload/instances/spec"
+)
+
+// Exec runs commands in the containers of this member, and opens their consoles.
+type Exec struct{ *host }
+
+// Command returns the command that a request asks for. It fails if the instance does not run.
+func (e Exec) Command(view *state.View, i *state.Instance, post api.InstanceExecPost) (runtime.Command, error) {
+	var none runtime.Command
+	if len(post.Command) == 0 || post.Command[0] == "" {
+		return none, api.Errorf(api.BadRequest, "Command is empty")
+	}
+	if err := e.checkRunning(i); err != nil {
+		return none, err
+	}
+	environment := map[string]string{
+		"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG": "C.UTF-8",
+	}
+	if post.User == 0 {
+		environment["HOME"], environment["USER"] = "/root", "root"
+	}
+	config, _ := view.Expand(i)
+	given := spec.Environment(config)
+	maps.Copy(given, post.Environment)
+	maps.Copy(environment, given)
+	_, hasPath := given["PATH"]
+	return runtime.Command{
+		Args: post.Command, Environment: environment, ExtendPath: !hasPath, User: post.User, Group: post.Group, Dir: post.Cwd,
+		Terminal: post.Interactive && post.WaitForWS, Width: post.Width, Height: post.Height,
+	}, nil
+}
+
+// Start starts a command in an instance. It waits while a copy or a replication round has the container frozen.
+func (e Exec) Start(ctx context.Context, i *state.Instance, c runtime.Command) (*runtime.Process, error) {
+	now, entered, err := e.awaitThaw(ctx, i)
+	if err != nil {
+		return nil, err
+	}
+	defer entered()
+	if err := requireRunning(i, now); err != nil {
+		return nil, err
+	}
+	return e.cfg.Runtime.Exec(ctx, i.ID, c)
+}
+
+// checkRunning refuses an instance that is stopped or paused.
+func (e Exec) checkRunning(i *state.Instance) error {
+	now, err := e.cfg.Runtime.State(i.ID)
+	if err != nil {
+		return err
+	}
+	return requireRunning(i, now)
+}
+
+// requireRunning is checkRunning for a known state. A container that is frozen only for a copy counts as running.
+func requireRunning(i *state.Instance, now runtime.State) error {
+	switch {
+	case now.Held:
+	case now.Status == api.Frozen:
+		return errFrozen(i)
+	case now.Status != api.Running:
+		return api.Errorf(api.BadRequest, "Instance is not running").WithHint("incus start %s", commandTarget(i))
+	}
+	return nil
+}
+
+func errFrozen(i *state.Instance) error {
+	return api.Errorf(api.BadRequest, "Instance is frozen").WithHint("incus resume %s", commandTarget(i))
+}
+
+// Console opens the console of a running instance; see runtime.Console.
+func (e Exec) Console(i *state.Instance) (runtime.Terminal, error) {
+	if err := e.checkRunning(i); err != nil {
+		return nil, err
+	}
+	return e.cfg.Runtime.Console(i.ID)
+}

@@ -1,0 +1,47 @@
+package instances
+
+import (
+	"context"
+	"io"
+
+	"incusd/api"
+	"incusd/internal/state"
+	"incusd/internal/workload/instances/spec"
+)
+
+// Files gives access to the files, metadata and templates of this member's instances.
+type Files struct {
+	*host
+	runners *runnerSet
+}
+
+// Open returns an SFTP connection to the files of a running or stopped instance; see runtime.Runtime.Files.
+func (f Files) Open(ctx context.Context, i *state.Instance) (io.ReadWriteCloser, error) {
+	view, i, rootDir, err := f.mountRootOf(ctx, i.ID)
+	if err != nil {
+		return nil, err
+	}
+	before, entered, err := f.awaitThaw(ctx, i)
+	if err != nil {
+		return nil, err
+	}
+	defer entered()
+	if before.Status == api.Frozen {
+		return nil, errFrozen(i)
+	}
+	leave, err := f.sessions.enter(ctx, i.ID, asSession)
+	if err != nil {
+		return nil, err
+	}
+	if now, ok := f.cfg.Store.Local().Instance(i.ID); ok && now.Root() != i.Root() { // a move has held the session up
+		leave()
+		return nil, api.Errorf(api.Conflict, "The root volume of instance %q was replaced meanwhile", i.Name).WithHint("try again")
+	}
+	config, _ := view.Expand(i)
+	session, err := f.cfg.Runtime.Files(ctx, spec.Base(config, i, rootDir))
+	if after, _ := f.cfg.Runtime.State(i.ID); err != nil || before.PID != 0 && after.PID == before.PID { // it runs inside the container
+		leave()
+		return session, err
+	}
+	return countedSession{session, leave}, nil
+}

@@ -1,0 +1,289 @@
+// Package idmap maps the user and group IDs of unprivileged containers to IDs of the host.
+//
+// By default all containers share the host's range. With security.idmap.isolated a container gets a range of its own,
+// which its member allocates at the latest before each start. The map is stored in the instance's volatile.idmap keys.
+package idmap
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"incusd/api"
+	"incusd/internal/host/runtime"
+	"incusd/internal/state"
+)
+
+// isolatedSize is the default size of an isolated container's range. As many IDs at the start of the host's range are
+// never allocated.
+const isolatedSize = 65_536
+
+// Range is a range of user and group IDs of the host.
+type Range struct{ Base, Size uint64 }
+
+func (r Range) end() uint64 { return r.Base + r.Size }
+
+func (r Range) overlaps(other Range) bool { return r.Base < other.end() && other.Base < r.end() }
+
+// HostRange returns the range for containers: the one that both /etc/subuid and /etc/subgid give root, or a default.
+func HostRange() Range {
+	users, _ := os.ReadFile("/etc/subuid")
+	groups, _ := os.ReadFile("/etc/subgid")
+	return rangeForRoot(string(users), string(groups))
+}
+
+func rangeForRoot(users, groups string) Range {
+	for line := range strings.Lines(users) {
+		fields := strings.Split(strings.TrimSpace(line), ":")
+		if len(fields) != 3 || fields[0] != "root" && fields[0] != "0" || !slices.Contains(strings.Fields(groups), strings.TrimSpace(line)) {
+			continue
+		}
+		base, err := strconv.ParseUint(fields[1], 10, 32)
+		size, err2 := strconv.ParseUint(fields[2], 10, 32)
+		if err == nil && err2 == nil && base > 0 && size >= isolatedSize {
+			return Range{base, size}
+		}
+	}
+	return Range{1_000_000, 1_000_000_000}
+}
+
+// storedRange is the JSON form of a range in the volatile.idmap keys.
+type storedRange struct {
+	Isuid, Isgid           bool
+	Hostid, Nsid, Maprange uint32
+}
+
+// Encode returns an ID map as the value of a volatile.idmap key.
+func Encode(all runtime.IDs) string {
+	saved := []storedRange{}
+	for _, r := range all {
+		saved = append(saved, storedRange{r.Users, r.Groups, r.Outside, r.Inside, r.Size})
+	}
+	b, _ := json.Marshal(saved) // cannot fail for numbers and booleans
+	return string(b)
+}
+
+func decode(text string) runtime.IDs {
+	var saved []storedRange
+	_ = json.Unmarshal([]byte(text), &saved) // an unset key is an empty map
+	var all runtime.IDs
+	for _, r := range saved {
+		all = append(all, runtime.IDRange{Users: r.Isuid, Groups: r.Isgid, Inside: r.Nsid, Outside: r.Hostid, Size: r.Maprange})
+	}
+	return all
+}
+
+// IsKey reports whether a configuration key stores an ID map.
+func IsKey(key string) bool {
+	return strings.HasPrefix(key, "volatile.idmap.") || key == "volatile.last_state.idmap"
+}
+
+// Keep copies the ID map keys from before to next. Clients can neither change nor remove them.
+func Keep(before, next *state.Instance) error {
+	for key := range before.Config {
+		if IsKey(key) && next.Config[key] == "" {
+			return api.Errorf(api.BadRequest, "Volatile idmap keys can't be deleted by the user").WithHint("keep all volatile.idmap keys unchanged")
+		}
+	}
+	maps.DeleteFunc(next.Config, func(key, _ string) bool { return IsKey(key) })
+	for key, value := range before.Config {
+		if IsKey(key) {
+			next.Config[key] = value
+		}
+	}
+	return nil
+}
+
+// Next returns the ID map for the next start of an unprivileged instance.
+func Next(i *state.Instance) runtime.IDs {
+	if all := decode(i.Config["volatile.idmap.next"]); len(all) > 0 {
+		return all
+	}
+	r := HostRange()
+	return runtime.IDs{{Users: true, Groups: true, Outside: uint32(r.Base), Size: uint32(r.Size)}}
+}
+
+// Assign sets the ID map for the next start in the configuration of i. An isolated instance keeps its range unless
+// another one uses it.
+func Assign(view *state.View, i *state.Instance) error {
+	config, _ := view.Expand(i)
+	host, base := HostRange(), "0"
+	if isolated, _ := api.ParseBool(config["security.idmap.isolated"]); isolated {
+		var taken []Range
+		for _, other := range view.InstancesOn(i.MemberID) {
+			if other.ID != i.ID {
+				taken = append(taken, isolatedRanges(host, other)...)
+			}
+		}
+		var err error
+		if host, err = isolate(host, taken, config, i.Config["volatile.idmap.base"]); err != nil {
+			return err
+		}
+		base = strconv.FormatUint(host.Base, 10)
+	}
+	var all runtime.IDs
+	if privileged, _ := api.ParseBool(config["security.privileged"]); !privileged {
+		var err error
+		if all, err = withRawMap(host, config["raw.idmap"]); err != nil {
+			return fmt.Errorf("Failed to get ID map: %w", err) //nolint // text of the protocol
+		}
+	}
+	i.Config["volatile.idmap.base"], i.Config["volatile.idmap.next"] = base, Encode(all)
+	return nil
+}
+
+// isolatedRanges returns the host IDs that an instance has to itself, now or after its next start. The two maps are
+// independent, because a change of security.idmap.isolated takes effect only at the next start.
+func isolatedRanges(host Range, i *state.Instance) []Range {
+	var ids runtime.IDs
+	if cmp.Or(i.Config["volatile.idmap.base"], "0") != "0" {
+		ids = decode(i.Config["volatile.idmap.next"])
+	}
+	if current := decode(i.Config["volatile.idmap.current"]); i.Running && !isShared(host, current) {
+		ids = append(ids, current...)
+	}
+	var all []Range
+	for _, r := range ids {
+		all = append(all, Range{uint64(r.Outside), uint64(r.Size)})
+	}
+	return all
+}
+
+// isShared reports whether a map is the one that containers without isolation share. raw.idmap may have split it, and may
+// add any part, so the largest one decides. The test of the size recognizes a map from before a change of the host's range.
+func isShared(host Range, ids runtime.IDs) bool {
+	if len(ids) == 0 {
+		return false
+	}
+	r := slices.MaxFunc(ids, func(a, b runtime.IDRange) int { return cmp.Compare(a.Size, b.Size) })
+	return uint64(r.Outside) == host.Base+uint64(r.Inside) || uint64(r.Size) >= host.Size
+}
+
+// isolate allocates an isolated range: the configured one, the previous one if it is still free, or the first free one.
+func isolate(host Range, taken []Range, config map[string]string, previous string) (Range, error) {
+	own := Range{Size: isolatedSize}
+	if size := config["security.idmap.size"]; size != "" {
+		n, err := strconv.ParseUint(size, 10, 32)
+		if err != nil || n == 0 {
+			return own, api.Errorf(api.BadRequest, "security.idmap.size=%s: a container needs at least one ID", size)
+		}
+		own.Size = n
+	}
+	isTaken := func(r Range) bool { return slices.ContainsFunc(taken, r.overlaps) }
+	if base := config["security.idmap.base"]; base != "" {
+		n, err := strconv.ParseUint(base, 10, 32)
+		if own.Base = n; err != nil || n == 0 || own.end() > 1<<32-1 {
+			return own, api.Errorf(api.BadRequest, "security.idmap.base=%s: a range of %d IDs from this base is not available to containers", base, own.Size)
+		}
+		return own, nil
+	}
+	first := host.Base + isolatedSize
+	fits := func() bool { return own.Base >= first && own.end() <= host.end() && !isTaken(own) }
+	if own.Base, _ = strconv.ParseUint(previous, 10, 32); fits() {
+		return own, nil
+	}
+	starts := []uint64{first} // a free range starts here or at the end of another
+	for _, r := range taken {
+		starts = append(starts, r.end())
+	}
+	slices.Sort(starts)
+	for _, own.Base = range starts {
+		if fits() {
+			return own, nil
+		}
+	}
+	return own, api.Errorf(api.BadRequest, "Not enough uid/gid available for the container").
+		WithHint("containers on this host can use the IDs from %d to %d; see security.idmap.size", first, host.end()-1)
+}
+
+// withRawMap maps r to the container IDs from 0, except for those that the lines of raw.idmap map elsewhere.
+func withRawMap(r Range, lines string) (runtime.IDs, error) {
+	var users, groups runtime.IDs
+	for line := range strings.Lines(lines) {
+		fields := strings.Fields(line)
+		if len(fields) == 0 {
+			continue
+		}
+		given, err := parseRawLine(fields)
+		if err != nil {
+			return nil, err
+		}
+		if r.overlaps(Range{uint64(given.Outside), uint64(given.Size)}) {
+			return nil, api.Errorf(api.BadRequest, "Invalid ID map line: %s: these host IDs are already mapped into the container", strings.TrimSpace(line))
+		}
+		if fields[0] != "gid" {
+			users = append(users, given)
+		}
+		if fields[0] != "uid" {
+			groups = append(groups, given)
+		}
+	}
+	all, err := fillGaps(r, users, runtime.IDRange{Users: true})
+	if err != nil {
+		return nil, err
+	}
+	rest, err := fillGaps(r, groups, runtime.IDRange{Groups: true})
+	return append(all, rest...), err
+}
+
+// parseRawLine parses the fields of a line such as "both 1000-1009 0-9".
+func parseRawLine(fields []string) (runtime.IDRange, error) {
+	invalid := api.Errorf(api.BadRequest, "Invalid ID map line: %s", strings.Join(fields, " "))
+	if len(fields) != 3 || !slices.Contains([]string{"both", "uid", "gid"}, fields[0]) {
+		return runtime.IDRange{}, invalid
+	}
+	var parts [2]Range
+	for i, text := range fields[1:] {
+		low, high, isRange := strings.Cut(text, "-")
+		if !isRange {
+			high = low
+		}
+		first, err := strconv.ParseUint(low, 10, 32)
+		last, err2 := strconv.ParseUint(high, 10, 32)
+		if err != nil || err2 != nil || last < first {
+			return runtime.IDRange{}, invalid
+		}
+		parts[i] = Range{first, last - first + 1}
+	}
+	if parts[0].Size != parts[1].Size {
+		return runtime.IDRange{}, invalid
+	}
+	return runtime.IDRange{Inside: uint32(parts[1].Base), Outside: uint32(parts[0].Base), Size: uint32(parts[0].Size)}, nil
+}
+
+// fillGaps maps the container IDs that given leaves out to r.
+func fillGaps(r Range, given runtime.IDs, kind runtime.IDRange) (runtime.IDs, error) {
+	slices.SortFunc(given, func(a, b runtime.IDRange) int { return cmp.Compare(a.Inside, b.Inside) })
+	var all runtime.IDs
+	add := func(inside, outside, size uint64) {
+		if size > 0 {
+			one := kind
+			one.Inside, one.Outside, one.Size = uint32(inside), uint32(outside), uint32(size)
+			all = append(all, one)
+		}
+	}
+	next := uint64(0)
+	for i, g := range given {
+		inside := uint64(g.Inside)
+		collides := func(other runtime.IDRange) bool {
+			return Range{uint64(other.Outside), uint64(other.Size)}.overlaps(Range{uint64(g.Outside), uint64(g.Size)})
+		}
+		if i > 0 && inside < next || slices.ContainsFunc(given[:i], collides) {
+			return nil, api.Errorf(api.BadRequest, "Invalid ID map: lines of raw.idmap overlap")
+		}
+		if next < r.Size {
+			add(next, r.Base+next, min(inside, r.Size)-next)
+		}
+		add(inside, uint64(g.Outside), uint64(g.Size))
+		next = inside + uint64(g.Size)
+	}
+	if next < r.Size {
+		add(next, r.Base+next, r.Size-next)
+	}
+	return all, nil
+}

@@ -1,0 +1,156 @@
+package instances
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/google/uuid"
+
+	"incusd/api"
+	"incusd/internal/config/support"
+	"incusd/internal/host/storage"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+	"incusd/internal/workload/instances/adapt"
+	"incusd/internal/workload/instances/validate"
+)
+
+// maxProblems bounds the snapshots that the warnings of an import name.
+const maxProblems = 3
+
+// An Import is a validated instance from an archive or from another cluster.
+type Import struct {
+	Row *state.Instance
+	// Snapshots correspond to those of the archive. The caller may change their times.
+	Snapshots []state.Snapshot
+	Pool      storage.Pool
+	Volume    storage.Volume
+	// Warnings say how the instance differs from the archive.
+	Warnings []string
+	// Start may be set to start the instance once it is complete.
+	Start bool
+	// Addresses may be set to the overlay addresses that the instance keeps; see state.InstanceCreate.
+	Addresses map[string][]string
+}
+
+// DraftImport validates the instance in an archive like a new instance on this member. It changes nothing. Its error
+// lists everything that is missing.
+func (s *Service) DraftImport(ctx context.Context, view *raftstore.View, project string, a adapt.Archive) (*Import, error) {
+	if isOCI, _ := api.ParseBool(a.Instance.Config["volatile.container.oci"]); isOCI {
+		return nil, api.Errorf(api.NotImplemented, "The instance is an OCI container; this server runs system containers only")
+	}
+	target := adapt.NewTarget(view.View, project, s.cfg.Store.ID(), a)
+	if err := target.Check(); err != nil {
+		return nil, err
+	}
+	put, warnings := target.Instance()
+	post := api.InstancesPost{InstancePut: put, Name: a.Instance.Name, Source: api.InstanceSource{Type: "none"}}
+	i, err := s.draft(ctx, view, project, post, nil, func(string) {})
+	if err != nil {
+		return nil, adapt.WithOverrideHint(err)
+	}
+	keepIdentity(view.View, i, put.Config)
+	i.CreatedAt = a.Instance.CreatedAt.UTC()
+	if used := a.Instance.LastUsedAt; used.Unix() > 0 {
+		i.LastUsedAt = used.UTC()
+	}
+	root, err := s.rootVolume(view.View, i)
+	if err != nil {
+		return nil, err
+	}
+	size, _ := api.ParseSize(root.volume.Config["size"])
+	if err := view.PermitSnapshots(project, root.pool.Name, size, len(a.Snapshots)); err != nil {
+		return nil, fmt.Errorf("The instance has %d snapshots: %w", len(a.Snapshots), err) //nolint // shown to the user
+	}
+	snaps, unrestorable, err := s.DraftSnapshots(view.View, i, a)
+	if err != nil {
+		return nil, err
+	}
+	return &Import{Row: i, Snapshots: snaps, Pool: root.pool, Volume: root.volume, Warnings: append(warnings, unrestorable...)}, nil
+}
+
+// DraftSnapshots returns the rows, with new IDs, for the snapshots in an archive as those of i.
+//
+// A snapshot is history: it may name objects that were deleted since, or settings that the project forbids by now. Its
+// settings take effect only by a restore or a copy, which validate them. So an invalid one causes a warning, not an error.
+func (s *Service) DraftSnapshots(view *state.View, i *state.Instance, a adapt.Archive) (rows []state.Snapshot, warnings []string, err error) {
+	target := adapt.NewTarget(view, i.Project, s.cfg.Store.ID(), a)
+	var problems []string
+	for n, from := range a.Snapshots {
+		original, overridden := target.Snapshot(n)
+		snap := draftSnapshot(i, from, original)
+		if checkRestorable(view, i, &snap) != nil {
+			snap = draftSnapshot(i, from, overridden)
+			if err := checkRestorable(view, i, &snap); err != nil {
+				const format = "snapshot %+.80q can be restored only with --diskonly until this is resolved: %s"
+				problems = append(problems, fmt.Sprintf(format, from.Name, support.Cause(err)))
+			}
+		}
+		if err := validate.Bounds(snap.Of(i)); err != nil {
+			return nil, nil, fmt.Errorf("Snapshot %.80q: %w", from.Name, err) //nolint // shown to the user
+		}
+		rows = append(rows, snap)
+	}
+	if len(problems) > maxProblems {
+		problems = append(problems[:maxProblems], fmt.Sprintf("%d more snapshots can be restored only with --diskonly", len(problems)-maxProblems))
+	}
+	return rows, problems, nil
+}
+
+// keepIdentity gives a draft the validated volatile keys of its archive that draft has replaced.
+func keepIdentity(view *state.View, i *state.Instance, config map[string]string) {
+	keys := []string{"volatile.apply_template", state.CloudInitIDKey}
+	if view.AllowsLowLevel(i.Project) {
+		keys = append(keys, "volatile.uuid", "volatile.uuid.generation")
+	}
+	delete(i.Config, "volatile.apply_template")
+	for _, key := range keys {
+		if uuid.Validate(config[key]) == nil || key == keys[0] && config[key] != "" {
+			i.Config[key] = config[key]
+		}
+	}
+}
+
+// draftSnapshot returns the row of an imported snapshot of i with these settings.
+func draftSnapshot(i *state.Instance, from api.InstanceSnapshot, put api.InstancePut) state.Snapshot {
+	architecture, _ := api.Architecture(from.Architecture)
+	snap := state.Snapshot{
+		ID: uuid.NewString(), Name: from.Name, Description: from.Description, Config: put.Config, CreatedAt: from.CreatedAt, ExpiresAt: from.ExpiresAt,
+		Instance: &state.InstanceSnapshot{
+			Architecture: cmp.Or(architecture, i.Architecture), Ephemeral: from.Ephemeral, Profiles: put.Profiles, Devices: storedDevices(put.Devices),
+		},
+	}
+	if from.LastUsedAt.Unix() > 0 {
+		snap.Instance.LastUsedAt = from.LastUsedAt.UTC()
+	}
+	return snap
+}
+
+// checkRestorable validates the settings of a snapshot as those of a new instance.
+func checkRestorable(view *state.View, i *state.Instance, snap *state.Snapshot) error {
+	then := snap.Of(i)
+	if err := validate.Profiles(view, i.Project, then.Profiles); err != nil {
+		return err
+	}
+	if err := validate.Config(view, &state.Instance{Project: i.Project}, then); err != nil {
+		return err
+	}
+	then.Config = state.WithoutVolatile(then.Config) // a restore takes none that are unsafe
+	var current *state.Instance
+	if existing, ok := view.Instance(i.ID); ok { // a refresh; the instance must not count twice
+		current = existing
+	}
+	return view.PermitInstance(current, then)
+}
+
+// Import records a drafted instance with its snapshots, and lets fill write their volumes. If that fails or is interrupted,
+// nothing is left.
+func (s *Service) Import(ctx context.Context, plan *Import, by *api.EventRequestor, fill func() error) error {
+	return s.create(ctx, state.InstanceCreate{Instance: *plan.Row, Addresses: plan.Addresses}, plan.Start, by, func(i *state.Instance) error {
+		if err := s.cfg.Snapshots.AddInitial(ctx, i.ID, plan.Snapshots, nil); err != nil {
+			return err
+		}
+		return fill()
+	})
+}

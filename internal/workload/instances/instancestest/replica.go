@@ -1,0 +1,54 @@
+package instancestest
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"incusd/api"
+	"incusd/internal/host/storage"
+)
+
+// ActivateCheckpoint creates a volume with the Content that the latest round of a chain has received. It calls the hook of
+// FailOn with "activate".
+func (m *Host) ActivateCheckpoint(_ context.Context, _ storage.Pool, chain string, _ uint64, v storage.Volume) error {
+	if err := m.runHook("activate", v.ID); err != nil {
+		return err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.chains[chain] == 0 {
+		return api.Errorf(api.NotFound, "The storage pool lacks the transfer %s", chain)
+	}
+	if m.contents[v.ID] = m.contents[chain]; v.Kind != storage.KindCustom {
+		m.roots[v.ID] = v
+	}
+	return nil
+}
+
+// HasVolume reports whether a root volume or snapshot exists. The Host has no custom volumes.
+func (m *Host) HasVolume(_ context.Context, _ storage.Pool, v storage.Volume) (bool, error) {
+	return slices.Contains(m.Roots(), v.ID), nil
+}
+
+// UpdateVolume gives a root volume another ID.
+func (m *Host) UpdateVolume(_ context.Context, _ storage.Pool, before, next storage.Volume) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.roots[next.ID], m.contents[next.ID] = next, m.contents[before.ID]
+	delete(m.roots, before.ID)
+	return nil
+}
+
+// SeedChain does nothing: the Host's transfers have no base.
+func (m *Host) SeedChain(context.Context, storage.Pool, string, storage.Volume, bool) error {
+	return nil
+}
+
+// CheckSpace calls the hook of FailOn with "space" and the name of the pool.
+func (m *Host) CheckSpace(_ context.Context, p storage.Pool) error {
+	if err := m.runHook("space", p.Name); errors.Is(err, api.DiskFull) {
+		return err
+	}
+	return nil
+}

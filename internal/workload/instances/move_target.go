@@ -1,0 +1,209 @@
+package instances
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+
+	"incusd/api"
+	"incusd/internal/state"
+	"incusd/internal/workload/instances/idmap"
+	"incusd/internal/workload/instances/spec"
+	"incusd/internal/workload/instances/validate"
+	"incusd/internal/workload/moves"
+)
+
+// CheckArrival rejects an instance whose settings after a move do not fit this host. after is the state after the switch.
+func (s *Service) CheckArrival(before, after *state.View, id string) error {
+	former, _ := before.Instance(id)
+	next, _, err := arrivedRow(after, id)
+	if err != nil {
+		return err
+	}
+	if s.shuttingDown.Load() {
+		return api.Errorf(api.ShuttingDown, "The target of the move is shutting down")
+	}
+	known := former.Clone() // a client has no say in volatile keys
+	maps.DeleteFunc(known.Config, func(key, _ string) bool { return state.IsVolatile(key) })
+	requested := next.Clone()
+	requested.Config = state.WithoutVolatile(next.Config)
+	if err := validate.Config(after, known, requested); err != nil {
+		return err
+	}
+	if !next.Running && next.MemberID == former.MemberID {
+		return validate.ChangedDevices(after, former, next)
+	}
+	if err := checkDevices(after, next, s.cfg.Log); err != nil {
+		return api.Errorf(api.BadRequest, "The instance cannot run on member %q: %v", after.MemberName(next.MemberID), err).
+			WithHint("provide the device there, change it with --device, or choose another member")
+	}
+	if !next.Running {
+		return nil
+	}
+	if s.cfg.Proxies != nil {
+		if err := s.cfg.Proxies.CheckClaims(id, spec.Proxies(after, next)); err != nil {
+			return api.Errorf(api.BadRequest, "The instance cannot run on member %q: %v", after.MemberName(next.MemberID), err).
+				WithHint("change the device's listen address with --device, or choose another member")
+		}
+	}
+	config, _ := after.Expand(next)
+	if err := spec.CheckStartable(config); err != nil {
+		return err
+	}
+	return s.cfg.Runtime.Check()
+}
+
+// checkDevices rejects an instance with a device that this host lacks.
+func checkDevices(view *state.View, i *state.Instance, log *slog.Logger) error {
+	reject := func(name string, err error) error { return fmt.Errorf("device %q: %w", name, err) }
+	config, devices := view.Expand(i)
+	for _, name := range slices.Sorted(maps.Keys(devices)) {
+		err := spec.CheckSource(view, i, name, devices[name])
+		if err == nil && spec.IsAttachedNIC(devices[name]) {
+			// A conflict on an overlay is the same on every member, and must not pin a stopped instance.
+			if _, err = spec.NIC(view, i, name, devices[name]); err == nil && (i.Running || !view.HasIncompleteEndpoint(i.ID)) {
+				err = validate.NICAtStart(view, i, name, devices[name], log)
+			}
+		}
+		if err != nil {
+			return reject(name, err)
+		}
+	}
+	diskless := i.Clone() // disks need their mounts
+	diskless.Profiles, diskless.Config, diskless.Devices = nil, config, devices
+	maps.DeleteFunc(devices, func(_ string, device map[string]string) bool { return device["type"] == "disk" })
+	_, err := spec.Build(view, diskless, spec.Host{}, reject)
+	return err
+}
+
+// arrivedRow returns an instance in the state after its switch, with this host's ID map and without the traces of its last
+// run, and the keys that have changed for that. Its MAC addresses stay. Files are not shifted on disk, so any ID map fits them.
+func arrivedRow(after *state.View, id string) (next *state.Instance, changed map[string]string, err error) {
+	i, ok := after.Instance(id)
+	if !ok {
+		return nil, nil, errNotFound()
+	}
+	next = i.Clone()
+	setConfig(next, nil)
+	maps.DeleteFunc(next.Config, func(key, _ string) bool {
+		_, isHostName := hostNameKeyDevice(key)
+		return isHostName || key == state.ReadyKey
+	})
+	if next.Config[state.PowerKey] != "" {
+		next.Config[state.PowerKey] = state.PowerStopped
+	}
+	if _, err := spec.AssignNICs(after, next); err != nil {
+		return nil, nil, err
+	}
+	if err := idmap.Assign(after, next); err != nil {
+		return nil, nil, err
+	}
+	if next.Config["volatile.idmap.current"] != "" {
+		next.Config["volatile.idmap.current"] = next.Config["volatile.idmap.next"]
+	}
+	return next, configChanges(i.Config, next.Config), nil
+}
+
+// Arrive is the target's part of a move whose data is complete: it proposes the switch, and starts the container if it should
+// run. generation is that of the stopped instance. Once it has the instance's lock, the end of ctx does not interrupt it.
+func (s *Service) Arrive(ctx context.Context, m *state.Move, generation uint64) error {
+	return s.runners.do(ctx, m.Subject(), opArrive, func(r *runner) error { return r.arrive(m, generation) })
+}
+
+func (r *runner) arrive(m *state.Move, generation uint64) error {
+	ctx, cancel := context.WithTimeout(r.ctx, operationTimeout)
+	defer cancel()
+	after, err := r.cfg.Store.Local().AfterSwitch(m)
+	if err != nil {
+		return err
+	}
+	next, config, err := arrivedRow(after, r.id)
+	if err != nil {
+		return err
+	}
+	if m.Source != m.Target || next.Running { // from here on, runtime files mean that the new root volume may have been in use
+		if err := r.removeContainer(ctx); err != nil {
+			return err
+		}
+	}
+	if err := r.failpoint(moves.PointPrepared); err != nil {
+		return err
+	}
+	r.powerDecided, r.offline = true, false
+	if err := r.propose(ctx, state.KindMoveSwitch, state.MoveSwitch{ID: m.ID, Generation: generation, Config: config}, nil); err != nil {
+		return err
+	}
+	if err := r.failpoint(moves.PointSwitched); err != nil {
+		return err
+	}
+	return r.startArrived(ctx, false)
+}
+
+// resumeArrival completes a move that has switched to this member, after a crash or a failed proposal.
+func (r *runner) resumeArrival(ctx context.Context, i *state.Instance) error {
+	// A rollback whose outcome is unknown must not take effect after the start.
+	supersede := state.InstancePower{ID: i.ID, Generation: i.Generation, Running: i.Running, Supersede: true}
+	if err := r.propose(ctx, state.KindInstancePower, supersede, nil); err != nil {
+		return err
+	}
+	hasRun, err := r.hasRun(r.id)
+	if err != nil {
+		return err
+	}
+	r.awaitPending(ctx, r.id)
+	return r.startArrived(ctx, hasRun)
+}
+
+// startArrived starts the container if its move is in the phase MoveStarting, and records the outcome of the move. A failed
+// start returns the instance to the source unless the container may have run here, because its writes would be lost.
+func (r *runner) startArrived(ctx context.Context, hasRun bool) error {
+	view, i, err := r.ownedRow()
+	if err != nil {
+		return err
+	}
+	m, ok := view.MoveOf(r.id)
+	if !ok || m.Phase != state.MoveStarting {
+		return nil
+	}
+	status, err := r.awaitInit(ctx)
+	if err != nil {
+		return err
+	}
+	if !isActive(status) && i.Running {
+		r.endRun()
+		r.arriving = true
+		failure := r.start(ctx, view, i, "started", nil)
+		r.arriving = false
+		if status, err = r.status(r.id); err != nil || errors.Is(ctx.Err(), context.Canceled) {
+			return errors.Join(failure, err, ctx.Err())
+		}
+		if failure != nil && !hasRun && r.run == nil && !isActive(status) {
+			return r.rollBackMove(view, m, i, failure)
+		}
+	}
+	if err := r.failpoint(moves.PointStarted); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(r.ctx, cleanupTimeout) // the start may have used up the other one
+	defer cancel()
+	return r.propose(ctx, state.KindMoveFinish, state.MoveFinish{ID: m.ID, Generation: i.Generation}, nil)
+}
+
+func (r *runner) rollBackMove(view *state.View, m *state.Move, i *state.Instance, failure error) error {
+	ctx, cancel := context.WithTimeout(r.ctx, cleanupTimeout)
+	defer cancel()
+	if err := r.removeContainer(ctx); err != nil {
+		return err
+	}
+	if err := r.failpoint(moves.PointFailed); err != nil {
+		return err
+	}
+	why := fmt.Sprintf("The instance did not start on member %q: %v", view.MemberName(m.Target), failure)
+	if m.Source == m.Target {
+		why = fmt.Sprintf("The instance did not start after its move: %v", failure)
+	}
+	return r.propose(ctx, state.KindMoveAbort, state.MoveAbort{ID: m.ID, Failure: why, RollBack: true, Generation: i.Generation}, nil)
+}

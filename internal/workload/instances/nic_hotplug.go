@@ -1,0 +1,59 @@
+package instances
+
+import (
+	"context"
+	"errors"
+	"reflect"
+
+	"incusd/internal/host/network"
+	"incusd/internal/workload/instances/spec"
+)
+
+// hotplug implements runtime.Plugs: it adds, changes and removes the NICs of a running container.
+type hotplug struct {
+	host *host
+	// volatile collects the keys that change with the NICs.
+	volatile map[string]string
+}
+
+// Plug creates the host side of a NIC that spec.RuntimeNIC has encoded.
+func (h hotplug) Plug(ctx context.Context, encoded string) (link string, err error) {
+	n, err := spec.DecodeNIC(encoded)
+	if err != nil {
+		return "", err
+	}
+	plugged, err := h.host.plugFenced(ctx, n)
+	h.volatile[hostNameKey(n.Device)] = plugged.HostName
+	return plugged.Link, err
+}
+
+// Unplug removes what Plug has created.
+func (h hotplug) Unplug(ctx context.Context, encoded string) error {
+	n, err := spec.DecodeNIC(encoded)
+	if err != nil {
+		return err
+	}
+	h.volatile[hostNameKey(n.Device)] = ""
+	return h.host.cfg.NICs.Unplug(ctx, n.Container, n.Device)
+}
+
+// Keeps reports whether Adjust can turn one NIC into the other without replugging it.
+func (h hotplug) Keeps(from, to string) bool {
+	a, errA := spec.DecodeNIC(from)
+	b, errB := spec.DecodeNIC(to)
+	a.Settings, b.Settings = network.Settings{}, network.Settings{}
+	return errA == nil && errB == nil && reflect.DeepEqual(a, b)
+}
+
+// Adjust changes the settings of a plugged NIC.
+func (h hotplug) Adjust(ctx context.Context, to string) error {
+	n, err := spec.DecodeNIC(to)
+	if err != nil {
+		return err
+	}
+	done, err := h.host.cfg.NICs.Adjust(ctx, n)
+	if err == nil && !done {
+		return errors.New("the interface cannot be changed while the container holds it: restart the container")
+	}
+	return err
+}

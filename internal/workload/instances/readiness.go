@@ -1,0 +1,92 @@
+package instances
+
+import (
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"slices"
+	"time"
+
+	"incusd/internal/host/proxy"
+	"incusd/internal/state"
+	"incusd/internal/workload/instances/idmap"
+	"incusd/internal/workload/instances/spec"
+)
+
+// CheckTakeover reports why this host could not start another member's instance if it had the volumes: for lack of LXC, a
+// network, a device, a port or an ID range.
+func (s *Service) CheckTakeover(view *state.View, id string) error {
+	i, ok := view.Instance(id)
+	if !ok {
+		return errNotFound()
+	}
+	if err := checkParents(view, i); err != nil {
+		return err
+	}
+	if err := checkNetworksOn(view, i, s.cfg.Store.ID()); err != nil {
+		return err
+	}
+	next := i.Clone()
+	next.MemberID = s.cfg.Store.ID()
+	setConfig(next, nil)
+	if _, err := spec.AssignNICs(view, next); err != nil {
+		return err
+	}
+	if err := idmap.Assign(view, next); err != nil {
+		return err
+	}
+	if err := checkDevices(view, next, slog.New(slog.DiscardHandler)); err != nil {
+		return err
+	}
+	if err := s.checkPorts(id, spec.Proxies(view, next)); err != nil {
+		return err
+	}
+	config, _ := view.Expand(next)
+	if err := spec.CheckStartable(config); err != nil {
+		return err
+	}
+	return s.checkRuntime()
+}
+
+// runtimeCheckValidity is how long a successful check of the runtime is reused, because it runs a program.
+const runtimeCheckValidity = time.Minute
+
+func (s *Service) checkRuntime() error {
+	if at := s.runtimeChecked.Load(); at != nil && time.Since(*at) < runtimeCheckValidity {
+		return nil
+	}
+	err := s.cfg.Runtime.Check()
+	if err == nil {
+		s.runtimeChecked.Store(new(time.Now()))
+	}
+	return err
+}
+
+// checkParents fails if this host lacks an unmanaged interface that a NIC attaches to.
+func checkParents(view *state.View, i *state.Instance) error {
+	_, devices := view.Expand(i)
+	for _, name := range slices.Sorted(maps.Keys(devices)) {
+		parent := devices[name]["parent"]
+		_, managed := view.Network(view.Owner(i.Project, state.FeatureNetworks), parent)
+		if parent == "" || managed || !spec.IsAttachedNIC(devices[name]) {
+			continue
+		}
+		if _, err := net.InterfaceByName(parent); err != nil {
+			return fmt.Errorf("it lacks the parent %q of NIC %q", parent, name)
+		}
+	}
+	return nil
+}
+
+// checkPorts fails if a port of the proxy devices is taken on this host. It probes only those of NAT devices, because the relay of
+// the running container may share this network namespace.
+func (s *Service) checkPorts(id string, devices map[string]proxy.Device) error {
+	if s.cfg.Proxies == nil {
+		return nil
+	}
+	if err := s.cfg.Proxies.CheckClaims(id, devices); err != nil {
+		return err
+	}
+	return s.cfg.Proxies.Check(id, devices, func(name string) bool { return devices[name].NAT && !devices[name].Listen.IP.IsLoopback() })
+}

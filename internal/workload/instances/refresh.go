@@ -1,0 +1,145 @@
+package instances
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"strings"
+
+	"incusd/api"
+	"incusd/internal/host/storage"
+	"incusd/internal/state"
+	"incusd/internal/workload/snapshots"
+)
+
+// An Origin is the source of a refresh, which may be in another cluster.
+type Origin struct {
+	// ID identifies the source across refreshes.
+	ID string
+	// Image is the fingerprint of its image in this cluster, if any. Of Config, the keys that describe the image are copied.
+	Image  string
+	Config map[string]string
+	// Snapshots are the source's, oldest first. The options are those of snapshots.PlanRefresh.
+	Snapshots                      []*state.Snapshot
+	WithoutSnapshots, ExcludeOlder bool
+	// Settings are those of the request, which the client gives the copy afterwards. A nil field stands for the copy's own.
+	Settings api.InstancePut
+	// Receive creates the target from the source.
+	Receive func(context.Context, storage.Target) (storage.Round, error)
+}
+
+// CheckRefresh reports why an instance of this member cannot be refreshed now.
+func (s *Service) CheckRefresh(i *state.Instance) error { return s.checkStopped(i.ID, errRunning(i)) }
+
+// PrepareRefresh prepares a Refresh from an instance of any member.
+func (s *Service) PrepareRefresh(source, i *state.Instance, post api.InstancesPost, by *api.EventRequestor) (Task, error) {
+	options := post.Source
+	if source.ID == i.ID {
+		return nil, api.Errorf(api.BadRequest, "An instance cannot be a copy of itself")
+	}
+	if err := s.CheckRefresh(i); err != nil {
+		return nil, err
+	}
+	return func(ctx context.Context, progress Progress) error {
+		return s.runners.do(ctx, i.ID, opRefresh, func(r *runner) error {
+			from, err := s.openSource(ctx, source.ID, "", options.AllowInconsistent)
+			if err != nil {
+				return err
+			}
+			defer from.close()
+			return r.refreshFrom(ctx, Origin{
+				ID: source.ID, Image: from.row.Image, Config: from.row.Config, Settings: post.InstancePut,
+				Snapshots: from.view.Snapshots(source.ID), WithoutSnapshots: options.InstanceOnly, ExcludeOlder: options.RefreshExcludeOlder,
+				Receive: func(ctx context.Context, target storage.Target) (storage.Round, error) {
+					return from.copyTo(ctx, target, progress.under(progressCopy))
+				},
+			}, by)
+		})
+	}, nil
+}
+
+// Refresh gives a stopped instance of this member the root volume and the snapshots of its origin, and transfers only the
+// differences. After a failure or a crash, the instance has its old volume or the complete new one.
+//
+// The client applies from.Settings with a second request. So that this request is not refused after the files have been
+// replaced, Refresh fails without a change if the settings would be refused.
+func (s *Service) Refresh(ctx context.Context, id string, from Origin, by *api.EventRequestor) error {
+	return s.runners.do(ctx, id, opRefresh, func(r *runner) error { return r.refreshFrom(ctx, from, by) })
+}
+
+func (r *runner) refreshFrom(ctx context.Context, from Origin, by *api.EventRequestor) error {
+	view, i, err := r.loadForReplacement(ctx)
+	if err != nil {
+		return err
+	}
+	plan, wanted, err := r.planRefresh(view, i, from, by)
+	if err != nil {
+		return err
+	}
+	undoGrowth, err := r.growRoot(ctx, view, i, wanted, by)
+	if err != nil {
+		return err
+	}
+	if err := r.receiveRefresh(ctx, from, plan, wanted, by); err != nil {
+		return errors.Join(err, undoGrowth())
+	}
+	return nil
+}
+
+// planRefresh checks a refresh, and changes nothing. wanted is the copy's row with the settings of the request.
+func (r *runner) planRefresh(view *state.View, i *state.Instance, from Origin, by *api.EventRequestor) (plan snapshots.RefreshPlan, wanted *state.Instance, err error) {
+	root, err := r.rootVolume(view, i)
+	if err == nil && !from.WithoutSnapshots {
+		plan, err = snapshots.PlanRefresh(view, from.ID, from.Snapshots, i.ID, from.ExcludeOlder)
+	}
+	err = cmp.Or(err, r.checkStopped(i.ID, errRunning(i)), view.PermitRebuild(i), r.permitCopiedSnapshots(view, i, len(plan.Missing)))
+	if err != nil {
+		return plan, nil, err
+	}
+	wanted, err = draftUpdate(view, i, refreshedSettings(view, i, from.Settings))
+	if err == nil {
+		_, err = r.updatedRoot(view, root, wanted)
+	}
+	if err == nil {
+		err = view.TryRefresh(updateOf(i, wanted), plan.Rows(snapshotCopier(view, i, root)), plan.Outdated, by)
+	}
+	return plan, wanted, err
+}
+
+// receiveRefresh replaces the root volume and the snapshots as planned.
+func (r *runner) receiveRefresh(ctx context.Context, from Origin, plan snapshots.RefreshPlan, wanted *state.Instance, by *api.EventRequestor) error {
+	view, i, err := r.loadLinearizably(ctx) // the root disk may have grown
+	if err != nil {
+		return err
+	}
+	old, err := r.rootVolume(view, i)
+	if err != nil {
+		return err
+	}
+	config := map[string]string{"volatile.base_image": from.Config["volatile.base_image"], "volatile.apply_template": "copy"}
+	for key, value := range from.Config {
+		if strings.HasPrefix(key, "image.") {
+			config[key] = value
+		}
+	}
+	parent, _ := view.SnapshotParent(i.ID)
+	return r.cfg.Snapshots.Refresh(ctx, parent, plan, snapshotCopier(view, i, old), by, func(ids map[string]string) ([]string, error) {
+		var round storage.Round
+		err := r.replaceRoot(ctx, from.Image, config, by, func(next *state.Instance) error {
+			root, err := r.rootVolume(view, next)
+			if err != nil {
+				return err
+			}
+			target := storage.Target{Pool: root.pool, Volume: root.volume, Snapshots: ids}
+			if leave, err := r.keepOutSessions(ctx, i.ID); err == nil {
+				defer leave()
+				target.Seed = &old.volume
+			}
+			if round, err = from.Receive(ctx, target); err != nil {
+				return err
+			}
+			return r.tryResize(ctx, view, next, wanted)
+		})
+		return round.Missing, err
+	})
+}

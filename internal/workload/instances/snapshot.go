@@ -1,0 +1,166 @@
+package instances
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/host/storage"
+	"incusd/internal/state"
+	"incusd/internal/workload/snapshots"
+)
+
+// Snapshots manages the snapshots of instances.
+type Snapshots struct {
+	*host
+	runners *runnerSet
+}
+
+// A SnapshotTask takes a snapshot, and returns its name.
+type SnapshotTask func(ctx context.Context) (name string, err error)
+
+// PrepareCreate prepares a snapshot of an instance of this member. It predicts the name, which a concurrent request may change.
+func (s Snapshots) PrepareCreate(view *state.View, i *state.Instance, post api.InstanceSnapshotsPost, by *api.EventRequestor) (string, SnapshotTask, error) {
+	if post.Stateful {
+		return "", nil, api.Errorf(api.NotImplemented, "Unable to create a stateful snapshot. CRIU isn't installed").WithHint("omit --stateful to snapshot the files and the configuration")
+	}
+	parent, _ := view.SnapshotParent(i.ID)
+	if err := view.PermitSnapshots(parent.Project, parent.Pool, parent.Size, 1); err != nil {
+		return "", nil, err
+	}
+	name, err := s.cfg.Snapshots.Name(view, parent, post.Name)
+	if err != nil {
+		return "", nil, err
+	}
+	return name, func(ctx context.Context) (string, error) {
+		waitFor := func(holder *operation) bool { return holder.isBackground() || holder.name == opCopy }
+		return s.create(ctx, ctx, i.ID, snapshots.Request{Name: post.Name, ExpiresAt: post.ExpiresAt, By: by}, waitFor)
+	}, nil
+}
+
+// scheduledWait is how long a scheduled snapshot waits for other operations. It delays those of other instances meanwhile.
+const scheduledWait = time.Minute
+
+// TakeScheduled is the snapshots.Taker for instances.
+func (s Snapshots) TakeScheduled(ctx context.Context, id string, req snapshots.Request) error {
+	waiting, cancel := context.WithTimeout(ctx, scheduledWait)
+	defer cancel()
+	_, err := s.create(ctx, waiting, id, req, func(*operation) bool { return true })
+	if holder := s.runners.holder(id); holder != nil && errors.Is(err, context.DeadlineExceeded) {
+		return errBusy(holder)
+	}
+	return err
+}
+
+// create takes a snapshot after the operations that waitFor accepts, unless waiting ends first.
+func (s Snapshots) create(ctx, waiting context.Context, id string, req snapshots.Request, waitFor func(*operation) bool) (name string, err error) {
+	err = s.runners.doAfter(waiting, id, opSnapshot, waitFor, func(r *runner) error {
+		view, i, err := r.loadLinearizably(ctx)
+		if err == nil {
+			err = r.checkPresent(ctx, view, i)
+		}
+		if err == nil {
+			name, err = r.snapshot(ctx, view, i, req)
+		}
+		return err
+	})
+	return name, err
+}
+
+// snapshot takes a snapshot. A running container is frozen meanwhile, unless its volume is captured atomically.
+func (r *runner) snapshot(ctx context.Context, view *state.View, i *state.Instance, req snapshots.Request) (string, error) {
+	root, err := r.rootVolume(view, i)
+	if err != nil {
+		return "", err
+	}
+	parent, _ := view.SnapshotParent(i.ID)
+	return r.cfg.Snapshots.Create(ctx, parent, req, func(id string) error {
+		reader := readLock{r: r, op: r.op}
+		defer reader.thaw()
+		if _, err := reader.quiesce(ctx, root.pool, root.volume, false); err != nil {
+			return err
+		}
+		return r.cloneRoot(ctx, i.ID, root, root.volume.Snapshot(id))
+	})
+}
+
+// snapshotBeforeStart takes the snapshot that the schedule @startup asks for.
+func (r *runner) snapshotBeforeStart(ctx context.Context, view *state.View, i *state.Instance) {
+	if r.offline || r.arriving || r.op.name == opRestore || view.CommandVersion() < 3 {
+		return
+	}
+	parent, _ := view.SnapshotParent(i.ID)
+	r.cfg.Snapshots.BeforeStart(view, parent, func(req snapshots.Request) error {
+		_, err := r.snapshot(ctx, view, i, req)
+		return err
+	})
+}
+
+// Delete deletes a snapshot of an instance of this member.
+func (s Snapshots) Delete(ctx context.Context, view *state.View, snap *state.Snapshot, by *api.EventRequestor) error {
+	parent, _ := view.SnapshotParent(snap.Parent)
+	if !parent.Ready {
+		return errBusy(newOperation(opCreate))
+	}
+	return s.cfg.Snapshots.Delete(ctx, parent, snap, by)
+}
+
+// Rename renames a snapshot of any member's instance.
+func (s Snapshots) Rename(ctx context.Context, snap *state.Snapshot, name string, by *api.EventRequestor) error {
+	return s.cfg.Snapshots.Rename(ctx, snap, name, by)
+}
+
+// SetExpiry sets when a snapshot of any member's instance expires; the zero time means never.
+func (s Snapshots) SetExpiry(ctx context.Context, snap *state.Snapshot, at time.Time, by *api.EventRequestor) error {
+	return s.cfg.Snapshots.Update(ctx, snap, snap.Description, at, by)
+}
+
+// Size returns the bytes that only a snapshot holds, or -1 if this member cannot tell.
+func (s Snapshots) Size(ctx context.Context, snap *state.Snapshot) int64 {
+	pool, err := s.cfg.Pool(snap.Pool)
+	if err != nil {
+		return -1
+	}
+	used, _, err := s.cfg.Volumes.VolumeUsage(ctx, pool, storage.SnapshotVolume(snap.ID))
+	if err != nil {
+		return -1
+	}
+	return used
+}
+
+// read calls f while the data of an instance's snapshot cannot be deleted. then is the instance as the snapshot has it.
+func (s Snapshots) read(ctx context.Context, instance, id string, f func(then *state.Instance, pool storage.Pool) error) error {
+	defer s.cfg.Snapshots.Pin(instance)()
+	view, i, err := s.findOwned(ctx, instance)
+	if err != nil {
+		return err
+	}
+	snap, ok := view.Snapshot(id)
+	if !ok || snap.Parent != i.ID || snap.Phase != state.SnapshotCreated {
+		return api.Errorf(api.NotFound, "Instance snapshot not found")
+	}
+	pool, err := s.cfg.Pool(snap.Pool)
+	if err != nil {
+		return err
+	}
+	return s.cfg.Snapshots.Explain(ctx, snap, f(snap.Of(i), pool))
+}
+
+// ShowSnapshot returns a snapshot of i as clients see it, without its size.
+func ShowSnapshot(view *state.View, i *state.Instance, snap *state.Snapshot) api.InstanceSnapshot {
+	then := Show(view, snap.Of(i), nil)
+	return api.InstanceSnapshot{
+		InstanceSnapshotPut: api.InstanceSnapshotPut{ExpiresAt: snap.ExpiresAt}, Name: snap.Name, CreatedAt: snap.CreatedAt, LastUsedAt: then.LastUsedAt,
+		Architecture: then.Architecture, Description: then.Description, Ephemeral: then.Ephemeral, Profiles: then.Profiles, Config: then.Config, Devices: then.Devices,
+		ExpandedConfig: then.ExpandedConfig, ExpandedDevices: then.ExpandedDevices, Size: -1,
+	}
+}
+
+// ShowSnapshots returns all snapshots of an instance, oldest first; nil if it has none.
+func ShowSnapshots(view *state.View, i *state.Instance) (all []api.InstanceSnapshot) {
+	for _, snap := range view.Snapshots(i.ID) {
+		all = append(all, ShowSnapshot(view, i, snap))
+	}
+	return all
+}

@@ -1,0 +1,111 @@
+package instances
+
+import (
+	"context"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"incusd/api"
+	"incusd/internal/host/runtime"
+	"incusd/internal/state"
+)
+
+// Status observes the containers of this member. It takes no locks and needs no quorum.
+type Status struct{ *host }
+
+// statusParallelism is how many containers States inspects at the same time.
+const statusParallelism = 4
+
+// States returns the state of this member's instances by ID: of those in ids, or of all if there are none. With usage, it
+// includes their resource usage, which takes longer.
+func (s Status) States(ctx context.Context, ids []string, usage bool) map[string]api.InstanceState {
+	all := map[string]api.InstanceState{}
+	view := s.localView()
+	if view == nil {
+		return all
+	}
+	var rows []*state.Instance
+	if len(ids) == 0 {
+		rows = view.InstancesOn(s.cfg.Store.ID())
+	}
+	for _, id := range ids {
+		if i, ok := view.Instance(id); ok && i.MemberID == s.cfg.Store.ID() {
+			rows = append(rows, i)
+		}
+	}
+	var mu sync.Mutex
+	var group errgroup.Group
+	group.SetLimit(statusParallelism)
+	for _, i := range rows {
+		if ctx.Err() != nil {
+			break
+		}
+		group.Go(func() error {
+			now := s.state(ctx, view.View, i, usage)
+			mu.Lock()
+			defer mu.Unlock()
+			all[i.ID] = now
+			return nil
+		})
+	}
+	_ = group.Wait() // no goroutine fails
+	return all
+}
+
+func (s Status) state(ctx context.Context, view *state.View, i *state.Instance, usage bool) api.InstanceState {
+	var out api.InstanceState
+	var err error
+	if usage {
+		if out, err = s.cfg.Runtime.Usage(i.ID); err != nil {
+			s.cfg.Log.Debug("cannot read the usage of an instance", "instance", i.Name, "err", err) // it may just have exited
+		}
+	}
+	if !usage || err != nil {
+		now, err := s.cfg.Runtime.State(i.ID)
+		if err != nil {
+			s.cfg.Log.Warn("cannot read the status of an instance", "instance", i.Name, "err", err)
+			return unknownState
+		}
+		out.StatusCode, out.PID, out.StartedAt = now.Status, int64(now.PID), now.StartedAt
+	}
+	if _, replicated := view.Replication(i.ID); replicated && out.StatusCode == api.Frozen { // a round's freeze is not shown
+		if now, err := s.cfg.Runtime.State(i.ID); err == nil && (now.Held || now.Status == api.Running) {
+			out.StatusCode = api.Running
+		}
+	}
+	if out.StatusCode == api.Running && i.Config[state.ReadyKey] == "true" {
+		out.StatusCode = api.Ready
+	}
+	out.Status = out.StatusCode.String()
+	if !usage {
+		return out
+	}
+	out.Disk = map[string]api.InstanceStateDisk{}
+	if root, err := s.rootVolume(view, i); err == nil {
+		if used, total, err := s.cfg.Volumes.VolumeUsage(ctx, root.pool, root.volume); err == nil {
+			out.Disk[root.device] = api.InstanceStateDisk{Usage: used, Total: total}
+		}
+	}
+	return out
+}
+
+// Metrics returns the metrics of an instance; none if it does not run.
+func (s Status) Metrics(ctx context.Context, view *state.View, i *state.Instance) ([]runtime.Metric, error) {
+	all, err := s.cfg.Runtime.Metrics(i.ID)
+	if err != nil || len(all) == 0 {
+		return nil, err
+	}
+	root, err := s.rootVolume(view, i)
+	if err != nil {
+		return all, nil //nolint // the other metrics are valid
+	}
+	used, total, err := s.cfg.Volumes.VolumeUsage(ctx, root.pool, root.volume)
+	if err != nil || total <= 0 { // it has no size of its own
+		return all, nil //nolint // the same
+	}
+	labels := []string{"device", root.pool.Name, "fstype", root.pool.Driver, "mountpoint", "/"}
+	free := float64(max(total-max(used, 0), 0))
+	return append(all, runtime.Metric{Name: "filesystem_size_bytes", Labels: labels, Value: float64(total)},
+		runtime.Metric{Name: "filesystem_free_bytes", Labels: labels, Value: free}, runtime.Metric{Name: "filesystem_avail_bytes", Labels: labels, Value: free}), nil
+}

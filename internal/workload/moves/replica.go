@@ -1,0 +1,137 @@
+package moves
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"incusd/api"
+	"incusd/internal/host/storage"
+	"incusd/internal/state"
+)
+
+// Replicas orders moves with the replication of their instances; *replication.Service implements it.
+type Replicas interface {
+	// PauseRounds interrupts this member's part of a round, and waits for its end. No other begins until resume is called.
+	PauseRounds(ctx context.Context, instance string) (resume func(), err error)
+	// CompleteReplica runs a round unless the receiver of the rounds has all volumes and snapshots.
+	CompleteReplica(ctx context.Context, instance string, progress func(string)) error
+	// AwaitLeftovers waits for a limited time until a member has cleaned up after a replica.
+	AwaitLeftovers(ctx context.Context, parent, member string)
+	// ReportDifference schedules the verification of an instance's replica.
+	ReportDifference(ctx context.Context, instance string, difference error)
+}
+
+// A roundGate controls the rounds of replication on the source of a move.
+type roundGate struct {
+	replicas Replicas
+	instance string
+	// resume is nil unless the rounds are paused.
+	resume func()
+}
+
+// pause interrupts the round in progress, and keeps others from beginning until open is called.
+func (g *roundGate) pause(ctx context.Context) (err error) {
+	if g.resume == nil {
+		g.resume, err = g.replicas.PauseRounds(ctx, g.instance)
+	}
+	return err
+}
+
+func (g *roundGate) open() {
+	if g.resume != nil {
+		g.resume()
+		g.resume = nil
+	}
+}
+
+// interrupt ends a round or a verification that has begun before the move. Such a round may be waiting for the instance's lock.
+func (g *roundGate) interrupt(ctx context.Context) error {
+	defer g.open()
+	return g.pause(ctx)
+}
+
+// prepareRounds lets the rounds of replication continue beside the transfer of a move. If both go to the same member, a round
+// first sends what the replica lacks, so that the two never write the same snapshot.
+func (s *Service) prepareRounds(ctx context.Context, m *state.Move, gate *roundGate, progress func(string)) error {
+	if err := gate.interrupt(ctx); err != nil {
+		return err
+	}
+	view := s.cfg.Store.Local()
+	r, ok := view.Replication(m.Subject())
+	if !ok || r.Receiver() != m.Target || !view.HasRoundsDuringMoves() {
+		return nil
+	}
+	err := s.cfg.Replicas.CompleteReplica(ctx, m.Subject(), progress)
+	if err == nil || ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	s.cfg.Log.Warn("replication has failed, and is paused until the end of the move", "id", m.ID, "err", err)
+	return gate.pause(ctx)
+}
+
+// retention returns what keeps the checkpoints of a move from the rounds of replication on this member.
+func (s *Service) retention(id string) *storage.Retention {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.retentions[id] == nil {
+		s.retentions[id] = new(storage.Retention)
+	}
+	return s.retentions[id]
+}
+
+func (s *Service) releaseRetention(id string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if retention := s.retentions[id]; retention != nil {
+		retention.Release()
+		delete(s.retentions, id)
+	}
+}
+
+// chainOf returns the chain of a move's nth volume in a round, and the chain that seeds it. A move to the holder of a replica
+// continues the replica's chain if the pool has atomic snapshots. Other pools update a move's checkpoint in place, which must not
+// happen to the replica, so the move starts from a local copy of it.
+func (s *Service) chainOf(m *state.Move, n int, r round) (chain, seed string) {
+	v := m.Volumes[n]
+	switch {
+	case !v.Replicated:
+		return r.chain(m, n), ""
+	case s.sharesData(m, v):
+		return state.ReplicaChain(m.Subject(), v.Parent), ""
+	}
+	return r.chain(m, n), state.ReplicaChain(m.Subject(), v.Parent)
+}
+
+// suspectReplica handles the failure of a move. A difference in a copy that builds on a replica may come from that replica.
+func (s *Service) suspectReplica(ctx context.Context, m *state.Move, failure error) error {
+	if !errors.Is(failure, api.CopyDiffers) || !slices.ContainsFunc(m.Volumes, func(v state.MovedVolume) bool { return v.Replicated }) {
+		return failure
+	}
+	s.cfg.Replicas.ReportDifference(ctx, m.Subject(), failure)
+	return api.Errorf(api.CopyDiffers, "%s", api.AsError(failure).Message).
+		WithHint("the source is intact. Repair the replica with incus replica verify %s, then try again", nameOf(s.cfg.Store.Local().View, m.Volumes[0]))
+}
+
+// seedReplica turns the volumes that a move to the holder has left on its source into the base of the reversed replication.
+func (s *Service) seedReplica(ctx context.Context, m *state.Move, member string) error {
+	for _, v := range m.Volumes {
+		if !v.Replicated || m.Phase != state.MoveDone || member != m.Source {
+			continue
+		}
+		pool, err := s.cfg.Pool(v.From.Pool)
+		if err == nil {
+			err = s.cfg.Storage.SeedChain(ctx, pool, state.ReplicaChain(m.Subject(), v.Parent), volumeAt(v.From, v.ContentType, v.Config), true)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// sharesData reports whether the copy of a volume shares its data with the replica on the target, or with the original.
+func (s *Service) sharesData(m *state.Move, v state.MovedVolume) bool {
+	pool, err := s.cfg.Pool(v.From.Pool)
+	return (v.Replicated || !streams(m, v)) && err == nil && s.cfg.Storage.AtomicSnapshots(pool)
+}

@@ -1,0 +1,63 @@
+// Package remotecopy copies instances and custom volumes between clusters, or standalone servers.
+//
+// A client starts an operation on each side. One side connects to the two WebSockets of the other, or the client joins them.
+// On the control socket both sides greet, the source offers its snapshots, and the target confirms the copy; either may
+// send an error at any time. The data socket carries one round of package storage's transfer. The protocol is not Incus's.
+//
+// Invariants:
+//
+//   - The peer is untrusted. Its offer passes the checks of an imported archive before anything is recorded.
+//   - Nothing is locked or recorded before the peer has greeted.
+//   - The source is only read. The services that record the copy delete the remains of a failure or a crash.
+//   - A side succeeds only when the copy is on disk, and both sides have released their locks. A client may therefore act on
+//     the first result that it sees, as Incus's does.
+package remotecopy
+
+import (
+	"context"
+	"io"
+	"net"
+
+	"incusd/api"
+	"incusd/internal/host/storage"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+	"incusd/internal/workload/entities"
+	"incusd/internal/workload/instances"
+	"incusd/internal/workload/snapshots"
+	"incusd/internal/workload/volumes"
+)
+
+// Store reads the replicated state linearizably.
+type Store interface {
+	Read(ctx context.Context) (*raftstore.View, error)
+}
+
+// Storage receives volumes into this member's pools; *storage.Manager implements it.
+type Storage interface {
+	Receive(ctx context.Context, conn io.ReadWriteCloser, in storage.Incoming) (storage.Round, error)
+}
+
+// Config has the dependencies of a Service. All are required.
+type Config struct {
+	Store     Store
+	Storage   Storage
+	Instances *instances.Service
+	Volumes   *volumes.Service
+	Entities  *entities.Service
+	Snapshots *snapshots.Service
+	Dial      func(ctx context.Context, network, address string) (net.Conn, error)
+}
+
+// A Service prepares this member's side of copies between clusters. Its Prepare methods refuse at once what they can.
+type Service struct{ cfg Config }
+
+// New returns a Service.
+func New(cfg Config) *Service { return &Service{cfg} }
+
+func requireUpgraded(view *state.View) error {
+	if view.CommandVersion() < 3 {
+		return api.Errorf(api.UpgradeUnfinished, "Copies between clusters are possible only when all members run a version that supports them")
+	}
+	return nil
+}

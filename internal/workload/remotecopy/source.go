@@ -1,0 +1,88 @@
+package remotecopy
+
+import (
+	"context"
+
+	"incusd/api"
+	"incusd/internal/state"
+	"incusd/internal/workload/instances"
+	"incusd/internal/workload/volumes"
+)
+
+// PrepareSendInstance prepares to send an instance of this member or, if snap is not nil, that snapshot of it.
+func (s *Service) PrepareSendInstance(view *state.View, i *state.Instance, snap *state.Snapshot, post api.RemoteCopyPost) (Task, error) {
+	if err := requireUpgraded(view); err != nil {
+		return Task{}, err
+	}
+	if post.Live && snap == nil && i.Running { // Incus's client would not restart it on the target
+		return Task{}, api.Errorf(api.NotImplemented, "Unable to perform live container migration: it is not supported. Stop the container, or use --stateless").
+			WithHint("with --stateless, the files of the running container are copied")
+	}
+	withSnapshots := snap == nil && !post.InstanceOnly
+	return Task{roleSource, api.InstanceContainer, func(ctx context.Context, session *session) error {
+		defer s.cfg.Snapshots.Pin(i.ID)()
+		view, err := s.cfg.Store.Read(ctx)
+		if err != nil {
+			return err
+		}
+		row, ok := view.Instance(i.ID)
+		if !ok {
+			return api.Errorf(api.NotFound, "Instance not found")
+		}
+		if err := session.send(message{Offer: offerInstance(view.View, row, snap, withSnapshots)}); err != nil {
+			return err
+		}
+		return s.cfg.Instances.Serve(ctx, session.data, i.ID, idOf(snap), withSnapshots, post.AllowInconsistent, session.progress)
+	}}, nil
+}
+
+// offerInstance omits the settings of the profiles, since the target applies its own.
+func offerInstance(view *state.View, i *state.Instance, snap *state.Snapshot, withSnapshots bool) *offer {
+	o := &offer{ID: i.ID}
+	if snap != nil {
+		i = snap.Of(i)
+	}
+	shown := instances.Show(view, i, nil)
+	o.Instance = &api.Instance{InstancePut: shown.InstancePut, CreatedAt: shown.CreatedAt, LastUsedAt: shown.LastUsedAt}
+	if !withSnapshots {
+		return o
+	}
+	for _, snap := range view.Snapshots(i.ID) {
+		shown := instances.ShowSnapshot(view, i, snap)
+		shown.ExpandedConfig, shown.ExpandedDevices = nil, nil
+		o.SnapshotIDs, o.InstanceSnapshots = append(o.SnapshotIDs, snap.ID), append(o.InstanceSnapshots, shown)
+	}
+	return o
+}
+
+// PrepareSendVolume is PrepareSendInstance for a custom volume.
+func (s *Service) PrepareSendVolume(view *state.View, row *state.Entity, snap *state.Snapshot, post api.RemoteCopyPost) (Task, error) {
+	if err := requireUpgraded(view); err != nil {
+		return Task{}, err
+	}
+	withSnapshots := snap == nil && !post.VolumeOnly
+	return Task{roleSource, api.VolumeCustom, func(ctx context.Context, session *session) error {
+		defer s.cfg.Snapshots.Pin(row.ID)()
+		view, err := s.cfg.Store.Read(ctx)
+		if err != nil {
+			return err
+		}
+		o := &offer{ID: row.ID, ContentType: row.Type}
+		if withSnapshots {
+			for _, snap := range view.Snapshots(row.ID) {
+				o.SnapshotIDs, o.VolumeSnapshots = append(o.SnapshotIDs, snap.ID), append(o.VolumeSnapshots, volumes.ShowSnapshot(row, snap))
+			}
+		}
+		if err := session.send(message{Offer: o}); err != nil {
+			return err
+		}
+		return s.cfg.Volumes.Serve(ctx, session.data, row.ID, idOf(snap), withSnapshots, session.progress)
+	}}, nil
+}
+
+func idOf(snap *state.Snapshot) string {
+	if snap == nil {
+		return ""
+	}
+	return snap.ID
+}

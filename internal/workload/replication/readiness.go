@@ -1,0 +1,305 @@
+package replication
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/host/storage"
+	"incusd/internal/host/storage/link"
+	"incusd/internal/peer"
+	"incusd/internal/state"
+	"incusd/internal/wait"
+)
+
+// ReadinessPath is where a member posts a ReadinessCall, for Service.Obstacle.
+const ReadinessPath = "/internal/replication/readiness"
+
+const (
+	// readinessInterval is the time between two checks of the host, and readinessPause the least time after a change.
+	readinessInterval = 3 * time.Second
+	readinessPause    = 200 * time.Millisecond
+	// checkTimeout bounds the wait for a pool's free space. A disk that takes longer is slow, which is no obstacle.
+	checkTimeout = 500 * time.Millisecond
+	// spaceValidity is how long a measurement of space or memory is reused.
+	spaceValidity = time.Second
+	// maxReadinessBatch bounds the instances in one report.
+	maxReadinessBatch = 256
+	// askTimeout bounds a ReadinessCall.
+	askTimeout = 5 * time.Second
+	// failureMemory is how long the failure of a round counts against its receiver. It exceeds maxRetryDelay.
+	failureMemory = 3 * time.Minute
+)
+
+// A ReadinessCall asks a member whether it could start an instance. The answer is the obstacle, or "".
+type ReadinessCall struct {
+	Instance string `json:"instance"`
+}
+
+// A roundFailure describes the latest rounds of an instance that have failed on this member as their receiver.
+type roundFailure struct {
+	count  int
+	reason string
+	at     time.Time
+}
+
+// A hostCheck examines this host for the instances of one view.
+type hostCheck struct {
+	*Service
+	view *state.View
+	// held has the replications that this member holds or receives.
+	held  []*state.Replication
+	begun time.Time
+	// memory is measured at its first use.
+	memory func() memoryPlan
+}
+
+// hostCheck returns the check for a view, which the instances of one takeover share.
+func (s *Service) hostCheck(view *state.View) *hostCheck {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if c := s.check; c != nil && c.view == view && time.Since(c.begun) < spaceValidity {
+		return c
+	}
+	member := s.cfg.Store.ID()
+	held := slices.DeleteFunc(view.ReplicationsOn(member), func(r *state.Replication) bool { return r.Owner == member })
+	c := &hostCheck{Service: s, view: view, held: held, begun: time.Now()}
+	c.memory = sync.OnceValue(c.planMemory)
+	s.check = c
+	return c
+}
+
+// Obstacle returns why this host could not start another member's instance now; "" if it could. It adds to what
+// state.View.HolderObstacle shows, and is the source of the reports that this includes.
+func (s *Service) Obstacle(ctx context.Context, view *state.View, r *state.Replication) string {
+	return s.hostCheck(view).obstacle(ctx, r)
+}
+
+func (c *hostCheck) obstacle(ctx context.Context, r *state.Replication) string {
+	if obstacle := c.storageObstacle(ctx, r); obstacle != "" {
+		return obstacle
+	}
+	if err := c.cfg.Instances().CheckTakeover(c.view, r.Instance); err != nil {
+		return api.AsError(err).Message
+	}
+	return c.memoryObstacle(r)
+}
+
+func (c *hostCheck) storageObstacle(ctx context.Context, r *state.Replication) string {
+	if pool, _ := c.view.UnavailablePool(r, c.cfg.Store.ID()); pool != "" {
+		return fmt.Sprintf("storage pool %q is unavailable", pool)
+	}
+	for _, v := range r.Volumes {
+		if err := c.checkPool(ctx, v.Pool); errors.Is(err, api.DiskFull) { // the probe of the pool reports other errors
+			return api.AsError(err).Message
+		}
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	// One failure may be an accident. Without the owner no round could clear the failures, so the other checks decide.
+	if f := c.failures[r.Instance]; f.count > 1 && time.Since(f.at) < failureMemory && isOnline(c.view, r.Owner) {
+		return "it cannot store the rounds: " + f.reason
+	}
+	return ""
+}
+
+// A spaceCheck is a call of Storage.CheckSpace. Until done is closed, err is the result of the previous one.
+type spaceCheck struct {
+	begun time.Time
+	done  chan struct{}
+	err   error
+}
+
+// checkPool returns a recent result of Storage.CheckSpace. A check of a pool whose disk hangs may never return, so at most one
+// is in progress, and after checkTimeout the previous result counts.
+func (s *Service) checkPool(ctx context.Context, name string) error {
+	pool, err := s.cfg.Pool(name)
+	if err != nil {
+		return err
+	}
+	check := s.beginSpaceCheck(ctx, pool)
+	ctx, cancel := context.WithDeadline(ctx, check.begun.Add(checkTimeout))
+	defer cancel()
+	select {
+	case <-check.done:
+	case <-ctx.Done():
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return check.err
+}
+
+// beginSpaceCheck returns the latest check of a pool, which is a new one unless another is in progress or has just begun.
+func (s *Service) beginSpaceCheck(ctx context.Context, pool storage.Pool) *spaceCheck {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	check := &spaceCheck{begun: time.Now(), done: make(chan struct{})}
+	if last := s.space[pool.Name]; last != nil {
+		select {
+		case <-last.done:
+		default:
+			return last
+		}
+		if time.Since(last.begun) < spaceValidity {
+			return last
+		}
+		check.err = last.err
+	}
+	s.space[pool.Name] = check
+	go func() {
+		defer close(check.done)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
+		defer cancel()
+		err := s.cfg.Storage.CheckSpace(ctx, pool)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		check.err = err
+	}()
+	return check
+}
+
+// A memoryPlan divides the available memory among the protected containers of each owner, whose failure would bring them all here.
+type memoryPlan struct {
+	// available is in bytes. taken has the sum of those that fit, by owner ID, and fits has each one's result, by instance ID.
+	available int64
+	taken     map[string]int64
+	fits      map[string]bool
+}
+
+func (c *hostCheck) planMemory() memoryPlan {
+	plan := memoryPlan{available: math.MaxInt64, taken: map[string]int64{}, fits: map[string]bool{}}
+	if memory, err := c.cfg.Memory(); err == nil && memory.Total > 0 {
+		plan.available = int64(memory.Total) - int64(memory.Used)
+	}
+	for _, r := range c.held {
+		if i, _ := c.view.Instance(r.Instance); !r.Protection.Auto || r.Last == nil || !i.Running {
+			continue
+		}
+		plan.fits[r.Instance] = plan.hasRoomFor(r)
+		if plan.fits[r.Instance] {
+			plan.taken[r.Owner] += r.Last.Memory
+		}
+	}
+	return plan
+}
+
+// hasRoomFor compares what is left with what a container used at its last round.
+func (p memoryPlan) hasRoomFor(r *state.Replication) bool {
+	return r.Last == nil || r.Last.Memory <= p.available-p.taken[r.Owner]
+}
+
+func (c *hostCheck) memoryObstacle(r *state.Replication) string {
+	plan := c.memory()
+	if fits, planned := plan.fits[r.Instance]; fits || !planned && plan.hasRoomFor(r) {
+		return ""
+	}
+	return "it lacks the memory that the container uses"
+}
+
+// recordReceived remembers whether a round has failed for a cause on this member.
+func (s *Service) recordReceived(ctx context.Context, instance string, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.failures, func(_ string, f roundFailure) bool { return time.Since(f.at) >= failureMemory })
+	switch {
+	case err == nil:
+		delete(s.failures, instance)
+	case ctx.Err() == nil && !link.IsPeerFailure(err):
+		s.failures[instance] = roundFailure{count: s.failures[instance].count + 1, reason: api.AsError(err).Message, at: time.Now()}
+	}
+}
+
+// watchReadiness reports the changes of this member's readiness for the replicas that it holds or receives, until ctx ends.
+func (s *Service) watchReadiness(ctx context.Context) {
+	for ctx.Err() == nil {
+		view := s.cfg.Store.Local()
+		if view == nil {
+			wait.Sleep(ctx, retryInterval)
+			continue
+		}
+		begun, check := time.Now(), s.hostCheck(view.View)
+		var due <-chan time.Time
+		if len(check.held) > 0 {
+			due = time.After(readinessInterval)
+		}
+		if err := check.reportChanges(ctx); err != nil && ctx.Err() == nil {
+			s.cfg.Log.Debug("cannot report the readiness for takeovers; retrying", "err", err)
+		}
+		if due != nil { // the checks take a twentieth of a CPU at most
+			wait.Sleep(ctx, max(readinessPause, min(20*time.Since(begun), 5*readinessInterval)))
+		}
+		select {
+		case <-view.WatchEntities():
+		case <-due:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// reportChanges checks the storage for all replicas, and everything else for those with automatic failover.
+func (c *hostCheck) reportChanges(ctx context.Context) error {
+	if len(c.held) == 0 || c.view.CommandVersion() < 4 {
+		return nil
+	}
+	member, changed := c.cfg.Store.ID(), map[string]string{}
+	for _, r := range c.held {
+		examine := c.storageObstacle
+		if r.Protection.Auto {
+			examine = c.obstacle
+		}
+		obstacle := state.TruncateReason(examine(ctx, r))
+		reported, known := r.Obstacles[member]
+		if obstacle != reported || !known && r.Protection.Auto {
+			changed[r.Instance] = obstacle
+		}
+		if len(changed) == maxReadinessBatch {
+			break
+		}
+	}
+	if len(changed) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	return c.propose(ctx, state.KindReplicaReadiness, state.ReplicaReadiness{Member: member, Obstacles: changed}, nil)
+}
+
+// askObstacle returns why a member could not start an instance now; "" if it could, or if it is too old to tell.
+func (s *Service) askObstacle(ctx context.Context, view *state.View, r *state.Replication, m *state.Member) (obstacle string, err error) {
+	switch {
+	case m.ID == s.cfg.Store.ID():
+		return s.Obstacle(ctx, view, r), nil
+	case m.CommandVersion < 4:
+		return "", nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	body := ReadinessCall{Instance: r.Instance}
+	call := peer.Call{Method: http.MethodPost, Address: m.Address, Path: ReadinessPath, Agent: peer.Agent, Body: body}
+	err = peer.Do(ctx, s.cfg.Peer(m), call, &obstacle)
+	return obstacle, err
+}
+
+// CheckReady refuses a manual takeover after which the container would lack a volume or, if it should run, would not start.
+func (s *Service) CheckReady(ctx context.Context, view *state.View, r *state.Replication) error {
+	i, _ := view.Instance(r.Instance)
+	obstacle := view.MissingVolume(r)
+	if holder, ok := view.Member(r.Holder); ok && obstacle == "" && i.Running {
+		var err error
+		if obstacle, err = s.askObstacle(ctx, view, r, holder); err != nil {
+			return fmt.Errorf("ask the holder of the replica: %w", err)
+		}
+	}
+	if obstacle == "" {
+		return nil
+	}
+	return api.Errorf(api.Conflict, "Member %q is not ready to take over instance %q: %s", view.MemberName(r.Holder), i.Name, obstacle).
+		WithHint("fix that, or take over anyway: incus replica promote %s --project %s --skip-readiness", i.Name, i.Project)
+}

@@ -1,0 +1,191 @@
+package replication
+
+import (
+	"context"
+	"io"
+	"log/slog"
+	"net/http"
+	"sync"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/host/storage"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+)
+
+// Store is the replicated store.
+type Store interface {
+	// ID returns this server's member ID.
+	ID() string
+	// Local returns this member's copy of the state, which may be stale, or nil before the store is open.
+	Local() *raftstore.View
+	Read(ctx context.Context) (*raftstore.View, error)
+	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
+}
+
+// Storage manages the volumes and checkpoints in this member's pools; *storage.Manager implements it.
+type Storage interface {
+	NeedsFreeze(p storage.Pool, v storage.Volume) bool
+	Send(ctx context.Context, conn io.ReadWriteCloser, out storage.Outgoing) (storage.Round, error)
+	Receive(ctx context.Context, conn io.ReadWriteCloser, in storage.Incoming) (storage.Round, error)
+	Scrub(ctx context.Context, conn io.ReadWriteCloser, scrub storage.Scrub) (complete bool, err error)
+	ActivateCheckpoint(ctx context.Context, p storage.Pool, chain string, round uint64, v storage.Volume) error
+	SeedChain(ctx context.Context, p storage.Pool, chain string, v storage.Volume, consume bool) error
+	DeleteCheckpoints(ctx context.Context, p storage.Pool, chain string, keep uint64) error
+	CheckSpace(ctx context.Context, p storage.Pool) error
+	HasVolume(ctx context.Context, p storage.Pool, v storage.Volume) (bool, error)
+	UpdateVolume(ctx context.Context, p storage.Pool, before, next storage.Volume) error
+	ResizeVolume(ctx context.Context, p storage.Pool, v storage.Volume) error
+	DeleteVolume(ctx context.Context, p storage.Pool, v storage.Volume) error
+	DeleteSnapshots(ctx context.Context, p storage.Pool, ids []string) error
+}
+
+// Instances manages this member's containers; *instances.Service implements it.
+type Instances interface {
+	// Quiesce keeps an instance's container from writing until resume is called.
+	Quiesce(ctx context.Context, id string) (resume func(), err error)
+	// CheckTakeover reports why this host could not start another member's instance.
+	CheckTakeover(view *state.View, id string) error
+	// MemoryUsage returns the bytes that an instance's container uses without the page cache.
+	MemoryUsage(id string) int64
+	// RemoveDeparted kills the container of another member's instance, and removes its runtime files.
+	RemoveDeparted(ctx context.Context, id string) error
+}
+
+// Volumes has this member's records of custom volumes; *entities.Service implements it.
+type Volumes interface {
+	// LocalVolume returns a volume as it is recorded, and fails if it is not.
+	LocalVolume(row *state.Entity) (storage.Pool, storage.Volume, error)
+	// ProbePool fails if the disk of a pool has failed.
+	ProbePool(ctx context.Context, name string) error
+	// RecordMoved updates the record of a volume from its row, which may be another member's or gone.
+	RecordMoved(view *state.View, id string) error
+}
+
+// Config has the dependencies of a Service. All but Failpoint are required.
+type Config struct {
+	Store   Store
+	Storage Storage
+	Volumes Volumes
+	// Instances is a function because the instances, in turn, depend on the Service.
+	Instances func() Instances
+	// Pool returns a storage pool with this member's configuration.
+	Pool func(name string) (storage.Pool, error)
+	// Memory measures the memory of this host.
+	Memory func() (api.ResourcesMemory, error)
+	// Peer returns the transport to another member.
+	Peer func(*state.Member) http.RoundTripper
+	Now  func() time.Time
+	Log  *slog.Logger
+	// Failpoint lets tests fail or block the Service at one of the points below.
+	Failpoint func(point string) error
+}
+
+// Failpoints. Each is named after the step that precedes it.
+const (
+	PointReceived    = "replica.received"    // on the holder: a round is on disk, and not committed
+	PointCommitted   = "replica.committed"   // on the holder: the older checkpoints still exist
+	PointSent        = "replica.sent"        // on the owner: it has seen the commit, and its older checkpoints still exist
+	PointDamaged     = "replica.damaged"     // on the owner: a difference is recorded, and not repaired
+	PointActivated   = "replica.activated"   // on the new owner: one more volume exists
+	PointRenamed     = "replica.renamed"     // on the new owner: one more custom volume has its name
+	PointSetAside    = "replica.set-aside"   // on the former owner: one more volume has been renamed
+	PointDeactivated = "replica.deactivated" // after an undone takeover: one more of its volumes is removed
+	PointCleaned     = "replica.cleaned"     // on any member: data are deleted, and that is not reported
+)
+
+// Limits on the concurrent rounds that a member sends. The classes are separate, so that neither full transfers nor tenants
+// delay the other rounds.
+const (
+	maxRounds           = 4
+	maxFirstRounds      = 2
+	maxRestrictedRounds = 2
+)
+
+// A Service carries out this member's part of all replications.
+type Service struct {
+	cfg     Config
+	wake    chan struct{}
+	reports chan report
+	locks   locks
+	freezes freezes
+	// Each channel has one element for each round of its class in progress.
+	rounds, firstRounds, restrictedRounds chan struct{}
+	// scrubs has an element while a verification runs in the background.
+	scrubs chan struct{}
+
+	refusals refusals
+
+	mu sync.Mutex
+	// space has the latest check of each pool, and failures the failed rounds, by instance ID.
+	space    map[string]*spaceCheck
+	failures map[string]roundFailure
+	// check is the latest check of the host.
+	check *hostCheck
+	// synced is when the latest requested round of each instance in a restricted project has begun.
+	synced map[string]time.Time
+}
+
+// New returns a Service. No round completes until Run is called.
+func New(cfg Config) *Service {
+	return &Service{
+		cfg: cfg, wake: make(chan struct{}, 1), reports: make(chan report), locks: locks{held: map[string]*heldLock{}}, synced: map[string]time.Time{},
+		rounds: make(chan struct{}, maxRounds), firstRounds: make(chan struct{}, maxFirstRounds), restrictedRounds: make(chan struct{}, maxRestrictedRounds),
+		scrubs: make(chan struct{}, 1), space: map[string]*spaceCheck{}, failures: map[string]roundFailure{},
+	}
+}
+
+func (s *Service) propose(ctx context.Context, kind string, body any, by *api.EventRequestor) error {
+	_, err := raftstore.Propose(ctx, s.cfg.Store, kind, s.cfg.Now(), by, body)
+	return err
+}
+
+func (s *Service) failpoint(point string) error {
+	if s.cfg.Failpoint == nil {
+		return nil
+	}
+	return s.cfg.Failpoint(point)
+}
+
+// await blocks until done accepts the local state, and reports whether that was within timeout and before ctx ended.
+func (s *Service) await(ctx context.Context, timeout time.Duration, done func(*state.View) bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	for {
+		view := s.cfg.Store.Local()
+		if done(view.View) {
+			return true
+		}
+		select {
+		case <-view.Watch():
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+func isOnline(view *state.View, member string) bool {
+	m, ok := view.Member(member)
+	return ok && !m.Offline && m.Fenced == 0
+}
+
+// volumeOf returns an instance's root volume or a custom volume as its row describes it; false if the row is gone.
+func volumeOf(view *state.View, parent string) (storage.Volume, bool) {
+	p, ok := view.SnapshotParent(parent)
+	if p.Instance == nil {
+		return storage.Volume{ID: parent, Project: p.Project, Name: p.Name, ContentType: api.VolumeFilesystem, Config: p.Config}, ok
+	}
+	_, devices := view.Expand(p.Instance)
+	_, disk := state.RootDisk(devices)
+	volume := storage.ContainerVolume(p.Instance.Root())
+	volume.Config = map[string]string{"size": disk["size"]}
+	return volume, true
+}
+
+func volumeAt(place state.VolumePlace, config map[string]string) storage.Volume {
+	if place.Root != "" {
+		return storage.ContainerVolume(place.Root)
+	}
+	return storage.Volume{Project: place.Project, Name: place.Name, ContentType: api.VolumeFilesystem, Config: config}
+}

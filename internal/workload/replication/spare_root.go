@@ -1,0 +1,22 @@
+package replication
+
+import (
+	"context"
+
+	"incusd/internal/host/storage"
+	"incusd/internal/state"
+)
+
+// deleteSpareRoot ends the rebuild, restore or refresh that a takeover has interrupted on the former owner. It deletes the root
+// volume that the instance was not using: the incomplete new one, or the replaced one. Only the diverged copy still names it.
+func (s *Service) deleteSpareRoot(ctx context.Context, d *state.DivergedCopy) error {
+	pending := d.Former.Operation()
+	if pending.Kind != state.OperationRebuild {
+		return nil
+	}
+	pool, err := s.cfg.Pool(d.Volumes[0].From.Pool)
+	if err != nil {
+		return err
+	}
+	return s.cfg.Storage.DeleteVolume(ctx, pool, storage.ContainerVolume(pending.Volume))
+}

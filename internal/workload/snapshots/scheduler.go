@@ -1,0 +1,175 @@
+package snapshots
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"incusd/api"
+	"incusd/internal/config/schedule"
+	"incusd/internal/state"
+)
+
+const (
+	// parallelism is how many scheduled snapshots are taken at the same time.
+	parallelism = 4
+	// maxBackoff is the longest delay before a failed run is repeated. A run may freeze a container and fill a pool.
+	maxBackoff = time.Hour
+	// runTimeout bounds a run, including its wait for the parent.
+	runTimeout = 6 * time.Hour
+)
+
+// A run is the state of a parent's scheduled run that is in progress or has failed.
+type run struct {
+	active bool
+	// failure is the message of the warning, and config the parent's configuration then. A change ends the backoff.
+	failure string
+	config  map[string]string
+	backoff time.Duration
+	retry   time.Time
+}
+
+// A scheduler starts the runs that are due, and keeps this member's warnings about failed ones.
+type scheduler struct {
+	*Service
+	takers Takers
+	tasks  *sync.WaitGroup
+	slots  chan struct{}
+}
+
+func (s scheduler) pass(ctx context.Context, view *state.View) {
+	now := s.now()
+	failures, undecided := map[string]string{}, map[string]bool{}
+	for _, row := range view.SnapshotSchedules() {
+		parent, _ := view.SnapshotParent(row.Parent)
+		take := s.takers.Instance
+		if parent.Volume != nil {
+			take = s.takers.Volume
+		}
+		if parent.MemberID != s.cfg.Store.ID() || take == nil || view.CheckNotMoving(parent.ID) != nil { // the owner after the move catches up
+			continue
+		}
+		schedule, err := schedule.ParseSchedule(row.Schedule, row.Parent)
+		switch {
+		case err != nil: // an earlier release has stored it
+			failures[row.Parent] = failureText(parent, err)
+		case schedule.Due(row.LastRun, now):
+			undecided[row.Parent] = true
+			s.start(ctx, parent, take, row.LastRun)
+		}
+	}
+	s.mu.Lock()
+	for id, r := range s.runs {
+		parent, _ := view.SnapshotParent(id)
+		if !r.active && !undecided[id] && !wantsStartup(parent) { // the schedule has changed, or is no longer in force
+			delete(s.runs, id)
+		} else if r.failure != "" {
+			failures[id] = r.failure
+		}
+	}
+	s.mu.Unlock()
+	s.report(ctx, view, failures, undecided)
+}
+
+// start begins a run, unless one is in progress or has failed too recently.
+func (s scheduler) start(ctx context.Context, parent state.SnapshotParent, take Taker, lastRun time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := s.runs[parent.ID]
+	if r.active || time.Now().Before(r.retry) && maps.Equal(r.config, parent.Config) {
+		return
+	}
+	r.active = true
+	s.runs[parent.ID] = r
+	s.tasks.Go(func() {
+		select {
+		case s.slots <- struct{}{}:
+			defer func() { <-s.slots }()
+		case <-ctx.Done():
+			return
+		}
+		bounded, cancel := context.WithTimeout(ctx, runTimeout)
+		defer cancel()
+		if err := take(bounded, parent.ID, Request{run: s.now().UTC(), lastRun: lastRun}); ctx.Err() == nil {
+			s.finish(parent, err)
+		}
+	})
+}
+
+// finish records the result of a run.
+func (s *Service) finish(parent state.SnapshotParent, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := s.runs[parent.ID]
+	switch {
+	case err == nil:
+		delete(s.runs, parent.ID)
+		if view := s.cfg.Store.Local(); view != nil && hasWarning(view.View, s.problem(parent, "")) {
+			s.Trigger()
+		}
+	case errors.Is(err, api.PreconditionFail): // the schedule has changed or advanced meanwhile; the next pass sees that
+		r.active = false
+		s.runs[parent.ID] = r
+	default:
+		backoff := min(max(2*r.backoff, time.Minute), maxBackoff)
+		// The passes are a minute apart, so half a minute less selects the right one.
+		s.runs[parent.ID] = run{failure: failureText(parent, err), config: parent.Config, backoff: backoff, retry: time.Now().Add(backoff - 30*time.Second)}
+		s.cfg.Log.Warn("scheduled snapshot failed; retrying", "parent", parent.Name, "project", parent.Project, "err", err)
+		s.Trigger()
+	}
+}
+
+// BeforeStart calls take if an instance's schedule has @startup. A failure raises a warning, and does not prevent the start.
+func (s *Service) BeforeStart(view *state.View, parent state.SnapshotParent, take func(req Request) error) {
+	if wantsStartup(parent) {
+		s.finish(parent, take(Request{startup: view.CommandVersion() >= 4}))
+	}
+}
+
+func wantsStartup(parent state.SnapshotParent) bool {
+	schedule, _ := schedule.ParseSchedule(parent.Config["snapshots.schedule"], parent.ID) // an invalid one has its own warning
+	return schedule.Startup && parent.Instance != nil
+}
+
+func failureText(parent state.SnapshotParent, err error) string {
+	return state.TruncateReason(fmt.Sprintf("Scheduled snapshot of %s failed: %v", parent, err))
+}
+
+func (s *Service) problem(parent state.SnapshotParent, message string) state.Problem {
+	return state.Problem{Type: state.WarnSchedule, Member: s.cfg.Store.ID(), Project: parent.Project, Entity: parent.ID, Severity: api.WarningModerate, Message: message}
+}
+
+func hasWarning(view *state.View, p state.Problem) bool {
+	w, ok := view.WarningOf(p)
+	return ok && w.Status != api.WarningResolved
+}
+
+// report makes this member's warnings match the failures, by parent. It keeps those of undecided parents.
+func (s scheduler) report(ctx context.Context, view *state.View, failures map[string]string, undecided map[string]bool) {
+	var report state.WarningReport
+	for _, p := range view.OpenWarnings(state.WarnSchedule) {
+		switch message := failures[p.Entity]; {
+		case p.Member != s.cfg.Store.ID():
+		case message == p.Message:
+			delete(failures, p.Entity)
+		case message == "" && !undecided[p.Entity]:
+			w, _ := view.WarningOf(p)
+			report.Resolve = append(report.Resolve, w.UUID)
+		}
+	}
+	for id, message := range failures {
+		if parent, ok := view.SnapshotParent(id); ok && len(report.Raise) < state.MaxWarnings {
+			report.Raise = append(report.Raise, state.WarningRaise{UUID: uuid.NewString(), Problem: s.problem(parent, message)})
+		}
+	}
+	if len(report.Raise)+len(report.Resolve) > 0 {
+		ctx, cancel := context.WithTimeout(ctx, 2*retryInterval)
+		defer cancel()
+		_ = s.propose(ctx, state.KindWarningReport, report, nil) // the next pass repeats it
+	}
+}

@@ -1,0 +1,121 @@
+package snapshots
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/host/storage"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+)
+
+// cleanupTimeout bounds each step of the background loop, and the cleanup after a request whose context may have ended.
+const cleanupTimeout = 5 * time.Minute
+
+// Store is the replicated store.
+type Store interface {
+	// ID returns this server's member ID.
+	ID() string
+	// Local returns this member's replica, which may be stale, or nil before the store is open.
+	Local() *raftstore.View
+	Read(ctx context.Context) (*raftstore.View, error)
+	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
+}
+
+// Volumes lists and deletes snapshots in this member's pools; *storage.Manager implements it.
+type Volumes interface {
+	Snapshots(ctx context.Context, p storage.Pool) ([]string, error)
+	DeleteSnapshots(ctx context.Context, p storage.Pool, ids []string) error
+}
+
+// Config has the dependencies of a Service. All but OnPurge and Failpoint are required.
+type Config struct {
+	Store   Store
+	Volumes Volumes
+	// Pool returns a storage pool with this member's configuration.
+	Pool func(name string) (storage.Pool, error)
+	// OnPurge deletes the other dependents of a parent whose snapshots have been purged.
+	OnPurge func(ctx context.Context, parent string) error
+	Now     func() time.Time
+	Log     *slog.Logger
+	// Failpoint lets tests fail or block an operation at one of the points below.
+	Failpoint func(point string) error
+}
+
+// Failpoints. Each is named after the step that precedes it.
+const (
+	PointRecorded       = "snapshot.recorded"        // the row exists
+	PointWritten        = "snapshot.written"         // the data is complete
+	PointDeleteRecorded = "snapshot.delete-recorded" // the name is free
+	PointDataDeleted    = "snapshot.data-deleted"    // only the row is left
+)
+
+// A Service manages the snapshots of this member.
+type Service struct {
+	cfg  Config
+	wake chan struct{}
+
+	mu sync.Mutex
+	// pins counts, by parent, the requests that read or write its snapshots.
+	pins map[string]int
+	// runs has the parents whose scheduled run is in progress or has failed.
+	runs map[string]run
+	// synced is set by the first linearizable read. Until then, the replica may lack what the previous daemon has left.
+	synced bool
+}
+
+// New returns a Service. It schedules nothing until Run is called.
+func New(cfg Config) *Service {
+	return &Service{cfg: cfg, wake: make(chan struct{}, 1), pins: map[string]int{}, runs: map[string]run{}}
+}
+
+// Pin keeps the data of a parent's snapshots until release is called. It protects those that a later linearizable read
+// returns. Their deletion is still recorded, and is finished after the release.
+func (s *Service) Pin(parent string) (release func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.pins[parent]++
+	return sync.OnceFunc(func() {
+		s.mu.Lock()
+		if s.pins[parent]--; s.pins[parent] == 0 {
+			delete(s.pins, parent)
+		}
+		s.mu.Unlock()
+		if view := s.cfg.Store.Local(); view != nil && len(view.UnsettledSnapshots(parent)) > 0 {
+			s.Trigger()
+		}
+	})
+}
+
+// Pinned reports whether a request reads or writes a parent's snapshots.
+func (s *Service) Pinned(parent string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.pins[parent] > 0
+}
+
+// Trigger makes Run look for work. It does not block.
+func (s *Service) Trigger() {
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+// now returns the time in the host's zone, which schedules and patterns refer to.
+func (s *Service) now() time.Time { return s.cfg.Now().Local() }
+
+func (s *Service) propose(ctx context.Context, kind string, body any, by *api.EventRequestor) error {
+	_, err := raftstore.Propose(ctx, s.cfg.Store, kind, s.cfg.Now(), by, body)
+	return err
+}
+
+func (s *Service) failpoint(point string) error {
+	if s.cfg.Failpoint == nil {
+		return nil
+	}
+	return s.cfg.Failpoint(point)
+}
