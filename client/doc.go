@@ -1,5 +1,5 @@
 // Package client is a typed Go client for the REST API, over the daemon's unix socket or over HTTPS with a pinned
-// certificate. See docs/go-client.md for using it from another module.
+// certificate. See docs/reference/go-client.md for using it from another module.
 //
 // A server error is returned as an *api.Error, or as a *RefusedError if it lists several problems. Both carry a reason,
 // so errors.Is(err, api.TokenExpired) works on errors received from the server.

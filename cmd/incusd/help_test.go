@@ -7,10 +7,10 @@ import (
 	"incusd/cmd/internal/help/helptest"
 )
 
-var update = flag.Bool("update", false, "write the chapter about incusd in docs/cli.md")
+var update = flag.Bool("update", false, "write the chapter about incusd in docs/reference/cli.md")
 
 func TestCommandReferenceIsCurrent(t *testing.T) {
-	helptest.CheckReference(t, "../../docs/cli.md", rootCommand(), *update)
+	helptest.CheckReference(t, "../../docs/reference/cli.md", rootCommand(), *update)
 }
 
 func TestExamplesAreValid(t *testing.T) { helptest.CheckExamples(t, rootCommand()) }

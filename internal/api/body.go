@@ -117,7 +117,7 @@ func (s *steadyStream) detach() {
 
 func tooLargeBody(limit int64) error {
 	return api.Errorf(api.TooLarge, "Request body is larger than %d bytes", limit).
-		WithHint("send a smaller request, for example a PATCH with only the changed keys; docs/limits.md lists the limits")
+		WithHint("send a smaller request, for example a PATCH with only the changed keys; docs/reference/limits.md lists the limits")
 }
 
 // moreBody returns a function that lets a large body continue. The function waits until it is the body's turn, and

@@ -16,10 +16,10 @@ import (
 	"incusd/test/openapi"
 )
 
-var update = flag.Bool("update", false, "write docs/openapi.yaml")
+var update = flag.Bool("update", false, "write docs/reference/openapi.yaml")
 
 const (
-	openAPIFile = "../../docs/openapi.yaml"
+	openAPIFile = "../../docs/reference/openapi.yaml"
 	apiSources  = "../../api"
 )
 
@@ -60,7 +60,7 @@ func TestOpenAPIDocumentIsCurrent(t *testing.T) {
 		}
 	}
 	if have, err := os.ReadFile(openAPIFile); err != nil || !bytes.Equal(have, want) {
-		t.Errorf("docs/openapi.yaml is out of date (read error: %v); run: make docs", err)
+		t.Errorf("docs/reference/openapi.yaml is out of date (read error: %v); run: make docs", err)
 	}
 }
 
@@ -123,7 +123,7 @@ var publicRouter = sync.OnceValue(func() *mux.Router {
 	return router
 })
 
-// validated fails the test for every recorded response of a public route that does not match docs/openapi.yaml.
+// validated fails the test for every recorded response of a public route that does not match docs/reference/openapi.yaml.
 func (b *bed) validated(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		next.ServeHTTP(w, r)
@@ -137,7 +137,7 @@ func (b *bed) validated(next http.Handler) http.Handler {
 			err = v.Validate(openapi.Route{Method: r.Method, Path: match.Route.GetName()}, r, recorded)
 		}
 		if err != nil {
-			b.t.Errorf("%s %s: the response does not match docs/openapi.yaml: %.500v", r.Method, r.URL, err)
+			b.t.Errorf("%s %s: the response does not match docs/reference/openapi.yaml: %.500v", r.Method, r.URL, err)
 		}
 	})
 }

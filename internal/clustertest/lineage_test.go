@@ -236,7 +236,7 @@ func TestRivalsLeaveEachOtherAlone(t *testing.T) {
 	})
 }
 
-// endRival ends the cluster of m3 and m6 as docs/recover.md says.
+// endRival ends the cluster of m3 and m6 as docs/how-to/quorum-loss.md says.
 func endRival(t *testing.T, c *clustertest.Cluster) {
 	t.Helper()
 	last := c.Servers()[2]

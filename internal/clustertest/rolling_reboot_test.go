@@ -12,7 +12,7 @@ import (
 	"incusd/internal/state"
 )
 
-// TestRollingRebootKeepsThirtyContainers follows docs/maintenance.md.
+// TestRollingRebootKeepsThirtyContainers follows docs/how-to/maintenance.md.
 func TestRollingRebootKeepsThirtyContainers(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		b := newEvacuationBed(t, api.ConfigMap{"bridge.mode": "overlay"})

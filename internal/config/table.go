@@ -18,7 +18,7 @@ const (
 
 	expiryForm  = "expiry expression, such as `3H` or `1d 12H`"
 	addressForm = "address or DNS name, optional port"
-	compressor  = "`bzip2`, `gzip`, `lz4`, `lzma`, `xz`, `zstd`, `none`, optionally followed by [options](export.md#compression) such as `-9`"
+	compressor  = "`bzip2`, `gzip`, `lz4`, `lzma`, `xz`, `zstd`, `none`, optionally followed by [options](../how-to/export.md#compression) such as `-9`"
 	eventTypes  = "comma-separated list of `lifecycle`, `logging`, `network-acl`"
 )
 

@@ -12,7 +12,7 @@ import (
 )
 
 // compatibilityHint is the next step after a key was refused.
-const compatibilityHint = "see docs/compatibility.md for what this version supports"
+const compatibilityHint = "see docs/reference/compatibility.md for what this version supports"
 
 // Validate checks changes to the configuration current, and returns them normalized. An empty value unsets its key. A
 // value that is the same as before is not checked: an older version may have accepted it, and it must not stand in the

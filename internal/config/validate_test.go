@@ -116,7 +116,7 @@ func TestRefusedKeysSayWhereToLookAndKeepSecrets(t *testing.T) {
 	if err == nil || err.Error() != want {
 		t.Errorf("got %v, want %s", err, want)
 	}
-	if hint := api.AsError(err).NextStep(); !strings.Contains(hint, "docs/compatibility.md") {
+	if hint := api.AsError(err).NextStep(); !strings.Contains(hint, "docs/reference/compatibility.md") {
 		t.Errorf("hint %q", hint)
 	}
 }

@@ -236,7 +236,7 @@ func MayReset(view *state.View, id string, removed, working, force bool) error {
 		return nil
 	case !working:
 		return api.Errorf(api.NoQuorum, "This server was not removed from its cluster, which is currently unreachable").
-			WithHint("start the other members: incus cluster doctor shows why they are offline. If they are permanently lost, see docs/recover.md; if the cluster was restored elsewhere, see docs/rejoin.md. --force deletes this replica, which a recovery may need")
+			WithHint("start the other members: incus cluster doctor shows why they are offline. If they are permanently lost, see docs/how-to/quorum-loss.md; if the cluster was restored elsewhere, see docs/how-to/rejoin.md. --force deletes this replica, which a recovery may need")
 	case len(view.Members()) == 1:
 		return api.Errorf(api.Conflict, "This server is the only member of its cluster").
 			WithHint("to disable clustering and keep this server's data: incus admin cluster disable")

@@ -112,7 +112,7 @@ func refuseSplitBrain(own Lineage, view *state.View, other Lineage) *api.Error {
 		here = fmt.Sprintf("%s, from the replica of %q at %s", own, r.Name, r.At.Format(time.RFC3339))
 	}
 	return api.Errorf(api.MemberFenced, "The cluster was recovered twice, independently: here as %s; there as %s", here, other).
-		WithHint("both clusters keep running with their data; choose one, copy what you need from the other, and shut that one down: see docs/recover.md")
+		WithHint("both clusters keep running with their data; choose one, copy what you need from the other, and shut that one down: see docs/how-to/quorum-loss.md")
 }
 
 // judgeLineage decides about a connection between this member and another one that it knows. newer is set if the

@@ -18,5 +18,5 @@ func KeyOfMember(name string) *api.Error {
 func KeyOfFencedMember(name string) *api.Error {
 	return api.Errorf(api.MemberFenced, `The certificate belongs to the fenced member %q. `+
 		`To rejoin, give the token of "incus cluster replace %s" to "incus admin init --preseed"`, name, name).
-		WithHint("see docs/rejoin.md for the preseed")
+		WithHint("see docs/how-to/rejoin.md for the preseed")
 }

@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. Each cluster is one job, whose name begins with "incus"; see docs/monitoring.md.
+# Alert rules for Prometheus. Each cluster is one job, whose name begins with "incus"; see docs/how-to/monitoring.md.
 groups:
   - name: incusd
     rules:

@@ -24,7 +24,7 @@ func TestEachNameIsThereAndEachPanelShowsSomething(t *testing.T) {
 	all[0].Incus("replica", "sync", "c1")
 	p := watch(t, all)
 
-	texts := read(t, rulesFile) + read(t, dashboardFile) + read(t, sources+"/docs/monitoring.md")
+	texts := read(t, rulesFile) + read(t, dashboardFile) + read(t, sources+"/docs/how-to/monitoring.md")
 	for _, name := range regexp.MustCompile(`\b(incus|process)_\w+`).FindAllString(texts, -1) {
 		p.await(t, name+" or "+name+"_bucket")
 	}

@@ -50,7 +50,7 @@ func certificate(t *testing.T, dir, days string) string {
 // A prometheus is the address of one that runs.
 type prometheus string
 
-// watch sets Prometheus up as docs/monitoring.md says, and waits until it has seen all members. Its rules are those of
+// watch sets Prometheus up as docs/how-to/monitoring.md says, and waits until it has seen all members. Its rules are those of
 // the package, but they fire at once and look back for half a minute.
 func watch(t *testing.T, members []*servers.Server) prometheus {
 	dir := t.TempDir()

@@ -65,7 +65,7 @@ func TestConfigurationPageIsCurrent(t *testing.T) {
 		}
 		body += s.markdown()
 	}
-	generated(t, "docs/configuration.md", strings.ReplaceAll(fmt.Sprintf(configurationIntro, strings.Join(contents, " ·\n"))+body, "´", "`"))
+	generated(t, "docs/reference/configuration.md", strings.ReplaceAll(fmt.Sprintf(configurationIntro, strings.Join(contents, " ·\n"))+body, "´", "`"))
 }
 
 func TestEveryWorkingKeyIsDescribed(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"incusd/yamltext"
 )
 
-// limits has the numbers of the tables in docs/limits.md, each by the words before it.
+// limits has the numbers of the tables in docs/reference/limits.md, each by the words before it.
 var limits = map[string]string{
 	"Projects":                            number(state.MaxProjects),
 	"Profiles":                            number(state.MaxProfiles),
@@ -69,16 +69,16 @@ func size(n int) string {
 
 func TestLimitsAreThoseOfTheCode(t *testing.T) {
 	documented := map[string]string{}
-	for _, row := range regexp.MustCompile(`(?m)^\| (.+) \| (\d.*) \|$`).FindAllStringSubmatch(read(t, "docs/limits.md"), -1) {
+	for _, row := range regexp.MustCompile(`(?m)^\| (.+) \| (\d.*) \|$`).FindAllStringSubmatch(read(t, "docs/reference/limits.md"), -1) {
 		documented[row[1]] = row[2]
 	}
 	for _, what := range slices.Sorted(maps.Keys(limits)) {
 		if documented[what] != limits[what] {
-			t.Errorf("docs/limits.md says of %q: %q, the code has %s", what, documented[what], limits[what])
+			t.Errorf("docs/reference/limits.md says of %q: %q, the code has %s", what, documented[what], limits[what])
 		}
 		delete(documented, what)
 	}
 	if len(documented) > 0 {
-		t.Errorf("docs/limits.md has limits that this test does not compare: %s", strings.Join(slices.Sorted(maps.Keys(documented)), "; "))
+		t.Errorf("docs/reference/limits.md has limits that this test does not compare: %s", strings.Join(slices.Sorted(maps.Keys(documented)), "; "))
 	}
 }

@@ -28,7 +28,7 @@ func TestLinksAndAnchorsResolve(t *testing.T) {
 func TestIndexListsEveryPage(t *testing.T) {
 	const index = "docs/README.md"
 	listed := links(index, read(t, index))
-	for _, page := range glob(t, "docs/*.md") {
+	for _, page := range glob(t, "docs/*.md", "docs/*/*.md") {
 		if page != index && !slices.ContainsFunc(listed, func(l link) bool { return l.file == page }) {
 			t.Errorf("%s does not link to %s", index, page)
 		}
@@ -47,7 +47,7 @@ func TestPagesNamedInSourcesExist(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	name := regexp.MustCompile(`(docs/[\w-]+\.md)(?:#([\w-]+))?`)
+	name := regexp.MustCompile(`(docs/[\w/-]+\.md)(?:#([\w-]+))?`)
 	for _, file := range files {
 		for _, match := range name.FindAllStringSubmatch(read(t, file), -1) {
 			checkLink(t, file, link{match[1], match[2]})

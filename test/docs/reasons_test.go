@@ -12,7 +12,7 @@ import (
 	"incusd/api"
 )
 
-var update = flag.Bool("update", false, "write docs/reasons.md")
+var update = flag.Bool("update", false, "write docs/reference/reasons.md")
 
 const reasonsIntro = `# Reasons
 
@@ -31,19 +31,19 @@ at once, ` + "`metadata.problems`" + ` lists all of them. Some calls answer with
 |---|---|---|---|
 `
 
-// reasonsPage is docs/reasons.md: the catalogue as a table, with links to the pages that hints name.
+// reasonsPage is docs/reference/reasons.md: the catalogue as a table, with links to the pages that hints name.
 func reasonsPage() string {
-	page := regexp.MustCompile(`docs/([a-z-]+\.md)`)
+	page := regexp.MustCompile(`docs/([a-z-]+)/([a-z-]+\.md)`)
 	var b strings.Builder
 	b.WriteString(reasonsIntro)
 	for _, reason := range api.Reasons() {
 		hint := strings.NewReplacer("|", `\|`, "*", `\*`).Replace(reason.Hint())
-		fmt.Fprintf(&b, "| `%s` | %d | %s | %s |\n", string(reason), reason.Status(), reason.Error(), page.ReplaceAllString(hint, "[$1]($1)"))
+		fmt.Fprintf(&b, "| `%s` | %d | %s | %s |\n", string(reason), reason.Status(), reason.Error(), page.ReplaceAllString(hint, "[$2](../$1/$2)"))
 	}
 	return b.String()
 }
 
-func TestReasonsPageIsCurrent(t *testing.T) { generated(t, "docs/reasons.md", reasonsPage()) }
+func TestReasonsPageIsCurrent(t *testing.T) { generated(t, "docs/reference/reasons.md", reasonsPage()) }
 
 // generated compares a generated page with its file or, with -update, writes it.
 func generated(t *testing.T, name, want string) {

@@ -60,7 +60,7 @@ func keySections() []section {
 		},
 		{
 			heading: "### Proxy",
-			intro:   "A device needs ´listen´ and ´connect´; see [Publish ports](ports.md).",
+			intro:   "A device needs ´listen´ and ´connect´; see [Publish ports](../how-to/ports.md).",
 			variants: []variant{deviceVariant("proxy", gaps["device proxy"],
 				api.ConfigMap{"type": "proxy", "listen": "unix:/run/x", "connect": "tcp:127.0.0.1:80"},
 				api.ConfigMap{"type": "proxy", "listen": "tcp:0.0.0.0:80", "connect": "tcp:0.0.0.0:80"})},

@@ -42,7 +42,7 @@ func TestUnsupportedPageIsCurrent(t *testing.T) {
 	page += "\n## Refused keys\n\nThese keys cannot be set, nor can those of OVN networks and of remote storage drivers.\n\n" +
 		"| Object | Key | Reason |\n|---|---|---|\n" +
 		refusalRows("Network", "*", network.Refused()) + refusalRows("Storage volume", "", storage.RefusedVolumeKeys())
-	generated(t, "docs/unsupported.md", page)
+	generated(t, "docs/reference/unsupported.md", page)
 }
 
 // refusalRows returns a table row for each refused key. suffix marks the names as prefixes.

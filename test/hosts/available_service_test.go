@@ -22,7 +22,7 @@ const (
 	busyBoxCurl = "#!/bin/sh\nexec timeout 10 busybox wget -qO- \"$2\"\n"
 )
 
-// TestHighlyAvailableService forms a cluster by the dialogue, runs the commands of docs/available-service.md, and compares their
+// TestHighlyAvailableService forms a cluster by the dialogue, runs the commands of docs/how-to/available-service.md, and compares their
 // output with the page. It substitutes BusyBox for Debian, nginx and curl. In the first section, which must take at most ten
 // commands from empty servers, nothing is repeated. Later, the commands that only observe are repeated until they match.
 func TestHighlyAvailableService(t *testing.T) {
@@ -35,7 +35,7 @@ func TestHighlyAvailableService(t *testing.T) {
 	l := &failoverLab{lab: newLab(t)}
 	l.env = []string{sharedCPUs}
 	l.must(os.Chmod(l.dir, 0o711)) // dnsmasq drops its privileges
-	page, err := os.ReadFile("../../docs/available-service.md")
+	page, err := os.ReadFile("../../docs/how-to/available-service.md")
 	l.must(err)
 	members, client := l.three(), l.outside()
 	l.owner, l.holder, l.third = members[0], members[1], members[2]

@@ -16,7 +16,7 @@ echo "::respawn:/bin/busybox httpd -f -p 80 -h /root" >>/etc/inittab
 echo "::shutdown:/bin/sh -c \"echo >>/root/shutdowns\"" >>/etc/inittab
 kill -HUP 1`
 
-// TestRollingRebootKeepsDataAddressesAndForwards follows docs/maintenance.md with 30 real containers.
+// TestRollingRebootKeepsDataAddressesAndForwards follows docs/how-to/maintenance.md with 30 real containers.
 func TestRollingRebootKeepsDataAddressesAndForwards(t *testing.T) {
 	const each = "for n in $(seq 10 39); do "
 	n := newOverlayCluster(t)

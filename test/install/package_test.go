@@ -82,7 +82,7 @@ func form(all []*machine) {
 	first.await("incus cluster list -c r -f csv | grep -c 'database\"*$'", "^3$")
 }
 
-// upgrade follows docs/upgrade.md under writes. The last member is switched off meanwhile, and comes back as it was.
+// upgrade follows docs/how-to/upgrade.md under writes. The last member is switched off meanwhile, and comes back as it was.
 func upgrade(t *testing.T, all []*machine) {
 	first, away := all[0], all[2]
 	w := servers.Write(t, first.incus, all[1].incus)

@@ -1,4 +1,4 @@
-// Package openapi generates docs/openapi.yaml and validates responses against it. Only tests import it.
+// Package openapi generates docs/reference/openapi.yaml and validates responses against it. Only tests import it.
 //
 // Paths, methods and access rules come from the route table, schemas from the Go types of package api and their
 // comments, and everything else from the table in endpoints.go. The caller passes the routes in, so that the tests of

@@ -206,7 +206,7 @@ func (w *world) recoverQuorum() bool {
 	return true
 }
 
-// recoverOn follows docs/recover.md. The command refuses on the only voter, or on a removed server.
+// recoverOn follows docs/how-to/quorum-loss.md. The command refuses on the only voter, or on a removed server.
 func (w *world) recoverOn(n *node) bool {
 	n.server.Stop()
 	ok := w.try(n.server.Recover(w.ctx, false, nil), "recover from quorum loss on %s", n.name)
@@ -293,7 +293,7 @@ func (w *world) backUp() bool {
 	return true
 }
 
-// restore follows docs/backup.md. The other servers are stopped, and keep their replicas.
+// restore follows docs/how-to/cluster-backup.md. The other servers are stopped, and keep their replicas.
 func (w *world) restore(sameServer bool) bool {
 	n, ok := pick(w, w.nodes, func(n *node) bool { return w.backup.sources[n.name] != "" })
 	if !ok {

@@ -159,7 +159,7 @@ func (w *world) removeLostMembers(anchor *node) {
 	}
 }
 
-// rejoin follows docs/rejoin.md.
+// rejoin follows docs/how-to/rejoin.md.
 func (w *world) rejoin(anchor, n *node) {
 	w.logf("  rejoin %s", n.name)
 	w.counts["(rejoins)"]++
@@ -223,7 +223,7 @@ func (w *world) scan(n *node) (found *api.RecoverResult) {
 	return found
 }
 
-// recoverData follows docs/recover-pools.md. Unless maySalvage is set, it leaves what is skipped.
+// recoverData follows docs/how-to/recover-pools.md. Unless maySalvage is set, it leaves what is skipped.
 func (w *world) recoverData(n *node, maySalvage bool) {
 	for range 5 {
 		found := w.scan(n)

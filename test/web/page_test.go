@@ -80,7 +80,7 @@ func (b *browser) confirm(button, pattern string) {
 	b.click("dialog .main")
 }
 
-// The screenshot "overview" of this test is docs/web.png.
+// The screenshot "overview" of this test is docs/how-to/web.png.
 func TestContainersAreShownByMemberAndControlled(t *testing.T) {
 	servers.NeedContainers(t)
 	b, all := newBrowser(t, t.TempDir()), servers.New(t, binaries.Dir, 3)

@@ -28,7 +28,7 @@ func plan(row *state.Member, current, next string, due bool) step {
 	case next != "" && row.Fingerprint == next:
 		return stepInstall
 	case row.Fingerprint != current:
-		return stepNone // the files were replaced by hand; see docs/certificates.md
+		return stepNone // the files were replaced by hand; see docs/how-to/certificates.md
 	case next != "":
 		return stepPropose
 	case row.Former != "":

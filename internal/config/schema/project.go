@@ -112,11 +112,11 @@ func CheckProject(before, after map[string]string) error {
 		judge, ok := find(projectKeys, key)
 		if !ok {
 			return api.Errorf(api.ConfigInvalid, "Invalid project configuration key %q", key).
-				WithHint("docs/configuration.md lists the keys; custom keys must start with user.")
+				WithHint("docs/reference/configuration.md lists the keys; custom keys must start with user.")
 		}
 		if err := judge.of(after[key]); err != nil {
 			return api.Errorf(api.ConfigInvalid, "Invalid project configuration key %q value: %v", key, err).
-				WithHint("docs/configuration.md lists the keys and their values")
+				WithHint("docs/reference/configuration.md lists the keys and their values")
 		}
 	}
 	return nil

@@ -42,7 +42,7 @@ func Warn(ctx context.Context, warnings []string) {
 		case len(c.warnings) < maxWarnings:
 			c.warnings = append(c.warnings, warning)
 		case len(c.warnings) == maxWarnings:
-			c.warnings = append(c.warnings, "More settings are unsupported; see docs/unsupported.md")
+			c.warnings = append(c.warnings, "More settings are unsupported; see docs/reference/unsupported.md")
 		}
 	}
 }

@@ -1,7 +1,7 @@
 // Package support describes settings that are accepted for compatibility with Incus but do not work here.
 //
 // A schema declares a Gap beside the key. That one declaration produces the warning when the key is set, the refusal to
-// start a container, and the row in docs/unsupported.md.
+// start a container, and the row in docs/reference/unsupported.md.
 package support
 
 import (

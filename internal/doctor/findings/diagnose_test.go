@@ -141,7 +141,7 @@ var cases = []struct {
 		[]string{"error no_quorum m2 m3", "error member_offline m2", "error member_offline m3"},
 		[]string{
 			"since 2026-11-28 02:55:00 UTC (5m ago): of 3 voters (m1, m2 and m3) m1 answers, and 2 are needed; m2 has been offline since 2026-11-28 01:00:00 UTC (2h ago)",
-			"start incusd on 1 of m2 and m3; if their disks are permanently lost, see docs/recover.md", "nothing listens at 10.0.0.2:8443", "nc -vz 10.0.0.3 8443",
+			"start incusd on 1 of m2 and m3; if their disks are permanently lost, see docs/how-to/quorum-loss.md", "nothing listens at 10.0.0.2:8443", "nc -vz 10.0.0.3 8443",
 		},
 	},
 	{

@@ -106,7 +106,7 @@ func (d *diagnosis) versions() {
 			all = append(all, byVersion[version]...)
 		}
 		d.found(api.SeverityNotice, VersionsDiffer, all, fmt.Sprintf("The members run different versions: %s", strings.Join(parts, "; ")),
-			"upgrade all members to the newest of these versions; see docs/upgrade.md")
+			"upgrade all members to the newest of these versions; see docs/how-to/upgrade.md")
 	}
 	if oldest < newest {
 		var old []string
@@ -194,7 +194,7 @@ func (d *diagnosis) notYetStep(m Member, c api.MemberCertificate) string {
 		who = "the leader renews it"
 	}
 	return fmt.Sprintf("run date on %s: if its clock is wrong, set it. Otherwise the certificate was issued while a clock was ahead: "+
-		"%s automatically once the members' clocks agree; replace a custom certificate manually (docs/certificates.md)", d.By, who)
+		"%s automatically once the members' clocks agree; replace a custom certificate manually (docs/how-to/certificates.md)", d.By, who)
 }
 
 func (d *diagnosis) certificate(m Member, c api.MemberCertificate, now time.Time) {

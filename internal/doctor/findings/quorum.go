@@ -80,17 +80,17 @@ func (d *diagnosis) quorum() {
 	}
 	next := fmt.Sprintf("start incusd on %s", start)
 	if slices.ContainsFunc(startable, d.mayBeLost) {
-		next += "; if their disks are permanently lost, see docs/recover.md; if the cluster was restored elsewhere, see docs/rejoin.md"
+		next += "; if their disks are permanently lost, see docs/how-to/quorum-loss.md; if the cluster was restored elsewhere, see docs/how-to/rejoin.md"
 	}
 	if by, ok := d.member(d.By); ok && d.addressWrong(by) {
-		next = fmt.Sprintf("fix the address of %s first, see below; if all members have new addresses, stop all daemons, and set the new list on each with incus admin cluster edit, see docs/recover.md", d.By)
+		next = fmt.Sprintf("fix the address of %s first, see below; if all members have new addresses, stop all daemons, and set the new list on each with incus admin cluster edit, see docs/how-to/quorum-loss.md", d.By)
 	}
 	if by, ok := d.member(d.By); ok && hasCapturedRoute(by) {
 		next = fmt.Sprintf("restore the routes of %s first, see %s below", d.By, RouteCaptured)
 	}
 	if len(answer)+len(startable) < need {
 		out := slices.DeleteFunc(slices.Clone(missing), func(m Member) bool { return !m.excluded() })
-		next = fmt.Sprintf("%s can no longer vote in this cluster: recover it on a member that is not fenced; see docs/recover.md", list(names(out)))
+		next = fmt.Sprintf("%s can no longer vote in this cluster: recover it on a member that is not fenced; see docs/how-to/quorum-loss.md", list(names(out)))
 	}
 	d.found(api.SeverityError, NoQuorum, names(missing), strings.Join(parts, "; "), next)
 }

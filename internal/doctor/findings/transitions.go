@@ -33,7 +33,7 @@ func (d *diagnosis) transitions() {
 	if rivals := slices.DeleteFunc(slices.Clone(d.Members), func(m Member) bool { return !m.Rival }); len(rivals) > 0 {
 		d.found(api.SeverityError, Rival, names(rivals),
 			fmt.Sprintf("The cluster was recovered twice, independently (split brain): %s %s in the other cluster, which also accepts changes", list(names(rivals)), verb(rivals, "runs", "run")),
-			"choose the cluster to keep, and stop the other before they diverge further: see docs/recover.md, \"Two members were recovered\"")
+			"choose the cluster to keep, and stop the other before they diverge further: see docs/how-to/quorum-loss.md, \"Two members were recovered\"")
 	}
 	for _, m := range d.Members {
 		if m.Fenced && !m.Rival {
@@ -74,7 +74,7 @@ func (d *diagnosis) fencedStep(m Member) string {
 
 // returnStep names the procedure by which a server rejoins with its data.
 func returnStep(name string) string {
-	return fmt.Sprintf(`rejoin it with its instances and volumes: run "incus cluster replace %s" on a member, then "incus admin init" with that token on the server; see docs/rejoin.md`, name)
+	return fmt.Sprintf(`rejoin it with its instances and volumes: run "incus cluster replace %s" on a member, then "incus admin init" with that token on the server; see docs/how-to/rejoin.md`, name)
 }
 
 // awaited reports the members that a restore has dropped.

@@ -42,7 +42,7 @@ func (d *diagnosis) tunnels() {
 			members, pairs := describePaths(blocked)
 			d.found(api.SeverityError, TunnelBlocked, members,
 				fmt.Sprintf("The tunnel of network %s carries no traffic %s: UDP port %d is blocked", name, pairs, blocked[0].Port),
-				fmt.Sprintf("allow UDP port %d in both directions between the members' tunnel addresses, on the hosts and in the network; see docs/firewall.md", blocked[0].Port))
+				fmt.Sprintf("allow UDP port %d in both directions between the members' tunnel addresses, on the hosts and in the network; see docs/how-to/firewall.md", blocked[0].Port))
 		}
 		if len(narrow) > 0 {
 			d.narrowTunnels(name, narrow)

@@ -90,7 +90,7 @@ func blocks(tables []*table, bridge string, flows []flow) []Block {
 	for _, owner := range owners {
 		all = append(all, Block{
 			Cause:  fmt.Sprintf("%s blocks %s for containers on %s", owner, enumerate(services[owner]), bridge),
-			Remedy: fmt.Sprintf("run `%s`; see docs/firewall.md to make the rules persistent", strings.Join(commands[owner], " && ")),
+			Remedy: fmt.Sprintf("run `%s`; see docs/how-to/firewall.md to make the rules persistent", strings.Join(commands[owner], " && ")),
 		})
 	}
 	if slices.ContainsFunc(flows, func(f flow) bool { return f.nat && !translated(tables, f.request) }) {

@@ -106,10 +106,10 @@ func unknown(name, key string) error {
 	for prefix, why := range refused {
 		if strings.HasPrefix(key, prefix) {
 			return api.Errorf(api.ConfigInvalid, "Cannot set option %q of network %q: %s", key, name, why).
-				WithHint("omit the option; docs/unsupported.md lists the unsupported ones")
+				WithHint("omit the option; docs/reference/unsupported.md lists the unsupported ones")
 		}
 	}
-	return api.Errorf(api.ConfigInvalid, "Invalid option for network %q option %q", name, key).WithHint("docs/configuration.md lists the options of each type; custom keys must start with user.")
+	return api.Errorf(api.ConfigInvalid, "Invalid option for network %q option %q", name, key).WithHint("docs/reference/configuration.md lists the options of each type; custom keys must start with user.")
 }
 
 // MemberSpecific reports whether each member has a value of its own for a key of a network.

@@ -241,11 +241,11 @@ func validate(before, config map[string]string, find func(string) (key, bool)) (
 		}
 		if why := refusedVolumeKeys[strings.TrimPrefix(name, volumePrefix)]; why != "" {
 			return nil, api.Errorf(api.ConfigInvalid, "Cannot set option %q: %s", name, why).
-				WithHint("omit the option; docs/unsupported.md lists the unsupported ones")
+				WithHint("omit the option; docs/reference/unsupported.md lists the unsupported ones")
 		}
 		k, ok := find(name)
 		if !ok {
-			return nil, api.Errorf(api.ConfigInvalid, "Invalid option %q", name).WithHint("see docs/configuration.md for the options of each driver; your own begin with user.")
+			return nil, api.Errorf(api.ConfigInvalid, "Invalid option %q", name).WithHint("see docs/reference/configuration.md for the options of each driver; your own begin with user.")
 		}
 		if value == "" {
 			continue

@@ -38,7 +38,7 @@ const (
 )
 
 func errForeign() error {
-	return api.Errorf(api.NotImplemented, foreignText).WithHint("the other server uses Incus's migration protocol; see docs/migrate.md")
+	return api.Errorf(api.NotImplemented, foreignText).WithHint("the other server uses Incus's migration protocol; see docs/how-to/migrate.md")
 }
 
 func (g greeting) encode() []byte {

@@ -122,7 +122,7 @@ func Parse(data []byte) (*Preseed, error) {
 	p, source, err := document.Read[Preseed](withUnwrappedToken(data))
 	if err != nil {
 		return nil, api.Errorf(api.BadRequest, "Failed to parse the preseed: %v", err).
-			WithHint("correct the file; keys are listed in docs/form-a-cluster.md")
+			WithHint("correct the file; keys are listed in docs/how-to/bootstrap.md")
 	}
 	p.Source = source
 	p.NormalizeAddresses()

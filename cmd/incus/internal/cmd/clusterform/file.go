@@ -84,7 +84,7 @@ func parseFormFile(data []byte) (*formFile, error) {
 	f, source, err := document.Read[formFile](data)
 	if err != nil {
 		return nil, api.Errorf(api.BadRequest, "Failed to parse the file: %v", err).
-			WithHint("correct the file; its keys are in docs/form-together.md")
+			WithHint("correct the file; its keys are in docs/how-to/form-together.md")
 	}
 	f.source = source
 	f.normalizeAddresses()
@@ -102,7 +102,7 @@ func (f *formFile) normalizeAddresses() {
 
 func (f *formFile) validate() error {
 	invalid := func(format string, args ...any) error {
-		return api.Errorf(api.BadRequest, format+"; nothing was changed", args...).WithHint("the keys of the file are in docs/form-together.md")
+		return api.Errorf(api.BadRequest, format+"; nothing was changed", args...).WithHint("the keys of the file are in docs/how-to/form-together.md")
 	}
 	seen := map[string]bool{}
 	for i, s := range f.Systems {

@@ -10,11 +10,11 @@ import (
 	"incusd/cmd/internal/help/helptest"
 )
 
-var update = flag.Bool("update", false, "write the chapter about incus in docs/cli.md")
+var update = flag.Bool("update", false, "write the chapter about incus in docs/reference/cli.md")
 
 func TestCommandReferenceIsCurrent(t *testing.T) {
 	cmd := root.NewCommand(cli.New(clitest.NewShell(t).System))
-	helptest.CheckReference(t, "../../../../../docs/cli.md", cmd, *update)
+	helptest.CheckReference(t, "../../../../../docs/reference/cli.md", cmd, *update)
 }
 
 func TestExamplesAreValid(t *testing.T) {

@@ -21,7 +21,7 @@ var unsupportedCommands = []struct{ parent, names, reason, hint string }{
 	{"network", "acl address-set", "network ACLs are not supported", "add your own nftables rules on the hosts"},
 	{"network", "load-balancer", "network load balancers are not supported", "run a load balancer in an instance, and publish it with incus network forward"},
 	{"network", "integration peer peer-group", "it applies only to OVN networks", "use a network of type physical to connect to other networks"},
-	{"network", "zone", "there are no DNS zones", "a bridge resolves the names of its own instances: see dns.domain and dns.mode in docs/networks.md"},
+	{"network", "zone", "there are no DNS zones", "a bridge resolves the names of its own instances: see dns.domain and dns.mode in docs/how-to/networks.md"},
 
 	{"storage", "bucket", "there is no object storage", "run an object storage server in an instance, on a storage volume"},
 	{"storage volume", "bitmap nbd", "it applies only to virtual machines", "attach the volume to an instance: incus storage volume attach"},
