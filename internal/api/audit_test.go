@@ -8,13 +8,17 @@ import (
 	"testing"
 	"time"
 
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/trust"
 )
 
 // An auditStore takes the commands of one recorder.
-type auditStore struct{ tables *state.Store }
+type auditStore struct {
+	controller.Store
+	tables *state.Store
+}
 
 func (s *auditStore) Local() *raftstore.View {
 	return &raftstore.View{View: s.tables.View(), Leader: "id"}

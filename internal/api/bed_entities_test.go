@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/host/network"
 	"incusd/internal/host/storage"
 	"incusd/internal/localstore"
@@ -176,12 +177,12 @@ func withEntities(t testing.TB, b *bed) lazyEntities {
 		return b.volumeFails()
 	}}
 	machine := entities.NewMachine(entities.MachineConfig{Records: &fakeRecords{made: map[string]localstore.Made{}}, Storage: drivers, Network: drivers})
-	log := slog.New(slog.DiscardHandler)
-	applier := entities.NewApplier(b.store, machine, func() []string { return []string{b.store.ID()} }, time.Now, log)
+	env := controller.Env{Store: b.store, Now: time.Now, Log: slog.New(slog.DiscardHandler)}
+	applier := entities.NewApplier(env, machine, func() []string { return []string{b.store.ID()} })
 	ctx, cancel := context.WithCancel(context.Background())
 	var ended sync.WaitGroup
 	t.Cleanup(func() { cancel(); ended.Wait() })
-	return lazyEntities{entities.NewService(b.store, machine, time.Now, log), sync.OnceFunc(func() {
+	return lazyEntities{entities.NewService(env, machine), sync.OnceFunc(func() {
 		ended.Go(func() { applier.Run(ctx) })
 	})}
 }

@@ -22,6 +22,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/config"
+	"incusd/internal/controller"
 	"incusd/internal/doctor"
 	"incusd/internal/doctor/metrics"
 	"incusd/internal/host/hardware"
@@ -325,23 +326,24 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 	hub := events.New()
 	location := func() string { m, _ := b.store.Local().Member(b.store.id); return m.Name }
 	ops := operations.New(location, func(project string, op api.Operation) { hub.Publish(operationEvent(project, op)) }, b.now)
-	tokens := tokens.New(b.store, b.now, slog.New(slog.DiscardHandler))
-	service := membership.NewAdmissions(b.store, b.probed, tokens, fakeInventory{}, membership.Settings{HandoverTimeout: 20 * time.Millisecond}, b.now, slog.New(slog.DiscardHandler))
+	env := controller.Env{Store: b.store, Now: b.now, Log: slog.New(slog.DiscardHandler)}
+	tokens := tokens.New(env)
+	service := membership.NewAdmissions(env, b.store, b.probed, tokens, fakeInventory{}, membership.Settings{HandoverTimeout: 20 * time.Millisecond})
 	b.machine = instancestest.New()
 	b.imageDir = t.TempDir()
-	pictures := images.New(images.Config{Dir: b.imageDir, DatabaseDir: t.TempDir(), Store: b.store, Peer: b.peer, Now: b.now, Log: slog.New(slog.DiscardHandler)})
+	pictures := images.New(images.Config{Dir: b.imageDir, DatabaseDir: t.TempDir(), Env: env, Peer: b.peer})
 	doctor := doctor.New(doctor.Config{ID: b.store.ID, Report: b.health.Report, Contacts: b.health.Contacts, Peer: b.peer, Now: b.now})
 	pool := func(name string) (storage.Pool, error) { return storage.Pool{Name: name}, nil }
-	snaps := snapshots.New(snapshots.Config{Store: b.store, Volumes: b.machine, Pool: pool, Now: b.now, Log: slog.New(slog.DiscardHandler)})
-	replicas := replication.New(replication.Config{Store: b.store, Now: b.now})
-	mover := moves.New(moves.Config{Store: b.store, Replicas: replicas, Records: noDepartures{}})
+	snaps := snapshots.New(snapshots.Config{Env: env, Volumes: b.machine, Pool: pool})
+	replicas := replication.New(replication.Config{Env: env})
+	mover := moves.New(moves.Config{Env: env, Replicas: replicas, Records: noDepartures{}})
 	containers := instances.NewService(instances.Config{
-		Moves: mover, Records: b.machine, Store: b.store, Runtime: b.machine, Volumes: b.machine, NICs: b.machine, Images: pictures, Peer: b.peer, Architecture: "x86_64", Now: b.now, Log: slog.New(slog.DiscardHandler),
+		Moves: mover, Records: b.machine, Env: env, Runtime: b.machine, Volumes: b.machine, NICs: b.machine, Images: pictures, Peer: b.peer, Architecture: "x86_64",
 		Pool: pool, Snapshots: snaps,
 	})
 	configured := withEntities(t, b)
 	placer := placement.New(placement.Config{
-		Store: b.store, Peer: b.peer, PoolResources: configured.PoolResources, Memory: func() (api.ResourcesMemory, error) { return api.ResourcesMemory{}, nil },
+		Env: env, Peer: b.peer, PoolResources: configured.PoolResources, Memory: func() (api.ResourcesMemory, error) { return api.ResourcesMemory{}, nil },
 	})
 	t.Cleanup(placer.Close)
 	b.server = New(Config{
@@ -350,13 +352,13 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 		Backups: backups.New(backups.Config{}), StoredBackups: backups.OpenStore(backups.StoreConfig{Dir: t.TempDir()}),
 		Instances: InstancesOf(containers), VolumeSnapshots: snaps, Placement: placer, Moves: mover, Replication: replicas,
 		Evacuation: evacuation.New(evacuation.Config{
-			Store: b.store, Members: service, Instances: containers, Placement: placer, Operations: ops, Peer: b.peer, Now: b.now, Log: slog.New(slog.DiscardHandler),
+			Env: env, Members: service, Instances: containers, Placement: placer, Operations: ops, Peer: b.peer,
 			Replicas: replicas,
 		}),
 		Volumes: volumes.New(volumes.Config{
-			Store: b.store, Storage: b.machine, Locks: new(volumelock.Table), Entities: configured.Service, Snapshots: snaps, Instances: containers, ServeFiles: b.machine.Files,
+			Env: env, Storage: b.machine, Locks: new(volumelock.Table), Entities: configured.Service, Snapshots: snaps, Instances: containers, ServeFiles: b.machine.Files,
 		}),
-		Forwards: forwards.New(forwards.Config{Store: b.store, Now: b.now, Peer: b.peer}),
+		Forwards: forwards.New(forwards.Config{Env: env, Peer: b.peer}),
 		Entities: configured, StorageDrivers: fakeDrivers{}.Supported,
 		Resources: func() (*api.Resources, error) { return &api.Resources{CPU: api.ResourcesCPU{Total: 2}}, nil },
 		Bootstrap: func(_ context.Context, name string, _ *api.EventRequestor, progress func(string)) error {
@@ -393,7 +395,7 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 // recorder returns a recorder that writes to tables of its own, so that tests can tell whether a call changes others.
 func (b *bed) recorder() *audit.Recorder {
 	b.audit = &auditStore{tables: state.New()}
-	r := audit.New(b.audit, time.Now, slog.New(slog.DiscardHandler))
+	r := audit.New(controller.Env{Store: b.audit, Now: time.Now, Log: slog.New(slog.DiscardHandler)})
 	go r.Run(b.t.Context())
 	return r
 }

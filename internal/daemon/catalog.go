@@ -16,7 +16,7 @@ import (
 func (d *Daemon) openCatalog() {
 	if manager, ok := d.cfg.Storage.(*storage.Manager); ok {
 		d.catalog = catalog.New(catalog.Config{
-			Store: d.current, Storage: manager, Containers: hostContainers{&d.cfg}, Architecture: hardware.Architecture(), Now: d.cfg.Now, Log: d.log,
+			Env: d.env, Storage: manager, Containers: hostContainers{&d.cfg}, Architecture: hardware.Architecture(),
 			Pool: func(name string) (storage.Pool, error) { return d.machine.Pool(d.current.ID(), name) },
 		})
 	}

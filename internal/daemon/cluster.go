@@ -20,7 +20,7 @@ import (
 // buildCluster constructs the services that maintain this server's key, replica and member row.
 func (d *Daemon) buildCluster() {
 	clock := identity.ClockCheck{
-		Store: d.current, Started: d.begun, Log: d.log,
+		Env: d.env, Started: d.begun,
 		Offsets: func(ctx context.Context, members []*state.Member) []time.Duration {
 			return doctor.ClockOffsets(ctx, d.peers.To, members, d.cfg.Now)
 		},
@@ -29,7 +29,6 @@ func (d *Daemon) buildCluster() {
 		BlockJoins:  func() (func(), error) { return d.replica.BlockJoins() },
 		ClockAgrees: clock.Agrees,
 		OnInstall:   d.peers.Renew,
-		Failpoint:   d.cfg.Failpoint,
 	})
 	d.replica = lifecycle.New(d.ctx, lifecycle.Config{
 		Dir:      d.cfg.Paths.replicas(),
@@ -58,7 +57,9 @@ func (d *Daemon) buildCluster() {
 			set := d.cfg.Membership
 			set.ClockAgrees = clock.Agrees
 			set.MemberWarnings = func(ctx context.Context) []state.Problem { return doctor.MemberWarnings(ctx, store) }
-			membership.NewLeader(store, store, set, d.cfg.Now, d.log).Run(ctx)
+			env := d.env
+			env.Store = store // a term belongs to one database, even if that is replaced meanwhile
+			membership.NewLeader(env, store, set).Run(ctx)
 		},
 		OnEvent:   d.eventApplied,
 		OnSwap:    d.replicaSwapped,
@@ -70,7 +71,7 @@ func (d *Daemon) buildCluster() {
 	})
 	d.clones = presence.CloneDetector{Replica: d.current, Peers: d.peers, KeyPair: d.keys.Server, Process: d.process, Dir: d.cfg.Paths.Dir}
 	d.announcer = presence.NewAnnouncer(presence.Config{
-		Replica: d.current, Local: d.local, ConfigLock: d.settings, Listeners: d.listeners, Clones: d.clones,
-		Addresses: d.addressCheck(), CheckTunnels: d.tunnels.CheckAddress, Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
+		Env: d.env, Replica: d.current, Local: d.local, ConfigLock: d.settings, Listeners: d.listeners, Clones: d.clones,
+		Addresses: d.addressCheck(), CheckTunnels: d.tunnels.CheckAddress,
 	})
 }

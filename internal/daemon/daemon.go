@@ -22,9 +22,11 @@ import (
 	"incusd/internal/cluster/lifecycle"
 	"incusd/internal/cluster/presence"
 	"incusd/internal/cluster/settings"
+	"incusd/internal/controller"
 	"incusd/internal/doctor"
 	"incusd/internal/doctor/metrics"
 	"incusd/internal/durable"
+	"incusd/internal/failpoint"
 	"incusd/internal/host/hardware"
 	"incusd/internal/host/network"
 	"incusd/internal/localstore"
@@ -101,7 +103,7 @@ type Config struct {
 	Memory func() (api.ResourcesMemory, error)
 
 	// Failpoint is called at the failpoints of all services. It may return an error or block. It is for tests.
-	Failpoint func(point string) error
+	Failpoint failpoint.Func
 	// DialImages connects to image servers, without the check of their addresses. It is for tests.
 	DialImages func(ctx context.Context, network, address string) (net.Conn, error)
 	// WrapLog wraps the log of Raft. It is for tests.
@@ -149,6 +151,7 @@ func (c *Config) setDefaults() {
 // A Daemon is one running server.
 type Daemon struct {
 	cfg    Config
+	env    controller.Env
 	log    *slog.Logger
 	ctx    context.Context // ends when the daemon stops
 	cancel context.CancelFunc
@@ -262,7 +265,8 @@ func newDaemon(cfg Config) *Daemon {
 	d.current = lifecycle.NewCurrent(func(cmd *state.Command) { d.audit.Attach(cmd) })
 	d.publisher = publish.New(d.events, d.current, cfg.Now, cfg.Logger.Handler())
 	d.log = d.publisher.Logger()
-	d.audit = audit.New(d.current, cfg.Now, d.log)
+	d.env = controller.Env{Store: d.current, Now: cfg.Now, Log: d.log, Failpoint: cfg.Failpoint}
+	d.audit = audit.New(d.env)
 	d.operations = operations.New(d.publisher.Location, d.operationChanged, cfg.Now)
 	own := func() *tls.Certificate { return d.keys.ServerTLS() } // openLocal loads the keys
 	d.peers = peer.NewPool(peer.Config{Dial: cfg.Dial, Own: own, Now: cfg.Now, IsMember: d.current.IsMember})
@@ -335,7 +339,7 @@ func (d *Daemon) openLocal() error {
 		d.log.Info("client certificates must be signed by the CA in server.ca")
 	}
 	hasPeers := len(d.local.Peers()) > 1 // the list includes this server
-	d.keys, err = identity.Load(identity.Config{Dir: d.cfg.Paths.Dir, Store: d.current, Now: d.cfg.Now, Log: d.log}, hasPeers)
+	d.keys, err = identity.Load(identity.Config{Dir: d.cfg.Paths.Dir, Env: d.env}, hasPeers)
 	return err
 }
 
@@ -346,15 +350,15 @@ func (d *Daemon) buildServices() error {
 		return err
 	}
 	d.openMachine()
-	d.placement = placement.New(placement.Config{Store: d.current, Peer: d.peers.To, Memory: d.cfg.Memory, PoolResources: d.entities.PoolResources})
-	d.tokens = tokens.New(d.current, d.cfg.Now, d.log)
+	d.placement = placement.New(placement.Config{Env: d.env, Peer: d.peers.To, Memory: d.cfg.Memory, PoolResources: d.entities.PoolResources})
+	d.tokens = tokens.New(d.env)
 	d.cfg.Membership.Lookup = d.cfg.Lookup
-	d.admission = membership.NewAdmissions(d.current, d.peers, d.tokens, entities.Inventory{}, d.cfg.Membership, d.cfg.Now, d.log)
+	d.admission = membership.NewAdmissions(d.env, d.current, d.peers, d.tokens, entities.Inventory{}, d.cfg.Membership)
 	d.buildEvacuation()
 	d.listeners = listen.NewReconciler(d.local.Config, d.cfg.Lookup, d.log)
 	d.settings = settings.New(settings.Config{
-		Local: d.local, Cluster: d.current, Listen: d.listeners.Apply, ListenAgain: d.listeners.Reconcile,
-		Changed: d.publisher.Lifecycle, Now: d.cfg.Now,
+		Local: d.local, Env: d.env, Listen: d.listeners.Apply, ListenAgain: d.listeners.Reconcile,
+		Changed: d.publisher.Lifecycle,
 		Check: func(view *raftstore.View, local map[string]string) error {
 			return entities.CheckVolumeKeys(view, d.current.ID(), local)
 		},
@@ -374,7 +378,7 @@ func (d *Daemon) buildServices() error {
 		Leadership:      d.current,
 		Members:         members{d.admission, d},
 		Settings:        d.settings,
-		TrustStore:      identity.TrustStore{Store: d.current, Now: d.cfg.Now},
+		TrustStore:      identity.TrustStore{Env: d.env},
 		Daemon:          control{d},
 		Recovery:        d.replica,
 		Doctor:          d.doctor,
@@ -383,7 +387,7 @@ func (d *Daemon) buildServices() error {
 		Operations:      d.operations,
 		Events:          d.events,
 		Entities:        d.entities,
-		Forwards:        forwards.New(forwards.Config{Store: d.current, Host: d.forwarder, Peer: d.peers.To, Now: d.cfg.Now}),
+		Forwards:        forwards.New(forwards.Config{Env: d.env, Host: d.forwarder, Peer: d.peers.To}),
 		Volumes:         d.volumes,
 		Moves:           d.moves,
 		Replication:     d.replication,

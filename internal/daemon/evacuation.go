@@ -16,8 +16,8 @@ const shutdownEvacuationTimeout = 5 * time.Minute
 
 func (d *Daemon) buildEvacuation() {
 	d.evacuation = evacuation.New(evacuation.Config{
-		Store: d.current, Members: d.admission, Instances: d.instances, Volumes: d.moves, Replicas: d.replication, Placement: d.placement,
-		Operations: d.operations, Peer: d.peers.To, Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
+		Env: d.env, Members: d.admission, Instances: d.instances, Volumes: d.moves, Replicas: d.replication, Placement: d.placement,
+		Operations: d.operations, Peer: d.peers.To,
 	})
 }
 

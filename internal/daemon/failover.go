@@ -17,7 +17,7 @@ func (d *Daemon) openFailover() {
 		d.cfg.Guard = &guard.Process{Dir: d.cfg.Paths.Failover(), Containers: d.cfg.Paths.containers()}
 	}
 	d.failover = failover.New(failover.Config{
-		Dir: d.cfg.Paths.Failover(), Ballast: d.ballast(), Store: d.current, Guard: d.cfg.Guard, Links: d.hostLinks, Floating: forwards.FloatingAddresses,
+		Dir: d.cfg.Paths.Failover(), Ballast: d.ballast(), Env: d.env, Guard: d.cfg.Guard, Links: d.hostLinks, Floating: forwards.FloatingAddresses,
 		Stopped: func(id string) bool {
 			now, err := d.cfg.Runtime.State(id)
 			return err == nil && now.Status == api.Stopped
@@ -30,7 +30,7 @@ func (d *Daemon) openFailover() {
 			d.forwarder.Refresh()
 		},
 		Own:  func() *tls.Certificate { return d.keys.ServerTLS() },
-		Peer: d.peers.To, Now: d.cfg.Now, Log: d.log,
+		Peer: d.peers.To,
 	})
 }
 

@@ -61,7 +61,7 @@ func (d *Daemon) openMachine() {
 		})
 		defer d.wg.Go(func() { manager.WatchFirewall(d.ctx) }) // once the applier exists
 		d.cfg.Network, d.cfg.NICs = manager, manager
-		d.forwarder = forwards.NewReconciler(d.current, manager, d.cfg.Paths.forwards(), d.failover.Expired, d.log)
+		d.forwarder = forwards.NewReconciler(d.env, manager, d.cfg.Paths.forwards(), d.failover.Expired)
 	}
 	proxies := d.openProxies()
 	// Supported calls other programs. It is started here, so that the first request need not wait for them.
@@ -81,9 +81,9 @@ func (d *Daemon) openMachine() {
 		PoolOwner:        poolOwner,
 		Needed:           needed,
 	})
-	d.entities = entities.NewService(d.current, d.machine, d.cfg.Now, d.log)
+	d.entities = entities.NewService(d.env, d.machine)
 	d.images = images.New(images.Config{
-		Dir: d.cfg.Paths.images(), DatabaseDir: d.cfg.Paths.database(), Store: d.current, Peer: d.peers.To, Unpacked: unpacked, Now: d.cfg.Now, Log: d.log,
+		Dir: d.cfg.Paths.images(), DatabaseDir: d.cfg.Paths.database(), Env: d.env, Peer: d.peers.To, Unpacked: unpacked,
 		Architectures: hardware.Architectures(), Agent: "Incus " + api.Version + " (Linux; " + hardware.Architecture() + ")",
 		Dial: d.cfg.DialImages,
 	})
@@ -92,28 +92,27 @@ func (d *Daemon) openMachine() {
 		Dir: d.cfg.Paths.backups(), Volumes: backupVolumes{d}, Now: d.cfg.Now, ClockAgrees: d.clockAgrees, Log: d.log,
 	})
 	d.snapshots = snapshots.New(snapshots.Config{
-		Store: d.current, Volumes: d.cfg.Volumes, Pool: pool, OnPurge: d.archives.Purge, Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
+		Env: d.env, Volumes: d.cfg.Volumes, Pool: pool, OnPurge: d.archives.Purge,
 	})
 	d.replication = replication.New(replication.Config{
-		Store: d.current, Storage: d.cfg.Volumes, Volumes: d.entities, Instances: func() replication.Instances { return d.instances },
-		Pool: pool, Memory: d.cfg.Memory, Peer: d.peers.To, Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
+		Env: d.env, Storage: d.cfg.Volumes, Volumes: d.entities, Instances: func() replication.Instances { return d.instances },
+		Pool: pool, Memory: d.cfg.Memory, Peer: d.peers.To,
 	})
 	d.moves = moves.New(moves.Config{
-		Store: d.current, Storage: d.cfg.Volumes, Pools: d.cfg.Storage, Records: d.local, Locks: locks, Pool: pool, Peer: d.peers.To,
+		Env: d.env, Storage: d.cfg.Volumes, Pools: d.cfg.Storage, Records: d.local, Locks: locks, Pool: pool, Peer: d.peers.To,
 		Instances: func() moves.Instances { return d.instances }, RecordVolume: d.entities.RecordMoved, SnapshotsInUse: d.snapshots.Pinned,
 		HasBackups: d.archives.Has, Needed: needed, Replicas: d.replication,
-		Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
 	})
 	d.instances = instances.NewService(instances.Config{
-		Store: d.current, Runtime: d.cfg.Runtime, Volumes: d.cfg.Volumes, Images: d.images, NICs: d.cfg.NICs, Peer: d.peers.To,
+		Env: d.env, Runtime: d.cfg.Runtime, Volumes: d.cfg.Volumes, Images: d.images, NICs: d.cfg.NICs, Peer: d.peers.To,
 		Pool: pool, Snapshots: d.snapshots, Moves: d.moves, Replicas: d.replication, VolumeLocks: locks, AttachAudit: d.audit.Attach, Records: d.local,
-		Leases: d.failover, Proxies: proxies, GuestDir: guests, Architecture: hardware.Architecture(), Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
+		Leases: d.failover, Proxies: proxies, GuestDir: guests, Architecture: hardware.Architecture(),
 	})
 	d.volumes = volumes.New(volumes.Config{
-		Store: d.current, Storage: d.cfg.Volumes, Locks: locks, Entities: d.entities, Snapshots: d.snapshots, Instances: d.instances,
+		Env: d.env, Storage: d.cfg.Volumes, Locks: locks, Entities: d.entities, Snapshots: d.snapshots, Instances: d.instances,
 		ServeFiles: d.cfg.Runtime.Files, Peer: d.peers.To,
 	})
-	d.applier = entities.NewApplier(d.current, d.machine, d.local.ReplicaIDs, d.cfg.Now, d.log)
+	d.applier = entities.NewApplier(d.env, d.machine, d.local.ReplicaIDs)
 	d.builder = entities.NewBuilder(d.applier)
 	d.openCatalog()
 	d.openBackups()
@@ -181,7 +180,7 @@ func (p poolImages) DeleteImage(ctx context.Context, fingerprint string) (proble
 // runOverlays keeps the overlay networks in step with the cluster, unless the network drivers are a fake without them.
 func (d *Daemon) runOverlays() {
 	if d.tunnels != nil {
-		overlay.Run(d.ctx, overlay.Config{Store: d.current, Planner: d.tunnels, Now: d.cfg.Now, Log: d.log})
+		overlay.Run(d.ctx, overlay.Config{Env: d.env, Planner: d.tunnels})
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -19,7 +20,7 @@ import (
 // was used before. It fails with BadRequest, AddressInvalid, AddressTaken, NameTaken, TokenWrongName, CertTaken and
 // VersionTooOld, and then also releases the claim. It blocks until the change is committed or ctx ends.
 func (s *Admissions) Admit(ctx context.Context, fingerprint string, req AdmitRequest) (*Admission, error) {
-	view, err := s.store.Read(ctx)
+	view, err := s.env.Store.Read(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -32,7 +33,7 @@ func (s *Admissions) Admit(ctx context.Context, fingerprint string, req AdmitReq
 		s.release(ctx, view, fingerprint)
 		return nil, err
 	}
-	err = s.propose(ctx, state.KindMemberAdmit, nil, state.MemberAdmit{
+	err = s.env.Propose(ctx, state.KindMemberAdmit, state.MemberAdmit{
 		ID:             req.ID,
 		Fingerprint:    fingerprint,
 		Name:           req.Name,
@@ -47,7 +48,7 @@ func (s *Admissions) Admit(ctx context.Context, fingerprint string, req AdmitReq
 	if err != nil {
 		return nil, fmt.Errorf("admit %q: %w", req.Name, err)
 	}
-	s.log.Info("Server admitted; it is joining", "member", req.Name, "address", req.Address, "fingerprint", fingerprint)
+	s.env.Log.Info("Server admitted; it is joining", "member", req.Name, "address", req.Address, "fingerprint", fingerprint)
 	return admission, nil
 }
 
@@ -65,7 +66,7 @@ func (s *Admissions) release(ctx context.Context, view *raftstore.View, fingerpr
 		id = m.ID
 	}
 	if _, err := s.Abort(ctx, fingerprint, id); err != nil {
-		s.log.Warn("The claim of a rejected server was not released; it will expire", "fingerprint", fingerprint, "err", err)
+		s.env.Log.Warn("The claim of a rejected server was not released; it will expire", "fingerprint", fingerprint, "err", err)
 	}
 }
 
@@ -82,7 +83,7 @@ func checkAdmit(req *AdmitRequest) error {
 // admission reads what the admitted server needs, from a state that has the server's row. No other server is given
 // the cluster's key.
 func (s *Admissions) admission(ctx context.Context, fingerprint, id string) (*Admission, error) {
-	view, err := s.store.Read(ctx)
+	view, err := s.env.Store.Read(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -112,7 +113,7 @@ func (s *Admissions) admission(ctx context.Context, fingerprint, id string) (*Ad
 // repeat. It fails with a *NotLeaderError on a member that does not lead, with NoQuorum when there is no leader, and
 // with JoinAborted if the member is not joining, or not joining any more. It blocks until the change is committed or
 // ctx ends.
-func Ready(ctx context.Context, store Store, raft Adder, id string) error {
+func Ready(ctx context.Context, store controller.Store, raft Adder, id string) error {
 	view, err := store.Read(ctx)
 	if err != nil {
 		return err
@@ -139,7 +140,7 @@ func Ready(ctx context.Context, store Store, raft Adder, id string) error {
 // the token can be used again. The result says, once and for all, whether the join had succeeded. Abort is harmless
 // to repeat, and blocks until the change is committed or ctx ends.
 func (s *Admissions) Abort(ctx context.Context, fingerprint, id string) (state.AbortResult, error) {
-	view, err := s.store.Read(ctx)
+	view, err := s.env.Store.Read(ctx)
 	if err != nil {
 		return state.AbortResult{}, err
 	}
@@ -148,12 +149,12 @@ func (s *Admissions) Abort(ctx context.Context, fingerprint, id string) (state.A
 		return state.AbortResult{}, nil
 	}
 	var result state.AbortResult
-	err = s.propose(ctx, state.KindMemberAbort, nil, state.MemberAbort{ID: id, Fingerprint: fingerprint}, &result)
+	err = s.env.ProposeInto(ctx, state.KindMemberAbort, state.MemberAbort{ID: id, Fingerprint: fingerprint}, nil, &result)
 	if err != nil {
 		return state.AbortResult{}, fmt.Errorf("abort the join: %w", err)
 	}
 	if !result.Active {
-		s.log.Info("Join aborted", "member", id, "fingerprint", fingerprint)
+		s.env.Log.Info("Join aborted", "member", id, "fingerprint", fingerprint)
 	}
 	return result, nil
 }

@@ -46,7 +46,9 @@ func newApplicant(t *testing.T) *applicantBed {
 	b := newBed(t)
 	a := &applicantBed{bed: b, network: make(prober), own: b.newPair()}
 	a.network["10.1.0.2:8443"] = a.own.Fingerprint()
-	a.admissions = NewAdmissions(b, a.network, b.tokens, noInventory{}, Settings{}, nil, slog.New(slog.NewTextHandler(&b.logs, &slog.HandlerOptions{Level: slog.LevelDebug})))
+	env := envOf(b)
+	env.Log = slog.New(slog.NewTextHandler(&b.logs, &slog.HandlerOptions{Level: slog.LevelDebug}))
+	a.admissions = NewAdmissions(env, b, a.network, b.tokens, noInventory{}, Settings{})
 	var err error
 	if a.token, err = b.tokens.Issue(t.Context(), "node2", nil); err != nil {
 		t.Fatal(err)

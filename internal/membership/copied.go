@@ -34,11 +34,11 @@ func (s *Admissions) checkKey(ctx context.Context, view *raftstore.View, a *appl
 // answers reports whether the member runs and takes part in the cluster currently. A new server with that
 // member's key is not taken for the member: each connection names the member ID that it is meant for.
 func (s *Admissions) answers(ctx context.Context, m *state.Member) bool {
-	if m.ID == s.store.ID() {
+	if m.ID == s.env.Store.ID() {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.set.ProbeTimeout)
 	defer cancel()
-	_, err := s.store.Probe(ctx, m.ID)
+	_, err := s.contacts.Probe(ctx, m.ID)
 	return err == nil
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/tokens"
@@ -23,6 +24,7 @@ import (
 // A bed is the tables of one member and a model of Raft, of which that member is the leader. Its members are called
 // node1, node2 and so on; it is node1.
 type bed struct {
+	controller.Store
 	t      *testing.T
 	tables *state.Store
 	tokens *tokens.Service
@@ -44,6 +46,10 @@ type bed struct {
 	logs     bytes.Buffer
 }
 
+func envOf(store controller.Store) controller.Env {
+	return controller.Env{Store: store, Now: time.Now, Log: slog.New(slog.DiscardHandler)}
+}
+
 // newBed returns a cluster of one, enabled.
 func newBed(t *testing.T) *bed { return newBedThatKnows(t, state.CommandVersion) }
 
@@ -54,7 +60,7 @@ func newBedThatKnows(t *testing.T, version int) *bed {
 		t: t, tables: state.New(), leader: "id-1", answered: make(chan struct{}, 1),
 		answers: make(map[string]time.Time), lagging: make(map[string]bool), older: make(map[string]bool),
 	}
-	b.tokens = tokens.New(b, time.Now, nil)
+	b.tokens = tokens.New(envOf(b))
 	b.pair = b.newPair()
 	own := b.newPair()
 	b.apply(state.KindClusterInit, state.ClusterInit{ClusterID: "cluster-1", Member: state.Member{
@@ -162,7 +168,9 @@ func (b *bed) keepAnswering(members ...int) (stop func()) {
 func (b *bed) lead() (stop func()) {
 	ctx, cancel := context.WithCancel(b.t.Context())
 	var wg sync.WaitGroup
-	wg.Go(func() { NewLeader(b, b, Settings{}, nil, slog.New(slog.NewTextHandler(&b.logs, nil))).Run(ctx) })
+	env := envOf(b)
+	env.Log = slog.New(slog.NewTextHandler(&b.logs, nil))
+	wg.Go(func() { NewLeader(env, b, Settings{}).Run(ctx) })
 	return func() { cancel(); wg.Wait() }
 }
 

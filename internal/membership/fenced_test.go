@@ -44,7 +44,7 @@ func TestFencedMemberIsNoCandidateAndNotJudged(t *testing.T) {
 		t.Errorf("candidates %+v", list)
 	}
 	b.answers["id-2"] = time.Now()
-	term := &term{Leader: NewLeader(b, b, Settings{}, nil, nil), start: time.Now().Add(-time.Second)}
+	term := &term{Leader: NewLeader(envOf(b), b, Settings{}), start: time.Now().Add(-time.Second)}
 	if changes := term.livenessChanges(b.Local(), make(firstSeen)); len(changes) != 0 {
 		t.Errorf("judged: %+v", changes)
 	}

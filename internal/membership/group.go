@@ -50,7 +50,7 @@ func groupOf(view *raftstore.View, g *state.Group) api.ClusterGroup {
 // name, MemberNotFound, and ConfigInvalid. Like all changes of groups it blocks until the change is committed or ctx
 // ends.
 func (s *Admissions) CreateGroup(ctx context.Context, post api.ClusterGroupsPost, requestor *api.EventRequestor) error {
-	view, err := s.store.Read(ctx)
+	view, err := s.env.Store.Read(ctx)
 	if err != nil {
 		return err
 	}
@@ -59,10 +59,10 @@ func (s *Admissions) CreateGroup(ctx context.Context, post api.ClusterGroupsPost
 		return err
 	}
 	body := state.GroupCreate{Group: state.Group{Name: post.Name, Description: post.Description, Config: post.Config}, Members: ids}
-	if err := s.propose(ctx, state.KindGroupCreate, requestor, body, nil); err != nil {
+	if err := s.env.Propose(ctx, state.KindGroupCreate, body, requestor); err != nil {
 		return err
 	}
-	s.log.Info("Cluster group created", "group", post.Name)
+	s.env.Log.Info("Cluster group created", "group", post.Name)
 	return nil
 }
 
@@ -75,9 +75,9 @@ func (s *Admissions) UpdateGroup(ctx context.Context, name string, change func(a
 		if err != nil {
 			return err
 		}
-		err = s.propose(ctx, state.KindGroupUpdate, requestor, body, nil)
+		err = s.env.Propose(ctx, state.KindGroupUpdate, body, requestor)
 		if err == nil {
-			s.log.Info("Cluster group updated", "group", name)
+			s.env.Log.Info("Cluster group updated", "group", name)
 		}
 		if try == groupAttempts || !errors.Is(err, api.PreconditionFail) {
 			return err
@@ -87,7 +87,7 @@ func (s *Admissions) UpdateGroup(ctx context.Context, name string, change func(a
 
 // groupUpdate reads the group as it is and makes the command that changes it.
 func (s *Admissions) groupUpdate(ctx context.Context, name string, change func(api.ClusterGroup) (api.ClusterGroupPut, error), strict bool) (*state.GroupUpdate, error) {
-	view, err := s.store.Read(ctx)
+	view, err := s.env.Store.Read(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -125,19 +125,19 @@ func memberIDs(view *raftstore.View, names []string) ([]string, error) {
 // RenameGroup gives a cluster group another name. It fails with BadRequest for the default group, with NotFound,
 // NameInvalid, Conflict if the name is taken, and InUse if a project names the group.
 func (s *Admissions) RenameGroup(ctx context.Context, name, newName string, requestor *api.EventRequestor) error {
-	if err := s.propose(ctx, state.KindGroupRename, requestor, state.GroupRename{Name: name, NewName: newName}, nil); err != nil {
+	if err := s.env.Propose(ctx, state.KindGroupRename, state.GroupRename{Name: name, NewName: newName}, requestor); err != nil {
 		return err
 	}
-	s.log.Info("Cluster group renamed", "group", newName, "before", name)
+	s.env.Log.Info("Cluster group renamed", "group", newName, "before", name)
 	return nil
 }
 
 // DeleteGroup removes a cluster group without members. It fails with BadRequest for the default group, with NotFound,
 // and with InUse if the group has members or a project names it.
 func (s *Admissions) DeleteGroup(ctx context.Context, name string, requestor *api.EventRequestor) error {
-	if err := s.propose(ctx, state.KindGroupDelete, requestor, state.GroupDelete{Name: name}, nil); err != nil {
+	if err := s.env.Propose(ctx, state.KindGroupDelete, state.GroupDelete{Name: name}, requestor); err != nil {
 		return err
 	}
-	s.log.Info("Cluster group deleted", "group", name)
+	s.env.Log.Info("Cluster group deleted", "group", name)
 	return nil
 }

@@ -12,7 +12,7 @@ import (
 func TestUpdateGroupBeginsAnewWhenTheGroupWasChanged(t *testing.T) {
 	b := newBed(t)
 	b.join(2)
-	a := NewAdmissions(b, prober{}, b.tokens, noInventory{}, Settings{}, nil, nil)
+	a := NewAdmissions(envOf(b), b, prober{}, b.tokens, noInventory{}, Settings{})
 	first := b.member(1).Name
 	post := api.ClusterGroupsPost{Name: "gpu", ClusterGroupPut: api.ClusterGroupPut{Members: []string{first}}}
 	if err := a.CreateGroup(t.Context(), post, nil); err != nil {
@@ -55,7 +55,7 @@ func TestUpdateGroupBeginsAnewWhenTheGroupWasChanged(t *testing.T) {
 func TestRenameMember(t *testing.T) {
 	b := newBed(t)
 	b.join(2)
-	a := NewAdmissions(b, prober{}, b.tokens, noInventory{}, Settings{}, nil, nil)
+	a := NewAdmissions(envOf(b), b, prober{}, b.tokens, noInventory{}, Settings{})
 	old, fingerprint := b.member(2).Name, b.member(2).Fingerprint
 	if err := a.RenameMember(t.Context(), old, "other", nil); err != nil {
 		t.Fatal(err)

@@ -2,25 +2,16 @@ package membership
 
 import (
 	"context"
-	"log/slog"
 	"slices"
 	"sync"
 	"time"
 
 	"incusd/api"
 	"incusd/internal/config"
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
-
-// A LeaderStore is the replicated store on the member that is the leader.
-type LeaderStore interface {
-	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
-	// Local is this member's replica. On a leader it has every change that was acknowledged.
-	Local() *raftstore.View
-	// ID is the ID of this member.
-	ID() string
-}
 
 // Raft reports the state of the other members to the leader, and changes Raft's configuration. A change blocks until it
 // is committed or ctx ends. A failed change may still have taken effect.
@@ -50,23 +41,14 @@ type Raft interface {
 // state. It expires tokens, joins and maintenance operations, renews the cluster certificate, and maintains the
 // warnings.
 type Leader struct {
-	store LeaderStore
-	raft  Raft
-	set   Settings
-	now   func() time.Time
-	log   *slog.Logger
+	env  controller.Env
+	raft Raft
+	set  Settings
 }
 
-// NewLeader returns the leader's work on store and raft, which begins with Run. now is the wall clock, for times that
-// people read; nil means time.Now. A nil log discards.
-func NewLeader(store LeaderStore, raft Raft, set Settings, now func() time.Time, log *slog.Logger) *Leader {
-	if now == nil {
-		now = time.Now
-	}
-	if log == nil {
-		log = slog.New(slog.DiscardHandler)
-	}
-	return &Leader{store: store, raft: raft, set: set.withDefaults(), now: now, log: log}
+// NewLeader returns the leader's work on env.Store and raft, which begins with Run.
+func NewLeader(env controller.Env, raft Raft, set Settings) *Leader {
+	return &Leader{env: env, raft: raft, set: set.withDefaults()}
 }
 
 // Run works until ctx ends, which must be when this member stops leading. Run must begin only when the local replica
@@ -93,10 +75,7 @@ type term struct {
 
 // propose proposes one change. It also fails when the outcome is unknown: the loops reread the state anyway.
 func (t *term) propose(ctx context.Context, kind string, body any) error {
-	ctx, cancel := context.WithTimeout(ctx, t.set.ChangeTimeout)
-	defer cancel()
-	_, err := raftstore.Propose(ctx, t.store, kind, t.now(), nil, body)
-	return err
+	return t.env.ProposeWithin(ctx, t.set.ChangeTimeout, kind, body, nil)
 }
 
 // silence returns how long a member has not answered. A member that this leader has not heard yet counts as silent
@@ -155,7 +134,7 @@ func (t *term) reconcileRoles(ctx context.Context) {
 		// Raft's servers are read before the view. Raft gets a server only after its row was written, so a server
 		// without a row in the later view has lost that row.
 		servers := t.raft.Servers()
-		view := t.store.Local()
+		view := t.env.Store.Local()
 		if wait := t.roleStep(ctx, view, servers); !sleep(ctx, wait, view.WatchMembers()) {
 			return
 		}
@@ -164,7 +143,7 @@ func (t *term) reconcileRoles(ctx context.Context) {
 
 // roleStep makes one change, if one is due, and returns how long to wait before the next iteration. 0 means no wait.
 func (t *term) roleStep(ctx context.Context, view *raftstore.View, servers []state.Server) time.Duration {
-	if len(servers) == 0 || view.Cluster().Leader != t.store.ID() {
+	if len(servers) == 0 || view.Cluster().Leader != t.env.Store.ID() {
 		return t.set.RetryInterval // not leading any more, or closing
 	}
 	members := t.candidates(view, servers)
@@ -197,12 +176,12 @@ func targets(view *state.View) Targets {
 func (t *term) assign(ctx context.Context, view *raftstore.View, changes []state.RoleChange) time.Duration {
 	if err := t.propose(ctx, state.KindMemberRole, state.MemberRole{Changes: changes}); err != nil {
 		if ctx.Err() == nil {
-			t.log.Warn("Database roles were not changed; retrying", "err", err)
+			t.env.Log.Warn("Database roles were not changed; retrying", "err", err)
 		}
 		return t.set.RetryInterval
 	}
 	for _, c := range changes {
-		t.log.Info("Database role changed", "member", memberName(view, c.ID), "role", c.Role)
+		t.env.Log.Info("Database role changed", "member", memberName(view, c.ID), "role", c.Role)
 	}
 	return t.set.RetryInterval // woken at once by the change itself
 }
@@ -228,10 +207,10 @@ func (t *term) applyStep(ctx context.Context, view *raftstore.View, step Step) t
 	case ctx.Err() != nil: // the next leader looks again
 		return t.set.RetryInterval
 	case err != nil:
-		t.log.Warn("Raft's configuration was not changed; retrying", "step", step.Kind, "member", memberName(view, step.ID), "err", err)
+		t.env.Log.Warn("Raft's configuration was not changed; retrying", "step", step.Kind, "member", memberName(view, step.ID), "err", err)
 		return t.set.RetryInterval
 	}
-	t.log.Info("Raft's configuration changed", "step", step.Kind, "member", memberName(view, step.ID))
+	t.env.Log.Info("Raft's configuration changed", "step", step.Kind, "member", memberName(view, step.ID))
 	return 0
 }
 
@@ -245,7 +224,7 @@ func memberName(view *raftstore.View, id string) string {
 
 // candidates gathers the active members for the planner, as this leader sees them.
 func (t *term) candidates(view *raftstore.View, servers []state.Server) []Candidate {
-	return candidates(view.View, servers, t.store.ID(), func(id string) bool {
+	return candidates(view.View, servers, t.env.Store.ID(), func(id string) bool {
 		return t.answers(id) && t.raft.CaughtUp(id)
 	})
 }

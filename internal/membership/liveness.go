@@ -16,11 +16,11 @@ func (t *term) trackLiveness(ctx context.Context) {
 	known := make(firstSeen)
 	for {
 		wait := t.set.LivenessInterval
-		view := t.store.Local()
+		view := t.env.Store.Local()
 		if changes := t.livenessChanges(view, known); len(changes) > 0 {
 			if err := t.propose(ctx, state.KindMemberLiveness, state.MemberLiveness{Changes: changes}); err != nil {
 				if ctx.Err() == nil {
-					t.log.Warn("Member liveness was not recorded; retrying", "err", err)
+					t.env.Log.Warn("Member liveness was not recorded; retrying", "err", err)
 				}
 				wait = t.set.RetryInterval
 			} else {
@@ -41,10 +41,10 @@ func (t *term) livenessChanges(view *raftstore.View, known firstSeen) []state.Li
 	var changes []state.LivenessChange
 	for _, m := range members {
 		silent, heard := t.silence(m.ID, known.since(m.ID))
-		if m.ID == t.store.ID() {
+		if m.ID == t.env.Store.ID() {
 			silent, heard = 0, true
 		}
-		if c, ok := memberLiveness(m, silent, heard, threshold, t.now()); ok {
+		if c, ok := memberLiveness(m, silent, heard, threshold, t.env.Now()); ok {
 			changes = append(changes, c)
 		}
 	}
@@ -71,9 +71,9 @@ func memberLiveness(m *state.Member, silent time.Duration, heard bool, threshold
 func (t *term) logLiveness(view *raftstore.View, changes []state.LivenessChange) {
 	for _, c := range changes {
 		if c.Offline {
-			t.log.Warn("Member is offline", "member", memberName(view, c.ID), "reason", c.Reason)
+			t.env.Log.Warn("Member is offline", "member", memberName(view, c.ID), "reason", c.Reason)
 		} else {
-			t.log.Info("Member is online", "member", memberName(view, c.ID))
+			t.env.Log.Info("Member is online", "member", memberName(view, c.ID))
 		}
 	}
 }

@@ -29,20 +29,20 @@ func (s *Admissions) Evacuate(ctx context.Context, id, mode string, requestor *a
 	if mode = strings.TrimPrefix(mode, "stateful-"); mode != "force-stop" && mode != "stop" {
 		mode = ""
 	}
-	if view, err := s.store.Read(ctx); err != nil {
+	if view, err := s.env.Store.Read(ctx); err != nil {
 		return "", err
 	} else if view.CommandVersion() < 2 {
 		mode = ""
 	}
 	begin := state.MemberMaintenance{ID: id, To: state.MaintenanceEvacuating, Mode: mode}
-	if err := s.propose(ctx, state.KindMemberMaintenance, requestor, begin, nil); err != nil {
+	if err := s.env.Propose(ctx, state.KindMemberMaintenance, begin, requestor); err != nil {
 		return "", err
 	}
 	kept = s.awaitHandover(ctx, id)
 	if err := s.maintain(ctx, id, state.MaintenanceEvacuating, state.MaintenanceEvacuated, requestor); err != nil {
 		return "", unfinished(err)
 	}
-	s.log.Info("member evacuated", "member", id, "role", kept)
+	s.env.Log.Info("member evacuated", "member", id, "role", kept)
 	return kept, nil
 }
 
@@ -56,7 +56,7 @@ func (s *Admissions) Restore(ctx context.Context, id string, requestor *api.Even
 	if err := s.maintain(ctx, id, state.MaintenanceRestoring, "", requestor); err != nil {
 		return unfinished(err)
 	}
-	s.log.Info("member restored", "member", id)
+	s.env.Log.Info("member restored", "member", id)
 	return nil
 }
 
@@ -69,7 +69,7 @@ func unfinished(err error) error {
 }
 
 func (s *Admissions) maintain(ctx context.Context, id, from, to string, requestor *api.EventRequestor) error {
-	return s.propose(ctx, state.KindMemberMaintenance, requestor, state.MemberMaintenance{ID: id, From: from, To: to}, nil)
+	return s.env.Propose(ctx, state.KindMemberMaintenance, state.MemberMaintenance{ID: id, From: from, To: to}, requestor)
 }
 
 // awaitHandover waits, for HandoverTimeout at most, until a member that is being evacuated neither votes nor leads,
@@ -78,7 +78,7 @@ func (s *Admissions) awaitHandover(ctx context.Context, id string) string {
 	ctx, cancel := context.WithTimeout(ctx, s.set.HandoverTimeout)
 	defer cancel()
 	for {
-		view, err := s.store.Read(ctx)
+		view, err := s.env.Store.Read(ctx)
 		switch {
 		case ctx.Err() != nil:
 			return "The member still has its database role: no other member has been promoted yet"
@@ -134,13 +134,13 @@ type unfinishedState struct {
 func (t *term) reconcileMaintenance(ctx context.Context) {
 	p := &maintenanceWatch{known: make(firstSeen), offline: make(firstSeen), unfinished: make(map[string]unfinishedState)}
 	for {
-		for _, due := range t.maintenanceDue(t.store.Local(), p) {
+		for _, due := range t.maintenanceDue(t.env.Store.Local(), p) {
 			if err := t.propose(ctx, state.KindMemberMaintenance, due); err != nil {
 				if ctx.Err() == nil && !errors.Is(err, api.Conflict) { // on a conflict the member finished it itself, or is back
-					t.log.Warn("cannot complete a member's maintenance; retrying", "member", due.ID, "err", err)
+					t.env.Log.Warn("cannot complete a member's maintenance; retrying", "member", due.ID, "err", err)
 				}
 			} else {
-				t.log.Warn("leader changed a member's maintenance state", "member", due.ID, "state", due.To, "heal", due.Heal)
+				t.env.Log.Warn("leader changed a member's maintenance state", "member", due.ID, "state", due.To, "heal", due.Heal)
 			}
 		}
 		if !sleep(ctx, t.set.MaintenanceInterval, nil) {
@@ -162,7 +162,7 @@ func (t *term) maintenanceDue(view *raftstore.View, p *maintenanceWatch) []state
 			due = append(due, state.MemberMaintenance{ID: m.ID, From: m.Maintenance, To: to})
 		}
 		silent, _ := t.silence(m.ID, p.known.since(m.ID))
-		if !contact || !m.Offline || m.Maintenance != "" || m.ID == t.store.ID() {
+		if !contact || !m.Offline || m.Maintenance != "" || m.ID == t.env.Store.ID() {
 			delete(p.offline, m.ID)
 		} else if offline := time.Since(p.offline.since(m.ID)); heal > 0 && silent >= heal && offline >= t.set.HealConfirm {
 			due = append(due, state.MemberMaintenance{ID: m.ID, To: state.MaintenanceEvacuated, Heal: true})
@@ -197,7 +197,7 @@ func (t *term) hasContact() bool {
 			continue
 		}
 		voters++
-		if s.ID == t.store.ID() || t.answers(s.ID) {
+		if s.ID == t.env.Store.ID() || t.answers(s.ID) {
 			answering++
 		}
 	}

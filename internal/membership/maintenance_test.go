@@ -33,7 +33,7 @@ func TestMaintenanceOnAStoreThatHangsEnds(t *testing.T) {
 				b := newBed(t)
 				b.join(2)
 				store := &stuckStore{b, takes}
-				a := NewAdmissions(store, nil, b.tokens, noInventory{}, Settings{}, nil, nil)
+				a := NewAdmissions(envOf(store), store, nil, b.tokens, noInventory{}, Settings{})
 				work := func(ctx context.Context, id string, by *api.EventRequestor) error {
 					_, err := a.Evacuate(ctx, id, "", by)
 					return err

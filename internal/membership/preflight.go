@@ -30,7 +30,7 @@ import (
 //
 // After a linearizable read Preflight dials the server's address, so it blocks for up to Settings.ProbeTimeout.
 func (s *Admissions) Preflight(ctx context.Context, caller, source string, req JoinRequest) (*JoinReport, error) {
-	view, err := s.store.Read(ctx)
+	view, err := s.env.Store.Read(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -45,7 +45,7 @@ func (s *Admissions) Preflight(ctx context.Context, caller, source string, req J
 	if req.Address != "" {
 		a.checkAddress(view)
 	}
-	a.checkClock(s.now(), s.set.MaxClockSkew)
+	a.checkClock(s.env.Now(), s.set.MaxClockSkew)
 	a.checkVersion(view)
 	s.checkKey(ctx, view, a)
 	if a.dialBack {
@@ -59,8 +59,8 @@ func (s *Admissions) Preflight(ctx context.Context, caller, source string, req J
 		Name:         a.name,
 		ClusterID:    view.Cluster().ID,
 		Version:      api.Version,
-		Time:         s.now().UTC(),
-		MemberConfig: s.inventory.MemberConfig(view, s.store.ID()),
+		Time:         s.env.Now().UTC(),
+		MemberConfig: s.inventory.MemberConfig(view, s.env.Store.ID()),
 		Entities:     s.inventory.JoinEntities(view, a.name, a.replaces()),
 		Problems:     a.problems,
 		NewKey:       a.newKey,
@@ -108,7 +108,7 @@ func (s *Admissions) applicant(ctx context.Context, view *raftstore.View, caller
 			return nil, err
 		}
 		a.name = req.Name
-		a.add(a.readCertificate(req.Certificate, s.now()))
+		a.add(a.readCertificate(req.Certificate, s.env.Now()))
 		return a, nil
 	}
 	if req.Token == "" {
@@ -118,9 +118,9 @@ func (s *Admissions) applicant(ctx context.Context, view *raftstore.View, caller
 	if err != nil {
 		return nil, err
 	}
-	certErr := a.readCertificate(req.Certificate, s.now())
-	token, problems := tokens.Inspect(view, text, a.fingerprint, s.now())
-	if token == nil || tokens.Ended(token, s.now()) != nil {
+	certErr := a.readCertificate(req.Certificate, s.env.Now())
+	token, problems := tokens.Inspect(view, text, a.fingerprint, s.env.Now())
+	if token == nil || tokens.Ended(token, s.env.Now()) != nil {
 		return nil, problems[0]
 	}
 	a.token, a.name = token, req.Name
@@ -143,7 +143,7 @@ func (s *Admissions) claimed(view *raftstore.View, caller string, a *applicant) 
 	if err != nil {
 		return err
 	}
-	if ended := tokens.Ended(token, s.now()); ended != nil {
+	if ended := tokens.Ended(token, s.env.Now()); ended != nil {
 		return ended
 	}
 	a.token, a.name = token, a.req.Name
@@ -151,7 +151,7 @@ func (s *Admissions) claimed(view *raftstore.View, caller string, a *applicant) 
 		a.name = token.Name
 	}
 	a.checkTokenName()
-	a.add(a.readCertificate(token.ClaimedCert, s.now()))
+	a.add(a.readCertificate(token.ClaimedCert, s.env.Now()))
 	return nil
 }
 
@@ -274,12 +274,12 @@ func (s *Admissions) dialBack(ctx context.Context, view *raftstore.View, a *appl
 		a.add(api.Errorf(api.AddressUnreach, "Address %s cannot be reached from the cluster: it is a loopback address", a.address).
 			WithHint("specify the address at which the other hosts reach the joining server (ip address)"))
 	case cause != "":
-		a.add(api.Errorf(api.AddressUnreach, "Address %s cannot be reached from member %s: %s", a.address, view.MemberName(s.store.ID()), cause).
+		a.add(api.Errorf(api.AddressUnreach, "Address %s cannot be reached from member %s: %s", a.address, view.MemberName(s.env.Store.ID()), cause).
 			WithHint("%s", resolve.Hint))
 	case probeCtx.Err() != nil:
 		a.add(api.Errorf(api.AddressUnreach, "Address %s did not answer within %s", a.address, s.set.ProbeTimeout))
 	case err != nil:
-		s.log.Debug("A joining server is unreachable", "address", a.address, "err", err)
+		s.env.Log.Debug("A joining server is unreachable", "address", a.address, "err", err)
 		a.add(api.Errorf(api.AddressUnreach, "Address %s cannot be reached from the cluster: %s", a.address, probeFailure(err)))
 	default:
 		a.add(api.Errorf(api.AddressUnreach, "Another server answers at %s: its certificate has the fingerprint %.12s, expected %.12s", a.address, got, a.fingerprint).

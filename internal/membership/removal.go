@@ -28,8 +28,8 @@ const (
 //
 // With rotate, the cluster then gets a new key, which the removed member does not have.
 func (s *Admissions) RemoveMember(ctx context.Context, name string, force, rotate bool, requestor *api.EventRequestor) error {
-	self := s.store.ID()
-	view, err := s.store.Read(ctx)
+	self := s.env.Store.ID()
+	view, err := s.env.Store.Read(ctx)
 	if err != nil {
 		return err
 	}
@@ -44,10 +44,10 @@ func (s *Admissions) RemoveMember(ctx context.Context, name string, force, rotat
 		// The cluster detects an offline member only after a delay.
 		return errUnreachable(m)
 	}
-	if err := s.propose(ctx, state.KindMemberRemove, requestor, state.MemberRemove{ID: m.ID, Force: force, RotateKey: rotate}, nil); err != nil {
+	if err := s.env.Propose(ctx, state.KindMemberRemove, state.MemberRemove{ID: m.ID, Force: force, RotateKey: rotate}, requestor); err != nil {
 		return withRemovalHint(err, m)
 	}
-	s.log.Info("Member removal started", "member", name, "force", force)
+	s.env.Log.Info("Member removal started", "member", name, "force", force)
 	ctx, cancel := context.WithTimeout(ctx, removeTimeout)
 	defer cancel()
 	if err := s.awaitRemoval(ctx, m, self); err != nil {
@@ -56,8 +56,8 @@ func (s *Admissions) RemoveMember(ctx context.Context, name string, force, rotat
 	if m.ID != self && m.Fenced == 0 && !m.Offline {
 		s.awaitDeparture(ctx, m)
 	}
-	s.log.Info("Member removed", "member", name)
-	Settle(ctx, s.store)
+	s.env.Log.Info("Member removed", "member", name)
+	Settle(ctx, s.env.Store)
 	if rotate && m.ID != self {
 		return s.awaitRotation(ctx)
 	}
@@ -91,7 +91,7 @@ func (s *Admissions) removeAwaited(ctx context.Context, view *raftstore.View, na
 		return api.Errorf(api.BadRequest, "Member %q was dropped by a restore, so its removal cannot rotate the cluster key", name).
 			WithHint("remove it without --rotate-key, then run: incus cluster rotate-key")
 	}
-	return s.propose(ctx, state.KindMemberRemove, requestor, state.MemberRemove{ID: awaited[at].ID, Force: force}, nil)
+	return s.env.Propose(ctx, state.KindMemberRemove, state.MemberRemove{ID: awaited[at].ID, Force: force}, requestor)
 }
 
 // withRemovalHint adds a hint to err on what to do before m can be removed, or when to force the removal.
@@ -119,7 +119,7 @@ func (s *Admissions) awaitRemoval(ctx context.Context, m *state.Member, self str
 	doing := "the cluster has been unreachable since then"
 	for {
 		var changed <-chan struct{}
-		view, err := s.store.Read(ctx)
+		view, err := s.env.Store.Read(ctx)
 		switch {
 		case errors.Is(err, api.MemberRemoved) && self == m.ID:
 			return nil
@@ -146,9 +146,9 @@ func (s *Admissions) awaitRemoval(ctx context.Context, m *state.Member, self str
 func (s *Admissions) awaitDeparture(ctx context.Context, m *state.Member) {
 	ctx, cancel := context.WithTimeout(ctx, departTimeout)
 	defer cancel()
-	for !s.store.Departed(ctx, m) {
+	for !s.contacts.Departed(ctx, m) {
 		if !sleep(ctx, removalPollInterval, nil) {
-			s.log.Warn("A removed member has not been notified yet", "member", m.Name)
+			s.env.Log.Warn("A removed member has not been notified yet", "member", m.Name)
 			return
 		}
 	}
@@ -174,7 +174,7 @@ func removalStep(view *raftstore.View, m *state.Member) string {
 // AbortJoin ends the join of a server that was admitted under that name and is not a member yet. It fails with
 // MemberNotFound if there is no such server. It blocks until the change is committed.
 func (s *Admissions) AbortJoin(ctx context.Context, name string) error {
-	view, err := s.store.Read(ctx)
+	view, err := s.env.Store.Read(ctx)
 	if err != nil {
 		return err
 	}
@@ -193,21 +193,21 @@ func (s *Admissions) AbortJoin(ctx context.Context, name string) error {
 // Leave makes this server leave its cluster. The last member turns clustering off and keeps what it has; any other is
 // removed as by RemoveMember.
 func (s *Admissions) Leave(ctx context.Context, requestor *api.EventRequestor) error {
-	view, err := s.store.Read(ctx)
+	view, err := s.env.Store.Read(ctx)
 	if err != nil {
 		return err
 	}
 	if !view.Cluster().Enabled {
 		return api.NotClustered
 	}
-	self, ok := view.Member(s.store.ID())
+	self, ok := view.Member(s.env.Store.ID())
 	if !ok {
 		return api.MemberNotFound
 	}
 	if len(view.Members()) > 1 {
 		return s.RemoveMember(ctx, self.Name, false, false, requestor)
 	}
-	return s.propose(ctx, state.KindClusterDisable, requestor, state.ClusterDisable{MemberID: self.ID}, nil)
+	return s.env.Propose(ctx, state.KindClusterDisable, state.ClusterDisable{MemberID: self.ID}, requestor)
 }
 
 // handsOver reports whether others still copy the images that only m has, or take its replicas of instances. A forced
@@ -300,7 +300,7 @@ func (l leaving) verdict() verdict {
 func (t *term) endRemovals(ctx context.Context) {
 	known, noSuccessor := make(firstSeen), make(firstSeen)
 	for {
-		view := t.store.Local()
+		view := t.env.Store.Local()
 		inProgress := t.removalsOf(view, known, noSuccessor)
 		for id, l := range inProgress {
 			if v := l.verdict(); v != verdictWait {
@@ -333,7 +333,7 @@ func (t *term) removalsOf(view *raftstore.View, known, noSuccessor firstSeen) ma
 		since := known.since(m.ID)
 		silent, _ := t.silence(m.ID, since)
 		l := leaving{
-			force: m.Removal.Force, leads: m.ID == t.store.ID(), offline: m.Offline || m.Fenced > 0,
+			force: m.Removal.Force, leads: m.ID == t.env.Store.ID(), offline: m.Offline || m.Fenced > 0,
 			known: time.Since(since), silent: silent, handsOver: handsOver(view.View, m),
 		}
 		l.votes, l.majorityWithout = t.votesWithout(view, m.ID)
@@ -360,7 +360,7 @@ func (t *term) votesWithout(view *raftstore.View, id string) (votes, majorityWit
 		switch {
 		case s.ID == id:
 			votes = true
-		case s.ID == t.store.ID() || member && t.answers(s.ID):
+		case s.ID == t.env.Store.ID() || member && t.answers(s.ID):
 			answering++
 		}
 	}
@@ -379,10 +379,10 @@ func (t *term) decideRemoval(ctx context.Context, view *raftstore.View, id strin
 	switch {
 	case ctx.Err() != nil:
 	case err != nil:
-		t.log.Warn("Completing a member removal failed; retrying", "member", name, "err", err)
+		t.env.Log.Warn("Completing a member removal failed; retrying", "member", name, "err", err)
 	case v == verdictCancel:
-		t.log.Warn("The removal of a member was cancelled: no other member can take over", "member", name)
+		t.env.Log.Warn("The removal of a member was cancelled: no other member can take over", "member", name)
 	default:
-		t.log.Info("Member removed without its participation", "member", name)
+		t.env.Log.Info("Member removed without its participation", "member", name)
 	}
 }

@@ -183,7 +183,7 @@ func TestRequestThatWaitsTooLongSaysThatTheRemovalGoesOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBed(t)
 		b.join(2)
-		service := NewAdmissions(b, nil, nil, nil, Settings{}, nil, nil)
+		service := NewAdmissions(envOf(b), b, nil, nil, nil, Settings{})
 		err := service.RemoveMember(t.Context(), "node2", false, false, nil)
 		requireReason(t, err, api.Timeout)
 		if !strings.HasPrefix(err.Error(), `Member "node2" is still being removed: waiting for `) {

@@ -12,7 +12,7 @@ import (
 // NameInvalid, and NameTaken if another member has the name or a server is about to join under it. It blocks until
 // the change is committed or ctx ends.
 func (s *Admissions) RenameMember(ctx context.Context, name, newName string, requestor *api.EventRequestor) error {
-	view, err := s.store.Read(ctx)
+	view, err := s.env.Store.Read(ctx)
 	if err != nil {
 		return err
 	}
@@ -23,10 +23,10 @@ func (s *Admissions) RenameMember(ctx context.Context, name, newName string, req
 	if err != nil {
 		return err
 	}
-	err = s.propose(ctx, state.KindMemberRename, requestor, state.MemberRename{ID: m.ID, Expect: name, Name: newName}, nil)
+	err = s.env.Propose(ctx, state.KindMemberRename, state.MemberRename{ID: m.ID, Expect: name, Name: newName}, requestor)
 	if err != nil {
 		return err
 	}
-	s.log.Info("Member renamed", "member", newName, "before", name)
+	s.env.Log.Info("Member renamed", "member", newName, "before", name)
 	return nil
 }

@@ -27,7 +27,7 @@ const (
 // UpdateCertificate is idempotent. It fails with NotClustered, and blocks until the change is committed or
 // ctx ends.
 func (s *Admissions) UpdateCertificate(ctx context.Context, certPEM, keyPEM string, requestor *api.EventRequestor) error {
-	pair, err := trust.CheckPair(certPEM, keyPEM, s.now())
+	pair, err := trust.CheckPair(certPEM, keyPEM, s.env.Now())
 	if err != nil {
 		return err
 	}
@@ -35,14 +35,14 @@ func (s *Admissions) UpdateCertificate(ctx context.Context, certPEM, keyPEM stri
 		if view.Cluster().Certificate == string(pair.CertPEM) {
 			return nil, nil
 		}
-		body, err := endorsed(view, pair, s.now())
+		body, err := endorsed(view, pair, s.env.Now())
 		if err == nil {
 			body.Supplied = true
 		}
 		return body, err
 	})
 	if err == nil {
-		s.log.Info("Cluster certificate replaced", "fingerprint", pair.Fingerprint())
+		s.env.Log.Info("Cluster certificate replaced", "fingerprint", pair.Fingerprint())
 	}
 	return err
 }
@@ -54,9 +54,9 @@ func (s *Admissions) RotateKey(ctx context.Context, requestor *api.EventRequesto
 	if err := s.awaitRemovals(ctx); err != nil {
 		return err
 	}
-	err := s.rotate(ctx, requestor, func(view *state.View) (*state.ClusterCertificate, error) { return unendorsed(view, s.now()) })
+	err := s.rotate(ctx, requestor, func(view *state.View) (*state.ClusterCertificate, error) { return unendorsed(view, s.env.Now()) })
 	if err == nil {
-		s.log.Info("Cluster key rotated")
+		s.env.Log.Info("Cluster key rotated")
 	}
 	return err
 }
@@ -65,7 +65,7 @@ func (s *Admissions) RotateKey(ctx context.Context, requestor *api.EventRequesto
 // then. If plan returns nil, there is nothing to do.
 func (s *Admissions) rotate(ctx context.Context, requestor *api.EventRequestor, plan func(*state.View) (*state.ClusterCertificate, error)) error {
 	for try := 1; ; try++ {
-		view, err := s.store.Read(ctx)
+		view, err := s.env.Store.Read(ctx)
 		if err != nil {
 			return err
 		}
@@ -76,7 +76,7 @@ func (s *Admissions) rotate(ctx context.Context, requestor *api.EventRequestor, 
 		if err != nil || body == nil {
 			return err
 		}
-		err = s.propose(ctx, state.KindClusterCert, requestor, body, nil)
+		err = s.env.Propose(ctx, state.KindClusterCert, body, requestor)
 		if !errors.Is(err, api.Conflict) || try == rotateAttempts {
 			return err
 		}
@@ -160,7 +160,7 @@ func endorsedUntil(view *state.View, now, nextEnds time.Time) time.Time {
 func (s *Admissions) awaitRotation(ctx context.Context) error {
 	for {
 		var changed <-chan struct{}
-		if view, err := s.store.Read(ctx); err == nil {
+		if view, err := s.env.Store.Read(ctx); err == nil {
 			if !view.Cluster().RotateKey {
 				return nil
 			}
@@ -178,9 +178,9 @@ func (s *Admissions) awaitRotation(ctx context.Context) error {
 // due.
 func (t *term) maintainCertificate(ctx context.Context) {
 	for {
-		view := t.store.Local()
+		view := t.env.Store.Local()
 		if err := t.renew(ctx, view); err != nil && ctx.Err() == nil {
-			t.log.Error("The cluster's certificate was not replaced; retrying", "err", err)
+			t.env.Log.Error("The cluster's certificate was not replaced; retrying", "err", err)
 		}
 		if !sleep(ctx, t.set.SweepInterval, view.WatchMembers()) {
 			return
@@ -189,8 +189,8 @@ func (t *term) maintainCertificate(ctx context.Context) {
 }
 
 func (t *term) renew(ctx context.Context, view *raftstore.View) error {
-	c, now := view.Cluster(), t.now()
-	if !c.Enabled || c.Leader != t.store.ID() {
+	c, now := view.Cluster(), t.env.Now()
+	if !c.Enabled || c.Leader != t.env.Store.ID() {
 		return nil
 	}
 	var body *state.ClusterCertificate
@@ -220,7 +220,7 @@ func (t *term) renew(ctx context.Context, view *raftstore.View) error {
 	if err := t.propose(ctx, state.KindClusterCert, body); err != nil {
 		return err
 	}
-	t.log.Info("The cluster's certificate was replaced automatically", "fingerprint", body.Fingerprint, "new key for clients to confirm", body.Endorsement == "")
+	t.env.Log.Info("The cluster's certificate was replaced automatically", "fingerprint", body.Fingerprint, "new key for clients to confirm", body.Endorsement == "")
 	return nil
 }
 
@@ -236,7 +236,7 @@ func hasStaleServer(view *state.View, servers []state.Server) bool {
 // awaitRemovals waits until every server in Raft's configuration is a member.
 func (s *Admissions) awaitRemovals(ctx context.Context) error {
 	for {
-		view, err := s.store.Read(ctx)
+		view, err := s.env.Store.Read(ctx)
 		if err != nil {
 			return err
 		}

@@ -58,7 +58,7 @@ func TestKeyIsRotatedWhenTheRemovedServerGetsNothingAnyMore(t *testing.T) {
 		if !view.Cluster().RotateKey {
 			t.Fatal("nobody asked for another key")
 		}
-		term := &term{Leader: NewLeader(b, b, Settings{}, nil, nil), start: time.Now()}
+		term := &term{Leader: NewLeader(envOf(b), b, Settings{}), start: time.Now()}
 		before := view.Cluster().Certificate
 		if err := term.renew(t.Context(), view); err != nil || b.tables.View().Cluster().Certificate != before {
 			t.Fatalf("the key was rotated while Raft still has the server: %v", err)

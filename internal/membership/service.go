@@ -2,22 +2,17 @@ package membership
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
-	"log/slog"
 	"time"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
-// A Store is the replicated store on any member.
-type Store interface {
-	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
-	Read(ctx context.Context) (*raftstore.View, error)
-	// ID is the ID of this member.
-	ID() string
+// Contacts reaches other members over Raft's transport.
+type Contacts interface {
 	// Departed reports whether the server that was m knows that it is not a member, or is not there.
 	Departed(ctx context.Context, m *state.Member) bool
 	// Probe makes a new connection to the member with that ID. It fails unless that member answers.
@@ -39,13 +34,12 @@ type Prober interface {
 // Admissions admits servers to the cluster and changes members. Every member can do this. Admissions holds no state
 // of its own.
 type Admissions struct {
-	store     Store
+	env       controller.Env
+	contacts  Contacts
 	prober    Prober
 	passwords Passwords
 	inventory Inventory
 	set       Settings
-	now       func() time.Time
-	log       *slog.Logger
 }
 
 // Passwords checks the cluster's trust password; see tokens.Service.Verify.
@@ -62,16 +56,9 @@ type Inventory interface {
 	JoinEntities(view *raftstore.View, name, replaced string) []api.JoinEntity
 }
 
-// NewAdmissions returns the admissions to the cluster of store. now is the wall clock, for token expiry and certificate
-// dates; nil means time.Now. A nil log discards.
-func NewAdmissions(store Store, prober Prober, passwords Passwords, inventory Inventory, set Settings, now func() time.Time, log *slog.Logger) *Admissions {
-	if now == nil {
-		now = time.Now
-	}
-	if log == nil {
-		log = slog.New(slog.DiscardHandler)
-	}
-	return &Admissions{store: store, prober: prober, passwords: passwords, inventory: inventory, set: set.withDefaults(), now: now, log: log}
+// NewAdmissions returns the admissions to the cluster of env.Store.
+func NewAdmissions(env controller.Env, contacts Contacts, prober Prober, passwords Passwords, inventory Inventory, set Settings) *Admissions {
+	return &Admissions{env: env, contacts: contacts, prober: prober, passwords: passwords, inventory: inventory, set: set.withDefaults()}
 }
 
 // A NotLeaderError says that only the leader can do this, and which member that is.
@@ -86,15 +73,3 @@ func (e *NotLeaderError) Error() string {
 
 // Unwrap gives the error a reason, for a caller that cannot go to the leader itself.
 func (e *NotLeaderError) Unwrap() error { return api.Unavailable }
-
-// propose makes a change and reads its result into value, unless value is nil.
-func (s *Admissions) propose(ctx context.Context, kind string, requestor *api.EventRequestor, body, value any) error {
-	result, err := raftstore.Propose(ctx, s.store, kind, s.now(), requestor, body)
-	if err != nil || value == nil {
-		return err
-	}
-	if err := json.Unmarshal(result.Value, value); err != nil {
-		return fmt.Errorf("decode the result of %s: %w", kind, err)
-	}
-	return nil
-}

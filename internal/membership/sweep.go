@@ -17,21 +17,21 @@ import (
 func (t *term) sweep(ctx context.Context) {
 	known := make(firstSeen)
 	for {
-		due, next := t.inspect(t.store.Local(), known)
+		due, next := t.inspect(t.env.Store.Local(), known)
 		if due != nil {
 			if err := t.propose(ctx, state.KindLeaderSweep, due); err != nil {
 				if ctx.Err() == nil {
-					t.log.Warn("Expired tokens and joins were not removed; retrying", "err", err)
+					t.env.Log.Warn("Expired tokens and joins were not removed; retrying", "err", err)
 				}
 			} else if len(due.Lost) > 0 {
-				t.log.Warn("Expired joins were removed", "members", due.Lost)
+				t.env.Log.Warn("Expired joins were removed", "members", due.Lost)
 			}
 		}
 		wait := t.set.SweepInterval
 		if !next.IsZero() {
 			// The leader stamps the sweep when it appends the entry. One more millisecond makes sure that this is not
 			// too early.
-			wait = min(wait, max(next.Sub(t.now()), 0)+time.Millisecond)
+			wait = min(wait, max(next.Sub(t.env.Now()), 0)+time.Millisecond)
 		}
 		if !sleep(ctx, wait, nil) {
 			return
@@ -41,7 +41,7 @@ func (t *term) sweep(ctx context.Context) {
 
 // inspect returns the sweep that is due, nil if none is, and the next known deadline.
 func (t *term) inspect(view *raftstore.View, known firstSeen) (due *state.LeaderSweep, next time.Time) {
-	d := deadlines{now: t.now()}
+	d := deadlines{now: t.env.Now()}
 	for _, token := range view.Tokens() {
 		d.token(token)
 	}

@@ -6,12 +6,14 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
 // A LeadingStore is the replicated store with Raft, on the member that is the leader.
 type LeadingStore interface {
-	LeaderStore
+	ID() string
+	Local() *raftstore.View
 	Raft
 }
 

@@ -13,7 +13,7 @@ import (
 // NotFound for an unknown group, and BadRequest or ConfigInvalid for values that are not allowed. It blocks until the
 // change is committed or ctx ends.
 func (s *Admissions) UpdateMember(ctx context.Context, id string, put api.ClusterMemberPut, expect string, requestor *api.EventRequestor) error {
-	view, err := s.store.Read(ctx)
+	view, err := s.env.Store.Read(ctx)
 	if err != nil {
 		return err
 	}
@@ -33,7 +33,7 @@ func (s *Admissions) UpdateMember(ctx context.Context, id string, put api.Cluste
 		return err
 	}
 	// The command checks the other rules, because only it sees the state that it changes.
-	err = s.propose(ctx, state.KindMemberUpdate, requestor, state.MemberUpdate{
+	err = s.env.Propose(ctx, state.KindMemberUpdate, state.MemberUpdate{
 		ID:            id,
 		Expect:        expect,
 		Roles:         roles,
@@ -41,11 +41,11 @@ func (s *Admissions) UpdateMember(ctx context.Context, id string, put api.Cluste
 		Description:   put.Description,
 		Config:        put.Config,
 		Groups:        put.Groups,
-	}, nil)
+	}, requestor)
 	if err != nil {
 		return err
 	}
-	s.log.Info("Member updated", "member", m.Name)
+	s.env.Log.Info("Member updated", "member", m.Name)
 	return nil
 }
 

@@ -11,14 +11,14 @@ import (
 // an older build can join afterwards.
 func (t *term) finishUpgrade(ctx context.Context) {
 	for {
-		view := t.store.Local()
+		view := t.env.Store.Local()
 		if view.CommandVersion() >= state.CommandVersion {
 			return
 		}
 		if able := t.upgraded(view.View); able != nil {
 			body := state.ClusterUpgrade{Version: state.CommandVersion, Members: able}
 			if err := t.propose(ctx, state.KindClusterUpgrade, body); err == nil {
-				t.log.Info("All members are upgraded", "command_version", state.CommandVersion)
+				t.env.Log.Info("All members are upgraded", "command_version", state.CommandVersion)
 				return
 			}
 		}
@@ -35,7 +35,7 @@ func (t *term) upgraded(view *state.View) []string {
 	for _, m := range append(view.Members(), view.Joining()...) {
 		switch {
 		case m.Fenced != 0:
-		case !t.answers(m.ID) && m.ID != t.store.ID():
+		case !t.answers(m.ID) && m.ID != t.env.Store.ID():
 			return nil // it may come back with another build than it had
 		case t.raft.BuildKnows(m.ID) < state.CommandVersion:
 			return nil

@@ -33,7 +33,7 @@ func (t *term) reconcileWarnings(ctx context.Context) {
 		state.WarnSlow, state.WarnFirewall, state.WarnDiskFull, state.WarnPoolCleanup, state.WarnPoolDegraded, state.WarnZFSEncryption,
 		state.WarnListener,
 	} {
-		polled = append(polled, t.store.Local().OpenWarnings(kind)...)
+		polled = append(polled, t.env.Store.Local().OpenWarnings(kind)...)
 	}
 	due := time.Now().Add(2 * t.set.SweepInterval)
 	for {
@@ -41,13 +41,13 @@ func (t *term) reconcileWarnings(ctx context.Context) {
 			polled, due = t.set.MemberWarnings(ctx), time.Now().Add(t.set.SweepInterval)
 		}
 		wait := min(t.set.SweepInterval, time.Until(due))
-		view := t.store.Local()
+		view := t.env.Store.Local()
 		if report := t.warningReport(view, ends, polled); report != nil {
 			switch err := t.propose(ctx, state.KindWarningReport, report); {
 			case err == nil:
 				t.logWarnings(view, report)
 			case ctx.Err() == nil:
-				t.log.Warn("Warnings were not written; retrying", "err", err)
+				t.env.Log.Warn("Warnings were not written; retrying", "err", err)
 				wait = t.set.RetryInterval
 			}
 		}
@@ -60,17 +60,17 @@ func (t *term) reconcileWarnings(ctx context.Context) {
 func (t *term) logWarnings(view *raftstore.View, report *state.WarningReport) {
 	for _, r := range report.Raise {
 		if r.Type != state.WarnOffline { // liveness has logged it already
-			t.log.Warn(r.Message, "warning", r.Type, "member", memberName(view, r.Member))
+			t.env.Log.Warn(r.Message, "warning", r.Type, "member", memberName(view, r.Member))
 		}
 	}
 }
 
 // warningReport returns the changes of warnings to write; nil if there are none.
 func (t *term) warningReport(view *raftstore.View, ends trust.Ends, polled []state.Problem) *state.WarningReport {
-	if view.Cluster().Leader != t.store.ID() {
+	if view.Cluster().Leader != t.env.Store.ID() {
 		return nil
 	}
-	now := t.now()
+	now := t.env.Now()
 	return compareWarnings(view.View, append(problemsIn(view.View, ends, now), polled...), now)
 }
 
@@ -257,10 +257,10 @@ func (s *Admissions) SetWarning(ctx context.Context, id, status string, requesto
 		return api.Errorf(api.NotAuthorized, `Status may only be set to "acknowledge" or "new"`).
 			WithHint("a warning is resolved automatically when its cause is fixed; until then, acknowledge it")
 	}
-	return s.propose(ctx, state.KindWarningStatus, requestor, state.WarningStatus{UUID: id, Status: status}, nil)
+	return s.env.Propose(ctx, state.KindWarningStatus, state.WarningStatus{UUID: id, Status: status}, requestor)
 }
 
 // DeleteWarning deletes a warning. If its cause lasts, the warning comes back. It fails with NotFound.
 func (s *Admissions) DeleteWarning(ctx context.Context, id string, requestor *api.EventRequestor) error {
-	return s.propose(ctx, state.KindWarningDelete, requestor, state.WarningDelete{UUID: id}, nil)
+	return s.env.Propose(ctx, state.KindWarningDelete, state.WarningDelete{UUID: id}, requestor)
 }

@@ -181,7 +181,7 @@ func TestAResolvedWarningIsSweptADayLater(t *testing.T) {
 		b := newBed(t)
 		b.apply(state.KindWarningReport, state.WarningReport{Raise: []state.WarningRaise{{UUID: "w1", Problem: state.Problem{Type: state.WarnOffline, Member: "id-1"}}}})
 		inspect := func() (due bool, next time.Time) {
-			sweep, next := (&term{Leader: NewLeader(b, b, Settings{}, nil, nil)}).inspect(b.Local(), make(firstSeen))
+			sweep, next := (&term{Leader: NewLeader(envOf(b), b, Settings{})}).inspect(b.Local(), make(firstSeen))
 			return sweep != nil, next
 		}
 		if due, next := inspect(); due || !next.IsZero() {
@@ -204,7 +204,7 @@ func TestAResolvedWarningIsSweptADayLater(t *testing.T) {
 func TestWarningsAreSetByTheirStatus(t *testing.T) {
 	b := newBed(t)
 	b.apply(state.KindWarningReport, state.WarningReport{Raise: []state.WarningRaise{{UUID: "w1", Problem: state.Problem{Type: state.WarnOffline, Member: "id-1"}}}})
-	s := NewAdmissions(b, nil, nil, nil, Settings{}, nil, nil)
+	s := NewAdmissions(envOf(b), b, nil, nil, nil, Settings{})
 	for _, test := range []struct {
 		id, status string
 		want       api.Reason

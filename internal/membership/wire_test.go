@@ -128,7 +128,7 @@ func TestStaleMembersSaySo(t *testing.T) {
 func TestUpdateMember(t *testing.T) {
 	b := newBed(t)
 	b.join(2)
-	a := NewAdmissions(b, prober{}, b.tokens, noInventory{}, Settings{}, nil, nil)
+	a := NewAdmissions(envOf(b), b, prober{}, b.tokens, noInventory{}, Settings{})
 	update := func(n int, change func(*api.ClusterMemberPut), expect string) error {
 		put := Member(b.Local(), b.member(n), time.Now()).ClusterMemberPut
 		change(&put)

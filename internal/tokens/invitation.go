@@ -31,11 +31,11 @@ type Invitation struct {
 // Invite issues a certificate add token. It fails with ConfigInvalid if core.remote_token_expiry cannot be read, and
 // with TooMany if there are too many tokens. It blocks until the change is committed or ctx ends.
 func (s *Service) Invite(ctx context.Context, inv Invitation, requestor *api.EventRequestor) (*state.Token, error) {
-	view, err := s.store.Basis(ctx)
+	view, err := s.env.Store.Basis(ctx)
 	if err != nil {
 		return nil, err
 	}
-	now := s.now().UTC()
+	now := s.env.Now().UTC()
 	expires, err := api.Expiry(config.Get(view.Config(), "core.remote_token_expiry"), now)
 	if err != nil {
 		return nil, api.Errorf(api.ConfigInvalid, "core.remote_token_expiry: %v", err)
@@ -47,7 +47,7 @@ func (s *Service) Invite(ctx context.Context, inv Invitation, requestor *api.Eve
 		Secret:      secret,
 		Name:        inv.Client,
 		Operation:   uuid.NewString(),
-		Issuer:      s.store.ID(),
+		Issuer:      s.env.Store.ID(),
 		Fingerprint: inv.Fingerprint,
 		Addresses:   invitationAddresses(view, inv, secret, expires),
 		CreatedAt:   now,
@@ -58,7 +58,7 @@ func (s *Service) Invite(ctx context.Context, inv Invitation, requestor *api.Eve
 	if err != nil {
 		return nil, err
 	}
-	s.log.Info("Certificate add token issued", "client", token.Name, "operation", token.Operation, "expires", token.ExpiresAt)
+	s.env.Log.Info("Certificate add token issued", "client", token.Name, "operation", token.Operation, "expires", token.ExpiresAt)
 	issued, err := decode(result, token)
 	if err != nil {
 		return nil, err
@@ -89,17 +89,17 @@ func invitationAddresses(view *raftstore.View, inv Invitation, secret string, ex
 // It fails with CertInvalid or ClockSkew, TokenUnknown, TokenUsed, TokenRevoked, TokenExpired, and CertTaken. It
 // blocks until the change is committed or ctx ends.
 func (s *Service) Redeem(ctx context.Context, secret string, cert *x509.Certificate, requestor *api.EventRequestor) (*state.Certificate, error) {
-	if err := trust.CheckValid(cert, s.now()); err != nil {
+	if err := trust.CheckValid(cert, s.env.Now()); err != nil {
 		return nil, err
 	}
-	view, err := s.store.Read(ctx)
+	view, err := s.env.Store.Read(ctx)
 	if err != nil {
 		return nil, err
 	}
 	fingerprint := trust.Fingerprint(cert)
 	// Anybody may call this, so guesses are refused before they reach the log.
 	if t, ok := view.Token(Hash(secret)); !ok || t.Client == nil {
-		s.log.Warn("Certificate add token refused", "fingerprint", fingerprint, "reason", api.TokenUnknown)
+		s.env.Log.Warn("Certificate add token refused", "fingerprint", fingerprint, "reason", api.TokenUnknown)
 		return nil, state.NoInvitation()
 	}
 	result, err := s.propose(ctx, state.KindTokenRedeem, requestor, state.TokenRedeem{
@@ -113,7 +113,7 @@ func (s *Service) Redeem(ctx context.Context, secret string, cert *x509.Certific
 	if err := json.Unmarshal(result.Value, &added); err != nil {
 		return nil, fmt.Errorf("decode the command's result: %w", err)
 	}
-	s.log.Info("Certificate add token redeemed", "client", added.Name, "fingerprint", fingerprint)
+	s.env.Log.Info("Certificate add token redeemed", "client", added.Name, "fingerprint", fingerprint)
 	return &added, nil
 }
 

@@ -19,7 +19,7 @@ const passwordKey = "core.trust_password"
 // however many members are asked at the same time. A correct attempt does not count. Verify fails with PasswordUnset,
 // TooMany and PasswordWrong.
 func (s *Service) Verify(ctx context.Context, source, password string) error {
-	view, err := s.store.Read(ctx)
+	view, err := s.env.Store.Read(ctx)
 	if err != nil {
 		return err
 	}
@@ -28,18 +28,18 @@ func (s *Service) Verify(ctx context.Context, source, password string) error {
 	switch {
 	case hash == "":
 		return api.PasswordUnset
-	case !view.AttemptsLeft(source, s.now()):
+	case !view.AttemptsLeft(source, s.env.Now()):
 		return api.Errorf(api.TooMany, "Too many cluster password attempts").WithHint("wait a few minutes, or join with a token: incus cluster add NAME")
 	}
 	if _, err := s.propose(ctx, state.KindPasswordAttempt, nil, state.PasswordAttempt{Source: source}); err != nil {
 		return err
 	}
 	if err := s.compare(ctx, hash, password); err != nil {
-		s.log.Warn("Cluster trust password refused", "address", source)
+		s.env.Log.Warn("Cluster trust password refused", "address", source)
 		return err
 	}
 	if _, err := s.propose(ctx, state.KindPasswordAttempt, nil, state.PasswordAttempt{Source: source, Refund: true}); err != nil {
-		s.log.Debug("A password attempt was not refunded", "err", err)
+		s.env.Log.Debug("A password attempt was not refunded", "err", err)
 	}
 	return nil
 }
@@ -82,10 +82,10 @@ func (s *Service) Grant(ctx context.Context, name string, cert *x509.Certificate
 	if err := api.ValidateMemberName(name); err != nil {
 		return nil, err
 	}
-	if err := trust.CheckValid(cert, s.now()); err != nil {
+	if err := trust.CheckValid(cert, s.env.Now()); err != nil {
 		return nil, err
 	}
-	view, err := s.store.Read(ctx)
+	view, err := s.env.Store.Read(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -99,6 +99,6 @@ func (s *Service) Grant(ctx context.Context, name string, cert *x509.Certificate
 	if err != nil {
 		return nil, err
 	}
-	s.log.Info("Join granted by password", "name", name, "fingerprint", trust.Fingerprint(cert))
+	s.env.Log.Info("Join granted by password", "name", name, "fingerprint", trust.Fingerprint(cert))
 	return decode(result, nil)
 }

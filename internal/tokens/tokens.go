@@ -9,7 +9,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
 	"strings"
 	"time"
 
@@ -17,40 +16,22 @@ import (
 
 	"incusd/api"
 	"incusd/internal/config"
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/trust"
 )
 
-// A Store is the replicated store, as far as tokens need it.
-type Store interface {
-	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
-	Read(ctx context.Context) (*raftstore.View, error)
-	// Basis returns a view for preparing a command; see raftstore.
-	Basis(ctx context.Context) (*raftstore.View, error)
-	// ID is the ID of this member.
-	ID() string
-}
-
 // A Service issues, claims, redeems and revokes tokens. It holds no state of its own.
 type Service struct {
-	store Store
-	now   func() time.Time
-	log   *slog.Logger
+	env controller.Env
 	// hashing limits the hashes of passwords that are computed at the same time to one.
 	hashing chan struct{}
 }
 
-// New returns the service for the tokens in store. now is the wall clock, for expiry and certificate dates; nil means
-// time.Now. A nil log discards.
-func New(store Store, now func() time.Time, log *slog.Logger) *Service {
-	if now == nil {
-		now = time.Now
-	}
-	if log == nil {
-		log = slog.New(slog.DiscardHandler)
-	}
-	return &Service{store: store, now: now, log: log, hashing: make(chan struct{}, 1)}
+// New returns the service for the tokens in env.Store.
+func New(env controller.Env) *Service {
+	return &Service{env: env, hashing: make(chan struct{}, 1)}
 }
 
 // secretSize is the length of a secret in bytes; its text is twice as long.
@@ -125,7 +106,7 @@ func (s *Service) issue(ctx context.Context, name string, at place, requestor *a
 	if err := api.ValidateMemberName(name); err != nil {
 		return nil, err
 	}
-	view, err := s.store.Basis(ctx)
+	view, err := s.env.Store.Basis(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -137,7 +118,7 @@ func (s *Service) issue(ctx context.Context, name string, at place, requestor *a
 	if err != nil {
 		return nil, err
 	}
-	s.log.Info("Join token issued", "name", name, "operation", token.Operation, "expires", token.ExpiresAt)
+	s.env.Log.Info("Join token issued", "name", name, "operation", token.Operation, "expires", token.ExpiresAt)
 	issued, err := decode(result, token)
 	if err != nil {
 		return nil, err
@@ -156,7 +137,7 @@ func (s *Service) draft(view *raftstore.View, name string, at place) (*state.Tok
 	if err != nil {
 		return nil, err
 	}
-	now := s.now().UTC()
+	now := s.env.Now().UTC()
 	expires, err := api.Expiry(config.Get(view.Config(), "cluster.join_token_expiry"), now)
 	if err != nil {
 		return nil, api.Errorf(api.ConfigInvalid, "cluster.join_token_expiry: %v", err)
@@ -167,7 +148,7 @@ func (s *Service) draft(view *raftstore.View, name string, at place) (*state.Tok
 		Secret:      secret,
 		Name:        name,
 		Operation:   uuid.NewString(),
-		Issuer:      s.store.ID(),
+		Issuer:      s.env.Store.ID(),
 		Fingerprint: fingerprint,
 		CreatedAt:   now,
 		ExpiresAt:   expires,
@@ -199,10 +180,10 @@ func fingerprintOf(cluster state.Cluster) (string, error) {
 // TokenExpired, and with TokenClaimed while another server has claimed the token. It blocks until the claim is
 // committed or ctx ends.
 func (s *Service) Claim(ctx context.Context, token *api.ClusterMemberJoinToken, cert *x509.Certificate, proved bool, requestor *api.EventRequestor) (*state.Token, error) {
-	if err := trust.CheckValid(cert, s.now()); err != nil {
+	if err := trust.CheckValid(cert, s.env.Now()); err != nil {
 		return nil, err
 	}
-	view, err := s.store.Read(ctx)
+	view, err := s.env.Store.Read(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -210,7 +191,7 @@ func (s *Service) Claim(ctx context.Context, token *api.ClusterMemberJoinToken, 
 	// Anybody may call this, so guesses are refused before they reach the log. Checks that need the time are left to
 	// the command, which has the leader's clock.
 	if _, problems := Inspect(view, token, fingerprint, time.Time{}); len(problems) > 0 {
-		s.log.Warn("Join token refused", "name", token.ServerName, "fingerprint", fingerprint, "reason", problems[0].Reason)
+		s.env.Log.Warn("Join token refused", "name", token.ServerName, "fingerprint", fingerprint, "reason", problems[0].Reason)
 		return nil, problems[0]
 	}
 	result, err := s.propose(ctx, state.KindTokenClaim, requestor, state.TokenClaim{
@@ -226,7 +207,7 @@ func (s *Service) Claim(ctx context.Context, token *api.ClusterMemberJoinToken, 
 	if err != nil {
 		return nil, err
 	}
-	s.log.Info("Join token claimed", "name", token.ServerName, "fingerprint", fingerprint)
+	s.env.Log.Info("Join token claimed", "name", token.ServerName, "fingerprint", fingerprint)
 	return decode(result, nil)
 }
 
@@ -311,12 +292,12 @@ func (s *Service) Revoke(ctx context.Context, operation string, requestor *api.E
 	if _, err := s.propose(ctx, state.KindTokenRevoke, requestor, state.TokenRevoke{Operation: operation}); err != nil {
 		return err
 	}
-	s.log.Info("Join token revoked", "operation", operation)
+	s.env.Log.Info("Join token revoked", "operation", operation)
 	return nil
 }
 
 func (s *Service) propose(ctx context.Context, kind string, requestor *api.EventRequestor, body any) (state.Result, error) {
-	return raftstore.Propose(ctx, s.store, kind, s.now(), requestor, body)
+	return raftstore.Propose(ctx, s.env.Store, kind, s.env.Now(), requestor, body)
 }
 
 // decode reads the token from a command's answer. If the answer is empty, it returns draft.

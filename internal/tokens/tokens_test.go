@@ -16,6 +16,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/trust"
@@ -23,6 +24,7 @@ import (
 
 // A cluster has the tables of one member, without Raft.
 type cluster struct {
+	controller.Store
 	t       *testing.T
 	tables  *state.Store
 	servers []state.Server
@@ -119,7 +121,8 @@ func (c *cluster) Propose(_ context.Context, cmd state.Command) (state.Result, e
 }
 
 func (c *cluster) service() *Service {
-	return New(c, c.clock, slog.New(slog.NewTextHandler(&c.logs, &slog.HandlerOptions{Level: slog.LevelDebug})))
+	log := slog.New(slog.NewTextHandler(&c.logs, &slog.HandlerOptions{Level: slog.LevelDebug}))
+	return New(controller.Env{Store: c, Now: c.clock, Log: log})
 }
 
 func requireReason(t *testing.T, err error, want api.Reason) {

@@ -2,11 +2,11 @@ package identity
 
 import (
 	"context"
-	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"time"
 
+	"incusd/internal/controller"
 	"incusd/internal/state"
 )
 
@@ -23,12 +23,11 @@ const (
 
 // A ClockCheck keeps a wrong wall clock from triggering certificate renewals.
 type ClockCheck struct {
-	Store Store
+	controller.Env
 	// Offsets returns the clock offsets of those members that answer.
 	Offsets func(ctx context.Context, members []*state.Member) []time.Duration
 	// Started is when the daemon started, by the monotonic clock.
 	Started time.Time
-	Log     *slog.Logger
 }
 
 // Agrees reports whether at least one other member agrees with this server's clock, and those that agree, including

@@ -66,10 +66,10 @@ func (r *Renewer) ReplaceCloned(ctx context.Context, machineID string) error {
 func (r *Renewer) regenerateIfStandalone(ctx context.Context) (replaced bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, cloneTimeout)
 	defer cancel()
-	if r.store().Local().Cluster().Enabled {
+	if r.env.Store.Local().Cluster().Enabled {
 		return false, nil
 	}
-	view, err := r.store().Read(ctx) // unapplied log entries may make this server a member
+	view, err := r.env.Store.Read(ctx) // unapplied log entries may make this server a member
 	if err != nil || view.Cluster().Enabled {
 		return false, err
 	}
@@ -78,6 +78,6 @@ func (r *Renewer) regenerateIfStandalone(ctx context.Context) (replaced bool, er
 		return false, nil // an interrupted join must be resolved with the key that it started with
 	}
 	defer unblock()
-	r.keys.cfg.Log.Info("this host is a clone of the one that generated the server key; generating a new key")
+	r.env.Log.Info("this host is a clone of the one that generated the server key; generating a new key")
 	return true, r.Regenerate(ctx)
 }

@@ -1,39 +1,21 @@
 package identity
 
 import (
-	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"log/slog"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"incusd/api"
-	"incusd/internal/raftstore"
-	"incusd/internal/state"
+	"incusd/internal/controller"
 	"incusd/internal/trust"
 )
 
-// Store is the replicated store.
-type Store interface {
-	// ID returns this server's member ID.
-	ID() string
-	// Local returns the local view, which may be stale; nil before the store is open.
-	Local() *raftstore.View
-	Read(ctx context.Context) (*raftstore.View, error)
-	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
-	// Swapped returns a channel that is closed when the replica is next replaced.
-	Swapped() <-chan struct{}
-}
-
 // Config configures Keys.
 type Config struct {
+	controller.Env
 	// Dir is the state directory.
-	Dir   string
-	Store Store
-	Now   func() time.Time
-	Log   *slog.Logger
+	Dir string
 }
 
 // Keys provides the key pairs of this server and its cluster. It reads the local view on every call, so listeners

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/keyedmutex"
-	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/trust"
 )
@@ -27,7 +27,7 @@ const (
 	PointInstalled = "identity.adopted"
 )
 
-// RenewerConfig configures a Renewer. All fields but Failpoint are required.
+// RenewerConfig configures a Renewer. All fields are required.
 type RenewerConfig struct {
 	// BlockJoins keeps joins from starting until unblock is called. It fails while a join is running or unresolved:
 	// the cluster knows a joining server by its certificate, which must not change meanwhile.
@@ -36,8 +36,6 @@ type RenewerConfig struct {
 	ClockAgrees func(ctx context.Context) bool
 	// OnInstall is called when a renewal has installed a new key pair.
 	OnInstall func()
-	// Failpoint is called at each Point. It may return an error or block. It is for tests.
-	Failpoint func(point string) error
 }
 
 // A Renewer replaces the server's key pair in four steps, and resumes after a crash at any of them:
@@ -50,29 +48,27 @@ type RenewerConfig struct {
 // Members that have applied step 2 accept both certificates, and the others accept the endorsement.
 type Renewer struct {
 	cfg  RenewerConfig
+	env  controller.Env
 	keys *Keys
 	// renewing serializes renewals.
 	renewing keyedmutex.Mutex
 }
 
 // NewRenewer returns a Renewer for keys.
-func NewRenewer(keys *Keys, cfg RenewerConfig) *Renewer { return &Renewer{cfg: cfg, keys: keys} }
-
-func (r *Renewer) store() Store   { return r.keys.cfg.Store }
-func (r *Renewer) now() time.Time { return r.keys.cfg.Now() }
+func NewRenewer(keys *Keys, cfg RenewerConfig) *Renewer {
+	return &Renewer{cfg: cfg, env: keys.cfg.Env, keys: keys}
+}
 
 // Run renews the certificate when it is due, and resumes interrupted renewals, until ctx ends.
 func (r *Renewer) Run(ctx context.Context) {
 	for {
-		swapped := r.store().Swapped()
-		view := r.store().Local()
+		view := r.env.Store.Local()
 		if err := r.reconcile(ctx); err != nil && ctx.Err() == nil {
-			r.keys.cfg.Log.Warn("server certificate renewal failed; retrying", "err", err)
+			r.env.Log.Warn("server certificate renewal failed; retrying", "err", err)
 		}
 		select {
 		case <-view.WatchMembers():
 		case <-time.After(checkInterval):
-		case <-swapped:
 		case <-ctx.Done():
 			return
 		}
@@ -104,7 +100,7 @@ func (r *Renewer) Regenerate(ctx context.Context) error {
 	if err := r.runStep(ctx, stepGenerate, nil); err != nil {
 		return err
 	}
-	if next := r.keys.loadNext(); next != nil && r.store().Local().Cluster().Enabled {
+	if next := r.keys.loadNext(); next != nil && r.env.Store.Local().Cluster().Enabled {
 		return r.runStep(ctx, stepInstall, next) // a returning server cannot change the replica that it is leaving
 	}
 	return r.finish(ctx)
@@ -125,8 +121,8 @@ func (r *Renewer) finish(ctx context.Context) error {
 
 // nextStep returns the step that is due, and the pending key pair, if any.
 func (r *Renewer) nextStep() (step, *trust.KeyPair) {
-	view := r.store().Local()
-	row, ok := view.Member(r.store().ID())
+	view := r.env.Store.Local()
+	row, ok := view.Member(r.env.Store.ID())
 	if !ok || row.State != state.MemberActive {
 		return stepNone, nil
 	}
@@ -134,21 +130,21 @@ func (r *Renewer) nextStep() (step, *trust.KeyPair) {
 	if next != nil {
 		pending = next.Fingerprint()
 	}
-	return plan(row, current.Fingerprint(), pending, renewalDue(current, view.Cluster().Enabled, r.now())), next
+	return plan(row, current.Fingerprint(), pending, renewalDue(current, view.Cluster().Enabled, r.env.Now())), next
 }
 
 func (r *Renewer) runStep(ctx context.Context, s step, next *trust.KeyPair) error {
 	current := r.keys.Server()
 	switch s {
 	case stepGenerate:
-		pair, err := trust.GenerateAt(r.now(), trust.Server, trust.LocalHosts()...)
+		pair, err := trust.GenerateAt(r.env.Now(), trust.Server, trust.LocalHosts()...)
 		if err != nil {
 			return err
 		}
 		if err := r.keys.saveNext(pair); err != nil {
 			return err
 		}
-		return r.failpoint(PointSaved)
+		return r.env.Failpoint.At(PointSaved)
 	case stepPropose:
 		err := r.proposeNext(ctx, current, next)
 		if errors.Is(err, api.CertTaken) || errors.Is(err, api.Conflict) {
@@ -157,13 +153,13 @@ func (r *Renewer) runStep(ctx context.Context, s step, next *trust.KeyPair) erro
 		if err != nil {
 			return err
 		}
-		return r.failpoint(PointProposed)
+		return r.env.Failpoint.At(PointProposed)
 	case stepInstall:
 		if err := r.keys.install(next); err != nil {
 			return err
 		}
 		r.cfg.OnInstall()
-		return r.failpoint(PointInstalled)
+		return r.env.Failpoint.At(PointInstalled)
 	case stepConfirm:
 		return r.updateRow(ctx, state.MemberCertificate{Fingerprint: current.Fingerprint(), Shown: true})
 	case stepDiscard:
@@ -175,7 +171,7 @@ func (r *Renewer) runStep(ctx context.Context, s step, next *trust.KeyPair) erro
 // proposeNext writes the certificate of next into the member's row, endorsed by the key of current.
 func (r *Renewer) proposeNext(ctx context.Context, current, next *trust.KeyPair) error {
 	until := next.Cert.NotAfter
-	endorsement, err := current.Endorse(next.Cert, r.now(), until)
+	endorsement, err := current.Endorse(next.Cert, r.env.Now(), until)
 	if err != nil {
 		return err
 	}
@@ -185,20 +181,17 @@ func (r *Renewer) proposeNext(ctx context.Context, current, next *trust.KeyPair)
 }
 
 func (r *Renewer) updateRow(ctx context.Context, body state.MemberCertificate) error {
-	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
-	defer cancel()
-	body.ID = r.store().ID()
-	_, err := raftstore.Propose(ctx, r.store(), state.KindMemberCert, r.now(), nil, body)
-	return err
+	body.ID = r.env.Store.ID()
+	return r.env.ProposeWithin(ctx, proposeTimeout, state.KindMemberCert, body, nil)
 }
 
 // Replace installs a key pair that an administrator supplies. It fails with api.BadRequest in a cluster.
 func (r *Renewer) Replace(ctx context.Context, certPEM, keyPEM string) error {
-	if r.store().Local().Cluster().Enabled {
+	if r.env.Store.Local().Cluster().Enabled {
 		return api.Errorf(api.BadRequest, "Server certificate updates aren't supported in clusters").
 			WithHint("replace the cluster certificate: incus cluster update-certificate CERT KEY; member certificates are renewed automatically")
 	}
-	pair, err := trust.CheckPair(certPEM, keyPEM, r.now())
+	pair, err := trust.CheckPair(certPEM, keyPEM, r.env.Now())
 	if err != nil {
 		return err
 	}
@@ -235,11 +228,4 @@ func (r *Renewer) proposeSupplied(ctx context.Context, pair *trust.KeyPair) erro
 		return fmt.Errorf("replace the server's certificate: %w", err)
 	}
 	return nil
-}
-
-func (r *Renewer) failpoint(point string) error {
-	if r.cfg.Failpoint == nil {
-		return nil
-	}
-	return r.cfg.Failpoint(point)
 }

@@ -77,7 +77,7 @@ func (a *attempt) claim(ctx context.Context) error {
 	} else if err != nil {
 		return fmt.Errorf("redeem the join token: %w", err)
 	}
-	return a.failpoint(PointClaimed)
+	return a.cfg.Failpoint.At(PointClaimed)
 }
 
 // admit first saves a note of the join. Whatever happens after that, the next start of this server can settle the
@@ -101,7 +101,7 @@ func (a *attempt) admit(ctx context.Context) error {
 	if err := a.cfg.Notes.SetJoin(a.rec); err != nil {
 		return err
 	}
-	if err := a.failpoint(PointNoted); err != nil {
+	if err := a.cfg.Failpoint.At(PointNoted); err != nil {
 		return err
 	}
 	var adm *membership.Admission
@@ -128,7 +128,7 @@ func (a *attempt) admit(ctx context.Context) error {
 	if err := a.cfg.Notes.SetJoin(a.rec); err != nil {
 		return err
 	}
-	return a.failpoint(PointAdmitted)
+	return a.cfg.Failpoint.At(PointAdmitted)
 }
 
 func peersOf(peers []membership.Peer) []localstore.Peer {
@@ -145,7 +145,7 @@ func (a *attempt) open() error {
 	if a.replica, err = a.cfg.Open(a.rec); err != nil {
 		return fmt.Errorf("open the new replica: %w", err)
 	}
-	return a.failpoint(PointOpened)
+	return a.cfg.Failpoint.At(PointOpened)
 }
 
 // watched runs f, and ends its context when going on is useless: the new replica has failed, or the cluster has ended
@@ -221,7 +221,7 @@ func (a *attempt) build(ctx context.Context, view *raftstore.View) (map[string]s
 	if err != nil {
 		return nil, err
 	}
-	return made, a.failpoint(PointBuilt)
+	return made, a.cfg.Failpoint.At(PointBuilt)
 }
 
 // fill waits until the new replica holds everything that the cluster had acknowledged.
@@ -231,7 +231,7 @@ func (a *attempt) fill(ctx context.Context) (*raftstore.View, error) {
 	if err := a.replica.Ready(ctx); err != nil {
 		return nil, fmt.Errorf("be added to the cluster: %w", err)
 	}
-	if err := a.failpoint(PointReady); err != nil {
+	if err := a.cfg.Failpoint.At(PointReady); err != nil {
 		return nil, err
 	}
 	view, err := a.replica.Read(ctx)
@@ -241,7 +241,7 @@ func (a *attempt) fill(ctx context.Context) (*raftstore.View, error) {
 	if _, ok := view.Member(a.rec.Replica.ID); !ok {
 		return nil, forgotten()
 	}
-	return view, a.failpoint(PointFilled)
+	return view, a.cfg.Failpoint.At(PointFilled)
 }
 
 // activate makes this server a member, by one entry in the log.
@@ -259,7 +259,7 @@ func (a *attempt) activate(ctx context.Context, body state.MemberActivate) error
 	case err != nil:
 		return fmt.Errorf("become a member: %w", err)
 	}
-	return a.failpoint(PointActivated)
+	return a.cfg.Failpoint.At(PointActivated)
 }
 
 func forgotten() error {
@@ -272,5 +272,5 @@ func (a *attempt) takeUp(ctx context.Context) error {
 		return err
 	}
 	membership.Settle(ctx, a.replica)
-	return a.failpoint(PointAdopted)
+	return a.cfg.Failpoint.At(PointAdopted)
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/failpoint"
 	"incusd/internal/localstore"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
@@ -123,7 +124,7 @@ type Config struct {
 	Now          func() time.Time
 	Log          *slog.Logger
 	// Failpoint, if set, is called at each step. It may return an error there, or block. It is for tests.
-	Failpoint func(point string) error
+	Failpoint failpoint.Func
 }
 
 // A Joiner brings this server into an existing cluster. The package documentation says what happens when a join is
@@ -136,13 +137,6 @@ type Joiner struct {
 
 // New returns a Joiner.
 func New(cfg Config) *Joiner { return &Joiner{cfg: cfg} }
-
-func (j *Joiner) failpoint(point string) error {
-	if j.cfg.Failpoint == nil {
-		return nil
-	}
-	return j.cfg.Failpoint(point)
-}
 
 // attempt is one join under way.
 type attempt struct {

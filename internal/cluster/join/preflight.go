@@ -24,14 +24,14 @@ func (a *attempt) prepare(ctx context.Context) error {
 	if err := a.find(ctx); err != nil {
 		return err
 	}
-	if err := a.failpoint(PointFound); err != nil {
+	if err := a.cfg.Failpoint.At(PointFound); err != nil {
 		return err
 	}
 	a.progress("Running preflight checks")
 	if err := a.preflight(ctx); err != nil {
 		return err
 	}
-	return a.failpoint(PointPreflight)
+	return a.cfg.Failpoint.At(PointPreflight)
 }
 
 func (a *attempt) readToken() error {

@@ -11,6 +11,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/cluster/join"
+	"incusd/internal/failpoint"
 	"incusd/internal/localstore"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
@@ -96,7 +97,7 @@ type Config struct {
 	Log *slog.Logger
 	// Failpoint is called at each Point of this package and of packages join and raftstore. It may return an error or
 	// block. It is for tests.
-	Failpoint func(point string) error
+	Failpoint failpoint.Func
 }
 
 // A Lifecycle opens and replaces the replica behind a Current. Call Open, then Start. To shut down, cancel the context
@@ -173,17 +174,9 @@ func (l *Lifecycle) Close() error {
 // api.JoinRunning while one is running, or an interrupted join is unresolved.
 func (l *Lifecycle) BlockJoins() (unblock func(), err error) { return l.joiner.Begin() }
 
-// failpoint returns an error if a test wants the server to fail at point.
-func (l *Lifecycle) failpoint(point string) error {
-	if l.cfg.Failpoint == nil {
-		return nil
-	}
-	return l.cfg.Failpoint(point)
-}
-
-// passFailpoint is failpoint for a step after the commit, which cannot fail any more.
+// passFailpoint reaches a failpoint after the commit, where the operation cannot fail any more.
 func (l *Lifecycle) passFailpoint(point string) {
-	if err := l.failpoint(point); err != nil {
+	if err := l.cfg.Failpoint.At(point); err != nil {
 		l.log.Debug("ignoring a failpoint after the commit", "point", point, "err", err)
 	}
 }

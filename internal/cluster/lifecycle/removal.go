@@ -99,7 +99,7 @@ func (l *Lifecycle) proposeLeave(store *raftstore.Store) error {
 
 // handleRemoval resets this server after a graceful removal, and saves a forced one.
 func (l *Lifecycle) handleRemoval(store *raftstore.Store, r *state.Removed) (done bool) {
-	if err := l.failpoint(PointLeft); err != nil {
+	if err := l.cfg.Failpoint.At(PointLeft); err != nil {
 		return false
 	}
 	if r.Graceful {

@@ -166,13 +166,13 @@ func (l *Lifecycle) prepareEmpty(next *raftstore.Store, rep localstore.Replica, 
 	if err := l.initCluster(next, rep.ClusterID); err != nil {
 		return err
 	}
-	if err := l.failpoint(PointEmptyCreated); err != nil {
+	if err := l.cfg.Failpoint.At(PointEmptyCreated); err != nil {
 		return err
 	}
 	if err := check(); err != nil {
 		return err
 	}
-	return l.failpoint(PointResetPrepared)
+	return l.cfg.Failpoint.At(PointResetPrepared)
 }
 
 // awaitReset waits, for resetWaitTimeout at most, until no reset is running or pending after a graceful removal.

@@ -37,7 +37,7 @@ func (l *Lifecycle) swap(next *raftstore.Store) {
 func (l *Lifecycle) rebuild(view *state.View, to localstore.Switch) error {
 	err := raftstore.Build(l.dir(to.Replica), view, view.Term())
 	if err == nil {
-		err = l.failpoint(PointRebuilt)
+		err = l.cfg.Failpoint.At(PointRebuilt)
 	}
 	if err != nil {
 		l.removeDir(to.Replica.Dir)

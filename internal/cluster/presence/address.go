@@ -3,11 +3,11 @@ package presence
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"time"
 
 	"incusd/api"
 	"incusd/internal/config"
+	"incusd/internal/controller"
 	"incusd/internal/doctor"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
@@ -48,8 +48,9 @@ type Listeners interface {
 	Reconcile()
 }
 
-// Config configures an Announcer. All fields but Failpoint are required.
+// Config configures an Announcer. All fields are required.
 type Config struct {
+	controller.Env
 	Replica Replica
 	Local   LocalConfig
 	// ConfigLock serializes changes of the local configuration.
@@ -60,10 +61,6 @@ type Config struct {
 	Addresses doctor.AddressCheck
 	// CheckTunnels rejects an address that would disconnect this member from an overlay.
 	CheckTunnels func(ctx context.Context, view *state.View, member, address string) error
-	Now          func() time.Time
-	Log          *slog.Logger
-	// Failpoint is called at each Point. It may return an error or block. It is for tests.
-	Failpoint func(point string) error
 }
 
 // An Announcer keeps the address in this member's row equal to the configured one.
@@ -151,7 +148,7 @@ func (a *Announcer) move(ctx context.Context, store *raftstore.Store, address st
 	if err := a.cfg.Local.SetConfig(config.MovedAddresses(before, m.Address, address)); err != nil {
 		return err
 	}
-	if err := a.failpoint(PointAddressSaved); err != nil {
+	if err := a.cfg.Failpoint.At(PointAddressSaved); err != nil {
 		return err
 	}
 	err := a.announce(ctx, store, address, probe)
@@ -176,7 +173,7 @@ func (a *Announcer) announce(ctx context.Context, store *raftstore.Store, addres
 	if err := membership.Announce(ctx, store, address, probe, a.cfg.Now()); err != nil {
 		return err
 	}
-	_ = a.failpoint(PointAddressAnnounced) // too late to fail
+	_ = a.cfg.Failpoint.At(PointAddressAnnounced) // too late to fail
 	a.cfg.Log.Info("announced this member's address", "address", address)
 	return nil
 }
@@ -239,11 +236,4 @@ func (a *Announcer) tryAnnounce(ctx context.Context, address string) {
 	if err := a.announce(attempt, store, address, membership.LookDue); err != nil && ctx.Err() == nil {
 		a.cfg.Log.Warn("cannot announce this member's address; retrying", "address", address, "err", err)
 	}
-}
-
-func (a *Announcer) failpoint(point string) error {
-	if a.cfg.Failpoint == nil {
-		return nil
-	}
-	return a.cfg.Failpoint(point)
 }

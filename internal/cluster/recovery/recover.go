@@ -13,6 +13,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/durable"
+	"incusd/internal/failpoint"
 	"incusd/internal/localstore"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -108,11 +109,8 @@ type Recovered struct {
 //
 // If Recover is cut off anywhere, either the old replica stays in use, and Recover can be run again, or the recovered
 // one is in use. If it fails and the old replica stays in use, it leaves no new files on the disk.
-func (s *Server) Recover(now time.Time, failpoint func(point string) error) (Recovered, error) {
-	if failpoint == nil {
-		failpoint = func(string) error { return nil }
-	}
-	done, err := s.recover(now, failpoint)
+func (s *Server) Recover(now time.Time, fail failpoint.Func) (Recovered, error) {
+	done, err := s.recover(now, fail)
 	if errors.Is(err, api.DiskFull) || raftstore.IsDiskFull(err) {
 		err = api.Errorf(api.DiskFull, "%v", err).
 			WithHint("free space in %s for two more copies of the directory %s, and run the command again", s.files.Dir, filepath.Base(s.files.Database))
@@ -120,7 +118,7 @@ func (s *Server) Recover(now time.Time, failpoint func(point string) error) (Rec
 	return done, err
 }
 
-func (s *Server) recover(now time.Time, failpoint func(point string) error) (done Recovered, err error) {
+func (s *Server) recover(now time.Time, fail failpoint.Func) (done Recovered, err error) {
 	view, err := s.recovered(now)
 	if err != nil {
 		return done, err
@@ -133,19 +131,19 @@ func (s *Server) recover(now time.Time, failpoint func(point string) error) (don
 	if done.Backup, err = s.backUp(now); err != nil {
 		return done, err
 	}
-	if err := failpoint(PointBackedUp); err != nil {
+	if err := fail.At(PointBackedUp); err != nil {
 		return done, err
 	}
 	if err := raftstore.Build(s.folder(next), view, s.copy.Term); err != nil {
 		return done, errors.Join(err, os.RemoveAll(s.folder(next)), os.RemoveAll(done.Backup))
 	}
-	if err := failpoint(PointBuilt); err != nil {
+	if err := fail.At(PointBuilt); err != nil {
 		return done, err
 	}
 	if err := s.local.SwitchReplica(localstore.Switch{Replica: next}); err != nil {
 		return done, err // the switch may be on the disk all the same
 	}
-	return done, failpoint(PointDone)
+	return done, fail.At(PointDone)
 }
 
 // recovered returns the state after the recovery. The recovery is applied as an entry behind the last one of the

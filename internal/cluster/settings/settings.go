@@ -8,11 +8,11 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"incusd/api"
 	"incusd/internal/config"
 	"incusd/internal/config/support"
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/trust"
@@ -24,19 +24,10 @@ type LocalStore interface {
 	SetConfig(set map[string]string) error
 }
 
-// A ClusterStore is the replicated store.
-type ClusterStore interface {
-	// Basis returns a view for preparing a change. The view may be old, so the command must check again everything
-	// that was read from it.
-	Basis(ctx context.Context) (*raftstore.View, error)
-	Read(ctx context.Context) (*raftstore.View, error)
-	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
-}
-
 // A Config has the parts that Settings need.
 type Config struct {
-	Local   LocalStore
-	Cluster ClusterStore
+	controller.Env
+	Local LocalStore
 	// Listen makes the listeners follow local keys that are not saved yet. If they cannot, nothing changes.
 	Listen func(local map[string]string) error
 	// ListenAgain makes the listeners follow the saved local keys.
@@ -45,7 +36,6 @@ type Config struct {
 	Check func(view *raftstore.View, local map[string]string) error
 	// Changed is called after a change that no other member learns of.
 	Changed func(state.Event)
-	Now     func() time.Time
 }
 
 // Settings are the configuration of a server. Code that changes local keys, or the addresses in them, without Update
@@ -123,7 +113,7 @@ func takenBack(err error, local map[string]string, undo func() error) error {
 // value already are left out. That, and the caller's match, must be checked in a linearizable view.
 func (s *Settings) plan(ctx context.Context, set map[string]string, replace bool, match func(map[string]string) error) (*raftstore.View, map[string]string, error) {
 	if match == nil && !replace {
-		view, err := s.cfg.Cluster.Basis(ctx)
+		view, err := s.cfg.Store.Basis(ctx)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -134,7 +124,7 @@ func (s *Settings) plan(ctx context.Context, set map[string]string, replace bool
 			return view, changes, err
 		}
 	}
-	view, err := s.cfg.Cluster.Read(ctx)
+	view, err := s.cfg.Store.Read(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -241,6 +231,5 @@ func (s *Settings) commit(ctx context.Context, view *raftstore.View, cluster map
 	if judged {
 		body.Expect = view.ConfigHash()
 	}
-	_, err := raftstore.Propose(ctx, s.cfg.Cluster, state.KindConfigSet, s.cfg.Now(), requestor, body)
-	return err
+	return s.cfg.Propose(ctx, state.KindConfigSet, body, requestor)
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -31,7 +32,10 @@ func TestOnlyKeysThatDifferAreNamed(t *testing.T) {
 }
 
 // silentStore has a leader that never answers.
-type silentStore struct{ tables *state.Store }
+type silentStore struct {
+	controller.Store
+	tables *state.Store
+}
 
 func (s silentStore) Local() *raftstore.View {
 	return &raftstore.View{View: s.tables.View(), Leader: "id1"}
@@ -45,7 +49,7 @@ func (silentStore) Propose(ctx context.Context, _ state.Command) (state.Result, 
 func TestSilentClusterHoldsUpOneCallerAndLosesNoEntryUnseen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
-		r := New(silentStore{state.New()}, time.Now, slog.New(slog.NewTextHandler(&log, nil)))
+		r := New(controller.Env{Store: silentStore{tables: state.New()}, Now: time.Now, Log: slog.New(slog.NewTextHandler(&log, nil))})
 		ctx, stop := context.WithCancel(t.Context())
 		go r.Run(ctx)
 		began := time.Now()

@@ -3,12 +3,12 @@ package audit
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"slices"
 	"sync"
 	"time"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -25,19 +25,11 @@ const (
 	writeTimeout = 250 * time.Millisecond
 )
 
-// Store is the replicated store.
-type Store interface {
-	raftstore.Proposer
-	Local() *raftstore.View
-}
-
 // A Recorder has the requests of this member until the audit log has their results. Its methods may be called from any
 // goroutine.
 type Recorder struct {
-	store Store
-	now   func() time.Time
-	log   *slog.Logger
-	wake  chan struct{}
+	env  controller.Env
+	wake chan struct{}
 
 	mu      sync.Mutex
 	open    map[string]*Request // by ID
@@ -51,9 +43,9 @@ type waiting struct {
 	written chan struct{}
 }
 
-// New returns a recorder, which writes to store while Run runs.
-func New(store Store, now func() time.Time, log *slog.Logger) *Recorder {
-	return &Recorder{store: store, now: now, log: log, wake: make(chan struct{}, 1), open: make(map[string]*Request)}
+// New returns a recorder, which writes to the store while Run runs.
+func New(env controller.Env) *Recorder {
+	return &Recorder{env: env, wake: make(chan struct{}, 1), open: make(map[string]*Request)}
 }
 
 // Attach gives a command the entry of the request for which it is proposed, if there is one.
@@ -70,11 +62,11 @@ func (r *Recorder) Attach(cmd *state.Command) {
 
 // write sees to it that the log gets an entry. If the log knows nothing of the request yet, write blocks as Flush does.
 func (r *Recorder) write(e api.AuditEntry) {
-	isThere, isNews := r.store.Local().Audited(&e)
+	isThere, isNews := r.env.Store.Local().Audited(&e)
 	if !isNews {
 		return
 	}
-	e.Time = r.now().UTC()
+	e.Time = r.env.Now().UTC()
 	if !r.enqueue(e) {
 		r.giveUp(e)
 	} else if !isThere {
@@ -98,7 +90,7 @@ func (r *Recorder) enqueue(e api.AuditEntry) bool {
 }
 
 func (r *Recorder) giveUp(e api.AuditEntry) {
-	r.log.Warn("a request is missing in the audit log: its entry could not be committed", "at", e.Time, "user", e.User,
+	r.env.Log.Warn("a request is missing in the audit log: its entry could not be committed", "at", e.Time, "user", e.User,
 		"address", e.Address, "action", e.Action, "object", e.Object, "project", e.Project, "keys", e.Keys, "result", e.Result)
 }
 
@@ -108,7 +100,7 @@ func (r *Recorder) Flush() {
 	r.mu.Lock()
 	all, stuck := r.waiting, r.stuck
 	r.mu.Unlock()
-	if len(all) == 0 || stuck || r.store.Local().Leader == "" {
+	if len(all) == 0 || stuck || r.env.Store.Local().Leader == "" {
 		return
 	}
 	select {
@@ -156,17 +148,17 @@ func (r *Recorder) oldest(n int) (entries []api.AuditEntry) {
 func (r *Recorder) propose(ctx context.Context, batch []api.AuditEntry) bool {
 	ctx, cancel := context.WithTimeout(ctx, proposeTime)
 	defer cancel()
-	cmd, err := state.NewCommand(state.KindAuditRecord, "", r.now(), nil, state.AuditRecord{Entries: batch})
+	cmd, err := state.NewCommand(state.KindAuditRecord, "", r.env.Now(), nil, state.AuditRecord{Entries: batch})
 	if err == nil {
-		err = state.Check(&cmd, r.store.Local().View) // a leader of an older build is not bothered with it
+		err = state.Check(&cmd, r.env.Store.Local().View) // a leader of an older build is not bothered with it
 	}
 	if err == nil {
-		_, err = r.store.Propose(ctx, cmd)
+		_, err = r.env.Store.Propose(ctx, cmd)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.stuck = err != nil && !errors.Is(err, raftstore.ErrNotApplied); r.stuck {
-		r.log.Debug("audit entries are pending", "entries", len(r.waiting), "err", err)
+		r.env.Log.Debug("audit entries are pending", "entries", len(r.waiting), "err", err)
 		return false
 	}
 	for _, w := range r.waiting[:len(batch)] {

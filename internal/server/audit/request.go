@@ -18,7 +18,7 @@ type Request struct {
 
 // Begin opens a request that e describes. Nothing is written yet.
 func (r *Recorder) Begin(e api.AuditEntry) *Request {
-	e.ID, e.Number, e.Result = uuid.NewString(), r.store.Local().LastAudit(), api.AuditSuccess
+	e.ID, e.Number, e.Result = uuid.NewString(), r.env.Store.Local().LastAudit(), api.AuditSuccess
 	request := &Request{recorder: r, id: e.ID, entry: state.TruncateAudit(e)}
 	r.mu.Lock()
 	defer r.mu.Unlock()

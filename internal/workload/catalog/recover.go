@@ -121,9 +121,9 @@ func (s *Service) importItem(ctx context.Context, it item, by *api.EventRequesto
 	}
 	switch {
 	case it.volume != nil:
-		err = s.propose(ctx, state.KindEntityRecover, it.volume, by)
+		err = s.cfg.ProposeWithin(ctx, stepTimeout, state.KindEntityRecover, it.volume, by)
 	case it.instance != nil:
-		err = s.propose(ctx, state.KindInstanceRecover, it.instance, by)
+		err = s.cfg.ProposeWithin(ctx, stepTimeout, state.KindInstanceRecover, it.instance, by)
 	}
 	if err == nil {
 		err = s.importSnapshots(ctx, it, by)
@@ -150,7 +150,7 @@ func importError(items []item, failures []error) error {
 
 // adoptPool gives this member a pool, and waits until the member has mounted it.
 func (s *Service) adoptPool(ctx context.Context, b *state.EntityRecover, by *api.EventRequestor) error {
-	if err := s.propose(ctx, state.KindEntityRecover, b, by); err != nil {
+	if err := s.cfg.ProposeWithin(ctx, stepTimeout, state.KindEntityRecover, b, by); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)

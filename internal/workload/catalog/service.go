@@ -2,28 +2,17 @@ package catalog
 
 import (
 	"context"
-	"log/slog"
 	"time"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/host/storage"
 	"incusd/internal/keyedmutex"
-	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
 // stepTimeout bounds one access to the store or to a pool.
 const stepTimeout = time.Minute
-
-// Store is the replicated store.
-type Store interface {
-	// ID returns this server's member ID.
-	ID() string
-	// Local returns this member's replica, which may be stale, or nil before the store is open.
-	Local() *raftstore.View
-	Read(ctx context.Context) (*raftstore.View, error)
-	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
-}
 
 // Containers are the containers on this host, by instance ID.
 type Containers interface {
@@ -35,15 +24,13 @@ type Containers interface {
 
 // Config configures a Service. All fields are required.
 type Config struct {
-	Store      Store
+	controller.Env
 	Storage    *storage.Manager
 	Containers Containers
 	// Pool returns a pool that this member has created or adopted.
 	Pool func(name string) (storage.Pool, error)
 	// Architecture is that of this host.
 	Architecture string
-	Now          func() time.Time
-	Log          *slog.Logger
 }
 
 // A Service keeps the records in this member's pools, and recovers from them.
@@ -80,20 +67,11 @@ func (s *Service) lockAdmin(ctx context.Context) (unlock func(), err error) {
 }
 
 func (s *Service) read(ctx context.Context) (*state.View, error) {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	view, err := s.cfg.Store.Read(ctx)
+	view, err := s.cfg.ReadWithin(ctx, 10*time.Second)
 	if err != nil {
 		return nil, err
 	}
 	return view.View, nil
-}
-
-func (s *Service) propose(ctx context.Context, kind string, body any, by *api.EventRequestor) error {
-	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
-	defer cancel()
-	_, err := raftstore.Propose(ctx, s.cfg.Store, kind, s.cfg.Now(), by, body)
-	return err
 }
 
 // localPools returns the pools of the cluster that this member has.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 )
 
@@ -30,7 +31,7 @@ func TestRequestsStopWaitingForAnotherWhenTheirContextEnds(t *testing.T) {
 }
 
 // A leaderlessStore answers no read.
-type leaderlessStore struct{ Store }
+type leaderlessStore struct{ controller.Store }
 
 func (leaderlessStore) Read(ctx context.Context) (*raftstore.View, error) {
 	<-ctx.Done()
@@ -39,7 +40,7 @@ func (leaderlessStore) Read(ctx context.Context) (*raftstore.View, error) {
 
 func TestReportStopsWaitingForAnotherWhenItsContextEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := New(Config{Store: leaderlessStore{}})
+		s := New(Config{Env: controller.Env{Store: leaderlessStore{}}})
 		go s.reportUnknown(t.Context())
 		synctest.Wait()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)

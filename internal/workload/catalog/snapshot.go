@@ -155,7 +155,7 @@ func (p *planner) skipSnapshot(u *unknownVolume, why string) {
 func (s *Service) importSnapshots(ctx context.Context, it item, by *api.EventRequestor) error {
 	parent, _ := s.cfg.Store.Local().SnapshotParent(it.parent)
 	for _, body := range state.SnapshotBatches(state.SnapshotAdd{Parent: it.parent, Generation: parent.Generation, Recovered: true}, it.snapshots) {
-		if err := s.propose(ctx, state.KindSnapshotAdd, body, by); err != nil {
+		if err := s.cfg.ProposeWithin(ctx, stepTimeout, state.KindSnapshotAdd, body, by); err != nil {
 			return err
 		}
 	}

@@ -54,7 +54,7 @@ func (s *Service) reportUnknown(ctx context.Context) (clean bool) {
 	s.logged = messages
 	// A leader without command version 3 would resolve the warnings, whose type it does not know.
 	if report := warningReport(view, s.cfg.Store.ID(), messages, unreadable); len(report.Raise)+len(report.Resolve) > 0 && view.CommandVersion() >= 3 {
-		if err := s.propose(ctx, state.KindWarningReport, report, nil); err != nil {
+		if err := s.cfg.ProposeWithin(ctx, stepTimeout, state.KindWarningReport, report, nil); err != nil {
 			return false
 		}
 	}

@@ -2,14 +2,13 @@ package entities
 
 import (
 	"context"
-	"log/slog"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
-	"incusd/internal/state"
 )
 
 const (
@@ -26,29 +25,17 @@ const (
 	retryInterval = 5 * time.Second
 )
 
-// Store is the replicated store, as this package uses it.
-type Store interface {
-	// ID returns this server's member ID. It is another one after a join.
-	ID() string
-	// Local returns this member's tables, which may be behind. It returns nil before the store is open.
-	Local() *raftstore.View
-	Read(ctx context.Context) (*raftstore.View, error)
-	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
-}
-
 // An Applier reconciles this host with the cluster's entities, and reports the results.
 //
 // It examines an entity only after that has changed, so the cost of one entity does not depend on their number.
 // Entities that may need work wait in queues. The goroutine of Run plans the steps of each queue, and hands them to a
 // worker.
 type Applier struct {
-	store   Store
+	env     controller.Env
 	machine *Machine
 	// owners returns the IDs of the current replica and of the one that a join is filling. For the resources of any
 	// other replica, see former.go.
 	owners func() []string
-	now    func() time.Time
-	log    *slog.Logger
 
 	kicks    chan struct{}
 	all      atomic.Bool // the applier is to look at everything
@@ -70,9 +57,9 @@ type Applier struct {
 }
 
 // NewApplier returns an Applier. It works while Run runs.
-func NewApplier(store Store, machine *Machine, owners func() []string, now func() time.Time, log *slog.Logger) *Applier {
+func NewApplier(env controller.Env, machine *Machine, owners func() []string) *Applier {
 	a := &Applier{
-		store: store, machine: machine, owners: owners, now: now, log: log,
+		env: env, machine: machine, owners: owners,
 		kicks: make(chan struct{}, 1), done: make(chan batch), workerSlots: make(chan struct{}, workers), reports: make(chan struct{}, maxReports),
 		restart: map[string]bool{}, queues: newQueues(),
 	}
@@ -98,7 +85,7 @@ func (a *Applier) Run(ctx context.Context) {
 	defer a.working.Wait()
 	a.working.Go(func() { a.watchPools(ctx) })
 	for ctx.Err() == nil {
-		view := a.store.Local()
+		view := a.env.Store.Local()
 		a.scan(view)
 		a.assign(ctx)
 		select {
@@ -155,11 +142,11 @@ func (a *Applier) observe(view *raftstore.View, id string) entityState {
 	// The record is read before the owners: a join is recorded before anything is created for it.
 	t := entityState{record: record, left: recorded && !slices.Contains(a.owners(), record.Owner), usable: a.machine.usable.has(id), filling: filling}
 	if row, ok := view.Entity(id); ok && row.Created {
-		if part, mine := row.Members[a.store.ID()]; mine {
+		if part, mine := row.Members[a.env.Store.ID()]; mine {
 			t.row, t.part = row, part
 		}
 	}
-	if t.left && !slices.Contains(a.owners(), a.store.ID()) {
+	if t.left && !slices.Contains(a.owners(), a.env.Store.ID()) {
 		return entityState{} // the replica is being replaced; a full scan follows the swap
 	}
 	return t
@@ -221,11 +208,11 @@ func (a *Applier) serve(ctx context.Context, name string) (again bool) {
 // steps plans the steps for the next entities of a queue.
 func (a *Applier) steps(ctx context.Context, queue string) []step {
 	todo := a.plan(a.queues.next(queue))
-	if !slices.ContainsFunc(todo, needsCurrent) || a.current == a.store.ID() {
+	if !slices.ContainsFunc(todo, needsCurrent) || a.current == a.env.Store.ID() {
 		return todo
 	}
 	if a.catchUp(ctx) {
-		a.scan(a.store.Local())
+		a.scan(a.env.Store.Local())
 		return a.plan(a.queues.next(queue))
 	}
 	for _, s := range todo {
@@ -245,7 +232,7 @@ func (a *Applier) plan(ids []string) []step {
 		}
 		states[i] = a.observe(a.seen, id)
 	}
-	return plan(states, a.store.ID())
+	return plan(states, a.env.Store.ID())
 }
 
 // finish releases a queue after its worker has finished.

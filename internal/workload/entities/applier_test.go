@@ -3,15 +3,14 @@ package entities
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/host/network"
 	"incusd/internal/host/storage"
 	"incusd/internal/localstore"
@@ -21,6 +20,7 @@ import (
 
 // A bench is a server that is alone, with disks and networks in memory. It counts how often its records are read.
 type bench struct {
+	controller.Store
 	*tables
 	machine *Machine
 	applier *Applier
@@ -39,7 +39,7 @@ type bench struct {
 func newBench(t *testing.T) *bench {
 	b := &bench{tables: newTables(t), records: memory{}, held: map[string]chan struct{}{}, through: make(chan struct{})}
 	b.machine = NewMachine(MachineConfig{Records: b, Storage: disks{b: b}, Network: links{b: b}})
-	b.applier = NewApplier(b, b.machine, func() []string { return []string{"id1"} }, time.Now, slog.New(slog.DiscardHandler))
+	b.applier = NewApplier(envOf(b), b.machine, func() []string { return []string{"id1"} })
 	return b
 }
 

@@ -27,7 +27,7 @@ func (s *Service) awaitReports(ctx context.Context, row state.EntityResult) erro
 // awaitChange waits until all members that were online have applied a change, or until it was rolled back because one
 // of them failed. row is the result of the command that made the change.
 func (s *Service) awaitChange(ctx context.Context, row state.EntityResult) error {
-	if s.store.Local().CommandVersion() < 2 {
+	if s.env.Store.Local().CommandVersion() < 2 {
 		return s.awaitReports(ctx, row) // members that know no trials only report
 	}
 	_, now, err := s.await(ctx, row, func(view *raftstore.View, now *state.Entity) []string {
@@ -86,7 +86,7 @@ func (s *Service) await(ctx context.Context, row state.EntityResult, waiting fun
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
 	for {
-		view := s.store.Local()
+		view := s.env.Store.Local()
 		now, there := view.Entity(row.ID)
 		if !there {
 			return view, nil, nil

@@ -44,7 +44,7 @@ func (b *Builder) ClusterID() string {
 	if id := b.joining.Load(); id != nil && *id != "" {
 		return *id
 	}
-	if view := b.applier.store.Local(); view != nil {
+	if view := b.applier.env.Store.Local(); view != nil {
 		return view.Cluster().ID
 	}
 	return ""

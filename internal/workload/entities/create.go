@@ -46,16 +46,16 @@ func (s *Service) create(ctx context.Context, view *raftstore.View, row state.En
 	created, err := s.propose(ctx, state.KindEntityCreate, body, by)
 	if state.IsUndefined(err) {
 		// A concurrent first step may have caused the rejection, so the hint needs the latest row.
-		return api.AsError(err).WithHint("%s", firstStepHint(s.store.Local(), row, nil))
+		return api.AsError(err).WithHint("%s", firstStepHint(s.env.Store.Local(), row, nil))
 	}
 	if err != nil {
-		return explainExisting(s.store.Local(), row, err)
+		return explainExisting(s.env.Store.Local(), row, err)
 	}
 	err = s.awaitReports(ctx, created)
 	if created.ID == body.ID && errors.Is(err, api.EntityFailed) {
 		return s.rollBackCreate(ctx, created, err, single)
 	}
-	if now, exists := s.store.Local().Entity(created.ID); err == nil && (!exists || now.Deleting) {
+	if now, exists := s.env.Store.Local().Entity(created.ID); err == nil && (!exists || now.Deleting) {
 		return api.Errorf(api.Conflict, "Another request has deleted %q, or has undone its creation", row.Name).WithHint("repeat the command")
 	}
 	return err
@@ -136,11 +136,11 @@ func (s *Service) checkHere(ctx context.Context, view *raftstore.View, row state
 		if existing.Created {
 			return nil // the command rejects it, or tries again what has failed
 		}
-		part = existing.Members[s.store.ID()]
+		part = existing.Members[s.env.Store.ID()]
 	}
 	// The values of the first step hold, unless the row has others.
 	row.Config = merged(part.Config, row.Config)
-	return s.machine.check(ctx, goalOf(&row, state.EntityMember{}, s.store.ID()))
+	return s.machine.check(ctx, goalOf(&row, state.EntityMember{}, s.env.Store.ID()))
 }
 
 // rollbackTimeout limits the wait for a rollback, which follows a wait of up to settleTimeout in the same request.
@@ -151,7 +151,7 @@ const rollbackTimeout = 10 * time.Second
 func (s *Service) rollBackCreate(ctx context.Context, row state.EntityResult, why error, single bool) error {
 	deleted, err := s.propose(ctx, state.KindEntityDelete, state.EntityDelete{ID: row.ID}, nil)
 	if err != nil {
-		s.log.Warn("cannot roll back a failed creation; the entity stays Errored", "kind", row.Kind, "name", row.Name, "err", err)
+		s.env.Log.Warn("cannot roll back a failed creation; the entity stays Errored", "kind", row.Kind, "name", row.Name, "err", err)
 		return api.AsError(why).WithHint("it has the status Errored; fix the cause, then repeat the command without keys")
 	}
 	if single {

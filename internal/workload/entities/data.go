@@ -52,7 +52,7 @@ func predecessorContents(view *raftstore.View, name, replaced string) map[string
 // LocalData lists the pools, networks, instances and volumes on this host, with or without rows. It needs no quorum.
 // Of a pool whose disk is missing, it lists only the contents that have rows.
 func (b *Builder) LocalData(ctx context.Context) (api.MemberData, error) {
-	m, self, view := b.applier.machine, b.applier.store.ID(), b.applier.store.Local()
+	m, self, view := b.applier.machine, b.applier.env.Store.ID(), b.applier.env.Store.Local()
 	data := view.DataOf(self)
 	roots, volumes := map[string]bool{}, map[api.DataItem]bool{}
 	for _, i := range view.InstancesOn(self) {

@@ -14,7 +14,7 @@ import (
 // If an offline member holds a resource of the project, the project stays until that member returns.
 func (s *Service) DeleteProjectWithAll(ctx context.Context, name string, by *api.EventRequestor) error {
 	for try := 1; ; try++ {
-		view, err := s.store.Read(ctx)
+		view, err := s.env.Store.Read(ctx)
 		if err != nil {
 			return err
 		}
@@ -37,17 +37,17 @@ func (s *Service) empty(ctx context.Context, view *raftstore.View, project strin
 		var err error
 		switch {
 		case p.Name != api.DefaultProfile:
-			_, err = s.decide(ctx, state.KindProfileDelete, state.ProfileDelete{Project: project, Name: p.Name}, by)
+			err = s.env.Propose(ctx, state.KindProfileDelete, state.ProfileDelete{Project: project, Name: p.Name}, by)
 		case len(p.Devices) > 0:
 			bare := state.Profile{Project: project, Name: p.Name, Description: p.Description, Config: p.Config}
-			_, err = s.decide(ctx, state.KindProfileUpdate, state.ProfileUpdate{Profile: bare, Expect: p.Hash()}, by)
+			err = s.env.Propose(ctx, state.KindProfileUpdate, state.ProfileUpdate{Profile: bare, Expect: p.Hash()}, by)
 		}
 		if err != nil && !errors.Is(err, api.NotFound) {
 			return err
 		}
 	}
 	for _, i := range view.ImagesFrom(project, "") {
-		_, err := s.decide(ctx, state.KindImageDelete, state.ImageDelete{Project: project, Fingerprint: i.Fingerprint}, by)
+		err := s.env.Propose(ctx, state.KindImageDelete, state.ImageDelete{Project: project, Fingerprint: i.Fingerprint}, by)
 		if err != nil && !errors.Is(err, api.NotFound) {
 			return err
 		}

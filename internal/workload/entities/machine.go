@@ -7,6 +7,7 @@ import (
 	"maps"
 
 	"incusd/api"
+	"incusd/internal/failpoint"
 	"incusd/internal/host/network"
 	"incusd/internal/host/storage"
 	"incusd/internal/keyedmutex"
@@ -93,7 +94,7 @@ type MachineConfig struct {
 	// PoolOwner, if set, returns the member whose part of a pool is on the pool's source, or "".
 	PoolOwner func(ctx context.Context, pool storage.Pool) string
 	// Failpoint, if set, is called after each step, and may return an error to stop there. It is for tests.
-	Failpoint func(point string) error
+	Failpoint failpoint.Func
 }
 
 // A Machine creates, changes and removes entities on this host. It records each step before and after, so that a crash
@@ -115,13 +116,6 @@ func NewMachine(cfg MachineConfig) *Machine {
 		cfg.Locks = new(volumelock.Table)
 	}
 	return &Machine{cfg: cfg, health: poolHealth{pools: map[string]*probeHistory{}, failures: make(chan struct{}, 1)}}
-}
-
-func (m *Machine) failpoint(point string) error {
-	if m.cfg.Failpoint == nil {
-		return nil
-	}
-	return m.cfg.Failpoint(point)
 }
 
 // record returns this member's record of an entity.
@@ -166,7 +160,7 @@ func (m *Machine) create(ctx context.Context, g goal) (localstore.Made, error) {
 	if err := m.cfg.Records.SetMade(n); err != nil {
 		return n, err
 	}
-	if err := m.failpoint(PointMakeNoted); err != nil {
+	if err := m.cfg.Failpoint.At(PointMakeNoted); err != nil {
 		return n, err
 	}
 	chosen, err := d.create(ctx, m, n)
@@ -176,7 +170,7 @@ func (m *Machine) create(ctx context.Context, g goal) (localstore.Made, error) {
 	if err != nil {
 		return n, m.undo(ctx, n, err)
 	}
-	if err := m.failpoint(PointMade); err != nil {
+	if err := m.cfg.Failpoint.At(PointMade); err != nil {
 		return n, err
 	}
 	n.Config, n.Done = merged(n.Config, chosen), true
@@ -184,7 +178,7 @@ func (m *Machine) create(ctx context.Context, g goal) (localstore.Made, error) {
 		return n, m.undo(ctx, n, err)
 	}
 	m.usable.set(n.ID, true)
-	return n, m.failpoint(PointMakeFinished)
+	return n, m.cfg.Failpoint.At(PointMakeFinished)
 }
 
 // undo removes the leftovers of a failed creation, and returns the original error.
@@ -203,7 +197,7 @@ func (m *Machine) clear(ctx context.Context, n localstore.Made) error {
 	if err := driverOf(n.Kind).remove(ctx, m, n); err != nil {
 		return err
 	}
-	if err := m.failpoint(PointRemoved); err != nil {
+	if err := m.cfg.Failpoint.At(PointRemoved); err != nil {
 		return err
 	}
 	m.usable.set(n.ID, false)

@@ -21,7 +21,7 @@ func (s *Service) CreateNetwork(ctx context.Context, project string, post api.Ne
 	if err := network.ValidateName(post.Type, post.Name); err != nil {
 		return err
 	}
-	view, err := s.store.Read(ctx)
+	view, err := s.env.Store.Read(ctx)
 	if err != nil {
 		return err
 	}
@@ -87,7 +87,7 @@ func (s *Service) sharesParent(view *raftstore.View, row *state.Entity) bool {
 	}
 	parent := row.Config["parent"]
 	if defined, ok := view.Network(row.Project, row.Name); ok && parent == "" {
-		parent = defined.Members[s.store.ID()].Config["parent"]
+		parent = defined.Members[s.env.Store.ID()].Config["parent"]
 	}
 	all, err := s.machine.cfg.Network.Interfaces()
 	return err == nil && slices.ContainsFunc(all, func(n api.Network) bool { return n.Name == parent && n.Type == "bridge" })
@@ -99,7 +99,7 @@ func (s *Service) UpdateNetwork(ctx context.Context, project, name, target strin
 	leases func(*raftstore.View) map[string][]api.NetworkLease, by *api.EventRequestor,
 ) error {
 	return repeat(func() error {
-		view, err := s.store.Read(ctx)
+		view, err := s.env.Store.Read(ctx)
 		if err != nil {
 			return err
 		}
@@ -178,7 +178,7 @@ func (s *Service) DeleteNetwork(ctx context.Context, project, name string, by *a
 }
 
 func (s *Service) network(ctx context.Context, project, name string) (*state.Entity, error) {
-	view, err := s.store.Read(ctx)
+	view, err := s.env.Store.Read(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -192,7 +192,7 @@ func (s *Service) Interfaces(context.Context) ([]api.Network, error) {
 		return nil, err
 	}
 	managed := map[string]bool{}
-	for _, e := range s.store.Local().Entities(state.EntityNetwork) {
+	for _, e := range s.env.Store.Local().Entities(state.EntityNetwork) {
 		managed[e.Name] = network.TraitsOf(e.Type).OwnsBridge
 	}
 	all = slices.DeleteFunc(all, func(n api.Network) bool { return managed[n.Name] })
@@ -205,9 +205,9 @@ func (s *Service) Interfaces(context.Context) ([]api.Network, error) {
 // NetworkState returns the current state of an interface on this member. For a network without an interface of its own,
 // that is the parent interface.
 func (s *Service) NetworkState(_ context.Context, name string) (*api.NetworkState, error) {
-	row, ok := s.store.Local().Network(api.DefaultProject, name)
+	row, ok := s.env.Store.Local().Network(api.DefaultProject, name)
 	if ok && network.TraitsOf(row.Type).NeedsParent {
-		if parent := row.Members[s.store.ID()].Config["parent"]; parent != "" {
+		if parent := row.Members[s.env.Store.ID()].Config["parent"]; parent != "" {
 			name = parent
 		}
 	}
@@ -216,7 +216,7 @@ func (s *Service) NetworkState(_ context.Context, name string) (*api.NetworkStat
 
 // NetworkLeases lists the addresses that a network has given out on this member.
 func (s *Service) NetworkLeases(_ context.Context, project, name string) ([]api.NetworkLease, error) {
-	view := s.store.Local()
+	view := s.env.Store.Local()
 	row, err := networkRow(view, project, name)
 	if err != nil {
 		return nil, err
@@ -229,9 +229,9 @@ func (s *Service) NetworkLeases(_ context.Context, project, name string) ([]api.
 	if err != nil {
 		return nil, err
 	}
-	leases = withOwn(leases, ownLeases(view, row, s.store.ID()))
+	leases = withOwn(leases, ownLeases(view, row, s.env.Store.ID()))
 	where := state.Standalone
-	if m, ok := view.Member(s.store.ID()); ok {
+	if m, ok := view.Member(s.env.Store.ID()); ok {
 		where = m.Name
 	}
 	for i := range leases {

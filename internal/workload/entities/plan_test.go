@@ -2,7 +2,6 @@ package entities
 
 import (
 	"fmt"
-	"log/slog"
 	"strings"
 	"testing"
 	"time"
@@ -79,7 +78,7 @@ func planFor(view *raftstore.View, owners []string, records []localstore.Made, u
 	for _, n := range records {
 		recorded[n.ID] = n
 	}
-	a := NewApplier(&lagging{stale: view}, NewMachine(MachineConfig{Records: recorded}), func() []string { return owners }, time.Now, slog.New(slog.DiscardHandler))
+	a := NewApplier(envOf(&lagging{stale: view}), NewMachine(MachineConfig{Records: recorded}), func() []string { return owners })
 	for id, is := range usable {
 		a.machine.usable.set(id, is)
 	}

@@ -160,7 +160,7 @@ func (m *Machine) probe(ctx context.Context, pool storage.Pool) probeHistory {
 // pool has not recovered yet. It returns nil in every other case, also for a pool that is full, slow, not mounted or unknown.
 // It blocks until ctx ends, and for about ten seconds at most.
 func (s *Service) ProbePool(ctx context.Context, name string) error {
-	pool, err := s.machine.Pool(s.store.ID(), name)
+	pool, err := s.machine.Pool(s.env.Store.ID(), name)
 	if err != nil {
 		return nil
 	}
@@ -175,7 +175,7 @@ type DegradedPool struct {
 
 // DegradedPools returns those of this member. It does not block.
 func (s *Service) DegradedPools() (degraded []DegradedPool) {
-	for _, pool := range s.machine.Pools(s.store.ID()) {
+	for _, pool := range s.machine.Pools(s.env.Store.ID()) {
 		h := s.machine.health.history(pool.ID)
 		if h.failure == nil && !h.suspected && !h.degraded.IsZero() && time.Since(h.degraded) >= degradedAfter {
 			degraded = append(degraded, DegradedPool{pool.ID, pool.Name, h.last})

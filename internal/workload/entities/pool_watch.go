@@ -37,20 +37,20 @@ func (a *Applier) watchPools(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		a.machine.probeAll(ctx, a.store.ID(), func(pool storage.Pool, h probeHistory) {
+		a.machine.probeAll(ctx, a.env.Store.ID(), func(pool storage.Pool, h probeHistory) {
 			if before, _ := logged.Swap(pool.ID, h.failure); h.failure != nil && before == nil {
-				a.log.Error("storage pool has failed", "name", pool.Name, "err", h.failure)
+				a.env.Log.Error("storage pool has failed", "name", pool.Name, "err", h.failure)
 			}
 			if h.last.Condition == storage.Missing && a.machine.usable.has(pool.ID) {
 				a.Recheck(pool.ID) // mounts it again, or reports why that fails
 			}
-			report, due := failureReport(a.store.Local(), a.store.ID(), pool.ID, h.failure)
+			report, due := failureReport(a.env.Store.Local(), a.env.Store.ID(), pool.ID, h.failure)
 			if at, ok := unapplied.Load(pool.ID); !due || ok && time.Since(at.(time.Time)) < reportAgain {
 				return
 			}
 			ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 			defer cancel()
-			_, err := raftstore.Propose(ctx, a.store, state.KindEntityReport, a.now(), nil, report)
+			err := a.env.Propose(ctx, state.KindEntityReport, report, nil)
 			if errors.Is(err, raftstore.ErrNotApplied) {
 				unapplied.Store(pool.ID, time.Now())
 			}
@@ -110,11 +110,11 @@ func (s *Service) FailureReports(ctx context.Context) (reports []state.EntityRep
 	ctx, cancel := context.WithTimeout(ctx, verdictTimeout)
 	defer cancel()
 	var mu sync.Mutex
-	s.machine.probeAll(ctx, s.store.ID(), func(pool storage.Pool, h probeHistory) {
+	s.machine.probeAll(ctx, s.env.Store.ID(), func(pool storage.Pool, h probeHistory) {
 		for h.failure == nil && h.last.Condition == storage.Slow && wait.Sleep(ctx, confirmDelay) {
 			h = s.machine.probe(ctx, pool) // a dying disk often hangs before it returns errors
 		}
-		if report, due := failureReport(s.store.Local(), s.store.ID(), pool.ID, h.failure); due {
+		if report, due := failureReport(s.env.Store.Local(), s.env.Store.ID(), pool.ID, h.failure); due {
 			mu.Lock()
 			defer mu.Unlock()
 			reports = append(reports, report)

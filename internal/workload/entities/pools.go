@@ -20,7 +20,7 @@ func (s *Service) CreatePool(ctx context.Context, post api.StoragePoolsPost, tar
 	if err := s.machine.cfg.Storage.CheckDriver(ctx, post.Driver); err != nil {
 		return err
 	}
-	view, err := s.store.Read(ctx)
+	view, err := s.env.Store.Read(ctx)
 	if err != nil {
 		return err
 	}
@@ -51,7 +51,7 @@ func poolConfig(view *raftstore.View, driver string, before, config map[string]s
 // pool and returns the new writable part. It may be called more than once.
 func (s *Service) UpdatePool(ctx context.Context, name, target string, change func(api.StoragePool) (api.StoragePoolPut, error), by *api.EventRequestor) error {
 	return repeat(func() error {
-		view, err := s.store.Read(ctx)
+		view, err := s.env.Store.Read(ctx)
 		if err != nil {
 			return err
 		}
@@ -121,7 +121,7 @@ func changedKeys(a, b map[string]string) []string {
 
 // DeletePool removes a storage pool that nothing uses.
 func (s *Service) DeletePool(ctx context.Context, name string, by *api.EventRequestor) error {
-	view, err := s.store.Read(ctx)
+	view, err := s.env.Store.Read(ctx)
 	if err != nil {
 		return err
 	}
@@ -134,7 +134,7 @@ func (s *Service) DeletePool(ctx context.Context, name string, by *api.EventRequ
 
 // PoolResources measures the space of a pool on this member.
 func (s *Service) PoolResources(ctx context.Context, name string) (*api.ResourcesStoragePool, error) {
-	row, err := poolRow(s.store.Local(), name)
+	row, err := poolRow(s.env.Store.Local(), name)
 	if err != nil {
 		return nil, err
 	}
@@ -150,7 +150,7 @@ func (s *Service) localRecord(row *state.Entity) (localstore.Made, error) {
 	if record, ok := s.machine.record(row.ID); ok && record.Done && isInPlace(record, row) {
 		return record, nil
 	}
-	reason := row.Members[s.store.ID()].Reason
+	reason := row.Members[s.env.Store.ID()].Reason
 	if reason == "" {
 		reason = "it has not been created yet"
 	}

@@ -17,14 +17,14 @@ import (
 // CreateProfile creates a profile. It belongs to project, or to the default project if project has no profiles of its
 // own.
 func (s *Service) CreateProfile(ctx context.Context, project string, post api.ProfilesPost, by *api.EventRequestor) error {
-	view, err := s.store.Read(ctx)
+	view, err := s.env.Store.Read(ctx)
 	if err != nil {
 		return err
 	}
 	if err := checkProfile(ctx, view, project, api.ProfilePut{}, post.ProfilePut); err != nil {
 		return err
 	}
-	_, err = s.decide(ctx, state.KindProfileCreate, state.ProfileCreate{
+	err = s.env.Propose(ctx, state.KindProfileCreate, state.ProfileCreate{
 		Profile: profileRow(view.Owner(project, state.FeatureProfiles), post.Name, post.ProfilePut),
 	}, by)
 	return err
@@ -48,7 +48,7 @@ func set(config map[string]string) map[string]string {
 // UpdateProfile changes a profile; see UpdatePool.
 func (s *Service) UpdateProfile(ctx context.Context, project, name string, change func(api.Profile) (api.ProfilePut, error), by *api.EventRequestor) error {
 	return repeat(func() error {
-		view, err := s.store.Read(ctx)
+		view, err := s.env.Store.Read(ctx)
 		if err != nil {
 			return err
 		}
@@ -67,7 +67,7 @@ func (s *Service) UpdateProfile(ctx context.Context, project, name string, chang
 		if err := checkUsersCredentials(view, row, put.Config); err != nil {
 			return err
 		}
-		_, err = s.decide(ctx, state.KindProfileUpdate, state.ProfileUpdate{Profile: profileRow(row.Project, name, put), Expect: row.Hash()}, by)
+		err = s.env.Propose(ctx, state.KindProfileUpdate, state.ProfileUpdate{Profile: profileRow(row.Project, name, put), Expect: row.Hash()}, by)
 		return markStale(err)
 	})
 }
@@ -99,7 +99,7 @@ func (s *Service) RenameProfile(ctx context.Context, project, name, newName stri
 	if err != nil {
 		return err
 	}
-	_, err = s.decide(ctx, state.KindProfileRename, state.ProfileRename{Project: owner, Name: name, NewName: newName}, by)
+	err = s.env.Propose(ctx, state.KindProfileRename, state.ProfileRename{Project: owner, Name: name, NewName: newName}, by)
 	return err
 }
 
@@ -109,12 +109,12 @@ func (s *Service) DeleteProfile(ctx context.Context, project, name string, by *a
 	if err != nil {
 		return err
 	}
-	_, err = s.decide(ctx, state.KindProfileDelete, state.ProfileDelete{Project: owner, Name: name}, by)
+	err = s.env.Propose(ctx, state.KindProfileDelete, state.ProfileDelete{Project: owner, Name: name}, by)
 	return err
 }
 
 func (s *Service) owner(ctx context.Context, project, feature string) (string, error) {
-	view, err := s.store.Read(ctx)
+	view, err := s.env.Store.Read(ctx)
 	if err != nil {
 		return "", err
 	}

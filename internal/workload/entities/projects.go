@@ -21,7 +21,7 @@ func (s *Service) CreateProject(ctx context.Context, post api.ProjectsPost, by *
 	if err := checkProjectName(post.Name); err != nil {
 		return err
 	}
-	view, err := s.store.Read(ctx)
+	view, err := s.env.Store.Read(ctx)
 	if err != nil {
 		return err
 	}
@@ -35,7 +35,7 @@ func (s *Service) CreateProject(ctx context.Context, post api.ProjectsPost, by *
 	if config, err = projectConfig(view, nil, config); err != nil {
 		return err
 	}
-	_, err = s.decide(ctx, state.KindProjectCreate, state.ProjectCreate{
+	err = s.env.Propose(ctx, state.KindProjectCreate, state.ProjectCreate{
 		Project: state.Project{Name: post.Name, Description: post.Description, Config: config},
 	}, by)
 	return err
@@ -44,7 +44,7 @@ func (s *Service) CreateProject(ctx context.Context, post api.ProjectsPost, by *
 // UpdateProject changes a project; see UpdatePool.
 func (s *Service) UpdateProject(ctx context.Context, name string, change func(api.Project) (api.ProjectPut, error), by *api.EventRequestor) error {
 	return repeat(func() error {
-		view, err := s.store.Read(ctx)
+		view, err := s.env.Store.Read(ctx)
 		if err != nil {
 			return err
 		}
@@ -61,7 +61,7 @@ func (s *Service) UpdateProject(ctx context.Context, name string, change func(ap
 		if err != nil {
 			return err
 		}
-		_, err = s.decide(ctx, state.KindProjectUpdate, state.ProjectUpdate{
+		err = s.env.Propose(ctx, state.KindProjectUpdate, state.ProjectUpdate{
 			Project: state.Project{Name: name, Description: put.Description, Config: config}, Expect: row.Hash(),
 		}, by)
 		return markStale(err)
@@ -73,13 +73,13 @@ func (s *Service) RenameProject(ctx context.Context, name, newName string, by *a
 	if err := checkProjectName(newName); err != nil {
 		return err
 	}
-	_, err := s.decide(ctx, state.KindProjectRename, state.ProjectRename{Name: name, NewName: newName}, by)
+	err := s.env.Propose(ctx, state.KindProjectRename, state.ProjectRename{Name: name, NewName: newName}, by)
 	return err
 }
 
 // DeleteProject removes an empty project.
 func (s *Service) DeleteProject(ctx context.Context, name string, by *api.EventRequestor) error {
-	_, err := s.decide(ctx, state.KindProjectDelete, state.ProjectDelete{Name: name}, by)
+	err := s.env.Propose(ctx, state.KindProjectDelete, state.ProjectDelete{Name: name}, by)
 	return err
 }
 

@@ -2,10 +2,7 @@ package entities
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
-	"log/slog"
 	"maps"
 	"slices"
 	"strings"
@@ -14,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -31,31 +29,19 @@ const (
 // must apply the change, the Service waits for them, for at most settleTimeout. It then returns nil, api.EntityFailed
 // with the reason of each failed member, or api.Timeout.
 type Service struct {
-	store   Store
+	env     controller.Env
 	machine *Machine
-	now     func() time.Time
-	log     *slog.Logger
 }
 
 // NewService returns a Service.
-func NewService(store Store, machine *Machine, now func() time.Time, log *slog.Logger) *Service {
-	return &Service{store: store, machine: machine, now: now, log: log}
+func NewService(env controller.Env, machine *Machine) *Service {
+	return &Service{env: env, machine: machine}
 }
 
 // propose proposes a command about an entity, and returns its result.
 func (s *Service) propose(ctx context.Context, kind string, body any, by *api.EventRequestor) (row state.EntityResult, err error) {
-	res, err := s.decide(ctx, kind, body, by)
-	if err != nil {
-		return row, err
-	}
-	if err := json.Unmarshal(res.Value, &row); err != nil {
-		return row, fmt.Errorf("result of %s: %w", kind, err)
-	}
-	return row, nil
-}
-
-func (s *Service) decide(ctx context.Context, kind string, body any, by *api.EventRequestor) (state.Result, error) {
-	return raftstore.Propose(ctx, s.store, kind, s.now(), by, body)
+	err = s.env.ProposeInto(ctx, kind, body, by, &row)
+	return row, err
 }
 
 // repeat calls change, and calls it again if the object was changed between the read and the command. Callers that must
@@ -126,7 +112,7 @@ func (s *Service) change(ctx context.Context, row *state.Entity, kind string, bo
 // again handles a no-op change, which asks the members that failed to apply it to retry. A member that never created
 // its part retries only when the entity is created again.
 func (s *Service) again(ctx context.Context, before *state.Entity, body any, by *api.EventRequestor) error {
-	view, err := s.store.Read(ctx)
+	view, err := s.env.Store.Read(ctx)
 	if err != nil {
 		return err
 	}
@@ -208,7 +194,7 @@ func (s *Service) remove(ctx context.Context, row *state.Entity, by *api.EventRe
 		return explainInUse(row, err)
 	}
 	err = s.awaitReports(ctx, next)
-	if now, there := s.store.Local().Entity(row.ID); there {
+	if now, there := s.env.Store.Local().Entity(row.ID); there {
 		if why, refused := now.RolledBack(next.Revision); refused {
 			return rollbackError(now, why)
 		}

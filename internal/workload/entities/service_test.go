@@ -2,14 +2,22 @@ package entities
 
 import (
 	"context"
+	"log/slog"
 	"testing"
+	"time"
 
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
+func envOf(store controller.Store) controller.Env {
+	return controller.Env{Store: store, Now: time.Now, Log: slog.New(slog.DiscardHandler)}
+}
+
 // lagging is the store of a member that has not applied all that the leader has.
 type lagging struct {
+	controller.Store
 	leader *tables
 	stale  *raftstore.View // what the member has applied; Read brings it up to date
 }

@@ -23,10 +23,10 @@ func (a *Applier) catchUp(ctx context.Context) bool {
 	if !a.asked.IsZero() && time.Since(a.asked) < retryInterval {
 		return false
 	}
-	self := a.store.ID()
+	self := a.env.Store.ID()
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
-	if _, err := a.store.Read(ctx); err != nil {
+	if _, err := a.env.Store.Read(ctx); err != nil {
 		a.asked = time.Now()
 		return false
 	}

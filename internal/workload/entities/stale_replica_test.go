@@ -2,11 +2,10 @@ package entities
 
 import (
 	"context"
-	"log/slog"
 	"testing"
-	"time"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/host/network"
 	"incusd/internal/localstore"
 	"incusd/internal/raftstore"
@@ -50,7 +49,7 @@ func (*silent) Read(context.Context) (*raftstore.View, error) { return nil, api.
 func pass(t *testing.T, a *Applier) (again bool) {
 	t.Helper()
 	for {
-		a.scan(a.store.Local())
+		a.scan(a.env.Store.Local())
 		a.assign(t.Context())
 		if len(a.queues.order) == 0 {
 			return len(a.later.waiting) > 0
@@ -87,11 +86,11 @@ func TestTablesThatLagAfterACrashUndoNothing(t *testing.T) {
 			up := map[string]string{}
 			machine := NewMachine(MachineConfig{Records: records, Network: wires{up: up}})
 			behind := accepting{lagging{leader: leader, stale: stale}}
-			var store Store = &behind
+			var store controller.Store = &behind
 			if !quorum {
 				store = &silent{behind}
 			}
-			a := NewApplier(store, machine, func() []string { return []string{"id1"} }, time.Now, slog.New(slog.DiscardHandler))
+			a := NewApplier(envOf(store), machine, func() []string { return []string{"id1"} })
 			if again := pass(t, a); again == quorum {
 				t.Errorf("it looks again later: %v", again)
 			}
@@ -117,7 +116,7 @@ func TestNetworksStartWithoutAQuorum(t *testing.T) {
 		Config: map[string]string{"ipv4.address": "10.0.1.1/24"}, Revision: 1, Done: true}}
 	up := map[string]string{}
 	store := &silent{accepting{lagging{leader: leader, stale: leader.view()}}}
-	a := NewApplier(store, NewMachine(MachineConfig{Records: records, Network: wires{up: up}}), func() []string { return []string{"id1"} }, time.Now, slog.New(slog.DiscardHandler))
+	a := NewApplier(envOf(store), NewMachine(MachineConfig{Records: records, Network: wires{up: up}}), func() []string { return []string{"id1"} })
 	if again := pass(t, a); !again || len(up) != 1 || up["old"] == "" {
 		t.Errorf("again: %v, up: %v", again, up)
 	}
@@ -132,7 +131,7 @@ func TestNetworkThatWasMadeButNotReportedIsStarted(t *testing.T) {
 		Config: map[string]string{"ipv4.address": "10.0.1.1/24"}, Revision: 1, Done: true}}
 	up := map[string]string{}
 	store := &accepting{lagging{leader: leader, stale: leader.view()}}
-	a := NewApplier(store, NewMachine(MachineConfig{Records: records, Network: wires{up: up}}), func() []string { return []string{"id1"} }, time.Now, slog.New(slog.DiscardHandler))
+	a := NewApplier(envOf(store), NewMachine(MachineConfig{Records: records, Network: wires{up: up}}), func() []string { return []string{"id1"} })
 	for range 2 { // the report changes the row, which is cause to look again
 		pass(t, a)
 		store.stale = leader.view()

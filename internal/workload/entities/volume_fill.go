@@ -118,13 +118,13 @@ func (m *Machine) fill(ctx context.Context, id string, fill Filler) error {
 	}
 	pool, err := m.poolOf(n)
 	if err == nil {
-		err = m.failpoint(PointMakeNoted)
+		err = m.cfg.Failpoint.At(PointMakeNoted)
 	}
 	if err == nil {
 		err = fill(ctx, pool, volumeFrom(n))
 	}
 	if err == nil {
-		err = m.failpoint(PointMade)
+		err = m.cfg.Failpoint.At(PointMade)
 	}
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
@@ -147,6 +147,6 @@ func (a *Applier) reserve(ctx, work context.Context, s step) outcome {
 func (a *Applier) abandon(ctx context.Context, s step) outcome {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	_, err := raftstore.Propose(ctx, a.store, state.KindEntityDelete, a.now(), nil, state.EntityDelete{ID: s.row.ID})
+	err := a.env.Propose(ctx, state.KindEntityDelete, state.EntityDelete{ID: s.row.ID}, nil)
 	return outcome{again: err != nil && !errors.Is(err, api.NotFound)}
 }

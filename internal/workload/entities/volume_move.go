@@ -10,7 +10,7 @@ import (
 func (s *Service) RecordMoved(view *state.View, id string) error {
 	record, recorded := s.machine.record(id)
 	row, exists := view.Entity(id)
-	if !exists || row.Home() != s.store.ID() {
+	if !exists || row.Home() != s.env.Store.ID() {
 		if !recorded {
 			return nil
 		}

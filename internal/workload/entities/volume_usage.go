@@ -19,8 +19,8 @@ func VolumeRow(view *raftstore.View, at VolumeAt) (*state.Entity, error) {
 // measured, and the rest when ctx ends.
 func (s *Service) VolumeStates(ctx context.Context, pool string) map[string]*api.StorageVolumeState {
 	all := make(map[string]*api.StorageVolumeState)
-	for _, row := range s.store.Local().Entities(state.EntityVolume) {
-		if row.Pool != pool || row.Home() != s.store.ID() || ctx.Err() != nil {
+	for _, row := range s.env.Store.Local().Entities(state.EntityVolume) {
+		if row.Pool != pool || row.Home() != s.env.Store.ID() || ctx.Err() != nil {
 			continue
 		}
 		if now, err := s.volumeState(ctx, row); err == nil {
@@ -32,7 +32,7 @@ func (s *Service) VolumeStates(ctx context.Context, pool string) map[string]*api
 
 // VolumeState returns the usage of a custom volume of this member.
 func (s *Service) VolumeState(ctx context.Context, id string) (*api.StorageVolumeState, error) {
-	row, ok := s.store.Local().Entity(id)
+	row, ok := s.env.Store.Local().Entity(id)
 	if !ok {
 		return nil, api.Errorf(api.NotFound, "Storage pool volume not found")
 	}

@@ -18,7 +18,7 @@ import (
 // CreateVolume creates a custom volume, and returns the name of the member that it is on. That is the member that at
 // names, or this one.
 func (s *Service) CreateVolume(ctx context.Context, at VolumeAt, post api.StorageVolumesPost, by *api.EventRequestor) (location string, err error) {
-	view, err := s.store.Read(ctx)
+	view, err := s.env.Store.Read(ctx)
 	if err != nil {
 		return "", err
 	}
@@ -68,7 +68,7 @@ func (s *Service) newVolume(view *raftstore.View, at VolumeAt, post api.StorageV
 		return body, nil, err
 	}
 	if member == nil {
-		if member, ok = view.Member(s.store.ID()); !ok {
+		if member, ok = view.Member(s.env.Store.ID()); !ok {
 			return body, nil, api.MemberNotFound
 		}
 	}
@@ -119,7 +119,7 @@ func (s *Service) RenameVolume(ctx context.Context, at VolumeAt, newName string,
 
 func (s *Service) rename(ctx context.Context, row *state.Entity, name string, by *api.EventRequestor) error {
 	return repeat(func() error {
-		if now, ok := s.store.Local().Entity(row.ID); ok {
+		if now, ok := s.env.Store.Local().Entity(row.ID); ok {
 			row = now // another change may have ended meanwhile
 		}
 		return s.change(ctx, row, state.KindEntityRename, state.EntityRename{ID: row.ID, Name: name}, by)
@@ -137,7 +137,7 @@ func (s *Service) DeleteVolume(ctx context.Context, at VolumeAt, by *api.EventRe
 
 // volume returns the rows of a volume and of its pool.
 func (s *Service) volume(ctx context.Context, at VolumeAt) (*raftstore.View, *state.Entity, *state.Entity, error) {
-	view, err := s.store.Read(ctx)
+	view, err := s.env.Store.Read(ctx)
 	if err != nil {
 		return nil, nil, nil, err
 	}

@@ -8,7 +8,6 @@ import (
 
 	"incusd/api"
 	"incusd/internal/localstore"
-	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
@@ -95,7 +94,7 @@ func (a *Applier) execute(ctx context.Context, s step) outcome {
 		return a.start(ctx, work, s)
 	case doUse:
 		if err := a.machine.start(work, s.record); err != nil {
-			a.log.Warn("entity is unavailable; retrying", "kind", s.row.Kind, "name", s.row.Name, "err", err)
+			a.env.Log.Warn("entity is unavailable; retrying", "kind", s.row.Kind, "name", s.row.Name, "err", err)
 		}
 		return outcome{} // the step that the row asks for comes later, and reports
 	case doStepAside:
@@ -137,15 +136,15 @@ func (a *Applier) drop(ctx context.Context, record localstore.Made) error {
 	err := a.machine.disown(ctx, record)
 	if err != nil {
 		if _, known := a.failures.Swap(record.ID, err); !known {
-			a.log.Warn("cannot remove an entity of a former replica; retrying", "kind", record.Kind, "name", record.Name, "err", err)
+			a.env.Log.Warn("cannot remove an entity of a former replica; retrying", "kind", record.Kind, "name", record.Name, "err", err)
 		}
 		return err
 	}
 	a.failures.Delete(record.ID)
 	if now, _ := a.machine.record(record.ID); now.Fate == localstore.FateKeep {
-		a.log.Warn("keeping a storage pool of a former replica because it has data; see incus admin recover", "name", record.Name)
+		a.env.Log.Warn("keeping a storage pool of a former replica because it has data; see incus admin recover", "name", record.Name)
 	} else {
-		a.log.Info("released an entity of a former replica", "kind", record.Kind, "name", record.Name)
+		a.env.Log.Info("released an entity of a former replica", "kind", record.Kind, "name", record.Name)
 	}
 	return nil
 }
@@ -167,8 +166,8 @@ func (a *Applier) delete(ctx, work context.Context, s step) outcome {
 	case s.row.Filling && errors.As(err, new(untouched)): // an incomplete volume must not be kept
 		return outcome{again: true}
 	}
-	a.log.Warn("cannot remove entity", "kind", s.row.Kind, "name", s.row.Name, "err", err)
-	kept := errors.As(err, new(untouched)) && a.store.Local().CommandVersion() >= 2
+	a.env.Log.Warn("cannot remove entity", "kind", s.row.Kind, "name", s.row.Name, "err", err)
+	kept := errors.As(err, new(untouched)) && a.env.Store.Local().CommandVersion() >= 2
 	return outcome{report: &state.EntityReport{Status: state.EntityErrored, Reason: reasonOf(err), Kept: kept}}
 }
 
@@ -176,7 +175,7 @@ func (a *Applier) delete(ctx, work context.Context, s step) outcome {
 // remove a new volume of the same name.
 func (a *Applier) finishDelete(ctx context.Context, s step) outcome {
 	if err := a.machine.purgeSnapshots(ctx, s.goal); err != nil {
-		a.log.Warn("cannot delete the snapshots of a volume; retrying", "name", s.row.Name, "err", err)
+		a.env.Log.Warn("cannot delete the snapshots of a volume; retrying", "name", s.row.Name, "err", err)
 		return outcome{again: true}
 	}
 	return outcome{report: &state.EntityReport{Status: state.EntityPending, Gone: true}}
@@ -186,7 +185,7 @@ func (a *Applier) finishDelete(ctx context.Context, s step) outcome {
 func (a *Applier) settle(ctx context.Context, s step, made localstore.Made, err error) outcome {
 	switch {
 	case err == nil:
-		a.log.Info("entity created", "kind", s.row.Kind, "name", s.row.Name, "revision", s.row.Revision)
+		a.env.Log.Info("entity created", "kind", s.row.Kind, "name", s.row.Name, "revision", s.row.Revision)
 		return outcome{report: &state.EntityReport{Status: state.EntityCreated, Config: ownKeys(s.row, made.Config)}}
 	case ctx.Err() != nil:
 		return outcome{}
@@ -205,10 +204,10 @@ func (a *Applier) failed(s step, why error) outcome {
 			return outcome{again: true} // the row says so already
 		}
 	}
-	if _, recorded := a.machine.record(s.row.ID); !recorded && a.store.Local().CommandVersion() >= 2 {
+	if _, recorded := a.machine.record(s.row.ID); !recorded && a.env.Store.Local().CommandVersion() >= 2 {
 		report.NotCreated = true
 	}
-	a.log.Warn("cannot create entity", "kind", s.row.Kind, "name", s.row.Name, "err", why)
+	a.env.Log.Warn("cannot create entity", "kind", s.row.Kind, "name", s.row.Name, "err", why)
 	return outcome{report: &report, again: report.Status != state.EntityErrored}
 }
 
@@ -227,9 +226,9 @@ func (a *Applier) start(ctx, work context.Context, s step) outcome {
 	}
 	err := a.machine.start(work, record)
 	if errors.Is(err, api.Unavailable) && record.Kind == state.EntityPool {
-		view, self := a.store.Local(), s.goal.Member
+		view, self := a.env.Store.Local(), s.goal.Member
 		if a.machine.remount(work, record, s.row, view.FormerPools(s.row, view.MemberName(self), self)) {
-			a.log.Warn("found the storage pool of a predecessor at the pool's source; see incus admin recover", "name", record.Name)
+			a.env.Log.Warn("found the storage pool of a predecessor at the pool's source; see incus admin recover", "name", record.Name)
 			record, _ = a.machine.record(record.ID)
 			err = a.machine.start(work, record)
 		}
@@ -254,7 +253,7 @@ func (a *Applier) start(ctx, work context.Context, s step) outcome {
 	if s.part.Status == report.Status && s.part.Reason == report.Reason {
 		return outcome{again: true} // the row says so already
 	}
-	a.log.Warn("entity is unavailable or degraded; retrying", "kind", s.row.Kind, "name", s.row.Name, "err", err)
+	a.env.Log.Warn("entity is unavailable or degraded; retrying", "kind", s.row.Kind, "name", s.row.Name, "err", err)
 	return outcome{report: &report, again: true}
 }
 
@@ -264,11 +263,11 @@ func (a *Applier) report(ctx context.Context, s step, body state.EntityReport) e
 	defer cancel()
 	body.ID, body.MemberID, body.Revision = s.row.ID, s.goal.Member, s.row.Revision
 	if failure := a.machine.health.failure(body.ID); failure != nil && !s.row.Deleting && body.Status != state.EntityErrored {
-		markFailed(&body, a.store.Local(), failure)
+		markFailed(&body, a.env.Store.Local(), failure)
 	}
-	_, err := raftstore.Propose(ctx, a.store, state.KindEntityReport, a.now(), nil, body)
+	err := a.env.Propose(ctx, state.KindEntityReport, body, nil)
 	if err != nil {
-		a.log.Debug("cannot send entity report; retrying", "kind", s.row.Kind, "name", s.row.Name, "err", err)
+		a.env.Log.Debug("cannot send entity report; retrying", "kind", s.row.Kind, "name", s.row.Name, "err", err)
 	}
 	return err
 }

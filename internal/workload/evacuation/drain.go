@@ -81,7 +81,7 @@ func (d *drain) run(ctx context.Context, from, mode string, finish func(left []s
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if err := d.propose(ctx, begin, d.req.By); err != nil {
+	if err := d.cfg.ProposeWithin(ctx, storeTimeout, state.KindMemberMaintenance, begin, d.req.By); err != nil {
 		return err
 	}
 	left, err := d.moveAll(ctx)
@@ -91,7 +91,8 @@ func (d *drain) run(ctx context.Context, from, mode string, finish func(left []s
 	if m, ok := d.cfg.Store.Local().Member(d.req.Member); err == nil || !ok || !m.IsMovingInstances() || m.Maintenance != d.during {
 		return err
 	}
-	if d.propose(context.WithoutCancel(ctx), state.MemberMaintenance{ID: d.req.Member, From: d.during}, d.req.By) != nil {
+	undo := state.MemberMaintenance{ID: d.req.Member, From: d.during}
+	if d.cfg.ProposeWithin(context.WithoutCancel(ctx), storeTimeout, state.KindMemberMaintenance, undo, d.req.By) != nil {
 		return api.AsError(err).WithHint("the member continues when it reaches the cluster again; see incus cluster list")
 	}
 	return err
@@ -103,7 +104,7 @@ func (d *drain) moveAll(ctx context.Context) (left []step, err error) {
 	if m, ok := view.Member(d.req.Member); ok {
 		d.begunIn = m.Maintenance
 	}
-	if err := d.failpoint(PointBegun); err != nil {
+	if err := d.cfg.Failpoint.At(PointBegun); err != nil {
 		return nil, err
 	}
 	d.tried, d.moving, d.lastMove = map[string]*attempt{}, map[string]bool{}, time.Now()
@@ -113,7 +114,7 @@ func (d *drain) moveAll(ctx context.Context) (left []step, err error) {
 			wait.Sleep(ctx, passInterval)
 		}
 		if err == nil {
-			view, err = d.read(ctx)
+			view, err = d.cfg.ReadWithin(ctx, storeTimeout)
 		}
 		switch {
 		case err != nil:
@@ -122,7 +123,7 @@ func (d *drain) moveAll(ctx context.Context) (left []step, err error) {
 			if m, err := d.member(view.View); err != nil && (m == nil || m.Maintenance != d.after) { // a repeated request may have finished it
 				return nil, err
 			}
-			return left, cmp.Or(d.failpoint(PointDrained), d.failure(view.View, left))
+			return left, cmp.Or(d.cfg.Failpoint.At(PointDrained), d.failure(view.View, left))
 		}
 	}
 }

@@ -38,7 +38,7 @@ func (s *Service) Empty(ctx context.Context, req Request) (notes []string, err e
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	view, err := s.read(ctx)
+	view, err := s.cfg.ReadWithin(ctx, storeTimeout)
 	if err != nil {
 		return nil, err
 	}

@@ -3,12 +3,11 @@ package evacuation
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"net/http"
 	"time"
 
 	"incusd/api"
-	"incusd/internal/raftstore"
+	"incusd/internal/controller"
 	"incusd/internal/server/operations"
 	"incusd/internal/state"
 	"incusd/internal/wait"
@@ -23,16 +22,6 @@ const (
 	resumeInterval = 2 * time.Second
 )
 
-// Store is the replicated store.
-type Store interface {
-	raftstore.Proposer
-	// ID is this member's ID.
-	ID() string
-	// Read is linearizable. Local may be stale.
-	Read(ctx context.Context) (*raftstore.View, error)
-	Local() *raftstore.View
-}
-
 // Members completes the change of a member's state; see membership.Admissions.
 type Members interface {
 	Evacuate(ctx context.Context, id, mode string, by *api.EventRequestor) (kept string, err error)
@@ -45,9 +34,9 @@ const (
 	PointDrained = "maintenance.drained" // all moves have ended, and the member's state is unchanged
 )
 
-// Config is what a Service needs. All fields but Failpoint are required.
+// Config is what a Service needs. All fields are required.
 type Config struct {
-	Store      Store
+	controller.Env
 	Members    Members
 	Instances  *instances.Service
 	Volumes    Volumes
@@ -56,10 +45,6 @@ type Config struct {
 	Operations *operations.Registry
 	// Peer returns a transport to another member.
 	Peer func(*state.Member) http.RoundTripper
-	Now  func() time.Time
-	Log  *slog.Logger
-	// Failpoint lets tests fail or block a maintenance at one of the points above.
-	Failpoint func(point string) error
 }
 
 // A Service evacuates and restores members. Its methods may be called from any goroutine.
@@ -93,7 +78,7 @@ type Request struct {
 // until the others have stopped. After an error the member is in service again, unless it was evacuated before or has lost
 // the quorum.
 func (s *Service) Evacuate(ctx context.Context, req Request) (notes []string, err error) {
-	view, err := s.read(ctx)
+	view, err := s.cfg.ReadWithin(ctx, storeTimeout)
 	if err != nil {
 		return nil, err
 	}
@@ -129,7 +114,7 @@ func (s *Service) Evacuate(ctx context.Context, req Request) (notes []string, er
 // Restore takes a member back into service. It blocks until the instances that were evacuated from it have moved back. The
 // member is in service also if some of them could not.
 func (s *Service) Restore(ctx context.Context, req Request) error {
-	view, err := s.read(ctx)
+	view, err := s.cfg.ReadWithin(ctx, storeTimeout)
 	if err != nil {
 		return err
 	}
@@ -163,7 +148,7 @@ func (s *Service) Run(ctx context.Context) {
 }
 
 func (s *Service) resume(ctx context.Context) {
-	view, err := s.read(ctx)
+	view, err := s.cfg.ReadWithin(ctx, storeTimeout)
 	if err != nil {
 		return
 	}
@@ -195,23 +180,3 @@ func (s *Service) resume(ctx context.Context) {
 
 // ProgressKey is the key of the progress in an operation's metadata.
 const ProgressKey = "evacuation_progress"
-
-func (s *Service) failpoint(point string) error {
-	if s.cfg.Failpoint == nil {
-		return nil
-	}
-	return s.cfg.Failpoint(point)
-}
-
-func (s *Service) read(ctx context.Context) (*raftstore.View, error) {
-	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
-	defer cancel()
-	return s.cfg.Store.Read(ctx)
-}
-
-func (s *Service) propose(ctx context.Context, body state.MemberMaintenance, by *api.EventRequestor) error {
-	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
-	defer cancel()
-	_, err := raftstore.Propose(ctx, s.cfg.Store, state.KindMemberMaintenance, s.cfg.Now(), by, body)
-	return err
-}

@@ -3,7 +3,6 @@ package failover
 import (
 	"context"
 	"crypto/tls"
-	"log/slog"
 	"net/http"
 	"net/netip"
 	"slices"
@@ -11,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"incusd/internal/controller"
 	"incusd/internal/durable"
-	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/state/lease"
 	"incusd/internal/wait"
@@ -27,14 +26,6 @@ func passInterval(view *state.View) time.Duration {
 	return min(view.FailoverTimeout().RenewInterval()/2, 500*time.Millisecond)
 }
 
-// Store is the replicated store.
-type Store interface {
-	ID() string
-	Local() *raftstore.View
-	Read(ctx context.Context) (*raftstore.View, error)
-	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
-}
-
 // Guard is this host's guard; *guard.Process implements it. Its methods are not called concurrently.
 type Guard interface {
 	// Update starts the guard if necessary.
@@ -44,11 +35,11 @@ type Guard interface {
 
 // Config has the dependencies of a Service. All are required.
 type Config struct {
+	controller.Env
 	// Dir has the records of the guard and of the holder. It is created when it is needed.
 	Dir string
 	// Ballast makes room for a claim on a full disk.
 	Ballast durable.Ballast
-	Store   Store
 	Guard   Guard
 	// Links returns the host side of a container's interfaces. It fails if one has none, and then returns the others.
 	Links func(container string) ([]guard.Link, error)
@@ -63,8 +54,6 @@ type Config struct {
 	// Own returns this server's certificate, and Peer the transport to another member.
 	Own  func() *tls.Certificate
 	Peer func(*state.Member) http.RoundTripper
-	Now  func() time.Time
-	Log  *slog.Logger
 }
 
 // A Service is the owner's and the holder's side of the leases on one member.
@@ -112,9 +101,7 @@ func repeat(ctx context.Context, cfg Config, pass func(context.Context, *state.V
 }
 
 func (c Config) read(ctx context.Context) (*state.View, error) {
-	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
-	defer cancel()
-	view, err := c.Store.Read(ctx)
+	view, err := c.ReadWithin(ctx, storeTimeout)
 	if err != nil {
 		return nil, err
 	}
@@ -126,10 +113,7 @@ func (c Config) propose(ctx context.Context, changes []state.LeaseChange) error 
 	if len(changes) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
-	defer cancel()
-	_, err := raftstore.Propose(ctx, c.Store, state.KindLeaseChange, c.Now(), nil, state.LeaseChanges{Member: c.Store.ID(), Changes: changes})
-	return err
+	return c.ProposeWithin(ctx, storeTimeout, state.KindLeaseChange, state.LeaseChanges{Member: c.Store.ID(), Changes: changes}, nil)
 }
 
 func change(r *state.Replication, verb lease.Verb) state.LeaseChange {

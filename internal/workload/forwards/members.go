@@ -54,7 +54,7 @@ func (s *Service) Inspect(ctx context.Context, a netip.Addr, floating bool) (Ins
 		return found, nil
 	}
 	if err := s.Apply(ctx); err != nil { // a deleted forward may still have the address
-		s.cfg.Host.log.Debug("cannot apply network forwards before an inspection", "err", err)
+		s.cfg.Log.Debug("cannot apply network forwards before an inspection", "err", err)
 	}
 	link, err := linkWith(a)
 	if found.Local = link != nil; err == nil && link == nil {

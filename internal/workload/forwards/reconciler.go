@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"maps"
 	"net/netip"
 	"os"
@@ -16,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"incusd/internal/controller"
 	"incusd/internal/durable"
 	"incusd/internal/host/network"
 	"incusd/internal/raftstore"
@@ -30,12 +30,11 @@ const (
 
 // A Reconciler applies the forwards to this host. A nil Reconciler applies nothing.
 type Reconciler struct {
-	store   Store
+	env     controller.Env
 	manager *network.Manager
 	file    string
 	// expired reports whether an instance has lost its failover lease.
 	expired func(instance string) bool
-	log     *slog.Logger
 
 	mu sync.Mutex
 	// record is nil until the file has been read.
@@ -59,8 +58,8 @@ type record struct {
 }
 
 // NewReconciler returns a Reconciler that keeps its record in file.
-func NewReconciler(store Store, manager *network.Manager, file string, expired func(instance string) bool, log *slog.Logger) *Reconciler {
-	return &Reconciler{store: store, manager: manager, file: file, expired: expired, log: log, fresh: make(chan struct{}, 1)}
+func NewReconciler(env controller.Env, manager *network.Manager, file string, expired func(instance string) bool) *Reconciler {
+	return &Reconciler{env: env, manager: manager, file: file, expired: expired, fresh: make(chan struct{}, 1)}
 }
 
 // Run reconciles until ctx ends. Rules and addresses stay afterwards.
@@ -73,13 +72,13 @@ func (r *Reconciler) Run(ctx context.Context) {
 	var retry <-chan time.Time
 	var logged string
 	for refresh := true; ctx.Err() == nil; {
-		view := r.store.Local()
+		view := r.env.Store.Local()
 		current, err := r.pass(ctx, refresh)
 		if err == nil {
 			logged = ""
 		} else if ctx.Err() == nil && err.Error() != logged {
 			logged = err.Error()
-			r.log.Warn("cannot apply network forwards; retrying", "err", err)
+			r.env.Log.Warn("cannot apply network forwards; retrying", "err", err)
 		}
 		if refresh = false; err != nil || !current {
 			retry = time.After(retryInterval)
@@ -113,7 +112,7 @@ func (r *Reconciler) Apply(ctx context.Context) error {
 	if r == nil {
 		return nil
 	}
-	if _, err := r.store.Read(ctx); err != nil {
+	if _, err := r.env.Store.Read(ctx); err != nil {
 		return err
 	}
 	_, err := r.pass(context.WithoutCancel(ctx), false)
@@ -128,16 +127,16 @@ func (r *Reconciler) pass(ctx context.Context, refresh bool) (current bool, err 
 	if err := r.load(); err != nil {
 		return false, err
 	}
-	member := r.store.ID()
-	if len(r.record.Networks)+len(r.record.Floating)+len(planFor(r.store.Local().View, member).networks) == 0 {
+	member := r.env.Store.ID()
+	if len(r.record.Networks)+len(r.record.Floating)+len(planFor(r.env.Store.Local().View, member).networks) == 0 {
 		return true, nil
 	}
 	if r.current != member {
-		if view, err := r.store.ReadOrOffline(ctx); err == nil && view.Stale == nil {
+		if view, err := r.env.Store.ReadOrOffline(ctx); err == nil && view.Stale == nil {
 			r.current, refresh = member, true
 		}
 	}
-	view, current := r.store.Local(), r.current == member
+	view, current := r.env.Store.Local(), r.current == member
 	p := planFor(view.View, member)
 	if refresh || !reflect.DeepEqual(p, r.applied) {
 		r.applied, r.hairpins = plan{}, nil
@@ -193,7 +192,7 @@ func (r *Reconciler) apply(ctx context.Context, view *raftstore.View, p plan, cu
 		case current:
 			err := removeAddress(a)
 			if problems = errors.Join(problems, err); err == nil {
-				r.log.Info("withdrew the floating address of a forward", "address", a)
+				r.env.Log.Info("withdrew the floating address of a forward", "address", a)
 				continue
 			}
 		}
@@ -215,7 +214,7 @@ func (r *Reconciler) apply(ctx context.Context, view *raftstore.View, p plan, cu
 
 // unleased returns the floating addresses of the instances that another member may have taken over.
 func (r *Reconciler) unleased(view *raftstore.View) (all []netip.Addr) {
-	for instance, addresses := range FloatingAddresses(view.View, r.store.ID()) {
+	for instance, addresses := range FloatingAddresses(view.View, r.env.Store.ID()) {
 		if r.expired(instance) {
 			all = append(all, addresses...)
 		}
@@ -252,18 +251,18 @@ func (r *Reconciler) hold(ctx context.Context, view *raftstore.View, a netip.Add
 		if !current && neighborAt(ctx, a) != nil {
 			return nil // the address has moved, which a stale replica does not show
 		}
-		if link, err = addAddress(a, clusterAddress(view, r.store.ID())); errors.Is(err, errNoRoute) {
+		if link, err = addAddress(a, clusterAddress(view, r.env.Store.ID())); errors.Is(err, errNoRoute) {
 			// Traffic that is routed here is forwarded without the address, and the next refresh tries again.
-			r.log.Warn("cannot announce a floating address", "address", a, "err", err)
+			r.env.Log.Warn("cannot announce a floating address", "address", a, "err", err)
 			return nil
 		} else if err != nil {
 			return fmt.Errorf("add the floating address %s: %w", a, err)
 		}
-		r.log.Info("announcing the floating address of a forward", "address", a, "interface", link.Attrs().Name)
+		r.env.Log.Info("announcing the floating address of a forward", "address", a, "interface", link.Attrs().Name)
 		r.Refresh()
 	}
 	if err := announce(link, a); err != nil {
-		r.log.Debug("cannot announce a floating address", "address", a, "err", err) // repeated at the next refresh
+		r.env.Log.Debug("cannot announce a floating address", "address", a, "err", err) // repeated at the next refresh
 	}
 	return nil
 }
@@ -338,7 +337,7 @@ func (r *Reconciler) load() error {
 	r.record = new(record)
 	if err == nil {
 		if err := json.Unmarshal(data, r.record); err != nil {
-			r.log.Warn("ignoring a damaged record of network forwards; deleted ones may keep working until a reboot", "file", r.file, "err", err)
+			r.env.Log.Warn("ignoring a damaged record of network forwards; deleted ones may keep working until a reboot", "file", r.file, "err", err)
 		}
 	}
 	return nil

@@ -8,10 +8,10 @@ import (
 	"maps"
 	"net/http"
 	"slices"
-	"time"
 
 	"incusd/api"
 	"incusd/internal/config/support"
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -19,23 +19,13 @@ import (
 // maxAttempts limits how often an update is recomputed after a concurrent one.
 const maxAttempts = 50
 
-// Store is the replicated store, as this package uses it.
-type Store interface {
-	ID() string
-	Local() *raftstore.View
-	Read(ctx context.Context) (*raftstore.View, error)
-	ReadOrOffline(ctx context.Context) (*raftstore.View, error)
-	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
-}
-
 // Config configures a Service.
 type Config struct {
-	Store Store
+	controller.Env
 	// Host is nil if the daemon does not manage the host's networks.
 	Host *Reconciler
 	// Peer returns the transport to another member.
 	Peer func(*state.Member) http.RoundTripper
-	Now  func() time.Time
 }
 
 // A Service changes forwards. Its methods return when the members that respond have applied the change.
@@ -238,7 +228,7 @@ func (s *Service) DeleteNetwork(ctx context.Context, ref Ref, remove func() erro
 
 // commit proposes a command, and waits for the members of the forward.
 func (s *Service) commit(ctx context.Context, key state.ForwardKey, kind string, body any, by *api.EventRequestor) error {
-	if _, err := raftstore.Propose(ctx, s.cfg.Store, kind, s.cfg.Now(), by, body); err != nil {
+	if err := s.cfg.Propose(ctx, kind, body, by); err != nil {
 		return err
 	}
 	err := s.await(ctx, key)

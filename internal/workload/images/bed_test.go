@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -72,6 +73,7 @@ func (c *cluster) apply(cmd state.Command) (state.Result, error) {
 
 // A member is a Service with a disk of its own. It reads the tables of the cluster.
 type member struct {
+	controller.Store
 	*Service
 	*cluster
 	id string
@@ -81,7 +83,8 @@ type member struct {
 
 func (c *cluster) member(id string) *member {
 	m := &member{cluster: c, id: id}
-	m.Service = New(Config{Dir: filepath.Join(c.t.TempDir(), "images"), DatabaseDir: c.t.TempDir(), Store: m, Now: time.Now, Log: slog.New(slog.DiscardHandler)})
+	env := controller.Env{Store: m, Now: time.Now, Log: slog.New(slog.DiscardHandler)}
+	m.Service = New(Config{Dir: filepath.Join(c.t.TempDir(), "images"), DatabaseDir: c.t.TempDir(), Env: env})
 	m.cfg.Peer = func(*state.Member) http.RoundTripper { return unreachable{} }
 	return m
 }

@@ -57,7 +57,7 @@ func (s *Service) update(ctx context.Context, project, fingerprint string, chang
 			}
 			body.Profiles = row.Profiles
 		}
-		return markStale(s.propose(ctx, state.KindImageUpdate, body, by))
+		return markStale(s.cfg.Propose(ctx, state.KindImageUpdate, body, by))
 	})
 }
 
@@ -99,7 +99,7 @@ func (s *Service) Delete(ctx context.Context, project, fingerprint string, by *a
 	if err != nil {
 		return err
 	}
-	return s.propose(ctx, state.KindImageDelete, state.ImageDelete{Project: row.Project, Fingerprint: row.Fingerprint}, by)
+	return s.cfg.Propose(ctx, state.KindImageDelete, state.ImageDelete{Project: row.Project, Fingerprint: row.Fingerprint}, by)
 }
 
 // CreateAlias gives an image a name.
@@ -112,7 +112,7 @@ func (s *Service) CreateAlias(ctx context.Context, project string, alias api.Ima
 	if err != nil {
 		return err
 	}
-	return s.propose(ctx, state.KindImageAliasCreate, state.ImageAliasCreate{Alias: state.ImageAlias{
+	return s.cfg.Propose(ctx, state.KindImageAliasCreate, state.ImageAliasCreate{Alias: state.ImageAlias{
 		Project: row.Project, Name: alias.Name, Description: alias.Description, Fingerprint: row.Fingerprint,
 	}}, by)
 }
@@ -134,7 +134,7 @@ func (s *Service) UpdateAlias(ctx context.Context, project, name string, change 
 		}
 		next := *alias
 		next.Description, next.Fingerprint = put.Description, row.Fingerprint
-		return markStale(s.propose(ctx, state.KindImageAliasUpdate, state.ImageAliasUpdate{Alias: next, Expect: alias.Hash()}, by))
+		return markStale(s.cfg.Propose(ctx, state.KindImageAliasUpdate, state.ImageAliasUpdate{Alias: next, Expect: alias.Hash()}, by))
 	})
 }
 
@@ -144,7 +144,7 @@ func (s *Service) RenameAlias(ctx context.Context, project, name, newName string
 	if err != nil {
 		return err
 	}
-	return s.propose(ctx, state.KindImageAliasRename, state.ImageAliasRename{Project: owner, Name: name, NewName: newName}, by)
+	return s.cfg.Propose(ctx, state.KindImageAliasRename, state.ImageAliasRename{Project: owner, Name: name, NewName: newName}, by)
 }
 
 // DeleteAlias deletes an alias. Its image stays.
@@ -153,7 +153,7 @@ func (s *Service) DeleteAlias(ctx context.Context, project, name string, by *api
 	if err != nil {
 		return err
 	}
-	return s.propose(ctx, state.KindImageAliasDelete, state.ImageAliasDelete{Project: owner, Name: name}, by)
+	return s.cfg.Propose(ctx, state.KindImageAliasDelete, state.ImageAliasDelete{Project: owner, Name: name}, by)
 }
 
 func (s *Service) owner(ctx context.Context, project string) (string, error) {

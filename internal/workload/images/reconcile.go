@@ -117,7 +117,7 @@ func (s *Service) reportHoldings(ctx context.Context, view *raftstore.View) erro
 	if err != nil || len(report.Has)+len(report.Lacks) == 0 {
 		return err
 	}
-	return s.propose(ctx, state.KindImageFiles, report, nil)
+	return s.cfg.Propose(ctx, state.KindImageFiles, report, nil)
 }
 
 // removeDeleted removes the files and unpacked copies of a deleted image, unless a project has added it meanwhile. It

@@ -57,7 +57,7 @@ func (s *Service) refresh(ctx context.Context, view *raftstore.View, old *state.
 	}
 	replace := func(next *state.Image) error {
 		body := state.ImageReplace{Project: old.Project, Fingerprint: old.Fingerprint, Image: *next, MemberID: s.cfg.Store.ID()}
-		return s.propose(ctx, state.KindImageReplace, body, by)
+		return s.cfg.Propose(ctx, state.KindImageReplace, body, by)
 	}
 	if _, ok := view.Image(old.Project, old.Fingerprint); !ok {
 		return false, api.Errorf(api.NotFound, "Image not found").WithHint("it was deleted or refreshed meanwhile")

@@ -189,7 +189,7 @@ func (s *Service) claim(ctx context.Context, row *state.Image, w Wanted, by *api
 			continue
 		}
 		alias := state.ImageAlias{Project: row.Project, Name: name, Fingerprint: row.Fingerprint}
-		if err := s.propose(ctx, state.KindImageAliasCreate, state.ImageAliasCreate{Alias: alias}, by); err != nil {
+		if err := s.cfg.Propose(ctx, state.KindImageAliasCreate, state.ImageAliasCreate{Alias: alias}, by); err != nil {
 			return err
 		}
 	}

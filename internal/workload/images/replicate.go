@@ -83,7 +83,7 @@ func (s *Service) FetchReplica(ctx context.Context, fingerprint string) error {
 	if err := s.fetch(ctx, fingerprint, false, func(string) {}); err != nil {
 		return err
 	}
-	return s.propose(ctx, state.KindImageFiles, state.ImageFiles{MemberID: s.cfg.Store.ID(), Has: []string{fingerprint}}, nil)
+	return s.cfg.Propose(ctx, state.KindImageFiles, state.ImageFiles{MemberID: s.cfg.Store.ID(), Has: []string{fingerprint}}, nil)
 }
 
 // replicate asks the target members to fetch a new image, and waits for them. A failure is only logged: the image

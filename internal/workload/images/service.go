@@ -4,38 +4,26 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"log/slog"
 	"net"
 	"net/http"
 	"path/filepath"
 	"slices"
 	"sync"
-	"time"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/durable/reserve"
 	"incusd/internal/keyedmutex"
-	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
-// Store is the replicated store.
-type Store interface {
-	// ID returns this server's member ID. It is another one after a join.
-	ID() string
-	// Local returns this member's tables, which may be stale. It returns nil before the store is open.
-	Local() *raftstore.View
-	Read(ctx context.Context) (*raftstore.View, error)
-	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
-}
-
 // Config is what a Service needs.
 type Config struct {
+	controller.Env
 	// Dir is the directory of the images. It is created when the first one arrives.
 	Dir string
 	// DatabaseDir is the directory of the database. It also holds the ledger.
 	DatabaseDir string
-	Store       Store
 	// Peer returns a transport to another member, for URLs of its address.
 	Peer func(m *state.Member) http.RoundTripper
 	// Unpacked has what storage pools keep of the images; nil for nothing.
@@ -46,8 +34,6 @@ type Config struct {
 	Agent         string
 	// Dial connects to image servers; nil for the network of this host.
 	Dial func(ctx context.Context, network, host string) (net.Conn, error)
-	Now  func() time.Time
-	Log  *slog.Logger
 }
 
 // A Service manages the images of this member. It is safe for concurrent use.
@@ -74,11 +60,6 @@ type Service struct {
 // New returns a Service. Run must be called for it, too.
 func New(cfg Config) *Service {
 	return &Service{cfg: cfg, changed: make(chan struct{}, 1), ownKey: newKey(), ledger: ledger{path: filepath.Join(cfg.DatabaseDir, "images.json")}}
-}
-
-func (s *Service) propose(ctx context.Context, kind string, body any, by *api.EventRequestor) error {
-	_, err := raftstore.Propose(ctx, s.cfg.Store, kind, s.cfg.Now(), by, body)
-	return err
 }
 
 // Wanted holds the sender's options for an image.
@@ -119,7 +100,7 @@ func (s *Service) Add(ctx context.Context, u *Upload, w Wanted, by *api.EventReq
 	for _, name := range w.Aliases {
 		body.Aliases = append(body.Aliases, state.ImageAlias{Name: name})
 	}
-	err = s.publish(u, func() error { return s.propose(ctx, state.KindImageCreate, body, by) })
+	err = s.publish(u, func() error { return s.cfg.Propose(ctx, state.KindImageCreate, body, by) })
 	if err == nil && !w.Cached { // a launch does not wait for replicas of what can be downloaded again
 		s.replicate(ctx, u.Fingerprint)
 	}

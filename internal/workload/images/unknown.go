@@ -63,7 +63,7 @@ func (s *Service) reportUnknown(ctx context.Context, view *raftstore.View, store
 	}
 	s.logged = unknown
 	if report := s.warningReport(view, unknown); report != nil {
-		return s.propose(ctx, state.KindWarningReport, report, nil)
+		return s.cfg.Propose(ctx, state.KindWarningReport, report, nil)
 	}
 	return nil
 }

@@ -77,5 +77,5 @@ func (s *Service) recordUse(ctx context.Context, i *state.Image) error {
 	if s.cfg.Now().Sub(i.LastUsedAt) < useResolution {
 		return nil
 	}
-	return s.propose(ctx, state.KindImageUse, state.ImageUse{Project: i.Project, Fingerprint: i.Fingerprint}, (*api.EventRequestor)(nil))
+	return s.cfg.Propose(ctx, state.KindImageUse, state.ImageUse{Project: i.Project, Fingerprint: i.Fingerprint}, (*api.EventRequestor)(nil))
 }

@@ -4,11 +4,10 @@ import (
 	"context"
 	"encoding/json"
 	"io"
-	"log/slog"
 	"net/http"
-	"time"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/host/network"
 	"incusd/internal/host/proxy"
 	"incusd/internal/host/runtime"
@@ -20,19 +19,6 @@ import (
 	"incusd/internal/workload/moves"
 	"incusd/internal/workload/snapshots"
 )
-
-// Store is the replicated store.
-type Store interface {
-	// ID returns this server's member ID. It changes at a join.
-	ID() string
-	// Local returns this member's tables, which may be stale. It returns nil before the store is open.
-	Local() *raftstore.View
-	Read(ctx context.Context) (*raftstore.View, error)
-	ReadOrOffline(ctx context.Context) (*raftstore.View, error)
-	// Excluded returns why this server takes no part in its cluster, or nil.
-	Excluded() *api.Error
-	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
-}
 
 // Records stores the power states that the replicated store lacks, by instance ID; *localstore.Store implements it.
 type Records interface {
@@ -108,9 +94,9 @@ type NICs interface {
 	ReleaseLeases(r network.Retained) error
 }
 
-// Config has the dependencies of a Service. All but Leases, Moves, Replicas, Proxies, VolumeLocks, AttachAudit, GuestDir and Failpoint are required.
+// Config has the dependencies of a Service. All but Leases, Moves, Replicas, Proxies, VolumeLocks, AttachAudit and GuestDir are required.
 type Config struct {
-	Store     Store
+	controller.Env
 	Runtime   Runtime
 	Volumes   Volumes
 	Snapshots *snapshots.Service
@@ -134,10 +120,6 @@ type Config struct {
 	GuestDir string
 	// Architecture is the host's, such as "x86_64".
 	Architecture string
-	Now          func() time.Time
-	Log          *slog.Logger
-	// Failpoint lets tests fail or block an operation at one of the points below.
-	Failpoint func(point string) error
 }
 
 // Failpoints. Each is named after the step that precedes it.

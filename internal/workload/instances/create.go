@@ -71,18 +71,18 @@ func (s *Service) create(ctx context.Context, record state.InstanceCreate, start
 func (r *runner) create(ctx context.Context, record state.InstanceCreate, settle state.InstanceSettle, by *api.EventRequestor, populate populateFunc) error {
 	i := &record.Instance
 	r.cleanup, r.powerDecided = cleanup{unplugged: true, thawed: true}, true // nothing is left to find out
-	if err := r.propose(ctx, state.KindInstanceCreate, record, by); err != nil {
+	if err := r.cfg.Propose(ctx, state.KindInstanceCreate, record, by); err != nil {
 		return fmt.Errorf("Failed creating instance record: %w", err) //nolint // text of the protocol
 	}
-	err := r.failpoint(PointCreateRecorded)
+	err := r.cfg.Failpoint.At(PointCreateRecorded)
 	if err == nil {
 		err = r.populate(i, populate)
 	}
 	if err == nil {
-		err = r.propose(ctx, state.KindInstanceSettle, settle, nil)
+		err = r.cfg.Propose(ctx, state.KindInstanceSettle, settle, nil)
 	}
 	if err == nil {
-		return r.failpoint(PointCreated)
+		return r.cfg.Failpoint.At(PointCreated)
 	}
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
@@ -96,7 +96,7 @@ func (r *runner) populate(i *state.Instance, populate populateFunc) error {
 	if err := populate(i); err != nil {
 		return err
 	}
-	return r.failpoint(PointVolumeCreated)
+	return r.cfg.Failpoint.At(PointVolumeCreated)
 }
 
 // unpackImage creates the root volume of an instance from its image, or empty if it has none.

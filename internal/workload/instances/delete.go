@@ -47,7 +47,7 @@ func (r *runner) handleDelete(ctx context.Context, by *api.EventRequestor) error
 		err = r.checkStopped(r.id, errRunning(i))
 	}
 	if err == nil && i.Running { // an evacuation has stopped it, or its autostart is due
-		err = r.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Generation: i.Generation}, by)
+		err = r.cfg.Propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Generation: i.Generation}, by)
 	}
 	if err != nil {
 		return err
@@ -62,10 +62,10 @@ func (r *runner) delete(ctx context.Context, view *state.View, i *state.Instance
 	if err := r.checkPool(ctx, view, i); err != nil {
 		return err
 	}
-	if err := r.propose(ctx, state.KindInstanceDelete, state.InstanceDelete{ID: i.ID, Generation: i.Generation}, by); err != nil {
+	if err := r.cfg.Propose(ctx, state.KindInstanceDelete, state.InstanceDelete{ID: i.ID, Generation: i.Generation}, by); err != nil {
 		return err
 	}
-	if err := r.failpoint(PointDeleteRecorded); err != nil {
+	if err := r.cfg.Failpoint.At(PointDeleteRecorded); err != nil {
 		return err
 	}
 	return r.purge(ctx, i)
@@ -74,14 +74,14 @@ func (r *runner) delete(ctx context.Context, view *state.View, i *state.Instance
 // abandon removes an instance whose creation or deletion has failed.
 func (r *runner) abandon(ctx context.Context, i *state.Instance) error {
 	if i.Phase != state.InstanceDeleting {
-		err := r.propose(ctx, state.KindInstanceDelete, state.InstanceDelete{ID: i.ID, Generation: i.Generation}, nil)
+		err := r.cfg.Propose(ctx, state.KindInstanceDelete, state.InstanceDelete{ID: i.ID, Generation: i.Generation}, nil)
 		if err != nil && !errors.Is(err, api.NotFound) {
 			return err
 		}
 	}
 	err := r.purge(ctx, i)
 	if err != nil && ctx.Err() == nil && i.Failure == "" && r.cfg.Store.Local().CommandVersion() >= 3 { // raises a warning
-		_ = r.propose(ctx, state.KindInstanceDelete, state.InstanceDelete{ID: i.ID, Generation: i.Generation, Failure: err.Error()}, nil)
+		_ = r.cfg.Propose(ctx, state.KindInstanceDelete, state.InstanceDelete{ID: i.ID, Generation: i.Generation, Failure: err.Error()}, nil)
 	}
 	return err
 }
@@ -124,7 +124,7 @@ func (r *runner) forget(ctx context.Context, by *api.EventRequestor) error {
 	if err := r.removeContainer(ctx); err != nil {
 		return err
 	}
-	return r.propose(ctx, state.KindInstanceSettle, state.InstanceSettle{ID: i.ID, Generation: i.Generation, Gone: true}, by)
+	return r.cfg.Propose(ctx, state.KindInstanceSettle, state.InstanceSettle{ID: i.ID, Generation: i.Generation, Gone: true}, by)
 }
 
 // purge removes the container and the root volumes of an instance in the phase InstanceDeleting, and then its row.
@@ -141,10 +141,10 @@ func (r *runner) purge(ctx context.Context, i *state.Instance) error {
 	if err := r.deleteVolumes(ctx, r.cfg.Store.Local().View, i, i.Operation().Volume, i.Root()); err != nil {
 		return err
 	}
-	if err := r.failpoint(PointVolumeDeleted); err != nil {
+	if err := r.cfg.Failpoint.At(PointVolumeDeleted); err != nil {
 		return err
 	}
-	return r.propose(ctx, state.KindInstanceSettle, state.InstanceSettle{ID: i.ID, Generation: i.Generation, Gone: true}, nil)
+	return r.cfg.Propose(ctx, state.KindInstanceSettle, state.InstanceSettle{ID: i.ID, Generation: i.Generation, Gone: true}, nil)
 }
 
 // endRound ends the replication round of a deleted instance, which may be reading its snapshots. No other round can begin.

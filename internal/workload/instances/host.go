@@ -8,7 +8,6 @@ import (
 
 	"incusd/api"
 	"incusd/internal/keyedmutex"
-	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/volumelock"
 )
@@ -72,18 +71,6 @@ func (h *host) close() {
 	h.cancel()
 	h.mu.Unlock()
 	h.tasks.Wait()
-}
-
-func (h *host) failpoint(point string) error {
-	if h.cfg.Failpoint == nil {
-		return nil
-	}
-	return h.cfg.Failpoint(point)
-}
-
-func (h *host) propose(ctx context.Context, kind string, body any, by *api.EventRequestor) error {
-	_, err := raftstore.Propose(ctx, h.cfg.Store, kind, h.cfg.Now(), by, body)
-	return err
 }
 
 // find returns any member's instance from a linearizable read. It fails with api.NotFound.

@@ -129,14 +129,14 @@ func (r *runner) arrive(m *state.Move, generation uint64) error {
 			return err
 		}
 	}
-	if err := r.failpoint(moves.PointPrepared); err != nil {
+	if err := r.cfg.Failpoint.At(moves.PointPrepared); err != nil {
 		return err
 	}
 	r.powerDecided, r.offline = true, false
-	if err := r.propose(ctx, state.KindMoveSwitch, state.MoveSwitch{ID: m.ID, Generation: generation, Config: config}, nil); err != nil {
+	if err := r.cfg.Propose(ctx, state.KindMoveSwitch, state.MoveSwitch{ID: m.ID, Generation: generation, Config: config}, nil); err != nil {
 		return err
 	}
-	if err := r.failpoint(moves.PointSwitched); err != nil {
+	if err := r.cfg.Failpoint.At(moves.PointSwitched); err != nil {
 		return err
 	}
 	return r.startArrived(ctx, false)
@@ -146,7 +146,7 @@ func (r *runner) arrive(m *state.Move, generation uint64) error {
 func (r *runner) resumeArrival(ctx context.Context, i *state.Instance) error {
 	// A rollback whose outcome is unknown must not take effect after the start.
 	supersede := state.InstancePower{ID: i.ID, Generation: i.Generation, Running: i.Running, Supersede: true}
-	if err := r.propose(ctx, state.KindInstancePower, supersede, nil); err != nil {
+	if err := r.cfg.Propose(ctx, state.KindInstancePower, supersede, nil); err != nil {
 		return err
 	}
 	hasRun, err := r.hasRun(r.id)
@@ -184,12 +184,12 @@ func (r *runner) startArrived(ctx context.Context, hasRun bool) error {
 			return r.rollBackMove(view, m, i, failure)
 		}
 	}
-	if err := r.failpoint(moves.PointStarted); err != nil {
+	if err := r.cfg.Failpoint.At(moves.PointStarted); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, cleanupTimeout) // the start may have used up the other one
 	defer cancel()
-	return r.propose(ctx, state.KindMoveFinish, state.MoveFinish{ID: m.ID, Generation: i.Generation}, nil)
+	return r.cfg.Propose(ctx, state.KindMoveFinish, state.MoveFinish{ID: m.ID, Generation: i.Generation}, nil)
 }
 
 func (r *runner) rollBackMove(view *state.View, m *state.Move, i *state.Instance, failure error) error {
@@ -198,12 +198,12 @@ func (r *runner) rollBackMove(view *state.View, m *state.Move, i *state.Instance
 	if err := r.removeContainer(ctx); err != nil {
 		return err
 	}
-	if err := r.failpoint(moves.PointFailed); err != nil {
+	if err := r.cfg.Failpoint.At(moves.PointFailed); err != nil {
 		return err
 	}
 	why := fmt.Sprintf("The instance did not start on member %q: %v", view.MemberName(m.Target), failure)
 	if m.Source == m.Target {
 		why = fmt.Sprintf("The instance did not start after its move: %v", failure)
 	}
-	return r.propose(ctx, state.KindMoveAbort, state.MoveAbort{ID: m.ID, Failure: why, RollBack: true, Generation: i.Generation}, nil)
+	return r.cfg.Propose(ctx, state.KindMoveAbort, state.MoveAbort{ID: m.ID, Failure: why, RollBack: true, Generation: i.Generation}, nil)
 }

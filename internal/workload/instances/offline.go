@@ -158,7 +158,7 @@ type powerChange struct {
 func (r *runner) recordPower(ctx context.Context, i *state.Instance, c powerChange) error {
 	body := state.InstancePower{ID: i.ID, Generation: i.Generation, Running: c.running, Event: c.event, Failure: c.failure, Config: c.config}
 	if c.intent && !isLocal(c.by) { // only the store can authorize it
-		return r.propose(ctx, state.KindInstancePower, body, c.by)
+		return r.cfg.Propose(ctx, state.KindInstancePower, body, c.by)
 	}
 	if !r.offline {
 		err := r.proposePower(ctx, body, c.by)

@@ -78,7 +78,7 @@ func (l *readLock) quiesce(ctx context.Context, pool storage.Pool, root storage.
 	if err := l.freeze(ctx); err != nil || status == api.Frozen {
 		return true, err
 	}
-	return true, l.r.failpoint(PointFrozenForCopy)
+	return true, l.r.cfg.Failpoint.At(PointFrozenForCopy)
 }
 
 // freeze freezes the container until every copy that needs that has ended. One that a user has frozen is left as it is.

@@ -26,5 +26,5 @@ func (s *Service) SetReady(ctx context.Context, id string, ready bool) error {
 	if ready {
 		report.Event = "ready"
 	}
-	return s.propose(ctx, state.KindInstancePower, report, nil)
+	return s.cfg.Propose(ctx, state.KindInstancePower, report, nil)
 }

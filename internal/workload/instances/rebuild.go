@@ -81,18 +81,18 @@ func (r *runner) replaceRoot(ctx context.Context, image string, config map[strin
 	next := i.Clone()
 	next.RootID, next.Image = uuid.NewString(), image
 	record := state.InstanceRebuild{ID: i.ID, Generation: i.Generation, Spare: next.RootID}
-	if err := r.propose(ctx, state.KindInstanceRebuild, record, by); err != nil {
+	if err := r.cfg.Propose(ctx, state.KindInstanceRebuild, record, by); err != nil {
 		return err
 	}
-	if err = r.failpoint(PointRebuildRecorded); err == nil {
+	if err = r.cfg.Failpoint.At(PointRebuildRecorded); err == nil {
 		err = r.populate(next, populate)
 	}
 	if err == nil {
 		record.Switch, record.Image, record.Config = true, image, config
-		err = r.propose(ctx, state.KindInstanceRebuild, record, nil)
+		err = r.cfg.Propose(ctx, state.KindInstanceRebuild, record, nil)
 	}
 	if err == nil {
-		err = r.failpoint(PointRebuilt)
+		err = r.cfg.Failpoint.At(PointRebuilt)
 	}
 	r.cleanUpRebuild(ctx)
 	return err
@@ -131,7 +131,7 @@ func (r *runner) finishRebuild(ctx context.Context, view *state.View, i *state.I
 	if err := r.deleteVolumes(ctx, view, i, i.Operation().Volume); err != nil {
 		return err
 	}
-	return r.propose(ctx, state.KindInstanceRebuild, state.InstanceRebuild{ID: i.ID, Generation: i.Generation}, nil)
+	return r.cfg.Propose(ctx, state.KindInstanceRebuild, state.InstanceRebuild{ID: i.ID, Generation: i.Generation}, nil)
 }
 
 // fixRoot returns the instance after ruling out that a switch of unknown outcome still replaces its root volume.
@@ -139,7 +139,7 @@ func (r *runner) fixRoot(ctx context.Context, view *state.View, i *state.Instanc
 	if pending := i.Operation(); pending.Kind != state.OperationRebuild || pending.Final || view.CommandVersion() < 3 {
 		return view, i, nil
 	}
-	if err := r.propose(ctx, state.KindInstanceRebuild, state.InstanceRebuild{ID: i.ID, Generation: i.Generation, Abort: true}, nil); err != nil {
+	if err := r.cfg.Propose(ctx, state.KindInstanceRebuild, state.InstanceRebuild{ID: i.ID, Generation: i.Generation, Abort: true}, nil); err != nil {
 		return nil, nil, err
 	}
 	return r.ownedRow() // the switch may have come first

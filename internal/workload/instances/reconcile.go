@@ -190,7 +190,7 @@ func (r *runner) execute(ctx context.Context, d decision) error {
 	case stepWriteBack:
 		return r.writeBack(ctx, d.view)
 	case stepComplete:
-		return r.propose(ctx, state.KindInstanceSettle, state.InstanceSettle{ID: r.id, Generation: d.row.Generation}, nil)
+		return r.cfg.Propose(ctx, state.KindInstanceSettle, state.InstanceSettle{ID: r.id, Generation: d.row.Generation}, nil)
 	case stepDelete:
 		return r.abandon(ctx, d.row)
 	case stepFinishRebuild:

@@ -30,7 +30,7 @@ func (r *runner) activate(ctx context.Context, view *state.View, i *state.Instan
 		config = map[string]string{state.PowerKey: state.PowerStopped}
 	}
 	r.evacuated, r.powerDecided, r.startFailures = true, true, 0
-	return r.propose(ctx, state.KindReplicaActivate, state.ReplicaActivate{ID: i.ID, Generation: i.Generation, Config: config}, nil)
+	return r.cfg.Propose(ctx, state.KindReplicaActivate, state.ReplicaActivate{ID: i.ID, Generation: i.Generation, Config: config}, nil)
 }
 
 // mayBePromoted reports whether the holder of an instance's replica may have taken over although a stale row does not show it.
@@ -64,7 +64,7 @@ func (r *runner) beginFirstStart(ctx context.Context, view *state.View, i *state
 	if replication.Takeover.Starting { // the outcome of an earlier attempt is unknown
 		step.Step = state.TakeoverKeep
 	}
-	if err := r.propose(ctx, state.KindReplicaTakeover, step, nil); err != nil {
+	if err := r.cfg.Propose(ctx, state.KindReplicaTakeover, step, nil); err != nil {
 		return nil, err
 	}
 	return func(failure error) {
@@ -78,7 +78,7 @@ func (r *runner) beginFirstStart(ctx context.Context, view *state.View, i *state
 		if errors.As(failure, new(killedAfterStart)) {
 			step.Step = state.TakeoverKeep
 		}
-		if err := r.propose(ctx, state.KindReplicaTakeover, step, nil); err != nil {
+		if err := r.cfg.Propose(ctx, state.KindReplicaTakeover, step, nil); err != nil {
 			r.cfg.Log.Warn("cannot record a failed start after a takeover", "instance", i.Name, "project", i.Project, "err", err)
 		}
 	}, nil

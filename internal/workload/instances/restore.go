@@ -86,7 +86,7 @@ func (t *restoration) run(ctx context.Context) error {
 // swap clones the snapshot and makes that the root volume. The container keeps running until the clone exists, so a full
 // pool does not interrupt it.
 func (t *restoration) swap(ctx context.Context, view *state.View, i, next *state.Instance) error {
-	if err := t.failpoint(PointRebuildRecorded); err != nil {
+	if err := t.cfg.Failpoint.At(PointRebuildRecorded); err != nil {
 		return err
 	}
 	err := t.populate(next, func(next *state.Instance) error {
@@ -110,7 +110,7 @@ func (t *restoration) swap(ctx context.Context, view *state.View, i, next *state
 	if err != nil {
 		return err
 	}
-	return t.failpoint(PointRebuilt)
+	return t.cfg.Failpoint.At(PointRebuilt)
 }
 
 // killContainer kills the container if it runs. The desired state stays, so the next daemon would start it.
@@ -124,11 +124,11 @@ func (t *restoration) killContainer(ctx context.Context) error {
 		return err
 	}
 	t.killed = true
-	return t.failpoint(PointStopped)
+	return t.cfg.Failpoint.At(PointStopped)
 }
 
 func (t *restoration) record(ctx context.Context, i, next *state.Instance, swap bool) error {
-	return t.propose(ctx, state.KindInstanceRestore, state.InstanceRestore{
+	return t.cfg.Propose(ctx, state.KindInstanceRestore, state.InstanceRestore{
 		ID: i.ID, Generation: i.Generation, Spare: t.spare, Snapshot: i.Name + "/" + t.snap.Name, Image: next.Image, Update: updateOf(i, next), Switch: swap,
 	}, t.by)
 }

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/host/runtime"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -103,7 +104,7 @@ func TestRequestDuringAnotherOperation(t *testing.T) {
 
 // An emptyStore has no instances.
 type emptyStore struct {
-	Store
+	controller.Store
 	view *raftstore.View
 }
 
@@ -119,7 +120,8 @@ func TestContainerWithoutARowRunsUntilItIsDiscarded(t *testing.T) {
 			t.Fatal(err)
 		}
 		store := emptyStore{view: &raftstore.View{View: state.New().View()}}
-		s := NewService(Config{Store: store, Runtime: machine, NICs: machine, Records: machine, Log: slog.New(slog.DiscardHandler)})
+		env := controller.Env{Store: store, Log: slog.New(slog.DiscardHandler)}
+		s := NewService(Config{Env: env, Runtime: machine, NICs: machine, Records: machine})
 		go s.Run(t.Context())
 		synctest.Wait()
 		unknown, err := s.UnknownContainers(store.view.View)

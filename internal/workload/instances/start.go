@@ -111,7 +111,7 @@ func (r *runner) startAdmitted(ctx context.Context, view *state.View, i *state.I
 	if r.op.name == opAutostart {
 		r.run.autostarted = time.Now()
 	}
-	if err := r.failpoint(PointStarted); err != nil {
+	if err := r.cfg.Failpoint.At(PointStarted); err != nil {
 		return err
 	}
 	return r.reportStart(ctx, next, event, hostNames, by)
@@ -176,7 +176,7 @@ func (r *runner) recordStart(ctx context.Context, view *state.View, i *state.Ins
 			return nil, err
 		}
 	}
-	return next, r.failpoint(PointStartRecorded)
+	return next, r.cfg.Failpoint.At(PointStartRecorded)
 }
 
 // rollBackStart restores the desired state that an instance had before a failed start.

@@ -39,7 +39,7 @@ func (r *runner) handleStop(ctx context.Context, timeout time.Duration, by *api.
 	r.run.stopRequested = true
 	event, err := r.stop(ctx, status, timeout)
 	if err == nil {
-		err = r.failpoint(PointStopped)
+		err = r.cfg.Failpoint.At(PointStopped)
 	}
 	if err != nil {
 		return err
@@ -56,7 +56,7 @@ func (r *runner) cancelFailedStart(ctx context.Context, i *state.Instance, by *a
 	if status, err := r.status(r.id); err != nil || status != api.Stopped {
 		return err
 	}
-	return r.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Generation: i.Generation}, by)
+	return r.cfg.Propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Generation: i.Generation}, by)
 }
 
 func errAlreadyStopped() error {

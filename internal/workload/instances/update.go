@@ -77,7 +77,7 @@ func (r *runner) update(ctx context.Context, edit Edit, by *api.EventRequestor) 
 		return errors.Join(err, undoResize())
 	}
 	setConfig(next, volatile)
-	if err = r.failpoint(PointConfigured); err == nil {
+	if err = r.cfg.Failpoint.At(PointConfigured); err == nil {
 		err = r.recordUpdate(ctx, i, next, by)
 	}
 	if err != nil {
@@ -110,7 +110,7 @@ func draftUpdate(view *state.View, i *state.Instance, put api.InstancePut) (*sta
 }
 
 func (r *runner) recordUpdate(ctx context.Context, i, next *state.Instance, by *api.EventRequestor) error {
-	return r.propose(ctx, state.KindInstanceUpdate, updateOf(i, next), by)
+	return r.cfg.Propose(ctx, state.KindInstanceUpdate, updateOf(i, next), by)
 }
 
 func updateOf(i, next *state.Instance) state.InstanceUpdate {
@@ -185,7 +185,7 @@ func (s *Service) PrepareRename(view *state.View, i *state.Instance, post api.In
 			if err := r.checkStopped(i.ID, refusal); err != nil {
 				return err
 			}
-			return r.propose(ctx, state.KindInstanceRename, state.InstanceRename{ID: i.ID, Generation: i.Generation, Name: post.Name}, by)
+			return r.cfg.Propose(ctx, state.KindInstanceRename, state.InstanceRename{ID: i.ID, Generation: i.Generation, Name: post.Name}, by)
 		})
 	}, nil
 }

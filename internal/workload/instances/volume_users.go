@@ -153,5 +153,5 @@ func (l *readLock) freezeActive(ctx context.Context) error {
 	if err := l.freeze(ctx); err != nil {
 		return err
 	}
-	return l.r.failpoint(PointFrozenForCopy)
+	return l.r.cfg.Failpoint.At(PointFrozenForCopy)
 }

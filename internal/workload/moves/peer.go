@@ -44,13 +44,13 @@ func (s *Service) Switch(ctx context.Context, call SwitchCall) error {
 	case m.Change != nil:
 		return s.cfg.Instances().Arrive(ctx, m, call.Generation)
 	}
-	if err := s.failpoint(PointPrepared); err != nil {
+	if err := s.cfg.Failpoint.At(PointPrepared); err != nil {
 		return err
 	}
-	if err := s.propose(ctx, state.KindMoveSwitch, state.MoveSwitch{ID: m.ID}, nil); err != nil {
+	if err := s.cfg.Propose(ctx, state.KindMoveSwitch, state.MoveSwitch{ID: m.ID}, nil); err != nil {
 		return err
 	}
-	return s.failpoint(PointSwitched)
+	return s.cfg.Failpoint.At(PointSwitched)
 }
 
 // arriving returns a move that is being copied to this member, from a linearizable read.

@@ -158,7 +158,7 @@ func (s *Service) Receive(ctx context.Context, call RoundCall, conn io.ReadWrite
 	if _, err := s.cfg.Storage.Receive(ctx, conn, in); err != nil || call.Precopy {
 		return err
 	}
-	return s.failpoint(PointReceived)
+	return s.cfg.Failpoint.At(PointReceived)
 }
 
 func (s *Service) incoming(ctx context.Context, call RoundCall) (storage.Incoming, error) {

@@ -154,7 +154,7 @@ func (s *Service) execute(ctx context.Context, id string) (step, error) {
 	m, next := s.plan(view.View, id)
 	switch next {
 	case stepAbort:
-		err = s.propose(ctx, state.KindMoveAbort, state.MoveAbort{ID: id, Failure: "The move was interrupted on its source"}, nil)
+		err = s.cfg.Propose(ctx, state.KindMoveAbort, state.MoveAbort{ID: id, Failure: "The move was interrupted on its source"}, nil)
 	case stepCleanUp:
 		err = s.cleanUp(ctx, view.View, m)
 	case stepUnmark:
@@ -166,7 +166,7 @@ func (s *Service) execute(ctx context.Context, id string) (step, error) {
 func (s *Service) cleanUp(ctx context.Context, view *state.View, m *state.Move) error {
 	defer s.writing.Lock(m.ID)()
 	s.releaseRetention(m.ID)
-	if err := s.failpoint(PointEnded); err != nil {
+	if err := s.cfg.Failpoint.At(PointEnded); err != nil {
 		return err
 	}
 	member := s.cfg.Store.ID()
@@ -197,10 +197,10 @@ func (s *Service) cleanUp(ctx context.Context, view *state.View, m *state.Move) 
 	if err := s.departures.set(m.ID, nil); err != nil {
 		return err
 	}
-	if err := s.failpoint(PointCleaned); err != nil {
+	if err := s.cfg.Failpoint.At(PointCleaned); err != nil {
 		return err
 	}
-	return s.propose(ctx, state.KindMoveClean, state.MoveClean{ID: m.ID, MemberID: member}, nil)
+	return s.cfg.Propose(ctx, state.KindMoveClean, state.MoveClean{ID: m.ID, MemberID: member}, nil)
 }
 
 // deleteCheckpoints continues past a pool that has failed. So does discardLeftovers.

@@ -3,28 +3,16 @@ package moves
 import (
 	"context"
 	"io"
-	"log/slog"
 	"net/http"
 	"sync"
-	"time"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/host/storage"
 	"incusd/internal/keyedmutex"
-	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/volumelock"
 )
-
-// Store is the replicated store.
-type Store interface {
-	// ID returns this server's member ID.
-	ID() string
-	// Local returns this member's replica, which may be stale, or nil before the store is open.
-	Local() *raftstore.View
-	Read(ctx context.Context) (*raftstore.View, error)
-	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
-}
 
 // Storage transfers and deletes the volumes in this member's pools; *storage.Manager implements it.
 type Storage interface {
@@ -67,9 +55,9 @@ type Records interface {
 	SetDeparture(move string, instances []string) error
 }
 
-// Config has the dependencies of a Service. All but Failpoint are required.
+// Config has the dependencies of a Service. All are required.
 type Config struct {
-	Store    Store
+	controller.Env
 	Storage  Storage
 	Pools    Pools
 	Records  Records
@@ -89,10 +77,6 @@ type Config struct {
 	Needed func(pool, volume string) (setting string)
 	// SnapshotsInUse reports whether a request reads the snapshots of an instance or a custom volume.
 	SnapshotsInUse func(id string) bool
-	Now            func() time.Time
-	Log            *slog.Logger
-	// Failpoint lets tests fail or block a move at one of the points below.
-	Failpoint func(point string) error
 }
 
 // Failpoints. Each is named after the step that precedes it.
@@ -132,18 +116,6 @@ func New(cfg Config) *Service {
 		cfg: cfg, departures: loadDepartures(cfg.Records, cfg.Log), wake: make(chan struct{}, 1), purges: make(chan func(), queuedPurges),
 		driven: map[string]bool{}, busy: map[string]bool{}, retentions: map[string]*storage.Retention{},
 	}
-}
-
-func (s *Service) propose(ctx context.Context, kind string, body any, by *api.EventRequestor) error {
-	_, err := raftstore.Propose(ctx, s.cfg.Store, kind, s.cfg.Now(), by, body)
-	return err
-}
-
-func (s *Service) failpoint(point string) error {
-	if s.cfg.Failpoint == nil {
-		return nil
-	}
-	return s.cfg.Failpoint(point)
 }
 
 // await blocks until done accepts the local replica, and reports whether that was before ctx ended.

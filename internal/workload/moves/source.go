@@ -53,7 +53,7 @@ func (s *Service) Move(ctx context.Context, req Request) error {
 		return err
 	}
 	defer s.drive(req.Begin.ID)()
-	if err := s.propose(ctx, state.KindMoveBegin, req.Begin, req.By); err != nil {
+	if err := s.cfg.Propose(ctx, state.KindMoveBegin, req.Begin, req.By); err != nil {
 		return err // Run aborts a move that has begun all the same
 	}
 	m, ok := s.cfg.Store.Local().Move(req.Begin.ID)
@@ -136,7 +136,7 @@ func (s *Service) transfer(ctx context.Context, m *state.Move, req Request, gate
 	if err := s.prepareRounds(ctx, m, gate, req.Progress); err != nil {
 		return err
 	}
-	if err := s.failpoint(PointRecorded); err != nil {
+	if err := s.cfg.Failpoint.At(PointRecorded); err != nil {
 		return err
 	}
 	verify := &storage.Verification{Existing: true}
@@ -156,7 +156,7 @@ func (s *Service) transfer(ctx context.Context, m *state.Move, req Request, gate
 			return err
 		}
 	}
-	if err := s.failpoint(PointStopped); err != nil {
+	if err := s.cfg.Failpoint.At(PointStopped); err != nil {
 		return err
 	}
 	if _, err := s.send(ctx, m, round{Chained: req.Precopy}, verify, req.Progress); err != nil {
@@ -165,7 +165,7 @@ func (s *Service) transfer(ctx context.Context, m *state.Move, req Request, gate
 	if err := gate.pause(ctx); err != nil {
 		return err
 	}
-	return s.failpoint(PointSent)
+	return s.cfg.Failpoint.At(PointSent)
 }
 
 func (s *Service) precopy(ctx context.Context, m *state.Move, verify *storage.Verification, progress func(string)) error {
@@ -180,7 +180,7 @@ func (s *Service) precopy(ctx context.Context, m *state.Move, verify *storage.Ve
 		}
 		last = sent
 	}
-	return s.failpoint(PointPrecopied)
+	return s.cfg.Failpoint.At(PointPrecopied)
 }
 
 // whileCopying returns a context that also ends when the local replica shows that a move is no longer being copied.
@@ -232,7 +232,7 @@ func (s *Service) conclude(ctx context.Context, m *state.Move, failure error) er
 	defer cancel()
 	var err error
 	if failure != nil {
-		err = s.propose(settling, state.KindMoveAbort, state.MoveAbort{ID: m.ID, Failure: failure.Error()}, nil)
+		err = s.cfg.Propose(settling, state.KindMoveAbort, state.MoveAbort{ID: m.ID, Failure: failure.Error()}, nil)
 	} else {
 		_, err = s.cfg.Store.Read(settling) // the target has proposed the switch
 	}

@@ -26,7 +26,7 @@ func (s *Service) warn(ctx context.Context, id string, failure error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	report := state.WarningReport{Raise: []state.WarningRaise{{UUID: uuid.NewString(), Problem: problem}}}
-	_ = s.propose(ctx, state.KindWarningReport, report, nil) // the next failure repeats it
+	_ = s.cfg.Propose(ctx, state.KindWarningReport, report, nil) // the next failure repeats it
 }
 
 func cleanupProblem(m *state.Move, member string) state.Problem {

@@ -7,28 +7,19 @@ package overlay
 
 import (
 	"context"
-	"log/slog"
 	"net/netip"
 	"reflect"
 	"sync"
 	"time"
 
+	"incusd/internal/controller"
 	"incusd/internal/host/network"
-	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
 // repairInterval is the time between two comparisons of the tunnels with the state. They detect changes of the underlay,
 // and deleted interfaces, forwarding entries and routes.
 const repairInterval = 10 * time.Second
-
-// Store is the replicated store, as this package uses it.
-type Store interface {
-	raftstore.Proposer
-	ID() string
-	Local() *raftstore.View
-	ReadOrOffline(ctx context.Context) (*raftstore.View, error)
-}
 
 // Host applies overlays to this host; see network.Manager.
 type Host interface {
@@ -41,10 +32,8 @@ type Host interface {
 
 // Config configures Run. All fields are required.
 type Config struct {
-	Store Store
+	controller.Env
 	*Planner
-	Now func() time.Time
-	Log *slog.Logger
 }
 
 // Run reconciles the overlays until ctx ends.

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
@@ -90,7 +89,7 @@ func (r *reporter) report(ctx context.Context, id string, s source) error {
 		return err
 	}
 	body := state.OverlayReport{NetworkID: id, MemberID: s.member, Tunnel: tunnel}
-	_, err = raftstore.Propose(ctx, r.cfg.Store, state.KindOverlayReport, r.cfg.Now(), nil, body)
+	err = r.cfg.Propose(ctx, state.KindOverlayReport, body, nil)
 	if errors.Is(err, api.UpgradeUnfinished) {
 		return api.Errorf(api.UpgradeUnfinished, "A tunnel behind NAT needs all members to be upgraded")
 	}

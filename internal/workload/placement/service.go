@@ -6,8 +6,8 @@ import (
 	"sync"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/peer"
-	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
@@ -19,17 +19,9 @@ const (
 	PathRelease  = "/internal/placement/release"
 )
 
-// Store reads the replicated state.
-type Store interface {
-	// ID is this member's ID.
-	ID() string
-	// Local is this member's own view, which may be stale.
-	Local() *raftstore.View
-}
-
 // Config is what a Service needs. All fields are required.
 type Config struct {
-	Store Store
+	controller.Env
 	// Peer returns a transport to another member.
 	Peer func(*state.Member) http.RoundTripper
 	// Memory and PoolResources measure this host.

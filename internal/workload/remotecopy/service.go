@@ -19,19 +19,14 @@ import (
 	"net"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/host/storage"
-	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
 	"incusd/internal/workload/instances"
 	"incusd/internal/workload/snapshots"
 	"incusd/internal/workload/volumes"
 )
-
-// Store reads the replicated state linearizably.
-type Store interface {
-	Read(ctx context.Context) (*raftstore.View, error)
-}
 
 // Storage receives volumes into this member's pools; *storage.Manager implements it.
 type Storage interface {
@@ -40,7 +35,7 @@ type Storage interface {
 
 // Config has the dependencies of a Service. All are required.
 type Config struct {
-	Store     Store
+	controller.Env
 	Storage   Storage
 	Instances *instances.Service
 	Volumes   *volumes.Service

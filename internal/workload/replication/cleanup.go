@@ -45,10 +45,10 @@ func (s *Service) cleanUp(ctx context.Context, instance string, preempt bool) er
 	if len(clean.Done) == 0 {
 		return errors.Join(failures...)
 	}
-	if err := s.failpoint(PointCleaned); err != nil {
+	if err := s.cfg.Failpoint.At(PointCleaned); err != nil {
 		return err
 	}
-	return errors.Join(append(failures, s.propose(ctx, state.KindReplicaClean, clean, nil))...)
+	return errors.Join(append(failures, s.cfg.Propose(ctx, state.KindReplicaClean, clean, nil))...)
 }
 
 func (s *Service) deleteData(ctx context.Context, view *state.View, c *state.ReplicaCleanup) error {

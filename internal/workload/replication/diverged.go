@@ -31,7 +31,7 @@ func (s *Service) decide(ctx context.Context, id, kind string, body any, by *api
 		})
 	}
 	await(func(d *state.DivergedCopy) bool { return d.Phase != state.DivergedPending }) // if its member has just returned
-	if err := s.propose(ctx, kind, body, by); err != nil {
+	if err := s.cfg.Propose(ctx, kind, body, by); err != nil {
 		return err
 	}
 	if !await(func(*state.DivergedCopy) bool { return false }) {
@@ -64,7 +64,7 @@ func (s *Service) settleDiverged(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	return s.propose(ctx, state.KindDivergedSettle, state.DivergedSettle{ID: id, Phase: d.Phase}, nil)
+	return s.cfg.Propose(ctx, state.KindDivergedSettle, state.DivergedSettle{ID: id, Phase: d.Phase}, nil)
 }
 
 // setAside kills the container of a diverged copy, and renames its volumes.
@@ -82,7 +82,7 @@ func (s *Service) setAside(ctx context.Context, view *state.View, d *state.Diver
 		if err := s.setVolumeAside(ctx, view, d, n); err != nil {
 			return err
 		}
-		if err := s.failpoint(PointSetAside); err != nil {
+		if err := s.cfg.Failpoint.At(PointSetAside); err != nil {
 			return err
 		}
 	}
@@ -159,5 +159,5 @@ func (s *Service) deleteSnapshotsOf(ctx context.Context, view *state.View, d *st
 			return err
 		}
 	}
-	return s.failpoint(PointCleaned)
+	return s.cfg.Failpoint.At(PointCleaned)
 }

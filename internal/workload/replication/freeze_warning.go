@@ -118,5 +118,5 @@ func (s *Service) reportFreeze(ctx context.Context, id string, round storage.Rou
 	s.freezes.forgetEnded(view)
 	ctx, cancel := context.WithTimeout(ctx, retryInterval)
 	defer cancel()
-	_ = s.propose(ctx, state.KindWarningReport, report, nil) // a later round repeats it
+	_ = s.cfg.Propose(ctx, state.KindWarningReport, report, nil) // a later round repeats it
 }

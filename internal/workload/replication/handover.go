@@ -40,7 +40,7 @@ func (c *scheduler) wantHandover(ctx context.Context, view *state.View, r *state
 			"instance", i.Name, "project", i.Project, "member", view.MemberName(r.Owner), "pool", pool)
 		ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 		defer cancel()
-		return c.propose(ctx, state.KindReplicaPromote, state.ReplicaPromote{Instance: r.Instance, Epoch: r.Epoch, PoolFailed: true}, nil)
+		return c.cfg.Propose(ctx, state.KindReplicaPromote, state.ReplicaPromote{Instance: r.Instance, Epoch: r.Epoch, PoolFailed: true}, nil)
 	})
 }
 

@@ -47,11 +47,11 @@ func (s *Service) assignHolders(ctx context.Context, all []assignment) error {
 			if view.MemberObstacle(r, r.Receiver()) != "" {
 				s.refusals.penalize(candidate{r.Instance, r.Receiver()})
 			}
-			failures = append(failures, s.propose(ctx, state.KindReplicaAssign, state.ReplicaAssign{Instance: r.Instance, Epoch: r.Epoch, Holder: holder}, nil))
+			failures = append(failures, s.cfg.Propose(ctx, state.KindReplicaAssign, state.ReplicaAssign{Instance: r.Instance, Epoch: r.Epoch, Holder: holder}, nil))
 		}
 	}
 	for results := range slices.Chunk(unassigned.Results, maxBatch) {
-		failures = append(failures, s.propose(ctx, state.KindReplicaReport, state.ReplicaReport{Results: results}, nil))
+		failures = append(failures, s.cfg.Propose(ctx, state.KindReplicaReport, state.ReplicaReport{Results: results}, nil))
 	}
 	return errors.Join(failures...)
 }

@@ -50,7 +50,7 @@ func (s *Service) transfer(ctx context.Context, conn io.ReadWriteCloser, id stri
 				return nil, err
 			}
 			begun := time.Now()
-			if err := s.failpoint(PointFrozen); err != nil {
+			if err := s.cfg.Failpoint.At(PointFrozen); err != nil {
 				thaw()
 				return nil, err
 			}

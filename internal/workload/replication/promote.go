@@ -31,7 +31,7 @@ func (s *Service) AwaitReversal(ctx context.Context, id string) {
 // TakeOver makes the holder of a replica the owner, and waits until the container runs there if it should. It may be called
 // on any member.
 func (s *Service) TakeOver(ctx context.Context, r *state.Replication, by *api.EventRequestor) error {
-	if err := s.propose(ctx, state.KindReplicaPromote, state.ReplicaPromote{Instance: r.Instance, Epoch: r.Epoch}, by); err != nil {
+	if err := s.cfg.Propose(ctx, state.KindReplicaPromote, state.ReplicaPromote{Instance: r.Instance, Epoch: r.Epoch}, by); err != nil {
 		return err
 	}
 	var failure string
@@ -125,7 +125,7 @@ func (s *Service) activate(ctx context.Context, view *state.View, r *state.Repli
 	for n := len(all) - 1; n >= 0 && !staged && err == nil; n-- {
 		var exists bool
 		if exists, err = s.cfg.Storage.HasVolume(ctx, all[n].pool, all[n].staged); err == nil && !exists {
-			err = cmp.Or(s.activateVolume(ctx, all[n].pool, all[n].chain, r.Activating.Number, all[n].staged), s.failpoint(PointActivated))
+			err = cmp.Or(s.activateVolume(ctx, all[n].pool, all[n].chain, r.Activating.Number, all[n].staged), s.cfg.Failpoint.At(PointActivated))
 		}
 	}
 	for n := 1; n < len(all) && err == nil; n++ {
@@ -135,7 +135,7 @@ func (s *Service) activate(ctx context.Context, view *state.View, r *state.Repli
 		if err := s.cfg.Storage.ResizeVolume(ctx, all[n].pool, all[n].final); err != nil { // on LVM it has the size of the round
 			s.cfg.Log.Warn("cannot give a promoted volume its size; set that again", "volume", all[n].final.Key(), "err", err)
 		}
-		err = cmp.Or(s.cfg.Volumes.RecordMoved(view, all[n].final.ID), s.failpoint(PointRenamed))
+		err = cmp.Or(s.cfg.Volumes.RecordMoved(view, all[n].final.ID), s.cfg.Failpoint.At(PointRenamed))
 	}
 	if err == nil && staged { // the daemon may have crashed before the sync
 		err = s.cfg.Storage.ActivateCheckpoint(ctx, all[0].pool, all[0].chain, r.Activating.Number, all[0].staged)

@@ -268,7 +268,7 @@ func (c *hostCheck) reportChanges(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	return c.propose(ctx, state.KindReplicaReadiness, state.ReplicaReadiness{Member: member, Obstacles: changed}, nil)
+	return c.cfg.Propose(ctx, state.KindReplicaReadiness, state.ReplicaReadiness{Member: member, Obstacles: changed}, nil)
 }
 
 // askObstacle returns why a member could not start an instance now; "" if it could, or if it is too old to tell.

@@ -48,7 +48,7 @@ func (s *Service) Receive(ctx context.Context, call RoundCall, conn io.ReadWrite
 	if err != nil {
 		return err
 	}
-	if err := s.failpoint(PointReceived); err != nil {
+	if err := s.cfg.Failpoint.At(PointReceived); err != nil {
 		return err
 	}
 	round := &state.ReplicaRound{Number: result.Number, CapturedAt: capturedAt, Content: received(call.Content, in, result)}
@@ -71,7 +71,7 @@ func (s *Service) Receive(ctx context.Context, call RoundCall, conn io.ReadWrite
 	if !ok || now.Last == nil || now.Rounds == r.Rounds || now.Last.Number != result.Number || isRepetition(r, result) {
 		return nil
 	}
-	if err := s.failpoint(PointCommitted); err != nil {
+	if err := s.cfg.Failpoint.At(PointCommitted); err != nil {
 		return err
 	}
 	for _, target := range in.Targets {
@@ -162,7 +162,7 @@ func (s *Service) commitReports(ctx context.Context) {
 		bounded, cancel := context.WithTimeout(ctx, commitTimeout)
 		err := bounded.Err()
 		if err == nil {
-			err = s.propose(bounded, state.KindReplicaReport, body, nil)
+			err = s.cfg.Propose(bounded, state.KindReplicaReport, body, nil)
 		}
 		cancel()
 		for _, r := range batch {

@@ -145,7 +145,7 @@ func (s *Service) round(ctx context.Context, id string, verify *storage.Verifica
 		}
 		return result, took, err
 	}
-	if err := s.failpoint(PointSent); err != nil || isRepetition(r, result) {
+	if err := s.cfg.Failpoint.At(PointSent); err != nil || isRepetition(r, result) {
 		return result, took, err
 	}
 	for _, source := range out.Sources {

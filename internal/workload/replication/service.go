@@ -3,26 +3,15 @@ package replication
 import (
 	"context"
 	"io"
-	"log/slog"
 	"net/http"
 	"sync"
 	"time"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/host/storage"
-	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
-
-// Store is the replicated store.
-type Store interface {
-	// ID returns this server's member ID.
-	ID() string
-	// Local returns this member's copy of the state, which may be stale, or nil before the store is open.
-	Local() *raftstore.View
-	Read(ctx context.Context) (*raftstore.View, error)
-	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
-}
 
 // Storage manages the volumes and checkpoints in this member's pools; *storage.Manager implements it.
 type Storage interface {
@@ -63,9 +52,9 @@ type Volumes interface {
 	RecordMoved(view *state.View, id string) error
 }
 
-// Config has the dependencies of a Service. All but Failpoint are required.
+// Config has the dependencies of a Service. All are required.
 type Config struct {
-	Store   Store
+	controller.Env
 	Storage Storage
 	Volumes Volumes
 	// Instances is a function because the instances, in turn, depend on the Service.
@@ -76,10 +65,6 @@ type Config struct {
 	Memory func() (api.ResourcesMemory, error)
 	// Peer returns the transport to another member.
 	Peer func(*state.Member) http.RoundTripper
-	Now  func() time.Time
-	Log  *slog.Logger
-	// Failpoint lets tests fail or block the Service at one of the points below.
-	Failpoint func(point string) error
 }
 
 // Failpoints. Each is named after the step that precedes it.
@@ -134,18 +119,6 @@ func New(cfg Config) *Service {
 		rounds: make(chan struct{}, maxRounds), firstRounds: make(chan struct{}, maxFirstRounds), restrictedRounds: make(chan struct{}, maxRestrictedRounds),
 		scrubs: make(chan struct{}, 1), space: map[string]*spaceCheck{}, failures: map[string]roundFailure{},
 	}
-}
-
-func (s *Service) propose(ctx context.Context, kind string, body any, by *api.EventRequestor) error {
-	_, err := raftstore.Propose(ctx, s.cfg.Store, kind, s.cfg.Now(), by, body)
-	return err
-}
-
-func (s *Service) failpoint(point string) error {
-	if s.cfg.Failpoint == nil {
-		return nil
-	}
-	return s.cfg.Failpoint(point)
 }
 
 // await blocks until done accepts the local state, and reports whether that was within timeout and before ctx ended.

@@ -43,7 +43,7 @@ func (s *Service) decideTakeover(ctx context.Context, view *state.View, r *state
 			step.Step = state.TakeoverUndo
 		}
 	}
-	if err := s.propose(ctx, state.KindReplicaTakeover, step, nil); err != nil || step.Step != state.TakeoverUndo {
+	if err := s.cfg.Propose(ctx, state.KindReplicaTakeover, step, nil); err != nil || step.Step != state.TakeoverUndo {
 		return err
 	}
 	s.cfg.Log.Warn("took back an instance that has not started after its takeover",
@@ -96,7 +96,7 @@ func (s *Service) removeUndone(ctx context.Context, view *state.View, d *state.D
 		}
 	}
 	for _, a := range all { // the root volume first
-		if err := cmp.Or(s.deactivate(ctx, view, d, a), s.failpoint(PointDeactivated)); err != nil {
+		if err := cmp.Or(s.deactivate(ctx, view, d, a), s.cfg.Failpoint.At(PointDeactivated)); err != nil {
 			return err
 		}
 	}
@@ -140,5 +140,5 @@ func (s *Service) forgetFailedTakeover(ctx context.Context, id string) error {
 	if r, ok := s.cfg.Store.Local().Replication(id); !ok || r.FailedTakeover.Member == "" {
 		return nil
 	}
-	return s.propose(ctx, state.KindReplicaRetry, state.ReplicaRetry{Instance: id}, nil)
+	return s.cfg.Propose(ctx, state.KindReplicaRetry, state.ReplicaRetry{Instance: id}, nil)
 }

@@ -72,7 +72,7 @@ func (s *Service) reportOutcome(ctx context.Context, r *state.Replication, outco
 	if difference != nil {
 		body.Difference = state.TruncateReason(api.AsError(difference).Message)
 	}
-	err := s.propose(ctx, state.KindReplicaVerify, body, nil)
+	err := s.cfg.Propose(ctx, state.KindReplicaVerify, body, nil)
 	if errors.Is(err, api.PreconditionFail) {
 		return errInterrupted
 	}
@@ -174,7 +174,7 @@ func (v *verifier) reportDamage(ctx context.Context) error {
 		return err
 	}
 	v.reported = true
-	return v.failpoint(PointDamaged)
+	return v.cfg.Failpoint.At(PointDamaged)
 }
 
 // scrub compares one volume, and reports whether that has left nothing for a round to compare.

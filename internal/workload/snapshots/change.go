@@ -13,12 +13,12 @@ import (
 
 // Rename renames a snapshot. It fails with api.Conflict if the name is taken.
 func (s *Service) Rename(ctx context.Context, snap *state.Snapshot, name string, by *api.EventRequestor) error {
-	return s.propose(ctx, state.KindSnapshotRename, state.SnapshotRename{ID: snap.ID, Name: name}, by)
+	return s.cfg.Propose(ctx, state.KindSnapshotRename, state.SnapshotRename{ID: snap.ID, Name: name}, by)
 }
 
 // Update sets a snapshot's description and expiry. It fails with api.PreconditionFail if those of snap are outdated.
 func (s *Service) Update(ctx context.Context, snap *state.Snapshot, description string, expiresAt time.Time, by *api.EventRequestor) error {
-	return s.propose(ctx, state.KindSnapshotUpdate, state.SnapshotUpdate{ID: snap.ID, Expect: snap.Hash(), Description: description, ExpiresAt: expiresAt}, by)
+	return s.cfg.Propose(ctx, state.KindSnapshotUpdate, state.SnapshotUpdate{ID: snap.ID, Expect: snap.Hash(), Description: description, ExpiresAt: expiresAt}, by)
 }
 
 // Delete frees a snapshot's name and deletes its data. If a request still reads that, Run deletes it later.
@@ -27,10 +27,10 @@ func (s *Service) Delete(ctx context.Context, parent state.SnapshotParent, snap 
 }
 
 func (s *Service) delete(ctx context.Context, parent state.SnapshotParent, body state.SnapshotDelete, by *api.EventRequestor) error {
-	if err := s.propose(ctx, state.KindSnapshotDelete, body, by); err != nil {
+	if err := s.cfg.Propose(ctx, state.KindSnapshotDelete, body, by); err != nil {
 		return err
 	}
-	if err := s.failpoint(PointDeleteRecorded); err != nil || s.Pinned(parent.ID) {
+	if err := s.cfg.Failpoint.At(PointDeleteRecorded); err != nil || s.Pinned(parent.ID) {
 		return err
 	}
 	if err := s.remove(ctx, parent, body.ID); err != nil && !errors.Is(err, api.InUse) {
@@ -44,10 +44,10 @@ func (s *Service) remove(ctx context.Context, parent state.SnapshotParent, id st
 	if err := s.deleteData(ctx, parent.Pool, id); err != nil {
 		return err
 	}
-	if err := s.failpoint(PointDataDeleted); err != nil {
+	if err := s.cfg.Failpoint.At(PointDataDeleted); err != nil {
 		return err
 	}
-	return s.propose(ctx, state.KindSnapshotSettle, state.SnapshotSettle{ID: id, Generation: parent.Generation, Gone: true}, nil)
+	return s.cfg.Propose(ctx, state.KindSnapshotSettle, state.SnapshotSettle{ID: id, Generation: parent.Generation, Gone: true}, nil)
 }
 
 func (s *Service) deleteData(ctx context.Context, poolName string, ids ...string) error {

@@ -2,7 +2,6 @@ package snapshots
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"time"
 
@@ -10,7 +9,6 @@ import (
 
 	"incusd/api"
 	"incusd/internal/config/schedule"
-	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
@@ -64,11 +62,7 @@ func (s *Service) Create(ctx context.Context, parent state.SnapshotParent, req R
 		return "", api.Errorf(api.ConfigInvalid, "Invalid configuration of %s: %v", parent, err).WithHint("correct or unset the key")
 	}
 	defer s.Pin(parent.ID)()
-	result, err := raftstore.Propose(ctx, s.cfg.Store, state.KindSnapshotCreate, s.cfg.Now(), req.By, body)
-	if err == nil {
-		err = json.Unmarshal(result.Value, &name)
-	}
-	if err != nil {
+	if err := s.cfg.ProposeInto(ctx, state.KindSnapshotCreate, body, req.By, &name); err != nil {
 		return "", err
 	}
 	return name, s.write(ctx, parent, body.ID, req.By, func() error { return take(body.ID) })
@@ -76,20 +70,20 @@ func (s *Service) Create(ctx context.Context, parent state.SnapshotParent, req R
 
 // write completes or undoes a recorded snapshot. Run does whatever of that is interrupted.
 func (s *Service) write(ctx context.Context, parent state.SnapshotParent, id string, by *api.EventRequestor, fill func() error) error {
-	err := s.failpoint(PointRecorded)
+	err := s.cfg.Failpoint.At(PointRecorded)
 	if err == nil {
 		err = fill()
 	}
 	if err == nil {
-		err = s.failpoint(PointWritten)
+		err = s.cfg.Failpoint.At(PointWritten)
 	}
 	if err == nil {
-		return s.propose(ctx, state.KindSnapshotSettle, state.SnapshotSettle{ID: id, Generation: parent.Generation, By: by}, nil)
+		return s.cfg.Propose(ctx, state.KindSnapshotSettle, state.SnapshotSettle{ID: id, Generation: parent.Generation, By: by}, nil)
 	}
 	if !errors.Is(ctx.Err(), context.Canceled) { // otherwise the daemon may be exiting
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 		defer cancel()
-		if s.propose(ctx, state.KindSnapshotDelete, state.SnapshotDelete{ID: id, Generation: parent.Generation}, nil) == nil {
+		if s.cfg.Propose(ctx, state.KindSnapshotDelete, state.SnapshotDelete{ID: id, Generation: parent.Generation}, nil) == nil {
 			_ = s.remove(ctx, parent, id) // Run retries it, and logs the cause
 		}
 	}
@@ -100,7 +94,7 @@ func (s *Service) write(ctx context.Context, parent state.SnapshotParent, id str
 // needs a new ID. They become usable with the parent, and are purged with it if its creation fails.
 func (s *Service) AddInitial(ctx context.Context, parent string, snaps []state.Snapshot, by *api.EventRequestor) error {
 	for _, body := range state.SnapshotBatches(state.SnapshotAdd{Parent: parent}, snaps) {
-		if err := s.propose(ctx, state.KindSnapshotAdd, body, by); err != nil {
+		if err := s.cfg.Propose(ctx, state.KindSnapshotAdd, body, by); err != nil {
 			return err
 		}
 	}

@@ -108,7 +108,7 @@ func (s *Service) settle(ctx context.Context, parent state.SnapshotParent, snap 
 	case err != nil:
 		return err
 	case complete:
-		return s.propose(ctx, state.KindSnapshotSettle, state.SnapshotSettle{ID: snap.ID, Generation: parent.Generation}, nil)
+		return s.cfg.Propose(ctx, state.KindSnapshotSettle, state.SnapshotSettle{ID: snap.ID, Generation: parent.Generation}, nil)
 	}
 	return s.remove(ctx, parent, snap.ID)
 }

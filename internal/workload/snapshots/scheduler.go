@@ -170,6 +170,6 @@ func (s scheduler) report(ctx context.Context, view *state.View, failures map[st
 	if len(report.Raise)+len(report.Resolve) > 0 {
 		ctx, cancel := context.WithTimeout(ctx, 2*retryInterval)
 		defer cancel()
-		_ = s.propose(ctx, state.KindWarningReport, report, nil) // the next pass repeats it
+		_ = s.cfg.Propose(ctx, state.KindWarningReport, report, nil) // the next pass repeats it
 	}
 }

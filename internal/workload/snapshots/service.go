@@ -2,28 +2,15 @@ package snapshots
 
 import (
 	"context"
-	"log/slog"
 	"sync"
 	"time"
 
-	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/host/storage"
-	"incusd/internal/raftstore"
-	"incusd/internal/state"
 )
 
 // cleanupTimeout bounds each step of the background loop, and the cleanup after a request whose context may have ended.
 const cleanupTimeout = 5 * time.Minute
-
-// Store is the replicated store.
-type Store interface {
-	// ID returns this server's member ID.
-	ID() string
-	// Local returns this member's replica, which may be stale, or nil before the store is open.
-	Local() *raftstore.View
-	Read(ctx context.Context) (*raftstore.View, error)
-	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
-}
 
 // Volumes lists and deletes snapshots in this member's pools; *storage.Manager implements it.
 type Volumes interface {
@@ -31,18 +18,14 @@ type Volumes interface {
 	DeleteSnapshots(ctx context.Context, p storage.Pool, ids []string) error
 }
 
-// Config has the dependencies of a Service. All but OnPurge and Failpoint are required.
+// Config has the dependencies of a Service. All but OnPurge are required.
 type Config struct {
-	Store   Store
+	controller.Env
 	Volumes Volumes
 	// Pool returns a storage pool with this member's configuration.
 	Pool func(name string) (storage.Pool, error)
 	// OnPurge deletes the other dependents of a parent whose snapshots have been purged.
 	OnPurge func(ctx context.Context, parent string) error
-	Now     func() time.Time
-	Log     *slog.Logger
-	// Failpoint lets tests fail or block an operation at one of the points below.
-	Failpoint func(point string) error
 }
 
 // Failpoints. Each is named after the step that precedes it.
@@ -107,15 +90,3 @@ func (s *Service) Trigger() {
 
 // now returns the time in the host's zone, which schedules and patterns refer to.
 func (s *Service) now() time.Time { return s.cfg.Now().Local() }
-
-func (s *Service) propose(ctx context.Context, kind string, body any, by *api.EventRequestor) error {
-	_, err := raftstore.Propose(ctx, s.cfg.Store, kind, s.cfg.Now(), by, body)
-	return err
-}
-
-func (s *Service) failpoint(point string) error {
-	if s.cfg.Failpoint == nil {
-		return nil
-	}
-	return s.cfg.Failpoint(point)
-}

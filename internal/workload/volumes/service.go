@@ -6,6 +6,7 @@ import (
 	"net/http"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/host/runtime"
 	"incusd/internal/host/storage"
 	"incusd/internal/raftstore"
@@ -14,14 +15,6 @@ import (
 	"incusd/internal/workload/entities"
 	"incusd/internal/workload/snapshots"
 )
-
-// Store is the replicated store.
-type Store interface {
-	// ID returns this server's member ID.
-	ID() string
-	Read(ctx context.Context) (*raftstore.View, error)
-	ReadOrOffline(ctx context.Context) (*raftstore.View, error)
-}
 
 // Storage reads and writes the volumes in this member's pools; *storage.Manager implements it.
 type Storage interface {
@@ -42,7 +35,7 @@ type Instances interface {
 
 // Config has the dependencies of a Service. All are required.
 type Config struct {
-	Store     Store
+	controller.Env
 	Storage   Storage
 	Locks     *volumelock.Table
 	Entities  *entities.Service
