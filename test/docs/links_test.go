@@ -18,7 +18,7 @@ type link struct {
 }
 
 func TestLinksAndAnchorsResolve(t *testing.T) {
-	for _, page := range glob(t, "*.md", "docs/*.md", "docs/*/*.md") {
+	for _, page := range append(glob(t, "*.md", "docs/*.md", "docs/*/*.md"), filesEndingIn(t, "/DESIGN.md")...) {
 		for _, l := range links(page, read(t, page)) {
 			checkLink(t, page, l)
 		}
@@ -26,27 +26,16 @@ func TestLinksAndAnchorsResolve(t *testing.T) {
 }
 
 func TestIndexListsEveryPage(t *testing.T) {
-	const index = "docs/README.md"
-	listed := links(index, read(t, index))
-	for _, page := range glob(t, "docs/*.md", "docs/*/*.md") {
-		if page != index && !slices.ContainsFunc(listed, func(l link) bool { return l.file == page }) {
-			t.Errorf("%s does not link to %s", index, page)
-		}
-	}
+	checkIndex(t, "docs/README.md", glob(t, "docs/*.md", "docs/*/*.md"))
+}
+
+func TestArchitectureListsEveryDesignDocument(t *testing.T) {
+	checkIndex(t, "ARCHITECTURE.md", filesEndingIn(t, "/DESIGN.md"))
 }
 
 // Hints, comments, scripts and the package name pages too.
 func TestPagesNamedInSourcesExist(t *testing.T) {
-	files := glob(t, "Makefile", "scripts/*", "packaging/*/*")
-	err := fs.WalkDir(os.DirFS(root), ".", func(file string, _ fs.DirEntry, err error) error {
-		if strings.HasSuffix(file, ".go") {
-			files = append(files, file)
-		}
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	files := append(glob(t, "Makefile", "scripts/*", "packaging/*/*"), filesEndingIn(t, ".go")...)
 	name := regexp.MustCompile(`(docs/[\w/-]+\.md)(?:#([\w-]+))?`)
 	for _, file := range files {
 		for _, match := range name.FindAllStringSubmatch(read(t, file), -1) {
@@ -59,6 +48,16 @@ func TestAnchorsFollowGitHub(t *testing.T) {
 	page := "# A member's `address`\n\n```sh\n# a comment\n```\n\n## 1. Keys\n\n## 1. Keys\n"
 	if got, want := anchors(page), []string{"a-members-address", "1-keys", "1-keys-1"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func checkIndex(t *testing.T, index string, pages []string) {
+	t.Helper()
+	listed := links(index, read(t, index))
+	for _, page := range pages {
+		if page != index && !slices.ContainsFunc(listed, func(l link) bool { return l.file == page }) {
+			t.Errorf("%s does not link to %s", index, page)
+		}
 	}
 }
 
@@ -113,4 +112,20 @@ func glob(t *testing.T, patterns ...string) []string {
 		all = append(all, found...)
 	}
 	return all
+}
+
+// filesEndingIn returns the files of the whole project whose path has a suffix, relative to root.
+func filesEndingIn(t *testing.T, suffix string) []string {
+	t.Helper()
+	var files []string
+	err := fs.WalkDir(os.DirFS(root), ".", func(file string, _ fs.DirEntry, err error) error {
+		if strings.HasSuffix(file, suffix) {
+			files = append(files, file)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return files
 }
