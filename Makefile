@@ -22,7 +22,7 @@ EPISODES    = 2
 RUN         =
 
 # Packages whose tests start whole members or servers, which takes minutes: `make check` leaves them out.
-SLOW = /internal/clustertest$$|/internal/raftstore$$|/test/(alerts|automation|cli|crash|hosts|histories|install|interop|random|roundtrip|upgrade|web)$$
+SLOW = /internal/clustertest/|/internal/raftstore$$|/test/(alerts|automation|cli|crash|hosts|histories|install|interop|random|roundtrip|upgrade|web)$$
 
 # Static binaries: no C library, no paths of the machine that built them, no symbols.
 GOBUILD = CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -ldflags "-s -w -X incusd/buildinfo.version=$(VERSION)"
@@ -105,7 +105,7 @@ chaos: build ## run databases in real containers under random commands and fault
 
 failures: build ## let one and two members fail at every step, in clusters of every size; takes hours
 	INCUS_BIN_DIR="$(CURDIR)/bin" FORM_ALL=1 $(GO) test ./test/hosts -run TestFormingThatIsCutOff -count=1
-	FAILURES_EVERY=$${FAILURES_EVERY:-1} $(GO) test ./internal/clustertest -run TestEveryFailureAtEachStep -count=1 -timeout 24h
+	FAILURES_EVERY=$${FAILURES_EVERY:-1} $(GO) test ./internal/clustertest/members -run TestEveryFailureAtEachStep -count=1 -timeout 24h
 
 test-failover: build ## fail real containers over after deaths, partitions and hangs; needs root, and several minutes
 	INCUS_BIN_DIR="$(CURDIR)/bin" FAILOVER_ALL=1 $(GO) test ./test/hosts -run 'TestFailoverScenarios|TestKernelFences|TestServiceAnswersWithin' -count=1 -v -parallel 8 -timeout 30m

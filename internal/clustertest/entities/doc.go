@@ -1,0 +1,2 @@
+// Package entities has the cluster tests of storage pools, volumes, networks, overlays and projects.
+package entities

@@ -1,0 +1,61 @@
+package faults_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"incusd/api"
+	"incusd/internal/clustertest"
+	"incusd/internal/clustertest/fixture"
+)
+
+// A daemon that does not get to run is tested with real processes, in test/alerts.
+
+func TestMemberBehindASlowNetworkIsNamedWithTheCause(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := clustertest.New(t, 3)
+		delay := func(d time.Duration) {
+			for _, other := range []string{"m1", "m2"} {
+				c.Net.Delay(other, "m3", d)
+				c.Net.Delay("m3", other, d)
+			}
+		}
+		delay(130 * time.Millisecond)
+		time.Sleep(20 * time.Second)
+		w := fixture.RequireWarning(c, "Slow cluster member", api.WarningNew)
+		if w.EntityURL != "/1.0/cluster/members/m3" || !strings.Contains(w.LastMessage, "the cause is the network") {
+			t.Errorf("the warning is %+v", w)
+		}
+		for _, s := range c.Servers()[:2] {
+			if d := requireFindings(s, "warning member_slow m3"); !strings.Contains(d.Findings[0].Cause, "the cause is the network") {
+				t.Errorf("%s finds %+v", s.Host, d.Findings)
+			}
+		}
+		delay(0)
+		time.Sleep(20 * time.Second)
+		fixture.RequireWarning(c, "Slow cluster member", api.WarningResolved)
+		requireFindings(c.Leader())
+	})
+}
+
+func TestMemberWithASlowDiskIsNamedWithTheCause(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := clustertest.New(t, 2)
+		disk := &slowDisk{}
+		c.AddServer(clustertest.OnDisk(func(l raft.LogStore) raft.LogStore { return &slowLog{l, disk} })).MustJoin(c.Leader())
+		disk.take(400 * time.Millisecond)
+		for n := range 20 {
+			if err := fixture.SetConfig(c.Leader(), "user.x", fmt.Sprint(n)); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Second)
+		}
+		if w := fixture.RequireWarning(c, "Slow cluster member", api.WarningNew); w.Location != "m3" || !strings.Contains(w.LastMessage, "The disk of m3 is slow") {
+			t.Errorf("the warning is %+v", w)
+		}
+	})
+}

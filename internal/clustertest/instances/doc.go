@@ -1,0 +1,2 @@
+// Package instances has the cluster tests of instances, images, snapshots and copies.
+package instances

@@ -1,0 +1,28 @@
+//go:build !race
+
+// These repetitions take minutes under the race detector, with which the same tests run without the lag.
+
+package instances_test
+
+import (
+	"testing"
+
+	"incusd/internal/clustertest/fixture"
+)
+
+func TestWithLaggingFollowers(t *testing.T) {
+	fixture.RepeatWithLag(t,
+		TestInstancesSpreadOverTheMembersAndAnswerThroughEach,
+		TestInstancesRestartAfterAPowerCutAndAnEvacuation,
+		TestFailedStartRollsTheDesiredStateBack,
+		TestAutorestartRestartsAnExitedInstance,
+		TestForcedStopSupersedesAHungStop,
+		TestProfileChangesReachRunningContainersOfAllMembers,
+		TestLocalDecisionsSurviveAPowerCutAndAreWrittenBack,
+		TestCopyIsPlacedOnTheTargetOrTheLeastLoadedMember,
+		TestRebuildIsAtomicAcrossCrashes,
+		TestInterruptedCopyLeavesNoSnapshots,
+		TestImportReturnsWhenTheImageHasItsCopies,
+		TestFirstLaunchFromARemoteImage,
+	)
+}

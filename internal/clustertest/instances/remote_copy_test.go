@@ -1,0 +1,287 @@
+package instances_test
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/coder/websocket"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/internal/clustertest"
+	"incusd/internal/clustertest/fixture"
+	"incusd/internal/state"
+	"incusd/internal/workload/instances"
+)
+
+var remoteModes = []string{api.ModePull, api.ModePush, api.ModeRelay}
+
+// addRemote adds a cluster of two members, with the pool "local", to the network of c.
+func addRemote(t *testing.T, c *clustertest.Cluster, prepare ...func(*clustertest.Server)) (first, second *clustertest.Server) {
+	first = c.AddServer(prepare...)
+	first.MustBootstrap()
+	second = c.AddServer(prepare...)
+	second.MustJoin(first)
+	for _, s := range []*clustertest.Server{first, second} {
+		fixture.Must(t, first.Do(c.Context(), "POST", "/1.0/storage-pools?target="+s.Host, api.StoragePoolsPost{Name: "local", Driver: "dir"}, nil))
+	}
+	fixture.MustCreatePool(t, first, "local")
+	return first, second
+}
+
+// clientOf returns a client on a host of its own.
+func clientOf(s *clustertest.Server) *client.Client {
+	c := client.Unix(s.Host+":1", client.Options{Dial: dialFromLaptop(s.C)})
+	s.C.T.Cleanup(c.Close)
+	return c
+}
+
+func dialFromLaptop(c *clustertest.Cluster) client.DialFunc {
+	return func(ctx context.Context, _, address string) (net.Conn, error) {
+		return c.Net.Dialer("laptop")(ctx, address)
+	}
+}
+
+// A clusterPair has the running instance c1 with the snapshot s0 on m1, and a second cluster. The client and the other cluster
+// talk to the members m2 and m3, so that every request and WebSocket is forwarded.
+type clusterPair struct {
+	fixture.Instance
+	entry, target *clustertest.Server
+}
+
+func newClusterPair(t *testing.T, prepareTarget ...func(*clustertest.Server)) clusterPair {
+	b := clusterPair{Instance: newInstanceFixture(t, 2, fixture.Unprepared)}
+	b.Snapshot("c1", "s0")
+	b.Write("now")
+	b.entry, b.target = addRemote(t, b.Cluster, prepareTarget...)
+	return b
+}
+
+func (b clusterPair) remoteCopy(mode string) client.RemoteCopy {
+	return client.RemoteCopy{Source: clientOf(b.Servers()[1]), Target: clientOf(b.entry).WithTarget(b.target.Host), Mode: mode}
+}
+
+// request returns the request for a copy of c1.
+func (b clusterPair) request(name string, options api.InstanceSource) api.InstancesPost {
+	put := instances.Show(b.Owner.View().View, fixture.InstanceRow(b.Owner, "c1"), nil).InstancePut
+	put.Config = state.WithoutVolatile(put.Config)
+	return api.InstancesPost{Name: name, InstancePut: put, Source: options}
+}
+
+func (b clusterPair) copy(mode, source, name string, options api.InstanceSource) error {
+	return b.remoteCopy(mode).Instance(b.T.Context(), source, b.request(name, options))
+}
+
+// want checks the files of a copy and of its snapshots.
+func (b clusterPair) want(name, want string) {
+	b.T.Helper()
+	i := fixture.InstanceRow(b.target, name)
+	got := b.target.Containers.Content(i.Root())
+	for _, snap := range b.target.View().Snapshots(i.ID) {
+		got += " " + snap.Name + "=" + b.target.Containers.Content(snap.ID)
+	}
+	if got != want {
+		b.T.Errorf("%s has %q, want %q", name, got, want)
+	}
+}
+
+// requireUntouched waits until the target is empty, and the source runs and is not locked.
+func (b clusterPair) requireUntouched() {
+	b.T.Helper()
+	b.Eventually("the target is empty", func() error {
+		if rows, roots := b.target.View().Instances(""), b.target.Containers.Roots(); len(rows)+len(roots) > 0 {
+			return fmt.Errorf("it has %d rows and the volumes %v", len(rows), roots)
+		}
+		return nil
+	})
+	b.Eventually("the source is idle", func() error {
+		return errors.Join(fixture.CheckRunning(b.Owner, "c1"), b.Run("PUT", "/c1/state", api.InstanceStatePut{Action: "restart", Force: true}))
+	})
+	if b.State() != "now/now" {
+		b.T.Errorf("the source has %s", b.State())
+	}
+}
+
+func TestInstanceIsCopiedToAnotherClusterAndRefreshed(t *testing.T) {
+	for _, mode := range remoteModes {
+		t.Run(mode, func(t *testing.T) {
+			fixture.Virtual(t, func(t *testing.T) {
+				b := newClusterPair(t)
+				fixture.Must(t, b.copy(mode, "c1", "whole", api.InstanceSource{}))
+				b.want("whole", "now s0=then")
+				if i := fixture.InstanceRow(b.target, "whole"); i.Running || i.Config["volatile.uuid"] == fixture.InstanceRow(b.Owner, "c1").Config["volatile.uuid"] {
+					t.Errorf("the copy runs, or has the identity of its source: %+v", i)
+				}
+				fixture.Must(t, b.copy(mode, "c1", "alone", api.InstanceSource{InstanceOnly: true}))
+				b.want("alone", "now")
+				fixture.Must(t, b.copy(mode, "c1/s0", "old", api.InstanceSource{}))
+				b.want("old", "then")
+				if err := b.copy(mode, "c1", "whole", api.InstanceSource{}); !errors.Is(err, api.Conflict) {
+					t.Errorf("second copy: %v", err)
+				}
+
+				fixture.Must(t, b.entry.Run(b.Context(), "POST", "/1.0/instances/whole/snapshots", api.InstanceSnapshotsPost{Name: "own"}))
+				b.Write("later")
+				b.Snapshot("c1", "s1")
+				b.MustRun("DELETE", "/c1/snapshots/s0", nil)
+				b.Write("last")
+				fixture.Must(t, b.copy(mode, "c1", "whole", api.InstanceSource{Refresh: true}))
+				b.want("whole", "last own=now s1=later")
+			})
+		})
+	}
+}
+
+// cancelRunning cancels the running operations in the cluster of s.
+func cancelRunning(s *clustertest.Server) {
+	var ops map[string][]api.Operation
+	err := s.Do(s.C.Context(), "GET", "/1.0/operations?recursion=1", nil, &ops)
+	for _, op := range ops["running"] {
+		err = errors.Join(err, s.Do(s.C.Context(), "DELETE", "/1.0/operations/"+op.ID, nil, nil))
+	}
+	if err != nil || len(ops["running"]) == 0 {
+		s.C.T.Fatalf("cancel %v: %v", ops, err)
+	}
+}
+
+func TestSecretsOfACopyAreHiddenSingleUseAndExpire(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		b := newInstanceFixture(t, 2, fixture.Unprepared)
+		offer := func() (op api.Operation) {
+			fixture.Must(t, b.Owner.Do(b.Context(), "POST", "/1.0/instances/c1", api.RemoteCopyPost{Migration: true}, &op))
+			return op
+		}
+		transport := &http.Transport{DialContext: dialFromLaptop(b.Cluster), TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}
+		defer transport.CloseIdleConnections()
+		connect := func(host, id string, secret any, want int) {
+			t.Helper()
+			url := fmt.Sprintf("https://%s:8443/1.0/operations/%s/websocket?secret=%s", host, id, secret)
+			conn, response, err := websocket.Dial(b.Context(), url, &websocket.DialOptions{HTTPClient: &http.Client{Transport: transport}})
+			if err == nil {
+				t.Cleanup(func() { conn.CloseNow() })
+			}
+			if response == nil || response.StatusCode != want {
+				t.Errorf("%s: %v, want the status %d", host, err, want)
+			}
+		}
+		op, other := offer(), offer()
+		secret := op.Metadata[api.SocketControl].(string)
+		var listed json.RawMessage
+		fixture.Must(t, b.Owner.Do(b.Context(), "GET", "/1.0/operations?recursion=1", nil, &listed))
+		if !strings.Contains(string(listed), op.ID) || strings.Contains(string(listed), secret) {
+			t.Errorf("operations: %s", listed)
+		}
+		for _, host := range []string{"m1", "m2"} {
+			connect(host, op.ID, "wrong", http.StatusForbidden)
+			connect(host, other.ID, secret, http.StatusForbidden)
+		}
+		connect("m2", op.ID, secret, http.StatusSwitchingProtocols)
+		connect("m1", op.ID, secret, http.StatusForbidden)
+
+		if _, err := clientOf(b.Owner).Wait(t.Context(), &other, nil); !errors.Is(err, api.Timeout) {
+			t.Errorf("an operation without a peer: %v", err)
+		}
+		connect("m1", other.ID, other.Metadata[api.SocketControl], http.StatusForbidden)
+	})
+}
+
+func TestCopyFromAnotherClusterPassesTheRulesOfItsProject(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		b := newClusterPair(t)
+		b.Set(api.ConfigMap{"security.nesting": "true"})
+		b.Snapshot("c1", "nested")
+		rules := api.ConfigMap{"restricted": "true", "restricted.snapshots": "allow", "restricted.devices.nic": "allow", "restricted.cluster.target": "allow"}
+		fixture.Must(t, b.entry.Do(b.Context(), "POST", "/1.0/projects", api.ProjectsPost{Name: "shop", ProjectPut: api.ProjectPut{Config: rules}}, nil))
+		r := b.remoteCopy(api.ModePull)
+		r.Target = r.Target.WithProject("shop")
+		refused := func(err error) {
+			t.Helper()
+			if !errors.Is(err, api.ProjectRestricted) || !strings.Contains(err.Error(), "nesting") {
+				t.Errorf("got %v, want a refusal of nesting", err)
+			}
+		}
+		refused(r.Instance(t.Context(), "c1", b.request("c2", api.InstanceSource{})))
+		b.Set(api.ConfigMap{"security.nesting": ""})
+		b.requireUntouched()
+		fixture.Must(t, r.Instance(t.Context(), "c1", b.request("c2", api.InstanceSource{})))
+		refused(b.entry.Run(b.Context(), "PUT", "/1.0/instances/c2?project=shop", api.InstancePut{Restore: "nested"}))
+	})
+}
+
+func TestASnapshotWithADeletedProfileIsCopiedToAnotherCluster(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		b := newClusterPair(t)
+		trial := api.ProfilesPost{Name: "trial"}
+		fixture.Must(t, b.Owner.Do(b.Context(), "POST", "/1.0/profiles", trial, nil))
+		b.MustRun("PATCH", "/c1", map[string]any{"profiles": []string{"default", "trial"}})
+		b.Snapshot("c1", "old")
+		b.MustRun("PATCH", "/c1", map[string]any{"profiles": []string{"default"}})
+		fixture.Must(t, b.Owner.Do(b.Context(), "DELETE", "/1.0/profiles/trial", nil, nil))
+		fixture.Must(t, b.copy(api.ModePull, "c1", "c2", api.InstanceSource{}))
+		fixture.Must(t, b.copy(api.ModePull, "c1", "c2", api.InstanceSource{Refresh: true}))
+
+		restore := func() error {
+			return b.entry.Run(b.Context(), "PUT", "/1.0/instances/c2", api.InstancePut{Restore: "old"})
+		}
+		if err := restore(); !errors.Is(err, api.NotFound) || !strings.Contains(err.Error(), "trial") {
+			t.Errorf("the restore without the profile: %v", err)
+		}
+		fixture.Must(t, b.entry.Do(b.Context(), "POST", "/1.0/profiles", trial, nil))
+		fixture.Must(t, restore())
+	})
+}
+
+func TestVolumeIsCopiedToAnotherClusterAndRefreshed(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c, m1 := withVolume(t, 1, fixture.Unprepared)
+		entry, target := addRemote(t, c, clustertest.WithRealPools)
+		copyAs := func(mode, name string, source api.StorageVolumeSource) {
+			t.Helper()
+			r := client.RemoteCopy{Source: clientOf(m1), Target: clientOf(entry).WithTarget(target.Host), Mode: mode}
+			source.Pool = "local"
+			fixture.Must(t, r.Volume(t.Context(), source, "local", api.StorageVolumesPost{Name: name}))
+		}
+		for _, mode := range remoteModes {
+			copyAs(mode, mode, api.StorageVolumeSource{Name: "data"})
+			wantContent(t, target, mode, "new")
+		}
+		copyAs(api.ModePull, "old", api.StorageVolumeSource{Name: "data/snap0"})
+		wantContent(t, target, "old", "old")
+		copyAs(api.ModePush, "alone", api.StorageVolumeSource{Name: "data", VolumeOnly: true})
+
+		fixture.Must(t, m1.Run(c.Context(), "POST", fixture.CustomVolumes+"/data/snapshots", api.StorageVolumeSnapshotsPost{}))
+		fixture.Must(t, os.WriteFile(volumeFile(m1, "data"), []byte("newest"), 0o600))
+		copyAs(api.ModePull, "pull", api.StorageVolumeSource{Name: "data", Refresh: true})
+		wantContent(t, target, "pull", "newest")
+		if got := volumeSnapshots(t, entry, "pull") + "," + volumeSnapshots(t, entry, "alone"); got != "/snap0/snap1," {
+			t.Errorf("snapshots: %s", got)
+		}
+		fixture.Must(t, fixture.RestoreVolume(entry, "pull", "snap0"))
+		wantContent(t, target, "pull", "old")
+
+		// A dir pool has no quotas, so only the transfer keeps a source from exceeding the size that the request claims.
+		fixture.Must(t, os.WriteFile(volumeFile(m1, "data"), bytes.Repeat([]byte("x"), 4<<20), 0o600))
+		before := poolContent(target)
+		small := api.StorageVolumesPost{Name: "small", StorageVolumePut: api.StorageVolumePut{Config: api.ConfigMap{"size": "1MiB"}}}
+		err := client.RemoteCopy{Source: clientOf(m1), Target: clientOf(target)}.Volume(t.Context(), api.StorageVolumeSource{Pool: "local", Name: "data"}, "local", small)
+		if !errors.Is(err, api.TooLarge) {
+			t.Errorf("a source that exceeds the size: %v", err)
+		}
+		c.Eventually("nothing is left of the copy", func() error {
+			if now := poolContent(target); !slices.Equal(now, before) {
+				return fmt.Errorf("the pool has %v", now)
+			}
+			return nil
+		})
+	})
+}

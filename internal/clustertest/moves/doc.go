@@ -1,0 +1,2 @@
+// Package moves has the cluster tests of moves and evacuations.
+package moves

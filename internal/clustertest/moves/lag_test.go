@@ -1,0 +1,50 @@
+package moves_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"incusd/internal/clustertest/fixture"
+	"incusd/internal/state"
+	"incusd/internal/workload/evacuation"
+)
+
+func TestFailedEvacuationReturnsALaggingMemberToService(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		b := newEvacuationCluster(t, nil)
+		b.launch("c1", "m2")
+		b.m2.Lag(fixture.Lag)
+		held := &firstToReach{point: evacuation.PointBegun, caught: make(chan string, 1), release: make(chan error, 1)}
+		held.release <- errors.New("the first step fails")
+		b.hold.Store(held)
+		if _, err := b.maintain(b.m2, "evacuate", "m2", ""); err == nil {
+			t.Fatal("the evacuation has succeeded")
+		}
+		b.want(b.m2, ": c1*")
+		b.mustMaintain(b.m2, "evacuate", "m2", "")
+		b.want(b.m2, "evacuated:")
+	})
+}
+
+func TestEvacuationOfAMemberThatIsFarBehindResumesWhenItHasCaughtUp(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		b := newEvacuationCluster(t, nil)
+		b.launch("c1", "m2")
+		time.Sleep(time.Second) // virtual; for the audit entries
+		b.m2.Lag(time.Hour)
+		if _, err := b.maintain(b.m2, "evacuate", "m2", ""); err == nil || !strings.Contains(err.Error(), "has recorded a change") {
+			t.Fatalf("the evacuation has returned %v", err)
+		}
+		b.m2.Lag(0)
+		b.Eventually("the member is evacuated", func() error {
+			if m, _ := b.m1.View().MemberByName("m2"); m.Maintenance != state.MaintenanceEvacuated {
+				return fmt.Errorf("it is %q", m.Maintenance)
+			}
+			return nil
+		})
+		b.want(b.m2, "evacuated:")
+	})
+}

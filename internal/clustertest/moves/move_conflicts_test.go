@@ -1,0 +1,161 @@
+package moves_test
+
+import (
+	"errors"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/clustertest/fixture"
+	"incusd/internal/workload/moves"
+	"incusd/internal/workload/snapshots"
+)
+
+func TestMoveBetweenPoolsStartsFromTheNewRootOnALaggingFollower(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		b := fixture.NewMoveCluster(t)
+		m2 := b.Servers()[1]
+		if m2.Leads() {
+			t.Fatal("m2 leads")
+		}
+		held := &fixture.HeldPoint{Point: moves.PointPrepared, Caught: make(chan struct{}), Release: make(chan error, 1)}
+		b.Hold.Store(held)
+		done := make(chan error)
+		go func() { done <- b.Move(m2, "", api.InstancePost{Pool: "fast"}) }()
+		<-held.Caught
+		b.Lags.Store(&m2.Host)
+		fixture.Must(t, fixture.SetConfig(b.Leader(), "user.x", "1"))
+		held.Release <- nil
+		fixture.Must(t, <-done)
+		b.Lags.Store(nil)
+		if root := m2.Containers.Spec(fixture.InstanceRow(m2, "c1").ID).Root; !strings.Contains(root, "/fast/") {
+			t.Errorf("the container runs on %s", root)
+		}
+		b.RequireRunsOn("m2")
+	})
+}
+
+func TestGuestThatRebootsDuringThePrecopyCancelsTheMove(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		b := fixture.NewMoveCluster(t)
+		m2 := b.Servers()[1]
+		held, done := b.MoveUntil(moves.PointRecorded, m2, "m3")
+		m2.Containers.Halt(fixture.InstanceRow(m2, "c1").ID, true)
+		time.Sleep(time.Second) // virtual
+		held.Release <- nil
+		if err := <-done; err == nil || !strings.Contains(err.Error(), "rebooted during its move") {
+			t.Errorf("the move has returned %v", err)
+		}
+		b.RequireRunsOn("m2")
+	})
+}
+
+func TestRollbackAfterTheRequestHasEndedStartsTheContainer(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		b := fixture.NewMoveCluster(t)
+		m2, m3 := b.Servers()[1], b.Servers()[2]
+		fixture.Must(t, m2.Do(b.Context(), "PATCH", "/1.0/instances/c1", api.InstancePut{Config: api.ConfigMap{"boot.autostart": "false"}}, nil))
+		m3.Containers.FailOn(func(action, _ string) error {
+			return map[string]error{"start": errors.New("no such kernel feature")}[action]
+		})
+		held, done := b.MoveUntil(moves.PointSwitched, m2, "m3")
+		b.CancelOperation(m2)
+		<-done
+		time.Sleep(10 * time.Second) // virtual
+		held.Release <- nil
+		b.RequireRunsOn("m2")
+	})
+}
+
+func TestMoveWithoutACopyChecksItsChanges(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := fixture.NewClusterWithPool(t, 1, fixture.Unprepared)
+		s := c.Servers()[0]
+		fixture.Must(t, s.Do(c.Context(), "POST", "/1.0/networks", api.NetworksPost{Name: "br0", Type: "bridge"}, nil))
+		root := api.ConfigMap{"type": "disk", "path": "/", "pool": "local", "size": "1GiB"}
+		nic := api.ConfigMap{"type": "nic", "network": "br0", "ipv4.address": "10.1.2.7"}
+		for name, devices := range map[string]map[string]api.ConfigMap{"a": {"root": root}, "other": {"root": root, "eth0": nic}} {
+			post := fixture.EmptyInstance(name)
+			post.Start, post.Devices = false, devices
+			fixture.Must(t, s.Run(c.Context(), "POST", "/1.0/instances", post))
+		}
+		root["size"] = "1MiB"
+		rename := api.InstancePost{Name: "b", Migration: true, Devices: map[string]api.ConfigMap{"root": root, "eth0": nic}}
+		err, id := s.Run(c.Context(), "POST", "/1.0/instances/a", rename), fixture.InstanceRow(s, "a").ID
+		if err == nil || !strings.Contains(err.Error(), "already defined on another NIC") || s.Containers.Size(id) != "1GiB" {
+			t.Fatalf("the move has returned %v, and left the size %s", err, s.Containers.Size(id))
+		}
+		delete(rename.Devices, "eth0")
+		if fixture.Must(t, s.Run(c.Context(), "POST", "/1.0/instances/a", rename)); s.Containers.Size(id) != "1MiB" {
+			t.Errorf("the volume has the size %s, which its project does not account", s.Containers.Size(id))
+		}
+	})
+}
+
+func TestVolumeDoesNotMoveFromUnderAContainerWhoseProfileHasLostIt(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		b := newEvacuationCluster(t, nil)
+		fixture.Must(t, b.m2.Do(b.Context(), "POST", fixture.CustomVolumes, api.StorageVolumesPost{Name: "data"}, nil))
+		disk := api.ProfilePut{Devices: map[string]api.ConfigMap{"data": {"type": "disk", "pool": "local", "source": "data", "path": "/srv"}}}
+		fixture.Must(t, b.m2.Do(b.Context(), "PUT", "/1.0/profiles/default", disk, nil))
+		b.launch("c1", "m2")
+
+		held := &firstToReach{snapshots.PointRecorded, make(chan string, 1), make(chan error, 1)}
+		b.hold.Store(held)
+		var busy sync.WaitGroup
+		defer busy.Wait()
+		busy.Go(func() { _ = b.m2.Run(b.Context(), "POST", "/1.0/instances/c1/snapshots", api.InstanceSnapshotsPost{}) })
+		<-held.caught
+		time.AfterFunc(10*time.Second, func() { held.release <- nil })
+		busy.Go(func() { _ = b.m2.Do(b.Context(), "PUT", "/1.0/profiles/default", api.ProfilePut{}, nil) })
+		time.Sleep(time.Second) // virtual
+		post := api.StorageVolumePost{Name: "data", Migration: true, Source: api.StorageVolumeSource{Location: "m2"}}
+		if err := b.m2.Run(b.Context(), "POST", fixture.CustomVolumes+"/data?target=m3", post); err == nil || !strings.Contains(err.Error(), "still mounted") {
+			t.Errorf("the move has returned %v", err)
+		}
+	})
+}
+
+func TestCancelledCopyLeavesNothing(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		b := fixture.NewMoveCluster(t)
+		m1 := b.Servers()[0]
+		instance := api.InstancesPost{Name: "c2", Source: api.InstanceSource{Type: "copy", Source: "c1"}}
+		instance.Devices = map[string]api.ConfigMap{"data": {"type": "none"}}
+		volume := api.StorageVolumesPost{Name: "copy", Source: map[string]any{"type": "copy", "pool": "local", "name": "data", "location": "m2"}}
+		for path, post := range map[string]any{"/1.0/instances": instance, fixture.CustomVolumes: volume} {
+			b.Net.Delay("m2", "m1", 300*time.Millisecond)
+			done := make(chan error)
+			go func() { done <- m1.Run(b.Context(), "POST", path+"?target=m1", post) }()
+			time.Sleep(time.Second) // virtual: the transfer needs more round trips
+			b.CancelOperation(m1)
+			if err := <-done; err == nil {
+				t.Errorf("the cancelled POST %s has succeeded", path)
+			}
+			b.Net.Heal()
+			b.RequireRunsOn("m2")
+			if len(m1.View().Instances("")) > 1 || m1.Do(b.Context(), "GET", fixture.CustomVolumes+"/copy", nil, nil) == nil {
+				t.Errorf("the cancelled POST %s has left its copy", path)
+			}
+		}
+	})
+}
+
+func TestOperationOfAMemberThatRespondsLateIsFound(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		b := fixture.NewMoveCluster(t)
+		m1, m2 := b.Servers()[0], b.Servers()[1]
+		held, done := b.MoveUntil(moves.PointRecorded, m2, "m3")
+		var ops map[string][]string
+		fixture.Must(t, m2.Do(b.Context(), "GET", "/1.0/operations", nil, &ops))
+		b.Net.Cut("m1", "m2")
+		time.AfterFunc(7*time.Second, b.Net.Heal)
+		if err := m1.Do(b.Context(), "GET", ops["running"][0], nil, nil); err != nil {
+			t.Error(err)
+		}
+		held.Release <- nil
+		<-done
+	})
+}

@@ -1,0 +1,74 @@
+package moves_test
+
+import (
+	"fmt"
+	"maps"
+	"strings"
+	"testing"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/clustertest"
+	"incusd/internal/clustertest/fixture"
+	"incusd/internal/state"
+)
+
+// TestRollingRebootKeepsThirtyContainers follows docs/how-to/maintenance.md.
+func TestRollingRebootKeepsThirtyContainers(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		b := newEvacuationCluster(t, api.ConfigMap{"bridge.mode": "overlay"})
+		for n := range 30 {
+			b.launch(fmt.Sprint("c", n), "", withKey(state.PlacementGroupKey, fmt.Sprint("service", n/2)))
+		}
+		// endpoints returns each container's address, and checks that its member announces it.
+		endpoints := func() (addresses, members map[string]string) {
+			view := b.current()
+			addresses, members = map[string]string{}, map[string]string{}
+			for _, i := range view.Instances("") {
+				e, ok := view.EndpointOf(i.ID, "eth0")
+				if !ok || e.IPv4 == "" || e.MemberID != i.MemberID {
+					t.Fatalf("%s on %s has the endpoint %+v", i.Name, i.MemberID, e)
+				}
+				addresses[i.Name], members[i.Name] = e.IPv4+" "+e.HWAddr, view.MemberName(i.MemberID)
+			}
+			return addresses, members
+		}
+		addresses, homes := endpoints()
+		forward := api.NetworkForwardsPost{ListenAddress: "192.0.2.50"}
+		forward.Config = api.ConfigMap{api.ForwardTargetKey: strings.Fields(addresses["c0"])[0]}
+		fixture.Must(t, b.m1.Do(b.Context(), "POST", "/1.0/networks/br0/forwards", forward, nil))
+		check := func(via *clustertest.Server) (members map[string]string) {
+			t.Helper()
+			now, members := endpoints()
+			var shown api.NetworkForward
+			fixture.Must(t, via.Do(b.Context(), "GET", "/1.0/networks/br0/forwards/192.0.2.50", nil, &shown))
+			running := len(b.m1.Containers.Running()) + len(b.m2.Containers.Running()) + len(b.m3.Containers.Running())
+			if !maps.Equal(now, addresses) || shown.AnnouncedBy != members["c0"] || running != 30 {
+				t.Fatalf("%d run; the forward is on %s; the members are %v, and the addresses %v", running, shown.AnnouncedBy, members, now)
+			}
+			for n := 0; n < 30; n += 2 {
+				if members[fmt.Sprint("c", n)] == members[fmt.Sprint("c", n+1)] {
+					t.Errorf("c%d and c%d share %s", n, n+1, members[fmt.Sprint("c", n)])
+				}
+			}
+			return members
+		}
+		for n, s := range b.Servers() {
+			via := b.Servers()[(n+1)%3]
+			b.mustMaintain(via, "evacuate", s.Host, "")
+			b.want(s, "evacuated:")
+			s.Stop()
+			s.Containers.PowerCut()
+			s.Hardware.PowerCut()
+			time.Sleep(time.Minute) // virtual
+			check(via)
+			s.MustStart()
+			b.Eventually("it is ready", func() error { return s.Do(b.Context(), "GET", "/internal/ready", nil, nil) })
+			b.mustMaintain(via, "restore", s.Host, "")
+			if members := check(via); !maps.Equal(members, homes) {
+				t.Fatalf("the members are %v, and were %v", members, homes)
+			}
+		}
+		b.requireClean()
+	})
+}

@@ -1,0 +1,2 @@
+// Package replicas has the cluster tests of container replication, promotion and automatic failover.
+package replicas
