@@ -31,9 +31,8 @@ var sharedWithClient = []string{"api", "buildinfo", "endorsement", "simplestream
 
 // exceptions are the imports that the layers would forbid.
 var exceptions = map[string][]string{
-	"cmd/incusd":             {"client", "cmd/internal/help"},
-	"internal/clustertest":   {"client", "test/memory"},
-	"internal/config/schema": {"internal/host/proxy/relay"},
+	"cmd/incusd":           {"client", "cmd/internal/help"},
+	"internal/clustertest": {"client", "test/memory"},
 }
 
 func isOfDaemon(path string) bool {

@@ -4,11 +4,11 @@ import (
 	"errors"
 	"fmt"
 
-	"incusd/internal/host/proxy/relay"
+	"incusd/internal/config/proxyaddr"
 )
 
 func proxyAddress(value string) error {
-	_, err := relay.ParseAddress(value)
+	_, err := proxyaddr.Parse(value)
 	return err
 }
 
@@ -24,11 +24,11 @@ func CheckProxy(device map[string]string) error {
 	if device["listen"] == "" || device["connect"] == "" {
 		return fmt.Errorf("A proxy requires %q and %q", "listen", "connect")
 	}
-	listen, err := relay.ParseAddress(device["listen"])
+	listen, err := proxyaddr.Parse(device["listen"])
 	if err != nil {
 		return fmt.Errorf("Invalid value for device option %q: %w", "listen", err)
 	}
-	connect, err := relay.ParseAddress(device["connect"])
+	connect, err := proxyaddr.Parse(device["connect"])
 	if err != nil {
 		return fmt.Errorf("Invalid value for device option %q: %w", "connect", err)
 	}

@@ -7,13 +7,13 @@ import (
 	"strconv"
 
 	"incusd/api"
-	"incusd/internal/host/proxy/relay"
+	"incusd/internal/config/proxyaddr"
 )
 
 // A Device is a parsed proxy device.
 type Device struct {
-	Listen  relay.Address `json:"listen"`
-	Connect relay.Address `json:"connect"`
+	Listen  proxyaddr.Address `json:"listen"`
+	Connect proxyaddr.Address `json:"connect"`
 	// InInstance is true if the container listens and the host connects.
 	InInstance    bool `json:"in_instance,omitempty"`
 	NAT           bool `json:"nat,omitempty"`
@@ -34,8 +34,8 @@ func Parse(options map[string]string) (d Device, err error) {
 			err = api.Errorf(api.BadRequest, "Invalid value for device option %q: %v", key, cause)
 		}
 	}
-	address := func(key string) relay.Address {
-		a, err := relay.ParseAddress(options[key])
+	address := func(key string) proxyaddr.Address {
+		a, err := proxyaddr.Parse(options[key])
 		invalid(key, err)
 		return a
 	}

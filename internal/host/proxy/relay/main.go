@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"unsafe"
 
+	"incusd/internal/config/proxyaddr"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -36,7 +38,7 @@ const maxLog = 1 << 20
 
 // Config configures a relay.
 type Config struct {
-	Listen, Connect Address
+	Listen, Connect proxyaddr.Address
 	ProxyProtocol   bool
 	// UID and GID are the relay's credentials in its user namespace.
 	UID, GID uint32

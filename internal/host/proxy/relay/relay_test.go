@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"incusd/internal/config/proxyaddr"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -34,7 +36,7 @@ func anyEndpoint(network string) string {
 
 // serve runs a relay to target until the test ends, and returns it with its address.
 func serve(t *testing.T, network string, target net.Addr, proxyProtocol bool, l limits) (*relay, net.Addr) {
-	r := newRelay(Config{Connect: Address{Network: target.Network()}, ProxyProtocol: proxyProtocol}, l, slog.New(slog.DiscardHandler))
+	r := newRelay(Config{Connect: proxyaddr.Address{Network: target.Network()}, ProxyProtocol: proxyProtocol}, l, slog.New(slog.DiscardHandler))
 	socket := must(Listen(network, anyEndpoint(network)))
 	defer socket.Close()
 	if network == "udp" {
@@ -239,26 +241,9 @@ func TestLeastRecentlyUsedSessionIsEvicted(t *testing.T) {
 func TestIdleSessionEnds(t *testing.T) {
 	l := defaultLimits()
 	l.idle = 10 * time.Millisecond
-	r := newRelay(Config{Connect: Address{Network: "udp"}}, l, slog.New(slog.DiscardHandler))
+	r := newRelay(Config{Connect: proxyaddr.Address{Network: "udp"}}, l, slog.New(slog.DiscardHandler))
 	silent := must(net.ListenPacket("udp", anyEndpoint("udp")))
 	defer silent.Close()
 	r.enqueue(flow{}, silent.LocalAddr().String(), []byte("x"))
 	eventually(t, "the session ends", func() bool { return r.sessionCount() == 0 && r.queued.Load() == 0 })
-}
-
-func FuzzParseAddress(f *testing.F) {
-	for _, text := range []string{"tcp:[::1]:80,90-99", "udp::53", "unix:@x", "unix:/run/x", "tcp:[::ffff:1.2.3.4]:1"} {
-		f.Add(text)
-	}
-	f.Fuzz(func(t *testing.T, text string) {
-		a, err := ParseAddress(text)
-		if err != nil || a.Ports.Count() > 1000 {
-			return
-		}
-		for _, endpoint := range a.Endpoints() {
-			if again, err := ParseAddress(a.Network + ":" + endpoint); err != nil || again.IP != a.IP || again.Path != a.Path {
-				t.Errorf("%q has the endpoint %q: %+v, error %v", text, endpoint, again, err)
-			}
-		}
-	})
 }

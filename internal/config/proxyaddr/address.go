@@ -1,4 +1,5 @@
-package relay
+// Package proxyaddr parses the options "listen" and "connect" of a proxy device.
+package proxyaddr
 
 import (
 	"errors"
@@ -24,8 +25,8 @@ type Address struct {
 	Path string `json:"path,omitempty"`
 }
 
-// ParseAddress parses an address such as tcp:10.0.0.1:80,90-99 or unix:/run/x. An empty host means 0.0.0.0.
-func ParseAddress(text string) (Address, error) {
+// Parse parses an address such as tcp:10.0.0.1:80,90-99 or unix:/run/x. An empty host means 0.0.0.0.
+func Parse(text string) (Address, error) {
 	network, rest, _ := strings.Cut(text, ":")
 	switch {
 	case !slices.Contains([]string{"tcp", "udp", "unix"}, network):
