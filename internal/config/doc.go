@@ -1,10 +1,9 @@
-// Package config is the schema of server configuration: which keys there are, whether they belong to one member or to
-// the whole cluster, their types, defaults and rules.
+// Package config is the schema of the server's configuration: its keys, and their scopes, types and defaults. The keys
+// of other objects are in package schema and beside the storage and network drivers; package keys has their common form.
 //
-// It has one table, in table.go, from which the reference page docs/reference/configuration.md is generated. Validate brings values
-// into one form: a boolean is "true" or "false", an integer has no leading zeros, and an empty value means that the key
-// is not set.
+// Validate brings values into one form: a boolean is "true" or "false", an integer has no leading zeros, and an empty
+// value means that the key is not set.
 //
-// The package only checks values. It stores none, and it uses neither network nor disk. Whether the server can listen
-// on an address is found out when it tries.
+// The package only checks values. It stores none, and uses neither network nor disk, so it cannot tell whether the
+// server can listen on an address.
 package config

@@ -9,79 +9,24 @@ import (
 	"unicode"
 
 	"incusd/api"
+	"incusd/internal/config/keys"
 	"incusd/internal/config/support"
 )
 
-// A Scope says whether a key belongs to one member or to the cluster.
-type Scope int
-
-// Scopes of a key.
-const (
-	// Local keys belong to one member, which keeps them in its local store.
-	Local Scope = iota
-	// Cluster keys are the same on all members, and are kept in the replicated state.
-	Cluster
-)
-
-// String returns the word for the scope in the documentation.
-func (s Scope) String() string {
-	if s == Local {
-		return "local"
-	}
-	return "cluster"
-}
-
-// A Type says how a value is read.
-type Type int
-
-// Types of a key.
-const (
-	String Type = iota
-	Bool
-	Int
-)
-
-// String returns the word for the type in the documentation.
-func (t Type) String() string { return [...]string{"string", "bool", "integer"}[t] }
-
-// A Key is one row of the schema. Its name may be a pattern that stands for many keys: each "*" is one part between
-// dots, and a "*" at the end is any number of parts.
-type Key struct {
-	Name  string
-	Scope Scope
-	Type  Type
-	// Default is the value of an unset key; empty means that there is none.
-	Default string
-	// Unit is the unit of an integer, for GetDuration; 0 for plain numbers.
-	Unit time.Duration
-	// Doc is one line of documentation. Values says which values are allowed, unless all are.
-	Doc, Values string
-	// Stored marks a key that is kept for compatibility and has no function here.
-	Stored bool
-	// Refused says why the key cannot be set at all. It is empty for keys that can be set.
-	Refused string
-	// Secret values are not repeated in error messages.
-	Secret bool
-	// Hashed values are stored as a hash, and shown as "true"; see Masked.
-	Hashed bool
-	// Validate checks a normalized value that is not empty. If it is nil, every value is allowed. Its error is a text
-	// for people.
-	Validate func(value string) error
-}
+// Local is the scope of the keys that belong to one member, which keeps them in its local store. The other keys are in
+// the replicated state.
+const Local = keys.Local
 
 // GapOf says why a key does not work, if it is only stored.
 func GapOf(key string) support.Gap {
-	if k := find(key); k != nil && k.Stored {
-		return support.Gap{Reason: "it is stored only for compatibility with Incus"}
-	}
-	return support.Gap{}
+	k, _ := Lookup(key)
+	return k.Gap
 }
 
-func (k *Key) isPattern() bool { return strings.Contains(k.Name, "*") }
-
-// matches reports whether the pattern k stands for a key.
-func (k *Key) matches(key string) bool {
-	want, have := strings.Split(k.Name, "."), strings.Split(key, ".")
+// matches reports whether a pattern stands for a key. Each "*" is one part between dots, and a "*" at the end is any
+// number of parts.
+func matches(pattern, key string) bool {
+	want, have := strings.Split(pattern, "."), strings.Split(key, ".")
 	if len(have) < len(want) || slices.Contains(have, "") {
 		return false
 	}
@@ -97,34 +42,21 @@ func (k *Key) matches(key string) bool {
 }
 
 // Keys returns the whole schema, sorted by name, with the patterns.
-func Keys() []Key {
-	keys := slices.Clone(table)
-	slices.SortFunc(keys, func(a, b Key) int { return strings.Compare(a.Name, b.Name) })
-	return keys
-}
+func Keys() keys.Table { return table.Sorted() }
 
 // Lookup returns the row of a key. It is false for an unknown key.
-func Lookup(key string) (Key, bool) {
-	k := find(key)
-	if k == nil {
-		return Key{}, false
-	}
-	return *k, true
-}
-
-func find(key string) *Key {
-	if i, ok := exact[key]; ok {
-		return &table[i]
-	}
+func Lookup(key string) (keys.Key, bool) {
 	if strings.HasPrefix(key, userPrefix) {
-		return &table[exact[userPrefix+"*"]]
+		key = userPrefix + "*"
 	}
-	for i := range table {
-		if k := &table[i]; k.isPattern() && k.matches(key) {
-			return k
-		}
+	if i, ok := exact[key]; ok {
+		return table[i], true
 	}
-	return nil
+	i := slices.IndexFunc(table, func(k keys.Key) bool { return strings.Contains(k.Name, "*") && matches(k.Name, key) })
+	if i < 0 {
+		return keys.Key{}, false
+	}
+	return table[i], true
 }
 
 // exact has the rows of the table by name.
@@ -136,9 +68,6 @@ var exact = func() map[string]int {
 	return rows
 }()
 
-// userPrefix is at the beginning of the keys that users choose themselves.
-const userPrefix = "user."
-
 // validUserKey reports whether a key that a user has chosen can be printed.
 func validUserKey(key string) bool {
 	return len(key) > len(userPrefix) && strings.IndexFunc(key, func(r rune) bool {
@@ -146,20 +75,11 @@ func validUserKey(key string) bool {
 	}) < 0
 }
 
-// ScopeOf returns the scope of a key. It is false for an unknown key.
-func ScopeOf(key string) (Scope, bool) {
-	k := find(key)
-	if k == nil {
-		return 0, false
-	}
-	return k.Scope, true
-}
-
 // Split separates values by the scope of their keys. Unknown keys count as the cluster's. Neither map is nil.
 func Split(values map[string]string) (local, cluster map[string]string) {
 	local, cluster = map[string]string{}, map[string]string{}
 	for key, value := range values {
-		if scope, ok := ScopeOf(key); ok && scope == Local {
+		if k, _ := Lookup(key); k.Scope == Local {
 			local[key] = value
 		} else {
 			cluster[key] = value
@@ -172,8 +92,8 @@ func Split(values map[string]string) (local, cluster map[string]string) {
 func Visible(values map[string]string) map[string]string {
 	shown := maps.Clone(values)
 	maps.DeleteFunc(shown, func(key, value string) bool {
-		k := find(key)
-		return k == nil || value == "" || value == k.Default
+		k, ok := Lookup(key)
+		return !ok || value == "" || value == k.Default
 	})
 	for key := range shown {
 		if IsHashed(key) {
@@ -187,19 +107,15 @@ func Visible(values map[string]string) map[string]string {
 const Masked = "true"
 
 // IsHashed reports whether the value of a key is stored as a hash.
-func IsHashed(key string) bool {
-	k := find(key)
-	return k != nil && k.Hashed
-}
+func IsHashed(key string) bool { return key == trustPassword }
 
 // Get returns a key's value, or its default if it is unset. A healing threshold below the offline threshold is raised
 // to that, since no member is healed before it is offline.
 func Get(values map[string]string, key string) string {
 	value := values[key]
 	if value == "" {
-		if k := find(key); k != nil {
-			value = k.Default
-		}
+		k, _ := Lookup(key)
+		value = k.Default
 	}
 	if key == healingThreshold {
 		return raised(values, value)
@@ -207,14 +123,10 @@ func Get(values map[string]string, key string) string {
 	return value
 }
 
-const (
-	healingThreshold = "cluster.healing_threshold"
-	offlineThreshold = "cluster.offline_threshold"
-)
-
 func raised(values map[string]string, value string) string {
 	n, err := strconv.ParseInt(value, 10, 64)
-	if offline := GetInt(values, offlineThreshold); err == nil && n != 0 && n < offline {
+	offline := GetInt(values, offlineThreshold)
+	if err == nil && n != 0 && n < offline {
 		return strconv.FormatInt(offline, 10)
 	}
 	return value
@@ -240,9 +152,6 @@ func GetInt(values map[string]string, key string) int64 {
 
 // GetDuration returns GetInt times the key's unit.
 func GetDuration(values map[string]string, key string) time.Duration {
-	k := find(key)
-	if k == nil {
-		return 0
-	}
+	k, _ := Lookup(key)
 	return time.Duration(min(GetInt(values, key), maxUnits(k.Unit))) * k.Unit
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"incusd/internal/config/keys"
 )
 
 func TestTheTableIsConsistent(t *testing.T) {
@@ -20,24 +22,25 @@ func TestTheTableIsConsistent(t *testing.T) {
 			t.Errorf("%s: %q is no line of documentation", k.Name, k.Doc)
 		}
 		if k.Default != "" {
-			if got, err := k.normalize(k.Default); err != nil || got != k.Default {
+			if got, err := normalize(k, k.Default); err != nil || got != k.Default {
 				t.Errorf("%s: the default %q is not normalized: %q, %v", k.Name, k.Default, got, err)
 			}
-			if k.Validate != nil && k.Validate(k.Default) != nil {
-				t.Errorf("%s: the default %q is refused: %v", k.Name, k.Default, k.Validate(k.Default))
+			if _, err := Validate(nil, map[string]string{k.Name: k.Default}); err != nil {
+				t.Errorf("%s: the default %q is refused: %v", k.Name, k.Default, err)
 			}
 		}
-		if k.Type != String && k.Default == "" {
+		if k.Kind != keys.KindString && k.Default == "" {
 			t.Errorf("%s: a %s without default", k.Name, k.Type)
 		}
-		if k.Stored && k.Refused != "" {
+		if k.Gap.Reason != "" && k.Refused != "" {
 			t.Errorf("%s is stored and refused", k.Name)
 		}
 		if found, ok := Lookup(k.Name); !ok || found.Name != k.Name {
 			t.Errorf("%s is not found by its name, but as %q", k.Name, found.Name)
 		}
 	}
-	if keys := Keys(); len(keys) != len(table) || !slices.IsSortedFunc(keys, func(a, b Key) int { return strings.Compare(a.Name, b.Name) }) {
+	byName := func(a, b keys.Key) int { return strings.Compare(a.Name, b.Name) }
+	if all := Keys(); len(all) != len(table) || !slices.IsSortedFunc(all, byName) {
 		t.Error("Keys is not the table, sorted")
 	}
 	Keys()[0].Name = "changed"
@@ -65,10 +68,10 @@ func TestEveryKeyOfTheProtocolIsThere(t *testing.T) {
 		logging.x.target.type logging.x.types logging.x.logging.level logging.x.lifecycle.types logging.x.lifecycle.projects
 		loki.api.url loki.types network.hwaddr_pattern network.ovn.ca_cert network.ovn.northbound_connection
 		storage.linstor.controller_connection user.x user.a.b.c user.ui.title`
-	for want, names := range map[Scope]string{Local: local, Cluster: cluster} {
+	for want, names := range map[keys.Scope]string{Local: local, keys.Cluster: cluster} {
 		for _, name := range strings.Fields(names) {
-			if scope, ok := ScopeOf(name); !ok || scope != want {
-				t.Errorf("%s: got %s, %t, want %s", name, scope, ok, want)
+			if k, ok := Lookup(name); !ok || k.Scope != want {
+				t.Errorf("%s: got %s, %t, want %s", name, k.Scope, ok, want)
 			}
 		}
 	}
@@ -154,7 +157,7 @@ func TestNoRuleLetsATimeOverflow(t *testing.T) {
 		if k.Unit == 0 {
 			continue
 		}
-		if k.Validate == nil || k.Validate("9223372036854775807") == nil {
+		if k.Accepts("9223372036854775807") {
 			t.Errorf("%s can be larger than any duration", k.Name)
 		}
 		if int64(longest/k.Unit) > math.MaxInt64/int64(k.Unit) {

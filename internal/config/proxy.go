@@ -20,8 +20,3 @@ func ParseProxy(value string) (*url.URL, error) {
 	}
 	return u, nil
 }
-
-func proxyURL(value string) error {
-	_, err := ParseProxy(value)
-	return err
-}

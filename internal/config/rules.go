@@ -5,38 +5,49 @@ import (
 	"fmt"
 	"net/netip"
 	"regexp"
-	"slices"
-	"strconv"
 	"strings"
 	"time"
 	"unicode"
 
 	"incusd/api"
 	"incusd/internal/compression"
+	"incusd/internal/config/keys"
 )
 
-// These rules have the error texts of the protocol, where it has one.
+// These types of the server's keys have the error texts of Incus, where it has one. GET /1.0/metadata/configuration
+// serves their descriptions.
 
-// integer makes a rule from a condition on a number. otherwise is the error text.
-func integer(ok func(n int64) bool, otherwise string) func(string) error {
-	return func(value string) error {
-		n, err := strconv.ParseInt(value, 10, 64)
-		if err != nil {
-			return errors.New("invalid integer")
-		}
-		if !ok(n) {
-			return errors.New(otherwise)
-		}
-		return nil
-	}
+const (
+	day = 24 * time.Hour
+	// longest is the longest time that a key can have. It fits into a time.Duration.
+	longest = 100 * 365 * day
+
+	addressForm = "address or DNS name, optional port"
+)
+
+var (
+	list   = keys.String.As("comma-separated list")
+	pem    = keys.String.As("PEM")
+	expiry = keys.Expiry.As("expiry expression, such as `3H` or `1d 12H`")
+
+	listener       = listenAddress(addressForm, AddressOptions{AllowDNS: true, AllowWildcard: true})
+	memberListener = listenAddress(addressForm+", no wildcard", AddressOptions{AllowDNS: true})
+
+	logLevel = keys.OneOf("trace", "debug", "info", "warn", "warning", "error", "fatal", "panic").As("`debug`, `info`, `warning`, `error`")
+
+	// architecture accepts the kernel's names and the usual aliases.
+	architecture = keys.OneOf(
+		"aarch64", "armv6l", "armv7l", "armv8l", "i686", "loongarch64", "mips", "mips64", "ppc", "ppc64", "ppc64le",
+		"riscv32", "riscv64", "s390x", "x86_64",
+		"amd64", "arm64", "armel", "armhf", "i386", "loong64", "powerpc", "powerpc64", "ppc64el",
+	).As("such as `x86_64` or `aarch64`")
+)
+
+func choice(a, b string) keys.Type { return keys.OneOf(a, b).As("`" + a + "` or `" + b + "`") }
+
+func between(low, high int64) keys.Type {
+	return keys.Between(low, high).As(fmt.Sprintf("%d to %d", low, high))
 }
-
-func between(low, high int64) func(string) error {
-	return integer(func(n int64) bool { return n >= low && n <= high }, fmt.Sprintf("Value must be between %d and %d", low, high))
-}
-
-// longest is the longest time that a key can have. Nobody needs more, and a time.Duration can hold it.
-const longest = 100 * 365 * 24 * time.Hour
 
 // maxUnits returns how many units fit into longest.
 func maxUnits(unit time.Duration) int64 {
@@ -46,115 +57,116 @@ func maxUnits(unit time.Duration) int64 {
 	return int64(longest / unit)
 }
 
-// atMost is the rule for a time up to longest. It may be 0.
-func atMost(unit time.Duration) func(string) error { return between(0, maxUnits(unit)) }
-
-var (
-	maxVotersRule    = integer(func(n int64) bool { return n >= 3 && n%2 == 1 }, "Value must be an odd number equal to or higher than 3")
-	imageReplicaRule = integer(func(n int64) bool { return n >= 1 || n == -1 }, "Invalid value for image replica count")
-)
-
-func offlineRule(value string) error {
-	if err := integer(func(n int64) bool { return n > 10 }, "Value must be greater than '10'")(value); err != nil {
-		return err
-	}
-	return atMost(time.Second)(value)
+// inUnits returns an integer type whose values count time, for GetDuration.
+func inUnits(unit time.Duration, t keys.Type) keys.Type {
+	t.Unit = unit
+	return t
 }
 
-func oneOf(allowed ...string) func(string) error {
-	return func(value string) error {
-		if !slices.Contains(allowed, value) {
-			return fmt.Errorf("Value must be one of %s", strings.Join(allowed, ", "))
-		}
-		return nil
-	}
+// duration accepts a time from 0 to longest.
+func duration(unit time.Duration) keys.Type {
+	return inUnits(unit, between(0, maxUnits(unit))).As("0 or more")
 }
 
-func listOf(rule func(string) error) func(string) error {
-	return func(value string) error {
-		for part := range strings.SplitSeq(value, ",") {
-			if err := rule(strings.TrimSpace(part)); err != nil {
-				return err
-			}
-		}
-		return nil
+var offlineSeconds = inUnits(time.Second, keys.IntegerWhere("more than 10", func(n int64, value string) error {
+	if n <= 10 {
+		return errors.New("Value must be greater than '10'")
 	}
-}
-
-func expiryRule(value string) error {
-	_, err := api.Expiry(value, time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC))
+	_, err := duration(time.Second).Parse(value)
 	return err
-}
+}))
 
-func ipv4Rule(value string) error {
+var maxVoters = keys.IntegerWhere("odd, at least 3", func(n int64, _ string) error {
+	if n < 3 || n%2 == 0 {
+		return errors.New("Value must be an odd number equal to or higher than 3")
+	}
+	return nil
+})
+
+var imageCopies = keys.IntegerWhere("at least 1, or -1", func(n int64, _ string) error {
+	if n < 1 && n != -1 {
+		return errors.New("Invalid value for image replica count")
+	}
+	return nil
+})
+
+// eventTypes is not a keys.StrictList, because it reports an empty element as an unknown type.
+var eventTypes = keys.Checked("comma-separated list of `lifecycle`, `logging`, `network-acl`", func(value string) error {
+	for part := range strings.SplitSeq(value, ",") {
+		if _, err := keys.OneOf("lifecycle", "logging", "network-acl").Parse(strings.TrimSpace(part)); err != nil {
+			return err
+		}
+	}
+	return nil
+})
+
+var routerID = keys.Checked("IPv4 address", func(value string) error {
 	if ip, err := netip.ParseAddr(value); err != nil || !ip.Is4() {
 		return fmt.Errorf("Not an IPv4 address %q", value)
 	}
 	return nil
-}
+})
 
-func volumeRule(value string) error {
+var poolVolume = keys.Checked("`POOL/VOLUME`", func(value string) error {
 	pool, volume, ok := strings.Cut(value, "/")
 	if !ok || pool == "" || volume == "" || strings.Contains(volume, "/") {
 		return errors.New("Value must have the form POOL/VOLUME")
 	}
 	return nil
-}
+})
 
-// headerRule allows text that can be in one line of an HTTP header.
-func headerRule(value string) error {
+// header allows text that can be in one line of an HTTP header.
+var header = keys.Checked("", func(value string) error {
 	if strings.IndexFunc(value, unicode.IsControl) >= 0 {
 		return errors.New("Value cannot contain control characters")
 	}
 	return nil
-}
+})
 
-var macPattern = regexp.MustCompile(`^[0-9a-fA-FxX]{2}(:[0-9a-fA-FxX]{2}){5}$`)
-
-// placementRule refuses text that cannot be a scriptlet. This daemon has no way to run scriptlets.
-func placementRule(value string) error {
+// placementScriptlet refuses text that cannot be a scriptlet. This daemon has no way to run scriptlets.
+var placementScriptlet = keys.Checked("Starlark with the function `instance_placement`", func(value string) error {
 	if !placementFunction.MatchString(value) {
 		return errors.New("Value must define the function instance_placement(request, candidate_members)")
 	}
 	return nil
-}
+})
 
 var placementFunction = regexp.MustCompile(`(?m)^def[ \t]+instance_placement[ \t]*\(`)
 
-func macPatternRule(value string) error {
+var macPattern = regexp.MustCompile(`^[0-9a-fA-FxX]{2}(:[0-9a-fA-FxX]{2}){5}$`)
+
+var macTemplate = keys.Checked("MAC address with `x` placeholders", func(value string) error {
 	if !macPattern.MatchString(value) {
 		return errors.New("Value must be a MAC address in which x stands for any digit")
 	}
 	return nil
-}
+})
 
-// compressorRule accepts what an export or a publication on this member can use.
-func compressorRule(value string) error {
+const compressors = "`bzip2`, `gzip`, `lz4`, `lzma`, `xz`, `zstd`, `none`, " +
+	"optionally followed by [options](../how-to/export.md#compression) such as `-9`"
+
+// compressor accepts what an export or a publication on this member can use.
+var compressor = keys.Checked(compressors, func(value string) error {
 	if _, err := compression.Parse(value); err != nil {
 		refusal := api.AsError(err)
 		return fmt.Errorf("%s: %s", refusal.Message, refusal.Hint)
 	}
 	return nil
+})
+
+func listenAddress(values string, o AddressOptions) keys.Type {
+	return keys.Checked(values, func(value string) error { return ValidateListenAddress(value, o) })
 }
 
-// architectures has the kernel's names and the usual aliases.
-var architectures = []string{
-	"aarch64", "armv6l", "armv7l", "armv8l", "i686", "loongarch64", "mips", "mips64", "ppc", "ppc64", "ppc64le",
-	"riscv32", "riscv64", "s390x", "x86_64",
-	"amd64", "arm64", "armel", "armhf", "i386", "loong64", "powerpc", "powerpc64", "ppc64el",
-}
+var proxyURL = keys.Checked("URL", func(value string) error {
+	_, err := ParseProxy(value)
+	return err
+})
 
-// listen is the rule for an address to listen on.
-func listen(o AddressOptions) func(string) error {
-	return func(value string) error { return ValidateListenAddress(value, o) }
-}
-
-var anyListener = listen(AddressOptions{AllowDNS: true, AllowWildcard: true})
-
-// passwordRule refuses passwords that are too long or cannot be typed.
-func passwordRule(value string) error {
+// password refuses passwords that are too long or cannot be typed.
+var password = keys.Checked("one line, at most 256 bytes", func(value string) error {
 	if len(value) > 256 || strings.ContainsFunc(value, unicode.IsControl) {
 		return errors.New("a password must not exceed 256 bytes or contain control characters")
 	}
 	return nil
-}
+})

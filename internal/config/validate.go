@@ -1,7 +1,6 @@
 package config
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -9,6 +8,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/config/keys"
 )
 
 // compatibilityHint is the next step after a key was refused.
@@ -48,31 +48,26 @@ func Validate(current, changes map[string]string) (map[string]string, error) {
 
 // validate checks and normalizes one value.
 func validate(key, value string) (string, *api.Error) {
-	k := find(key)
+	k, ok := Lookup(key)
 	switch {
-	case k == nil:
+	case !ok:
 		return "", refusal(key, value, "unknown key")
 	case value == "":
 		return "", nil
 	}
 	shown := value
-	if k.Secret {
+	if k.IsSecret {
 		shown = "[redacted]"
 	}
 	if strings.HasPrefix(key, userPrefix) && !validUserKey(key) {
 		return "", refusal(key, shown, "Invalid key name")
 	}
-	normalized, err := k.normalize(value)
+	normalized, err := normalize(k, value)
 	if err != nil {
 		return "", refusal(key, shown, err.Error())
 	}
 	if k.Refused != "" && normalized != k.Default {
 		return "", refusal(key, shown, k.Refused).WithHint(compatibilityHint)
-	}
-	if k.Validate != nil {
-		if err := k.Validate(normalized); err != nil {
-			return "", refusal(key, shown, err.Error())
-		}
 	}
 	return normalized, nil
 }
@@ -81,20 +76,10 @@ func refusal(key, value, why string) *api.Error {
 	return api.Errorf(api.ConfigInvalid, "cannot set '%s' to '%s': %s", key, value, why)
 }
 
-func (k *Key) normalize(value string) (string, error) {
-	switch k.Type {
-	case Bool:
-		b, ok := api.ParseBool(value)
-		if !ok {
-			return "", errors.New("invalid boolean")
-		}
-		return strconv.FormatBool(b), nil
-	case Int:
-		n, err := strconv.ParseInt(value, 10, 64)
-		if err != nil {
-			return "", errors.New("invalid integer")
-		}
-		return strconv.FormatInt(n, 10), nil
+// normalize validates a value and returns the form that is stored. An integer loses its plus sign and leading zeros.
+func normalize(k keys.Key, value string) (string, error) {
+	if n, err := strconv.ParseInt(value, 10, 64); err == nil && k.Kind == keys.KindInteger {
+		value = strconv.FormatInt(n, 10)
 	}
-	return value, nil
+	return k.Check(value, keys.ForServer)
 }

@@ -2,19 +2,20 @@ package docs
 
 import (
 	"fmt"
-	"maps"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
 	"incusd/internal/config"
+	"incusd/internal/config/keys"
 	"incusd/internal/config/support"
 )
 
+// In the texts of the generated pages, ´ stands for a backquote.
 const configurationIntro = `# Configuration keys
 
-<!-- Generated from the schemas and test/docs/keys_test.go by make docs. Do not edit. -->
+<!-- Generated from the schemas by make docs. Do not edit. -->
 
 %s
 
@@ -41,20 +42,15 @@ type section struct {
 	// column is the title of the column that names the variants with a key; empty if there is only one variant.
 	column   string
 	variants []variant
-	keys     []keyDoc
 }
 
 // A variant is one schema of a section, such as that of a storage driver.
 type variant struct {
 	name string
-	// gaps has every key of the schema. A name that ends with a dot is a prefix.
-	gaps map[string]support.Gap
+	keys keys.Table
 	// validate checks one value as the daemon does. It is nil if only the replicated store does that.
 	validate func(key, value string) error
 }
-
-// A keyDoc describes a key that works. Text in backquotes in values and byDefault must be a valid value.
-type keyDoc struct{ name, values, byDefault, description string }
 
 func TestConfigurationPageIsCurrent(t *testing.T) {
 	contents := []string{"[Server](#server)"}
@@ -71,58 +67,61 @@ func TestConfigurationPageIsCurrent(t *testing.T) {
 func TestEveryWorkingKeyIsDescribed(t *testing.T) {
 	for _, s := range keySections() {
 		for _, problem := range s.mismatches() {
-			t.Errorf("%s: %s; see test/docs/keys_test.go", s.heading, problem)
+			t.Errorf("%s: %s", s.heading, problem)
 		}
 	}
 }
 
 func TestMissingAndObsoleteDescriptionsAreReported(t *testing.T) {
-	s := section{
-		variants: []variant{{gaps: map[string]support.Gap{"new": {}, "conditional": support.NoQuotas, "ignored": support.NoVMs}}},
-		keys:     []keyDoc{{"ignored", "string", "", "Text"}},
-	}
-	want := []string{"conditional has no description", "new has no description", "ignored is described, but is not a working key"}
+	s := section{variants: []variant{{keys: keys.Table{
+		keys.New("new", keys.String, "", ""),
+		keys.New("conditional", keys.String, "", "").WithGap(support.NoQuotas),
+		keys.New("ignored", keys.String, "", "Text").WithGap(support.NoVMs),
+	}}}}
+	want := []string{"conditional has no description", "ignored is described, but is not a working key", "new has no description"}
 	if got := s.mismatches(); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
 func TestDocumentedValuesAreValid(t *testing.T) {
-	literal := regexp.MustCompile("´([^´]*)´")
-	samples := map[string]string{boolean: "false", byteSize: "1GiB", integer: "-1", count: "0"}
+	literal := regexp.MustCompile("`([^`]*)`")
+	samples := map[string]string{"boolean": "false", "size": "1GiB", "integer": "-1", "integer ≥ 0": "0"}
 	for _, s := range keySections() {
-		for _, k := range s.keys {
-			var values []string
-			if sample, ok := samples[k.values]; ok {
-				values = append(values, sample)
-			}
-			for _, match := range literal.FindAllStringSubmatch(k.values+k.byDefault, -1) {
-				values = append(values, match[1])
-			}
-			for _, v := range s.supporting(k.name) {
+		for _, name := range s.names() {
+			for _, v := range s.supporting(name) {
 				if v.validate == nil {
 					continue
 				}
+				k, _ := v.keys.Find(name)
+				described, probe := k.Description(), strings.Replace(name, "*", "x", 1)
+				var values []string
+				if sample, ok := samples[described]; ok {
+					values = append(values, sample)
+				}
+				for _, match := range literal.FindAllStringSubmatch(described+defaultOf(k), -1) {
+					values = append(values, match[1])
+				}
 				for _, value := range values {
-					if err := v.validate(probe(k.name), value); err != nil {
-						t.Errorf("%s %s: %s=%s is documented, but: %v", s.heading, v.name, k.name, value, err)
+					if err := v.validate(probe, value); err != nil {
+						t.Errorf("%s %s: %s=%s is documented, but: %v", s.heading, v.name, name, value, err)
 					}
 				}
-				isTyped := samples[k.values] != "" || literal.ReplaceAllString(strings.ReplaceAll(k.values, ", ", ""), "") == ""
-				if isTyped && v.validate(probe(k.name), "nonsense") == nil {
-					t.Errorf("%s %s: %s is documented as %s, but accepts any string", s.heading, v.name, k.name, k.values)
+				isTyped := samples[described] != "" || literal.ReplaceAllString(strings.ReplaceAll(described, ", ", ""), "") == ""
+				if isTyped && v.validate(probe, "nonsense") == nil {
+					t.Errorf("%s %s: %s is documented as %s, but accepts any string", s.heading, v.name, name, described)
 				}
 			}
 		}
 	}
 }
 
-// probe returns a concrete key for the name of a key or prefix.
-func probe(name string) string {
-	if strings.HasSuffix(name, ".") {
-		return name + "x"
+// defaultOf returns a key's default in Markdown.
+func defaultOf(k keys.Key) string {
+	if description, ok := strings.CutPrefix(k.Default, "("); ok {
+		return strings.TrimSuffix(description, ")")
 	}
-	return name
+	return code(k.Default)
 }
 
 // works reports whether a key has an effect in some configuration. A boolean that may only be false has none.
@@ -134,31 +133,35 @@ func works(gap support.Gap) bool {
 // supporting returns the variants in which a key works.
 func (s section) supporting(name string) []variant {
 	return slices.DeleteFunc(slices.Clone(s.variants), func(v variant) bool {
-		gap, ok := v.gaps[name]
-		return !ok || !works(gap)
+		k, ok := v.keys.Find(name)
+		return !ok || !works(k.Gap)
 	})
 }
 
 // names returns the sorted keys of all variants.
-func (s section) names() []string {
-	all := map[string]support.Gap{}
+func (s section) names() (names []string) {
 	for _, v := range s.variants {
-		maps.Copy(all, v.gaps)
-	}
-	return slices.Sorted(maps.Keys(all))
-}
-
-// mismatches compares the descriptions with the schemas.
-func (s section) mismatches() (problems []string) {
-	for _, name := range s.names() {
-		described := slices.ContainsFunc(s.keys, func(k keyDoc) bool { return k.name == name && k.values != "" && k.description != "" })
-		if !described && len(s.supporting(name)) > 0 {
-			problems = append(problems, name+" has no description")
+		for _, k := range v.keys {
+			names = append(names, k.Name)
 		}
 	}
-	for _, k := range s.keys {
-		if len(s.supporting(k.name)) == 0 {
-			problems = append(problems, k.name+" is described, but is not a working key")
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// mismatches reports the keys that work and lack a description, and those that have one and never work.
+func (s section) mismatches() (problems []string) {
+	isDescribed := func(v variant, name string) bool {
+		k, _ := v.keys.Find(name)
+		return k.Doc != ""
+	}
+	for _, name := range s.names() {
+		working := s.supporting(name)
+		switch {
+		case slices.ContainsFunc(working, func(v variant) bool { return !isDescribed(v, name) }):
+			problems = append(problems, name+" has no description")
+		case len(working) == 0 && slices.ContainsFunc(s.variants, func(v variant) bool { return isDescribed(v, name) }):
+			problems = append(problems, name+" is described, but is not a working key")
 		}
 	}
 	return problems
@@ -171,14 +174,24 @@ func (s section) markdown() string {
 		head = slices.Insert(head, 1, s.column)
 	}
 	var rows [][]string
-	for _, k := range s.keys {
-		name := keyName(k.name)
-		if slices.ContainsFunc(s.variants, func(v variant) bool { return v.gaps[k.name].Reason != "" }) {
-			name += " †"
+	for _, name := range s.names() {
+		working := s.supporting(name)
+		if len(working) == 0 {
+			continue
 		}
-		row := []string{name, k.values, k.byDefault, k.description}
+		k, _ := working[0].keys.Find(name)
+		row := []string{code(name), k.Description(), defaultOf(k), k.Doc}
+		if slices.ContainsFunc(s.variants, func(v variant) bool { return v.keys.GapOf(name).Reason != "" }) {
+			row[0] += " †"
+		}
+		if k.Scope == keys.Local {
+			row[3] += ". Member-specific"
+		}
+		if k.IsImmutable {
+			row[3] += ". Immutable"
+		}
 		if s.column != "" {
-			row = slices.Insert(row, 1, s.variantNames(k.name))
+			row = slices.Insert(row, 1, s.variantNames(name))
 		}
 		rows = append(rows, row)
 	}
@@ -204,14 +217,14 @@ func (s section) variantNames(key string) string {
 func (s section) unsupported(blocking bool, title string) string {
 	text, line := "", title+":"
 	for _, name := range s.names() {
-		blocks := slices.ContainsFunc(s.variants, func(v variant) bool { return v.gaps[name].BlocksStart })
+		blocks := slices.ContainsFunc(s.variants, func(v variant) bool { return v.keys.GapOf(name).BlocksStart })
 		if len(s.supporting(name)) > 0 || blocks != blocking {
 			continue
 		}
-		if len(line)+len(name) > 115 {
+		if len(line)+len(strings.TrimSuffix(name, "*")) > 115 {
 			text, line = text+line+"\n", ""
 		}
-		line = strings.TrimSpace(line + " " + strings.ReplaceAll(keyName(name), "´", "`") + ",")
+		line = strings.TrimSpace(line + " " + code(name) + ",")
 	}
 	if !strings.HasSuffix(line, ",") {
 		return ""
@@ -219,25 +232,20 @@ func (s section) unsupported(blocking bool, title string) string {
 	return "\n" + text + strings.TrimSuffix(line, ",") + ".\n"
 }
 
-// serverKeys returns the tables of the server, whose schema has its own descriptions because the API serves them.
+// serverKeys returns the tables of the server.
 func serverKeys() string {
 	var local, cluster, stored, refused [][]string
 	for _, k := range config.Keys() {
-		values := k.Values
-		switch {
-		case k.Type == config.Bool:
-			values = boolean
-		case k.Type == config.Int:
-			values = integer + ", " + values
-		case values == "":
-			values = text
+		values := k.Description()
+		if k.Kind == keys.KindInteger {
+			values = "integer, " + values
 		}
 		row := []string{code(k.Name), values, code(k.Default), k.Doc}
 		switch {
 		case k.Refused != "":
 			refused = append(refused, []string{code(k.Name), k.Refused})
-		case k.Stored:
-			stored = append(stored, slices.Insert(row, 1, k.Scope.String()))
+		case k.Gap.Reason != "":
+			stored = append(stored, slices.Insert(row, 1, string(k.Scope)))
 		case k.Scope == config.Local:
 			local = append(local, row)
 		default:
@@ -261,16 +269,9 @@ func table(head []string, rows [][]string) string {
 	return out
 }
 
-func keyName(name string) string {
-	if strings.HasSuffix(name, ".") {
-		name += "*"
-	}
-	return code(name)
-}
-
 func code(s string) string {
 	if s == "" {
 		return ""
 	}
-	return "´" + s + "´"
+	return "`" + s + "`"
 }

@@ -6,15 +6,21 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/config/keys"
 	"incusd/internal/config/schema"
-	"incusd/internal/config/support"
 	"incusd/internal/host/network"
 	"incusd/internal/host/storage"
 )
 
-// keySections pairs the schemas with the descriptions of their keys.
+// memberKeys describes the keys of members, which the replicated store validates.
+var memberKeys = keys.Table{
+	keys.New("scheduler.instance", keys.OneOf("all", "group", "manual"), "all",
+		"Which new instances may be placed on the member: any, those that target it or one of its groups, or only those that target it"),
+}
+
+// keySections returns the sections of the reference, each with its schemas.
 func keySections() []section {
-	gaps := schema.Gaps()
+	tables := schema.Tables()
 	checked := func(check func(before, after map[string]string) error) func(key, value string) error {
 		return func(key, value string) error { return check(nil, map[string]string{key: value}) }
 	}
@@ -23,87 +29,82 @@ func keySections() []section {
 			heading: "## Project",
 			intro: "Set with ´incus project set NAME KEY=VALUE´. The ´features.*´ keys can change only while the project is empty, and their\n" +
 				"defaults are those of a new project. The ´restricted.*´ keys apply only with ´restricted=true´.",
-			variants: []variant{{gaps: gaps["project"], validate: checked(schema.CheckProject)}},
-			keys:     projectKeys,
+			variants: []variant{{keys: tables["project"], validate: checked(schema.CheckProject)}},
 		},
 		{
 			heading: "## Instance and profile",
 			intro: "Set with ´incus config set NAME KEY=VALUE´ or ´incus profile set NAME KEY=VALUE´. Resource limits and kernel modules change\n" +
 				"while the container runs; most other keys apply from the next start. An instance also has ´image.*´, the\n" +
 				"properties of its image, and ´volatile.*´, which the daemon maintains.",
-			variants: []variant{{gaps: gaps["instance, profile"], validate: checked(schema.CheckProfile)}},
-			keys:     instanceKeys,
+			variants: []variant{{keys: tables["instance, profile"], validate: checked(schema.CheckProfile)}},
 		},
 		{
 			heading: "## Devices",
 			intro: "Add with ´incus config device add INSTANCE NAME TYPE KEY=VALUE´. Every device accepts ´user.*´. A device of type ´none´ has\n" +
 				"no options, and masks a profile's device of the same name. These types are accepted with a warning, and\n" +
-				"[prevent containers from starting](unsupported.md): " + strings.Join(unsupportedDevices(gaps), ", ") + ".",
+				"[prevent containers from starting](unsupported.md): " + strings.Join(unsupportedDevices(tables), ", ") + ".",
 		},
 		{
 			heading: "### Disk",
 			intro:   "The root disk has ´path=/´ and ´pool´. Any other disk has ´source´ and ´path´.",
-			variants: []variant{deviceVariant("disk", gaps["device disk"],
+			variants: []variant{deviceVariant("disk", tables["device disk"],
 				api.ConfigMap{"type": "disk", "path": "/mnt", "source": "/srv"}, api.ConfigMap{"type": "disk", "path": "/", "pool": "default"})},
-			keys: diskKeys,
 		},
 		{
 			heading: "### NIC",
 			intro: "A NIC has either ´network´, or ´nictype´ and, unless that is ´p2p´, ´parent´. A NIC on a managed network has the options of\n" +
 				"the matching type, which is ´bridged´ for a bridge.",
-			column: "NIC types", variants: nicVariants(gaps), keys: nicKeys,
+			column: "NIC types", variants: nicVariants(tables),
 		},
 		{
 			heading: "### unix-char and unix-block",
 			intro:   "A device needs ´source´ or ´path´.",
-			column:  "Types", variants: []variant{unixVariant("unix-block", gaps), unixVariant("unix-char", gaps)}, keys: unixKeys,
+			column:  "Types", variants: []variant{unixVariant("unix-block", tables), unixVariant("unix-char", tables)},
 		},
 		{
 			heading: "### Proxy",
 			intro:   "A device needs ´listen´ and ´connect´; see [Publish ports](../how-to/ports.md).",
-			variants: []variant{deviceVariant("proxy", gaps["device proxy"],
+			variants: []variant{deviceVariant("proxy", tables["device proxy"],
 				api.ConfigMap{"type": "proxy", "listen": "unix:/run/x", "connect": "tcp:127.0.0.1:80"},
 				api.ConfigMap{"type": "proxy", "listen": "tcp:0.0.0.0:80", "connect": "tcp:0.0.0.0:80"})},
-			keys: proxyKeys,
 		},
 		{
 			heading: "## Storage pool",
 			intro: "Set with ´incus storage set POOL KEY=VALUE´, and member-specific keys with ´--target MEMBER´. ´volume.KEY´ is the default\n" +
 				"of [´KEY´](#storage-volume) for new volumes. ´user.*´ is free-form.",
-			column: "Drivers", variants: storageVariants("storage pool", validatePool), keys: withPoolTraits(poolKeys),
+			column: "Drivers", variants: storageVariants(storage.PoolKeys, validatePool),
 		},
 		{
 			heading: "## Storage volume",
 			intro:   "Set with ´incus storage volume set POOL VOLUME KEY=VALUE´. The pool's ´volume.KEY´ overrides a default. ´user.*´ is free-form.",
-			column:  "Drivers", variants: storageVariants("storage volume", validateVolume), keys: volumeKeys,
+			column:  "Drivers", variants: storageVariants(storage.VolumeKeys, validateVolume),
 		},
 		{
 			heading:  "## Bridge network",
 			intro:    "Set with ´incus network set NAME KEY=VALUE´, and member-specific keys with ´--target MEMBER´. ´user.*´ is free-form.",
-			variants: networkVariants(func(t network.Traits) bool { return t.OwnsBridge }), keys: withNetworkTraits(bridgeKeys),
+			variants: networkVariants(func(t network.Traits) bool { return t.OwnsBridge }),
 		},
 		{
 			heading: "## Macvlan, physical and SR-IOV networks",
 			intro:   "These networks use an existing host interface. Containers cannot attach to an ´sriov´ network. ´user.*´ is free-form.",
-			column:  "Types", variants: networkVariants(func(t network.Traits) bool { return !t.OwnsBridge }), keys: withNetworkTraits(parentKeys),
+			column:  "Types", variants: networkVariants(func(t network.Traits) bool { return !t.OwnsBridge }),
 		},
 		{
 			heading:  "## Cluster member",
 			intro:    "Set with ´incus cluster set MEMBER KEY=VALUE´. ´user.*´ is free-form.",
-			variants: []variant{{gaps: map[string]support.Gap{"scheduler.instance": {}}}}, // the replicated store has the schema
-			keys:     memberKeys,
+			variants: []variant{{keys: memberKeys}},
 		},
 		{
 			heading:  "## Cluster group",
 			intro:    "Set with ´incus cluster group set GROUP KEY=VALUE´. ´user.*´ is free-form.",
-			variants: []variant{{gaps: gaps["cluster group"]}},
+			variants: []variant{{keys: tables["cluster group"]}},
 		},
 	}
 }
 
-func unsupportedDevices(gaps map[string]map[string]support.Gap) (kinds []string) {
-	for _, object := range slices.Sorted(maps.Keys(gaps)) {
-		if kind, ok := strings.CutPrefix(object, "device "); ok && !works(gaps[object]["type"]) {
+func unsupportedDevices(tables map[string]keys.Table) (kinds []string) {
+	for _, object := range slices.Sorted(maps.Keys(tables)) {
+		if kind, ok := strings.CutPrefix(object, "device "); ok && !works(tables[object].GapOf("type")) {
 			kinds = append(kinds, code(kind))
 		}
 	}
@@ -111,10 +112,9 @@ func unsupportedDevices(gaps map[string]map[string]support.Gap) (kinds []string)
 }
 
 // deviceVariant accepts an option that is valid on one of the given devices.
-func deviceVariant(name string, gaps map[string]support.Gap, devices ...api.ConfigMap) variant {
-	gaps = maps.Clone(gaps)
-	delete(gaps, "type")
-	return variant{name, gaps, func(key, value string) (err error) {
+func deviceVariant(name string, options keys.Table, devices ...api.ConfigMap) variant {
+	options = slices.DeleteFunc(options.Sorted(), func(k keys.Key) bool { return k.Name == "type" })
+	return variant{name, options, func(key, value string) (err error) {
 		for _, device := range devices {
 			device = maps.Clone(device)
 			device[key] = value
@@ -126,18 +126,14 @@ func deviceVariant(name string, gaps map[string]support.Gap, devices ...api.Conf
 	}}
 }
 
-func unixVariant(kind string, gaps map[string]map[string]support.Gap) variant {
-	return deviceVariant(kind, gaps["device "+kind], api.ConfigMap{"type": kind, "path": "/dev/x", "major": "1", "minor": "1"})
+func unixVariant(kind string, tables map[string]keys.Table) variant {
+	return deviceVariant(kind, tables["device "+kind], api.ConfigMap{"type": kind, "path": "/dev/x", "major": "1", "minor": "1"})
 }
 
-func nicVariants(gaps map[string]map[string]support.Gap) (variants []variant) {
-	for _, object := range slices.Sorted(maps.Keys(gaps)) {
+func nicVariants(tables map[string]keys.Table) (variants []variant) {
+	for _, object := range slices.Sorted(maps.Keys(tables)) {
 		if kind, ok := strings.CutPrefix(object, "device nic, "); ok {
-			options := maps.Clone(gaps["device nic"])
-			maps.Copy(options, gaps[object])
-			if kind != "p2p" { // no type of managed network has such NICs
-				options["network"] = support.Gap{}
-			}
+			options := slices.Concat(tables["device nic"], tables[object])
 			variants = append(variants, deviceVariant(kind, options, api.ConfigMap{"type": "nic", "nictype": kind, "parent": "eth0"}))
 		}
 	}
@@ -160,27 +156,11 @@ func validateVolume(driver, key, value string) (err error) {
 	return err
 }
 
-// storageVariants splits the keys of an object by driver. An empty value is valid for exactly the keys that a driver has.
-func storageVariants(object string, validate func(driver, key, value string) error) (variants []variant) {
+func storageVariants(keysOf func(driver string) keys.Table, validate func(driver, key, value string) error) (variants []variant) {
 	for _, driver := range storageDrivers {
-		gaps := storage.Gaps()[object]
-		maps.DeleteFunc(gaps, func(key string, _ support.Gap) bool { return validate(driver, key, "") != nil })
-		variants = append(variants, variant{driver, gaps, func(key, value string) error { return validate(driver, key, value) }})
+		variants = append(variants, variant{driver, keysOf(driver), func(key, value string) error { return validate(driver, key, value) }})
 	}
 	return variants
-}
-
-func withPoolTraits(keys []keyDoc) []keyDoc {
-	keys = slices.Clone(keys)
-	for i, k := range keys {
-		if slices.ContainsFunc(storageDrivers, func(driver string) bool { return storage.MemberSpecific(driver, k.name) }) {
-			keys[i].description += ". Member-specific"
-		}
-		if slices.ContainsFunc(storageDrivers, func(driver string) bool { return !storage.Changeable(driver, k.name, "", "x") }) {
-			keys[i].description += ". Immutable"
-		}
-	}
-	return keys
 }
 
 func networkVariants(belongs func(network.Traits) bool) (variants []variant) {
@@ -188,7 +168,7 @@ func networkVariants(belongs func(network.Traits) bool) (variants []variant) {
 		if !belongs(network.TraitsOf(kind)) {
 			continue
 		}
-		variants = append(variants, variant{kind, network.Gaps(kind), func(key, value string) error {
+		variants = append(variants, variant{kind, network.Keys(kind), func(key, value string) error {
 			values := map[string]string{key: value}
 			if network.TraitsOf(kind).NeedsParent && key != "parent" {
 				values["parent"] = "eth0"
@@ -198,14 +178,4 @@ func networkVariants(belongs func(network.Traits) bool) (variants []variant) {
 		}})
 	}
 	return variants
-}
-
-func withNetworkTraits(keys []keyDoc) []keyDoc {
-	keys = slices.Clone(keys)
-	for i, k := range keys {
-		if network.MemberSpecific("", k.name) {
-			keys[i].description += ". Member-specific"
-		}
-	}
-	return keys
 }

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"incusd/internal/config/keys"
 	"incusd/internal/config/schema"
-	"incusd/internal/config/support"
 	"incusd/internal/host/network"
 	"incusd/internal/host/storage"
 )
@@ -28,10 +28,13 @@ condition, the key works otherwise. A pool's ´volume.KEY´ behaves like ´KEY´
 `
 
 func TestUnsupportedPageIsCurrent(t *testing.T) {
-	all := schema.Gaps()
-	maps.Copy(all, storage.Gaps())
+	all := schema.Tables()
+	for _, driver := range storageDrivers {
+		all["storage pool"] = append(all["storage pool"], storage.PoolKeys(driver)...)
+		all["storage volume"] = append(all["storage volume"], storage.VolumeKeys(driver)...)
+	}
 	for _, kind := range network.Types() {
-		all["network, "+kind] = network.Gaps(kind)
+		all["network, "+kind] = network.Keys(kind)
 	}
 	page := strings.ReplaceAll(unsupportedIntro, "´", "`")
 	for _, object := range slices.Sorted(maps.Keys(all)) {
@@ -54,16 +57,16 @@ func refusalRows(object, suffix string, reasons map[string]string) (rows string)
 }
 
 // gapRows returns a table row for each group of keys with the same gap.
-func gapRows(gaps map[string]support.Gap) string {
-	keys := map[string][]string{}
-	for _, key := range slices.Sorted(maps.Keys(gaps)) {
-		if gap := gaps[key]; gap.Reason != "" {
-			cells := gap.Consequence() + " | " + gap.Reason
-			keys[cells] = append(keys[cells], strings.Replace("`"+key+"`", ".`", ".*`", 1))
+func gapRows(table keys.Table) string {
+	byGap := map[string][]string{}
+	for _, k := range table.Sorted() {
+		if k.Gap.Reason != "" {
+			cells := k.Gap.Consequence() + " | " + k.Gap.Reason
+			byGap[cells] = append(byGap[cells], code(k.Name))
 		}
 	}
 	var rows []string
-	for cells, names := range keys {
+	for cells, names := range byGap {
 		rows = append(rows, "| "+strings.Join(names, ", ")+" | "+cells+" |\n")
 	}
 	slices.Sort(rows)

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/config/keys"
 )
 
 // CheckDevices checks what a change does to the devices of a profile, by name. typeOf returns the type of a managed
@@ -27,7 +28,8 @@ func CheckDevices(before, after map[string]api.ConfigMap, typeOf func(network st
 		case path == "/":
 			roots++
 		case taken && !(maps.Equal(before[name], after[name]) && maps.Equal(before[other], after[other])):
-			return api.Errorf(api.BadRequest, "Device validation failed for %q: More than one disk device uses the same path %q (also used by %q)", name, path, other)
+			return api.Errorf(api.BadRequest,
+				"Device validation failed for %q: More than one disk device uses the same path %q (also used by %q)", name, path, other)
 		}
 		paths[path] = name
 	}
@@ -53,62 +55,61 @@ func checkDevice(before, after map[string]string, typeOf func(network string) st
 		}
 	}
 	if before["type"] != kind || before["nictype"] != after["nictype"] {
+		// The options of the old type may be unset, but an unchanged one may mean something else, and is checked again.
 		after = maps.Clone(after)
-		maps.DeleteFunc(after, func(option, value string) bool { return value == "" && before[option] != "" }) // unset with the old type
-		before = nil                                                                                           // the same option may mean something else
+		maps.DeleteFunc(after, func(option, value string) bool { return value == "" && before[option] != "" })
+		before = nil
 	}
 	return checkOptions(optionsOf(after, typeOf), before, after)
 }
 
 // optionsOf returns the options that a device may have.
-func optionsOf(device map[string]string, typeOf func(network string) string) options {
+func optionsOf(device map[string]string, typeOf func(network string) string) keys.Table {
 	switch {
 	case device["type"] != "nic":
 		return deviceTypes[device["type"]]
 	case device["network"] != "":
 		return managed(typeOf(device["network"]))
 	}
-	return with(deviceTypes["nic"], nicTypes[device["nictype"]])
+	return slices.Concat(deviceTypes["nic"], nicTypes[device["nictype"]])
 }
 
-// managed returns the options of a network device on a managed network of that type. The network itself has the others.
-// For a network that is not there it returns the options of all types, since the replicated store refuses the network
-// later.
-func managed(network string) options {
-	known := with(working(rules{"network": name}), nicTypes[nicTypeOf[network]])
+// managed returns the options of a NIC on a managed network of that type. For an unknown network it returns the options
+// of all types, since the replicated store refuses the network later.
+func managed(network string) keys.Table {
+	known := slices.Concat(managedOptions, nicTypes[nicTypeOf[network]])
 	if network == "" {
-		known = with(known, nicTypes["ovn"], nicTypes["sriov"], nicTypes["macvlan"])
+		known = slices.Concat(known, nicTypes["ovn"], nicTypes["sriov"], nicTypes["macvlan"])
 	}
 	if network != "physical" {
-		known["mtu"] = key{rule: notWithNetwork("mtu")}
+		known = append(known, notWithNetwork("mtu"))
 	}
-	known["nictype"] = key{rule: notWithNetwork("nictype")}
-	known["parent"] = key{rule: notWithNetwork("parent")}
-	return known
+	return append(known, notWithNetwork("nictype"), notWithNetwork("parent"))
 }
 
-func notWithNetwork(option string) rule {
-	return func(string) error {
+// notWithNetwork declares an option that a managed network sets for its NICs.
+func notWithNetwork(option string) keys.Key {
+	return keys.New(option, keys.Checked("", func(string) error {
 		return fmt.Errorf("Cannot use %q property in conjunction with %q property", option, "network")
-	}
+	}), "", "")
 }
 
-func checkOptions(known options, before, after map[string]string) error {
+func checkOptions(known keys.Table, before, after map[string]string) error {
 	for _, option := range changed(before, after) {
-		judge, ok := find(known, option)
+		k, ok := known.Find(option)
 		switch {
 		case option == "type" || strings.HasPrefix(option, "user."):
 			continue
 		case !ok:
 			return fmt.Errorf("Invalid device option %q", option)
 		}
-		if err := judge.of(after[option]); err != nil {
+		if _, err := k.Check(after[option], keys.ForInstance); err != nil {
 			return fmt.Errorf("Invalid value for device option %q: %w", option, err)
 		}
 	}
 	return nil
 }
 
-func names(known map[string]options) string {
+func names(known map[string]keys.Table) string {
 	return strings.Join(slices.Sorted(maps.Keys(known)), ", ")
 }

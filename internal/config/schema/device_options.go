@@ -1,143 +1,140 @@
 package schema
 
 import (
+	"slices"
 	"strings"
 
+	"incusd/internal/config/keys"
 	"incusd/internal/config/support"
 )
 
+// deviceTypes has the options of devices, by type. A NIC also has those of nicTypes.
+var deviceTypes = map[string]keys.Table{
+	"none":      attachable,
+	"nic":       slices.Concat(attachable, unmanagedOptions),
+	"disk":      slices.Concat(attachable, diskOptions, unsupportedDiskOptions),
+	"proxy":     slices.Concat(attachable, proxyOptions),
+	"unix-char": slices.Concat(attachable, unixOptions),
+	"unix-block": slices.Concat(attachable, unixOptions, keys.Table{
+		keys.New("limits.read", throughput, "(unlimited)", "Read limit"),
+		keys.New("limits.write", throughput, "(unlimited)", "Write limit"),
+	}),
+
+	"unix-hotplug": slices.Concat(missingType, owner, ids, keys.Of(keys.String, "pci"), keys.Of(keys.Bool, "required")),
+	"usb": slices.Concat(missingType, owner, ids,
+		keys.Of(keys.Bool, "attached", "required"), keys.Of(keys.Count, "busnum", "devnum"), keys.Of(keys.String, "serial")),
+	"gpu": slices.Concat(missingType, owner, ids,
+		keys.Of(keys.OneOf("physical", "mdev", "mig", "sriov", "native-context"), "gputype"),
+		keys.Of(keys.String, "id", "mdev", "mig.uuid", "pci"), keys.Of(keys.Count, "mig.ci", "mig.gi"),
+		keys.Of(size, "blob.size"), keys.Of(keys.Between(0, 15), "nvidia.clique")),
+	"infiniband": slices.Concat(missingType,
+		keys.Of(keys.OneOf("physical", "sriov"), "nictype"), keys.Of(interfaceName, "name", "parent"),
+		keys.Of(keys.String, "hwaddr", "node_guid", "port_guid"), keys.Of(keys.Count, "mtu")),
+	"tpm": slices.Concat(missingType, keys.Of(absolutePath, "path", "pathrm")),
+	"pci": slices.Concat(missingType, keys.Of(pciAddress, "address"), keys.Of(keys.Bool, "firmware")),
+}
+
 // Options that several types of devices have in common.
 var (
-	owner = working(rules{"uid": count, "gid": count, "mode": fileMode})
-	ids   = working(rules{"vendorid": deviceID, "productid": deviceID})
-
-	anyNIC = with(
-		working(rules{"attached": boolean, "hwaddr": mac, "mtu": between(1280, 65535), "name": interfaceName}),
-		limited(support.NoVMs, rules{"boot.priority": either(number, oneOf("skip")), "io.bus": oneOf("virtio", "usb")}),
-		ignored("only a veth pair, as on a bridge, can be disconnected", rules{"connected": boolean}),
-	)
-	veth = with(
-		working(rules{
-			"connected": boolean, "host_name": interfaceName, "queue.tx.length": count, "limits.egress": bits, "limits.ingress": bits, "limits.max": bits,
-			"ipv4.routes": listOf(subnet(true)), "ipv6.routes": listOf(subnet(false)),
-		}),
-		blocking("only plain rate limits are supported", rules{
-			"queue.discipline": anything, "queue.discipline.attach": oneOf("queue", "root"), "limits.priority": count,
-			"limits.egress.bucket": bits, "limits.egress.burst": bits, "limits.ingress.bucket": bits, "limits.ingress.burst": bits,
-			"limits.max.bucket": bits, "limits.max.burst": bits,
-		}),
-	)
-	onNetwork = with(
-		working(rules{
-			"ipv4.address": either(oneOf("none"), address(true)), "ipv6.address": either(oneOf("none"), address(false)),
-			"security.ipv4_filtering": boolean, "security.ipv6_filtering": boolean, "security.mac_filtering": boolean, "security.port_isolation": boolean,
-		}),
-		blocking("gateways and external routes per NIC are not supported", rules{
-			"ipv4.gateway": either(oneOf("none"), address(true)), "ipv6.gateway": either(oneOf("none"), address(false)),
-			"ipv4.routes.external": listOf(subnet(true)), "ipv6.routes.external": listOf(subnet(false)),
-		}),
-		blocking("network ACLs are not supported", rules{
-			"security.acls":                       listOf(name),
-			"security.acls.default.egress.action": oneOf("allow", "reject", "drop"), "security.acls.default.egress.logged": boolean,
-			"security.acls.default.ingress.action": oneOf("allow", "reject", "drop"), "security.acls.default.ingress.logged": boolean,
-		}),
-		tagged,
-	)
-	vlan   = blocking("VLANs per NIC are not supported", rules{"vlan": either(oneOf("none"), between(0, 4094)), "gvrp": boolean})
-	tagged = blocking("VLANs per NIC are not supported", rules{"vlan.tagged": listOf(idRange)})
-	routed = working(rules{
-		"ipv4.address": listOf(address(true)), "ipv6.address": listOf(address(false)),
-		"ipv4.gateway": either(oneOf("auto", "none"), address(true)), "ipv6.gateway": either(oneOf("auto", "none"), address(false)),
-		"ipv4.host_address": address(true), "ipv6.host_address": address(false), "ipv4.host_table": count, "ipv6.host_table": count,
-		"ipv4.host_tables": listOf(count), "ipv6.host_tables": listOf(count), "ipv4.neighbor_probe": boolean, "ipv6.neighbor_probe": boolean,
-		"vrf": interfaceName,
-	})
+	attachable   = keys.Of(keys.String, "type")
+	missingType  = blocking("devices of this type are not supported", attachable)
+	owner        = slices.Concat(keys.Of(keys.Count, "uid", "gid"), keys.Of(fileMode, "mode"))
+	ids          = keys.Of(deviceID, "vendorid", "productid")
+	bootPriority = keys.Of(keys.Either(keys.Integer, keys.OneOf("skip")), "boot.priority")
 )
 
-// nicTypes has the options of network devices, by nictype.
-var nicTypes = map[string]options{
-	"bridged": with(anyNIC, veth, onNetwork, vlan),
-	"ipvlan":  with(anyNIC, vlan, routed, working(rules{"mode": oneOf("l2", "l3s")})),
-	"macvlan": with(anyNIC, vlan, working(rules{"mode": oneOf("bridge", "vepa", "passthru", "private")})),
-	"ovn": with(anyNIC, veth, onNetwork, vlan, working(rules{"acceleration": oneOf("none", "sriov", "vdpa"), "nested": anything,
-		"security.promiscuous": boolean, "ipv4.address.external": address(true), "ipv6.address.external": address(false)})),
-	"p2p":      with(anyNIC, veth, ignored("a p2p NIC has no parent", rules{"parent": interfaceName})),
-	"physical": with(anyNIC, vlan, tagged),
-	"routed":   with(anyNIC, veth, vlan, routed),
-	"sriov": with(anyNIC, vlan, ids, working(rules{"driver": anything, "failover": anything, "migration": oneOf("none", "failover", "native"),
-		"pci": anything, "security.mac_filtering": boolean, "security.trusted": boolean})),
+// fixedOnRoot returns the gap of an option that the root disk may have only with its default value.
+func fixedOnRoot(isNotDefault func(value string) bool) support.Gap {
+	return blocksWhen("the root disk supports only the default value", func(s support.Setting) bool {
+		return s.Config["path"] == "/" && isNotDefault(s.Value)
+	})
 }
-
-// missingNICTypes are validated, but cannot be attached, whatever their options are.
-var missingNICTypes = []string{"ipvlan", "ovn", "routed", "sriov"}
-
-// allNICOptions has the options of all NICs that can be attached.
-var allNICOptions = with(managed("macvlan"), managed("bridge"), deviceTypes["nic"])
-
-// nicTypeOf has the nictype of devices on a managed network, by the type of the network.
-var nicTypeOf = map[string]string{"bridge": "bridged", "macvlan": "macvlan", "ovn": "ovn", "physical": "physical", "sriov": "sriov"}
 
 var (
-	attachable  = working(rules{"type": anything})
-	missingType = blocking("devices of this type are not supported", rules{"type": anything})
+	trueOnRoot  = fixedOnRoot(func(value string) bool { return !isOn(value) })
+	falseOnRoot = fixedOnRoot(isOn)
+	unsetOnRoot = fixedOnRoot(func(string) bool { return true })
+
+	notOnZFS = support.Gap{
+		Reason: "ZFS does most I/O in its own threads, which the limit does not cover",
+		When:   func(s support.Setting) bool { return s.Driver == "zfs" },
+	}
+	onlyTmpfs    = blocksWhen("only tmpfs disks support it", func(s support.Setting) bool { return s.Config["source"] != "tmpfs:" })
+	otherSources = blocksWhen("the only supported sources are host paths, volumes and tmpfs:", func(s support.Setting) bool {
+		return s.Config["pool"] == "" && !strings.HasPrefix(s.Value, "/") && s.Value != "tmpfs:"
+	})
+	otherPropagation = blocksWhen("only private and slave propagation are supported, and none for the root disk",
+		func(s support.Setting) bool {
+			return s.Config["path"] == "/" || !support.ValueIn("private", "rprivate", "slave", "rslave")(s)
+		})
+
+	propagation = keys.OneOf("private", "shared", "slave", "unbindable", "rshared", "rslave", "runbindable", "rprivate").
+			As("`private`, `rprivate`, `slave`, `rslave`")
 )
 
-// fixedOnRoot declares disk options that the root disk may have only with their default value.
-func fixedOnRoot(isNotDefault func(value string) bool, keys rules) options {
-	return blockingWhen("the root disk supports only the default value", func(s support.Setting) bool {
-		return s.Config["path"] == "/" && isNotDefault(s.Value)
-	}, keys)
+var diskOptions = keys.Table{
+	keys.New("attached", keys.Bool, "true", "Whether the disk is mounted in the container").WithGap(trueOnRoot),
+	keys.New("initial.gid", keys.String.As("group ID"), "0", "Group of a tmpfs disk's root directory").WithGap(onlyTmpfs),
+	keys.New("initial.mode", keys.String.As("octal mode"), "0755", "Mode of a tmpfs disk's root directory").WithGap(onlyTmpfs),
+	keys.New("initial.uid", keys.String.As("user ID"), "0", "Owner of a tmpfs disk's root directory").WithGap(onlyTmpfs),
+	keys.New("limits.max", throughput, "(unlimited)",
+		"Read and write limit; `limits.read` and `limits.write` override it").WithGap(notOnZFS),
+	keys.New("limits.read", throughput, "(unlimited)", "Read limit; it applies to the whole underlying host disk").WithGap(notOnZFS),
+	keys.New("limits.write", throughput, "(unlimited)", "Write limit; it applies to the whole underlying host disk").WithGap(notOnZFS),
+	keys.New("optional", keys.Bool, "false", "Deprecated inverse of `required`").WithGap(falseOnRoot),
+	keys.New("path", keys.String.As("path"), "", "Mount point in the container"),
+	keys.New("pool", keys.String.As("name"), "", "Storage pool of the root disk or volume"),
+	keys.New("propagation", propagation, "private",
+		"Mount propagation; with `slave` or `rslave`, later host mounts appear in the container").WithGap(otherPropagation),
+	keys.New("raw.mount.options", keys.String.As("list of `ro`, `nosuid`, `nodev`, `noexec`, `noatime`, `nodiratime`, `nosymfollow`"), "",
+		"Mount options").WithGap(unsetOnRoot),
+	keys.New("readonly", keys.Bool, "false", "Whether the mount is read-only; cannot be combined with `recursive`").WithGap(falseOnRoot),
+	keys.New("recursive", keys.Bool, "false", "Whether to include the mounts below the source").WithGap(falseOnRoot),
+	keys.New("required", keys.Bool, "true", "Whether a missing source prevents the container from starting").WithGap(trueOnRoot),
+	keys.New("shift", keys.Bool, "false",
+		"Whether to idmap a host path, so that its files have the same owner IDs in the container").WithGap(falseOnRoot),
+	keys.New("size", size, "",
+		"Size limit of the root disk, by default the pool's `volume.size`, or of a tmpfs disk").WithGap(support.NoQuotas),
+	keys.New("source", keys.String.As("host path, volume or `tmpfs:`"), "",
+		"Host directory, file or block device; with `pool`, `VOLUME` or `VOLUME/SUBDIRECTORY`").WithGap(otherSources),
 }
 
-var diskOptions = with(
-	attachable,
-	working(rules{"path": anything, "pool": anything}),
-	limited(support.NoQuotas, rules{"size": size}),
-	limited(support.Gap{
-		Reason: "ZFS does most I/O in its own threads, which the limit does not cover", When: func(s support.Setting) bool { return s.Driver == "zfs" },
-	}, rules{"limits.max": throughput, "limits.read": throughput, "limits.write": throughput}),
-	limited(support.NoVMs, rules{
-		"boot.priority": either(number, oneOf("skip")), "io.bus": anything, "io.cache": oneOf("none", "writeback", "unsafe", "metadata"),
-		"size.state": size, "wwn": anything,
-	}),
-	fixedOnRoot(func(value string) bool { return !isOn(value) }, rules{"attached": boolean, "required": boolean}),
-	fixedOnRoot(isOn, rules{"optional": boolean, "readonly": boolean, "recursive": boolean, "shift": boolean}),
-	fixedOnRoot(func(string) bool { return true }, rules{"raw.mount.options": anything}),
-	blockingWhen("only private and slave propagation are supported, and none for the root disk", func(s support.Setting) bool {
-		return s.Config["path"] == "/" || !support.ValueIn("private", "rprivate", "slave", "rslave")(s)
-	}, rules{"propagation": oneOf("private", "shared", "slave", "unbindable", "rshared", "rslave", "runbindable", "rprivate")}),
-	blockingWhen("the only supported sources are host paths, volumes and tmpfs:", func(s support.Setting) bool {
-		return s.Config["pool"] == "" && !strings.HasPrefix(s.Value, "/") && s.Value != "tmpfs:"
-	}, rules{"source": anything}),
-	blockingWhen("only tmpfs disks support it", func(s support.Setting) bool { return s.Config["source"] != "tmpfs:" }, rules{
-		"initial.uid": anything, "initial.gid": anything, "initial.mode": anything,
-	}),
-	blocking("the feature is not implemented", rules{
-		"ceph.cluster_name": anything, "ceph.user_name": anything, "dependent": boolean, "initial.": anything,
-		"limits.max.burst": throughput, "limits.max.burst.length": anything, "limits.read.burst": throughput, "limits.read.burst.length": anything,
-		"limits.write.burst": throughput, "limits.write.burst.length": anything,
-	}),
+var unsupportedDiskOptions = slices.Concat(
+	keys.WithGap(support.NoVMs,
+		bootPriority,
+		keys.Of(keys.String, "io.bus", "wwn"),
+		keys.Of(keys.OneOf("none", "writeback", "unsafe", "metadata"), "io.cache"),
+		keys.Of(size, "size.state"),
+	),
+	blocking("the feature is not implemented",
+		keys.Of(keys.String, "ceph.cluster_name", "ceph.user_name", "initial.*"),
+		keys.Of(keys.Bool, "dependent"),
+		keys.Of(throughput, "limits.max.burst", "limits.read.burst", "limits.write.burst"),
+		keys.Of(keys.String, "limits.max.burst.length", "limits.read.burst.length", "limits.write.burst.length"),
+	),
 )
 
-// deviceTypes has the options of devices, by type. A NIC also has those of nicTypes.
-var deviceTypes = map[string]options{
-	"none": attachable,
-	"nic": with(attachable, working(rules{"parent": interfaceName}),
-		blockingWhen("these types are not supported: "+strings.Join(missingNICTypes, ", "), support.ValueIn(missingNICTypes...), rules{"nictype": anything})),
-	"disk":         diskOptions,
-	"unix-char":    with(attachable, owner, working(rules{"major": count, "minor": count, "path": absolutePath, "required": boolean, "source": absolutePath})),
-	"unix-block":   with(attachable, owner, working(rules{"major": count, "minor": count, "path": absolutePath, "required": boolean, "source": absolutePath, "limits.read": throughput, "limits.write": throughput})),
-	"unix-hotplug": with(missingType, owner, ids, working(rules{"pci": anything, "required": boolean})),
-	"usb":          with(missingType, owner, ids, working(rules{"attached": boolean, "busnum": count, "devnum": count, "required": boolean, "serial": anything})),
-	"gpu": with(missingType, owner, ids, working(rules{
-		"gputype": oneOf("physical", "mdev", "mig", "sriov", "native-context"), "blob.size": size, "id": anything, "mdev": anything, "mig.ci": count, "mig.gi": count,
-		"mig.uuid": anything, "nvidia.clique": between(0, 15), "pci": anything,
-	})),
-	"infiniband": with(missingType, working(rules{"hwaddr": anything, "mtu": count, "name": interfaceName, "nictype": oneOf("physical", "sriov"), "node_guid": anything, "parent": interfaceName, "port_guid": anything})),
-	"proxy": with(attachable, owner, working(rules{
-		"bind": bindingSide, "connect": proxyAddress, "listen": proxyAddress, "nat": boolean, "proxy_protocol": boolean,
-		"security.gid": count, "security.uid": count,
-	})),
-	"tpm": with(missingType, working(rules{"path": absolutePath, "pathrm": absolutePath})),
-	"pci": with(missingType, working(rules{"address": pciAddress, "firmware": boolean})),
+var unixOptions = keys.Table{
+	keys.New("gid", keys.Count, "0", "Group of the device node in the container"),
+	keys.New("major", keys.Count.As("`0` to `4095`"), "(the source's)", "Major device number; requires `minor`"),
+	keys.New("minor", keys.Count.As("`0` to `1048575`"), "(the source's)", "Minor device number; requires `major`"),
+	keys.New("mode", fileMode, "0660", "Mode of the device node in the container"),
+	keys.New("path", absolutePath, "(the source)", "Path in the container"),
+	keys.New("required", keys.Bool, "true",
+		"With `false`, the container starts without the device, which is hot-plugged when the source appears"),
+	keys.New("source", absolutePath, "(the path)", "Device node on the host"),
+	keys.New("uid", keys.Count, "0", "Owner of the device node in the container"),
+}
+
+var proxyOptions = keys.Table{
+	keys.New("bind", bindingSide, "host", "Side that listens; the other side connects"),
+	keys.New("connect", proxyAddress, "", "Target, with one port or as many as `listen`"),
+	keys.New("gid", keys.Count, "0", "Group of the listening socket file"),
+	keys.New("listen", proxyAddress, "", "`tcp:IP:PORTS`, `udp:IP:PORTS`, `unix:PATH` or `unix:@NAME`"),
+	keys.New("mode", fileMode, "0644", "Mode of the listening socket file"),
+	keys.New("nat", keys.Bool, "false", "Use DNAT rules instead of a relay, so that the container sees the client's address"),
+	keys.New("proxy_protocol", keys.Bool, "false", "Send a PROXY protocol header to a TCP target"),
+	keys.New("security.gid", keys.Count, "0", "Group of the relay, as the target sees it"),
+	keys.New("security.uid", keys.Count, "0", "User of the relay, as the target sees it"),
+	keys.New("uid", keys.Count, "0", "Owner of the listening socket file"),
 }

@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+
+	"incusd/internal/config/keys"
 )
 
 // lxcNetKey matches the keys below lxc.net.N.
-const lxcNetKey = `flags|hwaddr|l2proxy|link|mtu|name|type|ipv[46]\.(address|gateway)|ipvlan\.(isolation|mode)|macvlan\.mode|script\.(down|up)|` +
-	`veth\.(ipv[46]\.route|mode|n_[rt]xqueues|pair|vlan(\.tagged)?\.id)|vlan\.id`
+const lxcNetKey = `flags|hwaddr|l2proxy|link|mtu|name|type|ipv[46]\.(address|gateway)|ipvlan\.(isolation|mode)|macvlan\.mode|` +
+	`script\.(down|up)|veth\.(ipv[46]\.route|mode|n_[rt]xqueues|pair|vlan(\.tagged)?\.id)|vlan\.id`
 
 // lxcKey matches the configuration keys of LXC 5 and 6. With any other key LXC refuses to start the container.
 var lxcKey = regexp.MustCompile(`^lxc\.(` + strings.Join([]string{
@@ -24,7 +26,7 @@ var lxcKey = regexp.MustCompile(`^lxc\.(` + strings.Join([]string{
 }, "|") + `)$`)
 
 // lxcLines accepts lines of LXC's own configuration.
-func lxcLines(value string) error {
+var lxcLines = keys.Checked("lines such as `lxc.signal.halt=SIGTERM`", func(value string) error {
 	for text := range strings.Lines(value) {
 		text = strings.TrimSpace(text)
 		if text == "" || strings.HasPrefix(text, "#") {
@@ -44,4 +46,4 @@ func lxcLines(value string) error {
 		}
 	}
 	return nil
-}
+})

@@ -3,21 +3,23 @@ package schema
 import (
 	"errors"
 	"fmt"
+	"slices"
 
+	"incusd/internal/config/keys"
 	"incusd/internal/config/proxyaddr"
 )
 
-func proxyAddress(value string) error {
+var proxyAddress = keys.Checked("address", func(value string) error {
 	_, err := proxyaddr.Parse(value)
 	return err
-}
+})
 
-func bindingSide(value string) error {
-	if oneOf("host", "instance", "guest", "container")(value) != nil {
+var bindingSide = keys.Checked("`host`, `instance`", func(value string) error {
+	if !slices.Contains([]string{"host", "instance", "guest", "container"}, value) {
 		return errors.New(`Invalid binding side given. Must be "host" or "instance"`)
 	}
 	return nil
-}
+})
 
 // CheckProxy checks the addresses of a proxy device, and whether its options fit together.
 func CheckProxy(device map[string]string) error {

@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"incusd/api"
+	"incusd/internal/config/keys"
 )
 
 // The bounds of replication.interval.
@@ -15,19 +18,21 @@ const (
 // durationUnits are named in errors because they differ from those of snapshots.expiry.
 const durationUnits = "in the units s (seconds), m (minutes) or h (hours)"
 
-func replicationInterval(value string) error {
+var replicationInterval = keys.Checked("duration from `10s` to `168h`", func(value string) error {
 	if d, err := time.ParseDuration(value); err != nil || d < minReplicationInterval || d > maxReplicationInterval {
 		return fmt.Errorf("Invalid value %q: expected a duration from 10s to 168h %s, such as 30s, 5m or 24h", value, durationUnits)
 	}
 	return nil
-}
+})
 
 // memberOrGroup accepts the name of a cluster member, or that of a group after "@".
-func memberOrGroup(value string) error { return name(strings.TrimPrefix(value, "@")) }
+var memberOrGroup = keys.Checked("member, or @ and a cluster group", func(value string) error {
+	return api.ValidateName(strings.TrimPrefix(value, "@"))
+})
 
-func replicationMaxAge(value string) error {
+var replicationMaxAge = keys.Checked("duration of at least two intervals", func(value string) error {
 	if d, err := time.ParseDuration(value); err != nil || d < 2*minReplicationInterval {
 		return fmt.Errorf("Invalid value %q: expected a duration of at least 20s %s, such as 5m or 24h", value, durationUnits)
 	}
 	return nil
-}
+})

@@ -7,85 +7,52 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/config/keys"
 	"incusd/internal/config/support"
 )
 
-// A key is one entry of a schema. Keys are declared in groups that say whether they work.
-type key struct {
-	rule
-	gap support.Gap
+// ignored declares keys without effect.
+func ignored(reason string, tables ...keys.Table) keys.Table {
+	return keys.WithGap(support.Gap{Reason: reason}, tables...)
 }
-
-type (
-	options = map[string]key
-	rules   = map[string]rule
-)
-
-// with merges groups of keys; later ones win.
-func with(groups ...options) options {
-	out := options{}
-	for _, group := range groups {
-		maps.Copy(out, group)
-	}
-	return out
-}
-
-// limited declares keys with a gap.
-func limited(gap support.Gap, keys rules) options {
-	out := options{}
-	for name, check := range keys {
-		out[name] = key{check, gap}
-	}
-	return out
-}
-
-func working(keys rules) options { return limited(support.Gap{}, keys) }
-
-func ignored(reason string, keys rules) options { return limited(support.Gap{Reason: reason}, keys) }
 
 // blocking declares keys with which a container does not start, unless they are booleans that are set to false.
-func blocking(reason string, keys rules) options {
-	all := blockingWhen(reason, nil, keys)
-	for name, k := range all {
-		if k.of("false") == nil && k.of("maybe") != nil {
-			k.gap.When = func(s support.Setting) bool { return isOn(s.Value) }
-			all[name] = k
+func blocking(reason string, tables ...keys.Table) keys.Table {
+	all := keys.WithGap(blocksWhen(reason, nil), tables...)
+	for i, k := range all {
+		if k.Kind == keys.KindBool {
+			all[i].Gap.When = func(s support.Setting) bool { return isOn(s.Value) }
 		}
 	}
 	return all
 }
 
-func blockingWhen(reason string, when func(support.Setting) bool, keys rules) options {
-	return limited(support.Gap{Reason: reason, BlocksStart: true, When: when}, keys)
-}
-
-func warnings(known options, before, after map[string]string, driver string) []string {
-	return support.Warnings(before, after, driver, func(name string) support.Gap {
-		k, _ := find(known, name)
-		return k.gap
-	})
+// blocksWhen returns the gap of a key that keeps a container from starting under a condition.
+func blocksWhen(reason string, when func(support.Setting) bool) support.Gap {
+	return support.Gap{Reason: reason, BlocksStart: true, When: when}
 }
 
 // ProjectWarnings returns the warnings about a change of a project.
 func ProjectWarnings(before, after map[string]string) []string {
-	return warnings(projectKeys, before, after, "")
+	return support.Warnings(before, after, "", projectKeys.GapOf)
 }
 
 // groupKeys has the keys of cluster groups, which the replicated store validates.
-var groupKeys = limited(support.NoVMs, rules{"instances.vm.cpu.": anything})
+var groupKeys = keys.WithGap(support.NoVMs, keys.Of(keys.String, "instances.vm.cpu.*"))
 
 // GroupWarnings returns the warnings about a change of a cluster group.
 func GroupWarnings(before, after map[string]string) []string {
-	return warnings(groupKeys, before, after, "")
+	return support.Warnings(before, after, "", groupKeys.GapOf)
 }
 
 // InstanceWarnings returns the warnings about a change of the keys and devices of a profile or an instance. typeOf is as
 // for CheckDevices, and driverOf returns the driver of a storage pool.
 func InstanceWarnings(before, after api.ProfilePut, typeOf, driverOf func(name string) string) []string {
-	all := warnings(instanceKeys, before.Config, after.Config, "")
+	all := support.Warnings(before.Config, after.Config, "", instanceKeys.GapOf)
 	for _, name := range slices.Sorted(maps.Keys(after.Devices)) {
 		if device := after.Devices[name]; !maps.Equal(device, before.Devices[name]) {
-			for _, warning := range warnings(optionsOf(device, typeOf), before.Devices[name], device, driverOf(device["pool"])) {
+			gapOf := optionsOf(device, typeOf).GapOf
+			for _, warning := range support.Warnings(before.Devices[name], device, driverOf(device["pool"]), gapOf) {
 				all = append(all, fmt.Sprintf("Device %+.80q: %s", name, warning))
 			}
 		}
@@ -96,7 +63,7 @@ func InstanceWarnings(before, after api.ProfilePut, typeOf, driverOf func(name s
 // BlockingKey returns the first key with which a container must not start, or "".
 func BlockingKey(config map[string]string) string {
 	for _, name := range slices.Sorted(maps.Keys(config)) {
-		if k, _ := find(instanceKeys, name); k.blocks(config, name) {
+		if blocks(instanceKeys.GapOf(name), config, name) {
 			return name
 		}
 	}
@@ -111,34 +78,31 @@ func BlockingOption(device map[string]string) string {
 		known = allNICOptions
 	}
 	for _, name := range append([]string{"type"}, slices.Sorted(maps.Keys(device))...) {
-		if k, ok := find(known, name); k.blocks(device, name) || !ok && !strings.HasPrefix(name, "user.") {
+		if k, ok := known.Find(name); blocks(k.Gap, device, name) || !ok && !strings.HasPrefix(name, "user.") {
 			return name
 		}
 	}
 	return ""
 }
 
-func (k key) blocks(config map[string]string, name string) bool {
-	return k.gap.BlocksStart && k.gap.Affects(support.Setting{Value: config[name], Config: config})
+func blocks(gap support.Gap, config map[string]string, name string) bool {
+	return gap.BlocksStart && gap.Affects(support.Setting{Value: config[name], Config: config})
 }
 
-// Gaps returns the gap of every key, by the kind of object.
-func Gaps() map[string]map[string]support.Gap {
-	all := map[string]options{"project": projectKeys, "cluster group": groupKeys, "instance, profile": instanceKeys}
+// Tables returns the keys of each kind of object, for the reference pages.
+func Tables() map[string]keys.Table {
+	all := map[string]keys.Table{"project": projectKeys, "cluster group": groupKeys, "instance, profile": instanceKeys}
 	for kind, known := range deviceTypes {
 		all["device "+kind] = known
 	}
 	for kind, known := range nicTypes {
-		if !slices.Contains(missingNICTypes, kind) {
+		switch {
+		case slices.Contains(missingNICTypes, kind):
+		case kind == "p2p": // no type of managed network has such NICs
 			all["device nic, "+kind] = known
+		default:
+			all["device nic, "+kind] = slices.Concat(known, managedOptions)
 		}
 	}
-	gaps := map[string]map[string]support.Gap{}
-	for object, known := range all {
-		gaps[object] = map[string]support.Gap{}
-		for name, k := range known {
-			gaps[object][name] = k.gap
-		}
-	}
-	return gaps
+	return all
 }

@@ -1,43 +1,38 @@
 package schema
 
 import (
-	"fmt"
-	"regexp"
+	"slices"
 	"strings"
+
+	"incusd/internal/config/keys"
 )
 
 // volatileKeys has the volatile keys of an instance without their prefix, also those that only Incus writes, since a
 // configuration may come from there.
-var volatileKeys = map[string]rule{
-	"apply_nvram": boolean, "apply_template": anything, "base_image": anything, "cloud-init.instance-id": uuid, "cluster.group": anything,
-	"container.oci": boolean, "cpu.nodes": anything, "evacuate.origin": anything, "idmap.base": anything, "idmap.current": anything,
-	"idmap.next": anything, "last_state.idmap": anything, "last_state.power": anything, "last_state.ready": boolean,
-	"rebalance.last_move": number, "selinux.context": anything, "uuid": uuid, "uuid.generation": uuid, "vm.": anything, "vsock_id": number,
-	"last_state.agent": anything, "last_state.agent.once": boolean,
-	"cloud_init.instance-id": uuid, // the spelling of Incus's manual
-}
+var volatileKeys = slices.Concat(
+	keys.Of(keys.String, "apply_template", "base_image", "cluster.group", "cpu.nodes", "evacuate.origin", "idmap.base",
+		"idmap.current", "idmap.next", "last_state.agent", "last_state.idmap", "last_state.power", "selinux.context", "vm.*"),
+	keys.Of(keys.Bool, "apply_nvram", "container.oci", "last_state.agent.once", "last_state.ready"),
+	keys.Of(keys.Integer, "rebalance.last_move", "vsock_id"),
+	keys.Of(uuid, "cloud-init.instance-id", "uuid", "uuid.generation"),
+	keys.Of(uuid, "cloud_init.instance-id"), // the spelling of Incus's manual
+)
 
 // volatileDeviceKeys has the same for volatile.DEVICE.KEY.
-var volatileDeviceKeys = map[string]rule{
-	"apply_quota": anything, "ceph_rbd": anything, "host_name": anything, "hwaddr": mac, "io.bus": anything, "last_state.": anything,
-	"mig.uuid": anything, "name": interfaceName, "vgpu.uuid": anything,
-}
+var volatileDeviceKeys = slices.Concat(
+	keys.Of(keys.String, "apply_quota", "ceph_rbd", "host_name", "io.bus", "last_state.*", "mig.uuid", "vgpu.uuid"),
+	keys.Of(mac, "hwaddr"),
+	keys.Of(interfaceName, "name"),
+)
 
-// findVolatile returns the rule of volatile.NAME. The name of a device may contain dots.
-func findVolatile(name string) (rule, bool) {
-	check, ok := find(volatileKeys, name)
+var uuid = keys.Matching("", `^[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}$`, "Invalid UUID %q")
+
+// findVolatile returns the row of volatile.NAME. The name of a device may contain dots.
+func findVolatile(name string) (keys.Key, bool) {
+	k, ok := volatileKeys.Find(name)
 	for !ok && name != "" {
 		_, name, _ = strings.Cut(name, ".")
-		check, ok = find(volatileDeviceKeys, name)
+		k, ok = volatileDeviceKeys.Find(name)
 	}
-	return check, ok
-}
-
-var uuidPattern = regexp.MustCompile(`^[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}$`)
-
-func uuid(value string) error {
-	if !uuidPattern.MatchString(value) {
-		return fmt.Errorf("Invalid UUID %q", value)
-	}
-	return nil
+	return k, ok
 }

@@ -27,7 +27,7 @@ func routeOptions(n Network, own net.IP) []string {
 	} else if gateway != "" {
 		args = append(args, option("option:router", gateway))
 	}
-	valid, _ := dhcpRoutes(n.Config["ipv4.dhcp.routes"]) // an invalid value of an earlier version must not stop DHCP
+	valid, _ := dhcpRoutes.Parse(n.Config["ipv4.dhcp.routes"]) // an invalid value of an earlier version must not stop DHCP
 	routes := api.ParseList(valid)
 	if len(routes) == 0 {
 		return args
@@ -59,7 +59,7 @@ func resolverOptions(n Network, version int) []string {
 	if n.Config["dns.nameservers"] != "" {
 		args = append(args, option(prefix+"dns-server", servers...))
 	}
-	if search, _ := domains(n.Config["dns.search"]); search != "" { // earlier versions accepted any text
+	if search, _ := domains.Parse(n.Config["dns.search"]); search != "" { // earlier versions accepted any text
 		args = append(args, option(prefix+"domain-search", search))
 	}
 	return args

@@ -6,15 +6,15 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/config/support"
+	"incusd/internal/config/keys"
 )
 
 // types has one row per network type. A new type needs a driver and a row here.
 var types = map[string]networkType{
-	"bridge":   {bridgeDriver{}, bridgeKeys, bridgeGaps, Traits{OwnsBridge: true, MemberKey: "bridge.external_interfaces"}},
-	"macvlan":  {macvlanDriver{}, macvlanKeys, macvlanGaps, Traits{NeedsParent: true, MemberKey: "parent"}},
-	"physical": {physicalDriver{}, physicalKeys, physicalGaps, Traits{NeedsParent: true, ExclusiveParent: true, MemberKey: "parent"}},
-	"sriov":    {sriovDriver{}, sriovKeys, sriovGaps, Traits{NeedsParent: true, MemberKey: "parent"}},
+	"bridge":   {bridgeDriver{}, bridgeKeys, Traits{OwnsBridge: true, MemberKey: "bridge.external_interfaces"}},
+	"macvlan":  {macvlanDriver{}, macvlanKeys, Traits{NeedsParent: true, MemberKey: "parent"}},
+	"physical": {physicalDriver{}, physicalKeys, Traits{NeedsParent: true, ExclusiveParent: true, MemberKey: "parent"}},
+	"sriov":    {sriovDriver{}, sriovKeys, Traits{NeedsParent: true, MemberKey: "parent"}},
 }
 
 // DefaultType is the type of a network that is created without one.
@@ -22,8 +22,7 @@ const DefaultType = "bridge"
 
 type networkType struct {
 	driver driver
-	keys   map[string]rule        // the accepted configuration keys
-	gaps   map[string]support.Gap // the accepted keys that have no effect
+	keys   keys.Table
 	traits Traits
 }
 

@@ -1,14 +1,5 @@
 package network
 
-import "incusd/internal/config/support"
-
-var macvlanKeys = map[string]rule{"parent": interfaceName, "mtu": mtu, "vlan": vlan, "gvrp": boolean}
-
-var macvlanGaps = map[string]support.Gap{
-	"vlan": {Reason: "VLANs on macvlan networks are not supported", BlocksStart: true},
-	"gvrp": {Reason: "VLANs on macvlan networks are not supported"},
-}
-
 // macvlanDriver gives each NIC a macvlan interface on the parent.
 type macvlanDriver struct{ parentDriver }
 

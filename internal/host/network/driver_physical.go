@@ -12,28 +12,10 @@ import (
 	"strings"
 
 	"github.com/vishvananda/netlink"
-
-	"incusd/internal/config/support"
 )
 
 // mtuFile has the name of the parent whose MTU a network has changed, and the MTU that it had before.
 const mtuFile = "mtu"
-
-var physicalKeys = map[string]rule{
-	"parent": interfaceName, "mtu": mtu, "vlan": vlan, "gvrp": boolean, "ipv4.gateway": hostIn(4), "ipv6.gateway": hostIn(6),
-	"ipv4.routes": listOf(subnet(4)), "ipv6.routes": listOf(subnet(6)), "ipv4.ovn.ranges": listOf(ipRange(4)), "ipv6.ovn.ranges": listOf(ipRange(6)),
-	"dns.nameservers": listOf(anyIP), "bgp.ipv4.nexthop": ip(4), "bgp.ipv6.nexthop": ip(6),
-	"ipv4.gateway.hwaddr": mac, "ipv6.gateway.hwaddr": mac, "ipv4.routes.anycast": boolean, "ipv6.routes.anycast": boolean,
-	"ovn.ingress_mode":            oneOf("l2proxy", "routed"),
-	"volatile.last_state.created": boolean, // a dump of another server has it
-}
-
-var physicalGaps = map[string]support.Gap{
-	"ipv4.gateway": support.NoOVN, "ipv6.gateway": support.NoOVN, "ipv4.routes": support.NoOVN, "ipv6.routes": support.NoOVN, "dns.nameservers": support.NoOVN,
-	"ipv4.ovn.ranges": support.NoOVN, "ipv6.ovn.ranges": support.NoOVN, "bgp.ipv4.nexthop": noBGP, "bgp.ipv6.nexthop": noBGP,
-	"ipv4.gateway.hwaddr": support.NoOVN, "ipv6.gateway.hwaddr": support.NoOVN, "ovn.ingress_mode": support.NoOVN,
-	"ipv4.routes.anycast": support.NoOVN, "ipv6.routes.anycast": support.NoOVN,
-}
 
 // physicalDriver hands the parent, or a VLAN interface on it, to NICs. It sets the parent's MTU while the network exists.
 type physicalDriver struct{ parentDriver }

@@ -5,14 +5,7 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/config/support"
 )
-
-var sriovKeys = map[string]rule{"parent": interfaceName, "mtu": mtu, "vlan": vlan}
-
-var noSRIOV = support.Gap{Reason: "SR-IOV NICs are not supported", BlocksStart: true}
-
-var sriovGaps = map[string]support.Gap{"parent": noSRIOV, "mtu": noSRIOV, "vlan": noSRIOV}
 
 // sriovDriver requires a parent with virtual functions. NICs cannot attach to it. The check has not been tested on
 // SR-IOV hardware.

@@ -31,13 +31,12 @@ func TestDriversDescribeLinksAndAttachments(t *testing.T) {
 
 func TestEachTypeAgreesWithItsSchema(t *testing.T) {
 	for kind, row := range types {
-		if key := row.traits.MemberKey; row.keys[key] == nil || !MemberSpecific(kind, key) {
+		key := row.traits.MemberKey
+		if _, ok := row.keys.Find(key); !ok || !MemberSpecific(kind, key) {
 			t.Errorf("%s: %q is not a member-specific key", kind, key)
 		}
-		for key := range row.gaps {
-			if row.keys[key] == nil {
-				t.Errorf("%s: the unsupported key %q is not in the schema", kind, key)
-			}
+		if len(row.keys.Sorted()) != len(row.keys) {
+			t.Errorf("%s: a key is declared twice", kind)
 		}
 	}
 }

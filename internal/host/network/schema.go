@@ -7,23 +7,16 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/config/keys"
 	"incusd/internal/config/support"
 )
 
-var noBGP = support.Gap{Reason: "BGP is not supported"}
-
-// Gaps returns the gap of every key of a network type.
-func Gaps(kind string) map[string]support.Gap {
-	gaps := map[string]support.Gap{}
-	for key := range types[kind].keys {
-		gaps[key] = types[kind].gaps[key]
-	}
-	return gaps
-}
+// Keys returns the options of a network type.
+func Keys(kind string) keys.Table { return slices.Clone(types[kind].keys) }
 
 // Warnings returns the warnings about a change of a network.
 func Warnings(kind string, before, after map[string]string) []string {
-	return support.Warnings(Normalize(kind, before), Normalize(kind, after), "", func(key string) support.Gap { return types[kind].gaps[key] })
+	return support.Warnings(Normalize(kind, before), Normalize(kind, after), "", types[kind].keys.GapOf)
 }
 
 // refused maps the options of unsupported features to the reason.
@@ -74,14 +67,14 @@ func Validate(kind, name string, config, stored map[string]string) (map[string]s
 		if strings.HasPrefix(key, "user.") || value != "" && value == stored[key] {
 			continue
 		}
-		check, ok := t.keys[key]
+		k, ok := t.keys.Find(key)
 		switch {
 		case !ok && (value != "" || stored[key] == ""):
 			return nil, unknown(name, key)
 		case value == "":
 			continue
 		}
-		if _, err := check(value); err != nil {
+		if _, err := k.Check(value, keys.ForNetwork); err != nil {
 			return nil, api.Errorf(api.ConfigInvalid, "Invalid value for network %q option %q: %v", name, key, err)
 		}
 	}
@@ -93,8 +86,8 @@ func Validate(kind, name string, config, stored map[string]string) (map[string]s
 func Normalize(kind string, config map[string]string) map[string]string {
 	out := maps.Clone(config)
 	for key, value := range config {
-		if check, ok := types[kind].keys[key]; ok && value != "" {
-			if canonical, err := check(value); err == nil {
+		if k, ok := types[kind].keys.Find(key); ok && value != "" {
+			if canonical, err := k.Parse(value); err == nil {
 				out[key] = canonical
 			}
 		}
@@ -114,8 +107,10 @@ func unknown(name, key string) error {
 
 // MemberSpecific reports whether each member has a value of its own for a key of a network.
 func MemberSpecific(_, key string) bool {
-	if slices.Contains([]string{"parent", "bridge.external_interfaces", "overlay.address", "bgp.ipv4.nexthop", "bgp.ipv6.nexthop"}, key) {
-		return true
+	for _, t := range types {
+		if k, _ := t.keys.Find(key); k.Scope == keys.Local {
+			return true
+		}
 	}
 	return strings.HasPrefix(key, "tunnel.") && (strings.HasSuffix(key, ".interface") || strings.HasSuffix(key, ".local"))
 }

@@ -4,24 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 
 	"golang.org/x/sys/unix"
+
+	"incusd/internal/config/keys"
 )
 
 // compressionKey is the name of a volume key, and also of the extended attribute in which btrfs keeps that property. A
 // file or directory inherits the property from its directory when it is created.
 const compressionKey = "btrfs.compression"
 
-// compressionPattern allows a level, as btrfs does. Older kernels ignore it.
-var compressionPattern = regexp.MustCompile(`^((lzo|zlib|zstd)(:-?\d{1,2})?|no|none)$`)
-
-func compression(value string) (string, error) {
-	if !compressionPattern.MatchString(value) {
-		return "", fmt.Errorf("%q is not one of lzo, zlib, zstd, none", value)
-	}
-	return value, nil
-}
+// compression allows a level, as btrfs does. Older kernels ignore it.
+var compression = keys.Matching("`lzo`, `zlib`, `zstd`, `none`", `^((lzo|zlib|zstd)(:-?\d{1,2})?|no|none)$`,
+	"%q is not one of lzo, zlib, zstd, none")
 
 // setCompression gives the top directory of a volume the configured compression, if there is one.
 func (d *btrfsDriver) setCompression(p Pool, v Volume) error {

@@ -2,7 +2,6 @@ package storage
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"strings"
 
@@ -18,10 +17,22 @@ var (
 	noDependents   = support.Gap{Reason: "the snapshots, exports and deletion of an instance never include its volumes"}
 	noLVMCluster   = support.Gap{Reason: "it applies to the lvmcluster driver, which is not supported"}
 	noMkfsOptions  = support.Gap{Reason: "options for mkfs are not supported, because they can read files of the host"}
-	noBlockMode    = support.Gap{Reason: "on ZFS it needs zfs.block_mode, which is not supported", When: func(s support.Setting) bool { return s.Driver == "zfs" }}
-	staysImported  = support.Gap{Reason: "with true, zpools still stay imported when the daemon stops", When: func(s support.Setting) bool { return !isOff(s.Config, "zfs.export") }}
-	onlyThin       = support.Gap{Reason: "it needs lvm.use_thinpool", When: func(s support.Setting) bool { return isOff(s.Config, "lvm.use_thinpool") }}
-	thinStripes    = support.Gap{Reason: "a thin volume has the stripes that its pool was created with", When: func(s support.Setting) bool { return s.Driver == thinLVM }}
+	noBlockMode    = support.Gap{
+		Reason: "on ZFS it needs zfs.block_mode, which is not supported",
+		When:   func(s support.Setting) bool { return s.Driver == "zfs" },
+	}
+	staysImported = support.Gap{
+		Reason: "with true, zpools still stay imported when the daemon stops",
+		When:   func(s support.Setting) bool { return !isOff(s.Config, "zfs.export") },
+	}
+	onlyThin = support.Gap{
+		Reason: "it needs lvm.use_thinpool",
+		When:   func(s support.Setting) bool { return isOff(s.Config, "lvm.use_thinpool") },
+	}
+	thinStripes = support.Gap{
+		Reason: "a thin volume has the stripes that its pool was created with",
+		When:   func(s support.Setting) bool { return s.Driver == thinLVM },
+	}
 
 	onlyLoop      = forSources("only a pool in a loop file has a size of its own", "disk", "directory", "name")
 	onlyDisks     = forSources("only a block device is wiped", "loop", "directory", "name")
@@ -65,7 +76,7 @@ func PoolWarnings(driver string, before, after map[string]string) []string {
 	}
 	return support.Warnings(before, after, kind, func(name string) support.Gap {
 		k, _ := findPoolKey(driver, name)
-		return k.gap
+		return k.Gap
 	})
 }
 
@@ -73,24 +84,12 @@ func PoolWarnings(driver string, before, after map[string]string) []string {
 func VolumeWarnings(p Pool, contentType string, before, after map[string]string) []string {
 	return support.Warnings(before, after, variant(p.Driver, p.Config), func(name string) support.Gap {
 		switch k, _ := findVolumeKey(p.Driver, contentType, name); {
-		case k.initial && before != nil:
+		case strings.HasPrefix(k.Name, "initial.") && before != nil:
 			return support.Gap{Reason: "it applies only when the volume is created"}
 		case name == "size" && contentType == api.VolumeBlock:
 			return support.Gap{}
 		default:
-			return k.gap
+			return k.Gap
 		}
 	})
-}
-
-// Gaps returns the gap of every key, by the kind of object.
-func Gaps() map[string]map[string]support.Gap {
-	of := func(keys []key) map[string]support.Gap {
-		gaps := map[string]support.Gap{}
-		for _, k := range keys {
-			gaps[k.name] = k.gap
-		}
-		return gaps
-	}
-	return map[string]map[string]support.Gap{"storage pool": of(slices.Concat(slices.Collect(maps.Values(poolKeys))...)), "storage volume": of(volumeKeys)}
 }

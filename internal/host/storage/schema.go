@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/config/support"
+	"incusd/internal/config/keys"
 )
 
 // driverNames lists the supported drivers, in the order in which they are offered.
@@ -15,133 +15,48 @@ var driverNames = []string{"btrfs", "dir", "lvm", "zfs"}
 // remoteDrivers lists the drivers of Incus that are not supported.
 var remoteDrivers = []string{"ceph", "cephfs", "cephobject", "linstor", "lvmcluster", "truenas"}
 
-// A key is one option of a pool or volume.
-type key struct {
-	name      string
-	rule      rule
-	perMember bool   // member-specific
-	fixed     bool   // immutable after creation
-	driver    string // restricts a volume key to one driver
-	storedBy  string // a second driver that accepts the volume key, without effect
-	content   string // restricts a volume key to one content type
-	initial   bool   // applied only when a volume is created
-	gap       support.Gap
-}
-
-// poolKeys has the options of all pools under "", and those of each driver's pools.
-var poolKeys = map[string][]key{
-	"": {
-		{name: "source", rule: text, perMember: true, fixed: true},
-		{name: "source.wipe", rule: boolean, perMember: true, fixed: true, gap: onlyDisks},
-		{name: "volatile.initial_source", rule: text, perMember: true},
-		{name: "rsync.bwlimit", rule: text, gap: noRsync},
-		{name: "rsync.compression", rule: boolean, gap: noRsync},
-	},
-	"dir": {},
-	"btrfs": {
-		{name: "size", rule: size, perMember: true, gap: onlyLoop},
-		{name: "btrfs.mount_options", rule: text, gap: ownBtrfs},
-		{name: "btrfs.create_options", rule: text, fixed: true, gap: ownBtrfs},
-	},
-	"lvm": {
-		{name: "size", rule: size, perMember: true, gap: onlyLoop},
-		{name: "lvm.vg_name", rule: text, perMember: true, fixed: true},
-		{name: "lvm.thinpool_name", rule: text, perMember: true, fixed: true, gap: onlyThin},
-		{name: "lvm.vg.force_reuse", rule: boolean, perMember: true, fixed: true, gap: existingGroup},
-		{name: "lvm.use_thinpool", rule: boolean, fixed: true},
-		{name: "lvm.thinpool_metadata_size", rule: size, fixed: true, gap: onlyThin},
-		{name: "lvm.metadata_size", rule: size, fixed: true, gap: newGroup},
-		{name: "block.type", rule: oneOf("raw", "qcow2"), gap: noLVMCluster},
-	},
-	"zfs": {
-		{name: "size", rule: size, perMember: true, gap: onlyLoop},
-		{name: "zfs.pool_name", rule: text, perMember: true, fixed: true},
-		{name: "zfs.clone_copy", rule: oneOf("true", "false", "rebase")},
-		{name: "zfs.export", rule: boolean, gap: staysImported},
-	},
-}
-
-// volumeKeys has the options of volumes. With volumePrefix they are options of pools, and defaults for new volumes.
-var volumeKeys = []key{
-	{name: "size", rule: size, gap: support.NoQuotas},
-	{name: "snapshots.expiry", rule: text},
-	{name: "snapshots.expiry.manual", rule: text},
-	{name: "snapshots.schedule", rule: text},
-	{name: "snapshots.pattern", rule: text},
-	{name: "security.shared", rule: boolean, content: api.VolumeBlock, gap: support.NoVMs},
-	{name: "security.shifted", rule: boolean, content: api.VolumeFilesystem},
-	{name: "security.unmapped", rule: boolean, content: api.VolumeFilesystem},
-	{name: "initial.uid", rule: number, content: api.VolumeFilesystem, initial: true},
-	{name: "initial.gid", rule: number, content: api.VolumeFilesystem, initial: true},
-	{name: "initial.mode", rule: mode, content: api.VolumeFilesystem, initial: true},
-	{name: "dependent", rule: boolean, gap: noDependents},
-	{name: compressionKey, rule: compression, driver: "btrfs"},
-	{name: "block.filesystem", rule: oneOf("btrfs", "ext4", "xfs"), driver: "lvm", storedBy: "zfs", content: api.VolumeFilesystem, fixed: true, gap: noBlockMode},
-	{name: "block.mount_options", rule: text, driver: "lvm", storedBy: "zfs", content: api.VolumeFilesystem, gap: noBlockMode},
-	{name: "block.create_options", rule: text, driver: "lvm", storedBy: "zfs", content: api.VolumeFilesystem, gap: noMkfsOptions},
-	{name: "block.type", rule: oneOf("raw", "qcow2"), driver: "lvm", gap: noLVMCluster},
-	{name: "lvmcluster.remove_snapshots", rule: boolean, driver: "lvm", gap: noLVMCluster},
-	{name: "lvm.stripes", rule: number, driver: "lvm", fixed: true, gap: thinStripes},
-	{name: "lvm.stripes.size", rule: size, driver: "lvm", fixed: true, gap: thinStripes},
-	{name: "zfs.blocksize", rule: blocksize, driver: "zfs"},
-	{name: "zfs.block_mode", rule: onlyFalse, driver: "zfs", content: api.VolumeFilesystem},
-	{name: "zfs.delegate", rule: boolean, driver: "zfs", content: api.VolumeFilesystem, gap: noDelegation},
-	{name: "zfs.remove_snapshots", rule: boolean, driver: "zfs", gap: keepsSnapshots},
-	{name: "zfs.reserve_space", rule: boolean, driver: "zfs"},
-	{name: "zfs.use_refquota", rule: boolean, driver: "zfs", content: api.VolumeFilesystem},
-}
-
 const volumePrefix = "volume."
 
-// refusedVolumeKeys has the reasons why documented volume keys of Incus cannot be set.
-var refusedVolumeKeys = map[string]string{"security.size": `it would not limit the volume, whose quota is the option "size"`}
-
-// RefusedVolumeKeys returns why volume keys are refused, by name.
-func RefusedVolumeKeys() map[string]string { return maps.Clone(refusedVolumeKeys) }
-
-// acceptedBy reports whether the volumes of a driver can have the key.
-func (k key) acceptedBy(driver string) bool {
-	return k.driver == "" || k.driver == driver || k.storedBy == driver
-}
-
 // findPoolKey looks up an option of a driver's pools.
-func findPoolKey(driver, name string) (key, bool) {
+func findPoolKey(driver, name string) (keys.Key, bool) {
 	if strings.HasPrefix(name, "user.") && len(name) > len("user.") {
-		return key{name: name, rule: anything}, true
+		return keys.New(name, keys.String, "", ""), true
 	}
 	if option, ok := strings.CutPrefix(name, volumePrefix); ok {
-		k, ok := findKey(volumeKeys, option)
-		k.fixed = false // a change affects only new volumes
-		return k, ok && k.acceptedBy(driver)
+		k, group, ok := lookUpVolumeKey(option)
+		k.IsImmutable = false // a change affects only new volumes
+		return k, ok && group.isAcceptedBy(driver)
 	}
-	return findKey(slices.Concat(poolKeys[""], poolKeys[driver]), name)
+	return PoolKeys(driver).Find(name)
 }
 
 // findVolumeKey looks up an option of a driver's volumes.
-func findVolumeKey(driver, contentType, name string) (key, bool) {
+func findVolumeKey(driver, contentType, name string) (keys.Key, bool) {
 	if strings.HasPrefix(name, "user.") || strings.HasPrefix(name, "volatile.") {
-		return key{name: name, rule: anything}, true
+		return keys.New(name, keys.String, "", ""), true
 	}
-	k, ok := findKey(volumeKeys, name)
-	return k, ok && k.acceptedBy(driver) && (k.content == "" || k.content == contentType)
+	k, group, ok := lookUpVolumeKey(name)
+	return k, ok && group.isAcceptedBy(driver) && group.hasContent(contentType)
 }
 
-func findKey(keys []key, name string) (key, bool) {
-	i := slices.IndexFunc(keys, func(k key) bool { return k.name == name })
-	if i < 0 {
-		return key{}, false
+// lookUpVolumeKey looks up an option among those of all volumes.
+func lookUpVolumeKey(name string) (keys.Key, keyGroup, bool) {
+	for _, group := range volumeKeys {
+		if k, ok := group.Find(name); ok {
+			return k, group, true
+		}
 	}
-	return keys[i], true
+	return keys.Key{}, keyGroup{}, false
 }
 
-// same reports whether two values are equal after normalization.
-func (k key) same(a, b string) bool {
+// sameValue reports whether two values of a key have the same canonical form, as "1GB" and "1000MB" do.
+func sameValue(k keys.Key, a, b string) bool {
 	if a == b || a == "" || b == "" {
 		return a == b
 	}
-	x, err := k.rule(a)
-	y, err2 := k.rule(b)
-	return err == nil && err2 == nil && x == y
+	x, errA := k.Parse(a)
+	y, errB := k.Parse(b)
+	return errA == nil && errB == nil && x == y
 }
 
 // ValidatePool checks a pool's configuration against its driver's schema, without inspecting the host, and returns it
@@ -151,7 +66,7 @@ func ValidatePool(driver string, before, config map[string]string) (map[string]s
 	if _, ok := poolKeys[driver]; !ok || driver == "" {
 		return nil, api.Errorf(api.ConfigInvalid, "Invalid storage driver %q; use one of %s", driver, strings.Join(driverNames, ", "))
 	}
-	return validate(before, config, func(name string) (key, bool) { return findPoolKey(driver, name) })
+	return validate(before, config, func(name string) (keys.Key, bool) { return findPoolKey(driver, name) })
 }
 
 // ValidateVolume is ValidatePool for a volume. It also refuses changes of immutable keys.
@@ -159,17 +74,20 @@ func ValidateVolume(driver, contentType string, before, config map[string]string
 	if contentType != api.VolumeFilesystem && contentType != api.VolumeBlock {
 		return nil, api.Errorf(api.ConfigInvalid, "Invalid content type %q; use %s or %s", contentType, api.VolumeFilesystem, api.VolumeBlock)
 	}
-	find := func(name string) (key, bool) { return findVolumeKey(driver, contentType, name) }
+	find := func(name string) (keys.Key, bool) { return findVolumeKey(driver, contentType, name) }
 	next, err := validate(before, config, find)
 	if err != nil {
 		return nil, err
 	}
 	if before != nil {
-		if err := checkFixed(contentType, before, next, find); err != nil {
+		if err := checkImmutable(contentType, before, next, find); err != nil {
 			return nil, err
 		}
 	}
-	if isOn(next, "security.shifted") && isOn(next, "security.unmapped") && !(isOn(before, "security.shifted") && isOn(before, "security.unmapped")) {
+	hasBoth := func(config map[string]string) bool {
+		return isOn(config, "security.shifted") && isOn(config, "security.unmapped")
+	}
+	if hasBoth(next) && !hasBoth(before) {
 		return nil, api.Errorf(api.ConfigInvalid, "security.shifted and security.unmapped are mutually exclusive").WithHint("set one of them to false")
 	}
 	return next, nil
@@ -184,20 +102,20 @@ func NormalizeBooleans(driver string, config map[string]string) map[string]strin
 			continue
 		}
 		if k, ok := findPoolKey(driver, name); ok {
-			if meaning, err := k.rule(value); err == nil && (meaning == "true" || meaning == "false") {
-				out[name] = meaning
+			if canonical, err := k.Parse(value); err == nil && (canonical == "true" || canonical == "false") {
+				out[name] = canonical
 			}
 		}
 	}
 	return out
 }
 
-// checkFixed refuses changes of immutable keys.
-func checkFixed(contentType string, before, next map[string]string, find func(string) (key, bool)) error {
+// checkImmutable refuses changes of immutable keys.
+func checkImmutable(contentType string, before, next map[string]string, find func(string) (keys.Key, bool)) error {
 	for _, name := range slices.Sorted(maps.Keys(merged(before, next))) {
 		k, ok := find(name)
-		fixed := k.fixed || name == "zfs.blocksize" && contentType == api.VolumeBlock
-		if ok && fixed && !k.same(before[name], next[name]) {
+		immutable := k.IsImmutable || name == "zfs.blocksize" && contentType == api.VolumeBlock
+		if ok && immutable && !sameValue(k, before[name], next[name]) {
 			return api.Errorf(api.ConfigInvalid, "Option %q of a volume cannot be changed", name).WithHint("it is set at creation; create a new volume")
 		}
 	}
@@ -223,13 +141,13 @@ func VolumeDefaults(driver, contentType string, pool map[string]string) map[stri
 func PortableConfig(driver, contentType string, config map[string]string) map[string]string {
 	out := merged(config, nil)
 	maps.DeleteFunc(out, func(name, _ string) bool {
-		k, known := findKey(volumeKeys, name)
-		return known && (k.driver != "" && k.driver != driver || k.content != "" && k.content != contentType)
+		_, group, known := lookUpVolumeKey(name)
+		return known && (group.driver != "" && group.driver != driver || !group.hasContent(contentType))
 	})
 	return out
 }
 
-func validate(before, config map[string]string, find func(string) (key, bool)) (map[string]string, error) {
+func validate(before, config map[string]string, find func(string) (keys.Key, bool)) (map[string]string, error) {
 	out := map[string]string{}
 	for _, name := range slices.Sorted(maps.Keys(config)) {
 		value := config[name]
@@ -247,10 +165,7 @@ func validate(before, config map[string]string, find func(string) (key, bool)) (
 		if !ok {
 			return nil, api.Errorf(api.ConfigInvalid, "Invalid option %q", name).WithHint("see docs/reference/configuration.md for the options of each driver; your own begin with user.")
 		}
-		if value == "" {
-			continue
-		}
-		if _, err := k.rule(value); err != nil {
+		if _, err := k.Check(value, keys.ForStorage); err != nil {
 			return nil, api.Errorf(api.ConfigInvalid, "Invalid value for option %q: %v", name, err)
 		}
 	}
@@ -268,22 +183,22 @@ func merged(config, more map[string]string) map[string]string {
 // MemberSpecific reports whether a key of a pool has a value per member.
 func MemberSpecific(driver, name string) bool {
 	k, ok := findPoolKey(driver, name)
-	return ok && k.perMember && !strings.HasPrefix(name, volumePrefix)
+	return ok && k.Scope == keys.Local
 }
 
 // Changeable reports whether a key of an existing pool may change from now to next. Another spelling of the same value
 // is always allowed.
 func Changeable(driver, name, now, next string) bool {
 	k, ok := findPoolKey(driver, name)
-	return !ok || !k.fixed || k.same(now, next)
+	return !ok || !k.IsImmutable || sameValue(k, now, next)
 }
 
 // MemberKeys lists the member-specific keys of a driver's pools that users can set.
 func MemberKeys(driver string) []string {
 	var names []string
-	for _, k := range slices.Concat(poolKeys[""], poolKeys[driver]) {
-		if k.perMember && !strings.HasPrefix(k.name, "volatile.") {
-			names = append(names, k.name)
+	for _, k := range PoolKeys(driver) {
+		if k.Scope == keys.Local && !strings.HasPrefix(k.Name, "volatile.") {
+			names = append(names, k.Name)
 		}
 	}
 	return names

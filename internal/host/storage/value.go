@@ -2,81 +2,54 @@ package storage
 
 import (
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/config/keys"
 )
 
-// A rule validates a value and returns its normal form, in which "1GB" equals "1000MB". Values are stored as given.
-type rule func(value string) (meaning string, err error)
+// The types of options. Values are stored as given; their canonical forms serve only to compare them.
 
-func anything(value string) (string, error) { return value, nil }
-
-func text(value string) (string, error) {
+var text = keys.Parsed("", func(value string) (string, error) {
 	if strings.ContainsAny(value, "\x00\n\r") {
 		return "", fmt.Errorf("it has control characters")
 	}
 	return value, nil
-}
+})
 
-func boolean(value string) (string, error) {
-	on, ok := api.ParseBool(value)
-	if !ok {
-		return "", fmt.Errorf("%q is not a boolean", value)
-	}
-	return strconv.FormatBool(on), nil
-}
-
-func number(value string) (string, error) {
-	if _, err := strconv.ParseUint(value, 10, 32); err != nil {
-		return "", fmt.Errorf("%q is not a whole number", value)
-	}
-	return value, nil
-}
-
-func mode(value string) (string, error) {
+var mode = keys.Parsed("octal mode", func(value string) (string, error) {
 	if _, err := strconv.ParseUint(value, 8, 12); err != nil {
 		return "", fmt.Errorf("%q is not an octal file mode", value)
 	}
 	return value, nil
-}
-
-func oneOf(values ...string) rule {
-	return func(value string) (string, error) {
-		if !slices.Contains(values, value) {
-			return "", fmt.Errorf("%q is not one of %s", value, strings.Join(values, ", "))
-		}
-		return value, nil
-	}
-}
+})
 
 // blocksize accepts a ZFS record or block size.
-func blocksize(value string) (string, error) {
+var blocksize = keys.Parsed("power of two from `512B` to `16MiB`", func(value string) (string, error) {
 	bytes, err := ParseSize(value)
 	if err == nil && (bytes < 512 || bytes > 16*mebibyte || bytes&(bytes-1) != 0) {
 		err = fmt.Errorf("%q is not a power of two between 512B and 16MiB", value)
 	}
 	return decimal(bytes), err
-}
+})
 
-// onlyFalse is the rule of a boolean whose feature is not supported.
-func onlyFalse(value string) (string, error) {
-	meaning, err := boolean(value)
-	if err == nil && meaning != "false" {
+// onlyFalse is the type of a boolean whose feature is not supported.
+var onlyFalse = keys.Parsed("`false`", func(value string) (string, error) {
+	canonical, err := keys.Bool.Parse(value)
+	if err == nil && canonical != "false" {
 		err = fmt.Errorf("it is not supported")
 	}
-	return meaning, err
-}
+	return canonical, err
+})
 
-func size(value string) (string, error) {
+var size = keys.Parsed("size", func(value string) (string, error) {
 	bytes, err := ParseSize(value)
 	if err == nil && strings.ContainsRune(value, ' ') {
 		err = api.Errorf(api.ConfigInvalid, "%q contains a space; remove it", value)
 	}
 	return decimal(bytes), err
-}
+})
 
 // ParseSize converts a size such as "9GiB" to bytes. It accepts a space before the unit, which earlier releases stored.
 // It fails with api.ConfigInvalid.
