@@ -31,11 +31,12 @@ func (d *Daemon) buildCluster() {
 		OnInstall:   d.peers.Renew,
 	})
 	d.replica = lifecycle.New(d.ctx, lifecycle.Config{
+		Env:      d.env,
 		Dir:      d.cfg.Paths.replicas(),
 		Current:  d.current,
 		Local:    d.local,
 		Endpoint: d.endpoint,
-		Store: raftstore.Config{
+		Template: raftstore.Config{
 			Host: d.host.Latest, OnWrite: d.metrics.Wrote, OnCommit: d.metrics.Committed,
 			Timing: d.cfg.Timing, SnapshotEvery: d.cfg.SnapshotEvery, WrapLog: d.cfg.WrapLog, ApplyLag: d.cfg.ApplyLag,
 			Reserve: d.cfg.Reserve, Ballast: d.ballast(), Lookup: d.cfg.Lookup,
@@ -65,13 +66,10 @@ func (d *Daemon) buildCluster() {
 		OnSwap:    d.replicaSwapped,
 		OnFailure: d.storeFailed,
 		Stopping:  d.stopping.Load,
-		Now:       d.cfg.Now,
-		Log:       d.log,
-		Failpoint: d.cfg.Failpoint,
 	})
-	d.clones = presence.CloneDetector{Replica: d.current, Peers: d.peers, KeyPair: d.keys.Server, Process: d.process, Dir: d.cfg.Paths.Dir}
+	d.clones = presence.CloneDetector{Database: d.current.Store, Peers: d.peers, KeyPair: d.keys.Server, Process: d.process, Dir: d.cfg.Paths.Dir}
 	d.announcer = presence.NewAnnouncer(presence.Config{
-		Env: d.env, Replica: d.current, Local: d.local, ConfigLock: d.settings, Listeners: d.listeners, Clones: d.clones,
+		Env: d.env, Database: d.current.Store, Local: d.local, ConfigLock: d.settings, Listeners: d.listeners, Clones: d.clones,
 		Addresses: d.addressCheck(), CheckTunnels: d.tunnels.CheckAddress,
 	})
 }

@@ -289,7 +289,7 @@ func (d *Daemon) start() error {
 	d.wg.Go(func() { d.replica.PersistMembers(d.publisher.RefreshLocation) })
 	d.wg.Go(func() { d.announcer.Run(d.ctx) })
 	d.wg.Go(func() { d.renewer.Run(d.ctx) })
-	d.wg.Go(func() { presence.ClearStopping(d.ctx, d.current, d.stopping.Load, d.cfg.Now, d.log) })
+	d.wg.Go(func() { presence.ClearStopping(d.ctx, d.env, d.stopping.Load) })
 	d.wg.Go(func() { d.clones.Run(d.ctx) })
 	d.wg.Go(func() { d.listeners.Run(d.ctx) })
 	d.wg.Go(func() { d.audit.Run(d.ctx) })

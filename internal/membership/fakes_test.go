@@ -19,6 +19,7 @@ import (
 	"incusd/internal/state"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"
+	"incusd/internal/wait"
 )
 
 // A bed is the tables of one member and a model of Raft, of which that member is the leader. Its members are called
@@ -153,7 +154,7 @@ func (b *bed) keepAnswering(members ...int) (stop func()) {
 	ctx, cancel := context.WithCancel(b.t.Context())
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		for sleep(ctx, 50*time.Millisecond, nil) {
+		for wait.Sleep(ctx, 50*time.Millisecond) {
 			b.mu.Lock()
 			for _, n := range members {
 				b.answers[fmt.Sprintf("id-%d", n)] = time.Now()

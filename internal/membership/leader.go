@@ -130,15 +130,14 @@ func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
 // reconcileRoles plans roles and reconciles Raft's configuration with them. Each iteration decides both from the same
 // observation, roles first, so a member that dies before its promotion is replaced in the plan before Raft is changed.
 func (t *term) reconcileRoles(ctx context.Context) {
-	for {
-		// Raft's servers are read before the view. Raft gets a server only after its row was written, so a server
-		// without a row in the later view has lost that row.
+	controller.Loop{Watch: controller.Members}.Run(ctx, t.env, func(ctx context.Context, pass *controller.Pass) error {
+		// Raft's servers are read before the view, so pass.View is too early. Raft gets a server only after its row was
+		// written, so a server without a row in the later view has lost that row.
 		servers := t.raft.Servers()
 		view := t.env.Store.Local()
-		if wait := t.roleStep(ctx, view, servers); !sleep(ctx, wait, view.WatchMembers()) {
-			return
-		}
-	}
+		pass.RepeatIn(t.roleStep(ctx, view, servers))
+		return nil
+	})
 }
 
 // roleStep makes one change, if one is due, and returns how long to wait before the next iteration. 0 means no wait.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"incusd/internal/config"
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -14,23 +15,22 @@ import (
 // trackLiveness records which members are online, as this leader sees them. It writes only changes.
 func (t *term) trackLiveness(ctx context.Context) {
 	known := make(firstSeen)
-	for {
-		wait := t.set.LivenessInterval
-		view := t.env.Store.Local()
-		if changes := t.livenessChanges(view, known); len(changes) > 0 {
-			if err := t.propose(ctx, state.KindMemberLiveness, state.MemberLiveness{Changes: changes}); err != nil {
-				if ctx.Err() == nil {
-					t.env.Log.Warn("Member liveness was not recorded; retrying", "err", err)
-				}
-				wait = t.set.RetryInterval
-			} else {
-				t.logLiveness(view, changes)
-			}
-		}
-		if !sleep(ctx, wait, t.raft.Answered()) {
-			return
-		}
+	loop := controller.Loop{
+		Wake: t.raft.Answered(), Interval: t.set.LivenessInterval, Retry: t.set.RetryInterval,
+		Failure: "Member liveness was not recorded; retrying",
 	}
+	loop.Run(ctx, t.env, func(ctx context.Context, _ *controller.Pass) error {
+		view := t.env.Store.Local()
+		changes := t.livenessChanges(view, known)
+		if len(changes) == 0 {
+			return nil
+		}
+		if err := t.propose(ctx, state.KindMemberLiveness, state.MemberLiveness{Changes: changes}); err != nil {
+			return err
+		}
+		t.logLiveness(view, changes)
+		return nil
+	})
 }
 
 // livenessChanges compares what this leader sees of each active member with what the state says.

@@ -9,6 +9,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/config"
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -133,7 +134,7 @@ type unfinishedState struct {
 // longer than cluster.healing_threshold.
 func (t *term) reconcileMaintenance(ctx context.Context) {
 	p := &maintenanceWatch{known: make(firstSeen), offline: make(firstSeen), unfinished: make(map[string]unfinishedState)}
-	for {
+	controller.Loop{Interval: t.set.MaintenanceInterval}.Run(ctx, t.env, func(ctx context.Context, _ *controller.Pass) error {
 		for _, due := range t.maintenanceDue(t.env.Store.Local(), p) {
 			if err := t.propose(ctx, state.KindMemberMaintenance, due); err != nil {
 				if ctx.Err() == nil && !errors.Is(err, api.Conflict) { // on a conflict the member finished it itself, or is back
@@ -143,10 +144,8 @@ func (t *term) reconcileMaintenance(ctx context.Context) {
 				t.env.Log.Warn("leader changed a member's maintenance state", "member", due.ID, "state", due.To, "heal", due.Heal)
 			}
 		}
-		if !sleep(ctx, t.set.MaintenanceInterval, nil) {
-			return
-		}
-	}
+		return nil
+	})
 }
 
 // maintenanceDue returns the maintenance transitions that the leader must propose.

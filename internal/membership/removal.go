@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 const (
@@ -147,7 +149,7 @@ func (s *Admissions) awaitDeparture(ctx context.Context, m *state.Member) {
 	ctx, cancel := context.WithTimeout(ctx, departTimeout)
 	defer cancel()
 	for !s.contacts.Departed(ctx, m) {
-		if !sleep(ctx, removalPollInterval, nil) {
+		if !wait.Sleep(ctx, removalPollInterval) {
 			s.env.Log.Warn("A removed member has not been notified yet", "member", m.Name)
 			return
 		}
@@ -299,23 +301,20 @@ func (l leaving) verdict() verdict {
 // endRemovals ends the removals of members that do not leave by themselves.
 func (t *term) endRemovals(ctx context.Context) {
 	known, noSuccessor := make(firstSeen), make(firstSeen)
-	for {
-		view := t.env.Store.Local()
-		inProgress := t.removalsOf(view, known, noSuccessor)
+	loop := controller.Loop{Watch: controller.Members, Interval: t.set.SweepInterval}
+	loop.Run(ctx, t.env, func(ctx context.Context, pass *controller.Pass) error {
+		inProgress := t.removalsOf(pass.View, known, noSuccessor)
 		for id, l := range inProgress {
 			if v := l.verdict(); v != verdictWait {
-				t.decideRemoval(ctx, view, id, v)
-				break // the next member is judged when this one is gone
+				t.decideRemoval(ctx, pass.View, id, v)
+				break // the next member is decided when this one is gone
 			}
 		}
-		pause := t.set.SweepInterval
 		if len(inProgress) > 0 {
-			pause = removalPause
+			pass.RepeatIn(removalPause)
 		}
-		if !sleep(ctx, pause, view.WatchMembers()) {
-			return
-		}
-	}
+		return nil
+	})
 }
 
 // removalsOf gathers the members that are being removed, by ID.

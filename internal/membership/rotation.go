@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/tokens"
@@ -177,15 +179,11 @@ func (s *Admissions) awaitRotation(ctx context.Context) error {
 // must lose access to it. It does not renew a certificate that an administrator supplied; a warning says when that is
 // due.
 func (t *term) maintainCertificate(ctx context.Context) {
-	for {
-		view := t.env.Store.Local()
-		if err := t.renew(ctx, view); err != nil && ctx.Err() == nil {
-			t.env.Log.Error("The cluster's certificate was not replaced; retrying", "err", err)
-		}
-		if !sleep(ctx, t.set.SweepInterval, view.WatchMembers()) {
-			return
-		}
+	loop := controller.Loop{
+		Watch: controller.Members, Interval: t.set.SweepInterval,
+		Failure: "The cluster's certificate was not replaced; retrying", Level: slog.LevelError,
 	}
+	loop.Run(ctx, t.env, func(ctx context.Context, pass *controller.Pass) error { return t.renew(ctx, pass.View) })
 }
 
 func (t *term) renew(ctx context.Context, view *raftstore.View) error {

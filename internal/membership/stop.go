@@ -40,7 +40,8 @@ func StepDown(ctx context.Context, store StoppingStore, now func() time.Time) er
 		return nil
 	}
 	if !m.Stopping {
-		if err := sayStopping(ctx, store, true, now); err != nil {
+		body := state.MemberStopping{ID: m.ID, Stopping: true}
+		if _, err := raftstore.Propose(ctx, store, state.KindMemberStopping, now(), nil, body); err != nil {
 			return err
 		}
 	}
@@ -59,17 +60,6 @@ func StepDown(ctx context.Context, store StoppingStore, now func() time.Time) er
 			return ctx.Err()
 		}
 	}
-}
-
-// ComeBack cancels StepDown: this member keeps running.
-func ComeBack(ctx context.Context, store StoppingStore, now func() time.Time) error {
-	return sayStopping(ctx, store, false, now)
-}
-
-func sayStopping(ctx context.Context, store StoppingStore, stopping bool, now func() time.Time) error {
-	body := state.MemberStopping{ID: store.ID(), Stopping: stopping}
-	_, err := raftstore.Propose(ctx, store, state.KindMemberStopping, now(), nil, body)
-	return err
 }
 
 // mayStop reports whether the member id has nothing left to hand over in view, or no other member can take it. It

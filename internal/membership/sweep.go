@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -16,27 +17,24 @@ import (
 // visible.
 func (t *term) sweep(ctx context.Context) {
 	known := make(firstSeen)
-	for {
+	loop := controller.Loop{Interval: t.set.SweepInterval, Failure: "Expired tokens and joins were not removed; retrying"}
+	loop.Run(ctx, t.env, func(ctx context.Context, pass *controller.Pass) error {
 		due, next := t.inspect(t.env.Store.Local(), known)
-		if due != nil {
-			if err := t.propose(ctx, state.KindLeaderSweep, due); err != nil {
-				if ctx.Err() == nil {
-					t.env.Log.Warn("Expired tokens and joins were not removed; retrying", "err", err)
-				}
-			} else if len(due.Lost) > 0 {
-				t.env.Log.Warn("Expired joins were removed", "members", due.Lost)
-			}
-		}
-		wait := t.set.SweepInterval
 		if !next.IsZero() {
 			// The leader stamps the sweep when it appends the entry. One more millisecond makes sure that this is not
 			// too early.
-			wait = min(wait, max(next.Sub(t.env.Now()), 0)+time.Millisecond)
+			untilNext := min(next.Sub(t.env.Now()), t.set.SweepInterval)
+			pass.RepeatIn(max(untilNext, 0) + time.Millisecond)
 		}
-		if !sleep(ctx, wait, nil) {
-			return
+		if due == nil {
+			return nil
 		}
-	}
+		err := t.propose(ctx, state.KindLeaderSweep, due)
+		if err == nil && len(due.Lost) > 0 {
+			t.env.Log.Warn("Expired joins were removed", "members", due.Lost)
+		}
+		return err
+	})
 }
 
 // inspect returns the sweep that is due, nil if none is, and the next known deadline.

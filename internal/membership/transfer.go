@@ -8,6 +8,7 @@ import (
 	"incusd/api"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // A LeadingStore is the replicated store with Raft, on the member that is the leader.
@@ -59,7 +60,7 @@ func awaitNext(ctx context.Context, store LeadingStore, set Settings, to string)
 			return heard && silent <= set.AnswerWithin && store.CaughtUp(id)
 		})
 		next, soon, err := chooseNext(members, to, memberName(view, to))
-		if err == nil || !soon || time.Since(start) >= retryTimeout || !sleep(ctx, interval, nil) {
+		if err == nil || !soon || time.Since(start) >= retryTimeout || !wait.Sleep(ctx, interval) {
 			return next, err
 		}
 	}

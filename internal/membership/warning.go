@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/trust"
@@ -36,25 +37,27 @@ func (t *term) reconcileWarnings(ctx context.Context) {
 		polled = append(polled, t.env.Store.Local().OpenWarnings(kind)...)
 	}
 	due := time.Now().Add(2 * t.set.SweepInterval)
-	for {
-		if !time.Now().Before(due) {
-			polled, due = t.set.MemberWarnings(ctx), time.Now().Add(t.set.SweepInterval)
-		}
-		wait := min(t.set.SweepInterval, time.Until(due))
-		view := t.env.Store.Local()
-		if report := t.warningReport(view, ends, polled); report != nil {
-			switch err := t.propose(ctx, state.KindWarningReport, report); {
-			case err == nil:
-				t.logWarnings(view, report)
-			case ctx.Err() == nil:
-				t.env.Log.Warn("Warnings were not written; retrying", "err", err)
-				wait = t.set.RetryInterval
-			}
-		}
-		if !sleep(ctx, wait, view.WatchEntities()) {
-			return
-		}
+	loop := controller.Loop{
+		Watch: controller.Entities, Interval: t.set.SweepInterval, Retry: t.set.RetryInterval,
+		Failure: "Warnings were not written; retrying",
 	}
+	loop.Run(ctx, t.env, func(ctx context.Context, pass *controller.Pass) error {
+		if !time.Now().Before(due) {
+			polled = t.set.MemberWarnings(ctx)
+			due = time.Now().Add(t.set.SweepInterval)
+		}
+		pass.RepeatAt(due)
+		view := t.env.Store.Local() // the poll may have taken seconds
+		report := t.warningReport(view, ends, polled)
+		if report == nil {
+			return nil
+		}
+		if err := t.propose(ctx, state.KindWarningReport, report); err != nil {
+			return err
+		}
+		t.logWarnings(view, report)
+		return nil
+	})
 }
 
 func (t *term) logWarnings(view *raftstore.View, report *state.WarningReport) {

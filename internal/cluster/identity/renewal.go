@@ -61,18 +61,8 @@ func NewRenewer(keys *Keys, cfg RenewerConfig) *Renewer {
 
 // Run renews the certificate when it is due, and resumes interrupted renewals, until ctx ends.
 func (r *Renewer) Run(ctx context.Context) {
-	for {
-		view := r.env.Store.Local()
-		if err := r.reconcile(ctx); err != nil && ctx.Err() == nil {
-			r.env.Log.Warn("server certificate renewal failed; retrying", "err", err)
-		}
-		select {
-		case <-view.WatchMembers():
-		case <-time.After(checkInterval):
-		case <-ctx.Done():
-			return
-		}
-	}
+	loop := controller.Loop{Watch: controller.Members, Interval: checkInterval, Failure: "server certificate renewal failed; retrying"}
+	loop.Run(ctx, r.env, func(ctx context.Context, _ *controller.Pass) error { return r.reconcile(ctx) })
 }
 
 // reconcile runs the steps that are due. It does nothing during a join.

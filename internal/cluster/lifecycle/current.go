@@ -38,9 +38,9 @@ func (c *Current) get() (*raftstore.Store, error) {
 
 func errStarting() error { return api.Errorf(api.Unavailable, "Daemon is starting up") }
 
-// Swapped returns a channel that is closed when the replica is next replaced. A loop calls it before Store or Local, so
+// nextSwap returns a channel that is closed when the replica is next replaced. A loop calls it before Store or Local, so
 // that it misses no swap.
-func (c *Current) Swapped() <-chan struct{} {
+func (c *Current) nextSwap() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.swapped

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/localstore"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -53,28 +54,18 @@ func (l *Lifecycle) saveExclusion(dir string, reason *api.Error, final bool) {
 func (l *Lifecycle) onFenced(dir string, reason *api.Error) {
 	l.saveExclusion(dir, reason, false)
 	l.passFailpoint(PointFenced)
-	select {
-	case l.fenced <- struct{}{}:
-	default:
-	}
+	l.fenced.Notify()
 }
 
 // watchFencing rejoins the recovered cluster each time this member is fenced.
 func (l *Lifecycle) watchFencing() {
-	for {
-		for l.rejoinStep() {
-			select {
-			case <-time.After(rejoinInterval):
-			case <-l.ctx.Done():
-				return
-			}
+	controller.Loop{Wake: l.fenced}.Run(l.ctx, l.cfg.Env, func(_ context.Context, pass *controller.Pass) error {
+		if again := l.rejoinStep(); again {
+			pass.Pause(rejoinInterval) // also if the step itself has learned of the fencing again
+			pass.RepeatIn(0)
 		}
-		select {
-		case <-l.fenced:
-		case <-l.ctx.Done():
-			return
-		}
-	}
+		return nil
+	})
 }
 
 // rejoinStep runs the step that is due, if any: adopting the recovered state, or requesting readmission. A member that

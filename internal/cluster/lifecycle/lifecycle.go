@@ -7,11 +7,10 @@ import (
 	"log/slog"
 	"net"
 	"sync"
-	"time"
 
 	"incusd/api"
 	"incusd/internal/cluster/join"
-	"incusd/internal/failpoint"
+	"incusd/internal/controller"
 	"incusd/internal/localstore"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
@@ -53,17 +52,19 @@ type Builder interface {
 	ReplicaSwapped()
 }
 
-// Config configures a Lifecycle. All fields but Failpoint are required.
+// Config configures a Lifecycle. All fields are required.
 type Config struct {
+	// Env.Store must be Current. Env.Failpoint is also called at the points of packages join and raftstore.
+	controller.Env
 	// Dir has one subdirectory per replica.
 	Dir     string
 	Current *Current
 	Local   *localstore.Store
 	// Endpoint routes incoming Raft connections to the open replicas.
 	Endpoint *raftstore.Endpoint
-	// Store is the template for the configuration of every replica, with the timing and the observers. Lifecycle sets
+	// Template is the base of the configuration of every replica, with the timing and the observers. Lifecycle sets
 	// the fields about identity, membership, the network, the clock and the log.
-	Store      raftstore.Config
+	Template   raftstore.Config
 	Membership membership.Settings
 	// Architecture is that of this host, such as "x86_64".
 	Architecture string
@@ -92,12 +93,6 @@ type Config struct {
 	OnFailure func(error)
 	// Stopping reports whether the daemon has begun to shut down.
 	Stopping func() bool
-
-	Now func() time.Time
-	Log *slog.Logger
-	// Failpoint is called at each Point of this package and of packages join and raftstore. It may return an error or
-	// block. It is for tests.
-	Failpoint failpoint.Func
 }
 
 // A Lifecycle opens and replaces the replica behind a Current. Call Open, then Start. To shut down, cancel the context
@@ -119,14 +114,14 @@ type Lifecycle struct {
 	// tasks carries the functions of runTask to watchRemoval.
 	tasks chan func()
 	// fenced wakes watchFencing.
-	fenced chan struct{}
+	fenced controller.Signal
 }
 
 // New returns a Lifecycle whose background work ends with ctx.
 func New(ctx context.Context, cfg Config) *Lifecycle {
 	l := &Lifecycle{
 		cfg: cfg, ctx: ctx, current: cfg.Current, local: cfg.Local, log: cfg.Log,
-		started: make(chan struct{}), resetting: make(lock, 1), tasks: make(chan func()), fenced: make(chan struct{}, 1),
+		started: make(chan struct{}), resetting: make(lock, 1), tasks: make(chan func()), fenced: controller.NewSignal(),
 	}
 	l.joiner = join.New(join.Config{
 		Notes:        cfg.Local,
@@ -134,7 +129,7 @@ func New(ctx context.Context, cfg Config) *Lifecycle {
 		NewKey:       cfg.RegenerateKey,
 		Vet:          l.vetJoin,
 		Dial:         cfg.Dial,
-		Lookup:       cfg.Store.Lookup,
+		Lookup:       cfg.Template.Lookup,
 		VerifyNames:  cfg.VerifyNames,
 		Connect:      cfg.Connect,
 		Listen:       l.holdAddress,

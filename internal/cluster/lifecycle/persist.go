@@ -1,9 +1,11 @@
 package lifecycle
 
 import (
+	"context"
 	"maps"
 	"slices"
 
+	"incusd/internal/controller"
 	"incusd/internal/localstore"
 	"incusd/internal/raftstore"
 )
@@ -12,18 +14,11 @@ import (
 // incarnation, and the members' addresses and certificates. It also exports the cluster's key pair, and calls onChange
 // first whenever the members may have changed. It returns when the context given to New ends.
 func (l *Lifecycle) PersistMembers(onChange func()) {
-	for {
-		swapped := l.current.Swapped()
-		view := l.current.Local()
+	controller.Loop{Watch: controller.Members}.Run(l.ctx, l.cfg.Env, func(_ context.Context, pass *controller.Pass) error {
 		onChange()
-		l.persist(view)
-		select {
-		case <-view.WatchMembers():
-		case <-swapped:
-		case <-l.ctx.Done():
-			return
-		}
-	}
+		l.persist(pass.View)
+		return nil
+	})
 }
 
 func (l *Lifecycle) persist(view *raftstore.View) {

@@ -28,7 +28,7 @@ const PointLeft = "leave.left"
 // watchRemoval also runs the functions of runTask, so all resets and restores happen on its goroutine.
 func (l *Lifecycle) watchRemoval() {
 	for {
-		swapped := l.current.Swapped()
+		swapped := l.current.nextSwap()
 		store := l.current.Store()
 		view := store.Local()
 		done := l.removalStep(store, view)

@@ -180,7 +180,7 @@ func (l *Lifecycle) awaitReset(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, resetWaitTimeout)
 	defer cancel()
 	for {
-		swapped := l.current.Swapped()
+		swapped := l.current.nextSwap()
 		if l.resetting.acquire(ctx) != nil {
 			return
 		}

@@ -51,8 +51,9 @@ type Listeners interface {
 // Config configures an Announcer. All fields are required.
 type Config struct {
 	controller.Env
-	Replica Replica
-	Local   LocalConfig
+	// Database returns the local database; nil before the daemon has started.
+	Database func() *raftstore.Store
+	Local    LocalConfig
 	// ConfigLock serializes changes of the local configuration.
 	ConfigLock Locker
 	Listeners  Listeners
@@ -67,11 +68,11 @@ type Config struct {
 type Announcer struct {
 	cfg Config
 	// retry wakes Run after an announcement with an unknown outcome.
-	retry chan struct{}
+	retry controller.Signal
 }
 
 // NewAnnouncer returns an Announcer. It retries announcements while Run runs.
-func NewAnnouncer(cfg Config) *Announcer { return &Announcer{cfg: cfg, retry: make(chan struct{}, 1)} }
+func NewAnnouncer(cfg Config) *Announcer { return &Announcer{cfg: cfg, retry: controller.NewSignal()} }
 
 // SetAddress moves this member to another address. The steps are:
 //
@@ -87,7 +88,7 @@ func (a *Announcer) SetAddress(ctx context.Context, address string, skipProbe bo
 	if err != nil {
 		return err
 	}
-	store := a.cfg.Replica.Store()
+	store := a.cfg.Database()
 	if store == nil {
 		return api.Errorf(api.Unavailable, "Daemon is starting up")
 	}
@@ -153,10 +154,7 @@ func (a *Announcer) move(ctx context.Context, store *raftstore.Store, address st
 	}
 	err := a.announce(ctx, store, address, probe)
 	if errors.Is(err, api.OutcomeUnknown) {
-		select {
-		case a.retry <- struct{}{}:
-		default:
-		}
+		a.retry.Notify()
 		return err
 	}
 	if err == nil {
@@ -179,7 +177,7 @@ func (a *Announcer) announce(ctx context.Context, store *raftstore.Store, addres
 }
 
 func (a *Announcer) memberName(id string) string {
-	if m, ok := a.cfg.Replica.Local().Member(id); ok {
+	if m, ok := a.cfg.Store.Local().Member(id); ok {
 		return m.Name
 	}
 	return id
@@ -188,29 +186,21 @@ func (a *Announcer) memberName(id string) string {
 // Run announces the configured address whenever the member's row has another one, because the address was changed while
 // the daemon was stopped or a move was interrupted. It returns when ctx ends.
 func (a *Announcer) Run(ctx context.Context) {
-	for {
-		swapped := a.cfg.Replica.Swapped()
-		view := a.cfg.Replica.Local()
-		var again <-chan time.Time
-		if address, pending := a.pendingAddress(view); pending {
+	// A member at an unknown address receives no entries, so its view does not change, and move has to wake the loop.
+	loop := controller.Loop{Watch: controller.Members, Wake: a.retry}
+	loop.Run(ctx, a.cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
+		if address, pending := a.pendingAddress(pass.View); pending {
 			a.tryAnnounce(ctx, address)
-			again = time.After(announceInterval)
+			pass.RepeatIn(announceInterval)
 		}
-		select {
-		case <-view.WatchMembers():
-		case <-a.retry: // a member at an unknown address receives no entries, so its view does not change
-		case <-again:
-		case <-swapped:
-		case <-ctx.Done():
-			return
-		}
-	}
+		return nil
+	})
 }
 
 // pendingAddress returns the configured address, and whether the member's row has another one.
 func (a *Announcer) pendingAddress(view *raftstore.View) (address string, pending bool) {
 	configured := a.cfg.Local.Config()[config.ClusterAddress]
-	m, ok := view.Member(a.cfg.Replica.Store().ID())
+	m, ok := view.Member(a.cfg.Store.ID())
 	if configured == "" || !ok || !view.Cluster().Enabled {
 		return "", false
 	}
@@ -224,10 +214,10 @@ func (a *Announcer) tryAnnounce(ctx context.Context, address string) {
 		return
 	}
 	defer a.cfg.ConfigLock.Unlock()
-	if now, pending := a.pendingAddress(a.cfg.Replica.Local()); !pending || now != address {
+	if now, pending := a.pendingAddress(a.cfg.Store.Local()); !pending || now != address {
 		return
 	}
-	store := a.cfg.Replica.Store()
+	store := a.cfg.Database()
 	if a.cfg.Clones.check(ctx, store) != nil {
 		return
 	}

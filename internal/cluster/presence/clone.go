@@ -15,6 +15,7 @@ import (
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/trust"
+	"incusd/internal/wait"
 )
 
 const (
@@ -36,8 +37,9 @@ type Peers interface {
 
 // A CloneDetector detects that this server is a clone of a member that runs elsewhere.
 type CloneDetector struct {
-	Replica Replica
-	Peers   Peers
+	// Database returns the local database.
+	Database func() *raftstore.Store
+	Peers    Peers
 	// KeyPair returns this server's key pair.
 	KeyPair func() *trust.KeyPair
 	// Process identifies this run of the daemon in its health report.
@@ -49,16 +51,10 @@ type CloneDetector struct {
 // Run checks once at the start, and then while the server has no leader: a leader never contacts a clone. It returns
 // when ctx ends.
 func (c CloneDetector) Run(ctx context.Context) {
-	for first := true; ; first = false {
-		swapped := c.Replica.Swapped()
-		if store := c.Replica.Store(); first || store.Health().NoLeader > cloneCheckInterval {
-			_ = c.check(ctx, store) // the store logs an exclusion, and reports it to every request
-		}
-		select {
-		case <-time.After(cloneCheckInterval):
-		case <-swapped:
-		case <-ctx.Done():
-			return
+	_ = c.check(ctx, c.Database()) // the store logs an exclusion, and reports it to every request
+	for wait.Sleep(ctx, cloneCheckInterval) {
+		if store := c.Database(); store.Health().NoLeader > cloneCheckInterval {
+			_ = c.check(ctx, store)
 		}
 	}
 }

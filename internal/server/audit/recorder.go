@@ -29,7 +29,7 @@ const (
 // goroutine.
 type Recorder struct {
 	env  controller.Env
-	wake chan struct{}
+	wake controller.Signal
 
 	mu      sync.Mutex
 	open    map[string]*Request // by ID
@@ -45,7 +45,7 @@ type waiting struct {
 
 // New returns a recorder, which writes to the store while Run runs.
 func New(env controller.Env) *Recorder {
-	return &Recorder{env: env, wake: make(chan struct{}, 1), open: make(map[string]*Request)}
+	return &Recorder{env: env, wake: controller.NewSignal(), open: make(map[string]*Request)}
 }
 
 // Attach gives a command the entry of the request for which it is proposed, if there is one.
@@ -82,10 +82,7 @@ func (r *Recorder) enqueue(e api.AuditEntry) bool {
 		return false
 	}
 	r.waiting = append(r.waiting, waiting{e, make(chan struct{})})
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
+	r.wake.Notify()
 	return true
 }
 
@@ -114,20 +111,17 @@ func (r *Recorder) Flush() {
 
 // Run writes the entries that wait, until ctx ends.
 func (r *Recorder) Run(ctx context.Context) {
-	for ctx.Err() == nil {
-		switch batch := r.oldest(batchSize); {
-		case len(batch) == 0:
-			select {
-			case <-r.wake:
-			case <-ctx.Done():
-			}
-		case !r.propose(ctx, batch):
-			select {
-			case <-time.After(retryPause):
-			case <-ctx.Done():
-			}
+	controller.Loop{Wake: r.wake}.Run(ctx, r.env, func(ctx context.Context, pass *controller.Pass) error {
+		batch := r.oldest(batchSize)
+		if len(batch) == 0 {
+			return nil
 		}
-	}
+		if !r.propose(ctx, batch) {
+			pass.Pause(retryPause)
+		}
+		pass.RepeatIn(0)
+		return nil
+	})
 	for _, e := range r.oldest(maxWaiting) {
 		r.giveUp(e)
 	}

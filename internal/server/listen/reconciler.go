@@ -13,6 +13,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/config"
+	"incusd/internal/controller"
 	"incusd/internal/resolve"
 	"incusd/internal/wait"
 )
@@ -36,14 +37,14 @@ type Reconciler struct {
 	config func() map[string]string
 	lookup resolve.Func
 	log    *slog.Logger
-	retry  chan struct{} // wakes retryBinding
+	retry  controller.Signal // wakes retryBinding
 	// loopback records, by host name, whether the last successful lookup has returned a loopback address.
 	loopback sync.Map
 }
 
 // NewReconciler returns a Reconciler for the local configuration that localConfig returns.
 func NewReconciler(localConfig func() map[string]string, lookup resolve.Func, log *slog.Logger) *Reconciler {
-	return &Reconciler{config: localConfig, lookup: lookup, log: log, retry: make(chan struct{}, 1)}
+	return &Reconciler{config: localConfig, lookup: lookup, log: log, retry: controller.NewSignal()}
 }
 
 // Addresses returns the HTTPS addresses in a local configuration, each with a port.
@@ -204,10 +205,7 @@ func (r *Reconciler) bind() error {
 		errors.Join(r.Unavailable()...),
 	)
 	if err != nil {
-		select {
-		case r.retry <- struct{}{}:
-		default:
-		}
+		r.retry.Notify()
 	}
 	return err
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/durable"
 	"incusd/internal/durable/reserve"
 )
@@ -70,7 +71,7 @@ type BackupVolumes interface {
 type Store struct {
 	cfg StoreConfig
 	// wake tells Run of a new expiry date.
-	wake chan struct{}
+	wake controller.Signal
 	// space shares the free space of Dir among concurrent backups.
 	space *reserve.Keeper
 
@@ -83,7 +84,7 @@ type Store struct {
 // OpenStore reads the records. It logs and skips those that it cannot read.
 func OpenStore(cfg StoreConfig) *Store {
 	s := &Store{
-		cfg: cfg, wake: make(chan struct{}, 1), space: &reserve.Keeper{Database: cfg.Dir},
+		cfg: cfg, wake: controller.NewSignal(), space: &reserve.Keeper{Database: cfg.Dir},
 		complete: map[string]map[string]Stored{}, writing: map[string]map[string]Stored{}, garbage: map[string]Stored{},
 	}
 	files, err := os.ReadDir(cfg.Dir)
@@ -221,10 +222,7 @@ func (s *Store) commit(b Stored) error {
 	}
 	drop(s.writing, b)
 	put(s.complete, b)
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
+	s.wake.Notify()
 	return nil
 }
 
@@ -289,32 +287,33 @@ const sweepInterval = time.Minute
 
 // Run deletes expired backups and the remains of interrupted ones until ctx ends. It calls expired after each of the former.
 func (s *Store) Run(ctx context.Context, expired func(Stored)) {
-	for {
+	loop := controller.Loop{Wake: s.wake, Interval: sweepInterval}
+	loop.Run(ctx, controller.Env{Log: s.cfg.Log}, func(ctx context.Context, pass *controller.Pass) error {
 		s.mu.Lock()
 		garbage := slices.Collect(maps.Values(s.garbage))
 		s.mu.Unlock()
 		for _, b := range garbage {
 			s.collect(ctx, b)
 		}
-		wait, clockAgrees := sweepInterval, sync.OnceValue(func() bool { return s.cfg.ClockAgrees(ctx) })
-		for _, b := range slices.Concat(slices.Collect(maps.Values(s.All()))...) {
-			switch left := b.ExpiresAt.Sub(s.cfg.Now()); {
-			case b.ExpiresAt.IsZero():
-			case left > 0:
-				wait = min(wait, left)
-			case clockAgrees():
-				if err := s.Delete(ctx, b); err == nil {
-					expired(b)
-				} else if !errors.Is(err, api.NotFound) {
-					s.cfg.Log.Warn("cannot delete an expired backup; retrying", "backup", b.Name, "parent", b.Parent, "err", err)
-				}
+		s.deleteExpired(ctx, pass, expired)
+		return nil
+	})
+}
+
+// deleteExpired deletes the backups that have expired, and repeats the loop when the next one expires.
+func (s *Store) deleteExpired(ctx context.Context, pass *controller.Pass, expired func(Stored)) {
+	clockAgrees := sync.OnceValue(func() bool { return s.cfg.ClockAgrees(ctx) })
+	for _, b := range slices.Concat(slices.Collect(maps.Values(s.All()))...) {
+		switch left := b.ExpiresAt.Sub(s.cfg.Now()); {
+		case b.ExpiresAt.IsZero():
+		case left > 0:
+			pass.RepeatIn(min(left, sweepInterval))
+		case clockAgrees():
+			if err := s.Delete(ctx, b); err == nil {
+				expired(b)
+			} else if !errors.Is(err, api.NotFound) {
+				s.cfg.Log.Warn("cannot delete an expired backup; retrying", "backup", b.Name, "parent", b.Parent, "err", err)
 			}
-		}
-		select {
-		case <-time.After(wait):
-		case <-s.wake:
-		case <-ctx.Done():
-			return
 		}
 	}
 }

@@ -2,9 +2,10 @@ package catalog
 
 import (
 	"context"
+	"errors"
 	"time"
 
-	"incusd/internal/wait"
+	"incusd/internal/controller"
 )
 
 const (
@@ -12,6 +13,8 @@ const (
 	surveyInterval = time.Minute
 	// retryInterval is the longest delay before a failure is retried, and how often reported data are looked at again.
 	retryInterval = 10 * time.Second
+	// firstRetry is the delay after a first failure. It is short, because the pools are probably just being mounted.
+	firstRetry = 100 * time.Millisecond
 	// flushTimeout bounds the last write when the daemon stops.
 	flushTimeout = 5 * time.Second
 )
@@ -19,58 +22,59 @@ const (
 // Run keeps the records and the warnings about unknown data up to date until ctx ends, and then writes the records that are
 // still due.
 func (s *Service) Run(ctx context.Context) {
-	var w *writer // nil until the replica has caught up, because a stale row must not replace a newer record
-	var surveyDue time.Time
-	backoff := time.Duration(0)
-	for ctx.Err() == nil {
-		if member := s.cfg.Store.ID(); w == nil || w.member != member {
-			w, surveyDue = nil, time.Time{}
-			if s.cfg.Store.Local() != nil {
-				if _, err := s.read(ctx); err == nil {
-					w = newWriter(s, member)
-				}
-			}
-		}
-		var changed <-chan struct{}
-		var pause time.Duration
-		delay, ok := retryInterval, false
-		if view := s.cfg.Store.Local(); w != nil && view != nil {
-			changed = view.WatchEntities()
-			begun := time.Now()
-			newPool := w.plan(view.View)
-			pause = min(9*time.Since(begun), time.Second) // a burst of changes takes a tenth of a CPU
-			due := newPool || !time.Now().Before(surveyDue)
-			ok = w.flush(ctx, due)
-			if due || ok && backoff > 0 { // a pool may have come back
-				surveyDue = time.Now().Add(surveyInterval)
-				if clean := s.reportUnknown(ctx); !clean {
-					surveyDue = time.Now().Add(retryInterval)
-				}
-			}
-			if w.takeOrphaned() {
-				surveyDue = time.Now()
-			}
-			delay = time.Until(surveyDue)
-		}
-		if ok {
-			backoff = 0
-		} else { // at first, the pools are probably just being mounted
-			backoff = min(2*backoff+100*time.Millisecond, retryInterval)
-			delay = min(delay, backoff)
-		}
-		select {
-		case <-changed:
-		case <-s.wake:
-			surveyDue = time.Time{}
-		case <-time.After(delay):
-		case <-ctx.Done():
-		}
-		wait.Sleep(ctx, pause)
-	}
-	if view := s.cfg.Store.Local(); w != nil && view != nil && w.member == s.cfg.Store.ID() {
+	r := &reconciler{Service: s}
+	loop := controller.Loop{Watch: controller.Entities, Wake: s.wake, Retry: firstRetry, MaxRetry: retryInterval}
+	loop.Run(ctx, s.cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
+		err := r.reconcile(ctx, pass)
+		r.failed = err != nil
+		return err
+	})
+	if r.writer != nil && r.writer.member == s.cfg.Store.ID() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTimeout)
 		defer cancel()
-		w.plan(view.View)
-		w.flush(ctx, false)
+		r.writer.plan(s.cfg.Store.Local().View)
+		r.writer.flush(ctx, false)
 	}
+}
+
+// A reconciler has what Run remembers between two passes.
+type reconciler struct {
+	*Service
+	// writer is nil until the local view has caught up, because a stale row must not replace a newer record.
+	writer *writer
+	// surveyDue is when the pools are next listed.
+	surveyDue time.Time
+	// failed says that the last pass has failed.
+	failed bool
+}
+
+func (r *reconciler) reconcile(ctx context.Context, pass *controller.Pass) error {
+	if member := r.cfg.Store.ID(); r.writer == nil || r.writer.member != member {
+		r.writer = nil
+		if _, err := r.read(ctx); err != nil {
+			return err
+		}
+		r.writer = newWriter(r.Service, member)
+		r.surveyDue = time.Time{}
+	}
+	begun := time.Now()
+	newPool := r.writer.plan(r.cfg.Store.Local().View) // pass.View may be older than the read
+	pass.Throttle(time.Since(begun))
+
+	survey := newPool || pass.Woken || !time.Now().Before(r.surveyDue)
+	written := r.writer.flush(ctx, survey)
+	if survey || written && r.failed { // a pool may have come back
+		r.surveyDue = time.Now().Add(surveyInterval)
+		if clean := r.reportUnknown(ctx); !clean {
+			r.surveyDue = time.Now().Add(retryInterval)
+		}
+	}
+	if r.writer.takeOrphaned() {
+		r.surveyDue = time.Now()
+	}
+	pass.RepeatAt(r.surveyDue)
+	if !written {
+		return errors.New("not all records are written") // the writer logs the cause
+	}
+	return nil
 }

@@ -36,7 +36,7 @@ type Config struct {
 // A Service keeps the records in this member's pools, and recovers from them.
 type Service struct {
 	cfg  Config
-	wake chan struct{}
+	wake controller.Signal
 	// admin serializes Scan, Import and Discard, which may mount pools.
 	admin keyedmutex.Mutex
 	// reporting serializes the updates of the warnings, and guards logged.
@@ -47,16 +47,11 @@ type Service struct {
 
 // New returns a Service.
 func New(cfg Config) *Service {
-	return &Service{cfg: cfg, wake: make(chan struct{}, 1), logged: map[string]string{}}
+	return &Service{cfg: cfg, wake: controller.NewSignal(), logged: map[string]string{}}
 }
 
 // Trigger makes Run examine all pools, as it must after the replica was swapped. It does not block.
-func (s *Service) Trigger() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
-}
+func (s *Service) Trigger() { s.wake.Notify() }
 
 // lockAdmin waits until no other Scan, Import or Discard runs. It fails with api.InUse if ctx ends first.
 func (s *Service) lockAdmin(ctx context.Context) (unlock func(), err error) {

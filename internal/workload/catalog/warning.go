@@ -5,9 +5,8 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/google/uuid"
-
 	"incusd/api"
+	"incusd/internal/controller/warnings"
 	"incusd/internal/state"
 )
 
@@ -53,10 +52,8 @@ func (s *Service) reportUnknown(ctx context.Context) (clean bool) {
 	}
 	s.logged = messages
 	// A leader without command version 3 would resolve the warnings, whose type it does not know.
-	if report := warningReport(view, s.cfg.Store.ID(), messages, unreadable); len(report.Raise)+len(report.Resolve) > 0 && view.CommandVersion() >= 3 {
-		if err := s.cfg.ProposeWithin(ctx, stepTimeout, state.KindWarningReport, report, nil); err != nil {
-			return false
-		}
+	if view.CommandVersion() >= 3 && s.syncWarnings(ctx, view, messages, unreadable) != nil {
+		return false
 	}
 	return len(messages)+len(unreadable) == 0
 }
@@ -85,21 +82,13 @@ func warningText(subject string, names []string) string {
 	return state.TruncateReason(fmt.Sprintf("%s that the database does not know (run incus admin recover on that server): %s", subject, list))
 }
 
-// warningReport compares a member's warnings with its messages. It keeps those about pools that could not be examined.
-func warningReport(view *state.View, member string, messages map[string]string, unreadable map[string]bool) (report state.WarningReport) {
-	current := map[string]string{}
-	for _, w := range view.Warnings() {
-		if w.Type == state.WarnUnknownData && w.Member == member && w.Status != api.WarningResolved {
-			if current[w.Entity] = w.Message; messages[w.Entity] == "" && !unreadable[w.Entity] {
-				report.Resolve = append(report.Resolve, w.UUID)
-			}
-		}
+// syncWarnings makes this member's warnings match the messages. It keeps those about pools that could not be examined.
+func (s *Service) syncWarnings(ctx context.Context, view *state.View, messages map[string]string, unreadable map[string]bool) error {
+	observed := warnings.Observed{Type: state.WarnUnknownData, Member: s.cfg.Store.ID(), Undecided: unreadable}
+	for pool, message := range messages {
+		observed.Add(state.Problem{Entity: pool, Severity: api.WarningModerate, Message: message})
 	}
-	for id, message := range messages {
-		if current[id] != message {
-			problem := state.Problem{Type: state.WarnUnknownData, Member: member, Entity: id, Severity: api.WarningModerate, Message: message}
-			report.Raise = append(report.Raise, state.WarningRaise{UUID: uuid.NewString(), Problem: problem})
-		}
-	}
-	return report
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	return warnings.Sync(ctx, s.cfg.Env, view, observed)
 }

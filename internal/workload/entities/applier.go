@@ -37,7 +37,7 @@ type Applier struct {
 	// other replica, see former.go.
 	owners func() []string
 
-	kicks    chan struct{}
+	kicks    controller.Signal
 	all      atomic.Bool // the applier is to look at everything
 	rechecks rechecks    // entities to start once more
 	failures sync.Map    // why an entity of a former replica could not be removed, by ID
@@ -60,7 +60,7 @@ type Applier struct {
 func NewApplier(env controller.Env, machine *Machine, owners func() []string) *Applier {
 	a := &Applier{
 		env: env, machine: machine, owners: owners,
-		kicks: make(chan struct{}, 1), done: make(chan batch), workerSlots: make(chan struct{}, workers), reports: make(chan struct{}, maxReports),
+		kicks: controller.NewSignal(), done: make(chan batch), workerSlots: make(chan struct{}, workers), reports: make(chan struct{}, maxReports),
 		restart: map[string]bool{}, queues: newQueues(),
 	}
 	machine.recheck = a.Recheck
@@ -70,14 +70,7 @@ func NewApplier(env controller.Env, machine *Machine, owners func() []string) *A
 // Kick triggers a full scan, after the replica was swapped or a join has ended.
 func (a *Applier) Kick() {
 	a.all.Store(true)
-	a.wake()
-}
-
-func (a *Applier) wake() {
-	select {
-	case a.kicks <- struct{}{}:
-	default:
-	}
+	a.kicks.Notify()
 }
 
 // Run works until ctx ends and all steps in progress have ended.

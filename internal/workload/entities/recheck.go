@@ -12,7 +12,7 @@ import (
 // is reported like that of any start. Recheck does not block.
 func (a *Applier) Recheck(id string) {
 	a.rechecks.add(id)
-	a.wake()
+	a.kicks.Notify()
 }
 
 // rechecks has the IDs of entities to start once more. The zero value is ready to use.

@@ -57,7 +57,7 @@ func (a *Applier) work(ctx context.Context, queue string, steps []step) batch {
 		})
 	}
 	<-a.workerSlots
-	a.wake()
+	a.kicks.Notify()
 	reports.Wait()
 	return b
 }

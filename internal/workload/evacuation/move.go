@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/peer"
 	"incusd/internal/state"
 )
@@ -42,21 +43,14 @@ func (d *drain) move(ctx context.Context, i *state.Instance, target *state.Membe
 func (d *drain) reportStart(ctx context.Context, i *state.Instance) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var watching sync.WaitGroup
+	hasArrived := func(view *state.View) bool {
+		now, ok := view.Instance(i.ID)
+		return ok && now.Running && now.MemberID != i.MemberID
+	}
 	watching.Go(func() {
-		for last := false; ; {
-			view := d.cfg.Store.Local()
-			if now, ok := view.Instance(i.ID); ok && now.Running && now.MemberID != i.MemberID {
-				d.req.Progress("Starting " + describe(i))
-				return
-			}
-			if last {
-				return
-			}
-			select {
-			case <-view.WatchEntities():
-			case <-ctx.Done():
-				last = true
-			}
+		// The last change and the call of stop may arrive together, so the view is checked once more.
+		if d.cfg.Await(ctx, controller.Entities, hasArrived) || hasArrived(d.cfg.Store.Local().View) {
+			d.req.Progress("Starting " + describe(i))
 		}
 	})
 	return func() { cancel(); watching.Wait() }

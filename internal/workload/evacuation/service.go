@@ -130,17 +130,11 @@ func (s *Service) Restore(ctx context.Context, req Request) error {
 
 // Run resumes this member's evacuation or restoration whenever a restart or a lost quorum has interrupted it, until ctx ends.
 func (s *Service) Run(ctx context.Context) {
-	for ctx.Err() == nil {
-		view := s.cfg.Store.Local()
-		if m, ok := view.Member(s.cfg.Store.ID()); !ok || !m.IsMovingInstances() {
-			select {
-			case <-view.WatchMembers():
-			case <-time.After(time.Minute): // the replica may have been replaced
-			case <-ctx.Done():
-			}
-			continue
-		}
-		wait.Sleep(ctx, resumeInterval)
+	inProgress := func(view *state.View) bool {
+		m, ok := view.Member(s.cfg.Store.ID())
+		return ok && m.IsMovingInstances()
+	}
+	for s.cfg.Await(ctx, controller.Members, inProgress) && wait.Sleep(ctx, resumeInterval) {
 		if len(s.busy) == 0 {
 			s.resume(ctx)
 		}

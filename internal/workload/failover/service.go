@@ -79,15 +79,13 @@ func (s *Service) Run(ctx context.Context) {
 }
 
 // repeat calls pass at every passInterval. After a pass that had nothing to attend to, it first waits for a change.
+// Unlike a controller.Loop it also waits out the interval after that change; the timing of a takeover counts on that.
 func repeat(ctx context.Context, cfg Config, pass func(context.Context, *state.View) (busy bool, err error)) {
-	var logged string
+	var lastError controller.LastError
 	for ctx.Err() == nil {
 		view := cfg.Store.Local()
 		busy, err := pass(ctx, view.View)
-		if err == nil {
-			logged = ""
-		} else if ctx.Err() == nil && err.Error() != logged {
-			logged = err.Error()
+		if lastError.IsNew(err) && ctx.Err() == nil {
 			cfg.Log.Warn("cannot maintain the failover leases; retrying", "err", err)
 		}
 		if !busy && err == nil {

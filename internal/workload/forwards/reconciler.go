@@ -48,7 +48,7 @@ type Reconciler struct {
 	// hairpins has the interfaces that have been considered for hairpin mode.
 	hairpins map[string]bool
 	// fresh is signaled by Refresh.
-	fresh chan struct{}
+	fresh controller.Signal
 }
 
 // A record lists what may exist on the host, so that a later daemon can remove it.
@@ -59,7 +59,7 @@ type record struct {
 
 // NewReconciler returns a Reconciler that keeps its record in file.
 func NewReconciler(env controller.Env, manager *network.Manager, file string, expired func(instance string) bool) *Reconciler {
-	return &Reconciler{env: env, manager: manager, file: file, expired: expired, fresh: make(chan struct{}, 1)}
+	return &Reconciler{env: env, manager: manager, file: file, expired: expired, fresh: controller.NewSignal()}
 }
 
 // Run reconciles until ctx ends. Rules and addresses stay afterwards.
@@ -67,33 +67,28 @@ func (r *Reconciler) Run(ctx context.Context) {
 	if r == nil {
 		return
 	}
-	ticker := time.NewTicker(refreshInterval)
-	defer ticker.Stop()
-	var retry <-chan time.Time
-	var logged string
-	for refresh := true; ctx.Err() == nil; {
-		view := r.env.Store.Local()
+	regular := controller.Period{Length: refreshInterval}
+	var extra time.Time // when an additional refresh is due; zero if none is
+	loop := controller.Loop{Watch: controller.Entities, Wake: r.fresh, Failure: "cannot apply network forwards; retrying"}
+	loop.Run(ctx, r.env, func(ctx context.Context, pass *controller.Pass) error {
+		refresh := regular.Begin()
+		if !extra.IsZero() && !time.Now().Before(extra) {
+			refresh = true
+			extra = time.Time{}
+		}
+		if pass.Woken { // an announcement is a single unacknowledged packet, so it is repeated
+			extra = time.Now().Add(retryInterval)
+		}
 		current, err := r.pass(ctx, refresh)
-		if err == nil {
-			logged = ""
-		} else if ctx.Err() == nil && err.Error() != logged {
-			logged = err.Error()
-			r.env.Log.Warn("cannot apply network forwards; retrying", "err", err)
+		if err != nil || !current {
+			extra = time.Now().Add(retryInterval)
 		}
-		if refresh = false; err != nil || !current {
-			retry = time.After(retryInterval)
+		pass.RepeatAt(regular.End())
+		if !extra.IsZero() {
+			pass.RepeatAt(extra)
 		}
-		select {
-		case <-view.WatchEntities():
-		case <-r.fresh: // an announcement is a single unacknowledged packet
-			retry = time.After(retryInterval)
-		case <-retry:
-			refresh = true
-		case <-ticker.C:
-			refresh = true
-		case <-ctx.Done():
-		}
-	}
+		return err
+	})
 }
 
 // Refresh makes Run repair and announce the floating addresses soon. It does not block.
@@ -101,10 +96,7 @@ func (r *Reconciler) Refresh() {
 	if r == nil {
 		return
 	}
-	select {
-	case r.fresh <- struct{}{}:
-	default:
-	}
+	r.fresh.Notify()
 }
 
 // Apply returns when the host has all changes that were committed before the call.

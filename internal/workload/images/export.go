@@ -125,7 +125,7 @@ func (s *Service) fetch(ctx context.Context, fingerprint string, damaged bool, p
 				return err
 			}
 		}
-		defer s.wake() // Run tells the cluster
+		defer s.changed.Notify() // Run tells the cluster
 		return full(s.keep(u))
 	}
 	for _, m := range view.ImageHolders(fingerprint) {

@@ -3,10 +3,12 @@ package images
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
 
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -22,28 +24,17 @@ func (s *Service) Run(ctx context.Context) {
 	copying.Go(func() { s.upkeep(ctx) })
 	copying.Go(func() { s.keepUpdated(ctx) })
 	defer copying.Wait()
-	for {
-		view := s.cfg.Store.Local()
-		var changed <-chan struct{}
-		var retry <-chan time.Time
-		if view != nil {
-			changed = view.WatchEntities()
-		}
-		err := s.reconcile(ctx, view)
-		if err != nil {
-			s.cfg.Log.Debug("image reconciliation failed", "err", err)
-		}
-		if err != nil || len(s.logged) > 0 { // unknown images may be removed by hand, and their warnings deleted
-			retry = time.After(retryInterval)
-		}
-		select {
-		case <-changed:
-		case <-s.changed:
-		case <-retry:
-		case <-ctx.Done():
-			return
-		}
+	loop := controller.Loop{
+		Watch: controller.Entities, Wake: s.changed, Retry: retryInterval,
+		Failure: "image reconciliation failed", Level: slog.LevelDebug,
 	}
+	loop.Run(ctx, s.cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
+		err := s.reconcile(ctx, pass.View)
+		if len(s.logged) > 0 { // unknown images may be removed by hand, and their warnings deleted
+			pass.RepeatIn(retryInterval)
+		}
+		return err
+	})
 }
 
 var (

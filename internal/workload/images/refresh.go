@@ -116,7 +116,7 @@ func (s *Service) keepUpdated(ctx context.Context) {
 	done := checked{}
 	for ctx.Err() == nil {
 		view := s.cfg.Store.Local()
-		if view != nil && view.Leader == s.cfg.Store.ID() && !view.IsWitness(view.Leader) {
+		if view.Leader == s.cfg.Store.ID() && !view.IsWitness(view.Leader) {
 			for _, i := range done.due(view) {
 				if now := s.cfg.Store.Local(); ctx.Err() != nil || now.Leader != s.cfg.Store.ID() {
 					break

@@ -45,7 +45,7 @@ type Service struct {
 	// audience broadcasts download progress.
 	audience progressHub
 	// changed wakes Run after files were added, removed or unpacked here.
-	changed chan struct{}
+	changed controller.Signal
 	inPools inPools
 	pinned  pinned
 	ledger  ledger
@@ -59,7 +59,7 @@ type Service struct {
 
 // New returns a Service. Run must be called for it, too.
 func New(cfg Config) *Service {
-	return &Service{cfg: cfg, changed: make(chan struct{}, 1), ownKey: newKey(), ledger: ledger{path: filepath.Join(cfg.DatabaseDir, "images.json")}}
+	return &Service{cfg: cfg, changed: controller.NewSignal(), ownKey: newKey(), ledger: ledger{path: filepath.Join(cfg.DatabaseDir, "images.json")}}
 }
 
 // Wanted holds the sender's options for an image.
@@ -139,7 +139,7 @@ func (s *Service) publish(u *Upload, commit func() error) error {
 		return full(err)
 	}
 	if err := commit(); err != nil {
-		s.wake() // the files may be superfluous
+		s.changed.Notify() // the files may be superfluous
 		return err
 	}
 	s.updateLedger(s.cfg.Store.Local(), []string{u.Fingerprint}, nil) // the files may have been those of an unknown image
@@ -175,7 +175,7 @@ func (s *Service) Unpack(ctx context.Context, fingerprint, into string, limit in
 	if s.cfg.Unpacked != nil {
 		s.inPools.add(fingerprint)
 	}
-	defer s.wake() // the image may have been deleted meanwhile
+	defer s.changed.Notify() // the image may have been deleted meanwhile
 	defer s.pinned.remove(fingerprint)
 	return f.extract(ctx, into, &budget{limit: limit, guard: reserve.FromContext(ctx)}, progress)
 }
@@ -212,11 +212,4 @@ func (s *Service) open(ctx context.Context, fingerprint string) (*files, func(),
 		return nil, nil, err
 	}
 	return f, func() { f.close(); done() }, nil
-}
-
-func (s *Service) wake() {
-	select {
-	case s.changed <- struct{}{}:
-	default:
-	}
 }

@@ -7,9 +7,8 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/google/uuid"
-
 	"incusd/api"
+	"incusd/internal/controller/warnings"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -48,7 +47,7 @@ func (s *Service) advice(view *raftstore.View, fingerprint string) string {
 // linearizable read only if it shows a change.
 func (s *Service) reportUnknown(ctx context.Context, view *raftstore.View, stored []string) error {
 	unknown := s.unknown(view, stored)
-	if slices.Equal(unknown, s.logged) && s.warningReport(view, unknown) == nil {
+	if slices.Equal(unknown, s.logged) && (!hasMemberWarnings(view) || warnings.InSync(view.View, s.problems(view, unknown))) {
 		return nil
 	}
 	view, err := s.cfg.Store.Read(ctx)
@@ -62,36 +61,22 @@ func (s *Service) reportUnknown(ctx context.Context, view *raftstore.View, store
 		}
 	}
 	s.logged = unknown
-	if report := s.warningReport(view, unknown); report != nil {
-		return s.cfg.Propose(ctx, state.KindWarningReport, report, nil)
-	}
-	return nil
-}
-
-// warningReport returns the changes to this member's warnings; nil if there are none.
-func (s *Service) warningReport(view *raftstore.View, unknown []string) *state.WarningReport {
-	if view.CommandVersion() < 3 {
-		return nil // an older leader resolves the warnings that it has not raised
-	}
-	var report state.WarningReport
-	id := s.cfg.Store.ID()
-	unknown = unknown[:min(len(unknown), maxWarnings)]
-	for _, w := range view.Warnings() {
-		if w.Type == state.WarnImage && w.Member == id && w.Status != api.WarningResolved && !slices.Contains(unknown, w.Entity) {
-			report.Resolve = append(report.Resolve, w.UUID)
-		}
-	}
-	for _, fingerprint := range unknown {
-		p := state.Problem{Type: state.WarnImage, Member: id, Entity: fingerprint, Severity: api.WarningModerate}
-		p.Message = state.TruncateReason(s.advice(view, fingerprint))
-		if w, ok := view.WarningOf(p); !ok || w.Status == api.WarningResolved || w.Message != p.Message {
-			report.Raise = append(report.Raise, state.WarningRaise{UUID: uuid.NewString(), Problem: p})
-		}
-	}
-	if len(report.Raise)+len(report.Resolve) == 0 {
+	if !hasMemberWarnings(view) {
 		return nil
 	}
-	return &report
+	return warnings.Sync(ctx, s.cfg.Env, view.View, s.problems(view, unknown))
+}
+
+// hasMemberWarnings is false while the leader may be of a version that resolves the warnings that it has not raised.
+func hasMemberWarnings(view *raftstore.View) bool { return view.CommandVersion() >= 3 }
+
+// problems describes the unknown images for this member's warnings.
+func (s *Service) problems(view *raftstore.View, unknown []string) warnings.Observed {
+	observed := warnings.Observed{Type: state.WarnImage, Member: s.cfg.Store.ID()}
+	for _, fingerprint := range unknown[:min(len(unknown), maxWarnings)] {
+		observed.Add(state.Problem{Entity: fingerprint, Severity: api.WarningModerate, Message: s.advice(view, fingerprint)})
+	}
+	return observed
 }
 
 // Discard deletes this member's files and unpacked copies of an image that no project has. It fails with api.InUse if a
@@ -101,7 +86,7 @@ func (s *Service) Discard(ctx context.Context, fingerprint string) error {
 		return api.Errorf(api.BadRequest, "Invalid image fingerprint %.80q", fingerprint).
 			WithHint("specify all 64 digits, as in incus warning list --format yaml")
 	}
-	defer s.wake()
+	defer s.changed.Notify()
 	if err := s.discardFiles(ctx, fingerprint); err != nil {
 		return err
 	}

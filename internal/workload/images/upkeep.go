@@ -5,7 +5,6 @@ import (
 	"maps"
 	"time"
 
-	"incusd/api"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -34,11 +33,9 @@ func (s *Service) upkeep(ctx context.Context) {
 			s.cfg.Log.Warn("cannot remove interrupted downloads", "err", err)
 		}
 		view := s.cfg.Store.Local()
-		if view != nil {
-			retries = s.fetchMissing(ctx, view, retries)
-			if view.Leader == s.cfg.Store.ID() {
-				s.expire(ctx, view)
-			}
+		retries = s.fetchMissing(ctx, view, retries)
+		if view.Leader == s.cfg.Store.ID() {
+			s.expire(ctx, view)
 		}
 		timeout := upkeepInterval
 		for _, r := range retries {
@@ -49,17 +46,9 @@ func (s *Service) upkeep(ctx context.Context) {
 }
 
 // awaitChange blocks until images, members, the leader or the image settings differ from view, for timeout at most.
-// view is nil before the store is open.
 func (s *Service) awaitChange(ctx context.Context, view *raftstore.View, timeout time.Duration) {
-	if view == nil {
-		timeout = time.Second
-	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if view == nil {
-		<-ctx.Done()
-		return
-	}
 	settings := func(v *raftstore.View) map[string]string { return v.ConfigOf(copiesKey, expiryKey, updateKey) }
 	for now := view; now.Leader == view.Leader && maps.Equal(settings(now), settings(view)); now = s.cfg.Store.Local() {
 		select {
@@ -77,5 +66,5 @@ func (s *Service) recordUse(ctx context.Context, i *state.Image) error {
 	if s.cfg.Now().Sub(i.LastUsedAt) < useResolution {
 		return nil
 	}
-	return s.cfg.Propose(ctx, state.KindImageUse, state.ImageUse{Project: i.Project, Fingerprint: i.Fingerprint}, (*api.EventRequestor)(nil))
+	return s.cfg.Propose(ctx, state.KindImageUse, state.ImageUse{Project: i.Project, Fingerprint: i.Fingerprint}, nil)
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"incusd/internal/controller"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances/spec"
 )
@@ -27,19 +28,18 @@ func (r *runner) reconcile(ctx context.Context, freeSlot func()) (idle bool) {
 	switch {
 	case ctx.Err() != nil:
 	case err != nil:
-		if err.Error() != r.lastError {
+		if r.lastError.IsNew(err) {
 			r.cfg.Log.Warn("instance reconciliation failed; retrying", "id", r.id, "step", next.step, "err", err)
 		}
-		r.lastError = err.Error()
 		r.retryAfter(retryInterval)
 	case next.step == stepAwaitStore && next.stale:
-		r.set.quorumLost.notify()
+		r.set.quorumLost.Notify()
 	case next.step == stepAwaitStore:
 		r.retryAfter(retryInterval)
 	case next.step == stepStart:
-		r.set.startDue.notify()
+		r.set.startDue.Notify()
 	case next.step == stepNone && next.view != nil:
-		r.lastError = ""
+		r.lastError = controller.LastError{}
 		if retry, ok := r.nextRetry(); ok {
 			r.retryAfter(retry)
 			return false

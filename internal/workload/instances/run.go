@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 	"incusd/internal/workload/instances/spec"
 )
 
@@ -19,44 +19,37 @@ func (s *Service) Run(ctx context.Context) {
 	s.runners.enabled.Store(true)
 	s.spawn(s.runAutostart)
 	s.spawn(s.watchQuorum)
-	scanner := scanner{host: s.host, runners: s.runners}
-	for full := true; ctx.Err() == nil; {
-		view := s.cfg.Store.Local()
-		if view == nil {
-			wait.Sleep(ctx, retryInterval)
-			continue
-		}
-		entitiesChanged, membersChanged := view.WatchEntities(), view.WatchMembers()
-		begun := time.Now()
-		optional := scanner.scan(scanner.withDroppedRows(view), full)
-		pause := min(9*time.Since(begun), time.Second) // a burst of changes takes a tenth of a CPU
 
-		var retry <-chan time.Time
-		full = full && !scanner.scanContainers()
-		if released := s.releaseLeases(ctx, ""); full || !released {
-			retry = time.After(retryInterval)
+	scanner := scanner{host: s.host, runners: s.runners}
+	var members <-chan struct{} // of the last scan; a later view has another channel if the members have changed
+	stopWatching := func() {}
+	loop := controller.Loop{Watch: controller.Entities, Wake: s.wake}
+	loop.Run(ctx, s.cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
+		stopWatching()
+		full := s.rescan.Swap(false) || pass.View.WatchMembers() != members
+		members = pass.View.WatchMembers()
+
+		begun := time.Now()
+		// A rescan must see the changes that precede its request, which pass.View may lack.
+		optional := scanner.scan(scanner.withDroppedRows(s.cfg.Store.Local()), full)
+		pass.Throttle(time.Since(begun))
+		if full && !scanner.scanContainers() {
+			s.rescan.Store(true)
+			pass.RepeatIn(retryInterval)
 		}
-		watching, cancel := context.WithCancel(ctx)
-		select {
-		case <-s.rescan:
-			full = true
-		case <-entitiesChanged:
-		case <-optional.Watch(watching):
-		case <-retry:
-		case <-ctx.Done():
+		if released := s.releaseLeases(ctx, ""); !released {
+			pass.RepeatIn(retryInterval)
 		}
-		cancel()
-		wait.Sleep(ctx, pause)
-		select {
-		case <-membersChanged:
-			full = true
-		default:
-		}
-	}
+		stopWatching = optional.Watch(ctx, s.wake.Notify)
+		return nil
+	})
 }
 
 // TriggerReconcile makes Run reconcile all instances. It does not block.
-func (s *Service) TriggerReconcile() { s.rescan.notify() }
+func (s *Service) TriggerReconcile() {
+	s.rescan.Store(true)
+	s.wake.Notify()
+}
 
 // A scanner finds the instances whose desired state has changed, and triggers their runners.
 type scanner struct {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/host/runtime"
 	"incusd/internal/wait"
 )
@@ -35,7 +36,7 @@ type runner struct {
 	startFailures int
 	restarts      []time.Time // by boot.autorestart
 	config        appliedConfig
-	lastError     string // of the last reconciliation, so that it is logged once
+	lastError     controller.LastError // of the reconciliation
 	retry         *time.Timer
 }
 
@@ -113,9 +114,9 @@ type runnerSet struct {
 	// slots limits concurrent reconciliations.
 	slots chan struct{}
 	// startDue wakes the autostart loop.
-	startDue signal
+	startDue controller.Signal
 	// quorumLost wakes Service.watchQuorum.
-	quorumLost signal
+	quorumLost controller.Signal
 	// enabled is set by Service.Run. synced is set after its first linearizable read, when the local view has everything
 	// that the previous daemon has written, or after that read has failed.
 	enabled, synced atomic.Bool
@@ -125,7 +126,7 @@ type runnerSet struct {
 }
 
 func newRunnerSet(h *host) *runnerSet {
-	return &runnerSet{host: h, slots: make(chan struct{}, parallelism), startDue: newSignal(), quorumLost: newSignal(), byID: map[string]*runner{}}
+	return &runnerSet{host: h, slots: make(chan struct{}, parallelism), startDue: controller.NewSignal(), quorumLost: controller.NewSignal(), byID: map[string]*runner{}}
 }
 
 // get returns the runner of an instance, and creates it if necessary. The caller holds s.mu.

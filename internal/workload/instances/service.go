@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync/atomic"
 	"time"
+
+	"incusd/internal/controller"
 )
 
 // A Service carries out the lifecycle requests for the instances of this member. Requests that take time have a Prepare
@@ -17,8 +19,9 @@ type Service struct {
 	Snapshots Snapshots
 
 	runners *runnerSet
-	// rescan makes Run compare all containers with the rows.
-	rescan signal
+	// wake starts a scan of Run. With rescan set, that scan compares all containers with the rows.
+	wake   controller.Signal
+	rescan atomic.Bool
 	// publishing admits one publication at a time.
 	publishing chan struct{}
 	// runtimeChecked is the time of the last success of checkRuntime.
@@ -45,6 +48,6 @@ func NewService(cfg Config) *Service {
 	runners := newRunnerSet(h)
 	return &Service{
 		host: h, Status: Status{h}, Exec: Exec{h}, Files: Files{h, runners}, Logs: Logs{h}, Snapshots: Snapshots{h, runners},
-		runners: runners, rescan: newSignal(), publishing: make(chan struct{}, 1),
+		runners: runners, wake: controller.NewSignal(), publishing: make(chan struct{}, 1),
 	}
 }

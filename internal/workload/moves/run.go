@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
 
+	"incusd/internal/controller"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
 )
@@ -58,41 +60,41 @@ func (s *Service) plan(view *state.View, id string) (*state.Move, step) {
 
 // Run aborts interrupted moves and deletes the leftovers of ended ones, until ctx ends.
 func (s *Service) Run(ctx context.Context) {
-	var tasks sync.WaitGroup
-	defer tasks.Wait()
-	for ctx.Err() == nil {
-		var entities, members <-chan struct{}
-		var retry <-chan time.Time
-		if view := s.cfg.Store.Local(); view == nil {
-			retry = time.After(retryInterval)
-		} else {
-			entities, members = view.WatchEntities(), view.WatchMembers()
-			ids := s.departures.moves()
-			for _, m := range view.Moves() {
-				ids = append(ids, m.ID)
-			}
-			for _, id := range ids {
-				if _, next := s.plan(view.View, id); next != stepNone && s.claim(id) {
-					tasks.Go(func() { s.reconcile(ctx, id) })
-				}
-			}
+	var purging sync.WaitGroup
+	defer purging.Wait()
+	purging.Go(func() { s.runPurges(ctx) })
+
+	jobs := controller.NewQueue(s.cfg.Log, "cannot end a move; retrying", s.wake)
+	defer jobs.Wait()
+	loop := controller.Loop{Watch: controller.Entities, Wake: s.wake}
+	loop.Run(ctx, s.cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
+		ids := s.departures.moves()
+		for _, m := range pass.View.Moves() {
+			ids = append(ids, m.ID)
 		}
-		select {
-		case <-entities:
-		case <-members:
-		case <-retry:
-		case <-s.wake:
-		case purge := <-s.purges:
-			tasks.Go(purge)
-		case <-ctx.Done():
+		for _, id := range ids {
+			if _, next := s.plan(pass.View.View, id); next == stepNone || s.isDriven(id) {
+				continue
+			}
+			job := controller.Job{Kind: "move", ID: id}
+			jobs.Want(ctx, pass, job, nil, func(ctx context.Context) (time.Time, error) { return s.reconcile(ctx, jobs, job) })
 		}
-	}
+		jobs.Prune()
+		return nil
+	})
 }
 
-func (s *Service) trigger() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
+// runPurges runs the deletions of purgeLater concurrently, until ctx ends.
+func (s *Service) runPurges(ctx context.Context) {
+	var purging sync.WaitGroup
+	defer purging.Wait()
+	for {
+		select {
+		case purge := <-s.purges:
+			purging.Go(purge)
+		case <-ctx.Done():
+			return
+		}
 	}
 }
 
@@ -105,42 +107,25 @@ func (s *Service) purgeLater(purge func()) {
 	}
 }
 
-// claim reports whether nothing works on a move, and then reserves it for reconcile.
-func (s *Service) claim(id string) bool {
+// isDriven reports whether a request of this daemon is working on a move.
+func (s *Service) isDriven(id string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	free := !s.driven[id] && !s.busy[id]
-	if free {
-		s.busy[id] = true
-	}
-	return free
+	return s.driven[id]
 }
 
-// reconcile repeats the next step of a move until it succeeds.
-func (s *Service) reconcile(ctx context.Context, id string) {
-	defer func() {
-		s.mu.Lock()
-		delete(s.busy, id)
-		s.mu.Unlock()
-		s.trigger()
-	}()
-	for logged, begun := "", time.Now(); ctx.Err() == nil; {
-		next, err := s.execute(ctx, id)
-		if err == nil {
-			return
-		}
-		if next != stepNone && ctx.Err() == nil && err.Error() != logged {
-			s.cfg.Log.Warn("cannot end a move; retrying", "id", id, "step", next, "err", err)
-			logged = err.Error()
-		}
-		if next == stepCleanUp && time.Since(begun) >= warningDelay {
-			s.warn(ctx, id, err)
-		}
-		select {
-		case <-time.After(retryInterval):
-		case <-ctx.Done():
-		}
+// reconcile runs the next step of the move of a job, and returns when to retry it.
+func (s *Service) reconcile(ctx context.Context, jobs *controller.Queue, job controller.Job) (retry time.Time, err error) {
+	next, err := s.execute(ctx, job.ID)
+	switch {
+	case err == nil:
+		return time.Time{}, nil
+	case next == stepNone: // the read has failed, which is no failure of the move
+		return time.Now().Add(retryInterval), nil
+	case next == stepCleanUp && jobs.TryingFor(job) >= warningDelay:
+		s.warn(ctx, job.ID, err)
 	}
+	return time.Now().Add(retryInterval), fmt.Errorf("%s: %w", next, err)
 }
 
 // execute plans a step from a linearizable read, and carries it out.

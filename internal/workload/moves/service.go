@@ -98,14 +98,14 @@ const (
 type Service struct {
 	cfg        Config
 	departures *departures
-	wake       chan struct{}
+	wake       controller.Signal
 	purges     chan func() // for Run
 	// writing orders the rounds that this member receives for a move before its cleanup.
 	writing keyedmutex.Mutex
 
 	mu sync.Mutex
-	// driven has the moves that a request of this daemon drives, and busy those that Run is working on.
-	driven, busy map[string]bool
+	// driven has the moves that a request of this daemon drives.
+	driven map[string]bool
 	// retentions is by the ID of a move, until its cleanup.
 	retentions map[string]*storage.Retention
 }
@@ -113,23 +113,8 @@ type Service struct {
 // New returns a Service. It cleans up nothing until Run is called.
 func New(cfg Config) *Service {
 	return &Service{
-		cfg: cfg, departures: loadDepartures(cfg.Records, cfg.Log), wake: make(chan struct{}, 1), purges: make(chan func(), queuedPurges),
-		driven: map[string]bool{}, busy: map[string]bool{}, retentions: map[string]*storage.Retention{},
-	}
-}
-
-// await blocks until done accepts the local replica, and reports whether that was before ctx ended.
-func (s *Service) await(ctx context.Context, done func(*state.View) bool) bool {
-	for {
-		view := s.cfg.Store.Local()
-		if done(view.View) {
-			return true
-		}
-		select {
-		case <-view.Watch():
-		case <-ctx.Done():
-			return false
-		}
+		cfg: cfg, departures: loadDepartures(cfg.Records, cfg.Log), wake: controller.NewSignal(), purges: make(chan func(), queuedPurges),
+		driven: map[string]bool{}, retentions: map[string]*storage.Retention{},
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
 	"incusd/internal/volumelock"
@@ -85,7 +86,7 @@ func (s *Service) drive(id string) (release func()) {
 		s.mu.Lock()
 		delete(s.driven, id)
 		s.mu.Unlock()
-		s.trigger()
+		s.wake.Notify()
 	}
 }
 
@@ -189,7 +190,7 @@ func (s *Service) whileCopying(ctx context.Context, id string) (_ context.Contex
 	watched := make(chan struct{})
 	go func() {
 		defer close(watched)
-		s.await(ctx, func(view *state.View) bool {
+		s.cfg.Await(ctx, controller.AllTables, func(view *state.View) bool {
 			m, ok := view.Move(id)
 			return !ok || m.Phase != state.MoveCopying
 		})
@@ -242,7 +243,7 @@ func (s *Service) conclude(ctx context.Context, m *state.Move, failure error) er
 	}
 	waiting, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	s.await(waiting, func(view *state.View) bool {
+	s.cfg.Await(waiting, controller.AllTables, func(view *state.View) bool {
 		now, ok := view.Move(m.ID)
 		// Within a member, only the instance's runner can continue, and the caller has its lock.
 		return !ok || !now.InProgress() || !isOnline(view, m.Target) || m.Source == m.Target
@@ -273,7 +274,7 @@ func (s *Service) conclude(ctx context.Context, m *state.Move, failure error) er
 func (s *Service) AwaitCleanup(ctx context.Context, subject string) {
 	ctx, cancel := context.WithTimeout(ctx, cleanupWait)
 	defer cancel()
-	s.await(ctx, func(view *state.View) bool {
+	s.cfg.Await(ctx, controller.AllTables, func(view *state.View) bool {
 		return !slices.ContainsFunc(view.Moves(), func(m *state.Move) bool {
 			pending := func(member string) bool {
 				return m.Awaits(member) && isOnline(view, member) && !hasWarning(view, m, member)

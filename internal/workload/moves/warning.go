@@ -4,9 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/google/uuid"
-
 	"incusd/api"
+	"incusd/internal/controller/warnings"
 	"incusd/internal/state"
 )
 
@@ -22,11 +21,10 @@ func (s *Service) warn(ctx context.Context, id string, failure error) {
 		subject = parent.String()
 	}
 	problem := cleanupProblem(m, member)
-	problem.Message = state.TruncateReason(fmt.Sprintf("The deletion of the data that a move of %s has left is being retried: %v", subject, failure))
+	problem.Message = fmt.Sprintf("The deletion of the data that a move of %s has left is being retried: %v", subject, failure)
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	report := state.WarningReport{Raise: []state.WarningRaise{{UUID: uuid.NewString(), Problem: problem}}}
-	_ = s.cfg.Propose(ctx, state.KindWarningReport, report, nil) // the next failure repeats it
+	_ = warnings.Raise(ctx, s.cfg.Env, problem) // the next failure repeats it
 }
 
 func cleanupProblem(m *state.Move, member string) state.Problem {
@@ -34,6 +32,5 @@ func cleanupProblem(m *state.Move, member string) state.Problem {
 }
 
 func hasWarning(view *state.View, m *state.Move, member string) bool {
-	w, ok := view.WarningOf(cleanupProblem(m, member))
-	return ok && w.Status != api.WarningResolved
+	return warnings.Open(view, cleanupProblem(m, member)) != nil
 }

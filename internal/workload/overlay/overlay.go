@@ -38,36 +38,23 @@ type Config struct {
 
 // Run reconciles the overlays until ctx ends.
 func Run(ctx context.Context, cfg Config) {
-	// After a start the replica may be behind the host, whose newer entries must not be removed.
+	// After a start the local view may be behind the host, whose newer entries must not be removed.
 	_, _ = cfg.Store.ReadOrOffline(ctx)
-	r := &reporter{cfg: cfg, changed: make(chan struct{}, 1)}
+	r := &reporter{cfg: cfg, changed: controller.NewSignal()}
 	var reporting sync.WaitGroup
 	defer reporting.Wait()
 	reporting.Go(func() { r.run(ctx) })
 
 	s := &syncer{cfg: cfg, reporter: r, applied: map[string]network.Overlay{}}
-	ticker := time.NewTicker(repairInterval)
-	defer ticker.Stop()
-	for repair := false; ctx.Err() == nil; {
-		view := cfg.Store.Local()
-		s.sync(ctx, view.View, repair)
-		repair = false
-		select {
-		case <-view.WatchEntities():
-		case <-r.changed:
-		case <-tickIf(len(s.applied) > 0, ticker):
-			repair = true
-		case <-ctx.Done():
+	repair := controller.Period{Length: repairInterval}
+	loop := controller.Loop{Watch: controller.Entities, Wake: r.changed}
+	loop.Run(ctx, cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
+		s.sync(ctx, pass.View.View, repair.Begin())
+		if len(s.applied) > 0 { // a member without overlays is not woken
+			pass.RepeatAt(repair.End())
 		}
-	}
-}
-
-// tickIf returns the ticker's channel, or nil, so that a member without overlays is not woken.
-func tickIf(needed bool, ticker *time.Ticker) <-chan time.Time {
-	if needed {
-		return ticker.C
-	}
-	return nil
+		return nil
+	})
 }
 
 // A syncer passes the differences between two views to the host.

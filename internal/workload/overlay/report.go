@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/state"
 )
 
@@ -19,8 +20,8 @@ const reportTimeout = 10 * time.Second
 // quorum does not delay the forwarding entries.
 type reporter struct {
 	cfg Config
-	// changed receives a value when problems has changed.
-	changed chan struct{}
+	// changed is notified when problems has changed.
+	changed controller.Signal
 
 	mu       sync.Mutex
 	problems map[string]error // why the member has no usable tunnel address, by network ID
@@ -33,23 +34,19 @@ func (r *reporter) problem(id string) error {
 }
 
 func (r *reporter) run(ctx context.Context) {
-	ticker := time.NewTicker(repairInterval)
-	defer ticker.Stop()
 	var last map[string]source
-	for ctx.Err() == nil {
-		view := r.cfg.Store.Local()
-		sources := sourcesOf(view.View, r.cfg.Store.ID())
-		if last == nil || !maps.EqualFunc(sources, last, source.equal) {
+	repair := controller.Period{Length: repairInterval}
+	controller.Loop{Watch: controller.Entities}.Run(ctx, r.cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
+		sources := sourcesOf(pass.View.View, r.cfg.Store.ID())
+		if repair.Begin() || !maps.EqualFunc(sources, last, source.equal) {
 			r.reportAll(ctx, sources)
 		}
 		last = sources
-		select {
-		case <-view.WatchEntities():
-		case <-tickIf(len(sources) > 0, ticker):
-			last = nil
-		case <-ctx.Done():
+		if len(sources) > 0 {
+			pass.RepeatAt(repair.End())
 		}
-	}
+		return nil
+	})
 }
 
 // sourcesOf returns the sources of a member's tunnels, by network ID.
@@ -72,10 +69,7 @@ func (r *reporter) reportAll(ctx context.Context, sources map[string]source) {
 	defer r.mu.Unlock()
 	if !reflect.DeepEqual(problems, r.problems) {
 		r.problems = problems
-		select {
-		case r.changed <- struct{}{}:
-		default:
-		}
+		r.changed.Notify()
 	}
 }
 

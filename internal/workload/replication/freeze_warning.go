@@ -7,9 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/google/uuid"
-
 	"incusd/api"
+	"incusd/internal/controller/warnings"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
 )
@@ -99,24 +98,20 @@ func (s *Service) reportFreeze(ctx context.Context, id string, round storage.Rou
 		frozen = 0
 	}
 	problem := state.Problem{Type: state.WarnFreeze, Member: s.cfg.Store.ID(), Project: i.Project, Entity: id, Severity: api.WarningModerate}
-	open, ok := view.WarningOf(problem)
-	if !ok || open.Status == api.WarningResolved {
-		open = nil
-	}
-	var report state.WarningReport
-	switch s.freezes.judge(id, open, round, frozen, s.cfg.Now()) {
-	case keepWarning:
+	open := warnings.Open(view, problem)
+	verdict := s.freezes.judge(id, open, round, frozen, s.cfg.Now())
+	if verdict == keepWarning {
 		return
-	case raiseWarning:
-		problem.Message = fmt.Sprintf("%s: a replication round froze the container for %.1fs to read its changed files; "+
-			"move its volumes to a btrfs, ZFS or thin LVM pool, which needs only a snapshot, or raise %s to freeze it less often",
-			i.Name, frozen.Seconds(), state.ReplicationInterval)
-		report.Raise = []state.WarningRaise{{UUID: uuid.NewString(), Problem: problem}}
-	case resolveWarning:
-		report.Resolve = []string{open.UUID}
 	}
 	s.freezes.forgetEnded(view)
 	ctx, cancel := context.WithTimeout(ctx, retryInterval)
 	defer cancel()
-	_ = s.cfg.Propose(ctx, state.KindWarningReport, report, nil) // a later round repeats it
+	if verdict == resolveWarning {
+		_ = warnings.Resolve(ctx, s.cfg.Env, open) // a later round repeats it
+		return
+	}
+	problem.Message = fmt.Sprintf("%s: a replication round froze the container for %.1fs to read its changed files; "+
+		"move its volumes to a btrfs, ZFS or thin LVM pool, which needs only a snapshot, or raise %s to freeze it less often",
+		i.Name, frozen.Seconds(), state.ReplicationInterval)
+	_ = warnings.Raise(ctx, s.cfg.Env, problem) // a later round repeats it
 }

@@ -26,13 +26,13 @@ func (c *scheduler) wantHandover(ctx context.Context, view *state.View, r *state
 	unmounted[r.Instance] = cmp.Or(c.unmounted[r.Instance], time.Now())
 	since := unmounted[r.Instance]
 	i, _ := view.Instance(r.Instance)
-	if !failed && (i.Failure == "" || !c.isDue(since.Add(view.FailoverGrace()))) {
+	if !failed && (i.Failure == "" || !c.pass.IsDue(since.Add(view.FailoverGrace()))) {
 		return
 	}
 	if view.CheckClaim(r, c.cfg.Now().Add(-time.Since(since))) != nil { // the wait does not count towards the replica's age
 		return
 	}
-	c.wantStep(ctx, job{"hand over", r.Instance}, func(ctx context.Context) error {
+	c.wantStep(ctx, "hand over", r.Instance, func(ctx context.Context) error {
 		if obstacle := c.Obstacle(ctx, view, r); obstacle != "" {
 			return errors.New(obstacle)
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"math"
 	"net/http"
@@ -12,11 +13,11 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/host/storage"
 	"incusd/internal/host/storage/link"
 	"incusd/internal/peer"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // ReadinessPath is where a member posts a ReadinessCall, for Service.Obstacle.
@@ -218,34 +219,23 @@ func (s *Service) recordReceived(ctx context.Context, instance string, err error
 
 // watchReadiness reports the changes of this member's readiness for the replicas that it holds or receives, until ctx ends.
 func (s *Service) watchReadiness(ctx context.Context) {
-	for ctx.Err() == nil {
-		view := s.cfg.Store.Local()
-		if view == nil {
-			wait.Sleep(ctx, retryInterval)
-			continue
+	loop := controller.Loop{Watch: controller.Entities, Failure: "cannot report the readiness for takeovers; retrying", Level: slog.LevelDebug}
+	loop.Run(ctx, s.cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
+		begun := time.Now()
+		check := s.hostCheck(pass.View.View)
+		if len(check.held) == 0 {
+			return nil
 		}
-		begun, check := time.Now(), s.hostCheck(view.View)
-		var due <-chan time.Time
-		if len(check.held) > 0 {
-			due = time.After(readinessInterval)
-		}
-		if err := check.reportChanges(ctx); err != nil && ctx.Err() == nil {
-			s.cfg.Log.Debug("cannot report the readiness for takeovers; retrying", "err", err)
-		}
-		if due != nil { // the checks take a twentieth of a CPU at most
-			wait.Sleep(ctx, max(readinessPause, min(20*time.Since(begun), 5*readinessInterval)))
-		}
-		select {
-		case <-view.WatchEntities():
-		case <-due:
-		case <-ctx.Done():
-		}
-	}
+		pass.RepeatIn(readinessInterval)
+		err := check.reportChanges(ctx)
+		pass.Pause(max(readinessPause, min(20*time.Since(begun), 5*readinessInterval))) // a twentieth of a CPU at most
+		return err
+	})
 }
 
 // reportChanges checks the storage for all replicas, and everything else for those with automatic failover.
 func (c *hostCheck) reportChanges(ctx context.Context) error {
-	if len(c.held) == 0 || c.view.CommandVersion() < 4 {
+	if c.view.CommandVersion() < 4 {
 		return nil
 	}
 	member, changed := c.cfg.Store.ID(), map[string]string{}

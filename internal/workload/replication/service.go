@@ -91,7 +91,7 @@ const (
 // A Service carries out this member's part of all replications.
 type Service struct {
 	cfg     Config
-	wake    chan struct{}
+	wake    controller.Signal
 	reports chan report
 	locks   locks
 	freezes freezes
@@ -115,7 +115,7 @@ type Service struct {
 // New returns a Service. No round completes until Run is called.
 func New(cfg Config) *Service {
 	return &Service{
-		cfg: cfg, wake: make(chan struct{}, 1), reports: make(chan report), locks: locks{held: map[string]*heldLock{}}, synced: map[string]time.Time{},
+		cfg: cfg, wake: controller.NewSignal(), reports: make(chan report), locks: locks{held: map[string]*heldLock{}}, synced: map[string]time.Time{},
 		rounds: make(chan struct{}, maxRounds), firstRounds: make(chan struct{}, maxFirstRounds), restrictedRounds: make(chan struct{}, maxRestrictedRounds),
 		scrubs: make(chan struct{}, 1), space: map[string]*spaceCheck{}, failures: map[string]roundFailure{},
 	}
@@ -125,17 +125,7 @@ func New(cfg Config) *Service {
 func (s *Service) await(ctx context.Context, timeout time.Duration, done func(*state.View) bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	for {
-		view := s.cfg.Store.Local()
-		if done(view.View) {
-			return true
-		}
-		select {
-		case <-view.Watch():
-		case <-ctx.Done():
-			return false
-		}
-	}
+	return s.cfg.Await(ctx, controller.AllTables, done)
 }
 
 func isOnline(view *state.View, member string) bool {

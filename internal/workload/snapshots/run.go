@@ -7,10 +7,11 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/state"
 )
 
-// retryInterval is the delay before a pass is repeated that found no store or no quorum.
+// retryInterval is the delay before a pass is repeated that found no quorum.
 const retryInterval = 5 * time.Second
 
 // A Taker takes a snapshot of the instance or volume with an ID, and passes req to Create.
@@ -26,42 +27,42 @@ func (s *Service) Run(ctx context.Context, takers Takers) {
 	defer tasks.Wait()
 	sched := scheduler{Service: s, takers: takers, tasks: &tasks, slots: make(chan struct{}, parallelism)}
 	logged := map[string]string{}
-	for ctx.Err() == nil {
+	controller.Loop{Wake: s.wake, Retry: retryInterval}.Run(ctx, s.cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
 		now := s.now()
-		next := time.Now().Add(now.Truncate(time.Minute).Add(time.Minute).Sub(now))
-		if view, ok := s.viewForPass(ctx); !ok {
-			next = time.Now().Add(retryInterval)
-		} else if view != nil {
+		nextMinute := time.Now().Add(now.Truncate(time.Minute).Add(time.Minute).Sub(now))
+		if s.hasWork() {
+			view, err := s.catchUp(ctx)
+			if err != nil {
+				return err
+			}
 			logged = s.sweep(ctx, view, logged)
 			sched.pass(ctx, s.cfg.Store.Local().View)
 		}
-		select {
-		case <-time.After(time.Until(next)):
-		case <-s.wake:
-		case <-ctx.Done():
-		}
-	}
+		pass.RepeatAt(nextMinute)
+		return nil
+	})
 }
 
-// viewForPass returns a linearizable view, or nil if this member's replica shows nothing to do.
-func (s *Service) viewForPass(ctx context.Context) (view *state.View, ok bool) {
-	local := s.cfg.Store.Local()
-	if local == nil {
-		return nil, false
-	}
-	if len(local.SnapshotSchedules())+len(local.UnsettledSnapshots(""))+len(local.ExpiredSnapshots(s.now()))+len(local.OpenWarnings(state.WarnSchedule)) == 0 && s.isIdle() {
-		return nil, true
-	}
-	ctx, cancel := context.WithTimeout(ctx, 2*retryInterval)
-	defer cancel()
-	read, err := s.cfg.Store.Read(ctx)
+// hasWork reports whether the local view, or this member's runs, call for a pass.
+func (s *Service) hasWork() bool {
+	view := s.cfg.Store.Local()
+	return len(view.SnapshotSchedules()) > 0 ||
+		len(view.UnsettledSnapshots("")) > 0 ||
+		len(view.ExpiredSnapshots(s.now())) > 0 ||
+		len(view.OpenWarnings(state.WarnSchedule)) > 0 ||
+		!s.isIdle()
+}
+
+// catchUp returns a linearizable view.
+func (s *Service) catchUp(ctx context.Context) (*state.View, error) {
+	view, err := s.cfg.ReadWithin(ctx, 2*retryInterval)
 	if err != nil {
-		return nil, false
+		return nil, err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.synced = true
-	return read.View, true
+	return view.View, nil
 }
 
 // isIdle reports whether the replica has caught up since the start, and no run is in progress or has failed.
@@ -84,7 +85,8 @@ func (s *Service) sweep(ctx context.Context, view *state.View, logged map[string
 		if err == nil || ctx.Err() != nil || errors.Is(err, api.PreconditionFail) || errors.Is(err, api.NotFound) {
 			continue
 		}
-		if failures[snap.ID] = err.Error(); logged[snap.ID] != err.Error() {
+		failures[snap.ID] = err.Error()
+		if logged[snap.ID] != err.Error() {
 			s.cfg.Log.Warn("snapshot cleanup failed; retrying", "parent", parent.Name, "project", parent.Project, "snapshot", snap.Name, "err", err)
 		}
 	}

@@ -8,10 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/google/uuid"
-
 	"incusd/api"
 	"incusd/internal/config/schedule"
+	"incusd/internal/controller/warnings"
 	"incusd/internal/state"
 )
 
@@ -109,7 +108,7 @@ func (s *Service) finish(parent state.SnapshotParent, err error) {
 	switch {
 	case err == nil:
 		delete(s.runs, parent.ID)
-		if view := s.cfg.Store.Local(); view != nil && hasWarning(view.View, s.problem(parent, "")) {
+		if warnings.Open(s.cfg.Store.Local().View, s.problem(parent, "")) != nil {
 			s.Trigger()
 		}
 	case errors.Is(err, api.PreconditionFail): // the schedule has changed or advanced meanwhile; the next pass sees that
@@ -144,32 +143,15 @@ func (s *Service) problem(parent state.SnapshotParent, message string) state.Pro
 	return state.Problem{Type: state.WarnSchedule, Member: s.cfg.Store.ID(), Project: parent.Project, Entity: parent.ID, Severity: api.WarningModerate, Message: message}
 }
 
-func hasWarning(view *state.View, p state.Problem) bool {
-	w, ok := view.WarningOf(p)
-	return ok && w.Status != api.WarningResolved
-}
-
 // report makes this member's warnings match the failures, by parent. It keeps those of undecided parents.
 func (s scheduler) report(ctx context.Context, view *state.View, failures map[string]string, undecided map[string]bool) {
-	var report state.WarningReport
-	for _, p := range view.OpenWarnings(state.WarnSchedule) {
-		switch message := failures[p.Entity]; {
-		case p.Member != s.cfg.Store.ID():
-		case message == p.Message:
-			delete(failures, p.Entity)
-		case message == "" && !undecided[p.Entity]:
-			w, _ := view.WarningOf(p)
-			report.Resolve = append(report.Resolve, w.UUID)
-		}
-	}
+	observed := warnings.Observed{Type: state.WarnSchedule, Member: s.cfg.Store.ID(), Undecided: undecided}
 	for id, message := range failures {
-		if parent, ok := view.SnapshotParent(id); ok && len(report.Raise) < state.MaxWarnings {
-			report.Raise = append(report.Raise, state.WarningRaise{UUID: uuid.NewString(), Problem: s.problem(parent, message)})
+		if parent, ok := view.SnapshotParent(id); ok {
+			observed.Add(s.problem(parent, message))
 		}
 	}
-	if len(report.Raise)+len(report.Resolve) > 0 {
-		ctx, cancel := context.WithTimeout(ctx, 2*retryInterval)
-		defer cancel()
-		_ = s.cfg.Propose(ctx, state.KindWarningReport, report, nil) // the next pass repeats it
-	}
+	ctx, cancel := context.WithTimeout(ctx, 2*retryInterval)
+	defer cancel()
+	_ = warnings.Sync(ctx, s.cfg.Env, view, observed) // the next pass repeats it
 }

@@ -39,7 +39,7 @@ const (
 // A Service manages the snapshots of this member.
 type Service struct {
 	cfg  Config
-	wake chan struct{}
+	wake controller.Signal
 
 	mu sync.Mutex
 	// pins counts, by parent, the requests that read or write its snapshots.
@@ -52,7 +52,7 @@ type Service struct {
 
 // New returns a Service. It schedules nothing until Run is called.
 func New(cfg Config) *Service {
-	return &Service{cfg: cfg, wake: make(chan struct{}, 1), pins: map[string]int{}, runs: map[string]run{}}
+	return &Service{cfg: cfg, wake: controller.NewSignal(), pins: map[string]int{}, runs: map[string]run{}}
 }
 
 // Pin keeps the data of a parent's snapshots until release is called. It protects those that a later linearizable read
@@ -81,12 +81,7 @@ func (s *Service) Pinned(parent string) bool {
 }
 
 // Trigger makes Run look for work. It does not block.
-func (s *Service) Trigger() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
-}
+func (s *Service) Trigger() { s.wake.Notify() }
 
 // now returns the time in the host's zone, which schedules and patterns refer to.
 func (s *Service) now() time.Time { return s.cfg.Now().Local() }

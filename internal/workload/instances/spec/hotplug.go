@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"incusd/internal/host/runtime"
+	"incusd/internal/wait"
 )
 
 // hotplugInterval is how often the sources of optional devices are checked.
@@ -32,27 +33,25 @@ func OptionalDevices(devices map[string]map[string]string) HostDevices {
 	return found
 }
 
-// Watch returns a channel that is closed when one of the devices changes before ctx ends. It polls, because a source may
-// be a symbolic link in a directory that does not exist yet.
-func (d HostDevices) Watch(ctx context.Context) <-chan struct{} {
+// Watch calls changed when one of the devices first changes, unless ctx ends or stop is called before. It polls, because a
+// source may be a symbolic link in a directory that does not exist yet.
+func (d HostDevices) Watch(ctx context.Context, changed func()) (stop func()) {
 	if len(d) == 0 {
-		return nil
+		return func() {}
 	}
-	changed := make(chan struct{})
+	ctx, cancel := context.WithCancel(ctx)
 	go func() {
 		for {
 			for source, node := range d {
 				if !reflect.DeepEqual(node, statDevice(source)) {
-					close(changed)
+					changed()
 					return
 				}
 			}
-			select {
-			case <-time.After(hotplugInterval):
-			case <-ctx.Done():
+			if !wait.Sleep(ctx, hotplugInterval) {
 				return
 			}
 		}
 	}()
-	return changed
+	return cancel
 }
