@@ -335,12 +335,15 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 	doctor := doctor.New(doctor.Config{ID: b.store.ID, Report: b.health.Report, Contacts: b.health.Contacts, Peer: b.peer, Now: b.now})
 	pool := func(name string) (storage.Pool, error) { return storage.Pool{Name: name}, nil }
 	snaps := snapshots.New(snapshots.Config{Env: env, Volumes: b.machine, Pool: pool})
-	replicas := replication.New(replication.Config{Env: env})
-	mover := moves.New(moves.Config{Env: env, Replicas: replicas, Records: noDepartures{}})
-	containers := instances.NewService(instances.Config{
-		Moves: mover, Records: b.machine, Env: env, Runtime: b.machine, Volumes: b.machine, NICs: b.machine, Images: pictures, Peer: b.peer, Architecture: "x86_64",
-		Pool: pool, Snapshots: snaps,
+	held := replication.NewReplicas(replication.Config{Env: env})
+	departures := moves.LoadDepartures(noDepartures{}, env.Log)
+	runners := instances.NewContainers(instances.Config{
+		Env: env, Departures: departures, Replicas: held, Records: b.machine, Runtime: b.machine, Volumes: b.machine, NICs: b.machine,
+		Images: pictures, Peer: b.peer, Architecture: "x86_64", Pool: pool, Snapshots: snaps,
 	})
+	replicas := replication.New(held, runners)
+	mover := moves.New(moves.Config{Env: env, Replicas: replicas, Departures: departures, Instances: runners})
+	containers := instances.NewService(runners, mover)
 	configured := withEntities(t, b)
 	placer := placement.New(placement.Config{
 		Env: env, Peer: b.peer, PoolResources: configured.PoolResources, Memory: func() (api.ResourcesMemory, error) { return api.ResourcesMemory{}, nil },

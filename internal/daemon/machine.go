@@ -94,20 +94,22 @@ func (d *Daemon) openMachine() {
 	d.snapshots = snapshots.New(snapshots.Config{
 		Env: d.env, Volumes: d.cfg.Volumes, Pool: pool, OnPurge: d.archives.Purge,
 	})
-	d.replication = replication.New(replication.Config{
-		Env: d.env, Storage: d.cfg.Volumes, Volumes: d.entities, Instances: func() replication.Instances { return d.instances },
-		Pool: pool, Memory: d.cfg.Memory, Peer: d.peers.To,
+	replicas := replication.NewReplicas(replication.Config{
+		Env: d.env, Storage: d.cfg.Volumes, Volumes: d.entities, Pool: pool, Memory: d.cfg.Memory, Peer: d.peers.To,
 	})
+	departures := moves.LoadDepartures(d.local, d.log)
+	containers := instances.NewContainers(instances.Config{
+		Env: d.env, Runtime: d.cfg.Runtime, Volumes: d.cfg.Volumes, Images: d.images, NICs: d.cfg.NICs, Peer: d.peers.To,
+		Pool: pool, Snapshots: d.snapshots, Departures: departures, Replicas: replicas, VolumeLocks: locks, AttachAudit: d.audit.Attach,
+		Records: d.local, Leases: d.failover, Proxies: proxies, GuestDir: guests, Architecture: hardware.Architecture(),
+	})
+	d.replication = replication.New(replicas, containers)
 	d.moves = moves.New(moves.Config{
-		Env: d.env, Storage: d.cfg.Volumes, Pools: d.cfg.Storage, Records: d.local, Locks: locks, Pool: pool, Peer: d.peers.To,
-		Instances: func() moves.Instances { return d.instances }, RecordVolume: d.entities.RecordMoved, SnapshotsInUse: d.snapshots.Pinned,
+		Env: d.env, Storage: d.cfg.Volumes, Pools: d.cfg.Storage, Departures: departures, Locks: locks, Pool: pool, Peer: d.peers.To,
+		Instances: containers, RecordVolume: d.entities.RecordMoved, SnapshotsInUse: d.snapshots.Pinned,
 		HasBackups: d.archives.Has, Needed: needed, Replicas: d.replication,
 	})
-	d.instances = instances.NewService(instances.Config{
-		Env: d.env, Runtime: d.cfg.Runtime, Volumes: d.cfg.Volumes, Images: d.images, NICs: d.cfg.NICs, Peer: d.peers.To,
-		Pool: pool, Snapshots: d.snapshots, Moves: d.moves, Replicas: d.replication, VolumeLocks: locks, AttachAudit: d.audit.Attach, Records: d.local,
-		Leases: d.failover, Proxies: proxies, GuestDir: guests, Architecture: hardware.Architecture(),
-	})
+	d.instances = instances.NewService(containers, d.moves)
 	d.volumes = volumes.New(volumes.Config{
 		Env: d.env, Storage: d.cfg.Volumes, Locks: locks, Entities: d.entities, Snapshots: d.snapshots, Instances: d.instances,
 		ServeFiles: d.cfg.Runtime.Files, Peer: d.peers.To,

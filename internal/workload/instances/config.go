@@ -16,7 +16,6 @@ import (
 	"incusd/internal/state"
 	"incusd/internal/volumelock"
 	"incusd/internal/workload/images"
-	"incusd/internal/workload/moves"
 	"incusd/internal/workload/snapshots"
 )
 
@@ -94,18 +93,24 @@ type NICs interface {
 	ReleaseLeases(r network.Retained) error
 }
 
-// Config has the dependencies of a Service. All but Leases, Moves, Replicas, Proxies, VolumeLocks, AttachAudit and GuestDir are required.
+// Departures knows the moves that the local view may lack; *moves.Departures implements it.
+type Departures interface {
+	MayHaveLeft(instance string) bool
+	WasInterrupted(instance string) bool
+}
+
+// Config has the dependencies of Containers and of their Service. All but Leases, Replicas, Proxies, VolumeLocks, AttachAudit and GuestDir are required.
 type Config struct {
 	controller.Env
-	Runtime   Runtime
-	Volumes   Volumes
-	Snapshots *snapshots.Service
-	Moves     *moves.Service
-	Replicas  Replicas
-	Records   Records
-	Images    Images
-	NICs      NICs
-	Leases    Leases
+	Runtime    Runtime
+	Volumes    Volumes
+	Snapshots  *snapshots.Service
+	Departures Departures
+	Replicas   Replicas
+	Records    Records
+	Images     Images
+	NICs       NICs
+	Leases     Leases
 	// Proxies runs the proxy devices. It is nil with a Runtime whose containers have no processes.
 	Proxies *proxy.Manager
 	// VolumeLocks coordinates the users of custom volumes.

@@ -32,7 +32,7 @@ func withRunningContainer(t *testing.T, test func(t *testing.T, s *Service, mach
 		if err := machine.Start(t.Context(), runtime.Spec{Name: "a"}); err != nil {
 			t.Fatal(err)
 		}
-		s := NewService(Config{Records: machine, Runtime: slowEntry{machine}})
+		s := newTestService(Config{Records: machine, Runtime: slowEntry{machine}})
 		test(t, s, machine, func() error {
 			_, err := s.Exec.Start(t.Context(), &state.Instance{ID: "a", Name: "db"}, runtime.Command{})
 			return err

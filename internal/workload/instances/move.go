@@ -141,7 +141,7 @@ func (s *Service) VerifyMove(ctx context.Context, view *state.View, i *state.Ins
 	if err := CheckMove(view, i, req); err != nil {
 		return nil, err
 	}
-	return s.cfg.Moves.Check(ctx, draftMove(view, i, req))
+	return s.moves.Check(ctx, draftMove(view, i, req))
 }
 
 // PrepareMove prepares the move of an instance of this member. The Task returns when the container runs on the target, if it
@@ -161,8 +161,8 @@ func (s *Service) PrepareMove(view *state.View, i *state.Instance, req MoveReque
 		}
 	}
 	return func(ctx context.Context, progress Progress) error {
-		defer s.cfg.Moves.AwaitCleanup(ctx, i.ID)
-		return s.runners.do(ctx, i.ID, opMove, func(r *runner) error { return r.move(ctx, req, by, progress) })
+		defer s.moves.AwaitCleanup(ctx, i.ID)
+		return s.runners.do(ctx, i.ID, opMove, func(r *runner) error { return r.move(ctx, s.moves, req, by, progress) })
 	}, nil
 }
 
@@ -183,7 +183,7 @@ func IsExitDuringMove(err error) bool {
 }
 
 // move is the source's part of a move.
-func (r *runner) move(ctx context.Context, req MoveRequest, by *api.EventRequestor, progress Progress) error {
+func (r *runner) move(ctx context.Context, mover *moves.Service, req MoveRequest, by *api.EventRequestor, progress Progress) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(r.op.forced, func() { cancel(api.Errorf(api.Conflict, "The instance was stopped during its move")) })()
@@ -215,7 +215,7 @@ func (r *runner) move(ctx context.Context, req MoveRequest, by *api.EventRequest
 	d := &departure{runner: r, view: view, row: i, onStop: req.OnStop, release: func() {}}
 	defer func() { d.release() }()
 	r.admitRounds()
-	err = r.cfg.Moves.Move(ctx, moves.Request{
+	err = mover.Move(ctx, moves.Request{
 		Begin: draftMove(view, i, req), By: by, Progress: progress.under(progressCopy), Precopy: isActive(status), Stop: d.stop,
 		Arrive: func(ctx context.Context, m *state.Move) error { return r.arrive(m, i.Generation) },
 	})
@@ -296,8 +296,8 @@ func (d *departure) restart() error {
 }
 
 // RemoveDeparted removes the runtime files, NICs and leases that a move has left of another member's instance.
-func (s *Service) RemoveDeparted(ctx context.Context, id string) error {
-	return s.runners.doAfter(ctx, id, opDiscard, func(*operation) bool { return true }, func(r *runner) error {
+func (c *Containers) RemoveDeparted(ctx context.Context, id string) error {
+	return c.runners.doAfter(ctx, id, opDiscard, func(*operation) bool { return true }, func(r *runner) error {
 		if i, ok := r.cfg.Store.Local().Instance(id); ok && i.MemberID == r.cfg.Store.ID() {
 			return nil
 		}

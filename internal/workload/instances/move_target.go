@@ -17,13 +17,13 @@ import (
 )
 
 // CheckArrival rejects an instance whose settings after a move do not fit this host. after is the state after the switch.
-func (s *Service) CheckArrival(before, after *state.View, id string) error {
+func (c *Containers) CheckArrival(before, after *state.View, id string) error {
 	former, _ := before.Instance(id)
 	next, _, err := arrivedRow(after, id)
 	if err != nil {
 		return err
 	}
-	if s.shuttingDown.Load() {
+	if c.shuttingDown.Load() {
 		return api.Errorf(api.ShuttingDown, "The target of the move is shutting down")
 	}
 	known := former.Clone() // a client has no say in volatile keys
@@ -36,15 +36,15 @@ func (s *Service) CheckArrival(before, after *state.View, id string) error {
 	if !next.Running && next.MemberID == former.MemberID {
 		return validate.ChangedDevices(after, former, next)
 	}
-	if err := checkDevices(after, next, s.cfg.Log); err != nil {
+	if err := checkDevices(after, next, c.cfg.Log); err != nil {
 		return api.Errorf(api.BadRequest, "The instance cannot run on member %q: %v", after.MemberName(next.MemberID), err).
 			WithHint("provide the device there, change it with --device, or choose another member")
 	}
 	if !next.Running {
 		return nil
 	}
-	if s.cfg.Proxies != nil {
-		if err := s.cfg.Proxies.CheckClaims(id, spec.Proxies(after, next)); err != nil {
+	if c.cfg.Proxies != nil {
+		if err := c.cfg.Proxies.CheckClaims(id, spec.Proxies(after, next)); err != nil {
 			return api.Errorf(api.BadRequest, "The instance cannot run on member %q: %v", after.MemberName(next.MemberID), err).
 				WithHint("change the device's listen address with --device, or choose another member")
 		}
@@ -53,7 +53,7 @@ func (s *Service) CheckArrival(before, after *state.View, id string) error {
 	if err := spec.CheckStartable(config); err != nil {
 		return err
 	}
-	return s.cfg.Runtime.Check()
+	return c.cfg.Runtime.Check()
 }
 
 // checkDevices rejects an instance with a device that this host lacks.
@@ -109,8 +109,8 @@ func arrivedRow(after *state.View, id string) (next *state.Instance, changed map
 
 // Arrive is the target's part of a move whose data is complete: it proposes the switch, and starts the container if it should
 // run. generation is that of the stopped instance. Once it has the instance's lock, the end of ctx does not interrupt it.
-func (s *Service) Arrive(ctx context.Context, m *state.Move, generation uint64) error {
-	return s.runners.do(ctx, m.Subject(), opArrive, func(r *runner) error { return r.arrive(m, generation) })
+func (c *Containers) Arrive(ctx context.Context, m *state.Move, generation uint64) error {
+	return c.runners.do(ctx, m.Subject(), opArrive, func(r *runner) error { return r.arrive(m, generation) })
 }
 
 func (r *runner) arrive(m *state.Move, generation uint64) error {

@@ -37,7 +37,7 @@ func mayStartOffline(i *state.Instance) bool {
 }
 
 // mayHaveLeft reports whether a move may have taken an instance from this member although a stale row does not show it.
-func (h *host) mayHaveLeft(id string) bool { return h.cfg.Moves != nil && h.cfg.Moves.MayHaveLeft(id) }
+func (h *host) mayHaveLeft(id string) bool { return h.cfg.Departures.MayHaveLeft(id) }
 
 // checkMayStart refuses a start that needs the store while the runner is offline.
 func (r *runner) checkMayStart(i *state.Instance) error {

@@ -16,7 +16,7 @@ import (
 
 // CheckTakeover reports why this host could not start another member's instance if it had the volumes: for lack of LXC, a
 // network, a device, a port or an ID range.
-func (s *Service) CheckTakeover(view *state.View, id string) error {
+func (c *Containers) CheckTakeover(view *state.View, id string) error {
 	i, ok := view.Instance(id)
 	if !ok {
 		return errNotFound()
@@ -24,11 +24,11 @@ func (s *Service) CheckTakeover(view *state.View, id string) error {
 	if err := checkParents(view, i); err != nil {
 		return err
 	}
-	if err := checkNetworksOn(view, i, s.cfg.Store.ID()); err != nil {
+	if err := checkNetworksOn(view, i, c.cfg.Store.ID()); err != nil {
 		return err
 	}
 	next := i.Clone()
-	next.MemberID = s.cfg.Store.ID()
+	next.MemberID = c.cfg.Store.ID()
 	setConfig(next, nil)
 	if _, err := spec.AssignNICs(view, next); err != nil {
 		return err
@@ -39,26 +39,26 @@ func (s *Service) CheckTakeover(view *state.View, id string) error {
 	if err := checkDevices(view, next, slog.New(slog.DiscardHandler)); err != nil {
 		return err
 	}
-	if err := s.checkPorts(id, spec.Proxies(view, next)); err != nil {
+	if err := c.checkPorts(id, spec.Proxies(view, next)); err != nil {
 		return err
 	}
 	config, _ := view.Expand(next)
 	if err := spec.CheckStartable(config); err != nil {
 		return err
 	}
-	return s.checkRuntime()
+	return c.checkRuntime()
 }
 
 // runtimeCheckValidity is how long a successful check of the runtime is reused, because it runs a program.
 const runtimeCheckValidity = time.Minute
 
-func (s *Service) checkRuntime() error {
-	if at := s.runtimeChecked.Load(); at != nil && time.Since(*at) < runtimeCheckValidity {
+func (c *Containers) checkRuntime() error {
+	if at := c.runtimeChecked.Load(); at != nil && time.Since(*at) < runtimeCheckValidity {
 		return nil
 	}
-	err := s.cfg.Runtime.Check()
+	err := c.cfg.Runtime.Check()
 	if err == nil {
-		s.runtimeChecked.Store(new(time.Now()))
+		c.runtimeChecked.Store(new(time.Now()))
 	}
 	return err
 }
@@ -81,12 +81,12 @@ func checkParents(view *state.View, i *state.Instance) error {
 
 // checkPorts fails if a port of the proxy devices is taken on this host. It probes only those of NAT devices, because the relay of
 // the running container may share this network namespace.
-func (s *Service) checkPorts(id string, devices map[string]proxy.Device) error {
-	if s.cfg.Proxies == nil {
+func (c *Containers) checkPorts(id string, devices map[string]proxy.Device) error {
+	if c.cfg.Proxies == nil {
 		return nil
 	}
-	if err := s.cfg.Proxies.CheckClaims(id, devices); err != nil {
+	if err := c.cfg.Proxies.CheckClaims(id, devices); err != nil {
 		return err
 	}
-	return s.cfg.Proxies.Check(id, devices, func(name string) bool { return devices[name].NAT && !devices[name].Listen.IP.IsLoopback() })
+	return c.cfg.Proxies.Check(id, devices, func(name string) bool { return devices[name].NAT && !devices[name].Listen.IP.IsLoopback() })
 }

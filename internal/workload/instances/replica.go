@@ -8,7 +8,7 @@ import (
 	"incusd/internal/state"
 )
 
-// Replicas creates the volumes of promoted instances; *replication.Service implements it.
+// Replicas creates the volumes of promoted instances; *replication.Replicas implements it.
 type Replicas interface {
 	Activate(ctx context.Context, view *state.View, id string) error
 	// CheckPools fails if a protected instance is to be handed over because a pool has failed.

@@ -132,8 +132,7 @@ func newRunnerSet(h *host) *runnerSet {
 // get returns the runner of an instance, and creates it if necessary. The caller holds s.mu.
 func (s *runnerSet) get(id string) *runner {
 	if s.byID[id] == nil {
-		s.byID[id] = &runner{host: s.host, set: s, id: id}
-		s.byID[id].evacuated = s.host.cfg.Moves != nil && s.host.cfg.Moves.WasInterrupted(id)
+		s.byID[id] = &runner{host: s.host, set: s, id: id, evacuated: s.host.cfg.Departures.WasInterrupted(id)}
 	}
 	return s.byID[id]
 }

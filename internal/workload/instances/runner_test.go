@@ -35,7 +35,7 @@ func (hungRuntime) Release(string) error                        { return nil }
 
 func TestKillOfAHungContainerTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := NewService(Config{Records: instancestest.New(), Runtime: hungRuntime{}})
+		s := newTestService(Config{Records: instancestest.New(), Runtime: hungRuntime{}})
 		err := s.runners.do(t.Context(), "a", opStop, func(r *runner) error {
 			_, err := r.stop(t.Context(), api.Running, 0)
 			return err
@@ -49,7 +49,7 @@ func TestKillOfAHungContainerTimesOut(t *testing.T) {
 func TestSlowFreezeDoesNotBlockCopiesOfOtherInstances(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		frozen := make(chan struct{})
-		s := NewService(Config{Records: instancestest.New(), Runtime: hungRuntime{hold: func(name string) error {
+		s := newTestService(Config{Records: instancestest.New(), Runtime: hungRuntime{hold: func(name string) error {
 			if name == "a" {
 				<-frozen
 			}
@@ -86,7 +86,7 @@ func TestRequestDuringAnotherOperation(t *testing.T) {
 		{opStart, opDelete, api.Conflict},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			runners, finish, second := NewService(Config{Records: instancestest.New()}).runners, make(chan struct{}), make(chan error, 1)
+			runners, finish, second := newTestService(Config{Records: instancestest.New()}).runners, make(chan struct{}), make(chan error, 1)
 			go runners.do(t.Context(), "a", c.first, func(*runner) error { <-finish; return errFirst })
 			synctest.Wait()
 			go func() { second <- runners.do(t.Context(), "a", c.second, func(*runner) error { return nil }) }()
@@ -100,6 +100,12 @@ func TestRequestDuringAnotherOperation(t *testing.T) {
 			}
 		})
 	}
+}
+
+// newTestService returns a Service without moves.
+func newTestService(cfg Config) *Service {
+	cfg.Departures = instancestest.NoDepartures{}
+	return NewService(NewContainers(cfg), nil)
 }
 
 // An emptyStore has no instances.
@@ -121,7 +127,7 @@ func TestContainerWithoutARowRunsUntilItIsDiscarded(t *testing.T) {
 		}
 		store := emptyStore{view: &raftstore.View{View: state.New().View()}}
 		env := controller.Env{Store: store, Log: slog.New(slog.DiscardHandler)}
-		s := NewService(Config{Env: env, Runtime: machine, NICs: machine, Records: machine})
+		s := newTestService(Config{Env: env, Runtime: machine, NICs: machine, Records: machine})
 		go s.Run(t.Context())
 		synctest.Wait()
 		unknown, err := s.UnknownContainers(store.view.View)

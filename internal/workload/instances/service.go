@@ -6,26 +6,40 @@ import (
 	"time"
 
 	"incusd/internal/controller"
+	"incusd/internal/workload/moves"
 )
+
+// Containers has the runners of this member's instances, with the operations that moves and replication need. It calls
+// neither of those services, so they can depend on it, and the Service on them.
+type Containers struct {
+	*host
+	runners *runnerSet
+	// runtimeChecked is the time of the last success of checkRuntime.
+	runtimeChecked atomic.Pointer[time.Time]
+}
+
+// NewContainers returns the Containers of this member. They are not reconciled until their Service runs.
+func NewContainers(cfg Config) *Containers {
+	h := newHost(cfg)
+	return &Containers{host: h, runners: newRunnerSet(h)}
+}
 
 // A Service carries out the lifecycle requests for the instances of this member. Requests that take time have a Prepare
 // method, which refuses at once what it can and returns the rest as a Task.
 type Service struct {
-	*host
+	*Containers
 	Status    Status
 	Exec      Exec
 	Files     Files
 	Logs      Logs
 	Snapshots Snapshots
 
-	runners *runnerSet
+	moves *moves.Service
 	// wake starts a scan of Run. With rescan set, that scan compares all containers with the rows.
 	wake   controller.Signal
 	rescan atomic.Bool
 	// publishing admits one publication at a time.
 	publishing chan struct{}
-	// runtimeChecked is the time of the last success of checkRuntime.
-	runtimeChecked atomic.Pointer[time.Time]
 }
 
 // A Task is the asynchronous part of a request.
@@ -43,11 +57,10 @@ const (
 func (p Progress) under(key string) func(text string) { return func(text string) { p(key, text) } }
 
 // NewService returns a Service. It reconciles nothing until Run is called.
-func NewService(cfg Config) *Service {
-	h := newHost(cfg)
-	runners := newRunnerSet(h)
+func NewService(containers *Containers, moves *moves.Service) *Service {
+	h, runners := containers.host, containers.runners
 	return &Service{
-		host: h, Status: Status{h}, Exec: Exec{h}, Files: Files{h, runners}, Logs: Logs{h}, Snapshots: Snapshots{h, runners},
-		runners: runners, wake: controller.NewSignal(), publishing: make(chan struct{}, 1),
+		Containers: containers, Status: Status{h}, Exec: Exec{h}, Files: Files{h, runners}, Logs: Logs{h}, Snapshots: Snapshots{h, runners},
+		moves: moves, wake: controller.NewSignal(), publishing: make(chan struct{}, 1),
 	}
 }

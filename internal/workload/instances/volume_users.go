@@ -76,12 +76,12 @@ func (m *mountedVolumes) set(instance string, volumes []string) {
 
 // VolumeUsers returns this member's instances whose containers are not stopped and may have a custom volume mounted. There
 // can be no new ones while the caller holds the volume's Exclusive or Quiesce lock.
-func (s *Service) VolumeUsers(view *state.View, volume *state.Entity) (users []*state.Instance, err error) {
-	for _, i := range view.InstancesOn(s.cfg.Store.ID()) {
-		if !slices.Contains(s.mounted.of(i.ID), volume.ID) && !view.Mounts(i, volume) {
+func (c *Containers) VolumeUsers(view *state.View, volume *state.Entity) (users []*state.Instance, err error) {
+	for _, i := range view.InstancesOn(c.cfg.Store.ID()) {
+		if !slices.Contains(c.mounted.of(i.ID), volume.ID) && !view.Mounts(i, volume) {
 			continue
 		}
-		status, err := s.status(i.ID)
+		status, err := c.status(i.ID)
 		if err != nil {
 			return nil, err
 		}

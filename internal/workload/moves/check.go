@@ -86,7 +86,7 @@ func (s *Service) CheckTarget(ctx context.Context, begin state.MoveBegin) (Capac
 		}
 	}
 	if m.Change != nil {
-		err = s.cfg.Instances().CheckArrival(view.View, after, m.Subject())
+		err = s.cfg.Instances.CheckArrival(view.View, after, m.Subject())
 	}
 	return free, err
 }

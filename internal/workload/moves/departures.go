@@ -7,9 +7,9 @@ import (
 	"sync"
 )
 
-// departures has the durable marks of the moves that this member has allowed to switch. After a restart, its replica may lack
+// Departures has the durable marks of the moves that this member has allowed to switch. After a restart, its replica may lack
 // the last entries of its log, and then does not even show that a move has begun.
-type departures struct {
+type Departures struct {
 	disk Records
 	// unreadable says that the marks of the previous daemon are unknown.
 	unreadable bool
@@ -21,10 +21,12 @@ type departures struct {
 	byMove map[string][]string
 }
 
-func loadDepartures(disk Records, log *slog.Logger) *departures {
-	d := &departures{disk: disk, byMove: map[string][]string{}}
+// LoadDepartures reads the marks of the previous daemon. If it cannot, every instance may have left.
+func LoadDepartures(disk Records, log *slog.Logger) *Departures {
+	d := &Departures{disk: disk, byMove: map[string][]string{}}
 	stored, err := disk.Departures()
-	if d.unreadable = err != nil; d.unreadable {
+	if err != nil {
+		d.unreadable = true
 		log.Error("cannot read the marks of moves; no instance starts without a quorum", "err", err)
 	}
 	maps.Copy(d.byMove, stored)
@@ -33,7 +35,7 @@ func loadDepartures(disk Records, log *slog.Logger) *departures {
 }
 
 // set stores the mark of a move, or deletes it if there are no instances.
-func (d *departures) set(move string, instances []string) error {
+func (d *Departures) set(move string, instances []string) error {
 	if len(instances) == 0 && !slices.Contains(d.moves(), move) {
 		return nil
 	}
@@ -42,21 +44,22 @@ func (d *departures) set(move string, instances []string) error {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.byMove[move] = instances; len(instances) == 0 {
+	if len(instances) == 0 {
 		delete(d.byMove, move)
+	} else {
+		d.byMove[move] = instances
 	}
 	return nil
 }
 
-func (d *departures) moves() []string {
+func (d *Departures) moves() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return slices.Collect(maps.Keys(d.byMove))
 }
 
 // MayHaveLeft reports whether an instance, or one of its volumes, may have moved in log entries that the local replica lacks.
-func (s *Service) MayHaveLeft(instance string) bool {
-	d := s.departures
+func (d *Departures) MayHaveLeft(instance string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, instances := range d.byMove {
@@ -68,6 +71,6 @@ func (s *Service) MayHaveLeft(instance string) bool {
 }
 
 // WasInterrupted reports whether the previous daemon has ended during a move for which it may have stopped an instance.
-func (s *Service) WasInterrupted(instance string) bool {
-	return slices.Contains(s.departures.inherited, instance)
+func (d *Departures) WasInterrupted(instance string) bool {
+	return slices.Contains(d.inherited, instance)
 }

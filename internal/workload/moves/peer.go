@@ -42,7 +42,7 @@ func (s *Service) Switch(ctx context.Context, call SwitchCall) error {
 	case err != nil:
 		return err
 	case m.Change != nil:
-		return s.cfg.Instances().Arrive(ctx, m, call.Generation)
+		return s.cfg.Instances.Arrive(ctx, m, call.Generation)
 	}
 	if err := s.cfg.Failpoint.At(PointPrepared); err != nil {
 		return err

@@ -68,7 +68,7 @@ func (s *Service) Run(ctx context.Context) {
 	defer jobs.Wait()
 	loop := controller.Loop{Watch: controller.Entities, Wake: s.wake}
 	loop.Run(ctx, s.cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
-		ids := s.departures.moves()
+		ids := s.cfg.Departures.moves()
 		for _, m := range pass.View.Moves() {
 			ids = append(ids, m.ID)
 		}
@@ -143,7 +143,7 @@ func (s *Service) execute(ctx context.Context, id string) (step, error) {
 	case stepCleanUp:
 		err = s.cleanUp(ctx, view.View, m)
 	case stepUnmark:
-		err = s.departures.set(id, nil)
+		err = s.cfg.Departures.set(id, nil)
 	}
 	return next, err
 }
@@ -160,7 +160,7 @@ func (s *Service) cleanUp(ctx context.Context, view *state.View, m *state.Move) 
 		if v.From.Root == "" {
 			err = s.cfg.RecordVolume(view, v.Parent)
 		} else if m.Source != m.Target && len(m.Leftovers(member)) > 0 {
-			err = s.cfg.Instances().RemoveDeparted(ctx, v.Parent)
+			err = s.cfg.Instances.RemoveDeparted(ctx, v.Parent)
 		}
 		if err != nil {
 			return err
@@ -179,7 +179,7 @@ func (s *Service) cleanUp(ctx context.Context, view *state.View, m *state.Move) 
 	case <-purged:
 	case <-time.After(purgeWait):
 	}
-	if err := s.departures.set(m.ID, nil); err != nil {
+	if err := s.cfg.Departures.set(m.ID, nil); err != nil {
 		return err
 	}
 	if err := s.cfg.Failpoint.At(PointCleaned); err != nil {

@@ -36,7 +36,7 @@ type Pools interface {
 	CheckVolume(ctx context.Context, p storage.Pool, v storage.Volume) error
 }
 
-// Instances manages this member's containers; *instances.Service implements it.
+// Instances manages this member's containers; *instances.Containers implements it.
 type Instances interface {
 	// CheckArrival rejects an instance that could not run on this host. after is the state after the switch.
 	CheckArrival(before, after *state.View, id string) error
@@ -58,13 +58,12 @@ type Records interface {
 // Config has the dependencies of a Service. All are required.
 type Config struct {
 	controller.Env
-	Storage  Storage
-	Pools    Pools
-	Records  Records
-	Replicas Replicas
-	Locks    *volumelock.Table
-	// Instances is a function because the instances, in turn, depend on the Service.
-	Instances func() Instances
+	Storage    Storage
+	Pools      Pools
+	Departures *Departures
+	Replicas   Replicas
+	Locks      *volumelock.Table
+	Instances  Instances
 	// Pool returns a storage pool with this member's configuration.
 	Pool func(name string) (storage.Pool, error)
 	// Peer returns the transport to another member.
@@ -96,10 +95,9 @@ const (
 
 // A Service carries out this member's part of all moves.
 type Service struct {
-	cfg        Config
-	departures *departures
-	wake       controller.Signal
-	purges     chan func() // for Run
+	cfg    Config
+	wake   controller.Signal
+	purges chan func() // for Run
 	// writing orders the rounds that this member receives for a move before its cleanup.
 	writing keyedmutex.Mutex
 
@@ -113,7 +111,7 @@ type Service struct {
 // New returns a Service. It cleans up nothing until Run is called.
 func New(cfg Config) *Service {
 	return &Service{
-		cfg: cfg, departures: loadDepartures(cfg.Records, cfg.Log), wake: controller.NewSignal(), purges: make(chan func(), queuedPurges),
+		cfg: cfg, wake: controller.NewSignal(), purges: make(chan func(), queuedPurges),
 		driven: map[string]bool{}, retentions: map[string]*storage.Retention{},
 	}
 }

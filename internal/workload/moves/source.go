@@ -121,7 +121,7 @@ func (s *Service) checkUnmounted(m *state.Move, v state.MovedVolume) error {
 	if !ok {
 		return errEnded()
 	}
-	users, err := s.cfg.Instances().VolumeUsers(view, volume)
+	users, err := s.cfg.Instances.VolumeUsers(view, volume)
 	if slices.ContainsFunc(users, func(i *state.Instance) bool { return i.ID != m.Subject() }) {
 		return api.Errorf(api.InUse, "The storage volume %q is still mounted in a running instance", volume.Name).
 			WithHint("stop that instance, or repeat the move when its devices have been updated")
@@ -149,7 +149,7 @@ func (s *Service) transfer(ctx context.Context, m *state.Move, req Request, gate
 			return err
 		}
 	}
-	if err := s.departures.set(m.ID, usersOf(s.cfg.Store.Local().View, m)); err != nil {
+	if err := s.cfg.Departures.set(m.ID, usersOf(s.cfg.Store.Local().View, m)); err != nil {
 		return fmt.Errorf("record the move on this host: %w", err)
 	}
 	if req.Stop != nil {

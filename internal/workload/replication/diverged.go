@@ -70,7 +70,7 @@ func (s *Service) settleDiverged(ctx context.Context, id string) error {
 // setAside kills the container of a diverged copy, and renames its volumes.
 func (s *Service) setAside(ctx context.Context, view *state.View, d *state.DivergedCopy) error {
 	// First, because a move that holds the instance's lock may be waiting for that of its checkpoints.
-	if err := s.cfg.Instances().RemoveDeparted(ctx, d.Former.ID); err != nil {
+	if err := s.instances.RemoveDeparted(ctx, d.Former.ID); err != nil {
 		return err
 	}
 	unlock, err := s.locks.preempt(ctx, d.Former.ID)

@@ -45,7 +45,7 @@ func (c *scheduler) wantHandover(ctx context.Context, view *state.View, r *state
 }
 
 // CheckPools fails if the lease of an instance of this member is armed, and the disk of one of its pools has failed.
-func (s *Service) CheckPools(ctx context.Context, view *state.View, id string) error {
+func (s *Replicas) CheckPools(ctx context.Context, view *state.View, id string) error {
 	r, ok := view.Replication(id)
 	if !ok || !r.Protection.Armed {
 		return nil

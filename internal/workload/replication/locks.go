@@ -92,7 +92,7 @@ func (l *locks) acquire(ctx context.Context, id string, preempt bool, interrupt 
 
 // PauseRounds interrupts this member's part of a round or a verification of an instance, and waits for the end of both. No round
 // begins until resume is called.
-func (s *Service) PauseRounds(ctx context.Context, instance string) (resume func(), err error) {
+func (s *Replicas) PauseRounds(ctx context.Context, instance string) (resume func(), err error) {
 	return s.locks.preempt(ctx, instance)
 }
 

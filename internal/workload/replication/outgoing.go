@@ -32,7 +32,7 @@ func (s *Service) outgoing(view *state.View, call RoundCall) (storage.Outgoing, 
 		atomic = atomic && !s.cfg.Storage.NeedsFreeze(source.Pool, source.Volume)
 	}
 	if !atomic {
-		out.Freeze = func(ctx context.Context) (func(), error) { return s.cfg.Instances().Quiesce(ctx, call.Instance) }
+		out.Freeze = func(ctx context.Context) (func(), error) { return s.instances.Quiesce(ctx, call.Instance) }
 	}
 	return out, nil
 }

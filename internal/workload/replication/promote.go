@@ -67,7 +67,7 @@ func (s *Service) TakeOver(ctx context.Context, r *state.Replication, by *api.Ev
 
 // Activate creates the volumes of an instance that has been promoted to this member, and records a failure in its row. It is
 // idempotent. view must be linearizable.
-func (s *Service) Activate(ctx context.Context, view *state.View, id string) error {
+func (s *Replicas) Activate(ctx context.Context, view *state.View, id string) error {
 	r, ok := view.Replication(id)
 	if !ok || r.Activating == nil {
 		return nil
@@ -99,7 +99,7 @@ type activation struct {
 func (a activation) isRoot() bool { return a.final.Kind == storage.KindContainer }
 
 // activationOf describes the nth volume of the promoted instance i.
-func (s *Service) activationOf(i *state.Instance, n int, parent, pool string, final storage.Volume) (a activation, err error) {
+func (s *Replicas) activationOf(i *state.Instance, n int, parent, pool string, final storage.Volume) (a activation, err error) {
 	a = activation{parent: parent, chain: state.ReplicaChain(i.ID, parent), staged: final, final: final}
 	if n > 0 {
 		a.staged.Name = i.PromotedVolumeName(n)
@@ -110,7 +110,7 @@ func (s *Service) activationOf(i *state.Instance, n int, parent, pool string, fi
 
 // activate creates the custom volumes under names that are unique to the promotion, then the root volume, and then gives the
 // custom volumes their names. After a crash, unknown data of such a name can therefore not be mistaken for the replica.
-func (s *Service) activate(ctx context.Context, view *state.View, r *state.Replication) error {
+func (s *Replicas) activate(ctx context.Context, view *state.View, r *state.Replication) error {
 	i, _ := view.Instance(r.Instance)
 	var all []activation
 	for n, v := range r.Activating.Content.Volumes {
@@ -145,7 +145,7 @@ func (s *Service) activate(ctx context.Context, view *state.View, r *state.Repli
 
 // activateVolume omits the quota of a volume whose size has been lowered below the data of the round. The size cannot be
 // corrected before the promotion is complete.
-func (s *Service) activateVolume(ctx context.Context, pool storage.Pool, chain string, round uint64, v storage.Volume) error {
+func (s *Replicas) activateVolume(ctx context.Context, pool storage.Pool, chain string, round uint64, v storage.Volume) error {
 	v.Promoted = true
 	err := s.cfg.Storage.ActivateCheckpoint(ctx, pool, chain, round, v)
 	if !errors.Is(err, api.ConfigInvalid) {

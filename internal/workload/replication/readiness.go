@@ -87,7 +87,7 @@ func (c *hostCheck) obstacle(ctx context.Context, r *state.Replication) string {
 	if obstacle := c.storageObstacle(ctx, r); obstacle != "" {
 		return obstacle
 	}
-	if err := c.cfg.Instances().CheckTakeover(c.view, r.Instance); err != nil {
+	if err := c.instances.CheckTakeover(c.view, r.Instance); err != nil {
 		return api.AsError(err).Message
 	}
 	return c.memoryObstacle(r)

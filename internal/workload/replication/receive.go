@@ -134,7 +134,7 @@ type report struct {
 }
 
 // report commits a result together with others. It blocks until that is applied here.
-func (s *Service) report(ctx context.Context, result state.RoundResult) error {
+func (s *Replicas) report(ctx context.Context, result state.RoundResult) error {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
 	r := report{result, make(chan error, 1)}

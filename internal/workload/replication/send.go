@@ -222,7 +222,7 @@ func (s *Service) send(ctx context.Context, id string, verify *storage.Verificat
 		return nil, out, result, err
 	}
 	i, _ := view.Instance(id)
-	call := RoundCall{Instance: id, Epoch: r.Epoch, Content: view.ReplicaContentOf(i), Memory: s.cfg.Instances().MemoryUsage(id)}
+	call := RoundCall{Instance: id, Epoch: r.Epoch, Content: view.ReplicaContentOf(i), Memory: s.instances.MemoryUsage(id)}
 	if out, err = s.outgoing(view, call); err != nil {
 		return r, out, result, err
 	}

@@ -30,7 +30,7 @@ type Storage interface {
 	DeleteSnapshots(ctx context.Context, p storage.Pool, ids []string) error
 }
 
-// Instances manages this member's containers; *instances.Service implements it.
+// Instances manages this member's containers; *instances.Containers implements it.
 type Instances interface {
 	// Quiesce keeps an instance's container from writing until resume is called.
 	Quiesce(ctx context.Context, id string) (resume func(), err error)
@@ -52,13 +52,11 @@ type Volumes interface {
 	RecordMoved(view *state.View, id string) error
 }
 
-// Config has the dependencies of a Service. All are required.
+// Config has the dependencies of Replicas and of their Service. All are required.
 type Config struct {
 	controller.Env
 	Storage Storage
 	Volumes Volumes
-	// Instances is a function because the instances, in turn, depend on the Service.
-	Instances func() Instances
 	// Pool returns a storage pool with this member's configuration.
 	Pool func(name string) (storage.Pool, error)
 	// Memory measures the memory of this host.
@@ -88,13 +86,26 @@ const (
 	maxRestrictedRounds = 2
 )
 
+// Replicas are the checkpoints on this member, with the operations that the runner of an instance needs. They never call a
+// runner, so package instances can depend on them, and the Service on package instances.
+type Replicas struct {
+	cfg   Config
+	locks locks
+	// reports carries the results of rounds to Service.Run, which commits them.
+	reports chan report
+}
+
+// NewReplicas returns the Replicas of this member. Activate cannot report a failure until their Service runs.
+func NewReplicas(cfg Config) *Replicas {
+	return &Replicas{cfg: cfg, locks: locks{held: map[string]*heldLock{}}, reports: make(chan report)}
+}
+
 // A Service carries out this member's part of all replications.
 type Service struct {
-	cfg     Config
-	wake    controller.Signal
-	reports chan report
-	locks   locks
-	freezes freezes
+	*Replicas
+	instances Instances
+	wake      controller.Signal
+	freezes   freezes
 	// Each channel has one element for each round of its class in progress.
 	rounds, firstRounds, restrictedRounds chan struct{}
 	// scrubs has an element while a verification runs in the background.
@@ -113,11 +124,18 @@ type Service struct {
 }
 
 // New returns a Service. No round completes until Run is called.
-func New(cfg Config) *Service {
+func New(replicas *Replicas, instances Instances) *Service {
 	return &Service{
-		cfg: cfg, wake: controller.NewSignal(), reports: make(chan report), locks: locks{held: map[string]*heldLock{}}, synced: map[string]time.Time{},
-		rounds: make(chan struct{}, maxRounds), firstRounds: make(chan struct{}, maxFirstRounds), restrictedRounds: make(chan struct{}, maxRestrictedRounds),
-		scrubs: make(chan struct{}, 1), space: map[string]*spaceCheck{}, failures: map[string]roundFailure{},
+		Replicas:         replicas,
+		instances:        instances,
+		wake:             controller.NewSignal(),
+		rounds:           make(chan struct{}, maxRounds),
+		firstRounds:      make(chan struct{}, maxFirstRounds),
+		restrictedRounds: make(chan struct{}, maxRestrictedRounds),
+		scrubs:           make(chan struct{}, 1),
+		space:            map[string]*spaceCheck{},
+		failures:         map[string]roundFailure{},
+		synced:           map[string]time.Time{},
 	}
 }
 

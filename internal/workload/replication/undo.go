@@ -29,7 +29,7 @@ func awaitsTakeover(view *state.View, d *state.DivergedCopy) bool {
 // decideTakeover undoes the open takeover of an instance that this member has owned, or makes it final if the container may have
 // run on the new owner or a volume is missing here. The container is killed first, so that it starts afresh with its new lease.
 func (s *Service) decideTakeover(ctx context.Context, view *state.View, r *state.Replication, d *state.DivergedCopy) error {
-	if err := s.cfg.Instances().RemoveDeparted(ctx, r.Instance); err != nil {
+	if err := s.instances.RemoveDeparted(ctx, r.Instance); err != nil {
 		return err
 	}
 	i, _ := view.Instance(r.Instance)
@@ -71,7 +71,7 @@ func (s *Service) hasVolumesInPlace(ctx context.Context, view *state.View, d *st
 // activate, so a custom volume's own name counts only while the root volume exists and the staged name does not: otherwise
 // data under that name are not the replica's.
 func (s *Service) removeUndone(ctx context.Context, view *state.View, d *state.DivergedCopy) error {
-	if err := s.cfg.Instances().RemoveDeparted(ctx, d.Former.ID); err != nil { // waits for an activation in progress
+	if err := s.instances.RemoveDeparted(ctx, d.Former.ID); err != nil { // waits for an activation in progress
 		return err
 	}
 	unlock, err := s.locks.preempt(ctx, d.Former.ID)
