@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -17,6 +18,7 @@ import (
 	"incusd/internal/localstore"
 	"incusd/internal/raftstore"
 	"incusd/internal/workload/entities"
+	"incusd/internal/workload/overlay"
 )
 
 // fakeDrivers supports every pool and network, and makes nothing.
@@ -176,7 +178,10 @@ func withEntities(t testing.TB, b *bed) lazyEntities {
 		}
 		return b.volumeFails()
 	}}
-	machine := entities.NewMachine(entities.MachineConfig{Records: &fakeRecords{made: map[string]localstore.Made{}}, Storage: drivers, Network: drivers})
+	unresolved := func(context.Context, string) ([]netip.Addr, error) { return nil, nil }
+	machine := entities.NewMachine(entities.MachineConfig{
+		Records: &fakeRecords{made: map[string]localstore.Made{}}, Storage: drivers, Network: drivers, Tunnels: &overlay.Planner{Lookup: unresolved},
+	})
 	env := controller.Env{Store: b.store, Now: time.Now, Log: slog.New(slog.DiscardHandler)}
 	applier := entities.NewApplier(env, machine, func() []string { return []string{b.store.ID()} })
 	ctx, cancel := context.WithCancel(context.Background())

@@ -12,6 +12,7 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -39,6 +40,7 @@ import (
 	"incusd/internal/workload/backups"
 	"incusd/internal/workload/evacuation"
 	"incusd/internal/workload/forwards"
+	"incusd/internal/workload/forwards/forwardstest"
 	"incusd/internal/workload/images"
 	"incusd/internal/workload/instances"
 	"incusd/internal/workload/instances/instancestest"
@@ -340,10 +342,12 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 	runners := instances.NewContainers(instances.Config{
 		Env: env, Departures: departures, Replicas: held, Records: b.machine, Runtime: b.machine, Volumes: b.machine, NICs: b.machine,
 		Images: pictures, Peer: b.peer, Architecture: "x86_64", Pool: pool, Snapshots: snaps,
+		Leases: instancestest.NoLeases{}, Proxies: instancestest.Proxies{}, VolumeLocks: new(volumelock.Table), AttachAudit: func(*state.Command) {},
 	})
 	replicas := replication.New(held, runners)
 	mover := moves.New(moves.Config{Env: env, Replicas: replicas, Departures: departures, Instances: runners})
 	containers := instances.NewService(runners, mover)
+	forwarder := forwards.NewReconciler(env, new(forwardstest.Host), filepath.Join(t.TempDir(), "forwards.json"), func(string) bool { return false })
 	configured := withEntities(t, b)
 	placer := placement.New(placement.Config{
 		Env: env, Peer: b.peer, PoolResources: configured.PoolResources, Memory: func() (api.ResourcesMemory, error) { return api.ResourcesMemory{}, nil },
@@ -361,7 +365,7 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 		Volumes: volumes.New(volumes.Config{
 			Env: env, Storage: b.machine, Locks: new(volumelock.Table), Entities: configured.Service, Snapshots: snaps, Instances: containers, ServeFiles: b.machine.Files,
 		}),
-		Forwards: forwards.New(forwards.Config{Env: env, Peer: b.peer}),
+		Forwards: forwards.New(forwards.Config{Env: env, Reconciler: forwarder, Peer: b.peer}),
 		Entities: configured, StorageDrivers: fakeDrivers{}.Supported,
 		Resources: func() (*api.Resources, error) { return &api.Resources{CPU: api.ResourcesCPU{Total: 2}}, nil },
 		Bootstrap: func(_ context.Context, name string, _ *api.EventRequestor, progress func(string)) error {

@@ -218,13 +218,6 @@ func (s *Server) Start() error {
 		Lookup:        lookup,
 		Now:           s.now,
 		MachineID:     func() string { return s.machine },
-		Storage:       s.Hardware,
-		Network:       s.Hardware,
-		Runtime:       s.Containers,
-		Volumes:       s.Containers,
-		NICs:          s.Containers,
-		Guard:         s.Guard,
-		Memory:        s.Hardware.Memory,
 		Failpoint:     s.failpoint,
 		WrapLog:       s.wrapLog,
 		ApplyLag:      func() time.Duration { return time.Duration(s.lag.Load()) },
@@ -232,9 +225,7 @@ func (s *Server) Start() error {
 		Timing:        raftstore.Timing{},
 	}
 	cfg.DialImages = cfg.Dial
-	if s.realPools {
-		cfg.Storage, cfg.Volumes = nil, nil
-	}
+	cfg.Host = s.host(cfg)
 	d, err := daemon.Start(cfg)
 	if err != nil {
 		return err

@@ -10,6 +10,7 @@ import (
 	"incusd/api"
 	"incusd/internal/host/network"
 	"incusd/internal/host/storage"
+	"incusd/internal/workload/forwards/forwardstest"
 )
 
 // Hardware stands for the disks and links of a server: it remembers what was made on them, across
@@ -17,17 +18,22 @@ import (
 // network drivers of a server.
 type Hardware struct {
 	Overlays
-	mu     sync.Mutex
-	made   map[string]map[string]string // configuration, by "storage-pool NAME", …
-	inUse  map[string]bool              // those usable since the last power cut
-	fault  func(action, thing string) error
-	memory api.ResourcesMemory
-	pools  api.ResourcesStoragePool
-	health map[string]storage.Health // by the pool's name
+	Forwards forwardstest.Host
+	mu       sync.Mutex
+	made     map[string]map[string]string // configuration, by "storage-pool NAME", …
+	inUse    map[string]bool              // those usable since the last power cut
+	fault    func(action, thing string) error
+	memory   api.ResourcesMemory
+	pools    api.ResourcesStoragePool
+	health   map[string]storage.Health    // by the pool's name
+	records  map[string]map[string][]byte // by the pool's ID, and by key
 }
 
 func newHardware() *Hardware {
-	return &Hardware{made: map[string]map[string]string{}, inUse: map[string]bool{}, health: map[string]storage.Health{}}
+	return &Hardware{
+		made: map[string]map[string]string{}, inUse: map[string]bool{}, health: map[string]storage.Health{},
+		records: map[string]map[string][]byte{},
+	}
 }
 
 // FailOn makes each step ask f first. action is "check", "create", "start", "update" or "delete",

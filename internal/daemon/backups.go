@@ -9,17 +9,7 @@ import (
 	"incusd/internal/durable/reserve"
 	"incusd/internal/host/storage"
 	"incusd/internal/peer"
-	"incusd/internal/workload/backups"
 )
-
-// openBackups constructs the service for exports and imports. Injected storage drivers have none.
-func (d *Daemon) openBackups() {
-	pools, _ := d.cfg.Volumes.(backups.Storage)
-	d.backups = backups.New(backups.Config{
-		Instances: d.instances, Volumes: d.volumes, Entities: d.entities, Snapshots: d.snapshots, Storage: pools, Stored: d.archives,
-		Now: d.cfg.Now,
-	})
-}
 
 func (d *Daemon) clockAgrees(ctx context.Context) bool {
 	view := d.current.Local()
@@ -48,16 +38,15 @@ func (d backupVolumes) Mount(ctx context.Context, id string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return d.cfg.Volumes.MountVolume(ctx, pool, volume)
+	return d.host.Volumes.MountVolume(ctx, pool, volume)
 }
 
 func (d backupVolumes) Guard(ctx context.Context, id string) (*reserve.Guard, error) {
 	pool, _, err := d.find(ctx, id)
-	manager, ok := d.cfg.Volumes.(*storage.Manager)
-	if err != nil || !ok {
+	if err != nil {
 		return nil, err
 	}
-	return manager.Guard(ctx, pool), nil
+	return d.host.Pools.Guard(ctx, pool), nil
 }
 
 func (d backupVolumes) find(ctx context.Context, id string) (pool storage.Pool, v storage.Volume, err error) {

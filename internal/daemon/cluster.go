@@ -37,7 +37,7 @@ func (d *Daemon) buildCluster() {
 		Local:    d.local,
 		Endpoint: d.endpoint,
 		Template: raftstore.Config{
-			Host: d.host.Latest, OnWrite: d.metrics.Wrote, OnCommit: d.metrics.Committed,
+			Host: d.monitor.Latest, OnWrite: d.metrics.Wrote, OnCommit: d.metrics.Committed,
 			Timing: d.cfg.Timing, SnapshotEvery: d.cfg.SnapshotEvery, WrapLog: d.cfg.WrapLog, ApplyLag: d.cfg.ApplyLag,
 			Reserve: d.cfg.Reserve, Ballast: d.ballast(), Lookup: d.cfg.Lookup,
 		},

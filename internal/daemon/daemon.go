@@ -48,7 +48,6 @@ import (
 	"incusd/internal/workload/evacuation"
 	"incusd/internal/workload/failover"
 	"incusd/internal/workload/forwards"
-	"incusd/internal/workload/guest"
 	"incusd/internal/workload/images"
 	"incusd/internal/workload/instances"
 	"incusd/internal/workload/moves"
@@ -89,18 +88,8 @@ type Config struct {
 	// MachineID returns an ID that a clone of this host does not share; "" if there is none.
 	MachineID func() string
 
-	// Storage and Network make pools and networks; by default on this machine.
-	Storage entities.StorageDrivers
-	Network entities.NetworkDrivers
-	// Runtime runs containers, Volumes keeps their files, and NICs makes their network interfaces; by default on this
-	// machine.
-	Runtime instances.Runtime
-	Volumes Volumes
-	NICs    instances.NICs
-	// Guard renews the failover leases; by default a process of this executable.
-	Guard failover.Guard
-	// Memory measures the memory that placement considers; by default this machine's.
-	Memory func() (api.ResourcesMemory, error)
+	// Host has the pools, networks and containers; by default those of the host that the daemon runs on.
+	Host *Host
 
 	// Failpoint is called at the failpoints of all services. It may return an error or block. It is for tests.
 	Failpoint failpoint.Func
@@ -137,9 +126,6 @@ func (c *Config) setDefaults() {
 	if c.Reserve == 0 {
 		c.Reserve = 4 << 20
 	}
-	if c.Memory == nil {
-		c.Memory = hardware.Memory
-	}
 	if c.Now == nil {
 		c.Now = time.Now
 	}
@@ -173,18 +159,19 @@ type Daemon struct {
 	events     *events.Hub
 	publisher  *publish.Publisher
 	doctor     *doctor.Doctor
-	host       *doctor.HostMonitor // nil with a fake runtime
+	monitor    *doctor.HostMonitor
 	metrics    *metrics.Metrics
 
 	tokens      *tokens.Service
 	admission   *membership.Admissions
 	settings    *settings.Settings
+	host        *Host // nil until the state directory is locked
 	machine     *entities.Machine
 	entities    *entities.Service
 	applier     *entities.Applier
 	builder     *entities.Builder
-	forwarder   *forwards.Reconciler // nil with injected network drivers
-	tunnels     *overlay.Planner     // nil with network drivers that have no overlays
+	forwarder   *forwards.Reconciler
+	tunnels     *overlay.Planner
 	images      *images.Service
 	instances   *instances.Service
 	failover    *failover.Service
@@ -195,9 +182,7 @@ type Daemon struct {
 	replication *replication.Service
 	backups     *backups.Service
 	archives    *backups.Store
-	catalog     *catalog.Service // nil with injected storage drivers
-	guest       *guest.Server    // nil where no container can ask
-	lxc         string           // the version of LXC on this machine; "" if it has none
+	catalog     *catalog.Service
 
 	evacuation *evacuation.Service
 
@@ -294,13 +279,13 @@ func (d *Daemon) start() error {
 	d.wg.Go(func() { d.listeners.Run(d.ctx) })
 	d.wg.Go(func() { d.audit.Run(d.ctx) })
 	d.wg.Go(func() { d.applier.Run(d.ctx) })
-	d.wg.Go(d.runOverlays)
+	d.wg.Go(func() { overlay.Run(d.ctx, overlay.Config{Env: d.env, Planner: d.tunnels}) })
 	d.wg.Go(func() { d.forwarder.Run(d.ctx) })
 	d.wg.Go(func() { d.images.Run(d.ctx) })
-	d.wg.Go(d.runCatalog)
-	d.wg.Go(d.maintainPools)
-	d.serveGuests()
-	d.wg.Go(func() { d.host.Run(d.ctx) })
+	d.wg.Go(func() { d.catalog.Run(d.ctx) })
+	d.wg.Go(func() { d.host.Pools.Maintain(d.ctx, d.pools) })
+	d.host.ServeGuests()
+	d.wg.Go(func() { d.monitor.Run(d.ctx) })
 	d.wg.Go(func() { d.instances.Run(d.ctx) })
 	d.wg.Go(func() { d.failover.Run(d.ctx) })
 	d.wg.Go(func() { d.moves.Run(d.ctx) })
@@ -349,8 +334,12 @@ func (d *Daemon) buildServices() error {
 	if err != nil {
 		return err
 	}
+	d.host = d.cfg.Host
+	if d.host == nil {
+		d.host = d.openHost()
+	}
 	d.openMachine()
-	d.placement = placement.New(placement.Config{Env: d.env, Peer: d.peers.To, Memory: d.cfg.Memory, PoolResources: d.entities.PoolResources})
+	d.placement = placement.New(placement.Config{Env: d.env, Peer: d.peers.To, Memory: d.host.Memory, PoolResources: d.entities.PoolResources})
 	d.tokens = tokens.New(d.env)
 	d.cfg.Membership.Lookup = d.cfg.Lookup
 	d.admission = membership.NewAdmissions(d.env, d.current, d.peers, d.tokens, entities.Inventory{}, d.cfg.Membership)
@@ -365,8 +354,8 @@ func (d *Daemon) buildServices() error {
 	})
 	d.buildCluster()
 	facts.Firewall = network.Firewall()
-	if d.lxc != "" {
-		facts.Driver, facts.DriverVersion = "lxc", d.lxc
+	if d.host.LXCVersion != "" {
+		facts.Driver, facts.DriverVersion = "lxc", d.host.LXCVersion
 	}
 	d.rest = restapi.New(restapi.Config{
 		Store:           d.current,
@@ -387,7 +376,7 @@ func (d *Daemon) buildServices() error {
 		Operations:      d.operations,
 		Events:          d.events,
 		Entities:        d.entities,
-		Forwards:        forwards.New(forwards.Config{Env: d.env, Host: d.forwarder, Peer: d.peers.To}),
+		Forwards:        forwards.New(forwards.Config{Env: d.env, Reconciler: d.forwarder, Peer: d.peers.To}),
 		Volumes:         d.volumes,
 		Moves:           d.moves,
 		Replication:     d.replication,
@@ -396,14 +385,14 @@ func (d *Daemon) buildServices() error {
 		RemoteCopies:    d.newRemoteCopies(),
 		StoredBackups:   d.archives,
 		Images:          d.images,
-		Catalog:         d.catalogAPI(),
+		Catalog:         d.catalog,
 		Instances:       restapi.InstancesOf(d.instances),
 		Placement:       d.placement,
 		Evacuation:      d.evacuation,
 		CheckSubnets:    d.checkSubnets,
 		Failover:        d.failover.Holder,
 		Resources:       hardware.Read,
-		StorageDrivers:  d.cfg.Storage.Supported,
+		StorageDrivers:  d.host.Pools.Supported,
 		Facts:           facts,
 		Certificate:     d.keys.PublicCertificate,
 		Peer:            d.peers.To,

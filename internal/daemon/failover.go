@@ -13,13 +13,10 @@ import (
 
 // openFailover constructs the service that maintains the leases.
 func (d *Daemon) openFailover() {
-	if d.cfg.Guard == nil {
-		d.cfg.Guard = &guard.Process{Dir: d.cfg.Paths.Failover(), Containers: d.cfg.Paths.containers()}
-	}
 	d.failover = failover.New(failover.Config{
-		Dir: d.cfg.Paths.Failover(), Ballast: d.ballast(), Env: d.env, Guard: d.cfg.Guard, Links: d.hostLinks, Floating: forwards.FloatingAddresses,
+		Dir: d.cfg.Paths.Failover(), Ballast: d.ballast(), Env: d.env, Guard: d.host.Guard, Links: d.hostLinks, Floating: forwards.FloatingAddresses,
 		Stopped: func(id string) bool {
-			now, err := d.cfg.Runtime.State(id)
+			now, err := d.host.Runtime.State(id)
 			return err == nil && now.Status == api.Stopped
 		},
 		Obstacle: func(ctx context.Context, view *state.View, r *state.Replication) string {
@@ -35,7 +32,7 @@ func (d *Daemon) openFailover() {
 }
 
 func (d *Daemon) hostLinks(container string) (links []guard.Link, err error) {
-	indexes, err := d.cfg.NICs.HostLinks(container)
+	indexes, err := d.host.NICs.HostLinks(container)
 	for name, index := range indexes {
 		links = append(links, guard.Link{Name: name, Index: index})
 	}

@@ -10,7 +10,6 @@ import (
 	"incusd/internal/config"
 	"incusd/internal/doctor"
 	"incusd/internal/doctor/findings"
-	"incusd/internal/doctor/hostcheck"
 	"incusd/internal/doctor/metrics"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
@@ -18,30 +17,23 @@ import (
 
 // buildObservers constructs the doctor and the metrics.
 func (d *Daemon) buildObservers() {
-	if d.cfg.Runtime == nil {
-		checker := hostcheck.New(func() error { return d.cfg.Runtime.Check() }) // openMachine creates the runtime
-		d.host = doctor.NewHostMonitor(func(ctx context.Context) []api.HostProblem {
-			hostProblems := checker.Check(ctx, d.current.Local().View, d.current.ID())
-			return slices.Concat(hostProblems, d.poolProblems(), d.listenerProblems(), d.subnetProblems(ctx))
-		})
-	}
+	d.monitor = doctor.NewHostMonitor(func(ctx context.Context) []api.HostProblem {
+		hostProblems := d.host.Check(ctx, d.current.Local().View, d.current.ID())
+		return slices.Concat(hostProblems, d.poolProblems(), d.listenerProblems(), d.subnetProblems(ctx))
+	})
 	own := &doctor.Reporter{
 		Process: d.process, Begun: d.begun, Dir: d.cfg.Paths.Dir, Store: d.current.Store,
 		Certificates: func() []api.MemberCertificate { return d.keys.Certificates() }, // openLocal loads the keys
-		Addresses:    d.addressCheck(), Host: d.host, Now: d.cfg.Now,
+		Addresses:    d.addressCheck(), Now: d.cfg.Now,
+	}
+	if d.cfg.Host == nil { // with a monitor, the Reporter also sends probes through the kernel's interfaces
+		own.Host = d.monitor
 	}
 	d.doctor = doctor.New(doctor.Config{ID: d.current.ID, Report: own.Report, Contacts: d.current.Contacts, Peer: d.peers.To, Now: d.cfg.Now})
 	d.metrics = metrics.New(metrics.Config{ID: d.current.ID, Report: own.Local, Health: d.doctor.Health, Operations: d.operations.Len})
 }
 
-// maintainPools runs the upkeep of this host's pools, unless the storage drivers are a fake.
-func (d *Daemon) maintainPools() {
-	if manager, ok := d.cfg.Storage.(*storage.Manager); ok {
-		manager.Maintain(d.ctx, func() []storage.Pool { return d.machine.Pools(d.current.ID()) })
-	}
-}
-
-// poolProblems returns what the probes and maintainPools have found in pools that have not failed.
+// poolProblems returns what the probes and Pools.Maintain have found in pools that have not failed.
 func (d *Daemon) poolProblems() (problems []api.HostProblem) {
 	for _, p := range d.entities.DegradedPools() {
 		problems = append(problems, api.HostProblem{
@@ -49,12 +41,8 @@ func (d *Daemon) poolProblems() (problems []api.HostProblem) {
 			Cause: fmt.Sprintf("the storage pool %q %s", p.Name, p.Cause), Remedy: p.Remedy,
 		})
 	}
-	manager, ok := d.cfg.Storage.(*storage.Manager)
-	if !ok {
-		return problems
-	}
 	codes := map[storage.ProblemKind]findings.Code{storage.CleanupFailed: findings.PoolCleanup, storage.UnsafeEncryption: findings.ZFSEncryption}
-	for _, p := range manager.Problems() {
+	for _, p := range d.host.Pools.Problems() {
 		problems = append(problems, api.HostProblem{
 			Severity: api.SeverityWarning, Code: string(codes[p.Kind]), Cause: p.Cause, Remedy: p.Remedy, PoolID: p.PoolID,
 		})

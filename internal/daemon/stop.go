@@ -151,7 +151,9 @@ func (d *Daemon) close() {
 	}
 	d.peers.Close()
 	d.wg.Wait()
-	d.closeMachine()
+	if d.host != nil {
+		d.closeHost()
+	}
 	if d.local != nil {
 		if err := d.local.Close(); err != nil {
 			d.log.Error("cannot close the local store", "err", err)

@@ -83,18 +83,9 @@ func (d *Daemon) protectedPeers(ctx context.Context) []network.Peer {
 	return d.peersOf(ctx, view.View, slices.Concat(view.Members(), view.Joining()))
 }
 
-// managesHostNetwork is false if the network drivers are a fake, to which the host's routes mean nothing.
-func (d *Daemon) managesHostNetwork() bool {
-	_, ok := d.cfg.Network.(*network.Manager)
-	return ok
-}
-
 // checkSubnets is network.CheckSubnets for this server.
 func (d *Daemon) checkSubnets(ctx context.Context, before, next network.Network) ([]string, error) {
-	if !d.managesHostNetwork() {
-		return nil, nil
-	}
-	return network.CheckSubnets(before, next, d.protectedPeers(ctx))
+	return d.host.CheckSubnets(before, next, d.protectedPeers(ctx))
 }
 
 // subnetProblems returns the conflicts between this member's bridges and its other routes.
@@ -108,14 +99,14 @@ func (d *Daemon) subnetProblems(ctx context.Context) (problems []api.HostProblem
 			networks = append(networks, n)
 		}
 	}
-	if len(networks) == 0 || !d.managesHostNetwork() {
+	if len(networks) == 0 {
 		return nil
 	}
 	// The check repeats on every member, so it resolves only the names of members whose loss matters or needs a cause.
 	members := slices.DeleteFunc(view.Members(), func(m *state.Member) bool {
 		return resolve.Name(m.Address) != "" && !view.IsVoter(m.ID) && !m.Offline
 	})
-	overlaps, err := network.FindOverlaps(networks, d.peersOf(ctx, view.View, members))
+	overlaps, err := d.host.FindOverlaps(networks, d.peersOf(ctx, view.View, members))
 	if err != nil {
 		return []api.HostProblem{{
 			Severity: api.SeverityNotice, Code: string(findings.HostUnchecked),
@@ -140,9 +131,6 @@ type joinBuilder struct {
 
 func (b joinBuilder) Check(ctx context.Context, report *api.JoinReport, req api.ClusterPut) []api.Error {
 	problems := b.Builder.Check(ctx, report, req)
-	if !b.daemon.managesHostNetwork() {
-		return problems
-	}
 	// The builder does not know the members, and its hint is for a new network.
 	problems = slices.DeleteFunc(problems, func(p api.Error) bool { return network.IsCapture(p.Message) })
 	var endpoints []endpoint
@@ -160,7 +148,7 @@ func (b joinBuilder) Check(ctx context.Context, report *api.JoinReport, req api.
 				n.Config[v.Key] = v.Value
 			}
 		}
-		if _, err := network.CheckSubnets(network.Network{}, n, peers); err != nil {
+		if _, err := b.daemon.host.CheckSubnets(network.Network{}, n, peers); err != nil {
 			problems = append(problems, *api.Errorf(api.AsError(err).Reason, "network %q: %v", e.Name, err).
 				WithHint("on a member, give the network another subnet: incus network edit %s; or move this server out of that subnet", e.Name))
 		}

@@ -14,6 +14,25 @@ import (
 // stepTimeout bounds one access to the store or to a pool.
 const stepTimeout = time.Minute
 
+// Storage has the records and the volumes in this host's pools; *storage.Manager implements it.
+type Storage interface {
+	MountPool(ctx context.Context, p storage.Pool) error
+	OpenPool(ctx context.Context, p storage.Pool, accept func(storage.Pool) error) (found storage.Pool, release func(), err error)
+
+	RecordKeys(ctx context.Context, p storage.Pool) (map[string]bool, error)
+	ReadRecords(ctx context.Context, p storage.Pool, keys []string) (map[string][]byte, error)
+	WriteRecords(ctx context.Context, p storage.Pool, records map[string][]byte) error
+	PruneRecords(ctx context.Context, p storage.Pool, keys []string) error
+
+	Volumes(ctx context.Context, p storage.Pool) ([]storage.Volume, error)
+	LatestCheckpoints(ctx context.Context, p storage.Pool, prefix string) ([]storage.Volume, error)
+	GuessContentType(ctx context.Context, p storage.Pool, v storage.Volume) (string, error)
+	ReadVolume(ctx context.Context, p storage.Pool, v storage.Volume, release func(), read func(path string) error) error
+	CloneVolume(ctx context.Context, p storage.Pool, from, to storage.Volume) error
+	DeleteVolume(ctx context.Context, p storage.Pool, v storage.Volume) error
+	DeleteCheckpoints(ctx context.Context, p storage.Pool, chain string, keep uint64) error
+}
+
 // Containers are the containers on this host, by instance ID.
 type Containers interface {
 	// Running lists the containers that have processes.
@@ -25,7 +44,7 @@ type Containers interface {
 // Config configures a Service. All fields are required.
 type Config struct {
 	controller.Env
-	Storage    *storage.Manager
+	Storage    Storage
 	Containers Containers
 	// Pool returns a pool that this member has created or adopted.
 	Pool func(name string) (storage.Pool, error)

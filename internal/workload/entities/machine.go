@@ -73,9 +73,9 @@ type NetworkDrivers interface {
 	Leases(n network.Network) ([]api.NetworkLease, error)
 }
 
-// MachineConfig is what a Machine works with. Records, Storage and Network are required.
+// MachineConfig is what a Machine works with. Tunnels, Records, Storage and Network are required.
 type MachineConfig struct {
-	// Tunnels checks the tunnel addresses of overlays. It may be nil.
+	// Tunnels checks the tunnel addresses of overlays.
 	Tunnels *overlay.Planner
 	Records Records
 	Storage StorageDrivers

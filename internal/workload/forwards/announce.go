@@ -6,12 +6,15 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 )
 
-// announce updates the neighbor caches of the other hosts on a link with this host's MAC address for a.
-func announce(link netlink.Link, a netip.Addr) error {
+// Announce updates the neighbor caches of the other hosts on the link that has a, with this host's MAC address for it.
+func (Kernel) Announce(a netip.Addr) error {
+	link, err := linkWith(a)
+	if err != nil || link == nil {
+		return err
+	}
 	switch attrs := link.Attrs(); {
 	case attrs.EncapType != "ether" || attrs.RawFlags&unix.IFF_NOARP != 0:
 		return nil

@@ -45,6 +45,12 @@ func linkWith(a netip.Addr) (netlink.Link, error) {
 	return nil, nil
 }
 
+// HasAddress reports whether one of the host's interfaces has an address.
+func (Kernel) HasAddress(a netip.Addr) (bool, error) {
+	link, err := linkWith(a)
+	return link != nil, err
+}
+
 // routeTo returns the interface of the route to an address, and whether the address is on-link; nil without a route.
 func routeTo(a netip.Addr) (link netlink.Link, onLink bool) {
 	routes, err := netlink.RouteGet(a.AsSlice())
@@ -67,22 +73,24 @@ func hostAddress(a netip.Addr) *netlink.Addr {
 	return address
 }
 
-// addAddress adds a floating address to the interface of its route or, without a route, to that with the address own.
-func addAddress(a, own netip.Addr) (link netlink.Link, err error) {
-	if link, _ = routeTo(a); link == nil && own.IsValid() {
+// AddAddress adds a floating address to the interface of its route or, without a route, to that with the address own. It
+// returns the name of that interface.
+func (Kernel) AddAddress(a, own netip.Addr) (name string, err error) {
+	link, _ := routeTo(a)
+	if link == nil && own.IsValid() {
 		link, err = linkWith(own)
 	}
 	switch {
 	case err != nil:
-		return nil, err
+		return "", err
 	case link == nil:
-		return nil, errNoRoute
+		return "", errNoRoute
 	}
-	return link, netlink.AddrReplace(link, hostAddress(a))
+	return link.Attrs().Name, netlink.AddrReplace(link, hostAddress(a))
 }
 
-// removeAddress removes a floating address, if the host has it.
-func removeAddress(a netip.Addr) error {
+// RemoveAddress removes a floating address, if the host has it.
+func (Kernel) RemoveAddress(a netip.Addr) error {
 	link, err := linkWith(a)
 	if err == nil && link != nil {
 		err = netlink.AddrDel(link, hostAddress(a))
@@ -93,9 +101,9 @@ func removeAddress(a netip.Addr) error {
 	return nil
 }
 
-// neighborAt returns the MAC address of the host that answers for an on-link address; nil if there is none. An answer for
+// NeighborAt returns the MAC address of the host that answers for an on-link address; nil if there is none. An answer for
 // any other address would be a router's proxy ARP.
-func neighborAt(ctx context.Context, a netip.Addr) net.HardwareAddr {
+func (Kernel) NeighborAt(ctx context.Context, a netip.Addr) net.HardwareAddr {
 	link, onLink := routeTo(a)
 	if !onLink {
 		return nil
@@ -103,9 +111,9 @@ func neighborAt(ctx context.Context, a netip.Addr) net.HardwareAddr {
 	return network.Resolve(ctx, link.Attrs().Index, a)
 }
 
-// enableHairpin lets a port of one of the bridges receive its own frames. That is necessary only with br_netfilter, which
+// EnableHairpin lets a port of one of the bridges receive its own frames. That is necessary only with br_netfilter, which
 // bridges a translated packet instead of routing it. A missing port is ignored.
-func enableHairpin(port string, bridges []string) error {
+func (Kernel) EnableHairpin(port string, bridges []string) error {
 	if !slices.ContainsFunc([]string{"iptables", "ip6tables"}, func(family string) bool {
 		value, _ := os.ReadFile("/proc/sys/net/bridge/bridge-nf-call-" + family) // missing without the module
 		return strings.TrimSpace(string(value)) == "1"

@@ -14,7 +14,6 @@ import (
 
 	"incusd/api"
 	"incusd/internal/config/support"
-	"incusd/internal/host/network"
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -46,25 +45,24 @@ type Inspection struct {
 
 // Inspect examines an address on this member. With floating, it also looks for another host that has the address.
 func (s *Service) Inspect(ctx context.Context, a netip.Addr, floating bool) (Inspection, error) {
-	if s.cfg.Host == nil {
-		return Inspection{}, nil
-	}
-	found := Inspection{NoFirewall: network.Firewall() == "none"}
+	host := s.cfg.Reconciler.host
+	found := Inspection{NoFirewall: !host.HasFirewall()}
 	if !floating {
 		return found, nil
 	}
 	if err := s.Apply(ctx); err != nil { // a deleted forward may still have the address
 		s.cfg.Log.Debug("cannot apply network forwards before an inspection", "err", err)
 	}
-	link, err := linkWith(a)
-	if found.Local = link != nil; err == nil && link == nil {
-		found.Neighbor = neighborAt(ctx, a).String()
+	var err error
+	found.Local, err = host.HasAddress(a)
+	if err == nil && !found.Local {
+		found.Neighbor = host.NeighborAt(ctx, a).String()
 	}
 	return found, err
 }
 
 // Apply returns when this member has applied all committed changes of forwards.
-func (s *Service) Apply(ctx context.Context) error { return s.cfg.Host.Apply(ctx) }
+func (s *Service) Apply(ctx context.Context) error { return s.cfg.Reconciler.Apply(ctx) }
 
 // locate returns the member that a new forward belongs to. That is key.MemberID, unless a cluster-wide forward has the
 // address of a member, which cannot float. It fails if a member cannot serve the forward.

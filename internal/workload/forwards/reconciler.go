@@ -28,11 +28,11 @@ const (
 	retryInterval = time.Second
 )
 
-// A Reconciler applies the forwards to this host. A nil Reconciler applies nothing.
+// A Reconciler applies the forwards to this host.
 type Reconciler struct {
-	env     controller.Env
-	manager *network.Manager
-	file    string
+	env  controller.Env
+	host Host
+	file string
 	// expired reports whether an instance has lost its failover lease.
 	expired func(instance string) bool
 
@@ -58,15 +58,12 @@ type record struct {
 }
 
 // NewReconciler returns a Reconciler that keeps its record in file.
-func NewReconciler(env controller.Env, manager *network.Manager, file string, expired func(instance string) bool) *Reconciler {
-	return &Reconciler{env: env, manager: manager, file: file, expired: expired, fresh: controller.NewSignal()}
+func NewReconciler(env controller.Env, host Host, file string, expired func(instance string) bool) *Reconciler {
+	return &Reconciler{env: env, host: host, file: file, expired: expired, fresh: controller.NewSignal()}
 }
 
 // Run reconciles until ctx ends. Rules and addresses stay afterwards.
 func (r *Reconciler) Run(ctx context.Context) {
-	if r == nil {
-		return
-	}
 	regular := controller.Period{Length: refreshInterval}
 	var extra time.Time // when an additional refresh is due; zero if none is
 	loop := controller.Loop{Watch: controller.Entities, Wake: r.fresh, Failure: "cannot apply network forwards; retrying"}
@@ -92,18 +89,10 @@ func (r *Reconciler) Run(ctx context.Context) {
 }
 
 // Refresh makes Run repair and announce the floating addresses soon. It does not block.
-func (r *Reconciler) Refresh() {
-	if r == nil {
-		return
-	}
-	r.fresh.Notify()
-}
+func (r *Reconciler) Refresh() { r.fresh.Notify() }
 
 // Apply returns when the host has all changes that were committed before the call.
 func (r *Reconciler) Apply(ctx context.Context) error {
-	if r == nil {
-		return nil
-	}
 	if _, err := r.env.Store.Read(ctx); err != nil {
 		return err
 	}
@@ -144,7 +133,7 @@ func (r *Reconciler) pass(ctx context.Context, refresh bool) (current bool, err 
 // the next refresh, by which the overlay has its route to the target.
 func (r *Reconciler) dropDepartedFlows(p plan, refresh bool) error {
 	if refresh {
-		if err := network.DropFlowsTo(r.departed); err != nil {
+		if err := r.host.DropFlowsTo(r.departed); err != nil {
 			return err
 		}
 		r.departed = nil
@@ -172,7 +161,7 @@ func (r *Reconciler) apply(ctx context.Context, view *raftstore.View, p plan, cu
 	for _, id := range ids {
 		problems = errors.Join(problems, r.setRules(ctx, id, p.networks[id]))
 	}
-	if err := r.manager.SetChain(ctx, guardChain(all.Floating)); err != nil {
+	if err := r.host.SetChain(ctx, guardChain(all.Floating)); err != nil {
 		return errors.Join(problems, err)
 	}
 	left, unleased := record{Networks: ids}, r.unleased(view)
@@ -182,7 +171,7 @@ func (r *Reconciler) apply(ctx context.Context, view *raftstore.View, p plan, cu
 		case wanted:
 			problems = errors.Join(problems, r.hold(ctx, view, a, current, refresh))
 		case current:
-			err := removeAddress(a)
+			err := r.host.RemoveAddress(a)
 			if problems = errors.Join(problems, err); err == nil {
 				r.env.Log.Info("withdrew the floating address of a forward", "address", a)
 				continue
@@ -198,7 +187,7 @@ func (r *Reconciler) apply(ctx context.Context, view *raftstore.View, p plan, cu
 			problems = errors.Join(problems, r.setRules(ctx, id, networkPlan{}))
 		}
 	}
-	if problems = errors.Join(problems, r.manager.SetChain(ctx, guardChain(left.Floating))); problems != nil {
+	if problems = errors.Join(problems, r.host.SetChain(ctx, guardChain(left.Floating))); problems != nil {
 		return problems
 	}
 	return r.save(left)
@@ -221,11 +210,11 @@ func (r *Reconciler) newAddresses(p plan) ([]netip.Addr, error) {
 		if slices.Contains(r.record.Floating, a) {
 			continue
 		}
-		link, err := linkWith(a)
+		present, err := r.host.HasAddress(a)
 		if err != nil {
 			return nil, err
 		}
-		if link == nil {
+		if !present {
 			added = append(added, a)
 		}
 	}
@@ -235,25 +224,26 @@ func (r *Reconciler) newAddresses(p plan) ([]netip.Addr, error) {
 // hold adds a floating address if it is missing, and announces it then. With refresh it announces it in any case, unless
 // the replica is stale.
 func (r *Reconciler) hold(ctx context.Context, view *raftstore.View, a netip.Addr, current, refresh bool) error {
-	link, err := linkWith(a)
-	if err != nil || link != nil && !(refresh && current) {
+	present, err := r.host.HasAddress(a)
+	if err != nil || present && !(refresh && current) {
 		return err
 	}
-	if link == nil {
-		if !current && neighborAt(ctx, a) != nil {
+	if !present {
+		if !current && r.host.NeighborAt(ctx, a) != nil {
 			return nil // the address has moved, which a stale replica does not show
 		}
-		if link, err = addAddress(a, clusterAddress(view, r.env.Store.ID())); errors.Is(err, errNoRoute) {
+		link, err := r.host.AddAddress(a, clusterAddress(view, r.env.Store.ID()))
+		if errors.Is(err, errNoRoute) {
 			// Traffic that is routed here is forwarded without the address, and the next refresh tries again.
 			r.env.Log.Warn("cannot announce a floating address", "address", a, "err", err)
 			return nil
 		} else if err != nil {
 			return fmt.Errorf("add the floating address %s: %w", a, err)
 		}
-		r.env.Log.Info("announcing the floating address of a forward", "address", a, "interface", link.Attrs().Name)
+		r.env.Log.Info("announcing the floating address of a forward", "address", a, "interface", link)
 		r.Refresh()
 	}
-	if err := announce(link, a); err != nil {
+	if err := r.host.Announce(a); err != nil {
 		r.env.Log.Debug("cannot announce a floating address", "address", a, "err", err) // repeated at the next refresh
 	}
 	return nil
@@ -274,10 +264,10 @@ func (r *Reconciler) setRules(ctx context.Context, id string, n networkPlan) err
 	if n.overlay {
 		remote.Rules = []string{fmt.Sprintf("ct status dnat oifname %q masquerade", network.HostLink(n.bridge))}
 	}
-	if err := r.manager.SetChain(ctx, remote); err != nil {
+	if err := r.host.SetChain(ctx, remote); err != nil {
 		return err
 	}
-	return r.manager.SetDNAT(ctx, network.ForwardOwner+strings.ReplaceAll(id, "-", ""), n.bridge, n.rules)
+	return r.host.SetDNAT(ctx, network.ForwardOwner+strings.ReplaceAll(id, "-", ""), n.bridge, n.rules)
 }
 
 // guardChain keeps the ports that are not forwarded from reaching the host's own services.
@@ -310,7 +300,7 @@ func (r *Reconciler) setHairpins(view *raftstore.View, member string, p plan) (p
 			}
 			id := port + " " + i.LastUsedAt.String() // a restart may reuse the name
 			if seen[id] = true; !r.hairpins[id] {
-				problems = errors.Join(problems, enableHairpin(port, bridges))
+				problems = errors.Join(problems, r.host.EnableHairpin(port, bridges))
 			}
 		}
 	}

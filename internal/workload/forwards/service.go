@@ -22,8 +22,7 @@ const maxAttempts = 50
 // Config configures a Service.
 type Config struct {
 	controller.Env
-	// Host is nil if the daemon does not manage the host's networks.
-	Host *Reconciler
+	Reconciler *Reconciler
 	// Peer returns the transport to another member.
 	Peer func(*state.Member) http.RoundTripper
 }

@@ -93,13 +93,24 @@ type NICs interface {
 	ReleaseLeases(r network.Retained) error
 }
 
+// Proxies runs the proxy devices of containers; *proxy.Manager implements it.
+type Proxies interface {
+	Check(container string, devices map[string]proxy.Device, selected func(device string) bool) error
+	CheckClaims(container string, devices map[string]proxy.Device) error
+	Apply(ctx context.Context, container string, devices map[string]proxy.Device, required func(string) bool, missing map[string]error) error
+	Remove(ctx context.Context, container string) error
+	Logs(container string) ([]string, error)
+	ReadLog(container, name string) ([]byte, error)
+	DeleteLog(container, name string) error
+}
+
 // Departures knows the moves that the local view may lack; *moves.Departures implements it.
 type Departures interface {
 	MayHaveLeft(instance string) bool
 	WasInterrupted(instance string) bool
 }
 
-// Config has the dependencies of Containers and of their Service. All but Leases, Replicas, Proxies, VolumeLocks, AttachAudit and GuestDir are required.
+// Config has the dependencies of Containers and of their Service. All but GuestDir are required.
 type Config struct {
 	controller.Env
 	Runtime    Runtime
@@ -111,8 +122,7 @@ type Config struct {
 	Images     Images
 	NICs       NICs
 	Leases     Leases
-	// Proxies runs the proxy devices. It is nil with a Runtime whose containers have no processes.
-	Proxies *proxy.Manager
+	Proxies    Proxies
 	// VolumeLocks coordinates the users of custom volumes.
 	VolumeLocks *volumelock.Table
 	// Peer returns the transport to another member.

@@ -149,9 +149,6 @@ func (r *runner) purge(ctx context.Context, i *state.Instance) error {
 
 // endRound ends the replication round of a deleted instance, which may be reading its snapshots. No other round can begin.
 func (r *runner) endRound(ctx context.Context) error {
-	if r.cfg.Replicas == nil {
-		return nil
-	}
 	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
 	defer cancel()
 	resume, err := r.cfg.Replicas.PauseRounds(ctx, r.id)

@@ -48,9 +48,6 @@ type host struct {
 }
 
 func newHost(cfg Config) *host {
-	if cfg.VolumeLocks == nil {
-		cfg.VolumeLocks = new(volumelock.Table)
-	}
 	h := &host{cfg: cfg, journal: openJournal(cfg.Records, cfg.Log)}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	return h

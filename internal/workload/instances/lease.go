@@ -20,16 +20,13 @@ type Leases interface {
 
 // admit refuses to run a protected instance without a lease, unless the current request forces it.
 func (r *runner) admit(ctx context.Context, i *state.Instance) error {
-	if r.cfg.Leases == nil {
-		return nil
-	}
 	return r.cfg.Leases.Admit(ctx, i, r.op.unleased)
 }
 
 // plugFenced creates the host side of a NIC, with its fence. The other end is down until the container receives it.
 func (h *host) plugFenced(ctx context.Context, n network.NIC) (network.Plugged, error) {
 	plugged, err := h.cfg.NICs.Plug(ctx, n)
-	if err != nil || h.cfg.Leases == nil {
+	if err != nil {
 		return plugged, err
 	}
 	if err := h.cfg.Leases.Plugged(ctx, n.Container); err != nil {

@@ -204,9 +204,7 @@ func (r *runner) recordLocally(i *state.Instance, c powerChange) error {
 // auditEntry returns the audit entry of a request that has succeeded, or nil if it has none.
 func (h *host) auditEntry(by *api.EventRequestor) *api.AuditEntry {
 	cmd := state.Command{Requestor: by}
-	if h.cfg.AttachAudit != nil {
-		h.cfg.AttachAudit(&cmd)
-	}
+	h.cfg.AttachAudit(&cmd)
 	if cmd.Audit != nil {
 		cmd.Audit.Time, cmd.Audit.Result = h.cfg.Now().UTC(), api.AuditSuccess
 	}

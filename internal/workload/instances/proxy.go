@@ -15,17 +15,11 @@ func allDevices(string) bool { return true }
 
 // checkProxies fails if a required proxy device needs a port that is taken, before anything has changed.
 func (r *runner) checkProxies(view *state.View, i *state.Instance, required func(device string) bool) error {
-	if r.cfg.Proxies == nil {
-		return nil
-	}
 	return r.cfg.Proxies.Check(r.id, spec.Proxies(view, i), required)
 }
 
 // startProxies starts the proxy devices of a container that has just started. If one fails, it kills the container.
 func (r *runner) startProxies(ctx context.Context, view *state.View, i *state.Instance) error {
-	if r.cfg.Proxies == nil {
-		return nil
-	}
 	err := r.cfg.Proxies.Apply(ctx, r.id, spec.Proxies(view, i), allDevices, runtime.Missing{})
 	if err != nil {
 		return killedAfterStart{errors.Join(err, r.kill(context.WithoutCancel(ctx), r.id))}
@@ -41,9 +35,6 @@ func (e killedAfterStart) Unwrap() error { return e.error }
 // changeProxies gives a running container the proxy devices of i. It comes after the other devices, on whose mounts and
 // addresses they depend. It fails with a partialChangeError.
 func (r *runner) changeProxies(ctx context.Context, view *state.View, i *state.Instance, required func(device string) bool, missing runtime.Missing) error {
-	if r.cfg.Proxies == nil {
-		return nil
-	}
 	err := r.cfg.Proxies.Apply(ctx, r.id, spec.Proxies(view, i), required, missing)
 	if err == nil {
 		return nil
@@ -68,35 +59,24 @@ func (r *runner) undoPartialChange(ctx context.Context, err error) {
 }
 
 // removeDevices removes the proxy devices and the host side of the NICs of a container that has exited.
-func (r *runner) removeDevices(ctx context.Context) (err error) {
-	if r.cfg.Proxies != nil {
-		err = r.cfg.Proxies.Remove(ctx, r.id)
-	}
-	return errors.Join(err, r.cfg.NICs.Unplug(ctx, r.id, ""))
+func (r *runner) removeDevices(ctx context.Context) error {
+	return errors.Join(r.cfg.Proxies.Remove(ctx, r.id), r.cfg.NICs.Unplug(ctx, r.id, ""))
 }
 
 // ProxyLogs returns the names of the logs of an instance's proxy devices.
 func (l Logs) ProxyLogs(i *state.Instance) ([]string, error) {
-	if l.cfg.Proxies == nil {
-		return nil, nil
-	}
 	return l.cfg.Proxies.Logs(i.ID)
 }
 
 // ProxyLog returns one of the ProxyLogs. It fails with api.NotFound.
-func (l Logs) ProxyLog(i *state.Instance, name string) (text []byte, err error) {
-	if err = fs.ErrNotExist; l.cfg.Proxies != nil {
-		text, err = l.cfg.Proxies.ReadLog(i.ID, name)
-	}
+func (l Logs) ProxyLog(i *state.Instance, name string) ([]byte, error) {
+	text, err := l.cfg.Proxies.ReadLog(i.ID, name)
 	return text, explainLog(name, err)
 }
 
 // DeleteProxyLog deletes one of the ProxyLogs, or empties it while it is in use. It fails with api.NotFound.
-func (l Logs) DeleteProxyLog(i *state.Instance, name string) (err error) {
-	if err = fs.ErrNotExist; l.cfg.Proxies != nil {
-		err = l.cfg.Proxies.DeleteLog(i.ID, name)
-	}
-	return explainLog(name, err)
+func (l Logs) DeleteProxyLog(i *state.Instance, name string) error {
+	return explainLog(name, l.cfg.Proxies.DeleteLog(i.ID, name))
 }
 
 func explainLog(name string, err error) error {

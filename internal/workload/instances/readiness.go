@@ -82,9 +82,6 @@ func checkParents(view *state.View, i *state.Instance) error {
 // checkPorts fails if a port of the proxy devices is taken on this host. It probes only those of NAT devices, because the relay of
 // the running container may share this network namespace.
 func (c *Containers) checkPorts(id string, devices map[string]proxy.Device) error {
-	if c.cfg.Proxies == nil {
-		return nil
-	}
 	if err := c.cfg.Proxies.CheckClaims(id, devices); err != nil {
 		return err
 	}

@@ -155,7 +155,7 @@ func (r *runner) nextRetry() (d time.Duration, ok bool) {
 
 func (r *runner) execute(ctx context.Context, d decision) error {
 	// A container that has died with its disk must stay wanted, or the holder of its replica would not take it over.
-	if exited := d.step == stepRecordExit || d.step == stepRestart; exited && !r.run.stopRequested && r.cfg.Replicas != nil {
+	if exited := d.step == stepRecordExit || d.step == stepRestart; exited && !r.run.stopRequested {
 		if err := r.cfg.Replicas.CheckPools(ctx, d.view, r.id); err != nil {
 			return err
 		}

@@ -38,13 +38,13 @@ func (r *runner) activate(ctx context.Context, view *state.View, i *state.Instan
 // lease rules a takeover out.
 func (r *runner) mayBePromoted() bool {
 	replication, ok := r.cfg.Store.Local().Replication(r.id)
-	return ok && replication.Holder != "" && r.run == nil && (r.cfg.Leases == nil || !r.cfg.Leases.Leased(r.id))
+	return ok && replication.Holder != "" && r.run == nil && !r.cfg.Leases.Leased(r.id)
 }
 
 // isUnconfirmed reports whether a recovery may have forgotten a takeover, so that a start would be refused.
 func (r *runner) isUnconfirmed(view *state.View) bool {
 	replication, ok := view.Replication(r.id)
-	return ok && view.Unconfirmed(replication) != "" && r.cfg.Leases != nil && !r.cfg.Leases.Leased(r.id)
+	return ok && view.Unconfirmed(replication) != "" && !r.cfg.Leases.Leased(r.id)
 }
 
 func errMayBePromoted(i *state.Instance) error {

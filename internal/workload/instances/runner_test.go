@@ -102,9 +102,11 @@ func TestRequestDuringAnotherOperation(t *testing.T) {
 	}
 }
 
-// newTestService returns a Service without moves.
+// newTestService returns a Service without moves, leases and proxy devices.
 func newTestService(cfg Config) *Service {
 	cfg.Departures = instancestest.NoDepartures{}
+	cfg.Leases = instancestest.NoLeases{}
+	cfg.Proxies = instancestest.Proxies{}
 	return NewService(NewContainers(cfg), nil)
 }
 

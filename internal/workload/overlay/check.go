@@ -43,7 +43,7 @@ func (p *Planner) CheckAddress(ctx context.Context, view *state.View, member, ad
 
 // check returns the reason why the other members could not use the tunnel of a source; nil if none is known.
 func (p *Planner) check(ctx context.Context, s source) *api.Error {
-	if p == nil || len(s.peers) == 0 {
+	if len(s.peers) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
@@ -86,9 +86,6 @@ func (p *Planner) suggestion(s source) string {
 // CheckMembers rejects a new overlay whose members have no IP version in common. The network may be pending, or a standard
 // bridge. A name that this host cannot resolve, or resolves to a loopback address, may have either version.
 func (p *Planner) CheckMembers(ctx context.Context, view *state.View, project, name string) error {
-	if p == nil {
-		return nil
-	}
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	e, exists := view.Network(project, name)

@@ -1,0 +1,130 @@
+package clustertest
+
+import (
+	"context"
+	"maps"
+
+	"incusd/api"
+	"incusd/internal/daemon"
+	"incusd/internal/durable/reserve"
+	"incusd/internal/host/network"
+	"incusd/internal/host/storage"
+	"incusd/internal/state"
+	"incusd/internal/workload/instances/instancestest"
+)
+
+// host returns the fake host for a daemon with that configuration.
+func (s *Server) host(cfg daemon.Config) *daemon.Host {
+	host := &daemon.Host{
+		Pools:        s.Hardware,
+		Volumes:      s.Containers,
+		Networks:     s.Hardware,
+		NICs:         s.Containers,
+		Forwards:     &s.Hardware.Forwards,
+		CheckSubnets: func(_, _ network.Network, _ []network.Peer) ([]string, error) { return nil, nil },
+		FindOverlaps: func([]network.Network, []network.Peer) ([]network.Overlap, error) { return nil, nil },
+		Runtime:      s.Containers,
+		Proxies:      instancestest.Proxies{},
+		ServeGuests:  func() {}, // the containers have no processes that could connect
+		Guard:        s.Guard,
+		Memory:       s.Hardware.Memory,
+		Check:        func(context.Context, *state.View, string) []api.HostProblem { return nil },
+	}
+	if s.realPools {
+		pools := daemon.NewStorage(cfg.Paths, cfg.Logger)
+		host.Pools, host.Volumes = pools, pools
+	}
+	return host
+}
+
+// RecordKeys returns the keys of a pool's recovery records.
+func (h *Hardware) RecordKeys(_ context.Context, p storage.Pool) (map[string]bool, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	keys := map[string]bool{}
+	for key := range h.records[p.ID] {
+		keys[key] = true
+	}
+	return keys, nil
+}
+
+// ReadRecords returns those of the records that exist.
+func (h *Hardware) ReadRecords(_ context.Context, p storage.Pool, keys []string) (map[string][]byte, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	found := map[string][]byte{}
+	for _, key := range keys {
+		if record, ok := h.records[p.ID][key]; ok {
+			found[key] = record
+		}
+	}
+	return found, nil
+}
+
+// WriteRecords creates or replaces records.
+func (h *Hardware) WriteRecords(_ context.Context, p storage.Pool, records map[string][]byte) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.records[p.ID] == nil {
+		h.records[p.ID] = map[string][]byte{}
+	}
+	maps.Copy(h.records[p.ID], records)
+	return nil
+}
+
+// PruneRecords removes records.
+func (h *Hardware) PruneRecords(_ context.Context, p storage.Pool, keys []string) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, key := range keys {
+		delete(h.records[p.ID], key)
+	}
+	return nil
+}
+
+// OpenPool fails with api.NotFound: no disk outlives its pool. A test of a recovery uses WithRealPools.
+func (*Hardware) OpenPool(context.Context, storage.Pool, func(storage.Pool) error) (storage.Pool, func(), error) {
+	return storage.Pool{}, nil, api.NotFound
+}
+
+// GuessContentType fails with api.NotFound, because Volumes lists no volume that the catalog could ask about.
+func (*Hardware) GuessContentType(context.Context, storage.Pool, storage.Volume) (string, error) {
+	return "", api.NotFound
+}
+
+// ReadVolume fails like GuessContentType.
+func (*Hardware) ReadVolume(context.Context, storage.Pool, storage.Volume, func(), func(string) error) error {
+	return api.NotFound
+}
+
+// CloneVolume fails like GuessContentType.
+func (*Hardware) CloneVolume(context.Context, storage.Pool, storage.Volume, storage.Volume) error {
+	return api.NotFound
+}
+
+// DeleteCheckpoints has nothing to delete.
+func (*Hardware) DeleteCheckpoints(context.Context, storage.Pool, string, uint64) error { return nil }
+
+// PoolOwner finds no marker.
+func (*Hardware) PoolOwner(context.Context, storage.Pool) string { return "" }
+
+// Images lists nothing: the pools keep no unpacked images.
+func (*Hardware) Images(context.Context, storage.Pool) ([]string, error) { return nil, nil }
+
+// Guard returns nil: the pools do not share the database's disk.
+func (*Hardware) Guard(context.Context, storage.Pool) *reserve.Guard { return nil }
+
+// Maintain returns at once.
+func (*Hardware) Maintain(context.Context, func() []storage.Pool) {}
+
+// Problems returns none.
+func (*Hardware) Problems() []storage.Problem { return nil }
+
+// WatchFirewall returns at once.
+func (*Hardware) WatchFirewall(context.Context) {}
+
+// Detach does nothing: the networks have no processes.
+func (*Hardware) Detach() error { return nil }
+
+// Close does nothing, like Detach.
+func (*Hardware) Close() error { return nil }

@@ -1,0 +1,56 @@
+// Package forwardstest provides a fake of forwards.Host.
+package forwardstest
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"sync"
+
+	"incusd/internal/host/network"
+)
+
+// A Host remembers its floating addresses, and accepts all rules. No other host shares its link. The zero value is ready
+// to use.
+type Host struct {
+	addresses sync.Map // has a key for each netip.Addr
+}
+
+// HasFirewall returns true.
+func (*Host) HasFirewall() bool { return true }
+
+// SetChain does nothing.
+func (*Host) SetChain(context.Context, network.Chain) error { return nil }
+
+// SetDNAT does nothing.
+func (*Host) SetDNAT(context.Context, string, string, []network.DNAT) error { return nil }
+
+// DropFlowsTo does nothing.
+func (*Host) DropFlowsTo([]netip.Addr) error { return nil }
+
+// EnableHairpin does nothing.
+func (*Host) EnableHairpin(string, []string) error { return nil }
+
+// HasAddress reports whether an address has been added, and not removed since.
+func (h *Host) HasAddress(a netip.Addr) (bool, error) {
+	_, ok := h.addresses.Load(a)
+	return ok, nil
+}
+
+// AddAddress adds an address to the interface eth0.
+func (h *Host) AddAddress(a, _ netip.Addr) (link string, err error) {
+	h.addresses.Store(a, true)
+	return "eth0", nil
+}
+
+// RemoveAddress undoes AddAddress.
+func (h *Host) RemoveAddress(a netip.Addr) error {
+	h.addresses.Delete(a)
+	return nil
+}
+
+// Announce does nothing.
+func (*Host) Announce(netip.Addr) error { return nil }
+
+// NeighborAt returns nil.
+func (*Host) NeighborAt(context.Context, netip.Addr) net.HardwareAddr { return nil }

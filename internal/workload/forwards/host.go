@@ -1,0 +1,33 @@
+package forwards
+
+import (
+	"context"
+	"net"
+	"net/netip"
+
+	"incusd/internal/host/network"
+)
+
+// Host has the firewall and the addresses of this member. Kernel implements it, and documents the methods.
+type Host interface {
+	HasFirewall() bool
+	SetChain(ctx context.Context, c network.Chain) error
+	SetDNAT(ctx context.Context, owner, link string, rules []network.DNAT) error
+	DropFlowsTo(targets []netip.Addr) error
+	EnableHairpin(port string, bridges []string) error
+
+	HasAddress(a netip.Addr) (bool, error)
+	AddAddress(a, own netip.Addr) (link string, err error)
+	RemoveAddress(a netip.Addr) error
+	Announce(a netip.Addr) error
+	NeighborAt(ctx context.Context, a netip.Addr) net.HardwareAddr
+}
+
+// Kernel is the Host that the daemon runs on.
+type Kernel struct{ *network.Manager }
+
+// HasFirewall reports whether nft is installed.
+func (Kernel) HasFirewall() bool { return network.Firewall() != "none" }
+
+// DropFlowsTo deletes the tracked flows to the targets; see network.DropFlowsTo.
+func (Kernel) DropFlowsTo(targets []netip.Addr) error { return network.DropFlowsTo(targets) }
