@@ -48,7 +48,7 @@ func (m members) RemoveMember(ctx context.Context, name string, force, rotate bo
 func (m members) Leave(ctx context.Context, requestor *api.EventRequestor) error {
 	err := m.exportOnSuccess(m.Admissions.Leave(ctx, requestor))
 	if err == nil {
-		m.daemon.replica.ClearClusterAddress()
+		m.daemon.lifecycle.ClearClusterAddress()
 	}
 	return err
 }
@@ -72,7 +72,7 @@ func (m members) exportOnSuccess(err error) error {
 func (d *Daemon) awaitStandalone(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet {
-			d.replica.AwaitStandalone(r.Context())
+			d.lifecycle.AwaitStandalone(r.Context())
 		}
 		next.ServeHTTP(w, r)
 	})

@@ -24,7 +24,7 @@ func TestFilesAndAddressFollowTheClusterAtOnce(t *testing.T) {
 		if err := d.settings.Update(t.Context(), map[string]string{"core.https_address": address}, false, nil, nil); err != nil {
 			t.Fatal(err)
 		}
-		if err := d.replica.Bootstrap(t.Context(), "one", nil, func(string) {}); err != nil {
+		if err := d.lifecycle.Bootstrap(t.Context(), "one", nil, func(string) {}); err != nil {
 			t.Fatal(err)
 		}
 		first := clusterFiles(t, d)

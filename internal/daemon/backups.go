@@ -55,7 +55,7 @@ func (d backupVolumes) find(ctx context.Context, id string) (pool storage.Pool, 
 		return pool, v, api.Unavailable
 	}
 	row, ok := view.Entity(id)
-	if !ok { // the replica may still be catching up
+	if !ok { // the database may still be catching up
 		current, err := d.current.Read(ctx)
 		if err != nil {
 			return pool, v, err

@@ -8,8 +8,8 @@ import (
 	"incusd/api"
 )
 
-// replicaSwapped wakes the loops that watch the old replica.
-func (d *Daemon) replicaSwapped() {
+// databaseSwapped wakes the loops that watch the old database.
+func (d *Daemon) databaseSwapped() {
 	d.instances.TriggerReconcile()
 	d.snapshots.Trigger()
 	d.catalog.Trigger()

@@ -17,7 +17,7 @@ import (
 	"incusd/internal/trust"
 )
 
-// buildCluster constructs the services that maintain this server's key, replica and member row.
+// buildCluster constructs the services that maintain this server's key, database and member row.
 func (d *Daemon) buildCluster() {
 	clock := identity.ClockCheck{
 		Env: d.env, Started: d.begun,
@@ -26,13 +26,13 @@ func (d *Daemon) buildCluster() {
 		},
 	}
 	d.renewer = identity.NewRenewer(d.keys, identity.RenewerConfig{
-		BlockJoins:  func() (func(), error) { return d.replica.BlockJoins() },
+		BlockJoins:  func() (func(), error) { return d.lifecycle.BlockJoins() },
 		ClockAgrees: clock.Agrees,
 		OnInstall:   d.peers.Renew,
 	})
-	d.replica = lifecycle.New(d.ctx, lifecycle.Config{
+	d.lifecycle = lifecycle.New(d.ctx, lifecycle.Config{
 		Env:      d.env,
-		Dir:      d.cfg.Paths.replicas(),
+		Dir:      d.cfg.Paths.databases(),
 		Current:  d.current,
 		Local:    d.local,
 		Endpoint: d.endpoint,
@@ -63,7 +63,7 @@ func (d *Daemon) buildCluster() {
 			membership.NewLeader(env, store, set).Run(ctx)
 		},
 		OnEvent:   d.eventApplied,
-		OnSwap:    d.replicaSwapped,
+		OnSwap:    d.databaseSwapped,
 		OnFailure: d.storeFailed,
 		Stopping:  d.stopping.Load,
 	})

@@ -148,7 +148,7 @@ type Daemon struct {
 	authority *trust.Authority // nil without server.ca
 	local     *localstore.Store
 	current   *lifecycle.Current
-	replica   *lifecycle.Lifecycle
+	lifecycle *lifecycle.Lifecycle
 	endpoint  *raftstore.Endpoint
 	announcer *presence.Announcer
 	clones    presence.CloneDetector
@@ -262,7 +262,7 @@ func newDaemon(cfg Config) *Daemon {
 // start opens all parts in order, and starts their loops. Stop may interrupt it, because the socket answers early and
 // the store may fail.
 func (d *Daemon) start() error {
-	for _, open := range []func() error{d.openLocal, d.buildServices, d.serveUnix, d.openReplica, d.replaceClonedKey, d.serveHTTPS} {
+	for _, open := range []func() error{d.openLocal, d.buildServices, d.serveUnix, d.openDatabase, d.replaceClonedKey, d.serveHTTPS} {
 		if err := open(); err != nil {
 			return err
 		}
@@ -271,7 +271,7 @@ func (d *Daemon) start() error {
 		}
 	}
 	close(d.started)
-	d.wg.Go(func() { d.replica.PersistMembers(d.publisher.RefreshLocation) })
+	d.wg.Go(func() { d.lifecycle.PersistMembers(d.publisher.RefreshLocation) })
 	d.wg.Go(func() { d.announcer.Run(d.ctx) })
 	d.wg.Go(func() { d.renewer.Run(d.ctx) })
 	d.wg.Go(func() { presence.ClearStopping(d.ctx, d.env, d.stopping.Load) })
@@ -295,7 +295,7 @@ func (d *Daemon) start() error {
 		d.snapshots.Run(d.ctx, snapshots.Takers{Instance: d.instances.Snapshots.TakeScheduled, Volume: d.snapshotVolume})
 	})
 	d.wg.Go(func() { d.archives.Run(d.ctx, d.rest.BackupExpired) })
-	d.replica.Start()
+	d.lifecycle.Start()
 	d.wg.Go(d.becomeReady)
 	return nil
 }
@@ -328,7 +328,7 @@ func (d *Daemon) openLocal() error {
 	return err
 }
 
-// buildServices constructs the services that live as long as the daemon. They access the replica through d.current.
+// buildServices constructs the services that live as long as the daemon. They access the database through d.current.
 func (d *Daemon) buildServices() error {
 	facts, err := hardware.ReadFacts()
 	if err != nil {
@@ -360,16 +360,16 @@ func (d *Daemon) buildServices() error {
 	d.rest = restapi.New(restapi.Config{
 		Store:           d.current,
 		Tokens:          d.tokens,
-		Bootstrap:       d.replica.Bootstrap,
-		Join:            d.replica.Join,
-		Reset:           d.replica.Reset,
+		Bootstrap:       d.lifecycle.Bootstrap,
+		Join:            d.lifecycle.Join,
+		Reset:           d.lifecycle.Reset,
 		Admission:       d.admission,
 		Leadership:      d.current,
 		Members:         members{d.admission, d},
 		Settings:        d.settings,
 		TrustStore:      identity.TrustStore{Env: d.env},
 		Daemon:          control{d},
-		Recovery:        d.replica,
+		Recovery:        d.lifecycle,
 		Doctor:          d.doctor,
 		Metrics:         d.metrics,
 		Audit:           d.audit,
@@ -428,9 +428,9 @@ func (d *Daemon) serveUnix() error {
 	return nil
 }
 
-func (d *Daemon) openReplica() error {
+func (d *Daemon) openDatabase() error {
 	for {
-		err := d.replica.Open()
+		err := d.lifecycle.Open()
 		if !errors.Is(err, api.DiskFull) || d.current.Store() != nil || !d.ballast().Release() {
 			return err
 		}
@@ -477,7 +477,7 @@ func (d *Daemon) becomeReady() {
 // ID returns the server's Raft ID, which is also its member ID. A join or a reset changes it.
 func (d *Daemon) ID() string { return d.current.ID() }
 
-// View returns the replicated state as this server's own replica has it. It may be stale.
+// View returns the replicated state as this server's own database has it. It may be stale.
 func (d *Daemon) View() *raftstore.View { return d.current.Local() }
 
 // Proposer returns the replicated store, for tests of commands that no route proposes.

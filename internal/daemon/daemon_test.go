@@ -57,7 +57,7 @@ func TestFailedBootstrapKeepsTheAddresses(t *testing.T) {
 	if err := d.settings.Update(t.Context(), set, false, nil, nil); err != nil {
 		t.Fatal(err)
 	}
-	bootstrap := func(name string) error { return d.replica.Bootstrap(t.Context(), name, nil, func(string) {}) }
+	bootstrap := func(name string) error { return d.lifecycle.Bootstrap(t.Context(), name, nil, func(string) {}) }
 
 	if err := bootstrap("no name"); !errors.Is(err, api.NameInvalid) {
 		t.Errorf("got %v", err)

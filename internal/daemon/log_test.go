@@ -17,13 +17,13 @@ func TestLogNamesMembers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := d.replica.Bootstrap(t.Context(), "node1", nil, func(string) {}); err == nil {
+	if err := d.lifecycle.Bootstrap(t.Context(), "node1", nil, func(string) {}); err == nil {
 		t.Fatal("it has no address")
 	}
 	if err := d.settings.Update(t.Context(), map[string]string{"core.https_address": "10.0.0.1:8443"}, false, nil, nil); err != nil {
 		t.Fatal(err)
 	}
-	if err := d.replica.Bootstrap(t.Context(), "node1", nil, func(string) {}); err != nil {
+	if err := d.lifecycle.Bootstrap(t.Context(), "node1", nil, func(string) {}); err != nil {
 		t.Fatal(err)
 	}
 	d.log.Info("a line of the test", "member", d.ID(), "expires", time.Time{}, "leader", "")

@@ -36,7 +36,7 @@ func DefaultPaths() Paths {
 
 func (p Paths) database() string   { return filepath.Join(p.Dir, "database") }
 func (p Paths) localStore() string { return filepath.Join(p.database(), "local.db") }
-func (p Paths) replicas() string   { return filepath.Join(p.database(), "global") }
+func (p Paths) databases() string  { return filepath.Join(p.database(), "global") }
 
 func (p Paths) images() string     { return filepath.Join(p.Dir, "images") }
 func (p Paths) backups() string    { return filepath.Join(p.Dir, "backups") }
@@ -51,7 +51,7 @@ func (p Paths) Failover() string { return filepath.Join(p.Dir, "failover") }
 
 // Offline returns the locations of a server's stores, for work on them while its daemon is stopped.
 func (p Paths) Offline() recovery.Files {
-	return recovery.Files{Dir: p.Dir, Database: p.database(), LocalStore: p.localStore(), Replicas: p.replicas()}
+	return recovery.Files{Dir: p.Dir, Database: p.database(), LocalStore: p.localStore(), Databases: p.databases()}
 }
 
 // CheckOurs fails with api.BadRequest if the state directory belongs to another product. It changes nothing.
@@ -66,7 +66,7 @@ func (p Paths) prepare() error {
 	if err := mkdirAll(p.Dir, 0o711); err != nil {
 		return err
 	}
-	return mkdirAll(p.replicas(), 0o700)
+	return mkdirAll(p.databases(), 0o700)
 }
 
 // mkdirAll is os.MkdirAll with errors that name the cause and a remedy.
@@ -102,15 +102,15 @@ func danglingLink(path string) (link, target string) {
 	return "", ""
 }
 
-// checkLocalStore refuses to start if there are replicas, but the local store that says which one is in use is missing.
+// checkLocalStore refuses to start if there are databases, but the local store that says which one is in use is missing.
 // Otherwise a server that was a member would start as a new one.
 func (p Paths) checkLocalStore() error {
 	if _, err := os.Stat(p.localStore()); !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	entries, err := os.ReadDir(p.replicas())
+	entries, err := os.ReadDir(p.databases())
 	if err != nil || len(entries) == 0 {
 		return err
 	}
-	return api.Errorf(api.StoreDamaged, "%s is missing, but %s holds a replica", p.localStore(), p.replicas())
+	return api.Errorf(api.StoreDamaged, "%s is missing, but %s holds a database", p.localStore(), p.databases())
 }

@@ -20,7 +20,7 @@ func TestOtherUsersCannotReadSecrets(t *testing.T) {
 	if err := d.settings.Update(t.Context(), map[string]string{"cluster.https_address": "10.0.0.1:8443"}, false, nil, nil); err != nil {
 		t.Fatal(err)
 	}
-	if err := d.replica.Bootstrap(t.Context(), "node1", nil, func(string) {}); err != nil {
+	if err := d.lifecycle.Bootstrap(t.Context(), "node1", nil, func(string) {}); err != nil {
 		t.Fatal(err)
 	}
 	d.Stop(t.Context())
@@ -98,7 +98,7 @@ func TestLinkedStoresAreLeftAlone(t *testing.T) {
 	if err := os.Mkdir(filepath.Join(cfg.Paths.Dir, "database"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Symlink(elsewhere, cfg.Paths.replicas()); err != nil {
+	if err := os.Symlink(elsewhere, cfg.Paths.databases()); err != nil {
 		t.Fatal(err)
 	}
 	d, err := Start(cfg)

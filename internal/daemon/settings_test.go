@@ -130,7 +130,7 @@ func TestMemberTakesItsOwnAddressWithoutThePort(t *testing.T) {
 	if err := set("10.0.0.1"); err != nil {
 		t.Fatal(err)
 	}
-	if err := d.replica.Bootstrap(t.Context(), "node1", nil, func(string) {}); err != nil {
+	if err := d.lifecycle.Bootstrap(t.Context(), "node1", nil, func(string) {}); err != nil {
 		t.Fatal(err)
 	}
 	for address, same := range map[string]bool{"10.0.0.1": true, "10.0.0.1:8443": true, "10.0.0.1:9443": false, "10.0.0.2": false, "": false} {

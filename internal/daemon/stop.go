@@ -125,15 +125,15 @@ func (d *Daemon) close() {
 	if err := d.operations.Shutdown(canceled); err != nil {
 		d.log.Debug("operations were interrupted", "err", err)
 	}
-	if d.replica != nil {
-		d.replica.Wait()
+	if d.lifecycle != nil {
+		d.lifecycle.Wait()
 	}
 	if d.rest != nil {
 		d.rest.Close() // ends waiting requests and WebSockets
 	}
-	// Raft connections count as requests of the HTTPS server, so the replica must be closed first.
-	if d.replica != nil {
-		if err := d.replica.Close(); err != nil {
+	// Raft connections count as requests of the HTTPS server, so the database must be closed first.
+	if d.lifecycle != nil {
+		if err := d.lifecycle.Close(); err != nil {
 			d.log.Error("cannot close the replicated store", "err", err)
 		}
 	}

@@ -128,7 +128,7 @@ func plural(n int, what string) string {
 }
 
 // Roles explains the database role of each active member of view, in the order of their numbers. It knows only what
-// this member's replica tells. Only the leader knows whether an online member has the log, so Roles assumes that it
+// the local view tells. Only the leader knows whether an online member has the log, so Roles assumes that it
 // has.
 func Roles(view *raftstore.View) []api.ClusterMemberRole {
 	members := candidates(view.View, view.Servers(), view.Leader, func(string) bool { return true })

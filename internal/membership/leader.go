@@ -51,7 +51,7 @@ func NewLeader(env controller.Env, raft Raft, set Settings) *Leader {
 	return &Leader{env: env, raft: raft, set: set.withDefaults()}
 }
 
-// Run works until ctx ends, which must be when this member stops leading. Run must begin only when the local replica
+// Run works until ctx ends, which must be when this member stops leading. Run must begin only when the local database
 // has applied all entries of earlier terms. It may run again in a later term.
 func (l *Leader) Run(ctx context.Context) {
 	t := &term{Leader: l, start: time.Now()}

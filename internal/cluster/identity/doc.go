@@ -8,5 +8,5 @@
 // directory. A renewal may be interrupted at any step without locking the server out of its cluster. A member never
 // generates a key pair to replace one that it has lost.
 //
-// The package knows nothing of listeners or of the replica's lifecycle. Package membership rotates the cluster's key.
+// The package knows nothing of listeners or of the database's lifecycle. Package membership rotates the cluster's key.
 package identity

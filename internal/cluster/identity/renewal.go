@@ -91,7 +91,7 @@ func (r *Renewer) Regenerate(ctx context.Context) error {
 		return err
 	}
 	if next := r.keys.loadNext(); next != nil && r.env.Store.Local().Cluster().Enabled {
-		return r.runStep(ctx, stepInstall, next) // a returning server cannot change the replica that it is leaving
+		return r.runStep(ctx, stepInstall, next) // a returning server cannot change the database that it is leaving
 	}
 	return r.finish(ctx)
 }

@@ -18,7 +18,7 @@ import (
 	"incusd/internal/trust"
 )
 
-// enter claims the token, asks for admission, fills the replica, and makes this server a member.
+// enter claims the token, requests admission, synchronizes the new database, and makes this server a member.
 func (a *attempt) enter(ctx context.Context) error {
 	if err := a.claim(ctx); err != nil {
 		return err
@@ -31,18 +31,18 @@ func (a *attempt) enter(ctx context.Context) error {
 	if err := a.open(); err != nil {
 		return err
 	}
-	err := a.watched(ctx, func(ctx context.Context) error {
-		view, err := a.fill(ctx)
+	err := a.supervise(ctx, func(ctx context.Context) error {
+		view, err := a.synchronize(ctx)
 		if err != nil {
 			return err
 		}
 		a.progress("Creating storage pools and networks")
-		made, err := a.build(ctx, view)
+		created, err := a.build(ctx, view)
 		if err != nil {
 			return err
 		}
 		a.progress("Becoming a member")
-		body := state.MemberActivate{ID: a.rec.Replica.ID, Entities: made}
+		body := state.MemberActivate{ID: a.rec.Replica.ID, Entities: created}
 		if view.CommandVersion() >= 2 {
 			body.By = a.by
 		}
@@ -54,16 +54,16 @@ func (a *attempt) enter(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return a.takeUp(ctx)
+	return a.commit(ctx)
 }
 
-// claim binds the token to this server's key. With a password instead of a token, the cluster makes a token for this.
+// claim binds the token to this server's key. With a password instead of a token, the cluster creates a token first.
 // Clients of Incus claim the token themselves, before the join.
 func (a *attempt) claim(ctx context.Context) error {
 	if a.token == nil && a.req.ClusterPassword == "" {
 		return nil
 	}
-	err := a.ask(ctx, stepTime, func(ctx context.Context, cluster Cluster) error {
+	err := a.call(ctx, stepTimeout, func(ctx context.Context, cluster Cluster) error {
 		return cluster.Claim(ctx, api.CertificatesPost{
 			Name:        a.req.ServerName,
 			Type:        api.CertificateServer,
@@ -80,8 +80,8 @@ func (a *attempt) claim(ctx context.Context) error {
 	return a.cfg.Failpoint.At(PointClaimed)
 }
 
-// admit first saves a note of the join. Whatever happens after that, the next start of this server can settle the
-// join.
+// admit first saves a record of the join, from which the next start of this server can resolve the join after any
+// failure.
 func (a *attempt) admit(ctx context.Context) error {
 	id, found := uuid.NewString(), a.found.Load()
 	a.rec = &localstore.JoinRecord{
@@ -98,14 +98,14 @@ func (a *attempt) admit(ctx context.Context) error {
 			a.rec.Peers = append(a.rec.Peers, localstore.Peer{Address: addr})
 		}
 	}
-	if err := a.cfg.Notes.SetJoin(a.rec); err != nil {
+	if err := a.cfg.Records.SetJoin(a.rec); err != nil {
 		return err
 	}
 	if err := a.cfg.Failpoint.At(PointNoted); err != nil {
 		return err
 	}
 	var adm *membership.Admission
-	err := a.ask(ctx, stepTime, func(ctx context.Context, cluster Cluster) (err error) {
+	err := a.call(ctx, stepTimeout, func(ctx context.Context, cluster Cluster) (err error) {
 		adm, err = cluster.Admit(ctx, membership.AdmitRequest{
 			ID:             id,
 			Name:           a.req.ServerName,
@@ -116,7 +116,7 @@ func (a *attempt) admit(ctx context.Context) error {
 		return err
 	})
 	if errors.Is(err, api.NotAuthorized) { // the cluster says this to a key without a claim; ask what became of the claim
-		if lost := a.askForClaim(ctx); claimLost(lost) {
+		if lost := a.checkClaim(ctx); claimLost(lost) {
 			err = lost
 		}
 	}
@@ -125,7 +125,7 @@ func (a *attempt) admit(ctx context.Context) error {
 	}
 	a.rec.Replica.ClusterID = adm.ClusterID
 	a.rec.Peers = peersOf(adm.Peers)
-	if err := a.cfg.Notes.SetJoin(a.rec); err != nil {
+	if err := a.cfg.Records.SetJoin(a.rec); err != nil {
 		return err
 	}
 	return a.cfg.Failpoint.At(PointAdmitted)
@@ -139,24 +139,24 @@ func peersOf(peers []membership.Peer) []localstore.Peer {
 	return out
 }
 
-// open opens the new replica beside the old one.
+// open opens the new database beside the old one.
 func (a *attempt) open() error {
 	var err error
-	if a.replica, err = a.cfg.Open(a.rec); err != nil {
-		return fmt.Errorf("open the new replica: %w", err)
+	if a.database, err = a.cfg.Open(a.rec); err != nil {
+		return fmt.Errorf("open the new database: %w", err)
 	}
 	return a.cfg.Failpoint.At(PointOpened)
 }
 
-// watched runs f, and ends its context when going on is useless: the new replica has failed, or the cluster has ended
-// the join. It closes a replica that has failed, whatever the result of f.
-func (a *attempt) watched(ctx context.Context, f func(ctx context.Context) error) error {
+// supervise runs f, and cancels its context when the join cannot succeed: the new database has failed, or the cluster has ended
+// the join. It closes a database that has failed, whatever the result of f.
+func (a *attempt) supervise(ctx context.Context, f func(ctx context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var failed, ended error
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		select {
-		case failed = <-a.replica.Failed():
+		case failed = <-a.database.Failed():
 			cancel()
 		case <-ctx.Done():
 		}
@@ -171,8 +171,8 @@ func (a *attempt) watched(ctx context.Context, f func(ctx context.Context) error
 	wg.Wait()
 	switch {
 	case failed != nil:
-		a.closeReplica()
-		return fmt.Errorf("the new replica failed: %w", failed)
+		a.closeDatabase()
+		return fmt.Errorf("the new database failed: %w", failed)
 	case err != nil && ended != nil:
 		return fmt.Errorf("the cluster aborted the join: %w", ended)
 	}
@@ -180,10 +180,10 @@ func (a *attempt) watched(ctx context.Context, f func(ctx context.Context) error
 }
 
 // watchClaim asks the cluster regularly whether this server's claim is still valid, and returns the reason if it is
-// not. It returns nil when ctx ends. The replica cannot tell this: members do not talk to the replica of a server
+// not. It returns nil when ctx ends. The database cannot tell this: members do not talk to the database of a server
 // whose join has ended.
 func (a *attempt) watchClaim(ctx context.Context) error {
-	tick := time.NewTicker(watchTime)
+	tick := time.NewTicker(claimCheckInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -191,17 +191,17 @@ func (a *attempt) watchClaim(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-		if err := a.askForClaim(ctx); claimLost(err) {
+		if err := a.checkClaim(ctx); claimLost(err) {
 			return err
 		}
 	}
 }
 
-// askForClaim asks what has become of the claim of this server's key.
-func (a *attempt) askForClaim(ctx context.Context) error {
+// checkClaim queries the state of the token claim of this server's key.
+func (a *attempt) checkClaim(ctx context.Context) error {
 	req := a.joinRequest()
 	req.Token, req.Password = "", "" // the cluster finds the claim by the key
-	return a.ask(ctx, stepTime, func(ctx context.Context, cluster Cluster) error {
+	return a.call(ctx, stepTimeout, func(ctx context.Context, cluster Cluster) error {
 		_, err := cluster.Preflight(ctx, req)
 		return err
 	})
@@ -213,64 +213,64 @@ func claimLost(err error) bool {
 		func(r api.Reason) bool { return errors.Is(err, r) })
 }
 
-// build makes the cluster's storage pools and networks on this server.
+// build creates the cluster's storage pools and networks on this server.
 func (a *attempt) build(ctx context.Context, view *raftstore.View) (map[string]state.EntityMember, error) {
-	ctx, cancel := context.WithTimeout(ctx, buildTime)
+	ctx, cancel := context.WithTimeout(ctx, buildTimeout)
 	defer cancel()
-	made, err := a.cfg.Builder.Make(ctx, a.rec, view, a.req)
+	created, err := a.cfg.Builder.Make(ctx, a.rec, view, a.req)
 	if err != nil {
 		return nil, err
 	}
-	return made, a.cfg.Failpoint.At(PointBuilt)
+	return created, a.cfg.Failpoint.At(PointBuilt)
 }
 
-// fill waits until the new replica holds everything that the cluster had acknowledged.
-func (a *attempt) fill(ctx context.Context) (*raftstore.View, error) {
-	ctx, cancel := context.WithTimeout(ctx, fillTime)
+// synchronize waits until the new database holds everything that the cluster had acknowledged.
+func (a *attempt) synchronize(ctx context.Context) (*raftstore.View, error) {
+	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
-	if err := a.replica.Ready(ctx); err != nil {
+	if err := a.database.Ready(ctx); err != nil {
 		return nil, fmt.Errorf("be added to the cluster: %w", err)
 	}
 	if err := a.cfg.Failpoint.At(PointReady); err != nil {
 		return nil, err
 	}
-	view, err := a.replica.Read(ctx)
+	view, err := a.database.Read(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("receive the cluster's state: %w", err)
 	}
 	if _, ok := view.Member(a.rec.Replica.ID); !ok {
-		return nil, forgotten()
+		return nil, errAborted()
 	}
 	return view, a.cfg.Failpoint.At(PointFilled)
 }
 
 // activate makes this server a member, by one entry in the log.
 func (a *attempt) activate(ctx context.Context, body state.MemberActivate) error {
-	ctx, cancel := context.WithTimeout(ctx, stepTime)
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	a.rec.Activating = true
-	if err := a.cfg.Notes.SetJoin(a.rec); err != nil {
+	if err := a.cfg.Records.SetJoin(a.rec); err != nil {
 		return err
 	}
-	_, err := raftstore.Propose(ctx, a.replica, state.KindMemberActivate, a.cfg.Now(), nil, body)
+	_, err := raftstore.Propose(ctx, a.database, state.KindMemberActivate, a.cfg.Now(), nil, body)
 	switch {
-	case errors.Is(err, api.NotAuthorized): // whoever leads has dropped this server, such as with its token
-		return forgotten()
+	case errors.Is(err, api.NotAuthorized): // the leader has dropped this server, for example with its token
+		return errAborted()
 	case err != nil:
 		return fmt.Errorf("become a member: %w", err)
 	}
 	return a.cfg.Failpoint.At(PointActivated)
 }
 
-func forgotten() error {
+func errAborted() error {
 	return api.Errorf(api.JoinAborted, "The join was aborted: the cluster no longer has a record of this server")
 }
 
-// takeUp puts the filled replica in use on this server.
-func (a *attempt) takeUp(ctx context.Context) error {
-	if err := a.cfg.Adopt(a.rec, a.replica); err != nil {
+// commit puts the synchronized database in use on this server.
+func (a *attempt) commit(ctx context.Context) error {
+	if err := a.cfg.Adopt(a.rec, a.database); err != nil {
 		return err
 	}
-	membership.Settle(ctx, a.replica)
+	membership.Settle(ctx, a.database)
 	return a.cfg.Failpoint.At(PointAdopted)
 }

@@ -34,7 +34,7 @@ func (a *attempt) find(ctx context.Context) error {
 }
 
 // isExcluded reports whether err is the refusal of a server that is excluded from the cluster: it was removed, or
-// shut out by a recovery. Such a server still shows the cluster's certificate, and a token may name its address.
+// fenced by a recovery. Such a server still shows the cluster's certificate, and a token may name its address.
 func isExcluded(err error) bool {
 	var refusal *peer.Refusal
 	return errors.As(err, &refusal) && refusal.Excluded
@@ -81,7 +81,7 @@ func findMember(
 	ctx context.Context, dial func(context.Context, string, string) (net.Conn, error), lookup resolve.Func,
 	addresses, known []string, now time.Time,
 ) (string, *x509.Certificate, error) {
-	ctx, cancel := context.WithTimeout(ctx, probeTime)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	type answer struct {
 		address string
@@ -102,17 +102,18 @@ func findMember(
 		r := <-answers
 		unknown := ""
 		if r.err == nil {
-			if unknown = notLedTo(r.chain, known, now); unknown == "" {
+			if unknown = unendorsedFingerprint(r.chain, known, now); unknown == "" {
 				return r.address, r.chain[0], nil
 			}
 		}
 		switch cause := lookup.Explain(ctx, r.address, r.err); {
 		case cause != "":
-			failed, hint = append(failed, fmt.Sprintf("%s: %s", r.address, cause)), resolve.Hint
+			failed = append(failed, fmt.Sprintf("%s: %s", r.address, cause))
+			hint = resolve.Hint
 		case r.err != nil:
 			failed = append(failed, fmt.Sprintf("%s: %v", r.address, r.err))
 		default:
-			mismatch = wrongMember(r.address, unknown, trust.Fingerprint(r.chain[0]))
+			mismatch = errWrongMember(r.address, unknown, trust.Fingerprint(r.chain[0]))
 		}
 	}
 	if mismatch != nil {
@@ -123,8 +124,8 @@ func findMember(
 		WithHint("%s", hint)
 }
 
-// notLedTo returns a known fingerprint that does not lead to the shown certificate; "" if all do.
-func notLedTo(chain []*x509.Certificate, known []string, now time.Time) string {
+// unendorsedFingerprint returns a known fingerprint from which no endorsement leads to the presented certificate; "" if there is none.
+func unendorsedFingerprint(chain []*x509.Certificate, known []string, now time.Time) string {
 	for _, fingerprint := range known {
 		if endorsement.Follow(chain, fingerprint, now) != nil {
 			return fingerprint
@@ -133,31 +134,31 @@ func notLedTo(chain []*x509.Certificate, known []string, now time.Time) string {
 	return ""
 }
 
-func wrongMember(address, expected, shown string) *api.Error {
+func errWrongMember(address, expected, shown string) *api.Error {
 	return api.Errorf(api.FingerprintMatch, "Certificate fingerprint mismatch between join token and cluster member %q: expected %.12s…, got %.12s…",
 		address, expected, shown).
 		WithHint("if the cluster key was rotated after the token was issued, incus info on a member shows %.12s… as certificate_fingerprint: "+
 			"get the updated token with incus cluster list-tokens; otherwise the connection is being intercepted", shown)
 }
 
-// ask makes one call to the cluster. If the member that it asks has died or has no leader, it asks another member
-// that answers. Every call may be repeated without harm.
-func (a *attempt) ask(ctx context.Context, bound time.Duration, call func(ctx context.Context, cluster Cluster) error) error {
-	ctx, cancel := context.WithTimeout(ctx, bound)
+// call sends one request to the cluster. If the member is offline or has no leader, it retries on another member. Every
+// request is idempotent.
+func (a *attempt) call(ctx context.Context, timeout time.Duration, request func(ctx context.Context, cluster Cluster) error) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for {
-		each, stop := context.WithTimeout(ctx, callTime)
+		attemptCtx, stop := context.WithTimeout(ctx, callTimeout)
 		member := a.found.Load()
-		err := call(each, member)
+		err := request(attemptCtx, member)
 		stop()
 		if isExcluded(err) {
 			a.excluded.Store(member.address, true)
 		}
-		if err == nil || !mayPass(err) {
+		if err == nil || !isTransient(err) {
 			return err
 		}
 		select {
-		case <-time.After(askPause):
+		case <-time.After(retryInterval):
 		case <-ctx.Done():
 			return err
 		}
@@ -167,8 +168,8 @@ func (a *attempt) ask(ctx context.Context, bound time.Duration, call func(ctx co
 	}
 }
 
-// mayPass reports whether err may go away when another member is asked, or the same one a moment later.
-func mayPass(err error) bool {
+// isTransient reports whether err may not recur on another member, or on the same one a moment later.
+func isTransient(err error) bool {
 	return isExcluded(err) || slices.ContainsFunc([]api.Reason{api.Unavailable, api.NoQuorum, api.MemberBehind, api.OutcomeUnknown, api.Timeout, api.ShuttingDown, api.TooMany},
 		func(r api.Reason) bool { return errors.Is(err, r) })
 }

@@ -31,7 +31,7 @@ func TestJoinAsksOtherMembersThanOneThatWasRemoved(t *testing.T) {
 		}
 		a.found.Store(&foundMember{address: "10.0.0.1:8443"})
 		calls := 0
-		err := a.ask(t.Context(), time.Minute, func(context.Context, Cluster) error {
+		err := a.call(t.Context(), time.Minute, func(context.Context, Cluster) error {
 			if calls++; calls == 1 {
 				return &peer.Refusal{Err: api.Errorf(api.MemberRemoved, "removed"), Excluded: true}
 			}

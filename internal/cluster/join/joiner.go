@@ -22,19 +22,19 @@ import (
 
 // Time limits of a join's steps.
 const (
-	probeTime = 5 * time.Second  // to find one member and its certificate
-	stepTime  = 15 * time.Second // for one step, whichever member answers
-	callTime  = 8 * time.Second  // for one call to one member
-	nameTime  = 3 * time.Second  // for the other members to answer the check of host names
-	askPause  = 50 * time.Millisecond
-	fillTime  = 10 * time.Minute // to fill the replica
-	buildTime = 10 * time.Minute // to make storage pools and networks on this server
-	undoTime  = 10 * time.Second // to tell the cluster that a join has failed
-	retryTime = time.Second      // between attempts to settle an interrupted join
-	// settledTime is how long a join waits until an interrupted one is settled. That is enough for one member that
+	probeTimeout     = 5 * time.Second  // to find one member and its certificate
+	stepTimeout      = 15 * time.Second // for one step, whichever member answers
+	callTimeout      = 8 * time.Second  // for one call to one member
+	nameCheckTimeout = 3 * time.Second  // for the other members to answer the check of host names
+	retryInterval    = 50 * time.Millisecond
+	syncTimeout      = 10 * time.Minute // to synchronize the new database
+	buildTimeout     = 10 * time.Minute // to create storage pools and networks on this server
+	abortTimeout     = 10 * time.Second // to tell the cluster that a join has failed
+	resumeInterval   = time.Second      // between attempts to resolve an interrupted join
+	// resolveTimeout is how long a join waits until an interrupted one is resolved. That is enough for one member that
 	// does not answer, and one more attempt.
-	settledTime = callTime + 4*time.Second
-	watchTime   = time.Second // between checks whether the cluster still wants the join
+	resolveTimeout     = callTimeout + 4*time.Second
+	claimCheckInterval = time.Second // between checks whether the cluster still wants the join
 )
 
 // Steps of a join, for Config.Failpoint. Each names what has just been done.
@@ -53,7 +53,7 @@ const (
 	PointAdopted   = "join.adopted"
 )
 
-// Cluster is one member of the cluster to join. Calls to it show this server's own key.
+// Cluster is one member of the cluster to join. Calls to it present this server's own key.
 type Cluster interface {
 	Preflight(ctx context.Context, req api.JoinRequest) (*api.JoinReport, error)
 	Claim(ctx context.Context, req api.CertificatesPost) error
@@ -61,43 +61,43 @@ type Cluster interface {
 	Abort(ctx context.Context, id string) (state.AbortResult, error)
 }
 
-// Replica is this server's copy of the cluster's store while it is being filled.
-type Replica interface {
+// Database is this server's copy of the cluster's store while it is being synchronized.
+type Database interface {
 	Ready(ctx context.Context) error
 	Read(ctx context.Context) (*raftstore.View, error)
 	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
-	// Failed gives the reason, once, when the replica had to stop.
+	// Failed yields the error, once, if the database had to stop.
 	Failed() <-chan error
 	Close() error
 }
 
-// Notes saves what the next start must know about an interrupted join.
-type Notes interface {
+// Records stores the record from which the next start resolves an interrupted join.
+type Records interface {
 	Join() (*localstore.JoinRecord, bool)
 	SetJoin(*localstore.JoinRecord) error
 	ClearJoin() error
 }
 
-// A Builder makes the cluster's storage pools and networks on this server.
+// A Builder creates the cluster's storage pools and networks on this server.
 type Builder interface {
-	// Check returns everything that would keep the pools and networks from being made here with the given values of
+	// Check returns everything that would keep the pools and networks from being created here with the given values of
 	// member-specific keys. It changes nothing.
 	Check(ctx context.Context, report *api.JoinReport, req api.ClusterPut) []api.Error
-	// Make makes the pools and networks of view for the joining replica, and returns what this server has of each, by
-	// ID. If one of them conflicts with something that the server had before, it is made after the join. If Make
-	// fails, it has removed everything that it made.
+	// Make creates the pools and networks of view for the joining database, and returns what this server has of each, by
+	// ID. If one of them conflicts with something that the server had before, it is created after the join. If Make
+	// fails, it has removed everything that it created.
 	Make(ctx context.Context, rec *localstore.JoinRecord, view *raftstore.View, req api.ClusterPut) (map[string]state.EntityMember, error)
 }
 
-// Config is what a Joiner works with. All fields but Failpoint are required.
+// Config has the dependencies of a Joiner. All fields but Failpoint are required.
 type Config struct {
-	Notes Notes
-	// Own returns this server's key pair. Only NewKey may change it while a join is under way.
+	Records Records
+	// Own returns this server's key pair. Only NewKey may change it while a join is in progress.
 	Own func() *trust.KeyPair
 	// NewKey gives this server a new key pair. It refuses if an administrator supplied the present one. The Joiner
 	// calls it only before it has claimed a token.
 	NewKey func(ctx context.Context) error
-	// Vet decides whether this server may give up its replica for the cluster of report. If the server rejoins with its
+	// Vet decides whether this server may give up its database for the cluster of report. If the server rejoins with its
 	// data, formerID is its current member ID.
 	Vet func(report *api.JoinReport) (formerID string, err error)
 	// Dial opens a plain connection to host:port.
@@ -106,20 +106,20 @@ type Config struct {
 	Lookup resolve.Func
 	// VerifyNames makes the preflight check that this server and all members in the token resolve each other's host names.
 	VerifyNames bool
-	// Connect returns the member at address, which must show exactly cert.
+	// Connect returns the member at address, which must present exactly cert.
 	Connect func(address string, cert *x509.Certificate) Cluster
 	// Listen makes this server reachable under address, until release is called.
 	Listen func(address string) (release func(), err error)
-	// Open opens the new replica, creates it if necessary, and lets members reach it.
-	Open    func(rec *localstore.JoinRecord) (Replica, error)
+	// Open opens the new database, creates it if necessary, and lets members reach it.
+	Open    func(rec *localstore.JoinRecord) (Database, error)
 	Builder Builder
-	// Discard deletes the replica's folder, and the pools and networks that were made for it, after a join that
-	// failed. The replica must be closed already.
+	// Discard deletes the database's directory, and the pools and networks that were created for it, after a join that
+	// failed. The database must be closed already.
 	Discard func(r localstore.Replica) error
-	// Adopt puts the filled replica in use: it ends the join's notes in one transaction, swaps the stores and deletes
+	// Adopt puts the synchronized database in use: it deletes the join's record in one transaction, swaps the stores and deletes
 	// the old one. It must not fail half-way.
-	Adopt func(rec *localstore.JoinRecord, r Replica) error
-	// Architecture is that of this machine, such as "x86_64".
+	Adopt func(rec *localstore.JoinRecord, r Database) error
+	// Architecture is that of this host, such as "x86_64".
 	Architecture string
 	Now          func() time.Time
 	Log          *slog.Logger
@@ -128,7 +128,7 @@ type Config struct {
 }
 
 // A Joiner brings this server into an existing cluster. The package documentation says what happens when a join is
-// cut off.
+// interrupted.
 type Joiner struct {
 	cfg      Config
 	busy     sync.Mutex
@@ -138,7 +138,7 @@ type Joiner struct {
 // New returns a Joiner.
 func New(cfg Config) *Joiner { return &Joiner{cfg: cfg} }
 
-// attempt is one join under way.
+// attempt is one join in progress.
 type attempt struct {
 	*Joiner
 	req      api.ClusterPut
@@ -146,8 +146,8 @@ type attempt struct {
 	found    atomic.Pointer[foundMember] // the member that was found last
 	excluded sync.Map                    // addresses of servers that are excluded from the cluster
 	rec      *localstore.JoinRecord
-	replica  Replica
-	by       *api.EventRequestor // who has asked for the join
+	database Database
+	by       *api.EventRequestor // the requestor of the join
 	progress func(string)
 	formerID string // see Config.Vet
 }
@@ -159,26 +159,26 @@ type foundMember struct {
 	cert    *x509.Certificate
 }
 
-// Begin keeps joins from starting until end is called. It fails with api.JoinRunning while a join is under way or not
-// settled: then only the cluster knows whether this server is a member.
+// Begin keeps joins from starting until end is called. It fails with api.JoinRunning while a join is in progress or not
+// resolved: then only the cluster knows whether this server is a member.
 func (j *Joiner) Begin() (end func(), err error) {
 	if !j.busy.TryLock() {
 		if j.resuming.Load() {
-			return nil, errUnsettled()
+			return nil, errUnresolved()
 		}
 		return nil, api.JoinRunning
 	}
-	if _, ok := j.cfg.Notes.Join(); ok {
+	if _, ok := j.cfg.Records.Join(); ok {
 		j.busy.Unlock()
-		return nil, errUnsettled()
+		return nil, errUnresolved()
 	}
 	return j.busy.Unlock, nil
 }
 
-// BeginSettled is Begin, but first waits, for settledTime at most, until an interrupted join is settled or the
+// BeginSettled is Begin, but first waits, for resolveTimeout at most, until an interrupted join is resolved or the
 // renewal of this server's key has ended.
 func (j *Joiner) BeginSettled(ctx context.Context) (end func(), err error) {
-	ctx, cancel := context.WithTimeout(ctx, settledTime)
+	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
 	for {
 		end, err = j.Begin()
@@ -186,14 +186,14 @@ func (j *Joiner) BeginSettled(ctx context.Context) (end func(), err error) {
 			return end, nil
 		}
 		select {
-		case <-time.After(askPause):
+		case <-time.After(retryInterval):
 		case <-ctx.Done():
 			return nil, err
 		}
 	}
 }
 
-func errUnsettled() error {
+func errUnresolved() error {
 	return api.Errorf(api.JoinRunning, "An earlier join of this server was interrupted, and cannot be resolved until the cluster is reachable").
 		WithHint("make sure that this server can reach the cluster, and try again in a moment")
 }
@@ -202,7 +202,7 @@ func errUnsettled() error {
 // BeginSettled, and must call end afterwards.
 //
 // Join blocks until the outcome is certain, ctx ends, or the cluster is out of reach. If the outcome is not certain
-// by then, Join leaves a note, and Resume settles the join.
+// by then, Join keeps its record, and Resume resolves the join.
 func (j *Joiner) Join(ctx context.Context, req api.ClusterPut, by *api.EventRequestor, progress func(string)) error {
 	a := &attempt{Joiner: j, req: req, by: by, progress: progress}
 	release, err := j.cfg.Listen(req.ServerAddress)
@@ -218,11 +218,11 @@ func (j *Joiner) Join(ctx context.Context, req api.ClusterPut, by *api.EventRequ
 		return nil
 	}
 	active, undone := a.undo(ctx)
-	_, unsettled := j.cfg.Notes.Join()
+	_, unresolved := j.cfg.Records.Join()
 	switch {
 	case active:
 		return nil // the answer was lost, and the server is a member
-	case unsettled:
+	case unresolved:
 		return fmt.Errorf("%w (the outcome of the join is unknown; this server keeps querying the cluster)", err)
 	case !undone:
 		return fmt.Errorf("%w (the cluster could not be notified; the join expires there within minutes)", err)

@@ -38,22 +38,22 @@ func silent(ctx context.Context) (state.AbortResult, error) {
 	return state.AbortResult{}, ctx.Err()
 }
 
-// replicaFake counts itself in open until it is closed.
-type replicaFake struct {
+// databaseFake counts itself in open until it is closed.
+type databaseFake struct {
 	open   *int
 	failed chan error
 }
 
-func (r *replicaFake) Ready(context.Context) error                   { return nil }
-func (r *replicaFake) Read(context.Context) (*raftstore.View, error) { return nil, api.NoQuorum }
-func (r *replicaFake) Failed() <-chan error                          { return r.failed }
-func (r *replicaFake) Close() error                                  { *r.open--; return nil }
-func (r *replicaFake) Propose(context.Context, state.Command) (state.Result, error) {
+func (r *databaseFake) Ready(context.Context) error                   { return nil }
+func (r *databaseFake) Read(context.Context) (*raftstore.View, error) { return nil, api.NoQuorum }
+func (r *databaseFake) Failed() <-chan error                          { return r.failed }
+func (r *databaseFake) Close() error                                  { *r.open--; return nil }
+func (r *databaseFake) Propose(context.Context, state.Command) (state.Result, error) {
 	return state.Result{}, api.NoQuorum
 }
 
 // interrupted returns a Joiner whose join was cut off while it asked the cluster to activate it. contacts are the
-// members by address. The last result counts the open replicas.
+// members by address. The last result counts the open databases.
 func interrupted(t *testing.T, adopt func() error, contacts map[string]func(context.Context) (state.AbortResult, error)) (*Joiner, *notes, *int) {
 	t.Helper()
 	pair, err := trust.GenerateAt(time.Now(), trust.Server)
@@ -66,15 +66,15 @@ func interrupted(t *testing.T, adopt func() error, contacts map[string]func(cont
 	}
 	open := new(int)
 	return New(Config{
-		Notes:   n,
+		Records: n,
 		Own:     func() *trust.KeyPair { return pair },
 		Connect: func(address string, _ *x509.Certificate) Cluster { return contact{abort: contacts[address]} },
-		Open: func(*localstore.JoinRecord) (Replica, error) {
+		Open: func(*localstore.JoinRecord) (Database, error) {
 			*open++
-			return &replicaFake{open: open}, nil
+			return &databaseFake{open: open}, nil
 		},
 		Discard: func(localstore.Replica) error { return nil },
-		Adopt: func(*localstore.JoinRecord, Replica) error {
+		Adopt: func(*localstore.JoinRecord, Database) error {
 			if err := adopt(); err != nil {
 				return err
 			}
@@ -94,7 +94,7 @@ func TestOneSilentMemberDoesNotDelayTheSettlement(t *testing.T) {
 		began := time.Now()
 		j.Resume(t.Context())
 		if n.rec != nil || *open != 1 {
-			t.Errorf("the note is %v, %d replicas are open", n.rec, *open)
+			t.Errorf("the note is %v, %d databases are open", n.rec, *open)
 		}
 		if took := time.Since(began); took != 0 {
 			t.Errorf("it took %v", took)
@@ -114,7 +114,7 @@ func TestReplicaThatCannotBeAdoptedIsClosed(t *testing.T) {
 		}, map[string]func(context.Context) (state.AbortResult, error){"a": active})
 		j.Resume(t.Context())
 		if n.rec != nil || tries != 3 || *open != 1 {
-			t.Errorf("after %d tries the note is %v, and %d replicas are open", tries, n.rec, *open)
+			t.Errorf("after %d tries the note is %v, and %d databases are open", tries, n.rec, *open)
 		}
 	})
 }
@@ -144,16 +144,16 @@ func TestFailedReplicaEndsTheFill(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j, _, open := interrupted(t, nil, nil)
 		*open = 1
-		replica := &replicaFake{open: open, failed: make(chan error, 1)}
-		a := &attempt{Joiner: j, replica: replica, rec: &localstore.JoinRecord{}}
+		database := &databaseFake{open: open, failed: make(chan error, 1)}
+		a := &attempt{Joiner: j, database: database, rec: &localstore.JoinRecord{}}
 		began := time.Now()
-		err := a.watched(t.Context(), func(ctx context.Context) error {
-			replica.failed <- api.DiskFull
+		err := a.supervise(t.Context(), func(ctx context.Context) error {
+			database.failed <- api.DiskFull
 			<-ctx.Done()
 			return ctx.Err()
 		})
-		if !errors.Is(err, api.DiskFull) || *open != 0 || a.replica != nil {
-			t.Errorf("%v; %d replicas are open", err, *open)
+		if !errors.Is(err, api.DiskFull) || *open != 0 || a.database != nil {
+			t.Errorf("%v; %d databases are open", err, *open)
 		}
 		if took := time.Since(began); took != 0 {
 			t.Errorf("it took %v", took)

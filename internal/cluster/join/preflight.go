@@ -61,8 +61,8 @@ func (a *attempt) explainListen(err error) error {
 		WithHint("specify the joining server's own address (ip address); incus cluster list on a member shows the members' addresses")
 }
 
-// preflight reports all problems in one error. This server may have the key of a member, because it is a copy of that
-// member's machine. If nothing else is wrong, it makes itself a new key and asks again.
+// preflight reports all problems in one error. This server may have the key of a member, because it is a clone of that
+// member's host. If that is the only problem, the server generates a new key and repeats the check.
 func (a *attempt) preflight(ctx context.Context) error {
 	newKey, err := a.checkWithCluster(ctx)
 	if !newKey {
@@ -73,7 +73,7 @@ func (a *attempt) preflight(ctx context.Context) error {
 		return err
 	}
 	a.cfg.Log.Info("generated a new server key because a member has the previous one")
-	// The cluster must be found again, because the open connections show the former key.
+	// The cluster must be found again, because the open connections present the former key.
 	if err := a.find(ctx); err != nil {
 		return err
 	}
@@ -84,7 +84,7 @@ func (a *attempt) preflight(ctx context.Context) error {
 // checkWithCluster reports all problems in one error. newKey says that a new key would solve the problem.
 func (a *attempt) checkWithCluster(ctx context.Context) (newKey bool, err error) {
 	var report *api.JoinReport
-	err = a.ask(ctx, stepTime, func(ctx context.Context, cluster Cluster) (err error) {
+	err = a.call(ctx, stepTimeout, func(ctx context.Context, cluster Cluster) (err error) {
 		report, err = cluster.Preflight(ctx, a.joinRequest())
 		return err
 	})
@@ -103,9 +103,9 @@ func (a *attempt) checkWithCluster(ctx context.Context) (newKey bool, err error)
 	}
 	isKey := func(p api.Error) bool { return p.Reason == api.CertTaken }
 	if others := slices.DeleteFunc(slices.Clone(problems), isKey); report.NewKey && a.cfg.Own().Generated() && len(others) > 0 {
-		return false, asOne(others) // the server will make a new key when these problems are solved
+		return false, joinProblems(others) // the server will generate a new key when these problems are solved
 	}
-	return report.NewKey, asOne(problems)
+	return report.NewKey, joinProblems(problems)
 }
 
 // verifyNames returns the problems of name resolution between this server and the token's other members. Each has its own
@@ -115,7 +115,7 @@ func (a *attempt) verifyNames(ctx context.Context, present []string) []api.Error
 	if !a.cfg.VerifyNames || a.token == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, nameTime)
+	ctx, cancel := context.WithTimeout(ctx, nameCheckTimeout)
 	defer cancel()
 	found, problems := a.found.Load(), make([][]api.Error, len(a.token.Addresses))
 	var asking sync.WaitGroup

@@ -10,8 +10,8 @@ import (
 // problems are all the reasons why a cluster refuses a server.
 type problems []api.Error
 
-// asOne makes one error of all problems; a single one keeps its own reason.
-func asOne(list []api.Error) error {
+// joinProblems combines all problems in one error; a single one keeps its own reason.
+func joinProblems(list []api.Error) error {
 	switch len(list) {
 	case 0:
 		return nil

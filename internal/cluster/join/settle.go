@@ -10,59 +10,59 @@ import (
 	"incusd/internal/trust"
 )
 
-// undo ends an attempt that failed. active says that the server has become a member all the same. If it has not,
+// undo ends an attempt that failed. active says that the server has become a member nevertheless. If it has not,
 // undone says whether the cluster knows that.
 func (a *attempt) undo(ctx context.Context) (active, undone bool) {
 	if a.rec == nil {
 		return false, a.releaseClaim(ctx)
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTime)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTimeout)
 	defer cancel()
-	active, err := a.settleOnce(ctx, a.rec)
+	active, err := a.queryOutcome(ctx, a.rec)
 	switch {
 	case err == nil && active:
-		replica := a.replica
-		a.replica = nil
-		if err := a.become(a.rec, replica); err != nil {
-			a.cfg.Log.Error("this server is a member, but cannot switch to its replica", "err", err)
+		database := a.database
+		a.database = nil
+		if err := a.adopt(a.rec, database); err != nil {
+			a.cfg.Log.Error("this server is a member, but cannot switch to its database", "err", err)
 			return false, false
 		}
 		return true, true
 	case err != nil && a.rec.Activating:
 		// It may have become a member, so everything stays, and Resume finds out.
 		a.cfg.Log.Warn("a join was interrupted and will be resolved when the cluster is reachable", "err", err)
-		a.closeReplica()
+		a.closeDatabase()
 		return false, false
 	}
-	a.closeReplica()
-	return false, a.forget(a.rec) == nil && err == nil
+	a.closeDatabase()
+	return false, a.discard(a.rec) == nil && err == nil
 }
 
-// releaseClaim releases the token's claim, if the attempt ended before the join was noted.
+// releaseClaim releases the token's claim, if the attempt ended before the join was recorded.
 func (a *attempt) releaseClaim(ctx context.Context) bool {
-	return a.ask(context.WithoutCancel(ctx), undoTime, func(ctx context.Context, cluster Cluster) error {
+	return a.call(context.WithoutCancel(ctx), abortTimeout, func(ctx context.Context, cluster Cluster) error {
 		_, err := cluster.Abort(ctx, "")
 		return err
 	}) == nil
 }
 
-func (a *attempt) closeReplica() {
-	if a.replica != nil {
-		a.closeNew(a.replica)
-		a.replica = nil
+func (a *attempt) closeDatabase() {
+	if a.database != nil {
+		a.closeOrLog(a.database)
+		a.database = nil
 	}
 }
 
-func (j *Joiner) closeNew(r Replica) {
+func (j *Joiner) closeOrLog(r Database) {
 	if err := r.Close(); err != nil {
-		j.cfg.Log.Warn("close the new replica", "err", err)
+		j.cfg.Log.Warn("close the new database", "err", err)
 	}
 }
 
-// settleOnce asks the cluster whether the join of rec has made this server a member. It asks at all known addresses
+// queryOutcome asks the cluster whether the join of rec has made this server a member. It asks at all known addresses
 // at the same time. If the answer is no, this join can never succeed any more. The question may be repeated: the
 // answer never changes.
-func (j *Joiner) settleOnce(ctx context.Context, rec *localstore.JoinRecord) (active bool, err error) {
+func (j *Joiner) queryOutcome(ctx context.Context, rec *localstore.JoinRecord) (active bool, err error) {
 	cert, err := trust.ParseCertificate(rec.ClusterCert)
 	if err != nil {
 		return false, err
@@ -73,7 +73,7 @@ func (j *Joiner) settleOnce(ctx context.Context, rec *localstore.JoinRecord) (ac
 			addresses = append(addresses, p.Address)
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, callTime)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	type answer struct {
 		active bool
@@ -100,9 +100,9 @@ func (j *Joiner) settleOnce(ctx context.Context, rec *localstore.JoinRecord) (ac
 	return false, errors.Join(errs...)
 }
 
-// become puts the replica of a successful join in use. If that fails, it closes the replica, and the next attempt
+// adopt puts the database of a successful join in use. If that fails, it closes the database, and the next attempt
 // opens it again.
-func (j *Joiner) become(rec *localstore.JoinRecord, r Replica) error {
+func (j *Joiner) adopt(rec *localstore.JoinRecord, r Database) error {
 	if r == nil {
 		var err error
 		if r, err = j.cfg.Open(rec); err != nil {
@@ -110,21 +110,21 @@ func (j *Joiner) become(rec *localstore.JoinRecord, r Replica) error {
 		}
 	}
 	if err := j.cfg.Adopt(rec, r); err != nil {
-		j.closeNew(r)
+		j.closeOrLog(r)
 		return err
 	}
 	return nil
 }
 
-// forget deletes what a failed join has left on this server.
-func (j *Joiner) forget(rec *localstore.JoinRecord) error {
-	return errors.Join(j.cfg.Discard(rec.Replica), j.cfg.Notes.ClearJoin())
+// discard deletes what a failed join has left on this server.
+func (j *Joiner) discard(rec *localstore.JoinRecord) error {
+	return errors.Join(j.cfg.Discard(rec.Replica), j.cfg.Records.ClearJoin())
 }
 
-// Resume settles a join that was cut off, in this run of the server or an earlier one. It blocks until that is done
+// Resume resolves a join that was interrupted, in this run of the server or an earlier one. It blocks until that is done
 // or ctx ends. Until then the server stays as it was. If there is no such join, Resume returns at once.
 func (j *Joiner) Resume(ctx context.Context) {
-	if _, ok := j.cfg.Notes.Join(); !ok {
+	if _, ok := j.cfg.Records.Join(); !ok {
 		return
 	}
 	j.busy.Lock()
@@ -132,7 +132,7 @@ func (j *Joiner) Resume(ctx context.Context) {
 	j.resuming.Store(true)
 	defer j.resuming.Store(false)
 	for {
-		rec, ok := j.cfg.Notes.Join()
+		rec, ok := j.cfg.Records.Join()
 		if !ok {
 			return
 		}
@@ -142,7 +142,7 @@ func (j *Joiner) Resume(ctx context.Context) {
 		}
 		j.cfg.Log.Warn("an interrupted join is not resolved yet", "err", err)
 		select {
-		case <-time.After(retryTime):
+		case <-time.After(resumeInterval):
 		case <-ctx.Done():
 			return
 		}
@@ -150,9 +150,9 @@ func (j *Joiner) Resume(ctx context.Context) {
 }
 
 func (j *Joiner) resumeOnce(ctx context.Context, rec *localstore.JoinRecord) error {
-	bounded, cancel := context.WithTimeout(ctx, undoTime)
+	bounded, cancel := context.WithTimeout(ctx, abortTimeout)
 	defer cancel()
-	active, err := j.settleOnce(bounded, rec)
+	active, err := j.queryOutcome(bounded, rec)
 	switch {
 	case err != nil && rec.Activating:
 		return err
@@ -160,10 +160,10 @@ func (j *Joiner) resumeOnce(ctx context.Context, rec *localstore.JoinRecord) err
 		// This server never asked to become a member, so it is none. The cluster removes the remains of the join by
 		// itself.
 		j.cfg.Log.Info("dropped an interrupted join; the cluster was not reached", "err", err)
-		return j.forget(rec)
+		return j.discard(rec)
 	case active:
-		return j.become(rec, nil)
+		return j.adopt(rec, nil)
 	}
 	j.cfg.Log.Info("an interrupted join was aborted", "name", rec.Name)
-	return j.forget(rec)
+	return j.discard(rec)
 }

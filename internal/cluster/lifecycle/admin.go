@@ -14,7 +14,7 @@ import (
 // raftRemovalTimeout limits RemoveRaftNode.
 const raftRemovalTimeout = 5 * time.Second
 
-// Database describes the local replica, without contacting other members.
+// Database describes the local database, without contacting other members.
 func (l *Lifecycle) Database() (api.ClusterDatabase, error) {
 	store, err := l.current.get()
 	if err != nil {

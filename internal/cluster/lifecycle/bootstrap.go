@@ -10,7 +10,7 @@ import (
 )
 
 // Bootstrap makes this server the first member of a cluster. It fails with api.JoinRunning if a join is running or stays
-// unresolved, since the join's replica could replace the one that Bootstrap changes.
+// unresolved, since the join's database could replace the one that Bootstrap changes.
 func (l *Lifecycle) Bootstrap(ctx context.Context, name string, requestor *api.EventRequestor, progress func(string)) error {
 	l.awaitReset(ctx)
 	unblock, err := l.joiner.BeginSettled(ctx)

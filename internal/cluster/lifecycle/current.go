@@ -11,8 +11,8 @@ import (
 	"incusd/internal/state"
 )
 
-// Current delegates to the replica in use, so that services are unaffected when it is replaced. Calls in flight on a
-// replaced replica fail. Before the replica is open, methods that return an error fail with api.Unavailable.
+// Current delegates to the database in use, so that services are unaffected when it is replaced. Calls in flight on a
+// replaced database fail. Before the database is open, methods that return an error fail with api.Unavailable.
 type Current struct {
 	store         atomic.Pointer[raftstore.Store]
 	beforePropose func(*state.Command)
@@ -21,12 +21,12 @@ type Current struct {
 	swapped chan struct{} // closed and replaced at each swap
 }
 
-// NewCurrent returns a Current without a replica. beforePropose may amend each command that Propose is given.
+// NewCurrent returns a Current without a database. beforePropose may amend each command that Propose is given.
 func NewCurrent(beforePropose func(*state.Command)) *Current {
 	return &Current{beforePropose: beforePropose, swapped: make(chan struct{})}
 }
 
-// Store returns the replica in use; nil before it is open.
+// Store returns the database in use; nil before it is open.
 func (c *Current) Store() *raftstore.Store { return c.store.Load() }
 
 func (c *Current) get() (*raftstore.Store, error) {
@@ -38,7 +38,7 @@ func (c *Current) get() (*raftstore.Store, error) {
 
 func errStarting() error { return api.Errorf(api.Unavailable, "Daemon is starting up") }
 
-// nextSwap returns a channel that is closed when the replica is next replaced. A loop calls it before Store or Local, so
+// nextSwap returns a channel that is closed when the database is next replaced. A loop calls it before Store or Local, so
 // that it misses no swap.
 func (c *Current) nextSwap() <-chan struct{} {
 	c.mu.Lock()
@@ -159,7 +159,7 @@ func (c *Current) Probe(ctx context.Context, id string) (time.Duration, error) {
 }
 
 // Local returns the local view; nil before the store is open. The view's watch channels are also closed when the
-// replica is replaced.
+// database is replaced.
 func (c *Current) Local() *raftstore.View {
 	for {
 		s := c.store.Load()

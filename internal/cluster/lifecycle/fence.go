@@ -40,7 +40,7 @@ func (l *Lifecycle) savedExclusion() *api.Error {
 	return &api.Error{Reason: api.Reason(saved.Reason), Message: saved.Message, Hint: saved.Hint}
 }
 
-// saveExclusion saves why the replica in dir is excluded. If final is set, only a reset ends the exclusion.
+// saveExclusion saves why the database in dir is excluded. If final is set, only a reset ends the exclusion.
 func (l *Lifecycle) saveExclusion(dir string, reason *api.Error, final bool) {
 	record := localstore.Exclusion{
 		Reason: string(reason.Reason), Message: reason.Message, Hint: reason.NextStep(), Since: l.cfg.Now().UTC(), Final: final,
@@ -106,7 +106,7 @@ func (l *Lifecycle) abandonRejoin(store *raftstore.Store, reason *api.Error) {
 	store.SetFenceReason(reason)
 }
 
-// adoptRecovered replaces the fenced replica by one with the recovered cluster's state, and records in the same
+// adoptRecovered replaces the fenced database by one with the recovered cluster's state, and records in the same
 // transaction that a readmission is pending.
 func (l *Lifecycle) adoptRecovered(old *raftstore.Store, view *state.View) error {
 	unblock, err := l.BlockJoins()

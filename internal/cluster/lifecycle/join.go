@@ -95,26 +95,26 @@ func (l *Lifecycle) holdAddress(address string) (release func(), err error) {
 	}, nil
 }
 
-// joiningReplica is a replica that a join is filling, beside the one in use.
-type joiningReplica struct {
+// joiningDatabase is a database that a join is filling, beside the one in use.
+type joiningDatabase struct {
 	*raftstore.Store
 	lifecycle *Lifecycle
 }
 
-func (j *joiningReplica) Close() error { return j.lifecycle.closeStore(j.Store) }
+func (j *joiningDatabase) Close() error { return j.lifecycle.closeStore(j.Store) }
 
-// openJoining opens the replica of a join. It creates the replica only until the server has requested its activation:
-// from then on the replica may have voted, and an empty one must not take its place.
-func (l *Lifecycle) openJoining(rec *localstore.JoinRecord) (join.Replica, error) {
+// openJoining opens the database of a join. It creates the database only until the server has requested its activation:
+// from then on the database may have voted, and an empty one must not take its place.
+func (l *Lifecycle) openJoining(rec *localstore.JoinRecord) (join.Database, error) {
 	store, err := l.openStore(rec.Replica, l.raftPeers(rec.Peers), !rec.Activating, false)
 	if err != nil {
 		return nil, err
 	}
 	l.cfg.Endpoint.Attach(store)
-	return &joiningReplica{store, l}, nil
+	return &joiningDatabase{store, l}, nil
 }
 
-// discardJoining deletes the replica of a failed join, and the pools and networks that were created for it.
+// discardJoining deletes the database of a failed join, and the pools and networks that were created for it.
 func (l *Lifecycle) discardJoining(rep localstore.Replica) error {
 	if err := l.cfg.Builder.Abandon(context.WithoutCancel(l.ctx), rep.ID); err != nil {
 		l.log.Warn("cannot remove the pools and networks of a failed join; retrying", "err", err)
@@ -123,13 +123,13 @@ func (l *Lifecycle) discardJoining(rep localstore.Replica) error {
 	return nil
 }
 
-// commitJoin puts the filled replica in use. After a crash before FinishJoin, the next start resumes the join.
-func (l *Lifecycle) commitJoin(rec *localstore.JoinRecord, r join.Replica) error {
+// commitJoin puts the filled database in use. After a crash before FinishJoin, the next start resumes the join.
+func (l *Lifecycle) commitJoin(rec *localstore.JoinRecord, r join.Database) error {
 	l.cfg.ConfigLock.Lock()
 	defer l.cfg.ConfigLock.Unlock()
-	next, ok := r.(*joiningReplica)
+	next, ok := r.(*joiningDatabase)
 	if !ok {
-		return errors.New("not a replica of this daemon")
+		return errors.New("not a database of this daemon")
 	}
 	if l.current.Local().Cluster().Enabled && !rec.Returning {
 		return api.Errorf(api.AlreadyClustered, "This server has become a member of another cluster, whose data a join would drop")
@@ -162,7 +162,7 @@ func (l *Lifecycle) flushCommitHint(store *raftstore.Store) {
 	ctx, cancel := context.WithTimeout(l.ctx, time.Second)
 	defer cancel()
 	if _, err := store.Read(ctx); err != nil {
-		l.log.Debug("the new replica has not caught up", "err", err)
+		l.log.Debug("the new database has not caught up", "err", err)
 	}
 	l.saveCommitHint(store.ID(), store.Applied())
 }

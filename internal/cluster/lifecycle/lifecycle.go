@@ -23,7 +23,7 @@ type Keys interface {
 	Server() *trust.KeyPair
 	// ServerTLS returns the certificate that this server presents to other members.
 	ServerTLS() *tls.Certificate
-	// ExportCluster updates the files of the cluster's key pair from the replica in use.
+	// ExportCluster updates the files of the cluster's key pair from the database in use.
 	ExportCluster()
 }
 
@@ -35,34 +35,34 @@ type Listeners interface {
 	Reconcile()
 }
 
-// Builder creates and removes the storage pools and networks that belong to a replica.
+// Builder creates and removes the storage pools and networks that belong to a database.
 type Builder interface {
 	join.Builder
 	// Abandon removes those of a failed join.
-	Abandon(ctx context.Context, replicaID string) error
-	// AwaitCleanup waits for a limited time until those of former replicas are removed.
+	Abandon(ctx context.Context, databaseID string) error
+	// AwaitCleanup waits for a limited time until those of former databases are removed.
 	AwaitCleanup(ctx context.Context, progress func(string)) error
-	// SetFates records what happens to each of them once its replica has been replaced.
+	// SetFates records what happens to each of them once its database has been replaced.
 	SetFates(fate func(localstore.Made) localstore.Fate) error
 	// Adopt transfers those that view has for the member self to that member.
 	Adopt(view *raftstore.View, self string) error
 	// LocalData lists them, with the instances and volumes on this host.
 	LocalData(ctx context.Context) (api.MemberData, error)
 	JoinEnded()
-	ReplicaSwapped()
+	DatabaseSwapped()
 }
 
 // Config configures a Lifecycle. All fields are required.
 type Config struct {
 	// Env.Store must be Current. Env.Failpoint is also called at the points of packages join and raftstore.
 	controller.Env
-	// Dir has one subdirectory per replica.
+	// Dir has one subdirectory per database.
 	Dir     string
 	Current *Current
 	Local   *localstore.Store
-	// Endpoint routes incoming Raft connections to the open replicas.
+	// Endpoint routes incoming Raft connections to the open databases.
 	Endpoint *raftstore.Endpoint
-	// Template is the base of the configuration of every replica, with the timing and the observers. Lifecycle sets
+	// Template is the base of the configuration of every database, with the timing and the observers. Lifecycle sets
 	// the fields about identity, membership, the network, the clock and the log.
 	Template   raftstore.Config
 	Membership membership.Settings
@@ -85,17 +85,17 @@ type Config struct {
 
 	// OnLeader runs the leader's loops for store until ctx ends.
 	OnLeader func(ctx context.Context, store *raftstore.Store)
-	// OnEvent is called for the events of each entry that the replica in use applies.
+	// OnEvent is called for the events of each entry that the database in use applies.
 	OnEvent func(state.Event)
-	// OnSwap is called when the replica in use has been replaced.
+	// OnSwap is called when the database in use has been replaced.
 	OnSwap func()
-	// OnFailure is called when the server has no working replica and must stop. It must not block.
+	// OnFailure is called when the server has no working database and must stop. It must not block.
 	OnFailure func(error)
 	// Stopping reports whether the daemon has begun to shut down.
 	Stopping func() bool
 }
 
-// A Lifecycle opens and replaces the replica behind a Current. Call Open, then Start. To shut down, cancel the context
+// A Lifecycle opens and replaces the database behind a Current. Call Open, then Start. To shut down, cancel the context
 // given to New and end all calls of Join, then call Wait and Close.
 type Lifecycle struct {
 	cfg     Config
@@ -105,7 +105,7 @@ type Lifecycle struct {
 	log     *slog.Logger
 	joiner  *join.Joiner
 
-	// wg tracks the goroutines, each of which may replace the replica.
+	// wg tracks the goroutines, each of which may replace the database.
 	wg      sync.WaitGroup
 	started chan struct{}
 	// resetting is held during a reset, and during a readmission: a recovered cluster must not count a member that has
@@ -124,7 +124,7 @@ func New(ctx context.Context, cfg Config) *Lifecycle {
 		started: make(chan struct{}), resetting: make(lock, 1), tasks: make(chan func()), fenced: controller.NewSignal(),
 	}
 	l.joiner = join.New(join.Config{
-		Notes:        cfg.Local,
+		Records:      cfg.Local,
 		Own:          cfg.Keys.Server,
 		NewKey:       cfg.RegenerateKey,
 		Vet:          l.vetJoin,
@@ -156,7 +156,7 @@ func (l *Lifecycle) Start() {
 // Wait blocks until the background work has ended.
 func (l *Lifecycle) Wait() { l.wg.Wait() }
 
-// Close closes the replica in use, and with it the connections to other members.
+// Close closes the database in use, and with it the connections to other members.
 func (l *Lifecycle) Close() error {
 	store := l.current.Store()
 	if store == nil {
@@ -165,7 +165,7 @@ func (l *Lifecycle) Close() error {
 	return l.closeStore(store)
 }
 
-// BlockJoins keeps joins and all other replacements of the replica from starting until unblock is called. It fails with
+// BlockJoins keeps joins and all other replacements of the database from starting until unblock is called. It fails with
 // api.JoinRunning while one is running, or an interrupted join is unresolved.
 func (l *Lifecycle) BlockJoins() (unblock func(), err error) { return l.joiner.Begin() }
 

@@ -18,10 +18,10 @@ import (
 	"incusd/internal/trust"
 )
 
-// initTimeout limits the first entry of a new replica.
+// initTimeout limits the first entry of a new database.
 const initTimeout = 30 * time.Second
 
-// Open opens the replica that the local store names. At the first start it creates that of a standalone server.
+// Open opens the database that the local store names. At the first start it creates that of a standalone server.
 func (l *Lifecycle) Open() error {
 	rep, ok := l.local.Current()
 	create := !ok
@@ -33,7 +33,7 @@ func (l *Lifecycle) Open() error {
 		return err
 	}
 	if create {
-		// The record is written last, so it never names a missing replica. A crash leaves only a directory to sweep.
+		// The record is written last, so it never names a missing database. A crash leaves only a directory to sweep.
 		if err := l.local.SetCurrent(rep); err != nil {
 			store.Close()
 			return err
@@ -46,7 +46,7 @@ func (l *Lifecycle) Open() error {
 	return l.initCluster(store, rep.ClusterID)
 }
 
-// newStandalone returns the record of a new replica in a new cluster.
+// newStandalone returns the record of a new database in a new cluster.
 func newStandalone() localstore.Replica {
 	id := uuid.NewString()
 	return localstore.Replica{ID: id, Dir: id, ClusterID: uuid.NewString()}
@@ -55,7 +55,7 @@ func newStandalone() localstore.Replica {
 func (l *Lifecycle) openStore(rep localstore.Replica, peers []raftstore.Peer, create, bootstrap bool) (*raftstore.Store, error) {
 	cfg := l.storeConfig(rep)
 	cfg.Peers, cfg.Create, cfg.Bootstrap = peers, create, bootstrap
-	if !create && rep.Dir == rep.ID { // otherwise the hint may be about an earlier directory of the same replica
+	if !create && rep.Dir == rep.ID { // otherwise the hint may be about an earlier directory of the same database
 		cfg.Held = cfg.CommitHint
 	}
 
@@ -98,7 +98,7 @@ func (l *Lifecycle) openStore(rep localstore.Replica, peers []raftstore.Peer, cr
 	return store, err
 }
 
-// storeConfig returns the configuration of a replica, with the state that the local store has for it.
+// storeConfig returns the configuration of a database, with the state that the local store has for it.
 func (l *Lifecycle) storeConfig(rep localstore.Replica) raftstore.Config {
 	cfg := l.cfg.Template
 	cfg.ID, cfg.ClusterID, cfg.Incarnation, cfg.Dir = rep.ID, rep.ClusterID, rep.Incarnation, l.dir(rep)
@@ -122,7 +122,7 @@ func (l *Lifecycle) storeConfig(rep localstore.Replica) raftstore.Config {
 		}
 	}
 
-	// A replica that a join is still filling does not speak for this server, and its events are history.
+	// A database that a join is still filling does not speak for this server, and its events are history.
 	inUse := func() bool { return l.current.ID() == rep.ID }
 	cfg.OnFenced = func(reason *api.Error) {
 		if inUse() {
@@ -157,13 +157,13 @@ func (l *Lifecycle) raftPeers(peers []localstore.Peer) []raftstore.Peer {
 	return out
 }
 
-func (l *Lifecycle) saveCommitHint(replicaID string, index uint64) {
-	if err := l.local.SetCommitHint(replicaID, index); err != nil {
+func (l *Lifecycle) saveCommitHint(databaseID string, index uint64) {
+	if err := l.local.SetCommitHint(databaseID, index); err != nil {
 		l.log.Debug("cannot save the commit hint", "err", err)
 	}
 }
 
-// initCluster proposes the first entry of a standalone replica that lacks it, also after an interrupted first start.
+// initCluster proposes the first entry of a standalone database that lacks it, also after an interrupted first start.
 func (l *Lifecycle) initCluster(store *raftstore.Store, clusterID string) error {
 	if len(store.Servers()) > 1 || store.Local().Cluster().ID != "" || store.FenceReason() != nil {
 		return nil
@@ -194,7 +194,7 @@ func (l *Lifecycle) closeStore(store *raftstore.Store) error {
 
 func (l *Lifecycle) dir(rep localstore.Replica) string { return filepath.Join(l.cfg.Dir, rep.Dir) }
 
-// sweep removes the directories of replicas that are neither in use nor being filled by a join.
+// sweep removes the directories of databases that are neither in use nor being filled by a join.
 func (l *Lifecycle) sweep() {
 	keep := map[string]bool{}
 	if rep, ok := l.local.Current(); ok {
@@ -205,7 +205,7 @@ func (l *Lifecycle) sweep() {
 	}
 	entries, err := os.ReadDir(l.cfg.Dir)
 	if err != nil {
-		l.log.Warn("cannot list the replica directories", "err", err)
+		l.log.Warn("cannot list the database directories", "err", err)
 		return
 	}
 	for _, e := range entries {
@@ -220,6 +220,6 @@ func (l *Lifecycle) removeDir(name string) {
 		return
 	}
 	if err := os.RemoveAll(filepath.Join(l.cfg.Dir, name)); err != nil {
-		l.log.Warn("cannot remove an unused replica", "dir", name, "err", err)
+		l.log.Warn("cannot remove an unused database", "dir", name, "err", err)
 	}
 }

@@ -27,7 +27,7 @@ func (l *Lifecycle) persist(view *raftstore.View) {
 		l.log.Error("cannot save the cluster's incarnation", "err", err)
 	}
 	l.pruneMoves(view)
-	// Until the replica has caught up, it may lack members that are already saved.
+	// Until the database has caught up, it may lack members that are already saved.
 	if !view.Cluster().Enabled || !l.current.Store().Synced() {
 		return
 	}

@@ -53,7 +53,7 @@ func (l *Lifecycle) watchRemoval() {
 	}
 }
 
-// runTask runs task, which replaces the replica, on the goroutine of watchRemoval. That serializes such tasks, and makes
+// runTask runs task, which replaces the database, on the goroutine of watchRemoval. That serializes such tasks, and makes
 // Wait cover them. A started task continues after ctx ends. name identifies the task in errors.
 func (l *Lifecycle) runTask(ctx context.Context, name string, task func() error) error {
 	result := make(chan error, 1)
@@ -140,10 +140,10 @@ func (l *Lifecycle) recordLeaveFates(store *raftstore.Store) error {
 	})
 }
 
-// savedRemoval returns the saved removal of a replica's member; nil if there is none.
-func (l *Lifecycle) savedRemoval(replicaID string) *state.Removed {
+// savedRemoval returns the saved removal of a database's member; nil if there is none.
+func (l *Lifecycle) savedRemoval(databaseID string) *state.Removed {
 	saved, ok := l.local.Removal()
-	if !ok || saved.Replica != replicaID {
+	if !ok || saved.Replica != databaseID {
 		return nil
 	}
 	return &state.Removed{ID: saved.Replica, Name: saved.Name, At: saved.At, Graceful: saved.Graceful, Fingerprint: l.cfg.Keys.Server().Fingerprint()}

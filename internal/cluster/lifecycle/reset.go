@@ -20,11 +20,11 @@ const (
 
 // Failpoints of a reset, including the one that follows a graceful removal.
 const (
-	// PointEmptyCreated: an empty replica exists beside the one in use.
+	// PointEmptyCreated: an empty database exists beside the one in use.
 	PointEmptyCreated = "leave.emptied"
-	// PointResetPrepared: the fates of the resources are recorded, and the local store still names the old replica.
+	// PointResetPrepared: the fates of the resources are recorded, and the local store still names the old database.
 	PointResetPrepared = "leave.prepared"
-	// PointResetCommitted: the local store names the empty replica, which is not in use yet.
+	// PointResetCommitted: the local store names the empty database, which is not in use yet.
 	PointResetCommitted = "leave.startedOver"
 )
 
@@ -32,7 +32,7 @@ const (
 // working cluster and, without force, on a member whose cluster does not answer. On a standalone server it deletes the
 // remaining resources of former clusters, if there are any.
 //
-// Reset applies only to the replica that is in use when it is called. It checks twice, at once and right before the
+// Reset applies only to the database that is in use when it is called. It checks twice, at once and right before the
 // commit: a fenced or partitioned member may have rejoined a working cluster by then.
 func (l *Lifecycle) Reset(ctx context.Context, force bool) error {
 	select {
@@ -101,7 +101,7 @@ func (l *Lifecycle) awaitDiscard(ctx context.Context) error {
 	return nil
 }
 
-// checkReset returns why the member with this replica must not be reset, or nil.
+// checkReset returns why the member with this database must not be reset, or nil.
 func checkReset(ctx context.Context, store *raftstore.Store, force bool) error {
 	if reason := store.FenceReason(); reason != nil && reason.Reason == api.MemberCopied {
 		return reason // a clone that shares disks with the member would delete the member's pools
@@ -119,8 +119,8 @@ func checkReset(ctx context.Context, store *raftstore.Store, force bool) error {
 	return membership.MayReset(view.View, store.ID(), excluded, hasQuorum, force)
 }
 
-// reset replaces old by an empty standalone replica. It fails if old is no longer in use, or if check fails right before
-// the commit. The server keeps its key and its local configuration. The old replica's pools and networks follow the fates
+// reset replaces old by an empty standalone database. It fails if old is no longer in use, or if check fails right before
+// the commit. The server keeps its key and its local configuration. The old database's pools and networks follow the fates
 // that check has recorded, in the background.
 func (l *Lifecycle) reset(old *raftstore.Store, check func() error) error {
 	if err := l.resetting.acquire(l.ctx); err != nil {
@@ -147,7 +147,7 @@ func (l *Lifecycle) reset(old *raftstore.Store, check func() error) error {
 	}
 	if err != nil {
 		if err := next.Close(); err != nil {
-			l.log.Warn("cannot close the empty replica", "err", err)
+			l.log.Warn("cannot close the empty database", "err", err)
 		}
 		if !prepared { // otherwise the failed transaction may have reached the disk
 			l.removeDir(rep.Dir)
@@ -161,7 +161,7 @@ func (l *Lifecycle) reset(old *raftstore.Store, check func() error) error {
 	return nil
 }
 
-// prepareEmpty initializes the empty replica, and then calls check.
+// prepareEmpty initializes the empty database, and then calls check.
 func (l *Lifecycle) prepareEmpty(next *raftstore.Store, rep localstore.Replica, check func() error) error {
 	if err := l.initCluster(next, rep.ClusterID); err != nil {
 		return err

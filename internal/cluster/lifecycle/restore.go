@@ -19,10 +19,10 @@ import (
 	"incusd/internal/state"
 )
 
-// restoredReadyTimeout limits the wait for the first read from a restored replica.
+// restoredReadyTimeout limits the wait for the first read from a restored database.
 const restoredReadyTimeout = 10 * time.Second
 
-// Restore replaces the replica of an empty standalone server by one built from a backup. name and address may be empty
+// Restore replaces the database of an empty standalone server by one built from a backup. name and address may be empty
 // if the backup and the local configuration leave only one choice.
 func (l *Lifecycle) Restore(ctx context.Context, in io.Reader, name, address string) (api.ClusterRestored, error) {
 	header, tables, err := recovery.ReadBackup(in)
@@ -125,7 +125,7 @@ func (l *Lifecycle) commitRestore(view *state.View, self *state.Member) error {
 	ctx, cancel := context.WithTimeout(l.ctx, restoredReadyTimeout)
 	defer cancel()
 	if _, err := l.current.Read(ctx); err != nil {
-		l.log.Warn("the restored replica is not ready yet", "err", err)
+		l.log.Warn("the restored database is not ready yet", "err", err)
 	}
 	return nil
 }

@@ -11,7 +11,7 @@ import (
 	"incusd/internal/state"
 )
 
-// A server returns by joining with a replacement token while it still has the replica of its former membership. Its
+// A server returns by joining with a replacement token while it still has the database of its former membership. Its
 // containers keep running, and nothing on its disks is deleted.
 
 // vetJoin implements join.Config.Vet.
@@ -71,7 +71,7 @@ func instanceNames(all []*state.Instance) string {
 	return strings.Join(names, ", ")
 }
 
-// memberName returns the name that this server has or had in its cluster; "" if its replica does not know.
+// memberName returns the name that this server has or had in its cluster; "" if its database does not know.
 func (l *Lifecycle) memberName() string {
 	if r, removed := l.current.Store().Removal(); removed && r.Name != "" {
 		return r.Name
@@ -79,7 +79,7 @@ func (l *Lifecycle) memberName() string {
 	return l.current.Local().MemberName(l.current.ID())
 }
 
-// errNeedsReplacement rejects an ordinary join of a server that has the replica of a cluster.
+// errNeedsReplacement rejects an ordinary join of a server that has the database of a cluster.
 func (l *Lifecycle) errNeedsReplacement() error {
 	name := cmp.Or(l.memberName(), "NAME")
 	refusal := api.Errorf(api.AlreadyClustered, "This server still has the data of member %q, and can only join with a replacement token", name)
@@ -89,7 +89,7 @@ func (l *Lifecycle) errNeedsReplacement() error {
 	return refusal.WithHint("%s. All members must run this version. To delete its data instead: incus admin cluster reset", state.ReturnHint(name))
 }
 
-// fateAtJoin returns the fates for a join that replaces the replica old. A standalone server gives up its volumes by
+// fateAtJoin returns the fates for a join that replaces the database old. A standalone server gives up its volumes by
 // joining. A returning server keeps everything.
 func fateAtJoin(old string, returning bool) func(localstore.Made) localstore.Fate {
 	return func(n localstore.Made) localstore.Fate {

@@ -10,16 +10,16 @@ import (
 
 // Failpoints of a restore and of rejoining a recovered cluster.
 const (
-	// PointRebuilt: the new replica is on disk, but the old one is still in use.
+	// PointRebuilt: the new database is on disk, but the old one is still in use.
 	PointRebuilt = "rebuilt"
-	// PointSwitched: the local store names the new replica, which is not open yet.
+	// PointSwitched: the local store names the new database, which is not open yet.
 	PointSwitched = "switched"
 )
 
-// swap puts next in use, which the local store already names, and deletes the old replica.
+// swap puts next in use, which the local store already names, and deletes the old database.
 func (l *Lifecycle) swap(next *raftstore.Store) {
 	old := l.current.store.Swap(next)
-	l.cfg.Builder.ReplicaSwapped()
+	l.cfg.Builder.DatabaseSwapped()
 	old.WakeWatchers()
 	l.watchFailure(next)
 	l.current.notifySwap()
@@ -27,13 +27,13 @@ func (l *Lifecycle) swap(next *raftstore.Store) {
 	l.cfg.Listeners.Reconcile()
 	l.cfg.Keys.ExportCluster()
 	if err := l.closeStore(old); err != nil {
-		l.log.Warn("cannot close the old replica", "err", err)
+		l.log.Warn("cannot close the old database", "err", err)
 	}
 	l.sweep()
 }
 
-// rebuild builds a replica from view and puts it in use. After a failure before the commit, the old replica stays in
-// use. After a later one the daemon stops, and its next start opens the new replica.
+// rebuild builds a database from view and puts it in use. After a failure before the commit, the old database stays in
+// use. After a later one the daemon stops, and its next start opens the new database.
 func (l *Lifecycle) rebuild(view *state.View, to localstore.Switch) error {
 	err := raftstore.Build(l.dir(to.Replica), view, view.Term())
 	if err == nil {
@@ -50,7 +50,7 @@ func (l *Lifecycle) rebuild(view *state.View, to localstore.Switch) error {
 	return l.openAndSwap(to.Replica)
 }
 
-// openAndSwap opens the replica that the local store names, and puts it in use. It stops the daemon on failure.
+// openAndSwap opens the database that the local store names, and puts it in use. It stops the daemon on failure.
 func (l *Lifecycle) openAndSwap(rep localstore.Replica) error {
 	next, err := l.openStore(rep, l.raftPeers(l.local.Peers()), false, false)
 	if err != nil {
@@ -78,7 +78,7 @@ func (l *Lifecycle) watchFailure(store *raftstore.Store) {
 	})
 }
 
-// reopen closes and reopens the replica in use, which rebuilds its tables. Requests fail as unavailable meanwhile. It
+// reopen closes and reopens the database in use, which rebuilds its tables. Requests fail as unavailable meanwhile. It
 // returns false if the caller must stop the daemon instead.
 func (l *Lifecycle) reopen(store *raftstore.Store) bool {
 	unblock, err := l.BlockJoins()
@@ -91,10 +91,10 @@ func (l *Lifecycle) reopen(store *raftstore.Store) bool {
 		return false
 	}
 	if err := l.closeStore(store); err != nil {
-		l.log.Warn("cannot close the replica before reopening it", "err", err)
+		l.log.Warn("cannot close the database before reopening it", "err", err)
 	}
 	if err := l.openAndSwap(rep); err == nil {
-		l.log.Warn("reopened the replica without the entries that the cluster rolled back")
+		l.log.Warn("reopened the database without the entries that the cluster rolled back")
 	}
 	return true // openAndSwap has stopped the daemon if it failed
 }

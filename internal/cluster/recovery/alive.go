@@ -23,7 +23,7 @@ func Alive(ctx context.Context, view *state.View, link raftstore.Link, own strin
 	for i, m := range members {
 		peers[i] = raftstore.Peer{ID: m.ID, Fingerprint: m.Fingerprint, Former: m.Former}
 	}
-	ctx, cancel := context.WithTimeout(ctx, surveyTime)
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
 	answers := make([]string, len(members))
 	var wg sync.WaitGroup

@@ -41,7 +41,7 @@ type Header struct {
 	Members   []string `json:"members"`
 }
 
-// WriteBackup writes a backup of view. now is noted as its time.
+// WriteBackup writes a backup of view. now is recorded as its creation time.
 func WriteBackup(w io.Writer, view *state.View, now time.Time) error {
 	sum := sha256.New()
 	out := io.MultiWriter(w, sum)
@@ -58,14 +58,14 @@ func WriteBackup(w io.Writer, view *state.View, now time.Time) error {
 	if err := view.Persist(out); err != nil {
 		return err
 	}
-	return writeEnd(w, [sha256.Size]byte(sum.Sum(nil)))
+	return writeTrailer(w, [sha256.Size]byte(sum.Sum(nil)))
 }
 
 // ReadBackup reads a backup of any size: besides the tables it holds only one record in memory. It fails with
 // api.StoreDamaged for anything that is no complete backup, with api.StoreTooNew for a backup of a later version, and
 // with the errors of r.
 func ReadBackup(r io.Reader) (Header, *state.Store, error) {
-	content := &summed{in: bufio.NewReaderSize(r, 64<<10), sum: sha256.New()}
+	content := &checksumReader{in: bufio.NewReaderSize(r, 64<<10), sum: sha256.New()}
 	in := bufio.NewReaderSize(content, maxHeader)
 	h, err := readHeader(in)
 	if err != nil {
@@ -74,7 +74,7 @@ func ReadBackup(r io.Reader) (Header, *state.Store, error) {
 	tables := state.New()
 	restored := tables.Restore(in)
 	if err := content.check(); err != nil {
-		return h, nil, err // an incomplete backup does not count, whatever Restore has made of it
+		return h, nil, err // an incomplete backup does not count, whatever the result of Restore
 	}
 	if restored != nil {
 		return h, nil, restored
@@ -93,34 +93,34 @@ func readHeader(in *bufio.Reader) (h Header, err error) {
 	return h, nil
 }
 
-// summed reads a backup as far as its last line, which has the checksum, and computes the checksum of what it reads.
-type summed struct {
+// checksumReader reads a backup as far as its last line, which has the checksum, and computes the checksum of what it reads.
+type checksumReader struct {
 	in     *bufio.Reader
 	sum    hash.Hash
 	failed error // an error of in, except its end
 }
 
-// endSize is the length of the last line.
-const endSize = len(`{"sha256":""}`) + 2*sha256.Size + len("\n")
+// trailerSize is the length of the last line.
+const trailerSize = len(`{"sha256":""}`) + 2*sha256.Size + len("\n")
 
 // Read implements io.Reader.
-func (s *summed) Read(p []byte) (int, error) {
-	ahead, err := s.in.Peek(min(len(p)+endSize, s.in.Size()))
+func (s *checksumReader) Read(p []byte) (int, error) {
+	ahead, err := s.in.Peek(min(len(p)+trailerSize, s.in.Size()))
 	if err != nil && !errors.Is(err, io.EOF) {
 		s.failed = err
 		return 0, err
 	}
-	if len(ahead) <= endSize {
+	if len(ahead) <= trailerSize {
 		return 0, io.EOF
 	}
-	n := copy(p, ahead[:len(ahead)-endSize])
+	n := copy(p, ahead[:len(ahead)-trailerSize])
 	s.sum.Write(p[:n])
 	_, err = s.in.Discard(n)
 	return n, err
 }
 
 // check reads the rest of the backup, and compares its checksum.
-func (s *summed) check() error {
+func (s *checksumReader) check() error {
 	if _, err := io.Copy(io.Discard, s); err != nil || s.failed != nil {
 		return cmp.Or(s.failed, err)
 	}
@@ -132,7 +132,7 @@ func (s *summed) check() error {
 		return damaged("the trailer is missing")
 	}
 	var want bytes.Buffer
-	if err := writeEnd(&want, [sha256.Size]byte(s.sum.Sum(nil))); err != nil {
+	if err := writeTrailer(&want, [sha256.Size]byte(s.sum.Sum(nil))); err != nil {
 		return err
 	}
 	if !bytes.Equal(want.Bytes(), last) {
@@ -141,7 +141,7 @@ func (s *summed) check() error {
 	return nil
 }
 
-func writeEnd(w io.Writer, sum [sha256.Size]byte) error {
+func writeTrailer(w io.Writer, sum [sha256.Size]byte) error {
 	return json.NewEncoder(w).Encode(struct {
 		SHA256 string `json:"sha256"`
 	}{hex.EncodeToString(sum[:])})

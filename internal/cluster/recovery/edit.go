@@ -21,34 +21,34 @@ func CheckEdit(old, edited []api.ClusterDatabaseMember) error {
 	case len(edited) > len(old):
 		return invalid("Adding cluster members is not supported")
 	}
-	voters, roles := 0, false
-	for i, was := range old {
-		is := edited[i]
+	voters, rolesChanged := 0, false
+	for i, before := range old {
+		after := edited[i]
 		switch {
-		case is.ID != was.ID:
+		case after.ID != before.ID:
 			return invalid("Changing cluster member ID is not supported")
-		case is.Name != was.Name:
+		case after.Name != before.Name:
 			return invalid("Changing cluster member name is not supported")
-		case is.Role != state.RoleVoter && is.Role != state.RoleStandby && is.Role != state.RoleSpare:
-			return invalid("unknown raft role: %q", is.Role)
-		case was.Role == state.RoleSpare && is.Role == state.RoleVoter:
+		case after.Role != state.RoleVoter && after.Role != state.RoleStandby && after.Role != state.RoleSpare:
+			return invalid("unknown raft role: %q", after.Role)
+		case before.Role == state.RoleSpare && after.Role == state.RoleVoter:
 			return invalid("A %q cluster member cannot become a %q", state.RoleSpare, state.RoleVoter)
 		}
-		if is.Role == state.RoleVoter {
+		if after.Role == state.RoleVoter {
 			voters++
 		}
-		roles = roles || is.Role != was.Role
+		rolesChanged = rolesChanged || after.Role != before.Role
 	}
-	const never = "roles cannot be edited; if a majority of the voters is permanently lost, run this on the most up-to-date member: incusd cluster recover-from-quorum-loss"
+	const hint = "roles cannot be edited; if a majority of the voters is permanently lost, run this on the most up-to-date member: incusd cluster recover-from-quorum-loss"
 	switch {
-	case !roles:
+	case !rolesChanged:
 		return checkAddresses(edited)
 	case voters == 0:
-		return invalid("At least one member must be a %q", state.RoleVoter).WithHint(never)
+		return invalid("At least one member must be a %q", state.RoleVoter).WithHint(hint)
 	case voters < 2 && len(edited) > 2:
-		return invalid("Number of %q must be 2 or more", state.RoleVoter).WithHint(never)
+		return invalid("Number of %q must be 2 or more", state.RoleVoter).WithHint(hint)
 	}
-	return invalid("Roles cannot be edited: the cluster assigns them automatically once it has a quorum").WithHint(never)
+	return invalid("Roles cannot be edited: the cluster assigns them automatically once it has a quorum").WithHint(hint)
 }
 
 func checkAddresses(edited []api.ClusterDatabaseMember) error {
@@ -66,21 +66,21 @@ func checkAddresses(edited []api.ClusterDatabaseMember) error {
 	return nil
 }
 
-// checkCircle refuses an edit in which members exchange their addresses. Each member tells the cluster its own new
+// checkAddressCycle refuses an edit in which members exchange their addresses. Each member announces its own new
 // address, and the cluster accepts it only when no other member has it any more. members and edited have the same
 // order.
-func checkCircle(members []*state.Member, edited []api.ClusterDatabaseMember) error {
+func checkAddressCycle(members []*state.Member, edited []api.ClusterDatabaseMember) error {
 	owner := make(map[string]int, len(members))
 	for i, m := range members {
 		owner[m.Address] = i
 	}
 	for i, m := range members {
-		var circle []string
+		var cycle []string
 		at, ok := i, edited[i].Address != m.Address
-		for ok && len(circle) < len(members) {
-			circle = append(circle, members[at].Name)
+		for ok && len(cycle) < len(members) {
+			cycle = append(cycle, members[at].Name)
 			if edited[at].Address == m.Address {
-				return api.Errorf(api.AddressTaken, "Members %s swap their addresses: none can move until another has released its address", list(circle)).
+				return api.Errorf(api.AddressTaken, "Members %s swap their addresses: none can move until another has released its address", list(cycle)).
 					WithHint("use a temporary port for %s; when the cluster is running, run on %s: incus admin cluster set-address %s", m.Name, m.Name, edited[i].Address)
 			}
 			at, ok = owner[edited[at].Address]
@@ -106,7 +106,7 @@ func invalid(format string, args ...any) *api.Error {
 }
 
 // Edit saves new addresses of members, and this server's own one in its configuration. They take effect when the
-// daemon starts again: each member calls the others at their new addresses, and tells the cluster its own. Every
+// daemon starts again: each member calls the others at their new addresses, and announces its own. Every
 // member must get the same list.
 func (s *Server) Edit(edited []api.ClusterDatabaseMember) error {
 	view := s.copy.Tables.View()
@@ -116,13 +116,13 @@ func (s *Server) Edit(edited []api.ClusterDatabaseMember) error {
 	if err := CheckEdit(s.Database().Members, edited); err != nil {
 		return err
 	}
-	if err := checkCircle(view.Members(), edited); err != nil {
+	if err := checkAddressCycle(view.Members(), edited); err != nil {
 		return err
 	}
 	moved := make(map[string]localstore.Move)
 	set := make(map[string]string)
 	for i, m := range view.Members() {
-		if m.ID == s.replica.ID {
+		if m.ID == s.database.ID {
 			set = config.MovedAddresses(s.local.Config(), m.Address, edited[i].Address)
 		}
 		if edited[i].Address != m.Address {
@@ -135,11 +135,11 @@ func (s *Server) Edit(edited []api.ClusterDatabaseMember) error {
 	return nil
 }
 
-// SetAddress saves a new address of this member alone. When the daemon starts again, it tells the cluster. The other
+// SetAddress saves a new address of this member alone. When the daemon starts again, it announces the address. The other
 // members must be able to reach the new address by then.
 func (s *Server) SetAddress(address string) error {
 	view := s.copy.Tables.View()
-	m, ok := view.Member(s.replica.ID)
+	m, ok := view.Member(s.database.ID)
 	if !ok || !view.Cluster().Enabled {
 		return notClustered()
 	}

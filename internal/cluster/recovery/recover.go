@@ -19,29 +19,29 @@ import (
 	"incusd/internal/state"
 )
 
-// Steps of a recovery, for the function reach. Tests can end a recovery there.
+// Steps of a recovery, at which a failpoint can end it.
 const (
-	// PointBackedUp: the old database folder is copied.
+	// PointBackedUp: the old database directory is copied.
 	PointBackedUp = "recover-backed-up"
-	// PointBuilt: the recovered replica is on the disk, but the old one is still in use.
+	// PointBuilt: the recovered database is on the disk, but the old one is still in use.
 	PointBuilt = "recover-built"
-	// PointDone: the recovered replica is in use.
+	// PointDone: the recovered database is in use.
 	PointDone = "recover-done"
 )
 
-// copyPrefix begins the name of each copy of the database folder. copyPart ends the name of a copy that is not
+// copyPrefix begins the name of each copy of the database directory. partialSuffix ends the name of a copy that is not
 // complete.
-const copyPrefix, copyPart = "database.before-recovery-", ".part"
+const copyPrefix, partialSuffix = "database.before-recovery-", ".part"
 
-// backUp copies the database folder, and returns the path of the copy. The copy has the local store and the replica
-// as they were, so that the administrator can go back. backUp also deletes incomplete copies of earlier attempts.
+// backUp copies the database directory, and returns the path of the copy. The copy has the local store and the database
+// as they were, so that the administrator can roll back. backUp also deletes incomplete copies of earlier attempts.
 func (s *Server) backUp(now time.Time) (to string, err error) {
-	halves, err := filepath.Glob(filepath.Join(s.files.Dir, copyPrefix+"*"+copyPart))
+	incomplete, err := filepath.Glob(filepath.Join(s.files.Dir, copyPrefix+"*"+partialSuffix))
 	if err != nil {
 		return "", err
 	}
-	for _, half := range halves {
-		if err := os.RemoveAll(half); err != nil {
+	for _, dir := range incomplete {
+		if err := os.RemoveAll(dir); err != nil {
 			return "", err
 		}
 	}
@@ -53,7 +53,7 @@ func (s *Server) backUp(now time.Time) (to string, err error) {
 		}
 		to = fmt.Sprintf("%s-%d", first, n)
 	}
-	part := to + copyPart
+	part := to + partialSuffix
 	if err := copyTree(s.files.Database, part); err != nil {
 		return "", errors.Join(fmt.Errorf("back up the database directory: %w", err), os.RemoveAll(part))
 	}
@@ -63,7 +63,7 @@ func (s *Server) backUp(now time.Time) (to string, err error) {
 	return to, nil
 }
 
-// copyTree copies files and folders so that only their owner can read them, and waits until they are on the disk.
+// copyTree copies files and directories so that only their owner can read them, and waits until they are on the disk.
 func copyTree(from, to string) error {
 	return filepath.WalkDir(from, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -100,15 +100,15 @@ func copyFile(from, to string) error {
 // A Recovered is the result of a recovery.
 type Recovered struct {
 	*state.Recovery
-	// Backup is the path of the copy of the database folder, as it was before.
+	// Backup is the path of the copy of the database directory, as it was before.
 	Backup string
 }
 
 // Recover makes this server the only voter of its cluster, in a new incarnation, with everything that its copy holds.
-// reach, if not nil, is called at each step, and may end the recovery there.
+// fail, if not nil, is called at each step, and may end the recovery there.
 //
-// If Recover is cut off anywhere, either the old replica stays in use, and Recover can be run again, or the recovered
-// one is in use. If it fails and the old replica stays in use, it leaves no new files on the disk.
+// If Recover is interrupted anywhere, either the old database stays in use, and Recover can be run again, or the recovered
+// one is in use. If it fails and the old database stays in use, it leaves no new files on the disk.
 func (s *Server) Recover(now time.Time, fail failpoint.Func) (Recovered, error) {
 	done, err := s.recover(now, fail)
 	if errors.Is(err, api.DiskFull) || raftstore.IsDiskFull(err) {
@@ -125,8 +125,8 @@ func (s *Server) recover(now time.Time, fail failpoint.Func) (done Recovered, er
 	}
 	done.Recovery, _ = view.Recovery()
 	next := localstore.Replica{
-		ID: s.replica.ID, ClusterID: s.replica.ClusterID, Incarnation: done.Incarnation,
-		Dir: fmt.Sprintf("%s.%d", s.replica.ID, done.Incarnation),
+		ID: s.database.ID, ClusterID: s.database.ClusterID, Incarnation: done.Incarnation,
+		Dir: fmt.Sprintf("%s.%d", s.database.ID, done.Incarnation),
 	}
 	if done.Backup, err = s.backUp(now); err != nil {
 		return done, err
@@ -134,38 +134,38 @@ func (s *Server) recover(now time.Time, fail failpoint.Func) (done Recovered, er
 	if err := fail.At(PointBackedUp); err != nil {
 		return done, err
 	}
-	if err := raftstore.Build(s.folder(next), view, s.copy.Term); err != nil {
-		return done, errors.Join(err, os.RemoveAll(s.folder(next)), os.RemoveAll(done.Backup))
+	if err := raftstore.Build(s.dir(next), view, s.copy.Term); err != nil {
+		return done, errors.Join(err, os.RemoveAll(s.dir(next)), os.RemoveAll(done.Backup))
 	}
 	if err := fail.At(PointBuilt); err != nil {
 		return done, err
 	}
 	if err := s.local.SwitchReplica(localstore.Switch{Replica: next}); err != nil {
-		return done, err // the switch may be on the disk all the same
+		return done, err // the switch may be on the disk nevertheless
 	}
 	return done, fail.At(PointDone)
 }
 
-// recovered returns the state after the recovery. The recovery is applied as an entry behind the last one of the
+// recovered returns the state after the recovery. The recovery is applied as an entry after the last one of the
 // copy.
 func (s *Server) recovered(now time.Time) (*state.View, error) {
 	tables := s.copy.Tables
 	body := state.ClusterRecover{
-		ID: uuid.NewString(), MemberID: s.replica.ID, Incarnation: tables.View().Cluster().Incarnation + 1,
+		ID: uuid.NewString(), MemberID: s.database.ID, Incarnation: tables.View().Cluster().Incarnation + 1,
 		Copy: s.copy.Extent, Voters: []string{},
 	}
 	if n := len(body.Copy.Terms) - state.MaxTermStarts; n > 0 {
 		body.Copy.Terms = body.Copy.Terms[n:]
 	}
 	for _, srv := range s.copy.Servers {
-		if srv.Voter && srv.ID != s.replica.ID {
+		if srv.Voter && srv.ID != s.database.ID {
 			body.Voters = append(body.Voters, srv.ID)
 		}
 	}
 	if err := apply(tables, s.copy.Extent.Last+1, s.copy.Term, now, state.KindClusterRecover, body); err != nil {
 		return nil, err
 	}
-	tables.SetServers([]state.Server{{ID: s.replica.ID, Voter: true}})
+	tables.SetServers([]state.Server{{ID: s.database.ID, Voter: true}})
 	return tables.View(), nil
 }
 

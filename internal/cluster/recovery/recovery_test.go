@@ -109,7 +109,7 @@ func TestLossNamesTheMembersThatMayHaveLaterChanges(t *testing.T) {
 
 // A member that runs while it is removed by force may have the end of its own row in its copy.
 func TestSurveyOfARemovedServer(t *testing.T) {
-	s := &Server{copy: &raftstore.Copy{Tables: clusterTables(t)}, replica: localstore.Replica{ID: "gone"}}
+	s := &Server{copy: &raftstore.Copy{Tables: clusterTables(t)}, database: localstore.Replica{ID: "gone"}}
 	if _, err := s.Survey(t.Context(), nil); !errors.Is(err, api.MemberRemoved) {
 		t.Errorf("got %v", err)
 	}
@@ -290,7 +290,7 @@ func TestMembersCannotExchangeAddresses(t *testing.T) {
 		for i, address := range []string{tt.a, tt.b, tt.c, tt.d} {
 			edited = append(edited, api.ClusterDatabaseMember{Name: members[i].Name, Address: address})
 		}
-		err := checkCircle(members, edited)
+		err := checkAddressCycle(members, edited)
 		if tt.want == "" != (err == nil) || err != nil && (!errors.Is(err, api.AddressTaken) || !strings.Contains(err.Error(), tt.want)) {
 			t.Errorf("%+v: %v", tt, err)
 		}
@@ -307,8 +307,8 @@ func TestABackupThatFailsTakesNoRoom(t *testing.T) {
 		deep = filepath.Join(deep, strings.Repeat("d", min(200, 4085-len(deep))))
 	}
 	deep = filepath.Join(deep, strings.Repeat("d", 4090-len(deep)))
-	half := filepath.Join(dir, copyPrefix+"20260101T000000Z"+copyPart)
-	if err := errors.Join(os.MkdirAll(deep, 0o700), os.MkdirAll(half, 0o700)); err != nil {
+	partial := filepath.Join(dir, copyPrefix+"20260101T000000Z"+partialSuffix)
+	if err := errors.Join(os.MkdirAll(deep, 0o700), os.MkdirAll(partial, 0o700)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := s.backUp(now); !errors.Is(err, syscall.ENAMETOOLONG) {

@@ -14,17 +14,17 @@ import (
 type Files struct {
 	// Dir is the state directory, which has the server's key pair.
 	Dir string
-	// Database is the folder with the stores. LocalStore is a file in it, and Replicas a folder.
-	Database, LocalStore, Replicas string
+	// Database is the directory with the stores. LocalStore is a file in it, and Databases a directory.
+	Database, LocalStore, Databases string
 }
 
 // A Server is a stopped server. While it is open, its daemon cannot start.
 type Server struct {
 	files Files
 	local *localstore.Store
-	// replica is the one in use, and copy its content.
-	replica localstore.Replica
-	copy    *raftstore.Copy
+	// database is the record of the database in use, and copy its content.
+	database localstore.Replica
+	copy     *raftstore.Copy
 }
 
 // Open opens the stores of a stopped server. It fails with api.Conflict while the daemon runs, with api.NotFound if
@@ -54,17 +54,17 @@ func Running() error {
 }
 
 func (s *Server) read() error {
-	replica, ok := s.local.Current()
+	current, ok := s.local.Current()
 	if !ok {
-		return api.Errorf(api.NotFound, "%s names no replica: the daemon has not been started yet", s.files.LocalStore)
+		return api.Errorf(api.NotFound, "%s names no database: the daemon has not been started yet", s.files.LocalStore)
 	}
 	var err error
-	s.replica = replica
-	s.copy, err = raftstore.ReadCopy(s.folder(replica))
+	s.database = current
+	s.copy, err = raftstore.ReadCopy(s.dir(current))
 	return err
 }
 
-func (s *Server) folder(r localstore.Replica) string { return filepath.Join(s.files.Replicas, r.Dir) }
+func (s *Server) dir(r localstore.Replica) string { return filepath.Join(s.files.Databases, r.Dir) }
 
 // Close closes the stores.
 func (s *Server) Close() error { return s.local.Close() }

@@ -19,12 +19,12 @@ import (
 )
 
 const (
-	// surveyTime limits the questions to the other members, which are all asked at the same time.
-	surveyTime = 3 * time.Second
-	// silentLeaderTime is how long the members are asked again while one of them still follows a leader that does not
+	// surveyTimeout limits the concurrent queries of the other members.
+	surveyTimeout = 3 * time.Second
+	// silentLeaderTimeout is how long the members are queried again while one of them still follows a leader that does not
 	// answer this server. A member without a vote notices only after some seconds that its leader is dead.
-	silentLeaderTime  = 6 * time.Second
-	silentLeaderPause = 500 * time.Millisecond
+	silentLeaderTimeout  = 6 * time.Second
+	silentLeaderInterval = 500 * time.Millisecond
 )
 
 // A Survivor is a member as Survey has found it before a recovery.
@@ -35,7 +35,7 @@ type Survivor struct {
 	Self bool
 	// Voter is true if the member has a vote according to the freshest log that was found.
 	Voter bool
-	// Reached is true if the member runs and has told what its log holds. Last is the log's last entry, Applied the
+	// Reached is true if the member runs and has reported the state of its log. Last is the log's last entry, Applied the
 	// last entry that the member knows to be committed, and Leader the ID of the leader that it follows.
 	Reached bool
 	Last    Position
@@ -43,7 +43,7 @@ type Survivor struct {
 	Leader  string
 	// Newer is true if the member is of a later incarnation: the cluster has been recovered already.
 	Newer bool
-	// Removed is true if the cluster has removed this server. If Self is true, this server has noted it itself;
+	// Removed is true if the cluster has removed this server. If Self is true, this server has recorded that itself;
 	// otherwise the other member says so.
 	Removed bool
 	// Problem says why the member was not reached.
@@ -60,16 +60,16 @@ func (p Position) Compare(q Position) int {
 	return cmp.Or(cmp.Compare(p.Term, q.Term), cmp.Compare(p.Index, q.Index))
 }
 
-// Survey asks all other members that this server knows what their logs hold. It asks them at the same time, and asks
-// again while only other members have heard of a leader. It blocks for some seconds at most.
+// Survey concurrently queries the logs of all other members that this server knows. It repeats the queries while
+// members follow a leader that does not answer. It blocks for some seconds at most.
 func (s *Server) Survey(ctx context.Context, dial func(ctx context.Context, network, address string) (net.Conn, error)) ([]Survivor, error) {
 	for start := time.Now(); ; {
 		found, err := s.survey(ctx, dial)
-		if err != nil || !followsSilentLeader(found) || time.Since(start) > silentLeaderTime {
+		if err != nil || !followsSilentLeader(found) || time.Since(start) > silentLeaderTimeout {
 			return found, err
 		}
 		select {
-		case <-time.After(silentLeaderPause):
+		case <-time.After(silentLeaderInterval):
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
@@ -90,7 +90,7 @@ func (s *Server) survey(ctx context.Context, dial func(ctx context.Context, netw
 	if !view.Cluster().Enabled {
 		return nil, notClustered()
 	}
-	self, ok := view.Member(s.replica.ID)
+	self, ok := view.Member(s.database.ID)
 	if !ok {
 		return nil, api.Errorf(api.MemberRemoved, "The cluster has removed this server").
 			WithHint(returnHint + ". If the cluster needs a recovery, run it on a member")
@@ -103,7 +103,7 @@ func (s *Server) survey(ctx context.Context, dial func(ctx context.Context, netw
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, surveyTime)
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
 	links := make([]string, 0, 2*len(self.Endorsements))
 	for _, e := range self.Endorsements {
@@ -122,11 +122,11 @@ func (s *Server) survey(ctx context.Context, dial func(ctx context.Context, netw
 		if move, ok := moved[m.ID]; ok && move.From == m.Address {
 			found[i].Address = move.To
 		}
-		if m.ID == s.replica.ID {
-			found[i].isSelf(s)
+		if m.ID == s.database.ID {
+			found[i].describeSelf(s)
 			continue
 		}
-		wg.Go(func() { found[i].ask(ctx, link, m) })
+		wg.Go(func() { found[i].query(ctx, link, m) })
 	}
 	wg.Wait()
 	markVoters(found)
@@ -144,32 +144,36 @@ func (f Files) keyPair() (cert, key string) { return f.Dir + "/server.crt", f.Di
 
 func (s *Server) link(own tls.Certificate, dial func(ctx context.Context, network, address string) (net.Conn, error)) raftstore.Link {
 	return raftstore.Link{
-		ID: s.replica.ID, ClusterID: s.replica.ClusterID, Lineage: s.copy.Lineage(), Certificate: own,
+		ID: s.database.ID, ClusterID: s.database.ClusterID, Lineage: s.copy.Lineage(), Certificate: own,
 		Dial: func(ctx context.Context, address string) (net.Conn, error) { return dial(ctx, "tcp", address) },
 	}
 }
 
-func (f *Survivor) isSelf(s *Server) {
+func (f *Survivor) describeSelf(s *Server) {
 	f.Self, f.Reached = true, true
 	f.Last = Position{s.copy.LastTerm, s.copy.Extent.Last}
-	f.Applied = max(s.local.CommitHint(s.replica.ID), s.copy.Extent.Compacted)
+	f.Applied = max(s.local.CommitHint(s.database.ID), s.copy.Extent.Compacted)
 	f.servers = s.copy.Servers
 	_, f.Removed = s.local.Removal()
 }
 
-func (f *Survivor) ask(ctx context.Context, link raftstore.Link, m *state.Member) {
+func (f *Survivor) query(ctx context.Context, link raftstore.Link, m *state.Member) {
 	answer, err := raftstore.Survey(ctx, link, raftstore.Peer{ID: f.ID, Address: f.Address, Fingerprint: m.Fingerprint, Former: m.Former})
 	switch {
 	case raftstore.RefusedByNewer(err, link.Lineage):
-		f.Newer, f.Problem = true, api.AsError(err).Message
+		f.Newer = true
+		f.Problem = api.AsError(err).Message
 	case raftstore.RefusedAsRemoved(err, link.Lineage):
-		f.Removed, f.Problem = true, api.AsError(err).Message
+		f.Removed = true
+		f.Problem = api.AsError(err).Message
 	case errors.Is(err, context.DeadlineExceeded):
 		f.Problem = "no answer"
 	case err != nil:
 		f.Problem = err.Error()
 	default:
-		f.Reached, f.Last, f.Applied = true, Position{answer.LastTerm, answer.LastIndex}, answer.Applied
+		f.Reached = true
+		f.Last = Position{answer.LastTerm, answer.LastIndex}
+		f.Applied = answer.Applied
 		f.Leader, f.servers = answer.Leader, answer.Servers
 	}
 }
@@ -208,7 +212,7 @@ func Judge(found []Survivor) (refusal, warning *api.Error) {
 		}
 		if f.Newer {
 			return api.Errorf(api.Conflict, "The cluster has already been recovered, and includes member %q: %s", f.Name, f.Problem).
-				WithHint(returnHint + ". A second recovery would create two clusters: to keep this replica, dismantle the other cluster first"), nil
+				WithHint(returnHint + ". A second recovery would create two clusters: to keep this server's state, dismantle the other cluster first"), nil
 		}
 		if f.Voter {
 			voters++
@@ -254,7 +258,7 @@ func nameOf(found []Survivor, id string) string {
 
 func list(names []string) string { return strings.Join(names, ", ") }
 
-// Loss says in words what a recovery from this copy may lose.
+// Loss describes what a recovery from this copy may lose.
 func Loss(found []Survivor) string {
 	self := found[slices.IndexFunc(found, func(f Survivor) bool { return f.Self })]
 	var silent, ahead []string

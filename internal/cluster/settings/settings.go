@@ -56,7 +56,7 @@ func (s *Settings) Effective(v *raftstore.View) map[string]string {
 }
 
 // Update changes all given keys, or none. In this order it opens the listeners, saves this server's own keys, and
-// commits the cluster's keys: only the first two steps can be undone. If Update is cut off in between, the caller has
+// commits the cluster's keys: only the first two steps can be undone. If Update is interrupted in between, the caller has
 // got no answer, and can repeat the change without harm.
 func (s *Settings) Update(ctx context.Context, set map[string]string, replace bool, match func(map[string]string) error, requestor *api.EventRequestor) error {
 	if own, _ := config.Split(set); replace || len(own) > 0 {
@@ -205,7 +205,7 @@ func (s *Settings) SetLocal(local map[string]string) (undo func() error, err err
 		}
 		listenAgain = s.cfg.ListenAgain
 	}
-	// The listeners follow once more after the keys are saved: if the replica was replaced meanwhile, the listeners
+	// The listeners follow once more after the keys are saved: if the database was replaced meanwhile, the listeners
 	// have followed the old keys again.
 	defer listenAgain()
 	if err := s.cfg.Local.SetConfig(local); err != nil {

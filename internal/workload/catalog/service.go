@@ -69,7 +69,7 @@ func New(cfg Config) *Service {
 	return &Service{cfg: cfg, wake: controller.NewSignal(), logged: map[string]string{}}
 }
 
-// Trigger makes Run examine all pools, as it must after the replica was swapped. It does not block.
+// Trigger makes Run examine all pools, as it must after the local database was replaced. It does not block.
 func (s *Service) Trigger() { s.wake.Notify() }
 
 // lockAdmin waits until no other Scan, Import or Discard runs. It fails with api.InUse if ctx ends first.

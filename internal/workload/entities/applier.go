@@ -33,14 +33,14 @@ const (
 type Applier struct {
 	env     controller.Env
 	machine *Machine
-	// owners returns the IDs of the current replica and of the one that a join is filling. For the resources of any
-	// other replica, see former.go.
+	// owners returns the IDs of the current database and of the one that a join is filling. For the resources of any
+	// other database, see former.go.
 	owners func() []string
 
 	kicks    controller.Signal
 	all      atomic.Bool // the applier is to look at everything
 	rechecks rechecks    // entities to start once more
-	failures sync.Map    // why an entity of a former replica could not be removed, by ID
+	failures sync.Map    // why an entity of a former database could not be removed, by ID
 	done     chan batch
 	working  sync.WaitGroup
 	// workerSlots and reports are semaphores for the workers and for the reports in flight.
@@ -52,7 +52,7 @@ type Applier struct {
 	queues  queues
 	restart map[string]bool // IDs of entities to start once more when their queue is next
 	later   later
-	current string    // the replica whose tables have all that was committed before this start; see catchUp
+	current string    // the database whose tables have all that was committed before this start; see catchUp
 	asked   time.Time // when catchUp last got no answer
 }
 
@@ -67,7 +67,7 @@ func NewApplier(env controller.Env, machine *Machine, owners func() []string) *A
 	return a
 }
 
-// Kick triggers a full scan, after the replica was swapped or a join has ended.
+// Kick triggers a full scan, after the database was swapped or a join has ended.
 func (a *Applier) Kick() {
 	a.all.Store(true)
 	a.kicks.Notify()
@@ -140,7 +140,7 @@ func (a *Applier) observe(view *raftstore.View, id string) entityState {
 		}
 	}
 	if t.left && !slices.Contains(a.owners(), a.env.Store.ID()) {
-		return entityState{} // the replica is being replaced; a full scan follows the swap
+		return entityState{} // the database is being replaced; a full scan follows the swap
 	}
 	return t
 }

@@ -61,7 +61,7 @@ func (b *Builder) Check(ctx context.Context, report *api.JoinReport, req api.Clu
 	return b.applier.machine.CheckJoin(ctx, report.Entities, joinOptions(req, replacement))
 }
 
-// Make creates the entities in view for the joining replica; see Machine.CreateForJoin.
+// Make creates the entities in view for the joining database; see Machine.CreateForJoin.
 func (b *Builder) Make(ctx context.Context, rec *localstore.JoinRecord, view *raftstore.View, req api.ClusterPut) (map[string]state.EntityMember, error) {
 	b.joining.Store(&rec.Replica.ClusterID)
 	if view.IsWitness(rec.Replica.ID) {
@@ -79,7 +79,7 @@ func joinOptions(req api.ClusterPut, replacement bool) JoinOptions {
 	return JoinOptions{Values: req.MemberConfig, Replacement: replacement, DiscardMissing: req.DiscardMissing, Name: req.ServerName, Address: req.ServerAddress}
 }
 
-// SetFates records the fate of each entity on this host. It must be called before the replica is replaced.
+// SetFates records the fate of each entity on this host. It must be called before the database is replaced.
 func (b *Builder) SetFates(fate func(localstore.Made) localstore.Fate) error {
 	for _, n := range b.applier.machine.cfg.Records.Made() {
 		if _, err := b.applier.machine.setFate(n, fate(n)); err != nil {
@@ -90,7 +90,7 @@ func (b *Builder) SetFates(fate func(localstore.Made) localstore.Fate) error {
 }
 
 // Adopt transfers the entities that view has for the member self to that member, so that they stay usable when its
-// replica is put in use. The applier adopts those that a stale view lacks.
+// database is put in use. The applier adopts those that a stale view lacks.
 func (b *Builder) Adopt(view *raftstore.View, self string) error {
 	for _, n := range b.applier.machine.cfg.Records.Made() {
 		row, ok := view.Entity(n.ID)
@@ -106,7 +106,7 @@ func (b *Builder) Adopt(view *raftstore.View, self string) error {
 	return nil
 }
 
-// Abandon removes the entities that were created for the replica of a failed join. The applier retries after an error.
+// Abandon removes the entities that were created for the database of a failed join. The applier retries after an error.
 func (b *Builder) Abandon(ctx context.Context, replicaID string) error {
 	return b.applier.machine.Abandon(ctx, replicaID)
 }
@@ -117,10 +117,10 @@ func (b *Builder) JoinEnded() {
 	b.applier.Kick()
 }
 
-// ReplicaSwapped must be called when another replica is in use.
-func (b *Builder) ReplicaSwapped() { b.applier.Kick() }
+// DatabaseSwapped must be called when another database is in use.
+func (b *Builder) DatabaseSwapped() { b.applier.Kick() }
 
-// AwaitCleanup waits until the entities of former replicas are removed or kept. It fails with the cause if a removal
+// AwaitCleanup waits until the entities of former databases are removed or kept. It fails with the cause if a removal
 // still fails after cleanupTimeout; the applier keeps retrying.
 func (b *Builder) AwaitCleanup(ctx context.Context, progress func(string)) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)

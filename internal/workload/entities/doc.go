@@ -13,7 +13,7 @@
 //
 //   - A member records a resource before creating it, so a crash leaves nothing that the next start cannot find.
 //   - A missing row never causes a removal. A member removes an entity because its row says so, or because the entity
-//     was created for a replica that this server has abandoned. In that case it deletes volumes, and pools that have
+//     was created for a database that this server has abandoned. In that case it deletes volumes, and pools that have
 //     any, only on a recorded request.
 //   - A member that fails to create a new pool or network reports that. The others keep theirs.
 //   - If one member fails to apply a change, the change is rolled back on all. The command that reports the failure

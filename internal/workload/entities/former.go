@@ -13,7 +13,7 @@ import (
 	"incusd/internal/state"
 )
 
-// When a server replaces its replica, the entities of the former one stay on the host. Those that the new replica has
+// When a server replaces its database, the entities of the former one stay on the host. Those that the new database has
 // rows for are adopted. The others follow their recorded localstore.Fate: data is deleted only with FateDiscard.
 
 // setFate records the fate of an entity, unless its record has changed owner. It returns false in that case.
@@ -30,10 +30,10 @@ func (m *Machine) setFate(n localstore.Made, fate localstore.Fate) (bool, error)
 	return true, m.cfg.Records.SetMade(now)
 }
 
-// isAdoptable reports whether another replica may take over the entity of a record.
+// isAdoptable reports whether another database may take over the entity of a record.
 func isAdoptable(n localstore.Made) bool { return n.Done && n.Fate != localstore.FateDiscard }
 
-// adopt transfers an entity of a former replica to the member of g. It changes nothing on the host.
+// adopt transfers an entity of a former database to the member of g. It changes nothing on the host.
 func (m *Machine) adopt(g goal) error {
 	defer m.lockQueue(g.record())()
 	n, ok := m.record(g.ID)
@@ -43,7 +43,7 @@ func (m *Machine) adopt(g goal) error {
 	if n.Kind == state.EntityPool {
 		n.Mark, n.Used = poolFrom(n).Owner, true
 	}
-	n.Owner, n.Fate, n.Revision = g.Member, "", 0 // revisions of different replicas are not comparable
+	n.Owner, n.Fate, n.Revision = g.Member, "", 0 // revisions of different databases are not comparable
 	if g.matches(n) {
 		n.Revision = g.Revision
 	}
@@ -87,7 +87,7 @@ func (m *Machine) supersede(ctx context.Context, n localstore.Made) error {
 	return nil
 }
 
-// disown applies the fate of an entity whose replica this server has abandoned.
+// disown applies the fate of an entity whose database this server has abandoned.
 func (m *Machine) disown(ctx context.Context, n localstore.Made) error {
 	defer m.lockQueue(n)()
 	owner := n.Owner
@@ -172,7 +172,7 @@ func (m *Machine) forget(n localstore.Made) error {
 	return m.cfg.Records.ClearMade(n.ID)
 }
 
-// Abandon removes the resources created for the replica owner. Those that cannot be removed stay recorded, and the
+// Abandon removes the resources created for the database owner. Those that cannot be removed stay recorded, and the
 // applier retries.
 func (m *Machine) Abandon(ctx context.Context, owner string) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)

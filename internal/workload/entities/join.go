@@ -153,7 +153,7 @@ func conflicts(existing []localstore.Made, g goal) bool {
 }
 
 // CreateForJoin creates a cluster's pools and networks on this host, and returns this server's part of each, by ID.
-// They are recorded under owner, the ID of the replica that the join fills. An entity that conflicts with an existing
+// They are recorded under owner, the ID of the database that the join fills. An entity that conflicts with an existing
 // resource is skipped; the applier creates it after the join. On failure, CreateForJoin rolls back.
 func (m *Machine) CreateForJoin(ctx context.Context, owner string, view *raftstore.View, opt JoinOptions) (map[string]state.EntityMember, error) {
 	parts, err := m.createAllForJoin(ctx, owner, view, opt)

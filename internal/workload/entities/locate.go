@@ -140,7 +140,7 @@ func (j joining) locations(f api.FormerPool) []map[string]string {
 }
 
 // reuse returns the member's part of an entity that this server already has, and keeps the entity from being removed.
-// Its record passes to the new replica only when the join has succeeded.
+// Its record passes to the new database only when the join has succeeded.
 func (m *Machine) reuse(j joining) (state.EntityMember, error) {
 	n := *j.reused
 	if ok, err := m.setFate(n, localstore.FateKeep); err != nil {

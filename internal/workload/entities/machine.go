@@ -26,12 +26,12 @@ const (
 )
 
 // Records stores this server's records of the entities that it has created. They outlive restarts and changes of the
-// replica.
+// database.
 type Records interface {
 	// Made returns copies of all records, by ID.
 	Made() []localstore.Made
 	MadeOf(id string) (localstore.Made, bool)
-	// MadeNamed returns the records of one kind and name, of all replicas.
+	// MadeNamed returns the records of one kind and name, of all databases.
 	MadeNamed(kind, name string) []localstore.Made
 	SetMade(localstore.Made) error
 	ClearMade(id string) error
@@ -136,7 +136,7 @@ func (m *Machine) check(ctx context.Context, g goal) error {
 func (m *Machine) create(ctx context.Context, g goal) (localstore.Made, error) {
 	n := g.record()
 	defer m.lockQueue(n)()
-	// A complete entity of another replica is missing on this host, or else it would have been reused.
+	// A complete entity of another database is missing on this host, or else it would have been reused.
 	if old, ok := m.record(n.ID); ok && (old.Owner == n.Owner || !old.Done) {
 		if old.Mark != "" {
 			return old, nil // it was found on a disk as a whole, and must not be created anew

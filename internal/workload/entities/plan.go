@@ -12,8 +12,8 @@ import (
 type verb int
 
 const (
-	doClear     verb = iota + 1 // remove what was created for a replica that this server has given up
-	doAdopt                     // transfer an entity of such a replica to the current one, which has a row for it
+	doClear     verb = iota + 1 // remove what was created for a database that this server has given up
+	doAdopt                     // transfer an entity of such a database to the current one, which has a row for it
 	doRemove                    // remove what the cluster has deleted, and report
 	doCreate                    // make it, and report
 	doChange                    // make it what the row says now, and report
@@ -30,7 +30,7 @@ type entityState struct {
 	row    *state.Entity      // nil if the cluster wants no such entity on this member
 	part   state.EntityMember // this member's part of the row
 	record localstore.Made    // what this member has of it; zero if nothing
-	// left is true if it was created for a replica that this server has abandoned.
+	// left is true if it was created for a database that this server has abandoned.
 	left bool
 	// usable is true if it was created or started by this process.
 	usable bool

@@ -16,7 +16,7 @@ import (
 const (
 	// probeInterval is the time between two probes of a pool.
 	probeInterval = 5 * time.Second
-	// reportAgain is the time after which a committed report of a failure is repeated if this member's replica still lacks it,
+	// reportAgain is the time after which a committed report of a failure is repeated if the local view still lacks it,
 	// as it does while its own disk hangs.
 	reportAgain = time.Minute
 	// verdictTimeout is how long FailureReports waits for a write. It is longer than a disk may stall.
@@ -104,7 +104,7 @@ func (a *Applier) staysFailed(ctx context.Context, s step, record localstore.Mad
 	return h.suspected || h.failure != nil || s.part.Failed && h.passing.IsZero()
 }
 
-// FailureReports probes this member's pools, and returns a report for each failure that its replica does not show. It is for a
+// FailureReports probes this member's pools, and returns a report for each failure that the local view does not show. It is for a
 // member whose store has failed, and which can therefore not use Propose. It blocks for verdictTimeout at most.
 func (s *Service) FailureReports(ctx context.Context) (reports []state.EntityReport) {
 	ctx, cancel := context.WithTimeout(ctx, verdictTimeout)

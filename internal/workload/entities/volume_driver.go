@@ -22,7 +22,7 @@ func (m *Machine) poolOf(volume localstore.Made) (storage.Pool, error) {
 	return m.Pool(volume.Owner, volume.Pool)
 }
 
-// Pool returns a pool as this host has it; owner is the ID of the replica that it was created for. Pool fails with
+// Pool returns a pool as this host has it; owner is the ID of the database that it was created for. Pool fails with
 // api.Unavailable if the pool is not there.
 func (m *Machine) Pool(owner, name string) (storage.Pool, error) {
 	for _, n := range m.cfg.Records.MadeNamed(state.EntityPool, name) {
@@ -33,7 +33,7 @@ func (m *Machine) Pool(owner, name string) (storage.Pool, error) {
 	return storage.Pool{}, api.Errorf(api.Unavailable, "Storage pool %q is not available on this member", name)
 }
 
-// Pools lists the pools that this host has, or should have, for a replica; owner is the replica's ID.
+// Pools lists the pools that this host has, or should have, for a database; owner is the database's ID.
 func (m *Machine) Pools(owner string) []storage.Pool {
 	var all []storage.Pool
 	for _, n := range m.cfg.Records.Made() {

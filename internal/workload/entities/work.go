@@ -131,7 +131,7 @@ func (a *Applier) change(ctx context.Context, s step) (localstore.Made, error) {
 	return a.machine.change(ctx, s.record, s.goal)
 }
 
-// drop applies the fate of an entity of an abandoned replica. A failure is logged once, since no cluster has a row for it.
+// drop applies the fate of an entity of an abandoned database. A failure is logged once, since no cluster has a row for it.
 func (a *Applier) drop(ctx context.Context, record localstore.Made) error {
 	err := a.machine.disown(ctx, record)
 	if err != nil {

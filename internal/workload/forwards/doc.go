@@ -5,6 +5,6 @@
 // the client's address. Any other member that receives such traffic masquerades it into the overlay.
 //
 // The Service changes the rows, and waits for the members. Each member's Reconciler derives its rules and addresses from
-// its replica. They outlive the daemon, and are recorded on disk before they are created. The holder of an address
+// the local view. They outlive the daemon, and are recorded on disk before they are created. The holder of an address
 // depends only on the replicated state, never on liveness: a member whose daemon is down still serves its forwards.
 package forwards

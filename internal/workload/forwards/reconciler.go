@@ -24,7 +24,7 @@ import (
 const (
 	// refreshInterval is the time between two repairs and announcements of the floating addresses.
 	refreshInterval = 30 * time.Second
-	// retryInterval is the time until a failed pass or a new announcement is repeated, or a stale replica read again.
+	// retryInterval is the time until a failed pass or a new announcement is repeated, or a stale view read again.
 	retryInterval = time.Second
 )
 
@@ -41,7 +41,7 @@ type Reconciler struct {
 	record *record
 	// applied is the plan of the last pass; the zero value after a failure.
 	applied plan
-	// current is the member ID whose replica has caught up since the daemon's start.
+	// current is the member ID whose local view has caught up since the daemon's start.
 	current string
 	// local has the targets that were last seen on this member, and departed those whose flows are yet to be dropped.
 	local, departed []netip.Addr
@@ -100,8 +100,8 @@ func (r *Reconciler) Apply(ctx context.Context) error {
 	return err
 }
 
-// pass reconciles the host with the local replica. Without refresh, it does nothing for an unchanged plan. current is
-// false while the replica may be older than the host's rules; nothing is removed then.
+// pass reconciles the host with the local view. Without refresh, it does nothing for an unchanged plan. current is
+// false while the local view may be older than the host's rules; nothing is removed then.
 func (r *Reconciler) pass(ctx context.Context, refresh bool) (current bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -222,7 +222,7 @@ func (r *Reconciler) newAddresses(p plan) ([]netip.Addr, error) {
 }
 
 // hold adds a floating address if it is missing, and announces it then. With refresh it announces it in any case, unless
-// the replica is stale.
+// the local view is stale.
 func (r *Reconciler) hold(ctx context.Context, view *raftstore.View, a netip.Addr, current, refresh bool) error {
 	present, err := r.host.HasAddress(a)
 	if err != nil || present && !(refresh && current) {
@@ -230,7 +230,7 @@ func (r *Reconciler) hold(ctx context.Context, view *raftstore.View, a netip.Add
 	}
 	if !present {
 		if !current && r.host.NeighborAt(ctx, a) != nil {
-			return nil // the address has moved, which a stale replica does not show
+			return nil // the address has moved, which a stale view does not show
 		}
 		link, err := r.host.AddAddress(a, clusterAddress(view, r.env.Store.ID()))
 		if errors.Is(err, errNoRoute) {

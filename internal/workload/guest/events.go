@@ -13,7 +13,7 @@ import (
 	"github.com/coder/websocket"
 )
 
-// An event says that something of the container's configuration has changed.
+// An event reports a change of the container's configuration.
 type event struct {
 	Type      string    `json:"type"`
 	Timestamp time.Time `json:"timestamp"`
@@ -32,15 +32,15 @@ type deviceChange struct {
 	Config map[string]string `json:"config"`
 }
 
-// events tells a container of changes until it leaves, over a websocket if it asks for one.
-func (s *Server) events(w http.ResponseWriter, r *http.Request, before asker) {
+// events streams changes to a container until it disconnects, over a WebSocket if it requests one.
+func (s *Server) events(w http.ResponseWriter, r *http.Request, before caller) {
 	types := strings.Split(cmp.Or(r.URL.Query().Get("type"), "config,device"), ",")
 	ctx := r.Context()
 	var send func([]byte) error
 	if r.Header.Get("Upgrade") != "" {
 		socket, err := websocket.Accept(w, r, nil)
 		if err != nil {
-			return // it has been answered
+			return // Accept has written the response
 		}
 		defer socket.CloseNow()
 		ctx = socket.CloseRead(ctx)
@@ -83,15 +83,15 @@ func (s *Server) events(w http.ResponseWriter, r *http.Request, before asker) {
 	}
 }
 
-// changes says what differs between two configurations of an instance. Keys that begin with other words than user are not
-// told.
-func changes(before, now asker) (all []event) {
-	for _, key := range both(before.config, now.config) {
+// changes returns the events for the differences between two configurations of an instance. Among the keys it reports
+// only user.*.
+func changes(before, now caller) (all []event) {
+	for _, key := range keysOfBoth(before.config, now.config) {
 		if old, value := before.config[key], now.config[key]; old != value && strings.HasPrefix(key, "user.") {
 			all = append(all, event{Type: "config", Metadata: keyChange{key, old, value}})
 		}
 	}
-	for _, name := range both(before.devices, now.devices) {
+	for _, name := range keysOfBoth(before.devices, now.devices) {
 		old, had := before.devices[name]
 		device, has := now.devices[name]
 		switch {
@@ -106,14 +106,14 @@ func changes(before, now asker) (all []event) {
 	return all
 }
 
-// both are the keys of two maps, in order.
-func both[V any](a, b map[string]V) []string {
+// keysOfBoth returns the sorted union of the keys of two maps.
+func keysOfBoth[V any](a, b map[string]V) []string {
 	keys := slices.AppendSeq(slices.Collect(maps.Keys(a)), maps.Keys(b))
 	slices.Sort(keys)
 	return slices.Compact(keys)
 }
 
-func cloneWith(m map[string]string, key, value string) map[string]string {
+func withKey(m map[string]string, key, value string) map[string]string {
 	m = maps.Clone(m)
 	m[key] = value
 	return m

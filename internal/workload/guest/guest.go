@@ -1,8 +1,8 @@
-// Package guest answers the containers of this machine, at /dev/incus/sock inside of them.
+// Package guest serves the guest API, which the containers of this host find at /dev/incus/sock.
 //
-// One socket serves all containers: its folder is mounted into each, so that a new daemon serves those that run already.
-// Which container asks follows from the process that has connected. Only its root gets an answer, and only about the
-// container's own configuration. The callers are untrusted clients: what they may take is limited.
+// One socket serves all containers: its directory is mounted into each, so that a new daemon serves those that are running.
+// The connecting process identifies the container. Only the container's root user is authorized, and only for the
+// container's own configuration. Callers are untrusted, so their connections, requests and changes are limited.
 //
 // The package does not know how containers are run, nor how a change is replicated.
 package guest
@@ -29,30 +29,30 @@ import (
 )
 
 const (
-	// perContainer is how many connections a container may have at a time.
-	perContainer = 32
-	// changePause is the time between two changes of a container's state.
-	changePause = time.Second
-	// takeTime is how long a container may take nothing of what it is told.
-	takeTime = 10 * time.Second
-	maxBody  = 4 << 10
+	// maxConnections is how many connections a container may have at a time.
+	maxConnections = 32
+	// changeInterval is the least time between two changes of a container's state.
+	changeInterval = time.Second
+	// writeTimeout limits a write to a container that does not read.
+	writeTimeout = 10 * time.Second
+	maxBody      = 4 << 10
 )
 
-// Config is what a Server works with. All fields are required.
+// Config has the dependencies of a Server. All fields are required.
 type Config struct {
-	// Local returns this member's tables, which may be behind.
+	// Local returns the local view, which may be stale.
 	Local func() *raftstore.View
-	// Peer returns the instance ID of whoever has connected, and whether it is root there.
+	// Peer returns the instance ID of the connected process, and whether that is root in its container.
 	Peer func(*net.UnixConn) (id string, root bool, err error)
-	// SetReady notes whether a container says that it is ready.
+	// SetReady records whether a container says that it is ready.
 	SetReady func(ctx context.Context, id string, ready bool) error
-	// Name is this server's while it is in no cluster.
+	// Name returns the location of a standalone server.
 	Name func() string
 	Now  func() time.Time
 	Log  *slog.Logger
 }
 
-// A Server answers containers.
+// A Server serves the guest API.
 type Server struct {
 	cfg  Config
 	http *http.Server
@@ -76,10 +76,10 @@ func New(cfg Config) *Server {
 		"GET /1.0/meta-data":    s.metadata,
 		"GET /1.0/events":       s.events,
 	} {
-		mux.Handle(pattern, s.allowed(handle))
+		mux.Handle(pattern, s.authorize(handle))
 	}
 	s.http = &http.Server{
-		Handler: mux, ReadHeaderTimeout: 10 * time.Second, WriteTimeout: takeTime, IdleTimeout: time.Minute, MaxHeaderBytes: 16 << 10,
+		Handler: mux, ReadHeaderTimeout: 10 * time.Second, WriteTimeout: writeTimeout, IdleTimeout: time.Minute, MaxHeaderBytes: 16 << 10,
 		ErrorLog: slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug),
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			return context.WithValue(ctx, callerKey{}, c.(*conn))
@@ -88,12 +88,12 @@ func New(cfg Config) *Server {
 	return s
 }
 
-// Listen opens the socket in folder for all containers.
-func (s *Server) Listen(folder string) (net.Listener, error) {
-	if err := os.MkdirAll(folder, 0o755); err != nil {
+// Listen opens the socket in dir for all containers.
+func (s *Server) Listen(dir string) (net.Listener, error) {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
 	}
-	path := filepath.Join(folder, "sock")
+	path := filepath.Join(dir, "sock")
 	ln, err := listen.Unix(path, "")
 	if err != nil {
 		return nil, err
@@ -105,7 +105,7 @@ func (s *Server) Listen(folder string) (net.Listener, error) {
 	return &listener{ln.(*net.UnixListener), s}, nil
 }
 
-// Serve answers until Close is called.
+// Serve serves requests until Close is called.
 func (s *Server) Serve(ln net.Listener) error {
 	if err := s.http.Serve(ln); !errors.Is(err, http.ErrServerClosed) {
 		return err
@@ -113,13 +113,13 @@ func (s *Server) Serve(ln net.Listener) error {
 	return nil
 }
 
-// Close ends all connections.
+// Close closes all connections.
 func (s *Server) Close() error { return s.http.Close() }
 
 type callerKey struct{}
 
-// A conn knows which container is at its other end. That is found out at once: later, the ID of the process that has
-// connected could be another one's.
+// A conn knows which container is at its other end. That is determined when it is accepted, because the peer's
+// process ID may be reused later.
 type conn struct {
 	*net.UnixConn
 	id    string
@@ -132,7 +132,7 @@ func (c *conn) Close() error {
 	return c.UnixConn.Close()
 }
 
-// A listener lets in those whose container is known and has not too many connections.
+// A listener accepts the connections of known containers, up to maxConnections each.
 type listener struct {
 	*net.UnixListener
 	server *Server
@@ -146,19 +146,19 @@ func (l *listener) Accept() (net.Conn, error) {
 		}
 		id, root, err := l.server.cfg.Peer(c)
 		if err != nil {
-			l.server.cfg.Log.Debug("cannot find out which container asks", "err", err)
+			l.server.cfg.Log.Debug("cannot identify the container of a guest API connection", "err", err)
 		}
-		if leave, ok := l.server.enter(id); ok && id != "" {
-			return &conn{UnixConn: c, id: id, root: root, close: leave}, nil
+		if release, ok := l.server.admit(id); ok && id != "" {
+			return &conn{UnixConn: c, id: id, root: root, close: release}, nil
 		}
 		c.Close()
 	}
 }
 
-func (s *Server) enter(id string) (leave func(), ok bool) {
+func (s *Server) admit(id string) (release func(), ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.open[id] == perContainer {
+	if s.open[id] == maxConnections {
 		return nil, false
 	}
 	s.open[id]++
@@ -171,44 +171,44 @@ func (s *Server) enter(id string) (leave func(), ok bool) {
 	}), true
 }
 
-// An asker is the instance that asks, with all that it is configured to be.
-type asker struct {
+// A caller is the instance that has sent a request, with its expanded configuration.
+type caller struct {
 	view    *raftstore.View
 	row     *state.Instance
 	config  map[string]string
 	devices map[string]map[string]string
 }
 
-type handler func(w http.ResponseWriter, r *http.Request, i asker)
+type handler func(w http.ResponseWriter, r *http.Request, i caller)
 
 // find returns an instance as it is configured now.
-func (s *Server) find(id string) (asker, bool) {
+func (s *Server) find(id string) (caller, bool) {
 	view := s.cfg.Local()
 	if view == nil {
-		return asker{}, false
+		return caller{}, false
 	}
 	row, ok := view.Instance(id)
 	if !ok {
-		return asker{}, false
+		return caller{}, false
 	}
-	i := asker{view: view, row: row}
+	i := caller{view: view, row: row}
 	i.config, i.devices = view.Expand(row)
 	for name, device := range i.devices {
 		if device["type"] == "nic" && device["hwaddr"] == "" {
-			device = cloneWith(device, "hwaddr", row.HWAddr(name, device))
+			device = withKey(device, "hwaddr", row.HWAddr(name, device))
 		}
 		i.devices[name] = device
 	}
 	return i, true
 }
 
-func (s *Server) allowed(handle handler) http.Handler {
+func (s *Server) authorize(handle handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		caller := r.Context().Value(callerKey{}).(*conn)
-		i, ok := s.find(caller.id)
+		peer := r.Context().Value(callerKey{}).(*conn)
+		i, ok := s.find(peer.id)
 		on, set := api.ParseBool(i.config["security.guestapi"])
 		switch {
-		case !caller.root:
+		case !peer.root:
 			http.Error(w, "Access denied for non-root user", http.StatusUnauthorized)
 		case !ok:
 			http.Error(w, "not found", http.StatusNotFound)
@@ -221,28 +221,30 @@ func (s *Server) allowed(handle handler) http.Handler {
 	})
 }
 
-func (s *Server) root(w http.ResponseWriter, _ *http.Request, _ asker) { answer(w, []string{"/1.0"}) }
+func (s *Server) root(w http.ResponseWriter, _ *http.Request, _ caller) {
+	writeJSON(w, []string{"/1.0"})
+}
 
-// about is what GET /1.0 says.
-type about struct {
+// serverInfo is the response of GET /1.0.
+type serverInfo struct {
 	State        string `json:"state"`
 	APIVersion   string `json:"api_version"`
 	InstanceType string `json:"instance_type"`
 	Location     string `json:"location"`
 }
 
-func (s *Server) get(w http.ResponseWriter, _ *http.Request, i asker) {
-	out := about{State: "Started", APIVersion: "1.0", InstanceType: api.InstanceContainer, Location: s.cfg.Name()}
+func (s *Server) get(w http.ResponseWriter, _ *http.Request, i caller) {
+	out := serverInfo{State: "Started", APIVersion: "1.0", InstanceType: api.InstanceContainer, Location: s.cfg.Name()}
 	if i.row.Config[state.ReadyKey] == "true" {
 		out.State = api.Ready.String()
 	}
 	if m, ok := i.view.Member(i.row.MemberID); ok && i.view.Cluster().Enabled {
 		out.Location = m.Name
 	}
-	answer(w, out)
+	writeJSON(w, out)
 }
 
-func (s *Server) patch(w http.ResponseWriter, r *http.Request, i asker) {
+func (s *Server) patch(w http.ResponseWriter, r *http.Request, i caller) {
 	var body struct {
 		State string `json:"state"`
 	}
@@ -266,7 +268,7 @@ func (s *Server) patch(w http.ResponseWriter, r *http.Request, i asker) {
 			return
 		}
 	}
-	text(w, "")
+	writeText(w, "")
 }
 
 // mayChange limits how often a container can change the cluster's state.
@@ -274,7 +276,7 @@ func (s *Server) mayChange(id string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for other, at := range s.changed {
-		if s.cfg.Now().Sub(at).Abs() > changePause {
+		if s.cfg.Now().Sub(at).Abs() > changeInterval {
 			delete(s.changed, other)
 		}
 	}
@@ -285,12 +287,12 @@ func (s *Server) mayChange(id string) bool {
 	return true
 }
 
-// readable are the keys that a container may read.
+// readable reports whether a container may read a key.
 func readable(key string) bool {
 	return strings.HasPrefix(key, "user.") || strings.HasPrefix(key, "cloud-init.")
 }
 
-func (s *Server) keys(w http.ResponseWriter, _ *http.Request, i asker) {
+func (s *Server) keys(w http.ResponseWriter, _ *http.Request, i caller) {
 	urls := []string{}
 	for key := range i.config {
 		if readable(key) {
@@ -298,10 +300,10 @@ func (s *Server) keys(w http.ResponseWriter, _ *http.Request, i asker) {
 		}
 	}
 	slices.Sort(urls)
-	answer(w, urls)
+	writeJSON(w, urls)
 }
 
-func (s *Server) key(w http.ResponseWriter, r *http.Request, i asker) {
+func (s *Server) key(w http.ResponseWriter, r *http.Request, i caller) {
 	key := r.PathValue("key")
 	value, ok := i.config[key]
 	switch {
@@ -310,24 +312,24 @@ func (s *Server) key(w http.ResponseWriter, r *http.Request, i asker) {
 	case !ok:
 		http.Error(w, "not found", http.StatusNotFound)
 	default:
-		text(w, value)
+		writeText(w, value)
 	}
 }
 
-func (s *Server) devices(w http.ResponseWriter, _ *http.Request, i asker) { answer(w, i.devices) }
+func (s *Server) devices(w http.ResponseWriter, _ *http.Request, i caller) { writeJSON(w, i.devices) }
 
-func (s *Server) metadata(w http.ResponseWriter, _ *http.Request, i asker) {
-	text(w, fmt.Sprintf("#cloud-config\ninstance-id: %s\nlocal-hostname: %s\n%s",
+func (s *Server) metadata(w http.ResponseWriter, _ *http.Request, i caller) {
+	writeText(w, fmt.Sprintf("#cloud-config\ninstance-id: %s\nlocal-hostname: %s\n%s",
 		i.row.Config["volatile.cloud-init.instance-id"], i.row.Name, i.config["user.meta-data"]))
 }
 
-// answer and text write to a container that may have left; then there is nothing to do.
-func answer(w http.ResponseWriter, what any) {
+// writeJSON and writeText ignore errors, which mean that the container has disconnected.
+func writeJSON(w http.ResponseWriter, value any) {
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(what)
+	_ = json.NewEncoder(w).Encode(value)
 }
 
-func text(w http.ResponseWriter, what string) {
+func writeText(w http.ResponseWriter, text string) {
 	w.Header().Set("Content-Type", "application/octet-stream")
-	_, _ = w.Write([]byte(what))
+	_, _ = w.Write([]byte(text))
 }

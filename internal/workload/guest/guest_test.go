@@ -172,13 +172,13 @@ func TestContainerIsToldOfChanges(t *testing.T) {
 
 func TestContainerCannotTakeAllConnections(t *testing.T) {
 	w := newWorld(t)
-	for n := range perContainer + 1 {
+	for n := range maxConnections + 1 {
 		conn, err := net.Dial("unix", w.folder+"/sock")
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer conn.Close()
-		if n < perContainer {
+		if n < maxConnections {
 			continue
 		}
 		if _, err := conn.Read(make([]byte, 1)); err == nil {

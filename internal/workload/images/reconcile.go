@@ -42,8 +42,8 @@ var (
 	errPinned  = errors.New("a deleted image is still needed for a new instance")
 )
 
-// reconcile performs one round. It starts from the local replica, which is cheap to read, and does a linearizable read
-// only if there is work: files must not be deleted because the replica is stale.
+// reconcile performs one round. It starts from the local view, which is cheap to read, and does a linearizable read
+// only if there is work: files must not be deleted because the local view is stale.
 func (s *Service) reconcile(ctx context.Context, view *raftstore.View) error {
 	if s.historyOf(view) == "" {
 		return errNoState

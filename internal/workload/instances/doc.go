@@ -10,7 +10,7 @@
 // alone.
 //
 // While the store is unavailable, the host's administrator and the daemon itself still change power states. Those go into
-// a journal on the host, which overlays the rows until it is written back.
+// a journal on the host, which overrides the rows until it is written back.
 //
 // Containers keep running while the daemon restarts. The package knows nothing of HTTP, LXC or storage drivers.
 package instances

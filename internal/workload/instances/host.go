@@ -33,7 +33,7 @@ type host struct {
 	// locks serializes allocations among instances.
 	locks    keyedmutex.Mutex
 	journal  *journal
-	overlay  overlayCache
+	merged   mergedViewCache
 	mounted  mountedVolumes
 	sessions fileSessions
 	// entries orders the starts of commands in a container, which share its lock, and the freezes for copies. The key is the
@@ -92,7 +92,7 @@ func (h *host) findOwned(ctx context.Context, id string) (*state.View, *state.In
 	return view, i, err
 }
 
-// ownedRow is findOwned right after a successful proposal, when the local replica is as recent as a linearizable read.
+// ownedRow is findOwned right after a successful proposal, when the local view is as recent as a linearizable read.
 func (r *runner) ownedRow() (*state.View, *state.Instance, error) {
 	view := r.cfg.Store.Local().View
 	i, _ := view.Instance(r.id)

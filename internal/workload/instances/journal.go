@@ -26,7 +26,7 @@ type localRecord struct {
 	Config map[string]string `json:"config,omitempty"`
 	// Events are the latest lifecycle events, the oldest first.
 	Events []localEvent `json:"events,omitempty"`
-	// Row is the instance's last row, if this member's replica has dropped it at the member's forced removal.
+	// Row is the instance's last row, if the local view has dropped it at the member's forced removal.
 	Row *state.Instance `json:"row,omitempty"`
 	// Volumes are the rows of its custom volumes, which were dropped with it.
 	Volumes []*state.Entity `json:"volumes,omitempty"`

@@ -12,7 +12,7 @@ import (
 type Leases interface {
 	// Admit returns when a container may start or resume. With force it may do so without a lease.
 	Admit(ctx context.Context, i *state.Instance, force bool) error
-	// Plugged fences a new interface of a container, if it needs that.
+	// Plugged attaches the packet fence to a new interface of a protected container.
 	Plugged(ctx context.Context, id string) error
 	// Leased reports whether the instance has a valid lease.
 	Leased(id string) bool
@@ -23,7 +23,7 @@ func (r *runner) admit(ctx context.Context, i *state.Instance) error {
 	return r.cfg.Leases.Admit(ctx, i, r.op.unleased)
 }
 
-// plugFenced creates the host side of a NIC, with its fence. The other end is down until the container receives it.
+// plugFenced creates the host side of a NIC, with its packet fence. The other end is down until the container receives it.
 func (h *host) plugFenced(ctx context.Context, n network.NIC) (network.Plugged, error) {
 	plugged, err := h.cfg.NICs.Plug(ctx, n)
 	if err != nil {

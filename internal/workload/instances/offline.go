@@ -17,7 +17,7 @@ import (
 )
 
 // A runner is offline while the store cannot serve it: without a quorum, on a fenced or removed server, or when proposals
-// fail. It then works from the local replica and records the power state in the journal; see writeBack for the return.
+// fail. It then works from the local view and records the power state in the journal; see writeBack for the return.
 // A member that is merely behind the cluster is not offline: its runners wait.
 
 const (

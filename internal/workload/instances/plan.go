@@ -84,7 +84,7 @@ const (
 	stepThaw      step = "thaw"       // undo the freeze of an interrupted copy
 	stepUnplug    step = "unplug"     // remove the host-side NICs of a stopped container
 
-	stepFence         step = "fence"          // kill a container that another member owns, and keep its data
+	stepKillStale     step = "kill stale"     // kill a container that another member owns, and keep its data
 	stepComplete      step = "complete"       // mark an instance as created whose row is older than its container
 	stepDelete        step = "delete"         // finish a deletion, or undo a creation
 	stepFinishRebuild step = "finish rebuild" // delete the unused root volume
@@ -117,7 +117,7 @@ func plan(d desired, o observed) step {
 		return stepAwaitStore
 	case d.offline:
 		return restrictOffline(d, next)
-	case d.unsaved && next != stepFence:
+	case d.unsaved && next != stepKillStale:
 		return stepWriteBack
 	}
 	return next
@@ -138,7 +138,7 @@ func restrictOffline(d desired, next step) step {
 func planRow(d desired, o observed) step {
 	switch {
 	case d.owner == ownedThere && (isActive(o.status) || o.watched):
-		return stepFence
+		return stepKillStale
 	case d.owner == ownedThere && o.plugged:
 		return stepUnplug
 	case d.owner == noRow, d.owner == ownedThere, d.owner == ownerless && !o.watched:

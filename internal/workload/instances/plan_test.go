@@ -28,8 +28,8 @@ func TestPlan(t *testing.T) {
 		{"running as desired", wantRunning, running, func(*desired, *observed) {}, stepNone},
 		{"stopped as desired", wantStopped, stopped, func(*desired, *observed) {}, stepNone},
 
-		{"reassigned", wantRunning, running, func(d *desired, _ *observed) { d.owner = ownedThere }, stepFence},
-		{"reassigned while frozen and unwatched", wantRunning, stopped, func(d *desired, o *observed) { d.owner, o.status = ownedThere, api.Frozen }, stepFence},
+		{"reassigned", wantRunning, running, func(d *desired, _ *observed) { d.owner = ownedThere }, stepKillStale},
+		{"reassigned while frozen and unwatched", wantRunning, stopped, func(d *desired, o *observed) { d.owner, o.status = ownedThere, api.Frozen }, stepKillStale},
 		{"fenced", wantRunning, stopped, func(d *desired, o *observed) { d.owner, o.plugged = ownedThere, true }, stepUnplug},
 		{"deleted by its new owner", wantStopped, stopped, func(d *desired, _ *observed) { d.owner, d.phase = ownedThere, state.InstanceDeleting }, stepNone},
 		{"no row", desired{}, running, func(*desired, *observed) {}, stepNone},
@@ -83,7 +83,7 @@ func TestPlan(t *testing.T) {
 		{"offline, deleting", wantStopped, stopped, func(d *desired, _ *observed) { d.offline, d.phase = true, state.InstanceDeleting }, stepAwaitStore},
 		{"offline, stopped locally", wantStopped, stopped, func(d *desired, _ *observed) { d.offline, d.unsaved = true, true }, stepAwaitStore},
 		{"stopped locally", wantStopped, stopped, func(d *desired, _ *observed) { d.unsaved = true }, stepWriteBack},
-		{"started locally and reassigned", wantRunning, running, func(d *desired, _ *observed) { d.unsaved, d.owner = true, ownedThere }, stepFence},
+		{"started locally and reassigned", wantRunning, running, func(d *desired, _ *observed) { d.unsaved, d.owner = true, ownedThere }, stepKillStale},
 		{"started locally, no row", desired{}, running, func(d *desired, _ *observed) { d.unsaved = true }, stepNone},
 
 		{"evacuating", wantRunning, running, func(d *desired, _ *observed) { d.evacuated = true }, stepEvacuate},
@@ -115,11 +115,11 @@ func TestPlanDeletesAndStartsOnlyWhatTheRowSays(t *testing.T) {
 		mine := d.owner == ownedHere || d.owner == ownerless
 		allowed := true
 		switch got := plan(d, o); {
-		case d.offline && (got == stepFence || got == stepDelete || got == stepFinishRebuild || got == stepEvacuate),
+		case d.offline && (got == stepKillStale || got == stepDelete || got == stepFinishRebuild || got == stepEvacuate),
 			d.offline && !d.startsOffline && (got == stepStart || got == stepRestart):
 			allowed = false
 		case !d.offline && d.owner == ownedThere && isActive(o.status):
-			allowed = got == stepFence
+			allowed = got == stepKillStale
 		case got == stepDelete:
 			allowed = d.owner == ownedHere && (d.phase == state.InstanceCreating && !o.hasRun || d.phase == state.InstanceDeleting)
 		case got == stepFinishRebuild:

@@ -183,7 +183,7 @@ func (r *runner) execute(ctx context.Context, d decision) error {
 		return err
 	case stepUnplug:
 		r.unplug(ctx)
-	case stepFence:
+	case stepKillStale:
 		r.cfg.Log.Info("stopping an instance that another member owns", "instance", d.row.Name, "project", d.row.Project)
 		r.endRun()
 		return r.kill(ctx, r.id)

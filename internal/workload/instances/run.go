@@ -78,7 +78,7 @@ func (s *scanner) withDroppedRows(view *raftstore.View) *state.View {
 			s.retainRow(s.lastView, last.row)
 		}
 	}
-	return s.Overlay(view).View
+	return s.withLocalRecords(view).View
 }
 
 // scan triggers the changed instances, or all of them. It returns the hot-pluggable devices of the running ones.
@@ -128,7 +128,7 @@ func (s *scanner) scanContainers() bool {
 }
 
 // preempt kills a container that has passed to another member during an operation, such as a long copy or shutdown.
-// Fencing must not wait for that. The runner's own fence follows when the operation has failed.
+// The kill must not wait for that. The runner's own stepKillStale follows when the operation has failed.
 func (s *scanner) preempt(ctx context.Context, id string) {
 	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
 	defer cancel()

@@ -98,7 +98,7 @@ func (r *runner) startAdmitted(ctx context.Context, view *state.View, i *state.I
 		return err
 	}
 	if view.HasIncompleteEndpoint(i.ID) { // recordStart has completed it if the conflict is over
-		view = r.Overlay(r.cfg.Store.Local()).View
+		view = r.withLocalRecords(r.cfg.Store.Local()).View
 	}
 	digest := spec.DigestOf(view, next)
 	r.endRun()
@@ -164,7 +164,7 @@ func (r *runner) recordStart(ctx context.Context, view *state.View, i *state.Ins
 			latest, err = r.cfg.Store.Read(ctx)
 		}
 		if err == nil {
-			err = idmap.Assign(r.Overlay(latest).View, next)
+			err = idmap.Assign(r.withLocalRecords(latest).View, next)
 		}
 		if err != nil {
 			return nil, err

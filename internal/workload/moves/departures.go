@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// Departures has the durable marks of the moves that this member has allowed to switch. After a restart, its replica may lack
+// Departures has the durable marks of the moves that this member has allowed to switch. After a restart, the local view may lack
 // the last entries of its log, and then does not even show that a move has begun.
 type Departures struct {
 	disk Records
@@ -17,7 +17,7 @@ type Departures struct {
 	inherited []string
 
 	mu sync.Mutex
-	// byMove has the instances that must not be started from a stale replica.
+	// byMove has the instances that must not be started from a stale view.
 	byMove map[string][]string
 }
 
@@ -58,7 +58,7 @@ func (d *Departures) moves() []string {
 	return slices.Collect(maps.Keys(d.byMove))
 }
 
-// MayHaveLeft reports whether an instance, or one of its volumes, may have moved in log entries that the local replica lacks.
+// MayHaveLeft reports whether an instance, or one of its volumes, may have moved in log entries that the local view lacks.
 func (d *Departures) MayHaveLeft(instance string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -184,7 +184,7 @@ func (s *Service) precopy(ctx context.Context, m *state.Move, verify *storage.Ve
 	return s.cfg.Failpoint.At(PointPrecopied)
 }
 
-// whileCopying returns a context that also ends when the local replica shows that a move is no longer being copied.
+// whileCopying returns a context that also ends when the local view shows that a move is no longer being copied.
 func (s *Service) whileCopying(ctx context.Context, id string) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	watched := make(chan struct{})

@@ -1,7 +1,7 @@
 // Package overlay keeps this host's overlay networks in step with the replicated state.
 //
 // The state decides every address; see state.Endpoint. This package passes members and endpoints to the network package as
-// they change, and publishes this member's tunnel address and underlay MTU. It reads the local replica, so it needs a quorum
+// they change, and publishes this member's tunnel address and underlay MTU. It reads the local view, so it needs a quorum
 // only to publish. The bridges themselves are entities, which it neither creates nor removes.
 package overlay
 

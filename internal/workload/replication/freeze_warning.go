@@ -46,8 +46,8 @@ const (
 	resolveWarning
 )
 
-// judge records a round. open is the instance's unresolved warning, or nil.
-func (f *freezes) judge(id string, open *state.Warning, round storage.Round, frozen time.Duration, now time.Time) freezeVerdict {
+// observe records a round. open is the instance's unresolved warning, or nil.
+func (f *freezes) observe(id string, open *state.Warning, round storage.Round, frozen time.Duration, now time.Time) freezeVerdict {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.histories == nil {
@@ -99,7 +99,7 @@ func (s *Service) reportFreeze(ctx context.Context, id string, round storage.Rou
 	}
 	problem := state.Problem{Type: state.WarnFreeze, Member: s.cfg.Store.ID(), Project: i.Project, Entity: id, Severity: api.WarningModerate}
 	open := warnings.Open(view, problem)
-	verdict := s.freezes.judge(id, open, round, frozen, s.cfg.Now())
+	verdict := s.freezes.observe(id, open, round, frozen, s.cfg.Now())
 	if verdict == keepWarning {
 		return
 	}

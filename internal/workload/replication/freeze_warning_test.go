@@ -32,7 +32,7 @@ func TestFreezeWarningFollowsTheRoundsWithoutFlapping(t *testing.T) {
 		now, count := time.Unix(0, 0), 0
 		for _, kind := range c.rounds {
 			now = now.Add(10 * time.Minute)
-			verdict := f.judge("a", open, rounds[kind].round, rounds[kind].frozen, now)
+			verdict := f.observe("a", open, rounds[kind].round, rounds[kind].frozen, now)
 			switch verdict {
 			case raiseWarning:
 				count++

@@ -58,7 +58,7 @@ func (s *Service) deleteData(ctx context.Context, poolName string, ids ...string
 	return s.cfg.Volumes.DeleteSnapshots(ctx, pool, ids)
 }
 
-// Purge deletes the data of all snapshots of a parent whose deletion this member's replica shows. The rows go with the
+// Purge deletes the data of all snapshots of a parent whose deletion the local view shows. The rows go with the
 // parent's. It fails with api.InUse while the parent is pinned.
 func (s *Service) Purge(ctx context.Context, parent string) error {
 	if s.Pinned(parent) {

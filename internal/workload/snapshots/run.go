@@ -65,7 +65,7 @@ func (s *Service) catchUp(ctx context.Context) (*state.View, error) {
 	return view.View, nil
 }
 
-// isIdle reports whether the replica has caught up since the start, and no run is in progress or has failed.
+// isIdle reports whether the local view has caught up since the start, and no run is in progress or has failed.
 func (s *Service) isIdle() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -46,7 +46,7 @@ type Service struct {
 	pins map[string]int
 	// runs has the parents whose scheduled run is in progress or has failed.
 	runs map[string]run
-	// synced is set by the first linearizable read. Until then, the replica may lack what the previous daemon has left.
+	// synced is set by the first linearizable read. Until then, the local view may lack what the previous daemon has left.
 	synced bool
 }
 

@@ -26,32 +26,36 @@ func (h *host) localRow(view *state.View, id string) *state.Instance {
 	return i
 }
 
-// An overlayCache has the last result of Overlay.
-type overlayCache struct {
+// A mergedViewCache has the last result of withLocalRecords.
+type mergedViewCache struct {
 	mu           sync.Mutex
 	base, result *state.View
 	revision     uint64
 }
 
-// Overlay returns view with the power states that this host has decided and the store lacks. Usually there are none.
-func (h *host) Overlay(view *raftstore.View) *raftstore.View {
+// withLocalRecords returns view with the power states that this host has decided and the store lacks. Usually there are none.
+func (h *host) withLocalRecords(view *raftstore.View) *raftstore.View {
 	ids, revision := h.journal.ids()
 	if len(ids) == 0 || view == nil {
 		return view
 	}
-	cache := &h.overlay
+	cache := &h.merged
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
 	if cache.base != view.View || cache.revision != revision {
-		cache.base, cache.revision, cache.result = view.View, revision, view.WithInstances(ids, h.localRow)
+		cache.base, cache.revision = view.View, revision
+		cache.result = view.WithInstances(ids, h.localRow)
 	}
 	changed := *view
 	changed.View = cache.result
 	return &changed
 }
 
-// localView returns this member's replica with its local records applied; nil before the store is open.
-func (h *host) localView() *raftstore.View { return h.Overlay(h.cfg.Store.Local()) }
+// Overlay returns view with this host's local records applied, for the descriptions of the REST API.
+func (s Status) Overlay(view *raftstore.View) *raftstore.View { return s.withLocalRecords(view) }
+
+// localView returns the local view with the local records applied; nil before the store is open.
+func (h *host) localView() *raftstore.View { return h.withLocalRecords(h.cfg.Store.Local()) }
 
 // retainRow keeps a row that the forced removal of this member has dropped, so that the instance stays manageable. before
 // is the last view that has the row.
