@@ -60,7 +60,8 @@ func (g *Guard) Update(_ context.Context, u guard.Update) (guard.Report, error) 
 func (g *Guard) Disconnect() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.connected = false; g.running != nil && g.running.Idle() {
+	g.connected = false
+	if g.running != nil && g.running.Idle() {
 		g.kill()
 	}
 }

@@ -306,7 +306,8 @@ func (c *conn) Read(p []byte) (int, error) {
 				break
 			}
 			n := copy(p, first.data)
-			if first.data = first.data[n:]; len(first.data) == 0 {
+			first.data = first.data[n:]
+			if len(first.data) == 0 {
 				c.in.chunks = c.in.chunks[1:]
 			}
 			c.in.moved.Broadcast()

@@ -37,7 +37,8 @@ func (o *Overlays) SetOverlay(_ context.Context, id string, cluster network.Over
 	if o.clusters == nil {
 		o.clusters, o.endpoints = map[string]network.Overlay{}, map[string]map[string]network.Endpoint{}
 	}
-	if o.clusters[id] = cluster; endpoints != nil {
+	o.clusters[id] = cluster
+	if endpoints != nil {
 		o.endpoints[id] = endpoints
 	}
 }

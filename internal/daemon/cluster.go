@@ -67,7 +67,9 @@ func (d *Daemon) buildCluster() {
 		OnFailure: d.storeFailed,
 		Stopping:  d.stopping.Load,
 	})
-	d.clones = presence.CloneDetector{Database: d.current.Store, Peers: d.peers, KeyPair: d.keys.Server, Process: d.process, Dir: d.cfg.Paths.Dir}
+	d.clones = presence.CloneDetector{
+		Database: d.current.Store, Peers: d.peers, KeyPair: d.keys.Server, Process: d.process, Dir: d.cfg.Paths.Dir,
+	}
 	d.announcer = presence.NewAnnouncer(presence.Config{
 		Env: d.env, Database: d.current.Store, Local: d.local, ConfigLock: d.settings, Listeners: d.listeners, Clones: d.clones,
 		Addresses: d.addressCheck(), CheckTunnels: d.tunnels.CheckAddress,

@@ -339,7 +339,9 @@ func (d *Daemon) buildServices() error {
 		d.host = d.openHost()
 	}
 	d.openMachine()
-	d.placement = placement.New(placement.Config{Env: d.env, Peer: d.peers.To, Memory: d.host.Memory, PoolResources: d.entities.PoolResources})
+	d.placement = placement.New(placement.Config{
+		Env: d.env, Peer: d.peers.To, Memory: d.host.Memory, PoolResources: d.entities.PoolResources,
+	})
 	d.tokens = tokens.New(d.env)
 	d.cfg.Membership.Lookup = d.cfg.Lookup
 	d.admission = membership.NewAdmissions(d.env, d.current, d.peers, d.tokens, entities.Inventory{}, d.cfg.Membership)

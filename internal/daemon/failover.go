@@ -14,7 +14,8 @@ import (
 // openFailover constructs the service that maintains the leases.
 func (d *Daemon) openFailover() {
 	d.failover = failover.New(failover.Config{
-		Dir: d.cfg.Paths.Failover(), Ballast: d.ballast(), Env: d.env, Guard: d.host.Guard, Links: d.hostLinks, Floating: forwards.FloatingAddresses,
+		Env: d.env, Dir: d.cfg.Paths.Failover(), Ballast: d.ballast(), Guard: d.host.Guard,
+		Links: d.hostLinks, Floating: forwards.FloatingAddresses,
 		Stopped: func(id string) bool {
 			now, err := d.host.Runtime.State(id)
 			return err == nil && now.Status == api.Stopped

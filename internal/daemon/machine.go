@@ -79,8 +79,8 @@ func (d *Daemon) openMachine() {
 		Env: d.env, Storage: d.host.Pools, Containers: hostContainers{d.host}, Pool: pool, Architecture: hardware.Architecture(),
 	})
 	d.backups = backups.New(backups.Config{
-		Instances: d.instances, Volumes: d.volumes, Entities: d.entities, Snapshots: d.snapshots, Storage: d.host.Volumes, Stored: d.archives,
-		Now: d.cfg.Now,
+		Instances: d.instances, Volumes: d.volumes, Entities: d.entities, Snapshots: d.snapshots,
+		Storage: d.host.Volumes, Stored: d.archives, Now: d.cfg.Now,
 	})
 
 	// These need no database, so they start before it is open. Supported calls other programs, for which the first request

@@ -27,7 +27,8 @@ import (
 func (s *Admissions) Evacuate(ctx context.Context, id, mode string, requestor *api.EventRequestor) (kept string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, s.set.MaintenanceTimeout)
 	defer cancel()
-	if mode = strings.TrimPrefix(mode, "stateful-"); mode != "force-stop" && mode != "stop" {
+	mode = strings.TrimPrefix(mode, "stateful-")
+	if mode != "force-stop" && mode != "stop" {
 		mode = ""
 	}
 	if view, err := s.env.Store.Read(ctx); err != nil {

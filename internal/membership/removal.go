@@ -46,7 +46,8 @@ func (s *Admissions) RemoveMember(ctx context.Context, name string, force, rotat
 		// The cluster detects an offline member only after a delay.
 		return errUnreachable(m)
 	}
-	if err := s.env.Propose(ctx, state.KindMemberRemove, state.MemberRemove{ID: m.ID, Force: force, RotateKey: rotate}, requestor); err != nil {
+	body := state.MemberRemove{ID: m.ID, Force: force, RotateKey: rotate}
+	if err := s.env.Propose(ctx, state.KindMemberRemove, body, requestor); err != nil {
 		return withRemovalHint(err, m)
 	}
 	s.env.Log.Info("Member removal started", "member", name, "force", force)
@@ -133,7 +134,8 @@ func (s *Admissions) awaitRemoval(ctx context.Context, m *state.Member, self str
 			if row.Removal == nil {
 				return api.Errorf(api.QuorumNeeded, "The removal of member %q was canceled: no other member could take over", m.Name)
 			}
-			doing, changed = removalStep(view, row), view.WatchMembers()
+			doing = removalStep(view, row)
+			changed = view.WatchMembers()
 		}
 		if !sleep(ctx, removalPollInterval, changed) {
 			return api.Errorf(api.Timeout, "Member %q is still being removed: %s", m.Name, doing).

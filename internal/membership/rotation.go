@@ -218,7 +218,8 @@ func (t *term) renew(ctx context.Context, view *raftstore.View) error {
 	if err := t.propose(ctx, state.KindClusterCert, body); err != nil {
 		return err
 	}
-	t.env.Log.Info("The cluster's certificate was replaced automatically", "fingerprint", body.Fingerprint, "new key for clients to confirm", body.Endorsement == "")
+	t.env.Log.Info("The cluster's certificate was replaced automatically",
+		"fingerprint", body.Fingerprint, "new key for clients to confirm", body.Endorsement == "")
 	return nil
 }
 

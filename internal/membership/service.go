@@ -57,7 +57,9 @@ type Inventory interface {
 }
 
 // NewAdmissions returns the admissions to the cluster of env.Store.
-func NewAdmissions(env controller.Env, contacts Contacts, prober Prober, passwords Passwords, inventory Inventory, set Settings) *Admissions {
+func NewAdmissions(
+	env controller.Env, contacts Contacts, prober Prober, passwords Passwords, inventory Inventory, set Settings,
+) *Admissions {
 	return &Admissions{env: env, contacts: contacts, prober: prober, passwords: passwords, inventory: inventory, set: set.withDefaults()}
 }
 

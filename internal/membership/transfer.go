@@ -73,7 +73,8 @@ func chooseNext(members []Candidate, to, name string) (next string, soon bool, e
 		soon, err = mayLead(members, to, name)
 		return to, soon, err
 	}
-	if next = successor(members); next != "" {
+	next = successor(members)
+	if next != "" {
 		return next, false, nil
 	}
 	for i := range members {

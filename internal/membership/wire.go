@@ -121,7 +121,8 @@ func liveness(view *raftstore.View, m *state.Member, now time.Time) (status, mes
 		status, message = word, "Unavailable due to maintenance"
 	} else if m.Offline {
 		silent := max(now.Sub(m.Since), 0).Round(time.Second)
-		status, message = StatusOffline, fmt.Sprintf("No heartbeat for %s (%s)", silent, m.Since.Format(timeFormat))
+		status = StatusOffline
+		message = fmt.Sprintf("No heartbeat for %s (%s)", silent, m.Since.Format(timeFormat))
 	} else if ago, silent := view.Silent[m.ID]; silent { // it has been silent for less than cluster.offline_threshold
 		message = "No answer since " + now.Add(-ago).Format(timeFormat)
 	}

@@ -53,7 +53,8 @@ func fitting(all []string, size int) []string {
 		}
 		// A shorter address further on may still fit.
 		if len(chosen) == 0 || base64.StdEncoding.EncodedLen(grown) <= MaxText {
-			chosen, size = append(chosen, a), grown
+			chosen = append(chosen, a)
+			size = grown
 		}
 	}
 	return chosen

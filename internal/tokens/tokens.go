@@ -156,7 +156,8 @@ func (s *Service) draft(view *raftstore.View, name string, at place) (*state.Tok
 	if err := at(view, token); err != nil {
 		return nil, err
 	}
-	if token.Addresses = addresses(view, Text(token)); len(token.Addresses) == 0 {
+	token.Addresses = addresses(view, Text(token))
+	if len(token.Addresses) == 0 {
 		return nil, api.Errorf(api.NoAddress, "No member of the cluster has an address to put into a join token")
 	}
 	return token, nil

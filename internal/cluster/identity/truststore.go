@@ -20,7 +20,8 @@ func (t TrustStore) AddCertificate(ctx context.Context, cert state.Certificate, 
 // UpdateCertificate replaces the certificate with that fingerprint. It fails with api.PreconditionFail if the hash of
 // the stored one is not expect.
 func (t TrustStore) UpdateCertificate(ctx context.Context, fingerprint string, cert state.Certificate, expect string, requestor *api.EventRequestor) error {
-	return t.Env.Propose(ctx, state.KindCertificateUpdate, state.CertificateUpdate{Fingerprint: fingerprint, Certificate: cert, Expect: expect}, requestor)
+	body := state.CertificateUpdate{Fingerprint: fingerprint, Certificate: cert, Expect: expect}
+	return t.Env.Propose(ctx, state.KindCertificateUpdate, body, requestor)
 }
 
 // RemoveCertificate revokes the trust in the certificate with that fingerprint.

@@ -162,7 +162,8 @@ func (a *attempt) supervise(ctx context.Context, f func(ctx context.Context) err
 		}
 	})
 	wg.Go(func() {
-		if ended = a.watchClaim(ctx); ended != nil {
+		ended = a.watchClaim(ctx)
+		if ended != nil {
 			cancel()
 		}
 	})

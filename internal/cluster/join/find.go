@@ -15,6 +15,7 @@ import (
 	"incusd/internal/peer"
 	"incusd/internal/resolve"
 	"incusd/internal/trust"
+	"incusd/internal/wait"
 )
 
 // find tries all known addresses at the same time, and takes the first server that shows the expected certificate, or
@@ -102,7 +103,8 @@ func findMember(
 		r := <-answers
 		unknown := ""
 		if r.err == nil {
-			if unknown = unendorsedFingerprint(r.chain, known, now); unknown == "" {
+			unknown = unendorsedFingerprint(r.chain, known, now)
+			if unknown == "" {
 				return r.address, r.chain[0], nil
 			}
 		}
@@ -124,7 +126,8 @@ func findMember(
 		WithHint("%s", hint)
 }
 
-// unendorsedFingerprint returns a known fingerprint from which no endorsement leads to the presented certificate; "" if there is none.
+// unendorsedFingerprint returns a known fingerprint from which no endorsement leads to the presented
+// certificate; "" if there is none.
 func unendorsedFingerprint(chain []*x509.Certificate, known []string, now time.Time) string {
 	for _, fingerprint := range known {
 		if endorsement.Follow(chain, fingerprint, now) != nil {
@@ -157,9 +160,7 @@ func (a *attempt) call(ctx context.Context, timeout time.Duration, request func(
 		if err == nil || !isTransient(err) {
 			return err
 		}
-		select {
-		case <-time.After(retryInterval):
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, retryInterval) {
 			return err
 		}
 		if err := a.find(ctx); err != nil {

@@ -18,6 +18,7 @@ import (
 	"incusd/internal/resolve"
 	"incusd/internal/state"
 	"incusd/internal/trust"
+	"incusd/internal/wait"
 )
 
 // Time limits of a join's steps.
@@ -185,9 +186,7 @@ func (j *Joiner) BeginSettled(ctx context.Context) (end func(), err error) {
 		if err == nil {
 			return end, nil
 		}
-		select {
-		case <-time.After(retryInterval):
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, retryInterval) {
 			return nil, err
 		}
 	}

@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"incusd/internal/localstore"
 	"incusd/internal/trust"
+	"incusd/internal/wait"
 )
 
 // undo ends an attempt that failed. active says that the server has become a member nevertheless. If it has not,
@@ -141,9 +141,7 @@ func (j *Joiner) Resume(ctx context.Context) {
 			return
 		}
 		j.cfg.Log.Warn("an interrupted join is not resolved yet", "err", err)
-		select {
-		case <-time.After(resumeInterval):
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, resumeInterval) {
 			return
 		}
 	}

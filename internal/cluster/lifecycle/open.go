@@ -101,7 +101,10 @@ func (l *Lifecycle) openStore(rep localstore.Replica, peers []raftstore.Peer, cr
 // storeConfig returns the configuration of a database, with the state that the local store has for it.
 func (l *Lifecycle) storeConfig(rep localstore.Replica) raftstore.Config {
 	cfg := l.cfg.Template
-	cfg.ID, cfg.ClusterID, cfg.Incarnation, cfg.Dir = rep.ID, rep.ClusterID, rep.Incarnation, l.dir(rep)
+	cfg.ID = rep.ID
+	cfg.ClusterID = rep.ClusterID
+	cfg.Incarnation = rep.Incarnation
+	cfg.Dir = l.dir(rep)
 	cfg.Certificate, cfg.Dial = l.cfg.Keys.ServerTLS, l.dialTCP
 	cfg.Now, cfg.Logger, cfg.Reach = l.cfg.Now, l.log, l.cfg.Failpoint
 

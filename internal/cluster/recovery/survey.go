@@ -16,6 +16,7 @@ import (
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/trust"
+	"incusd/internal/wait"
 )
 
 const (
@@ -68,9 +69,7 @@ func (s *Server) Survey(ctx context.Context, dial func(ctx context.Context, netw
 		if err != nil || !followsSilentLeader(found) || time.Since(start) > silentLeaderTimeout {
 			return found, err
 		}
-		select {
-		case <-time.After(silentLeaderInterval):
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, silentLeaderInterval) {
 			return nil, ctx.Err()
 		}
 	}

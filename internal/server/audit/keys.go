@@ -29,7 +29,8 @@ func changedKeys(before, after any) []string {
 func flatten(object any) map[string]any {
 	flat := make(map[string]any)
 	set := func(key string, v reflect.Value) {
-		if v = reflect.Indirect(v); v.IsValid() && !v.IsZero() && (v.Kind() != reflect.Slice || v.Len() > 0) {
+		v = reflect.Indirect(v)
+		if v.IsValid() && !v.IsZero() && (v.Kind() != reflect.Slice || v.Len() > 0) {
 			flat[key] = v.Interface()
 		}
 	}

@@ -151,7 +151,8 @@ func (r *Recorder) propose(ctx context.Context, batch []api.AuditEntry) bool {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.stuck = err != nil && !errors.Is(err, raftstore.ErrNotApplied); r.stuck {
+	r.stuck = err != nil && !errors.Is(err, raftstore.ErrNotApplied)
+	if r.stuck {
 		r.env.Log.Debug("audit entries are pending", "entries", len(r.waiting), "err", err)
 		return false
 	}

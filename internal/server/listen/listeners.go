@@ -266,7 +266,8 @@ func (l *Listeners) Hold(address string) (release func(), err error) {
 	return sync.OnceFunc(func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if l.held[address]--; l.held[address] <= 0 {
+		l.held[address]--
+		if l.held[address] <= 0 {
 			delete(l.held, address)
 		}
 	}), nil

@@ -13,7 +13,8 @@ func Source(address string) string {
 	if err != nil {
 		return host
 	}
-	if ip = ip.Unmap(); ip.Is4() {
+	ip = ip.Unmap()
+	if ip.Is4() {
 		return ip.String()
 	}
 	network, err := ip.WithZone("").Prefix(64)

@@ -104,7 +104,10 @@ func (r *Registry) RunToken(project, description string, resources map[string][]
 func (r *Registry) start(op *Op, run func(ctx context.Context, op *Op) error) (*Op, error) {
 	ctx, cancel := context.WithCancel(r.ctx)
 	now := r.clock().UTC()
-	op.registry, op.id, op.created, op.updated = r, uuid.NewString(), now, now
+	op.registry = r
+	op.id = uuid.NewString()
+	op.created = now
+	op.updated = now
 	op.status, op.cancel, op.done = api.Running, cancel, make(chan struct{})
 	if err := r.add(op); err != nil {
 		cancel()

@@ -71,7 +71,8 @@ func (h *logHandler) publish(r slog.Record) {
 
 func (h *logHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
 	c := *h
-	c.Handler, c.context = h.Handler.WithAttrs(attrs), append(slices.Clip(h.context), flatten(h.prefix, attrs)...)
+	c.Handler = h.Handler.WithAttrs(attrs)
+	c.context = append(slices.Clip(h.context), flatten(h.prefix, attrs)...)
 	return &c
 }
 

@@ -39,7 +39,9 @@ func Handler(folder string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		files, root, policy := fs.FS(page), "page", ownPolicy
 		if folder != "" && Check(folder) == nil {
-			files, root, policy = os.DirFS(folder), ".", "frame-ancestors 'self'"
+			files = os.DirFS(folder)
+			root = "."
+			policy = "frame-ancestors 'self'"
 		}
 		name := path.Join(root, strings.TrimPrefix(r.URL.Path, Path))
 		// Interfaces have addresses of their own below Path, which their first page understands. Hidden files, such as

@@ -21,7 +21,8 @@ func (e *Export) Reserve() (*Creation, error) {
 	if e.upgraded != nil {
 		return nil, e.upgraded
 	}
-	if req.ExpiresAt = req.ExpiresAt.UTC(); req.ExpiresAt.Unix() <= 0 {
+	req.ExpiresAt = req.ExpiresAt.UTC()
+	if req.ExpiresAt.Unix() <= 0 {
 		req.ExpiresAt = time.Time{}
 	}
 	b, err := cfg.Stored.reserve(Stored{Backup: api.Backup{Name: req.Name, ExpiresAt: req.ExpiresAt}, Parent: e.parent.ID, WithoutSnapshots: req.WithoutSnapshots})

@@ -135,7 +135,8 @@ func (from *source) describeInstance(view *state.View, i *state.Instance) {
 		shown.ExpandedConfig = nil // no import reads it, and Incus limits the index to 1 MiB
 		volume := api.StorageVolumeSnapshot{Name: snap.Name, ContentType: api.VolumeFilesystem, CreatedAt: snap.CreatedAt}
 		volume.ExpiresAt = new(snap.ExpiresAt)
-		c.Snapshots, c.VolumeSnapshots = append(c.Snapshots, shown), append(c.VolumeSnapshots, volume)
+		c.Snapshots = append(c.Snapshots, shown)
+		c.VolumeSnapshots = append(c.VolumeSnapshots, volume)
 	}
 }
 

@@ -22,7 +22,8 @@ func (m *meter) start(progress func(string)) {
 }
 
 func (m *meter) add(n int) {
-	if m.bytes += int64(n); m.progress != nil && time.Since(m.shown) > progressInterval {
+	m.bytes += int64(n)
+	if m.progress != nil && time.Since(m.shown) > progressInterval {
 		m.shown = time.Now()
 		m.progress(fmt.Sprintf("%s (%s/s)", archive.Size(float64(m.bytes)), archive.Size(float64(m.bytes)/m.shown.Sub(m.begun).Seconds())))
 	}

@@ -24,7 +24,8 @@ func (u *spoolUsage) add(project string, n, limit int64) bool {
 	if n > 0 && n > limit-u.bytes[project] {
 		return false
 	}
-	if u.bytes[project] += n; u.bytes[project] == 0 {
+	u.bytes[project] += n
+	if u.bytes[project] == 0 {
 		delete(u.bytes, project)
 	}
 	return true

@@ -98,7 +98,8 @@ func OpenStore(cfg StoreConfig) *Store {
 		}
 		var b Stored
 		text, err := os.ReadFile(filepath.Join(cfg.Dir, file.Name()))
-		switch err = cmp.Or(err, json.Unmarshal(text, &b)); {
+		err = cmp.Or(err, json.Unmarshal(text, &b))
+		switch {
 		case err != nil || b.ID+suffix != file.Name():
 			cfg.Log.Error("cannot read the record of a stored backup", "file", file.Name(), "err", err)
 		case suffix == pendingSuffix:

@@ -132,14 +132,16 @@ func (p *planner) planInstance(u *unknownVolume) {
 		Image: r.Instance.Image, CreatedAt: r.CreatedAt, LastUsedAt: r.Instance.LastUsedAt,
 	}
 	for name, device := range r.Instance.Devices {
-		if i.Devices[name] = device; device["type"] == "disk" && device["pool"] == r.Pool {
+		i.Devices[name] = device
+		if device["type"] == "disk" && device["pool"] == r.Pool {
 			i.Devices[name] = merge(device, map[string]string{"pool": u.pool.Name}) // the pool may have a new name
 		}
 	}
 	body := &state.InstanceRecover{}
 	var notes []string
 	if exists {
-		body.Replaces, notes = old.Root(), []string{"it replaces an outdated database entry"}
+		body.Replaces = old.Root()
+		notes = []string{"it replaces an outdated database entry"}
 		if other, taken := p.view.InstanceNamed(i.Project, i.Name); taken && other.ID != i.ID {
 			i.Name = old.Name
 		}

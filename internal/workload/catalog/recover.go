@@ -43,7 +43,8 @@ func (s *Service) scan(ctx context.Context, req api.RecoverPost) (*api.RecoverRe
 	p := planner{member: s.cfg.Store.ID(), architecture: s.cfg.Architecture, salvage: req.Salvage, scanned: map[string]bool{}}
 	var unknown []*unknownVolume
 	for _, pool := range pools {
-		p.scanned[pool.pool.Name], unknown = true, append(unknown, pool.unknown...)
+		p.scanned[pool.pool.Name] = true
+		unknown = append(unknown, pool.unknown...)
 		if pool.adoption != nil {
 			result.UnknownPools = append(result.UnknownPools, api.RecoverPool{Name: pool.pool.Name, Driver: pool.pool.Driver})
 		}

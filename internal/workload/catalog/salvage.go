@@ -93,7 +93,8 @@ func (p *planner) salvageSnapshot(u *unknownVolume, why string) (at int, row sta
 		return at, row
 	}
 	if at < 0 {
-		if at = len(p.items); parent.isRoot() {
+		at = len(p.items)
+		if parent.isRoot() {
 			p.skip(parent, "")
 		} else {
 			p.planVolume(parent)

@@ -102,7 +102,8 @@ func (p *planner) planSnapshots(unknown []*unknownVolume) {
 		}
 		if why != "" && u.content != "" && !hasRow {
 			at, parent = p.salvageSnapshot(u, why)
-			if isPlanned, why = at >= 0, ""; !isPlanned {
+			isPlanned, why = at >= 0, ""
+			if !isPlanned {
 				why = p.checkParent(u, parent)
 			}
 		}
@@ -111,15 +112,18 @@ func (p *planner) planSnapshots(unknown []*unknownVolume) {
 			continue
 		}
 		if !isPlanned {
-			at, p.items = len(p.items), append(p.items, item{parent: parent.ID})
+			at = len(p.items)
+			p.items = append(p.items, item{parent: parent.ID})
 		}
 		row := p.snapshotRow(u)
 		it, note := &p.items[at], ""
 		if _, taken := p.view.SnapshotNamed(it.parent, row.Name); taken || names[[2]string{it.parent, row.Name}] {
-			note, row.Name = fmt.Sprintf("another snapshot has its name %q", row.Name), fmt.Sprintf("%.50s-%.8s", row.Name, row.ID)
+			note = fmt.Sprintf("another snapshot has its name %q", row.Name)
+			row.Name = fmt.Sprintf("%.50s-%.8s", row.Name, row.ID)
 		}
 		names[[2]string{it.parent, row.Name}] = true
-		if it.snapshots = append(it.snapshots, row); isPlanned {
+		it.snapshots = append(it.snapshots, row)
+		if isPlanned {
 			it.SnapshotCount++
 		} else {
 			it.RecoverVolume = api.RecoverVolume{

@@ -151,7 +151,8 @@ func (w *writer) flushPool(ctx context.Context, p *poolRecords, verify bool) err
 	if len(due) > 0 {
 		writeErr = w.cfg.Storage.WriteRecords(ctx, p.pool, due)
 		for key := range due {
-			if p.stored[key] = p.wanted[key].digest; writeErr != nil {
+			p.stored[key] = p.wanted[key].digest
+			if writeErr != nil {
 				p.stored[key] = digest{} // either version may be there
 			}
 		}
@@ -169,7 +170,8 @@ func (w *writer) load(ctx context.Context, p *poolRecords) error {
 	var unread []string
 	for key := range keys {
 		d, seen := p.stored[key]
-		if stored[key] = d; !seen && p.wanted[key] != nil {
+		stored[key] = d
+		if !seen && p.wanted[key] != nil {
 			unread = append(unread, key)
 		}
 	}

@@ -60,8 +60,8 @@ type Applier struct {
 func NewApplier(env controller.Env, machine *Machine, owners func() []string) *Applier {
 	a := &Applier{
 		env: env, machine: machine, owners: owners,
-		kicks: controller.NewSignal(), done: make(chan batch), workerSlots: make(chan struct{}, workers), reports: make(chan struct{}, maxReports),
-		restart: map[string]bool{}, queues: newQueues(),
+		kicks: controller.NewSignal(), done: make(chan batch), workerSlots: make(chan struct{}, workers),
+		reports: make(chan struct{}, maxReports), restart: map[string]bool{}, queues: newQueues(),
 	}
 	machine.recheck = a.Recheck
 	return a

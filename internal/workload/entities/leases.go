@@ -26,11 +26,13 @@ func ownLeases(view *raftstore.View, on *state.Entity, member string) []api.Netw
 			}
 			lease := api.NetworkLease{Hostname: i.Name, Hwaddr: i.HWAddr(name, nic), Type: "static"}
 			for _, key := range []string{"ipv4.address", "ipv6.address"} {
-				if lease.Address = nic[key]; lease.Address != "" && lease.Address != "none" {
+				lease.Address = nic[key]
+				if lease.Address != "" && lease.Address != "none" {
 					own = append(own, lease)
 				}
 			}
-			if lease.Address = network.SLAACAddress(on.Config, lease.Hwaddr); i.Running && nic["ipv6.address"] == "" && lease.Address != "" {
+			lease.Address = network.SLAACAddress(on.Config, lease.Hwaddr)
+			if i.Running && nic["ipv6.address"] == "" && lease.Address != "" {
 				lease.Type = "dynamic"
 				own = append(own, lease)
 			}

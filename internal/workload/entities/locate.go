@@ -39,7 +39,8 @@ func (m *Machine) locate(ctx context.Context, j joining) (joining, error) {
 		j.goal = found
 		return j, nil
 	}
-	switch found, ok, err = m.findUnrecorded(ctx, j); {
+	found, ok, err = m.findUnrecorded(ctx, j)
+	switch {
 	case err != nil:
 		return j, err
 	case ok:

@@ -68,7 +68,8 @@ func OverlayLeases(view *raftstore.View, overlay *state.Entity, member string) [
 			continue // a standalone server does not use its address
 		}
 		for n, address := range []string{e.IPv4, e.IPv6} {
-			switch lease.Address = address; {
+			lease.Address = address
+			switch {
 			case address == "":
 				continue
 			case !isNIC:

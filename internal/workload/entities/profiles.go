@@ -67,7 +67,8 @@ func (s *Service) UpdateProfile(ctx context.Context, project, name string, chang
 		if err := checkUsersCredentials(view, row, put.Config); err != nil {
 			return err
 		}
-		err = s.env.Propose(ctx, state.KindProfileUpdate, state.ProfileUpdate{Profile: profileRow(row.Project, name, put), Expect: row.Hash()}, by)
+		body := state.ProfileUpdate{Profile: profileRow(row.Project, name, put), Expect: row.Hash()}
+		err = s.env.Propose(ctx, state.KindProfileUpdate, body, by)
 		return markStale(err)
 	})
 }

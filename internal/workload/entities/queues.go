@@ -26,7 +26,8 @@ type queue struct {
 type waiting struct{ ids, holds []string }
 
 func (w *waiting) add(id string, holds []string) {
-	w.ids, w.holds = append(w.ids, id), append(w.holds, holds...)
+	w.ids = append(w.ids, id)
+	w.holds = append(w.holds, holds...)
 }
 
 // queues has the queues of a host by name. An empty queue is not in it.
@@ -99,7 +100,8 @@ func (q *queues) next(name string) []string {
 func (q *queues) mustWait(name string, needs []string) bool {
 	one := q.byName[name]
 	for _, need := range needs {
-		if one.after = need; q.holder(need, name) != "" && !q.isInCycle(name) {
+		one.after = need
+		if q.holder(need, name) != "" && !q.isInCycle(name) {
 			return true
 		}
 	}
@@ -115,7 +117,8 @@ func (q *queues) isInCycle(name string) bool {
 		if len(one.served.ids)+len(one.leaving.ids) > 0 || one.after == "" {
 			return false
 		}
-		if at = q.holder(one.after, at); at == "" || at == name {
+		at = q.holder(one.after, at)
+		if at == "" || at == name {
 			return at == name
 		}
 	}
@@ -138,7 +141,8 @@ func (q *queues) done(name string) {
 	one := q.byName[name]
 	for _, held := range one.served.holds {
 		at := slices.Index(q.holders[held], name)
-		if q.holders[held] = slices.Delete(q.holders[held], at, at+1); len(q.holders[held]) == 0 {
+		q.holders[held] = slices.Delete(q.holders[held], at, at+1)
+		if len(q.holders[held]) == 0 {
 			delete(q.holders, held)
 		}
 	}

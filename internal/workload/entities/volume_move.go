@@ -18,7 +18,8 @@ func (s *Service) RecordMoved(view *state.View, id string) error {
 		return s.machine.cfg.Records.ClearMade(id)
 	}
 	next := goalOf(row, row.Members[row.Home()], row.Home()).record()
-	if next.Done = true; recorded && isInPlace(record, row) && record.Name == row.Name && record.Revision == row.Revision {
+	next.Done = true
+	if recorded && isInPlace(record, row) && record.Name == row.Name && record.Revision == row.Revision {
 		return nil
 	}
 	return s.machine.cfg.Records.SetMade(next)

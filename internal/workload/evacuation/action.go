@@ -28,7 +28,8 @@ func isMigration(value string) bool { return strings.HasSuffix(value, "migrate")
 func actionFor(mode string, config map[string]string, devices map[string]map[string]string) action {
 	value, origin := mode, "the requested action is "
 	if mode == "" || mode == state.ModeAuto {
-		value, origin = cmp.Or(config["cluster.evacuate"], state.ModeAuto), "cluster.evacuate is "
+		value = cmp.Or(config["cluster.evacuate"], state.ModeAuto)
+		origin = "cluster.evacuate is "
 	}
 	switch {
 	case isMigration(value):

@@ -156,7 +156,8 @@ func (d *drain) pass(ctx context.Context, all []*state.Instance) (left []step, d
 				})
 				continue
 			}
-			left, done = append(left, st), done && (!st.waits() || now.overdue)
+			left = append(left, st)
+			done = done && (!st.waits() || now.overdue)
 		}
 		<-slots
 	}
@@ -191,9 +192,13 @@ func (d *drain) record(st step, err error) {
 		return
 	}
 	a := cmp.Or(d.tried[i.ID], &attempt{})
-	if d.tried[i.ID], a.err, a.busy = a, err, d.isBusy(i, err); !a.busy {
+	a.busy = d.isBusy(i, err)
+	a.err = err
+	d.tried[i.ID] = a
+	if !a.busy {
 		d.cfg.Log.Warn("cannot move an instance for maintenance", "instance", i.Name, "project", i.Project, "member", st.target.Name, "err", err)
-		if a.targets = append(a.targets, st.target.ID); instances.IsExitDuringMove(err) {
+		a.targets = append(a.targets, st.target.ID)
+		if instances.IsExitDuringMove(err) {
 			a.targets[len(a.targets)-1] = ""
 		}
 	}

@@ -162,7 +162,8 @@ func (s *Service) placeVolume(ctx context.Context, view *state.View, e *state.En
 		if err == nil {
 			return m, nil
 		}
-		reasons, hint = append(reasons, m.Name+": "+err.Error()), cmp.Or(hint, renameHint(view, e, m), api.AsError(err).Hint)
+		reasons = append(reasons, m.Name+": "+err.Error())
+		hint = cmp.Or(hint, renameHint(view, e, m), api.AsError(err).Hint)
 	}
 	return nil, api.Errorf(api.Unavailable, "no member can take it (%s)", strings.Join(truncate(reasons), "; ")).WithHint("%s", hint)
 }

@@ -39,7 +39,8 @@ func (s *Service) Plan(ctx context.Context, view *state.View, member, mode strin
 	if member == s.cfg.Store.ID() && MovesOut(view, member, mode) {
 		planner := s.cfg.Placement.NewPlanner(view, view.InstancesOn(member)...)
 		for n, st := range steps {
-			if steps[n] = s.planDeparture(ctx, view, planner, st.instance, mode, nil); ctx.Err() != nil {
+			steps[n] = s.planDeparture(ctx, view, planner, st.instance, mode, nil)
+			if ctx.Err() != nil {
 				return nil, ctx.Err()
 			}
 		}

@@ -53,7 +53,9 @@ func (o *Owner) update(ctx context.Context, view *state.View, instances []guard.
 			i.Row, i.Stopped = &row, row.Owner != u.Member && o.cfg.Stopped(i.ID)
 		}
 		if i.Links, err = o.cfg.Links(i.ID); err != nil {
-			i.Arm, i.Shorten, unfenceable[i.ID] = false, false, err.Error()
+			i.Arm = false
+			i.Shorten = false
+			unfenceable[i.ID] = err.Error()
 		}
 		u.Instances = append(u.Instances, i)
 	}
@@ -69,7 +71,8 @@ func (o *Owner) update(ctx context.Context, view *state.View, instances []guard.
 	recorded := maps.Clone(report)
 	for id, problem := range unfenceable {
 		s := report[id]
-		if s.Problem = problem; s.Fenced {
+		s.Problem = problem
+		if s.Fenced {
 			report[id], recorded[id] = s, s
 		} else if r, ok := view.Replication(id); ok && o.wantsArmed(view, r) { // the guard has no record of it
 			report[id] = s

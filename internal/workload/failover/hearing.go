@@ -84,7 +84,8 @@ func (h *Holder) failedOwners(ctx context.Context, view *state.View, rows []*sta
 	h.mu.Lock()
 	for _, r := range rows {
 		if h.isSilent(r) {
-			failed[r.Owner], silence = true, max(silence, r.Protection.Timeout.Silence())
+			failed[r.Owner] = true
+			silence = max(silence, r.Protection.Timeout.Silence())
 		}
 	}
 	h.mu.Unlock()

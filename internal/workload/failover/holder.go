@@ -109,7 +109,8 @@ func (h *Holder) attended(view *state.View) (rows []*state.Replication) {
 	for _, r := range view.Replications() {
 		switch p, id := r.Protection, r.Instance; {
 		case p.Armed && r.Holder == member:
-			if armed[id] = h.armed[id]; armed[id].IsZero() {
+			armed[id] = h.armed[id]
+			if armed[id].IsZero() {
 				armed[id] = time.Now()
 			}
 		case p.Draining && r.Owner == member:

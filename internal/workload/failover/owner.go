@@ -116,7 +116,8 @@ func (o *Owner) reconcile(ctx context.Context, view *state.View, added []string)
 		switch disarm := change(r, state.LeaseDisarm); {
 		case r.Owner != member:
 		case s.Problem != "":
-			o.failed[r.Instance], disarm.Problem = time.Now(), s.Problem
+			o.failed[r.Instance] = time.Now()
+			disarm.Problem = s.Problem
 			changes = append(changes, disarm)
 		case s.Command.Verb != "":
 			changes = append(changes, state.LeaseChange{Instance: r.Instance, Command: s.Command})

@@ -39,7 +39,8 @@ func planFor(view *state.View, member string) plan {
 			// Replies to a translated source address arrive at the member that has it.
 			n.rules = append(n.rules, rulesOf(f, listen, e.SubnetOf(listen), holds || f.MemberID == member)...)
 			if holds { // the last rule keeps the other ports from proxy devices that listen on all addresses
-				p.floating, n.rules = append(p.floating, listen), append(n.rules, network.DNAT{Listen: listen, Target: listen})
+				p.floating = append(p.floating, listen)
+				n.rules = append(n.rules, network.DNAT{Listen: listen, Target: listen})
 			}
 			for _, target := range f.Targets() {
 				if i, ok := instanceAt(view, e.ID, target); ok && i.MemberID == member {

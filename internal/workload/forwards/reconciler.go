@@ -172,7 +172,8 @@ func (r *Reconciler) apply(ctx context.Context, view *raftstore.View, p plan, cu
 			problems = errors.Join(problems, r.hold(ctx, view, a, current, refresh))
 		case current:
 			err := r.host.RemoveAddress(a)
-			if problems = errors.Join(problems, err); err == nil {
+			problems = errors.Join(problems, err)
+			if err == nil {
 				r.env.Log.Info("withdrew the floating address of a forward", "address", a)
 				continue
 			}
@@ -187,7 +188,8 @@ func (r *Reconciler) apply(ctx context.Context, view *raftstore.View, p plan, cu
 			problems = errors.Join(problems, r.setRules(ctx, id, networkPlan{}))
 		}
 	}
-	if problems = errors.Join(problems, r.host.SetChain(ctx, guardChain(left.Floating))); problems != nil {
+	problems = errors.Join(problems, r.host.SetChain(ctx, guardChain(left.Floating)))
+	if problems != nil {
 		return problems
 	}
 	return r.save(left)
@@ -299,7 +301,8 @@ func (r *Reconciler) setHairpins(view *raftstore.View, member string, p plan) (p
 				continue
 			}
 			id := port + " " + i.LastUsedAt.String() // a restart may reuse the name
-			if seen[id] = true; !r.hairpins[id] {
+			seen[id] = true
+			if !r.hairpins[id] {
 				problems = errors.Join(problems, r.host.EnableHairpin(port, bridges))
 			}
 		}
@@ -319,7 +322,8 @@ func (r *Reconciler) load() error {
 	r.record = new(record)
 	if err == nil {
 		if err := json.Unmarshal(data, r.record); err != nil {
-			r.env.Log.Warn("ignoring a damaged record of network forwards; deleted ones may keep working until a reboot", "file", r.file, "err", err)
+			r.env.Log.Warn("ignoring a damaged record of network forwards; deleted ones may keep working until a reboot",
+				"file", r.file, "err", err)
 		}
 	}
 	return nil

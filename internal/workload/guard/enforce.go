@@ -26,7 +26,8 @@ func (g *Guard) enforceAll() {
 // enforce writes the deadline into the fences, and freezes or thaws the container.
 func (g *Guard) enforce(id string, e *entry) (problems error) {
 	now, deadline := g.cfg.Host.Now(), e.Deadline
-	if e.forced = e.forced && now >= deadline; e.forced {
+	e.forced = e.forced && now >= deadline
+	if e.forced {
 		deadline = now.Truncate(e.Timeout.RenewInterval()) + e.Timeout.Term()
 	}
 	if deadline != e.written {

@@ -58,7 +58,8 @@ func serve(dir, containers string, log *slog.Logger) error {
 		if err != nil {
 			return err
 		}
-		if u = (Update{}); reports.Encode(report) != nil || updates.Decode(&u) != nil {
+		u = (Update{})
+		if reports.Encode(report) != nil || updates.Decode(&u) != nil {
 			break
 		}
 	}

@@ -82,7 +82,8 @@ func (g *Guard) save() {
 			g.mu.Unlock()
 			err := g.write(next)
 			g.mu.Lock()
-			if g.saveErr = err; err != nil {
+			g.saveErr = err
+			if err != nil {
 				break
 			}
 			g.saved = next

@@ -63,7 +63,9 @@ func (g *Guard) beginRound() (r round, byHolder map[string]map[string]uint64) {
 		if byHolder[e.Holder] == nil {
 			byHolder[e.Holder] = map[string]uint64{}
 		}
-		r.renewals[id], r.pending[id], byHolder[e.Holder][id] = e.Renew(now), true, e.Seq
+		r.renewals[id] = e.Renew(now)
+		r.pending[id] = true
+		byHolder[e.Holder][id] = e.Seq
 	}
 	return r, byHolder
 }

@@ -165,7 +165,8 @@ func (s *Server) admit(id string) (release func(), ok bool) {
 	return sync.OnceFunc(func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.open[id]--; s.open[id] == 0 {
+		s.open[id]--
+		if s.open[id] == 0 {
 			delete(s.open, id)
 		}
 	}), true

@@ -163,7 +163,8 @@ func (s *Service) resumeDownload(ctx context.Context, client *http.Client, f *os
 		if err := f.Truncate(0); err != nil {
 			return 0, err
 		}
-		if there = 0; answer.StatusCode != http.StatusOK {
+		there = 0
+		if answer.StatusCode != http.StatusOK {
 			return 0, failed(errors.New(answer.Status))
 		}
 	case http.StatusNotFound, http.StatusGone:
@@ -219,7 +220,8 @@ func copyLimited(dir string, out io.Writer, body io.Reader, limit int64) (n int6
 			return n, fmt.Errorf("%d bytes are reserved for the database: %w", reserve, syscall.ENOSPC)
 		}
 		part, err := io.CopyN(out, body, step)
-		if n += part; n > limit {
+		n += part
+		if n > limit {
 			return n, tooLarge(limit)
 		}
 		if errors.Is(err, io.EOF) {

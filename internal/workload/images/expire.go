@@ -35,7 +35,8 @@ func (s *Service) expire(ctx context.Context, view *raftstore.View) {
 	}
 	for _, i := range all {
 		s.cfg.Log.Info("deleting expired cached image", "project", i.Project, "fingerprint", i.Fingerprint)
-		err := s.cfg.Propose(ctx, state.KindImageDelete, state.ImageDelete{Project: i.Project, Fingerprint: i.Fingerprint, UnusedSince: i.LastUse()}, nil)
+		body := state.ImageDelete{Project: i.Project, Fingerprint: i.Fingerprint, UnusedSince: i.LastUse()}
+		err := s.cfg.Propose(ctx, state.KindImageDelete, body, nil)
 		if err != nil && ctx.Err() == nil && !errors.Is(err, api.PreconditionFail) && !errors.Is(err, api.NotFound) {
 			s.cfg.Log.Warn("cannot delete expired image", "fingerprint", i.Fingerprint, "err", err)
 		}

@@ -48,7 +48,8 @@ func (s *Service) Publish(ctx context.Context, folder string, m api.ImageMetadat
 	}
 	m.Properties = mergeProperties(m.Properties, p.Properties)
 	p.Properties = nil
-	if m.ExpiryDate = 0; p.ExpiresAt.Unix() > 0 {
+	m.ExpiryDate = 0
+	if p.ExpiresAt.Unix() > 0 {
 		m.ExpiryDate = p.ExpiresAt.Unix()
 	}
 	upload, err := s.pack(ctx, view, folder, m, p, progress)

@@ -127,7 +127,8 @@ func (r rendering) execute() (out []byte, err error) {
 	// A bug in the parser must not crash the daemon.
 	defer func() {
 		if cause := recover(); cause != nil {
-			out, err = nil, api.Errorf(api.BadRequest, "The template cannot be read: %v", cause)
+			out = nil
+			err = api.Errorf(api.BadRequest, "The template cannot be read: %v", cause)
 		}
 	}()
 	// What comes out are files for programs, and not HTML.
@@ -157,7 +158,8 @@ type limitedBuffer struct {
 }
 
 func (b *limitedBuffer) Write(p []byte) (int, error) {
-	if b.left -= len(p); b.left < 0 {
+	b.left -= len(p)
+	if b.left < 0 {
 		return 0, errors.New("too long")
 	}
 	return b.Buffer.Write(p)

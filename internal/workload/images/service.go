@@ -59,7 +59,9 @@ type Service struct {
 
 // New returns a Service. Run must be called for it, too.
 func New(cfg Config) *Service {
-	return &Service{cfg: cfg, changed: controller.NewSignal(), ownKey: newKey(), ledger: ledger{path: filepath.Join(cfg.DatabaseDir, "images.json")}}
+	return &Service{
+		cfg: cfg, changed: controller.NewSignal(), ownKey: newKey(), ledger: ledger{path: filepath.Join(cfg.DatabaseDir, "images.json")},
+	}
 }
 
 // Wanted holds the sender's options for an image.
@@ -123,7 +125,8 @@ func (s *Service) rowOf(ctx context.Context, u *Upload, w Wanted) (*state.Image,
 	}
 	for _, properties := range []map[string]string{meta.Properties, w.Properties} {
 		for key, value := range properties {
-			if row.Properties[key] = value; value == "" {
+			row.Properties[key] = value
+			if value == "" {
 				delete(row.Properties, key)
 			}
 		}

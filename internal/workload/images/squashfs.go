@@ -208,7 +208,8 @@ func bytesWritten(pid int) (n int64) {
 // onlyDevices reports whether all complaints of unsquashfs are about device nodes that it could not make.
 func onlyDevices(said string) bool {
 	for line := range strings.Lines(said) {
-		if line = strings.TrimSpace(line); line != "" && !strings.Contains(line, "character device") && !strings.Contains(line, "block device") {
+		line = strings.TrimSpace(line)
+		if line != "" && !strings.Contains(line, "character device") && !strings.Contains(line, "block device") {
 			return false
 		}
 	}

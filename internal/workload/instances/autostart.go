@@ -243,7 +243,8 @@ func (r *runner) autostart(ctx context.Context) (started, retry bool) {
 		return err == nil, false
 	}
 	r.cfg.Log.Warn("autostart failed", "instance", i.Name, "project", i.Project, "attempt", r.startFailures+1, "err", err)
-	if r.startFailures++; r.startFailures < maxStartFailures {
+	r.startFailures++
+	if r.startFailures < maxStartFailures {
 		return false, true
 	}
 	if err := r.recordPower(ctx, i, powerChange{running: i.Running, failure: err.Error()}); err != nil {

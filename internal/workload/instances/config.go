@@ -97,7 +97,7 @@ type NICs interface {
 type Proxies interface {
 	Check(container string, devices map[string]proxy.Device, selected func(device string) bool) error
 	CheckClaims(container string, devices map[string]proxy.Device) error
-	Apply(ctx context.Context, container string, devices map[string]proxy.Device, required func(string) bool, missing map[string]error) error
+	Apply(ctx context.Context, id string, devices map[string]proxy.Device, required func(string) bool, missing map[string]error) error
 	Remove(ctx context.Context, container string) error
 	Logs(container string) ([]string, error)
 	ReadLog(container, name string) ([]byte, error)

@@ -200,7 +200,8 @@ func (c *copySource) clone(ctx context.Context, source storage.Source, target st
 			break
 		}
 		if err = c.cfg.Volumes.CloneVolume(ctx, target.Pool, storage.SnapshotVolume(from), target.Volume.Snapshot(to)); errors.Is(err, api.NotFound) {
-			round.Missing, err = append(round.Missing, from), nil
+			round.Missing = append(round.Missing, from)
+			err = nil
 		}
 	}
 	return round, err

@@ -53,7 +53,8 @@ func (f *fileSessions) enter(ctx context.Context, id string, kind int) (leave fu
 	return sync.OnceFunc(func() {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		if f.users[id] -= kind; f.users[id] == 0 {
+		f.users[id] -= kind
+		if f.users[id] == 0 {
 			delete(f.users, id)
 		}
 		close(f.left)

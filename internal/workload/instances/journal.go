@@ -99,7 +99,8 @@ func (j *journal) ids() (ids []string, revision uint64) {
 func (j *journal) set(id string, record *localRecord) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.revision++; record == nil {
+	j.revision++
+	if record == nil {
 		delete(j.records, id)
 	} else {
 		j.records[id] = record

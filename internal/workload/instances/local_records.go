@@ -76,7 +76,8 @@ func (h *host) retainRow(before *state.View, i *state.Instance) {
 	}
 	decided := h.journal.get(i.ID) != nil
 	err := h.journal.update(i.ID, false, func(record *localRecord) {
-		if record.Row, record.Volumes = i, volumes; !decided {
+		record.Row, record.Volumes = i, volumes
+		if !decided {
 			record.Running = i.Running
 		}
 	})

@@ -197,7 +197,8 @@ func (r *runner) move(ctx context.Context, mover *moves.Service, req MoveRequest
 		return err
 	}
 	status, err := r.status(r.id)
-	switch err = cmp.Or(err, CheckMove(view, i, req)); {
+	err = cmp.Or(err, CheckMove(view, i, req))
+	switch {
 	case err != nil:
 		return err
 	case isActive(status) && (!req.Restart || !i.Running):

@@ -131,7 +131,8 @@ func (r *runner) arrive(m *state.Move, generation uint64) error {
 		return err
 	}
 	r.powerDecided, r.offline = true, false
-	if err := r.cfg.Propose(ctx, state.KindMoveSwitch, state.MoveSwitch{ID: m.ID, Generation: generation, Config: config}, nil); err != nil {
+	body := state.MoveSwitch{ID: m.ID, Generation: generation, Config: config}
+	if err := r.cfg.Propose(ctx, state.KindMoveSwitch, body, nil); err != nil {
 		return err
 	}
 	if err := r.cfg.Failpoint.At(moves.PointSwitched); err != nil {

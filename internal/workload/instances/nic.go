@@ -29,7 +29,8 @@ func (r *runner) plugNICs(ctx context.Context, view *state.View, i *state.Instan
 		if err != nil {
 			return nil, nil, fmt.Errorf("Failed to start device %q: %w", name, err) //nolint // text of the protocol
 		}
-		nics, hostNames[hostNameKey(name)] = append(nics, nic), hostName
+		nics = append(nics, nic)
+		hostNames[hostNameKey(name)] = hostName
 	}
 	return nics, hostNames, nil
 }
@@ -59,7 +60,8 @@ func (r *runner) unplug(ctx context.Context) {
 	defer cancel()
 	r.mounted.set(r.id, nil)
 	err := r.removeDevices(ctx)
-	if r.cleanup.unplugged = err == nil; err != nil {
+	r.cleanup.unplugged = err == nil
+	if err != nil {
 		r.cfg.Log.Warn("cannot remove the NICs of a stopped container; retrying", "id", r.id, "err", err)
 		r.cleanup.unplugRetry = time.Now().Add(configRetryInterval)
 	}

@@ -116,7 +116,8 @@ func (r *runner) load(ctx context.Context, by *api.EventRequestor) (*state.View,
 	if err != nil {
 		return nil, nil, err
 	}
-	if r.offline = view.Stale != nil; !r.offline && r.journal.get(r.id) != nil {
+	r.offline = view.Stale != nil
+	if !r.offline && r.journal.get(r.id) != nil {
 		if err := r.writeBack(ctx, view.View); isStoreFailure(err) {
 			r.offline = true
 		} else {
@@ -180,7 +181,10 @@ func (r *runner) recordPower(ctx context.Context, i *state.Instance, c powerChan
 
 func (r *runner) recordLocally(i *state.Instance, c powerChange) error {
 	err := r.journal.update(i.ID, c.intent, func(record *localRecord) {
-		record.Running, record.Requested, record.Delete, record.Failure = c.running, c.by != nil, c.thenDelete, c.failure
+		record.Running = c.running
+		record.Requested = c.by != nil
+		record.Delete = c.thenDelete
+		record.Failure = c.failure
 		maps.Copy(record.Config, c.config)
 		if c.intent {
 			record.Root = i.Root()

@@ -149,7 +149,8 @@ func (l *readLock) unlock() {
 		l.op.leaveMove()
 		r.set.mu.Lock()
 		defer r.set.mu.Unlock()
-		if l.op.copies.readers--; l.op.copies.readers == 0 {
+		l.op.copies.readers--
+		if l.op.copies.readers == 0 {
 			r.dirty = true
 			r.set.unlock(r, nil)
 		}
@@ -164,7 +165,8 @@ func (l *readLock) thaw() {
 	l.frozen = false
 	r := l.r
 	defer r.locks.Lock(r.id)()
-	if l.op.copies.freezers--; l.op.copies.freezers > 0 {
+	l.op.copies.freezers--
+	if l.op.copies.freezers > 0 {
 		return
 	}
 	defer l.op.copies.admit()

@@ -139,7 +139,8 @@ func (r *runner) fixRoot(ctx context.Context, view *state.View, i *state.Instanc
 	if pending := i.Operation(); pending.Kind != state.OperationRebuild || pending.Final || view.CommandVersion() < 3 {
 		return view, i, nil
 	}
-	if err := r.cfg.Propose(ctx, state.KindInstanceRebuild, state.InstanceRebuild{ID: i.ID, Generation: i.Generation, Abort: true}, nil); err != nil {
+	body := state.InstanceRebuild{ID: i.ID, Generation: i.Generation, Abort: true}
+	if err := r.cfg.Propose(ctx, state.KindInstanceRebuild, body, nil); err != nil {
 		return nil, nil, err
 	}
 	return r.ownedRow() // the switch may have come first

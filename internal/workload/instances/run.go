@@ -92,7 +92,8 @@ func (s *scanner) scan(view *state.View, all bool) spec.HostDevices {
 			maps.Copy(optional, spec.OptionalDevices(devices))
 			now.config = spec.DigestOf(view, i)
 		}
-		if current[i.ID] = now; all || now != s.last[i.ID] {
+		current[i.ID] = now
+		if all || now != s.last[i.ID] {
 			s.runners.trigger(i.ID)
 		}
 		if now.evacuated {

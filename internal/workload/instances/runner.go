@@ -69,7 +69,10 @@ func (r *runner) watch() *run {
 	ctx, cancel := context.WithCancel(r.ctx)
 	exited, reportExit := context.WithCancel(context.Background())
 	current := &run{cancel: cancel, exited: exited}
-	r.run, r.cleanup.unplugged, r.evacuated, r.startFailures = current, false, false, 0
+	r.run = current
+	r.cleanup.unplugged = false
+	r.evacuated = false
+	r.startFailures = 0
 	r.powerDecided = true
 	r.spawn(func(context.Context) {
 		defer cancel()
@@ -126,7 +129,10 @@ type runnerSet struct {
 }
 
 func newRunnerSet(h *host) *runnerSet {
-	return &runnerSet{host: h, slots: make(chan struct{}, parallelism), startDue: controller.NewSignal(), quorumLost: controller.NewSignal(), byID: map[string]*runner{}}
+	return &runnerSet{
+		host: h, slots: make(chan struct{}, parallelism), byID: map[string]*runner{},
+		startDue: controller.NewSignal(), quorumLost: controller.NewSignal(),
+	}
 }
 
 // get returns the runner of an instance, and creates it if necessary. The caller holds s.mu.

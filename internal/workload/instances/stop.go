@@ -108,7 +108,8 @@ func (r *runner) stop(ctx context.Context, status api.StatusCode, timeout time.D
 		err = r.shutDown(ctx, r.op, r.id, timeout)
 	}
 	if timeout == 0 || r.op.forced.Err() != nil {
-		event, err = "stopped", r.kill(ctx, r.id)
+		event = "stopped"
+		err = r.kill(ctx, r.id)
 	}
 	if err != nil {
 		return "", fmt.Errorf("Failed shutting down instance, status is %q: %w", status, err) //nolint // text of the protocol

@@ -185,7 +185,8 @@ func (s *Service) PrepareRename(view *state.View, i *state.Instance, post api.In
 			if err := r.checkStopped(i.ID, refusal); err != nil {
 				return err
 			}
-			return r.cfg.Propose(ctx, state.KindInstanceRename, state.InstanceRename{ID: i.ID, Generation: i.Generation, Name: post.Name}, by)
+			body := state.InstanceRename{ID: i.ID, Generation: i.Generation, Name: post.Name}
+			return r.cfg.Propose(ctx, state.KindInstanceRename, body, by)
 		})
 	}, nil
 }

@@ -69,7 +69,8 @@ func (m *mountedVolumes) set(instance string, volumes []string) {
 	if m.ids == nil {
 		m.ids = map[string][]string{}
 	}
-	if m.ids[instance] = slices.Compact(slices.Sorted(slices.Values(volumes))); len(volumes) == 0 {
+	m.ids[instance] = slices.Compact(slices.Sorted(slices.Values(volumes)))
+	if len(volumes) == 0 {
 		delete(m.ids, instance)
 	}
 }
@@ -107,7 +108,8 @@ func (s *Service) QuiesceVolume(ctx context.Context, volume *state.Entity, purpo
 	if err = s.lockVolumeUsers(ctx, volume, users); err == nil {
 		var held func()
 		if held, err = s.cfg.VolumeLocks.Lock(ctx, volume.ID, volumelock.Request{Mode: volumelock.Quiesce, Purpose: purpose}); err == nil {
-			unlock, err = held, s.lockVolumeUsers(ctx, volume, users)
+			unlock = held
+			err = s.lockVolumeUsers(ctx, volume, users)
 		}
 	}
 	for _, l := range users {

@@ -29,7 +29,9 @@ func (h *host) rootVolume(view *state.View, i *state.Instance) (rootVolume, erro
 	}
 	pool, err := h.cfg.Pool(disk["pool"])
 	volume := storage.ContainerVolume(i.Root())
-	volume.Image, volume.Config, volume.EnforceSize = i.Image, map[string]string{"size": disk["size"]}, view.LimitsDisk(i.Project, disk["pool"])
+	volume.Image = i.Image
+	volume.Config = map[string]string{"size": disk["size"]}
+	volume.EnforceSize = view.LimitsDisk(i.Project, disk["pool"])
 	return rootVolume{name, pool, volume}, err
 }
 

@@ -55,7 +55,8 @@ func (r *runner) proposeRecord(ctx context.Context, view *state.View, i *state.I
 	if err := r.proposePower(ctx, body, nil); err != nil {
 		return nil, err
 	}
-	if i = i.Clone(); body.Supersede {
+	i = i.Clone()
+	if body.Supersede {
 		i.Generation++
 	}
 	body.Generation, body.Config, body.Supersede = i.Generation, nil, false

@@ -148,7 +148,8 @@ func (s *Service) checkSpace(ctx context.Context, view *state.View, m *state.Mov
 		if err != nil {
 			return nil, err
 		}
-		if needed[v.To.Pool] += size; needed[v.To.Pool] > available {
+		needed[v.To.Pool] += size
+		if needed[v.To.Pool] > available {
 			return nil, api.Errorf(api.DiskFull, "%s has %s free, and the move needs at least %s",
 				describePool(view, v.To.Pool, m.Target), archive.Size(float64(max(available, 0))), archive.Size(float64(needed[v.To.Pool]))).
 				WithHint("free space there, or choose another member or pool")

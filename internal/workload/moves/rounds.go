@@ -47,7 +47,9 @@ func rootVolume(view *state.View, i *state.Instance, place state.VolumePlace) st
 	_, devices := view.Expand(i)
 	_, disk := state.RootDisk(devices)
 	volume := storage.ContainerVolume(place.Root)
-	volume.Image, volume.Config, volume.EnforceSize = i.Image, map[string]string{"size": disk["size"]}, view.LimitsDisk(i.Project, place.Pool)
+	volume.Image = i.Image
+	volume.Config = map[string]string{"size": disk["size"]}
+	volume.EnforceSize = view.LimitsDisk(i.Project, place.Pool)
 	return volume
 }
 

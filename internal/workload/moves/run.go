@@ -236,7 +236,8 @@ func (s *Service) discardLeftovers(ctx context.Context, m *state.Move, member st
 		}
 		for _, v := range volumes {
 			purge, err := s.cfg.Storage.DiscardVolume(ctx, pool, v)
-			if purges = append(purges, purge); err != nil {
+			purges = append(purges, purge)
+			if err != nil {
 				failure = cmp.Or(failure, err)
 				break
 			}

@@ -190,7 +190,7 @@ func (s *Service) whileCopying(ctx context.Context, id string) (_ context.Contex
 	watched := make(chan struct{})
 	go func() {
 		defer close(watched)
-		s.cfg.Await(ctx, controller.AllTables, func(view *state.View) bool {
+		s.cfg.Await(ctx, controller.Entities, func(view *state.View) bool {
 			m, ok := view.Move(id)
 			return !ok || m.Phase != state.MoveCopying
 		})
@@ -243,7 +243,7 @@ func (s *Service) conclude(ctx context.Context, m *state.Move, failure error) er
 	}
 	waiting, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	s.cfg.Await(waiting, controller.AllTables, func(view *state.View) bool {
+	s.cfg.Await(waiting, controller.Entities, func(view *state.View) bool {
 		now, ok := view.Move(m.ID)
 		// Within a member, only the instance's runner can continue, and the caller has its lock.
 		return !ok || !now.InProgress() || !isOnline(view, m.Target) || m.Source == m.Target

@@ -130,7 +130,8 @@ func Choose(req Request, candidates []Candidate) Decision {
 	}
 	for _, p := range req.preferences(candidates) {
 		best, outranked := p.split(left)
-		if left = best; len(outranked) > 0 {
+		left = best
+		if len(outranked) > 0 {
 			reasons = append(reasons, p.won(best[0]))
 		}
 		for _, c := range outranked {

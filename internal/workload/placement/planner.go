@@ -112,7 +112,8 @@ func (p *Planner) Place(ctx context.Context, move Move) (Decision, error) {
 		}
 		if _, done := verified[d.Member.ID]; move.Verify != nil && !done {
 			disk, err := move.Verify(ctx, d.Member)
-			if verified[d.Member.ID] = disk; err != nil {
+			verified[d.Member.ID] = disk
+			if err != nil {
 				sv.excluded[d.Member.ID] = err.Error()
 			}
 			for pool, size := range disk {

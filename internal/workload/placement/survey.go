@@ -62,7 +62,8 @@ func (s *survey) ask(ctx context.Context, view *state.View, m *state.Member) {
 	if _, checked := s.missing[m.ID]; checked || s.host.isEmpty() {
 		return
 	}
-	if s.missing[m.ID] = s.missingOn(ctx, m); s.missing[m.ID] == "" {
+	s.missing[m.ID] = s.missingOn(ctx, m)
+	if s.missing[m.ID] == "" {
 		return
 	}
 	members := view.Members()

@@ -32,7 +32,9 @@ func (o *offer) check(kind string) error {
 	switch {
 	case kind == api.VolumeCustom:
 		for _, s := range o.VolumeSnapshots {
-			if names, times = append(names, s.Name), append(times, s.CreatedAt); s.ExpiresAt != nil {
+			names = append(names, s.Name)
+			times = append(times, s.CreatedAt)
+			if s.ExpiresAt != nil {
 				times = append(times, *s.ExpiresAt)
 			}
 		}
@@ -41,7 +43,8 @@ func (o *offer) check(kind string) error {
 	default:
 		times = append(times, o.Instance.CreatedAt, o.Instance.LastUsedAt)
 		for _, s := range o.InstanceSnapshots {
-			names, times = append(names, s.Name), append(times, s.CreatedAt, s.LastUsedAt, s.ExpiresAt)
+			names = append(names, s.Name)
+			times = append(times, s.CreatedAt, s.LastUsedAt, s.ExpiresAt)
 		}
 	}
 	switch {

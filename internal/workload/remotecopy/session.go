@@ -333,7 +333,8 @@ func linger(done <-chan struct{}) {
 
 // fail tells the peer of an error before the work has cleaned up, unless the peer or the connection has caused it.
 func (s *session) fail(ctx context.Context, err error) {
-	if s.failedFirst = ctx.Err() == nil && !s.data.broken.Load(); s.failedFirst {
+	s.failedFirst = ctx.Err() == nil && !s.data.broken.Load()
+	if s.failedFirst {
 		s.report(err)
 	}
 }

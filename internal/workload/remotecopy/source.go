@@ -50,7 +50,8 @@ func offerInstance(view *state.View, i *state.Instance, snap *state.Snapshot, wi
 	for _, snap := range view.Snapshots(i.ID) {
 		shown := instances.ShowSnapshot(view, i, snap)
 		shown.ExpandedConfig, shown.ExpandedDevices = nil, nil
-		o.SnapshotIDs, o.InstanceSnapshots = append(o.SnapshotIDs, snap.ID), append(o.InstanceSnapshots, shown)
+		o.SnapshotIDs = append(o.SnapshotIDs, snap.ID)
+		o.InstanceSnapshots = append(o.InstanceSnapshots, shown)
 	}
 	return o
 }
@@ -70,7 +71,8 @@ func (s *Service) PrepareSendVolume(view *state.View, row *state.Entity, snap *s
 		o := &offer{ID: row.ID, ContentType: row.Type}
 		if withSnapshots {
 			for _, snap := range view.Snapshots(row.ID) {
-				o.SnapshotIDs, o.VolumeSnapshots = append(o.SnapshotIDs, snap.ID), append(o.VolumeSnapshots, volumes.ShowSnapshot(row, snap))
+				o.SnapshotIDs = append(o.SnapshotIDs, snap.ID)
+				o.VolumeSnapshots = append(o.VolumeSnapshots, volumes.ShowSnapshot(row, snap))
 			}
 		}
 		if err := session.send(message{Offer: o}); err != nil {

@@ -25,7 +25,8 @@ func (s *Service) PrepareReceiveVolume(ctx context.Context, view *raftstore.View
 		r.contentType = existing.Type
 		return Task{roleTarget, api.VolumeCustom, r.refresh}, s.cfg.Volumes.CheckIdle(view.View, existing, "refresh")
 	}
-	post.ContentType, post.Config = r.contentType, storage.PortableConfig(r.driver, r.contentType, state.WithoutVolatile(post.Config))
+	post.ContentType = r.contentType
+	post.Config = storage.PortableConfig(r.driver, r.contentType, state.WithoutVolatile(post.Config))
 	var err error
 	r.fill, err = s.cfg.Entities.PrepareFill(ctx, view, at, post, time.Time{}, by)
 	return Task{roleTarget, api.VolumeCustom, r.create}, err

@@ -98,7 +98,8 @@ func (s *Service) setVolumeAside(ctx context.Context, view *state.View, d *state
 	from, to := s.formerVolume(view, v), volumeAt(d.Place(n), v.Config)
 	renamed, err := s.cfg.Storage.HasVolume(ctx, pool, to)
 	if err == nil && !renamed {
-		if renamed, err = s.cfg.Storage.HasVolume(ctx, pool, from); renamed {
+		renamed, err = s.cfg.Storage.HasVolume(ctx, pool, from)
+		if renamed {
 			err = s.cfg.Storage.UpdateVolume(ctx, pool, from, to)
 		}
 	}

@@ -40,7 +40,8 @@ func (c *scheduler) wantHandover(ctx context.Context, view *state.View, r *state
 			"instance", i.Name, "project", i.Project, "member", view.MemberName(r.Owner), "pool", pool)
 		ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 		defer cancel()
-		return c.cfg.Propose(ctx, state.KindReplicaPromote, state.ReplicaPromote{Instance: r.Instance, Epoch: r.Epoch, PoolFailed: true}, nil)
+		body := state.ReplicaPromote{Instance: r.Instance, Epoch: r.Epoch, PoolFailed: true}
+		return c.cfg.Propose(ctx, state.KindReplicaPromote, body, nil)
 	})
 }
 

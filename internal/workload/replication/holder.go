@@ -47,7 +47,8 @@ func (s *Service) assignHolders(ctx context.Context, all []assignment) error {
 			if view.MemberObstacle(r, r.Receiver()) != "" {
 				s.refusals.penalize(candidate{r.Instance, r.Receiver()})
 			}
-			failures = append(failures, s.cfg.Propose(ctx, state.KindReplicaAssign, state.ReplicaAssign{Instance: r.Instance, Epoch: r.Epoch, Holder: holder}, nil))
+			body := state.ReplicaAssign{Instance: r.Instance, Epoch: r.Epoch, Holder: holder}
+			failures = append(failures, s.cfg.Propose(ctx, state.KindReplicaAssign, body, nil))
 		}
 	}
 	for results := range slices.Chunk(unassigned.Results, maxBatch) {

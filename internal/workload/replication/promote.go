@@ -125,7 +125,8 @@ func (s *Replicas) activate(ctx context.Context, view *state.View, r *state.Repl
 	for n := len(all) - 1; n >= 0 && !staged && err == nil; n-- {
 		var exists bool
 		if exists, err = s.cfg.Storage.HasVolume(ctx, all[n].pool, all[n].staged); err == nil && !exists {
-			err = cmp.Or(s.activateVolume(ctx, all[n].pool, all[n].chain, r.Activating.Number, all[n].staged), s.cfg.Failpoint.At(PointActivated))
+			err = cmp.Or(s.activateVolume(ctx, all[n].pool, all[n].chain, r.Activating.Number, all[n].staged),
+				s.cfg.Failpoint.At(PointActivated))
 		}
 	}
 	for n := 1; n < len(all) && err == nil; n++ {

@@ -219,7 +219,9 @@ func (s *Service) recordReceived(ctx context.Context, instance string, err error
 
 // watchReadiness reports the changes of this member's readiness for the replicas that it holds or receives, until ctx ends.
 func (s *Service) watchReadiness(ctx context.Context) {
-	loop := controller.Loop{Watch: controller.Entities, Failure: "cannot report the readiness for takeovers; retrying", Level: slog.LevelDebug}
+	loop := controller.Loop{
+		Watch: controller.Entities, Failure: "cannot report the readiness for takeovers; retrying", Level: slog.LevelDebug,
+	}
 	loop.Run(ctx, s.cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
 		begun := time.Now()
 		check := s.hostCheck(pass.View.View)

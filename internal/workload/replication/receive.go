@@ -177,7 +177,8 @@ func (s *Service) collect(ctx context.Context) (batch []report) {
 	for len(batch) < maxBatch {
 		select {
 		case r := <-s.reports:
-			if batch = append(batch, r); r.result.Round != nil && r.result.Round.Content != nil {
+			batch = append(batch, r)
+			if r.result.Round != nil && r.result.Round.Content != nil {
 				return batch
 			} else if full == nil {
 				full = time.After(batchDelay)

@@ -88,7 +88,9 @@ func (c *scheduler) scanLeftovers(ctx context.Context, view *state.View) {
 		if mayCleanUp(view, cleanup) {
 			r, replicated := view.Replication(cleanup.Instance)
 			preempt := !replicated || cleanup.Delays(r)
-			c.wantStep(ctx, "clean up", cleanup.Instance, func(ctx context.Context) error { return c.cleanUp(ctx, cleanup.Instance, preempt) })
+			c.wantStep(ctx, "clean up", cleanup.Instance, func(ctx context.Context) error {
+				return c.cleanUp(ctx, cleanup.Instance, preempt)
+			})
 		}
 	}
 	for _, d := range view.DivergedCopiesOn(member) {

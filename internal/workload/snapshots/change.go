@@ -18,7 +18,8 @@ func (s *Service) Rename(ctx context.Context, snap *state.Snapshot, name string,
 
 // Update sets a snapshot's description and expiry. It fails with api.PreconditionFail if those of snap are outdated.
 func (s *Service) Update(ctx context.Context, snap *state.Snapshot, description string, expiresAt time.Time, by *api.EventRequestor) error {
-	return s.cfg.Propose(ctx, state.KindSnapshotUpdate, state.SnapshotUpdate{ID: snap.ID, Expect: snap.Hash(), Description: description, ExpiresAt: expiresAt}, by)
+	body := state.SnapshotUpdate{ID: snap.ID, Expect: snap.Hash(), Description: description, ExpiresAt: expiresAt}
+	return s.cfg.Propose(ctx, state.KindSnapshotUpdate, body, by)
 }
 
 // Delete frees a snapshot's name and deletes its data. If a request still reads that, Run deletes it later.

@@ -147,7 +147,8 @@ func (s *Service) addMissing(ctx context.Context, parent state.SnapshotParent, p
 	for ; recorded < len(rows) && err == nil; recorded++ {
 		row := rows[recorded]
 		row.Phase, ids[plan.Missing[recorded].ID] = state.SnapshotCreating, row.ID
-		err = s.cfg.Propose(ctx, state.KindSnapshotAdd, state.SnapshotAdd{Parent: parent.ID, Generation: parent.Generation, Snapshots: []state.Snapshot{row}}, by)
+		body := state.SnapshotAdd{Parent: parent.ID, Generation: parent.Generation, Snapshots: []state.Snapshot{row}}
+		err = s.cfg.Propose(ctx, state.KindSnapshotAdd, body, by)
 	}
 	if maps.Copy(ids, plan.common); err == nil {
 		skipped, err = fill(ids)

@@ -63,7 +63,8 @@ func (s *Service) Pin(parent string) (release func()) {
 	s.pins[parent]++
 	return sync.OnceFunc(func() {
 		s.mu.Lock()
-		if s.pins[parent]--; s.pins[parent] == 0 {
+		s.pins[parent]--
+		if s.pins[parent] == 0 {
 			delete(s.pins, parent)
 		}
 		s.mu.Unlock()

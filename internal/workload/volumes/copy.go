@@ -34,7 +34,8 @@ func (s *Service) PrepareCopy(ctx context.Context, view *raftstore.View, from So
 	if err := checkSource(view.View, from, post.ContentType); err != nil {
 		return nil, err
 	}
-	post.ContentType, post.StorageVolumePut = from.Volume.Type, settingsOfCopy(from, view.PoolDriver(at.Pool), post.StorageVolumePut)
+	post.ContentType = from.Volume.Type
+	post.StorageVolumePut = settingsOfCopy(from, view.PoolDriver(at.Pool), post.StorageVolumePut)
 	create, err := s.cfg.Entities.PrepareFill(ctx, view, at, post, time.Time{}, by)
 	if err != nil {
 		return nil, err

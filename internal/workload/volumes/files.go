@@ -79,7 +79,8 @@ func (s *fileSession) Write(b []byte) (int, error) {
 			}
 		}
 		n, err := s.server.Write(b[written : written+n])
-		if written += n; err != nil {
+		written += n
+		if err != nil {
 			return written, err
 		}
 	}
@@ -118,7 +119,8 @@ func (s *fileSession) Read(b []byte) (int, error) {
 	n, err := s.server.Read(b)
 	for rest := b[:n]; len(rest) > 0; {
 		used, _, typed := s.responses.next(rest)
-		if rest = rest[used:]; typed {
+		rest = rest[used:]
+		if typed {
 			s.complete()
 		}
 	}
@@ -162,14 +164,16 @@ type framer struct {
 func (f *framer) next(b []byte) (n int, kind byte, typed bool) {
 	if f.have < len(f.header) {
 		n = copy(f.header[f.have:], b)
-		if f.have += n; f.have < len(f.header) {
+		f.have += n
+		if f.have < len(f.header) {
 			return n, 0, false
 		}
 		kind, typed = f.header[4], true
 		f.remaining = max(binary.BigEndian.Uint32(f.header[:]), 1) - 1 // the server exits at an empty packet
 	}
 	body := min(uint64(f.remaining), uint64(len(b)-n))
-	if f.remaining -= uint32(body); f.remaining == 0 {
+	f.remaining -= uint32(body)
+	if f.remaining == 0 {
 		f.have = 0
 	}
 	return n + int(body), kind, typed

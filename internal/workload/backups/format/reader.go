@@ -100,7 +100,8 @@ func (r *Reader) restart(from io.Reader) {
 // readDocument returns the content of the current entry, or enough of it to tell that it is too large.
 func (r *Reader) readDocument() ([]byte, error) {
 	const maxDocuments = 8 // there are three, and tar --append repeats one for each edit
-	if r.documentsRead++; r.documentsRead > maxDocuments {
+	r.documentsRead++
+	if r.documentsRead > maxDocuments {
 		return nil, invalid("it has more than %d files with settings", maxDocuments).WithHint("%s", repackHint)
 	}
 	text, err := io.ReadAll(io.LimitReader(r.tar, yamltext.MaxSize+1))
@@ -259,7 +260,8 @@ func unexpected(head *tar.Header) error {
 func (r *Reader) Image(s State, limit int64) (size int64, image io.Reader, err error) {
 	const rounding = 4 << 20 // a driver may have rounded the size up
 	head := r.next
-	switch r.next = nil; {
+	r.next = nil
+	switch {
 	case head.Name != r.Index.entry(s) || head.Typeflag != tar.TypeReg && head.Typeflag != tar.TypeGNUSparse:
 		return 0, nil, unexpected(head)
 	case limit > 0 && head.Size-rounding > limit:

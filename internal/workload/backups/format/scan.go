@@ -147,7 +147,8 @@ func (s *scan) record(part string, next section) error {
 		return nil
 	}
 	const maxPart = 1024 // bytes; two directories and a file name
-	if s.sections++; s.sections > maxSections || len(part) > maxPart {
+	s.sections++
+	if s.sections > maxSections || len(part) > maxPart {
 		return invalid("it has too many entries outside its directories, such as %.200q", part)
 	}
 	s.parts[part] = append(sections, next)

@@ -34,7 +34,8 @@ type spool struct {
 func (s *spool) size() int64 { return s.flushed + int64(len(s.buffer)) }
 
 func (s *spool) write(p []byte) error {
-	if s.buffer = append(s.buffer, p...); len(s.buffer) < spoolMemory {
+	s.buffer = append(s.buffer, p...)
+	if len(s.buffer) < spoolMemory {
 		return nil
 	}
 	return spoolError(s.flush())

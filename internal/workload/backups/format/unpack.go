@@ -156,7 +156,8 @@ type budget struct {
 }
 
 func (b *budget) Spend(n int64) error {
-	if b.used += n; b.limit > 0 && b.used > b.limit {
+	b.used += n
+	if b.limit > 0 && b.used > b.limit {
 		return tooLarge(b.limit)
 	}
 	return b.guard.Spend(n)

@@ -46,7 +46,8 @@ func NewTarget(view *state.View, project, member string, a Archive) *Target {
 	t := &Target{view: view, project: project, member: member, archive: a, pool: a.TargetPool}
 	if t.pool == "" {
 		_, fallback := t.inheritedRoot([]string{api.DefaultProfile})
-		if t.pool = a.Pool; !t.hasPool(a.Pool) {
+		t.pool = a.Pool
+		if !t.hasPool(a.Pool) {
 			t.pool = cmp.Or(fallback["pool"], a.Pool)
 		}
 	}
@@ -120,7 +121,8 @@ func (t *Target) Snapshot(n int) (original, overridden api.InstancePut) {
 
 // place returns a copy of an object's settings with its root disk in the target's pool, and only the portable volatile keys.
 func (t *Target) place(put api.InstancePut, expanded map[string]api.ConfigMap) api.InstancePut {
-	put.Profiles, put.Config = append([]string{}, put.Profiles...), state.WithoutEmpty(put.Config)
+	put.Profiles = append([]string{}, put.Profiles...)
+	put.Config = state.WithoutEmpty(put.Config)
 	maps.DeleteFunc(put.Config, func(key, _ string) bool { return strings.HasPrefix(key, "volatile.") && !isPortable(key) })
 	devices := map[string]api.ConfigMap{}
 	for name, device := range put.Devices {
@@ -174,7 +176,8 @@ func (t *Target) override(put api.InstancePut, mayAdd bool) api.InstancePut {
 		if !ok && !mayAdd {
 			continue
 		}
-		if device = state.WithoutEmpty(device); changes["type"] == "none" {
+		device = state.WithoutEmpty(device)
+		if changes["type"] == "none" {
 			clear(device)
 		}
 		maps.Copy(device, changes)

@@ -23,7 +23,8 @@ func (t *Target) Check() error {
 		return nameErr
 	}
 	slices.Sort(missing)
-	if missing = slices.Compact(missing); len(missing) > maxListed {
+	missing = slices.Compact(missing)
+	if len(missing) > maxListed {
 		missing = append(missing[:maxListed], fmt.Sprintf("and %d more", len(missing)-maxListed))
 	}
 	message := fmt.Sprintf("The instance needs objects that were not found in project %q: %s", t.project, strings.Join(missing, ", "))

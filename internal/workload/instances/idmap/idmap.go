@@ -177,14 +177,16 @@ func isolate(host Range, taken []Range, config map[string]string, previous strin
 	isTaken := func(r Range) bool { return slices.ContainsFunc(taken, r.overlaps) }
 	if base := config["security.idmap.base"]; base != "" {
 		n, err := strconv.ParseUint(base, 10, 32)
-		if own.Base = n; err != nil || n == 0 || own.end() > 1<<32-1 {
+		own.Base = n
+		if err != nil || n == 0 || own.end() > 1<<32-1 {
 			return own, api.Errorf(api.BadRequest, "security.idmap.base=%s: a range of %d IDs from this base is not available to containers", base, own.Size)
 		}
 		return own, nil
 	}
 	first := host.Base + isolatedSize
 	fits := func() bool { return own.Base >= first && own.end() <= host.end() && !isTaken(own) }
-	if own.Base, _ = strconv.ParseUint(previous, 10, 32); fits() {
+	own.Base, _ = strconv.ParseUint(previous, 10, 32)
+	if fits() {
 		return own, nil
 	}
 	starts := []uint64{first} // a free range starts here or at the end of another

@@ -18,7 +18,8 @@ func (m *Host) SetPowerRecord(id string, record json.RawMessage) error {
 	if m.records == nil {
 		m.records = map[string]json.RawMessage{}
 	}
-	if m.records[id] = record; record == nil {
+	m.records[id] = record
+	if record == nil {
 		delete(m.records, id)
 	}
 	return nil

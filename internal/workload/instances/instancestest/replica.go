@@ -20,7 +20,8 @@ func (m *Host) ActivateCheckpoint(_ context.Context, _ storage.Pool, chain strin
 	if m.chains[chain] == 0 {
 		return api.Errorf(api.NotFound, "The storage pool lacks the transfer %s", chain)
 	}
-	if m.contents[v.ID] = m.contents[chain]; v.Kind != storage.KindCustom {
+	m.contents[v.ID] = m.contents[chain]
+	if v.Kind != storage.KindCustom {
 		m.roots[v.ID] = v
 	}
 	return nil

@@ -83,7 +83,8 @@ func (m *Host) Receive(ctx context.Context, conn io.ReadWriteCloser, in storage.
 				return err
 			}
 		}
-		if round.Bytes = c.Bytes(); in.Progress != nil {
+		round.Bytes = c.Bytes()
+		if in.Progress != nil {
 			in.Progress("volume: 1.00kB (1.00kB/s)")
 		}
 		return c.Send(round)
@@ -101,7 +102,8 @@ func (m *Host) receive(ctx context.Context, target storage.Target, sent sentVolu
 	create := func(v storage.Volume, content string) {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		if m.contents[v.ID] = content; v.Kind != storage.KindCustom {
+		m.contents[v.ID] = content
+		if v.Kind != storage.KindCustom {
 			m.roots[v.ID] = v
 		}
 	}
