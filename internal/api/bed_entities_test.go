@@ -17,6 +17,7 @@ import (
 	"incusd/internal/host/storage"
 	"incusd/internal/localstore"
 	"incusd/internal/raftstore"
+	"incusd/internal/volumelock"
 	"incusd/internal/workload/entities"
 	"incusd/internal/workload/overlay"
 )
@@ -180,7 +181,12 @@ func withEntities(t testing.TB, b *bed) lazyEntities {
 	}}
 	unresolved := func(context.Context, string) ([]netip.Addr, error) { return nil, nil }
 	machine := entities.NewMachine(entities.MachineConfig{
-		Records: &fakeRecords{made: map[string]localstore.Made{}}, Storage: drivers, Network: drivers, Tunnels: &overlay.Planner{Lookup: unresolved},
+		Records: &fakeRecords{made: map[string]localstore.Made{}}, Storage: drivers, Network: drivers,
+		Tunnels:        &overlay.Planner{Lookup: unresolved},
+		Locks:          new(volumelock.Table),
+		Needed:         func(_, _ string) string { return "" },
+		PurgeSnapshots: func(context.Context, string) error { return nil },
+		PoolOwner:      func(context.Context, storage.Pool) string { return "" },
 	})
 	env := controller.Env{Store: b.store, Now: time.Now, Log: slog.New(slog.DiscardHandler)}
 	applier := entities.NewApplier(env, machine, func() []string { return []string{b.store.ID()} })

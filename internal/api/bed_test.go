@@ -336,7 +336,8 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 	pictures := images.New(images.Config{Dir: b.imageDir, DatabaseDir: t.TempDir(), Env: env, Peer: b.peer})
 	doctor := doctor.New(doctor.Config{ID: b.store.ID, Report: b.health.Report, Contacts: b.health.Contacts, Peer: b.peer, Now: b.now})
 	pool := func(name string) (storage.Pool, error) { return storage.Pool{Name: name}, nil }
-	snaps := snapshots.New(snapshots.Config{Env: env, Volumes: b.machine, Pool: pool})
+	noBackups := func(context.Context, string) error { return nil }
+	snaps := snapshots.New(snapshots.Config{Env: env, Volumes: b.machine, Pool: pool, OnPurge: noBackups})
 	held := replication.NewReplicas(replication.Config{Env: env})
 	departures := moves.LoadDepartures(noDepartures{}, env.Log)
 	runners := instances.NewContainers(instances.Config{

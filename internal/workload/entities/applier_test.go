@@ -38,7 +38,7 @@ type bench struct {
 
 func newBench(t *testing.T) *bench {
 	b := &bench{tables: newTables(t), records: memory{}, held: map[string]chan struct{}{}, through: make(chan struct{})}
-	b.machine = NewMachine(MachineConfig{Records: b, Storage: disks{b: b}, Network: links{b: b}})
+	b.machine = newTestMachine(MachineConfig{Records: b, Storage: disks{b: b}, Network: links{b: b}})
 	b.applier = NewApplier(envOf(b), b.machine, func() []string { return []string{"id1"} })
 	return b
 }

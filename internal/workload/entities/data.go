@@ -87,10 +87,8 @@ func (m *Machine) addUnknown(ctx context.Context, data *api.MemberData, pool loc
 		switch item := (api.DataItem{Project: v.Project, Name: v.Name, Pool: pool.Name}); {
 		case v.Kind == storage.KindContainer && !roots[v.ID]:
 			item.Name, item.Unknown = v.ID, true
-			if m.cfg.InstanceName != nil {
-				if project, name, ok := m.cfg.InstanceName(ctx, poolFrom(pool), v); ok {
-					item.Project, item.Name = project, name
-				}
+			if project, name, ok := m.cfg.InstanceName(ctx, poolFrom(pool), v); ok {
+				item.Project, item.Name = project, name
 			}
 			data.Instances = append(data.Instances, item)
 		case v.Chain() != "":

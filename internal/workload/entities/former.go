@@ -130,10 +130,8 @@ func (m *Machine) disownPool(ctx context.Context, n localstore.Made) error {
 
 // discardPool removes a pool with its containers and volumes.
 func (m *Machine) discardPool(ctx context.Context, n localstore.Made) error {
-	if m.cfg.RemoveContainers != nil {
-		if err := m.cfg.RemoveContainers(ctx); err != nil {
-			return err
-		}
+	if err := m.cfg.RemoveContainers(ctx); err != nil {
+		return err
 	}
 	contents, err := m.contents(ctx, n)
 	if err != nil && !errors.Is(err, api.Unavailable) { // DeletePool leaves a missing disk alone

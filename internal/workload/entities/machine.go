@@ -73,25 +73,25 @@ type NetworkDrivers interface {
 	Leases(n network.Network) ([]api.NetworkLease, error)
 }
 
-// MachineConfig is what a Machine works with. Tunnels, Records, Storage and Network are required.
+// MachineConfig has the dependencies of a Machine. All but Failpoint are required.
 type MachineConfig struct {
 	// Tunnels checks the tunnel addresses of overlays.
 	Tunnels *overlay.Planner
 	Records Records
 	Storage StorageDrivers
 	Network NetworkDrivers
-	// Needed, if set, returns the setting of this server that names a custom volume of the default project, or "".
+	// Needed returns the setting of this server that names a custom volume of the default project, or "".
 	Needed func(pool, volume string) (setting string)
-	// RemoveContainers, if set, kills and removes the containers that have no row. It is called before a reset deletes
+	// RemoveContainers kills and removes the containers that have no row. It is called before a reset deletes
 	// their volumes.
 	RemoveContainers func(ctx context.Context) error
-	// InstanceName, if set, names the instance of a root volume that has no row.
+	// InstanceName names the instance of a root volume that has no row.
 	InstanceName func(ctx context.Context, pool storage.Pool, root storage.Volume) (project, name string, ok bool)
-	// Locks, if set, coordinates the Machine with the other users of custom volumes.
+	// Locks coordinates the Machine with the other users of custom volumes.
 	Locks *volumelock.Table
-	// PurgeSnapshots, if set, deletes the snapshots of a deleted volume.
+	// PurgeSnapshots deletes the snapshots of a deleted volume.
 	PurgeSnapshots func(ctx context.Context, id string) error
-	// PoolOwner, if set, returns the member whose part of a pool is on the pool's source, or "".
+	// PoolOwner returns the member whose part of a pool is on the pool's source, or "".
 	PoolOwner func(ctx context.Context, pool storage.Pool) string
 	// Failpoint, if set, is called after each step, and may return an error to stop there. It is for tests.
 	Failpoint failpoint.Func
@@ -112,9 +112,6 @@ type Machine struct {
 
 // NewMachine returns a Machine.
 func NewMachine(cfg MachineConfig) *Machine {
-	if cfg.Locks == nil {
-		cfg.Locks = new(volumelock.Table)
-	}
 	return &Machine{cfg: cfg, health: poolHealth{pools: map[string]*probeHistory{}, failures: make(chan struct{}, 1)}}
 }
 
@@ -206,7 +203,7 @@ func (m *Machine) clear(ctx context.Context, n localstore.Made) error {
 
 // checkUnneeded rejects to remove or rename a volume that a setting of this server names.
 func (m *Machine) checkUnneeded(n localstore.Made) error {
-	if m.cfg.Needed == nil || n.Kind != state.EntityVolume || n.Project != api.DefaultProject {
+	if n.Kind != state.EntityVolume || n.Project != api.DefaultProject {
 		return nil
 	}
 	if setting := m.cfg.Needed(n.Pool, n.Name); setting != "" {

@@ -1,6 +1,7 @@
 package entities
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -11,6 +12,7 @@ import (
 	"incusd/internal/host/storage"
 	"incusd/internal/localstore"
 	"incusd/internal/state"
+	"incusd/internal/volumelock"
 )
 
 // memory is Notes without a file.
@@ -34,7 +36,7 @@ func (m memory) ClearMade(id string) error       { delete(m, id); return nil }
 func onDisk(t *testing.T) (m *Machine, records memory, dir string, cut *string) {
 	t.Helper()
 	dir, records, cut = t.TempDir(), memory{}, new(string)
-	return NewMachine(MachineConfig{Records: records, Storage: storage.New(storage.Config{Dir: dir}), Failpoint: func(point string) error {
+	return newTestMachine(MachineConfig{Records: records, Storage: storage.New(storage.Config{Dir: dir}), Failpoint: func(point string) error {
 		if point == *cut {
 			return errors.New("cut off")
 		}
@@ -135,4 +137,17 @@ func TestVolumeThatAppearsDuringACreationIsNotRolledBack(t *testing.T) {
 	if _, recorded := records["v"]; !errors.Is(err, api.Conflict) || recorded || !isThere() {
 		t.Errorf("%v; recorded: %t; the directory exists: %t", err, recorded, isThere())
 	}
+}
+
+// newTestMachine returns a Machine on a host without containers and snapshots.
+func newTestMachine(cfg MachineConfig) *Machine {
+	cfg.Locks = new(volumelock.Table)
+	cfg.Needed = func(_, _ string) string { return "" }
+	cfg.RemoveContainers = func(context.Context) error { return nil }
+	cfg.InstanceName = func(context.Context, storage.Pool, storage.Volume) (project, name string, ok bool) {
+		return "", "", false
+	}
+	cfg.PurgeSnapshots = func(context.Context, string) error { return nil }
+	cfg.PoolOwner = func(context.Context, storage.Pool) string { return "" }
+	return NewMachine(cfg)
 }

@@ -78,7 +78,7 @@ func planFor(view *raftstore.View, owners []string, records []localstore.Made, u
 	for _, n := range records {
 		recorded[n.ID] = n
 	}
-	a := NewApplier(envOf(&lagging{stale: view}), NewMachine(MachineConfig{Records: recorded}), func() []string { return owners })
+	a := NewApplier(envOf(&lagging{stale: view}), newTestMachine(MachineConfig{Records: recorded}), func() []string { return owners })
 	for id, is := range usable {
 		a.machine.usable.set(id, is)
 	}

@@ -84,7 +84,7 @@ func TestTablesThatLagAfterACrashUndoNothing(t *testing.T) {
 				Config: map[string]string{"ipv4.address": "10.0.3.1/24"}, Revision: 2, Done: true}}
 
 			up := map[string]string{}
-			machine := NewMachine(MachineConfig{Records: records, Network: wires{up: up}})
+			machine := newTestMachine(MachineConfig{Records: records, Network: wires{up: up}})
 			behind := accepting{lagging{leader: leader, stale: stale}}
 			var store controller.Store = &behind
 			if !quorum {
@@ -116,7 +116,7 @@ func TestNetworksStartWithoutAQuorum(t *testing.T) {
 		Config: map[string]string{"ipv4.address": "10.0.1.1/24"}, Revision: 1, Done: true}}
 	up := map[string]string{}
 	store := &silent{accepting{lagging{leader: leader, stale: leader.view()}}}
-	a := NewApplier(envOf(store), NewMachine(MachineConfig{Records: records, Network: wires{up: up}}), func() []string { return []string{"id1"} })
+	a := NewApplier(envOf(store), newTestMachine(MachineConfig{Records: records, Network: wires{up: up}}), func() []string { return []string{"id1"} })
 	if again := pass(t, a); !again || len(up) != 1 || up["old"] == "" {
 		t.Errorf("again: %v, up: %v", again, up)
 	}
@@ -131,7 +131,7 @@ func TestNetworkThatWasMadeButNotReportedIsStarted(t *testing.T) {
 		Config: map[string]string{"ipv4.address": "10.0.1.1/24"}, Revision: 1, Done: true}}
 	up := map[string]string{}
 	store := &accepting{lagging{leader: leader, stale: leader.view()}}
-	a := NewApplier(envOf(store), NewMachine(MachineConfig{Records: records, Network: wires{up: up}}), func() []string { return []string{"id1"} })
+	a := NewApplier(envOf(store), newTestMachine(MachineConfig{Records: records, Network: wires{up: up}}), func() []string { return []string{"id1"} })
 	for range 2 { // the report changes the row, which is cause to look again
 		pass(t, a)
 		store.stale = leader.view()

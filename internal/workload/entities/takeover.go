@@ -50,9 +50,6 @@ func (m *Machine) remount(ctx context.Context, n localstore.Made, row *state.Ent
 // unrecordedOwner returns the member whose part of a pool is on the pool's source, unless that is a current member. It finds
 // a predecessor that the cluster has no record of, such as one that joined after a backup. row is nil if it is unknown.
 func (m *Machine) unrecordedOwner(ctx context.Context, pool storage.Pool, row *state.Entity) string {
-	if m.cfg.PoolOwner == nil {
-		return ""
-	}
 	owner := m.cfg.PoolOwner(ctx, pool)
 	if row != nil {
 		for member := range row.Members {

@@ -17,7 +17,7 @@ import (
 func anotherServer(t *testing.T) (*Machine, memory) {
 	t.Helper()
 	records := memory{}
-	return NewMachine(MachineConfig{Records: records, Storage: storage.New(storage.Config{Dir: t.TempDir()})}), records
+	return newTestMachine(MachineConfig{Records: records, Storage: storage.New(storage.Config{Dir: t.TempDir()})}), records
 }
 
 // heir returns what a row wants of a server that has taken the place of another.
@@ -94,7 +94,7 @@ func TestPoolInTheStateDirectoryIsUsedAgainAfterTheDatabaseWasLost(t *testing.T)
 	must(t, err)
 	photo, isThere := mine(t, pool.Config["source"], "custom", "default_data")
 
-	m := NewMachine(MachineConfig{Records: memory{}, Storage: lost.cfg.Storage})
+	m := newTestMachine(MachineConfig{Records: memory{}, Storage: lost.cfg.Storage})
 	must(t, m.check(t.Context(), heir(aPool)))
 	found, err := m.create(t.Context(), heir(aPool))
 	must(t, err)

@@ -33,7 +33,7 @@ func (m *Machine) lockVolume(ctx context.Context, n localstore.Made, mode volume
 
 // purgeSnapshots deletes the snapshots of a deleted entity that is a volume, unless they have gone with their pool.
 func (m *Machine) purgeSnapshots(ctx context.Context, g goal) error {
-	if g.Kind != state.EntityVolume || m.cfg.PurgeSnapshots == nil {
+	if g.Kind != state.EntityVolume {
 		return nil
 	}
 	if _, err := m.Pool(g.Member, g.Pool); err != nil {

@@ -74,9 +74,6 @@ func (s *Service) Purge(ctx context.Context, parent string) error {
 			return fmt.Errorf("delete its snapshots: %w", err)
 		}
 	}
-	if s.cfg.OnPurge == nil {
-		return nil
-	}
 	return s.cfg.OnPurge(ctx, parent)
 }
 

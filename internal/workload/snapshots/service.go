@@ -18,7 +18,7 @@ type Volumes interface {
 	DeleteSnapshots(ctx context.Context, p storage.Pool, ids []string) error
 }
 
-// Config has the dependencies of a Service. All but OnPurge are required.
+// Config has the dependencies of a Service. All are required.
 type Config struct {
 	controller.Env
 	Volumes Volumes
