@@ -1,0 +1,30 @@
+// Package replay checks that recorded Raft logs keep their effect.
+//
+// Members of different builds apply the same log, so a change to internal/state must not alter the result, the events or
+// the snapshot of any released command. Each testdata/NAME.log is the input of one state.Store, one line per call:
+//
+//	entry INDEX TERM COMMANDS
+//	servers CONFIGURATION
+//	snapshot LINES, separated by tabs
+//
+// NAME.sum has the expected checksums, one line per interval: the line number in the log, the command version, and the
+// checksums of the results and events so far, of the tables, and of the retained requests.
+//
+// The logs come from test/upgrade, test/random, a failover test of clustertest, and the tests of package state. restore.log
+// restores a cluster with replicas and forwards, and lets a member return. No log has an accepted command of these kinds:
+// certificate.update, diverged.discard, group.delete, image-alias.delete, image.replace, member.address, member.readmit,
+// password.attempt, replica.retry, snapshot.update and warning.status. "go test -v" lists the others.
+//
+// To add a recording:
+//
+//  1. Run test/replay/record.sh DIRECTORY ./test/random, or with other arguments of "go test".
+//  2. Copy a log from DIRECTORY to testdata. Any prefix of a log is a valid log.
+//  3. Run go test ./test/replay -update, with a build whose behaviour is known to be right.
+//
+// Logs are never edited. Only the checksums of an unreleased command version may change; -update refuses to change others.
+//
+// To check a refactoring against more logs than the repository can hold, run "go test ./test/replay -logs DIRECTORY" before
+// the change with -update, and afterwards without.
+//
+// The certificates, keys and tokens in the logs belong to test clusters that no longer exist.
+package replay
