@@ -152,7 +152,7 @@ func (t *transport) withEntryBefore(id string, args *raft.AppendEntriesRequest) 
 	matched := t.contact(id).match > 0
 	t.mu.Unlock()
 	var before raft.Log
-	if matched || args.PrevLogEntry == 0 || t.store.fsm.state.View().CommandVersion() < 2 || // members of version 1 would not remove it
+	if matched || args.PrevLogEntry == 0 || !t.store.fsm.state.View().Has(state.FeatureLogComparison) ||
 		t.store.ahead.GetLog(args.PrevLogEntry, &before) != nil {
 		return args
 	}

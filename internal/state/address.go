@@ -2,7 +2,11 @@ package state
 
 import "incusd/api"
 
-// MemberAddress is the body of "member.address", version 1: it sets the address of the member with that ID. It is
+const KindMemberAddress = "member.address"
+
+var addressCommands = []command{declare(KindMemberAddress, featureBase, applyMemberAddress, requireAdmin)}
+
+// MemberAddress is the body of "member.address": it sets the address of the member with that ID. It is
 // rejected with MemberNotFound, AddressInvalid or AddressTaken, and is idempotent.
 type MemberAddress struct {
 	ID      string `json:"id"`

@@ -8,7 +8,19 @@ import (
 	"incusd/api"
 )
 
-// MemberAdmit is the body of "member.admit", version 1: a server is admitted as a joining member. The server with
+const (
+	KindMemberAdmit    = "member.admit"
+	KindMemberActivate = "member.activate"
+	KindMemberAbort    = "member.abort"
+)
+
+var admissionCommands = []command{
+	declare(KindMemberAdmit, featureBase, applyMemberAdmit, requireAdmin),
+	declare(KindMemberActivate, featureBase, applyMemberActivate, requireAdmin),
+	declare(KindMemberAbort, featureBase, applyMemberAbort, requireAdmin),
+}
+
+// MemberAdmit is the body of "member.admit": a server is admitted as a joining member. The server with
 // that Fingerprint must have claimed a live token for Name; its certificate is taken from the claim. A joining row
 // with the same fingerprint is replaced. If the name, address, certificate or version is rejected, the claim is
 // released, and a join under it ends. An ID that was used before is rejected with Conflict, unless the same join is
@@ -79,7 +91,7 @@ func (tx *transaction) checkAdmission(b *MemberAdmit, t *Token) error {
 	if err := tx.checkFreeAddress(b.Address, b.Fingerprint, t.Replaces); err != nil {
 		return err
 	}
-	if needed := neededVersion(tx.Txn); b.CommandVersion < needed {
+	if needed := commandVersion(tx.Txn); b.CommandVersion < needed {
 		return api.Errorf(api.VersionTooOld, "The joining server knows commands up to version %d, the cluster needs version %d", b.CommandVersion, needed)
 	}
 	return nil
@@ -89,7 +101,7 @@ func nameTaken(name string) error {
 	return api.Errorf(api.NameTaken, "The cluster already has a member with name: %s", name)
 }
 
-// MemberActivate is the body of "member.activate", version 1: the joining member becomes a full member, and its token
+// MemberActivate is the body of "member.activate": the joining member becomes a full member, and its token
 // is consumed. It is idempotent, and rejected with JoinAborted if the row is gone.
 type MemberActivate struct {
 	ID string `json:"id"`
@@ -104,20 +116,12 @@ type MemberActivate struct {
 	FormerID string `json:"former_id,omitempty"`
 }
 
-// requiredVersion returns the command version that every member must support for the fields that are set.
-func (b *MemberActivate) requiredVersion() int {
-	if b.FormerID != "" {
-		return 3
-	}
-	if b.By != nil {
-		return 2
-	}
+func (b *MemberActivate) requires() Feature {
+	required := max(requiredIf(b.FormerID != "", FeatureAwaitedMembers), requiredIf(b.By != nil, FeatureJoinRequestor))
 	for _, id := range slices.Sorted(maps.Keys(b.Entities)) {
-		if b.Entities[id].Mark != "" {
-			return 2
-		}
+		required = max(required, requiredIf(b.Entities[id].Mark != "", FeaturePoolMarkers))
 	}
-	return 1
+	return required
 }
 
 func applyMemberActivate(tx *transaction, b *MemberActivate) (any, error) {
@@ -150,7 +154,7 @@ func applyMemberActivate(tx *transaction, b *MemberActivate) (any, error) {
 	return nil, nil
 }
 
-// MemberAbort is the body of "member.abort", version 1: a join ends without a new member. It removes the joining row
+// MemberAbort is the body of "member.abort": a join ends without a new member. It removes the joining row
 // with that fingerprint and releases the claim on its token. Its result, an AbortResult, is the final decision on
 // whether the join succeeded. ID is never admitted afterwards, unless it is that of a member.
 type MemberAbort struct {

@@ -13,7 +13,17 @@ import (
 // The commands in this file create rows for data that a member has found on its disks. The rows are complete from the
 // start, so no reconciler creates, cleans up or deletes anything for them.
 
-// InstanceRecover is the body of "instance.recover", version 1: a stopped instance whose root volume exists. It is rejected
+const (
+	KindInstanceRecover = "instance.recover"
+	KindEntityRecover   = "entity.recover"
+)
+
+var dataRecoveryCommands = []command{
+	declare(KindInstanceRecover, FeatureDataRecovery, applyInstanceRecover, requireAdmin),
+	declare(KindEntityRecover, FeatureDataRecovery, applyEntityRecover, requireAdmin),
+}
+
+// InstanceRecover is the body of "instance.recover": a stopped instance whose root volume exists. It is rejected
 // with NotOwner if another member has an instance with that ID.
 type InstanceRecover struct {
 	Instance Instance `json:"instance"`
@@ -80,7 +90,7 @@ func (tx *transaction) recoveringMember(id string) (*Member, error) {
 	return m, nil
 }
 
-// EntityRecover is the body of "entity.recover", version 1: a pool or a custom volume that exists on the member MemberID.
+// EntityRecover is the body of "entity.recover": a pool or a custom volume that exists on the member MemberID.
 //
 // If the cluster has a pool of that name, the member's part is set and the row keeps its ID; see PermitPoolRecovery. A
 // volume replaces a row with its ID whose member is gone.
@@ -221,7 +231,7 @@ func isOwnerless(txn *memdb.Txn, e *Entity) bool {
 // checkNoUnknownData refuses to delete a pool in which a member has reported unknown volumes. The member would refuse too,
 // but only after the others have removed their parts.
 func (tx *transaction) checkNoUnknownData(e *Entity) error {
-	if e.Kind != EntityPool || !tx.supports(3) {
+	if e.Kind != EntityPool || !tx.has(FeatureDataRecovery) {
 		return nil
 	}
 	for _, w := range warningTable.list(tx.Txn, primary) {

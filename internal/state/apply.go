@@ -103,204 +103,6 @@ func (s *Store) publish(v *View, topics topic) {
 	}
 }
 
-// A version is one body schema of a command kind, with the function that applies it.
-type version struct {
-	accepts func(body any) bool
-	decode  func(data json.RawMessage) (step, error)
-	// first is the command version that introduced it; 0 means the first.
-	first int
-}
-
-// since sets the command version that introduced a kind, if that was not the first.
-func (v version) since(first int) version {
-	v.first = first
-	return v
-}
-
-// A versionedBody has fields that a later command version introduced. requiredVersion returns the version that every
-// member must support for the fields that are set.
-type versionedBody interface{ requiredVersion() int }
-
-// An action validates a command against the tables and applies it. It returns the command's value, or an error that
-// rejects the command.
-type action func(tx *transaction) (any, error)
-
-// bodyOf returns the version with body type B and the given apply function.
-func bodyOf[B any](apply func(*transaction, *B) (any, error)) version {
-	return version{
-		accepts: func(body any) bool {
-			switch body.(type) {
-			case B, *B:
-				return true
-			}
-			return false
-		},
-		decode: func(data json.RawMessage) (step, error) {
-			b := new(B)
-			if err := decodeStrict(data, b); err != nil {
-				return step{}, err
-			}
-			st := step{body: b, do: func(tx *transaction) (any, error) { return apply(tx, b) }}
-			if n, ok := any(b).(versionedBody); ok {
-				st.requiredVersion = n.requiredVersion()
-			}
-			return st, nil
-		},
-	}
-}
-
-// kinds holds the versions of each kind, from 1. Members of different builds apply the same log, so the effect of a
-// command must never change. A new rule, kind or field takes effect only when all members support it; see
-// transaction.supports.
-var kinds = map[string][]version{
-	KindAuditRecord:       {bodyOf(applyAuditRecord).since(2)},
-	KindClusterInit:       {bodyOf(applyClusterInit)},
-	KindClusterEnable:     {bodyOf(applyClusterEnable)},
-	KindLeaderElected:     {bodyOf(applyLeaderElected)},
-	KindLeaderSweep:       {bodyOf(applyLeaderSweep)},
-	KindMemberUpdate:      {bodyOf(applyMemberUpdate)},
-	KindMemberCert:        {bodyOf(applyMemberCertificate)},
-	KindMemberAddress:     {bodyOf(applyMemberAddress)},
-	KindMemberRename:      {bodyOf(applyMemberRename)},
-	KindMemberLiveness:    {bodyOf(applyMemberLiveness)},
-	KindMemberRole:        {bodyOf(applyMemberRole)},
-	KindMemberStopping:    {bodyOf(applyMemberStopping)},
-	KindMemberMaintenance: {bodyOf(applyMemberMaintenance)},
-	KindMemberAdmit:       {bodyOf(applyMemberAdmit)},
-	KindMemberActivate:    {bodyOf(applyMemberActivate)},
-	KindMemberAbort:       {bodyOf(applyMemberAbort)},
-	KindMemberRemove:      {bodyOf(applyMemberRemove)},
-	KindMemberLeave:       {bodyOf(applyMemberLeave)},
-	KindClusterDisable:    {bodyOf(applyClusterDisable)},
-	KindClusterCert:       {bodyOf(applyClusterCertificate)},
-	KindClusterRecover:    {bodyOf(applyClusterRecover)},
-	KindClusterRestore:    {bodyOf(applyClusterRestore)},
-	KindClusterUpgrade:    {bodyOf(applyClusterUpgrade)},
-	KindMemberReadmit:     {bodyOf(applyMemberReadmit)},
-	KindTokenIssue:        {bodyOf(applyTokenIssue)},
-	KindTokenClaim:        {bodyOf(applyTokenClaim)},
-	KindTokenRevoke:       {bodyOf(applyTokenRevoke)},
-	KindConfigSet:         {bodyOf(applyConfigSet)},
-	KindCertificateAdd:    {bodyOf(applyCertificateAdd)},
-	KindCertificateUpdate: {bodyOf(applyCertificateUpdate)},
-	KindTokenInvite:       {bodyOf(applyTokenInvite)},
-	KindTokenRedeem:       {bodyOf(applyTokenRedeem)},
-	KindCertificateRemove: {bodyOf(applyCertificateRemove)},
-	KindEntityDefine:      {bodyOf(applyEntityDefine)},
-	KindEntityCreate:      {bodyOf(applyEntityCreate)},
-	KindEntityUpdate:      {bodyOf(applyEntityUpdate)},
-	KindEntityRename:      {bodyOf(applyEntityRename)},
-	KindEntityDelete:      {bodyOf(applyEntityDelete)},
-	KindEntityReport:      {bodyOf(applyEntityReport)},
-	KindOverlayReport:     {bodyOf(applyOverlayReport).since(3)},
-	KindForwardCreate:     {bodyOf(applyForwardCreate).since(3)},
-	KindForwardUpdate:     {bodyOf(applyForwardUpdate).since(3)},
-	KindForwardDelete:     {bodyOf(applyForwardDelete).since(3)},
-	KindProfileCreate:     {bodyOf(applyProfileCreate)},
-	KindProfileUpdate:     {bodyOf(applyProfileUpdate)},
-	KindProfileRename:     {bodyOf(applyProfileRename)},
-	KindProfileDelete:     {bodyOf(applyProfileDelete)},
-	KindProjectCreate:     {bodyOf(applyProjectCreate)},
-	KindProjectUpdate:     {bodyOf(applyProjectUpdate)},
-	KindProjectRename:     {bodyOf(applyProjectRename)},
-	KindProjectDelete:     {bodyOf(applyProjectDelete)},
-	KindPasswordAttempt:   {bodyOf(applyPasswordAttempt)},
-	KindTokenGrant:        {bodyOf(applyTokenGrant)},
-	KindGroupCreate:       {bodyOf(applyGroupCreate)},
-	KindGroupUpdate:       {bodyOf(applyGroupUpdate)},
-	KindGroupRename:       {bodyOf(applyGroupRename)},
-	KindGroupDelete:       {bodyOf(applyGroupDelete)},
-	KindImageCreate:       {bodyOf(applyImageCreate).since(2)},
-	KindImageUpdate:       {bodyOf(applyImageUpdate).since(2)},
-	KindImageReplace:      {bodyOf(applyImageReplace).since(2)},
-	KindImageDelete:       {bodyOf(applyImageDelete).since(2)},
-	KindImageFiles:        {bodyOf(applyImageFiles).since(2)},
-	KindImageUse:          {bodyOf(applyImageUse).since(2)},
-	KindImageAliasCreate:  {bodyOf(applyImageAliasCreate).since(2)},
-	KindImageAliasUpdate:  {bodyOf(applyImageAliasUpdate).since(2)},
-	KindImageAliasRename:  {bodyOf(applyImageAliasRename).since(2)},
-	KindImageAliasDelete:  {bodyOf(applyImageAliasDelete).since(2)},
-	KindWarningReport:     {bodyOf(applyWarningReport)},
-	KindWarningStatus:     {bodyOf(applyWarningStatus)},
-	KindWarningDelete:     {bodyOf(applyWarningDelete)},
-	KindInstanceCreate:    {bodyOf(applyInstanceCreate).since(2)},
-	KindInstanceUpdate:    {bodyOf(applyInstanceUpdate).since(2)},
-	KindInstanceRename:    {bodyOf(applyInstanceRename).since(2)},
-	KindInstancePower:     {bodyOf(applyInstancePower).since(2)},
-	KindInstanceDelete:    {bodyOf(applyInstanceDelete).since(2)},
-	KindInstanceRebuild:   {bodyOf(applyInstanceRebuild).since(2)},
-	KindInstanceAssign:    {bodyOf(applyInstanceAssign).since(3)},
-	KindInstanceRecover:   {bodyOf(applyInstanceRecover).since(3)},
-	KindEntityRecover:     {bodyOf(applyEntityRecover).since(3)},
-	KindInstanceSettle:    {bodyOf(applyInstanceSettle).since(2)},
-	KindInstanceRestore:   {bodyOf(applyInstanceRestore).since(3)},
-	KindMoveBegin:         {bodyOf(applyMoveBegin).since(3)},
-	KindMoveSwitch:        {bodyOf(applyMoveSwitch).since(3)},
-	KindMoveFinish:        {bodyOf(applyMoveFinish).since(3)},
-	KindMoveAbort:         {bodyOf(applyMoveAbort).since(3)},
-	KindMoveClean:         {bodyOf(applyMoveClean).since(3)},
-	KindReplicaAssign:     {bodyOf(applyReplicaAssign).since(3)},
-	KindReplicaReport:     {bodyOf(applyReplicaReport).since(3)},
-	KindReplicaVerify:     {bodyOf(applyReplicaVerify).since(4)},
-	KindReplicaClean:      {bodyOf(applyReplicaClean).since(3)},
-	KindReplicaPromote:    {bodyOf(applyReplicaPromote).since(3)},
-	KindReplicaActivate:   {bodyOf(applyReplicaActivate).since(3)},
-	KindReplicaReadiness:  {bodyOf(applyReplicaReadiness).since(4)},
-	KindReplicaRetry:      {bodyOf(applyReplicaRetry).since(4)},
-	KindReplicaTakeover:   {bodyOf(applyReplicaTakeover).since(4)},
-	KindDivergedSettle:    {bodyOf(applyDivergedSettle).since(3)},
-	KindDivergedRecover:   {bodyOf(applyDivergedRecover).since(3)},
-	KindDivergedDiscard:   {bodyOf(applyDivergedDiscard).since(3)},
-	KindLeaseChange:       {bodyOf(applyLeaseChanges).since(3)},
-	KindSnapshotCreate:    {bodyOf(applySnapshotCreate).since(3)},
-	KindSnapshotAdd:       {bodyOf(applySnapshotAdd).since(3)},
-	KindSnapshotSettle:    {bodyOf(applySnapshotSettle).since(3)},
-	KindSnapshotDelete:    {bodyOf(applySnapshotDelete).since(3)},
-	KindSnapshotRename:    {bodyOf(applySnapshotRename).since(3)},
-	KindSnapshotUpdate:    {bodyOf(applySnapshotUpdate).since(3)},
-}
-
-// A step is a decoded command, ready to be applied.
-type step struct {
-	cmd  *Command
-	body any // a pointer to the command's body
-	do   action
-	// requiredVersion is the command version that every member must support; 0 means the first.
-	requiredVersion int
-}
-
-// decodeSteps decodes a whole entry before any part of it is applied.
-func decodeSteps(entry []byte) ([]step, error) {
-	cmds, err := DecodeEntry(entry)
-	if err != nil {
-		return nil, err
-	}
-	steps := make([]step, len(cmds))
-	for i := range cmds {
-		if steps[i], err = decodeStep(&cmds[i]); err != nil {
-			return nil, err
-		}
-	}
-	return steps, nil
-}
-
-func decodeStep(cmd *Command) (step, error) {
-	versions, known := kinds[cmd.Kind]
-	if !known || cmd.Version > len(versions) {
-		return step{}, api.Errorf(api.StoreTooNew, "the log has a command %q version %d, this build knows none newer than %d of it; "+
-			"install the version of incusd that the other members run", cmd.Kind, cmd.Version, len(versions))
-	}
-	if cmd.Version < 1 {
-		return step{}, api.Errorf(api.StoreDamaged, "command %q has version %d, but versions start at 1", cmd.Kind, cmd.Version)
-	}
-	st, err := versions[cmd.Version-1].decode(cmd.Body)
-	if err != nil {
-		return step{}, api.Errorf(api.StoreDamaged, "the body of command %q version %d cannot be read: %v", cmd.Kind, cmd.Version, err)
-	}
-	st.cmd, st.requiredVersion = cmd, max(st.requiredVersion, versions[cmd.Version-1].first)
-	return st, nil
-}
-
 // counts holds the sizes of the bounded tables. They are derived from the records.
 type counts struct {
 	tokens, tombstones, requests, retired, config, certificates int
@@ -354,7 +156,7 @@ func (b *batch) run(st step) Result {
 
 func (b *batch) begin(cmd *Command) *transaction {
 	txn := b.db.Txn(true)
-	return &transaction{Txn: txn, cmd: cmd, now: cmd.Time.UTC(), needed: neededVersion(txn), counts: b.counts, logs: b.logs, requestSeqs: b.requestSeqs}
+	return &transaction{Txn: txn, cmd: cmd, now: cmd.Time.UTC(), version: commandVersion(txn), counts: b.counts, logs: b.logs, requestSeqs: b.requestSeqs}
 }
 
 func (b *batch) commit(tx *transaction) {
@@ -388,10 +190,10 @@ type transaction struct {
 	*memdb.Txn
 	cmd *Command
 	// now is the command's time. Apply has no other clock.
-	now    time.Time
-	needed int // the command version that every member knows; see supports
-	counts counts
-	logs   logs
+	now     time.Time
+	version int // the command version that every member supports; see has
+	counts  counts
+	logs    logs
 	// requestSeqs is the store's. The IDs in evicted are deleted from it at the commit.
 	requestSeqs map[string]uint64
 	evicted     []string
@@ -417,10 +219,10 @@ func (tx *transaction) execute(st step) (any, error) {
 	if y := tx.now.Year(); y < 1 || y > maxYear {
 		return nil, badRequest("the leader's clock says year %d; set it, for example with NTP", y)
 	}
-	if err := tx.authorize(st.body); err != nil {
+	if err := tx.authorize(st); err != nil {
 		return nil, err
 	}
-	value, err := st.do(tx)
+	value, err := st.apply(tx)
 	if err == nil {
 		err = tx.followOverlays()
 	}

@@ -23,7 +23,11 @@ const (
 	auditPageLength = 32
 )
 
-// AuditRecord is the body of "audit.record", version 1: entries that no other command has carried. It is harmless when
+const KindAuditRecord = "audit.record"
+
+var auditCommands = []command{declare(KindAuditRecord, FeatureAudit, applyAuditRecord, requireAdmin)}
+
+// AuditRecord is the body of "audit.record": entries that no other command has carried. It is harmless when
 // repeated.
 //
 // In a command, the Number of an entry is View.LastAudit as it was when the request began. Any existing entry for the

@@ -5,7 +5,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"testing"
 	"time"
@@ -13,16 +15,24 @@ import (
 	"incusd/api"
 )
 
-func TestEveryCommandKindHasAPolicy(t *testing.T) {
-	for kind := range kinds {
-		if policies[kind] == nil {
-			t.Errorf("%s has no row in the table of rights: say there what its requestor must have", kind)
+// A declaration does not compile without a policy, so it is enough that each kind has a declaration.
+func TestEveryCommandKindIsDeclared(t *testing.T) {
+	files, _ := filepath.Glob("*.go")
+	kinds := 0
+	for _, name := range files {
+		code, err := os.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, found := range regexp.MustCompile(`(?m)^(?:const |\t)Kind\w+ += "(.+)"`).FindAllSubmatch(code, -1) {
+			kinds++
+			if _, ok := commands[string(found[1])]; !ok {
+				t.Errorf("%s: %s is not declared, or the file's declarations are missing from commands", name, found[1])
+			}
 		}
 	}
-	for kind := range policies {
-		if kinds[kind] == nil {
-			t.Errorf("%s is no kind of command", kind)
-		}
+	if kinds != len(commands) {
+		t.Errorf("%d commands are declared, but there are %d Kind constants", len(commands), kinds)
 	}
 }
 
@@ -71,7 +81,7 @@ func TestRevokedRequestorIsRejected(t *testing.T) {
 		"a stranger":                              {Requestor: &api.EventRequestor{Address: "192.0.2.1"}},
 		"who is known in a way that nobody knows": {Requestor: &api.EventRequestor{Protocol: "oidc", Username: "admin"}},
 	} {
-		for _, kind := range slices.Sorted(maps.Keys(kinds)) {
+		for _, kind := range slices.Sorted(maps.Keys(commands)) {
 			if slices.Contains([]string{KindTokenClaim, KindTokenRedeem, KindTokenGrant, KindPasswordAttempt}, kind) {
 				continue // the secret alone is enough
 			}

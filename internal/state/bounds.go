@@ -3,7 +3,7 @@ package state
 import "time"
 
 // These are the limits that Apply enforces. All members must enforce the same ones, so a changed limit takes effect
-// only when all members support it; see transaction.supports.
+// only when all members support it; see Feature.
 const (
 	// ClaimTime is how long a claim on a token is valid if the server is not admitted.
 	ClaimTime = 10 * time.Minute

@@ -25,7 +25,19 @@ var certificateTable = &table[Certificate]{
 	count:   func(c *counts, _ *Certificate, n int) { c.certificates += n },
 }
 
-// CertificateAdd is the body of "certificate.add", version 1. It is rejected with CertTaken if the certificate is
+const (
+	KindCertificateAdd    = "certificate.add"
+	KindCertificateUpdate = "certificate.update"
+	KindCertificateRemove = "certificate.remove"
+)
+
+var certificateCommands = []command{
+	declare(KindCertificateAdd, featureBase, applyCertificateAdd, requireAdmin),
+	declare(KindCertificateUpdate, featureBase, applyCertificateUpdate, authorizeCertificateUpdate),
+	declare(KindCertificateRemove, featureBase, applyCertificateRemove, authorizeCertificateRemove),
+}
+
+// CertificateAdd is the body of "certificate.add". It is rejected with CertTaken if the certificate is
 // known already.
 type CertificateAdd struct {
 	Certificate Certificate `json:"certificate"`
@@ -108,7 +120,7 @@ func certificateHash(c *Certificate) string {
 	return hashOf(c.Name, c.Type, c.Restricted, c.Projects, c.PEM, c.Description)
 }
 
-// CertificateUpdate is the body of "certificate.update", version 1. Certificate takes the place of the certificate
+// CertificateUpdate is the body of "certificate.update". Certificate takes the place of the certificate
 // with that Fingerprint. It may have another fingerprint, but must have the same type. The command is rejected with
 // NotFound if the old certificate is not there, with PreconditionFail if Expect is not empty and differs from the old
 // one's CertificateHash, and with CertTaken if the new fingerprint is known already.
@@ -138,7 +150,7 @@ func applyCertificateUpdate(tx *transaction, b *CertificateUpdate) (any, error) 
 	return nil, nil
 }
 
-// CertificateRemove is the body of "certificate.remove", version 1. It is rejected with NotFound if the certificate is
+// CertificateRemove is the body of "certificate.remove". It is rejected with NotFound if the certificate is
 // not there.
 type CertificateRemove struct {
 	Fingerprint string `json:"fingerprint"`

@@ -18,7 +18,11 @@ func claimedToken(txn *memdb.Txn, fingerprint string) (*Token, bool) {
 	return nil, false
 }
 
-// TokenClaim is the body of "token.claim", version 1: a server claims a token, in order to join with it. Its result
+const KindTokenClaim = "token.claim"
+
+var claimCommands = []command{declare(KindTokenClaim, featureBase, applyTokenClaim, allowAll)}
+
+// TokenClaim is the body of "token.claim": a server claims a token, in order to join with it. Its result
 // is the Token without Secret. If Proved is set, a claim of the same server on another token is released, and a join
 // under it ends. Otherwise the other claim stays, and this one is rejected with CertTaken.
 type TokenClaim struct {

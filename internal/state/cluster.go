@@ -57,7 +57,21 @@ func clusterOf(txn *memdb.Txn) Cluster {
 	return *c
 }
 
-// ClusterInit is the body of "cluster.init", version 1: the first entry of every new store. It is harmless when
+const (
+	KindClusterInit   = "cluster.init"
+	KindClusterEnable = "cluster.enable"
+	KindLeaderElected = "leader.elected"
+	KindLeaderSweep   = "leader.sweep"
+)
+
+var clusterCommands = []command{
+	declare(KindClusterInit, featureBase, applyClusterInit, requireAdmin),
+	declare(KindClusterEnable, featureBase, applyClusterEnable, requireAdmin),
+	declare(KindLeaderElected, featureBase, applyLeaderElected, requireAdmin),
+	declare(KindLeaderSweep, featureBase, applyLeaderSweep, requireAdmin),
+}
+
+// ClusterInit is the body of "cluster.init": the first entry of every new store. It is harmless when
 // repeated, and rejected with Conflict if the store belongs to another cluster. Only the ID, key pair, architecture
 // and command version of Member are used.
 type ClusterInit struct {
@@ -97,7 +111,7 @@ func firstMember(tx *transaction, m Member) *Member {
 	}
 }
 
-// ClusterEnable is the body of "cluster.enable", version 1: a standalone server becomes the first member of a
+// ClusterEnable is the body of "cluster.enable": a standalone server becomes the first member of a
 // cluster. It is rejected with AlreadyClustered.
 type ClusterEnable struct {
 	MemberID    string `json:"member_id"`
@@ -134,7 +148,7 @@ func applyClusterEnable(tx *transaction, b *ClusterEnable) (any, error) {
 	return nil, nil
 }
 
-// LeaderElected is the body of "leader.elected", version 1: the first command of each leader. It is rejected with
+// LeaderElected is the body of "leader.elected": the first command of each leader. It is rejected with
 // Conflict if a later term has begun. It may come before "cluster.init".
 type LeaderElected struct {
 	ID   string `json:"id"`
@@ -161,7 +175,7 @@ func applyLeaderElected(tx *transaction, b *LeaderElected) (any, error) {
 	return nil, nil
 }
 
-// LeaderSweep is the body of "leader.sweep", version 1. It expires tokens, releases claims past their deadline, and
+// LeaderSweep is the body of "leader.sweep". It expires tokens, releases claims past their deadline, and
 // deletes old tombstones and warnings that were resolved long ago. It removes the joining members in Lost whose
 // deadline has passed.
 type LeaderSweep struct {

@@ -11,7 +11,7 @@ import (
 type Command struct {
 	// Kind is table and verb, such as "token.claim"; one of the Kind constants.
 	Kind string `json:"kind"`
-	// Version is that of Body's schema, from 1.
+	// Version is always bodyVersion. A body gains fields under a Feature instead.
 	Version int `json:"version"`
 	// Request is an idempotency key chosen by the proposer. Commands with the same ID take effect once. A command
 	// without an ID takes effect as often as it is in the log.
@@ -53,121 +53,6 @@ type Event struct {
 	// Token is set when the state of a token's operation changed. Action may then be empty.
 	Token *Token
 }
-
-// Kinds of commands.
-const (
-	KindAuditRecord       = "audit.record"
-	KindClusterInit       = "cluster.init"
-	KindClusterEnable     = "cluster.enable"
-	KindConfigSet         = "config.set"
-	KindMemberUpdate      = "member.update"
-	KindMemberCert        = "member.certificate"
-	KindMemberAddress     = "member.address"
-	KindMemberRename      = "member.rename"
-	KindMemberLiveness    = "member.liveness"
-	KindMemberRole        = "member.role"
-	KindMemberStopping    = "member.stopping"
-	KindMemberMaintenance = "member.maintenance"
-	KindMemberAdmit       = "member.admit"
-	KindMemberActivate    = "member.activate"
-	KindMemberAbort       = "member.abort"
-	KindMemberRemove      = "member.remove"
-	KindMemberLeave       = "member.leave"
-	KindClusterDisable    = "cluster.disable"
-	KindClusterCert       = "cluster.certificate"
-	KindClusterRecover    = "cluster.recover"
-	KindClusterRestore    = "cluster.restore"
-	KindClusterUpgrade    = "cluster.upgrade"
-	KindMemberReadmit     = "member.readmit"
-	KindTokenIssue        = "token.issue"
-	KindTokenClaim        = "token.claim"
-	KindTokenRevoke       = "token.revoke"
-	KindTokenInvite       = "token.invite"
-	KindTokenRedeem       = "token.redeem"
-	KindLeaderElected     = "leader.elected"
-	KindLeaderSweep       = "leader.sweep"
-	KindCertificateAdd    = "certificate.add"
-	KindCertificateUpdate = "certificate.update"
-	KindCertificateRemove = "certificate.remove"
-	KindEntityDefine      = "entity.define"
-	KindEntityCreate      = "entity.create"
-	KindEntityUpdate      = "entity.update"
-	KindEntityRename      = "entity.rename"
-	KindEntityDelete      = "entity.delete"
-	KindEntityReport      = "entity.report"
-	KindEntityRecover     = "entity.recover"
-	KindOverlayReport     = "overlay.report"
-	KindForwardCreate     = "forward.create"
-	KindForwardUpdate     = "forward.update"
-	KindForwardDelete     = "forward.delete"
-	KindProfileCreate     = "profile.create"
-	KindProfileUpdate     = "profile.update"
-	KindProfileRename     = "profile.rename"
-	KindProfileDelete     = "profile.delete"
-	KindProjectCreate     = "project.create"
-	KindProjectUpdate     = "project.update"
-	KindProjectRename     = "project.rename"
-	KindProjectDelete     = "project.delete"
-	KindPasswordAttempt   = "password.attempt"
-	KindTokenGrant        = "token.grant"
-	KindGroupCreate       = "group.create"
-	KindGroupUpdate       = "group.update"
-	KindGroupRename       = "group.rename"
-	KindGroupDelete       = "group.delete"
-	KindImageCreate       = "image.create"
-	KindImageUpdate       = "image.update"
-	KindImageReplace      = "image.replace"
-	KindImageDelete       = "image.delete"
-	KindImageFiles        = "image.files"
-	KindImageUse          = "image.use"
-	KindImageAliasCreate  = "image-alias.create"
-	KindImageAliasUpdate  = "image-alias.update"
-	KindImageAliasRename  = "image-alias.rename"
-	KindImageAliasDelete  = "image-alias.delete"
-	KindWarningReport     = "warning.report"
-	KindWarningStatus     = "warning.status"
-	KindWarningDelete     = "warning.delete"
-	KindInstanceCreate    = "instance.create"
-	KindInstanceUpdate    = "instance.update"
-	KindInstanceRename    = "instance.rename"
-	KindInstancePower     = "instance.power"
-	KindInstanceDelete    = "instance.delete"
-	KindInstanceSettle    = "instance.settle"
-	KindMoveBegin         = "move.begin"
-	KindMoveSwitch        = "move.switch"
-	KindMoveFinish        = "move.finish"
-	KindMoveAbort         = "move.abort"
-	KindMoveClean         = "move.clean"
-	KindReplicaAssign     = "replica.assign"
-	KindReplicaReport     = "replica.report"
-	KindReplicaVerify     = "replica.verify"
-	KindReplicaClean      = "replica.clean"
-	KindReplicaPromote    = "replica.promote"
-	KindReplicaActivate   = "replica.activate"
-	KindReplicaReadiness  = "replica.readiness"
-	KindReplicaRetry      = "replica.retry"
-	KindReplicaTakeover   = "replica.takeover"
-	KindDivergedSettle    = "diverged.settle"
-	KindDivergedRecover   = "diverged.recover"
-	KindDivergedDiscard   = "diverged.discard"
-	KindLeaseChange       = "lease.change"
-	KindInstanceAssign    = "instance.assign"
-	KindInstanceRebuild   = "instance.rebuild"
-	KindInstanceRecover   = "instance.recover"
-	KindInstanceRestore   = "instance.restore"
-	KindSnapshotCreate    = "snapshot.create"
-	KindSnapshotAdd       = "snapshot.add"
-	KindSnapshotSettle    = "snapshot.settle"
-	KindSnapshotDelete    = "snapshot.delete"
-	KindSnapshotRename    = "snapshot.rename"
-	KindSnapshotUpdate    = "snapshot.update"
-)
-
-// CommandVersion is the newest set of commands and rules that this build can apply. Members exchange theirs when they
-// connect. When all members support a newer one, the leader writes that into their rows; see ClusterUpgrade.
-//
-// Version 1 is that of commit 450886d, version 2 that of 919139c, and version 3 that of 8d79d80.
-const CommandVersion = 4
 
 // A Server is one entry of Raft's committed configuration.
 type Server struct {

@@ -47,7 +47,11 @@ func appendText(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
-// ConfigSet is the body of "config.set", version 1.
+const KindConfigSet = "config.set"
+
+var configCommands = []command{declare(KindConfigSet, featureBase, applyConfigSet, requireAdmin)}
+
+// ConfigSet is the body of "config.set".
 type ConfigSet struct {
 	// Set gives new values; an empty one unsets the key.
 	Set map[string]string `json:"set"`
@@ -58,14 +62,11 @@ type ConfigSet struct {
 	Expect string `json:"expect,omitempty"`
 }
 
-func (b *ConfigSet) requiredVersion() int {
-	if b.Set[FailoverTimeout] != "" || b.Set[FailoverGrace] != "" {
-		return 4
-	}
-	if b.Set[FailoverPaused] != "" {
-		return 3
-	}
-	return 1
+func (b *ConfigSet) requires() Feature {
+	return max(
+		requiredIf(b.Set[FailoverTimeout] != "" || b.Set[FailoverGrace] != "", FeatureFailoverTiming),
+		requiredIf(b.Set[FailoverPaused] != "", FeatureFailover),
+	)
 }
 
 func applyConfigSet(tx *transaction, b *ConfigSet) (any, error) {
@@ -87,7 +88,7 @@ func applyConfigSet(tx *transaction, b *ConfigSet) (any, error) {
 	}
 	// Former versions had no such limit. A configuration that is larger already can still be changed, as long as it
 	// does not grow.
-	if size := tx.counts.configSize; size > MaxConfigSize && size > before && tx.supports(2) {
+	if size := tx.counts.configSize; size > MaxConfigSize && size > before && tx.has(FeatureConfigSizeLimit) {
 		return nil, api.Errorf(api.TooLarge, "The configuration would have %d bytes, the limit is %d", size, MaxConfigSize).
 			WithHint("unset or shorten keys that take much: incus config show")
 	}

@@ -155,7 +155,21 @@ func (tx *transaction) projectOfDiverged(id string) string {
 	return ""
 }
 
-// DivergedSettle is the body of "diverged.settle", version 1: the member has completed a phase. The command is idempotent.
+const (
+	KindDivergedSettle  = "diverged.settle"
+	KindDivergedDiscard = "diverged.discard"
+	KindDivergedRecover = "diverged.recover"
+)
+
+var divergedCommands = []command{
+	declare(KindDivergedSettle, FeatureReplication, applyDivergedSettle, requireAdmin),
+	declare(KindDivergedDiscard, FeatureReplication, applyDivergedDiscard,
+		requireProject(func(tx *transaction, b *DivergedDiscard) string { return tx.projectOfDiverged(b.ID) })),
+	declare(KindDivergedRecover, FeatureReplication, applyDivergedRecover,
+		requireProject(func(tx *transaction, b *DivergedRecover) string { return tx.projectOfDiverged(b.ID) })),
+}
+
+// DivergedSettle is the body of "diverged.settle": the member has completed a phase. The command is idempotent.
 type DivergedSettle struct {
 	ID    string `json:"id"`
 	Phase string `json:"phase"`
@@ -200,7 +214,7 @@ func (tx *transaction) endDiverged(id, phase string) (*DivergedCopy, error) {
 	return &next, nil
 }
 
-// DivergedDiscard is the body of "diverged.discard", version 1: the member is to delete a diverged copy.
+// DivergedDiscard is the body of "diverged.discard": the member is to delete a diverged copy.
 type DivergedDiscard struct {
 	ID string `json:"id"`
 }
@@ -213,7 +227,7 @@ func applyDivergedDiscard(tx *transaction, b *DivergedDiscard) (any, error) {
 	return nil, err
 }
 
-// DivergedRecover is the body of "diverged.recover", version 1: a diverged copy becomes a stopped instance on its member.
+// DivergedRecover is the body of "diverged.recover": a diverged copy becomes a stopped instance on its member.
 type DivergedRecover struct {
 	ID   string `json:"id"`
 	Name string `json:"name"`

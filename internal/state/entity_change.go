@@ -8,7 +8,22 @@ import (
 	"incusd/api"
 )
 
-// EntityUpdate is the body of "entity.update", version 1. Its result is an EntityResult.
+const (
+	KindEntityUpdate = "entity.update"
+	KindEntityRename = "entity.rename"
+	KindEntityDelete = "entity.delete"
+)
+
+var entityChangeCommands = []command{
+	declare(KindEntityUpdate, featureBase, applyEntityUpdate,
+		requireProject(func(tx *transaction, b *EntityUpdate) string { return tx.projectOfEntity(b.ID) })),
+	declare(KindEntityRename, featureBase, applyEntityRename,
+		requireProject(func(tx *transaction, b *EntityRename) string { return tx.projectOfEntity(b.ID) })),
+	declare(KindEntityDelete, featureBase, applyEntityDelete,
+		requireProject(func(tx *transaction, b *EntityDelete) string { return tx.projectOfEntity(b.ID) })),
+}
+
+// EntityUpdate is the body of "entity.update". Its result is an EntityResult.
 type EntityUpdate struct {
 	ID string `json:"id"`
 	// Expect is Entity.Hash as the proposer saw it. The command is rejected with PreconditionFail if that has changed.
@@ -26,11 +41,12 @@ type EntityUpdate struct {
 	Leases map[string][]string `json:"leases,omitempty"`
 }
 
-func (b *EntityUpdate) requiredVersion() int {
-	if len(b.Leases) > 0 || b.Config["bridge.mode"] == "overlay" {
-		return 3
-	}
-	return requiresV2(b.SharedParent || len(b.Hidden) > 0)
+func (b *EntityUpdate) requires() Feature {
+	return max(
+		requiredIf(len(b.Leases) > 0 || b.Config["bridge.mode"] == "overlay", FeatureOverlays),
+		requiredIf(b.SharedParent, FeatureNetworkChecks),
+		requiredIf(len(b.Hidden) > 0, FeatureEntityRollback),
+	)
 }
 
 func applyEntityUpdate(tx *transaction, b *EntityUpdate) (any, error) {
@@ -113,7 +129,7 @@ func (tx *transaction) updateContext(b *EntityUpdate, global bool) map[string]an
 	return nil
 }
 
-// EntityRename is the body of "entity.rename", version 1. Its result is an EntityResult.
+// EntityRename is the body of "entity.rename". Its result is an EntityResult.
 type EntityRename struct {
 	ID   string `json:"id"`
 	Name string `json:"name"`
@@ -132,7 +148,7 @@ func applyEntityRename(tx *transaction, b *EntityRename) (any, error) {
 		return nil, badRequest("A storage pool cannot be renamed")
 	case e.Kind == EntityNetwork && clusterOf(tx.Txn).Enabled:
 		return nil, badRequest("Renaming clustered network not supported")
-	case len(usersOf(tx.Txn, e)) > 0 && !(e.Kind == EntityVolume && tx.supports(2)):
+	case len(usersOf(tx.Txn, e)) > 0 && !(e.Kind == EntityVolume && tx.has(FeatureVolumeReferences)):
 		return nil, api.Errorf(api.InUse, "%s is currently in use", tx.reworded("The "+e.kindName(), e.kindTitle()))
 	case b.Name == e.Name:
 		return tx.entityResult(e), nil
@@ -168,7 +184,7 @@ func applyEntityRename(tx *transaction, b *EntityRename) (any, error) {
 	return tx.entityResult(e), nil
 }
 
-// EntityDelete is the body of "entity.delete", version 1: the members remove the entity. It is rejected with InUse if
+// EntityDelete is the body of "entity.delete": the members remove the entity. It is rejected with InUse if
 // something uses the entity. If it is repeated, the members that could not remove the entity retry. An entity that was
 // only defined is deleted immediately. The result is an EntityResult.
 type EntityDelete struct {

@@ -10,16 +10,19 @@ import (
 	"incusd/api"
 )
 
-// requiresV2 returns the command version required by a field that version 2 introduced; set reports whether the field
-// is set.
-func requiresV2(set bool) int {
-	if set {
-		return 2
-	}
-	return 1
+const (
+	KindEntityDefine = "entity.define"
+	KindEntityCreate = "entity.create"
+)
+
+var entityCreateCommands = []command{
+	declare(KindEntityDefine, featureBase, applyEntityDefine,
+		requireProject(func(_ *transaction, b *EntityDefine) string { return b.Project })),
+	declare(KindEntityCreate, featureBase, applyEntityCreate,
+		requireCreate((*EntityCreate).target)),
 }
 
-// EntityDefine is the body of "entity.define", version 1: the first step of a two-step
+// EntityDefine is the body of "entity.define": the first step of a two-step
 // creation, for one member. Its result is an EntityResult.
 type EntityDefine struct {
 	// ID is that of the new row. It is not used if there is a row of that name.
@@ -83,7 +86,7 @@ func checkDefine(e *Entity, b *EntityDefine, m *Member) error {
 	return nil
 }
 
-// EntityCreate is the body of "entity.create", version 1. If the cluster has one member, or for a volume, it creates
+// EntityCreate is the body of "entity.create". If the cluster has one member, or for a volume, it creates
 // the entity in one step on the member MemberID. MemberConfig then adds to the member-specific keys of an earlier
 // "entity.define". Otherwise it is the second step, after one "entity.define" for each member, unless AllMembers applies.
 // If it is repeated without Config, the members that are EntityErrored retry. The result is an EntityResult.
@@ -108,14 +111,18 @@ type EntityCreate struct {
 	AllMembers bool `json:"all_members,omitempty"`
 }
 
-func (b *EntityCreate) requiredVersion() int {
-	if b.AllMembers {
-		return 4
-	}
-	if b.Filling || !b.CreatedAt.IsZero() || b.Config["bridge.mode"] == "overlay" {
-		return 3
-	}
-	return requiresV2(b.SharedParent)
+// target returns the project of the new entity, and the feature without which other projects inherit it.
+func (b *EntityCreate) target() (project, feature string) {
+	return b.Project, keyIf(b.Kind == EntityVolume, FeatureVolumes)
+}
+
+func (b *EntityCreate) requires() Feature {
+	return max(
+		requiredIf(b.AllMembers, FeatureCreateOnAllMembers),
+		requiredIf(b.Filling || !b.CreatedAt.IsZero(), FeatureBackups),
+		requiredIf(b.Config["bridge.mode"] == "overlay", FeatureOverlays),
+		requiredIf(b.SharedParent, FeatureNetworkChecks),
+	)
 }
 
 // applyEntityCreate creates an entity in one step, performs the second of two steps, or retries failed members.
@@ -199,7 +206,7 @@ func (tx *transaction) placeEntity(e *Entity, b *EntityCreate, defined bool) err
 	if len(missing) > 0 {
 		slices.Sort(missing)
 		refusal := stepError(api.BadRequest, "%s not defined on nodes: %s", e.shortKind(), strings.Join(missing, ", "))
-		if tx.supports(2) {
+		if tx.has(FeatureHints) {
 			refusal = refusal.WithHint("say first what is each one's own: the same command with --target %s, and then without", missing[0])
 		}
 		return refusal

@@ -11,7 +11,7 @@ import (
 // again, because they may predate this rule. shared reports that the parent interfaces are bridges, which several
 // networks can use.
 func (tx *transaction) checkNetwork(old, e *Entity, shared bool) error {
-	if e.Kind != EntityNetwork || !e.Created || !tx.supports(2) {
+	if e.Kind != EntityNetwork || !e.Created || !tx.has(FeatureNetworkChecks) {
 		return nil
 	}
 	if err := tx.checkForwardsOf(e); err != nil {

@@ -9,7 +9,11 @@ import (
 	"incusd/api"
 )
 
-// EntityReport is the body of "entity.report", version 1: a member reports the observed state of an entity. It has no
+const KindEntityReport = "entity.report"
+
+var entityReportCommands = []command{declare(KindEntityReport, featureBase, applyEntityReport, requireAdmin)}
+
+// EntityReport is the body of "entity.report": a member reports the observed state of an entity. It has no
 // effect if the entity or the member's part is gone. A report about an older revision than the row's is recorded with
 // its revision, unless the member has reported a newer one or the row is being deleted.
 type EntityReport struct {
@@ -32,15 +36,8 @@ type EntityReport struct {
 	Failed bool `json:"failed,omitempty"`
 }
 
-// requiredVersion returns the command version that every member must support for the fields that are set.
-func (b *EntityReport) requiredVersion() int {
-	switch {
-	case b.Failed:
-		return 4
-	case b.NotCreated || b.Kept:
-		return 2
-	}
-	return 1
+func (b *EntityReport) requires() Feature {
+	return max(requiredIf(b.Failed, FeaturePoolFailures), requiredIf(b.NotCreated || b.Kept, FeatureEntityRollback))
 }
 
 func applyEntityReport(tx *transaction, b *EntityReport) (any, error) {
@@ -157,7 +154,7 @@ func (tx *transaction) inheritVolumes(former, id string, created map[string]Enti
 		e.removeMember(former)
 		e.release(former)
 		e.Members[id] = inherited(part, former)
-		if _, taken := entityTable.get(tx.Txn, "name", e.nameKey()); taken && tx.supports(3) {
+		if _, taken := entityTable.get(tx.Txn, "name", e.nameKey()); taken && tx.has(FeatureAwaitedMembers) {
 			continue // another predecessor had a volume of that name
 		}
 		entityTable.put(tx, e)

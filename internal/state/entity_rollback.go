@@ -74,7 +74,7 @@ func (e *Entity) advance(old *Entity) (concerned []string) {
 // the entity does nothing until creation is retried, and one that is offline, or whose disk is missing, applies the
 // change when it returns.
 func (tx *transaction) beginChange(old, e *Entity) {
-	if !tx.supports(2) {
+	if !tx.has(FeatureEntityRollback) {
 		e.Revision++
 		return
 	}

@@ -160,7 +160,7 @@ func TestOnlyAnUnavailablePoolIsRecordedAsFailed(t *testing.T) {
 			t.Errorf("%+v: got %+v", c, e.Members["id1"])
 		}
 	}
-	if got := (&EntityReport{Failed: true, Kept: true}).requiredVersion(); got != 4 {
+	if got := (&EntityReport{Failed: true, Kept: true}).requires(); got != 4 {
 		t.Errorf("a report of a failed pool needs version %d, want 4", got)
 	}
 }

@@ -111,7 +111,7 @@ func (p *Profile) uses() []string {
 // directory of it.
 func namesVolume(txn *memdb.Txn, source, name string) bool {
 	volume, dir := SplitVolume(source)
-	return volume == name && (dir == "" && source == name || neededVersion(txn) >= 2)
+	return volume == name && (dir == "" && source == name || FeatureVolumeReferences.in(commandVersion(txn)))
 }
 
 // profileUses reports whether a device of the profile needs the entity.

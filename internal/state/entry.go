@@ -12,21 +12,20 @@ import (
 	"incusd/api"
 )
 
-// NewCommand returns a command of that kind, in the newest version that this build knows. It fails for an unknown kind,
-// and if body belongs to another kind.
+// NewCommand returns a command of that kind. It fails for an unknown kind, and if body belongs to another kind.
 func NewCommand(kind string, request string, at time.Time, requestor *api.EventRequestor, body any) (Command, error) {
-	versions, ok := kinds[kind]
+	declared, ok := commands[kind]
 	if !ok {
 		return Command{}, fmt.Errorf("create command %q: unknown kind", kind)
 	}
-	if !versions[len(versions)-1].accepts(body) {
+	if !declared.accepts(body) {
 		return Command{}, fmt.Errorf("create command %q: wrong body type %T", kind, body)
 	}
 	data, err := json.Marshal(body)
 	if err != nil {
 		return Command{}, fmt.Errorf("create command %q: %w", kind, err)
 	}
-	cmd := Command{Kind: kind, Version: len(versions), Request: request, Time: at.UTC(), Requestor: requestor, Body: data}
+	cmd := Command{Kind: kind, Version: bodyVersion, Request: request, Time: at.UTC(), Requestor: requestor, Body: data}
 	if requestor != nil {
 		cmd.Standing = requestor.Standing
 	}
@@ -80,7 +79,7 @@ func Check(c *Command, view *View) error {
 	if err != nil {
 		return err
 	}
-	if old := olderThan(view.txn, st.requiredVersion); len(old) > 0 {
+	if old := membersWithout(view.txn, st.requires); len(old) > 0 {
 		return api.Errorf(api.UpgradeUnfinished, "An older incusd does not support this change, and the upgrade of these members is not complete: %s", strings.Join(old, ", "))
 	}
 	return nil
@@ -88,8 +87,11 @@ func Check(c *Command, view *View) error {
 
 // Fit removes the optional fields of c that a member in view with an older build cannot decode.
 func Fit(c *Command, view *View) {
-	if view.CommandVersion() < 2 {
-		c.Standing, c.Audit = api.Standing{}, nil
+	if !view.Has(FeatureAuthorization) {
+		c.Standing = api.Standing{}
+	}
+	if !view.Has(FeatureAudit) {
+		c.Audit = nil
 	}
 }
 

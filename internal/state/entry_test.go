@@ -294,9 +294,9 @@ func TestCommandsHaveGoldenFiles(t *testing.T) {
 		}
 		seen[s.kind] = max(seen[s.kind], s.version)
 	}
-	for kind, versions := range kinds {
-		if seen[kind] != len(versions) {
-			t.Errorf("%s has samples up to version %d, and is at version %d", kind, seen[kind], len(versions))
+	for kind := range commands {
+		if seen[kind] != bodyVersion {
+			t.Errorf("%s has samples up to version %d, and is at version %d", kind, seen[kind], bodyVersion)
 		}
 	}
 }
@@ -304,7 +304,7 @@ func TestCommandsHaveGoldenFiles(t *testing.T) {
 // Every golden file that was ever written must still be readable, whatever the samples are today.
 func TestOldCommandsDecode(t *testing.T) {
 	files, err := filepath.Glob(filepath.Join("testdata", "command", "*.json"))
-	if err != nil || len(files) < len(kinds) {
+	if err != nil || len(files) < len(commands) {
 		t.Fatalf("%d files, %v", len(files), err)
 	}
 	for _, file := range files {

@@ -16,7 +16,11 @@ const (
 	LeaseAwait lease.Verb = "await"
 )
 
-// LeaseChanges is the body of "lease.change", version 1. Changes that do not apply are ignored.
+const KindLeaseChange = "lease.change"
+
+var failoverLeaseCommands = []command{declare(KindLeaseChange, FeatureFailover, applyLeaseChanges, requireAdmin)}
+
+// LeaseChanges is the body of "lease.change". Changes that do not apply are ignored.
 type LeaseChanges struct {
 	// Member is the ID of the proposer.
 	Member  string        `json:"member"`
@@ -31,13 +35,13 @@ type LeaseChange struct {
 	Problem string `json:"problem,omitempty"`
 }
 
-func (b *LeaseChanges) requiredVersion() int {
+func (b *LeaseChanges) requires() Feature {
 	for _, c := range b.Changes {
 		if c.Timeout != lease.DefaultTimeout || c.Verb == lease.Shorten || c.Verb == lease.Extend || c.Verb == LeaseAwait {
-			return 4
+			return FeatureFailoverTiming
 		}
 	}
-	return 3
+	return FeatureFailover
 }
 
 func applyLeaseChanges(tx *transaction, b *LeaseChanges) (any, error) {

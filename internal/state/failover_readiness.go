@@ -68,7 +68,7 @@ func (v *View) checkTakeOver(r *Replication) error {
 	if obstacle := v.FailoverObstacle(r); obstacle != "" {
 		return api.Errorf(api.Conflict, "%s", obstacle)
 	}
-	if obstacle := v.HolderObstacle(r); obstacle != "" && v.CommandVersion() >= 4 {
+	if obstacle := v.HolderObstacle(r); obstacle != "" && v.Has(FeatureReadiness) {
 		return api.Errorf(api.Conflict, "%s", obstacle)
 	}
 	return v.CheckPromotable(r)

@@ -87,7 +87,22 @@ func (e *Entity) SubnetOf(family netip.Addr) netip.Prefix {
 	return gateway.Masked()
 }
 
-// ForwardCreate is the body of "forward.create", version 1.
+const (
+	KindForwardCreate = "forward.create"
+	KindForwardUpdate = "forward.update"
+	KindForwardDelete = "forward.delete"
+)
+
+var forwardCommands = []command{
+	declare(KindForwardCreate, FeatureForwards, applyForwardCreate,
+		authorizeForward(func(b *ForwardCreate) ForwardKey { return b.Forward.ForwardKey })),
+	declare(KindForwardUpdate, FeatureForwards, applyForwardUpdate,
+		authorizeForward(func(b *ForwardUpdate) ForwardKey { return b.Forward.ForwardKey })),
+	declare(KindForwardDelete, FeatureForwards, applyForwardDelete,
+		authorizeForward(func(b *ForwardDelete) ForwardKey { return b.Forward })),
+}
+
+// ForwardCreate is the body of "forward.create".
 type ForwardCreate struct {
 	Forward Forward `json:"forward"`
 }
@@ -108,7 +123,7 @@ func (v *View) CheckNewForward(f Forward) error {
 	return rewordError(err)
 }
 
-// ForwardUpdate is the body of "forward.update", version 1.
+// ForwardUpdate is the body of "forward.update".
 type ForwardUpdate struct {
 	Forward Forward `json:"forward"`
 	// Expect is Forward.Hash as the proposer saw it. The command is rejected with PreconditionFail if that has changed.
@@ -132,7 +147,7 @@ func applyForwardUpdate(tx *transaction, b *ForwardUpdate) (any, error) {
 	return nil, nil
 }
 
-// ForwardDelete is the body of "forward.delete", version 1.
+// ForwardDelete is the body of "forward.delete".
 type ForwardDelete struct {
 	Forward ForwardKey `json:"forward"`
 }
@@ -158,19 +173,19 @@ func (tx *transaction) emitForward(f *Forward, network *Entity, action string) {
 
 // AuthorizeForward is the policy of the commands that change a forward, for a check before anything is inspected.
 func (v *View) AuthorizeForward(key ForwardKey, by *api.EventRequestor) error {
-	tx := &transaction{Txn: v.txn, cmd: &Command{Requestor: by}, needed: neededVersion(v.txn)}
+	tx := &transaction{Txn: v.txn, cmd: &Command{Requestor: by}, version: commandVersion(v.txn)}
 	return rewordError(authorizeForward(func(key *ForwardKey) ForwardKey { return *key })(tx, tx.principal(), &key))
 }
 
 // authorizeForward returns the policy for changing a forward. A forward captures traffic on the hosts, so in a restricted
 // project a restricted client is limited to the listen addresses that an administrator has granted.
-func authorizeForward[B any](keyOf func(*B) ForwardKey) policy {
+func authorizeForward[B any](keyOf func(*B) ForwardKey) policy[B] {
 	inProject := requireProject(func(tx *transaction, b *B) string { return tx.projectOfEntity(keyOf(b).NetworkID) })
-	return func(tx *transaction, p *principal, body any) error {
+	return func(tx *transaction, p *principal, body *B) error {
 		if err := inProject(tx, p, body); err != nil || p.admin {
 			return err
 		}
-		key := keyOf(body.(*B))
+		key := keyOf(body)
 		network, _ := entityTable.get(tx.Txn, primary, key.NetworkID) // exists, since it has a project
 		project, ok := projectOf(tx.Txn, network.Project)
 		listen, _ := parseForwardAddress(key.Listen)

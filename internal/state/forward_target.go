@@ -44,7 +44,7 @@ func (v *View) BridgedNICs(i *Instance, network *Entity, like netip.Addr) []Brid
 // rollback are exempt, since they allocate the addresses that their instances had before.
 func (tx *transaction) reservedTargets(networkID string) map[netip.Addr]bool {
 	reserved := map[netip.Addr]bool{}
-	if !tx.supports(4) || tx.cmd.Kind == KindInstanceRecover || tx.isRollback() {
+	if !tx.has(FeatureReservedTargets) || tx.cmd.Kind == KindInstanceRecover || tx.isRollback() {
 		return reserved
 	}
 	for _, f := range tx.forwardsOfNetwork(networkID) {

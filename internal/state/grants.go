@@ -29,7 +29,7 @@ func (tx *transaction) knownProjects(names []string) ([]string, error) {
 // since version 2, authorize decides instead.
 func (tx *transaction) checkProjectAccess(project string) error {
 	by := tx.cmd.Requestor
-	if tx.supports(2) || by == nil || by.Protocol != "tls" {
+	if tx.has(FeatureAuthorization) || by == nil || by.Protocol != "tls" {
 		return nil
 	}
 	c, ok := certificateTable.get(tx.Txn, primary, by.Username)

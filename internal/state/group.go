@@ -18,14 +18,28 @@ type Group struct {
 	Config      map[string]string `json:"config,omitempty"`
 }
 
-// GroupCreate is the body of "group.create", version 1.
+const (
+	KindGroupCreate = "group.create"
+	KindGroupUpdate = "group.update"
+	KindGroupRename = "group.rename"
+	KindGroupDelete = "group.delete"
+)
+
+var groupCommands = []command{
+	declare(KindGroupCreate, featureBase, applyGroupCreate, requireAdmin),
+	declare(KindGroupUpdate, featureBase, applyGroupUpdate, requireAdmin),
+	declare(KindGroupRename, featureBase, applyGroupRename, requireAdmin),
+	declare(KindGroupDelete, featureBase, applyGroupDelete, requireAdmin),
+}
+
+// GroupCreate is the body of "group.create".
 type GroupCreate struct {
 	Group Group `json:"group"`
 	// Members holds the IDs of the members that are in the group from the start. They stay in their other groups.
 	Members []string `json:"members,omitempty"`
 }
 
-// GroupUpdate is the body of "group.update", version 1: the writable part of a group.
+// GroupUpdate is the body of "group.update": the writable part of a group.
 type GroupUpdate struct {
 	Group Group `json:"group"`
 	// Members holds the IDs of all members that are to be in the group.
@@ -37,13 +51,13 @@ type GroupUpdate struct {
 	Strict bool `json:"strict,omitempty"`
 }
 
-// GroupRename is the body of "group.rename", version 1.
+// GroupRename is the body of "group.rename".
 type GroupRename struct {
 	Name    string `json:"name"`
 	NewName string `json:"new_name"`
 }
 
-// GroupDelete is the body of "group.delete", version 1. It is rejected with InUse if the group has members, or if a
+// GroupDelete is the body of "group.delete". It is rejected with InUse if the group has members, or if a
 // project names it.
 type GroupDelete struct {
 	Name string `json:"name"`

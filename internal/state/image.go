@@ -64,7 +64,25 @@ type ImageFile struct {
 	Members []string `json:"members,omitempty"`
 }
 
-// ImageCreate is the body of "image.create", version 1.
+const (
+	KindImageCreate = "image.create"
+	KindImageUpdate = "image.update"
+	KindImageDelete = "image.delete"
+	KindImageFiles  = "image.files"
+	KindImageUse    = "image.use"
+)
+
+var imageCommands = []command{
+	declare(KindImageCreate, FeatureImageStore, applyImageCreate, authorizeImageCreate),
+	declare(KindImageUpdate, FeatureImageStore, applyImageUpdate,
+		requireProject(func(_ *transaction, b *ImageUpdate) string { return b.Project })),
+	declare(KindImageDelete, FeatureImageStore, applyImageDelete,
+		requireProject(func(_ *transaction, b *ImageDelete) string { return b.Project })),
+	declare(KindImageFiles, FeatureImageStore, applyImageFiles, requireAdmin),
+	declare(KindImageUse, FeatureImageStore, applyImageUse, requireAdmin),
+}
+
+// ImageCreate is the body of "image.create".
 type ImageCreate struct {
 	Image Image `json:"image"`
 	// Aliases are created with the image. Their fingerprint is that of the image.
@@ -73,7 +91,7 @@ type ImageCreate struct {
 	MemberID string `json:"member_id"`
 }
 
-// ImageUpdate is the body of "image.update", version 1.
+// ImageUpdate is the body of "image.update".
 type ImageUpdate struct {
 	Project     string            `json:"project"`
 	Fingerprint string            `json:"fingerprint"`
@@ -92,7 +110,7 @@ type ImageUpdate struct {
 	Expect string `json:"expect"`
 }
 
-// ImageDelete is the body of "image.delete", version 1. The image's aliases go with it.
+// ImageDelete is the body of "image.delete". The image's aliases go with it.
 type ImageDelete struct {
 	Project     string `json:"project"`
 	Fingerprint string `json:"fingerprint"`
@@ -101,7 +119,7 @@ type ImageDelete struct {
 	UnusedSince time.Time `json:"unused_since,omitzero"`
 }
 
-// ImageFiles is the body of "image.files", version 1: a member reports the images whose files it holds. Deleted images
+// ImageFiles is the body of "image.files": a member reports the images whose files it holds. Deleted images
 // are ignored.
 type ImageFiles struct {
 	MemberID string `json:"member_id"`
@@ -110,7 +128,7 @@ type ImageFiles struct {
 	Lacks []string `json:"lacks,omitempty"`
 }
 
-// ImageUse is the body of "image.use", version 1: an instance is created from the image.
+// ImageUse is the body of "image.use": an instance is created from the image.
 type ImageUse struct {
 	Project     string `json:"project"`
 	Fingerprint string `json:"fingerprint"`

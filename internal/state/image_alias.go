@@ -17,12 +17,30 @@ type ImageAlias struct {
 	Fingerprint string `json:"fingerprint"`
 }
 
-// ImageAliasCreate is the body of "image-alias.create", version 1.
+const (
+	KindImageAliasCreate = "image-alias.create"
+	KindImageAliasUpdate = "image-alias.update"
+	KindImageAliasRename = "image-alias.rename"
+	KindImageAliasDelete = "image-alias.delete"
+)
+
+var imageAliasCommands = []command{
+	declare(KindImageAliasCreate, FeatureImageStore, applyImageAliasCreate,
+		requireProject(func(_ *transaction, b *ImageAliasCreate) string { return b.Alias.Project })),
+	declare(KindImageAliasUpdate, FeatureImageStore, applyImageAliasUpdate,
+		requireProject(func(_ *transaction, b *ImageAliasUpdate) string { return b.Alias.Project })),
+	declare(KindImageAliasRename, FeatureImageStore, applyImageAliasRename,
+		requireProject(func(_ *transaction, b *ImageAliasRename) string { return b.Project })),
+	declare(KindImageAliasDelete, FeatureImageStore, applyImageAliasDelete,
+		requireProject(func(_ *transaction, b *ImageAliasDelete) string { return b.Project })),
+}
+
+// ImageAliasCreate is the body of "image-alias.create".
 type ImageAliasCreate struct {
 	Alias ImageAlias `json:"alias"`
 }
 
-// ImageAliasUpdate is the body of "image-alias.update", version 1.
+// ImageAliasUpdate is the body of "image-alias.update".
 type ImageAliasUpdate struct {
 	Alias ImageAlias `json:"alias"`
 	// Expect is ImageAlias.Hash as the proposer saw it. The command is rejected with PreconditionFail if that has
@@ -30,14 +48,14 @@ type ImageAliasUpdate struct {
 	Expect string `json:"expect"`
 }
 
-// ImageAliasRename is the body of "image-alias.rename", version 1.
+// ImageAliasRename is the body of "image-alias.rename".
 type ImageAliasRename struct {
 	Project string `json:"project"`
 	Name    string `json:"name"`
 	NewName string `json:"new_name"`
 }
 
-// ImageAliasDelete is the body of "image-alias.delete", version 1.
+// ImageAliasDelete is the body of "image-alias.delete".
 type ImageAliasDelete struct {
 	Project string `json:"project"`
 	Name    string `json:"name"`

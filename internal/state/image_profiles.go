@@ -29,15 +29,12 @@ func (v *View) ImageProfiles(i *Image, project string) []string {
 	return i.Profiles
 }
 
-func (b *ImageCreate) requiredVersion() int { return neededForProjectProfiles(b.Image.ProjectProfiles) }
+func (b *ImageCreate) requires() Feature {
+	return requiredIf(len(b.Image.ProjectProfiles) > 0, FeatureImageProjectProfiles)
+}
 
-func (b *ImageUpdate) requiredVersion() int { return neededForProjectProfiles(b.ProjectProfiles) }
-
-func neededForProjectProfiles(lists map[string][]string) int {
-	if len(lists) > 0 {
-		return 3
-	}
-	return 0
+func (b *ImageUpdate) requires() Feature {
+	return requiredIf(len(b.ProjectProfiles) > 0, FeatureImageProjectProfiles)
 }
 
 // checkImageProfiles rejects a list with profiles that the project does not have.

@@ -9,7 +9,14 @@ import (
 	"incusd/api"
 )
 
-// ImageReplace is the body of "image.replace", version 1: a newer build replaces an image. It inherits the user
+const KindImageReplace = "image.replace"
+
+var imageReplaceCommands = []command{
+	declare(KindImageReplace, FeatureImageStore, applyImageReplace,
+		requireProject(func(_ *transaction, b *ImageReplace) string { return b.Project })),
+}
+
+// ImageReplace is the body of "image.replace": a newer build replaces an image. It inherits the user
 // settings of the old one, including those changed during the download. If the project already has the newer build,
 // that image inherits them.
 type ImageReplace struct {

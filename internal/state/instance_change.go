@@ -9,7 +9,30 @@ import (
 	"incusd/api"
 )
 
-// InstanceCreate is the body of "instance.create", version 1: an instance in the phase InstanceCreating. The command is
+const (
+	KindInstanceCreate = "instance.create"
+	KindInstanceUpdate = "instance.update"
+	KindInstanceRename = "instance.rename"
+	KindInstancePower  = "instance.power"
+	KindInstanceDelete = "instance.delete"
+	KindInstanceSettle = "instance.settle"
+)
+
+var instanceChangeCommands = []command{
+	declare(KindInstanceCreate, FeatureInstances, applyInstanceCreate,
+		requireCreate(func(b *InstanceCreate) (project, feature string) { return b.Instance.Project, "" })),
+	declare(KindInstanceUpdate, FeatureInstances, applyInstanceUpdate,
+		requireProject(func(tx *transaction, b *InstanceUpdate) string { return tx.projectOfInstance(b.ID) })),
+	declare(KindInstanceRename, FeatureInstances, applyInstanceRename,
+		requireProject(func(tx *transaction, b *InstanceRename) string { return tx.projectOfInstance(b.ID) })),
+	declare(KindInstancePower, FeatureInstances, applyInstancePower,
+		requireProject(func(tx *transaction, b *InstancePower) string { return tx.projectOfInstance(b.ID) })),
+	declare(KindInstanceDelete, FeatureInstances, applyInstanceDelete,
+		requireProject(func(tx *transaction, b *InstanceDelete) string { return tx.projectOfInstance(b.ID) })),
+	declare(KindInstanceSettle, FeatureInstances, applyInstanceSettle, requireAdmin),
+}
+
+// InstanceCreate is the body of "instance.create": an instance in the phase InstanceCreating. The command is
 // rejected with Conflict if the name is taken. Its result is the Instance.
 type InstanceCreate struct {
 	Instance Instance `json:"instance"`
@@ -18,18 +41,15 @@ type InstanceCreate struct {
 	Addresses map[string][]string `json:"addresses,omitempty"`
 }
 
-func (b *InstanceCreate) requiredVersion() int {
-	if len(b.Addresses) > 0 {
-		return 4
-	}
-	return 0
+func (b *InstanceCreate) requires() Feature {
+	return requiredIf(len(b.Addresses) > 0, FeatureImportIdentity)
 }
 
 func applyInstanceCreate(tx *transaction, b *InstanceCreate) (any, error) {
 	tx.importedAddresses = b.Addresses
 	i := b.Instance.Clone()
 	i.Phase, i.CreatedAt, i.Running = InstanceCreating, tx.now, false
-	if imported := b.Instance.CreatedAt; tx.supports(3) && imported.Unix() > 0 && imported.Before(tx.now) {
+	if imported := b.Instance.CreatedAt; tx.has(FeatureBackups) && imported.Unix() > 0 && imported.Before(tx.now) {
 		i.CreatedAt = imported.UTC()
 	}
 	if err := checkKey("instance ID", i.ID); err != nil {
@@ -96,7 +116,7 @@ func (tx *transaction) checkInstance(old, i *Instance) error {
 	return tx.permitInstance(old, i)
 }
 
-// InstanceUpdate is the body of "instance.update", version 1: the writable part of an instance.
+// InstanceUpdate is the body of "instance.update": the writable part of an instance.
 type InstanceUpdate struct {
 	ID         string `json:"id"`
 	Generation uint64 `json:"generation,omitempty"`
@@ -152,7 +172,7 @@ func (tx *transaction) createdInstance(id string) (*Instance, error) {
 	return i, nil
 }
 
-// InstanceRename is the body of "instance.rename", version 1.
+// InstanceRename is the body of "instance.rename".
 type InstanceRename struct {
 	ID         string `json:"id"`
 	Generation uint64 `json:"generation,omitempty"`
@@ -181,7 +201,7 @@ func applyInstanceRename(tx *transaction, b *InstanceRename) (any, error) {
 	return nil, nil
 }
 
-// InstancePower is the body of "instance.power", version 1: the desired power state, and what the owner reports with
+// InstancePower is the body of "instance.power": the desired power state, and what the owner reports with
 // it.
 type InstancePower struct {
 	ID         string `json:"id"`
@@ -200,11 +220,8 @@ type InstancePower struct {
 	Supersede bool `json:"supersede,omitempty"`
 }
 
-func (b *InstancePower) requiredVersion() int {
-	if b.Supersede {
-		return 3
-	}
-	return neededForGeneration(b.Generation)
+func (b *InstancePower) requires() Feature {
+	return requiredIf(b.Supersede || b.Generation > 0, FeatureInstanceRecords)
 }
 
 func applyInstancePower(tx *transaction, b *InstancePower) (any, error) {
@@ -240,7 +257,7 @@ func (i *Instance) setConfig(set map[string]string) {
 	i.Config = WithoutEmpty(i.Config)
 }
 
-// InstanceDelete is the body of "instance.delete", version 1. It frees the name; "instance.settle" drops the row. The
+// InstanceDelete is the body of "instance.delete". It frees the name; "instance.settle" drops the row. The
 // command is idempotent. Its result is the Instance.
 type InstanceDelete struct {
 	ID         string `json:"id"`
@@ -249,11 +266,8 @@ type InstanceDelete struct {
 	Failure string `json:"failure,omitempty"`
 }
 
-func (b *InstanceDelete) requiredVersion() int {
-	if b.Failure != "" {
-		return 3
-	}
-	return neededForGeneration(b.Generation)
+func (b *InstanceDelete) requires() Feature {
+	return requiredIf(b.Failure != "" || b.Generation > 0, FeatureInstanceRecords)
 }
 
 func applyInstanceDelete(tx *transaction, b *InstanceDelete) (any, error) {
@@ -286,7 +300,7 @@ func applyInstanceDelete(tx *transaction, b *InstanceDelete) (any, error) {
 		return nil, err
 	}
 	i = i.Clone()
-	if i.Phase = InstanceDeleting; tx.supports(3) {
+	if i.Phase = InstanceDeleting; tx.has(FeatureInstanceRecords) {
 		i.Failure = ""
 	}
 	instanceTable.put(tx, i)
@@ -304,7 +318,7 @@ func permitDelete(txn *memdb.Txn, i *Instance) error {
 	return nil
 }
 
-// InstanceSettle is the body of "instance.settle", version 1. It finalizes an instance: the owner has finished creating
+// InstanceSettle is the body of "instance.settle". It finalizes an instance: the owner has finished creating
 // it or, with Gone, removing it, which drops the row. The command is idempotent.
 type InstanceSettle struct {
 	ID         string `json:"id"`
@@ -317,11 +331,8 @@ type InstanceSettle struct {
 	Start bool `json:"start,omitempty"`
 }
 
-func (b *InstanceSettle) requiredVersion() int {
-	if b.Start {
-		return 3
-	}
-	return neededForGeneration(b.Generation)
+func (b *InstanceSettle) requires() Feature {
+	return requiredIf(b.Start || b.Generation > 0, FeatureInstanceRecords)
 }
 
 func applyInstanceSettle(tx *transaction, b *InstanceSettle) (any, error) {
@@ -337,7 +348,7 @@ func applyInstanceSettle(tx *transaction, b *InstanceSettle) (any, error) {
 	}
 	switch {
 	case b.Gone:
-		if i.Phase != InstanceDeleting && tx.supports(3) {
+		if i.Phase != InstanceDeleting && tx.has(FeatureInstanceRecords) {
 			tx.emitInstance(i, "deleted", nil)
 		}
 		instanceTable.drop(tx, i)

@@ -9,7 +9,11 @@ import (
 // An instance has one owner at a time. Every command that the owner proposes for it carries the generation that it has
 // read, so a former owner changes nothing, however late its command arrives and even if the instance has come back.
 
-// InstanceAssign is the body of "instance.assign", version 1: another member becomes the owner. The command moves no
+const KindInstanceAssign = "instance.assign"
+
+var instanceOwnerCommands = []command{declare(KindInstanceAssign, FeatureInstanceRecords, applyInstanceAssign, requireAdmin)}
+
+// InstanceAssign is the body of "instance.assign": another member becomes the owner. The command moves no
 // data. It is rejected with PreconditionFail if the generation has changed, and with Conflict during another operation.
 type InstanceAssign struct {
 	ID         string `json:"id"`
@@ -61,7 +65,7 @@ func (tx *transaction) acceptingMember(id string) (*Member, error) {
 func (tx *transaction) withOwner(i *Instance, member string) *Instance {
 	i = i.Clone()
 	i.MemberID = member
-	if tx.supports(3) {
+	if tx.has(FeatureInstanceRecords) {
 		i.Generation++
 	}
 	return i
@@ -69,7 +73,7 @@ func (tx *transaction) withOwner(i *Instance, member string) *Instance {
 
 // checkInstanceOwner rejects a command that does not come from the current owner of an instance.
 func (tx *transaction) checkInstanceOwner(i *Instance, generation uint64) error {
-	if !tx.supports(3) {
+	if !tx.has(FeatureInstanceRecords) {
 		return nil
 	}
 	if generation != i.Generation || tx.cmd.Origin != "" && ownedByOther(tx.Txn, i, tx.cmd.Origin) {
@@ -106,7 +110,7 @@ func (tx *transaction) inheritInstances(former, id string, created map[string]En
 	for _, i := range instanceTable.list(tx.Txn, "member", former) {
 		if !tx.lacksPool(created, RootPool(expanded(tx.Txn, i).Devices)) && i.Phase == InstanceCreated {
 			i = tx.withOwner(i, id)
-			if tx.supports(3) {
+			if tx.has(FeatureInstanceRecords) {
 				tx.setPending(i, PendingOperation{})
 			}
 			instanceTable.put(tx, i)
@@ -127,12 +131,9 @@ func (tx *transaction) restoreInstances(former, id string) {
 	}
 }
 
-func neededForGeneration(generation uint64) int {
-	if generation > 0 {
-		return 3
-	}
-	return 1
+func (b *InstanceUpdate) requires() Feature {
+	return requiredIf(b.Generation > 0, FeatureInstanceRecords)
 }
-
-func (b *InstanceUpdate) requiredVersion() int { return neededForGeneration(b.Generation) }
-func (b *InstanceRename) requiredVersion() int { return neededForGeneration(b.Generation) }
+func (b *InstanceRename) requires() Feature {
+	return requiredIf(b.Generation > 0, FeatureInstanceRecords)
+}

@@ -37,7 +37,7 @@ func (i *Instance) Operation() PendingOperation {
 
 // setPending stores an operation in the form that all members can read. Command version 2 has only rebuilds.
 func (tx *transaction) setPending(i *Instance, op PendingOperation) {
-	if tx.supports(3) {
+	if tx.has(FeatureInstanceRecords) {
 		i.Pending, i.SpareRoot = op, ""
 	} else {
 		i.SpareRoot = op.Volume

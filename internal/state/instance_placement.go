@@ -14,7 +14,7 @@ const (
 
 // CheckPlacementGroup rejects PlacementGroupKey while a member would ignore it.
 func (v *View) CheckPlacementGroup(config map[string]string) error {
-	if config[PlacementGroupKey] != "" && v.CommandVersion() < 3 {
+	if config[PlacementGroupKey] != "" && !v.Has(FeaturePlacementKeys) {
 		return api.Errorf(api.UpgradeUnfinished, "The key %s requires that all members run a version that supports it", PlacementGroupKey).
 			WithHint("upgrade the members that incus cluster doctor reports, then try again")
 	}
@@ -23,7 +23,7 @@ func (v *View) CheckPlacementGroup(config map[string]string) error {
 
 // renameInInstances replaces the name of a member or a cluster group in the key that refers to it.
 func (tx *transaction) renameInInstances(key, former, name string) {
-	if !tx.supports(3) {
+	if !tx.has(FeaturePlacementKeys) {
 		return
 	}
 	for _, i := range instanceTable.list(tx.Txn, primary) {

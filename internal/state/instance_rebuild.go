@@ -10,7 +10,14 @@ import (
 	"incusd/api"
 )
 
-// InstanceRebuild is the body of "instance.rebuild", version 1. Replacing the root volume takes three such commands:
+const KindInstanceRebuild = "instance.rebuild"
+
+var instanceRebuildCommands = []command{
+	declare(KindInstanceRebuild, FeatureInstances, applyInstanceRebuild,
+		requireProject(func(tx *transaction, b *InstanceRebuild) string { return tx.projectOfInstance(b.ID) })),
+}
+
+// InstanceRebuild is the body of "instance.rebuild". Replacing the root volume takes three such commands:
 // the first records the new volume in a PendingOperation, the second swaps it with the old one, and the third, without
 // Spare, ends the operation. After a crash at any point, the row names the volume to delete.
 type InstanceRebuild struct {
@@ -28,11 +35,8 @@ type InstanceRebuild struct {
 	Abort bool `json:"abort,omitempty"`
 }
 
-func (b *InstanceRebuild) requiredVersion() int {
-	if b.Abort {
-		return 3
-	}
-	return neededForGeneration(b.Generation)
+func (b *InstanceRebuild) requires() Feature {
+	return requiredIf(b.Abort || b.Generation > 0, FeatureInstanceRecords)
 }
 
 func applyInstanceRebuild(tx *transaction, b *InstanceRebuild) (any, error) {
@@ -40,7 +44,7 @@ func applyInstanceRebuild(tx *transaction, b *InstanceRebuild) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if b.Spare != "" && tx.supports(3) {
+	if b.Spare != "" && tx.has(FeatureInstanceChecks) {
 		if err := permitRebuild(tx.Txn, i); err != nil {
 			return nil, err
 		}

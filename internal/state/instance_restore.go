@@ -2,7 +2,14 @@ package state
 
 import "incusd/api"
 
-// InstanceRestore is the body of "instance.restore", version 1. A restore is a rebuild whose new root volume is a clone of a
+const KindInstanceRestore = "instance.restore"
+
+var instanceRestoreCommands = []command{
+	declare(KindInstanceRestore, FeatureSnapshots, applyInstanceRestore,
+		requireProject(func(tx *transaction, b *InstanceRestore) string { return tx.projectOfInstance(b.ID) })),
+}
+
+// InstanceRestore is the body of "instance.restore". A restore is a rebuild whose new root volume is a clone of a
 // snapshot: the first command records that volume, the second swaps it in together with the settings, and
 // "instance.rebuild" ends or aborts the operation. The desired power state stays, so an interrupted restore leaves a running
 // instance running. The owner must have stopped the container before the second command.

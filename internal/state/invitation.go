@@ -16,7 +16,17 @@ type ClientGrant struct {
 
 // A certificate add token is an invitation to a client. The client becomes trusted when it redeems the token.
 
-// TokenInvite is the body of "token.invite", version 1: it issues a certificate add token. Several such tokens may
+const (
+	KindTokenInvite = "token.invite"
+	KindTokenRedeem = "token.redeem"
+)
+
+var invitationCommands = []command{
+	declare(KindTokenInvite, featureBase, applyTokenInvite, requireAdmin),
+	declare(KindTokenRedeem, featureBase, applyTokenRedeem, allowAll),
+}
+
+// TokenInvite is the body of "token.invite": it issues a certificate add token. Several such tokens may
 // have the same name.
 type TokenInvite struct {
 	Token Token `json:"token"`
@@ -54,7 +64,7 @@ func applyTokenInvite(tx *transaction, b *TokenInvite) (any, error) {
 	return tx.putToken(t)
 }
 
-// TokenRedeem is the body of "token.redeem", version 1. In one step, the certificate add token with that Hash ends,
+// TokenRedeem is the body of "token.redeem". In one step, the certificate add token with that Hash ends,
 // and Certificate becomes trusted as the token says. The result is the Certificate. If the same certificate redeems
 // the token again, nothing changes. The command is rejected with TokenUnknown, TokenUsed, TokenRevoked or
 // TokenExpired. It is rejected with CertTaken if the certificate is known already, and then the token stays valid.

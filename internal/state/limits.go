@@ -59,15 +59,15 @@ type violation struct {
 	over int64
 	// err rejects a change that would violate the rule. ruleErr rejects a new rule that existing objects violate.
 	err, ruleErr *api.Error
-	// since is the command version that introduced the rule; 0 for the first rules.
-	since int
+	// since is the feature that introduced the rule, if it is newer than FeatureProjectRules.
+	since Feature
 }
 
 // permit rejects a change that introduces or worsens a violation. had and old are the project's inventory and rules
 // before the change; has and next are those after it. Either or both may change.
 func (tx *transaction) permit(old *Project, had inventory, next *Project, has inventory) error {
 	broken := next.violations(has)
-	if len(broken) == 0 || !tx.supports(2) {
+	if len(broken) == 0 || !tx.has(FeatureProjectRules) {
 		return nil
 	}
 	before := map[string]int64{}
@@ -77,7 +77,7 @@ func (tx *transaction) permit(old *Project, had inventory, next *Project, has in
 	for _, b := range broken {
 		over, known := before[b.what]
 		switch {
-		case known && b.over <= over, !tx.supports(b.since):
+		case known && b.over <= over, !tx.has(b.since):
 		case old != next:
 			return b.ruleErr
 		default:
@@ -118,7 +118,7 @@ func (tx *transaction) checkOwner(e *Entity) error {
 	if e.Kind == EntityNetwork {
 		feature = FeatureNetworks
 	}
-	if tx.supports(2) && p.Name != api.DefaultProject && !p.Enabled(feature) {
+	if tx.has(FeatureProjectRules) && p.Name != api.DefaultProject && !p.Enabled(feature) {
 		return api.Errorf(api.Conflict, "The project %q has no %ss of its own", p.Name, e.kindName()).
 			WithHint("%s was switched off meanwhile; the same command again makes it in project %q", feature, api.DefaultProject)
 	}

@@ -49,7 +49,17 @@ var transitions = map[transition]string{
 	{MaintenanceRestoring, MaintenanceEvacuated}:  "", // the restoration failed
 }
 
-// MemberStopping is the body of "member.stopping", version 1: a member is about to stop, or is back. It is harmless
+const (
+	KindMemberStopping    = "member.stopping"
+	KindMemberMaintenance = "member.maintenance"
+)
+
+var maintenanceCommands = []command{
+	declare(KindMemberStopping, featureBase, applyMemberStopping, requireAdmin),
+	declare(KindMemberMaintenance, featureBase, applyMemberMaintenance, authorizeMaintenance),
+}
+
+// MemberStopping is the body of "member.stopping": a member is about to stop, or is back. It is harmless
 // when repeated, and rejected with MemberNotFound if there is no such active member.
 type MemberStopping struct {
 	ID       string `json:"id"`
@@ -69,7 +79,7 @@ func applyMemberStopping(tx *transaction, b *MemberStopping) (any, error) {
 	return nil, nil
 }
 
-// MemberMaintenance is the body of "member.maintenance", version 1: a member's maintenance state changes from From to
+// MemberMaintenance is the body of "member.maintenance": a member's maintenance state changes from From to
 // To. It is rejected, with the protocol's message, while the opposite operation is in progress. Starting an evacuation
 // or restoration that has already started or finished changes only Mode, so that scripts can be rerun; members with
 // command version 1 reject that. Finishing is idempotent, because both the member that does the work and the leader,
@@ -86,14 +96,8 @@ type MemberMaintenance struct {
 	Mode string `json:"mode,omitempty"`
 }
 
-func (b *MemberMaintenance) requiredVersion() int {
-	switch {
-	case MovesInstances(b.Mode):
-		return 3
-	case b.Mode != "":
-		return 2
-	}
-	return 1
+func (b *MemberMaintenance) requires() Feature {
+	return max(requiredIf(MovesInstances(b.Mode), FeatureMoves), requiredIf(b.Mode != "", FeatureMaintenanceModes))
 }
 
 func applyMemberMaintenance(tx *transaction, b *MemberMaintenance) (any, error) {
@@ -114,7 +118,7 @@ func applyMemberMaintenance(tx *transaction, b *MemberMaintenance) (any, error) 
 		return nil, badRequest("a member does not go from maintenance %q to %q", b.From, b.To)
 	case m.Maintenance == b.To && !begins:
 		return nil, nil
-	case begins && m.Maintenance != b.From && tx.supports(2) && hasBegun(m.Maintenance, b.To):
+	case begins && m.Maintenance != b.From && tx.has(FeatureMaintenanceModes) && hasBegun(m.Maintenance, b.To):
 		if b.Mode != "" && b.Mode != m.MaintenanceMode {
 			m = m.Clone()
 			m.MaintenanceMode = b.Mode

@@ -149,7 +149,19 @@ func membersIn(txn *memdb.Txn, state string) []*Member {
 // memberRoles holds the roles that an administrator can assign, in the order of the protocol.
 var memberRoles = []string{api.RoleEventHub, api.RoleOVNChassis, api.RoleDatabaseClient}
 
-// MemberUpdate is the body of "member.update", version 1: the writable part of a member.
+const (
+	KindMemberUpdate   = "member.update"
+	KindMemberLiveness = "member.liveness"
+	KindMemberRole     = "member.role"
+)
+
+var memberCommands = []command{
+	declare(KindMemberUpdate, featureBase, applyMemberUpdate, requireAdmin),
+	declare(KindMemberLiveness, featureBase, applyMemberLiveness, requireAdmin),
+	declare(KindMemberRole, featureBase, applyMemberRole, requireAdmin),
+}
+
+// MemberUpdate is the body of "member.update": the writable part of a member.
 type MemberUpdate struct {
 	ID string `json:"id"`
 	// Expect, if not empty, is Member.WritableHash as the proposer saw it. The command is rejected with
@@ -264,7 +276,7 @@ func WithoutVolatile(config map[string]string) map[string]string {
 	return config
 }
 
-// MemberLiveness is the body of "member.liveness", version 1: the leader has seen members go offline or come back.
+// MemberLiveness is the body of "member.liveness": the leader has seen members go offline or come back.
 type MemberLiveness struct {
 	Changes []LivenessChange `json:"changes"`
 }
@@ -294,7 +306,7 @@ func applyMemberLiveness(tx *transaction, b *MemberLiveness) (any, error) {
 	return nil, nil
 }
 
-// MemberRole is the body of "member.role", version 1: the planner gives members other database roles. It is rejected
+// MemberRole is the body of "member.role": the planner gives members other database roles. It is rejected
 // with MemberNotFound if one of them is not an active member, and with Conflict if there would be no voter.
 type MemberRole struct {
 	Changes []RoleChange `json:"changes"`

@@ -9,7 +9,11 @@ import (
 	"incusd/api"
 )
 
-// MoveBegin is the body of "move.begin", version 1: a Move in the phase MoveCopying. Only the member that has the subject
+const KindMoveBegin = "move.begin"
+
+var moveBeginCommands = []command{declare(KindMoveBegin, FeatureMoves, applyMoveBegin, authorizeMoveBegin)}
+
+// MoveBegin is the body of "move.begin": a Move in the phase MoveCopying. Only the member that has the subject
 // proposes it. Exactly one of Instance and Volume is set.
 type MoveBegin struct {
 	ID string `json:"id"`
@@ -100,7 +104,7 @@ func errVolumeExists(place VolumePlace) error {
 func (v *View) TryMove(b MoveBegin) (*Move, *View, error) {
 	var m *Move
 	after, err := v.simulate(func(tx *transaction) (err error) {
-		if !tx.supports(3) {
+		if !tx.has(FeatureMoves) {
 			return api.Errorf(api.UpgradeUnfinished, "Moving instances and storage volumes requires that all members run a version that supports it")
 		}
 		if m, err = tx.draftMove(&b); err == nil {
@@ -119,7 +123,7 @@ func (v *View) AfterSwitch(m *Move) (*View, error) {
 func (v *View) simulate(change func(*transaction) error) (*View, error) {
 	db, after := v.db.Snapshot(), *v
 	tx := &transaction{Txn: db.Txn(true), cmd: &Command{}}
-	tx.needed = neededVersion(tx.Txn)
+	tx.version = commandVersion(tx.Txn)
 	err := change(tx)
 	if err == nil {
 		err = cmp.Or(tx.followOverlays(), tx.followReplications(true))
@@ -156,7 +160,7 @@ func (tx *transaction) draftMove(b *MoveBegin) (*Move, error) {
 		return nil, err
 	}
 	r, isReplicated := replicationTable.get(tx.Txn, primary, p.ID)
-	toHolder := isReplicated && (r.Holder == m.Target || tx.supports(4) && r.NextHolder == m.Target)
+	toHolder := isReplicated && (r.Holder == m.Target || tx.has(FeatureRoundsDuringMoves) && r.NextHolder == m.Target)
 	if toHolder {
 		if interval, _ := time.ParseDuration(expanded(tx.Txn, m.Change.Apply(p.Instance)).Config[ReplicationInterval]); interval <= 0 {
 			return nil, api.Errorf(api.BadRequest, "A move to the holder of the replica cannot end the replication").
@@ -260,8 +264,7 @@ func (tx *transaction) volumesOfMove(m *Move, i *Instance) ([]MovedVolume, error
 }
 
 // authorizeMoveBegin requires access to the projects that the subject leaves and enters, and to those of its volumes.
-func authorizeMoveBegin(tx *transaction, p *principal, body any) error {
-	b := body.(*MoveBegin)
+func authorizeMoveBegin(tx *transaction, p *principal, b *MoveBegin) error {
 	projects := []string{tx.projectOfParent(b.Subject)}
 	if b.Volume != nil {
 		projects = append(projects, b.Volume.To.Project)
@@ -275,7 +278,7 @@ func authorizeMoveBegin(tx *transaction, p *principal, body any) error {
 		}
 	}
 	for _, name := range projects {
-		if err := requireProject(func(*transaction, *MoveBegin) string { return name })(tx, p, body); err != nil {
+		if err := requireProject(func(*transaction, *MoveBegin) string { return name })(tx, p, b); err != nil {
 			return err
 		}
 	}

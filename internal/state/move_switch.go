@@ -7,7 +7,21 @@ import (
 	"incusd/api"
 )
 
-// MoveSwitch is the body of "move.switch", version 1: the target has all data on its disks, and becomes the owner of the
+const (
+	KindMoveSwitch = "move.switch"
+	KindMoveFinish = "move.finish"
+	KindMoveAbort  = "move.abort"
+	KindMoveClean  = "move.clean"
+)
+
+var moveSwitchCommands = []command{
+	declare(KindMoveSwitch, FeatureMoves, applyMoveSwitch, requireAdmin),
+	declare(KindMoveFinish, FeatureMoves, applyMoveFinish, requireAdmin),
+	declare(KindMoveAbort, FeatureMoves, applyMoveAbort, requireAdmin),
+	declare(KindMoveClean, FeatureMoves, applyMoveClean, requireAdmin),
+}
+
+// MoveSwitch is the body of "move.switch": the target has all data on its disks, and becomes the owner of the
 // subject, its volumes and their snapshots. Only the target proposes it, so an instance that is to be started never waits for
 // a member that has not claimed it. It is rejected with Conflict after an abort.
 type MoveSwitch struct {
@@ -202,7 +216,7 @@ func (tx *transaction) relocateSnapshots(v MovedVolume) error {
 	return nil
 }
 
-// MoveFinish is the body of "move.finish", version 1: the target keeps the instance, and the source may delete its data.
+// MoveFinish is the body of "move.finish": the target keeps the instance, and the source may delete its data.
 type MoveFinish struct {
 	ID         string `json:"id"`
 	Generation uint64 `json:"generation,omitempty"`
@@ -246,7 +260,7 @@ func (tx *transaction) finishMove(m *Move) {
 // withReversal returns a finished move whose source keeps only what it needs as the new holder. Since the move has begun, a round
 // may have replaced the holder, or a profile may have ended the replication.
 func (tx *transaction) withReversal(m *Move) *Move {
-	if !tx.supports(4) {
+	if !tx.has(FeatureRoundsDuringMoves) {
 		return m
 	}
 	// The replication follows the instance at the end of the command that has the switch, which may be this one.
@@ -272,7 +286,7 @@ func (tx *transaction) endMove(m *Move, phase, failure string) {
 	moveTable.put(tx, &next)
 }
 
-// MoveAbort is the body of "move.abort", version 1. It has no effect on a move that has ended. After the switch it has one
+// MoveAbort is the body of "move.abort". It has no effect on a move that has ended. After the switch it has one
 // only with RollBack.
 type MoveAbort struct {
 	ID      string `json:"id"`
@@ -316,7 +330,7 @@ func (tx *transaction) rollBackMove(m *Move, failure string) {
 	tx.endMove(m, MoveAborted, failure)
 }
 
-// MoveClean is the body of "move.clean", version 1: a member has deleted its Leftovers. The last such command drops the row.
+// MoveClean is the body of "move.clean": a member has deleted its Leftovers. The last such command drops the row.
 // The command is idempotent.
 type MoveClean struct {
 	ID       string `json:"id"`

@@ -133,7 +133,11 @@ func (t Tunnel) payload() int {
 	return cmp.Or(t.MTU, defaultUnderlayMTU) - overhead
 }
 
-// OverlayReport is the body of "overlay.report", version 1: a member publishes its end of an overlay. It is idempotent,
+const KindOverlayReport = "overlay.report"
+
+var overlayCommands = []command{declare(KindOverlayReport, FeatureOverlays, applyOverlayReport, requireAdmin)}
+
+// OverlayReport is the body of "overlay.report": a member publishes its end of an overlay. It is idempotent,
 // and has no effect if the overlay or the member's part is gone.
 type OverlayReport struct {
 	NetworkID string `json:"network_id"`
@@ -141,11 +145,8 @@ type OverlayReport struct {
 	Tunnel    Tunnel `json:"tunnel"`
 }
 
-func (b *OverlayReport) requiredVersion() int {
-	if b.Tunnel.Translated {
-		return 4
-	}
-	return 3
+func (b *OverlayReport) requires() Feature {
+	return max(FeatureOverlays, requiredIf(b.Tunnel.Translated, FeatureTranslatedTunnels))
 }
 
 func applyOverlayReport(tx *transaction, b *OverlayReport) (any, error) {
@@ -183,7 +184,7 @@ func asOverlay(e *Entity) *Entity {
 // followOverlays updates the overlays and their endpoints for the instances and networks that a command has changed. It
 // runs at the end of every command, so that no command can bypass the allocation. Its error rejects the command.
 func (tx *transaction) followOverlays() error {
-	if !tx.supports(3) {
+	if !tx.has(FeatureOverlays) {
 		return nil
 	}
 	var overlays []*Entity

@@ -361,8 +361,8 @@ func TestThousandthAddressCostsAtMostTwiceTheHundredth(t *testing.T) {
 }
 
 func TestTranslatedTunnelNeedsVersion4(t *testing.T) {
-	for translated, want := range map[bool]int{false: 3, true: 4} {
-		if got := (&OverlayReport{Tunnel: Tunnel{Translated: translated}}).requiredVersion(); got != want {
+	for translated, want := range map[bool]Feature{false: 3, true: 4} {
+		if got := (&OverlayReport{Tunnel: Tunnel{Translated: translated}}).requires(); got != want {
 			t.Errorf("translated %v: version %d", translated, got)
 		}
 	}

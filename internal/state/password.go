@@ -8,7 +8,17 @@ import (
 	"incusd/api"
 )
 
-// PasswordAttempt is the body of "password.attempt", version 1: a server tries the cluster's password. Attempts are
+const (
+	KindPasswordAttempt = "password.attempt"
+	KindTokenGrant      = "token.grant"
+)
+
+var passwordCommands = []command{
+	declare(KindPasswordAttempt, featureBase, applyPasswordAttempt, allowAll),
+	declare(KindTokenGrant, featureBase, applyTokenGrant, allowAll),
+}
+
+// PasswordAttempt is the body of "password.attempt": a server tries the cluster's password. Attempts are
 // limited across the whole cluster, whichever member receives them. Each Source, an IP address, gets five attempts,
 // then one more per minute. All sources together get thirty, then one more every ten seconds. If none is left, the
 // command is rejected with TooMany. Refund returns an attempt after a correct password.
@@ -17,7 +27,7 @@ type PasswordAttempt struct {
 	Refund bool   `json:"refund,omitempty"`
 }
 
-// TokenGrant is the body of "token.grant", version 1: a server knew the cluster's password, and gets a token for
+// TokenGrant is the body of "token.grant": a server knew the cluster's password, and gets a token for
 // Token.Name that it has claimed already. If there is a live token of that name that no server has claimed, it claims
 // that token instead. If another server has claimed it, the command is rejected with TokenClaimed. The result is the
 // Token without Secret.

@@ -21,7 +21,7 @@ var example = map[string]string{limitCPU: "2", limitMemory: "1GiB", limitProcess
 // PermitInstance checks a new (old is nil) or changed instance against its project's current rules. It is a pre-check
 // before slow work or side effects on the host; the command checks again.
 func (v *View) PermitInstance(old, next *Instance) error {
-	return rewordError((&transaction{Txn: v.txn, needed: neededVersion(v.txn)}).permitInstance(old, next))
+	return rewordError((&transaction{Txn: v.txn, version: commandVersion(v.txn)}).permitInstance(old, next))
 }
 
 // PermitOneMore checks only the project's limits on the number of instances. PermitInstance needs the complete
@@ -140,7 +140,7 @@ func (tx *transaction) permitInstances(project string, before []*expandedInstanc
 	p, ok := projectOf(tx.Txn, project)
 	for n, i := range users {
 		next := expandForRules(tx.Txn, i)
-		if roots := RootDisks(next.Devices); tx.supports(3) && len(roots) > max(1, len(RootDisks(before[n].Devices))) {
+		if roots := RootDisks(next.Devices); tx.has(FeatureInstanceChecks) && len(roots) > max(1, len(RootDisks(before[n].Devices))) {
 			return api.Errorf(api.BadRequest, "Invalid devices of instance %q: More than one root device found", i.Name).
 				WithHint("these devices would have the path /: %q; to replace a root disk, use its name", roots)
 		}
@@ -244,7 +244,7 @@ func (p *Project) memoryBypasses(h inventory) []violation {
 		add := func(key string, over int64) {
 			err := api.Errorf(api.ProjectLimit, "Instance %q in project %q cannot have %s=%s, which would exceed the project's %q",
 				i.Name, p.Name, key, i.Config[key], limitMemory).WithHint("unset %s on the instance and its profiles", key)
-			out = append(out, violation{what: key + " " + i.id, over: over, err: err, ruleErr: err, since: 3})
+			out = append(out, violation{what: key + " " + i.id, over: over, err: err, ruleErr: err, since: FeatureInstanceChecks})
 		}
 		if i.deleting {
 			continue

@@ -21,12 +21,30 @@ type Profile struct {
 	Devices     map[string]map[string]string `json:"devices,omitempty"`
 }
 
-// ProfileCreate is the body of "profile.create", version 1.
+const (
+	KindProfileCreate = "profile.create"
+	KindProfileUpdate = "profile.update"
+	KindProfileRename = "profile.rename"
+	KindProfileDelete = "profile.delete"
+)
+
+var profileCommands = []command{
+	declare(KindProfileCreate, featureBase, applyProfileCreate,
+		requireCreate(func(b *ProfileCreate) (project, feature string) { return b.Profile.Project, FeatureProfiles })),
+	declare(KindProfileUpdate, featureBase, applyProfileUpdate,
+		requireProject(func(_ *transaction, b *ProfileUpdate) string { return b.Profile.Project })),
+	declare(KindProfileRename, featureBase, applyProfileRename,
+		requireProject(func(_ *transaction, b *ProfileRename) string { return b.Project })),
+	declare(KindProfileDelete, featureBase, applyProfileDelete,
+		requireProject(func(_ *transaction, b *ProfileDelete) string { return b.Project })),
+}
+
+// ProfileCreate is the body of "profile.create".
 type ProfileCreate struct {
 	Profile Profile `json:"profile"`
 }
 
-// ProfileUpdate is the body of "profile.update", version 1.
+// ProfileUpdate is the body of "profile.update".
 type ProfileUpdate struct {
 	Profile Profile `json:"profile"`
 	// Expect is Profile.Hash as the proposer saw it. The command is rejected with PreconditionFail if that has
@@ -34,14 +52,14 @@ type ProfileUpdate struct {
 	Expect string `json:"expect"`
 }
 
-// ProfileRename is the body of "profile.rename", version 1.
+// ProfileRename is the body of "profile.rename".
 type ProfileRename struct {
 	Project string `json:"project"`
 	Name    string `json:"name"`
 	NewName string `json:"new_name"`
 }
 
-// ProfileDelete is the body of "profile.delete", version 1.
+// ProfileDelete is the body of "profile.delete".
 type ProfileDelete struct {
 	Project string `json:"project"`
 	Name    string `json:"name"`
@@ -298,7 +316,7 @@ func (tx *transaction) customProfile(project, name, verb string) (*Profile, erro
 		return nil, api.Errorf(api.BadRequest, `The "default" profile cannot be %s`, verb).WithCode(403)
 	}
 	p, ok := profileTable.get(tx.Txn, primary, profileKey(project, name))
-	if !ok && verb == "renamed" && tx.supports(3) {
+	if !ok && verb == "renamed" && tx.has(FeatureIncusMessages) {
 		return nil, api.Errorf(api.NotFound, "Profile %q doesn't exist", name)
 	}
 	if !ok {

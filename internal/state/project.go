@@ -26,12 +26,26 @@ type Project struct {
 	Config      map[string]string `json:"config,omitempty"`
 }
 
-// ProjectCreate is the body of "project.create", version 1.
+const (
+	KindProjectCreate = "project.create"
+	KindProjectUpdate = "project.update"
+	KindProjectRename = "project.rename"
+	KindProjectDelete = "project.delete"
+)
+
+var projectCommands = []command{
+	declare(KindProjectCreate, featureBase, applyProjectCreate, requireAdmin),
+	declare(KindProjectUpdate, featureBase, applyProjectUpdate, requireAdmin),
+	declare(KindProjectRename, featureBase, applyProjectRename, requireAdmin),
+	declare(KindProjectDelete, featureBase, applyProjectDelete, requireAdmin),
+}
+
+// ProjectCreate is the body of "project.create".
 type ProjectCreate struct {
 	Project Project `json:"project"`
 }
 
-// ProjectUpdate is the body of "project.update", version 1.
+// ProjectUpdate is the body of "project.update".
 type ProjectUpdate struct {
 	Project Project `json:"project"`
 	// Expect is Project.Hash as the proposer saw it. The command is rejected with PreconditionFail if that has
@@ -39,13 +53,13 @@ type ProjectUpdate struct {
 	Expect string `json:"expect"`
 }
 
-// ProjectRename is the body of "project.rename", version 1.
+// ProjectRename is the body of "project.rename".
 type ProjectRename struct {
 	Name    string `json:"name"`
 	NewName string `json:"new_name"`
 }
 
-// ProjectDelete is the body of "project.delete", version 1. It is rejected with InUse if the project is not empty.
+// ProjectDelete is the body of "project.delete". It is rejected with InUse if the project is not empty.
 type ProjectDelete struct {
 	Name string `json:"name"`
 }
@@ -149,7 +163,7 @@ func projectContents(txn *memdb.Txn, project string) []string {
 // whatever it contains, because it is deleted with the project. Objects that are being deleted do count.
 func (tx *transaction) checkEmpty(project string, text *api.Error) error {
 	for _, p := range profileRowsIn(tx.Txn, project) {
-		if p.Name != api.DefaultProfile || !tx.supports(2) {
+		if p.Name != api.DefaultProfile || !tx.has(FeatureProjectRules) {
 			return text
 		}
 	}
@@ -162,7 +176,7 @@ func (tx *transaction) checkEmpty(project string, text *api.Error) error {
 	var deletingSize *Entity
 	for _, kind := range []string{EntityNetwork, EntityVolume} {
 		for _, e := range entitiesIn(tx.Txn, kind, project) {
-			if !e.Deleting || !tx.supports(2) {
+			if !e.Deleting || !tx.has(FeatureProjectRules) {
 				return text
 			}
 			deletingSize = e
@@ -177,7 +191,7 @@ func (tx *transaction) checkEmpty(project string, text *api.Error) error {
 // addHint adds a hint to an error that was released without one. Errors are stored with their requests, and all members
 // must store the same text.
 func (tx *transaction) addHint(err *api.Error, hint string) *api.Error {
-	if !tx.supports(2) {
+	if !tx.has(FeatureHints) {
 		return err
 	}
 	return err.WithHint("%s", hint)
@@ -275,13 +289,13 @@ func (tx *transaction) checkFeatures(old, next *Project) error {
 // hidesVolumes reports whether a project has volumes that its configuration hides. Earlier versions could create a
 // volume while the feature was disabled. Enabling the feature makes such volumes accessible again.
 func (tx *transaction) hidesVolumes(project, feature string) bool {
-	return tx.supports(2) && feature == FeatureVolumes && len(entitiesIn(tx.Txn, EntityVolume, project)) > 0
+	return tx.has(FeatureProjectRules) && feature == FeatureVolumes && len(entitiesIn(tx.Txn, EntityVolume, project)) > 0
 }
 
 // checkRules rejects rules that name a pool or group that does not exist, and rules that existing objects of the
 // project break.
 func (tx *transaction) checkRules(old, next *Project) error {
-	if !tx.supports(2) {
+	if !tx.has(FeatureProjectRules) {
 		return nil
 	}
 	for _, key := range slices.Sorted(maps.Keys(next.Config)) {

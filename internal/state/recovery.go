@@ -80,7 +80,19 @@ func (v *View) Recoveries() []*Recovery { return recoveryTable.list(v.txn, prima
 // Recovery returns the latest recovery; false if the cluster was never recovered.
 func (v *View) Recovery() (*Recovery, bool) { return recoveryTable.edge(v.txn, primary, true) }
 
-// ClusterRecover is the body of "cluster.recover", version 1. It is never proposed, but written into the replica of a
+const (
+	KindClusterRecover = "cluster.recover"
+	KindMemberReadmit  = "member.readmit"
+	KindClusterRestore = "cluster.restore"
+)
+
+var recoveryCommands = []command{
+	declare(KindClusterRecover, featureBase, applyClusterRecover, requireAdmin),
+	declare(KindMemberReadmit, featureBase, applyMemberReadmit, requireAdmin),
+	declare(KindClusterRestore, featureBase, applyClusterRestore, requireAdmin),
+}
+
+// ClusterRecover is the body of "cluster.recover". It is never proposed, but written into the replica of a
 // stopped member whose cluster has lost quorum. It revokes the live tokens, because the lost tail of the log may have
 // used some of them. It is idempotent, and rejected with Conflict if another recovery began that
 // incarnation.
@@ -156,7 +168,7 @@ func (tx *transaction) fence(m, self *Member, incarnation int) {
 	memberTable.put(tx, m)
 }
 
-// MemberReadmit is the body of "member.readmit", version 1: a fenced member rejoins the cluster. It must have been a
+// MemberReadmit is the body of "member.readmit": a fenced member rejoins the cluster. It must have been a
 // non-voter without entries that the recovered replica lacks, and must have installed the cluster's current state. The
 // command is idempotent. It is rejected with MemberFenced, and the cause, if the member cannot be readmitted.
 type MemberReadmit struct {
@@ -228,7 +240,7 @@ func (b *MemberReadmit) comesFrom(recoveries []*Recovery) bool {
 	return slices.ContainsFunc(recoveries, func(r *Recovery) bool { return r.Incarnation == b.Incarnation && r.ID == b.Recovery })
 }
 
-// ClusterRestore is the body of "cluster.restore", version 1. It is never proposed, but written into the state that
+// ClusterRestore is the body of "cluster.restore". It is never proposed, but written into the state that
 // was read from a backup. It makes this the state of a new cluster whose only member is Member, or of a new
 // standalone server if the backup is of one. Only the ID, key pair, architecture and command version of Member are
 // used. Everything else comes from the former member called Name, if there is one. Live tokens are revoked. The
@@ -270,7 +282,7 @@ func applyClusterRestore(tx *transaction, b *ClusterRestore) (any, error) {
 	}
 	for _, gone := range membersIn(tx.Txn, MemberActive) {
 		switch {
-		case m.CommandVersion < 3:
+		case !m.Has(FeatureAwaitedMembers):
 			tx.dropMember(gone, "")
 		case gone.Name != m.Name:
 			tx.awaitMember(gone)
@@ -279,7 +291,7 @@ func applyClusterRestore(tx *transaction, b *ClusterRestore) (any, error) {
 			tx.dropInstances(gone.ID) // those that were being created or deleted; see awaitMember
 		}
 	}
-	c.Restored = m.CommandVersion >= 3
+	c.Restored = m.Has(FeatureAwaitedMembers)
 	for _, r := range recoveryTable.list(tx.Txn, primary) {
 		recoveryTable.drop(tx, r)
 	}
@@ -331,7 +343,7 @@ func (tx *transaction) inheritEntities(former string, m *Member) {
 		}
 		if !e.Deleting {
 			e.Members[m.ID] = EntityMember{Config: part.Config, Status: EntityPending}
-			if m.CommandVersion >= 2 { // no other member is left that would have to know
+			if m.Has(FeaturePoolMarkers) { // no other member is left that would have to know
 				e.Members[m.ID] = inherited(part, former)
 			}
 		}

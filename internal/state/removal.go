@@ -82,7 +82,19 @@ func (r *Removed) Refusal() *api.Error {
 	return e.WithHint("its data is kept; %s. To delete the data instead: incus admin cluster reset", ReturnHint(r.Name))
 }
 
-// MemberRemove is the body of "member.remove", version 1: the removal of a member begins. It is harmless when
+const (
+	KindMemberRemove   = "member.remove"
+	KindMemberLeave    = "member.leave"
+	KindClusterDisable = "cluster.disable"
+)
+
+var removalCommands = []command{
+	declare(KindMemberRemove, featureBase, applyMemberRemove, requireAdmin),
+	declare(KindMemberLeave, featureBase, applyMemberLeave, requireAdmin),
+	declare(KindClusterDisable, featureBase, applyClusterDisable, requireAdmin),
+}
+
+// MemberRemove is the body of "member.remove": the removal of a member begins. It is harmless when
 // repeated; with Force the removal goes on as a forced one. It is rejected with MemberNotFound, with LastMember, and
 // with QuorumNeeded if no other member could take over the vote. Unless forced, it is also rejected with MemberOffline
 // and InUse. For a member that a restore has dropped, it deletes the remaining rows at once.
@@ -143,7 +155,7 @@ func (tx *transaction) checkRemainingMembers(m *Member) error {
 // had no instances and volumes.
 func (v *View) CheckRemovalWhenEmpty(m *Member) error {
 	tx := &transaction{Txn: v.txn}
-	tx.needed = neededVersion(v.txn)
+	tx.version = commandVersion(v.txn)
 	return rewordError(cmp.Or(tx.checkRemainingMembers(m), tx.checkReplicasExpendable(m)))
 }
 
@@ -220,7 +232,7 @@ func volumesOn(txn *memdb.Txn, id string) []string {
 	return names
 }
 
-// MemberLeave is the body of "member.leave", version 1: the removal of a member ends. The member's row is deleted, with
+// MemberLeave is the body of "member.leave": the removal of a member ends. The member's row is deleted, with
 // everything that the member had in the tables. The command is idempotent. It is rejected with Conflict if
 // the removal has not begun or if the member is the leader, with LastMember if no other member is left, and with
 // QuorumNeeded if no other voter is. The proposer must know that the member is no longer a voter, because Raft's
@@ -263,14 +275,14 @@ func (tx *transaction) checkLeave(m *Member) error {
 // removeMember deletes the row of m and all its other records, and writes a tombstone.
 func (tx *transaction) removeMember(m *Member) *Removed {
 	r := &Removed{ID: m.ID, Name: m.Name, Fingerprint: m.Fingerprint, Former: m.Former, Witness: m.Witness, At: tx.now, Requestor: tx.cmd.Requestor}
-	if tx.supports(3) {
+	if tx.has(FeatureAwaitedMembers) {
 		r.Pools = poolsOf(tx.Txn, m.ID)
 	}
 	tx.endMovesOf(m.ID)
 	tx.promoteReplicasOf(m)
 	tx.dropMember(m, "")
 	tx.dropInstances(m.ID)
-	if tx.supports(4) && m.IsHandingOver() {
+	if tx.has(FeatureForgetOrigin) && m.IsHandingOver() {
 		tx.forgetOrigin(m.Name)
 	}
 	if m.Removal != nil && m.Removal.RotateKey {
@@ -336,7 +348,7 @@ func (tx *transaction) revokeUnreachableTokens(address string) {
 	}
 }
 
-// ClusterDisable is the body of "cluster.disable", version 1: the last member becomes a standalone server that keeps
+// ClusterDisable is the body of "cluster.disable": the last member becomes a standalone server that keeps
 // its data. It is rejected with NotClustered, and with Conflict while there are other members.
 type ClusterDisable struct {
 	MemberID string `json:"member_id"`

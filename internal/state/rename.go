@@ -2,7 +2,11 @@ package state
 
 import "incusd/api"
 
-// MemberRename is the body of "member.rename", version 1. Everything else that belongs to a member is stored under
+const KindMemberRename = "member.rename"
+
+var renameCommands = []command{declare(KindMemberRename, featureBase, applyMemberRename, requireAdmin)}
+
+// MemberRename is the body of "member.rename". Everything else that belongs to a member is stored under
 // its ID, and so stays with it: trust, roles, its part of pools and networks, its tokens. The member may be offline.
 type MemberRename struct {
 	ID string `json:"id"`

@@ -221,7 +221,11 @@ func checkNameFreeOn(txn *memdb.Txn, e *Entity, m *Member) error {
 	return nil
 }
 
-// ReplicaAssign is the body of "replica.assign", version 1: the owner has chosen another holder, or none. The former holder
+const KindReplicaAssign = "replica.assign"
+
+var replicationCommands = []command{declare(KindReplicaAssign, FeatureReplication, applyReplicaAssign, requireAdmin)}
+
+// ReplicaAssign is the body of "replica.assign": the owner has chosen another holder, or none. The former holder
 // deletes its replica, but a complete one only when its successor has one. The command is rejected with PreconditionFail in another epoch.
 type ReplicaAssign struct {
 	Instance string `json:"instance"`

@@ -122,7 +122,11 @@ func (tx *transaction) followSnapshots() {
 	}
 }
 
-// ReplicaClean is the body of "replica.clean", version 1: a member has carried out cleanups. What was added to them since
+const KindReplicaClean = "replica.clean"
+
+var replicationCleanupCommands = []command{declare(KindReplicaClean, FeatureReplication, applyReplicaClean, requireAdmin)}
+
+// ReplicaClean is the body of "replica.clean": a member has carried out cleanups. What was added to them since
 // remains to be done.
 type ReplicaClean struct {
 	Done []ReplicaCleanup `json:"done"`

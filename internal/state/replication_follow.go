@@ -20,7 +20,7 @@ func configuresReplication(kind string) bool {
 // followReplications updates the replications of the instances and volumes that the command has changed. If strict is set,
 // it rejects shared volumes, unknown targets and replicas beyond a project's limits.
 func (tx *transaction) followReplications(strict bool) error {
-	if !tx.supports(3) {
+	if !tx.has(FeatureReplication) {
 		return nil
 	}
 	ids := slices.Concat(tx.parents, tx.replicated)

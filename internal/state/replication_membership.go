@@ -33,7 +33,7 @@ func (tx *transaction) checkReplicaExpendable(r *Replication) error {
 	i, _ := instanceTable.get(tx.Txn, primary, r.Instance)
 	if !owner.unavailable() {
 		pool, _ := (&View{txn: tx.Txn}).UnavailablePool(r, r.Owner)
-		if pool == "" || !tx.supports(4) {
+		if pool == "" || !tx.has(FeaturePoolFailures) {
 			return nil
 		}
 		return api.Errorf(api.InUse, "The replica of instance %q may be its only copy, because storage pool %q is unavailable on member %q", i.Name, pool, owner.Name).
@@ -89,7 +89,7 @@ func (v *View) OnlyCopiesOn(member string) map[string][]string {
 			byPool[pool] = append(byPool[pool], text)
 		}
 	}
-	tx := &transaction{Txn: v.txn, needed: v.CommandVersion()}
+	tx := &transaction{Txn: v.txn, version: v.CommandVersion()}
 	for _, r := range v.ReplicationsOn(member) {
 		if r.Holder == member && tx.checkReplicaExpendable(r) != nil {
 			i, _ := v.Instance(r.Instance)
@@ -180,7 +180,7 @@ func (tx *transaction) forgetReplicas(survivor string) {
 		tx.assign(&next, r.Owner, r.Holder)
 		replicationTable.put(tx, &next)
 	}
-	if tx.supports(3) {
+	if tx.has(FeatureFailover) {
 		tx.raiseLeaseSeq(clusterOf(tx.Txn).LeaseSeq + forgottenChanges)
 	}
 	for _, c := range cleanupTable.list(tx.Txn, primary) {

@@ -33,7 +33,18 @@ type Promotion struct {
 	Undone bool `json:"undone,omitempty"`
 }
 
-// ReplicaPromote is the body of "replica.promote", version 1: the holder takes over without the owner. The command is
+const (
+	KindReplicaPromote  = "replica.promote"
+	KindReplicaActivate = "replica.activate"
+)
+
+var replicationPromoteCommands = []command{
+	declare(KindReplicaPromote, FeatureReplication, applyReplicaPromote,
+		requireProject(func(tx *transaction, b *ReplicaPromote) string { return tx.projectOfInstance(b.Instance) })),
+	declare(KindReplicaActivate, FeatureReplication, applyReplicaActivate, requireAdmin),
+}
+
+// ReplicaPromote is the body of "replica.promote": the holder takes over without the owner. The command is
 // rejected with PreconditionFail in another epoch, so the user's confirmation applies to the replica that was shown.
 type ReplicaPromote struct {
 	Instance string `json:"instance"`
@@ -43,12 +54,7 @@ type ReplicaPromote struct {
 	PoolFailed bool `json:"pool_failed,omitempty"`
 }
 
-func (b *ReplicaPromote) requiredVersion() int {
-	if b.PoolFailed {
-		return 4
-	}
-	return 3
-}
+func (b *ReplicaPromote) requires() Feature { return requiredIf(b.PoolFailed, FeaturePoolFailures) }
 
 func applyReplicaPromote(tx *transaction, b *ReplicaPromote) (any, error) {
 	r, ok := replicationTable.get(tx.Txn, primary, b.Instance)
@@ -70,7 +76,7 @@ func applyReplicaPromote(tx *transaction, b *ReplicaPromote) (any, error) {
 
 // CheckPromotable reports why the holder of a replica cannot take over.
 func (v *View) CheckPromotable(r *Replication) error {
-	return rewordError((&transaction{Txn: v.txn, needed: neededVersion(v.txn)}).checkPromotable(r, PromotedManually))
+	return rewordError((&transaction{Txn: v.txn, version: commandVersion(v.txn)}).checkPromotable(r, PromotedManually))
 }
 
 func (tx *transaction) checkPromotable(r *Replication, cause string) error {
@@ -162,7 +168,7 @@ func (tx *transaction) promoteReplica(r *Replication, cause string) error {
 	next.Protection.Draining = r.Protection.Draining || r.Protection.Armed && cause != PromotedByFailover
 	tx.assign(&next, r.Holder, r.Owner)
 	next.Volumes = tx.abandonUnpromoted(r)
-	if tx.supports(4) && cause != PromotedByRemoval {
+	if tx.has(FeatureTakeoverUndo) && cause != PromotedByRemoval {
 		next.Takeover = &Takeover{Diverged: diverged.ID, Volumes: volumesDigest(tx.Txn, i), Snapshots: dropped}
 	}
 	replicationTable.put(tx, &next)
@@ -293,7 +299,7 @@ func (tx *transaction) promoteReplicasOf(m *Member) {
 	}
 }
 
-// ReplicaActivate is the body of "replica.activate", version 1: the owner has created the volumes of a promoted instance.
+// ReplicaActivate is the body of "replica.activate": the owner has created the volumes of a promoted instance.
 type ReplicaActivate struct {
 	ID         string `json:"id"`
 	Generation uint64 `json:"generation,omitempty"`

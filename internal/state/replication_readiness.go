@@ -19,7 +19,17 @@ type FailedTakeover struct {
 	Reason string `json:"reason"`
 }
 
-// ReplicaReadiness is the body of "replica.readiness", version 1: a member has checked its host for the instances whose
+const (
+	KindReplicaReadiness = "replica.readiness"
+	KindReplicaRetry     = "replica.retry"
+)
+
+var replicationReadinessCommands = []command{
+	declare(KindReplicaReadiness, FeatureReadiness, applyReplicaReadiness, requireAdmin),
+	declare(KindReplicaRetry, FeatureTakeoverUndo, applyReplicaRetry, requireAdmin),
+}
+
+// ReplicaReadiness is the body of "replica.readiness": a member has checked its host for the instances whose
 // replicas it holds or receives. Other instances are ignored.
 type ReplicaReadiness struct {
 	Member string `json:"member"`
@@ -48,7 +58,7 @@ func applyReplicaReadiness(tx *transaction, b *ReplicaReadiness) (any, error) {
 	return nil, nil
 }
 
-// ReplicaRetry is the body of "replica.retry", version 1: it clears Replication.FailedTakeover.
+// ReplicaRetry is the body of "replica.retry": it clears Replication.FailedTakeover.
 type ReplicaRetry struct {
 	Instance string `json:"instance"`
 }
@@ -113,7 +123,7 @@ func (v *View) MissingVolume(r *Replication) string {
 // awaitsReadiness reports whether the holder of an instance with automatic failover has yet to check its host.
 func (v *View) awaitsReadiness(r *Replication) bool {
 	_, checked := r.Obstacles[r.Holder]
-	return !checked && !r.Protection.Armed && v.CommandVersion() >= 4
+	return !checked && !r.Protection.Armed && v.Has(FeatureReadiness)
 }
 
 // UnavailablePool returns the name of a pool of an instance that is unavailable on a member, or "". failed says that a probe has
@@ -140,5 +150,5 @@ func (v *View) shouldRun(r *Replication, i *Instance) bool {
 		return i.Running
 	}
 	pool, _ := v.UnavailablePool(r, r.Owner)
-	return pool != "" && v.CommandVersion() >= 4
+	return pool != "" && v.Has(FeaturePoolFailures)
 }

@@ -49,16 +49,18 @@ func hasVolume(volumes []ReplicaVolume, parent string) bool {
 // Equal reports whether two descriptions are the same.
 func (c *ReplicaContent) Equal(other *ReplicaContent) bool { return hashOf(c) == hashOf(other) }
 
-// ReplicaReport is the body of "replica.report", version 1: the results of a member's rounds. Outdated results are ignored.
+const KindReplicaReport = "replica.report"
+
+var replicationRoundCommands = []command{declare(KindReplicaReport, FeatureReplication, applyReplicaReport, requireAdmin)}
+
+// ReplicaReport is the body of "replica.report": the results of a member's rounds. Outdated results are ignored.
 type ReplicaReport struct {
 	Results []RoundResult `json:"results"`
 }
 
-func (b *ReplicaReport) requiredVersion() int {
-	if slices.ContainsFunc(b.Results, func(r RoundResult) bool { return r.Round != nil && r.Round.Memory != 0 }) {
-		return 4
-	}
-	return 3
+func (b *ReplicaReport) requires() Feature {
+	hasMemory := func(r RoundResult) bool { return r.Round != nil && r.Round.Memory != 0 }
+	return requiredIf(slices.ContainsFunc(b.Results, hasMemory), FeatureReadiness)
 }
 
 // A RoundResult is either a round that is on the holder's disks, or a failure.
@@ -112,7 +114,7 @@ func (tx *transaction) acceptedRound(r *Replication, round ReplicaRound) *Replic
 		slices.ContainsFunc(c.Volumes, func(v ReplicaVolume) bool { return !r.Covers(v.Parent, v.Pool) }),
 		isCleaning(tx.Txn, r, r.Receiver()):
 		return nil
-	case tx.supports(4) && checkPoolsOfRound(tx.Txn, r, c.Volumes) != nil: // the pool has failed during the round
+	case tx.has(FeaturePoolFailures) && checkPoolsOfRound(tx.Txn, r, c.Volumes) != nil: // the pool has failed during the round
 		return nil
 	}
 	round.CapturedAt, round.Obstacle = round.CapturedAt.UTC(), TruncateReason(round.Obstacle)
@@ -148,7 +150,7 @@ func (v *View) CheckRound(r *Replication) error {
 }
 
 // HasRoundsDuringMoves reports whether rounds may run while their instance is being copied for a move.
-func (v *View) HasRoundsDuringMoves() bool { return v.CommandVersion() >= 4 }
+func (v *View) HasRoundsDuringMoves() bool { return v.Has(FeatureRoundsDuringMoves) }
 
 // CheckRoundPools rejects a round while the pool of an attached volume is unavailable on the owner or on the receiver. A failing
 // disk could otherwise replace a good replica with damaged data.

@@ -103,7 +103,7 @@ func (v *View) replicaProblem(r *Replication, now time.Time) string {
 // CheckReplicationKeys rejects the keys of replication while a member would ignore them.
 func (v *View) CheckReplicationKeys(config map[string]string) error {
 	for _, key := range []string{ReplicationInterval, ReplicationTarget, ReplicationFailover, ReplicationMaxAge, restrictedInterval} {
-		if config[key] != "" && v.CommandVersion() < 3 {
+		if config[key] != "" && !v.Has(FeatureReplication) {
 			return api.Errorf(api.UpgradeUnfinished, "The key %s requires that all members run a version that supports it", key).
 				WithHint("upgrade the members that incus cluster doctor reports, then try again")
 		}

@@ -42,7 +42,11 @@ const (
 	TakeoverKeep = "keep"
 )
 
-// ReplicaTakeover is the body of "replica.takeover", version 1: a step of a Takeover. It is rejected with PreconditionFail if
+const KindReplicaTakeover = "replica.takeover"
+
+var replicationUndoCommands = []command{declare(KindReplicaTakeover, FeatureTakeoverUndo, applyReplicaTakeover, requireAdmin)}
+
+// ReplicaTakeover is the body of "replica.takeover": a step of a Takeover. It is rejected with PreconditionFail if
 // the instance has another generation or, for TakeoverUndo, if the takeover is starting or final. Other steps of a final
 // takeover are ignored.
 type ReplicaTakeover struct {

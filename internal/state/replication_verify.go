@@ -41,7 +41,11 @@ const (
 	VerifiedUnreadable = "unreadable"
 )
 
-// ReplicaVerify is the body of "replica.verify", version 1: the owner reports the outcome of a comparison. It is rejected with
+const KindReplicaVerify = "replica.verify"
+
+var replicationVerifyCommands = []command{declare(KindReplicaVerify, FeatureVerification, applyReplicaVerify, requireAdmin)}
+
+// ReplicaVerify is the body of "replica.verify": the owner reports the outcome of a comparison. It is rejected with
 // PreconditionFail in another epoch.
 type ReplicaVerify struct {
 	Instance   string `json:"instance"`
@@ -83,14 +87,14 @@ func applyReplicaVerify(tx *transaction, b *ReplicaVerify) (any, error) {
 
 // resetVerification forgets what is known of a former holder's replica. r is a copy, which the caller stores.
 func (tx *transaction) resetVerification(r *Replication) {
-	if tx.supports(4) {
+	if tx.has(FeatureVerification) {
 		r.Verification = ReplicaVerification{Due: tx.now.Add(firstVerificationDelay)}
 	}
 }
 
 // CheckVerifiable rejects the verification of a replica while a member could not take part in it.
 func (v *View) CheckVerifiable() error {
-	if v.CommandVersion() < 4 {
+	if !v.Has(FeatureVerification) {
 		return api.Errorf(api.UpgradeUnfinished, "Verifying a replica requires that all members run a version that supports it").
 			WithHint("upgrade the members that incus cluster doctor reports, then try again")
 	}

@@ -105,7 +105,7 @@ func (tx *transaction) cacheResult(res Result) {
 	for tx.counts.requests > MaxRequests {
 		tx.evictOldestRequest()
 	}
-	if tx.supports(2) {
+	if tx.has(FeatureBoundedResults) {
 		tx.trimResults()
 	}
 }
@@ -156,7 +156,7 @@ func (tx *transaction) evictOldestRequest() {
 // result returns the Result of a command. Long error messages are truncated, so that many results can be cached.
 func (tx *transaction) result(value any, err error) Result {
 	res := resultOf(value, err)
-	if res.Err != nil && tx.supports(2) {
+	if res.Err != nil && tx.has(FeatureBoundedResults) {
 		short := *res.Err
 		short.Message, short.Hint = truncate(short.Message, MaxErrorText), truncate(short.Hint, MaxErrorText)
 		res.Err = &short

@@ -155,7 +155,7 @@ func (p *Project) deviceViolations(kind string, profile *Profile) []violation {
 		if p.forbidsShift(device) {
 			err := forbidden("Invalid device %q on %s %q of project %q: %s", name, kind, profile.Name, p.Name, shiftForbidden).WithHint(shiftHint)
 			b := p.forbids(restrictedDisk+".paths", strings.Join([]string{"shift", profile.Name, name, exposedResource(device)}, "\x01"), err)
-			b.since = 3
+			b.since = FeatureInstanceChecks
 			out = append(out, b)
 		}
 	}

@@ -27,7 +27,17 @@ type Endorsement struct {
 	Until       time.Time `json:"until"`
 }
 
-// ClusterCertificate is the body of "cluster.certificate", version 1: it replaces the cluster certificate on all
+const (
+	KindClusterCert = "cluster.certificate"
+	KindMemberCert  = "member.certificate"
+)
+
+var rotationCommands = []command{
+	declare(KindClusterCert, featureBase, applyClusterCertificate, requireAdmin),
+	declare(KindMemberCert, featureBase, applyMemberCertificate, requireAdmin),
+}
+
+// ClusterCertificate is the body of "cluster.certificate": it replaces the cluster certificate on all
 // members. It is rejected with NotClustered. It is rejected with Conflict if the certificate has changed since the
 // proposer saw it, or if the live tokens have, which are to be reissued.
 type ClusterCertificate struct {
@@ -164,7 +174,7 @@ func (r TokenReissue) Format(f fmt.State, _ rune) { _, _ = io.WriteString(f, r.S
 // LogValue implements slog.LogValuer.
 func (r TokenReissue) LogValue() slog.Value { return slog.StringValue(r.String()) }
 
-// MemberCertificate is the body of "member.certificate", version 1: a member gets another certificate of its own. It
+// MemberCertificate is the body of "member.certificate": a member gets another certificate of its own. It
 // is rejected with MemberNotFound, with CertTaken if the certificate is known already, and with Conflict if the
 // member's certificate has changed since the proposer saw it. It is idempotent.
 type MemberCertificate struct {

@@ -143,18 +143,25 @@ func (t *Token) CheckName(name string) error {
 	return api.Errorf(api.TokenWrongName, "The join token was issued for member %q, not for %q", t.Name, name)
 }
 
-// TokenIssue is the body of "token.issue", version 1. In the same command an earlier live token for Name is revoked,
+const (
+	KindTokenIssue  = "token.issue"
+	KindTokenRevoke = "token.revoke"
+)
+
+var tokenCommands = []command{
+	declare(KindTokenIssue, featureBase, applyTokenIssue, requireAdmin),
+	declare(KindTokenRevoke, featureBase, applyTokenRevoke, requireAdmin),
+}
+
+// TokenIssue is the body of "token.issue". In the same command an earlier live token for Name is revoked,
 // and a join under it aborted. It is rejected with NameTaken if an active member has the name and is not the one that
 // the token replaces. It is rejected with MemberOnline if the member to replace is online.
 type TokenIssue struct {
 	Token Token `json:"token"`
 }
 
-func (b *TokenIssue) requiredVersion() int {
-	if b.Token.Returns || b.Token.Witness {
-		return 3
-	}
-	return 1
+func (b *TokenIssue) requires() Feature {
+	return max(requiredIf(b.Token.Returns, FeatureAwaitedMembers), requiredIf(b.Token.Witness, FeatureWitnesses))
 }
 
 func applyTokenIssue(tx *transaction, b *TokenIssue) (any, error) {
@@ -246,7 +253,7 @@ func checkToken(tx *transaction, t *Token) error {
 	return nil
 }
 
-// TokenRevoke is the body of "token.revoke", version 1. A join under the token is aborted.
+// TokenRevoke is the body of "token.revoke". A join under the token is aborted.
 type TokenRevoke struct {
 	Operation string `json:"operation"`
 }

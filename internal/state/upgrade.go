@@ -11,7 +11,11 @@ import (
 // During a rolling upgrade, members of different builds apply the same log and must not diverge. So every behaviour
 // that a later build introduces is enabled by one log entry, which records that all members support it.
 
-// ClusterUpgrade is the body of "cluster.upgrade", version 1: all members support that command version. It is rejected
+const KindClusterUpgrade = "cluster.upgrade"
+
+var upgradeCommands = []command{declare(KindClusterUpgrade, featureBase, applyClusterUpgrade, requireAdmin)}
+
+// ClusterUpgrade is the body of "cluster.upgrade": all members support that command version. It is rejected
 // with Conflict if Members omits a member whose row has a lower version. It is idempotent.
 type ClusterUpgrade struct {
 	Version int `json:"version"`
@@ -32,34 +36,30 @@ func applyClusterUpgrade(tx *transaction, b *ClusterUpgrade) (any, error) {
 		m.CommandVersion = b.Version
 		memberTable.put(tx, m)
 	}
-	if b.Version >= 2 {
+	if FeatureBoundedResults.in(b.Version) {
 		tx.trimResults() // members with command version 1 keep answers of any length
 	}
 	return nil, nil
 }
 
-// neededVersion returns the command version that every member must support. It is the lowest of all active members, so
+// commandVersion returns the command version that every member must support. It is the lowest of all active members, so
 // that all of them can apply what the leader proposes. It never decreases, because no server below it is admitted, and
 // because an upgrade waits for servers that are joining.
-func neededVersion(txn *memdb.Txn) int {
-	needed := 0
+func commandVersion(txn *memdb.Txn) int {
+	lowest := 0
 	for i, m := range membersIn(txn, MemberActive) {
-		if i == 0 || m.CommandVersion < needed {
-			needed = m.CommandVersion
+		if i == 0 || m.CommandVersion < lowest {
+			lowest = m.CommandVersion
 		}
 	}
-	return needed
+	return lowest
 }
 
-// supports reports whether every member supports that command version. A rule introduced after the first version
-// applies only if so. The result is constant during a command, even if the command changes the membership.
-func (tx *transaction) supports(version int) bool { return tx.needed >= version }
-
-// olderThan returns the names of the active members that do not know a command version.
-func olderThan(txn *memdb.Txn, version int) []string {
+// membersWithout returns the names of the active members that do not support a feature.
+func membersWithout(txn *memdb.Txn, f Feature) []string {
 	var names []string
 	for _, m := range membersIn(txn, MemberActive) {
-		if m.CommandVersion < version {
+		if !m.Has(f) {
 			names = append(names, m.Name)
 		}
 	}

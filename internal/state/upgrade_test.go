@@ -60,7 +60,7 @@ type needsNext struct {
 	Field string `json:"field,omitempty"`
 }
 
-func (b *needsNext) requiredVersion() int {
+func (b *needsNext) requires() Feature {
 	if b.Field == "" {
 		return 0
 	}
@@ -68,22 +68,22 @@ func (b *needsNext) requiredVersion() int {
 }
 
 func TestNewFieldIsRefusedWhileAMemberDoesNotKnowIt(t *testing.T) {
-	v := bodyOf(func(*transaction, *needsNext) (any, error) { return nil, nil })
-	for body, want := range map[string]int{`{}`: 0, `{"field":"x"}`: CommandVersion} {
-		if st, err := v.decode([]byte(body)); err != nil || st.requiredVersion != want {
-			t.Errorf("%s needs version %d, want %d (%v)", body, st.requiredVersion, want, err)
+	v := declare("test.next", featureBase, func(*transaction, *needsNext) (any, error) { return nil, nil }, requireAdmin)
+	for body, want := range map[string]Feature{`{}`: 0, `{"field":"x"}`: CommandVersion} {
+		if st, err := v.decode([]byte(body)); err != nil || st.requires != want {
+			t.Errorf("%s needs version %d, want %d (%v)", body, st.requires, want, err)
 		}
 	}
 	w := clusterAtVersion(t, 1)
-	if old := olderThan(w.s.View().txn, CommandVersion); strings.Join(old, ",") != "node1" {
+	if old := membersWithout(w.s.View().txn, CommandVersion); strings.Join(old, ",") != "node1" {
 		t.Errorf("older members are %q, want node1", old)
 	}
 }
 
 func TestNewKindIsRefusedWhileAMemberDoesNotKnowIt(t *testing.T) {
 	const kind = "test.next"
-	kinds[kind] = []version{bodyOf(func(*transaction, *struct{}) (any, error) { return nil, nil }).since(CommandVersion)}
-	defer delete(kinds, kind)
+	commands[kind] = declare(kind, CommandVersion, func(*transaction, *struct{}) (any, error) { return nil, nil }, requireAdmin)
+	defer delete(commands, kind)
 	for known, want := range map[int]error{CommandVersion - 1: api.UpgradeUnfinished, CommandVersion: nil} {
 		cmd := Command{Kind: kind, Version: 1, Body: []byte("{}")}
 		if err := Check(&cmd, clusterAtVersion(t, known).s.View()); !errors.Is(err, want) {

@@ -35,7 +35,7 @@ func (v *View) Cluster() Cluster { return clusterOf(v.txn) }
 
 // CommandVersion returns the command version that every member must support. A server with a lower version is not
 // admitted. It is 0 before "cluster.init".
-func (v *View) CommandVersion() int { return neededVersion(v.txn) }
+func (v *View) CommandVersion() int { return commandVersion(v.txn) }
 
 // Member returns the member with that ID, whatever its state.
 func (v *View) Member(id string) (*Member, bool) { return memberTable.get(v.txn, primary, id) }

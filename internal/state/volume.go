@@ -74,7 +74,7 @@ func (tx *transaction) named(kind, project, pool, name, member string) (*Entity,
 	switch {
 	case kind != EntityVolume:
 		return entityTable.get(tx.Txn, "name", at)
-	case tx.supports(2):
+	case tx.has(FeatureVolumesPerMember):
 		return entityTable.get(tx.Txn, "name", onMember(at, member))
 	}
 	for _, e := range entityTable.list(tx.Txn, "place", at) {
@@ -100,7 +100,7 @@ func (e *Entity) fullURL(txn *memdb.Txn) string {
 // volumeContext adds the volume's member to an event in a cluster, because the event's URL omits it.
 func (tx *transaction) volumeContext(e *Entity, what string, context map[string]any) map[string]any {
 	m, ok := memberTable.get(tx.Txn, primary, e.Home())
-	if !ok || !clusterOf(tx.Txn).Enabled || !tx.supports(2) {
+	if !ok || !clusterOf(tx.Txn).Enabled || !tx.has(FeatureVolumesPerMember) {
 		return context
 	}
 	if context == nil {

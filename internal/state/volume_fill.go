@@ -4,8 +4,8 @@ import "incusd/api"
 
 // CheckFill is a pre-check of the command that creates a volume with Filling; the command checks again.
 func (v *View) CheckFill(b *EntityCreate) error {
-	tx := &transaction{Txn: v.txn, needed: neededVersion(v.txn)}
-	if !tx.supports(3) {
+	tx := &transaction{Txn: v.txn, version: commandVersion(v.txn)}
+	if !tx.has(FeatureBackups) {
 		return api.Errorf(api.UpgradeUnfinished, "Copying and importing storage volumes requires that all members run a version that supports it")
 	}
 	if e, taken := tx.named(b.Kind, b.Project, b.Pool, b.Name, b.MemberID); taken {

@@ -8,7 +8,29 @@ import (
 	"incusd/api"
 )
 
-// SnapshotCreate is the body of "snapshot.create", version 1: a snapshot in the phase SnapshotCreating, with the parent's
+const (
+	KindSnapshotCreate = "snapshot.create"
+	KindSnapshotAdd    = "snapshot.add"
+	KindSnapshotSettle = "snapshot.settle"
+	KindSnapshotDelete = "snapshot.delete"
+	KindSnapshotRename = "snapshot.rename"
+	KindSnapshotUpdate = "snapshot.update"
+)
+
+var snapshotCommands = []command{
+	declare(KindSnapshotCreate, FeatureSnapshots, applySnapshotCreate,
+		requireProject(func(tx *transaction, b *SnapshotCreate) string { return tx.projectOfParent(b.Parent) })),
+	declare(KindSnapshotAdd, FeatureSnapshots, applySnapshotAdd, authorizeSnapshotAdd),
+	declare(KindSnapshotSettle, FeatureSnapshots, applySnapshotSettle, requireAdmin),
+	declare(KindSnapshotDelete, FeatureSnapshots, applySnapshotDelete,
+		requireProject(func(tx *transaction, b *SnapshotDelete) string { return tx.projectOfSnapshot(b.ID) })),
+	declare(KindSnapshotRename, FeatureSnapshots, applySnapshotRename,
+		requireProject(func(tx *transaction, b *SnapshotRename) string { return tx.projectOfSnapshot(b.ID) })),
+	declare(KindSnapshotUpdate, FeatureSnapshots, applySnapshotUpdate,
+		requireProject(func(tx *transaction, b *SnapshotUpdate) string { return tx.projectOfSnapshot(b.ID) })),
+}
+
+// SnapshotCreate is the body of "snapshot.create": a snapshot in the phase SnapshotCreating, with the parent's
 // current settings. Its result is the name.
 type SnapshotCreate struct {
 	ID         string `json:"id"`
@@ -26,12 +48,7 @@ type SnapshotCreate struct {
 	Startup bool `json:"startup,omitempty"`
 }
 
-func (b *SnapshotCreate) requiredVersion() int {
-	if b.Startup {
-		return 4
-	}
-	return 0
-}
+func (b *SnapshotCreate) requires() Feature { return requiredIf(b.Startup, FeatureStartupSnapshots) }
 
 func applySnapshotCreate(tx *transaction, b *SnapshotCreate) (any, error) {
 	p, err := tx.ownedParent(b.Parent, b.Generation)
@@ -65,7 +82,7 @@ func applySnapshotCreate(tx *transaction, b *SnapshotCreate) (any, error) {
 	return s.Name, tx.insertSnapshot(p, s, time.Second)
 }
 
-// SnapshotAdd is the body of "snapshot.add", version 1: snapshots that were taken elsewhere, oldest first. Each has the phase
+// SnapshotAdd is the body of "snapshot.add": snapshots that were taken elsewhere, oldest first. Each has the phase
 // SnapshotCreating or, if the parent is still being created and takes them along when that fails, SnapshotCreated.
 type SnapshotAdd struct {
 	Parent     string     `json:"parent"`
@@ -75,11 +92,12 @@ type SnapshotAdd struct {
 	Recovered bool `json:"recovered,omitempty"`
 }
 
-func (b *SnapshotAdd) requiredVersion() int {
-	if slices.ContainsFunc(b.Snapshots, func(s Snapshot) bool { return len(s.ImportedFrom) > 0 || s.Startup }) {
-		return 4
+func (b *SnapshotAdd) requires() Feature {
+	required := featureBase
+	for _, s := range b.Snapshots {
+		required = max(required, requiredIf(len(s.ImportedFrom) > 0, FeatureImportIdentity), requiredIf(s.Startup, FeatureStartupSnapshots))
 	}
-	return 0
+	return required
 }
 
 func applySnapshotAdd(tx *transaction, b *SnapshotAdd) (any, error) {
@@ -113,15 +131,15 @@ func applySnapshotAdd(tx *transaction, b *SnapshotAdd) (any, error) {
 	return nil, nil
 }
 
-func authorizeSnapshotAdd(tx *transaction, p *principal, body any) error {
-	if body.(*SnapshotAdd).Recovered {
-		return requireAdmin(tx, p, body)
+func authorizeSnapshotAdd(tx *transaction, p *principal, b *SnapshotAdd) error {
+	if b.Recovered {
+		return requireAdmin(tx, p, b)
 	}
 	// A client may create a volume, with its snapshots, in a project that it only inherits from.
 	return requireCreate(func(b *SnapshotAdd) (project, feature string) {
 		parent, _ := snapshotParent(tx.Txn, b.Parent)
 		return parent.Project, keyIf(parent.Volume != nil, FeatureVolumes)
-	})(tx, p, body)
+	})(tx, p, b)
 }
 
 // insertSnapshot validates and stores a new row. If its time is less than tolerance before that of the newest one, it is
@@ -176,7 +194,7 @@ func checkTimes(times ...time.Time) error {
 	return nil
 }
 
-// SnapshotSettle is the body of "snapshot.settle", version 1: the parent's member has written a snapshot's data or, with
+// SnapshotSettle is the body of "snapshot.settle": the parent's member has written a snapshot's data or, with
 // Gone, has none of it. The command is idempotent.
 type SnapshotSettle struct {
 	ID         string `json:"id"`
@@ -215,7 +233,7 @@ func applySnapshotSettle(tx *transaction, b *SnapshotSettle) (any, error) {
 	return nil, nil
 }
 
-// SnapshotDelete is the body of "snapshot.delete", version 1. It frees the name; "snapshot.settle" drops the row. The command
+// SnapshotDelete is the body of "snapshot.delete". It frees the name; "snapshot.settle" drops the row. The command
 // is idempotent.
 type SnapshotDelete struct {
 	ID         string `json:"id"`
@@ -244,7 +262,7 @@ func applySnapshotDelete(tx *transaction, b *SnapshotDelete) (any, error) {
 	return nil, nil
 }
 
-// SnapshotRename is the body of "snapshot.rename", version 1. It touches no data, so any member may propose it.
+// SnapshotRename is the body of "snapshot.rename". It touches no data, so any member may propose it.
 type SnapshotRename struct {
 	ID   string `json:"id"`
 	Name string `json:"name"`
@@ -265,7 +283,7 @@ func applySnapshotRename(tx *transaction, b *SnapshotRename) (any, error) {
 	return nil, nil
 }
 
-// SnapshotUpdate is the body of "snapshot.update", version 1. It touches no data, so any member may propose it.
+// SnapshotUpdate is the body of "snapshot.update". It touches no data, so any member may propose it.
 type SnapshotUpdate struct {
 	ID string `json:"id"`
 	// Expect is Snapshot.Hash as the proposer saw it. The command is rejected with PreconditionFail if that has changed.
@@ -277,7 +295,7 @@ type SnapshotUpdate struct {
 // storedExpiry returns an expiry as a row has it. From command version 4 on it keeps its UTC offset, so that a client reads
 // back the text that it has written.
 func (tx *transaction) storedExpiry(t time.Time) time.Time {
-	if _, offset := t.Zone(); tx.supports(4) && offset != 0 && !t.IsZero() {
+	if _, offset := t.Zone(); tx.has(FeatureExpiryOffsets) && offset != 0 && !t.IsZero() {
 		return t.In(time.FixedZone("", offset)) // decoding may have chosen this host's time zone
 	}
 	return t.UTC()

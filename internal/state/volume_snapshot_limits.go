@@ -19,7 +19,7 @@ func (v *View) PermitSnapshots(project, pool string, size int64, n int) error {
 	if n > MaxSnapshots {
 		return api.Errorf(api.TooMany, "There are %d snapshots, the limit is %d", n, MaxSnapshots).WithHint("delete some of them first")
 	}
-	return (&transaction{Txn: v.txn, needed: neededVersion(v.txn)}).permitSnapshots(project, pool, size, n)
+	return (&transaction{Txn: v.txn, version: commandVersion(v.txn)}).permitSnapshots(project, pool, size, n)
 }
 
 // permitSnapshots counts each snapshot with the full size of its parent. A snapshot holds that much at once on a dir pool,

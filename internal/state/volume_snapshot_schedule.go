@@ -31,8 +31,8 @@ func (v *View) SnapshotSchedules() []*SnapshotSchedule { return scheduleTable.li
 // followParents ends every command. It drops the snapshots of the parents that are gone, and updates the schedules of those
 // that have changed. Doing this last lets a command drop a row and put it back.
 func (tx *transaction) followParents() {
-	if !tx.supports(3) {
-		if neededVersion(tx.Txn) < 3 {
+	if !tx.has(FeatureSnapshots) {
+		if !FeatureSnapshots.in(commandVersion(tx.Txn)) {
 			return
 		}
 		for _, i := range instanceTable.list(tx.Txn, primary) { // stored schedules come into force with the upgrade

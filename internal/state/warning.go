@@ -73,7 +73,19 @@ type Warning struct {
 	LastSeen  time.Time `json:"last_seen"`
 }
 
-// WarningReport is the body of "warning.report", version 1: the leader has seen problems, or has seen that the causes
+const (
+	KindWarningReport = "warning.report"
+	KindWarningStatus = "warning.status"
+	KindWarningDelete = "warning.delete"
+)
+
+var warningCommands = []command{
+	declare(KindWarningReport, featureBase, applyWarningReport, requireAdmin),
+	declare(KindWarningStatus, featureBase, applyWarningStatus, requireAdmin),
+	declare(KindWarningDelete, featureBase, applyWarningDelete, requireAdmin),
+}
+
+// WarningReport is the body of "warning.report": the leader has seen problems, or has seen that the causes
 // of warnings are gone. It is harmless if the member or warning is gone meanwhile.
 type WarningReport struct {
 	Raise   []WarningRaise `json:"raise,omitempty"`
@@ -86,14 +98,14 @@ type WarningRaise struct {
 	Problem
 }
 
-// WarningStatus is the body of "warning.status", version 1: it acknowledges a warning, or resets it to new. It is
+// WarningStatus is the body of "warning.status": it acknowledges a warning, or resets it to new. It is
 // rejected with NotFound if the warning is not there.
 type WarningStatus struct {
 	UUID   string `json:"uuid"`
 	Status string `json:"status"`
 }
 
-// WarningDelete is the body of "warning.delete", version 1. It is rejected with NotFound if the warning is not there.
+// WarningDelete is the body of "warning.delete". It is rejected with NotFound if the warning is not there.
 type WarningDelete struct {
 	UUID string `json:"uuid"`
 }

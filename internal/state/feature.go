@@ -1,0 +1,97 @@
+package state
+
+// CommandVersion is the newest set of commands and rules that this build can apply. Members exchange theirs when they
+// connect. When all members support a newer one, the leader writes that into their rows; see ClusterUpgrade.
+const CommandVersion = 4
+
+// A Feature is a command, field or rule that members of an older build lack. Its value is the command version that
+// introduced it. A feature takes effect only when every member supports that version, so that members of different builds
+// apply the same log identically. The value of a released feature never changes.
+type Feature int
+
+// featureBase stands for everything that command version 1 (release 0.1.0) has.
+const featureBase Feature = 0
+
+// Features of command version 2 (release 0.2.0).
+const (
+	FeatureAudit            Feature = 2 // the audit log, and Command.Audit
+	FeatureAuthorization    Feature = 2 // the policies of commands, and Command.Standing
+	FeatureBoundedResults   Feature = 2 // limits on the size of cached results
+	FeatureConfigSizeLimit  Feature = 2 // MaxConfigSize
+	FeatureEntityRollback   Feature = 2 // a change that fails on a member is rolled back
+	FeatureHints            Feature = 2 // hints for rejections that were released without one
+	FeatureImageStore       Feature = 2 // images and their aliases
+	FeatureInstances        Feature = 2
+	FeatureJoinRequestor    Feature = 2 // MemberActivate.By
+	FeatureLogComparison    Feature = 2 // a follower compares the entry that precedes a new leader's first ones
+	FeatureMaintenanceModes Feature = 2 // an evacuation has a mode, and can be repeated
+	FeatureNetworkChecks    Feature = 2 // conflicts between networks are rejected
+	FeaturePoolMarkers      Feature = 2 // a successor inherits the markers of its predecessor's pools
+	FeatureProjectRules     Feature = 2 // limits, restrictions and features of projects are enforced
+	FeatureVolumeReferences Feature = 2 // disks may name a volume's directory, and follow a renamed volume
+	FeatureVolumesPerMember Feature = 2 // several members may have a volume of the same name
+)
+
+// Features of command version 3 (release 0.3.0).
+const (
+	FeatureAwaitedMembers       Feature = 3 // members may return after a restore or a forced removal
+	FeatureBackups              Feature = 3 // export, import and copy of instances and volumes
+	FeatureCloudInitID          Feature = 3 // a changed cloud-init input renews the instance ID
+	FeatureDataRecovery         Feature = 3 // unknown data in pools are reported, and can be recovered
+	FeatureFailover             Feature = 3
+	FeatureForwards             Feature = 3
+	FeatureImageProjectProfiles Feature = 3 // Image.ProjectProfiles
+	FeatureIncusMessages        Feature = 3 // some rejections have Incus's text
+	FeatureInstanceChecks       Feature = 3 // further rules for root disks, rebuilds and restricted projects
+	FeatureInstanceRecords      Feature = 3 // generations, pending operations, and failed or implicit deletions
+	FeatureMoves                Feature = 3
+	FeatureOverlays             Feature = 3
+	FeaturePlacementKeys        Feature = 3 // instance keys that name a member or a cluster group
+	FeatureReplication          Feature = 3
+	FeatureSnapshots            Feature = 3
+	FeatureWitnesses            Feature = 3
+)
+
+// Features of command version 4.
+const (
+	FeatureCreateOnAllMembers Feature = 4 // EntityCreate.AllMembers
+	FeatureExpiryOffsets      Feature = 4 // a snapshot's expiry keeps its UTC offset
+	FeatureFailoverTiming     Feature = 4 // a configurable timeout, and the grace period after a power failure
+	FeatureForgetOrigin       Feature = 4 // a graceful removal clears EvacuationOriginKey
+	FeatureImportIdentity     Feature = 4 // an import keeps the addresses of NICs and the origin of snapshots
+	FeaturePoolFailures       Feature = 4 // a failed pool stops rounds, and permits a takeover
+	FeatureReadiness          Feature = 4 // holders report whether they could start an instance
+	FeatureReservedTargets    Feature = 4 // the target addresses of forwards are not allocated
+	FeatureRoundsDuringMoves  Feature = 4
+	FeatureStartupSnapshots   Feature = 4 // SnapshotCreate.Startup
+	FeatureTakeoverUndo       Feature = 4 // a takeover whose container does not start is undone
+	FeatureTranslatedTunnels  Feature = 4 // Tunnel.Translated
+	FeatureVerification       Feature = 4 // replicas are compared with their originals
+)
+
+// Has reports whether every member supports a feature.
+func (v *View) Has(f Feature) bool { return f.in(v.CommandVersion()) }
+
+// Has reports whether the member is recorded as supporting a feature.
+func (m *Member) Has(f Feature) bool { return f.in(m.CommandVersion) }
+
+// has reports whether every member supports a feature. The result is constant during a command, even if the command
+// changes the membership.
+func (tx *transaction) has(f Feature) bool { return f.in(tx.version) }
+
+// in reports whether a command version includes the feature.
+func (f Feature) in(version int) bool { return version >= int(f) }
+
+// A gatedBody is the body of a command with fields that are newer than its kind.
+type gatedBody interface {
+	// requires returns the newest feature among the fields that are set.
+	requires() Feature
+}
+
+// requiredIf returns f if a field that needs it is set, and otherwise featureBase.
+func requiredIf(isSet bool, f Feature) Feature {
+	if isSet {
+		return f
+	}
+	return featureBase
+}
