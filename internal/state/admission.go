@@ -75,7 +75,7 @@ func applyMemberAdmit(tx *transaction, b *MemberAdmit) (any, error) {
 }
 
 // checkAdmission validates the server's admission request.
-func (tx *transaction) checkAdmission(b *MemberAdmit, t *Token) error {
+func (tx *readTx) checkAdmission(b *MemberAdmit, t *Token) error {
 	if err := t.CheckName(b.Name); err != nil {
 		return err
 	}
@@ -224,7 +224,7 @@ func (tx *transaction) dropMember(m *Member, next string) {
 
 // checkName rejects a name that belongs to a server with another fingerprint. replaced, if not empty, is the ID of the
 // member that the server replaces.
-func (tx *transaction) checkName(name, fingerprint, replaced string) error {
+func (tx *readTx) checkName(name, fingerprint, replaced string) error {
 	m, ok := memberTable.get(tx.Txn, "name", name)
 	switch {
 	case !ok || m.Fingerprint == fingerprint:
@@ -237,7 +237,7 @@ func (tx *transaction) checkName(name, fingerprint, replaced string) error {
 
 // checkFreeAddress does the same for an address. It does not use the index of addresses, which lacks the servers that
 // join to replace a member: they may have that member's address.
-func (tx *transaction) checkFreeAddress(address, fingerprint, replaced string) error {
+func (tx *readTx) checkFreeAddress(address, fingerprint, replaced string) error {
 	for _, m := range memberTable.list(tx.Txn, "number") {
 		if m.Address == address && m.Fingerprint != fingerprint && m.ID != replaced {
 			return api.Errorf(api.AddressTaken, "The cluster already has a member with address: %s", address)

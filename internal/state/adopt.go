@@ -79,7 +79,7 @@ func applyInstanceRecover(tx *transaction, b *InstanceRecover) (any, error) {
 }
 
 // recoveringMember returns a member that may adopt data. Unlike for a new instance, it may be evacuated.
-func (tx *transaction) recoveringMember(id string) (*Member, error) {
+func (tx *readTx) recoveringMember(id string) (*Member, error) {
 	m, ok := activeMember(tx.Txn, id)
 	switch {
 	case !ok:
@@ -146,7 +146,7 @@ func applyEntityRecover(tx *transaction, b *EntityRecover) (any, error) {
 	return nil, nil
 }
 
-func (tx *transaction) recoveredPool(e *Entity, b *EntityRecover) (*Entity, error) {
+func (tx *readTx) recoveredPool(e *Entity, b *EntityRecover) (*Entity, error) {
 	if err := checkKey("marker", b.Mark); err != nil {
 		return nil, err
 	}
@@ -230,7 +230,7 @@ func isOwnerless(txn *memdb.Txn, e *Entity) bool {
 
 // checkNoUnknownData refuses to delete a pool in which a member has reported unknown volumes. The member would refuse too,
 // but only after the others have removed their parts.
-func (tx *transaction) checkNoUnknownData(e *Entity) error {
+func (tx *readTx) checkNoUnknownData(e *Entity) error {
 	if e.Kind != EntityPool || !tx.has(FeatureDataRecovery) {
 		return nil
 	}

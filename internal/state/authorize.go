@@ -11,10 +11,10 @@ import (
 
 // A policy decides whether a principal may issue a command. It returns nil if so, and otherwise the reason.
 // Internal commands have no requestor, and are not checked.
-type policy[B any] func(tx *transaction, p *principal, body *B) error
+type policy[B any] func(tx *readTx, p *principal, body *B) error
 
 // authorize rejects a command whose requestor is no longer authorized.
-func (tx *transaction) authorize(st step) error {
+func (tx *readTx) authorize(st step) error {
 	if tx.cmd.Requestor == nil || !tx.has(FeatureAuthorization) {
 		return nil
 	}
@@ -30,11 +30,11 @@ type principal struct {
 }
 
 // principal returns the requestor's current permissions.
-func (tx *transaction) principal() *principal {
+func (tx *readTx) principal() *principal {
 	p := tx.principalOf(tx.cmd.Requestor)
 	standing := tx.cmd.Standing
 	switch {
-	case !standing.Until.IsZero() && !tx.now.Before(standing.Until):
+	case !standing.Until.IsZero() && !tx.cmd.Time.Before(standing.Until):
 		return &principal{} // the certificate or bearer token that it presented has expired
 	case standing.Via != "" && !tx.isMember(standing.Via):
 		return &principal{} // the server that forwarded the request is no longer a member
@@ -44,7 +44,7 @@ func (tx *transaction) principal() *principal {
 	return p
 }
 
-func (tx *transaction) principalOf(by *api.EventRequestor) *principal {
+func (tx *readTx) principalOf(by *api.EventRequestor) *principal {
 	switch by.Protocol {
 	case "unix":
 		m, ok := memberTable.get(tx.Txn, primary, tx.cmd.Origin)
@@ -68,7 +68,7 @@ func (tx *transaction) principalOf(by *api.EventRequestor) *principal {
 }
 
 // isMember reports whether a certificate belongs to an active member that is not fenced.
-func (tx *transaction) isMember(fingerprint string) bool {
+func (tx *readTx) isMember(fingerprint string) bool {
 	m, ok := memberByFingerprint(tx.Txn, fingerprint)
 	return ok && isParticipating(m)
 }
@@ -76,7 +76,7 @@ func (tx *transaction) isMember(fingerprint string) bool {
 func isParticipating(m *Member) bool { return m.State == MemberActive && m.Fenced == 0 }
 
 // trustsAuthority reports whether a client is an administrator if only the certificate authority vouches for it.
-func (tx *transaction) trustsAuthority() bool {
+func (tx *readTx) trustsAuthority() bool {
 	s, ok := configTable.get(tx.Txn, primary, "core.trust_ca_certificates")
 	if !ok {
 		return false
@@ -92,9 +92,9 @@ func errProjectForbidden(project string) error {
 }
 
 // allowAll is the policy of commands for which the secret of a token or the cluster's password is enough.
-func allowAll[B any](*transaction, *principal, *B) error { return nil }
+func allowAll[B any](*readTx, *principal, *B) error { return nil }
 
-func requireAdmin[B any](_ *transaction, p *principal, _ *B) error {
+func requireAdmin[B any](_ *readTx, p *principal, _ *B) error {
 	switch {
 	case p.admin:
 		return nil
@@ -106,8 +106,8 @@ func requireAdmin[B any](_ *transaction, p *principal, _ *B) error {
 
 // requireProject returns the policy for changing a project's objects. Only administrators may change global objects,
 // such as a pool.
-func requireProject[B any](project func(*transaction, *B) string) policy[B] {
-	return func(tx *transaction, p *principal, body *B) error {
+func requireProject[B any](project func(*readTx, *B) string) policy[B] {
+	return func(tx *readTx, p *principal, body *B) error {
 		name := project(tx, body)
 		if p.certificate == nil || name == "" {
 			return requireAdmin(tx, p, body)
@@ -123,8 +123,8 @@ func requireProject[B any](project func(*transaction, *B) string) policy[B] {
 // from which one of them inherits such objects because it lacks the feature. The feature is empty for objects that
 // are never inherited.
 func requireCreate[B any](target func(*B) (project, feature string)) policy[B] {
-	own := requireProject(func(_ *transaction, b *B) string { project, _ := target(b); return project })
-	return func(tx *transaction, p *principal, body *B) error {
+	own := requireProject(func(_ *readTx, b *B) string { project, _ := target(b); return project })
+	return func(tx *readTx, p *principal, body *B) error {
 		project, feature := target(body)
 		if p.certificate != nil && feature != "" && slices.ContainsFunc(p.certificate.Projects, func(name string) bool {
 			return ownerOf(tx.Txn, name, feature) == project
@@ -137,16 +137,16 @@ func requireCreate[B any](target func(*B) (project, feature string)) policy[B] {
 
 // authorizeImageCreate lets a client add images where it may create other objects. An aliased or public image would
 // appear to others as their project's own, so it requires access to that project.
-func authorizeImageCreate(tx *transaction, p *principal, b *ImageCreate) error {
+func authorizeImageCreate(tx *readTx, p *principal, b *ImageCreate) error {
 	if len(b.Aliases) > 0 || b.Image.Public {
-		return requireProject(func(_ *transaction, b *ImageCreate) string { return b.Image.Project })(tx, p, b)
+		return requireProject(func(_ *readTx, b *ImageCreate) string { return b.Image.Project })(tx, p, b)
 	}
 	return requireCreate(func(b *ImageCreate) (project, feature string) { return b.Image.Project, FeatureImages })(tx, p, b)
 }
 
 // projectOfEntity returns the project of an entity. It is empty if the entity is in no project, and if there is no
 // such entity: then there is nothing to change.
-func (tx *transaction) projectOfEntity(id string) string {
+func (tx *readTx) projectOfEntity(id string) string {
 	if e, ok := entityTable.get(tx.Txn, primary, id); ok {
 		return e.Project
 	}
@@ -155,7 +155,7 @@ func (tx *transaction) projectOfEntity(id string) string {
 
 // authorizeCertificateUpdate lets a restricted client replace its own certificate, without changing what the
 // certificate may do.
-func authorizeCertificateUpdate(tx *transaction, p *principal, next *CertificateUpdate) error {
+func authorizeCertificateUpdate(tx *readTx, p *principal, next *CertificateUpdate) error {
 	now := p.certificate
 	if now == nil {
 		return requireAdmin(tx, p, next)
@@ -171,7 +171,7 @@ func authorizeCertificateUpdate(tx *transaction, p *principal, next *Certificate
 }
 
 // authorizeCertificateRemove lets a restricted client remove its own certificate.
-func authorizeCertificateRemove(tx *transaction, p *principal, b *CertificateRemove) error {
+func authorizeCertificateRemove(tx *readTx, p *principal, b *CertificateRemove) error {
 	switch own := p.certificate; {
 	case own == nil:
 		return requireAdmin(tx, p, b)
@@ -183,7 +183,7 @@ func authorizeCertificateRemove(tx *transaction, p *principal, b *CertificateRem
 
 // authorizeMaintenance requires an administrator only to start an evacuation or restoration. The operation
 // must finish even if the administrator's permissions have been revoked since.
-func authorizeMaintenance(tx *transaction, p *principal, b *MemberMaintenance) error {
+func authorizeMaintenance(tx *readTx, p *principal, b *MemberMaintenance) error {
 	if b.From == MaintenanceEvacuating || b.From == MaintenanceRestoring {
 		return nil
 	}

@@ -65,7 +65,7 @@ func (tx *transaction) trust(c Certificate) error {
 }
 
 // checkCertificate validates a client certificate, and removes duplicates from its projects.
-func (tx *transaction) checkCertificate(c *Certificate) error {
+func (tx *readTx) checkCertificate(c *Certificate) error {
 	if err := checkKey("fingerprint", c.Fingerprint); err != nil {
 		return err
 	}
@@ -89,7 +89,7 @@ func (tx *transaction) checkCertificate(c *Certificate) error {
 
 // isKnown reports whether a certificate belongs to a client, a member or a joining server. A member is trusted through
 // its row, with its current and its previous certificate, and has more permissions than a client.
-func (tx *transaction) isKnown(fingerprint string) bool {
+func (tx *readTx) isKnown(fingerprint string) bool {
 	_, member := memberByFingerprint(tx.Txn, fingerprint)
 	_, client := certificateTable.get(tx.Txn, primary, fingerprint)
 	return member || client

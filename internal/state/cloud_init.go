@@ -10,7 +10,7 @@ import (
 const CloudInitIDKey = "volatile.cloud-init.instance-id"
 
 // cloudInitInput is a hash of everything that cloud-init configures an instance from.
-func (tx *transaction) cloudInitInput(i *Instance) string {
+func (tx *readTx) cloudInitInput(i *Instance) string {
 	all := expanded(tx.Txn, i)
 	var data, nics []string
 	for _, kind := range []string{"user-data", "vendor-data", "network-config"} {
@@ -27,7 +27,7 @@ func (tx *transaction) cloudInitInput(i *Instance) string {
 
 // withCloudInitID returns i or, if its cloudInitInput differs from before, a copy with a new ID. The ID is a UUID derived
 // from the command, so that all members agree on it.
-func (tx *transaction) withCloudInitID(i *Instance, before string) *Instance {
+func (tx *readTx) withCloudInitID(i *Instance, before string) *Instance {
 	if !tx.has(FeatureCloudInitID) || tx.cloudInitInput(i) == before {
 		return i
 	}

@@ -36,7 +36,7 @@ type step struct {
 	cmd *Command
 	// requires is the newest feature that the kind or the body needs.
 	requires  Feature
-	authorize func(tx *transaction, p *principal) error
+	authorize func(tx *readTx, p *principal) error
 	apply     func(tx *transaction) (any, error)
 }
 
@@ -57,7 +57,7 @@ func declare[B any](kind string, since Feature, apply func(*transaction, *B) (an
 		}
 		st := step{
 			requires:  since,
-			authorize: func(tx *transaction, p *principal) error { return authorize(tx, p, body) },
+			authorize: func(tx *readTx, p *principal) error { return authorize(tx, p, body) },
 			apply:     func(tx *transaction) (any, error) { return apply(tx, body) },
 		}
 		if gated, ok := any(body).(gatedBody); ok {

@@ -148,7 +148,7 @@ func hasDivergedCopies(txn *memdb.Txn, project string) bool {
 	})
 }
 
-func (tx *transaction) projectOfDiverged(id string) string {
+func (tx *readTx) projectOfDiverged(id string) string {
 	if d, ok := divergedTable.get(tx.Txn, primary, id); ok {
 		return d.Former.Project
 	}
@@ -164,9 +164,9 @@ const (
 var divergedCommands = []command{
 	declare(KindDivergedSettle, FeatureReplication, applyDivergedSettle, requireAdmin),
 	declare(KindDivergedDiscard, FeatureReplication, applyDivergedDiscard,
-		requireProject(func(tx *transaction, b *DivergedDiscard) string { return tx.projectOfDiverged(b.ID) })),
+		requireProject(func(tx *readTx, b *DivergedDiscard) string { return tx.projectOfDiverged(b.ID) })),
 	declare(KindDivergedRecover, FeatureReplication, applyDivergedRecover,
-		requireProject(func(tx *transaction, b *DivergedRecover) string { return tx.projectOfDiverged(b.ID) })),
+		requireProject(func(tx *readTx, b *DivergedRecover) string { return tx.projectOfDiverged(b.ID) })),
 }
 
 // DivergedSettle is the body of "diverged.settle": the member has completed a phase. The command is idempotent.
@@ -191,7 +191,7 @@ func applyDivergedSettle(tx *transaction, b *DivergedSettle) (any, error) {
 
 // endDiverged moves a kept copy into a final phase.
 func (tx *transaction) endDiverged(id, phase string) (*DivergedCopy, error) {
-	view := &View{txn: tx.Txn}
+	view := tx.view()
 	d, ok := view.DivergedCopy(id)
 	switch {
 	case !ok || !d.AwaitsDecision():
@@ -298,7 +298,7 @@ func recoveredSnapshot(p SnapshotParent, s DivergedSnapshot) Snapshot {
 
 // recoveredInstance returns the row for a diverged copy, without what would make it collide with the promoted instance: its
 // identity, static addresses, proxy devices and autostart. It mounts the diverged volumes, and no others.
-func (tx *transaction) recoveredInstance(d *DivergedCopy, name string) *Instance {
+func (tx *readTx) recoveredInstance(d *DivergedCopy, name string) *Instance {
 	former := d.Former
 	i := &Instance{
 		ID: d.ID, Project: former.Project, Name: name, MemberID: d.Member, Held: true, Description: former.Description,

@@ -107,7 +107,7 @@ func (e *Entity) Result() EntityResult {
 
 // entityResult returns the result of a command about e. While any member supports only command version 1, it is the
 // whole row, which has the same keys.
-func (tx *transaction) entityResult(e *Entity) any {
+func (tx *readTx) entityResult(e *Entity) any {
 	if !tx.has(FeatureBoundedResults) {
 		return e
 	}

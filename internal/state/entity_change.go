@@ -16,11 +16,11 @@ const (
 
 var entityChangeCommands = []command{
 	declare(KindEntityUpdate, featureBase, applyEntityUpdate,
-		requireProject(func(tx *transaction, b *EntityUpdate) string { return tx.projectOfEntity(b.ID) })),
+		requireProject(func(tx *readTx, b *EntityUpdate) string { return tx.projectOfEntity(b.ID) })),
 	declare(KindEntityRename, featureBase, applyEntityRename,
-		requireProject(func(tx *transaction, b *EntityRename) string { return tx.projectOfEntity(b.ID) })),
+		requireProject(func(tx *readTx, b *EntityRename) string { return tx.projectOfEntity(b.ID) })),
 	declare(KindEntityDelete, featureBase, applyEntityDelete,
-		requireProject(func(tx *transaction, b *EntityDelete) string { return tx.projectOfEntity(b.ID) })),
+		requireProject(func(tx *readTx, b *EntityDelete) string { return tx.projectOfEntity(b.ID) })),
 }
 
 // EntityUpdate is the body of "entity.update". Its result is an EntityResult.
@@ -117,7 +117,7 @@ func (e *Entity) setHidden(member string, keys []string) {
 }
 
 // updateContext returns the name of the member that a change is about, if it is about only one.
-func (tx *transaction) updateContext(b *EntityUpdate, global bool) map[string]any {
+func (tx *readTx) updateContext(b *EntityUpdate, global bool) map[string]any {
 	if global || len(b.Members) != 1 || !clusterOf(tx.Txn).Enabled {
 		return nil
 	}

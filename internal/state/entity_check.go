@@ -10,7 +10,7 @@ import (
 )
 
 // checkEntity validates a new row, and enforces the limit on the number of rows.
-func (tx *transaction) checkEntity(e *Entity) error {
+func (tx *readTx) checkEntity(e *Entity) error {
 	if err := checkKey("entity ID", e.ID); err != nil {
 		return err
 	}

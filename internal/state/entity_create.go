@@ -17,7 +17,7 @@ const (
 
 var entityCreateCommands = []command{
 	declare(KindEntityDefine, featureBase, applyEntityDefine,
-		requireProject(func(_ *transaction, b *EntityDefine) string { return b.Project })),
+		requireProject(func(_ *readTx, b *EntityDefine) string { return b.Project })),
 	declare(KindEntityCreate, featureBase, applyEntityCreate,
 		requireCreate((*EntityCreate).target)),
 }
@@ -177,7 +177,7 @@ func applyEntityCreate(tx *transaction, b *EntityCreate) (any, error) {
 }
 
 // placeEntity gives a new entity the parts of its members.
-func (tx *transaction) placeEntity(e *Entity, b *EntityCreate, defined bool) error {
+func (tx *readTx) placeEntity(e *Entity, b *EntityCreate, defined bool) error {
 	members := activeHosts(tx.Txn)
 	if e.Kind == EntityVolume {
 		if pool, ok := entityTable.get(tx.Txn, "name", sortKey(EntityPool, "", "", e.Pool)); !ok || !pool.Created {
@@ -222,7 +222,7 @@ func IsUndefined(err error) bool {
 
 // placeOn gives a new entity its part on one member. Member-specific keys that were defined before stay, unless the
 // command has other values for them.
-func (tx *transaction) placeOn(e *Entity, b *EntityCreate) error {
+func (tx *readTx) placeOn(e *Entity, b *EntityCreate) error {
 	m, ok := activeMember(tx.Txn, b.MemberID)
 	if !ok {
 		return refuse(api.MemberNotFound)

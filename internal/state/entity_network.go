@@ -10,7 +10,7 @@ import (
 // a member's interface. old is the network before the change; nil for a new one. Unchanged values are not checked
 // again, because they may predate this rule. shared reports that the parent interfaces are bridges, which several
 // networks can use.
-func (tx *transaction) checkNetwork(old, e *Entity, shared bool) error {
+func (tx *readTx) checkNetwork(old, e *Entity, shared bool) error {
 	if e.Kind != EntityNetwork || !e.Created || !tx.has(FeatureNetworkChecks) {
 		return nil
 	}

@@ -73,7 +73,7 @@ func (e *Entity) advance(old *Entity) (concerned []string) {
 // beginChange starts the change from old to e. Two kinds of member cannot cause a rollback: one that failed to create
 // the entity does nothing until creation is retried, and one that is offline, or whose disk is missing, applies the
 // change when it returns.
-func (tx *transaction) beginChange(old, e *Entity) {
+func (tx *readTx) beginChange(old, e *Entity) {
 	if !tx.has(FeatureEntityRollback) {
 		e.Revision++
 		return
@@ -163,7 +163,7 @@ func (tx *transaction) undelete(e *Entity, member, reason string) bool {
 }
 
 // recordRollback records why a change was rolled back, for the requesting client.
-func (tx *transaction) recordRollback(e *Entity, revision uint64, member, reason string) {
+func (tx *readTx) recordRollback(e *Entity, revision uint64, member, reason string) {
 	rollback := Rollback{Revision: revision, Member: member, Reason: TruncateReason(reason)}
 	if m, ok := memberTable.get(tx.Txn, primary, member); ok {
 		rollback.Member = m.Name
@@ -186,7 +186,7 @@ func (e *Entity) revert() {
 
 // checkChange rejects a change while another one is pending. A change that affects all members is also rejected while
 // one of them has not created the entity.
-func (tx *transaction) checkChange(e *Entity, all bool) error {
+func (tx *readTx) checkChange(e *Entity, all bool) error {
 	if err := e.CheckFilled(); err != nil {
 		return err
 	}

@@ -477,9 +477,9 @@ func TestRowTakesNoMoreThanItsLimitFromAllMembers(t *testing.T) {
 	for i := 0; full.size() < MaxEntityRow-2*MaxPartConfig; i++ {
 		full.Members["old"+strings.Repeat("i", i)] = EntityMember{Config: own, Status: EntityCreated, Revision: 1}
 	}
-	tx := &transaction{Txn: w.s.db.Txn(true)}
+	tx := &transaction{readTx: readTx{Txn: w.s.db.Txn(true)}}
 	entityTable.put(tx, full)
-	tx.Commit()
+	tx.Txn.Commit()
 	next := *w.s.View()
 	next.txn = w.s.db.Txn(false)
 	w.s.publish(&next, topicEntities)

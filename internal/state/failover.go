@@ -99,7 +99,7 @@ func (v *View) FailoverIsPaused() bool {
 
 // followProtection derives the settings of r.Protection from an instance's expanded configuration. If strict is set, it
 // rejects a new escape.
-func (tx *transaction) followProtection(r *Replication, i *Instance, config map[string]string, devices map[string]map[string]string, strict bool) error {
+func (tx *readTx) followProtection(r *Replication, i *Instance, config map[string]string, devices map[string]map[string]string, strict bool) error {
 	p, before := &r.Protection, r.Protection.Escape
 	if p.Auto, p.MaxAge, p.Escape = config[ReplicationFailover] == "auto", 0, ""; !p.Auto {
 		p.Problem = ""
@@ -110,7 +110,7 @@ func (tx *transaction) followProtection(r *Replication, i *Instance, config map[
 	} else if strict && p.MaxAge < 2*r.Interval {
 		return badRequest("%s of instance %q must be at least twice its %s", ReplicationMaxAge, i.Name, ReplicationInterval)
 	}
-	if p.Escape = (&View{txn: tx.Txn}).findEscape(i.Project, config, devices); strict && p.Escape != "" && p.Escape != before {
+	if p.Escape = tx.view().findEscape(i.Project, config, devices); strict && p.Escape != "" && p.Escape != before {
 		return errEscape(i, p.Escape)
 	}
 	return nil

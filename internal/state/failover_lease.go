@@ -59,7 +59,7 @@ func applyLeaseChanges(tx *transaction, b *LeaseChanges) (any, error) {
 }
 
 func (tx *transaction) changeLease(r *Replication, member string, c LeaseChange) error {
-	view, next := &View{txn: tx.Txn}, *r
+	view, next := tx.view(), *r
 	row, accepted := r.Lease().Apply(c.Command)
 	var event string
 	switch c.Verb {

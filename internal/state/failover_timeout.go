@@ -38,7 +38,7 @@ func (v *View) FailoverGrace() time.Duration {
 
 // recordLongestTimeout maintains Cluster.LongestTimeout after a change of the configuration.
 func (tx *transaction) recordLongestTimeout() {
-	timeout := (&View{txn: tx.Txn}).FailoverTimeout()
+	timeout := tx.view().FailoverTimeout()
 	if c := clusterOf(tx.Txn); c.LongestTimeout.Less(timeout) {
 		c.LongestTimeout = timeout
 		clusterTable.put(tx, &c)

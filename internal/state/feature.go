@@ -77,7 +77,7 @@ func (m *Member) Has(f Feature) bool { return f.in(m.CommandVersion) }
 
 // has reports whether every member supports a feature. The result is constant during a command, even if the command
 // changes the membership.
-func (tx *transaction) has(f Feature) bool { return f.in(tx.version) }
+func (tx *readTx) has(f Feature) bool { return f.in(tx.version) }
 
 // in reports whether a command version includes the feature.
 func (f Feature) in(version int) bool { return version >= int(f) }

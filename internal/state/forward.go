@@ -119,7 +119,7 @@ func applyForwardCreate(tx *transaction, b *ForwardCreate) (any, error) {
 
 // CheckNewForward returns the error with which "forward.create" would reject f.
 func (v *View) CheckNewForward(f Forward) error {
-	_, _, err := (&transaction{Txn: v.txn, counts: v.counts}).checkNewForward(f)
+	_, _, err := v.read().checkNewForward(f)
 	return rewordError(err)
 }
 
@@ -173,15 +173,16 @@ func (tx *transaction) emitForward(f *Forward, network *Entity, action string) {
 
 // AuthorizeForward is the policy of the commands that change a forward, for a check before anything is inspected.
 func (v *View) AuthorizeForward(key ForwardKey, by *api.EventRequestor) error {
-	tx := &transaction{Txn: v.txn, cmd: &Command{Requestor: by}, version: commandVersion(v.txn)}
+	tx := v.read()
+	tx.cmd.Requestor = by
 	return rewordError(authorizeForward(func(key *ForwardKey) ForwardKey { return *key })(tx, tx.principal(), &key))
 }
 
 // authorizeForward returns the policy for changing a forward. A forward captures traffic on the hosts, so in a restricted
 // project a restricted client is limited to the listen addresses that an administrator has granted.
 func authorizeForward[B any](keyOf func(*B) ForwardKey) policy[B] {
-	inProject := requireProject(func(tx *transaction, b *B) string { return tx.projectOfEntity(keyOf(b).NetworkID) })
-	return func(tx *transaction, p *principal, body *B) error {
+	inProject := requireProject(func(tx *readTx, b *B) string { return tx.projectOfEntity(keyOf(b).NetworkID) })
+	return func(tx *readTx, p *principal, body *B) error {
 		if err := inProject(tx, p, body); err != nil || p.admin {
 			return err
 		}
@@ -210,11 +211,11 @@ func (tx *transaction) dropForwards(all []*Forward) {
 	}
 }
 
-func (tx *transaction) forwardsOfNetwork(id string) []*Forward {
+func (tx *readTx) forwardsOfNetwork(id string) []*Forward {
 	return forwardTable.withPrefix(tx.Txn, primary, id+separator)
 }
 
-func (tx *transaction) forwardsOfMember(id string) []*Forward {
+func (tx *readTx) forwardsOfMember(id string) []*Forward {
 	return forwardTable.list(tx.Txn, "member", id)
 }
 

@@ -34,7 +34,7 @@ func invalidForward(format string, args ...any) *api.Error {
 }
 
 // checkNewForward is checkForward with the checks of the listen address, which never changes.
-func (tx *transaction) checkNewForward(given Forward) (*Forward, *Entity, error) {
+func (tx *readTx) checkNewForward(given Forward) (*Forward, *Entity, error) {
 	f, network, err := tx.checkForward(given)
 	if err != nil {
 		return nil, nil, err
@@ -57,7 +57,7 @@ func (tx *transaction) checkNewForward(given Forward) (*Forward, *Entity, error)
 }
 
 // checkForward validates a forward, and returns it in canonical form, with its network.
-func (tx *transaction) checkForward(f Forward) (*Forward, *Entity, error) {
+func (tx *readTx) checkForward(f Forward) (*Forward, *Entity, error) {
 	network, ok := entityTable.get(tx.Txn, primary, f.NetworkID)
 	switch {
 	case !ok || network.Kind != EntityNetwork || network.Deleting:

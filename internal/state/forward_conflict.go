@@ -10,7 +10,7 @@ import (
 )
 
 // forwardAt returns a forward with that listen address on a member or, if member is empty, on any; nil if there is none.
-func (tx *transaction) forwardAt(listen, member string) *Forward {
+func (tx *readTx) forwardAt(listen, member string) *Forward {
 	for _, f := range forwardTable.list(tx.Txn, "listen", listen) {
 		if member == "" || f.AppliesTo(member) {
 			return f
@@ -20,7 +20,7 @@ func (tx *transaction) forwardAt(listen, member string) *Forward {
 }
 
 // checkListenAddress rejects a new forward whose address has another use on one of its members.
-func (tx *transaction) checkListenAddress(f *Forward, network *Entity) error {
+func (tx *readTx) checkListenAddress(f *Forward, network *Entity) error {
 	listen, _ := parseForwardAddress(f.Listen)
 	overlaps := func(format string, args ...any) error {
 		return api.Errorf(api.Conflict, "Forward listen address %q overlaps with another network or NIC", netip.PrefixFrom(listen, listen.BitLen())).
@@ -72,7 +72,7 @@ func claimsAddress(e *Entity, f *Forward, listen netip.Addr) bool {
 }
 
 // memberAt returns the member whose cluster address has that IP address, and its port; nil if there is none.
-func (tx *transaction) memberAt(a netip.Addr) (*Member, uint16) {
+func (tx *readTx) memberAt(a netip.Addr) (*Member, uint16) {
 	for _, m := range membersIn(tx.Txn, MemberActive) {
 		if own, err := netip.ParseAddrPort(m.Address); err == nil && own.Addr().Unmap() == a {
 			return m, own.Port()
@@ -83,7 +83,7 @@ func (tx *transaction) memberAt(a netip.Addr) (*Member, uint16) {
 
 // MemberAt returns the member whose cluster address has that IP address.
 func (v *View) MemberAt(a netip.Addr) (*Member, bool) {
-	m, _ := (&transaction{Txn: v.txn}).memberAt(a)
+	m, _ := v.read().memberAt(a)
 	return m, m != nil
 }
 
@@ -95,7 +95,7 @@ func (f *Forward) captures(protocol string, port uint16) bool {
 }
 
 // checkTunnelsUncaptured rejects an overlay whose packets an existing forward would capture on a member.
-func (tx *transaction) checkTunnelsUncaptured(e *Entity) error {
+func (tx *readTx) checkTunnelsUncaptured(e *Entity) error {
 	for _, id := range e.memberIDs() {
 		address, ok := parseForwardAddress(e.Members[id].Config["overlay.address"])
 		if m, isMember := activeMember(tx.Txn, id); !ok && isMember {
@@ -112,7 +112,7 @@ func (tx *transaction) checkTunnelsUncaptured(e *Entity) error {
 
 // checkClusterPorts rejects a forward that would capture the connections between members, or the tunnel of an overlay.
 // Without them the forward might be impossible to delete.
-func (tx *transaction) checkClusterPorts(f *Forward, listen netip.Addr) error {
+func (tx *readTx) checkClusterPorts(f *Forward, listen netip.Addr) error {
 	check := func(protocol string, port uint16, user string) error {
 		if !f.captures(protocol, port) {
 			return nil
@@ -161,7 +161,7 @@ func proxyListenAddress(device map[string]string) (a netip.Addr) {
 }
 
 // checkProxyAddresses rejects a proxy device of an instance on a member that newly listens on the address of a forward.
-func (tx *transaction) checkProxyAddresses(member string, before, after map[string]map[string]string) error {
+func (tx *readTx) checkProxyAddresses(member string, before, after map[string]map[string]string) error {
 	for _, a := range proxyAddresses(after) {
 		if tx.forwardAt(a.String(), member) != nil && !slices.Contains(proxyAddresses(before), a) {
 			return api.Errorf(api.Conflict, "Listen address %q conflicts with existing network forward", a).
@@ -172,7 +172,7 @@ func (tx *transaction) checkProxyAddresses(member string, before, after map[stri
 }
 
 // checkInstanceProxies applies checkProxyAddresses to a new (old is nil) or changed instance.
-func (tx *transaction) checkInstanceProxies(old, i *Instance) error {
+func (tx *readTx) checkInstanceProxies(old, i *Instance) error {
 	if tx.counts.forwards == 0 {
 		return nil
 	}
@@ -184,7 +184,7 @@ func (tx *transaction) checkInstanceProxies(old, i *Instance) error {
 }
 
 // checkProfileProxies applies checkProxyAddresses to the users of a changed profile.
-func (tx *transaction) checkProfileProxies(old, p *Profile) error {
+func (tx *readTx) checkProfileProxies(old, p *Profile) error {
 	if tx.counts.forwards == 0 {
 		return nil
 	}
@@ -197,7 +197,7 @@ func (tx *transaction) checkProfileProxies(old, p *Profile) error {
 }
 
 // checkForwardsOf rejects a change of a network that would leave one of its forwards without effect.
-func (tx *transaction) checkForwardsOf(e *Entity) error {
+func (tx *readTx) checkForwardsOf(e *Entity) error {
 	for _, f := range tx.forwardsOfNetwork(e.ID) {
 		if f.MemberID == "" && !e.IsOverlay() {
 			return api.Errorf(api.InUse, "The cluster-wide forward %s requires an overlay", f.Listen).

@@ -42,7 +42,7 @@ func (v *View) BridgedNICs(i *Instance, network *Entity, like netip.Addr) []Brid
 // reservedTargets returns the addresses of an overlay that are not allocated automatically, because forwards lead to them.
 // Otherwise an unrelated instance, or a member, could inherit the published ports of a deleted instance. A recovery and a
 // rollback are exempt, since they allocate the addresses that their instances had before.
-func (tx *transaction) reservedTargets(networkID string) map[netip.Addr]bool {
+func (tx *readTx) reservedTargets(networkID string) map[netip.Addr]bool {
 	reserved := map[netip.Addr]bool{}
 	if !tx.has(FeatureReservedTargets) || tx.cmd.Kind == KindInstanceRecover || tx.isRollback() {
 		return reserved

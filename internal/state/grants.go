@@ -11,7 +11,7 @@ import (
 
 // knownProjects returns names in order, without duplicates. It rejects unknown names: a client would silently gain
 // access to a later project of that name.
-func (tx *transaction) knownProjects(names []string) ([]string, error) {
+func (tx *readTx) knownProjects(names []string) ([]string, error) {
 	out := []string{}
 	for _, name := range names {
 		if _, ok := projectOf(tx.Txn, name); !ok {
@@ -27,7 +27,7 @@ func (tx *transaction) knownProjects(names []string) ([]string, error) {
 
 // checkProjectAccess rejects a change by a client without access to the project. It is the rule of command version 1;
 // since version 2, authorize decides instead.
-func (tx *transaction) checkProjectAccess(project string) error {
+func (tx *readTx) checkProjectAccess(project string) error {
 	by := tx.cmd.Requestor
 	if tx.has(FeatureAuthorization) || by == nil || by.Protocol != "tls" {
 		return nil

@@ -277,7 +277,7 @@ func applyGroupDelete(tx *transaction, b *GroupDelete) (any, error) {
 }
 
 // customGroup returns a user-created group. builtIn is the error message for the default group.
-func (tx *transaction) customGroup(name, builtIn string) (*Group, error) {
+func (tx *readTx) customGroup(name, builtIn string) (*Group, error) {
 	if name == DefaultGroup {
 		return nil, api.Errorf(api.BadRequest, "%s", builtIn).WithCode(403).WithHint("every cluster has it: new members are put in it")
 	}
@@ -293,7 +293,7 @@ func groupNotFound() error {
 }
 
 // checkUnused rejects to rename or delete a group to which a project is restricted.
-func (tx *transaction) checkUnused(name string) error {
+func (tx *readTx) checkUnused(name string) error {
 	users := groupUsers(tx.Txn, name)
 	if len(users) == 0 {
 		return nil

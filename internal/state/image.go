@@ -75,9 +75,9 @@ const (
 var imageCommands = []command{
 	declare(KindImageCreate, FeatureImageStore, applyImageCreate, authorizeImageCreate),
 	declare(KindImageUpdate, FeatureImageStore, applyImageUpdate,
-		requireProject(func(_ *transaction, b *ImageUpdate) string { return b.Project })),
+		requireProject(func(_ *readTx, b *ImageUpdate) string { return b.Project })),
 	declare(KindImageDelete, FeatureImageStore, applyImageDelete,
-		requireProject(func(_ *transaction, b *ImageDelete) string { return b.Project })),
+		requireProject(func(_ *readTx, b *ImageDelete) string { return b.Project })),
 	declare(KindImageFiles, FeatureImageStore, applyImageFiles, requireAdmin),
 	declare(KindImageUse, FeatureImageStore, applyImageUse, requireAdmin),
 }
@@ -278,7 +278,7 @@ func isFingerprint(text string) bool {
 }
 
 // checkImage validates the user-writable fields of an image.
-func (tx *transaction) checkImage(i *Image) error {
+func (tx *readTx) checkImage(i *Image) error {
 	if err := checkEntityConfig("", i.Properties); err != nil {
 		return err
 	}
@@ -338,7 +338,7 @@ func applyImageDelete(tx *transaction, b *ImageDelete) (any, error) {
 	return nil, nil
 }
 
-func (tx *transaction) image(project, fingerprint string) (*Image, error) {
+func (tx *readTx) image(project, fingerprint string) (*Image, error) {
 	i, ok := imageTable.get(tx.Txn, primary, imageKey(project, fingerprint))
 	if !ok {
 		return nil, api.Errorf(api.NotFound, "Image not found")

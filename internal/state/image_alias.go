@@ -26,13 +26,13 @@ const (
 
 var imageAliasCommands = []command{
 	declare(KindImageAliasCreate, FeatureImageStore, applyImageAliasCreate,
-		requireProject(func(_ *transaction, b *ImageAliasCreate) string { return b.Alias.Project })),
+		requireProject(func(_ *readTx, b *ImageAliasCreate) string { return b.Alias.Project })),
 	declare(KindImageAliasUpdate, FeatureImageStore, applyImageAliasUpdate,
-		requireProject(func(_ *transaction, b *ImageAliasUpdate) string { return b.Alias.Project })),
+		requireProject(func(_ *readTx, b *ImageAliasUpdate) string { return b.Alias.Project })),
 	declare(KindImageAliasRename, FeatureImageStore, applyImageAliasRename,
-		requireProject(func(_ *transaction, b *ImageAliasRename) string { return b.Project })),
+		requireProject(func(_ *readTx, b *ImageAliasRename) string { return b.Project })),
 	declare(KindImageAliasDelete, FeatureImageStore, applyImageAliasDelete,
-		requireProject(func(_ *transaction, b *ImageAliasDelete) string { return b.Project })),
+		requireProject(func(_ *readTx, b *ImageAliasDelete) string { return b.Project })),
 }
 
 // ImageAliasCreate is the body of "image-alias.create".
@@ -132,7 +132,7 @@ func checkAliasName(name string) error {
 	return nil
 }
 
-func (tx *transaction) freeAlias(project, name string) error {
+func (tx *readTx) freeAlias(project, name string) error {
 	if _, taken := imageAliasTable.get(tx.Txn, primary, aliasKey(project, name)); taken {
 		return api.Errorf(api.Conflict, "Alias %q already exists", name)
 	}
@@ -140,7 +140,7 @@ func (tx *transaction) freeAlias(project, name string) error {
 }
 
 // checkAlias checks the description of an alias, and whether its image exists.
-func (tx *transaction) checkAlias(a *ImageAlias) error {
+func (tx *readTx) checkAlias(a *ImageAlias) error {
 	if err := checkEntityConfig(a.Description); err != nil {
 		return err
 	}
@@ -148,7 +148,7 @@ func (tx *transaction) checkAlias(a *ImageAlias) error {
 	return err
 }
 
-func (tx *transaction) alias(project, name string) (*ImageAlias, error) {
+func (tx *readTx) alias(project, name string) (*ImageAlias, error) {
 	a, ok := imageAliasTable.get(tx.Txn, primary, aliasKey(project, name))
 	if !ok {
 		return nil, api.Errorf(api.NotFound, "Image alias not found")

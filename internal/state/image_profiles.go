@@ -38,7 +38,7 @@ func (b *ImageUpdate) requires() Feature {
 }
 
 // checkImageProfiles rejects a list with profiles that the project does not have.
-func (tx *transaction) checkImageProfiles(project string, names []string) error {
+func (tx *readTx) checkImageProfiles(project string, names []string) error {
 	if n := len(names); n > MaxDevices {
 		return api.Errorf(api.TooLarge, "The image has %d profiles, the limit is %d", n, MaxDevices)
 	}

@@ -13,7 +13,7 @@ const KindImageReplace = "image.replace"
 
 var imageReplaceCommands = []command{
 	declare(KindImageReplace, FeatureImageStore, applyImageReplace,
-		requireProject(func(_ *transaction, b *ImageReplace) string { return b.Project })),
+		requireProject(func(_ *readTx, b *ImageReplace) string { return b.Project })),
 }
 
 // ImageReplace is the body of "image.replace": a newer build replaces an image. It inherits the user

@@ -22,13 +22,13 @@ var instanceChangeCommands = []command{
 	declare(KindInstanceCreate, FeatureInstances, applyInstanceCreate,
 		requireCreate(func(b *InstanceCreate) (project, feature string) { return b.Instance.Project, "" })),
 	declare(KindInstanceUpdate, FeatureInstances, applyInstanceUpdate,
-		requireProject(func(tx *transaction, b *InstanceUpdate) string { return tx.projectOfInstance(b.ID) })),
+		requireProject(func(tx *readTx, b *InstanceUpdate) string { return tx.projectOfInstance(b.ID) })),
 	declare(KindInstanceRename, FeatureInstances, applyInstanceRename,
-		requireProject(func(tx *transaction, b *InstanceRename) string { return tx.projectOfInstance(b.ID) })),
+		requireProject(func(tx *readTx, b *InstanceRename) string { return tx.projectOfInstance(b.ID) })),
 	declare(KindInstancePower, FeatureInstances, applyInstancePower,
-		requireProject(func(tx *transaction, b *InstancePower) string { return tx.projectOfInstance(b.ID) })),
+		requireProject(func(tx *readTx, b *InstancePower) string { return tx.projectOfInstance(b.ID) })),
 	declare(KindInstanceDelete, FeatureInstances, applyInstanceDelete,
-		requireProject(func(tx *transaction, b *InstanceDelete) string { return tx.projectOfInstance(b.ID) })),
+		requireProject(func(tx *readTx, b *InstanceDelete) string { return tx.projectOfInstance(b.ID) })),
 	declare(KindInstanceSettle, FeatureInstances, applyInstanceSettle, requireAdmin),
 }
 
@@ -80,7 +80,7 @@ func applyInstanceCreate(tx *transaction, b *InstanceCreate) (any, error) {
 }
 
 // checkInstanceName rejects an invalid or taken name.
-func (tx *transaction) checkInstanceName(project, name string) error {
+func (tx *readTx) checkInstanceName(project, name string) error {
 	if err := api.ValidateInstanceName(name); err != nil {
 		return err
 	}
@@ -92,7 +92,7 @@ func (tx *transaction) checkInstanceName(project, name string) error {
 
 // checkInstance checks sizes, and that the instance's profiles, pools and networks exist. Only here is it ordered with
 // their deletion.
-func (tx *transaction) checkInstance(old, i *Instance) error {
+func (tx *readTx) checkInstance(old, i *Instance) error {
 	owner := ownerOf(tx.Txn, i.Project, FeatureProfiles)
 	seen := map[string]bool{}
 	for _, name := range i.Profiles {
@@ -145,7 +145,7 @@ func applyInstanceUpdate(tx *transaction, b *InstanceUpdate) (any, error) {
 }
 
 // updatedInstance returns the checked row that an update asks for.
-func (tx *transaction) updatedInstance(old *Instance, b *InstanceUpdate) (*Instance, error) {
+func (tx *readTx) updatedInstance(old *Instance, b *InstanceUpdate) (*Instance, error) {
 	if err := checkNotMoving(tx.Txn, old.ID); err != nil {
 		return nil, err
 	}
@@ -159,7 +159,7 @@ func (tx *transaction) updatedInstance(old *Instance, b *InstanceUpdate) (*Insta
 }
 
 // createdInstance returns an instance in the phase InstanceCreated.
-func (tx *transaction) createdInstance(id string) (*Instance, error) {
+func (tx *readTx) createdInstance(id string) (*Instance, error) {
 	i, ok := instanceTable.get(tx.Txn, primary, id)
 	switch {
 	case !ok || i.Phase == InstanceDeleting:
@@ -367,7 +367,7 @@ func applyInstanceSettle(tx *transaction, b *InstanceSettle) (any, error) {
 }
 
 // projectOfInstance returns the project of an instance; "" if there is no such instance.
-func (tx *transaction) projectOfInstance(id string) string {
+func (tx *readTx) projectOfInstance(id string) string {
 	if i, ok := instanceTable.get(tx.Txn, primary, id); ok {
 		return i.Project
 	}

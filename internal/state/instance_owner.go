@@ -46,7 +46,7 @@ func applyInstanceAssign(tx *transaction, b *InstanceAssign) (any, error) {
 }
 
 // acceptingMember returns a member that may become the owner of an instance.
-func (tx *transaction) acceptingMember(id string) (*Member, error) {
+func (tx *readTx) acceptingMember(id string) (*Member, error) {
 	m, ok := activeMember(tx.Txn, id)
 	switch {
 	case !ok:
@@ -62,7 +62,7 @@ func (tx *transaction) acceptingMember(id string) (*Member, error) {
 }
 
 // withOwner returns a copy of an instance with a new owner and the next generation.
-func (tx *transaction) withOwner(i *Instance, member string) *Instance {
+func (tx *readTx) withOwner(i *Instance, member string) *Instance {
 	i = i.Clone()
 	i.MemberID = member
 	if tx.has(FeatureInstanceRecords) {
@@ -72,7 +72,7 @@ func (tx *transaction) withOwner(i *Instance, member string) *Instance {
 }
 
 // checkInstanceOwner rejects a command that does not come from the current owner of an instance.
-func (tx *transaction) checkInstanceOwner(i *Instance, generation uint64) error {
+func (tx *readTx) checkInstanceOwner(i *Instance, generation uint64) error {
 	if !tx.has(FeatureInstanceRecords) {
 		return nil
 	}
@@ -83,7 +83,7 @@ func (tx *transaction) checkInstanceOwner(i *Instance, generation uint64) error 
 }
 
 // ownedInstance returns a complete instance for a command of its owner.
-func (tx *transaction) ownedInstance(id string, generation uint64) (*Instance, error) {
+func (tx *readTx) ownedInstance(id string, generation uint64) (*Instance, error) {
 	i, err := tx.createdInstance(id)
 	if err != nil {
 		return nil, err

@@ -36,7 +36,7 @@ func (i *Instance) Operation() PendingOperation {
 }
 
 // setPending stores an operation in the form that all members can read. Command version 2 has only rebuilds.
-func (tx *transaction) setPending(i *Instance, op PendingOperation) {
+func (tx *readTx) setPending(i *Instance, op PendingOperation) {
 	if tx.has(FeatureInstanceRecords) {
 		i.Pending, i.SpareRoot = op, ""
 	} else {

@@ -14,7 +14,7 @@ const KindInstanceRebuild = "instance.rebuild"
 
 var instanceRebuildCommands = []command{
 	declare(KindInstanceRebuild, FeatureInstances, applyInstanceRebuild,
-		requireProject(func(tx *transaction, b *InstanceRebuild) string { return tx.projectOfInstance(b.ID) })),
+		requireProject(func(tx *readTx, b *InstanceRebuild) string { return tx.projectOfInstance(b.ID) })),
 }
 
 // InstanceRebuild is the body of "instance.rebuild". Replacing the root volume takes three such commands:

@@ -6,7 +6,7 @@ const KindInstanceRestore = "instance.restore"
 
 var instanceRestoreCommands = []command{
 	declare(KindInstanceRestore, FeatureSnapshots, applyInstanceRestore,
-		requireProject(func(tx *transaction, b *InstanceRestore) string { return tx.projectOfInstance(b.ID) })),
+		requireProject(func(tx *readTx, b *InstanceRestore) string { return tx.projectOfInstance(b.ID) })),
 }
 
 // InstanceRestore is the body of "instance.restore". A restore is a rebuild whose new root volume is a clone of a

@@ -52,7 +52,7 @@ func volumeFor(txn *memdb.Txn, i *Instance, device map[string]string) (*Entity, 
 
 // checkVolumes rejects volumes that an instance cannot attach. Existing attachments are accepted, so that the instance
 // can be edited after a volume was lost with its disk.
-func (tx *transaction) checkVolumes(old, i *Instance) error {
+func (tx *readTx) checkVolumes(old, i *Instance) error {
 	before := map[string]map[string]string{}
 	if old != nil {
 		before = expanded(tx.Txn, old).Devices

@@ -65,7 +65,7 @@ type violation struct {
 
 // permit rejects a change that introduces or worsens a violation. had and old are the project's inventory and rules
 // before the change; has and next are those after it. Either or both may change.
-func (tx *transaction) permit(old *Project, had inventory, next *Project, has inventory) error {
+func (tx *readTx) permit(old *Project, had inventory, next *Project, has inventory) error {
 	broken := next.violations(has)
 	if len(broken) == 0 || !tx.has(FeatureProjectRules) {
 		return nil
@@ -88,7 +88,7 @@ func (tx *transaction) permit(old *Project, had inventory, next *Project, has in
 }
 
 // permitVolume checks a new (old is nil) or changed volume against its project's rules. It allows all other entities.
-func (tx *transaction) permitVolume(old, next *Entity) error {
+func (tx *readTx) permitVolume(old, next *Entity) error {
 	p, ok := projectOf(tx.Txn, next.Project)
 	if next.Kind != EntityVolume || !ok || !p.hasRules() {
 		return nil
@@ -109,7 +109,7 @@ func (tx *transaction) permitVolume(old, next *Entity) error {
 }
 
 // checkOwner rejects a new network or volume if the project lacks the corresponding feature, or if a limit is reached.
-func (tx *transaction) checkOwner(e *Entity) error {
+func (tx *readTx) checkOwner(e *Entity) error {
 	p, ok := projectOf(tx.Txn, e.Project)
 	if !ok {
 		return api.Errorf(api.NotFound, "Project not found")
@@ -129,7 +129,7 @@ func (tx *transaction) checkOwner(e *Entity) error {
 }
 
 // permitImage checks an additional image against its project's rules.
-func (tx *transaction) permitImage(next *Image) error {
+func (tx *readTx) permitImage(next *Image) error {
 	p, ok := projectOf(tx.Txn, next.Project)
 	if !ok || !p.hasRules() {
 		return nil
@@ -157,7 +157,7 @@ func (v *View) ImageQuotaLeft(project string) int64 {
 }
 
 // permitNetwork checks an additional network against its project's rules.
-func (tx *transaction) permitNetwork(project string) error {
+func (tx *readTx) permitNetwork(project string) error {
 	p, ok := projectOf(tx.Txn, project)
 	if !ok || !p.hasRules() {
 		return nil
@@ -167,7 +167,7 @@ func (tx *transaction) permitNetwork(project string) error {
 }
 
 // permitProfile checks a new (old is nil) or changed profile against its project's rules.
-func (tx *transaction) permitProfile(old, next *Profile) error {
+func (tx *readTx) permitProfile(old, next *Profile) error {
 	p, ok := projectOf(tx.Txn, next.Project)
 	if !ok || !p.hasRules() {
 		return nil
@@ -180,7 +180,7 @@ func (tx *transaction) permitProfile(old, next *Profile) error {
 }
 
 // permitRules checks a project's existing resources against new rules.
-func (tx *transaction) permitRules(old, next *Project) error {
+func (tx *readTx) permitRules(old, next *Project) error {
 	if !next.hasRules() {
 		return nil
 	}

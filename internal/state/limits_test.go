@@ -143,9 +143,9 @@ func (w tenant) before(project string, keys map[string]string) {
 	next := *row
 	next.Config = maps.Clone(row.Config)
 	maps.Copy(next.Config, keys)
-	tx := &transaction{Txn: w.s.db.Txn(true)}
+	tx := &transaction{readTx: readTx{Txn: w.s.db.Txn(true)}}
 	projectTable.put(tx, &next)
-	tx.Commit()
+	tx.Txn.Commit()
 	view := *w.s.View()
 	view.txn = w.s.db.Txn(false)
 	w.s.publish(&view, topicEntities)

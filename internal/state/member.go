@@ -233,7 +233,7 @@ func checkMemberUpdate(tx *transaction, b *MemberUpdate) error {
 }
 
 // othersAreClients reports whether all active members other than id have the role database-client.
-func (tx *transaction) othersAreClients(id string) bool {
+func (tx *readTx) othersAreClients(id string) bool {
 	return !slices.ContainsFunc(membersIn(tx.Txn, MemberActive), func(m *Member) bool {
 		return m.ID != id && !slices.Contains(m.Roles, api.RoleDatabaseClient)
 	})

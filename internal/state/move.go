@@ -198,7 +198,7 @@ func errVolumeMoving(e *Entity) *api.Error {
 }
 
 // checkEntityNotMoving rejects a change of a volume until its member has recorded where the volume is.
-func (tx *transaction) checkEntityNotMoving(e *Entity) error {
+func (tx *readTx) checkEntityNotMoving(e *Entity) error {
 	if e.Kind == EntityVolume && hasMoveOn(tx.Txn, e.ID, e.Home()) {
 		return errVolumeMoving(e)
 	}
@@ -225,7 +225,7 @@ func (tx *transaction) releasePoolFromMoves(e *Entity) error {
 }
 
 // checkProfileNotMoving rejects the renaming or deletion of a profile that the rollback of a move would restore.
-func (tx *transaction) checkProfileNotMoving(p *Profile) error {
+func (tx *readTx) checkProfileNotMoving(p *Profile) error {
 	for _, m := range moveTable.list(tx.Txn, primary) {
 		if i := m.Former; i != nil && ownerOf(tx.Txn, i.Project, FeatureProfiles) == p.Project && slices.Contains(i.Profiles, p.Name) {
 			return api.Errorf(api.InUse, "Profile %q is used by an instance that is being moved", p.Name).WithHint("try again when the move has ended")
@@ -235,7 +235,7 @@ func (tx *transaction) checkProfileNotMoving(p *Profile) error {
 }
 
 // checkPlaceFree rejects a name for a custom volume while a move writes or deletes a volume of that name on the member.
-func (tx *transaction) checkPlaceFree(member string, place VolumePlace) error {
+func (tx *readTx) checkPlaceFree(member string, place VolumePlace) error {
 	if isDivergedPlace(tx.Txn, member, place) {
 		return api.Errorf(api.Conflict, "The storage volume name %q is reserved by a diverged copy", place.Name).WithHint("choose another name")
 	}

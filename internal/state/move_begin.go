@@ -68,7 +68,7 @@ func applyMoveBegin(tx *transaction, b *MoveBegin) (any, error) {
 			return nil, api.Errorf(api.Conflict, "The data of an earlier move have not been deleted yet").
 				WithHint("try again in a moment; if this persists, see incus warning list")
 		}
-		if (&View{txn: tx.Txn}).HasReplicaLeftovers(v.Parent, m.Target) {
+		if tx.view().HasReplicaLeftovers(v.Parent, m.Target) {
 			return nil, api.Errorf(api.Conflict, "The target has yet to clean up after a replica").WithHint("try again in a moment; if this persists, see the daemon's log on the target")
 		}
 		if v.To.Root == "" {
@@ -87,7 +87,7 @@ func applyMoveBegin(tx *transaction, b *MoveBegin) (any, error) {
 }
 
 // checkDestinationFree rejects a destination that another custom volume has. An aborted move would delete its data.
-func (tx *transaction) checkDestinationFree(member string, v MovedVolume) error {
+func (tx *readTx) checkDestinationFree(member string, v MovedVolume) error {
 	e, _ := entityTable.get(tx.Txn, primary, v.Parent)
 	if other, taken := entityTable.get(tx.Txn, "name", e.movedTo(member, v.To).nameKey()); taken && other.ID != e.ID {
 		return errVolumeExists(v.To)
@@ -120,25 +120,8 @@ func (v *View) AfterSwitch(m *Move) (*View, error) {
 	return v.simulate(func(tx *transaction) error { return tx.relocate(m) })
 }
 
-func (v *View) simulate(change func(*transaction) error) (*View, error) {
-	db, after := v.db.Snapshot(), *v
-	tx := &transaction{Txn: db.Txn(true), cmd: &Command{}}
-	tx.version = commandVersion(tx.Txn)
-	err := change(tx)
-	if err == nil {
-		err = cmp.Or(tx.followOverlays(), tx.followReplications(true))
-	}
-	if err != nil {
-		tx.Abort()
-		return nil, rewordError(err)
-	}
-	tx.Commit()
-	after.db, after.txn = db, db.Txn(false)
-	return &after, nil
-}
-
 // draftMove returns the row of a new move, and changes nothing.
-func (tx *transaction) draftMove(b *MoveBegin) (*Move, error) {
+func (tx *readTx) draftMove(b *MoveBegin) (*Move, error) {
 	p, err := tx.ownedParent(b.Subject, b.Generation)
 	switch {
 	case err != nil:
@@ -202,7 +185,7 @@ func (v *View) BusyWith(i *Instance) string {
 }
 
 // checkMovable rejects a volume that is busy, or whose new pool the target lacks.
-func (tx *transaction) checkMovable(m *Move, v MovedVolume) error {
+func (tx *readTx) checkMovable(m *Move, v MovedVolume) error {
 	if err := checkNotMoving(tx.Txn, v.Parent); err != nil {
 		return err
 	}
@@ -232,7 +215,7 @@ func errPoolUnavailable(pool string, m *Member) error {
 }
 
 // volumesOfMove returns the root volume of an instance, and the custom volumes that it could no longer attach after the move.
-func (tx *transaction) volumesOfMove(m *Move, i *Instance) ([]MovedVolume, error) {
+func (tx *readTx) volumesOfMove(m *Move, i *Instance) ([]MovedVolume, error) {
 	next := m.Change.Apply(i)
 	if _, ok := projectOf(tx.Txn, next.Project); !ok {
 		return nil, api.Errorf(api.NotFound, "Project %q not found", next.Project).WithHint("see incus project list")
@@ -246,7 +229,7 @@ func (tx *transaction) volumesOfMove(m *Move, i *Instance) ([]MovedVolume, error
 			return nil, err
 		}
 	}
-	all, view, project := []MovedVolume{root}, &View{txn: tx.Txn}, ownerOf(tx.Txn, next.Project, FeatureVolumes)
+	all, view, project := []MovedVolume{root}, tx.view(), ownerOf(tx.Txn, next.Project, FeatureVolumes)
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
 		if !IsVolumeDevice(devices[name]) {
 			continue
@@ -264,7 +247,7 @@ func (tx *transaction) volumesOfMove(m *Move, i *Instance) ([]MovedVolume, error
 }
 
 // authorizeMoveBegin requires access to the projects that the subject leaves and enters, and to those of its volumes.
-func authorizeMoveBegin(tx *transaction, p *principal, b *MoveBegin) error {
+func authorizeMoveBegin(tx *readTx, p *principal, b *MoveBegin) error {
 	projects := []string{tx.projectOfParent(b.Subject)}
 	if b.Volume != nil {
 		projects = append(projects, b.Volume.To.Project)
@@ -278,7 +261,7 @@ func authorizeMoveBegin(tx *transaction, p *principal, b *MoveBegin) error {
 		}
 	}
 	for _, name := range projects {
-		if err := requireProject(func(*transaction, *MoveBegin) string { return name })(tx, p, b); err != nil {
+		if err := requireProject(func(*readTx, *MoveBegin) string { return name })(tx, p, b); err != nil {
 			return err
 		}
 	}

@@ -168,8 +168,8 @@ func (e *Entity) movedTo(member string, to VolumePlace) *Entity {
 
 // checkUnshared rejects moving a volume away from any instance but the subject of the move or, if it leaves its project,
 // from a profile.
-func (tx *transaction) checkUnshared(m *Move, e *Entity, leavesProject bool) error {
-	view := &View{txn: tx.Txn}
+func (tx *readTx) checkUnshared(m *Move, e *Entity, leavesProject bool) error {
+	view := tx.view()
 	for _, i := range instanceTable.list(tx.Txn, "member", m.Source) {
 		if i.ID == m.Subject() || i.Phase == InstanceDeleting || !view.Mounts(i, e) {
 			continue
@@ -243,7 +243,7 @@ func (tx *transaction) finishMove(m *Move) {
 		}
 	}
 	tx.endMove(tx.withReversal(m), MoveDone, "")
-	view := &View{txn: tx.Txn}
+	view := tx.view()
 	for _, v := range m.Volumes {
 		context := map[string]any{"old_location": view.MemberName(m.Source), "location": view.MemberName(m.Target), "old_pool": v.From.Pool, "pool": v.To.Pool}
 		if i, ok := view.Instance(v.Parent); ok {
@@ -259,7 +259,7 @@ func (tx *transaction) finishMove(m *Move) {
 
 // withReversal returns a finished move whose source keeps only what it needs as the new holder. Since the move has begun, a round
 // may have replaced the holder, or a profile may have ended the replication.
-func (tx *transaction) withReversal(m *Move) *Move {
+func (tx *readTx) withReversal(m *Move) *Move {
 	if !tx.has(FeatureRoundsDuringMoves) {
 		return m
 	}

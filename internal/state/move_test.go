@@ -5,6 +5,7 @@ import (
 	"errors"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 
 	"incusd/api"
@@ -306,5 +307,23 @@ func TestLeftoversInAFailedPoolDelayNeitherOtherMovesNorItsDeletion(t *testing.T
 	w.must(KindEntityDelete, EntityDelete{ID: "fast"})
 	if _, left := w.s.View().Move("m"); left {
 		t.Error("the move has outlived its pool")
+	}
+}
+
+func TestTryMoveFindsAForwardThatTheSwitchWouldConflictWith(t *testing.T) {
+	w := movable(t, false)
+	w.must(KindEntityCreate, EntityCreate{
+		ID: "br0", Kind: EntityNetwork, Project: "default", Name: "br0", Type: "bridge", AllMembers: true,
+		Config: map[string]string{"ipv4.address": "10.0.0.1/24"},
+	})
+	w.forward("id2", "192.0.2.1")
+	b := w.moveOfInstance("id2")
+	b.Instance.Devices["web"] = map[string]string{"type": "proxy", "listen": "tcp:192.0.2.1:80", "connect": "tcp:127.0.0.1:80"}
+	if _, _, err := w.s.View().TryMove(b); err == nil || !strings.Contains(err.Error(), "forward") {
+		t.Errorf("a move to the member that has the forward: %v", err)
+	}
+	b.Target = "id3"
+	if _, _, err := w.s.View().TryMove(b); err != nil {
+		t.Errorf("a move to another member: %v", err)
 	}
 }

@@ -263,7 +263,7 @@ func (tx *transaction) followNetwork(id string, e *Entity) (readdress bool, err 
 
 // isRollback reports whether the command may revert a network's configuration, or a move. It must not be rejected for
 // the consequences.
-func (tx *transaction) isRollback() bool {
+func (tx *readTx) isRollback() bool {
 	return tx.cmd.Kind == KindEntityReport || tx.cmd.Kind == KindMoveAbort
 }
 
@@ -279,7 +279,7 @@ func addressingOf(e *Entity) string {
 }
 
 // checkVNI rejects a request that gives an overlay the VNI and the port of another.
-func (tx *transaction) checkVNI(e *Entity) error {
+func (tx *readTx) checkVNI(e *Entity) error {
 	for _, o := range overlayTable.list(tx.Txn, primary) {
 		other, ok := entityTable.get(tx.Txn, primary, o.NetworkID)
 		if ok && other.ID != e.ID && other.OverlayVNI() == e.OverlayVNI() && other.OverlayPort() == e.OverlayPort() {

@@ -21,7 +21,7 @@ var example = map[string]string{limitCPU: "2", limitMemory: "1GiB", limitProcess
 // PermitInstance checks a new (old is nil) or changed instance against its project's current rules. It is a pre-check
 // before slow work or side effects on the host; the command checks again.
 func (v *View) PermitInstance(old, next *Instance) error {
-	return rewordError((&transaction{Txn: v.txn, version: commandVersion(v.txn)}).permitInstance(old, next))
+	return rewordError(v.read().permitInstance(old, next))
 }
 
 // PermitOneMore checks only the project's limits on the number of instances. PermitInstance needs the complete
@@ -42,7 +42,7 @@ func (v *View) PermitOneMore(project string) error {
 }
 
 // permitInstance checks a new (old is nil) or changed instance against its project's rules.
-func (tx *transaction) permitInstance(old, next *Instance) error {
+func (tx *readTx) permitInstance(old, next *Instance) error {
 	p, ok := projectOf(tx.Txn, next.Project)
 	if !ok {
 		return api.Errorf(api.NotFound, "Project not found")
@@ -64,7 +64,7 @@ func (tx *transaction) permitInstance(old, next *Instance) error {
 }
 
 // permitMember rejects a member that the instances of a project must not be on.
-func (tx *transaction) permitMember(p *Project, id string) error {
+func (tx *readTx) permitMember(p *Project, id string) error {
 	allowed := p.AllowedGroups()
 	m, ok := memberTable.get(tx.Txn, primary, id)
 	if !ok || allowed == nil || slices.ContainsFunc(allowed, func(group string) bool { return slices.Contains(m.Groups, group) }) {
@@ -83,7 +83,7 @@ func (p *Project) AllowedGroups() []string {
 }
 
 // instancesForRules returns all instances of a project, with those that are being deleted.
-func (tx *transaction) instancesForRules(project string) []*expandedInstance {
+func (tx *readTx) instancesForRules(project string) []*expandedInstance {
 	var all []*expandedInstance
 	for _, i := range instancesIn(tx.Txn, project) {
 		all = append(all, expandForRules(tx.Txn, i))
@@ -124,7 +124,7 @@ func (tx *transaction) putProfile(next *Profile) error {
 }
 
 // mayDisclose reports whether the requestor may see the contents of a project or, if that is empty, of all projects.
-func (tx *transaction) mayDisclose(project string) bool {
+func (tx *readTx) mayDisclose(project string) bool {
 	if tx.cmd.Requestor == nil {
 		return true
 	}
@@ -180,7 +180,7 @@ func (p *Project) checkRootUnchanged(before, next *expandedInstance) error {
 }
 
 // usageWithout returns the usage of a project without some of its instances.
-func (tx *transaction) usageWithout(project string, without ...*expandedInstance) func(pool string) usage {
+func (tx *readTx) usageWithout(project string, without ...*expandedInstance) func(pool string) usage {
 	return func(pool string) usage {
 		u := usageIn(tx.Txn, project, pool)
 		for _, i := range without {

@@ -169,7 +169,7 @@ func (tx *transaction) succeedAwaited(m *Member, b *MemberActivate) {
 	}
 }
 
-func (tx *transaction) inheritSettings(m *Member, s *MemberSettings) {
+func (tx *readTx) inheritSettings(m *Member, s *MemberSettings) {
 	m.Roles, m.Config, m.FailureDomain, m.Description = s.Roles, s.Config, s.FailureDomain, s.Description
 	groups := slices.DeleteFunc(slices.Clone(s.Groups), func(name string) bool {
 		_, exists := groupTable.get(tx.Txn, primary, name)

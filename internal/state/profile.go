@@ -32,11 +32,11 @@ var profileCommands = []command{
 	declare(KindProfileCreate, featureBase, applyProfileCreate,
 		requireCreate(func(b *ProfileCreate) (project, feature string) { return b.Profile.Project, FeatureProfiles })),
 	declare(KindProfileUpdate, featureBase, applyProfileUpdate,
-		requireProject(func(_ *transaction, b *ProfileUpdate) string { return b.Profile.Project })),
+		requireProject(func(_ *readTx, b *ProfileUpdate) string { return b.Profile.Project })),
 	declare(KindProfileRename, featureBase, applyProfileRename,
-		requireProject(func(_ *transaction, b *ProfileRename) string { return b.Project })),
+		requireProject(func(_ *readTx, b *ProfileRename) string { return b.Project })),
 	declare(KindProfileDelete, featureBase, applyProfileDelete,
-		requireProject(func(_ *transaction, b *ProfileDelete) string { return b.Project })),
+		requireProject(func(_ *readTx, b *ProfileDelete) string { return b.Project })),
 }
 
 // ProfileCreate is the body of "profile.create".
@@ -308,7 +308,7 @@ func applyProfileDelete(tx *transaction, b *ProfileDelete) (any, error) {
 }
 
 // customProfile returns a user-created profile. verb names the operation, for the error message.
-func (tx *transaction) customProfile(project, name, verb string) (*Profile, error) {
+func (tx *readTx) customProfile(project, name, verb string) (*Profile, error) {
 	if err := tx.checkProjectAccess(project); err != nil {
 		return nil, err
 	}
@@ -331,7 +331,7 @@ func (tx *transaction) emitProfile(p *Profile, what string, context map[string]a
 
 // checkProfile checks sizes, and that the pools and networks in the devices exist. Only here is it ordered with their
 // deletion.
-func (tx *transaction) checkProfile(p *Profile) error {
+func (tx *readTx) checkProfile(p *Profile) error {
 	if err := checkEntityConfig(p.Description, p.Config); err != nil {
 		return err
 	}

@@ -161,7 +161,7 @@ func projectContents(txn *memdb.Txn, project string) []string {
 
 // checkEmpty returns an error with the given text if the project is not empty. The default profile does not count,
 // whatever it contains, because it is deleted with the project. Objects that are being deleted do count.
-func (tx *transaction) checkEmpty(project string, text *api.Error) error {
+func (tx *readTx) checkEmpty(project string, text *api.Error) error {
 	for _, p := range profileRowsIn(tx.Txn, project) {
 		if p.Name != api.DefaultProfile || !tx.has(FeatureProjectRules) {
 			return text
@@ -190,7 +190,7 @@ func (tx *transaction) checkEmpty(project string, text *api.Error) error {
 
 // addHint adds a hint to an error that was released without one. Errors are stored with their requests, and all members
 // must store the same text.
-func (tx *transaction) addHint(err *api.Error, hint string) *api.Error {
+func (tx *readTx) addHint(err *api.Error, hint string) *api.Error {
 	if !tx.has(FeatureHints) {
 		return err
 	}
@@ -198,7 +198,7 @@ func (tx *transaction) addHint(err *api.Error, hint string) *api.Error {
 }
 
 // deletingHint names the members on which an entity is still being deleted, since no list shows it.
-func (tx *transaction) deletingHint(e *Entity) string {
+func (tx *readTx) deletingHint(e *Entity) string {
 	var where []string
 	for _, id := range e.memberIDs() {
 		if m, ok := memberTable.get(tx.Txn, primary, id); ok {
@@ -259,7 +259,7 @@ func applyProjectUpdate(tx *transaction, b *ProjectUpdate) (any, error) {
 
 // checkFeatures rejects a change of features while the project is not empty, because its contents would become
 // invisible.
-func (tx *transaction) checkFeatures(old, next *Project) error {
+func (tx *readTx) checkFeatures(old, next *Project) error {
 	all := maps.Clone(old.Config)
 	if all == nil {
 		all = map[string]string{}
@@ -288,13 +288,13 @@ func (tx *transaction) checkFeatures(old, next *Project) error {
 
 // hidesVolumes reports whether a project has volumes that its configuration hides. Earlier versions could create a
 // volume while the feature was disabled. Enabling the feature makes such volumes accessible again.
-func (tx *transaction) hidesVolumes(project, feature string) bool {
+func (tx *readTx) hidesVolumes(project, feature string) bool {
 	return tx.has(FeatureProjectRules) && feature == FeatureVolumes && len(entitiesIn(tx.Txn, EntityVolume, project)) > 0
 }
 
 // checkRules rejects rules that name a pool or group that does not exist, and rules that existing objects of the
 // project break.
-func (tx *transaction) checkRules(old, next *Project) error {
+func (tx *readTx) checkRules(old, next *Project) error {
 	if !tx.has(FeatureProjectRules) {
 		return nil
 	}

@@ -137,7 +137,7 @@ func applyMemberRemove(tx *transaction, b *MemberRemove) (any, error) {
 func (m *Member) unavailable() bool { return m.Offline || m.Fenced > 0 }
 
 // checkRemainingMembers rejects a removal after which the cluster could not work, even if it is forced.
-func (tx *transaction) checkRemainingMembers(m *Member) error {
+func (tx *readTx) checkRemainingMembers(m *Member) error {
 	if !clusterOf(tx.Txn).Enabled {
 		return refuse(api.NotClustered)
 	}
@@ -154,13 +154,12 @@ func (tx *transaction) checkRemainingMembers(m *Member) error {
 // CheckRemovalWhenEmpty returns why the graceful removal of a member would be rejected even if the member were online, and
 // had no instances and volumes.
 func (v *View) CheckRemovalWhenEmpty(m *Member) error {
-	tx := &transaction{Txn: v.txn}
-	tx.version = commandVersion(v.txn)
+	tx := v.read()
 	return rewordError(cmp.Or(tx.checkRemainingMembers(m), tx.checkReplicasExpendable(m)))
 }
 
 // checkRemoval returns why the removal of m may not begin; nil if it may.
-func (tx *transaction) checkRemoval(m *Member, force bool) error {
+func (tx *readTx) checkRemoval(m *Member, force bool) error {
 	if err := tx.checkRemainingMembers(m); err != nil {
 		return err
 	}
@@ -188,7 +187,7 @@ func (tx *transaction) checkRemoval(m *Member, force bool) error {
 }
 
 // checkRemainingVoters rejects a removal after which no member could vote, even if it is forced.
-func (tx *transaction) checkRemainingVoters(m *Member, others []*Member) error {
+func (tx *readTx) checkRemainingVoters(m *Member, others []*Member) error {
 	if CanTakeOver(others) {
 		return nil
 	}
@@ -259,7 +258,7 @@ func applyMemberLeave(tx *transaction, b *MemberLeave) (any, error) {
 }
 
 // checkLeave returns why the row of m cannot be deleted yet; nil if it can.
-func (tx *transaction) checkLeave(m *Member) error {
+func (tx *readTx) checkLeave(m *Member) error {
 	others := slices.DeleteFunc(membersIn(tx.Txn, MemberActive), func(o *Member) bool { return o.ID == m.ID })
 	switch {
 	case len(others) == 0:

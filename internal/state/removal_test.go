@@ -225,7 +225,7 @@ func TestMemberTombstonesAreBounded(t *testing.T) {
 	if len(all) != MaxRemoved || all[0].ID != "x5" {
 		t.Errorf("%d tombstones, the oldest is of %s", len(all), all[0].ID)
 	}
-	tx.Abort()
+	tx.Txn.Abort()
 }
 
 func TestTombstonesAreInSnapshots(t *testing.T) {

@@ -168,10 +168,10 @@ func (tx *transaction) assign(r *Replication, owner, holder string) {
 // CheckHolder reports why a member cannot have the replica of an instance. It does not consider whether the member is
 // available, nor replication.target.
 func (v *View) CheckHolder(r *Replication, member string) error {
-	return rewordError((&transaction{Txn: v.txn}).checkHolder(r, member))
+	return rewordError(v.read().checkHolder(r, member))
 }
 
-func (tx *transaction) checkHolder(r *Replication, member string) error {
+func (tx *readTx) checkHolder(r *Replication, member string) error {
 	i, _ := instanceTable.get(tx.Txn, primary, r.Instance)
 	m, ok := activeMember(tx.Txn, member)
 	switch {
@@ -273,5 +273,5 @@ func (tx *transaction) replaceHolder(r *Replication, holder string) {
 	}
 	tx.assign(r, r.Owner, holder)
 	i, _ := instanceTable.get(tx.Txn, primary, r.Instance)
-	tx.emitInstance(i, "replica-assigned", map[string]any{"holder": keyIf(holder != "", (&View{txn: tx.Txn}).MemberName(holder))})
+	tx.emitInstance(i, "replica-assigned", map[string]any{"holder": keyIf(holder != "", tx.view().MemberName(holder))})
 }

@@ -164,7 +164,7 @@ func (v *View) HasReplicaLeftovers(parent, member string) bool {
 }
 
 // checkPoolNotReplicating rejects the deletion of a pool in which a member has data of a former replica or a diverged copy.
-func (tx *transaction) checkPoolNotReplicating(e *Entity) error {
+func (tx *readTx) checkPoolNotReplicating(e *Entity) error {
 	if e.Kind != EntityPool {
 		return nil
 	}
@@ -175,7 +175,7 @@ func (tx *transaction) checkPoolNotReplicating(e *Entity) error {
 	}
 	for _, c := range cleanupTable.list(tx.Txn, primary) {
 		if c.Pool == e.Name && len(c.Snapshots) > 0 { // checkpoints are deleted with the pool
-			return api.Errorf(api.InUse, "The storage pool has data of a former replica").WithHint("try again when member %q has deleted them", (&View{txn: tx.Txn}).MemberName(c.Member))
+			return api.Errorf(api.InUse, "The storage pool has data of a former replica").WithHint("try again when member %q has deleted them", tx.view().MemberName(c.Member))
 		}
 	}
 	return nil

@@ -7,7 +7,7 @@ import (
 )
 
 // checkReplicasExpendable rejects the graceful removal of a member that may have the only copy of some data.
-func (tx *transaction) checkReplicasExpendable(m *Member) error {
+func (tx *readTx) checkReplicasExpendable(m *Member) error {
 	for _, d := range divergedTable.list(tx.Txn, "member", m.ID) {
 		if d.AwaitsDecision() {
 			return api.Errorf(api.InUse, "Member %q has a diverged copy of instance %q", m.Name, d.Former.Name).
@@ -25,14 +25,14 @@ func (tx *transaction) checkReplicasExpendable(m *Member) error {
 }
 
 // checkReplicaExpendable rejects giving up a complete replica while its owner is offline, or cannot use one of its pools.
-func (tx *transaction) checkReplicaExpendable(r *Replication) error {
+func (tx *readTx) checkReplicaExpendable(r *Replication) error {
 	owner, ok := activeMember(tx.Txn, r.Owner)
 	if !ok || r.Last == nil {
 		return nil
 	}
 	i, _ := instanceTable.get(tx.Txn, primary, r.Instance)
 	if !owner.unavailable() {
-		pool, _ := (&View{txn: tx.Txn}).UnavailablePool(r, r.Owner)
+		pool, _ := tx.view().UnavailablePool(r, r.Owner)
 		if pool == "" || !tx.has(FeaturePoolFailures) {
 			return nil
 		}
@@ -56,7 +56,7 @@ func (v *View) HasReplicasToHandOver(m *Member) bool {
 }
 
 // lacksPool reports whether a replacement member has not found its predecessor's part of a pool.
-func (tx *transaction) lacksPool(created map[string]EntityMember, name string) bool {
+func (tx *readTx) lacksPool(created map[string]EntityMember, name string) bool {
 	pool, ok := entityTable.get(tx.Txn, "name", sortKey(EntityPool, "", "", name))
 	return !ok || created[pool.ID].Mark == ""
 }
@@ -89,7 +89,7 @@ func (v *View) OnlyCopiesOn(member string) map[string][]string {
 			byPool[pool] = append(byPool[pool], text)
 		}
 	}
-	tx := &transaction{Txn: v.txn, version: v.CommandVersion()}
+	tx := v.read()
 	for _, r := range v.ReplicationsOn(member) {
 		if r.Holder == member && tx.checkReplicaExpendable(r) != nil {
 			i, _ := v.Instance(r.Instance)

@@ -40,7 +40,7 @@ const (
 
 var replicationPromoteCommands = []command{
 	declare(KindReplicaPromote, FeatureReplication, applyReplicaPromote,
-		requireProject(func(tx *transaction, b *ReplicaPromote) string { return tx.projectOfInstance(b.Instance) })),
+		requireProject(func(tx *readTx, b *ReplicaPromote) string { return tx.projectOfInstance(b.Instance) })),
 	declare(KindReplicaActivate, FeatureReplication, applyReplicaActivate, requireAdmin),
 }
 
@@ -64,7 +64,7 @@ func applyReplicaPromote(tx *transaction, b *ReplicaPromote) (any, error) {
 	if !b.PoolFailed {
 		return nil, tx.promoteReplica(r, PromotedManually)
 	}
-	view := &View{txn: tx.Txn}
+	view := tx.view()
 	if pool, _ := view.UnavailablePool(r, r.Owner); pool == "" || !r.Protection.Armed {
 		return nil, refuse(api.PreconditionFail)
 	}
@@ -76,10 +76,10 @@ func applyReplicaPromote(tx *transaction, b *ReplicaPromote) (any, error) {
 
 // CheckPromotable reports why the holder of a replica cannot take over.
 func (v *View) CheckPromotable(r *Replication) error {
-	return rewordError((&transaction{Txn: v.txn, version: commandVersion(v.txn)}).checkPromotable(r, PromotedManually))
+	return rewordError(v.read().checkPromotable(r, PromotedManually))
 }
 
-func (tx *transaction) checkPromotable(r *Replication, cause string) error {
+func (tx *readTx) checkPromotable(r *Replication, cause string) error {
 	i, err := tx.createdInstance(r.Instance)
 	if err != nil {
 		return err
@@ -111,7 +111,7 @@ func (tx *transaction) checkPromotable(r *Replication, cause string) error {
 }
 
 // promotedVolumes returns the volumes of the last round that still belong to the instance, root first.
-func (tx *transaction) promotedVolumes(r *Replication, i *Instance) []ReplicaVolume {
+func (tx *readTx) promotedVolumes(r *Replication, i *Instance) []ReplicaVolume {
 	return slices.DeleteFunc(slices.Clone(r.Last.Content.Volumes), func(v ReplicaVolume) bool {
 		if v.Parent == i.ID {
 			return false
@@ -138,7 +138,7 @@ func (tx *transaction) promoteReplica(r *Replication, cause string) error {
 		memberTable.put(tx, holder)
 	}
 	former, _ := instanceTable.get(tx.Txn, primary, r.Instance)
-	view := &View{txn: tx.Txn}
+	view := tx.view()
 	running := view.shouldRun(r, former)
 	content := *r.Last.Content
 	content.Volumes = tx.promotedVolumes(r, former)
@@ -228,7 +228,7 @@ func (tx *transaction) promoteVolume(r *Replication, former *Instance, v Replica
 }
 
 // attachRound gives a promoted instance the disks of a round in place of the custom volumes that it has attached.
-func (tx *transaction) attachRound(i *Instance, volumes []ReplicaVolume) {
+func (tx *readTx) attachRound(i *Instance, volumes []ReplicaVolume) {
 	if i.Devices == nil {
 		i.Devices = map[string]map[string]string{}
 	}
@@ -270,7 +270,7 @@ func (tx *transaction) derivedID(purpose, subject string) string {
 }
 
 // checkReplicasPromotable rejects the forced removal of a member if that would lose an instance with a complete replica.
-func (tx *transaction) checkReplicasPromotable(m *Member) error {
+func (tx *readTx) checkReplicasPromotable(m *Member) error {
 	for _, r := range replicationTable.list(tx.Txn, "member", m.ID) {
 		if _, moving := moveOf(tx.Txn, r.Instance); r.Owner == m.ID && r.Last != nil && !moving {
 			if err := tx.checkPromotable(r, PromotedByRemoval); err != nil {

@@ -111,7 +111,7 @@ func (v *View) MissingVolume(r *Replication) string {
 		return ""
 	}
 	i, _ := v.Instance(r.Instance)
-	promoted := (&transaction{Txn: v.txn}).promotedVolumes(r, i)
+	promoted := v.read().promotedVolumes(r, i)
 	for _, volume := range v.ReplicaVolumesOf(i)[1:] {
 		if e, _ := v.Entity(volume.Parent); !hasVolume(promoted, volume.Parent) {
 			return fmt.Sprintf("the replica lacks the volume %q", e.Name)

@@ -103,7 +103,7 @@ func applyReplicaReport(tx *transaction, b *ReplicaReport) (any, error) {
 }
 
 // acceptedRound returns a round with its content, or nil if part of it may be deleted or damaged.
-func (tx *transaction) acceptedRound(r *Replication, round ReplicaRound) *ReplicaRound {
+func (tx *readTx) acceptedRound(r *Replication, round ReplicaRound) *ReplicaRound {
 	if round.Content == nil && r.Last != nil {
 		round.Content = r.Last.Content
 	}

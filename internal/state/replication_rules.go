@@ -29,7 +29,7 @@ func (p *Project) replicationRestriction(key, value string) (rule, why string) {
 }
 
 // checkReplicationTarget rejects a new replication.target that names a witness, or no member or group.
-func (tx *transaction) checkReplicationTarget(old, r *Replication) error {
+func (tx *readTx) checkReplicationTarget(old, r *Replication) error {
 	if r.Target == "" || r.Target == old.Target {
 		return nil
 	}
@@ -46,8 +46,8 @@ func (tx *transaction) checkReplicationTarget(old, r *Replication) error {
 }
 
 // checkVolumesOwned rejects a replicated instance that shares a custom volume, which a promotion would take from the others.
-func (tx *transaction) checkVolumesOwned(r *Replication, i *Instance) error {
-	view := &View{txn: tx.Txn}
+func (tx *readTx) checkVolumesOwned(r *Replication, i *Instance) error {
+	view := tx.view()
 	for _, v := range r.Volumes[1:] {
 		e, ok := entityTable.get(tx.Txn, primary, v.Parent)
 		if ok && view.Mounts(i, e) && tx.isShared(e, i) {
@@ -58,8 +58,8 @@ func (tx *transaction) checkVolumesOwned(r *Replication, i *Instance) error {
 }
 
 // checkUnreplicated rejects an instance that mounts a custom volume of a replicated one.
-func (tx *transaction) checkUnreplicated(i *Instance, devices map[string]map[string]string) error {
-	view := &View{txn: tx.Txn}
+func (tx *readTx) checkUnreplicated(i *Instance, devices map[string]map[string]string) error {
+	view := tx.view()
 	for _, v := range attachedVolumes(tx.Txn, i, devices) {
 		e, _ := entityTable.get(tx.Txn, primary, v.Parent)
 		for _, r := range replicationTable.list(tx.Txn, "parent", v.Parent) {
@@ -72,8 +72,8 @@ func (tx *transaction) checkUnreplicated(i *Instance, devices map[string]map[str
 }
 
 // isShared reports whether another instance than i mounts a custom volume.
-func (tx *transaction) isShared(e *Entity, i *Instance) bool {
-	view := &View{txn: tx.Txn}
+func (tx *readTx) isShared(e *Entity, i *Instance) bool {
+	view := tx.view()
 	return slices.ContainsFunc(view.InstancesOn(e.Home()), func(other *Instance) bool {
 		return other.ID != i.ID && other.Phase != InstanceDeleting && view.Mounts(other, e)
 	})
@@ -103,7 +103,7 @@ func (u usage) withReplica(size int64, n int) usage {
 }
 
 // permitReplica checks the replacement of the stored row old by r against the disk limits of the volumes' projects.
-func (tx *transaction) permitReplica(old, r *Replication) error {
+func (tx *readTx) permitReplica(old, r *Replication) error {
 	for _, v := range r.Volumes {
 		p, ok := projectOf(tx.Txn, v.Project)
 		if !ok || !p.hasRules() || slices.Contains(old.Volumes, v) {

@@ -173,7 +173,7 @@ func (v *View) OpenTakeover(d *DivergedCopy) (*Replication, bool) {
 
 // endTakeover makes the promotion final that has left a diverged copy.
 func (tx *transaction) endTakeover(d *DivergedCopy) {
-	if r, open := (&View{txn: tx.Txn}).OpenTakeover(d); open {
+	if r, open := tx.view().OpenTakeover(d); open {
 		next := *r
 		next.Takeover = nil
 		replicationTable.put(tx, &next)
@@ -225,7 +225,7 @@ func (tx *transaction) undoTakeover(r *Replication, promoted *Instance) error {
 	tx.assign(&next, d.Member, r.Owner)
 	replicationTable.put(tx, &next)
 
-	view := &View{txn: tx.Txn}
+	view := tx.view()
 	location := view.MemberName(d.Member)
 	tx.emitInstance(i, "promotion-undone", map[string]any{"old_location": view.MemberName(r.Owner), "location": location})
 	tx.auditPromotion(i, location, "undone")
@@ -252,7 +252,7 @@ func (tx *transaction) returnVolume(r *Replication, promoted *Instance, member s
 }
 
 // returnedInstance returns a promoted instance with the owner, root volume and custom volumes that it had before.
-func (tx *transaction) returnedInstance(promoted *Instance, d *DivergedCopy) *Instance {
+func (tx *readTx) returnedInstance(promoted *Instance, d *DivergedCopy) *Instance {
 	former := d.Former
 	i := tx.withOwner(promoted, d.Member)
 	i.RootID, i.Image, i.Pending, i.Failure = former.RootID, former.Image, former.Pending, ""

@@ -67,7 +67,7 @@ func TestVerificationBelongsToItsHolder(t *testing.T) {
 
 func TestFormat3StoresNoVerification(t *testing.T) {
 	w, r := pair(t, 3), Replication{}
-	(&transaction{version: 3, now: w.now}).resetVerification(&r)
+	(&transaction{readTx: readTx{version: 3}, now: w.now}).resetVerification(&r)
 	if err := w.s.View().CheckVerifiable(); !errors.Is(err, api.UpgradeUnfinished) || r.Verification != (ReplicaVerification{}) {
 		t.Errorf("format 3: %v, %+v", err, r.Verification)
 	}

@@ -154,7 +154,7 @@ func (tx *transaction) evictOldestRequest() {
 }
 
 // result returns the Result of a command. Long error messages are truncated, so that many results can be cached.
-func (tx *transaction) result(value any, err error) Result {
+func (tx *readTx) result(value any, err error) Result {
 	res := resultOf(value, err)
 	if res.Err != nil && tx.has(FeatureBoundedResults) {
 		short := *res.Err

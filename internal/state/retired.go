@@ -35,7 +35,7 @@ func (tx *transaction) retire(id string) {
 }
 
 // idUsed reports whether a member has or had that ID.
-func (tx *transaction) idUsed(id string) bool {
+func (tx *readTx) idUsed(id string) bool {
 	if _, ok := memberTable.get(tx.Txn, primary, id); ok {
 		return true
 	}

@@ -172,7 +172,7 @@ func readSnapshot(in io.Reader, requestSeqs map[string]uint64) (*memdb.MemDB, *V
 		return nil, nil, err
 	}
 	db := newDB()
-	tx := &transaction{Txn: db.Txn(true), requestSeqs: requestSeqs}
+	tx := &transaction{readTx: readTx{Txn: db.Txn(true)}, requestSeqs: requestSeqs}
 	for {
 		line, err := r.next()
 		if err != nil {
@@ -186,7 +186,7 @@ func readSnapshot(in io.Reader, requestSeqs map[string]uint64) (*memdb.MemDB, *V
 			break
 		}
 	}
-	tx.Commit()
+	tx.Txn.Commit()
 	v.logs = tx.logs
 	v.txn, v.counts, v.servers, v.changes = db.Txn(false), tx.counts, sortedServers(v.servers), noChanges()
 	v.endpointChanges = noChanges()

@@ -143,14 +143,14 @@ func (t *table[T]) put(tx *transaction, rec *T) {
 		t.updateDerived(tx, old, -1)
 	}
 	t.updateDerived(tx, rec, +1)
-	must(tx.Insert(t.name, rec))
+	must(tx.Txn.Insert(t.name, rec))
 	t.markChanged(tx, rec)
 }
 
 // drop deletes rec, which must be in the table.
 func (t *table[T]) drop(tx *transaction, rec *T) {
 	t.updateDerived(tx, rec, -1)
-	must(tx.Delete(t.name, rec))
+	must(tx.Txn.Delete(t.name, rec))
 	t.markChanged(tx, rec)
 }
 

@@ -216,7 +216,7 @@ func (tx *transaction) addToken(t *Token) {
 	tx.emit("cluster-token-created", "/1.0/cluster/members", t)
 }
 
-func (tx *transaction) roomForToken() error {
+func (tx *readTx) roomForToken() error {
 	if tx.counts.tokens < MaxTokens {
 		return nil
 	}
@@ -226,7 +226,7 @@ func (tx *transaction) roomForToken() error {
 
 // checkTokenName returns why no server can become a member with t: there is a member of that name that t does not
 // replace, or that is online.
-func (tx *transaction) checkTokenName(t *Token) error {
+func (tx *readTx) checkTokenName(t *Token) error {
 	m, ok := memberTable.get(tx.Txn, "name", t.Name)
 	switch {
 	case !ok || m.State != MemberActive:

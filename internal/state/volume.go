@@ -69,7 +69,7 @@ func (e *Entity) nameKey() string {
 func onMember(sortKey, member string) string { return sortKey + separator + member }
 
 // named returns the entity that already has this name. For a volume, member is the member that is to hold it.
-func (tx *transaction) named(kind, project, pool, name, member string) (*Entity, bool) {
+func (tx *readTx) named(kind, project, pool, name, member string) (*Entity, bool) {
 	at := sortKey(kind, project, pool, name)
 	switch {
 	case kind != EntityVolume:
@@ -98,7 +98,7 @@ func (e *Entity) fullURL(txn *memdb.Txn) string {
 }
 
 // volumeContext adds the volume's member to an event in a cluster, because the event's URL omits it.
-func (tx *transaction) volumeContext(e *Entity, what string, context map[string]any) map[string]any {
+func (tx *readTx) volumeContext(e *Entity, what string, context map[string]any) map[string]any {
 	m, ok := memberTable.get(tx.Txn, primary, e.Home())
 	if !ok || !clusterOf(tx.Txn).Enabled || !tx.has(FeatureVolumesPerMember) {
 		return context

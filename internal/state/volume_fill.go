@@ -4,7 +4,7 @@ import "incusd/api"
 
 // CheckFill is a pre-check of the command that creates a volume with Filling; the command checks again.
 func (v *View) CheckFill(b *EntityCreate) error {
-	tx := &transaction{Txn: v.txn, version: commandVersion(v.txn)}
+	tx := v.read()
 	if !tx.has(FeatureBackups) {
 		return api.Errorf(api.UpgradeUnfinished, "Copying and importing storage volumes requires that all members run a version that supports it")
 	}

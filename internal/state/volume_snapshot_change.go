@@ -19,15 +19,15 @@ const (
 
 var snapshotCommands = []command{
 	declare(KindSnapshotCreate, FeatureSnapshots, applySnapshotCreate,
-		requireProject(func(tx *transaction, b *SnapshotCreate) string { return tx.projectOfParent(b.Parent) })),
+		requireProject(func(tx *readTx, b *SnapshotCreate) string { return tx.projectOfParent(b.Parent) })),
 	declare(KindSnapshotAdd, FeatureSnapshots, applySnapshotAdd, authorizeSnapshotAdd),
 	declare(KindSnapshotSettle, FeatureSnapshots, applySnapshotSettle, requireAdmin),
 	declare(KindSnapshotDelete, FeatureSnapshots, applySnapshotDelete,
-		requireProject(func(tx *transaction, b *SnapshotDelete) string { return tx.projectOfSnapshot(b.ID) })),
+		requireProject(func(tx *readTx, b *SnapshotDelete) string { return tx.projectOfSnapshot(b.ID) })),
 	declare(KindSnapshotRename, FeatureSnapshots, applySnapshotRename,
-		requireProject(func(tx *transaction, b *SnapshotRename) string { return tx.projectOfSnapshot(b.ID) })),
+		requireProject(func(tx *readTx, b *SnapshotRename) string { return tx.projectOfSnapshot(b.ID) })),
 	declare(KindSnapshotUpdate, FeatureSnapshots, applySnapshotUpdate,
-		requireProject(func(tx *transaction, b *SnapshotUpdate) string { return tx.projectOfSnapshot(b.ID) })),
+		requireProject(func(tx *readTx, b *SnapshotUpdate) string { return tx.projectOfSnapshot(b.ID) })),
 }
 
 // SnapshotCreate is the body of "snapshot.create": a snapshot in the phase SnapshotCreating, with the parent's
@@ -131,7 +131,7 @@ func applySnapshotAdd(tx *transaction, b *SnapshotAdd) (any, error) {
 	return nil, nil
 }
 
-func authorizeSnapshotAdd(tx *transaction, p *principal, b *SnapshotAdd) error {
+func authorizeSnapshotAdd(tx *readTx, p *principal, b *SnapshotAdd) error {
 	if b.Recovered {
 		return requireAdmin(tx, p, b)
 	}
@@ -161,7 +161,7 @@ func (tx *transaction) insertSnapshot(p SnapshotParent, s Snapshot, tolerance ti
 	if err := tx.checkSnapshotBounds(p, 1, s.rowBytes()); err != nil {
 		return err
 	}
-	newest, err := tx.Last(snapshotTable.name, "age_prefix", p.ID+separator)
+	newest, err := tx.Txn.Last(snapshotTable.name, "age_prefix", p.ID+separator)
 	must(err)
 	if last, ok := newest.(*Snapshot); ok && !s.CreatedAt.After(last.CreatedAt) && last.CreatedAt.Sub(s.CreatedAt) < tolerance {
 		s.CreatedAt = last.CreatedAt.Add(time.Nanosecond)
@@ -170,7 +170,7 @@ func (tx *transaction) insertSnapshot(p SnapshotParent, s Snapshot, tolerance ti
 	return nil
 }
 
-func (tx *transaction) checkSnapshotName(p SnapshotParent, name string) error {
+func (tx *readTx) checkSnapshotName(p SnapshotParent, name string) error {
 	if err := api.ValidateSnapshotName(name); err != nil {
 		return err
 	}
@@ -294,7 +294,7 @@ type SnapshotUpdate struct {
 
 // storedExpiry returns an expiry as a row has it. From command version 4 on it keeps its UTC offset, so that a client reads
 // back the text that it has written.
-func (tx *transaction) storedExpiry(t time.Time) time.Time {
+func (tx *readTx) storedExpiry(t time.Time) time.Time {
 	if _, offset := t.Zone(); tx.has(FeatureExpiryOffsets) && offset != 0 && !t.IsZero() {
 		return t.In(time.FixedZone("", offset)) // decoding may have chosen this host's time zone
 	}
@@ -327,7 +327,7 @@ func applySnapshotUpdate(tx *transaction, b *SnapshotUpdate) (any, error) {
 }
 
 // editableSnapshot returns a shallow copy of a complete snapshot of a complete parent.
-func (tx *transaction) editableSnapshot(id string) (SnapshotParent, *Snapshot, error) {
+func (tx *readTx) editableSnapshot(id string) (SnapshotParent, *Snapshot, error) {
 	s, ok := snapshotTable.get(tx.Txn, primary, id)
 	if !ok || s.Phase != SnapshotCreated {
 		return SnapshotParent{}, nil, errSnapshotNotFound()
@@ -341,7 +341,7 @@ func (tx *transaction) editableSnapshot(id string) (SnapshotParent, *Snapshot, e
 }
 
 // ownedParent returns a parent, in any phase, for a command of the member that has its data.
-func (tx *transaction) ownedParent(id string, generation uint64) (SnapshotParent, error) {
+func (tx *readTx) ownedParent(id string, generation uint64) (SnapshotParent, error) {
 	p, ok := snapshotParent(tx.Txn, id)
 	switch {
 	case !ok:
@@ -361,12 +361,12 @@ func errParentNotReady(p SnapshotParent) error {
 }
 
 // projectOfParent returns the project of an instance or a volume; "" if there is none with that ID.
-func (tx *transaction) projectOfParent(id string) string {
+func (tx *readTx) projectOfParent(id string) string {
 	return cmp.Or(tx.projectOfInstance(id), tx.projectOfEntity(id))
 }
 
 // projectOfSnapshot returns the project of a snapshot; "" if there is no such snapshot.
-func (tx *transaction) projectOfSnapshot(id string) string {
+func (tx *readTx) projectOfSnapshot(id string) string {
 	if s, ok := snapshotTable.get(tx.Txn, primary, id); ok {
 		return s.Project
 	}

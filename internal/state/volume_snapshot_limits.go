@@ -19,12 +19,12 @@ func (v *View) PermitSnapshots(project, pool string, size int64, n int) error {
 	if n > MaxSnapshots {
 		return api.Errorf(api.TooMany, "There are %d snapshots, the limit is %d", n, MaxSnapshots).WithHint("delete some of them first")
 	}
-	return (&transaction{Txn: v.txn, version: commandVersion(v.txn)}).permitSnapshots(project, pool, size, n)
+	return v.read().permitSnapshots(project, pool, size, n)
 }
 
 // permitSnapshots counts each snapshot with the full size of its parent. A snapshot holds that much at once on a dir pool,
 // and on the others once the parent has been overwritten.
-func (tx *transaction) permitSnapshots(project, pool string, size int64, n int) error {
+func (tx *readTx) permitSnapshots(project, pool string, size int64, n int) error {
 	p, ok := projectOf(tx.Txn, project)
 	switch {
 	case n == 0 || !ok || !p.hasRules():
@@ -64,7 +64,7 @@ func (u usage) withSnapshots(size int64, n int) usage {
 }
 
 // checkSnapshotBounds rejects additional rows and bytes that exceed the bounds of the table.
-func (tx *transaction) checkSnapshotBounds(p SnapshotParent, rows, bytes int) error {
+func (tx *readTx) checkSnapshotBounds(p SnapshotParent, rows, bytes int) error {
 	var err *api.Error
 	switch total := snapshotTotalOf(tx.Txn, p.ID); {
 	case total.rows+rows > MaxSnapshots:

@@ -65,7 +65,7 @@ func (p SnapshotParent) schedule() string {
 }
 
 // isNextRun reports whether a run that follows last may begin.
-func (tx *transaction) isNextRun(parent string, last time.Time) bool {
+func (tx *readTx) isNextRun(parent string, last time.Time) bool {
 	row, ok := scheduleTable.get(tx.Txn, primary, parent)
 	return ok && row.LastRun.Equal(last) && !hasUnsettledRun(tx.Txn, parent)
 }

@@ -73,7 +73,7 @@ func TestSnapshotLifecycle(t *testing.T) {
 func TestExpiryKeepsItsOffsetFromVersion4(t *testing.T) {
 	given := time.Date(2038, 3, 23, 17, 0, 0, 0, time.FixedZone("EDT", -4*3600))
 	for version, want := range map[int]string{3: "2038-03-23T21:00:00Z", 4: "2038-03-23T17:00:00-04:00"} {
-		tx := &transaction{version: version}
+		tx := &transaction{readTx: readTx{version: version}}
 		if got := tx.storedExpiry(given).Format(time.RFC3339); got != want {
 			t.Errorf("version %d: %s, want %s", version, got, want)
 		}

@@ -30,7 +30,7 @@ func volumeReferrers(txn *memdb.Txn, e *Entity) (profiles []*Profile, instances 
 
 // checkReferrers rejects changing the volume e to next if its users cannot be updated: while a running instance has it
 // attached, or if a profile also refers to a volume of the same name on another member or in another project.
-func (tx *transaction) checkReferrers(e, next *Entity) error {
+func (tx *readTx) checkReferrers(e, next *Entity) error {
 	txn, inUse := tx.Txn, api.Errorf(api.InUse, "The storage volume is currently in use")
 	profiles, instances := volumeReferrers(txn, e)
 	if users := usersOf(txn, next); len(users) > 0 {

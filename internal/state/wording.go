@@ -79,7 +79,7 @@ func formatArgs(text string, literals []string) (args []string, ok bool) {
 
 // reworded returns current, or released while an older member is in the cluster. It is for a change that rewordings
 // cannot express, such as a part of a text, or a text that depends on the state.
-func (tx *transaction) reworded(released, current string) string {
+func (tx *readTx) reworded(released, current string) string {
 	if tx.has(FeatureIncusMessages) {
 		return current
 	}
@@ -87,7 +87,7 @@ func (tx *transaction) reworded(released, current string) string {
 }
 
 // entityExists rejects a name that another entity of e's kind has.
-func (tx *transaction) entityExists(e *Entity, name string) error {
+func (tx *readTx) entityExists(e *Entity, name string) error {
 	if e.Kind == EntityVolume && tx.has(FeatureIncusMessages) {
 		return api.Errorf(api.Conflict, "Volume by that name already exists: %s", name)
 	}
