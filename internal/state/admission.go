@@ -210,16 +210,22 @@ func (tx *transaction) endJoin(m *Member) {
 	}
 }
 
-// dropMember removes the row of m and retires its ID. If another row takes its place, next is the ID of that row,
-// which is not retired.
+// dropMember removes the row of m with the rows that depend on it, and retires its ID. If another row takes its place, next
+// is the ID of that row, which is not retired.
 func (tx *transaction) dropMember(m *Member, next string) {
-	memberTable.drop(tx, m)
-	tx.leaveEntities(m.ID)
-	tx.endReplicationsOn(m.ID)
-	tx.dropWarnings(m.ID)
+	tx.detachMember(m)
+	tx.dropRelated(toMember, ruleInherit, m.ID)
 	if m.ID != next {
 		tx.retire(m.ID)
 	}
+}
+
+// detachMember removes the row of m and the dependent rows that no successor inherits later.
+func (tx *transaction) detachMember(m *Member) {
+	memberTable.drop(tx, m)
+	tx.leaveEntities(m.ID)
+	tx.endReplicationsOn(m.ID)
+	tx.dropRelated(toMember, ruleCascade, m.ID) // last, because ending a replication adds cleanups
 }
 
 // checkName rejects a name that belongs to a server with another fingerprint. replaced, if not empty, is the ID of the
@@ -281,7 +287,7 @@ func (tx *transaction) replaceMember(m *Member, created map[string]EntityMember)
 	}
 	tx.inheritInstances(old.ID, m.ID, created) // first: their profiles may name volumes
 	tx.inheritVolumes(old.ID, m.ID, created)
-	tx.inheritForwards(old.ID, m.ID)
+	tx.inheritRows(old.ID, m.ID)
 	tx.inheritReplicas(old.ID, m.ID, created)
 	tx.removeMember(old)
 	return nil

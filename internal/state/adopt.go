@@ -53,7 +53,7 @@ func applyInstanceRecover(tx *transaction, b *InstanceRecover) (any, error) {
 		return nil, refuse(api.PreconditionFail)
 	case exists:
 		i.Generation = old.Generation + 1
-	case tx.counts.instances >= MaxInstances:
+	case instanceTable.isFull(tx.counts):
 		return nil, api.Errorf(api.TooMany, "There are %d instances, which is the limit", MaxInstances).WithHint("delete unused instances")
 	default:
 		old = nil

@@ -10,19 +10,6 @@ import (
 	"incusd/api"
 )
 
-// counts holds the sizes of the bounded tables. They are derived from the records.
-type counts struct {
-	tokens, tombstones, requests, retired, config, certificates int
-	resultBytes                                                 int // of requests, in bytes
-	entities, volumes, profiles, projects, attempts             int
-	groups, removed, warnings, forwards                         int
-	snapshots, snapshotBytes                                    int
-	images, aliases, instances                                  int
-	audit, restrictedAudit                                      int // in bytes
-	// configSize is the size of all keys and values of the configuration, in bytes.
-	configSize int
-}
-
 // A batch is an entry while it is being applied.
 type batch struct {
 	db          *memdb.MemDB

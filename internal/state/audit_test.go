@@ -67,7 +67,7 @@ func TestAuditLogIsBoundedPerClientClass(t *testing.T) {
 	if len(data) > (MaxAudit+MaxRestrictedAudit)*21/20 {
 		t.Errorf("a snapshot has %d bytes", len(data))
 	}
-	if err := again.Restore(bytes.NewReader(data)); err != nil || again.View().counts != w.s.View().counts {
+	if err := again.Restore(bytes.NewReader(data)); err != nil || !again.View().counts.equal(w.s.View().counts) {
 		t.Errorf("restored: %v, %+v", err, again.View().counts)
 	}
 	if newest := again.View().AuditAfter(510); len(newest) != 11 || newest[10].Number != again.View().LastAudit() {

@@ -22,7 +22,8 @@ var certificateTable = &table[Certificate]{
 	name:    "certificate",
 	topic:   topicMembers,
 	indexes: []index[Certificate]{{name: primary, key: func(c *Certificate) string { return c.Fingerprint }}},
-	count:   func(c *counts, _ *Certificate, n int) { c.certificates += n },
+	limit:   MaxCertificates,
+	project: custom[Certificate]("moveGrants"),
 }
 
 const (
@@ -55,7 +56,7 @@ func (tx *transaction) trust(c Certificate) error {
 	if err := tx.checkCertificate(&c); err != nil {
 		return err
 	}
-	if tx.counts.certificates >= MaxCertificates {
+	if certificateTable.isFull(tx.counts) {
 		return api.Errorf(api.TooMany, "The trust store has %d certificates, which is the limit", MaxCertificates).
 			WithHint("remove certificates that are not used any more")
 	}

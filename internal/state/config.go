@@ -25,10 +25,8 @@ var configTable = &table[setting]{
 	name:    "config",
 	topic:   topicOther,
 	indexes: []index[setting]{{name: primary, key: func(s *setting) string { return s.Key }}},
-	count: func(c *counts, s *setting, n int) {
-		c.config += n
-		c.configSize += n * (len(s.Key) + len(s.Value))
-	},
+	limit:   MaxConfigKeys,
+	count:   func(c *counts, s *setting, n int) { c.configSize += n * (len(s.Key) + len(s.Value)) },
 }
 
 // configHash is the SHA-256 of all keys and values, in hex.
@@ -83,8 +81,8 @@ func applyConfigSet(tx *transaction, b *ConfigSet) (any, error) {
 			changed = true
 		}
 	}
-	if tx.counts.config > MaxConfigKeys {
-		return nil, api.Errorf(api.TooLarge, "the configuration would have %d keys, the limit is %d", tx.counts.config, MaxConfigKeys)
+	if configTable.isOverfull(tx.counts) {
+		return nil, api.Errorf(api.TooLarge, "the configuration would have %d keys, the limit is %d", configTable.size(tx.counts), MaxConfigKeys)
 	}
 	// Former versions had no such limit. A configuration that is larger already can still be changed, as long as it
 	// does not grow.

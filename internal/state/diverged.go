@@ -89,6 +89,8 @@ var divergedTable = &table[DivergedCopy]{
 		{name: primary, key: func(d *DivergedCopy) string { return d.ID }},
 		{name: "member", key: func(d *DivergedCopy) string { return d.Member }, many: true},
 	},
+	member:  cascade(func(d *DivergedCopy) *string { return &d.Member }), // after inheritReplicas
+	project: custom[DivergedCopy]("hasDivergedCopies"),
 }
 
 // DivergedCopy returns the diverged copy with that ID, in any phase.

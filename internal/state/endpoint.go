@@ -43,7 +43,9 @@ var endpointTable = &table[Endpoint]{
 		{name: "instance", key: func(e *Endpoint) string { return e.InstanceID }, many: true},
 		{name: "claim", keys: (*Endpoint).claims},
 	},
-	derive: func(tx *transaction, e *Endpoint, _ int) { tx.changedEndpoints = append(tx.changedEndpoints, e.Key()) },
+	derive:  func(tx *transaction, e *Endpoint, _ int) { tx.changedEndpoints = append(tx.changedEndpoints, e.Key()) },
+	member:  custom[Endpoint]("followNetwork", "allocateNICs"),
+	network: custom[Endpoint]("followNetwork"),
 }
 
 // Key identifies the endpoint among those of all networks.

@@ -133,7 +133,9 @@ var entityTable = &table[Entity]{
 			c.entities += n
 		}
 	},
-	derive: (*transaction).accountVolume,
+	derive:  (*transaction).accountVolume,
+	member:  custom[Entity]("leaveEntities", "inheritEntities", "inheritVolumes", "awaitMember"),
+	project: custom[Entity]("checkEmpty"),
 }
 
 // separator separates the parts of a key. No name contains a control character.

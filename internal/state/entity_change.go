@@ -215,7 +215,9 @@ func applyEntityDelete(tx *transaction, b *EntityDelete) (any, error) {
 		return nil, err
 	}
 	tx.emitEntity(e, "deleted", nil)
-	tx.dropForwards(tx.forwardsOfNetwork(e.ID))
+	if e.Kind == EntityNetwork {
+		tx.dropRelated(toNetwork, ruleCascade, e.ID)
+	}
 	if !e.Created {
 		entityTable.drop(tx, e)
 		return tx.entityResult(e), nil

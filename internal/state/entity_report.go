@@ -167,9 +167,8 @@ func inherited(part EntityMember, former string) EntityMember {
 	return EntityMember{Config: part.Config, Status: EntityPending, Mark: cmp.Or(part.Mark, former)}
 }
 
-// leaveEntities drops the parts of a member that has left, and the volumes and forwards that were on it.
+// leaveEntities drops the parts of a member that has left, and the volumes that were on it.
 func (tx *transaction) leaveEntities(id string) {
-	tx.dropForwards(tx.forwardsOfMember(id))
 	for _, e := range entityTable.list(tx.Txn, "place") {
 		if _, ok := e.Members[id]; !ok {
 			continue

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/hashicorp/go-memdb"
+
 	"incusd/api"
 )
 
@@ -45,9 +47,10 @@ var forwardTable = &table[Forward]{
 	indexes: []index[Forward]{
 		{name: primary, key: (*Forward).key},
 		{name: "listen", key: func(f *Forward) string { return f.Listen }, many: true},
-		{name: "member", key: func(f *Forward) string { return f.MemberID }, many: true},
 	},
-	count: func(c *counts, _ *Forward, n int) { c.forwards += n },
+	limit:   MaxForwards,
+	member:  inherit(func(f *Forward) *string { return &f.MemberID }, listenAddressIsTaken),
+	network: cascade(func(f *Forward) *string { return &f.NetworkID }),
 }
 
 // Hash is a SHA-256 of what "forward.update" writes, in hex.
@@ -204,29 +207,12 @@ func authorizeForward[B any](keyOf func(*B) ForwardKey) policy[B] {
 	}
 }
 
-// dropForwards deletes forwards together with their network or member.
-func (tx *transaction) dropForwards(all []*Forward) {
-	for _, f := range all {
-		forwardTable.drop(tx, f)
-	}
-}
-
 func (tx *readTx) forwardsOfNetwork(id string) []*Forward {
 	return forwardTable.withPrefix(tx.Txn, primary, id+separator)
 }
 
-func (tx *readTx) forwardsOfMember(id string) []*Forward {
-	return forwardTable.list(tx.Txn, "member", id)
-}
-
-// inheritForwards transfers the forwards of a former member to its successor.
-func (tx *transaction) inheritForwards(former, id string) {
-	for _, f := range tx.forwardsOfMember(former) {
-		forwardTable.drop(tx, f)
-		next := *f
-		next.MemberID = id
-		if tx.forwardAt(next.Listen, id) == nil { // another predecessor may have had the address
-			forwardTable.put(tx, &next)
-		}
-	}
+// listenAddressIsTaken reports whether the member of an inherited forward already has its listen address, which another
+// predecessor may have had.
+func listenAddressIsTaken(t *table[Forward], txn *memdb.Txn, f *Forward) bool {
+	return slices.ContainsFunc(t.list(txn, "listen", f.Listen), func(other *Forward) bool { return other.AppliesTo(f.MemberID) })
 }

@@ -49,7 +49,7 @@ func (tx *readTx) checkNewForward(given Forward) (*Forward, *Entity, error) {
 	if err := tx.checkListenAddress(f, network); err != nil {
 		return nil, nil, err
 	}
-	if tx.counts.forwards >= MaxForwards {
+	if forwardTable.isFull(tx.counts) {
 		return nil, nil, api.Errorf(api.TooMany, "There are %d network forwards, which is the limit", MaxForwards).
 			WithHint("delete unused ones: incus network forward delete NETWORK ADDRESS")
 	}

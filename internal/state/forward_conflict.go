@@ -173,7 +173,7 @@ func (tx *readTx) checkProxyAddresses(member string, before, after map[string]ma
 
 // checkInstanceProxies applies checkProxyAddresses to a new (old is nil) or changed instance.
 func (tx *readTx) checkInstanceProxies(old, i *Instance) error {
-	if tx.counts.forwards == 0 {
+	if forwardTable.size(tx.counts) == 0 {
 		return nil
 	}
 	var before map[string]map[string]string
@@ -185,7 +185,7 @@ func (tx *readTx) checkInstanceProxies(old, i *Instance) error {
 
 // checkProfileProxies applies checkProxyAddresses to the users of a changed profile.
 func (tx *readTx) checkProfileProxies(old, p *Profile) error {
-	if tx.counts.forwards == 0 {
+	if forwardTable.size(tx.counts) == 0 {
 		return nil
 	}
 	for _, i := range instancesByProfile(tx.Txn, old) {

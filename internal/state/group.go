@@ -68,7 +68,7 @@ var groupTable = &table[Group]{
 	name:    "group",
 	topic:   topicOther,
 	indexes: []index[Group]{{name: primary, key: func(g *Group) string { return g.Name }}},
-	count:   func(c *counts, _ *Group, n int) { c.groups += n },
+	limit:   MaxGroups,
 }
 
 // url returns the group's URL in the API.
@@ -147,7 +147,7 @@ func applyGroupCreate(tx *transaction, b *GroupCreate) (any, error) {
 	if _, exists := groupOf(tx.Txn, g.Name); exists {
 		return nil, api.Errorf(api.Conflict, "Cluster group %q already exists", g.Name)
 	}
-	if tx.counts.groups >= MaxGroups {
+	if groupTable.isFull(tx.counts) {
 		return nil, api.Errorf(api.TooMany, "There are %d cluster groups, which is the limit", MaxGroups).WithHint("delete those that are not needed: incus cluster group delete GROUP")
 	}
 	if err := checkGroup(&g); err != nil {

@@ -44,8 +44,8 @@ func TestDefaultGroupExistsWithoutARow(t *testing.T) {
 	if g, _ := w.s.View().Group("default"); g.Description != "mine" || len(w.s.View().Groups()) != 1 {
 		t.Errorf("the group %+v, all %v", g, w.s.View().Groups())
 	}
-	if v := w.s.View(); v.counts.groups != 1 {
-		t.Errorf("%d rows", v.counts.groups)
+	if v := w.s.View(); groupTable.size(v.counts) != 1 {
+		t.Errorf("%d rows", groupTable.size(v.counts))
 	}
 }
 
@@ -76,7 +76,7 @@ func TestGroupsSurviveASnapshot(t *testing.T) {
 	if err := s.Restore(bytes.NewReader(data)); err != nil {
 		t.Fatal(err)
 	}
-	if got := persist(t, s.View()); !bytes.Equal(got, data) || s.View().counts != w.s.View().counts {
+	if got := persist(t, s.View()); !bytes.Equal(got, data) || !s.View().counts.equal(w.s.View().counts) {
 		t.Errorf("restored\n%s\nwas\n%s", got, data)
 	}
 }

@@ -141,14 +141,16 @@ var imageTable = &table[Image]{
 		{name: primary, key: func(i *Image) string { return imageKey(i.Project, i.Fingerprint) }},
 		{name: "fingerprint", key: func(i *Image) string { return i.Fingerprint }, many: true},
 	},
-	count:  func(c *counts, _ *Image, n int) { c.images += n },
-	derive: (*transaction).accountImage,
+	limit:   MaxImages,
+	derive:  (*transaction).accountImage,
+	project: restrict(func(i *Image) *string { return &i.Project }), // for ProjectProfiles, see editProjectProfiles
 }
 
 var imageFileTable = &table[ImageFile]{
 	name:    "image-file",
 	topic:   topicEntities,
 	indexes: []index[ImageFile]{{name: primary, key: func(f *ImageFile) string { return f.Fingerprint }}},
+	member:  retain[ImageFile](), // ImageHolders skips former members
 }
 
 func imageKey(project, fingerprint string) string { return project + separator + fingerprint }
@@ -243,7 +245,7 @@ func applyImageCreate(tx *transaction, b *ImageCreate) (any, error) {
 		return nil, badRequest("Invalid image fingerprint %.80q", i.Fingerprint)
 	case i.Size < 0:
 		return nil, badRequest("The size of an image cannot be negative")
-	case tx.counts.images >= MaxImages:
+	case imageTable.isFull(tx.counts):
 		return nil, api.Errorf(api.TooMany, "There are %d images, which is the limit", MaxImages).
 			WithHint("delete those that are not needed: incus image delete IMAGE")
 	}

@@ -68,7 +68,8 @@ var imageAliasTable = &table[ImageAlias]{
 		{name: primary, key: func(a *ImageAlias) string { return aliasKey(a.Project, a.Name) }},
 		{name: "image", key: func(a *ImageAlias) string { return imageKey(a.Project, a.Fingerprint) }, many: true},
 	},
-	count: func(c *counts, _ *ImageAlias, n int) { c.aliases += n },
+	limit:   MaxImageAliases,
+	project: custom[ImageAlias]("applyImageDelete"),
 }
 
 func aliasKey(project, name string) string { return project + separator + name }
@@ -104,7 +105,7 @@ func (tx *transaction) addAlias(a *ImageAlias) error {
 	if err := checkAliasName(a.Name); err != nil {
 		return err
 	}
-	if tx.counts.aliases >= MaxImageAliases {
+	if imageAliasTable.isFull(tx.counts) {
 		return api.Errorf(api.TooMany, "There are %d aliases of images, which is the limit", MaxImageAliases).
 			WithHint("delete those that are not needed: incus image alias delete ALIAS")
 	}

@@ -82,8 +82,10 @@ var instanceTable = &table[Instance]{
 		{name: "profile", keys: (*Instance).profileKeys},
 		{name: "use", keys: func(i *Instance) []string { return i.local().uses() }}, // by what its own devices name
 	},
-	count:  func(c *counts, _ *Instance, n int) { c.instances += n },
-	derive: (*transaction).accountInstance,
+	limit:   MaxInstances,
+	derive:  (*transaction).accountInstance,
+	member:  custom[Instance]("dropInstances", "inheritInstances", "restoreInstances", "awaitMember"),
+	project: restrict(func(i *Instance) *string { return &i.Project }),
 }
 
 func (i *Instance) nameKey() string { return i.Project + separator + i.Name }

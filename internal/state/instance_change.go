@@ -58,7 +58,7 @@ func applyInstanceCreate(tx *transaction, b *InstanceCreate) (any, error) {
 	if _, ok := instanceTable.get(tx.Txn, primary, i.ID); ok {
 		return nil, api.Errorf(api.Conflict, "There is an instance with the ID %s", i.ID)
 	}
-	if n := tx.counts.instances; n >= MaxInstances {
+	if instanceTable.isFull(tx.counts) {
 		return nil, api.Errorf(api.TooMany, "There are %d instances, which is the limit", MaxInstances).WithHint("delete those that are not needed: incus delete NAME")
 	}
 	if _, ok := projectOf(tx.Txn, i.Project); !ok {

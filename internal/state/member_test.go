@@ -458,7 +458,7 @@ func TestRetiredIDsAreBounded(t *testing.T) {
 	for i := range MaxRetired + 10 {
 		w.must(KindMemberAbort, MemberAbort{ID: fmt.Sprintf("x%d", i), Fingerprint: "fp2"})
 	}
-	if n := w.s.View().counts.retired; n != MaxRetired {
+	if n := retiredTable.size(w.s.View().counts); n != MaxRetired {
 		t.Errorf("%d IDs are remembered, want %d", n, MaxRetired)
 	}
 	w.issue("t", "node2")

@@ -91,6 +91,8 @@ var moveTable = &table[Move]{
 			return ids
 		}},
 	},
+	member:  custom[Move]("endMovesOf", "forgetMoves"),
+	project: retain[Move](), // the moved instance or volume restricts its project
 }
 
 // Subject returns the ID of the instance or volume that moves.

@@ -44,6 +44,8 @@ var overlayTable = &table[Overlay]{
 	name:    "overlay",
 	topic:   topicEntities,
 	indexes: []index[Overlay]{{name: primary, key: func(o *Overlay) string { return o.NetworkID }}},
+	member:  custom[Overlay]("followNetwork"),
+	network: custom[Overlay]("followNetwork"),
 }
 
 // IsOverlay reports whether the entity is a bridge that spans all members.

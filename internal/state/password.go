@@ -61,7 +61,7 @@ var attemptTable = &table[attempts]{
 	name:    "attempt",
 	topic:   topicOther,
 	indexes: []index[attempts]{{name: primary, key: func(a *attempts) string { return a.Source }}},
-	count:   func(c *counts, _ *attempts, n int) { c.attempts += n },
+	limit:   maxSources,
 }
 
 // at returns a refilled up to the time now. If the clock went backwards, nothing is refilled, but no source waits for
@@ -171,7 +171,7 @@ func (tx *transaction) setAttempts(a attempts) {
 		return
 	}
 	attemptTable.put(tx, &a)
-	if tx.counts.attempts <= maxSources {
+	if !attemptTable.isOverfull(tx.counts) {
 		return
 	}
 	var oldest *attempts
@@ -184,7 +184,7 @@ func (tx *transaction) setAttempts(a attempts) {
 			oldest = other
 		}
 	}
-	if tx.counts.attempts > maxSources && oldest != nil {
+	if attemptTable.isOverfull(tx.counts) && oldest != nil {
 		attemptTable.drop(tx, oldest)
 	}
 }

@@ -126,11 +126,8 @@ func (tx *transaction) awaitMember(m *Member) {
 		Awaited: &MemberSettings{Roles: m.Roles, Groups: m.Groups, Config: m.Config, FailureDomain: m.FailureDomain, Description: m.Description},
 	})
 	volumes := slices.DeleteFunc(entitiesOf(tx.Txn, EntityVolume), func(e *Entity) bool { return e.Deleting || e.Filling || e.Home() != m.ID })
-	forwards := tx.forwardsOfMember(m.ID)
-	tx.dropMember(m, "")
-	for _, f := range forwards {
-		forwardTable.put(tx, f)
-	}
+	tx.detachMember(m)
+	tx.retire(m.ID)
 	for _, e := range volumes {
 		e = e.Clone()
 		e.release(m.ID)
@@ -158,7 +155,7 @@ func (tx *transaction) succeedAwaited(m *Member, b *MemberActivate) {
 			}
 			tx.inheritInstances(r.ID, m.ID, b.Entities)
 			tx.inheritVolumes(r.ID, m.ID, b.Entities)
-			tx.inheritForwards(r.ID, m.ID)
+			tx.inheritRows(r.ID, m.ID)
 			tx.stopAwaiting(r)
 		case !hasData(tx.Txn, r.ID):
 			tx.stopAwaiting(r)
@@ -203,6 +200,7 @@ func (tx *transaction) removeAwaited(r *Removed, force bool) error {
 func (tx *transaction) stopAwaiting(r *Removed) {
 	tx.dropInstances(r.ID)
 	tx.leaveEntities(r.ID)
+	tx.dropRelated(toMember, ruleInherit, r.ID)
 	next := *r
 	next.Awaited = nil
 	removedTable.put(tx, &next)

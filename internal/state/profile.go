@@ -73,7 +73,8 @@ var profileTable = &table[Profile]{
 		{name: primary, key: func(p *Profile) string { return profileKey(p.Project, p.Name) }},
 		{name: "use", keys: (*Profile).uses}, // by the pools, networks and volumes that the devices name
 	},
-	count: func(c *counts, _ *Profile, n int) { c.profiles += n },
+	limit:   MaxProfiles,
+	project: custom[Profile]("checkEmpty", "moveProfiles", "dropProfiles"),
 }
 
 func profileKey(project, name string) string { return project + separator + name }
@@ -196,7 +197,7 @@ func applyProfileCreate(tx *transaction, b *ProfileCreate) (any, error) {
 		return nil, api.Errorf(api.NotFound, "Project not found")
 	case !owner.Enabled(FeatureProfiles):
 		return nil, badRequest("The project %q has no profiles of its own", p.Project)
-	case tx.counts.profiles >= MaxProfiles:
+	case profileTable.isFull(tx.counts):
 		return nil, tx.addHint(api.Errorf(api.TooMany, "There are %d profiles, which is the limit", MaxProfiles), "delete those that are not needed: incus profile delete PROFILE")
 	}
 	if _, exists := findProfile(tx.Txn, p.Project, p.Name); exists {

@@ -72,7 +72,7 @@ var projectTable = &table[Project]{
 		{name: primary, key: func(p *Project) string { return p.Name }},
 		{name: "group", keys: (*Project).groups},
 	},
-	count: func(c *counts, _ *Project, n int) { c.projects += n },
+	limit: MaxProjects,
 }
 
 // groups returns the names of the cluster groups that the project is restricted to.
@@ -167,7 +167,7 @@ func (tx *readTx) checkEmpty(project string, text *api.Error) error {
 			return text
 		}
 	}
-	if len(imagesIn(tx.Txn, project))+len(instancesIn(tx.Txn, project)) > 0 {
+	if tx.hasRestrictingRows(project) {
 		return text
 	}
 	if hasDivergedCopies(tx.Txn, project) {
@@ -217,7 +217,7 @@ func applyProjectCreate(tx *transaction, b *ProjectCreate) (any, error) {
 	if _, exists := projectOf(tx.Txn, p.Name); exists {
 		return nil, api.Errorf(api.Conflict, "Project %q already exists", p.Name)
 	}
-	if tx.counts.projects >= MaxProjects {
+	if projectTable.isFull(tx.counts) {
 		return nil, tx.addHint(api.Errorf(api.TooMany, "There are %d projects, which is the limit", MaxProjects), "delete those that are not needed: incus project delete PROJECT")
 	}
 	if err := checkEntityConfig(p.Description, p.Config); err != nil {

@@ -323,7 +323,7 @@ func (h *history) check(t testing.TB, before, after *View) {
 			}
 		}
 	}
-	if got := recount(after); got != after.counts {
+	if got := recount(after); !got.equal(after.counts) {
 		t.Fatalf("counts %+v, there are %+v", after.counts, got)
 	}
 }
@@ -340,17 +340,18 @@ func recount(v *View) (c counts) {
 		c.requests++
 		c.resultBytes += r.size()
 	}
-	c.removed = len(removedTable.list(v.txn, primary))
+	c.rows = map[string]int{}
+	c.rows[removedTable.name] = len(removedTable.list(v.txn, primary))
 	c.entities = len(entitiesOf(v.txn, EntityPool)) + len(entitiesOf(v.txn, EntityNetwork))
 	c.volumes = len(entitiesOf(v.txn, EntityVolume))
-	c.retired = len(retiredTable.list(v.txn, primary))
-	c.config = len(v.Config())
+	c.rows[retiredTable.name] = len(retiredTable.list(v.txn, primary))
+	c.rows[configTable.name] = len(v.Config())
 	for key, value := range v.Config() {
 		c.configSize += len(key) + len(value)
 	}
-	c.certificates = len(v.Certificates())
-	c.groups = len(groupTable.list(v.txn, primary))
-	c.warnings = len(v.Warnings())
+	c.rows[certificateTable.name] = len(v.Certificates())
+	c.rows[groupTable.name] = len(groupTable.list(v.txn, primary))
+	c.rows[warningTable.name] = len(v.Warnings())
 	return c
 }
 

@@ -72,6 +72,7 @@ var recoveryTable = &table[Recovery]{
 	name:    "recovery",
 	topic:   topicMembers,
 	indexes: []index[Recovery]{{name: primary, key: func(r *Recovery) string { return ordered(uint64(r.Incarnation)) }}},
+	member:  retain[Recovery](), // history
 }
 
 // Recoveries returns the recoveries that are retained, by incarnation.
@@ -274,7 +275,7 @@ func applyClusterRestore(tx *transaction, b *ClusterRestore) (any, error) {
 		m.FailureDomain, m.Description = former.FailureDomain, former.Description
 		tx.restoreInstances(former.ID, m.ID)
 		tx.inheritEntities(former.ID, m)
-		tx.inheritForwards(former.ID, m.ID)
+		tx.inheritRows(former.ID, m.ID)
 	} else {
 		m.Number = c.NextNumber
 		c.NextNumber++

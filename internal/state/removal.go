@@ -57,7 +57,7 @@ var removedTable = &table[Removed]{
 		{name: "fingerprint", key: func(r *Removed) string { return r.Fingerprint }, many: true},
 		{name: "former", key: func(r *Removed) string { return r.Former }, many: true},
 	},
-	count: func(c *counts, _ *Removed, n int) { c.removed += n },
+	limit: MaxRemoved,
 }
 
 // Removed returns the tombstone of the member that had that ID.
@@ -324,7 +324,7 @@ func (tx *transaction) addTombstone(r *Removed) {
 		r.Seq = last.Seq + 1
 	}
 	removedTable.put(tx, r)
-	if tx.counts.removed <= MaxRemoved {
+	if !removedTable.isOverfull(tx.counts) {
 		return
 	}
 	all := removedTable.list(tx.Txn, primary)

@@ -98,7 +98,9 @@ var replicationTable = &table[Replication]{
 			return ids
 		}},
 	},
-	derive: (*transaction).accountReplication,
+	derive:  (*transaction).accountReplication,
+	member:  custom[Replication]("promoteReplicasOf", "endReplicationsOn", "inheritReplicas", "forgetReplicas"),
+	project: custom[Replication]("followReplications"),
 }
 
 // Replication returns the replication of the instance with that ID.

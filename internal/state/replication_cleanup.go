@@ -33,6 +33,7 @@ var cleanupTable = &table[ReplicaCleanup]{
 		{name: primary, key: (*ReplicaCleanup).key},
 		{name: "member", key: func(c *ReplicaCleanup) string { return c.Member }, many: true},
 	},
+	member: cascade(func(c *ReplicaCleanup) *string { return &c.Member }), // after inheritReplicas
 }
 
 // ReplicaCleanups returns the cleanups that a member has yet to report.

@@ -160,12 +160,6 @@ func (tx *transaction) endReplicationsOn(member string) {
 		}
 		replicationTable.put(tx, &next)
 	}
-	for _, c := range cleanupTable.list(tx.Txn, "member", member) {
-		cleanupTable.drop(tx, c)
-	}
-	for _, d := range divergedTable.list(tx.Txn, "member", member) {
-		divergedTable.drop(tx, d)
-	}
 }
 
 // forgetReplicas prepares the replications for a restore or a quorum recovery, whose state may be older than the disks. Only

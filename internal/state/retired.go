@@ -14,7 +14,7 @@ var retiredTable = &table[retired]{
 		{name: primary, key: func(r *retired) string { return ordered(r.Seq) }},
 		{name: "retired", key: func(r *retired) string { return r.ID }},
 	},
-	count: func(c *counts, _ *retired, n int) { c.retired += n },
+	limit: MaxRetired,
 }
 
 // retire remembers that id must not be admitted, and evicts the oldest such IDs if there are too many. It ignores an
@@ -28,7 +28,7 @@ func (tx *transaction) retire(id string) {
 		seq = last.Seq + 1
 	}
 	retiredTable.put(tx, &retired{Seq: seq, ID: id})
-	for tx.counts.retired > MaxRetired {
+	for retiredTable.isOverfull(tx.counts) {
 		oldest, _ := retiredTable.edge(tx.Txn, primary, false)
 		retiredTable.drop(tx, oldest)
 	}

@@ -80,7 +80,7 @@ func TestSnapshotRoundTrip(t *testing.T) {
 	if got := persist(t, s.View()); !bytes.Equal(got, data) {
 		t.Errorf("restored\n%s\nwas\n%s", got, data)
 	}
-	if a, b := w.s.View(), s.View(); a.Index() != b.Index() || a.Term() != b.Term() || a.counts != b.counts {
+	if a, b := w.s.View(), s.View(); a.Index() != b.Index() || a.Term() != b.Term() || !a.counts.equal(b.counts) {
 		t.Errorf("index %d term %d %+v, want %d, %d, %+v", b.Index(), b.Term(), b.counts, a.Index(), a.Term(), a.counts)
 	}
 	if v := s.View(); !v.IsVoter("id1") || v.IsVoter("id2") || len(v.Servers()) != 2 {

@@ -6,6 +6,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -251,4 +253,15 @@ func closed(ch <-chan struct{}) bool {
 	default:
 		return false
 	}
+}
+
+// equal compares counts. A table that is empty again equals one that has never had a row.
+func (c counts) equal(other counts) bool {
+	for _, side := range []*counts{&c, &other} {
+		rows := map[string]int{}
+		maps.Copy(rows, side.rows)
+		maps.DeleteFunc(rows, func(_ string, n int) bool { return n == 0 })
+		side.rows = rows
+	}
+	return reflect.DeepEqual(c, other)
 }

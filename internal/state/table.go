@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
+	"maps"
 
 	"github.com/hashicorp/go-memdb"
 )
@@ -27,8 +28,12 @@ type table[T any] struct {
 	topic topic
 	// indexes holds the primary index first. Snapshots have the records in its order.
 	indexes []index[T]
-	// count, if not nil, adds n times the contribution of rec to c.
+	// limit is the maximum number of rows; 0 if the table has none of its own. The commands enforce it; see isFull.
+	limit int
+	// count, if not nil, adds n times the contribution of rec to c. It is for limits on sizes, or on some of the rows.
 	count func(c *counts, rec *T, n int)
+	// member, project and network say what happens to a row when the object that it refers to goes away.
+	member, project, network relation[T]
 	// tracked is true if readers can ask which records have changed.
 	tracked bool
 	// parent is true if a record may have snapshots; see followParents.
@@ -36,6 +41,16 @@ type table[T any] struct {
 	// derive, if not nil, is called for every record that is added (n is 1) or removed (n is -1). It updates derived
 	// tables.
 	derive func(tx *transaction, rec *T, n int)
+}
+
+// counts holds the sizes of the bounded tables. They are derived from the records.
+type counts struct {
+	// rows has the number of rows of each table with a limit, by name. Views share the map, so a change replaces it.
+	rows map[string]int
+	// The others are numbers of rows of one sort.
+	tokens, tombstones, entities, volumes, requests int
+	// These are in bytes. configSize covers all keys and values of the configuration.
+	configSize, resultBytes, snapshotBytes, audit, restrictedAudit int
 }
 
 // An index finds records by a key. Records with an empty key are not in it, except
@@ -141,6 +156,8 @@ func (t *table[T]) withPrefix(txn *memdb.Txn, index, prefix string) []*T {
 func (t *table[T]) put(tx *transaction, rec *T) {
 	if old, ok := t.get(tx.Txn, primary, t.indexes[0].key(rec)); ok {
 		t.updateDerived(tx, old, -1)
+	} else {
+		t.countRows(tx, +1)
 	}
 	t.updateDerived(tx, rec, +1)
 	must(tx.Txn.Insert(t.name, rec))
@@ -149,9 +166,29 @@ func (t *table[T]) put(tx *transaction, rec *T) {
 
 // drop deletes rec, which must be in the table.
 func (t *table[T]) drop(tx *transaction, rec *T) {
+	t.countRows(tx, -1)
 	t.updateDerived(tx, rec, -1)
 	must(tx.Txn.Delete(t.name, rec))
 	t.markChanged(tx, rec)
+}
+
+// size returns the number of rows of a table that has a limit.
+func (t *table[T]) size(c counts) int { return c.rows[t.name] }
+
+// isFull reports whether another row would exceed the table's limit.
+func (t *table[T]) isFull(c counts) bool { return t.size(c) >= t.limit }
+
+// isOverfull reports whether the table exceeds its limit. It is for tables that evict a row after adding one.
+func (t *table[T]) isOverfull(c counts) bool { return t.size(c) > t.limit }
+
+func (t *table[T]) countRows(tx *transaction, n int) {
+	if t.limit == 0 {
+		return
+	}
+	rows := make(map[string]int, len(tx.counts.rows)+1)
+	maps.Copy(rows, tx.counts.rows)
+	rows[t.name] += n
+	tx.counts.rows = rows
 }
 
 // markChanged marks rec as changed, for watchers and for ChangedEntities.

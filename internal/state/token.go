@@ -71,6 +71,7 @@ var tokenTable = &table[Token]{
 			c.tombstones += n
 		}
 	},
+	project: custom[Token]("moveGrants"),
 }
 
 // keyIf returns key if cond is true. Otherwise it returns an empty key, which keeps the record out of the index.

@@ -101,7 +101,7 @@ func (v *View) Tokens() []*Token {
 
 // Config returns a fresh copy of the cluster-wide configuration.
 func (v *View) Config() map[string]string {
-	out := make(map[string]string, v.counts.config)
+	out := make(map[string]string, configTable.size(v.counts))
 	for _, s := range configTable.list(v.txn, primary) {
 		out[s.Key] = s.Value
 	}

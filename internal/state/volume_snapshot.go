@@ -101,11 +101,10 @@ var snapshotTable = &table[Snapshot]{
 		}},
 		{name: "unsettled", key: func(s *Snapshot) string { return keyIf(s.Phase != SnapshotCreated, s.Parent+separator+s.ID) }},
 	},
-	count: func(c *counts, s *Snapshot, n int) {
-		c.snapshots += n
-		c.snapshotBytes += n * s.rowBytes()
-	},
-	derive: (*transaction).accountSnapshot,
+	limit:   MaxAllSnapshots,
+	count:   func(c *counts, s *Snapshot, n int) { c.snapshotBytes += n * s.rowBytes() },
+	derive:  (*transaction).accountSnapshot,
+	project: custom[Snapshot]("followParents", "relocateSnapshots"),
 }
 
 // snapshotNameKey orders a parent's names by length first, so that numbers after a common prefix sort numerically.

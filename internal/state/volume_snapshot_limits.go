@@ -69,7 +69,7 @@ func (tx *readTx) checkSnapshotBounds(p SnapshotParent, rows, bytes int) error {
 	switch total := snapshotTotalOf(tx.Txn, p.ID); {
 	case total.rows+rows > MaxSnapshots:
 		err = api.Errorf(api.TooMany, "The %s has %d snapshots, which is the limit", p, MaxSnapshots)
-	case tx.counts.snapshots+rows > MaxAllSnapshots:
+	case snapshotTable.size(tx.counts)+rows > snapshotTable.limit:
 		err = api.Errorf(api.TooMany, "There are %d snapshots, which is the limit", MaxAllSnapshots)
 	case total.bytes+bytes > MaxSnapshotBytes:
 		err = api.Errorf(api.TooLarge, "The configuration in the snapshots of %s would exceed %s", p, formatSize(MaxSnapshotBytes))

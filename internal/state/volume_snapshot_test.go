@@ -65,7 +65,7 @@ func TestSnapshotLifecycle(t *testing.T) {
 	w.requireSnapshots("i1", "a")
 	w.must(KindInstanceDelete, InstanceDelete{ID: "i1"})
 	w.must(KindInstanceSettle, InstanceSettle{ID: "i1", Gone: true})
-	if v := w.s.View(); len(v.AllSnapshots("i1")) > 0 || v.counts.snapshots != 0 || v.counts.snapshotBytes != 0 {
+	if v := w.s.View(); len(v.AllSnapshots("i1")) > 0 || snapshotTable.size(v.counts) != 0 || v.counts.snapshotBytes != 0 {
 		t.Errorf("snapshots have outlived their parent: %+v", v.counts)
 	}
 }

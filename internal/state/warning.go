@@ -117,7 +117,9 @@ var warningTable = &table[Warning]{
 		{name: primary, key: func(w *Warning) string { return w.UUID }},
 		{name: "place", key: func(w *Warning) string { return w.key() }},
 	},
-	count: func(c *counts, _ *Warning, n int) { c.warnings += n },
+	limit:   MaxWarnings,
+	member:  cascade(func(w *Warning) *string { return &w.Member }),
+	project: retain[Warning](), // the warning is resolved when its entity is gone
 }
 
 // key returns the key that deduplicates warnings about a problem.
@@ -195,7 +197,7 @@ func (tx *transaction) raise(r WarningRaise) error {
 // roomForWarning reports whether another warning can be stored. If there are too many, it drops the oldest resolved
 // one.
 func (tx *transaction) roomForWarning() bool {
-	if tx.counts.warnings < MaxWarnings {
+	if !warningTable.isFull(tx.counts) {
 		return true
 	}
 	resolved := slices.DeleteFunc(warningTable.list(tx.Txn, primary), func(w *Warning) bool { return w.Status != api.WarningResolved })
@@ -216,15 +218,6 @@ func (tx *transaction) setWarning(w *Warning, status string) {
 func (tx *transaction) sweepWarnings() {
 	for _, w := range warningTable.list(tx.Txn, primary) {
 		if w.Status == api.WarningResolved && !tx.now.Before(w.Updated.Add(ResolvedTime)) {
-			warningTable.drop(tx, w)
-		}
-	}
-}
-
-// dropWarnings evicts the warnings about a member that is gone.
-func (tx *transaction) dropWarnings(member string) {
-	for _, w := range warningTable.list(tx.Txn, primary) {
-		if w.Member == member {
 			warningTable.drop(tx, w)
 		}
 	}

@@ -112,8 +112,8 @@ func TestWarningsAreBounded(t *testing.T) {
 	}
 	w.must(KindWarningReport, report)
 	w.raise("more", problemFor(WarnOffline, "id1"))
-	if n := len(w.s.View().Warnings()); n != MaxWarnings || w.s.View().counts.warnings != n {
-		t.Fatalf("%d warnings, %d counted", n, w.s.View().counts.warnings)
+	if n := len(w.s.View().Warnings()); n != MaxWarnings || warningTable.size(w.s.View().counts) != n {
+		t.Fatalf("%d warnings, %d counted", n, warningTable.size(w.s.View().counts))
 	}
 	w.must(KindWarningReport, WarningReport{Resolve: []string{"w0007"}})
 	w.now = w.now.Add(time.Second)
@@ -122,7 +122,7 @@ func TestWarningsAreBounded(t *testing.T) {
 	v := w.s.View()
 	_, oldest := v.Warning("w0007")
 	_, younger := v.Warning("w0003")
-	if _, ok := v.Warning("more"); !ok || oldest || !younger || v.counts.warnings != MaxWarnings {
+	if _, ok := v.Warning("more"); !ok || oldest || !younger || warningTable.size(v.counts) != MaxWarnings {
 		t.Errorf("raised %t, the oldest resolved one is there %t, the other %t", ok, oldest, younger)
 	}
 }
@@ -137,7 +137,7 @@ func TestWarningsSurviveASnapshot(t *testing.T) {
 	if err := s.Restore(bytes.NewReader(data)); err != nil {
 		t.Fatal(err)
 	}
-	if got := persist(t, s.View()); !bytes.Equal(got, data) || s.View().counts != w.s.View().counts {
+	if got := persist(t, s.View()); !bytes.Equal(got, data) || !s.View().counts.equal(w.s.View().counts) {
 		t.Errorf("restored\n%s\nwas\n%s", got, data)
 	}
 }
