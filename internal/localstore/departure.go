@@ -12,7 +12,7 @@ const prefixDeparture = "departure/"
 // Departures returns the IDs of the instances that may have left this member, by the ID of their move.
 func (s *Store) Departures() (map[string][]string, error) {
 	all := map[string][]string{}
-	err := guard(s.path, func() error {
+	err := catchCorruption(s.path, func() error {
 		return s.db.View(func(tx *bolt.Tx) error {
 			cursor := tx.Bucket([]byte(bucketMember)).Cursor()
 			for key, value := cursor.Seek([]byte(prefixDeparture)); bytes.HasPrefix(key, []byte(prefixDeparture)); key, value = cursor.Next() {

@@ -1,6 +1,6 @@
-// Package localstore keeps what a member knows for itself: which replica of the store is its own, a join that is not
-// finished, the members that it last knew, how far the log is known to be committed, what it has made on this machine,
-// and its own configuration.
+// Package localstore keeps the records that a member does not replicate: which local database (its copy of the replicated
+// store) is in use, an unfinished join, the last known members, how far the log is known to be committed, the resources
+// that it has created on this host, and its own configuration.
 //
 // It owns one bbolt file, <INCUS_DIR>/database/local.db, and a small file beside it for the commit hint. Each change is
 // one transaction: after a crash all of it is there, or nothing. Open reads everything into memory. So reading never

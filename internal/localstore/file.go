@@ -24,24 +24,24 @@ import (
 // Format is the version of the file format that this build writes. It reads this version and all older ones.
 const Format = 1
 
-// lockTime is how long Open waits until another process closes the file. That is enough for a daemon that is just
+// lockTimeout is how long Open waits until another process closes the file. That is enough for a daemon that is just
 // ending.
-const lockTime = time.Second
+const lockTimeout = time.Second
 
 // The buckets and their keys. Each value is a record in JSON.
 const (
-	bucketMeta   = "meta"
-	keyFormat    = "format"
-	bucketMember = "member"
-	keyCurrent   = "current"
-	keyJoin      = "join"
-	keyPeers     = "peers"
-	keyRemoval   = "removal"
-	keyExclusion = "shutout"
-	keyReadmit   = "readmit"
-	keyMoved     = "moved"
-	prefixMade   = "made/"  // the entity's ID follows
-	bucketConfig = "config" // by configuration key
+	bucketMeta     = "meta"
+	keyFormat      = "format"
+	bucketMember   = "member"
+	keyCurrent     = "current"
+	keyJoin        = "join"
+	keyPeers       = "peers"
+	keyRemoval     = "removal"
+	keyExclusion   = "shutout"
+	keyReadmit     = "readmit"
+	keyMoved       = "moved"
+	prefixResource = "made/"  // the entity's ID follows
+	bucketConfig   = "config" // by configuration key
 )
 
 // A record is a value as it is in the file. bbolt has checksums only for its two meta pages. This checksum finds a
@@ -53,14 +53,14 @@ type record struct {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Open opens the store at path, and makes it if there is no such file. The folder must exist. Open fails with
+// Open opens the store at path, and creates it if there is no such file. The directory must exist. Open fails with
 // api.StoreDamaged for a damaged file, with api.StoreTooNew for a file of a newer format, with api.DiskFull, and with
 // api.Conflict if another process keeps the file open for longer than a second. It does not change a file that it
 // refuses.
 func Open(path string) (*Store, error) {
 	s, err := open(path)
 	if err != nil {
-		return nil, explain(path, err)
+		return nil, withReason(path, err)
 	}
 	return s, nil
 }
@@ -74,7 +74,7 @@ func open(path string) (*Store, error) {
 	case errors.Is(err, fs.ErrNotExist):
 		err = create(path)
 	case err == nil && info.Size() == 0:
-		err = damageError{"it is empty"} // bbolt would make a new store in it
+		err = damageError{"it is empty"} // bbolt would create a new store in it
 	}
 	if err != nil {
 		return nil, err
@@ -84,7 +84,7 @@ func open(path string) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{path: path, db: db}
-	err = guard(path, func() error {
+	err = catchCorruption(path, func() error {
 		return db.View(func(tx *bolt.Tx) (err error) {
 			s.data, err = read(tx)
 			return err
@@ -99,8 +99,8 @@ func open(path string) (*Store, error) {
 	return s, nil
 }
 
-// create makes an empty store under a temporary name and then gives it the real one, so that a crash never leaves half
-// a file there. It uses a link, since a rename would replace a file that another process has made meanwhile.
+// create writes an empty store under a temporary name and then gives it the real one, so that a crash never leaves half
+// a file there. It uses a link, since a rename would replace a file that another process has created meanwhile.
 func create(path string) error {
 	file, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".new")
 	if err != nil {
@@ -111,7 +111,7 @@ func create(path string) error {
 	if err := file.Close(); err != nil {
 		return err
 	}
-	if err := fill(fresh); err != nil {
+	if err := initialize(fresh); err != nil {
 		return err
 	}
 	if err := os.Link(fresh, path); err != nil && !errors.Is(err, fs.ErrExist) {
@@ -120,8 +120,8 @@ func create(path string) error {
 	return durable.Sync(filepath.Dir(path))
 }
 
-// fill makes an empty store in the empty file at path.
-func fill(path string) error {
+// initialize creates an empty store in the empty file at path.
+func initialize(path string) error {
 	db, err := openBolt(path)
 	if err != nil {
 		return err
@@ -140,7 +140,7 @@ func fill(path string) error {
 func openBolt(path string) (db *bolt.DB, err error) {
 	var file *os.File
 	options := &bolt.Options{
-		Timeout: lockTime,
+		Timeout: lockTimeout,
 		// Unlike the Raft log, this file has its free list in it. Without the list, bbolt scans the file at the start
 		// in a goroutine of its own, where a damaged page ends the process.
 		NoFreelistSync: false,
@@ -152,7 +152,7 @@ func openBolt(path string) (db *bolt.DB, err error) {
 			return file, err
 		},
 	}
-	err = guard(path, func() error {
+	err = catchCorruption(path, func() error {
 		var err error
 		db, err = bolt.Open(path, 0o600, options)
 		return err
@@ -179,9 +179,9 @@ func damageOr(err error) error {
 	return damageError{err.Error()}
 }
 
-// guard runs f. If bbolt panics because the file is damaged, or reads outside of its mapping, guard returns
+// catchCorruption runs f. If bbolt panics because the file is damaged, or reads outside of its mapping, it returns
 // api.StoreDamaged.
-func guard(path string, f func() error) (err error) {
+func catchCorruption(path string, f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
@@ -201,8 +201,8 @@ func damaged(path string, what any) error {
 		WithHint("stop incusd, and move its INCUS_DIR to another place, since volumes may be in it. If other members remain, start it and rejoin with a token from: incus cluster replace NAME. Restore an older copy of the file only on a standalone server: a member would lose its votes")
 }
 
-// explain gives an error of bbolt or of the operating system its reason code.
-func explain(path string, err error) error {
+// withReason gives an error of bbolt or of the operating system its reason code.
+func withReason(path string, err error) error {
 	var refusal *api.Error
 	var damage damageError
 	switch {
@@ -221,7 +221,7 @@ func explain(path string, err error) error {
 
 // read reads the whole file. It fails with a damageError or with api.StoreTooNew.
 func read(tx *bolt.Tx) (contents, error) {
-	data := contents{config: map[string]string{}, made: newMade()}
+	data := contents{config: map[string]string{}, resources: newResourceIndex()}
 	format := 0
 	if ok, err := get(tx, bucketMeta, keyFormat, &format); err != nil {
 		return data, err
@@ -244,7 +244,7 @@ func read(tx *bolt.Tx) (contents, error) {
 		getOptional(tx, keyReadmit, &data.readmit),
 		getOptional(tx, keyMoved, &data.moved),
 		readConfig(tx, data.config),
-		readMade(tx, data.made),
+		readResources(tx, data.resources),
 	)
 }
 
@@ -253,13 +253,13 @@ func getOptional(tx *bolt.Tx, key string, into any) error {
 	return err
 }
 
-func readMade(tx *bolt.Tx, all made) error {
+func readResources(tx *bolt.Tx, all resourceIndex) error {
 	bucket := tx.Bucket([]byte(bucketMember))
 	if bucket == nil {
 		return missing(bucketMember)
 	}
 	rows := bucket.Cursor()
-	for key, data := rows.Seek([]byte(prefixMade)); bytes.HasPrefix(key, []byte(prefixMade)); key, data = rows.Next() {
+	for key, data := rows.Seek([]byte(prefixResource)); bytes.HasPrefix(key, []byte(prefixResource)); key, data = rows.Next() {
 		var m Made
 		if err := decode(bucketMember, string(key), data, &m); err != nil {
 			return err

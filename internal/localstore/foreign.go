@@ -12,9 +12,9 @@ import (
 // sqliteMagic is at the beginning of each SQLite file. Other products keep their database in such files.
 var sqliteMagic = []byte("SQLite format 3\x00")
 
-// foreignTraces are files that other products make in their state directory at the first start, and that this daemon
-// never makes.
-var foreignTraces = []struct{ path, product string }{
+// foreignFiles are files that other products create in their state directory at the first start, and that this daemon
+// never creates.
+var foreignFiles = []struct{ path, product string }{
 	{"devlxd", "LXD"},
 	{"lxd.db", "LXD"},
 	{"guestapi", "Incus"},
@@ -31,7 +31,7 @@ func CheckOurs(dir string) error {
 	if _, err := os.Stat(own); err == nil && !sqlite {
 		return nil
 	}
-	for _, trace := range foreignTraces {
+	for _, trace := range foreignFiles {
 		if _, err := os.Stat(filepath.Join(dir, trace.path)); err == nil {
 			return belongsTo(dir, trace.product)
 		}

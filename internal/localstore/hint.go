@@ -17,7 +17,7 @@ const maxHint = 64 << 10
 // A hintFile keeps the commit hints. They change with every entry of the log and may be lost, so they are written
 // without waiting for the disk. bbolt cannot do that safely: without its syncs, a power cut may leave a tree with pages
 // that were never written. So the hints are in a file of their own. It has one line: a CRC-32C and, in JSON, the index
-// of each replica. A line with a wrong checksum is ignored.
+// of each local database. A line with a wrong checksum is ignored.
 type hintFile struct {
 	mu      sync.Mutex
 	file    *os.File
@@ -52,7 +52,7 @@ func (h *hintFile) set(replicaID string, index uint64) error {
 	return h.write()
 }
 
-// forget drops the hint of a replica that is gone. It is harmless if the file cannot be written, since the replica's ID
+// forget drops the hint of a local database that is gone. It is harmless if the file cannot be written, since the local database's ID
 // is never used again.
 func (h *hintFile) forget(replicaID string) {
 	h.mu.Lock()

@@ -10,9 +10,9 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// lookTime is how long Look waits for a daemon that has the file open. A daemon that is just starting waits longer than
+// inspectTimeout is how long Look waits for a daemon that has the file open. A daemon that is just starting waits longer than
 // that for the lock, so Look does not disturb it.
-const lookTime = 50 * time.Millisecond
+const inspectTimeout = 50 * time.Millisecond
 
 // Look reads this server's own configuration and the members that it knows. It changes nothing. It fails with
 // api.Conflict while a daemon has the store open, with os.ErrNotExist if there is no store, and otherwise like Open.
@@ -20,8 +20,8 @@ func Look(path string) (config map[string]string, peers []Peer, err error) {
 	if _, err := os.Stat(path); err != nil {
 		return nil, nil, err
 	}
-	err = guard(path, func() error {
-		db, err := bolt.Open(path, 0, &bolt.Options{ReadOnly: true, Timeout: lookTime, NoStatistics: true})
+	err = catchCorruption(path, func() error {
+		db, err := bolt.Open(path, 0, &bolt.Options{ReadOnly: true, Timeout: inspectTimeout, NoStatistics: true})
 		if err != nil {
 			return damageOr(err)
 		}
@@ -32,7 +32,7 @@ func Look(path string) (config map[string]string, peers []Peer, err error) {
 		}), db.Close())
 	})
 	if err != nil {
-		err = explain(path, err)
+		err = withReason(path, err)
 	}
 	return config, peers, err
 }

@@ -14,7 +14,7 @@ const prefixPower = "power/"
 // defines their JSON.
 func (s *Store) PowerRecords() (map[string]json.RawMessage, error) {
 	all := map[string]json.RawMessage{}
-	err := guard(s.path, func() error {
+	err := catchCorruption(s.path, func() error {
 		return s.db.View(func(tx *bolt.Tx) error {
 			cursor := tx.Bucket([]byte(bucketMember)).Cursor()
 			for key, value := cursor.Seek([]byte(prefixPower)); bytes.HasPrefix(key, []byte(prefixPower)); key, value = cursor.Next() {

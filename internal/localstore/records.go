@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// A Replica is one copy of the cluster's store on this machine.
+// A Replica identifies a local database: this member's copy of the replicated store, with its Raft log.
 type Replica struct {
 	// ID is the Raft server ID: new at every join, never reused.
 	ID string `json:"id"`
-	// Dir is the name of its folder under database/global/.
+	// Dir is the name of its directory under database/global/.
 	Dir string `json:"dir"`
-	// ClusterID is the cluster that the replica is of.
+	// ClusterID is the cluster that the local database is of.
 	ClusterID string `json:"cluster_id"`
-	// Incarnation is that of the cluster, as the replica last had it; 0 if it is not known. Each recovery of a cluster
+	// Incarnation is that of the cluster, as the local database last had it; 0 if it is not known. Each recovery of a cluster
 	// begins a new one.
 	Incarnation int `json:"incarnation,omitempty"`
 }
@@ -48,7 +48,7 @@ type Readmission struct {
 
 // A JoinRecord says that a join has begun. It has all that is needed to go on with it.
 type JoinRecord struct {
-	// Replica is the new replica, which fills beside the current one.
+	// Replica is the new local database, which fills beside the current one.
 	Replica Replica `json:"replica"`
 	// Name and Address are those under which this server was admitted.
 	Name    string `json:"name"`
@@ -76,7 +76,7 @@ func (j *JoinRecord) clone() *JoinRecord {
 	return &c
 }
 
-// A Peer is another member as this one last knew it. It is enough to reach and recognize the member before the replica
+// A Peer is another member as this one last knew it. It is enough to reach and recognize the member before the local database
 // can be read.
 type Peer struct {
 	ID      string `json:"id"`
@@ -98,14 +98,14 @@ type Removal struct {
 	Graceful bool `json:"graceful"`
 }
 
-// A Made is the record of what this machine has, or may have, of one entity of the cluster. It is enough to remove the
+// A Made is the record of what this host has, or may have, of one entity of the cluster. It is enough to remove the
 // entity when the cluster's row is gone.
 type Made struct {
 	// ID is the entity's.
 	ID string `json:"id"`
-	// Owner is the ID of the replica that the entity was created for.
+	// Owner is the ID of the local database that the entity was created for.
 	Owner string `json:"owner"`
-	// Kind, Project, Pool, Name and Type are those that the entity had when it was made.
+	// Kind, Project, Pool, Name and Type are those that the entity had when it was created.
 	Kind    string `json:"kind"`
 	Project string `json:"project,omitempty"`
 	Pool    string `json:"pool,omitempty"`
@@ -113,21 +113,21 @@ type Made struct {
 	Type    string `json:"type"`
 	// Config has all its keys, the cluster's and this member's.
 	Config map[string]string `json:"config,omitempty"`
-	// Revision is the revision of the entity that was made.
+	// Revision is the revision of the entity that was created.
 	Revision uint64 `json:"revision"`
-	// Done is false while the entity is being made. Then half of it may be there.
+	// Done is false while the entity is being created. Then half of it may be there.
 	Done bool `json:"done"`
-	// Mark is the ID of a former member, if this server has found the entity on that member's disk and has not made it.
+	// Mark is the ID of a former member, if this server has found the entity on that member's disk and has not created it.
 	// The mark on the disk has this ID. Empty means that the mark has the ID Owner.
 	Mark string `json:"mark,omitempty"`
 	// Used is true once this server has used, as a member, an entity that it has found on a disk. Until then the entity
 	// stays on the disk if the join fails.
 	Used bool `json:"used,omitempty"`
-	// Fate applies once Owner is a former replica. It is recorded before the replica is replaced.
+	// Fate applies once Owner is a former local database. It is recorded before the local database is replaced.
 	Fate Fate `json:"fate,omitempty"`
 }
 
-// A Fate says what happens to an entity of a former replica. With the zero value, it is removed unless it holds data.
+// A Fate says what happens to an entity of a former local database. With the zero value, it is removed unless it holds data.
 type Fate string
 
 const (

@@ -16,8 +16,8 @@ func (s *Store) Exclusion() (Exclusion, bool) {
 	return *s.data.exclusion, true
 }
 
-// SetExclusion records that this member does not take part any more with the replica in the folder dir. It does nothing
-// if dir is not the current replica's folder any more.
+// SetExclusion records that this member does not take part any more with the local database in the directory dir. It does nothing
+// if dir is not the current local database's directory any more.
 func (s *Store) SetExclusion(dir string, out Exclusion) error {
 	return s.change(func(tx *bolt.Tx, data *contents) error {
 		if data.current == nil || data.current.Dir != dir {
@@ -46,7 +46,7 @@ func (s *Store) ClearReadmission() error {
 	})
 }
 
-// A Switch replaces this member's replica by another one, of the same cluster or of a restored one.
+// A Switch replaces this member's local database by another one, of the same cluster or of a restored one.
 type Switch struct {
 	Replica Replica
 	// Readmit, if not nil, is what this member has to ask the recovered cluster.
@@ -57,8 +57,8 @@ type Switch struct {
 	Peers []Peer
 }
 
-// SwitchReplica makes another replica the current one, in one transaction. It forgets that the member was excluded or
-// removed, since that was about the old replica.
+// SwitchReplica makes another local database the current one, in one transaction. It forgets that the member was excluded or
+// removed, since that was about the old local database.
 func (s *Store) SwitchReplica(to Switch) error {
 	return s.change(func(tx *bolt.Tx, data *contents) error {
 		data.current, data.exclusion, data.removal, data.readmit = &to.Replica, nil, nil, to.Readmit
@@ -122,7 +122,7 @@ func (s *Store) SetMoved(moved map[string]Move, config map[string]string) error 
 	})
 }
 
-// NoteIncarnation records to which incarnation of its cluster the current replica belongs.
+// NoteIncarnation records to which incarnation of its cluster the current local database belongs.
 func (s *Store) NoteIncarnation(n int) error {
 	current, ok := s.Current()
 	if !ok || current.Incarnation == n {

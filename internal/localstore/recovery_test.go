@@ -38,7 +38,7 @@ func TestSwitchReplicaForgetsWhatWasAboutTheOldReplica(t *testing.T) {
 	if len(s.Peers()) != 1 {
 		t.Error("the peers are gone")
 	}
-	// This comes late, and is about the old replica.
+	// This comes late, and is about the old local database.
 	must(t, s.SetExclusion(first.Dir, Exclusion{Reason: "member_fenced"}))
 	if _, ok := s.Exclusion(); ok {
 		t.Error("shut out for what the former replica was")

@@ -37,7 +37,7 @@ type contents struct {
 	readmit   *Readmission
 	moved     map[string]Move
 	config    map[string]string
-	made      made
+	resources resourceIndex
 }
 
 // Path returns the name of the file.
@@ -50,10 +50,10 @@ func (s *Store) Close() error {
 	return errors.Join(s.hint.close(), s.db.Close())
 }
 
-// ReplicaIDs returns the IDs of the replica that a join is filling and of the one in use.
+// ReplicaIDs returns the IDs of the local database that a join is filling and of the one in use.
 func (s *Store) ReplicaIDs() []string {
 	var ids []string
-	// The join is read first: when it succeeds, one transaction makes its replica the current one.
+	// The join is read first: when it succeeds, one transaction makes its local database the current one.
 	if rec, ok := s.Join(); ok {
 		ids = append(ids, rec.Replica.ID)
 	}
@@ -63,7 +63,7 @@ func (s *Store) ReplicaIDs() []string {
 	return ids
 }
 
-// Current returns this member's replica. It is false until the first SetCurrent.
+// Current returns this member's local database. It is false until the first SetCurrent.
 func (s *Store) Current() (Replica, bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -73,7 +73,7 @@ func (s *Store) Current() (Replica, bool) {
 	return *s.data.current, true
 }
 
-// SetCurrent makes r this member's replica.
+// SetCurrent makes r this member's local database.
 func (s *Store) SetCurrent(r Replica) error {
 	return s.change(func(tx *bolt.Tx, data *contents) error {
 		data.current = &r
@@ -116,8 +116,8 @@ func (s *Store) ClearJoin() error {
 	return err
 }
 
-// FinishJoin makes the joining replica the current one and forgets the join, in one transaction. It returns the replica
-// that was current, whose folder can be removed; the zero value means that there was none. It fails if no join has
+// FinishJoin makes the joining local database the current one and forgets the join, in one transaction. It returns the local database
+// that was current, whose directory can be removed; the zero value means that there was none. It fails if no join has
 // begun.
 func (s *Store) FinishJoin() (old Replica, err error) {
 	err = s.change(func(tx *bolt.Tx, data *contents) error {
@@ -144,7 +144,7 @@ func (s *Store) FinishJoin() (old Replica, err error) {
 	return old, nil
 }
 
-// Removal reports whether this server was removed from the cluster of its current replica.
+// Removal reports whether this server was removed from the cluster of its current local database.
 func (s *Store) Removal() (Removal, bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -154,7 +154,7 @@ func (s *Store) Removal() (Removal, bool) {
 	return *s.data.removal, true
 }
 
-// SetRemoval records that this server was removed from the cluster of its current replica.
+// SetRemoval records that this server was removed from the cluster of its current local database.
 func (s *Store) SetRemoval(r Removal) error {
 	return s.change(func(tx *bolt.Tx, data *contents) error {
 		data.removal = &r
@@ -162,8 +162,8 @@ func (s *Store) SetRemoval(r Removal) error {
 	})
 }
 
-// StartOver makes fresh the current replica and forgets the former cluster, in one transaction. The configuration
-// stays, and so do the records of what was made. It fails while a join is recorded.
+// StartOver makes fresh the current local database and forgets the former cluster, in one transaction. The configuration
+// stays, and so do the resource records. It fails while a join is recorded.
 func (s *Store) StartOver(fresh Replica) error {
 	var old Replica
 	err := s.change(func(tx *bolt.Tx, data *contents) error {
@@ -242,18 +242,18 @@ func setKey(tx *bolt.Tx, config map[string]string, key, value string) error {
 	return put(tx, bucketConfig, key, value)
 }
 
-// CommitHint returns an index up to which the log of the replica is certainly committed; 0 if nothing is known. After a
-// crash of the machine it may be too low, but never too high.
+// CommitHint returns an index up to which the log of the local database is certainly committed; 0 if nothing is known. After a
+// crash of the host it may be too low, but never too high.
 func (s *Store) CommitHint(replicaID string) uint64 {
 	return s.hint.get(replicaID)
 }
 
-// SetCommitHint records that the log of the replica is committed up to index. It ignores an index that is lower than
-// the recorded one. It does not wait for the disk. If a crash of the machine loses the hint, this member shows older
+// SetCommitHint records that the log of the local database is committed up to index. It ignores an index that is lower than
+// the recorded one. It does not wait for the disk. If a crash of the host loses the hint, this member shows older
 // data until it hears from a leader.
 func (s *Store) SetCommitHint(replicaID string, index uint64) error {
 	if err := s.hint.set(replicaID, index); err != nil {
-		return explain(s.path, err)
+		return withReason(s.path, err)
 	}
 	return nil
 }
@@ -273,9 +273,9 @@ func (s *Store) change(f func(tx *bolt.Tx, data *contents) error) error {
 
 // write runs f in one transaction. The caller has the lock.
 func (s *Store) write(f func(tx *bolt.Tx) error) error {
-	err := s.ballast.Retry(func() error { return guard(s.path, func() error { return s.db.Update(f) }) })
+	err := s.ballast.Retry(func() error { return catchCorruption(s.path, func() error { return s.db.Update(f) }) })
 	if err != nil {
-		return explain(s.path, err)
+		return withReason(s.path, err)
 	}
 	s.replenish()
 	return nil

@@ -301,7 +301,7 @@ func TestErrorsHaveTheirReasonAndNameTheFile(t *testing.T) {
 		{damageError{"x"}, api.StoreDamaged},
 		{fs.ErrPermission, api.Internal},
 	} {
-		err := explain("/var/lib/x/local.db", fmt.Errorf("act: %w", test.err))
+		err := withReason("/var/lib/x/local.db", fmt.Errorf("act: %w", test.err))
 		if got := api.AsError(err).Reason; got != test.want || !strings.Contains(err.Error(), "/var/lib/x/local.db") {
 			t.Errorf("%v: got %s: %v", test.err, got, err)
 		}

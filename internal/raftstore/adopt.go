@@ -19,9 +19,9 @@ import (
 // drops its own log, because that log may hold other entries under the same indexes and terms. It gets the present
 // state from a member of the recovered cluster, begins again with it, and asks to be readmitted.
 
-// adoptPause is how long the transfer of the state may make no progress. There is no limit for the whole transfer,
+// adoptIdleTimeout is how long the transfer of the state may make no progress. There is no limit for the whole transfer,
 // which depends on the link.
-const adoptPause = 10 * time.Second
+const adoptIdleTimeout = 10 * time.Second
 
 // adoptRequest names the last entry that the calling member has applied, in the log of its own lineage.
 type adoptRequest struct {
@@ -34,7 +34,7 @@ type adoptReply struct {
 	Error *api.Error `json:"error,omitempty"`
 }
 
-// Position returns the last entry that this replica has applied, in the form that a request for readmission needs.
+// Position returns the last entry that the local database has applied, in the form that a request for readmission needs.
 func (s *Store) Position() state.MemberReadmit {
 	view, own := s.fsm.state.View(), s.lineage()
 	return state.MemberReadmit{ID: s.cfg.ID, Incarnation: own.Incarnation, Recovery: own.Recovery, Index: view.Index(), Term: view.Term()}
@@ -90,12 +90,12 @@ func (s *Store) fetchFrom(ctx context.Context, id string) (*state.View, error) {
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
-	conn = &boundedConn{conn, adoptPause}
+	conn = &boundedConn{conn, adoptIdleTimeout}
 	at := s.Position()
 	if err := writeMessage(conn, adoptRequest{Index: at.Index, Term: at.Term}); err != nil {
 		return nil, err
 	}
-	r := bufio.NewReaderSize(steadyReader{conn, adoptPause}, maxHello)
+	r := bufio.NewReaderSize(boundedReader{conn, adoptIdleTimeout}, maxHello)
 	var reply adoptReply
 	if err := readMessage(r, &reply); err != nil {
 		return nil, err
@@ -107,7 +107,7 @@ func (s *Store) fetchFrom(ctx context.Context, id string) (*state.View, error) {
 	if err := fresh.Restore(r); err != nil {
 		return nil, fmt.Errorf("state received from member %s: %w", id, err)
 	}
-	if got := LineageOf(fresh.View()); s.lineage().of(got) != kinNewer {
+	if got := LineageOf(fresh.View()); s.lineage().relationOf(got) != lineageNewer {
 		return nil, fmt.Errorf("member %s sent the state of %s", id, got)
 	}
 	return fresh.View(), nil
@@ -115,10 +115,10 @@ func (s *Store) fetchFrom(ctx context.Context, id string) (*state.View, error) {
 
 // serveAdoption sends the present state to a member of an earlier lineage, or the reason why it does not.
 func (s *Store) serveAdoption(conn net.Conn, st *stream, h hello) {
-	if err := conn.SetReadDeadline(time.Now().Add(adoptPause)); err != nil {
+	if err := conn.SetReadDeadline(time.Now().Add(adoptIdleTimeout)); err != nil {
 		return
 	}
-	conn = &boundedConn{conn, adoptPause}
+	conn = &boundedConn{conn, adoptIdleTimeout}
 	var req adoptRequest
 	if err := readMessage(st.r, &req); err != nil {
 		return
@@ -139,7 +139,7 @@ func (s *Store) serveAdoption(conn net.Conn, st *stream, h hello) {
 }
 
 func (s *Store) presentFor(h hello, req adoptRequest) (*state.View, error) {
-	if s.lineage().of(h.Lineage) != kinOlder {
+	if s.lineage().relationOf(h.Lineage) != lineageOlder {
 		return nil, api.Errorf(api.Conflict, "this member knows of no recovery after %s", h.Lineage)
 	}
 	ctx, cancel := context.WithTimeout(s.ctx, s.cfg.Timing.Call)

@@ -41,8 +41,8 @@ type write struct {
 // StoreLog implements raft.LogStore.
 func (a *aheadLog) StoreLog(l *raft.Log) error { return a.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs implements raft.LogStore. Only one write is under way at a time. After a write has failed there is no
-// other, because the guardedLog below has stopped this member.
+// StoreLogs implements raft.LogStore. Only one write is in progress at a time. After a write has failed there is no
+// other, because the failStopLog below has stopped this member.
 func (a *aheadLog) StoreLogs(logs []*raft.Log) error {
 	if err := a.flush(); err != nil {
 		return err

@@ -72,7 +72,7 @@ func (s *Store) ReachAt(ctx context.Context, id, address string) error {
 		return api.Errorf(api.AddressUnreach, "%s", cmp.Or(s.cfg.Lookup.Explain(ctx, address, err), err.Error()))
 	}
 	if m, ok := s.fsm.state.View().Member(id); ok {
-		s.moves.found(id, m.Address, address)
+		s.overrides.found(id, m.Address, address)
 	}
 	return conn.Close()
 }

@@ -18,7 +18,7 @@ import (
 const (
 	// promptApply is how long a healthy follower may take to apply a committed entry.
 	promptApply = 100 * time.Millisecond
-	// recheckInterval is how often a long wait for the local replica checks whether it can still succeed.
+	// recheckInterval is how often a long wait for the local database checks whether it can still succeed.
 	recheckInterval = 50 * time.Millisecond
 )
 
@@ -68,16 +68,16 @@ func (s *Store) hasApplied(index uint64) bool {
 // isBehind reports whether this member lacks a committed entry, and can expect to receive it. Without a quorum it cannot.
 func (s *Store) isBehind() bool {
 	newest, _, heard := s.commits.get()
-	return !s.hasApplied(newest.Index) && !s.isCutOff() && time.Since(heard) < 2*s.cfg.Timing.CatchUp
+	return !s.hasApplied(newest.Index) && !s.isPartitioned() && time.Since(heard) < 2*s.cfg.Timing.CatchUp
 }
 
-// isCutOff reports whether a majority of the voters did not answer the last roll call.
-func (s *Store) isCutOff() bool {
+// isPartitioned reports whether a majority of the voters did not answer the last probe round.
+func (s *Store) isPartitioned() bool {
 	q, asked := s.lostQuorum()
 	return asked && q.lost()
 }
 
-// catchUp blocks until this replica has applied the entry that n says is committed, or ctx ends. The entry may still be on
+// catchUp blocks until the local database has applied the entry that n says is committed, or ctx ends. The entry may still be on
 // its way, so catchUp repeatedly tells Raft that it is committed.
 func (s *Store) catchUp(ctx context.Context, n CommitNotice) error {
 	changed := s.leaderChanged()
@@ -119,7 +119,7 @@ func (s *Store) awaitApplied(ctx context.Context, n CommitNotice) error {
 	}
 	start := time.Now()
 	waiting, cancel := contextUntil(ctx, recheckInterval, func() bool {
-		return s.excluded() != nil || s.isCutOff() || s.reserve.full() && time.Since(start) >= s.cfg.Timing.Call
+		return s.excluded() != nil || s.isPartitioned() || s.reserve.full() && time.Since(start) >= s.cfg.Timing.Call
 	})
 	defer cancel()
 	switch err := s.catchUp(waiting, n); {
@@ -127,7 +127,7 @@ func (s *Store) awaitApplied(ctx context.Context, n CommitNotice) error {
 		return err
 	case errors.Is(ctx.Err(), context.Canceled):
 		return ctx.Err()
-	case s.excluded() != nil, s.isCutOff():
+	case s.excluded() != nil, s.isPartitioned():
 		return s.noQuorum("no leader is known")
 	case s.reserve.full():
 		return s.behindOnFullDisk()
@@ -155,7 +155,7 @@ func (s *Store) applyWithoutLeader() bool {
 	return false
 }
 
-// errBehind returns the error of a call that has waited for the local replica in vain.
+// errBehind returns the error of a call that has waited for the local database in vain.
 func (s *Store) errBehind() *api.Error {
 	newest, _, _ := s.commits.get()
 	return api.Errorf(api.MemberBehind, "Member %q is behind the cluster: it has applied the log up to entry %d of %d",
@@ -163,7 +163,7 @@ func (s *Store) errBehind() *api.Error {
 }
 
 // behindOnFullDisk is the error of a read on a follower that cannot store the leader's entries. It cannot record a deletion
-// either, so the hint names a command that needs no replica.
+// either, so the hint names a command that needs no local database.
 func (s *Store) behindOnFullDisk() *api.Error {
 	return s.diskFull().WithHint("this member cannot replicate until it has free space; on its host, delete files of an instance with " +
 		"incus file delete INSTANCE/PATH, then try again")

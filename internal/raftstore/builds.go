@@ -21,7 +21,7 @@ type builds struct {
 	byID map[string]peerBuild
 }
 
-func (b *builds) note(id string, build peerBuild) {
+func (b *builds) record(id string, build peerBuild) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.byID == nil {

@@ -45,7 +45,7 @@ type CommitNotice struct {
 	Silent map[string]time.Duration
 }
 
-// ReadIndexReply gives the index that a replica must have applied before it answers a read.
+// ReadIndexReply gives the index that a local database must have applied before it answers a read.
 type ReadIndexReply struct {
 	Commit  CommitNotice
 	Refused string
@@ -102,7 +102,7 @@ func (c *calls) mayPropose(cmd state.Command) *api.Error {
 		}
 	}
 	if _, known := c.store.peer(c.from); known && !ok {
-		return nil // it is a member that joined while this one was away
+		return nil // it is a member that joined while this one was offline
 	}
 	return api.Errorf(api.NotAuthorized, "a server that is not a member may not change the cluster")
 }
@@ -115,7 +115,7 @@ func (c *calls) known() error {
 	return nil
 }
 
-// ReadIndex returns the index that a replica must have applied before it answers a linearizable read.
+// ReadIndex returns the index that a local database must have applied before it answers a linearizable read.
 func (c *calls) ReadIndex(_ *struct{}, reply *ReadIndexReply) error {
 	if err := c.known(); err != nil {
 		return err
@@ -192,9 +192,9 @@ type clients struct {
 type client struct {
 	mu      sync.Mutex
 	rpc     *rpc.Client
-	conn    *heardConn    // the connection that rpc uses
-	opening chan struct{} // closed when the attempt under way ends; nil if there is none
-	failed  time.Time     // when the last attempt to connect failed, with err
+	conn    *monitoredConn // the connection that rpc uses
+	opening chan struct{}  // closed when the attempt in progress ends; nil if there is none
+	failed  time.Time      // when the last attempt to connect failed, with err
 	err     error
 }
 
@@ -228,9 +228,9 @@ func (s *Store) call(ctx context.Context, id, method string, args, reply any) er
 	return err
 }
 
-// callApart is like call, but uses a connection of its own. It is for args of many bytes: on the shared connection,
+// callDedicated is like call, but uses a connection of its own. It is for args of many bytes: on the shared connection,
 // small calls would wait behind them, and take the connection for dead.
-func (s *Store) callApart(ctx context.Context, id, method string, args, reply any, bytes int) error {
+func (s *Store) callDedicated(ctx context.Context, id, method string, args, reply any, bytes int) error {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timing.Call+transferTime(bytes))
 	defer cancel()
 	conn, err := s.dial(ctx, id, purposeCall)
@@ -317,7 +317,7 @@ func (cl *client) dial(s *Store, id string) {
 	cl.mu.Lock()
 	defer cl.mu.Unlock()
 	if err == nil {
-		cl.conn = &heardConn{Conn: &boundedConn{s.track(conn, id), s.cfg.Timing.Call}}
+		cl.conn = &monitoredConn{Conn: &boundedConn{s.track(conn, id), s.cfg.Timing.Call}}
 		cl.rpc = rpc.NewClient(cl.conn)
 	} else {
 		cl.failed = time.Now()
@@ -327,7 +327,7 @@ func (cl *client) dial(s *Store, id string) {
 	cl.opening = nil
 }
 
-// drop forgets a connection that failed, so that the next call makes a new one.
+// drop forgets a connection that failed, so that the next call creates a new one.
 func (cl *client) drop(c *rpc.Client) {
 	cl.mu.Lock()
 	if cl.rpc == c {

@@ -72,16 +72,16 @@ func (s *Store) compact() {
 			s.cfg.Logger.Debug("no snapshot this time", "err", err)
 			continue
 		}
-		if err := s.tidy(); err != nil {
+		if err := s.reclaimSpace(); err != nil {
 			s.fail(err)
 			return
 		}
 	}
 }
 
-// tidy removes what the files have too much of: older snapshots that the log does not continue any more, and the free
+// reclaimSpace removes what the files have too much of: older snapshots that the log does not continue any more, and the free
 // space of a log file that was far longer once. It fails if the log cannot be used afterwards.
-func (s *Store) tidy() error {
+func (s *Store) reclaimSpace() error {
 	first, err := s.disk.db.FirstIndex()
 	if err == nil {
 		err = s.disk.snapshots.dropBefore(first)

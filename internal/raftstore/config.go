@@ -40,7 +40,7 @@ type Timing struct {
 	GiveUp time.Duration
 	// StaleAfter is how long ReadOrStale waits for a leader. Default 800 ms.
 	StaleAfter time.Duration
-	// CatchUp is how long Propose and ReadOrOffline wait for a replica that is behind. Default 30 s.
+	// CatchUp is how long Propose and ReadOrOffline wait for a local database that is behind. Default 30 s.
 	CatchUp time.Duration
 }
 
@@ -87,16 +87,16 @@ type Config struct {
 	ID string
 	// ClusterID names the cluster; connections between different clusters are refused.
 	ClusterID string
-	// Dir is the replica's own directory. If Create is set, Open makes it. Otherwise it must hold a replica.
+	// Dir is the local database's own directory. If Create is set, Open creates it. Otherwise it must hold a local database.
 	Dir    string
 	Create bool
-	// Bootstrap makes a new replica a cluster of one. Without it a new replica waits
+	// Bootstrap starts a cluster of one in a new local database. Without it, a new database waits
 	// until a leader adds it.
 	Bootstrap bool
 	// Certificate returns this member's own key pair, which it shows to other members. It is called for each new
 	// connection.
 	Certificate func() *tls.Certificate
-	// Peers are the members as last known. They are used until the replica has caught up with the cluster.
+	// Peers are the members as last known. They are used until the local database has caught up with the cluster.
 	Peers []Peer
 	// Removed is set if this member is known to be removed. The store then only shows the state that it has.
 	Removed *state.Removed
@@ -128,8 +128,8 @@ type Config struct {
 	// Moved has new addresses of members, by member ID. Each is used while the member's row, or Peers, still has the
 	// address that it replaces, and never again after the row has had a different one.
 	Moved map[string]Move
-	// Incarnation is the cluster's incarnation that the replica belonged to when it was last open; 0 for a new
-	// replica.
+	// Incarnation is the cluster's incarnation that the local database belonged to when it was last open; 0 for a new
+	// local database.
 	Incarnation int
 	// FenceReason, if set, is why this member is fenced; see Store.Fence.
 	FenceReason *api.Error

@@ -77,7 +77,7 @@ func (c *conns) closeIf(match func(peer string) bool) {
 
 // watchPeers closes the connections with a server as soon as the tables no longer have it as a member, because its
 // key must not be accepted for longer than its row exists. If the tables say that this member itself was removed,
-// watchPeers notes that and ends.
+// watchPeers detects that and ends.
 func (s *Store) watchPeers() {
 	for {
 		view := s.fsm.state.View()
@@ -85,7 +85,7 @@ func (s *Store) watchPeers() {
 			s.learnRemoval(r)
 			return
 		}
-		s.moves.forget(view)
+		s.overrides.forget(view)
 		s.conns.closeIf(func(peer string) bool {
 			_, known := s.peer(peer)
 			return !known

@@ -16,8 +16,8 @@ import (
 // data still moves. So a connection is given up only when nothing moves any more.
 
 const (
-	// stride is how many bytes are written under one deadline.
-	stride = 16 << 10
+	// writeChunk is how many bytes are written under one deadline.
+	writeChunk = 16 << 10
 	// slowestLink is the speed, in bytes per second, from which a call works out the extra time for its size.
 	slowestLink = 64 << 10
 )
@@ -40,21 +40,21 @@ func (c *boundedConn) Write(p []byte) (n int, err error) {
 			return n, err
 		}
 		var taken int
-		taken, err = c.Conn.Write(p[n:min(n+stride, len(p))])
+		taken, err = c.Conn.Write(p[n:min(n+writeChunk, len(p))])
 		n += taken
 	}
 	return n, err
 }
 
-// A heardConn knows for how long the other end has been silent although something was sent to it. The system reports
+// A monitoredConn knows for how long the other end has been silent although something was sent to it. The system reports
 // no error when a firewall has forgotten a connection, or when the other host has got another address.
-type heardConn struct {
+type monitoredConn struct {
 	net.Conn
 	mu   sync.Mutex
 	sent time.Time // when something was first written after the last answer; zero if nothing was
 }
 
-func (c *heardConn) Write(p []byte) (int, error) {
+func (c *monitoredConn) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	if c.sent.IsZero() {
 		c.sent = time.Now()
@@ -63,7 +63,7 @@ func (c *heardConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-func (c *heardConn) Read(p []byte) (int, error) {
+func (c *monitoredConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if n > 0 {
 		c.mu.Lock()
@@ -73,7 +73,7 @@ func (c *heardConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (c *heardConn) silentFor() time.Duration {
+func (c *monitoredConn) silentFor() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.sent.IsZero() {
@@ -82,34 +82,34 @@ func (c *heardConn) silentFor() time.Duration {
 	return time.Since(c.sent)
 }
 
-// A steadyReader reads from a connection, and gives up if nothing arrives for bound.
-type steadyReader struct {
+// A boundedReader reads from a connection, and gives up if nothing arrives for bound.
+type boundedReader struct {
 	conn  net.Conn
 	bound time.Duration
 }
 
-func (r steadyReader) Read(p []byte) (int, error) {
+func (r boundedReader) Read(p []byte) (int, error) {
 	if err := r.conn.SetReadDeadline(time.Now().Add(r.bound)); err != nil {
 		return 0, err
 	}
 	return r.conn.Read(p)
 }
 
-// A patientConn carries Raft's calls, one after the other. Raft sets one deadline for a whole call. Here that
+// A progressConn carries Raft's calls, one after the other. Raft sets one deadline for a whole call. Here that
 // deadline only limits how long the other end may take to answer once it has received everything.
-type patientConn struct {
+type progressConn struct {
 	boundedConn
 	answer time.Duration
 }
 
 // SetDeadline is called by Raft at the beginning of each call.
-func (c *patientConn) SetDeadline(t time.Time) error {
+func (c *progressConn) SetDeadline(t time.Time) error {
 	c.answer = time.Until(t)
 	return nil
 }
 
 // Read waits for an answer. It does not give up while the other end still receives what was sent.
-func (c *patientConn) Read(p []byte) (int, error) {
+func (c *progressConn) Read(p []byte) (int, error) {
 	moved, left := time.Now(), unsent(c.Conn)
 	for {
 		limit := c.answer

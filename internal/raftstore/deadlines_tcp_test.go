@@ -26,7 +26,7 @@ func TestAnswerIsAwaitedWhileTheOtherEndStillReads(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			conn := slowReader(t, read.bytes, 3*bound)
-			c := &patientConn{boundedConn{conn, bound}, bound}
+			c := &progressConn{boundedConn{conn, bound}, bound}
 			if err := c.SetDeadline(time.Now().Add(bound)); err != nil {
 				t.Fatal(err)
 			}

@@ -15,7 +15,7 @@ import (
 	"incusd/internal/durable"
 )
 
-// The formats of a replica directory. raft.db holds the number under keyFormat.
+// The formats of a database directory. raft.db holds the number under keyFormat.
 const (
 	// formatBolt means that raft.db has all entries. Every release reads it, and this build writes no other.
 	formatBolt = 1
@@ -28,19 +28,19 @@ var keyFormat = []byte("incus.format")
 // lockTime bounds the wait for the lock on the log file.
 const lockTime = 2 * time.Second
 
-// disk is one replica's directory: log, stable store and snapshots.
+// disk is one local database's directory: log, stable store and snapshots.
 type disk struct {
 	dir       string
 	db        *fileLog
 	snapshots *snapshots
-	// journal holds the entries that follow those in db, if a formatJournal replica is opened read-only.
+	// journal holds the entries that follow those in db, if a formatJournal local database is opened read-only.
 	journal []*raft.Log
 }
 
 func logFile(dir string) string { return filepath.Join(dir, "raft.db") }
 
-// openDisk opens the replica's directory. It makes a new replica only if cfg.Create is set. Otherwise it checks the
-// whole replica before it changes anything: with an empty log in place of a lost one, this member would have
+// openDisk opens the local database's directory. It creates a new local database only if cfg.Create is set. Otherwise it checks the
+// whole local database before it changes anything: with an empty log in place of a lost one, this member would have
 // forgotten its votes.
 func openDisk(cfg *Config) (*disk, error) {
 	d := &disk{dir: cfg.Dir}
@@ -48,10 +48,10 @@ func openDisk(cfg *Config) (*disk, error) {
 		if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 			return nil, diskError("create the directory of the store", err)
 		}
-		if err := verifyBegun(logFile(cfg.Dir)); err != nil {
+		if err := verifyIncomplete(logFile(cfg.Dir)); err != nil {
 			return nil, err
 		}
-	} else if err := verifyReplica(cfg); err != nil {
+	} else if err := verifyDatabase(cfg); err != nil {
 		return nil, err
 	}
 	if err := d.openLog(); err != nil {

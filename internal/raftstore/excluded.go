@@ -16,7 +16,7 @@ import (
 
 // removal is what this member knows of its own removal. The entry that removes its row may never reach it, because
 // the other members stop speaking to it then. So it learns of its removal from its own tables, or when another member
-// refuses a connection from it. While it has no leader, the roll call opens such connections. The member that refuses
+// refuses a connection from it. While it has no leader, the probe round opens such connections. The member that refuses
 // has proved to be a member of this cluster, and IDs are never used again, so a single tombstone is enough. The
 // exception is a tombstone of a lineage that a recovery has ended: the cluster may have gone on from this very
 // member's copy.
@@ -49,7 +49,7 @@ func (s *Store) Left(res state.Result) error {
 	return nil
 }
 
-// learnRemoval notes that this member was removed, and ends its part in the cluster. It ignores a tombstone that is
+// learnRemoval records that this member was removed, and ends its part in the cluster. It ignores a tombstone that is
 // nil or of another member.
 func (s *Store) learnRemoval(r *state.Removed) {
 	if r == nil || r.ID != s.cfg.ID {

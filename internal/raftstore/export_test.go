@@ -60,7 +60,7 @@ func (s *Store) DisableSync() (err error) {
 	return err
 }
 
-// StoredTerm returns the current term in the raft.db of a stopped replica.
+// StoredTerm returns the current term in the raft.db of a stopped local database.
 func StoredTerm(dir string) (uint64, error) {
 	d, err := openForReading(dir, newRaftLog(discard))
 	if err != nil {

@@ -8,23 +8,23 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// guardedLog stops this member, with the reason, when a write to the log has failed. Raft by itself would step down
-// and stand for election again, for ever. guardedLog also knows how long a write has been under way, because Raft
+// failStopLog stops this member, with the reason, when a write to the log has failed. Raft by itself would step down
+// and stand for election again, for ever. failStopLog also knows how long a write has been in progress, because Raft
 // keeps sending heartbeats while the disk hangs.
-type guardedLog struct {
+type failStopLog struct {
 	raft.LogStore
 	fail func(error)
 	// mayDelete, if set, fails if the entries in that range must not be deleted.
 	mayDelete func(from, to uint64) error
-	writing   atomic.Int64 // monotonic start of the write under way, in ns since epoch; 0 if none
+	writing   atomic.Int64 // monotonic start of the write in progress, in ns since epoch; 0 if none
 	epoch     time.Time
 	recent    recentTimes
 	wrote     func(took time.Duration) // may be nil
 }
 
-func (g *guardedLog) StoreLog(l *raft.Log) error { return g.StoreLogs([]*raft.Log{l}) }
+func (g *failStopLog) StoreLog(l *raft.Log) error { return g.StoreLogs([]*raft.Log{l}) }
 
-func (g *guardedLog) StoreLogs(logs []*raft.Log) error {
+func (g *failStopLog) StoreLogs(logs []*raft.Log) error {
 	began := time.Now()
 	g.writing.Store(int64(began.Sub(g.epoch)) + 1)
 	err := g.LogStore.StoreLogs(logs)
@@ -40,7 +40,7 @@ func (g *guardedLog) StoreLogs(logs []*raft.Log) error {
 	return err
 }
 
-func (g *guardedLog) DeleteRange(from, to uint64) error {
+func (g *failStopLog) DeleteRange(from, to uint64) error {
 	if g.mayDelete != nil {
 		if err := g.mayDelete(from, to); err != nil {
 			g.fail(err)
@@ -54,13 +54,13 @@ func (g *guardedLog) DeleteRange(from, to uint64) error {
 	return err
 }
 
-// stalled reports whether a write has been under way for longer than bound.
-func (g *guardedLog) stalled(bound time.Duration) bool {
-	return g.underWay() > bound
+// stalled reports whether a write has been in progress for longer than bound.
+func (g *failStopLog) stalled(bound time.Duration) bool {
+	return g.writeElapsed() > bound
 }
 
-// underWay returns how long the write under way has taken so far; 0 if there is none.
-func (g *guardedLog) underWay() time.Duration {
+// writeElapsed returns how long the write in progress has taken so far; 0 if there is none.
+func (g *failStopLog) writeElapsed() time.Duration {
 	started := g.writing.Load()
 	if started == 0 {
 		return 0
@@ -68,22 +68,22 @@ func (g *guardedLog) underWay() time.Duration {
 	return time.Since(g.epoch) - time.Duration(started)
 }
 
-// guardedStable stops this member when its term or vote cannot be written. Raft would panic. Instead the goroutine
+// failStopStable stops this member when its term or vote cannot be written. Raft would panic. Instead the goroutine
 // that writes ends here, and the member is closed with the reason.
-type guardedStable struct {
+type failStopStable struct {
 	raft.StableStore
 	fail func(error)
 }
 
-func (g *guardedStable) Set(key, val []byte) error {
+func (g *failStopStable) Set(key, val []byte) error {
 	return g.check(g.StableStore.Set(key, val))
 }
 
-func (g *guardedStable) SetUint64(key []byte, val uint64) error {
+func (g *failStopStable) SetUint64(key []byte, val uint64) error {
 	return g.check(g.StableStore.SetUint64(key, val))
 }
 
-func (g *guardedStable) check(err error) error {
+func (g *failStopStable) check(err error) error {
 	if err != nil {
 		g.fail(diskError("write term and vote", err))
 		runtime.Goexit()

@@ -11,7 +11,7 @@ import (
 )
 
 // askIfNewer connects to a fenced member that claims to be of a later lineage. A fenced member's key alone must not
-// be enough to fence this member: the machines that a recovery leaves behind are given away, and their keys with
+// be enough to fence this member: the hosts that a recovery leaves behind are given away, and their keys with
 // them. But a server that answers at the member's address in the tables is believed, like every other member.
 func (s *Store) askIfNewer(id string) {
 	if !s.confirming.CompareAndSwap(false, true) {
@@ -41,7 +41,7 @@ func (s *Store) explain(by string, reason *api.Error) *api.Error {
 	switch {
 	case err == nil:
 		conn.Close()
-	case errors.As(err, &refused) && s.lineage().of(refused.Lineage) == kinNewer:
+	case errors.As(err, &refused) && s.lineage().relationOf(refused.Lineage) == lineageNewer:
 		return refused.welcome.Error
 	}
 	return reason

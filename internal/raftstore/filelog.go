@@ -83,7 +83,7 @@ func (l *fileLog) free() int {
 	return l.db.Stats().FreeAlloc
 }
 
-// Close waits for reads and writes under way, and closes the log.
+// Close waits for reads and writes in progress, and closes the log.
 func (l *fileLog) Close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

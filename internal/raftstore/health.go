@@ -12,10 +12,10 @@ import (
 	"incusd/internal/state"
 )
 
-// This file describes the health of this replica, and what the leader knows of the other members, to people who ask
+// This file describes the health of the local database, and what the leader knows of the other members, to people who ask
 // for it. Nothing is sent to other members before somebody asks.
 
-// Health describes a replica at one moment.
+// Health describes a local database at one moment.
 type Health struct {
 	// State is Raft's: leader, follower, candidate or shutdown.
 	State                                                     string
@@ -24,7 +24,7 @@ type Health struct {
 	Leader   string
 	NoLeader time.Duration
 	Writes   Writes
-	// DiskFull is true if the replica's disk is full, even if the reserve still lasts.
+	// DiskFull is true if the local database's disk is full, even if the reserve still lasts.
 	DiskFull bool
 	// Pauses is how much too late this process woke up when it had slept.
 	Pauses Times
@@ -37,7 +37,7 @@ type Health struct {
 // Writes sums up the recent writes to the log.
 type Writes struct {
 	Times
-	// Stalled is how long the write under way has taken so far; 0 if there is none.
+	// Stalled is how long the write in progress has taken so far; 0 if there is none.
 	Stalled time.Duration
 }
 
@@ -47,7 +47,7 @@ type Times struct {
 	P50, P90, P99, Max time.Duration
 }
 
-// Health describes this replica. It does not block, whatever the network and the disk do.
+// Health describes the local database. It does not block, whatever the network and the disk do.
 func (s *Store) Health() Health {
 	h := Health{
 		State:         strings.ToLower(s.raft.State().String()),
@@ -64,7 +64,7 @@ func (s *Store) Health() Health {
 	if s.cfg.Host != nil {
 		h.Host = s.cfg.Host()
 	}
-	h.Writes.Stalled = s.log.underWay()
+	h.Writes.Stalled = s.log.writeElapsed()
 	if lost, since := s.leaderLost(); lost {
 		h.NoLeader = time.Since(since)
 	}
@@ -95,7 +95,7 @@ func (c *calls) Health(_ *struct{}, reply *Health) error {
 	return nil
 }
 
-// watchPauses sleeps again and again, and notes how much too late it wakes up. Neither disk nor network has a part in
+// watchPauses sleeps again and again, and records how much too late it wakes up. Neither disk nor network has a part in
 // that, so it tells a member that does not get to run from one that is far away.
 func (s *Store) watchPauses() {
 	for {
@@ -216,18 +216,18 @@ const (
 // recentTimes remembers how long something took the last times, such as a write to the log.
 type recentTimes struct {
 	mu   sync.Mutex
-	ring [keptTimes]oneTime
+	ring [keptTimes]sample
 	next int
 }
 
-type oneTime struct {
+type sample struct {
 	at   time.Time // zero if this place in the ring is unused
 	took time.Duration
 }
 
 func (w *recentTimes) add(at time.Time, took time.Duration) {
 	w.mu.Lock()
-	w.ring[w.next] = oneTime{at, took}
+	w.ring[w.next] = sample{at, took}
 	w.next = (w.next + 1) % keptTimes
 	w.mu.Unlock()
 }

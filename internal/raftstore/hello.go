@@ -155,17 +155,17 @@ func (s *Store) dialPeer(ctx context.Context, peer Peer, purpose string, open op
 	link := s.link()
 	st, err := open(link, ctx, peer, purpose)
 	if err == nil {
-		s.builds.note(peer.ID, st.build)
+		s.builds.record(peer.ID, st.build)
 		return st, nil
 	}
-	s.moves.missed(peer.ID, peer.Address)
+	s.overrides.missed(peer.ID, peer.Address)
 	var refused *refusedError
 	if errors.As(err, &refused) {
-		s.splitBrain.observe(peer.ID, link.Lineage.of(refused.Lineage))
-		if link.Lineage.heeds(refused.Lineage) {
+		s.splitBrain.observe(peer.ID, link.Lineage.relationOf(refused.Lineage))
+		if link.Lineage.acceptsRemovalFrom(refused.Lineage) {
 			s.learnRemoval(refused.Removed)
 		}
-		if link.Lineage.of(refused.Lineage) == kinNewer {
+		if link.Lineage.relationOf(refused.Lineage) == lineageNewer {
 			s.learnFenced(peer.ID, refused.welcome.Error)
 		}
 	}
@@ -213,7 +213,7 @@ type Link struct {
 	Lineage       Lineage
 	Certificate   tls.Certificate
 	Dial          func(ctx context.Context, address string) (net.Conn, error)
-	// Now is the clock by which endorsements are judged; time.Now if nil.
+	// Now is the clock by which endorsements are verified; time.Now if nil.
 	Now func() time.Time
 }
 
@@ -271,7 +271,7 @@ type refusedError struct{ welcome }
 func (e *refusedError) Error() string { return e.welcome.Error.Error() }
 func (e *refusedError) Unwrap() error { return e.welcome.Error }
 
-// An Endpoint passes the incoming connections of one listener to the replicas of this process: the one in use and,
+// An Endpoint passes the incoming connections of one listener to the local databases of this process: the one in use and,
 // during a join, the new one.
 type Endpoint struct{ stores registry }
 
@@ -296,7 +296,7 @@ func (e *Endpoint) Serve(conn *tls.Conn) {
 }
 
 // welcome answers the hello of a caller that has shown the certificates of chain. It returns the store that is
-// called, or nil for a stranger.
+// called, or nil for an unauthenticated caller.
 func (e *Endpoint) welcome(h hello, chain []*x509.Certificate) (*Store, *welcome) {
 	s, answer := e.admit(h, chain)
 	if answer == nil {
@@ -308,7 +308,7 @@ func (e *Endpoint) welcome(h hello, chain []*x509.Certificate) (*Store, *welcome
 	return s, answer
 }
 
-// admit returns the replica that is called, and the answer to a caller that is refused. The store is nil if the
+// admit returns the local database that is called, and the answer to a caller that is refused. The store is nil if the
 // caller has not proved to be a member or a former one, because strangers must not learn the cluster's lineage.
 func (e *Endpoint) admit(h hello, chain []*x509.Certificate) (*Store, *welcome) {
 	s, ok := e.stores.get(h.To)
@@ -338,8 +338,8 @@ func (s *Store) admitMember(h hello) *api.Error {
 	view := s.fsm.state.View()
 	m, hasRow := view.Member(h.From)
 	own := s.lineage()
-	refusal, newer := judgeLineage(own, view, h.Lineage)
-	s.splitBrain.observe(h.From, own.of(h.Lineage))
+	refusal, newer := checkLineage(own, view, h.Lineage)
+	s.splitBrain.observe(h.From, own.relationOf(h.Lineage))
 	switch {
 	case !newer || !hasRow || m.State != state.MemberActive:
 	case m.Fenced == 0:
@@ -348,7 +348,7 @@ func (s *Store) admitMember(h hello) *api.Error {
 		s.askIfNewer(h.From)
 	}
 	if refusal == nil && hasRow && m.Fenced != 0 && h.Incarnation < m.Fenced {
-		refusal = fencedBy(view) // the member was fenced, and comes back with an empty replica
+		refusal = fencedBy(view) // the member was fenced, and comes back with an empty local database
 	}
 	if h.Purpose == purposeAdopt {
 		return nil // a member of an earlier lineage asks how it can follow this one

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file parses the journal of a format 2 replica, which holds the log entries that are not in raft.db yet.
+// This file parses the journal of a format 2 local database, which holds the log entries that are not in raft.db yet.
 //
 // The journal has a fixed size and consists of records, each of which was synced before the next was written:
 //

@@ -55,7 +55,7 @@ func (s *Store) leaderLost() (lost bool, since time.Time) {
 
 // givenUp reports whether a call that began at start should stop waiting for a leader. An excluded member never
 // waits. Others stop if there has been no leader for so long that several elections have failed, and one of two
-// things is true: a majority of the voters did not answer the last roll call, or the call itself has waited for
+// things is true: a majority of the voters did not answer the last probe round, or the call itself has waited for
 // longer than StaleAfter.
 func (s *Store) givenUp(start time.Time) bool {
 	if s.excluded() != nil {
@@ -65,7 +65,7 @@ func (s *Store) givenUp(start time.Time) bool {
 	if !lost || time.Since(since) <= s.cfg.Timing.GiveUp {
 		return false
 	}
-	return s.isCutOff() || time.Since(start) > s.cfg.Timing.StaleAfter
+	return s.isPartitioned() || time.Since(start) > s.cfg.Timing.StaleAfter
 }
 
 // leadershipEnd returns a channel that is closed when this member does not lead in term any more.

@@ -9,11 +9,11 @@ import (
 	"incusd/internal/state"
 )
 
-// A Lineage says from which recoveries of the cluster a replica comes. Each recovery begins a new incarnation of the
+// A Lineage says from which recoveries of the cluster a local database comes. Each recovery begins a new incarnation of the
 // cluster. Members of an earlier incarnation are fenced, because their entries may differ from those of the
 // recovered cluster. Both ends of each connection send their lineage.
 type Lineage struct {
-	// Incarnation is 1 before the first recovery, and one more after each. It is 0 for a replica that is still empty.
+	// Incarnation is 1 before the first recovery, and one more after each. It is 0 for a local database that is still empty.
 	Incarnation int `json:"incarnation,omitempty"`
 	// Recovery is the ID of the recovery that began this incarnation; empty for the first incarnation.
 	Recovery string `json:"recovery,omitempty"`
@@ -23,38 +23,38 @@ type Lineage struct {
 	Before []string `json:"before,omitempty"`
 }
 
-// kin is the relation of another lineage to one's own.
-type kin int
+// A relation says how another lineage relates to one's own.
+type relation int
 
 const (
-	kinSame kin = iota
-	// kinOlder means that a recovery, which is known here, has ended the other lineage.
-	kinOlder
-	// kinNewer means that the other lineage comes from this one, by recoveries that are not known here.
-	kinNewer
-	// kinDiverged means that neither lineage comes from the other, or that this cannot be found out.
-	kinDiverged
+	lineageSame relation = iota
+	// lineageOlder means that a recovery, which is known here, has ended the other lineage.
+	lineageOlder
+	// lineageNewer means that the other lineage comes from this one, by recoveries that are not known here.
+	lineageNewer
+	// lineageDiverged means that neither lineage comes from the other, or that this cannot be found out.
+	lineageDiverged
 )
 
-// of returns the relation of other to l. An empty replica is kinSame with every lineage, because it has nothing that
+// relationOf returns the relation of other to l. An empty local database is lineageSame with every lineage, because it has nothing that
 // could differ.
-func (l Lineage) of(other Lineage) kin {
+func (l Lineage) relationOf(other Lineage) relation {
 	switch {
 	case l.Incarnation == 0, other.Incarnation == 0:
-		return kinSame
-	case other.Incarnation < l.Incarnation && l.descends(other):
-		return kinOlder
-	case other.Incarnation > l.Incarnation && other.descends(l):
-		return kinNewer
+		return lineageSame
+	case other.Incarnation < l.Incarnation && l.descendsFrom(other):
+		return lineageOlder
+	case other.Incarnation > l.Incarnation && other.descendsFrom(l):
+		return lineageNewer
 	case other.Incarnation == l.Incarnation && other.Recovery == l.Recovery:
-		return kinSame
+		return lineageSame
 	}
-	return kinDiverged
+	return lineageDiverged
 }
 
-// descends reports whether l is known to come from other, which is of an earlier incarnation. All lineages of a
+// descendsFrom reports whether l is known to come from other, which is of an earlier incarnation. All lineages of a
 // cluster come from its first incarnation.
-func (l Lineage) descends(other Lineage) bool {
+func (l Lineage) descendsFrom(other Lineage) bool {
 	if other.Incarnation == 1 {
 		return true
 	}
@@ -62,15 +62,15 @@ func (l Lineage) descends(other Lineage) bool {
 	return other.Recovery != "" && back < len(l.Before) && l.Before[back] == other.Recovery
 }
 
-// heeds reports whether a removal announced by a member of other is valid for a replica of l. It is not valid if a
-// recovery may have ended other, or if other has diverged. A replica of the first incarnation accepts it from every
+// acceptsRemovalFrom reports whether a removal announced by a member of other is valid for a local database of l. It is not valid if a
+// recovery may have ended other, or if other has diverged. A local database of the first incarnation accepts it from every
 // lineage, because all of them come from the first.
-func (l Lineage) heeds(other Lineage) bool {
+func (l Lineage) acceptsRemovalFrom(other Lineage) bool {
 	if l.Incarnation <= 1 {
 		return true
 	}
-	k := l.of(other)
-	return other.Incarnation != 0 && (k == kinSame || k == kinNewer)
+	k := l.relationOf(other)
+	return other.Incarnation != 0 && (k == lineageSame || k == lineageNewer)
 }
 
 // LineageOf returns the lineage of the state in view.
@@ -87,7 +87,7 @@ func LineageOf(view *state.View) Lineage {
 	return l
 }
 
-// lineage returns this replica's lineage. While the tables are empty, it is the incarnation that was noted before.
+// lineage returns the local database's lineage. While the tables are empty, it is the incarnation that was recorded before.
 func (s *Store) lineage() Lineage {
 	if l := LineageOf(s.fsm.state.View()); l.Incarnation != 0 {
 		return l
@@ -115,16 +115,16 @@ func refuseSplitBrain(own Lineage, view *state.View, other Lineage) *api.Error {
 		WithHint("both clusters keep running with their data; choose one, copy what you need from the other, and shut that one down: see docs/how-to/quorum-loss.md")
 }
 
-// judgeLineage decides about a connection between this member and another one that it knows. newer is set if the
+// checkLineage decides about a connection between this member and another one that it knows. newer is set if the
 // other lineage is newer, so that this member must stop. In a split brain both sides only refuse each other, because
 // the administrator must decide which of them continues.
-func judgeLineage(own Lineage, view *state.View, other Lineage) (refusal *api.Error, newer bool) {
-	switch own.of(other) {
-	case kinOlder:
+func checkLineage(own Lineage, view *state.View, other Lineage) (refusal *api.Error, newer bool) {
+	switch own.relationOf(other) {
+	case lineageOlder:
 		return fencedBy(view), false
-	case kinNewer:
+	case lineageNewer:
 		return api.Errorf(api.MemberFenced, "The cluster was recovered as incarnation %d without this member, which is at incarnation %d", other.Incarnation, own.Incarnation), true
-	case kinDiverged:
+	case lineageDiverged:
 		return refuseSplitBrain(own, view, other), false
 	}
 	return nil, false
@@ -141,12 +141,12 @@ func (l Lineage) String() string {
 // key.
 func RefusedByNewer(err error, own Lineage) bool {
 	var refused *refusedError
-	return errors.As(err, &refused) && own.of(refused.Lineage) == kinNewer
+	return errors.As(err, &refused) && own.relationOf(refused.Lineage) == lineageNewer
 }
 
 // RefusedAsRemoved reports whether err is a refusal by a member that knows this server to be removed. That member has
 // proved its key, and a removal announced by its lineage is valid for own.
 func RefusedAsRemoved(err error, own Lineage) bool {
 	var refused *refusedError
-	return errors.As(err, &refused) && refused.Removed != nil && own.heeds(refused.Lineage)
+	return errors.As(err, &refused) && refused.Removed != nil && own.acceptsRemovalFrom(refused.Lineage)
 }

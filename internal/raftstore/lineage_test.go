@@ -29,40 +29,40 @@ func TestLineagesAreComparedByTheirRecoveries(t *testing.T) {
 	tests := []struct {
 		name       string
 		own, other Lineage
-		want       kin
+		want       relation
 		heeded     bool // a removal announced by other is valid for own
 	}{
-		{"the first incarnation", root, root, kinSame, true},
-		{"the same recovery", lineage("r"), lineage("r"), kinSame, true},
-		{"an empty replica asks", lineage("r"), Lineage{}, kinSame, false},
-		{"an empty replica is asked", Lineage{}, lineage("r"), kinSame, true},
-		{"one from before the recovery", lineage("r"), root, kinOlder, false},
-		{"one from after it", root, lineage("r"), kinNewer, true},
-		{"one from before the second recovery", lineage("r", "s"), lineage("r"), kinOlder, false},
-		{"one from after the second", lineage("r"), lineage("r", "s"), kinNewer, true},
-		{"one from after the third", lineage("r"), lineage("r", "s", "t"), kinNewer, true},
-		{"two recoveries of one incarnation", lineage("r"), lineage("q"), kinDiverged, false},
-		{"a higher number of another descent", lineage("r"), lineage("q", "s"), kinDiverged, false},
-		{"a lower number of another descent", lineage("q", "s"), lineage("r"), kinDiverged, false},
-		{"the same recovery is only the last but one", lineage("r"), lineage("q", "r", "s"), kinDiverged, false},
-		{"only a number", lineage("r"), Lineage{Incarnation: 999}, kinDiverged, false},
-		{"only a number, of one that was never recovered", root, Lineage{Incarnation: 999}, kinNewer, true},
-		{"one that does not say what was before", lineage("r"), Lineage{Incarnation: 3, Recovery: "s"}, kinDiverged, false},
-		{"only a number, and lower", lineage("r", "s"), Lineage{Incarnation: 2}, kinDiverged, false},
-		{"as far back as is remembered", lineage("a", "b"), many, kinNewer, true},
-		{"further back than is remembered", lineage("a"), many, kinDiverged, false},
-		{"the root is before all that is remembered", root, many, kinNewer, true},
+		{"the first incarnation", root, root, lineageSame, true},
+		{"the same recovery", lineage("r"), lineage("r"), lineageSame, true},
+		{"an empty replica asks", lineage("r"), Lineage{}, lineageSame, false},
+		{"an empty replica is asked", Lineage{}, lineage("r"), lineageSame, true},
+		{"one from before the recovery", lineage("r"), root, lineageOlder, false},
+		{"one from after it", root, lineage("r"), lineageNewer, true},
+		{"one from before the second recovery", lineage("r", "s"), lineage("r"), lineageOlder, false},
+		{"one from after the second", lineage("r"), lineage("r", "s"), lineageNewer, true},
+		{"one from after the third", lineage("r"), lineage("r", "s", "t"), lineageNewer, true},
+		{"two recoveries of one incarnation", lineage("r"), lineage("q"), lineageDiverged, false},
+		{"a higher number of another descent", lineage("r"), lineage("q", "s"), lineageDiverged, false},
+		{"a lower number of another descent", lineage("q", "s"), lineage("r"), lineageDiverged, false},
+		{"the same recovery is only the last but one", lineage("r"), lineage("q", "r", "s"), lineageDiverged, false},
+		{"only a number", lineage("r"), Lineage{Incarnation: 999}, lineageDiverged, false},
+		{"only a number, of one that was never recovered", root, Lineage{Incarnation: 999}, lineageNewer, true},
+		{"one that does not say what was before", lineage("r"), Lineage{Incarnation: 3, Recovery: "s"}, lineageDiverged, false},
+		{"only a number, and lower", lineage("r", "s"), Lineage{Incarnation: 2}, lineageDiverged, false},
+		{"as far back as is remembered", lineage("a", "b"), many, lineageNewer, true},
+		{"further back than is remembered", lineage("a"), many, lineageDiverged, false},
+		{"the root is before all that is remembered", root, many, lineageNewer, true},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			if got := tt.own.of(tt.other); got != tt.want {
+			if got := tt.own.relationOf(tt.other); got != tt.want {
 				t.Errorf("got %d, want %d", got, tt.want)
 			}
-			back := map[kin]kin{kinSame: kinSame, kinOlder: kinNewer, kinNewer: kinOlder, kinDiverged: kinDiverged}
-			if got := tt.other.of(tt.own); got != back[tt.want] {
+			back := map[relation]relation{lineageSame: lineageSame, lineageOlder: lineageNewer, lineageNewer: lineageOlder, lineageDiverged: lineageDiverged}
+			if got := tt.other.relationOf(tt.own); got != back[tt.want] {
 				t.Errorf("the other way round: got %d, want %d", got, back[tt.want])
 			}
-			if got := tt.own.heeds(tt.other); got != tt.heeded {
+			if got := tt.own.acceptsRemovalFrom(tt.other); got != tt.heeded {
 				t.Errorf("heeded: %v", got)
 			}
 		})
@@ -90,7 +90,7 @@ func TestALongLineageFitsIntoAnOpeningMessage(t *testing.T) {
 		apply(3+i, state.KindClusterRecover, state.ClusterRecover{ID: uuid.NewString(), MemberID: "id1", Incarnation: before.Incarnation + 1})
 	}
 	l := LineageOf(tables.View())
-	if len(l.Before) != state.MaxRecoveries-1 || l.of(before) != kinOlder || before.of(l) != kinNewer {
+	if len(l.Before) != state.MaxRecoveries-1 || l.relationOf(before) != lineageOlder || before.relationOf(l) != lineageNewer {
 		t.Fatalf("lineage %+v, before the last recovery %+v", l, before)
 	}
 	h := hello{Cluster: uuid.NewString(), From: uuid.NewString(), To: uuid.NewString(), Purpose: purposeAdopt, Lineage: l}

@@ -10,7 +10,7 @@ import (
 
 func journalFile(dir string) string { return filepath.Join(dir, "journal") }
 
-// readJournal returns the entries that only the journal has. There are none unless the replica is of formatJournal.
+// readJournal returns the entries that only the journal has. There are none unless the local database is of formatJournal.
 func (d *disk) readJournal() ([]*raft.Log, error) {
 	if format, err := d.format(); err != nil || format != formatJournal {
 		return nil, err
@@ -34,9 +34,9 @@ func (d *disk) readJournal() ([]*raft.Log, error) {
 	return entries, nil
 }
 
-// migrate brings a new or formatJournal replica to formatBolt. It stores the journal's entries in raft.db, then changes
+// migrate brings a new or formatJournal local database to formatBolt. It stores the journal's entries in raft.db, then changes
 // the format, then removes the journal. Each step is durable before the next begins, so the next open completes an
-// interrupted migration, and a build that writes the journal can open the replica after any step.
+// interrupted migration, and a build that writes the journal can open the local database after any step.
 func (d *disk) migrate() error {
 	entries, err := d.readJournal()
 	if err != nil {
@@ -62,7 +62,7 @@ func (d *disk) migrate() error {
 	return nil
 }
 
-// The methods below read the log of a replica that may not be migrated yet: raft.db, followed by d.journal.
+// The methods below read the log of a local database that may not be migrated yet: raft.db, followed by d.journal.
 
 // logBounds returns the first and the last index of the log, or zeros if it is empty.
 func (d *disk) logBounds() (first, last uint64, err error) {

@@ -104,7 +104,7 @@ func (f *format2Log) truncate(from uint64) {
 	f.term++
 }
 
-// create writes the replica as a killed process leaves it, and returns its directory. The journal is not synced.
+// create writes the local database as a killed process leaves it, and returns its directory. The journal is not synced.
 func (f *format2Log) create(t testing.TB, parent string) string {
 	dir := filepath.Join(parent, "replica")
 	check(t, os.Mkdir(dir, 0o700))
@@ -124,7 +124,7 @@ func (f *format2Log) create(t testing.TB, parent string) string {
 	return dir
 }
 
-// requireLastIndex opens the replica in dir and checks that its log has all entries up to last.
+// requireLastIndex opens the local database in dir and checks that its log has all entries up to last.
 func requireLastIndex(t *testing.T, dir string, last uint64) {
 	t.Helper()
 	d, err := openDisk(&Config{Dir: dir, Logger: discard})
@@ -141,7 +141,7 @@ func requireLastIndex(t *testing.T, dir string, last uint64) {
 	}
 }
 
-// requireRefused checks that the replica in dir is refused as damaged, and is not modified.
+// requireRefused checks that the local database in dir is refused as damaged, and is not modified.
 func requireRefused(t *testing.T, dir string) {
 	t.Helper()
 	read := func() []byte {
@@ -189,7 +189,7 @@ func TestReleasedJournalIsMigrated(t *testing.T) {
 }
 
 // A killed process can leave a record in the page cache only. Raft acknowledges the leader's retry of that entry
-// without writing it again, so it must be durable once the replica is open.
+// without writing it again, so it must be durable once the local database is open.
 func TestRecoveredJournalEntriesSurvivePowerLoss(t *testing.T) {
 	disk := powerloss.New(t)
 	f := newFormat2Log()

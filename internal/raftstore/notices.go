@@ -2,7 +2,7 @@ package raftstore
 
 import "time"
 
-// notifyPeers tells all members of the newest commit. At most one message is under way to each. A member that misses
+// notifyPeers tells all members of the newest commit. At most one message is in flight to each. A member that misses
 // it learns of the commit with the next round of replication.
 func (s *Store) notifyPeers() {
 	for _, srv := range s.servers() {
@@ -24,7 +24,7 @@ func (s *Store) notifyPeers() {
 	}
 }
 
-// notice is the state of the messages to one member: whether one is under way, and whether another must follow.
+// notice is the state of the messages to one member: whether one is in flight, and whether another must follow.
 type notice struct{ running, again bool }
 
 func (s *Store) sendNotices(id string, n *notice) {

@@ -14,14 +14,14 @@ import (
 	"incusd/internal/state"
 )
 
-// A Copy is the state that the replica of a stopped member holds. Its snapshot and its whole log are applied, whether
+// A Copy is the state that the local database of a stopped member holds. Its snapshot and its whole log are applied, whether
 // the entries are known to be committed or not.
 type Copy struct {
 	// Tables may be changed: they belong to this Copy alone.
 	Tables *state.Store
 	// Servers is the latest configuration in the log.
 	Servers []state.Server
-	// Extent says which entries the replica has. LastTerm is the term of the last one.
+	// Extent says which entries the local database has. LastTerm is the term of the last one.
 	Extent   state.LogExtent
 	LastTerm uint64
 	// Term is the latest term that the member knew of. It is never below LastTerm.
@@ -31,7 +31,7 @@ type Copy struct {
 // Lineage returns the lineage of the copy.
 func (c *Copy) Lineage() Lineage { return LineageOf(c.Tables.View()) }
 
-// ReadCopy reads the replica in dir, which no process may have open. It changes nothing. It fails
+// ReadCopy reads the local database in dir, which no process may have open. It changes nothing. It fails
 // with api.StoreDamaged, api.StoreTooNew, or api.Conflict while another process has it open.
 func ReadCopy(dir string) (*Copy, error) {
 	d, err := openForReading(dir, newRaftLog(slog.New(slog.DiscardHandler)))
@@ -74,7 +74,7 @@ func (c *Copy) readLog(d *disk) error {
 		return err
 	}
 	for i := c.Extent.Compacted + 1; i <= last; i++ {
-		if err := c.take(d, i); err != nil {
+		if err := c.applyEntry(d, i); err != nil {
 			return err
 		}
 	}
@@ -86,8 +86,8 @@ func (c *Copy) readLog(d *disk) error {
 	return nil
 }
 
-// take applies one entry.
-func (c *Copy) take(d *disk, index uint64) error {
+// applyEntry applies one entry.
+func (c *Copy) applyEntry(d *disk, index uint64) error {
 	var l raft.Log
 	if err := d.readEntry(index, &l); err != nil {
 		return damaged("entry %d in %s: %v", index, logFile(d.dir), err)
@@ -110,10 +110,10 @@ func (c *Copy) take(d *disk, index uint64) error {
 // keyCurrentTerm is the key under which Raft keeps the latest term that it knows of.
 var keyCurrentTerm = []byte("CurrentTerm")
 
-// Build makes a replica in dir that holds the state in view and nothing else. Index, term and servers are those of
-// view. The replica's current term is the given one, if that is later. A directory that is there is replaced, so nothing
-// may use it. Build blocks until everything is on the disk. If it is cut off, what it leaves does no harm, because no
-// note names that directory yet.
+// Build creates a local database in dir that holds the state in view and nothing else. Index, term and servers are those of
+// view. The local database's current term is the given one, if that is later. A directory that is there is replaced, so nothing
+// may use it. Build blocks until everything is on the disk. If it is interrupted, what it leaves does no harm, because no
+// record names that directory yet.
 func Build(dir string, view *state.View, term uint64) error {
 	if err := os.RemoveAll(dir); err != nil {
 		return diskError("clear the directory of the new store", err)

@@ -10,7 +10,7 @@ import (
 )
 
 // Present finds out which of peers runs at address, as a member of link's cluster. The caller need not be a member
-// itself. Even a refusal is enough, because a server only refuses for a replica that it has in use. Present fails if
+// itself. Even a refusal is enough, because a server only refuses for a local database that it has in use. Present fails if
 // no server answers, or one that is not among peers. It blocks until the answer or the end of ctx.
 func Present(ctx context.Context, link Link, address string, peers []Peer) (id string, err error) {
 	raw, err := link.Dial(ctx, address)

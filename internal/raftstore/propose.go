@@ -173,7 +173,7 @@ func (s *Store) offer(ctx context.Context, cmd state.Command, changed <-chan str
 // sendProposal sends a command to the leader. A large one gets a connection of its own.
 func (s *Store) sendProposal(ctx context.Context, leader string, args *ProposeArgs, reply *ProposeReply) error {
 	if size := len(args.Command.Body); size > largeCommand {
-		return s.callApart(ctx, leader, "Propose", args, reply, size)
+		return s.callDedicated(ctx, leader, "Propose", args, reply, size)
 	}
 	return s.call(ctx, leader, "Propose", args, reply)
 }
@@ -235,7 +235,7 @@ func (s *Store) lead(ctx context.Context, cmd state.Command) ProposeReply {
 }
 
 // Hold makes this leader refuse all changes, with that reason, until release is called. It blocks until the changes
-// under way are answered. Everything that was acknowledged is in the tables by then.
+// in progress are answered. Everything that was acknowledged is in the tables by then.
 func (s *Store) Hold(reason *api.Error) (release func()) {
 	s.hold(reason)
 	return func() { s.hold(nil) }

@@ -13,51 +13,51 @@ import (
 	"incusd/internal/state"
 )
 
-// rollPause is the time between two roll calls.
-const rollPause = time.Second
+// probeInterval is the time between two probe rounds.
+const probeInterval = time.Second
 
-// A roll is the result of the last roll call, in which this member asked all others whether they answer. It asks only
-// while there is no leader. Otherwise the leader knows who is silent, and tells the others; see silence.
-type roll struct {
+// reachability is the result of the last probe round, in which this member asked all others whether they answer. It asks only
+// while there is no leader. Otherwise the leader knows which members are silent, and tells the others; see silence.
+type reachability struct {
 	mu     sync.Mutex
-	silent map[string]bool // those that did not answer, by member ID; nil if there was no roll call yet
+	silent map[string]bool // those that did not answer, by member ID; nil if there was no probe round yet
 }
 
-func (r *roll) set(silent map[string]bool) {
+func (r *reachability) set(silent map[string]bool) {
 	r.mu.Lock()
 	r.silent = silent
 	r.mu.Unlock()
 }
 
-func (r *roll) get() map[string]bool {
+func (r *reachability) get() map[string]bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.silent
 }
 
-// watchRoll repeats the roll call for as long as there is no leader.
-func (s *Store) watchRoll() {
+// watchReachability repeats the probe round for as long as there is no leader.
+func (s *Store) watchReachability() {
 	for {
 		changed := s.leaderChanged()
 		var next <-chan time.Time
 		lost, since := s.leaderLost()
 		switch early := s.cfg.Timing.StaleAfter/2 - time.Since(since); {
 		case !lost:
-			s.roll.set(nil)
+			s.reachability.set(nil)
 		case early > 0: // most elections have ended by then
 			next = time.After(early)
 		default:
-			silent := s.callRoll()
+			silent := s.probePeers()
 			if !s.quorumOf(silent).lost() || !s.applyWithoutLeader() {
-				s.roll.set(silent)
+				s.reachability.set(silent)
 			}
-			next = time.After(rollPause)
+			next = time.After(probeInterval)
 		}
 		select {
 		case <-changed:
 		case <-next:
 		case <-s.removal.known: // the other members do not answer a removed one
-			s.roll.set(nil)
+			s.reachability.set(nil)
 			return
 		case <-s.closed:
 			return
@@ -65,8 +65,8 @@ func (s *Store) watchRoll() {
 	}
 }
 
-// callRoll asks all other members at the same time, and returns those that did not answer within Timing.Election.
-func (s *Store) callRoll() map[string]bool {
+// probePeers asks all other members at the same time, and returns those that did not answer within Timing.Election.
+func (s *Store) probePeers() map[string]bool {
 	ctx, cancel := context.WithTimeout(s.ctx, s.cfg.Timing.Election)
 	defer cancel()
 	var mu sync.Mutex
@@ -96,10 +96,10 @@ type Quorum struct {
 // lost reports whether too few voters answer to elect a leader.
 func (q Quorum) lost() bool { return len(q.Voters)-len(q.Missing) <= len(q.Voters)/2 }
 
-// lostQuorum returns what the last roll call says about the voters; false if there was none. The voters are those of
+// lostQuorum returns what the last probe round says about the voters; false if there was none. The voters are those of
 // the latest configuration in the log, committed or not, because Raft counts by that one.
 func (s *Store) lostQuorum() (Quorum, bool) {
-	silent := s.roll.get()
+	silent := s.reachability.get()
 	if silent == nil {
 		return Quorum{}, false
 	}

@@ -53,7 +53,7 @@ type Stale struct {
 	Quorum *Quorum
 }
 
-// Local returns the local replica as it is. It may be behind, and does not block.
+// Local returns the local database as it is. It may be behind, and does not block.
 func (s *Store) Local() *View {
 	return &View{View: s.fsm.state.View(), Leader: s.Leader()}
 }
@@ -74,7 +74,7 @@ func (s *Store) Read(ctx context.Context) (*View, error) {
 	return &View{View: s.fsm.state.View(), Leader: notice.Leader, Silent: notice.Silent}, nil
 }
 
-// Basis returns a view from which a command can be prepared. The view need not be the latest, because Apply judges
+// Basis returns a view from which a command can be prepared. The view need not be the latest, because Apply validates
 // the command again. A leader returns its own tables without asking the others whether it still leads. If it does
 // not, the command goes to the new leader or is refused. On other members Basis does the same as Read.
 func (s *Store) Basis(ctx context.Context) (*View, error) {
@@ -87,7 +87,7 @@ func (s *Store) Basis(ctx context.Context) (*View, error) {
 }
 
 // ReadOrStale is like Read, but for descriptions, which must be available at any time. If Read does not succeed within
-// Timing.StaleAfter, ReadOrStale returns the local replica, with Stale set. The caller must not act on that view.
+// Timing.StaleAfter, ReadOrStale returns the local database, with Stale set. The caller must not act on that view.
 func (s *Store) ReadOrStale(ctx context.Context) (*View, error) {
 	if s.isLeaderless() {
 		return s.staleView(s.isBehind()), nil
@@ -105,7 +105,7 @@ func (s *Store) ReadOrStale(ctx context.Context) (*View, error) {
 	return s.staleView(errors.Is(err, api.MemberBehind) || s.isBehind()), nil
 }
 
-// ReadOrOffline is like Read, but for actions that must also be possible without the cluster. It returns the local replica,
+// ReadOrOffline is like Read, but for actions that must also be possible without the cluster. It returns the local database,
 // with Stale set, only if waiting would not help: there is no quorum, this member is excluded, or its disk is full. A member
 // that is behind waits, and fails with api.MemberBehind when ctx ends or after Timing.CatchUp.
 func (s *Store) ReadOrOffline(ctx context.Context) (*View, error) {
@@ -152,7 +152,7 @@ func (s *Store) isLeaderless() bool {
 	return s.excluded() != nil || lost && time.Since(since) > s.cfg.Timing.StaleAfter
 }
 
-// staleView returns the local replica. behind must be determined first, or the view could lack the entry that ends a lag.
+// staleView returns the local database. behind must be determined first, or the view could lack the entry that ends a lag.
 func (s *Store) staleView(behind bool) *View {
 	_, own, _ := s.commits.get()
 	lacksOwn := !s.hasApplied(own.Index)
@@ -173,7 +173,7 @@ func (s *Store) staleView(behind bool) *View {
 		v.Leader, v.Stale.Reason, v.Stale.Outdated = s.Leader(), api.MemberBehind, s.errBehind()
 	default:
 		_, v.Stale.Since = s.leaderLost()
-		v.Stale.Silent = s.roll.get()
+		v.Stale.Silent = s.reachability.get()
 		if q, ok := s.lostQuorum(); ok {
 			v.Stale.Quorum = &q
 		}
@@ -207,7 +207,7 @@ type readRound struct {
 	err    error
 }
 
-// readIndex returns an index that was current after readIndex was called. This replica may not have applied it yet.
+// readIndex returns an index that was current after readIndex was called. The local database may not have applied it yet.
 func (s *Store) readIndex(ctx context.Context) (CommitNotice, error) {
 	start := time.Now()
 	var why error = errors.New("no leader is known")
@@ -243,7 +243,7 @@ func (s *Store) readIndex(ctx context.Context) (CommitNotice, error) {
 	}
 }
 
-// joinRound waits for a round that has not begun yet. A round that is under way does not count, because it may have
+// joinRound waits for a round that has not begun yet. A round that is in progress does not count, because it may have
 // asked the voters before the read began.
 func (s *Store) joinRound(ctx context.Context) (CommitNotice, error) {
 	s.roundMu.Lock()
@@ -283,7 +283,7 @@ func (s *Store) runRounds() {
 	}
 }
 
-// confirm finds the read index. It waits briefly for this replica to apply it, so that the reads of a round share that wait.
+// confirm finds the read index. It waits briefly for the local database to apply it, so that the reads of a round share that wait.
 // A longer wait would hold up the next round, and each read that gave up would be left with a later index to wait for.
 func (s *Store) confirm(ctx context.Context) (CommitNotice, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timing.Call)
@@ -399,7 +399,7 @@ func (s *Store) leads(term uint64) bool {
 	return s.raft.State() == raft.Leader && s.raft.CurrentTerm() == term
 }
 
-// learn tells Raft on this member what the leader has committed, so that this replica need not wait for the next
+// learn tells Raft on this member what the leader has committed, so that the local database need not wait for the next
 // round of replication.
 func (s *Store) learn(ctx context.Context, n CommitNotice) error {
 	if n.Leader == s.cfg.ID || n.Index == 0 || s.fsm.applied.Load() >= n.Index {

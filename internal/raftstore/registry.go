@@ -2,7 +2,7 @@ package raftstore
 
 import "sync"
 
-// A registry finds open replicas by member ID. Its zero value is empty.
+// A registry finds open local databases by member ID. Its zero value is empty.
 type registry struct {
 	mu     sync.RWMutex
 	stores map[string]*Store

@@ -12,7 +12,7 @@ import (
 	"incusd/internal/durable"
 )
 
-// A replica survives a full disk on blocks that are already allocated to its files, since a container that keeps writing
+// A local database survives a full disk on blocks that are already allocated to its files, since a container that keeps writing
 // takes every block that is freed:
 //   - raft.db has a reserve beyond its last page. While the reserve cannot be replenished, admission.go keeps it for the
 //     commands that free space, and the log is compacted early so that its pages are reused.
@@ -135,7 +135,7 @@ func usedBytes(path string) (int64, error) {
 }
 
 // persist calls write, which must be idempotent, until it does not fail for lack of space. Meanwhile the member behaves
-// like one whose disk hangs. A replica that is still being opened or joining has nothing to serve, and gets the error.
+// like one whose disk hangs. A local database that is still being opened or joining has nothing to serve, and gets the error.
 func (s *Store) persist(write func() error) error {
 	s.writing.Add(1)
 	defer s.writing.Add(-1)
@@ -217,7 +217,7 @@ func (s *Store) yieldLeadership() {
 		if id == s.cfg.ID || !s.CaughtUp(id) {
 			continue
 		}
-		if h, err := s.HealthOf(ctx, id); err == nil && !h.DiskFull && s.handOn(ctx, id).Leader != "" {
+		if h, err := s.HealthOf(ctx, id); err == nil && !h.DiskFull && s.transferIfLeader(ctx, id).Leader != "" {
 			s.cfg.Logger.Warn("transferred leadership because the disk is full", "leader", s.NameOf(id))
 			return
 		}

@@ -36,7 +36,7 @@ func (e *RollbackError) Unwrap() error { return api.Unavailable }
 
 var keyRollback = []byte("incus.undone")
 
-// A rollback records the entries that were last rolled back. It is read when the replica is reopened.
+// A rollback records the entries that were last rolled back. It is read when the local database is reopened.
 type rollback struct {
 	// From and To are the first and the last entry that was applied here and is not valid any more.
 	From uint64 `json:"from"`
@@ -84,7 +84,7 @@ func (d *disk) recordRollback(r rollback) error {
 var errTwoLeaders = errors.New("this term has another leader: the files of a member were replaced by an older copy")
 
 // checkEntries compares the entries that a leader sends with those that this log already has. If two entries have the
-// same index and term but differ, another leader made all entries of that term here. Then checkEntries makes the store
+// same index and term but differ, another leader wrote all entries of that term here. Then checkEntries makes the store
 // fail with a RollbackError, and the entries are removed when the store is opened again.
 func (s *Store) checkEntries(req *raft.AppendEntriesRequest) error {
 	if len(req.Entries) == 0 {

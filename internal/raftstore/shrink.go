@@ -11,7 +11,7 @@ import (
 // that was long once would occupy the disk for ever, and memory when it is read.
 
 const (
-	// shrunkSuffix ends the name of a smaller copy that is being made.
+	// shrunkSuffix ends the name of a smaller copy that is being created.
 	shrunkSuffix = ".new"
 	// shrinkBatch is how many bytes are copied in one transaction.
 	shrinkBatch = 4 << 20

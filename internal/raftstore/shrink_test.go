@@ -18,7 +18,7 @@ import (
 
 var discard = slog.New(slog.DiscardHandler)
 
-// longAgo returns the directory of a replica whose log once had 20 MB. Only the last entries are left.
+// longAgo returns the directory of a local database whose log once had 20 MB. Only the last entries are left.
 func longAgo(t *testing.T, voted bool) *disk {
 	t.Helper()
 	d, err := openDisk(&Config{Dir: filepath.Join(t.TempDir(), "replica"), Create: true, Logger: discard})
@@ -184,7 +184,7 @@ func TestLogAcceptsNoWritesAfterAFailedDirectorySync(t *testing.T) {
 	d.db.syncDir = func(...string) error { return syscall.EIO }
 	s := &Store{disk: d, reserve: newReserve(d.db, 0), cfg: Config{Logger: discard}}
 	for name, err := range map[string]error{
-		"tidy, whose error stops the member": s.tidy(),
+		"tidy, whose error stops the member": s.reclaimSpace(),
 		"Set":                                d.db.Set([]byte("LastVoteCand"), []byte("m2")),
 		"SetUint64":                          d.db.SetUint64(keyCurrentTerm, 8),
 		"StoreLogs":                          d.db.StoreLogs(entries(41, 41, 1)),

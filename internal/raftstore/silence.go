@@ -16,7 +16,7 @@ type silence struct {
 // quietFactor is the number of election time-outs without an answer after which a member counts as silent.
 const quietFactor = 4
 
-// watchSilence checks who is silent for as long as this member leads, and tells the others of each change.
+// watchSilence checks which members are silent for as long as this member leads, and tells the others of each change.
 func (s *Store) watchSilence(ended <-chan struct{}, term uint64) {
 	began := time.Now()
 	tick := time.NewTicker(s.cfg.Timing.Election)
@@ -29,14 +29,14 @@ func (s *Store) watchSilence(ended <-chan struct{}, term uint64) {
 		case <-s.closed:
 			return
 		}
-		if s.lookWhoIsSilent(term, began) {
+		if s.updateSilence(term, began) {
 			s.notifyPeers()
 		}
 	}
 }
 
-// lookWhoIsSilent notes who is silent, and reports whether that has changed.
-func (s *Store) lookWhoIsSilent(term uint64, began time.Time) (changed bool) {
+// updateSilence records which members are silent, and reports whether that has changed.
+func (s *Store) updateSilence(term uint64, began time.Time) (changed bool) {
 	answers := make(map[string]time.Time)
 	for _, srv := range s.servers() {
 		if srv.ID != s.cfg.ID {
@@ -48,16 +48,16 @@ func (s *Store) lookWhoIsSilent(term uint64, began time.Time) (changed bool) {
 	if s.silence.term > term {
 		return false
 	}
-	next := judgeSilence(s.silence.since, answers, began, time.Now(), quietFactor*s.cfg.Timing.Election)
+	next := silentMembers(s.silence.since, answers, began, time.Now(), quietFactor*s.cfg.Timing.Election)
 	changed = !sameMembers(next, s.silence.since)
 	s.silence.term, s.silence.since = term, next
 	return changed
 }
 
-// judgeSilence returns the silent members, and when each last answered. before is what was known until now. answers
+// silentMembers returns the silent members, and when each last answered. before is what was known until now. answers
 // has the last answer that this leader got from each member; it has led since began. If a member has not answered
 // this leader yet, its time in before counts, because an earlier leader may know more.
-func judgeSilence(before, answers map[string]time.Time, began, now time.Time, quiet time.Duration) map[string]time.Time {
+func silentMembers(before, answers map[string]time.Time, began, now time.Time, quiet time.Duration) map[string]time.Time {
 	silent := make(map[string]time.Time)
 	for id, last := range answers {
 		if last.Before(began) {
@@ -96,7 +96,7 @@ func (s *Store) silent() map[string]time.Duration {
 	return ago
 }
 
-// learnSilence notes who is silent by the leader's notice. It ignores the leader of an earlier term: that one may
+// learnSilence records which members are silent by the leader's notice. It ignores the leader of an earlier term: that one may
 // have been suspended for a while, and then finds all others silent.
 func (s *Store) learnSilence(n CommitNotice) {
 	if n.Leader == s.cfg.ID {

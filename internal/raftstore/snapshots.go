@@ -20,7 +20,7 @@ const (
 	tmpSuffix = ".tmp"
 )
 
-// snapshots are the snapshots of one replica. Unlike the library's own store, this one removes a snapshot that could
+// snapshots are the snapshots of one local database. Unlike the library's own store, this one removes a snapshot that could
 // not be finished. On a full disk each attempt would otherwise take more of the remaining space.
 type snapshots struct {
 	*raft.FileSnapshotStore
@@ -49,9 +49,9 @@ func (s *snapshots) newestExtent() extent {
 	return extent{}
 }
 
-func snapshotDir(replica string) string { return filepath.Join(replica, "snapshots") }
+func snapshotDir(databaseDir string) string { return filepath.Join(databaseDir, "snapshots") }
 
-// openSnapshots opens the snapshots of the replica in dir. It makes their directory if there is none.
+// openSnapshots opens the snapshots of the local database in dir. It creates their directory if there is none.
 func openSnapshots(dir string, logger hclog.Logger) (*snapshots, error) {
 	store, err := raft.NewFileSnapshotStoreWithLogger(dir, keptSnapshots, logger)
 	if err != nil {
@@ -96,25 +96,25 @@ func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64, con
 	if err != nil {
 		return nil, err
 	}
-	return &tidySink{SnapshotSink: sink, store: s, dir: filepath.Join(s.dir, sink.ID()+tmpSuffix), extent: extent{index: index}}, nil
+	return &cleanupSink{SnapshotSink: sink, store: s, dir: filepath.Join(s.dir, sink.ID()+tmpSuffix), extent: extent{index: index}}, nil
 }
 
-// tidySink is a snapshot that is being written in the directory dir. The directory is renamed when the snapshot is
+// cleanupSink is a snapshot that is being written in the directory dir. The directory is renamed when the snapshot is
 // finished.
-type tidySink struct {
+type cleanupSink struct {
 	raft.SnapshotSink
 	store  *snapshots
 	dir    string
 	extent extent
 }
 
-func (s *tidySink) Write(p []byte) (int, error) {
+func (s *cleanupSink) Write(p []byte) (int, error) {
 	n, err := s.SnapshotSink.Write(p)
 	s.extent.bytes += uint64(n)
 	return n, err
 }
 
-func (s *tidySink) Close() error {
+func (s *cleanupSink) Close() error {
 	err := s.SnapshotSink.Close()
 	if err == nil {
 		s.store.last.Store(&s.extent)
@@ -122,7 +122,7 @@ func (s *tidySink) Close() error {
 	return errors.Join(err, os.RemoveAll(s.dir))
 }
 
-func (s *tidySink) Cancel() error {
+func (s *cleanupSink) Cancel() error {
 	err := s.SnapshotSink.Cancel()
 	return errors.Join(err, os.RemoveAll(s.dir))
 }

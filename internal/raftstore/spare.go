@@ -35,8 +35,8 @@ type spares struct {
 	mu sync.Mutex
 }
 
-func sparesOf(replica string) *spares {
-	return &spares{dirs: [2]string{filepath.Join(replica, "spare", "0"), filepath.Join(replica, "spare", "1")}}
+func sparesOf(databaseDir string) *spares {
+	return &spares{dirs: [2]string{filepath.Join(databaseDir, "spare", "0"), filepath.Join(databaseDir, "spare", "1")}}
 }
 
 // allocate prepares both spares for snapshots of size bytes. It does nothing while one is being written.

@@ -18,10 +18,10 @@ type splitBrain struct {
 const splitBrainTTL = time.Minute
 
 // observe records how the lineage of a member relates to that of this one.
-func (b *splitBrain) observe(id string, k kin) {
+func (b *splitBrain) observe(id string, k relation) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if k != kinDiverged {
+	if k != lineageDiverged {
 		delete(b.seen, id)
 		return
 	}

@@ -17,7 +17,7 @@ import (
 	"incusd/internal/state"
 )
 
-// A Store is one open replica. All its methods may be called concurrently.
+// A Store is one open local database. All its methods may be called concurrently.
 type Store struct {
 	cfg       Config
 	ctx       context.Context
@@ -27,13 +27,13 @@ type Store struct {
 	failure   chan error
 	failed    atomic.Pointer[error] // the error that was sent to failure
 	opened    atomic.Bool           // set once Raft runs
-	// spawnMu makes sure that wg does not grow once shutdown waits for it.
+	// spawnMu ensures that wg does not grow once shutdown waits for it.
 	spawnMu  sync.Mutex
 	stopping bool
 	wg       sync.WaitGroup
 
 	disk      *disk
-	log       *guardedLog
+	log       *failStopLog
 	ahead     *aheadLog
 	reserve   *reserve
 	fsm       *fsm
@@ -41,7 +41,7 @@ type Store struct {
 	raft      *raft.Raft
 	clients   clients
 	conns     conns
-	// writing counts the writes to the log, the term and the vote that are under way.
+	// writing counts the writes to the log, the term and the vote that are in progress.
 	writing atomic.Int32
 	// handshakes has a lock per address; see openInTurn.
 	handshakes keyedmutex.Mutex
@@ -53,21 +53,21 @@ type Store struct {
 	catchingUp atomic.Bool // set while catchUpOnce runs
 	leadership leadership
 
-	commits    knownCommits
-	hints      peerHints
-	moves      moves
-	roll       roll
-	removal    removal
-	splitBrain splitBrain
-	silence    silence
-	builds     builds
-	pauses     recentTimes
+	commits      knownCommits
+	hints        peerHints
+	overrides    addressOverrides
+	reachability reachability
+	removal      removal
+	splitBrain   splitBrain
+	silence      silence
+	builds       builds
+	pauses       recentTimes
 
 	// fenceReason is why this member is fenced; nil if it is not.
 	fenceReason atomic.Pointer[api.Error]
 	// confirming is set while a fenced member is asked whether it is of a later lineage.
 	confirming atomic.Bool
-	// raftOnce makes sure that Raft is stopped once only, and raftDone waits for its end.
+	// raftOnce ensures that Raft is stopped once only, and raftDone waits for its end.
 	raftOnce sync.Once
 	raftDone raft.Future
 
@@ -83,7 +83,7 @@ type Store struct {
 	notices   map[string]*notice
 }
 
-// Open opens the replica in cfg.Dir and starts Raft. It does not wait for a quorum:
+// Open opens the local database in cfg.Dir and starts Raft. It does not wait for a quorum:
 // Local answers at once, from what was known to be committed. It fails with
 // api.StoreDamaged, api.StoreTooNew or api.DiskFull and then has changed nothing.
 func Open(cfg Config) (*Store, error) {
@@ -115,7 +115,7 @@ func newStore(cfg Config, d *disk) *Store {
 	s.leadership.changed = make(chan struct{})
 	s.leadership.lost = time.Now()
 	s.removal.known = make(chan struct{})
-	s.moves.noted = maps.Clone(cfg.Moved)
+	s.overrides.configured = maps.Clone(cfg.Moved)
 	s.fsm = newFSM(s)
 	s.reserve = newReserve(d.db, cfg.Reserve)
 	s.reserve.replenish(0)
@@ -124,7 +124,7 @@ func newStore(cfg Config, d *disk) *Store {
 	if cfg.WrapLog != nil {
 		logs = cfg.WrapLog(logs)
 	}
-	s.log = &guardedLog{LogStore: persistentLog{logs, s.persist}, fail: s.fail, mayDelete: s.mayDelete, epoch: time.Now(), wrote: cfg.OnWrite}
+	s.log = &failStopLog{LogStore: persistentLog{logs, s.persist}, fail: s.fail, mayDelete: s.mayDelete, epoch: time.Now(), wrote: cfg.OnWrite}
 	s.ahead = &aheadLog{LogStore: s.log, leads: s.IsLeader, spawn: s.spawn, closed: s.closed}
 	s.transport = newTransport(s)
 	return s
@@ -134,14 +134,14 @@ func (s *Store) start() error {
 	if err := s.replay(); err != nil {
 		return err
 	}
-	if err := s.tidy(); err != nil {
+	if err := s.reclaimSpace(); err != nil {
 		return err
 	}
 	s.learnRemoval(s.cfg.Removed)
 	logs := &trailingLog{LogStore: &logCache{LogStore: s.ahead}, entries: max(s.cfg.SnapshotEvery/2, 1), snapshots: s.disk.snapshots, short: &s.reserve.short}
-	stable := &guardedStable{StableStore: persistentStable{s.disk.db, s.persist}, fail: s.fail}
+	stable := &failStopStable{StableStore: persistentStable{s.disk.db, s.persist}, fail: s.fail}
 	conf, notify := s.raftConfig()
-	err := s.apart(func() (err error) {
+	err := s.runIsolated(func() (err error) {
 		if s.cfg.Create && s.cfg.Bootstrap {
 			if err := s.bootstrap(conf, logs, stable); err != nil {
 				return err
@@ -161,7 +161,7 @@ func (s *Store) start() error {
 	}
 	s.wg.Go(s.watchLeader)
 	s.wg.Go(s.watchPeers)
-	s.wg.Go(s.watchRoll)
+	s.wg.Go(s.watchReachability)
 	s.wg.Go(func() { s.watchOwnLeadership(notify) })
 	s.wg.Go(s.batchProposals)
 	s.wg.Go(s.saveHints)
@@ -178,9 +178,9 @@ func (s *Store) start() error {
 	return nil
 }
 
-// apart runs f in a goroutine of its own, because Raft's write of a term or vote ends the goroutine if it fails.
-// apart then fails with the reason of the failed write, and also when f could not write the log.
-func (s *Store) apart(f func() error) error {
+// runIsolated runs f in a goroutine of its own, because Raft's write of a term or vote ends the goroutine if it fails.
+// runIsolated then fails with the reason of the failed write, and also when f could not write the log.
+func (s *Store) runIsolated(f func() error) error {
 	done := make(chan error, 1)
 	go func() {
 		err := errStopped
@@ -216,7 +216,7 @@ func (s *Store) raftConfig() (*raft.Config, <-chan bool) {
 	return conf, notify
 }
 
-// bootstrap makes the new replica a cluster of one. If it is interrupted, the next start finishes it.
+// bootstrap makes the new local database a cluster of one. If it is interrupted, the next start finishes it.
 func (s *Store) bootstrap(conf *raft.Config, logs raft.LogStore, stable raft.StableStore) error {
 	err := raft.BootstrapCluster(conf, logs, stable, s.disk.snapshots, s.transport, raft.Configuration{
 		Servers: []raft.Server{{ID: conf.LocalID, Address: raft.ServerAddress(s.cfg.ID), Suffrage: raft.Voter}},
@@ -332,7 +332,7 @@ func (s *Store) setElectionTimeout(nonVoter bool) error {
 	return s.raft.ReloadConfig(set)
 }
 
-// Applied returns the index of the newest entry that this replica has applied: a command, or a change of who votes.
+// Applied returns the index of the newest entry that the local database has applied: a command, or a change of who votes.
 // That entry is committed.
 func (s *Store) Applied() uint64 { return s.fsm.applied.Load() }
 
@@ -368,7 +368,7 @@ func (s *Store) saveHints() {
 // ID is this member's Raft server ID.
 func (s *Store) ID() string { return s.cfg.ID }
 
-// NameOf returns the name of the member with that ID, as this replica has it. It returns the ID itself if there is no
+// NameOf returns the name of the member with that ID, as the local database has it. It returns the ID itself if there is no
 // such member, or if clustering is not enabled. It takes no lock.
 func (s *Store) NameOf(id string) string {
 	view := s.fsm.state.View()
@@ -381,10 +381,10 @@ func (s *Store) NameOf(id string) string {
 // ClusterID is the cluster's ID.
 func (s *Store) ClusterID() string { return s.cfg.ClusterID }
 
-// Dir is the replica's directory.
+// Dir is the local database's directory.
 func (s *Store) Dir() string { return s.cfg.Dir }
 
-// Synced reports whether this replica has caught up with the cluster at least once since it was opened. Before that
+// Synced reports whether the local database has caught up with the cluster at least once since it was opened. Before that
 // its tables may lack whole members.
 func (s *Store) Synced() bool { return s.caughtUp.Load() }
 
@@ -414,7 +414,7 @@ func (s *Store) Snapshot() error {
 	return err
 }
 
-// Close stops Raft and closes the files. Calls under way end with an error. It blocks
+// Close stops Raft and closes the files. Calls in progress end with an error. It blocks
 // for at most a few seconds.
 func (s *Store) Close() error {
 	return s.shutdown()
@@ -475,7 +475,7 @@ func (s *Store) spawn(f func()) bool {
 func (s *Store) peer(id string) (Peer, bool) {
 	view := s.fsm.state.View()
 	if m, ok := view.Member(id); ok && m.Address != "" {
-		return s.moves.apply(Peer{ID: m.ID, Address: m.Address, Fingerprint: m.Fingerprint, Former: m.Former}), true
+		return s.overrides.apply(Peer{ID: m.ID, Address: m.Address, Fingerprint: m.Fingerprint, Former: m.Former}), true
 	}
 	if _, removed := view.Removed(id); removed {
 		return Peer{}, false
@@ -483,7 +483,7 @@ func (s *Store) peer(id string) (Peer, bool) {
 	if !s.caughtUp.Load() {
 		for _, p := range s.cfg.Peers {
 			if p.ID == id {
-				return s.moves.apply(p), true
+				return s.overrides.apply(p), true
 			}
 		}
 	}

@@ -316,7 +316,7 @@ func TestMissingOrDamagedFilesAreRefusedAndNeverReset(t *testing.T) {
 		"log without a term": func(t *testing.T, n *node) {
 			writeLog(t, n, map[string]uint64{"incus.format": 1})
 		},
-		"log begun anew": func(t *testing.T, n *node) { // as by a daemon that takes the replica for a new one
+		"log begun anew": func(t *testing.T, n *node) { // as by a daemon that takes the local database for a new one
 			writeLog(t, n, map[string]uint64{"incus.format": 1, "CurrentTerm": 0})
 		},
 		"log begun anew, and no snapshot": func(t *testing.T, n *node) {
@@ -397,7 +397,7 @@ func contents(t *testing.T, dir string) map[string]string {
 	return files
 }
 
-// writeLog replaces n's log by one that has these numbers and no entries. If conf is nil, it makes an empty bbolt
+// writeLog replaces n's log by one that has these numbers and no entries. If conf is nil, it creates an empty bbolt
 // file.
 func writeLog(t *testing.T, n *node, conf map[string]uint64) {
 	t.Helper()

@@ -30,12 +30,12 @@ func (c *calls) Transfer(args *TransferArgs, reply *TransferReply) error {
 	}
 	ctx, cancel := context.WithTimeout(c.store.ctx, c.store.cfg.Timing.Call)
 	defer cancel()
-	*reply = c.store.handOn(ctx, args.To)
+	*reply = c.store.transferIfLeader(ctx, args.To)
 	return nil
 }
 
-// handOn hands leadership to another member, if this one leads.
-func (s *Store) handOn(ctx context.Context, to string) TransferReply {
+// transferIfLeader hands leadership to another member, if this one leads.
+func (s *Store) transferIfLeader(ctx context.Context, to string) TransferReply {
 	if !s.IsLeader() || s.cfg.OnTransfer == nil {
 		return TransferReply{Refused: errNotLeader.Error()}
 	}
@@ -91,7 +91,7 @@ func (s *Store) askLeader(ctx context.Context, leader, to string) TransferReply 
 	case "":
 		return TransferReply{Refused: "no leader is known"}
 	case s.cfg.ID:
-		return s.handOn(ctx, to)
+		return s.transferIfLeader(ctx, to)
 	}
 	var reply TransferReply
 	if err := s.call(ctx, leader, "Transfer", &TransferArgs{To: to}, &reply); err != nil {
@@ -158,7 +158,7 @@ func (s *Store) TransferLeadership(ctx context.Context, to string) error {
 }
 
 // confirmAnswer blocks until the member with that ID has answered, after it was asked now. If a member has died, Raft
-// may never end a second transfer to it, and Raft takes no entries while a transfer is under way.
+// may never end a second transfer to it, and Raft takes no entries while a transfer is in progress.
 func (s *Store) confirmAnswer(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*s.cfg.Timing.Election)
 	defer cancel()

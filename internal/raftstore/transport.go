@@ -145,7 +145,7 @@ func limitRequest(req *raft.AppendEntriesRequest, durable uint64) {
 }
 
 // withEntryBefore adds the entry before the new ones to the first message that a peer accepts in this term. Raft
-// compares only that entry's index and term, and another leader of the same term may have made a different entry. The
+// compares only that entry's index and term, and another leader of the same term may have created a different entry. The
 // peer compares the entry and removes it from the message; see checkEntries.
 func (t *transport) withEntryBefore(id string, args *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	t.mu.Lock()
@@ -162,7 +162,7 @@ func (t *transport) withEntryBefore(id string, args *raft.AppendEntriesRequest) 
 }
 
 // pace holds back a heartbeat to a peer without a vote until one is due. Raft sends some twenty per second to each
-// peer, and each costs the leader half a millisecond of processor time. A peer without a vote needs them only to know
+// peer, and each costs the leader half a millisecond of CPU time. A peer without a vote needs them only to know
 // who leads.
 func (t *transport) pace(id string, term uint64) {
 	t.mu.Lock()
@@ -197,7 +197,7 @@ func (t *transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
 	return err
 }
 
-// timed notes how long a peer took to answer a heartbeat.
+// timed records how long a peer took to answer a heartbeat.
 func (t *transport) timed(id string, at time.Time, took time.Duration) {
 	t.mu.Lock()
 	c := t.contact(id)
@@ -240,7 +240,7 @@ func isHeartbeat(args *raft.AppendEntriesRequest) bool {
 	return args.PrevLogEntry == 0 && args.PrevLogTerm == 0 && len(args.Entries) == 0 && args.LeaderCommitIndex == 0
 }
 
-// heard notes that a peer has answered.
+// heard records that a peer has answered.
 func (t *transport) heard(id string, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) {
 	t.mu.Lock()
 	c := t.contact(id)
@@ -381,7 +381,7 @@ func (l *streamLayer) Dial(address raft.ServerAddress, _ time.Duration) (net.Con
 		return nil, err
 	}
 	bound := l.store.cfg.Timing.Call
-	return &patientConn{boundedConn{l.store.track(conn, string(address)), bound}, bound}, nil
+	return &progressConn{boundedConn{l.store.track(conn, string(address)), bound}, bound}, nil
 }
 
 // idAddr is a member ID as a net.Addr.

@@ -16,7 +16,7 @@ import (
 	"incusd/api"
 )
 
-// The files of a replica are checked before anything is written to them. bbolt would take an empty file for a new
+// The files of a local database are checked before anything is written to them. bbolt would take an empty file for a new
 // one, and Raft would take an empty log for that of a server that has never voted.
 
 // bucketsOfLog are the buckets of raft-boltdb.
@@ -24,7 +24,7 @@ var bucketsOfLog = [][]byte{[]byte("logs"), bucketConf}
 
 var bucketConf = []byte("conf")
 
-// damaged returns the error for a damaged replica. The hint of its reason says how the server becomes a member again.
+// damaged returns the error for a damaged local database. The hint of its reason says how the server becomes a member again.
 func damaged(format string, args ...any) error {
 	return api.Errorf(api.StoreDamaged, "The replicated store is damaged: "+format, args...)
 }
@@ -47,9 +47,9 @@ func logError(path string, err error) error {
 	}
 }
 
-// verifyReplica checks a replica that must be there, and changes nothing. It fails with api.StoreDamaged or
-// api.StoreTooNew, or with what is wrong with the machine.
-func verifyReplica(cfg *Config) error {
+// verifyDatabase checks a local database that must be there, and changes nothing. It fails with api.StoreDamaged or
+// api.StoreTooNew, or with what is wrong with the host.
+func verifyDatabase(cfg *Config) error {
 	d, err := openForReading(cfg.Dir, newRaftLog(cfg.Logger))
 	if err != nil {
 		return err
@@ -65,7 +65,7 @@ func verifyReplica(cfg *Config) error {
 	return d.verifyContents(meta)
 }
 
-// openForReading opens a replica that must be there, and will not be changed.
+// openForReading opens a local database that must be there, and will not be changed.
 func openForReading(dir string, logger hclog.Logger) (*disk, error) {
 	if err := verifyFile(logFile(dir)); err != nil {
 		return nil, err
@@ -86,7 +86,7 @@ func openForReading(dir string, logger hclog.Logger) (*disk, error) {
 	return d, nil
 }
 
-// verifyFile checks the log file of a replica that has been in use.
+// verifyFile checks the log file of a local database that has been in use.
 func verifyFile(path string) error {
 	info, err := os.Stat(path)
 	switch {
@@ -103,7 +103,7 @@ func verifyFile(path string) error {
 		}
 		for _, name := range bucketsOfLog {
 			if tx.Bucket(name) == nil {
-				return fmt.Errorf("it holds no replica: the bucket %q is missing", name)
+				return fmt.Errorf("it holds no database: the bucket %q is missing", name)
 			}
 		}
 		conf := tx.Bucket(bucketConf)
@@ -117,8 +117,8 @@ func verifyFile(path string) error {
 	})
 }
 
-// verifyBegun checks the log file of a replica that is being made, if there is one already.
-func verifyBegun(path string) error {
+// verifyIncomplete checks the log file of a local database that is being created, if there is one already.
+func verifyIncomplete(path string) error {
 	info, err := os.Stat(path)
 	if errors.Is(err, os.ErrNotExist) || err == nil && info.Size() == 0 {
 		return nil
@@ -130,7 +130,7 @@ func verifyBegun(path string) error {
 // to keep its list of free pages, which halves the cost of a commit. So it searches for free pages in a goroutine of
 // its own, where a damaged page would end the process.
 func verifyLog(path string, check func(tx *bbolt.Tx) error) error {
-	err := guard(func() error {
+	err := catchCorruption(func() error {
 		options, lock := readOptions()
 		db, err := bbolt.Open(path, 0o600, options)
 		if err != nil {
@@ -153,9 +153,9 @@ func verifyLog(path string, check func(tx *bbolt.Tx) error) error {
 	return nil
 }
 
-// guard runs f, and turns a panic into an error. On a damaged file bbolt panics, or follows a wild pointer into its
+// catchCorruption runs f, and turns a panic into an error. On a damaged file bbolt panics, or follows a wild pointer into its
 // mapping of the file.
-func guard(f func() error) (err error) {
+func catchCorruption(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
@@ -165,7 +165,7 @@ func guard(f func() error) (err error) {
 	return f()
 }
 
-// checkFormat checks the format of a replica's directory, as stored in the log file.
+// checkFormat checks the format of a local database's directory, as stored in the log file.
 func checkFormat(path string, stored []byte) error {
 	if len(stored) != 8 {
 		return damaged("%s has no readable format", path)

@@ -6,8 +6,8 @@ import (
 	"incusd/api"
 )
 
-// A request is authorized when it arrives, against one member's replica. Every command is authorized again here,
-// against the tables that it changes, because that replica may lag and permissions may have been revoked since.
+// A request is authorized when it arrives, against one member's local database. Every command is authorized again here,
+// against the tables that it changes, because that local database may lag and permissions may have been revoked since.
 
 // A policy decides whether a principal may issue a command. It returns nil if so, and otherwise the reason.
 // Internal commands have no requestor, and are not checked.

@@ -15,7 +15,7 @@ var commands = byKind(
 	entityReportCommands, failoverLeaseCommands, forwardCommands, groupCommands, imageAliasCommands, imageCommands,
 	imageReplaceCommands, instanceChangeCommands, instanceOwnerCommands, instanceRebuildCommands,
 	instanceRestoreCommands, invitationCommands, maintenanceCommands, memberCommands, moveBeginCommands,
-	moveSwitchCommands, overlayCommands, passwordCommands, profileCommands, projectCommands, recoveryCommands,
+	moveSwitchCommands, overlayCommands, passwordCommands, profileCommands, projectCommands, quorumRecoveryCommands,
 	removalCommands, renameCommands, replicationCleanupCommands, replicationCommands, replicationPromoteCommands,
 	replicationReadinessCommands, replicationRoundCommands, replicationUndoCommands, replicationVerifyCommands,
 	rotationCommands, snapshotCommands, tokenCommands, upgradeCommands, warningCommands,

@@ -47,7 +47,7 @@ func applyEntityReport(tx *transaction, b *EntityReport) (any, error) {
 	}
 	part, ok := e.Members[b.MemberID]
 	if ok && b.Failed && !e.Deleting && b.Revision < part.Revision {
-		// The member's replica may be on the failed disk, and then never learns of the newer revision.
+		// The member's local database may be on the failed disk, and then never learns of the newer revision.
 		current := *b
 		current.Revision = part.Revision
 		b = &current

@@ -8,14 +8,14 @@ import (
 	"incusd/api"
 )
 
-// A Recovery records that the cluster lost quorum and continued from one member's replica. Each recovery starts a new
+// A Recovery records that the cluster lost quorum and continued from one member's local database. Each recovery starts a new
 // incarnation of the cluster. Members of earlier incarnations are fenced.
 type Recovery struct {
 	// Incarnation is the new incarnation. ID is a UUID: two independent recoveries start the same incarnation under
 	// different IDs.
 	Incarnation int    `json:"incarnation"`
 	ID          string `json:"id"`
-	// Member and Name identify the member whose replica was used.
+	// Member and Name identify the member whose local database was used.
 	Member string    `json:"member"`
 	Name   string    `json:"name"`
 	At     time.Time `json:"at"`
@@ -87,13 +87,13 @@ const (
 	KindClusterRestore = "cluster.restore"
 )
 
-var recoveryCommands = []command{
+var quorumRecoveryCommands = []command{
 	declare(KindClusterRecover, featureBase, applyClusterRecover, requireAdmin),
 	declare(KindMemberReadmit, featureBase, applyMemberReadmit, requireAdmin),
 	declare(KindClusterRestore, featureBase, applyClusterRestore, requireAdmin),
 }
 
-// ClusterRecover is the body of "cluster.recover". It is never proposed, but written into the replica of a
+// ClusterRecover is the body of "cluster.recover". It is never proposed, but written into the local database of a
 // stopped member whose cluster has lost quorum. It revokes the live tokens, because the lost tail of the log may have
 // used some of them. It is idempotent, and rejected with Conflict if another recovery began that
 // incarnation.
@@ -170,7 +170,7 @@ func (tx *transaction) fence(m, self *Member, incarnation int) {
 }
 
 // MemberReadmit is the body of "member.readmit": a fenced member rejoins the cluster. It must have been a
-// non-voter without entries that the recovered replica lacks, and must have installed the cluster's current state. The
+// non-voter without entries that the recovered local database lacks, and must have installed the cluster's current state. The
 // command is idempotent. It is rejected with MemberFenced, and the cause, if the member cannot be readmitted.
 type MemberReadmit struct {
 	ID string `json:"id"`
