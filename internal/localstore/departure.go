@@ -15,7 +15,8 @@ func (s *Store) Departures() (map[string][]string, error) {
 	err := catchCorruption(s.path, func() error {
 		return s.db.View(func(tx *bolt.Tx) error {
 			cursor := tx.Bucket([]byte(bucketMember)).Cursor()
-			for key, value := cursor.Seek([]byte(prefixDeparture)); bytes.HasPrefix(key, []byte(prefixDeparture)); key, value = cursor.Next() {
+			prefix := []byte(prefixDeparture)
+			for key, value := cursor.Seek(prefix); bytes.HasPrefix(key, prefix); key, value = cursor.Next() {
 				var instances []string
 				if err := decode(bucketMember, string(key), value, &instances); err != nil {
 					return err

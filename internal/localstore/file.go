@@ -211,7 +211,8 @@ func withReason(path string, err error) error {
 	case errors.As(err, &damage):
 		return damaged(path, damage.what)
 	case errors.Is(err, bolterrors.ErrTimeout):
-		return api.Errorf(api.Conflict, "The local store %s is in use by another process (is incusd already running with this INCUS_DIR?)", path).
+		return api.Errorf(api.Conflict,
+			"The local store %s is in use by another process (is incusd already running with this INCUS_DIR?)", path).
 			WithHint("stop the other daemon, or give this one an INCUS_DIR of its own")
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
 		return api.Errorf(api.DiskFull, "No space left for the local store %s: %v", path, err)
@@ -229,7 +230,8 @@ func read(tx *bolt.Tx) (contents, error) {
 		return data, damageError{"it has no format version"}
 	}
 	if format > Format {
-		return data, api.Errorf(api.StoreTooNew, "The local store %s has format %d, written by a newer version; this one (%s) reads up to format %d",
+		return data, api.Errorf(api.StoreTooNew,
+			"The local store %s has format %d, written by a newer version; this one (%s) reads up to format %d",
 			tx.DB().Path(), format, buildinfo.Version(), Format)
 	}
 	if size, err := os.Stat(tx.DB().Path()); err == nil && size.Size() < tx.Size() {

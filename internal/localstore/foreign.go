@@ -43,7 +43,8 @@ func CheckOurs(dir string) error {
 }
 
 func belongsTo(dir, product string) error {
-	return api.Errorf(api.BadRequest, "The directory %s belongs to %s, another product with data of its own; nothing in it was changed", dir, product).
+	return api.Errorf(api.BadRequest, "The directory %s belongs to %s, another product with data of its own; nothing in it was changed",
+		dir, product).
 		WithHint("give this daemon a directory of its own, also in its systemd unit: INCUS_DIR=/var/lib/incusd incusd. Commands need the same INCUS_DIR")
 }
 

@@ -52,8 +52,8 @@ func (h *hintFile) set(replicaID string, index uint64) error {
 	return h.write()
 }
 
-// forget drops the hint of a local database that is gone. It is harmless if the file cannot be written, since the local database's ID
-// is never used again.
+// forget drops the hint of a local database that is gone. It is harmless if the file cannot be written, since the local
+// database's ID is never used again.
 func (h *hintFile) forget(replicaID string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

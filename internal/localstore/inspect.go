@@ -27,7 +27,8 @@ func Look(path string) (config map[string]string, peers []Peer, err error) {
 		}
 		return errors.Join(db.View(func(tx *bolt.Tx) error {
 			data, err := read(tx)
-			config, peers = maps.Clone(data.config), slices.Clone(data.peers)
+			config = maps.Clone(data.config)
+			peers = slices.Clone(data.peers)
 			return err
 		}), db.Close())
 	})

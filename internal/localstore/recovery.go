@@ -16,8 +16,8 @@ func (s *Store) Exclusion() (Exclusion, bool) {
 	return *s.data.exclusion, true
 }
 
-// SetExclusion records that this member does not take part any more with the local database in the directory dir. It does nothing
-// if dir is not the current local database's directory any more.
+// SetExclusion records that this member does not take part any more with the local database in the directory dir. It
+// does nothing if dir is not the current local database's directory any more.
 func (s *Store) SetExclusion(dir string, out Exclusion) error {
 	return s.change(func(tx *bolt.Tx, data *contents) error {
 		if data.current == nil || data.current.Dir != dir {

@@ -7,8 +7,8 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// resourceIndex has the records of the pools, networks and volumes on this host. Unlike the rest of the contents it is changed in place, after the
-// file. So the cost of one more record does not grow with their number.
+// resourceIndex has the records of the pools, networks and volumes on this host. Unlike the rest of the contents it is
+// changed in place, after the file. So the cost of one more record does not grow with their number.
 type resourceIndex struct {
 	byID   map[string]Made
 	byName map[resourceName][]string // IDs, in the order in which they were recorded

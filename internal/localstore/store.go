@@ -116,9 +116,9 @@ func (s *Store) ClearJoin() error {
 	return err
 }
 
-// FinishJoin makes the joining local database the current one and forgets the join, in one transaction. It returns the local database
-// that was current, whose directory can be removed; the zero value means that there was none. It fails if no join has
-// begun.
+// FinishJoin makes the joining local database the current one and forgets the join, in one transaction. It returns the
+// local database that was current, whose directory can be removed; the zero value means that there was none. It fails
+// if no join has begun.
 func (s *Store) FinishJoin() (old Replica, err error) {
 	err = s.change(func(tx *bolt.Tx, data *contents) error {
 		if data.join == nil {
@@ -258,8 +258,8 @@ func (s *Store) SetCommitHint(replicaID string, index uint64) error {
 	return nil
 }
 
-// change runs f in one transaction, and again after releasing ballast if the disk is full. f changes both the file, through tx, and a copy of the contents. Readers see the
-// change once it is on disk.
+// change runs f in one transaction, and again after releasing ballast if the disk is full. f changes both the file,
+// through tx, and a copy of the contents. Readers see the change once it is on disk.
 func (s *Store) change(f func(tx *bolt.Tx, data *contents) error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

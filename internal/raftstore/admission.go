@@ -27,7 +27,8 @@ func priorityOf(kind string) priority {
 	case state.KindInstancePower, state.KindImageFiles, state.KindClusterInit, state.KindLeaderSweep,
 		state.KindMemberLiveness, state.KindMemberRole, state.KindMemberStopping, state.KindMemberAddress, state.KindMemberAbort,
 		state.KindMoveFinish, state.KindMoveAbort, state.KindMoveClean,
-		state.KindLeaseChange, state.KindReplicaPromote, state.KindReplicaActivate, state.KindReplicaClean, state.KindDivergedSettle, state.KindDivergedDiscard:
+		state.KindLeaseChange, state.KindReplicaPromote, state.KindReplicaActivate, state.KindReplicaClean,
+		state.KindDivergedSettle, state.KindDivergedDiscard:
 		return essential
 	case state.KindAuditRecord, state.KindInstanceUpdate, state.KindWarningStatus, state.KindMemberCert, state.KindMemberLeave:
 		return useful

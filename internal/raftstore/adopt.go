@@ -49,7 +49,8 @@ func (s *Store) FetchPresent(ctx context.Context) (*state.View, error) {
 		if reason := s.fenceReason.Load(); reason != nil {
 			why = reason.Message
 		}
-		return nil, api.Errorf(api.MemberFenced, "%s; as a voter it may hold changes that the recovered cluster lost, so it cannot rejoin automatically", why)
+		return nil, api.Errorf(api.MemberFenced,
+			"%s; as a voter it may hold changes that the recovered cluster lost, so it cannot rejoin automatically", why)
 	}
 	var final, all error
 	for _, id := range s.peerIDs() {

@@ -99,7 +99,8 @@ func (s *Store) AnnounceTo(ctx context.Context, id, address string, unseen bool)
 		if errors.Is(err, errUnreached) {
 			return false, err
 		}
-		return false, api.Errorf(api.OutcomeUnknown, "Outcome unknown: the address was sent to member %s, which did not respond (%v)", id, err)
+		return false, api.Errorf(api.OutcomeUnknown, "Outcome unknown: the address was sent to member %s, which did not respond (%v)",
+			id, err)
 	}
 	if reply.Err != nil {
 		return true, reply.Err

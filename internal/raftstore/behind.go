@@ -77,8 +77,8 @@ func (s *Store) isPartitioned() bool {
 	return asked && q.lost()
 }
 
-// catchUp blocks until the local database has applied the entry that n says is committed, or ctx ends. The entry may still be on
-// its way, so catchUp repeatedly tells Raft that it is committed.
+// catchUp blocks until the local database has applied the entry that n says is committed, or ctx ends. The entry may
+// still be on its way, so catchUp repeatedly tells Raft that it is committed.
 func (s *Store) catchUp(ctx context.Context, n CommitNotice) error {
 	changed := s.leaderChanged()
 	for pause := 3 * time.Millisecond; s.fsm.applied.Load() < n.Index; pause = min(pause+time.Millisecond, recheckInterval) {
@@ -181,7 +181,8 @@ func (s *Store) errNotApplied(cause error) error {
 	if errors.Is(cause, api.DiskFull) {
 		why = "its disk is full"
 	}
-	message := fmt.Sprintf("The cluster has recorded a change for this request, but member %q has not applied it: %s", s.NameOf(s.cfg.ID), why)
+	message := fmt.Sprintf("The cluster has recorded a change for this request, but member %q has not applied it: %s",
+		s.NameOf(s.cfg.ID), why)
 	return notApplied{api.Errorf(api.OutcomeUnknown, "%s", message).
 		WithHint("check the result through another member before you retry; see incus cluster doctor")}
 }

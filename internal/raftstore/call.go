@@ -152,7 +152,8 @@ func (c *calls) Commit(notice *CommitNotice, _ *struct{}) error {
 // Ready adds the calling member, which is joining and listens by now, to Raft's configuration.
 func (c *calls) Ready(_ *struct{}, reply *ReadyReply) error {
 	if !c.store.IsLeader() {
-		reply.Refused, reply.Leader = errNotLeader.Error(), c.store.Leader()
+		reply.Refused = errNotLeader.Error()
+		reply.Leader = c.store.Leader()
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(c.store.ctx, c.store.cfg.Timing.Call)

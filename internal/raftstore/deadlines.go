@@ -125,7 +125,8 @@ func (c *progressConn) Read(p []byte) (int, error) {
 			return n, err
 		}
 		if now := unsent(c.Conn); now < left {
-			moved, left = time.Now(), now
+			moved = time.Now()
+			left = now
 		} else if time.Since(moved) >= limit {
 			return 0, err
 		}

@@ -39,9 +39,9 @@ type disk struct {
 
 func logFile(dir string) string { return filepath.Join(dir, "raft.db") }
 
-// openDisk opens the local database's directory. It creates a new local database only if cfg.Create is set. Otherwise it checks the
-// whole local database before it changes anything: with an empty log in place of a lost one, this member would have
-// forgotten its votes.
+// openDisk opens the local database's directory. It creates a new local database only if cfg.Create is set. Otherwise
+// it checks the whole local database before it changes anything: with an empty log in place of a lost one, this member
+// would have forgotten its votes.
 func openDisk(cfg *Config) (*disk, error) {
 	d := &disk{dir: cfg.Dir}
 	if cfg.Create {

@@ -36,7 +36,8 @@ func (t *transport) receiveHeartbeat(rpc raft.RPC) {
 		t.deliver(rpc)
 		return
 	}
-	rpc.Respond(&raft.AppendEntriesResponse{RPCHeader: rpcHeader(s.cfg.ID), Term: req.Term, LastLog: s.raft.LastIndex(), Success: true}, nil)
+	rpc.Respond(&raft.AppendEntriesResponse{RPCHeader: rpcHeader(s.cfg.ID), Term: req.Term, LastLog: s.raft.LastIndex(), Success: true},
+		nil)
 	rpc.RespChan = make(chan raft.RPCResponse, 1) // Raft's own response is discarded
 	select {
 	case t.heartbeats <- rpc:

@@ -84,7 +84,8 @@ func clientTLS(own tls.Certificate, peer Peer, now func() time.Time) *tls.Config
 				return api.Errorf(api.FingerprintMatch, "the peer is not a cluster member")
 			}
 			if !peer.shows(cs.PeerCertificates, now()) {
-				return api.Errorf(api.FingerprintMatch, "the peer presented the certificate %.12s, expected %.12s", fingerprintOf(cs.PeerCertificates), peer.Fingerprint)
+				return api.Errorf(api.FingerprintMatch, "the peer presented the certificate %.12s, expected %.12s",
+					fingerprintOf(cs.PeerCertificates), peer.Fingerprint)
 			}
 			return nil
 		},
@@ -172,9 +173,10 @@ func (s *Store) dialPeer(ctx context.Context, peer Peer, purpose string, open op
 	return nil, err
 }
 
-// openInTurn is Link.open with one handshake per address at a time. Otherwise the dials of repeated elections can occupy an
-// overloaded host so that each times out, and no leader is ever elected. A handshake must begin within Timing.Call, and
-// then has as long again, so that a dead connection delays the others little. After one that took that long, the next has helloTime.
+// openInTurn is Link.open with one handshake per address at a time. Otherwise the dials of repeated elections can
+// occupy an overloaded host so that each times out, and no leader is ever elected. A handshake must begin within
+// Timing.Call, and then has as long again, so that a dead connection delays the others little. After one that took that
+// long, the next has helloTime.
 func (s *Store) openInTurn(link Link, ctx context.Context, peer Peer, purpose string) (*stream, error) {
 	begin, cancel := context.WithTimeout(ctx, min(helloTime, s.cfg.Timing.Call))
 	defer cancel()
@@ -203,7 +205,10 @@ func (s *Store) openInTurn(link Link, ctx context.Context, peer Peer, purpose st
 }
 
 func (s *Store) link() Link {
-	return Link{ID: s.cfg.ID, ClusterID: s.cfg.ClusterID, Lineage: s.lineage(), Certificate: *s.cfg.Certificate(), Dial: s.cfg.Dial, Now: s.cfg.Now}
+	return Link{
+		ID: s.cfg.ID, ClusterID: s.cfg.ClusterID, Lineage: s.lineage(), Certificate: *s.cfg.Certificate(), Dial: s.cfg.Dial,
+		Now: s.cfg.Now,
+	}
 }
 
 // A Link is what a server needs to open connections to members of its cluster.
@@ -303,7 +308,9 @@ func (e *Endpoint) welcome(h hello, chain []*x509.Certificate) (*Store, *welcome
 		answer = &welcome{}
 	}
 	if s != nil {
-		answer.Lineage, answer.CommandVersion, answer.Build = s.lineage(), state.CommandVersion, buildinfo.Version()
+		answer.Lineage = s.lineage()
+		answer.CommandVersion = state.CommandVersion
+		answer.Build = buildinfo.Version()
 	}
 	return s, answer
 }

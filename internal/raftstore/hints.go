@@ -9,8 +9,8 @@ import (
 // peerHints are members that this member knows only from what other members said. Its tables do not have them yet.
 //
 // A member that was offline while another one joined does not know the new member. If the new member leads by now, the
-// leader cannot tell: its connections are refused as those of an unauthenticated caller, and all others are followers. So when a
-// server with an unknown ID connects, this member asks the members that it knows who that is. They answer on
+// leader cannot tell: its connections are refused as those of an unauthenticated caller, and all others are followers.
+// So when a server with an unknown ID connects, this member asks the members that it knows who that is. They answer on
 // connections on which both ends have proved who they are.
 type peerHints struct {
 	mu     sync.Mutex
@@ -69,7 +69,8 @@ func (h *peerHints) begin() bool {
 
 func (h *peerHints) end() {
 	h.mu.Lock()
-	h.asking, h.asked = false, time.Now()
+	h.asking = false
+	h.asked = time.Now()
 	h.mu.Unlock()
 }
 

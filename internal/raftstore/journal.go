@@ -58,7 +58,8 @@ func parseJournal(data []byte, stored uint64) ([]*raft.Log, error) {
 		switch {
 		case r.mark != mark: // an earlier generation
 		case r.start == end:
-			entries, end = append(entries, r.entries...), r.end
+			entries = append(entries, r.entries...)
+			end = r.end
 		case r.entries[len(r.entries)-1].Index > stored:
 			// Otherwise raft.db has this generation, and the hole is a torn write of the next one.
 			return nil, fmt.Errorf("the record at byte %d cannot be read, and others follow it", end)
@@ -169,7 +170,8 @@ func decodeEntries(body []byte) (entries []*raft.Log) {
 		if at := int64(entryField(body, fieldTime)); at != 0 {
 			l.AppendedAt = time.Unix(0, at)
 		}
-		entries, body = append(entries, l), body[end:]
+		entries = append(entries, l)
+		body = body[end:]
 	}
 	return entries
 }

@@ -36,8 +36,8 @@ const (
 	lineageDiverged
 )
 
-// relationOf returns the relation of other to l. An empty local database is lineageSame with every lineage, because it has nothing that
-// could differ.
+// relationOf returns the relation of other to l. An empty local database is lineageSame with every lineage, because it
+// has nothing that could differ.
 func (l Lineage) relationOf(other Lineage) relation {
 	switch {
 	case l.Incarnation == 0, other.Incarnation == 0:
@@ -62,9 +62,9 @@ func (l Lineage) descendsFrom(other Lineage) bool {
 	return other.Recovery != "" && back < len(l.Before) && l.Before[back] == other.Recovery
 }
 
-// acceptsRemovalFrom reports whether a removal announced by a member of other is valid for a local database of l. It is not valid if a
-// recovery may have ended other, or if other has diverged. A local database of the first incarnation accepts it from every
-// lineage, because all of them come from the first.
+// acceptsRemovalFrom reports whether a removal announced by a member of other is valid for a local database of l. It is
+// not valid if a recovery may have ended other, or if other has diverged. A local database of the first incarnation
+// accepts it from every lineage, because all of them come from the first.
 func (l Lineage) acceptsRemovalFrom(other Lineage) bool {
 	if l.Incarnation <= 1 {
 		return true
@@ -123,7 +123,8 @@ func checkLineage(own Lineage, view *state.View, other Lineage) (refusal *api.Er
 	case lineageOlder:
 		return fencedBy(view), false
 	case lineageNewer:
-		return api.Errorf(api.MemberFenced, "The cluster was recovered as incarnation %d without this member, which is at incarnation %d", other.Incarnation, own.Incarnation), true
+		return api.Errorf(api.MemberFenced, "The cluster was recovered as incarnation %d without this member, which is at incarnation %d",
+			other.Incarnation, own.Incarnation), true
 	case lineageDiverged:
 		return refuseSplitBrain(own, view, other), false
 	}

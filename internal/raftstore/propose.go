@@ -133,7 +133,8 @@ func (s *Store) undecided(ctx context.Context, maybe bool, why string) error {
 		return api.Errorf(api.OutcomeUnknown, "Outcome unknown: this member stopped before the change was confirmed (%v)", *failed).
 			WithHint("%s; then check whether the change was made", api.AsError(*failed).NextStep())
 	case maybe && s.reserve.waiting.Load() > 0:
-		return api.Errorf(api.OutcomeUnknown, "Outcome unknown: no space left on the disk that holds %s; the change may take effect when there is space", s.cfg.Dir).
+		return api.Errorf(api.OutcomeUnknown,
+			"Outcome unknown: no space left on the disk that holds %s; the change may take effect when there is space", s.cfg.Dir).
 			WithHint("free space on that disk; then check whether the change was made")
 	case maybe:
 		return api.Errorf(api.OutcomeUnknown, "Outcome unknown: the change was sent, and no answer came (%s)", why)
@@ -334,7 +335,8 @@ func (s *Store) append(batch []*proposal, release func()) {
 func (s *Store) answer(batch []*proposal, future raft.ApplyFuture) {
 	if err := s.await(s.ctx, future); err != nil {
 		// Only these errors prove that the entry was never appended.
-		never := errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrEnqueueTimeout) || errors.Is(err, raft.ErrLeadershipTransferInProgress)
+		never := errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrEnqueueTimeout) ||
+			errors.Is(err, raft.ErrLeadershipTransferInProgress)
 		answerAll(batch, ProposeReply{Refused: err.Error(), Maybe: !never})
 		return
 	}

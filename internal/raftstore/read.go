@@ -167,10 +167,13 @@ func (s *Store) staleView(behind bool) *View {
 	case fenced != nil:
 		v.Stale.Reason, v.Stale.Message = fenced.Reason, fenced.Message
 	case behind && s.reserve.full():
-		v.Leader, v.Stale.Reason = s.Leader(), api.DiskFull
+		v.Leader = s.Leader()
+		v.Stale.Reason = api.DiskFull
 		v.Stale.Outdated = s.errBehind().WithHint("its disk is full; %s", s.behindOnFullDisk().Hint)
 	case behind:
-		v.Leader, v.Stale.Reason, v.Stale.Outdated = s.Leader(), api.MemberBehind, s.errBehind()
+		v.Leader = s.Leader()
+		v.Stale.Reason = api.MemberBehind
+		v.Stale.Outdated = s.errBehind()
 	default:
 		_, v.Stale.Since = s.leaderLost()
 		v.Stale.Silent = s.reachability.get()
@@ -283,8 +286,9 @@ func (s *Store) runRounds() {
 	}
 }
 
-// confirm finds the read index. It waits briefly for the local database to apply it, so that the reads of a round share that wait.
-// A longer wait would hold up the next round, and each read that gave up would be left with a later index to wait for.
+// confirm finds the read index. It waits briefly for the local database to apply it, so that the reads of a round share
+// that wait. A longer wait would hold up the next round, and each read that gave up would be left with a later index to
+// wait for.
 func (s *Store) confirm(ctx context.Context) (CommitNotice, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timing.Call)
 	defer cancel()

@@ -183,7 +183,8 @@ func (s *Store) watchSpace() {
 		case wasFull && !full:
 			s.cfg.Logger.Info("the disk of the database has free space again", "dir", s.cfg.Dir)
 		}
-		if wasFull = full; full && s.IsLeader() {
+		wasFull = full
+		if full && s.IsLeader() {
 			s.yieldLeadership()
 		}
 		select {

@@ -107,7 +107,8 @@ func (s *Store) learnSilence(n CommitNotice) {
 	if n.Term < s.silence.term {
 		return
 	}
-	s.silence.term, s.silence.since = n.Term, make(map[string]time.Time, len(n.Silent))
+	s.silence.term = n.Term
+	s.silence.since = make(map[string]time.Time, len(n.Silent))
 	for id, ago := range n.Silent {
 		s.silence.since[id] = time.Now().Add(-ago)
 	}

@@ -106,7 +106,9 @@ func (s *snapshots) createInSpare(meta raft.SnapshotMeta) *spareSink {
 	}
 	meta.ID = fmt.Sprintf("%d-%d-%d", meta.Term, meta.Index, time.Now().UnixMilli())
 	sum := crc64.New(crc64.MakeTable(crc64.ECMA))
-	return &spareSink{store: s, dir: dir, capacity: capacity, meta: meta, file: file, out: bufio.NewWriter(io.MultiWriter(file, sum)), sum: sum}
+	return &spareSink{
+		store: s, dir: dir, capacity: capacity, meta: meta, file: file, out: bufio.NewWriter(io.MultiWriter(file, sum)), sum: sum,
+	}
 }
 
 func (s *spareSink) ID() string { return s.meta.ID }

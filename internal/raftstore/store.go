@@ -124,7 +124,9 @@ func newStore(cfg Config, d *disk) *Store {
 	if cfg.WrapLog != nil {
 		logs = cfg.WrapLog(logs)
 	}
-	s.log = &failStopLog{LogStore: persistentLog{logs, s.persist}, fail: s.fail, mayDelete: s.mayDelete, epoch: time.Now(), wrote: cfg.OnWrite}
+	s.log = &failStopLog{
+		LogStore: persistentLog{logs, s.persist}, fail: s.fail, mayDelete: s.mayDelete, epoch: time.Now(), wrote: cfg.OnWrite,
+	}
 	s.ahead = &aheadLog{LogStore: s.log, leads: s.IsLeader, spawn: s.spawn, closed: s.closed}
 	s.transport = newTransport(s)
 	return s
@@ -138,7 +140,10 @@ func (s *Store) start() error {
 		return err
 	}
 	s.learnRemoval(s.cfg.Removed)
-	logs := &trailingLog{LogStore: &logCache{LogStore: s.ahead}, entries: max(s.cfg.SnapshotEvery/2, 1), snapshots: s.disk.snapshots, short: &s.reserve.short}
+	logs := &trailingLog{
+		LogStore: &logCache{LogStore: s.ahead}, entries: max(s.cfg.SnapshotEvery/2, 1), snapshots: s.disk.snapshots,
+		short: &s.reserve.short,
+	}
 	stable := &failStopStable{StableStore: persistentStable{s.disk.db, s.persist}, fail: s.fail}
 	conf, notify := s.raftConfig()
 	err := s.runIsolated(func() (err error) {
@@ -256,7 +261,8 @@ func (s *Store) replay() error {
 		return damaged("%s: %v", logFile(s.cfg.Dir), err)
 	}
 	if held := rolledBack.hint(s.cfg.Held); max(last, from-1) < held {
-		return damaged("%s ends at entry %d, but previously had entry %d: it was replaced by an older copy", logFile(s.cfg.Dir), max(last, from-1), held)
+		return damaged("%s ends at entry %d, but previously had entry %d: it was replaced by an older copy",
+			logFile(s.cfg.Dir), max(last, from-1), held)
 	}
 	s.fsm.silentUntil = last
 	return s.replayLog(from, min(last, rolledBack.hint(s.cfg.CommitHint)))
@@ -349,7 +355,8 @@ func (s *Store) saveHints() {
 	for {
 		select {
 		case <-changed:
-			changed, soon = nil, time.After(5*time.Millisecond)
+			changed = nil
+			soon = time.After(5 * time.Millisecond)
 			continue
 		case <-soon:
 			changed = s.fsm.state.View().WatchEntities()

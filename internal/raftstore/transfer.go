@@ -111,7 +111,8 @@ func (s *Store) awaitLeader(ctx context.Context, leader string) error {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return api.Errorf(api.OutcomeUnknown, "Outcome unknown: leadership was transferred, but this member has not seen the new leader yet").
+			return api.Errorf(api.OutcomeUnknown,
+				"Outcome unknown: leadership was transferred, but this member has not seen the new leader yet").
 				WithHint("check the current leader: incus cluster list")
 		case <-s.closed:
 			return errStopped

@@ -111,7 +111,8 @@ var errSilent = errors.New("not responding: disk I/O on this member is stalled")
 
 // AppendEntries implements raft.Transport. It never reports success without a real answer, which would renew the
 // leader's lease.
-func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse) error {
 	if t.store.log.stalled(t.store.cfg.Timing.DiskStall) || t.store.failed.Load() != nil {
 		return errSilent
 	}
@@ -189,7 +190,8 @@ func (t *transport) pace(id string, term uint64) {
 
 // InstallSnapshot implements raft.Transport. Like a failed append, a failed snapshot is
 // tried again when the peer answers, not when Raft's back-off ends.
-func (t *transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+func (t *transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest,
+	resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	err := t.NetworkTransport.InstallSnapshot(id, target, args, resp, data)
 	if err != nil {
 		t.awaitAnswer(string(id), args.Term)

@@ -217,7 +217,8 @@ func (d *disk) verifyExtent(compacted uint64) (last uint64, err error) {
 		return 0, damaged("entries %d to %d are missing in %s", compacted+1, first-1, d.dir)
 	}
 	if from, to := d.journalGap(); from <= to && to > compacted {
-		return 0, damaged("entries %d to %d are missing in %s, and %s has later ones: it was replaced by an older copy", from, to, logFile(d.dir), journalFile(d.dir))
+		return 0, damaged("entries %d to %d are missing in %s, and %s has later ones: it was replaced by an older copy",
+			from, to, logFile(d.dir), journalFile(d.dir))
 	}
 	return last, nil
 }

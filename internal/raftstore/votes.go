@@ -40,7 +40,8 @@ func (s *Store) Promote(ctx context.Context, id string) error {
 	if err := s.confirmVotes(ctx, id, true); err != nil {
 		return err
 	}
-	if err := s.changeServers(ctx, "promote", s.raft.AddVoter(raft.ServerID(id), raft.ServerAddress(id), 0, s.cfg.Timing.Call)); err != nil {
+	promotion := s.raft.AddVoter(raft.ServerID(id), raft.ServerAddress(id), 0, s.cfg.Timing.Call)
+	if err := s.changeServers(ctx, "promote", promotion); err != nil {
 		return err
 	}
 	return s.cfg.reach(PointPromoted)

@@ -92,7 +92,8 @@ func (tx *readTx) checkAdmission(b *MemberAdmit, t *Token) error {
 		return err
 	}
 	if needed := commandVersion(tx.Txn); b.CommandVersion < needed {
-		return api.Errorf(api.VersionTooOld, "The joining server knows commands up to version %d, the cluster needs version %d", b.CommandVersion, needed)
+		return api.Errorf(api.VersionTooOld, "The joining server knows commands up to version %d, the cluster needs version %d",
+			b.CommandVersion, needed)
 	}
 	return nil
 }

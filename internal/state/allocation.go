@@ -41,7 +41,9 @@ func expandForRules(txn *memdb.Txn, i *Instance) *expandedInstance {
 		a.pool = root["pool"]
 		a.disk, _ = parseSize(root["size"])
 	}
-	a.cpus, a.memory, a.processes = amount(all.Config, limitCPU), amount(all.Config, limitMemory), amount(all.Config, limitProcesses)
+	a.cpus = amount(all.Config, limitCPU)
+	a.memory = amount(all.Config, limitMemory)
+	a.processes = amount(all.Config, limitProcesses)
 	return &expandedInstance{Profile: all, allocation: a}
 }
 
@@ -75,7 +77,9 @@ func (u usage) withInstance(a *allocation, n int) usage {
 		return u
 	}
 	u.instances += n
-	u.cpus, u.memory, u.processes = u.cpus.plus(a.cpus, n), u.memory.plus(a.memory, n), u.processes.plus(a.processes, n)
+	u.cpus = u.cpus.plus(a.cpus, n)
+	u.memory = u.memory.plus(a.memory, n)
+	u.processes = u.processes.plus(a.processes, n)
 	return u
 }
 
@@ -98,7 +102,8 @@ func (tx *transaction) countAllocations(n int, all ...*allocation) {
 		key := usageKey(a.project, pool)
 		at := slices.IndexFunc(sums, func(u usage) bool { return u.key == key })
 		if at < 0 {
-			at, sums = len(sums), append(sums, usageIn(tx.Txn, a.project, pool))
+			at = len(sums)
+			sums = append(sums, usageIn(tx.Txn, a.project, pool))
 		}
 		sums[at] = sums[at].withInstance(a, n)
 	}

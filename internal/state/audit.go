@@ -110,7 +110,8 @@ func (p *auditPart) add(tx *transaction, e *api.AuditEntry) {
 		at--
 		page = *pages[at]
 	}
-	page.Entries, page.Size = slices.Concat(page.Entries, []*api.AuditEntry{e}), page.Size+auditSize(e)
+	page.Entries = slices.Concat(page.Entries, []*api.AuditEntry{e})
+	page.Size += auditSize(e)
 	p.replace(tx, at, len(pages), &page)
 	for *p.size(&tx.counts) > p.limit {
 		p.replace(tx, 0, 1)

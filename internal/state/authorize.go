@@ -164,7 +164,8 @@ func authorizeCertificateUpdate(tx *readTx, p *principal, next *CertificateUpdat
 		return api.Errorf(api.NotAuthorized, "Certificate cannot be changed")
 	}
 	c := next.Certificate
-	if c.Name != now.Name || c.Type != now.Type || c.Restricted != now.Restricted || c.Description != now.Description || !slices.Equal(c.Projects, now.Projects) {
+	if c.Name != now.Name || c.Type != now.Type || c.Restricted != now.Restricted || c.Description != now.Description ||
+		!slices.Equal(c.Projects, now.Projects) {
 		return api.Errorf(api.NotAuthorized, "Only the certificate can be changed")
 	}
 	return nil

@@ -80,7 +80,8 @@ func (tx *readTx) checkCertificate(c *Certificate) error {
 		return refuse(api.CertTaken)
 	}
 	if c.Fingerprint == clusterOf(tx.Txn).Fingerprint {
-		return api.Errorf(api.CertInvalid, "The certificate is the cluster's own: every member has its key, and so has every server that was removed").
+		return api.Errorf(api.CertInvalid,
+			"The certificate is the cluster's own: every member has its key, and so has every server that was removed").
 			WithHint("give the client's own: incus remote get-client-certificate prints it there")
 	}
 	projects, err := tx.knownProjects(c.Projects)
@@ -102,7 +103,8 @@ func checkCertificateTexts(name, description string, projects []string) error {
 		size += len(p)
 	}
 	if max(len(name), len(description), size, len(projects)) > MaxCertificateText {
-		return api.Errorf(api.TooLarge, "The name, the description or the projects of a certificate are larger than %d bytes", MaxCertificateText)
+		return api.Errorf(api.TooLarge, "The name, the description or the projects of a certificate are larger than %d bytes",
+			MaxCertificateText)
 	}
 	return nil
 }

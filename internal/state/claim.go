@@ -58,7 +58,9 @@ func applyTokenClaim(tx *transaction, b *TokenClaim) (any, error) {
 	}
 	if !(t.ClaimedBy == b.Fingerprint && t.Admitted()) {
 		t = t.Clone()
-		t.ClaimedBy, t.ClaimedCert, t.ClaimUntil = b.Fingerprint, b.Certificate, tx.now.Add(ClaimTime)
+		t.ClaimedBy = b.Fingerprint
+		t.ClaimedCert = b.Certificate
+		t.ClaimUntil = tx.now.Add(ClaimTime)
 		tokenTable.put(tx, t)
 	}
 	// The result is retained for longer than the secret may be. The claimant has the secret already.
@@ -102,7 +104,8 @@ func (tx *transaction) claimToAdmit(fingerprint string) (*Token, error) {
 		return nil, refuse(why)
 	}
 	if !t.ClaimHolds(tx.now) {
-		return nil, api.Errorf(api.TokenNotClaimed, "The join token was redeemed too long ago").WithHint("redeem it again: it is still valid")
+		return nil, api.Errorf(api.TokenNotClaimed, "The join token was redeemed too long ago").
+			WithHint("redeem it again: it is still valid")
 	}
 	return t, nil
 }

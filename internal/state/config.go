@@ -82,7 +82,8 @@ func applyConfigSet(tx *transaction, b *ConfigSet) (any, error) {
 		}
 	}
 	if configTable.isOverfull(tx.counts) {
-		return nil, api.Errorf(api.TooLarge, "the configuration would have %d keys, the limit is %d", configTable.size(tx.counts), MaxConfigKeys)
+		return nil, api.Errorf(api.TooLarge, "the configuration would have %d keys, the limit is %d",
+			configTable.size(tx.counts), MaxConfigKeys)
 	}
 	// Former versions had no such limit. A configuration that is larger already can still be changed, as long as it
 	// does not grow.

@@ -73,7 +73,10 @@ func applyInstanceRecover(tx *transaction, b *InstanceRecover) (any, error) {
 	if exists {
 		tx.emitInstance(i, "updated", map[string]any{"recovered": true})
 	} else {
-		tx.emitInstance(i, "created", map[string]any{"type": api.InstanceContainer, "location": m.Name, "storage-pool": RootPool(expanded(tx.Txn, i).Devices), "recovered": true})
+		tx.emitInstance(i, "created", map[string]any{
+			"type": api.InstanceContainer, "location": m.Name, "storage-pool": RootPool(expanded(tx.Txn, i).Devices),
+			"recovered": true,
+		})
 	}
 	return nil, nil
 }
@@ -121,7 +124,8 @@ func applyEntityRecover(tx *transaction, b *EntityRecover) (any, error) {
 		return nil, err
 	}
 	e := &Entity{
-		ID: b.ID, Kind: b.Kind, Project: b.Project, Pool: b.Pool, Name: b.Name, Type: b.Type, Description: b.Description, Config: WithoutEmpty(b.Config),
+		ID: b.ID, Kind: b.Kind, Project: b.Project, Pool: b.Pool, Name: b.Name, Type: b.Type,
+		Description: b.Description, Config: WithoutEmpty(b.Config),
 		Revision: 1, CreatedAt: b.CreatedAt, Members: map[string]EntityMember{},
 	}
 	if e.CreatedAt.IsZero() {
@@ -161,7 +165,9 @@ func (tx *readTx) recoveredPool(e *Entity, b *EntityRecover) (*Entity, error) {
 	case old.Created:
 		e = old.Clone()
 	default:
-		e.ID, e.Revision, e.Members = old.ID, old.Revision, old.Clone().Members
+		e.ID = old.ID
+		e.Revision = old.Revision
+		e.Members = old.Clone().Members
 	}
 	if err := permitPoolRecovery(e, b.MemberID, membersIn(tx.Txn, MemberActive)); err != nil {
 		return nil, err
@@ -179,7 +185,8 @@ func (v *View) PermitPoolRecovery(pool *Entity, member string) error {
 
 func permitPoolRecovery(e *Entity, member string, members []*Member) error {
 	if e.Deleting || e.Created && !e.Members[member].NotCreated {
-		return api.Errorf(api.Conflict, "This member is creating or deleting the storage pool %q, or has it already", e.Name).WithHint("see incus storage show %s", e.Name)
+		return api.Errorf(api.Conflict, "This member is creating or deleting the storage pool %q, or has it already", e.Name).
+			WithHint("see incus storage show %s", e.Name)
 	}
 	var missing []string
 	for _, m := range members {

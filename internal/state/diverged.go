@@ -22,8 +22,8 @@ const (
 	DivergedRecovering = "recovering"
 	// DivergedDiscarding: the member deletes the volumes.
 	DivergedDiscarding = "discarding"
-	// DivergedUndone: the member's takeover was undone, and it removes the volumes that it has made of the replica. They have no
-	// writes of their own, and no user sees the row. Command version 4 introduced it.
+	// DivergedUndone: the member's takeover was undone, and it removes the volumes that it has made of the replica.
+	// They have no writes of their own, and no user sees the row. Command version 4 introduced it.
 	DivergedUndone = "undone"
 )
 
@@ -203,7 +203,8 @@ func (tx *transaction) endDiverged(id, phase string) (*DivergedCopy, error) {
 		tx.endTakeover(d)
 		return d, nil
 	case view.IsOnFailedPool(d):
-		return nil, api.Errorf(api.Unavailable, "A storage pool of the diverged copy is unavailable on member %q", view.MemberName(d.Member)).
+		return nil, api.Errorf(api.Unavailable, "A storage pool of the diverged copy is unavailable on member %q",
+			view.MemberName(d.Member)).
 			WithHint("repair the pool, or discard the copy; see incus cluster doctor")
 	case d.Phase == DivergedPending:
 		name := view.MemberName(d.Member)
@@ -244,7 +245,8 @@ func applyDivergedRecover(tx *transaction, b *DivergedRecover) (any, error) {
 	for n, v := range d.Volumes[1:] {
 		place := d.Place(n + 1)
 		e := &Entity{
-			ID: d.VolumeID(n + 1), Kind: EntityVolume, Project: place.Project, Pool: place.Pool, Name: place.Name, Type: api.VolumeFilesystem,
+			ID: d.VolumeID(n + 1), Kind: EntityVolume, Project: place.Project, Pool: place.Pool, Name: place.Name,
+			Type:        api.VolumeFilesystem,
 			Description: "Diverged copy of " + v.From.Name, Config: v.Config, Revision: 1, Created: true, CreatedAt: tx.now,
 			Members: map[string]EntityMember{d.Member: {Status: EntityCreated, Revision: 1}},
 		}
@@ -272,7 +274,8 @@ func (tx *transaction) recoverSnapshots(d *DivergedCopy) error {
 				next.Volumes[n].Snapshots = append(next.Volumes[n].Snapshots, s)
 				continue
 			}
-			if err := cmp.Or(tx.permitSnapshots(p.Project, p.Pool, p.Size, 1), tx.insertSnapshot(p, recoveredSnapshot(p, s), 0)); err != nil {
+			err := cmp.Or(tx.permitSnapshots(p.Project, p.Pool, p.Size, 1), tx.insertSnapshot(p, recoveredSnapshot(p, s), 0))
+			if err != nil {
 				return err
 			}
 		}
@@ -281,8 +284,8 @@ func (tx *transaction) recoverSnapshots(d *DivergedCopy) error {
 	return nil
 }
 
-// recoveredSnapshot returns a row for a snapshot of a diverged copy, with the settings of its parent. One that was being created
-// or deleted is to be deleted.
+// recoveredSnapshot returns a row for a snapshot of a diverged copy, with the settings of its parent. One that was
+// being created or deleted is to be deleted.
 func recoveredSnapshot(p SnapshotParent, s DivergedSnapshot) Snapshot {
 	row := Snapshot{
 		ID: s.ID, Parent: p.ID, Project: p.Project, Pool: p.Pool, Name: s.Name, Phase: SnapshotCreated, CreatedAt: s.CreatedAt,
@@ -304,7 +307,8 @@ func (tx *readTx) recoveredInstance(d *DivergedCopy, name string) *Instance {
 	former := d.Former
 	i := &Instance{
 		ID: d.ID, Project: former.Project, Name: name, MemberID: d.Member, Held: true, Description: former.Description,
-		Architecture: former.Architecture, Image: former.Image, Config: WithoutVolatile(former.Config), Devices: map[string]map[string]string{},
+		Architecture: former.Architecture, Image: former.Image, Config: WithoutVolatile(former.Config),
+		Devices: map[string]map[string]string{},
 	}
 	i.Profiles = slices.DeleteFunc(slices.Clone(former.Profiles), func(name string) bool {
 		_, ok := findProfile(tx.Txn, ownerOf(tx.Txn, i.Project, FeatureProfiles), name)

@@ -213,11 +213,13 @@ func (a *allocator) describe(e *Endpoint) string {
 
 func (a *allocator) claimIdentity(n *overlayNIC) {
 	if isolated, _ := api.ParseBool(n.device["security.port_isolation"]); isolated {
-		a.reject(n, api.Errorf(api.BadRequest, "Overlay network %q does not support the security.port_isolation of %s", n.network.Name, a.describe(&n.next)).
+		a.reject(n, api.Errorf(api.BadRequest, "Overlay network %q does not support the security.port_isolation of %s",
+			n.network.Name, a.describe(&n.next)).
 			WithHint("it would not apply between members; unset it, or use a separate network"))
 	}
 	if n.named {
-		a.claim(n, &n.next.Name, dnsNameInUse, strings.ToLower(n.instance.Name), "rename one of the instances, or set dns.mode=none on the network")
+		a.claim(n, &n.next.Name, dnsNameInUse, strings.ToLower(n.instance.Name),
+			"rename one of the instances, or set dns.mode=none on the network")
 	}
 	a.claim(n, &n.next.HWAddr, macInUse, canonicalMAC(n.instance.HWAddr(n.next.Device, n.device)),
 		"change the NIC's hwaddr, or unset volatile.DEVICE.hwaddr to generate a new address")
@@ -306,8 +308,10 @@ func (a *allocator) checkForwarded(n *overlayNIC) {
 		}
 		for _, forward := range a.tx.forwardsOfNetwork(n.network.ID) {
 			if slices.Contains(forward.Targets(), old) {
-				a.conflicts = append(a.conflicts, api.Errorf(api.BadRequest, "The target %s of the forward %s would no longer belong to %s", old, forward.Listen, a.describe(&n.next)).
-					WithHint("make it the NIC's %s.address first, or remove it from the forward", f))
+				a.conflicts = append(a.conflicts,
+					api.Errorf(api.BadRequest, "The target %s of the forward %s would no longer belong to %s",
+						old, forward.Listen, a.describe(&n.next)).
+						WithHint("make it the NIC's %s.address first, or remove it from the forward", f))
 			}
 		}
 	}
@@ -327,7 +331,8 @@ func (a *allocator) hold(n *overlayNIC) {
 	}
 	held = slices.DeleteFunc(held, func(address string) bool { return address == "" || a.claimed[claimKey(n.network.ID, address)] != nil })
 	if len(held) > 0 {
-		n.next.Held, n.next.HeldSince = strings.Join(held[max(0, len(held)-maxHeld):], " "), n.instance.LastUsedAt
+		n.next.Held = strings.Join(held[max(0, len(held)-maxHeld):], " ")
+		n.next.HeldSince = n.instance.LastUsedAt
 	}
 }
 
@@ -339,7 +344,8 @@ func joinConflicts(all []*api.Error) error {
 	const most = 10
 	var lines, hints []string
 	for _, err := range all[:min(len(all), most)] {
-		if lines = append(lines, " - "+err.Message); !slices.Contains(hints, err.Hint) {
+		lines = append(lines, " - "+err.Message)
+		if !slices.Contains(hints, err.Hint) {
 			hints = append(hints, err.Hint)
 		}
 	}
@@ -392,7 +398,10 @@ func (tx *transaction) allocateHosts(network *Entity) {
 	}
 	for _, member := range network.memberIDs() {
 		sum := sha256.Sum256([]byte(hostKey(network.ID, member)))
-		next := Endpoint{NetworkID: network.ID, MemberID: member, HWAddr: fmt.Sprintf("02:%02x:%02x:%02x:%02x:%02x", sum[0], sum[1], sum[2], sum[3], sum[4])}
+		next := Endpoint{
+			NetworkID: network.ID, MemberID: member,
+			HWAddr: fmt.Sprintf("02:%02x:%02x:%02x:%02x:%02x", sum[0], sum[1], sum[2], sum[3], sum[4]),
+		}
 		old, exists := endpointTable.get(tx.Txn, primary, next.Key())
 		if exists {
 			next = *old

@@ -151,7 +151,8 @@ func sortKey(kind, project, pool, name string) string {
 // Clone returns a mutable copy.
 func (e *Entity) Clone() *Entity {
 	c := *e
-	c.Config, c.Hidden = maps.Clone(e.Config), maps.Clone(e.Hidden)
+	c.Config = maps.Clone(e.Config)
+	c.Hidden = maps.Clone(e.Hidden)
 	c.Members = make(map[string]EntityMember, len(e.Members))
 	for _, id := range e.memberIDs() {
 		part := e.Members[id]

@@ -72,7 +72,8 @@ func applyEntityUpdate(tx *transaction, b *EntityUpdate) (any, error) {
 	}
 	changed, old := global, e
 	e = e.Clone()
-	e.Description, e.Config = b.Description, WithoutEmpty(b.Config)
+	e.Description = b.Description
+	e.Config = WithoutEmpty(b.Config)
 	if err := tx.permitVolume(old, e); err != nil {
 		return nil, err
 	}
@@ -211,7 +212,8 @@ func applyEntityDelete(tx *transaction, b *EntityDelete) (any, error) {
 		}
 		return nil, api.Errorf(api.InUse, "The %s is currently in use", e.kindName())
 	}
-	if err := cmp.Or(tx.checkNoUnknownData(e), tx.checkEntityNotMoving(e), tx.releasePoolFromMoves(e), tx.checkPoolNotReplicating(e)); err != nil {
+	err := cmp.Or(tx.checkNoUnknownData(e), tx.checkEntityNotMoving(e), tx.releasePoolFromMoves(e), tx.checkPoolNotReplicating(e))
+	if err != nil {
 		return nil, err
 	}
 	tx.emitEntity(e, "deleted", nil)

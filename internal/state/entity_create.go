@@ -142,7 +142,8 @@ func applyEntityCreate(tx *transaction, b *EntityCreate) (any, error) {
 	}
 	if !exists {
 		e = &Entity{ID: b.ID, Kind: b.Kind, Project: b.Project, Pool: b.Pool, Name: b.Name, Type: b.Type, Revision: 1, CreatedAt: tx.now}
-		if e.Filling = b.Filling && b.Kind == EntityVolume; !b.CreatedAt.IsZero() {
+		e.Filling = b.Filling && b.Kind == EntityVolume
+		if !b.CreatedAt.IsZero() {
 			if err := checkTimes(b.CreatedAt); err != nil {
 				return nil, err
 			}
@@ -159,7 +160,9 @@ func applyEntityCreate(tx *transaction, b *EntityCreate) (any, error) {
 	if exists && b.Type != "" && b.Type != e.Type {
 		return nil, otherType(e)
 	}
-	e.Created, e.Description, e.Config = true, b.Description, WithoutEmpty(b.Config)
+	e.Created = true
+	e.Description = b.Description
+	e.Config = WithoutEmpty(b.Config)
 	if err := tx.checkPlaceFree(e.Home(), placeOf(e)); err != nil {
 		return nil, err
 	}
@@ -254,7 +257,8 @@ func (tx *transaction) retryEntity(e *Entity, b *EntityCreate) (any, error) {
 	case b.Type != "" && b.Type != e.Type:
 		return nil, otherType(e)
 	case len(b.Config) > 0 && !same:
-		return nil, stepError(api.BadRequest, "%s already partially created. Please do not specify any global config when re-running create", e.kindTitle())
+		return nil, stepError(api.BadRequest,
+			"%s already partially created. Please do not specify any global config when re-running create", e.kindTitle())
 	}
 	e = e.Clone()
 	e.resetFailed()

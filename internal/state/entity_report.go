@@ -88,12 +88,16 @@ func applyEntityReport(tx *transaction, b *EntityReport) (any, error) {
 // reported returns a member's part after its report. A member cannot correct a rejected report and would resend it
 // forever, so oversized fields are omitted instead.
 func (e *Entity) reported(part EntityMember, b *EntityReport) EntityMember {
-	next := EntityMember{Status: b.Status, Reason: TruncateReason(b.Reason), Revision: b.Revision, NotCreated: b.NotCreated, Mark: part.Mark}
+	next := EntityMember{
+		Status: b.Status, Reason: TruncateReason(b.Reason), Revision: b.Revision, NotCreated: b.NotCreated, Mark: part.Mark,
+	}
 	config := WithoutEmpty(part.Config)
 	maps.Copy(config, b.Config)
 	next.Config = WithoutEmpty(config)
 	if err := checkOwn(next.Config); err != nil {
-		next.Config, next.Status, next.Reason = part.Config, EntityErrored, TruncateReason("its own keys do not fit into the row: "+err.Error())
+		next.Config = part.Config
+		next.Status = EntityErrored
+		next.Reason = TruncateReason("its own keys do not fit into the row: " + err.Error())
 	}
 	next.Failed = b.Failed && e.Kind == EntityPool && next.Status == EntityUnavailable
 	if e.sizeWith(b.MemberID, next) > MaxEntityRow {
@@ -132,7 +136,8 @@ func (tx *transaction) joinEntities(id string, created map[string]EntityMember) 
 		if err := checkOwn(part.Config); err != nil {
 			return fmt.Errorf("%s %q: %w", e.kindName(), e.Name, err)
 		}
-		part.Config, part.Reason = WithoutEmpty(part.Config), TruncateReason(part.Reason)
+		part.Config = WithoutEmpty(part.Config)
+		part.Reason = TruncateReason(part.Reason)
 		e = e.Clone()
 		e.Members[id] = part
 		if err := tx.putEntity(e); err != nil {

@@ -82,7 +82,9 @@ func (tx *readTx) beginChange(old, e *Entity) {
 	if !ready {
 		return
 	}
-	trial := &PendingChange{Name: old.Name, Description: old.Description, Config: old.Config, Hidden: old.Hidden, Own: map[string]map[string]string{}}
+	trial := &PendingChange{
+		Name: old.Name, Description: old.Description, Config: old.Config, Hidden: old.Hidden, Own: map[string]map[string]string{},
+	}
 	for _, id := range e.advance(old) {
 		if own := old.Members[id].Config; !maps.Equal(WithoutEmpty(own), WithoutEmpty(e.Members[id].Config)) {
 			trial.Own[id] = WithoutEmpty(own)
@@ -110,7 +112,8 @@ func (e *Entity) release(member string) {
 	}
 	trial := *e.PendingChange
 	trial.Members = slices.DeleteFunc(slices.Clone(trial.Members), func(id string) bool { return id == member })
-	if e.PendingChange = &trial; len(trial.Members) == 0 {
+	e.PendingChange = &trial
+	if len(trial.Members) == 0 {
 		e.PendingChange = nil
 	}
 }
@@ -157,7 +160,9 @@ func (tx *transaction) undelete(e *Entity, member, reason string) bool {
 	tx.recordRollback(e, e.Revision, member, reason)
 	e.Deleting = false
 	e.Revision++
-	e.Members[member] = EntityMember{Config: e.Members[member].Config, Status: EntityCreated, Revision: e.Revision, Mark: e.Members[member].Mark}
+	e.Members[member] = EntityMember{
+		Config: e.Members[member].Config, Status: EntityCreated, Revision: e.Revision, Mark: e.Members[member].Mark,
+	}
 	tx.emitEntity(e, "created", nil)
 	return true
 }
@@ -199,7 +204,8 @@ func (tx *readTx) checkChange(e *Entity, all bool) error {
 	}
 	for _, id := range e.memberIDs() {
 		if m, ok := memberTable.get(tx.Txn, primary, id); ok && all && e.Members[id].NotCreated {
-			return api.Errorf(api.BadRequest, "Cannot update %s global config when not in created state: %s has yet to make it", e.kindName(), m.Name).
+			return api.Errorf(api.BadRequest, "Cannot update %s global config when not in created state: %s has yet to make it",
+				e.kindName(), m.Name).
 				WithHint("it could not so far: %s; mend that and create it once more", e.Members[id].Reason)
 		}
 	}

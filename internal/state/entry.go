@@ -80,7 +80,8 @@ func Check(c *Command, view *View) error {
 		return err
 	}
 	if old := membersWithout(view.txn, st.requires); len(old) > 0 {
-		return api.Errorf(api.UpgradeUnfinished, "An older incusd does not support this change, and the upgrade of these members is not complete: %s", strings.Join(old, ", "))
+		return api.Errorf(api.UpgradeUnfinished,
+			"An older incusd does not support this change, and the upgrade of these members is not complete: %s", strings.Join(old, ", "))
 	}
 	return nil
 }

@@ -99,18 +99,23 @@ func (v *View) FailoverIsPaused() bool {
 
 // followProtection derives the settings of r.Protection from an instance's expanded configuration. If strict is set, it
 // rejects a new escape.
-func (tx *readTx) followProtection(r *Replication, i *Instance, config map[string]string, devices map[string]map[string]string, strict bool) error {
+func (tx *readTx) followProtection(r *Replication, i *Instance, config map[string]string,
+	devices map[string]map[string]string, strict bool) error {
 	p, before := &r.Protection, r.Protection.Escape
-	if p.Auto, p.MaxAge, p.Escape = config[ReplicationFailover] == "auto", 0, ""; !p.Auto {
+	p.Auto = config[ReplicationFailover] == "auto"
+	p.MaxAge, p.Escape = 0, ""
+	if !p.Auto {
 		p.Problem = ""
 		return nil
 	}
-	if p.MaxAge, _ = time.ParseDuration(config[ReplicationMaxAge]); p.MaxAge <= 0 {
+	p.MaxAge, _ = time.ParseDuration(config[ReplicationMaxAge])
+	if p.MaxAge <= 0 {
 		p.MaxAge = max(defaultMaxRounds*r.Interval, minDefaultMaxAge)
 	} else if strict && p.MaxAge < 2*r.Interval {
 		return badRequest("%s of instance %q must be at least twice its %s", ReplicationMaxAge, i.Name, ReplicationInterval)
 	}
-	if p.Escape = tx.view().findEscape(i.Project, config, devices); strict && p.Escape != "" && p.Escape != before {
+	p.Escape = tx.view().findEscape(i.Project, config, devices)
+	if strict && p.Escape != "" && p.Escape != before {
 		return errEscape(i, p.Escape)
 	}
 	return nil

@@ -72,7 +72,8 @@ func (tx *transaction) changeLease(r *Replication, member string, c LeaseChange)
 		accepted = accepted && member == r.Holder && c.Timeout == view.FailoverTimeout()
 	case LeaseAwait:
 		row, _ = r.Lease().Apply(lease.Command{Verb: lease.Cancel, Seq: c.Seq})
-		accepted, event = member == r.Holder && r.Protection.Armed, keyIf(r.Protection.Claimed, "failover-cancelled")
+		accepted = member == r.Holder && r.Protection.Armed
+		event = keyIf(r.Protection.Claimed, "failover-cancelled")
 	case lease.Claim:
 		accepted = accepted && member == r.Holder && view.checkTakeOver(r) == nil
 		event = "failover-claimed"
@@ -84,8 +85,10 @@ func (tx *transaction) changeLease(r *Replication, member string, c LeaseChange)
 		}
 		return nil
 	case LeaseDisarm:
-		row, accepted = r.Lease().Assign(r.Owner, r.Holder), true
-		event, next.Protection.Problem = keyIf(r.Protection.Armed, "failover-disarmed"), TruncateReason(c.Problem)
+		row = r.Lease().Assign(r.Owner, r.Holder)
+		accepted = true
+		event = keyIf(r.Protection.Armed, "failover-disarmed")
+		next.Protection.Problem = TruncateReason(c.Problem)
 	case LeaseDrained:
 		accepted, next.Protection.Draining = member == r.Owner, false
 	case LeaseConfirm:

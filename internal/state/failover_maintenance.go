@@ -15,7 +15,8 @@ func (v *View) describeRefusedClaim(r *Replication, err error) string {
 	return api.AsError(err).Message
 }
 
-// FailoverEndsWithout returns the instances with automatic failover if the removal of a member would leave too few members for it.
+// FailoverEndsWithout returns the instances with automatic failover if the removal of a member would leave too few
+// members for it.
 func (v *View) FailoverEndsWithout(member string) (all []*Instance) {
 	if _, ok := v.Member(member); !ok || len(v.Members()) != minFailoverMembers {
 		return nil

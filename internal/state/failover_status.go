@@ -38,7 +38,8 @@ func (v *View) FailoverState(r *Replication, now time.Time) (state, reason strin
 	case !p.Armed:
 		return api.FailoverArming, ""
 	case p.Awaiting:
-		return api.FailoverProtected, "the holder waits up to " + v.FailoverGrace().String() + " for the owner to boot; incus replica promote takes over now"
+		return api.FailoverProtected, "the holder waits up to " + v.FailoverGrace().String() +
+			" for the owner to boot; incus replica promote takes over now"
 	}
 	return api.FailoverProtected, ""
 }

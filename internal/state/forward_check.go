@@ -15,11 +15,14 @@ func ListenAddress(text string) (netip.Addr, error) {
 	a, ok := parseForwardAddress(text)
 	switch {
 	case !ok:
-		return a, invalidForward("Failed parsing address forward listen address %.80q", text).WithHint("use an IPv4 or IPv6 address without a prefix length")
+		return a, invalidForward("Failed parsing address forward listen address %.80q", text).
+			WithHint("use an IPv4 or IPv6 address without a prefix length")
 	case a.IsUnspecified():
-		return a, invalidForward("Cannot use unspecified address: %q", a).WithHint("to listen on all addresses of a host, use a proxy device")
+		return a, invalidForward("Cannot use unspecified address: %q", a).
+			WithHint("to listen on all addresses of a host, use a proxy device")
 	case !a.IsGlobalUnicast():
-		return a, invalidForward("Cannot use loopback, link-local or multicast address: %q", a).WithHint("to listen on a loopback address, use a proxy device")
+		return a, invalidForward("Cannot use loopback, link-local or multicast address: %q", a).
+			WithHint("to listen on a loopback address, use a proxy device")
 	}
 	return a, nil
 }
@@ -43,7 +46,8 @@ func (tx *readTx) checkNewForward(given Forward) (*Forward, *Entity, error) {
 		return nil, nil, refuse(api.MemberNotFound)
 	}
 	if f.MemberID == "" && slices.ContainsFunc(network.possibleStates(), func(e *Entity) bool { return !e.IsOverlay() }) {
-		return nil, nil, api.Errorf(api.Conflict, "A cluster-wide forward requires an overlay, and network %q is not one yet", network.Name).
+		return nil, nil, api.Errorf(api.Conflict, "A cluster-wide forward requires an overlay, and network %q is not one yet",
+			network.Name).
 			WithHint("run the command again")
 	}
 	if err := tx.checkListenAddress(f, network); err != nil {
@@ -63,9 +67,11 @@ func (tx *readTx) checkForward(f Forward) (*Forward, *Entity, error) {
 	case !ok || network.Kind != EntityNetwork || network.Deleting:
 		return nil, nil, api.Errorf(api.NotFound, "Network not found")
 	case network.Type != "bridge":
-		return nil, nil, api.Errorf(api.BadRequest, "Network driver %q does not support forwards", network.Type).WithHint("use a bridge, or a proxy device")
+		return nil, nil, api.Errorf(api.BadRequest, "Network driver %q does not support forwards", network.Type).
+			WithHint("use a bridge, or a proxy device")
 	case !network.Created:
-		return nil, nil, api.Errorf(api.BadRequest, "Network %q is pending", network.Name).WithHint("finish its creation: incus network create %s", network.Name)
+		return nil, nil, api.Errorf(api.BadRequest, "Network %q is pending", network.Name).
+			WithHint("finish its creation: incus network create %s", network.Name)
 	}
 	listen, err := ListenAddress(f.Listen)
 	if err != nil {
@@ -74,7 +80,8 @@ func (tx *readTx) checkForward(f Forward) (*Forward, *Entity, error) {
 	data, err := json.Marshal(f)
 	must(err)
 	if len(data) > MaxForwardRow {
-		return nil, nil, api.Errorf(api.TooLarge, "The forward has %d bytes, the limit is %d", len(data), MaxForwardRow).WithHint("combine ports into lists and ranges")
+		return nil, nil, api.Errorf(api.TooLarge, "The forward has %d bytes, the limit is %d", len(data), MaxForwardRow).
+			WithHint("combine ports into lists and ranges")
 	}
 	f.Listen = listen.String()
 	if f.Config, err = forwardConfig(f.Config, listen, network); err != nil {
@@ -101,7 +108,8 @@ func forwardConfig(config map[string]string, listen netip.Addr, network *Entity)
 			continue
 		case key != api.ForwardTargetKey:
 		case !ok:
-			return nil, invalidForward("Invalid default target address %.80q", value).WithHint("use an IP address; incus list shows those of the instances")
+			return nil, invalidForward("Invalid default target address %.80q", value).
+				WithHint("use an IP address; incus list shows those of the instances")
 		case target.Is4() != listen.Is4():
 			return nil, invalidForward("Cannot mix IP versions in listen address and default target address")
 		case !inSubnet(network, target):
@@ -134,13 +142,16 @@ func forwardPorts(f *Forward, listen netip.Addr, network *Entity) ([]api.Network
 	var out []api.NetworkForwardPort
 	taken := map[string]api.Ports{} // by protocol
 	for n, p := range f.Ports {
-		p.Protocol, p.ListenPort, p.TargetPort = strings.TrimSpace(p.Protocol), strings.TrimSpace(p.ListenPort), strings.TrimSpace(p.TargetPort)
+		p.Protocol = strings.TrimSpace(p.Protocol)
+		p.ListenPort = strings.TrimSpace(p.ListenPort)
+		p.TargetPort = strings.TrimSpace(p.TargetPort)
 		target, ok := parseForwardAddress(p.TargetAddress)
 		switch {
 		case p.Protocol != "tcp" && p.Protocol != "udp":
 			return nil, invalidForward("Invalid port protocol in port specification %d, protocol must be one of: tcp, udp", n)
 		case !ok:
-			return nil, invalidForward("Invalid target address in port specification %d", n).WithHint("use an IP address; incus list shows those of the instances")
+			return nil, invalidForward("Invalid target address in port specification %d", n).
+				WithHint("use an IP address; incus list shows those of the instances")
 		case target.String() == f.Config[api.ForwardTargetKey]:
 			return nil, invalidForward("Target address is same as default target address in port specification %d", n).
 				WithHint("the default target already receives all ports; unset %s to forward only some", api.ForwardTargetKey)
@@ -170,7 +181,9 @@ func forwardPorts(f *Forward, listen netip.Addr, network *Entity) ([]api.Network
 					WithHint("give no target port, one, or as many as listen ports")
 			}
 		}
-		p.TargetAddress, p.ListenPort, p.TargetPort = target.String(), strings.ReplaceAll(p.ListenPort, " ", ""), strings.ReplaceAll(p.TargetPort, " ", "")
+		p.TargetAddress = target.String()
+		p.ListenPort = strings.ReplaceAll(p.ListenPort, " ", "")
+		p.TargetPort = strings.ReplaceAll(p.TargetPort, " ", "")
 		out = append(out, p)
 	}
 	return out, nil

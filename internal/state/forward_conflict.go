@@ -23,7 +23,8 @@ func (tx *readTx) forwardAt(listen, member string) *Forward {
 func (tx *readTx) checkListenAddress(f *Forward, network *Entity) error {
 	listen, _ := parseForwardAddress(f.Listen)
 	overlaps := func(format string, args ...any) error {
-		return api.Errorf(api.Conflict, "Forward listen address %q overlaps with another network or NIC", netip.PrefixFrom(listen, listen.BitLen())).
+		return api.Errorf(api.Conflict, "Forward listen address %q overlaps with another network or NIC",
+			netip.PrefixFrom(listen, listen.BitLen())).
 			WithHint(format+"; choose another address", args...)
 	}
 	switch other := tx.forwardAt(f.Listen, f.MemberID); {
@@ -117,7 +118,8 @@ func (tx *readTx) checkClusterPorts(f *Forward, listen netip.Addr) error {
 		if !f.captures(protocol, port) {
 			return nil
 		}
-		return api.Errorf(api.Conflict, "The forward would capture %s port %d of %s, which %s", strings.ToUpper(protocol), port, listen, user).
+		return api.Errorf(api.Conflict, "The forward would capture %s port %d of %s, which %s",
+			strings.ToUpper(protocol), port, listen, user).
 			WithHint("forward other ports, without a default target, or use another listen address")
 	}
 	if m, port := tx.memberAt(listen); m != nil {
@@ -127,7 +129,8 @@ func (tx *readTx) checkClusterPorts(f *Forward, listen netip.Addr) error {
 	}
 	for _, o := range overlayTable.list(tx.Txn, primary) {
 		e, ok := entityTable.get(tx.Txn, primary, o.NetworkID)
-		if ok && slices.ContainsFunc(slices.Sorted(maps.Keys(o.Tunnels)), func(id string) bool { return o.Tunnels[id].Address == f.Listen }) {
+		isListenAddress := func(id string) bool { return o.Tunnels[id].Address == f.Listen }
+		if ok && slices.ContainsFunc(slices.Sorted(maps.Keys(o.Tunnels)), isListenAddress) {
 			if err := check("udp", uint16(e.OverlayPort()), "carries the tunnel of network "+e.Name); err != nil {
 				return err
 			}

@@ -148,7 +148,8 @@ func applyGroupCreate(tx *transaction, b *GroupCreate) (any, error) {
 		return nil, api.Errorf(api.Conflict, "Cluster group %q already exists", g.Name)
 	}
 	if groupTable.isFull(tx.counts) {
-		return nil, api.Errorf(api.TooMany, "There are %d cluster groups, which is the limit", MaxGroups).WithHint("delete those that are not needed: incus cluster group delete GROUP")
+		return nil, api.Errorf(api.TooMany, "There are %d cluster groups, which is the limit", MaxGroups).
+			WithHint("delete those that are not needed: incus cluster group delete GROUP")
 	}
 	if err := checkGroup(&g); err != nil {
 		return nil, err

@@ -224,7 +224,8 @@ func (v *View) ImagesOn(memberID string) []string {
 // OnlyImagesOn returns the fingerprints of the images that no other remaining member holds.
 func (v *View) OnlyImagesOn(memberID string) []string {
 	return slices.DeleteFunc(v.ImagesOn(memberID), func(fingerprint string) bool {
-		return slices.ContainsFunc(v.ImageHolders(fingerprint), func(m *Member) bool { return m.ID != memberID && m.Removal == nil && !m.unavailable() })
+		return slices.ContainsFunc(v.ImageHolders(fingerprint),
+			func(m *Member) bool { return m.ID != memberID && m.Removal == nil && !m.unavailable() })
 	})
 }
 
@@ -308,7 +309,11 @@ func applyImageUpdate(tx *transaction, b *ImageUpdate) (any, error) {
 		return nil, refuse(api.PreconditionFail)
 	}
 	next := *old
-	next.Public, next.AutoUpdate, next.Properties, next.Profiles, next.ExpiresAt = b.Public, b.AutoUpdate, b.Properties, b.Profiles, b.ExpiresAt
+	next.Public = b.Public
+	next.AutoUpdate = b.AutoUpdate
+	next.Properties = b.Properties
+	next.Profiles = b.Profiles
+	next.ExpiresAt = b.ExpiresAt
 	next.Cached = old.Cached && !b.Keep
 	next.addProjectProfiles(b.ProjectProfiles)
 	if b.Source != nil {

@@ -203,5 +203,8 @@ func applyImageAliasDelete(tx *transaction, b *ImageAliasDelete) (any, error) {
 }
 
 func (tx *transaction) emitAlias(a *ImageAlias, what string, context map[string]any) {
-	tx.add(Event{Action: "image-alias-" + what, Source: api.InProject(source("/1.0/images/aliases", a.Name), a.Project), Project: a.Project, Context: context})
+	tx.add(Event{
+		Action: "image-alias-" + what, Source: api.InProject(source("/1.0/images/aliases", a.Name), a.Project), Project: a.Project,
+		Context: context,
+	})
 }

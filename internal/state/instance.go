@@ -78,7 +78,10 @@ var instanceTable = &table[Instance]{
 		{name: "name", key: func(i *Instance) string { return keyIf(i.Phase != InstanceDeleting, i.nameKey()) }},
 		{name: "member", key: func(i *Instance) string { return i.MemberID }, many: true},
 		{name: "project", key: func(i *Instance) string { return i.Project }, many: true},
-		{name: "failed", key: func(i *Instance) string { return keyIf(i.Failure != "" && i.Phase != InstanceCreating, "failed") }, many: true},
+		{
+			name: "failed", key: func(i *Instance) string { return keyIf(i.Failure != "" && i.Phase != InstanceCreating, "failed") },
+			many: true,
+		},
 		{name: "profile", keys: (*Instance).profileKeys},
 		{name: "use", keys: func(i *Instance) []string { return i.local().uses() }}, // by what its own devices name
 	},
@@ -112,7 +115,9 @@ func (i *Instance) local() *Profile {
 // Clone returns a mutable copy, except for the options of its devices.
 func (i *Instance) Clone() *Instance {
 	c := *i
-	c.Profiles, c.Config, c.Devices = slices.Clone(i.Profiles), maps.Clone(i.Config), maps.Clone(i.Devices)
+	c.Profiles = slices.Clone(i.Profiles)
+	c.Config = maps.Clone(i.Config)
+	c.Devices = maps.Clone(i.Devices)
 	return &c
 }
 

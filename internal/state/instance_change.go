@@ -59,7 +59,8 @@ func applyInstanceCreate(tx *transaction, b *InstanceCreate) (any, error) {
 		return nil, api.Errorf(api.Conflict, "There is an instance with the ID %s", i.ID)
 	}
 	if instanceTable.isFull(tx.counts) {
-		return nil, api.Errorf(api.TooMany, "There are %d instances, which is the limit", MaxInstances).WithHint("delete those that are not needed: incus delete NAME")
+		return nil, api.Errorf(api.TooMany, "There are %d instances, which is the limit", MaxInstances).
+			WithHint("delete those that are not needed: incus delete NAME")
 	}
 	if _, ok := projectOf(tx.Txn, i.Project); !ok {
 		return nil, api.Errorf(api.NotFound, "Project not found")
@@ -75,7 +76,9 @@ func applyInstanceCreate(tx *transaction, b *InstanceCreate) (any, error) {
 		return nil, err
 	}
 	instanceTable.put(tx, i)
-	tx.emitInstance(i, "created", map[string]any{"type": api.InstanceContainer, "location": m.Name, "storage-pool": RootPool(expanded(tx.Txn, i).Devices)})
+	tx.emitInstance(i, "created", map[string]any{
+		"type": api.InstanceContainer, "location": m.Name, "storage-pool": RootPool(expanded(tx.Txn, i).Devices),
+	})
 	return i, nil
 }
 
@@ -85,7 +88,8 @@ func (tx *readTx) checkInstanceName(project, name string) error {
 		return err
 	}
 	if _, taken := instanceTable.get(tx.Txn, "name", project+separator+name); taken {
-		return api.Errorf(api.Conflict, "Instance %q already exists", name).WithHint("choose another name, or delete that one first: incus delete %s", name)
+		return api.Errorf(api.Conflict, "Instance %q already exists", name).
+			WithHint("choose another name, or delete that one first: incus delete %s", name)
 	}
 	return nil
 }
@@ -233,13 +237,15 @@ func applyInstancePower(tx *transaction, b *InstancePower) (any, error) {
 	if b.Stay && !i.Running {
 		return nil, api.Errorf(api.Conflict, "The instance isn't running")
 	}
-	if i.Running = b.Running || b.Stay; b.Event == "started" || b.Event == "restarted" {
+	i.Running = b.Running || b.Stay
+	if b.Event == "started" || b.Event == "restarted" {
 		i.LastUsedAt = tx.now
 	}
 	if b.Supersede {
 		i.Generation++
 	}
-	i.Failure, i.Held = TruncateReason(b.Failure), false
+	i.Failure = TruncateReason(b.Failure)
+	i.Held = false
 	i.setConfig(b.Config)
 	instanceTable.put(tx, i)
 	if b.Event != "" {
@@ -300,7 +306,8 @@ func applyInstanceDelete(tx *transaction, b *InstanceDelete) (any, error) {
 		return nil, err
 	}
 	i = i.Clone()
-	if i.Phase = InstanceDeleting; tx.has(FeatureInstanceRecords) {
+	i.Phase = InstanceDeleting
+	if tx.has(FeatureInstanceRecords) {
 		i.Failure = ""
 	}
 	instanceTable.put(tx, i)
@@ -313,7 +320,8 @@ func (v *View) PermitDelete(i *Instance) error { return permitDelete(v.txn, i) }
 
 func permitDelete(txn *memdb.Txn, i *Instance) error {
 	if protected, _ := api.ParseBool(expanded(txn, i).Config["security.protection.delete"]); protected && i.Phase == InstanceCreated {
-		return api.Errorf(api.BadRequest, "Instance has delete protection enabled").WithHint("unset it first: incus config set %s security.protection.delete=false", i.Name)
+		return api.Errorf(api.BadRequest, "Instance has delete protection enabled").
+			WithHint("unset it first: incus config set %s security.protection.delete=false", i.Name)
 	}
 	return nil
 }

@@ -54,7 +54,8 @@ func (tx *readTx) acceptingMember(id string) (*Member, error) {
 	case m.Witness:
 		return nil, m.CheckHost()
 	case !m.AcceptsInstances():
-		return nil, api.Errorf(api.NotAuthorized, "Cluster member is evacuated").WithHint("use another member, or end the evacuation: incus cluster restore %s", m.Name)
+		return nil, api.Errorf(api.NotAuthorized, "Cluster member is evacuated").
+			WithHint("use another member, or end the evacuation: incus cluster restore %s", m.Name)
 	case m.Removal != nil:
 		return nil, api.Errorf(api.Conflict, "Member %q is being removed", m.Name)
 	}

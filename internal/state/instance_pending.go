@@ -54,5 +54,6 @@ const busyText = "Instance is busy"
 
 // ErrInstanceBusy refuses a request during another operation on the instance.
 func ErrInstanceBusy(operation string) error {
-	return api.Errorf(api.Conflict, busyText+" running a %q operation", operation).WithHint("see incus operation list; try again when it has ended")
+	return api.Errorf(api.Conflict, busyText+" running a %q operation", operation).
+		WithHint("see incus operation list; try again when it has ended")
 }

@@ -39,9 +39,11 @@ func volumeFor(txn *memdb.Txn, i *Instance, device map[string]string) (*Entity, 
 	e, ok := entityTable.get(txn, "name", onMember(at, i.MemberID))
 	switch {
 	case !ok:
-		err := api.Errorf(api.NotFound, "Failed loading custom volume: Storage volume not found").WithHint("see incus storage volume list %s", pool)
+		err := api.Errorf(api.NotFound, "Failed loading custom volume: Storage volume not found").
+			WithHint("see incus storage volume list %s", pool)
 		if m, ok := memberTable.get(txn, primary, i.MemberID); ok && clusterOf(txn).Enabled {
-			err = err.WithHint("the instance is on member %s, and the volume must be there, too: see incus storage volume list %s", m.Name, pool)
+			err = err.WithHint("the instance is on member %s, and the volume must be there, too: see incus storage volume list %s",
+				m.Name, pool)
 		}
 		return nil, err
 	case e.Type != api.VolumeFilesystem:

@@ -191,7 +191,10 @@ func (tx *readTx) permitRules(old, next *Project) error {
 		instances: tx.instancesForRules(next.Name),
 		others: func(pool string) usage {
 			all := usageIn(tx.Txn, next.Name, pool) // images are on no pool
-			return usage{images: all.images, size: all.snapshotSize.plus(all.imageSize.bytes(), 1), imageSize: all.imageSize, snapshotSize: all.snapshotSize}.
+			return usage{
+				images: all.images, size: all.snapshotSize.plus(all.imageSize.bytes(), 1), imageSize: all.imageSize,
+				snapshotSize: all.snapshotSize,
+			}.
 				withReplica(all.replicaSize.bytes(), 1)
 		},
 	}
@@ -268,7 +271,8 @@ func (p *Project) diskViolations(key string, limit int64, h inventory, pool stri
 			what: key, over: total - limit,
 			err: api.Errorf(api.ProjectLimit, "Reached maximum aggregate value %q for %q in project %q", p.Config[key], key, p.Name).
 				WithHint("%s", freeHint(p.Name, used)),
-			ruleErr: api.Errorf(api.ProjectLimit, "%q is too low: the %s in project %q have %s together", key, used.subject(), p.Name, formatSize(total)).
+			ruleErr: api.Errorf(api.ProjectLimit, "%q is too low: the %s in project %q have %s together",
+				key, used.subject(), p.Name, formatSize(total)).
 				WithHint("%s", freeHint(p.Name, used)),
 		})
 	}
@@ -285,9 +289,11 @@ func (p *Project) diskViolations(key string, limit int64, h inventory, pool stri
 // freeHint says how to get below a limit. A volume that is being deleted counts until its member has removed it.
 func freeHint(project string, used usage) string {
 	if deletingSize := used.deletingSize.bytes(); deletingSize > 0 {
-		return fmt.Sprintf("%s of %s are being deleted, which ends when the members that have them are back", formatSize(deletingSize), formatSize(used.size.bytes()))
+		return fmt.Sprintf("%s of %s are being deleted, which ends when the members that have them are back",
+			formatSize(deletingSize), formatSize(used.size.bytes()))
 	}
-	return fmt.Sprintf("incus project info %s shows what is used; remove or shrink something, or let an administrator raise the limit", project)
+	return fmt.Sprintf("incus project info %s shows what is used; remove or shrink something, or let an administrator raise the limit",
+		project)
 }
 
 // volumeSize returns the configured size of a volume, in bytes; false if it has none. While a resize is pending, the

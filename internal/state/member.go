@@ -118,7 +118,9 @@ var memberTable = &table[Member]{
 // Clone returns a mutable copy.
 func (m *Member) Clone() *Member {
 	c := *m
-	c.Roles, c.Groups, c.Config = slices.Clone(m.Roles), slices.Clone(m.Groups), maps.Clone(m.Config)
+	c.Roles = slices.Clone(m.Roles)
+	c.Groups = slices.Clone(m.Groups)
+	c.Config = maps.Clone(m.Config)
 	if m.Removal != nil {
 		r := *m.Removal
 		c.Removal = &r
@@ -190,7 +192,9 @@ func applyMemberUpdate(tx *transaction, b *MemberUpdate) (any, error) {
 	}
 	m = m.Clone()
 	m.Roles = slices.DeleteFunc(slices.Clone(memberRoles), func(r string) bool { return !slices.Contains(b.Roles, r) })
-	m.FailureDomain, m.Description, m.Config = b.FailureDomain, b.Description, WithoutEmpty(b.Config)
+	m.FailureDomain = b.FailureDomain
+	m.Description = b.Description
+	m.Config = WithoutEmpty(b.Config)
 	m.Groups = sortedGroups(b.Groups)
 	memberTable.put(tx, m)
 	tx.emit("cluster-member-updated", source("/1.0/cluster/members", m.Name), nil)
@@ -221,7 +225,8 @@ func checkMemberUpdate(tx *transaction, b *MemberUpdate) error {
 	}
 	for _, g := range b.Groups {
 		if _, ok := groupOf(tx.Txn, g); !ok {
-			return api.Errorf(api.NotFound, "Update cluster groups: Failed to add member to cluster group: Failed to get cluster group ID: %s not found",
+			return api.Errorf(api.NotFound,
+				"Update cluster groups: Failed to add member to cluster group: Failed to get cluster group ID: %s not found",
 				tx.reworded("Cluster group", "Cluster_group")).
 				WithHint("there is no group %q; see incus cluster group list, or make it: incus cluster group create %s", g, g)
 		}

@@ -196,7 +196,8 @@ func checkNotMoving(txn *memdb.Txn, id string) error {
 }
 
 func errVolumeMoving(e *Entity) *api.Error {
-	return api.Errorf(api.Conflict, "The storage volume %q is being moved", e.Name).WithHint("see incus operation list; try again when the move has ended")
+	return api.Errorf(api.Conflict, "The storage volume %q is being moved", e.Name).
+		WithHint("see incus operation list; try again when the move has ended")
 }
 
 // checkEntityNotMoving rejects a change of a volume until its member has recorded where the volume is.
@@ -211,7 +212,8 @@ func (tx *readTx) checkEntityNotMoving(e *Entity) error {
 // which the pool has failed.
 func (tx *transaction) releasePoolFromMoves(e *Entity) error {
 	for _, m := range moveTable.list(tx.Txn, primary) {
-		if e.Kind != EntityPool || !slices.ContainsFunc(m.Volumes, func(v MovedVolume) bool { return v.From.Pool == e.Name || v.To.Pool == e.Name }) {
+		usesPool := func(v MovedVolume) bool { return v.From.Pool == e.Name || v.To.Pool == e.Name }
+		if e.Kind != EntityPool || !slices.ContainsFunc(m.Volumes, usesPool) {
 			continue
 		}
 		for _, member := range []string{m.Source, m.Target} {
@@ -220,7 +222,8 @@ func (tx *transaction) releasePoolFromMoves(e *Entity) error {
 			}
 		}
 		if _, remains := moveTable.get(tx.Txn, primary, m.ID); remains {
-			return api.Errorf(api.InUse, "The storage pool has data of a move").WithHint("try again when the move has ended and both of its members are online")
+			return api.Errorf(api.InUse, "The storage pool has data of a move").
+				WithHint("try again when the move has ended and both of its members are online")
 		}
 	}
 	return nil
@@ -230,7 +233,8 @@ func (tx *transaction) releasePoolFromMoves(e *Entity) error {
 func (tx *readTx) checkProfileNotMoving(p *Profile) error {
 	for _, m := range moveTable.list(tx.Txn, primary) {
 		if i := m.Former; i != nil && ownerOf(tx.Txn, i.Project, FeatureProfiles) == p.Project && slices.Contains(i.Profiles, p.Name) {
-			return api.Errorf(api.InUse, "Profile %q is used by an instance that is being moved", p.Name).WithHint("try again when the move has ended")
+			return api.Errorf(api.InUse, "Profile %q is used by an instance that is being moved", p.Name).
+				WithHint("try again when the move has ended")
 		}
 	}
 	return nil
@@ -239,7 +243,8 @@ func (tx *readTx) checkProfileNotMoving(p *Profile) error {
 // checkPlaceFree rejects a name for a custom volume while a move writes or deletes a volume of that name on the member.
 func (tx *readTx) checkPlaceFree(member string, place VolumePlace) error {
 	if isDivergedPlace(tx.Txn, member, place) {
-		return api.Errorf(api.Conflict, "The storage volume name %q is reserved by a diverged copy", place.Name).WithHint("choose another name")
+		return api.Errorf(api.Conflict, "The storage volume name %q is reserved by a diverged copy", place.Name).
+			WithHint("choose another name")
 	}
 	for _, m := range moveTable.list(tx.Txn, primary) {
 		if m.Awaits(member) && slices.ContainsFunc(m.Volumes, func(v MovedVolume) bool {

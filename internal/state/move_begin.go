@@ -41,7 +41,10 @@ type InstanceChange struct {
 // Apply returns a copy of an instance with the changed settings.
 func (c *InstanceChange) Apply(i *Instance) *Instance {
 	next := i.Clone()
-	next.Project, next.Name, next.Profiles, next.Devices = c.Project, c.Name, c.Profiles, maps.Clone(c.Devices)
+	next.Project = c.Project
+	next.Name = c.Name
+	next.Profiles = c.Profiles
+	next.Devices = maps.Clone(c.Devices)
 	next.setConfig(c.Config)
 	return next
 }
@@ -69,7 +72,8 @@ func applyMoveBegin(tx *transaction, b *MoveBegin) (any, error) {
 				WithHint("try again in a moment; if this persists, see incus warning list")
 		}
 		if tx.view().HasReplicaLeftovers(v.Parent, m.Target) {
-			return nil, api.Errorf(api.Conflict, "The target has yet to clean up after a replica").WithHint("try again in a moment; if this persists, see the daemon's log on the target")
+			return nil, api.Errorf(api.Conflict, "The target has yet to clean up after a replica").
+				WithHint("try again in a moment; if this persists, see the daemon's log on the target")
 		}
 		if v.To.Root == "" {
 			if err := cmp.Or(tx.checkPlaceFree(m.Target, v.To), tx.checkDestinationFree(m.Target, v)); err != nil {
@@ -96,7 +100,8 @@ func (tx *readTx) checkDestinationFree(member string, v MovedVolume) error {
 }
 
 func errVolumeExists(place VolumePlace) error {
-	return api.Errorf(api.Conflict, "Volume by that name already exists: %s/%s", place.Pool, place.Name).WithHint("rename or delete one of the two volumes first")
+	return api.Errorf(api.Conflict, "Volume by that name already exists: %s/%s", place.Pool, place.Name).
+		WithHint("rename or delete one of the two volumes first")
 }
 
 // TryMove returns the Move that b would begin, and a private view of the latest tables after its switch. It fails if
@@ -105,7 +110,8 @@ func (v *View) TryMove(b MoveBegin) (*Move, *View, error) {
 	var m *Move
 	after, err := v.simulate(func(tx *transaction) (err error) {
 		if !tx.has(FeatureMoves) {
-			return api.Errorf(api.UpgradeUnfinished, "Moving instances and storage volumes requires that all members run a version that supports it")
+			return api.Errorf(api.UpgradeUnfinished,
+				"Moving instances and storage volumes requires that all members run a version that supports it")
 		}
 		if m, err = tx.draftMove(&b); err == nil {
 			err = tx.relocate(m)
@@ -137,7 +143,9 @@ func (tx *readTx) draftMove(b *MoveBegin) (*Move, error) {
 	if p.Instance != nil {
 		m.Volumes, err = tx.volumesOfMove(m, p.Instance)
 	} else {
-		m.Volumes = []MovedVolume{{Parent: p.ID, From: placeOf(p.Volume), To: b.Volume.To, ContentType: p.Volume.Type, Config: b.Volume.Config}}
+		m.Volumes = []MovedVolume{
+			{Parent: p.ID, From: placeOf(p.Volume), To: b.Volume.To, ContentType: p.Volume.Type, Config: b.Volume.Config},
+		}
 	}
 	if err != nil {
 		return nil, err
@@ -194,7 +202,8 @@ func (tx *readTx) checkMovable(m *Move, v MovedVolume) error {
 			return err
 		}
 		if part := e.Members[m.Source]; e.PendingChange != nil || part.Status != EntityCreated || part.Revision != e.Revision {
-			return api.Errorf(api.Conflict, "The storage volume %q is being changed, or is unavailable", e.Name).WithHint("see incus storage volume show %s %s", e.Pool, e.Name)
+			return api.Errorf(api.Conflict, "The storage volume %q is being changed, or is unavailable", e.Name).
+				WithHint("see incus storage volume show %s %s", e.Pool, e.Name)
 		}
 	}
 	target, ok := activeMember(tx.Txn, m.Target)
@@ -211,7 +220,8 @@ func (tx *readTx) checkMovable(m *Move, v MovedVolume) error {
 }
 
 func errPoolUnavailable(pool string, m *Member) error {
-	return api.Errorf(api.Unavailable, "Storage pool %q is not available on member %q", pool, m.Name).WithHint("see incus storage show %s --target %s", pool, m.Name)
+	return api.Errorf(api.Unavailable, "Storage pool %q is not available on member %q", pool, m.Name).
+		WithHint("see incus storage show %s --target %s", pool, m.Name)
 }
 
 // volumesOfMove returns the root volume of an instance, and the custom volumes that it could no longer attach after the move.
@@ -223,7 +233,8 @@ func (tx *readTx) volumesOfMove(m *Move, i *Instance) ([]MovedVolume, error) {
 	devices := expanded(tx.Txn, next).Devices
 	root := MovedVolume{Parent: i.ID, DropSnapshots: m.Change.DropSnapshots}
 	root.From = VolumePlace{Pool: RootPool(expanded(tx.Txn, i).Devices), Root: i.Root()}
-	if root.To = root.From; m.Source != m.Target || RootPool(devices) != root.From.Pool {
+	root.To = root.From
+	if m.Source != m.Target || RootPool(devices) != root.From.Pool {
 		root.To = VolumePlace{Pool: RootPool(devices), Root: m.Change.Root}
 		if err := checkKey("root file system ID", root.To.Root); err != nil {
 			return nil, err
@@ -238,7 +249,10 @@ func (tx *readTx) volumesOfMove(m *Move, i *Instance) ([]MovedVolume, error) {
 		if err != nil || !view.Mounts(i, e) || slices.ContainsFunc(all, func(v MovedVolume) bool { return v.Parent == e.ID }) {
 			continue // the switch rejects a volume that the target lacks
 		}
-		v := MovedVolume{Parent: e.ID, From: placeOf(e), To: VolumePlace{Pool: e.Pool, Project: project, Name: e.Name}, ContentType: e.Type, Config: e.Config}
+		v := MovedVolume{
+			Parent: e.ID, From: placeOf(e), To: VolumePlace{Pool: e.Pool, Project: project, Name: e.Name}, ContentType: e.Type,
+			Config: e.Config,
+		}
 		if m.Copies(v) {
 			all = append(all, v)
 		}

@@ -97,7 +97,9 @@ func (tx *transaction) relocateInstance(m *Move) error {
 		return err
 	}
 	root, next := m.Volumes[0], tx.withOwner(m.Change.Apply(old), m.Target)
-	next.RootID, next.Failure, next.Pending = keyIf(root.To.Root != old.ID, root.To.Root), "", PendingOperation{Kind: OperationMove, Final: true}
+	next.RootID = keyIf(root.To.Root != old.ID, root.To.Root)
+	next.Failure = ""
+	next.Pending = PendingOperation{Kind: OperationMove, Final: true}
 	if next.nameKey() != old.nameKey() {
 		if old.Running { // a rollback could not be sure of the old name
 			return badRequest("Instance must be stopped to change its name or project")
@@ -119,7 +121,8 @@ func (tx *transaction) relocateInstance(m *Move) error {
 		return err
 	}
 	if pool := RootPool(expanded(tx.Txn, next).Devices); pool != root.To.Pool {
-		return api.Errorf(api.Conflict, "A profile has changed the pool of the root disk to %q during the move", pool).WithHint("repeat the move")
+		return api.Errorf(api.Conflict, "A profile has changed the pool of the root disk to %q during the move", pool).
+			WithHint("repeat the move")
 	}
 	instanceTable.put(tx, tx.withCloudInitID(next, tx.cloudInitInput(old)))
 	return nil
@@ -183,10 +186,12 @@ func (tx *readTx) checkUnshared(m *Move, e *Entity, leavesProject bool) error {
 				WithHint("detach it from one of them first: incus storage volume detach %s %s INSTANCE", e.Pool, e.Name)
 		}
 		return api.Errorf(api.InUse, "The storage volume is still in use by %s", user).
-			WithHint("move the instance, which takes the volume along, or detach it first: incus storage volume detach %s %s INSTANCE", e.Pool, e.Name)
+			WithHint("move the instance, which takes the volume along, or detach it first: incus storage volume detach %s %s INSTANCE",
+				e.Pool, e.Name)
 	}
 	if profiles, _ := volumeReferrers(tx.Txn, e); leavesProject && len(profiles) > 0 {
-		return api.Errorf(api.InUse, "The storage volume %q cannot leave its project, because the profile %q uses it", e.Name, profiles[0].Name).
+		return api.Errorf(api.InUse, "The storage volume %q cannot leave its project, because the profile %q uses it",
+			e.Name, profiles[0].Name).
 			WithHint("remove the disk from the profile first")
 	}
 	return nil
@@ -196,7 +201,8 @@ func (tx *readTx) checkUnshared(m *Move, e *Entity, leavesProject bool) error {
 // until it is done.
 func (tx *transaction) relocateSnapshots(v MovedVolume) error {
 	p, _ := snapshotParent(tx.Txn, v.Parent)
-	misplaced := slices.DeleteFunc(snapshotsOf(tx.Txn, v.Parent), func(s *Snapshot) bool { return s.Project == p.Project && s.Pool == p.Pool })
+	misplaced := slices.DeleteFunc(snapshotsOf(tx.Txn, v.Parent),
+		func(s *Snapshot) bool { return s.Project == p.Project && s.Pool == p.Pool })
 	if v.DropSnapshots || len(misplaced) == 0 {
 		return nil
 	}
@@ -205,7 +211,8 @@ func (tx *transaction) relocateSnapshots(v MovedVolume) error {
 	}
 	for _, s := range misplaced {
 		next := *s
-		if next.Project, next.Pool = p.Project, p.Pool; s.Project != p.Project {
+		next.Project, next.Pool = p.Project, p.Pool
+		if s.Project != p.Project {
 			next.Size = adoptedSize(p, s.Size)
 		}
 		if err := tx.permitSnapshots(p.Project, p.Pool, adoptedSize(p, next.Size), 1); err != nil {
@@ -245,7 +252,10 @@ func (tx *transaction) finishMove(m *Move) {
 	tx.endMove(tx.withReversal(m), MoveDone, "")
 	view := tx.view()
 	for _, v := range m.Volumes {
-		context := map[string]any{"old_location": view.MemberName(m.Source), "location": view.MemberName(m.Target), "old_pool": v.From.Pool, "pool": v.To.Pool}
+		context := map[string]any{
+			"old_location": view.MemberName(m.Source), "location": view.MemberName(m.Target), "old_pool": v.From.Pool,
+			"pool": v.To.Pool,
+		}
 		if i, ok := view.Instance(v.Parent); ok {
 			tx.emitInstance(i, "migrated", context)
 		} else if e, ok := view.Entity(v.Parent); ok {
@@ -257,8 +267,8 @@ func (tx *transaction) finishMove(m *Move) {
 	}
 }
 
-// withReversal returns a finished move whose source keeps only what it needs as the new holder. Since the move has begun, a round
-// may have replaced the holder, or a profile may have ended the replication.
+// withReversal returns a finished move whose source keeps only what it needs as the new holder. Since the move has
+// begun, a round may have replaced the holder, or a profile may have ended the replication.
 func (tx *readTx) withReversal(m *Move) *Move {
 	if !tx.has(FeatureRoundsDuringMoves) {
 		return m
@@ -282,7 +292,11 @@ func (tx *transaction) endMove(m *Move, phase, failure string) {
 		instanceTable.put(tx, i)
 	}
 	next := *m
-	next.Phase, next.Failure, next.Former, next.Change, next.By = phase, TruncateReason(failure), nil, nil, nil
+	next.Phase = phase
+	next.Failure = TruncateReason(failure)
+	next.Former = nil
+	next.Change = nil
+	next.By = nil
 	moveTable.put(tx, &next)
 }
 
@@ -354,7 +368,8 @@ func (tx *transaction) markCleaned(m *Move, member string) {
 		return
 	}
 	next := *m
-	if next.Cleaned = append(slices.Clone(m.Cleaned), member); next.Awaits(m.Source) || next.Awaits(m.Target) {
+	next.Cleaned = append(slices.Clone(m.Cleaned), member)
+	if next.Awaits(m.Source) || next.Awaits(m.Target) {
 		moveTable.put(tx, &next)
 	} else {
 		moveTable.drop(tx, m)

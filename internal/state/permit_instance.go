@@ -60,7 +60,9 @@ func (tx *readTx) permitInstance(old, next *Instance) error {
 		had = []*expandedInstance{expandForRules(tx.Txn, old)}
 	}
 	others := tx.usageWithout(p.Name, had...)
-	return tx.permit(p, inventory{others: others, instances: had}, p, inventory{others: others, instances: []*expandedInstance{expandForRules(tx.Txn, next)}})
+	return tx.permit(p, inventory{others: others, instances: had}, p, inventory{
+		others: others, instances: []*expandedInstance{expandForRules(tx.Txn, next)},
+	})
 }
 
 // permitMember rejects a member that the instances of a project must not be on.
@@ -97,7 +99,8 @@ func (tx *transaction) putProfile(next *Profile) error {
 	users := instancesByProfile(tx.Txn, next)
 	before, inputs := make([]*expandedInstance, len(users)), map[string]string{}
 	for n, i := range users {
-		before[n], inputs[i.ID] = expandForRules(tx.Txn, i), tx.cloudInitInput(i)
+		before[n] = expandForRules(tx.Txn, i)
+		inputs[i.ID] = tx.cloudInitInput(i)
 		tx.parents = append(tx.parents, i.ID) // a profile may hold their schedule
 	}
 	profileTable.put(tx, next)
@@ -148,7 +151,8 @@ func (tx *transaction) permitInstances(project string, before []*expandedInstanc
 			return err
 		}
 		if next.allocation != before[n].allocation {
-			gone, come = append(gone, &before[n].allocation), append(come, &next.allocation)
+			gone = append(gone, &before[n].allocation)
+			come = append(come, &next.allocation)
 			allocationTable.put(tx, &next.allocation)
 		}
 		has.instances = append(has.instances, next)
@@ -173,7 +177,8 @@ func (p *Project) checkRootUnchanged(before, next *expandedInstance) error {
 	}
 	isLimited := p != nil && (p.Config[limitDisk] != "" || p.Config[limitPool+next.pool] != "")
 	if isLimited && next.disk > 0 && next.disk < before.disk {
-		return api.Errorf(api.ProjectLimit, "A profile cannot make the root disk of an instance smaller in project %q, which has a limit on disk space", p.Name).
+		return api.Errorf(api.ProjectLimit,
+			"A profile cannot make the root disk of an instance smaller in project %q, which has a limit on disk space", p.Name).
 			WithHint("do it for each instance: incus config device override NAME root size=SIZE")
 	}
 	return nil
@@ -219,7 +224,8 @@ func (p *Project) instanceViolations(key string, h inventory) []violation {
 		if i.deleting || amount(i.Config, key) > 0 {
 			continue
 		}
-		err := api.Errorf(api.ProjectLimit, "Instance %q in project %q has no %q config, either directly or via a profile", i.Name, p.Name, key).
+		err := api.Errorf(api.ProjectLimit, "Instance %q in project %q has no %q config, either directly or via a profile",
+			i.Name, p.Name, key).
 			WithHint("the project limits the sum, so each instance needs a limit of its own, such as %s=%s", key, example[key])
 		if value := i.Config[key]; value != "" {
 			err = api.Errorf(api.ProjectLimit, "Failed parsing %q for instance %q in project %q", key, i.Name, p.Name).
@@ -278,7 +284,8 @@ func (p *Project) countViolations(key string, h inventory) []violation {
 	}
 	if key == "limits.containers" {
 		b.err = api.Errorf(api.ProjectLimit, "Reached maximum number of instances of type %q in project %q", api.InstanceContainer, p.Name)
-		b.ruleErr = api.Errorf(api.ProjectLimit, "%q is too low: there currently are %d instances of type %s in project %q", key, n, api.InstanceContainer, p.Name)
+		b.ruleErr = api.Errorf(api.ProjectLimit, "%q is too low: there currently are %d instances of type %s in project %q",
+			key, n, api.InstanceContainer, p.Name)
 	}
 	b.err = b.err.WithHint("%s is %d; delete one, or let an administrator raise the limit", key, limit)
 	return []violation{b}
@@ -291,7 +298,8 @@ func (p *Project) rootViolations(key string, h inventory, pool string) []violati
 		if i.deleting || i.disk > 0 || pool != "" && pool != i.pool {
 			continue
 		}
-		err := api.Errorf(api.ProjectLimit, "Instance %q in project %q has no %q config set on the root device either directly or via a profile", i.Name, p.Name, "size").
+		err := api.Errorf(api.ProjectLimit,
+			"Instance %q in project %q has no %q config set on the root device either directly or via a profile", i.Name, p.Name, "size").
 			WithHint("%s limits the sizes of disks, so each needs one: incus create -d root,size=10GiB, for example", key)
 		out = append(out, violation{what: strings.Join([]string{key, "root", i.id}, " "), err: err, ruleErr: err})
 	}

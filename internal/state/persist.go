@@ -188,7 +188,10 @@ func readSnapshot(in io.Reader, requestSeqs map[string]uint64) (*memdb.MemDB, *V
 	}
 	tx.Txn.Commit()
 	v.logs = tx.logs
-	v.txn, v.counts, v.servers, v.changes = db.Txn(false), tx.counts, sortedServers(v.servers), noChanges()
+	v.txn = db.Txn(false)
+	v.counts = tx.counts
+	v.servers = sortedServers(v.servers)
+	v.changes = noChanges()
 	v.endpointChanges = noChanges()
 	return db, v, nil
 }

@@ -69,7 +69,9 @@ func dataOf(txn *memdb.Txn, members ...string) (data api.MemberData) {
 	for _, id := range members {
 		for _, i := range instanceTable.list(txn, "member", id) {
 			if i.Phase == InstanceCreated {
-				data.Instances = append(data.Instances, api.DataItem{Project: i.Project, Name: i.Name, Pool: RootPool(expanded(txn, i).Devices)})
+				data.Instances = append(data.Instances, api.DataItem{
+					Project: i.Project, Name: i.Name, Pool: RootPool(expanded(txn, i).Devices),
+				})
 			}
 		}
 	}
@@ -123,9 +125,12 @@ func poolsOf(txn *memdb.Txn, id string) map[string]api.FormerPool {
 func (tx *transaction) awaitMember(m *Member) {
 	tx.addTombstone(&Removed{
 		ID: m.ID, Name: m.Name, Witness: m.Witness, At: tx.now, Pools: poolsOf(tx.Txn, m.ID),
-		Awaited: &MemberSettings{Roles: m.Roles, Groups: m.Groups, Config: m.Config, FailureDomain: m.FailureDomain, Description: m.Description},
+		Awaited: &MemberSettings{
+			Roles: m.Roles, Groups: m.Groups, Config: m.Config, FailureDomain: m.FailureDomain, Description: m.Description,
+		},
 	})
-	volumes := slices.DeleteFunc(entitiesOf(tx.Txn, EntityVolume), func(e *Entity) bool { return e.Deleting || e.Filling || e.Home() != m.ID })
+	volumes := slices.DeleteFunc(entitiesOf(tx.Txn, EntityVolume),
+		func(e *Entity) bool { return e.Deleting || e.Filling || e.Home() != m.ID })
 	tx.detachMember(m)
 	tx.retire(m.ID)
 	for _, e := range volumes {

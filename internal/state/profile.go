@@ -146,7 +146,8 @@ func allProfiles(txn *memdb.Txn) []*Profile {
 // profilesIn returns the profiles of a project, by name. The profile "default" comes last if it has no row.
 func profilesIn(txn *memdb.Txn, project string) []*Profile {
 	rows := profileRowsIn(txn, project)
-	if def, ok := findProfile(txn, project, api.DefaultProfile); ok && !slices.ContainsFunc(rows, func(p *Profile) bool { return p.Name == def.Name }) {
+	def, ok := findProfile(txn, project, api.DefaultProfile)
+	if ok && !slices.ContainsFunc(rows, func(p *Profile) bool { return p.Name == def.Name }) {
 		rows = append(rows, def)
 	}
 	return rows
@@ -198,7 +199,8 @@ func applyProfileCreate(tx *transaction, b *ProfileCreate) (any, error) {
 	case !owner.Enabled(FeatureProfiles):
 		return nil, badRequest("The project %q has no profiles of its own", p.Project)
 	case profileTable.isFull(tx.counts):
-		return nil, tx.addHint(api.Errorf(api.TooMany, "There are %d profiles, which is the limit", MaxProfiles), "delete those that are not needed: incus profile delete PROFILE")
+		return nil, tx.addHint(api.Errorf(api.TooMany, "There are %d profiles, which is the limit", MaxProfiles),
+			"delete those that are not needed: incus profile delete PROFILE")
 	}
 	if _, exists := findProfile(tx.Txn, p.Project, p.Name); exists {
 		return nil, stepError(api.Conflict, "Error inserting %q into database: The profile already exists", p.Name)
@@ -355,7 +357,8 @@ func (tx *readTx) checkProfile(p *Profile) error {
 		if network := device["network"]; device["type"] == "nic" && network != "" {
 			owner := ownerOf(tx.Txn, p.Project, FeatureNetworks)
 			if _, ok := entityTable.get(tx.Txn, "name", sortKey(EntityNetwork, owner, "", network)); !ok {
-				return badRequest("Device validation failed for %q: "+tx.reworded("The network %q doesn't exist", "Network not found: %s"), name, network)
+				notFound := tx.reworded("The network %q doesn't exist", "Network not found: %s")
+				return badRequest("Device validation failed for %q: "+notFound, name, network)
 			}
 		}
 	}

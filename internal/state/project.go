@@ -77,7 +77,8 @@ var projectTable = &table[Project]{
 
 // groups returns the names of the cluster groups that the project is restricted to.
 func (p *Project) groups() []string {
-	names := slices.DeleteFunc(api.ParseList(p.Config[restrictedGroups]), func(name string) bool { return api.ValidateGroupName(name) != nil })
+	names := slices.DeleteFunc(api.ParseList(p.Config[restrictedGroups]),
+		func(name string) bool { return api.ValidateGroupName(name) != nil })
 	slices.Sort(names)
 	return slices.Compact(names)
 }
@@ -218,7 +219,8 @@ func applyProjectCreate(tx *transaction, b *ProjectCreate) (any, error) {
 		return nil, api.Errorf(api.Conflict, "Project %q already exists", p.Name)
 	}
 	if projectTable.isFull(tx.counts) {
-		return nil, tx.addHint(api.Errorf(api.TooMany, "There are %d projects, which is the limit", MaxProjects), "delete those that are not needed: incus project delete PROJECT")
+		return nil, tx.addHint(api.Errorf(api.TooMany, "There are %d projects, which is the limit", MaxProjects),
+			"delete those that are not needed: incus project delete PROJECT")
 	}
 	if err := checkEntityConfig(p.Description, p.Config); err != nil {
 		return nil, err
@@ -276,7 +278,8 @@ func (tx *readTx) checkFeatures(old, next *Project) error {
 			if next.Enabled(key) {
 				rule = "cannot be enabled on non-empty projects"
 			}
-			err := tx.addHint(api.Errorf(api.BadRequest, "Project feature %q %s", key, tx.reworded("can only be changed on empty projects", rule)),
+			err := tx.addHint(api.Errorf(api.BadRequest, "Project feature %q %s",
+				key, tx.reworded("can only be changed on empty projects", rule)),
 				"incus project show "+next.Name+" lists what is in it")
 			if err := tx.checkEmpty(next.Name, err); err != nil {
 				return err
@@ -313,7 +316,8 @@ func (tx *readTx) checkRules(old, next *Project) error {
 		}
 		for _, group := range api.ParseList(next.Config[key]) {
 			if _, ok := groupOf(tx.Txn, group); !ok && !slices.Contains(api.ParseList(old.Config[key]), group) {
-				return api.Errorf(api.ConfigInvalid, "Invalid project configuration key %q value: Cluster group %q doesn't exist", key, group).
+				return api.Errorf(api.ConfigInvalid, "Invalid project configuration key %q value: Cluster group %q doesn't exist",
+					key, group).
 					WithHint("incus cluster group list shows those that are there")
 			}
 		}

@@ -121,7 +121,8 @@ func applyClusterRecover(tx *transaction, b *ClusterRecover) (any, error) {
 		return nil, err
 	}
 	if b.Incarnation != c.Incarnation+1 {
-		return nil, api.Errorf(api.Conflict, "incarnation %d cannot begin, the cluster is in its incarnation %d", b.Incarnation, c.Incarnation)
+		return nil, api.Errorf(api.Conflict, "incarnation %d cannot begin, the cluster is in its incarnation %d",
+			b.Incarnation, c.Incarnation)
 	}
 	c.Incarnation = b.Incarnation
 	clusterTable.put(tx, &c)
@@ -213,20 +214,24 @@ func (v *View) Readmissible(b MemberReadmit) error {
 func readmissible(recoveries []*Recovery, m *Member, b *MemberReadmit) error {
 	i := slices.IndexFunc(recoveries, func(r *Recovery) bool { return r.Incarnation == b.Incarnation+1 })
 	if i < 0 {
-		return api.Errorf(api.MemberFenced, "Member %q is of incarnation %d, of which this cluster does not know how it ended", m.Name, b.Incarnation)
+		return api.Errorf(api.MemberFenced, "Member %q is of incarnation %d, of which this cluster does not know how it ended",
+			m.Name, b.Incarnation)
 	}
 	if !b.comesFrom(recoveries) {
-		return api.Errorf(api.MemberFenced, "Member %q is of an incarnation %d that began with another recovery (%.8s) than this cluster's: it may hold changes that this one never had, and cannot follow it",
+		return api.Errorf(api.MemberFenced,
+			"Member %q is of an incarnation %d that began with another recovery (%.8s) than this cluster's: it may hold changes that this one never had, and cannot follow it",
 			m.Name, b.Incarnation, b.Recovery)
 	}
 	for _, r := range recoveries[i:] {
 		if slices.Contains(r.Voters, m.ID) {
-			return api.Errorf(api.MemberFenced, "Member %q had a vote when the cluster was recovered on %s at %s: it may hold changes that the cluster lost, and cannot follow it",
+			return api.Errorf(api.MemberFenced,
+				"Member %q had a vote when the cluster was recovered on %s at %s: it may hold changes that the cluster lost, and cannot follow it",
 				m.Name, r.Name, r.At.Format(time.RFC3339))
 		}
 	}
 	if r := recoveries[i]; !r.Copy.Holds(b.Index, b.Term) {
-		return api.Errorf(api.MemberFenced, "Member %q holds entries up to %d of term %d, which the copy of %s, recovered at %s with entries up to %d, lacks",
+		return api.Errorf(api.MemberFenced,
+			"Member %q holds entries up to %d of term %d, which the copy of %s, recovered at %s with entries up to %d, lacks",
 			m.Name, b.Index, b.Term, r.Name, r.At.Format(time.RFC3339), r.Copy.Last)
 	}
 	return nil

@@ -75,7 +75,8 @@ func (v *View) RemovedByFingerprint(fp string) (*Removed, bool) {
 
 // Refusal returns the error that tells the server that it was removed, and what to do.
 func (r *Removed) Refusal() *api.Error {
-	e := api.Errorf(api.MemberRemoved, "This server, member %q, was removed from the cluster at %s", r.Name, r.At.UTC().Format(time.DateTime+" MST"))
+	e := api.Errorf(api.MemberRemoved, "This server, member %q, was removed from the cluster at %s",
+		r.Name, r.At.UTC().Format(time.DateTime+" MST"))
 	if r.Graceful {
 		return e
 	}
@@ -197,7 +198,8 @@ func (tx *readTx) checkRemainingVoters(m *Member, others []*Member) error {
 		case o.Removal != nil:
 			why = append(why, o.Name+" is being removed")
 		case o.Fenced > 0:
-			why, out = append(why, o.Name+tx.reworded(" is shut out", " is fenced")), append(out, o.Name)
+			why = append(why, o.Name+tx.reworded(" is shut out", " is fenced"))
+			out = append(out, o.Name)
 		case !o.unavailable():
 			why = append(why, o.Name+" has the role "+api.RoleDatabaseClient)
 		default:
@@ -273,7 +275,10 @@ func (tx *readTx) checkLeave(m *Member) error {
 
 // removeMember deletes the row of m and all its other records, and writes a tombstone.
 func (tx *transaction) removeMember(m *Member) *Removed {
-	r := &Removed{ID: m.ID, Name: m.Name, Fingerprint: m.Fingerprint, Former: m.Former, Witness: m.Witness, At: tx.now, Requestor: tx.cmd.Requestor}
+	r := &Removed{
+		ID: m.ID, Name: m.Name, Fingerprint: m.Fingerprint, Former: m.Former, Witness: m.Witness, At: tx.now,
+		Requestor: tx.cmd.Requestor,
+	}
 	if tx.has(FeatureAwaitedMembers) {
 		r.Pools = poolsOf(tx.Txn, m.ID)
 	}
@@ -387,5 +392,6 @@ func checkReplaced(old *Member) error {
 		return nil
 	}
 	return api.Errorf(api.MemberOnline, "Member %q is online: only a member that is offline can be replaced", old.Name).
-		WithHint("stop that server for good and wait until incus cluster list shows it as offline, or remove it: incus cluster remove %s", old.Name)
+		WithHint("stop that server for good and wait until incus cluster list shows it as offline, or remove it: incus cluster remove %s",
+			old.Name)
 }

@@ -37,7 +37,9 @@ func applyMemberRename(tx *transaction, b *MemberRename) (any, error) {
 	m.Name = b.Name
 	memberTable.put(tx, m)
 	tx.renameInInstances(EvacuationOriginKey, old, m.Name)
-	tx.add(Event{Action: "cluster-member-renamed", Source: source("/1.0/cluster/members", m.Name), Context: map[string]any{"old_name": old}})
+	tx.add(Event{
+		Action: "cluster-member-renamed", Source: source("/1.0/cluster/members", m.Name), Context: map[string]any{"old_name": old},
+	})
 	return nil, nil
 }
 

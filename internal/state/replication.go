@@ -228,7 +228,8 @@ const KindReplicaAssign = "replica.assign"
 var replicationCommands = []command{declare(KindReplicaAssign, FeatureReplication, applyReplicaAssign, requireAdmin)}
 
 // ReplicaAssign is the body of "replica.assign": the owner has chosen another holder, or none. The former holder
-// deletes its replica, but a complete one only when its successor has one. The command is rejected with PreconditionFail in another epoch.
+// deletes its replica, but a complete one only when its successor has one. The command is rejected with
+// PreconditionFail in another epoch.
 type ReplicaAssign struct {
 	Instance string `json:"instance"`
 	Epoch    uint64 `json:"epoch"`

@@ -48,7 +48,8 @@ func (c *ReplicaCleanup) Delays(r *Replication) bool {
 }
 
 func isCleaning(txn *memdb.Txn, r *Replication, member string) bool {
-	return slices.ContainsFunc(cleanupTable.withPrefix(txn, primary, r.Instance+separator+member+separator), func(c *ReplicaCleanup) bool { return c.Delays(r) })
+	return slices.ContainsFunc(cleanupTable.withPrefix(txn, primary, r.Instance+separator+member+separator),
+		func(c *ReplicaCleanup) bool { return c.Delays(r) })
 }
 
 // releaseVolume makes a member delete its checkpoints of a volume and, if asked, its copies of the volume's snapshots.
@@ -100,7 +101,8 @@ func (tx *transaction) addCleanup(c ReplicaCleanup) {
 		return
 	}
 	if old, ok := cleanupTable.get(tx.Txn, primary, c.key()); ok {
-		c.Checkpoints, c.Snapshots = c.Checkpoints || old.Checkpoints, distinct(slices.Concat(old.Snapshots, c.Snapshots))
+		c.Checkpoints = c.Checkpoints || old.Checkpoints
+		c.Snapshots = distinct(slices.Concat(old.Snapshots, c.Snapshots))
 	}
 	cleanupTable.put(tx, &c)
 }
@@ -117,7 +119,9 @@ func (tx *transaction) followSnapshots() {
 			}
 			moved := tx.cmd.Kind == KindMoveSwitch || tx.cmd.Kind == KindMoveFinish // the new owner may have been the holder
 			for _, member := range []string{r.Holder, r.NextHolder, keyIf(moved, r.Owner)} {
-				tx.addCleanup(ReplicaCleanup{Member: member, Instance: r.Instance, Parent: s.Parent, Pool: s.Pool, Snapshots: []string{s.ID}})
+				tx.addCleanup(ReplicaCleanup{
+					Member: member, Instance: r.Instance, Parent: s.Parent, Pool: s.Pool, Snapshots: []string{s.ID},
+				})
 			}
 		}
 	}
@@ -160,7 +164,8 @@ func applyReplicaClean(tx *transaction, b *ReplicaClean) (any, error) {
 // HasReplicaLeftovers reports whether a member has yet to delete or set aside replicated data of an instance or a custom
 // volume. A move there has to wait, because it would write under the same names.
 func (v *View) HasReplicaLeftovers(parent, member string) bool {
-	return slices.ContainsFunc(v.ReplicaCleanups(member), func(c *ReplicaCleanup) bool { return c.Parent == parent || c.Instance == parent }) ||
+	isOfParent := func(c *ReplicaCleanup) bool { return c.Parent == parent || c.Instance == parent }
+	return slices.ContainsFunc(v.ReplicaCleanups(member), isOfParent) ||
 		isDiverging(v.txn, parent, member)
 }
 
@@ -171,12 +176,14 @@ func (tx *readTx) checkPoolNotReplicating(e *Entity) error {
 	}
 	for _, d := range divergedTable.list(tx.Txn, primary) {
 		if d.Phase != DivergedUndone && slices.ContainsFunc(d.Volumes, func(v DivergedVolume) bool { return v.From.Pool == e.Name }) {
-			return api.Errorf(api.InUse, "The storage pool has a diverged copy of instance %q", d.Former.Name).WithHint("see incus replica diverged list --all-projects")
+			return api.Errorf(api.InUse, "The storage pool has a diverged copy of instance %q", d.Former.Name).
+				WithHint("see incus replica diverged list --all-projects")
 		}
 	}
 	for _, c := range cleanupTable.list(tx.Txn, primary) {
 		if c.Pool == e.Name && len(c.Snapshots) > 0 { // checkpoints are deleted with the pool
-			return api.Errorf(api.InUse, "The storage pool has data of a former replica").WithHint("try again when member %q has deleted them", tx.view().MemberName(c.Member))
+			return api.Errorf(api.InUse, "The storage pool has data of a former replica").
+				WithHint("try again when member %q has deleted them", tx.view().MemberName(c.Member))
 		}
 	}
 	return nil

@@ -13,7 +13,8 @@ import (
 // configuresReplication reports whether a command is a user's change, which the rules of replication may reject.
 func configuresReplication(kind string) bool {
 	return slices.Contains([]string{
-		KindInstanceCreate, KindInstanceUpdate, KindInstanceRestore, KindProfileUpdate, KindEntityUpdate, KindSnapshotCreate, KindDivergedRecover,
+		KindInstanceCreate, KindInstanceUpdate, KindInstanceRestore, KindProfileUpdate, KindEntityUpdate,
+		KindSnapshotCreate, KindDivergedRecover,
 	}, kind)
 }
 
@@ -156,7 +157,8 @@ func attachedVolumes(txn *memdb.Txn, i *Instance, devices map[string]map[string]
 		}
 		n := slices.IndexFunc(all, func(v ReplicaVolume) bool { return v.Parent == e.ID })
 		if n < 0 {
-			n, all = len(all), append(all, ReplicaVolume{Parent: e.ID, Pool: e.Pool, Devices: map[string]map[string]string{}})
+			n = len(all)
+			all = append(all, ReplicaVolume{Parent: e.ID, Pool: e.Pool, Devices: map[string]map[string]string{}})
 		}
 		all[n].Devices[name] = devices[name]
 	}

@@ -36,7 +36,9 @@ func (tx *readTx) checkReplicaExpendable(r *Replication) error {
 		if pool == "" || !tx.has(FeaturePoolFailures) {
 			return nil
 		}
-		return api.Errorf(api.InUse, "The replica of instance %q may be its only copy, because storage pool %q is unavailable on member %q", i.Name, pool, owner.Name).
+		return api.Errorf(api.InUse,
+			"The replica of instance %q may be its only copy, because storage pool %q is unavailable on member %q",
+			i.Name, pool, owner.Name).
 			WithHint("repair the pool first, or take over: incus replica promote %s --project %s", i.Name, i.Project)
 	}
 	return api.Errorf(api.InUse, "The replica of instance %q may be its only copy, because member %q is offline", i.Name, owner.Name).
@@ -85,7 +87,8 @@ func (tx *transaction) promoteLost(former string, created map[string]EntityMembe
 func (v *View) OnlyCopiesOn(member string) map[string][]string {
 	byPool := map[string][]string{}
 	add := func(pool, kind string, i *Instance) {
-		if text := kind + " of instance " + (api.DataItem{Project: i.Project, Name: i.Name}).String(); !slices.Contains(byPool[pool], text) {
+		text := kind + " of instance " + (api.DataItem{Project: i.Project, Name: i.Name}).String()
+		if !slices.Contains(byPool[pool], text) {
 			byPool[pool] = append(byPool[pool], text)
 		}
 	}

@@ -59,7 +59,8 @@ func (b *ReplicaPromote) requires() Feature { return requiredIf(b.PoolFailed, Fe
 func applyReplicaPromote(tx *transaction, b *ReplicaPromote) (any, error) {
 	r, ok := replicationTable.get(tx.Txn, primary, b.Instance)
 	if !ok || r.Epoch != b.Epoch {
-		return nil, api.Errorf(api.PreconditionFail, "The owner or the holder of the replica has changed").WithHint("see incus replica list")
+		return nil, api.Errorf(api.PreconditionFail, "The owner or the holder of the replica has changed").
+			WithHint("see incus replica list")
 	}
 	if !b.PoolFailed {
 		return nil, tx.promoteReplica(r, PromotedManually)
@@ -144,7 +145,8 @@ func (tx *transaction) promoteReplica(r *Replication, cause string) error {
 	content.Volumes = tx.promotedVolumes(r, former)
 	dropped := unreplicatedSnapshots(tx.Txn, content.Volumes)
 	diverged := &DivergedCopy{
-		ID: tx.derivedID("diverged", former.ID), Member: r.Owner, Phase: DivergedPending, Former: former, Since: r.Last.CapturedAt, CreatedAt: tx.now,
+		ID: tx.derivedID("diverged", former.ID), Member: r.Owner, Phase: DivergedPending, Former: former,
+		Since: r.Last.CapturedAt, CreatedAt: tx.now,
 	}
 	for _, v := range content.Volumes {
 		diverged.Volumes = append(diverged.Volumes, tx.promoteVolume(r, former, v))
@@ -152,7 +154,10 @@ func (tx *transaction) promoteReplica(r *Replication, cause string) error {
 	divergedTable.put(tx, diverged)
 
 	i := tx.withOwner(former, r.Holder)
-	i.RootID, i.Image, i.Failure, i.Pending = tx.derivedID("root", i.ID), content.Image, "", PendingOperation{Kind: OperationPromote}
+	i.RootID = tx.derivedID("root", i.ID)
+	i.Image = content.Image
+	i.Failure = ""
+	i.Pending = PendingOperation{Kind: OperationPromote}
 	i.Running = running
 	maps.DeleteFunc(i.Config, func(key, _ string) bool { return describesRoot(key) && key != "volatile.apply_template" })
 	i.setConfig(content.Config)
@@ -195,7 +200,8 @@ func (tx *transaction) auditPromotion(i *Instance, member, detail string) {
 // holder's checkpoints may be their only copy, so they become unknown data instead of being deleted.
 func (tx *transaction) abandonUnpromoted(r *Replication) (kept []ReplicatedVolume) {
 	for _, v := range r.Volumes {
-		if e, ok := entityTable.get(tx.Txn, primary, v.Parent); ok && !e.Deleting && e.Home() == r.Owner && hasVolume(r.Last.Content.Volumes, v.Parent) {
+		if e, ok := entityTable.get(tx.Txn, primary, v.Parent); ok && !e.Deleting && e.Home() == r.Owner &&
+			hasVolume(r.Last.Content.Volumes, v.Parent) {
 			tx.releaseVolume(r, v, r.Owner, false)
 		} else {
 			kept = append(kept, v)
@@ -208,7 +214,8 @@ func (tx *transaction) abandonUnpromoted(r *Replication) (kept []ReplicatedVolum
 func (tx *transaction) promoteVolume(r *Replication, former *Instance, v ReplicaVolume) DivergedVolume {
 	kept := DivergedVolume{Parent: v.Parent, From: VolumePlace{Pool: v.Pool, Root: former.Root()}}
 	if e, ok := entityTable.get(tx.Txn, primary, v.Parent); ok {
-		kept.From, kept.Config = placeOf(e), e.Config
+		kept.From = placeOf(e)
+		kept.Config = e.Config
 		e = e.movedTo(r.Holder, placeOf(e))
 		e.PendingChange = nil
 		entityTable.put(tx, e)
@@ -216,7 +223,9 @@ func (tx *transaction) promoteVolume(r *Replication, former *Instance, v Replica
 	replicated, followed := distinct(v.Snapshots), tx.snapshots
 	for _, s := range snapshotsOf(tx.Txn, v.Parent) {
 		if _, found := slices.BinarySearch(replicated, s.ID); !found {
-			kept.Snapshots = append(kept.Snapshots, DivergedSnapshot{ID: s.ID, Name: keyIf(s.Phase == SnapshotCreated, s.Name), CreatedAt: s.CreatedAt})
+			kept.Snapshots = append(kept.Snapshots, DivergedSnapshot{
+				ID: s.ID, Name: keyIf(s.Phase == SnapshotCreated, s.Name), CreatedAt: s.CreatedAt,
+			})
 			snapshotTable.drop(tx, s)
 		}
 	}
@@ -333,7 +342,8 @@ func (i *Instance) PromotedVolumeName(n int) string {
 func checkNotActivating(txn *memdb.Txn, id string) error {
 	for _, r := range replicationTable.list(txn, "parent", id) {
 		if r.Activating != nil && slices.ContainsFunc(r.Activating.Content.Volumes, func(v ReplicaVolume) bool { return v.Parent == id }) {
-			return api.Errorf(api.Conflict, "The replica is being promoted").WithHint("see incus replica list; try again when that has ended")
+			return api.Errorf(api.Conflict, "The replica is being promoted").
+				WithHint("see incus replica list; try again when that has ended")
 		}
 	}
 	return nil

@@ -126,8 +126,8 @@ func (v *View) awaitsReadiness(r *Replication) bool {
 	return !checked && !r.Protection.Armed && v.Has(FeatureReadiness)
 }
 
-// UnavailablePool returns the name of a pool of an instance that is unavailable on a member, or "". failed says that a probe has
-// shown its disk to have failed.
+// UnavailablePool returns the name of a pool of an instance that is unavailable on a member, or "". failed says that a
+// probe has shown its disk to have failed.
 func (v *View) UnavailablePool(r *Replication, member string) (name string, failed bool) {
 	i, _ := v.Instance(r.Instance)
 	for _, volume := range v.ReplicaVolumesOf(i) {

@@ -117,7 +117,8 @@ func (tx *readTx) acceptedRound(r *Replication, round ReplicaRound) *ReplicaRoun
 	case tx.has(FeaturePoolFailures) && checkPoolsOfRound(tx.Txn, r, c.Volumes) != nil: // the pool has failed during the round
 		return nil
 	}
-	round.CapturedAt, round.Obstacle = round.CapturedAt.UTC(), TruncateReason(round.Obstacle)
+	round.CapturedAt = round.CapturedAt.UTC()
+	round.Obstacle = TruncateReason(round.Obstacle)
 	return &round
 }
 
@@ -152,8 +153,8 @@ func (v *View) CheckRound(r *Replication) error {
 // HasRoundsDuringMoves reports whether rounds may run while their instance is being copied for a move.
 func (v *View) HasRoundsDuringMoves() bool { return v.Has(FeatureRoundsDuringMoves) }
 
-// CheckRoundPools rejects a round while the pool of an attached volume is unavailable on the owner or on the receiver. A failing
-// disk could otherwise replace a good replica with damaged data.
+// CheckRoundPools rejects a round while the pool of an attached volume is unavailable on the owner or on the receiver.
+// A failing disk could otherwise replace a good replica with damaged data.
 func (v *View) CheckRoundPools(r *Replication) error {
 	if !slices.ContainsFunc(r.Volumes, func(volume ReplicatedVolume) bool {
 		return hasFailedPool(v.txn, r.Owner, volume.Pool) || hasFailedPool(v.txn, r.Receiver(), volume.Pool)

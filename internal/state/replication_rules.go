@@ -35,12 +35,14 @@ func (tx *readTx) checkReplicationTarget(old, r *Replication) error {
 	}
 	if group, isGroup := strings.CutPrefix(r.Target, "@"); isGroup {
 		if _, ok := groupOf(tx.Txn, group); !ok {
-			return api.Errorf(api.NotFound, "Invalid %s: cluster group %q not found", ReplicationTarget, group).WithHint("see incus cluster group list")
+			return api.Errorf(api.NotFound, "Invalid %s: cluster group %q not found", ReplicationTarget, group).
+				WithHint("see incus cluster group list")
 		}
 	} else if m, ok := memberTable.get(tx.Txn, "name", r.Target); ok {
 		return m.CheckHost()
 	} else {
-		return api.Errorf(api.NotFound, "Invalid %s: cluster member %q not found", ReplicationTarget, r.Target).WithHint("see incus cluster list")
+		return api.Errorf(api.NotFound, "Invalid %s: cluster member %q not found", ReplicationTarget, r.Target).
+			WithHint("see incus cluster list")
 	}
 	return nil
 }
@@ -63,7 +65,8 @@ func (tx *readTx) checkUnreplicated(i *Instance, devices map[string]map[string]s
 	for _, v := range attachedVolumes(tx.Txn, i, devices) {
 		e, _ := entityTable.get(tx.Txn, primary, v.Parent)
 		for _, r := range replicationTable.list(tx.Txn, "parent", v.Parent) {
-			if other, ok := view.Instance(r.Instance); ok && view.Mounts(other, e) && expanded(tx.Txn, other).Config[ReplicationInterval] != "" {
+			if other, ok := view.Instance(r.Instance); ok && view.Mounts(other, e) &&
+				expanded(tx.Txn, other).Config[ReplicationInterval] != "" {
 				return errSharedReplica(e)
 			}
 		}
@@ -98,7 +101,8 @@ func (tx *transaction) accountReplication(r *Replication, n int) {
 }
 
 func (u usage) withReplica(size int64, n int) usage {
-	u.size, u.replicaSize = u.size.plus(size, n), u.replicaSize.plus(size, n)
+	u.size = u.size.plus(size, n)
+	u.replicaSize = u.replicaSize.plus(size, n)
 	return u
 }
 
@@ -122,7 +126,8 @@ func (tx *readTx) permitReplica(old, r *Replication) error {
 			return u
 		}
 		if err := tx.permit(p, inventory{others: now}, p, inventory{others: after}); err != nil {
-			return api.AsError(err).WithHint("a replica counts each disk and snapshot of its instance a second time; see incus project info %s", p.Name)
+			return api.AsError(err).
+				WithHint("a replica counts each disk and snapshot of its instance a second time; see incus project info %s", p.Name)
 		}
 	}
 	return nil

@@ -51,7 +51,9 @@ func (v *View) ReplicaProblems(now time.Time) (all []Problem) {
 		add := func(kind, severity, why string) {
 			if why != "" {
 				i, _ := v.Instance(r.Instance)
-				all = append(all, Problem{Type: kind, Member: r.Owner, Project: i.Project, Entity: i.ID, Severity: severity, Message: i.Name + ": " + why})
+				all = append(all, Problem{
+					Type: kind, Member: r.Owner, Project: i.Project, Entity: i.ID, Severity: severity, Message: i.Name + ": " + why,
+				})
 			}
 		}
 		add(WarnReplica, api.WarningModerate, v.replicaProblem(r, now))

@@ -79,7 +79,8 @@ func applyReplicaTakeover(tx *transaction, b *ReplicaTakeover) (any, error) {
 	case TakeoverStarting:
 		takeover.Starting = true
 	case TakeoverFailed:
-		takeover.Starting, takeover.Failure = false, TruncateReason(b.Failure)
+		takeover.Starting = false
+		takeover.Failure = TruncateReason(b.Failure)
 	case TakeoverKeep:
 		next.Takeover = nil
 	default:
@@ -129,7 +130,8 @@ func volumesDigest(txn *memdb.Txn, i *Instance) string {
 	return hashOf(parts...)
 }
 
-// followTakeover ends an activated takeover that cannot be undone after the current command. r is a copy, which the caller stores.
+// followTakeover ends an activated takeover that cannot be undone after the current command. r is a copy, which the
+// caller stores.
 func (tx *transaction) followTakeover(r *Replication, i *Instance) {
 	if r.Takeover == nil {
 		return
@@ -185,7 +187,8 @@ func checkTakeoverFinal(txn *memdb.Txn, id string) error {
 	for _, r := range replicationTable.list(txn, "parent", id) {
 		if r.Takeover != nil {
 			i, _ := instanceTable.get(txn, primary, r.Instance)
-			return api.Errorf(api.Conflict, "Instance %q has not started since its takeover, which is undone if its former owner returns", i.Name).
+			return api.Errorf(api.Conflict, "Instance %q has not started since its takeover, which is undone if its former owner returns",
+				i.Name).
 				WithHint("start it, or keep it on its new owner: incus stop %s --project %s", i.Name, i.Project)
 		}
 	}
@@ -237,7 +240,8 @@ func (tx *transaction) undoTakeover(r *Replication, promoted *Instance) error {
 func (tx *transaction) returnVolume(r *Replication, promoted *Instance, member string, v DivergedVolume) DivergedVolume {
 	unused := DivergedVolume{Parent: v.Parent, From: VolumePlace{Pool: v.From.Pool, Root: promoted.Root()}}
 	if e, ok := entityTable.get(tx.Txn, primary, v.Parent); ok {
-		unused.From, unused.Config = placeOf(e), e.Config
+		unused.From = placeOf(e)
+		unused.Config = e.Config
 		entityTable.put(tx, e.movedTo(member, placeOf(e)))
 	}
 	followed := tx.snapshots

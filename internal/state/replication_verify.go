@@ -68,7 +68,8 @@ func applyReplicaVerify(tx *transaction, b *ReplicaVerify) (any, error) {
 	v.Unreadable = b.Outcome == VerifiedUnreadable
 	switch b.Outcome {
 	case VerifiedEqual, VerifiedRepaired:
-		v.At, v.Due = tx.now, tx.now.Add(VerificationInterval)
+		v.At = tx.now
+		v.Due = tx.now.Add(VerificationInterval)
 		v.Damaged = false
 	case VerifiedDamaged:
 		v.Due = tx.now

@@ -126,7 +126,9 @@ func (tx *transaction) dropLongResults() {
 	for i, r := range all {
 		if r.size() > 2*MaxErrorText {
 			short := *r
-			short.Result = Result{Err: api.Errorf(api.OutcomeUnknown, "The change was decided before the last member was upgraded, and the answer is not known any more")}
+			short.Result = Result{
+				Err: api.Errorf(api.OutcomeUnknown, "The change was decided before the last member was upgraded, and the answer is not known any more"),
+			}
 			all[i] = &short
 			tx.countRequest(r, -1)
 			tx.countRequest(&short, +1)
@@ -145,7 +147,8 @@ func (tx *transaction) clearRequests() {
 func (tx *transaction) evictOldestRequest() {
 	log := &tx.logs.requests
 	oldest := log.all[0]
-	log.all, log.evicted = log.all[1:], log.evicted+oldest.size()
+	log.all = log.all[1:]
+	log.evicted += oldest.size()
 	if log.evicted > maxEvicted {
 		*log = requestLog{all: slices.Clone(log.all)}
 	}
@@ -158,7 +161,8 @@ func (tx *readTx) result(value any, err error) Result {
 	res := resultOf(value, err)
 	if res.Err != nil && tx.has(FeatureBoundedResults) {
 		short := *res.Err
-		short.Message, short.Hint = truncate(short.Message, MaxErrorText), truncate(short.Hint, MaxErrorText)
+		short.Message = truncate(short.Message, MaxErrorText)
+		short.Hint = truncate(short.Hint, MaxErrorText)
 		res.Err = &short
 	}
 	return res

@@ -67,7 +67,8 @@ func (v *View) AllowsImageServer(project, host string) bool {
 func (v *View) NamesImageServer(project, host string) bool {
 	p, ok := v.Project(project)
 	names := []string{host, strings.TrimSuffix(host, ":443")}
-	return ok && slices.ContainsFunc(api.ParseList(p.Config["restricted.images.servers"]), func(name string) bool { return slices.Contains(names, name) })
+	return ok && slices.ContainsFunc(api.ParseList(p.Config["restricted.images.servers"]),
+		func(name string) bool { return slices.Contains(names, name) })
 }
 
 // IsLimited reports whether a requestor is a restricted client. It is true if the client is no longer known.
@@ -110,8 +111,11 @@ func (p *Project) forbids(rule, what string, err *api.Error) violation {
 	if err.Hint == "" {
 		err = err.WithHint("an administrator can allow it with the key %s of project %q", rule, p.Name)
 	}
-	return violation{what: what, err: err, ruleErr: api.Errorf(err.Reason, "Conflict detected when changing the restrictions of project %q: %s",
-		p.Name, err.Message).WithHint("change that first, or allow it with %s", rule)}
+	return violation{
+		what: what, err: err,
+		ruleErr: api.Errorf(err.Reason, "Conflict detected when changing the restrictions of project %q: %s",
+			p.Name, err.Message).WithHint("change that first, or allow it with %s", rule),
+	}
 }
 
 func forbidden(format string, args ...any) *api.Error {
@@ -153,8 +157,10 @@ func (p *Project) deviceViolations(kind string, profile *Profile) []violation {
 			out = append(out, p.forbids(rule, strings.Join([]string{"device", profile.Name, name, exposedResource(device)}, "\x01"), err))
 		}
 		if p.forbidsShift(device) {
-			err := forbidden("Invalid device %q on %s %q of project %q: %s", name, kind, profile.Name, p.Name, shiftForbidden).WithHint(shiftHint)
-			b := p.forbids(restrictedDisk+".paths", strings.Join([]string{"shift", profile.Name, name, exposedResource(device)}, "\x01"), err)
+			err := forbidden("Invalid device %q on %s %q of project %q: %s", name, kind, profile.Name, p.Name, shiftForbidden).
+				WithHint(shiftHint)
+			b := p.forbids(restrictedDisk+".paths",
+				strings.Join([]string{"shift", profile.Name, name, exposedResource(device)}, "\x01"), err)
 			b.since = FeatureInstanceChecks
 			out = append(out, b)
 		}

@@ -87,7 +87,8 @@ func applyClusterCertificate(tx *transaction, b *ClusterCertificate) (any, error
 		return nil, err
 	}
 	if tx.isKnown(b.Fingerprint) {
-		return nil, api.Errorf(api.CertInvalid, "The certificate is a member's or a client's own: with its key every member could pass for that one").
+		return nil, api.Errorf(api.CertInvalid,
+			"The certificate is a member's or a client's own: with its key every member could pass for that one").
 			WithHint("make a key pair that nobody uses yet")
 	}
 	if b.Endorsement == "" {

@@ -69,7 +69,8 @@ func (s *Store) SetServers(servers []Server) {
 	defer s.mu.Unlock()
 	next := *s.view.Load()
 	old := next.servers
-	if next.servers = sortedServers(servers); !slices.Equal(old, next.servers) {
+	next.servers = sortedServers(servers)
+	if !slices.Equal(old, next.servers) {
 		s.publish(&next, topicMembers)
 	}
 }

@@ -73,11 +73,12 @@ type anyTable interface {
 }
 
 // tables are all tables, in the order of the snapshot.
-var tables = []anyTable{clusterTable, memberTable, tokenTable, configTable, certificateTable,
-	groupTable, projectTable, entityTable, forwardTable, profileTable, attemptTable, warningTable, recoveryTable, retiredTable, removedTable, requestTable{},
-	overlayTable, endpointTable,
-	imageTable, imageFileTable, imageAliasTable, instanceTable, snapshotTable, scheduleTable, moveTable,
-	replicationTable, cleanupTable, divergedTable, mainAudit, restrictedAudit}
+var tables = []anyTable{
+	clusterTable, memberTable, tokenTable, configTable, certificateTable, groupTable, projectTable, entityTable,
+	forwardTable, profileTable, attemptTable, warningTable, recoveryTable, retiredTable, removedTable, requestTable{},
+	overlayTable, endpointTable, imageTable, imageFileTable, imageAliasTable, instanceTable, snapshotTable,
+	scheduleTable, moveTable, replicationTable, cleanupTable, divergedTable, mainAudit, restrictedAudit,
+}
 
 func newDB() *memdb.MemDB {
 	schema := &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{}}
@@ -106,7 +107,8 @@ func (t *table[T]) schema() *memdb.TableSchema {
 	for _, x := range t.indexes {
 		i := &memdb.IndexSchema{Name: x.name, Unique: !x.many, AllowMissing: x.name != primary, Indexer: indexer[T](x)}
 		if x.keys != nil {
-			i.Unique, i.Indexer = false, multiIndexer[T](x)
+			i.Unique = false
+			i.Indexer = multiIndexer[T](x)
 		}
 		s.Indexes[x.name] = i
 	}

@@ -97,6 +97,8 @@ func (tx *transaction) emit(action, source string, token *Token) {
 
 // add adds an event of the command. Its requestor is that of the command, unless it has one.
 func (tx *transaction) add(e Event) {
-	e.Time, e.Requestor, e.Origin = tx.now, cmp.Or(e.Requestor, tx.cmd.Requestor), tx.cmd.Origin
+	e.Time = tx.now
+	e.Requestor = cmp.Or(e.Requestor, tx.cmd.Requestor)
+	e.Origin = tx.cmd.Origin
 	tx.events = append(tx.events, e)
 }

@@ -69,7 +69,8 @@ func (tx *transaction) accountImage(i *Image, n int) {
 
 func (u usage) withImage(i *Image, n int) usage {
 	u.images += n
-	u.size, u.imageSize = u.size.plus(i.Size, n), u.imageSize.plus(i.Size, n)
+	u.size = u.size.plus(i.Size, n)
+	u.imageSize = u.imageSize.plus(i.Size, n)
 	return u
 }
 

@@ -6,12 +6,15 @@ import "incusd/api"
 func (v *View) CheckFill(b *EntityCreate) error {
 	tx := v.read()
 	if !tx.has(FeatureBackups) {
-		return api.Errorf(api.UpgradeUnfinished, "Copying and importing storage volumes requires that all members run a version that supports it")
+		return api.Errorf(api.UpgradeUnfinished,
+			"Copying and importing storage volumes requires that all members run a version that supports it")
 	}
 	if e, taken := tx.named(b.Kind, b.Project, b.Pool, b.Name, b.MemberID); taken {
 		return tx.entityExists(e, b.Name)
 	}
-	return tx.permitVolume(nil, &Entity{ID: b.ID, Kind: b.Kind, Project: b.Project, Pool: b.Pool, Name: b.Name, Type: b.Type, Config: b.Config})
+	return tx.permitVolume(nil, &Entity{
+		ID: b.ID, Kind: b.Kind, Project: b.Project, Pool: b.Pool, Name: b.Name, Type: b.Type, Config: b.Config,
+	})
 }
 
 // CheckFilled rejects the use of a volume that a copy or an import is still writing.

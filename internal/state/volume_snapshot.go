@@ -83,7 +83,12 @@ type InstanceSnapshot struct {
 func (s *Snapshot) Of(i *Instance) *Instance {
 	then, had := *i, s.Instance
 	then.Description, then.Config = s.Description, s.Config
-	then.Architecture, then.Ephemeral, then.Profiles, then.Devices, then.Image, then.LastUsedAt = had.Architecture, had.Ephemeral, had.Profiles, had.Devices, had.Image, had.LastUsedAt
+	then.Architecture = had.Architecture
+	then.Ephemeral = had.Ephemeral
+	then.Profiles = had.Profiles
+	then.Devices = had.Devices
+	then.Image = had.Image
+	then.LastUsedAt = had.LastUsedAt
 	return then.Clone()
 }
 
@@ -156,7 +161,8 @@ func snapshotTotalOf(txn *memdb.Txn, parent string) snapshotTotal {
 func (tx *transaction) accountSnapshot(s *Snapshot, n int) {
 	tx.snapshots = append(tx.snapshots, s)
 	t := snapshotTotalOf(tx.Txn, s.Parent)
-	t.rows, t.bytes = t.rows+n, t.bytes+n*s.rowBytes()
+	t.rows += n
+	t.bytes += n * s.rowBytes()
 	if s.Phase == SnapshotCreated {
 		t.created += n
 	}
@@ -312,7 +318,8 @@ func (p SnapshotParent) String() string {
 func (tx *transaction) emitSnapshot(p SnapshotParent, s *Snapshot, what string, context map[string]any, by *api.EventRequestor) {
 	e := Event{Action: "instance-snapshot-" + what, Source: p.SnapshotURL(s.Name), Project: p.Project, Context: context, Requestor: by}
 	if p.Volume != nil {
-		e.Action, e.Context = "storage-volume-snapshot-"+what, tx.volumeContext(p.Volume, what, context)
+		e.Action = "storage-volume-snapshot-" + what
+		e.Context = tx.volumeContext(p.Volume, what, context)
 	} else {
 		e.Name = p.Name + "/" + s.Name
 	}

@@ -71,7 +71,10 @@ func applySnapshotCreate(tx *transaction, b *SnapshotCreate) (any, error) {
 	}
 	if i := p.Instance; i != nil {
 		s.Description, s.Config = i.Description, i.Config
-		s.Instance = &InstanceSnapshot{Architecture: i.Architecture, Ephemeral: i.Ephemeral, Profiles: i.Profiles, Devices: i.Devices, Image: i.Image, LastUsedAt: i.LastUsedAt}
+		s.Instance = &InstanceSnapshot{
+			Architecture: i.Architecture, Ephemeral: i.Ephemeral, Profiles: i.Profiles, Devices: i.Devices, Image: i.Image,
+			LastUsedAt: i.LastUsedAt,
+		}
 	} else {
 		s.Description, s.Config = p.Volume.Description, p.Volume.Config
 	}
@@ -115,7 +118,9 @@ func applySnapshotAdd(tx *transaction, b *SnapshotAdd) (any, error) {
 		if s.Phase != SnapshotCreating && s.Phase != SnapshotCreated || (s.Instance == nil) != (p.Instance == nil) {
 			return nil, badRequest("Snapshot %.80q does not fit %s", s.Name, p)
 		}
-		if s.Run, s.Size = (time.Time{}), adoptedSize(p, s.Size); s.CreatedAt.IsZero() {
+		s.Run = time.Time{}
+		s.Size = adoptedSize(p, s.Size)
+		if s.CreatedAt.IsZero() {
 			s.CreatedAt = tx.now
 		}
 		if err := tx.permitSnapshots(p.Project, p.Pool, s.Size, 1); err != nil && !b.Recovered {
@@ -145,7 +150,11 @@ func authorizeSnapshotAdd(tx *readTx, p *principal, b *SnapshotAdd) error {
 // insertSnapshot validates and stores a new row. If its time is less than tolerance before that of the newest one, it is
 // moved right behind that, so that snapshots with the same time keep their order.
 func (tx *transaction) insertSnapshot(p SnapshotParent, s Snapshot, tolerance time.Duration) error {
-	s.Parent, s.Project, s.Pool, s.CreatedAt, s.ExpiresAt = p.ID, p.Project, p.Pool, s.CreatedAt.UTC(), tx.storedExpiry(s.ExpiresAt)
+	s.Parent = p.ID
+	s.Project = p.Project
+	s.Pool = p.Pool
+	s.CreatedAt = s.CreatedAt.UTC()
+	s.ExpiresAt = tx.storedExpiry(s.ExpiresAt)
 	if err := checkKey("snapshot ID", s.ID); err != nil {
 		return err
 	}
@@ -188,7 +197,8 @@ func (tx *readTx) checkSnapshotName(p SnapshotParent, name string) error {
 func checkTimes(times ...time.Time) error {
 	for _, t := range times {
 		if year := t.UTC().Year(); year < 1 || year > maxYear {
-			return api.Errorf(api.BadRequest, "The year %d is out of range", year).WithHint("use a date up to the year %d, or none", maxYear)
+			return api.Errorf(api.BadRequest, "The year %d is out of range", year).
+				WithHint("use a date up to the year %d, or none", maxYear)
 		}
 	}
 	return nil
@@ -320,7 +330,8 @@ func applySnapshotUpdate(tx *transaction, b *SnapshotUpdate) (any, error) {
 			return nil, err
 		}
 	}
-	s.Description, s.ExpiresAt = b.Description, tx.storedExpiry(b.ExpiresAt)
+	s.Description = b.Description
+	s.ExpiresAt = tx.storedExpiry(b.ExpiresAt)
 	snapshotTable.put(tx, s)
 	tx.emitSnapshot(p, s, "updated", nil, nil)
 	return nil, nil
@@ -357,7 +368,8 @@ func (tx *readTx) ownedParent(id string, generation uint64) (SnapshotParent, err
 func errSnapshotNotFound() error { return api.Errorf(api.NotFound, "Snapshot not found") }
 
 func errParentNotReady(p SnapshotParent) error {
-	return api.Errorf(api.Conflict, "The %s is being created or deleted", p).WithHint("see incus operation list; try again when that has ended")
+	return api.Errorf(api.Conflict, "The %s is being created or deleted", p).
+		WithHint("see incus operation list; try again when that has ended")
 }
 
 // projectOfParent returns the project of an instance or a volume; "" if there is none with that ID.
@@ -380,7 +392,8 @@ func SnapshotBatches(body SnapshotAdd, snapshots []Snapshot) (batches []Snapshot
 	for _, s := range snapshots {
 		size := rowOverhead + escaped*s.rowBytes()
 		if room -= size; room < 0 {
-			batches, room = append(batches, body), MaxCommand/2-size
+			batches = append(batches, body)
+			room = MaxCommand/2 - size
 		}
 		s.Phase = SnapshotCreated
 		last := &batches[len(batches)-1]

@@ -44,7 +44,8 @@ func (tx *readTx) permitSnapshots(project, pool string, size int64, n int) error
 		return now(on).withSnapshots(size, n)
 	}})
 	if err != nil {
-		return api.AsError(err).WithHint("each snapshot counts with the full size of its disk, %s; delete snapshots, or ask an administrator to raise the limit", formatSize(size))
+		return api.AsError(err).
+			WithHint("each snapshot counts with the full size of its disk, %s; delete snapshots, or ask an administrator to raise the limit", formatSize(size))
 	}
 	return nil
 }
@@ -59,7 +60,8 @@ func adoptedSize(p SnapshotParent, size int64) int64 {
 
 // withSnapshots returns u with n more snapshots of one size. n may be negative.
 func (u usage) withSnapshots(size int64, n int) usage {
-	u.size, u.snapshotSize = u.size.plus(size, n), u.snapshotSize.plus(size, n)
+	u.size = u.size.plus(size, n)
+	u.snapshotSize = u.snapshotSize.plus(size, n)
 	return u
 }
 

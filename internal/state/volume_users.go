@@ -39,12 +39,14 @@ func (tx *readTx) checkReferrers(e, next *Entity) error {
 	for _, p := range profiles {
 		for _, other := range entityTable.list(txn, "place", e.sortKey()) {
 			if other.ID != e.ID && !other.Deleting {
-				return inUse.WithHint("another member has a volume %q, too, and the profile %q means both: remove the disk from it first", e.Name, p.Name)
+				return inUse.WithHint("another member has a volume %q, too, and the profile %q means both: remove the disk from it first",
+					e.Name, p.Name)
 			}
 		}
 		for _, i := range instancesByProfile(txn, p) {
 			if ownerOf(txn, i.Project, FeatureVolumes) != e.Project {
-				return inUse.WithHint("the project %q has a volume %q, too, and the profile %q means both: remove the disk from it first", i.Project, e.Name, p.Name)
+				return inUse.WithHint("the project %q has a volume %q, too, and the profile %q means both: remove the disk from it first",
+					i.Project, e.Name, p.Name)
 			}
 			instances = append(instances, i)
 		}
@@ -56,7 +58,8 @@ func (tx *readTx) checkReferrers(e, next *Entity) error {
 		}
 	}
 	if len(indirectUsers(txn, e)) > 0 {
-		return inUse.WithHint("a profile of the project %q names it, and may mean other volumes, too: remove the disk from it first", api.DefaultProject)
+		return inUse.WithHint("a profile of the project %q names it, and may mean other volumes, too: remove the disk from it first",
+			api.DefaultProject)
 	}
 	return nil
 }

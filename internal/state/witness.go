@@ -69,6 +69,7 @@ func checkWitnessUpdate(m *Member, b *MemberUpdate) error {
 
 // errRestoreWitness rejects a restore that would make a witness the only member.
 func errRestoreWitness(name string) error {
-	return api.Errorf(api.MemberWitness, "Member %q is a witness in the backup, and cannot be the only member of the restored cluster", name).
+	return api.Errorf(api.MemberWitness, "Member %q is a witness in the backup, and cannot be the only member of the restored cluster",
+		name).
 		WithHint("restore on another member's server, or as an ordinary member with a new name: --name NAME")
 }

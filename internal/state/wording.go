@@ -18,7 +18,8 @@ func reword(err *api.Error) *api.Error {
 		return nil
 	}
 	c := *err
-	c.Message, c.Hint = rewordText(c.Message), rewordText(c.Hint)
+	c.Message = rewordText(c.Message)
+	c.Hint = rewordText(c.Hint)
 	return &c
 }
 
