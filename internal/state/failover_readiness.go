@@ -55,8 +55,10 @@ func (v *View) CheckClaim(r *Replication, now time.Time) error {
 	if err := v.checkTakeOver(r); err != nil {
 		return err
 	}
-	if obstacle := v.HolderObstacle(r); obstacle != "" { // before command version 4, Apply does not enforce this
-		return api.Errorf(api.Conflict, "%s", obstacle)
+	if !v.Has(FeatureReadiness) { // Apply does not enforce this yet, so checkTakeOver has skipped it
+		if obstacle := v.HolderObstacle(r); obstacle != "" {
+			return api.Errorf(api.Conflict, "%s", obstacle)
+		}
 	}
 	if now.Sub(r.Last.CapturedAt) > r.Protection.MaxAge && !r.Protection.Claimed && !r.Protection.Awaiting {
 		return api.Errorf(api.Conflict, "the replica is older than %s (%s)", ReplicationMaxAge, r.Protection.MaxAge)
@@ -65,10 +67,11 @@ func (v *View) CheckClaim(r *Replication, now time.Time) error {
 }
 
 func (v *View) checkTakeOver(r *Replication) error {
-	if obstacle := v.FailoverObstacle(r); obstacle != "" {
-		return api.Errorf(api.Conflict, "%s", obstacle)
+	obstacle := v.FailoverObstacle(r)
+	if obstacle == "" && v.Has(FeatureReadiness) {
+		obstacle = v.HolderObstacle(r)
 	}
-	if obstacle := v.HolderObstacle(r); obstacle != "" && v.Has(FeatureReadiness) {
+	if obstacle != "" {
 		return api.Errorf(api.Conflict, "%s", obstacle)
 	}
 	return v.CheckPromotable(r)
