@@ -28,7 +28,20 @@ type View struct {
 	// SplitBrain has the IDs of the members recently seen in another cluster that was recovered independently from
 	// the same origin. Only ReadOrStale and ReadOrOffline set it.
 	SplitBrain map[string]bool
+
+	unloaded bool
 }
+
+// UnloadedView returns the view of a daemon that has not opened its local database yet, in place of nil. It answers like a
+// server without any state: it has no cluster, member, certificate, instance or feature, and only the built-in default
+// project, profile and group. The caller closes opened once there is a database, which wakes the view's watchers.
+func UnloadedView(opened chan struct{}) *View {
+	return &View{View: state.EmptyView(opened), unloaded: true}
+}
+
+// Loaded reports whether the view shows a local database. A lookup needs no such check. Code that acts on the absence of a
+// row does, such as a reconciler that deletes what the tables do not list.
+func (v *View) Loaded() bool { return v != nil && !v.unloaded }
 
 // HasQuorum reports whether the cluster had a quorum when the view was read, although this member may be behind.
 func (v *View) HasQuorum() bool {

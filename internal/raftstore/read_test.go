@@ -72,3 +72,22 @@ func TestChangeThatDecidesStartsSurvivesAPowerCut(t *testing.T) {
 		}
 	})
 }
+
+func TestUnloadedViewIsEmptyAndWakesItsWatchers(t *testing.T) {
+	opened := make(chan struct{})
+	view := raftstore.UnloadedView(opened)
+	if view.Loaded() || view.Cluster().Enabled || len(view.Members()) > 0 || view.Has(state.FeatureInstances) {
+		t.Errorf("the view is loaded, or has content")
+	}
+	if !(&raftstore.View{View: state.New().View()}).Loaded() {
+		t.Error("the view of an empty database is not loaded")
+	}
+	close(opened)
+	for n, watch := range []<-chan struct{}{view.Watch(), view.WatchMembers(), view.WatchEntities()} {
+		select {
+		case <-watch:
+		default:
+			t.Errorf("watch %d is still open", n)
+		}
+	}
+}

@@ -29,6 +29,13 @@ func New() *Store {
 	return s
 }
 
+// EmptyView returns a view of empty tables, which uses changed for all its watch channels.
+func EmptyView(changed chan struct{}) *View {
+	v := *New().View()
+	v.changed, v.membersChanged, v.entitiesChanged = changed, changed, changed
+	return &v
+}
+
 // View returns the tables as they are after the last applied entry. It never blocks.
 func (s *Store) View() *View { return s.view.Load() }
 
