@@ -30,9 +30,9 @@ func (s *Store) newBatch() *batch {
 // run applies one command in a transaction of its own.
 func (b *batch) run(st step) Result {
 	tx := b.begin(st.cmd)
-	if seen, ok := tx.cachedResult(); ok {
-		tx.Txn.Abort()
-		return seen
+	if earlier, ok := tx.earlierRequest(); ok {
+		defer tx.Txn.Abort()
+		return tx.repeatResult(earlier, st)
 	}
 	value, err := tx.execute(st)
 	if err != nil {
@@ -82,6 +82,7 @@ func resultOf(value any, err error) Result {
 // must remain encodable, or no snapshot could be written again.
 const maxYear = 9998
 
+// execute authorizes and applies a command. After an error, the transaction must be aborted.
 func (tx *transaction) execute(st step) (any, error) {
 	if y := tx.now.Year(); y < 1 || y > maxYear {
 		return nil, badRequest("the leader's clock says year %d; set it, for example with NTP", y)

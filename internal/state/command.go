@@ -30,7 +30,7 @@ type Command struct {
 	Body   json.RawMessage `json:"body"`
 }
 
-// A Result is the outcome of one command: a value, or a rejection that is the same on every member.
+// A Result is the outcome of one command: a value, or a rejection whose reason is the same on every member.
 type Result struct {
 	// Value is the JSON of the command's result; empty if the command has none.
 	Value json.RawMessage `json:"value,omitempty"`

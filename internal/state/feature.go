@@ -60,6 +60,7 @@ const (
 	FeatureForgetOrigin       Feature = 4 // a graceful removal clears EvacuationOriginKey
 	FeatureImportIdentity     Feature = 4 // an import keeps the addresses of NICs and the origin of snapshots
 	FeaturePoolFailures       Feature = 4 // a failed pool stops rounds, and permits a takeover
+	FeatureReasonOnly         Feature = 4 // the retained result of a rejection has no message or hint
 	FeatureReadiness          Feature = 4 // holders report whether they could start an instance
 	FeatureReservedTargets    Feature = 4 // the target addresses of forwards are not allocated
 	FeatureRoundsDuringMoves  Feature = 4

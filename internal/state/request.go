@@ -16,7 +16,18 @@ type request struct {
 	Seq    uint64 `json:"seq"`
 	ID     string `json:"id"`
 	Result Result `json:"result"`
+	// Rejection is set in place of Result.Err from FeatureReasonOnly on.
+	Rejection *rejection `json:"rejection,omitempty"`
 }
+
+// A rejection is the part of an api.Error that programs rely on. Without the message and the hint, members that word an error
+// differently still store the same bytes and evict the same requests.
+type rejection struct {
+	Reason api.Reason `json:"reason"`
+	Code   int        `json:"code,omitempty"`
+}
+
+func rejectionOf(err *api.Error) rejection { return rejection{Reason: err.Reason, Code: err.Code} }
 
 // size returns the request's contribution to counts.resultBytes.
 func (r *request) size() int {
@@ -76,19 +87,34 @@ func (tx *transaction) countRequest(r *request, n int) {
 	tx.counts.resultBytes += n * r.size()
 }
 
-// cachedResult returns the earlier result of the command. Rejections are cached, too, so that a retry cannot contradict
-// them.
-func (tx *transaction) cachedResult() (Result, bool) {
-	if tx.cmd.Request == "" {
-		return Result{}, false
-	}
+// earlierRequest returns the retained request with the command's ID. Rejections are retained, too, so that a retry cannot
+// contradict them.
+func (tx *transaction) earlierRequest() (*request, bool) {
 	seq, ok := tx.requestSeqs[tx.cmd.Request]
-	if !ok {
-		return Result{}, false
+	if !ok || tx.cmd.Request == "" {
+		return nil, false
 	}
 	all := tx.logs.requests.all
 	i, _ := slices.BinarySearchFunc(all, seq, func(r *request, seq uint64) int { return cmp.Compare(r.Seq, seq) })
-	return all[i].Result, true
+	return all[i], true
+}
+
+// repeatResult answers a command that was sent again after a lost reply. The caller must abort the transaction.
+//
+// A rejection is retained without its text. So the command is evaluated again, and if it fails in the same way, that
+// error supplies the text. Otherwise the state has changed meanwhile, but the request stays rejected.
+func (tx *transaction) repeatResult(earlier *request, st step) Result {
+	rejected := earlier.Rejection
+	if rejected == nil {
+		return earlier.Result
+	}
+	if _, err := tx.execute(st); err != nil {
+		if again := tx.result(nil, err); rejectionOf(again.Err) == *rejected {
+			return again
+		}
+	}
+	err := api.Errorf(rejected.Reason, "%v: the request was rejected, and the first reply was lost", rejected.Reason).WithCode(rejected.Code)
+	return Result{Err: err.WithHint("the cause may have ended since; run the command again")}
 }
 
 // cacheResult stores res for the command's request, if it has one, and evicts the oldest requests if there are too
@@ -101,7 +127,13 @@ func (tx *transaction) cacheResult(res Result) {
 	if all := tx.logs.requests.all; len(all) > 0 {
 		seq = all[len(all)-1].Seq + 1
 	}
-	tx.appendRequest(&request{Seq: seq, ID: tx.cmd.Request, Result: res})
+	r := &request{Seq: seq, ID: tx.cmd.Request}
+	if res.Err != nil && tx.has(FeatureReasonOnly) {
+		r.Rejection = new(rejectionOf(res.Err))
+	} else {
+		r.Result = res
+	}
+	tx.appendRequest(r)
 	for tx.counts.requests > MaxRequests {
 		tx.evictOldestRequest()
 	}

@@ -47,7 +47,7 @@ func TestRequestTakesEffectOnceInOneEntry(t *testing.T) {
 }
 
 func TestRequestIsRememberedOverASnapshot(t *testing.T) {
-	w := newCluster(t)
+	w := clusterAtVersion(t, 3)
 	first := w.ask("same", KindClusterEnable, enableBody()) // rejected
 	w2 := newWorld(t)
 	if err := w2.s.Restore(bytes.NewReader(persist(t, w.s.View()))); err != nil {
@@ -57,6 +57,38 @@ func TestRequestIsRememberedOverASnapshot(t *testing.T) {
 	again := w2.ask("same", KindMemberActivate, MemberActivate{ID: "id1"})
 	if first.Err == nil || again.Err == nil || *again.Err != *first.Err {
 		t.Errorf("answers %v and %v", first.Err, again.Err)
+	}
+}
+
+func TestResentRejectionKeepsItsTextWithoutStoringIt(t *testing.T) {
+	w := newCluster(t)
+	first := w.ask("same", KindProjectDelete, ProjectDelete{Name: "default"})
+	snapshot := persist(t, w.s.View())
+	if first.Err == nil || bytes.Contains(snapshot, []byte(first.Err.Message)) {
+		t.Fatalf("the answer is %v, and the snapshot:\n%s", first.Err, snapshot)
+	}
+	restored := newWorld(t)
+	if err := restored.s.Restore(bytes.NewReader(snapshot)); err != nil {
+		t.Fatal(err)
+	}
+	restored.index = w.index
+	if again := restored.ask("same", KindProjectDelete, ProjectDelete{Name: "default"}); again.Err == nil || *again.Err != *first.Err {
+		t.Errorf("answers %v and %v", first.Err, again.Err)
+	}
+}
+
+func TestResentRejectionStaysRejectedWhenItsCauseHasEnded(t *testing.T) {
+	w := newCluster(t)
+	w.ask("same", KindProjectDelete, ProjectDelete{Name: "web"})
+	w.must(KindProjectCreate, ProjectCreate{Project: Project{Name: "web"}})
+	before := w.s.View()
+	again := w.ask("same", KindProjectDelete, ProjectDelete{Name: "web"})
+	if again.Err == nil || again.Err.Reason != api.NotFound || !strings.Contains(again.Err.Hint, "run the command again") {
+		t.Errorf("the second answer is %+v", again.Err)
+	}
+	after := w.s.View()
+	if content(t, after) != content(t, before) || !after.counts.equal(before.counts) || len(w.events) > 0 || closed(before.Watch()) {
+		t.Error("the resent request has had an effect")
 	}
 }
 
@@ -128,7 +160,7 @@ func TestStateDoesNotGrowWithTheNumberOfChanges(t *testing.T) {
 }
 
 func TestCachedResultsAreBoundedBySize(t *testing.T) {
-	w := newCluster(t)
+	w := clusterAtVersion(t, 3) // later versions do not store the text of a rejection
 	long := strings.Repeat("ä", MaxErrorText)
 	refuse := func(request string) Result {
 		return w.ask(request, KindProfileUpdate, ProfileUpdate{Profile: Profile{Project: "default", Name: long}})

@@ -8,9 +8,10 @@ import (
 	"incusd/api"
 )
 
-// Rejections are stored in the request table, where their length decides which requests are evicted. Members that
-// stored different texts could disagree on whether a resent command is a duplicate. The commands therefore keep their
-// released texts, and reword translates them where they leave the package.
+// Before FeatureReasonOnly, the text of a rejection is stored in the request table, where its length decides which requests
+// are evicted. Members that stored different texts could disagree on whether a resent command is a duplicate. The commands
+// therefore keep the texts of command versions 1 to 3, and reword translates them where they leave the package. A rejection
+// that only a later version can produce needs no translation: change its text in place.
 
 // reword returns a copy of a rejection with the current message and hint; nil for nil.
 func reword(err *api.Error) *api.Error {
