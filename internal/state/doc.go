@@ -1,9 +1,14 @@
 // Package state holds the replicated tables of a cluster and the commands that change them.
 //
-// It owns what every member must agree on: the cluster itself, its members and their groups, tokens, the server
-// configuration, trusted client certificates, projects, profiles, storage pools, volumes, networks and warnings.
+// It owns what every member must agree on:
+//   - the cluster, its members and their groups, join tokens, trusted certificates and the server configuration
+//   - projects, profiles, storage pools, volumes, networks, overlay addresses and network forwards
+//   - images, instances, snapshots, moves, replication and the leases of automatic failover
+//   - warnings and the audit log
+//
 // Apply is a pure function of state and command: the package uses no clock, randomness, network or disk. The proposer
-// resolves anything that depends on them, and records it in the command.
+// resolves anything that depends on them, and records it in the command. DESIGN.md describes how commands, tables and
+// features are declared, and has the steps to add one.
 //
 // A log entry holds one or more commands. Each is applied in its own transaction, and either takes effect or is
 // rejected. A rejected command is rolled back, and its error, which is the same on every member, is its result. A few
