@@ -1,7 +1,7 @@
-// Package cli runs the stories of the command line: each testdata/*.txtar starts real
+// Package cli runs the script tests of the command line: each testdata/*.txtar starts real
 // daemons, calls the real incus, and reads like a page of the manual, failures included.
 //
-// A story has these commands beside testscript's own:
+// A script has these commands beside testscript's own:
 //
 //	start MEMBER...        start daemons, wait until they are ready, and use the first
 //	wake MEMBER...         start daemons that have no quorum or no cluster, wait until they answer, and use the first
@@ -36,8 +36,8 @@ import (
 )
 
 var (
-	update = flag.Bool("update", false, "rewrite the outputs that stories compare with")
-	work   = flag.Bool("work", false, "keep the folders of the stories")
+	update = flag.Bool("update", false, "rewrite the outputs that scripts compare with")
+	work   = flag.Bool("work", false, "keep the directories of the scripts")
 )
 
 func TestMain(m *testing.M) {
@@ -45,7 +45,7 @@ func TestMain(m *testing.M) {
 	binaries.Main(m)
 }
 
-func TestStories(t *testing.T) {
+func TestScripts(t *testing.T) {
 	testscript.Run(t, testscript.Params{
 		Dir:                 "testdata",
 		WorkdirRoot:         workRoot(t),
@@ -69,7 +69,7 @@ func TestStories(t *testing.T) {
 	})
 }
 
-// condition tells whether what a story needs is there, beside the conditions of testscript.
+// condition tells whether what a script needs is there, beside the conditions of testscript.
 func condition(name string) (bool, error) {
 	if name == "root" {
 		return os.Geteuid() == 0, nil
@@ -77,7 +77,7 @@ func condition(name string) (bool, error) {
 	return false, fmt.Errorf("unknown condition %q", name)
 }
 
-// workRoot is the folder of the stories' own folders. Its path is short, because that of
+// workRoot is the directory of the scripts' own directories. Its path is short, because that of
 // a unix socket may have 107 bytes.
 func workRoot(t *testing.T) string {
 	parent := os.TempDir()
@@ -90,7 +90,7 @@ func workRoot(t *testing.T) string {
 	}
 	t.Cleanup(func() {
 		if *work {
-			t.Log("the stories' folders are in", dir)
+			t.Log("the scripts' directories are in", dir)
 			return
 		}
 		os.RemoveAll(dir)
@@ -101,7 +101,7 @@ func workRoot(t *testing.T) string {
 // architectures are the protocol's names of those that differ from Go's.
 var architectures = map[string]string{"amd64": "x86_64", "arm64": "aarch64", "386": "i686", "arm": "armv7l"}
 
-// setup gives a story its variables, and ends its daemons with it.
+// setup gives a script its variables, and ends its daemons with it.
 func setup(env *testscript.Env) error {
 	env.Setenv("PATH", binaries.Dir+string(filepath.ListSeparator)+os.Getenv("PATH"))
 	env.Setenv("HOME", env.WorkDir)

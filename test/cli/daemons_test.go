@@ -16,7 +16,7 @@ import (
 	"incusd/test/binaries"
 )
 
-// waitTimeout is how long a story waits for a daemon, or for a condition, before it fails.
+// waitTimeout is how long a script waits for a daemon, or for a condition, before it fails.
 const waitTimeout = 30 * time.Second
 
 // A daemon is one running incusd.
@@ -37,14 +37,14 @@ func (d *daemon) wait() error {
 	}
 }
 
-// daemons are those of one story. The key is the member's name, which is also the name of
-// its state directory in the story's folder.
+// daemons are those of one script. The key is the member's name, which is also the name of
+// its state directory in the script's directory.
 type daemons struct {
 	dir     string
 	running map[string]*daemon
 }
 
-// daemonsKey is the key of a story's *daemons among its values.
+// daemonsKey is the key of a script's *daemons among its values.
 type daemonsKey struct{}
 
 func newDaemons(dir string) *daemons { return &daemons{dir: dir, running: map[string]*daemon{}} }
@@ -54,7 +54,7 @@ func of(ts *testscript.TestScript) *daemons { return ts.Value(daemonsKey{}).(*da
 // stateDir is the member's INCUS_DIR.
 func (d *daemons) stateDir(name string) string { return filepath.Join(d.dir, name) }
 
-// launch runs the daemon of a member in the story's environment; it does not wait.
+// launch runs the daemon of a member in the script's environment; it does not wait.
 func (d *daemons) launch(name string, env []string) error {
 	if _, runs := d.running[name]; runs {
 		return fmt.Errorf("%s runs already", name)
@@ -121,7 +121,7 @@ func (d *daemons) signal(name string, sig syscall.Signal) error {
 	return running.wait()
 }
 
-// deleteContainers deletes the containers that a story has left, because they outlive their daemon.
+// deleteContainers deletes the containers that a script has left, because they outlive their daemon.
 func (d *daemons) deleteContainers(env []string) {
 	for name := range d.running {
 		if left, _ := filepath.Glob(filepath.Join(d.stateDir(name), "containers", "*")); len(left) == 0 {
@@ -130,7 +130,7 @@ func (d *daemons) deleteContainers(env []string) {
 		ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 		cmd := exec.CommandContext(ctx, "sh", "-c", "incus delete -f $(incus list -c n -f csv)")
 		cmd.Env = append(slices.Clone(env), "INCUS_DIR="+d.stateDir(name))
-		_ = cmd.Run() // if the daemon does not answer, the story has failed anyway
+		_ = cmd.Run() // if the daemon does not answer, the script has failed anyway
 		cancel()
 	}
 }
@@ -162,7 +162,7 @@ func (d *daemons) logs() string {
 	for _, file := range files {
 		data, err := os.ReadFile(file)
 		if err != nil {
-			continue // a failed story has worse to tell
+			continue // a failed script has worse to tell
 		}
 		const end = 6 << 10
 		fmt.Fprintf(&b, "--- %s\n%s\n", filepath.Base(file), data[max(0, len(data)-end):])
@@ -170,7 +170,7 @@ func (d *daemons) logs() string {
 	return b.String()
 }
 
-// environ is the story's environment for the member called name.
+// environ is the script's environment for the member called name.
 func environ(ts *testscript.TestScript, name string) []string {
 	return []string{
 		"PATH=" + ts.Getenv("PATH"),
@@ -222,7 +222,7 @@ func crash(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// halt MEMBER...: not called stop, which in testscript ends the story, as passed.
+// halt MEMBER...: not called stop, which in testscript ends the script, as passed.
 func halt(ts *testscript.TestScript, neg bool, args []string) {
 	positive(ts, "halt", neg, len(args) > 0)
 	for _, name := range args {
@@ -265,7 +265,7 @@ func until(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// positive fails the story if a command that cannot be negated is, or has wrong arguments.
+// positive fails the script if a command that cannot be negated is, or has wrong arguments.
 func positive(ts *testscript.TestScript, command string, neg, wellFormed bool) {
 	if neg {
 		ts.Fatalf("%s cannot be negated", command)
