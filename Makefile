@@ -11,6 +11,9 @@ PREFIX      ?= /usr/local
 # The linters' versions are fixed, so that a new release of one breaks nobody's build.
 STATICCHECK ?= honnef.co/go/tools/cmd/staticcheck@v0.8.2
 DEADCODE    ?= golang.org/x/tools/cmd/deadcode@v0.52.0
+APIDIFF     ?= golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f
+# The release with whose Go API the public packages must be compatible: 0.3.0.
+API_RELEASE = 8d79d808b0d4a8cfb551261d56f4ae2ed6dd1dd6
 # How long `make fuzz` spends on each target.
 FUZZTIME    ?= 10s
 # How long `make test-saturation` keeps the CPUs busy.
@@ -30,7 +33,7 @@ GOBUILD = CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -ldflags "-s -w -X
 STATIC  = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) -trimpath"
 
 .DEFAULT_GOAL := help
-.PHONY: help build install uninstall package check test test-tools test-vm lint deadcode fuzz histories random chaos failures test-failover test-saturation bench demo demo-stop docs clean
+.PHONY: help build install uninstall package check test test-tools test-vm lint apidiff deadcode fuzz histories random chaos failures test-failover test-saturation bench demo demo-stop docs clean
 
 help: ## list the commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-10s %s\n", $$1, $$2}' Makefile
@@ -86,6 +89,9 @@ lint: vet ## go vet, gofmt, staticcheck and shellcheck
 	$(STATIC) $(GO) run $(STATICCHECK) -tags vm ./...
 	scripts/test-tools lint
 	shellcheck $$(grep -rlE '^#!.*sh$$' .ci scripts packaging)
+
+apidiff: ## check that the Go API of the public packages is compatible with 0.3.0; needs the git history
+	$(STATIC) GO="$(GO)" scripts/apidiff $(APIDIFF) $(API_RELEASE)
 
 deadcode: ## name functions that nothing reaches
 	$(GO) run $(DEADCODE) -tags vm -test ./...
