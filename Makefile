@@ -51,15 +51,23 @@ install: $(BUILT) ## install programs, units, manual pages and completions below
 uninstall: $(BUILT) ## remove these files again, and keep all data
 	@$(INSTALL) remove
 
-# The programs write their own manual pages and completions, so a package for another architecture also needs those of this host.
 HOSTARCH = $(shell $(GO) env GOHOSTARCH)
-ARCH     = $(or $(GOARCH),$(shell $(GO) env GOARCH))
-CROSSBIN = $(if $(filter-out $(HOSTARCH),$(ARCH)),$(BIN)/$(ARCH))
 
-package: ## build a Debian package in dist/; GOARCH=arm64 selects another architecture
+# A package for another architecture gets its own directory, so that dist/incusd_*.deb names a single file.
+package: ## build Debian packages for amd64 and arm64 in dist/; GOARCH=ARCH builds only that one
+ifdef GOARCH
+	@$(MAKE) --no-print-directory package-$(GOARCH)
+else
+	@$(MAKE) --no-print-directory package-$(HOSTARCH)
+	@for arch in $(filter-out $(HOSTARCH),amd64 arm64); do $(MAKE) --no-print-directory package-$$arch DIST="$(DIST)/$$arch" || exit; done
+endif
+
+# The programs write their own manual pages and completions, so a package for another architecture also needs those of this host.
+package-%: CROSSBIN = $(if $(filter-out $(HOSTARCH),$*),$(BIN)/$*)
+package-%:
 	GOARCH=$(HOSTARCH) $(GOBUILD) -o "$(BIN)/" ./cmd/incusd ./cmd/incus
-	$(if $(CROSSBIN),GOARCH=$(ARCH) $(GOBUILD) -o "$(CROSSBIN)/" ./cmd/incusd ./cmd/incus)
-	@BIN="$(BIN)" CROSSBIN="$(CROSSBIN)" GOARCH=$(ARCH) DIST="$(DIST)" VERSION="$(VERSION)" scripts/package
+	$(if $(CROSSBIN),GOARCH=$* $(GOBUILD) -o "$(CROSSBIN)/" ./cmd/incusd ./cmd/incus)
+	@BIN="$(BIN)" CROSSBIN="$(CROSSBIN)" GOARCH=$* DIST="$(DIST)" VERSION="$(VERSION)" scripts/package
 
 check: ## build, vet, formatting and the quick tests, in a few minutes
 	$(GO) build ./...

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"syscall"
 	"testing"
 	"time"
@@ -39,7 +40,7 @@ func newHost(t *testing.T) *servers.Server {
 		host.Incus("image", "import", share+"/metadata.tar", root, "--alias", suite)
 	}
 	for _, version := range []string{"1.0.0", "1.0.1"} {
-		servers.Must(t, sources, nil, "make", "package", "VERSION="+version, "BIN="+t.TempDir(), "DIST="+share)
+		servers.Must(t, sources, nil, "make", "package", "GOARCH="+runtime.GOARCH, "VERSION="+version, "BIN="+t.TempDir(), "DIST="+share)
 	}
 	host.Incus("profile", "device", "add", "default", "share", "disk", "source="+share, "path=/share", "readonly=true")
 	// LXC inside a container needs control groups of version 2 alone. Its own service would wait half a minute for a bridge.
