@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -58,17 +59,25 @@ func TestWhatACloneInstallsFormsACluster(t *testing.T) {
 	}
 }
 
-func TestVersionsGrowWithTagsAndCommits(t *testing.T) {
+func TestVersionsGrowWithReleasesAndCommits(t *testing.T) {
 	servers.Need(t, "dpkg")
 	_, sh := clone(t)
-	const commit = "git -c user.name=test -c user.email=test@example.org commit -q --allow-empty -m next; "
-	before := sh("scripts/version")
-	for _, step := range [][2]string{
-		{commit + "git tag v99.0.0-rc1", "99.0.0~rc1"}, {commit + "git tag v99.0.0", "99.0.0"}, {commit + ":", "99.0.0+1.g"}, {"echo >>README.md", "+changed"},
+	const commit = "git -c user.name=test -c user.email=test@example.org commit -q --all --allow-empty -m next"
+	number := func(version string) string { return "echo '" + version + "' >buildinfo/VERSION; " + commit }
+	before := "0.3.0+999.g1a2b3c4" // the highest kind of version that was derived from tags
+	for _, step := range []struct{ script, want string }{
+		{":", `^\d+\.\d+\.\d+`},
+		{number("99.0.0~dev"), `^99\.0\.0~dev$`},
+		{commit, `^99\.0\.0~dev\+1\.g\w+$`},
+		{number("99.0.0~rc1"), `^99\.0\.0~rc1$`},
+		{number("99.0.0"), `^99\.0\.0$`},
+		{commit + "; git tag v100.0.0", `^99\.0\.0\+1\.g\w+$`},
+		{"echo >>README.md", `\+changed$`},
+		{number("99.0.1") + "; rm -rf .git", `^99\.0\.1$`},
 	} {
-		now := sh(step[0] + "; scripts/version")
-		if !strings.Contains(now, step[1]) || exec.Command("dpkg", "--compare-versions", before, "lt", now).Run() != nil {
-			t.Errorf("%s follows %s, want %s", now, before, step[1])
+		now := sh(step.script + "; scripts/version")
+		if !regexp.MustCompile(step.want).MatchString(now) || exec.Command("dpkg", "--compare-versions", before, "lt", now).Run() != nil {
+			t.Errorf("%s follows %s, want %s", now, before, step.want)
 		}
 		before = now
 	}
