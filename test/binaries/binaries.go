@@ -11,10 +11,10 @@ import (
 	"testing"
 )
 
-// Dir is the folder of incus and incusd, set by Main. Nobody else changes it.
+// Dir is the directory of incus and incusd, set by Main. Nothing else changes it.
 var Dir string
 
-// Main is what a TestMain calls: it runs the tests with the binaries of the folder that INCUS_BIN_DIR
+// Main is what a TestMain calls: it runs the tests with the binaries of the directory that INCUS_BIN_DIR
 // names, or builds them, and ends the process.
 func Main(m *testing.M) {
 	code, err := run(m)

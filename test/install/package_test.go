@@ -68,7 +68,7 @@ func checkFiles(m *machine) {
 	m.says("incus cluster log", `success  operator1@\S+  update server keys=user.a`)
 }
 
-// form makes a cluster with a container on each member. Within a container, only privileged ones can be started.
+// form creates a cluster with a container on each member. Within a container, only privileged ones can be started.
 func form(all []*machine) {
 	first := all[0]
 	first.sh("incus admin init --auto --network-address " + first.address + "; incus cluster enable m1; incus image import /share/image.tar --alias tiny")

@@ -21,8 +21,8 @@ import (
 	"incusd/internal/trust"
 )
 
-// A machine's first start was by a clock that was hours, or years, ahead. Once the clock is right it joins.
-func TestServerWhoseKeyWasMadeInTheFutureJoins(t *testing.T) {
+// A host first started with a clock that was hours, or years, ahead. Once the clock is right it joins.
+func TestServerWhoseCertificateIsFromTheFutureJoins(t *testing.T) {
 	for name, days := range map[string]time.Duration{"the clock chip has local time": 1, "years ahead": 4000} {
 		t.Run(name, func(t *testing.T) {
 			fixture.Virtual(t, func(t *testing.T) {
@@ -40,7 +40,7 @@ func TestServerWhoseKeyWasMadeInTheFutureJoins(t *testing.T) {
 }
 
 // One member has a clock that is years ahead, and leads. Nothing is renewed by it, so that nobody has to
-// mend anything when it is right again.
+// fix anything when it is right again.
 func TestNobodyRenewsByAClockThatDiffersFromTheOthers(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 3)
@@ -61,7 +61,7 @@ func TestNobodyRenewsByAClockThatDiffersFromTheOthers(t *testing.T) {
 			err := wrong.Do(c.Context(), "POST", "/internal/cluster/transfer-leader", api.ClusterLeader{Member: wrong.Host}, nil)
 			return errors.Join(errors.New("it does not lead"), err)
 		})
-		<-time.After(time.Minute) // in which a renewal would be made several times
+		<-time.After(time.Minute) // in which a renewal would happen several times
 		requireShown(t, c, trust.Fingerprint(cert))
 		for _, s := range c.Servers() {
 			if got := fixture.MustLoadKeyPair(t, s).Fingerprint(); got != before[s.Host] {
@@ -74,7 +74,7 @@ func TestNobodyRenewsByAClockThatDiffersFromTheOthers(t *testing.T) {
 
 // All clocks were wrong, so that everything was renewed by them. When they are right again, it is renewed
 // once more, and whoever knew the first certificates is led to the last.
-func TestCertificatesFromTheFutureAreRenewedAndLeadNobodyAstray(t *testing.T) {
+func TestCertificatesFromTheFutureAreRenewedAndMisleadNoClient(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c, clock := clocked(t, 3)
 		known, err := shown(c, c.Servers()[0])
@@ -102,7 +102,7 @@ func TestCertificatesFromTheFutureAreRenewedAndLeadNobodyAstray(t *testing.T) {
 }
 
 // A server came with a certificate that its administrator had supplied, and that has expired since. It is a
-// member as any other: what it passes on is taken, and it makes itself a certificate that lasts.
+// member as any other: its forwarded requests are accepted, and it generates a valid certificate.
 func TestMemberWithAnExpiredSuppliedCertificateIsAMember(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c, clock := clocked(t, 2)
@@ -125,7 +125,7 @@ func TestMemberWithAnExpiredSuppliedCertificateIsAMember(t *testing.T) {
 	})
 }
 
-// supply gives a server that has not started a certificate that no daemon made, which ends at that time.
+// supply gives a server that has not started a certificate that no daemon has generated, which expires at that time.
 func supply(t *testing.T, s *clustertest.Server, ends time.Time) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P384(), rand.Reader)

@@ -16,9 +16,9 @@ import (
 	"incusd/internal/trust"
 )
 
-// One member is away while the others renew their certificates: it knows none of the new ones, they
+// One member is offline while the others renew their certificates: it knows none of the new ones, they
 // know only its old one, and it is back by itself.
-func TestMembersRenewTheirCertificatesWithOneAway(t *testing.T) {
+func TestMembersRenewTheirCertificatesWithOneOffline(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c, clock := clocked(t, 3)
 		former := fixture.Fingerprints(t, c)
@@ -40,7 +40,7 @@ func TestMembersRenewTheirCertificatesWithOneAway(t *testing.T) {
 	})
 }
 
-// The renewing member dies after each of its steps, and goes on at its next start.
+// The renewing member dies after each of its steps, and resumes at its next start.
 func TestRenewalIsFinishedAfterACrashAtEachStep(t *testing.T) {
 	for _, point := range []string{identity.PointSaved, identity.PointProposed, identity.PointInstalled} {
 		t.Run(point, func(t *testing.T) {
@@ -117,7 +117,7 @@ func TestExpiredCertificatesLockNobodyOut(t *testing.T) {
 }
 
 // With another key a member would be an untrusted client to the others.
-func TestMemberMakesItselfNoOtherKeyInPlaceOfALostOne(t *testing.T) {
+func TestMemberDoesNotRegenerateALostKey(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 2)
 		s := c.Servers()[1]

@@ -100,7 +100,7 @@ func (r *remote) kept() string {
 	return trust.Fingerprint(r.pin)
 }
 
-func TestCertificateIsReplacedWithAMemberAwayAndTokensOut(t *testing.T) {
+func TestCertificateIsReplacedWithAnOfflineMemberAndPendingTokens(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 3)
 		m1, m2, m3 := c.Servers()[0], c.Servers()[1], c.Servers()[2]
@@ -118,7 +118,7 @@ func TestCertificateIsReplacedWithAMemberAwayAndTokensOut(t *testing.T) {
 
 		load := startCallers(c, m1, m2)
 		pairs := []*trust.KeyPair{suppliedPair(t), suppliedPair(t)}
-		for _, pair := range pairs { // twice while m3 is away
+		for _, pair := range pairs { // twice while m3 is offline
 			if err := replaceCertificate(c.Context(), m2, pair); err != nil {
 				t.Fatal(err)
 			}
@@ -148,7 +148,7 @@ func TestCertificateIsReplacedWithAMemberAwayAndTokensOut(t *testing.T) {
 		}
 		requireShown(t, c, last)
 
-		// A connection that was open goes on, and a new one is led to what is kept from then on.
+		// An open connection keeps working, and a new one follows the endorsement to the certificate that the client then stores.
 		if _, _, err := before.Server(c.Context()); err != nil {
 			t.Errorf("the open connection: %v", err)
 		}

@@ -24,7 +24,7 @@ import (
 	"incusd/internal/trust"
 )
 
-// A visitor is a machine that is no member, with a key pair and its open connections.
+// A visitor is a client that is no member, with a key pair and its open connections.
 type visitor struct {
 	c    *clustertest.Cluster
 	pair *trust.KeyPair
@@ -167,7 +167,7 @@ func (o *session) requireCut(t *testing.T) {
 }
 
 // A certificate that is removed, replaced or restricted opens nothing any more from the moment on in
-// which a member has applied that, on connections that were open, too. A member that was cut off
+// which a member has applied that, on connections that were open, too. A member that was partitioned
 // follows when it is back.
 func TestChangedCertificateIsRefusedOnOpenConnections(t *testing.T) {
 	changes := map[string]func(t *testing.T, by *clustertest.Server, path string) error{

@@ -169,7 +169,7 @@ func TestConcurrentPoolChangesAreAllApplied(t *testing.T) {
 	})
 }
 
-func TestKeysOfAPoolThatIsOnlyDefinedAreSetAtOnceAndCorrectedUntilItIsMade(t *testing.T) {
+func TestKeysOfAPendingPoolCanBeChangedUntilItIsCreated(t *testing.T) {
 	t.Parallel()
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 2)

@@ -18,7 +18,7 @@ import (
 	"incusd/internal/workload/entities"
 )
 
-func TestPoolIsMadeOnEveryMemberWithItsOwnKeys(t *testing.T) {
+func TestPoolIsCreatedOnEveryMemberWithItsOwnKeys(t *testing.T) {
 	t.Parallel()
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 3)
@@ -57,7 +57,7 @@ func TestPoolIsMadeOnEveryMemberWithItsOwnKeys(t *testing.T) {
 	})
 }
 
-func TestMemberThatWasAwayCatchesUp(t *testing.T) {
+func TestMemberThatWasOfflineCatchesUp(t *testing.T) {
 	t.Parallel()
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 3)
@@ -129,7 +129,7 @@ func TestMemberThatFailsIsErroredAndRecoversWithTheSameCommand(t *testing.T) {
 	})
 }
 
-func TestServerThatIsAloneDoesNothingByHalves(t *testing.T) {
+func TestStandaloneServerLeavesNoPartialChange(t *testing.T) {
 	t.Parallel()
 	fixture.Virtual(t, func(t *testing.T) {
 		c := &clustertest.Cluster{T: t, Net: clustertest.NewNetwork()}
@@ -152,7 +152,7 @@ func TestServerThatIsAloneDoesNothingByHalves(t *testing.T) {
 	})
 }
 
-func TestMemberKilledAtEachStepOfMakingHasNoLeftovers(t *testing.T) {
+func TestMemberKilledAtEachStepOfACreationHasNoLeftovers(t *testing.T) {
 	for _, point := range []string{entities.PointMakeNoted, entities.PointMade, entities.PointMakeFinished} {
 		t.Run(point, func(t *testing.T) {
 			t.Parallel()
@@ -193,7 +193,7 @@ func TestMemberKilledAtEachStepOfMakingHasNoLeftovers(t *testing.T) {
 	}
 }
 
-func TestWhatWasMadeIsUsableAgainAfterAPowerCut(t *testing.T) {
+func TestCreatedEntitiesAreUsableAgainAfterAPowerCut(t *testing.T) {
 	t.Parallel()
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 1)
@@ -248,7 +248,7 @@ func TestPoolThatCannotBeRemovedIsShownUntilItCan(t *testing.T) {
 	})
 }
 
-func TestJoiningServerMakesWhatTheClusterHas(t *testing.T) {
+func TestJoiningServerCreatesTheClustersEntities(t *testing.T) {
 	t.Parallel()
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 1)
@@ -298,7 +298,7 @@ func TestJoinReportsAllThatIsWrongBeforeAnythingIsTouched(t *testing.T) {
 	})
 }
 
-func TestJoinThatFailsWhileMakingIsUndone(t *testing.T) {
+func TestJoinThatFailsToCreateAnEntityIsRolledBack(t *testing.T) {
 	t.Parallel()
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 1)
@@ -383,8 +383,8 @@ func TestWhatAServerHadBeforeItJoinedGivesWay(t *testing.T) {
 	})
 }
 
-// TestRandomChangesUnderFaultsEndAsTheRowsSay makes and removes pools while members die, fail and
-// come back, and then looks that every machine has exactly what the rows say.
+// TestRandomChangesUnderFaultsEndAsTheRowsSay creates and removes pools while members die, fail and
+// come back, and then checks that every host has exactly what the rows say.
 func TestRandomChangesUnderFaultsEndAsTheRowsSay(t *testing.T) {
 	for seed := range uint64(3) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

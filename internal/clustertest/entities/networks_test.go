@@ -57,9 +57,9 @@ func TestNetworkThatLacksSomethingSaysSoAndCanBeChanged(t *testing.T) {
 	})
 }
 
-// TestChangeThatIsTakenBackWhileAMemberIsAwayLeavesItsNetworkUsable has that member begin with a row
+// TestRollbackWhileAMemberIsOfflineLeavesItsNetworkUsable has that member begin with a row
 // that has moved on and says the same as before.
-func TestChangeThatIsTakenBackWhileAMemberIsAwayLeavesItsNetworkUsable(t *testing.T) {
+func TestRollbackWhileAMemberIsOfflineLeavesItsNetworkUsable(t *testing.T) {
 	t.Parallel()
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 3)

@@ -11,7 +11,7 @@ import (
 	"incusd/internal/clustertest/fixture"
 )
 
-// tenant makes the project "shop" with these rules, and a root disk in its default profile.
+// tenant creates the project "shop" with these rules, and a root disk in its default profile.
 func tenant(t *testing.T, c *clustertest.Cluster, rules api.ConfigMap) {
 	t.Helper()
 	s := c.Servers()[0]
@@ -70,7 +70,7 @@ func TestProjectGoesWithItsInstancesWhereverTheyAre(t *testing.T) {
 }
 
 // Two requests that each fit, and do not fit together, meet in the replicated store.
-func TestLimitOfAProjectHoldsForInstancesThatAreMadeAtOnce(t *testing.T) {
+func TestLimitOfAProjectHoldsForConcurrentCreations(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := fixture.NewClusterWithPool(t, 3, fixture.Unprepared)
 		tenant(t, c, api.ConfigMap{"limits.memory": "1GiB"})

@@ -15,8 +15,8 @@ import (
 
 const volumes = "/1.0/storage-pools/local/volumes/custom"
 
-// TestVolumesOfOneNameFollowTheirRowsUnderFaults makes, renames and removes volumes of the same few names on
-// all members. Of one that was away meanwhile, what is on the disk has other names than the rows. In the end
+// TestVolumesOfOneNameFollowTheirRowsUnderFaults creates, renames and removes volumes of the same few names on
+// all members. The disk of a member that was offline meanwhile has other names than the rows. In the end
 // each member has its own, and no other's was touched.
 func TestVolumesOfOneNameFollowTheirRowsUnderFaults(t *testing.T) {
 	for seed := range uint64(3) {
@@ -57,7 +57,7 @@ func TestVolumesOfOneNameFollowTheirRowsUnderFaults(t *testing.T) {
 	}
 }
 
-// ownVolumes tells which machine has other volumes than the rows say.
+// ownVolumes reports a host whose volumes differ from the rows.
 func ownVolumes(c *clustertest.Cluster) error {
 	want := map[string][]string{}
 	view := c.Servers()[0].View()

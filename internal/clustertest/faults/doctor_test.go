@@ -130,7 +130,7 @@ func TestDoctorSeesACutFromBothSides(t *testing.T) {
 	})
 }
 
-func TestDoctorTellsOneWayFromBoth(t *testing.T) {
+func TestDoctorRecognizesAOneWayPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.New(t, 3)
 		leader := c.Leader()

@@ -88,7 +88,7 @@ func TestServerWithWrongClockIsToldSoAndTheTokenStays(t *testing.T) {
 	})
 }
 
-func TestExpiryIsJudgedByTheLeadersClock(t *testing.T) {
+func TestExpiryFollowsTheLeadersClock(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := &clustertest.Cluster{T: t, Net: clustertest.NewNetwork()}
 		var shift atomic.Int64
@@ -135,7 +135,7 @@ func TestNewMemberIsFilledFromASnapshot(t *testing.T) {
 	})
 }
 
-func TestJoinGoesOnOverASlowAndPartlyCutNetwork(t *testing.T) {
+func TestJoinSucceedsOverASlowAndPartlyPartitionedNetwork(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 3)
 		joiner := c.AddServer()
@@ -158,8 +158,8 @@ func TestJoinGoesOnOverASlowAndPartlyCutNetwork(t *testing.T) {
 	})
 }
 
-// The member is away while a step of the join is asked of it, and while it is looked for again.
-func TestJoinGoesOnWithAMemberThatIsBackInTime(t *testing.T) {
+// The member is offline when the joiner requests a step, and still when the joiner retries.
+func TestJoinContinuesWithAMemberThatReturnsInTime(t *testing.T) {
 	for _, point := range []string{join.PointFound, join.PointPreflight, join.PointClaimed} {
 		t.Run(point, func(t *testing.T) {
 			t.Parallel()
@@ -264,7 +264,7 @@ func TestSlowDiskHearsOfACommitAsSoonAsItCan(t *testing.T) {
 }
 
 // A restore that counts is not reported as one that failed, and does not end with its request.
-func TestRestoreThatCountsIsDone(t *testing.T) {
+func TestCommittedRestoreIsReportedAsDone(t *testing.T) {
 	t.Run("slow", func(t *testing.T) {
 		fixture.Virtual(t, func(t *testing.T) {
 			c, backup := fixture.BackupOfOne(t)

@@ -38,25 +38,25 @@ func TestInheritedScheduleDoesNotBlockARefresh(t *testing.T) {
 	for _, excludeOlder := range []bool{false, true} {
 		t.Run(fmt.Sprint("exclude older ", excludeOlder), func(t *testing.T) {
 			fixture.Virtual(t, func(t *testing.T) {
-				b := newInstanceFixture(t, 1, fixture.Unprepared)
-				b.MustRun("POST", "", copyOf("c2"))
-				b.Snapshot("c1", "snap0")
-				b.Snapshot("c1", "snap0-local")
+				c := newInstanceFixture(t, 1, fixture.Unprepared)
+				c.MustRun("POST", "", copyOf("c2"))
+				c.Snapshot("c1", "snap0")
+				c.Snapshot("c1", "snap0-local")
 				schedule := api.ConfigMap{"snapshots.schedule": "*/5 * * * *", "snapshots.schedule.stopped": "true"}
-				fixture.Must(t, b.Owner.Do(b.Context(), "PATCH", "/1.0/profiles/default", api.ProfilePut{Config: schedule}, nil))
-				b.Set(api.ConfigMap{"snapshots.schedule": "@never"})
-				id := fixture.InstanceRow(b.Owner, "c2").ID
-				awaitSnapshot(b.Owner, id, "snap0")
+				fixture.Must(t, c.Owner.Do(c.Context(), "PATCH", "/1.0/profiles/default", api.ProfilePut{Config: schedule}, nil))
+				c.Set(api.ConfigMap{"snapshots.schedule": "@never"})
+				id := fixture.InstanceRow(c.Owner, "c2").ID
+				awaitSnapshot(c.Owner, id, "snap0")
 
 				refresh := copyOf("c2")
 				refresh.Source.Refresh, refresh.Source.RefreshExcludeOlder = true, excludeOlder
 				for range 2 {
-					b.MustRun("POST", "", refresh)
-					if got, want := snapshotOrigins(b.Owner, id), "snap0* snap0-local* snap0-local2"; got != want {
+					c.MustRun("POST", "", refresh)
+					if got, want := snapshotOrigins(c.Owner, id), "snap0* snap0-local* snap0-local2"; got != want {
 						t.Fatalf("the copy has %q, want %q", got, want)
 					}
 				}
-				b.RequireSnapshots("c2", "snap0 snap0-local snap0-local2")
+				c.RequireSnapshots("c2", "snap0 snap0-local snap0-local2")
 			})
 		})
 	}
@@ -64,17 +64,17 @@ func TestInheritedScheduleDoesNotBlockARefresh(t *testing.T) {
 
 func TestSnapshotAtStartupDoesNotBlockARefreshFromAnotherCluster(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newClusterPair(t)
-		b.Set(api.ConfigMap{"snapshots.schedule": "@startup"})
-		fixture.Must(t, b.copy(api.ModePull, "c1", "c2", api.InstanceSource{}))
+		c := newClusterPair(t)
+		c.Set(api.ConfigMap{"snapshots.schedule": "@startup"})
+		fixture.Must(t, c.copy(api.ModePull, "c1", "c2", api.InstanceSource{}))
 		for _, action := range []string{"start", "stop"} {
-			fixture.Must(t, b.entry.Run(b.Context(), "PUT", "/1.0/instances/c2/state", api.InstanceStatePut{Action: action, Force: true}))
+			fixture.Must(t, c.entry.Run(c.Context(), "PUT", "/1.0/instances/c2/state", api.InstanceStatePut{Action: action, Force: true}))
 		}
 		time.Sleep(time.Second)
-		b.Write("later")
-		b.Snapshot("c1", "snap0")
-		fixture.Must(t, b.copy(api.ModePull, "c1", "c2", api.InstanceSource{Refresh: true}))
-		b.want("c2", "later s0=then snap0-local=now snap0=later")
+		c.Write("later")
+		c.Snapshot("c1", "snap0")
+		fixture.Must(t, c.copy(api.ModePull, "c1", "c2", api.InstanceSource{Refresh: true}))
+		c.want("c2", "later s0=then snap0-local=now snap0=later")
 	})
 }
 
@@ -102,13 +102,13 @@ func TestInheritedScheduleDoesNotBlockTheRefreshOfAVolume(t *testing.T) {
 func TestRefreshChecksItsSettingsLikeAnUpdate(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c, _ := fixture.NewClusterWithOverlay(t, "10.0.0.1/24")
-		b := fixture.Instance{Cluster: c, Owner: c.Servers()[0]}
-		b.MustRun("POST", "?target=m1", fixture.InstanceOnOverlay("c1"))
-		b.Write("then")
-		b.MustRun("POST", "?target=m2", copyOf("c2"))
-		b.Write("now")
-		b.Snapshot("c1", "s0")
-		before := fixture.InstanceRow(b.Owner, "c2")
+		f := fixture.Instance{Cluster: c, Owner: c.Servers()[0]}
+		f.MustRun("POST", "?target=m1", fixture.InstanceOnOverlay("c1"))
+		f.Write("then")
+		f.MustRun("POST", "?target=m2", copyOf("c2"))
+		f.Write("now")
+		f.Snapshot("c1", "s0")
+		before := fixture.InstanceRow(f.Owner, "c2")
 		for want, change := range map[string]func(*api.InstancePut){
 			"does not support the security.port_isolation": func(put *api.InstancePut) { put.Devices["eth0"]["security.port_isolation"] = "true" },
 			`"m9"`: func(put *api.InstancePut) {
@@ -116,13 +116,13 @@ func TestRefreshChecksItsSettingsLikeAnUpdate(t *testing.T) {
 			},
 		} {
 			refresh := copyOf("c2")
-			refresh.Source.Refresh, refresh.InstancePut = true, instances.Show(b.Owner.View().View, fixture.InstanceRow(b.Owner, "c1"), nil).InstancePut
+			refresh.Source.Refresh, refresh.InstancePut = true, instances.Show(f.Owner.View().View, fixture.InstanceRow(f.Owner, "c1"), nil).InstancePut
 			refresh.Config = state.WithoutVolatile(refresh.Config)
 			change(&refresh.InstancePut)
-			if err := b.Run("POST", "", refresh); err == nil || !strings.Contains(err.Error(), want) {
+			if err := f.Run("POST", "", refresh); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("got %v, want an error with %s", err, want)
 			}
-			b.RequireSnapshots("c2", "")
+			f.RequireSnapshots("c2", "")
 			if now := fixture.InstanceRow(c.Servers()[1], "c2"); now.Root() != before.Root() || now.Hash() != before.Hash() {
 				t.Errorf("the copy was %+v, and is %+v", before, now)
 			}

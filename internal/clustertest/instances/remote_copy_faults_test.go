@@ -16,21 +16,21 @@ import (
 )
 
 func TestInterruptedCopyToAnotherClusterLeavesNothing(t *testing.T) {
-	faults := map[string]func(b clusterPair, cancel func(), release chan struct{}){
+	faults := map[string]func(c clusterPair, cancel func(), release chan struct{}){
 		"the client is interrupted": func(_ clusterPair, cancel func(), _ chan struct{}) { cancel() },
-		"the source is cancelled":   func(b clusterPair, _ func(), _ chan struct{}) { cancelRunning(b.Owner) },
-		"the target is cancelled":   func(b clusterPair, _ func(), _ chan struct{}) { cancelRunning(b.target) },
-		"the source is killed":      func(b clusterPair, _ func(), _ chan struct{}) { b.Owner.Kill(); b.Owner.MustStart() },
-		"the target is killed": func(b clusterPair, _ func(), release chan struct{}) {
-			fixture.KillHeld(b.Cluster, b.target, release)
-			b.target.MustStart()
+		"the source is cancelled":   func(c clusterPair, _ func(), _ chan struct{}) { cancelRunning(c.Owner) },
+		"the target is cancelled":   func(c clusterPair, _ func(), _ chan struct{}) { cancelRunning(c.target) },
+		"the source is killed":      func(c clusterPair, _ func(), _ chan struct{}) { c.Owner.Kill(); c.Owner.MustStart() },
+		"the target is killed": func(c clusterPair, _ func(), release chan struct{}) {
+			fixture.KillHeld(c.Cluster, c.target, release)
+			c.target.MustStart()
 		},
-		"the network is partitioned": func(b clusterPair, _ func(), _ chan struct{}) {
+		"the network is partitioned": func(c clusterPair, _ func(), _ chan struct{}) {
 			for _, host := range []string{"m1", "m2"} {
-				b.Net.Isolate(host, "m3", "m4", "laptop")
+				c.Net.Isolate(host, "m3", "m4", "laptop")
 			}
 			time.Sleep(time.Minute)
-			b.Net.Heal()
+			c.Net.Heal()
 		},
 	}
 	for _, mode := range remoteModes {
@@ -38,16 +38,16 @@ func TestInterruptedCopyToAnotherClusterLeavesNothing(t *testing.T) {
 			t.Run(mode+"/"+name, func(t *testing.T) {
 				fixture.Virtual(t, func(t *testing.T) {
 					trap := fixture.NewTrap(instances.PointCreateRecorded)
-					b := newClusterPair(t, clustertest.OnFailpoint(func(point string) error {
+					c := newClusterPair(t, clustertest.OnFailpoint(func(point string) error {
 						_ = trap.Failpoint(point) // it only blocks
 						return nil
 					}))
 					ctx, cancel := context.WithCancel(t.Context())
 					defer cancel()
 					result := make(chan error, 1)
-					go func() { result <- b.remoteCopy(mode).Instance(ctx, "c1", b.request("c2", api.InstanceSource{})) }()
+					go func() { result <- c.remoteCopy(mode).Instance(ctx, "c1", c.request("c2", api.InstanceSource{})) }()
 					<-trap.Caught
-					fault(b, cancel, trap.Release)
+					fault(c, cancel, trap.Release)
 					if name != "the target is killed" {
 						time.Sleep(time.Second)
 						close(trap.Release)
@@ -56,9 +56,9 @@ func TestInterruptedCopyToAnotherClusterLeavesNothing(t *testing.T) {
 					if t.Log(err); err == nil {
 						t.Fatal("the copy succeeded")
 					}
-					b.requireUntouched()
-					fixture.Must(t, b.copy(mode, "c1", "c2", api.InstanceSource{}))
-					b.want("c2", "now s0=then")
+					c.requireUntouched()
+					fixture.Must(t, c.copy(mode, "c1", "c2", api.InstanceSource{}))
+					c.want("c2", "now s0=then")
 				})
 			})
 		}

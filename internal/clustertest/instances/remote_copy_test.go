@@ -60,55 +60,55 @@ type clusterPair struct {
 }
 
 func newClusterPair(t *testing.T, prepareTarget ...func(*clustertest.Server)) clusterPair {
-	b := clusterPair{Instance: newInstanceFixture(t, 2, fixture.Unprepared)}
-	b.Snapshot("c1", "s0")
-	b.Write("now")
-	b.entry, b.target = addRemote(t, b.Cluster, prepareTarget...)
-	return b
+	c := clusterPair{Instance: newInstanceFixture(t, 2, fixture.Unprepared)}
+	c.Snapshot("c1", "s0")
+	c.Write("now")
+	c.entry, c.target = addRemote(t, c.Cluster, prepareTarget...)
+	return c
 }
 
-func (b clusterPair) remoteCopy(mode string) client.RemoteCopy {
-	return client.RemoteCopy{Source: clientOf(b.Servers()[1]), Target: clientOf(b.entry).WithTarget(b.target.Host), Mode: mode}
+func (c clusterPair) remoteCopy(mode string) client.RemoteCopy {
+	return client.RemoteCopy{Source: clientOf(c.Servers()[1]), Target: clientOf(c.entry).WithTarget(c.target.Host), Mode: mode}
 }
 
 // request returns the request for a copy of c1.
-func (b clusterPair) request(name string, options api.InstanceSource) api.InstancesPost {
-	put := instances.Show(b.Owner.View().View, fixture.InstanceRow(b.Owner, "c1"), nil).InstancePut
+func (c clusterPair) request(name string, options api.InstanceSource) api.InstancesPost {
+	put := instances.Show(c.Owner.View().View, fixture.InstanceRow(c.Owner, "c1"), nil).InstancePut
 	put.Config = state.WithoutVolatile(put.Config)
 	return api.InstancesPost{Name: name, InstancePut: put, Source: options}
 }
 
-func (b clusterPair) copy(mode, source, name string, options api.InstanceSource) error {
-	return b.remoteCopy(mode).Instance(b.T.Context(), source, b.request(name, options))
+func (c clusterPair) copy(mode, source, name string, options api.InstanceSource) error {
+	return c.remoteCopy(mode).Instance(c.T.Context(), source, c.request(name, options))
 }
 
 // want checks the files of a copy and of its snapshots.
-func (b clusterPair) want(name, want string) {
-	b.T.Helper()
-	i := fixture.InstanceRow(b.target, name)
-	got := b.target.Containers.Content(i.Root())
-	for _, snap := range b.target.View().Snapshots(i.ID) {
-		got += " " + snap.Name + "=" + b.target.Containers.Content(snap.ID)
+func (c clusterPair) want(name, want string) {
+	c.T.Helper()
+	i := fixture.InstanceRow(c.target, name)
+	got := c.target.Containers.Content(i.Root())
+	for _, snap := range c.target.View().Snapshots(i.ID) {
+		got += " " + snap.Name + "=" + c.target.Containers.Content(snap.ID)
 	}
 	if got != want {
-		b.T.Errorf("%s has %q, want %q", name, got, want)
+		c.T.Errorf("%s has %q, want %q", name, got, want)
 	}
 }
 
 // requireUntouched waits until the target is empty, and the source runs and is not locked.
-func (b clusterPair) requireUntouched() {
-	b.T.Helper()
-	b.Eventually("the target is empty", func() error {
-		if rows, roots := b.target.View().Instances(""), b.target.Containers.Roots(); len(rows)+len(roots) > 0 {
+func (c clusterPair) requireUntouched() {
+	c.T.Helper()
+	c.Eventually("the target is empty", func() error {
+		if rows, roots := c.target.View().Instances(""), c.target.Containers.Roots(); len(rows)+len(roots) > 0 {
 			return fmt.Errorf("it has %d rows and the volumes %v", len(rows), roots)
 		}
 		return nil
 	})
-	b.Eventually("the source is idle", func() error {
-		return errors.Join(fixture.CheckRunning(b.Owner, "c1"), b.Run("PUT", "/c1/state", api.InstanceStatePut{Action: "restart", Force: true}))
+	c.Eventually("the source is idle", func() error {
+		return errors.Join(fixture.CheckRunning(c.Owner, "c1"), c.Run("PUT", "/c1/state", api.InstanceStatePut{Action: "restart", Force: true}))
 	})
-	if b.State() != "now/now" {
-		b.T.Errorf("the source has %s", b.State())
+	if c.State() != "now/now" {
+		c.T.Errorf("the source has %s", c.State())
 	}
 }
 
@@ -116,27 +116,27 @@ func TestInstanceIsCopiedToAnotherClusterAndRefreshed(t *testing.T) {
 	for _, mode := range remoteModes {
 		t.Run(mode, func(t *testing.T) {
 			fixture.Virtual(t, func(t *testing.T) {
-				b := newClusterPair(t)
-				fixture.Must(t, b.copy(mode, "c1", "whole", api.InstanceSource{}))
-				b.want("whole", "now s0=then")
-				if i := fixture.InstanceRow(b.target, "whole"); i.Running || i.Config["volatile.uuid"] == fixture.InstanceRow(b.Owner, "c1").Config["volatile.uuid"] {
+				c := newClusterPair(t)
+				fixture.Must(t, c.copy(mode, "c1", "whole", api.InstanceSource{}))
+				c.want("whole", "now s0=then")
+				if i := fixture.InstanceRow(c.target, "whole"); i.Running || i.Config["volatile.uuid"] == fixture.InstanceRow(c.Owner, "c1").Config["volatile.uuid"] {
 					t.Errorf("the copy runs, or has the identity of its source: %+v", i)
 				}
-				fixture.Must(t, b.copy(mode, "c1", "alone", api.InstanceSource{InstanceOnly: true}))
-				b.want("alone", "now")
-				fixture.Must(t, b.copy(mode, "c1/s0", "old", api.InstanceSource{}))
-				b.want("old", "then")
-				if err := b.copy(mode, "c1", "whole", api.InstanceSource{}); !errors.Is(err, api.Conflict) {
+				fixture.Must(t, c.copy(mode, "c1", "alone", api.InstanceSource{InstanceOnly: true}))
+				c.want("alone", "now")
+				fixture.Must(t, c.copy(mode, "c1/s0", "old", api.InstanceSource{}))
+				c.want("old", "then")
+				if err := c.copy(mode, "c1", "whole", api.InstanceSource{}); !errors.Is(err, api.Conflict) {
 					t.Errorf("second copy: %v", err)
 				}
 
-				fixture.Must(t, b.entry.Run(b.Context(), "POST", "/1.0/instances/whole/snapshots", api.InstanceSnapshotsPost{Name: "own"}))
-				b.Write("later")
-				b.Snapshot("c1", "s1")
-				b.MustRun("DELETE", "/c1/snapshots/s0", nil)
-				b.Write("last")
-				fixture.Must(t, b.copy(mode, "c1", "whole", api.InstanceSource{Refresh: true}))
-				b.want("whole", "last own=now s1=later")
+				fixture.Must(t, c.entry.Run(c.Context(), "POST", "/1.0/instances/whole/snapshots", api.InstanceSnapshotsPost{Name: "own"}))
+				c.Write("later")
+				c.Snapshot("c1", "s1")
+				c.MustRun("DELETE", "/c1/snapshots/s0", nil)
+				c.Write("last")
+				fixture.Must(t, c.copy(mode, "c1", "whole", api.InstanceSource{Refresh: true}))
+				c.want("whole", "last own=now s1=later")
 			})
 		})
 	}
@@ -156,17 +156,17 @@ func cancelRunning(s *clustertest.Server) {
 
 func TestSecretsOfACopyAreHiddenSingleUseAndExpire(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newInstanceFixture(t, 2, fixture.Unprepared)
+		c := newInstanceFixture(t, 2, fixture.Unprepared)
 		offer := func() (op api.Operation) {
-			fixture.Must(t, b.Owner.Do(b.Context(), "POST", "/1.0/instances/c1", api.RemoteCopyPost{Migration: true}, &op))
+			fixture.Must(t, c.Owner.Do(c.Context(), "POST", "/1.0/instances/c1", api.RemoteCopyPost{Migration: true}, &op))
 			return op
 		}
-		transport := &http.Transport{DialContext: dialFromLaptop(b.Cluster), TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}
+		transport := &http.Transport{DialContext: dialFromLaptop(c.Cluster), TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}
 		defer transport.CloseIdleConnections()
 		connect := func(host, id string, secret any, want int) {
 			t.Helper()
 			url := fmt.Sprintf("https://%s:8443/1.0/operations/%s/websocket?secret=%s", host, id, secret)
-			conn, response, err := websocket.Dial(b.Context(), url, &websocket.DialOptions{HTTPClient: &http.Client{Transport: transport}})
+			conn, response, err := websocket.Dial(c.Context(), url, &websocket.DialOptions{HTTPClient: &http.Client{Transport: transport}})
 			if err == nil {
 				t.Cleanup(func() { conn.CloseNow() })
 			}
@@ -177,7 +177,7 @@ func TestSecretsOfACopyAreHiddenSingleUseAndExpire(t *testing.T) {
 		op, other := offer(), offer()
 		secret := op.Metadata[api.SocketControl].(string)
 		var listed json.RawMessage
-		fixture.Must(t, b.Owner.Do(b.Context(), "GET", "/1.0/operations?recursion=1", nil, &listed))
+		fixture.Must(t, c.Owner.Do(c.Context(), "GET", "/1.0/operations?recursion=1", nil, &listed))
 		if !strings.Contains(string(listed), op.ID) || strings.Contains(string(listed), secret) {
 			t.Errorf("operations: %s", listed)
 		}
@@ -188,7 +188,7 @@ func TestSecretsOfACopyAreHiddenSingleUseAndExpire(t *testing.T) {
 		connect("m2", op.ID, secret, http.StatusSwitchingProtocols)
 		connect("m1", op.ID, secret, http.StatusForbidden)
 
-		if _, err := clientOf(b.Owner).Wait(t.Context(), &other, nil); !errors.Is(err, api.Timeout) {
+		if _, err := clientOf(c.Owner).Wait(t.Context(), &other, nil); !errors.Is(err, api.Timeout) {
 			t.Errorf("an operation without a peer: %v", err)
 		}
 		connect("m1", other.ID, other.Metadata[api.SocketControl], http.StatusForbidden)
@@ -197,12 +197,12 @@ func TestSecretsOfACopyAreHiddenSingleUseAndExpire(t *testing.T) {
 
 func TestCopyFromAnotherClusterPassesTheRulesOfItsProject(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newClusterPair(t)
-		b.Set(api.ConfigMap{"security.nesting": "true"})
-		b.Snapshot("c1", "nested")
+		c := newClusterPair(t)
+		c.Set(api.ConfigMap{"security.nesting": "true"})
+		c.Snapshot("c1", "nested")
 		rules := api.ConfigMap{"restricted": "true", "restricted.snapshots": "allow", "restricted.devices.nic": "allow", "restricted.cluster.target": "allow"}
-		fixture.Must(t, b.entry.Do(b.Context(), "POST", "/1.0/projects", api.ProjectsPost{Name: "shop", ProjectPut: api.ProjectPut{Config: rules}}, nil))
-		r := b.remoteCopy(api.ModePull)
+		fixture.Must(t, c.entry.Do(c.Context(), "POST", "/1.0/projects", api.ProjectsPost{Name: "shop", ProjectPut: api.ProjectPut{Config: rules}}, nil))
+		r := c.remoteCopy(api.ModePull)
 		r.Target = r.Target.WithProject("shop")
 		refused := func(err error) {
 			t.Helper()
@@ -210,33 +210,33 @@ func TestCopyFromAnotherClusterPassesTheRulesOfItsProject(t *testing.T) {
 				t.Errorf("got %v, want a refusal of nesting", err)
 			}
 		}
-		refused(r.Instance(t.Context(), "c1", b.request("c2", api.InstanceSource{})))
-		b.Set(api.ConfigMap{"security.nesting": ""})
-		b.requireUntouched()
-		fixture.Must(t, r.Instance(t.Context(), "c1", b.request("c2", api.InstanceSource{})))
-		refused(b.entry.Run(b.Context(), "PUT", "/1.0/instances/c2?project=shop", api.InstancePut{Restore: "nested"}))
+		refused(r.Instance(t.Context(), "c1", c.request("c2", api.InstanceSource{})))
+		c.Set(api.ConfigMap{"security.nesting": ""})
+		c.requireUntouched()
+		fixture.Must(t, r.Instance(t.Context(), "c1", c.request("c2", api.InstanceSource{})))
+		refused(c.entry.Run(c.Context(), "PUT", "/1.0/instances/c2?project=shop", api.InstancePut{Restore: "nested"}))
 	})
 }
 
 func TestASnapshotWithADeletedProfileIsCopiedToAnotherCluster(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newClusterPair(t)
+		c := newClusterPair(t)
 		trial := api.ProfilesPost{Name: "trial"}
-		fixture.Must(t, b.Owner.Do(b.Context(), "POST", "/1.0/profiles", trial, nil))
-		b.MustRun("PATCH", "/c1", map[string]any{"profiles": []string{"default", "trial"}})
-		b.Snapshot("c1", "old")
-		b.MustRun("PATCH", "/c1", map[string]any{"profiles": []string{"default"}})
-		fixture.Must(t, b.Owner.Do(b.Context(), "DELETE", "/1.0/profiles/trial", nil, nil))
-		fixture.Must(t, b.copy(api.ModePull, "c1", "c2", api.InstanceSource{}))
-		fixture.Must(t, b.copy(api.ModePull, "c1", "c2", api.InstanceSource{Refresh: true}))
+		fixture.Must(t, c.Owner.Do(c.Context(), "POST", "/1.0/profiles", trial, nil))
+		c.MustRun("PATCH", "/c1", map[string]any{"profiles": []string{"default", "trial"}})
+		c.Snapshot("c1", "old")
+		c.MustRun("PATCH", "/c1", map[string]any{"profiles": []string{"default"}})
+		fixture.Must(t, c.Owner.Do(c.Context(), "DELETE", "/1.0/profiles/trial", nil, nil))
+		fixture.Must(t, c.copy(api.ModePull, "c1", "c2", api.InstanceSource{}))
+		fixture.Must(t, c.copy(api.ModePull, "c1", "c2", api.InstanceSource{Refresh: true}))
 
 		restore := func() error {
-			return b.entry.Run(b.Context(), "PUT", "/1.0/instances/c2", api.InstancePut{Restore: "old"})
+			return c.entry.Run(c.Context(), "PUT", "/1.0/instances/c2", api.InstancePut{Restore: "old"})
 		}
 		if err := restore(); !errors.Is(err, api.NotFound) || !strings.Contains(err.Error(), "trial") {
 			t.Errorf("the restore without the profile: %v", err)
 		}
-		fixture.Must(t, b.entry.Do(b.Context(), "POST", "/1.0/profiles", trial, nil))
+		fixture.Must(t, c.entry.Do(c.Context(), "POST", "/1.0/profiles", trial, nil))
 		fixture.Must(t, restore())
 	})
 }

@@ -34,7 +34,7 @@ func requireAddress(c *clustertest.Cluster, s *clustertest.Server, address strin
 	c.RequireConverged()
 }
 
-// restartAll kills all members at once, so that every connection is made anew.
+// restartAll kills all members at once, so that every connection is reopened.
 func restartAll(c *clustertest.Cluster) {
 	for _, s := range c.Servers() {
 		s.Kill()
@@ -105,7 +105,7 @@ func TestMoveIsRefusedAndChangesNothing(t *testing.T) {
 	}
 }
 
-func TestMoveGoesOnAfterACrash(t *testing.T) {
+func TestAddressChangeResumesAfterACrash(t *testing.T) {
 	for _, point := range []string{presence.PointAddressSaved, presence.PointAddressAnnounced} {
 		t.Run(point, func(t *testing.T) {
 			t.Parallel()
@@ -146,7 +146,7 @@ func TestMemberThatRestartsElsewhereAnnouncesItself(t *testing.T) {
 }
 
 // Nobody tells it anything at its new address before it has told others of it.
-func TestLeaderThatGetsNoAnswerToItsMoveTellsAgain(t *testing.T) {
+func TestLeaderRepeatsAnUnansweredAddressChange(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c, trap := trapped(t, 3, raftstore.PointAppend)
 		mover := c.Leader()

@@ -11,9 +11,9 @@ import (
 	"incusd/internal/clustertest/fixture"
 )
 
-// Two servers that were made from one template have the same key, one of them is a member already.
+// Two servers that were cloned from one template have the same key, one of them is a member already.
 // The other one joins all the same, with a key of its own, and the member notices nothing.
-func TestCopyOfAMembersMachineJoinsWithAnotherKey(t *testing.T) {
+func TestCloneOfAMembersHostJoinsWithAnotherKey(t *testing.T) {
 	c := clustertest.New(t, 2)
 	member := c.Servers()[1]
 	copied := c.AddServer(clustertest.CopyOf(member, "server.*"))
@@ -55,9 +55,9 @@ func TestMemberThatLostItsStoreTakesItsOwnPlace(t *testing.T) {
 	})
 }
 
-// A server in no cluster makes itself another key where its disk was copied to, once; a member keeps
+// A standalone server generates a new key once after its disk was cloned; a member keeps
 // its own.
-func TestStandaloneServerMakesItselfAnotherKeyOnAnotherMachine(t *testing.T) {
+func TestStandaloneServerGeneratesANewKeyOnAnotherHost(t *testing.T) {
 	c := &clustertest.Cluster{T: t, Net: clustertest.NewNetwork()}
 	template := c.AddServer(clustertest.OnMachine("first"))
 	key := fixture.MustLoadKeyPair(t, template).Fingerprint()
@@ -85,8 +85,8 @@ func TestStandaloneServerMakesItselfAnotherKeyOnAnotherMachine(t *testing.T) {
 	}
 }
 
-// State directories that are older than the note get it at the first start.
-func TestFirstStartNotesTheMachine(t *testing.T) {
+// State directories that are older than the record of the host's ID get it at the first start.
+func TestFirstStartRecordsTheHostID(t *testing.T) {
 	c := &clustertest.Cluster{T: t, Net: clustertest.NewNetwork()}
 	s := c.AddServer(clustertest.OnMachine("first"))
 	key := fixture.MustLoadKeyPair(t, s).Fingerprint()
@@ -104,9 +104,9 @@ func TestFirstStartNotesTheMachine(t *testing.T) {
 	}
 }
 
-// A member's whole disk was copied, and both machines run: the copy says what it is and takes no part,
+// A member's whole disk was copied, and both hosts run: the copy reports that it is one and does not participate,
 // also where somebody gives it another address. The member itself notices nothing.
-func TestCopyOfAWholeMemberTakesNoPart(t *testing.T) {
+func TestCloneOfAMemberDoesNotParticipate(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 3)
 		member := c.Servers()[1]
@@ -118,7 +118,7 @@ func TestCopyOfAWholeMemberTakesNoPart(t *testing.T) {
 		if err := copied.MoveTo(c.Context(), copied.Address(), false); !errors.Is(err, api.MemberCopied) {
 			t.Fatalf("a copy is moved: %v", err)
 		}
-		c.Eventually("the copy says what it is", func() error { return fixture.WantReason(fixture.SetConfig(copied, "user.x", "1"), api.MemberCopied) })
+		c.Eventually("the copy says what it is", func() error { return fixture.CheckReason(fixture.SetConfig(copied, "user.x", "1"), api.MemberCopied) })
 		if err := copied.Run(c.Context(), "POST", "/internal/cluster/reset", nil); err == nil {
 			t.Error("a copy was reset, which may remove the member's own pools")
 		}
@@ -139,7 +139,7 @@ func TestCopyOfAWholeMemberTakesNoPart(t *testing.T) {
 			t.Fatal(err)
 		}
 		member.MustStart()
-		c.Eventually("the one that was stopped is the copy now", func() error { return fixture.WantReason(fixture.SetConfig(member, "user.x", "1"), api.MemberCopied) })
+		c.Eventually("the one that was stopped is the copy now", func() error { return fixture.CheckReason(fixture.SetConfig(member, "user.x", "1"), api.MemberCopied) })
 		member.Stop()
 		c.Eventually("the copy is the member now", func() error { return fixture.SetConfig(copied, "user.x", "1") })
 	})

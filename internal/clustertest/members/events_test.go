@@ -12,7 +12,7 @@ import (
 
 // A client may listen on one member and ask another, as through a load balancer: it hears
 // the end of its operation all the same, and where everything happened.
-func TestEveryMemberTellsWhatHappensOnTheOthers(t *testing.T) {
+func TestEveryMemberStreamsTheEventsOfTheOthers(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 3)
 		all := c.Servers()

@@ -35,7 +35,7 @@ const sampleEvery = 560
 
 // TestEveryFailureAtEachStepEndsInTheRightRoles lets one or two servers of each kind fail, in each
 // way, at each step of whatever changes votes, members and addresses, in clusters of each size.
-// Where most of the voters are left the cluster goes on. Where they are not, it says so, changes
+// Where most of the voters are left the cluster continues. Where they are not, it says so, changes
 // nothing, and is right again when enough are back. In the end all is as the administrator wanted
 // it, and nothing that was acknowledged is lost.
 func TestEveryFailureAtEachStepEndsInTheRightRoles(t *testing.T) {
@@ -306,7 +306,7 @@ func (x *trial) run() {
 	configurations := x.configurations()
 	x.fail(victims, held)
 	time.Sleep(13 * time.Second) // longer than the threshold
-	x.judge(configurations)
+	x.checkSurvivors(configurations)
 	for len(x.down) > 0 {
 		i := max(0, slices.IndexFunc(x.down, func(s *clustertest.Server) bool { return x.votes(s, configurations) }))
 		x.back(x.down[i], stopped)
@@ -386,7 +386,7 @@ func (x *trial) start() (held *clustertest.Server) {
 	if x.name == "handover" {
 		x.down = append(x.down, x.subject)
 	}
-	time.Sleep(20 * time.Millisecond) // what goes on beside it
+	time.Sleep(20 * time.Millisecond) // concurrent activity
 	return held
 }
 
@@ -429,7 +429,7 @@ func (x *trial) cut(s *clustertest.Server) {
 	}
 }
 
-// back ends the failure of s. Those in stopped were not cut off.
+// back ends the failure of s. Those in stopped were not partitioned.
 func (x *trial) back(s *clustertest.Server, stopped []*clustertest.Server) {
 	if slices.Contains(stopped, s) {
 		<-x.ended
@@ -446,8 +446,8 @@ func (x *trial) back(s *clustertest.Server, stopped []*clustertest.Server) {
 	}
 }
 
-// judge checks what those do who are left, when they know that the others are not there.
-func (x *trial) judge(configurations []map[string]bool) {
+// checkSurvivors checks the remaining members once they have noticed the failure.
+func (x *trial) checkSurvivors(configurations []map[string]bool) {
 	if quorate(configurations, x.down, x.ids) || x.leader() != nil {
 		x.await("right roles of those who are left", x.settled)
 		x.awaitBy("those who fail are offline", x.downAreOffline)
@@ -488,7 +488,7 @@ func (x *trial) leader() *clustertest.Server {
 	return nil
 }
 
-// learnIDs notes the IDs of the members, and of those that are about to be.
+// learnIDs records the IDs of the members, and of those that are about to be.
 func (x *trial) learnIDs() {
 	for _, s := range x.c.Running() {
 		v := s.View()

@@ -13,7 +13,7 @@ import (
 	"incusd/internal/clustertest/fixture"
 )
 
-// slowly makes a server take its time to remove what it has, as real disks do.
+// slowly delays a server's removal of its resources, as real disks do.
 func slowly(s *clustertest.Server) {
 	s.Hardware.FailOn(func(action, _ string) error {
 		if action == "delete" {
@@ -64,7 +64,7 @@ func TestJoinWorksAtOnceTwentyTimes(t *testing.T) {
 			if token == "" {
 				token = first.MustToken(joiner.Host)
 			}
-			// What was cut off may have succeeded by now.
+			// The interrupted request may have succeeded by now.
 			if err := joiner.Join(c.Context(), token); err != nil && !(round%3 == 2 && errors.Is(err, api.AlreadyClustered)) {
 				t.Fatalf("round %d: join: %v", round, err)
 			}
@@ -91,7 +91,7 @@ func killedAt(c *clustertest.Cluster, s *clustertest.Server, point, token string
 }
 
 // The same join given again right after a crash waits until the cluster has said what became of the
-// first one, and goes on with that.
+// first one, and continues with that.
 func TestSameJoinWaitsUntilTheEarlierOneIsSettled(t *testing.T) {
 	for _, point := range []string{join.PointActivated, join.PointFinished} {
 		t.Run(point, func(t *testing.T) {
@@ -118,7 +118,7 @@ func TestSameJoinWaitsUntilTheEarlierOneIsSettled(t *testing.T) {
 	}
 }
 
-// A server was removed, and is killed before it has put the old cluster away. It joins at once after its
+// A server was removed, and is killed before it has discarded the old cluster's state. It joins at once after its
 // start, when nobody has told it yet that it is no member any more.
 func TestServerThatDoesNotKnowOfItsRemovalYetJoins(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {

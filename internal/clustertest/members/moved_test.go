@@ -8,10 +8,10 @@ import (
 	"incusd/internal/clustertest/fixture"
 )
 
-// A member for which another address was noted moves there and back while the one with the note is
+// A member for which another address was recorded moves there and back while the member with the record is
 // down, and that one never sees the moves, but only a snapshot of their end. It must not go by its
-// note then.
-func TestNoteOfAMoveEndsAlthoughItsMemberHasMovedBack(t *testing.T) {
+// record then.
+func TestRecordedAddressIsDroppedAlthoughItsMemberHasMovedBack(t *testing.T) {
 	for _, compacted := range []bool{false, true} {
 		t.Run(fmt.Sprintf("compacted %v", compacted), func(t *testing.T) {
 			t.Parallel()

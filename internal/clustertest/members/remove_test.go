@@ -93,7 +93,7 @@ func TestDeadMemberIsRemovedByForceAndLearnsIt(t *testing.T) {
 			}
 			dead.MustStart()
 			c.Eventually("it knows", func() error {
-				return fixture.WantReason(dead.Do(c.Context(), "PATCH", "/1.0", api.ServerPut{Config: api.ConfigMap{"user.x": "1"}}, nil), api.MemberRemoved)
+				return fixture.CheckReason(dead.Do(c.Context(), "PATCH", "/1.0", api.ServerPut{Config: api.ConfigMap{"user.x": "1"}}, nil), api.MemberRemoved)
 			})
 			if members, err := dead.Members(c.Context()); err != nil || len(members) != 3 {
 				t.Errorf("it shows %v, %v", members, err)
@@ -289,7 +289,7 @@ func TestTwoMembersAreRemovedAtTheSameTime(t *testing.T) {
 	c.RequireConverged()
 }
 
-func TestMemberThatIsCutOffIsRemovedAndLearnsIt(t *testing.T) {
+func TestPartitionedMemberIsRemovedAndLearnsIt(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 2)
 		var cutOff sync.Once
@@ -321,7 +321,7 @@ func TestNothingIsRemovedWithoutQuorum(t *testing.T) {
 	all := c.Servers()
 	c.Net.Isolate("m1", "m2", "m3")
 	c.Eventually("no quorum", func() error {
-		return fixture.WantReason(fixture.RemoveMember(c.Context(), all[0], "m3", true), api.NoQuorum)
+		return fixture.CheckReason(fixture.RemoveMember(c.Context(), all[0], "m3", true), api.NoQuorum)
 	})
 	if err := all[0].Do(c.Context(), "PUT", "/1.0/cluster", api.ClusterPut{}, nil); !errors.Is(err, api.NoQuorum) {
 		t.Errorf("leaving: %v", err)
@@ -332,7 +332,7 @@ func TestNothingIsRemovedWithoutQuorum(t *testing.T) {
 	c.Net.Heal()
 	fixture.RequireMembers(t, c, all[1], "m1", "m2", "m3")
 	c.Eventually("a member of a cluster that works is not reset", func() error {
-		return fixture.WantReason(all[0].Do(c.Context(), "POST", "/internal/cluster/reset?force=0", nil, nil), api.Conflict)
+		return fixture.CheckReason(all[0].Do(c.Context(), "POST", "/internal/cluster/reset?force=0", nil, nil), api.Conflict)
 	})
 	c.RequireConverged()
 }
@@ -353,7 +353,7 @@ func TestForcedRemovalOfALivingMemberLeavesItsData(t *testing.T) {
 		t.Fatal(err)
 	}
 	fixture.RequireMembers(t, c, all[1], "m1", "m2")
-	if err := fixture.WantReason(fixture.SetConfig(all[2], "user.x", "1"), api.MemberRemoved); err != nil {
+	if err := fixture.CheckReason(fixture.SetConfig(all[2], "user.x", "1"), api.MemberRemoved); err != nil {
 		t.Error(err)
 	}
 	if _, ok := all[2].Hardware.Has("storage-pool local"); !ok {
@@ -476,7 +476,7 @@ func TestDeadMemberIsReplacedUnderItsName(t *testing.T) {
 		t.Errorf("m3 is %+v", m)
 	}
 	all[2].MustStart()
-	c.Eventually("the old one knows", func() error { return fixture.WantReason(fixture.SetConfig(all[2], "user.x", "1"), api.MemberRemoved) })
+	c.Eventually("the old one knows", func() error { return fixture.CheckReason(fixture.SetConfig(all[2], "user.x", "1"), api.MemberRemoved) })
 }
 
 func TestMemberIsNotRemovedWhenOnlyClientsAreLeft(t *testing.T) {

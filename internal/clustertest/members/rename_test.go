@@ -128,7 +128,7 @@ func requireName(c *clustertest.Cluster, s *clustertest.Server, id, name, operat
 }
 
 // A rename takes nothing from the cluster: no write fails, nobody restarts, and all that belongs to
-// the member follows, also when it was away and after all were killed.
+// the member follows, also when it was offline and after all were killed.
 func TestMemberIsRenamedUnderLoad(t *testing.T) {
 	for _, who := range []string{"leader", "follower", "member that is away"} {
 		t.Run(who, func(t *testing.T) {

@@ -180,8 +180,8 @@ func TestConcurrentStopsOfTwoVotersOfFour(t *testing.T) {
 	}
 }
 
-// A member that says that it stops, and is cut off before it is done, comes back as any other.
-func TestMemberCutOffOnItsWayDownTakesItsWordBack(t *testing.T) {
+// A member that announces its stop, and is partitioned before it is done, comes back as any other.
+func TestMemberPartitionedDuringItsStopWithdrawsTheAnnouncement(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c, trap := trapped(t, 4, raftstore.PointPromote)
 		victim := pick(t, c, 'V')

@@ -25,15 +25,15 @@ func ignoreShutdowns(s *clustertest.Server) {
 // A container that has just started uses little of its memory, so that the target seems to have room for more.
 func TestEvacuationDoesNotOverfillItsTargets(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newEvacuationCluster(t, nil)
+		c := newEvacuationCluster(t, nil)
 		for n := range 7 {
-			b.launch(fmt.Sprint("c", n), "m2") // of 512 KiB
+			c.launch(fmt.Sprint("c", n), "m2") // of 512 KiB
 		}
-		b.m1.Hardware.SetFree(600<<10, 0)
-		b.m3.Hardware.SetFree(1100<<10, 0)
+		c.m1.Hardware.SetFree(600<<10, 0)
+		c.m3.Hardware.SetFree(1100<<10, 0)
 		time.Sleep(time.Minute) // virtual: the measurements of the launches expire
-		b.mustMaintain(b.m1, "evacuate", "m2", "")
-		if one, three := b.m1.Containers.Running(), b.m3.Containers.Running(); len(one) != 1 || len(three) != 2 {
+		c.mustMaintain(c.m1, "evacuate", "m2", "")
+		if one, three := c.m1.Containers.Running(), c.m3.Containers.Running(); len(one) != 1 || len(three) != 2 {
 			t.Errorf("m1 runs %d containers, and m3 %d", len(one), len(three))
 		}
 	})
@@ -41,21 +41,21 @@ func TestEvacuationDoesNotOverfillItsTargets(t *testing.T) {
 
 func TestEvacuationPlacesEachInstanceJustBeforeItsMove(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newEvacuationCluster(t, nil)
+		c := newEvacuationCluster(t, nil)
 		for _, name := range []string{"a1", "a2", "a3", "a4"} {
-			b.launch(name, "m2", withKey("boot.host_shutdown_timeout", "10"))
+			c.launch(name, "m2", withKey("boot.host_shutdown_timeout", "10"))
 		}
-		b.launch("db1", "m2", withKey(state.PlacementGroupKey, "db"), withKey("boot.host_shutdown_timeout", "1"))
+		c.launch("db1", "m2", withKey(state.PlacementGroupKey, "db"), withKey("boot.host_shutdown_timeout", "1"))
 		var plan []api.ClusterEvacuationStep
-		fixture.Must(t, b.m1.Do(b.Context(), "GET", "/internal/cluster/members/m2/evacuation", nil, &plan))
-		ignoreShutdowns(b.m2)
+		fixture.Must(t, c.m1.Do(c.Context(), "GET", "/internal/cluster/members/m2/evacuation", nil, &plan))
+		ignoreShutdowns(c.m2)
 		var launch sync.WaitGroup
 		launch.Go(func() {
 			time.Sleep(5 * time.Second) // virtual: the first four are halting
-			b.launch("db2", plan[4].Target, withKey(state.PlacementGroupKey, "db"))
+			c.launch("db2", plan[4].Target, withKey(state.PlacementGroupKey, "db"))
 		})
-		b.mustMaintain(b.m1, "evacuate", "m2", "")
-		if launch.Wait(); fixture.InstanceRow(b.Leader(), "db1").MemberID == fixture.InstanceRow(b.Leader(), "db2").MemberID {
+		c.mustMaintain(c.m1, "evacuate", "m2", "")
+		if launch.Wait(); fixture.InstanceRow(c.Leader(), "db1").MemberID == fixture.InstanceRow(c.Leader(), "db2").MemberID {
 			t.Error("the instances of the group share a member")
 		}
 	})
@@ -63,67 +63,67 @@ func TestEvacuationPlacesEachInstanceJustBeforeItsMove(t *testing.T) {
 
 func TestEvacuationWaitsForATargetThatRestarts(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newEvacuationCluster(t, nil)
-		b.launch("c1", "m2")
-		b.m1.Hardware.SetFree(1<<10, 0)
-		for _, stop := range []func(){b.m3.Stop, b.m3.Kill} {
+		c := newEvacuationCluster(t, nil)
+		c.launch("c1", "m2")
+		c.m1.Hardware.SetFree(1<<10, 0)
+		for _, stop := range []func(){c.m3.Stop, c.m3.Kill} {
 			stop()
 			var restart sync.WaitGroup
-			restart.Go(func() { time.Sleep(5 * time.Second); b.m3.MustStart() })
-			b.mustMaintain(b.m1, "evacuate", "m2", "")
+			restart.Go(func() { time.Sleep(5 * time.Second); c.m3.MustStart() })
+			c.mustMaintain(c.m1, "evacuate", "m2", "")
 			restart.Wait()
-			b.want(b.m3, ": c1*")
-			b.mustMaintain(b.m1, "restore", "m2", "")
+			c.want(c.m3, ": c1*")
+			c.mustMaintain(c.m1, "restore", "m2", "")
 		}
 	})
 }
 
 func TestRepeatedEvacuationWithForceStopKillsSlowContainers(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newEvacuationCluster(t, nil)
-		b.launch("c1", "m2", withKey("boot.host_shutdown_timeout", "3600"), withKey("cluster.evacuate", "force-stop"))
-		ignoreShutdowns(b.m2)
+		c := newEvacuationCluster(t, nil)
+		c.launch("c1", "m2", withKey("boot.host_shutdown_timeout", "3600"), withKey("cluster.evacuate", "force-stop"))
+		ignoreShutdowns(c.m2)
 		var first sync.WaitGroup
 		defer first.Wait()
-		first.Go(func() { _, _ = b.maintain(b.m1, "evacuate", "m2", "stateful-stop") })
+		first.Go(func() { _, _ = c.maintain(c.m1, "evacuate", "m2", "stateful-stop") })
 		time.Sleep(time.Minute)        // virtual
-		b.want(b.m2, "evacuated: c1*") // the action overrides the key
-		b.mustMaintain(b.m1, "evacuate", "m2", "force-stop")
-		b.want(b.m2, "evacuated: c1")
+		c.want(c.m2, "evacuated: c1*") // the action overrides the key
+		c.mustMaintain(c.m1, "evacuate", "m2", "force-stop")
+		c.want(c.m2, "evacuated: c1")
 	})
 }
 
 func TestSkippingARestorationEndsItsMoves(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newEvacuationCluster(t, nil)
+		c := newEvacuationCluster(t, nil)
 		for n := range 6 {
-			b.launch(fmt.Sprint("c", n), "m2")
+			c.launch(fmt.Sprint("c", n), "m2")
 		}
-		b.mustMaintain(b.m1, "evacuate", "m2", "")
-		ignoreShutdowns(b.m1)
-		ignoreShutdowns(b.m3)
+		c.mustMaintain(c.m1, "evacuate", "m2", "")
+		ignoreShutdowns(c.m1)
+		ignoreShutdowns(c.m3)
 		done := make(chan error)
-		go func() { _, err := b.maintain(b.m1, "restore", "m2", ""); done <- err }()
+		go func() { _, err := c.maintain(c.m1, "restore", "m2", ""); done <- err }()
 		time.Sleep(5 * time.Second) // virtual: the first four are halting
-		b.mustMaintain(b.m1, "restore", "m2", "skip")
+		c.mustMaintain(c.m1, "restore", "m2", "skip")
 		if err := <-done; err == nil || !strings.Contains(err.Error(), "A later request") {
 			t.Errorf("the first restoration has returned %v", err)
 		}
-		b.want(b.m2, ": c0* c1* c2* c3*")
+		c.want(c.m2, ": c0* c1* c2* c3*")
 	})
 }
 
 func TestInstanceThatAnEvacuationHasStoppedMovesWithTheLiveFlag(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newEvacuationCluster(t, nil)
-		b.launch("c1", "m2")
+		c := newEvacuationCluster(t, nil)
+		c.launch("c1", "m2")
 		post := api.InstancePost{Migration: true, Live: true} // the default of Incus's client
-		if err := b.m1.Run(b.Context(), "POST", "/1.0/instances/c1?target=m3", post); err == nil || !strings.Contains(err.Error(), "live container migration") {
+		if err := c.m1.Run(c.Context(), "POST", "/1.0/instances/c1?target=m3", post); err == nil || !strings.Contains(err.Error(), "live container migration") {
 			t.Errorf("the move of the running container has returned %v", err)
 		}
-		b.mustMaintain(b.m1, "evacuate", "m2", "stop")
-		fixture.Must(t, b.m1.Run(b.Context(), "POST", "/1.0/instances/c1?target=m3", post))
-		b.want(b.m3, ": c1*")
+		c.mustMaintain(c.m1, "evacuate", "m2", "stop")
+		fixture.Must(t, c.m1.Run(c.Context(), "POST", "/1.0/instances/c1?target=m3", post))
+		c.want(c.m3, ": c1*")
 	})
 }
 
@@ -132,35 +132,35 @@ func TestShutdownStopsTheRemainingContainersInTimeAndInOrder(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			fixture.Virtual(t, func(t *testing.T) {
-				b := newEvacuationCluster(t, nil)
-				b.launch("app", "m2", withKey("cluster.evacuate", "stop"), withKey("boot.stop.priority", "2"))
-				b.launch("db", "m2", withKey("cluster.evacuate", "stop"), withKey("boot.stop.priority", "1"))
+				c := newEvacuationCluster(t, nil)
+				c.launch("app", "m2", withKey("cluster.evacuate", "stop"), withKey("boot.stop.priority", "2"))
+				c.launch("db", "m2", withKey("cluster.evacuate", "stop"), withKey("boot.stop.priority", "1"))
 				if slowMove {
-					b.launch("slow", "m2", withKey("boot.host_shutdown_timeout", "900"))
+					c.launch("slow", "m2", withKey("boot.host_shutdown_timeout", "900"))
 				}
-				fixture.Must(t, b.m2.Do(b.Context(), "PATCH", "/1.0", api.ServerPut{Config: api.ConfigMap{"core.shutdown_action": "evacuate"}}, nil))
-				app, db := fixture.InstanceRow(b.m2, "app").ID, fixture.InstanceRow(b.m2, "db").ID
-				b.m2.Containers.FailOn(func(action, id string) error {
+				fixture.Must(t, c.m2.Do(c.Context(), "PATCH", "/1.0", api.ServerPut{Config: api.ConfigMap{"core.shutdown_action": "evacuate"}}, nil))
+				app, db := fixture.InstanceRow(c.m2, "app").ID, fixture.InstanceRow(c.m2, "db").ID
+				c.m2.Containers.FailOn(func(action, id string) error {
 					switch {
 					case action != "stop":
 					case id == app:
 						time.Sleep(time.Second) // virtual
 					case id != db:
 						return errors.New("ignored")
-					case slices.Contains(b.m2.Containers.Running(), app):
+					case slices.Contains(c.m2.Containers.Running(), app):
 						t.Error("db stops before app")
 					}
 					return nil
 				})
-				go func() { _ = b.m2.Do(b.Context(), "PUT", "/internal/shutdown", nil, nil) }()
+				go func() { _ = c.m2.Do(c.Context(), "PUT", "/internal/shutdown", nil, nil) }()
 				time.Sleep(6 * time.Minute) // virtual
-				if running := b.m2.Containers.Running(); slices.Contains(running, app) || slices.Contains(running, db) {
+				if running := c.m2.Containers.Running(); slices.Contains(running, app) || slices.Contains(running, db) {
 					t.Errorf("%d containers still run", len(running))
 				}
-				b.m2.Containers.PowerCut()
-				_, err := b.m2.WaitForEnd(b.Context())
+				c.m2.Containers.PowerCut()
+				_, err := c.m2.WaitForEnd(c.Context())
 				fixture.Must(t, err)
-				b.m2.MustStart()
+				c.m2.MustStart()
 			})
 		})
 	}
@@ -168,50 +168,50 @@ func TestShutdownStopsTheRemainingContainersInTimeAndInOrder(t *testing.T) {
 
 func TestEvacuationRepeatsTheMoveOfAGuestThatReboots(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newEvacuationCluster(t, nil)
-		b.launch("c1", "m2")
-		b.m1.Hardware.SetFree(1<<10, 0)
+		c := newEvacuationCluster(t, nil)
+		c.launch("c1", "m2")
+		c.m1.Hardware.SetFree(1<<10, 0)
 		held := &firstToReach{moves.PointRecorded, make(chan string, 1), make(chan error, 1)}
-		b.hold.Store(held)
+		c.hold.Store(held)
 		go func() {
 			<-held.caught
 			time.Sleep(2 * time.Minute) // virtual: a long copy
-			b.m2.Containers.Halt(fixture.InstanceRow(b.m2, "c1").ID, true)
+			c.m2.Containers.Halt(fixture.InstanceRow(c.m2, "c1").ID, true)
 			time.Sleep(time.Second) // virtual
 			held.release <- nil
 		}()
-		b.mustMaintain(b.m1, "evacuate", "m2", "")
-		b.want(b.m3, ": c1*")
+		c.mustMaintain(c.m1, "evacuate", "m2", "")
+		c.want(c.m3, ": c1*")
 	})
 }
 
 func TestSupersededEvacuationLeavesARestoredMemberInService(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newEvacuationCluster(t, nil)
-		b.launch("c1", "m2")
+		c := newEvacuationCluster(t, nil)
+		c.launch("c1", "m2")
 		held, done := &firstToReach{moves.PointStarted, make(chan string, 1), make(chan error, 1)}, make(chan error)
-		b.hold.Store(held)
-		go func() { _, err := b.maintain(b.m1, "evacuate", "m2", ""); done <- err }()
+		c.hold.Store(held)
+		go func() { _, err := c.maintain(c.m1, "evacuate", "m2", ""); done <- err }()
 		<-held.caught
-		b.mustMaintain(b.m1, "evacuate", "m2", "stop")
-		b.mustMaintain(b.m1, "restore", "m2", "skip")
+		c.mustMaintain(c.m1, "evacuate", "m2", "stop")
+		c.mustMaintain(c.m1, "restore", "m2", "skip")
 		held.release <- nil
 		if err := <-done; err == nil {
 			t.Error("the first evacuation has succeeded")
 		}
-		b.want(b.m2, ":")
+		c.want(c.m2, ":")
 	})
 }
 
 func TestTwoEqualEvacuationsBothSucceed(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newEvacuationCluster(t, nil)
-		b.launch("c1", "m2")
+		c := newEvacuationCluster(t, nil)
+		c.launch("c1", "m2")
 		held, done := &firstToReach{moves.PointStarted, make(chan string, 1), make(chan error, 1)}, make(chan error)
-		b.hold.Store(held)
-		go func() { _, err := b.maintain(b.m1, "evacuate", "m2", ""); done <- err }()
+		c.hold.Store(held)
+		go func() { _, err := c.maintain(c.m1, "evacuate", "m2", ""); done <- err }()
 		<-held.caught
-		b.mustMaintain(b.m1, "evacuate", "m2", "")
+		c.mustMaintain(c.m1, "evacuate", "m2", "")
 		held.release <- nil
 		fixture.Must(t, <-done)
 	})
@@ -219,16 +219,16 @@ func TestTwoEqualEvacuationsBothSucceed(t *testing.T) {
 
 func TestRestorationIgnoresAnInstanceThatIsBeingDeleted(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newEvacuationCluster(t, nil)
-		b.launch("c1", "m2")
-		b.launch("gone", "m2", func(post *api.InstancesPost) { post.Start = false })
-		b.mustMaintain(b.m1, "evacuate", "m2", "")
+		c := newEvacuationCluster(t, nil)
+		c.launch("c1", "m2")
+		c.launch("gone", "m2", func(post *api.InstancesPost) { post.Start = false })
+		c.mustMaintain(c.m1, "evacuate", "m2", "")
 		held, done := &firstToReach{instances.PointDeleteRecorded, make(chan string, 1), make(chan error, 1)}, make(chan error)
-		b.hold.Store(held)
-		go func() { done <- b.m1.Run(b.Context(), "DELETE", "/1.0/instances/gone", nil) }()
+		c.hold.Store(held)
+		go func() { done <- c.m1.Run(c.Context(), "DELETE", "/1.0/instances/gone", nil) }()
 		<-held.caught
-		b.mustMaintain(b.m1, "restore", "m2", "")
-		b.want(b.m2, ": c1*")
+		c.mustMaintain(c.m1, "restore", "m2", "")
+		c.want(c.m2, ": c1*")
 		held.release <- nil
 		fixture.Must(t, <-done)
 	})

@@ -27,20 +27,20 @@ func TestMaintenanceSurvivesAFaultAtEachStep(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			fixture.Virtual(t, func(t *testing.T) {
-				b := newEvacuationCluster(t, nil)
-				b.launch("c1", "m2")
-				b.launch("c2", "m2")
-				b.launch("keep", "m2", withKey("cluster.evacuate", "stop"))
+				c := newEvacuationCluster(t, nil)
+				c.launch("c1", "m2")
+				c.launch("c2", "m2")
+				c.launch("keep", "m2", withKey("cluster.evacuate", "stop"))
 				for _, point := range points {
 					t.Log(point)
-					b.interrupt("evacuate", point, role, fault)
-					b.want(b.m2, "evacuated: keep")
-					if running := len(b.m1.Containers.Running()) + len(b.m3.Containers.Running()); running != 2 {
+					c.interrupt("evacuate", point, role, fault)
+					c.want(c.m2, "evacuated: keep")
+					if running := len(c.m1.Containers.Running()) + len(c.m3.Containers.Running()); running != 2 {
 						t.Fatalf("%d containers run after the evacuation", running)
 					}
-					b.interrupt("restore", point, role, fault)
-					b.want(b.m2, ": c1* c2* keep*")
-					b.requireClean()
+					c.interrupt("restore", point, role, fault)
+					c.want(c.m2, ": c1* c2* keep*")
+					c.requireClean()
 				}
 			})
 		})
@@ -48,35 +48,35 @@ func TestMaintenanceSurvivesAFaultAtEachStep(t *testing.T) {
 }
 
 // interrupt injects a fault into the maintenance of m2, ends the fault, and repeats the request.
-func (b *evacuationCluster) interrupt(action, point, role, fault string) {
-	b.t.Helper()
+func (c *evacuationCluster) interrupt(action, point, role, fault string) {
+	c.t.Helper()
 	if point == moves.PointFailed {
-		defer fixture.FailNextStart(fixture.InstanceRow(b.m1, "c1").ID, b.Servers()...)()
+		defer fixture.FailNextStart(fixture.InstanceRow(c.m1, "c1").ID, c.Servers()...)()
 	}
 	held := &firstToReach{point, make(chan string, 1), make(chan error, 1)}
-	b.hold.Store(held)
+	c.hold.Store(held)
 	done := make(chan error, 1)
 	go func() {
-		_, err := b.maintain(b.m1, action, "m2", "")
+		_, err := c.maintain(c.m1, action, "m2", "")
 		done <- err
 	}()
 	var holder string
 	select {
 	case holder = <-held.caught:
 	case err := <-done:
-		b.t.Fatalf("%s has ended before %s: %v", action, point, err)
+		c.t.Fatalf("%s has ended before %s: %v", action, point, err)
 	}
-	victim := b.m2
+	victim := c.m2
 	if role == "leader" {
-		victim = b.Leader()
+		victim = c.Leader()
 	} else if role == "peer" && holder != "m2" {
-		victim = fixture.ServerNamed(b.Cluster, holder)
+		victim = fixture.ServerNamed(c.Cluster, holder)
 	} else if role == "peer" {
-		victim = b.m3
+		victim = c.m3
 	}
 	others := slices.DeleteFunc([]string{"m1", "m2", "m3"}, func(host string) bool { return host == victim.Host })
 	if fault == "partition" {
-		b.Net.Isolate(victim.Host, others...)
+		c.Net.Isolate(victim.Host, others...)
 		held.release <- nil
 	} else {
 		release := make(chan struct{})
@@ -84,23 +84,23 @@ func (b *evacuationCluster) interrupt(action, point, role, fault string) {
 			<-release
 			held.release <- map[bool]error{true: fixture.ErrCrash}[holder == victim.Host]
 		}()
-		fixture.KillHeld(b.Cluster, victim, release)
+		fixture.KillHeld(c.Cluster, victim, release)
 	}
 	if fault == "reboot" { // and the member first comes up alone, with a replica that may lack the moves
 		victim.Containers.PowerCut()
-		b.Net.Isolate(victim.Host, others...)
+		c.Net.Isolate(victim.Host, others...)
 		victim.MustStart()
 	}
 	time.Sleep(40 * time.Second) // virtual: past the timeouts of the move, and until the victim counts as offline
-	if b.Net.Heal(); fault == "kill" {
+	if c.Net.Heal(); fault == "kill" {
 		victim.MustStart()
 	}
 	<-done
-	b.Eventually("all members are online", func() error {
-		if slices.ContainsFunc(b.current().Members(), func(m *state.Member) bool { return m.Offline }) {
+	c.Eventually("all members are online", func() error {
+		if slices.ContainsFunc(c.current().Members(), func(m *state.Member) bool { return m.Offline }) {
 			return errors.New("one is offline")
 		}
-		return victim.Do(b.Context(), "PATCH", "/1.0/profiles/default", api.ProfilePut{}, nil)
+		return victim.Do(c.Context(), "PATCH", "/1.0/profiles/default", api.ProfilePut{}, nil)
 	})
-	b.mustMaintain(b.m1, action, "m2", "")
+	c.mustMaintain(c.m1, action, "m2", "")
 }

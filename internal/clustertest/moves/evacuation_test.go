@@ -44,55 +44,55 @@ type firstToReach struct {
 }
 
 func newEvacuationCluster(t *testing.T, networkConfig api.ConfigMap) *evacuationCluster {
-	b := &evacuationCluster{t: t, running: map[string]bool{}, runs: map[string]int{}}
-	b.Cluster = fixture.NewCluster(t, 3, func(host string) []func(*clustertest.Server) {
+	c := &evacuationCluster{t: t, running: map[string]bool{}, runs: map[string]int{}}
+	c.Cluster = fixture.NewCluster(t, 3, func(host string) []func(*clustertest.Server) {
 		return []func(*clustertest.Server){clustertest.WithRealPools, clustertest.OnFailpoint(func(point string) error {
-			if h := b.hold.Load(); h != nil && h.point == point && b.hold.CompareAndSwap(h, nil) {
+			if h := c.hold.Load(); h != nil && h.point == point && c.hold.CompareAndSwap(h, nil) {
 				h.caught <- host
 				return <-h.release
 			}
 			return nil
-		}), func(s *clustertest.Server) { s.Containers.OnPower = b.onPower }}
+		}), func(s *clustertest.Server) { s.Containers.OnPower = c.onPower }}
 	})
-	fixture.AwaitRoles(b.Cluster, fixture.Voters("m1", "m2", "m3"))
-	b.m1, b.m2, b.m3 = b.Servers()[0], b.Servers()[1], b.Servers()[2]
+	fixture.AwaitRoles(c.Cluster, fixture.Voters("m1", "m2", "m3"))
+	c.m1, c.m2, c.m3 = c.Servers()[0], c.Servers()[1], c.Servers()[2]
 	network := api.NetworksPost{Name: "br0", Type: "bridge"}
-	for _, s := range b.Servers() {
-		fixture.Must(t, b.m1.Do(b.Context(), "POST", "/1.0/storage-pools?target="+s.Host, api.StoragePoolsPost{Name: "local", Driver: "dir"}, nil))
-		fixture.Must(t, b.m1.Do(b.Context(), "POST", "/1.0/networks?target="+s.Host, network, nil))
+	for _, s := range c.Servers() {
+		fixture.Must(t, c.m1.Do(c.Context(), "POST", "/1.0/storage-pools?target="+s.Host, api.StoragePoolsPost{Name: "local", Driver: "dir"}, nil))
+		fixture.Must(t, c.m1.Do(c.Context(), "POST", "/1.0/networks?target="+s.Host, network, nil))
 	}
-	fixture.MustCreatePool(t, b.m1, "local")
+	fixture.MustCreatePool(t, c.m1, "local")
 	network.Config = networkConfig
-	fixture.Must(t, b.m1.Do(b.Context(), "POST", "/1.0/networks", network, nil))
-	fixture.ApplyLag(b.Cluster, 3)
-	return b
+	fixture.Must(t, c.m1.Do(c.Context(), "POST", "/1.0/networks", network, nil))
+	fixture.ApplyLag(c.Cluster, 3)
+	return c
 }
 
-func (b *evacuationCluster) onPower(s runtime.Spec, running bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if running && b.running[s.Name] {
-		b.t.Errorf("%s runs twice", s.Name)
+func (c *evacuationCluster) onPower(s runtime.Spec, running bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if running && c.running[s.Name] {
+		c.t.Errorf("%s runs twice", s.Name)
 	}
 	file := filepath.Join(s.Root, "runs")
-	if b.running[s.Name] = running; !running {
-		b.runs[s.Name]++
-		if err := os.WriteFile(file, []byte(strings.Repeat("x", b.runs[s.Name])), 0o600); err != nil {
-			b.t.Error(err)
+	if c.running[s.Name] = running; !running {
+		c.runs[s.Name]++
+		if err := os.WriteFile(file, []byte(strings.Repeat("x", c.runs[s.Name])), 0o600); err != nil {
+			c.t.Error(err)
 		}
-	} else if got, _ := os.ReadFile(file); len(got) != b.runs[s.Name] {
-		b.t.Errorf("%s has the data of run %d, want %d", s.Name, len(got), b.runs[s.Name])
+	} else if got, _ := os.ReadFile(file); len(got) != c.runs[s.Name] {
+		c.t.Errorf("%s has the data of run %d, want %d", s.Name, len(got), c.runs[s.Name])
 	}
 }
 
-func (b *evacuationCluster) launch(name, target string, change ...func(*api.InstancesPost)) {
-	b.t.Helper()
+func (c *evacuationCluster) launch(name, target string, change ...func(*api.InstancesPost)) {
+	c.t.Helper()
 	post := fixture.EmptyInstance(name)
 	post.Config, post.Devices["eth0"] = api.ConfigMap{}, api.ConfigMap{"type": "nic", "network": "br0"}
 	for _, f := range change {
 		f(&post)
 	}
-	fixture.Must(b.t, b.m1.Run(b.Context(), "POST", "/1.0/instances?target="+target, post))
+	fixture.Must(c.t, c.m1.Run(c.Context(), "POST", "/1.0/instances?target="+target, post))
 }
 
 func withKey(key, value string) func(*api.InstancesPost) {
@@ -100,7 +100,7 @@ func withKey(key, value string) func(*api.InstancesPost) {
 }
 
 // maintain evacuates or restores a member through another, and returns the operation's notes.
-func (b *evacuationCluster) maintain(via *clustertest.Server, action, member, mode string) (notes string, err error) {
+func (c *evacuationCluster) maintain(via *clustertest.Server, action, member, mode string) (notes string, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 	defer cancel()
 	var op api.Operation
@@ -117,20 +117,20 @@ func (b *evacuationCluster) maintain(via *clustertest.Server, action, member, mo
 	return notes, nil
 }
 
-func (b *evacuationCluster) mustMaintain(via *clustertest.Server, action, member, mode string) (notes string) {
-	b.t.Helper()
-	notes, err := b.maintain(via, action, member, mode)
-	fixture.Must(b.t, err)
+func (c *evacuationCluster) mustMaintain(via *clustertest.Server, action, member, mode string) (notes string) {
+	c.t.Helper()
+	notes, err := c.maintain(via, action, member, mode)
+	fixture.Must(c.t, err)
 	return notes
 }
 
 // current returns the leader's view, which has every acknowledged change.
-func (b *evacuationCluster) current() *state.View { return b.Leader().View().View }
+func (c *evacuationCluster) current() *state.View { return c.Leader().View().View }
 
 // want checks a member's maintenance state and its instances, such as "evacuated: a b*", where * marks one that runs.
-func (b *evacuationCluster) want(s *clustertest.Server, want string) {
-	b.t.Helper()
-	view := b.current()
+func (c *evacuationCluster) want(s *clustertest.Server, want string) {
+	c.t.Helper()
+	view := c.current()
 	m, _ := view.MemberByName(s.Host)
 	var names []string
 	for _, i := range view.InstancesOn(m.ID) {
@@ -142,16 +142,16 @@ func (b *evacuationCluster) want(s *clustertest.Server, want string) {
 	}
 	slices.Sort(names)
 	if got := strings.TrimSpace(m.Maintenance + ": " + strings.Join(names, " ")); got != want {
-		b.t.Fatalf("%s has %q, want %q", s.Host, got, want)
+		c.t.Fatalf("%s has %q, want %q", s.Host, got, want)
 	}
 }
 
-func (b *evacuationCluster) requireClean() {
-	b.t.Helper()
-	b.Eventually("the hosts have what the rows say", func() error {
-		for _, s := range b.Servers() {
+func (c *evacuationCluster) requireClean() {
+	c.t.Helper()
+	c.Eventually("the hosts have what the rows say", func() error {
+		for _, s := range c.Servers() {
 			view := s.View()
-			if len(view.Moves()) > 0 || view.Index() < b.current().Index() || slices.ContainsFunc(view.Members(), func(m *state.Member) bool { return m.Offline }) {
+			if len(view.Moves()) > 0 || view.Index() < c.current().Index() || slices.ContainsFunc(view.Members(), func(m *state.Member) bool { return m.Offline }) {
 				return fmt.Errorf("%s lags, misses a member, or has %d moves", s.Host, len(view.Moves()))
 			}
 			if err := fixture.CheckPools(s); err != nil {
@@ -164,25 +164,25 @@ func (b *evacuationCluster) requireClean() {
 
 func TestEvacuationFollowsItsPlanAndRestoreUndoesIt(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newEvacuationCluster(t, nil)
-		fixture.Must(t, b.m2.Do(b.Context(), "POST", fixture.CustomVolumes, api.StorageVolumesPost{Name: "shared"}, nil))
+		c := newEvacuationCluster(t, nil)
+		fixture.Must(t, c.m2.Do(c.Context(), "POST", fixture.CustomVolumes, api.StorageVolumesPost{Name: "shared"}, nil))
 		shared := func(post *api.InstancesPost) {
 			post.Devices["data"] = api.ConfigMap{"type": "disk", "pool": "local", "source": "shared", "path": "/srv"}
 		}
-		b.launch("db1", "m1", withKey(state.PlacementGroupKey, "db"))
-		b.launch("other1", "m3")
-		b.launch("other2", "m3")
-		b.launch("db2", "m2", withKey(state.PlacementGroupKey, "db"), withKey("boot.autostart", "false"))
-		b.launch("eph", "m2", func(post *api.InstancesPost) { post.Ephemeral = true })
-		b.launch("idle", "m2", func(post *api.InstancesPost) { post.Start = false })
-		b.launch("keep", "m2", withKey("cluster.evacuate", "stop"))
-		b.launch("p2p", "m2", func(post *api.InstancesPost) { post.Devices["eth0"] = api.ConfigMap{"type": "nic", "nictype": "p2p"} })
-		b.launch("share1", "m2", shared)
-		b.launch("share2", "m2", shared)
+		c.launch("db1", "m1", withKey(state.PlacementGroupKey, "db"))
+		c.launch("other1", "m3")
+		c.launch("other2", "m3")
+		c.launch("db2", "m2", withKey(state.PlacementGroupKey, "db"), withKey("boot.autostart", "false"))
+		c.launch("eph", "m2", func(post *api.InstancesPost) { post.Ephemeral = true })
+		c.launch("idle", "m2", func(post *api.InstancesPost) { post.Start = false })
+		c.launch("keep", "m2", withKey("cluster.evacuate", "stop"))
+		c.launch("p2p", "m2", func(post *api.InstancesPost) { post.Devices["eth0"] = api.ConfigMap{"type": "nic", "nictype": "p2p"} })
+		c.launch("share1", "m2", shared)
+		c.launch("share2", "m2", shared)
 		const before = ": db2* eph* idle keep* p2p* share1* share2*"
 
 		var plan []api.ClusterEvacuationStep
-		fixture.Must(t, b.m1.Do(b.Context(), "GET", "/internal/cluster/members/m2/evacuation", nil, &plan))
+		fixture.Must(t, c.m1.Do(c.Context(), "GET", "/internal/cluster/members/m2/evacuation", nil, &plan))
 		var got []string
 		for _, step := range plan {
 			if got = append(got, step.Instance+" "+step.Action+step.Target); step.Reason == "" {
@@ -192,9 +192,9 @@ func TestEvacuationFollowsItsPlanAndRestoreUndoesIt(t *testing.T) {
 		if want := "db2 migratem3, eph migratem1, keep stop, p2p stop, share1 stop, share2 stop, idle migratem1"; strings.Join(got, ", ") != want {
 			t.Fatalf("the plan is %+v", plan)
 		}
-		b.want(b.m2, before)
+		c.want(c.m2, before)
 
-		events, err := b.m1.Listen(b.Context(), "operation")
+		events, err := c.m1.Listen(c.Context(), "operation")
 		fixture.Must(t, err)
 		var progress sync.Map
 		go func() {
@@ -205,26 +205,26 @@ func TestEvacuationFollowsItsPlanAndRestoreUndoesIt(t *testing.T) {
 				}
 			}
 		}()
-		notes := b.mustMaintain(b.m1, "evacuate", "m2", "")
+		notes := c.mustMaintain(c.m1, "evacuate", "m2", "")
 		if !strings.Contains(notes, `"p2p" in project "default": device "eth0"`) || !strings.Contains(notes, `"share1"`) || strings.Contains(notes, "keep") {
 			t.Errorf("the notes are %q", notes)
 		}
-		b.want(b.m1, ": db1* eph* idle")
-		b.want(b.m2, "evacuated: keep p2p share1 share2")
-		b.want(b.m3, ": db2* other1* other2*")
+		c.want(c.m1, ": db1* eph* idle")
+		c.want(c.m2, "evacuated: keep p2p share1 share2")
+		c.want(c.m3, ": db2* other1* other2*")
 
 		for _, names := range [][2]string{{"m2", "renamed"}, {"renamed", "m2"}} {
-			fixture.Must(t, b.m1.Do(b.Context(), "POST", "/1.0/cluster/members/"+names[0], api.ClusterMemberPost{ServerName: names[1]}, nil))
-			if origin := fixture.InstanceRow(b.m1, "db2").Config[state.EvacuationOriginKey]; origin != names[1] {
+			fixture.Must(t, c.m1.Do(c.Context(), "POST", "/1.0/cluster/members/"+names[0], api.ClusterMemberPost{ServerName: names[1]}, nil))
+			if origin := fixture.InstanceRow(c.m1, "db2").Config[state.EvacuationOriginKey]; origin != names[1] {
 				t.Errorf("the origin is %q, want %q", origin, names[1])
 			}
 		}
-		b.mustMaintain(b.m3, "restore", "m2", "")
-		b.want(b.m2, before)
-		if origin := fixture.InstanceRow(b.Leader(), "db2").Config[state.EvacuationOriginKey]; origin != "" {
+		c.mustMaintain(c.m3, "restore", "m2", "")
+		c.want(c.m2, before)
+		if origin := fixture.InstanceRow(c.Leader(), "db2").Config[state.EvacuationOriginKey]; origin != "" {
 			t.Errorf("the origin is still %q", origin)
 		}
-		b.requireClean()
+		c.requireClean()
 		for _, text := range []string{`Migrating "db2" in project "default" to "m3"`, `Stopping "db2" in project "default"`,
 			`Starting "db2" in project "default"`, `Migrating "db2" in project "default" from "m3"`} {
 			if _, ok := progress.Load(text); !ok {
@@ -236,14 +236,14 @@ func TestEvacuationFollowsItsPlanAndRestoreUndoesIt(t *testing.T) {
 
 func TestEvacuationContinuesPastAFailedMove(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newEvacuationCluster(t, nil)
+		c := newEvacuationCluster(t, nil)
 		for _, name := range []string{"bad", "good", "picky"} {
-			b.launch(name, "m2")
+			c.launch(name, "m2")
 		}
-		b.launch("keep", "m2", withKey("cluster.evacuate", "stop"))
-		bad, picky := fixture.InstanceRow(b.m1, "bad").ID, fixture.InstanceRow(b.m1, "picky").ID
+		c.launch("keep", "m2", withKey("cluster.evacuate", "stop"))
+		bad, picky := fixture.InstanceRow(c.m1, "bad").ID, fixture.InstanceRow(c.m1, "picky").ID
 		var pickyFailed atomic.Bool
-		for _, s := range []*clustertest.Server{b.m1, b.m3} {
+		for _, s := range []*clustertest.Server{c.m1, c.m3} {
 			s.Containers.FailOn(func(action, id string) error {
 				if action == "start" && (id == bad || id == picky && pickyFailed.CompareAndSwap(false, true)) {
 					return errors.New("no such kernel feature")
@@ -251,37 +251,37 @@ func TestEvacuationContinuesPastAFailedMove(t *testing.T) {
 				return nil
 			})
 		}
-		_, err := b.maintain(b.m1, "evacuate", "m2", "")
+		_, err := c.maintain(c.m1, "evacuate", "m2", "")
 		if err == nil || !strings.Contains(err.Error(), `"bad" in project "default": The instance did not start`) || strings.Contains(err.Error(), "picky") {
 			t.Fatalf("the evacuation has returned %v", err)
 		}
-		b.want(b.m2, ": bad* keep*")
+		c.want(c.m2, ": bad* keep*")
 
-		b.mustMaintain(b.m1, "evacuate", "m2", "stop")
-		b.want(b.m2, "evacuated: bad keep")
-		b.m1.Containers.FailOn(nil)
-		b.m3.Containers.FailOn(nil)
-		b.mustMaintain(b.m1, "evacuate", "m2", "")
-		b.want(b.m2, "evacuated: keep")
+		c.mustMaintain(c.m1, "evacuate", "m2", "stop")
+		c.want(c.m2, "evacuated: bad keep")
+		c.m1.Containers.FailOn(nil)
+		c.m3.Containers.FailOn(nil)
+		c.mustMaintain(c.m1, "evacuate", "m2", "")
+		c.want(c.m2, "evacuated: keep")
 
-		b.mustMaintain(b.m1, "evacuate", "m3", "") // its instances still belong on m2
-		b.want(b.m1, ": bad* good* picky*")
-		b.mustMaintain(b.m1, "restore", "m3", "")
-		b.mustMaintain(b.m1, "restore", "m2", "skip")
-		b.want(b.m2, ": keep*")
-		b.mustMaintain(b.m1, "restore", "m2", "")
-		b.want(b.m2, ": bad* good* keep* picky*")
-		b.requireClean()
+		c.mustMaintain(c.m1, "evacuate", "m3", "") // its instances still belong on m2
+		c.want(c.m1, ": bad* good* picky*")
+		c.mustMaintain(c.m1, "restore", "m3", "")
+		c.mustMaintain(c.m1, "restore", "m2", "skip")
+		c.want(c.m2, ": keep*")
+		c.mustMaintain(c.m1, "restore", "m2", "")
+		c.want(c.m2, ": bad* good* keep* picky*")
+		c.requireClean()
 	})
 }
 
 // A restoration learns of the other operation through the owner's API.
 func TestMaintenanceWaitsForABusyInstance(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newEvacuationCluster(t, nil)
-		b.launch("c1", "m2")
+		c := newEvacuationCluster(t, nil)
+		c.launch("c1", "m2")
 		for _, action := range []string{"evacuate", "restore"} {
-			owner := fixture.ServerNamed(b.Cluster, b.current().MemberName(fixture.InstanceRow(b.Leader(), "c1").MemberID))
+			owner := fixture.ServerNamed(c.Cluster, c.current().MemberName(fixture.InstanceRow(c.Leader(), "c1").MemberID))
 			var once sync.Once
 			restarting, restarted := make(chan struct{}), make(chan error)
 			owner.Containers.FailOn(func(action, _ string) error {
@@ -291,38 +291,38 @@ func TestMaintenanceWaitsForABusyInstance(t *testing.T) {
 				return nil
 			})
 			go func() {
-				restarted <- owner.Run(b.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "restart", Force: true})
+				restarted <- owner.Run(c.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "restart", Force: true})
 			}()
 			<-restarting
-			b.mustMaintain(b.m1, action, "m2", "")
+			c.mustMaintain(c.m1, action, "m2", "")
 			fixture.Must(t, <-restarted)
 		}
-		b.want(b.m2, ": c1*")
+		c.want(c.m2, ": c1*")
 	})
 }
 
 func TestEvacuationWithoutRoomOrWithoutItsMember(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newEvacuationCluster(t, nil)
-		b.launch("c1", "m2")
-		b.m1.Hardware.SetFree(1<<10, 0)
-		b.m3.Hardware.SetFree(1<<10, 0)
-		if _, err := b.maintain(b.m1, "evacuate", "m2", "migrate"); err == nil || !strings.Contains(err.Error(), "m1, m3: not enough memory") {
+		c := newEvacuationCluster(t, nil)
+		c.launch("c1", "m2")
+		c.m1.Hardware.SetFree(1<<10, 0)
+		c.m3.Hardware.SetFree(1<<10, 0)
+		if _, err := c.maintain(c.m1, "evacuate", "m2", "migrate"); err == nil || !strings.Contains(err.Error(), "m1, m3: not enough memory") {
 			t.Fatalf("the instance must move, and the evacuation has returned %v", err)
 		}
-		b.want(b.m2, ": c1*")
-		if notes := b.mustMaintain(b.m1, "evacuate", "m2", ""); !strings.Contains(notes, "not enough memory") {
+		c.want(c.m2, ": c1*")
+		if notes := c.mustMaintain(c.m1, "evacuate", "m2", ""); !strings.Contains(notes, "not enough memory") {
 			t.Errorf("the notes are %q", notes)
 		}
-		b.want(b.m2, "evacuated: c1")
-		b.mustMaintain(b.m1, "restore", "m2", "")
+		c.want(c.m2, "evacuated: c1")
+		c.mustMaintain(c.m1, "restore", "m2", "")
 
-		b.m2.Kill()
-		if _, err := b.maintain(b.m1, "evacuate", "m2", ""); !errors.Is(err, api.MemberOffline) {
+		c.m2.Kill()
+		if _, err := c.maintain(c.m1, "evacuate", "m2", ""); !errors.Is(err, api.MemberOffline) {
 			t.Errorf("evacuate a member that has just failed: %v", err)
 		}
 		time.Sleep(time.Minute) // virtual
-		if notes := b.mustMaintain(b.m1, "evacuate", "m2", ""); !strings.Contains(notes, "its member is offline") {
+		if notes := c.mustMaintain(c.m1, "evacuate", "m2", ""); !strings.Contains(notes, "its member is offline") {
 			t.Errorf("the notes are %q", notes)
 		}
 	})
@@ -331,11 +331,11 @@ func TestEvacuationWithoutRoomOrWithoutItsMember(t *testing.T) {
 func TestEvacuationMovesFourInstancesAtOnce(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		const boot = 20 * time.Second
-		b := newEvacuationCluster(t, nil)
+		c := newEvacuationCluster(t, nil)
 		for n := range 8 {
-			b.launch(fmt.Sprint("c", n), "m2")
+			c.launch(fmt.Sprint("c", n), "m2")
 		}
-		for _, s := range b.Servers() {
+		for _, s := range c.Servers() {
 			s.Containers.FailOn(func(action, _ string) error {
 				if action == "start" {
 					time.Sleep(boot) // virtual
@@ -345,7 +345,7 @@ func TestEvacuationMovesFourInstancesAtOnce(t *testing.T) {
 		}
 		for _, action := range []string{"evacuate", "restore"} {
 			begun := time.Now()
-			if b.mustMaintain(b.m1, action, "m2", ""); time.Since(begun)/boot != 2 {
+			if c.mustMaintain(c.m1, action, "m2", ""); time.Since(begun)/boot != 2 {
 				t.Errorf("%s has taken %v, want two rounds of %v", action, time.Since(begun), boot)
 			}
 		}
@@ -354,44 +354,44 @@ func TestEvacuationMovesFourInstancesAtOnce(t *testing.T) {
 
 func TestInterruptedEvacuationResumesByItself(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newEvacuationCluster(t, nil)
-		b.launch("c1", "m2")
+		c := newEvacuationCluster(t, nil)
+		c.launch("c1", "m2")
 		held := &firstToReach{moves.PointRecorded, make(chan string, 1), make(chan error, 1)}
-		b.hold.Store(held)
-		go func() { _, _ = b.maintain(b.m2, "evacuate", "m2", "") }()
+		c.hold.Store(held)
+		go func() { _, _ = c.maintain(c.m2, "evacuate", "m2", "") }()
 		<-held.caught
-		if _, err := b.maintain(b.m1, "restore", "m2", ""); err == nil || !strings.Contains(err.Error(), "being evacuated") {
+		if _, err := c.maintain(c.m1, "restore", "m2", ""); err == nil || !strings.Contains(err.Error(), "being evacuated") {
 			t.Errorf("a restoration during the evacuation: %v", err)
 		}
 		release := make(chan struct{})
 		go func() { <-release; held.release <- fixture.ErrCrash }()
-		fixture.KillHeld(b.Cluster, b.m2, release)
+		fixture.KillHeld(c.Cluster, c.m2, release)
 		time.Sleep(2 * time.Minute) // virtual: the leader would have ended any other evacuation
-		b.want(b.m2, "evacuating: c1*")
-		b.m2.MustStart()
-		b.Eventually("m2 is evacuated", func() error {
-			if m, _ := b.current().MemberByName("m2"); m.Maintenance != state.MaintenanceEvacuated {
+		c.want(c.m2, "evacuating: c1*")
+		c.m2.MustStart()
+		c.Eventually("m2 is evacuated", func() error {
+			if m, _ := c.current().MemberByName("m2"); m.Maintenance != state.MaintenanceEvacuated {
 				return errors.New("it is " + m.Maintenance)
 			}
 			return nil
 		})
-		b.want(b.m2, "evacuated:")
+		c.want(c.m2, "evacuated:")
 	})
 }
 
 func TestEvacuationWaitsForASnapshot(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := fixture.NewMoveCluster(t)
-		m1 := b.Servers()[0]
+		c := fixture.NewMoveCluster(t)
+		m1 := c.Servers()[0]
 		held := &fixture.HeldPoint{Point: snapshots.PointRecorded, Caught: make(chan struct{}), Release: make(chan error, 1)}
-		b.Hold.Store(held)
+		c.Hold.Store(held)
 		var snapshot sync.WaitGroup
 		defer snapshot.Wait()
-		snapshot.Go(func() { _ = m1.Run(b.Context(), "POST", "/1.0/instances/c1/snapshots", api.InstanceSnapshotsPost{}) })
+		snapshot.Go(func() { _ = m1.Run(c.Context(), "POST", "/1.0/instances/c1/snapshots", api.InstanceSnapshotsPost{}) })
 		<-held.Caught
 		time.AfterFunc(10*time.Second, func() { held.Release <- nil })
-		fixture.Must(t, m1.Run(b.Context(), "POST", "/1.0/cluster/members/m2/state", api.ClusterMemberStatePost{Action: "evacuate", Mode: "migrate"}))
-		if owner := b.Owner(); owner.Host == "m2" || len(owner.Containers.Running()) != 1 {
+		fixture.Must(t, m1.Run(c.Context(), "POST", "/1.0/cluster/members/m2/state", api.ClusterMemberStatePost{Action: "evacuate", Mode: "migrate"}))
+		if owner := c.Owner(); owner.Host == "m2" || len(owner.Containers.Running()) != 1 {
 			t.Errorf("%s owns the container, and runs %v", owner.Host, owner.Containers.Running())
 		}
 	})
@@ -399,37 +399,37 @@ func TestEvacuationWaitsForASnapshot(t *testing.T) {
 
 func TestShutdownActionLeavesAnEvacuatedMemberAlone(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newEvacuationCluster(t, nil)
-		b.launch("c1", "m2")
-		fixture.Must(t, b.m1.Do(b.Context(), "PATCH", "/1.0", api.ServerPut{Config: api.ConfigMap{"core.shutdown_action": "evacuate"}}, nil))
-		b.mustMaintain(b.m1, "evacuate", "m2", "stop")
-		fixture.Must(t, b.m2.Do(b.Context(), "PUT", "/internal/shutdown", nil, nil))
-		_, err := b.m2.WaitForEnd(b.Context())
+		c := newEvacuationCluster(t, nil)
+		c.launch("c1", "m2")
+		fixture.Must(t, c.m1.Do(c.Context(), "PATCH", "/1.0", api.ServerPut{Config: api.ConfigMap{"core.shutdown_action": "evacuate"}}, nil))
+		c.mustMaintain(c.m1, "evacuate", "m2", "stop")
+		fixture.Must(t, c.m2.Do(c.Context(), "PUT", "/internal/shutdown", nil, nil))
+		_, err := c.m2.WaitForEnd(c.Context())
 		fixture.Must(t, err)
-		b.want(b.m2, "evacuated: c1")
-		b.m2.MustStart()
+		c.want(c.m2, "evacuated: c1")
+		c.m2.MustStart()
 	})
 }
 
 func TestShutdownActionEvacuates(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newEvacuationCluster(t, nil)
-		b.launch("moves", "m2")
-		b.launch("stays", "m2", withKey("cluster.evacuate", "stop"))
-		fixture.Must(t, b.m1.Do(b.Context(), "PATCH", "/1.0", api.ServerPut{Config: api.ConfigMap{"core.shutdown_action": "evacuate"}}, nil))
-		fixture.Must(t, b.m2.Do(b.Context(), "GET", "/1.0/cluster/members", nil, nil))
-		fixture.Must(t, b.m2.Do(b.Context(), "PUT", "/internal/shutdown", nil, nil))
-		_, err := b.m2.WaitForEnd(b.Context())
+		c := newEvacuationCluster(t, nil)
+		c.launch("moves", "m2")
+		c.launch("stays", "m2", withKey("cluster.evacuate", "stop"))
+		fixture.Must(t, c.m1.Do(c.Context(), "PATCH", "/1.0", api.ServerPut{Config: api.ConfigMap{"core.shutdown_action": "evacuate"}}, nil))
+		fixture.Must(t, c.m2.Do(c.Context(), "GET", "/1.0/cluster/members", nil, nil))
+		fixture.Must(t, c.m2.Do(c.Context(), "PUT", "/internal/shutdown", nil, nil))
+		_, err := c.m2.WaitForEnd(c.Context())
 		fixture.Must(t, err)
-		b.want(b.m2, "evacuated: stays")
-		if n := len(b.m1.Containers.Running()) + len(b.m3.Containers.Running()); n != 1 {
+		c.want(c.m2, "evacuated: stays")
+		if n := len(c.m1.Containers.Running()) + len(c.m3.Containers.Running()); n != 1 {
 			t.Errorf("%d containers run", n)
 		}
-		if _, err := b.maintain(b.m1, "restore", "m2", ""); !errors.Is(err, api.MemberOffline) {
+		if _, err := c.maintain(c.m1, "restore", "m2", ""); !errors.Is(err, api.MemberOffline) {
 			t.Errorf("restore a member that is down: %v", err)
 		}
-		b.m2.MustStart()
-		b.mustMaintain(b.m1, "restore", "m2", "")
-		b.want(b.m2, ": moves* stays*")
+		c.m2.MustStart()
+		c.mustMaintain(c.m1, "restore", "m2", "")
+		c.want(c.m2, ": moves* stays*")
 	})
 }

@@ -14,37 +14,37 @@ import (
 
 func TestFailedEvacuationReturnsALaggingMemberToService(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newEvacuationCluster(t, nil)
-		b.launch("c1", "m2")
-		b.m2.Lag(fixture.Lag)
+		c := newEvacuationCluster(t, nil)
+		c.launch("c1", "m2")
+		c.m2.Lag(fixture.Lag)
 		held := &firstToReach{point: evacuation.PointBegun, caught: make(chan string, 1), release: make(chan error, 1)}
 		held.release <- errors.New("the first step fails")
-		b.hold.Store(held)
-		if _, err := b.maintain(b.m2, "evacuate", "m2", ""); err == nil {
+		c.hold.Store(held)
+		if _, err := c.maintain(c.m2, "evacuate", "m2", ""); err == nil {
 			t.Fatal("the evacuation has succeeded")
 		}
-		b.want(b.m2, ": c1*")
-		b.mustMaintain(b.m2, "evacuate", "m2", "")
-		b.want(b.m2, "evacuated:")
+		c.want(c.m2, ": c1*")
+		c.mustMaintain(c.m2, "evacuate", "m2", "")
+		c.want(c.m2, "evacuated:")
 	})
 }
 
 func TestEvacuationOfAMemberThatIsFarBehindResumesWhenItHasCaughtUp(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newEvacuationCluster(t, nil)
-		b.launch("c1", "m2")
+		c := newEvacuationCluster(t, nil)
+		c.launch("c1", "m2")
 		time.Sleep(time.Second) // virtual; for the audit entries
-		b.m2.Lag(time.Hour)
-		if _, err := b.maintain(b.m2, "evacuate", "m2", ""); err == nil || !strings.Contains(err.Error(), "has recorded a change") {
+		c.m2.Lag(time.Hour)
+		if _, err := c.maintain(c.m2, "evacuate", "m2", ""); err == nil || !strings.Contains(err.Error(), "has recorded a change") {
 			t.Fatalf("the evacuation has returned %v", err)
 		}
-		b.m2.Lag(0)
-		b.Eventually("the member is evacuated", func() error {
-			if m, _ := b.m1.View().MemberByName("m2"); m.Maintenance != state.MaintenanceEvacuated {
+		c.m2.Lag(0)
+		c.Eventually("the member is evacuated", func() error {
+			if m, _ := c.m1.View().MemberByName("m2"); m.Maintenance != state.MaintenanceEvacuated {
 				return fmt.Errorf("it is %q", m.Maintenance)
 			}
 			return nil
 		})
-		b.want(b.m2, "evacuated:")
+		c.want(c.m2, "evacuated:")
 	})
 }

@@ -15,57 +15,57 @@ import (
 
 func TestMoveBetweenPoolsStartsFromTheNewRootOnALaggingFollower(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := fixture.NewMoveCluster(t)
-		m2 := b.Servers()[1]
+		c := fixture.NewMoveCluster(t)
+		m2 := c.Servers()[1]
 		if m2.Leads() {
 			t.Fatal("m2 leads")
 		}
 		held := &fixture.HeldPoint{Point: moves.PointPrepared, Caught: make(chan struct{}), Release: make(chan error, 1)}
-		b.Hold.Store(held)
+		c.Hold.Store(held)
 		done := make(chan error)
-		go func() { done <- b.Move(m2, "", api.InstancePost{Pool: "fast"}) }()
+		go func() { done <- c.Move(m2, "", api.InstancePost{Pool: "fast"}) }()
 		<-held.Caught
-		b.Lags.Store(&m2.Host)
-		fixture.Must(t, fixture.SetConfig(b.Leader(), "user.x", "1"))
+		c.Lags.Store(&m2.Host)
+		fixture.Must(t, fixture.SetConfig(c.Leader(), "user.x", "1"))
 		held.Release <- nil
 		fixture.Must(t, <-done)
-		b.Lags.Store(nil)
+		c.Lags.Store(nil)
 		if root := m2.Containers.Spec(fixture.InstanceRow(m2, "c1").ID).Root; !strings.Contains(root, "/fast/") {
 			t.Errorf("the container runs on %s", root)
 		}
-		b.RequireRunsOn("m2")
+		c.RequireRunsOn("m2")
 	})
 }
 
 func TestGuestThatRebootsDuringThePrecopyCancelsTheMove(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := fixture.NewMoveCluster(t)
-		m2 := b.Servers()[1]
-		held, done := b.MoveUntil(moves.PointRecorded, m2, "m3")
+		c := fixture.NewMoveCluster(t)
+		m2 := c.Servers()[1]
+		held, done := c.MoveUntil(moves.PointRecorded, m2, "m3")
 		m2.Containers.Halt(fixture.InstanceRow(m2, "c1").ID, true)
 		time.Sleep(time.Second) // virtual
 		held.Release <- nil
 		if err := <-done; err == nil || !strings.Contains(err.Error(), "rebooted during its move") {
 			t.Errorf("the move has returned %v", err)
 		}
-		b.RequireRunsOn("m2")
+		c.RequireRunsOn("m2")
 	})
 }
 
 func TestRollbackAfterTheRequestHasEndedStartsTheContainer(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := fixture.NewMoveCluster(t)
-		m2, m3 := b.Servers()[1], b.Servers()[2]
-		fixture.Must(t, m2.Do(b.Context(), "PATCH", "/1.0/instances/c1", api.InstancePut{Config: api.ConfigMap{"boot.autostart": "false"}}, nil))
+		c := fixture.NewMoveCluster(t)
+		m2, m3 := c.Servers()[1], c.Servers()[2]
+		fixture.Must(t, m2.Do(c.Context(), "PATCH", "/1.0/instances/c1", api.InstancePut{Config: api.ConfigMap{"boot.autostart": "false"}}, nil))
 		m3.Containers.FailOn(func(action, _ string) error {
 			return map[string]error{"start": errors.New("no such kernel feature")}[action]
 		})
-		held, done := b.MoveUntil(moves.PointSwitched, m2, "m3")
-		b.CancelOperation(m2)
+		held, done := c.MoveUntil(moves.PointSwitched, m2, "m3")
+		c.CancelOperation(m2)
 		<-done
 		time.Sleep(10 * time.Second) // virtual
 		held.Release <- nil
-		b.RequireRunsOn("m2")
+		c.RequireRunsOn("m2")
 	})
 }
 
@@ -96,23 +96,23 @@ func TestMoveWithoutACopyChecksItsChanges(t *testing.T) {
 
 func TestVolumeDoesNotMoveFromUnderAContainerWhoseProfileHasLostIt(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newEvacuationCluster(t, nil)
-		fixture.Must(t, b.m2.Do(b.Context(), "POST", fixture.CustomVolumes, api.StorageVolumesPost{Name: "data"}, nil))
+		c := newEvacuationCluster(t, nil)
+		fixture.Must(t, c.m2.Do(c.Context(), "POST", fixture.CustomVolumes, api.StorageVolumesPost{Name: "data"}, nil))
 		disk := api.ProfilePut{Devices: map[string]api.ConfigMap{"data": {"type": "disk", "pool": "local", "source": "data", "path": "/srv"}}}
-		fixture.Must(t, b.m2.Do(b.Context(), "PUT", "/1.0/profiles/default", disk, nil))
-		b.launch("c1", "m2")
+		fixture.Must(t, c.m2.Do(c.Context(), "PUT", "/1.0/profiles/default", disk, nil))
+		c.launch("c1", "m2")
 
 		held := &firstToReach{snapshots.PointRecorded, make(chan string, 1), make(chan error, 1)}
-		b.hold.Store(held)
+		c.hold.Store(held)
 		var busy sync.WaitGroup
 		defer busy.Wait()
-		busy.Go(func() { _ = b.m2.Run(b.Context(), "POST", "/1.0/instances/c1/snapshots", api.InstanceSnapshotsPost{}) })
+		busy.Go(func() { _ = c.m2.Run(c.Context(), "POST", "/1.0/instances/c1/snapshots", api.InstanceSnapshotsPost{}) })
 		<-held.caught
 		time.AfterFunc(10*time.Second, func() { held.release <- nil })
-		busy.Go(func() { _ = b.m2.Do(b.Context(), "PUT", "/1.0/profiles/default", api.ProfilePut{}, nil) })
+		busy.Go(func() { _ = c.m2.Do(c.Context(), "PUT", "/1.0/profiles/default", api.ProfilePut{}, nil) })
 		time.Sleep(time.Second) // virtual
 		post := api.StorageVolumePost{Name: "data", Migration: true, Source: api.StorageVolumeSource{Location: "m2"}}
-		if err := b.m2.Run(b.Context(), "POST", fixture.CustomVolumes+"/data?target=m3", post); err == nil || !strings.Contains(err.Error(), "still mounted") {
+		if err := c.m2.Run(c.Context(), "POST", fixture.CustomVolumes+"/data?target=m3", post); err == nil || !strings.Contains(err.Error(), "still mounted") {
 			t.Errorf("the move has returned %v", err)
 		}
 	})
@@ -120,23 +120,23 @@ func TestVolumeDoesNotMoveFromUnderAContainerWhoseProfileHasLostIt(t *testing.T)
 
 func TestCancelledCopyLeavesNothing(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := fixture.NewMoveCluster(t)
-		m1 := b.Servers()[0]
+		c := fixture.NewMoveCluster(t)
+		m1 := c.Servers()[0]
 		instance := api.InstancesPost{Name: "c2", Source: api.InstanceSource{Type: "copy", Source: "c1"}}
 		instance.Devices = map[string]api.ConfigMap{"data": {"type": "none"}}
 		volume := api.StorageVolumesPost{Name: "copy", Source: map[string]any{"type": "copy", "pool": "local", "name": "data", "location": "m2"}}
 		for path, post := range map[string]any{"/1.0/instances": instance, fixture.CustomVolumes: volume} {
-			b.Net.Delay("m2", "m1", 300*time.Millisecond)
+			c.Net.Delay("m2", "m1", 300*time.Millisecond)
 			done := make(chan error)
-			go func() { done <- m1.Run(b.Context(), "POST", path+"?target=m1", post) }()
+			go func() { done <- m1.Run(c.Context(), "POST", path+"?target=m1", post) }()
 			time.Sleep(time.Second) // virtual: the transfer needs more round trips
-			b.CancelOperation(m1)
+			c.CancelOperation(m1)
 			if err := <-done; err == nil {
 				t.Errorf("the cancelled POST %s has succeeded", path)
 			}
-			b.Net.Heal()
-			b.RequireRunsOn("m2")
-			if len(m1.View().Instances("")) > 1 || m1.Do(b.Context(), "GET", fixture.CustomVolumes+"/copy", nil, nil) == nil {
+			c.Net.Heal()
+			c.RequireRunsOn("m2")
+			if len(m1.View().Instances("")) > 1 || m1.Do(c.Context(), "GET", fixture.CustomVolumes+"/copy", nil, nil) == nil {
 				t.Errorf("the cancelled POST %s has left its copy", path)
 			}
 		}
@@ -145,14 +145,14 @@ func TestCancelledCopyLeavesNothing(t *testing.T) {
 
 func TestOperationOfAMemberThatRespondsLateIsFound(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := fixture.NewMoveCluster(t)
-		m1, m2 := b.Servers()[0], b.Servers()[1]
-		held, done := b.MoveUntil(moves.PointRecorded, m2, "m3")
+		c := fixture.NewMoveCluster(t)
+		m1, m2 := c.Servers()[0], c.Servers()[1]
+		held, done := c.MoveUntil(moves.PointRecorded, m2, "m3")
 		var ops map[string][]string
-		fixture.Must(t, m2.Do(b.Context(), "GET", "/1.0/operations", nil, &ops))
-		b.Net.Cut("m1", "m2")
-		time.AfterFunc(7*time.Second, b.Net.Heal)
-		if err := m1.Do(b.Context(), "GET", ops["running"][0], nil, nil); err != nil {
+		fixture.Must(t, m2.Do(c.Context(), "GET", "/1.0/operations", nil, &ops))
+		c.Net.Cut("m1", "m2")
+		time.AfterFunc(7*time.Second, c.Net.Heal)
+		if err := m1.Do(c.Context(), "GET", ops["running"][0], nil, nil); err != nil {
 			t.Error(err)
 		}
 		held.Release <- nil

@@ -26,20 +26,20 @@ func TestMoveSurvivesAFaultAtEachStep(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			fixture.Virtual(t, func(t *testing.T) {
-				b := fixture.NewMoveCluster(t)
+				c := fixture.NewMoveCluster(t)
 				if name == "source kill" { // the key must not keep a container down that a move has stopped
-					fixture.Must(t, b.Owner().Do(b.Context(), "PATCH", "/1.0/instances/c1", api.InstancePut{Config: api.ConfigMap{"boot.autostart": "false"}}, nil))
+					fixture.Must(t, c.Owner().Do(c.Context(), "PATCH", "/1.0/instances/c1", api.InstancePut{Config: api.ConfigMap{"boot.autostart": "false"}}, nil))
 				}
 				for _, point := range movePoints {
-					b.FailMoveAt(point, role, fault)
-					b.RequireSettled("the fault at " + point + " is repaired")
-					if b.RequireRunsOn(b.Owner().Host); t.Failed() {
+					c.FailMoveAt(point, role, fault)
+					c.RequireSettled("the fault at " + point + " is repaired")
+					if c.RequireRunsOn(c.Owner().Host); t.Failed() {
 						t.Fatalf("after the fault at %s", point)
 					}
 				}
-				last := b.Others(b.Owner())[0]
-				fixture.Must(t, b.Move(b.Owner(), last, api.InstancePost{}))
-				b.RequireRunsOn(last)
+				last := c.Others(c.Owner())[0]
+				fixture.Must(t, c.Move(c.Owner(), last, api.InstancePost{}))
+				c.RequireRunsOn(last)
 			})
 		})
 	}

@@ -20,68 +20,68 @@ import (
 
 func TestSourceDoesNotStartFromAReplicaOlderThanTheMove(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := fixture.NewMoveCluster(t)
-		m2, m3 := b.Servers()[1], b.Servers()[2]
-		before := fixture.CommitHint(b.Cluster, m2)
-		held, done := b.MoveUntil(moves.PointStarted, m2, "m3")
+		c := fixture.NewMoveCluster(t)
+		m2, m3 := c.Servers()[1], c.Servers()[2]
+		before := fixture.CommitHint(c.Cluster, m2)
+		held, done := c.MoveUntil(moves.PointStarted, m2, "m3")
 		m2.Kill()
 		held.Release <- nil
 		<-done
 		fixture.Must(t, os.WriteFile(fixture.HintFile(m2), before, 0o600))
-		b.Net.Isolate("m2", "m1", "m3")
+		c.Net.Isolate("m2", "m1", "m3")
 		m2.MustStart()
 		if i := fixture.InstanceRow(m2, "c1"); i.Operation().Kind != "" || m2.View().MemberName(i.MemberID) != "m2" {
 			t.Fatalf("the replica is not stale: %+v", i)
 		}
 		time.Sleep(time.Minute)
-		if err := m2.Run(b.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "start"}); !errors.Is(err, api.NoQuorum) {
+		if err := m2.Run(c.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "start"}); !errors.Is(err, api.NoQuorum) {
 			t.Errorf("a local start: %v", err)
 		}
-		b.Net.Heal()
-		b.RequireRunsOn(m3.Host)
+		c.Net.Heal()
+		c.RequireRunsOn(m3.Host)
 	})
 }
 
 func TestFailedOrCancelledMoveLeavesTheContainerRunningOnItsSource(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := fixture.NewMoveCluster(t)
-		m2, m3 := b.Servers()[1], b.Servers()[2]
-		fixture.Must(t, m2.Do(b.Context(), "PATCH", "/1.0/instances/c1", api.InstancePut{Config: api.ConfigMap{"boot.autostart": "false"}}, nil))
+		c := fixture.NewMoveCluster(t)
+		m2, m3 := c.Servers()[1], c.Servers()[2]
+		fixture.Must(t, m2.Do(c.Context(), "PATCH", "/1.0/instances/c1", api.InstancePut{Config: api.ConfigMap{"boot.autostart": "false"}}, nil))
 		m3.Containers.FailOn(func(action, _ string) error {
 			return map[string]error{"start": errors.New("no such kernel feature")}[action]
 		})
-		err := b.Move(m2, "m3", api.InstancePost{Pool: "fast", InstanceOnly: true, Config: api.ConfigMap{"user.moved": "1"}})
+		err := c.Move(m2, "m3", api.InstancePost{Pool: "fast", InstanceOnly: true, Config: api.ConfigMap{"user.moved": "1"}})
 		if err == nil || !strings.Contains(err.Error(), `did not start on member "m3"`) || len(m2.Containers.Running()) != 1 {
 			t.Fatalf("the move has returned %v, and the source runs %v", err, m2.Containers.Running())
 		}
-		b.RequireRunsOn("m2")
+		c.RequireRunsOn("m2")
 		if i := fixture.InstanceRow(m2, "c1"); i.Config["user.moved"] != "" || m2.View().SnapshotCount(i.ID) != 1 {
 			t.Errorf("the instance is %+v", i)
 		}
 		m3.Containers.FailOn(nil)
 
 		for _, point := range []string{moves.PointRecorded, moves.PointSent} {
-			held, done := b.MoveUntil(point, m2, "m3")
-			b.CancelOperation(m2)
+			held, done := c.MoveUntil(point, m2, "m3")
+			c.CancelOperation(m2)
 			held.Release <- nil
 			if err := <-done; err == nil {
 				t.Errorf("cancelled at %s, the move has succeeded", point)
 			}
-			b.RequireRunsOn("m2")
+			c.RequireRunsOn("m2")
 		}
 	})
 }
 
 func TestRemovalOfATargetThatDiedBeforeTheStartReturnsTheInstance(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := fixture.NewMoveCluster(t)
-		m1, m2, m3 := b.Servers()[0], b.Servers()[1], b.Servers()[2]
-		fixture.Must(t, m2.Do(b.Context(), "PATCH", "/1.0/instances/c1", api.InstancePut{Config: api.ConfigMap{"boot.autostart": "true"}}, nil))
+		c := fixture.NewMoveCluster(t)
+		m1, m2, m3 := c.Servers()[0], c.Servers()[1], c.Servers()[2]
+		fixture.Must(t, m2.Do(c.Context(), "PATCH", "/1.0/instances/c1", api.InstancePut{Config: api.ConfigMap{"boot.autostart": "true"}}, nil))
 		start := func() error {
-			return m2.Run(b.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "start"})
+			return m2.Run(c.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "start"})
 		}
-		held, done := b.MoveUntil(moves.PointSwitched, m2, "m3")
-		b.Kill(m3, held)
+		held, done := c.MoveUntil(moves.PointSwitched, m2, "m3")
+		c.Kill(m3, held)
 		if err := <-done; !errors.Is(err, api.OutcomeUnknown) || !strings.Contains(api.AsError(err).Hint, "incus cluster remove --force m3") {
 			t.Fatalf("the move has returned %#v", err)
 		}
@@ -92,19 +92,19 @@ func TestRemovalOfATargetThatDiedBeforeTheStartReturnsTheInstance(t *testing.T) 
 			t.Fatalf("the source runs %v while the target owns the instance: %v", m2.Containers.Running(), err)
 		}
 
-		fixture.Must(t, fixture.RemoveMember(b.Context(), m1, "m3", true))
+		fixture.Must(t, fixture.RemoveMember(c.Context(), m1, "m3", true))
 		time.Sleep(time.Minute)
 		var warnings []api.Warning
-		fixture.Must(t, m1.Do(b.Context(), "GET", "/1.0/warnings?recursion=1", nil, &warnings))
+		fixture.Must(t, m1.Do(c.Context(), "GET", "/1.0/warnings?recursion=1", nil, &warnings))
 		if !slices.ContainsFunc(warnings, func(w api.Warning) bool { return strings.Contains(w.LastMessage, "start it when no other copy runs") }) {
 			t.Errorf("the warnings are %+v", warnings)
 		}
-		if b.Owner() != m2 || len(m2.Containers.Running()) > 0 || len(m2.View().Moves()) > 0 {
-			t.Fatalf("%s owns the instance, the source runs %v, and the moves are %v", b.Owner().Host, m2.Containers.Running(), m2.View().Moves())
+		if c.Owner() != m2 || len(m2.Containers.Running()) > 0 || len(m2.View().Moves()) > 0 {
+			t.Fatalf("%s owns the instance, the source runs %v, and the moves are %v", c.Owner().Host, m2.Containers.Running(), m2.View().Moves())
 		}
 		fixture.Must(t, start()) // onPower checks the data of both volumes
 		fixture.Must(t, fixture.CheckPools(m2))
-		fixture.Must(t, b.Move(m2, "m1", api.InstancePost{}))
+		fixture.Must(t, c.Move(m2, "m1", api.InstancePost{}))
 		if view := m1.View(); len(m1.Containers.Running()) != 1 || view.SnapshotCount(fixture.InstanceRow(m1, "c1").ID) != 1 {
 			t.Errorf("after another move, m1 runs %v, and the instance is %+v", m1.Containers.Running(), fixture.InstanceRow(m1, "c1"))
 		}
@@ -113,81 +113,81 @@ func TestRemovalOfATargetThatDiedBeforeTheStartReturnsTheInstance(t *testing.T) 
 
 func TestFailingCleanupAfterAMoveRaisesAWarning(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := fixture.NewMoveCluster(t)
-		m2 := b.Servers()[1]
+		c := fixture.NewMoveCluster(t)
+		m2 := c.Servers()[1]
 		requireWarnings := func(want int) {
-			b.Eventually("the warnings match the cleanup", func() error {
+			c.Eventually("the warnings match the cleanup", func() error {
 				if open := m2.View().OpenWarnings(state.WarnMoveCleanup); len(open) != want {
 					return fmt.Errorf("the open warnings are %v", open)
 				}
 				return nil
 			})
 		}
-		b.CleanupFails.Store(true)
-		fixture.Must(t, b.Move(m2, "m3", api.InstancePost{}))
+		c.CleanupFails.Store(true)
+		fixture.Must(t, c.Move(m2, "m3", api.InstancePost{}))
 		requireWarnings(2)
-		b.CleanupFails.Store(false)
-		b.RequireRunsOn("m3")
+		c.CleanupFails.Store(false)
+		c.RequireRunsOn("m3")
 		requireWarnings(0)
 	})
 }
 
 func TestInstanceAndVolumeMoveBetweenPoolsAndProjects(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := fixture.NewMoveCluster(t)
-		m1, m2 := b.Servers()[0], b.Servers()[1]
+		c := fixture.NewMoveCluster(t)
+		m1, m2 := c.Servers()[0], c.Servers()[1]
 		id, mac := fixture.InstanceRow(m2, "c1").ID, fixture.InstanceRow(m2, "c1").Config["volatile.eth0.hwaddr"]
 		toFast := api.StorageVolumePost{Name: "files", Pool: "fast"}
-		if err := m1.Run(b.Context(), "POST", fixture.CustomVolumes+"/data", toFast); !errors.Is(err, api.InUse) {
+		if err := m1.Run(c.Context(), "POST", fixture.CustomVolumes+"/data", toFast); !errors.Is(err, api.InUse) {
 			t.Errorf("move the volume of a running container: %v", err)
 		}
-		if err := m1.Run(b.Context(), "POST", "/1.0/instances/c1?target=m3", api.InstancePost{Migration: true}); !errors.Is(err, api.BadRequest) {
+		if err := m1.Run(c.Context(), "POST", "/1.0/instances/c1?target=m3", api.InstancePost{Migration: true}); !errors.Is(err, api.BadRequest) {
 			t.Errorf("move a running container without a restart: %v", err)
 		}
-		fixture.Must(t, b.Move(m1, "", api.InstancePost{Pool: "fast"}))
-		b.RequireRunsOn("m2")
+		fixture.Must(t, c.Move(m1, "", api.InstancePost{Pool: "fast"}))
+		c.RequireRunsOn("m2")
 
-		fixture.Must(t, m1.Run(b.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "stop"}))
-		fixture.Must(t, m1.Do(b.Context(), "PATCH", "/1.0/instances/c1", api.InstancePut{Config: api.ConfigMap{"boot.autostart": "true"}}, nil))
-		fixture.Must(t, m1.Run(b.Context(), "POST", fixture.CustomVolumes+"/data", toFast))
-		fixture.Must(t, b.Move(m1, "@default", api.InstancePost{InstanceOnly: true}))
+		fixture.Must(t, m1.Run(c.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "stop"}))
+		fixture.Must(t, m1.Do(c.Context(), "PATCH", "/1.0/instances/c1", api.InstancePut{Config: api.ConfigMap{"boot.autostart": "true"}}, nil))
+		fixture.Must(t, m1.Run(c.Context(), "POST", fixture.CustomVolumes+"/data", toFast))
+		fixture.Must(t, c.Move(m1, "@default", api.InstancePost{InstanceOnly: true}))
 		shop := api.ProjectsPost{Name: "shop"}
 		shop.Config = api.ConfigMap{state.FeatureVolumes: "true"}
-		fixture.Must(t, m1.Do(b.Context(), "POST", "/1.0/projects", shop, nil))
-		fixture.Must(t, b.Move(m1, "", api.InstancePost{Name: "c2", Project: "shop"}))
-		b.RequireSettled("the moves have ended")
+		fixture.Must(t, m1.Do(c.Context(), "POST", "/1.0/projects", shop, nil))
+		fixture.Must(t, c.Move(m1, "", api.InstancePost{Name: "c2", Project: "shop"}))
+		c.RequireSettled("the moves have ended")
 		i, _ := m1.View().InstanceNamed("shop", "c2")
 		if i.ID != id || i.Running || i.Config["volatile.eth0.hwaddr"] != mac || m1.View().SnapshotCount(id) != 0 || m1.View().MemberName(i.MemberID) == "m2" {
 			t.Errorf("the instance is %+v", i)
 		}
 
 		const files = "/1.0/storage-pools/fast/volumes/custom/files"
-		fixture.Must(t, m1.Run(b.Context(), "PUT", "/1.0/instances/c2/state?project=shop", api.InstanceStatePut{Action: "start"}))
-		fixture.Must(t, m1.Run(b.Context(), "PUT", "/1.0/instances/c2/state?project=shop", api.InstanceStatePut{Action: "stop"}))
-		fixture.Must(t, m1.Run(b.Context(), "DELETE", "/1.0/instances/c2?project=shop", nil))
-		fixture.Must(t, m1.Run(b.Context(), "POST", files+"?project=shop&target=m2", api.StorageVolumePost{
+		fixture.Must(t, m1.Run(c.Context(), "PUT", "/1.0/instances/c2/state?project=shop", api.InstanceStatePut{Action: "start"}))
+		fixture.Must(t, m1.Run(c.Context(), "PUT", "/1.0/instances/c2/state?project=shop", api.InstanceStatePut{Action: "stop"}))
+		fixture.Must(t, m1.Run(c.Context(), "DELETE", "/1.0/instances/c2?project=shop", nil))
+		fixture.Must(t, m1.Run(c.Context(), "POST", files+"?project=shop&target=m2", api.StorageVolumePost{
 			Name: "data", Pool: "local", Project: "default", Migration: true, Source: api.StorageVolumeSource{Location: m1.View().MemberName(i.MemberID)},
 		}))
-		b.RequireSettled("the volume has moved")
+		c.RequireSettled("the volume has moved")
 		fixture.Must(t, fixture.RestoreVolume(m1, "data", "snap0"))
-		fixture.Must(t, m1.Do(b.Context(), "DELETE", fixture.CustomVolumes+"/data", nil, nil))
-		b.RequireSettled("the volume is deleted")
+		fixture.Must(t, m1.Do(c.Context(), "DELETE", fixture.CustomVolumes+"/data", nil, nil))
+		c.RequireSettled("the volume is deleted")
 	})
 }
 
 func TestScheduledSnapshotThatIsDueDuringAMoveIsTakenOnTheTarget(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := fixture.NewMoveCluster(t)
-		m2 := b.Servers()[1]
+		c := fixture.NewMoveCluster(t)
+		m2 := c.Servers()[1]
 		due := time.Now().Add(2 * time.Minute).Local()
-		fixture.Must(t, m2.Do(b.Context(), "PATCH", "/1.0/instances/c1", api.InstancePut{Config: api.ConfigMap{"snapshots.schedule": strconv.Itoa(due.Minute()) + " * * * *, @startup"}}, nil))
+		fixture.Must(t, m2.Do(c.Context(), "PATCH", "/1.0/instances/c1", api.InstancePut{Config: api.ConfigMap{"snapshots.schedule": strconv.Itoa(due.Minute()) + " * * * *, @startup"}}, nil))
 		time.Sleep(time.Until(due.Truncate(time.Minute)) - 5*time.Second)
-		held, done := b.MoveUntil(moves.PointPrecopied, m2, "m3")
+		held, done := c.MoveUntil(moves.PointPrecopied, m2, "m3")
 		time.Sleep(10 * time.Second)
 		held.Release <- nil
 		fixture.Must(t, <-done)
 		time.Sleep(time.Minute)
-		b.RequireRunsOn("m3")
+		c.RequireRunsOn("m3")
 		if view := m2.View(); view.SnapshotCount(fixture.InstanceRow(m2, "c1").ID) != 2 || len(view.OpenWarnings(state.WarnSchedule)) > 0 {
 			t.Errorf("%d snapshots, and the warnings %v", view.SnapshotCount(fixture.InstanceRow(m2, "c1").ID), view.OpenWarnings(state.WarnSchedule))
 		}
@@ -196,9 +196,9 @@ func TestScheduledSnapshotThatIsDueDuringAMoveIsTakenOnTheTarget(t *testing.T) {
 
 func TestTransfersReportTheirProgress(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := fixture.NewMoveCluster(t)
-		m1 := b.Servers()[0]
-		events, err := m1.Listen(b.Context(), "operation")
+		c := fixture.NewMoveCluster(t)
+		m1 := c.Servers()[0]
+		events, err := m1.Listen(c.Context(), "operation")
 		fixture.Must(t, err)
 		requireProgress := func(description, name string, err error) {
 			t.Helper()
@@ -212,14 +212,14 @@ func TestTransfersReportTheirProgress(t *testing.T) {
 				t.Errorf("the progress of %q is %q", op.Description, last)
 			}
 		}
-		requireProgress("Migrating instance", "data", b.Move(m1, "m3", api.InstancePost{})) // the volume follows the root disk
-		requireProgress("Creating instance", "c1", m1.Run(b.Context(), "POST", "/1.0/instances?target=m1", api.InstancesPost{
+		requireProgress("Migrating instance", "data", c.Move(m1, "m3", api.InstancePost{})) // the volume follows the root disk
+		requireProgress("Creating instance", "c1", m1.Run(c.Context(), "POST", "/1.0/instances?target=m1", api.InstancesPost{
 			Name: "c2", Source: api.InstanceSource{Type: "copy", Source: "c1"},
 			InstancePut: api.InstancePut{Devices: map[string]api.ConfigMap{"data": {"type": "none"}}},
 		}))
-		requireProgress("Copying storage volume", "data", m1.Run(b.Context(), "POST", fixture.CustomVolumes+"?target=m1", api.StorageVolumesPost{
+		requireProgress("Copying storage volume", "data", m1.Run(c.Context(), "POST", fixture.CustomVolumes+"?target=m1", api.StorageVolumesPost{
 			Name: "copy", Source: map[string]any{"type": "copy", "pool": "local", "name": "data", "location": "m3"},
 		}))
-		requireProgress("Moving storage volume", "copy", m1.Run(b.Context(), "POST", fixture.CustomVolumes+"/copy", api.StorageVolumePost{Name: "copy", Pool: "fast"}))
+		requireProgress("Moving storage volume", "copy", m1.Run(c.Context(), "POST", fixture.CustomVolumes+"/copy", api.StorageVolumePost{Name: "copy", Pool: "fast"}))
 	})
 }

@@ -11,10 +11,10 @@ import (
 	"incusd/internal/workload/moves"
 )
 
-func (b *evacuationCluster) createVolume(name string, on ...string) {
-	b.t.Helper()
+func (c *evacuationCluster) createVolume(name string, on ...string) {
+	c.t.Helper()
 	for _, member := range on {
-		fixture.Must(b.t, b.m1.Do(b.Context(), "POST", fixture.CustomVolumes+"?target="+member, api.StorageVolumesPost{Name: name}, nil))
+		fixture.Must(c.t, c.m1.Do(c.Context(), "POST", fixture.CustomVolumes+"?target="+member, api.StorageVolumesPost{Name: name}, nil))
 	}
 }
 
@@ -24,44 +24,44 @@ func attaching(volume string) func(*api.InstancesPost) {
 	}
 }
 
-func (b *evacuationCluster) patch(instance string, patch map[string]any) {
-	b.t.Helper()
-	fixture.Must(b.t, b.m1.Do(b.Context(), "PATCH", "/1.0/instances/"+instance, patch, nil))
+func (c *evacuationCluster) patch(instance string, patch map[string]any) {
+	c.t.Helper()
+	fixture.Must(c.t, c.m1.Do(c.Context(), "PATCH", "/1.0/instances/"+instance, patch, nil))
 }
 
 func TestMemberIsEmptiedOnlyIfEverythingCanMove(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newEvacuationCluster(t, nil)
-		fixture.Must(t, fixture.SetConfig(b.m1, "cluster.images_minimal_replica", "1"))
-		image := clustertest.ImportImage(t, b.m2)
-		b.createVolume("shared", "m2")
-		b.createVolume("loose", "m2", "m1")
-		b.createVolume("everywhere", "m1", "m2", "m3")
-		b.launch("idle", "m2", func(post *api.InstancesPost) { post.Start = false })
-		b.launch("pinned", "m2", withKey("cluster.evacuate", "stop"))
-		b.launch("one", "m2", attaching("shared"))
-		b.launch("two", "m2", attaching("shared"))
-		b.launch("db", "m1", withKey(state.ReplicationInterval, "24h"), withKey(state.ReplicationTarget, "m2"))
-		fixture.Must(t, b.m1.Run(b.Context(), "POST", "/1.0/instances/db/replica", api.ReplicaPost{Action: api.ReplicaSync}))
+		c := newEvacuationCluster(t, nil)
+		fixture.Must(t, fixture.SetConfig(c.m1, "cluster.images_minimal_replica", "1"))
+		image := clustertest.ImportImage(t, c.m2)
+		c.createVolume("shared", "m2")
+		c.createVolume("loose", "m2", "m1")
+		c.createVolume("everywhere", "m1", "m2", "m3")
+		c.launch("idle", "m2", func(post *api.InstancesPost) { post.Start = false })
+		c.launch("pinned", "m2", withKey("cluster.evacuate", "stop"))
+		c.launch("one", "m2", attaching("shared"))
+		c.launch("two", "m2", attaching("shared"))
+		c.launch("db", "m1", withKey(state.ReplicationInterval, "24h"), withKey(state.ReplicationTarget, "m2"))
+		fixture.Must(t, c.m1.Run(c.Context(), "POST", "/1.0/instances/db/replica", api.ReplicaPost{Action: api.ReplicaSync}))
 
-		fixture.RequireMentions(t, fixture.RemoveMember(b.Context(), b.m1, "m2", false), "incus cluster remove m2 --evacuate")
-		fixture.RequireMentions(t, fixture.EvacuateAndRemove(b.m3, "m2"),
+		fixture.RequireMentions(t, fixture.RemoveMember(c.Context(), c.m1, "m2", false), "incus cluster remove m2 --evacuate")
+		fixture.RequireMentions(t, fixture.EvacuateAndRemove(c.m3, "m2"),
 			"incus config set pinned cluster.evacuate=migrate", "incus storage volume detach local shared INSTANCE",
 			`volume "local/everywhere"`, "incus storage volume rename local everywhere NEW-NAME --target m2",
 			`replica of "db"`, "incus config set db replication.target=m3")
-		b.want(b.m2, ": idle one* pinned* two*")
+		c.want(c.m2, ": idle one* pinned* two*")
 
-		b.patch("pinned", map[string]any{"config": api.ConfigMap{"cluster.evacuate": "migrate"}})
-		b.patch("two", map[string]any{"devices": map[string]api.ConfigMap{"data": {"type": "none"}}})
-		b.patch("db", map[string]any{"config": api.ConfigMap{state.ReplicationTarget: "m3"}})
-		fixture.Must(t, b.m2.Do(b.Context(), "POST", fixture.CustomVolumes+"/everywhere?target=m2", api.StorageVolumePost{Name: "renamed"}, nil))
-		fixture.Must(t, fixture.EvacuateAndRemove(b.m3, "m2"))
-		b.want(b.m2, "evacuated:")
-		fixture.Must(t, fixture.EvacuateAndRemove(b.m1, "m2"))
-		fixture.Must(t, fixture.RemoveMember(b.Context(), b.m3, "m2", false))
+		c.patch("pinned", map[string]any{"config": api.ConfigMap{"cluster.evacuate": "migrate"}})
+		c.patch("two", map[string]any{"devices": map[string]api.ConfigMap{"data": {"type": "none"}}})
+		c.patch("db", map[string]any{"config": api.ConfigMap{state.ReplicationTarget: "m3"}})
+		fixture.Must(t, c.m2.Do(c.Context(), "POST", fixture.CustomVolumes+"/everywhere?target=m2", api.StorageVolumePost{Name: "renamed"}, nil))
+		fixture.Must(t, fixture.EvacuateAndRemove(c.m3, "m2"))
+		c.want(c.m2, "evacuated:")
+		fixture.Must(t, fixture.EvacuateAndRemove(c.m1, "m2"))
+		fixture.Must(t, fixture.RemoveMember(c.Context(), c.m3, "m2", false))
 
-		view := b.m3.View()
-		if running := len(b.m1.Containers.Running()) + len(b.m3.Containers.Running()); running != 4 || len(view.Instances("")) != 5 {
+		view := c.m3.View()
+		if running := len(c.m1.Containers.Running()) + len(c.m3.Containers.Running()); running != 4 || len(view.Instances("")) != 5 {
 			t.Errorf("%d of %d instances run", running, len(view.Instances("")))
 		}
 		for _, i := range view.Instances("") {
@@ -80,48 +80,48 @@ func TestMemberIsEmptiedOnlyIfEverythingCanMove(t *testing.T) {
 
 func TestProxyOnAnAddressOfTheMemberPreventsEmptyingIt(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newEvacuationCluster(t, api.ConfigMap{"ipv4.address": "10.9.0.1/24"})
+		c := newEvacuationCluster(t, api.ConfigMap{"ipv4.address": "10.9.0.1/24"})
 		listen := func(address string) map[string]api.ConfigMap {
 			return map[string]api.ConfigMap{"web": {"type": "proxy", "listen": "tcp:" + address + ":8080", "connect": "tcp:127.0.0.1:80"}}
 		}
-		b.launch("px", "m2", withKey("cluster.evacuate", "migrate"))
-		b.patch("px", map[string]any{"devices": listen("192.0.2.103")})
-		fixture.RequireMentions(t, fixture.EvacuateAndRemove(b.m1, "m2"), "incus config device set px web listen=tcp:0.0.0.0:8080")
-		b.want(b.m2, ": px*")
-		b.patch("px", map[string]any{"devices": listen("10.9.0.1")})
-		fixture.Must(t, fixture.EvacuateAndRemove(b.m1, "m2"))
+		c.launch("px", "m2", withKey("cluster.evacuate", "migrate"))
+		c.patch("px", map[string]any{"devices": listen("192.0.2.103")})
+		fixture.RequireMentions(t, fixture.EvacuateAndRemove(c.m1, "m2"), "incus config device set px web listen=tcp:0.0.0.0:8080")
+		c.want(c.m2, ": px*")
+		c.patch("px", map[string]any{"devices": listen("10.9.0.1")})
+		fixture.Must(t, fixture.EvacuateAndRemove(c.m1, "m2"))
 	})
 }
 
 func TestEmptyingAMemberContinuesAfterAFailureAndACrash(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newEvacuationCluster(t, nil)
-		b.createVolume("loose", "m2")
-		b.launch("web", "m2")
+		c := newEvacuationCluster(t, nil)
+		c.createVolume("loose", "m2")
+		c.launch("web", "m2")
 		catch := func() (*firstToReach, chan error) {
 			held := &firstToReach{moves.PointRecorded, make(chan string, 1), make(chan error, 1)}
-			b.hold.Store(held)
+			c.hold.Store(held)
 			done := make(chan error, 1)
-			go func() { done <- fixture.EvacuateAndRemove(b.m1, "m2") }()
+			go func() { done <- fixture.EvacuateAndRemove(c.m1, "m2") }()
 			<-held.caught
 			return held, done
 		}
 
 		held, done := catch()
 		killed := make(chan struct{})
-		go func() { b.m2.Kill(); close(killed) }()
-		b.Eventually("the member is down", func() error { return map[bool]error{true: errors.New("it runs")}[b.m2.Runs()] })
+		go func() { c.m2.Kill(); close(killed) }()
+		c.Eventually("the member is down", func() error { return map[bool]error{true: errors.New("it runs")}[c.m2.Runs()] })
 		held.release <- fixture.ErrCrash
 		<-killed
 		if err := <-done; err == nil {
 			t.Fatal("the request has survived its member")
 		}
-		if err := fixture.EvacuateAndRemove(b.m1, "m2"); !errors.Is(err, api.MemberOffline) {
+		if err := fixture.EvacuateAndRemove(c.m1, "m2"); !errors.Is(err, api.MemberOffline) {
 			t.Fatalf("while the member is down: %v", err)
 		}
-		b.m2.MustStart()
-		b.Eventually("the member has resumed its evacuation", func() error {
-			if m, _ := b.current().MemberByName("m2"); m.Maintenance != state.MaintenanceEvacuated {
+		c.m2.MustStart()
+		c.Eventually("the member has resumed its evacuation", func() error {
+			if m, _ := c.current().MemberByName("m2"); m.Maintenance != state.MaintenanceEvacuated {
 				return errors.New(m.Maintenance)
 			}
 			return nil
@@ -130,8 +130,8 @@ func TestEmptyingAMemberContinuesAfterAFailureAndACrash(t *testing.T) {
 		held, done = catch()
 		held.release <- fixture.ErrDiskFull
 		fixture.RequireMentions(t, <-done, `Failed to move volume "local/loose"`)
-		fixture.Must(t, fixture.EvacuateAndRemove(b.m2, "m2"))
-		b.requireClean()
-		fixture.Must(t, fixture.RemoveMember(b.Context(), b.m2, "m2", false))
+		fixture.Must(t, fixture.EvacuateAndRemove(c.m2, "m2"))
+		c.requireClean()
+		fixture.Must(t, fixture.RemoveMember(c.Context(), c.m2, "m2", false))
 	})
 }

@@ -16,13 +16,13 @@ import (
 // TestRollingRebootKeepsThirtyContainers follows docs/how-to/maintenance.md.
 func TestRollingRebootKeepsThirtyContainers(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newEvacuationCluster(t, api.ConfigMap{"bridge.mode": "overlay"})
+		c := newEvacuationCluster(t, api.ConfigMap{"bridge.mode": "overlay"})
 		for n := range 30 {
-			b.launch(fmt.Sprint("c", n), "", withKey(state.PlacementGroupKey, fmt.Sprint("service", n/2)))
+			c.launch(fmt.Sprint("c", n), "", withKey(state.PlacementGroupKey, fmt.Sprint("service", n/2)))
 		}
 		// endpoints returns each container's address, and checks that its member announces it.
 		endpoints := func() (addresses, members map[string]string) {
-			view := b.current()
+			view := c.current()
 			addresses, members = map[string]string{}, map[string]string{}
 			for _, i := range view.Instances("") {
 				e, ok := view.EndpointOf(i.ID, "eth0")
@@ -36,13 +36,13 @@ func TestRollingRebootKeepsThirtyContainers(t *testing.T) {
 		addresses, homes := endpoints()
 		forward := api.NetworkForwardsPost{ListenAddress: "192.0.2.50"}
 		forward.Config = api.ConfigMap{api.ForwardTargetKey: strings.Fields(addresses["c0"])[0]}
-		fixture.Must(t, b.m1.Do(b.Context(), "POST", "/1.0/networks/br0/forwards", forward, nil))
+		fixture.Must(t, c.m1.Do(c.Context(), "POST", "/1.0/networks/br0/forwards", forward, nil))
 		check := func(via *clustertest.Server) (members map[string]string) {
 			t.Helper()
 			now, members := endpoints()
 			var shown api.NetworkForward
-			fixture.Must(t, via.Do(b.Context(), "GET", "/1.0/networks/br0/forwards/192.0.2.50", nil, &shown))
-			running := len(b.m1.Containers.Running()) + len(b.m2.Containers.Running()) + len(b.m3.Containers.Running())
+			fixture.Must(t, via.Do(c.Context(), "GET", "/1.0/networks/br0/forwards/192.0.2.50", nil, &shown))
+			running := len(c.m1.Containers.Running()) + len(c.m2.Containers.Running()) + len(c.m3.Containers.Running())
 			if !maps.Equal(now, addresses) || shown.AnnouncedBy != members["c0"] || running != 30 {
 				t.Fatalf("%d run; the forward is on %s; the members are %v, and the addresses %v", running, shown.AnnouncedBy, members, now)
 			}
@@ -53,22 +53,22 @@ func TestRollingRebootKeepsThirtyContainers(t *testing.T) {
 			}
 			return members
 		}
-		for n, s := range b.Servers() {
-			via := b.Servers()[(n+1)%3]
-			b.mustMaintain(via, "evacuate", s.Host, "")
-			b.want(s, "evacuated:")
+		for n, s := range c.Servers() {
+			via := c.Servers()[(n+1)%3]
+			c.mustMaintain(via, "evacuate", s.Host, "")
+			c.want(s, "evacuated:")
 			s.Stop()
 			s.Containers.PowerCut()
 			s.Hardware.PowerCut()
 			time.Sleep(time.Minute) // virtual
 			check(via)
 			s.MustStart()
-			b.Eventually("it is ready", func() error { return s.Do(b.Context(), "GET", "/internal/ready", nil, nil) })
-			b.mustMaintain(via, "restore", s.Host, "")
+			c.Eventually("it is ready", func() error { return s.Do(c.Context(), "GET", "/internal/ready", nil, nil) })
+			c.mustMaintain(via, "restore", s.Host, "")
 			if members := check(via); !maps.Equal(members, homes) {
 				t.Fatalf("the members are %v, and were %v", members, homes)
 			}
 		}
-		b.requireClean()
+		c.requireClean()
 	})
 }

@@ -20,7 +20,7 @@ import (
 // A recovery, a restore, a readmission and a reset each have one write at which they happen. These
 // tests end the process at each step beside it.
 
-func TestRestoreCutOffAtEachStep(t *testing.T) {
+func TestRestoreInterruptedAtEachStep(t *testing.T) {
 	for point, done := range map[string]bool{lifecycle.PointRebuilt: false, lifecycle.PointSwitched: true} {
 		t.Run(point, func(t *testing.T) {
 			fixture.Virtual(t, func(t *testing.T) {
@@ -30,11 +30,11 @@ func TestRestoreCutOffAtEachStep(t *testing.T) {
 				if err := fixture.SetConfig(fresh, "user.own", "1"); err != nil {
 					t.Fatal(err)
 				}
-				before := fixture.Replicas(t, fresh)
+				before := fixture.DatabaseDirs(t, fresh)
 				go fresh.Restore(c.Context(), backup, "", fresh.Address())
 				<-trap.Caught
 				if !done { // what counts for nothing may be half of it
-					for _, dir := range fixture.Replicas(t, fresh) {
+					for _, dir := range fixture.DatabaseDirs(t, fresh) {
 						if dir != before[0] {
 							if err := os.Truncate(filepath.Join(fresh.Dir(), "database", "global", dir, "raft.db"), 100); err != nil {
 								t.Fatal(err)
@@ -72,7 +72,7 @@ func TestRestoreThatFailsLeavesTheServerAsItWas(t *testing.T) {
 		if err := fresh.Restore(c.Context(), backup, "", fresh.Address()); !errors.Is(err, api.DiskFull) {
 			t.Fatalf("a full disk: %v", err)
 		}
-		if got := fixture.Replicas(t, fresh); len(got) != 1 {
+		if got := fixture.DatabaseDirs(t, fresh); len(got) != 1 {
 			t.Errorf("replicas: %v", got)
 		}
 		if v, err := fixture.GetConfig(fresh, "user.own"); err != nil || v != "1" {
@@ -142,7 +142,7 @@ func requireFollows(t *testing.T, c *clustertest.Cluster, by, s *clustertest.Ser
 	t.Helper()
 	readmitted(c, by, s.Host)
 	c.Eventually(s.Host+" takes writes", func() error { return fixture.SetConfig(s, "user."+s.Host, "1") })
-	if got := fixture.Replicas(t, s); len(got) != 1 {
+	if got := fixture.DatabaseDirs(t, s); len(got) != 1 {
 		t.Errorf("replicas: %v", got)
 	}
 }
@@ -168,7 +168,7 @@ func recovered(t *testing.T, trap *fixture.Trap) *clustertest.Cluster {
 	return c
 }
 
-func TestFollowerCutOffAtEachStep(t *testing.T) {
+func TestFollowerInterruptedAtEachStep(t *testing.T) {
 	for _, point := range followPoints {
 		t.Run(point, func(t *testing.T) {
 			fixture.Virtual(t, func(t *testing.T) {
@@ -186,8 +186,8 @@ func TestFollowerCutOffAtEachStep(t *testing.T) {
 	}
 }
 
-// An error in place of a crash: it goes on without being started again.
-func TestFollowerGoesOnAfterAnError(t *testing.T) {
+// An error in place of a crash: the member continues without a restart.
+func TestFollowerContinuesAfterAnError(t *testing.T) {
 	for _, point := range followPoints {
 		t.Run(point, func(t *testing.T) {
 			fixture.Virtual(t, func(t *testing.T) {
@@ -233,8 +233,8 @@ func TestFollowerIsOvertakenByASecondRecovery(t *testing.T) {
 	}
 }
 
-// A former voter that is shut out stays so, wherever it dies, until it is reset, wherever that dies.
-func TestResetOfAFencedVoterCutOffAtEachStep(t *testing.T) {
+// A former voter that is fenced stays so, wherever it dies, until it is reset, wherever that dies.
+func TestResetOfAFencedVoterInterruptedAtEachStep(t *testing.T) {
 	for _, point := range []string{lifecycle.PointFenced, lifecycle.PointEmptyCreated, lifecycle.PointResetCommitted} {
 		t.Run(point, func(t *testing.T) {
 			fixture.Virtual(t, func(t *testing.T) {
@@ -246,7 +246,7 @@ func TestResetOfAFencedVoterCutOffAtEachStep(t *testing.T) {
 				all[1].Kill()
 				fixture.RecoverOn(c, all[2])
 				all[0].MustStart()
-				isOut := func() error { return fixture.WantReason(fixture.SetConfig(all[0], "user.y", "1"), api.MemberFenced) }
+				isOut := func() error { return fixture.CheckReason(fixture.SetConfig(all[0], "user.y", "1"), api.MemberFenced) }
 				done := make(chan error, 1)
 				if point == lifecycle.PointFenced {
 					done <- nil
@@ -271,7 +271,7 @@ func TestResetOfAFencedVoterCutOffAtEachStep(t *testing.T) {
 					}
 				}
 				fixture.RequireStandalone(t, c, all[0])
-				if got := fixture.Replicas(t, all[0]); len(got) != 1 {
+				if got := fixture.DatabaseDirs(t, all[0]); len(got) != 1 {
 					t.Errorf("replicas: %v", got)
 				}
 				if err := fixture.RemoveMember(c.Context(), all[2], "m1", true); err != nil {

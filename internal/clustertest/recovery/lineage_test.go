@@ -16,7 +16,7 @@ import (
 	"incusd/internal/state"
 )
 
-// A member that was cut off while the cluster removed it, and that holds the only copy by now, is
+// A member that was partitioned while the cluster removed it, and that holds the only copy by now, is
 // not emptied by what the old members still say of it.
 func TestATombstoneFromBeforeARecoveryEmptiesNobody(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
@@ -72,7 +72,7 @@ func TestARemovedMemberIsRecoveredFrom(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.Net.Heal()
-		c.Eventually("m3 knows", func() error { return fixture.WantReason(fixture.SetConfig(all[2], "user.y", "1"), api.MemberRemoved) })
+		c.Eventually("m3 knows", func() error { return fixture.CheckReason(fixture.SetConfig(all[2], "user.y", "1"), api.MemberRemoved) })
 		all[0].Kill()
 		all[1].Kill()
 		all[2].Stop()
@@ -163,7 +163,7 @@ func TestTwoRecoveriesDoNotOutnumberAnother(t *testing.T) {
 
 // Whoever slept through two recoveries follows the last, also if it first meets one of the first,
 // which is out of the cluster itself.
-func TestASleeperIsNotTurnedAwayByWhoIsOut(t *testing.T) {
+func TestOfflineMemberIsNotRejectedByAFencedOne(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 6)
 		fixture.AwaitRoles(c, fixture.Voters("m1", "m2", "m3"))
@@ -179,11 +179,11 @@ func TestASleeperIsNotTurnedAwayByWhoIsOut(t *testing.T) {
 		all[4].Kill()
 		fixture.RecoverOn(c, all[3])
 		all[2].MustStart()
-		c.Eventually("m3 is out", func() error { return fixture.WantReason(fixture.SetConfig(all[2], "user.x", "1"), api.MemberFenced) })
+		c.Eventually("m3 is out", func() error { return fixture.CheckReason(fixture.SetConfig(all[2], "user.x", "1"), api.MemberFenced) })
 
 		c.Net.Cut("m4", "m6")
 		all[5].MustStart()
-		c.Eventually("m6 hears of a recovery", func() error { return fixture.WantReason(fixture.SetConfig(all[5], "user.x", "1"), api.MemberFenced) })
+		c.Eventually("m6 hears of a recovery", func() error { return fixture.CheckReason(fixture.SetConfig(all[5], "user.x", "1"), api.MemberFenced) })
 		time.Sleep(10 * time.Second)
 		c.Net.Heal()
 		readmitted(c, all[3], "m6")

@@ -149,7 +149,7 @@ func TestStandbysFollowTheRecoveredVoter(t *testing.T) {
 		all[3].Stop()
 		all[3].MustStart()
 		c.Eventually("a write with the recovered voter gone", func() error { return fixture.SetConfig(all[3], "user.d", "1") })
-		// An old voter is still shut out, by members that were readmitted.
+		// An old voter is still fenced, by members that were readmitted.
 		all[0].MustStart()
 		c.Eventually("the old voter is shut out", func() error {
 			if err := fixture.SetConfig(all[0], "user.split", "1"); !errors.Is(err, api.MemberFenced) {
@@ -163,7 +163,7 @@ func TestStandbysFollowTheRecoveredVoter(t *testing.T) {
 // errStopHere ends a recovery at a step.
 var errStopHere = errors.New("stop here")
 
-func TestRecoveryThatIsCutOffIsRunAgain(t *testing.T) {
+func TestInterruptedRecoveryIsRunAgain(t *testing.T) {
 	for _, point := range []string{recovery.PointBackedUp, recovery.PointBuilt, recovery.PointDone} {
 		t.Run(point, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -282,7 +282,7 @@ func TestAFresherSurvivorIsNamed(t *testing.T) {
 		if !errors.Is(err, api.Conflict) || !strings.Contains(err.Error(), `Member "m5" holds a fresher copy`) {
 			t.Fatalf("recovery from the older copy: %v", err)
 		}
-		// With force it goes on, and the fresher one is not readmitted: it has what was lost.
+		// With force the recovery proceeds, and the fresher one is not readmitted: it has what was lost.
 		if err := all[3].Recover(c.Context(), true, nil); err != nil {
 			t.Fatal(err)
 		}
@@ -413,8 +413,8 @@ func TestAllAddressesAreEditedOffline(t *testing.T) {
 	})
 }
 
-// Whoever restores a broken member from a backup, as one does with a database, would make a second cluster
-// beside the one that goes on.
+// Whoever restores a broken member from a backup, as one does with a database, would create a second cluster
+// beside the one that still runs.
 func TestABackupIsNotRestoredWhileItsClusterLives(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.New(t, 3)

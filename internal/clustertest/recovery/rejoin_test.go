@@ -21,7 +21,7 @@ var disasters = map[string]func(c *clustertest.Cluster, m1, m2, m3 *clustertest.
 		m3.Kill()
 		fixture.RecoverOn(c, m1)
 		m2.MustStart()
-		c.Eventually("m2 is fenced", func() error { return fixture.WantReason(fixture.SetConfig(m2, "user.y", "1"), api.MemberFenced) })
+		c.Eventually("m2 is fenced", func() error { return fixture.CheckReason(fixture.SetConfig(m2, "user.y", "1"), api.MemberFenced) })
 		return m1
 	},
 	"split brain": func(c *clustertest.Cluster, m1, m2, m3 *clustertest.Server) *clustertest.Server {

@@ -85,7 +85,7 @@ func TestResetDoesNotEmptyAMemberThatIsReadmittedMeanwhile(t *testing.T) {
 
 // An error after the moment at which the empty replica counts must not close it: the server goes
 // on with what its local store says, without being started again.
-func TestServerGoesOnWithTheReplicaThatCounts(t *testing.T) {
+func TestServerContinuesWithTheCommittedDatabase(t *testing.T) {
 	for point, left := range map[string]bool{lifecycle.PointEmptyCreated: false, lifecycle.PointResetCommitted: true} {
 		t.Run(point, func(t *testing.T) {
 			fixture.Virtual(t, func(t *testing.T) {
@@ -106,7 +106,7 @@ func TestServerGoesOnWithTheReplicaThatCounts(t *testing.T) {
 					t.Fatal(err)
 				}
 				gone.MustStart()
-				c.Eventually("it knows", func() error { return fixture.WantReason(fixture.SetConfig(gone, "user.x", "1"), api.MemberRemoved) })
+				c.Eventually("it knows", func() error { return fixture.CheckReason(fixture.SetConfig(gone, "user.x", "1"), api.MemberRemoved) })
 				err := reset(gone)
 				if left != (err == nil) {
 					t.Errorf("the reset: %v", err)

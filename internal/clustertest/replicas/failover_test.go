@@ -41,34 +41,34 @@ func protected(name string) api.InstancesPost {
 }
 
 func newFailoverCluster(t *testing.T, count int) *failoverCluster {
-	b := &failoverCluster{t: t}
-	b.Cluster = fixture.NewClusterWithPool(t, 3, func(string) []func(*clustertest.Server) {
-		return []func(*clustertest.Server){clustertest.WithClock(b.clock.Now), clustertest.OnFailpoint(func(point string) error {
-			if f := b.onFailpoint.Load(); f != nil {
+	c := &failoverCluster{t: t}
+	c.Cluster = fixture.NewClusterWithPool(t, 3, func(string) []func(*clustertest.Server) {
+		return []func(*clustertest.Server){clustertest.WithClock(c.clock.Now), clustertest.OnFailpoint(func(point string) error {
+			if f := c.onFailpoint.Load(); f != nil {
 				(*f)(point)
 			}
 			return nil
 		})}
 	})
-	fixture.AwaitRoles(b.Cluster, fixture.Voters("m1", "m2", "m3"))
-	b.third, b.owner, b.holder = b.Servers()[0], b.Servers()[1], b.Servers()[2]
-	b.protect(count)
-	return b
+	fixture.AwaitRoles(c.Cluster, fixture.Voters("m1", "m2", "m3"))
+	c.third, c.owner, c.holder = c.Servers()[0], c.Servers()[1], c.Servers()[2]
+	c.protect(count)
+	return c
 }
 
 // protect creates the instances, and starts the observer.
-func (b *failoverCluster) protect(count int) {
-	t := b.t
-	fixture.Must(t, b.owner.Run(b.Context(), "POST", "/1.0/instances?target=m2", fixture.EmptyInstance("plain")))
+func (c *failoverCluster) protect(count int) {
+	t := c.t
+	fixture.Must(t, c.owner.Run(c.Context(), "POST", "/1.0/instances?target=m2", fixture.EmptyInstance("plain")))
 	for n := range count {
 		name := fmt.Sprint("db", n)
 		post := protected(name)
-		post.Config[state.ReplicationTarget] = b.holder.Host
-		fixture.Must(t, b.owner.Run(b.Context(), "POST", "/1.0/instances?target=m2", post))
-		b.ids = append(b.ids, fixture.InstanceRow(b.owner, name).ID)
+		post.Config[state.ReplicationTarget] = c.holder.Host
+		fixture.Must(t, c.owner.Run(c.Context(), "POST", "/1.0/instances?target=m2", post))
+		c.ids = append(c.ids, fixture.InstanceRow(c.owner, name).ID)
 	}
-	b.id = b.ids[0]
-	b.awaitArmed(true)
+	c.id = c.ids[0]
+	c.awaitArmed(true)
 
 	done := make(chan struct{})
 	var observer sync.WaitGroup
@@ -79,8 +79,8 @@ func (b *failoverCluster) protect(count int) {
 				return
 			case <-ticker.C:
 			}
-			for _, id := range b.ids {
-				if hosts := b.onNetwork(id); len(hosts) > 1 {
+			for _, id := range c.ids {
+				if hosts := c.onNetwork(id); len(hosts) > 1 {
 					t.Errorf("an instance is on the network on %v", hosts)
 					return
 				}
@@ -93,8 +93,8 @@ func (b *failoverCluster) protect(count int) {
 	})
 }
 
-func (b *failoverCluster) onNetwork(id string) (hosts []string) {
-	for _, s := range b.Servers() {
+func (c *failoverCluster) onNetwork(id string) (hosts []string) {
+	for _, s := range c.Servers() {
 		if s.OnNetwork(id) {
 			hosts = append(hosts, s.Host)
 		}
@@ -103,8 +103,8 @@ func (b *failoverCluster) onNetwork(id string) (hosts []string) {
 }
 
 // replication returns the newest row that a running member has.
-func (b *failoverCluster) replication(id string) (newest *state.Replication) {
-	for _, s := range b.Running() {
+func (c *failoverCluster) replication(id string) (newest *state.Replication) {
+	for _, s := range c.Running() {
 		if r, ok := s.View().Replication(id); ok && (newest == nil || r.Protection.Seq > newest.Protection.Seq) {
 			newest = r
 		}
@@ -113,85 +113,85 @@ func (b *failoverCluster) replication(id string) (newest *state.Replication) {
 }
 
 // within waits for a condition that may take longer than Eventually allows.
-func (b *failoverCluster) within(limit time.Duration, what string, holds func() bool) {
-	b.t.Helper()
+func (c *failoverCluster) within(limit time.Duration, what string, holds func() bool) {
+	c.t.Helper()
 	for end := time.Now().Add(limit); !holds(); time.Sleep(100 * time.Millisecond) {
 		if time.Now().After(end) {
-			b.t.Fatalf("%s: not within %s; db0 is on %v, with %+v", what, limit, b.onNetwork(b.id), b.replication(b.id))
+			c.t.Fatalf("%s: not within %s; db0 is on %v, with %+v", what, limit, c.onNetwork(c.id), c.replication(c.id))
 		}
 	}
 }
 
-func (b *failoverCluster) awaitArmed(armed bool) {
-	b.t.Helper()
-	b.within(3*time.Minute, fmt.Sprint("armed is ", armed), func() bool {
-		return !slices.ContainsFunc(b.ids, func(id string) bool { return b.replication(id).Protection.Armed != armed })
+func (c *failoverCluster) awaitArmed(armed bool) {
+	c.t.Helper()
+	c.within(3*time.Minute, fmt.Sprint("armed is ", armed), func() bool {
+		return !slices.ContainsFunc(c.ids, func(id string) bool { return c.replication(id).Protection.Armed != armed })
 	})
 	time.Sleep(time.Second)
 }
 
-func (b *failoverCluster) status(s *clustertest.Server, id string) api.StatusCode {
+func (c *failoverCluster) status(s *clustertest.Server, id string) api.StatusCode {
 	now, _ := s.Containers.State(id)
 	return now.Status
 }
 
-func (b *failoverCluster) runsOn(s *clustertest.Server) bool {
-	return !slices.ContainsFunc(b.ids, func(id string) bool { return !s.OnNetwork(id) || b.status(s, id) != api.Running })
+func (c *failoverCluster) runsOn(s *clustertest.Server) bool {
+	return !slices.ContainsFunc(c.ids, func(id string) bool { return !s.OnNetwork(id) || c.status(s, id) != api.Running })
 }
 
 // requireUndisturbed fails if the instances leave the owner's network for a moment in the time that a takeover would need.
-func (b *failoverCluster) requireUndisturbed() {
-	b.t.Helper()
+func (c *failoverCluster) requireUndisturbed() {
+	c.t.Helper()
 	for end := time.Now().Add(2 * lease.DefaultTimeout.Wait()); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
-		if !slices.Equal(b.onNetwork(b.id), []string{b.owner.Host}) {
-			b.t.Fatalf("db0 is on %v, with %+v", b.onNetwork(b.id), b.replication(b.id))
+		if !slices.Equal(c.onNetwork(c.id), []string{c.owner.Host}) {
+			c.t.Fatalf("db0 is on %v, with %+v", c.onNetwork(c.id), c.replication(c.id))
 		}
 	}
 }
 
 // requireNoTakeover waits for the time that one would need.
-func (b *failoverCluster) requireNoTakeover() {
-	b.t.Helper()
+func (c *failoverCluster) requireNoTakeover() {
+	c.t.Helper()
 	time.Sleep(2 * lease.DefaultTimeout.Wait())
-	if r := b.replication(b.id); r.Promotion != nil {
-		b.t.Fatalf("db0 was promoted: %+v", r.Promotion)
+	if r := c.replication(c.id); r.Promotion != nil {
+		c.t.Fatalf("db0 was promoted: %+v", r.Promotion)
 	}
 }
 
-func (b *failoverCluster) awaitTakeover(limit time.Duration) {
-	b.t.Helper()
-	b.within(limit, "the holder runs the instances", func() bool { return b.runsOn(b.holder) })
+func (c *failoverCluster) awaitTakeover(limit time.Duration) {
+	c.t.Helper()
+	c.within(limit, "the holder runs the instances", func() bool { return c.runsOn(c.holder) })
 }
 
-func (b *failoverCluster) awaitFrozen() {
-	b.t.Helper()
-	b.within(lease.DefaultTimeout.Term()+time.Second, "db0 is fenced and frozen", func() bool {
-		return !b.owner.OnNetwork(b.id) && b.status(b.owner, b.id) == api.Frozen
+func (c *failoverCluster) awaitFrozen() {
+	c.t.Helper()
+	c.within(lease.DefaultTimeout.Term()+time.Second, "db0 is fenced and frozen", func() bool {
+		return !c.owner.OnNetwork(c.id) && c.status(c.owner, c.id) == api.Frozen
 	})
 }
 
-func (b *failoverCluster) power(action string, force bool) error {
-	return b.owner.Run(b.Context(), "PUT", "/1.0/instances/db0/state", api.InstanceStatePut{Action: action, Force: force})
+func (c *failoverCluster) power(action string, force bool) error {
+	return c.owner.Run(c.Context(), "PUT", "/1.0/instances/db0/state", api.InstanceStatePut{Action: action, Force: force})
 }
 
-func (b *failoverCluster) patch(put api.InstancePut) error {
-	return b.owner.Run(b.Context(), "PATCH", "/1.0/instances/db0", map[string]any{"config": put.Config, "devices": put.Devices})
+func (c *failoverCluster) patch(put api.InstancePut) error {
+	return c.owner.Run(c.Context(), "PATCH", "/1.0/instances/db0", map[string]any{"config": put.Config, "devices": put.Devices})
 }
 
 // awaitState waits for the state of db0's failover, and a part of its reason.
-func (b *failoverCluster) awaitState(by *clustertest.Server, want, reason string) {
-	b.t.Helper()
-	b.within(time.Minute, want+": "+reason, func() bool {
+func (c *failoverCluster) awaitState(by *clustertest.Server, want, reason string) {
+	c.t.Helper()
+	c.within(time.Minute, want+": "+reason, func() bool {
 		view := by.View()
-		r, _ := view.Replication(b.id)
+		r, _ := view.Replication(c.id)
 		got, why := view.FailoverState(r, time.Now())
 		return got == want && strings.Contains(why, reason)
 	})
 }
 
-func (b *failoverCluster) isolateOwner() { b.Net.Isolate("m2", "m1", "m3") }
+func (c *failoverCluster) isolateOwner() { c.Net.Isolate("m2", "m1", "m3") }
 
-func failoverTest(t *testing.T, count int, cases map[string]func(b *failoverCluster)) {
+func failoverTest(t *testing.T, count int, cases map[string]func(f *failoverCluster)) {
 	for name, run := range cases {
 		t.Run(name, func(t *testing.T) { fixture.Virtual(t, func(t *testing.T) { run(newFailoverCluster(t, count)) }) })
 	}
@@ -199,10 +199,10 @@ func failoverTest(t *testing.T, count int, cases map[string]func(b *failoverClus
 
 func TestHolderTakesOverThirtyInstancesWithinThirtySeconds(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newFailoverCluster(t, 30)
-		b.owner.PowerCut()
-		b.awaitTakeover(30 * time.Second)
-		audited := slices.DeleteFunc(b.holder.View().AuditAfter(0), func(e *api.AuditEntry) bool { return e.Detail != state.PromotedByFailover })
+		c := newFailoverCluster(t, 30)
+		c.owner.PowerCut()
+		c.awaitTakeover(30 * time.Second)
+		audited := slices.DeleteFunc(c.holder.View().AuditAfter(0), func(e *api.AuditEntry) bool { return e.Detail != state.PromotedByFailover })
 		if len(audited) != 30 {
 			t.Errorf("the audit log has %d failovers", len(audited))
 		}
@@ -210,405 +210,405 @@ func TestHolderTakesOverThirtyInstancesWithinThirtySeconds(t *testing.T) {
 }
 
 func TestHolderTakesOverFromAFailedOwner(t *testing.T) {
-	returns := func(b *failoverCluster) {
-		b.within(time.Minute, "the former owner kills its container", func() bool { return b.status(b.owner, b.id) == api.Stopped })
-		b.awaitArmed(true)
-		if b.owner.Guard.Runs() || !b.holder.Guard.Runs() || !b.runsOn(b.holder) {
-			b.t.Error("the protection has not moved to the new owner")
+	returns := func(c *failoverCluster) {
+		c.within(time.Minute, "the former owner kills its container", func() bool { return c.status(c.owner, c.id) == api.Stopped })
+		c.awaitArmed(true)
+		if c.owner.Guard.Runs() || !c.holder.Guard.Runs() || !c.runsOn(c.holder) {
+			c.t.Error("the protection has not moved to the new owner")
 		}
 	}
-	partitioned := func(cut func(b *failoverCluster)) func(*failoverCluster) {
-		return func(b *failoverCluster) {
-			cut(b)
-			b.awaitFrozen()
-			if err := b.power("unfreeze", false); !errors.Is(err, api.NoQuorum) {
-				b.t.Errorf("resuming without a lease: %v", err)
+	partitioned := func(cut func(c *failoverCluster)) func(*failoverCluster) {
+		return func(c *failoverCluster) {
+			cut(c)
+			c.awaitFrozen()
+			if err := c.power("unfreeze", false); !errors.Is(err, api.NoQuorum) {
+				c.t.Errorf("resuming without a lease: %v", err)
 			}
-			b.awaitTakeover(15 * time.Second)
-			if plain := fixture.InstanceRow(b.owner, "plain").ID; !b.owner.OnNetwork(plain) || b.status(b.owner, plain) != api.Running {
-				b.t.Error("the unprotected instance was affected")
+			c.awaitTakeover(15 * time.Second)
+			if plain := fixture.InstanceRow(c.owner, "plain").ID; !c.owner.OnNetwork(plain) || c.status(c.owner, plain) != api.Running {
+				c.t.Error("the unprotected instance was affected")
 			}
-			b.Net.Heal()
-			returns(b)
+			c.Net.Heal()
+			returns(c)
 		}
 	}
 	failoverTest(t, 1, map[string]func(*failoverCluster){
 		"partition": partitioned((*failoverCluster).isolateOwner),
-		"owner cannot receive": partitioned(func(b *failoverCluster) {
-			b.Net.CutOneWay("m1", "m2")
-			b.Net.CutOneWay("m3", "m2")
+		"owner cannot receive": partitioned(func(c *failoverCluster) {
+			c.Net.CutOneWay("m1", "m2")
+			c.Net.CutOneWay("m3", "m2")
 		}),
-		"daemon and guard dead": func(b *failoverCluster) {
-			b.owner.Kill()
-			b.owner.Guard.Kill()
-			b.awaitTakeover(30 * time.Second)
-			b.owner.MustStart()
-			returns(b)
+		"daemon and guard dead": func(c *failoverCluster) {
+			c.owner.Kill()
+			c.owner.Guard.Kill()
+			c.awaitTakeover(30 * time.Second)
+			c.owner.MustStart()
+			returns(c)
 		},
-		"owner reboots into a partition": func(b *failoverCluster) {
-			b.owner.PowerCut()
-			b.awaitTakeover(30 * time.Second)
-			b.isolateOwner()
-			b.owner.MustStart()
+		"owner reboots into a partition": func(c *failoverCluster) {
+			c.owner.PowerCut()
+			c.awaitTakeover(30 * time.Second)
+			c.isolateOwner()
+			c.owner.MustStart()
 			time.Sleep(lease.DefaultTimeout.Wait())
-			if err := b.power("start", false); !errors.Is(err, api.NoQuorum) {
-				b.t.Errorf("starting without a lease: %v", err)
+			if err := c.power("start", false); !errors.Is(err, api.NoQuorum) {
+				c.t.Errorf("starting without a lease: %v", err)
 			}
-			b.Net.Heal()
-			returns(b)
+			c.Net.Heal()
+			returns(c)
 		},
-		"healing during the claim": func(b *failoverCluster) {
-			fixture.Must(b.t, fixture.SetConfig(b.third, "cluster.offline_threshold", "11"))
-			fixture.Must(b.t, fixture.SetConfig(b.third, "cluster.healing_threshold", "11"))
-			b.owner.PowerCut()
-			b.awaitTakeover(30 * time.Second)
+		"healing during the claim": func(c *failoverCluster) {
+			fixture.Must(c.t, fixture.SetConfig(c.third, "cluster.offline_threshold", "11"))
+			fixture.Must(c.t, fixture.SetConfig(c.third, "cluster.healing_threshold", "11"))
+			c.owner.PowerCut()
+			c.awaitTakeover(30 * time.Second)
 		},
-		"holder restarts during its claim": func(b *failoverCluster) {
-			b.isolateOwner()
-			b.within(10*time.Second, "a claim", func() bool { return b.replication(b.id).Protection.Claimed })
+		"holder restarts during its claim": func(c *failoverCluster) {
+			c.isolateOwner()
+			c.within(10*time.Second, "a claim", func() bool { return c.replication(c.id).Protection.Claimed })
 			time.Sleep(lease.DefaultTimeout.Wait() / 2)
-			b.holder.PowerCut()
-			b.holder.MustStart()
-			b.awaitTakeover(40 * time.Second)
+			c.holder.PowerCut()
+			c.holder.MustStart()
+			c.awaitTakeover(40 * time.Second)
 		},
-		"forced removal of an online owner waits for the lease": func(b *failoverCluster) {
-			b.owner.Kill() // it never learns of the removal, and is not yet offline
-			b.Eventually("the removal", func() error { return fixture.RemoveMember(b.Context(), b.third, "m2", true) })
-			b.awaitTakeover(30 * time.Second)
+		"forced removal of an online owner waits for the lease": func(c *failoverCluster) {
+			c.owner.Kill() // it never learns of the removal, and is not yet offline
+			c.Eventually("the removal", func() error { return fixture.RemoveMember(c.Context(), c.third, "m2", true) })
+			c.awaitTakeover(30 * time.Second)
 		},
-		"promotion after a recovery waits for the lease": func(b *failoverCluster) {
-			b.third.PowerCut()
-			b.owner.Kill()
+		"promotion after a recovery waits for the lease": func(c *failoverCluster) {
+			c.third.PowerCut()
+			c.owner.Kill()
 			time.Sleep(lease.DefaultTimeout.Term()) // the guard lives on the holder's promise
-			fixture.RecoverOn(b.Cluster, b.holder)
-			fixture.Must(b.t, b.holder.Propose(b.Context(), state.KindReplicaPromote, state.ReplicaPromote{Instance: b.id, Epoch: b.replication(b.id).Epoch}))
-			b.awaitTakeover(30 * time.Second)
+			fixture.RecoverOn(c.Cluster, c.holder)
+			fixture.Must(c.t, c.holder.Propose(c.Context(), state.KindReplicaPromote, state.ReplicaPromote{Instance: c.id, Epoch: c.replication(c.id).Epoch}))
+			c.awaitTakeover(30 * time.Second)
 		},
-		"manual promotion waits for the lease": func(b *failoverCluster) {
-			b.isolateOwner()
-			b.Eventually("the promotion", func() error {
-				return b.holder.Propose(b.Context(), state.KindReplicaPromote, state.ReplicaPromote{Instance: b.id, Epoch: b.replication(b.id).Epoch})
+		"manual promotion waits for the lease": func(c *failoverCluster) {
+			c.isolateOwner()
+			c.Eventually("the promotion", func() error {
+				return c.holder.Propose(c.Context(), state.KindReplicaPromote, state.ReplicaPromote{Instance: c.id, Epoch: c.replication(c.id).Epoch})
 			})
-			b.awaitTakeover(30 * time.Second)
+			c.awaitTakeover(30 * time.Second)
 		},
 	})
 }
 
 func TestSingleFailuresDoNotDisturbAProtectedInstance(t *testing.T) {
-	undisturbed := func(fault func(b *failoverCluster)) func(*failoverCluster) {
-		return func(b *failoverCluster) {
-			fault(b)
-			b.requireUndisturbed()
+	undisturbed := func(fault func(c *failoverCluster)) func(*failoverCluster) {
+		return func(c *failoverCluster) {
+			fault(c)
+			c.requireUndisturbed()
 		}
 	}
 	failoverTest(t, 1, map[string]func(*failoverCluster){
-		"daemon dead":      undisturbed(func(b *failoverCluster) { b.owner.Kill() }),
-		"guard dead":       undisturbed(func(b *failoverCluster) { b.owner.Guard.Kill() }),
-		"holder dead":      undisturbed(func(b *failoverCluster) { b.holder.PowerCut() }),
-		"holder unreached": undisturbed(func(b *failoverCluster) { b.Net.Cut("m2", "m3") }),
-		"quorum lost": undisturbed(func(b *failoverCluster) {
-			b.owner.Kill()
-			b.third.PowerCut()
+		"daemon dead":      undisturbed(func(c *failoverCluster) { c.owner.Kill() }),
+		"guard dead":       undisturbed(func(c *failoverCluster) { c.owner.Guard.Kill() }),
+		"holder dead":      undisturbed(func(c *failoverCluster) { c.holder.PowerCut() }),
+		"holder unreached": undisturbed(func(c *failoverCluster) { c.Net.Cut("m2", "m3") }),
+		"quorum lost": undisturbed(func(c *failoverCluster) {
+			c.owner.Kill()
+			c.third.PowerCut()
 		}),
-		"rolling restart": undisturbed(func(b *failoverCluster) {
-			for _, s := range b.Servers() {
+		"rolling restart": undisturbed(func(c *failoverCluster) {
+			for _, s := range c.Servers() {
 				s.Stop()
-				b.requireUndisturbed()
+				c.requireUndisturbed()
 				s.MustStart()
-				b.Leader()
+				c.Leader()
 			}
 		}),
-		"reboot from inside": undisturbed(func(b *failoverCluster) {
-			b.owner.Containers.Halt(b.id, true)
-			b.within(time.Second, "the restart", func() bool { return b.runsOn(b.owner) })
-			b.requireUndisturbed()
-			b.isolateOwner() // its new interface has a fence
-			b.awaitFrozen()
-			b.Net.Heal()
-			b.within(8*time.Second, "the claim is cancelled", func() bool { return b.runsOn(b.owner) })
+		"reboot from inside": undisturbed(func(c *failoverCluster) {
+			c.owner.Containers.Halt(c.id, true)
+			c.within(time.Second, "the restart", func() bool { return c.runsOn(c.owner) })
+			c.requireUndisturbed()
+			c.isolateOwner() // its new interface has a fence
+			c.awaitFrozen()
+			c.Net.Heal()
+			c.within(8*time.Second, "the claim is cancelled", func() bool { return c.runsOn(c.owner) })
 		}),
-		"guard dies during a restart": undisturbed(func(b *failoverCluster) {
-			b.onFailpoint.Store(new(func(point string) {
+		"guard dies during a restart": undisturbed(func(c *failoverCluster) {
+			c.onFailpoint.Store(new(func(point string) {
 				if point == instances.PointStartRecorded {
-					b.owner.Guard.Kill()
+					c.owner.Guard.Kill()
 				}
 			}))
-			fixture.Must(b.t, b.power("restart", true))
-			b.within(lease.DefaultTimeout.RenewInterval(), "the new guard's first renewal", func() bool { return b.runsOn(b.owner) })
+			fixture.Must(c.t, c.power("restart", true))
+			c.within(lease.DefaultTimeout.RenewInterval(), "the new guard's first renewal", func() bool { return c.runsOn(c.owner) })
 		}),
-		"certificates renewed while the guard is alone": undisturbed(func(b *failoverCluster) {
-			former := fixture.Fingerprints(b.t, b.Cluster)
-			b.owner.Kill()
-			b.clock.SetDaysAhead(10*365 - 100)
-			fixture.RequireRenewed(b.t, b.Cluster, &b.clock, former)
-			for _, s := range b.Running() { // closes the guard's connections
+		"certificates renewed while the guard is alone": undisturbed(func(c *failoverCluster) {
+			former := fixture.Fingerprints(c.t, c.Cluster)
+			c.owner.Kill()
+			c.clock.SetDaysAhead(10*365 - 100)
+			fixture.RequireRenewed(c.t, c.Cluster, &c.clock, former)
+			for _, s := range c.Running() { // closes the guard's connections
 				s.Stop()
 				s.MustStart()
 			}
 		}),
-		"holder cannot record a claim, then quorum lost": undisturbed(func(b *failoverCluster) {
-			fixture.Must(b.t, os.MkdirAll(filepath.Join(b.holder.Dir(), "failover", "claims.json"), 0o700))
-			b.isolateOwner()
-			b.requireNoTakeover()
-			b.Net.Heal()
+		"holder cannot record a claim, then quorum lost": undisturbed(func(c *failoverCluster) {
+			fixture.Must(c.t, os.MkdirAll(filepath.Join(c.holder.Dir(), "failover", "claims.json"), 0o700))
+			c.isolateOwner()
+			c.requireNoTakeover()
+			c.Net.Heal()
 			time.Sleep(lease.DefaultTimeout.Term())
-			b.owner.Kill()
-			b.third.PowerCut()
+			c.owner.Kill()
+			c.third.PowerCut()
 		}),
-		"switch dead": undisturbed(func(b *failoverCluster) {
-			b.isolateOwner()
-			b.Net.Cut("m1", "m3")
-			b.awaitFrozen()
-			b.requireNoTakeover()
-			b.Net.Heal()
-			b.within(15*time.Second, "the thaw", func() bool { return b.runsOn(b.owner) })
+		"switch dead": undisturbed(func(c *failoverCluster) {
+			c.isolateOwner()
+			c.Net.Cut("m1", "m3")
+			c.awaitFrozen()
+			c.requireNoTakeover()
+			c.Net.Heal()
+			c.within(15*time.Second, "the thaw", func() bool { return c.runsOn(c.owner) })
 		}),
-		"host reboots with the holder's promise only": undisturbed(func(b *failoverCluster) {
-			b.Net.Isolate("m1", "m2", "m3")
-			b.Net.Block("m3", "m2")
-			b.owner.PowerCut()
-			b.owner.MustStart()
-			b.within(time.Minute, "the start", func() bool { return b.runsOn(b.owner) })
+		"host reboots with the holder's promise only": undisturbed(func(c *failoverCluster) {
+			c.Net.Isolate("m1", "m2", "m3")
+			c.Net.Block("m3", "m2")
+			c.owner.PowerCut()
+			c.owner.MustStart()
+			c.within(time.Minute, "the start", func() bool { return c.runsOn(c.owner) })
 		}),
 	})
 }
 
 func TestGuardThatAStartLaunchesRenewsAllFences(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newFailoverCluster(t, 2)
-		b.owner.Guard.Kill()
-		fixture.Must(t, b.owner.Run(b.Context(), "PUT", "/1.0/instances/db1/state", api.InstanceStatePut{Action: "restart", Force: true}))
-		b.owner.Kill()
-		b.requireUndisturbed()
+		c := newFailoverCluster(t, 2)
+		c.owner.Guard.Kill()
+		fixture.Must(t, c.owner.Run(c.Context(), "PUT", "/1.0/instances/db1/state", api.InstanceStatePut{Action: "restart", Force: true}))
+		c.owner.Kill()
+		c.requireUndisturbed()
 	})
 }
 
 func TestTwoServersAndAWitnessKeepAProtectedInstanceRunning(t *testing.T) {
-	for name, run := range map[string]func(b *failoverCluster){
-		"owner lost while it leads": func(b *failoverCluster) {
-			if !b.owner.Leads() {
-				_, err := fixture.TransferLeadership(b.holder, "m2")
-				fixture.Must(b.t, err)
+	for name, run := range map[string]func(c *failoverCluster){
+		"owner lost while it leads": func(c *failoverCluster) {
+			if !c.owner.Leads() {
+				_, err := fixture.TransferLeadership(c.holder, "m2")
+				fixture.Must(c.t, err)
 			}
-			b.owner.PowerCut()
-			b.awaitTakeover(30 * time.Second)
+			c.owner.PowerCut()
+			c.awaitTakeover(30 * time.Second)
 		},
-		"link between the servers lost": func(b *failoverCluster) {
-			b.Net.Cut("m1", "m2")
-			b.requireUndisturbed()
+		"link between the servers lost": func(c *failoverCluster) {
+			c.Net.Cut("m1", "m2")
+			c.requireUndisturbed()
 		},
-		"witness lost": func(b *failoverCluster) {
-			b.awaitState(b.holder, api.FailoverProtected, "")
-			b.third.PowerCut()
-			b.requireUndisturbed()
-			b.awaitState(b.holder, api.FailoverUnprotected, "no quorum without the owner")
+		"witness lost": func(c *failoverCluster) {
+			c.awaitState(c.holder, api.FailoverProtected, "")
+			c.third.PowerCut()
+			c.requireUndisturbed()
+			c.awaitState(c.holder, api.FailoverUnprotected, "no quorum without the owner")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			fixture.Virtual(t, func(t *testing.T) {
-				b := &failoverCluster{t: t}
-				b.Cluster, b.holder, b.owner, b.third = fixture.NewClusterWithWitness(t)
-				b.protect(1)
-				run(b)
+				c := &failoverCluster{t: t}
+				c.Cluster, c.holder, c.owner, c.third = fixture.NewClusterWithWitness(t)
+				c.protect(1)
+				run(c)
 			})
 		})
 	}
 }
 
 func TestDisarmedInstanceIsNotTakenOver(t *testing.T) {
-	disarmed := func(disarm func(b *failoverCluster) error) func(*failoverCluster) {
-		return func(b *failoverCluster) {
-			fixture.Must(b.t, disarm(b))
-			b.awaitArmed(false)
-			b.within(5*time.Second, "the guard exits", func() bool { return !b.owner.Guard.Runs() })
-			running := b.runsOn(b.owner)
-			b.isolateOwner()
-			if b.requireNoTakeover(); running != b.runsOn(b.owner) {
-				b.t.Error("a disarmed instance was fenced")
+	disarmed := func(disarm func(c *failoverCluster) error) func(*failoverCluster) {
+		return func(c *failoverCluster) {
+			fixture.Must(c.t, disarm(c))
+			c.awaitArmed(false)
+			c.within(5*time.Second, "the guard exits", func() bool { return !c.owner.Guard.Runs() })
+			running := c.runsOn(c.owner)
+			c.isolateOwner()
+			if c.requireNoTakeover(); running != c.runsOn(c.owner) {
+				c.t.Error("a disarmed instance was fenced")
 			}
 		}
 	}
 	failoverTest(t, 1, map[string]func(*failoverCluster){
-		"stopped": disarmed(func(b *failoverCluster) error { return b.power("stop", false) }),
-		"paused":  disarmed(func(b *failoverCluster) error { return fixture.SetConfig(b.third, state.FailoverPaused, "true") }),
-		"manual": disarmed(func(b *failoverCluster) error {
-			return b.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationFailover: "manual"}})
+		"stopped": disarmed(func(c *failoverCluster) error { return c.power("stop", false) }),
+		"paused":  disarmed(func(c *failoverCluster) error { return fixture.SetConfig(c.third, state.FailoverPaused, "true") }),
+		"manual": disarmed(func(c *failoverCluster) error {
+			return c.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationFailover: "manual"}})
 		}),
-		"stopped by an evacuation": disarmed(func(b *failoverCluster) error {
-			fixture.Must(b.t, b.patch(api.InstancePut{Config: api.ConfigMap{"cluster.evacuate": "stop"}}))
-			return fixture.ChangeMemberState(b.third, "m2", "evacuate")
+		"stopped by an evacuation": disarmed(func(c *failoverCluster) error {
+			fixture.Must(c.t, c.patch(api.InstancePut{Config: api.ConfigMap{"cluster.evacuate": "stop"}}))
+			return fixture.ChangeMemberState(c.third, "m2", "evacuate")
 		}),
-		"paused while the owner's daemon is dead": func(b *failoverCluster) {
-			b.owner.Kill()
-			b.Eventually("the pause", func() error { return fixture.SetConfig(b.third, state.FailoverPaused, "true") })
+		"paused while the owner's daemon is dead": func(c *failoverCluster) {
+			c.owner.Kill()
+			c.Eventually("the pause", func() error { return fixture.SetConfig(c.third, state.FailoverPaused, "true") })
 			time.Sleep(2 * lease.DefaultTimeout.RenewInterval())
-			b.isolateOwner()
-			b.requireUndisturbed()
+			c.isolateOwner()
+			c.requireUndisturbed()
 		},
-		"host shutdown": func(b *failoverCluster) {
-			fixture.Must(b.t, b.owner.Do(b.Context(), "PUT", "/internal/shutdown", nil, nil))
-			b.owner.Stop()
-			b.owner.Guard.Kill()
-			b.requireNoTakeover()
-			b.awaitState(b.third, api.FailoverUnprotected, "not armed")
-			b.owner.MustStart()
-			b.awaitArmed(true)
-			b.requireUndisturbed()
+		"host shutdown": func(c *failoverCluster) {
+			fixture.Must(c.t, c.owner.Do(c.Context(), "PUT", "/internal/shutdown", nil, nil))
+			c.owner.Stop()
+			c.owner.Guard.Kill()
+			c.requireNoTakeover()
+			c.awaitState(c.third, api.FailoverUnprotected, "not armed")
+			c.owner.MustStart()
+			c.awaitArmed(true)
+			c.requireUndisturbed()
 		},
-		"holder is shutting down": func(b *failoverCluster) {
+		"holder is shutting down": func(c *failoverCluster) {
 			slow := fixture.EmptyInstance("slow")
 			slow.Config = api.ConfigMap{"boot.host_shutdown_timeout": "60"}
-			fixture.Must(b.t, b.holder.Run(b.Context(), "POST", "/1.0/instances?target=m3", slow))
-			b.holder.Containers.FailOn(func(action, _ string) error { return map[string]error{"stop": errors.New("ignored")}[action] })
+			fixture.Must(c.t, c.holder.Run(c.Context(), "POST", "/1.0/instances?target=m3", slow))
+			c.holder.Containers.FailOn(func(action, _ string) error { return map[string]error{"stop": errors.New("ignored")}[action] })
 			var shutdown sync.WaitGroup
 			defer shutdown.Wait()
-			shutdown.Go(func() { _ = b.holder.Do(b.Context(), "PUT", "/internal/shutdown", nil, nil) })
-			b.isolateOwner()
-			b.requireNoTakeover()
+			shutdown.Go(func() { _ = c.holder.Do(c.Context(), "PUT", "/internal/shutdown", nil, nil) })
+			c.isolateOwner()
+			c.requireNoTakeover()
 		},
-		"replica too old": func(b *failoverCluster) {
-			fixture.Must(b.t, b.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationMaxAge: "2m"}}))
-			b.owner.Kill()
+		"replica too old": func(c *failoverCluster) {
+			fixture.Must(c.t, c.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationMaxAge: "2m"}}))
+			c.owner.Kill()
 			time.Sleep(2 * time.Minute)
-			b.owner.PowerCut()
-			b.requireNoTakeover()
+			c.owner.PowerCut()
+			c.requireNoTakeover()
 		},
-		"holder without the parent of a NIC": func(b *failoverCluster) {
+		"holder without the parent of a NIC": func(c *failoverCluster) {
 			setNIC := func(device api.ConfigMap) {
-				fixture.Must(b.t, b.patch(api.InstancePut{Devices: map[string]api.ConfigMap{"eth9": device}}))
-				fixture.Must(b.t, b.owner.Run(b.Context(), "POST", "/1.0/instances/db0/replica", api.ReplicaPost{Action: api.ReplicaSync}))
+				fixture.Must(c.t, c.patch(api.InstancePut{Devices: map[string]api.ConfigMap{"eth9": device}}))
+				fixture.Must(c.t, c.owner.Run(c.Context(), "POST", "/1.0/instances/db0/replica", api.ReplicaPost{Action: api.ReplicaSync}))
 			}
 			setNIC(api.ConfigMap{"type": "nic", "nictype": "bridged", "parent": "absent0"})
-			b.awaitState(b.third, api.FailoverUnprotected, `lacks the parent "absent0"`)
-			b.awaitArmed(false)
+			c.awaitState(c.third, api.FailoverUnprotected, `lacks the parent "absent0"`)
+			c.awaitArmed(false)
 			setNIC(api.ConfigMap{"type": "none"})
-			b.awaitState(b.third, api.FailoverProtected, "")
+			c.awaitState(c.third, api.FailoverProtected, "")
 		},
-		"kernel without a fence": func(b *failoverCluster) {
-			fixture.Must(b.t, b.power("stop", false))
-			b.awaitArmed(false)
-			b.owner.Guard.SetUnsupported(errors.New("no BPF"))
-			fixture.Must(b.t, b.power("start", false))
-			b.within(5*time.Second, "the problem", func() bool { return strings.Contains(b.replication(b.id).Protection.Problem, "no BPF") })
-			b.requireUndisturbed()
-			fixture.RequireWarning(b.Cluster, state.WarnFailover, api.WarningNew)
-			if !fixture.FindingCodes(b.t, b.third)["unprotected"] {
-				b.t.Error("the doctor does not report the instance")
+		"kernel without a fence": func(c *failoverCluster) {
+			fixture.Must(c.t, c.power("stop", false))
+			c.awaitArmed(false)
+			c.owner.Guard.SetUnsupported(errors.New("no BPF"))
+			fixture.Must(c.t, c.power("start", false))
+			c.within(5*time.Second, "the problem", func() bool { return strings.Contains(c.replication(c.id).Protection.Problem, "no BPF") })
+			c.requireUndisturbed()
+			fixture.RequireWarning(c.Cluster, state.WarnFailover, api.WarningNew)
+			if !fixture.FindingCodes(c.t, c.third)["unprotected"] {
+				c.t.Error("the doctor does not report the instance")
 			}
-			b.owner.Guard.SetUnsupported(nil)
-			b.awaitArmed(true)
+			c.owner.Guard.SetUnsupported(nil)
+			c.awaitArmed(true)
 		},
 	})
 }
 
 func TestProtectionFollowsAnInstance(t *testing.T) {
-	follows := func(change func(b *failoverCluster) error) func(*failoverCluster) {
-		return func(b *failoverCluster) {
-			fixture.Must(b.t, change(b))
-			b.awaitArmed(true)
-			b.requireNoTakeover()
-			b.owner = fixture.ServerNamed(b.Cluster, b.third.View().MemberName(b.replication(b.id).Owner))
-			b.requireUndisturbed()
-			for _, s := range b.Servers() {
-				if s.Guard.Runs() != (s == b.owner) {
-					b.t.Errorf("%s has a guard: %v", s.Host, s.Guard.Runs())
+	follows := func(change func(c *failoverCluster) error) func(*failoverCluster) {
+		return func(c *failoverCluster) {
+			fixture.Must(c.t, change(c))
+			c.awaitArmed(true)
+			c.requireNoTakeover()
+			c.owner = fixture.ServerNamed(c.Cluster, c.third.View().MemberName(c.replication(c.id).Owner))
+			c.requireUndisturbed()
+			for _, s := range c.Servers() {
+				if s.Guard.Runs() != (s == c.owner) {
+					c.t.Errorf("%s has a guard: %v", s.Host, s.Guard.Runs())
 				}
 			}
-			b.owner.Kill()
-			b.owner.Guard.Kill()
-			b.within(lease.DefaultTimeout.Term(), "the fence closes", func() bool { return !b.owner.OnNetwork(b.id) })
+			c.owner.Kill()
+			c.owner.Guard.Kill()
+			c.within(lease.DefaultTimeout.Term(), "the fence closes", func() bool { return !c.owner.OnNetwork(c.id) })
 		}
 	}
 	failoverTest(t, 1, map[string]func(*failoverCluster){
-		"move": follows(func(b *failoverCluster) error {
-			return b.owner.Run(b.Context(), "POST", "/1.0/instances/db0?target=m1", api.InstancePost{Migration: true, Refresh: true})
+		"move": follows(func(c *failoverCluster) error {
+			return c.owner.Run(c.Context(), "POST", "/1.0/instances/db0?target=m1", api.InstancePost{Migration: true, Refresh: true})
 		}),
-		"evacuation": follows(func(b *failoverCluster) error {
-			fixture.Must(b.t, b.patch(api.InstancePut{Config: api.ConfigMap{"cluster.evacuate": "migrate"}}))
-			return fixture.ChangeMemberState(b.third, "m2", "evacuate")
+		"evacuation": follows(func(c *failoverCluster) error {
+			fixture.Must(c.t, c.patch(api.InstancePut{Config: api.ConfigMap{"cluster.evacuate": "migrate"}}))
+			return fixture.ChangeMemberState(c.third, "m2", "evacuate")
 		}),
-		"rename": follows(func(b *failoverCluster) error {
-			fixture.Must(b.t, b.power("stop", false))
-			fixture.Must(b.t, b.owner.Run(b.Context(), "POST", "/1.0/instances/db0", api.InstancePost{Name: "renamed"}))
-			return b.owner.Run(b.Context(), "PUT", "/1.0/instances/renamed/state", api.InstanceStatePut{Action: "start"})
+		"rename": follows(func(c *failoverCluster) error {
+			fixture.Must(c.t, c.power("stop", false))
+			fixture.Must(c.t, c.owner.Run(c.Context(), "POST", "/1.0/instances/db0", api.InstancePost{Name: "renamed"}))
+			return c.owner.Run(c.Context(), "PUT", "/1.0/instances/renamed/state", api.InstanceStatePut{Action: "start"})
 		}),
-		"snapshot restore": follows(func(b *failoverCluster) error {
-			fixture.Must(b.t, b.owner.Run(b.Context(), "POST", "/1.0/instances/db0/snapshots", map[string]string{"name": "s"}))
-			return b.owner.Run(b.Context(), "PUT", "/1.0/instances/db0", api.InstancePut{Restore: "s"})
+		"snapshot restore": follows(func(c *failoverCluster) error {
+			fixture.Must(c.t, c.owner.Run(c.Context(), "POST", "/1.0/instances/db0/snapshots", map[string]string{"name": "s"}))
+			return c.owner.Run(c.Context(), "PUT", "/1.0/instances/db0", api.InstancePut{Restore: "s"})
 		}),
-		"replication off and on": follows(func(b *failoverCluster) error {
-			fixture.Must(b.t, b.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationFailover: "", state.ReplicationInterval: ""}}))
-			return b.patch(api.InstancePut{Config: protected("").Config})
+		"replication off and on": follows(func(c *failoverCluster) error {
+			fixture.Must(c.t, c.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationFailover: "", state.ReplicationInterval: ""}}))
+			return c.patch(api.InstancePut{Config: protected("").Config})
 		}),
 	})
 }
 
 func TestForcedStartNeedsNoLease(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newFailoverCluster(t, 1)
-		b.third.PowerCut()
-		b.holder.PowerCut()
-		b.awaitFrozen()
-		fixture.Must(t, b.power("unfreeze", true))
-		b.requireUndisturbed()
-		b.owner.PowerCut()
-		b.owner.MustStart()
-		b.within(time.Minute, "the start", func() bool { return b.power("start", true) == nil })
-		b.requireUndisturbed()
-		b.third.MustStart()
-		b.requireUndisturbed()
-		b.isolateOwner() // the lease applies again
-		b.awaitFrozen()
+		c := newFailoverCluster(t, 1)
+		c.third.PowerCut()
+		c.holder.PowerCut()
+		c.awaitFrozen()
+		fixture.Must(t, c.power("unfreeze", true))
+		c.requireUndisturbed()
+		c.owner.PowerCut()
+		c.owner.MustStart()
+		c.within(time.Minute, "the start", func() bool { return c.power("start", true) == nil })
+		c.requireUndisturbed()
+		c.third.MustStart()
+		c.requireUndisturbed()
+		c.isolateOwner() // the lease applies again
+		c.awaitFrozen()
 	})
 }
 
 func TestRecoveryThatForgetsATakeoverDoesNotRenew(t *testing.T) {
-	forgets := func(b *failoverCluster) {
-		b.isolateOwner()
-		b.awaitTakeover(30 * time.Second)
-		fixture.RecoverOn(b.Cluster, b.owner)
-		if err := b.power("unfreeze", false); !errors.Is(err, api.Conflict) {
-			b.t.Errorf("resuming after the recovery: %v", err)
+	forgets := func(c *failoverCluster) {
+		c.isolateOwner()
+		c.awaitTakeover(30 * time.Second)
+		fixture.RecoverOn(c.Cluster, c.owner)
+		if err := c.power("unfreeze", false); !errors.Is(err, api.Conflict) {
+			c.t.Errorf("resuming after the recovery: %v", err)
 		}
 		time.Sleep(lease.DefaultTimeout.Wait())
 	}
 	failoverTest(t, 1, map[string]func(*failoverCluster){
-		"until a forced start": func(b *failoverCluster) {
-			forgets(b)
-			b.holder.PowerCut()
-			fixture.Must(b.t, b.power("unfreeze", true))
-			b.requireUndisturbed()
+		"until a forced start": func(c *failoverCluster) {
+			forgets(c)
+			c.holder.PowerCut()
+			fixture.Must(c.t, c.power("unfreeze", true))
+			c.requireUndisturbed()
 		},
-		"until the holder has rejoined": func(b *failoverCluster) {
-			forgets(b)
-			b.Net.Heal()
-			fixture.Must(b.t, b.holder.Join(b.Context(), fixture.ReplacementToken(b.owner, "m3")))
-			b.within(10*time.Second, "the thaw", func() bool { return b.runsOn(b.owner) })
+		"until the holder has rejoined": func(c *failoverCluster) {
+			forgets(c)
+			c.Net.Heal()
+			fixture.Must(c.t, c.holder.Join(c.Context(), fixture.ReplacementToken(c.owner, "m3")))
+			c.within(10*time.Second, "the thaw", func() bool { return c.runsOn(c.owner) })
 		},
-		"and the autostart waits": func(b *failoverCluster) {
-			for _, s := range b.Servers() {
+		"and the autostart waits": func(c *failoverCluster) {
+			for _, s := range c.Servers() {
 				s.PowerCut()
 			}
-			fixture.RecoverOn(b.Cluster, b.owner)
+			fixture.RecoverOn(c.Cluster, c.owner)
 			time.Sleep(time.Minute)
-			if b.runsOn(b.owner) {
-				b.t.Error("it has started without a confirmation")
+			if c.runsOn(c.owner) {
+				c.t.Error("it has started without a confirmation")
 			}
-			fixture.Must(b.t, fixture.RemoveMember(b.Context(), b.owner, "m3", true))
-			b.within(10*time.Second, "the start", func() bool { return b.runsOn(b.owner) })
+			fixture.Must(c.t, fixture.RemoveMember(c.Context(), c.owner, "m3", true))
+			c.within(10*time.Second, "the start", func() bool { return c.runsOn(c.owner) })
 		},
-		"until the holder is removed": func(b *failoverCluster) {
-			forgets(b)
-			b.holder.PowerCut()
-			fixture.Must(b.t, fixture.RemoveMember(b.Context(), b.owner, "m3", true))
-			b.within(5*time.Second, "the thaw", func() bool { return b.runsOn(b.owner) })
+		"until the holder is removed": func(c *failoverCluster) {
+			forgets(c)
+			c.holder.PowerCut()
+			fixture.Must(c.t, fixture.RemoveMember(c.Context(), c.owner, "m3", true))
+			c.within(5*time.Second, "the thaw", func() bool { return c.runsOn(c.owner) })
 		},
 	})
 }
 
 func TestProtectionIsRefusedWhereTheFenceWouldNotHold(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newFailoverCluster(t, 1)
+		c := newFailoverCluster(t, 1)
 		refused := func(err error, want string) {
 			t.Helper()
 			if err == nil || !strings.Contains(err.Error(), want) {
@@ -622,35 +622,35 @@ func TestProtectionIsRefusedWhereTheFenceWouldNotHold(t *testing.T) {
 			`unix-char device "x"`:           {"type": "unix-char", "path": "/dev/null"},
 		} {
 			devices := map[string]api.ConfigMap{"x": device}
-			refused(b.patch(api.InstancePut{Devices: devices}), want)
-			refused(b.owner.Run(b.Context(), "PUT", "/1.0/profiles/default", api.ProfilePut{Devices: devices}), want)
+			refused(c.patch(api.InstancePut{Devices: devices}), want)
+			refused(c.owner.Run(c.Context(), "PUT", "/1.0/profiles/default", api.ProfilePut{Devices: devices}), want)
 			post := protected("new")
 			post.Devices["x"] = device
-			refused(b.owner.Run(b.Context(), "POST", "/1.0/instances?target=m2", post), want)
+			refused(c.owner.Run(c.Context(), "POST", "/1.0/instances?target=m2", post), want)
 		}
-		refused(b.patch(api.InstancePut{Config: api.ConfigMap{"raw.lxc": "lxc.net.1.type=empty"}}), "raw.lxc")
-		refused(b.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationInterval: ""}}), "without a replica")
-		refused(b.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationMaxAge: "1m"}}), "at least twice")
+		refused(c.patch(api.InstancePut{Config: api.ConfigMap{"raw.lxc": "lxc.net.1.type=empty"}}), "raw.lxc")
+		refused(c.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationInterval: ""}}), "without a replica")
+		refused(c.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationMaxAge: "1m"}}), "at least twice")
 	})
 }
 
 func TestEvacuationAndRemovalSayWhatHappensToFailover(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newFailoverCluster(t, 1)
+		f := newFailoverCluster(t, 1)
 		maintain := func(action string) {
-			fixture.Must(t, b.owner.Run(b.Context(), "POST", "/1.0/cluster/members/m3/state", api.ClusterMemberStatePost{Action: action}))
+			fixture.Must(t, f.owner.Run(f.Context(), "POST", "/1.0/cluster/members/m3/state", api.ClusterMemberStatePost{Action: action}))
 		}
 		maintain("evacuate")
-		b.awaitState(b.owner, api.FailoverUnprotected, "incus cluster restore m3")
+		f.awaitState(f.owner, api.FailoverUnprotected, "incus cluster restore m3")
 		maintain("restore")
 
 		var warnings []string
-		c := b.owner.ClientWith(client.Options{OnWarning: func(text string) { warnings = append(warnings, text) }})
-		fixture.Must(t, c.RemoveMember(b.Context(), b.third.Host, false, false))
+		c := f.owner.ClientWith(client.Options{OnWarning: func(text string) { warnings = append(warnings, text) }})
+		fixture.Must(t, c.RemoveMember(f.Context(), f.third.Host, false, false))
 		if len(warnings) != 1 || !strings.Contains(warnings[0], `it ends for 1 of the instances, such as "db0"`) {
 			t.Errorf("warnings: %q", warnings)
 		}
-		fixture.RequireMentions(t, fixture.EvacuateAndRemove(b.owner, b.holder.Host),
+		fixture.RequireMentions(t, fixture.EvacuateAndRemove(f.owner, f.holder.Host),
 			"incus config set db0 replication.failover=manual, then incus config unset db0 replication.interval")
 	})
 }

@@ -17,19 +17,19 @@ import (
 
 func TestFilesAreRefusedOfflineWhileTheRootMayHaveBeenReplaced(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newReplicaCluster(t)
-		m2 := b.Servers()[1]
+		c := newReplicaCluster(t)
+		m2 := c.Servers()[1]
 		m2.Containers.RealRoots = true
-		fixture.Must(t, m2.Run(b.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "stop"}))
+		fixture.Must(t, m2.Run(c.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "stop"}))
 		held, done := &fixture.HeldPoint{Point: instances.PointVolumeCreated, Caught: make(chan struct{}), Release: make(chan error, 1)}, make(chan error)
-		b.Hold.Store(held)
-		go func() { done <- m2.Run(b.Context(), "PUT", "/1.0/instances/c1", api.InstancePut{Restore: "before"}) }()
+		c.Hold.Store(held)
+		go func() { done <- m2.Run(c.Context(), "PUT", "/1.0/instances/c1", api.InstancePut{Restore: "before"}) }()
 		<-held.Caught
-		b.Net.Isolate("m2", "m1", "m3")
-		if err := m2.Do(b.Context(), "POST", "/1.0/instances/c1/files?path=/marker", "pushed", nil); !errors.Is(err, api.NoQuorum) {
+		c.Net.Isolate("m2", "m1", "m3")
+		if err := m2.Do(c.Context(), "POST", "/1.0/instances/c1/files?path=/marker", "pushed", nil); !errors.Is(err, api.NoQuorum) {
 			t.Errorf("a push: %v", err)
 		}
-		b.Net.Heal()
+		c.Net.Heal()
 		held.Release <- errors.New("the restore ends here")
 		<-done
 	})
@@ -37,16 +37,16 @@ func TestFilesAreRefusedOfflineWhileTheRootMayHaveBeenReplaced(t *testing.T) {
 
 func TestFilePushAfterARestoreOnALaggingOwnerReachesTheRestoredRoot(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newReplicaCluster(t)
-		m2 := b.Servers()[1]
+		c := newReplicaCluster(t)
+		m2 := c.Servers()[1]
 		m2.Containers.RealRoots = true
-		fixture.Must(t, m2.Run(b.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "stop"}))
+		fixture.Must(t, m2.Run(c.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "stop"}))
 		m2.Lag(fixture.Lag)
-		fixture.Must(t, m2.Run(b.Context(), "PUT", "/1.0/instances/c1", api.InstancePut{Restore: "before"}))
-		fixture.Must(t, fixture.SetConfig(b.Leader(), "user.x", "1"))
-		fixture.Must(t, m2.Do(b.Context(), "POST", "/1.0/instances/c1/files?path=/marker", "pushed", nil))
-		b.RequireConverged()
-		if got, _ := os.ReadFile(b.files("c1")[0]); string(got) != `"pushed"` {
+		fixture.Must(t, m2.Run(c.Context(), "PUT", "/1.0/instances/c1", api.InstancePut{Restore: "before"}))
+		fixture.Must(t, fixture.SetConfig(c.Leader(), "user.x", "1"))
+		fixture.Must(t, m2.Do(c.Context(), "POST", "/1.0/instances/c1/files?path=/marker", "pushed", nil))
+		c.RequireConverged()
+		if got, _ := os.ReadFile(c.files("c1")[0]); string(got) != `"pushed"` {
 			t.Errorf("the file has %q", got)
 		}
 	})
@@ -54,12 +54,12 @@ func TestFilePushAfterARestoreOnALaggingOwnerReachesTheRestoredRoot(t *testing.T
 
 func TestLaggingHolderKeepsOnlyTheLatestCheckpoint(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newReplicaCluster(t)
-		m3 := b.Servers()[2]
+		c := newReplicaCluster(t)
+		m3 := c.Servers()[2]
 		m3.Lag(fixture.Lag)
 		for _, text := range []string{"a", "bb", "ccc"} {
-			b.write(text)
-			b.mustSync()
+			c.write(text)
+			c.mustSync()
 		}
 		time.Sleep(2 * fixture.Lag) // virtual
 		var markers []string
@@ -80,9 +80,9 @@ func TestTakeoverOnALaggingHolderReportsTheStart(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			fixture.Virtual(t, func(t *testing.T) {
-				b := newReplicaCluster(t)
-				m2, m3 := b.Servers()[1], b.Servers()[2]
-				b.crash(m2)
+				c := newReplicaCluster(t)
+				m2, m3 := c.Servers()[1], c.Servers()[2]
+				c.crash(m2)
 				fixture.NewActionLog(m3).SetFailure("start c1", fails)
 				m3.Lag(fixture.Lag)
 				// Each of the three attempts commits its beginning and its failure, and waits for the lag of both.

@@ -30,110 +30,110 @@ func failOn(s *clustertest.Server, action string, err error) {
 
 var errPoolFull = api.Errorf(api.DiskFull, "the pool is full")
 
-func (b *failoverCluster) unpin() {
-	fixture.Must(b.t, b.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationTarget: ""}}))
+func (c *failoverCluster) unpin() {
+	fixture.Must(c.t, c.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationTarget: ""}}))
 }
 
-func (b *failoverCluster) awaitHolder(s *clustertest.Server) {
-	b.t.Helper()
-	b.within(3*time.Minute, s.Host+" holds the replica", func() bool { return b.third.View().MemberName(b.replication(b.id).Holder) == s.Host })
-	b.awaitState(b.third, api.FailoverProtected, "")
+func (c *failoverCluster) awaitHolder(s *clustertest.Server) {
+	c.t.Helper()
+	c.within(3*time.Minute, s.Host+" holds the replica", func() bool { return c.third.View().MemberName(c.replication(c.id).Holder) == s.Host })
+	c.awaitState(c.third, api.FailoverProtected, "")
 }
 
-func (b *failoverCluster) takeOver(post api.ReplicaPost) error {
+func (c *failoverCluster) takeOver(post api.ReplicaPost) error {
 	post.Action = api.ReplicaTakeOver
-	return b.third.Run(b.Context(), "POST", "/1.0/instances/db0/replica", post)
+	return c.third.Run(c.Context(), "POST", "/1.0/instances/db0/replica", post)
 }
 
 func TestHolderThatIsNotReadyDoesNotTakeOver(t *testing.T) {
 	// The owner disarms, so a partition does not even fence the only usable copy.
 	unready := func(cause func(*failoverCluster), reason string) func(*failoverCluster) {
-		return func(b *failoverCluster) {
-			cause(b)
-			b.awaitState(b.third, api.FailoverUnprotected, reason)
-			b.awaitArmed(false)
-			b.isolateOwner()
-			b.requireUndisturbed()
-			b.Net.Heal()
-			b.Eventually("the owner reaches the cluster", func() error {
-				return b.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationTarget: ""}})
+		return func(c *failoverCluster) {
+			cause(c)
+			c.awaitState(c.third, api.FailoverUnprotected, reason)
+			c.awaitArmed(false)
+			c.isolateOwner()
+			c.requireUndisturbed()
+			c.Net.Heal()
+			c.Eventually("the owner reaches the cluster", func() error {
+				return c.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationTarget: ""}})
 			})
-			b.awaitHolder(b.third)
+			c.awaitHolder(c.third)
 		}
 	}
 	failoverTest(t, 1, map[string]func(*failoverCluster){
-		"full pool": unready(func(b *failoverCluster) { failOn(b.holder, "space", errPoolFull) }, "the pool is full"),
-		"rounds fail on its storage": unready(func(b *failoverCluster) {
-			failOn(b.holder, "receive", errors.New("input/output error"))
+		"full pool": unready(func(c *failoverCluster) { failOn(c.holder, "space", errPoolFull) }, "the pool is full"),
+		"rounds fail on its storage": unready(func(c *failoverCluster) {
+			failOn(c.holder, "receive", errors.New("input/output error"))
 			time.Sleep(2 * time.Minute)
 		}, "cannot store the rounds"),
-		"no memory": unready(func(b *failoverCluster) {
-			b.owner.Containers.SetMemoryUsage(2 << 30)
-			b.holder.Hardware.SetFree(1<<30, 1<<39)
+		"no memory": unready(func(c *failoverCluster) {
+			c.owner.Containers.SetMemoryUsage(2 << 30)
+			c.holder.Hardware.SetFree(1<<30, 1<<39)
 			time.Sleep(time.Minute)
 		}, "lacks the memory"),
-		"ID range taken": unready(func(b *failoverCluster) {
+		"ID range taken": unready(func(c *failoverCluster) {
 			isolated := api.ConfigMap{"security.idmap.isolated": "true", "security.idmap.size": fmt.Sprint(idmap.HostRange().Size / 2)}
-			fixture.Must(b.t, b.patch(api.InstancePut{Config: isolated}))
+			fixture.Must(c.t, c.patch(api.InstancePut{Config: isolated}))
 			rival := fixture.EmptyInstance("rival")
 			rival.Config = isolated
-			fixture.Must(b.t, b.holder.Run(b.Context(), "POST", "/1.0/instances?target=m3", rival))
+			fixture.Must(c.t, c.holder.Run(c.Context(), "POST", "/1.0/instances?target=m3", rival))
 		}, "Not enough uid/gid"),
-		"rounds that fail on the owner do not count": func(b *failoverCluster) {
-			failOn(b.owner, "send", errors.New("input/output error"))
+		"rounds that fail on the owner do not count": func(c *failoverCluster) {
+			failOn(c.owner, "send", errors.New("input/output error"))
 			time.Sleep(4 * time.Minute)
-			b.owner.PowerCut()
-			b.awaitTakeover(30 * time.Second)
+			c.owner.PowerCut()
+			c.awaitTakeover(30 * time.Second)
 		},
-		"the takeover follows when it is ready again": func(b *failoverCluster) {
-			b.owner.PowerCut()
-			b.within(10*time.Second, "a claim", func() bool { return b.replication(b.id).Protection.Claimed })
-			failOn(b.holder, "space", errPoolFull)
-			b.requireNoTakeover()
-			if err := b.takeOver(api.ReplicaPost{}); !errors.Is(err, api.Conflict) || !strings.Contains(err.Error(), "the pool is full") {
-				b.t.Errorf("a manual takeover: %v", err)
+		"the takeover follows when it is ready again": func(c *failoverCluster) {
+			c.owner.PowerCut()
+			c.within(10*time.Second, "a claim", func() bool { return c.replication(c.id).Protection.Claimed })
+			failOn(c.holder, "space", errPoolFull)
+			c.requireNoTakeover()
+			if err := c.takeOver(api.ReplicaPost{}); !errors.Is(err, api.Conflict) || !strings.Contains(err.Error(), "the pool is full") {
+				c.t.Errorf("a manual takeover: %v", err)
 			}
-			b.holder.Containers.FailOn(nil)
-			b.awaitTakeover(40 * time.Second)
+			c.holder.Containers.FailOn(nil)
+			c.awaitTakeover(40 * time.Second)
 		},
-		"it stays the holder if no other member is ready": func(b *failoverCluster) {
-			failOn(b.third, "space", errPoolFull)
-			failOn(b.holder, "space", errPoolFull)
-			b.unpin()
-			epoch := b.replication(b.id).Epoch
+		"it stays the holder if no other member is ready": func(c *failoverCluster) {
+			failOn(c.third, "space", errPoolFull)
+			failOn(c.holder, "space", errPoolFull)
+			c.unpin()
+			epoch := c.replication(c.id).Epoch
 			time.Sleep(5 * time.Minute)
-			if r := b.replication(b.id); r.Epoch != epoch {
-				b.t.Fatalf("the holder has changed: %+v", r)
+			if r := c.replication(c.id); r.Epoch != epoch {
+				c.t.Fatalf("the holder has changed: %+v", r)
 			}
-			b.third.Containers.FailOn(nil)
-			b.awaitHolder(b.third)
+			c.third.Containers.FailOn(nil)
+			c.awaitHolder(c.third)
 		},
-		"a member that is not ready gets the replica of a lost holder, however long that takes": func(b *failoverCluster) {
-			b.third.Containers.FailOn(func(action, _ string) error {
+		"a member that is not ready gets the replica of a lost holder, however long that takes": func(c *failoverCluster) {
+			c.third.Containers.FailOn(func(action, _ string) error {
 				if action == "receive" {
 					time.Sleep(45 * time.Second)
 				}
 				return map[string]error{"space": errPoolFull}[action]
 			})
-			b.unpin()
-			b.holder.PowerCut()
-			b.within(3*time.Minute, "the holder changes", func() bool { return b.third.View().MemberName(b.replication(b.id).Holder) == "m1" })
+			c.unpin()
+			c.holder.PowerCut()
+			c.within(3*time.Minute, "the holder changes", func() bool { return c.third.View().MemberName(c.replication(c.id).Holder) == "m1" })
 		},
-		"an evacuated holder is replaced": func(b *failoverCluster) {
-			b.unpin()
-			fixture.Must(b.t, b.third.Run(b.Context(), "POST", "/1.0/cluster/members/m3/state", api.ClusterMemberStatePost{Action: "evacuate"}))
-			b.awaitHolder(b.third)
+		"an evacuated holder is replaced": func(c *failoverCluster) {
+			c.unpin()
+			fixture.Must(c.t, c.third.Run(c.Context(), "POST", "/1.0/cluster/members/m3/state", api.ClusterMemberStatePost{Action: "evacuate"}))
+			c.awaitHolder(c.third)
 		},
 	})
 }
 
 func TestInstancesOfOneOwnerShareTheMemoryOfTheirHolder(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newFailoverCluster(t, 3)
-		b.owner.Containers.SetMemoryUsage(2 << 30)
-		b.holder.Hardware.SetFree(5<<30, 1<<39)
-		b.within(2*time.Minute, "two of three are protected", func() bool {
-			view, protected := b.third.View(), 0
+		c := newFailoverCluster(t, 3)
+		c.owner.Containers.SetMemoryUsage(2 << 30)
+		c.holder.Hardware.SetFree(5<<30, 1<<39)
+		c.within(2*time.Minute, "two of three are protected", func() bool {
+			view, protected := c.third.View(), 0
 			for _, r := range view.Replications() {
 				if now, _ := view.FailoverState(r, time.Now()); now == api.FailoverProtected {
 					protected++
@@ -146,16 +146,16 @@ func TestInstancesOfOneOwnerShareTheMemoryOfTheirHolder(t *testing.T) {
 
 func TestAttachedVolumeIsReplicatedAtOnceAndCountsForProtection(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newReplicaCluster(t)
-		m1, m2 := b.Servers()[0], b.Servers()[1]
-		b.configure(state.ReplicationFailover, "auto")
-		b.awaitFailover(api.FailoverProtected, "")
-		fixture.Must(t, m2.Do(b.Context(), "POST", "/1.0/storage-pools/fast/volumes/custom", api.StorageVolumesPost{Name: "logs"}, nil))
+		c := newReplicaCluster(t)
+		m1, m2 := c.Servers()[0], c.Servers()[1]
+		c.configure(state.ReplicationFailover, "auto")
+		c.awaitFailover(api.FailoverProtected, "")
+		fixture.Must(t, m2.Do(c.Context(), "POST", "/1.0/storage-pools/fast/volumes/custom", api.StorageVolumesPost{Name: "logs"}, nil))
 		fixture.Must(t, os.WriteFile(filepath.Join(m2.Dir(), "storage-pools/fast/custom/default_logs/marker"), []byte("logs"), 0o600))
 		round := &fixture.HeldPoint{Point: replication.PointReceived, Caught: make(chan struct{}), Release: make(chan error, 1)}
-		b.Hold.Store(round)
-		b.setLogsDevice("c1", api.ConfigMap{"type": "disk", "pool": "fast", "source": "logs", "path": "/var/log"})
-		if r := b.replica(); r.Failover != api.FailoverUnprotected || !strings.Contains(r.FailoverReason, `"logs"`) {
+		c.Hold.Store(round)
+		c.setLogsDevice("c1", api.ConfigMap{"type": "disk", "pool": "fast", "source": "logs", "path": "/var/log"})
+		if r := c.replica(); r.Failover != api.FailoverUnprotected || !strings.Contains(r.FailoverReason, `"logs"`) {
 			t.Errorf("before the round: %+v", r)
 		}
 		select {
@@ -164,19 +164,19 @@ func TestAttachedVolumeIsReplicatedAtOnceAndCountsForProtection(t *testing.T) {
 		case <-time.After(time.Minute):
 			t.Fatal("no round has begun")
 		}
-		b.awaitFailover(api.FailoverProtected, "")
+		c.awaitFailover(api.FailoverProtected, "")
 		m2.PowerCut()
-		b.requireLogs(b.Servers()[2], "custom/default_logs")
+		c.requireLogs(c.Servers()[2], "custom/default_logs")
 		if fixture.InstanceRow(m1, "c1").Devices["logs"] == nil {
 			t.Error("the device is gone")
 		}
 	})
 }
 
-func (b replicaCluster) awaitFailover(want, reason string) {
-	b.T.Helper()
-	b.Eventually(want+": "+reason, func() error {
-		if r := b.replica(); r.Failover != want || !strings.Contains(r.FailoverReason, reason) {
+func (c replicaCluster) awaitFailover(want, reason string) {
+	c.T.Helper()
+	c.Eventually(want+": "+reason, func() error {
+		if r := c.replica(); r.Failover != want || !strings.Contains(r.FailoverReason, reason) {
 			return fmt.Errorf("it is %+v", r)
 		}
 		return nil
@@ -185,79 +185,79 @@ func (b replicaCluster) awaitFailover(want, reason string) {
 
 func TestFailoverThatCannotStartReturnsToThePartitionedOwner(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newFailoverCluster(t, 1)
-		b.unpin()
-		fixture.Must(t, b.patch(api.InstancePut{Config: api.ConfigMap{"boot.autostart": "false"}}))
-		failOn(b.holder, "start", errors.New("no such cgroup"))
-		b.isolateOwner()
-		b.awaitState(b.third, api.FailoverUnprotected, "has not started after its takeover")
-		b.Net.Heal()
-		b.within(30*time.Second, "the owner runs it again", func() bool { return b.runsOn(b.owner) })
-		b.awaitHolder(b.third)
+		c := newFailoverCluster(t, 1)
+		c.unpin()
+		fixture.Must(t, c.patch(api.InstancePut{Config: api.ConfigMap{"boot.autostart": "false"}}))
+		failOn(c.holder, "start", errors.New("no such cgroup"))
+		c.isolateOwner()
+		c.awaitState(c.third, api.FailoverUnprotected, "has not started after its takeover")
+		c.Net.Heal()
+		c.within(30*time.Second, "the owner runs it again", func() bool { return c.runsOn(c.owner) })
+		c.awaitHolder(c.third)
 	})
 }
 
 func TestOwnerWithAFailedPoolHandsOver(t *testing.T) {
-	failPool := func(b *failoverCluster, s *clustertest.Server) {
-		s.Hardware.FailPool(b.replication(b.id).Volumes[0].Pool)
+	failPool := func(c *failoverCluster, s *clustertest.Server) {
+		s.Hardware.FailPool(c.replication(c.id).Volumes[0].Pool)
 	}
-	handedOver := func(b *failoverCluster) {
-		b.awaitTakeover(45 * time.Second)
-		if cause := b.replication(b.id).Promotion.Cause; cause != state.PromotedByPoolFailure {
-			b.t.Errorf("the cause is %q", cause)
+	handedOver := func(c *failoverCluster) {
+		c.awaitTakeover(45 * time.Second)
+		if cause := c.replication(c.id).Promotion.Cause; cause != state.PromotedByPoolFailure {
+			c.t.Errorf("the cause is %q", cause)
 		}
 	}
 	failoverTest(t, 1, map[string]func(*failoverCluster){
-		"and the third member gets the next replica": func(b *failoverCluster) {
-			b.unpin()
-			failPool(b, b.owner)
-			handedOver(b)
-			b.awaitHolder(b.third)
+		"and the third member gets the next replica": func(c *failoverCluster) {
+			c.unpin()
+			failPool(c, c.owner)
+			handedOver(c)
+			c.awaitHolder(c.third)
 		},
-		"although the container has died with its disk": func(b *failoverCluster) {
-			failPool(b, b.owner)
-			fixture.Must(b.t, b.owner.Containers.Kill(b.Context(), b.id))
-			handedOver(b)
+		"although the container has died with its disk": func(c *failoverCluster) {
+			failPool(c, c.owner)
+			fixture.Must(c.t, c.owner.Containers.Kill(c.Context(), c.id))
+			handedOver(c)
 		},
-		"but not to a holder whose pool has failed too": func(b *failoverCluster) {
-			failPool(b, b.holder)
-			b.awaitState(b.third, api.FailoverUnprotected, "unavailable")
-			failPool(b, b.owner)
-			b.requireNoTakeover()
+		"but not to a holder whose pool has failed too": func(c *failoverCluster) {
+			failPool(c, c.holder)
+			c.awaitState(c.third, api.FailoverUnprotected, "unavailable")
+			failPool(c, c.owner)
+			c.requireNoTakeover()
 		},
-		"after the grace period if it boots without the pool, but not while the container runs": func(b *failoverCluster) {
-			fixture.Must(b.t, fixture.SetConfig(b.third, "cluster.failover_grace", "30"))
+		"after the grace period if it boots without the pool, but not while the container runs": func(c *failoverCluster) {
+			fixture.Must(c.t, fixture.SetConfig(c.third, "cluster.failover_grace", "30"))
 			missing := api.Errorf(api.Unavailable, "the disk is missing")
-			b.owner.Hardware.FailOn(func(action, _ string) error { return map[string]error{"start": missing}[action] })
-			b.owner.Kill()
-			b.owner.MustStart()
-			b.within(time.Minute, "the pool is unavailable", func() bool {
-				r := b.replication(b.id)
-				pool, _ := b.third.View().UnavailablePool(r, r.Owner)
+			c.owner.Hardware.FailOn(func(action, _ string) error { return map[string]error{"start": missing}[action] })
+			c.owner.Kill()
+			c.owner.MustStart()
+			c.within(time.Minute, "the pool is unavailable", func() bool {
+				r := c.replication(c.id)
+				pool, _ := c.third.View().UnavailablePool(r, r.Owner)
 				return pool != ""
 			})
-			b.requireUndisturbed()
-			failOn(b.owner, "start", missing)
-			b.owner.PowerCut()
-			b.owner.MustStart()
-			b.within(2*time.Minute, "the takeover", func() bool { return b.replication(b.id).Promotion != nil })
-			handedOver(b)
+			c.requireUndisturbed()
+			failOn(c.owner, "start", missing)
+			c.owner.PowerCut()
+			c.owner.MustStart()
+			c.within(2*time.Minute, "the takeover", func() bool { return c.replication(c.id).Promotion != nil })
+			handedOver(c)
 		},
-		"but not for a full or slow pool": func(b *failoverCluster) {
+		"but not for a full or slow pool": func(c *failoverCluster) {
 			for _, condition := range []storage.Condition{storage.Full, storage.Slow} {
-				b.owner.Hardware.SetPoolHealth(b.replication(b.id).Volumes[0].Pool, storage.Health{Condition: condition})
-				b.requireUndisturbed()
+				c.owner.Hardware.SetPoolHealth(c.replication(c.id).Volumes[0].Pool, storage.Health{Condition: condition})
+				c.requireUndisturbed()
 			}
 		},
-		"on request if failover is manual, and keeps the replica until then": func(b *failoverCluster) {
-			fixture.Must(b.t, b.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationFailover: ""}}))
-			failPool(b, b.owner)
-			b.requireNoTakeover()
-			if err := b.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationInterval: ""}}); !errors.Is(err, api.InUse) {
-				b.t.Errorf("ending the replication: %v", err)
+		"on request if failover is manual, and keeps the replica until then": func(c *failoverCluster) {
+			fixture.Must(c.t, c.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationFailover: ""}}))
+			failPool(c, c.owner)
+			c.requireNoTakeover()
+			if err := c.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationInterval: ""}}); !errors.Is(err, api.InUse) {
+				c.t.Errorf("ending the replication: %v", err)
 			}
-			fixture.Must(b.t, b.takeOver(api.ReplicaPost{}))
-			b.awaitTakeover(time.Second)
+			fixture.Must(c.t, c.takeOver(api.ReplicaPost{}))
+			c.awaitTakeover(time.Second)
 		},
 	})
 }

@@ -17,42 +17,42 @@ import (
 // TestReplicaSurvivesACrashAtEachStep takes over after each crash, so the roles alternate.
 func TestReplicaSurvivesACrashAtEachStep(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newReplicaCluster(t)
-		m1 := b.Servers()[0]
-		takeOver := func() { _ = b.post(m1, api.ReplicaTakeOver) }
-		discard := func() { _ = m1.Run(b.Context(), "DELETE", "/1.0/diverged-copies/"+b.diverged()[0].ID, nil) }
+		c := newReplicaCluster(t)
+		m1 := c.Servers()[0]
+		takeOver := func() { _ = c.post(m1, api.ReplicaTakeOver) }
+		discard := func() { _ = m1.Run(c.Context(), "DELETE", "/1.0/diverged-copies/"+c.diverged()[0].ID, nil) }
 		for _, step := range [][3]string{
 			{replication.PointReceived, replication.PointRenamed, replication.PointSetAside},
 			{replication.PointCommitted, replication.PointActivated, replication.PointSetAside},
 			{replication.PointSent, replication.PointRenamed, replication.PointSetAside},
 		} {
-			owner, holder := b.Owner(), b.replica().Holder
-			b.write("committed")
-			b.mustSync()
+			owner, holder := c.Owner(), c.replica().Holder
+			c.write("committed")
+			c.mustSync()
 			time.Sleep(time.Second) // in virtual time: that round passes its last failpoints after it is reported
-			b.write(step[0])
-			victim := b.crashAt(step[0], func() { _ = b.post(owner, api.ReplicaSync) })
+			c.write(step[0])
+			victim := c.crashAt(step[0], func() { _ = c.post(owner, api.ReplicaSync) })
 			if victim != owner {
-				b.Net.Isolate(owner.Host, b.Others(owner)...) // no further round
+				c.Net.Isolate(owner.Host, c.Others(owner)...) // no further round
 				victim.MustStart()
 				owner.Kill()
-				b.Net.Heal()
+				c.Net.Heal()
 			}
 			owner.Containers.PowerCut()
-			b.Eventually("only the owner is offline", func() error {
-				return map[bool]error{false: errors.New("not yet")}[b.Leader().Offline(owner.Host) && !b.Leader().Offline(holder)]
+			c.Eventually("only the owner is offline", func() error {
+				return map[bool]error{false: errors.New("not yet")}[c.Leader().Offline(owner.Host) && !c.Leader().Offline(holder)]
 			})
-			promoted := b.crashAt(step[1], takeOver)
+			promoted := c.crashAt(step[1], takeOver)
 			promoted.MustStart()
-			b.Eventually("the takeover cannot be undone any more", func() error {
+			c.Eventually("the takeover cannot be undone any more", func() error {
 				return map[bool]error{true: errors.New("not yet")}[len(promoted.Containers.Running()) == 0]
 			})
-			b.crashAt(step[2], owner.MustStart).MustStart()
-			b.requireRoles(holder, owner.Host)
-			b.requireData("c1", map[bool]string{true: "committed", false: step[0]}[step[0] == replication.PointReceived])
-			b.crashAt(replication.PointCleaned, discard).MustStart()
-			b.requireRoles(holder, owner.Host)
+			c.crashAt(step[2], owner.MustStart).MustStart()
+			c.requireRoles(holder, owner.Host)
+			c.requireData("c1", map[bool]string{true: "committed", false: step[0]}[step[0] == replication.PointReceived])
+			c.crashAt(replication.PointCleaned, discard).MustStart()
+			c.requireRoles(holder, owner.Host)
 		}
-		b.requireNothingLeft()
+		c.requireNothingLeft()
 	})
 }

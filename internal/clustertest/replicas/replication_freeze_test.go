@@ -18,16 +18,16 @@ import (
 )
 
 // syncWith runs a round, and calls during while that has frozen the container.
-func (b replicaCluster) syncWith(during func()) (done chan error) {
-	b.T.Helper()
+func (c replicaCluster) syncWith(during func()) (done chan error) {
+	c.T.Helper()
 	held := &fixture.HeldPoint{Point: replication.PointFrozen, Caught: make(chan struct{}), Release: make(chan error, 1)}
-	b.Hold.Store(held)
-	owner, done := b.Owner(), make(chan error, 1)
-	go func() { done <- b.post(owner, api.ReplicaSync) }()
+	c.Hold.Store(held)
+	owner, done := c.Owner(), make(chan error, 1)
+	go func() { done <- c.post(owner, api.ReplicaSync) }()
 	select {
 	case <-held.Caught:
 	case err := <-done:
-		b.T.Fatalf("the round has ended without a freeze: %v", err)
+		c.T.Fatalf("the round has ended without a freeze: %v", err)
 	}
 	during()
 	held.Release <- nil
@@ -35,31 +35,31 @@ func (b replicaCluster) syncWith(during func()) (done chan error) {
 }
 
 // writeBulk adds a file of 1 MiB to both volumes.
-func (b replicaCluster) writeBulk() {
-	b.T.Helper()
+func (c replicaCluster) writeBulk() {
+	c.T.Helper()
 	data := make([]byte, 1<<20)
 	rand.Read(data)
-	for _, marker := range b.files("c1") {
-		fixture.Must(b.T, os.WriteFile(marker+".bulk", data, 0o600))
+	for _, marker := range c.files("c1") {
+		fixture.Must(c.T, os.WriteFile(marker+".bulk", data, 0o600))
 	}
 }
 
 func TestFailingHolderDoesNotProlongAFreeze(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newReplicaCluster(t)
-		m2 := b.Owner()
+		f := newReplicaCluster(t)
+		m2 := f.Owner()
 		id := fixture.InstanceRow(m2, "c1").ID
 		for _, c := range []struct {
 			name      string
 			fault     func()
 			completes bool
 		}{
-			{"trickling", func() { b.Net.Throttle("m2", "m3", 256<<10) }, true},
-			{"silent", func() { b.Net.Forget("m2", "m3") }, false},
+			{"trickling", func() { f.Net.Throttle("m2", "m3", 256<<10) }, true},
+			{"silent", func() { f.Net.Forget("m2", "m3") }, false},
 		} {
-			b.write(c.name)
-			done := b.syncWith(func() {
-				b.writeBulk()
+			f.write(c.name)
+			done := f.syncWith(func() {
+				f.writeBulk()
 				c.fault()
 			})
 			time.Sleep(time.Millisecond) // virtual: it passes only when the round waits
@@ -69,22 +69,22 @@ func TestFailingHolderDoesNotProlongAFreeze(t *testing.T) {
 			if err := <-done; (err == nil) != c.completes {
 				t.Errorf("the round with a %s holder: %v", c.name, err)
 			}
-			b.Net.Heal()
+			f.Net.Heal()
 		}
 	})
 }
 
 func TestLongFreezeRaisesAWarningUntilItsCauseIsGone(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newReplicaCluster(t)
+		c := newReplicaCluster(t)
 		slowRound := func() {
-			b.write(rand.Text())
-			fixture.Must(t, <-b.syncWith(func() { time.Sleep(2400 * time.Millisecond) })) // virtual
+			c.write(rand.Text())
+			fixture.Must(t, <-c.syncWith(func() { time.Sleep(2400 * time.Millisecond) })) // virtual
 		}
 		requireWarnings := func(want int) {
 			t.Helper()
-			b.Eventually("the warning follows the rounds", func() error {
-				open := b.Leader().View().OpenWarnings(state.WarnFreeze)
+			c.Eventually("the warning follows the rounds", func() error {
+				open := c.Leader().View().OpenWarnings(state.WarnFreeze)
 				if len(open) != want || want > 0 && !strings.Contains(open[0].Message, "c1: a replication round froze the container for 2.4s") {
 					return fmt.Errorf("the warnings are %v", open)
 				}
@@ -96,16 +96,16 @@ func TestLongFreezeRaisesAWarningUntilItsCauseIsGone(t *testing.T) {
 		slowRound()
 		time.Sleep(time.Minute) // virtual: the leader must keep it
 		requireWarnings(1)
-		if w, _ := b.Leader().View().WarningOf(b.Leader().View().OpenWarnings(state.WarnFreeze)[0]); w.Count != 1 {
+		if w, _ := c.Leader().View().WarningOf(c.Leader().View().OpenWarnings(state.WarnFreeze)[0]); w.Count != 1 {
 			t.Errorf("the warning was written %d times", w.Count)
 		}
 		for range 3 {
-			b.mustSync()
+			c.mustSync()
 		}
 		requireWarnings(0)
 		slowRound()
 		requireWarnings(1)
-		b.configure(state.ReplicationInterval, "")
+		c.configure(state.ReplicationInterval, "")
 		requireWarnings(0)
 	})
 }
@@ -114,47 +114,47 @@ func TestDeletionsSucceedWhileARoundReadsASnapshot(t *testing.T) {
 	const snapshots, volumeSnapshots = "/1.0/instances/c1/snapshots", fixture.CustomVolumes + "/data/snapshots"
 	for name, c := range map[string]struct {
 		snapshots string
-		remove    func(b replicaCluster) error
+		remove    func(f replicaCluster) error
 	}{
-		"instance": {snapshots, func(b replicaCluster) error {
-			m2 := b.Owner()
-			return errors.Join(m2.Run(b.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "stop", Force: true}),
-				m2.Run(b.Context(), "DELETE", "/1.0/instances/c1", nil))
+		"instance": {snapshots, func(f replicaCluster) error {
+			m2 := f.Owner()
+			return errors.Join(m2.Run(f.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "stop", Force: true}),
+				m2.Run(f.Context(), "DELETE", "/1.0/instances/c1", nil))
 		}},
-		"snapshot": {snapshots, func(b replicaCluster) error { return b.Owner().Run(b.Context(), "DELETE", snapshots+"/bulk", nil) }},
-		"volume": {volumeSnapshots, func(b replicaCluster) error {
-			m2 := b.Owner()
+		"snapshot": {snapshots, func(f replicaCluster) error { return f.Owner().Run(f.Context(), "DELETE", snapshots+"/bulk", nil) }},
+		"volume": {volumeSnapshots, func(f replicaCluster) error {
+			m2 := f.Owner()
 			detach := map[string]any{"devices": map[string]any{"data": map[string]string{"type": "none"}}}
-			return errors.Join(m2.Do(b.Context(), "PATCH", "/1.0/instances/c1", detach, nil), m2.Do(b.Context(), "DELETE", fixture.CustomVolumes+"/data", nil, nil))
+			return errors.Join(m2.Do(f.Context(), "PATCH", "/1.0/instances/c1", detach, nil), m2.Do(f.Context(), "DELETE", fixture.CustomVolumes+"/data", nil, nil))
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			fixture.Virtual(t, func(t *testing.T) {
-				b := newReplicaCluster(t)
-				m2, done := b.Owner(), make(chan error, 1)
-				b.writeBulk()
-				fixture.Must(t, m2.Run(b.Context(), "POST", c.snapshots, map[string]string{"name": "bulk"}))
-				b.Net.Throttle("m2", "m3", 64<<10)
-				go func() { done <- b.post(m2, api.ReplicaSync) }()
+				f := newReplicaCluster(t)
+				m2, done := f.Owner(), make(chan error, 1)
+				f.writeBulk()
+				fixture.Must(t, m2.Run(f.Context(), "POST", c.snapshots, map[string]string{"name": "bulk"}))
+				f.Net.Throttle("m2", "m3", 64<<10)
+				go func() { done <- f.post(m2, api.ReplicaSync) }()
 				time.Sleep(2 * time.Second) // virtual: the snapshot takes 16 seconds
 				begun := time.Now()
-				fixture.Must(t, c.remove(b))
+				fixture.Must(t, c.remove(f))
 				if took := time.Since(begun); took > 10*time.Second {
 					t.Errorf("the deletion has taken %v", took)
 				}
-				b.Net.Heal()
+				f.Net.Heal()
 				if err := <-done; (err == nil) != (name == "snapshot") {
 					t.Errorf("the round: %v", err)
 				}
 				time.Sleep(20 * time.Second) // virtual: the data in flight reach the holder, which is cheaper than polling for that
 				if name == "instance" {
-					b.RequireSettled("nothing is left")
+					f.RequireSettled("nothing is left")
 					return
 				}
-				if r := b.replica(); r.State == api.ReplicaFailing {
+				if r := f.replica(); r.State == api.ReplicaFailing {
 					t.Errorf("the replica is %+v", r)
 				}
-				b.requireNothingLeft()
+				f.requireNothingLeft()
 			})
 		})
 	}
@@ -164,31 +164,31 @@ func TestTakeoverDuringARestoreLeavesNoSpareRoot(t *testing.T) {
 	for _, point := range []string{instances.PointVolumeCreated, instances.PointRebuilt} {
 		t.Run(point, func(t *testing.T) {
 			fixture.Virtual(t, func(t *testing.T) {
-				b := newReplicaCluster(t)
-				m1, m2, m3 := b.Servers()[0], b.Servers()[1], b.Servers()[2]
+				c := newReplicaCluster(t)
+				m1, m2, m3 := c.Servers()[0], c.Servers()[1], c.Servers()[2]
 				held, done := &fixture.HeldPoint{Point: point, Caught: make(chan struct{}), Release: make(chan error, 1)}, make(chan error, 1)
-				b.Hold.Store(held)
-				go func() { done <- m2.Run(b.Context(), "PUT", "/1.0/instances/c1", api.InstancePut{Restore: "before"}) }()
+				c.Hold.Store(held)
+				go func() { done <- m2.Run(c.Context(), "PUT", "/1.0/instances/c1", api.InstancePut{Restore: "before"}) }()
 				select {
 				case <-held.Caught:
 				case err := <-done:
 					t.Fatalf("the restore has ended: %v", err)
 				}
 				spare := filepath.Join(m2.Dir(), "storage-pools/local/containers", fixture.InstanceRow(m2, "c1").Operation().Volume)
-				b.Net.Isolate("m2", "m1", "m3") // so that the restore cannot clean up
+				c.Net.Isolate("m2", "m1", "m3") // so that the restore cannot clean up
 				held.Release <- fixture.ErrCrash
-				b.crash(m2)
+				c.crash(m2)
 				<-done
-				b.Net.Heal()
+				c.Net.Heal()
 				fixture.Must(t, os.MkdirAll(spare+".begun", 0o700)) // as an interrupted clone leaves it
-				b.Eventually("the holder takes over", func() error { return b.post(m3, api.ReplicaTakeOver) })
+				c.Eventually("the holder takes over", func() error { return c.post(m3, api.ReplicaTakeOver) })
 				m2.MustStart()
-				b.requireRoles("m3", "m2")
+				c.requireRoles("m3", "m2")
 				if left, _ := filepath.Glob(spare + "*"); len(left) > 0 {
 					t.Errorf("the former owner keeps %q", left)
 				}
-				fixture.Must(t, m1.Run(b.Context(), "DELETE", "/1.0/diverged-copies/"+b.diverged()[0].ID, nil))
-				b.requireNothingLeft()
+				fixture.Must(t, m1.Run(c.Context(), "DELETE", "/1.0/diverged-copies/"+c.diverged()[0].ID, nil))
+				c.requireNothingLeft()
 			})
 		})
 	}

@@ -18,27 +18,27 @@ import (
 )
 
 // holdAt returns a point that blocks the next member that reaches it.
-func (b replicaCluster) holdAt(point string) *fixture.HeldPoint {
+func (c replicaCluster) holdAt(point string) *fixture.HeldPoint {
 	held := &fixture.HeldPoint{Point: point, Caught: make(chan struct{}), Release: make(chan error, 1)}
-	b.Hold.Store(held)
+	c.Hold.Store(held)
 	return held
 }
 
 // beginMove runs a move of c1 in the background. Unlike the context of a test, it has no timeout.
-func (b replicaCluster) beginMove(target string, post api.InstancePost) <-chan error {
+func (c replicaCluster) beginMove(target string, post api.InstancePost) <-chan error {
 	done := make(chan error, 1)
 	post.Migration, post.Refresh = true, true
-	go func() { done <- b.Servers()[0].Run(b.T.Context(), "POST", "/1.0/instances/c1?target="+target, post) }()
+	go func() { done <- c.Servers()[0].Run(c.T.Context(), "POST", "/1.0/instances/c1?target="+target, post) }()
 	return done
 }
 
 // requireReplicated writes a text, and requires that the holder has committed it within two intervals of 10 seconds.
-func (b replicaCluster) requireReplicated(holder *clustertest.Server, text string) {
-	b.T.Helper()
-	b.write(text)
+func (c replicaCluster) requireReplicated(holder *clustertest.Server, text string) {
+	c.T.Helper()
+	c.write(text)
 	time.Sleep(20 * time.Second) // virtual
 	r, _ := holder.View().Replication(fixture.InstanceRow(holder, "c1").ID)
-	b.Eventually("the holder has the round that its row names", func() error {
+	c.Eventually("the holder has the round that its row names", func() error {
 		r, _ = holder.View().Replication(r.Instance)
 		chain := state.ReplicaChain(r.Instance, r.Instance)
 		files, _ := filepath.Glob(filepath.Join(holder.Dir(), fmt.Sprintf("storage-pools/local/snapshots/round-%s-%d-*/rootfs/marker", chain, r.Last.Number)))
@@ -46,7 +46,7 @@ func (b replicaCluster) requireReplicated(holder *clustertest.Server, text strin
 			return fmt.Errorf("it has %q", files)
 		}
 		if got, _ := os.ReadFile(files[0]); string(got) != text || time.Since(r.Last.CapturedAt) > 20*time.Second {
-			b.T.Fatalf("the replica of %v has %q, want %q", r.Last.CapturedAt, got, text)
+			c.T.Fatalf("the replica of %v has %q, want %q", r.Last.CapturedAt, got, text)
 		}
 		return nil
 	})
@@ -65,28 +65,28 @@ func TestRoundsContinueDuringAMove(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			fixture.Virtual(t, func(t *testing.T) {
-				b := newReplicaCluster(t)
-				m2, m3 := b.Servers()[1], b.Servers()[2]
-				b.configure(state.ReplicationInterval, "10s")
+				f := newReplicaCluster(t)
+				m2, m3 := f.Servers()[1], f.Servers()[2]
+				f.configure(state.ReplicationInterval, "10s")
 				if c.stopped {
-					fixture.Must(t, m2.Run(b.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "stop"}))
+					fixture.Must(t, m2.Run(f.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "stop"}))
 				}
-				held := b.holdAt(c.point)
-				done := b.beginMove(c.target, api.InstancePost{Pool: c.pool})
+				held := f.holdAt(c.point)
+				done := f.beginMove(c.target, api.InstancePost{Pool: c.pool})
 				<-held.Caught
-				b.requireReplicated(m3, "during the move")
-				if err := b.post(m2, api.ReplicaVerify); !state.IsInstanceBusy(err) {
+				f.requireReplicated(m3, "during the move")
+				if err := f.post(m2, api.ReplicaVerify); !state.IsInstanceBusy(err) {
 					t.Errorf("a verification during the move: %v", err)
 				}
-				b.write("last")
+				f.write("last")
 				held.Release <- nil
 				fixture.Must(t, <-done)
-				b.requireData("c1", "last")
+				f.requireData("c1", "last")
 				if c.stopped {
-					fixture.Must(t, m2.Run(b.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "start"}))
+					fixture.Must(t, m2.Run(f.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "start"}))
 				}
-				b.requireRoles(c.owner, c.holder)
-				b.requireNothingLeft()
+				f.requireRoles(c.owner, c.holder)
+				f.requireNothingLeft()
 			})
 		})
 	}
@@ -94,23 +94,23 @@ func TestRoundsContinueDuringAMove(t *testing.T) {
 
 func TestSourceThatDiesDuringASlowMoveLosesOnlyAnInterval(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newReplicaCluster(t)
-		m2, m3 := b.Servers()[1], b.Servers()[2]
+		c := newReplicaCluster(t)
+		m2, m3 := c.Servers()[1], c.Servers()[2]
 		large := make([]byte, 4<<20)
 		rand.Read(large)
-		fixture.Must(t, os.WriteFile(filepath.Join(filepath.Dir(b.files("c1")[0]), "large"), large, 0o600))
-		b.configure(state.ReplicationInterval, "10s")
-		b.Net.Throttle("m2", "m1", 32<<10)
-		done := b.beginMove("m1", api.InstancePost{})
-		b.requireReplicated(m3, "early")
-		b.requireReplicated(m3, "late")
+		fixture.Must(t, os.WriteFile(filepath.Join(filepath.Dir(c.files("c1")[0]), "large"), large, 0o600))
+		c.configure(state.ReplicationInterval, "10s")
+		c.Net.Throttle("m2", "m1", 32<<10)
+		done := c.beginMove("m1", api.InstancePost{})
+		c.requireReplicated(m3, "early")
+		c.requireReplicated(m3, "late")
 		if len(m3.View().Moves()) != 1 {
 			t.Fatalf("the move has ended: %v", <-done)
 		}
-		b.crash(m2)
+		c.crash(m2)
 		<-done
-		fixture.Must(t, b.post(m3, api.ReplicaTakeOver))
-		b.requireData("c1", "late")
+		fixture.Must(t, c.post(m3, api.ReplicaTakeOver))
+		c.requireData("c1", "late")
 	})
 }
 
@@ -119,26 +119,26 @@ func TestMoveDuringAChangeOfTheHolderLeavesNothingBehind(t *testing.T) {
 		t.Run(target, func(t *testing.T) {
 			t.Parallel()
 			fixture.Virtual(t, func(t *testing.T) {
-				b := newReplicaCluster(t)
-				received := b.holdAt(replication.PointReceived)
-				b.configure(state.ReplicationTarget, "m1")
+				c := newReplicaCluster(t)
+				received := c.holdAt(replication.PointReceived)
+				c.configure(state.ReplicationTarget, "m1")
 				<-received.Caught
-				recorded := b.holdAt(moves.PointRecorded)
-				done := b.beginMove(target, api.InstancePost{})
-				b.Eventually("the move has begun", func() error {
-					return map[bool]error{true: errors.New("not yet")}[len(b.Leader().View().Moves()) == 0]
+				recorded := c.holdAt(moves.PointRecorded)
+				done := c.beginMove(target, api.InstancePost{})
+				c.Eventually("the move has begun", func() error {
+					return map[bool]error{true: errors.New("not yet")}[len(c.Leader().View().Moves()) == 0]
 				})
 				received.Release <- nil
 				<-recorded.Caught
-				b.Eventually("the holder is replaced", func() error {
-					return map[bool]error{true: errors.New("not yet")}[b.replica().Holder != "m1"]
+				c.Eventually("the holder is replaced", func() error {
+					return map[bool]error{true: errors.New("not yet")}[c.replica().Holder != "m1"]
 				})
 				recorded.Release <- nil
 				fixture.Must(t, <-done)
-				fixture.Must(t, <-b.beginMove("m2", api.InstancePost{}))
-				b.requireData("c1", "first")
-				b.requireRoles("m2", "m1")
-				b.requireNothingLeft()
+				fixture.Must(t, <-c.beginMove("m2", api.InstancePost{}))
+				c.requireData("c1", "first")
+				c.requireRoles("m2", "m1")
+				c.requireNothingLeft()
 			})
 		})
 	}

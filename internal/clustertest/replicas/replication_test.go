@@ -19,49 +19,49 @@ import (
 	"incusd/internal/workload/replication"
 )
 
-// A replicaCluster is a moveBed whose c1 runs on m2, and is replicated to m3. The interval is long, so only the tests start rounds.
+// A replicaCluster is a fixture.MoveCluster whose c1 runs on m2, and is replicated to m3. The interval is long, so only the tests start rounds.
 type replicaCluster struct{ *fixture.MoveCluster }
 
 func newReplicaCluster(t *testing.T) replicaCluster {
-	b := replicaCluster{fixture.NewMoveCluster(t)}
-	for _, s := range b.Servers() {
+	c := replicaCluster{fixture.NewMoveCluster(t)}
+	for _, s := range c.Servers() {
 		s.Containers.OnPower = nil // a takeover loses data, and does not stop a partitioned container
 	}
-	b.configure(state.ReplicationInterval, "24h", state.ReplicationTarget, "m3")
-	b.write("first")
-	b.mustSync()
-	return b
+	c.configure(state.ReplicationInterval, "24h", state.ReplicationTarget, "m3")
+	c.write("first")
+	c.mustSync()
+	return c
 }
 
-func (b replicaCluster) configure(pairs ...string) {
-	b.T.Helper()
+func (c replicaCluster) configure(pairs ...string) {
+	c.T.Helper()
 	config := map[string]string{}
 	for pair := range slices.Chunk(pairs, 2) {
 		config[pair[0]] = pair[1]
 	}
-	fixture.Must(b.T, b.Leader().Do(b.Context(), "PATCH", "/1.0/instances/c1", map[string]any{"config": config}, nil))
+	fixture.Must(c.T, c.Leader().Do(c.Context(), "PATCH", "/1.0/instances/c1", map[string]any{"config": config}, nil))
 }
 
-func (b replicaCluster) post(via *clustertest.Server, action string) error {
-	return via.Run(b.Context(), "POST", "/1.0/instances/c1/replica", api.ReplicaPost{Action: action})
+func (c replicaCluster) post(via *clustertest.Server, action string) error {
+	return via.Run(c.Context(), "POST", "/1.0/instances/c1/replica", api.ReplicaPost{Action: action})
 }
 
-func (b replicaCluster) mustSync() {
-	b.T.Helper()
-	fixture.Must(b.T, b.post(b.Owner(), api.ReplicaSync))
+func (c replicaCluster) mustSync() {
+	c.T.Helper()
+	fixture.Must(c.T, c.post(c.Owner(), api.ReplicaSync))
 }
 
-func (b replicaCluster) replica() (r api.Replica) {
-	b.T.Helper()
-	fixture.Must(b.T, b.Leader().Do(b.Context(), "GET", "/1.0/instances/c1/replica", nil, &r))
+func (c replicaCluster) replica() (r api.Replica) {
+	c.T.Helper()
+	fixture.Must(c.T, c.Leader().Do(c.Context(), "GET", "/1.0/instances/c1/replica", nil, &r))
 	return r
 }
 
 // files returns the marker files in the root volume and in the custom volume of an instance.
-func (b replicaCluster) files(name string) []string {
-	leader := b.Leader()
+func (c replicaCluster) files(name string) []string {
+	leader := c.Leader()
 	i := fixture.InstanceRow(leader, name)
-	pools := filepath.Join(fixture.ServerNamed(b.Cluster, leader.View().MemberName(i.MemberID)).Dir(), "storage-pools")
+	pools := filepath.Join(fixture.ServerNamed(c.Cluster, leader.View().MemberName(i.MemberID)).Dir(), "storage-pools")
 	_, devices := leader.View().Expand(i)
 	return []string{
 		filepath.Join(pools, state.RootPool(devices), "containers", i.Root(), "rootfs/marker"),
@@ -69,32 +69,32 @@ func (b replicaCluster) files(name string) []string {
 	}
 }
 
-func (b replicaCluster) write(text string) {
-	b.T.Helper()
-	for _, file := range b.files("c1") {
-		fixture.Must(b.T, os.WriteFile(file, []byte(text), 0o600))
+func (c replicaCluster) write(text string) {
+	c.T.Helper()
+	for _, file := range c.files("c1") {
+		fixture.Must(c.T, os.WriteFile(file, []byte(text), 0o600))
 	}
 }
 
 // requireData requires that both volumes of an instance have the same one of the texts.
-func (b replicaCluster) requireData(name string, oneOf ...string) {
-	b.T.Helper()
-	files := b.files(name)
+func (c replicaCluster) requireData(name string, oneOf ...string) {
+	c.T.Helper()
+	files := c.files(name)
 	root, _ := os.ReadFile(files[0])
 	data, _ := os.ReadFile(files[1])
 	if string(root) != string(data) || !slices.Contains(oneOf, string(root)) {
-		b.T.Fatalf("%s has %q in its root and %q in its volume, want one of %q in both", name, root, data, oneOf)
+		c.T.Fatalf("%s has %q in its root and %q in its volume, want one of %q in both", name, root, data, oneOf)
 	}
 }
 
-func (b replicaCluster) requireRoles(owner, holder string) {
-	b.T.Helper()
-	b.Eventually("the replica is current", func() error {
-		r := b.replica()
+func (c replicaCluster) requireRoles(owner, holder string) {
+	c.T.Helper()
+	c.Eventually("the replica is current", func() error {
+		r := c.replica()
 		if r.Owner != owner || r.Holder != holder || r.State != api.ReplicaCurrent {
 			return fmt.Errorf("it is %+v", r)
 		}
-		for _, s := range b.Running() {
+		for _, s := range c.Running() {
 			if running := s.Containers.Running(); (len(running) == 1) != (s.Host == owner) {
 				return fmt.Errorf("%s runs %v", s.Host, running)
 			}
@@ -103,33 +103,33 @@ func (b replicaCluster) requireRoles(owner, holder string) {
 	})
 }
 
-func (b replicaCluster) diverged() (all []api.DivergedCopy) {
-	b.T.Helper()
-	fixture.Must(b.T, b.Leader().Do(b.Context(), "GET", "/1.0/diverged-copies?recursion=1", nil, &all))
+func (c replicaCluster) diverged() (all []api.DivergedCopy) {
+	c.T.Helper()
+	fixture.Must(c.T, c.Leader().Do(c.Context(), "GET", "/1.0/diverged-copies?recursion=1", nil, &all))
 	return all
 }
 
 // crash kills a member and its containers, and waits until the others have noticed.
-func (b replicaCluster) crash(s *clustertest.Server) {
+func (c replicaCluster) crash(s *clustertest.Server) {
 	s.Kill()
 	s.Containers.PowerCut()
-	b.Eventually("the member is offline", func() error { return map[bool]error{false: errors.New("it is online")}[b.Leader().Offline(s.Host)] })
+	c.Eventually("the member is offline", func() error { return map[bool]error{false: errors.New("it is online")}[c.Leader().Offline(s.Host)] })
 }
 
 // crashAt kills the first member that reaches a failpoint during trigger, and returns it.
-func (b replicaCluster) crashAt(point string, trigger func()) *clustertest.Server {
-	b.T.Helper()
+func (c replicaCluster) crashAt(point string, trigger func()) *clustertest.Server {
+	c.T.Helper()
 	held, done := &fixture.HeldPoint{Point: point, Caught: make(chan struct{}), Release: make(chan error, 1)}, make(chan struct{})
-	b.Hold.Store(held)
+	c.Hold.Store(held)
 	go func() { defer close(done); trigger() }()
 	select {
 	case <-held.Caught:
 	case <-time.After(5 * time.Minute):
-		b.T.Fatalf("no member has reached %s", point)
+		c.T.Fatalf("no member has reached %s", point)
 	}
-	victim, killed := fixture.ServerNamed(b.Cluster, held.Host), make(chan struct{})
+	victim, killed := fixture.ServerNamed(c.Cluster, held.Host), make(chan struct{})
 	go func() { victim.Kill(); close(killed) }()
-	b.Eventually("the victim is down", func() error { return map[bool]error{true: errors.New("it runs")}[victim.Runs()] })
+	c.Eventually("the victim is down", func() error { return map[bool]error{true: errors.New("it runs")}[victim.Runs()] })
 	held.Release <- fixture.ErrCrash
 	<-killed
 	<-done
@@ -137,12 +137,12 @@ func (b replicaCluster) crashAt(point string, trigger func()) *clustertest.Serve
 }
 
 // requireNothingLeft ends the replication, and requires that every host has exactly the volumes that its rows name.
-func (b replicaCluster) requireNothingLeft() {
-	b.T.Helper()
-	b.configure(state.ReplicationInterval, "")
-	b.RequireSettled("the replica is deleted")
-	b.Eventually("the indexes of the checkpoints are deleted", func() error {
-		for _, s := range b.Servers() {
+func (c replicaCluster) requireNothingLeft() {
+	c.T.Helper()
+	c.configure(state.ReplicationInterval, "")
+	c.RequireSettled("the replica is deleted")
+	c.Eventually("the indexes of the checkpoints are deleted", func() error {
+		for _, s := range c.Servers() {
 			if indexes, _ := filepath.Glob(filepath.Join(s.Dir(), "transfers/*")); len(indexes) > 0 {
 				return fmt.Errorf("%s keeps %q", s.Host, indexes)
 			}
@@ -153,62 +153,62 @@ func (b replicaCluster) requireNothingLeft() {
 
 func TestTakeoverKeepsTheOwnersWritesAndReversesTheRoles(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newReplicaCluster(t)
-		m1, m2 := b.Servers()[0], b.Servers()[1]
-		if err := b.post(m1, api.ReplicaTakeOver); !errors.Is(err, api.MemberOnline) {
+		c := newReplicaCluster(t)
+		m1, m2 := c.Servers()[0], c.Servers()[1]
+		if err := c.post(m1, api.ReplicaTakeOver); !errors.Is(err, api.MemberOnline) {
 			t.Fatalf("a takeover from a live owner: %v", err)
 		}
-		b.write("unreplicated")
-		fixture.Must(t, m2.Run(b.Context(), "POST", "/1.0/instances/c1/snapshots", api.InstanceSnapshotsPost{Name: "late"}))
-		b.crash(m2)
-		fixture.Must(t, b.post(m1, api.ReplicaTakeOver))
-		b.requireData("c1", "first")
-		b.write("promoted")
+		c.write("unreplicated")
+		fixture.Must(t, m2.Run(c.Context(), "POST", "/1.0/instances/c1/snapshots", api.InstanceSnapshotsPost{Name: "late"}))
+		c.crash(m2)
+		fixture.Must(t, c.post(m1, api.ReplicaTakeOver))
+		c.requireData("c1", "first")
+		c.write("promoted")
 
-		b.Net.Isolate("m2", "m1", "m3") // it boots with a row that still names it as the owner
+		c.Net.Isolate("m2", "m1", "m3") // it boots with a row that still names it as the owner
 		m2.MustStart()
 		time.Sleep(20 * time.Second)
-		if err := m2.Run(b.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "start"}); !errors.Is(err, api.NoQuorum) || len(m2.Containers.Running()) > 0 {
+		if err := m2.Run(c.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "start"}); !errors.Is(err, api.NoQuorum) || len(m2.Containers.Running()) > 0 {
 			t.Fatalf("the former owner runs %v; a local start: %v", m2.Containers.Running(), err)
 		}
-		b.Net.Heal()
-		b.requireRoles("m3", "m2")
-		b.Eventually("the warning is raised", func() error {
+		c.Net.Heal()
+		c.requireRoles("m3", "m2")
+		c.Eventually("the warning is raised", func() error {
 			return map[bool]error{true: errors.New("it is not")}[len(m1.View().OpenWarnings(state.WarnDiverged)) == 0]
 		})
 
-		fixture.Must(t, m1.Run(b.Context(), "POST", "/1.0/diverged-copies/"+b.diverged()[0].ID, api.DivergedCopyPost{Name: "old"}))
-		fixture.Must(t, m1.Run(b.Context(), "PUT", "/1.0/instances/old", api.InstancePut{Restore: "late"}))
-		b.requireData("old", "unreplicated")
-		b.write("newest")
-		fixture.Must(t, b.post(m1, api.ReplicaSwitchOver))
-		if r := b.replica(); r.State != api.ReplicaCurrent {
+		fixture.Must(t, m1.Run(c.Context(), "POST", "/1.0/diverged-copies/"+c.diverged()[0].ID, api.DivergedCopyPost{Name: "old"}))
+		fixture.Must(t, m1.Run(c.Context(), "PUT", "/1.0/instances/old", api.InstancePut{Restore: "late"}))
+		c.requireData("old", "unreplicated")
+		c.write("newest")
+		fixture.Must(t, c.post(m1, api.ReplicaSwitchOver))
+		if r := c.replica(); r.State != api.ReplicaCurrent {
 			t.Errorf("a switchover returns with nothing to promote: %+v", r)
 		}
-		b.requireRoles("m2", "m3")
-		b.requireData("c1", "newest")
-		fixture.Must(t, m1.Run(b.Context(), "PUT", "/1.0/instances/c1", api.InstancePut{Restore: "before"}))
-		fixture.Must(t, m1.Run(b.Context(), "PUT", "/1.0/instances/old/state", api.InstanceStatePut{Action: "start"}))
-		fixture.Must(t, m1.Run(b.Context(), "PUT", "/1.0/instances/old/state", api.InstanceStatePut{Action: "stop"}))
-		b.requireNothingLeft()
+		c.requireRoles("m2", "m3")
+		c.requireData("c1", "newest")
+		fixture.Must(t, m1.Run(c.Context(), "PUT", "/1.0/instances/c1", api.InstancePut{Restore: "before"}))
+		fixture.Must(t, m1.Run(c.Context(), "PUT", "/1.0/instances/old/state", api.InstanceStatePut{Action: "start"}))
+		fixture.Must(t, m1.Run(c.Context(), "PUT", "/1.0/instances/old/state", api.InstanceStatePut{Action: "stop"}))
+		c.requireNothingLeft()
 	})
 }
 
 func TestLostHolderIsReplacedAndARemovedOwnerLosesNoInstance(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newReplicaCluster(t)
-		m1, m2, m3 := b.Servers()[0], b.Servers()[1], b.Servers()[2]
-		b.configure(state.ReplicationTarget, "")
-		b.crash(m3)
+		c := newReplicaCluster(t)
+		m1, m2, m3 := c.Servers()[0], c.Servers()[1], c.Servers()[2]
+		c.configure(state.ReplicationTarget, "")
+		c.crash(m3)
 		time.Sleep(30 * time.Second)
-		b.requireRoles("m2", "m1")
+		c.requireRoles("m2", "m1")
 		m3.MustStart()
-		b.Eventually("the former holder has deleted its replica", func() error { return fixture.CheckPools(m3) })
+		c.Eventually("the former holder has deleted its replica", func() error { return fixture.CheckPools(m3) })
 
-		b.crash(m2)
-		fixture.Must(t, m3.Do(b.Context(), "DELETE", "/1.0/cluster/members/m2?force=1", nil, nil))
-		b.requireRoles("m1", "m3")
-		b.requireData("c1", "first")
+		c.crash(m2)
+		fixture.Must(t, m3.Do(c.Context(), "DELETE", "/1.0/cluster/members/m2?force=1", nil, nil))
+		c.requireRoles("m1", "m3")
+		c.requireData("c1", "first")
 		if !slices.ContainsFunc(m1.View().AuditAfter(0), func(e *api.AuditEntry) bool { return e.Action == "promote" && e.Detail == state.PromotedByRemoval }) {
 			t.Error("the audit log lacks the promotion")
 		}
@@ -217,27 +217,27 @@ func TestLostHolderIsReplacedAndARemovedOwnerLosesNoInstance(t *testing.T) {
 
 func TestEvacuationUsesTheReplicaAndMovesKeepIt(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newReplicaCluster(t)
-		m1 := b.Servers()[0]
-		b.write("evacuated")
-		fixture.Must(t, m1.Run(b.Context(), "POST", "/1.0/cluster/members/m2/state", api.ClusterMemberStatePost{Action: "evacuate", Mode: "migrate"}))
-		b.requireRoles("m3", "m2")
-		fixture.Must(t, m1.Run(b.Context(), "POST", "/1.0/cluster/members/m2/state", api.ClusterMemberStatePost{Action: "restore"}))
-		b.requireRoles("m2", "m3")
+		c := newReplicaCluster(t)
+		m1 := c.Servers()[0]
+		c.write("evacuated")
+		fixture.Must(t, m1.Run(c.Context(), "POST", "/1.0/cluster/members/m2/state", api.ClusterMemberStatePost{Action: "evacuate", Mode: "migrate"}))
+		c.requireRoles("m3", "m2")
+		fixture.Must(t, m1.Run(c.Context(), "POST", "/1.0/cluster/members/m2/state", api.ClusterMemberStatePost{Action: "restore"}))
+		c.requireRoles("m2", "m3")
 
-		fixture.Must(t, b.Move(m1, "m1", api.InstancePost{}))
-		b.requireRoles("m1", "m3")
-		fixture.Must(t, b.Move(m1, "m3", api.InstancePost{Pool: "fast", InstanceOnly: true}))
-		b.requireRoles("m3", "m1")
-		fixture.Must(t, b.Move(m1, "m1", api.InstancePost{Pool: "local"}))
-		b.requireRoles("m1", "m3")
-		b.crash(m1)
-		fixture.Must(t, b.post(b.Leader(), api.ReplicaTakeOver))
-		b.requireData("c1", "evacuated")
+		fixture.Must(t, c.Move(m1, "m1", api.InstancePost{}))
+		c.requireRoles("m1", "m3")
+		fixture.Must(t, c.Move(m1, "m3", api.InstancePost{Pool: "fast", InstanceOnly: true}))
+		c.requireRoles("m3", "m1")
+		fixture.Must(t, c.Move(m1, "m1", api.InstancePost{Pool: "local"}))
+		c.requireRoles("m1", "m3")
+		c.crash(m1)
+		fixture.Must(t, c.post(c.Leader(), api.ReplicaTakeOver))
+		c.requireData("c1", "evacuated")
 		m1.MustStart()
-		b.requireRoles("m3", "m1")
-		fixture.Must(t, m1.Run(b.Context(), "DELETE", "/1.0/diverged-copies/"+b.diverged()[0].ID, nil))
-		b.requireNothingLeft()
+		c.requireRoles("m3", "m1")
+		fixture.Must(t, m1.Run(c.Context(), "DELETE", "/1.0/diverged-copies/"+c.diverged()[0].ID, nil))
+		c.requireNothingLeft()
 	})
 }
 
@@ -284,19 +284,19 @@ func TestRoundsShareTheirCommitsAndReportFailures(t *testing.T) {
 
 func TestHolderLeavesTheOwnersFailureDomainAndSurvivesAQuorumRecovery(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newReplicaCluster(t)
-		m1, m2, m3 := b.Servers()[0], b.Servers()[1], b.Servers()[2]
-		b.configure(state.ReplicationTarget, "")
-		fixture.Must(t, m1.Do(b.Context(), "PATCH", "/1.0/cluster/members/m1", map[string]any{"failure_domain": "rack2"}, nil))
-		b.requireRoles("m2", "m1")
+		c := newReplicaCluster(t)
+		m1, m2, m3 := c.Servers()[0], c.Servers()[1], c.Servers()[2]
+		c.configure(state.ReplicationTarget, "")
+		fixture.Must(t, m1.Do(c.Context(), "PATCH", "/1.0/cluster/members/m1", map[string]any{"failure_domain": "rack2"}, nil))
+		c.requireRoles("m2", "m1")
 
 		m2.Kill()
 		m3.Kill()
 		m1.Stop()
-		fixture.Must(t, m1.Recover(b.Context(), true, nil))
+		fixture.Must(t, m1.Recover(c.Context(), true, nil))
 		m1.MustStart()
-		fixture.Must(t, b.post(b.Leader(), api.ReplicaTakeOver))
-		if b.requireData("c1", "first"); len(m1.Containers.Running()) != 1 {
+		fixture.Must(t, c.post(c.Leader(), api.ReplicaTakeOver))
+		if c.requireData("c1", "first"); len(m1.Containers.Running()) != 1 {
 			t.Error("the promoted container does not run")
 		}
 	})
@@ -304,46 +304,46 @@ func TestHolderLeavesTheOwnersFailureDomainAndSurvivesAQuorumRecovery(t *testing
 
 func TestHolderKeepsItsReplicaUntilItsSuccessorHasOne(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newReplicaCluster(t)
-		m1, m2, m3 := b.Servers()[0], b.Servers()[1], b.Servers()[2]
-		b.configure(state.ReplicationTarget, "")
+		c := newReplicaCluster(t)
+		m1, m2, m3 := c.Servers()[0], c.Servers()[1], c.Servers()[2]
+		c.configure(state.ReplicationTarget, "")
 		failFirstRound := func() {
 			held := &fixture.HeldPoint{Point: replication.PointReceived, Caught: make(chan struct{}), Release: make(chan error, 1)}
 			held.Release <- errors.New("no space left")
-			b.Hold.Store(held)
-			b.crash(m3)
+			c.Hold.Store(held)
+			c.crash(m3)
 			time.Sleep(30 * time.Second)
-			b.Eventually("a round to the next holder is not committed", func() error {
-				return map[bool]error{false: errors.New("not yet")}[b.replica().NextHolder == "m1" && b.Hold.Load() == nil]
+			c.Eventually("a round to the next holder is not committed", func() error {
+				return map[bool]error{false: errors.New("not yet")}[c.replica().NextHolder == "m1" && c.Hold.Load() == nil]
 			})
 		}
 		failFirstRound()
 		m3.MustStart()
-		b.Eventually("the holder keeps its role", func() error { return fixture.CheckPools(m1) })
-		b.requireRoles("m2", "m3")
+		c.Eventually("the holder keeps its role", func() error { return fixture.CheckPools(m1) })
+		c.requireRoles("m2", "m3")
 
 		failFirstRound()
 		m2.Kill()
 		m2.Containers.PowerCut()
 		m3.MustStart()
-		b.Eventually("the holder takes over", func() error { return b.post(m3, api.ReplicaTakeOver) })
-		b.requireData("c1", "first")
+		c.Eventually("the holder takes over", func() error { return c.post(m3, api.ReplicaTakeOver) })
+		c.requireData("c1", "first")
 		m2.MustStart()
-		b.requireRoles("m3", "m2")
-		fixture.Must(t, m1.Run(b.Context(), "DELETE", "/1.0/diverged-copies/"+b.diverged()[0].ID, nil))
-		b.requireNothingLeft()
+		c.requireRoles("m3", "m2")
+		fixture.Must(t, m1.Run(c.Context(), "DELETE", "/1.0/diverged-copies/"+c.diverged()[0].ID, nil))
+		c.requireNothingLeft()
 	})
 }
 
 func TestFreezeOfARoundIsNotShown(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newReplicaCluster(t)
-		m2 := b.Owner()
+		c := newReplicaCluster(t)
+		m2 := c.Owner()
 		id := fixture.InstanceRow(m2, "c1").ID
 		for want, freeze := range []func(context.Context, string) error{m2.Containers.Hold, m2.Containers.Freeze} {
-			fixture.Must(t, freeze(b.Context(), id))
+			fixture.Must(t, freeze(c.Context(), id))
 			var i api.Instance
-			if fixture.Must(t, m2.Do(b.Context(), "GET", "/1.0/instances/c1", nil, &i)); i.Status != []string{"Running", "Frozen"}[want] {
+			if fixture.Must(t, m2.Do(c.Context(), "GET", "/1.0/instances/c1", nil, &i)); i.Status != []string{"Running", "Frozen"}[want] {
 				t.Errorf("after freeze %d the status is %s", want, i.Status)
 			}
 			fixture.Must(t, m2.Containers.Release(id))
@@ -353,23 +353,23 @@ func TestFreezeOfARoundIsNotShown(t *testing.T) {
 
 func TestReplicaOfAForgottenInstanceIsSalvaged(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newReplicaCluster(t)
-		m2, m3 := b.Servers()[1], b.Servers()[2]
+		c := newReplicaCluster(t)
+		m2, m3 := c.Servers()[1], c.Servers()[2]
 		holder := m3.Client()
 		defer holder.Close()
 		scan := func() []api.RecoverVolume {
-			found, err := holder.ScanPools(b.Context(), api.RecoverPost{})
+			found, err := holder.ScanPools(c.Context(), api.RecoverPost{})
 			fixture.Must(t, err)
 			return append(found.Skipped, found.UnknownVolumes...)
 		}
 		if found := scan(); len(found) > 0 {
 			t.Fatalf("a replica counts as unknown: %+v", found)
 		}
-		fixture.Must(t, m2.Run(b.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "stop"}))
-		fixture.Must(t, m2.Run(b.Context(), "DELETE", "/1.0/instances/c1/record", nil))
+		fixture.Must(t, m2.Run(c.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "stop"}))
+		fixture.Must(t, m2.Run(c.Context(), "DELETE", "/1.0/instances/c1/record", nil))
 		var copies []string
 		for range 2 {
-			result, err := holder.RecoverPools(b.Context(), api.RecoverPost{Salvage: true})
+			result, err := holder.RecoverPools(c.Context(), api.RecoverPost{Salvage: true})
 			fixture.Must(t, err)
 			for _, v := range result.UnknownVolumes {
 				if strings.Contains(v.Note, "former replica") {
@@ -381,7 +381,7 @@ func TestReplicaOfAForgottenInstanceIsSalvaged(t *testing.T) {
 			t.Fatalf("two salvages have created %q", copies)
 		}
 		for _, v := range scan() {
-			fixture.Must(t, holder.DiscardUnknown(b.Context(), v.Reference))
+			fixture.Must(t, holder.DiscardUnknown(c.Context(), v.Reference))
 		}
 		fixture.Must(t, fixture.CheckPools(m3))
 		for n, file := range []string{"rootfs/marker", "marker"} {
@@ -394,17 +394,17 @@ func TestReplicaOfAForgottenInstanceIsSalvaged(t *testing.T) {
 
 func TestHolderPassesOnItsReplicaBeforeItLeaves(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		b := newReplicaCluster(t)
-		m1, m2, m3 := b.Servers()[0], b.Servers()[1], b.Servers()[2]
-		b.configure(state.ReplicationTarget, "")
+		c := newReplicaCluster(t)
+		m1, m2, m3 := c.Servers()[0], c.Servers()[1], c.Servers()[2]
+		c.configure(state.ReplicationTarget, "")
 		for _, step := range []struct {
 			leaves *clustertest.Server
 			holder string
 		}{{m3, "m1"}, {m1, ""}} {
 			begun := time.Now()
-			fixture.Must(t, m2.Do(b.Context(), "DELETE", "/1.0/cluster/members/"+step.leaves.Host, nil, nil))
+			fixture.Must(t, m2.Do(c.Context(), "DELETE", "/1.0/cluster/members/"+step.leaves.Host, nil, nil))
 			var r api.Replica
-			fixture.Must(t, m2.Do(b.Context(), "GET", "/1.0/instances/c1/replica", nil, &r))
+			fixture.Must(t, m2.Do(c.Context(), "GET", "/1.0/instances/c1/replica", nil, &r))
 			if r.Holder != step.holder || r.HolderOnline != (r.Holder != "") || (r.AgeSeconds >= 0) != r.HolderOnline || time.Since(begun) > 20*time.Second {
 				t.Errorf("%s has left after %v, and the replica is %+v", step.leaves.Host, time.Since(begun), r)
 			}
