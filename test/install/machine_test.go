@@ -19,7 +19,8 @@ import (
 // containers see these files in /share: the packages 1.0.0 and 1.0.1, and image.tar.
 func newHost(t *testing.T) *servers.Server {
 	servers.NeedContainers(t)
-	if servers.Need(t, "dnsmasq", "dpkg-deb"); !ownnet.Inside() {
+	servers.Need(t, "dnsmasq", "dpkg-deb")
+	if !ownnet.Inside() {
 		t.Skip("the test has no network of its own")
 	}
 	cache, err := os.UserCacheDir()
@@ -31,7 +32,9 @@ func newHost(t *testing.T) *servers.Server {
 	t.Cleanup(func() { host.Stop(syscall.SIGTERM) }) // which ends its DHCP server
 	host.Incus("admin", "init", "--minimal")
 	share := host.Dir + ".share"
-	servers.Must(t, "", nil, "sh", "-ec", `umask 022; mkdir "$0"; cd "$0"; cat "$1" >image.tar; tar xf image.tar metadata.yaml; tar cf metadata.tar metadata.yaml`, share, servers.TinyImage(t))
+	servers.Must(t, "", nil, "sh", "-ec",
+		`umask 022; mkdir "$0"; cd "$0"; cat "$1" >image.tar; tar xf image.tar metadata.yaml; tar cf metadata.tar metadata.yaml`,
+		share, servers.TinyImage(t))
 	for _, suite := range []string{"bookworm", "trixie"} {
 		root := filepath.Join(cache, "incusd-test", suite+".tar")
 		if _, err := os.Stat(root); err != nil {
@@ -44,7 +47,8 @@ func newHost(t *testing.T) *servers.Server {
 	}
 	host.Incus("profile", "device", "add", "default", "share", "disk", "source="+share, "path=/share", "readonly=true")
 	// LXC inside a container needs control groups of version 2 alone. Its own service would wait half a minute for a bridge.
-	host.Incus("profile", "set", "default", "security.nesting=true", "raw.lxc=lxc.init.cmd = /sbin/init systemd.unified_cgroup_hierarchy=1 systemd.mask=lxc.service")
+	host.Incus("profile", "set", "default", "security.nesting=true",
+		"raw.lxc=lxc.init.cmd = /sbin/init systemd.unified_cgroup_hierarchy=1 systemd.mask=lxc.service")
 	return host
 }
 

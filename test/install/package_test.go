@@ -59,7 +59,8 @@ func checkFiles(m *machine) {
 	m.says("dpkg --verify incusd; systemd-analyze verify incus.service incus.socket; systemd-sysusers incusd.conf; systemd-tmpfiles --create incusd.conf", "^$")
 	m.says(`find $(dpkg --listfiles incusd) -maxdepth 0 ! \( -user root -group root \( -type d -perm 755 -o -perm 644 \) \) -printf '%p %u %m\n' | grep -v '^/\. '`,
 		"^/usr/bin/incus root 755\n/usr/bin/incusd root 755$")
-	m.says("cd /var/lib/incus; stat -c '%U:%G %a' . unix.socket server.key database", "^root:root 711\nroot:incus-admin 660\nroot:root 600\nroot:root 700$")
+	m.says("cd /var/lib/incus; stat -c '%U:%G %a' . unix.socket server.key database",
+		"^root:root 711\nroot:incus-admin 660\nroot:root 600\nroot:root 700$")
 	m.says("systemctl is-enabled incus incus.socket; systemctl is-active incus", "^enabled\nenabled\nactive$")
 	m.says("incusd --version; incus version", `(?s)^7.3\nBuild: 1.0.0\n.*Server build: 1.0.0$`)
 	m.says("man --warnings incus.cluster.log | cat", "^INCUS(?s).*--follow")
@@ -100,7 +101,8 @@ func upgrade(t *testing.T, all []*machine) {
 	step(all[1])
 	away.host.Incus("start", away.name)
 	away.booted()
-	first.await("incus cluster list -c nsv -f csv; incus list -c s -f csv", "^m1,ONLINE,1.0.1\nm2,ONLINE,1.0.1\nm3,ONLINE,1.0.0(\nRUNNING){3}$")
+	first.await("incus cluster list -c nsv -f csv; incus list -c s -f csv",
+		"^m1,ONLINE,1.0.1\nm2,ONLINE,1.0.1\nm3,ONLINE,1.0.0(\nRUNNING){3}$")
 	first.await("incus cluster doctor", "different versions: 1.0.0 on m3; 1.0.1 on m1 and m2")
 	step(away)
 	w.End()
@@ -142,7 +144,8 @@ func removeAndReturn(m *machine) {
 
 // keepWhatIsInUse purges the package while a container runs whose daemon cannot be started.
 func keepWhatIsInUse(m *machine) {
-	m.says("systemctl stop incus.socket incus; systemctl mask incus; dpkg --purge incusd; ls /var/lib/incus", "(?s)a container still uses it.*server.key")
+	m.says("systemctl stop incus.socket incus; systemctl mask incus; dpkg --purge incusd; ls /var/lib/incus",
+		"(?s)a container still uses it.*server.key")
 }
 
 func purge(m *machine) {

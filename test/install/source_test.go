@@ -43,7 +43,8 @@ func TestWhatACloneInstallsFormsACluster(t *testing.T) {
 	sh("umask 077; make install " + where)
 	all := servers.New(t, root+"/bin", 3)
 	servers.Form(all)
-	if got, want := all[2].Incus("cluster", "list", "-c", "sv", "-f", "csv"), "ONLINE,"+sh("scripts/version"); strings.Count(got, want) != 3 {
+	want := "ONLINE," + sh("scripts/version")
+	if got := all[2].Incus("cluster", "list", "-c", "sv", "-f", "csv"); strings.Count(got, want) != 3 {
 		t.Errorf("want %s:\n%s", want, got)
 	}
 	sh("make install " + where) // again, over programs that run
@@ -54,7 +55,8 @@ func TestWhatACloneInstallsFormsACluster(t *testing.T) {
 	if left := sh("make uninstall " + where + `; find "my root" -type f`); left != "" {
 		t.Errorf("uninstall has left %s", left)
 	}
-	if said := sh(`cp /bin/true "my root/opt/cluster/bin/incus"; ! make install 2>&1 ` + where); !strings.Contains(said, "is another program") {
+	said := sh(`cp /bin/true "my root/opt/cluster/bin/incus"; ! make install 2>&1 ` + where)
+	if !strings.Contains(said, "is another program") {
 		t.Errorf("over the client of Incus: %s", said)
 	}
 }

@@ -132,7 +132,9 @@ func supply(t *testing.T, s *clustertest.Server, ends time.Time) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	template := &x509.Certificate{SerialNumber: big.NewInt(7), Subject: pkix.Name{CommonName: "supplied"}, NotBefore: ends.AddDate(0, 0, -90), NotAfter: ends}
+	template := &x509.Certificate{
+		SerialNumber: big.NewInt(7), Subject: pkix.Name{CommonName: "supplied"}, NotBefore: ends.AddDate(0, 0, -90), NotAfter: ends,
+	}
 	cert, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	if err != nil {
 		t.Fatal(err)
@@ -142,7 +144,9 @@ func supply(t *testing.T, s *clustertest.Server, ends time.Time) {
 		t.Fatal(err)
 	}
 	pair, err := trust.NewKeyPair(
-		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}), pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: secret}))
+		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}), pem.EncodeToMemory(&pem.Block{
+			Type: "EC PRIVATE KEY", Bytes: secret,
+		}))
 	if err == nil {
 		err = os.MkdirAll(s.Dir(), 0o711)
 	}

@@ -146,7 +146,8 @@ func TestStandaloneServerGetsAnotherCertificate(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := &clustertest.Cluster{T: t, Net: clustertest.NewNetwork()}
 		s := c.AddServer()
-		if err := s.Do(c.Context(), "PATCH", "/1.0", api.ServerPut{Config: api.ConfigMap{"core.https_address": s.Address()}}, nil); err != nil {
+		patch := api.ServerPut{Config: api.ConfigMap{"core.https_address": s.Address()}}
+		if err := s.Do(c.Context(), "PATCH", "/1.0", patch, nil); err != nil {
 			t.Fatal(err)
 		}
 		old, err := shown(c, s)
@@ -155,7 +156,8 @@ func TestStandaloneServerGetsAnotherCertificate(t *testing.T) {
 		}
 		pair, other := suppliedPair(t), suppliedPair(t)
 		put := func(cert, key []byte) error {
-			return s.Do(c.Context(), "PUT", "/internal/server-certificate", api.ServerCertificatePut{Certificate: string(cert), Key: api.Secret(key)}, nil)
+			body := api.ServerCertificatePut{Certificate: string(cert), Key: api.Secret(key)}
+			return s.Do(c.Context(), "PUT", "/internal/server-certificate", body, nil)
 		}
 		if err := put(pair.CertPEM, other.KeyPEM); !errors.Is(err, api.CertInvalid) {
 			t.Errorf("another's key: %v", err)
@@ -165,7 +167,8 @@ func TestStandaloneServerGetsAnotherCertificate(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if cert, err := shown(c, s); err != nil || trust.Fingerprint(cert) != pair.Fingerprint() || fixture.MustLoadKeyPair(t, s).Fingerprint() != pair.Fingerprint() {
+		if cert, err := shown(c, s); err != nil || trust.Fingerprint(cert) != pair.Fingerprint() ||
+			fixture.MustLoadKeyPair(t, s).Fingerprint() != pair.Fingerprint() {
 			t.Errorf("it shows %v, %v", cert, err)
 		}
 		r := newRemote(c, s, old)

@@ -42,7 +42,8 @@ func TestMetricsHaveAListenerOfTheirOwn(t *testing.T) {
 		k.http.CloseIdleConnections()
 		s.MustStart()
 		c.Eventually("metrics for everybody", func() error {
-			if code, body, err := ask("/1.0/metrics"); err != nil || code != http.StatusOK || !strings.Contains(body, "incus_cluster_members") {
+			if code, body, err := ask("/1.0/metrics"); err != nil ||
+				code != http.StatusOK || !strings.Contains(body, "incus_cluster_members") {
 				return fmt.Errorf("%d %s, %v", code, body, err)
 			}
 			return nil

@@ -317,7 +317,8 @@ func TestRotatedKeyLeavesTheRemovedMemberBehind(t *testing.T) {
 			t.Fatal(err)
 		}
 		if trust.Same(next, old) || len(cluster.Endorsements) != 0 || cluster.RotateKey {
-			t.Fatalf("the cluster shows %.12s after %.12s, %d endorsements", trust.Fingerprint(next), trust.Fingerprint(old), len(cluster.Endorsements))
+			t.Fatalf("the cluster shows %.12s after %.12s, %d endorsements",
+				trust.Fingerprint(next), trust.Fingerprint(old), len(cluster.Endorsements))
 		}
 		gone.Kill()
 		requireShown(t, c, trust.Fingerprint(next))

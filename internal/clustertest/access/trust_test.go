@@ -97,7 +97,8 @@ func (k *visitor) redeemed(s *clustertest.Server, token string) {
 func addToken(t *testing.T, s *clustertest.Server) string {
 	t.Helper()
 	var op api.Operation
-	if err := s.Do(s.C.Context(), "POST", "/1.0/certificates", api.CertificatesPost{Name: "laptop", Type: api.CertificateClient, Token: true}, &op); err != nil {
+	post := api.CertificatesPost{Name: "laptop", Type: api.CertificateClient, Token: true}
+	if err := s.Do(s.C.Context(), "POST", "/1.0/certificates", post, &op); err != nil {
 		t.Fatal(err)
 	}
 	token, err := op.CertificateAddToken()
@@ -194,7 +195,8 @@ func TestChangedCertificateIsRefusedOnOpenConnections(t *testing.T) {
 				k := newVisitor(t, c)
 				k.redeemed(by, addToken(t, by))
 				var pending api.Operation
-				if err := by.Do(c.Context(), "POST", "/1.0/cluster/members", api.ClusterMembersPost{ServerName: "late"}, &pending); err != nil {
+				post := api.ClusterMembersPost{ServerName: "late"}
+				if err := by.Do(c.Context(), "POST", "/1.0/cluster/members", post, &pending); err != nil {
 					t.Fatal(err)
 				}
 				c.RequireConverged()

@@ -78,7 +78,8 @@ func TestAnExpiredCertificateWarnsAndKeepsNoAdministratorOut(t *testing.T) {
 		}
 		ahead.Add(int64(31 * day))
 		c.Eventually("it is worse", func() error {
-			if w = fixture.RequireWarning(c, w.Type, api.WarningNew); w.Severity != api.WarningHigh {
+			w = fixture.RequireWarning(c, w.Type, api.WarningNew)
+			if w.Severity != api.WarningHigh {
 				return fmt.Errorf("%+v", w)
 			}
 			return nil

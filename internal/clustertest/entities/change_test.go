@@ -62,7 +62,8 @@ func TestChangeThatFailsOnOneMemberIsRolledBackEverywhere(t *testing.T) {
 			return fixture.ErrDiskFull
 		})
 		err := setOn(all[0], "local", "", api.ConfigMap{"rsync.bwlimit": "2"})
-		if !errors.Is(err, api.EntityFailed) || !strings.Contains(err.Error(), all[2].Host) || !strings.Contains(err.Error(), fixture.ErrDiskFull.Error()) {
+		if !errors.Is(err, api.EntityFailed) || !strings.Contains(err.Error(), all[2].Host) ||
+			!strings.Contains(err.Error(), fixture.ErrDiskFull.Error()) {
 			t.Fatalf("the error is %v", err)
 		}
 		requireBandwidth(t, c, all[1], "1")
@@ -182,11 +183,13 @@ func TestKeysOfAPendingPoolCanBeChangedUntilItIsCreated(t *testing.T) {
 		if took := time.Since(begun); took.Seconds() > 5 {
 			t.Errorf("it took %s", took)
 		}
-		mend := fixture.FailAction(all[1], "check", "storage-pool local", api.Errorf(api.ConfigInvalid, "Source path '/not/there' doesn't exist"))
+		mend := fixture.FailAction(all[1], "check", "storage-pool local",
+			api.Errorf(api.ConfigInvalid, "Source path '/not/there' doesn't exist"))
 		if err := fixture.CreatePool(all[0], "local"); !errors.Is(err, api.EntityFailed) {
 			t.Fatalf("with a wrong source: %v", err)
 		}
-		if err := setOn(all[0], "local", "", api.ConfigMap{"rsync.bwlimit": "10"}); err == nil || !strings.Contains(err.Error(), "not in created state") {
+		if err := setOn(all[0], "local", "", api.ConfigMap{"rsync.bwlimit": "10"}); err == nil ||
+			!strings.Contains(err.Error(), "not in created state") {
 			t.Errorf("a common key of a pool that is half made: %v", err)
 		}
 		if got := fixture.PoolOn(t, all[0], "local", "").Config["rsync.bwlimit"]; got != "" {

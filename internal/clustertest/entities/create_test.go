@@ -18,7 +18,8 @@ func TestOneRequestCreatesANetworkOnAllMembersOrOnNone(t *testing.T) {
 		post := api.NetworksPost{Name: "br0", NetworkPut: api.NetworkPut{Config: api.ConfigMap{"user.a": "b"}}}
 		fix := fixture.FailAction(all[2], "create", "network br0", fixture.ErrDiskFull)
 		err := all[1].Client().CreateNetwork(c.Context(), post)
-		if !errors.Is(err, api.EntityFailed) || !strings.Contains(err.Error(), all[2].Host) || !strings.Contains(api.AsError(err).Hint, "rolled back") {
+		if !errors.Is(err, api.EntityFailed) || !strings.Contains(err.Error(), all[2].Host) ||
+			!strings.Contains(api.AsError(err).Hint, "rolled back") {
 			t.Fatalf("with a member that fails: %v", err)
 		}
 		if _, _, err := all[1].Client().Network(c.Context(), "br0"); !errors.Is(err, api.NotFound) {

@@ -104,10 +104,12 @@ func TestMemberThatFailsIsErroredAndRecoversWithTheSameCommand(t *testing.T) {
 		fixture.DefinePool(t, all[0], "local", all...)
 		mend := fixture.FailAction(all[2], "create", "storage-pool local", fixture.ErrDiskFull)
 		err := fixture.CreatePool(all[0], "local")
-		if !errors.Is(err, api.EntityFailed) || !strings.Contains(err.Error(), all[2].Host) || !strings.Contains(err.Error(), fixture.ErrDiskFull.Error()) {
+		if !errors.Is(err, api.EntityFailed) || !strings.Contains(err.Error(), all[2].Host) ||
+			!strings.Contains(err.Error(), fixture.ErrDiskFull.Error()) {
 			t.Fatalf("the error is %v", err)
 		}
-		if p := fixture.PoolOn(t, all[1], "local", all[2].Host); p.Status != api.EntityErrored || !strings.Contains(p.Message, fixture.ErrDiskFull.Error()) {
+		if p := fixture.PoolOn(t, all[1], "local", all[2].Host); p.Status != api.EntityErrored ||
+			!strings.Contains(p.Message, fixture.ErrDiskFull.Error()) {
 			t.Errorf("on the member that failed: %+v", p)
 		}
 		if p := fixture.PoolOn(t, all[1], "local", all[1].Host); p.Status != api.EntityCreated {
@@ -135,7 +137,8 @@ func TestStandaloneServerLeavesNoPartialChange(t *testing.T) {
 		c := &clustertest.Cluster{T: t, Net: clustertest.NewNetwork()}
 		s := c.AddServer()
 		mend := fixture.FailAction(s, "create", "storage-pool local", fixture.ErrDiskFull)
-		if err := fixture.CreatePool(s, "local"); !errors.Is(err, api.EntityFailed) || !strings.Contains(err.Error(), fixture.ErrDiskFull.Error()) {
+		if err := fixture.CreatePool(s, "local"); !errors.Is(err, api.EntityFailed) ||
+			!strings.Contains(err.Error(), fixture.ErrDiskFull.Error()) {
 			t.Fatalf("the error is %v", err)
 		}
 		mend()
@@ -420,7 +423,8 @@ func TestRandomChangesUnderFaultsEndAsTheRowsSay(t *testing.T) {
 						by.Kill()
 					case 1, 2:
 						for _, s := range all {
-							_ = by.Do(ctx, "POST", "/1.0/storage-pools?target="+s.Host, api.StoragePoolsPost{Name: name, Driver: "dir"}, nil)
+							post := api.StoragePoolsPost{Name: name, Driver: "dir"}
+							_ = by.Do(ctx, "POST", "/1.0/storage-pools?target="+s.Host, post, nil)
 						}
 						_ = fixture.CreatePool(by, name)
 					case 3:

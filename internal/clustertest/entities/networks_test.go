@@ -39,7 +39,8 @@ func TestNetworkThatLacksSomethingSaysSoAndCanBeChanged(t *testing.T) {
 				return fmt.Errorf("%+v", n)
 			}
 			var warnings []api.Warning
-			if err := s.Do(c.Context(), "GET", "/1.0/warnings?recursion=1", nil, &warnings); err != nil || !strings.Contains(fmt.Sprint(warnings), "no DHCP") {
+			if err := s.Do(c.Context(), "GET", "/1.0/warnings?recursion=1", nil, &warnings); err != nil ||
+				!strings.Contains(fmt.Sprint(warnings), "no DHCP") {
 				return fmt.Errorf("warnings: %+v, %v", warnings, err)
 			}
 			return nil

@@ -67,7 +67,8 @@ func TestOverlayFollowsInstancesAndMembers(t *testing.T) {
 		before, _ := m1.View().EndpointOf(i.ID, "eth0")
 		twin := fixture.InstanceOnOverlay("twin")
 		twin.Devices["eth0"]["ipv4.address"] = before.IPv4
-		if err := m1.Run(c.Context(), "POST", "/1.0/instances?target=m2", twin); err == nil || !strings.Contains(err.Error(), "already defined on another NIC") {
+		if err := m1.Run(c.Context(), "POST", "/1.0/instances?target=m2", twin); err == nil ||
+			!strings.Contains(err.Error(), "already defined on another NIC") {
 			t.Errorf("a static address that an instance on another member has: %v", err)
 		}
 		fixture.RequireOverlayConverged(c, id, m1, m2, m3)
@@ -75,16 +76,20 @@ func TestOverlayFollowsInstancesAndMembers(t *testing.T) {
 		// m3 misses a change of the owner, and catches up.
 		m3.Kill()
 		owner, _ := m1.View().MemberByName("m2")
-		must(m1.Propose(c.Context(), state.KindInstanceAssign, state.InstanceAssign{ID: i.ID, Generation: i.Generation, MemberID: owner.ID}))
+		body := state.InstanceAssign{ID: i.ID, Generation: i.Generation, MemberID: owner.ID}
+		must(m1.Propose(c.Context(), state.KindInstanceAssign, body))
 		if e, _ := m1.View().EndpointAt(id, netip.MustParseAddr(before.IPv4)); e == nil || e.MemberID != owner.ID {
 			t.Errorf("the address belongs to %+v", e)
 		}
 		m3.MustStart()
 		m4 := c.AddServer()
-		must(fixture.JoinWith(m4, m1.MustToken(m4.Host), api.ClusterMemberConfigKey{Entity: "network", Name: "net0", Key: "overlay.address", Value: "198.51.100.4"}))
+		must(fixture.JoinWith(m4, m1.MustToken(m4.Host), api.ClusterMemberConfigKey{
+			Entity: "network", Name: "net0", Key: "overlay.address", Value: "198.51.100.4",
+		}))
 		fixture.RequireOverlayConverged(c, id, m1, m2, m3, m4)
 		joined, _ := m1.View().MemberByName("m4")
-		if cluster, _ := m2.Hardware.Overlay(id); cluster.Tunnels[joined.ID].String() != "198.51.100.4" || cluster.Tunnels[owner.ID].String() != "192.0.2.2" {
+		if cluster, _ := m2.Hardware.Overlay(id); cluster.Tunnels[joined.ID].String() != "198.51.100.4" ||
+			cluster.Tunnels[owner.ID].String() != "192.0.2.2" {
 			t.Errorf("tunnels: %v", cluster.Tunnels)
 		}
 		must(m1.Do(c.Context(), "DELETE", "/1.0/cluster/members/m3", nil, nil))

@@ -80,10 +80,10 @@ func TestFailedPoolIsReportedUntilItsProbesPass(t *testing.T) {
 				return nil
 			})
 			var diagnosis api.Diagnosis
-			if err := by.Do(c.Context(), "GET", fmt.Sprint("/internal/cluster/doctor?standalone=", size == 1), nil, &diagnosis); err != nil {
-				t.Fatal(err)
-			}
-			if !slices.ContainsFunc(diagnosis.Findings, func(f api.Finding) bool { return f.Code == "pool_failed" && f.Severity == api.SeverityError }) {
+			fixture.Must(t, by.Do(c.Context(), "GET", fmt.Sprint("/internal/cluster/doctor?standalone=", size == 1), nil, &diagnosis))
+			if !slices.ContainsFunc(diagnosis.Findings, func(f api.Finding) bool {
+				return f.Code == "pool_failed" && f.Severity == api.SeverityError
+			}) {
 				t.Errorf("findings: %+v", diagnosis.Findings)
 			}
 
@@ -170,7 +170,9 @@ func (d deadDisk) StoreLogs(logs []*raft.Log) error {
 
 func TestFailedPoolIsReportedWhenTheLogIsOnTheSameDisk(t *testing.T) {
 	t.Parallel()
-	for _, name := range []string{"leader", "follower", "leader first log", "follower first log", "leader hangs", "follower hangs", "leader partitioned"} {
+	for _, name := range []string{
+		"leader", "follower", "leader first log", "follower first log", "leader hangs", "follower hangs", "leader partitioned",
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			fixture.Virtual(t, func(t *testing.T) {

@@ -39,7 +39,8 @@ func TestDoctorFindsNothingInAHealthyCluster(t *testing.T) {
 			d := requireFindings(s)
 			for _, m := range d.Members {
 				r := m.Report
-				if r == nil || r.Raft == nil || r.Raft.Leader == "" || len(r.Peers) != 2 || len(r.Certificates) != 2 || r.Disk.TotalBytes == 0 || r.Disk.Writes == 0 {
+				if r == nil || r.Raft == nil || r.Raft.Leader == "" || len(r.Peers) != 2 ||
+					len(r.Certificates) != 2 || r.Disk.TotalBytes == 0 || r.Disk.Writes == 0 {
 					t.Errorf("%s says of %s: %+v", s.Host, m.Name, m)
 				}
 			}
@@ -143,7 +144,8 @@ func TestDoctorRecognizesAOneWayPartition(t *testing.T) {
 		a, b := rest[0], rest[1]
 		c.Net.Block(a, b)
 		d := requireFindings(leader, fmt.Sprintf("error one_way %s %s", b, a))
-		if cause := d.Findings[0].Cause; !strings.Contains(cause, fmt.Sprintf("%s does not reach %s", a, b)) || !strings.Contains(cause, "and reaches "+a) {
+		if cause := d.Findings[0].Cause; !strings.Contains(cause, fmt.Sprintf("%s does not reach %s", a, b)) ||
+			!strings.Contains(cause, "and reaches "+a) {
 			t.Error(cause)
 		}
 		c.Net.Cut(a, b)

@@ -22,7 +22,8 @@ func TestLeaderWithFullDiskHandsOverAndIsReported(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := &clustertest.Cluster{T: t, Net: clustertest.NewNetwork()}
 		first := c.AddServer(func(s *clustertest.Server) {
-			if err := errors.Join(os.MkdirAll(s.Dir(), 0o700), syscall.Mount("tmpfs", s.Dir(), "tmpfs", 0, "size=10m,mode=711")); err != nil {
+			err := errors.Join(os.MkdirAll(s.Dir(), 0o700), syscall.Mount("tmpfs", s.Dir(), "tmpfs", 0, "size=10m,mode=711"))
+			if err != nil {
 				t.Skipf("mounting a file system needs root: %v", err)
 			}
 			t.Cleanup(func() { _ = syscall.Unmount(s.Dir(), syscall.MNT_DETACH) })
@@ -81,7 +82,9 @@ func TestPowerStateChangesWhileTheLogCannotBeWritten(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		d.Read()
 		full.Store(false)
-		c.Eventually("the rows agree", func() error { return errors.Join(fixture.CheckRunning(d.Server, "c2"), fixture.CheckHostsMatchRows(c)) })
+		c.Eventually("the rows agree", func() error {
+			return errors.Join(fixture.CheckRunning(d.Server, "c2"), fixture.CheckHostsMatchRows(c))
+		})
 		if actions := d.Read(); len(actions) > 0 {
 			t.Errorf("actions after the disk has room again: %v", actions)
 		}

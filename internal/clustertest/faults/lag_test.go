@@ -68,7 +68,8 @@ func (c lagCluster) power(via *clustertest.Server, action string) error {
 
 func (c lagCluster) setInProfile(key, value string) {
 	c.T.Helper()
-	if err := c.leader.Do(c.Context(), "PATCH", "/1.0/profiles/default", api.ProfilePut{Config: api.ConfigMap{key: value}}, nil); err != nil {
+	patch := api.ProfilePut{Config: api.ConfigMap{key: value}}
+	if err := c.leader.Do(c.Context(), "PATCH", "/1.0/profiles/default", patch, nil); err != nil {
 		c.T.Fatal(err)
 	}
 }
@@ -80,7 +81,8 @@ func (c lagCluster) requireStable(names ...string) {
 	log := fixture.NewActionLog(c.Owner)
 	time.Sleep(10 * time.Second) // virtual
 	c.RequireConverged()
-	if err, actions := errors.Join(fixture.CheckRunning(c.Owner, names...), fixture.CheckHostsMatchRows(c.Cluster)), log.Read(); err != nil || len(actions) > 0 {
+	err := errors.Join(fixture.CheckRunning(c.Owner, names...), fixture.CheckHostsMatchRows(c.Cluster))
+	if actions := log.Read(); err != nil || len(actions) > 0 {
 		c.T.Errorf("%v; later actions: %v", err, actions)
 	}
 	if generation := fixture.InstanceRow(c.Owner, "c1").Generation; generation > 1 {
@@ -203,7 +205,8 @@ func TestSlowMemberFindsWhatAnotherHasJustChanged(t *testing.T) {
 		fixture.Must(t, c.Owner.Do(c.Context(), "GET", "/1.0/profiles/new", nil, nil))
 		c.setInProfile("user.x", "1")
 		var profile api.Profile
-		if fixture.Must(t, c.Owner.Do(c.Context(), "GET", "/1.0/profiles/default", nil, &profile)); profile.Config["user.x"] != "1" {
+		fixture.Must(t, c.Owner.Do(c.Context(), "GET", "/1.0/profiles/default", nil, &profile))
+		if profile.Config["user.x"] != "1" {
 			t.Errorf("the profile has %v", profile.Config)
 		}
 		fixture.Must(t, c.leader.Run(c.Context(), "POST", "/1.0/instances?target=m1", fixture.EmptyInstance("c2")))

@@ -54,7 +54,8 @@ func TestMemberWithASlowDiskIsNamedWithTheCause(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 		}
-		if w := fixture.RequireWarning(c, "Slow cluster member", api.WarningNew); w.Location != "m3" || !strings.Contains(w.LastMessage, "The disk of m3 is slow") {
+		if w := fixture.RequireWarning(c, "Slow cluster member", api.WarningNew); w.Location != "m3" ||
+			!strings.Contains(w.LastMessage, "The disk of m3 is slow") {
 			t.Errorf("the warning is %+v", w)
 		}
 	})

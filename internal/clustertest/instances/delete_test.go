@@ -59,10 +59,14 @@ func TestDeleteProtectionCoversRebuildAndRefresh(t *testing.T) {
 		before, refresh := s.Containers.Roots(), copyOf("c2")
 		refresh.Source.Refresh = true
 		for name, err := range map[string]error{
-			"rebuild": s.Run(c.Context(), "POST", "/1.0/instances/c2/rebuild", api.InstanceRebuildPost{Source: api.InstanceSource{Type: "none"}}),
+			"rebuild": s.Run(c.Context(), "POST", "/1.0/instances/c2/rebuild", api.InstanceRebuildPost{
+				Source: api.InstanceSource{Type: "none"},
+			}),
 			"refresh": s.Run(c.Context(), "POST", "/1.0/instances", refresh),
 			"forget":  s.Run(c.Context(), "DELETE", "/1.0/instances/c2/record", nil),
-			"command": s.Propose(c.Context(), state.KindInstanceRebuild, state.InstanceRebuild{ID: fixture.InstanceRow(s, "c2").ID, Spare: "new"}),
+			"command": s.Propose(c.Context(), state.KindInstanceRebuild, state.InstanceRebuild{
+				ID: fixture.InstanceRow(s, "c2").ID, Spare: "new",
+			}),
 		} {
 			if err == nil || !strings.Contains(err.Error(), "delete protection") {
 				t.Errorf("%s: %v", name, err)

@@ -31,7 +31,8 @@ func TestIsolatedInstancesGetDisjointIDRanges(t *testing.T) {
 			if other, taken := has[base]; taken || base == "0" {
 				t.Errorf("%s has the users from %s on, and so has %q", i.Name, base, other)
 			}
-			if has[base] = i.Name; i.Config["volatile.idmap.current"] != i.Config["volatile.idmap.next"] {
+			has[base] = i.Name
+			if i.Config["volatile.idmap.current"] != i.Config["volatile.idmap.next"] {
 				t.Errorf("%s runs with %s, and not with %s", i.Name, i.Config["volatile.idmap.current"], i.Config["volatile.idmap.next"])
 			}
 		}

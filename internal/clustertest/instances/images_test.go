@@ -47,7 +47,9 @@ func TestFirstLaunchFromARemoteImage(t *testing.T) {
 		fixture.Must(t, err)
 
 		m2, post := fixture.ServerNamed(c, "m2"), fixture.EmptyInstance("c1")
-		post.Source = api.InstanceSource{Type: "image", Alias: "tiny", Protocol: "incus", Server: "https://" + remote.Address(), Certificate: string(certificate)}
+		post.Source = api.InstanceSource{
+			Type: "image", Alias: "tiny", Protocol: "incus", Server: "https://" + remote.Address(), Certificate: string(certificate),
+		}
 		fixture.Must(t, m2.Run(c.Context(), "POST", "/1.0/instances?target=m2", post))
 		if i := fixture.InstanceRow(m2, "c1"); i.Image != fingerprint || fixture.CheckRunning(m2, "c1") != nil {
 			t.Errorf("the instance has the image %q: %v", i.Image, fixture.CheckRunning(m2, "c1"))

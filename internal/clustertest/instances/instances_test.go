@@ -93,7 +93,11 @@ func TestInstanceIsCompleteOrAbsentAfterAnyCrash(t *testing.T) {
 
 // TestRebuildIsAtomicAcrossCrashes kills the daemon at each failpoint of a rebuild.
 func TestRebuildIsAtomicAcrossCrashes(t *testing.T) {
-	for point, rebuilt := range map[string]bool{instances.PointRebuildRecorded: false, instances.PointVolumeCreated: false, instances.PointRebuilt: true} {
+	for point, rebuilt := range map[string]bool{
+		instances.PointRebuildRecorded: false,
+		instances.PointVolumeCreated:   false,
+		instances.PointRebuilt:         true,
+	} {
 		t.Run(point, func(t *testing.T) {
 			t.Parallel()
 			fixture.Virtual(t, func(t *testing.T) {
@@ -109,7 +113,8 @@ func TestRebuildIsAtomicAcrossCrashes(t *testing.T) {
 				before := s.Containers.Roots()
 				trap.Armed.Store(true)
 				go func() {
-					_ = s.Run(c.Context(), "POST", "/1.0/instances/c1/rebuild", api.InstanceRebuildPost{Source: api.InstanceSource{Type: "none"}})
+					request := api.InstanceRebuildPost{Source: api.InstanceSource{Type: "none"}}
+					_ = s.Run(c.Context(), "POST", "/1.0/instances/c1/rebuild", request)
 				}()
 				<-trap.Caught
 				fixture.KillHeld(c, s, trap.Release)
@@ -118,7 +123,8 @@ func TestRebuildIsAtomicAcrossCrashes(t *testing.T) {
 				if after := s.Containers.Roots(); len(after) != 1 || slices.Equal(after, before) == rebuilt {
 					t.Errorf("the files were %v, and are %v", before, after)
 				}
-				if err := s.Run(c.Context(), "POST", "/1.0/instances/c1/rebuild", api.InstanceRebuildPost{Source: api.InstanceSource{Type: "none"}}); err != nil {
+				body := api.InstanceRebuildPost{Source: api.InstanceSource{Type: "none"}}
+				if err := s.Run(c.Context(), "POST", "/1.0/instances/c1/rebuild", body); err != nil {
 					t.Errorf("once more: %v", err)
 				}
 			})
@@ -213,11 +219,11 @@ func TestBulkStateChangeReachesAllMembers(t *testing.T) {
 		c := fixture.NewClusterWithPool(t, 3, fixture.Unprepared)
 		all := c.Servers()
 		for n := range 6 {
-			if err := all[0].Run(c.Context(), "POST", fmt.Sprintf("/1.0/instances?target=m%d", n%3+1), fixture.EmptyInstance(fmt.Sprintf("c%d", n))); err != nil {
-				t.Fatal(err)
-			}
+			fixture.Must(t, all[0].Run(c.Context(), "POST", fmt.Sprintf("/1.0/instances?target=m%d", n%3+1),
+				fixture.EmptyInstance(fmt.Sprintf("c%d", n))))
 		}
-		if err := all[1].Run(c.Context(), "PUT", "/1.0/instances", api.InstancesPut{State: &api.InstanceStatePut{Action: "stop"}}); err != nil {
+		put := api.InstancesPut{State: &api.InstanceStatePut{Action: "stop"}}
+		if err := all[1].Run(c.Context(), "PUT", "/1.0/instances", put); err != nil {
 			t.Fatal(err)
 		}
 		for _, s := range all {
@@ -225,7 +231,8 @@ func TestBulkStateChangeReachesAllMembers(t *testing.T) {
 				t.Errorf("%s runs %d instances", s.Host, n)
 			}
 		}
-		if err := all[0].Do(c.Context(), "PATCH", "/1.0/instances/c1", api.InstancePut{Config: api.ConfigMap{"security.protection.start": "true"}}, nil); err != nil {
+		patch := api.InstancePut{Config: api.ConfigMap{"security.protection.start": "true"}}
+		if err := all[0].Do(c.Context(), "PATCH", "/1.0/instances/c1", patch, nil); err != nil {
 			t.Fatal(err)
 		}
 		err := all[0].Run(c.Context(), "PUT", "/1.0/instances", api.InstancesPut{State: &api.InstanceStatePut{Action: "start"}})
@@ -237,7 +244,8 @@ func TestBulkStateChangeReachesAllMembers(t *testing.T) {
 		}
 		all[2].Kill()
 		err = all[0].Run(c.Context(), "PUT", "/1.0/instances", api.InstancesPut{State: &api.InstanceStatePut{Action: "stop"}})
-		if err == nil || !strings.Contains(err.Error(), `Instance: c2: Cluster member "m3" is not responding`) || len(all[0].Containers.Running()) != 0 {
+		if err == nil || !strings.Contains(err.Error(), `Instance: c2: Cluster member "m3" is not responding`) ||
+			len(all[0].Containers.Running()) != 0 {
 			t.Errorf("a member is away: %v, and m1 runs %v", err, all[0].Containers.Running())
 		}
 		all[2].MustStart()
@@ -249,9 +257,7 @@ func TestListOfInstancesTakesASecondAtMostWhenTheLeaderIsStuck(t *testing.T) {
 		c := fixture.NewClusterWithPool(t, 3, fixture.Unprepared)
 		fixture.AwaitRoles(c, fixture.Voters("m1", "m2", "m3"))
 		for _, name := range []string{"m1", "m2", "m3"} {
-			if err := c.Servers()[0].Run(c.Context(), "POST", "/1.0/instances?target="+name, fixture.EmptyInstance("on-"+name)); err != nil {
-				t.Fatal(err)
-			}
+			fixture.Must(t, c.Servers()[0].Run(c.Context(), "POST", "/1.0/instances?target="+name, fixture.EmptyInstance("on-"+name)))
 		}
 		var others []string
 		var asked *clustertest.Server

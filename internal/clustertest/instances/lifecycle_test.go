@@ -55,7 +55,8 @@ func TestFailedAutostartRaisesAWarning(t *testing.T) {
 					return err
 				}
 				for _, w := range all {
-					if w.Type == "Failed to autostart instance" && w.Status == status && w.EntityURL == "/1.0/instances/c1" && strings.Contains(w.LastMessage, "c1") {
+					if w.Type == "Failed to autostart instance" && w.Status == status &&
+						w.EntityURL == "/1.0/instances/c1" && strings.Contains(w.LastMessage, "c1") {
 						return nil
 					}
 				}
@@ -102,11 +103,15 @@ func TestAutorestartRestartsAnExitedInstance(t *testing.T) {
 		d.SetFailure("stop c1", true)
 		d.Read()
 		one := 1
-		if err := d.Power(c, "c1", api.InstanceStatePut{Action: "stop", Timeout: &one}); err == nil || !strings.Contains(err.Error(), `Failed shutting down instance, status is "Running": context deadline exceeded`) {
+		body := api.InstanceStatePut{Action: "stop", Timeout: &one}
+		if err := d.Power(c, "c1", body); err == nil ||
+			!strings.Contains(err.Error(), `Failed shutting down instance, status is "Running": context deadline exceeded`) {
 			t.Errorf("a stop that takes too long: %v", err)
 		}
 		s.Containers.Halt(id, false)
-		c.Eventually("it stays stopped, as a user has asked", func() error { return errors.Join(fixture.CheckRunning(s), fixture.CheckHostsMatchRows(c)) })
+		c.Eventually("it stays stopped, as a user has asked", func() error {
+			return errors.Join(fixture.CheckRunning(s), fixture.CheckHostsMatchRows(c))
+		})
 	})
 }
 
@@ -128,7 +133,9 @@ func TestForcedStopSupersedesAHungStop(t *testing.T) {
 					}
 					return nil
 				})
-				if err := d.Power(c, "c1", api.InstanceStatePut{Action: "freeze"}); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("Instance is busy running a %q operation", action)) {
+				body := api.InstanceStatePut{Action: "freeze"}
+				if err := d.Power(c, "c1", body); err == nil ||
+					!strings.Contains(err.Error(), fmt.Sprintf("Instance is busy running a %q operation", action)) {
 					t.Errorf("something else meanwhile: %v", err)
 				}
 				if err := d.Power(c, "c1", api.InstanceStatePut{Action: "stop", Force: true}); err != nil {
@@ -210,7 +217,8 @@ func TestEvacuationHonorsEachInstancesMode(t *testing.T) {
 		}
 		change := func(action, mode string) (progress []string) {
 			t.Helper()
-			if err := m1.Run(c.Context(), "POST", "/1.0/cluster/members/m2/state", api.ClusterMemberStatePost{Action: action, Mode: mode}); err != nil {
+			body := api.ClusterMemberStatePost{Action: action, Mode: mode}
+			if err := m1.Run(c.Context(), "POST", "/1.0/cluster/members/m2/state", body); err != nil {
 				t.Fatal(err)
 			}
 			for {
@@ -291,7 +299,9 @@ func TestInstanceEventsReachEveryMember(t *testing.T) {
 			{func() error { m2.Containers.Halt(id(), true); return nil }, []string{"restarted"}, ""},
 			{func() error { return m1.Do(c.Context(), "GET", path+"/files?path=/", nil, nil) }, []string{"file-retrieved"}, `{"path":"/"}`},
 			{power("stop", true), []string{"stopped"}, ""},
-			{func() error { return m1.Run(c.Context(), "POST", path, api.InstancePost{Name: "c2"}) }, []string{"renamed"}, `{"old_name":"c1"}`},
+			{func() error {
+				return m1.Run(c.Context(), "POST", path, api.InstancePost{Name: "c2"})
+			}, []string{"renamed"}, `{"old_name":"c1"}`},
 			{func() error { return m1.Run(c.Context(), "DELETE", "/1.0/instances/c2", nil) }, []string{"deleted"}, ""},
 		} {
 			if err := step.do(); err != nil {
@@ -307,7 +317,8 @@ func TestInstanceEventsReachEveryMember(t *testing.T) {
 				if b, _ := json.Marshal(info.Context); len(info.Context) > 0 {
 					context = string(b)
 				}
-				if info.Action != "instance-"+action || e.Location != "m2" || info.Project != "default" || info.Source != "/1.0/instances/"+info.Name || n == 0 && context != step.context {
+				if info.Action != "instance-"+action || e.Location != "m2" || info.Project != "default" ||
+					info.Source != "/1.0/instances/"+info.Name || n == 0 && context != step.context {
 					t.Errorf("expected %s with %s, got %s: %s", action, step.context, e.Location, e.Metadata)
 				}
 			}

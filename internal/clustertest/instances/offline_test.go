@@ -56,7 +56,8 @@ func TestLocalDecisionsSurviveAPowerCutAndAreWrittenBack(t *testing.T) {
 		c.Net.Heal()
 		c.Eventually("the rows agree", func() error { return fixture.CheckHostsMatchRows(c) })
 		time.Sleep(time.Minute)
-		if err := errors.Join(fixture.CheckRunning(m2, "new", "rebooted"), fixture.CheckHostsMatchRows(c)); err != nil || fixture.InstanceRow(m1, "ephemeral") != nil {
+		if err := errors.Join(fixture.CheckRunning(m2, "new", "rebooted"), fixture.CheckHostsMatchRows(c)); err != nil ||
+			fixture.InstanceRow(m1, "ephemeral") != nil {
 			t.Errorf("%v; ephemeral: %v", err, fixture.InstanceRow(m1, "ephemeral"))
 		}
 		if actions := d.Read(); !slices.Equal(actions, []string{"delete ephemeral"}) {
@@ -90,7 +91,8 @@ func TestMajorityWinsOverALocalStart(t *testing.T) {
 	for name, change := range map[string]func(*testing.T, *clustertest.Cluster, *state.Instance){
 		"reassigned": reassign,
 		"evacuated": func(t *testing.T, c *clustertest.Cluster, _ *state.Instance) {
-			if err := fixture.ServerNamed(c, "m1").Run(c.Context(), "POST", "/1.0/cluster/members/m2/state", api.ClusterMemberStatePost{Action: "evacuate"}); err != nil {
+			post := api.ClusterMemberStatePost{Action: "evacuate"}
+			if err := fixture.ServerNamed(c, "m1").Run(c.Context(), "POST", "/1.0/cluster/members/m2/state", post); err != nil {
 				t.Fatal(err)
 			}
 		},
@@ -121,7 +123,8 @@ func TestOtherMembersInstancesAndChangesNeedAQuorum(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.Net.Isolate("m2", "m1", "m3")
-		if err := d.Power(c, "other", api.InstanceStatePut{Action: "stop"}); err == nil || len(fixture.ServerNamed(c, "m3").Containers.Running()) != 1 {
+		body := api.InstanceStatePut{Action: "stop"}
+		if err := d.Power(c, "other", body); err == nil || len(fixture.ServerNamed(c, "m3").Containers.Running()) != 1 {
 			t.Errorf("stop of another member's instance: %v", err)
 		}
 		if err := d.Server.Run(c.Context(), "DELETE", "/1.0/instances/c1", nil); !errors.Is(err, api.NoQuorum) {
@@ -138,13 +141,15 @@ func TestForceRemovedServerManagesItsContainers(t *testing.T) {
 				c, d, create := fixture.NewClusterWithActionLog(t)
 				m2 := d.Server
 				create("c1", nil)
-				if time.Sleep(time.Second); !online {
+				time.Sleep(time.Second)
+				if !online {
 					m2.Kill()
 				}
 				c.Eventually("m2 is removed", func() error {
 					return fixture.ServerNamed(c, "m1").Do(c.Context(), "DELETE", "/1.0/cluster/members/m2?force=1", nil, nil)
 				})
-				if time.Sleep(10 * time.Second); online {
+				time.Sleep(10 * time.Second)
+				if online {
 					m2.Kill()
 				}
 				m2.MustStart()
@@ -154,7 +159,8 @@ func TestForceRemovedServerManagesItsContainers(t *testing.T) {
 				m2.MustStart()
 				c.Eventually("it is autostarted", func() error {
 					var list []api.Instance
-					if err := m2.Do(c.Context(), "GET", "/1.0/instances?recursion=1", nil, &list); err != nil || len(list) != 1 || list[0].Status != "Running" {
+					if err := m2.Do(c.Context(), "GET", "/1.0/instances?recursion=1", nil, &list); err != nil ||
+						len(list) != 1 || list[0].Status != "Running" {
 						return fmt.Errorf("%v: %v", list, err)
 					}
 					return nil

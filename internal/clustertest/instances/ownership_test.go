@@ -21,7 +21,8 @@ func reassign(t *testing.T, c *clustertest.Cluster, i *state.Instance) {
 	owner, _ := m1.View().MemberByName("m1")
 	err := m1.Containers.CreateVolume(c.Context(), storage.Pool{}, storage.ContainerVolume(i.Root()), nil)
 	if err == nil {
-		err = m1.Propose(c.Context(), state.KindInstanceAssign, state.InstanceAssign{ID: i.ID, Generation: i.Generation, MemberID: owner.ID})
+		body := state.InstanceAssign{ID: i.ID, Generation: i.Generation, MemberID: owner.ID}
+		err = m1.Propose(c.Context(), state.KindInstanceAssign, body)
 	}
 	if err != nil {
 		t.Fatal(err)

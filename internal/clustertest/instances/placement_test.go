@@ -40,9 +40,7 @@ func TestConcurrentLaunchesOfAPlacementGroupAreSpread(t *testing.T) {
 			t.Fatal(err)
 		}
 		for n := range 4 { // by their number alone, the others would avoid m1
-			if err := all[0].Run(c.Context(), "POST", "/1.0/instances?target=m1", fixture.EmptyInstance(fmt.Sprintf("other%d", n))); err != nil {
-				t.Fatal(err)
-			}
+			fixture.Must(t, all[0].Run(c.Context(), "POST", "/1.0/instances?target=m1", fixture.EmptyInstance(fmt.Sprintf("other%d", n))))
 		}
 		for n := range 2 { // a refused launch must not keep its reservation
 			post := fixture.EmptyInstance(fmt.Sprintf("refused%d", n))
@@ -56,7 +54,8 @@ func TestConcurrentLaunchesOfAPlacementGroupAreSpread(t *testing.T) {
 			for n := range count {
 				wg.Go(func() {
 					post := fixture.EmptyInstance(fmt.Sprintf("web%d-%d", round, n))
-					if post.Profiles = []string{"web"}; round == 1 && n == 0 {
+					post.Profiles = []string{"web"}
+					if round == 1 && n == 0 {
 						post.Name = ""
 					}
 					if err := all[n%3].Run(c.Context(), "POST", "/1.0/instances", post); err != nil {

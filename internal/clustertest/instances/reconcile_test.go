@@ -83,7 +83,9 @@ func TestRunningContainerWithAStoppedRowIsAdopted(t *testing.T) {
 		}
 		s.Stop()
 		s.MustStart()
-		c.Eventually("the row says that it runs", func() error { return errors.Join(fixture.CheckRunning(s, "c1"), fixture.CheckHostsMatchRows(c)) })
+		c.Eventually("the row says that it runs", func() error {
+			return errors.Join(fixture.CheckRunning(s, "c1"), fixture.CheckHostsMatchRows(c))
+		})
 		s.Containers.Halt(id, true)
 		c.Eventually("it has rebooted", func() error { return fixture.CheckRunning(s, "c1") })
 	})
@@ -100,7 +102,8 @@ func TestAutostartLeavesAGuestThatPowersOffBeforeThereIsAQuorum(t *testing.T) {
 		m2.Containers.Halt(id, false)
 		c.Net.Heal()
 		time.Sleep(time.Minute)
-		if err := errors.Join(fixture.CheckRunning(m2), fixture.CheckHostsMatchRows(c)); err != nil || slices.Contains(d.Read(), "start c1") {
+		if err := errors.Join(fixture.CheckRunning(m2), fixture.CheckHostsMatchRows(c)); err != nil ||
+			slices.Contains(d.Read(), "start c1") {
 			t.Errorf("it was started again: %v", err)
 		}
 	})

@@ -110,13 +110,17 @@ func TestRefreshChecksItsSettingsLikeAnUpdate(t *testing.T) {
 		f.Snapshot("c1", "s0")
 		before := fixture.InstanceRow(f.Owner, "c2")
 		for want, change := range map[string]func(*api.InstancePut){
-			"does not support the security.port_isolation": func(put *api.InstancePut) { put.Devices["eth0"]["security.port_isolation"] = "true" },
+			"does not support the security.port_isolation": func(put *api.InstancePut) {
+				put.Devices["eth0"]["security.port_isolation"] = "true"
+			},
 			`"m9"`: func(put *api.InstancePut) {
 				put.Config["replication.interval"], put.Config["replication.target"] = "1h", "m9"
 			},
 		} {
 			refresh := copyOf("c2")
-			refresh.Source.Refresh, refresh.InstancePut = true, instances.Show(f.Owner.View().View, fixture.InstanceRow(f.Owner, "c1"), nil).InstancePut
+			refresh.Source.Refresh = true
+			refresh.InstancePut = instances.Show(f.Owner.View().View, fixture.InstanceRow(f.Owner,
+				"c1"), nil).InstancePut
 			refresh.Config = state.WithoutVolatile(refresh.Config)
 			change(&refresh.InstancePut)
 			if err := f.Run("POST", "", refresh); err == nil || !strings.Contains(err.Error(), want) {

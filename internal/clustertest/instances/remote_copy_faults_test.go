@@ -53,7 +53,8 @@ func TestInterruptedCopyToAnotherClusterLeavesNothing(t *testing.T) {
 						close(trap.Release)
 					}
 					err := <-result
-					if t.Log(err); err == nil {
+					t.Log(err)
+					if err == nil {
 						t.Fatal("the copy succeeded")
 					}
 					c.requireUntouched()

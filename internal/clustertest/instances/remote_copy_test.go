@@ -33,7 +33,8 @@ func addRemote(t *testing.T, c *clustertest.Cluster, prepare ...func(*clustertes
 	second = c.AddServer(prepare...)
 	second.MustJoin(first)
 	for _, s := range []*clustertest.Server{first, second} {
-		fixture.Must(t, first.Do(c.Context(), "POST", "/1.0/storage-pools?target="+s.Host, api.StoragePoolsPost{Name: "local", Driver: "dir"}, nil))
+		post := api.StoragePoolsPost{Name: "local", Driver: "dir"}
+		fixture.Must(t, first.Do(c.Context(), "POST", "/1.0/storage-pools?target="+s.Host, post, nil))
 	}
 	fixture.MustCreatePool(t, first, "local")
 	return first, second
@@ -105,7 +106,8 @@ func (c clusterPair) requireUntouched() {
 		return nil
 	})
 	c.Eventually("the source is idle", func() error {
-		return errors.Join(fixture.CheckRunning(c.Owner, "c1"), c.Run("PUT", "/c1/state", api.InstanceStatePut{Action: "restart", Force: true}))
+		put := api.InstanceStatePut{Action: "restart", Force: true}
+		return errors.Join(fixture.CheckRunning(c.Owner, "c1"), c.Run("PUT", "/c1/state", put))
 	})
 	if c.State() != "now/now" {
 		c.T.Errorf("the source has %s", c.State())
@@ -119,7 +121,8 @@ func TestInstanceIsCopiedToAnotherClusterAndRefreshed(t *testing.T) {
 				c := newClusterPair(t)
 				fixture.Must(t, c.copy(mode, "c1", "whole", api.InstanceSource{}))
 				c.want("whole", "now s0=then")
-				if i := fixture.InstanceRow(c.target, "whole"); i.Running || i.Config["volatile.uuid"] == fixture.InstanceRow(c.Owner, "c1").Config["volatile.uuid"] {
+				if i := fixture.InstanceRow(c.target, "whole"); i.Running ||
+					i.Config["volatile.uuid"] == fixture.InstanceRow(c.Owner, "c1").Config["volatile.uuid"] {
 					t.Errorf("the copy runs, or has the identity of its source: %+v", i)
 				}
 				fixture.Must(t, c.copy(mode, "c1", "alone", api.InstanceSource{InstanceOnly: true}))
@@ -200,8 +203,11 @@ func TestCopyFromAnotherClusterPassesTheRulesOfItsProject(t *testing.T) {
 		c := newClusterPair(t)
 		c.Set(api.ConfigMap{"security.nesting": "true"})
 		c.Snapshot("c1", "nested")
-		rules := api.ConfigMap{"restricted": "true", "restricted.snapshots": "allow", "restricted.devices.nic": "allow", "restricted.cluster.target": "allow"}
-		fixture.Must(t, c.entry.Do(c.Context(), "POST", "/1.0/projects", api.ProjectsPost{Name: "shop", ProjectPut: api.ProjectPut{Config: rules}}, nil))
+		rules := api.ConfigMap{
+			"restricted": "true", "restricted.snapshots": "allow", "restricted.devices.nic": "allow", "restricted.cluster.target": "allow",
+		}
+		post := api.ProjectsPost{Name: "shop", ProjectPut: api.ProjectPut{Config: rules}}
+		fixture.Must(t, c.entry.Do(c.Context(), "POST", "/1.0/projects", post, nil))
 		r := c.remoteCopy(api.ModePull)
 		r.Target = r.Target.WithProject("shop")
 		refused := func(err error) {
@@ -273,7 +279,8 @@ func TestVolumeIsCopiedToAnotherClusterAndRefreshed(t *testing.T) {
 		fixture.Must(t, os.WriteFile(volumeFile(m1, "data"), bytes.Repeat([]byte("x"), 4<<20), 0o600))
 		before := poolContent(target)
 		small := api.StorageVolumesPost{Name: "small", StorageVolumePut: api.StorageVolumePut{Config: api.ConfigMap{"size": "1MiB"}}}
-		err := client.RemoteCopy{Source: clientOf(m1), Target: clientOf(target)}.Volume(t.Context(), api.StorageVolumeSource{Pool: "local", Name: "data"}, "local", small)
+		err := client.RemoteCopy{Source: clientOf(m1), Target: clientOf(target)}.Volume(t.Context(),
+			api.StorageVolumeSource{Pool: "local", Name: "data"}, "local", small)
 		if !errors.Is(err, api.TooLarge) {
 			t.Errorf("a source that exceeds the size: %v", err)
 		}

@@ -103,7 +103,8 @@ func TestDeleteProtectionHoldsDuringAnAutostart(t *testing.T) {
 		})
 		s.MustStart()
 		time.Sleep(time.Second)
-		if err := s.Run(c.Context(), "DELETE", "/1.0/instances/c1", nil); err == nil || !strings.Contains(err.Error(), "delete protection") {
+		if err := s.Run(c.Context(), "DELETE", "/1.0/instances/c1", nil); err == nil ||
+			!strings.Contains(err.Error(), "delete protection") {
 			t.Errorf("delete: %v", err)
 		}
 		if err := fixture.CheckRunning(s, "c1"); err != nil {
@@ -145,7 +146,9 @@ func TestSwitchThatArrivesDuringTheCleanupOfARebuildIsRefused(t *testing.T) {
 		trap.Armed.Store(true)
 		failed := make(chan error)
 		go func() {
-			failed <- s.Run(c.Context(), "POST", "/1.0/instances/c1/rebuild", api.InstanceRebuildPost{Source: api.InstanceSource{Type: "none"}})
+			failed <- s.Run(c.Context(), "POST", "/1.0/instances/c1/rebuild", api.InstanceRebuildPost{
+				Source: api.InstanceSource{Type: "none"},
+			})
 		}()
 		<-trap.Caught
 		i, _ := s.View().InstanceNamed("default", "c1")

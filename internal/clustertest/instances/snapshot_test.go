@@ -29,7 +29,8 @@ func newInstanceFixture(t *testing.T, size int, prepare func(string) []func(*clu
 
 func TestRestoreLeavesTheOldOrTheNewStateAfterAnyFailure(t *testing.T) {
 	for point, want := range map[string]string{
-		instances.PointRebuildRecorded: "now/now", instances.PointVolumeCreated: "now/now", instances.PointStopped: "now/now", instances.PointRebuilt: "then/then",
+		instances.PointRebuildRecorded: "now/now", instances.PointVolumeCreated: "now/now",
+		instances.PointStopped: "now/now", instances.PointRebuilt: "then/then",
 	} {
 		for _, crash := range []bool{true, false} {
 			t.Run(fmt.Sprint(point, " crash=", crash), func(t *testing.T) {
@@ -46,7 +47,8 @@ func TestRestoreLeavesTheOldOrTheNewStateAfterAnyFailure(t *testing.T) {
 					c.Snapshot("c1", "new")
 					trap.Armed.Store(true)
 					go func() { _ = c.Run("PUT", "/c1", api.InstancePut{Restore: "old"}) }()
-					if <-trap.Caught; crash {
+					<-trap.Caught
+					if crash {
 						fixture.KillHeld(c.Cluster, c.Owner, trap.Release)
 						c.Owner.MustStart()
 					} else {
@@ -76,11 +78,17 @@ func TestRefusedRestoreDoesNotInterruptTheContainer(t *testing.T) {
 		c.Write("now")
 		lost, _ := c.Owner.View().SnapshotNamed(fixture.InstanceRow(c.Owner, "c1").ID, "lost")
 		c.Owner.Containers.Lose(lost.ID)
-		if err := c.Owner.Do(c.Context(), "PATCH", "/1.0/projects/default", map[string]any{"config": api.ConfigMap{"restricted": "true", "restricted.devices.nic": "allow"}}, nil); err != nil {
+		patch := map[string]any{"config": api.ConfigMap{"restricted": "true", "restricted.devices.nic": "allow"}}
+		if err := c.Owner.Do(c.Context(), "PATCH", "/1.0/projects/default", patch, nil); err != nil {
 			t.Fatal(err)
 		}
 		log := fixture.NewActionLog(c.Owner)
-		for name, want := range map[string]string{"privileged": "Privileged containers are forbidden", "unstartable": "startup protection", "lost": "has no data", "none": "does not exist"} {
+		for name, want := range map[string]string{
+			"privileged":  "Privileged containers are forbidden",
+			"unstartable": "startup protection",
+			"lost":        "has no data",
+			"none":        "does not exist",
+		} {
 			err := c.Run("PUT", "/c1", api.InstancePut{Restore: name})
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("%s: %v, want %q", name, err, want)
@@ -95,13 +103,15 @@ func TestRefusedRestoreDoesNotInterruptTheContainer(t *testing.T) {
 			}
 			return nil
 		})
-		if err := c.Run("PUT", "/c1", api.InstancePut{Restore: "good"}); err == nil || c.State() != "now/now" || len(c.Owner.Containers.Running()) != 1 {
+		put := api.InstancePut{Restore: "good"}
+		if err := c.Run("PUT", "/c1", put); err == nil || c.State() != "now/now" || len(c.Owner.Containers.Running()) != 1 {
 			t.Errorf("with a full pool: %v, and the state is %s", err, c.State())
 		}
 		c.Owner.Containers.FailOn(nil)
 		c.MustRun("DELETE", "/c1/snapshots/lost", nil)
 		c.MustRun("PUT", "/c1", api.InstancePut{Restore: "c1/privileged", DiskOnly: true})
-		if c.RequireSnapshots("c1", "privileged unstartable good"); c.State() != "then/now" {
+		c.RequireSnapshots("c1", "privileged unstartable good")
+		if c.State() != "then/now" {
 			t.Errorf("after a restore of the disk, the state is %s", c.State())
 		}
 	})
@@ -109,7 +119,8 @@ func TestRefusedRestoreDoesNotInterruptTheContainer(t *testing.T) {
 
 func TestSnapshotIsCompleteOrAbsentAfterAnyCrash(t *testing.T) {
 	for point, want := range map[string]string{
-		snapshots.PointRecorded: "", instances.PointFrozenForCopy: "", snapshots.PointWritten: "s", snapshots.PointDeleteRecorded: "", snapshots.PointDataDeleted: "",
+		snapshots.PointRecorded: "", instances.PointFrozenForCopy: "", snapshots.PointWritten: "s",
+		snapshots.PointDeleteRecorded: "", snapshots.PointDataDeleted: "",
 	} {
 		t.Run(point, func(t *testing.T) {
 			t.Parallel()
@@ -183,7 +194,8 @@ func TestRefusedRefreshKeepsTheCopysSnapshots(t *testing.T) {
 		c.MustRun("POST", "", refresh)
 		c.MustRun("DELETE", "/c1/snapshots/old", nil)
 		c.Snapshot("c1", "new")
-		fixture.Must(t, c.Owner.Do(c.Context(), "PATCH", "/1.0/projects/default", api.ProjectPut{Config: api.ConfigMap{"restricted": "true", "restricted.devices.nic": "allow"}}, nil))
+		patch := api.ProjectPut{Config: api.ConfigMap{"restricted": "true", "restricted.devices.nic": "allow"}}
+		fixture.Must(t, c.Owner.Do(c.Context(), "PATCH", "/1.0/projects/default", patch, nil))
 		refresh.Source.Refresh = true
 		if err := c.Run("POST", "", refresh); !errors.Is(err, api.ProjectRestricted) {
 			t.Errorf("the refresh: %v", err)
@@ -206,10 +218,12 @@ func TestSlowSnapshotsDelayNeitherARebootNorOtherSchedulesForLong(t *testing.T) 
 		c.Set(api.ConfigMap{"snapshots.schedule": "@startup, * * * * *"})
 		slow.Store(true)
 		c.Owner.Containers.Halt(fixture.InstanceRow(c.Owner, "c1").ID, true)
-		if time.Sleep(4 * time.Minute); len(c.Owner.View().OpenWarnings(state.WarnSchedule)) != 1 {
+		time.Sleep(4 * time.Minute)
+		if len(c.Owner.View().OpenWarnings(state.WarnSchedule)) != 1 {
 			t.Error("a scheduled run keeps waiting for the busy instance")
 		}
-		if time.Sleep(2 * time.Minute); len(c.Owner.Containers.Running()) != 1 {
+		time.Sleep(2 * time.Minute)
+		if len(c.Owner.Containers.Running()) != 1 {
 			t.Error("the container has not restarted")
 		}
 	})
@@ -226,7 +240,8 @@ func TestInterruptedCopyLeavesNoSnapshots(t *testing.T) {
 		<-trap.Caught
 		fixture.KillHeld(c.Cluster, c.Owner, trap.Release)
 		c.Owner.MustStart()
-		if c.RequireSnapshots("c1", "s"); len(c.Owner.Containers.Roots()) != 2 {
+		c.RequireSnapshots("c1", "s")
+		if len(c.Owner.Containers.Roots()) != 2 {
 			t.Errorf("the host has the volumes %v", c.Owner.Containers.Roots())
 		}
 	})
@@ -251,11 +266,13 @@ func TestScheduleCatchesUpOnceAndWarnsOfFailures(t *testing.T) {
 		c.RequireSnapshots("c1", "snap0 snap1")
 
 		c.Owner.Containers.FailOn(func(string, string) error { return errors.New("no space left on device") })
-		if time.Sleep(time.Minute); warnings() != 1 {
+		time.Sleep(time.Minute)
+		if warnings() != 1 {
 			t.Fatal("a failed run raises no warning")
 		}
 		c.Owner.Containers.FailOn(nil)
-		if time.Sleep(time.Minute); warnings() != 0 {
+		time.Sleep(time.Minute)
+		if warnings() != 0 {
 			t.Fatal("the warning outlasts a successful run")
 		}
 		c.RequireSnapshots("c1", "snap1 snap2") // the first has expired

@@ -44,9 +44,8 @@ func TestProfileChangesReachRunningContainersOfAllMembers(t *testing.T) {
 		c := fixture.NewClusterWithPool(t, 3, fixture.Unprepared)
 		all := c.Servers()
 		for n, s := range all {
-			if err := all[0].Run(c.Context(), "POST", "/1.0/instances?target="+s.Host, fixture.EmptyInstance(fmt.Sprintf("c%d", n+1))); err != nil {
-				t.Fatal(err)
-			}
+			fixture.Must(t, all[0].Run(c.Context(), "POST", "/1.0/instances?target="+s.Host,
+				fixture.EmptyInstance(fmt.Sprintf("c%d", n+1))))
 		}
 		here, other := t.TempDir(), t.TempDir()
 		if err := all[0].Do(c.Context(), "PUT", "/1.0/profiles/default", profileWith(map[string]string{"a": here}), nil); err != nil {
@@ -67,8 +66,10 @@ func TestProfileChangesReachRunningContainersOfAllMembers(t *testing.T) {
 			}
 			return nil
 		})
-		err := all[0].Do(c.Context(), "PUT", "/1.0/profiles/default", profileWith(map[string]string{"b": other, "c": "/nosuch/folder"}), nil)
-		if err == nil || !strings.Contains(err.Error(), "(profile change still saved)") || !strings.Contains(err.Error(), "Instance: c2: ") || strings.Contains(err.Error(), "c3") {
+		err := all[0].Do(c.Context(), "PUT", "/1.0/profiles/default",
+			profileWith(map[string]string{"b": other, "c": "/nosuch/folder"}), nil)
+		if err == nil || !strings.Contains(err.Error(), "(profile change still saved)") ||
+			!strings.Contains(err.Error(), "Instance: c2: ") || strings.Contains(err.Error(), "c3") {
 			t.Errorf("a disk that is not there: %v", err)
 		}
 		if err := wantMounts(all[1], "b="+other)(); err != nil {
@@ -78,7 +79,8 @@ func TestProfileChangesReachRunningContainersOfAllMembers(t *testing.T) {
 		c.Eventually("the one that was away has the same", wantMounts(away, "b="+other))
 
 		// A profile's missing device does not block other changes.
-		if err := all[0].Do(c.Context(), "PATCH", "/1.0/instances/c1", api.InstancePut{Config: api.ConfigMap{"limits.memory": "1GiB"}}, nil); err != nil {
+		patch := api.InstancePut{Config: api.ConfigMap{"limits.memory": "1GiB"}}
+		if err := all[0].Do(c.Context(), "PATCH", "/1.0/instances/c1", patch, nil); err != nil {
 			t.Error(err)
 		}
 		if got := all[0].Containers.Spec(all[0].Containers.Running()[0]).Limits.Memory; got != 1<<30 {
@@ -100,7 +102,8 @@ func TestInterruptedLiveUpdateIsRolledBack(t *testing.T) {
 			t.Fatal(err)
 		}
 		go func() {
-			_ = s.Do(c.Context(), "PATCH", "/1.0/instances/c1", api.InstancePut{Devices: profileWith(map[string]string{"a": given}).Devices}, nil)
+			patch := api.InstancePut{Devices: profileWith(map[string]string{"a": given}).Devices}
+			_ = s.Do(c.Context(), "PATCH", "/1.0/instances/c1", patch, nil)
 		}()
 		<-trap.Caught
 		if err := wantMounts(s, "a="+given)(); err != nil {

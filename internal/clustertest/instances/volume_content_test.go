@@ -23,10 +23,13 @@ import (
 // snapshot snap0.
 func withVolume(t *testing.T, size int, prepare func(string) []func(*clustertest.Server)) (c *clustertest.Cluster, m1 *clustertest.Server) {
 	t.Helper()
-	c = fixture.NewCluster(t, size, func(host string) []func(*clustertest.Server) { return append(prepare(host), clustertest.WithRealPools) })
+	c = fixture.NewCluster(t, size, func(host string) []func(*clustertest.Server) {
+		return append(prepare(host), clustertest.WithRealPools)
+	})
 	m1 = c.Servers()[0]
 	for _, s := range c.Servers() {
-		fixture.Must(t, m1.Do(c.Context(), "POST", "/1.0/storage-pools?target="+s.Host, api.StoragePoolsPost{Name: "local", Driver: "dir"}, nil))
+		post := api.StoragePoolsPost{Name: "local", Driver: "dir"}
+		fixture.Must(t, m1.Do(c.Context(), "POST", "/1.0/storage-pools?target="+s.Host, post, nil))
 	}
 	fixture.MustCreatePool(t, m1, "local")
 	fixture.Must(t, m1.Do(c.Context(), "POST", fixture.CustomVolumes, api.StorageVolumesPost{Name: "data"}, nil))
@@ -102,7 +105,8 @@ func TestVolumeIsCopiedToAnotherMemberAndRefreshed(t *testing.T) {
 		m2 := c.Servers()[1]
 		fixture.Must(t, m1.Run(c.Context(), "POST", fixture.CustomVolumes+"?target=m2", copyOfData(false)))
 		wantContent(t, m2, "copy", "new")
-		if err := m1.Do(c.Context(), "PUT", fixture.CustomVolumes+"/copy", map[string]any{"restore": "snap0", "description": 5}, nil); err == nil {
+		put := map[string]any{"restore": "snap0", "description": 5}
+		if err := m1.Do(c.Context(), "PUT", fixture.CustomVolumes+"/copy", put, nil); err == nil {
 			t.Error("an invalid request restored the volume")
 		}
 		fixture.Must(t, fixture.RestoreVolume(m1, "copy", "snap0"))

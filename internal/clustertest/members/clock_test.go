@@ -35,7 +35,11 @@ func TestJumpingClocksChangeNothing(t *testing.T) {
 			}
 			for range 30 { // seconds, beyond the threshold of 20
 				<-time.After(time.Second)
-				fixture.RequireStatus(t, c, map[string]string{"m1": membership.StatusOnline, "m2": membership.StatusOnline, "m3": membership.StatusOnline})
+				fixture.RequireStatus(t, c, map[string]string{
+					"m1": membership.StatusOnline,
+					"m2": membership.StatusOnline,
+					"m3": membership.StatusOnline,
+				})
 			}
 		}
 		if got := c.Leader(); got != leader || got.View().Term() != term {

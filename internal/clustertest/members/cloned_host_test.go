@@ -118,12 +118,15 @@ func TestCloneOfAMemberDoesNotParticipate(t *testing.T) {
 		if err := copied.MoveTo(c.Context(), copied.Address(), false); !errors.Is(err, api.MemberCopied) {
 			t.Fatalf("a copy is moved: %v", err)
 		}
-		c.Eventually("the copy says what it is", func() error { return fixture.CheckReason(fixture.SetConfig(copied, "user.x", "1"), api.MemberCopied) })
+		c.Eventually("the copy says what it is", func() error {
+			return fixture.CheckReason(fixture.SetConfig(copied, "user.x", "1"), api.MemberCopied)
+		})
 		if err := copied.Run(c.Context(), "POST", "/internal/cluster/reset", nil); err == nil {
 			t.Error("a copy was reset, which may remove the member's own pools")
 		}
 		var d api.Diagnosis
-		if err := copied.Do(c.Context(), "GET", "/internal/cluster/doctor", nil, &d); err != nil || len(d.Findings) != 1 || d.Findings[0].Code != "copied" {
+		if err := copied.Do(c.Context(), "GET", "/internal/cluster/doctor", nil, &d); err != nil ||
+			len(d.Findings) != 1 || d.Findings[0].Code != "copied" {
 			t.Errorf("its doctor finds %+v, %v", d.Findings, err)
 		}
 		copied.Stop()
@@ -139,7 +142,9 @@ func TestCloneOfAMemberDoesNotParticipate(t *testing.T) {
 			t.Fatal(err)
 		}
 		member.MustStart()
-		c.Eventually("the one that was stopped is the copy now", func() error { return fixture.CheckReason(fixture.SetConfig(member, "user.x", "1"), api.MemberCopied) })
+		c.Eventually("the one that was stopped is the copy now", func() error {
+			return fixture.CheckReason(fixture.SetConfig(member, "user.x", "1"), api.MemberCopied)
+		})
 		member.Stop()
 		c.Eventually("the copy is the member now", func() error { return fixture.SetConfig(copied, "user.x", "1") })
 	})

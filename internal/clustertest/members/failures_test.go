@@ -78,19 +78,88 @@ var procedures = []procedure{
 	{name: "rest", from: 1, points: func(int) []string { return []string{""} }},
 	{name: "removal", about: 'L', from: 2, points: whenRemoved(true), begin: (*trial).remove, finish: (*trial).requireRemoved},
 	{name: "removal", about: 'V', from: 3, points: whenRemoved(false), begin: (*trial).remove, finish: (*trial).requireRemoved},
-	{name: "removal", about: 'S', from: 2, points: proposedThen(lifecycle.PointLeft), begin: (*trial).remove, finish: (*trial).requireRemoved},
-	{name: "removal", about: '-', from: 6, points: proposedThen(lifecycle.PointLeft), begin: (*trial).remove, finish: (*trial).requireRemoved},
+	{
+		name:   "removal",
+		about:  'S',
+		from:   2,
+		points: proposedThen(lifecycle.PointLeft),
+		begin:  (*trial).remove,
+		finish: (*trial).requireRemoved,
+	},
+	{
+		name:   "removal",
+		about:  '-',
+		from:   6,
+		points: proposedThen(lifecycle.PointLeft),
+		begin:  (*trial).remove,
+		finish: (*trial).requireRemoved,
+	},
 	{name: "handover", about: 'L', from: 2, points: whenStopped(true), begin: (*trial).stop},
 	{name: "handover", about: 'V', from: 3, points: whenStopped(false), begin: (*trial).stop},
-	{name: "promotion", from: 5, points: proposedThen(raftstore.PointPromote, raftstore.PointPromoted), begin: wantVoters("5"), finish: requireVoters("5")},
-	{name: "demotion", from: 5, before: "5", points: proposedThen(raftstore.PointDemote, raftstore.PointDemoted), begin: wantVoters("3"), finish: requireVoters("3")},
-	{name: "evacuation", about: 'L', from: 2, points: whenStopped(true), begin: (*trial).evacuate, finish: (*trial).requireEvacuatedAndRestored},
-	{name: "evacuation", about: 'V', from: 3, points: whenStopped(false), begin: (*trial).evacuate, finish: (*trial).requireEvacuatedAndRestored},
-	{name: "evacuation", about: 'S', from: 2, points: proposedThen(), begin: (*trial).evacuate, finish: (*trial).requireEvacuatedAndRestored},
+	{
+		name:   "promotion",
+		from:   5,
+		points: proposedThen(raftstore.PointPromote, raftstore.PointPromoted),
+		begin:  wantVoters("5"),
+		finish: requireVoters("5"),
+	},
+	{
+		name:   "demotion",
+		from:   5,
+		before: "5",
+		points: proposedThen(raftstore.PointDemote, raftstore.PointDemoted),
+		begin:  wantVoters("3"),
+		finish: requireVoters("3"),
+	},
+	{
+		name:   "evacuation",
+		about:  'L',
+		from:   2,
+		points: whenStopped(true),
+		begin:  (*trial).evacuate,
+		finish: (*trial).requireEvacuatedAndRestored,
+	},
+	{
+		name:   "evacuation",
+		about:  'V',
+		from:   3,
+		points: whenStopped(false),
+		begin:  (*trial).evacuate,
+		finish: (*trial).requireEvacuatedAndRestored,
+	},
+	{
+		name:   "evacuation",
+		about:  'S',
+		from:   2,
+		points: proposedThen(),
+		begin:  (*trial).evacuate,
+		finish: (*trial).requireEvacuatedAndRestored,
+	},
 	{name: "join", about: joiner, from: 1, points: whenJoined, begin: (*trial).join, finish: (*trial).requireJoined},
-	{name: "move", about: 'L', from: 1, points: proposedThen(presence.PointAddressSaved, presence.PointAddressAnnounced), begin: (*trial).move, finish: (*trial).requireMoved},
-	{name: "move", about: 'V', from: 3, points: proposedThen(presence.PointAddressSaved, presence.PointAddressAnnounced), begin: (*trial).move, finish: (*trial).requireMoved},
-	{name: "move", about: 'S', from: 2, points: proposedThen(presence.PointAddressSaved, presence.PointAddressAnnounced), begin: (*trial).move, finish: (*trial).requireMoved},
+	{
+		name:   "move",
+		about:  'L',
+		from:   1,
+		points: proposedThen(presence.PointAddressSaved, presence.PointAddressAnnounced),
+		begin:  (*trial).move,
+		finish: (*trial).requireMoved,
+	},
+	{
+		name:   "move",
+		about:  'V',
+		from:   3,
+		points: proposedThen(presence.PointAddressSaved, presence.PointAddressAnnounced),
+		begin:  (*trial).move,
+		finish: (*trial).requireMoved,
+	},
+	{
+		name:   "move",
+		about:  'S',
+		from:   2,
+		points: proposedThen(presence.PointAddressSaved, presence.PointAddressAnnounced),
+		begin:  (*trial).move,
+		finish: (*trial).requireMoved,
+	},
 }
 
 var (
@@ -160,7 +229,8 @@ func (f failure) String() string {
 	if f.about != 0 {
 		about = " of " + string(f.about)
 	}
-	return strings.Join(strings.Fields(fmt.Sprintf("%d: %s%s, %s %s %s", f.size, f.name, about, f.point, f.who, strings.Join(f.how, "+"))), "_")
+	return strings.Join(strings.Fields(fmt.Sprintf("%d: %s%s, %s %s %s", f.size, f.name, about, f.point, f.who, strings.Join(f.how, "+"))),
+		"_")
 }
 
 // failures lists all cases.
@@ -263,7 +333,8 @@ type trial struct {
 func newTrial(t *testing.T, f failure) *trial {
 	x := &trial{
 		T: t, failure: f, c: &clustertest.Cluster{T: t, Net: clustertest.NewNetwork()}, ids: make(map[string]string),
-		way: make(map[*clustertest.Server]string), ended: make(chan struct{}), caught: make(chan *clustertest.Server, 1), release: make(chan error, 1),
+		way: make(map[*clustertest.Server]string), ended: make(chan struct{}),
+		caught: make(chan *clustertest.Server, 1), release: make(chan error, 1),
 	}
 	for i := range f.size {
 		s := x.c.AddServer(x.prepare)

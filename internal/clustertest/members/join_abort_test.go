@@ -75,7 +75,8 @@ func TestJoinWithALostAnswerIsSettledWithoutARestart(t *testing.T) {
 			t.Fatal("a join without an answer succeeded")
 		}
 		// Until the cluster has answered, this server may be a member of it.
-		if err := joiner.Do(c.Context(), "PATCH", "/1.0", api.ServerPut{Config: api.ConfigMap{"core.https_address": joiner.Address()}}, nil); err != nil {
+		patch := api.ServerPut{Config: api.ConfigMap{"core.https_address": joiner.Address()}}
+		if err := joiner.Do(c.Context(), "PATCH", "/1.0", patch, nil); err != nil {
 			t.Fatal(err)
 		}
 		form := api.ClusterPut{Cluster: api.Cluster{ServerName: "alone", Enabled: true}}

@@ -136,7 +136,8 @@ func TestOneTokenAdmitsOneOfTwoRacingServers(t *testing.T) {
 					return
 				}
 				t.Logf("%s: %v", r.Host, err)
-				if !errors.Is(err, api.TokenClaimed) && !errors.Is(err, api.TokenUsed) && !errors.Is(err, api.NameTaken) && !errors.Is(err, api.JoinRefused) {
+				if !errors.Is(err, api.TokenClaimed) && !errors.Is(err, api.TokenUsed) &&
+					!errors.Is(err, api.NameTaken) && !errors.Is(err, api.JoinRefused) {
 					t.Errorf("%s was refused with %v", r.Host, err)
 				}
 			})
@@ -209,11 +210,13 @@ func TestRefusedJoinTouchesNothing(t *testing.T) {
 			token  string
 			reason api.Reason
 		}{
-			"malformed":           {"nonsense", api.TokenMalformed},
-			"unknown secret":      {change(func(t *api.ClusterMemberJoinToken) { t.Secret = "0123" }), api.TokenUnknown},
-			"wrong fingerprint":   {change(func(t *api.ClusterMemberJoinToken) { t.Fingerprint = "00ff" }), api.FingerprintMatch},
-			"no member reachable": {change(func(t *api.ClusterMemberJoinToken) { t.Addresses = []string{"m9:8443", "m8:8443"} }), api.NoMemberReachable},
-			"wrong name":          {change(func(t *api.ClusterMemberJoinToken) { t.ServerName = "other" }), api.TokenWrongName},
+			"malformed":         {"nonsense", api.TokenMalformed},
+			"unknown secret":    {change(func(t *api.ClusterMemberJoinToken) { t.Secret = "0123" }), api.TokenUnknown},
+			"wrong fingerprint": {change(func(t *api.ClusterMemberJoinToken) { t.Fingerprint = "00ff" }), api.FingerprintMatch},
+			"no member reachable": {change(func(t *api.ClusterMemberJoinToken) {
+				t.Addresses = []string{"m9:8443", "m8:8443"}
+			}), api.NoMemberReachable},
+			"wrong name": {change(func(t *api.ClusterMemberJoinToken) { t.ServerName = "other" }), api.TokenWrongName},
 		} {
 			if err := joiner.Join(c.Context(), tc.token); !errors.Is(err, tc.reason) {
 				t.Errorf("%s: got %v, want %s", name, err, tc.reason)

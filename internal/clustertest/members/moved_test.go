@@ -51,7 +51,9 @@ func TestRecordedAddressIsDroppedAlthoughItsMemberHasMovedBack(t *testing.T) {
 					t.Fatalf("%s leads, %v", got, err)
 				}
 				for range 2 { // with the connections that there are, and anew
-					c.Eventually("the one with the note writes through the one that moved", func() error { return fixture.SetConfig(noter, "user.x", "1") })
+					c.Eventually("the one with the note writes through the one that moved", func() error {
+						return fixture.SetConfig(noter, "user.x", "1")
+					})
 					if !mover.Leads() {
 						t.Fatal("the one that moved has lost its leadership")
 					}

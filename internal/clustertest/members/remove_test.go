@@ -67,7 +67,8 @@ func TestLastMemberIsNotRemoved(t *testing.T) {
 			t.Errorf("force %v: %v", force, err)
 		}
 	}
-	if err := fixture.RemoveMember(c.Context(), c.Servers()[0], "m9", false); !errors.Is(err, api.MemberNotFound) || err.Error() != `Failed to get member "m9": Cluster member not found` {
+	if err := fixture.RemoveMember(c.Context(), c.Servers()[0], "m9", false); !errors.Is(err, api.MemberNotFound) ||
+		err.Error() != `Failed to get member "m9": Cluster member not found` {
 		t.Error(err)
 	}
 }
@@ -93,7 +94,8 @@ func TestDeadMemberIsRemovedByForceAndLearnsIt(t *testing.T) {
 			}
 			dead.MustStart()
 			c.Eventually("it knows", func() error {
-				return fixture.CheckReason(dead.Do(c.Context(), "PATCH", "/1.0", api.ServerPut{Config: api.ConfigMap{"user.x": "1"}}, nil), api.MemberRemoved)
+				patch := api.ServerPut{Config: api.ConfigMap{"user.x": "1"}}
+				return fixture.CheckReason(dead.Do(c.Context(), "PATCH", "/1.0", patch, nil), api.MemberRemoved)
 			})
 			if members, err := dead.Members(c.Context()); err != nil || len(members) != 3 {
 				t.Errorf("it shows %v, %v", members, err)
@@ -188,7 +190,9 @@ func killAt(c *clustertest.Cluster, trap *fixture.Trap, by, victim *clustertest.
 }
 
 func TestMemberKilledAtEachStepOfItsRemovalIsGone(t *testing.T) {
-	for _, point := range []string{raftstore.PointForward, raftstore.PointForwarded, lifecycle.PointLeft, lifecycle.PointEmptyCreated, lifecycle.PointResetCommitted} {
+	for _, point := range []string{
+		raftstore.PointForward, raftstore.PointForwarded, lifecycle.PointLeft, lifecycle.PointEmptyCreated, lifecycle.PointResetCommitted,
+	} {
 		t.Run(point, func(t *testing.T) {
 			fixture.Virtual(t, func(t *testing.T) {
 				c, trap := caughtAt(t, 2, point)
@@ -346,7 +350,8 @@ func TestForcedRemovalOfALivingMemberLeavesItsData(t *testing.T) {
 	if err := all[2].Do(c.Context(), "POST", "/1.0/storage-pools/local/volumes/custom?target=m3", volume, nil); err != nil {
 		t.Fatal(err)
 	}
-	if err := fixture.RemoveMember(c.Context(), all[0], "m3", false); !errors.Is(err, api.InUse) || err.Error() != "Node still has the following custom volumes: v1" {
+	if err := fixture.RemoveMember(c.Context(), all[0], "m3", false); !errors.Is(err, api.InUse) ||
+		err.Error() != "Node still has the following custom volumes: v1" {
 		t.Fatalf("not empty: %v", err)
 	}
 	if err := fixture.RemoveMember(c.Context(), all[2], "m3", true); err != nil {
@@ -476,7 +481,9 @@ func TestDeadMemberIsReplacedUnderItsName(t *testing.T) {
 		t.Errorf("m3 is %+v", m)
 	}
 	all[2].MustStart()
-	c.Eventually("the old one knows", func() error { return fixture.CheckReason(fixture.SetConfig(all[2], "user.x", "1"), api.MemberRemoved) })
+	c.Eventually("the old one knows", func() error {
+		return fixture.CheckReason(fixture.SetConfig(all[2], "user.x", "1"), api.MemberRemoved)
+	})
 }
 
 func TestMemberIsNotRemovedWhenOnlyClientsAreLeft(t *testing.T) {

@@ -239,7 +239,8 @@ func TestLeadershipIsTransferredOnDemand(t *testing.T) {
 				t.Fatalf("asked %s for any: %s leads, %v", by.Host, got, err)
 			}
 		}
-		if _, err := fixture.TransferLeadership(leader, standby.Host); !errors.Is(err, api.CannotLead) || !strings.Contains(err.Error(), "not a voter") {
+		if _, err := fixture.TransferLeadership(leader, standby.Host); !errors.Is(err, api.CannotLead) ||
+			!strings.Contains(err.Error(), "not a voter") {
 			t.Errorf("to a stand-by: %v", err)
 		}
 		if _, err := fixture.TransferLeadership(leader, "m9"); !errors.Is(err, api.MemberNotFound) {

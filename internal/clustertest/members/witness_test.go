@@ -50,7 +50,8 @@ func TestWitnessHoldsNothingAndForwardsRequests(t *testing.T) {
 		}
 		network, _ := w.View().Network(api.DefaultProject, "net0")
 		fixture.RequireOverlayConverged(c, network.ID, m1, m2)
-		if pool := fixture.PoolOn(t, w, "other", ""); pool.Status != api.EntityCreated || !slices.Equal(pool.Locations, []string{"m1", "m2"}) {
+		if pool := fixture.PoolOn(t, w, "other", ""); pool.Status != api.EntityCreated ||
+			!slices.Equal(pool.Locations, []string{"m1", "m2"}) {
 			t.Errorf("the pool is %s on %v", pool.Status, pool.Locations)
 		}
 
@@ -70,10 +71,25 @@ func TestWitnessHoldsNothingAndForwardsRequests(t *testing.T) {
 				{"POST", fixture.CustomVolumes + "?target=m3", api.StorageVolumesPost{Name: "v"}, api.MemberWitness},
 				{"GET", "/1.0/storage-pools/local?target=m3", nil, api.MemberWitness},
 				{"GET", "/1.0/storage-pools/local/resources?target=m3", nil, api.MemberWitness},
-				{"PATCH", "/1.0/cluster/members/m3", api.ClusterMemberPut{FailureDomain: "a", Roles: []string{"witness", "database", "database-client"}}, api.MemberWitness},
-				{"PATCH", "/1.0/cluster/members/m3", api.ClusterMemberPut{FailureDomain: "a", Config: api.ConfigMap{"scheduler.instance": "all"}}, api.MemberWitness},
+				{
+					"PATCH",
+					"/1.0/cluster/members/m3",
+					api.ClusterMemberPut{FailureDomain: "a", Roles: []string{"witness", "database", "database-client"}},
+					api.MemberWitness,
+				},
+				{
+					"PATCH",
+					"/1.0/cluster/members/m3",
+					api.ClusterMemberPut{FailureDomain: "a", Config: api.ConfigMap{"scheduler.instance": "all"}},
+					api.MemberWitness,
+				},
 				{"PATCH", "/1.0/cluster/members/m3", api.ClusterMemberPut{FailureDomain: "a", Roles: []string{"database"}}, api.BadRequest},
-				{"PATCH", "/1.0/cluster/members/m2", api.ClusterMemberPut{FailureDomain: "a", Roles: []string{"witness", "database"}}, api.BadRequest},
+				{
+					"PATCH",
+					"/1.0/cluster/members/m2",
+					api.ClusterMemberPut{FailureDomain: "a", Roles: []string{"witness", "database"}},
+					api.BadRequest,
+				},
 			} {
 				requireReason(t, by.Host+": "+r.method+" "+r.path, by.Do(ctx, r.method, r.path, r.body, nil), r.want)
 			}
@@ -96,7 +112,8 @@ func TestTwoServersAndAWitnessSurviveTheLossOfAnyOne(t *testing.T) {
 			fixture.RequireOffline(t, c, c.Leader(), lost)
 			for _, s := range c.Running() {
 				fixture.Must(t, s.Run(c.Context(), "POST", "/1.0/instances", fixture.EmptyInstance(fmt.Sprintf("%s-%d", s.Host, n))))
-				fixture.Must(t, s.Do(c.Context(), "POST", fixture.CustomVolumes, api.StorageVolumesPost{Name: fmt.Sprintf("%s-%d", s.Host, n)}, nil))
+				post := api.StorageVolumesPost{Name: fmt.Sprintf("%s-%d", s.Host, n)}
+				fixture.Must(t, s.Do(c.Context(), "POST", fixture.CustomVolumes, post, nil))
 			}
 			lost.MustStart()
 			c.RequireConverged()

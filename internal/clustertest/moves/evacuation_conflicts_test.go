@@ -55,7 +55,8 @@ func TestEvacuationPlacesEachInstanceJustBeforeItsMove(t *testing.T) {
 			c.launch("db2", plan[4].Target, withKey(state.PlacementGroupKey, "db"))
 		})
 		c.mustMaintain(c.m1, "evacuate", "m2", "")
-		if launch.Wait(); fixture.InstanceRow(c.Leader(), "db1").MemberID == fixture.InstanceRow(c.Leader(), "db2").MemberID {
+		launch.Wait()
+		if fixture.InstanceRow(c.Leader(), "db1").MemberID == fixture.InstanceRow(c.Leader(), "db2").MemberID {
 			t.Error("the instances of the group share a member")
 		}
 	})
@@ -118,7 +119,8 @@ func TestInstanceThatAnEvacuationHasStoppedMovesWithTheLiveFlag(t *testing.T) {
 		c := newEvacuationCluster(t, nil)
 		c.launch("c1", "m2")
 		post := api.InstancePost{Migration: true, Live: true} // the default of Incus's client
-		if err := c.m1.Run(c.Context(), "POST", "/1.0/instances/c1?target=m3", post); err == nil || !strings.Contains(err.Error(), "live container migration") {
+		if err := c.m1.Run(c.Context(), "POST", "/1.0/instances/c1?target=m3", post); err == nil ||
+			!strings.Contains(err.Error(), "live container migration") {
 			t.Errorf("the move of the running container has returned %v", err)
 		}
 		c.mustMaintain(c.m1, "evacuate", "m2", "stop")
@@ -138,7 +140,8 @@ func TestShutdownStopsTheRemainingContainersInTimeAndInOrder(t *testing.T) {
 				if slowMove {
 					c.launch("slow", "m2", withKey("boot.host_shutdown_timeout", "900"))
 				}
-				fixture.Must(t, c.m2.Do(c.Context(), "PATCH", "/1.0", api.ServerPut{Config: api.ConfigMap{"core.shutdown_action": "evacuate"}}, nil))
+				patch := api.ServerPut{Config: api.ConfigMap{"core.shutdown_action": "evacuate"}}
+				fixture.Must(t, c.m2.Do(c.Context(), "PATCH", "/1.0", patch, nil))
 				app, db := fixture.InstanceRow(c.m2, "app").ID, fixture.InstanceRow(c.m2, "db").ID
 				c.m2.Containers.FailOn(func(action, id string) error {
 					switch {

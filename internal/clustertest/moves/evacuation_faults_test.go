@@ -22,7 +22,9 @@ import (
 // restoration that follows. Two containers move at the same time, and one stays.
 func TestMaintenanceSurvivesAFaultAtEachStep(t *testing.T) {
 	points := slices.Concat([]string{evacuation.PointBegun}, movePoints, []string{evacuation.PointDrained})
-	for _, name := range []string{"member kill", "member reboot", "member partition", "peer kill", "peer reboot", "peer partition", "leader kill", "leader partition"} {
+	for _, name := range []string{
+		"member kill", "member reboot", "member partition", "peer kill", "peer reboot", "peer partition", "leader kill", "leader partition",
+	} {
 		role, fault, _ := strings.Cut(name, " ")
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -92,7 +94,8 @@ func (c *evacuationCluster) interrupt(action, point, role, fault string) {
 		victim.MustStart()
 	}
 	time.Sleep(40 * time.Second) // virtual: past the timeouts of the move, and until the victim counts as offline
-	if c.Net.Heal(); fault == "kill" {
+	c.Net.Heal()
+	if fault == "kill" {
 		victim.MustStart()
 	}
 	<-done

@@ -13,7 +13,8 @@ import (
 // newProtectedCluster is an evacuationCluster whose m2 runs the protected "db", with its replica on m3.
 func newProtectedCluster(t *testing.T) *evacuationCluster {
 	c := newEvacuationCluster(t, nil)
-	c.launch("db", "m2", withKey(state.ReplicationInterval, "1m"), withKey(state.ReplicationTarget, "m3"), withKey(state.ReplicationFailover, "auto"))
+	c.launch("db", "m2", withKey(state.ReplicationInterval, "1m"),
+		withKey(state.ReplicationTarget, "m3"), withKey(state.ReplicationFailover, "auto"))
 	c.Eventually("db is protected", func() error { return c.checkProtection("m2", "m3", api.FailoverProtected) })
 	return c
 }
@@ -28,7 +29,8 @@ func (c *evacuationCluster) checkProtection(owner, holder, failover string) erro
 }
 
 func (c *evacuationCluster) setTarget(target string) {
-	fixture.Must(c.t, c.m1.Do(c.Context(), "PATCH", "/1.0/instances/db", map[string]any{"config": map[string]string{state.ReplicationTarget: target}}, nil))
+	patch := map[string]any{"config": map[string]string{state.ReplicationTarget: target}}
+	fixture.Must(c.t, c.m1.Do(c.Context(), "PATCH", "/1.0/instances/db", patch, nil))
 }
 
 // requireMaintenance requires that the plan of an evacuation and its notes give the same reason why db is unprotected, or none.
@@ -101,6 +103,8 @@ func TestOwnerOfAProtectedContainerIsEmptiedAndRemoved(t *testing.T) {
 		c := newProtectedCluster(t)
 		fixture.Must(t, c.m1.Run(c.Context(), "POST", "/internal/cluster/members/m2/empty", nil))
 		fixture.Must(t, c.m1.Do(c.Context(), "DELETE", "/1.0/cluster/members/m2", nil, nil))
-		c.Eventually("the replica is complete", func() error { return c.checkProtection("m3", "m1", api.FailoverUnprotected) }) // two members
+		c.Eventually("the replica is complete", func() error {
+			return c.checkProtection("m3", "m1", api.FailoverUnprotected)
+		}) // two members
 	})
 }

@@ -58,7 +58,8 @@ func newEvacuationCluster(t *testing.T, networkConfig api.ConfigMap) *evacuation
 	c.m1, c.m2, c.m3 = c.Servers()[0], c.Servers()[1], c.Servers()[2]
 	network := api.NetworksPost{Name: "br0", Type: "bridge"}
 	for _, s := range c.Servers() {
-		fixture.Must(t, c.m1.Do(c.Context(), "POST", "/1.0/storage-pools?target="+s.Host, api.StoragePoolsPost{Name: "local", Driver: "dir"}, nil))
+		post := api.StoragePoolsPost{Name: "local", Driver: "dir"}
+		fixture.Must(t, c.m1.Do(c.Context(), "POST", "/1.0/storage-pools?target="+s.Host, post, nil))
 		fixture.Must(t, c.m1.Do(c.Context(), "POST", "/1.0/networks?target="+s.Host, network, nil))
 	}
 	fixture.MustCreatePool(t, c.m1, "local")
@@ -75,7 +76,8 @@ func (c *evacuationCluster) onPower(s runtime.Spec, running bool) {
 		c.t.Errorf("%s runs twice", s.Name)
 	}
 	file := filepath.Join(s.Root, "runs")
-	if c.running[s.Name] = running; !running {
+	c.running[s.Name] = running
+	if !running {
 		c.runs[s.Name]++
 		if err := os.WriteFile(file, []byte(strings.Repeat("x", c.runs[s.Name])), 0o600); err != nil {
 			c.t.Error(err)
@@ -104,7 +106,8 @@ func (c *evacuationCluster) maintain(via *clustertest.Server, action, member, mo
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 	defer cancel()
 	var op api.Operation
-	if err := via.Do(ctx, "POST", "/1.0/cluster/members/"+member+"/state", api.ClusterMemberStatePost{Action: action, Mode: mode}, &op); err != nil {
+	post := api.ClusterMemberStatePost{Action: action, Mode: mode}
+	if err := via.Do(ctx, "POST", "/1.0/cluster/members/"+member+"/state", post, &op); err != nil {
 		return "", err
 	}
 	if err := via.Do(ctx, "GET", "/1.0/operations/"+op.ID+"/wait", nil, &op); err != nil {
@@ -151,7 +154,8 @@ func (c *evacuationCluster) requireClean() {
 	c.Eventually("the hosts have what the rows say", func() error {
 		for _, s := range c.Servers() {
 			view := s.View()
-			if len(view.Moves()) > 0 || view.Index() < c.current().Index() || slices.ContainsFunc(view.Members(), func(m *state.Member) bool { return m.Offline }) {
+			if len(view.Moves()) > 0 || view.Index() < c.current().Index() ||
+				slices.ContainsFunc(view.Members(), func(m *state.Member) bool { return m.Offline }) {
 				return fmt.Errorf("%s lags, misses a member, or has %d moves", s.Host, len(view.Moves()))
 			}
 			if err := fixture.CheckPools(s); err != nil {
@@ -185,11 +189,13 @@ func TestEvacuationFollowsItsPlanAndRestoreUndoesIt(t *testing.T) {
 		fixture.Must(t, c.m1.Do(c.Context(), "GET", "/internal/cluster/members/m2/evacuation", nil, &plan))
 		var got []string
 		for _, step := range plan {
-			if got = append(got, step.Instance+" "+step.Action+step.Target); step.Reason == "" {
+			got = append(got, step.Instance+" "+step.Action+step.Target)
+			if step.Reason == "" {
 				t.Errorf("%+v has no reason", step)
 			}
 		}
-		if want := "db2 migratem3, eph migratem1, keep stop, p2p stop, share1 stop, share2 stop, idle migratem1"; strings.Join(got, ", ") != want {
+		const want = "db2 migratem3, eph migratem1, keep stop, p2p stop, share1 stop, share2 stop, idle migratem1"
+		if strings.Join(got, ", ") != want {
 			t.Fatalf("the plan is %+v", plan)
 		}
 		c.want(c.m2, before)
@@ -206,7 +212,8 @@ func TestEvacuationFollowsItsPlanAndRestoreUndoesIt(t *testing.T) {
 			}
 		}()
 		notes := c.mustMaintain(c.m1, "evacuate", "m2", "")
-		if !strings.Contains(notes, `"p2p" in project "default": device "eth0"`) || !strings.Contains(notes, `"share1"`) || strings.Contains(notes, "keep") {
+		if !strings.Contains(notes, `"p2p" in project "default": device "eth0"`) ||
+			!strings.Contains(notes, `"share1"`) || strings.Contains(notes, "keep") {
 			t.Errorf("the notes are %q", notes)
 		}
 		c.want(c.m1, ": db1* eph* idle")
@@ -214,7 +221,8 @@ func TestEvacuationFollowsItsPlanAndRestoreUndoesIt(t *testing.T) {
 		c.want(c.m3, ": db2* other1* other2*")
 
 		for _, names := range [][2]string{{"m2", "renamed"}, {"renamed", "m2"}} {
-			fixture.Must(t, c.m1.Do(c.Context(), "POST", "/1.0/cluster/members/"+names[0], api.ClusterMemberPost{ServerName: names[1]}, nil))
+			body := api.ClusterMemberPost{ServerName: names[1]}
+			fixture.Must(t, c.m1.Do(c.Context(), "POST", "/1.0/cluster/members/"+names[0], body, nil))
 			if origin := fixture.InstanceRow(c.m1, "db2").Config[state.EvacuationOriginKey]; origin != names[1] {
 				t.Errorf("the origin is %q, want %q", origin, names[1])
 			}
@@ -252,7 +260,8 @@ func TestEvacuationContinuesPastAFailedMove(t *testing.T) {
 			})
 		}
 		_, err := c.maintain(c.m1, "evacuate", "m2", "")
-		if err == nil || !strings.Contains(err.Error(), `"bad" in project "default": The instance did not start`) || strings.Contains(err.Error(), "picky") {
+		if err == nil || !strings.Contains(err.Error(), `"bad" in project "default": The instance did not start`) ||
+			strings.Contains(err.Error(), "picky") {
 			t.Fatalf("the evacuation has returned %v", err)
 		}
 		c.want(c.m2, ": bad* keep*")
@@ -307,7 +316,8 @@ func TestEvacuationWithoutRoomOrWithoutItsMember(t *testing.T) {
 		c.launch("c1", "m2")
 		c.m1.Hardware.SetFree(1<<10, 0)
 		c.m3.Hardware.SetFree(1<<10, 0)
-		if _, err := c.maintain(c.m1, "evacuate", "m2", "migrate"); err == nil || !strings.Contains(err.Error(), "m1, m3: not enough memory") {
+		if _, err := c.maintain(c.m1, "evacuate", "m2", "migrate"); err == nil ||
+			!strings.Contains(err.Error(), "m1, m3: not enough memory") {
 			t.Fatalf("the instance must move, and the evacuation has returned %v", err)
 		}
 		c.want(c.m2, ": c1*")
@@ -345,7 +355,8 @@ func TestEvacuationMovesFourInstancesAtOnce(t *testing.T) {
 		}
 		for _, action := range []string{"evacuate", "restore"} {
 			begun := time.Now()
-			if c.mustMaintain(c.m1, action, "m2", ""); time.Since(begun)/boot != 2 {
+			c.mustMaintain(c.m1, action, "m2", "")
+			if time.Since(begun)/boot != 2 {
 				t.Errorf("%s has taken %v, want two rounds of %v", action, time.Since(begun), boot)
 			}
 		}
@@ -390,7 +401,8 @@ func TestEvacuationWaitsForASnapshot(t *testing.T) {
 		snapshot.Go(func() { _ = m1.Run(c.Context(), "POST", "/1.0/instances/c1/snapshots", api.InstanceSnapshotsPost{}) })
 		<-held.Caught
 		time.AfterFunc(10*time.Second, func() { held.Release <- nil })
-		fixture.Must(t, m1.Run(c.Context(), "POST", "/1.0/cluster/members/m2/state", api.ClusterMemberStatePost{Action: "evacuate", Mode: "migrate"}))
+		post := api.ClusterMemberStatePost{Action: "evacuate", Mode: "migrate"}
+		fixture.Must(t, m1.Run(c.Context(), "POST", "/1.0/cluster/members/m2/state", post))
 		if owner := c.Owner(); owner.Host == "m2" || len(owner.Containers.Running()) != 1 {
 			t.Errorf("%s owns the container, and runs %v", owner.Host, owner.Containers.Running())
 		}
@@ -401,7 +413,8 @@ func TestShutdownActionLeavesAnEvacuatedMemberAlone(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newEvacuationCluster(t, nil)
 		c.launch("c1", "m2")
-		fixture.Must(t, c.m1.Do(c.Context(), "PATCH", "/1.0", api.ServerPut{Config: api.ConfigMap{"core.shutdown_action": "evacuate"}}, nil))
+		patch := api.ServerPut{Config: api.ConfigMap{"core.shutdown_action": "evacuate"}}
+		fixture.Must(t, c.m1.Do(c.Context(), "PATCH", "/1.0", patch, nil))
 		c.mustMaintain(c.m1, "evacuate", "m2", "stop")
 		fixture.Must(t, c.m2.Do(c.Context(), "PUT", "/internal/shutdown", nil, nil))
 		_, err := c.m2.WaitForEnd(c.Context())
@@ -416,7 +429,8 @@ func TestShutdownActionEvacuates(t *testing.T) {
 		c := newEvacuationCluster(t, nil)
 		c.launch("moves", "m2")
 		c.launch("stays", "m2", withKey("cluster.evacuate", "stop"))
-		fixture.Must(t, c.m1.Do(c.Context(), "PATCH", "/1.0", api.ServerPut{Config: api.ConfigMap{"core.shutdown_action": "evacuate"}}, nil))
+		patch := api.ServerPut{Config: api.ConfigMap{"core.shutdown_action": "evacuate"}}
+		fixture.Must(t, c.m1.Do(c.Context(), "PATCH", "/1.0", patch, nil))
 		fixture.Must(t, c.m2.Do(c.Context(), "GET", "/1.0/cluster/members", nil, nil))
 		fixture.Must(t, c.m2.Do(c.Context(), "PUT", "/internal/shutdown", nil, nil))
 		_, err := c.m2.WaitForEnd(c.Context())

@@ -56,7 +56,8 @@ func TestRollbackAfterTheRequestHasEndedStartsTheContainer(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := fixture.NewMoveCluster(t)
 		m2, m3 := c.Servers()[1], c.Servers()[2]
-		fixture.Must(t, m2.Do(c.Context(), "PATCH", "/1.0/instances/c1", api.InstancePut{Config: api.ConfigMap{"boot.autostart": "false"}}, nil))
+		patch := api.InstancePut{Config: api.ConfigMap{"boot.autostart": "false"}}
+		fixture.Must(t, m2.Do(c.Context(), "PATCH", "/1.0/instances/c1", patch, nil))
 		m3.Containers.FailOn(func(action, _ string) error {
 			return map[string]error{"start": errors.New("no such kernel feature")}[action]
 		})
@@ -88,7 +89,8 @@ func TestMoveWithoutACopyChecksItsChanges(t *testing.T) {
 			t.Fatalf("the move has returned %v, and left the size %s", err, s.Containers.Size(id))
 		}
 		delete(rename.Devices, "eth0")
-		if fixture.Must(t, s.Run(c.Context(), "POST", "/1.0/instances/a", rename)); s.Containers.Size(id) != "1MiB" {
+		fixture.Must(t, s.Run(c.Context(), "POST", "/1.0/instances/a", rename))
+		if s.Containers.Size(id) != "1MiB" {
 			t.Errorf("the volume has the size %s, which its project does not account", s.Containers.Size(id))
 		}
 	})
@@ -98,7 +100,9 @@ func TestVolumeDoesNotMoveFromUnderAContainerWhoseProfileHasLostIt(t *testing.T)
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newEvacuationCluster(t, nil)
 		fixture.Must(t, c.m2.Do(c.Context(), "POST", fixture.CustomVolumes, api.StorageVolumesPost{Name: "data"}, nil))
-		disk := api.ProfilePut{Devices: map[string]api.ConfigMap{"data": {"type": "disk", "pool": "local", "source": "data", "path": "/srv"}}}
+		disk := api.ProfilePut{
+			Devices: map[string]api.ConfigMap{"data": {"type": "disk", "pool": "local", "source": "data", "path": "/srv"}},
+		}
 		fixture.Must(t, c.m2.Do(c.Context(), "PUT", "/1.0/profiles/default", disk, nil))
 		c.launch("c1", "m2")
 
@@ -112,7 +116,8 @@ func TestVolumeDoesNotMoveFromUnderAContainerWhoseProfileHasLostIt(t *testing.T)
 		busy.Go(func() { _ = c.m2.Do(c.Context(), "PUT", "/1.0/profiles/default", api.ProfilePut{}, nil) })
 		time.Sleep(time.Second) // virtual
 		post := api.StorageVolumePost{Name: "data", Migration: true, Source: api.StorageVolumeSource{Location: "m2"}}
-		if err := c.m2.Run(c.Context(), "POST", fixture.CustomVolumes+"/data?target=m3", post); err == nil || !strings.Contains(err.Error(), "still mounted") {
+		if err := c.m2.Run(c.Context(), "POST", fixture.CustomVolumes+"/data?target=m3", post); err == nil ||
+			!strings.Contains(err.Error(), "still mounted") {
 			t.Errorf("the move has returned %v", err)
 		}
 	})
@@ -124,7 +129,9 @@ func TestCancelledCopyLeavesNothing(t *testing.T) {
 		m1 := c.Servers()[0]
 		instance := api.InstancesPost{Name: "c2", Source: api.InstanceSource{Type: "copy", Source: "c1"}}
 		instance.Devices = map[string]api.ConfigMap{"data": {"type": "none"}}
-		volume := api.StorageVolumesPost{Name: "copy", Source: map[string]any{"type": "copy", "pool": "local", "name": "data", "location": "m2"}}
+		volume := api.StorageVolumesPost{
+			Name: "copy", Source: map[string]any{"type": "copy", "pool": "local", "name": "data", "location": "m2"},
+		}
 		for path, post := range map[string]any{"/1.0/instances": instance, fixture.CustomVolumes: volume} {
 			c.Net.Delay("m2", "m1", 300*time.Millisecond)
 			done := make(chan error)

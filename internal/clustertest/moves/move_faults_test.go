@@ -21,19 +21,30 @@ var movePoints = []string{
 // TestMoveSurvivesAFaultAtEachStep fails the source, the target or the leader at each failpoint. Each move also shows that the
 // one before has left nothing in its way.
 func TestMoveSurvivesAFaultAtEachStep(t *testing.T) {
-	for _, name := range []string{"source kill", "source reboot", "source partition", "target kill", "target reboot", "target partition", "leader kill", "leader partition"} {
+	for _, name := range []string{
+		"source kill",
+		"source reboot",
+		"source partition",
+		"target kill",
+		"target reboot",
+		"target partition",
+		"leader kill",
+		"leader partition",
+	} {
 		role, fault, _ := strings.Cut(name, " ")
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			fixture.Virtual(t, func(t *testing.T) {
 				c := fixture.NewMoveCluster(t)
 				if name == "source kill" { // the key must not keep a container down that a move has stopped
-					fixture.Must(t, c.Owner().Do(c.Context(), "PATCH", "/1.0/instances/c1", api.InstancePut{Config: api.ConfigMap{"boot.autostart": "false"}}, nil))
+					patch := api.InstancePut{Config: api.ConfigMap{"boot.autostart": "false"}}
+					fixture.Must(t, c.Owner().Do(c.Context(), "PATCH", "/1.0/instances/c1", patch, nil))
 				}
 				for _, point := range movePoints {
 					c.FailMoveAt(point, role, fault)
 					c.RequireSettled("the fault at " + point + " is repaired")
-					if c.RequireRunsOn(c.Owner().Host); t.Failed() {
+					c.RequireRunsOn(c.Owner().Host)
+					if t.Failed() {
 						t.Fatalf("after the fault at %s", point)
 					}
 				}

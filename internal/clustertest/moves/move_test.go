@@ -34,7 +34,8 @@ func TestSourceDoesNotStartFromAReplicaOlderThanTheMove(t *testing.T) {
 			t.Fatalf("the replica is not stale: %+v", i)
 		}
 		time.Sleep(time.Minute)
-		if err := m2.Run(c.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "start"}); !errors.Is(err, api.NoQuorum) {
+		put := api.InstanceStatePut{Action: "start"}
+		if err := m2.Run(c.Context(), "PUT", "/1.0/instances/c1/state", put); !errors.Is(err, api.NoQuorum) {
 			t.Errorf("a local start: %v", err)
 		}
 		c.Net.Heal()
@@ -46,7 +47,8 @@ func TestFailedOrCancelledMoveLeavesTheContainerRunningOnItsSource(t *testing.T)
 	fixture.Virtual(t, func(t *testing.T) {
 		c := fixture.NewMoveCluster(t)
 		m2, m3 := c.Servers()[1], c.Servers()[2]
-		fixture.Must(t, m2.Do(c.Context(), "PATCH", "/1.0/instances/c1", api.InstancePut{Config: api.ConfigMap{"boot.autostart": "false"}}, nil))
+		patch := api.InstancePut{Config: api.ConfigMap{"boot.autostart": "false"}}
+		fixture.Must(t, m2.Do(c.Context(), "PATCH", "/1.0/instances/c1", patch, nil))
 		m3.Containers.FailOn(func(action, _ string) error {
 			return map[string]error{"start": errors.New("no such kernel feature")}[action]
 		})
@@ -76,13 +78,15 @@ func TestRemovalOfATargetThatDiedBeforeTheStartReturnsTheInstance(t *testing.T) 
 	fixture.Virtual(t, func(t *testing.T) {
 		c := fixture.NewMoveCluster(t)
 		m1, m2, m3 := c.Servers()[0], c.Servers()[1], c.Servers()[2]
-		fixture.Must(t, m2.Do(c.Context(), "PATCH", "/1.0/instances/c1", api.InstancePut{Config: api.ConfigMap{"boot.autostart": "true"}}, nil))
+		patch := api.InstancePut{Config: api.ConfigMap{"boot.autostart": "true"}}
+		fixture.Must(t, m2.Do(c.Context(), "PATCH", "/1.0/instances/c1", patch, nil))
 		start := func() error {
 			return m2.Run(c.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "start"})
 		}
 		held, done := c.MoveUntil(moves.PointSwitched, m2, "m3")
 		c.Kill(m3, held)
-		if err := <-done; !errors.Is(err, api.OutcomeUnknown) || !strings.Contains(api.AsError(err).Hint, "incus cluster remove --force m3") {
+		if err := <-done; !errors.Is(err, api.OutcomeUnknown) ||
+			!strings.Contains(api.AsError(err).Hint, "incus cluster remove --force m3") {
 			t.Fatalf("the move has returned %#v", err)
 		}
 		m2.Stop()
@@ -96,11 +100,14 @@ func TestRemovalOfATargetThatDiedBeforeTheStartReturnsTheInstance(t *testing.T) 
 		time.Sleep(time.Minute)
 		var warnings []api.Warning
 		fixture.Must(t, m1.Do(c.Context(), "GET", "/1.0/warnings?recursion=1", nil, &warnings))
-		if !slices.ContainsFunc(warnings, func(w api.Warning) bool { return strings.Contains(w.LastMessage, "start it when no other copy runs") }) {
+		if !slices.ContainsFunc(warnings, func(w api.Warning) bool {
+			return strings.Contains(w.LastMessage, "start it when no other copy runs")
+		}) {
 			t.Errorf("the warnings are %+v", warnings)
 		}
 		if c.Owner() != m2 || len(m2.Containers.Running()) > 0 || len(m2.View().Moves()) > 0 {
-			t.Fatalf("%s owns the instance, the source runs %v, and the moves are %v", c.Owner().Host, m2.Containers.Running(), m2.View().Moves())
+			t.Fatalf("%s owns the instance, the source runs %v, and the moves are %v",
+				c.Owner().Host, m2.Containers.Running(), m2.View().Moves())
 		}
 		fixture.Must(t, start()) // onPower checks the data of both volumes
 		fixture.Must(t, fixture.CheckPools(m2))
@@ -141,14 +148,16 @@ func TestInstanceAndVolumeMoveBetweenPoolsAndProjects(t *testing.T) {
 		if err := m1.Run(c.Context(), "POST", fixture.CustomVolumes+"/data", toFast); !errors.Is(err, api.InUse) {
 			t.Errorf("move the volume of a running container: %v", err)
 		}
-		if err := m1.Run(c.Context(), "POST", "/1.0/instances/c1?target=m3", api.InstancePost{Migration: true}); !errors.Is(err, api.BadRequest) {
+		post := api.InstancePost{Migration: true}
+		if err := m1.Run(c.Context(), "POST", "/1.0/instances/c1?target=m3", post); !errors.Is(err, api.BadRequest) {
 			t.Errorf("move a running container without a restart: %v", err)
 		}
 		fixture.Must(t, c.Move(m1, "", api.InstancePost{Pool: "fast"}))
 		c.RequireRunsOn("m2")
 
 		fixture.Must(t, m1.Run(c.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "stop"}))
-		fixture.Must(t, m1.Do(c.Context(), "PATCH", "/1.0/instances/c1", api.InstancePut{Config: api.ConfigMap{"boot.autostart": "true"}}, nil))
+		patch := api.InstancePut{Config: api.ConfigMap{"boot.autostart": "true"}}
+		fixture.Must(t, m1.Do(c.Context(), "PATCH", "/1.0/instances/c1", patch, nil))
 		fixture.Must(t, m1.Run(c.Context(), "POST", fixture.CustomVolumes+"/data", toFast))
 		fixture.Must(t, c.Move(m1, "@default", api.InstancePost{InstanceOnly: true}))
 		shop := api.ProjectsPost{Name: "shop"}
@@ -157,7 +166,8 @@ func TestInstanceAndVolumeMoveBetweenPoolsAndProjects(t *testing.T) {
 		fixture.Must(t, c.Move(m1, "", api.InstancePost{Name: "c2", Project: "shop"}))
 		c.RequireSettled("the moves have ended")
 		i, _ := m1.View().InstanceNamed("shop", "c2")
-		if i.ID != id || i.Running || i.Config["volatile.eth0.hwaddr"] != mac || m1.View().SnapshotCount(id) != 0 || m1.View().MemberName(i.MemberID) == "m2" {
+		if i.ID != id || i.Running || i.Config["volatile.eth0.hwaddr"] != mac ||
+			m1.View().SnapshotCount(id) != 0 || m1.View().MemberName(i.MemberID) == "m2" {
 			t.Errorf("the instance is %+v", i)
 		}
 
@@ -166,7 +176,8 @@ func TestInstanceAndVolumeMoveBetweenPoolsAndProjects(t *testing.T) {
 		fixture.Must(t, m1.Run(c.Context(), "PUT", "/1.0/instances/c2/state?project=shop", api.InstanceStatePut{Action: "stop"}))
 		fixture.Must(t, m1.Run(c.Context(), "DELETE", "/1.0/instances/c2?project=shop", nil))
 		fixture.Must(t, m1.Run(c.Context(), "POST", files+"?project=shop&target=m2", api.StorageVolumePost{
-			Name: "data", Pool: "local", Project: "default", Migration: true, Source: api.StorageVolumeSource{Location: m1.View().MemberName(i.MemberID)},
+			Name: "data", Pool: "local", Project: "default", Migration: true,
+			Source: api.StorageVolumeSource{Location: m1.View().MemberName(i.MemberID)},
 		}))
 		c.RequireSettled("the volume has moved")
 		fixture.Must(t, fixture.RestoreVolume(m1, "data", "snap0"))
@@ -180,7 +191,8 @@ func TestScheduledSnapshotThatIsDueDuringAMoveIsTakenOnTheTarget(t *testing.T) {
 		c := fixture.NewMoveCluster(t)
 		m2 := c.Servers()[1]
 		due := time.Now().Add(2 * time.Minute).Local()
-		fixture.Must(t, m2.Do(c.Context(), "PATCH", "/1.0/instances/c1", api.InstancePut{Config: api.ConfigMap{"snapshots.schedule": strconv.Itoa(due.Minute()) + " * * * *, @startup"}}, nil))
+		patch := api.InstancePut{Config: api.ConfigMap{"snapshots.schedule": strconv.Itoa(due.Minute()) + " * * * *, @startup"}}
+		fixture.Must(t, m2.Do(c.Context(), "PATCH", "/1.0/instances/c1", patch, nil))
 		time.Sleep(time.Until(due.Truncate(time.Minute)) - 5*time.Second)
 		held, done := c.MoveUntil(moves.PointPrecopied, m2, "m3")
 		time.Sleep(10 * time.Second)
@@ -189,7 +201,8 @@ func TestScheduledSnapshotThatIsDueDuringAMoveIsTakenOnTheTarget(t *testing.T) {
 		time.Sleep(time.Minute)
 		c.RequireRunsOn("m3")
 		if view := m2.View(); view.SnapshotCount(fixture.InstanceRow(m2, "c1").ID) != 2 || len(view.OpenWarnings(state.WarnSchedule)) > 0 {
-			t.Errorf("%d snapshots, and the warnings %v", view.SnapshotCount(fixture.InstanceRow(m2, "c1").ID), view.OpenWarnings(state.WarnSchedule))
+			t.Errorf("%d snapshots, and the warnings %v",
+				view.SnapshotCount(fixture.InstanceRow(m2, "c1").ID), view.OpenWarnings(state.WarnSchedule))
 		}
 	})
 }
@@ -217,9 +230,11 @@ func TestTransfersReportTheirProgress(t *testing.T) {
 			Name: "c2", Source: api.InstanceSource{Type: "copy", Source: "c1"},
 			InstancePut: api.InstancePut{Devices: map[string]api.ConfigMap{"data": {"type": "none"}}},
 		}))
-		requireProgress("Copying storage volume", "data", m1.Run(c.Context(), "POST", fixture.CustomVolumes+"?target=m1", api.StorageVolumesPost{
-			Name: "copy", Source: map[string]any{"type": "copy", "pool": "local", "name": "data", "location": "m3"},
-		}))
-		requireProgress("Moving storage volume", "copy", m1.Run(c.Context(), "POST", fixture.CustomVolumes+"/copy", api.StorageVolumePost{Name: "copy", Pool: "fast"}))
+		requireProgress("Copying storage volume", "data",
+			m1.Run(c.Context(), "POST", fixture.CustomVolumes+"?target=m1", api.StorageVolumesPost{
+				Name: "copy", Source: map[string]any{"type": "copy", "pool": "local", "name": "data", "location": "m3"},
+			}))
+		post := api.StorageVolumePost{Name: "copy", Pool: "fast"}
+		requireProgress("Moving storage volume", "copy", m1.Run(c.Context(), "POST", fixture.CustomVolumes+"/copy", post))
 	})
 }

@@ -54,7 +54,8 @@ func TestMemberIsEmptiedOnlyIfEverythingCanMove(t *testing.T) {
 		c.patch("pinned", map[string]any{"config": api.ConfigMap{"cluster.evacuate": "migrate"}})
 		c.patch("two", map[string]any{"devices": map[string]api.ConfigMap{"data": {"type": "none"}}})
 		c.patch("db", map[string]any{"config": api.ConfigMap{state.ReplicationTarget: "m3"}})
-		fixture.Must(t, c.m2.Do(c.Context(), "POST", fixture.CustomVolumes+"/everywhere?target=m2", api.StorageVolumePost{Name: "renamed"}, nil))
+		body := api.StorageVolumePost{Name: "renamed"}
+		fixture.Must(t, c.m2.Do(c.Context(), "POST", fixture.CustomVolumes+"/everywhere?target=m2", body, nil))
 		fixture.Must(t, fixture.EvacuateAndRemove(c.m3, "m2"))
 		c.want(c.m2, "evacuated:")
 		fixture.Must(t, fixture.EvacuateAndRemove(c.m1, "m2"))

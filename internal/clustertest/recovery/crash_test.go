@@ -156,7 +156,13 @@ func recovered(t *testing.T, trap *fixture.Trap) *clustertest.Cluster {
 	t.Helper()
 	trap.Armed.Store(false)
 	c := fixture.NewCluster(t, 5, fixture.TrapOn("m4", trap))
-	fixture.AwaitRoles(c, map[string]string{"m1": state.RoleVoter, "m2": state.RoleVoter, "m3": state.RoleVoter, "m4": state.RoleStandby, "m5": state.RoleStandby})
+	fixture.AwaitRoles(c, map[string]string{
+		"m1": state.RoleVoter,
+		"m2": state.RoleVoter,
+		"m3": state.RoleVoter,
+		"m4": state.RoleStandby,
+		"m5": state.RoleStandby,
+	})
 	c.RequireConverged()
 	all := c.Servers()
 	trap.Armed.Store(true)
@@ -216,7 +222,11 @@ func TestFollowerIsOvertakenByASecondRecovery(t *testing.T) {
 						close(trap.Release)
 						time.Sleep(5 * time.Second)
 					}
-					fixture.AwaitRolesOn(c, all[2], map[string]string{"m3": state.RoleVoter, "m4": state.RoleSpare, "m5": state.RoleStandby})
+					fixture.AwaitRolesOn(c, all[2], map[string]string{
+						"m3": state.RoleVoter,
+						"m4": state.RoleSpare,
+						"m5": state.RoleStandby,
+					})
 					all[2].Kill()
 					fixture.RecoverOn(c, all[4])
 					c.Net.Heal()

@@ -21,7 +21,12 @@ import (
 func TestATombstoneFromBeforeARecoveryEmptiesNobody(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 4)
-		fixture.AwaitRoles(c, map[string]string{"m1": state.RoleVoter, "m2": state.RoleVoter, "m3": state.RoleVoter, "m4": state.RoleStandby})
+		fixture.AwaitRoles(c, map[string]string{
+			"m1": state.RoleVoter,
+			"m2": state.RoleVoter,
+			"m3": state.RoleVoter,
+			"m4": state.RoleStandby,
+		})
 		all := c.Servers()
 		if err := fixture.SetConfig(all[0], "user.x", "1"); err != nil {
 			t.Fatal(err)
@@ -183,7 +188,9 @@ func TestOfflineMemberIsNotRejectedByAFencedOne(t *testing.T) {
 
 		c.Net.Cut("m4", "m6")
 		all[5].MustStart()
-		c.Eventually("m6 hears of a recovery", func() error { return fixture.CheckReason(fixture.SetConfig(all[5], "user.x", "1"), api.MemberFenced) })
+		c.Eventually("m6 hears of a recovery", func() error {
+			return fixture.CheckReason(fixture.SetConfig(all[5], "user.x", "1"), api.MemberFenced)
+		})
 		time.Sleep(10 * time.Second)
 		c.Net.Heal()
 		readmitted(c, all[3], "m6")

@@ -97,7 +97,8 @@ func TestClusterIsRecoveredFromOneOfThree(t *testing.T) {
 		if err := fixture.SetConfig(lost[0], "user.split", "1"); !errors.Is(err, api.MemberFenced) {
 			t.Errorf("after a restart a write was answered with %v", err)
 		}
-		if list, err := lost[0].Members(c.Context()); err != nil || !strings.Contains(list[0].Message, "fenced when the cluster was recovered on member") {
+		if list, err := lost[0].Members(c.Context()); err != nil ||
+			!strings.Contains(list[0].Message, "fenced when the cluster was recovered on member") {
 			t.Errorf("a fenced member shows %v, %v", list, err)
 		}
 		if _, err := fixture.GetConfig(survivor, "user.after"); err != nil {
@@ -113,7 +114,13 @@ func TestClusterIsRecoveredFromOneOfThree(t *testing.T) {
 func TestStandbysFollowTheRecoveredVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.New(t, 5)
-		fixture.AwaitRoles(c, map[string]string{"m1": state.RoleVoter, "m2": state.RoleVoter, "m3": state.RoleVoter, "m4": state.RoleStandby, "m5": state.RoleStandby})
+		fixture.AwaitRoles(c, map[string]string{
+			"m1": state.RoleVoter,
+			"m2": state.RoleVoter,
+			"m3": state.RoleVoter,
+			"m4": state.RoleStandby,
+			"m5": state.RoleStandby,
+		})
 		all := c.Servers()
 		if err := fixture.SetConfig(all[4], "user.before", "1"); err != nil {
 			t.Fatal(err)
@@ -137,7 +144,8 @@ func TestStandbysFollowTheRecoveredVoter(t *testing.T) {
 		})
 		fixture.AwaitRoles(c, fixture.Voters("m3", "m4", "m5"))
 		c.Eventually("all three take writes", func() error {
-			return errors.Join(fixture.SetConfig(all[2], "user.a", "1"), fixture.SetConfig(all[3], "user.b", "1"), fixture.SetConfig(all[4], "user.c", "1"))
+			return errors.Join(fixture.SetConfig(all[2], "user.a", "1"),
+				fixture.SetConfig(all[3], "user.b", "1"), fixture.SetConfig(all[4], "user.c", "1"))
 		})
 		if v, err := fixture.GetConfig(all[3], "user.before"); err != nil || v != "1" {
 			t.Errorf("user.before is %q, %v", v, err)
@@ -195,7 +203,8 @@ func TestInterruptedRecoveryIsRunAgain(t *testing.T) {
 					if err := all[2].Recover(c.Context(), false, nil); err != nil {
 						t.Fatal(err)
 					}
-				} else if err := all[2].Recover(c.Context(), false, nil); !errors.Is(err, api.Conflict) || !strings.Contains(err.Error(), "only voter") {
+				} else if err := all[2].Recover(c.Context(), false, nil); !errors.Is(err, api.Conflict) ||
+					!strings.Contains(err.Error(), "only voter") {
 					t.Errorf("a second recovery: %v", err)
 				}
 				all[2].MustStart()
@@ -216,11 +225,13 @@ func TestRecoveryIsRefusedWhileAQuorumIsAlive(t *testing.T) {
 		c := clustertest.New(t, 3)
 		fixture.AwaitRoles(c, fixture.Voters("m1", "m2", "m3"))
 		all := c.Servers()
-		if _, err := all[0].Stopped(); !errors.Is(err, api.Conflict) || !strings.Contains(err.Error(), "The daemon is running, please stop it first.") {
+		if _, err := all[0].Stopped(); !errors.Is(err, api.Conflict) ||
+			!strings.Contains(err.Error(), "The daemon is running, please stop it first.") {
 			t.Errorf("with the daemon running: %v", err)
 		}
 		all[2].Stop()
-		if err := all[2].Recover(c.Context(), true, nil); !errors.Is(err, api.Conflict) || !strings.Contains(err.Error(), "follows the leader") {
+		if err := all[2].Recover(c.Context(), true, nil); !errors.Is(err, api.Conflict) ||
+			!strings.Contains(err.Error(), "follows the leader") {
 			t.Errorf("with a leader: %v", err)
 		}
 		c.Leader().Kill()
@@ -243,7 +254,13 @@ func TestRecoveryIsRefusedWhileAQuorumIsAlive(t *testing.T) {
 func TestRecoveryWaitsUntilAStandbyMissesTheLeader(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 5)
-		fixture.AwaitRoles(c, map[string]string{"m1": state.RoleVoter, "m2": state.RoleVoter, "m3": state.RoleVoter, "m4": state.RoleStandby, "m5": state.RoleStandby})
+		fixture.AwaitRoles(c, map[string]string{
+			"m1": state.RoleVoter,
+			"m2": state.RoleVoter,
+			"m3": state.RoleVoter,
+			"m4": state.RoleStandby,
+			"m5": state.RoleStandby,
+		})
 		all := c.Servers()
 		all[2].Stop()
 		c.Leader().Kill()
@@ -262,7 +279,13 @@ func TestRecoveryWaitsUntilAStandbyMissesTheLeader(t *testing.T) {
 func TestAFresherSurvivorIsNamed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.New(t, 5)
-		fixture.AwaitRoles(c, map[string]string{"m1": state.RoleVoter, "m2": state.RoleVoter, "m3": state.RoleVoter, "m4": state.RoleStandby, "m5": state.RoleStandby})
+		fixture.AwaitRoles(c, map[string]string{
+			"m1": state.RoleVoter,
+			"m2": state.RoleVoter,
+			"m3": state.RoleVoter,
+			"m4": state.RoleStandby,
+			"m5": state.RoleStandby,
+		})
 		all := c.Servers()
 		all[3].Stop()
 		if err := fixture.SetConfig(all[0], "user.x", "1"); err != nil {

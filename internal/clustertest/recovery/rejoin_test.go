@@ -55,7 +55,8 @@ func withInstanceOnM2(t *testing.T, prepare func(string) []func(*clustertest.Ser
 	fixture.AwaitRoles(c, fixture.Voters("m1", "m2", "m3"))
 	all := c.Servers()
 	fixture.LaunchOn(all[1], "c1")
-	if err := all[1].Do(c.Context(), "POST", "/1.0/storage-pools/local/volumes/custom?target=m2", api.StorageVolumesPost{Name: "v1"}, nil); err != nil {
+	post := api.StorageVolumesPost{Name: "v1"}
+	if err := all[1].Do(c.Context(), "POST", "/1.0/storage-pools/local/volumes/custom?target=m2", post, nil); err != nil {
 		t.Fatal(err)
 	}
 	return c, all[0], all[1], all[2]
@@ -85,7 +86,9 @@ func requireReturned(c *clustertest.Cluster, member, m2 *clustertest.Server) {
 		err := errors.Join(
 			member.Do(c.Context(), "GET", "/internal/cluster/data?member=m2", nil, &data),
 			member.Do(c.Context(), "GET", "/1.0/instances/c1", nil, &i),
-			member.Do(c.Context(), "PATCH", "/1.0/storage-pools/local/volumes/custom/v1", map[string]any{"config": map[string]string{"user.x": "1"}}, nil),
+			member.Do(c.Context(), "PATCH", "/1.0/storage-pools/local/volumes/custom/v1", map[string]any{
+				"config": map[string]string{"user.x": "1"},
+			}, nil),
 		)
 		if err == nil && (len(data.Instances) != 1 || len(data.Volumes) != 1 || i.Status != "Running" || i.Location != "m2") {
 			err = errors.New(data.Describe() + i.Status + " on " + i.Location)
@@ -181,7 +184,8 @@ func TestForciblyRemovedServerReturnsAndKeepsUnknownResources(t *testing.T) {
 		m2.Stop()
 		m2.MustStart()
 		var data api.MemberData
-		if err := m2.Do(c.Context(), "GET", "/internal/cluster/data", nil, &data); err != nil || len(data.Pools) != 1 || !data.Pools[0].Unknown {
+		if err := m2.Do(c.Context(), "GET", "/internal/cluster/data", nil, &data); err != nil ||
+			len(data.Pools) != 1 || !data.Pools[0].Unknown {
 			t.Errorf("m2 has %+v (%v)", data, err)
 		}
 		if len(m2.Containers.Running()) != 1 || !slices.Contains(m2.Hardware.Things(), "storage-volume v1") {
@@ -195,7 +199,9 @@ func TestReplacementWithoutThePoolNeedsConfirmation(t *testing.T) {
 		c, m1, m2, _ := withInstanceOnM2(t, fixture.Unprepared)
 		m2.Kill()
 		fresh := c.AddServer()
-		put := api.ClusterPut{Cluster: api.Cluster{Enabled: true}, ServerAddress: fresh.Address(), ClusterToken: fixture.ReplacementToken(m1, "m2")}
+		put := api.ClusterPut{
+			Cluster: api.Cluster{Enabled: true}, ServerAddress: fresh.Address(), ClusterToken: fixture.ReplacementToken(m1, "m2"),
+		}
 		err := fresh.Run(c.Context(), "PUT", "/1.0/cluster", put)
 		if !errors.Is(err, api.InUse) || !strings.Contains(err.Error(), "instance c1, volume v1") || len(fresh.Hardware.Things()) > 0 {
 			t.Fatalf("the join ended with %v, and created %v", err, fresh.Hardware.Things())
@@ -227,7 +233,8 @@ func TestMemberThatARestoreDroppedIsReportedUntilItIsRemoved(t *testing.T) {
 			return names
 		}
 		var i api.Instance
-		if err := s.Do(c.Context(), "GET", "/1.0/instances/c1", nil, &i); err != nil || i.Location != "m2" || !slices.Equal(awaited(), []string{"m2", "m3"}) {
+		if err := s.Do(c.Context(), "GET", "/1.0/instances/c1", nil, &i); err != nil ||
+			i.Location != "m2" || !slices.Equal(awaited(), []string{"m2", "m3"}) {
 			t.Errorf("c1 is on %q (%v); the doctor awaits %v", i.Location, err, awaited())
 		}
 		if err := s.Do(c.Context(), "DELETE", "/1.0/storage-pools/local/volumes/custom/v1", nil, nil); err != nil {

@@ -40,7 +40,13 @@ func TestResetDoesNotEmptyAMemberThatIsReadmittedMeanwhile(t *testing.T) {
 				s.MustJoin(c.Servers()[0])
 			}
 		}
-		fixture.AwaitRoles(c, map[string]string{"m1": state.RoleVoter, "m2": state.RoleVoter, "m3": state.RoleVoter, "m4": state.RoleStandby, "m5": state.RoleStandby})
+		fixture.AwaitRoles(c, map[string]string{
+			"m1": state.RoleVoter,
+			"m2": state.RoleVoter,
+			"m3": state.RoleVoter,
+			"m4": state.RoleStandby,
+			"m5": state.RoleStandby,
+		})
 		c.RequireConverged()
 		all := c.Servers()
 		for _, s := range []*clustertest.Server{all[0], all[1], all[4]} {
@@ -106,7 +112,9 @@ func TestServerContinuesWithTheCommittedDatabase(t *testing.T) {
 					t.Fatal(err)
 				}
 				gone.MustStart()
-				c.Eventually("it knows", func() error { return fixture.CheckReason(fixture.SetConfig(gone, "user.x", "1"), api.MemberRemoved) })
+				c.Eventually("it knows", func() error {
+					return fixture.CheckReason(fixture.SetConfig(gone, "user.x", "1"), api.MemberRemoved)
+				})
 				err := reset(gone)
 				if left != (err == nil) {
 					t.Errorf("the reset: %v", err)

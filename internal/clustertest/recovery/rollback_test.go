@@ -42,9 +42,8 @@ func followForgetful(t *testing.T) {
 	set(one, "user.paid")
 	one.Kill()
 	two.Kill()
-	if err := errors.Join(os.RemoveAll(filepath.Join(two.Dir(), "database")), os.CopyFS(filepath.Join(two.Dir(), "database"), os.DirFS(night))); err != nil {
-		t.Fatal(err)
-	}
+	fixture.Must(t, errors.Join(os.RemoveAll(filepath.Join(two.Dir(), "database")),
+		os.CopyFS(filepath.Join(two.Dir(), "database"), os.DirFS(night))))
 	two.MustStart()
 	three.MustStart()
 	set(two, "user.b")

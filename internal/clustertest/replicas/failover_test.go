@@ -202,7 +202,9 @@ func TestHolderTakesOverThirtyInstancesWithinThirtySeconds(t *testing.T) {
 		c := newFailoverCluster(t, 30)
 		c.owner.PowerCut()
 		c.awaitTakeover(30 * time.Second)
-		audited := slices.DeleteFunc(c.holder.View().AuditAfter(0), func(e *api.AuditEntry) bool { return e.Detail != state.PromotedByFailover })
+		audited := slices.DeleteFunc(c.holder.View().AuditAfter(0), func(e *api.AuditEntry) bool {
+			return e.Detail != state.PromotedByFailover
+		})
 		if len(audited) != 30 {
 			t.Errorf("the audit log has %d failovers", len(audited))
 		}
@@ -281,13 +283,15 @@ func TestHolderTakesOverFromAFailedOwner(t *testing.T) {
 			c.owner.Kill()
 			time.Sleep(lease.DefaultTimeout.Term()) // the guard lives on the holder's promise
 			fixture.RecoverOn(c.Cluster, c.holder)
-			fixture.Must(c.t, c.holder.Propose(c.Context(), state.KindReplicaPromote, state.ReplicaPromote{Instance: c.id, Epoch: c.replication(c.id).Epoch}))
+			body := state.ReplicaPromote{Instance: c.id, Epoch: c.replication(c.id).Epoch}
+			fixture.Must(c.t, c.holder.Propose(c.Context(), state.KindReplicaPromote, body))
 			c.awaitTakeover(30 * time.Second)
 		},
 		"manual promotion waits for the lease": func(c *failoverCluster) {
 			c.isolateOwner()
 			c.Eventually("the promotion", func() error {
-				return c.holder.Propose(c.Context(), state.KindReplicaPromote, state.ReplicaPromote{Instance: c.id, Epoch: c.replication(c.id).Epoch})
+				request := state.ReplicaPromote{Instance: c.id, Epoch: c.replication(c.id).Epoch}
+				return c.holder.Propose(c.Context(), state.KindReplicaPromote, request)
 			})
 			c.awaitTakeover(30 * time.Second)
 		},
@@ -423,7 +427,8 @@ func TestDisarmedInstanceIsNotTakenOver(t *testing.T) {
 			c.within(5*time.Second, "the guard exits", func() bool { return !c.owner.Guard.Runs() })
 			running := c.runsOn(c.owner)
 			c.isolateOwner()
-			if c.requireNoTakeover(); running != c.runsOn(c.owner) {
+			c.requireNoTakeover()
+			if running != c.runsOn(c.owner) {
 				c.t.Error("a disarmed instance was fenced")
 			}
 		}
@@ -489,7 +494,9 @@ func TestDisarmedInstanceIsNotTakenOver(t *testing.T) {
 			c.awaitArmed(false)
 			c.owner.Guard.SetUnsupported(errors.New("no BPF"))
 			fixture.Must(c.t, c.power("start", false))
-			c.within(5*time.Second, "the problem", func() bool { return strings.Contains(c.replication(c.id).Protection.Problem, "no BPF") })
+			c.within(5*time.Second, "the problem", func() bool {
+				return strings.Contains(c.replication(c.id).Protection.Problem, "no BPF")
+			})
 			c.requireUndisturbed()
 			fixture.RequireWarning(c.Cluster, state.WarnFailover, api.WarningNew)
 			if !fixture.FindingCodes(c.t, c.third)["unprotected"] {

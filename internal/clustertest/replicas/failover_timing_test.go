@@ -36,7 +36,8 @@ func (c *failoverCluster) changeTimeout(timeout lease.Timeout) {
 func (c *failoverCluster) promote() {
 	c.t.Helper()
 	c.Eventually("the promotion", func() error {
-		return c.holder.Propose(c.Context(), state.KindReplicaPromote, state.ReplicaPromote{Instance: c.id, Epoch: c.replication(c.id).Epoch})
+		body := state.ReplicaPromote{Instance: c.id, Epoch: c.replication(c.id).Epoch}
+		return c.holder.Propose(c.Context(), state.KindReplicaPromote, body)
 	})
 }
 
@@ -55,7 +56,8 @@ func TestFailoverTimeoutChangesWhileInstancesAreProtected(t *testing.T) {
 	failoverTest(t, 1, map[string]func(*failoverCluster){
 		"shortest, and the owner leads": func(c *failoverCluster) {
 			for _, invalid := range []lease.Timeout{0, short - 1, lease.MaxTimeout + 1} {
-				if err := fixture.SetConfig(c.third, state.FailoverTimeout, strconv.Itoa(int(invalid))); !errors.Is(err, api.ConfigInvalid) {
+				err := fixture.SetConfig(c.third, state.FailoverTimeout, strconv.Itoa(int(invalid)))
+				if !errors.Is(err, api.ConfigInvalid) {
 					c.t.Errorf("a timeout of %d: %v", invalid, err)
 				}
 			}
@@ -147,7 +149,9 @@ func TestHolderWaitsForTheOwnerAfterAllMembersHaveLostPower(t *testing.T) {
 			time.Sleep(4 * time.Minute)
 			c.requireNoTakeover()
 			c.owner.MustStart()
-			c.within(time.Minute, "the owner runs db0", func() bool { return c.runsOn(c.owner) && !c.replication(c.id).Protection.Awaiting })
+			c.within(time.Minute, "the owner runs db0", func() bool {
+				return c.runsOn(c.owner) && !c.replication(c.id).Protection.Awaiting
+			})
 			c.owner.PowerCut()
 			c.awaitTakeover(30 * time.Second)
 		},

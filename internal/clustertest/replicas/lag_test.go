@@ -21,7 +21,9 @@ func TestFilesAreRefusedOfflineWhileTheRootMayHaveBeenReplaced(t *testing.T) {
 		m2 := c.Servers()[1]
 		m2.Containers.RealRoots = true
 		fixture.Must(t, m2.Run(c.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "stop"}))
-		held, done := &fixture.HeldPoint{Point: instances.PointVolumeCreated, Caught: make(chan struct{}), Release: make(chan error, 1)}, make(chan error)
+		held, done := &fixture.HeldPoint{
+			Point: instances.PointVolumeCreated, Caught: make(chan struct{}), Release: make(chan error, 1),
+		}, make(chan error)
 		c.Hold.Store(held)
 		go func() { done <- m2.Run(c.Context(), "PUT", "/1.0/instances/c1", api.InstancePut{Restore: "before"}) }()
 		<-held.Caught

@@ -36,7 +36,9 @@ func (c *failoverCluster) unpin() {
 
 func (c *failoverCluster) awaitHolder(s *clustertest.Server) {
 	c.t.Helper()
-	c.within(3*time.Minute, s.Host+" holds the replica", func() bool { return c.third.View().MemberName(c.replication(c.id).Holder) == s.Host })
+	c.within(3*time.Minute, s.Host+" holds the replica", func() bool {
+		return c.third.View().MemberName(c.replication(c.id).Holder) == s.Host
+	})
 	c.awaitState(c.third, api.FailoverProtected, "")
 }
 
@@ -117,11 +119,14 @@ func TestHolderThatIsNotReadyDoesNotTakeOver(t *testing.T) {
 			})
 			c.unpin()
 			c.holder.PowerCut()
-			c.within(3*time.Minute, "the holder changes", func() bool { return c.third.View().MemberName(c.replication(c.id).Holder) == "m1" })
+			c.within(3*time.Minute, "the holder changes", func() bool {
+				return c.third.View().MemberName(c.replication(c.id).Holder) == "m1"
+			})
 		},
 		"an evacuated holder is replaced": func(c *failoverCluster) {
 			c.unpin()
-			fixture.Must(c.t, c.third.Run(c.Context(), "POST", "/1.0/cluster/members/m3/state", api.ClusterMemberStatePost{Action: "evacuate"}))
+			post := api.ClusterMemberStatePost{Action: "evacuate"}
+			fixture.Must(c.t, c.third.Run(c.Context(), "POST", "/1.0/cluster/members/m3/state", post))
 			c.awaitHolder(c.third)
 		},
 	})

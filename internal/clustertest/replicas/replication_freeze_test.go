@@ -85,7 +85,8 @@ func TestLongFreezeRaisesAWarningUntilItsCauseIsGone(t *testing.T) {
 			t.Helper()
 			c.Eventually("the warning follows the rounds", func() error {
 				open := c.Leader().View().OpenWarnings(state.WarnFreeze)
-				if len(open) != want || want > 0 && !strings.Contains(open[0].Message, "c1: a replication round froze the container for 2.4s") {
+				if len(open) != want ||
+					want > 0 && !strings.Contains(open[0].Message, "c1: a replication round froze the container for 2.4s") {
 					return fmt.Errorf("the warnings are %v", open)
 				}
 				return nil
@@ -125,7 +126,8 @@ func TestDeletionsSucceedWhileARoundReadsASnapshot(t *testing.T) {
 		"volume": {volumeSnapshots, func(f replicaCluster) error {
 			m2 := f.Owner()
 			detach := map[string]any{"devices": map[string]any{"data": map[string]string{"type": "none"}}}
-			return errors.Join(m2.Do(f.Context(), "PATCH", "/1.0/instances/c1", detach, nil), m2.Do(f.Context(), "DELETE", fixture.CustomVolumes+"/data", nil, nil))
+			return errors.Join(m2.Do(f.Context(), "PATCH", "/1.0/instances/c1", detach, nil),
+				m2.Do(f.Context(), "DELETE", fixture.CustomVolumes+"/data", nil, nil))
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -166,7 +168,9 @@ func TestTakeoverDuringARestoreLeavesNoSpareRoot(t *testing.T) {
 			fixture.Virtual(t, func(t *testing.T) {
 				c := newReplicaCluster(t)
 				m1, m2, m3 := c.Servers()[0], c.Servers()[1], c.Servers()[2]
-				held, done := &fixture.HeldPoint{Point: point, Caught: make(chan struct{}), Release: make(chan error, 1)}, make(chan error, 1)
+				held, done := &fixture.HeldPoint{
+					Point: point, Caught: make(chan struct{}), Release: make(chan error, 1),
+				}, make(chan error, 1)
 				c.Hold.Store(held)
 				go func() { done <- m2.Run(c.Context(), "PUT", "/1.0/instances/c1", api.InstancePut{Restore: "before"}) }()
 				select {

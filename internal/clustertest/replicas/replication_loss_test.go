@@ -31,7 +31,8 @@ func (c replicaCluster) attachLogs() {
 
 func (c replicaCluster) setLogsDevice(instance string, device api.ConfigMap) {
 	c.T.Helper()
-	fixture.Must(c.T, c.Leader().Do(c.Context(), "PATCH", "/1.0/instances/"+instance, map[string]any{"devices": map[string]api.ConfigMap{"logs": device}}, nil))
+	patch := map[string]any{"devices": map[string]api.ConfigMap{"logs": device}}
+	fixture.Must(c.T, c.Leader().Do(c.Context(), "PATCH", "/1.0/instances/"+instance, patch, nil))
 }
 
 // requireLogs requires that a member has the marker of "logs" in a directory of the pool, once the cleanups have had time.
@@ -66,7 +67,12 @@ func TestReplacementWithoutOneOfThePoolsPromotesTheWholeReplica(t *testing.T) {
 				losePool(t, m2, lost)
 				fixture.Must(t, os.RemoveAll(filepath.Join(m2.Dir(), "database")))
 				m2.MustStart()
-				put := api.ClusterPut{Cluster: api.Cluster{Enabled: true}, ServerAddress: m2.Address(), ClusterToken: fixture.ReplacementToken(m1, "m2"), DiscardMissing: true}
+				put := api.ClusterPut{
+					Cluster:        api.Cluster{Enabled: true},
+					ServerAddress:  m2.Address(),
+					ClusterToken:   fixture.ReplacementToken(m1, "m2"),
+					DiscardMissing: true,
+				}
 				fixture.Must(t, m2.Run(c.Context(), "PUT", "/1.0/cluster", put))
 				c.requireLogs(m3, "custom/default_logs")
 				c.requireData("c1", "first")
@@ -85,8 +91,11 @@ func TestReplacementAsksBeforeItDropsADivergedCopy(t *testing.T) {
 		c.crash(m2)
 		fixture.Must(t, c.post(m1, api.ReplicaTakeOver))
 		fresh := c.AddServer(clustertest.WithRealPools)
-		put := api.ClusterPut{Cluster: api.Cluster{Enabled: true}, ServerAddress: fresh.Address(), ClusterToken: fixture.ReplacementToken(m1, "m2")}
-		if err := fresh.Run(c.Context(), "PUT", "/1.0/cluster", put); !errors.Is(err, api.InUse) || !strings.Contains(err.Error(), "diverged copy of instance c1") {
+		put := api.ClusterPut{
+			Cluster: api.Cluster{Enabled: true}, ServerAddress: fresh.Address(), ClusterToken: fixture.ReplacementToken(m1, "m2"),
+		}
+		if err := fresh.Run(c.Context(), "PUT", "/1.0/cluster", put); !errors.Is(err, api.InUse) ||
+			!strings.Contains(err.Error(), "diverged copy of instance c1") {
 			t.Errorf("the join ended with %v", err)
 		}
 	})
@@ -114,12 +123,15 @@ func TestTakeoverCancelsTheRemovalOfTheHolder(t *testing.T) {
 		c.Hold.Store(held)
 		fixture.Must(t, m1.Propose(c.Context(), state.KindMemberRemove, state.MemberRemove{ID: mustMember(t, m1, "m3").ID}))
 		<-held.Caught
-		c.Eventually("the fourth member votes", func() error { return map[bool]error{true: errors.New("not yet")}[slices.Contains(m1.Voters(), "m3")] })
+		c.Eventually("the fourth member votes", func() error {
+			return map[bool]error{true: errors.New("not yet")}[slices.Contains(m1.Voters(), "m3")]
+		})
 		c.crash(m2)
 		held.Release <- errors.New("no space left")
 		fixture.Must(t, c.post(m1, api.ReplicaTakeOver))
 		time.Sleep(time.Minute)
-		if c.requireData("c1", "first"); mustMember(t, m1, "m3").Removal != nil || len(m3.Containers.Running()) != 1 {
+		c.requireData("c1", "first")
+		if mustMember(t, m1, "m3").Removal != nil || len(m3.Containers.Running()) != 1 {
 			t.Errorf("m3 runs %v, and has the row %+v", m3.Containers.Running(), mustMember(t, m1, "m3"))
 		}
 	})
@@ -186,10 +198,13 @@ func TestDivergedCopyOnAFailedPoolCanBeDiscarded(t *testing.T) {
 		m2.MustStart()
 		c.awaitUnavailable(m2, "local")
 		url := "/1.0/diverged-copies/" + c.diverged()[0].ID
-		if err := m1.Run(c.Context(), "POST", url, api.DivergedCopyPost{Name: "old"}); !errors.Is(err, api.Unavailable) || !strings.Contains(err.Error(), "storage pool") {
+		body := api.DivergedCopyPost{Name: "old"}
+		if err := m1.Run(c.Context(), "POST", url, body); !errors.Is(err, api.Unavailable) ||
+			!strings.Contains(err.Error(), "storage pool") {
 			t.Errorf("a recovery: %v", err)
 		}
-		if fixture.Must(t, m1.Run(c.Context(), "DELETE", url, nil)); len(c.diverged()) > 0 {
+		fixture.Must(t, m1.Run(c.Context(), "DELETE", url, nil))
+		if len(c.diverged()) > 0 {
 			t.Errorf("%+v is left", c.diverged())
 		}
 	})
@@ -241,7 +256,9 @@ func TestFormerHolderKeepsAVolumeWhosePoolHasFailedOnTheOwner(t *testing.T) {
 		c.attachLogs()
 		c.failPool(m2, "fast")
 		c.configure(state.ReplicationTarget, "m1")
-		c.Eventually("there is a next holder", func() error { return map[bool]error{false: errors.New("not yet")}[c.replica().NextHolder == "m1"] })
+		c.Eventually("there is a next holder", func() error {
+			return map[bool]error{false: errors.New("not yet")}[c.replica().NextHolder == "m1"]
+		})
 		c.setLogsDevice("c1", api.ConfigMap{"type": "none"})
 		c.mustSync()
 		c.requireLogs(m3, "snapshots/round-*")

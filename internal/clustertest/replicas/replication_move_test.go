@@ -41,7 +41,8 @@ func (c replicaCluster) requireReplicated(holder *clustertest.Server, text strin
 	c.Eventually("the holder has the round that its row names", func() error {
 		r, _ = holder.View().Replication(r.Instance)
 		chain := state.ReplicaChain(r.Instance, r.Instance)
-		files, _ := filepath.Glob(filepath.Join(holder.Dir(), fmt.Sprintf("storage-pools/local/snapshots/round-%s-%d-*/rootfs/marker", chain, r.Last.Number)))
+		files, _ := filepath.Glob(filepath.Join(holder.Dir(),
+			fmt.Sprintf("storage-pools/local/snapshots/round-%s-%d-*/rootfs/marker", chain, r.Last.Number)))
 		if len(files) != 1 {
 			return fmt.Errorf("it has %q", files)
 		}

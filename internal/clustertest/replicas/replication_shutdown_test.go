@@ -57,7 +57,9 @@ func TestStopStartsARound(t *testing.T) {
 		c.writeAtExit(m2, "at the exit")
 		before := c.replica().Round
 		fixture.Must(t, m1.Run(c.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "stop"}))
-		c.Eventually("a round is committed", func() error { return map[bool]error{true: errors.New("not yet")}[c.replica().Round == before] })
+		c.Eventually("a round is committed", func() error {
+			return map[bool]error{true: errors.New("not yet")}[c.replica().Round == before]
+		})
 		c.crash(m2)
 		fixture.Must(t, c.post(m1, api.ReplicaTakeOver))
 		c.requireData("c1", "at the exit")

@@ -19,7 +19,8 @@ import (
 	"incusd/internal/workload/replication"
 )
 
-// A replicaCluster is a fixture.MoveCluster whose c1 runs on m2, and is replicated to m3. The interval is long, so only the tests start rounds.
+// A replicaCluster is a fixture.MoveCluster whose c1 runs on m2, and is replicated to m3. The interval is long, so
+// only the tests start rounds.
 type replicaCluster struct{ *fixture.MoveCluster }
 
 func newReplicaCluster(t *testing.T) replicaCluster {
@@ -113,7 +114,9 @@ func (c replicaCluster) diverged() (all []api.DivergedCopy) {
 func (c replicaCluster) crash(s *clustertest.Server) {
 	s.Kill()
 	s.Containers.PowerCut()
-	c.Eventually("the member is offline", func() error { return map[bool]error{false: errors.New("it is online")}[c.Leader().Offline(s.Host)] })
+	c.Eventually("the member is offline", func() error {
+		return map[bool]error{false: errors.New("it is online")}[c.Leader().Offline(s.Host)]
+	})
 }
 
 // crashAt kills the first member that reaches a failpoint during trigger, and returns it.
@@ -168,7 +171,9 @@ func TestTakeoverKeepsTheOwnersWritesAndReversesTheRoles(t *testing.T) {
 		c.Net.Isolate("m2", "m1", "m3") // it boots with a row that still names it as the owner
 		m2.MustStart()
 		time.Sleep(20 * time.Second)
-		if err := m2.Run(c.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "start"}); !errors.Is(err, api.NoQuorum) || len(m2.Containers.Running()) > 0 {
+		put := api.InstanceStatePut{Action: "start"}
+		if err := m2.Run(c.Context(), "PUT", "/1.0/instances/c1/state", put); !errors.Is(err, api.NoQuorum) ||
+			len(m2.Containers.Running()) > 0 {
 			t.Fatalf("the former owner runs %v; a local start: %v", m2.Containers.Running(), err)
 		}
 		c.Net.Heal()
@@ -209,7 +214,9 @@ func TestLostHolderIsReplacedAndARemovedOwnerLosesNoInstance(t *testing.T) {
 		fixture.Must(t, m3.Do(c.Context(), "DELETE", "/1.0/cluster/members/m2?force=1", nil, nil))
 		c.requireRoles("m1", "m3")
 		c.requireData("c1", "first")
-		if !slices.ContainsFunc(m1.View().AuditAfter(0), func(e *api.AuditEntry) bool { return e.Action == "promote" && e.Detail == state.PromotedByRemoval }) {
+		if !slices.ContainsFunc(m1.View().AuditAfter(0), func(e *api.AuditEntry) bool {
+			return e.Action == "promote" && e.Detail == state.PromotedByRemoval
+		}) {
 			t.Error("the audit log lacks the promotion")
 		}
 	})
@@ -220,7 +227,8 @@ func TestEvacuationUsesTheReplicaAndMovesKeepIt(t *testing.T) {
 		c := newReplicaCluster(t)
 		m1 := c.Servers()[0]
 		c.write("evacuated")
-		fixture.Must(t, m1.Run(c.Context(), "POST", "/1.0/cluster/members/m2/state", api.ClusterMemberStatePost{Action: "evacuate", Mode: "migrate"}))
+		body := api.ClusterMemberStatePost{Action: "evacuate", Mode: "migrate"}
+		fixture.Must(t, m1.Run(c.Context(), "POST", "/1.0/cluster/members/m2/state", body))
 		c.requireRoles("m3", "m2")
 		fixture.Must(t, m1.Run(c.Context(), "POST", "/1.0/cluster/members/m2/state", api.ClusterMemberStatePost{Action: "restore"}))
 		c.requireRoles("m2", "m3")
@@ -256,7 +264,9 @@ func TestRoundsShareTheirCommitsAndReportFailures(t *testing.T) {
 			c.Eventually("all replicas are "+want, func() error {
 				var all []api.Replica
 				fixture.Must(t, owner.Do(c.Context(), "GET", "/1.0/replicas?recursion=1", nil, &all))
-				if len(all) != instances || slices.ContainsFunc(all, func(r api.Replica) bool { return r.State != want || !strings.Contains(r.Failure, failure) }) {
+				if len(all) != instances || slices.ContainsFunc(all, func(r api.Replica) bool {
+					return r.State != want || !strings.Contains(r.Failure, failure)
+				}) {
 					return fmt.Errorf("they are %+v", all)
 				}
 				return nil
@@ -296,7 +306,8 @@ func TestHolderLeavesTheOwnersFailureDomainAndSurvivesAQuorumRecovery(t *testing
 		fixture.Must(t, m1.Recover(c.Context(), true, nil))
 		m1.MustStart()
 		fixture.Must(t, c.post(c.Leader(), api.ReplicaTakeOver))
-		if c.requireData("c1", "first"); len(m1.Containers.Running()) != 1 {
+		c.requireData("c1", "first")
+		if len(m1.Containers.Running()) != 1 {
 			t.Error("the promoted container does not run")
 		}
 	})
@@ -343,7 +354,8 @@ func TestFreezeOfARoundIsNotShown(t *testing.T) {
 		for want, freeze := range []func(context.Context, string) error{m2.Containers.Hold, m2.Containers.Freeze} {
 			fixture.Must(t, freeze(c.Context(), id))
 			var i api.Instance
-			if fixture.Must(t, m2.Do(c.Context(), "GET", "/1.0/instances/c1", nil, &i)); i.Status != []string{"Running", "Frozen"}[want] {
+			fixture.Must(t, m2.Do(c.Context(), "GET", "/1.0/instances/c1", nil, &i))
+			if i.Status != []string{"Running", "Frozen"}[want] {
 				t.Errorf("after freeze %d the status is %s", want, i.Status)
 			}
 			fixture.Must(t, m2.Containers.Release(id))
@@ -385,7 +397,8 @@ func TestReplicaOfAForgottenInstanceIsSalvaged(t *testing.T) {
 		}
 		fixture.Must(t, fixture.CheckPools(m3))
 		for n, file := range []string{"rootfs/marker", "marker"} {
-			if data, err := os.ReadFile(filepath.Join(m3.Dir(), "storage-pools", slices.Sorted(slices.Values(copies))[n], file)); string(data) != "first" {
+			path := filepath.Join(m3.Dir(), "storage-pools", slices.Sorted(slices.Values(copies))[n], file)
+			if data, err := os.ReadFile(path); string(data) != "first" {
 				t.Errorf("a copy has %q: %v", data, err)
 			}
 		}
@@ -405,7 +418,8 @@ func TestHolderPassesOnItsReplicaBeforeItLeaves(t *testing.T) {
 			fixture.Must(t, m2.Do(c.Context(), "DELETE", "/1.0/cluster/members/"+step.leaves.Host, nil, nil))
 			var r api.Replica
 			fixture.Must(t, m2.Do(c.Context(), "GET", "/1.0/instances/c1/replica", nil, &r))
-			if r.Holder != step.holder || r.HolderOnline != (r.Holder != "") || (r.AgeSeconds >= 0) != r.HolderOnline || time.Since(begun) > 20*time.Second {
+			if r.Holder != step.holder || r.HolderOnline != (r.Holder != "") ||
+				(r.AgeSeconds >= 0) != r.HolderOnline || time.Since(begun) > 20*time.Second {
 				t.Errorf("%s has left after %v, and the replica is %+v", step.leaves.Host, time.Since(begun), r)
 			}
 			if left, _ := filepath.Glob(filepath.Join(step.leaves.Dir(), "storage-pools/*/snapshots/*")); len(left) > 0 {

@@ -35,7 +35,8 @@ func newUndoCluster(t *testing.T) undoCluster {
 	c.m1, c.m2, c.m3 = c.Servers()[0], c.Servers()[1], c.Servers()[2]
 	c.write("unreplicated")
 	expiry := time.Now().Add(1000 * time.Hour)
-	fixture.Must(t, c.m2.Run(c.Context(), "POST", "/1.0/instances/c1/snapshots", api.InstanceSnapshotsPost{Name: "late", ExpiresAt: &expiry}))
+	post := api.InstanceSnapshotsPost{Name: "late", ExpiresAt: &expiry}
+	fixture.Must(t, c.m2.Run(c.Context(), "POST", "/1.0/instances/c1/snapshots", post))
 	c.before = fixture.InstanceRow(c.m2, "c1")
 	c.snapshots = c.m2.View().Snapshots(c.before.ID)
 	failOn(c.m3, "start", errors.New("no such cgroup"))
@@ -126,9 +127,11 @@ func TestTakeoverThatCannotStart(t *testing.T) {
 			c.requireNothingLeft()
 		},
 		"is undone with the snapshot before its start": func(c undoCluster) {
-			fixture.Must(c.T, c.m1.Do(c.Context(), "PATCH", "/1.0/profiles/default", map[string]any{"config": api.ConfigMap{"snapshots.schedule": "@startup"}}, nil))
+			patch := map[string]any{"config": api.ConfigMap{"snapshots.schedule": "@startup"}}
+			fixture.Must(c.T, c.m1.Do(c.Context(), "PATCH", "/1.0/profiles/default", patch, nil))
 			c.failTakeover("no such cgroup")
-			fixture.Must(c.T, c.m1.Do(c.Context(), "PATCH", "/1.0/profiles/default", map[string]any{"config": api.ConfigMap{"snapshots.schedule": ""}}, nil))
+			body := map[string]any{"config": api.ConfigMap{"snapshots.schedule": ""}}
+			fixture.Must(c.T, c.m1.Do(c.Context(), "PATCH", "/1.0/profiles/default", body, nil))
 			if len(c.m3.View().Snapshots(c.before.ID)) < 2 {
 				c.T.Fatal("the start has taken no snapshot")
 			}

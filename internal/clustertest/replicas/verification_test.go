@@ -21,7 +21,8 @@ import (
 func damageMarkers(t *testing.T, s *clustertest.Server, pattern string) {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(s.Dir(), "storage-pools/local/snapshots", pattern))
-	if fixture.Must(t, err); len(files) == 0 {
+	fixture.Must(t, err)
+	if len(files) == 0 {
 		t.Fatalf("%s has no %s", s.Host, pattern)
 	}
 	for _, path := range files {
@@ -90,7 +91,8 @@ func TestSwitchoverToADamagedReplicaFailsUntilThatIsRepaired(t *testing.T) {
 		fixture.Must(t, m1.Run(c.Context(), "POST", "/1.0/instances/c1/snapshots", api.InstanceSnapshotsPost{Name: "marked"}))
 		c.mustSync()
 		damageMarkers(t, m3, "*/rootfs/marker")
-		requireDiffers(t, c.post(m1, api.ReplicaSwitchOver), `c1/marked differs from its source: "/rootfs/marker"`, "incus replica verify c1")
+		requireDiffers(t, c.post(m1, api.ReplicaSwitchOver),
+			`c1/marked differs from its source: "/rootfs/marker"`, "incus replica verify c1")
 		c.requireData("c1", "first")
 
 		c.awaitRepair()
@@ -115,7 +117,8 @@ func TestVerifyRepairsEveryVolumeOfAReplica(t *testing.T) {
 		damageMarkers(t, m3, "round-*/rootfs/marker")
 		damageMarkers(t, m3, "round-*/marker")
 		fixture.Must(t, c.post(m1, api.ReplicaVerify))
-		if r := c.replica(); r.State != api.ReplicaCurrent || r.VerifiedAt.IsZero() || !strings.Contains(r.Difference, `"/rootfs/marker" has other content. The copy of data`) {
+		if r := c.replica(); r.State != api.ReplicaCurrent || r.VerifiedAt.IsZero() ||
+			!strings.Contains(r.Difference, `"/rootfs/marker" has other content. The copy of data`) {
 			t.Fatalf("after the repair: %+v", r)
 		}
 		c.awaitDifferenceWarning("check the disks of m3")
