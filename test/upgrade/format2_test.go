@@ -14,11 +14,12 @@ import (
 
 func TestFormat2ClusterIsUpgradedUnderARunningContainer(t *testing.T) {
 	servers.NeedContainers(t)
-	if servers.Need(t, "dnsmasq", "nft"); !ownnet.Inside() {
+	servers.Need(t, "dnsmasq", "nft")
+	if !ownnet.Inside() {
 		t.Skip("the test has no network of its own")
 	}
 	t.Parallel()
-	members := servers.New(t, buildReleased(t, format2), 3)
+	members := servers.New(t, buildReleased(t, release020), 3)
 	first, share := members[0], t.TempDir()
 	incus := func(line string) string { return first.Incus(strings.Fields(line)...) }
 	refused := func(line, want string) {
@@ -74,12 +75,14 @@ func TestFormat2ClusterIsUpgradedUnderARunningContainer(t *testing.T) {
 	}
 	members[2].Restart(members[2].Bin) // which reads its snapshot and log again
 	for _, s := range members {
-		if got := s.Incus("list", "-c", "ns", "-f", "csv", "to-") + s.Incus("file", "pull", "to-old/marker", "-"); got != "to-new,RUNNING\nto-old,RUNNINGkept" {
+		if got := s.Incus("list", "-c", "ns", "-f", "csv", "to-") + s.Incus("file",
+			"pull", "to-old/marker", "-"); got != "to-new,RUNNING\nto-old,RUNNINGkept" {
 			t.Errorf("through %s: %q", s.Name, got)
 		}
 	}
 	refused("config set to-new placement.group=a", "all members")
-	if said, err := first.Try(t.Context(), "cluster", "evacuate", "m3", "--force"); err != nil || !strings.Contains(said, "finish the upgrade") {
+	if said, err := first.Try(t.Context(), "cluster", "evacuate", "m3", "--force"); err != nil ||
+		!strings.Contains(said, "finish the upgrade") {
 		t.Errorf("an evacuation says %q, %v", said, err)
 	}
 	if got := incus("list -c sL -f csv to-old"); got != "STOPPED,m3" {
@@ -95,14 +98,16 @@ func TestFormat2ClusterIsUpgradedUnderARunningContainer(t *testing.T) {
 	incus("export exported " + archive)
 	incus("storage volume export local v " + volumeArchive)
 	incus("import " + archive + " imported")
-	if got := members[1].Incus("list", "-c", "nL", "-f", "csv", "imported") + incus("storage volume file pull local v/f -"); got != "imported,m1kept" {
+	if got := members[1].Incus("list", "-c", "nL", "-f", "csv",
+		"imported") + incus("storage volume file pull local v/f -"); got != "imported,m1kept" {
 		t.Errorf("imported instance and volume file: %q", got)
 	}
 	for _, line := range []string{
 		"snapshot create imported", "storage volume snapshot create local v", "storage volume copy local/v local/copy",
 		"storage volume import local " + volumeArchive + " copy", "storage volume import local " + volumeArchive + " --target m2",
 		"import " + archive + " elsewhere --target m2", "query -X POST -d {} /1.0/instances/imported/backups",
-		"config set c replication.interval=1m", "profile set default replication.interval=1m", "create tiny r --target m1 -c replication.target=m2",
+		"config set c replication.interval=1m", "profile set default replication.interval=1m",
+		"create tiny r --target m1 -c replication.target=m2",
 		"project set t restricted.replication.interval=5m",
 	} {
 		refused(line+" --verbose", "upgrade_unfinished")
@@ -112,7 +117,8 @@ func TestFormat2ClusterIsUpgradedUnderARunningContainer(t *testing.T) {
 	for _, s := range members[:2] { // the old member ignores the field
 		add := exec.CommandContext(t.Context(), filepath.Join(binaries.Dir, "incus"), "cluster", "add", "w", "--witness", "--verbose")
 		add.Env = s.Env()
-		if said, _ := add.CombinedOutput(); !strings.Contains(string(said), "upgrade_unfinished") || incus("cluster list-tokens -f csv") != "" {
+		if said, _ := add.CombinedOutput(); !strings.Contains(string(said), "upgrade_unfinished") ||
+			incus("cluster list-tokens -f csv") != "" {
 			t.Errorf("a witness through %s: %s", s.Name, said)
 		}
 	}
@@ -125,7 +131,8 @@ func TestFormat2ClusterIsUpgradedUnderARunningContainer(t *testing.T) {
 		return err
 	})
 	first.Restart(binaries.Dir)
-	if incus("config set c cloud-init.user-data=b"); incus(cloudInitID) == id {
+	incus("config set c cloud-init.user-data=b")
+	if incus(cloudInitID) == id {
 		t.Error("the cloud-init ID is not renewed")
 	}
 	if now := incus("list -c p4 -f csv c"); now != running {
@@ -136,7 +143,8 @@ func TestFormat2ClusterIsUpgradedUnderARunningContainer(t *testing.T) {
 	}
 	incus("config device unset shifted d shift --project t")
 	incus("restart -f c")
-	if got := incus("exec c -- cat /v/f") + incus("image show tiny --project t"); !strings.HasPrefix(got, "kept") || !strings.Contains(got, "- web") {
+	if got := incus("exec c -- cat /v/f") + incus("image show tiny --project t"); !strings.HasPrefix(got, "kept") ||
+		!strings.Contains(got, "- web") {
 		t.Errorf("volume and image: %s", got)
 	}
 

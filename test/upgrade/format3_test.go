@@ -24,12 +24,13 @@ func storeFormat(s *servers.Server) string {
 
 func TestFormat3ClusterIsUpgradedWithMovesAndReplicas(t *testing.T) {
 	servers.NeedContainers(t)
-	if servers.Need(t, "dnsmasq", "nft"); !ownnet.Inside() {
+	servers.Need(t, "dnsmasq", "nft")
+	if !ownnet.Inside() {
 		t.Skip("the test has no network of its own")
 	}
 	t.Parallel()
-	members := servers.New(t, buildReleased(t, format3), 3)
-	first, second := members[0], members[1]
+	members := servers.New(t, buildReleased(t, release030), 3)
+	first, second, third := members[0], members[1], members[2]
 	incus := func(line string) string { return first.Incus(strings.Fields(line)...) }
 	expect := func(line, want string) {
 		t.Helper()
@@ -39,12 +40,13 @@ func TestFormat3ClusterIsUpgradedWithMovesAndReplicas(t *testing.T) {
 	}
 	write := func(instance, word string) { first.Incus("exec", instance, "--", "sh", "-c", "echo "+word+" >>/log") }
 
-	// a and b run throughout, and each is replicated to the other's member. c is moved.
+	// a and b run throughout, and each is protected by a replica on the other's member. c is moved.
 	servers.Form(members[:1])
 	for _, line := range []string{
 		"storage create local dir", "network create ov0 bridge.mode=overlay ipv4.address=10.8.0.1/24 ipv6.address=none",
 		"profile device add default root disk path=/ pool=local", "profile device add default eth0 nic network=ov0",
-		"profile set default boot.host_shutdown_timeout=1", "image import --alias tiny " + servers.TinyImage(t),
+		"profile set default boot.host_shutdown_timeout=1",
+		"image import --alias tiny " + servers.Image(t, holdableShutdown+hostNameService),
 	} {
 		incus(line)
 	}
@@ -62,12 +64,18 @@ func TestFormat3ClusterIsUpgradedWithMovesAndReplicas(t *testing.T) {
 	}
 	incus("replica sync a")
 	incus("replica sync b")
+	incus("config set a replication.failover=auto")
+	incus("config set b replication.failover=auto")
+	awaitProtected(first, "a", "b")
 	const listAddresses, listProcesses = "list -c n4 -f csv", "list -c np -f csv ^[ab]$"
 	addresses := servers.Await(t, `^(?:\w,10\.8\..*\n?){3}$`, func() string { return incus(listAddresses) })
 	processes, before := incus(listProcesses), content(t, first)
+	checkForward := forwardTo(first, "a", "b")
 
 	// Rounds and moves work from the new build to the old one, and back.
 	first.Restart(binaries.Dir)
+	awaitProtected(first, "a", "b")
+	checkForward(members...)
 	for _, name := range instances {
 		write(name, "mixed")
 		second.Incus("snapshot", "create", name, "mixed")
@@ -93,9 +101,12 @@ func TestFormat3ClusterIsUpgradedWithMovesAndReplicas(t *testing.T) {
 		expect("list -c LS -f csv d", s.Name+",1")
 		incus("delete d")
 	}
-	if said, err := first.Try(t.Context(), "storage", "create", "new", "dir"); err == nil || !strings.Contains(said, "new dir --target MEMBER") {
+	if said, err := first.Try(t.Context(), "storage", "create", "new", "dir"); err == nil ||
+		!strings.Contains(said, "new dir --target MEMBER") {
 		t.Errorf("a creation in one step says %q, %v", said, err)
 	}
+	requireFailoverKeysRefused(members, first)
+	requireFailoverKeysRefused(members, second)
 	if format := storeFormat(first); format != "3" {
 		t.Errorf("the mixed cluster has the format %s", format)
 	}
@@ -109,9 +120,9 @@ func TestFormat3ClusterIsUpgradedWithMovesAndReplicas(t *testing.T) {
 		t.Fatalf("cannot damage the replica in %q", damaged)
 	}
 
-	for _, s := range members[1:] {
-		s.Restart(binaries.Dir)
-	}
+	upgradeSourceOfMove(third, second, "c")
+	requireFailoverKeysRefused(members, second)
+	ownerOfC := upgradeTargetOfMove(third, second, "c")
 	for _, s := range members {
 		servers.Await(t, `^4$`, func() string { return storeFormat(s) })
 		servers.Eventually(t, s.Name+" has everything", func() error { return same(before, s) })
@@ -120,13 +131,25 @@ func TestFormat3ClusterIsUpgradedWithMovesAndReplicas(t *testing.T) {
 		return strings.Join(strings.Fields(incus("replica show a")), " ")
 	})
 	servers.Await(t, `verified_at`, func() string { return incus("replica show b") })
+	awaitProtected(first, "a", "b")
+	checkForward(members...)
 	expect(listProcesses, processes)
+	for _, setting := range failoverSettings {
+		incus("config set " + setting)
+		key, value, _ := strings.Cut(setting, "=")
+		if got := second.Incus("config", "get", key); got != value {
+			t.Errorf("%s is %q after the upgrade, want %s", key, got, value)
+		}
+	}
+	servers.Await(t, `failover_timeout: 40`, func() string { return incus("replica show a") })
 
 	// The switchovers send only what has changed since the rounds of the mixed cluster.
 	incus("replica promote a")
 	incus("replica promote b")
-	expect("list -c nsLS -f csv", "a,RUNNING,m2,2\nb,RUNNING,m1,2\nc,RUNNING,m3,2")
+	expect("list -c nsLS -f csv", "a,RUNNING,m2,2\nb,RUNNING,m1,2\nc,RUNNING,"+ownerOfC.Name+",2")
+	awaitProtected(first, "a", "b")
 	servers.Await(t, "^"+regexp.QuoteMeta(addresses)+"$", func() string { return incus(listAddresses) })
+	checkForward(members...)
 	for name, log := range map[string]string{"a": "old\nmixed", "b": "old\nmixed", "c": "old\nmixed\nmoved"} {
 		expect("exec "+name+" -- cat /log", log)
 		incus("snapshot restore " + name + " old")

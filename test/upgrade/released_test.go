@@ -9,14 +9,14 @@ import (
 	"incusd/test/servers"
 )
 
-// The released commits, whose clusters must open in every later version.
+// The commits of the releases, whose clusters must open in every later version. A clone may have no tags.
 const (
-	format1 = "450886d52e8a6188336fa547484c29343477de61"
-	format2 = "919139ca7fdb9337913fda25cd209c3c4b8bf37a"
-	format3 = "8d79d808b0d4a8cfb551261d56f4ae2ed6dd1dd6"
+	release010 = "450886d52e8a6188336fa547484c29343477de61" // store format 1
+	release020 = "919139ca7fdb9337913fda25cd209c3c4b8bf37a" // store format 2
+	release030 = "8d79d808b0d4a8cfb551261d56f4ae2ed6dd1dd6" // store format 3
 )
 
-// buildReleased returns a folder with the programs of the released commit. It skips the test where the
+// buildReleased returns a directory with the programs of the released commit. It skips the test where the
 // commit is missing, as in a shallow clone or in sources without git.
 func buildReleased(t *testing.T, released string) string {
 	t.Helper()
@@ -34,6 +34,7 @@ func buildReleased(t *testing.T, released string) string {
 	}
 	servers.Must(t, root, nil, "git", "archive", "--format=tar", "--output="+archive, released)
 	servers.Must(t, source, nil, "tar", "-xf", archive)
-	servers.Must(t, source, []string{"CGO_ENABLED=0"}, "go", "build", "-trimpath", "-buildvcs=false", "-o", dir+"/", "./cmd/incusd", "./cmd/incus")
+	servers.Must(t, source, []string{"CGO_ENABLED=0"},
+		"go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o", dir+"/", "./cmd/incusd", "./cmd/incus")
 	return dir
 }

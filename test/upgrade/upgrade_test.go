@@ -23,14 +23,14 @@ func TestMain(m *testing.M) {
 }
 
 func TestReleasedDataStayWhole(t *testing.T) {
-	bin := buildReleased(t, format1)
+	bin := buildReleased(t, release010)
 	t.Run("of a cluster", func(t *testing.T) { upgradeCluster(t, bin) })
 	t.Run("of a server alone", func(t *testing.T) { upgradeAlone(t, bin) })
 	t.Run("of a server that was changed often", func(t *testing.T) { upgradeGrown(t, bin) })
 }
 
 // upgradeCluster takes a released cluster with something of everything in it to the present build,
-// member by member and under writes. One member is away meanwhile, and comes back as it was.
+// member by member and under writes. One member is offline meanwhile, and returns with the old build.
 func upgradeCluster(t *testing.T, bin string) {
 	all := servers.New(t, bin, 5)
 	members := all[:3]
@@ -44,7 +44,7 @@ func upgradeCluster(t *testing.T, bin string) {
 	members[0].Restart(binaries.Dir)
 	members[2].Start()
 	w.GoesOn()
-	servers.Eventually(t, "the member that was away catches up", func() error { return same(before, members[2]) })
+	servers.Eventually(t, "the member that was offline catches up", func() error { return same(before, members[2]) })
 
 	versions := func() string { return members[0].Incus("cluster", "list", "-c", "nv", "-f", "csv") }
 	for _, leader := range members[:2] { // one of each build
