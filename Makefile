@@ -24,9 +24,6 @@ EPISODES    = 2
 # The tests that `make test-vm` runs, as a pattern for `go test -run`; empty selects all.
 RUN         =
 
-# Packages whose tests start whole members or servers, which takes minutes: `make check` leaves them out.
-SLOW = /internal/clustertest/|/internal/raftstore$$|/test/(alerts|automation|cli|crash|hosts|histories|install|interop|random|roundtrip|upgrade|web)$$
-
 # Static binaries: no C library, no paths of the machine that built them, no symbols.
 GOBUILD = CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -ldflags "-s -w -X incusd/buildinfo.version=$(VERSION)"
 # With the same settings, other go commands reuse the packages that GOBUILD compiles.
@@ -69,19 +66,22 @@ package-%:
 	$(if $(CROSSBIN),GOARCH=$* $(GOBUILD) -o "$(CROSSBIN)/" ./cmd/incusd ./cmd/incus)
 	@BIN="$(BIN)" CROSSBIN="$(CROSSBIN)" GOARCH=$* DIST="$(DIST)" VERSION="$(VERSION)" scripts/package
 
-check: ## build, vet, formatting and the quick tests, in a few minutes
-	$(GO) build ./...
-	@$(MAKE) --no-print-directory vet
-	$(GO) test $$($(GO) list ./... | grep -vE '$(SLOW)')
+check: vet ## vet, formatting, the quick tests, and a cluster test of each feature
+	$(STATIC) GO="$(GO)" scripts/check
 
 test-tools: ## install the tools that some tests drive (Debian, as root)
 	scripts/test-tools
 	scripts/test-roots
 	scripts/incus-root || [ "$$CI" != true ]
 
-test: ## run all tests except those of test-vm, and list the skipped ones
-	@$(MAKE) --no-print-directory -j2 build test-tools
+test: ## run all tests except those of test-vm, and list the skipped ones; RACE=all has the race detector in the long ones too
+	@$(MAKE) --no-print-directory -j2 test-tools build test-compile
 	GO="$(GO)" INCUS_BIN_DIR="$(CURDIR)/bin" scripts/test
+
+# On a new machine, this uses the CPUs while test-tools downloads.
+.PHONY: test-compile
+test-compile:
+	GO="$(GO)" scripts/test compile
 
 test-vm: test-tools ## test in QEMU guests; RUN=PATTERN selects, VM_KEEP=1 keeps them up, VM_SUITE=bookworm is Debian 12
 	scripts/test-tools vm
