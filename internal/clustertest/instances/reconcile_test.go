@@ -69,7 +69,7 @@ func TestRestartCompletesAfterTheDaemonHasCancelledIt(t *testing.T) {
 	})
 }
 
-// Commit 919139c records a start only after it, so a crash before the upgrade leaves such a row. So does a recovery from
+// Release 0.2.0 records a start only after it, so a crash before the upgrade leaves such a row. So does a recovery from
 // a member that is behind.
 func TestRunningContainerWithAStoppedRowIsAdopted(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
