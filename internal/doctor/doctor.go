@@ -99,7 +99,9 @@ func healthOf(view *raftstore.View, contacts raftstore.Contacts) api.ClusterHeal
 			out.From, row.Build = m.Name, contacts.Build
 			if contacts.Leads {
 				out.Leader, row.Role = m.Name, "leader"
-				row.LastContactMS, row.MatchIndex, row.Lag = new(int64), &out.LastIndex, new(uint64)
+				row.LastContactMS = new(int64)
+				row.MatchIndex = &out.LastIndex
+				row.Lag = new(uint64)
 			}
 		case isKnown:
 			fillContact(&row, contact, contacts)

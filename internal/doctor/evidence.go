@@ -89,7 +89,8 @@ func diagnosisOf(e findings.Evidence) api.Diagnosis {
 		}
 		if m.ClockKnown {
 			offset := milliseconds(m.Offset)
-			row.ClockOffsetMS, row.ClockErrorMS = &offset, milliseconds(m.Error)
+			row.ClockOffsetMS = &offset
+			row.ClockErrorMS = milliseconds(m.Error)
 		}
 		out.Members = append(out.Members, row)
 	}

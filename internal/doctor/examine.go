@@ -59,7 +59,9 @@ func examinePeer(ctx context.Context, peer http.RoundTripper, m *state.Member, n
 	case err != nil:
 		out := examination{problem: findings.Problem(err), detail: err.Error()}
 		if !date.IsZero() { // a refusal has the time; a wrong clock may be its cause
-			out.offset, out.uncertain, out.clockKnown = date.Sub(received), received.Sub(sent)+time.Second, true
+			out.offset = date.Sub(received)
+			out.uncertain = received.Sub(sent) + time.Second
+			out.clockKnown = true
 		}
 		return out
 	case report.ID != m.ID: // possible because all members show the same certificate

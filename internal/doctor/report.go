@@ -57,7 +57,8 @@ func (r *Reporter) Report(ctx context.Context, asker string) api.MemberReport {
 		report.Peers = r.probe(ctx, store, members)
 	})
 	report.Host = <-host
-	report.Time, report.TookMS = r.Now(), milliseconds(time.Since(began))
+	report.Time = r.Now()
+	report.TookMS = milliseconds(time.Since(began))
 	return report
 }
 
@@ -100,12 +101,17 @@ func describe(report *api.MemberReport, view *raftstore.View, h raftstore.Health
 	}
 	for i, p := range report.Peers {
 		answers := h.Answers[p.ID]
-		report.Peers[i].Heartbeats, report.Peers[i].HeartbeatP90MS = answers.Count, milliseconds(answers.P90)
+		report.Peers[i].Heartbeats = answers.Count
+		report.Peers[i].HeartbeatP90MS = milliseconds(answers.P90)
 	}
 	report.Pauses = api.MemberPauses{Count: h.Pauses.Count, P90MS: milliseconds(h.Pauses.P90), P99MS: milliseconds(h.Pauses.P99)}
 	w, disk := h.Writes, &report.Disk
 	disk.Full = h.DiskFull
-	disk.Writes, disk.P50MS, disk.P99MS, disk.MaxMS, disk.StalledMS = w.Count, milliseconds(w.P50), milliseconds(w.P99), milliseconds(w.Max), milliseconds(w.Stalled)
+	disk.Writes = w.Count
+	disk.P50MS = milliseconds(w.P50)
+	disk.P99MS = milliseconds(w.P99)
+	disk.MaxMS = milliseconds(w.Max)
+	disk.StalledMS = milliseconds(w.Stalled)
 }
 
 // probed returns the members to try. In a small cluster these are all others. In a large one they are the voters, the
@@ -136,7 +142,8 @@ func (r *Reporter) probe(ctx context.Context, store *raftstore.Store, members []
 			if err == nil {
 				return
 			}
-			out[i].Problem, out[i].Detail = findings.Problem(err), err.Error()
+			out[i].Problem = findings.Problem(err)
+			out[i].Detail = err.Error()
 			if cause := r.Addresses.Lookup.Explain(ctx, m.Address, err); cause != "" {
 				out[i].Problem, out[i].Detail = api.ReachFailed, cause
 			}

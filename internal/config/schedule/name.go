@@ -31,7 +31,8 @@ func Name(pattern string, now time.Time) (name string, err error) {
 	case strings.Contains(pattern, "{%") || strings.Contains(boundedFilter.ReplaceAllString(pattern, ""), "|"):
 		return "", errors.New("a pattern may use creation_date and the filters date, time, lower, upper, cut and slice, but no tags")
 	}
-	if name = pattern; strings.Contains(pattern, "{{") {
+	name = pattern
+	if strings.Contains(pattern, "{{") {
 		if name, err = render(pattern, now); err != nil {
 			return "", fmt.Errorf("the pattern cannot be rendered: %w", err)
 		}

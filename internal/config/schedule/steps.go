@@ -39,7 +39,8 @@ func expandFields(fields []string) (expanded []string, never bool) {
 	var empty [5]bool
 	for n, field := range fields {
 		field = expandField(n, numbers.Replace(field))
-		if empty[n] = field == ""; empty[n] {
+		empty[n] = field == ""
+		if empty[n] {
 			field = "*"
 		}
 		expanded = append(expanded, field)

@@ -226,7 +226,8 @@ func address(version int) keys.Type {
 	return keys.Checked(fmt.Sprintf("IPv%d address", version), func(value string) error {
 		ip, err := netip.ParseAddr(value)
 		if net, netErr := netip.ParsePrefix(value); netErr == nil {
-			ip, err = net.Addr(), nil
+			ip = net.Addr()
+			err = nil
 		}
 		if err != nil || ip.Is4() != (version == 4) {
 			return fmt.Errorf("Invalid IP address %q", value)

@@ -119,7 +119,8 @@ func stamp(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 MST"
 
 // length returns a duration as text with two units at most.
 func length(t time.Duration) string {
-	switch t = max(t, 0); {
+	t = max(t, 0)
+	switch {
 	case t < 10*time.Second:
 		return t.Round(100 * time.Millisecond).String()
 	case t < time.Minute:

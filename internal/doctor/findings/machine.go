@@ -97,7 +97,8 @@ func (d *diagnosis) versions() {
 		if i == 0 {
 			oldest = m.Report.CommandVersion
 		}
-		oldest, newest = min(oldest, m.Report.CommandVersion), max(newest, m.Report.CommandVersion)
+		oldest = min(oldest, m.Report.CommandVersion)
+		newest = max(newest, m.Report.CommandVersion)
 	}
 	if len(byVersion) > 1 {
 		var parts, all []string

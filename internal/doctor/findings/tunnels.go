@@ -94,7 +94,8 @@ func describePaths(paths []tunnelPath) (members []string, phrase string) {
 	}
 	slices.Sort(members)
 	slices.Sort(pairs)
-	if pairs = slices.Compact(pairs); len(pairs) > maxPairs {
+	pairs = slices.Compact(pairs)
+	if len(pairs) > maxPairs {
 		pairs = append(pairs[:maxPairs], "in "+count(len(pairs)-maxPairs, "more pair"))
 	}
 	return slices.Compact(members), list(pairs)

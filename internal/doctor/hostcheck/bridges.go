@@ -22,8 +22,10 @@ func (c *Checker) checkBridges(ctx context.Context, view *state.View, member str
 	for _, e := range view.Entities(state.EntityNetwork) {
 		if part := e.Members[member]; network.TraitsOf(e.Type).OwnsBridge && !e.Deleting && part.Status == state.EntityCreated && part.Revision == e.Revision {
 			bridge := bridgeOf(e)
-			bridge.Tunnel, bridge.Published = tunnelOf(view, e, member), publications(view, e, member)
-			bridges, ids[e.Name] = append(bridges, bridge), e.ID
+			bridge.Tunnel = tunnelOf(view, e, member)
+			bridge.Published = publications(view, e, member)
+			bridges = append(bridges, bridge)
+			ids[e.Name] = e.ID
 		}
 	}
 	blocks, err := c.firewall.Check(ctx, bridges)

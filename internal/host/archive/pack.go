@@ -146,7 +146,8 @@ func (p *packer) extent(file *os.File, e extent) error {
 // inTar returns the header of an entry as a tar has it.
 func (p *packer) inTar(head *tar.Header) *tar.Header {
 	own := *head
-	own.Format, own.Name = tar.FormatPAX, path.Join(p.prefix, own.Name)
+	own.Format = tar.FormatPAX
+	own.Name = path.Join(p.prefix, own.Name)
 	if own.Typeflag == tar.TypeLink {
 		own.Linkname = path.Join(p.prefix, own.Linkname)
 	}

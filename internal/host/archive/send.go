@@ -40,10 +40,11 @@ func Send(ctx context.Context, top string, to io.Writer) error {
 	} else if !errors.As(err, new(lostError)) {
 		_ = s.send(item{Kind: failed, Why: err.Error()}) // err is the more useful error
 	}
-	if err2 := out.Flush(); err == nil {
-		err = err2
+	flushErr := out.Flush()
+	if err != nil {
+		return err
 	}
-	return err
+	return flushErr
 }
 
 type sender struct {
@@ -191,7 +192,8 @@ func (s *sender) entry(dir *os.File, name, at string) error {
 	case unix.S_IFIFO:
 		head.Typeflag = tar.TypeFifo
 	case unix.S_IFCHR:
-		if head.Typeflag = tar.TypeChar; info.Rdev != 0 {
+		head.Typeflag = tar.TypeChar
+		if info.Rdev != 0 {
 			return nil // 0:0 is an overlayfs whiteout
 		}
 	default:

@@ -55,7 +55,9 @@ func extentsOf(file *os.File, size int64) (extents []extent, stored int64, err e
 		if len(extents) == maxExtents-1 {
 			e.end = size
 		}
-		extents, stored, at = append(extents, e), stored+e.end-e.start, e.end
+		extents = append(extents, e)
+		stored += e.end - e.start
+		at = e.end
 	}
 	return extents, stored, nil
 }
@@ -158,7 +160,8 @@ func (t *Tree) allowSparse(name string, size int64) error {
 	if size > MaxSparse-t.sparse {
 		return TooSparse(name)
 	}
-	if t.sparse += size; t.Budget == nil {
+	t.sparse += size
+	if t.Budget == nil {
 		return nil
 	}
 	return t.Budget.AllowSparse(t.sparse)

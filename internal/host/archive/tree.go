@@ -304,7 +304,8 @@ func (t *Tree) file(base, name string, head *tar.Header, content io.Reader) (err
 func (t *Tree) directory(dir *os.File, name string, head *tar.Header) error {
 	late := lateDir{head.ModTime, strings.Clone(head.PAXRecords[attribute+inheritACL])} // or it would retain the whole header
 	t.dirs[strings.Clone(name)] = late
-	if t.pending += EntryCost/4 + len(name) + len(late.acl); t.pending > maxPending {
+	t.pending += EntryCost/4 + len(name) + len(late.acl)
+	if t.pending > maxPending {
 		t.pending = 0
 		if err := t.finish(func(at string) bool { return at == "." || strings.HasPrefix(name+"/", at+"/") }); err != nil {
 			return err

@@ -85,7 +85,8 @@ func (m IDMap) UnshiftDir(ctx context.Context, dir string) error {
 		if err := errors.Join(err, ctx.Err(), unix.Lstat(path, &info)); err != nil {
 			return err
 		}
-		if id := (inode{info.Dev, info.Ino}); info.Mode&unix.S_IFMT != unix.S_IFDIR && info.Nlink > 1 {
+		if info.Mode&unix.S_IFMT != unix.S_IFDIR && info.Nlink > 1 {
+			id := inode{info.Dev, info.Ino}
 			if done[id] {
 				return nil
 			}

@@ -83,7 +83,8 @@ func blocks(tables []*table, bridge string, flows []flow) []Block {
 		for _, d := range slices.Concat(drops(tables, f.request), drops(tables, f.reply)) {
 			owner, fix := d.remedy(bridge, f)
 			owners = appendNew(owners, owner)
-			services[owner], commands[owner] = appendNew(services[owner], f.service), appendNew(commands[owner], fix...)
+			services[owner] = appendNew(services[owner], f.service)
+			commands[owner] = appendNew(commands[owner], fix...)
 		}
 	}
 	var all []Block

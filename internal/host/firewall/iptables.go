@@ -55,13 +55,15 @@ func (t *table) iptablesRule(words []string) (r rule) {
 			r.verdict, r.target = goTo, value
 			return r
 		case option == "-j":
-			r.verdict, r.target = t.iptablesVerdict(value), value
+			r.verdict = t.iptablesVerdict(value)
+			r.target = value
 			return r
 		case field != "":
 			r.matches = append(r.matches, match{field, iptablesPatterns(field, value), negated})
 		case option == "--comment", option == "-m" && slices.Contains(optionModules, value):
 		default: // an unknown option or one of its arguments
-			r.matches, words = append(r.matches, match{}), words[1:]
+			r.matches = append(r.matches, match{})
+			words = words[1:]
 			continue
 		}
 		words = words[2:]

@@ -114,7 +114,8 @@ func (s nftSets) matches(left any, operator string, right any) []match {
 
 // elements returns the values of a set, of a list of flags, or a single value.
 func (s nftSets) elements(v any) (elements []any, ok bool) {
-	elements, ok = asList(v), true
+	elements = asList(v)
+	ok = true
 	if name, _ := v.(string); strings.HasPrefix(name, "@") {
 		elements, ok = s[name]
 	} else if kind, body := variant(v); kind == "set" {

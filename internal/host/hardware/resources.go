@@ -38,7 +38,9 @@ func (r reader) read() (*api.Resources, error) {
 	if err := errors.Join(err, err2, err3); err != nil {
 		return nil, fmt.Errorf("read host resources: %w", err)
 	}
-	out.Network, out.Storage, out.System = r.network(), r.storage(), r.system()
+	out.Network = r.network()
+	out.Storage = r.storage()
+	out.System = r.system()
 	out.PCI, out.GPU = r.pci()
 	out.USB = r.usb()
 	return out, nil
@@ -167,7 +169,9 @@ func (r reader) socket(cpu string, number uint64, infos []procfs.CPUInfo) *api.R
 	}
 	for _, info := range infos {
 		if info.PhysicalID == strconv.FormatUint(number, 10) || info.PhysicalID == "" {
-			s.Name, s.Vendor, s.Frequency = info.ModelName, info.VendorID, uint64(info.CPUMHz)
+			s.Name = info.ModelName
+			s.Vendor = info.VendorID
+			s.Frequency = uint64(info.CPUMHz)
 			break
 		}
 	}

@@ -112,7 +112,8 @@ func (m *Manager) checkServer(ctx context.Context, before, n Network) error {
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "dnsmasq", append(args, "--test", "--conf-file=-")...)
 	said := new(tailBuffer)
-	cmd.Stdin, cmd.Stderr = strings.NewReader(n.Config["raw.dnsmasq"]+"\n"), said
+	cmd.Stdin = strings.NewReader(n.Config["raw.dnsmasq"] + "\n")
+	cmd.Stderr = said
 	err = cmd.Run()
 	var exit *exec.ExitError
 	switch {

@@ -102,7 +102,8 @@ func (s *server) run(first chan<- error) {
 		case served:
 			pause = minBackoff
 			s.log.Warn("dnsmasq exited; restarting it", "err", err)
-			if crashes++; crashes >= crashLimit {
+			crashes++
+			if crashes >= crashLimit {
 				s.setHealth(err)
 			}
 		case s.dropPIDFile(err):
@@ -206,7 +207,9 @@ func (s *server) runOnce(ready, stable func()) (served bool, err error) {
 			return served, stopChild(process, exited)
 		case <-ticker.C:
 			if p := s.readyProcess(cmd.Process, time.Since(began)); p != nil {
-				process, served, timer = p, true, time.After(stableTime)
+				process = p
+				served = true
+				timer = time.After(stableTime)
 				ticker.Stop()
 				_ = os.WriteFile(s.processFile, []byte(processRecord(process.Pid, s.key)), 0o600) // without it, the next daemon restarts dnsmasq
 				s.setProcess(process)

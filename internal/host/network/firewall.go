@@ -86,7 +86,9 @@ func nft(ctx context.Context, script string) (string, error) {
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "nft", "-f", "-")
 	var out, problems bytes.Buffer
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(script), &out, &problems
+	cmd.Stdin = strings.NewReader(script)
+	cmd.Stdout = &out
+	cmd.Stderr = &problems
 	if err := cmd.Run(); err != nil {
 		return "", fmt.Errorf("nft: %w: %s", err, strings.Join(strings.Fields(problems.String()), " "))
 	}

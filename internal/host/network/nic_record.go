@@ -107,7 +107,8 @@ func (m *Manager) HostLinks(container string) (map[string]int, error) {
 		} else if record.Plugged.Link != "" {
 			err = fmt.Errorf("NIC %q has no host-side interface", device)
 		}
-		if problems = errors.Join(problems, err); link != nil {
+		problems = errors.Join(problems, err)
+		if link != nil {
 			links[record.Plugged.HostName] = link.Attrs().Index
 		}
 	}

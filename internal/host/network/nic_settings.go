@@ -114,8 +114,11 @@ func (m *Manager) set(ctx context.Context, n NIC, hostName string) error {
 	}
 	if !n.Settings.Unplugged {
 		err = netlink.LinkSetUp(outer)
-	} else if err = netlink.LinkSetDown(outer); n.Parent == "" {
-		return err // no route leads through an interface that is down
+	} else {
+		err = netlink.LinkSetDown(outer)
+		if n.Parent == "" {
+			return err // no route leads through an interface that is down
+		}
 	}
 	if err != nil {
 		return err

@@ -86,7 +86,8 @@ func (o *overlay) isComplete() bool { return o.network.ID != "" && o.cluster != 
 func (m *Manager) SetOverlay(ctx context.Context, id string, cluster Overlay, endpoints map[string]Endpoint) {
 	o := m.lockOverlay(id)
 	defer o.unlock(o.health())
-	if o.cluster = &cluster; endpoints != nil {
+	o.cluster = &cluster
+	if endpoints != nil {
 		o.endpoints = maps.Clone(endpoints)
 	}
 	if !o.isComplete() {
@@ -113,7 +114,8 @@ func (m *Manager) UpdateEndpoints(ctx context.Context, id string, changed map[st
 			changes = append(changes, endpointChange{old, next})
 			ownChanged = ownChanged || o.isOwn(old) || o.isOwn(next)
 		}
-		if o.endpoints[key] = next; next.Key == "" {
+		o.endpoints[key] = next
+		if next.Key == "" {
 			delete(o.endpoints, key)
 		}
 	}
@@ -150,8 +152,10 @@ func (m *Manager) startOverlay(ctx context.Context, n Network) error {
 	if err := m.createOverlayDirs(n); err != nil {
 		return err
 	}
-	if o.network = n; o.isComplete() {
-		o.filesErr, o.tunnelErr = o.reconcileFiles(), o.reconcileTunnel(ctx)
+	o.network = n
+	if o.isComplete() {
+		o.filesErr = o.reconcileFiles()
+		o.tunnelErr = o.reconcileTunnel(ctx)
 	}
 	return o.health()
 }

@@ -113,7 +113,8 @@ func (o *overlay) replaceFiles(observed, desired map[string]string) (problems er
 	dir, reload := o.m.dir(o.network), false
 	for path, content := range observed {
 		next, stays := desired[path]
-		if reload = reload || !stays || next != content; !stays {
+		reload = reload || !stays || next != content
+		if !stays {
 			problems = errors.Join(problems, ignoreMissing(os.Remove(filepath.Join(dir, path))))
 		}
 	}

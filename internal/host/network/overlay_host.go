@@ -80,7 +80,9 @@ func (o *overlay) createHostLink() (netlink.Link, error) {
 		return nil, err
 	}
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.MTU, attrs.HardwareAddr = name, o.mtu(), mac
+	attrs.Name = name
+	attrs.MTU = o.mtu()
+	attrs.HardwareAddr = mac
 	if err := netlink.LinkAdd(&netlink.Veth{LinkAttrs: attrs, PeerName: hostPort(o.network.Name), PeerMTU: uint32(attrs.MTU)}); err != nil {
 		return nil, fmt.Errorf("create the interface %s: %w", name, err)
 	}

@@ -47,7 +47,8 @@ func ProbeTunnel(ctx context.Context, network string, to netip.Addr, mtu int) (T
 	}
 	defer unix.Close(p.socket)
 	for range 3 { // one lost packet is no finding
-		if p.round(mtu, smallProbe); p.largest == mtu {
+		p.round(mtu, smallProbe)
+		if p.largest == mtu {
 			return TunnelProbe{Reached: true, MTU: mtu}, nil
 		}
 	}

@@ -34,7 +34,8 @@ func (o *overlay) installRules(ctx context.Context, u underlay, bridge netlink.L
 		}
 	}
 	ingress := filterChain(NIC{}, TunnelLink(n.Name))
-	ingress.rules, ingress.networkID = gatewayRules(n, bridge.Attrs().HardwareAddr), n.ID
+	ingress.rules = gatewayRules(n, bridge.Attrs().HardwareAddr)
+	ingress.networkID = n.ID
 	if created {
 		return f.install(ctx, ingress)
 	}

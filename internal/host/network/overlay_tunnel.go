@@ -36,10 +36,14 @@ func (o *overlay) reconcileTunnel(ctx context.Context) error {
 	}
 	mtuErr := o.reconcileMTU() // first, since the interfaces may be too narrow for their IPv6 addresses
 	u, err := o.findUnderlay()
-	if o.peers = u.peers; u.address.IsValid() {
+	o.peers = u.peers
+	if u.address.IsValid() {
 		err = errors.Join(err, o.setUpTunnel(ctx, u))
-	} else if o.tunnel, o.host = nil, nil; hasLink(TunnelLink(o.network.Name)) {
-		err = errors.Join(err, o.m.removeTunnel(ctx, o.network))
+	} else {
+		o.tunnel, o.host = nil, nil
+		if hasLink(TunnelLink(o.network.Name)) {
+			err = errors.Join(err, o.m.removeTunnel(ctx, o.network))
+		}
 	}
 	return errors.Join(o.cluster.Problem, err, mtuErr)
 }
@@ -59,7 +63,8 @@ func (o *overlay) setUpTunnel(ctx context.Context, u underlay) error {
 		return err
 	}
 	tunnel, created, err := o.createTunnel(u.address)
-	if o.tunnel = tunnel; err != nil {
+	o.tunnel = tunnel
+	if err != nil {
 		return err
 	}
 	if err := o.installRules(ctx, u, bridge, created); err != nil {
@@ -89,7 +94,8 @@ func (o *overlay) createTunnel(address netip.Addr) (link netlink.Link, created b
 		return nil, false, err
 	}
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.MTU = name, o.mtu()
+	attrs.Name = name
+	attrs.MTU = o.mtu()
 	err = netlink.LinkAdd(&netlink.Vxlan{LinkAttrs: attrs, VxlanId: o.cluster.VNI, Port: o.cluster.Port, SrcAddr: address.AsSlice(), UDPCSum: true})
 	if errors.Is(err, syscall.EEXIST) {
 		return nil, false, api.Errorf(api.Conflict, "Another VXLAN interface uses VNI %d on port %d", o.cluster.VNI, o.cluster.Port).

@@ -93,7 +93,8 @@ func (p port) checkParent() error {
 }
 
 func (p port) check(link netlink.Link, bridge, former string) error {
-	if vlan, ok := link.(*netlink.Vlan); p.parent != "" {
+	if p.parent != "" {
+		vlan, ok := link.(*netlink.Vlan)
 		parent, err := find(p.parent)
 		if err != nil {
 			return err

@@ -94,7 +94,8 @@ func (m *Manager) bridgedNICs(container string) (nics []nicRecord, err error) {
 	devices, err := m.plugged(container)
 	for _, device := range devices {
 		record, _, failed := m.readNICRecord(container, device)
-		if err = errors.Join(err, failed); record.NIC.Kind == "bridged" {
+		err = errors.Join(err, failed)
+		if record.NIC.Kind == "bridged" {
 			nics = append(nics, record)
 		}
 	}

@@ -38,9 +38,11 @@ func readIDMap(init *process, name string) (m idMap, err error) {
 	defer file.Close()
 	for {
 		var r syscall.SysProcIDMap
-		if _, err = fmt.Fscan(file, &r.ContainerID, &r.HostID, &r.Size); err != nil && len(m) == 0 {
+		_, err = fmt.Fscan(file, &r.ContainerID, &r.HostID, &r.Size)
+		if err != nil && len(m) == 0 {
 			return nil, fmt.Errorf("read the container's %s: %w", name, err)
-		} else if err != nil {
+		}
+		if err != nil { // the end of the file
 			return m, nil
 		}
 		m = append(m, r)

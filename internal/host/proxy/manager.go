@@ -150,7 +150,8 @@ func (m *Manager) Apply(ctx context.Context, container string, devices map[strin
 		if err == nil {
 			return nil
 		}
-		if err = errStart(name, err); required(name) {
+		err = errStart(name, err)
+		if required(name) {
 			return err
 		}
 		missing[name] = err
@@ -341,7 +342,8 @@ func (m *Manager) stop(ctx context.Context, p *proxy) error {
 	p.init.close()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if delete(m.proxies[p.container], p.name); len(m.proxies[p.container]) == 0 {
+	delete(m.proxies[p.container], p.name)
+	if len(m.proxies[p.container]) == 0 {
 		delete(m.proxies, p.container)
 	}
 	return nil

@@ -45,7 +45,8 @@ func (m *Manager) supervise(p *proxy, adopted bool) {
 		return
 	}
 	ctx, cancel := context.WithCancel(m.ctx)
-	p.unsupervise, p.wake = cancel, make(chan struct{}, 1)
+	p.unsupervise = cancel
+	p.wake = make(chan struct{}, 1)
 	s := supervisor{Manager: m, proxy: p, started: time.Now()}
 	m.supervisors.Go(func() { s.run(ctx, adopted) })
 }

@@ -61,7 +61,8 @@ func (c *config) appArmor(s Spec) error {
 		rules = privilegedRules
 	}
 	for rule := range strings.Lines(rules + "\n" + s.AppArmor) {
-		if rule = strings.TrimSpace(rule); rule != "" { // an empty value would clear the earlier rules
+		rule = strings.TrimSpace(rule)
+		if rule != "" { // an empty value would clear the earlier rules
 			c.set("apparmor.raw", rule)
 		}
 	}

@@ -172,7 +172,8 @@ func (r *Runtime) recordLinks(now running) error {
 // recordInitialLinks records the interfaces that a container was started with. One that the container has renamed
 // already is found by its name only.
 func (now *running) recordInitialLinks(init *process) {
-	now.Links, now.Spec.NICs = map[string]link{}, slices.Clone(now.Spec.NICs)
+	now.Links = map[string]link{}
+	now.Spec.NICs = slices.Clone(now.Spec.NICs)
 	c := live{init: init}
 	inside, err := c.network()
 	if err == nil {

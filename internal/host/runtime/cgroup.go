@@ -43,7 +43,8 @@ func readHierarchies() (hierarchies, error) {
 		if err != nil {
 			return h, err
 		}
-		c.value, c.expires = h, now.Add(10*time.Second)
+		c.value = h
+		c.expires = now.Add(10 * time.Second)
 	}
 	return c.value, nil
 }
@@ -136,7 +137,8 @@ func (h hierarchies) killOrphans(ctx context.Context, name string) error {
 		// Without cgroup.kill, init has at least been sent SIGKILL when its monitor died, which needs it thawed.
 		group := "lxc.payload." + name
 		g := cgroups{hierarchies: h, paths: map[string]string{"": group, "freezer": group}}
-		_, _ = g.write(limit{v2: true, file: "cgroup.kill", value: "1"}), g.setFrozen(false)
+		_ = g.write(limit{v2: true, file: "cgroup.kill", value: "1"})
+		_ = g.setFrozen(false)
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("wait for the processes of the container's previous run: %w", ctx.Err())

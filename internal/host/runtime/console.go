@@ -109,7 +109,8 @@ func (p *process) console() (*os.File, error) {
 		if found != nil {
 			found.Close()
 		}
-		found, lowest = os.NewFile(uintptr(fd), "console"), number
+		found = os.NewFile(uintptr(fd), "console")
+		lowest = number
 	}
 	if found == nil {
 		return nil, errors.New("the container has no console")

@@ -216,10 +216,10 @@ func (p *Process) pipes(owner int) (inner []*os.File, err error) {
 		if i == 0 {
 			ours, theirs = write, read
 			p.Stdin = ours
-		} else if out := (&output{file: ours}); i == 1 {
-			p.Stdout = out
+		} else if i == 1 {
+			p.Stdout = &output{file: ours}
 		} else {
-			p.Stderr = out
+			p.Stderr = &output{file: ours}
 		}
 		inner = append(inner, theirs)
 		if err := theirs.Chown(owner, -1); err != nil {
@@ -247,7 +247,8 @@ func (p *Process) close() {
 func (p *Process) await(cmd *exec.Cmd) {
 	err := cmd.Wait()
 	var exit *exec.ExitError
-	switch p.code = cmd.ProcessState.ExitCode(); {
+	p.code = cmd.ProcessState.ExitCode()
+	switch {
 	case p.code < 0: // LXC's program was killed itself, and the command with it or not
 		p.code = 128 + int(unix.SIGKILL)
 		p.Kill()

@@ -167,7 +167,8 @@ func (s *serving) add(name string, p *Process) (remove func()) {
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if delete(s.all[name], p); len(s.all[name]) == 0 {
+		delete(s.all[name], p)
+		if len(s.all[name]) == 0 {
 			delete(s.all, name)
 		}
 	}

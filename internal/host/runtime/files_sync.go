@@ -165,7 +165,8 @@ func (l *syncLayer) complete(packet []byte) []byte {
 	case request.kind == sftpExtended && kind == sftpStatus:
 		code, message := uint32(sftpOK), ""
 		if err := l.sync(request.subject); err != nil {
-			code, message = sftpFailure, err.Error()
+			code = sftpFailure
+			message = err.Error()
 		}
 		status := binary.BigEndian.AppendUint32(bytes.Clone(packet[:9]), code)
 		return appendSFTPText(appendSFTPText(status, message), "") // the latter is a language

@@ -65,7 +65,8 @@ func (g cgroups) setLimits(l Limits, s Spec) error {
 	var undo []limit
 	for _, w := range g.swapOrder(writes) {
 		old := w
-		if old.value = g.read(w); old.value == strings.TrimSpace(w.value) || rawValue(s.Raw, w.key()) != "" {
+		old.value = g.read(w)
+		if old.value == strings.TrimSpace(w.value) || rawValue(s.Raw, w.key()) != "" {
 			continue
 		}
 		if err := g.set(w, s.ForceMemory); err != nil {

@@ -28,7 +28,8 @@ func (r *Runtime) Peer(conn *net.UnixConn) (name string, root bool, err error) {
 		return "", false, err
 	}
 	defer p.close()
-	if name = r.containerOf(string(p.read("cgroup"))); name == "" {
+	name = r.containerOf(string(p.read("cgroup")))
+	if name == "" {
 		return "", false, nil
 	}
 	init, err := r.init(name)

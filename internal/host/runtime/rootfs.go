@@ -56,7 +56,8 @@ func (v fileView) resolve(file string) (resolved string, exists bool, err error)
 		rest = rest[1:]
 		own = min(own, len(rest))
 		target, err := v.readlink(next)
-		switch exists = !errors.Is(err, fs.ErrNotExist); {
+		exists = !errors.Is(err, fs.ErrNotExist)
+		switch {
 		case !exists && fromLink && !strings.HasPrefix(next, "/run/"): // init populates /run
 			return "", false, fmt.Errorf("%s in the container contains a dangling symbolic link", file)
 		case exists && err != nil:

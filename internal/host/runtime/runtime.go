@@ -204,7 +204,8 @@ func (r *Runtime) Start(ctx context.Context, s Spec) error {
 	} else if s.Syscalls.Allow != "" {
 		err = fmt.Errorf("%w; security.syscalls.allow may lack a system call that is required to start", err)
 	}
-	if started = err == nil; started {
+	started = err == nil
+	if started {
 		r.refreshPinning(s.Name, cpus)
 		if err := r.recordLinks(now); err != nil { // then Change finds them by their names
 			r.log.Warn("cannot record container network interfaces", "container", s.Name, "err", err)
@@ -402,7 +403,8 @@ func (r *Runtime) State(name string) (State, error) {
 		return State{}, err
 	case g.frozen():
 		// Release and Resume thaw before they remove their marks, so without a mark only a second look tells who has frozen it.
-		if s.Held, s.Suspended = r.marked(name, heldFile), r.marked(name, suspendedFile); s.Held || s.Suspended || g.frozen() {
+		s.Held, s.Suspended = r.marked(name, heldFile), r.marked(name, suspendedFile)
+		if s.Held || s.Suspended || g.frozen() {
 			s.Status = api.Frozen
 		}
 	}

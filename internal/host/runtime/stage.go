@@ -93,7 +93,8 @@ func (m *stagedMount) mount(r *Runtime, s Spec, userns int) error {
 			return err
 		}
 	}
-	if m.isDir = isDir; isDir {
+	m.isDir = isDir
+	if isDir {
 		err = os.Mkdir(m.path, 0o700)
 	} else {
 		err = os.WriteFile(m.path, nil, 0o600)

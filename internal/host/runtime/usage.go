@@ -36,7 +36,9 @@ func (r *Runtime) Usage(name string) (api.InstanceState, error) {
 		if g, err = cgroupsOf(init.pid); err == nil {
 			u.Network, err = interfaces(init.pid)
 		}
-		u.Memory, u.CPU, u.Processes = g.memory(), g.cpuBalancer(), g.number("pids", "pids.current", "pids.current")
+		u.Memory = g.memory()
+		u.CPU = g.cpuBalancer()
+		u.Processes = g.number("pids", "pids.current", "pids.current")
 	}
 	if init == nil || init.gone() { // the PID may have been reused
 		return api.InstanceState{Status: api.Stopped.String(), StatusCode: api.Stopped}, nil

@@ -105,7 +105,8 @@ func (a *streamApplier) next(kind uint16, attributes []byte) error {
 	}
 	if creation := a.heldKind; creation != 0 {
 		from, to := a.attributes[attrPath], a.attributes[attrPathTo]
-		a.heldKind, _ = 0, a.attributes.parse(a.held) // it has been parsed before
+		a.heldKind = 0
+		_ = a.attributes.parse(a.held) // it has been parsed before
 		if kind == cmdRename && bytes.Equal(from, a.attributes[attrPath]) {
 			a.attributes[attrPath] = to
 			if err := a.apply(creation); err != unix.EEXIST {
@@ -120,7 +121,8 @@ func (a *streamApplier) next(kind uint16, attributes []byte) error {
 	}
 	switch {
 	case cmdMkfile <= kind && kind <= cmdSymlink:
-		a.heldKind, a.held = kind, append(a.held[:0], attributes...)
+		a.heldKind = kind
+		a.held = append(a.held[:0], attributes...)
 	case kind != cmdEnd:
 		return a.apply(kind)
 	}
@@ -274,7 +276,8 @@ func (a *streamApplier) create(kind uint16, dir int, name string) error {
 		fd, err := unix.Openat(dir, name, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_CLOEXEC, 0o600)
 		if err == nil {
 			a.file.Close()
-			a.file, a.unwritten = os.NewFile(uintptr(fd), a.text(attrPath)), 0
+			a.file = os.NewFile(uintptr(fd), a.text(attrPath))
+			a.unwritten = 0
 			a.Announce(fd)
 		}
 		return err

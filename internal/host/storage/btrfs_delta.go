@@ -134,7 +134,8 @@ func (d *btrfsDriver) SendDelta(ctx context.Context, p Pool, base *Volume, v, sc
 	var copies *os.File
 	defer func() { copies.Close() }()
 	sendable := func(top string, s btrfsSubvolume) (path string, err error) {
-		if path = filepath.Join(top, s.Path); s.ReadOnly {
+		path = filepath.Join(top, s.Path)
+		if s.ReadOnly {
 			return path, nil
 		}
 		if copies == nil {
@@ -151,7 +152,8 @@ func (d *btrfsDriver) SendDelta(ctx context.Context, p Pool, base *Volume, v, sc
 		}
 		parent, incremental := bases[s.Path]
 		if incremental {
-			if flags |= partIncremental; equalSnapshots(filepath.Join(baseTop, s.Path), filepath.Join(top, s.Path)) {
+			flags |= partIncremental
+			if equalSnapshots(filepath.Join(baseTop, s.Path), filepath.Join(top, s.Path)) {
 				flags |= partUnchanged
 			}
 		}
@@ -237,7 +239,8 @@ func readPart(r io.Reader) (flags byte, path string, err error) {
 	if _, err := io.ReadFull(r, name); err != nil {
 		return 0, "", err
 	}
-	if path = string(name); !filepath.IsAbs(path) || filepath.Clean(path) != path || unix.ByteSliceToString(name) != path {
+	path = string(name)
+	if !filepath.IsAbs(path) || filepath.Clean(path) != path || unix.ByteSliceToString(name) != path {
 		return 0, "", link.ErrProtocol
 	}
 	return header[0], path, nil

@@ -47,7 +47,8 @@ func (c *completer) Write(p []byte) (int, error) {
 	c.pending = append(c.pending, p...)
 	done := 0
 	if !c.begun && len(c.pending) >= len(btrfsStreamHeader) {
-		c.begun, done = true, len(btrfsStreamHeader)
+		c.begun = true
+		done = len(btrfsStreamHeader)
 	}
 	for c.begun && len(c.pending)-done >= commandHeaderSize {
 		command := c.pending[done:]

@@ -243,7 +243,8 @@ func assemble(scratch string, subvolumes []receivedSubvolume, at string, readOnl
 			return err
 		}
 		err = graft(source, parent, filepath.Base(at)+strings.TrimSuffix(s.Path, "/"), false)
-		if source.Close(); err != nil {
+		source.Close()
+		if err != nil {
 			return err
 		}
 	}

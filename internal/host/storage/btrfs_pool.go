@@ -257,7 +257,8 @@ func (d *btrfsDriver) attach(ctx context.Context, p Pool) error {
 	at := d.mountpoint(p)
 	source, options := p.Config["source"], "user_subvol_rm_allowed"
 	if d.isLoop(p) {
-		source, options = d.loopFile(p), "loop,"+options
+		source = d.loopFile(p)
+		options = "loop," + options
 	}
 	if more := p.Config["btrfs.mount_options"]; more != "" {
 		options += "," + more

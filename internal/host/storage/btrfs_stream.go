@@ -151,7 +151,8 @@ func (f *streamFilter) appendCommand(command []byte, kind uint16, attributes []b
 		if err != nil {
 			return nil, err
 		}
-		command, attributes = appendAttribute(command, attribute, value), attributes[end:]
+		command = appendAttribute(command, attribute, value)
+		attributes = attributes[end:]
 	}
 	sealCommand(command)
 	return command, nil

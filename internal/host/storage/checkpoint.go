@@ -146,7 +146,8 @@ func (m *Manager) deleteCheckpoints(ctx context.Context, d driver, p Pool, chain
 		return err
 	}
 	for _, c := range indexes {
-		if path := m.indexPath(p, chain, c); selected(c) {
+		if selected(c) {
+			path := m.indexPath(p, chain, c)
 			if err := cmp.Or(removeFile(path), removeFile(path+stagingSuffix)); err != nil {
 				return err
 			}
@@ -158,10 +159,12 @@ func (m *Manager) deleteCheckpoints(ctx context.Context, d driver, p Pool, chain
 	}
 	deleted := false
 	for _, c := range parseCheckpoints(withoutStaging(names), checkpoint("").id(chain)) {
-		if v := SnapshotVolume(c.id(chain)); selected(c) {
+		if selected(c) {
+			v := SnapshotVolume(c.id(chain))
 			unlock := m.volumes.Lock(volumeLockKey(p, v))
 			err := m.deleteVolume(ctx, d, p, v)
-			if unlock(); err != nil {
+			unlock()
+			if err != nil {
 				return err
 			}
 			deleted = true

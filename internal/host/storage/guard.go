@@ -19,7 +19,8 @@ func (m *Manager) Guard(ctx context.Context, p Pool) *reserve.Guard {
 	case *dirDriver:
 		root, to.Dir = d.root(p), d.root(p)
 	case *btrfsDriver:
-		if root = d.root(p); d.isSubvolume(p) {
+		root = d.root(p)
+		if d.isSubvolume(p) {
 			to.Dir = root
 		}
 	}

@@ -16,9 +16,11 @@ func (v Volume) Key() string { return v.path() }
 func ParseKey(key string) (v Volume, ok bool) {
 	switch dir, name, _ := strings.Cut(key, "/"); dir {
 	case containersDir:
-		v, ok = ContainerVolume(name), true
+		v = ContainerVolume(name)
+		ok = true
 	case snapshotsDir:
-		v, ok = SnapshotVolume(name), true
+		v = SnapshotVolume(name)
+		ok = true
 	case customDir:
 		v.Project, v.Name, _ = strings.Cut(name, "_")
 		ok = v.Project != "" && v.Name != ""
@@ -67,7 +69,8 @@ func (m *Manager) GuessContentType(ctx context.Context, p Pool, v Volume) (conte
 			return err
 		}
 		block, err := d.IsBlockVolume(ctx, p, v)
-		if contentType = api.VolumeFilesystem; block {
+		contentType = api.VolumeFilesystem
+		if block {
 			contentType = api.VolumeBlock
 		}
 		return err

@@ -22,7 +22,8 @@ func (d *lvmDriver) CloneVolume(ctx context.Context, p Pool, from, to Volume) er
 		}
 	}
 	if to.Kind == KindSnapshot {
-		r.To, to = r.From, to.withSize(r.From)
+		r.To = r.From
+		to = to.withSize(r.From)
 		to.Config["block.filesystem"] = fsType
 	}
 	converts := to.Kind == KindCustom && !to.isBlock() && fsType != filesystem(to.Config)

@@ -112,7 +112,8 @@ func (m *Manager) SendNative(ctx context.Context, p Pool, v Volume, snapshots []
 			defer m.pin(ctx, d, p, state.volume)()
 			unlock := m.volumes.Lock(volumeLockKey(p, state.volume))
 			err := requireVolume(ctx, d, p, state.volume)
-			if unlock(); err != nil {
+			unlock()
+			if err != nil {
 				return err
 			}
 		}
@@ -123,7 +124,8 @@ func (m *Manager) SendNative(ctx context.Context, p Pool, v Volume, snapshots []
 			return s.SnapshotWithFile(ctx, p, v, staging, backupFileName, backupFile)
 		}
 		return m.withTemporarySnapshot(ctx, d, p, v, take, func(current Volume) error {
-			if states[len(snapshots)].volume = current; release != nil {
+			states[len(snapshots)].volume = current
+			if release != nil {
 				release()
 			}
 			guard := m.Guard(ctx, p) // for the scratch volume
@@ -204,7 +206,8 @@ func (m *Manager) ReceiveNative(ctx context.Context, p Pool, v Volume, snapshots
 				}
 				return checkReceived(ctx, d, p, staging, v.Kind)
 			})
-			if unlock(); err != nil {
+			unlock()
+			if err != nil {
 				return withCleanupError(err, m.deleteStates(context.WithoutCancel(ctx), d, p, created))
 			}
 			if built {
@@ -330,7 +333,8 @@ func (r *nativeReader) open(state nativeState, name string) error {
 	if err != nil {
 		return err
 	}
-	if r.peeked = nil; head.Name != name || head.Typeflag != tar.TypeReg {
+	r.peeked = nil
+	if head.Name != name || head.Typeflag != tar.TypeReg {
 		return corruptArchive("it has %.200q in place of %q", head.Name, name)
 	}
 	if r.state != state.entry {

@@ -29,7 +29,8 @@ func (m *Manager) Supported() []api.StorageDriverInfo {
 	defer m.probing.Unlock()
 	switch {
 	case m.found == nil:
-		m.found, m.foundAt = m.probe(), time.Now()
+		m.found = m.probe()
+		m.foundAt = time.Now()
 	case time.Since(m.foundAt) > probeInterval && !m.refreshing:
 		m.refreshing = true
 		go m.refresh()
@@ -41,7 +42,9 @@ func (m *Manager) refresh() {
 	found := m.probe()
 	m.probing.Lock()
 	defer m.probing.Unlock()
-	m.found, m.foundAt, m.refreshing = found, time.Now(), false
+	m.found = found
+	m.foundAt = time.Now()
+	m.refreshing = false
 }
 
 // probe probes all drivers concurrently. A driver that times out has its tools installed, so it is listed.

@@ -103,7 +103,8 @@ func (c *counter) add(key string, n int) {
 	if c.counts == nil {
 		c.counts = map[string]int{}
 	}
-	if c.counts[key] += n; c.counts[key] == 0 {
+	c.counts[key] += n
+	if c.counts[key] == 0 {
 		delete(c.counts, key)
 	}
 }

@@ -66,7 +66,8 @@ func (m *Manager) WriteRecords(ctx context.Context, p Pool, records map[string][
 				failure = errors.Join(err, removeFile(path+stagedRecordSuffix))
 				break
 			}
-			written, staged = append(written, path), append(staged, path+stagedRecordSuffix)
+			written = append(written, path)
+			staged = append(staged, path+stagedRecordSuffix)
 		}
 		if len(staged) > maxFileSyncs {
 			err = writeback.Sync()

@@ -236,7 +236,8 @@ func (m *meter) tick(int) error {
 }
 
 func (m *meter) flush() {
-	if m.reported = time.Now(); m.report != nil && m.name != "" {
+	m.reported = time.Now()
+	if m.report != nil && m.name != "" {
 		total := float64(m.conn.Bytes())
 		m.report(fmt.Sprintf("%s: %s (%s/s)", m.name, archive.Size(total), archive.Size(total/max(time.Since(m.begun).Seconds(), 0.001))))
 	}

@@ -65,7 +65,8 @@ func (m *Manager) newImageBase(ctx context.Context, d *btrfsDriver, p Pool, imag
 	if err == nil {
 		err = snapshotTree(image.pathIn(d.root(p)), path, true)
 	}
-	if unlock(); err == nil {
+	unlock()
+	if err == nil {
 		b.digest, err = m.imageDigests.of(ctx, key, path)
 	}
 	if err != nil && ctx.Err() == nil && !errors.Is(err, api.NotFound) {

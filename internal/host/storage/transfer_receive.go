@@ -93,7 +93,9 @@ func (r *receiver) run(ctx context.Context) error {
 		}
 		t.guard = r.Guard(ctx, t.Pool)
 		defer t.cleanUp()
-		r.targets, h.Targets, requests = append(r.targets, t), append(h.Targets, t.offer), requests+requestsPerState*(len(t.Snapshots)+1)
+		r.targets = append(r.targets, t)
+		h.Targets = append(h.Targets, t.offer)
+		requests += requestsPerState * (len(t.Snapshots)+1)
 	}
 	if err := r.conn.Send(h); err != nil {
 		return err
@@ -348,7 +350,8 @@ func (r *receiver) start(ctx context.Context, t *incoming, state stateRef) (ok b
 
 func (t *incoming) cleanUp() {
 	defer t.guard.Close()
-	if t.dropWork(); t.image != nil {
+	t.dropWork()
+	if t.image != nil {
 		t.image.discard()
 	}
 }

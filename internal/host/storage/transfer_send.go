@@ -249,7 +249,8 @@ func (s *sender) currentCheckpoint(ctx context.Context) (current checkpoint, err
 			return "", nil
 		}
 		o.setBase(s.checkpointBase(o))
-		if current = cmp.Or(current, o.base.Checkpoint); current != o.base.Checkpoint {
+		current = cmp.Or(current, o.base.Checkpoint)
+		if current != o.base.Checkpoint {
 			return "", nil
 		}
 		unchanged := false
@@ -326,7 +327,8 @@ func (s *sender) sendSnapshots(ctx context.Context, o *outgoing) error {
 		} else {
 			s.round.Missing = append(s.round.Missing, snapshot.ID)
 		}
-		if unpin(); err != nil {
+		unpin()
+		if err != nil {
 			return fmt.Errorf("snapshot %s: %w", s.name, err)
 		}
 	}

@@ -195,7 +195,8 @@ func (s *sender) verifyLastPass(ctx context.Context, o *outgoing, options compar
 // compare runs the source's end of a comparison.
 func (s *sender) compare(ctx context.Context, o *outgoing, v Volume, state stateRef, options compare.Options) (result compare.Result, err error) {
 	baseline := o.verified.baseline
-	options.Known, options.NoDevices = o.verified.knownOf(state), o.NoDevices
+	options.Known = o.verified.knownOf(state)
+	options.NoDevices = o.NoDevices
 	options.Streamed = baseline != stateRef{} && o.Pool.Driver == "zfs" && o.Native == "zfs"
 	if o.Volume.Kind == KindContainer || o.Volume.Image != "" {
 		options.TimedDirectory = "rootfs" // the other files may come from the receiver's copy of the image

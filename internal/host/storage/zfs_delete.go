@@ -45,7 +45,8 @@ func (d *zfsDriver) DeleteVolume(ctx context.Context, p Pool, v Volume) (kept st
 			if err = d.discard(ctx, p, name, renamed); err == nil {
 				deleted = append(deleted, renamed)
 			} else if v.Kind == KindCustom && errors.Is(err, api.Conflict) {
-				kept, err = fmt.Sprintf("the dataset '%s' lacks the pool's property", name), nil
+				kept = fmt.Sprintf("the dataset '%s' lacks the pool's property", name)
+				err = nil
 			}
 		case isCopySnapshot(name, v): // an interrupted copy leaves it on the source
 			_, err = d.run(ctx, "zfs", "destroy", "-d", name)

@@ -105,7 +105,8 @@ func (d *zfsDriver) Adopt(ctx context.Context, p Pool, work, to Volume, received
 	if to.Kind == KindSnapshot {
 		err = d.clone(ctx, p, snapshot, to)
 	} else {
-		snapshot, err = d.volume(p, to)+receivedSnapshot(work), d.RenameVolume(ctx, p, work, to)
+		snapshot = d.volume(p, to) + receivedSnapshot(work)
+		err = d.RenameVolume(ctx, p, work, to)
 	}
 	if err == nil && received {
 		_, err = d.run(ctx, "zfs", "destroy", "-d", snapshot) // deferred while it has a clone

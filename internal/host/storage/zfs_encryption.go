@@ -18,7 +18,8 @@ func (d *zfsDriver) unsafeEncryption(ctx context.Context, p Pool) (version strin
 	if err != nil {
 		return "", err
 	}
-	if version = moduleVersion(out); sendsEncryptedSafely(version) {
+	version = moduleVersion(out)
+	if sendsEncryptedSafely(version) {
 		return "", nil
 	}
 	return version, nil

@@ -80,7 +80,8 @@ func (d *zfsDriver) linearOrigins(ctx context.Context, p Pool, states []nativeSt
 		if err != nil || created <= latest {
 			return nil, err
 		}
-		origins, latest = append(origins, origin), created
+		origins = append(origins, origin)
+		latest = created
 	}
 	return origins, nil
 }

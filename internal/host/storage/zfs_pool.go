@@ -141,7 +141,8 @@ func (d *zfsDriver) checkDataset(ctx context.Context, name string) error {
 	} else if err != nil {
 		return err
 	}
-	if owner = strings.TrimSpace(owner); owner != "" && owner != "-" {
+	owner = strings.TrimSpace(owner)
+	if owner != "" && owner != "-" {
 		return api.Errorf(api.Conflict, "The dataset '%s' belongs to another storage pool, or is inside one: its property %s is %s", name, usedBy, owner).
 			WithHint("choose another dataset; " + recoverHint)
 	}
@@ -276,7 +277,8 @@ func (d *zfsDriver) emptyDataset(ctx context.Context, p Pool) (kept string, err 
 	name := d.dataset(p)
 	for _, dir := range []string{containersDir, legacyDeletedDir, snapshotsDir, imagesDir, customDir} { // clones before their origins
 		more, err := d.destroyOwned(ctx, p, name+"/"+dir)
-		if kept = joinKept(kept, more); err != nil {
+		kept = joinKept(kept, more)
+		if err != nil {
 			return kept, err
 		}
 	}

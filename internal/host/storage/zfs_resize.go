@@ -81,7 +81,8 @@ func (d *zfsDriver) setQuota(ctx context.Context, p Pool, v Volume) error {
 		return err
 	}
 	limits := map[string]string{"quota": "none", "refquota": "none", "reservation": "none", "refreservation": "none"}
-	if config := v.config(p); quota > 0 {
+	if quota > 0 {
+		config := v.config(p)
 		prefix := ""
 		if isOn(config, "zfs.use_refquota") {
 			prefix = "ref"

@@ -87,7 +87,8 @@ func (r *relay) openSession(f flow, target string) *session {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &session{flow: f, queue: make(chan []byte, queueLength), end: cancel, idle: time.AfterFunc(r.limits.idle, cancel)}
-	r.sessions.byFlow[f], s.place = s, r.sessions.recent.PushFront(s)
+	r.sessions.byFlow[f] = s
+	s.place = r.sessions.recent.PushFront(s)
 	go func() {
 		r.runSession(ctx, s, target)
 		r.sessions.Lock()

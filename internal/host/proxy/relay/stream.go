@@ -78,7 +78,8 @@ func (m *message) sendTo(c conn) error {
 	data := m.data
 	if socket, ok := c.(*net.UnixConn); ok && len(m.control) > 0 {
 		n, _, err := socket.WriteMsgUnix(data, m.control, nil)
-		if data = data[max(n, 0):]; err != nil || len(data) == 0 {
+		data = data[max(n, 0):]
+		if err != nil || len(data) == 0 {
 			return err
 		}
 	}
@@ -131,7 +132,8 @@ func joinDatagrams(client, server conn, linger time.Duration) {
 		for {
 			m, err := receive(client, maxDatagram)
 			if err == nil {
-				if err = io.EOF; len(m.data) > 0 {
+				err = io.EOF
+				if len(m.data) > 0 {
 					err = m.sendTo(server)
 				}
 				m.release()

@@ -105,7 +105,9 @@ func readExtents(o *opener, e *entry) (all []extent, size int64, err error) {
 		extents                    [512]extent
 	}
 	for call.start < s.Size {
-		call.length, call.flags, call.capacity = s.Size-call.start, flagSync, uint32(len(call.extents))
+		call.length = s.Size - call.start
+		call.flags = flagSync
+		call.capacity = uint32(len(call.extents))
 		if _, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), fiemap, uintptr(unsafe.Pointer(&call))); errno != 0 {
 			return nil, 0, errno
 		}

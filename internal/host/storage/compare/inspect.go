@@ -112,7 +112,8 @@ func (in *inspector) inspect(ctx context.Context, tasks []task) ([]finding, erro
 			if errors.As(err, new(writebackError)) {
 				fail(&os.PathError{Op: "write", Path: tasks[n].entry.path(), Err: err})
 			} else if err != nil {
-				findings[n].Failure, findings[n].err = err.Error(), err
+				findings[n].Failure = err.Error()
+				findings[n].err = err
 			}
 			unix.Close(handle)
 			in.buffers <- buffer

@@ -218,7 +218,8 @@ func (w *walker) describe(parent int, name string, e *entry) error {
 	}
 	e.Mode, e.UID, e.GID = s.Mode, s.Uid, s.Gid
 	e.Modified.Seconds, e.Modified.Nanoseconds = s.Mtim.Unix()
-	e.Stamp, e.Settled = stampOf(&s), isSettled(s.Ctim)
+	e.Stamp = stampOf(&s)
+	e.Settled = isSettled(s.Ctim)
 	switch s.Mode & unix.S_IFMT {
 	case unix.S_IFREG:
 		e.Size = s.Size
@@ -228,7 +229,8 @@ func (w *walker) describe(parent int, name string, e *entry) error {
 		e.Settled = e.Settled && s.Ino != subvolumeInode // its read-only flag has no change time
 		e.Placeholder = s.Ino == placeholderInode && e.Depth > 0 && onBtrfs(parent)
 	}
-	if inode := [2]uint64{uint64(s.Dev), s.Ino}; s.Nlink > 1 && !e.is(unix.S_IFDIR) {
+	if s.Nlink > 1 && !e.is(unix.S_IFDIR) {
+		inode := [2]uint64{uint64(s.Dev), s.Ino}
 		e.FirstName = w.firstNames[inode]
 		if e.FirstName == 0 {
 			w.firstNames[inode] = e.key

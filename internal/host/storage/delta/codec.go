@@ -119,7 +119,8 @@ func (d *decoder) number(limit uint64) uint64 {
 		return 0
 	}
 	n, err := binary.ReadUvarint(d.r)
-	if d.fail(err); n > limit {
+	d.fail(err)
+	if n > limit {
 		d.fail(errCorrupt)
 	}
 	if d.err != nil {

@@ -125,7 +125,8 @@ func (c *comparison) hole(at int64) {
 }
 
 func (c *comparison) data(at int64, b []byte) {
-	if b = b[:max(0, min(int64(len(b)), c.size-at))]; len(b) > 0 {
+	b = b[:max(0, min(int64(len(b)), c.size-at))]
+	if len(b) > 0 {
 		c.announce()
 		c.delta.tag(tagData)
 		c.delta.number(uint64(at))

@@ -193,7 +193,8 @@ func (d *differ) discard(old entry) {
 }
 
 func (d *differ) remove(old entry) {
-	if d.discard(old); old.tag != tagEnd {
+	d.discard(old)
+	if old.tag != tagEnd {
 		d.leaf(tagRemove, old.name)
 	}
 }
@@ -312,7 +313,8 @@ func (d *differ) nonDirectory(dir int, name, at string, s *unix.Stat_t, old entr
 	if first := d.links[inode{uint64(s.Dev), s.Ino}]; first != nil && s.Nlink > 1 {
 		now := entry{tag: tagLink, name: name, digest: digestOf([]byte(first.path))}
 		d.index.entry(now)
-		if d.discard(old); now != old || first.changed {
+		d.discard(old)
+		if now != old || first.changed {
 			d.leaf(tagLink, name)
 			d.delta.text(first.path)
 		}
@@ -337,7 +339,8 @@ func (d *differ) nonDirectory(dir int, name, at string, s *unix.Stat_t, old entr
 
 // keep copies an unchanged entry from the base to the new index.
 func (d *differ) keep(old entry) {
-	if d.index.entry(old); old.tag != tagFile {
+	d.index.entry(old)
+	if old.tag != tagFile {
 		d.discard(old)
 		return
 	}
@@ -356,7 +359,8 @@ func (d *differ) special(dir int, name, at string, s *unix.Stat_t, old entry) (c
 	now := entry{tagSpecial, name, digestOf(encoded), d.settledStamp(s)}
 	d.index.entry(now)
 	d.discard(old)
-	if changed = old.tag != now.tag || old.digest != now.digest; changed {
+	changed = old.tag != now.tag || old.digest != now.digest
+	if changed {
 		d.leaf(tagSpecial, name)
 		d.delta.raw(encoded)
 	}

@@ -31,7 +31,8 @@ func (e *encoder) entry(n entry) {
 }
 
 func (d *decoder) entry() (n entry) {
-	if n.tag = d.tag(); n.tag == tagEnd {
+	n.tag = d.tag()
+	if n.tag == tagEnd {
 		return n
 	}
 	n.name = d.text(maxName)

@@ -35,7 +35,8 @@ func (l Limits) Charge(n int64) error {
 
 // Mknod creates a special file in an open directory, within the limits.
 func (l Limits) Mknod(dir int, name string, mode uint32, device uint64) error {
-	switch mode &= unix.S_IFMT; mode {
+	mode &= unix.S_IFMT
+	switch mode {
 	case unix.S_IFCHR, unix.S_IFBLK:
 		if !l.Devices {
 			mode, device = unix.S_IFCHR, 0

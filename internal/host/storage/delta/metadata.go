@@ -49,7 +49,9 @@ func (d *decoder) metadata() (m metadata, cost int64) {
 	}
 	for n := d.number(maxAttribute); n > 0 && d.err == nil; n-- {
 		name, value := d.text(255), d.text(maxAttribute)
-		if m.attributes[name], cost = value, cost+int64(len(name)+len(value)); cost > maxAttributes {
+		m.attributes[name] = value
+		cost += int64(len(name) + len(value))
+		if cost > maxAttributes {
 			d.fail(errCorrupt)
 		}
 	}

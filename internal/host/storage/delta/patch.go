@@ -235,7 +235,8 @@ func (p *patcher) link(dir int, name, first string) error {
 		default:
 			err = unix.Linkat(from, element, dir, name, 0)
 		}
-		if unix.Close(from); !more {
+		unix.Close(from)
+		if !more {
 			break
 		}
 		first = rest
@@ -310,7 +311,8 @@ func (p *patcher) content(fd int, size int64) (end int64, err error) {
 			}
 		case tagData:
 			data := p.buffer[:p.in.number(runSize)]
-			if p.in.raw(data); at > size-int64(len(data)) {
+			p.in.raw(data)
+			if at > size-int64(len(data)) {
 				return 0, errCorrupt
 			}
 			if err = p.in.err; err == nil {

@@ -23,7 +23,8 @@ type dataWriter struct {
 func (w *dataWriter) Write(p []byte) (written int, err error) {
 	for written < len(p) && err == nil {
 		n := min(len(p)-written, headerSize+dataSize-len(w.frame))
-		w.frame, written = append(w.frame, p[written:written+n]...), written+n
+		w.frame = append(w.frame, p[written:written+n]...)
+		written += n
 		if len(w.frame) == headerSize+dataSize {
 			err = w.flush()
 		}
@@ -33,7 +34,8 @@ func (w *dataWriter) Write(p []byte) (written int, err error) {
 
 func (w *dataWriter) flush() error {
 	frame := w.frame
-	if w.frame = frame[:headerSize]; len(frame) == headerSize {
+	w.frame = frame[:headerSize]
+	if len(frame) == headerSize {
 		return nil
 	}
 	if err := w.conn.write(frame); err != nil {
