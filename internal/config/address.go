@@ -15,7 +15,7 @@ import (
 const DefaultPort = 8443
 
 // CanonicalAddress returns an address in the form host:port. If it has no port, it gets the given one. IPv6 addresses
-// may have brackets or not. An address without a host stands for all addresses of the machine. The empty address stays
+// may have brackets or not. An address without a host stands for all addresses of the host. The empty address stays
 // empty. An invalid address is not refused here but by ValidateListenAddress.
 func CanonicalAddress(addr string, port int) string {
 	if addr == "" {
@@ -49,7 +49,7 @@ func splitAddress(addr string) (host, port string) {
 	return addr, ""
 }
 
-// IsWildcard reports whether an address stands for all addresses of a machine.
+// IsWildcard reports whether an address stands for all addresses of a host.
 func IsWildcard(addr string) bool {
 	host, _ := splitAddress(addr)
 	if ip, err := netip.ParseAddr(host); err == nil {
@@ -66,7 +66,7 @@ type AddressOptions struct {
 	Resolve func(host string) error
 }
 
-// ValidateListenAddress checks the form of an address. Its error is a text for people.
+// ValidateListenAddress checks the form of an address. Its error is a message for users.
 func ValidateListenAddress(addr string, o AddressOptions) error {
 	host, port := splitAddress(addr)
 	if port == "" && o.RequirePort {
@@ -171,7 +171,7 @@ func FormingAddress(local map[string]string) (string, error) {
 
 // MovedAddresses returns the local keys to set when a member moves to another address. core.https_address, where
 // clients reach the member, changes too if it was the member's address: the configured one or known, which the cluster
-// has. If it was never set, or is another address, somebody has chosen that, and it stays.
+// has. If it was never set, or is another address, an administrator has chosen that, and it stays.
 func MovedAddresses(local map[string]string, known, address string) map[string]string {
 	set := map[string]string{ClusterAddress: address}
 	switch was := CanonicalAddress(local[CoreAddress], DefaultPort); was {

@@ -9,7 +9,7 @@ import (
 	"incusd/api"
 )
 
-func TestValidateNormalizesAndJudges(t *testing.T) {
+func TestValidateNormalizesAndRefuses(t *testing.T) {
 	long := strings.Repeat("9", 30)
 	for _, test := range []struct{ key, value, want, wantErr string }{
 		{key: "core.nokey", value: "1", wantErr: "unknown key"},

@@ -12,11 +12,11 @@ import (
 	"incusd/internal/resolve"
 )
 
-// An AddressCheck checks addresses against those of this machine.
+// An AddressCheck checks addresses against those of this host.
 type AddressCheck struct {
 	// Lookup returns the addresses of a name.
 	Lookup resolve.Func
-	// Interfaces returns the addresses of this machine. If it is nil, nothing is checked.
+	// Interfaces returns the addresses of this host. If it is nil, nothing is checked.
 	Interfaces func() ([]net.Addr, error)
 	// ListensOnAll reports whether a wildcard listener covers an address.
 	ListensOnAll func(address string) bool
@@ -50,7 +50,7 @@ func joined(ips []netip.Addr) string {
 	return strings.Join(texts, ", ")
 }
 
-// isOwn reports whether this machine has the address. It also returns true if the machine's addresses cannot be read.
+// isOwn reports whether this host has the address. It also returns true if the host's addresses cannot be read.
 func (c AddressCheck) isOwn(ip netip.Addr) bool {
 	ip = ip.Unmap().WithZone("")
 	all, err := c.Interfaces()

@@ -10,7 +10,7 @@ import (
 )
 
 // A cluster that is tried out on loopback addresses has no problem. Nor has a member whose name means a loopback
-// address, since it listens on all addresses. A member whose machine has another address has one.
+// address, since it listens on all addresses. A member whose host has another address has one.
 func TestAddressThatNobodyElseReachesIsFound(t *testing.T) {
 	names := map[string]string{"catfish": "127.0.1.1", "node1": "10.0.0.1", "moved": "10.0.0.9"}
 	c := AddressCheck{

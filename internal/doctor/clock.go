@@ -8,10 +8,10 @@ import (
 	"incusd/internal/state"
 )
 
-// ClockOffsets asks all these members for the time, at the same time and within reportTime. It returns how far the
-// clock of each member that answers is ahead of now. Members that refuse to report also tell their time.
+// ClockOffsets asks all these members for the time, at the same time and within reportTimeout. It returns how far the
+// clock of each member that answers is ahead of now. Members that refuse to report also return their time.
 func ClockOffsets(ctx context.Context, peer func(*state.Member) http.RoundTripper, members []*state.Member, now func() time.Time) []time.Duration {
-	ctx, cancel := context.WithTimeout(ctx, reportTime)
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	answers := make(chan examination, len(members))
 	for _, m := range members {
@@ -28,7 +28,7 @@ func ClockOffsets(ctx context.Context, peer func(*state.Member) http.RoundTrippe
 
 // clockOffset estimates how far another clock is ahead of this one, as NTP does. This clock showed sent and received.
 // The other clock showed answered, when it had worked on the answer for took.
-func clockOffset(sent, received, answered time.Time, took time.Duration) (offset, uncertain time.Duration) {
+func clockOffset(sent, received, answered time.Time, took time.Duration) (offset, uncertainty time.Duration) {
 	there := answered.Add(-took).Sub(sent)
 	back := answered.Sub(received)
 	return (there + back) / 2, max(received.Sub(sent)-took, 0) / 2

@@ -1,6 +1,8 @@
-// Package doctor finds out how the members of a cluster are.
+// Package doctor gathers the evidence for a diagnosis of the cluster. Package findings interprets that evidence.
 //
-// Each member reports about itself: its disk, its certificates, its part in the replicated store, and which other
-// members it reaches. A Doctor asks all members for their reports, adds what the replicated tables say, and lets
-// package health judge. It answers within two seconds, even without a quorum.
+// On each member a Reporter describes the member's disk, certificates, Raft state and host, and probes its connections
+// to the other members. A Doctor collects the reports of all members, and adds the replicated state. It answers within
+// two seconds, even without a quorum.
+//
+// This package does the I/O of a diagnosis. The thresholds and the texts of findings are in package findings.
 package doctor

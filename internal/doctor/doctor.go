@@ -13,10 +13,10 @@ import (
 )
 
 const (
-	// reportTime is how long members may take to report. They need less than a second; the rest is for the network.
-	reportTime = 1200 * time.Millisecond
-	// contactsTime is how long the leader may take to tell what it knows about its connections.
-	contactsTime = 800 * time.Millisecond
+	// reportTimeout is how long members may take to report. They need less than a second; the rest is for the network.
+	reportTimeout = 1200 * time.Millisecond
+	// contactsTimeout is how long the leader may take to return the state of its connections.
+	contactsTimeout = 800 * time.Millisecond
 )
 
 // PathReport is the path at which a member reports about itself.
@@ -27,7 +27,7 @@ type Config struct {
 	// ID returns the ID of this member.
 	ID func() string
 	// Report reports about this member; see Reporter.Report.
-	Report func(ctx context.Context, asker string) api.MemberReport
+	Report func(ctx context.Context, requester string) api.MemberReport
 	// Contacts returns the contacts of the leader. If no leader answers before ctx ends, it returns those of this
 	// member.
 	Contacts func(ctx context.Context) (raftstore.Contacts, error)
@@ -36,19 +36,19 @@ type Config struct {
 	Now  func() time.Time
 }
 
-// A Doctor finds out how the members are.
+// A Doctor collects the members' reports, and diagnoses the cluster with them.
 type Doctor struct{ cfg Config }
 
 // New returns a Doctor.
 func New(cfg Config) *Doctor { return &Doctor{cfg} }
 
-// Report reports about this member. It tries to reach the other members, among them asker (an ID, which may be
+// Report reports about this member. It tries to reach the other members, among them requester (an ID, which may be
 // empty), and blocks for less than a second.
-func (d *Doctor) Report(ctx context.Context, asker string) api.MemberReport {
-	return d.cfg.Report(ctx, asker)
+func (d *Doctor) Report(ctx context.Context, requester string) api.MemberReport {
+	return d.cfg.Report(ctx, requester)
 }
 
-// Diagnose says what is wrong with the cluster of view. It asks all members, and blocks for less than two seconds,
+// Diagnose returns the findings about the cluster of view. It asks all members, and blocks for less than two seconds,
 // even if they do not answer.
 func (d *Doctor) Diagnose(ctx context.Context, view *raftstore.View) api.Diagnosis {
 	if !view.Cluster().Enabled {
@@ -73,7 +73,7 @@ func (d *Doctor) diagnoseStandalone(ctx context.Context, view *raftstore.View) a
 
 // Health returns what the leader knows about the members of view. Without a leader it returns what this member knows.
 func (d *Doctor) Health(ctx context.Context, view *raftstore.View) (api.ClusterHealth, error) {
-	ctx, cancel := context.WithTimeout(ctx, contactsTime)
+	ctx, cancel := context.WithTimeout(ctx, contactsTimeout)
 	defer cancel()
 	contacts, err := d.cfg.Contacts(ctx)
 	if err != nil {

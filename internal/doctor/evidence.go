@@ -11,11 +11,11 @@ import (
 	"incusd/internal/workload/entities"
 )
 
-// evidenceOf combines what the replicated state says with what the members have answered.
+// evidenceOf combines the replicated state with the members' reports.
 func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string]examination) findings.Evidence {
-	e := findings.Evidence{Now: now, By: "this server", Stale: !view.HasQuorum(), Wanted: membership.WantedVoters(view)}
+	e := findings.Evidence{Now: now, By: "this server", Stale: !view.HasQuorum(), TargetVoters: membership.WantedVoters(view)}
 	if e.Stale && view.Stale.Reason != api.NoQuorum {
-		e.Out = view.Stale.Reason
+		e.Exclusion = view.Stale.Reason
 	}
 	slow := warnedSlow(view)
 	unknown := map[string][]string{}
@@ -33,8 +33,9 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 		x := seen[m.ID]
 		row := findings.Member{
 			Name: m.Name, ID: m.ID, Address: m.Address, Role: membership.RoleOf(view, m), Voter: view.IsVoter(m.ID), Witness: m.Witness,
-			Offline: m.Offline, Maintenance: m.Maintenance, MaintenanceSince: m.MaintenanceSince, Stopping: m.Stopping, Fenced: m.Fenced != 0, Rival: view.SplitBrain[m.ID],
-			Report: x.report, Problem: x.problem, Detail: x.detail, Offset: x.offset, Error: x.uncertain, ClockKnown: x.clockKnown,
+			Offline: m.Offline, Maintenance: m.Maintenance, MaintenanceSince: m.MaintenanceSince, Stopping: m.Stopping,
+			Fenced: m.Fenced != 0, SplitBrain: view.SplitBrain[m.ID],
+			Report: x.report, Problem: x.problem, Detail: x.detail, Offset: x.offset, Uncertainty: x.uncertainty, ClockKnown: x.clockKnown,
 			Slow: slow[m.ID], UnknownData: unknown[m.ID],
 			Replicas:    append(replicas[[2]string{state.WarnReplica, m.ID}], replicas[[2]string{state.WarnReplicaDiffers, m.ID}]...),
 			Diverged:    replicas[[2]string{state.WarnDiverged, m.ID}],
@@ -43,7 +44,8 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 		for _, i := range view.InstancesOn(m.ID) {
 			config, _ := view.Expand(i)
 			privileged, _ := api.ParseBool(config["security.privileged"])
-			row.HasInstances, row.HasPrivileged = true, row.HasPrivileged || privileged
+			row.HasInstances = true
+			row.HasPrivileged = row.HasPrivileged || privileged
 		}
 		if m.Offline {
 			row.Since = m.Since
@@ -90,7 +92,7 @@ func diagnosisOf(e findings.Evidence) api.Diagnosis {
 		if m.ClockKnown {
 			offset := milliseconds(m.Offset)
 			row.ClockOffsetMS = &offset
-			row.ClockErrorMS = milliseconds(m.Error)
+			row.ClockErrorMS = milliseconds(m.Uncertainty)
 		}
 		out.Members = append(out.Members, row)
 	}

@@ -19,14 +19,14 @@ import (
 type examination struct {
 	report          *api.MemberReport
 	problem, detail string
-	// offset is how far the member's clock is ahead of this one's. It may be wrong by uncertain.
-	offset, uncertain time.Duration
-	clockKnown        bool
+	// offset is how far the member's clock is ahead of this one's. It may be wrong by uncertainty.
+	offset, uncertainty time.Duration
+	clockKnown          bool
 }
 
 // examine asks all members for their reports at the same time.
 func (d *Doctor) examine(ctx context.Context, view *raftstore.View) map[string]examination {
-	ctx, cancel := context.WithTimeout(ctx, reportTime)
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -60,7 +60,7 @@ func examinePeer(ctx context.Context, peer http.RoundTripper, m *state.Member, n
 		out := examination{problem: findings.Problem(err), detail: err.Error()}
 		if !date.IsZero() { // a refusal has the time; a wrong clock may be its cause
 			out.offset = date.Sub(received)
-			out.uncertain = received.Sub(sent) + time.Second
+			out.uncertainty = received.Sub(sent) + time.Second
 			out.clockKnown = true
 		}
 		return out
@@ -68,15 +68,15 @@ func examinePeer(ctx context.Context, peer http.RoundTripper, m *state.Member, n
 		return examination{problem: api.ReachWrongServer, detail: fmt.Sprintf("the member at that address is %s", report.Name)}
 	}
 	out := examination{report: report, clockKnown: true}
-	out.offset, out.uncertain = clockOffset(sent, received, report.Time, time.Duration(report.TookMS*float64(time.Millisecond)))
+	out.offset, out.uncertainty = clockOffset(sent, received, report.Time, time.Duration(report.TookMS*float64(time.Millisecond)))
 	return out
 }
 
-// AskReport gets the report of the member at address; way must lead to that member. If the member refuses, AskReport
+// AskReport gets the report of the member at address; transport must lead to that member. If the member refuses, AskReport
 // also returns the time by that member's clock.
-func AskReport(ctx context.Context, way http.RoundTripper, address string) (*api.MemberReport, time.Time, error) {
+func AskReport(ctx context.Context, transport http.RoundTripper, address string) (*api.MemberReport, time.Time, error) {
 	var report api.MemberReport
-	err := peer.Do(ctx, way, peer.Call{Method: http.MethodGet, Address: address, Path: PathReport, Agent: peer.Agent}, &report)
+	err := peer.Do(ctx, transport, peer.Call{Method: http.MethodGet, Address: address, Path: PathReport, Agent: peer.Agent}, &report)
 	var refusal *peer.Refusal
 	switch {
 	case err == nil:

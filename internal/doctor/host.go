@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// hostInterval is the time between two checks of the host when nobody asks for one.
+	// hostInterval is the time between two checks of the host unless a report requests one.
 	hostInterval = 10 * time.Second
 	// hostTimeout limits one check.
 	hostTimeout = time.Minute
@@ -64,12 +64,12 @@ func (h *HostMonitor) Latest() *api.MemberHost {
 	return &api.MemberHost{Problems: r.problems, AgeMS: milliseconds(time.Since(r.started))}
 }
 
-// refresh returns the result of a new check, or that of the last one if the new one takes longer than probeTime.
+// refresh returns the result of a new check, or that of the last one if the new one takes longer than probeTimeout.
 func (h *HostMonitor) refresh(ctx context.Context) *api.MemberHost {
 	if h == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, probeTime)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	done := make(chan struct{})
 	for requests := h.requests; ; requests = nil {

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// probeTime limits the attempts to reach the other members, which are all made at the same time.
-	probeTime = 700 * time.Millisecond
+	// probeTimeout limits the attempts to reach the other members, which run concurrently.
+	probeTimeout = 700 * time.Millisecond
 	// probedMembers is the largest cluster in which every member tries all others. Each attempt is a TLS handshake,
 	// and their number grows with the square of the number of members.
 	probedMembers = 16
@@ -37,8 +37,8 @@ type Reporter struct {
 }
 
 // Report reports about this member. It works without a quorum, and before the store is open. It tries to reach the
-// other members, among them asker (an ID, which may be empty), and blocks for less than a second.
-func (r *Reporter) Report(ctx context.Context, asker string) api.MemberReport {
+// other members, among them requester (an ID, which may be empty), and blocks for less than a second.
+func (r *Reporter) Report(ctx context.Context, requester string) api.MemberReport {
 	began, host := time.Now(), make(chan *api.MemberHost, 1)
 	go func() { host <- r.Host.refresh(ctx) }()
 	report := r.report(func(report *api.MemberReport, store *raftstore.Store) {
@@ -47,7 +47,7 @@ func (r *Reporter) Report(ctx context.Context, asker string) api.MemberReport {
 			report.ListensOnAll = r.Addresses.ListensOnAll(report.Address)
 		}
 		view := store.Local()
-		members := probed(view, store.ID(), asker)
+		members := probed(view, store.ID(), requester)
 		var probes sync.WaitGroup
 		defer probes.Wait()
 		if r.Host != nil {
@@ -62,12 +62,12 @@ func (r *Reporter) Report(ctx context.Context, asker string) api.MemberReport {
 	return report
 }
 
-// Local is Report without all that needs the network.
+// Local is Report without the network probes.
 func (r *Reporter) Local() api.MemberReport {
 	return r.report(func(*api.MemberReport, *raftstore.Store) {})
 }
 
-// report calls reach, which adds what the network shows, if the store is open.
+// report calls reach, which adds the results of the probes, if the store is open.
 func (r *Reporter) report(reach func(*api.MemberReport, *raftstore.Store)) api.MemberReport {
 	report := api.MemberReport{
 		Version: api.Version, Build: buildinfo.Version(), CommandVersion: state.CommandVersion, UptimeSeconds: int64(time.Since(r.Begun).Seconds()),
@@ -79,8 +79,8 @@ func (r *Reporter) report(reach func(*api.MemberReport, *raftstore.Store)) api.M
 		if m, ok := view.Member(store.ID()); ok && view.Cluster().Enabled {
 			report.Name, report.ID, report.Address = m.Name, m.ID, m.Address
 		}
-		if out := store.FenceReason(); out != nil {
-			report.ShutOut, report.ShutOutReason = out.Message, out.Reason
+		if fenced := store.FenceReason(); fenced != nil {
+			report.ShutOut, report.ShutOutReason = fenced.Message, fenced.Reason
 		}
 		reach(&report, store)
 		describe(&report, view, store.Health())
@@ -94,7 +94,7 @@ func describe(report *api.MemberReport, view *raftstore.View, h raftstore.Health
 		SnapshotIndex: h.SnapshotIndex, NoLeaderMS: h.NoLeader.Milliseconds(),
 	}
 	if h.Leader != "" {
-		report.Raft.Leader = h.Leader // a member that joined while this one was away has no name here
+		report.Raft.Leader = h.Leader // a member that joined while this one was offline has no name here
 		if m, ok := view.Member(h.Leader); ok {
 			report.Raft.Leader = m.Name
 		}
@@ -115,23 +115,23 @@ func describe(report *api.MemberReport, view *raftstore.View, h raftstore.Health
 }
 
 // probed returns the members to try. In a small cluster these are all others. In a large one they are the voters, the
-// stand-bys, and the member that asks.
-func probed(view *raftstore.View, own, asker string) []*state.Member {
+// stand-bys, and the requester.
+func probed(view *raftstore.View, own, requester string) []*state.Member {
 	all := view.Members()
 	var out []*state.Member
 	for _, m := range all {
 		switch {
 		case m.ID == own:
-		case len(all) <= probedMembers, m.ID == asker, view.IsVoter(m.ID), m.Role != state.RoleSpare:
+		case len(all) <= probedMembers, m.ID == requester, view.IsVoter(m.ID), m.Role != state.RoleSpare:
 			out = append(out, m)
 		}
 	}
 	return out
 }
 
-// probe makes a new connection to each of the members, all at the same time.
+// probe opens a new connection to each of the members, concurrently.
 func (r *Reporter) probe(ctx context.Context, store *raftstore.Store, members []*state.Member) []api.PeerReach {
-	ctx, cancel := context.WithTimeout(ctx, probeTime)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	out := make([]api.PeerReach, len(members))
 	var wg sync.WaitGroup

@@ -104,7 +104,7 @@ func shortReport(ctx context.Context, store *raftstore.Store, view *raftstore.Vi
 	return report
 }
 
-// warnedSlow returns what the warnings say about slow members that the leader still hears, by member ID.
+// warnedSlow returns what the warnings say about slow members with which the leader still has contact, by member ID.
 func warnedSlow(view *raftstore.View) map[string][]findings.Slowness {
 	slow := make(map[string][]findings.Slowness)
 	for _, w := range view.OpenWarnings(state.WarnSlow) {

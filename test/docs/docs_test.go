@@ -1,5 +1,4 @@
-// Package docs holds the documents to the code: what they list is complete, and what
-// they point at is there.
+// Package docs checks the documentation against the code: its lists are complete, and its links resolve.
 package docs
 
 import (
@@ -12,7 +11,7 @@ import (
 	"incusd/internal/doctor/findings"
 )
 
-// root is the project's folder, seen from this one.
+// root is the project's directory, seen from this one.
 const root = "../.."
 
 func TestEveryFindingIsDocumented(t *testing.T) {

@@ -61,13 +61,13 @@ func checkNIC(device map[string]string) error {
 	return nil
 }
 
-// madeDisks has the sources of disks that are neither volumes nor paths of the machine.
-var madeDisks = []string{"cloud-init:config", "agent:config", "tmpfs:", "tmpfs-overlay:"}
+// generatedSources has the sources of disks that are neither volumes nor paths of the host.
+var generatedSources = []string{"cloud-init:config", "agent:config", "tmpfs:", "tmpfs-overlay:"}
 
 func checkDisk(device map[string]string) error {
 	source, pool := device["source"], device["pool"]
 	isRoot := device["path"] == "/"
-	isMade := slices.Contains(madeDisks, source)
+	isGenerated := slices.Contains(generatedSources, source)
 	isRemote := strings.HasPrefix(source, "ceph:") || strings.HasPrefix(source, "cephfs:")
 	switch {
 	case isRoot && source != "":
@@ -78,7 +78,7 @@ func checkDisk(device map[string]string) error {
 		return errors.New(`Disk entry is missing the required "source" or "path" property`)
 	case pool != "" && path.IsAbs(source):
 		return errors.New("Storage volumes cannot be specified as absolute paths")
-	case pool == "" && !isMade && !isRemote && !path.IsAbs(source):
+	case pool == "" && !isGenerated && !isRemote && !path.IsAbs(source):
 		return errors.New(`Source path must be absolute for local sources; a storage volume also requires "pool"`)
 	case pool != "" && device["shift"] != "":
 		return errors.New(`The "shift" property cannot be used with custom storage volumes (set "security.shifted=true" on the volume instead)`)

@@ -11,12 +11,12 @@ import (
 // values has key=value pairs with the text of their refusal, which is empty for valid ones.
 type values map[string]string
 
-func (v values) check(t *testing.T, judge func(before, after map[string]string) error) {
+func (v values) check(t *testing.T, validate func(before, after map[string]string) error) {
 	t.Helper()
 	for pair, want := range v {
 		key, value, _ := strings.Cut(pair, "=")
 		after := map[string]string{key: value}
-		err := judge(nil, after)
+		err := validate(nil, after)
 		if want == "" {
 			if err != nil {
 				t.Errorf("%s is refused: %v", pair, err)
@@ -30,7 +30,7 @@ func (v values) check(t *testing.T, judge func(before, after map[string]string) 
 		if !errors.Is(err, api.ConfigInvalid) || api.AsError(err).NextStep() == "" {
 			t.Errorf("%s: %#v", pair, err)
 		}
-		if err := judge(map[string]string{key: value}, after); err != nil {
+		if err := validate(map[string]string{key: value}, after); err != nil {
 			t.Errorf("%s was there, and is refused: %v", pair, err)
 		}
 	}
@@ -260,7 +260,7 @@ func TestOptionsThatAFormerVersionAcceptedStay(t *testing.T) {
 	}
 	next["eth0"]["mtu"] = "bigger"
 	if err := CheckDevices(old, next, typeOf); err == nil {
-		t.Error("a new value is not judged")
+		t.Error("a new value is not checked")
 	}
 }
 
@@ -274,7 +274,7 @@ func TestSnapshotsOfVolumes(t *testing.T) {
 		check(t, func(before, after map[string]string) error { return CheckSnapshots("volume.", before, after) })
 	old := map[string]string{"snapshots.expiry": "soon"}
 	if err := CheckSnapshots("", old, old); err != nil {
-		t.Errorf("what is stored already is judged: %v", err)
+		t.Errorf("what is stored already is checked: %v", err)
 	}
 }
 

@@ -10,33 +10,34 @@ import (
 	"incusd/api"
 )
 
-// Diagnose returns what is wrong, the worst first; nothing if all is well.
+// Diagnose returns the findings, the most severe first.
 func Diagnose(e Evidence) []api.Finding {
 	d := newDiagnosis(e)
-	if d.out() {
+	if d.notParticipating() {
 		return d.findings // its knowledge of the other members is out of date
 	}
-	for _, look := range []func(){
-		d.quorum, d.addresses, d.absent, d.slow, d.links, d.tunnels, d.leaders, d.clocks, d.versions, d.disks, d.lag, d.certificates, d.voters, d.transitions, d.awaited, d.entities, d.unknownData, d.replicas, d.forwards, d.hosts,
+	for _, check := range []func(){
+		d.quorum, d.addresses, d.unresponsive, d.slow, d.links, d.tunnels, d.leaders, d.clocks, d.versions, d.disks, d.lag,
+		d.certificates, d.voters, d.transitions, d.awaited, d.entities, d.unknownData, d.replicas, d.forwards, d.hosts,
 	} {
-		look()
+		check()
 	}
-	slices.SortStableFunc(d.findings, func(a, b api.Finding) int { return cmp.Compare(weight[a.Severity], weight[b.Severity]) })
+	slices.SortStableFunc(d.findings, func(a, b api.Finding) int { return cmp.Compare(severityOrder[a.Severity], severityOrder[b.Severity]) })
 	return d.findings
 }
 
-var weight = map[string]int{api.SeverityError: 0, api.SeverityWarning: 1, api.SeverityNotice: 2}
+var severityOrder = map[string]int{api.SeverityError: 0, api.SeverityWarning: 1, api.SeverityNotice: 2}
 
 // A diagnosis is one run of Diagnose.
 type diagnosis struct {
 	Evidence
-	// tried has the result of each attempt to connect, by the two members.
-	tried    map[link]api.PeerReach
+	// probes has the result of each attempt to connect, by the two members.
+	probes   map[link]api.PeerReach
 	findings []api.Finding
 }
 
-// found adds a finding. cause and next are whole sentences without a full stop.
-func (d *diagnosis) found(severity string, code Code, members []string, cause, next string) {
+// add adds a finding. cause and next are whole sentences without a full stop.
+func (d *diagnosis) add(severity string, code Code, members []string, cause, next string) {
 	d.findings = append(d.findings, api.Finding{
 		Severity: severity, Code: string(code), Members: append([]string{}, members...), Cause: cause, NextStep: next,
 	})
@@ -67,12 +68,12 @@ func (d *diagnosis) member(name string) (Member, bool) {
 // alive reports whether a member runs at this moment: it has answered, or another member reaches it.
 func (d *diagnosis) alive(m Member) bool { return m.Report != nil || len(d.reachedBy(m)) > 0 }
 
-// excluded reports whether a member says that it takes no part in this cluster any more. It has met a cluster that was
-// recovered without it, and the recovery is not known here.
-func (m Member) excluded() bool { return m.Report != nil && m.Report.ShutOut != "" }
+// selfFenced reports whether a member's own report says that it is fenced. It has met a cluster that was recovered
+// without it, and the replicated state here may lack that recovery.
+func (m Member) selfFenced() bool { return m.Report != nil && m.Report.ShutOut != "" }
 
-// copied reports whether a copy of the member's machine answers in place of the member. The copy takes no part.
-func (m Member) copied() bool { return m.excluded() && m.Report.ShutOutReason == api.MemberCopied }
+// copied reports whether a copy of the member's host answers in its place. Such a copy fences itself.
+func (m Member) copied() bool { return m.selfFenced() && m.Report.ShutOutReason == api.MemberCopied }
 
 func names(members []Member) []string {
 	out := make([]string, len(members))
@@ -82,7 +83,7 @@ func names(members []Member) []string {
 	return out
 }
 
-// list writes names as a sentence has them: "a, b and c".
+// list joins names for a sentence: "a, b and c".
 func list(names []string) string {
 	switch n := len(names); n {
 	case 0:
@@ -112,13 +113,13 @@ func count(n int, noun string) string {
 
 // since says when something began, as a date and as a duration. The date helps to compare logs.
 func (d *diagnosis) since(t time.Time) string {
-	return fmt.Sprintf("since %s (%s ago)", stamp(t), length(d.Now.Sub(t)))
+	return fmt.Sprintf("since %s (%s ago)", formatTime(t), formatDuration(d.Now.Sub(t)))
 }
 
-func stamp(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 MST") }
+func formatTime(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 MST") }
 
-// length returns a duration as text with two units at most.
-func length(t time.Duration) string {
+// formatDuration returns a duration as text with two units at most.
+func formatDuration(t time.Duration) string {
 	t = max(t, 0)
 	switch {
 	case t < 10*time.Second:

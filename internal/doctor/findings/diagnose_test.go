@@ -17,12 +17,12 @@ var now = time.Date(2026, 11, 28, 3, 0, 0, 0, time.UTC)
 // healthy returns a cluster of n members in which all is well. m1 leads and makes the diagnosis, and the first three
 // members vote.
 func healthy(n int) *Evidence {
-	e := &Evidence{Now: now, By: "m1", Wanted: min(n, 3)}
+	e := &Evidence{Now: now, By: "m1", TargetVoters: min(n, 3)}
 	for i := range n {
 		m := Member{
 			Name: fmt.Sprintf("m%d", i+1), ID: fmt.Sprintf("id%d", i+1), Address: fmt.Sprintf("10.0.0.%d:8443", i+1), Role: "spare", ClockKnown: true,
 		}
-		if i < e.Wanted {
+		if i < e.TargetVoters {
 			m.Role, m.Voter = "voter", true
 		}
 		e.Members = append(e.Members, m)
@@ -113,18 +113,18 @@ var cases = []struct {
 	},
 	{
 		"two members", 2,
-		func(e *Evidence) { e.Wanted, e.Members[1].Voter = 1, false },
+		func(e *Evidence) { e.TargetVoters, e.Members[1].Voter = 1, false },
 		[]string{"notice no_slack m1"}, []string{"add a third", "--witness"},
 	},
 	{
 		"two of three members shall not vote", 3,
-		func(e *Evidence) { e.Wanted, e.Members[1].Voter, e.Members[2].Voter = 1, false, false },
+		func(e *Evidence) { e.TargetVoters, e.Members[1].Voter, e.Members[2].Voter = 1, false, false },
 		[]string{"warning no_slack m1"}, []string{"1 of 1 voter is online, and 1 is needed", "add voters; incus cluster role explain"},
 	},
 	{
 		"the only voter is down", 2,
 		func(e *Evidence) {
-			e.Wanted, e.Members[0].Voter, e.By = 1, false, "m1"
+			e.TargetVoters, e.Members[0].Voter, e.By = 1, false, "m1"
 			e.down("m2", api.ReachRefused)
 			e.leaderless(5 * time.Minute)
 		},
@@ -147,7 +147,7 @@ var cases = []struct {
 	{
 		"the only voter is down", 2,
 		func(e *Evidence) {
-			e.Wanted, e.Members[1].Voter, e.By = 1, false, "m2"
+			e.TargetVoters, e.Members[1].Voter, e.By = 1, false, "m2"
 			e.down("m1", api.ReachRefused)
 			e.leaderless(time.Minute)
 		},
@@ -294,7 +294,7 @@ var cases = []struct {
 		[]string{"error clock_skew m1"}, []string{"The clock of m1 is 2h behind the other members' clocks"},
 	},
 	{
-		"the clock of who looks is years ahead: certificates are judged by those of the others", 3,
+		"the diagnosing member's clock is years ahead: certificates are checked by the other clocks", 3,
 		func(e *Evidence) {
 			years := -20 * 365 * 24 * time.Hour
 			e.Now = e.Now.Add(-years)
@@ -304,12 +304,12 @@ var cases = []struct {
 	},
 	{
 		"two clocks", 2,
-		func(e *Evidence) { e.Wanted, e.Members[1].Voter, e.Members[1].Offset = 1, false, -2*time.Minute },
+		func(e *Evidence) { e.TargetVoters, e.Members[1].Voter, e.Members[1].Offset = 1, false, -2*time.Minute },
 		[]string{"error clock_skew m1 m2", "notice no_slack m1"}, []string{"The clock of m2 is 2m behind that of m1"},
 	},
 	{
 		"a clock that may be right", 3,
-		func(e *Evidence) { e.member("m2").Offset, e.member("m2").Error = 6*time.Second, 2*time.Second },
+		func(e *Evidence) { e.member("m2").Offset, e.member("m2").Uncertainty = 6*time.Second, 2*time.Second },
 		nil, nil,
 	},
 	{
@@ -425,7 +425,7 @@ var cases = []struct {
 	},
 	{
 		"fewer voters than wanted", 5,
-		func(e *Evidence) { e.Wanted = 5 },
+		func(e *Evidence) { e.TargetVoters = 5 },
 		[]string{"warning too_few_voters m1 m2 m3"}, []string{"The target is 5 voters, and 3 are online"},
 	},
 	{
@@ -438,7 +438,7 @@ var cases = []struct {
 		func(e *Evidence) {
 			for _, name := range []string{"m4", "m5"} {
 				e.down(name, api.ReachRejected)
-				e.member(name).Fenced, e.member(name).Rival = true, true
+				e.member(name).Fenced, e.member(name).SplitBrain = true, true
 			}
 		},
 		[]string{"error rival m4 m5"}, []string{"m4 and m5 run in the other cluster", "choose the cluster to keep"},
@@ -446,7 +446,7 @@ var cases = []struct {
 	{
 		"all but one are fenced", 3,
 		func(e *Evidence) {
-			e.Wanted = 1
+			e.TargetVoters = 1
 			for _, name := range []string{"m2", "m3"} {
 				e.down(name, api.ReachRefused)
 				e.member(name).Fenced, e.member(name).Voter = true, false
@@ -483,12 +483,16 @@ var cases = []struct {
 	},
 	{
 		"who looks was fenced by a recovery", 3,
-		func(e *Evidence) { e.leaderless(time.Hour); e.Out = api.MemberFenced },
+		func(e *Evidence) { e.leaderless(time.Hour); e.Exclusion = api.MemberFenced },
 		[]string{"error fenced m1"}, []string{"continues elsewhere", "incus cluster replace m1"},
 	},
 	{
 		"who looks was removed", 3,
-		func(e *Evidence) { e.down("m2", api.ReachRejected); e.leaderless(time.Hour); e.Out = api.MemberRemoved },
+		func(e *Evidence) {
+			e.down("m2", api.ReachRejected)
+			e.leaderless(time.Hour)
+			e.Exclusion = api.MemberRemoved
+		},
 		[]string{"error removed m1"}, []string{"incus cluster replace m1"},
 	},
 	{
@@ -553,7 +557,7 @@ var cases = []struct {
 		[]string{"set a bridge.mtu=1230 ipv6.address=none`", "set b bridge.mtu=1230 ipv6.address=none`", "set c bridge.mtu=1230`"},
 	},
 	{
-		"asked on a copy of a member's machine", 3, func(e *Evidence) { e.Out, e.Stale = api.MemberCopied, true },
+		"asked on a copy of a member's host", 3, func(e *Evidence) { e.Exclusion, e.Stale = api.MemberCopied, true },
 		[]string{"error copied m1"}, []string{"move its INCUS_DIR aside"},
 	},
 	{

@@ -1,10 +1,8 @@
-// Package findings finds out what is wrong with a cluster.
+// Package findings turns evidence about a cluster into findings, each with a cause and a next step for an administrator.
 //
-// Diagnose is a pure function. It gets what the replicated state says and what each member has reported, and returns
-// findings, each with its cause and the next step, in words for an administrator at 3 a.m. It uses no clock and no
-// network; package doctor gathers the evidence.
+// Diagnose is a pure function of the replicated state and the members' reports. It uses neither clock nor network;
+// package doctor gathers the evidence.
 //
-// The reports of several members together show the real cause. A member that no other member reaches is down. A
-// member that only some reach is cut off from the others. Of several clocks the wrong one is that which differs from
-// most.
+// A cause often follows only from several reports together. A member that no other member reaches is offline, but one
+// that only some reach is partitioned. Of several clocks, the wrong one is that which differs from the majority.
 package findings

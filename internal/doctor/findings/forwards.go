@@ -41,11 +41,11 @@ func (d *diagnosis) deadTarget(t api.DeadTarget, members []string, owner string)
 		args, where = args+" --target "+owner, where+" on "+owner
 	}
 	if t.Target == "" {
-		d.found(api.SeverityNotice, ForwardDead, members, fmt.Sprintf("The forward %s of %s has no target", t.Listen, where),
+		d.add(api.SeverityNotice, ForwardDead, members, fmt.Sprintf("The forward %s of %s has no target", t.Listen, where),
 			fmt.Sprintf("add one with `incus network forward port add %s tcp PORTS INSTANCE`", args))
 		return
 	}
-	d.found(api.SeverityWarning, ForwardDead, members,
+	d.add(api.SeverityWarning, ForwardDead, members,
 		fmt.Sprintf("The forward %s of %s leads to %s, where nothing answers and no instance has a fixed address", t.Listen, where, t.Target),
 		fmt.Sprintf("start, import or move back the instance that had the address, or replace the address with an instance's name: "+
 			"`incus network forward edit %s`", args))

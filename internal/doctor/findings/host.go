@@ -76,7 +76,7 @@ func hostProblems(m Member) []api.HostProblem {
 	problems := slices.Clone(host.Problems)
 	if age > 0 {
 		for i := range problems {
-			problems[i].Cause += fmt.Sprintf(" (as of %s ago)", length(age))
+			problems[i].Cause += fmt.Sprintf(" (as of %s ago)", formatDuration(age))
 		}
 	}
 	return problems

@@ -19,22 +19,22 @@ func (d *diagnosis) clocks() {
 	if len(known) < 2 {
 		return
 	}
-	right := agreed(known)
+	median := medianOffset(known)
 	if len(known) == 2 {
 		d.twoClocks(known[0], known[1])
 		return
 	}
 	for _, m := range known {
-		off := m.Offset - right
-		if severity := skewSeverity(off, m.Error); severity != "" {
-			d.found(severity, ClockSkew, []string{m.Name},
-				fmt.Sprintf("The clock of %s is %s %s the other members' clocks", m.Name, length(off.Abs()), aheadOrBehind(off)), clockStep(m.Name))
+		off := m.Offset - median
+		if severity := skewSeverity(off, m.Uncertainty); severity != "" {
+			d.add(severity, ClockSkew, []string{m.Name},
+				fmt.Sprintf("The clock of %s is %s %s the other members' clocks", m.Name, formatDuration(off.Abs()), aheadOrBehind(off)), clockStep(m.Name))
 		}
 	}
 }
 
-// agreed returns how far the clock on which most members agree is ahead of By's.
-func agreed(known []Member) time.Duration {
+// medianOffset returns how far the median of the members' clocks is ahead of By's.
+func medianOffset(known []Member) time.Duration {
 	offsets := make([]time.Duration, len(known))
 	for i, m := range known {
 		offsets[i] = m.Offset
@@ -43,32 +43,32 @@ func agreed(known []Member) time.Duration {
 	return offsets[(len(offsets)-1)/2]
 }
 
-// today returns the time by which certificates are judged. If By's clock is wrong, that is the time of the other
+// clusterTime returns the time by which certificates are checked. If By's clock is wrong, that is the time of the other
 // members.
-func (d *diagnosis) today() time.Time {
+func (d *diagnosis) clusterTime() time.Time {
 	known := slices.DeleteFunc(slices.Clone(d.Members), func(m Member) bool { return !m.ClockKnown })
 	if len(known) < 3 {
 		return d.Now
 	}
-	if off := agreed(known); off.Abs() > clockError {
+	if off := medianOffset(known); off.Abs() > clockError {
 		return d.Now.Add(off)
 	}
 	return d.Now
 }
 
-// twoClocks compares two clocks. If they differ, nobody knows which one is wrong.
+// twoClocks compares two clocks. If they differ, either may be wrong.
 func (d *diagnosis) twoClocks(a, b Member) {
 	off := b.Offset - a.Offset
-	if severity := skewSeverity(off, max(a.Error, b.Error)); severity != "" {
-		d.found(severity, ClockSkew, []string{a.Name, b.Name},
-			fmt.Sprintf("The clock of %s is %s %s that of %s", b.Name, length(off.Abs()), aheadOrBehind(off), a.Name),
+	if severity := skewSeverity(off, max(a.Uncertainty, b.Uncertainty)); severity != "" {
+		d.add(severity, ClockSkew, []string{a.Name, b.Name},
+			fmt.Sprintf("The clock of %s is %s %s that of %s", b.Name, formatDuration(off.Abs()), aheadOrBehind(off), a.Name),
 			clockStep(a.Name+" and "+b.Name))
 	}
 }
 
-// skewSeverity judges a difference between clocks, without the part that is uncertain.
-func skewSeverity(off, uncertain time.Duration) string {
-	switch certain := off.Abs() - uncertain; {
+// skewSeverity classifies a clock offset, less its uncertainty.
+func skewSeverity(off, uncertainty time.Duration) string {
+	switch certain := off.Abs() - uncertainty; {
 	case certain > clockError:
 		return api.SeverityError
 	case certain > clockWarning:
@@ -106,7 +106,7 @@ func (d *diagnosis) versions() {
 			parts = append(parts, fmt.Sprintf("%s on %s", version, list(byVersion[version])))
 			all = append(all, byVersion[version]...)
 		}
-		d.found(api.SeverityNotice, VersionsDiffer, all, fmt.Sprintf("The members run different versions: %s", strings.Join(parts, "; ")),
+		d.add(api.SeverityNotice, VersionsDiffer, all, fmt.Sprintf("The members run different versions: %s", strings.Join(parts, "; ")),
 			"upgrade all members to the newest of these versions; see docs/how-to/upgrade.md")
 	}
 	if oldest < newest {
@@ -116,7 +116,7 @@ func (d *diagnosis) versions() {
 				old = append(old, m.Name)
 			}
 		}
-		d.found(api.SeverityWarning, CommandVersion, old,
+		d.add(api.SeverityWarning, CommandVersion, old,
 			fmt.Sprintf("%s %s only command version %d, and other members version %d; newer features are disabled until all support them", list(old), verb(old, "supports", "support"), oldest, newest),
 			fmt.Sprintf("upgrade %s", list(old)))
 	}
@@ -141,7 +141,7 @@ func StorageFindings(e Evidence) []api.Finding {
 	d.unknownData()
 	for i, f := range d.findings {
 		if f.Code == string(UnknownData) { // a member that has lost its database starts as a standalone server
-			d.findings[i].NextStep += ". If it was a cluster member, instead " + returnStep("NAME")
+			d.findings[i].NextStep += ". If it was a cluster member, instead " + rejoinStep("NAME")
 		}
 	}
 	return append([]api.Finding{}, d.findings...)
@@ -149,8 +149,8 @@ func StorageFindings(e Evidence) []api.Finding {
 
 func (d *diagnosis) diskHangs(m Member, disk api.MemberDisk) {
 	if stalled := milliseconds(disk.StalledMS); stalled > hangingWrite && !disk.Full { // a write waits for space on a full disk
-		d.found(api.SeverityError, DiskHangs, []string{m.Name},
-			fmt.Sprintf("A write to the disk of %s has been blocked for %s", m.Name, length(stalled)),
+		d.add(api.SeverityError, DiskHangs, []string{m.Name},
+			fmt.Sprintf("A write to the disk of %s has been blocked for %s", m.Name, formatDuration(stalled)),
 			fmt.Sprintf("on %s, check the disk for errors and stalls (dmesg, iostat -x 1)", m.Name))
 	}
 }
@@ -166,17 +166,17 @@ func (d *diagnosis) diskSpace(m Member, disk api.MemberDisk) {
 	next := fmt.Sprintf("free space on the disk of %s's state directory (du -xh, df -i): stop the instance that fills it; then enlarge the disk, or delete unused images, or files with incus file delete on that host", m.Name)
 	switch {
 	case disk.Full && !below(fullBytes, fullPercent):
-		d.found(api.SeverityError, DiskFull, []string{m.Name}, fmt.Sprintf("The disk of %s is out of blocks, inodes or quota: %s", m.Name, left), next)
+		d.add(api.SeverityError, DiskFull, []string{m.Name}, fmt.Sprintf("The disk of %s is out of blocks, inodes or quota: %s", m.Name, left), next)
 	case below(fullBytes, fullPercent):
-		d.found(api.SeverityError, DiskFull, []string{m.Name}, fmt.Sprintf("The disk of %s is full: %s", m.Name, left), next)
+		d.add(api.SeverityError, DiskFull, []string{m.Name}, fmt.Sprintf("The disk of %s is full: %s", m.Name, left), next)
 	case below(lowBytes, lowPercent):
-		d.found(api.SeverityWarning, DiskLow, []string{m.Name}, fmt.Sprintf("The disk of %s is nearly full: %s", m.Name, left), next)
+		d.add(api.SeverityWarning, DiskLow, []string{m.Name}, fmt.Sprintf("The disk of %s is nearly full: %s", m.Name, left), next)
 	}
 }
 
-// certificates judges each certificate once, because all members show the same certificate of the cluster.
+// certificates checks each certificate once, because all members present the same certificate of the cluster.
 func (d *diagnosis) certificates() {
-	seen, now := make(map[string]bool), d.today()
+	seen, now := make(map[string]bool), d.clusterTime()
 	for _, m := range d.reported() {
 		for _, c := range m.Report.Certificates {
 			if !seen[c.Fingerprint] {
@@ -187,9 +187,9 @@ func (d *diagnosis) certificates() {
 	}
 }
 
-// notYetStep returns the next step for a certificate that is not valid yet. Either this clock is behind, or a clock
-// that was ahead made the certificate.
-func (d *diagnosis) notYetStep(m Member, c api.MemberCertificate) string {
+// notYetValidStep returns the next step for a certificate that is not valid yet. Either this clock is behind, or the
+// certificate was issued while a clock was ahead.
+func (d *diagnosis) notYetValidStep(m Member, c api.MemberCertificate) string {
 	who := m.Name + " renews it"
 	if c.Kind == api.ClusterCertificate {
 		who = "the leader renews it"
@@ -209,13 +209,13 @@ func (d *diagnosis) certificate(m Member, c api.MemberCertificate, now time.Time
 	}
 	switch {
 	case now.Before(c.NotBefore):
-		d.found(api.SeverityError, CertNotYetValid, members,
-			fmt.Sprintf("%s is valid only from %s: until then %s", what, stamp(c.NotBefore), effect),
-			d.notYetStep(m, c))
+		d.add(api.SeverityError, CertNotYetValid, members,
+			fmt.Sprintf("%s is valid only from %s: until then %s", what, formatTime(c.NotBefore), effect),
+			d.notYetValidStep(m, c))
 	case !now.Before(c.NotAfter):
-		d.found(api.SeverityError, CertExpired, members, fmt.Sprintf("%s expired on %s: %s", what, stamp(c.NotAfter), effect), next)
+		d.add(api.SeverityError, CertExpired, members, fmt.Sprintf("%s expired on %s: %s", what, formatTime(c.NotAfter), effect), next)
 	case c.NotAfter.Sub(now) < certificateTime:
-		d.found(api.SeverityWarning, CertExpires, members,
-			fmt.Sprintf("%s expires on %s, in %s; then %s", what, stamp(c.NotAfter), length(c.NotAfter.Sub(now)), effect), next)
+		d.add(api.SeverityWarning, CertExpires, members,
+			fmt.Sprintf("%s expires on %s, in %s; then %s", what, formatTime(c.NotAfter), formatDuration(c.NotAfter.Sub(now)), effect), next)
 	}
 }

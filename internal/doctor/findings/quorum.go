@@ -57,7 +57,7 @@ func (d *diagnosis) quorum() {
 		return
 	}
 	voters := d.allVoters()
-	absent := func(m Member) bool { return m.Report == nil || m.excluded() }
+	absent := func(m Member) bool { return m.Report == nil || m.selfFenced() }
 	answer := slices.DeleteFunc(slices.Clone(voters), absent)
 	missing := slices.DeleteFunc(slices.Clone(voters), func(m Member) bool { return !absent(m) })
 	need := len(voters)/2 + 1
@@ -72,8 +72,8 @@ func (d *diagnosis) quorum() {
 			parts = append(parts, fmt.Sprintf("%s has been offline %s", m.Name, d.since(m.Since)))
 		}
 	}
-	// A member that a recovery has shut out answers, but never votes here again.
-	startable := slices.DeleteFunc(slices.Clone(missing), func(m Member) bool { return m.excluded() && !m.copied() })
+	// A member that a recovery has fenced answers, but never votes here again.
+	startable := slices.DeleteFunc(slices.Clone(missing), func(m Member) bool { return m.selfFenced() && !m.copied() })
 	start := list(names(startable))
 	if more := need - len(answer); more < len(startable) {
 		start = fmt.Sprintf("%d of %s", more, start)
@@ -89,10 +89,10 @@ func (d *diagnosis) quorum() {
 		next = fmt.Sprintf("restore the routes of %s first, see %s below", d.By, RouteCaptured)
 	}
 	if len(answer)+len(startable) < need {
-		out := slices.DeleteFunc(slices.Clone(missing), func(m Member) bool { return !m.excluded() })
+		out := slices.DeleteFunc(slices.Clone(missing), func(m Member) bool { return !m.selfFenced() })
 		next = fmt.Sprintf("%s can no longer vote in this cluster: recover it on a member that is not fenced; see docs/how-to/quorum-loss.md", list(names(out)))
 	}
-	d.found(api.SeverityError, NoQuorum, names(missing), strings.Join(parts, "; "), next)
+	d.add(api.SeverityError, NoQuorum, names(missing), strings.Join(parts, "; "), next)
 }
 
 // hasCapturedRoute reports whether a bridge of a member takes its traffic to another member or a gateway.
@@ -100,10 +100,10 @@ func hasCapturedRoute(m Member) bool {
 	return slices.ContainsFunc(hostProblems(m), func(p api.HostProblem) bool { return Code(p.Code) == RouteCaptured })
 }
 
-// mayBeLost reports whether the disk of a member may be lost. If its machine refuses connections, or accepts them and
-// then hangs, the machine runs, and only its daemon is missing.
+// mayBeLost reports whether the disk of a member may be lost. If its host refuses connections, or accepts them and
+// then hangs, the host runs, and only its daemon is missing.
 func (d *diagnosis) mayBeLost(m Member) bool {
-	kind, _ := d.worst(m)
+	kind, _ := d.mostSpecificProblem(m)
 	return m.Report == nil && kind != api.ReachRefused && kind != api.ReachSilent
 }
 
@@ -119,11 +119,11 @@ func (d *diagnosis) lostSince() string {
 // noLeader adds the finding that enough voters answer, but none of them leads.
 func (d *diagnosis) noLeader(voters []Member) {
 	next := "an election may be in progress, so retry in a few seconds; if the problem persists, fix the broken links and check the voters' logs"
-	d.found(api.SeverityError, NoQuorum, names(voters),
+	d.add(api.SeverityError, NoQuorum, names(voters),
 		fmt.Sprintf("The cluster has no leader%s, although enough voters respond (%s): nothing can be changed", d.lostSince(), list(names(voters))), next)
 }
 
-// leaders looks for members that follow another leader than the rest, or no leader.
+// leaders reports the members that follow another leader than the rest, or no leader.
 func (d *diagnosis) leaders() {
 	leader, ok := d.leader()
 	if !ok {
@@ -135,7 +135,7 @@ func (d *diagnosis) leaders() {
 		switch {
 		case m.Report.Raft.Leader == leader.Name:
 			follow = append(follow, m.Name)
-		case m.Fenced, m.excluded(), m.Report.Raft.Leader == "" && noLeaderFor(m) < electionTime:
+		case m.Fenced, m.selfFenced(), m.Report.Raft.Leader == "" && noLeaderFor(m) < electionTime:
 		default:
 			if rest[m.Report.Raft.Leader] == nil {
 				order = append(order, m.Report.Raft.Leader)
@@ -145,12 +145,12 @@ func (d *diagnosis) leaders() {
 	}
 	for _, other := range order {
 		apart := rest[other]
-		whom := other
-		if whom == "" {
-			whom = "no leader"
+		followed := other
+		if followed == "" {
+			followed = "no leader"
 		}
-		d.found(api.SeverityError, Partition, apart,
-			fmt.Sprintf("%s %s %s, while %s %s %s: the state that %s %s may be stale", list(apart), verb(apart, "follows", "follow"), whom,
+		d.add(api.SeverityError, Partition, apart,
+			fmt.Sprintf("%s %s %s, while %s %s %s: the state that %s %s may be stale", list(apart), verb(apart, "follows", "follow"), followed,
 				list(follow), verb(follow, "follows", "follow"), leader.Name, list(apart), verb(apart, "shows", "show")),
 			fmt.Sprintf("fix the network between %s and %s; see the findings about broken links", list(apart), leader.Name))
 	}
@@ -166,7 +166,7 @@ func (d *diagnosis) lag() {
 	}
 	for _, m := range d.followers() {
 		if applied := m.Report.Raft.AppliedIndex; newest > applied && newest-applied > lagEntries {
-			d.found(api.SeverityWarning, Lag, []string{m.Name},
+			d.add(api.SeverityWarning, Lag, []string{m.Name},
 				fmt.Sprintf("%s is %d entries behind the others", m.Name, newest-applied),
 				fmt.Sprintf("retry in a minute: if the number decreases, it is catching up; otherwise check the disk, network and log of %s", m.Name))
 		}
@@ -180,9 +180,9 @@ func (d *diagnosis) voters() {
 	}
 	voters := d.allVoters()
 	online := slices.DeleteFunc(slices.Clone(voters), func(m Member) bool { return !d.alive(m) })
-	if len(online) < d.Wanted {
-		d.found(api.SeverityWarning, TooFewVoters, names(voters),
-			fmt.Sprintf("The target is %d voters, and %d %s online (%s)", d.Wanted, len(online), verb(online, "is", "are"), list(names(online))),
+	if len(online) < d.TargetVoters {
+		d.add(api.SeverityWarning, TooFewVoters, names(voters),
+			fmt.Sprintf("The target is %d voters, and %d %s online (%s)", d.TargetVoters, len(online), verb(online, "is", "are"), list(names(online))),
 			"start the offline members; an eligible member is promoted automatically, and incus cluster list shows the voters")
 	}
 	if len(voters) == 0 || len(online)-1 >= len(voters)/2+1 {
@@ -191,7 +191,7 @@ func (d *diagnosis) voters() {
 	members := slices.DeleteFunc(slices.Clone(d.Members), func(m Member) bool { return m.Fenced })
 	switch need := len(voters)/2 + 1; {
 	case len(members) == 1:
-		d.found(api.SeverityNotice, NoSlack, names(voters),
+		d.add(api.SeverityNotice, NoFaultTolerance, names(voters),
 			fmt.Sprintf("The cluster has one member: if %s stops, the cluster is unavailable", voters[0].Name),
 			"add two more: incus cluster add NAME")
 	case len(members) == 2:
@@ -199,7 +199,7 @@ func (d *diagnosis) voters() {
 		if members[0].Witness || members[1].Witness {
 			next = "add a second server: incus cluster add NAME"
 		}
-		d.found(api.SeverityNotice, NoSlack, names(voters),
+		d.add(api.SeverityNotice, NoFaultTolerance, names(voters),
 			fmt.Sprintf("Only one of the two members is a voter: if %s fails, nothing can be changed until it is back", list(names(voters))),
 			next)
 	default:
@@ -207,7 +207,7 @@ func (d *diagnosis) voters() {
 		if !slices.ContainsFunc(members, func(m Member) bool { return !d.alive(m) }) {
 			next = "add voters; incus cluster role explain shows why a member is not one"
 		}
-		d.found(api.SeverityWarning, NoSlack, names(online),
+		d.add(api.SeverityWarning, NoFaultTolerance, names(online),
 			fmt.Sprintf("One more failure stops the cluster: %d of %s %s online, and %d %s needed", len(online), count(len(voters), "voter"),
 				verb(online, "is", "are"), need, verb(make([]int, need), "is", "are")),
 			next)

@@ -14,16 +14,16 @@ import (
 type link struct{ from, to string }
 
 func newDiagnosis(e Evidence) *diagnosis {
-	d := &diagnosis{Evidence: e, tried: make(map[link]api.PeerReach)}
+	d := &diagnosis{Evidence: e, probes: make(map[link]api.PeerReach)}
 	for _, m := range d.Members {
 		// At first this has the result of asking each member for its report. If the member also tried a new
 		// connection, that result replaces it below.
-		d.tried[link{d.By, m.Name}] = api.PeerReach{Name: m.Name, Reached: m.Report != nil, Problem: m.Problem, Detail: m.Detail}
+		d.probes[link{d.By, m.Name}] = api.PeerReach{Name: m.Name, Reached: m.Report != nil, Problem: m.Problem, Detail: m.Detail}
 	}
 	for _, m := range d.reported() {
 		for _, p := range m.Report.Peers {
 			if to, _ := d.member(p.Name); !onlySlow(m, p.Problem) && !onlySlow(to, p.Problem) {
-				d.tried[link{m.Name, p.Name}] = p
+				d.probes[link{m.Name, p.Name}] = p
 			}
 		}
 	}
@@ -38,7 +38,7 @@ func (d *diagnosis) reachedBy(m Member) []string {
 func (d *diagnosis) from(to Member, match func(api.PeerReach) bool) []string {
 	var out []string
 	for _, m := range d.Members {
-		if p, ok := d.tried[link{m.Name, to.Name}]; ok && m.Name != to.Name && match(p) {
+		if p, ok := d.probes[link{m.Name, to.Name}]; ok && m.Name != to.Name && match(p) {
 			out = append(out, m.Name)
 		}
 	}
@@ -52,10 +52,10 @@ func (d *diagnosis) addresses() {
 		next := fmt.Sprintf("on %s, set an IP address that the other members can reach: incus admin cluster set-address ADDRESS", m.Name)
 		switch {
 		case d.addressWrong(m):
-			d.found(api.SeverityError, AddressWrong, []string{m.Name},
+			d.add(api.SeverityError, AddressWrong, []string{m.Name},
 				fmt.Sprintf("Other servers cannot reach %s at %s: %s", m.Name, m.Address, m.Report.AddressProblem), next)
 		case m.Report.AddressProblem != "" && len(d.reachedBy(m)) == 0:
-			d.found(api.SeverityNotice, AddressWrong, []string{m.Name},
+			d.add(api.SeverityNotice, AddressWrong, []string{m.Name},
 				fmt.Sprintf("No other member confirms that %s is reachable at %s: %s", m.Name, m.Address, m.Report.AddressProblem),
 				"if a router translates the address to this host (one-to-one NAT), nothing is wrong; otherwise, "+next)
 		}
@@ -71,16 +71,16 @@ func (d *diagnosis) addressWrong(m Member) bool {
 	return len(failed) > 0 || !m.Report.ListensOnAll
 }
 
-// absent judges the members that did not answer. Some are reached by no other member; others accept connections, but
+// unresponsive reports the members that did not answer. Some are reached by no other member; others accept connections, but
 // do not answer on them.
-func (d *diagnosis) absent() {
+func (d *diagnosis) unresponsive() {
 	for _, m := range d.Members {
 		reached := d.reachedBy(m)
 		switch {
 		case m.Fenced, onlySlow(m, m.Problem):
 		case m.Report != nil:
 			if m.Offline && !d.Stale {
-				d.found(api.SeverityWarning, MemberUnheard, []string{m.Name},
+				d.add(api.SeverityWarning, MemberUnheard, []string{m.Name},
 					fmt.Sprintf("%s responds to this member, but the leader has had no contact with it %s", m.Name, d.since(m.Since)),
 					"if it has just restarted, retry in a few seconds; otherwise see the findings about broken links")
 			}
@@ -89,7 +89,7 @@ func (d *diagnosis) absent() {
 		case len(reached) == 0:
 			d.offline(m)
 		case slices.Contains(reached, d.By):
-			d.found(api.SeverityError, MemberHangs, []string{m.Name},
+			d.add(api.SeverityError, MemberHangs, []string{m.Name},
 				fmt.Sprintf("%s accepts connections at %s, but its daemon returned no report (%s)", m.Name, m.Address, m.Detail),
 				fmt.Sprintf("on %s, check the load, memory, disk and daemon log; if the problem persists, restart incusd", m.Name))
 		}
@@ -97,19 +97,19 @@ func (d *diagnosis) absent() {
 }
 
 func (d *diagnosis) refuses(m Member, callers []string, detail string) {
-	if i := slices.IndexFunc(callers, d.outOfDate); i >= 0 {
-		d.found(api.SeverityError, MemberRefuses, append([]string{m.Name}, callers...),
+	if i := slices.IndexFunc(callers, d.hasInvalidCertificate); i >= 0 {
+		d.add(api.SeverityError, MemberRefuses, append([]string{m.Name}, callers...),
 			fmt.Sprintf("%s responds, but rejects %s as a member because the certificate of %s is expired or not yet valid: %s", m.Name, list(callers), callers[i], detail),
 			fmt.Sprintf("upgrade %s, which then verifies only the key; see below for the certificate of %s", m.Name, callers[i]))
 		return
 	}
-	d.found(api.SeverityError, MemberRefuses, append([]string{m.Name}, callers...),
+	d.add(api.SeverityError, MemberRefuses, append([]string{m.Name}, callers...),
 		fmt.Sprintf("%s responds, but rejects %s as a member: %s", m.Name, list(callers), detail),
 		fmt.Sprintf("compare the clocks (run date on %s and %s): a certificate is accepted only during its validity period; if the clocks agree, one of the members was removed, or fenced by a recovery", m.Name, list(callers)))
 }
 
-// outOfDate reports whether the member of that name says that its own certificate is not valid at present.
-func (d *diagnosis) outOfDate(name string) bool {
+// hasInvalidCertificate reports whether the member of that name says that its own certificate is not valid at present.
+func (d *diagnosis) hasInvalidCertificate(name string) bool {
 	m, ok := d.member(name)
 	return ok && m.Report != nil && slices.ContainsFunc(m.Report.Certificates, func(c api.MemberCertificate) bool {
 		return c.Kind == api.ServerCertificate && (d.Now.Before(c.NotBefore) || d.Now.After(c.NotAfter))
@@ -119,7 +119,7 @@ func (d *diagnosis) outOfDate(name string) bool {
 // offline finds the cause from the errors of all members that tried to reach m.
 func (d *diagnosis) offline(m Member) {
 	severity, cause := api.SeverityError, ""
-	kind, detail := d.worst(m)
+	kind, detail := d.mostSpecificProblem(m)
 	host, port := splitAddress(m.Address)
 	next := fmt.Sprintf("start incusd on %s; its log shows why it stopped (journalctl -u incus)", m.Name)
 	switch kind {
@@ -148,30 +148,30 @@ func (d *diagnosis) offline(m Member) {
 		severity = api.SeverityWarning
 		cause += "; it is evacuated"
 	}
-	d.found(severity, MemberOffline, []string{m.Name}, cause, next)
+	d.add(severity, MemberOffline, []string{m.Name}, cause, next)
 }
 
 func (d *diagnosis) wrongServer(m Member, detail string) {
-	d.found(api.SeverityError, WrongServer, []string{m.Name},
+	d.add(api.SeverityError, WrongServer, []string{m.Name},
 		fmt.Sprintf("The server at %s is not %s (%s)", m.Address, m.Name, detail),
 		fmt.Sprintf("restore the address of %s, or set its new address: on %s, incus admin cluster set-address ADDRESS", m.Name, m.Name))
 }
 
-// telling has the kinds of problems, in the order of how much each one tells. A refused connection comes from the
-// machine itself, but the cause of a time-out may be anywhere on the way.
-var telling = []string{api.ReachWrongServer, api.ReachRefused, api.ReachSilent, api.ReachRejected, api.ReachTimeout, api.ReachFailed}
+// bySpecificity has the kinds of problems, the most specific first. A refused connection comes from the host itself,
+// but the cause of a timeout may be anywhere on the path.
+var bySpecificity = []string{api.ReachWrongServer, api.ReachRefused, api.ReachSilent, api.ReachRejected, api.ReachTimeout, api.ReachFailed}
 
-// worst returns the problem that tells most about why no other member reaches m.
-func (d *diagnosis) worst(m Member) (kind, detail string) {
-	for _, kind := range telling {
+// mostSpecificProblem returns the problem that best explains why no other member reaches m.
+func (d *diagnosis) mostSpecificProblem(m Member) (kind, detail string) {
+	for _, kind := range bySpecificity {
 		for _, from := range d.from(m, func(p api.PeerReach) bool { return p.Problem == kind }) {
-			return kind, d.tried[link{from, m.Name}].Detail
+			return kind, d.probes[link{from, m.Name}].Detail
 		}
 	}
 	return api.ReachFailed, m.Detail
 }
 
-// links judges the broken links between members that run.
+// links reports the broken links between members that run.
 func (d *diagnosis) links() {
 	broken := d.brokenLinks()
 	for _, g := range d.groups(broken) {
@@ -183,13 +183,13 @@ func (d *diagnosis) links() {
 func (d *diagnosis) brokenLinks() []link {
 	var out []link
 	for _, to := range d.Members {
-		if to.Fenced || to.excluded() || !d.alive(to) {
-			continue // absent and transitions report it
+		if to.Fenced || to.selfFenced() || !d.alive(to) {
+			continue // unresponsive and transitions report it
 		}
 		for _, from := range d.from(to, func(p api.PeerReach) bool { return !p.Reached }) {
 			switch source, _ := d.member(from); {
-			case source.Fenced, source.excluded():
-			case to.Problem == api.ReachRejected && from == d.By: // absent reports it
+			case source.Fenced, source.selfFenced():
+			case to.Problem == api.ReachRejected && from == d.By: // unresponsive reports it
 			default:
 				out = append(out, link{from, to.Name})
 			}
@@ -221,7 +221,7 @@ func (d *diagnosis) groups(broken []link) []linkGroup {
 		if both && cmp.Or(cmp.Compare(degree[l.from], degree[l.to]), strings.Compare(l.to, l.from)) > 0 {
 			continue // the other direction stands for both
 		}
-		problem := d.tried[l].Problem
+		problem := d.probes[l].Problem
 		i := slices.IndexFunc(out, func(g linkGroup) bool { return g.to == l.to && g.both == both && g.problem == problem })
 		if i < 0 {
 			out = append(out, linkGroup{to: l.to, problem: problem, both: both})
@@ -232,8 +232,8 @@ func (d *diagnosis) groups(broken []link) []linkGroup {
 	return out
 }
 
-// inWords says how each problem looks to the member that tries to connect.
-var inWords = map[string]string{
+// problemTexts describes each problem as seen by the member that tries to connect.
+var problemTexts = map[string]string{
 	api.ReachRefused: "connection refused", api.ReachTimeout: "connection timed out", api.ReachSilent: "connection accepted, but no response",
 	api.ReachFailed: "connection failed",
 }
@@ -241,7 +241,7 @@ var inWords = map[string]string{
 func (d *diagnosis) linkFinding(g linkGroup) {
 	to, _ := d.member(g.to)
 	all := append([]string{g.to}, g.from...)
-	detail := d.tried[link{g.from[0], g.to}].Detail
+	detail := d.probes[link{g.from[0], g.to}].Detail
 	host, port := splitAddress(to.Address)
 	switch {
 	case g.problem == api.ReachWrongServer:
@@ -253,16 +253,16 @@ func (d *diagnosis) linkFinding(g linkGroup) {
 		if g.both {
 			code = LinkBroken
 		}
-		d.found(d.linkSeverity(g), code, all,
+		d.add(d.linkSeverity(g), code, all,
 			fmt.Sprintf("%s %s not reach %s at %s: %s", list(g.from), verb(g.from, "does", "do"), g.to, to.Address, detail), resolve.Hint)
 	case g.both:
-		d.found(d.linkSeverity(g), LinkBroken, all,
-			fmt.Sprintf("%s and %s cannot reach each other (%s), although they are running", g.to, list(g.from), inWords[g.problem]),
+		d.add(d.linkSeverity(g), LinkBroken, all,
+			fmt.Sprintf("%s and %s cannot reach each other (%s), although they are running", g.to, list(g.from), problemTexts[g.problem]),
 			fmt.Sprintf("fix the network or the firewalls between %s and %s", g.to, list(g.from)))
 	default:
-		d.found(d.linkSeverity(g), OneWay, all,
+		d.add(d.linkSeverity(g), OneWay, all,
 			fmt.Sprintf("%s %s not reach %s at %s (%s), although %s is running%s", list(g.from), verb(g.from, "does", "do"), g.to, to.Address,
-				inWords[g.problem], g.to, d.wayBack(g)),
+				problemTexts[g.problem], g.to, d.reverseDirection(g)),
 			fmt.Sprintf("on %s, try: nc -vz %s %s; then check the firewalls and routes of %s", g.from[0], host, port, g.to))
 	}
 }
@@ -276,10 +276,10 @@ func splitAddress(address string) (host, port string) {
 	return strings.Trim(address[:i], "[]"), address[i+1:]
 }
 
-// wayBack says what is known about the other direction.
-func (d *diagnosis) wayBack(g linkGroup) string {
+// reverseDirection says what is known about the other direction.
+func (d *diagnosis) reverseDirection(g linkGroup) string {
 	for _, from := range g.from {
-		if !d.tried[link{g.to, from}].Reached {
+		if !d.probes[link{g.to, from}].Reached {
 			return ""
 		}
 	}

@@ -9,12 +9,12 @@ import (
 	"incusd/api"
 )
 
-// What makes a member slow.
+// The causes of a slow member. The values are stored in warnings, and are labels of a metric.
 const (
-	CauseDisk      = "disk"
-	CauseProcessor = "processor"
-	CauseNetwork   = "network"
-	// CauseUnknown: the member answers slowly, and has not said how it is.
+	CauseDisk    = "disk"
+	CauseCPU     = "processor"
+	CauseNetwork = "network"
+	// CauseUnknown: the member answers slowly, and has returned no report.
 	CauseUnknown = "unknown"
 )
 
@@ -39,7 +39,7 @@ func Slow(e Evidence) (all []Slowness) {
 // heartbeats says how fast the members answer the leader. The disk has no part in that.
 type heartbeats struct {
 	leader Member
-	// timed has the members with enough heartbeats to be judged, by name. late counts those that answer slowly.
+	// timed has the members with enough heartbeats for a percentile, by name. late counts those that answer slowly.
 	timed map[string]api.PeerReach
 	late  int
 }
@@ -51,7 +51,7 @@ func (d *diagnosis) heartbeats() heartbeats {
 	}
 	beats := heartbeats{leader: leader, timed: make(map[string]api.PeerReach)}
 	for _, p := range leader.Report.Peers {
-		if p.Heartbeats >= enoughAnswers {
+		if p.Heartbeats >= minHeartbeats {
 			beats.timed[p.Name] = p
 			if isLate(p) {
 				beats.late++
@@ -61,7 +61,7 @@ func (d *diagnosis) heartbeats() heartbeats {
 	return beats
 }
 
-func isLate(p api.PeerReach) bool { return milliseconds(p.HeartbeatP90MS) > slowAnswer }
+func isLate(p api.PeerReach) bool { return milliseconds(p.HeartbeatP90MS) > slowHeartbeat }
 
 // symptom says what the heartbeats show of a member; "" if they are in time. If all members seem slow to the leader,
 // the leader itself is slow.
@@ -69,14 +69,14 @@ func (b heartbeats) symptom(m Member) string {
 	leaderIsSlow := b.late == len(b.timed) && (b.late > 1 || b.late == 1 && wasPaused(b.leader))
 	switch p := b.timed[m.Name]; {
 	case leaderIsSlow && m.Name == b.leader.Name:
-		return fmt.Sprintf("The leader %s receives all responses late: the 90th percentile of its heartbeats exceeds %s", m.Name, slowAnswer)
+		return fmt.Sprintf("The leader %s receives all responses late: the 90th percentile of its heartbeats exceeds %s", m.Name, slowHeartbeat)
 	case !leaderIsSlow && isLate(p):
 		return fmt.Sprintf("%s responds slowly: the 90th percentile of the last %d heartbeats is %s", m.Name, p.Heartbeats, rounded(p.HeartbeatP90MS))
 	}
 	return ""
 }
 
-// wasPaused reports whether a member's daemon was kept waiting several times lately.
+// wasPaused reports whether a member's daemon has recently had several long scheduling delays.
 func wasPaused(m Member) bool {
 	return m.Report != nil && milliseconds(m.Report.Pauses.P99MS) > longPause
 }
@@ -93,21 +93,21 @@ func slowness(m Member, beats heartbeats) (all []Slowness) {
 		report = *m.Report
 	}
 	symptom, pauses, disk := beats.symptom(m), report.Pauses, report.Disk
-	if symptom == "" && pauses.Count >= enoughPauses && milliseconds(pauses.P90MS) > longPause {
+	if symptom == "" && pauses.Count >= minPauses && milliseconds(pauses.P90MS) > longPause {
 		symptom = m.Name + " responds slowly"
 	}
 	switch {
 	case symptom == "":
 	case wasPaused(m):
-		add(CauseProcessor, "%s; the cause is its CPU: its daemon has a scheduling delay of up to %s", symptom, rounded(pauses.P99MS))
+		add(CauseCPU, "%s; the cause is its CPU: its daemon has a scheduling delay of up to %s", symptom, rounded(pauses.P99MS))
 	case pauses.Count > 0:
 		add(CauseNetwork, "%s; the cause is the network: its daemon has no scheduling delay", symptom)
 	default:
 		add(CauseUnknown, "%s; the cause is unknown because it returned no report", symptom)
 	}
-	// A write also seems slow if the daemon is kept waiting in the middle of it.
-	isSlow := milliseconds(disk.P99MS-pauses.P99MS) > slowWrite || milliseconds(disk.P50MS-pauses.P99MS) > slowUsualWrite
-	if isSlow && disk.Writes >= enoughWrites && milliseconds(disk.StalledMS) <= hangingWrite {
+	// A write also seems slow if the daemon is descheduled in the middle of it.
+	isSlow := milliseconds(disk.P99MS-pauses.P99MS) > slowWrite || milliseconds(disk.P50MS-pauses.P99MS) > slowMedianWrite
+	if isSlow && disk.Writes >= minWrites && milliseconds(disk.StalledMS) <= hangingWrite {
 		add(CauseDisk, "The disk of %s is slow: the 99th percentile of the last %d log writes is %s, and the maximum %s",
 			m.Name, disk.Writes, rounded(disk.P99MS), rounded(disk.MaxMS))
 	}
@@ -118,10 +118,10 @@ func rounded(ms float64) time.Duration { return milliseconds(ms).Round(time.Mill
 
 // slowSteps has the next step for each cause.
 var slowSteps = map[string]string{
-	CauseDisk:      "on %s, check for other disk activity (iostat -x 1, iotop), or move the state directory to a faster disk",
-	CauseProcessor: "on %s, check the load, swapping and steal time (top, vmstat 1), and the resource limits of the daemon's service",
-	CauseNetwork:   "check the latency and packet loss between %s and the other members (ping, mtr, ip -s link)",
-	CauseUnknown:   "check the load and memory of %s (top, vmstat 1), and the network path to it",
+	CauseDisk:    "on %s, check for other disk activity (iostat -x 1, iotop), or move the state directory to a faster disk",
+	CauseCPU:     "on %s, check the load, swapping and steal time (top, vmstat 1), and the resource limits of the daemon's service",
+	CauseNetwork: "check the latency and packet loss between %s and the other members (ping, mtr, ip -s link)",
+	CauseUnknown: "check the load and memory of %s (top, vmstat 1), and the network path to it",
 }
 
 // slow adds the findings about slow members. Such a member may be too slow to report in time, and in a large cluster the
@@ -142,12 +142,12 @@ func (d *diagnosis) slow() {
 			if m.Name == beats.leader.Name && len(d.Members) > 1 {
 				next += "; until that is fixed, transfer leadership: incus admin cluster transfer-leader NAME"
 			}
-			d.found(api.SeverityWarning, code, []string{m.Name}, s.Text, next)
+			d.add(api.SeverityWarning, code, []string{m.Name}, s.Text, next)
 		}
 	}
 }
 
-// onlySlow reports whether a problem in reaching a member means no more than that it is slow: the leader hears it.
+// onlySlow reports whether a problem in reaching a member means no more than that it is slow: the leader has contact with it.
 func onlySlow(m Member, problem string) bool {
 	return (problem == api.ReachTimeout || problem == api.ReachSilent) && slices.ContainsFunc(m.Slow, func(s Slowness) bool { return s.Cause != CauseDisk })
 }

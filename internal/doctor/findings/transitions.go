@@ -7,19 +7,19 @@ import (
 	"incusd/api"
 )
 
-// out reports whether By takes no part in the cluster. If so, it adds that as a finding.
-func (d *diagnosis) out() bool {
-	switch d.Out {
+// notParticipating reports whether By is removed, fenced or a copy. If so, it adds that as a finding.
+func (d *diagnosis) notParticipating() bool {
+	switch d.Exclusion {
 	case api.MemberRemoved:
-		d.found(api.SeverityError, Removed, []string{d.By},
-			fmt.Sprintf("%s was removed from the cluster; its replica is stale", d.By),
-			returnStep(d.By))
+		d.add(api.SeverityError, Removed, []string{d.By},
+			fmt.Sprintf("%s was removed from the cluster; its local database is stale", d.By),
+			rejoinStep(d.By))
 	case api.MemberFenced:
-		d.found(api.SeverityError, Fenced, []string{d.By},
+		d.add(api.SeverityError, Fenced, []string{d.By},
 			fmt.Sprintf("%s is fenced: the cluster was recovered without it, and continues elsewhere", d.By),
-			"a non-voter rejoins automatically within a minute; otherwise "+returnStep(d.By))
+			"a non-voter rejoins automatically within a minute; otherwise "+rejoinStep(d.By))
 	case api.MemberCopied:
-		d.found(api.SeverityError, Copied, []string{d.By},
+		d.add(api.SeverityError, Copied, []string{d.By},
 			fmt.Sprintf("This server is a copy of %s, which runs elsewhere with the same key and database; it does not participate in the cluster", d.By),
 			"stop incusd here, move its INCUS_DIR aside, and start it; it is then a new server, and can join under a different name")
 	default:
@@ -28,52 +28,52 @@ func (d *diagnosis) out() bool {
 	return true
 }
 
-// transitions judges recoveries, removals and maintenance.
+// transitions checks recoveries, removals and maintenance.
 func (d *diagnosis) transitions() {
-	if rivals := slices.DeleteFunc(slices.Clone(d.Members), func(m Member) bool { return !m.Rival }); len(rivals) > 0 {
-		d.found(api.SeverityError, Rival, names(rivals),
-			fmt.Sprintf("The cluster was recovered twice, independently (split brain): %s %s in the other cluster, which also accepts changes", list(names(rivals)), verb(rivals, "runs", "run")),
+	if others := slices.DeleteFunc(slices.Clone(d.Members), func(m Member) bool { return !m.SplitBrain }); len(others) > 0 {
+		d.add(api.SeverityError, SplitBrain, names(others),
+			fmt.Sprintf("The cluster was recovered twice, independently (split brain): %s %s in the other cluster, which also accepts changes", list(names(others)), verb(others, "runs", "run")),
 			"choose the cluster to keep, and stop the other before they diverge further: see docs/how-to/quorum-loss.md, \"Two members were recovered\"")
 	}
 	for _, m := range d.Members {
-		if m.Fenced && !m.Rival {
-			d.found(api.SeverityError, Fenced, []string{m.Name},
+		if m.Fenced && !m.SplitBrain {
+			d.add(api.SeverityError, Fenced, []string{m.Name},
 				fmt.Sprintf("%s is fenced: the cluster was recovered without it", m.Name),
 				d.fencedStep(m))
 		}
 		if m.copied() {
-			d.found(api.SeverityError, Copied, []string{m.Name},
+			d.add(api.SeverityError, Copied, []string{m.Name},
 				fmt.Sprintf("A copy of %s responds at %s, and does not participate in the cluster: %s", m.Name, m.Address, m.Report.ShutOut),
 				fmt.Sprintf("start the original %s; or, to use the copy as %s, shut down the original permanently and restart incusd on the copy", m.Name, m.Name))
-		} else if !m.Fenced && m.excluded() {
-			d.found(api.SeverityError, Fenced, []string{m.Name},
+		} else if !m.Fenced && m.selfFenced() {
+			d.add(api.SeverityError, Fenced, []string{m.Name},
 				fmt.Sprintf("%s responds, but does not participate in this cluster: %s", m.Name, m.Report.ShutOut),
-				"if this cluster is the one to keep: "+returnStep(m.Name))
+				"if this cluster is the one to keep: "+rejoinStep(m.Name))
 		}
-		if !m.Removing.IsZero() && d.Now.Sub(m.Removing) > workTime {
+		if !m.Removing.IsZero() && d.Now.Sub(m.Removing) > transitionTime {
 			next := fmt.Sprintf("check its progress: incus cluster show %s", m.Name)
 			if !d.alive(m) {
 				next += fmt.Sprintf("; that server is unreachable: if it is permanently lost, incus cluster remove --force %s", m.Name)
 			}
-			d.found(api.SeverityWarning, RemovalStuck, []string{m.Name},
+			d.add(api.SeverityWarning, RemovalStuck, []string{m.Name},
 				fmt.Sprintf("The removal of %s has been in progress %s", m.Name, d.since(m.Removing)), next)
 		}
 		d.maintenance(m)
 	}
-	d.service()
+	d.noneInService()
 }
 
-// fencedStep returns the next step for a member that a recovery has left behind. Such a member follows the cluster by
-// itself when it runs, unless it has changes that the cluster has lost.
+// fencedStep returns the next step for a member that a recovery has fenced. Such a member rejoins automatically
+// when it runs, unless it has changes that the cluster has lost.
 func (d *diagnosis) fencedStep(m Member) string {
 	if !d.alive(m) {
-		return fmt.Sprintf("start it: a non-voter rejoins automatically; otherwise %s. If the server and its disks are lost: incus cluster remove --force %s", returnStep(m.Name), m.Name)
+		return fmt.Sprintf("start it: a non-voter rejoins automatically; otherwise %s. If the server and its disks are lost: incus cluster remove --force %s", rejoinStep(m.Name), m.Name)
 	}
-	return "a non-voter rejoins automatically within a minute; otherwise " + returnStep(m.Name)
+	return "a non-voter rejoins automatically within a minute; otherwise " + rejoinStep(m.Name)
 }
 
-// returnStep names the procedure by which a server rejoins with its data.
-func returnStep(name string) string {
+// rejoinStep names the procedure by which a server rejoins with its data.
+func rejoinStep(name string) string {
 	return fmt.Sprintf(`rejoin it with its instances and volumes: run "incus cluster replace %s" on a member, then "incus admin init" with that token on the server; see docs/how-to/rejoin.md`, name)
 }
 
@@ -85,18 +85,18 @@ func (d *diagnosis) awaited() {
 			severity = api.SeverityWarning
 			cause += fmt.Sprintf("; its instances (%d) and volumes (%d) are unavailable", m.Instances, m.Volumes)
 		}
-		d.found(severity, NotReturned, []string{m.Name}, cause,
-			fmt.Sprintf("%s. If the server and its disks are lost: incus cluster remove --force %s", returnStep(m.Name), m.Name))
+		d.add(severity, NotReturned, []string{m.Name}, cause,
+			fmt.Sprintf("%s. If the server and its disks are lost: incus cluster remove --force %s", rejoinStep(m.Name), m.Name))
 	}
 }
 
-// service finds that no member takes new work. It is no finding if the only member of a cluster is evacuated, because
-// somebody has asked for that.
-func (d *diagnosis) service() {
+// noneInService reports that no member accepts new instances. It is no finding if the only member of a cluster is evacuated, because
+// an administrator has requested that.
+func (d *diagnosis) noneInService() {
 	alive := slices.DeleteFunc(slices.Clone(d.Members), func(m Member) bool { return !d.alive(m) || m.Witness })
 	serving := func(m Member) bool { return m.Maintenance != "evacuated" }
 	if len(alive) > 0 && len(d.Members) > 1 && !slices.ContainsFunc(alive, serving) {
-		d.found(api.SeverityWarning, NoneInService, names(alive),
+		d.add(api.SeverityWarning, NoneInService, names(alive),
 			"All reachable members are evacuated: no member accepts new instances, and database roles cannot be handed over",
 			"return one to service: incus cluster restore "+alive[0].Name)
 	}
@@ -107,20 +107,20 @@ func (d *diagnosis) maintenance(m Member) {
 	switch {
 	case m.Maintenance == "" || m.MaintenanceSince.IsZero():
 	case m.Maintenance == "evacuated":
-		d.long(m, api.SeverityNotice, lasted > evacuatedTime, "evacuated", "if its maintenance is complete: incus cluster restore "+m.Name)
+		d.longMaintenance(m, api.SeverityNotice, lasted > evacuatedTime, "evacuated", "if its maintenance is complete: incus cluster restore "+m.Name)
 	default:
-		d.long(m, api.SeverityWarning, lasted > workTime, m.Maintenance,
+		d.longMaintenance(m, api.SeverityWarning, lasted > transitionTime, m.Maintenance,
 			fmt.Sprintf("check its progress: incus cluster show %s, incus operation list", m.Name))
 	}
 }
 
-func (d *diagnosis) long(m Member, severity string, isLong bool, what, next string) {
+func (d *diagnosis) longMaintenance(m Member, severity string, isLong bool, what, next string) {
 	if isLong {
-		d.found(severity, MaintenanceLong, []string{m.Name}, fmt.Sprintf("%s is %s %s", m.Name, what, d.since(m.MaintenanceSince)), next)
+		d.add(severity, MaintenanceLong, []string{m.Name}, fmt.Sprintf("%s is %s %s", m.Name, what, d.since(m.MaintenanceSince)), next)
 	}
 }
 
-// entities judges pools, networks and volumes. Each one with a problem on a member is a finding.
+// entities checks pools, networks and volumes. Each one with a problem on a member is a finding.
 func (d *diagnosis) entities() {
 	for _, e := range d.Entities {
 		m, ok := d.member(e.Member)
@@ -132,15 +132,15 @@ func (d *diagnosis) entities() {
 			if reason == "" {
 				reason = "no reason was reported"
 			}
-			d.found(api.SeverityError, EntityErrored, []string{e.Member},
+			d.add(api.SeverityError, EntityErrored, []string{e.Member},
 				fmt.Sprintf("%s failed to reconcile the %s %s: %s", e.Member, e.Kind, e.Name, reason),
 				fmt.Sprintf("fix the cause on %s, then run the command that created, changed or deleted %s again", e.Member, e.Name))
 		case ok && !d.alive(m):
-			d.found(api.SeverityNotice, EntityPending, []string{e.Member},
+			d.add(api.SeverityNotice, EntityPending, []string{e.Member},
 				fmt.Sprintf("%s is unreachable, and has not reconciled the %s %s yet", e.Member, e.Kind, e.Name),
 				"no action is needed; it catches up when it is online")
 		default:
-			d.found(api.SeverityWarning, EntityPending, []string{e.Member},
+			d.add(api.SeverityWarning, EntityPending, []string{e.Member},
 				fmt.Sprintf("%s has not reconciled the %s %s yet", e.Member, e.Kind, e.Name),
 				fmt.Sprintf("retry in a minute; if the problem persists, check the log of %s", e.Member))
 		}
@@ -148,7 +148,7 @@ func (d *diagnosis) entities() {
 }
 
 func (d *diagnosis) poolFailed(pool, member, reason string) {
-	d.found(api.SeverityError, PoolFailed, []string{member},
+	d.add(api.SeverityError, PoolFailed, []string{member},
 		fmt.Sprintf("A disk has failed on %s: %s", member, reason),
 		fmt.Sprintf("repair or replace the disk of the pool %s; incus replica list shows the instances that can run elsewhere", pool))
 }

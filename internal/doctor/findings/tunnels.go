@@ -40,7 +40,7 @@ func (d *diagnosis) tunnels() {
 		}
 		if len(blocked) > 0 {
 			members, pairs := describePaths(blocked)
-			d.found(api.SeverityError, TunnelBlocked, members,
+			d.add(api.SeverityError, TunnelBlocked, members,
 				fmt.Sprintf("The tunnel of network %s carries no traffic %s: UDP port %d is blocked", name, pairs, blocked[0].Port),
 				fmt.Sprintf("allow UDP port %d in both directions between the members' tunnel addresses, on the hosts and in the network; see docs/how-to/firewall.md", blocked[0].Port))
 		}
@@ -53,7 +53,7 @@ func (d *diagnosis) tunnels() {
 			if detail := unverified[0].Detail; detail != "" {
 				why = detail
 			}
-			d.found(api.SeverityNotice, TunnelUnchecked, members, fmt.Sprintf("The path MTU of network %s could not be checked %s: %s", name, pairs, why),
+			d.add(api.SeverityNotice, TunnelUnchecked, members, fmt.Sprintf("The path MTU of network %s could not be checked %s: %s", name, pairs, why),
 				"let the hosts' firewalls accept ICMP echo requests on the interfaces ivh*, and run this command again")
 		}
 	}
@@ -71,7 +71,7 @@ func (d *diagnosis) narrowTunnels(network string, paths []tunnelPath) {
 	// The network is as narrow as IPv6 allows, and the limit is an interface of a member, whose kernel therefore handles
 	// larger packets.
 	if p.MTU == minIPv6MTU && p.PathMTU >= overlay.Payload && overlay.Payload > 0 {
-		d.found(api.SeverityNotice, TunnelMTU, members,
+		d.add(api.SeverityNotice, TunnelMTU, members,
 			fmt.Sprintf("The tunnel of network %s carries only %d bytes %s, so larger packets up to the network's MTU of %d depend on "+
 				"fragmentation or path MTU discovery", network, p.PathMTU, pairs, p.MTU), "to avoid that, "+lower)
 		return
@@ -80,7 +80,7 @@ func (d *diagnosis) narrowTunnels(network string, paths []tunnelPath) {
 	if p.PathMTU >= minIPv4MTU {
 		next = lower + ", or " + next
 	}
-	d.found(api.SeverityError, TunnelMTU, members,
+	d.add(api.SeverityError, TunnelMTU, members,
 		fmt.Sprintf("The tunnel of network %s drops packets of more than %d bytes %s, but the network's MTU is %d", network, p.PathMTU, pairs, p.MTU), next)
 }
 

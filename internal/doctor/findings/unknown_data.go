@@ -6,7 +6,7 @@ import "incusd/api"
 func (d *diagnosis) unknownData() {
 	for _, m := range d.Members {
 		for _, message := range m.UnknownData {
-			d.found(api.SeverityWarning, UnknownData, []string{m.Name}, message,
+			d.add(api.SeverityWarning, UnknownData, []string{m.Name}, message,
 				"On "+m.Name+", recover them with incus admin recover, or delete them with incus admin recover discard")
 		}
 	}

@@ -89,7 +89,7 @@ func parseIDMap(text string) (mapped []idRange) {
 	return mapped
 }
 
-// freeRange returns the largest range of mapped IDs that nobody has, up to the size of the default range, which it
+// freeRange returns the largest range of mapped IDs that no user has, up to the size of the default range, which it
 // prefers. It stays below 2^31, because some programs treat IDs as signed.
 func freeRange(mapped []idRange, taken []delegation) (best idRange, ok bool) {
 	starts := []uint64{1_000_000}

@@ -108,7 +108,7 @@ func (s *samples) addMembers(view *raftstore.View) {
 	slow := view.OpenWarnings(state.WarnSlow)
 	for _, m := range view.Members() {
 		s.gauge("incus_cluster_member_info", "Always 1; the labels describe the member's state.", 1, "member", m.Name, "role", membership.RoleOf(view, m), "status", statusOf(view, m))
-		causes := map[string]float64{findings.CauseDisk: 0, findings.CauseProcessor: 0, findings.CauseNetwork: 0}
+		causes := map[string]float64{findings.CauseDisk: 0, findings.CauseCPU: 0, findings.CauseNetwork: 0}
 		for _, w := range slow {
 			if w.Member == m.ID {
 				causes[w.Entity] = 1

@@ -7,7 +7,7 @@ import (
 	"incusd/internal/raftstore"
 )
 
-// addMember adds this member's daemon, replica and machine. Some gauges have the type counter, as they do in Incus.
+// addMember adds this member's daemon, local database and host. Some gauges have the type counter, as they do in Incus.
 func (m *Metrics) addMember(s *samples, view *raftstore.View) {
 	report := m.cfg.Report()
 	s.gauge("incus_build_info", "Always 1; the labels identify this member and its version.", 1, "member", report.Name, "version", report.Build)

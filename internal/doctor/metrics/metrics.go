@@ -1,10 +1,10 @@
 // Package metrics describes this member to Prometheus.
 //
-// What happens is counted when it happens. Everything else is read from the replicated state and the machine when
-// somebody asks, so that no series outlives its member or container. Only the leader has series for each member: their
+// Events are counted when they occur. All other values are read from the replicated state and the host at each
+// scrape, so that no series outlives its member or container. Only the leader has series for each member: their
 // number grows with the cluster, and not with its square.
 //
-// The package does not know who may see what; the caller of Write says that.
+// The package does not authorize; the caller of Write passes the permissions in a Scrape.
 package metrics
 
 import (
@@ -91,21 +91,21 @@ func (m *Metrics) OperationEnded(status api.StatusCode) {
 // Joined counts a new member.
 func (m *Metrics) Joined() { m.joins.Inc() }
 
-// Wrote notes how long a write to the replicated log has taken.
+// Wrote records how long a write to the replicated log has taken.
 func (m *Metrics) Wrote(took time.Duration) { m.writes.Observe(took.Seconds()) }
 
-// Committed notes how long a proposal has taken.
+// Committed records how long a proposal has taken.
 func (m *Metrics) Committed(took time.Duration) { m.commits.Observe(took.Seconds()) }
 
 // A Scrape says what one caller gets.
 type Scrape struct {
 	View      *raftstore.View
 	Instances []Instance
-	// Restricted leaves out all that tells what happens in other projects, or on the machine.
+	// Restricted omits the series about other projects and about the host.
 	Restricted bool
 }
 
-// Write writes the metrics as a text. If some of them cannot be had, it writes the others and fails.
+// Write writes the metrics in the text format. If some of them cannot be collected, it writes the others and fails.
 func (m *Metrics) Write(ctx context.Context, w io.Writer, scrape Scrape) error {
 	var now samples
 	now.addQuorum(scrape.View, m.cfg.ID())

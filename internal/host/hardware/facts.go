@@ -14,7 +14,7 @@ import (
 	"incusd/api"
 )
 
-// Facts say what machine and system this server runs on. They do not change while it runs.
+// Facts describe the host, its kernel and its distribution. They do not change while it runs.
 type Facts struct {
 	Hostname                                  string
 	Architectures                             []string
@@ -23,7 +23,7 @@ type Facts struct {
 	OSName, OSVersion                         string
 }
 
-// ReadFacts asks the kernel and the distribution. A value that the distribution does not have stays empty.
+// ReadFacts reads uname(2) and os-release(5). A value that the distribution does not have stays empty.
 func ReadFacts() (Facts, error) {
 	var names unix.Utsname
 	if err := unix.Uname(&names); err != nil {
@@ -42,7 +42,7 @@ func ReadFacts() (Facts, error) {
 	return facts, nil
 }
 
-// Architecture returns the name of this machine's architecture, as members show it.
+// Architecture returns the name of this host's architecture, as members show it.
 func Architecture() string {
 	if name, ok := map[string]string{"amd64": "x86_64", "arm64": "aarch64", "386": "i686", "arm": "armv7l"}[runtime.GOARCH]; ok {
 		return name
@@ -50,7 +50,7 @@ func Architecture() string {
 	return runtime.GOARCH
 }
 
-// Architectures lists the architectures of programs that this machine can run, by the kernel's names; the best one is
+// Architectures lists the architectures of programs that this host can run, by the kernel's names; the native one is
 // first.
 func Architectures() []string { return api.RunnableArchitectures(Architecture()) }
 
@@ -75,7 +75,7 @@ func parseOSRelease(data []byte) (name, version string) {
 	return name, version
 }
 
-// State measures memory, processes and load of this machine.
+// State measures memory, processes and load of this host.
 func State() (api.ClusterMemberState, error) {
 	var info unix.Sysinfo_t
 	if err := unix.Sysinfo(&info); err != nil {

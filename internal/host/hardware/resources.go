@@ -1,6 +1,6 @@
-// Package hardware describes the machine that the daemon runs on, by the files in /proc and /sys.
+// Package hardware describes the host that the daemon runs on, by the files in /proc and /sys.
 //
-// A value that the kernel does not have stays empty. It is an error only if the memory or the processors cannot be
+// A value that the kernel does not have stays empty. It is an error only if the memory or the CPUs cannot be
 // read. The result has serial numbers, and the caller decides who may see them. The package knows nothing of the rest
 // of the daemon.
 package hardware
@@ -20,22 +20,22 @@ import (
 	"incusd/api"
 )
 
-// Read describes this machine. It takes some milliseconds.
+// Read describes this host. It takes some milliseconds.
 func Read() (*api.Resources, error) { return reader{root: "/"}.read() }
 
-// Memory measures the memory of this machine. Caches that the kernel can reclaim count as free.
+// Memory measures the memory of this host. Caches that the kernel can reclaim count as free.
 func Memory() (api.ResourcesMemory, error) { return reader{root: "/"}.memoryWithoutARC() }
 
-// A reader reads about the machine whose /proc and /sys are below root.
+// A reader describes the host whose /proc and /sys are below root.
 type reader struct{ root string }
 
 func (r reader) read() (*api.Resources, error) {
 	out := &api.Resources{Serial: api.ResourcesDevices{Devices: []api.ResourcesDevice{}}}
-	var err, err2, err3 error
-	out.CPU, err = r.cpu()
-	out.Memory, err2 = r.memory()
-	out.Load, err3 = r.load()
-	if err := errors.Join(err, err2, err3); err != nil {
+	var cpuErr, memoryErr, loadErr error
+	out.CPU, cpuErr = r.cpu()
+	out.Memory, memoryErr = r.memory()
+	out.Load, loadErr = r.load()
+	if err := errors.Join(cpuErr, memoryErr, loadErr); err != nil {
 		return nil, fmt.Errorf("read host resources: %w", err)
 	}
 	out.Network = r.network()
@@ -46,7 +46,7 @@ func (r reader) read() (*api.Resources, error) {
 	return out, nil
 }
 
-// text returns the contents of a small file, or "" if it is not there.
+// text returns the contents of a small file, or "" if it is missing.
 func (r reader) text(parts ...string) string {
 	data, err := os.ReadFile(filepath.Join(append([]string{r.root}, parts...)...))
 	if err != nil {
@@ -66,7 +66,7 @@ func (r reader) number(parts ...string) uint64 {
 // id returns the number of a vendor or product, in hexadecimal digits.
 func (r reader) id(parts ...string) string { return strings.TrimPrefix(r.text(parts...), "0x") }
 
-// list returns the names in a folder, in order.
+// list returns the names in a directory, in order.
 func (r reader) list(parts ...string) []string {
 	entries, err := os.ReadDir(filepath.Join(append([]string{r.root}, parts...)...))
 	if err != nil {
@@ -79,8 +79,8 @@ func (r reader) list(parts ...string) []string {
 	return names
 }
 
-// target returns the last part of the path that a link leads to, or "" if there is no link.
-func (r reader) target(parts ...string) string {
+// linkTarget returns the base name of a symbolic link's target, or "" if there is no link.
+func (r reader) linkTarget(parts ...string) string {
 	to, err := os.Readlink(filepath.Join(append([]string{r.root}, parts...)...))
 	if err != nil {
 		return ""
@@ -90,7 +90,7 @@ func (r reader) target(parts ...string) string {
 
 func (r reader) proc() (procfs.FS, error) { return procfs.NewFS(filepath.Join(r.root, "proc")) }
 
-const cpuFolder = "sys/devices/system/cpu"
+const cpuDir = "sys/devices/system/cpu"
 
 func (r reader) cpu() (api.ResourcesCPU, error) {
 	out := api.ResourcesCPU{Architecture: Architecture(), Sockets: []api.ResourcesCPUSocket{}}
@@ -102,23 +102,23 @@ func (r reader) cpu() (api.ResourcesCPU, error) {
 	if err != nil {
 		return out, err
 	}
-	names := r.list(cpuFolder)
+	names := r.list(cpuDir)
 	slices.SortFunc(names, func(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) }) // cpu2 before cpu10
-	isolated := rangeOf(r.text(cpuFolder, "isolated"))
+	isolated := parseCPUList(r.text(cpuDir, "isolated"))
 	sockets := map[uint64]*api.ResourcesCPUSocket{}
 	for _, name := range names {
 		id, err := strconv.ParseUint(strings.TrimPrefix(name, "cpu"), 10, 32)
 		if err != nil || !strings.HasPrefix(name, "cpu") {
 			continue
 		}
-		number := r.number(cpuFolder, name, "topology", "physical_package_id")
+		number := r.number(cpuDir, name, "topology", "physical_package_id")
 		socket, ok := sockets[number]
 		if !ok {
 			socket = r.socket(name, number, infos)
 			sockets[number] = socket
 		}
-		addThread(socket, r.number(cpuFolder, name, "topology", "core_id"), r.number(cpuFolder, name, "topology", "die_id"), api.ResourcesCPUThread{
-			ID: int64(id), NUMANode: r.node(cpuFolder, name), Online: r.text(cpuFolder, name, "online") != "0", Isolated: isolated[id],
+		addThread(socket, r.number(cpuDir, name, "topology", "core_id"), r.number(cpuDir, name, "topology", "die_id"), api.ResourcesCPUThread{
+			ID: int64(id), NUMANode: r.node(cpuDir, name), Online: r.text(cpuDir, name, "online") != "0", Isolated: isolated[id],
 		})
 		out.Total++
 	}
@@ -129,8 +129,8 @@ func (r reader) cpu() (api.ResourcesCPU, error) {
 	return out, nil
 }
 
-// rangeOf reads a list such as "0-2,5".
-func rangeOf(text string) map[uint64]bool {
+// parseCPUList reads a list such as "0-2,5".
+func parseCPUList(text string) map[uint64]bool {
 	out := map[uint64]bool{}
 	for part := range strings.SplitSeq(text, ",") {
 		first, last, isRange := strings.Cut(strings.TrimSpace(part), "-")
@@ -151,7 +151,7 @@ func rangeOf(text string) map[uint64]bool {
 	return out
 }
 
-// node returns the NUMA node in the folder of a CPU.
+// node returns the NUMA node in the directory of a CPU.
 func (r reader) node(parts ...string) uint64 {
 	for _, name := range r.list(parts...) {
 		if n, err := strconv.ParseUint(strings.TrimPrefix(name, "node"), 10, 32); err == nil && strings.HasPrefix(name, "node") {
@@ -164,8 +164,8 @@ func (r reader) node(parts ...string) uint64 {
 func (r reader) socket(cpu string, number uint64, infos []procfs.CPUInfo) *api.ResourcesCPUSocket {
 	s := &api.ResourcesCPUSocket{
 		Socket: number, Cores: []api.ResourcesCPUCore{},
-		FrequencyMinimum: r.number(cpuFolder, cpu, "cpufreq", "cpuinfo_min_freq") / 1000,
-		FrequencyTurbo:   r.number(cpuFolder, cpu, "cpufreq", "cpuinfo_max_freq") / 1000,
+		FrequencyMinimum: r.number(cpuDir, cpu, "cpufreq", "cpuinfo_min_freq") / 1000,
+		FrequencyTurbo:   r.number(cpuDir, cpu, "cpufreq", "cpuinfo_max_freq") / 1000,
 	}
 	for _, info := range infos {
 		if info.PhysicalID == strconv.FormatUint(number, 10) || info.PhysicalID == "" {
@@ -175,13 +175,13 @@ func (r reader) socket(cpu string, number uint64, infos []procfs.CPUInfo) *api.R
 			break
 		}
 	}
-	for _, name := range r.list(cpuFolder, cpu, "cache") {
+	for _, name := range r.list(cpuDir, cpu, "cache") {
 		if !strings.HasPrefix(name, "index") {
 			continue
 		}
-		kib, _ := strconv.ParseUint(strings.TrimSuffix(r.text(cpuFolder, cpu, "cache", name, "size"), "K"), 10, 64)
+		kib, _ := strconv.ParseUint(strings.TrimSuffix(r.text(cpuDir, cpu, "cache", name, "size"), "K"), 10, 64)
 		s.Cache = append(s.Cache, api.ResourcesCPUCache{
-			Level: r.number(cpuFolder, cpu, "cache", name, "level"), Type: r.text(cpuFolder, cpu, "cache", name, "type"), Size: kib << 10,
+			Level: r.number(cpuDir, cpu, "cache", name, "level"), Type: r.text(cpuDir, cpu, "cache", name, "type"), Size: kib << 10,
 		})
 	}
 	return s
@@ -259,19 +259,19 @@ func (r reader) load() (api.ResourcesLoad, error) {
 
 func (r reader) network() api.ResourcesNetwork {
 	out := api.ResourcesNetwork{Cards: []api.ResourcesNetworkCard{}}
-	const folder = "sys/class/net"
-	for _, name := range r.list(folder) {
-		device := r.target(folder, name, "device")
+	const dir = "sys/class/net"
+	for _, name := range r.list(dir) {
+		device := r.linkTarget(dir, name, "device")
 		if device == "" {
 			continue // not a piece of hardware
 		}
 		out.Cards = append(out.Cards, api.ResourcesNetworkCard{
-			Driver: r.target(folder, name, "device", "driver"), NUMANode: r.numa(folder, name, "device"), PCIAddress: pciAddress(device),
-			VendorID:  r.id(folder, name, "device", "vendor"),
-			ProductID: r.id(folder, name, "device", "device"),
+			Driver: r.linkTarget(dir, name, "device", "driver"), NUMANode: r.numa(dir, name, "device"), PCIAddress: pciAddress(device),
+			VendorID:  r.id(dir, name, "device", "vendor"),
+			ProductID: r.id(dir, name, "device", "device"),
 			Ports: []api.ResourcesNetworkPort{{
-				ID: name, Address: r.text(folder, name, "address"), Port: r.number(folder, name, "dev_port"), Protocol: "ethernet",
-				LinkDetected: r.text(folder, name, "carrier") == "1", LinkSpeed: r.number(folder, name, "speed"), LinkDuplex: r.text(folder, name, "duplex"),
+				ID: name, Address: r.text(dir, name, "address"), Port: r.number(dir, name, "dev_port"), Protocol: "ethernet",
+				LinkDetected: r.text(dir, name, "carrier") == "1", LinkSpeed: r.number(dir, name, "speed"), LinkDuplex: r.text(dir, name, "duplex"),
 			}},
 		})
 		out.Total++
@@ -279,7 +279,7 @@ func (r reader) network() api.ResourcesNetwork {
 	return out
 }
 
-// numa returns the NUMA node of a device. The kernel has -1 for it on a machine with one node only.
+// numa returns the NUMA node of a device. The kernel has -1 for it on a host with one node only.
 func (r reader) numa(parts ...string) uint64 { return r.number(append(parts, "numa_node")...) }
 
 // pciAddress returns the name of a device if that is a PCI address, and otherwise "".
@@ -295,13 +295,13 @@ const sector = 512
 
 func (r reader) storage() api.ResourcesStorage {
 	out := api.ResourcesStorage{Disks: []api.ResourcesStorageDisk{}}
-	const folder = "sys/class/block"
+	const dir = "sys/class/block"
 	for _, name := range r.list("sys/block") {
-		if r.target(folder, name) == "" || r.text("sys/block", name, "hidden") == "1" || isVirtual(name) {
+		if r.linkTarget(dir, name) == "" || r.text("sys/block", name, "hidden") == "1" || isVirtual(name) {
 			continue
 		}
 		disk := api.ResourcesStorageDisk{
-			ID: name, Device: r.text("sys/block", name, "dev"), Model: r.text("sys/block", name, "device", "model"), Type: r.target("sys/block", name, "device", "subsystem"),
+			ID: name, Device: r.text("sys/block", name, "dev"), Model: r.text("sys/block", name, "device", "model"), Type: r.linkTarget("sys/block", name, "device", "subsystem"),
 			ReadOnly: r.text("sys/block", name, "ro") == "1", Size: r.number("sys/block", name, "size") * sector,
 			Removable: r.text("sys/block", name, "removable") == "1", BlockSize: r.number("sys/block", name, "queue", "physical_block_size"),
 			Serial:   r.text("sys/block", name, "serial"),
@@ -321,7 +321,7 @@ func (r reader) storage() api.ResourcesStorage {
 	return out
 }
 
-// isVirtual reports whether a block device is made from other devices, or from memory.
+// isVirtual reports whether a block device is backed by other devices or by memory.
 func isVirtual(name string) bool {
 	return slices.ContainsFunc([]string{"loop", "ram", "zram", "dm-", "md", "nbd"}, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 }
@@ -331,15 +331,15 @@ const displayClass = "0x03"
 
 func (r reader) pci() (api.ResourcesDevices, api.ResourcesGPU) {
 	all, gpus := api.ResourcesDevices{Devices: []api.ResourcesDevice{}}, api.ResourcesGPU{Cards: []api.ResourcesDevice{}}
-	const folder = "sys/bus/pci/devices"
-	for _, name := range r.list(folder) {
+	const dir = "sys/bus/pci/devices"
+	for _, name := range r.list(dir) {
 		device := api.ResourcesDevice{
-			Driver: r.target(folder, name, "driver"), NUMANode: r.numa(folder, name), PCIAddress: name,
-			VendorID:  r.id(folder, name, "vendor"),
-			ProductID: r.id(folder, name, "device"),
+			Driver: r.linkTarget(dir, name, "driver"), NUMANode: r.numa(dir, name), PCIAddress: name,
+			VendorID:  r.id(dir, name, "vendor"),
+			ProductID: r.id(dir, name, "device"),
 		}
 		all.Devices = append(all.Devices, device)
-		if strings.HasPrefix(r.text(folder, name, "class"), displayClass) {
+		if strings.HasPrefix(r.text(dir, name, "class"), displayClass) {
 			gpus.Cards = append(gpus.Cards, device)
 		}
 	}
@@ -349,15 +349,15 @@ func (r reader) pci() (api.ResourcesDevices, api.ResourcesGPU) {
 
 func (r reader) usb() api.ResourcesDevices {
 	all := api.ResourcesDevices{Devices: []api.ResourcesDevice{}}
-	const folder = "sys/bus/usb/devices"
-	for _, name := range r.list(folder) {
-		vendor := r.text(folder, name, "idVendor")
+	const dir = "sys/bus/usb/devices"
+	for _, name := range r.list(dir) {
+		vendor := r.text(dir, name, "idVendor")
 		if vendor == "" {
 			continue // not a device, but an interface of one
 		}
 		all.Devices = append(all.Devices, api.ResourcesDevice{
-			Driver: r.target(folder, name, "driver"), VendorID: vendor, Vendor: r.text(folder, name, "manufacturer"),
-			ProductID: r.text(folder, name, "idProduct"), Product: r.text(folder, name, "product"),
+			Driver: r.linkTarget(dir, name, "driver"), VendorID: vendor, Vendor: r.text(dir, name, "manufacturer"),
+			ProductID: r.text(dir, name, "idProduct"), Product: r.text(dir, name, "product"),
 		})
 	}
 	all.Total = uint64(len(all.Devices))
@@ -365,13 +365,13 @@ func (r reader) usb() api.ResourcesDevices {
 }
 
 func (r reader) system() api.ResourcesSystem {
-	const folder = "sys/class/dmi/id"
+	const dir = "sys/class/dmi/id"
 	out := api.ResourcesSystem{
-		UUID: r.text(folder, "product_uuid"), Vendor: r.text(folder, "sys_vendor"), Product: r.text(folder, "product_name"),
-		Family: r.text(folder, "product_family"), Version: r.text(folder, "product_version"), SKU: r.text(folder, "product_sku"),
-		Serial: r.text(folder, "product_serial"), Type: "physical",
+		UUID: r.text(dir, "product_uuid"), Vendor: r.text(dir, "sys_vendor"), Product: r.text(dir, "product_name"),
+		Family: r.text(dir, "product_family"), Version: r.text(dir, "product_version"), SKU: r.text(dir, "product_sku"),
+		Serial: r.text(dir, "product_serial"), Type: "physical",
 	}
-	// In a virtual machine the processor has a flag that says so.
+	// In a virtual machine the CPU has the flag "hypervisor".
 	for line := range strings.Lines(r.text("proc", "cpuinfo")) {
 		if key, flags, ok := strings.Cut(line, ":"); ok && strings.TrimSpace(key) == "flags" && slices.Contains(strings.Fields(flags), "hypervisor") {
 			out.Type = "virtual-machine"

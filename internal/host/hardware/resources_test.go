@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// machine writes the files of a small machine, and returns a reader for it.
-func machine(t *testing.T, files map[string]string) reader {
+// fakeHost writes the files of a small host, and returns a reader for it.
+func fakeHost(t *testing.T, files map[string]string) reader {
 	t.Helper()
 	root := t.TempDir()
 	all := map[string]string{
@@ -34,7 +34,7 @@ func machine(t *testing.T, files map[string]string) reader {
 
 func TestMemoryAndLoadAreInTheUnitsOfTheProtocol(t *testing.T) {
 	t.Parallel()
-	got, err := machine(t, nil).read()
+	got, err := fakeHost(t, nil).read()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,7 +54,7 @@ func TestCacheOfZFSAboveItsMinimumIsFree(t *testing.T) {
 	t.Parallel()
 	const header = "19 1 0x01 148 40256 26474534794 931642727246\nname type data\nc_min 4 102400\n"
 	for stats, want := range map[string]uint64{"": 600 << 10, header + "size 4 1024\n": 600 << 10, header + "size 4 307200\n": 400 << 10} {
-		got, err := machine(t, map[string]string{"proc/spl/kstat/zfs/arcstats": stats}).memoryWithoutARC()
+		got, err := fakeHost(t, map[string]string{"proc/spl/kstat/zfs/arcstats": stats}).memoryWithoutARC()
 		if err != nil || got.Used != want {
 			t.Errorf("%q: %d bytes are used, want %d: %v", stats, got.Used, want, err)
 		}
@@ -63,17 +63,17 @@ func TestCacheOfZFSAboveItsMinimumIsFree(t *testing.T) {
 
 func TestThreadsOfOneCoreStandTogether(t *testing.T) {
 	t.Parallel()
-	files := map[string]string{cpuFolder + "/isolated": "2-3\n"}
+	files := map[string]string{cpuDir + "/isolated": "2-3\n"}
 	for cpu, place := range map[string][2]string{"cpu0": {"0", "0"}, "cpu1": {"0", "1"}, "cpu2": {"0", "0"}, "cpu3": {"1", "0"}} {
-		files[cpuFolder+"/"+cpu+"/topology/physical_package_id"] = place[0]
-		files[cpuFolder+"/"+cpu+"/topology/core_id"] = place[1]
+		files[cpuDir+"/"+cpu+"/topology/physical_package_id"] = place[0]
+		files[cpuDir+"/"+cpu+"/topology/core_id"] = place[1]
 	}
-	files[cpuFolder+"/cpu3/online"] = "0\n"
-	files[cpuFolder+"/cpu3/node1/x"] = ""
-	files[cpuFolder+"/cpu0/cache/index0/level"] = "1"
-	files[cpuFolder+"/cpu0/cache/index0/type"] = "Data"
-	files[cpuFolder+"/cpu0/cache/index0/size"] = "32K"
-	got, err := machine(t, files).read()
+	files[cpuDir+"/cpu3/online"] = "0\n"
+	files[cpuDir+"/cpu3/node1/x"] = ""
+	files[cpuDir+"/cpu0/cache/index0/level"] = "1"
+	files[cpuDir+"/cpu0/cache/index0/type"] = "Data"
+	files[cpuDir+"/cpu0/cache/index0/size"] = "32K"
+	got, err := fakeHost(t, files).read()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,9 +93,9 @@ func TestThreadsOfOneCoreStandTogether(t *testing.T) {
 	}
 }
 
-func TestMachineWithoutMemoryInformationIsAnError(t *testing.T) {
+func TestHostWithoutMemoryInformationIsAnError(t *testing.T) {
 	t.Parallel()
-	r := machine(t, nil)
+	r := fakeHost(t, nil)
 	if err := os.Remove(filepath.Join(r.root, "proc/meminfo")); err != nil {
 		t.Fatal(err)
 	}
@@ -104,7 +104,7 @@ func TestMachineWithoutMemoryInformationIsAnError(t *testing.T) {
 	}
 }
 
-func TestThisMachineIsDescribedWithoutNullLists(t *testing.T) {
+func TestThisHostIsDescribedWithoutNullLists(t *testing.T) {
 	t.Parallel()
 	got, err := Read()
 	if err != nil {

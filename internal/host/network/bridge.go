@@ -133,12 +133,12 @@ func (m *Manager) removeDraft(n Network) error {
 }
 
 func (m *Manager) setHardwareAddress(link netlink.Link, n Network) error {
-	wanted := m.hardwareAddress(n)
-	if bytes.Equal(link.Attrs().HardwareAddr, wanted) {
+	desired := m.hardwareAddress(n)
+	if bytes.Equal(link.Attrs().HardwareAddr, desired) {
 		return nil
 	}
-	if err := netlink.LinkSetHardwareAddr(link, wanted); err != nil {
-		return fmt.Errorf("set the MAC address of %s to %s: %w", n.Name, wanted, err)
+	if err := netlink.LinkSetHardwareAddr(link, desired); err != nil {
+		return fmt.Errorf("set the MAC address of %s to %s: %w", n.Name, desired, err)
 	}
 	return nil
 }
@@ -217,31 +217,31 @@ func address(n Network, key string) string {
 
 // setAddresses gives the bridge its addresses and removes others.
 func setAddresses(link netlink.Link, n Network) error {
-	var wanted []string
+	var desired []string
 	for _, key := range []string{"ipv4.address", "ipv6.address"} {
 		if a := address(n, key); a != "" {
-			wanted = append(wanted, a)
+			desired = append(desired, a)
 		}
 	}
-	return replaceAddresses(link, wanted, deleteAddress)
+	return replaceAddresses(link, desired, deleteAddress)
 }
 
-// replaceAddresses gives an interface the wanted addresses, in CIDR notation, and removes others except link-local ones.
-func replaceAddresses(link netlink.Link, wanted []string, remove func(netlink.Link, netlink.Addr) error) error {
+// replaceAddresses gives an interface the desired addresses, in CIDR notation, and removes others except link-local ones.
+func replaceAddresses(link netlink.Link, desired []string, remove func(netlink.Link, netlink.Addr) error) error {
 	now, err := addressesOf(link)
 	if err != nil {
 		return err
 	}
 	for _, a := range now {
-		if text := a.IPNet.String(); slices.Contains(wanted, text) {
-			wanted = slices.DeleteFunc(wanted, func(s string) bool { return s == text })
+		if text := a.IPNet.String(); slices.Contains(desired, text) {
+			desired = slices.DeleteFunc(desired, func(s string) bool { return s == text })
 		} else if !a.IP.IsLinkLocalUnicast() {
 			if err := remove(link, a); err != nil {
 				return err
 			}
 		}
 	}
-	for _, text := range wanted {
+	for _, text := range desired {
 		a, err := netlink.ParseAddr(text)
 		if err != nil {
 			return err

@@ -111,9 +111,9 @@ func (m *Manager) checkServer(ctx context.Context, before, n Network) error {
 	ctx, cancel := context.WithTimeout(ctx, toolTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "dnsmasq", append(args, "--test", "--conf-file=-")...)
-	said := new(tailBuffer)
+	stderr := new(tailBuffer)
 	cmd.Stdin = strings.NewReader(n.Config["raw.dnsmasq"] + "\n")
-	cmd.Stderr = said
+	cmd.Stderr = stderr
 	err = cmd.Run()
 	var exit *exec.ExitError
 	switch {
@@ -123,7 +123,7 @@ func (m *Manager) checkServer(ctx context.Context, before, n Network) error {
 	case !errors.As(err, &exit) || ctx.Err() != nil:
 		return err
 	}
-	text := strings.TrimPrefix(strings.Join(strings.Fields(said.String()), " "), "dnsmasq: ")
+	text := strings.TrimPrefix(strings.Join(strings.Fields(stderr.String()), " "), "dnsmasq: ")
 	return api.Errorf(api.ConfigInvalid, "dnsmasq rejected the configuration of network %q: %s", n.Name,
 		strings.Replace(text, " of stdin", ` of "raw.dnsmasq"`, 1)).WithHint("see dnsmasq(8) for the valid options")
 }

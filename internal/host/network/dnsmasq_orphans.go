@@ -40,9 +40,9 @@ func processesWithText(text string) ([]int, error) {
 // orphans holds the dnsmasq processes that an earlier daemon has left running, keyed by the argument that identifies their
 // network. This daemon stops its own processes, so it searches for orphans only once.
 type orphans struct {
-	look  sync.Once
-	found map[string][]int
-	err   error
+	search sync.Once
+	found  map[string][]int
+	err    error
 }
 
 // stopOrphan stops the orphaned dnsmasq of this network, if there is one.
@@ -56,7 +56,7 @@ func (m *Manager) stopOrphan(n Network) error {
 
 // orphansOf returns the orphaned dnsmasq processes of a network that still run.
 func (m *Manager) orphansOf(n Network) ([]int, error) {
-	m.left.look.Do(func() { m.left.found, m.left.err = m.findOrphans() })
+	m.left.search.Do(func() { m.left.found, m.left.err = m.findOrphans() })
 	if m.left.err != nil {
 		return nil, m.left.err
 	}

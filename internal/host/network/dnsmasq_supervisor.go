@@ -75,10 +75,10 @@ func (s *server) start() error {
 // run keeps the process running until stop is called. It sends the result of the first start to first. If the first
 // start fails, it does not retry.
 func (s *server) run(first chan<- error) {
-	told := false
-	tell := func(err error) {
-		if !told {
-			told = true
+	reported := false
+	report := func(err error) {
+		if !reported {
+			reported = true
 			first <- err
 		}
 	}
@@ -86,7 +86,7 @@ func (s *server) run(first chan<- error) {
 	for pause := minBackoff; ; pause = min(2*pause, maxBackoff) {
 		tries++
 		served, err := s.runOnce(func() {
-			tell(nil)
+			report(nil)
 			if crashes < crashLimit {
 				s.setHealth(nil)
 			}
@@ -95,7 +95,7 @@ func (s *server) run(first chan<- error) {
 			s.setHealth(nil)
 		})
 		if s.isStopped() {
-			tell(err)
+			report(err)
 			return
 		}
 		switch {
@@ -109,12 +109,12 @@ func (s *server) run(first chan<- error) {
 		case s.dropPIDFile(err):
 			pause = bindInterval
 		case s.shared():
-			tell(nil)
+			report(nil)
 			s.setHealth(nil)
-		case !told && tries < bindAttempts && isPortTaken(err):
+		case !reported && tries < bindAttempts && isPortTaken(err):
 			pause = bindInterval
-		case !told:
-			tell(err)
+		case !reported:
+			report(err)
 			return
 		default:
 			s.setHealth(err)

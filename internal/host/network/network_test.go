@@ -390,14 +390,14 @@ func TestNewBridgeGetsAFreeSubnet(t *testing.T) {
 	_, wide, _ := net.ParseCIDR("10.0.0.0/8")
 	_, everything, _ := net.ParseCIDR("0.0.0.0/0")
 	if !overlaps(wide, subnet) || overlaps(everything, subnet) || overlaps(nil, subnet) {
-		t.Error("which routes are in the way is judged wrongly")
+		t.Error("the conflicting routes are misidentified")
 	}
 	if got, _ := m.FillIn("physical", map[string]string{"parent": "eth0"}); len(got) != 1 {
 		t.Errorf("%v", got)
 	}
 }
 
-func TestInterfacesOfTheMachineAreListed(t *testing.T) {
+func TestInterfacesOfTheHostAreListed(t *testing.T) {
 	m := newTestManager(t, t.TempDir(), "c1")
 	all, err := m.Interfaces()
 	must(t, err)

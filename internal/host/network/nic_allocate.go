@@ -17,8 +17,8 @@ import (
 // are none.
 func DHCPRanges(config map[string]string) string {
 	ip, subnet, err := net.ParseCIDR(config["ipv4.address"])
-	on, said := api.ParseBool(config["ipv4.dhcp"])
-	if err != nil || said && !on {
+	on, isSet := api.ParseBool(config["ipv4.dhcp"])
+	if err != nil || isSet && !on {
 		return ""
 	}
 	if ranges := api.ParseList(config["ipv4.dhcp.ranges"]); len(ranges) > 0 {

@@ -26,7 +26,7 @@ func TestNICExistsUntilUnplugged(t *testing.T) {
 			t.Errorf("%s is no port of the bridge", p.HostName)
 		}
 		if n.HostName != "" && p.HostName != n.HostName {
-			t.Errorf("%s is %q on the machine", n.Device, p.HostName)
+			t.Errorf("%s is %q on the host", n.Device, p.HostName)
 		}
 		// A daemon that was killed has left it, and the container is started again.
 		again, err := newTestManager(t, dir, "c1").Plug(t.Context(), n)

@@ -129,11 +129,11 @@ func isPortOf(link netlink.Link, bridge string) bool {
 // attach adds the configured ports to the bridge, and removes those of an earlier configuration. It returns the names
 // of the missing ports.
 func (m *Manager) attach(bridge netlink.Link, n Network) (absent []string, err error) {
-	wanted := ports(n)
-	if err := m.detachOthers(n, wanted); err != nil {
+	desired := ports(n)
+	if err := m.detachOthers(n, desired); err != nil {
 		return nil, err
 	}
-	for _, p := range wanted {
+	for _, p := range desired {
 		link, err := p.link(n)
 		if err != nil {
 			return nil, err
@@ -150,13 +150,13 @@ func (m *Manager) attach(bridge netlink.Link, n Network) (absent []string, err e
 }
 
 // detachOthers removes the ports that are no longer configured, and records the configured ones.
-func (m *Manager) detachOthers(n Network, wanted []port) error {
+func (m *Manager) detachOthers(n Network, desired []port) error {
 	recorded, err := os.ReadFile(filepath.Join(m.dir(n), portsFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	var names []string
-	for _, p := range wanted {
+	for _, p := range desired {
 		names = append(names, p.name)
 	}
 	if string(recorded) == strings.Join(names, "\n") {

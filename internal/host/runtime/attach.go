@@ -226,14 +226,14 @@ func setFSIDs(id int) error {
 		return err
 	}
 	header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
-	var rights [2]unix.CapUserData
-	if err := unix.Capget(&header, &rights[0]); err != nil {
+	var capabilities [2]unix.CapUserData
+	if err := unix.Capget(&header, &capabilities[0]); err != nil {
 		return err
 	}
-	for i := range rights {
-		rights[i].Effective = rights[i].Permitted
+	for i := range capabilities {
+		capabilities[i].Effective = capabilities[i].Permitted
 	}
-	return unix.Capset(&header, &rights[0])
+	return unix.Capset(&header, &capabilities[0])
 }
 
 // detach removes a mount from a running container. Open files on it stay valid. Programs that have files of it open

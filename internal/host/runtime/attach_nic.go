@@ -13,10 +13,10 @@ import (
 
 // Plugs creates the interfaces that are hot-plugged into running containers.
 type Plugs interface {
-	// Plug returns the host name of a new interface. made is the NIC's Made.
-	Plug(ctx context.Context, made string) (link string, err error)
+	// Plug returns the host name of a new interface. description is the NIC's field Made.
+	Plug(ctx context.Context, description string) (link string, err error)
 	// Unplug removes what Plug has created, after the container has released the interface. It is idempotent.
-	Unplug(ctx context.Context, made string) error
+	Unplug(ctx context.Context, description string) error
 	// Keeps reports whether Adjust can change an attached interface into another one.
 	Keeps(from, to string) bool
 	Adjust(ctx context.Context, to string) error
@@ -118,15 +118,15 @@ func (c *live) moveToHost(given link) error {
 }
 
 // adjustments returns the steps for interfaces that can be changed in place, and applies them to has.
-func (c *live) adjustments(has, wanted []part) []step {
+func (c *live) adjustments(current, desired []part) []step {
 	var all []step
-	for i := range has {
-		old, isNIC := has[i].(NIC)
-		for _, p := range wanted {
+	for i := range current {
+		old, isNIC := current[i].(NIC)
+		for _, p := range desired {
 			next, ok := p.(NIC)
 			if isNIC && ok && old.Device == next.Device && old.Name == next.Name && old.Made != next.Made && c.plugs.Keeps(old.Made, next.Made) {
 				all = append(all, step{part: next, instead: old})
-				has[i] = next
+				current[i] = next
 			}
 		}
 	}

@@ -34,7 +34,7 @@ func TestServicesOfAContainerHaveTheirCredentials(t *testing.T) {
 	}
 }
 
-func TestContainerSeesItsOwnMemoryIfTheMachineHasLxcfs(t *testing.T) {
+func TestContainerSeesItsOwnMemoryIfTheHostHasLxcfs(t *testing.T) {
 	r, s := newContainer(t)
 	r.lxcfs = t.TempDir()
 	must(t, os.Chmod(r.lxcfs, 0o755))

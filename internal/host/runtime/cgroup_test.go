@@ -96,7 +96,7 @@ func TestUsageAndFreezerOfVersion2(t *testing.T) {
 	if diff := cmp.Diff(api.InstanceStateMemory{Usage: 4096, Total: 8192, SwapUsage: 7}, g.memory()); diff != "" {
 		t.Error(diff)
 	}
-	if diff := cmp.Diff(api.InstanceStateCPU{Usage: 1_500_000, AllocatedTime: 4_000_000_000}, g.cpuBalancer()); diff != "" {
+	if diff := cmp.Diff(api.InstanceStateCPU{Usage: 1_500_000, AllocatedTime: 4_000_000_000}, g.cpu()); diff != "" {
 		t.Error(diff)
 	}
 	if g.frozen() || g.fullyFrozen() {
@@ -131,7 +131,7 @@ func TestLimitsOfVersion2AreChanged(t *testing.T) {
 func TestPrivilegedContainerNeedsAGuardForDevices(t *testing.T) {
 	s := Spec{Name: "c1", Hostname: "c1", Root: "/r", Privileged: true}
 	if _, err := s.config("/c", hierarchies{}, nil); err == nil {
-		t.Error("a privileged container could use the machine's disks")
+		t.Error("a privileged container could use the host's disks")
 	}
 	for want, has := range map[string]hierarchies{
 		"lxc.cgroup2.devices.deny = a\n": {v2: "/x"},

@@ -61,24 +61,24 @@ func (s step) inverse() step {
 }
 
 // steps returns the steps from a container's current parts to the desired ones.
-func steps(has, wanted []part) []step {
+func steps(current, desired []part) []step {
 	missing := func(from []part) func(part) bool {
 		return func(p part) bool {
 			return !slices.ContainsFunc(from, func(other part) bool { return reflect.DeepEqual(p, other) })
 		}
 	}
 	var all []step
-	changes := func(p part) bool { return missing(has)(p) || missing(wanted)(p) }
+	changes := func(p part) bool { return missing(current)(p) || missing(desired)(p) }
 	again := func(p part) bool { // a mount below one that changes would be hidden by it, or go with it
-		return slices.ContainsFunc(slices.Concat(has, wanted), func(above part) bool { return changes(above) && isBelow(p, above) })
+		return slices.ContainsFunc(slices.Concat(current, desired), func(above part) bool { return changes(above) && isBelow(p, above) })
 	}
-	for _, p := range slices.Backward(has) {
-		if missing(wanted)(p) || again(p) {
+	for _, p := range slices.Backward(current) {
+		if missing(desired)(p) || again(p) {
 			all = append(all, step{part: p})
 		}
 	}
-	for _, p := range wanted {
-		if missing(has)(p) || again(p) {
+	for _, p := range desired {
+		if missing(current)(p) || again(p) {
 			all = append(all, step{part: p, adds: true})
 		}
 	}
@@ -160,7 +160,7 @@ func (r *Runtime) Change(ctx context.Context, s Spec, must func(device string) b
 	}
 	s.Mounts = withDefaultDevices(s.Mounts)
 	for {
-		failed, err := c.become(ctx, missing.keep(c.Spec.parts(), s.parts()))
+		failed, err := c.setParts(ctx, missing.keep(c.Spec.parts(), s.parts()))
 		if err == nil || ctx.Err() != nil || must(failed.device()) || missing[failed.device()] != nil {
 			return err
 		}
@@ -172,10 +172,10 @@ func (r *Runtime) Change(ctx context.Context, s Spec, must func(device string) b
 type Missing map[string]error
 
 // keep returns the desired parts, except that missing devices keep their current ones.
-func (m Missing) keep(has, wanted []part) []part {
+func (m Missing) keep(current, desired []part) []part {
 	isMissing := func(p part) bool { return m[p.device()] != nil }
-	kept := slices.DeleteFunc(has, func(p part) bool { return !isMissing(p) })
-	return Spec{}.withParts(append(slices.DeleteFunc(wanted, isMissing), kept...)).parts()
+	kept := slices.DeleteFunc(current, func(p part) bool { return !isMissing(p) })
+	return Spec{}.withParts(append(slices.DeleteFunc(desired, isMissing), kept...)).parts()
 }
 
 // recoverChange detaches the device whose change was interrupted, or restores the recorded limits.
@@ -188,15 +188,15 @@ func (c *live) recoverChange(ctx context.Context) error {
 	return nil
 }
 
-// become gives a container exactly these parts. If a step fails, all are rolled back.
-func (c *live) become(ctx context.Context, wanted []part) (failed part, err error) {
+// setParts gives a container exactly these parts. If a step fails, all are rolled back.
+func (c *live) setParts(ctx context.Context, desired []part) (failed part, err error) {
 	var done []step
-	has := c.Spec.parts()
+	current := c.Spec.parts()
 	var limits []step // the first of all parts
-	if has[0] != wanted[0] {
-		limits = []step{{part: wanted[0], instead: has[0]}}
+	if current[0] != desired[0] {
+		limits = []step{{part: desired[0], instead: current[0]}}
 	}
-	for _, next := range slices.Concat(limits, c.adjustments(has, wanted), steps(has[1:], wanted[1:])) {
+	for _, next := range slices.Concat(limits, c.adjustments(current, desired), steps(current[1:], desired[1:])) {
 		if err := c.applyStep(ctx, next); err != nil {
 			return next.part, errors.Join(err, c.undo(ctx, done))
 		}

@@ -69,7 +69,7 @@ func TestMountsComeAndGoWhileTheContainerRuns(t *testing.T) {
 				"cat /mnt/first/file": "text\n", "grep -c ' /mnt/' /proc/mounts": "1\n", "ls /mnt/mapped /etc/new/file '/home/user/read only'": "/etc/new/file\n\n/home/user/read only:\n\n/mnt/mapped:\n",
 			})
 			if mounts, err := os.ReadFile("/proc/self/mountinfo"); err != nil || strings.Contains(string(mounts), r.dir) {
-				t.Errorf("a mount is left on this machine, or: %v", err)
+				t.Errorf("a mount is left on this host, or: %v", err)
 			}
 		})
 	}
@@ -151,11 +151,11 @@ func TestNetworkInterfacesComeAndGoWhileTheContainerRuns(t *testing.T) {
 	must(t, change("eth1=veth-b up", b))
 	must(t, change(""))
 	if links, err := netlink.LinkList(); err != nil || len(links) != 1 {
-		t.Errorf("these are left on the machine: %v, %v", links, err)
+		t.Errorf("these are left on the host: %v, %v", links, err)
 	}
 }
 
-func TestContainerGetsNoMoreThanTheFolderThatItWasGiven(t *testing.T) {
+func TestContainerGetsNoMoreThanTheDirectoryThatItWasGiven(t *testing.T) {
 	var disk unix.Stat_t
 	must(t, unix.Stat(newDisk(t, "text"), &disk))
 	for _, running := range []bool{false, true} {

@@ -75,8 +75,8 @@ func (c *Console) open() (err error) {
 
 // console returns the monitor p's end of the container's console, which is a terminal of the container's own.
 func (p *process) console() (*os.File, error) {
-	var machines unix.Stat_t
-	if err := unix.Stat("/dev/pts", &machines); err != nil {
+	var hostPts unix.Stat_t
+	if err := unix.Stat("/dev/pts", &hostPts); err != nil {
 		return nil, err
 	}
 	dir := fmt.Sprintf("/proc/%d/fd", p.pid)
@@ -102,7 +102,7 @@ func (p *process) console() (*os.File, error) {
 		var stat unix.Stat_t
 		number, err := unix.IoctlGetInt(fd, unix.TIOCGPTN)
 		// The others belong to LXC clients, or are additional terminals from raw.lxc.
-		if err != nil || unix.Fstat(fd, &stat) != nil || stat.Dev == machines.Dev || found != nil && number > lowest {
+		if err != nil || unix.Fstat(fd, &stat) != nil || stat.Dev == hostPts.Dev || found != nil && number > lowest {
 			unix.Close(fd)
 			continue
 		}

@@ -204,18 +204,18 @@ func (r *Runtime) rebalance(name string, l Limits) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	machine, err := readTopology(h)
+	host, err := readTopology(h)
 	if err != nil {
 		return "", err
 	}
 	delete(shares, name)
 	if !l.anyCPU() {
-		if _, err := machine.choose(l, nil, nil); err != nil {
+		if _, err := host.choose(l, nil, nil); err != nil {
 			return "", err
 		}
 		shares[name] = &share{wants: l}
 	}
-	plan := machine.rebalance(shares)
+	plan := host.rebalance(shares)
 	for other, cpus := range plan {
 		if other != name && !slices.Equal(cpus, shares[other].cpus) {
 			if err := r.move(other, cpus); err != nil {

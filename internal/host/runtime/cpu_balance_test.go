@@ -13,7 +13,7 @@ import (
 
 var twoNodes = topology{cpus: []int{0, 1, 2, 3}, nodes: map[int][]int{0: {0, 1}, 1: {2, 3}}}
 
-func TestContainersAreSpreadOverTheProcessors(t *testing.T) {
+func TestContainersAreSpreadOverTheCPUs(t *testing.T) {
 	for name, c := range map[string]struct {
 		wants map[string]Limits
 		want  map[string][]int
@@ -39,7 +39,7 @@ func TestContainersAreSpreadOverTheProcessors(t *testing.T) {
 	}
 }
 
-func TestProcessorsThatAreNotThereAreRefused(t *testing.T) {
+func TestCPUsThatAreNotThereAreRefused(t *testing.T) {
 	for want, l := range map[string]Limits{
 		"no CPU 4; available CPUs: 0,1,2,3": {CPUs: "1,4"},
 		"on NUMA node 2":                    {CPUNodes: "0,2"},
@@ -51,19 +51,19 @@ func TestProcessorsThatAreNotThereAreRefused(t *testing.T) {
 	}
 }
 
-// needsProcessors skips a test on a host with fewer CPUs.
-func needsProcessors(t *testing.T, n int) {
+// needsCPUs skips a test on a host with fewer CPUs.
+func needsCPUs(t *testing.T, n int) {
 	t.Helper()
 	if h, err := readHierarchies(); err != nil {
 		t.Fatal(err)
-	} else if machine, err := readTopology(h); err != nil || len(machine.cpus) < n {
-		t.Skipf("it needs %d processors: %v %v", n, machine, err)
+	} else if host, err := readTopology(h); err != nil || len(host.cpus) < n {
+		t.Skipf("it needs %d processors: %v %v", n, host, err)
 	}
 }
 
-func TestContainersThatStartAtOnceHaveOtherProcessors(t *testing.T) {
+func TestContainersThatStartAtOnceHaveOtherCPUs(t *testing.T) {
 	r, first := newContainer(t)
-	needsProcessors(t, 2)
+	needsCPUs(t, 2)
 	first.Limits = Limits{CPUCount: 1}
 	_, second := newContainer(t)
 	second.Name, second.Limits = "b", first.Limits
@@ -87,9 +87,9 @@ func TestContainersThatStartAtOnceHaveOtherProcessors(t *testing.T) {
 	}
 }
 
-func TestContainersShareTheMachineAnewWhenOneComesOrGoes(t *testing.T) {
+func TestContainersShareTheHostAnewWhenOneComesOrGoes(t *testing.T) {
 	r, a := newContainer(t)
-	needsProcessors(t, 2)
+	needsCPUs(t, 2)
 	a.Limits = Limits{CPUCount: 1}
 	other, b := newContainer(t)
 	other.dir, b.Name, b.Limits = r.dir, "c2", Limits{CPUs: "0"}

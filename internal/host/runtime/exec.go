@@ -162,15 +162,15 @@ func (p *Process) begin(ctx context.Context, socket *net.UnixConn, c Command) er
 	if err := json.NewEncoder(socket).Encode(c); err != nil {
 		return explain(err)
 	}
-	said, rights := make([]byte, 4096), make([]byte, 256)
-	n, m, _, _, err := socket.ReadMsgUnix(said, rights)
+	reply, control := make([]byte, 4096), make([]byte, 256)
+	n, m, _, _, err := socket.ReadMsgUnix(reply, control)
 	if err != nil {
 		return explain(err)
 	}
 	if n == 0 {
 		return errors.New("cannot attach to the container")
 	}
-	messages, err := unix.ParseSocketControlMessage(rights[:m])
+	messages, err := unix.ParseSocketControlMessage(control[:m])
 	if err != nil {
 		return err
 	}
@@ -187,12 +187,12 @@ func (p *Process) begin(ctx context.Context, socket *net.UnixConn, c Command) er
 			}
 		}
 	}
-	var no helperError
-	if err := json.Unmarshal(said[:n], &no); err != nil {
+	var failure helperError
+	if err := json.Unmarshal(reply[:n], &failure); err != nil {
 		return err
 	}
-	if no.Error != "" {
-		return errors.New(no.Error)
+	if failure.Error != "" {
+		return errors.New(failure.Error)
 	}
 	if p.command == nil || c.Terminal != (p.terminal != nil) {
 		return errors.New("the container has exited")
@@ -338,11 +338,11 @@ func (p *program) open(privileged bool) (*os.File, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.copy == nil {
-		made, err := sealedCopy(p.path)
+		sealed, err := sealedCopy(p.path)
 		if err != nil {
 			return nil, fmt.Errorf("copy the daemon's executable into memory: %w", err)
 		}
-		p.copy = made
+		p.copy = sealed
 	}
 	return os.Open(fmt.Sprintf("/proc/self/fd/%d", p.copy.Fd()))
 }

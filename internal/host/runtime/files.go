@@ -54,8 +54,8 @@ func (r *Runtime) Files(ctx context.Context, s Spec) (io.ReadWriteCloser, error)
 	}
 	go func() {
 		defer p.Stderr.Close()
-		if said, _ := io.ReadAll(io.LimitReader(p.Stderr, 4096)); len(said) > 0 {
-			r.log.Warn("SFTP server of a container failed", "container", s.Name, "err", string(said))
+		if stderr, _ := io.ReadAll(io.LimitReader(p.Stderr, 4096)); len(stderr) > 0 {
+			r.log.Warn("SFTP server of a container failed", "container", s.Name, "err", string(stderr))
 		}
 	}()
 	return &sftpSession{p: p}, nil

@@ -169,7 +169,7 @@ func TestNoRaceLeadsOutOfAContainer(t *testing.T) {
 			}
 		}
 		if found == 0 {
-			t.Error("the folder was never there")
+			t.Error("the directory was never there")
 		}
 	})
 }
@@ -192,7 +192,7 @@ func TestDevicesInAStoppedContainerAreOnlyNames(t *testing.T) {
 	}
 }
 
-func TestRootFolderThatIsALinkIsRefused(t *testing.T) {
+func TestRootDirectoryThatIsALinkIsRefused(t *testing.T) {
 	r, s := newContainer(t)
 	link := filepath.Join(t.TempDir(), "rootfs")
 	must(t, os.Symlink(t.TempDir(), link))

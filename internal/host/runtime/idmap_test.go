@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestContainerHasUsersOfTheMachine(t *testing.T) {
+func TestContainerHasUsersOfTheHost(t *testing.T) {
 	r, s := newContainer(t)
 	s.IDs = IDs{
 		{Users: true, Groups: true, Outside: 2_000_000, Size: 1000}, {Users: true, Inside: 1000, Outside: 5000, Size: 1},
@@ -23,11 +23,11 @@ func TestContainerHasUsersOfTheMachine(t *testing.T) {
 		t.Errorf("its users are %q: %s", got, stderr)
 	}
 	if b, err := os.ReadFile(filepath.Join(shared, "new")); string(b) != "new\n" {
-		t.Errorf("the user that it shares with the machine could not write: %q %v", b, err)
+		t.Errorf("the user that it shares with the host could not write: %q %v", b, err)
 	}
 }
 
-func TestContainerNeverHasTheMachinesRoot(t *testing.T) {
+func TestContainerNeverHasTheHostsRoot(t *testing.T) {
 	for want, ids := range map[string]IDs{
 		"the host's root":  {{Users: true, Groups: true, Outside: 1000, Size: 10}, {Users: true, Inside: 10, Size: 1}},
 		"requires a range": {{Users: true, Groups: true, Inside: 1, Outside: 1000, Size: 10}},

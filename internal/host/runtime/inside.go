@@ -52,13 +52,13 @@ func Inside() int {
 	if err == nil {
 		terminal, err = c.prepare()
 	}
-	said, rights := []byte("{}"), []byte(nil)
+	reply, control := []byte("{}"), []byte(nil)
 	if err != nil {
-		said, _ = json.Marshal(helperError{err.Error()})
+		reply, _ = json.Marshal(helperError{err.Error()})
 	} else if terminal >= 0 {
-		rights = unix.UnixRights(terminal)
+		control = unix.UnixRights(terminal)
 	}
-	if unix.Sendmsg(socketFD, said, rights, nil, 0) != nil || err != nil {
+	if unix.Sendmsg(socketFD, reply, control, nil, 0) != nil || err != nil {
 		return 1
 	}
 	// The daemon obtains a handle of this process before it can exit.
@@ -70,18 +70,18 @@ func Inside() int {
 		unix.Close(programFD)
 		return serveFiles()
 	}
-	return c.become()
+	return c.execute()
 }
 
 // receiveRoot returns the first byte from the socket. If a directory comes with it, that becomes the root of this
 // process.
 func receiveRoot() ([]byte, error) {
-	first, rights := make([]byte, 1), make([]byte, unix.CmsgSpace(4))
-	n, m, _, _, err := unix.Recvmsg(socketFD, first, rights, unix.MSG_CMSG_CLOEXEC)
+	first, control := make([]byte, 1), make([]byte, unix.CmsgSpace(4))
+	n, m, _, _, err := unix.Recvmsg(socketFD, first, control, unix.MSG_CMSG_CLOEXEC)
 	if err != nil || m == 0 {
 		return first[:max(n, 0)], err
 	}
-	messages, err := unix.ParseSocketControlMessage(rights[:m])
+	messages, err := unix.ParseSocketControlMessage(control[:m])
 	if err != nil {
 		return nil, err
 	}
@@ -166,8 +166,8 @@ func setSize(terminal, width, height int) error {
 	return unix.IoctlSetWinsize(terminal, unix.TIOCSWINSZ, &unix.Winsize{Col: uint16(width), Row: uint16(height)})
 }
 
-// become replaces this process with the command. The exit codes are those of a shell.
-func (c Command) become() int {
+// execute replaces this process with the command. The exit codes are those of a shell.
+func (c Command) execute() int {
 	environment := map[string]string{"PATH": defaultPath}
 	for _, pair := range os.Environ() { // what the container was started with
 		key, value, _ := strings.Cut(pair, "=")

@@ -20,7 +20,7 @@ func TestContainerHasItsOwnSettingsOfTheKernel(t *testing.T) {
 	}
 	// What is the host's stays so.
 	if stdout, _, code := run(t, r, s, shell("cat /proc/sys/vm/overcommit_memory > /proc/sys/vm/overcommit_memory")); code == 0 {
-		t.Errorf("it could write to a setting of the machine: %s", stdout)
+		t.Errorf("it could write to a setting of the host: %s", stdout)
 	}
 }
 

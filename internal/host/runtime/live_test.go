@@ -237,7 +237,7 @@ func TestMountsAreGivenAndReadOnlyOnesStaySo(t *testing.T) {
 		t.Errorf("what root inside wrote: %v, %v", info, err)
 	}
 	if mounts, err := os.ReadFile("/proc/self/mountinfo"); err != nil || strings.Contains(string(mounts), r.lxcName(s.Name)) {
-		t.Errorf("a mount is left on this machine, or: %v", err)
+		t.Errorf("a mount is left on this host, or: %v", err)
 	}
 }
 
@@ -301,7 +301,7 @@ func TestLimitsChangeTogetherWhileTheContainerRuns(t *testing.T) {
 	must(t, change(some))
 	has(64<<20, int64(time.Second)/4, "with limits")
 	if err := change(Limits{Memory: 32 << 20, CPUs: "4000"}); err == nil || !strings.Contains(err.Error(), "no CPU 4000") {
-		t.Errorf("a processor that is not there: %v", err)
+		t.Errorf("a CPU that is not there: %v", err)
 	}
 	has(64<<20, int64(time.Second)/4, "after a refusal")
 	some.Memory, some.CPUQuota = 128<<20, 0
@@ -335,7 +335,7 @@ func TestContainerHasItsInterfaces(t *testing.T) {
 	}
 	must(t, r.Kill(soon(t), s.Name))
 	if _, err := netlink.LinkByName("given"); err != nil {
-		t.Error("the machine did not get its interface back: ", err)
+		t.Error("the host did not get its interface back: ", err)
 	}
 	u, err = r.Usage(s.Name)
 	if diff := cmp.Diff(api.InstanceState{Status: "Stopped", StatusCode: api.Stopped}, u); diff != "" || err != nil {

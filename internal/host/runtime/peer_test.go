@@ -46,7 +46,7 @@ func TestPeerIsTheContainerWhoseProcessHasConnected(t *testing.T) {
 		must(t, err)
 		conn.Close()
 		if said := string(buffer[:n]); said != " false <nil>" {
-			t.Errorf("a process of the machine is %q", said)
+			t.Errorf("a process of the host is %q", said)
 		}
 	}
 }

@@ -193,7 +193,7 @@ func TestContainerRunsUntilItIsKilled(t *testing.T) {
 	must(t, r.Kill(soon(t), s.Name))
 	must(t, r.Remove(soon(t), s.Name))
 	if _, err := os.Stat(r.path(s.Name)); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the folder of a removed container: %v", err)
+		t.Errorf("the directory of a removed container: %v", err)
 	}
 	if _, err := os.Stat(filepath.Join(s.Root, "bin/busybox")); err != nil {
 		t.Errorf("the files of a removed container: %v", err)
@@ -302,7 +302,7 @@ func newDisk(t *testing.T, text string) (path string) {
 	return path
 }
 
-func TestContainerSeesNothingOfTheMachineThatItWasNotGiven(t *testing.T) {
+func TestContainerSeesNothingOfTheHostThatItWasNotGiven(t *testing.T) {
 	t.Setenv("SECRET_OF_THE_DAEMON", "x")
 	inherited, err := unix.Open(t.TempDir(), unix.O_RDONLY|unix.O_DIRECTORY, 0) // not closed when a program starts
 	must(t, err)
@@ -331,7 +331,7 @@ func TestContainerSeesNothingOfTheMachineThatItWasNotGiven(t *testing.T) {
 			must(t, err)
 			must(t, os.WriteFile(filepath.Join(s.Root, "bin/ask-log"), program, 0o755))
 			if stdout, _, _ := run(t, r, s, Command{Args: []string{"ask-log", "log"}}); stdout != "operation not permitted" {
-				t.Errorf("asking for the machine's log says %q", stdout)
+				t.Errorf("asking for the host's log says %q", stdout)
 			}
 			if stdout, _, code := run(t, r, s, shell(fmt.Sprintf("mknod /tmp/disk b %d %d && head -c 4 /tmp/disk", unix.Major(disk.Rdev), unix.Minor(disk.Rdev)))); code == 0 {
 				t.Errorf("it reads from a disk that it was not given: %q", stdout)

@@ -6,7 +6,7 @@ import (
 )
 
 func TestForbiddenSystemCallsFail(t *testing.T) {
-	const makeFolder = "mkdir /tmp/x; echo $?; unshare -U true; echo $?"
+	const makeDirectory = "mkdir /tmp/x; echo $?; unshare -U true; echo $?"
 	for name, c := range map[string]struct {
 		calls Syscalls
 		want  string
@@ -20,7 +20,7 @@ func TestForbiddenSystemCallsFail(t *testing.T) {
 			r, s := newContainer(t)
 			s.Syscalls = c.calls
 			start(t, r, s)
-			if stdout, stderr, _ := run(t, r, s, shell(makeFolder)); stdout != c.want {
+			if stdout, stderr, _ := run(t, r, s, shell(makeDirectory)); stdout != c.want {
 				t.Errorf("%q %q, expected %q", stdout, stderr, c.want)
 			}
 		})

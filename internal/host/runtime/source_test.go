@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestSourceOfAMountDoesNotLeaveItsFolder(t *testing.T) {
+func TestSourceOfAMountDoesNotLeaveItsDirectory(t *testing.T) {
 	top := t.TempDir()
 	allowed := filepath.Join(top, "allowed")
 	for _, dir := range []string{"allowed/a/b", "secret"} {

@@ -37,7 +37,7 @@ func (r *Runtime) Usage(name string) (api.InstanceState, error) {
 			u.Network, err = interfaces(init.pid)
 		}
 		u.Memory = g.memory()
-		u.CPU = g.cpuBalancer()
+		u.CPU = g.cpu()
 		u.Processes = g.number("pids", "pids.current", "pids.current")
 	}
 	if init == nil || init.gone() { // the PID may have been reused
@@ -63,11 +63,11 @@ func (g cgroups) number(controller, v1, v2 string) int64 {
 
 // Memory is how much this host has, in bytes.
 func Memory() int64 {
-	var machine unix.Sysinfo_t
-	if err := unix.Sysinfo(&machine); err != nil {
+	var info unix.Sysinfo_t
+	if err := unix.Sysinfo(&info); err != nil {
 		return 0 // it fails for a wrong address only
 	}
-	return int64(machine.Totalram) * int64(machine.Unit)
+	return int64(info.Totalram) * int64(info.Unit)
 }
 
 func (g cgroups) memory() api.InstanceStateMemory {
@@ -85,7 +85,7 @@ func (g cgroups) memory() api.InstanceStateMemory {
 	return m
 }
 
-func (g cgroups) cpuBalancer() api.InstanceStateCPU {
+func (g cgroups) cpu() api.InstanceStateCPU {
 	var c api.InstanceStateCPU
 	if _, old := g.v1["cpuacct"]; old {
 		c.Usage = g.number("cpuacct", "cpuacct.usage", "")

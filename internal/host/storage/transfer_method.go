@@ -20,7 +20,7 @@ const maxIndex = 4 << 30
 func (s *sender) sendState(ctx context.Context, o *outgoing, v Volume, state stateRef, asOf time.Time, index bool) error {
 	if err := s.sendNative(ctx, o, v, state); err != errNotNative {
 		o.setBase(sendBase{})
-		return s.noteLongPath(o, err)
+		return s.recordLongPath(o, err)
 	}
 	if err := s.begin(ctx, o, v, state); err != nil {
 		return err
@@ -28,8 +28,8 @@ func (s *sender) sendState(ctx context.Context, o *outgoing, v Volume, state sta
 	return s.patch(ctx, o, v, asOf, index)
 }
 
-// noteLongPath makes later transfers of a source use file deltas if its stream has failed on a path beyond PATH_MAX.
-func (s *sender) noteLongPath(o *outgoing, err error) error {
+// recordLongPath makes later transfers of a source use file deltas if its stream has failed on a path beyond PATH_MAX.
+func (s *sender) recordLongPath(o *outgoing, err error) error {
 	if err == nil || o.Pool.Driver != "btrfs" || !strings.Contains(err.Error(), "send ioctl failed with -36") { // ENAMETOOLONG
 		return err
 	}

@@ -95,7 +95,7 @@ func (r *receiver) run(ctx context.Context) error {
 		defer t.cleanUp()
 		r.targets = append(r.targets, t)
 		h.Targets = append(h.Targets, t.offer)
-		requests += requestsPerState * (len(t.Snapshots)+1)
+		requests += requestsPerState * (len(t.Snapshots) + 1)
 	}
 	if err := r.conn.Send(h); err != nil {
 		return err

@@ -129,7 +129,7 @@ func (s *sender) verify(ctx context.Context, o *outgoing, v Volume, state stateR
 	if err != nil {
 		return err
 	}
-	return s.judge(o, state, result)
+	return s.recordComparison(o, state, result)
 }
 
 // verifyCaptured compares the state that has been sent from a snapshot. An idle volume is read itself, because that, and not the
@@ -189,7 +189,7 @@ func (s *sender) verifyLastPass(ctx context.Context, o *outgoing, options compar
 		s.round.Verified = false
 		s.cfg.Log.Info("files were changed during their transfer, and are not verified", "pool", o.Pool.Name, "volume", o.Volume.Key())
 	}
-	return s.judge(o, s.result(), result)
+	return s.recordComparison(o, s.result(), result)
 }
 
 // compare runs the source's end of a comparison.
@@ -261,8 +261,8 @@ func explainComparison(err error) error {
 	return err
 }
 
-// judge records the result of a comparison, and returns its differences as an error.
-func (s *sender) judge(o *outgoing, state stateRef, result compare.Result) error {
+// recordComparison records the result of a comparison, and returns its differences as an error.
+func (s *sender) recordComparison(o *outgoing, state stateRef, result compare.Result) error {
 	equal, verified := len(result.Differences) == 0, o.verified
 	if state.Snapshot != "" {
 		verified.snapshots[state.Snapshot] = equal
