@@ -10,7 +10,9 @@ import (
 
 // ClockOffsets asks all these members for the time, at the same time and within reportTimeout. It returns how far the
 // clock of each member that answers is ahead of now. Members that refuse to report also return their time.
-func ClockOffsets(ctx context.Context, peer func(*state.Member) http.RoundTripper, members []*state.Member, now func() time.Time) []time.Duration {
+func ClockOffsets(
+	ctx context.Context, peer func(*state.Member) http.RoundTripper, members []*state.Member, now func() time.Time,
+) []time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	answers := make(chan examination, len(members))

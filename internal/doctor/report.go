@@ -70,8 +70,9 @@ func (r *Reporter) Local() api.MemberReport {
 // report calls reach, which adds the results of the probes, if the store is open.
 func (r *Reporter) report(reach func(*api.MemberReport, *raftstore.Store)) api.MemberReport {
 	report := api.MemberReport{
-		Version: api.Version, Build: buildinfo.Version(), CommandVersion: state.CommandVersion, UptimeSeconds: int64(time.Since(r.Begun).Seconds()),
-		Process: r.Process, Certificates: r.Certificates(), Peers: []api.PeerReach{},
+		Version: api.Version, Build: buildinfo.Version(), CommandVersion: state.CommandVersion,
+		UptimeSeconds: int64(time.Since(r.Begun).Seconds()), Process: r.Process,
+		Certificates: r.Certificates(), Peers: []api.PeerReach{},
 	}
 	report.Disk.FreeBytes, report.Disk.TotalBytes = space(r.Dir)
 	if store := r.Store(); store != nil {

@@ -38,7 +38,9 @@ func probeTunnels(ctx context.Context, view *state.View, own string, members []*
 			if err != nil {
 				continue // the overlay has no subnet
 			}
-			reach := &api.TunnelReach{Network: e.Name, Member: m.Name, Address: o.Tunnels[m.ID].Address, Port: e.OverlayPort(), MTU: view.OverlayMTU(e)}
+			reach := &api.TunnelReach{
+				Network: e.Name, Member: m.Name, Address: o.Tunnels[m.ID].Address, Port: e.OverlayPort(), MTU: view.OverlayMTU(e),
+			}
 			all = append(all, reach)
 			probes.Go(func() {
 				probe, err := network.ProbeTunnel(ctx, e.Name, to, reach.MTU)

@@ -27,7 +27,9 @@ func MemberWarnings(ctx context.Context, store *raftstore.Store) (seen []state.P
 	}
 	wg.Wait()
 	for _, s := range findings.Slow(evidence) {
-		seen = append(seen, state.Problem{Type: state.WarnSlow, Member: s.Member, Entity: s.Cause, Severity: api.WarningModerate, Message: s.Text})
+		seen = append(seen, state.Problem{
+			Type: state.WarnSlow, Member: s.Member, Entity: s.Cause, Severity: api.WarningModerate, Message: s.Text,
+		})
 	}
 	for _, m := range evidence.Members {
 		seen = append(seen, firewallWarnings(view, m)...)
@@ -51,7 +53,8 @@ func firewallWarnings(view *raftstore.View, m findings.Member) (seen []state.Pro
 	for _, p := range m.Report.Host.Problems {
 		if p.NetworkID != "" && !slices.ContainsFunc(seen, func(s state.Problem) bool { return s.Entity == p.NetworkID }) {
 			seen = append(seen, state.Problem{
-				Type: state.WarnFirewall, Member: m.ID, Project: api.DefaultProject, Entity: p.NetworkID, Severity: api.WarningHigh, Message: p.Cause + "; " + p.Remedy,
+				Type: state.WarnFirewall, Member: m.ID, Project: api.DefaultProject, Entity: p.NetworkID, Severity: api.WarningHigh,
+				Message: p.Cause + "; " + p.Remedy,
 			})
 		}
 	}

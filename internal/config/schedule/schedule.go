@@ -26,11 +26,13 @@ var aliases = map[string]string{
 
 // intervals are the aliases that Incus inherits from its cron library.
 var intervals = map[string]string{
-	"@always": "* * * * *", "@5minutes": "*/5 * * * *", "@10minutes": "*/10 * * * *", "@15minutes": "*/15 * * * *", "@30minutes": "*/30 * * * *",
+	"@always": "* * * * *", "@5minutes": "*/5 * * * *", "@10minutes": "*/10 * * * *", "@15minutes": "*/15 * * * *",
+	"@30minutes": "*/30 * * * *",
 }
 
 var (
-	parser = cron.MustNewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Extended | cron.DowOrDom).WithMaxSearchYears(8)
+	parser = cron.MustNewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Extended | cron.DowOrDom).
+		WithMaxSearchYears(8)
 	// lastWeekday matches 5L, the last Friday of a month, which the library spells 5#L.
 	lastWeekday = regexp.MustCompile(`(\d|SUN|MON|TUE|WED|THU|FRI|SAT|JAN|FEB|MAR|APR|MAY|JUN|JUL|AUG|SEP|OCT|NOV|DEC)L`)
 	// field matches a field without empty list elements, which the library would skip.

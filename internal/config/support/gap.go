@@ -33,7 +33,10 @@ type Setting struct {
 var (
 	NoVMs    = Gap{Reason: "it applies to virtual machines, which are not supported"}
 	NoOVN    = Gap{Reason: "OVN is not supported"}
-	NoQuotas = Gap{Reason: "the dir driver cannot limit the size of a file system", When: func(s Setting) bool { return s.Driver == "dir" && s.Value != "0" }}
+	NoQuotas = Gap{
+		Reason: "the dir driver cannot limit the size of a file system",
+		When:   func(s Setting) bool { return s.Driver == "dir" && s.Value != "0" },
+	}
 )
 
 // ValueIn returns a condition that holds for these values.

@@ -37,7 +37,8 @@ func (d *diagnosis) certificate(m Member, c api.MemberCertificate, now time.Time
 	effect := "members running an older version reject the requests that it forwards"
 	if c.Kind == api.ClusterCertificate {
 		what, members = "The cluster's certificate", nil
-		next = "replace it: incus cluster update-certificate CERT KEY; the leader renews a generated certificate automatically, and its log shows why renewal failed"
+		next = "replace it: incus cluster update-certificate CERT KEY; " +
+			"the leader renews a generated certificate automatically, and its log shows why renewal failed"
 		effect = "clients that check the validity period reject the cluster"
 	}
 	switch {

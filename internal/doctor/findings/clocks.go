@@ -24,7 +24,8 @@ func (d *diagnosis) clocks() {
 		off := m.Offset - median
 		if severity := skewSeverity(off, m.Uncertainty); severity != "" {
 			d.add(severity, ClockSkew, []string{m.Name},
-				fmt.Sprintf("The clock of %s is %s %s the other members' clocks", m.Name, formatDuration(off.Abs()), aheadOrBehind(off)), clockStep(m.Name))
+				fmt.Sprintf("The clock of %s is %s %s the other members' clocks", m.Name, formatDuration(off.Abs()), aheadOrBehind(off)),
+				clockStep(m.Name))
 		}
 	}
 }
@@ -81,5 +82,6 @@ func aheadOrBehind(off time.Duration) string {
 }
 
 func clockStep(where string) string {
-	return fmt.Sprintf("synchronize the clock of %s with NTP (chronyc tracking, timedatectl); token and certificate expiry depend on it, and a skew above one minute prevents joins", where)
+	return fmt.Sprintf("synchronize the clock of %s with NTP (chronyc tracking, timedatectl); "+
+		"token and certificate expiry depend on it, and a skew above one minute prevents joins", where)
 }

@@ -47,10 +47,12 @@ func (d *diagnosis) diskSpace(m Member, disk api.MemberDisk) {
 		return disk.FreeBytes < bytes && float64(disk.FreeBytes)*100 < percent*float64(disk.TotalBytes)
 	}
 	left := fmt.Sprintf("%d MiB of %d MiB are free", disk.FreeBytes>>20, disk.TotalBytes>>20)
-	next := fmt.Sprintf("free space on the disk of %s's state directory (du -xh, df -i): stop the instance that fills it; then enlarge the disk, or delete unused images, or files with incus file delete on that host", m.Name)
+	next := fmt.Sprintf("free space on the disk of %s's state directory (du -xh, df -i): stop the instance that fills it; "+
+		"then enlarge the disk, or delete unused images, or files with incus file delete on that host", m.Name)
 	switch {
 	case disk.Full && !below(fullBytes, fullPercent):
-		d.add(api.SeverityError, DiskFull, []string{m.Name}, fmt.Sprintf("The disk of %s is out of blocks, inodes or quota: %s", m.Name, left), next)
+		d.add(api.SeverityError, DiskFull, []string{m.Name},
+			fmt.Sprintf("The disk of %s is out of blocks, inodes or quota: %s", m.Name, left), next)
 	case below(fullBytes, fullPercent):
 		d.add(api.SeverityError, DiskFull, []string{m.Name}, fmt.Sprintf("The disk of %s is full: %s", m.Name, left), next)
 	case below(lowBytes, lowPercent):

@@ -52,7 +52,10 @@ func hostFindings(e Evidence) (findings, notes []api.Finding) {
 		}
 	}
 	for _, g := range groups {
-		f := api.Finding{Severity: g.Severity, Code: g.Code, Members: members[g], Cause: fmt.Sprintf("On %s, %s", list(members[g]), g.Cause), NextStep: g.Remedy}
+		f := api.Finding{
+			Severity: g.Severity, Code: g.Code, Members: members[g], Cause: fmt.Sprintf("On %s, %s", list(members[g]), g.Cause),
+			NextStep: g.Remedy,
+		}
 		if g.note {
 			notes = append(notes, f)
 		} else {
@@ -92,7 +95,9 @@ func affects(m Member, code Code) bool {
 	case AppArmorDisabled:
 		return m.HasPrivileged
 	case IDRange, AppArmorParserMissing: // with LXC installed, the host is meant to run containers
-		return m.HasInstances || !slices.ContainsFunc(m.Report.Host.Problems, func(p api.HostProblem) bool { return Code(p.Code) == LXCUnavailable })
+		return m.HasInstances || !slices.ContainsFunc(m.Report.Host.Problems, func(p api.HostProblem) bool {
+			return Code(p.Code) == LXCUnavailable
+		})
 	}
 	return m.HasInstances
 }

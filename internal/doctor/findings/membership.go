@@ -20,7 +20,8 @@ func (d *diagnosis) notParticipating() bool {
 			"a non-voter rejoins automatically within a minute; otherwise "+rejoinStep(d.By))
 	case api.MemberCopied:
 		d.add(api.SeverityError, Copied, []string{d.By},
-			fmt.Sprintf("This server is a copy of %s, which runs elsewhere with the same key and database; it does not participate in the cluster", d.By),
+			fmt.Sprintf("This server is a copy of %s, which runs elsewhere with the same key and database; "+
+				"it does not participate in the cluster", d.By),
 			"stop incusd here, move its INCUS_DIR aside, and start it; it is then a new server, and can join under a different name")
 	default:
 		return false
@@ -32,8 +33,10 @@ func (d *diagnosis) notParticipating() bool {
 func (d *diagnosis) transitions() {
 	if others := slices.DeleteFunc(slices.Clone(d.Members), func(m Member) bool { return !m.SplitBrain }); len(others) > 0 {
 		d.add(api.SeverityError, SplitBrain, names(others),
-			fmt.Sprintf("The cluster was recovered twice, independently (split brain): %s %s in the other cluster, which also accepts changes", list(names(others)), verb(others, "runs", "run")),
-			"choose the cluster to keep, and stop the other before they diverge further: see docs/how-to/quorum-loss.md, \"Two members were recovered\"")
+			fmt.Sprintf("The cluster was recovered twice, independently (split brain): "+
+				"%s %s in the other cluster, which also accepts changes", list(names(others)), verb(others, "runs", "run")),
+			"choose the cluster to keep, and stop the other before they diverge further: "+
+				"see docs/how-to/quorum-loss.md, \"Two members were recovered\"")
 	}
 	for _, m := range d.Members {
 		if m.Fenced && !m.SplitBrain {
@@ -44,7 +47,8 @@ func (d *diagnosis) transitions() {
 		if m.copied() {
 			d.add(api.SeverityError, Copied, []string{m.Name},
 				fmt.Sprintf("A copy of %s responds at %s, and does not participate in the cluster: %s", m.Name, m.Address, m.Report.ShutOut),
-				fmt.Sprintf("start the original %s; or, to use the copy as %s, shut down the original permanently and restart incusd on the copy", m.Name, m.Name))
+				fmt.Sprintf("start the original %s; or, to use the copy as %s, "+
+					"shut down the original permanently and restart incusd on the copy", m.Name, m.Name))
 		} else if !m.Fenced && m.selfFenced() {
 			d.add(api.SeverityError, Fenced, []string{m.Name},
 				fmt.Sprintf("%s responds, but does not participate in this cluster: %s", m.Name, m.Report.ShutOut),
@@ -67,14 +71,16 @@ func (d *diagnosis) transitions() {
 // when it runs, unless it has changes that the cluster has lost.
 func (d *diagnosis) fencedStep(m Member) string {
 	if !d.alive(m) {
-		return fmt.Sprintf("start it: a non-voter rejoins automatically; otherwise %s. If the server and its disks are lost: incus cluster remove --force %s", rejoinStep(m.Name), m.Name)
+		return fmt.Sprintf("start it: a non-voter rejoins automatically; otherwise %s. If the server and its disks are lost: "+
+			"incus cluster remove --force %s", rejoinStep(m.Name), m.Name)
 	}
 	return "a non-voter rejoins automatically within a minute; otherwise " + rejoinStep(m.Name)
 }
 
 // rejoinStep names the procedure by which a server rejoins with its data.
 func rejoinStep(name string) string {
-	return fmt.Sprintf(`rejoin it with its instances and volumes: run "incus cluster replace %s" on a member, then "incus admin init" with that token on the server; see docs/how-to/rejoin.md`, name)
+	return fmt.Sprintf(`rejoin it with its instances and volumes: run "incus cluster replace %s" on a member, `+
+		`then "incus admin init" with that token on the server; see docs/how-to/rejoin.md`, name)
 }
 
 // awaited reports the members that a restore has dropped.
@@ -107,7 +113,8 @@ func (d *diagnosis) maintenance(m Member) {
 	switch {
 	case m.Maintenance == "" || m.MaintenanceSince.IsZero():
 	case m.Maintenance == "evacuated":
-		d.longMaintenance(m, api.SeverityNotice, lasted > evacuatedTime, "evacuated", "if its maintenance is complete: incus cluster restore "+m.Name)
+		d.longMaintenance(m, api.SeverityNotice, lasted > evacuatedTime, "evacuated",
+			"if its maintenance is complete: incus cluster restore "+m.Name)
 	default:
 		d.longMaintenance(m, api.SeverityWarning, lasted > transitionTime, m.Maintenance,
 			fmt.Sprintf("check its progress: incus cluster show %s, incus operation list", m.Name))

@@ -66,7 +66,8 @@ func (d *diagnosis) quorum() {
 		return
 	}
 	parts := []string{fmt.Sprintf("The cluster has no quorum, so nothing can be changed%s: of %s (%s) %s %s, and %d %s needed",
-		d.lostSince(), count(len(voters), "voter"), list(names(voters)), list(names(answer)), verb(answer, "answers", "answer"), need, verb(make([]int, need), "is", "are"))}
+		d.lostSince(), count(len(voters), "voter"), list(names(voters)), list(names(answer)),
+		verb(answer, "answers", "answer"), need, verb(make([]int, need), "is", "are"))}
 	for _, m := range missing {
 		if m.Offline && !m.Since.IsZero() {
 			parts = append(parts, fmt.Sprintf("%s has been offline %s", m.Name, d.since(m.Since)))
@@ -80,17 +81,21 @@ func (d *diagnosis) quorum() {
 	}
 	next := fmt.Sprintf("start incusd on %s", start)
 	if slices.ContainsFunc(startable, d.mayBeLost) {
-		next += "; if their disks are permanently lost, see docs/how-to/quorum-loss.md; if the cluster was restored elsewhere, see docs/how-to/rejoin.md"
+		next += "; if their disks are permanently lost, see docs/how-to/quorum-loss.md; " +
+			"if the cluster was restored elsewhere, see docs/how-to/rejoin.md"
 	}
 	if by, ok := d.member(d.By); ok && d.addressWrong(by) {
-		next = fmt.Sprintf("fix the address of %s first, see below; if all members have new addresses, stop all daemons, and set the new list on each with incus admin cluster edit, see docs/how-to/quorum-loss.md", d.By)
+		next = fmt.Sprintf("fix the address of %s first, see below; "+
+			"if all members have new addresses, stop all daemons, and set the new list on each with incus admin cluster edit, "+
+			"see docs/how-to/quorum-loss.md", d.By)
 	}
 	if by, ok := d.member(d.By); ok && hasCapturedRoute(by) {
 		next = fmt.Sprintf("restore the routes of %s first, see %s below", d.By, RouteCaptured)
 	}
 	if len(answer)+len(startable) < need {
 		out := slices.DeleteFunc(slices.Clone(missing), func(m Member) bool { return !m.selfFenced() })
-		next = fmt.Sprintf("%s can no longer vote in this cluster: recover it on a member that is not fenced; see docs/how-to/quorum-loss.md", list(names(out)))
+		next = fmt.Sprintf("%s can no longer vote in this cluster: recover it on a member that is not fenced; "+
+			"see docs/how-to/quorum-loss.md", list(names(out)))
 	}
 	d.add(api.SeverityError, NoQuorum, names(missing), strings.Join(parts, "; "), next)
 }
@@ -118,9 +123,11 @@ func (d *diagnosis) lostSince() string {
 
 // noLeader adds the finding that enough voters answer, but none of them leads.
 func (d *diagnosis) noLeader(voters []Member) {
-	next := "an election may be in progress, so retry in a few seconds; if the problem persists, fix the broken links and check the voters' logs"
+	next := "an election may be in progress, so retry in a few seconds; " +
+		"if the problem persists, fix the broken links and check the voters' logs"
 	d.add(api.SeverityError, NoQuorum, names(voters),
-		fmt.Sprintf("The cluster has no leader%s, although enough voters respond (%s): nothing can be changed", d.lostSince(), list(names(voters))), next)
+		fmt.Sprintf("The cluster has no leader%s, although enough voters respond (%s): nothing can be changed", d.lostSince(),
+			list(names(voters))), next)
 }
 
 // leaders reports the members that follow another leader than the rest, or no leader.
@@ -182,7 +189,8 @@ func (d *diagnosis) voters() {
 	online := slices.DeleteFunc(slices.Clone(voters), func(m Member) bool { return !d.alive(m) })
 	if len(online) < d.TargetVoters {
 		d.add(api.SeverityWarning, TooFewVoters, names(voters),
-			fmt.Sprintf("The target is %d voters, and %d %s online (%s)", d.TargetVoters, len(online), verb(online, "is", "are"), list(names(online))),
+			fmt.Sprintf("The target is %d voters, and %d %s online (%s)", d.TargetVoters, len(online), verb(online, "is", "are"),
+				list(names(online))),
 			"start the offline members; an eligible member is promoted automatically, and incus cluster list shows the voters")
 	}
 	if len(voters) == 0 || len(online)-1 >= len(voters)/2+1 {

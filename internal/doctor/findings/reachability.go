@@ -96,13 +96,15 @@ func (d *diagnosis) unresponsive() {
 func (d *diagnosis) refuses(m Member, callers []string, detail string) {
 	if i := slices.IndexFunc(callers, d.hasInvalidCertificate); i >= 0 {
 		d.add(api.SeverityError, MemberRefuses, append([]string{m.Name}, callers...),
-			fmt.Sprintf("%s responds, but rejects %s as a member because the certificate of %s is expired or not yet valid: %s", m.Name, list(callers), callers[i], detail),
+			fmt.Sprintf("%s responds, but rejects %s as a member because the certificate of %s is expired or not yet valid: %s", m.Name,
+				list(callers), callers[i], detail),
 			fmt.Sprintf("upgrade %s, which then verifies only the key; see below for the certificate of %s", m.Name, callers[i]))
 		return
 	}
 	d.add(api.SeverityError, MemberRefuses, append([]string{m.Name}, callers...),
 		fmt.Sprintf("%s responds, but rejects %s as a member: %s", m.Name, list(callers), detail),
-		fmt.Sprintf("compare the clocks (run date on %s and %s): a certificate is accepted only during its validity period; if the clocks agree, one of the members was removed, or fenced by a recovery", m.Name, list(callers)))
+		fmt.Sprintf("compare the clocks (run date on %s and %s): a certificate is accepted only during its validity period; "+
+			"if the clocks agree, one of the members was removed, or fenced by a recovery", m.Name, list(callers)))
 }
 
 // hasInvalidCertificate reports whether the member of that name says that its own certificate is not valid at present.
@@ -123,7 +125,8 @@ func (d *diagnosis) offline(m Member) {
 	case api.ReachRefused:
 		cause = fmt.Sprintf("%s is down: its host responds, but nothing listens at %s", m.Name, m.Address)
 	case api.ReachTimeout:
-		cause = fmt.Sprintf("Connections to %s at %s time out: its host is down or hung, or the network or a firewall drops packets", m.Name, m.Address)
+		cause = fmt.Sprintf("Connections to %s at %s time out: its host is down or hung, or the network or a firewall drops packets",
+			m.Name, m.Address)
 		next = fmt.Sprintf("check the host of %s (power, console); if it is up, test the connection: nc -vz %s %s", m.Name, host, port)
 	case api.ReachSilent:
 		cause = fmt.Sprintf("%s accepts connections at %s but does not respond: its daemon is hung, or its host is overloaded", m.Name, m.Address)

@@ -71,7 +71,8 @@ func (b heartbeats) symptom(m Member) string {
 	case leaderIsSlow && m.Name == b.leader.Name:
 		return fmt.Sprintf("The leader %s receives all responses late: the 90th percentile of its heartbeats exceeds %s", m.Name, slowHeartbeat)
 	case !leaderIsSlow && isLate(p):
-		return fmt.Sprintf("%s responds slowly: the 90th percentile of the last %d heartbeats is %s", m.Name, p.Heartbeats, rounded(p.HeartbeatP90MS))
+		return fmt.Sprintf("%s responds slowly: the 90th percentile of the last %d heartbeats is %s", m.Name, p.Heartbeats,
+			rounded(p.HeartbeatP90MS))
 	}
 	return ""
 }
@@ -149,5 +150,7 @@ func (d *diagnosis) slow() {
 
 // onlySlow reports whether a problem in reaching a member means no more than that it is slow: the leader has contact with it.
 func onlySlow(m Member, problem string) bool {
-	return (problem == api.ReachTimeout || problem == api.ReachSilent) && slices.ContainsFunc(m.Slow, func(s Slowness) bool { return s.Cause != CauseDisk })
+	return (problem == api.ReachTimeout || problem == api.ReachSilent) && slices.ContainsFunc(m.Slow, func(s Slowness) bool {
+		return s.Cause != CauseDisk
+	})
 }

@@ -42,7 +42,8 @@ func (d *diagnosis) tunnels() {
 			members, pairs := describePaths(blocked)
 			d.add(api.SeverityError, TunnelBlocked, members,
 				fmt.Sprintf("The tunnel of network %s carries no traffic %s: UDP port %d is blocked", name, pairs, blocked[0].Port),
-				fmt.Sprintf("allow UDP port %d in both directions between the members' tunnel addresses, on the hosts and in the network; see docs/how-to/firewall.md", blocked[0].Port))
+				fmt.Sprintf("allow UDP port %d in both directions between the members' tunnel addresses, "+
+					"on the hosts and in the network; see docs/how-to/firewall.md", blocked[0].Port))
 		}
 		if len(narrow) > 0 {
 			d.narrowTunnels(name, narrow)
@@ -53,7 +54,8 @@ func (d *diagnosis) tunnels() {
 			if detail := unverified[0].Detail; detail != "" {
 				why = detail
 			}
-			d.add(api.SeverityNotice, TunnelUnchecked, members, fmt.Sprintf("The path MTU of network %s could not be checked %s: %s", name, pairs, why),
+			d.add(api.SeverityNotice, TunnelUnchecked, members,
+				fmt.Sprintf("The path MTU of network %s could not be checked %s: %s", name, pairs, why),
 				"let the hosts' firewalls accept ICMP echo requests on the interfaces ivh*, and run this command again")
 		}
 	}
@@ -81,7 +83,8 @@ func (d *diagnosis) narrowTunnels(network string, paths []tunnelPath) {
 		next = lower + ", or " + next
 	}
 	d.add(api.SeverityError, TunnelMTU, members,
-		fmt.Sprintf("The tunnel of network %s drops packets of more than %d bytes %s, but the network's MTU is %d", network, p.PathMTU, pairs, p.MTU), next)
+		fmt.Sprintf("The tunnel of network %s drops packets of more than %d bytes %s, but the network's MTU is %d", network, p.PathMTU,
+			pairs, p.MTU), next)
 }
 
 // describePaths returns the members at the ends of paths, and a phrase that names the first few pairs.

@@ -40,7 +40,8 @@ func (d *diagnosis) versions() {
 			}
 		}
 		d.add(api.SeverityWarning, CommandVersion, old,
-			fmt.Sprintf("%s %s only command version %d, and other members version %d; newer features are disabled until all support them", list(old), verb(old, "supports", "support"), oldest, newest),
+			fmt.Sprintf("%s %s only command version %d, and other members version %d; newer features are disabled until all support them",
+				list(old), verb(old, "supports", "support"), oldest, newest),
 			fmt.Sprintf("upgrade %s", list(old)))
 	}
 }

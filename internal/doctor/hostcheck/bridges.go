@@ -20,7 +20,8 @@ func (c *Checker) checkBridges(ctx context.Context, view *state.View, member str
 	var bridges []firewall.Bridge
 	ids := map[string]string{}
 	for _, e := range view.Entities(state.EntityNetwork) {
-		if part := e.Members[member]; network.TraitsOf(e.Type).OwnsBridge && !e.Deleting && part.Status == state.EntityCreated && part.Revision == e.Revision {
+		part := e.Members[member]
+		if network.TraitsOf(e.Type).OwnsBridge && !e.Deleting && part.Status == state.EntityCreated && part.Revision == e.Revision {
 			bridge := bridgeOf(e)
 			bridge.Tunnel = tunnelOf(view, e, member)
 			bridge.Published = publications(view, e, member)
@@ -34,7 +35,10 @@ func (c *Checker) checkBridges(ctx context.Context, view *state.View, member str
 			"check that `nft --json list ruleset` and `iptables-legacy-save` work")
 	}
 	for _, b := range blocks {
-		p := api.HostProblem{Severity: api.SeverityWarning, Code: string(findings.FirewallBlocks), NetworkID: ids[b.Bridge], Cause: b.Cause, Remedy: b.Remedy}
+		p := api.HostProblem{
+			Severity: api.SeverityWarning, Code: string(findings.FirewallBlocks), NetworkID: ids[b.Bridge], Cause: b.Cause,
+			Remedy: b.Remedy,
+		}
 		if b.InUse {
 			p.Severity = api.SeverityError
 		}
@@ -48,7 +52,8 @@ func bridgeOf(e *state.Entity) firewall.Bridge {
 	for _, family := range []string{"ipv4", "ipv6"} {
 		if gateway, err := netip.ParsePrefix(config[family+".address"]); err == nil {
 			bridge.Subnets = append(bridge.Subnets, firewall.Subnet{
-				Gateway: gateway, DHCP: config[family+".dhcp"] != "false", Routed: config[family+".routing"] != "false", NAT: config[family+".nat"] == "true",
+				Gateway: gateway, DHCP: config[family+".dhcp"] != "false", Routed: config[family+".routing"] != "false",
+				NAT: config[family+".nat"] == "true",
 			})
 		}
 	}

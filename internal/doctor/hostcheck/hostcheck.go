@@ -84,10 +84,12 @@ func checkCgroups(missing []string, v1 bool) []api.HostProblem {
 	}
 	remedy := "remove cgroup_disable= from the kernel command line and reboot; inside a container, have its host delegate the controllers"
 	if v1 {
-		remedy = "mount each with `mkdir -p /sys/fs/cgroup/NAME && mount -t cgroup -o NAME cgroup /sys/fs/cgroup/NAME`, or boot with cgroup v2 only"
+		remedy = "mount each with `mkdir -p /sys/fs/cgroup/NAME && mount -t cgroup -o NAME cgroup /sys/fs/cgroup/NAME`, " +
+			"or boot with cgroup v2 only"
 	}
 	return problem(api.SeverityWarning, findings.CgroupMissing,
-		fmt.Sprintf("cgroup controllers are missing (%s), so containers with the corresponding limits do not start", strings.Join(missing, ", ")), remedy)
+		fmt.Sprintf("cgroup controllers are missing (%s), so containers with the corresponding limits do not start",
+			strings.Join(missing, ", ")), remedy)
 }
 
 func checkAppArmor(root fs.FS) []api.HostProblem {

@@ -40,9 +40,11 @@ func checkIDs(root fs.FS, used idRange) []api.HostProblem {
 	others := slices.Concat(otherUsers, otherGroups, []delegation{{"the host's accounts", idRange{0, systemIDs}}})
 	mapped := parseIDMap(read(root, "proc/self/uid_map"))
 
-	remedy := fmt.Sprintf("free at least %d IDs for root in /etc/subuid and /etc/subgid; inside a container, give that container a larger range", systemIDs)
+	remedy := fmt.Sprintf("free at least %d IDs for root in /etc/subuid and /etc/subgid; "+
+		"inside a container, give that container a larger range", systemIDs)
 	if free, ok := freeRange(mapped, others); ok {
-		remedy = fmt.Sprintf("make `root:%d:%d` the only line for root in both /etc/subuid and /etc/subgid, and restart the containers", free.base, free.size)
+		remedy = fmt.Sprintf("make `root:%d:%d` the only line for root in both /etc/subuid and /etc/subgid, and restart the containers",
+			free.base, free.size)
 	}
 	if !slices.ContainsFunc(mapped, func(r idRange) bool { return r.contains(used) }) {
 		return problem(api.SeverityError, findings.IDRange,
@@ -50,12 +52,14 @@ func checkIDs(root fs.FS, used idRange) []api.HostProblem {
 	}
 	if len(ownUsers)+len(ownGroups) > 0 && !(slices.Contains(ownUsers, used) && slices.Contains(ownGroups, used)) {
 		return problem(api.SeverityWarning, findings.IDRange,
-			fmt.Sprintf("/etc/subuid and /etc/subgid do not give root the same range of at least %d IDs, so containers use the default %s", systemIDs, used), remedy)
+			fmt.Sprintf("/etc/subuid and /etc/subgid do not give root the same range of at least %d IDs, so containers use the default %s",
+				systemIDs, used), remedy)
 	}
 	for _, other := range others {
 		if other.overlaps(used) {
 			return problem(api.SeverityWarning, findings.IDRange,
-				fmt.Sprintf("the IDs of containers (%s) overlap those of %s (%s), which weakens their isolation", used, other.owner, other.idRange), remedy)
+				fmt.Sprintf("the IDs of containers (%s) overlap those of %s (%s), which weakens their isolation", used, other.owner,
+					other.idRange), remedy)
 		}
 	}
 	return nil

@@ -87,7 +87,8 @@ func (s *samples) addTokens(view *raftstore.View) {
 		counts[[2]string{kind, cmp.Or(t.Ended, "open")}]++
 	}
 	for by, n := range counts {
-		s.gauge("incus_cluster_tokens", "Number of tokens that are valid or became invalid within the last week.", n, "kind", by[0], "status", by[1])
+		s.gauge("incus_cluster_tokens", "Number of tokens that are valid or became invalid within the last week.", n,
+			"kind", by[0], "status", by[1])
 	}
 	s.gauge("incus_cluster_joining", "Number of servers that are admitted but have not finished joining.", float64(len(view.Joining())))
 }
@@ -107,7 +108,8 @@ func (s *samples) addWarnings(view *raftstore.View) {
 func (s *samples) addMembers(view *raftstore.View) {
 	slow := view.OpenWarnings(state.WarnSlow)
 	for _, m := range view.Members() {
-		s.gauge("incus_cluster_member_info", "Always 1; the labels describe the member's state.", 1, "member", m.Name, "role", membership.RoleOf(view, m), "status", statusOf(view, m))
+		s.gauge("incus_cluster_member_info", "Always 1; the labels describe the member's state.", 1,
+			"member", m.Name, "role", membership.RoleOf(view, m), "status", statusOf(view, m))
 		causes := map[string]float64{findings.CauseDisk: 0, findings.CauseCPU: 0, findings.CauseNetwork: 0}
 		for _, w := range slow {
 			if w.Member == m.ID {
@@ -138,7 +140,8 @@ func (s *samples) addContacts(known api.ClusterHealth) {
 			s.gauge("incus_cluster_member_lag_entries", "Number of Raft log entries by which the member lags.", float64(*m.Lag), "member", m.Name)
 		}
 		if m.LastContactMS != nil {
-			s.gauge("incus_cluster_member_last_contact_seconds", "Seconds since the member last responded to the leader.", float64(*m.LastContactMS)/1000, "member", m.Name)
+			s.gauge("incus_cluster_member_last_contact_seconds",
+				"Seconds since the member last responded to the leader.", float64(*m.LastContactMS)/1000, "member", m.Name)
 		}
 	}
 }

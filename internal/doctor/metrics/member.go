@@ -10,7 +10,8 @@ import (
 // addMember adds this member's daemon, local database and host. Some gauges have the type counter, as they do in Incus.
 func (m *Metrics) addMember(s *samples, view *raftstore.View) {
 	report := m.cfg.Report()
-	s.gauge("incus_build_info", "Always 1; the labels identify this member and its version.", 1, "member", report.Name, "version", report.Build)
+	s.gauge("incus_build_info", "Always 1; the labels identify this member and its version.", 1,
+		"member", report.Name, "version", report.Build)
 	s.counter("incus_uptime_seconds", "The daemon uptime in seconds.", time.Since(m.begun).Seconds())
 	s.counter("incus_operations_total", "The number of running operations", float64(m.cfg.Operations()))
 	s.gauge("incus_instances", "Number of instances on this member, running or not.", float64(len(view.InstancesOn(m.cfg.ID()))))
@@ -24,7 +25,8 @@ func (m *Metrics) addMember(s *samples, view *raftstore.View) {
 		s.gauge("incus_cluster_disk_free_bytes", "Free space on the file system that holds the state directory.", float64(report.Disk.FreeBytes))
 	}
 	for _, c := range append(report.Certificates, m.firstToEnd(view)...) {
-		s.gauge("incus_certificate_expiry_timestamp_seconds", "Certificate expiry time; for client certificates, the earliest.", float64(c.NotAfter.Unix()), "kind", c.Kind)
+		s.gauge("incus_certificate_expiry_timestamp_seconds",
+			"Certificate expiry time; for client certificates, the earliest.", float64(c.NotAfter.Unix()), "kind", c.Kind)
 	}
 }
 

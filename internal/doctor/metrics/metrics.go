@@ -66,9 +66,11 @@ func New(cfg Config) *Metrics {
 		cfg: cfg, begun: time.Now(), counted: prometheus.NewRegistry(), ends: make(trust.Ends),
 		requests:   counters("incus_api_requests_total", "Number of requests handled by this member.", "method", "route", "code"),
 		operations: counters("incus_operations_ended_total", "Number of operations completed on this member.", "status"),
-		joins:      prometheus.NewCounter(prometheus.CounterOpts{Name: "incus_cluster_joins_total", Help: "Number of joins observed by this member."}),
-		writes:     times("incus_cluster_disk_write_seconds", "Latency of durable Raft log writes on this member."),
-		commits:    times("incus_cluster_commit_seconds", "Commit latency of changes proposed by this member."),
+		joins: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "incus_cluster_joins_total", Help: "Number of joins observed by this member.",
+		}),
+		writes:  times("incus_cluster_disk_write_seconds", "Latency of durable Raft log writes on this member."),
+		commits: times("incus_cluster_commit_seconds", "Commit latency of changes proposed by this member."),
 	}
 	for _, status := range []api.StatusCode{api.Success, api.Failure, api.Cancelled} {
 		m.operations.WithLabelValues(strings.ToLower(status.String()))

@@ -178,7 +178,9 @@ func (s *sender) entry(dir *os.File, name, at string) error {
 	if err := unix.Fstat(fd, &info); err != nil {
 		return &os.PathError{Op: "stat", Path: at, Err: err}
 	}
-	head := &tar.Header{Name: at, Mode: int64(info.Mode & 0o7777), Uid: int(info.Uid), Gid: int(info.Gid), ModTime: time.Unix(info.Mtim.Unix())}
+	head := &tar.Header{
+		Name: at, Mode: int64(info.Mode & 0o7777), Uid: int(info.Uid), Gid: int(info.Gid), ModTime: time.Unix(info.Mtim.Unix()),
+	}
 	switch info.Mode & unix.S_IFMT {
 	case unix.S_IFDIR:
 		head.Typeflag = tar.TypeDir

@@ -95,7 +95,10 @@ func (o opening) commands(d dropSite, firewall tool, link string) []string {
 		return []string{d.nftAccept(o.nft)}
 	}
 	if forwarded {
-		return []string{d.iptablesAccept(firewall, "-o "+quote(link)+" "+o.iptables), d.iptablesAccept(firewall, "-i "+quote(link)+" "+o.iptables)}
+		return []string{
+			d.iptablesAccept(firewall, "-o "+quote(link)+" "+o.iptables),
+			d.iptablesAccept(firewall, "-i "+quote(link)+" "+o.iptables),
+		}
 	}
 	return []string{d.iptablesAccept(firewall, o.iptables)}
 }

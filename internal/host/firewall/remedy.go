@@ -50,11 +50,11 @@ func (d dropSite) remedy(bridge string, f flow) (owner string, commands []string
 	case firewall == ufw:
 		return owner, []string{d.ufwAllow() + " in on " + quote(bridge)}
 	case firewall == nftables:
-		return owner, d.acceptRules(fmt.Sprintf("iifname %q", bridge), fmt.Sprintf("oifname %q", bridge), " ct state established,related", d.nftAccept)
+		return owner, d.acceptRules(fmt.Sprintf("iifname %q", bridge), fmt.Sprintf("oifname %q", bridge),
+			" ct state established,related", d.nftAccept)
 	}
-	return owner, d.acceptRules("-i "+quote(bridge), "-o "+quote(bridge), " -m conntrack --ctstate RELATED,ESTABLISHED", func(match string) string {
-		return d.iptablesAccept(firewall, match)
-	})
+	accept := func(match string) string { return d.iptablesAccept(firewall, match) }
+	return owner, d.acceptRules("-i "+quote(bridge), "-o "+quote(bridge), " -m conntrack --ctstate RELATED,ESTABLISHED", accept)
 }
 
 // managedBy reports whether the packet visits chains whose names have the prefix, and is dropped there or by policy.

@@ -51,7 +51,8 @@ func (r reader) storage() api.ResourcesStorage {
 			continue
 		}
 		disk := api.ResourcesStorageDisk{
-			ID: name, Device: r.text("sys/block", name, "dev"), Model: r.text("sys/block", name, "device", "model"), Type: r.linkTarget("sys/block", name, "device", "subsystem"),
+			ID: name, Device: r.text("sys/block", name, "dev"), Model: r.text("sys/block", name, "device", "model"),
+			Type:     r.linkTarget("sys/block", name, "device", "subsystem"),
 			ReadOnly: r.text("sys/block", name, "ro") == "1", Size: r.number("sys/block", name, "size") * sector,
 			Removable: r.text("sys/block", name, "removable") == "1", BlockSize: r.number("sys/block", name, "queue", "physical_block_size"),
 			Serial:   r.text("sys/block", name, "serial"),
@@ -73,7 +74,9 @@ func (r reader) storage() api.ResourcesStorage {
 
 // isVirtual reports whether a block device is backed by other devices or by memory.
 func isVirtual(name string) bool {
-	return slices.ContainsFunc([]string{"loop", "ram", "zram", "dm-", "md", "nbd"}, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
+	return slices.ContainsFunc([]string{"loop", "ram", "zram", "dm-", "md", "nbd"}, func(prefix string) bool {
+		return strings.HasPrefix(name, prefix)
+	})
 }
 
 // displayClass is the beginning of the PCI class of graphics cards.

@@ -157,7 +157,8 @@ func (r reader) system() api.ResourcesSystem {
 	}
 	// In a virtual machine the CPU has the flag "hypervisor".
 	for line := range strings.Lines(r.text("proc", "cpuinfo")) {
-		if key, flags, ok := strings.Cut(line, ":"); ok && strings.TrimSpace(key) == "flags" && slices.Contains(strings.Fields(flags), "hypervisor") {
+		key, flags, ok := strings.Cut(line, ":")
+		if ok && strings.TrimSpace(key) == "flags" && slices.Contains(strings.Fields(flags), "hypervisor") {
 			out.Type = "virtual-machine"
 			break
 		}

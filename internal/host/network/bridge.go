@@ -48,7 +48,8 @@ func (m *Manager) checkBridge(n Network, formerName string) error {
 		return err
 	}
 	if link != nil && !m.isOurs(link, n) {
-		return api.Errorf(api.Conflict, "Network interface %q already exists", n.Name).WithHint("choose another name; to remove a bridge left by a previous daemon, see docs/how-to/networks.md")
+		return api.Errorf(api.Conflict, "Network interface %q already exists", n.Name).
+			WithHint("choose another name; to remove a bridge left by a previous daemon, see docs/how-to/networks.md")
 	}
 	return checkPorts(n, formerName)
 }

@@ -59,7 +59,8 @@ func (f *firewall) proxiesUDP(port uint16) bool {
 	f.Lock()
 	defer f.Unlock()
 	for owner, rules := range f.dnat {
-		if !strings.HasPrefix(owner, ForwardOwner) && slices.ContainsFunc(rules, func(r DNAT) bool { return r.Protocol == "udp" && r.ListenPorts.Contains(port) }) {
+		if !strings.HasPrefix(owner, ForwardOwner) &&
+			slices.ContainsFunc(rules, func(r DNAT) bool { return r.Protocol == "udp" && r.ListenPorts.Contains(port) }) {
 			return true
 		}
 	}
@@ -118,7 +119,9 @@ func dnatChains(owner, link string, rules []DNAT) []chain {
 		priority = "-101"
 	}
 	// The postrouting chain precedes the outbound NAT of the bridges.
-	in, out, post := empty("dnat.", "prerouting priority "+priority), empty("dnatout.", "output priority "+priority), empty("snat.", "postrouting priority 99")
+	in := empty("dnat.", "prerouting priority "+priority)
+	out := empty("dnatout.", "output priority "+priority)
+	post := empty("snat.", "postrouting priority 99")
 	hairpins := map[netip.Addr]bool{}
 	for _, r := range rules {
 		for _, a := range r.Resolvers {
@@ -196,7 +199,8 @@ func (r DNAT) sourceRules() []string {
 func (r DNAT) hairpinRules() []string {
 	rules := []string{fmt.Sprintf("ct status dnat %[1]s saddr %[2]s %[1]s daddr %[2]s masquerade", r.header(), r.Target)}
 	if r.Subnet.IsValid() {
-		rules = append(rules, fmt.Sprintf("ct status dnat meta iif != 0 %[1]s saddr %[2]s %[1]s daddr %[3]s masquerade", r.header(), r.Subnet.Masked(), r.Target))
+		rules = append(rules, fmt.Sprintf("ct status dnat meta iif != 0 %[1]s saddr %[2]s %[1]s daddr %[3]s masquerade", r.header(),
+			r.Subnet.Masked(), r.Target))
 	}
 	return rules
 }

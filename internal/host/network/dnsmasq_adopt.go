@@ -27,7 +27,9 @@ func (m *Manager) Detach() error {
 	links, err := retryDump(netlink.LinkList)
 	m.servers.stopAll(func(s *server) bool {
 		bridge := slices.IndexFunc(links, func(l netlink.Link) bool { return l.Attrs().Name == s.network.Name })
-		return bridge >= 0 && slices.ContainsFunc(links, func(l netlink.Link) bool { return l.Attrs().MasterIndex == links[bridge].Attrs().Index })
+		return bridge >= 0 && slices.ContainsFunc(links, func(l netlink.Link) bool {
+			return l.Attrs().MasterIndex == links[bridge].Attrs().Index
+		})
 	})
 	return err
 }

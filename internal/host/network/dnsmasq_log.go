@@ -25,8 +25,9 @@ const (
 )
 
 // routineMessage matches the messages of dnsmasq about its start, its reloads and its exit.
-var routineMessage = regexp.MustCompile(`^(read /|reading /|inotify[:,] |cleared cache|started, version|compile time options|exiting on receipt|` +
-	`using (only locally-known|nameserver|local addresses)|DNS service limited|DHCP(v6)?, |DHCPv6 stateless on|DHCPv4-derived|` +
+var routineMessage = regexp.MustCompile(`^(read /|reading /|inotify[:,] |cleared cache|started, version|compile time options|` +
+	`exiting on receipt|using (only locally-known|nameserver|local addresses)|DNS service limited|DHCP(v6)?, |` +
+	`DHCPv6 stateless on|DHCPv4-derived|` +
 	`router advertisement on|IPv6 router advertisement enabled|SLAAC-CONFIRM|RTR-|(stopped )?listening on)`)
 
 // hostFileMessage matches its complaints about a host file that the daemon has just removed or replaced. A reload follows.

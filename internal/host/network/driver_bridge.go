@@ -21,7 +21,8 @@ func (bridgeDriver) validateName(name string) error {
 	}
 	switch {
 	case name == "all" || name == "default":
-		return api.Errorf(api.NameInvalid, "Invalid network name: the kernel reserves the interface name %q", name).WithHint("choose another name, such as incusbr0")
+		return api.Errorf(api.NameInvalid, "Invalid network name: the kernel reserves the interface name %q", name).
+			WithHint("choose another name, such as incusbr0")
 	case len(name) < 2:
 		return invalid("Network interface is too short (minimum 2 characters)")
 	case len(name) > 15:

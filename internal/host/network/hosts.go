@@ -126,7 +126,8 @@ func (m *Manager) claim(n NIC) error {
 			return err
 		}
 		if pluggedHosts[lease.Hwaddr] {
-			return api.Errorf(api.BadRequest, "IP address %q is in use by %q, which has a DHCP lease for it", h.IPv4, cmp.Or(lease.Hostname, lease.Hwaddr)).
+			return api.Errorf(api.BadRequest,
+				"IP address %q is in use by %q, which has a DHCP lease for it", h.IPv4, cmp.Or(lease.Hostname, lease.Hwaddr)).
 				WithHint("restart that instance so that it leases another address")
 		}
 		return m.releaseLeasesOf(Host{NetworkID: h.NetworkID, Network: h.Network}, lease.Hwaddr)

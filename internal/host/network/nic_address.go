@@ -34,14 +34,18 @@ func checkStatic(n Network, family, static string, filtered bool) error {
 	off := err != nil || n.Config[family+".dhcp"] == "false"
 	switch {
 	case err == nil && !subnet.Contains(ip):
-		return api.Errorf(api.BadRequest, "Device IP address %q not within network %q subnet", static, n.Name).WithHint("the subnet is %s", subnet)
+		return api.Errorf(api.BadRequest, "Device IP address %q not within network %q subnet", static, n.Name).
+			WithHint("the subnet is %s", subnet)
 	case err == nil && own.Equal(ip):
 		return api.Errorf(api.BadRequest, "IP address %q is assigned to parent managed network device %q", static, n.Name)
 	case filtered:
 	case family == "ipv4" && off:
-		return api.Errorf(api.BadRequest, "Cannot specify %q when DHCP is disabled (unless using security.ipv4_filtering) on network %q", key, n.Name)
+		return api.Errorf(api.BadRequest,
+			"Cannot specify %q when DHCP is disabled (unless using security.ipv4_filtering) on network %q", key, n.Name)
 	case family == "ipv6" && (off || n.Config["ipv6.dhcp.stateful"] != "true"):
-		return api.Errorf(api.BadRequest, `Cannot specify %q when DHCP or "ipv6.dhcp.stateful" are disabled (unless using security.ipv6_filtering) on network %q`, key, n.Name).
+		return api.Errorf(api.BadRequest,
+			`Cannot specify %q when DHCP or "ipv6.dhcp.stateful" are disabled (unless using security.ipv6_filtering) on network %q`, key,
+			n.Name).
 			WithHint("incus network set %s ipv6.dhcp.stateful=true", n.Name)
 	}
 	return nil

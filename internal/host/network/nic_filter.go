@@ -42,8 +42,10 @@ func (s Settings) rules(mac string) []string {
 	} else if s.Filter.IPv6 {
 		local := linkLocal(mac)
 		add("meta protocol ip6 icmpv6 type nd-router-advert drop")
-		add("meta protocol ip6 icmpv6 type nd-neighbor-advert @th,64,128 != 0x%x @th,64,128 != 0x%x drop", []byte(local), []byte(net.ParseIP(s.Host.IPv6).To16()))
-		add("meta protocol ip6 ip6 saddr != { %s } drop", strings.Join(append(routesOf(s.Routes, false), "::", local.String(), s.Host.IPv6), ", "))
+		add("meta protocol ip6 icmpv6 type nd-neighbor-advert @th,64,128 != 0x%x @th,64,128 != 0x%x drop", []byte(local),
+			[]byte(net.ParseIP(s.Host.IPv6).To16()))
+		add("meta protocol ip6 ip6 saddr != { %s } drop",
+			strings.Join(append(routesOf(s.Routes, false), "::", local.String(), s.Host.IPv6), ", "))
 	}
 	if s.Egress > 0 {
 		add("limit rate over %d bytes/second burst %d bytes drop", s.Egress, burstOf(s.Egress))

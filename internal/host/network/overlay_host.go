@@ -50,7 +50,8 @@ func (o *overlay) reconcileHost(bridge netlink.Link) error {
 	for _, address := range o.own.addresses() {
 		addresses = append(addresses, netip.PrefixFrom(address, address.BitLen()).String())
 	}
-	if err := replaceAddresses(link, addresses, func(link netlink.Link, a netlink.Addr) error { return netlink.AddrDel(link, &a) }); err != nil {
+	remove := func(link netlink.Link, a netlink.Addr) error { return netlink.AddrDel(link, &a) }
+	if err := replaceAddresses(link, addresses, remove); err != nil {
 		return err
 	}
 	o.host = link

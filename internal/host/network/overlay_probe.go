@@ -84,14 +84,16 @@ func newPinger(link string, to netip.Addr) (*pinger, error) {
 	var peer unix.Sockaddr = &unix.SockaddrInet6{Addr: to.As16()}
 	if to.Is4() {
 		p.request, p.reply, p.header, p.skip = 8, 0, 20, 20
-		family, protocol, level, option, peer = unix.AF_INET, unix.IPPROTO_ICMP, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, &unix.SockaddrInet4{Addr: to.As4()}
+		family, protocol, level, option = unix.AF_INET, unix.IPPROTO_ICMP, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER
+		peer = &unix.SockaddrInet4{Addr: to.As4()}
 	}
 	var err error
 	if p.socket, err = unix.Socket(family, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, protocol); err != nil {
 		return nil, err
 	}
 	// IP_PMTUDISC_PROBE, which has the same value for IPv6, forbids fragments and ignores the cached path MTU.
-	err = errors.Join(unix.SetsockoptInt(p.socket, level, option, unix.IP_PMTUDISC_PROBE), unix.BindToDevice(p.socket, link), unix.Connect(p.socket, peer))
+	err = errors.Join(unix.SetsockoptInt(p.socket, level, option, unix.IP_PMTUDISC_PROBE), unix.BindToDevice(p.socket, link),
+		unix.Connect(p.socket, peer))
 	if err != nil {
 		unix.Close(p.socket)
 		return nil, err

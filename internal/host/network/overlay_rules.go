@@ -24,9 +24,18 @@ const (
 func (o *overlay) installRules(ctx context.Context, u underlay, bridge netlink.Link, created bool) error {
 	n, f := o.network, &o.m.firewall
 	for _, c := range []chain{
-		{chainID: chainID{bridgeTable, ChainName(tunnelInputPrefix, n.Name)}, hook: "type filter hook input priority -10", rules: o.inputRules(u)},
-		{chainID: chainID{bridgeTable, ChainName(tunnelForwardPrefix, n.Name)}, hook: "type filter hook forward priority -10", rules: o.forwardRules(u)},
-		{chainID: chainID{bridgeTable, ChainName(tunnelRawPrefix, n.Name)}, hook: "type filter hook prerouting priority -300", rules: untrackedRules(n)},
+		{
+			chainID: chainID{bridgeTable, ChainName(tunnelInputPrefix, n.Name)}, hook: "type filter hook input priority -10",
+			rules: o.inputRules(u),
+		},
+		{
+			chainID: chainID{bridgeTable, ChainName(tunnelForwardPrefix, n.Name)}, hook: "type filter hook forward priority -10",
+			rules: o.forwardRules(u),
+		},
+		{
+			chainID: chainID{bridgeTable, ChainName(tunnelRawPrefix, n.Name)}, hook: "type filter hook prerouting priority -300",
+			rules: untrackedRules(n),
+		},
 	} {
 		c.link, c.networkID = n.Name, n.ID
 		if err := f.ensure(ctx, c); err != nil {

@@ -96,7 +96,9 @@ func (o *overlay) createTunnel(address netip.Addr) (link netlink.Link, created b
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name = name
 	attrs.MTU = o.mtu()
-	err = netlink.LinkAdd(&netlink.Vxlan{LinkAttrs: attrs, VxlanId: o.cluster.VNI, Port: o.cluster.Port, SrcAddr: address.AsSlice(), UDPCSum: true})
+	err = netlink.LinkAdd(&netlink.Vxlan{
+		LinkAttrs: attrs, VxlanId: o.cluster.VNI, Port: o.cluster.Port, SrcAddr: address.AsSlice(), UDPCSum: true,
+	})
 	if errors.Is(err, syscall.EEXIST) {
 		return nil, false, api.Errorf(api.Conflict, "Another VXLAN interface uses VNI %d on port %d", o.cluster.VNI, o.cluster.Port).
 			WithHint("choose another one with overlay.vni")

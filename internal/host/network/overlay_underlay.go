@@ -72,12 +72,14 @@ func (o *overlay) findUnderlay() (u underlay, problem error) {
 	}
 	// A member with a loopback address, or with the less common IP version, reports that itself.
 	if len(otherVersion) > len(usable) {
-		return u, api.Errorf(api.ConfigInvalid, "The tunnel addresses %s and %s have different IP versions; set overlay.address for one of the members",
+		return u, api.Errorf(api.ConfigInvalid,
+			"The tunnel addresses %s and %s have different IP versions; set overlay.address for one of the members",
 			own, otherVersion[0])
 	}
 	local = slices.DeleteFunc(local, netip.Addr.IsLoopback)
 	if len(local) > 0 {
-		return u, api.Errorf(api.ConfigInvalid, "Another member's tunnel address %s also belongs to this host; set that member's overlay.address", local[0])
+		return u, api.Errorf(api.ConfigInvalid,
+			"Another member's tunnel address %s also belongs to this host; set that member's overlay.address", local[0])
 	}
 	return u, nil
 }

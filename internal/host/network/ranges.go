@@ -49,7 +49,8 @@ func checkRouterRangesOf(family, managed string, config map[string]string) error
 			continue // without stateful DHCP, hosts choose their IPv6 addresses themselves
 		}
 		if given == "" {
-			return api.Errorf(api.ConfigInvalid, "%q must be used in conjunction with non-overlapping %q when DHCP is enabled", family+".ovn.ranges", family+".dhcp.ranges").
+			return api.Errorf(api.ConfigInvalid, "%q must be used in conjunction with non-overlapping %q when DHCP is enabled",
+				family+".ovn.ranges", family+".dhcp.ranges").
 				WithHint("set the DHCP range with %s=FIRST-LAST", family+".dhcp.ranges")
 		}
 		for _, g := range api.ParseList(given) {

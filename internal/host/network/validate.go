@@ -54,7 +54,8 @@ func Validate(kind, name string, config, stored map[string]string) (map[string]s
 	t, ok := types[kind]
 	switch {
 	case kind == "ovn":
-		return nil, api.Errorf(api.DriverUnavailable, "Network type %q isn't available: OVN is not supported by this daemon", kind).WithHint("use one of %s", strings.Join(Types(), ", "))
+		return nil, api.Errorf(api.DriverUnavailable, "Network type %q isn't available: OVN is not supported by this daemon", kind).
+			WithHint("use one of %s", strings.Join(Types(), ", "))
 	case !ok:
 		return nil, api.Errorf(api.ConfigInvalid, "Invalid network type %q; use one of %s", kind, strings.Join(Types(), ", "))
 	}
@@ -102,7 +103,8 @@ func unknown(name, key string) error {
 				WithHint("omit the option; docs/reference/unsupported.md lists the unsupported ones")
 		}
 	}
-	return api.Errorf(api.ConfigInvalid, "Invalid option for network %q option %q", name, key).WithHint("docs/reference/configuration.md lists the options of each type; custom keys must start with user.")
+	return api.Errorf(api.ConfigInvalid, "Invalid option for network %q option %q", name, key).
+		WithHint("docs/reference/configuration.md lists the options of each type; custom keys must start with user.")
 }
 
 // MemberSpecific reports whether each member has a value of its own for a key of a network.

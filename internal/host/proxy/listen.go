@@ -127,7 +127,8 @@ func enterAsOwner(dir *os.File, d Device, users, groups idMap) error {
 	gid, errGroup := groups.toHost(d.GID)
 	var stat unix.Stat_t
 	header, caps := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, [2]unix.CapUserData{}
-	if err := errors.Join(errUser, errGroup, unix.Fstat(int(dir.Fd()), &stat), unix.Capget(&header, &caps[0]), unix.Unshare(unix.CLONE_FS)); err != nil {
+	err := errors.Join(errUser, errGroup, unix.Fstat(int(dir.Fd()), &stat), unix.Capget(&header, &caps[0]), unix.Unshare(unix.CLONE_FS))
+	if err != nil {
 		return err
 	}
 	if err := errors.Join(unix.Fchdir(int(dir.Fd())), unix.Chroot("."), unix.Setfsgid(gid), unix.Setfsuid(uid)); err != nil {

@@ -143,7 +143,9 @@ func (m *Manager) CheckClaims(container string, devices map[string]Device) error
 // It returns the first failure of a required device, after which the caller applies the previous devices or calls
 // Remove. Other failures are added to missing. Those devices keep their previous state, as do the ones that are in
 // missing already.
-func (m *Manager) Apply(ctx context.Context, container string, devices map[string]Device, required func(device string) bool, missing map[string]error) error {
+func (m *Manager) Apply(
+	ctx context.Context, container string, devices map[string]Device, required func(device string) bool, missing map[string]error,
+) error {
 	m.adoption.Do(m.adopt)
 	defer m.locks.Lock(container)()
 	fail := func(name string, err error) error {
@@ -234,7 +236,8 @@ func (m *Manager) checkClaims(d Device, except string) error {
 	for _, proxies := range m.proxies {
 		for _, other := range proxies {
 			if port, found := d.commonPort(other.Device); found && other.container != except {
-				return api.Errorf(api.BadRequest, "Failed to listen on %s: address already in use by another proxy device", netip.AddrPortFrom(d.Listen.IP, port)).
+				return api.Errorf(api.BadRequest,
+					"Failed to listen on %s: address already in use by another proxy device", netip.AddrPortFrom(d.Listen.IP, port)).
 					WithHint("choose another address or port")
 			}
 		}

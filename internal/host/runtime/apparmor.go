@@ -138,7 +138,9 @@ func (r *Runtime) unloadProfile(name string) error {
 	if _, err := os.Lstat(dir); err != nil {
 		return nil
 	}
-	for _, err := range []error{os.WriteFile(appArmorFS+"/.remove", []byte(profile), 0), unix.Rmdir(appArmorFS + "/policy/namespaces/" + namespace)} {
+	profileErr := os.WriteFile(appArmorFS+"/.remove", []byte(profile), 0)
+	namespaceErr := unix.Rmdir(appArmorFS + "/policy/namespaces/" + namespace)
+	for _, err := range []error{profileErr, namespaceErr} {
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			r.log.Warn("cannot unload the AppArmor profile", "container", name, "err", err) // the next start replaces it
 		}

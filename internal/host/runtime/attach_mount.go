@@ -180,7 +180,8 @@ func (s Spec) mountPoint(target string, isDir bool) (int, error) {
 	}
 	if isDir != (there.Mode&unix.S_IFMT == unix.S_IFDIR) {
 		unix.Close(point)
-		return -1, fmt.Errorf("%s in the container is a %s, but the mount source is not", target, map[bool]string{true: "file", false: "directory"}[isDir])
+		return -1, fmt.Errorf("%s in the container is a %s, but the mount source is not", target,
+			map[bool]string{true: "file", false: "directory"}[isDir])
 	}
 	return point, nil
 }

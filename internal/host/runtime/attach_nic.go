@@ -137,7 +137,8 @@ func (c *live) adjustments(current, desired []part) []step {
 func (c *live) adjust(ctx context.Context, s step) error {
 	next, old := s.part.(NIC), s.instead.(NIC)
 	if err := c.plugs.Adjust(ctx, next.Made); err != nil {
-		return errors.Join(fmt.Errorf("Failed to update device %q: %w", next.Device, err), c.plugs.Adjust(ctx, old.Made)) //nolint // text of the protocol
+		return errors.Join(fmt.Errorf("Failed to update device %q: %w", next.Device, err),
+			c.plugs.Adjust(ctx, old.Made)) //nolint // text of the protocol
 	}
 	n := slices.Index(c.Spec.NICs, old)
 	c.Spec.NICs = slices.Clone(c.Spec.NICs)

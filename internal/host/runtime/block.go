@@ -25,7 +25,8 @@ func (m Mount) openBlockDevice(source int) (int, error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
-	output, err := exec.CommandContext(ctx, "blkid", "--probe", "--usages", "filesystem", "--match-tag", "TYPE", "--output", "value", device).Output()
+	output, err := exec.CommandContext(ctx, "blkid", "--probe", "--usages", "filesystem",
+		"--match-tag", "TYPE", "--output", "value", device).Output()
 	if _, exited := errors.AsType[*exec.ExitError](err); err != nil && !exited {
 		return -1, fmt.Errorf("detect the file system of %s: %w", m.Source, err)
 	}

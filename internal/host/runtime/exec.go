@@ -119,7 +119,8 @@ func (r *Runtime) enter(ctx context.Context, name string, users IDs, c Command) 
 	}
 
 	// The command does not use ctx, which bounds only the start.
-	cmd := r.command(context.Background(), "lxc-attach", name, "--quiet", "--logfile", logPath, "--logpriority", "ERROR", "--clear-env", "--", "/proc/self/fd/"+strconv.Itoa(programFD), InsideCommand)
+	cmd := r.command(context.Background(), "lxc-attach", name, "--quiet", "--logfile", logPath, "--logpriority", "ERROR", "--clear-env",
+		"--", "/proc/self/fd/"+strconv.Itoa(programFD), InsideCommand)
 	cmd.ExtraFiles = []*os.File{self, theirs}
 	p := &Process{ended: make(chan struct{})}
 	var inner []*os.File

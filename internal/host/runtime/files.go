@@ -194,7 +194,9 @@ func (s Spec) sendRoot(socket *net.UnixConn, pid int) error {
 		return fmt.Errorf("open %s: %w", s.Root, err)
 	}
 	defer unix.Close(tree)
-	attributes := unix.MountAttr{Attr_set: unix.MOUNT_ATTR_NODEV | unix.MOUNT_ATTR_NOSUID | unix.MOUNT_ATTR_NOEXEC, Propagation: unix.MS_PRIVATE}
+	attributes := unix.MountAttr{
+		Attr_set: unix.MOUNT_ATTR_NODEV | unix.MOUNT_ATTR_NOSUID | unix.MOUNT_ATTR_NOEXEC, Propagation: unix.MS_PRIVATE,
+	}
 	if !s.Privileged {
 		namespace, err := os.Open(fmt.Sprintf("/proc/%d/ns/user", pid))
 		if err != nil {

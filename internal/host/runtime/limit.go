@@ -76,7 +76,8 @@ func (l Limits) choices() []choice {
 	add(l.Swap != 0, choice{"memory", "swap", one("memory.memsw.limit_in_bytes", l.Memory+swap), one("memory.swap.max", swap)})
 	for i, size := range HugePageSizes {
 		pages := max(l.HugePages[i], 0)
-		add(l.HugePages[i] != 0, choice{"hugetlb", "huge pages of " + size, one("hugetlb."+size+".limit_in_bytes", pages), one("hugetlb."+size+".max", pages)})
+		add(l.HugePages[i] != 0,
+			choice{"hugetlb", "huge pages of " + size, one("hugetlb."+size+".limit_in_bytes", pages), one("hugetlb."+size+".max", pages)})
 	}
 	add(l.Processes != 0, choice{"pids", "processes", one("pids.max", l.Processes), one("pids.max", l.Processes)})
 	cpus := []limit{{file: "cpuset.cpus", value: l.CPUs}}

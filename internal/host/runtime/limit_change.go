@@ -136,10 +136,12 @@ func (g cgroups) allCPUs() limit {
 // unlimited are the files of all limits, with the values that limit nothing.
 func (g cgroups) unlimited() []limit {
 	all := []limit{
-		{v2: true, file: "memory.swap.max", value: "max"}, {v2: true, file: "memory.max", value: "max"}, {v2: true, file: "memory.high", value: "max"},
+		{v2: true, file: "memory.swap.max", value: "max"}, {v2: true, file: "memory.max", value: "max"},
+		{v2: true, file: "memory.high", value: "max"},
 		{v2: true, file: "pids.max", value: "max"}, {v2: true, file: "cpu.weight", value: "100"},
 		{v2: true, file: "cpu.max", value: "max"}, {v2: true, file: "io.weight", value: "default 100"},
-		{controller: "memory", file: "memory.memsw.limit_in_bytes", value: "-1"}, {controller: "memory", file: "memory.limit_in_bytes", value: "-1"},
+		{controller: "memory", file: "memory.memsw.limit_in_bytes", value: "-1"},
+		{controller: "memory", file: "memory.limit_in_bytes", value: "-1"},
 		{controller: "memory", file: "memory.soft_limit_in_bytes", value: "-1"}, {controller: "pids", file: "pids.max", value: "max"},
 		{controller: "cpu", file: "cpu.shares", value: "1024"}, {controller: "cpu", file: "cpu.cfs_quota_us", value: "-1"},
 		{controller: "blkio", file: "blkio.bfq.weight", value: "100"},

@@ -71,7 +71,8 @@ func (g cgroups) cpuTimes() []Metric {
 // memoryFiles are the names of the numbers in memory.stat: those of version 1, which count what is below, and those of
 // version 2.
 var memoryFiles = map[string][2]string{
-	"Cached": {"total_cache", "file"}, "Active_anon": {"total_active_anon", "active_anon"}, "Active_file": {"total_active_file", "active_file"},
+	"Cached": {"total_cache", "file"}, "Active_anon": {"total_active_anon", "active_anon"},
+	"Active_file":   {"total_active_file", "active_file"},
 	"Inactive_anon": {"total_inactive_anon", "inactive_anon"}, "Inactive_file": {"total_inactive_file", "inactive_file"},
 	"Mapped": {"total_mapped_file", "file_mapped"}, "Dirty": {"total_dirty", "file_dirty"}, "Writeback": {"total_writeback", "file_writeback"},
 	"Shmem": {"total_shmem", "shmem"}, "Unevictable": {"total_unevictable", "unevictable"},
@@ -101,7 +102,8 @@ func (g cgroups) memoryMetrics(m api.InstanceStateMemory) []Metric {
 // diskMetrics says what the container has read from and written to the host's disks.
 func (g cgroups) diskMetrics() (all []Metric) {
 	names := map[string]string{
-		"rbytes": "disk_read_bytes_total", "rios": "disk_reads_completed_total", "wbytes": "disk_written_bytes_total", "wios": "disk_writes_completed_total",
+		"rbytes": "disk_read_bytes_total", "rios": "disk_reads_completed_total",
+		"wbytes": "disk_written_bytes_total", "wios": "disk_writes_completed_total",
 	}
 	add := func(device, key, value string) {
 		n, err := strconv.ParseFloat(value, 64)
@@ -145,10 +147,14 @@ func networkMetrics(interfaces map[string]api.InstanceStateNetwork) (all []Metri
 	for _, name := range slices.Sorted(maps.Keys(interfaces)) {
 		c, device := interfaces[name].Counters, []string{"device", name}
 		all = append(all,
-			Metric{"network_receive_bytes_total", device, float64(c.BytesReceived)}, Metric{"network_transmit_bytes_total", device, float64(c.BytesSent)},
-			Metric{"network_receive_packets_total", device, float64(c.PacketsReceived)}, Metric{"network_transmit_packets_total", device, float64(c.PacketsSent)},
-			Metric{"network_receive_errs_total", device, float64(c.ErrorsReceived)}, Metric{"network_transmit_errs_total", device, float64(c.ErrorsSent)},
-			Metric{"network_receive_drop_total", device, float64(c.PacketsDroppedInbound)}, Metric{"network_transmit_drop_total", device, float64(c.PacketsDroppedOutbound)})
+			Metric{"network_receive_bytes_total", device, float64(c.BytesReceived)},
+			Metric{"network_transmit_bytes_total", device, float64(c.BytesSent)},
+			Metric{"network_receive_packets_total", device, float64(c.PacketsReceived)},
+			Metric{"network_transmit_packets_total", device, float64(c.PacketsSent)},
+			Metric{"network_receive_errs_total", device, float64(c.ErrorsReceived)},
+			Metric{"network_transmit_errs_total", device, float64(c.ErrorsSent)},
+			Metric{"network_receive_drop_total", device, float64(c.PacketsDroppedInbound)},
+			Metric{"network_transmit_drop_total", device, float64(c.PacketsDroppedOutbound)})
 	}
 	return all
 }

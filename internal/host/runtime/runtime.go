@@ -258,7 +258,8 @@ func (r *Runtime) prepare(ctx context.Context, s Spec) (now running, cpus string
 	if err != nil {
 		return now, "", err
 	}
-	return now, cpus, errors.Join(replace(r.path(s.Name, "seccomp"), s.Syscalls.profile()), replace(r.path(s.Name, "config"), text), now.save(r))
+	err = errors.Join(replace(r.path(s.Name, "seccomp"), s.Syscalls.profile()), replace(r.path(s.Name, "config"), text), now.save(r))
+	return now, cpus, err
 }
 
 // launch runs lxc-start, and returns the cause if the container is not running afterwards.
@@ -266,7 +267,8 @@ func (r *Runtime) launch(ctx context.Context, name string) error {
 	// ctx does not kill LXC's program, since the start would continue without it.
 	hard, cancel := context.WithTimeout(context.WithoutCancel(ctx), startTimeout+killTimeout)
 	defer cancel()
-	cmd := r.command(hard, "lxc-start", name, "--logfile", r.path(name, "lxc.log"), "--logpriority", "INFO", "--pidfile", r.path(name, "monitor.pid"))
+	cmd := r.command(hard, "lxc-start", name, "--logfile", r.path(name, "lxc.log"), "--logpriority", "INFO",
+		"--pidfile", r.path(name, "monitor.pid"))
 	done := make(chan error, 1)
 	go func() { done <- cmd.Run() }()
 	var failed error
@@ -351,7 +353,8 @@ func (r *Runtime) removeLXCFiles(name string) error {
 // command prepares a call of an LXC program, without the daemon's environment. Its PATH has no newuidmap, with which
 // LXC would reject ID ranges that are not in /etc/subuid.
 func (r *Runtime) command(ctx context.Context, program, name string, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, program, append([]string{"--lxcpath", lxcPath, "--name", r.lxcName(name), "--rcfile", r.path(name, "config")}, args...)...)
+	cmd := exec.CommandContext(ctx, program,
+		append([]string{"--lxcpath", lxcPath, "--name", r.lxcName(name), "--rcfile", r.path(name, "config")}, args...)...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // a Ctrl-C for the daemon is not for containers
 	var path []string
 	for _, dir := range []string{"/usr/sbin", "/sbin"} { // for apparmor_parser

@@ -80,7 +80,8 @@ type MemoryDisk struct {
 // config returns the container's LXC configuration. dir holds its seccomp policy and logs.
 func (s Spec) config(dir string, h hierarchies, mounts []stagedMount) (string, error) {
 	if s.CgroupVersion == "v1" && len(h.v1) == 0 || s.CgroupVersion == "v2" && h.v2 == "" {
-		return "", api.Errorf(api.BadRequest, "The image used by this instance requires a CGroup%s host system", strings.ToUpper(s.CgroupVersion)).
+		return "", api.Errorf(api.BadRequest,
+			"The image used by this instance requires a CGroup%s host system", strings.ToUpper(s.CgroupVersion)).
 			WithHint("use another image, or unset image.requirements.cgroup to skip this check")
 	}
 	var c config

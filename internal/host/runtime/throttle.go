@@ -42,8 +42,10 @@ func (l Limits) throttles() []choice {
 		if _, err := fmt.Sscanf(line, ratesFormat, &disk, &r.ReadBytes, &r.WriteBytes, &r.ReadOps, &r.WriteOps); err != nil {
 			continue // Throttles has written it
 		}
-		c := choice{controller: "io", what: "disk I/O", v2: []limit{{file: "io.max", value: strings.ReplaceAll(strings.TrimSpace(line)+" ", "=0 ", "=max ")}}}
-		for file, rate := range map[string]int64{"read_bps": r.ReadBytes, "write_bps": r.WriteBytes, "read_iops": r.ReadOps, "write_iops": r.WriteOps} {
+		ioMax := limit{file: "io.max", value: strings.ReplaceAll(strings.TrimSpace(line)+" ", "=0 ", "=max ")}
+		c := choice{controller: "io", what: "disk I/O", v2: []limit{ioMax}}
+		byFile := map[string]int64{"read_bps": r.ReadBytes, "write_bps": r.WriteBytes, "read_iops": r.ReadOps, "write_iops": r.WriteOps}
+		for file, rate := range byFile {
 			if rate != 0 {
 				c.v1 = append(c.v1, limit{file: "blkio.throttle." + file + "_device", value: fmt.Sprint(disk, " ", rate)})
 			}

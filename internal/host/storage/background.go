@@ -8,7 +8,8 @@ import (
 )
 
 // errPreempted ends a scrub that was in the way of a deletion.
-var errPreempted = api.Errorf(api.Conflict, "The comparison was interrupted by the deletion of a volume or a snapshot").WithHint("try again")
+var errPreempted = api.Errorf(api.Conflict, "The comparison was interrupted by the deletion of a volume or a snapshot").
+	WithHint("try again")
 
 // backgroundReads has the volumes and pools that scrubs are reading. A scrub can take hours, and nobody has asked for it. So a
 // deletion cancels the scrub, instead of waiting for it or failing.
@@ -80,7 +81,9 @@ func (b *backgroundReads) preempt(ctx context.Context, key string) {
 
 // readInBackground calls read with the directory or block device of a volume. A deletion of the volume calls cancel, which must
 // end read.
-func (m *Manager) readInBackground(ctx context.Context, d driver, p Pool, v Volume, cancel context.CancelCauseFunc, read func(path string) error) error {
+func (m *Manager) readInBackground(
+	ctx context.Context, d driver, p Pool, v Volume, cancel context.CancelCauseFunc, read func(path string) error,
+) error {
 	key := volumeLockKey(p, v)
 	unlock := m.volumes.Lock(key)
 	var path string

@@ -56,7 +56,8 @@ func sizedFor(v Volume, imageSize int64) (Volume, error) {
 	case configured == 0 || v.Kind == KindSnapshot:
 		return v.withSize(size), nil
 	case size > roundUp(configured, maxRounding):
-		return v, api.Errorf(api.ConfigInvalid, "Invalid value for option %q: the disk image has %d bytes", "size", size).WithHint("choose a larger size")
+		return v, api.Errorf(api.ConfigInvalid, "Invalid value for option %q: the disk image has %d bytes", "size", size).
+			WithHint("choose a larger size")
 	default:
 		return v.withSize(max(size, configured)), nil
 	}

@@ -327,7 +327,8 @@ func (a *streamApplier) chown(dir int, name string) error {
 func (a *streamApplier) setMetadata(kind uint16, dir int, name string) error {
 	switch kind {
 	case cmdSetXattr:
-		if err := a.Charge(int64(len(a.attributes[attrXattrName]) + len(a.attributes[attrXattrData]))); err != nil || a.text(attrXattrName) == "security.selinux" {
+		err := a.Charge(int64(len(a.attributes[attrXattrName]) + len(a.attributes[attrXattrData])))
+		if err != nil || a.text(attrXattrName) == "security.selinux" {
 			return err
 		}
 		return unix.Lsetxattr(entryPath(dir, name), a.text(attrXattrName), a.attributes[attrXattrData], 0)

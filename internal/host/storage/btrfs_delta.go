@@ -108,7 +108,8 @@ func unchangedAtLastCommit(subvolume, snapshot string) (bool, error) {
 func equalSnapshots(a, b string) bool {
 	x, errA := infoOf(a)
 	y, errB := infoOf(b)
-	return errA == nil && errB == nil && x.parent == y.parent && x.parent != [16]byte{} && x.changed == y.changed && x.changed <= min(x.created, y.created)
+	return errA == nil && errB == nil && x.parent == y.parent && x.parent != [16]byte{} && x.changed == y.changed &&
+		x.changed <= min(x.created, y.created)
 }
 
 func (d *btrfsDriver) SendDelta(ctx context.Context, p Pool, base *Volume, v, scratch Volume, w io.Writer) error {
@@ -247,7 +248,9 @@ func readPart(r io.Reader) (flags byte, path string, err error) {
 }
 
 // receivePart creates the subvolume at a path beneath dir from that at basePath beneath baseTop.
-func receivePart(ctx context.Context, in io.Reader, flags byte, baseTop *os.File, basePath string, dir *os.File, at string, limits delta.Limits) (err error) {
+func receivePart(
+	ctx context.Context, in io.Reader, flags byte, baseTop *os.File, basePath string, dir *os.File, at string, limits delta.Limits,
+) (err error) {
 	if err := limits.Charge(archive.SubvolumeCost); err != nil {
 		return err
 	}

@@ -155,7 +155,9 @@ type receivedSubvolume struct {
 	name string
 }
 
-func (d *btrfsDriver) ReceiveNative(ctx context.Context, p Pool, states []nativeState, scratch Volume, r *nativeReader) (func(int, Volume) error, error) {
+func (d *btrfsDriver) ReceiveNative(
+	ctx context.Context, p Pool, states []nativeState, scratch Volume, r *nativeReader,
+) (func(int, Volume) error, error) {
 	subvolumes, err := readBtrfsHeader(r, states)
 	if err != nil {
 		return nil, err

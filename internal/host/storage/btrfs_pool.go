@@ -83,7 +83,8 @@ func checkMountpoint(path string) error {
 		return err
 	}
 	if mounted {
-		return api.Errorf(api.Conflict, "'%s' is mounted at '%s'", source, path).WithHint("unmount it, or choose another name for the pool; " + recoverHint)
+		return api.Errorf(api.Conflict, "'%s' is mounted at '%s'", source, path).
+			WithHint("unmount it, or choose another name for the pool; " + recoverHint)
 	}
 	return checkEmpty(path)
 }
@@ -109,7 +110,8 @@ func (d *btrfsDriver) checkSubvolume(p Pool) error {
 			parent = filepath.Dir(parent)
 		}
 	case !exists(parent):
-		return api.Errorf(api.ConfigInvalid, "Source path '%s' doesn't exist", parent).WithHint("create that directory on this member first; the subvolume is created in it")
+		return api.Errorf(api.ConfigInvalid, "Source path '%s' doesn't exist", parent).
+			WithHint("create that directory on this member first; the subvolume is created in it")
 	}
 	return checkIsBtrfs(source, parent, func(string) error { return nil })
 }
@@ -121,7 +123,8 @@ func checkIsBtrfs(source, dir string, more func(dir string) error) error {
 		return err
 	}
 	if s.Type != unix.BTRFS_SUPER_MAGIC {
-		return api.Errorf(api.ConfigInvalid, "Source path '%s' isn't on a btrfs", source).WithHint("leave source empty for a loop file, or give a block device or a path on a btrfs")
+		return api.Errorf(api.ConfigInvalid, "Source path '%s' isn't on a btrfs", source).
+			WithHint("leave source empty for a loop file, or give a block device or a path on a btrfs")
 	}
 	return more(dir)
 }
@@ -286,7 +289,8 @@ func (d *btrfsDriver) UpdatePool(ctx context.Context, before, next Pool) (map[st
 	return nil, d.growLoop(ctx, before, next, func(string) error {
 		_, err := d.run(ctx, "btrfs", "filesystem", "resize", "max", d.mountpoint(next))
 		if size, _ := ParseSize(next.Config["size"]); err != nil && size < minResize {
-			return api.Errorf(api.ConfigInvalid, "Invalid value for option %q: a btrfs file system that grows needs at least %d MiB", "size", minResize/mebibyte)
+			return api.Errorf(api.ConfigInvalid, "Invalid value for option %q: a btrfs file system that grows needs at least %d MiB",
+				"size", minResize/mebibyte)
 		}
 		return err
 	})

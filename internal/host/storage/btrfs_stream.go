@@ -179,7 +179,8 @@ func (f *streamFilter) filterAttribute(kind, attribute uint16, value []byte, nam
 		}
 		return nil, errors.New("a btrfs stream refers to a subvolume outside the archive")
 	case attribute == attrPath, attribute == attrPathTo, attribute == attrClonePath, attribute == attrPathLink && kind != cmdSymlink:
-		if path := string(value); path != "" && (!filepath.IsLocal(path) || filepath.Clean(path) != path || unix.ByteSliceToString(value) != path) {
+		if path := string(value); path != "" &&
+			(!filepath.IsLocal(path) || filepath.Clean(path) != path || unix.ByteSliceToString(value) != path) {
 			return nil, fmt.Errorf("the path %.200q leads out of the volume", path)
 		}
 	case attribute == attrRdev:

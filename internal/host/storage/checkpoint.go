@@ -193,7 +193,8 @@ func (m *Manager) ActivateCheckpoint(ctx context.Context, p Pool, chain string, 
 		}
 		n := slices.IndexFunc(all, func(c checkpoint) bool { return c.round() == round })
 		if n < 0 {
-			return api.Errorf(api.NotFound, "The storage pool %q lacks round %d of the transfer %s", p.Name, round, chain).WithHint("transfer the volume again")
+			return api.Errorf(api.NotFound, "The storage pool %q lacks round %d of the transfer %s", p.Name, round, chain).
+				WithHint("transfer the volume again")
 		}
 		from := v.Snapshot(all[n].id(chain))
 		if m.AtomicSnapshots(p) || v.Replace {

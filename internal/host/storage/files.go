@@ -66,7 +66,8 @@ func checkEmpty(path string) error {
 		return err
 	}
 	if len(entries) > 0 {
-		return api.Errorf(api.ConfigInvalid, "Source path '%s' isn't empty", path).WithHint("choose an empty directory; its contents are unchanged")
+		return api.Errorf(api.ConfigInvalid, "Source path '%s' isn't empty", path).
+			WithHint("choose an empty directory; its contents are unchanged")
 	}
 	return nil
 }

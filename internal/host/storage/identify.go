@@ -100,9 +100,11 @@ func (m *Manager) identify(ctx context.Context, d driver, p Pool) (key string, e
 	case source == "":
 		p.Config["source"] = m.host.mountpoint(p)
 	case strings.HasPrefix(source, "-"), nameKey == "" && !filepath.IsAbs(source):
-		return "", api.Errorf(api.ConfigInvalid, "Invalid source %q", source).WithHint("use an absolute path, or the name of a volume group or dataset")
+		return "", api.Errorf(api.ConfigInvalid, "Invalid source %q", source).
+			WithHint("use an absolute path, or the name of a volume group or dataset")
 	case m.host.inStateDir(source) && filepath.IsAbs(source) && !m.host.isMountpoint(source, p) && !m.host.isLoop(p):
-		return "", api.Errorf(api.ConfigInvalid, "Source path '%s' is within the Incus directory, and is not that of a pool named %q", source, p.Name).
+		return "", api.Errorf(api.ConfigInvalid,
+			"Source path '%s' is within the Incus directory, and is not that of a pool named %q", source, p.Name).
 			WithHint("recover the pool under its original name")
 	}
 	return d.IdentifyPool(ctx, p)

@@ -48,5 +48,6 @@ func (h host) setInitialOn(ctx context.Context, v Volume, fsType, device string)
 		return nil
 	}
 	owner := cmp.Or(v.Config["initial.uid"], "0") + ":" + cmp.Or(v.Config["initial.gid"], "0")
-	return h.runMounted(ctx, fsType, device, `chown "$1" "$0" && chmod "$2" "$0" && sync -f "$0"`, owner, cmp.Or(v.Config["initial.mode"], "0711"))
+	return h.runMounted(ctx, fsType, device, `chown "$1" "$0" && chmod "$2" "$0" && sync -f "$0"`, owner,
+		cmp.Or(v.Config["initial.mode"], "0711"))
 }

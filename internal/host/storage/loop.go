@@ -34,7 +34,8 @@ func (h host) isLoop(p Pool) bool {
 // checkLoop reports why createLoop would fail.
 func (h host) checkLoop(p Pool) error {
 	if _, err := os.Lstat(h.loopFile(p)); err == nil {
-		return api.Errorf(api.Conflict, "The loop file '%s' already exists", h.loopFile(p)).WithHint("move it away, or choose another name for the pool; " + recoverHint)
+		return api.Errorf(api.Conflict, "The loop file '%s' already exists", h.loopFile(p)).
+			WithHint("move it away, or choose another name for the pool; " + recoverHint)
 	}
 	size, err := h.loopSize(p)
 	if err != nil {
@@ -48,7 +49,8 @@ func (h host) checkLoop(p Pool) error {
 		return err
 	}
 	if available < loopOverhead {
-		return fmt.Errorf("%d MiB are free at %s, a new file system takes %d MiB: %w", available/mebibyte, h.dir, loopOverhead/mebibyte, syscall.ENOSPC)
+		return fmt.Errorf("%d MiB are free at %s, a new file system takes %d MiB: %w", available/mebibyte, h.dir, loopOverhead/mebibyte,
+			syscall.ENOSPC)
 	}
 	return nil
 }

@@ -23,7 +23,8 @@ type lvmDriver struct{ host }
 const defaultThinPool = "IncusThinPool"
 
 func (d *lvmDriver) Available(ctx context.Context) (string, error) {
-	if err := errors.Join(requireRoot(), requireTools("lvm", "vgcreate", "lvcreate", "mkfs.ext4", "resize2fs", "losetup", "wipefs", "blkid", "unshare")); err != nil {
+	tools := []string{"lvm", "vgcreate", "lvcreate", "mkfs.ext4", "resize2fs", "losetup", "wipefs", "blkid", "unshare"}
+	if err := errors.Join(requireRoot(), requireTools(tools...)); err != nil {
 		return "", err
 	}
 	if err := loadModule(ctx, d.run, "dm-mod", "/proc/misc", "device-mapper"); err != nil {
@@ -132,7 +133,8 @@ func (d *lvmDriver) CheckPool(ctx context.Context, p Pool) error {
 		return d.checkGroup(ctx, p, tags)
 	}
 	if err == nil {
-		return api.Errorf(api.Conflict, "The volume group '%s' already exists", group).WithHint("choose another lvm.vg_name, or use the group as source; " + recoverHint)
+		return api.Errorf(api.Conflict, "The volume group '%s' already exists", group).
+			WithHint("choose another lvm.vg_name, or use the group as source; " + recoverHint)
 	}
 	if d.isLoop(p) {
 		return d.checkLoop(p)
@@ -155,7 +157,8 @@ func (d *lvmDriver) checkGroup(ctx context.Context, p Pool, tags []string) error
 		return err
 	}
 	if strings.TrimSpace(count) != "0" && !isOn(p.Config, "lvm.vg.force_reuse") {
-		return api.Errorf(api.ConfigInvalid, "The volume group '%s' isn't empty", group).WithHint("choose an empty one, or set lvm.vg.force_reuse=true")
+		return api.Errorf(api.ConfigInvalid, "The volume group '%s' isn't empty", group).
+			WithHint("choose an empty one, or set lvm.vg.force_reuse=true")
 	}
 	_, err = d.hasThinPool(ctx, p)
 	return err
@@ -172,7 +175,8 @@ func (d *lvmDriver) hasThinPool(ctx context.Context, p Pool) (bool, error) {
 		return false, unlessAbsent(confirmAbsence(err, func() (bool, error) { return d.hasLogical(ctx, p, thin) }))
 	}
 	if !strings.HasPrefix(strings.TrimSpace(attributes), "t") {
-		return false, api.Errorf(api.ConfigInvalid, "The logical volume '%s/%s' is not a thin pool", d.group(p), thin).WithHint("choose another lvm.thinpool_name")
+		return false, api.Errorf(api.ConfigInvalid, "The logical volume '%s/%s' is not a thin pool", d.group(p), thin).
+			WithHint("choose another lvm.thinpool_name")
 	}
 	return true, nil
 }
@@ -288,7 +292,8 @@ func (d *lvmDriver) CheckPresent(ctx context.Context, p Pool) error {
 	tags, err := d.tags(ctx, d.group(p))
 	switch {
 	case isAbsent(err):
-		return api.Errorf(api.Unavailable, "The volume group '%s' was not found: %v", d.group(p), err).WithHint("attach its disk; the pool recovers automatically")
+		return api.Errorf(api.Unavailable, "The volume group '%s' was not found: %v", d.group(p), err).
+			WithHint("attach its disk; the pool recovers automatically")
 	case err == nil && !slices.Contains(tags, d.tag(p)):
 		return api.Errorf(api.Unavailable, "The volume group '%s' isn't the storage pool %q: it lacks the tag %s", d.group(p), p.Name, d.tag(p)).
 			WithHint("attach the right disk; the pool recovers automatically")

@@ -52,12 +52,14 @@ func (d *lvmDriver) ListVolumes(ctx context.Context, p Pool, dir string) ([]stri
 func (d *lvmDriver) CheckVolume(ctx context.Context, p Pool, v Volume) error {
 	if !v.isBlock() {
 		if err := requireTools("mkfs." + filesystem(v.config(p))); err != nil {
-			return api.Errorf(api.ConfigInvalid, "Invalid value for option %q: %v", "block.filesystem", err).WithHint("install it on this member, or choose another file system")
+			return api.Errorf(api.ConfigInvalid, "Invalid value for option %q: %v", "block.filesystem", err).
+				WithHint("install it on this member, or choose another file system")
 		}
 	}
 	_, found, err := d.FindVolume(ctx, p, v)
 	if found {
-		return api.Errorf(api.Conflict, "The storage volume %q cannot be created: the logical volume '%s' already exists", v.Name, d.logical(p, v)).
+		return api.Errorf(api.Conflict,
+			"The storage volume %q cannot be created: the logical volume '%s' already exists", v.Name, d.logical(p, v)).
 			WithHint("rename it, or choose another name; its contents are unchanged")
 	}
 	return err
@@ -197,7 +199,8 @@ func (d *lvmDriver) filesystemOf(ctx context.Context, device string) (string, er
 }
 
 func (d *lvmDriver) ConfigureVolume(ctx context.Context, p Pool, v Volume, before map[string]string) error {
-	return remount(ctx, d.run, v.pathIn(d.mountpoint(p)), mountOptionsKey, withDiscard(before[mountOptionsKey]), withDiscard(v.config(p)[mountOptionsKey]))
+	return remount(ctx, d.run, v.pathIn(d.mountpoint(p)), mountOptionsKey, withDiscard(before[mountOptionsKey]),
+		withDiscard(v.config(p)[mountOptionsKey]))
 }
 
 // VolumeUsage knows the used space only while the volume is mounted, and never that of a snapshot.

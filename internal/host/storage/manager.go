@@ -165,7 +165,8 @@ func (m *Manager) checkPresent(ctx context.Context, d driver, p Pool) error {
 	case errors.Is(cause, api.Unavailable):
 		return cause
 	default:
-		return api.Errorf(api.Unavailable, "The storage pool %q cannot be mounted: %v", p.Name, cause).WithHint("fix the cause; the pool recovers automatically")
+		return api.Errorf(api.Unavailable, "The storage pool %q cannot be mounted: %v", p.Name, cause).
+			WithHint("fix the cause; the pool recovers automatically")
 	}
 }
 

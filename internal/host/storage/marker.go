@@ -84,7 +84,8 @@ func claimAs(dir string, p Pool, m marker) (err error) {
 	case errors.Is(err, fs.ErrExist):
 		return checkUnclaimed(dir)
 	case errors.Is(err, unix.EPERM), errors.Is(err, unix.EOPNOTSUPP):
-		return api.Errorf(api.ConfigInvalid, "'%s' is on a file system without hard links", dir).WithHint("choose a directory on another file system")
+		return api.Errorf(api.ConfigInvalid, "'%s' is on a file system without hard links", dir).
+			WithHint("choose a directory on another file system")
 	case err != nil:
 		return err
 	}
@@ -121,10 +122,12 @@ func checkOwned(dir string, p Pool) error {
 	case err != nil:
 		return err
 	case !marked:
-		return api.Errorf(api.Unavailable, "The storage pool %q isn't at '%s': the file %s is missing there. Is the disk not mounted?", p.Name, dir, markerFile).
+		return api.Errorf(api.Unavailable,
+			"The storage pool %q isn't at '%s': the file %s is missing there. Is the disk not mounted?", p.Name, dir, markerFile).
 			WithHint("mount the disk; the pool recovers automatically")
 	case !m.belongsTo(p):
-		return api.Errorf(api.Unavailable, "'%s' is %s, not this one (%s)", dir, m, p.ID).WithHint("mount the right disk; the pool recovers automatically")
+		return api.Errorf(api.Unavailable, "'%s' is %s, not this one (%s)", dir, m, p.ID).
+			WithHint("mount the right disk; the pool recovers automatically")
 	}
 	return nil
 }

@@ -35,7 +35,8 @@ func checkNoMounts(path string) error {
 	resolved := resolve(path)
 	for _, m := range all {
 		if isWithin(resolved, m.Mountpoint) {
-			return api.Errorf(api.Conflict, "'%s' cannot be removed: '%s' is mounted at '%s'", path, m.Source, m.Mountpoint).WithHint("unmount it, then try again")
+			return api.Errorf(api.Conflict, "'%s' cannot be removed: '%s' is mounted at '%s'", path, m.Source, m.Mountpoint).
+				WithHint("unmount it, then try again")
 		}
 	}
 	return nil

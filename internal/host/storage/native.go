@@ -48,7 +48,8 @@ type NativeStreamer interface {
 	// SendNative writes the entries of an archive. The last state is a temporary snapshot.
 	SendNative(ctx context.Context, p Pool, states []nativeState, scratch Volume, w *tar.Writer) error
 	// ReceiveNative reads all states into scratch. extract is like CloneVolume with one of them as the source.
-	ReceiveNative(ctx context.Context, p Pool, states []nativeState, scratch Volume, r *nativeReader) (extract func(state int, to Volume) error, err error)
+	ReceiveNative(ctx context.Context, p Pool, states []nativeState, scratch Volume,
+		r *nativeReader) (extract func(state int, to Volume) error, err error)
 }
 
 // A nativeState is a snapshot or the volume in an archive.
@@ -102,7 +103,9 @@ func (m *Manager) withStreamer(ctx context.Context, p Pool, v Volume, op func(d 
 // the archive; Incus needs that for an instance. release, unless it is nil, is called once the volume has been captured.
 //
 // A tar entry begins with its size, so each stream is generated twice instead of being stored.
-func (m *Manager) SendNative(ctx context.Context, p Pool, v Volume, snapshots []NamedSnapshot, backupFile []byte, release func(), w *tar.Writer) error {
+func (m *Manager) SendNative(
+	ctx context.Context, p Pool, v Volume, snapshots []NamedSnapshot, backupFile []byte, release func(), w *tar.Writer,
+) error {
 	states, err := nativeStates(v, snapshots)
 	if err != nil {
 		return err
@@ -219,7 +222,9 @@ func (m *Manager) ReceiveNative(ctx context.Context, p Pool, v Volume, snapshots
 }
 
 // extractEdited edits a state in a temporary volume, because a snapshot is read-only from its creation.
-func (m *Manager) extractEdited(ctx context.Context, d driver, p Pool, extract func(to Volume) error, to Volume, kind Kind, edit Filler) error {
+func (m *Manager) extractEdited(
+	ctx context.Context, d driver, p Pool, extract func(to Volume) error, to Volume, kind Kind, edit Filler,
+) error {
 	return m.withTemporary(ctx, d, p, to.withSize(0), func(temporary Volume) error {
 		if err := extract(temporary); err != nil {
 			return err
@@ -286,7 +291,8 @@ func checkReceived(ctx context.Context, d driver, p Pool, v Volume, kind Kind) e
 }
 
 func corruptArchive(format string, args ...any) error {
-	return api.Errorf(api.BadRequest, "Invalid optimized archive: %s", fmt.Sprintf(format, args...)).WithHint("export it again, preferably without --optimized-storage")
+	return api.Errorf(api.BadRequest, "Invalid optimized archive: %s", fmt.Sprintf(format, args...)).
+		WithHint("export it again, preferably without --optimized-storage")
 }
 
 // A TarReader is the part of *tar.Reader that reads an optimized archive.
@@ -341,7 +347,8 @@ func (r *nativeReader) open(state nativeState, name string) error {
 		r.state, r.used = state.entry, 0
 	}
 	if head.Size > r.limit-r.used {
-		return api.Errorf(api.TooLarge, "The stream %s has %d bytes, more than the size of the volume allows", name, head.Size).WithHint("import it with a larger size")
+		return api.Errorf(api.TooLarge, "The stream %s has %d bytes, more than the size of the volume allows", name, head.Size).
+			WithHint("import it with a larger size")
 	}
 	r.used += head.Size
 	return nil

@@ -86,7 +86,8 @@ func (m *Manager) CreatePool(ctx context.Context, p Pool) (chosen map[string]str
 		}
 		return nil
 	})
-	if source := p.Config["source"]; err == nil && !m.host.isLoop(p) && source != m.host.mountpoint(p) && p.Config["volatile.initial_source"] == "" {
+	if source := p.Config["source"]; err == nil && !m.host.isLoop(p) && source != m.host.mountpoint(p) &&
+		p.Config["volatile.initial_source"] == "" {
 		chosen["volatile.initial_source"] = source
 	}
 	return chosen, err
@@ -256,7 +257,8 @@ func (m *Manager) checkUnused(ctx context.Context, d driver, p Pool) error {
 	if err != nil || len(snapshots) == 0 {
 		return err
 	}
-	return api.Errorf(api.InUse, "The storage pool %q still has %d snapshots, such as %s", p.Name, len(snapshots), SnapshotVolume(snapshots[0]).Key()).
+	return api.Errorf(api.InUse,
+		"The storage pool %q still has %d snapshots, such as %s", p.Name, len(snapshots), SnapshotVolume(snapshots[0]).Key()).
 		WithHint("retry when the deletion of their instances and volumes has finished; incus admin recover list shows unknown ones")
 }
 

@@ -71,7 +71,8 @@ func (m *Manager) CheckDriver(ctx context.Context, name string) error {
 	switch {
 	case ok:
 	case slices.Contains(remoteDrivers, name):
-		return api.Errorf(api.DriverUnavailable, "The storage driver %q is not supported", name).WithHint("choose another one; incus info lists those that work here")
+		return api.Errorf(api.DriverUnavailable, "The storage driver %q is not supported", name).
+			WithHint("choose another one; incus info lists those that work here")
 	default:
 		return api.Errorf(api.ConfigInvalid, "Invalid storage driver %q; use one of %s", name, strings.Join(driverNames, ", "))
 	}

@@ -24,7 +24,10 @@ func remount(ctx context.Context, run runner, path, key, before, next string) er
 }
 
 // negations maps mount options to those that undo them, where the prefix "no" does not.
-var negations = map[string]string{"ro": "rw", "sync": "async", "noatime": "atime,relatime", "strictatime": "relatime", "commit": "commit=30", "metadata_ratio": "metadata_ratio=0"}
+var negations = map[string]string{
+	"ro": "rw", "sync": "async", "noatime": "atime,relatime", "strictatime": "relatime",
+	"commit": "commit=30", "metadata_ratio": "metadata_ratio=0",
+}
 
 // negateRemoved returns the mount options that undo those in before but not in next. A remount keeps omitted options.
 func negateRemoved(before, next string) []string {

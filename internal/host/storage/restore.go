@@ -31,7 +31,8 @@ func (m *Manager) replace(ctx context.Context, d driver, p Pool, v Volume, build
 		return withCleanupError(err, cleanup)
 	}
 	if cleanup != nil {
-		m.cfg.Log.Warn("deleting the replaced content of a volume failed; retrying at the next start", "pool", p.Name, "volume", v.path(), "err", cleanup)
+		m.cfg.Log.Warn("deleting the replaced content of a volume failed; retrying at the next start", "pool", p.Name, "volume", v.path(),
+			"err", cleanup)
 	}
 	return nil
 }

@@ -111,7 +111,8 @@ func (s *sender) fetchIndex(o *outgoing) (err error) {
 		if n, err := io.Copy(o.base.index, io.LimitReader(r, limit)); err != nil || n < limit {
 			return err
 		}
-		return api.Errorf(api.DiskFull, "The index of the existing copy of %s exceeds %d bytes", o.Name, limit).WithHint("free space in %s, or create a new copy", s.cfg.Dir)
+		return api.Errorf(api.DiskFull, "The index of the existing copy of %s exceeds %d bytes", o.Name, limit).
+			WithHint("free space in %s, or create a new copy", s.cfg.Dir)
 	})
 	if err != nil {
 		return err

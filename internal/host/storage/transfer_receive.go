@@ -138,7 +138,8 @@ func explainFull(err error, p Pool, v Volume) error {
 	if v.Kind == KindCustom {
 		enlarge = "give the volume a larger size"
 	}
-	return api.Errorf(api.DiskFull, "The files do not fit: %v", err).WithHint("free space on the storage pool %s, choose another one, or %s", p.Name, enlarge)
+	return api.Errorf(api.DiskFull, "The files do not fit: %v", err).
+		WithHint("free space on the storage pool %s, choose another one, or %s", p.Name, enlarge)
 }
 
 // prepare checks a target, and finds the states of it that the pool has.
@@ -194,7 +195,8 @@ func (r *receiver) prepare(ctx context.Context, target Target) (*incoming, error
 func (r *receiver) finish(state stateRef) error {
 	r.round.Unchanged = r.Checkpoint && !slices.ContainsFunc(r.targets, func(t *incoming) bool { return t.result != nil })
 	for _, t := range r.targets {
-		if r.round.Unchanged && !slices.Contains(t.offer.Checkpoints, state.Checkpoint) || !r.round.Unchanged && (t.result == nil || *t.result != state) {
+		if r.round.Unchanged && !slices.Contains(t.offer.Checkpoints, state.Checkpoint) ||
+			!r.round.Unchanged && (t.result == nil || *t.result != state) {
 			return link.ErrProtocol
 		}
 		r.round.Missing = append(r.round.Missing, slices.Sorted(maps.Keys(t.wanted))...)
@@ -338,7 +340,8 @@ func (r *receiver) start(ctx context.Context, t *incoming, state stateRef) (ok b
 	left := cmp.Or(t.Limit, math.MaxInt64)
 	t.work = &work{state: state, limits: delta.Limits{Devices: !r.Untrusted, Spend: func(n int64) error {
 		if n > left {
-			return api.Errorf(api.TooLarge, "The data of %s exceed the limit of %d bytes", t.Volume.subject(), t.Limit).WithHint("give the copy a larger size")
+			return api.Errorf(api.TooLarge, "The data of %s exceed the limit of %d bytes", t.Volume.subject(), t.Limit).
+				WithHint("give the copy a larger size")
 		}
 		left -= n
 		return t.guard.Spend(n)

@@ -71,7 +71,8 @@ func (s *sender) spoolLastPass(ctx context.Context, o *outgoing, limit *freezeLi
 		return err
 	}
 	o.dropSpool()
-	limit.start(api.Errorf(api.DiskFull, "The latest changes of %s could neither be buffered on the disk nor sent within %v", o.Name, maxDirectFreeze).
+	limit.start(api.Errorf(api.DiskFull,
+		"The latest changes of %s could neither be buffered on the disk nor sent within %v", o.Name, maxDirectFreeze).
 		WithHint("free space in %s", s.spoolDir(o)))
 	if err := s.patch(ctx, o, o.Volume, time.Now(), true); err != nil {
 		return err

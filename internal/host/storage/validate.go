@@ -88,7 +88,8 @@ func ValidateVolume(driver, contentType string, before, config map[string]string
 		return isOn(config, "security.shifted") && isOn(config, "security.unmapped")
 	}
 	if hasBoth(next) && !hasBoth(before) {
-		return nil, api.Errorf(api.ConfigInvalid, "security.shifted and security.unmapped are mutually exclusive").WithHint("set one of them to false")
+		return nil, api.Errorf(api.ConfigInvalid, "security.shifted and security.unmapped are mutually exclusive").
+			WithHint("set one of them to false")
 	}
 	return next, nil
 }
@@ -116,7 +117,8 @@ func checkImmutable(contentType string, before, next map[string]string, find fun
 		k, ok := find(name)
 		immutable := k.IsImmutable || name == "zfs.blocksize" && contentType == api.VolumeBlock
 		if ok && immutable && !sameValue(k, before[name], next[name]) {
-			return api.Errorf(api.ConfigInvalid, "Option %q of a volume cannot be changed", name).WithHint("it is set at creation; create a new volume")
+			return api.Errorf(api.ConfigInvalid, "Option %q of a volume cannot be changed", name).
+				WithHint("it is set at creation; create a new volume")
 		}
 	}
 	return nil
@@ -163,7 +165,8 @@ func validate(before, config map[string]string, find func(string) (keys.Key, boo
 		}
 		k, ok := find(name)
 		if !ok {
-			return nil, api.Errorf(api.ConfigInvalid, "Invalid option %q", name).WithHint("see docs/reference/configuration.md for the options of each driver; your own begin with user.")
+			return nil, api.Errorf(api.ConfigInvalid, "Invalid option %q", name).
+				WithHint("see docs/reference/configuration.md for the options of each driver; your own begin with user.")
 		}
 		if _, err := k.Check(value, keys.ForStorage); err != nil {
 			return nil, api.Errorf(api.ConfigInvalid, "Invalid value for option %q: %v", name, err)

@@ -193,7 +193,9 @@ func (s *sender) verifyLastPass(ctx context.Context, o *outgoing, options compar
 }
 
 // compare runs the source's end of a comparison.
-func (s *sender) compare(ctx context.Context, o *outgoing, v Volume, state stateRef, options compare.Options) (result compare.Result, err error) {
+func (s *sender) compare(
+	ctx context.Context, o *outgoing, v Volume, state stateRef, options compare.Options,
+) (result compare.Result, err error) {
 	baseline := o.verified.baseline
 	options.Known = o.verified.knownOf(state)
 	options.NoDevices = o.NoDevices
@@ -206,7 +208,8 @@ func (s *sender) compare(ctx context.Context, o *outgoing, v Volume, state state
 		tree.Baseline = baselinePath(o.driver, o.Pool, o.localVolume(baseline))
 	}
 	run := func(path string) (err error) {
-		if err := s.conn.Send(request{Op: opCompare, Target: o.position, State: state, Baseline: baseline, Slow: s.slow, Name: s.name}); err != nil {
+		req := request{Op: opCompare, Target: o.position, State: state, Baseline: baseline, Slow: s.slow, Name: s.name}
+		if err := s.conn.Send(req); err != nil {
 			return err
 		}
 		tree.Path = path

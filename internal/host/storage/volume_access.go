@@ -55,7 +55,8 @@ func requireVolume(ctx context.Context, d VolumeDriver, p Pool, v Volume) error 
 		subject = "storage volume's directory"
 	}
 	return api.Errorf(api.NotFound, "The %s '%s' is missing", subject, location).
-		WithHint("restore it; incus admin recover finds one that was renamed after a backup. If it is lost, delete the volume, and import its export")
+		WithHint("restore it; incus admin recover finds one that was renamed after a backup. " +
+			"If it is lost, delete the volume, and import its export")
 }
 
 // VolumeUsage returns the bytes that a volume uses, or -1 if the driver cannot tell, and its size limit, or 0 if it has

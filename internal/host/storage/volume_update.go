@@ -86,7 +86,8 @@ func planResize(ctx context.Context, d driver, p Pool, v Volume) (*Resize, error
 // checkEnforceable refuses a size that must be enforced if the pool cannot do so.
 func checkEnforceable(d PoolDriver, p Pool, v Volume) error {
 	if v.EnforceSize && v.Config["size"] != "" && !d.Features(p).LimitsSize {
-		return api.Errorf(api.ConfigInvalid, "The project's limits.disk depends on the root disk's size, but the %s pool %q cannot limit it", p.Driver, p.Name).
+		return api.Errorf(api.ConfigInvalid,
+			"The project's limits.disk depends on the root disk's size, but the %s pool %q cannot limit it", p.Driver, p.Name).
 			WithHint("use a btrfs, lvm or zfs pool, or unset the project's limits.disk and limits.disk.pool.%s", p.Name)
 	}
 	return nil
@@ -104,7 +105,8 @@ func checkFits(v Volume, used, quota uint64) error {
 // checkGrowth refuses to shrink a block device, which would truncate its data.
 func checkGrowth(v Volume, r Resize) error {
 	if r.To < r.From {
-		return api.Errorf(api.ConfigInvalid, "Invalid value for option %q: the volume %q has %s and cannot shrink", "size", cmp.Or(v.Name, v.ID), FormatSize(r.From)).
+		return api.Errorf(api.ConfigInvalid, "Invalid value for option %q: the volume %q has %s and cannot shrink",
+			"size", cmp.Or(v.Name, v.ID), FormatSize(r.From)).
 			WithHint("create a smaller volume and copy the data")
 	}
 	return nil

@@ -60,7 +60,8 @@ func (d *zfsDriver) importByName(ctx context.Context, p Pool) (imported bool, er
 		return false, api.Errorf(api.Unavailable, "The zpool '%s' was last %s, or the host ID has changed", name, foreignHost).
 			WithHint("make sure that no other host uses its disks, then run: zpool import -f %s", name)
 	case errorContains(err, noSuchZpool):
-		return false, api.Errorf(api.Unavailable, "The zpool '%s' cannot be imported: %v", name, err).WithHint("attach its disk; the pool recovers automatically")
+		return false, api.Errorf(api.Unavailable, "The zpool '%s' cannot be imported: %v", name, err).
+			WithHint("attach its disk; the pool recovers automatically")
 	case err != nil:
 		return false, fmt.Errorf("import the zpool '%s': %w", name, err)
 	}

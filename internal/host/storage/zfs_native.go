@@ -148,7 +148,9 @@ func (d *zfsDriver) replayBlocks(ctx context.Context, p Pool, from, scratch Volu
 	return content.update(ctx, source, target)
 }
 
-func (d *zfsDriver) ReceiveNative(ctx context.Context, p Pool, states []nativeState, scratch Volume, r *nativeReader) (func(int, Volume) error, error) {
+func (d *zfsDriver) ReceiveNative(
+	ctx context.Context, p Pool, states []nativeState, scratch Volume, r *nativeReader,
+) (func(int, Volume) error, error) {
 	if err := d.ensureParent(ctx, p, scratch); err != nil {
 		return nil, err
 	}

@@ -108,7 +108,8 @@ func (d *zfsDriver) CheckPool(ctx context.Context, p Pool) error {
 	if found, err := d.isListed(ctx, name); err != nil {
 		return err
 	} else if found {
-		return api.Errorf(api.Conflict, "The zpool '%s' already exists", name).WithHint("choose another zfs.pool_name, or use the zpool as source; " + recoverHint)
+		return api.Errorf(api.Conflict, "The zpool '%s' already exists", name).
+			WithHint("choose another zfs.pool_name, or use the zpool as source; " + recoverHint)
 	}
 	if d.isLoop(p) {
 		return d.checkLoop(p)
@@ -137,13 +138,15 @@ func (d *zfsDriver) checkDataset(ctx context.Context, name string) error {
 	}
 	owner, err := d.run(ctx, "zfs", "get", "-H", "-o", "value", usedBy, existing)
 	if isAbsent(d.confirmAbsence(ctx, existing, err)) {
-		return api.Errorf(api.ConfigInvalid, "The dataset '%s' doesn't exist: %v", existing, err).WithHint("create it first; the pool's dataset is created in it")
+		return api.Errorf(api.ConfigInvalid, "The dataset '%s' doesn't exist: %v", existing, err).
+			WithHint("create it first; the pool's dataset is created in it")
 	} else if err != nil {
 		return err
 	}
 	owner = strings.TrimSpace(owner)
 	if owner != "" && owner != "-" {
-		return api.Errorf(api.Conflict, "The dataset '%s' belongs to another storage pool, or is inside one: its property %s is %s", name, usedBy, owner).
+		return api.Errorf(api.Conflict,
+			"The dataset '%s' belongs to another storage pool, or is inside one: its property %s is %s", name, usedBy, owner).
 			WithHint("choose another dataset; " + recoverHint)
 	}
 	return nil
@@ -198,14 +201,16 @@ func (d *zfsDriver) createZpool(ctx context.Context, p Pool, chosen map[string]s
 	} else if err := wipe(ctx, d.run, p); err != nil {
 		return err
 	}
-	_, err := d.run(ctx, "zpool", "create", "-m", "none", "-o", "autotrim=on", "-O", "compression=on", "-O", usedBy+"="+p.key(), "-O", createdBy+"="+p.key(), d.dataset(p), on)
+	_, err := d.run(ctx, "zpool", "create", "-m", "none", "-o", "autotrim=on", "-O", "compression=on", "-O", usedBy+"="+p.key(),
+		"-O", createdBy+"="+p.key(), d.dataset(p), on)
 	return err
 }
 
 // createParent creates the dataset for one of volumeDirs, from which its volumes inherit their properties.
 func (d *zfsDriver) createParent(ctx context.Context, p Pool, fsType string) error {
 	name := d.dataset(p) + "/" + fsType
-	_, err := d.run(ctx, "zfs", "create", "-p", "-o", "mountpoint=none", "-o", "acltype=posixacl", "-o", "xattr=sa", "-o", createdBy+"="+p.key(), name)
+	_, err := d.run(ctx, "zfs", "create", "-p", "-o", "mountpoint=none", "-o", "acltype=posixacl", "-o", "xattr=sa",
+		"-o", createdBy+"="+p.key(), name)
 	if errorContains(err, "already exists") { // -p does not cover a concurrent creation
 		return nil
 	}
@@ -216,9 +221,11 @@ func (d *zfsDriver) CheckPresent(ctx context.Context, p Pool) error {
 	owned, err := d.isMarked(ctx, p, usedBy, d.dataset(p))
 	switch {
 	case isAbsent(err):
-		return api.Errorf(api.Unavailable, "The dataset '%s' was not found: %v", d.dataset(p), err).WithHint("attach its disk; the pool recovers automatically")
+		return api.Errorf(api.Unavailable, "The dataset '%s' was not found: %v", d.dataset(p), err).
+			WithHint("attach its disk; the pool recovers automatically")
 	case err == nil && !owned:
-		return api.Errorf(api.Unavailable, "The dataset '%s' isn't the storage pool %q: its property %s is not %s", d.dataset(p), p.Name, usedBy, p.key()).
+		return api.Errorf(api.Unavailable,
+			"The dataset '%s' isn't the storage pool %q: its property %s is not %s", d.dataset(p), p.Name, usedBy, p.key()).
 			WithHint("attach the right disk; the pool recovers automatically")
 	}
 	return err

@@ -31,7 +31,10 @@ type metadata struct {
 }
 
 func (m metadata) encode() (b []byte) {
-	for _, n := range []uint64{uint64(m.mode), uint64(m.uid), uint64(m.gid), uint64(m.seconds), uint64(m.nanos), uint64(m.size), m.device, uint64(len(m.attributes))} {
+	for _, n := range []uint64{
+		uint64(m.mode), uint64(m.uid), uint64(m.gid), uint64(m.seconds), uint64(m.nanos), uint64(m.size), m.device,
+		uint64(len(m.attributes)),
+	} {
 		b = binary.AppendUvarint(b, n)
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.attributes)) {

@@ -43,10 +43,13 @@ const (
 
 var (
 	// ErrProtocol reports a peer that does not follow the protocol.
-	ErrProtocol = api.Errorf(api.BadRequest, "The other end of the transfer sent invalid data").WithHint("check that both ends run the same version of incusd")
+	ErrProtocol = api.Errorf(api.BadRequest, "The other end of the transfer sent invalid data").
+			WithHint("check that both ends run the same version of incusd")
 
-	errInterrupted = api.Errorf(api.Unavailable, "The other end interrupted the transfer").WithHint("check that both servers are online, then retry")
-	errStalled     = api.Errorf(api.Unavailable, "The transfer stalled: the other end stopped responding").WithHint("check both servers and their network, then retry")
+	errInterrupted = api.Errorf(api.Unavailable, "The other end interrupted the transfer").
+			WithHint("check that both servers are online, then retry")
+	errStalled = api.Errorf(api.Unavailable, "The transfer stalled: the other end stopped responding").
+			WithHint("check both servers and their network, then retry")
 )
 
 // A peerFailure is an error that the peer has sent.
