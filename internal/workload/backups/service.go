@@ -43,7 +43,7 @@ type Config struct {
 	Volumes   *volumes.Service
 	Entities  *entities.Service
 	Snapshots *snapshots.Service
-	// Storage is nil if the pools have no archives, as with injected drivers.
+	// Storage may be nil. Exports and imports then fail with api.NotImplemented.
 	Storage Storage
 	Stored  *Store
 	Now     func() time.Time
