@@ -45,7 +45,7 @@ func (b *EntityUpdate) requires() Feature {
 	return max(
 		requiredIf(len(b.Leases) > 0 || b.Config["bridge.mode"] == "overlay", FeatureOverlays),
 		requiredIf(b.SharedParent, FeatureNetworkChecks),
-		requiredIf(len(b.Hidden) > 0, FeatureEntityRollback),
+		requiredIf(len(b.Hidden) > 0, FeatureHiddenKeys),
 	)
 }
 

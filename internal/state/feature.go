@@ -16,9 +16,11 @@ const featureBase Feature = 0
 const (
 	FeatureAudit            Feature = 2 // the audit log, and Command.Audit
 	FeatureAuthorization    Feature = 2 // the policies of commands, and Command.Standing
+	FeatureBooleanSpelling  Feature = 2 // boolean keys are stored as the user has spelled them
 	FeatureBoundedResults   Feature = 2 // limits on the size of cached results
 	FeatureConfigSizeLimit  Feature = 2 // MaxConfigSize
 	FeatureEntityRollback   Feature = 2 // a change that fails on a member is rolled back
+	FeatureHiddenKeys       Feature = 2 // EntityUpdate.Hidden
 	FeatureHints            Feature = 2 // hints for rejections that were released without one
 	FeatureImageStore       Feature = 2 // images and their aliases
 	FeatureInstances        Feature = 2
@@ -58,7 +60,9 @@ const (
 	FeatureExpiryOffsets      Feature = 4 // a snapshot's expiry keeps its UTC offset
 	FeatureFailoverTiming     Feature = 4 // a configurable timeout, and the grace period after a power failure
 	FeatureForgetOrigin       Feature = 4 // a graceful removal clears EvacuationOriginKey
+	FeatureFreezeWarning      Feature = 4 // a long freeze during a round raises a warning
 	FeatureImportIdentity     Feature = 4 // an import keeps the addresses of NICs and the origin of snapshots
+	FeatureNarrowMTU          Feature = 4 // a bridge may have an MTU that is too small for IPv6
 	FeaturePoolFailures       Feature = 4 // a failed pool stops rounds, and permits a takeover
 	FeatureReasonOnly         Feature = 4 // the retained result of a rejection has no message or hint
 	FeatureReadiness          Feature = 4 // holders report whether they could start an instance
