@@ -8,7 +8,7 @@
 //	snapshot LINES, separated by tabs
 //
 // NAME.sum has the expected checksums, one line per interval: the line number in the log, the command version, and the
-// checksums of the results and events so far, of the tables, and of the retained requests.
+// checksums of the interval's results and events, of the tables, and of the retained requests.
 //
 // The logs come from test/upgrade, test/random, a failover test of clustertest, and the tests of package state. restore.log
 // restores a cluster with replicas and forwards, and lets a member return. No log has an accepted command of these kinds:

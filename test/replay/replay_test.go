@@ -81,6 +81,7 @@ func replay(t *testing.T, lines []string, accepted map[string]bool) []checkpoint
 		c := checkpoint{line: number, version: store.View().CommandVersion(), output: short(output)}
 		c.tables, c.requests = snapshotSums(t, store.View())
 		checkpoints = append(checkpoints, c)
+		output.Reset()
 	}
 	return checkpoints
 }
