@@ -16,9 +16,6 @@ import (
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
 	"incusd/internal/workload/backups"
-	"incusd/internal/workload/instances"
-	"incusd/internal/workload/snapshots"
-	"incusd/internal/workload/volumes"
 )
 
 // fakeArchives has unconfined streams, like ZFS, and panics if it is asked to receive one. Reading a volume fails, after dir
@@ -56,7 +53,7 @@ func (b *bed) withBackups(pools fakeArchives, parents ...string) {
 	}
 	cfg.StoredBackups = backups.OpenStore(backups.StoreConfig{Dir: dir, Volumes: noBackupVolume{}, Now: b.now, Log: slog.New(slog.DiscardHandler)})
 	cfg.Backups = backups.New(backups.Config{
-		Instances: cfg.Instances.Lifecycle.(*instances.Service), Volumes: any(cfg.Volumes).(*volumes.Service), Snapshots: any(cfg.VolumeSnapshots).(*snapshots.Service),
+		Instances: cfg.Instances, Volumes: cfg.Volumes, Snapshots: cfg.VolumeSnapshots,
 		Storage: pools, Stored: cfg.StoredBackups, Now: b.now,
 	})
 }

@@ -358,7 +358,7 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 		Store: b.store, Tokens: tokens, Admission: service, Members: service,
 		Images: pictures, Audit: b.recorder(), RemoteCopies: remotecopy.New(remotecopy.Config{}),
 		Backups: backups.New(backups.Config{}), StoredBackups: backups.OpenStore(backups.StoreConfig{Dir: t.TempDir()}),
-		Instances: InstancesOf(containers), VolumeSnapshots: snaps, Placement: placer, Moves: mover, Replication: replicas,
+		Instances: containers, VolumeSnapshots: snaps, Placement: placer, Moves: mover, Replication: replicas,
 		Evacuation: evacuation.New(evacuation.Config{
 			Env: env, Members: service, Instances: containers, Placement: placer, Operations: ops, Peer: b.peer,
 			Replicas: replicas,

@@ -2,12 +2,12 @@ package api
 
 import (
 	"context"
-	"crypto/x509"
 	"log/slog"
 	"net/http"
 	"time"
 
 	"incusd/api"
+	"incusd/internal/doctor"
 	"incusd/internal/doctor/metrics"
 	"incusd/internal/host/hardware"
 	"incusd/internal/host/network"
@@ -24,14 +24,20 @@ import (
 	"incusd/internal/workload/evacuation"
 	"incusd/internal/workload/failover"
 	"incusd/internal/workload/forwards"
+	"incusd/internal/workload/images"
+	"incusd/internal/workload/instances"
+	"incusd/internal/workload/moves"
 	"incusd/internal/workload/placement"
 	"incusd/internal/workload/remotecopy"
+	"incusd/internal/workload/replication"
+	"incusd/internal/workload/snapshots"
+	"incusd/internal/workload/volumes"
 )
 
 // Config is what a Server works with. All fields but Authority, UI, Activated and HostStopping are required.
 type Config struct {
 	Store  Store
-	Tokens Tokens
+	Tokens *tokens.Service
 	// Bootstrap makes this server the first member of a cluster. Join makes it a member of an existing one. Both
 	// block until that has succeeded, or until the server is again what it was before. They call progress with what
 	// they do, in words for people.
@@ -40,28 +46,28 @@ type Config struct {
 	// Reset makes this server an empty standalone one. It refuses on a member of a working cluster and, without
 	// force, on a member of a cluster that does not answer.
 	Reset           func(ctx context.Context, force bool) error
-	Admission       Admission
+	Admission       *membership.Admissions
 	Members         Members
 	Leadership      Leadership
 	Settings        Settings
 	TrustStore      TrustStore
 	Daemon          Daemon
 	Recovery        Recovery
-	Doctor          Doctor
+	Doctor          *doctor.Doctor
 	Audit           *audit.Recorder
 	Metrics         *metrics.Metrics
 	Operations      *operations.Registry
 	Events          *events.Hub
 	Entities        Entities
 	Forwards        *forwards.Service
-	Volumes         Volumes
-	Moves           Moves
-	Replication     Replication
-	VolumeSnapshots VolumeSnapshots
-	Images          Images
+	Volumes         *volumes.Service
+	Moves           *moves.Service
+	Replication     *replication.Service
+	VolumeSnapshots *snapshots.Service
+	Images          *images.Service
 	// Catalog is nil if the pools keep no records.
 	Catalog    Catalog
-	Instances  Instances
+	Instances  *instances.Service
 	Placement  *placement.Service
 	Evacuation *evacuation.Service
 	// CheckSubnets, if set, is network.CheckSubnets for this host and the members' addresses.
@@ -109,34 +115,6 @@ type Store interface {
 	Local() *raftstore.View
 	// Excluded returns why this server is excluded from its cluster; nil while it takes part.
 	Excluded() *api.Error
-}
-
-// Doctor reports how the members are; see package doctor.
-type Doctor interface {
-	Report(ctx context.Context, asker string) api.MemberReport
-	Diagnose(ctx context.Context, view *raftstore.View) api.Diagnosis
-	Health(ctx context.Context, view *raftstore.View) (api.ClusterHealth, error)
-}
-
-// Tokens issues and redeems join tokens and certificate add tokens.
-type Tokens interface {
-	Issue(ctx context.Context, name string, requestor *api.EventRequestor) (*state.Token, error)
-	IssueWitness(ctx context.Context, name string, requestor *api.EventRequestor) (*state.Token, error)
-	IssueReplacement(ctx context.Context, name string, requestor *api.EventRequestor) (*state.Token, error)
-	Claim(ctx context.Context, token *api.ClusterMemberJoinToken, cert *x509.Certificate, proved bool, requestor *api.EventRequestor) (*state.Token, error)
-	Revoke(ctx context.Context, operation string, requestor *api.EventRequestor) error
-	Verify(ctx context.Context, source, password string) error
-	Invite(ctx context.Context, inv tokens.Invitation, requestor *api.EventRequestor) (*state.Token, error)
-	Redeem(ctx context.Context, secret string, cert *x509.Certificate, requestor *api.EventRequestor) (*state.Certificate, error)
-	Grant(ctx context.Context, name string, cert *x509.Certificate, proved bool, requestor *api.EventRequestor) (*state.Token, error)
-}
-
-// Admission is the cluster's side of a join. Its callers are identified by the fingerprint of their certificate, and
-// must have proved that they have its key. Only callers of Preflight may have no certificate; they show a token.
-type Admission interface {
-	Preflight(ctx context.Context, caller, source string, req api.JoinRequest) (*api.JoinReport, error)
-	Admit(ctx context.Context, fingerprint string, req membership.AdmitRequest) (*membership.Admission, error)
-	Abort(ctx context.Context, fingerprint, id string) (state.AbortResult, error)
 }
 
 // Members changes members, groups, warnings and the cluster's certificate. expect, if not empty, is the WritableHash

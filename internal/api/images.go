@@ -21,25 +21,6 @@ import (
 	"incusd/internal/workload/images"
 )
 
-// Images has the images of this member and changes those of the cluster; see *images.Service.
-type Images interface {
-	Discard(ctx context.Context, fingerprint string) error
-	Receive(ctx context.Context, contentType string, body io.Reader, limit int64) (*images.Upload, error)
-	Add(ctx context.Context, u *images.Upload, w images.Wanted, by *api.EventRequestor) error
-	Download(ctx context.Context, from images.Source, w images.Wanted, by *api.EventRequestor, progress func(string)) (*state.Image, error)
-	Refresh(ctx context.Context, project, fingerprint string, by *api.EventRequestor, progress func(string)) (bool, error)
-	Secret(view *raftstore.View, project, fingerprint string) string
-	Opens(view *raftstore.View, secret, project, fingerprint string) bool
-	Open(fingerprint string) (*images.Export, error)
-	FetchReplica(ctx context.Context, fingerprint string) error
-	Update(ctx context.Context, project, fingerprint string, change func(api.Image) (api.ImagePut, error), by *api.EventRequestor) error
-	Delete(ctx context.Context, project, fingerprint string, by *api.EventRequestor) error
-	CreateAlias(ctx context.Context, project string, alias api.ImageAliasesPost, by *api.EventRequestor) error
-	UpdateAlias(ctx context.Context, project, name string, change func(api.ImageAliasesEntry) (api.ImageAliasesEntryPut, error), by *api.EventRequestor) error
-	RenameAlias(ctx context.Context, project, name, newName string, by *api.EventRequestor) error
-	DeleteAlias(ctx context.Context, project, name string, by *api.EventRequestor) error
-}
-
 // imageTag and aliasTag return the values from which ETags are made.
 func imageTag(i api.Image) any             { return []any{i.Public, i.AutoUpdate, i.Properties} }
 func aliasTag(a api.ImageAliasesEntry) any { return a }

@@ -44,7 +44,7 @@ func (s *Server) instanceCopy(c *call, view *raftstore.View, project string, pos
 	}
 	post.Name = launch.Instance.Name
 	warnAboutInstance(c, view, project, instances.Show(view.View, from, nil).InstancePut, post.InstancePut)
-	name, task, err := s.cfg.Instances.Lifecycle.PrepareCopy(c.Context(), view, from, snap, project, post, c.caller.requestor())
+	name, task, err := s.cfg.Instances.PrepareCopy(c.Context(), view, from, snap, project, post, c.caller.requestor())
 	if task = s.releasing(c, launch, task); err != nil {
 		return reply{}, err
 	}
@@ -56,7 +56,7 @@ func (s *Server) instanceRefresh(c *call, view *raftstore.View, from, i *state.I
 	if m, err := s.remoteOwner(c, view, i); err != nil || m != nil {
 		return s.forward(c, m), err
 	}
-	task, err := s.cfg.Instances.Lifecycle.PrepareRefresh(from, i, post, c.caller.requestor())
+	task, err := s.cfg.Instances.PrepareRefresh(from, i, post, c.caller.requestor())
 	if err != nil {
 		return reply{}, err
 	}
@@ -103,7 +103,7 @@ func (s *Server) instanceSend(c *call) (reply, error) {
 		return reply{}, err
 	}
 	return s.transferReply(c, func(ctx context.Context, conn io.ReadWriteCloser) error {
-		return s.cfg.Instances.Lifecycle.Serve(ctx, conn, c.name("id"), req.Snapshot, true, req.AllowInconsistent, nil)
+		return s.cfg.Instances.Serve(ctx, conn, c.name("id"), req.Snapshot, true, req.AllowInconsistent, nil)
 	}), nil
 }
 
@@ -115,7 +115,7 @@ func (s *Server) instanceSendLegacy(c *call) (reply, error) {
 	}
 	return s.lasting(c, func(w http.ResponseWriter, r *http.Request) {
 		body := &deadlineWriter{ResponseWriter: w}
-		err := s.cfg.Instances.Lifecycle.SendLegacy(r.Context(), c.name("id"), inconsistent, body)
+		err := s.cfg.Instances.SendLegacy(r.Context(), c.name("id"), inconsistent, body)
 		switch {
 		case err != nil && !body.begun:
 			s.fail(w, r, err)

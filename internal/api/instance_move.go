@@ -26,7 +26,7 @@ func (s *Server) instanceMove(c *call, view *raftstore.View, i *state.Instance, 
 	}
 	warnAboutInstance(c, view, cmp.Or(post.Project, i.Project), instances.Show(view.View, i, nil).InstancePut,
 		instances.Show(view.View, instances.MovedInstance(view.View, i, req), nil).InstancePut)
-	task, err := s.cfg.Instances.Lifecycle.PrepareMove(view.View, i, req, c.caller.requestor())
+	task, err := s.cfg.Instances.PrepareMove(view.View, i, req, c.caller.requestor())
 	if err != nil {
 		return reply{}, err
 	}
@@ -70,7 +70,7 @@ func (s *Server) moveRequest(c *call, view *raftstore.View, i *state.Instance, p
 		m, err = s.cfg.Placement.ForMove(c.Context(), view.View, instances.MovedInstance(view.View, i, req), group, func(ctx context.Context, m *state.Member) (map[string]int64, error) {
 			candidate := req
 			candidate.Member = m.ID
-			return s.cfg.Instances.Lifecycle.VerifyMove(ctx, view.View, i, candidate)
+			return s.cfg.Instances.VerifyMove(ctx, view.View, i, candidate)
 		})
 	} else {
 		m, err = placement.Named(view.View, project, target)

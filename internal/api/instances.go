@@ -122,7 +122,7 @@ func (s *Server) instancesPost(c *call) (reply, error) {
 	}
 	post.Config = placement.RecordTarget(post.Config, c.param("target"))
 	warnAboutInstance(c, view, project, api.InstancePut{}, post.InstancePut)
-	name, task, err := s.cfg.Instances.Lifecycle.PrepareCreate(c.Context(), view, project, post, c.caller.requestor())
+	name, task, err := s.cfg.Instances.PrepareCreate(c.Context(), view, project, post, c.caller.requestor())
 	if task = s.releasing(c, launch, task); err != nil {
 		return reply{}, err
 	}
@@ -138,7 +138,7 @@ func (s *Server) instancePut(c *call, view *raftstore.View, i *state.Instance) (
 	if err != nil {
 		return reply{}, err
 	}
-	task, err := s.cfg.Instances.Lifecycle.PrepareUpdate(view.View, i, edit, c.caller.requestor())
+	task, err := s.cfg.Instances.PrepareUpdate(view.View, i, edit, c.caller.requestor())
 	if err != nil {
 		return reply{}, err
 	}
@@ -164,7 +164,7 @@ func (s *Server) instancePost(c *call, view *raftstore.View, i *state.Instance) 
 	if post.Pool != "" || post.Project != "" || len(post.Profiles)+len(post.Config)+len(post.Devices) > 0 {
 		return reply{}, api.Errorf(api.BadRequest, "A rename changes only the name").WithHint(`set "migration" to move the instance`)
 	}
-	task, err := s.cfg.Instances.Lifecycle.PrepareRename(view.View, i, post, c.caller.requestor())
+	task, err := s.cfg.Instances.PrepareRename(view.View, i, post, c.caller.requestor())
 	if err != nil {
 		return reply{}, err
 	}
@@ -177,7 +177,7 @@ func (s *Server) instanceRebuild(c *call, view *raftstore.View, i *state.Instanc
 	if err != nil {
 		return reply{}, err
 	}
-	task, err := s.cfg.Instances.Lifecycle.PrepareRebuild(view, i, post.Source, c.caller.requestor())
+	task, err := s.cfg.Instances.PrepareRebuild(view, i, post.Source, c.caller.requestor())
 	if err != nil {
 		return reply{}, err
 	}
@@ -195,12 +195,12 @@ func (s *Server) instanceForget(c *call) (reply, error) {
 	if m, err := s.remoteOwner(c, view, i); err != nil || m != nil {
 		return s.forward(c, m), err
 	}
-	return s.runTask("Deleting instance", s.cfg.Instances.Lifecycle.PrepareForget(i, c.caller.requestor()), i)
+	return s.runTask("Deleting instance", s.cfg.Instances.PrepareForget(i, c.caller.requestor()), i)
 }
 
 // instanceDelete deletes an instance: DELETE /1.0/instances/NAME.
 func (s *Server) instanceDelete(c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
-	task, err := s.cfg.Instances.Lifecycle.PrepareDelete(i, c.caller.requestor())
+	task, err := s.cfg.Instances.PrepareDelete(i, c.caller.requestor())
 	if err != nil {
 		return reply{}, err
 	}
@@ -218,7 +218,7 @@ func (s *Server) instanceStatePut(c *call, view *raftstore.View, i *state.Instan
 	if err != nil {
 		return reply{}, err
 	}
-	task, err := s.cfg.Instances.Lifecycle.PrepareSetState(view.View, i, put, c.caller.requestor())
+	task, err := s.cfg.Instances.PrepareSetState(view.View, i, put, c.caller.requestor())
 	if err != nil {
 		return reply{}, err
 	}
@@ -227,7 +227,7 @@ func (s *Server) instanceStatePut(c *call, view *raftstore.View, i *state.Instan
 
 // setState changes the state of an instance of this member, and waits for the result.
 func (s *Server) setState(ctx context.Context, view *raftstore.View, i *state.Instance, put api.InstanceStatePut, by *api.EventRequestor) error {
-	task, err := s.cfg.Instances.Lifecycle.PrepareSetState(view.View, i, put, by)
+	task, err := s.cfg.Instances.PrepareSetState(view.View, i, put, by)
 	if err != nil {
 		return err
 	}

@@ -4,18 +4,9 @@ import (
 	"context"
 	"io"
 
-	"incusd/api"
 	"incusd/internal/state"
 	"incusd/internal/workload/moves"
 )
-
-// Moves carries out this member's part of moves; see moves.Service.
-type Moves interface {
-	PrepareVolume(view *state.View, e *state.Entity, req moves.VolumeRequest, by *api.EventRequestor) (func(context.Context, func(string)) error, error)
-	CheckTarget(ctx context.Context, begin state.MoveBegin) (moves.Capacity, error)
-	Receive(ctx context.Context, call moves.RoundCall, conn io.ReadWriteCloser) error
-	Switch(ctx context.Context, call moves.SwitchCall) error
-}
 
 // moveCheck tells the source of a move whether this member can be its target: POST /internal/moves/check.
 func (s *Server) moveCheck(c *call) (reply, error) {

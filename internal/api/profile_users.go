@@ -41,7 +41,7 @@ func (s *Server) applyProfile(c *call, project, profile string) error {
 	var here sync.WaitGroup
 	here.Go(func() {
 		if owners[s.cfg.Store.ID()] {
-			failed, err = s.cfg.Instances.Lifecycle.ApplyProfile(ctx, owner, profile)
+			failed, err = s.cfg.Instances.ApplyProfile(ctx, owner, profile)
 		}
 	})
 	others := slices.DeleteFunc(s.online(view), func(m *state.Member) bool { return !owners[m.ID] })
@@ -69,6 +69,6 @@ func (s *Server) applyProfile(c *call, project, profile string) error {
 
 // applyProfileGet applies a profile to this member's running containers: GET /internal/instances/adapt.
 func (s *Server) applyProfileGet(c *call) (reply, error) {
-	failed, err := s.cfg.Instances.Lifecycle.ApplyProfile(c.Context(), c.param("project"), c.param("profile"))
+	failed, err := s.cfg.Instances.ApplyProfile(c.Context(), c.param("project"), c.param("profile"))
 	return reply{metadata: failed}, err
 }

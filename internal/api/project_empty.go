@@ -56,7 +56,7 @@ func (s *Server) removeInstance(ctx context.Context, c *call, view *raftstore.Vi
 	}
 	if isHere {
 		var task instances.Task
-		if task, err = s.cfg.Instances.Lifecycle.PrepareDelete(i, c.caller.requestor()); err == nil {
+		if task, err = s.cfg.Instances.PrepareDelete(i, c.caller.requestor()); err == nil {
 			err = task(ctx, nil)
 		}
 	} else {

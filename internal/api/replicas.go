@@ -20,20 +20,6 @@ import (
 // ownerProbeTimeout is how long a takeover waits for an answer from an owner that the leader has not declared offline yet.
 const ownerProbeTimeout = 5 * time.Second
 
-// Replication syncs, verifies and promotes the replicas of instances; see replication.Service.
-type Replication interface {
-	Sync(ctx context.Context, id string, progress func(string)) error
-	Verify(ctx context.Context, id string, progress func(string)) (difference string, err error)
-	TakeOver(ctx context.Context, r *state.Replication, by *api.EventRequestor) error
-	CheckReady(ctx context.Context, view *state.View, r *state.Replication) error
-	Obstacle(ctx context.Context, view *state.View, r *state.Replication) string
-	AwaitReversal(ctx context.Context, id string)
-	Receive(ctx context.Context, call replication.RoundCall, conn io.ReadWriteCloser) error
-	ReceiveScrub(ctx context.Context, call replication.RoundCall, conn io.ReadWriteCloser) error
-	Recover(ctx context.Context, id, name string, by *api.EventRequestor) error
-	Discard(ctx context.Context, id string, by *api.EventRequestor) error
-}
-
 // replicasGet lists replicas: GET /1.0/replicas.
 func (s *Server) replicasGet(c *call) (reply, error) {
 	view, scope, err := s.scoped(c)
@@ -130,7 +116,7 @@ func (s *Server) replicaPostOnOwner(c *call, view *raftstore.View, i *state.Inst
 			return reply{}, replication.ErrHolderOffline(m.Name)
 		}
 		description = "Promoting replica"
-		if task, err = s.cfg.Instances.Lifecycle.PrepareMove(view.View, i, instances.MoveRequest{Member: r.Holder, Restart: true}, c.caller.requestor()); err != nil {
+		if task, err = s.cfg.Instances.PrepareMove(view.View, i, instances.MoveRequest{Member: r.Holder, Restart: true}, c.caller.requestor()); err != nil {
 			return reply{}, err
 		}
 		c.caller.record.HasSteps()

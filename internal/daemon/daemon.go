@@ -388,7 +388,7 @@ func (d *Daemon) buildServices() error {
 		StoredBackups:   d.archives,
 		Images:          d.images,
 		Catalog:         d.catalog,
-		Instances:       restapi.InstancesOf(d.instances),
+		Instances:       d.instances,
 		Placement:       d.placement,
 		Evacuation:      d.evacuation,
 		CheckSubnets:    d.checkSubnets,
