@@ -1,6 +1,8 @@
 package api
 
 import (
+	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"syscall"
@@ -15,6 +17,8 @@ type Error struct {
 	Hint string `json:"hint,omitempty"`
 	// Code overrides the reason's HTTP status, unless it is 0.
 	Code int `json:"code,omitempty"`
+	// Detail is empty for most errors.
+	Detail Detail `json:"detail,omitempty" yaml:"detail,omitempty"`
 }
 
 // Errorf returns an Error for reason whose message is formatted from format.
@@ -83,6 +87,29 @@ func AsError(err error) *Error {
 // and may change.
 type ErrorMetadata struct {
 	Reason   Reason  `json:"reason" yaml:"reason"`
+	Detail   Detail  `json:"detail,omitempty" yaml:"detail,omitempty"`
 	Hint     string  `json:"hint,omitempty" yaml:"hint,omitempty"`
 	Problems []Error `json:"problems,omitempty" yaml:"problems,omitempty"`
+}
+
+// Metadata returns what the envelope of e has beside its message and status.
+func (e *Error) Metadata() ErrorMetadata {
+	return ErrorMetadata{Reason: e.Reason, Detail: e.Detail, Hint: e.NextStep()}
+}
+
+// ToError returns the error of an envelope with these metadata. The reason is Internal if the server has sent none.
+func (m ErrorMetadata) ToError(message string, code int) *Error {
+	return &Error{Reason: cmp.Or(m.Reason, Internal), Detail: m.Detail, Message: message, Hint: m.Hint, Code: code}
+}
+
+// Failure returns the error of an operation that has ended, and its problems if it has several. It returns nil after a success.
+func (op *Operation) Failure() (*Error, []Error) {
+	if op.StatusCode == Success {
+		return nil, nil
+	}
+	var metadata ErrorMetadata
+	if data, err := json.Marshal(op.Metadata); err == nil {
+		_ = json.Unmarshal(data, &metadata) // the metadata of Incus have no reason
+	}
+	return metadata.ToError(cmp.Or(op.Err, op.StatusCode.String()), 0), metadata.Problems
 }

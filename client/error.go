@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"encoding/json"
 	"net/http"
 
@@ -33,11 +34,7 @@ func refusal(r *api.Response, status int) error {
 	if details.Reason == "" {
 		details.Reason = reasonOf(status)
 	}
-	err := &api.Error{Reason: details.Reason, Message: r.Error, Hint: details.Hint, Code: status}
-	if err.Message == "" {
-		err.Message = http.StatusText(status)
-	}
-	return withProblems(err, details.Problems)
+	return withProblems(details.ToError(cmp.Or(r.Error, http.StatusText(status)), status), details.Problems)
 }
 
 func withProblems(err *api.Error, problems []api.Error) error {

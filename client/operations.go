@@ -218,19 +218,9 @@ func lost(op *api.Operation, err error) error {
 // operationError returns the error of an operation that has ended. Servers of this project put reason, hint and
 // problems into the metadata, as in an error envelope.
 func operationError(op *api.Operation) error {
-	if op.StatusCode == api.Success {
+	failure, problems := op.Failure()
+	if failure == nil {
 		return nil
 	}
-	var details api.ErrorMetadata
-	if data, err := json.Marshal(op.Metadata); err == nil {
-		_ = json.Unmarshal(data, &details) // the metadata of Incus have no reason
-	}
-	if details.Reason == "" {
-		details.Reason = api.Internal
-	}
-	message := op.Err
-	if message == "" {
-		message = op.StatusCode.String()
-	}
-	return withProblems(&api.Error{Reason: details.Reason, Message: message, Hint: details.Hint}, details.Problems)
+	return withProblems(failure, problems)
 }

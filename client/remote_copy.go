@@ -125,7 +125,7 @@ func (r RemoteCopy) connect(ctx context.Context, role string, server *Client, li
 		if dialer, err = dial(&api.RemoteOperation{Operation: operation, Certificate: info.Environment.Certificate, Secrets: listener.secrets()}); err != nil {
 			return listener, nil, err
 		}
-		if err = dialer.wait(ctx); err == nil || !strings.HasPrefix(err.Error(), "Unable to connect to") {
+		if err = dialer.wait(ctx); !errors.Is(err, api.RemoteUnreachable) {
 			return listener, dialer, nil
 		}
 		failures = append(failures, err.Error())

@@ -7,17 +7,18 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/peer"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/workload/backups"
 )
 
-// pathBackups is where a member lists its stored backups for another.
-const pathBackups = "/internal/backups"
+// getBackups is where a member lists its stored backups for another.
+var getBackups = peer.Get[storedBackups]("/internal/backups")
 
 // memberBackupsGet lists this member's stored backups by parent: GET /internal/backups[?parent=ID].
-func (s *Server) memberBackupsGet(c *call) (reply, error) {
-	return reply{metadata: s.ownBackups(c.param("parent"))}, nil
+func (s *Server) memberBackupsGet(c *call, _ peer.None) (storedBackups, error) {
+	return s.ownBackups(c.param("parent")), nil
 }
 
 func (s *Server) ownBackups(parent string) map[string][]backups.Stored {
@@ -41,7 +42,7 @@ func (s *Server) collectBackups(ctx context.Context, view *raftstore.View, holde
 	}
 	all := s.ownBackups(only)
 	members := slices.DeleteFunc(s.online(view), func(m *state.Member) bool { return !asked[m.ID] || view.CommandVersion() < 3 })
-	for _, theirs := range askAll[storedBackups](ctx, s, members, pathBackups+"?parent="+url.QueryEscape(only)) {
+	for _, theirs := range askAll(ctx, s, members, getBackups.With("?parent="+url.QueryEscape(only))) {
 		maps.Copy(all, theirs)
 	}
 	return all

@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"log/slog"
-	"net/http"
 	"time"
 
 	"incusd/api"
@@ -12,6 +11,7 @@ import (
 	"incusd/internal/host/hardware"
 	"incusd/internal/host/network"
 	"incusd/internal/membership"
+	"incusd/internal/peer"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/audit"
 	"incusd/internal/server/events"
@@ -84,9 +84,7 @@ type Config struct {
 	StorageDrivers func() []api.StorageDriverInfo
 	Facts          hardware.Facts
 	Certificate    NetworkCertificate
-	// Peer returns a transport that reaches m, shows this server's own certificate, and accepts no other server than
-	// m. It is used with URLs of m.Address.
-	Peer func(m *state.Member) http.RoundTripper
+	Peer           peer.Transports
 	// Authority must have signed the certificates of clients; nil if this server has none.
 	Authority *trust.Authority
 	// UI is the folder of a web interface; empty for the daemon's own page.

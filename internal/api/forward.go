@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/url"
-	"sync"
 	"time"
 
 	"incusd/api"
@@ -22,8 +21,6 @@ const (
 	// forwardTimeout limits the wait for the beginning of another member's answer. It is a little longer than the
 	// other member may take, so that that member's own error arrives.
 	forwardTimeout = callTimeout + 2*time.Second
-	// askTimeout is how long the other members may take for their part of a list.
-	askTimeout = time.Second
 )
 
 // target returns the member that target= names; nil if that is this member, or if there is no target=.
@@ -53,7 +50,7 @@ func (s *Server) other(c *call, view *raftstore.View, name string) (*state.Membe
 	case c.caller.forwarded:
 		return nil, api.Errorf(api.Unavailable, "Request for cluster member %q was forwarded to the wrong member", name)
 	case m.Offline:
-		return nil, api.Errorf(api.MemberOffline, "Cluster member %q is offline", name)
+		return nil, api.Errorf(api.MemberOffline, "Cluster member %q is offline", name).WithDetail(api.NotForwarded)
 	}
 	return m, nil
 }
@@ -151,7 +148,7 @@ func (s *Server) distrusted(m *state.Member, r *http.Response) error {
 
 // unreachable returns the error about a member that did not answer.
 func unreachable(m *state.Member, err error) error {
-	return api.Errorf(api.MemberOffline, "Cluster member %q is not responding: %v", m.Name, err)
+	return api.Errorf(api.MemberOffline, "Cluster member %q is not responding: %v", m.Name, err).WithDetail(api.NotForwarded)
 }
 
 // online lists the other members that are not known to be offline.
@@ -169,32 +166,16 @@ func (s *Server) online(view *raftstore.View) []*state.Member {
 	return others
 }
 
-// askAll is askWithin for askTimeout.
-func askAll[T any](ctx context.Context, s *Server, members []*state.Member, path string) map[*state.Member]T {
-	return askWithin[T](ctx, s, askTimeout, members, path)
-}
-
-// askWithin requests path from all members at the same time, and returns the answers by member, within limit. It
-// leaves out members that do not answer: a list without their part is better than no list.
-func askWithin[T any](ctx context.Context, s *Server, limit time.Duration, members []*state.Member, path string) map[*state.Member]T {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	answers := make(map[*state.Member]T)
-	for _, m := range members {
-		wg.Go(func() {
-			var answer T
-			err := peer.Do(ctx, s.cfg.Peer(m), peer.Call{Method: http.MethodGet, Address: m.Address, Path: path, Agent: peer.Agent}, &answer)
-			if err != nil {
-				s.cfg.Log.Debug("member did not respond", slog.String("member", m.Name), slog.Any("err", err))
-				return
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			answers[m] = answer
-		})
+// runRemotely starts an operation on another member on behalf of the caller, and waits for its end.
+func (s *Server) runRemotely(ctx context.Context, c *call, m *state.Member, method, path string, body any) error {
+	start := peer.Call{Method: method, Address: m.Address, Path: path, Agent: peer.Agent, Header: c.behalf(), Body: body}
+	var op api.Operation
+	err := peer.Do(ctx, s.cfg.Peer(m), start, &op)
+	if err == nil {
+		err = peer.AwaitOperation(ctx, s.cfg.Peer, m, op, nil)
 	}
-	wg.Wait()
-	return answers
+	if silent, ok := errors.AsType[*peer.ConnectionError](err); ok {
+		return unreachable(m, silent.Err)
+	}
+	return err
 }

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"net/url"
 	"slices"
@@ -93,7 +94,8 @@ func runAll(ctx context.Context, changes []func(context.Context) []string) error
 		return nil
 	}
 	slices.Sort(failed)
-	return api.Errorf(api.BadRequest, "%s%s\n", bulkFailed, strings.Join(failed, "\n")).WithHint("check the instance log: incus info --show-log INSTANCE")
+	return api.Errorf(api.BadRequest, "%s%s\n", bulkFailed, strings.Join(failed, "\n")).WithDetail(api.InstancesFailed).
+		WithHint("check the instance log: incus info --show-log INSTANCE")
 }
 
 func failedLine(i *state.Instance, err error) string {
@@ -122,11 +124,12 @@ func (s *Server) setLocalStates(ctx context.Context, view *raftstore.View, rows 
 // setRemoteStates forwards the request to another member, and waits for the result.
 func (s *Server) setRemoteStates(ctx context.Context, c *call, m *state.Member, rows []*state.Instance, post api.InstancesPut) []string {
 	path := "/1.0/instances?" + url.Values{"project": {rows[0].Project}}.Encode()
-	err := s.letDo(ctx, c, m, http.MethodPut, path, post)
+	err := s.runRemotely(ctx, c, m, http.MethodPut, path, post)
 	if err == nil {
 		return nil
 	}
-	if lines, known := strings.CutPrefix(err.Error(), bulkFailed); known {
+	if errors.Is(err, api.InstancesFailed) {
+		lines := strings.TrimPrefix(err.Error(), bulkFailed)
 		return strings.Split(strings.TrimSuffix(lines, "\n"), "\n")
 	}
 	var failed []string

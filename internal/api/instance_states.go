@@ -9,13 +9,15 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/peer"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
+// getStates is where a member serves the runtime states of its instances.
+var getStates = peer.Get[map[string]api.InstanceState]("/internal/instances/states")
+
 const (
-	// pathStates is where a member serves the runtime states of its instances.
-	pathStates = "/internal/instances/states"
 	// stateTimeout bounds a member's response with states, and probeTimeout its response to a probe: a hung member must
 	// not delay the list.
 	stateTimeout = 5 * time.Second
@@ -45,7 +47,7 @@ func ownsAny(member string, rows []*state.Instance) bool {
 func (s *Server) probeMembers(ctx context.Context, members []*state.Member) func() []*state.Member {
 	responsive := make(chan []*state.Member, 1)
 	go func() {
-		responsive <- slices.Collect(maps.Keys(askWithin[[]string](ctx, s, probeTimeout, members, "/")))
+		responsive <- slices.Collect(maps.Keys(askWithin(ctx, s, probeTimeout, members, peer.Ping)))
 	}()
 	return func() []*state.Member { return <-responsive }
 }
@@ -67,18 +69,18 @@ func (s *Server) collectStates(ctx context.Context, responsive func() []*state.M
 		query["ids"] = ids
 	}
 	owners := slices.DeleteFunc(responsive(), func(m *state.Member) bool { return !ownsAny(m.ID, rows) })
-	for _, theirs := range askWithin[map[string]api.InstanceState](ctx, s, stateTimeout, owners, pathStates+"?"+query.Encode()) {
+	for _, theirs := range askWithin(ctx, s, stateTimeout, owners, getStates.With("?"+query.Encode())) {
 		maps.Copy(all, theirs)
 	}
 	return all
 }
 
 // statesGet serves the runtime states of this member's instances to another member: GET /internal/instances/states.
-func (s *Server) statesGet(c *call) (reply, error) {
+func (s *Server) statesGet(c *call, _ peer.None) (map[string]api.InstanceState, error) {
 	usage, err := boolean(c, "usage")
 	if err != nil {
-		return reply{}, err
+		return nil, err
 	}
 	query := c.URL.Query()
-	return reply{metadata: s.cfg.Instances.Status.States(c.Context(), slices.Concat(query["id"], query["ids"]), usage)}, nil
+	return s.cfg.Instances.Status.States(c.Context(), slices.Concat(query["id"], query["ids"]), usage), nil
 }

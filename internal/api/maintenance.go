@@ -143,7 +143,7 @@ func (s *Server) restoringMember(c *call, view *raftstore.View, m *state.Member,
 func (s *Server) awaitOnline(ctx context.Context, m *state.Member) bool {
 	ctx, cancel := context.WithTimeout(ctx, contactTimeout)
 	defer cancel()
-	if m.ID != s.cfg.Store.ID() && len(askWithin[[]string](ctx, s, contactTimeout, []*state.Member{m}, "/")) == 0 {
+	if !s.responds(ctx, m, contactTimeout) {
 		return false
 	}
 	for {

@@ -13,11 +13,12 @@ import (
 	"incusd/api"
 	"incusd/internal/config/support"
 	"incusd/internal/host/network"
+	"incusd/internal/peer"
 	"incusd/internal/state"
 )
 
-// pathSubnetCheck is where a member says whether its host can take the subnets of a bridge.
-const pathSubnetCheck = "/internal/networks/subnet-check"
+// getSubnetVerdict is where a member says whether its host can take the subnets of a bridge.
+var getSubnetVerdict = peer.Get[subnetVerdict]("/internal/networks/subnet-check")
 
 // subnetCheckTimeout leaves a member time to resolve the other members' names.
 const subnetCheckTimeout = 3 * time.Second
@@ -25,7 +26,7 @@ const subnetCheckTimeout = 3 * time.Second
 // subnetKeys are the cluster-wide keys that route subnets to a bridge.
 var subnetKeys = []string{"ipv4.address", "ipv6.address", "ipv4.routes", "ipv6.routes"}
 
-// A subnetVerdict is one member's answer at pathSubnetCheck.
+// A subnetVerdict is one member's answer at getSubnetVerdict.
 type subnetVerdict struct {
 	Refusal  *api.Error `json:"refusal,omitempty"`
 	Overlaps []string   `json:"overlaps,omitempty"`
@@ -61,12 +62,12 @@ func (s *Server) subnetVerdict(ctx context.Context, name string, config map[stri
 }
 
 // subnetCheckGet answers checkSubnets of another member: GET /internal/networks/subnet-check?name=NAME&KEY=VALUE.
-func (s *Server) subnetCheckGet(c *call) (reply, error) {
+func (s *Server) subnetCheckGet(c *call, _ peer.None) (subnetVerdict, error) {
 	config := map[string]string{}
 	for _, key := range subnetKeys {
 		config[key] = c.param(key)
 	}
-	return reply{metadata: s.subnetVerdict(c.Context(), c.param("name"), config)}, nil
+	return s.subnetVerdict(c.Context(), c.param("name"), config), nil
 }
 
 // checkNewSubnets is checkSubnets for a request that creates a network.
@@ -93,7 +94,7 @@ func (s *Server) checkSubnets(c *call, project, kind, name string, config map[st
 	own := view.MemberName(s.cfg.Store.ID())
 	verdicts := map[string]subnetVerdict{own: s.subnetVerdict(c.Context(), name, config)}
 	if verdicts[own].Refusal == nil {
-		for m, v := range askWithin[subnetVerdict](c.Context(), s, subnetCheckTimeout, s.online(view), pathSubnetCheck+"?"+query.Encode()) {
+		for m, v := range askWithin(c.Context(), s, subnetCheckTimeout, s.online(view), getSubnetVerdict.With("?"+query.Encode())) {
 			verdicts[m.Name] = v
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/peer"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
@@ -272,5 +273,5 @@ func (s *Server) collectLeases(c *call, view *raftstore.View, project, network s
 // remoteLeases returns the leases of the other members that answer.
 func (s *Server) remoteLeases(c *call, view *raftstore.View, project, network string) map[*state.Member][]api.NetworkLease {
 	path := resource("networks", network) + "/leases?project=" + url.QueryEscape(project)
-	return askAll[[]api.NetworkLease](c.Context(), s, s.online(view), path)
+	return askAll(c.Context(), s, s.online(view), peer.Get[[]api.NetworkLease](path))
 }

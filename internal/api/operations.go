@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/peer"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/operations"
 	"incusd/internal/state"
@@ -59,7 +60,7 @@ func (s *Server) operationsGet(c *call) (reply, error) {
 	if scope.all {
 		query = "all-projects=true"
 	}
-	for _, theirs := range askAll[byStatus](c.Context(), s, s.online(view), "/1.0/operations?recursion=1&"+query) {
+	for _, theirs := range askAll(c.Context(), s, s.online(view), peer.Get[byStatus]("/1.0/operations?recursion=1&"+query)) {
 		for _, ops := range theirs {
 			for _, op := range ops {
 				if c.caller.mayFollowOther(op) && (c.caller.admin() || scope.includes(projectOf(op))) {
@@ -137,7 +138,7 @@ func (s *Server) findOperation(c *call) (found, *raftstore.View, error) {
 	}
 	for _, limit := range []time.Duration{askTimeout, busyMemberTimeout} {
 		begun := time.Now()
-		for m, op := range askWithin[api.Operation](c.Context(), s, limit, s.online(view), operationURL(id)) {
+		for m, op := range askWithin(c.Context(), s, limit, s.online(view), peer.Get[api.Operation](operationURL(id))) {
 			if c.caller.mayFollowOther(op) {
 				return found{at: m}, view, nil
 			}
@@ -272,7 +273,7 @@ func waited(op api.Operation, lost bool) ([]byte, error) {
 	if lost {
 		refusal := api.AsError(notAnyMore())
 		body := api.Response{Type: api.ErrorResponse, Code: refusal.Status(), Error: refusal.Message}
-		return encode(body, api.ErrorMetadata{Reason: refusal.Reason, Hint: refusal.NextStep()})
+		return encode(body, refusal.Metadata())
 	}
 	return encode(api.Response{Type: api.SyncResponse, Status: api.Success.String(), StatusCode: int(api.Success)}, op)
 }

@@ -11,12 +11,14 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/peer"
 	"incusd/internal/state"
 )
 
+// applyProfile is where a member applies a changed profile to its running containers.
+var applyProfile = peer.Get[map[string]string]("/internal/instances/adapt")
+
 const (
-	// pathApplyProfile is where a member applies a changed profile to its running containers.
-	pathApplyProfile = "/internal/instances/adapt"
 	// applyProfileTimeout is how long the client waits for that. The work continues afterwards.
 	applyProfileTimeout = 40 * time.Second
 )
@@ -46,7 +48,7 @@ func (s *Server) applyProfile(c *call, project, profile string) error {
 	})
 	others := slices.DeleteFunc(s.online(view), func(m *state.Member) bool { return !owners[m.ID] })
 	query := url.Values{"project": {owner}, "profile": {profile}}
-	answers := askWithin[map[string]string](ctx, s, applyProfileTimeout, others, pathApplyProfile+"?"+query.Encode())
+	answers := askWithin(ctx, s, applyProfileTimeout, others, applyProfile.With("?"+query.Encode()))
 	here.Wait()
 	if err != nil {
 		return err
@@ -68,7 +70,6 @@ func (s *Server) applyProfile(c *call, project, profile string) error {
 }
 
 // applyProfileGet applies a profile to this member's running containers: GET /internal/instances/adapt.
-func (s *Server) applyProfileGet(c *call) (reply, error) {
-	failed, err := s.cfg.Instances.ApplyProfile(c.Context(), c.param("project"), c.param("profile"))
-	return reply{metadata: failed}, err
+func (s *Server) applyProfileGet(c *call, _ peer.None) (map[string]string, error) {
+	return s.cfg.Instances.ApplyProfile(c.Context(), c.param("project"), c.param("profile"))
 }

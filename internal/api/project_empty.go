@@ -9,7 +9,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"incusd/api"
-	"incusd/internal/peer"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances"
@@ -49,7 +48,7 @@ func (s *Server) removeInstance(ctx context.Context, c *call, view *raftstore.Vi
 	case isHere:
 		err = s.setState(ctx, view, i, kill, c.caller.requestor())
 	default:
-		err = s.letDo(ctx, c, m, http.MethodPut, api.InProject(path+"/state", i.Project), kill)
+		err = s.runRemotely(ctx, c, m, http.MethodPut, api.InProject(path+"/state", i.Project), kill)
 	}
 	if err != nil && !errors.Is(err, api.NotFound) {
 		return err
@@ -60,29 +59,10 @@ func (s *Server) removeInstance(ctx context.Context, c *call, view *raftstore.Vi
 			err = task(ctx, nil)
 		}
 	} else {
-		err = s.letDo(ctx, c, m, http.MethodDelete, i.URL(), nil)
+		err = s.runRemotely(ctx, c, m, http.MethodDelete, i.URL(), nil)
 	}
 	if errors.Is(err, api.NotFound) { // an ephemeral one is deleted when it stops
 		return nil
-	}
-	return err
-}
-
-// letDo lets another member do something for the caller, and waits for the end of its operation.
-func (s *Server) letDo(ctx context.Context, c *call, m *state.Member, method, path string, body any) error {
-	var op api.Operation
-	err := peer.Do(ctx, s.cfg.Peer(m), peer.Call{Method: method, Address: m.Address, Path: path, Agent: peer.Agent, Header: c.behalf(), Body: body}, &op)
-	if err == nil {
-		err = peer.Do(ctx, s.cfg.Peer(m), peer.Call{Method: http.MethodGet, Address: m.Address, Path: operationURL(op.ID) + "/wait", Agent: peer.Agent}, &op)
-	}
-	var silent *peer.ConnectionError
-	switch reason, _ := op.Metadata["reason"].(string); {
-	case errors.As(err, &silent):
-		return unreachable(m, silent.Err)
-	case err == nil && reason != "":
-		return api.Errorf(api.Reason(reason), "%s", op.Err)
-	case err == nil && op.Err != "":
-		return errors.New(op.Err)
 	}
 	return err
 }

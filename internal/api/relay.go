@@ -2,8 +2,6 @@ package api
 
 import (
 	"context"
-	"log/slog"
-	"net/http"
 	"sync"
 	"time"
 
@@ -11,9 +9,10 @@ import (
 	"incusd/internal/peer"
 )
 
+// relayEvents receives the events that are not in the replicated log.
+var relayEvents = peer.Post[[]api.Event, peer.None]("/internal/cluster/events")
+
 const (
-	// pathEvents receives the events that are not in the replicated log.
-	pathEvents = "/internal/cluster/events"
 	// relayTimeout bounds how long an unresponsive member delays later events.
 	relayTimeout = 2 * time.Second
 	// relayQueue is how many events may wait. Further events are dropped.
@@ -70,26 +69,13 @@ func (s *Server) broadcastEvents(batch []api.Event) {
 	}
 	ctx, cancel := context.WithTimeout(s.closing, relayTimeout)
 	defer cancel()
-	var wg sync.WaitGroup
-	for _, m := range s.online(view) {
-		wg.Go(func() {
-			call := peer.Call{Method: http.MethodPost, Address: m.Address, Path: pathEvents, Agent: peer.Agent, Body: batch}
-			if err := peer.Do(ctx, s.cfg.Peer(m), call, nil); err != nil {
-				s.cfg.Log.Debug("cannot relay events to member", slog.String("member", m.Name), slog.Any("err", err))
-			}
-		})
-	}
-	wg.Wait()
+	relayEvents.CallAll(ctx, s.cfg.Peer, s.online(view), batch)
 }
 
-// eventsPost publishes events of another member here: POST /internal/cluster/events.
-func (s *Server) eventsPost(c *call) (reply, error) {
-	batch, err := decode[[]api.Event](c)
-	if err != nil {
-		return reply{}, err
-	}
+// eventsPost publishes events of another member here.
+func (s *Server) eventsPost(_ *call, batch []api.Event) (peer.None, error) {
 	for _, e := range batch {
 		s.cfg.Events.Publish(e)
 	}
-	return empty, nil
+	return peer.None{}, nil
 }

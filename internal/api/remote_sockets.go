@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/peer"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/operations"
 	"incusd/internal/state"
@@ -95,7 +96,7 @@ func (s *Server) anySocket(c *call) (reply, error) {
 	if !s.limits.attempt(&c.caller) {
 		return reply{}, api.Errorf(api.TooMany, "Too many connection attempts")
 	}
-	for m := range askAll[api.Operation](c.Context(), s, s.online(view), operationURL(id)) {
+	for m := range askAll(c.Context(), s, s.online(view), peer.Get[api.Operation](operationURL(id))) {
 		return s.lasting(c, s.socketProxy(c, m).ServeHTTP), nil
 	}
 	return reply{}, api.NotAuthorized

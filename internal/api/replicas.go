@@ -4,12 +4,10 @@ import (
 	"cmp"
 	"context"
 	"io"
-	"net/http"
 	"slices"
 	"time"
 
 	"incusd/api"
-	"incusd/internal/peer"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/operations"
 	"incusd/internal/state"
@@ -207,9 +205,7 @@ func (s *Server) answers(ctx context.Context, view *raftstore.View, id string) b
 	if !ok || m.Offline || m.Fenced > 0 {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, ownerProbeTimeout)
-	defer cancel()
-	return id == s.cfg.Store.ID() || peer.Do(ctx, s.cfg.Peer(m), peer.Call{Method: http.MethodGet, Address: m.Address, Path: "/", Agent: peer.Agent}, nil) == nil
+	return s.responds(ctx, m, ownerProbeTimeout)
 }
 
 // replicaRound receives a round of replication: POST /internal/replication/round.

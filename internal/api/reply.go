@@ -127,7 +127,7 @@ func writeError(w http.ResponseWriter, err error) error {
 	refusal := refusalOf(err)
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	body := api.Response{Type: api.ErrorResponse, Code: refusal.Status(), Error: refusal.Message}
-	metadata := api.ErrorMetadata{Reason: refusal.Reason, Hint: refusal.NextStep()}
+	metadata := refusal.Metadata()
 	var many interface{ Problems() []api.Error }
 	if errors.As(err, &many) {
 		metadata.Problems = many.Problems()

@@ -7,14 +7,15 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/peer"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
 	"incusd/internal/workload/volumes"
 )
 
-// pathVolumeStates is where a member says how full its volumes on a pool are, or one of them.
-const pathVolumeStates = "/internal/volumes/states"
+// getVolumeStates is where a member says how full its volumes on a pool are, or one of them.
+var getVolumeStates = peer.Get[map[string]*api.StorageVolumeState]("/internal/volumes/states")
 
 // volumeStateGet says how full a volume is: GET /1.0/storage-pools/NAME/volumes/custom/VOLUME/state. The member that has
 // the volume answers.
@@ -52,7 +53,7 @@ func (s *Server) volumeStates(ctx context.Context, view *raftstore.View, rows []
 		all = s.ownVolumeStates(ctx, pool, only)
 	}
 	query := url.Values{"pool": {pool}, "id": {only}}
-	for _, theirs := range askWithin[map[string]*api.StorageVolumeState](ctx, s, stateTimeout, having, pathVolumeStates+"?"+query.Encode()) {
+	for _, theirs := range askWithin(ctx, s, stateTimeout, having, getVolumeStates.With("?"+query.Encode())) {
 		maps.Copy(all, theirs)
 	}
 	return all
@@ -70,8 +71,8 @@ func (s *Server) ownVolumeStates(ctx context.Context, pool, only string) map[str
 }
 
 // volumeStatesGet says to another member how full the volumes of this one are: GET /internal/volumes/states.
-func (s *Server) volumeStatesGet(c *call) (reply, error) {
-	return reply{metadata: s.ownVolumeStates(c.Context(), c.param("pool"), c.param("id"))}, nil
+func (s *Server) volumeStatesGet(c *call, _ peer.None) (map[string]*api.StorageVolumeState, error) {
+	return s.ownVolumeStates(c.Context(), c.param("pool"), c.param("id")), nil
 }
 
 func fullVolume(view *raftstore.View, row *state.Entity, v api.StorageVolume, now *api.StorageVolumeState) api.StorageVolumeFull {

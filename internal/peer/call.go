@@ -125,8 +125,6 @@ func request(ctx context.Context, call Call) (*http.Request, error) {
 // refusalOf reads an error envelope. If the other side gives no reason code, the reason is api.Internal.
 func refusalOf(envelope api.Response) *api.Error {
 	var meta api.ErrorMetadata
-	if err := json.Unmarshal(envelope.Metadata, &meta); err != nil || meta.Reason == "" {
-		meta.Reason = api.Internal
-	}
-	return &api.Error{Reason: meta.Reason, Message: envelope.Error, Hint: meta.Hint, Code: envelope.Code}
+	_ = json.Unmarshal(envelope.Metadata, &meta) // they may be missing
+	return meta.ToError(envelope.Error, envelope.Code)
 }

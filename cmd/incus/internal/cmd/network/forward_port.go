@@ -39,7 +39,7 @@ func portAddCommand(r *forwardResource, network *string) *cobra.Command {
 				return append(ports, port), nil
 			}
 			err := changePorts(ctx, r, c, address, add)
-			if !isMissingForward(err) {
+			if !errors.Is(err, api.ForwardNotFound) {
 				return err
 			}
 			if !create {
@@ -60,11 +60,6 @@ func portAddCommand(r *forwardResource, network *string) *cobra.Command {
 	cmd.Flags().StringVar(&port.Description, "description", "", "Set the description of the ports to `TEXT`")
 	cmd.Flags().BoolVar(&create, "create", false, "Create the forward if it does not exist")
 	return cmd
-}
-
-// isMissingForward reports whether a GET has found the network, but not the forward. Only the protocol's text tells them apart.
-func isMissingForward(err error) bool {
-	return errors.Is(err, api.NotFound) && api.AsError(err).Message == "Network forward not found"
 }
 
 func portRemoveCommand(r *forwardResource) *cobra.Command {

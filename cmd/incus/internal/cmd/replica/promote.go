@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 	"time"
 
@@ -70,7 +69,11 @@ func promote(ctx context.Context, a *cli.App, c *client.Client, name string, fla
 // isOwnerUnreachable reports whether a switchover has failed because its request could not be forwarded. The leader declares a
 // member offline only after a while.
 func isOwnerUnreachable(err error, r *api.Replica) bool {
-	return errors.Is(err, api.MemberOffline) && strings.Contains(api.AsError(err).Message, strconv.Quote(r.Owner))
+	if errors.Is(err, api.NotForwarded) {
+		return true
+	}
+	// Release 0.3.0 sends no detail.
+	return errors.Is(err, api.MemberOffline) && strings.HasPrefix(api.AsError(err).Message, fmt.Sprintf("Cluster member %q is ", r.Owner))
 }
 
 func takeOver(ctx context.Context, a *cli.App, c *client.Client, r *api.Replica, flags promoteFlags) error {

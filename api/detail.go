@@ -1,0 +1,64 @@
+package api
+
+import "strings"
+
+// A Detail tells apart errors that share a Reason, because released clients expect that Reason. It is an error, so
+// errors.Is(err, api.InstanceBusy) finds it through any wrapping.
+type Detail string
+
+// The details that errors can have.
+const (
+	InstanceBusy      Detail = "instance_busy"      // another operation is running on the instance
+	InstancesFailed   Detail = "instances_failed"   // a bulk request has failed; the message has a line for each instance
+	ExitedDuringMove  Detail = "exited_during_move" // the container has shut down or rebooted by itself
+	MemberHasData     Detail = "member_has_data"    // the member still owns instances or custom volumes
+	MembersUndefined  Detail = "members_undefined"  // members lack the first step of the creation of a pool or network
+	ForwardNotFound   Detail = "forward_not_found"  // the network exists, but has no such forward
+	SubnetCaptures    Detail = "subnet_captures"    // a subnet would take over the route to an address that the host needs
+	NameUnresolved    Detail = "name_unresolved"    // the host name in a member's address cannot be resolved
+	RemoteUnreachable Detail = "remote_unreachable" // a copy between servers could not connect to the other server
+	NotForwarded      Detail = "not_forwarded"      // the member that must answer the request does not respond
+)
+
+// legacyDetails recognizes the errors of Incus and of releases before 0.4.0, which send no detail. An empty reason matches all.
+var legacyDetails = map[Detail]struct {
+	reason Reason
+	texts  []string
+}{
+	InstanceBusy:      {Conflict, []string{"Instance is busy"}},
+	InstancesFailed:   {"", []string{"The following instances failed to update state:"}},
+	ExitedDuringMove:  {Conflict, []string{"has shut down or rebooted during its move"}},
+	MemberHasData:     {InUse, []string{"Node still has the following"}},
+	MembersUndefined:  {BadRequest, []string{" not pending on any node ", " not defined on nodes: "}},
+	ForwardNotFound:   {NotFound, []string{"Network forward not found"}},
+	SubnetCaptures:    {"", []string{"would take over the route to"}},
+	NameUnresolved:    {"", []string{"name resolution failed"}},
+	RemoteUnreachable: {"", []string{"Unable to connect to"}},
+}
+
+func (d Detail) Error() string { return string(d) }
+
+// WithDetail returns a copy of e with that detail.
+func (e *Error) WithDetail(detail Detail) *Error {
+	c := *e
+	c.Detail = detail
+	return &c
+}
+
+// Is reports whether target is the Detail of e.
+func (e *Error) Is(target error) bool {
+	detail, ok := target.(Detail)
+	if !ok || e.Detail != "" {
+		return ok && e.Detail == detail
+	}
+	legacy := legacyDetails[detail]
+	if legacy.reason != "" && legacy.reason != e.Reason {
+		return false
+	}
+	for _, text := range legacy.texts {
+		if strings.Contains(e.Message, text) {
+			return true
+		}
+	}
+	return false
+}
