@@ -18,7 +18,7 @@ type absence struct {
 	in func(*Server, *call) (*raftstore.View, error)
 	// one is what Incus calls one of them when it is not found.
 	one string
-	// refusal says that none can be made, and hint what to do instead.
+	// refusal says that none can be created, and hint what to do instead.
 	refusal, hint string
 }
 

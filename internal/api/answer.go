@@ -32,7 +32,7 @@ type answer struct {
 	to     *steadyWriter
 	status int
 	held   []byte
-	// begun is true when part of a large answer was sent. After that the answer can only be completed or cut off.
+	// begun is true when part of a large answer was sent. After that the answer can only be completed or truncated.
 	begun bool
 	// enter is called before the first part is sent, and may refuse.
 	enter func() error
@@ -95,20 +95,20 @@ func (w *steadyWriter) Write(p []byte) (written int, err error) {
 // Unwrap gives http.ResponseController the writer below.
 func (w *steadyWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-func (s *Server) steadily(w http.ResponseWriter) *steadyWriter {
+func (s *Server) withWriteDeadlines(w http.ResponseWriter) *steadyWriter {
 	return &steadyWriter{ResponseWriter: w, more: func() { s.limitAnswer(w) }}
 }
 
-// A cutOff is the failure of an answer that was sent in part.
-type cutOff struct{ error }
+// A truncatedError is the failure of an answer that was sent in part.
+type truncatedError struct{ error }
 
-func (c cutOff) Unwrap() error { return c.error }
+func (c truncatedError) Unwrap() error { return c.error }
 
 // errTooManyLarge says that the allowed number of large answers is on its way already.
 var errTooManyLarge = errors.New("too many concurrent large responses")
 
 // send writes an envelope while it encodes it. If a large answer has to wait for others, it holds nothing in memory
-// meanwhile: send encodes it again when its turn has come. A cutOff error says that part of the answer was sent.
+// meanwhile: send encodes it again when its turn has come. A truncatedError error says that part of the answer was sent.
 // After any other error nothing was sent.
 func (s *Server) send(w http.ResponseWriter, r *http.Request, status int, body api.Response, metadata any) error {
 	w.Header().Set("Content-Type", "application/json")
@@ -119,7 +119,7 @@ func (s *Server) send(w http.ResponseWriter, r *http.Request, status int, body a
 		}
 	}()
 	for {
-		a := &answer{to: s.steadily(w), status: status, enter: func() error {
+		a := &answer{to: s.withWriteDeadlines(w), status: status, enter: func() error {
 			if entered = entered || concurrencyLimiter.enter(source); !entered {
 				return errTooManyLarge
 			}
@@ -131,7 +131,7 @@ func (s *Server) send(w http.ResponseWriter, r *http.Request, status int, body a
 		}
 		switch {
 		case a.begun && err != nil:
-			return cutOff{err}
+			return truncatedError{err}
 		case !errors.Is(err, errTooManyLarge):
 			return err
 		}

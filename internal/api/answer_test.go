@@ -99,7 +99,7 @@ func TestUnreadListIsNotInMemory(t *testing.T) {
 	if _, err := io.WriteString(conn, "GET / HTTP/1.1\r\nHost: x\r\n\r\n"); err != nil {
 		t.Fatal(err)
 	}
-	if err := <-ended; !errors.Is(err, os.ErrDeadlineExceeded) || !errors.As(err, new(cutOff)) {
+	if err := <-ended; !errors.Is(err, os.ErrDeadlineExceeded) || !errors.As(err, new(truncatedError)) {
 		t.Errorf("got %v", err)
 	}
 	if made > 100 { // as many as fit into the buffers of both sockets, and one more

@@ -24,7 +24,7 @@ func (s *Server) recorded(route *Route, c *call, answer func() (reply, error)) (
 	}
 	record := s.cfg.Audit.Begin(s.auditEntry(view, route, c))
 	c.caller.record = record
-	if route.Scope == lengthy || route.Scope == streaming {
+	if route.Scope == provisioning || route.Scope == streaming {
 		record.HasSteps()
 	}
 	rep, err := answer()

@@ -120,12 +120,12 @@ func TestAuthorityVouchesForClientsIfItMay(t *testing.T) {
 	}
 	c := caller{kind: Client, certificate: client, fingerprint: trust.Fingerprint(client), authority: b.server.cfg.Authority}
 	forwarded := caller{kind: Client, certificate: b.certificate("node2"), fingerprint: trust.Fingerprint(b.certificate("node2")), forwarded: true, vouched: true, protocol: protocolTLS}
-	if !c.staysAs(b.store.Local(), b.clock) || !forwarded.staysAs(b.store.Local(), b.clock) {
+	if !c.isStillAuthorized(b.store.Local(), b.clock) || !forwarded.isStillAuthorized(b.store.Local(), b.clock) {
 		t.Error("rights are lost")
 	}
 	set("false")
 	b.wantKind("no longer", client, Untrusted)
-	if c.staysAs(b.store.Local(), b.clock) || forwarded.staysAs(b.store.Local(), b.clock) {
+	if c.isStillAuthorized(b.store.Local(), b.clock) || forwarded.isStillAuthorized(b.store.Local(), b.clock) {
 		t.Error("rights are kept")
 	}
 	if got := b.kindOf(b.certificate("node2"), onBehalf); got == Client {

@@ -189,7 +189,7 @@ func backupRequest(c *call, p backupParent) (backups.Request, error) {
 // streamExport responds with an archive. A failure after its first byte goes into a trailer if the client reads those. For
 // any other client it aborts the response, whose orderly end would look like a success.
 func (s *Server) streamExport(c *call, p backupParent, export *backups.Export) reply {
-	return s.lasting(c, func(w http.ResponseWriter, r *http.Request) {
+	return s.streamReply(c, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", binaryType)
 		readsTrailers := strings.EqualFold(r.Header.Get("TE"), "trailers")
 		if readsTrailers {
@@ -199,13 +199,13 @@ func (s *Server) streamExport(c *call, p backupParent, export *backups.Export) r
 		err := export.Stream(r.Context(), body)
 		if body.stop(); err == nil {
 			w.Header().Set(api.OutcomeTrailer, api.OutcomeComplete)
-			s.announce(c, p.Project, p.event(p.url("/backups"), "retrieved", nil))
+			s.emitEvent(c, p.Project, p.event(p.url("/backups"), "retrieved", nil))
 			return
 		}
 		c.caller.record.End(reasonOf(err))
 		if !body.begun {
 			w.Header().Del("Trailer")
-			s.fail(w, r, c.caller.maskPlaces(err))
+			s.fail(w, r, c.caller.maskHostPaths(err))
 			return
 		}
 		s.cfg.Log.Warn("export was interrupted", "path", r.URL.Path, "project", p.Project, "err", err)
@@ -213,7 +213,7 @@ func (s *Server) streamExport(c *call, p backupParent, export *backups.Export) r
 			panic(http.ErrAbortHandler)
 		}
 		s.limitAnswer(w)
-		w.Header().Set(api.OutcomeTrailer, encodeOutcome(c.caller.maskPlaces(err)))
+		w.Header().Set(api.OutcomeTrailer, encodeOutcome(c.caller.maskHostPaths(err)))
 	})
 }
 
@@ -237,7 +237,7 @@ func (s *Server) runBackupOperation(c *call, p backupParent, b backups.Stored, d
 	return begun(s.cfg.Operations.RunIn(cmp.Or(c.param("project"), defaultName), description, resources, false, func(ctx context.Context, op *operations.Op) error {
 		err := task(ctx, func(text string) { op.SetMetadata(map[string]any{"create_backup_progress": text}) })
 		if err == nil {
-			s.announce(c, p.Project, p.event(p.backupURL(b), event, details))
+			s.emitEvent(c, p.Project, p.event(p.backupURL(b), event, details))
 		}
 		return err
 	}))
@@ -284,15 +284,15 @@ func (s *Server) storedBackupExport(c *call, _ *raftstore.View, p backupParent) 
 	if err != nil {
 		return reply{}, err
 	}
-	return s.lasting(c, func(w http.ResponseWriter, r *http.Request) {
+	return s.streamReply(c, func(w http.ResponseWriter, r *http.Request) {
 		file, err := s.cfg.StoredBackups.Open(r.Context(), b)
 		if err != nil {
 			c.caller.record.End(reasonOf(err))
-			s.fail(w, r, c.caller.maskPlaces(err))
+			s.fail(w, r, c.caller.maskHostPaths(err))
 			return
 		}
 		defer file.Close()
-		s.announce(c, p.Project, p.event(p.backupURL(b), "retrieved", nil))
+		s.emitEvent(c, p.Project, p.event(p.backupURL(b), "retrieved", nil))
 		w.Header().Set("Content-Type", binaryType)
 		body := newTransferWriter(r.Context(), w)
 		defer body.stop()

@@ -30,7 +30,7 @@ type bearer struct {
 	until time.Time
 }
 
-// byBearer gives the caller the rights of the client that signed the bearer token: a token names a trusted
+// byBearer gives the caller the permissions of the client that signed the bearer token: a token names a trusted
 // certificate, and is signed with its key. If the token is not valid, the caller keeps the identity that the
 // connection shows. The same happens when the caller's source has sent too many tokens with a false signature.
 func (s *Server) byBearer(ctx context.Context, c *caller, text string) {

@@ -16,7 +16,7 @@ import (
 func (s *Server) routeUI(router *mux.Router) {
 	files, there := webui.Handler(s.cfg.UI), http.RedirectHandler(webui.Path, http.StatusFound)
 	router.PathPrefix(webui.Path).Handler(s.counted(webui.Path, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		files.ServeHTTP(s.steadily(w), r)
+		files.ServeHTTP(s.withWriteDeadlines(w), r)
 	})))
 	router.Path(strings.TrimSuffix(webui.Path, "/")).Handler(there)
 	router.Path("/").MatcherFunc(func(r *http.Request, _ *mux.RouteMatch) bool { return wantsPage(r) }).Handler(there)
@@ -27,9 +27,9 @@ func wantsPage(r *http.Request) bool {
 	return strings.Contains(r.UserAgent(), "Gecko") && strings.Contains(r.Header.Get("Accept"), "text/html")
 }
 
-// defuse keeps a browser from running an answer of the API. The answer may be a file that a tenant has written, and the
-// browser may have the rights of an administrator.
-func defuse(w http.ResponseWriter, r *http.Request) {
+// forbidActiveContent keeps a browser from running an answer of the API. The answer may be a file that a tenant has written, and the
+// browser may have the permissions of an administrator.
+func forbidActiveContent(w http.ResponseWriter, r *http.Request) {
 	if strings.Contains(r.Header.Get("Accept"), "text/html") {
 		w.Header().Set("Content-Security-Policy", "default-src 'none'; sandbox allow-downloads")
 	}

@@ -59,7 +59,7 @@ type caller struct {
 	certificate *x509.Certificate
 	fingerprint string
 	// bearer is set if a bearer token identifies the caller, and not the connection's certificate. The token does not
-	// prove that the caller has the key, so a thief gets no more than the token's own rights.
+	// prove that the caller has the key, so a thief gets no more than the token's own permissions.
 	bearer *bearer
 	// projects are the only ones that a restricted client may use.
 	projects []string
@@ -67,10 +67,10 @@ type caller struct {
 	authority *trust.Authority
 	// vouched is true for a client that is trusted only because the authority has signed its certificate.
 	vouched bool
-	// forwarded is true when another member forwards the request. told is then when the original caller's certificate
+	// forwarded is true when another member forwards the request. originExpiry is then when the original caller's certificate
 	// or token expires; zero if that is not known.
-	forwarded bool
-	told      time.Time
+	forwarded    bool
+	originExpiry time.Time
 	// removed is the refusal for a server that was a member; nil for all others.
 	removed *api.Error
 	// notification is true when a member asks only for this member's own part of an answer.
@@ -104,16 +104,16 @@ func (c *caller) requestor() *api.EventRequestor {
 	if c.protocol == protocolUnix {
 		address = "@" // Incus writes this for the other end of a unix socket
 	}
-	return &api.EventRequestor{Username: c.username, Protocol: c.toldProtocol(), Address: address, Standing: standing, AuditID: c.record.ID()}
+	return &api.EventRequestor{Username: c.username, Protocol: c.reportedProtocol(), Address: address, Standing: standing, AuditID: c.record.ID()}
 }
 
 // identity tells callers apart, also those that another member passes on.
-func (c *caller) identity() string { return c.username + " " + c.toldProtocol() }
+func (c *caller) identity() string { return c.username + " " + c.reportedProtocol() }
 
 // until returns when the first of the caller's certificates or its bearer token expires. It is zero for callers who
 // have shown none, and for members, whose certificates count whatever their dates are.
 func (c *caller) until() time.Time {
-	ends := []time.Time{c.told}
+	ends := []time.Time{c.originExpiry}
 	if c.certificate != nil && c.kind != Member && !c.forwarded {
 		ends = append(ends, c.certificate.NotAfter)
 	}
@@ -169,7 +169,7 @@ func (s *Server) authenticate(r *http.Request, listener ListenerKind) (caller, e
 // such questions; beyond the limit a caller stays an untrusted client.
 func (s *Server) recognize(ctx context.Context, c *caller) {
 	now, view := s.cfg.Now(), s.cfg.Store.Local()
-	if !c.inForce(view, now) {
+	if !c.isValidAt(view, now) {
 		return
 	}
 	if view != nil && c.identify(view, now) {
@@ -185,10 +185,10 @@ func (s *Server) recognize(ctx context.Context, c *caller) {
 	}
 }
 
-// inForce reports whether the caller's certificate counts at the time now. The certificate of a member counts
+// isValidAt reports whether the caller's certificate counts at the time now. The certificate of a member counts
 // whatever its dates are. A member is known by its key, also to the replicated store, and a wrong clock must not
 // divide a cluster.
-func (c *caller) inForce(view *raftstore.View, now time.Time) bool {
+func (c *caller) isValidAt(view *raftstore.View, now time.Time) bool {
 	if view != nil {
 		if m, ok := view.MemberByFingerprint(c.fingerprint); ok && m.State == state.MemberActive {
 			return true
@@ -234,10 +234,10 @@ func trustsAuthority(view *raftstore.View) bool {
 	return config.GetBool(view.ConfigOf(key), key)
 }
 
-// staysAs reports whether view still gives the caller all the rights that it had; it may have got more. A process on
-// the unix socket is judged only when it makes a request. For a forwarded request, both the member that forwards and
+// isStillAuthorized reports whether view still gives the caller all the permissions that it had; it may have got more. A process on
+// the unix socket is authorized only when it makes a request. For a forwarded request, both the member that forwards and
 // the original caller are checked.
-func (c *caller) staysAs(view *raftstore.View, now time.Time) bool {
+func (c *caller) isStillAuthorized(view *raftstore.View, now time.Time) bool {
 	if c.kind == UnixSocket {
 		return true
 	}
@@ -248,19 +248,19 @@ func (c *caller) staysAs(view *raftstore.View, now time.Time) bool {
 	if c.bearer != nil {
 		again = caller{certificate: c.bearer.certificate, fingerprint: c.username, authority: c.authority}
 	}
-	if !again.inForce(view, now) || !again.identify(view, now) {
+	if !again.isValidAt(view, now) || !again.identify(view, now) {
 		return false
 	}
 	if c.forwarded {
-		return again.kind == Member && c.forwardedStaysAs(view, now)
+		return again.kind == Member && c.originIsStillAuthorized(view, now)
 	}
 	return again.covers(c)
 }
 
-// forwardedStaysAs is staysAs for the original caller of a forwarded request.
-func (c *caller) forwardedStaysAs(view *raftstore.View, now time.Time) bool {
+// originIsStillAuthorized is isStillAuthorized for the original caller of a forwarded request.
+func (c *caller) originIsStillAuthorized(view *raftstore.View, now time.Time) bool {
 	if c.protocol != protocolTLS {
-		return true // only the other member can judge a process or member there
+		return true // only the other member can authorize a process or member there
 	}
 	cert, ok := view.Certificate(c.username)
 	if !ok {
@@ -276,28 +276,28 @@ func (c *caller) covers(other *caller) bool {
 	return c.admin() || c.kind == other.kind && !slices.ContainsFunc(other.projects, lost)
 }
 
-// stillMayKnow refuses an answer if the caller has lost rights while the handler worked. The caller was identified by
+// reauthorize refuses an answer if the caller has lost permissions while the handler worked. The caller was identified by
 // what this member knew when the call began. The handler may have read a newer state, in which the caller's objects
 // belong to somebody else. By the time of this check, this member's own copy is at least as new as everything that
 // the handler has read.
 //
 // The replicated store authorizes changes itself (see state/authorize.go), and a change may have been about the caller's own
-// rights. So of the answers to changes only refusals are checked, because a refusal tells about the state.
-func (s *Server) stillMayKnow(c *call, failure error) error {
+// permissions. So of the answers to changes only refusals are checked, because a refusal tells about the state.
+func (s *Server) reauthorize(c *call, failure error) error {
 	reads := c.Method == http.MethodGet || c.Method == http.MethodHead
 	if c.caller.kind == Untrusted || !reads && (failure == nil || refusalOf(failure).Status() >= http.StatusInternalServerError) {
 		return nil
 	}
 	view := s.cfg.Store.Local()
-	if view == nil || !c.caller.vouched && view.WatchMembers() == c.caller.since || c.caller.staysAs(view, s.cfg.Now()) {
+	if view == nil || !c.caller.vouched && view.WatchMembers() == c.caller.since || c.caller.isStillAuthorized(view, s.cfg.Now()) {
 		return nil // mostly nothing has changed, and then nothing must be looked up
 	}
-	return notAnyMore()
+	return errRevoked()
 }
 
-// hasMoreRights checks, before a restricted client is refused, whether another member has given it more rights a
+// hasGainedPermissions checks, before a restricted client is refused, whether another member has given it more permissions a
 // moment ago. If so, it updates the caller and returns true, and the call is worth a second attempt.
-func (s *Server) hasMoreRights(ctx context.Context, c *caller) bool {
+func (s *Server) hasGainedPermissions(ctx context.Context, c *caller) bool {
 	if c.kind != RestrictedClient {
 		return false
 	}
@@ -317,7 +317,7 @@ func (s *Server) hasMoreRights(ctx context.Context, c *caller) bool {
 	return true
 }
 
-// confirmed wraps a handler whose change is not a command of the replicated store. The store judges the requestor of
+// confirmed wraps a handler whose change is not a command of the replicated store. The store authorizes the requestor of
 // each command; here confirm does it.
 func confirmed(change handler) handler {
 	return func(s *Server, c *call) (reply, error) {
@@ -329,23 +329,23 @@ func confirmed(change handler) handler {
 	}
 }
 
-// confirm refuses a caller who has lost rights in the newest state that can be read. Otherwise the caller could
-// change this machine through a member that has not heard of the loss yet.
+// confirm refuses a caller who has lost permissions in the newest state that can be read. Otherwise the caller could
+// change this host through a member that has not heard of the loss yet.
 func (s *Server) confirm(c *call) error {
 	if c.caller.kind == UnixSocket {
 		return nil
 	}
 	view, err := s.cfg.Store.ReadOrOffline(c.Context())
-	if err == nil && !c.caller.staysAs(view, s.cfg.Now()) {
-		err = notAnyMore()
+	if err == nil && !c.caller.isStillAuthorized(view, s.cfg.Now()) {
+		err = errRevoked()
 	}
 	return err
 }
 
-func notAnyMore() error { return api.Errorf(api.NotAuthorized, "not authorized any more") }
+func errRevoked() error { return api.Errorf(api.NotAuthorized, "not authorized any more") }
 
-// whileTrusted returns a context that ends when the caller loses rights, with api.NotAuthorized as its cause. A
-// untrusted client has no rights to lose. cancel waits until the goroutine that checks has ended.
+// whileTrusted returns a context that ends when the caller loses permissions, with api.NotAuthorized as its cause. A
+// untrusted client has no permissions to lose. cancel waits until the goroutine that checks has ended.
 func (s *Server) whileTrusted(ctx context.Context, c *caller) (_ context.Context, cancel func()) {
 	ctx, end := context.WithCancelCause(ctx)
 	if c.kind&trusted == 0 {
@@ -358,8 +358,8 @@ func (s *Server) whileTrusted(ctx context.Context, c *caller) (_ context.Context
 		defer recheck.Stop()
 		for {
 			view := s.cfg.Store.Local()
-			if !c.staysAs(view, s.cfg.Now()) {
-				end(notAnyMore())
+			if !c.isStillAuthorized(view, s.cfg.Now()) {
+				end(errRevoked())
 				return
 			}
 			select {
@@ -380,8 +380,8 @@ func (c *caller) forwardedAs(cert *state.Certificate, now time.Time) bool {
 	return err == nil && c.authority.Allows(shown, now) && c.client(cert)
 }
 
-// client gives the caller the rights of a trusted certificate that the authority allows. Certificates of type server
-// give no rights here: those of members are in the member rows.
+// client gives the caller the permissions of a trusted certificate that the authority allows. Certificates of type server
+// give no permissions here: those of members are in the member rows.
 func (c *caller) client(cert *state.Certificate) bool {
 	switch cert.Type {
 	case api.CertificateMetrics:
@@ -401,7 +401,7 @@ func (c *caller) client(cert *state.Certificate) bool {
 	return true
 }
 
-// onBehalf replaces c by the original caller, if a member forwards the request. The member has judged that caller
+// onBehalf replaces c by the original caller, if a member forwards the request. The member has authorized that caller
 // already; this one does it again.
 func (s *Server) onBehalf(r *http.Request, c caller) (caller, error) {
 	values := r.Header.Values(headerForwardedProtocol)
@@ -412,10 +412,10 @@ func (s *Server) onBehalf(r *http.Request, c caller) (caller, error) {
 	c.protocol = values[0]
 	c.username = r.Header.Get(headerForwardedUsername)
 	c.address = r.Header.Get(headerForwardedAddress)
-	c.told, _ = time.Parse(time.RFC3339, r.Header.Get(headerForwardedUntil)) // older builds do not send this header
+	c.originExpiry, _ = time.Parse(time.RFC3339, r.Header.Get(headerForwardedUntil)) // older builds do not send this header
 	switch c.protocol {
 	case protocolUnix:
-		c.kind = Client // an administrator of another machine
+		c.kind = Client // an administrator of another host
 		return c, nil
 	case protocolCluster:
 		return c, nil
@@ -426,7 +426,7 @@ func (s *Server) onBehalf(r *http.Request, c caller) (caller, error) {
 			c.kind, c.vouched = Client, true
 			return c, nil
 		}
-		fallthrough // a client that is in the trust store has the rights that are noted there
+		fallthrough // a client that is in the trust store has the permissions that are recorded there
 	case protocolTLS:
 		if cert, ok := s.forwardedClient(r.Context(), c.username); ok && c.forwardedAs(cert, s.cfg.Now()) {
 			return c, nil
@@ -436,8 +436,8 @@ func (s *Server) onBehalf(r *http.Request, c caller) (caller, error) {
 	return c, api.Errorf(api.NotAuthorized, "not authorized")
 }
 
-// toldProtocol returns the protocol as other members and entries of the log are told.
-func (c *caller) toldProtocol() string {
+// reportedProtocol returns the protocol as other members and entries of the log are told.
+func (c *caller) reportedProtocol() string {
 	if c.vouched {
 		return protocolAuthority
 	}

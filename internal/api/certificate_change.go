@@ -113,7 +113,7 @@ func (s *Server) replacement(c *call, text string) (*x509.Certificate, error) {
 	return cert, nil
 }
 
-// mayChange allows a caller who is not an administrator only to replace the certificate itself. Its rights must stay
+// mayChange allows a caller who is not an administrator only to replace the certificate itself. Its permissions must stay
 // the same.
 func (c *caller) mayChange(cert api.Certificate, put api.CertificatePut) error {
 	switch {

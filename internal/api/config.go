@@ -79,7 +79,7 @@ type Config struct {
 	StoredBackups *backups.Store
 	// RemoteCopies copies instances and volumes to and from other clusters.
 	RemoteCopies *remotecopy.Service
-	// Resources describes this machine. StorageDrivers lists the drivers that can make pools on it.
+	// Resources describes this host. StorageDrivers lists the drivers that can create pools on it.
 	Resources      func() (*api.Resources, error)
 	StorageDrivers func() []api.StorageDriverInfo
 	Facts          hardware.Facts
@@ -87,7 +87,7 @@ type Config struct {
 	Peer           peer.Transports
 	// Authority must have signed the certificates of clients; nil if this server has none.
 	Authority *trust.Authority
-	// UI is the folder of a web interface; empty for the daemon's own page.
+	// UI is the directory of a web interface; empty for the daemon's own page.
 	UI string
 	// Activated is what api.ShutdownResult says.
 	Activated bool
@@ -135,7 +135,7 @@ type Members interface {
 	SetWarning(ctx context.Context, id, status string, requestor *api.EventRequestor) error
 	DeleteWarning(ctx context.Context, id string, requestor *api.EventRequestor) error
 	// UpdateCertificate replaces the cluster's certificate by another one, which the present key endorses. RotateKey
-	// makes a new key, which the present one does not endorse.
+	// creates a new key, which the present one does not endorse.
 	UpdateCertificate(ctx context.Context, certPEM, keyPEM string, requestor *api.EventRequestor) error
 	RotateKey(ctx context.Context, requestor *api.EventRequestor) error
 }
@@ -188,7 +188,7 @@ type Daemon interface {
 // writable part. The handler checks If-Match and merges a PATCH there. If the object changes meanwhile, change is
 // called again, and If-Match then fails by itself.
 //
-// The service checks the request, and the replicated command decides. If members must make something, the service
+// The service checks the request, and the replicated command decides. If members must create something, the service
 // waits until all online members have reported, for 45 s at most. Then it returns nil, or api.EntityFailed with the
 // members and their reasons.
 type Entities interface {

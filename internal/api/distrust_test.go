@@ -38,23 +38,23 @@ func TestRightsOfAForwardedCallerAreLookedAtAgain(t *testing.T) {
 	c := caller{kind: RestrictedClient, protocol: protocolTLS, certificate: member, fingerprint: trust.Fingerprint(member), forwarded: true, projects: []string{"default"}}
 	cert := b.trustClient(true, "default")
 	c.username = trust.Fingerprint(cert)
-	if !c.staysAs(b.store.Local(), b.clock) {
+	if !c.isStillAuthorized(b.store.Local(), b.clock) {
 		t.Error("trusted, and not any more")
 	}
 	row, _ := b.store.Local().Certificate(c.username)
 	next := *row
 	next.Projects = nil
 	b.mustPropose(state.KindCertificateUpdate, state.CertificateUpdate{Fingerprint: c.username, Certificate: next})
-	if c.staysAs(b.store.Local(), b.clock) {
+	if c.isStillAuthorized(b.store.Local(), b.clock) {
 		t.Error("it lost its project, and stays")
 	}
 	socket := caller{kind: Client, protocol: protocolUnix, username: "root", certificate: member, fingerprint: trust.Fingerprint(member), forwarded: true}
-	if !socket.staysAs(b.store.Local(), b.clock) {
+	if !socket.isStillAuthorized(b.store.Local(), b.clock) {
 		t.Error("a process of a member is cut off")
 	}
 	socket.certificate = cert
 	socket.fingerprint = trust.Fingerprint(cert)
-	if socket.staysAs(b.store.Local(), b.clock) {
+	if socket.isStillAuthorized(b.store.Local(), b.clock) {
 		t.Error("who asks for it is no member, and it stays")
 	}
 }
@@ -97,14 +97,14 @@ func TestBearersRightsEndWithTheTokenAndWithTheCertificate(t *testing.T) {
 	row := state.Certificate{Fingerprint: client.Fingerprint(), Name: "laptop", Type: api.CertificateClient, PEM: string(client.CertPEM), AddedAt: b.clock.UTC()}
 	b.mustPropose(state.KindCertificateAdd, state.CertificateAdd{Certificate: row})
 	c := caller{kind: Client, protocol: protocolTLS, username: client.Fingerprint(), bearer: &bearer{certificate: client.Cert, until: b.clock.Add(time.Hour)}}
-	if !c.staysAs(b.store.Local(), b.clock) {
+	if !c.isStillAuthorized(b.store.Local(), b.clock) {
 		t.Error("trusted, and not any more")
 	}
-	if c.staysAs(b.store.Local(), b.clock.Add(time.Hour)) {
+	if c.isStillAuthorized(b.store.Local(), b.clock.Add(time.Hour)) {
 		t.Error("its token ended, and it stays")
 	}
 	b.mustPropose(state.KindCertificateRemove, state.CertificateRemove{Fingerprint: client.Fingerprint()})
-	if c.staysAs(b.store.Local(), b.clock) {
+	if c.isStillAuthorized(b.store.Local(), b.clock) {
 		t.Error("its certificate is gone, and it stays")
 	}
 }

@@ -3,7 +3,7 @@
 // It decides who may call what. The routes are a table (route.go): method, path, the kinds of callers that may use
 // the route, which member answers, and a handler. Server does everything that is the same for all calls (server.go):
 //   - refuse requests that a browser sends for a page of another site (browser.go),
-//   - identify the caller (caller.go) and check that the route and its projects allow the call (confine.go),
+//   - identify the caller (caller.go) and check that the route and its projects allow the call (project_authorization.go),
 //   - read the body, within limits of size and time (body.go, limits.go),
 //   - record a change in the audit log (audit.go),
 //   - forward the call to the member that target= names (forward.go),

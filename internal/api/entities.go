@@ -14,7 +14,7 @@ import (
 
 // change reads the body of a PUT or PATCH. It returns a function that makes the new writable part P from an object O:
 // the function refuses if If-Match does not fit the object, and merges a PATCH with the object. tag returns the value
-// from which the object's ETag is made.
+// from which the object's ETag is computed.
 func change[O, P any](c *call, part func(O) P, tag func(O) any) (func(O) (P, error), error) {
 	fields, err := decode[map[string]any](c)
 	if err != nil {

@@ -24,8 +24,8 @@ const (
 	pingInterval = 10 * time.Second
 	// pongTimeout is how long a listener may take to answer a ping: two more pings.
 	pongTimeout = 2 * pingInterval
-	// goodbyeTimeout is how long a listener may take to answer the end of a connection.
-	goodbyeTimeout = time.Second
+	// closeTimeout is how long a listener may take to answer the end of a connection.
+	closeTimeout = time.Second
 	// eventTimeout is how long it may take to write one event.
 	eventTimeout = 5 * time.Second
 )
@@ -170,20 +170,20 @@ func (s *Server) sendEvents(ctx context.Context, conn *websocket.Conn, subscript
 	defer recheck.Stop()
 	for {
 		view := s.cfg.Store.Local()
-		if !listener.staysAs(view, s.cfg.Now()) {
-			return goodbye(conn, hangUp, websocket.StatusPolicyViolation, "not authorized any more")
+		if !listener.isStillAuthorized(view, s.cfg.Now()) {
+			return closeGracefully(conn, hangUp, websocket.StatusPolicyViolation, "not authorized any more")
 		}
 		select {
 		case e, open := <-subscription.C():
 			if !open {
-				return goodbye(conn, hangUp, websocket.StatusPolicyViolation, "too slow: more than 1000 events were queued")
+				return closeGracefully(conn, hangUp, websocket.StatusPolicyViolation, "too slow: more than 1000 events were queued")
 			}
-			if !listener.mayHear(e) {
+			if !listener.mayReceive(e) {
 				continue
 			}
-			// The event may have waited in the queue, and the listener may have lost its rights meanwhile.
-			if !listener.staysAs(s.cfg.Store.Local(), s.cfg.Now()) {
-				return goodbye(conn, hangUp, websocket.StatusPolicyViolation, "not authorized any more")
+			// The event may have waited in the queue, and the listener may have lost its permissions meanwhile.
+			if !listener.isStillAuthorized(s.cfg.Store.Local(), s.cfg.Now()) {
+				return closeGracefully(conn, hangUp, websocket.StatusPolicyViolation, "not authorized any more")
 			}
 			if err := send(ctx, conn, listener.maskEvent(e)); err != nil {
 				return err
@@ -191,17 +191,17 @@ func (s *Server) sendEvents(ctx context.Context, conn *websocket.Conn, subscript
 		case <-view.WatchMembers(): // this also reports changes of certificates
 		case <-recheck.C:
 		case <-s.closing.Done():
-			return goodbye(conn, hangUp, websocket.StatusGoingAway, "Incus is shutting down")
+			return closeGracefully(conn, hangUp, websocket.StatusGoingAway, "Incus is shutting down")
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
 	}
 }
 
-// goodbye tells a listener why the connection ends. If the listener does not answer in time, hangUp ends the
+// closeGracefully tells a listener why the connection ends. If the listener does not answer in time, hangUp ends the
 // connection.
-func goodbye(conn *websocket.Conn, hangUp func(), code websocket.StatusCode, why string) error {
-	deadline := time.AfterFunc(goodbyeTimeout, hangUp)
+func closeGracefully(conn *websocket.Conn, hangUp func(), code websocket.StatusCode, why string) error {
+	deadline := time.AfterFunc(closeTimeout, hangUp)
 	defer deadline.Stop()
 	return conn.Close(code, why)
 }
@@ -235,12 +235,12 @@ func send(ctx context.Context, conn *websocket.Conn, e api.Event) error {
 	return conn.Write(ctx, websocket.MessageText, data)
 }
 
-// mayHear reports whether the caller may get an event. A caller who is not an administrator gets only lifecycle
+// mayReceive reports whether the caller may get an event. A caller who is not an administrator gets only lifecycle
 // events about its projects and about what is in them, and those of operations there. Events of the cluster also carry
 // the name of the default project. So a lifecycle event is sent only if its source can be read and belongs to a project,
 // and that of an operation only if it is no token, whose secret is in it. Streams of
 // commands have secrets, too, but only the client that has begun the command may connect to them.
-func (c *caller) mayHear(e api.Event) bool {
+func (c *caller) mayReceive(e api.Event) bool {
 	if c.admin() {
 		return true
 	}

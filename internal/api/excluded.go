@@ -7,7 +7,7 @@ import (
 	"incusd/api"
 )
 
-// refuseExcluded refuses callers from other machines while this server is excluded from its cluster: it was removed,
+// refuseExcluded refuses callers from other hosts while this server is excluded from its cluster: it was removed,
 // or a recovery has shut it out. A client may know this server as the first address of the cluster. The server would
 // answer from an old state, or would not know the client. Clients that know several addresses try the next one after
 // an error. The header tells them that only this server is the problem.

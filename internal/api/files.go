@@ -36,8 +36,8 @@ const maxLink = 4096
 type fileTree struct {
 	name string
 	open func(ctx context.Context) (io.ReadWriteCloser, error)
-	// tell emits a lifecycle event, such as "file-pushed".
-	tell func(what string, context map[string]any)
+	// emitEvent emits a lifecycle event, such as "file-pushed".
+	emitEvent func(what string, context map[string]any)
 }
 
 // A fileHandler handles a request for the files of an instance or a custom volume of this member.
@@ -47,9 +47,9 @@ type fileHandler func(*Server, *call, fileTree) (reply, error)
 func instanceFiles(handle fileHandler) handler {
 	return confirmed(streamToOwner(quorumOrLocal(func(s *Server, c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
 		return handle(s, c, fileTree{
-			name: i.Name,
-			open: func(ctx context.Context) (io.ReadWriteCloser, error) { return s.cfg.Instances.Files.Open(ctx, i) },
-			tell: func(what string, context map[string]any) { s.tell(c, i, what, context) },
+			name:      i.Name,
+			open:      func(ctx context.Context) (io.ReadWriteCloser, error) { return s.cfg.Instances.Files.Open(ctx, i) },
+			emitEvent: func(what string, context map[string]any) { s.emitInstanceEvent(c, i, what, context) },
 		})
 	})))
 }
@@ -58,9 +58,9 @@ func instanceFiles(handle fileHandler) handler {
 func volumeFiles(handle fileHandler) handler {
 	return confirmed(streamToHome(func(s *Server, c *call, _ *raftstore.View, row *state.Entity) (reply, error) {
 		return handle(s, c, fileTree{
-			name: row.Name,
-			open: func(ctx context.Context) (io.ReadWriteCloser, error) { return s.cfg.Volumes.Files(ctx, row.ID) },
-			tell: func(what string, context map[string]any) { s.tellVolume(c, row, what, context) },
+			name:      row.Name,
+			open:      func(ctx context.Context) (io.ReadWriteCloser, error) { return s.cfg.Volumes.Files(ctx, row.ID) },
+			emitEvent: func(what string, context map[string]any) { s.emitVolumeEvent(c, row, what, context) },
 		})
 	}))
 }
@@ -146,7 +146,7 @@ func (s *Server) fileGet(c *call, tree fileTree) (rep reply, err error) {
 			return reply{}, notFound(err)
 		}
 		slices.Sort(names)
-		tree.tell("file-retrieved", map[string]any{"path": filePath})
+		tree.emitEvent("file-retrieved", map[string]any{"path": filePath})
 		return reply{metadata: names, header: header}, nil
 	case typeSymlink:
 		target, err := files.ReadLink(filePath)
@@ -176,7 +176,7 @@ func (s *Server) fileGet(c *call, tree fileTree) (rep reply, err error) {
 		}
 		http.ServeContent(w, r, "", info.ModTime(), content)
 		if r.Method == http.MethodGet && r.Context().Err() == nil {
-			tree.tell("file-retrieved", map[string]any{"path": filePath})
+			tree.emitEvent("file-retrieved", map[string]any{"path": filePath})
 		}
 		return context.Cause(r.Context())
 	}), nil
@@ -232,7 +232,7 @@ func (s *Server) filePost(c *call, tree fileTree) (reply, error) {
 	defer done()
 	err = wanted.write(files, filePath, c.Body)
 	if err = cmp.Or(context.Cause(ctx), err); err == nil {
-		tree.tell("file-pushed", map[string]any{"path": filePath})
+		tree.emitEvent("file-pushed", map[string]any{"path": filePath})
 	}
 	return empty, notFound(err)
 }
@@ -314,6 +314,6 @@ func (s *Server) fileDelete(c *call, tree fileTree) (reply, error) {
 	} else if err != nil {
 		return reply{}, err
 	}
-	tree.tell("file-deleted", map[string]any{"path": filePath})
+	tree.emitEvent("file-deleted", map[string]any{"path": filePath})
 	return empty, nil
 }

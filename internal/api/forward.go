@@ -63,26 +63,26 @@ func (s *Server) forward(c *call, m *state.Member) reply {
 		silent := time.AfterFunc(forwardTimeout, func() { cancel(context.DeadlineExceeded) })
 		defer silent.Stop()
 		proxy := s.proxy(c, m)
-		judge := proxy.ModifyResponse
+		modify := proxy.ModifyResponse
 		proxy.ModifyResponse = func(r *http.Response) error {
 			silent.Stop() // the answer has begun; how long it takes depends on the client that reads it
-			return judge(r)
+			return modify(r)
 		}
 		r = r.WithContext(ctx)
 		r.Body, r.ContentLength = c.Body, c.ContentLength // a handler may have read and replaced it
-		proxy.ServeHTTP(s.steadily(w), r)
+		proxy.ServeHTTP(s.withWriteDeadlines(w), r)
 	}}
 }
 
 // forwardLongRunning is forward for an answer that may take as long as the caller wants to wait. It ends when this
 // server closes or does not trust the caller any more.
 func (s *Server) forwardLongRunning(c *call, m *state.Member) reply {
-	return s.lasting(c, s.proxy(c, m).ServeHTTP)
+	return s.streamReply(c, s.proxy(c, m).ServeHTTP)
 }
 
 // forwardBody is forwardLongRunning for a handler that has begun to read the body, and has put it back into c.Body.
 func (s *Server) forwardBody(c *call, m *state.Member) reply {
-	return s.lasting(c, func(w http.ResponseWriter, r *http.Request) {
+	return s.streamReply(c, func(w http.ResponseWriter, r *http.Request) {
 		r.Body, r.ContentLength = c.Body, c.ContentLength
 		s.proxy(c, m).ServeHTTP(w, r)
 	})
@@ -118,7 +118,7 @@ func (c *call) behalf() http.Header {
 	h := http.Header{}
 	h.Set(headerForwardedAddress, c.caller.address)
 	h.Set(headerForwardedUsername, c.caller.username)
-	h.Set(headerForwardedProtocol, c.caller.toldProtocol())
+	h.Set(headerForwardedProtocol, c.caller.reportedProtocol())
 	h.Set(headerForwardedHost, c.Host)
 	// If the other member does not know this one, it must refuse, and not answer as it answers untrusted clients.
 	h.Set(headerAuthenticated, "true")

@@ -12,7 +12,7 @@ import (
 
 func groupURL(g api.ClusterGroup) string { return resource("cluster/groups", g.Name) }
 
-// groupTag returns the value from which a group's ETag is made.
+// groupTag returns the value from which a group's ETag is computed.
 func groupTag(g api.ClusterGroup) any { return g.ClusterGroupPut }
 
 func groupPart(g api.ClusterGroup) api.ClusterGroupPut { return g.ClusterGroupPut }
@@ -57,7 +57,7 @@ func (s *Server) groupGet(c *call) (reply, error) {
 	return ok(view, g).tag(groupTag(g)), nil
 }
 
-// groupsPost makes a group: POST /1.0/cluster/groups.
+// groupsPost creates a group: POST /1.0/cluster/groups.
 func (s *Server) groupsPost(c *call) (reply, error) {
 	post, err := decode[api.ClusterGroupsPost](c)
 	if err != nil {

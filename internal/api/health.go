@@ -6,13 +6,13 @@ import (
 
 // reportGet reports how this member is: GET /internal/cluster/report. It needs no quorum.
 func (s *Server) reportGet(c *call) (reply, error) {
-	asker := ""
+	requester := ""
 	if view := s.cfg.Store.Local(); view != nil {
 		if m, ok := view.MemberByFingerprint(c.caller.fingerprint); ok {
-			asker = m.ID
+			requester = m.ID
 		}
 	}
-	return reply{metadata: s.cfg.Doctor.Report(c.Context(), asker)}, nil
+	return reply{metadata: s.cfg.Doctor.Report(c.Context(), requester)}, nil
 }
 
 // doctorGet says what is wrong with the cluster: GET /internal/cluster/doctor. Any member answers within two seconds,

@@ -26,9 +26,9 @@ type fakeHealth struct {
 	askers []string
 }
 
-func (f *fakeHealth) Report(_ context.Context, asker string) api.MemberReport {
+func (f *fakeHealth) Report(_ context.Context, requester string) api.MemberReport {
 	f.mu.Lock()
-	f.askers = append(f.askers, asker)
+	f.askers = append(f.askers, requester)
 	f.mu.Unlock()
 	view := f.bed.store.Local()
 	report := api.MemberReport{ID: f.bed.store.id, Version: api.Version, CommandVersion: 1, Time: f.bed.now(), Peers: []api.PeerReach{}}

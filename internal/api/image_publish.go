@@ -16,7 +16,7 @@ import (
 // formatSplit is the format of an image whose root file system is a file of its own.
 const formatSplit = "split"
 
-// imagePublish begins to make an image from an instance. The member that has the instance does it, and answers.
+// imagePublish begins to create an image from an instance. The member that has the instance does it, and answers.
 func (s *Server) imagePublish(c *call, view *raftstore.View, project string, post api.ImagesPost, wanted images.Wanted) (reply, error) {
 	i, err := s.published(c, view, project, post)
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 // maxImageRequest limits the JSON that says where to get an image, in bytes.
 const maxImageRequest = 1 << 20
 
-// imageFrom begins to make an image from what the JSON in the body names.
+// imageFrom begins to create an image from what the JSON in the body names.
 func (s *Server) imageFrom(c *call, view *raftstore.View, project string, body io.Reader) (reply, error) {
 	data, err := io.ReadAll(io.LimitReader(body, maxImageRequest))
 	c.Body = io.NopCloser(io.MultiReader(bytes.NewReader(data), errReader{err}))
@@ -104,6 +104,6 @@ func (s *Server) imageSecret(c *call) (reply, error) {
 	}
 	resources := map[string][]string{"images": {resource("images", row.Fingerprint)}}
 	secret := map[string]any{"secret": s.cfg.Images.Secret(view, row.Project, row.Fingerprint)}
-	s.tellImage(c, row, "secret-created")
+	s.emitImageEvent(c, row, "secret-created")
 	return begun(s.cfg.Operations.RunToken(row.Project, "Image download token", resources, secret))
 }

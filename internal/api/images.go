@@ -21,7 +21,7 @@ import (
 	"incusd/internal/workload/images"
 )
 
-// imageTag and aliasTag return the values from which ETags are made.
+// imageTag and aliasTag return the values from which ETags are computed.
 func imageTag(i api.Image) any             { return []any{i.Public, i.AutoUpdate, i.Properties} }
 func aliasTag(a api.ImageAliasesEntry) any { return a }
 
@@ -205,7 +205,7 @@ func (s *Server) imageExport(c *call) (reply, error) {
 	}
 	export, err := s.cfg.Images.Open(row.Fingerprint)
 	if err == nil {
-		s.tellImage(c, row, "retrieved")
+		s.emitImageEvent(c, row, "retrieved")
 		return s.sendImage(c, export), nil
 	}
 	if !images.IsMissing(err) {
@@ -213,17 +213,17 @@ func (s *Server) imageExport(c *call) (reply, error) {
 	}
 	for _, m := range view.ImageHolders(row.Fingerprint) {
 		if m.ID != s.cfg.Store.ID() && !m.Offline {
-			s.tellImage(c, row, "retrieved")
-			return s.passImage(c, m, row.Fingerprint), nil
+			s.emitImageEvent(c, row, "retrieved")
+			return s.relayImage(c, m, row.Fingerprint), nil
 		}
 	}
 	return reply{}, api.Errorf(api.Unavailable, "No online member has the files of image %q", row.Fingerprint).
 		WithHint("start one of the members listed by incus image info %.12s", row.Fingerprint)
 }
 
-// passImage returns the answer with the files that another member has. This member asks for them in its own name, since
-// it has judged the caller, who may be an untrusted client to the other one.
-func (s *Server) passImage(c *call, m *state.Member, fingerprint string) reply {
+// relayImage returns the answer with the files that another member has. This member asks for them in its own name, since
+// it has authorized the caller, who may be an untrusted client to the other one.
+func (s *Server) relayImage(c *call, m *state.Member, fingerprint string) reply {
 	return s.longAnswer(c, func(w http.ResponseWriter, r *http.Request) error {
 		proxy := s.proxy(c, m)
 		proxy.Rewrite = func(p *httputil.ProxyRequest) {
@@ -261,7 +261,7 @@ func (s *Server) imageReplicate(c *call) (reply, error) {
 	if !view.ImageExists(fingerprint) {
 		return reply{}, api.Errorf(api.NotFound, "Image not found")
 	}
-	return s.lasting(c, func(w http.ResponseWriter, r *http.Request) {
+	return s.streamReply(c, func(w http.ResponseWriter, r *http.Request) {
 		_ = http.NewResponseController(w).Flush() // a lost connection also cancels the request
 		if err := s.cfg.Images.FetchReplica(r.Context(), fingerprint); err != nil {
 			_, _ = io.WriteString(w, err.Error())
@@ -277,12 +277,12 @@ func (s *Server) sendImage(c *call, export *images.Export) reply {
 	})
 }
 
-// longAnswer is lasting for data that the client must read steadily. If send fails, the client notices that the answer is
+// longAnswer is streamReply for data that the client must read steadily. If send fails, the client notices that the answer is
 // not complete.
 func (s *Server) longAnswer(c *call, send func(http.ResponseWriter, *http.Request) error) reply {
-	return s.lasting(c, func(w http.ResponseWriter, r *http.Request) {
+	return s.streamReply(c, func(w http.ResponseWriter, r *http.Request) {
 		s.limitAnswer(w)
-		if err := send(s.steadily(w), r); err != nil {
+		if err := send(s.withWriteDeadlines(w), r); err != nil {
 			s.cfg.Log.Debug("response was truncated", "err", err)
 			panic(http.ErrAbortHandler)
 		}

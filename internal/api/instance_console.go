@@ -111,7 +111,7 @@ func (s *Server) consolePost(c *call, _ *raftstore.View, i *state.Instance) (rep
 		leave()
 		return reply{}, err
 	}
-	s.tell(c, i, "console", map[string]any{"type": "console"})
+	s.emitInstanceEvent(c, i, "console", map[string]any{"type": "console"})
 	return accepted(op.API()), nil
 }
 
@@ -145,7 +145,7 @@ func streamConsole(ctx context.Context, streams map[string]*socket, console runt
 		_ = conns[streamStdin].Write(talking, websocket.MessageText, nil) // it fails if the client has gone for good
 	}
 	streams[streamControl].close()
-	wait(talking, left, goodbyeTimeout) // what was typed before is still on its way
+	wait(talking, left, closeTimeout) // what was typed before is still on its way
 	console.Close()
 	<-said
 	return ctx.Err()
@@ -166,7 +166,7 @@ func (s *Server) consoleGet(c *call, _ *raftstore.View, i *state.Instance) (repl
 	if err != nil {
 		return reply{}, err
 	}
-	s.tell(c, i, "console-retrieved", nil)
+	s.emitInstanceEvent(c, i, "console-retrieved", nil)
 	return s.textAttachment(c, "console.log", inMemory(text)), nil
 }
 
@@ -175,6 +175,6 @@ func (s *Server) consoleDelete(c *call, _ *raftstore.View, i *state.Instance) (r
 	if err := s.cfg.Instances.Logs.ClearConsoleLog(i); err != nil {
 		return reply{}, err
 	}
-	s.tell(c, i, "console-reset", nil)
+	s.emitInstanceEvent(c, i, "console-reset", nil)
 	return empty, nil
 }

@@ -113,7 +113,7 @@ func (s *Server) instanceSendLegacy(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	return s.lasting(c, func(w http.ResponseWriter, r *http.Request) {
+	return s.streamReply(c, func(w http.ResponseWriter, r *http.Request) {
 		body := &deadlineWriter{ResponseWriter: w}
 		err := s.cfg.Instances.SendLegacy(r.Context(), c.name("id"), inconsistent, body)
 		switch {

@@ -48,7 +48,7 @@ func (s *Server) execPost(c *call, view *raftstore.View, i *state.Instance) (rep
 	start := func(ctx context.Context) (*runtime.Process, error) {
 		p, err := s.cfg.Instances.Exec.Start(ctx, i, command)
 		if err == nil {
-			s.tell(c, i, "exec", map[string]any{"command": command.Args})
+			s.emitInstanceEvent(c, i, "exec", map[string]any{"command": command.Args})
 		}
 		return p, err
 	}
@@ -166,7 +166,7 @@ func streamExec(ctx context.Context, op *operations.Op, streams map[string]*sock
 		<-said
 	}
 	if terminal {
-		wait(ctx, left, goodbyeTimeout)
+		wait(ctx, left, closeTimeout)
 	}
 	return err
 }

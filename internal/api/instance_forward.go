@@ -87,8 +87,8 @@ func (s *Server) confirmUnlessLocal(c *call, view *raftstore.View) error {
 		return api.Errorf(api.NoQuorum, "%s", api.AsError(err).Message).
 			WithHint("without a quorum, the files of an instance or volume are available only on its own host, through the unix socket")
 	}
-	if err == nil && !c.caller.staysAs(current, s.cfg.Now()) {
-		err = notAnyMore()
+	if err == nil && !c.caller.isStillAuthorized(current, s.cfg.Now()) {
+		err = errRevoked()
 	}
 	return err
 }

@@ -85,7 +85,7 @@ func (s *Server) logGet(c *call, _ *raftstore.View, i *state.Instance) (reply, e
 	if err != nil {
 		return reply{}, err
 	}
-	s.tellOf(c, i, subresourceURL(i, "logs", name), "log-retrieved", nil)
+	s.emitInstancePartEvent(c, i, subresourceURL(i, "logs", name), "log-retrieved", nil)
 	return s.textAttachment(c, name, inMemory(text)), nil
 }
 
@@ -101,7 +101,7 @@ func (s *Server) logDelete(c *call, _ *raftstore.View, i *state.Instance) (reply
 	if err := s.cfg.Instances.Logs.DeleteProxyLog(i, name); err != nil {
 		return reply{}, err
 	}
-	s.tellOf(c, i, subresourceURL(i, "logs", name), "log-deleted", nil)
+	s.emitInstancePartEvent(c, i, subresourceURL(i, "logs", name), "log-deleted", nil)
 	return empty, nil
 }
 
@@ -125,7 +125,7 @@ func (s *Server) outputGet(c *call, _ *raftstore.View, i *state.Instance) (reply
 	if err != nil {
 		return reply{}, err
 	}
-	s.tellOf(c, i, outputURL(i, c.name("file")), "log-retrieved", nil)
+	s.emitInstancePartEvent(c, i, outputURL(i, c.name("file")), "log-retrieved", nil)
 	return s.textAttachment(c, c.name("file"), file), nil
 }
 
@@ -134,7 +134,7 @@ func (s *Server) outputDelete(c *call, _ *raftstore.View, i *state.Instance) (re
 	if err := s.cfg.Instances.Logs.DeleteRecorded(c.Context(), i, c.name("file")); err != nil {
 		return reply{}, err
 	}
-	s.tellOf(c, i, outputURL(i, c.name("file")), "log-deleted", nil)
+	s.emitInstancePartEvent(c, i, outputURL(i, c.name("file")), "log-deleted", nil)
 	return empty, nil
 }
 

@@ -18,7 +18,7 @@ func (s *Server) instanceMetadataGet(c *call, view *raftstore.View, i *state.Ins
 	if err != nil {
 		return reply{}, err
 	}
-	s.tellOf(c, i, subresourceURL(i, "metadata"), "metadata-retrieved", nil)
+	s.emitInstancePartEvent(c, i, subresourceURL(i, "metadata"), "metadata-retrieved", nil)
 	return ok(view, m).tag(metadataTag(m)), nil
 }
 
@@ -31,13 +31,13 @@ func (s *Server) instanceMetadataPut(c *call, _ *raftstore.View, i *state.Instan
 	if err := s.cfg.Instances.Files.UpdateMetadata(c.Context(), i, next); err != nil {
 		return reply{}, err
 	}
-	s.tellOf(c, i, subresourceURL(i, "metadata"), "metadata-updated", nil)
+	s.emitInstancePartEvent(c, i, subresourceURL(i, "metadata"), "metadata-updated", nil)
 	return empty, nil
 }
 
 // emitTemplateEvent emits the lifecycle event for an action on an instance's template.
 func (s *Server) emitTemplateEvent(c *call, i *state.Instance, name, what string) {
-	s.tellOf(c, i, subresourceURL(i, "metadata", "templates"), "metadata-template-"+what, map[string]any{"path": name})
+	s.emitInstancePartEvent(c, i, subresourceURL(i, "metadata", "templates"), "metadata-template-"+what, map[string]any{"path": name})
 }
 
 // templatesGet lists the templates of an instance, or returns one: GET /1.0/instances/NAME/metadata/templates.

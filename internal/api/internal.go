@@ -19,7 +19,7 @@ func (s *Server) buildGet(*call) (reply, error) {
 const readyTime = time.Second
 
 // readyGet reports whether the daemon has started and can make changes: GET /internal/ready. Programs wait for this
-// when a machine starts, and must not fail because the other machines start later.
+// when a host starts, and must not fail because the other hosts start later.
 func (s *Server) readyGet(c *call) (reply, error) {
 	if s.cfg.Daemon.Stopping() {
 		return reply{}, api.Errorf(api.ShuttingDown, "Daemon is shutting down")

@@ -11,8 +11,8 @@ import (
 // Changes of the replicated state have events of their own; see state.Event. Those here are about what callers do beside
 // it, such as reading a log.
 
-// announce lets everybody know what a caller has done. The project is that of the object, or empty.
-func (s *Server) announce(c *call, project string, e api.EventLifecycleInfo) {
+// emitEvent emits a lifecycle event about what a caller has done. The project is that of the object, or empty.
+func (s *Server) emitEvent(c *call, project string, e api.EventLifecycleInfo) {
 	e.Requestor = c.caller.requestor()
 	s.publishLifecycle(project, e)
 }
@@ -33,17 +33,17 @@ func (s *Server) publishLifecycle(project string, e api.EventLifecycleInfo) {
 	s.Relay(event)
 }
 
-// tell is announce for what is done with an instance, such as "exec".
-func (s *Server) tell(c *call, i *state.Instance, what string, context map[string]any) {
-	s.tellOf(c, i, i.URL(), what, context)
+// emitInstanceEvent is emitEvent for what is done with an instance, such as "exec".
+func (s *Server) emitInstanceEvent(c *call, i *state.Instance, what string, context map[string]any) {
+	s.emitInstancePartEvent(c, i, i.URL(), what, context)
 }
 
-// tellOf is tell for a part of an instance, whose URL is source.
-func (s *Server) tellOf(c *call, i *state.Instance, source, what string, context map[string]any) {
-	s.announce(c, i.Project, api.EventLifecycleInfo{Action: "instance-" + what, Source: source, Context: context, Name: i.Name, Project: i.Project})
+// emitInstancePartEvent is emitInstanceEvent for a part of an instance, whose URL is source.
+func (s *Server) emitInstancePartEvent(c *call, i *state.Instance, source, what string, context map[string]any) {
+	s.emitEvent(c, i.Project, api.EventLifecycleInfo{Action: "instance-" + what, Source: source, Context: context, Name: i.Name, Project: i.Project})
 }
 
-// tellImage is announce for what is done with an image, such as "retrieved".
-func (s *Server) tellImage(c *call, i *state.Image, what string) {
-	s.announce(c, i.Project, api.EventLifecycleInfo{Action: "image-" + what, Source: api.InProject(resource("images", i.Fingerprint), i.Project)})
+// emitImageEvent is emitEvent for what is done with an image, such as "retrieved".
+func (s *Server) emitImageEvent(c *call, i *state.Image, what string) {
+	s.emitEvent(c, i.Project, api.EventLifecycleInfo{Action: "image-" + what, Source: api.InProject(resource("images", i.Fingerprint), i.Project)})
 }

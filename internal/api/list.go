@@ -4,8 +4,8 @@ import (
 	"incusd/internal/server/filter"
 )
 
-// A list of the protocol is made from rows. Its objects are made one by one, while they are encoded or filtered. If a
-// client asks only for URLs, no objects are made.
+// A list of the protocol is built from rows. Its objects are built one by one, while they are encoded or filtered. If a
+// client asks only for URLs, no objects are built.
 
 // elements calls yield with each object of a list. It can be called more than once.
 type elements func(yield func(object any) error) error

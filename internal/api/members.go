@@ -156,15 +156,15 @@ func (s *Server) patchMember(c *call, body []byte) error {
 		return err
 	}
 	put := membership.Member(view, m, s.cfg.Now()).ClusterMemberPut
-	if err := writeOver(&put, body); err != nil {
+	if err := mergeMemberPatch(&put, body); err != nil {
 		return err
 	}
 	c.caller.record.Changes(membership.Member(view, m, s.cfg.Now()).ClusterMemberPut, put)
 	return s.cfg.Members.UpdateMember(c.Context(), m.ID, put, m.WritableHash(), c.caller.requestor())
 }
 
-// writeOver changes put as body says. Fields that are null or left out stay as they are.
-func writeOver(put *api.ClusterMemberPut, body []byte) error {
+// mergeMemberPatch changes put as body says. Fields that are null or left out stay as they are.
+func mergeMemberPatch(put *api.ClusterMemberPut, body []byte) error {
 	before := *put
 	if err := unmarshal(body, put); err != nil {
 		return err
@@ -213,7 +213,7 @@ func (s *Server) memberDelete(c *call) (reply, error) {
 	return empty, memberError(s.cfg.Members.RemoveMember(c.Context(), c.name("name"), force, rotate, c.caller.requestor()))
 }
 
-// memberStateGet shows the state of a member's machine: GET /1.0/cluster/members/NAME/state. The member itself
+// memberStateGet shows the state of a member's host: GET /1.0/cluster/members/NAME/state. The member itself
 // answers.
 func (s *Server) memberStateGet(c *call) (reply, error) {
 	view, m, err := s.findMember(c, s.cfg.Store.ReadOrStale)

@@ -35,7 +35,7 @@ func (s *Server) metricsGet(c *call) (reply, error) {
 	scrape := metrics.Scrape{View: view, Instances: s.measureInstances(c, view), Restricted: c.caller.kind == RestrictedClient}
 	return reply{serve: func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", metrics.ContentType)
-		if err := s.cfg.Metrics.Write(r.Context(), s.steadily(w), scrape); err != nil {
+		if err := s.cfg.Metrics.Write(r.Context(), s.withWriteDeadlines(w), scrape); err != nil {
 			s.cfg.Log.Debug("metrics are incomplete", "err", err)
 		}
 	}}, nil

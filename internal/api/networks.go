@@ -12,7 +12,7 @@ import (
 	"incusd/internal/workload/entities"
 )
 
-// networkTag returns the value from which a network's ETag is made.
+// networkTag returns the value from which a network's ETag is computed.
 func networkTag(n api.Network) any { return []any{n.Name, n.Managed, n.Type, n.Description, n.Config} }
 
 func networkPart(n api.Network) api.NetworkPut { return n.NetworkPut }
@@ -109,7 +109,7 @@ func (s *Server) shownNetwork(c *call, view *raftstore.View, n *api.Network) rep
 	return ok(view, n).tag(networkTag(*n))
 }
 
-// networksPost makes a network: POST /1.0/networks.
+// networksPost creates a network: POST /1.0/networks.
 func (s *Server) networksPost(c *call) (reply, error) {
 	post, err := decode[api.NetworksPost](c)
 	if err != nil {

@@ -186,7 +186,7 @@ func (s *Server) operationDelete(c *call) (reply, error) {
 		if err := f.here.Cancel(); err != nil {
 			return reply{}, err
 		}
-		s.announce(c, f.here.Project(), api.EventLifecycleInfo{Action: "operation-cancelled", Source: operationURL(f.here.ID())})
+		s.emitEvent(c, f.here.Project(), api.EventLifecycleInfo{Action: "operation-cancelled", Source: operationURL(f.here.ID())})
 		return empty, nil
 	case f.token.Ended != "":
 		return reply{}, api.Errorf(api.BadRequest, "Only running operations can be cancelled")
@@ -242,7 +242,7 @@ const maxWait = int64(math.MaxInt64 / time.Second)
 // after the given number of seconds (a negative number means no limit), with the request, with the server, or when
 // the caller is not trusted any more.
 func (s *Server) waiting(c *call, seconds int, end func(context.Context) api.Operation) reply {
-	return s.lasting(c, func(w http.ResponseWriter, r *http.Request) {
+	return s.streamReply(c, func(w http.ResponseWriter, r *http.Request) {
 		ctx := r.Context()
 		if seconds >= 0 {
 			var cancel context.CancelFunc
@@ -256,8 +256,8 @@ func (s *Server) waiting(c *call, seconds int, end func(context.Context) api.Ope
 		_ = http.NewResponseController(w).Flush()
 
 		op := c.caller.maskOperation(end(ctx))
-		// The caller may have lost its rights at the same moment at which the wait ended.
-		lost := c.caller.kind&trusted != 0 && !c.caller.staysAs(s.cfg.Store.Local(), s.cfg.Now())
+		// The caller may have lost its permissions at the same moment at which the wait ended.
+		lost := c.caller.kind&trusted != 0 && !c.caller.isStillAuthorized(s.cfg.Store.Local(), s.cfg.Now())
 		data, err := waited(op, lost)
 		if err != nil {
 			s.cfg.Log.Error("cannot write response", "err", err)
@@ -268,10 +268,10 @@ func (s *Server) waiting(c *call, seconds int, end func(context.Context) api.Ope
 }
 
 // waited returns the body of the answer after a wait. The status was sent long before, so only the body can say that
-// the caller has lost its rights.
+// the caller has lost its permissions.
 func waited(op api.Operation, lost bool) ([]byte, error) {
 	if lost {
-		refusal := api.AsError(notAnyMore())
+		refusal := api.AsError(errRevoked())
 		body := api.Response{Type: api.ErrorResponse, Code: refusal.Status(), Error: refusal.Message}
 		return encode(body, refusal.Metadata())
 	}

@@ -313,7 +313,7 @@ func TestRestrictedClientFollowsTheOperationsOfItsProjects(t *testing.T) {
 	heard := operationEvent("web", api.Operation{ID: "x", Class: api.OperationClassTask})
 	secret := operationEvent("web", api.Operation{ID: "x", Class: api.OperationClassToken})
 	client := &caller{kind: RestrictedClient, projects: []string{"web"}}
-	if !client.mayHear(heard) || client.mayHear(secret) || (&caller{kind: RestrictedClient, projects: []string{"default"}}).mayHear(heard) {
+	if !client.mayReceive(heard) || client.mayReceive(secret) || (&caller{kind: RestrictedClient, projects: []string{"default"}}).mayReceive(heard) {
 		t.Error("events go to the wrong clients")
 	}
 }

@@ -20,7 +20,7 @@ const writableFor = 250 * time.Millisecond
 
 // writable is the last verdict on whether this member can make changes.
 type writable struct {
-	turn   chan struct{} // has a value while somebody uses the other fields
+	lock   chan struct{} // has a value while somebody uses the other fields
 	at     time.Time
 	reason api.Reason
 }
@@ -34,8 +34,8 @@ func (s *Server) writableGet(*call) (reply, error) {
 		return s.verdict(api.ShuttingDown), nil
 	}
 	last := &s.writable
-	last.turn <- struct{}{}
-	defer func() { <-last.turn }()
+	last.lock <- struct{}{}
+	defer func() { <-last.lock }()
 	if time.Since(last.at) >= writableFor {
 		ctx, cancel := context.WithTimeout(s.closing, readyTime) // a caller who leaves must not spoil the verdict
 		defer cancel()

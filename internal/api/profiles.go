@@ -6,7 +6,7 @@ import (
 	"incusd/internal/workload/entities"
 )
 
-// profileTag returns the value from which a profile's ETag is made.
+// profileTag returns the value from which a profile's ETag is computed.
 func profileTag(p api.Profile) any { return []any{p.Config, p.Description, p.Devices} }
 
 func profilePart(p api.Profile) api.ProfilePut { return p.ProfilePut }
@@ -41,7 +41,7 @@ func (s *Server) profileGet(c *call) (reply, error) {
 	return ok(view, p).tag(profileTag(*p)), nil
 }
 
-// profilesPost makes a profile: POST /1.0/profiles.
+// profilesPost creates a profile: POST /1.0/profiles.
 func (s *Server) profilesPost(c *call) (reply, error) {
 	post, err := decode[api.ProfilesPost](c)
 	if err != nil {

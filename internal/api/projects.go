@@ -10,7 +10,7 @@ import (
 	"incusd/internal/workload/entities"
 )
 
-// projectTag returns the value from which a project's ETag is made.
+// projectTag returns the value from which a project's ETag is computed.
 func projectTag(p api.Project) any { return []any{p.Description, p.Config} }
 
 func projectPart(p api.Project) api.ProjectPut { return p.ProjectPut }
@@ -52,7 +52,7 @@ func (s *Server) findProject(c *call) (*raftstore.View, *api.Project, error) {
 	return view, p, nil
 }
 
-// projectsPost makes a project: POST /1.0/projects.
+// projectsPost creates a project: POST /1.0/projects.
 func (s *Server) projectsPost(c *call) (reply, error) {
 	post, err := decode[api.ProjectsPost](c)
 	if err != nil {

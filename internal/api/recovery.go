@@ -39,7 +39,7 @@ func (s *Server) raftNodeDelete(c *call) (reply, error) {
 	return empty, s.cfg.Recovery.RemoveRaftNode(c.Context(), c.name("address"))
 }
 
-// backupGet sends the replicated state: GET /internal/cluster/backup. If it is cut off, the status was sent already;
+// backupGet sends the replicated state: GET /internal/cluster/backup. If it is truncated, the status was sent already;
 // but then the checksum at the end is missing.
 func (s *Server) backupGet(c *call) (reply, error) {
 	if _, err := s.cfg.Store.Read(c.Context()); err != nil { // after the answer has begun, an error cannot be reported

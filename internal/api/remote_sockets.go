@@ -40,7 +40,7 @@ func (s *Server) runRemote(c *call, view *raftstore.View, r remoteOperation, tas
 		}
 		ctx, distrust := s.whileTrusted(ctx, &c.caller)
 		defer distrust()
-		link := remotecopy.Link{Open: open, Mask: func(err error) error { return refusalOf(c.caller.maskPlaces(err)) }}
+		link := remotecopy.Link{Open: open, Mask: func(err error) error { return refusalOf(c.caller.maskHostPaths(err)) }}
 		return task.Run(ctx, link, func(text string) { op.SetMetadata(map[string]any{"fs_progress": text}) })
 	}
 	if r.peer != nil {
@@ -97,7 +97,7 @@ func (s *Server) anySocket(c *call) (reply, error) {
 		return reply{}, api.Errorf(api.TooMany, "Too many connection attempts")
 	}
 	for m := range askAll(c.Context(), s, s.online(view), peer.Get[api.Operation](operationURL(id))) {
-		return s.lasting(c, s.socketProxy(c, m).ServeHTTP), nil
+		return s.streamReply(c, s.socketProxy(c, m).ServeHTTP), nil
 	}
 	return reply{}, api.NotAuthorized
 }

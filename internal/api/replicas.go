@@ -56,7 +56,7 @@ func (c *call) maskText(text string) string {
 	if text == "" {
 		return ""
 	}
-	return refusalOf(c.caller.maskPlaces(api.Errorf(api.Internal, "%s", text))).Message
+	return refusalOf(c.caller.maskHostPaths(api.Errorf(api.Internal, "%s", text))).Message
 }
 
 func findReplication(view *raftstore.View, i *state.Instance) (*state.Replication, error) {

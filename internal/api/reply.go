@@ -46,7 +46,7 @@ func ok(view *raftstore.View, metadata any) reply {
 	return reply{metadata: metadata, stale: staleHeader(view)}
 }
 
-// tag adds an ETag made from value.
+// tag adds an ETag computed from value.
 func (rep reply) tag(value any) reply {
 	rep.etag = ETag(value)
 	return rep
@@ -70,7 +70,7 @@ func begun(op *operations.Op, err error) (reply, error) {
 	return accepted(op.API()), nil
 }
 
-// write sends rep. A cutOff error says that part of the answer was sent. After any other error nothing was sent.
+// write sends rep. A truncatedError error says that part of the answer was sent. After any other error nothing was sent.
 func (s *Server) write(w http.ResponseWriter, r *http.Request, rep reply) error {
 	if rep.serve != nil {
 		rep.serve(w, r)

@@ -37,7 +37,7 @@ func (s *Server) read(ctx context.Context) (*raftstore.View, error) {
 }
 
 // viewFor returns the state for a call that is also possible without a quorum. While this member is behind, only a GET is
-// answered from its older state; see carryOut. A GET of one object first waits for catchUpTimeout, because clients prepare
+// answered from its older state; see execute. A GET of one object first waits for catchUpTimeout, because clients prepare
 // their changes from it.
 func (s *Server) viewFor(c *call) (*raftstore.View, error) {
 	if c.Method != http.MethodGet && c.Method != http.MethodHead || c.mustCatchUp {
@@ -132,7 +132,7 @@ func (s *Server) serverForJoiner(c *call) (reply, error) {
 	}), nil
 }
 
-// name returns this server's member name, or the machine's host name while the server is standalone.
+// name returns this server's member name, or the host's host name while the server is standalone.
 func (s *Server) name(view *raftstore.View) (name string, clustered bool) {
 	if m, ok := s.self(view); ok && view.Cluster().Enabled {
 		return m.Name, true
@@ -140,7 +140,7 @@ func (s *Server) name(view *raftstore.View) (name string, clustered bool) {
 	return s.cfg.Facts.Hostname, false
 }
 
-// environment describes the server and its machine.
+// environment describes the server and its host.
 func (s *Server) environment(view *raftstore.View, settings map[string]string, project string) api.ServerEnvironment {
 	name, clustered := s.name(view)
 	pem, fingerprint := s.cfg.Certificate()
@@ -181,7 +181,7 @@ func storageInUse(view *raftstore.View, supported []api.StorageDriverInfo) (name
 }
 
 // expand returns the addresses at which a listen address can be reached. For a wildcard these are the addresses of
-// all interfaces that other machines can reach.
+// all interfaces that other hosts can reach.
 func expand(listen string) []string {
 	addresses := []string{}
 	if listen == "" {
@@ -241,7 +241,7 @@ func (s *Server) configure(c *call, set map[string]string, replace bool) (reply,
 	if err := await(c.Context(), s.cfg.Daemon.Ready(), "Daemon not ready yet"); err != nil {
 		return reply{}, err
 	}
-	// The replicated store does not judge changes of this server's own keys.
+	// The replicated store does not authorize changes of this server's own keys.
 	if own, _ := config.Split(set); replace || len(own) > 0 {
 		if err := s.confirm(c); err != nil {
 			return reply{}, err

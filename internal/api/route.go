@@ -31,7 +31,7 @@ const (
 	Client
 	// Member has the certificate of a member.
 	Member
-	// UnixSocket is a process on this machine that may open the socket.
+	// UnixSocket is a process on this host that may open the socket.
 	UnixSocket
 )
 
@@ -39,13 +39,13 @@ const (
 const (
 	// administrators may do everything.
 	administrators = Client | Member | UnixSocket
-	// trusted callers may see the cluster, and change what is in their projects (confine.go).
+	// trusted callers may see the cluster, and change what is in their projects (project_authorization.go).
 	trusted = administrators | RestrictedClient
 	// admitting callers take part in a join: the joining server, and the member that it has become.
 	admitting = Joiner | Member
 	// anyone is every caller who reaches a listener.
 	anyone = trusted | Metrics | Joiner | Untrusted
-	// local is the administrator of this machine.
+	// local is the administrator of this host.
 	local = UnixSocket
 )
 
@@ -93,8 +93,8 @@ const (
 	anyMember Scope = iota
 	// thisMember: the answer is about one member, which target= may name.
 	thisMember
-	// lengthy is like anyMember, but members may have to make something, such as a file system.
-	lengthy
+	// provisioning is like anyMember, but members may have to create something, such as a file system.
+	provisioning
 	// longRunning is like anyMember, but the call may take as long as the caller is willing to wait.
 	longRunning
 	// streaming is like longRunning, and the handler reads a body of any size itself.
@@ -120,7 +120,7 @@ func routeTable() []Route {
 		{"PATCH", "/1.0", administrators, thisMember, (*Server).serverPatch},
 
 		{"GET", "/1.0/cluster", trusted | Joiner, anyMember, (*Server).clusterGet},
-		{"PUT", "/1.0/cluster", administrators, lengthy, confirmed((*Server).clusterPut)},
+		{"PUT", "/1.0/cluster", administrators, provisioning, confirmed((*Server).clusterPut)},
 		{"PUT", "/1.0/cluster/certificate", administrators, anyMember, (*Server).clusterCertificatePut},
 		{"GET", "/1.0/cluster/members", trusted, anyMember, (*Server).membersGet},
 		{"POST", "/1.0/cluster/members", administrators, anyMember, (*Server).membersPost},
@@ -128,7 +128,7 @@ func routeTable() []Route {
 		{"PUT", "/1.0/cluster/members/{name}", administrators, anyMember, (*Server).memberPut},
 		{"PATCH", "/1.0/cluster/members/{name}", administrators, anyMember, (*Server).memberPatch},
 		{"POST", "/1.0/cluster/members/{name}", administrators, anyMember, (*Server).memberPost},
-		{"DELETE", "/1.0/cluster/members/{name}", administrators, lengthy, confirmed((*Server).memberDelete)},
+		{"DELETE", "/1.0/cluster/members/{name}", administrators, provisioning, confirmed((*Server).memberDelete)},
 		{"GET", "/1.0/cluster/members/{name}/state", trusted, anyMember, (*Server).memberStateGet},
 		{"POST", "/1.0/cluster/members/{name}/state", administrators, anyMember, confirmed((*Server).memberStatePost)},
 		{"GET", "/1.0/cluster/groups", trusted, anyMember, (*Server).groupsGet},
@@ -154,21 +154,21 @@ func routeTable() []Route {
 		{"GET", "/1.0/events", trusted, longRunning, (*Server).eventsGet},
 
 		{"GET", "/1.0/storage-pools", trusted, anyMember, (*Server).poolsGet},
-		{"POST", "/1.0/storage-pools", administrators, lengthy, delegated((*Server).poolsPost)},
+		{"POST", "/1.0/storage-pools", administrators, provisioning, delegated((*Server).poolsPost)},
 		{"GET", "/1.0/storage-pools/{name}", trusted, anyMember, (*Server).poolGet},
-		{"PUT", "/1.0/storage-pools/{name}", administrators, lengthy, (*Server).poolPut},
-		{"PATCH", "/1.0/storage-pools/{name}", administrators, lengthy, (*Server).poolPut},
-		{"DELETE", "/1.0/storage-pools/{name}", administrators, lengthy, (*Server).poolDelete},
+		{"PUT", "/1.0/storage-pools/{name}", administrators, provisioning, (*Server).poolPut},
+		{"PATCH", "/1.0/storage-pools/{name}", administrators, provisioning, (*Server).poolPut},
+		{"DELETE", "/1.0/storage-pools/{name}", administrators, provisioning, (*Server).poolDelete},
 		{"GET", "/1.0/storage-pools/{name}/resources", trusted, thisMember, delegated((*Server).poolResourcesGet)},
 		{"GET", "/1.0/storage-pools/{name}/volumes", trusted, anyMember, (*Server).volumesGet},
 		{"GET", "/1.0/storage-pools/{name}/volumes/{type}", trusted, anyMember, (*Server).volumesGet},
-		{"POST", "/1.0/storage-pools/{name}/volumes", trusted, lengthy, (*Server).volumesPost},
-		{"POST", "/1.0/storage-pools/{name}/volumes/{type}", trusted, lengthy, (*Server).volumesPost},
+		{"POST", "/1.0/storage-pools/{name}/volumes", trusted, provisioning, (*Server).volumesPost},
+		{"POST", "/1.0/storage-pools/{name}/volumes/{type}", trusted, provisioning, (*Server).volumesPost},
 		{"GET", "/1.0/storage-pools/{name}/volumes/{type}/{volume}", trusted, anyMember, orRoot((*Server).volumeGet, (*Server).rootVolumeGet)},
-		{"PUT", "/1.0/storage-pools/{name}/volumes/{type}/{volume}", trusted, lengthy, (*Server).volumePut},
-		{"PATCH", "/1.0/storage-pools/{name}/volumes/{type}/{volume}", trusted, lengthy, (*Server).volumePut},
-		{"POST", "/1.0/storage-pools/{name}/volumes/{type}/{volume}", trusted, lengthy, orSendVolume((*Server).volumePost)},
-		{"DELETE", "/1.0/storage-pools/{name}/volumes/{type}/{volume}", trusted, lengthy, (*Server).volumeDelete},
+		{"PUT", "/1.0/storage-pools/{name}/volumes/{type}/{volume}", trusted, provisioning, (*Server).volumePut},
+		{"PATCH", "/1.0/storage-pools/{name}/volumes/{type}/{volume}", trusted, provisioning, (*Server).volumePut},
+		{"POST", "/1.0/storage-pools/{name}/volumes/{type}/{volume}", trusted, provisioning, orSendVolume((*Server).volumePost)},
+		{"DELETE", "/1.0/storage-pools/{name}/volumes/{type}/{volume}", trusted, provisioning, (*Server).volumeDelete},
 		{"GET", "/1.0/storage-pools/{name}/volumes/{type}/{volume}/state", trusted, anyMember, orRoot((*Server).volumeStateGet, (*Server).rootVolumeStateGet)},
 		{"GET", "/1.0/storage-pools/{name}/volumes/{type}/{volume}/sftp", trusted, longRunning, volumeFiles((*Server).sftpGet)},
 		{"GET", "/1.0/storage-pools/{name}/volumes/{type}/{volume}/files", trusted, longRunning, volumeFiles((*Server).fileGet)},
@@ -183,27 +183,27 @@ func routeTable() []Route {
 		{"DELETE", "/1.0/storage-pools/{name}/volumes/{type}/{volume}/snapshots/{snapshot}", trusted, anyMember, confirmed(forwardToHome((*Server).volumeSnapshotDelete))},
 
 		{"GET", "/1.0/networks", trusted, thisMember, (*Server).networksGet},
-		{"POST", "/1.0/networks", trusted, lengthy, delegated((*Server).networksPost)},
+		{"POST", "/1.0/networks", trusted, provisioning, delegated((*Server).networksPost)},
 		{"GET", "/1.0/networks/{name}", trusted, anyMember, (*Server).networkGet},
-		{"PUT", "/1.0/networks/{name}", trusted, lengthy, delegated((*Server).networkPut)},
-		{"PATCH", "/1.0/networks/{name}", trusted, lengthy, delegated((*Server).networkPut)},
-		{"POST", "/1.0/networks/{name}", trusted, lengthy, (*Server).networkPost},
-		{"DELETE", "/1.0/networks/{name}", trusted, lengthy, (*Server).networkDelete},
+		{"PUT", "/1.0/networks/{name}", trusted, provisioning, delegated((*Server).networkPut)},
+		{"PATCH", "/1.0/networks/{name}", trusted, provisioning, delegated((*Server).networkPut)},
+		{"POST", "/1.0/networks/{name}", trusted, provisioning, (*Server).networkPost},
+		{"DELETE", "/1.0/networks/{name}", trusted, provisioning, (*Server).networkDelete},
 		{"GET", "/1.0/networks/{name}/state", trusted, thisMember, delegated((*Server).networkStateGet)},
 		{"GET", "/1.0/networks/{name}/leases", trusted, thisMember, delegated((*Server).networkLeasesGet)},
 		{"GET", pathForwards, trusted, anyMember, (*Server).networkForwardsGet},
-		{"POST", pathForwards, trusted, lengthy, delegated((*Server).networkForwardsPost)},
+		{"POST", pathForwards, trusted, provisioning, delegated((*Server).networkForwardsPost)},
 		{"GET", pathForwards + "/{address}", trusted, anyMember, (*Server).networkForwardGet},
-		{"PUT", pathForwards + "/{address}", trusted, lengthy, delegated((*Server).networkForwardPut)},
-		{"PATCH", pathForwards + "/{address}", trusted, lengthy, delegated((*Server).networkForwardPut)},
-		{"DELETE", pathForwards + "/{address}", trusted, lengthy, delegated((*Server).networkForwardDelete)},
+		{"PUT", pathForwards + "/{address}", trusted, provisioning, delegated((*Server).networkForwardPut)},
+		{"PATCH", pathForwards + "/{address}", trusted, provisioning, delegated((*Server).networkForwardPut)},
+		{"DELETE", pathForwards + "/{address}", trusted, provisioning, delegated((*Server).networkForwardDelete)},
 		{"GET", "/1.0/network-allocations", trusted, anyMember, (*Server).allocationsGet},
 
 		{"GET", "/1.0/profiles", trusted, anyMember, (*Server).profilesGet},
 		{"POST", "/1.0/profiles", trusted, anyMember, (*Server).profilesPost},
 		{"GET", "/1.0/profiles/{name}", trusted, anyMember, (*Server).profileGet},
-		{"PUT", "/1.0/profiles/{name}", trusted, lengthy, (*Server).profilePut},
-		{"PATCH", "/1.0/profiles/{name}", trusted, lengthy, (*Server).profilePut},
+		{"PUT", "/1.0/profiles/{name}", trusted, provisioning, (*Server).profilePut},
+		{"PATCH", "/1.0/profiles/{name}", trusted, provisioning, (*Server).profilePut},
 		{"POST", "/1.0/profiles/{name}", trusted, anyMember, (*Server).profilePost},
 		{"DELETE", "/1.0/profiles/{name}", trusted, anyMember, (*Server).profileDelete},
 
@@ -213,7 +213,7 @@ func routeTable() []Route {
 		{"PUT", "/1.0/projects/{name}", administrators, anyMember, (*Server).projectPut},
 		{"PATCH", "/1.0/projects/{name}", administrators, anyMember, (*Server).projectPut},
 		{"POST", "/1.0/projects/{name}", administrators, anyMember, (*Server).projectPost},
-		{"DELETE", "/1.0/projects/{name}", administrators, lengthy, confirmed((*Server).projectDelete)},
+		{"DELETE", "/1.0/projects/{name}", administrators, provisioning, confirmed((*Server).projectDelete)},
 		{"GET", "/1.0/projects/{name}/state", trusted, anyMember, (*Server).projectStateGet},
 		{"GET", "/1.0/projects/{name}/access", trusted, anyMember, (*Server).projectAccessGet},
 
@@ -241,7 +241,7 @@ func routeTable() []Route {
 		{"PUT", "/1.0/instances", trusted, anyMember, confirmed((*Server).instancesPut)},
 		{"GET", "/1.0/instances/{name}", trusted, anyMember, (*Server).instanceGet},
 		{"PUT", "/1.0/instances/{name}", trusted, anyMember, confirmed(forwardToOwner((*Server).instancePut))},
-		{"PATCH", "/1.0/instances/{name}", trusted, lengthy, confirmed(forwardToOwner((*Server).instancePut))},
+		{"PATCH", "/1.0/instances/{name}", trusted, provisioning, confirmed(forwardToOwner((*Server).instancePut))},
 		{"POST", "/1.0/instances/{name}", trusted, anyMember, orSendInstance(confirmed(forwardToOwner((*Server).instancePost)))},
 		{"DELETE", "/1.0/instances/{name}", trusted, anyMember, confirmed(forwardToOwner((*Server).instanceDelete))},
 		{"POST", "/1.0/instances/{name}/rebuild", trusted, anyMember, confirmed(forwardToOwner((*Server).instanceRebuild))},
@@ -339,7 +339,7 @@ func routeTable() []Route {
 		{"POST", "/internal/cluster/transfer-leader", administrators, anyMember, confirmed((*Server).leaderTransfer)},
 		{"POST", "/internal/cluster/rotate-key", administrators, anyMember, (*Server).rotateKeyPost},
 		{"GET", "/internal/cluster/data", administrators, anyMember, (*Server).dataGet},
-		{"POST", "/internal/cluster/reset", local, lengthy, (*Server).resetPost},
+		{"POST", "/internal/cluster/reset", local, provisioning, (*Server).resetPost},
 		{"POST", "/internal/cluster/join/preflight", anyone, anyMember, (*Server).joinPreflight},
 		{"POST", "/internal/cluster/join/admit", admitting, anyMember, (*Server).joinAdmit},
 		{"POST", "/internal/cluster/join/abort", Untrusted | admitting, anyMember, (*Server).joinAbort},

@@ -23,9 +23,9 @@ const (
 	// callTimeout limits every call except the long-running ones. It leaves time for a change of leader and the retries
 	// after it, and still gives clients an answer and not a hanging connection.
 	callTimeout = 10 * time.Second
-	// lengthyTimeout limits calls that wait until members have made something. It is below the client's own limit of
+	// provisioningTimeout limits calls that wait until members have created something. It is below the client's own limit of
 	// a minute, so that the answer still arrives.
-	lengthyTimeout = 50 * time.Second
+	provisioningTimeout = 50 * time.Second
 	// readTimeout limits how long ordinary reads wait for a leader. After it the answer is 503.
 	readTimeout = 3 * time.Second
 	// catchUpTimeout is how long a description of one object waits for a member that is behind.
@@ -36,7 +36,7 @@ const (
 	startTimeout = 10 * time.Second
 )
 
-// A Server answers the REST API. New makes one; its methods may be called from any goroutine.
+// A Server answers the REST API. New creates one; its methods may be called from any goroutine.
 type Server struct {
 	cfg      Config
 	limits   *limits
@@ -61,7 +61,7 @@ func New(cfg Config) *Server {
 	return &Server{
 		cfg:      cfg,
 		limits:   newLimits(),
-		writable: writable{turn: make(chan struct{}, 1)},
+		writable: writable{lock: make(chan struct{}, 1)},
 		bodyTime: callTimeout,
 		readTime: answerTimeout,
 		refusals: rate.Sometimes{First: 20, Interval: 10 * time.Second},
@@ -89,9 +89,9 @@ func (s *Server) stream() (leave func(), err error) {
 	return s.streams.Done, nil
 }
 
-// lasting returns an answer that serve writes, for as long as that takes. The request ends when the server closes or does
+// streamReply returns an answer that serve writes, for as long as that takes. The request ends when the server closes or does
 // not trust the caller any more.
-func (s *Server) lasting(c *call, serve http.HandlerFunc) reply {
+func (s *Server) streamReply(c *call, serve http.HandlerFunc) reply {
 	return reply{serve: func(w http.ResponseWriter, r *http.Request) {
 		leave, err := s.stream()
 		if err != nil {
@@ -174,7 +174,7 @@ func (e *endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			body.detach()
 		}
 	}()
-	defuse(w, r)
+	forbidActiveContent(w, r)
 	rep, err := e.answer(w, r)
 	if rep.serve == nil {
 		e.server.limitAnswer(w)
@@ -182,7 +182,7 @@ func (e *endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err == nil {
 		err = e.server.write(w, r, rep)
 	}
-	if errors.As(err, new(cutOff)) {
+	if errors.As(err, new(truncatedError)) {
 		e.server.cfg.Log.Debug("response was truncated", slog.String("path", r.URL.Path), slog.Any("err", err))
 		panic(http.ErrAbortHandler) // ends the connection or stream, so that the client notices that the answer is not complete
 	}
@@ -202,7 +202,7 @@ func (e *endpoint) answer(w http.ResponseWriter, r *http.Request) (reply, error)
 		return reply{}, err
 	}
 	route = route.forBody(r)
-	if err := s.takesWork(route, r); err != nil {
+	if err := s.checkAccepting(route, r); err != nil {
 		return reply{}, err
 	}
 	who, err := s.authenticate(r, e.listener)
@@ -215,7 +215,7 @@ func (e *endpoint) answer(w http.ResponseWriter, r *http.Request) (reply, error)
 	if who.kind != Untrusted {
 		recognized(r.Context(), &who)
 	}
-	if err := route.authorize(r, &who); err != nil && !(s.hasMoreRights(r.Context(), &who) && route.authorize(r, &who) == nil) {
+	if err := route.authorize(r, &who); err != nil && !(s.hasGainedPermissions(r.Context(), &who) && route.authorize(r, &who) == nil) {
 		if who.kind&trusted == 0 {
 			return reply{}, err // the audit log would not keep it
 		}
@@ -229,33 +229,33 @@ func (e *endpoint) answer(w http.ResponseWriter, r *http.Request) (reply, error)
 		return reply{}, err
 	}
 	c := newCall(route, r, who)
-	return s.recorded(route, c, func() (reply, error) { return s.carryOut(route, c) })
+	return s.recorded(route, c, func() (reply, error) { return s.execute(route, c) })
 }
 
-// carryOut answers a caller whom the route lets in. It tries once more if the caller has just got more rights, or if
+// execute answers a caller whom the route lets in. It tries once more if the caller has just got more permissions, or if
 // this member was behind: a stale description says that it is stale, but an error cannot.
-func (s *Server) carryOut(route *Route, c *call) (reply, error) {
+func (s *Server) execute(route *Route, c *call) (reply, error) {
 	rep, err := s.attempt(route, new(*c))
 	if err != nil && c.wasBehind.Load() {
 		c.mustCatchUp = true
 		rep, err = s.attempt(route, new(*c))
 	}
-	if errors.Is(err, api.NotAuthorized) && s.hasMoreRights(c.Context(), &c.caller) {
+	if errors.Is(err, api.NotAuthorized) && s.hasGainedPermissions(c.Context(), &c.caller) {
 		if body, ok := c.Body.(*heldBody); ok {
 			body.Reset(body.all)
 		}
 		rep, err = s.attempt(route, new(*c))
 	}
-	return rep, c.caller.maskPlaces(err)
+	return rep, c.caller.maskHostPaths(err)
 }
 
-// attempt calls the handler, as far as the caller's rights allow it. It may change c.
+// attempt calls the handler, as far as the caller's permissions allow it. It may change c.
 func (s *Server) attempt(route *Route, c *call) (reply, error) {
-	if err := s.confine(route, c); err != nil {
+	if err := s.authorizeProject(route, c); err != nil {
 		return reply{}, err
 	}
 	rep, err := s.dispatch(route, c)
-	if err := s.stillMayKnow(c, err); err != nil {
+	if err := s.reauthorize(c, err); err != nil {
 		return reply{}, err
 	}
 	return rep, err
@@ -271,8 +271,8 @@ func (s *Server) dispatch(route *Route, c *call) (reply, error) {
 	}
 	if route.Scope != longRunning && route.Scope != streaming {
 		limit := callTimeout
-		if route.Scope == lengthy {
-			limit = lengthyTimeout
+		if route.Scope == provisioning {
+			limit = provisioningTimeout
 		}
 		ctx, cancel := context.WithTimeout(c.Context(), limit)
 		defer cancel()
@@ -295,8 +295,8 @@ func (e *endpoint) route(method string) (*Route, error) {
 	return nil, api.Errorf(api.NotImplemented, "not implemented")
 }
 
-// takesWork refuses calls while the server stops, and lets calls wait while it starts.
-func (s *Server) takesWork(route *Route, r *http.Request) error {
+// checkAccepting refuses calls while the server stops, and lets calls wait while it starts.
+func (s *Server) checkAccepting(route *Route, r *http.Request) error {
 	if s.closing.Err() != nil { // the store is about to be closed
 		return api.Errorf(api.ShuttingDown, "Incus is shutting down")
 	}

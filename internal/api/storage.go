@@ -11,7 +11,7 @@ import (
 	"incusd/internal/workload/entities"
 )
 
-// poolTag returns the value from which a pool's ETag is made.
+// poolTag returns the value from which a pool's ETag is computed.
 func poolTag(p api.StoragePool) any { return []any{p.Name, p.Driver, p.Description, p.Config} }
 
 func poolPart(p api.StoragePool) api.StoragePoolPut { return p.StoragePoolPut }
@@ -72,7 +72,7 @@ func (c *caller) hidePool(p *api.StoragePool) bool {
 	return true
 }
 
-// poolsPost makes a storage pool: POST /1.0/storage-pools.
+// poolsPost creates a storage pool: POST /1.0/storage-pools.
 func (s *Server) poolsPost(c *call) (reply, error) {
 	post, err := decode[api.StoragePoolsPost](c)
 	if err != nil {
@@ -110,7 +110,7 @@ func (s *Server) poolResourcesGet(c *call) (reply, error) {
 	return reply{metadata: space}, err
 }
 
-// resourcesGet describes the machine of one member: GET /1.0/resources.
+// resourcesGet describes the host of one member: GET /1.0/resources.
 func (s *Server) resourcesGet(*call) (reply, error) {
 	found, err := s.cfg.Resources()
 	return reply{status: http.StatusOK, metadata: found}, err

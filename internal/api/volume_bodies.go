@@ -21,15 +21,15 @@ func withoutRestore(change func(api.StorageVolume) (volumePutBody, error)) func(
 
 // checkSourceType refuses every source of a new volume but a copy, within the cluster or from another.
 func checkSourceType(post api.StorageVolumesPost) error {
-	if kind := post.Source["type"]; kind == "copy" || kind == api.SourceMigration || !isSaid(post.Source) {
+	if kind := post.Source["type"]; kind == "copy" || kind == api.SourceMigration || !hasValues(post.Source) {
 		return nil
 	}
 	return api.Errorf(api.BadRequest, "Unknown source type").WithHint(`to copy a volume, set source.type to "copy"`)
 }
 
-// isSaid reports whether a description of a source or target contains anything. Clients send all its fields, also
+// hasValues reports whether a description of a source or target contains anything. Clients send all its fields, also
 // empty ones.
-func isSaid(fields map[string]any) bool {
+func hasValues(fields map[string]any) bool {
 	for _, value := range fields {
 		switch v := value.(type) {
 		case nil:
@@ -42,7 +42,7 @@ func isSaid(fields map[string]any) bool {
 				return true
 			}
 		case map[string]any:
-			if isSaid(v) {
+			if hasValues(v) {
 				return true
 			}
 		default:

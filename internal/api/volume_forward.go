@@ -84,9 +84,9 @@ func (s *Server) runVolumeOperation(c *call, description string, resources map[s
 	return begun(s.cfg.Operations.RunIn(cmp.Or(c.param("project"), defaultName), description, resources, false, do))
 }
 
-// tellVolume is announce for what is done with a custom volume, such as "restored".
-func (s *Server) tellVolume(c *call, row *state.Entity, what string, context map[string]any) {
-	s.announce(c, row.Project, api.EventLifecycleInfo{
+// emitVolumeEvent is emitEvent for what is done with a custom volume, such as "restored".
+func (s *Server) emitVolumeEvent(c *call, row *state.Entity, what string, context map[string]any) {
+	s.emitEvent(c, row.Project, api.EventLifecycleInfo{
 		Action: "storage-volume-" + what, Source: api.StorageVolumeURL(row.Pool, row.Name, row.Project, ""), Context: context,
 	})
 }

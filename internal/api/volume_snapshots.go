@@ -164,6 +164,6 @@ func (s *Server) volumeRestore(c *call, view *raftstore.View, row *state.Entity)
 	if err := s.cfg.Volumes.Restore(ctx, snap); err != nil {
 		return reply{}, err
 	}
-	s.tellVolume(c, row, "restored", map[string]any{"snapshot": snap.Name})
+	s.emitVolumeEvent(c, row, "restored", map[string]any{"snapshot": snap.Name})
 	return empty, nil
 }

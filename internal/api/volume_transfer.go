@@ -8,7 +8,7 @@ import (
 
 // transferReply answers a request of migration.Dial with one end of a transfer. That end reports its errors on the connection.
 func (s *Server) transferReply(c *call, end migration.End) reply {
-	return s.lasting(c, func(w http.ResponseWriter, r *http.Request) {
+	return s.streamReply(c, func(w http.ResponseWriter, r *http.Request) {
 		conn, err := migration.Accept(w)
 		if err != nil {
 			s.fail(w, r, err)

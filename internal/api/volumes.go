@@ -175,7 +175,7 @@ func snapshotAsVolume(view *raftstore.View, row *state.Entity, v api.StorageVolu
 	return ok(view, v), nil
 }
 
-// volumesPost makes a volume: POST /1.0/storage-pools/NAME/volumes[/TYPE].
+// volumesPost creates a volume: POST /1.0/storage-pools/NAME/volumes[/TYPE].
 func (s *Server) volumesPost(c *call) (reply, error) {
 	post, err := decode[api.StorageVolumesPost](c)
 	if err != nil {
@@ -202,7 +202,7 @@ func (s *Server) volumesPost(c *call) (reply, error) {
 	if post.Source["type"] == api.SourceMigration {
 		return s.volumeFromRemote(c, view, at, post)
 	}
-	if isSaid(post.Source) {
+	if hasValues(post.Source) {
 		return s.volumeCopy(c, view, at, post)
 	}
 	if at.Target, err = s.volumeHome(c, view, at.Target); err != nil {

@@ -51,12 +51,12 @@ func (e *ConnectionError) Unwrap() error { return e.Err }
 
 // Do makes a call and decodes the metadata of the answer into out, unless out is nil. It fails with a *Refusal if the
 // other server refuses, and with a *ConnectionError if that server does not answer.
-func Do(ctx context.Context, way http.RoundTripper, call Call, out any) error {
+func Do(ctx context.Context, transport http.RoundTripper, call Call, out any) error {
 	req, err := request(ctx, call)
 	if err != nil {
 		return err
 	}
-	resp, err := way.RoundTrip(req)
+	resp, err := transport.RoundTrip(req)
 	if err != nil {
 		return &ConnectionError{err}
 	}
@@ -80,12 +80,12 @@ func Do(ctx context.Context, way http.RoundTripper, call Call, out any) error {
 
 // Open makes a call whose answer is a stream, and returns that answer. The caller must close its body. Open fails in the
 // same way as Do.
-func Open(ctx context.Context, way http.RoundTripper, call Call) (*http.Response, error) {
+func Open(ctx context.Context, transport http.RoundTripper, call Call) (*http.Response, error) {
 	req, err := request(ctx, call)
 	if err != nil {
 		return nil, err
 	}
-	resp, err := way.RoundTrip(req)
+	resp, err := transport.RoundTrip(req)
 	if err != nil {
 		return nil, &ConnectionError{err}
 	}

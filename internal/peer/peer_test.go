@@ -71,19 +71,19 @@ func TestCallSaysWhetherItWasRefusedOrNotAnswered(t *testing.T) {
 		body, _ := io.ReadAll(r.Body)
 		io.WriteString(w, `{"type":"sync","metadata":`+string(body)+`}`)
 	})
-	way := newPool(t).To(s.row)
+	transport := newPool(t).To(s.row)
 	call := Call{Method: http.MethodPost, Address: s.row.Address, Path: "/echo", Body: []string{"a", "b"}}
 	var out []string
-	if err := Do(t.Context(), way, call, &out); err != nil || strings.Join(out, " ") != "a b" {
+	if err := Do(t.Context(), transport, call, &out); err != nil || strings.Join(out, " ") != "a b" {
 		t.Errorf("got %q, %v", out, err)
 	}
 	call.Path = "/refused"
 	var refusal *Refusal
-	if err := Do(t.Context(), way, call, nil); !errors.As(err, &refusal) || !errors.Is(err, api.MemberRemoved) || !refusal.Excluded || refusal.Date.IsZero() {
+	if err := Do(t.Context(), transport, call, nil); !errors.As(err, &refusal) || !errors.Is(err, api.MemberRemoved) || !refusal.Excluded || refusal.Date.IsZero() {
 		t.Errorf("the refusal is %+v", err)
 	}
 	s.Close()
-	if err := Do(t.Context(), way, call, nil); !errors.As(err, new(*ConnectionError)) {
+	if err := Do(t.Context(), transport, call, nil); !errors.As(err, new(*ConnectionError)) {
 		t.Errorf("without an answer the error is %T %v", err, err)
 	}
 }

@@ -29,36 +29,36 @@ type Pool struct {
 	to  map[string]*member // by ID
 }
 
-// A member has the way to one member, and the fingerprints that its certificate may have.
+// A member has the transport to one member, and the fingerprints that its certificate may have.
 type member struct {
 	fingerprint, former string
-	way                 *Way
+	transport           *Transport
 }
 
 // NewPool returns a pool without connections.
 func NewPool(cfg Config) *Pool { return &Pool{cfg: cfg, to: make(map[string]*member)} }
 
-// To returns the transport to m, for URLs of m.Address. It makes a new one when the certificate of m has changed.
+// To returns the transport to m, for URLs of m.Address. It creates a new one when the certificate of m has changed.
 func (p *Pool) To(m *state.Member) http.RoundTripper {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	known := p.to[m.ID]
 	if known == nil || known.fingerprint != m.Fingerprint || known.former != m.Former {
 		if known != nil {
-			known.way.CloseIdleConnections()
+			known.transport.CloseIdleConnections()
 		}
 		p.forget()
 		known = &member{m.Fingerprint, m.Former, p.Pinned(trust.MemberServerName, m.Fingerprint, m.Former)}
 		p.to[m.ID] = known
 	}
-	return known.way
+	return known.transport
 }
 
 // forget closes the idle connections to servers that are no members any more.
 func (p *Pool) forget() {
 	for id, m := range p.to {
 		if !p.cfg.IsMember(id) {
-			m.way.CloseIdleConnections()
+			m.transport.CloseIdleConnections()
 			delete(p.to, id)
 		}
 	}
@@ -78,13 +78,13 @@ func (p *Pool) Close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, m := range p.to {
-		m.way.CloseIdleConnections()
+		m.transport.CloseIdleConnections()
 	}
 }
 
-// Pinned returns a way to a server whose certificate has one of the known fingerprints, or is endorsed by the key of
+// Pinned returns a transport to a server whose certificate has one of the known fingerprints, or is endorsed by the key of
 // such a certificate. name is the server name in the TLS handshake.
-func (p *Pool) Pinned(name string, known ...string) *Way {
+func (p *Pool) Pinned(name string, known ...string) *Transport {
 	pin := trust.Pin{Known: known, Own: p.cfg.Own, Now: p.cfg.Now, ServerName: name}
 	calls := &http.Transport{
 		DialContext:           p.cfg.Dial,
@@ -101,18 +101,18 @@ func (p *Pool) Pinned(name string, known ...string) *Way {
 	upgrades.ForceAttemptHTTP2, upgrades.Protocols = false, new(http.Protocols)
 	upgrades.Protocols.SetHTTP1(true)
 	upgrades.TLSClientConfig.NextProtos = []string{"http/1.1"} // Clone has added HTTP/2, and only websockets remove it
-	return &Way{calls: calls, upgrades: upgrades}
+	return &Transport{calls: calls, upgrades: upgrades}
 }
 
-// A Way is an http.RoundTripper that leads to one server.
-type Way struct {
+// A Transport is an http.RoundTripper that leads to one server.
+type Transport struct {
 	calls *http.Transport
 	// upgrades is for requests that turn their connection into a stream, such as a websocket. HTTP/2 does not allow that.
 	upgrades *http.Transport
 }
 
 // RoundTrip makes one request.
-func (w *Way) RoundTrip(r *http.Request) (*http.Response, error) {
+func (w *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Header.Get("Upgrade") != "" {
 		return w.upgrades.RoundTrip(r)
 	}
@@ -120,7 +120,7 @@ func (w *Way) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // CloseIdleConnections closes the idle connections.
-func (w *Way) CloseIdleConnections() {
+func (w *Transport) CloseIdleConnections() {
 	w.calls.CloseIdleConnections()
 	w.upgrades.CloseIdleConnections()
 }

@@ -12,12 +12,12 @@ import (
 )
 
 // NewRemote returns the member at address. way must lead to that member.
-func NewRemote(address string, way *peer.Way) Cluster { return &remote{address, way} }
+func NewRemote(address string, way *peer.Transport) Cluster { return &remote{address, way} }
 
 // remote calls a member by its REST API.
 type remote struct {
 	address string
-	way     *peer.Way
+	way     *peer.Transport
 }
 
 func (c *remote) Preflight(ctx context.Context, req api.JoinRequest) (*api.JoinReport, error) {

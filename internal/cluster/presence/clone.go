@@ -32,7 +32,7 @@ const (
 // Peers provides transports to other servers.
 type Peers interface {
 	To(m *state.Member) http.RoundTripper
-	Pinned(serverName string, fingerprints ...string) *peer.Way
+	Pinned(serverName string, fingerprints ...string) *peer.Transport
 }
 
 // A CloneDetector detects that this server is a clone of a member that runs elsewhere.

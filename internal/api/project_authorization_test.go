@@ -394,17 +394,17 @@ func TestRestrictedClientIsNotToldWhereAPoolIs(t *testing.T) {
 		`node1: quota exceeded`:                                                         `node1: quota exceeded`,
 	} {
 		err := api.Errorf(api.EntityFailed, "%s", message)
-		if got := refusalOf(client.maskPlaces(err)); got.Message != want || got.Reason != api.EntityFailed {
+		if got := refusalOf(client.maskHostPaths(err)); got.Message != want || got.Reason != api.EntityFailed {
 			t.Errorf("%s: %s", message, got.Message)
 		}
-		if got := client.maskPlaces(err).Error(); got != message {
+		if got := client.maskHostPaths(err).Error(); got != message {
 			t.Errorf("the log has %s", got)
 		}
-		if got := refusalOf(root.maskPlaces(err)); got.Message != message {
+		if got := refusalOf(root.maskHostPaths(err)); got.Message != message {
 			t.Errorf("an administrator is told %s", got.Message)
 		}
 	}
-	if err := client.maskPlaces(api.Errorf(api.BadRequest, "a/b")); err.Error() != "a/b" || client.maskPlaces(nil) != nil {
+	if err := client.maskHostPaths(api.Errorf(api.BadRequest, "a/b")); err.Error() != "a/b" || client.maskHostPaths(nil) != nil {
 		t.Errorf("another error: %v", err)
 	}
 }

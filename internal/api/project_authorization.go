@@ -35,8 +35,8 @@ var owned = map[string]string{
 // ownInstances stands for a feature: every project has its own instances.
 const ownInstances = "instances"
 
-// ownedWords are the words for these objects in messages.
-var ownedWords = map[string]string{
+// ownedNouns are the words for these objects in messages.
+var ownedNouns = map[string]string{
 	state.FeatureImages: "images", state.FeatureNetworks: "networks", state.FeatureProfiles: "profiles", state.FeatureVolumes: "storage volumes",
 }
 
@@ -51,7 +51,7 @@ func (rt *Route) owned() (feature string) {
 	return ""
 }
 
-// isList reports whether the route is that of a list, where POST makes a new object.
+// isList reports whether the route is that of a list, where POST creates a new object.
 func (rt *Route) isList() bool {
 	_, list := owned[strings.TrimSuffix(rt.Path, "/{type}")]
 	return list
@@ -97,13 +97,13 @@ func isOfProject(url string) bool {
 	})
 }
 
-// confine refuses a restricted client what is not in its projects; project= names one of them. If a project uses the
+// authorizeProject refuses a restricted client what is not in its projects; project= names one of them. If a project uses the
 // objects of another project, the client may see them. It may change them only if it may use the other project, too.
 // It may always add profiles and volumes, because the project could have none otherwise.
 //
 // With target= a request finds or places a volume, or places an instance; see mayTarget. Any other change with target= is
-// about a machine, which belongs to no project, and is refused.
-func (s *Server) confine(rt *Route, c *call) error {
+// about a host, which belongs to no project, and is refused.
+func (s *Server) authorizeProject(rt *Route, c *call) error {
 	feature := rt.owned()
 	if c.caller.kind != RestrictedClient || feature == "" {
 		return nil
@@ -128,7 +128,7 @@ func (s *Server) confine(rt *Route, c *call) error {
 	if c.caller.mayUse(owner) == nil {
 		return nil
 	}
-	words := ownedWords[feature]
+	words := ownedNouns[feature]
 	hint := "ask an administrator to change them"
 	if feature != state.FeatureNetworks { // no other project can have networks of its own
 		hint += fmt.Sprintf(", or to enable the feature while the project is empty: incus project set %s %s=true", scope.name, feature)
@@ -168,7 +168,7 @@ func (c *caller) hideNetwork(n *api.Network) bool {
 }
 
 // hide removes configuration that belongs to the whole cluster, if the caller is a restricted client. It reports
-// whether it did. Then the answer must not have an ETag made from that configuration either, because the client could
+// whether it did. Then the answer must not have an ETag computed from that configuration either, because the client could
 // check guesses with it.
 func (c *caller) hide(config *api.ConfigMap) bool {
 	if c.kind != RestrictedClient {
@@ -178,7 +178,7 @@ func (c *caller) hide(config *api.ConfigMap) bool {
 	return true
 }
 
-// maySet refuses a restricted client network keys that affect the machine.
+// maySet refuses a restricted client network keys that affect the host.
 func (c *caller) maySet(before, after api.ConfigMap) error {
 	if c.kind != RestrictedClient {
 		return nil
@@ -205,13 +205,13 @@ type maskedError struct {
 
 func (d maskedError) Unwrap() error { return d.error }
 
-// ofTheServer matches the parts of a message that name a folder, device or dataset, without quotation marks. It also
+// hostPathPattern matches the parts of a message that name a directory, device or dataset, without quotation marks. It also
 // matches volume groups, which have no slash.
-var ofTheServer = regexp.MustCompile(`[^\s'"(),;:]*/[^\s'"(),;:]*|(volume group )'[^']*'`)
+var hostPathPattern = regexp.MustCompile(`[^\s'"(),;:]*/[^\s'"(),;:]*|(volume group )'[^']*'`)
 
-// maskPlaces hides from a restricted client where on a member something could not be made. The configuration of
-// pools, which would tell that, is hidden from it, too. Errors without a reason are those of the machine.
-func (c *caller) maskPlaces(err error) error {
+// maskHostPaths hides from a restricted client where on a member something could not be created. The configuration of
+// pools, which would tell that, is hidden from it, too. Errors without a reason are those of the host.
+func (c *caller) maskHostPaths(err error) error {
 	if c.kind != RestrictedClient || err == nil {
 		return err
 	}
@@ -220,17 +220,17 @@ func (c *caller) maskPlaces(err error) error {
 		return err
 	}
 	shown := *whole
-	shown.Message = ofTheServer.ReplaceAllString(whole.Message, "$1…")
+	shown.Message = hostPathPattern.ReplaceAllString(whole.Message, "$1…")
 	if shown.Message == whole.Message {
 		return err
 	}
 	return maskedError{err, shown.WithHint("host paths are hidden; an administrator can find them in the daemon log")}
 }
 
-// maskOperation is maskPlaces for the failure of an operation.
+// maskOperation is maskHostPaths for the failure of an operation.
 func (c *caller) maskOperation(op api.Operation) api.Operation {
 	if reason, _ := op.Metadata["reason"].(string); op.Err != "" {
-		op.Err = refusalOf(c.maskPlaces(api.Errorf(api.Reason(reason), "%s", op.Err))).Message
+		op.Err = refusalOf(c.maskHostPaths(api.Errorf(api.Reason(reason), "%s", op.Err))).Message
 	}
 	return op
 }
