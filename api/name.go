@@ -94,7 +94,8 @@ func ValidateGroupName(name string) error {
 func ParseList(value string) []string {
 	var parts []string
 	for part := range strings.SplitSeq(value, ",") {
-		if part = strings.TrimSpace(part); part != "" {
+		part = strings.TrimSpace(part)
+		if part != "" {
 			parts = append(parts, part)
 		}
 	}

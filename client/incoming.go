@@ -36,7 +36,8 @@ func (in *incoming) Read(p []byte) (int, error) {
 	}
 	n, err := in.resp.Body.Read(p)
 	in.bytes += n
-	if in.left -= n; in.left < 0 {
+	in.left -= n
+	if in.left < 0 {
 		err = errTooLong
 	}
 	if err != nil && !errors.Is(err, io.EOF) {

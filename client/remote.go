@@ -193,7 +193,8 @@ func (r Remote) judge(chain []*x509.Certificate, address, host string) error {
 		opts.Intermediates.AddCert(cert)
 	}
 	for _, opts.DNSName = range r.serverNames(host) {
-		if _, refused.Err = chain[0].Verify(opts); refused.Err == nil {
+		_, refused.Err = chain[0].Verify(opts)
+		if refused.Err == nil {
 			return nil
 		}
 	}

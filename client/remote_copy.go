@@ -306,7 +306,8 @@ func (s *copySide) stop() {
 	ctx, cancel := context.WithTimeout(context.Background(), cancelTimeout)
 	defer cancel()
 	_ = s.client.CancelOperation(ctx, s.op.ID) // otherwise the operation times out by itself
-	if _ = s.wait(ctx); !s.hasEnded() {
+	_ = s.wait(ctx)
+	if !s.hasEnded() {
 		s.abandon()
 		<-s.done
 		s.err = api.Errorf(api.OutcomeUnknown, "Operation %s has not ended", s.op.ID).WithHint("see incus operation list on both servers")

@@ -145,7 +145,8 @@ func (p product) images() []candidate {
 	}
 	var names []string
 	for name := range strings.SplitSeq(p.Aliases, ",") {
-		if name = strings.TrimSpace(name); name != "" {
+		name = strings.TrimSpace(name)
+		if name != "" {
 			names = append(names, name)
 		}
 	}

@@ -54,7 +54,8 @@ func (s *steady) stop() {
 
 func (s *steady) Read(p []byte) (int, error) {
 	n, err := s.ReadCloser.Read(p)
-	if s.come += n; s.come >= minProgress {
+	s.come += n
+	if s.come >= minProgress {
 		s.come = 0
 		s.watch.Reset(stallTimeout)
 	}

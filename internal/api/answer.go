@@ -120,7 +120,8 @@ func (s *Server) send(w http.ResponseWriter, r *http.Request, status int, body a
 	}()
 	for {
 		a := &answer{to: s.withWriteDeadlines(w), status: status, enter: func() error {
-			if entered = entered || concurrencyLimiter.enter(source); !entered {
+			entered = entered || concurrencyLimiter.enter(source)
+			if !entered {
 				return errTooManyLarge
 			}
 			return nil

@@ -224,7 +224,8 @@ func refine(e *api.AuditEntry, view *raftstore.View, route *Route, c *call, body
 			e.Action, e.Detail = "copy", api.InProject(cmp.Or(from.Pool, c.name("name"))+"/"+from.Name, from.Project)
 		}
 	case "/1.0/instances/{name}/metadata/templates":
-		if e.Detail = c.param("path"); route.Method == http.MethodGet {
+		e.Detail = c.param("path")
+		if route.Method == http.MethodGet {
 			e.Object = "instances/" + c.name("name")
 		}
 	case "/1.0/instances/{name}/logs/{file}", "/1.0/instances/{name}/logs/exec-output/{file}":

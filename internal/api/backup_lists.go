@@ -36,7 +36,8 @@ type storedBackups map[string][]backups.Stored
 func (s *Server) collectBackups(ctx context.Context, view *raftstore.View, holders map[string]string) storedBackups {
 	only, asked := "", map[string]bool{}
 	for parent, member := range holders {
-		if asked[member] = true; len(holders) == 1 {
+		asked[member] = true
+		if len(holders) == 1 {
 			only = parent
 		}
 	}

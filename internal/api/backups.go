@@ -197,7 +197,8 @@ func (s *Server) streamExport(c *call, p backupParent, export *backups.Export) r
 		}
 		body := newTransferWriter(r.Context(), w)
 		err := export.Stream(r.Context(), body)
-		if body.stop(); err == nil {
+		body.stop()
+		if err == nil {
 			w.Header().Set(api.OutcomeTrailer, api.OutcomeComplete)
 			s.emitEvent(c, p.Project, p.event(p.url("/backups"), "retrieved", nil))
 			return

@@ -129,7 +129,8 @@ func (s *Server) moreBody(w http.ResponseWriter, r *http.Request, held *heldBody
 			ctx, cancel := context.WithTimeout(r.Context(), s.bodyTime)
 			defer cancel()
 			source := listen.Source(r.RemoteAddr)
-			if entered = s.limits.largeBodies.wait(ctx, source); !entered {
+			entered = s.limits.largeBodies.wait(ctx, source)
+			if !entered {
 				return errTooManyBodies
 			}
 			held.release = func() { s.limits.largeBodies.leave(source) }
@@ -199,7 +200,8 @@ func (b *bodies) add(source string, n int) (ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.all += n
-	if b.source[source] += n; b.source[source] == 0 {
+	b.source[source] += n
+	if b.source[source] == 0 {
 		delete(b.source, source)
 	}
 	return b.source[source] <= b.perSource && b.all <= b.maxTotal

@@ -39,7 +39,8 @@ func (t *concurrencyLimiter) leave(source string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.all--
-	if t.source[source]--; t.source[source] == 0 {
+	t.source[source]--
+	if t.source[source] == 0 {
 		delete(t.source, source)
 	}
 	close(t.left)

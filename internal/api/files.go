@@ -68,7 +68,8 @@ func volumeFiles(handle fileHandler) handler {
 // openFile opens an SFTP session, and returns it with the requested path. The caller must close it. It
 // is closed earlier if ctx ends.
 func (s *Server) openFile(ctx context.Context, c *call, tree fileTree) (files *sftp.Client, filePath string, done func(), err error) {
-	if filePath = c.param("path"); filePath == "" {
+	filePath = c.param("path")
+	if filePath == "" {
 		return nil, "", nil, api.Errorf(api.BadRequest, "Missing path argument")
 	}
 	conn, err := tree.open(ctx)

@@ -45,7 +45,8 @@ func (s *Server) instanceCopy(c *call, view *raftstore.View, project string, pos
 	post.Name = launch.Instance.Name
 	warnAboutInstance(c, view, project, instances.Show(view.View, from, nil).InstancePut, post.InstancePut)
 	name, task, err := s.cfg.Instances.PrepareCopy(c.Context(), view, from, snap, project, post, c.caller.requestor())
-	if task = s.releasing(c, launch, task); err != nil {
+	task = s.releasing(c, launch, task)
+	if err != nil {
 		return reply{}, err
 	}
 	return s.runTransfer(c, "Creating instance", task, &state.Instance{Project: project, Name: name}, from)

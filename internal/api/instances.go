@@ -123,7 +123,8 @@ func (s *Server) instancesPost(c *call) (reply, error) {
 	post.Config = placement.RecordTarget(post.Config, c.param("target"))
 	warnAboutInstance(c, view, project, api.InstancePut{}, post.InstancePut)
 	name, task, err := s.cfg.Instances.PrepareCreate(c.Context(), view, project, post, c.caller.requestor())
-	if task = s.releasing(c, launch, task); err != nil {
+	task = s.releasing(c, launch, task)
+	if err != nil {
 		return reply{}, err
 	}
 	return s.runTask("Creating instance", task, &state.Instance{Project: project, Name: name})

@@ -147,7 +147,8 @@ func (s *shares) left(key string) bool {
 func (s *shares) share(key string) *rate.Limiter {
 	limiter, ok := s.young[key]
 	if !ok {
-		if limiter, ok = s.old[key]; !ok {
+		limiter, ok = s.old[key]
+		if !ok {
 			limiter = s.each.limiter()
 		}
 		if len(s.young) == maxShares/2 {

@@ -45,7 +45,8 @@ func (s *Server) memberStatePost(c *call) (reply, error) {
 	}
 	req := evacuation.Request{Member: m.ID, Mode: post.Mode, By: c.caller.requestor(), Behalf: c.behalf()}
 	moves := post.Action == "evacuate" && evacuation.MovesOut(view.View, m.ID, post.Mode) || post.Action == "restore" && evacuation.MovesBack(view.View, m.ID, post.Mode)
-	if moves = moves && m.ID == s.cfg.Store.ID(); moves {
+	moves = moves && m.ID == s.cfg.Store.ID()
+	if moves {
 		c.caller.record.HasSteps()
 	}
 	replicated := evacuation.Affected(view.View, m.ID)

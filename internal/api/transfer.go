@@ -62,7 +62,8 @@ func (u *upload) Read(p []byte) (n int, err error) {
 	if err = u.ctx.Err(); err == nil {
 		n, err = u.body.Read(p)
 	}
-	if u.err = err; err == nil {
+	u.err = err
+	if err == nil {
 		return n, nil
 	}
 	if !errors.Is(err, io.EOF) {

@@ -37,7 +37,8 @@ func (s *Server) volumeSnapshotsGet(c *call, view *raftstore.View, row *state.En
 	urlOf := func(snap *state.Snapshot) string { return volumeSnapshotURL(row, snap.Name, row.Project) }
 	list, err := listed(c, view.Snapshots(row.ID), urlOf, func(snap *state.Snapshot) api.StorageVolumeSnapshot {
 		shown := volumes.ShowSnapshot(row, snap)
-		if shown.Name = row.Name + "/" + snap.Name; snap.ExpiresAt.IsZero() {
+		shown.Name = row.Name + "/" + snap.Name
+		if snap.ExpiresAt.IsZero() {
 			shown.ExpiresAt = nil
 		}
 		return shown

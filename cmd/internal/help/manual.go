@@ -74,7 +74,8 @@ func sections(cmd *cobra.Command) []section {
 	}
 	var filled []section
 	for _, s := range all {
-		if s.text = strings.Trim(s.text, "\n"); s.text != "" {
+		s.text = strings.Trim(s.text, "\n")
+		if s.text != "" {
 			filled = append(filled, s)
 		}
 	}

@@ -126,7 +126,8 @@ type sniffer struct {
 
 func (s *sniffer) Write(p []byte) (int, error) {
 	if missing := headLength - len(s.head); missing > 0 {
-		if s.head = append(s.head, p[:min(len(p), missing)]...); len(s.head) == headLength {
+		s.head = append(s.head, p[:min(len(p), missing)]...)
+		if len(s.head) == headLength {
 			if err := s.onHead(s.head); err != nil {
 				return 0, err
 			}

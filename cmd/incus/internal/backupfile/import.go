@@ -34,7 +34,8 @@ func Import(ctx context.Context, a *cli.App, c *client.Client, path, title strin
 	}
 	progress := a.NewTransfer(title, size)
 	op, err := upload(io.TeeReader(archive, progress))
-	if progress.Clear(); err == nil {
+	progress.Clear()
+	if err == nil {
 		_, err = a.Wait(ctx, c, op, title)
 	}
 	return err

@@ -63,7 +63,8 @@ func (a *App) Completions(cmd *cobra.Command, remoteArg, toComplete string, pref
 	}
 	found := make([]string, 0, len(words))
 	for _, w := range words {
-		if w = prefix + w; strings.HasPrefix(w, toComplete) {
+		w = prefix + w
+		if strings.HasPrefix(w, toComplete) {
 			found = append(found, w)
 		}
 	}

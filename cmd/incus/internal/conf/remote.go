@@ -78,7 +78,8 @@ func (e entry) remote() Remote {
 	if e.Addr != "" {
 		r.Addrs = nil
 		for addr := range strings.SplitSeq(e.Addr, ",") {
-			if addr = strings.TrimSpace(addr); addr != "" {
+			addr = strings.TrimSpace(addr)
+			if addr != "" {
 				r.Addrs = append(r.Addrs, addr)
 			}
 		}

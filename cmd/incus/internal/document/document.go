@@ -105,7 +105,8 @@ func (d *Document) Line(path ...any) int {
 		if next == nil {
 			break
 		}
-		if n = next; n.Kind == yaml.AliasNode {
+		n = next
+		if n.Kind == yaml.AliasNode {
 			n = n.Alias
 		}
 	}

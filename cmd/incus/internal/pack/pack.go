@@ -47,7 +47,8 @@ func (t *Tar) Add(at, name string) error {
 			return err
 		}
 		in := filepath.Join(name, strings.TrimPrefix(path, at))
-		if in = strings.TrimPrefix(in, "/"); in == "" || in == "." {
+		in = strings.TrimPrefix(in, "/")
+		if in == "" || in == "." {
 			return nil // the top-level directory has no entry
 		}
 		if err := t.entry(path, in); err != nil {

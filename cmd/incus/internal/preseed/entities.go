@@ -244,7 +244,8 @@ func (a *applier) applyProfile(ctx context.Context, profile Profile) error {
 		}
 		put := current.ProfilePut
 		put.Config = patchConfig(put.Config, profile.Config)
-		if put.Devices = maps.Clone(put.Devices); put.Devices == nil && len(profile.Devices) > 0 {
+		put.Devices = maps.Clone(put.Devices)
+		if put.Devices == nil && len(profile.Devices) > 0 {
 			put.Devices = map[string]api.ConfigMap{}
 		}
 		for name, device := range profile.Devices {

@@ -108,7 +108,8 @@ func (p *Preseed) configFor(clustered bool) api.ConfigMap {
 	if !p.bootstraps() || clustered || isSet && address != "" {
 		return config
 	}
-	if address = config["core.https_address"]; p.Cluster.ServerAddress != "" {
+	address = config["core.https_address"]
+	if p.Cluster.ServerAddress != "" {
 		address = client.CanonicalAddress(p.Cluster.ServerAddress)
 	}
 	if address != "" {

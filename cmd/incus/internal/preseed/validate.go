@@ -185,7 +185,8 @@ func (c *validator) checkDuplicates() {
 func checkSectionDuplicates[T any](c *validator, section string, entries []T, what func(T) string) {
 	count := map[string]int{}
 	for i, e := range entries {
-		if count[what(e)]++; count[what(e)] == 2 {
+		count[what(e)]++
+		if count[what(e)] == 2 {
 			c.locate(section, i)
 			c.addProblem(api.BadRequest, "merge them into one entry", "%s: %s is listed more than once", section, what(e))
 		}

@@ -52,7 +52,8 @@ func (p *Prompter) peekContinuation(ctx context.Context) (line string, ok bool) 
 	if !ok && p.IsTerminal() {
 		// The last line of a paste is on the screen, but arrives only with the Enter key.
 		fmt.Fprint(p.Out, "\nThe token is cut off so far. Paste the rest, if there is more, and press Enter: ")
-		if line, ok = p.peek(ctx); ok && line == "" {
+		line, ok = p.peek(ctx)
+		if ok && line == "" {
 			_, _ = p.Line(ctx, "") // the line has arrived, so this cannot fail
 			return "", false
 		}

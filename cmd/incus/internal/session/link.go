@@ -183,7 +183,8 @@ func (l *limitedReader) Read(p []byte) (int, error) {
 	}
 	n, err := l.Conn.Read(p[:min(len(p), l.remaining)])
 	for _, b := range p[:n] {
-		if l.remaining--; b == '\n' {
+		l.remaining--
+		if b == '\n' {
 			l.remaining = maxMessage
 		}
 	}

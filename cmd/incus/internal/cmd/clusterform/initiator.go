@@ -407,7 +407,8 @@ func (h *initiator) askKey(ctx context.Context, g session.Guest, key api.Cluster
 	if err != nil {
 		return err
 	}
-	if key.Value = value; value != "" {
+	key.Value = value
+	if value != "" {
 		h.addMemberKey(g, key)
 	}
 	return nil

@@ -286,7 +286,8 @@ func deleteCommand(t *tree) *cobra.Command {
 				var errs []error
 				for _, arg := range args {
 					files, remotePath, err := r.resolve(cmd.Context(), arg)
-					switch remotePath = path.Clean(remotePath); {
+					remotePath = path.Clean(remotePath)
+					switch {
 					case err != nil:
 					case force:
 						err = files.RemoveAll(remotePath)

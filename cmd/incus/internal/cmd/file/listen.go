@@ -83,7 +83,8 @@ func (s *sshServer) configure(flags listenFlags) (login string, err error) {
 		return "", err
 	}
 	s.config.AddHostKey(signer)
-	if s.config.NoClientAuth = flags.noAuth; flags.noAuth {
+	s.config.NoClientAuth = flags.noAuth
+	if flags.noAuth {
 		return "Login without username and password", nil
 	}
 	user, password := cmp.Or(flags.user, strings.ToLower(rand.Text()[:8])), rand.Text()[:16]
@@ -110,7 +111,8 @@ func (s *sshServer) serveConn(ctx context.Context, conn net.Conn) {
 	defer s.printf(s.tree.app.Stdout, "SSH client disconnected %q", conn.RemoteAddr())
 	timer := time.AfterFunc(handshakeTimeout, cancel)
 	_, channels, requests, err := ssh.NewServerConn(conn, &s.config)
-	if timer.Stop(); err != nil {
+	timer.Stop()
+	if err != nil {
 		s.printf(s.tree.app.Stderr, "SSH handshake with client %q failed: %q", conn.RemoteAddr(), err.Error())
 		return
 	}
@@ -140,7 +142,8 @@ func (s *sshServer) serveSession(ctx context.Context, channel ssh.Channel, reque
 		if err != nil {
 			s.printf(s.tree.app.Stderr, "Cannot open the files of %s: %v", s.name, err)
 		}
-		if started = err == nil; req.Reply(started, nil) != nil || !started {
+		started = err == nil
+		if req.Reply(started, nil) != nil || !started {
 			return
 		}
 		s.tasks.Go(func() { s.relay(channel, files) })

@@ -71,7 +71,8 @@ func (t *tree) mount(ctx context.Context, name, remotePath, dir string) error {
 	defer endSession()
 	connected := context.AfterFunc(ctx, endSession)
 	conn, err := t.open(sessionCtx, name)
-	if connected(); err != nil {
+	connected()
+	if err != nil {
 		return err
 	}
 	defer conn.Close()

@@ -385,7 +385,8 @@ func setProperties(ctx context.Context, c *client.Client, name string, values ma
 			i.Properties = map[string]string{}
 		}
 		for key, value := range values {
-			if i.Properties[key] = value; value == "" {
+			i.Properties[key] = value
+			if value == "" {
 				delete(i.Properties, key)
 			}
 		}

@@ -90,7 +90,8 @@ func (m *imageMetadata) validate(key, text string) error {
 		return nil
 	}
 	known := false
-	if m.Architecture, known = api.Architecture(text); !known {
+	m.Architecture, known = api.Architecture(text)
+	if !known {
 		return fmt.Errorf("Architecture isn't supported: %s", text)
 	}
 	return nil

@@ -150,7 +150,8 @@ func (k *escapeReader) Read(b []byte) (int, error) {
 				k.escaped = true
 				continue
 			}
-			if k.detached = k.escaped && key == 'q'; k.detached {
+			k.detached = k.escaped && key == 'q'
+			if k.detached {
 				break
 			}
 			k.escaped = false

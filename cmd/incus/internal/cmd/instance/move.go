@@ -102,7 +102,8 @@ func moveRequest(ctx context.Context, a *cli.App, c *client.Client, name, newNam
 	if post.Config, err = cli.ParseKeyValues(f.config); err != nil {
 		return post, err
 	}
-	if post.Profiles = f.profiles; f.noProfiles {
+	post.Profiles = f.profiles
+	if f.noProfiles {
 		post.Profiles = []string{}
 	}
 	if len(f.devices) > 0 {

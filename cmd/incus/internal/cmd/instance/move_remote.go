@@ -95,7 +95,8 @@ func (m *remoteMove) checkSource(ctx context.Context, stateless bool) error {
 		return api.Errorf(api.BadRequest, "The instance is running, and live migration is not supported").
 			WithHint("add --stateless to restart it on the target, or stop it first")
 	}
-	if m.source = full; instanceops.IsActive(full.StatusCode) {
+	m.source = full
+	if instanceops.IsActive(full.StatusCode) {
 		return checkRestartable(&full.Instance)
 	}
 	return nil
@@ -275,7 +276,8 @@ func deleteStopped(ctx context.Context, a *cli.App, c *client.Client, instance *
 // setProtection sets protectionKey or, with an empty value, unsets it.
 func setProtection(ctx context.Context, a *cli.App, c *client.Client, name, value string) error {
 	return instanceops.Update(ctx, a, c, name, func(put *api.InstancePut) error {
-		if put.Config[protectionKey] = value; value == "" {
+		put.Config[protectionKey] = value
+		if value == "" {
 			delete(put.Config, protectionKey)
 		}
 		return nil

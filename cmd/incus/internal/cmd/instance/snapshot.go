@@ -190,7 +190,8 @@ func snapshotRestoreCommand(a *cli.App) *cobra.Command {
 		Args:    cli.ArgsRange(1, 2), ValidArgsFunction: completeSnapshot(a),
 	}
 	cmd.RunE = onSnapshot(a, 1, 1, func(ctx context.Context, c *client.Client, instance string, names []string) error {
-		if put.Restore = names[0]; !strings.Contains(put.Restore, "/") {
+		put.Restore = names[0]
+		if !strings.Contains(put.Restore, "/") {
 			put.Restore = instance + "/" + put.Restore
 		}
 		attached := instanceops.ReadAttachments(ctx, a, c, cmd.Flags().Arg(0), instance)

@@ -65,7 +65,8 @@ func withNetworkArg(a *cli.App, network *string, cmd *cobra.Command) *cobra.Comm
 	// shift removes the network from args. The address always gets a remote prefix, since it may contain colons.
 	shift := func(args []string) (rest []string, err error) {
 		remote, name, err := a.ParseRemote(args[0])
-		if *network = name; len(args) > 1 {
+		*network = name
+		if len(args) > 1 {
 			rest = append([]string{remote + ":" + args[1]}, args[2:]...)
 		}
 		return rest, err

@@ -116,7 +116,8 @@ func (l *idleListener) Accept() (net.Conn, error) {
 func (l *idleListener) connClosed() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.open--; l.open == 0 {
+	l.open--
+	if l.open == 0 {
 		l.timer.Reset(l.timeout)
 	}
 }

@@ -116,7 +116,8 @@ func volumeDeleteCommand(n *volumeResource) *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		remote, _, found := strings.Cut(args[0], ":")
 		for i := 1; i < len(args); i++ {
-			if args[i] = volumeName(args[i]); found {
+			args[i] = volumeName(args[i])
+			if found {
 				args[i] = remote + ":" + args[i]
 			}
 		}

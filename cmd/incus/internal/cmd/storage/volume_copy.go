@@ -72,7 +72,8 @@ func copyVolume(ctx context.Context, a *cli.App, source, destination string, f v
 	if err != nil {
 		return err
 	}
-	if post.Name = name; f.project != "" {
+	post.Name = name
+	if f.project != "" {
 		f.source.Project, c = c.InProject(), c.WithProject(f.project)
 	}
 	targeted, err := cli.WithTarget(ctx, c, f.destination)
