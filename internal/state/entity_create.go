@@ -198,6 +198,7 @@ func (tx *readTx) placeEntity(e *Entity, b *EntityCreate, defined bool) error {
 	}
 	if !defined {
 		return stepError(api.BadRequest, "%s not pending on any node (use --target <node> first)", e.shortKind()).
+			WithDetail(api.MembersUndefined).
 			WithHint("say first what is each member's own: the same command with --target MEMBER, once for each member of the cluster")
 	}
 	var missing []string
@@ -208,7 +209,8 @@ func (tx *readTx) placeEntity(e *Entity, b *EntityCreate, defined bool) error {
 	}
 	if len(missing) > 0 {
 		slices.Sort(missing)
-		refusal := stepError(api.BadRequest, "%s not defined on nodes: %s", e.shortKind(), strings.Join(missing, ", "))
+		refusal := stepError(api.BadRequest, "%s not defined on nodes: %s", e.shortKind(), strings.Join(missing, ", ")).
+			WithDetail(api.MembersUndefined)
 		if tx.has(FeatureHints) {
 			refusal = refusal.WithHint("say first what is each one's own: the same command with --target %s, and then without", missing[0])
 		}
@@ -218,10 +220,7 @@ func (tx *readTx) placeEntity(e *Entity, b *EntityCreate, defined bool) error {
 }
 
 // IsUndefined reports whether err rejects the second step of a creation because members lack the first.
-func IsUndefined(err error) bool {
-	return errors.Is(err, api.BadRequest) &&
-		(strings.Contains(err.Error(), " not pending on any node ") || strings.Contains(err.Error(), " not defined on nodes: "))
-}
+func IsUndefined(err error) bool { return errors.Is(err, api.MembersUndefined) }
 
 // placeOn gives a new entity its part on one member. Member-specific keys that were defined before stay, unless the
 // command has other values for them.

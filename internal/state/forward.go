@@ -168,7 +168,9 @@ func applyForwardDelete(tx *transaction, b *ForwardDelete) (any, error) {
 }
 
 // ErrNoForward returns the error for a forward that does not exist.
-func ErrNoForward() *api.Error { return api.Errorf(api.NotFound, "Network forward not found") }
+func ErrNoForward() *api.Error {
+	return api.Errorf(api.NotFound, "Network forward not found").WithDetail(api.ForwardNotFound)
+}
 
 func (tx *transaction) emitForward(f *Forward, network *Entity, action string) {
 	tx.add(Event{Action: "network-forward-" + action, Source: f.URL(network), Project: network.Project})

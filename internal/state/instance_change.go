@@ -169,7 +169,7 @@ func (tx *readTx) createdInstance(id string) (*Instance, error) {
 	case !ok || i.Phase == InstanceDeleting:
 		return nil, api.Errorf(api.NotFound, "Instance not found")
 	case i.Phase == InstanceCreating:
-		return nil, api.Errorf(api.Conflict, "Instance is busy running a %q operation", "create").WithHint("try again when it is made")
+		return nil, errInstanceBusy("create").WithHint("try again when it is made")
 	case i.Phase != InstanceCreated:
 		return nil, ErrInstanceBusy(i.Phase)
 	}

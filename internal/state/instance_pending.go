@@ -2,7 +2,6 @@ package state
 
 import (
 	"errors"
-	"strings"
 
 	"incusd/api"
 )
@@ -44,16 +43,14 @@ func (tx *readTx) setPending(i *Instance, op PendingOperation) {
 	}
 }
 
-// IsInstanceBusy reports whether err has an error of ErrInstanceBusy, perhaps from another member. Released clients expect the
-// reason api.Conflict, so only the text identifies it.
-func IsInstanceBusy(err error) bool {
-	return errors.Is(err, api.Conflict) && strings.Contains(err.Error(), busyText)
-}
-
-const busyText = "Instance is busy"
+// IsInstanceBusy reports whether err has an error of ErrInstanceBusy, perhaps from another member.
+func IsInstanceBusy(err error) bool { return errors.Is(err, api.InstanceBusy) }
 
 // ErrInstanceBusy refuses a request during another operation on the instance.
 func ErrInstanceBusy(operation string) error {
-	return api.Errorf(api.Conflict, busyText+" running a %q operation", operation).
-		WithHint("see incus operation list; try again when it has ended")
+	return errInstanceBusy(operation).WithHint("see incus operation list; try again when it has ended")
+}
+
+func errInstanceBusy(operation string) *api.Error {
+	return api.Errorf(api.Conflict, "Instance is busy running a %q operation", operation).WithDetail(api.InstanceBusy)
 }

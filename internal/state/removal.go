@@ -178,10 +178,12 @@ func (tx *readTx) checkRemoval(m *Member, force bool) error {
 		}
 		slices.Sort(names)
 		return api.Errorf(api.InUse, "Node still has the following instances: %s", strings.Join(names, ", ")).
+			WithDetail(api.MemberHasData).
 			WithHint("delete them first; with --force the member is removed, and its instances with it")
 	}
 	if names := volumesOn(tx.Txn, m.ID); len(names) > 0 {
 		return api.Errorf(api.InUse, "Node still has the following custom volumes: %s", strings.Join(names, ", ")).
+			WithDetail(api.MemberHasData).
 			WithHint("move or delete them; with --force the member is removed, and they stay on its disks until it is reset")
 	}
 	return tx.checkReplicasExpendable(m)

@@ -24,10 +24,13 @@ type request struct {
 // differently still store the same bytes and evict the same requests.
 type rejection struct {
 	Reason api.Reason `json:"reason"`
+	Detail api.Detail `json:"detail,omitempty"`
 	Code   int        `json:"code,omitempty"`
 }
 
-func rejectionOf(err *api.Error) rejection { return rejection{Reason: err.Reason, Code: err.Code} }
+func rejectionOf(err *api.Error) rejection {
+	return rejection{Reason: err.Reason, Detail: err.Detail, Code: err.Code}
+}
 
 // size returns the request's contribution to counts.resultBytes.
 func (r *request) size() int {
@@ -113,7 +116,8 @@ func (tx *transaction) repeatResult(earlier *request, st step) Result {
 			return again
 		}
 	}
-	err := api.Errorf(rejected.Reason, "%v: the request was rejected, and the first reply was lost", rejected.Reason).WithCode(rejected.Code)
+	err := api.Errorf(rejected.Reason, "%v: the request was rejected, and the first reply was lost", rejected.Reason)
+	err = err.WithDetail(rejected.Detail).WithCode(rejected.Code)
 	return Result{Err: err.WithHint("the cause may have ended since; run the command again")}
 }
 
@@ -191,6 +195,9 @@ func (tx *transaction) evictOldestRequest() {
 // result returns the Result of a command. Long error messages are truncated, so that many results can be cached.
 func (tx *readTx) result(value any, err error) Result {
 	res := resultOf(value, err)
+	if res.Err != nil && !tx.has(FeatureReasonOnly) {
+		res.Err = res.Err.WithDetail("") // the whole error is stored, and older members could not read a detail
+	}
 	if res.Err != nil && tx.has(FeatureBoundedResults) {
 		short := *res.Err
 		short.Message = truncate(short.Message, MaxErrorText)

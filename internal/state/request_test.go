@@ -219,3 +219,15 @@ func TestUpgradeDropsLongResults(t *testing.T) {
 		t.Error("the member with the snapshot has another state")
 	}
 }
+
+func TestDetailOfARejectionIsStoredOnlyIfAllMembersCanReadIt(t *testing.T) {
+	for version, want := range map[int]bool{3: false, 4: true} {
+		w := clusterAtVersion(t, version)
+		if err := w.do(KindForwardDelete, ForwardDelete{}).Err; !errors.Is(err, api.ForwardNotFound) {
+			t.Errorf("version %d: the answer is %+v", version, err)
+		}
+		if stored := bytes.Contains(persist(t, w.s.View()), []byte(`"detail"`)); stored != want {
+			t.Errorf("version %d: the detail is stored: %v", version, stored)
+		}
+	}
+}
