@@ -169,13 +169,16 @@ func (r *prober) run(ctx context.Context, p Pool) Health {
 	switch gone := stack.vanishedDisk(); {
 	case err == nil:
 		r.block(p, Health{}) // the write may have hung until the pool was repaired
-		t.btrfsErrors = btrfs.errors
+		if damaged := t.damagedThinPool(ctx, r.m, stack); damaged != "" {
+			return r.judgeFailure(ctx, damaged+" is read-only after a metadata error, and needs lvconvert --repair")
+		}
+		t.recordBtrfsErrors(btrfs)
 		r.setShortage(stack.fullLoopFile())
 		return Health{}
 	case durable.IsFull(err):
 		r.findShortage(ctx)
 		return Health{Full, fmt.Sprintf("is full: %v", err), "free space in the pool or on its disk, or enlarge it"}
-	case errors.Is(err, syscall.EROFS) && readBtrfsDevices(r.m.rootOf(p)).isExhausted(t.btrfsErrors):
+	case errors.Is(err, syscall.EROFS) && readBtrfsDevices(r.m.rootOf(p)).isExhausted(t.recordedBtrfsErrors()):
 		return Health{Exhausted, "has turned read-only, because its btrfs has no space left for metadata", exhaustedRemedy}
 	case isDiskError(err):
 		return r.judgeFailure(ctx, fmt.Sprintf("a test write has failed: %v", err))

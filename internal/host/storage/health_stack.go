@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -143,32 +142,6 @@ func (s diskStack) hasBrokenLoopFile() bool {
 		}
 		return isDiskError(err)
 	})
-}
-
-// fullThinPool describes a thin pool of the stack that is out of data or metadata space, or returns "".
-func (s diskStack) fullThinPool(ctx context.Context, run runner) string {
-	if len(s.mapped) == 0 {
-		return ""
-	}
-	// A line is "NAME: START LENGTH thin-pool TRANSACTION USED/TOTAL USED/TOTAL ROOT MODE ...", with the metadata blocks first.
-	out, _ := run(ctx, "dmsetup", "status", "--noflush", "--target", "thin-pool")
-	for line := range strings.Lines(out) {
-		name, status, _ := strings.Cut(line, ": ")
-		fields := strings.Fields(status)
-		if len(fields) < 8 || !slices.Contains(s.mapped, name) {
-			continue
-		}
-		if isUsedUp(fields[4]) || isUsedUp(fields[5]) || fields[7] == "out_of_data_space" {
-			return fmt.Sprintf("the thin pool '%s'", name)
-		}
-	}
-	return ""
-}
-
-// isUsedUp reports whether USED/TOTAL leaves at most one percent. A failed transaction returns the blocks that it had taken.
-func isUsedUp(fraction string) bool {
-	used, total, err := parseTwoNumbers(strings.Replace(fraction, "/", " ", 1), nil)
-	return err == nil && used >= total-total/100
 }
 
 // diskProgress has the counters of each disk, by its sysfs directory. The zero value is ready to use.

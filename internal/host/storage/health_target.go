@@ -3,6 +3,7 @@ package storage
 import (
 	"context"
 	"crypto/rand"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -24,6 +25,8 @@ const (
 	probeBlock = 4096
 	// stackAge is how long the devices below a pool are cached. An administrator may replace the disks of a mounted pool.
 	stackAge = 10 * time.Minute
+	// thinCheckInterval is the time between two status checks of an undamaged thin pool. Each runs a program.
+	thinCheckInterval = 30 * time.Second
 )
 
 // lvmProbeVolume returns the logical volume that the probe overwrites. It has no file system, which would stay read-only after
@@ -46,8 +49,8 @@ type probeTarget struct {
 	// stackOf identifies the device whose stack was found at stackAt.
 	stackOf uint64
 	stackAt time.Time
-	// btrfsErrors is the number of device errors that the pool's btrfs had counted before the last successful write.
-	btrfsErrors uint64
+	// thinCheckedAt is when the thin pools below the pool were last found undamaged.
+	thinCheckedAt time.Time
 }
 
 func (t *probeTarget) reset() {
@@ -190,6 +193,47 @@ func writeBlock(file *os.File) error {
 		return err
 	}
 	return file.Sync()
+}
+
+// recordBtrfsErrors stores how many device errors a btrfs had counted before a successful write. btrfs keeps that count for
+// good, so only a higher one indicates a new fault. The number follows the probe's block in the file, where the next daemon can
+// read it even after the file system has turned read-only.
+func (t *probeTarget) recordBtrfsErrors(btrfs btrfsDevices) {
+	if btrfs.fsid == "" || btrfs.errors == t.recordedBtrfsErrors() {
+		return
+	}
+	file, err := os.OpenFile(t.path, os.O_WRONLY|os.O_SYNC, 0)
+	if err != nil {
+		return // the next probe tries again
+	}
+	defer file.Close()
+	_, _ = file.WriteAt(binary.BigEndian.AppendUint64(nil, btrfs.errors), probeBlock)
+}
+
+// recordedBtrfsErrors returns the number that recordBtrfsErrors has stored, or 0 if it cannot be read.
+func (t *probeTarget) recordedBtrfsErrors() uint64 {
+	file, err := os.Open(t.path)
+	if err != nil {
+		return 0
+	}
+	defer file.Close()
+	var number [8]byte
+	if _, err := file.ReadAt(number[:], probeBlock); err != nil {
+		return 0
+	}
+	return binary.BigEndian.Uint64(number[:])
+}
+
+// damagedThinPool describes a damaged thin pool of the stack, or returns "". It notices the damage within thinCheckInterval.
+func (t *probeTarget) damagedThinPool(ctx context.Context, m *Manager, stack diskStack) string {
+	if time.Since(t.thinCheckedAt) < thinCheckInterval {
+		return ""
+	}
+	damaged := stack.damagedThinPool(ctx, m.host.run)
+	if damaged == "" {
+		t.thinCheckedAt = time.Now()
+	}
+	return damaged
 }
 
 // stack finds the devices below a mounted pool, unless the last result is still valid.

@@ -276,12 +276,51 @@ func TestThinPoolIsFullOnlyWithoutDataOrMetadataSpace(t *testing.T) {
 		"vg-thin-tpool: 0 409600 thin-pool 1 20/1024 3200/3200 - out_of_data_space discard_passdown error_if_no_space - 256": true,
 		"vg-thin-tpool: 0 409600 thin-pool 1 1020/1024 100/3200 - ro discard_passdown queue_if_no_space needs_check 256":     true,
 		"vg-thin-tpool: 0 409600 thin-pool 1 20/1024 100/3200 - ro discard_passdown queue_if_no_space needs_check 256":       false,
+		"vg-thin-tpool: 0 409600 thin-pool 1 20/1024 3190/3200 - rw discard_passdown queue_if_no_space - 256":                false,
 		"vg-thin-tpool: 0 409600 thin-pool Fail": false,
 		"other-tpool: 0 409600 thin-pool 1 20/1024 3200/3200 - out_of_data_space discard_passdown error_if_no_space - 256": false,
 	} {
 		run := func(context.Context, string, ...string) (string, error) { return status + "\n", nil }
 		if got := s.fullThinPool(t.Context(), run); (got != "") != want {
 			t.Errorf("%s: got %q", status, got)
+		}
+	}
+}
+
+// The probe's own write succeeds on such a thin pool.
+func TestPoolOnAThinPoolWithAMetadataErrorHasFailed(t *testing.T) {
+	for status, want := range map[string]Condition{
+		"20/1024 100/3200 - rw discard_passdown queue_if_no_space - 256":             Healthy,
+		"20/1024 100/3200 - ro discard_passdown queue_if_no_space needs_check 256":   Failed,
+		"20/1024 3190/3200 - ro discard_passdown queue_if_no_space needs_check 256":  Failed,
+		"1020/1024 100/3200 - ro discard_passdown queue_if_no_space needs_check 256": Exhausted,
+	} {
+		m, _ := newTestManager(t)
+		p := createPool(t, m, smallPool("dir"))
+		awaitCondition(t, m, p, Healthy)
+		m.host.run = func(context.Context, string, ...string) (string, error) {
+			return "vg-thin-tpool: 0 409600 thin-pool 1 " + status + "\n", nil
+		}
+		r := m.proberOf(p)
+		r.stack = thinStack(t)
+		r.target.thinCheckedAt = time.Time{}
+		for range 2 {
+			if got := m.ProbePool(t.Context(), p); got.Condition != want {
+				t.Errorf("%s: got %+v", status, got)
+			}
+		}
+	}
+}
+
+func TestOldBtrfsErrorsAreKnownAfterARestart(t *testing.T) {
+	before := probeTarget{path: filepath.Join(t.TempDir(), probeFile)}
+	for _, count := range []uint64{0, 3, 0} { // btrfs device stats --reset lowers the count
+		must(t, before.write())
+		before.recordBtrfsErrors(btrfsDevices{fsid: "id", errors: count})
+		must(t, before.write())
+		after := probeTarget{path: before.path}
+		if got := after.recordedBtrfsErrors(); got != count {
+			t.Errorf("got %d errors, want %d", got, count)
 		}
 	}
 }
