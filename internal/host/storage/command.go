@@ -20,6 +20,9 @@ const (
 	commandTimeout = 2 * time.Minute
 	// copyTimeout limits the copy of a whole volume.
 	copyTimeout = 12 * time.Hour
+	// drainTimeout limits the wait for the output of a tool that has exited. If it expires, a tool that has done its work counts
+	// as failed, so it must outlast any stall of an overloaded host.
+	drainTimeout = time.Minute
 )
 
 // A runner runs a tool and returns its standard output.
@@ -45,7 +48,7 @@ func execute(ctx context.Context, name string, args ...string) (string, error) {
 func command(ctx context.Context, name string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Env = append(os.Environ(), "LC_ALL=C")
-	cmd.WaitDelay = time.Second
+	cmd.WaitDelay = drainTimeout
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // cancellation must also kill the tool's children
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	return cmd

@@ -382,6 +382,14 @@ func TestInterruptedLookupIsNotTakenForAbsence(t *testing.T) {
 	}
 }
 
+// The child keeps the output open, which has the same effect as a daemon that gets no CPU to read it.
+func TestToolWhoseOutputEndsLateHasSucceeded(t *testing.T) {
+	t.Parallel()
+	if out, err := execute(t.Context(), "sh", "-c", "echo done; sleep 1.5 &"); out != "done\n" || err != nil {
+		t.Errorf("got %q, %v", out, err)
+	}
+}
+
 func TestZFSModuleVersionIsParsedForEachRelease(t *testing.T) {
 	t.Parallel()
 	for printed, want := range map[string]string{
