@@ -106,7 +106,7 @@ func (m *machine) unplug() {
 	m.must(m.links.LinkSetDown(link))
 }
 
-// killAll sends SIGKILL to the processes in the machine's network namespace, and returns them. Containers die with their monitors.
+// killAll sends SIGKILL to the processes in the machine's network namespace and in its containers, and returns them.
 func (m *machine) killAll() (killed []int) {
 	all, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
 	for _, dir := range all {
@@ -115,7 +115,9 @@ func (m *machine) killAll() (killed []int) {
 		if err != nil {
 			continue // it has exited
 		}
-		if ns.Equal(m.ns) && pid != os.Getpid() && syscall.Kill(pid, syscall.SIGKILL) == nil {
+		cgroups, _ := os.ReadFile(filepath.Join(dir, "cgroup"))
+		inContainer := strings.Contains(string(cgroups), "."+cgroupSuffix(m.state))
+		if (ns.Equal(m.ns) || inContainer) && pid != os.Getpid() && syscall.Kill(pid, syscall.SIGKILL) == nil {
 			killed = append(killed, pid)
 		}
 		ns.Close()
@@ -150,6 +152,7 @@ func (m *machine) unmountAll() {
 	for _, p := range m.pools {
 		if p.btrfsImage != "" {
 			m.eventually("unmount "+p.mountpoint, func() error { return unix.Unmount(p.mountpoint, 0) })
+			m.must(powerloss.DetachCopies(p.mountpoint))
 		}
 		p.Unmount()
 	}

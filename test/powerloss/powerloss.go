@@ -5,6 +5,7 @@
 package powerloss
 
 import (
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -103,16 +104,22 @@ func (d *Disk) Unmount() {
 		time.Sleep(10 * time.Millisecond)
 		err = unix.Unmount(d.Dir, 0)
 	}
-	d.check(err)
-	d.mounted = false
-	// Another test may have copied the mount into its namespace, which would keep the file system alive. Removing the mount point
-	// detaches those copies.
-	info, err := os.Stat(d.Dir)
-	d.check(err)
-	if os.Remove(d.Dir) == nil {
-		d.check(os.Mkdir(d.Dir, 0o700))
-		d.check(os.Chmod(d.Dir, info.Mode().Perm()))
+	if err != nil {
+		processes, _ := exec.Command("sh", "-c", "ps -eo pid,stat,mntns,netns,wchan,args; losetup -a; grep loop /proc/mounts").Output()
+		d.t.Fatalf("unmount %s: %v\n%s", d.Dir, err, processes)
 	}
+	d.mounted = false
+	d.check(DetachCopies(d.Dir))
+}
+
+// DetachCopies removes the copies that other mount namespaces have of a former mount point. They would keep its file system
+// alive. The kernel detaches them when the directory is removed.
+func DetachCopies(dir string) error {
+	info, err := os.Stat(dir)
+	if err != nil || os.Remove(dir) != nil {
+		return err
+	}
+	return errors.Join(os.Mkdir(dir, 0o700), os.Chmod(dir, info.Mode().Perm()))
 }
 
 // Mount is the second half of Restore. It disables the periodic journal commit and the implicit flush on rename, which
