@@ -86,7 +86,7 @@ type prober struct {
 	shortage string
 	// blocked is the error for operations on the pool while they would hang, and otherwise nil.
 	blocked error
-	// latest is the result of the last finished write.
+	// latest is the result of the last write that has finished, or that a stopped zpool holds up.
 	latest Health
 }
 
@@ -169,7 +169,7 @@ func (r *prober) run(ctx context.Context, p Pool) Health {
 	switch gone := stack.vanishedDisk(); {
 	case err == nil:
 		r.block(p, Health{}) // the write may have hung until the pool was repaired
-		if damaged := t.damagedThinPool(ctx, r.m, stack); damaged != "" {
+		if damaged := stack.damagedThinPool(ctx, r.m.host.run); damaged != "" {
 			return r.judgeFailure(ctx, damaged+" is read-only after a metadata error, and needs lvconvert --repair")
 		}
 		t.recordBtrfsErrors(btrfs)
@@ -194,6 +194,9 @@ func (r *prober) run(ctx context.Context, p Pool) Health {
 // for space, so the duration proves nothing. Only the state of a zpool or of a disk does.
 func (r *prober) judgePending(ctx context.Context, p Pool, w *probeWrite) Health {
 	if health, stopped := r.judgeZpool(ctx, p); stopped {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.latest = health
 		return health
 	}
 	r.mu.Lock()
@@ -299,6 +302,22 @@ func (m *Manager) checkWritable(p Pool) error {
 		return nil
 	}
 	return r.latest.Err(p.Name)
+}
+
+// checkNotExhausted fails with api.DiskFull if a pool has stopped for lack of space, or is on a full thin pool. The pool's own
+// free space need not show either.
+func (m *Manager) checkNotExhausted(ctx context.Context, p Pool) error {
+	r := m.proberOf(p)
+	r.mu.Lock()
+	latest := r.latest
+	r.mu.Unlock()
+	if latest.Condition == Exhausted {
+		return api.Errorf(api.DiskFull, "storage pool %q %s", p.Name, latest.Cause)
+	}
+	if full := r.currentStack().fullThinPool(ctx, m.host.run); full != "" {
+		return api.Errorf(api.DiskFull, "storage pool %q is on %s, which is full", p.Name, full)
+	}
+	return nil
 }
 
 // Err returns the cause and the remedy as an api.Unavailable about the pool of that name.

@@ -25,8 +25,6 @@ const (
 	probeBlock = 4096
 	// stackAge is how long the devices below a pool are cached. An administrator may replace the disks of a mounted pool.
 	stackAge = 10 * time.Minute
-	// thinCheckInterval is the time between two status checks of an undamaged thin pool. Each runs a program.
-	thinCheckInterval = 30 * time.Second
 )
 
 // lvmProbeVolume returns the logical volume that the probe overwrites. It has no file system, which would stay read-only after
@@ -49,8 +47,6 @@ type probeTarget struct {
 	// stackOf identifies the device whose stack was found at stackAt.
 	stackOf uint64
 	stackAt time.Time
-	// thinCheckedAt is when the thin pools below the pool were last found undamaged.
-	thinCheckedAt time.Time
 }
 
 func (t *probeTarget) reset() {
@@ -224,17 +220,6 @@ func (t *probeTarget) recordedBtrfsErrors() uint64 {
 	return binary.BigEndian.Uint64(number[:])
 }
 
-// damagedThinPool describes a damaged thin pool of the stack, or returns "". It notices the damage within thinCheckInterval.
-func (t *probeTarget) damagedThinPool(ctx context.Context, m *Manager, stack diskStack) string {
-	if time.Since(t.thinCheckedAt) < thinCheckInterval {
-		return ""
-	}
-	damaged := stack.damagedThinPool(ctx, m.host.run)
-	if damaged == "" {
-		t.thinCheckedAt = time.Now()
-	}
-	return damaged
-}
 
 // stack finds the devices below a mounted pool, unless the last result is still valid.
 func (t *probeTarget) stack(ctx context.Context, m *Manager, p Pool) (stack diskStack, changed bool) {

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -184,6 +185,7 @@ func TestConformanceProbeOnAFullDiskIsNoFailure(t *testing.T) {
 		if b.pool.Driver == "zfs" {
 			awaitCondition(b.T, b.m, b.pool, Exhausted)
 			requireError(b.T, b.m.CheckAvailable(b.Context(), b.pool), api.Unavailable, "run out of space")
+			requireError(b.T, b.m.CheckSpace(b.Context(), b.pool), api.DiskFull, "run out of space")
 		} else if err := <-ended; err == nil {
 			b.Fatal("the disk is not full")
 		}
@@ -294,6 +296,7 @@ func TestPoolOnAThinPoolWithAMetadataErrorHasFailed(t *testing.T) {
 		"20/1024 100/3200 - ro discard_passdown queue_if_no_space needs_check 256":   Failed,
 		"20/1024 3190/3200 - ro discard_passdown queue_if_no_space needs_check 256":  Failed,
 		"1020/1024 100/3200 - ro discard_passdown queue_if_no_space needs_check 256": Exhausted,
+		"1020/1024 100/3200 - ro discard_passdown queue_if_no_space - 256":           Healthy,
 	} {
 		m, _ := newTestManager(t)
 		p := createPool(t, m, smallPool("dir"))
@@ -301,13 +304,14 @@ func TestPoolOnAThinPoolWithAMetadataErrorHasFailed(t *testing.T) {
 		m.host.run = func(context.Context, string, ...string) (string, error) {
 			return "vg-thin-tpool: 0 409600 thin-pool 1 " + status + "\n", nil
 		}
-		r := m.proberOf(p)
-		r.stack = thinStack(t)
-		r.target.thinCheckedAt = time.Time{}
+		m.proberOf(p).stack = thinStack(t)
 		for range 2 {
 			if got := m.ProbePool(t.Context(), p); got.Condition != want {
 				t.Errorf("%s: got %+v", status, got)
 			}
+		}
+		if err := m.CheckSpace(t.Context(), p); errors.Is(err, api.DiskFull) != strings.HasPrefix(status, "1020/") {
+			t.Errorf("%s: the check of the space: %v", status, err)
 		}
 	}
 }
