@@ -87,6 +87,9 @@ func (s *Service) autostartAll(ctx context.Context, view *state.View, delays boo
 	var group errgroup.Group
 	group.SetLimit(parallelism)
 	for _, entry := range parallel {
+		if i, _ := view.Instance(entry.id); startsAtOnce(view, i) {
+			continue
+		}
 		group.Go(func() error {
 			s.autostart(ctx, entry.id)
 			return nil
@@ -102,6 +105,29 @@ func (s *Service) autostartAll(ctx context.Context, view *state.View, delays boo
 			delays[entry.project] = bootDelay{id: entry.id, since: time.Now()}
 		}
 	}
+}
+
+// startsAtOnce reports whether an instance has been taken over, and has no place in the start order. It must not wait for the
+// autostart loop, which one slow or failing start can hold up for minutes.
+func startsAtOnce(view *state.View, i *state.Instance) bool {
+	return view.AwaitsStartAfterPromotion(i) && !bootEntryOf(view, i).isOrdered()
+}
+
+// startAtOnce autostarts an instance beside the autostart loop. It does not block.
+func (s *Service) startAtOnce(id string) {
+	s.spawn(func(ctx context.Context) {
+		unlock, err := s.locks.LockContext(ctx, "autostart "+id) // each failed attempt makes the start due again
+		if err != nil {
+			return
+		}
+		defer unlock()
+		select {
+		case s.takeoverSlots <- struct{}{}:
+			s.autostart(ctx, id)
+			<-s.takeoverSlots
+		case <-ctx.Done():
+		}
+	})
 }
 
 // bootDelays has the boot.autostart.delay in progress of each project. A delay never holds up another project.
@@ -128,13 +154,15 @@ type bootEntry struct {
 	delay             time.Duration // before the project's next instance starts
 }
 
+func (e bootEntry) isOrdered() bool { return e.priority != 0 || e.delay != 0 }
+
 // bootOrder returns the instances of a member that should run: those without priority and delay, and the others in order.
 func bootOrder(view *state.View, member string) (parallel, ordered []bootEntry) {
 	for _, i := range view.InstancesOn(member) {
 		if d := desiredState(view, i, member); !d.running && !d.alwaysStart {
 			continue
 		}
-		if entry := bootEntryOf(view, i); entry.priority != 0 || entry.delay != 0 {
+		if entry := bootEntryOf(view, i); entry.isOrdered() {
 			ordered = append(ordered, entry)
 		} else {
 			parallel = append(parallel, entry)

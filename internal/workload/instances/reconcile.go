@@ -36,6 +36,8 @@ func (r *runner) reconcile(ctx context.Context, freeSlot func()) (idle bool) {
 		r.set.quorumLost.Notify()
 	case next.step == stepAwaitStore:
 		r.retryAfter(retryInterval)
+	case next.step == stepStart && startsAtOnce(next.view, next.row):
+		r.set.startAtOnce(r.id)
 	case next.step == stepStart:
 		r.set.startDue.Notify()
 	case next.step == stepNone && next.view != nil:

@@ -118,6 +118,8 @@ type runnerSet struct {
 	slots chan struct{}
 	// startDue wakes the autostart loop.
 	startDue controller.Signal
+	// startAtOnce is Service.startAtOnce.
+	startAtOnce func(id string)
 	// quorumLost wakes Service.watchQuorum.
 	quorumLost controller.Signal
 	// enabled is set by Service.Run. synced is set after its first linearizable read, when the local view has everything

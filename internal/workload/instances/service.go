@@ -40,6 +40,8 @@ type Service struct {
 	rescan atomic.Bool
 	// publishing admits one publication at a time.
 	publishing chan struct{}
+	// takeoverSlots limits the concurrent starts of startAtOnce.
+	takeoverSlots chan struct{}
 }
 
 // A Task is the asynchronous part of a request.
@@ -59,8 +61,10 @@ func (p Progress) under(key string) func(text string) { return func(text string)
 // NewService returns a Service. It reconciles nothing until Run is called.
 func NewService(containers *Containers, moves *moves.Service) *Service {
 	h, runners := containers.host, containers.runners
-	return &Service{
+	s := &Service{
 		Containers: containers, Status: Status{h}, Exec: Exec{h}, Files: Files{h, runners}, Logs: Logs{h}, Snapshots: Snapshots{h, runners},
-		moves: moves, wake: controller.NewSignal(), publishing: make(chan struct{}, 1),
+		moves: moves, wake: controller.NewSignal(), publishing: make(chan struct{}, 1), takeoverSlots: make(chan struct{}, parallelism),
 	}
+	runners.startAtOnce = s.startAtOnce
+	return s
 }
