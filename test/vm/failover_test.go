@@ -89,7 +89,7 @@ func TestFailover(t *testing.T) {
 		two.on(g).sh("systemctl start incus; systemctl kill --kill-whom=main --signal=KILL incus; dpkg --install /share/incusd.deb; incus admin waitready")
 		outlast(g)
 		two.on(g).says("pgrep -cf '^incusd failover-guard'", "^1$")
-		g.says("incus list -f csv -c np", "^"+pids+"$")
+		g.await("incus list -f csv -c np", "^"+pids+"$")
 	})
 	step("clock steps", func(g *guest) {
 		for _, steps := range [][2]string{{"+", "-"}, {"-", "+"}} {
@@ -106,7 +106,7 @@ func TestFailover(t *testing.T) {
 		requireTakeover(g, "second")
 		two.sh(signal + "-CONT; date -s '+1 hour'; nft delete table ip partition")
 		requireReturn(g)
-		g.says(plainPID, "^"+plain+"$")
+		g.await(plainPID, "^"+plain+"$") // a list omits the PID while its member is too busy to answer
 	})
 	step("a power cut", func(g *guest) {
 		g.sh("incus replica promote -q db; incus replica promote -q thin; " + observer)
