@@ -41,6 +41,20 @@ func TestOnlyTheHolderTakesOverWhateverTheLeadersClock(t *testing.T) {
 	w.requireRoles("id2", "id1", false)
 }
 
+// Such a holder may be too far behind to report an obstacle itself.
+func TestHolderWithAFullStateDirectoryIsNotReady(t *testing.T) {
+	w := armed(t)
+	full := Problem{Type: WarnDiskFull, Member: "id2", Severity: api.WarningHigh, Message: "full"}
+	w.must(KindWarningReport, WarningReport{Raise: []WarningRaise{{UUID: "w1", Problem: full}}})
+	if now, reason := w.s.View().FailoverState(w.replication(), w.now); now != api.FailoverUnprotected {
+		t.Errorf("with a full disk it is %s: %s", now, reason)
+	}
+	w.must(KindWarningReport, WarningReport{Resolve: []string{"w1"}})
+	if now, reason := w.s.View().FailoverState(w.replication(), w.now); now != api.FailoverProtected {
+		t.Errorf("afterwards it is %s: %s", now, reason)
+	}
+}
+
 // The successor's host may be running the instance after a takeover that the state has lost.
 func TestSuccessorOfAHolderMustConfirmALease(t *testing.T) {
 	for name, succeed := range map[string]func(w *world){

@@ -81,7 +81,14 @@ func (v *View) MemberObstacle(r *Replication, member string) string {
 	if r.FailedTakeover.Member == member && member != "" {
 		return r.FailedTakeover.Reason + " (at the last takeover; after a repair, run incus replica sync)"
 	}
-	return r.Obstacles[member]
+	if r.Obstacles[member] != "" {
+		return r.Obstacles[member]
+	}
+	// The leader raises this warning. The member may be too far behind to report anything, or to claim.
+	if w, ok := v.WarningOf(Problem{Type: WarnDiskFull, Member: member}); ok && w.Status != api.WarningResolved {
+		return "the disk of its state directory is full"
+	}
+	return ""
 }
 
 func (v *View) poolObstacle(r *Replication, member string) string {

@@ -20,16 +20,18 @@ func (c *scheduler) wantHandover(ctx context.Context, view *state.View, r *state
 		return
 	}
 	pool, failed := view.UnavailablePool(r, r.Owner)
-	if pool == "" || view.CommandVersion() < 4 {
+	i, _ := view.Instance(r.Instance)
+	mayBeRunning := !failed && i.Failure == ""
+	if pool == "" || mayBeRunning || view.CommandVersion() < 4 {
 		return
 	}
 	unmounted[r.Instance] = cmp.Or(c.unmounted[r.Instance], time.Now())
 	since := unmounted[r.Instance]
-	i, _ := view.Instance(r.Instance)
-	if !failed && (i.Failure == "" || !c.pass.IsDue(since.Add(view.FailoverGrace()))) {
+	if !failed && !c.pass.IsDue(since.Add(view.FailoverGrace())) {
 		return
 	}
-	if view.CheckClaim(r, c.cfg.Now().Add(-time.Since(since))) != nil { // the wait does not count towards the replica's age
+	// The container has written nothing during the wait, so that does not count towards the replica's age.
+	if view.CheckClaim(r, c.cfg.Now().Add(-time.Since(since))) != nil {
 		return
 	}
 	c.wantStep(ctx, "hand over", r.Instance, func(ctx context.Context) error {

@@ -88,8 +88,8 @@ func isFit(view *state.View, r *state.Replication) bool {
 		return false
 	case r.Last == nil && r.Rounds > 0 && (m.Maintenance != "" || r.FailedTakeover.Member == m.ID):
 		// After a switchover or an undone takeover the holder has the only other copy, and needs only the changes. Without a
-		// complete round, that copy would be deleted before a successor has one.
-		return true
+		// complete round, that copy would be deleted before a successor has one. So it stays unless its own fault fails the rounds.
+		return r.Failure == "" || r.Obstacles[m.ID] == ""
 	}
 	return m.Maintenance == "" && view.MemberObstacle(r, m.ID) == ""
 }
