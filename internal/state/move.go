@@ -179,7 +179,7 @@ func awaitsCleanup(txn *memdb.Txn, id, member string) bool {
 
 // CheckNotMoving rejects the use of an instance or a custom volume whose move or promotion is in progress, or may be undone.
 func (v *View) CheckNotMoving(id string) error {
-	return cmp.Or(checkNotMoving(v.txn, id), checkTakeoverFinal(v.txn, id))
+	return cmp.Or(checkNotMoving(v.txn, id), v.CheckTakeoverFinal(id))
 }
 
 // CheckStartable is CheckNotMoving for the start of an instance, which completes a promotion.

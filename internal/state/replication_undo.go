@@ -182,11 +182,11 @@ func (tx *transaction) endTakeover(d *DivergedCopy) {
 	}
 }
 
-// checkTakeoverFinal rejects access to the data of an instance or a custom volume that an undo would discard.
-func checkTakeoverFinal(txn *memdb.Txn, id string) error {
-	for _, r := range replicationTable.list(txn, "parent", id) {
+// CheckTakeoverFinal rejects access to the data of an instance or a custom volume that an undo would discard.
+func (v *View) CheckTakeoverFinal(id string) error {
+	for _, r := range replicationTable.list(v.txn, "parent", id) {
 		if r.Takeover != nil {
-			i, _ := instanceTable.get(txn, primary, r.Instance)
+			i, _ := v.Instance(r.Instance)
 			return api.Errorf(api.Conflict, "Instance %q has not started since its takeover, which is undone if its former owner returns",
 				i.Name).
 				WithHint("start it, or keep it on its new owner: incus stop %s --project %s", i.Name, i.Project)

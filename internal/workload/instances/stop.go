@@ -56,6 +56,10 @@ func (r *runner) cancelFailedStart(ctx context.Context, i *state.Instance, by *a
 	if status, err := r.status(r.id); err != nil || status != api.Stopped {
 		return err
 	}
+	// It would make the takeover final, which only an explicit stop may do.
+	if err := r.cfg.Store.Local().CheckTakeoverFinal(i.ID); err != nil {
+		return err
+	}
 	return r.cfg.Propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Generation: i.Generation}, by)
 }
 

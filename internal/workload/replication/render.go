@@ -14,6 +14,9 @@ func Render(view *state.View, r *state.Replication, now time.Time) api.Replica {
 		Instance: i.Name, Project: i.Project, Owner: view.MemberName(r.Owner), OwnerOnline: isOnline(view, r.Owner), Holder: view.MemberName(r.Holder),
 		Epoch: r.Epoch, State: r.State(now), Interval: r.Interval.String(), AgeSeconds: -1, Failure: r.Failure,
 	}
+	if failure := r.TakeoverFailure(); failure != "" && r.Activating == nil {
+		shown.Failure = "it has not started after its takeover: " + failure
+	}
 	shown.HolderOnline = isOnline(view, r.Holder)
 	shown.OwnerUnavailablePool, _ = view.UnavailablePool(r, r.Owner)
 	if r.NextHolder != "" {
