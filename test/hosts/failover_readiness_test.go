@@ -6,7 +6,9 @@ import "time"
 func portTakenOnTheHolder(l *failoverLab) {
 	const publish = " web proxy nat=true listen=tcp:0.0.0.0:80 connect=tcp:0.0.0.0:80"
 	l.serveFromDB()
-	l.owner.sh("incus config device add db"+publish, "")
+	l.owner.sh("incus config device add db"+publish+"; incus config device set db web listen=tcp:"+l.owner.address+":80", "")
+	l.holder.await("incus replica list -f csv", "UNPROTECTED.*the address of the owner")
+	l.owner.sh("incus config device set db web listen=tcp:0.0.0.0:80", "")
 	l.awaitProtected()
 
 	program := l.holder.command(l.t.Context(), "busybox", "nc", "-ll", "-p", "80", "-e", "true")

@@ -89,6 +89,11 @@ func (m *Manager) plug(ctx context.Context, n NIC) (Plugged, error) {
 	if parent != nil && n.Kind == "physical" && parent.Type() == "bridge" { // many containers share it
 		n.Kind = "bridged"
 	}
+	if n.Kind == "bridged" {
+		if err := CheckBridge(n.Parent); err != nil {
+			return Plugged{}, err
+		}
+	}
 	record := nicRecord{NIC: n, Plugged: Plugged{Link: linkName(n, "p"), HostName: n.HostName}, Filtered: len(n.rules()) > 0}
 	switch n.Kind {
 	case "bridged", "p2p":
@@ -117,6 +122,15 @@ func (m *Manager) plug(ctx context.Context, n NIC) (Plugged, error) {
 		return Plugged{}, err
 	}
 	return record.Plugged, m.set(ctx, record.NIC, record.Plugged.HostName)
+}
+
+// CheckBridge fails if this host has an interface of that name which is not a bridge.
+func CheckBridge(name string) error {
+	link, err := find(name)
+	if link != nil && link.Type() != "bridge" {
+		return api.Errorf(api.BadRequest, "Parent device %q is not a bridge", name).WithHint("use a bridge as the parent, or nictype=macvlan")
+	}
+	return err
 }
 
 // linkName derives a host interface name from the container and the device, so that it is stable across starts.

@@ -17,6 +17,8 @@ import (
 const (
 	// writeTimeout is how long ProbePool waits for its write.
 	writeTimeout = 3 * time.Second
+	// hangTimeout is how long one write may take before no container could be expected to start in the pool.
+	hangTimeout = 30 * time.Second
 	// diskTimeout is how long a disk may have requests in flight without completing any. It is several times the kernel's
 	// timeout for one request, so that a reset of the disk or its controller is no failure.
 	diskTimeout = 2 * time.Minute
@@ -97,6 +99,15 @@ type probeWrite struct {
 	// progress is guarded by prober.mu.
 	progress diskProgress
 	health   Health
+}
+
+func (w *probeWrite) hangs() bool {
+	select {
+	case <-w.done:
+		return false
+	default:
+		return time.Since(w.began) >= hangTimeout
+	}
 }
 
 func (m *Manager) proberOf(p Pool) *prober {
@@ -304,15 +315,18 @@ func (m *Manager) checkWritable(p Pool) error {
 	return r.latest.Err(p.Name)
 }
 
-// checkNotExhausted fails with api.DiskFull if a pool has stopped for lack of space, or is on a full thin pool. The pool's own
-// free space need not show either.
-func (m *Manager) checkNotExhausted(ctx context.Context, p Pool) error {
+// checkProbed fails with api.DiskFull if a pool has stopped for lack of space, or is on a full thin pool; the pool's own free
+// space need not show either. It fails with api.Timeout if the probe's write has been hanging for hangTimeout.
+func (m *Manager) checkProbed(ctx context.Context, p Pool) error {
 	r := m.proberOf(p)
 	r.mu.Lock()
-	latest := r.latest
+	latest, write := r.latest, r.write
 	r.mu.Unlock()
 	if latest.Condition == Exhausted {
 		return api.Errorf(api.DiskFull, "storage pool %q %s", p.Name, latest.Cause)
+	}
+	if write != nil && write.hangs() {
+		return api.Errorf(api.Timeout, "storage pool %q has not finished a test write for %s", p.Name, hangTimeout)
 	}
 	if full := r.currentStack().fullThinPool(ctx, m.host.run); full != "" {
 		return api.Errorf(api.DiskFull, "storage pool %q is on %s, which is full", p.Name, full)

@@ -238,6 +238,9 @@ func TestProbeOfAFrozenFileSystemIsSlowAndBlocksNothing(t *testing.T) {
 		t.Fatalf("got %+v", health)
 	}
 	must(t, b.m.MountPool(t.Context(), b.pool))
+	must(t, b.m.CheckSpace(t.Context(), b.pool))
+	b.m.proberOf(b.pool).write.began = time.Now().Add(-hangTimeout)
+	requireError(t, b.m.CheckSpace(t.Context(), b.pool), api.Timeout, "test write")
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()
 	requireError(t, b.m.DeletePool(ctx, b.pool), api.Timeout, "does not respond")

@@ -9,9 +9,10 @@ import (
 // startSpace is the free space that a container needs to start and to write for a while, unless its pool is very small.
 const startSpace = 64 << 20
 
-// CheckSpace fails with api.DiskFull if a pool, or a layer below it, is too full to start a container in it.
+// CheckSpace fails with api.DiskFull if a pool, or a layer below it, is too full to start a container in it. It fails with
+// api.Timeout if writes to the pool hang.
 func (m *Manager) CheckSpace(ctx context.Context, p Pool) error {
-	if err := m.checkNotExhausted(ctx, p); err != nil {
+	if err := m.checkProbed(ctx, p); err != nil {
 		return err
 	}
 	return m.inspect(ctx, p, func(d driver) error {

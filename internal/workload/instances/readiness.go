@@ -5,9 +5,11 @@ import (
 	"log/slog"
 	"maps"
 	"net"
+	"net/netip"
 	"slices"
 	"time"
 
+	"incusd/internal/host/network"
 	"incusd/internal/host/proxy"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances/idmap"
@@ -39,6 +41,9 @@ func (c *Containers) CheckTakeover(view *state.View, id string) error {
 	if err := checkDevices(view, next, slog.New(slog.DiscardHandler)); err != nil {
 		return err
 	}
+	if err := checkListenAddresses(view, i); err != nil {
+		return err
+	}
 	if err := c.checkPorts(id, spec.Proxies(view, next)); err != nil {
 		return err
 	}
@@ -63,7 +68,7 @@ func (c *Containers) checkRuntime() error {
 	return err
 }
 
-// checkParents fails if this host lacks an unmanaged interface that a NIC attaches to.
+// checkParents fails if this host lacks an unmanaged interface that a NIC attaches to, or has one of the wrong type.
 func checkParents(view *state.View, i *state.Instance) error {
 	_, devices := view.Expand(i)
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
@@ -74,6 +79,31 @@ func checkParents(view *state.View, i *state.Instance) error {
 		}
 		if _, err := net.InterfaceByName(parent); err != nil {
 			return fmt.Errorf("it lacks the parent %q of NIC %q", parent, name)
+		}
+		if devices[name]["nictype"] != "bridged" {
+			continue
+		}
+		if err := network.CheckBridge(parent); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkListenAddresses fails if a proxy device listens on the address of the instance's owner, which no other host will get.
+func checkListenAddresses(view *state.View, i *state.Instance) error {
+	owner, ok := view.Member(i.MemberID)
+	if !ok {
+		return nil
+	}
+	address, err := netip.ParseAddrPort(owner.Address)
+	if err != nil || address.Addr().IsLoopback() {
+		return nil // a host name, or members that share a host
+	}
+	devices := spec.Proxies(view, i)
+	for _, name := range slices.Sorted(maps.Keys(devices)) {
+		if d := devices[name]; !d.InInstance && d.Listen.IP == address.Addr() {
+			return fmt.Errorf("device %q listens on %s, the address of the owner; let it listen on all addresses", name, d.Listen.IP)
 		}
 	}
 	return nil

@@ -29,6 +29,8 @@ const (
 	readinessPause    = 200 * time.Millisecond
 	// checkTimeout bounds the wait for a pool's free space. A disk that takes longer is slow, which is no obstacle.
 	checkTimeout = 500 * time.Millisecond
+	// hangTimeout is when a check of the free space that has not returned becomes an obstacle.
+	hangTimeout = 30 * time.Second
 	// spaceValidity is how long a measurement of space or memory is reused.
 	spaceValidity = time.Second
 	// maxReadinessBatch bounds the instances in one report.
@@ -98,7 +100,8 @@ func (c *hostCheck) storageObstacle(ctx context.Context, r *state.Replication) s
 		return fmt.Sprintf("storage pool %q is unavailable", pool)
 	}
 	for _, v := range r.Volumes {
-		if err := c.checkPool(ctx, v.Pool); errors.Is(err, api.DiskFull) { // the probe of the pool reports other errors
+		// The probe of the pool reports other errors.
+		if err := c.checkPool(ctx, v.Pool); errors.Is(err, api.DiskFull) || errors.Is(err, api.Timeout) {
 			return api.AsError(err).Message
 		}
 	}
@@ -134,6 +137,9 @@ func (s *Service) checkPool(ctx context.Context, name string) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if time.Since(check.begun) >= hangTimeout { // one that has ended would have been replaced
+		return api.Errorf(api.Timeout, "storage pool %q has not reported its free space for %s", name, hangTimeout)
+	}
 	return check.err
 }
 
