@@ -3,6 +3,7 @@ package moves_test
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"incusd/api"
 	"incusd/internal/clustertest/fixture"
@@ -95,6 +96,23 @@ func TestMaintenanceReportsAFirstRoundThatFails(t *testing.T) {
 		if err != nil || !strings.Contains(notes, `Not protected: "db" in project "default": the holder has not committed`) {
 			t.Errorf("the evacuation: %q, %v", notes, err)
 		}
+	})
+}
+
+func TestEvacuatedOwnerThatCannotStoreTheFirstRoundIsReplaced(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newProtectedCluster(t)
+		c.setTarget("")
+		former := c.Servers()[1]
+		former.Containers.FailOn(func(action, _ string) error {
+			return map[string]error{"receive": api.Errorf(api.DiskFull, "the pool is full")}[action]
+		})
+		c.mustMaintain(c.m1, "evacuate", "m1", "") // so that the replica stays on m2
+		_, err := c.maintain(c.m1, "evacuate", "m2", "")
+		fixture.Must(t, err)
+		c.mustMaintain(c.m1, "restore", "m1", "")
+		time.Sleep(3 * time.Minute)
+		c.Eventually("db is protected", func() error { return c.checkProtection("m3", "m1", api.FailoverProtected) })
 	})
 }
 

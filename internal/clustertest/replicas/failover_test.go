@@ -486,6 +486,8 @@ func TestDisarmedInstanceIsNotTakenOver(t *testing.T) {
 			setNIC(api.ConfigMap{"type": "nic", "nictype": "bridged", "parent": "absent0"})
 			c.awaitState(c.third, api.FailoverUnprotected, `lacks the parent "absent0"`)
 			c.awaitArmed(false)
+			setNIC(api.ConfigMap{"type": "nic", "nictype": "bridged", "parent": "lo"})
+			c.awaitState(c.third, api.FailoverUnprotected, `"lo" is not a bridge`)
 			setNIC(api.ConfigMap{"type": "none"})
 			c.awaitState(c.third, api.FailoverProtected, "")
 		},

@@ -69,6 +69,18 @@ func TestHolderThatIsNotReadyDoesNotTakeOver(t *testing.T) {
 			failOn(c.holder, "receive", errors.New("input/output error"))
 			time.Sleep(2 * time.Minute)
 		}, "cannot store the rounds"),
+		"hanging pool": unready(func(c *failoverCluster) {
+			c.holder.Containers.FailOn(func(action, _ string) error {
+				if action == "space" {
+					select {
+					case <-time.After(time.Hour):
+					case <-c.t.Context().Done():
+					}
+				}
+				return nil
+			})
+			time.Sleep(30 * time.Second)
+		}, "has not reported its free space"),
 		"no memory": unready(func(c *failoverCluster) {
 			c.owner.Containers.SetMemoryUsage(2 << 30)
 			c.holder.Hardware.SetFree(1<<30, 1<<39)
@@ -202,6 +214,32 @@ func TestFailoverThatCannotStartReturnsToThePartitionedOwner(t *testing.T) {
 	})
 }
 
+func TestTakeoverDoesNotWaitForAnotherAutostart(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newFailoverCluster(t, 1)
+		post := fixture.EmptyInstance("slow")
+		post.Start = true
+		fixture.Must(t, c.holder.Run(c.Context(), "POST", "/1.0/instances?target=m3", post))
+		slow, starting, release := fixture.InstanceRow(c.holder, "slow").ID, make(chan struct{}), make(chan struct{})
+		defer close(release)
+		c.holder.Containers.FailOn(func(action, name string) error {
+			if action == "start" && name == slow {
+				close(starting)
+				<-release
+			}
+			return nil
+		})
+		c.holder.PowerCut()
+		c.holder.MustStart()
+		<-starting
+		fixture.Must(t, c.owner.Run(c.Context(), "POST", "/1.0/instances/db0/replica", api.ReplicaPost{Action: api.ReplicaSync}))
+		c.awaitState(c.third, api.FailoverProtected, "")
+		time.Sleep(5 * time.Second) // the holder hears the owner, which ends the grace period
+		c.owner.PowerCut()
+		c.awaitTakeover(40 * time.Second)
+	})
+}
+
 func TestOwnerWithAFailedPoolHandsOver(t *testing.T) {
 	failPool := func(c *failoverCluster, s *clustertest.Server) {
 		s.Hardware.FailPool(c.replication(c.id).Volumes[0].Pool)
@@ -247,6 +285,18 @@ func TestOwnerWithAFailedPoolHandsOver(t *testing.T) {
 			c.owner.MustStart()
 			c.within(2*time.Minute, "the takeover", func() bool { return c.replication(c.id).Promotion != nil })
 			handedOver(c)
+		},
+		"but not if the container has run without the pool for longer than the replica's maximum age": func(c *failoverCluster) {
+			missing := api.Errorf(api.Unavailable, "the disk is missing")
+			c.owner.Hardware.FailOn(func(action, _ string) error { return map[string]error{"start": missing}[action] })
+			c.owner.Kill()
+			c.owner.MustStart()
+			time.Sleep(c.replication(c.id).Protection.MaxAge + time.Minute)
+			c.owner.Hardware.FailPool(c.replication(c.id).Volumes[0].Pool)
+			failOn(c.owner, "start", missing)
+			c.owner.PowerCut()
+			c.owner.MustStart()
+			c.requireNoTakeover()
 		},
 		"but not for a full or slow pool": func(c *failoverCluster) {
 			for _, condition := range []storage.Condition{storage.Full, storage.Slow} {

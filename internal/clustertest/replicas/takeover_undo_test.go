@@ -88,6 +88,15 @@ func TestTakeoverThatCannotStart(t *testing.T) {
 			if err := c.m3.Do(c.Context(), "GET", "/1.0/instances/c1/metadata", nil, nil); !errors.Is(err, api.Conflict) {
 				c.T.Errorf("access to files that an undo would discard: %v", err)
 			}
+			c.Eventually("the autostart has given up", func() error {
+				return map[bool]error{true: errors.New("it has not")}[fixture.InstanceRow(c.m3, "c1").Failure == ""]
+			})
+			if err := c.m3.Run(c.Context(), "POST", "/1.0/instances/c1", api.InstancePost{Name: "c2"}); !errors.Is(err, api.Conflict) {
+				c.t.Errorf("a rename, which would end the takeover: %v", err)
+			}
+			if failure := c.replica().Failure; !strings.Contains(failure, "no such cgroup") {
+				c.t.Errorf("the replica shows the failure %q", failure)
+			}
 			c.m2.MustStart()
 			c.requireUndone()
 			if fixture.InstanceRow(c.m2, "c1").Config["user.note"] != "kept" {
