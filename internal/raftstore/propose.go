@@ -50,6 +50,9 @@ func (s *Store) Propose(ctx context.Context, cmd state.Command) (state.Result, e
 	if len(cmd.Body) > maxCommand {
 		return state.Result{}, api.Errorf(api.TooLarge, "a change of %d bytes is too large, the limit is %d", len(cmd.Body), maxCommand)
 	}
+	if err := s.checkVersions(ctx, &cmd); err != nil {
+		return state.Result{}, err
+	}
 	cmd.Origin = s.cfg.ID
 	start := time.Now()
 	var maybe bool
@@ -99,6 +102,20 @@ func (s *Store) Propose(ctx context.Context, cmd state.Command) (state.Result, e
 			return state.Result{}, s.undecided(ctx, maybe, "the store is closed")
 		}
 	}
+}
+
+// checkVersions refuses a command that a member with an older build does not support. The leader checks that too, but an
+// older leader accepts whatever it can decode, such as a new configuration key.
+func (s *Store) checkVersions(ctx context.Context, cmd *state.Command) error {
+	view := s.fsm.state.View()
+	if view.CommandVersion() >= state.CommandVersion || !errors.Is(state.Check(cmd, view), api.UpgradeUnfinished) {
+		return nil
+	}
+	current, err := s.Read(ctx) // the upgrade may have just finished
+	if err != nil {
+		return err
+	}
+	return state.Check(cmd, current.View)
 }
 
 // decidesStarts reports whether a kind of command changes whether, or with which settings, a container is started.
