@@ -7,6 +7,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
+	"incusd/internal/state"
 )
 
 // auditWait is how long a caller who follows the audit log waits for news, before it gets an empty answer.
@@ -94,7 +95,7 @@ func (s *Server) auditGet(c *call) (reply, error) {
 }
 
 func auditLog(c *call, view *raftstore.View, after uint64) (api.AuditLog, error) {
-	if view.CommandVersion() < 2 {
+	if !view.Has(state.FeatureAudit) {
 		return api.AuditLog{}, api.Errorf(api.UpgradeUnfinished, "The audit log is available only when all members run a version that supports it")
 	}
 	log := api.AuditLog{Entries: []api.AuditEntry{}, Last: view.LastAudit()}

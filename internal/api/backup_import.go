@@ -59,7 +59,7 @@ func (s *Server) instanceImport(c *call) (reply, error) {
 
 // forwardImport streams an archive to another member. During an upgrade that may be an older one, which would parse it as JSON.
 func (s *Server) forwardImport(c *call, view *raftstore.View, m *state.Member) (reply, error) {
-	if view.CommandVersion() < 3 {
+	if !view.Has(state.FeatureBackups) {
 		return reply{}, api.Errorf(api.UpgradeUnfinished, "An archive can be forwarded to the member %q only when all members are upgraded", m.Name)
 	}
 	return s.forwardLongRunning(c, m), nil

@@ -33,7 +33,7 @@ func (s *Admissions) Evacuate(ctx context.Context, id, mode string, requestor *a
 	}
 	if view, err := s.env.Store.Read(ctx); err != nil {
 		return "", err
-	} else if view.CommandVersion() < 2 {
+	} else if !view.Has(state.FeatureMaintenanceModes) {
 		mode = ""
 	}
 	begin := state.MemberMaintenance{ID: id, To: state.MaintenanceEvacuating, Mode: mode}

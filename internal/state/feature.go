@@ -62,6 +62,7 @@ const (
 	FeatureForgetOrigin       Feature = 4 // a graceful removal clears EvacuationOriginKey
 	FeatureFreezeWarning      Feature = 4 // a long freeze during a round raises a warning
 	FeatureImportIdentity     Feature = 4 // an import keeps the addresses of NICs and the origin of snapshots
+	FeatureMoreKeys           Feature = 4 // further keys of bridges, and btrfs.compression
 	FeatureNarrowMTU          Feature = 4 // a bridge may have an MTU that is too small for IPv6
 	FeaturePoolFailures       Feature = 4 // a failed pool stops rounds, and permits a takeover
 	FeatureReasonOnly         Feature = 4 // the retained result of a rejection has no message or hint

@@ -43,10 +43,10 @@ func (a *attempt) enter(ctx context.Context) error {
 		}
 		a.progress("Becoming a member")
 		body := state.MemberActivate{ID: a.rec.Replica.ID, Entities: created}
-		if view.CommandVersion() >= 2 {
+		if view.Has(state.FeatureJoinRequestor) {
 			body.By = a.by
 		}
-		if view.CommandVersion() >= 3 {
+		if view.Has(state.FeatureAwaitedMembers) {
 			body.FormerID = a.formerID
 		}
 		return a.activate(ctx, body)

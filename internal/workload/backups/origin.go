@@ -25,7 +25,7 @@ func originOf(view *state.View, parent string, snaps []*state.Snapshot) format.O
 
 // markImported records where imported snapshots come from, so that a refresh can tell them from the copy's own.
 func markImported(view *state.View, snaps []state.Snapshot, origin format.Origin) {
-	if view.CommandVersion() < 4 {
+	if !view.Has(state.FeatureImportIdentity) {
 		return
 	}
 	const uuidLength = 36

@@ -20,6 +20,7 @@ import (
 	"incusd/api"
 	"incusd/internal/host/storage"
 	"incusd/internal/raftstore"
+	"incusd/internal/state"
 	"incusd/internal/workload/entities"
 	"incusd/internal/workload/instances"
 	"incusd/internal/workload/snapshots"
@@ -72,7 +73,7 @@ func (s *Service) checkStorage() error {
 
 // requireUpgraded refuses what an older member would not know of.
 func requireUpgraded(view *raftstore.View) error {
-	if view.CommandVersion() < 3 {
+	if !view.Has(state.FeatureBackups) {
 		return api.Errorf(api.UpgradeUnfinished, "Backups can be stored only when all members run a version that supports them")
 	}
 	return nil

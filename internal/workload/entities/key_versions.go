@@ -6,18 +6,17 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
+	"incusd/internal/state"
 )
 
-// keyVersions has the command version from which members apply a key of a network, a pool or a volume. An older member
-// would ignore the key.
-var keyVersions = map[string]int{
-	"bridge.multicast_snooping": 4, "dns.include_hosts": 4, "ipv6.ra": 4, "btrfs.compression": 4, "volume.btrfs.compression": 4,
-}
+// newerKeys are the keys of networks, pools and volumes that a member without state.FeatureMoreKeys would ignore.
+var newerKeys = []string{"bridge.multicast_snooping", "dns.include_hosts", "ipv6.ra", "btrfs.compression", "volume.btrfs.compression"}
 
 // checkKeyVersions refuses keys that some members would not apply.
 func checkKeyVersions(view *raftstore.View, config map[string]string) error {
 	for _, key := range slices.Sorted(maps.Keys(config)) {
-		if view.CommandVersion() < keyVersions[key] || view.CommandVersion() < 3 && isOverlayKey(key) {
+		tooNew := slices.Contains(newerKeys, key) && !view.Has(state.FeatureMoreKeys)
+		if tooNew || isOverlayKey(key) && !view.Has(state.FeatureOverlays) {
 			return api.Errorf(api.UpgradeUnfinished, "The key %q cannot be set until all members are upgraded", key)
 		}
 	}

@@ -58,10 +58,10 @@ func networkConfig(view *raftstore.View, kind, name string, config, stored map[s
 	if err == nil {
 		err = checkKeyVersions(view, checked)
 	}
-	if err == nil && view.CommandVersion() < 4 && network.TooNarrowForIPv6(checked) && checked["bridge.mtu"] != stored["bridge.mtu"] {
+	if err == nil && !view.Has(state.FeatureNarrowMTU) && network.TooNarrowForIPv6(checked) && checked["bridge.mtu"] != stored["bridge.mtu"] {
 		err = api.Errorf(api.UpgradeUnfinished, "A bridge.mtu below %d cannot be set until all members are upgraded", network.MinIPv6MTU)
 	}
-	if err != nil || view.CommandVersion() >= 2 {
+	if err != nil || view.Has(state.FeatureBooleanSpelling) {
 		return checked, err
 	}
 	return network.Normalize(kind, checked), nil
@@ -82,7 +82,7 @@ func isNew(view *raftstore.View, project, name string) bool {
 // sharesParent reports whether the parent of a physical network is a bridge of this host, which several networks can
 // use. Each member has a parent of its own; this member's parent stands for all.
 func (s *Service) sharesParent(view *raftstore.View, row *state.Entity) bool {
-	if row.Kind != state.EntityNetwork || !network.TraitsOf(row.Type).ExclusiveParent || view.CommandVersion() < 2 {
+	if row.Kind != state.EntityNetwork || !network.TraitsOf(row.Type).ExclusiveParent || !view.Has(state.FeatureNetworkChecks) {
 		return false
 	}
 	parent := row.Config["parent"]

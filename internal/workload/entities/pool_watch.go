@@ -86,7 +86,7 @@ func failureReport(view *raftstore.View, member, id string, failure error) (repo
 
 // markFailed turns a report into that of a failed pool.
 func markFailed(report *state.EntityReport, view *raftstore.View, failure error) {
-	report.Status, report.Reason, report.Failed = state.EntityUnavailable, reasonOf(failure), view.CommandVersion() >= 4
+	report.Status, report.Reason, report.Failed = state.EntityUnavailable, reasonOf(failure), view.Has(state.FeaturePoolFailures)
 }
 
 // staysFailed reports whether the row of a pool must not change after an attempt to mount it, which ended with mountErr. A failed

@@ -41,7 +41,7 @@ func poolConfig(view *raftstore.View, driver string, before, config map[string]s
 	if err == nil {
 		err = cmp.Or(schema.CheckSnapshots("volume.", before, config), checkKeyVersions(view, checked))
 	}
-	if err == nil && view.CommandVersion() < 2 {
+	if err == nil && !view.Has(state.FeatureBooleanSpelling) {
 		return storage.NormalizeBooleans(driver, checked), nil
 	}
 	return checked, err

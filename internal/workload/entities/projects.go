@@ -120,7 +120,7 @@ func projectConfig(view *raftstore.View, before, after map[string]string) (map[s
 		return nil, api.Errorf(api.ConfigInvalid, "Invalid project configuration key %q value: per-project networks require OVN, which is not supported", state.FeatureNetworks).
 			WithHint("remove the key; the project then uses the networks of project %q, which %s can restrict", api.DefaultProject, "restricted.networks.access")
 	}
-	if view.CommandVersion() < 2 {
+	if !view.Has(state.FeatureBooleanSpelling) {
 		plainFeatures(out)
 	}
 	return out, nil

@@ -167,7 +167,7 @@ func (a *Applier) delete(ctx, work context.Context, s step) outcome {
 		return outcome{again: true}
 	}
 	a.env.Log.Warn("cannot remove entity", "kind", s.row.Kind, "name", s.row.Name, "err", err)
-	kept := errors.As(err, new(untouched)) && a.env.Store.Local().CommandVersion() >= 2
+	kept := errors.As(err, new(untouched)) && a.env.Store.Local().Has(state.FeatureEntityRollback)
 	return outcome{report: &state.EntityReport{Status: state.EntityErrored, Reason: reasonOf(err), Kept: kept}}
 }
 
@@ -204,7 +204,7 @@ func (a *Applier) failed(s step, why error) outcome {
 			return outcome{again: true} // the row says so already
 		}
 	}
-	if _, recorded := a.machine.record(s.row.ID); !recorded && a.env.Store.Local().CommandVersion() >= 2 {
+	if _, recorded := a.machine.record(s.row.ID); !recorded && a.env.Store.Local().Has(state.FeatureEntityRollback) {
 		report.NotCreated = true
 	}
 	a.env.Log.Warn("cannot create entity", "kind", s.row.Kind, "name", s.row.Name, "err", why)

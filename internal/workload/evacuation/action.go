@@ -88,7 +88,7 @@ func WhyNoMoves(view *state.View) string {
 	switch {
 	case len(view.Hosts()) < 2:
 		return "the cluster has no other member"
-	case view.CommandVersion() < 3:
+	case !view.Has(state.FeatureMoves):
 		return "instances can move only when all members run a version that supports it; finish the upgrade"
 	}
 	return ""

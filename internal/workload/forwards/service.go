@@ -168,7 +168,7 @@ func (s *Service) prepare(ctx context.Context, view *raftstore.View, network *st
 		return f, err
 	}
 	// An older member cannot be inspected. The leader rejects the command then, and names that member.
-	if err = view.CheckNewForward(f); err == nil && view.CommandVersion() >= 3 {
+	if err = view.CheckNewForward(f); err == nil && view.Has(state.FeatureForwards) {
 		f.MemberID, err = s.locate(ctx, view, key, listen)
 	}
 	return f, err

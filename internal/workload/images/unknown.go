@@ -68,7 +68,7 @@ func (s *Service) reportUnknown(ctx context.Context, view *raftstore.View, store
 }
 
 // hasMemberWarnings is false while the leader may be of a version that resolves the warnings that it has not raised.
-func hasMemberWarnings(view *raftstore.View) bool { return view.CommandVersion() >= 3 }
+func hasMemberWarnings(view *raftstore.View) bool { return view.Has(state.FeatureDataRecovery) }
 
 // problems describes the unknown images for this member's warnings.
 func (s *Service) problems(view *raftstore.View, unknown []string) warnings.Observed {

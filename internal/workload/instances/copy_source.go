@@ -175,7 +175,7 @@ func (c *copySource) pull(ctx context.Context, target storage.Target, progress f
 	if !ok || owner.Offline {
 		return api.Errorf(api.MemberOffline, "The cluster member that owns %s is offline", c.row.Name)
 	}
-	if c.view.CommandVersion() < 3 { // which has no snapshots
+	if !c.view.Has(state.FeatureSnapshots) { // which has no snapshots
 		return migration.PullLegacy(ctx, c.cfg.Peer(owner), owner, c.row.ID, c.allowInconsistent, func(stream io.Reader) error {
 			return c.cfg.Volumes.ReceiveVolume(ctx, target.Pool, target.Volume, migration.ProgressReader(stream, c.row.Name, progress))
 		})

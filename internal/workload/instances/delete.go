@@ -80,7 +80,7 @@ func (r *runner) abandon(ctx context.Context, i *state.Instance) error {
 		}
 	}
 	err := r.purge(ctx, i)
-	if err != nil && ctx.Err() == nil && i.Failure == "" && r.cfg.Store.Local().CommandVersion() >= 3 { // raises a warning
+	if err != nil && ctx.Err() == nil && i.Failure == "" && r.cfg.Store.Local().Has(state.FeatureInstanceRecords) { // raises a warning
 		body := state.InstanceDelete{ID: i.ID, Generation: i.Generation, Failure: err.Error()}
 		_ = r.cfg.Propose(ctx, state.KindInstanceDelete, body, nil)
 	}

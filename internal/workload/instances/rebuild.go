@@ -136,7 +136,7 @@ func (r *runner) finishRebuild(ctx context.Context, view *state.View, i *state.I
 
 // fixRoot returns the instance after ruling out that a switch of unknown outcome still replaces its root volume.
 func (r *runner) fixRoot(ctx context.Context, view *state.View, i *state.Instance) (*state.View, *state.Instance, error) {
-	if pending := i.Operation(); pending.Kind != state.OperationRebuild || pending.Final || view.CommandVersion() < 3 {
+	if pending := i.Operation(); pending.Kind != state.OperationRebuild || pending.Final || !view.Has(state.FeatureInstanceRecords) {
 		return view, i, nil
 	}
 	body := state.InstanceRebuild{ID: i.ID, Generation: i.Generation, Abort: true}

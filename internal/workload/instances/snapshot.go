@@ -87,7 +87,7 @@ func (r *runner) snapshot(ctx context.Context, view *state.View, i *state.Instan
 
 // snapshotBeforeStart takes the snapshot that the schedule @startup asks for.
 func (r *runner) snapshotBeforeStart(ctx context.Context, view *state.View, i *state.Instance) {
-	if r.offline || r.arriving || r.op.name == opRestore || view.CommandVersion() < 3 {
+	if r.offline || r.arriving || r.op.name == opRestore || !view.Has(state.FeatureSnapshots) {
 		return
 	}
 	parent, _ := view.SnapshotParent(i.ID)

@@ -50,7 +50,7 @@ func (r *runner) writeBack(ctx context.Context, view *state.View) error {
 func (r *runner) proposeRecord(ctx context.Context, view *state.View, i *state.Instance, record *localRecord) (*state.Instance, error) {
 	body := state.InstancePower{
 		ID: i.ID, Generation: i.Generation, Running: record.Running, Failure: record.Failure, Config: record.Config,
-		Supersede: view.CommandVersion() >= 3,
+		Supersede: view.Has(state.FeatureInstanceRecords),
 	}
 	if err := r.proposePower(ctx, body, nil); err != nil {
 		return nil, err

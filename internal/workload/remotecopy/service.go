@@ -51,7 +51,7 @@ type Service struct{ cfg Config }
 func New(cfg Config) *Service { return &Service{cfg} }
 
 func requireUpgraded(view *state.View) error {
-	if view.CommandVersion() < 3 {
+	if !view.Has(state.FeatureBackups) {
 		return api.Errorf(api.UpgradeUnfinished, "Copies between clusters are possible only when all members run a version that supports them")
 	}
 	return nil

@@ -91,7 +91,7 @@ func (f *freezes) forgetEnded(view *state.View) {
 func (s *Service) reportFreeze(ctx context.Context, id string, round storage.Round, frozen time.Duration) {
 	view := s.cfg.Store.Local().View
 	i, ok := view.Instance(id)
-	if !ok || view.CommandVersion() < 4 {
+	if !ok || !view.Has(state.FeatureFreezeWarning) {
 		return
 	}
 	if !i.Running || i.Failure != "" { // the round has only delayed a start

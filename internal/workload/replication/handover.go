@@ -22,7 +22,7 @@ func (c *scheduler) wantHandover(ctx context.Context, view *state.View, r *state
 	pool, failed := view.UnavailablePool(r, r.Owner)
 	i, _ := view.Instance(r.Instance)
 	mayBeRunning := !failed && i.Failure == ""
-	if pool == "" || mayBeRunning || view.CommandVersion() < 4 {
+	if pool == "" || mayBeRunning || !view.Has(state.FeaturePoolFailures) {
 		return
 	}
 	unmounted[r.Instance] = cmp.Or(c.unmounted[r.Instance], time.Now())

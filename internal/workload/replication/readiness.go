@@ -243,7 +243,7 @@ func (s *Service) watchReadiness(ctx context.Context) {
 
 // reportChanges checks the storage for all replicas, and everything else for those with automatic failover.
 func (c *hostCheck) reportChanges(ctx context.Context) error {
-	if c.view.CommandVersion() < 4 {
+	if !c.view.Has(state.FeatureReadiness) {
 		return nil
 	}
 	member, changed := c.cfg.Store.ID(), map[string]string{}
@@ -274,7 +274,7 @@ func (s *Service) askObstacle(ctx context.Context, view *state.View, r *state.Re
 	switch {
 	case m.ID == s.cfg.Store.ID():
 		return s.Obstacle(ctx, view, r), nil
-	case m.CommandVersion < 4:
+	case !m.Has(state.FeatureReadiness):
 		return "", nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)

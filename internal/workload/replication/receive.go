@@ -55,7 +55,7 @@ func (s *Service) Receive(ctx context.Context, call RoundCall, conn io.ReadWrite
 	if r.Last != nil && r.Last.Content.Equal(round.Content) {
 		round.Content = nil
 	}
-	if view := s.cfg.Store.Local().View; view.CommandVersion() >= 4 {
+	if view := s.cfg.Store.Local().View; view.Has(state.FeatureReadiness) {
 		round.Memory = call.Memory
 		if call.Memory == 0 && r.Last != nil { // a stopped container will need as much as before
 			round.Memory = r.Last.Memory

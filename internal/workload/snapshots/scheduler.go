@@ -126,7 +126,7 @@ func (s *Service) finish(parent state.SnapshotParent, err error) {
 // BeforeStart calls take if an instance's schedule has @startup. A failure raises a warning, and does not prevent the start.
 func (s *Service) BeforeStart(view *state.View, parent state.SnapshotParent, take func(req Request) error) {
 	if wantsStartup(parent) {
-		s.finish(parent, take(Request{startup: view.CommandVersion() >= 4}))
+		s.finish(parent, take(Request{startup: view.Has(state.FeatureStartupSnapshots)}))
 	}
 }
 
