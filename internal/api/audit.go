@@ -17,7 +17,7 @@ const auditWait = 20 * time.Second
 // recorded by the member that carries it out. If other members only do their parts of a call, they record nothing.
 func (s *Server) recorded(route *Route, c *call, answer func() (reply, error)) (reply, error) {
 	view := s.cfg.Store.Local()
-	if view == nil || !route.audited() || c.caller.notification {
+	if !view.Loaded() || !route.audited() || c.caller.notification {
 		return answer()
 	}
 	if route.Method == http.MethodGet && c.caller.kind&trusted == 0 {

@@ -102,10 +102,9 @@ func (p backupParent) event(source, what string, context map[string]any) api.Eve
 
 // BackupExpired announces the deletion of an expired backup.
 func (s *Server) BackupExpired(b backups.Stored) {
-	if view := s.cfg.Store.Local(); view != nil {
-		if p := backupParentOf(view, b.Parent); p.ID != "" {
-			s.publishLifecycle(p.Project, p.event(p.backupURL(b), "deleted", nil))
-		}
+	view := s.cfg.Store.Local()
+	if p := backupParentOf(view, b.Parent); p.ID != "" {
+		s.publishLifecycle(p.Project, p.event(p.backupURL(b), "deleted", nil))
 	}
 }
 

@@ -63,9 +63,6 @@ func (s *Server) byBearer(ctx context.Context, c *caller, text string) {
 
 // clientCertificate finds the certificate of a client by its whole fingerprint.
 func clientCertificate(view *raftstore.View, fingerprint string) (*state.Certificate, bool) {
-	if view == nil {
-		return nil, false
-	}
 	row, ok := view.Certificate(fingerprint)
 	return row, ok && row.Type == api.CertificateClient && same(row.Fingerprint, fingerprint)
 }

@@ -50,7 +50,7 @@ func (s *Server) allowOrigin(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	view := s.cfg.Store.Local()
-	if view == nil {
+	if !view.Loaded() {
 		return
 	}
 	settings := s.cfg.Settings.Effective(view)

@@ -136,7 +136,7 @@ func (s *Server) authenticate(r *http.Request, listener ListenerKind) (caller, e
 		return caller{kind: UnixSocket, username: unixUser(r.Context()), protocol: protocolUnix}, nil
 	}
 	c := caller{kind: Untrusted, address: listen.Host(r.RemoteAddr), authority: s.cfg.Authority}
-	if view := s.cfg.Store.Local(); view != nil {
+	if view := s.cfg.Store.Local(); view.Loaded() {
 		c.since = view.WatchMembers()
 	}
 	if r.TLS == nil {
@@ -172,7 +172,7 @@ func (s *Server) recognize(ctx context.Context, c *caller) {
 	if !c.isValidAt(view, now) {
 		return
 	}
-	if view != nil && c.identify(view, now) {
+	if view.Loaded() && c.identify(view, now) {
 		return
 	}
 	if !s.limits.lookup(c) {
@@ -189,7 +189,7 @@ func (s *Server) recognize(ctx context.Context, c *caller) {
 // whatever its dates are. A member is known by its key, also to the replicated store, and a wrong clock must not
 // divide a cluster.
 func (c *caller) isValidAt(view *raftstore.View, now time.Time) bool {
-	if view != nil {
+	if view.Loaded() {
 		if m, ok := view.MemberByFingerprint(c.fingerprint); ok && m.State == state.MemberActive {
 			return true
 		}
@@ -289,7 +289,7 @@ func (s *Server) reauthorize(c *call, failure error) error {
 		return nil
 	}
 	view := s.cfg.Store.Local()
-	if view == nil || !c.caller.vouched && view.WatchMembers() == c.caller.since || c.caller.isStillAuthorized(view, s.cfg.Now()) {
+	if !view.Loaded() || !c.caller.vouched && view.WatchMembers() == c.caller.since || c.caller.isStillAuthorized(view, s.cfg.Now()) {
 		return nil // mostly nothing has changed, and then nothing must be looked up
 	}
 	return errRevoked()
@@ -446,7 +446,7 @@ func (c *caller) reportedProtocol() string {
 
 // forwardedClient finds the certificate of the client for which a member asks.
 func (s *Server) forwardedClient(ctx context.Context, fingerprint string) (*state.Certificate, bool) {
-	if view := s.cfg.Store.Local(); view != nil {
+	if view := s.cfg.Store.Local(); view.Loaded() {
 		if cert, ok := view.Certificate(fingerprint); ok {
 			return cert, true
 		}

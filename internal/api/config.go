@@ -109,7 +109,7 @@ type Store interface {
 	ReadOrStale(ctx context.Context) (*raftstore.View, error)
 	// ReadOrOffline is like ReadOrStale, but waits while this member is behind, and then fails with api.MemberBehind.
 	ReadOrOffline(ctx context.Context) (*raftstore.View, error)
-	// Local is this member's own view, which may be stale. It is nil before the store is open.
+	// Local is this member's own view, which may be stale. It is empty before the store is open.
 	Local() *raftstore.View
 	// Excluded returns why this server is excluded from its cluster; nil while it takes part.
 	Excluded() *api.Error

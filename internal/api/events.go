@@ -45,7 +45,7 @@ func (s *Server) eventsGet(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	if view := s.cfg.Store.Local(); view != nil && !scope.all {
+	if view := s.cfg.Store.Local(); view.Loaded() && !scope.all {
 		if _, ok := view.Project(scope.name); !ok {
 			return reply{}, api.Errorf(api.NotFound, "Project not found")
 		}

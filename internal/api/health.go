@@ -7,10 +7,9 @@ import (
 // reportGet reports how this member is: GET /internal/cluster/report. It needs no quorum.
 func (s *Server) reportGet(c *call) (reply, error) {
 	requester := ""
-	if view := s.cfg.Store.Local(); view != nil {
-		if m, ok := view.MemberByFingerprint(c.caller.fingerprint); ok {
-			requester = m.ID
-		}
+	view := s.cfg.Store.Local()
+	if m, ok := view.MemberByFingerprint(c.caller.fingerprint); ok {
+		requester = m.ID
 	}
 	return reply{metadata: s.cfg.Doctor.Report(c.Context(), requester)}, nil
 }

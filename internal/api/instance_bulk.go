@@ -41,7 +41,7 @@ func (s *Server) instancesPut(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	view = s.cfg.Instances.Status.Overlay(view)
+	view = s.cfg.Instances.Status.WithLocalRecords(view)
 	rows := view.Instances(project)
 	if c.caller.forwarded {
 		rows = slices.DeleteFunc(rows, func(i *state.Instance) bool { return i.MemberID != s.cfg.Store.ID() })

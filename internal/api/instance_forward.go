@@ -18,7 +18,7 @@ func (s *Server) findInstance(c *call) (*raftstore.View, *state.Instance, error)
 	if err != nil {
 		return nil, nil, err
 	}
-	view = s.cfg.Instances.Status.Overlay(view)
+	view = s.cfg.Instances.Status.WithLocalRecords(view)
 	if i, ok := view.InstanceNamed(project, c.name("name")); ok {
 		return view, i, nil
 	}

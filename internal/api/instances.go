@@ -34,7 +34,7 @@ func (s *Server) instancesGet(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	view = s.cfg.Instances.Status.Overlay(view)
+	view = s.cfg.Instances.Status.WithLocalRecords(view)
 	rows := inProjects(c, scope, (*state.Instance).URL, func(project string, _ bool) []*state.Instance { return view.Instances(project) })
 	rows = narrowByName(rows, c.param("filter"))
 	var now map[string]api.InstanceState

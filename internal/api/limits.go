@@ -91,9 +91,6 @@ func (s *Server) useOf(c *call, secret string) error {
 // isLive reports whether there is a token with that hash that can still be used.
 func (s *Server) isLive(hash string) bool {
 	view := s.cfg.Store.Local()
-	if view == nil {
-		return false
-	}
 	t, ok := view.Token(hash)
 	return ok && tokens.Ended(t, s.cfg.Now()) == nil
 }

@@ -64,9 +64,6 @@ func (r *relay) take() []api.Event {
 // broadcastEvents sends events to all online members concurrently.
 func (s *Server) broadcastEvents(batch []api.Event) {
 	view := s.cfg.Store.Local()
-	if view == nil {
-		return
-	}
 	ctx, cancel := context.WithTimeout(s.closing, relayTimeout)
 	defer cancel()
 	relayEvents.CallAll(ctx, s.cfg.Peer, s.online(view), batch)

@@ -90,7 +90,7 @@ func (s *Server) anySocket(c *call) (reply, error) {
 		return s.operationWebsocket(c)
 	}
 	view := s.cfg.Store.Local()
-	if _, isLocal := s.cfg.Operations.Get(id); isLocal || view == nil || uuid.Validate(id) != nil || c.param("secret") == "" || s.checkUpgrade(c.Request) != nil {
+	if _, isLocal := s.cfg.Operations.Get(id); isLocal || uuid.Validate(id) != nil || c.param("secret") == "" || s.checkUpgrade(c.Request) != nil {
 		return reply{}, api.NotAuthorized
 	}
 	if !s.limits.attempt(&c.caller) {

@@ -100,9 +100,8 @@ func (s *Server) serverUntrusted() api.ServerUntrusted {
 	server := api.ServerUntrusted{
 		APIStatus: "stable", APIVersion: api.APIVersion, Auth: "untrusted", AuthMethods: []string{"tls"},
 	}
-	if view := s.cfg.Store.Local(); view != nil {
-		server.Config = view.ConfigFrom("user.ui.")
-	}
+	view := s.cfg.Store.Local()
+	server.Config = view.ConfigFrom("user.ui.")
 	return server
 }
 

@@ -509,9 +509,6 @@ func (s *Server) Voters() []string {
 // Offline tells whether the server's replica says that the member of that name is offline.
 func (s *Server) Offline(name string) bool {
 	v := s.View()
-	if v == nil {
-		return false
-	}
 	m, ok := v.MemberByName(name)
 	return ok && m.Offline
 }

@@ -81,7 +81,7 @@ func (d *Daemon) awaitStandalone(next http.Handler) http.Handler {
 // trustedProxies returns core.https_trusted_proxy.
 func (d *Daemon) trustedProxies() string {
 	view := d.current.Local()
-	if view == nil {
+	if !view.Loaded() {
 		return ""
 	}
 	return config.Get(d.settings.Effective(view), "core.https_trusted_proxy")

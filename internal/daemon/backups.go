@@ -13,7 +13,7 @@ import (
 
 func (d *Daemon) clockAgrees(ctx context.Context) bool {
 	view := d.current.Local()
-	return view != nil && peer.ClockAgrees(ctx, view.View, d.current.ID(), d.peers.To, d.cfg.Now)
+	return view.Loaded() && peer.ClockAgrees(ctx, view.View, d.current.ID(), d.peers.To, d.cfg.Now)
 }
 
 // backupVolumes implements backups.BackupVolumes.
@@ -51,7 +51,7 @@ func (d backupVolumes) Guard(ctx context.Context, id string) (*reserve.Guard, er
 
 func (d backupVolumes) find(ctx context.Context, id string) (pool storage.Pool, v storage.Volume, err error) {
 	view := d.current.Local()
-	if view == nil {
+	if !view.Loaded() {
 		return pool, v, api.Unavailable
 	}
 	row, ok := view.Entity(id)

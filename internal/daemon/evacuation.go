@@ -24,7 +24,7 @@ func (d *Daemon) buildEvacuation() {
 // evacuateForShutdown evacuates this member if core.shutdown_action says so. The shutdown continues after a failure,
 // and after the timeout even if a move is still waiting for its container to halt. The caller waits for work in the end.
 func (d *Daemon) evacuateForShutdown(ctx context.Context, work *sync.WaitGroup, progress func(string)) {
-	if d.current.Local() == nil {
+	if !d.current.Local().Loaded() {
 		return
 	}
 	view, err := d.current.ReadOrOffline(ctx) // the key may just have been set through another member

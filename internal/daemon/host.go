@@ -168,7 +168,7 @@ func (d *Daemon) containerPID(id string) int {
 
 // macPattern returns the pattern for the MAC addresses of a project's bridges.
 func (d *Daemon) macPattern(project string) string {
-	if view := d.current.Local(); view != nil {
+	if view := d.current.Local(); view.Loaded() {
 		return view.MACPattern(project)
 	}
 	return ""

@@ -218,7 +218,7 @@ func (d *Daemon) shutdown(ctx context.Context, force bool) error {
 // ShutdownTime returns core.shutdown_timeout: how long a clean stop waits for operations.
 func (d *Daemon) ShutdownTime() time.Duration {
 	v := d.current.Local()
-	if v == nil {
+	if !v.Loaded() {
 		return time.Minute
 	}
 	return time.Duration(config.GetInt(v.Config(), "core.shutdown_timeout")) * time.Minute

@@ -91,7 +91,7 @@ func (k *Keys) public() *trust.KeyPair {
 func (k *Keys) endorsed() *trust.KeyPair {
 	own := k.Server()
 	view := k.cfg.Store.Local()
-	if view == nil {
+	if !view.Loaded() {
 		return own
 	}
 	m, ok := view.Member(k.cfg.Store.ID())
@@ -109,7 +109,7 @@ func (k *Keys) endorsed() *trust.KeyPair {
 // cluster returns the cluster's key pair; nil on a standalone server.
 func (k *Keys) cluster() *trust.KeyPair {
 	view := k.cfg.Store.Local()
-	if view == nil {
+	if !view.Loaded() {
 		return nil
 	}
 	c := view.Cluster()

@@ -72,7 +72,7 @@ func (c *Current) NameOf(id string) string {
 // IsMember reports whether the local view has a member with that ID. It returns true before the store is open.
 func (c *Current) IsMember(id string) bool {
 	view := c.Local()
-	if view == nil {
+	if !view.Loaded() {
 		return true
 	}
 	_, ok := view.Member(id)
@@ -158,19 +158,30 @@ func (c *Current) Probe(ctx context.Context, id string) (time.Duration, error) {
 	return s.Probe(ctx, id)
 }
 
-// Local returns the local view; nil before the store is open. The view's watch channels are also closed when the
+// Local returns the local view; an empty one before the store is open. The view's watch channels are also closed when the
 // database is replaced.
 func (c *Current) Local() *raftstore.View {
 	for {
 		s := c.store.Load()
 		if s == nil {
-			return nil
+			return c.unloadedView()
 		}
 		// A view taken after the replacement may have missed the wake-up.
 		if view := s.Local(); c.store.Load() == s {
 			return view
 		}
 	}
+}
+
+// unloadedView returns a view whose watch channels are closed when the database has been opened.
+func (c *Current) unloadedView() *raftstore.View {
+	c.mu.Lock()
+	swapped := c.swapped
+	c.mu.Unlock()
+	if s := c.store.Load(); s != nil { // the swap may have been signaled on an earlier channel
+		return s.Local()
+	}
+	return raftstore.UnloadedView(swapped)
 }
 
 // Excluded returns why this server is excluded from its cluster; nil if it is not.

@@ -41,6 +41,7 @@ func (l *Lifecycle) Open() error {
 	}
 	l.cfg.Endpoint.Attach(store)
 	l.current.store.Store(store)
+	l.current.notifySwap()
 	l.watchFailure(store)
 	l.sweep()
 	return l.initCluster(store, rep.ClusterID)

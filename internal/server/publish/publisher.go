@@ -18,7 +18,7 @@ import (
 type Store interface {
 	// ID returns this server's member ID.
 	ID() string
-	// Local returns the local view; nil before the store is open.
+	// Local returns the local view; an empty one before the store is open.
 	Local() *raftstore.View
 	// NameOf returns the name of a member, or its ID if it is unknown. It takes no lock.
 	NameOf(id string) string
@@ -47,9 +47,6 @@ func (p *Publisher) Logger() *slog.Logger { return p.log }
 // Location returns this server's name in operations and events: its member name, or "none".
 func (p *Publisher) Location() string {
 	v := p.store.Local()
-	if v == nil {
-		return state.Standalone
-	}
 	if m, ok := v.Member(p.store.ID()); ok && v.Cluster().Enabled {
 		return m.Name
 	}
@@ -87,7 +84,7 @@ func (p *Publisher) Lifecycle(e state.Event) {
 
 // origin returns the name of the member on which e originated.
 func (p *Publisher) origin(e state.Event) string {
-	if v := p.store.Local(); v != nil && v.Cluster().Enabled {
+	if v := p.store.Local(); v.Cluster().Enabled {
 		if m, ok := v.Member(e.Origin); ok {
 			return m.Name
 		}
@@ -104,7 +101,7 @@ func (p *Publisher) token(t *state.Token) {
 		return
 	}
 	issuer := state.Standalone
-	if v := p.store.Local(); v != nil {
+	if v := p.store.Local(); v.Loaded() {
 		issuer = tokens.Location(v, t)
 	}
 	op := tokens.Operation(t, issuer, true)

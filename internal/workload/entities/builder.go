@@ -44,10 +44,7 @@ func (b *Builder) ClusterID() string {
 	if id := b.joining.Load(); id != nil && *id != "" {
 		return *id
 	}
-	if view := b.applier.env.Store.Local(); view != nil {
-		return view.Cluster().ID
-	}
-	return ""
+	return b.applier.env.Store.Local().Cluster().ID
 }
 
 // Check returns the problems that Make would have; see Machine.CheckJoin.

@@ -71,7 +71,7 @@ func (m *Machine) probeAll(ctx context.Context, member string, then func(storage
 
 // failureReport returns the report of a pool's failure, and whether the row lacks it.
 func failureReport(view *raftstore.View, member, id string, failure error) (report state.EntityReport, due bool) {
-	if failure == nil || view == nil {
+	if failure == nil {
 		return report, false
 	}
 	row, ok := view.Entity(id)

@@ -138,7 +138,7 @@ func (o *Owner) Retire(ctx context.Context) error {
 	defer cancel()
 	for {
 		view := o.cfg.Store.Local()
-		if view == nil {
+		if !view.Loaded() {
 			return nil
 		}
 		var changes []state.LeaseChange

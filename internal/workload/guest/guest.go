@@ -185,9 +185,6 @@ type handler func(w http.ResponseWriter, r *http.Request, i caller)
 // find returns an instance as it is configured now.
 func (s *Server) find(id string) (caller, bool) {
 	view := s.cfg.Local()
-	if view == nil {
-		return caller{}, false
-	}
 	row, ok := view.Instance(id)
 	if !ok {
 		return caller{}, false

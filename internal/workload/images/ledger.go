@@ -39,7 +39,7 @@ type ledgerFile struct {
 // historyOf identifies the log that a view results from. A new database, a restore, a quorum recovery and a join each
 // begin another. It is empty if view is not, or not yet, the state of this member.
 func (s *Service) historyOf(view *raftstore.View) string {
-	if view == nil {
+	if !view.Loaded() {
 		return ""
 	}
 	id := s.cfg.Store.ID()

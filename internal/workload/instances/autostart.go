@@ -35,7 +35,7 @@ func (s *Service) runAutostart(ctx context.Context) {
 	s.TriggerReconcile()
 	delays := bootDelays{}
 	for ctx.Err() == nil {
-		if view := s.localView(); view != nil {
+		if view := s.localView(); view.Loaded() {
 			s.autostartAll(ctx, view.View, delays)
 		}
 		s.awaitAutostart(ctx, delays)

@@ -51,7 +51,7 @@ type populateFunc func(i *state.Instance) error
 func (s *Service) create(ctx context.Context, record state.InstanceCreate, start bool, by *api.EventRequestor, populate populateFunc) error {
 	i := &record.Instance
 	settle := state.InstanceSettle{ID: i.ID}
-	if view := s.cfg.Store.Local(); start && view != nil && view.Has(state.FeatureInstanceRecords) {
+	if view := s.cfg.Store.Local(); start && view.Has(state.FeatureInstanceRecords) {
 		if config, _ := view.Expand(i); spec.CheckStartable(config) == nil { // what recordStart would propose
 			settle.Start, settle.Config = true, map[string]string{"volatile.idmap.current": i.Config["volatile.idmap.next"]}
 		}

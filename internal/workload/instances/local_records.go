@@ -36,7 +36,7 @@ type mergedViewCache struct {
 // withLocalRecords returns view with the power states that this host has decided and the store lacks. Usually there are none.
 func (h *host) withLocalRecords(view *raftstore.View) *raftstore.View {
 	ids, revision := h.journal.ids()
-	if len(ids) == 0 || view == nil {
+	if len(ids) == 0 || !view.Loaded() {
 		return view
 	}
 	cache := &h.merged
@@ -51,10 +51,12 @@ func (h *host) withLocalRecords(view *raftstore.View) *raftstore.View {
 	return &changed
 }
 
-// Overlay returns view with this host's local records applied, for the descriptions of the REST API.
-func (s Status) Overlay(view *raftstore.View) *raftstore.View { return s.withLocalRecords(view) }
+// WithLocalRecords returns view with this host's local records applied, for the descriptions of the REST API.
+func (s Status) WithLocalRecords(view *raftstore.View) *raftstore.View {
+	return s.withLocalRecords(view)
+}
 
-// localView returns the local view with the local records applied; nil before the store is open.
+// localView returns the local view with the local records applied; an empty one before the store is open.
 func (h *host) localView() *raftstore.View { return h.withLocalRecords(h.cfg.Store.Local()) }
 
 // retainRow keeps a row that the forced removal of this member has dropped, so that the instance stays manageable. before

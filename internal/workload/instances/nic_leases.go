@@ -15,7 +15,7 @@ import (
 // logs a failure, and reports whether it succeeded.
 func (h *host) releaseLeases(ctx context.Context, id string) bool {
 	view := h.cfg.Store.Local()
-	if view == nil {
+	if !view.Loaded() {
 		return false
 	}
 	containers := sync.OnceValues(h.cfg.Runtime.Names)

@@ -62,7 +62,7 @@ func (r *runner) converge(ctx context.Context, freeSlot func()) (decision, error
 	for ctx.Err() == nil && !r.shuttingDown.Load() && !r.yield() {
 		synced := r.set.synced.Load() // before the view that it vouches for
 		local := r.cfg.Store.Local()
-		if local == nil {
+		if !local.Loaded() {
 			break
 		}
 		next, err := r.decide(local.View, false)

@@ -38,7 +38,7 @@ func (h *host) halt(ctx context.Context, op *operation, id string, config map[st
 func (s *Service) Shutdown(ctx context.Context, progress func(text string)) {
 	s.shuttingDown.Store(true)
 	view := s.localView()
-	if view == nil {
+	if !view.Loaded() {
 		return
 	}
 	groups := map[int][]*state.Instance{}

@@ -22,7 +22,7 @@ const statusParallelism = 4
 func (s Status) States(ctx context.Context, ids []string, usage bool) map[string]api.InstanceState {
 	all := map[string]api.InstanceState{}
 	view := s.localView()
-	if view == nil {
+	if !view.Loaded() {
 		return all
 	}
 	var rows []*state.Instance

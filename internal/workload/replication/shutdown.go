@@ -27,9 +27,6 @@ const (
 // instances whose round has failed.
 func (s *Service) SendLastRounds(ctx context.Context, progress func(string)) {
 	view := s.cfg.Store.Local()
-	if view == nil {
-		return
-	}
 	byReceiver, count := map[string][]*state.Instance{}, 0
 	for _, r := range view.ReplicationsOn(s.cfg.Store.ID()) {
 		if i, ok := view.Instance(r.Instance); ok && r.Owner == s.cfg.Store.ID() && r.Holder != "" {

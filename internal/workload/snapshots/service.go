@@ -68,7 +68,7 @@ func (s *Service) Pin(parent string) (release func()) {
 			delete(s.pins, parent)
 		}
 		s.mu.Unlock()
-		if view := s.cfg.Store.Local(); view != nil && len(view.UnsettledSnapshots(parent)) > 0 {
+		if view := s.cfg.Store.Local(); view.Loaded() && len(view.UnsettledSnapshots(parent)) > 0 {
 			s.Trigger()
 		}
 	})
