@@ -5,6 +5,8 @@ import (
 	"log/slog"
 	"time"
 
+	"incusd/internal/workload/catalog"
+
 	"incusd/api"
 	"incusd/internal/doctor"
 	"incusd/internal/doctor/metrics"
@@ -65,11 +67,10 @@ type Config struct {
 	Replication     *replication.Service
 	VolumeSnapshots *snapshots.Service
 	Images          *images.Service
-	// Catalog is nil if the pools keep no records.
-	Catalog    Catalog
-	Instances  *instances.Service
-	Placement  *placement.Service
-	Evacuation *evacuation.Service
+	Catalog         *catalog.Service
+	Instances       *instances.Service
+	Placement       *placement.Service
+	Evacuation      *evacuation.Service
 	// CheckSubnets, if set, is network.CheckSubnets for this host and the members' addresses.
 	CheckSubnets func(ctx context.Context, before, next network.Network) (overlaps []string, err error)
 	// Failover answers the guards of members.

@@ -4,18 +4,14 @@ import (
 	"context"
 	"io"
 
+	"incusd/internal/peer"
+
 	"incusd/internal/state"
 	"incusd/internal/workload/moves"
 )
 
-// moveCheck tells the source of a move whether this member can be its target: POST /internal/moves/check.
-func (s *Server) moveCheck(c *call) (reply, error) {
-	begin, err := decode[state.MoveBegin](c)
-	if err != nil {
-		return reply{}, err
-	}
-	free, err := s.cfg.Moves.CheckTarget(c.Context(), begin)
-	return reply{metadata: free}, err
+func (s *Server) moveCheck(c *call, begin state.MoveBegin) (moves.Capacity, error) {
+	return s.cfg.Moves.CheckTarget(c.Context(), begin)
 }
 
 // moveRound receives the data of a move: POST /internal/moves/round.
@@ -27,11 +23,6 @@ func (s *Server) moveRound(c *call) (reply, error) {
 	return s.transferReply(c, func(ctx context.Context, conn io.ReadWriteCloser) error { return s.cfg.Moves.Receive(ctx, round, conn) }), nil
 }
 
-// moveSwitch makes this member the owner: POST /internal/moves/switch.
-func (s *Server) moveSwitch(c *call) (reply, error) {
-	call, err := decode[moves.SwitchCall](c)
-	if err != nil {
-		return reply{}, err
-	}
-	return empty, s.cfg.Moves.Switch(c.Context(), call)
+func (s *Server) moveSwitch(c *call, request moves.SwitchCall) (peer.None, error) {
+	return peer.None{}, s.cfg.Moves.Switch(c.Context(), request)
 }

@@ -2,6 +2,7 @@ package api
 
 import (
 	"incusd/api"
+	"incusd/internal/peer"
 	"incusd/internal/state"
 	"incusd/internal/workload/forwards"
 )
@@ -91,17 +92,16 @@ func (s *Server) networkForwardDelete(c *call) (reply, error) {
 	return empty, s.cfg.Forwards.Delete(c.Context(), s.forwardRef(c, project), c.caller.requestor())
 }
 
-// forwardAddressInspect examines a listen address on this member: POST /internal/network-forwards/addresses/ADDRESS.
-func (s *Server) forwardAddressInspect(c *call) (reply, error) {
+// forwardAddressInspect examines a listen address on this member.
+func (s *Server) forwardAddressInspect(c *call, _ peer.None) (forwards.Inspection, error) {
 	address, err := state.ListenAddress(c.name("address"))
 	if err != nil {
-		return reply{}, err
+		return forwards.Inspection{}, err
 	}
-	found, err := s.cfg.Forwards.Inspect(c.Context(), address, c.param("floating") == "true")
-	return reply{metadata: found}, err
+	return s.cfg.Forwards.Inspect(c.Context(), address, c.param("floating") == "true")
 }
 
-// forwardsApply applies the committed forwards on this member: POST /internal/network-forwards/apply.
-func (s *Server) forwardsApply(c *call) (reply, error) {
-	return empty, s.cfg.Forwards.Apply(c.Context())
+// forwardsApply applies the committed forwards on this member.
+func (s *Server) forwardsApply(c *call, _ peer.None) (peer.None, error) {
+	return peer.None{}, s.cfg.Forwards.Apply(c.Context())
 }

@@ -7,6 +7,8 @@ import (
 	"io"
 	"maps"
 
+	"incusd/internal/peer"
+
 	"incusd/api"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -79,39 +81,23 @@ func (s *Server) releasing(c *call, l placement.Launch, task instances.Task) ins
 	}
 }
 
-// capacityGet measures this member for another one: GET /internal/placement/capacity.
-func (s *Server) capacityGet(c *call) (reply, error) {
-	return reply{metadata: s.cfg.Placement.Capacity(c.Context())}, nil
+func (s *Server) capacityGet(c *call, _ peer.None) (placement.Capacity, error) {
+	return s.cfg.Placement.Capacity(c.Context()), nil
 }
 
-// hostDevicesPost names a host device that this member lacks: POST /internal/placement/devices.
-func (s *Server) hostDevicesPost(c *call) (reply, error) {
-	devices, err := decode[placement.HostDevices](c)
-	if err != nil {
-		return reply{}, err
-	}
-	return reply{metadata: placement.Missing(devices)}, nil
+func (s *Server) hostDevicesPost(_ *call, devices placement.HostDevices) (missing string, err error) {
+	return placement.Missing(devices), nil
 }
 
-// reservePost places a launch of a placement group, and returns the member's ID: POST /internal/placement/reserve.
-func (s *Server) reservePost(c *call) (reply, error) {
-	req, err := decode[placement.Request](c)
-	if err != nil {
-		return reply{}, err
-	}
+func (s *Server) reservePost(c *call, req placement.Request) (member string, err error) {
 	m, err := s.cfg.Placement.Reserve(c.Context(), req)
 	if err != nil {
-		return reply{}, err
+		return "", err
 	}
-	return reply{metadata: m.ID}, nil
+	return m.ID, nil
 }
 
-// releasePost ends a reservation: POST /internal/placement/release.
-func (s *Server) releasePost(c *call) (reply, error) {
-	req, err := decode[placement.Request](c)
-	if err != nil {
-		return reply{}, err
-	}
+func (s *Server) releasePost(_ *call, req placement.Request) (peer.None, error) {
 	s.cfg.Placement.Forget(req.Project, req.Name)
-	return empty, nil
+	return peer.None{}, nil
 }

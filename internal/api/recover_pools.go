@@ -1,24 +1,12 @@
 package api
 
 import (
-	"context"
-
 	"incusd/api"
 )
 
-// Catalog recovers instances and volumes from this member's pools; *catalog.Service implements it.
-type Catalog interface {
-	Scan(ctx context.Context, req api.RecoverPost) (*api.RecoverResult, error)
-	Import(ctx context.Context, req api.RecoverPost, by *api.EventRequestor) (*api.RecoverResult, error)
-	Discard(ctx context.Context, reference string) error
-}
-
 // decodeRecover decodes a request about this member's pools. It refuses a target, which would have no effect.
 func decodeRecover[T any](s *Server, c *call) (req T, err error) {
-	switch {
-	case s.cfg.Catalog == nil:
-		return req, api.Errorf(api.NotImplemented, "This server's storage does not support recovery")
-	case c.param("target") != "":
+	if c.param("target") != "" {
 		return req, api.Errorf(api.BadRequest, "A recovery cannot be forwarded to another member").WithHint("run incus admin recover on the member that has the pool")
 	}
 	return decode[T](c)

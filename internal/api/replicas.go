@@ -183,20 +183,16 @@ func (s *Server) checkTakeOver(ctx context.Context, view *raftstore.View, r *sta
 }
 
 // replicaReadiness says why this member could not start an instance: POST /internal/replication/readiness.
-func (s *Server) replicaReadiness(c *call) (reply, error) {
-	question, err := decode[replication.ReadinessCall](c)
-	if err != nil {
-		return reply{}, err
-	}
+func (s *Server) replicaReadiness(c *call, question replication.ReadinessCall) (obstacle string, err error) {
 	view, err := s.cfg.Store.Read(c.Context())
 	if err != nil {
-		return reply{}, err
+		return "", err
 	}
 	r, found := view.Replication(question.Instance)
 	if !found {
-		return reply{}, api.Errorf(api.NotFound, "The instance is not replicated")
+		return "", api.Errorf(api.NotFound, "The instance is not replicated")
 	}
-	return ok(view, s.cfg.Replication.Obstacle(c.Context(), view.View, r)), nil
+	return s.cfg.Replication.Obstacle(c.Context(), view.View, r), nil
 }
 
 // answers reports whether a member is online and responds to this one.

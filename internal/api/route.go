@@ -4,6 +4,8 @@ import (
 	"net/http"
 	"slices"
 
+	"incusd/internal/workload/failover"
+
 	"incusd/internal/doctor"
 	"incusd/internal/workload/forwards"
 	"incusd/internal/workload/guard"
@@ -307,22 +309,22 @@ func routeTable() []Route {
 		serve(getVolumeStates, anyMember, (*Server).volumeStatesGet),
 		{"POST", migration.VolumePath + "{id}", Member, anyMember, (*Server).volumeSend},
 		{"POST", replication.RoundPath, Member, longRunning, (*Server).replicaRound},
-		{"POST", replication.ReadinessPath, Member, anyMember, (*Server).replicaReadiness},
+		serve(replication.ReadinessEndpoint, anyMember, (*Server).replicaReadiness),
 		{"POST", replication.ScrubPath, Member, longRunning, (*Server).replicaScrub},
-		{"POST", moves.CheckPath, Member, longRunning, (*Server).moveCheck},
+		serve(moves.CheckEndpoint, longRunning, (*Server).moveCheck),
 		{"POST", moves.RoundPath, Member, longRunning, (*Server).moveRound},
-		{"POST", moves.SwitchPath, Member, longRunning, (*Server).moveSwitch},
+		serve(moves.SwitchEndpoint, longRunning, (*Server).moveSwitch),
 		{"GET", pathRemoteSocket + "{id}", Member, longRunning, (*Server).remoteSocket},
 		serve(getBackups, anyMember, (*Server).memberBackupsGet),
 		serve(applyProfile, anyMember, (*Server).applyProfileGet),
-		{"GET", placement.PathCapacity, Member, anyMember, (*Server).capacityGet},
-		{"POST", placement.PathDevices, Member, anyMember, (*Server).hostDevicesPost},
-		{"POST", placement.PathReserve, Member, anyMember, (*Server).reservePost},
-		{"POST", placement.PathRelease, Member, anyMember, (*Server).releasePost},
-		{"POST", guard.Path, Member, anyMember, (*Server).leasesPost},
-		{"GET", guard.Path, Member, anyMember, (*Server).leasesGet},
-		{"POST", forwards.PathInspect + "{address}", Member, anyMember, (*Server).forwardAddressInspect},
-		{"POST", forwards.PathApply, Member, anyMember, (*Server).forwardsApply},
+		serve(placement.CapacityEndpoint, anyMember, (*Server).capacityGet),
+		serve(placement.DevicesEndpoint, anyMember, (*Server).hostDevicesPost),
+		serve(placement.ReserveEndpoint, anyMember, (*Server).reservePost),
+		serve(placement.ReleaseEndpoint, anyMember, (*Server).releasePost),
+		serve(guard.RenewEndpoint, anyMember, (*Server).leasesPost),
+		serve(failover.HeardEndpoint, anyMember, (*Server).leasesGet),
+		serve(forwards.InspectEndpoint.With("{address}"), anyMember, (*Server).forwardAddressInspect),
+		serve(forwards.ApplyEndpoint, anyMember, (*Server).forwardsApply),
 		serve(relayEvents, anyMember, (*Server).eventsPost),
 		{"GET", doctor.PathReport, Member | UnixSocket, anyMember, (*Server).reportGet},
 		{"GET", images.PathFiles + "{fingerprint}", Member, anyMember, (*Server).imageFiles},

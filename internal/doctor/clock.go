@@ -2,27 +2,22 @@ package doctor
 
 import (
 	"context"
-	"net/http"
 	"time"
+
+	"incusd/internal/peer"
 
 	"incusd/internal/state"
 )
 
 // ClockOffsets asks all these members for the time, at the same time and within reportTimeout. It returns how far the
 // clock of each member that answers is ahead of now. Members that refuse to report also return their time.
-func ClockOffsets(
-	ctx context.Context, peer func(*state.Member) http.RoundTripper, members []*state.Member, now func() time.Time,
-) []time.Duration {
+func ClockOffsets(ctx context.Context, to peer.Transports, members []*state.Member, now func() time.Time) []time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	answers := make(chan examination, len(members))
-	for _, m := range members {
-		go func() { answers <- examinePeer(ctx, peer(m), m, now) }()
-	}
 	var out []time.Duration
-	for range members {
-		if x := <-answers; x.clockKnown {
-			out = append(out, x.offset)
+	for _, result := range peer.All(members, func(m *state.Member) (examination, error) { return examinePeer(ctx, to(m), m, now), nil }) {
+		if result.Value.clockKnown {
+			out = append(out, result.Value.offset)
 		}
 	}
 	return out

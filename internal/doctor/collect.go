@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"sync"
 	"time"
 
 	"incusd/api"
@@ -28,18 +27,10 @@ type examination struct {
 func (d *Doctor) examine(ctx context.Context, view *raftstore.View) map[string]examination {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	var mu sync.Mutex
-	var wg sync.WaitGroup
 	seen := make(map[string]examination)
-	for _, m := range view.Members() {
-		wg.Go(func() {
-			result := d.examineOne(ctx, m)
-			mu.Lock()
-			defer mu.Unlock()
-			seen[m.ID] = result
-		})
+	for _, result := range peer.All(view.Members(), func(m *state.Member) (examination, error) { return d.examineOne(ctx, m), nil }) {
+		seen[result.Member.ID] = result.Value
 	}
-	wg.Wait()
 	return seen
 }
 

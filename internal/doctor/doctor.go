@@ -2,14 +2,14 @@ package doctor
 
 import (
 	"context"
-	"net/http"
 	"time"
+
+	"incusd/internal/peer"
 
 	"incusd/api"
 	"incusd/internal/doctor/findings"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
-	"incusd/internal/state"
 )
 
 const (
@@ -32,7 +32,7 @@ type Config struct {
 	// member.
 	Contacts func(ctx context.Context) (raftstore.Contacts, error)
 	// Peer returns the transport to another member, for URLs of its address.
-	Peer func(m *state.Member) http.RoundTripper
+	Peer peer.Transports
 	Now  func() time.Time
 }
 

@@ -3,6 +3,7 @@ package peer
 import (
 	"context"
 	"net/http"
+	"slices"
 	"time"
 
 	"incusd/internal/state"
@@ -12,21 +13,13 @@ import (
 const maxClockSkew = time.Hour
 
 // ClockAgrees reports whether at least half of the responding members agree with the clock of the member self.
-func ClockAgrees(ctx context.Context, view *state.View, self string, to func(*state.Member) http.RoundTripper, now func() time.Time) bool {
+func ClockAgrees(ctx context.Context, view *state.View, self string, to Transports, now func() time.Time) bool {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	offsets := make(chan time.Duration)
-	asked := 0
-	for _, m := range view.Members() {
-		if m.ID == self || m.Offline {
-			continue
-		}
-		asked++
-		go func() { offsets <- offsetOf(ctx, to(m), m, now) }()
-	}
+	others := slices.DeleteFunc(slices.Clone(view.Members()), func(m *state.Member) bool { return m.ID == self || m.Offline })
 	same, other := 0, 0
-	for range asked {
-		switch offset := <-offsets; {
+	for _, result := range All(others, func(m *state.Member) (time.Duration, error) { return offsetOf(ctx, to(m), m, now), nil }) {
+		switch offset := result.Value; {
 		case offset == unknownOffset:
 		case offset.Abs() < maxClockSkew:
 			same++

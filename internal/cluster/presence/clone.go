@@ -98,20 +98,9 @@ func (c CloneDetector) runsAt(ctx context.Context, id, address string) bool {
 func (c CloneDetector) queryAddresses(ctx context.Context, members []*state.Member, name string) []string {
 	ctx, cancel := context.WithTimeout(ctx, addressQueryTimeout)
 	defer cancel()
-	answers := make(chan string, len(members))
-	for _, m := range members {
-		go func() {
-			var known api.ClusterMember
-			call := peer.Call{Method: http.MethodGet, Address: m.Address, Path: "/1.0/cluster/members/" + url.PathEscape(name), Agent: peer.Agent}
-			if err := peer.Do(ctx, c.Peers.To(m), call, &known); err != nil {
-				known.URL = ""
-			}
-			answers <- strings.TrimPrefix(known.URL, "https://")
-		}()
-	}
 	var out []string
-	for range members {
-		if address := <-answers; address != "" && !slices.Contains(out, address) {
+	for _, known := range peer.Get[api.ClusterMember]("/1.0/cluster/members/"+url.PathEscape(name)).CallAll(ctx, c.Peers.To, members, peer.None{}) {
+		if address := strings.TrimPrefix(known.URL, "https://"); address != "" && !slices.Contains(out, address) {
 			out = append(out, address)
 		}
 	}

@@ -1,7 +1,6 @@
 package evacuation
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/url"
@@ -65,28 +64,21 @@ func (d *drain) pull(ctx context.Context, view *state.View, i *state.Instance, s
 	call := func(ctx context.Context, method, path string, body, out any) error {
 		ctx, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
-		return peer.Do(ctx, d.cfg.Peer(owner), peer.Call{Method: method, Address: owner.Address, Path: path, Header: d.req.Behalf, Body: body}, out)
+		request := peer.Call{Method: method, Address: owner.Address, Path: path, Header: d.req.Behalf, Body: body}
+		return peer.Do(ctx, d.cfg.Peer(owner), request, out)
 	}
-	query := url.Values{"project": {i.Project}, "target": {self.Name}}
+	path := "/1.0/instances/" + url.PathEscape(i.Name) + "?" + url.Values{"project": {i.Project}, "target": {self.Name}}.Encode()
 	var op api.Operation
-	err := call(ctx, "POST", "/1.0/instances/"+url.PathEscape(i.Name)+"?"+query.Encode(), api.InstancePost{Migration: true, Refresh: true}, &op)
-	path := "/1.0/operations/" + op.ID
-	for err == nil && !op.StatusCode.IsFinal() {
-		if text, _ := op.Metadata["fs_progress"].(string); text != "" {
-			progress(text)
-		}
-		op.Metadata = nil
-		err = call(ctx, "GET", path+"/wait?timeout=1", nil, &op)
+	err := call(ctx, "POST", path, api.InstancePost{Migration: true, Refresh: true}, &op)
+	if err == nil {
+		err = peer.AwaitOperation(ctx, d.cfg.Peer, owner, op, progress)
 	}
-	switch {
-	case ctx.Err() != nil && op.ID != "":
-		_ = call(context.WithoutCancel(ctx), "DELETE", path, nil, nil) // otherwise the move completes, which does no harm
+	if ctx.Err() != nil && op.ID != "" {
+		_ = call(context.WithoutCancel(ctx), "DELETE", "/1.0/operations/"+op.ID, nil, nil) // otherwise the move completes, which does no harm
 		return ctx.Err()
-	case err != nil:
-		return fmt.Errorf("member %q: %w", owner.Name, err)
-	case op.StatusCode != api.Success:
-		reason, _ := op.Metadata["reason"].(string)
-		return api.Errorf(cmp.Or(api.Reason(reason), api.Internal), "%s", cmp.Or(op.Err, op.Status))
 	}
-	return nil
+	if _, isResult := err.(*api.Error); err != nil && !isResult {
+		return fmt.Errorf("member %q: %w", owner.Name, err)
+	}
+	return err
 }

@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"time"
 
+	"incusd/internal/peer"
+
 	"incusd/api"
 	"incusd/internal/controller"
 	"incusd/internal/server/operations"
@@ -43,8 +45,7 @@ type Config struct {
 	Replicas   Replicas
 	Placement  *placement.Service
 	Operations *operations.Registry
-	// Peer returns a transport to another member.
-	Peer func(*state.Member) http.RoundTripper
+	Peer       peer.Transports
 }
 
 // A Service evacuates and restores members. Its methods may be called from any goroutine.

@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"context"
 	"math"
-	"net/http"
 	"net/url"
 	"slices"
-	"sync"
 	"time"
 
 	"incusd/internal/peer"
@@ -16,7 +14,10 @@ import (
 	"incusd/internal/workload/guard"
 )
 
-// A GET of guard.Path lists the members that were heard. Its parameter Within is a duration for Heard, or SinceBoot for Seen.
+// HeardEndpoint lists the members whose guards a member has heard.
+var HeardEndpoint = peer.Get[[]string](guard.RenewEndpoint.Path)
+
+// The parameter Within of HeardEndpoint is a duration for Heard, or SinceBoot for Seen.
 // Members before command version 4 ignore it, and answer as for the default timeout.
 const (
 	Within    = "within"
@@ -105,24 +106,10 @@ func (h *Holder) failedOwners(ctx context.Context, view *state.View, rows []*sta
 func (h *Holder) ask(ctx context.Context, members []*state.Member, within string, timeout time.Duration) map[string][]string {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	path := guard.Path + "?" + url.Values{Within: {within}}.Encode()
+	others := slices.DeleteFunc(slices.Clone(members), func(m *state.Member) bool { return m.ID == h.cfg.Store.ID() })
 	answers := map[string][]string{}
-	var mu sync.Mutex
-	var calls sync.WaitGroup
-	for _, m := range members {
-		if m.ID == h.cfg.Store.ID() {
-			continue
-		}
-		calls.Go(func() {
-			var heard []string
-			call := peer.Call{Method: http.MethodGet, Address: m.Address, Path: path, Agent: peer.Agent}
-			if peer.Do(ctx, h.cfg.Peer(m), call, &heard) == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				answers[m.ID] = heard
-			}
-		})
+	for m, heard := range HeardEndpoint.With("?"+url.Values{Within: {within}}.Encode()).CallAll(ctx, h.cfg.Peer, others, peer.None{}) {
+		answers[m.ID] = heard
 	}
-	calls.Wait()
 	return answers
 }

@@ -3,12 +3,13 @@ package failover
 import (
 	"context"
 	"crypto/tls"
-	"net/http"
 	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"incusd/internal/peer"
 
 	"incusd/internal/controller"
 	"incusd/internal/durable"
@@ -53,7 +54,7 @@ type Config struct {
 	OnRenewal func()
 	// Own returns this server's certificate, and Peer the transport to another member.
 	Own  func() *tls.Certificate
-	Peer func(*state.Member) http.RoundTripper
+	Peer peer.Transports
 }
 
 // A Service is the owner's and the holder's side of the leases on one member.

@@ -5,11 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"net/netip"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"incusd/api"
@@ -19,12 +17,11 @@ import (
 	"incusd/internal/state"
 )
 
-// Paths of the calls between members.
-const (
-	// PathInspect is followed by an address; see Service.Inspect.
-	PathInspect = "/internal/network-forwards/addresses/"
-	// PathApply is the path of Service.Apply.
-	PathApply = "/internal/network-forwards/apply"
+// The calls between members.
+var (
+	// InspectEndpoint is followed by an address; see Service.Inspect.
+	InspectEndpoint = peer.Post[peer.None, Inspection]("/internal/network-forwards/addresses/")
+	ApplyEndpoint   = peer.Post[peer.None, peer.None]("/internal/network-forwards/apply")
 )
 
 const (
@@ -70,16 +67,17 @@ func (s *Service) locate(ctx context.Context, view *raftstore.View, key state.Fo
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
 	floating := key.MemberID == ""
-	answers := onMembers(ctx, s, view, key, fmt.Sprintf("%s%s?floating=%t", PathInspect, listen, floating), func() (Inspection, error) {
+	inspect := InspectEndpoint.With(fmt.Sprintf("%s?floating=%t", listen, floating))
+	answers := onMembers(ctx, s, view, key, inspect, func() (Inspection, error) {
 		return s.Inspect(ctx, listen, floating)
 	})
 	var owners []*state.Member
 	var neighbor string
 	for _, a := range answers {
-		if a.value.Local {
-			owners = append(owners, a.member)
+		if a.Value.Local {
+			owners = append(owners, a.Member)
 		}
-		neighbor = max(neighbor, a.value.Neighbor)
+		neighbor = max(neighbor, a.Value.Neighbor)
 	}
 	switch {
 	case len(owners) > 1:
@@ -91,8 +89,8 @@ func (s *Service) locate(ctx context.Context, view *raftstore.View, key state.Fo
 			WithHint("choose an unused address, since the cluster announces it as its own")
 	}
 	for _, a := range answers {
-		if a.value.NoFirewall && key.AppliesTo(a.member.ID) {
-			return "", api.Errorf(api.DriverUnavailable, "Network forwards require nft, which is not installed%s", on(view, a.member)).
+		if a.Value.NoFirewall && key.AppliesTo(a.Member.ID) {
+			return "", api.Errorf(api.DriverUnavailable, "Network forwards require nft, which is not installed%s", on(view, a.Member)).
 				WithHint("install the nftables package")
 		}
 	}
@@ -106,12 +104,12 @@ func (s *Service) await(ctx context.Context, key state.ForwardKey) error {
 	defer cancel()
 	view := s.cfg.Store.Local()
 	failures := map[string]bool{}
-	for _, a := range onMembers(ctx, s, view, key, PathApply, func() (struct{}, error) { return struct{}{}, s.Apply(ctx) }) {
-		switch _, silent := errors.AsType[*peer.ConnectionError](a.err); {
-		case silent || errors.Is(a.err, api.MemberOffline):
-			support.Warn(ctx, []string{fmt.Sprintf("Member %s is not responding; it keeps its previous forwards until its daemon is back", a.member.Name)})
-		case a.err != nil:
-			failures[fmt.Sprintf("%s: %v", on(view, a.member), a.err)] = true
+	for _, a := range onMembers(ctx, s, view, key, ApplyEndpoint, func() (peer.None, error) { return peer.None{}, s.Apply(ctx) }) {
+		switch _, silent := errors.AsType[*peer.ConnectionError](a.Err); {
+		case silent || errors.Is(a.Err, api.MemberOffline):
+			support.Warn(ctx, []string{fmt.Sprintf("Member %s is not responding; it keeps its previous forwards until its daemon is back", a.Member.Name)})
+		case a.Err != nil:
+			failures[fmt.Sprintf("%s: %v", on(view, a.Member), a.Err)] = true
 		}
 	}
 	if len(failures) == 0 {
@@ -129,33 +127,18 @@ func on(view *raftstore.View, m *state.Member) string {
 	return " on " + m.Name
 }
 
-type answer[T any] struct {
-	member *state.Member
-	value  T
-	err    error
-}
-
-// onMembers concurrently posts to path on the members that have a forward's rules. For this member it calls local.
-func onMembers[T any](ctx context.Context, s *Service, view *raftstore.View, key state.ForwardKey, path string, local func() (T, error)) []*answer[T] {
-	var answers []*answer[T]
-	var calls sync.WaitGroup
-	for _, m := range view.Hosts() {
-		if !key.AppliesTo(m.ID) {
-			continue
+// onMembers concurrently calls an endpoint on the members that have a forward's rules. For this member it calls local.
+func onMembers[T any](
+	ctx context.Context, s *Service, view *raftstore.View, key state.ForwardKey, e peer.Endpoint[peer.None, T], local func() (T, error),
+) []peer.Result[T] {
+	members := slices.DeleteFunc(slices.Clone(view.Hosts()), func(m *state.Member) bool { return !key.AppliesTo(m.ID) })
+	return peer.All(members, func(m *state.Member) (none T, err error) {
+		switch {
+		case m.ID == s.cfg.Store.ID():
+			return local()
+		case m.Offline:
+			return none, api.MemberOffline
 		}
-		a := &answer[T]{member: m}
-		answers = append(answers, a)
-		calls.Go(func() {
-			switch {
-			case m.ID == s.cfg.Store.ID():
-				a.value, a.err = local()
-			case m.Offline:
-				a.err = api.MemberOffline
-			default:
-				a.err = peer.Do(ctx, s.cfg.Peer(m), peer.Call{Method: http.MethodPost, Address: m.Address, Path: path, Agent: peer.Agent}, &a.value)
-			}
-		})
-	}
-	calls.Wait()
-	return answers
+		return e.Call(ctx, s.cfg.Peer, m, peer.None{})
+	})
 }

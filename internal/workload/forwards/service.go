@@ -6,8 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
+
+	"incusd/internal/peer"
 
 	"incusd/api"
 	"incusd/internal/config/support"
@@ -23,8 +24,7 @@ const maxAttempts = 50
 type Config struct {
 	controller.Env
 	Reconciler *Reconciler
-	// Peer returns the transport to another member.
-	Peer func(*state.Member) http.RoundTripper
+	Peer       peer.Transports
 }
 
 // A Service changes forwards. Its methods return when the members that respond have applied the change.

@@ -7,7 +7,6 @@ import (
 	"crypto/x509"
 	"fmt"
 	"net"
-	"net/http"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -69,7 +68,6 @@ func (p *peers) call(ctx context.Context, id string, request Renewal) (answer An
 	if !ok {
 		return answer, fmt.Errorf("unknown member %s", id)
 	}
-	way := p.pool.To(&state.Member{ID: m.ID, Fingerprint: m.Fingerprint, Former: m.Former})
-	err = peer.Do(ctx, way, peer.Call{Method: http.MethodPost, Address: m.Address, Path: Path, Agent: peer.Agent, Body: request}, &answer)
-	return answer, err
+	row := &state.Member{ID: m.ID, Address: m.Address, Fingerprint: m.Fingerprint, Former: m.Former}
+	return RenewEndpoint.Call(ctx, p.pool.To, row, request)
 }

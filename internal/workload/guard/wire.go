@@ -4,11 +4,13 @@ import (
 	"net/netip"
 	"time"
 
+	"incusd/internal/peer"
+
 	"incusd/internal/state/lease"
 )
 
-// Path is the route of a Renewal.
-const Path = "/internal/cluster/leases"
+// RenewEndpoint is where a guard renews its leases.
+var RenewEndpoint = peer.Post[Renewal, Answer]("/internal/cluster/leases")
 
 // A Renewal is a guard's request to a member. It names instances by ID.
 type Renewal struct {

@@ -5,10 +5,11 @@ import (
 	"errors"
 	"io/fs"
 	"net"
-	"net/http"
 	"path/filepath"
 	"slices"
 	"sync"
+
+	"incusd/internal/peer"
 
 	"incusd/api"
 	"incusd/internal/controller"
@@ -25,7 +26,7 @@ type Config struct {
 	// DatabaseDir is the directory of the database. It also holds the ledger.
 	DatabaseDir string
 	// Peer returns a transport to another member, for URLs of its address.
-	Peer func(m *state.Member) http.RoundTripper
+	Peer peer.Transports
 	// Unpacked has what storage pools keep of the images; nil for nothing.
 	Unpacked Unpacked
 	// Architectures are those of programs that this host can run, the best one first. Agent is how it names itself to

@@ -4,7 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"io"
-	"net/http"
+
+	"incusd/internal/peer"
 
 	"incusd/api"
 	"incusd/internal/controller"
@@ -125,8 +126,7 @@ type Config struct {
 	Proxies    Proxies
 	// VolumeLocks coordinates the users of custom volumes.
 	VolumeLocks *volumelock.Table
-	// Peer returns the transport to another member.
-	Peer func(*state.Member) http.RoundTripper
+	Peer        peer.Transports
 	// Pool returns a storage pool with this member's configuration.
 	Pool func(name string) (storage.Pool, error)
 	// AttachAudit gives a command the audit entry of its requestor's request.

@@ -37,7 +37,10 @@ func (s *Service) Check(ctx context.Context, begin state.MoveBegin) (needed map[
 	if m.Target == m.Source {
 		free, err = s.CheckTarget(ctx, begin)
 	} else {
-		err = s.call(ctx, m.Target, CheckPath, begin, &free)
+		err = s.withMember(ctx, m.Target, func(ctx context.Context, target *state.Member) (err error) {
+			free, err = CheckEndpoint.Call(ctx, s.cfg.Peer, target, begin)
+			return err
+		})
 	}
 	if err != nil {
 		return nil, err

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"net/http"
 	"time"
 
 	"incusd/api"
@@ -13,12 +12,14 @@ import (
 	"incusd/internal/workload/migration"
 )
 
-// The source of a move posts to these paths on the target.
-const (
-	CheckPath  = "/internal/moves/check"  // a state.MoveBegin, for Service.CheckTarget
-	RoundPath  = "/internal/moves/round"  // a RoundCall, for Service.Receive
-	SwitchPath = "/internal/moves/switch" // a SwitchCall, for Service.Switch
+// The source of a move calls these on the target; see Service.CheckTarget and Service.Switch.
+var (
+	CheckEndpoint  = peer.Post[state.MoveBegin, Capacity]("/internal/moves/check")
+	SwitchEndpoint = peer.Post[SwitchCall, peer.None]("/internal/moves/switch")
 )
+
+// RoundPath is where the source posts a RoundCall, which opens a stream for Service.Receive.
+const RoundPath = "/internal/moves/round"
 
 // callTimeout bounds a check, the opening of a round, and the wait for a switch. The container is down during the last one.
 const callTimeout = 30 * time.Second
@@ -64,12 +65,6 @@ func (s *Service) arriving(ctx context.Context, id string) (*state.View, *state.
 		return nil, nil, errEnded()
 	}
 	return view.View, m, nil
-}
-
-func (s *Service) call(ctx context.Context, member, path string, body, out any) error {
-	return s.withMember(ctx, member, func(ctx context.Context, m *state.Member) error {
-		return peer.Do(ctx, s.cfg.Peer(m), peer.Call{Method: http.MethodPost, Address: m.Address, Path: path, Agent: peer.Agent, Body: body}, out)
-	})
 }
 
 func (s *Service) dial(ctx context.Context, member string, call RoundCall) (conn io.ReadWriteCloser, err error) {

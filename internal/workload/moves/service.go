@@ -3,8 +3,9 @@ package moves
 import (
 	"context"
 	"io"
-	"net/http"
 	"sync"
+
+	"incusd/internal/peer"
 
 	"incusd/api"
 	"incusd/internal/controller"
@@ -66,8 +67,7 @@ type Config struct {
 	Instances  Instances
 	// Pool returns a storage pool with this member's configuration.
 	Pool func(name string) (storage.Pool, error)
-	// Peer returns the transport to another member.
-	Peer func(*state.Member) http.RoundTripper
+	Peer peer.Transports
 	// RecordVolume updates this member's record of a custom volume from its row, which may be another member's or gone.
 	RecordVolume func(view *state.View, id string) error
 	// HasBackups reports whether this member stores backups of an instance or a custom volume.

@@ -220,7 +220,10 @@ func (s *Service) requestSwitch(ctx context.Context, m *state.Move, req Request)
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case m.Target != m.Source:
-		return s.call(ctx, m.Target, SwitchPath, SwitchCall{ID: m.ID, Generation: req.Begin.Generation}, nil)
+		return s.withMember(ctx, m.Target, func(ctx context.Context, target *state.Member) error {
+			_, err := SwitchEndpoint.Call(ctx, s.cfg.Peer, target, SwitchCall{ID: m.ID, Generation: req.Begin.Generation})
+			return err
+		})
 	case req.Arrive != nil:
 		return req.Arrive(ctx, m)
 	}

@@ -102,7 +102,8 @@ func (s *Service) refresh(m *state.Member, e *cacheEntry) {
 	if m.ID == s.cfg.Store.ID() {
 		result.Capacity = s.Capacity(ctx)
 	} else {
-		err := s.call(ctx, m, "GET", PathCapacity, nil, &result.Capacity)
+		capacity, err := CapacityEndpoint.Call(ctx, s.cfg.Peer, m, peer.None{})
+		result.Capacity = capacity
 		result.unreachable = errors.As(err, new(*peer.ConnectionError))
 	}
 	s.mu.Lock()

@@ -116,8 +116,7 @@ func defaultArchitecture(view *state.View, project string) string {
 func (s *Service) reserveOn(ctx context.Context, view *state.View, leader *state.Member, req Request) (*state.Member, error) {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
-	var id string
-	err := s.call(ctx, leader, "POST", PathReserve, req, &id)
+	id, err := ReserveEndpoint.Call(ctx, s.cfg.Peer, leader, req)
 	if refusal := new(peer.Refusal); errors.As(err, &refusal) && refusal.Err.Reason == api.Unavailable {
 		return nil, refusal.Err
 	}
@@ -188,7 +187,7 @@ func (s *Service) Release(ctx context.Context, i *state.Instance) {
 	if leader, ok := view.Member(view.Leader); ok && leader.ID != s.cfg.Store.ID() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaderTimeout)
 		defer cancel()
-		_ = s.call(ctx, leader, "POST", PathRelease, Request{Project: i.Project, Name: i.Name}, nil)
+		_, _ = ReleaseEndpoint.Call(ctx, s.cfg.Peer, leader, Request{Project: i.Project, Name: i.Name}, nil)
 	}
 }
 

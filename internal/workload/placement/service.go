@@ -2,28 +2,27 @@ package placement
 
 import (
 	"context"
-	"net/http"
 	"sync"
 
 	"incusd/api"
 	"incusd/internal/controller"
 	"incusd/internal/peer"
-	"incusd/internal/state"
 )
 
-// The routes that members serve to each other.
-const (
-	PathCapacity = "/internal/placement/capacity"
-	PathDevices  = "/internal/placement/devices"
-	PathReserve  = "/internal/placement/reserve"
-	PathRelease  = "/internal/placement/release"
+// The calls that members serve to each other.
+var (
+	CapacityEndpoint = peer.Get[Capacity]("/internal/placement/capacity")
+	// DevicesEndpoint names a host device that the member lacks.
+	DevicesEndpoint = peer.Post[HostDevices, string]("/internal/placement/devices")
+	// ReserveEndpoint lets the leader place a launch of a placement group, and returns the member's ID.
+	ReserveEndpoint = peer.Post[Request, string]("/internal/placement/reserve")
+	ReleaseEndpoint = peer.Post[Request, peer.None]("/internal/placement/release")
 )
 
 // Config is what a Service needs. All fields are required.
 type Config struct {
 	controller.Env
-	// Peer returns a transport to another member.
-	Peer func(*state.Member) http.RoundTripper
+	Peer peer.Transports
 	// Memory and PoolResources measure this host.
 	Memory        func() (api.ResourcesMemory, error)
 	PoolResources func(ctx context.Context, name string) (*api.ResourcesStoragePool, error)
@@ -53,8 +52,4 @@ func (s *Service) Close() {
 	s.cancel()
 	s.mu.Unlock()
 	s.measuring.Wait()
-}
-
-func (s *Service) call(ctx context.Context, m *state.Member, method, path string, body, out any) error {
-	return peer.Do(ctx, s.cfg.Peer(m), peer.Call{Method: method, Address: m.Address, Path: path, Agent: peer.Agent, Body: body}, out)
 }

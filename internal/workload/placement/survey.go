@@ -87,7 +87,8 @@ func (s *survey) missingOn(ctx context.Context, m *state.Member) (missing string
 	}
 	ctx, cancel := context.WithTimeout(ctx, max(s.timeout, time.Second))
 	defer cancel()
-	if err := s.service.call(ctx, m, "POST", PathDevices, s.host, &missing); errors.As(err, new(*peer.ConnectionError)) {
+	missing, err := DevicesEndpoint.Call(ctx, s.service.cfg.Peer, m, s.host)
+	if errors.As(err, new(*peer.ConnectionError)) {
 		return notResponding
 	}
 	return missing

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"maps"
 	"math"
-	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -20,8 +19,8 @@ import (
 	"incusd/internal/state"
 )
 
-// ReadinessPath is where a member posts a ReadinessCall, for Service.Obstacle.
-const ReadinessPath = "/internal/replication/readiness"
+// ReadinessEndpoint asks a member for the result of Service.Obstacle.
+var ReadinessEndpoint = peer.Post[ReadinessCall, string]("/internal/replication/readiness")
 
 const (
 	// readinessInterval is the time between two checks of the host, and readinessPause the least time after a change.
@@ -279,10 +278,7 @@ func (s *Service) askObstacle(ctx context.Context, view *state.View, r *state.Re
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	body := ReadinessCall{Instance: r.Instance}
-	call := peer.Call{Method: http.MethodPost, Address: m.Address, Path: ReadinessPath, Agent: peer.Agent, Body: body}
-	err = peer.Do(ctx, s.cfg.Peer(m), call, &obstacle)
-	return obstacle, err
+	return ReadinessEndpoint.Call(ctx, s.cfg.Peer, m, ReadinessCall{Instance: r.Instance})
 }
 
 // CheckReady refuses a manual takeover after which the container would lack a volume or, if it should run, would not start.

@@ -3,9 +3,10 @@ package replication
 import (
 	"context"
 	"io"
-	"net/http"
 	"sync"
 	"time"
+
+	"incusd/internal/peer"
 
 	"incusd/api"
 	"incusd/internal/controller"
@@ -61,8 +62,7 @@ type Config struct {
 	Pool func(name string) (storage.Pool, error)
 	// Memory measures the memory of this host.
 	Memory func() (api.ResourcesMemory, error)
-	// Peer returns the transport to another member.
-	Peer func(*state.Member) http.RoundTripper
+	Peer   peer.Transports
 }
 
 // Failpoints. Each is named after the step that precedes it.

@@ -3,7 +3,8 @@ package volumes
 import (
 	"context"
 	"io"
-	"net/http"
+
+	"incusd/internal/peer"
 
 	"incusd/api"
 	"incusd/internal/controller"
@@ -43,8 +44,7 @@ type Config struct {
 	Instances Instances
 	// ServeFiles starts a confined SFTP server; see runtime.Runtime.Files.
 	ServeFiles func(ctx context.Context, s runtime.Spec) (io.ReadWriteCloser, error)
-	// Peer returns the transport to another member.
-	Peer func(*state.Member) http.RoundTripper
+	Peer       peer.Transports
 }
 
 // A Service carries out the requests for the content of this member's custom volumes.
