@@ -15,7 +15,6 @@ const (
 	MembersUndefined  Detail = "members_undefined"  // members lack the first step of the creation of a pool or network
 	ForwardNotFound   Detail = "forward_not_found"  // the network exists, but has no such forward
 	SubnetCaptures    Detail = "subnet_captures"    // a subnet would take over the route to an address that the host needs
-	NameUnresolved    Detail = "name_unresolved"    // the host name in a member's address cannot be resolved
 	RemoteUnreachable Detail = "remote_unreachable" // a copy between servers could not connect to the other server
 	NotForwarded      Detail = "not_forwarded"      // the member that must answer the request does not respond
 )
@@ -32,7 +31,6 @@ var legacyDetails = map[Detail]struct {
 	MembersUndefined:  {BadRequest, []string{" not pending on any node ", " not defined on nodes: "}},
 	ForwardNotFound:   {NotFound, []string{"Network forward not found"}},
 	SubnetCaptures:    {"", []string{"would take over the route to"}},
-	NameUnresolved:    {"", []string{"name resolution failed"}},
 	RemoteUnreachable: {"", []string{"Unable to connect to"}},
 }
 

@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"net"
 	"net/netip"
@@ -132,7 +133,7 @@ type joinBuilder struct {
 func (b joinBuilder) Check(ctx context.Context, report *api.JoinReport, req api.ClusterPut) []api.Error {
 	problems := b.Builder.Check(ctx, report, req)
 	// The builder does not know the members, and its hint is for a new network.
-	problems = slices.DeleteFunc(problems, func(p api.Error) bool { return network.IsCapture(p.Message) })
+	problems = slices.DeleteFunc(problems, func(p api.Error) bool { return errors.Is(&p, api.SubnetCaptures) })
 	var endpoints []endpoint
 	for _, address := range report.Addresses {
 		endpoints = append(endpoints, endpoint{address, "the address of a member", false})

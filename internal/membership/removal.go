@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"incusd/api"
@@ -102,7 +101,7 @@ func withRemovalHint(err error, m *state.Member) error {
 	switch {
 	case errors.Is(err, api.MemberOffline):
 		return withOfflineHint(api.AsError(err), m)
-	case errors.Is(err, api.InUse) && strings.HasPrefix(err.Error(), "Node still has"): // instances or volumes, not replicas
+	case errors.Is(err, api.MemberHasData):
 		return api.AsError(err).WithHint("move them to other members, which restarts running containers: incus cluster remove %s --evacuate", m.Name)
 	case errors.Is(err, api.QuorumNeeded):
 		return api.AsError(err).WithHint("another member must be eligible as a voter: bring one online, or add one; see incus cluster doctor")

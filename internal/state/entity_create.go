@@ -1,7 +1,6 @@
 package state
 
 import (
-	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -218,9 +217,6 @@ func (tx *readTx) placeEntity(e *Entity, b *EntityCreate, defined bool) error {
 	}
 	return nil
 }
-
-// IsUndefined reports whether err rejects the second step of a creation because members lack the first.
-func IsUndefined(err error) bool { return errors.Is(err, api.MembersUndefined) }
 
 // placeOn gives a new entity its part on one member. Member-specific keys that were defined before stay, unless the
 // command has other values for them.

@@ -93,7 +93,7 @@ func TestPoolIsCreatedOnAllMembersUnlessOneHasDefinedIt(t *testing.T) {
 
 	w.must(KindEntityDefine, definition("local", "id1"))
 	create.ID, create.Name = "y", "local"
-	if err := w.refused(api.BadRequest, KindEntityCreate, create); !IsUndefined(err) {
+	if err := w.refused(api.BadRequest, KindEntityCreate, create); !errors.Is(err, api.MembersUndefined) {
 		t.Errorf("after the first step on one member: %v", err)
 	}
 	cmd := sampleCommand(t, sample{kind: KindEntityCreate, version: 1, body: create})

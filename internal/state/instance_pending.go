@@ -1,8 +1,6 @@
 package state
 
 import (
-	"errors"
-
 	"incusd/api"
 )
 
@@ -42,9 +40,6 @@ func (tx *readTx) setPending(i *Instance, op PendingOperation) {
 		i.SpareRoot = op.Volume
 	}
 }
-
-// IsInstanceBusy reports whether err has an error of ErrInstanceBusy, perhaps from another member.
-func IsInstanceBusy(err error) bool { return errors.Is(err, api.InstanceBusy) }
 
 // ErrInstanceBusy refuses a request during another operation on the instance.
 func ErrInstanceBusy(operation string) error {

@@ -33,11 +33,11 @@ func TestRoundsRunOnlyWhileAMoveIsCopying(t *testing.T) {
 		memberTable.put(tx, m)
 		return nil
 	})
-	if err != nil || !IsInstanceBusy(older.CheckRound(w.replication())) {
+	if err != nil || !errors.Is(older.CheckRound(w.replication()), api.InstanceBusy) {
 		t.Errorf("an older member is expected to take part in a round: %v", err)
 	}
 	w.must(KindMoveSwitch, MoveSwitch{ID: "m"})
-	if err := check(); !IsInstanceBusy(err) {
+	if err := check(); !errors.Is(err, api.InstanceBusy) {
 		t.Errorf("during the start: %v", err)
 	}
 	w.must(KindMoveFinish, MoveFinish{ID: "m", Generation: w.instance("i1").Generation})

@@ -76,7 +76,7 @@ func TestRoundsContinueDuringAMove(t *testing.T) {
 				done := f.beginMove(c.target, api.InstancePost{Pool: c.pool})
 				<-held.Caught
 				f.requireReplicated(m3, "during the move")
-				if err := f.post(m2, api.ReplicaVerify); !state.IsInstanceBusy(err) {
+				if err := f.post(m2, api.ReplicaVerify); !errors.Is(err, api.InstanceBusy) {
 					t.Errorf("a verification during the move: %v", err)
 				}
 				f.write("last")

@@ -184,11 +184,6 @@ func (r routing) overlaps(n Network, c claim) (all []string) {
 	return slices.Compact(all)
 }
 
-const capturesText = "would take over the route to"
-
-// IsCapture reports whether a message is, or quotes, a refusal by CheckSubnets.
-func IsCapture(message string) bool { return strings.Contains(message, capturesText) }
-
 // check is CheckSubnets for a known routing.
 func (r routing) check(before, next Network, peers []Peer) (overlaps []string, err error) {
 	// A server that has neither other members nor a configured address can undo the change, and Incus accepts it there.
@@ -209,7 +204,8 @@ func (r routing) check(before, next Network, peers []Peer) (overlaps []string, e
 			if !c.address.IsValid() {
 				hint = fmt.Sprintf("remove %s from %s, or narrow it", c.subnet, c.key)
 			}
-			return nil, api.Errorf(api.Conflict, "%s %s %s, which is %s", c, capturesText, p.Address, p.Role).WithHint("%s", hint)
+			return nil, api.Errorf(api.Conflict, "%s would take over the route to %s, which is %s", c, p.Address, p.Role).
+				WithDetail(api.SubnetCaptures).WithHint("%s", hint)
 		}
 		overlaps = append(overlaps, r.overlaps(next, c)...)
 	}

@@ -327,6 +327,9 @@ func withReason(metadata map[string]any, err error) map[string]any {
 		out = make(map[string]any)
 	}
 	out["reason"] = string(refusal.Reason)
+	if refusal.Detail != "" {
+		out["detail"] = string(refusal.Detail)
+	}
 	if hint := refusal.NextStep(); hint != "" {
 		out["hint"] = hint
 	}

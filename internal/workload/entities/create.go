@@ -44,7 +44,7 @@ func (s *Service) create(ctx context.Context, view *raftstore.View, row state.En
 		body.AllMembers = takesOneStep(view, row)
 	}
 	created, err := s.propose(ctx, state.KindEntityCreate, body, by)
-	if state.IsUndefined(err) {
+	if errors.Is(err, api.MembersUndefined) {
 		// A concurrent first step may have caused the rejection, so the hint needs the latest row.
 		return api.AsError(err).WithHint("%s", firstStepHint(s.env.Store.Local(), row, nil))
 	}

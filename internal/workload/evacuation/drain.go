@@ -3,6 +3,7 @@ package evacuation
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -13,7 +14,6 @@ import (
 	"incusd/api"
 	"incusd/internal/state"
 	"incusd/internal/wait"
-	"incusd/internal/workload/instances"
 )
 
 const (
@@ -198,7 +198,7 @@ func (d *drain) record(st step, err error) {
 	if !a.busy {
 		d.cfg.Log.Warn("cannot move an instance for maintenance", "instance", i.Name, "project", i.Project, "member", st.target.Name, "err", err)
 		a.targets = append(a.targets, st.target.ID)
-		if instances.IsExitDuringMove(err) {
+		if errors.Is(err, api.ExitedDuringMove) {
 			a.targets[len(a.targets)-1] = ""
 		}
 	}

@@ -138,7 +138,7 @@ func isRestarting(view *state.View, i *state.Instance, err error) bool {
 func (s *Service) isBusy(i *state.Instance, err error) bool {
 	view := s.cfg.Store.Local()
 	now, ok := view.Instance(i.ID)
-	return state.IsInstanceBusy(err) || ok && errors.Is(err, api.Conflict) && now.Operation().Kind == "" && view.BusyWith(now) != ""
+	return errors.Is(err, api.InstanceBusy) || ok && errors.Is(err, api.Conflict) && now.Operation().Kind == "" && view.BusyWith(now) != ""
 }
 
 // departure returns the move of an evacuated instance. The instance keeps an earlier origin until it returns there.

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/google/uuid"
 
@@ -171,15 +170,9 @@ func errMoveRunning(i *state.Instance) error {
 		WithHint("add --stateless --refresh to copy it while it runs and restart it on the target, or stop it first: incus stop %s", commandTarget(i))
 }
 
-const exitedText = "has shut down or rebooted during its move"
-
 func errExitedDuringMove(i *state.Instance) error {
-	return api.Errorf(api.Conflict, "Instance %q %s", i.Name, exitedText).WithHint("repeat the move")
-}
-
-// IsExitDuringMove reports whether a move, perhaps on another member, was cancelled because the guest has exited.
-func IsExitDuringMove(err error) bool {
-	return errors.Is(err, api.Conflict) && strings.Contains(err.Error(), exitedText)
+	return api.Errorf(api.Conflict, "Instance %q has shut down or rebooted during its move", i.Name).
+		WithDetail(api.ExitedDuringMove).WithHint("repeat the move")
 }
 
 // move is the source's part of a move.

@@ -94,6 +94,7 @@ func (d *Dialer) Open(ctx context.Context, name string) (*websocket.Conn, error)
 func (d *Dialer) errUnreachable(err error) error {
 	if d.publicOnly { // the cause would tell which names and ports exist
 		return api.Errorf(api.AddressUnreach, "Unable to connect to %s: it is unreachable, or not a public address", d.url.Host).
+			WithDetail(api.RemoteUnreachable).
 			WithHint("a restricted client can direct the server only to public addresses; use --mode relay")
 	}
 	cause := "the WebSocket handshake failed"
@@ -101,6 +102,7 @@ func (d *Dialer) errUnreachable(err error) error {
 		cause = request.Err.Error()
 	}
 	return api.Errorf(api.AddressUnreach, "Unable to connect to %s: %s", d.url.Host, printable(cause)).
+		WithDetail(api.RemoteUnreachable).
 		WithHint("if only the other direction is open, switch between --mode pull and --mode push; --mode relay sends the data through the client")
 }
 

@@ -44,7 +44,7 @@ func (s *Service) Verify(ctx context.Context, id string, progress func(string)) 
 // scheduledVerification verifies a replica, and returns when to try again if that has failed.
 func (s *Service) scheduledVerification(ctx context.Context, r *state.Replication) (due time.Time, err error) {
 	_, err = s.verify(ctx, r.Instance, verifier{background: !r.Verification.Damaged})
-	if err == nil || errors.Is(err, errInterrupted) || state.IsInstanceBusy(err) {
+	if err == nil || errors.Is(err, errInterrupted) || errors.Is(err, api.InstanceBusy) {
 		return time.Now().Add(retryInterval), nil
 	}
 	if errors.Is(err, api.CopyDiffers) || errors.Is(err, api.SourceUnreadable) {
