@@ -16,8 +16,8 @@ import (
 	"incusd/internal/host/network"
 	"incusd/internal/host/storage"
 	"incusd/internal/localstore"
+	"incusd/internal/lock"
 	"incusd/internal/raftstore"
-	"incusd/internal/volumelock"
 	"incusd/internal/workload/entities"
 	"incusd/internal/workload/overlay"
 )
@@ -183,7 +183,7 @@ func withEntities(t testing.TB, b *bed) lazyEntities {
 	machine := entities.NewMachine(entities.MachineConfig{
 		Records: &fakeRecords{made: map[string]localstore.Made{}}, Storage: drivers, Network: drivers,
 		Tunnels:        &overlay.Planner{Lookup: unresolved},
-		Locks:          new(volumelock.Table),
+		Locks:          new(lock.Volumes),
 		Needed:         func(_, _ string) string { return "" },
 		PurgeSnapshots: func(context.Context, string) error { return nil },
 		PoolOwner:      func(context.Context, storage.Pool) string { return "" },

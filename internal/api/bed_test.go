@@ -28,6 +28,7 @@ import (
 	"incusd/internal/doctor/metrics"
 	"incusd/internal/host/hardware"
 	"incusd/internal/host/storage"
+	"incusd/internal/lock"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/audit"
@@ -36,7 +37,6 @@ import (
 	"incusd/internal/state"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"
-	"incusd/internal/volumelock"
 	"incusd/internal/workload/backups"
 	"incusd/internal/workload/evacuation"
 	"incusd/internal/workload/forwards"
@@ -343,7 +343,7 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 	runners := instances.NewContainers(instances.Config{
 		Env: env, Departures: departures, Replicas: held, Records: b.machine, Runtime: b.machine, Volumes: b.machine, NICs: b.machine,
 		Images: pictures, Peer: b.peer, Architecture: "x86_64", Pool: pool, Snapshots: snaps,
-		Leases: instancestest.NoLeases{}, Proxies: instancestest.Proxies{}, VolumeLocks: new(volumelock.Table), AttachAudit: func(*state.Command) {},
+		Leases: instancestest.NoLeases{}, Proxies: instancestest.Proxies{}, VolumeLocks: new(lock.Volumes), AttachAudit: func(*state.Command) {},
 	})
 	replicas := replication.New(held, runners)
 	mover := moves.New(moves.Config{Env: env, Replicas: replicas, Departures: departures, Instances: runners})
@@ -364,7 +364,7 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 			Replicas: replicas,
 		}),
 		Volumes: volumes.New(volumes.Config{
-			Env: env, Storage: b.machine, Locks: new(volumelock.Table), Entities: configured.Service, Snapshots: snaps, Instances: containers, ServeFiles: b.machine.Files,
+			Env: env, Storage: b.machine, Locks: new(lock.Volumes), Entities: configured.Service, Snapshots: snaps, Instances: containers, ServeFiles: b.machine.Files,
 		}),
 		Forwards: forwards.New(forwards.Config{Env: env, Reconciler: forwarder, Peer: b.peer}),
 		Entities: configured, StorageDrivers: fakeDrivers{}.Supported,

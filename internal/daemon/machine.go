@@ -7,7 +7,7 @@ import (
 	"incusd/api"
 	"incusd/internal/host/hardware"
 	"incusd/internal/host/storage"
-	"incusd/internal/volumelock"
+	"incusd/internal/lock"
 	"incusd/internal/workload/backups"
 	"incusd/internal/workload/catalog"
 	"incusd/internal/workload/entities"
@@ -25,7 +25,7 @@ import (
 func (d *Daemon) openMachine() {
 	d.openFailover()
 	d.forwarder = forwards.NewReconciler(d.env, d.host.Forwards, d.cfg.Paths.forwards(), d.failover.Expired)
-	locks := new(volumelock.Table)
+	locks := new(lock.Volumes)
 	needed := func(pool, volume string) string { return entities.VolumeKey(d.local.Config(), pool, volume) }
 	d.tunnels = &overlay.Planner{Host: d.host.Networks, Lookup: d.cfg.Lookup, ListensOnAll: d.listensOnAll}
 	d.machine = entities.NewMachine(entities.MachineConfig{

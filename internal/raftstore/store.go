@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"incusd/api"
-	"incusd/internal/keyedmutex"
+	"incusd/internal/lock"
 	"incusd/internal/state"
 )
 
@@ -44,7 +44,7 @@ type Store struct {
 	// writing counts the writes to the log, the term and the vote that are in progress.
 	writing atomic.Int32
 	// handshakes has a lock per address; see openInTurn.
-	handshakes keyedmutex.Mutex
+	handshakes lock.Mutex
 	// slowHandshakes has the addresses whose last handshake took Timing.Call or longer.
 	slowHandshakes sync.Map
 	// caughtUp is set once the tables have an entry of the current leader. From then on the tables alone say who is a

@@ -8,7 +8,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/controller"
-	"incusd/internal/keyedmutex"
+	"incusd/internal/lock"
 	"incusd/internal/state"
 	"incusd/internal/trust"
 )
@@ -51,7 +51,7 @@ type Renewer struct {
 	env  controller.Env
 	keys *Keys
 	// renewing serializes renewals.
-	renewing keyedmutex.Mutex
+	renewing lock.Mutex
 }
 
 // NewRenewer returns a Renewer for keys.

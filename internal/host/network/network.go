@@ -14,7 +14,7 @@ import (
 	"syscall"
 
 	"incusd/api"
-	"incusd/internal/keyedmutex"
+	"incusd/internal/lock"
 )
 
 // A Network is the desired state of a managed network on this host.
@@ -48,8 +48,8 @@ type Config struct {
 // one network are serialized, and different networks wait for each other only to change interfaces.
 type Manager struct {
 	cfg      Config
-	networks keyedmutex.Mutex // by name
-	nics     keyedmutex.Mutex // by container
+	networks lock.Mutex // by name
+	nics     lock.Mutex // by container
 	// links is held from the check for free interfaces and addresses until they are claimed.
 	links    sync.Mutex
 	firewall firewall

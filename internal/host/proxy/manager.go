@@ -22,7 +22,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/host/network"
-	"incusd/internal/keyedmutex"
+	"incusd/internal/lock"
 )
 
 // stepTimeout bounds the start, the repair and the removal of one device.
@@ -49,7 +49,7 @@ type Config struct {
 type Manager struct {
 	cfg      Config
 	adoption sync.Once
-	locks    keyedmutex.Mutex // by container
+	locks    lock.Mutex // by container
 
 	mu sync.Mutex
 	// proxies has the devices by container and name. An entry claims its host ports.

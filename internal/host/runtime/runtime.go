@@ -31,7 +31,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/durable"
-	"incusd/internal/keyedmutex"
+	"incusd/internal/lock"
 )
 
 const (
@@ -48,7 +48,7 @@ const (
 type Runtime struct {
 	dir         string
 	log         *slog.Logger
-	locks       keyedmutex.Mutex // serializes starts, changes and removals, by container name
+	locks       lock.Mutex // serializes starts, changes and removals, by container name
 	self        program
 	cpuBalancer cpuBalancer
 	lxcfs       string // see lxcfsPath

@@ -13,7 +13,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/durable/reserve"
-	"incusd/internal/keyedmutex"
+	"incusd/internal/lock"
 )
 
 // Config configures a Manager.
@@ -35,12 +35,12 @@ type Manager struct {
 	reserve *reserve.Keeper // nil in the tests of failing disks
 
 	// The locks are acquired in this order.
-	pools      keyedmutex.Mutex // by pool name
-	sources    keyedmutex.Mutex // by Pool.sourceLockKey
-	probeLocks keyedmutex.Mutex // by pool name; held during the write of a probe
-	inUse      keyedmutex.Mutex // by pool name; operations on volumes share it
-	volumes    keyedmutex.Mutex // by volumeLockKey, in ascending order
-	records    keyedmutex.Mutex // by pool name; never held together with one of volumes
+	pools      lock.Mutex // by pool name
+	sources    lock.Mutex // by Pool.sourceLockKey
+	probeLocks lock.Mutex // by pool name; held during the write of a probe
+	inUse      lock.Mutex // by pool name; operations on volumes share it
+	volumes    lock.Mutex // by volumeLockKey, in ascending order
+	records    lock.Mutex // by pool name; never held together with one of volumes
 
 	available   sync.Map // the names of the drivers that have passed CheckDriver
 	temporary   sync.Map // the IDs of the temporary snapshots in use

@@ -9,7 +9,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/host/storage/delta"
-	"incusd/internal/keyedmutex"
+	"incusd/internal/lock"
 )
 
 // Between btrfs pools that have both unpacked a container's image, the first state of the container is sent as its difference
@@ -26,8 +26,8 @@ type imageBase struct {
 
 // imageDigests caches the digests of image volumes.
 type imageDigests struct {
-	computing keyedmutex.Mutex // by volumeLockKey
-	known     sync.Map         // an imageDigest, by volumeLockKey
+	computing lock.Mutex // by volumeLockKey
+	known     sync.Map   // an imageDigest, by volumeLockKey
 }
 
 // An imageDigest holds for the subvolume with a UUID as of a transaction.

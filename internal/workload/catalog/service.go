@@ -7,7 +7,7 @@ import (
 	"incusd/api"
 	"incusd/internal/controller"
 	"incusd/internal/host/storage"
-	"incusd/internal/keyedmutex"
+	"incusd/internal/lock"
 	"incusd/internal/state"
 )
 
@@ -57,9 +57,9 @@ type Service struct {
 	cfg  Config
 	wake controller.Signal
 	// admin serializes Scan, Import and Discard, which may mount pools.
-	admin keyedmutex.Mutex
+	admin lock.Mutex
 	// reporting serializes the updates of the warnings, and guards logged.
-	reporting keyedmutex.Mutex
+	reporting lock.Mutex
 	// logged has the last message about unknown data by pool ID; "" is the key for containers.
 	logged map[string]string
 }

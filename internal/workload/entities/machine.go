@@ -10,10 +10,9 @@ import (
 	"incusd/internal/failpoint"
 	"incusd/internal/host/network"
 	"incusd/internal/host/storage"
-	"incusd/internal/keyedmutex"
 	"incusd/internal/localstore"
+	"incusd/internal/lock"
 	"incusd/internal/state"
-	"incusd/internal/volumelock"
 	"incusd/internal/workload/overlay"
 )
 
@@ -88,7 +87,7 @@ type MachineConfig struct {
 	// InstanceName names the instance of a root volume that has no row.
 	InstanceName func(ctx context.Context, pool storage.Pool, root storage.Volume) (project, name string, ok bool)
 	// Locks coordinates the Machine with the other users of custom volumes.
-	Locks *volumelock.Table
+	Locks *lock.Volumes
 	// PurgeSnapshots deletes the snapshots of a deleted volume.
 	PurgeSnapshots func(ctx context.Context, id string) error
 	// PoolOwner returns the member whose part of a pool is on the pool's source, or "".
@@ -101,7 +100,7 @@ type MachineConfig struct {
 // leaks nothing. It serializes the work of each queue across all callers.
 type Machine struct {
 	cfg    MachineConfig
-	queues keyedmutex.Mutex
+	queues lock.Mutex
 	// usable holds the IDs of the entities that were created or started by this process.
 	usable idSet
 	// filling holds the IDs of the volumes that a request is creating. recheck is Applier.Recheck.
@@ -214,7 +213,7 @@ func (m *Machine) checkUnneeded(n localstore.Made) error {
 
 // remove removes an entity. It is idempotent.
 func (m *Machine) remove(ctx context.Context, n localstore.Made) error {
-	unlock, err := m.lockVolume(ctx, n, volumelock.Exclusive, "delete")
+	unlock, err := m.lockVolume(ctx, n, lock.Exclusive, "delete")
 	if err != nil {
 		return err
 	}
@@ -225,12 +224,12 @@ func (m *Machine) remove(ctx context.Context, n localstore.Made) error {
 
 // change updates an entity to the goal, and returns its record. On failure, both are rolled back.
 func (m *Machine) change(ctx context.Context, before localstore.Made, g goal) (localstore.Made, error) {
-	mode := volumelock.Shared
+	mode := lock.Shared
 	if before.Name != g.Name {
 		if err := m.checkUnneeded(before); err != nil {
 			return before, err
 		}
-		mode = volumelock.Exclusive
+		mode = lock.Exclusive
 	}
 	unlock, err := m.lockVolume(ctx, before, mode, "update")
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"incusd/api"
 	"incusd/internal/host/storage"
 	"incusd/internal/localstore"
+	"incusd/internal/lock"
 	"incusd/internal/state"
-	"incusd/internal/volumelock"
 )
 
 // memory is Notes without a file.
@@ -141,7 +141,7 @@ func TestVolumeThatAppearsDuringACreationIsNotRolledBack(t *testing.T) {
 
 // newTestMachine returns a Machine on a host without containers and snapshots.
 func newTestMachine(cfg MachineConfig) *Machine {
-	cfg.Locks = new(volumelock.Table)
+	cfg.Locks = new(lock.Volumes)
 	cfg.Needed = func(_, _ string) string { return "" }
 	cfg.RemoveContainers = func(context.Context) error { return nil }
 	cfg.InstanceName = func(context.Context, storage.Pool, storage.Volume) (project, name string, ok bool) {

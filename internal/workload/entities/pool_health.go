@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"incusd/internal/host/storage"
-	"incusd/internal/keyedmutex"
+	"incusd/internal/lock"
 	"incusd/internal/wait"
 )
 
@@ -80,7 +80,7 @@ func (h *probeHistory) fail(cause error, now time.Time) {
 // poolHealth has the probe histories of this host's pools.
 type poolHealth struct {
 	// probing serializes the probes of a pool, so that one failed write never counts twice.
-	probing keyedmutex.Mutex
+	probing lock.Mutex
 	// failures gets a value when a failure is confirmed.
 	failures chan struct{}
 

@@ -5,8 +5,8 @@ import (
 
 	"incusd/internal/host/storage"
 	"incusd/internal/localstore"
+	"incusd/internal/lock"
 	"incusd/internal/state"
-	"incusd/internal/volumelock"
 )
 
 // LocalVolume returns a custom volume as it is on this member's disk. That stays true while the caller holds its lock. It
@@ -21,11 +21,11 @@ func (s *Service) LocalVolume(row *state.Entity) (storage.Pool, storage.Volume, 
 }
 
 // lockVolume locks an entity that is a volume against its other users.
-func (m *Machine) lockVolume(ctx context.Context, n localstore.Made, mode volumelock.Mode, purpose string) (unlock func(), err error) {
+func (m *Machine) lockVolume(ctx context.Context, n localstore.Made, mode lock.Mode, purpose string) (unlock func(), err error) {
 	if n.Kind != state.EntityVolume {
 		return func() {}, nil
 	}
-	if unlock, err = m.cfg.Locks.Lock(ctx, n.ID, volumelock.Request{Mode: mode, Purpose: purpose}); err != nil {
+	if unlock, err = m.cfg.Locks.Lock(ctx, n.ID, lock.Request{Mode: mode, Purpose: purpose}); err != nil {
 		return nil, untouched{err}
 	}
 	return unlock, nil

@@ -9,9 +9,9 @@ import (
 	"incusd/api"
 	"incusd/internal/config/support"
 	"incusd/internal/host/storage"
+	"incusd/internal/lock"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
-	"incusd/internal/volumelock"
 )
 
 // A copy or an import may take hours, so its request writes the volume, outside the pool's queue. The applier does the
@@ -105,8 +105,8 @@ func (m *Machine) reserve(ctx context.Context, g goal) error {
 func (m *Machine) fill(ctx context.Context, id string, fill Filler) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	unlock, err := m.cfg.Locks.Lock(ctx, id, volumelock.Request{
-		Mode: volumelock.Exclusive, Purpose: "create", Interrupt: func() { cancel(errDeletedWhileFilling()) },
+	unlock, err := m.cfg.Locks.Lock(ctx, id, lock.Request{
+		Mode: lock.Exclusive, Purpose: "create", Interrupt: func() { cancel(errDeletedWhileFilling()) },
 	})
 	if err != nil {
 		return err

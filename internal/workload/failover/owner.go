@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"incusd/internal/keyedmutex"
+	"incusd/internal/lock"
 	"incusd/internal/state"
 	"incusd/internal/state/lease"
 	"incusd/internal/workload/guard"
@@ -25,7 +25,7 @@ type Owner struct {
 	retiring *atomic.Bool
 
 	// updating serializes the calls of the guard, and protects the fields below it.
-	updating keyedmutex.Mutex
+	updating lock.Mutex
 	// failed has the time of the last Problem, by instance ID.
 	failed map[string]time.Time
 

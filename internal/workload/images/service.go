@@ -14,7 +14,7 @@ import (
 	"incusd/api"
 	"incusd/internal/controller"
 	"incusd/internal/durable/reserve"
-	"incusd/internal/keyedmutex"
+	"incusd/internal/lock"
 	"incusd/internal/state"
 )
 
@@ -41,7 +41,7 @@ type Config struct {
 type Service struct {
 	cfg Config
 	// locks has a lock per fingerprint: shared to read the files, exclusive to add or remove them.
-	locks keyedmutex.Mutex
+	locks lock.Mutex
 	lists lists
 	// audience broadcasts download progress.
 	audience progressHub

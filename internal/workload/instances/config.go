@@ -13,9 +13,9 @@ import (
 	"incusd/internal/host/proxy"
 	"incusd/internal/host/runtime"
 	"incusd/internal/host/storage"
+	"incusd/internal/lock"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
-	"incusd/internal/volumelock"
 	"incusd/internal/workload/images"
 	"incusd/internal/workload/snapshots"
 )
@@ -125,7 +125,7 @@ type Config struct {
 	Leases     Leases
 	Proxies    Proxies
 	// VolumeLocks coordinates the users of custom volumes.
-	VolumeLocks *volumelock.Table
+	VolumeLocks *lock.Volumes
 	Peer        peer.Transports
 	// Pool returns a storage pool with this member's configuration.
 	Pool func(name string) (storage.Pool, error)

@@ -7,9 +7,8 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/keyedmutex"
+	"incusd/internal/lock"
 	"incusd/internal/state"
-	"incusd/internal/volumelock"
 )
 
 const (
@@ -31,14 +30,14 @@ type host struct {
 	// expectsShutdown suspends the stops for an evacuation.
 	expectsShutdown atomic.Bool
 	// locks serializes allocations among instances.
-	locks    keyedmutex.Mutex
+	locks    lock.Mutex
 	journal  *journal
 	merged   mergedViewCache
 	mounted  mountedVolumes
 	sessions fileSessions
 	// entries orders the starts of commands in a container, which share its lock, and the freezes for copies. The key is the
 	// instance's ID.
-	entries volumelock.Table
+	entries lock.Volumes
 
 	// ctx ends with Service.Run, which then waits for the goroutines in tasks. mu orders spawn before that wait.
 	ctx    context.Context

@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	"incusd/api"
-	"incusd/internal/keyedmutex"
+	"incusd/internal/lock"
 	"incusd/internal/state"
 )
 
@@ -45,7 +45,7 @@ type localEvent struct {
 type journal struct {
 	disk Records
 	// writing serializes the changes of each record.
-	writing keyedmutex.Mutex
+	writing lock.Mutex
 
 	mu       sync.Mutex
 	records  map[string]*localRecord // immutable

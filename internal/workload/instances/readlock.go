@@ -9,8 +9,8 @@ import (
 	"incusd/api"
 	"incusd/internal/host/runtime"
 	"incusd/internal/host/storage"
+	"incusd/internal/lock"
 	"incusd/internal/state"
-	"incusd/internal/volumelock"
 	"incusd/internal/wait"
 )
 
@@ -103,7 +103,7 @@ func (l *readLock) freeze(ctx context.Context) error {
 func (h *host) hold(ctx context.Context, id string) (admit func(), err error) {
 	waiting, cancel := context.WithTimeout(ctx, operationTimeout)
 	defer cancel()
-	admit, err = h.entries.Wait(waiting, id, volumelock.Request{Mode: volumelock.Exclusive})
+	admit, err = h.entries.Wait(waiting, id, lock.Request{Mode: lock.Exclusive})
 	if err != nil {
 		return nil, fmt.Errorf("wait for commands to start in the container: %w", err)
 	}
@@ -124,7 +124,7 @@ func (h *host) awaitThaw(ctx context.Context, i *state.Instance) (now runtime.St
 	ctx, cancel := context.WithTimeoutCause(ctx, thawTimeout, tooLong)
 	defer cancel()
 	for ctx.Err() == nil {
-		entered, err = h.entries.Wait(ctx, i.ID, volumelock.Request{Mode: volumelock.Shared})
+		entered, err = h.entries.Wait(ctx, i.ID, lock.Request{Mode: lock.Shared})
 		if err != nil {
 			return now, nil, err
 		}

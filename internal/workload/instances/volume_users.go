@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/lock"
 	"incusd/internal/state"
-	"incusd/internal/volumelock"
 )
 
 // volumeUserTimeout bounds the wait for the operations of the instances that must be frozen for a volume.
@@ -28,8 +28,8 @@ func (a *attachment) lock(ctx context.Context, volume *state.Entity) error {
 	if err := volume.CheckFilled(); err != nil || slices.Contains(a.volumes, volume.ID) {
 		return err
 	}
-	for _, mode := range []volumelock.Mode{volumelock.Shared, volumelock.Write} {
-		unlock, err := a.cfg.VolumeLocks.Lock(ctx, volume.ID, volumelock.Request{Mode: mode, Purpose: "attach"})
+	for _, mode := range []lock.Mode{lock.Shared, lock.Write} {
+		unlock, err := a.cfg.VolumeLocks.Lock(ctx, volume.ID, lock.Request{Mode: mode, Purpose: "attach"})
 		if err != nil {
 			return err
 		}
@@ -107,7 +107,7 @@ func (s *Service) QuiesceVolume(ctx context.Context, volume *state.Entity, purpo
 	// An operation in progress on a user may need the volume, so it is awaited first. Then come those that have started since.
 	if err = s.lockVolumeUsers(ctx, volume, users); err == nil {
 		var held func()
-		if held, err = s.cfg.VolumeLocks.Lock(ctx, volume.ID, volumelock.Request{Mode: volumelock.Quiesce, Purpose: purpose}); err == nil {
+		if held, err = s.cfg.VolumeLocks.Lock(ctx, volume.ID, lock.Request{Mode: lock.Quiesce, Purpose: purpose}); err == nil {
 			unlock = held
 			err = s.lockVolumeUsers(ctx, volume, users)
 		}

@@ -10,9 +10,8 @@ import (
 	"incusd/api"
 	"incusd/internal/controller"
 	"incusd/internal/host/storage"
-	"incusd/internal/keyedmutex"
+	"incusd/internal/lock"
 	"incusd/internal/state"
-	"incusd/internal/volumelock"
 )
 
 // Storage transfers and deletes the volumes in this member's pools; *storage.Manager implements it.
@@ -63,7 +62,7 @@ type Config struct {
 	Pools      Pools
 	Departures *Departures
 	Replicas   Replicas
-	Locks      *volumelock.Table
+	Locks      *lock.Volumes
 	Instances  Instances
 	// Pool returns a storage pool with this member's configuration.
 	Pool func(name string) (storage.Pool, error)
@@ -99,7 +98,7 @@ type Service struct {
 	wake   controller.Signal
 	purges chan func() // for Run
 	// writing orders the rounds that this member receives for a move before its cleanup.
-	writing keyedmutex.Mutex
+	writing lock.Mutex
 
 	mu sync.Mutex
 	// driven has the moves that a request of this daemon drives.

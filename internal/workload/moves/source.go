@@ -13,8 +13,8 @@ import (
 	"incusd/api"
 	"incusd/internal/controller"
 	"incusd/internal/host/storage"
+	"incusd/internal/lock"
 	"incusd/internal/state"
-	"incusd/internal/volumelock"
 )
 
 const (
@@ -102,7 +102,7 @@ func (s *Service) lockVolumes(ctx context.Context, m *state.Move) (unlock func()
 		if v.From.Root != "" {
 			continue
 		}
-		release, err := s.cfg.Locks.Lock(ctx, v.Parent, volumelock.Request{Mode: volumelock.Exclusive, Purpose: "move"})
+		release, err := s.cfg.Locks.Lock(ctx, v.Parent, lock.Request{Mode: lock.Exclusive, Purpose: "move"})
 		if err != nil {
 			return unlock, err
 		}

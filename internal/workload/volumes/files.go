@@ -8,7 +8,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/host/runtime"
-	"incusd/internal/volumelock"
+	"incusd/internal/lock"
 )
 
 const filesPurpose = "file transfer"
@@ -19,7 +19,7 @@ const filesPurpose = "file transfer"
 // The server is that of a stopped container. It uses the owners on the disk, which containers see through idmapped mounts.
 func (s *Service) Files(ctx context.Context, id string) (_ io.ReadWriteCloser, err error) {
 	life, end := context.WithCancel(context.WithoutCancel(ctx))
-	h, err := s.open(ctx, id, volumelock.Request{Mode: volumelock.Shared, Purpose: filesPurpose, Interrupt: end}, s.cfg.Store.ReadOrOffline)
+	h, err := s.open(ctx, id, lock.Request{Mode: lock.Shared, Purpose: filesPurpose, Interrupt: end}, s.cfg.Store.ReadOrOffline)
 	if err != nil {
 		end()
 		return nil, err
@@ -32,7 +32,7 @@ func (s *Service) Files(ctx context.Context, id string) (_ io.ReadWriteCloser, e
 		return nil, err
 	}
 	session := &fileSession{server: server, end: end, closed: make(chan struct{}), lock: func() (func(), error) {
-		return s.cfg.Locks.Wait(life, id, volumelock.Request{Mode: volumelock.Write, Purpose: filesPurpose})
+		return s.cfg.Locks.Wait(life, id, lock.Request{Mode: lock.Write, Purpose: filesPurpose})
 	}}
 	context.AfterFunc(life, func() {
 		session.shutdown()

@@ -10,9 +10,9 @@ import (
 	"incusd/internal/controller"
 	"incusd/internal/host/runtime"
 	"incusd/internal/host/storage"
+	"incusd/internal/lock"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
-	"incusd/internal/volumelock"
 	"incusd/internal/workload/entities"
 	"incusd/internal/workload/snapshots"
 )
@@ -38,7 +38,7 @@ type Instances interface {
 type Config struct {
 	controller.Env
 	Storage   Storage
-	Locks     *volumelock.Table
+	Locks     *lock.Volumes
 	Entities  *entities.Service
 	Snapshots *snapshots.Service
 	Instances Instances
@@ -69,10 +69,10 @@ type Handle struct {
 // Open locks a volume against a rename, restore or deletion, and reads its row linearizably. purpose names the operation in
 // the errors of those.
 func (s *Service) Open(ctx context.Context, id, purpose string) (*Handle, error) {
-	return s.open(ctx, id, volumelock.Request{Mode: volumelock.Shared, Purpose: purpose}, s.cfg.Store.Read)
+	return s.open(ctx, id, lock.Request{Mode: lock.Shared, Purpose: purpose}, s.cfg.Store.Read)
 }
 
-func (s *Service) open(ctx context.Context, id string, lock volumelock.Request, read func(context.Context) (*raftstore.View, error)) (*Handle, error) {
+func (s *Service) open(ctx context.Context, id string, lock lock.Request, read func(context.Context) (*raftstore.View, error)) (*Handle, error) {
 	unlock, err := s.cfg.Locks.Lock(ctx, id, lock)
 	if err != nil {
 		return nil, err

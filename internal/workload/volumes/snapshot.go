@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/lock"
 	"incusd/internal/state"
-	"incusd/internal/volumelock"
 	"incusd/internal/workload/snapshots"
 )
 
@@ -85,7 +85,7 @@ func (s *Service) Restore(ctx context.Context, snap *state.Snapshot) error {
 
 // openExclusive is Open for replacing the content of a volume.
 func (s *Service) openExclusive(ctx context.Context, id, purpose string) (*Handle, error) {
-	h, err := s.open(ctx, id, volumelock.Request{Mode: volumelock.Exclusive, Purpose: purpose}, s.cfg.Store.Read)
+	h, err := s.open(ctx, id, lock.Request{Mode: lock.Exclusive, Purpose: purpose}, s.cfg.Store.Read)
 	if err != nil {
 		return nil, err
 	}

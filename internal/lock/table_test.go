@@ -1,4 +1,4 @@
-package volumelock
+package lock
 
 import (
 	"errors"
@@ -10,7 +10,7 @@ import (
 	"incusd/api"
 )
 
-func mustLock(t *testing.T, table *Table, req Request) func() {
+func mustLock(t *testing.T, table *Volumes, req Request) func() {
 	t.Helper()
 	unlock, err := table.Lock(t.Context(), "v", req)
 	if err != nil {
@@ -24,7 +24,7 @@ func TestConflictingLockTimesOutAndNamesTheHolder(t *testing.T) {
 		{Shared, Exclusive}: true, {Exclusive, Shared}: true, {Exclusive, Exclusive}: true, {Write, Quiesce}: true, {Quiesce, Write}: true,
 	}
 	synctest.Test(t, func(t *testing.T) {
-		var table Table
+		var table Volumes
 		for held := range Quiesce + 1 {
 			for wanted := range Quiesce + 1 {
 				release := mustLock(t, &table, Request{Mode: held, Purpose: "first"})
@@ -46,7 +46,7 @@ func TestConflictingLockTimesOutAndNamesTheHolder(t *testing.T) {
 
 func TestLaterWritersDoNotStarveASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var table Table
+		var table Volumes
 		first, order := mustLock(t, &table, Request{Mode: Write}), make(chan Mode, 2)
 		for _, mode := range []Mode{Quiesce, Write} {
 			go func() {
@@ -66,7 +66,7 @@ func TestLaterWritersDoNotStarveASnapshot(t *testing.T) {
 
 func TestHolderIsInterruptedOnlyIfThatHelps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var table Table
+		var table Volumes
 		var interrupted atomic.Bool
 		var session func()
 		session = mustLock(t, &table, Request{Mode: Shared, Interrupt: func() { interrupted.Store(true); go session() }})
@@ -76,5 +76,30 @@ func TestHolderIsInterruptedOnlyIfThatHelps(t *testing.T) {
 		}
 		copying()
 		mustLock(t, &table, Request{Mode: Exclusive})()
+	})
+}
+
+// A round of replication must give way to a promotion even if a cleanup is waiting in between.
+func TestOnlyAPreemptingRequestInterruptsTheHolder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var table Table
+		var interrupted atomic.Bool
+		round, _ := table.Wait(t.Context(), "i", Request{Mode: Exclusive, Interrupt: func() { interrupted.Store(true) }})
+		for _, preempt := range []bool{false, true} {
+			go func() {
+				if unlock, err := table.Wait(t.Context(), "i", Request{Mode: Exclusive, Preempt: preempt}); err == nil {
+					unlock()
+				}
+			}()
+			synctest.Wait()
+			if interrupted.Load() != preempt {
+				t.Errorf("with Preempt %t, the holder was interrupted: %t", preempt, interrupted.Load())
+			}
+		}
+		round()
+		synctest.Wait()
+		if table.InUse("i") {
+			t.Error("the key is still in use")
+		}
 	})
 }

@@ -1,5 +1,4 @@
-// Package keyedmutex provides reader/writer locks by key. Work on one key is serialized, and other keys are unaffected.
-package keyedmutex
+package lock
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package keyedmutex
+package lock
 
 import (
 	"sync"
