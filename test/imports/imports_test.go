@@ -134,6 +134,7 @@ var allowed = map[string][]string{
 	"test/servers":               {"test/loopback"},
 	"test/vm":                    {},
 	"test/interop":               {},
+	"test/replay":                {},
 	"test/report":                {},
 	"test/web":                   {},
 	"test/upgrade":               {},

@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"incusd/api"
+	"incusd/internal/lock"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances/spec"
 )
@@ -29,7 +30,7 @@ func (f Files) Open(ctx context.Context, i *state.Instance) (io.ReadWriteCloser,
 	if before.Status == api.Frozen {
 		return nil, errFrozen(i)
 	}
-	leave, err := f.sessions.enter(ctx, i.ID, asSession)
+	leave, err := f.sessions.Wait(ctx, i.ID, lock.Request{Mode: lock.Write})
 	if err != nil {
 		return nil, err
 	}

@@ -30,14 +30,17 @@ type host struct {
 	// expectsShutdown suspends the stops for an evacuation.
 	expectsShutdown atomic.Bool
 	// locks serializes allocations among instances.
-	locks    lock.Mutex
-	journal  *journal
-	merged   mergedViewCache
-	mounted  mountedVolumes
-	sessions fileSessions
+	locks   lock.Mutex
+	journal *journal
+	merged  mergedViewCache
+	mounted mountedVolumes
+	// sessions keeps the SFTP sessions that run outside a container, and that freezing it therefore does not pause, apart from
+	// clones of its root volume. A pool without atomic snapshots clones by path, so such a session could redirect it to files of
+	// the host. A session holds lock.Write, and a clone lock.Quiesce.
+	sessions lock.Table
 	// entries orders the starts of commands in a container, which share its lock, and the freezes for copies. The key is the
 	// instance's ID.
-	entries lock.Volumes
+	entries lock.Table
 
 	// ctx ends with Service.Run, which then waits for the goroutines in tasks. mu orders spawn before that wait.
 	ctx    context.Context

@@ -187,7 +187,7 @@ func (s *Service) Release(ctx context.Context, i *state.Instance) {
 	if leader, ok := view.Member(view.Leader); ok && leader.ID != s.cfg.Store.ID() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaderTimeout)
 		defer cancel()
-		_, _ = ReleaseEndpoint.Call(ctx, s.cfg.Peer, leader, Request{Project: i.Project, Name: i.Name}, nil)
+		_, _ = ReleaseEndpoint.Call(ctx, s.cfg.Peer, leader, Request{Project: i.Project, Name: i.Name})
 	}
 }
 

@@ -97,7 +97,7 @@ type Replicas struct {
 
 // NewReplicas returns the Replicas of this member. Activate cannot report a failure until their Service runs.
 func NewReplicas(cfg Config) *Replicas {
-	return &Replicas{cfg: cfg, locks: locks{held: map[string]*heldLock{}}, reports: make(chan report)}
+	return &Replicas{cfg: cfg, reports: make(chan report)}
 }
 
 // A Service carries out this member's part of all replications.

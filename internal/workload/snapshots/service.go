@@ -7,6 +7,7 @@ import (
 
 	"incusd/internal/controller"
 	"incusd/internal/host/storage"
+	"incusd/internal/lock"
 )
 
 // cleanupTimeout bounds each step of the background loop, and the cleanup after a request whose context may have ended.
@@ -40,10 +41,10 @@ const (
 type Service struct {
 	cfg  Config
 	wake controller.Signal
+	// pins has a shared lock, by parent, for each request that reads or writes its snapshots.
+	pins lock.Table
 
 	mu sync.Mutex
-	// pins counts, by parent, the requests that read or write its snapshots.
-	pins map[string]int
 	// runs has the parents whose scheduled run is in progress or has failed.
 	runs map[string]run
 	// synced is set by the first linearizable read. Until then, the local view may lack what the previous daemon has left.
@@ -52,34 +53,23 @@ type Service struct {
 
 // New returns a Service. It schedules nothing until Run is called.
 func New(cfg Config) *Service {
-	return &Service{cfg: cfg, wake: controller.NewSignal(), pins: map[string]int{}, runs: map[string]run{}}
+	return &Service{cfg: cfg, wake: controller.NewSignal(), runs: map[string]run{}}
 }
 
 // Pin keeps the data of a parent's snapshots until release is called. It protects those that a later linearizable read
 // returns. Their deletion is still recorded, and is finished after the release.
 func (s *Service) Pin(parent string) (release func()) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.pins[parent]++
-	return sync.OnceFunc(func() {
-		s.mu.Lock()
-		s.pins[parent]--
-		if s.pins[parent] == 0 {
-			delete(s.pins, parent)
-		}
-		s.mu.Unlock()
-		if view := s.cfg.Store.Local(); view.Loaded() && len(view.UnsettledSnapshots(parent)) > 0 {
+	unlock, _ := s.pins.Wait(context.Background(), parent, lock.Request{Mode: lock.Shared}) // nothing conflicts with it
+	return func() {
+		unlock()
+		if len(s.cfg.Store.Local().UnsettledSnapshots(parent)) > 0 {
 			s.Trigger()
 		}
-	})
+	}
 }
 
 // Pinned reports whether a request reads or writes a parent's snapshots.
-func (s *Service) Pinned(parent string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.pins[parent] > 0
-}
+func (s *Service) Pinned(parent string) bool { return s.pins.InUse(parent) }
 
 // Trigger makes Run look for work. It does not block.
 func (s *Service) Trigger() { s.wake.Notify() }
