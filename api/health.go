@@ -228,7 +228,7 @@ type Diagnosis struct {
 	CheckedAt time.Time `json:"checked_at" yaml:"checked_at"`
 	// By is the member that ran the diagnosis.
 	By string `json:"by" yaml:"by"`
-	// Stale is true if that member could not reach a leader, and used its local replica.
+	// Stale is true if that member could not reach a leader, and used its local database.
 	Stale   bool              `json:"stale" yaml:"stale"`
 	Members []DiagnosedMember `json:"members" yaml:"members"`
 	// Findings are ordered by descending severity. The list is empty if nothing is wrong.

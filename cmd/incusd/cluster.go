@@ -164,7 +164,7 @@ func recoverCommand() *cobra.Command {
 		Short: "Recover from quorum loss with this member as the only voter",
 		Long: "Recover from quorum loss with this member as the only voter.\n\n" +
 			"Use this command only if a majority of the voters is permanently lost. Stop the daemon first. The\n" +
-			"cluster continues from the local replica, so changes that never reached this member are lost.",
+			"cluster continues from the local database, so changes that never reached this member are lost.",
 		Example: "  incusd cluster recover-from-quorum-loss",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

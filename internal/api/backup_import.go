@@ -117,7 +117,7 @@ func (s *Server) volumeImport(c *call) (reply, error) {
 		return reply{}, err
 	}
 	list := "storage-pools/" + at.Pool + "/volumes/custom/"
-	owner := view.Owner(project, state.FeatureVolumes)
+	owner := view.Owner(project, state.ProjectFeatureVolumes)
 	return s.runImport(c, view, project, owner, "Restoring custom volume backup", list, func(im *backups.Import, name string) (map[string][]string, backups.Task, error) {
 		view, _, err := s.changing(c)
 		if err := cmp.Or(err, checkNew("storage volume", name)); err != nil {

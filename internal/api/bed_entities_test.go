@@ -103,38 +103,38 @@ func (f fakeDrivers) Leases(network.Network) ([]api.NetworkLease, error) {
 // fakeRecords keeps notes in memory.
 type fakeRecords struct {
 	mu   sync.Mutex
-	made map[string]localstore.Made
+	made map[string]localstore.Resource
 }
 
-func (n *fakeRecords) Made() []localstore.Made {
+func (n *fakeRecords) Resources() []localstore.Resource {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	var all []localstore.Made
+	var all []localstore.Resource
 	for _, m := range n.made {
 		all = append(all, m)
 	}
 	return all
 }
 
-func (n *fakeRecords) MadeOf(id string) (localstore.Made, bool) {
+func (n *fakeRecords) ResourceOf(id string) (localstore.Resource, bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	m, ok := n.made[id]
 	return m, ok
 }
 
-func (n *fakeRecords) MadeNamed(kind, name string) []localstore.Made {
-	return slices.DeleteFunc(n.Made(), func(m localstore.Made) bool { return m.Kind != kind || m.Name != name })
+func (n *fakeRecords) ResourcesNamed(kind, name string) []localstore.Resource {
+	return slices.DeleteFunc(n.Resources(), func(m localstore.Resource) bool { return m.Kind != kind || m.Name != name })
 }
 
-func (n *fakeRecords) SetMade(m localstore.Made) error {
+func (n *fakeRecords) SetResource(m localstore.Resource) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.made[m.ID] = m
 	return nil
 }
 
-func (n *fakeRecords) ClearMade(id string) error {
+func (n *fakeRecords) ClearResource(id string) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	delete(n.made, id)
@@ -181,7 +181,7 @@ func withEntities(t testing.TB, b *bed) lazyEntities {
 	}}
 	unresolved := func(context.Context, string) ([]netip.Addr, error) { return nil, nil }
 	machine := entities.NewMachine(entities.MachineConfig{
-		Records: &fakeRecords{made: map[string]localstore.Made{}}, Storage: drivers, Network: drivers,
+		Records: &fakeRecords{made: map[string]localstore.Resource{}}, Storage: drivers, Network: drivers,
 		Tunnels:        &overlay.Planner{Lookup: unresolved},
 		Locks:          new(lock.Volumes),
 		Needed:         func(_, _ string) string { return "" },

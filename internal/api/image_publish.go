@@ -31,7 +31,7 @@ func (s *Server) imagePublish(c *call, view *raftstore.View, project string, pos
 	if m, err := s.remoteOwner(c, view, i); err != nil || m != nil {
 		return s.forward(c, m), err
 	}
-	wanted.Project, wanted.Filename = view.Owner(project, state.FeatureImages), post.Filename
+	wanted.Project, wanted.Filename = view.Owner(project, state.ProjectFeatureImages), post.Filename
 	p := images.Publication{Wanted: wanted, ExpiresAt: post.ExpiresAt, Compression: post.Compression, Split: post.Format == formatSplit}
 	about := map[string][]string{"instances": {i.URL()}}
 	return begun(s.cfg.Operations.RunIn(project, "Publishing instance", about, true, func(ctx context.Context, op *operations.Op) error {

@@ -101,7 +101,7 @@ func (s *Server) imagesPost(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	wanted.Project, wanted.ProfilesOf = view.Owner(project, state.FeatureImages), project
+	wanted.Project, wanted.ProfilesOf = view.Owner(project, state.ProjectFeatureImages), project
 	body := bufio.NewReader(c.Body)
 	begin, err := body.Peek(1)
 	if err == nil && bytes.Equal(begin, []byte("{")) || c.Header.Get("Content-Type") == "application/json" {

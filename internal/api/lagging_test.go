@@ -84,7 +84,7 @@ func TestFormerOwnerOfAProjectDoesNotSeeALaterProjectOfThatName(t *testing.T) {
 	cert := b.trustClient(true, "web")
 	b.lag()
 	b.mustPropose(state.KindProjectDelete, state.ProjectDelete{Name: "web"})
-	b.mustPropose(state.KindProjectCreate, state.ProjectCreate{Project: state.Project{Name: "web", Config: map[string]string{state.FeatureProfiles: "true"}}})
+	b.mustPropose(state.KindProjectCreate, state.ProjectCreate{Project: state.Project{Name: "web", Config: map[string]string{state.ProjectFeatureProfiles: "true"}}})
 	b.mustPropose(state.KindProfileCreate, state.ProfileCreate{Profile: state.Profile{Project: "web", Name: "secrets"}})
 	for _, path := range []string{"/1.0/profiles/secrets?project=web", "/1.0/profiles/other?project=web"} {
 		behind := b.lags()

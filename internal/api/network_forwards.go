@@ -43,7 +43,7 @@ func (s *Server) networkForwardGet(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	if c.caller.mayUse(view.Owner(scope.name, state.FeatureNetworks)) != nil {
+	if c.caller.mayUse(view.Owner(scope.name, state.ProjectFeatureNetworks)) != nil {
 		return reply{}, state.ErrNoForward()
 	}
 	row, err := forwards.Find(view, s.forwardRef(c, scope.name))

@@ -83,7 +83,7 @@ func (s *Server) checkNewSubnets(c *call, project string, post api.NetworksPost)
 func (s *Server) checkSubnets(c *call, project, kind, name string, config map[string]string) error {
 	view := s.cfg.Store.Local()
 	// The verdicts describe the hosts, so a caller that may not change the network gets none.
-	mayChange := view.Owner(project, state.FeatureNetworks) == defaultName && c.caller.mayUse(defaultName) == nil
+	mayChange := view.Owner(project, state.ProjectFeatureNetworks) == defaultName && c.caller.mayUse(defaultName) == nil
 	if !mayChange || !network.TraitsOf(kind).OwnsBridge || s.targetOf(c) != "" || !network.AddsSubnets(s.bridgeChange(name, config)) {
 		return nil
 	}

@@ -33,7 +33,7 @@ func (s *Server) networksGet(c *call) (reply, error) {
 			rows = append(rows, networkRow{name: e.Name, managed: e})
 		}
 		for _, n := range interfaces {
-			if !isPair(n) && (all || view.Owner(project, state.FeatureNetworks) == defaultName && view.ShowsNetwork(project, n.Name, false)) {
+			if !isPair(n) && (all || view.Owner(project, state.ProjectFeatureNetworks) == defaultName && view.ShowsNetwork(project, n.Name, false)) {
 				rows = append(rows, networkRow{name: n.Name, found: n})
 			}
 		}
@@ -82,7 +82,7 @@ func (s *Server) networkGet(c *call) (reply, error) {
 	if err == nil {
 		return s.shownNetwork(c, view, network), nil
 	}
-	if view.Owner(scope.name, state.FeatureNetworks) != defaultName || !view.ShowsNetwork(scope.name, c.name("name"), false) {
+	if view.Owner(scope.name, state.ProjectFeatureNetworks) != defaultName || !view.ShowsNetwork(scope.name, c.name("name"), false) {
 		return reply{}, unlessStale(view, api.AsError(err))
 	}
 	// Any member can show a managed network. An interface is shown by the member that has it.
@@ -209,7 +209,7 @@ func (s *Server) networkStateGet(c *call) (reply, error) {
 		return reply{}, err
 	}
 	_, isManaged := view.Network(defaultName, c.name("name"))
-	if view.Owner(scope.name, state.FeatureNetworks) != defaultName || !view.ShowsNetwork(scope.name, c.name("name"), isManaged) {
+	if view.Owner(scope.name, state.ProjectFeatureNetworks) != defaultName || !view.ShowsNetwork(scope.name, c.name("name"), isManaged) {
 		return reply{}, api.Errorf(api.NotFound, "Network not found")
 	}
 	state, err := s.cfg.Entities.NetworkState(c.Context(), c.name("name"))
@@ -230,7 +230,7 @@ func (s *Server) networkLeasesGet(c *call) (reply, error) {
 	if _, err := entities.Network(view, scope.name, c.name("name"), ""); err != nil {
 		return reply{}, unlessStale(view, api.AsError(err))
 	}
-	if c.caller.mayUse(view.Owner(scope.name, state.FeatureNetworks)) != nil {
+	if c.caller.mayUse(view.Owner(scope.name, state.ProjectFeatureNetworks)) != nil {
 		return ok(view, []api.NetworkLease{}), nil
 	}
 	leases, err := s.leases(c, view, scope.name, c.name("name"))
@@ -254,7 +254,7 @@ func (s *Server) leases(c *call, view *raftstore.View, project, network string) 
 
 func (s *Server) collectLeases(c *call, view *raftstore.View, project, network string) ([]api.NetworkLease, error) {
 	onlyHere := c.caller.notification || c.param("target") != ""
-	if row, ok := view.Network(view.Owner(project, state.FeatureNetworks), network); ok && row.IsOverlay() {
+	if row, ok := view.Network(view.Owner(project, state.ProjectFeatureNetworks), network); ok && row.IsOverlay() {
 		if onlyHere {
 			return entities.OverlayLeases(view, row, s.cfg.Store.ID()), nil
 		}

@@ -30,10 +30,10 @@ func (s *Server) applyProfile(c *call, project, profile string) error {
 	if err != nil {
 		return err
 	}
-	owner := view.Owner(project, state.FeatureProfiles)
+	owner := view.Owner(project, state.ProjectFeatureProfiles)
 	owners := map[string]bool{} // members
 	for _, i := range view.Instances("") {
-		if i.Running && slices.Contains(i.Profiles, profile) && view.Owner(i.Project, state.FeatureProfiles) == owner {
+		if i.Running && slices.Contains(i.Profiles, profile) && view.Owner(i.Project, state.ProjectFeatureProfiles) == owner {
 			owners[i.MemberID] = true
 		}
 	}

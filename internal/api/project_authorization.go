@@ -25,11 +25,11 @@ import (
 var owned = map[string]string{
 	"/1.0/diverged-copies":              ownInstances,
 	"/1.0/replicas":                     ownInstances,
-	"/1.0/images":                       state.FeatureImages,
+	"/1.0/images":                       state.ProjectFeatureImages,
 	"/1.0/instances":                    ownInstances,
-	"/1.0/networks":                     state.FeatureNetworks,
-	"/1.0/profiles":                     state.FeatureProfiles,
-	"/1.0/storage-pools/{name}/volumes": state.FeatureVolumes,
+	"/1.0/networks":                     state.ProjectFeatureNetworks,
+	"/1.0/profiles":                     state.ProjectFeatureProfiles,
+	"/1.0/storage-pools/{name}/volumes": state.ProjectFeatureVolumes,
 }
 
 // ownInstances stands for a feature: every project has its own instances.
@@ -37,7 +37,7 @@ const ownInstances = "instances"
 
 // ownedNouns are the words for these objects in messages.
 var ownedNouns = map[string]string{
-	state.FeatureImages: "images", state.FeatureNetworks: "networks", state.FeatureProfiles: "profiles", state.FeatureVolumes: "storage volumes",
+	state.ProjectFeatureImages: "images", state.ProjectFeatureNetworks: "networks", state.ProjectFeatureProfiles: "profiles", state.ProjectFeatureVolumes: "storage volumes",
 }
 
 // owned returns the feature that decides to which project the route's objects belong; "" if they belong to no
@@ -114,10 +114,10 @@ func (s *Server) authorizeProject(rt *Route, c *call) error {
 	}
 	isNew := rt.Method == http.MethodPost && rt.isList()
 	places := feature == ownInstances && (isNew || rt.String() == "POST /1.0/instances/{name}")
-	if feature != state.FeatureVolumes && !places && c.param("target") != "" {
+	if feature != state.ProjectFeatureVolumes && !places && c.param("target") != "" {
 		return api.Errorf(api.NotAuthorized, "Certificate is restricted")
 	}
-	if isNew && feature != state.FeatureNetworks || feature == ownInstances {
+	if isNew && feature != state.ProjectFeatureNetworks || feature == ownInstances {
 		return nil
 	}
 	view, err := s.viewFor(c)
@@ -130,7 +130,7 @@ func (s *Server) authorizeProject(rt *Route, c *call) error {
 	}
 	words := ownedNouns[feature]
 	hint := "ask an administrator to change them"
-	if feature != state.FeatureNetworks { // no other project can have networks of its own
+	if feature != state.ProjectFeatureNetworks { // no other project can have networks of its own
 		hint += fmt.Sprintf(", or to enable the feature while the project is empty: incus project set %s %s=true", scope.name, feature)
 	}
 	return api.Errorf(api.NotAuthorized, "User does not have permission for project %q, which owns the %s of project %q",

@@ -45,7 +45,7 @@ func sendsVolume(c *call) bool {
 
 // sendsToRemote reports whether a POST to an object is a copy to another cluster.
 func sendsToRemote(route *Route, c *call) bool {
-	return route.owned() == ownInstances && sendsInstance(c) || route.owned() == state.FeatureVolumes && sendsVolume(c)
+	return route.owned() == ownInstances && sendsInstance(c) || route.owned() == state.ProjectFeatureVolumes && sendsVolume(c)
 }
 
 // orSendInstance wraps the handler of a POST to an instance or its snapshot.

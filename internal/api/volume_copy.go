@@ -91,7 +91,7 @@ func (s *Server) volumeSource(c *call, view *raftstore.View, at entities.VolumeA
 	if view.Cluster().Enabled && source.Location != unclusteredName {
 		at.Target = source.Location
 	}
-	if err := cmp.Or(c.caller.mayUse(at.Project), c.caller.mayUse(view.Owner(at.Project, state.FeatureVolumes))); err != nil {
+	if err := cmp.Or(c.caller.mayUse(at.Project), c.caller.mayUse(view.Owner(at.Project, state.ProjectFeatureVolumes))); err != nil {
 		return from, err
 	}
 	if _, ok := view.Project(at.Project); !ok {

@@ -13,7 +13,7 @@ import (
 // isVolumeMove reports whether a POST to a volume changes more than its name.
 func isVolumeMove(view *state.View, at entities.VolumeAt, post api.StorageVolumePost) bool {
 	return post.Migration || post.Source.Location != "" || cmp.Or(post.Pool, at.Pool) != at.Pool ||
-		view.Owner(cmp.Or(post.Project, at.Project), state.FeatureVolumes) != view.Owner(at.Project, state.FeatureVolumes)
+		view.Owner(cmp.Or(post.Project, at.Project), state.ProjectFeatureVolumes) != view.Owner(at.Project, state.ProjectFeatureVolumes)
 }
 
 // volumeMove moves a volume to another pool, project or member. With source.location, which names the member that has the
@@ -58,7 +58,7 @@ func (s *Server) volumeMove(c *call, at entities.VolumeAt, post api.StorageVolum
 
 // volumeProject authorizes both ends of a volume's move, and returns the project that it goes to; "" if it stays in its own.
 func (s *Server) volumeProject(c *call, view *raftstore.View, at entities.VolumeAt, project string) (string, error) {
-	from := view.Owner(at.Project, state.FeatureVolumes)
+	from := view.Owner(at.Project, state.ProjectFeatureVolumes)
 	if err := c.caller.mayUse(from); err != nil || project == "" || project == at.Project {
 		return "", err
 	}
@@ -68,7 +68,7 @@ func (s *Server) volumeProject(c *call, view *raftstore.View, at entities.Volume
 	if _, ok := view.Project(project); !ok {
 		return "", api.Errorf(api.NotFound, "Project not found").WithHint("see incus project list")
 	}
-	if view.Owner(project, state.FeatureVolumes) != project {
+	if view.Owner(project, state.ProjectFeatureVolumes) != project {
 		return "", api.Errorf(api.BadRequest, "Target project does not have features.storage.volumes enabled")
 	}
 	return project, nil

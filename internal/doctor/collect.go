@@ -44,7 +44,7 @@ func (d *Doctor) examineOne(ctx context.Context, m *state.Member) examination {
 
 func examinePeer(ctx context.Context, peer http.RoundTripper, m *state.Member, now func() time.Time) examination {
 	sent := now()
-	report, date, err := AskReport(ctx, peer, m.Address)
+	report, date, err := FetchReport(ctx, peer, m.Address)
 	received := now()
 	switch {
 	case err != nil:
@@ -63,9 +63,9 @@ func examinePeer(ctx context.Context, peer http.RoundTripper, m *state.Member, n
 	return out
 }
 
-// AskReport gets the report of the member at address; transport must lead to that member. If the member refuses, AskReport
+// FetchReport gets the report of the member at address; transport must lead to that member. If the member refuses, FetchReport
 // also returns the time by that member's clock.
-func AskReport(ctx context.Context, transport http.RoundTripper, address string) (*api.MemberReport, time.Time, error) {
+func FetchReport(ctx context.Context, transport http.RoundTripper, address string) (*api.MemberReport, time.Time, error) {
 	var report api.MemberReport
 	err := peer.Do(ctx, transport, peer.Call{Method: http.MethodGet, Address: address, Path: PathReport, Agent: peer.Agent}, &report)
 	var refusal *peer.Refusal

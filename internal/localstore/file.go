@@ -262,7 +262,7 @@ func readResources(tx *bolt.Tx, all resourceIndex) error {
 	}
 	rows := bucket.Cursor()
 	for key, data := rows.Seek([]byte(prefixResource)); bytes.HasPrefix(key, []byte(prefixResource)); key, data = rows.Next() {
-		var m Made
+		var m Resource
 		if err := decode(bucketMember, string(key), data, &m); err != nil {
 			return err
 		}

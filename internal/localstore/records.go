@@ -98,9 +98,9 @@ type Removal struct {
 	Graceful bool `json:"graceful"`
 }
 
-// A Made is the record of what this host has, or may have, of one entity of the cluster. It is enough to remove the
+// A Resource is the record of what this host has, or may have, of one entity of the cluster. It is enough to remove the
 // entity when the cluster's row is gone.
-type Made struct {
+type Resource struct {
 	// ID is the entity's.
 	ID string `json:"id"`
 	// Owner is the ID of the local database that the entity was created for.
@@ -123,21 +123,21 @@ type Made struct {
 	// Used is true once this server has used, as a member, an entity that it has found on a disk. Until then the entity
 	// stays on the disk if the join fails.
 	Used bool `json:"used,omitempty"`
-	// Fate applies once Owner is a former local database. It is recorded before the local database is replaced.
-	Fate Fate `json:"fate,omitempty"`
+	// Retention applies once Owner is a former local database. It is recorded before the local database is replaced.
+	Retention Retention `json:"fate,omitempty"`
 }
 
-// A Fate says what happens to an entity of a former local database. With the zero value, it is removed unless it holds data.
-type Fate string
+// A Retention says what happens to an entity of a former local database. With the zero value, it is removed unless it holds data.
+type Retention string
 
 const (
-	// FateKeep leaves the entity as it is.
-	FateKeep Fate = "keep"
-	// FateDiscard removes the entity with its data. It records an administrator's request.
-	FateDiscard Fate = "discard"
+	// RetentionKeep leaves the entity as it is.
+	RetentionKeep Retention = "keep"
+	// RetentionDiscard removes the entity with its data. It records an administrator's request.
+	RetentionDiscard Retention = "discard"
 )
 
-func (m Made) clone() Made {
+func (m Resource) clone() Resource {
 	m.Config = maps.Clone(m.Config)
 	return m
 }

@@ -122,8 +122,8 @@ func (s *Store) SetMoved(moved map[string]Move, config map[string]string) error 
 	})
 }
 
-// NoteIncarnation records to which incarnation of its cluster the current local database belongs.
-func (s *Store) NoteIncarnation(n int) error {
+// SetIncarnation records to which incarnation of its cluster the current local database belongs.
+func (s *Store) SetIncarnation(n int) error {
 	current, ok := s.Current()
 	if !ok || current.Incarnation == n {
 		return nil

@@ -69,7 +69,7 @@ func TestMovedAddressesAndTheIncarnationAreKept(t *testing.T) {
 	must(t, s.SetCurrent(first))
 	moved := map[string]Move{"p1": {From: "a:1", To: "b:1"}}
 	must(t, s.SetMoved(moved, map[string]string{"k": "v"}))
-	must(t, s.NoteIncarnation(3))
+	must(t, s.SetIncarnation(3))
 	s = reopened(t, s)
 	if r, _ := s.Current(); r.Incarnation != 3 || r.ID != first.ID {
 		t.Errorf("current %+v", r)

@@ -10,7 +10,7 @@ import (
 // resourceIndex has the records of the pools, networks and volumes on this host. Unlike the rest of the contents it is
 // changed in place, after the file. So the cost of one more record does not grow with their number.
 type resourceIndex struct {
-	byID   map[string]Made
+	byID   map[string]Resource
 	byName map[resourceName][]string // IDs, in the order in which they were recorded
 }
 
@@ -18,10 +18,10 @@ type resourceIndex struct {
 type resourceName struct{ kind, name string }
 
 func newResourceIndex() resourceIndex {
-	return resourceIndex{byID: map[string]Made{}, byName: map[resourceName][]string{}}
+	return resourceIndex{byID: map[string]Resource{}, byName: map[resourceName][]string{}}
 }
 
-func (m resourceIndex) set(r Made) {
+func (m resourceIndex) set(r Resource) {
 	m.clear(r.ID)
 	m.byID[r.ID] = r
 	at := resourceName{r.Kind, r.Name}
@@ -41,38 +41,38 @@ func (m resourceIndex) clear(id string) {
 	}
 }
 
-// Made lists copies of all records, by ID.
-func (s *Store) Made() []Made {
+// Resources lists copies of all records, by ID.
+func (s *Store) Resources() []Resource {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.copies(slices.Sorted(maps.Keys(s.data.resources.byID)))
 }
 
-// MadeOf returns the record of the entity with that ID.
-func (s *Store) MadeOf(id string) (Made, bool) {
+// ResourceOf returns the record of the entity with that ID.
+func (s *Store) ResourceOf(id string) (Resource, bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	r, ok := s.data.resources.byID[id]
 	return r.clone(), ok
 }
 
-// MadeNamed lists the records of a kind and name, of all local databases.
-func (s *Store) MadeNamed(kind, name string) []Made {
+// ResourcesNamed lists the records of a kind and name, of all local databases.
+func (s *Store) ResourcesNamed(kind, name string) []Resource {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.copies(s.data.resources.byName[resourceName{kind, name}])
 }
 
-func (s *Store) copies(ids []string) []Made {
-	list := make([]Made, 0, len(ids))
+func (s *Store) copies(ids []string) []Resource {
+	list := make([]Resource, 0, len(ids))
 	for _, id := range ids {
 		list = append(list, s.data.resources.byID[id].clone())
 	}
 	return list
 }
 
-// SetMade records what is on this host, or is about to be.
-func (s *Store) SetMade(r Made) error {
+// SetResource records what is on this host, or is about to be.
+func (s *Store) SetResource(r Resource) error {
 	r = r.clone()
 	return s.changeResources(
 		func(tx *bolt.Tx) error { return put(tx, bucketMember, prefixResource+r.ID, r) },
@@ -80,8 +80,8 @@ func (s *Store) SetMade(r Made) error {
 	)
 }
 
-// ClearMade forgets what is not on this host any more. It is harmless if there is no record of it.
-func (s *Store) ClearMade(id string) error {
+// ClearResource forgets what is not on this host any more. It is harmless if there is no record of it.
+func (s *Store) ClearResource(id string) error {
 	return s.changeResources(
 		func(tx *bolt.Tx) error { return remove(tx, bucketMember, prefixResource+id) },
 		func() { s.data.resources.clear(id) },

@@ -477,7 +477,7 @@ func TestStartingOverForgetsTheClusterInOneStep(t *testing.T) {
 		s.SetCurrent(Replica{ID: "old", Dir: "old", ClusterID: "c1"}),
 		s.SetPeers([]Peer{{ID: "p", Name: "n2"}}),
 		s.SetConfig(map[string]string{"core.https_address": "10.0.0.1"}),
-		s.SetMade(Made{ID: "e1", Owner: "old"}),
+		s.SetResource(Resource{ID: "e1", Owner: "old"}),
 		s.SetCommitHint("old", 7),
 		s.SetRemoval(Removal{Replica: "old", Name: "n1"}),
 	); err != nil {
@@ -502,7 +502,7 @@ func TestStartingOverForgetsTheClusterInOneStep(t *testing.T) {
 	if _, ok := s.Removal(); ok || len(s.Peers()) > 0 || s.CommitHint("old") != 0 {
 		t.Error("the former cluster is remembered")
 	}
-	if s.Config()["core.https_address"] == "" || len(s.Made()) != 1 {
+	if s.Config()["core.https_address"] == "" || len(s.Resources()) != 1 {
 		t.Error("more was forgotten")
 	}
 }

@@ -40,10 +40,10 @@ func (s *Store) Position() state.MemberReadmit {
 	return state.MemberReadmit{ID: s.cfg.ID, Incarnation: own.Incarnation, Recovery: own.Recovery, Index: view.Index(), Term: view.Term()}
 }
 
-// FetchPresent gets the present state of the recovered cluster from one of the other members. It fails with
+// FetchState gets the present state of the recovered cluster from one of the other members. It fails with
 // api.MemberFenced if this member had a vote, or if a member of the recovered cluster says that this one cannot
 // follow it and no other member gives the state. After any other error the caller may try again.
-func (s *Store) FetchPresent(ctx context.Context) (*state.View, error) {
+func (s *Store) FetchState(ctx context.Context) (*state.View, error) {
 	if s.votes() {
 		why := "This member was fenced by a recovery"
 		if reason := s.fenceReason.Load(); reason != nil {

@@ -124,6 +124,6 @@ func instancesByProfile(txn *memdb.Txn, p *Profile) []*Instance {
 		return instanceTable.list(txn, "profile", profileUserKey(p.Name, p.Project))
 	}
 	return slices.DeleteFunc(instanceTable.withPrefix(txn, "profile", profileUserKey(p.Name, "")), func(i *Instance) bool {
-		return ownerOf(txn, i.Project, FeatureProfiles) != p.Project
+		return ownerOf(txn, i.Project, ProjectFeatureProfiles) != p.Project
 	})
 }

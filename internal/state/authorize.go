@@ -141,7 +141,7 @@ func authorizeImageCreate(tx *readTx, p *principal, b *ImageCreate) error {
 	if len(b.Aliases) > 0 || b.Image.Public {
 		return requireProject(func(_ *readTx, b *ImageCreate) string { return b.Image.Project })(tx, p, b)
 	}
-	return requireCreate(func(b *ImageCreate) (project, feature string) { return b.Image.Project, FeatureImages })(tx, p, b)
+	return requireCreate(func(b *ImageCreate) (project, feature string) { return b.Image.Project, ProjectFeatureImages })(tx, p, b)
 }
 
 // projectOfEntity returns the project of an entity. It is empty if the entity is in no project, and if there is no

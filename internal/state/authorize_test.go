@@ -40,7 +40,7 @@ func TestEveryCommandKindIsDeclared(t *testing.T) {
 func newAuthorizedCluster(t *testing.T) *world {
 	w := newCluster(t)
 	w.join("id2", "node2", "fp2")
-	w.must(KindProjectCreate, ProjectCreate{Project: Project{Name: "web", Config: map[string]string{FeatureProfiles: "true"}}})
+	w.must(KindProjectCreate, ProjectCreate{Project: Project{Name: "web", Config: map[string]string{ProjectFeatureProfiles: "true"}}})
 	for fingerprint, c := range map[string]Certificate{
 		"admin": {Type: api.CertificateClient}, "web": {Type: api.CertificateClient, Restricted: true, Projects: []string{"web"}},
 		"prometheus": {Type: api.CertificateMetrics}, "gone": {Type: api.CertificateClient},

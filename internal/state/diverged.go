@@ -311,7 +311,7 @@ func (tx *readTx) recoveredInstance(d *DivergedCopy, name string) *Instance {
 		Devices: map[string]map[string]string{},
 	}
 	i.Profiles = slices.DeleteFunc(slices.Clone(former.Profiles), func(name string) bool {
-		_, ok := findProfile(tx.Txn, ownerOf(tx.Txn, i.Project, FeatureProfiles), name)
+		_, ok := findProfile(tx.Txn, ownerOf(tx.Txn, i.Project, ProjectFeatureProfiles), name)
 		return !ok
 	})
 	maps.DeleteFunc(i.Config, func(key, _ string) bool { return IsReplicationKey(key) })

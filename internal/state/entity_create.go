@@ -112,7 +112,7 @@ type EntityCreate struct {
 
 // target returns the project of the new entity, and the feature without which other projects inherit it.
 func (b *EntityCreate) target() (project, feature string) {
-	return b.Project, keyIf(b.Kind == EntityVolume, FeatureVolumes)
+	return b.Project, keyIf(b.Kind == EntityVolume, ProjectFeatureVolumes)
 }
 
 func (b *EntityCreate) requires() Feature {

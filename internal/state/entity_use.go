@@ -123,11 +123,11 @@ func profileUses(txn *memdb.Txn, p *Profile, e *Entity) bool {
 		case e.Kind == EntityPool && device["type"] == "disk" && device["pool"] == e.Name:
 			return true
 		case e.Kind == EntityVolume && device["type"] == "disk" && device["pool"] == e.Pool && namesVolume(txn, device["source"], e.Name):
-			if ownerOf(txn, p.Project, FeatureVolumes) == e.Project {
+			if ownerOf(txn, p.Project, ProjectFeatureVolumes) == e.Project {
 				return true
 			}
 		case e.Kind == EntityNetwork && device["type"] == "nic":
-			if device["network"] == e.Name && ownerOf(txn, p.Project, FeatureNetworks) == e.Project ||
+			if device["network"] == e.Name && ownerOf(txn, p.Project, ProjectFeatureNetworks) == e.Project ||
 				device["network"] == "" && device["parent"] == e.Name && e.Project == api.DefaultProject {
 				return true
 			}

@@ -25,7 +25,7 @@ func TestIndexesMatchFullScan(t *testing.T) {
 		switch r.IntN(10) {
 		case 0:
 			w.do(KindProjectCreate, ProjectCreate{Project: Project{Name: project(), Config: map[string]string{
-				FeatureProfiles: "true", FeatureVolumes: one("true", "false"), FeatureNetworks: one("true", "false"), restrictedGroups: one("", "default", " default,,default ")}}})
+				ProjectFeatureProfiles: "true", ProjectFeatureVolumes: one("true", "false"), ProjectFeatureNetworks: one("true", "false"), restrictedGroups: one("", "default", " default,,default ")}}})
 		case 1:
 			w.do(KindProjectDelete, ProjectDelete{Name: project()})
 		case 2, 3, 4:

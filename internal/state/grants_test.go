@@ -78,7 +78,7 @@ func TestNoTokenOrCertificateNamesAProjectThatDoesNotExist(t *testing.T) {
 // A change is judged by the client's rights at the moment when it is applied, not by what a member knew before.
 func TestClientAccessUsesItsCurrentProjects(t *testing.T) {
 	w := newCluster(t)
-	own := map[string]string{FeatureImages: "true", FeatureProfiles: "true", FeatureVolumes: "true"}
+	own := map[string]string{ProjectFeatureImages: "true", ProjectFeatureProfiles: "true", ProjectFeatureVolumes: "true"}
 	for _, name := range []string{"web", "shop"} {
 		w.must(KindProjectCreate, ProjectCreate{Project: Project{Name: name, Config: own}})
 	}

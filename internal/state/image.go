@@ -11,8 +11,8 @@ import (
 	"incusd/api"
 )
 
-// FeatureImages decides whether a project has images and aliases of its own.
-const FeatureImages = "features.images"
+// ProjectFeatureImages decides whether a project has images and aliases of its own.
+const ProjectFeatureImages = "features.images"
 
 // Image is the row of an image in one project. Equal images in several projects have the same files; see ImageFile.
 type Image struct {
@@ -239,9 +239,9 @@ func applyImageCreate(tx *transaction, b *ImageCreate) (any, error) {
 	switch {
 	case !ok:
 		return nil, api.Errorf(api.NotFound, "Project not found")
-	case !p.Enabled(FeatureImages):
+	case !p.Enabled(ProjectFeatureImages):
 		return nil, api.Errorf(api.Conflict, "The project %q has no images of its own", p.Name).
-			WithHint("%s was switched off meanwhile; the same command again makes it in project %q", FeatureImages, api.DefaultProject)
+			WithHint("%s was switched off meanwhile; the same command again makes it in project %q", ProjectFeatureImages, api.DefaultProject)
 	case !isFingerprint(i.Fingerprint):
 		return nil, badRequest("Invalid image fingerprint %.80q", i.Fingerprint)
 	case i.Size < 0:
@@ -297,7 +297,7 @@ func (tx *readTx) checkImage(i *Image) error {
 			return err
 		}
 	}
-	return tx.checkImageProfiles(ownerOf(tx.Txn, i.Project, FeatureProfiles), i.Profiles)
+	return tx.checkImageProfiles(ownerOf(tx.Txn, i.Project, ProjectFeatureProfiles), i.Profiles)
 }
 
 func applyImageUpdate(tx *transaction, b *ImageUpdate) (any, error) {

@@ -10,7 +10,7 @@ import (
 
 // HasOwnImageProfiles reports whether a project keeps its own lists for the images of the project owner.
 func (v *View) HasOwnImageProfiles(project, owner string) bool {
-	return v.Owner(project, FeatureImages) == owner && v.Owner(project, FeatureProfiles) != v.Owner(owner, FeatureProfiles)
+	return v.Owner(project, ProjectFeatureImages) == owner && v.Owner(project, ProjectFeatureProfiles) != v.Owner(owner, ProjectFeatureProfiles)
 }
 
 // ImageProfiles returns the default profiles for a project's instances of an image.

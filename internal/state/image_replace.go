@@ -51,7 +51,7 @@ func applyImageReplace(tx *transaction, b *ImageReplace) (any, error) {
 		next.Cached = there.Cached && old.Cached
 	}
 	next.inherit(old)
-	owner := ownerOf(tx.Txn, next.Project, FeatureProfiles)
+	owner := ownerOf(tx.Txn, next.Project, ProjectFeatureProfiles)
 	next.Profiles = slices.DeleteFunc(slices.Clone(next.Profiles), func(name string) bool {
 		_, ok := findProfile(tx.Txn, owner, name)
 		return !ok

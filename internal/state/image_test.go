@@ -20,7 +20,7 @@ func imageRow(project, digit string) Image {
 func withImages(t *testing.T) *world {
 	w := newCluster(t)
 	w.join("id2", "node2", "fp2")
-	w.must(KindProjectCreate, ProjectCreate{Project: Project{Name: "web", Config: map[string]string{FeatureImages: "true"}}})
+	w.must(KindProjectCreate, ProjectCreate{Project: Project{Name: "web", Config: map[string]string{ProjectFeatureImages: "true"}}})
 	w.must(KindProjectCreate, ProjectCreate{Project: Project{Name: "mail"}})
 	w.must(KindImageCreate, ImageCreate{Image: imageRow("default", "a"), Aliases: []ImageAlias{{Name: "tiny/1"}}, MemberID: "id1"})
 	w.happened("image-created /1.0/images/"+printOf("a"), "image-alias-created /1.0/images/aliases/tiny%2F1")
@@ -162,7 +162,7 @@ func TestProjectWithImagesIsNotEmpty(t *testing.T) {
 
 func TestImagesCountForTheDiskLimitOfTheirProject(t *testing.T) {
 	w := newCluster(t)
-	shop := Project{Name: "shop", Config: map[string]string{FeatureImages: "true", FeatureVolumes: "true", limitDisk: "3MiB"}}
+	shop := Project{Name: "shop", Config: map[string]string{ProjectFeatureImages: "true", ProjectFeatureVolumes: "true", limitDisk: "3MiB"}}
 	w.must(KindProjectCreate, ProjectCreate{Project: shop})
 	w.must(KindEntityCreate, EntityCreate{ID: "pool", Kind: EntityPool, Name: "local", Type: "dir", MemberID: "id1"})
 	volume := func(id, size string) EntityCreate {
@@ -173,7 +173,7 @@ func TestImagesCountForTheDiskLimitOfTheirProject(t *testing.T) {
 	w.must(KindEntityCreate, volume("v", "2MiB"))
 	w.refused(api.ProjectLimit, KindImageCreate, ImageCreate{Image: imageRow("shop", "b"), MemberID: "id1"})
 	less := shop
-	less.Config = map[string]string{FeatureImages: "true", FeatureVolumes: "true", limitDisk: "2MiB"}
+	less.Config = map[string]string{ProjectFeatureImages: "true", ProjectFeatureVolumes: "true", limitDisk: "2MiB"}
 	w.says(api.ProjectLimit, `"limits.disk" is too low: the volumes and images in project "shop" use 3.00MiB in total`,
 		KindProjectUpdate, ProjectUpdate{Project: less, Expect: shop.Hash()})
 	w.must(KindImageDelete, ImageDelete{Project: "shop", Fingerprint: printOf("a")})

@@ -215,7 +215,7 @@ func (v *View) Expand(i *Instance) (config map[string]string, devices map[string
 
 func expanded(txn *memdb.Txn, i *Instance) *Profile {
 	all := &Profile{Project: i.Project, Name: i.Name, Config: map[string]string{}, Devices: map[string]map[string]string{}}
-	owner := ownerOf(txn, i.Project, FeatureProfiles)
+	owner := ownerOf(txn, i.Project, ProjectFeatureProfiles)
 	for _, name := range i.Profiles {
 		if p, ok := findProfile(txn, owner, name); ok {
 			maps.Copy(all.Config, p.Config)

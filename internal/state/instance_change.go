@@ -97,7 +97,7 @@ func (tx *readTx) checkInstanceName(project, name string) error {
 // checkInstance checks sizes, and that the instance's profiles, pools and networks exist. Only here is it ordered with
 // their deletion.
 func (tx *readTx) checkInstance(old, i *Instance) error {
-	owner := ownerOf(tx.Txn, i.Project, FeatureProfiles)
+	owner := ownerOf(tx.Txn, i.Project, ProjectFeatureProfiles)
 	seen := map[string]bool{}
 	for _, name := range i.Profiles {
 		if _, ok := findProfile(tx.Txn, owner, name); !ok {

@@ -35,7 +35,7 @@ func (v *View) VolumeFor(i *Instance, device map[string]string) (*Entity, error)
 func volumeFor(txn *memdb.Txn, i *Instance, device map[string]string) (*Entity, *api.Error) {
 	pool := device["pool"]
 	name, _ := SplitVolume(device["source"])
-	at := sortKey(EntityVolume, ownerOf(txn, i.Project, FeatureVolumes), pool, name)
+	at := sortKey(EntityVolume, ownerOf(txn, i.Project, ProjectFeatureVolumes), pool, name)
 	e, ok := entityTable.get(txn, "name", onMember(at, i.MemberID))
 	switch {
 	case !ok:
@@ -84,7 +84,7 @@ func isLocalTo(i *Instance, e *Entity) bool {
 // indirectUsers returns the URLs of the instances that attach a volume of their project through a profile of the
 // default project. Such a profile is not a user itself, because in its own project it refers to another volume.
 func indirectUsers(txn *memdb.Txn, e *Entity) []string {
-	if e.Kind != EntityVolume || e.Deleting || e.Project == api.DefaultProject || ownerOf(txn, e.Project, FeatureProfiles) == e.Project {
+	if e.Kind != EntityVolume || e.Deleting || e.Project == api.DefaultProject || ownerOf(txn, e.Project, ProjectFeatureProfiles) == e.Project {
 		return nil
 	}
 	var users []string

@@ -114,9 +114,9 @@ func (tx *readTx) checkOwner(e *Entity) error {
 	if !ok {
 		return api.Errorf(api.NotFound, "Project not found")
 	}
-	feature := FeatureVolumes
+	feature := ProjectFeatureVolumes
 	if e.Kind == EntityNetwork {
-		feature = FeatureNetworks
+		feature = ProjectFeatureNetworks
 	}
 	if tx.has(FeatureProjectRules) && p.Name != api.DefaultProject && !p.Enabled(feature) {
 		return api.Errorf(api.Conflict, "The project %q has no %ss of its own", p.Name, e.kindName()).
@@ -240,10 +240,10 @@ func (p *Project) violations(h inventory) []violation {
 			out = append(out, p.deviceViolations("instance", i.Profile)...)
 		}
 	}
-	if !p.Enabled(FeatureProfiles) {
+	if !p.Enabled(ProjectFeatureProfiles) {
 		err := api.Errorf(api.BadRequest, "Projects without their own profiles cannot be restricted").
 			WithHint("the profiles of project %q would not keep to the restrictions: set features.profiles=true", api.DefaultProject)
-		out = append(out, violation{what: FeatureProfiles, err: err, ruleErr: err})
+		out = append(out, violation{what: ProjectFeatureProfiles, err: err, ruleErr: err})
 	}
 	return out
 }

@@ -20,7 +20,7 @@ func newTenant(t testing.TB, rules map[string]string) tenant {
 	for _, name := range []string{"br1", "br2"} {
 		w.must(KindEntityCreate, EntityCreate{ID: name, Kind: EntityNetwork, Project: "default", Name: name, Type: "bridge", MemberID: "id1"})
 	}
-	config := map[string]string{FeatureProfiles: "true", FeatureVolumes: "true"}
+	config := map[string]string{ProjectFeatureProfiles: "true", ProjectFeatureVolumes: "true"}
 	maps.Copy(config, rules)
 	w.must(KindProjectCreate, ProjectCreate{Project: Project{Name: "shop", Config: config}})
 	return w
@@ -282,7 +282,7 @@ func TestRestrictedProjectNeedsItsOwnProfiles(t *testing.T) {
 	t.Parallel()
 	w := newTenant(t, map[string]string{"restricted": "true"})
 	const text = "Projects without their own profiles cannot be restricted"
-	w.says(api.BadRequest, text, KindProjectUpdate, w.set(map[string]string{FeatureProfiles: ""}))
+	w.says(api.BadRequest, text, KindProjectUpdate, w.set(map[string]string{ProjectFeatureProfiles: ""}))
 	w.says(api.BadRequest, text, KindProjectCreate, ProjectCreate{Project: Project{Name: "x", Config: map[string]string{"restricted": "true"}}})
 }
 
@@ -308,8 +308,8 @@ func TestDefaultProfileGoesWithItsProject(t *testing.T) {
 		t.Errorf("%+v", p)
 	}
 	w.must(KindProjectRename, ProjectRename{Name: "market", NewName: "shop"})
-	w.must(KindProjectUpdate, w.set(map[string]string{FeatureProfiles: "false"}))
-	w.must(KindProjectUpdate, w.set(map[string]string{FeatureProfiles: "true"}))
+	w.must(KindProjectUpdate, w.set(map[string]string{ProjectFeatureProfiles: "false"}))
+	w.must(KindProjectUpdate, w.set(map[string]string{ProjectFeatureProfiles: "true"}))
 	if p, _ := w.s.View().Profile("shop", "default"); len(p.Devices) != 0 {
 		t.Errorf("the former profile is back: %+v", p)
 	}
@@ -332,14 +332,14 @@ func TestProjectThatWaitsForADeletionSaysSo(t *testing.T) {
 func TestVolumeIsNotCreatedInProjectWithoutTheFeature(t *testing.T) {
 	t.Parallel()
 	w := newTenant(t, nil)
-	w.must(KindProjectUpdate, w.set(map[string]string{FeatureVolumes: "false"}))
+	w.must(KindProjectUpdate, w.set(map[string]string{ProjectFeatureVolumes: "false"}))
 	w.says(api.Conflict, `Project "shop" does not have its own storage volumes`, KindEntityCreate, volume("local", "v", ""))
 
 	// An earlier version has made such a volume. It can be reached again when the feature is switched on.
-	w.before("shop", map[string]string{FeatureVolumes: "true"})
+	w.before("shop", map[string]string{ProjectFeatureVolumes: "true"})
 	w.must(KindEntityCreate, volume("local", "v", ""))
-	w.before("shop", map[string]string{FeatureVolumes: "false"})
-	w.must(KindProjectUpdate, w.set(map[string]string{FeatureVolumes: "true"}))
+	w.before("shop", map[string]string{ProjectFeatureVolumes: "false"})
+	w.must(KindProjectUpdate, w.set(map[string]string{ProjectFeatureVolumes: "true"}))
 	w.must(KindEntityDelete, EntityDelete{ID: "v"})
 }
 
@@ -349,7 +349,7 @@ func TestOldCommandVersionKeepsOldRules(t *testing.T) {
 	w := tenant{clusterAtVersion(t, 1)}
 	w.must(KindEntityCreate, EntityCreate{ID: "local", Kind: EntityPool, Name: "local", Type: "dir", MemberID: "id1"})
 	w.must(KindProjectCreate, ProjectCreate{Project: Project{Name: "shop", Config: map[string]string{
-		FeatureProfiles: "true", limitDisk: "1MiB", limitPool + "nosuch": "1", "restricted": "true",
+		ProjectFeatureProfiles: "true", limitDisk: "1MiB", limitPool + "nosuch": "1", "restricted": "true",
 	}}})
 	w.must(KindEntityCreate, volume("local", "v", "1GiB"))
 	w.must(KindProfileCreate, ProfileCreate{Profile: Profile{Project: "shop", Name: "p", Config: map[string]string{"security.privileged": "true"}}})

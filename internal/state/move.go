@@ -232,7 +232,7 @@ func (tx *transaction) releasePoolFromMoves(e *Entity) error {
 // checkProfileNotMoving rejects the renaming or deletion of a profile that the rollback of a move would restore.
 func (tx *readTx) checkProfileNotMoving(p *Profile) error {
 	for _, m := range moveTable.list(tx.Txn, primary) {
-		if i := m.Former; i != nil && ownerOf(tx.Txn, i.Project, FeatureProfiles) == p.Project && slices.Contains(i.Profiles, p.Name) {
+		if i := m.Former; i != nil && ownerOf(tx.Txn, i.Project, ProjectFeatureProfiles) == p.Project && slices.Contains(i.Profiles, p.Name) {
 			return api.Errorf(api.InUse, "Profile %q is used by an instance that is being moved", p.Name).
 				WithHint("try again when the move has ended")
 		}

@@ -240,7 +240,7 @@ func (tx *readTx) volumesOfMove(m *Move, i *Instance) ([]MovedVolume, error) {
 			return nil, err
 		}
 	}
-	all, view, project := []MovedVolume{root}, tx.view(), ownerOf(tx.Txn, next.Project, FeatureVolumes)
+	all, view, project := []MovedVolume{root}, tx.view(), ownerOf(tx.Txn, next.Project, ProjectFeatureVolumes)
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
 		if !IsVolumeDevice(devices[name]) {
 			continue

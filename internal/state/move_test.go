@@ -188,9 +188,9 @@ func TestTryMove(t *testing.T) {
 		"volume name taken": {func(w *world, _ *MoveBegin) {
 			w.must(KindEntityCreate, dataVolume("v2", "default", "id2", api.VolumeFilesystem))
 		}, api.Conflict},
-		"project with own volumes":   {project(map[string]string{FeatureVolumes: "true"}), nil},
+		"project with own volumes":   {project(map[string]string{ProjectFeatureVolumes: "true"}), nil},
 		"full project":               {project(map[string]string{"limits.instances": "0"}), api.ProjectLimit},
-		"project without snapshots":  {project(map[string]string{"restricted": "true", FeatureProfiles: "true"}), api.ProjectRestricted},
+		"project without snapshots":  {project(map[string]string{"restricted": "true", ProjectFeatureProfiles: "true"}), api.ProjectRestricted},
 		"attached volume to a pool":  {volume("id1", "fast"), nil},
 		"attached volume to another": {volume("id2", "local"), api.InUse},
 	} {

@@ -20,7 +20,7 @@ func bridgeOf(txn *memdb.Txn, project string, device map[string]string) *Entity 
 	switch {
 	case device["type"] != "nic":
 	case device["network"] != "":
-		row, ok = visibleEntity(txn, EntityNetwork, ownerOf(txn, project, FeatureNetworks), device["network"])
+		row, ok = visibleEntity(txn, EntityNetwork, ownerOf(txn, project, ProjectFeatureNetworks), device["network"])
 	case device["nictype"] == "bridged":
 		row, ok = visibleEntity(txn, EntityNetwork, api.DefaultProject, device["parent"])
 	}
@@ -43,7 +43,7 @@ func (v *View) MACPattern(project string) string {
 // NetworkTypes returns a function that gives the type of a project's managed network, or "" if there is none.
 func (v *View) NetworkTypes(project string) func(network string) string {
 	return func(network string) string {
-		if row, ok := v.Network(v.Owner(project, FeatureNetworks), network); ok {
+		if row, ok := v.Network(v.Owner(project, ProjectFeatureNetworks), network); ok {
 			return row.Type
 		}
 		return ""

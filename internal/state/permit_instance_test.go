@@ -151,7 +151,7 @@ func TestInstancesOfAProjectAreCounted(t *testing.T) {
 // Projects without profiles of their own have those of the default project.
 func TestProfileIsNotChangedAgainstTheLimitsOfAnotherProject(t *testing.T) {
 	t.Parallel()
-	w := newTenant(t, map[string]string{FeatureProfiles: "", limitMemory: "1GiB"})
+	w := newTenant(t, map[string]string{ProjectFeatureProfiles: "", limitMemory: "1GiB"})
 	has := func(memory string) ProfileUpdate {
 		return w.profiled("default", "default", map[string]string{limitMemory: memory}, nil)
 	}
@@ -237,7 +237,7 @@ func TestDiskBaseDirIsHighestAllowedPath(t *testing.T) {
 // Whoever may change the default project's profiles learns nothing of the projects that use them.
 func TestTenantIsNotToldWhichOtherProjectHasItsProfile(t *testing.T) {
 	t.Parallel()
-	w := newTenant(t, map[string]string{FeatureProfiles: "", limitMemory: "1GiB"})
+	w := newTenant(t, map[string]string{ProjectFeatureProfiles: "", limitMemory: "1GiB"})
 	w.must(KindProfileCreate, ProfileCreate{Profile: Profile{Project: "default", Name: "p", Config: map[string]string{limitMemory: "1GiB"}}})
 	b := addInstance("a", nil)
 	b.Instance.Profiles = []string{"p"}

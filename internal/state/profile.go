@@ -30,7 +30,7 @@ const (
 
 var profileCommands = []command{
 	declare(KindProfileCreate, featureBase, applyProfileCreate,
-		requireCreate(func(b *ProfileCreate) (project, feature string) { return b.Profile.Project, FeatureProfiles })),
+		requireCreate(func(b *ProfileCreate) (project, feature string) { return b.Profile.Project, ProjectFeatureProfiles })),
 	declare(KindProfileUpdate, featureBase, applyProfileUpdate,
 		requireProject(func(_ *readTx, b *ProfileUpdate) string { return b.Profile.Project })),
 	declare(KindProfileRename, featureBase, applyProfileRename,
@@ -112,7 +112,7 @@ func findProfile(txn *memdb.Txn, project, name string) (*Profile, bool) {
 		return p, true
 	}
 	owner, ok := projectOf(txn, project)
-	if name != api.DefaultProfile || !ok || !owner.Enabled(FeatureProfiles) {
+	if name != api.DefaultProfile || !ok || !owner.Enabled(ProjectFeatureProfiles) {
 		return nil, false
 	}
 	return builtInProfile(project), true
@@ -130,7 +130,7 @@ func builtInProfile(project string) *Profile {
 func allProfiles(txn *memdb.Txn) []*Profile {
 	all := profileTable.list(txn, primary)
 	for _, project := range allProjects(txn) {
-		if !project.Enabled(FeatureProfiles) {
+		if !project.Enabled(ProjectFeatureProfiles) {
 			continue
 		}
 		if _, ok := profileTable.get(txn, primary, profileKey(project.Name, api.DefaultProfile)); !ok {
@@ -196,7 +196,7 @@ func applyProfileCreate(tx *transaction, b *ProfileCreate) (any, error) {
 	switch {
 	case !ok:
 		return nil, api.Errorf(api.NotFound, "Project not found")
-	case !owner.Enabled(FeatureProfiles):
+	case !owner.Enabled(ProjectFeatureProfiles):
 		return nil, badRequest("The project %q has no profiles of its own", p.Project)
 	case profileTable.isFull(tx.counts):
 		return nil, tx.addHint(api.Errorf(api.TooMany, "There are %d profiles, which is the limit", MaxProfiles),
@@ -279,7 +279,7 @@ func applyProfileRename(tx *transaction, b *ProfileRename) (any, error) {
 func (tx *transaction) renameForImages(p *Profile, name string) {
 	for _, i := range imageTable.list(tx.Txn, primary) {
 		n := slices.Index(i.Profiles, p.Name)
-		if n < 0 || ownerOf(tx.Txn, i.Project, FeatureProfiles) != p.Project {
+		if n < 0 || ownerOf(tx.Txn, i.Project, ProjectFeatureProfiles) != p.Project {
 			continue
 		}
 		next := *i
@@ -355,7 +355,7 @@ func (tx *readTx) checkProfile(p *Profile) error {
 			}
 		}
 		if network := device["network"]; device["type"] == "nic" && network != "" {
-			owner := ownerOf(tx.Txn, p.Project, FeatureNetworks)
+			owner := ownerOf(tx.Txn, p.Project, ProjectFeatureNetworks)
 			if _, ok := entityTable.get(tx.Txn, "name", sortKey(EntityNetwork, owner, "", network)); !ok {
 				notFound := tx.reworded("The network %q doesn't exist", "Network not found: %s")
 				return badRequest("Device validation failed for %q: "+notFound, name, network)

@@ -13,9 +13,9 @@ import (
 
 // Features that decide which project's objects a project sees.
 const (
-	FeatureNetworks = "features.networks"
-	FeatureProfiles = "features.profiles"
-	FeatureVolumes  = "features.storage.volumes"
+	ProjectFeatureNetworks = "features.networks"
+	ProjectFeatureProfiles = "features.profiles"
+	ProjectFeatureVolumes  = "features.storage.volumes"
 )
 
 // Project is the row of a project. The project "default" exists without a row, as View.Project shows it, until it is
@@ -118,8 +118,8 @@ func projectOf(txn *memdb.Txn, name string) (*Project, bool) {
 		return nil, false
 	}
 	return &Project{Name: name, Description: "Default Incus project", Config: map[string]string{
-		FeatureImages: "true", FeatureNetworks: "true", "features.networks.zones": "true",
-		FeatureProfiles: "true", "features.storage.buckets": "true", FeatureVolumes: "true",
+		ProjectFeatureImages: "true", ProjectFeatureNetworks: "true", "features.networks.zones": "true",
+		ProjectFeatureProfiles: "true", "features.storage.buckets": "true", ProjectFeatureVolumes: "true",
 	}}, true
 }
 
@@ -251,7 +251,7 @@ func applyProjectUpdate(tx *transaction, b *ProjectUpdate) (any, error) {
 	if err := tx.checkRules(old, &p); err != nil {
 		return nil, err
 	}
-	if old.Enabled(FeatureProfiles) && !p.Enabled(FeatureProfiles) {
+	if old.Enabled(ProjectFeatureProfiles) && !p.Enabled(ProjectFeatureProfiles) {
 		tx.dropProfiles(p.Name)
 	}
 	projectTable.put(tx, &p)
@@ -292,7 +292,7 @@ func (tx *readTx) checkFeatures(old, next *Project) error {
 // hidesVolumes reports whether a project has volumes that its configuration hides. Earlier versions could create a
 // volume while the feature was disabled. Enabling the feature makes such volumes accessible again.
 func (tx *readTx) hidesVolumes(project, feature string) bool {
-	return tx.has(FeatureProjectRules) && feature == FeatureVolumes && len(entitiesIn(tx.Txn, EntityVolume, project)) > 0
+	return tx.has(FeatureProjectRules) && feature == ProjectFeatureVolumes && len(entitiesIn(tx.Txn, EntityVolume, project)) > 0
 }
 
 // checkRules rejects rules that name a pool or group that does not exist, and rules that existing objects of the

@@ -119,7 +119,7 @@ func (tx *readTx) promotedVolumes(r *Replication, i *Instance) []ReplicaVolume {
 		}
 		e, ok := entityTable.get(tx.Txn, primary, v.Parent)
 		m, moving := moveOf(tx.Txn, v.Parent)
-		return !ok || e.Deleting || e.Home() != i.MemberID || e.Pool != v.Pool || e.Project != ownerOf(tx.Txn, i.Project, FeatureVolumes) ||
+		return !ok || e.Deleting || e.Home() != i.MemberID || e.Pool != v.Pool || e.Project != ownerOf(tx.Txn, i.Project, ProjectFeatureVolumes) ||
 			moving && m.Subject() != i.ID || tx.isShared(e, i)
 	})
 }

@@ -143,7 +143,7 @@ func authorizeSnapshotAdd(tx *readTx, p *principal, b *SnapshotAdd) error {
 	// A client may create a volume, with its snapshots, in a project that it only inherits from.
 	return requireCreate(func(b *SnapshotAdd) (project, feature string) {
 		parent, _ := snapshotParent(tx.Txn, b.Parent)
-		return parent.Project, keyIf(parent.Volume != nil, FeatureVolumes)
+		return parent.Project, keyIf(parent.Volume != nil, ProjectFeatureVolumes)
 	})(tx, p, b)
 }
 
@@ -405,7 +405,7 @@ func SnapshotBatches(body SnapshotAdd, snapshots []Snapshot) (batches []Snapshot
 // renameForSnapshots renames a profile in the snapshots of instances, so that they can still be restored.
 func (tx *transaction) renameForSnapshots(p *Profile, name string) {
 	for _, s := range snapshotTable.list(tx.Txn, primary) {
-		if s.Instance == nil || !slices.Contains(s.Instance.Profiles, p.Name) || ownerOf(tx.Txn, s.Project, FeatureProfiles) != p.Project {
+		if s.Instance == nil || !slices.Contains(s.Instance.Profiles, p.Name) || ownerOf(tx.Txn, s.Project, ProjectFeatureProfiles) != p.Project {
 			continue
 		}
 		next, settings := *s, *s.Instance

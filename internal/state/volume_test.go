@@ -125,7 +125,7 @@ func TestDeletedVolumeIsShownWhereItCouldNotBeRemoved(t *testing.T) {
 func TestUsersAndEventsOfVolumesNameTheMember(t *testing.T) {
 	t.Parallel()
 	w := pair(t, 2)
-	w.must(KindProjectCreate, ProjectCreate{Project: Project{Name: "web", Config: map[string]string{FeatureVolumes: "true"}}})
+	w.must(KindProjectCreate, ProjectCreate{Project: Project{Name: "web", Config: map[string]string{ProjectFeatureVolumes: "true"}}})
 	create := volumeOn("a", "images", "id2")
 	create.Project = "web"
 	w.must(KindEntityCreate, create)

@@ -44,7 +44,7 @@ func (tx *readTx) checkReferrers(e, next *Entity) error {
 			}
 		}
 		for _, i := range instancesByProfile(txn, p) {
-			if ownerOf(txn, i.Project, FeatureVolumes) != e.Project {
+			if ownerOf(txn, i.Project, ProjectFeatureVolumes) != e.Project {
 				return inUse.WithHint("the project %q has a volume %q, too, and the profile %q means both: remove the disk from it first",
 					i.Project, e.Name, p.Name)
 			}

@@ -58,7 +58,7 @@ func TestVolumeKeepsItsNameWhileItsUsersCannotFollow(t *testing.T) {
 			w.must(KindEntityCreate, dataVolume("v2", "default", "id2", api.VolumeFilesystem))
 		},
 		"another project has one of that name": func(w *world) {
-			w.must(KindProjectCreate, ProjectCreate{Project: Project{Name: "web", Config: map[string]string{FeatureVolumes: "true"}}})
+			w.must(KindProjectCreate, ProjectCreate{Project: Project{Name: "web", Config: map[string]string{ProjectFeatureVolumes: "true"}}})
 			w.must(KindEntityCreate, dataVolume("v2", "web", "id1", api.VolumeFilesystem))
 			w.must(KindProfileCreate, diskIn("default", "p", "data"))
 			c := container("i1", "c1")

@@ -84,7 +84,7 @@ func (l *Lifecycle) rejoinStep() (again bool) {
 	}
 	ctx, cancel := context.WithTimeout(l.ctx, fetchTimeout)
 	defer cancel()
-	view, err := store.FetchPresent(ctx)
+	view, err := store.FetchState(ctx)
 	switch {
 	case errors.Is(err, api.MemberFenced):
 		l.abandonRejoin(store, api.AsError(err))

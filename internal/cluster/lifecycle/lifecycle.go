@@ -43,7 +43,7 @@ type Builder interface {
 	// AwaitCleanup waits for a limited time until those of former databases are removed.
 	AwaitCleanup(ctx context.Context, progress func(string)) error
 	// SetFates records what happens to each of them once its database has been replaced.
-	SetFates(fate func(localstore.Made) localstore.Fate) error
+	SetFates(fate func(localstore.Resource) localstore.Retention) error
 	// Adopt transfers those that view has for the member self to that member.
 	Adopt(view *raftstore.View, self string) error
 	// LocalData lists them, with the instances and volumes on this host.

@@ -23,7 +23,7 @@ func (l *Lifecycle) PersistMembers(onChange func()) {
 
 func (l *Lifecycle) persist(view *raftstore.View) {
 	l.cfg.Keys.ExportCluster()
-	if err := l.local.NoteIncarnation(view.Cluster().Incarnation); err != nil {
+	if err := l.local.SetIncarnation(view.Cluster().Incarnation); err != nil {
 		l.log.Error("cannot save the cluster's incarnation", "err", err)
 	}
 	l.pruneMoves(view)

@@ -129,12 +129,12 @@ func (l *Lifecycle) recordLeaveFates(store *raftstore.Store) error {
 	if keep {
 		l.log.Warn("keeping storage pools and networks that may have data without database records; see incus admin recover", "err", err)
 	}
-	return l.cfg.Builder.SetFates(func(n localstore.Made) localstore.Fate {
+	return l.cfg.Builder.SetFates(func(n localstore.Resource) localstore.Retention {
 		switch {
 		case n.Owner != store.ID():
-			return n.Fate
+			return n.Retention
 		case keep && n.Done && n.Kind != state.EntityVolume:
-			return localstore.FateKeep
+			return localstore.RetentionKeep
 		}
 		return ""
 	})

@@ -41,8 +41,8 @@ func (l *Lifecycle) Reset(ctx context.Context, force bool) error {
 		return errStarting()
 	}
 	store := l.current.Store()
-	former := func(n localstore.Made) bool { return !slices.Contains(l.local.ReplicaIDs(), n.Owner) }
-	if !store.Local().Cluster().Enabled && slices.ContainsFunc(l.local.Made(), former) {
+	former := func(n localstore.Resource) bool { return !slices.Contains(l.local.ReplicaIDs(), n.Owner) }
+	if !store.Local().Cluster().Enabled && slices.ContainsFunc(l.local.Resources(), former) {
 		return l.discardFormer(ctx, former)
 	}
 	if err := checkReset(ctx, store, force); err != nil {
@@ -54,7 +54,7 @@ func (l *Lifecycle) Reset(ctx context.Context, force bool) error {
 			if err := checkReset(l.ctx, store, force); err != nil {
 				return err
 			}
-			return l.cfg.Builder.SetFates(func(localstore.Made) localstore.Fate { return localstore.FateDiscard })
+			return l.cfg.Builder.SetFates(func(localstore.Resource) localstore.Retention { return localstore.RetentionDiscard })
 		})
 	})
 	if err != nil {
@@ -67,26 +67,26 @@ func (l *Lifecycle) Reset(ctx context.Context, force bool) error {
 // blocked joins, so no reset is running.
 func (l *Lifecycle) revokeUncommittedReset() error {
 	current := l.current.ID()
-	return l.cfg.Builder.SetFates(func(n localstore.Made) localstore.Fate {
-		if n.Owner == current && n.Fate == localstore.FateDiscard {
+	return l.cfg.Builder.SetFates(func(n localstore.Resource) localstore.Retention {
+		if n.Owner == current && n.Retention == localstore.RetentionDiscard {
 			return ""
 		}
-		return n.Fate
+		return n.Retention
 	})
 }
 
 // discardFormer deletes the resources for which former returns true.
-func (l *Lifecycle) discardFormer(ctx context.Context, former func(localstore.Made) bool) error {
+func (l *Lifecycle) discardFormer(ctx context.Context, former func(localstore.Resource) bool) error {
 	unblock, err := l.BlockJoins()
 	if err != nil {
 		return err
 	}
 	defer unblock()
-	err = l.cfg.Builder.SetFates(func(n localstore.Made) localstore.Fate {
+	err = l.cfg.Builder.SetFates(func(n localstore.Resource) localstore.Retention {
 		if former(n) {
-			return localstore.FateDiscard
+			return localstore.RetentionDiscard
 		}
-		return n.Fate
+		return n.Retention
 	})
 	if err != nil {
 		return err

@@ -154,7 +154,7 @@ func (l *Lifecycle) checkEmpty(view *state.View) error {
 	for _, i := range view.Instances("") {
 		has = append(has, "instance "+i.Name)
 	}
-	if len(has) == 0 && slices.ContainsFunc(l.local.Made(), func(n localstore.Made) bool { return n.Fate != localstore.FateKeep }) {
+	if len(has) == 0 && slices.ContainsFunc(l.local.Resources(), func(n localstore.Resource) bool { return n.Retention != localstore.RetentionKeep }) {
 		has = append(has, "resources that are being removed")
 	}
 	if len(has) > 0 {

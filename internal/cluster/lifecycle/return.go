@@ -35,7 +35,7 @@ func (l *Lifecycle) vetJoin(report *api.JoinReport) (formerID string, err error)
 		return self, nil
 	}
 	shared := slices.ContainsFunc(report.Entities, func(e api.JoinEntity) bool {
-		n, ok := l.local.MadeOf(e.ID)
+		n, ok := l.local.ResourceOf(e.ID)
 		return ok && n.Owner == self
 	})
 	instances := view.InstancesOn(self)
@@ -57,7 +57,7 @@ func (l *Lifecycle) vetJoin(report *api.JoinReport) (formerID string, err error)
 // the member was renamed in a part of the history that only one side has.
 func (l *Lifecycle) hasPoolOfPredecessor(report *api.JoinReport) bool {
 	return slices.ContainsFunc(report.Entities, func(e api.JoinEntity) bool {
-		n, ok := l.local.MadeOf(e.ID)
+		n, ok := l.local.ResourceOf(e.ID)
 		return ok && slices.ContainsFunc(e.Former, func(f api.FormerPool) bool { return f.Mark == cmp.Or(n.Mark, n.Owner) })
 	})
 }
@@ -91,19 +91,19 @@ func (l *Lifecycle) errNeedsReplacement() error {
 
 // fateAtJoin returns the fates for a join that replaces the database old. A standalone server gives up its volumes by
 // joining. A returning server keeps everything.
-func fateAtJoin(old string, returning bool) func(localstore.Made) localstore.Fate {
-	return func(n localstore.Made) localstore.Fate {
+func fateAtJoin(old string, returning bool) func(localstore.Resource) localstore.Retention {
+	return func(n localstore.Resource) localstore.Retention {
 		switch volume := n.Kind == state.EntityVolume; {
 		case n.Owner != old:
-			return n.Fate
+			return n.Retention
 		case volume && returning:
 			return "" // only its record is deleted, unless it is adopted
 		case volume:
-			return localstore.FateDiscard
+			return localstore.RetentionDiscard
 		case returning && n.Done:
-			return localstore.FateKeep
+			return localstore.RetentionKeep
 		}
-		return n.Fate
+		return n.Retention
 	}
 }
 

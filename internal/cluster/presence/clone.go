@@ -90,7 +90,7 @@ func (c CloneDetector) check(ctx context.Context, store *raftstore.Store) error 
 func (c CloneDetector) runsAt(ctx context.Context, id, address string) bool {
 	transport := c.Peers.Pinned(trust.MemberServerName, c.KeyPair().Fingerprint())
 	defer transport.CloseIdleConnections()
-	report, _, err := doctor.AskReport(ctx, transport, address)
+	report, _, err := doctor.FetchReport(ctx, transport, address)
 	return err == nil && report.ID == id && report.Process != c.Process && report.ShutOut == ""
 }
 

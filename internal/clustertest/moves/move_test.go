@@ -161,7 +161,7 @@ func TestInstanceAndVolumeMoveBetweenPoolsAndProjects(t *testing.T) {
 		fixture.Must(t, m1.Run(c.Context(), "POST", fixture.CustomVolumes+"/data", toFast))
 		fixture.Must(t, c.Move(m1, "@default", api.InstancePost{InstanceOnly: true}))
 		shop := api.ProjectsPost{Name: "shop"}
-		shop.Config = api.ConfigMap{state.FeatureVolumes: "true"}
+		shop.Config = api.ConfigMap{state.ProjectFeatureVolumes: "true"}
 		fixture.Must(t, m1.Do(c.Context(), "POST", "/1.0/projects", shop, nil))
 		fixture.Must(t, c.Move(m1, "", api.InstancePost{Name: "c2", Project: "shop"}))
 		c.RequireSettled("the moves have ended")

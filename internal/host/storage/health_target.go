@@ -220,7 +220,6 @@ func (t *probeTarget) recordedBtrfsErrors() uint64 {
 	return binary.BigEndian.Uint64(number[:])
 }
 
-
 // stack finds the devices below a mounted pool, unless the last result is still valid.
 func (t *probeTarget) stack(ctx context.Context, m *Manager, p Pool) (stack diskStack, changed bool) {
 	path := t.path

@@ -123,7 +123,7 @@ func (from *source) describeInstance(view *state.View, i *state.Instance) {
 	// Incus requires the pool but replaces it. Its configuration is hidden from restricted clients.
 	c.Pool = &api.StoragePool{Name: x.Pool, Driver: x.Backend, Status: state.EntityCreated}
 	for _, name := range i.Profiles {
-		if p, ok := view.Profile(view.Owner(i.Project, state.FeatureProfiles), name); ok {
+		if p, ok := view.Profile(view.Owner(i.Project, state.ProjectFeatureProfiles), name); ok {
 			c.Profiles = append(c.Profiles, entities.ShowProfile(p))
 		}
 	}

@@ -99,7 +99,7 @@ func (im *Import) PrepareVolume(ctx context.Context, view *raftstore.View, at en
 	if x.Type != api.VolumeCustom {
 		return nil, api.Errorf(api.BadRequest, "The archive contains an instance, not a custom volume").WithHint("import it with incus import FILE")
 	}
-	from, driver, project := x.Config.Volume, view.PoolDriver(at.Pool), view.Owner(at.Project, state.FeatureVolumes)
+	from, driver, project := x.Config.Volume, view.PoolDriver(at.Pool), view.Owner(at.Project, state.ProjectFeatureVolumes)
 	post := api.StorageVolumesPost{Name: at.Name, Type: api.VolumeCustom, ContentType: cmp.Or(from.ContentType, api.VolumeFilesystem)}
 	config, dropped := volumeOptions(driver, post.ContentType, from.Config)
 	post.Description, post.Config = from.Description, config

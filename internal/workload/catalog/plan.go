@@ -212,13 +212,13 @@ func (p *planner) requireDependencies(i *state.Instance) {
 		return // its features decide where the rest must be
 	}
 	for _, name := range i.Profiles {
-		owner := p.view.Owner(i.Project, state.FeatureProfiles)
+		owner := p.view.Owner(i.Project, state.ProjectFeatureProfiles)
 		if _, ok := p.view.Profile(owner, name); !ok {
 			p.missing[fmt.Sprintf("Profile %q in project %q", name, owner)] = true
 		}
 	}
 	for _, device := range i.Devices {
-		if name, owner := device["network"], p.view.Owner(i.Project, state.FeatureNetworks); device["type"] == "nic" && name != "" {
+		if name, owner := device["network"], p.view.Owner(i.Project, state.ProjectFeatureNetworks); device["type"] == "nic" && name != "" {
 			if _, ok := p.view.Network(owner, name); !ok {
 				p.missing[fmt.Sprintf("Network %q in project %q", name, owner)] = true
 			}
@@ -226,7 +226,7 @@ func (p *planner) requireDependencies(i *state.Instance) {
 		if !state.IsVolumeDevice(device) {
 			continue
 		}
-		pool, owner := device["pool"], p.view.Owner(i.Project, state.FeatureVolumes)
+		pool, owner := device["pool"], p.view.Owner(i.Project, state.ProjectFeatureVolumes)
 		name, _ := state.SplitVolume(device["source"])
 		required, set := api.ParseBool(device["required"])
 		if _, ok := p.view.Pool(pool); !ok && !p.scanned[pool] {

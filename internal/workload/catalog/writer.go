@@ -103,7 +103,7 @@ func (w *writer) plan(view *state.View) (newPool bool) {
 			for _, name := range i.Profiles {
 				key := [2]string{i.Project, name}
 				if profiles[key] == nil {
-					profiles[key], _ = view.Profile(view.Owner(i.Project, state.FeatureProfiles), name)
+					profiles[key], _ = view.Profile(view.Owner(i.Project, state.ProjectFeatureProfiles), name)
 				}
 				sources = append(sources, profiles[key])
 			}

@@ -115,7 +115,7 @@ func (a *Applier) scan(view *raftstore.View) {
 // allIDs lists the IDs of all entities in the cluster state or in this member's records.
 func (a *Applier) allIDs(view *raftstore.View) []string {
 	var ids []string
-	for _, n := range a.machine.cfg.Records.Made() {
+	for _, n := range a.machine.cfg.Records.Resources() {
 		if _, ok := view.Entity(n.ID); !ok {
 			ids = append(ids, n.ID)
 		}

@@ -104,37 +104,37 @@ func (b *bench) create(kind, name, pool string, config map[string]string) {
 	b.must(state.KindEntityCreate, row)
 }
 
-func (b *bench) Made() []localstore.Made {
+func (b *bench) Resources() []localstore.Resource {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.copies++
-	return b.records.Made()
+	return b.records.Resources()
 }
 
-func (b *bench) MadeOf(id string) (localstore.Made, bool) {
+func (b *bench) ResourceOf(id string) (localstore.Resource, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.reads++
-	return b.records.MadeOf(id)
+	return b.records.ResourceOf(id)
 }
 
-func (b *bench) MadeNamed(kind, name string) []localstore.Made {
+func (b *bench) ResourcesNamed(kind, name string) []localstore.Resource {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.reads++
-	return b.records.MadeNamed(kind, name)
+	return b.records.ResourcesNamed(kind, name)
 }
 
-func (b *bench) SetMade(n localstore.Made) error {
+func (b *bench) SetResource(n localstore.Resource) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.records.SetMade(n)
+	return b.records.SetResource(n)
 }
 
-func (b *bench) ClearMade(id string) error {
+func (b *bench) ClearResource(id string) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.records.ClearMade(id)
+	return b.records.ClearResource(id)
 }
 
 // hold keeps an action from being done until release is called.
@@ -314,7 +314,7 @@ func TestEntitiesOfAFormerReplicaAreRemovedFirst(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	former := func(kind, name, pool string) {
-		b.records["old-"+name] = localstore.Made{ID: "old-" + name, Owner: "id0", Kind: kind, Name: name, Pool: pool, Done: true}
+		b.records["old-"+name] = localstore.Resource{ID: "old-" + name, Owner: "id0", Kind: kind, Name: name, Pool: pool, Done: true}
 	}
 	former(state.EntityPool, "local", "")
 	former(state.EntityVolume, "data", "local")

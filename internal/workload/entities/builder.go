@@ -77,8 +77,8 @@ func joinOptions(req api.ClusterPut, replacement bool) JoinOptions {
 }
 
 // SetFates records the fate of each entity on this host. It must be called before the database is replaced.
-func (b *Builder) SetFates(fate func(localstore.Made) localstore.Fate) error {
-	for _, n := range b.applier.machine.cfg.Records.Made() {
+func (b *Builder) SetFates(fate func(localstore.Resource) localstore.Retention) error {
+	for _, n := range b.applier.machine.cfg.Records.Resources() {
 		if _, err := b.applier.machine.setFate(n, fate(n)); err != nil {
 			return err
 		}
@@ -89,7 +89,7 @@ func (b *Builder) SetFates(fate func(localstore.Made) localstore.Fate) error {
 // Adopt transfers the entities that view has for the member self to that member, so that they stay usable when its
 // database is put in use. The applier adopts those that a stale view lacks.
 func (b *Builder) Adopt(view *raftstore.View, self string) error {
-	for _, n := range b.applier.machine.cfg.Records.Made() {
+	for _, n := range b.applier.machine.cfg.Records.Resources() {
 		row, ok := view.Entity(n.ID)
 		if !ok || !isAdoptable(n) {
 			continue
@@ -145,9 +145,9 @@ func (b *Builder) AwaitCleanup(ctx context.Context, progress func(string)) error
 	}
 }
 
-func (b *Builder) awaitingRemoval() []localstore.Made {
+func (b *Builder) awaitingRemoval() []localstore.Resource {
 	owners := b.applier.owners()
-	return slices.DeleteFunc(b.applier.machine.cfg.Records.Made(), func(n localstore.Made) bool {
-		return slices.Contains(owners, n.Owner) || n.Fate == localstore.FateKeep
+	return slices.DeleteFunc(b.applier.machine.cfg.Records.Resources(), func(n localstore.Resource) bool {
+		return slices.Contains(owners, n.Owner) || n.Retention == localstore.RetentionKeep
 	})
 }

@@ -61,10 +61,10 @@ func (b *Builder) LocalData(ctx context.Context) (api.MemberData, error) {
 	for _, v := range data.Volumes {
 		volumes[v] = true
 	}
-	for _, n := range m.cfg.Records.Made() {
+	for _, n := range m.cfg.Records.Resources() {
 		item := api.DataItem{ID: n.ID, Project: n.Project, Name: n.Name, Source: n.Config["source"], Unknown: n.Owner != self}
 		switch {
-		case !n.Done || item.Unknown && n.Fate == "": // it is about to be removed
+		case !n.Done || item.Unknown && n.Retention == "": // it is about to be removed
 		case n.Kind == state.EntityNetwork:
 			data.Networks = append(data.Networks, item)
 		case n.Kind == state.EntityPool:
@@ -78,7 +78,7 @@ func (b *Builder) LocalData(ctx context.Context) (api.MemberData, error) {
 }
 
 // addUnknown adds the contents of a pool to data, except for the given root volumes and custom volumes.
-func (m *Machine) addUnknown(ctx context.Context, data *api.MemberData, pool localstore.Made, roots map[string]bool, volumes map[api.DataItem]bool) error {
+func (m *Machine) addUnknown(ctx context.Context, data *api.MemberData, pool localstore.Resource, roots map[string]bool, volumes map[api.DataItem]bool) error {
 	contents, err := m.listPool(ctx, poolFrom(pool))
 	if err != nil && !errors.Is(err, api.Unavailable) {
 		return err

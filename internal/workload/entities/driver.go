@@ -55,29 +55,29 @@ type driver interface {
 	queue(pool, name string) string
 	// holds names what other queues may have to wait for until the work on the entity is done. leaving is true if
 	// the entity is to be removed.
-	holds(n localstore.Made, leaving bool) []string
+	holds(n localstore.Resource, leaving bool) []string
 	// needs names what the entity has to wait for as long as another queue holds it. changes is true if the entity is
 	// to be created or changed, and false if it is only started.
-	needs(n localstore.Made, changes bool) []string
+	needs(n localstore.Resource, changes bool) []string
 
 	// check reports why create would fail, without changing anything.
-	check(ctx context.Context, m *Machine, n localstore.Made) error
+	check(ctx context.Context, m *Machine, n localstore.Resource) error
 	// create creates the entity, and returns the keys whose values it has chosen. After a failure, remove cleans up.
-	create(ctx context.Context, m *Machine, n localstore.Made) (chosen map[string]string, err error)
+	create(ctx context.Context, m *Machine, n localstore.Resource) (chosen map[string]string, err error)
 	// start activates an entity that was created before this process started. It is idempotent.
-	start(ctx context.Context, m *Machine, n localstore.Made) error
+	start(ctx context.Context, m *Machine, n localstore.Resource) error
 	// startsFirst reports whether an entity must be usable before it can be changed.
 	startsFirst() bool
 	// update changes the entity to next, and returns keys as create does. After a failure, the Machine calls it again
 	// to roll back to before, unless the error is untouched or halfChanged.
-	update(ctx context.Context, m *Machine, before, next localstore.Made) (chosen map[string]string, err error)
+	update(ctx context.Context, m *Machine, before, next localstore.Resource) (chosen map[string]string, err error)
 	// remove removes the entity, even a partly created one. It is idempotent. An untouched error means that the entity
 	// is still intact.
-	remove(ctx context.Context, m *Machine, n localstore.Made) error
+	remove(ctx context.Context, m *Machine, n localstore.Resource) error
 
 	// takeOver looks for the entity on the disks of the former member n.Mark, activates it and returns its record. If
 	// it is missing, found is false, and next is the record of its replacement.
-	takeOver(ctx context.Context, m *Machine, n localstore.Made) (next localstore.Made, found bool, err error)
+	takeOver(ctx context.Context, m *Machine, n localstore.Resource) (next localstore.Resource, found bool, err error)
 }
 
 // A sharedDriver is the driver of a kind of which every member has a part, with configuration keys of its own. A server
@@ -126,19 +126,19 @@ func (d unknownDriver) err() error {
 	return fmt.Errorf("the kind %q requires a newer version of incusd", d.kind)
 }
 
-func (d unknownDriver) queue(_, name string) string                            { return d.kind + " " + name }
-func (unknownDriver) holds(localstore.Made, bool) []string                     { return nil }
-func (unknownDriver) needs(localstore.Made, bool) []string                     { return nil }
-func (unknownDriver) startsFirst() bool                                        { return false }
-func (d unknownDriver) check(context.Context, *Machine, localstore.Made) error { return d.err() }
-func (d unknownDriver) create(context.Context, *Machine, localstore.Made) (map[string]string, error) {
+func (d unknownDriver) queue(_, name string) string                                { return d.kind + " " + name }
+func (unknownDriver) holds(localstore.Resource, bool) []string                     { return nil }
+func (unknownDriver) needs(localstore.Resource, bool) []string                     { return nil }
+func (unknownDriver) startsFirst() bool                                            { return false }
+func (d unknownDriver) check(context.Context, *Machine, localstore.Resource) error { return d.err() }
+func (d unknownDriver) create(context.Context, *Machine, localstore.Resource) (map[string]string, error) {
 	return nil, d.err()
 }
-func (d unknownDriver) start(context.Context, *Machine, localstore.Made) error { return d.err() }
-func (d unknownDriver) update(context.Context, *Machine, localstore.Made, localstore.Made) (map[string]string, error) {
+func (d unknownDriver) start(context.Context, *Machine, localstore.Resource) error { return d.err() }
+func (d unknownDriver) update(context.Context, *Machine, localstore.Resource, localstore.Resource) (map[string]string, error) {
 	return nil, untouched{d.err()}
 }
-func (d unknownDriver) remove(context.Context, *Machine, localstore.Made) error { return d.err() }
-func (d unknownDriver) takeOver(_ context.Context, _ *Machine, n localstore.Made) (localstore.Made, bool, error) {
+func (d unknownDriver) remove(context.Context, *Machine, localstore.Resource) error { return d.err() }
+func (d unknownDriver) takeOver(_ context.Context, _ *Machine, n localstore.Resource) (localstore.Resource, bool, error) {
 	return n, false, d.err()
 }

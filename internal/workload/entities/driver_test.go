@@ -24,7 +24,7 @@ func TestKindOfANewerVersionIsAnErrorThatNamesIt(t *testing.T) {
 	// What a newer version has made is left for a newer version to remove.
 	n := newer.record()
 	n.Done = true
-	must(t, records.SetMade(n))
+	must(t, records.SetResource(n))
 	if err := m.disown(t.Context(), n); err == nil || !strings.Contains(err.Error(), `"bucket"`) || len(records) != 2 {
 		t.Errorf("removed: %v, %v", err, records)
 	}

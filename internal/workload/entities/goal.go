@@ -29,7 +29,7 @@ func goalOf(row *state.Entity, part state.EntityMember, self string) goal {
 }
 
 // goalAsRecorded returns the goal that leaves an entity unchanged.
-func goalAsRecorded(n localstore.Made) goal {
+func goalAsRecorded(n localstore.Resource) goal {
 	return goal{
 		ID: n.ID, Kind: n.Kind, Project: n.Project, Pool: n.Pool, Name: n.Name, Type: n.Type,
 		Config: n.Config, Revision: n.Revision, Member: n.Owner, Mark: n.Mark,
@@ -37,8 +37,8 @@ func goalAsRecorded(n localstore.Made) goal {
 }
 
 // record returns the record that is written before anything is created.
-func (g goal) record() localstore.Made {
-	return localstore.Made{
+func (g goal) record() localstore.Resource {
+	return localstore.Resource{
 		ID: g.ID, Owner: g.Member, Kind: g.Kind, Project: g.Project, Pool: g.Pool, Name: g.Name, Type: g.Type,
 		Config: g.Config, Revision: g.Revision, Mark: g.Mark,
 	}

@@ -30,7 +30,7 @@ type JoinOptions struct {
 // CheckJoin returns every reason why a cluster's pools and networks could not be created or reused on this host. It
 // changes no data.
 func (m *Machine) CheckJoin(ctx context.Context, rows []api.JoinEntity, opt JoinOptions) []api.Error {
-	problems, existing := misplaced(rows, opt.Values), m.cfg.Records.Made()
+	problems, existing := misplaced(rows, opt.Values), m.cfg.Records.Resources()
 	var all []joining
 	for _, row := range rows {
 		j, err := newJoining(goal{ID: row.ID, Kind: row.Kind, Project: row.Project, Name: row.Name, Type: row.Type, Config: row.Config}, row, opt)
@@ -63,7 +63,7 @@ func (m *Machine) CheckJoin(ctx context.Context, rows []api.JoinEntity, opt Join
 
 // checkJoining is CheckJoin for one entity. existing holds this server's records, and held the resources of the
 // entities that the join creates.
-func (m *Machine) checkJoining(ctx context.Context, existing []localstore.Made, held map[string]bool, j joining) error {
+func (m *Machine) checkJoining(ctx context.Context, existing []localstore.Resource, held map[string]bool, j joining) error {
 	if err := m.checkTunnel(ctx, j); err != nil {
 		return err
 	}
@@ -93,7 +93,7 @@ type joining struct {
 	row    *state.Entity     // nil before the server has the cluster's state
 	entity api.JoinEntity
 	opt    JoinOptions
-	reused *localstore.Made // the entity that this server already has, if any; see locate
+	reused *localstore.Resource // the entity that this server already has, if any; see locate
 }
 
 // newJoining merges the joining server's member-specific values into the desired state.
@@ -106,7 +106,7 @@ func newJoining(g goal, entity api.JoinEntity, opt JoinOptions) (joining, error)
 	return joining{driver: d, goal: g, own: own, entity: entity, opt: opt}, err
 }
 
-func (j joining) record() localstore.Made { return j.goal.record() }
+func (j joining) record() localstore.Resource { return j.goal.record() }
 
 func (j joining) queue() string { return j.driver.queue(j.goal.Pool, j.goal.Name) }
 
@@ -145,8 +145,8 @@ func ownValues(g goal, values []api.ClusterMemberConfigKey) map[string]string {
 
 // conflicts reports whether this server has another resource with the entity's name or source. That is removed when the
 // join has succeeded, and only then can the entity be created.
-func conflicts(existing []localstore.Made, g goal) bool {
-	return slices.ContainsFunc(existing, func(n localstore.Made) bool {
+func conflicts(existing []localstore.Resource, g goal) bool {
+	return slices.ContainsFunc(existing, func(n localstore.Resource) bool {
 		sameSource := g.Config["source"] != "" && n.Config["source"] == g.Config["source"]
 		return n.ID != g.ID && n.Owner != g.Member && n.Kind == g.Kind && (n.Name == g.Name || sameSource)
 	})
@@ -182,7 +182,7 @@ func (m *Machine) createAllForJoin(ctx context.Context, owner string, view *raft
 		all = append(all, j)
 	}
 	var mu sync.Mutex
-	existing, parts := m.cfg.Records.Made(), make(map[string]state.EntityMember, len(all))
+	existing, parts := m.cfg.Records.Resources(), make(map[string]state.EntityMember, len(all))
 	do := func(ctx context.Context, j joining) error {
 		part, err := m.createForJoin(ctx, existing, j)
 		if err != nil {
@@ -202,7 +202,7 @@ func (m *Machine) createAllForJoin(ctx context.Context, owner string, view *raft
 	return parts, inQueues(ctx, rest, func(joining) string { return "one after the other" }, do)
 }
 
-func (m *Machine) createForJoin(ctx context.Context, existing []localstore.Made, j joining) (state.EntityMember, error) {
+func (m *Machine) createForJoin(ctx context.Context, existing []localstore.Resource, j joining) (state.EntityMember, error) {
 	j, err := m.locate(ctx, j)
 	switch {
 	case err != nil:

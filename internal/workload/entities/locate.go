@@ -65,7 +65,7 @@ func (j joining) checkNothingMissing() error {
 }
 
 // checkReuse rejects keys that contradict the pool that this server already has.
-func (j joining) checkReuse(pool localstore.Made) error {
+func (j joining) checkReuse(pool localstore.Resource) error {
 	source := j.own["source"]
 	if j.wipes() || source != "" && source != pool.Config["source"] && source != pool.Config["volatile.initial_source"] {
 		return api.Errorf(api.Conflict, "this server already has it at '%s'", pool.Config["source"]).
@@ -144,7 +144,7 @@ func (j joining) locations(f api.FormerPool) []map[string]string {
 // Its record passes to the new database only when the join has succeeded.
 func (m *Machine) reuse(j joining) (state.EntityMember, error) {
 	n := *j.reused
-	if ok, err := m.setFate(n, localstore.FateKeep); err != nil {
+	if ok, err := m.setFate(n, localstore.RetentionKeep); err != nil {
 		return state.EntityMember{}, err
 	} else if !ok {
 		return state.EntityMember{}, api.Errorf(api.Conflict, "it was removed during the join").WithHint("join again")

@@ -27,13 +27,13 @@ const (
 // Records stores this server's records of the entities that it has created. They outlive restarts and changes of the
 // database.
 type Records interface {
-	// Made returns copies of all records, by ID.
-	Made() []localstore.Made
-	MadeOf(id string) (localstore.Made, bool)
-	// MadeNamed returns the records of one kind and name, of all databases.
-	MadeNamed(kind, name string) []localstore.Made
-	SetMade(localstore.Made) error
-	ClearMade(id string) error
+	// Resource returns copies of all records, by ID.
+	Resources() []localstore.Resource
+	ResourceOf(id string) (localstore.Resource, bool)
+	// ResourcesNamed returns the records of one kind and name, of all databases.
+	ResourcesNamed(kind, name string) []localstore.Resource
+	SetResource(localstore.Resource) error
+	ClearResource(id string) error
 }
 
 // StorageDrivers create pools and volumes on this host; see *storage.Manager.
@@ -115,10 +115,10 @@ func NewMachine(cfg MachineConfig) *Machine {
 }
 
 // record returns this member's record of an entity.
-func (m *Machine) record(id string) (localstore.Made, bool) { return m.cfg.Records.MadeOf(id) }
+func (m *Machine) record(id string) (localstore.Resource, bool) { return m.cfg.Records.ResourceOf(id) }
 
 // lockQueue locks the entity's queue, and returns the function that unlocks it.
-func (m *Machine) lockQueue(n localstore.Made) (end func()) {
+func (m *Machine) lockQueue(n localstore.Resource) (end func()) {
 	return m.queues.Lock(driverOf(n.Kind).queue(n.Pool, n.Name))
 }
 
@@ -129,7 +129,7 @@ func (m *Machine) check(ctx context.Context, g goal) error {
 
 // create creates an entity and returns its record. It first removes the leftovers of an earlier attempt. If it fails
 // before anything was created, no record remains.
-func (m *Machine) create(ctx context.Context, g goal) (localstore.Made, error) {
+func (m *Machine) create(ctx context.Context, g goal) (localstore.Resource, error) {
 	n := g.record()
 	defer m.lockQueue(n)()
 	// A complete entity of another database is missing on this host, or else it would have been reused.
@@ -153,7 +153,7 @@ func (m *Machine) create(ctx context.Context, g goal) (localstore.Made, error) {
 	if err := d.check(ctx, m, n); err != nil {
 		return n, err
 	}
-	if err := m.cfg.Records.SetMade(n); err != nil {
+	if err := m.cfg.Records.SetResource(n); err != nil {
 		return n, err
 	}
 	if err := m.cfg.Failpoint.At(PointMakeNoted); err != nil {
@@ -161,7 +161,7 @@ func (m *Machine) create(ctx context.Context, g goal) (localstore.Made, error) {
 	}
 	chosen, err := d.create(ctx, m, n)
 	if n.Kind == state.EntityVolume && errors.Is(err, api.Conflict) { // what has the name is not this volume, and must stay
-		return n, errors.Join(err, m.cfg.Records.ClearMade(n.ID))
+		return n, errors.Join(err, m.cfg.Records.ClearResource(n.ID))
 	}
 	if err != nil {
 		return n, m.undo(ctx, n, err)
@@ -170,7 +170,7 @@ func (m *Machine) create(ctx context.Context, g goal) (localstore.Made, error) {
 		return n, err
 	}
 	n.Config, n.Done = merged(n.Config, chosen), true
-	if err := m.cfg.Records.SetMade(n); err != nil {
+	if err := m.cfg.Records.SetResource(n); err != nil {
 		return n, m.undo(ctx, n, err)
 	}
 	m.usable.set(n.ID, true)
@@ -178,7 +178,7 @@ func (m *Machine) create(ctx context.Context, g goal) (localstore.Made, error) {
 }
 
 // undo removes the leftovers of a failed creation, and returns the original error.
-func (m *Machine) undo(ctx context.Context, n localstore.Made, why error) error {
+func (m *Machine) undo(ctx context.Context, n localstore.Resource, why error) error {
 	// The cause may be a timeout, so the removal gets its own.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stepTimeout)
 	defer cancel()
@@ -189,7 +189,7 @@ func (m *Machine) undo(ctx context.Context, n localstore.Made, why error) error 
 }
 
 // clear removes an entity and its record.
-func (m *Machine) clear(ctx context.Context, n localstore.Made) error {
+func (m *Machine) clear(ctx context.Context, n localstore.Resource) error {
 	if err := driverOf(n.Kind).remove(ctx, m, n); err != nil {
 		return err
 	}
@@ -197,11 +197,11 @@ func (m *Machine) clear(ctx context.Context, n localstore.Made) error {
 		return err
 	}
 	m.usable.set(n.ID, false)
-	return m.cfg.Records.ClearMade(n.ID)
+	return m.cfg.Records.ClearResource(n.ID)
 }
 
 // checkUnneeded rejects to remove or rename a volume that a setting of this server names.
-func (m *Machine) checkUnneeded(n localstore.Made) error {
+func (m *Machine) checkUnneeded(n localstore.Resource) error {
 	if n.Kind != state.EntityVolume || n.Project != api.DefaultProject {
 		return nil
 	}
@@ -212,7 +212,7 @@ func (m *Machine) checkUnneeded(n localstore.Made) error {
 }
 
 // remove removes an entity. It is idempotent.
-func (m *Machine) remove(ctx context.Context, n localstore.Made) error {
+func (m *Machine) remove(ctx context.Context, n localstore.Resource) error {
 	unlock, err := m.lockVolume(ctx, n, lock.Exclusive, "delete")
 	if err != nil {
 		return err
@@ -223,7 +223,7 @@ func (m *Machine) remove(ctx context.Context, n localstore.Made) error {
 }
 
 // change updates an entity to the goal, and returns its record. On failure, both are rolled back.
-func (m *Machine) change(ctx context.Context, before localstore.Made, g goal) (localstore.Made, error) {
+func (m *Machine) change(ctx context.Context, before localstore.Resource, g goal) (localstore.Resource, error) {
 	mode := lock.Shared
 	if before.Name != g.Name {
 		if err := m.checkUnneeded(before); err != nil {
@@ -246,7 +246,7 @@ func (m *Machine) change(ctx context.Context, before localstore.Made, g goal) (l
 	if err == nil {
 		changed := next
 		changed.Config, changed.Done = merged(next.Config, chosen), true
-		if err = m.cfg.Records.SetMade(changed); err == nil {
+		if err = m.cfg.Records.SetResource(changed); err == nil {
 			m.usable.set(next.ID, true)
 			return changed, nil
 		}
@@ -258,7 +258,7 @@ func (m *Machine) change(ctx context.Context, before localstore.Made, g goal) (l
 }
 
 // rollBack reverts a failed change, and returns the original error.
-func (m *Machine) rollBack(ctx context.Context, before, next localstore.Made, why error) error {
+func (m *Machine) rollBack(ctx context.Context, before, next localstore.Resource, why error) error {
 	if errors.As(why, new(untouched)) || errors.As(why, new(halfChanged)) {
 		return why
 	}
@@ -271,13 +271,13 @@ func (m *Machine) rollBack(ctx context.Context, before, next localstore.Made, wh
 }
 
 // start activates an entity that was created before this process started.
-func (m *Machine) start(ctx context.Context, n localstore.Made) error {
+func (m *Machine) start(ctx context.Context, n localstore.Resource) error {
 	defer m.lockQueue(n)()
 	err := driverOf(n.Kind).start(ctx, m, n)
 	m.usable.set(n.ID, err == nil)
 	if err == nil && n.Mark != "" && !n.Used {
 		n.Used = true
-		return m.cfg.Records.SetMade(n)
+		return m.cfg.Records.SetResource(n)
 	}
 	return err
 }

@@ -16,21 +16,21 @@ import (
 )
 
 // memory is Notes without a file.
-type memory map[string]localstore.Made
+type memory map[string]localstore.Resource
 
-func (m memory) Made() []localstore.Made {
-	var all []localstore.Made
+func (m memory) Resources() []localstore.Resource {
+	var all []localstore.Resource
 	for _, n := range m {
 		all = append(all, n)
 	}
 	return all
 }
-func (m memory) MadeOf(id string) (localstore.Made, bool) { n, ok := m[id]; return n, ok }
-func (m memory) MadeNamed(kind, name string) []localstore.Made {
-	return slices.DeleteFunc(m.Made(), func(n localstore.Made) bool { return n.Kind != kind || n.Name != name })
+func (m memory) ResourceOf(id string) (localstore.Resource, bool) { n, ok := m[id]; return n, ok }
+func (m memory) ResourcesNamed(kind, name string) []localstore.Resource {
+	return slices.DeleteFunc(m.Resources(), func(n localstore.Resource) bool { return n.Kind != kind || n.Name != name })
 }
-func (m memory) SetMade(n localstore.Made) error { m[n.ID] = n; return nil }
-func (m memory) ClearMade(id string) error       { delete(m, id); return nil }
+func (m memory) SetResource(n localstore.Resource) error { m[n.ID] = n; return nil }
+func (m memory) ClearResource(id string) error           { delete(m, id); return nil }
 
 // onDisk returns a Machine with real directories below dir. It stops with an error at the point that *cut names.
 func onDisk(t *testing.T) (m *Machine, records memory, dir string, cut *string) {

@@ -14,20 +14,20 @@ import (
 type networkDriver struct{}
 
 // networkFrom returns the network of a record.
-func networkFrom(n localstore.Made) network.Network {
+func networkFrom(n localstore.Resource) network.Network {
 	return network.Network{ID: n.ID, Project: n.Project, Name: n.Name, Type: n.Type, Config: n.Config}
 }
 
 func (networkDriver) queue(_, name string) string { return state.EntityNetwork + " " + name }
 
-func (networkDriver) holds(n localstore.Made, leaving bool) []string {
+func (networkDriver) holds(n localstore.Resource, leaving bool) []string {
 	if leaving {
 		return []string{freeLinks}
 	}
 	return interfaces(networkFrom(n).CreatedLinks())
 }
 
-func (networkDriver) needs(n localstore.Made, changes bool) []string {
+func (networkDriver) needs(n localstore.Resource, changes bool) []string {
 	needed := interfaces(networkFrom(n).RequiredLinks())
 	if changes {
 		needed = append(needed, freeLinks)
@@ -35,22 +35,22 @@ func (networkDriver) needs(n localstore.Made, changes bool) []string {
 	return needed
 }
 
-func (networkDriver) check(ctx context.Context, m *Machine, n localstore.Made) error {
+func (networkDriver) check(ctx context.Context, m *Machine, n localstore.Resource) error {
 	return m.cfg.Network.Check(ctx, networkFrom(n))
 }
 
-func (networkDriver) create(ctx context.Context, m *Machine, n localstore.Made) (map[string]string, error) {
+func (networkDriver) create(ctx context.Context, m *Machine, n localstore.Resource) (map[string]string, error) {
 	return nil, m.cfg.Network.Create(ctx, networkFrom(n))
 }
 
-func (networkDriver) start(ctx context.Context, m *Machine, n localstore.Made) error {
+func (networkDriver) start(ctx context.Context, m *Machine, n localstore.Resource) error {
 	return m.cfg.Network.Start(ctx, networkFrom(n))
 }
 
 // startsFirst is false since a change may be what makes a network usable, such as another parent interface.
 func (networkDriver) startsFirst() bool { return false }
 
-func (networkDriver) update(ctx context.Context, m *Machine, before, next localstore.Made) (map[string]string, error) {
+func (networkDriver) update(ctx context.Context, m *Machine, before, next localstore.Resource) (map[string]string, error) {
 	err := m.cfg.Network.Update(ctx, networkFrom(before), networkFrom(next))
 	switch {
 	case err == nil:
@@ -61,12 +61,12 @@ func (networkDriver) update(ctx context.Context, m *Machine, before, next locals
 	return nil, untouched{err}
 }
 
-func (networkDriver) remove(ctx context.Context, m *Machine, n localstore.Made) error {
+func (networkDriver) remove(ctx context.Context, m *Machine, n localstore.Resource) error {
 	return m.cfg.Network.Delete(ctx, networkFrom(n))
 }
 
 // takeOver finds nothing: no disk has a network.
-func (networkDriver) takeOver(_ context.Context, _ *Machine, n localstore.Made) (localstore.Made, bool, error) {
+func (networkDriver) takeOver(_ context.Context, _ *Machine, n localstore.Resource) (localstore.Resource, bool, error) {
 	n.Mark = ""
 	return n, false, nil
 }

@@ -30,7 +30,7 @@ func (s *Service) CreateNetwork(ctx context.Context, project string, post api.Ne
 	if err != nil {
 		return err
 	}
-	owner := view.Owner(project, state.FeatureNetworks)
+	owner := view.Owner(project, state.ProjectFeatureNetworks)
 	if owner != api.DefaultProject {
 		return api.Errorf(api.BadRequest, "Network type %q doesn't support being in a project other than %q", post.Type, api.DefaultProject).
 			WithHint("create it in project %q, or set features.networks=false on the project", api.DefaultProject)

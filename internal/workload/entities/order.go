@@ -4,7 +4,7 @@ import "incusd/internal/localstore"
 
 // inOrder sorts the list so that each entity follows those that hold what it needs, such as a network after the one
 // that creates its parent interface. The sort is stable. of returns the record of an element.
-func inOrder[T any](list []T, of func(T) localstore.Made) []T {
+func inOrder[T any](list []T, of func(T) localstore.Resource) []T {
 	holder := map[string]int{} // by what it holds
 	for i, one := range list {
 		n := of(one)

@@ -27,9 +27,9 @@ const (
 
 // An entityState is the input of the plan for one entity on this host.
 type entityState struct {
-	row    *state.Entity      // nil if the cluster wants no such entity on this member
-	part   state.EntityMember // this member's part of the row
-	record localstore.Made    // what this member has of it; zero if nothing
+	row    *state.Entity       // nil if the cluster wants no such entity on this member
+	part   state.EntityMember  // this member's part of the row
+	record localstore.Resource // what this member has of it; zero if nothing
 	// left is true if it was created for a database that this server has abandoned.
 	left bool
 	// usable is true if it was created or started by this process.
@@ -41,10 +41,10 @@ type entityState struct {
 // A step is one planned action.
 type step struct {
 	do     verb
-	row    *state.Entity      // nil for doClear
-	part   state.EntityMember // this member's part of the row, before the step
-	record localstore.Made    // what this member has of it; zero if nothing
-	goal   goal               // what is to be there; zero for doClear
+	row    *state.Entity       // nil for doClear
+	part   state.EntityMember  // this member's part of the row, before the step
+	record localstore.Resource // what this member has of it; zero if nothing
+	goal   goal                // what is to be there; zero for doClear
 	// aside is true if an earlier step has given the volume a temporary name, so that record is out of date.
 	aside bool
 }
@@ -60,7 +60,7 @@ func plan(states []entityState, self string) []step {
 		if t.left {
 			if t.row != nil && isAdoptable(t.record) {
 				clears = append(clears, step{do: doAdopt, record: t.record, goal: goalOf(t.row, t.part, self)})
-			} else if t.record.Fate != localstore.FateKeep {
+			} else if t.record.Retention != localstore.RetentionKeep {
 				clears = append(clears, step{do: doClear, record: t.record})
 			}
 			continue

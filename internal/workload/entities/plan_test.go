@@ -55,8 +55,8 @@ func (w *tables) report(id string, revision uint64, status string) {
 	w.must(state.KindEntityReport, state.EntityReport{ID: id, MemberID: "id1", Revision: revision, Status: status})
 }
 
-func record(id, owner string, revision uint64, done bool) localstore.Made {
-	return localstore.Made{ID: id, Owner: owner, Kind: state.EntityPool, Name: id, Type: "dir", Revision: revision, Done: done}
+func record(id, owner string, revision uint64, done bool) localstore.Resource {
+	return localstore.Resource{ID: id, Owner: owner, Kind: state.EntityPool, Name: id, Type: "dir", Revision: revision, Done: done}
 }
 
 func steps(list []step) string {
@@ -73,7 +73,7 @@ func steps(list []step) string {
 }
 
 // planFor returns the plan for all entities that the member has recorded or is to have.
-func planFor(view *raftstore.View, owners []string, records []localstore.Made, usable map[string]bool) []step {
+func planFor(view *raftstore.View, owners []string, records []localstore.Resource, usable map[string]bool) []step {
 	recorded := memory{}
 	for _, n := range records {
 		recorded[n.ID] = n
@@ -91,35 +91,35 @@ func TestPlanFollowsRowsAndNotes(t *testing.T) {
 	for _, test := range []struct {
 		name    string
 		rows    func(w *tables)
-		records []localstore.Made
+		records []localstore.Resource
 		started bool
 		want    string
 	}{
 		{"nothing to do", func(*tables) {}, nil, false, ""},
 		{"new", func(w *tables) { w.pool("a") }, nil, false, "make a"},
-		{"cut off while it was made", func(w *tables) { w.pool("a") }, []localstore.Made{record("a", "id1", 1, false)}, false, "make a"},
-		{"made, and the report was lost", func(w *tables) { w.pool("a") }, []localstore.Made{record("a", "id1", 1, true)}, false, "report a"},
-		{"made, after a start", func(w *tables) { w.pool("a"); w.report("a", 1, api.EntityCreated) }, []localstore.Made{record("a", "id1", 1, true)}, false, "start a"},
-		{"made and started", func(w *tables) { w.pool("a"); w.report("a", 1, api.EntityCreated) }, []localstore.Made{record("a", "id1", 1, true)}, true, ""},
-		{"unavailable", func(w *tables) { w.pool("a"); w.report("a", 1, api.EntityUnavailable) }, []localstore.Made{record("a", "id1", 1, true)}, true, "start a"},
+		{"cut off while it was made", func(w *tables) { w.pool("a") }, []localstore.Resource{record("a", "id1", 1, false)}, false, "make a"},
+		{"made, and the report was lost", func(w *tables) { w.pool("a") }, []localstore.Resource{record("a", "id1", 1, true)}, false, "report a"},
+		{"made, after a start", func(w *tables) { w.pool("a"); w.report("a", 1, api.EntityCreated) }, []localstore.Resource{record("a", "id1", 1, true)}, false, "start a"},
+		{"made and started", func(w *tables) { w.pool("a"); w.report("a", 1, api.EntityCreated) }, []localstore.Resource{record("a", "id1", 1, true)}, true, ""},
+		{"unavailable", func(w *tables) { w.pool("a"); w.report("a", 1, api.EntityUnavailable) }, []localstore.Resource{record("a", "id1", 1, true)}, true, "start a"},
 		{"failed", func(w *tables) { w.pool("a"); w.report("a", 1, api.EntityErrored) }, nil, false, ""},
-		{"could not be changed, after a start", func(w *tables) { w.pool("a"); w.report("a", 1, api.EntityErrored) }, []localstore.Made{record("a", "id1", 1, true)}, false, "start a"},
+		{"could not be changed, after a start", func(w *tables) { w.pool("a"); w.report("a", 1, api.EntityErrored) }, []localstore.Resource{record("a", "id1", 1, true)}, false, "start a"},
 		{"changed", func(w *tables) {
 			w.pool("a")
 			w.report("a", 1, api.EntityCreated)
 			e, _ := w.s.View().Entity("a")
 			w.must(state.KindEntityUpdate, state.EntityUpdate{ID: "a", Expect: e.Hash(), Config: map[string]string{"user.x": "y"}})
-		}, []localstore.Made{record("a", "id1", 1, true)}, true, "change a"},
-		{"deleted", func(w *tables) { w.pool("a"); w.must(state.KindEntityDelete, state.EntityDelete{ID: "a"}) }, []localstore.Made{record("a", "id1", 1, true)}, true, "remove a"},
+		}, []localstore.Resource{record("a", "id1", 1, true)}, true, "change a"},
+		{"deleted", func(w *tables) { w.pool("a"); w.must(state.KindEntityDelete, state.EntityDelete{ID: "a"}) }, []localstore.Resource{record("a", "id1", 1, true)}, true, "remove a"},
 		{"deleted before it was made", func(w *tables) { w.pool("a"); w.must(state.KindEntityDelete, state.EntityDelete{ID: "a"}) }, nil, false, "remove a"},
 		{"could not be removed", func(w *tables) {
 			w.pool("a")
 			w.must(state.KindEntityDelete, state.EntityDelete{ID: "a"})
 			w.report("a", 2, api.EntityErrored)
-		}, []localstore.Made{record("a", "id1", 1, true)}, true, ""},
-		{"a row that is not there removes nothing", func(*tables) {}, []localstore.Made{record("a", "id1", 1, true)}, true, ""},
-		{"of a replica that was given up", func(w *tables) { w.pool("a") }, []localstore.Made{record("old", "id0", 1, true)}, false, "clear old, make a"},
-		{"of a join under way", func(*tables) {}, []localstore.Made{record("new", "joining", 1, true)}, false, ""},
+		}, []localstore.Resource{record("a", "id1", 1, true)}, true, ""},
+		{"a row that is not there removes nothing", func(*tables) {}, []localstore.Resource{record("a", "id1", 1, true)}, true, ""},
+		{"of a replica that was given up", func(w *tables) { w.pool("a") }, []localstore.Resource{record("old", "id0", 1, true)}, false, "clear old, make a"},
+		{"of a join under way", func(*tables) {}, []localstore.Resource{record("new", "joining", 1, true)}, false, ""},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
@@ -147,7 +147,7 @@ func TestVolumesAreMadeAfterAndRemovedBeforeTheirPool(t *testing.T) {
 	}
 	pool, volume := record("p", "old", 1, true), record("v", "old", 1, true)
 	volume.Kind = state.EntityVolume
-	if got := steps(planFor(newTables(t).view(), []string{"id1"}, []localstore.Made{pool, volume}, nil)); got != "clear v, clear p" {
+	if got := steps(planFor(newTables(t).view(), []string{"id1"}, []localstore.Resource{pool, volume}, nil)); got != "clear v, clear p" {
 		t.Error(got)
 	}
 }

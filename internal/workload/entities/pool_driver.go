@@ -15,27 +15,27 @@ import (
 type poolDriver struct{}
 
 // poolFrom returns the pool of a record.
-func poolFrom(n localstore.Made) storage.Pool {
+func poolFrom(n localstore.Resource) storage.Pool {
 	return storage.Pool{ID: n.ID, Owner: cmp.Or(n.Mark, n.Owner), Name: n.Name, Driver: n.Type, Config: n.Config}
 }
 
 func (poolDriver) queue(_, name string) string { return state.EntityPool + " " + name }
 
-func (poolDriver) holds(_ localstore.Made, leaving bool) []string {
+func (poolDriver) holds(_ localstore.Resource, leaving bool) []string {
 	if leaving {
 		return []string{freeDisks}
 	}
 	return nil
 }
 
-func (poolDriver) needs(n localstore.Made, changes bool) []string {
+func (poolDriver) needs(n localstore.Resource, changes bool) []string {
 	if changes && n.Config["source"] != "" {
 		return []string{freeDisks}
 	}
 	return nil
 }
 
-func (poolDriver) check(ctx context.Context, m *Machine, n localstore.Made) error {
+func (poolDriver) check(ctx context.Context, m *Machine, n localstore.Resource) error {
 	if err := m.cfg.Storage.CheckDriver(ctx, n.Type); err != nil {
 		return err
 	}
@@ -48,17 +48,17 @@ func (poolDriver) check(ctx context.Context, m *Machine, n localstore.Made) erro
 	return m.cfg.Storage.CheckPool(ctx, poolFrom(n))
 }
 
-func (poolDriver) create(ctx context.Context, m *Machine, n localstore.Made) (map[string]string, error) {
+func (poolDriver) create(ctx context.Context, m *Machine, n localstore.Resource) (map[string]string, error) {
 	return m.cfg.Storage.CreatePool(ctx, poolFrom(n))
 }
 
-func (poolDriver) start(ctx context.Context, m *Machine, n localstore.Made) error {
+func (poolDriver) start(ctx context.Context, m *Machine, n localstore.Resource) error {
 	return m.cfg.Storage.MountPool(ctx, poolFrom(n))
 }
 
 func (poolDriver) startsFirst() bool { return true }
 
-func (poolDriver) update(ctx context.Context, m *Machine, before, next localstore.Made) (map[string]string, error) {
+func (poolDriver) update(ctx context.Context, m *Machine, before, next localstore.Resource) (map[string]string, error) {
 	chosen, err := m.cfg.Storage.UpdatePool(ctx, poolFrom(before), poolFrom(next))
 	if errors.Is(err, api.Unavailable) { // the disk was not there
 		return nil, untouched{err}
@@ -66,11 +66,11 @@ func (poolDriver) update(ctx context.Context, m *Machine, before, next localstor
 	return chosen, err
 }
 
-func (poolDriver) remove(ctx context.Context, m *Machine, n localstore.Made) error {
+func (poolDriver) remove(ctx context.Context, m *Machine, n localstore.Resource) error {
 	return m.cfg.Storage.DeletePool(ctx, poolFrom(n))
 }
 
-func (poolDriver) takeOver(ctx context.Context, m *Machine, n localstore.Made) (localstore.Made, bool, error) {
+func (poolDriver) takeOver(ctx context.Context, m *Machine, n localstore.Resource) (localstore.Resource, bool, error) {
 	config, found, err := m.cfg.Storage.FindPool(ctx, poolFrom(n))
 	if err != nil {
 		return n, false, err
@@ -83,7 +83,7 @@ func (poolDriver) takeOver(ctx context.Context, m *Machine, n localstore.Made) (
 }
 
 // newInPlace returns the record of a pool that is created because the one of a former member was not found.
-func newInPlace(m *Machine, n localstore.Made) localstore.Made {
+func newInPlace(m *Machine, n localstore.Resource) localstore.Resource {
 	n.Config = m.cfg.Storage.ReplacementConfig(poolFrom(n))
 	n.Mark = ""
 	return n

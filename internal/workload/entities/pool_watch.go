@@ -91,7 +91,7 @@ func markFailed(report *state.EntityReport, view *raftstore.View, failure error)
 
 // staysFailed reports whether the row of a pool must not change after an attempt to mount it, which ended with mountErr. A failed
 // pool can often still be mounted. After a restart only the row knows of the failure, so a probe must pass first.
-func (a *Applier) staysFailed(ctx context.Context, s step, record localstore.Made, mountErr error) bool {
+func (a *Applier) staysFailed(ctx context.Context, s step, record localstore.Resource, mountErr error) bool {
 	switch {
 	case a.machine.health.failure(record.ID) != nil:
 		return true

@@ -146,7 +146,7 @@ func (s *Service) PoolResources(ctx context.Context, name string) (*api.Resource
 }
 
 // localRecord returns this member's record of an entity. If the entity is missing, it fails with the reason.
-func (s *Service) localRecord(row *state.Entity) (localstore.Made, error) {
+func (s *Service) localRecord(row *state.Entity) (localstore.Resource, error) {
 	if record, ok := s.machine.record(row.ID); ok && record.Done && isInPlace(record, row) {
 		return record, nil
 	}
@@ -154,7 +154,7 @@ func (s *Service) localRecord(row *state.Entity) (localstore.Made, error) {
 	if reason == "" {
 		reason = "it has not been created yet"
 	}
-	return localstore.Made{}, api.Errorf(api.Unavailable, "The %s %q is not available on this member: %s", kindText(row.Kind), row.Name, reason)
+	return localstore.Resource{}, api.Errorf(api.Unavailable, "The %s %q is not available on this member: %s", kindText(row.Kind), row.Name, reason)
 }
 
 // HasVolume reports whether a member has a custom volume with a file system, in the default project.

@@ -25,7 +25,7 @@ func (s *Service) CreateProfile(ctx context.Context, project string, post api.Pr
 		return err
 	}
 	err = s.env.Propose(ctx, state.KindProfileCreate, state.ProfileCreate{
-		Profile: profileRow(view.Owner(project, state.FeatureProfiles), post.Name, post.ProfilePut),
+		Profile: profileRow(view.Owner(project, state.ProjectFeatureProfiles), post.Name, post.ProfilePut),
 	}, by)
 	return err
 }
@@ -52,7 +52,7 @@ func (s *Service) UpdateProfile(ctx context.Context, project, name string, chang
 		if err != nil {
 			return err
 		}
-		row, ok := view.Profile(view.Owner(project, state.FeatureProfiles), name)
+		row, ok := view.Profile(view.Owner(project, state.ProjectFeatureProfiles), name)
 		if !ok {
 			return api.Errorf(api.NotFound, "Failed to retrieve profile %q: Profile not found", name)
 		}
@@ -80,7 +80,7 @@ func checkUsersCredentials(view *raftstore.View, p *state.Profile, config map[st
 		return nil
 	}
 	for _, i := range view.Instances("") {
-		if !slices.Contains(i.Profiles, p.Name) || view.Owner(i.Project, state.FeatureProfiles) != p.Project {
+		if !slices.Contains(i.Profiles, p.Name) || view.Owner(i.Project, state.ProjectFeatureProfiles) != p.Project {
 			continue
 		}
 		without := *i
@@ -96,7 +96,7 @@ func checkUsersCredentials(view *raftstore.View, p *state.Profile, config map[st
 
 // RenameProfile gives a profile another name.
 func (s *Service) RenameProfile(ctx context.Context, project, name, newName string, by *api.EventRequestor) error {
-	owner, err := s.owner(ctx, project, state.FeatureProfiles)
+	owner, err := s.owner(ctx, project, state.ProjectFeatureProfiles)
 	if err != nil {
 		return err
 	}
@@ -106,7 +106,7 @@ func (s *Service) RenameProfile(ctx context.Context, project, name, newName stri
 
 // DeleteProfile removes a profile.
 func (s *Service) DeleteProfile(ctx context.Context, project, name string, by *api.EventRequestor) error {
-	owner, err := s.owner(ctx, project, state.FeatureProfiles)
+	owner, err := s.owner(ctx, project, state.ProjectFeatureProfiles)
 	if err != nil {
 		return err
 	}

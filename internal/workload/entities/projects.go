@@ -14,7 +14,7 @@ import (
 )
 
 // defaultFeatures are the features that a new project has, unless its configuration says otherwise.
-var defaultFeatures = []string{"features.images", state.FeatureProfiles, "features.storage.buckets", state.FeatureVolumes}
+var defaultFeatures = []string{"features.images", state.ProjectFeatureProfiles, "features.storage.buckets", state.ProjectFeatureVolumes}
 
 // CreateProject creates a project.
 func (s *Service) CreateProject(ctx context.Context, post api.ProjectsPost, by *api.EventRequestor) error {
@@ -115,9 +115,9 @@ func projectConfig(view *raftstore.View, before, after map[string]string) (map[s
 		return nil, err
 	}
 	out := set(after)
-	own, _ := api.ParseBool(out[state.FeatureNetworks])
-	if had, _ := api.ParseBool(before[state.FeatureNetworks]); own && !had {
-		return nil, api.Errorf(api.ConfigInvalid, "Invalid project configuration key %q value: per-project networks require OVN, which is not supported", state.FeatureNetworks).
+	own, _ := api.ParseBool(out[state.ProjectFeatureNetworks])
+	if had, _ := api.ParseBool(before[state.ProjectFeatureNetworks]); own && !had {
+		return nil, api.Errorf(api.ConfigInvalid, "Invalid project configuration key %q value: per-project networks require OVN, which is not supported", state.ProjectFeatureNetworks).
 			WithHint("remove the key; the project then uses the networks of project %q, which %s can restrict", api.DefaultProject, "restricted.networks.access")
 	}
 	if !view.Has(state.FeatureBooleanSpelling) {
@@ -166,7 +166,7 @@ func limitOf(value string) int64 {
 // mayBorrow checks a project whose volumes are created in the default project: it rejects a pool that the project may
 // not use. For a project with volumes of its own, the command checks that.
 func mayBorrow(view *raftstore.View, project, pool string) error {
-	if view.Owner(project, state.FeatureVolumes) == project || view.ShowsPool(project, pool) {
+	if view.Owner(project, state.ProjectFeatureVolumes) == project || view.ShowsPool(project, pool) {
 		return nil
 	}
 	return api.Errorf(api.ProjectRestricted, "Storage pool %q is not accessible from this project", pool)

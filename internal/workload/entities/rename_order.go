@@ -19,7 +19,7 @@ type renameOrder struct {
 // A place is where something is on the disk of a pool.
 type place struct{ kind, pool, project, name string }
 
-func placeOf(n localstore.Made) place { return place{n.Kind, n.Pool, n.Project, n.Name} }
+func placeOf(n localstore.Resource) place { return place{n.Kind, n.Pool, n.Project, n.Name} }
 
 func (g goal) place() place { return placeOf(g.record()) }
 

@@ -18,7 +18,7 @@ import (
 func volumeStep(id, from, to string) step {
 	s := step{do: doChange, row: &state.Entity{ID: id, Kind: state.EntityVolume, Name: to}, goal: goal{ID: id, Kind: state.EntityVolume, Pool: "p", Project: "default", Name: to}}
 	if s.record = s.goal.record(); from == "" {
-		s.do, s.record = doCreate, localstore.Made{}
+		s.do, s.record = doCreate, localstore.Resource{}
 	}
 	s.record.Name = from
 	return s

@@ -62,7 +62,7 @@ func NetworkRows(view *raftstore.View, project string, all bool) []*state.Entity
 	if all {
 		return shown(view, view.Entities(state.EntityNetwork))
 	}
-	rows := shown(view, view.EntitiesIn(state.EntityNetwork, view.Owner(project, state.FeatureNetworks)))
+	rows := shown(view, view.EntitiesIn(state.EntityNetwork, view.Owner(project, state.ProjectFeatureNetworks)))
 	return slices.DeleteFunc(rows, func(e *state.Entity) bool { return !view.ShowsNetwork(project, e.Name, true) })
 }
 
@@ -107,7 +107,7 @@ func VolumeRows(view *raftstore.View, pool, project string, all bool, target str
 	if all {
 		rows = view.Entities(state.EntityVolume)
 	} else {
-		rows = view.EntitiesIn(state.EntityVolume, view.Owner(project, state.FeatureVolumes))
+		rows = view.EntitiesIn(state.EntityVolume, view.Owner(project, state.ProjectFeatureVolumes))
 	}
 	return slices.DeleteFunc(shown(view, rows), func(e *state.Entity) bool {
 		return e.Pool != pool || member != nil && e.Home() != member.ID
@@ -133,12 +133,12 @@ func ProfileRows(view *raftstore.View, project string, all bool) []*state.Profil
 	if all {
 		return view.Profiles()
 	}
-	return view.ProfilesIn(view.Owner(project, state.FeatureProfiles))
+	return view.ProfilesIn(view.Owner(project, state.ProjectFeatureProfiles))
 }
 
 // Profile returns one profile.
 func Profile(view *raftstore.View, project, name string) (*api.Profile, error) {
-	p, ok := view.Profile(view.Owner(project, state.FeatureProfiles), name)
+	p, ok := view.Profile(view.Owner(project, state.ProjectFeatureProfiles), name)
 	if !ok {
 		return nil, api.Errorf(api.NotFound, "Fetch profile: Profile not found")
 	}
@@ -190,7 +190,7 @@ func poolRow(view *raftstore.View, name string) (*state.Entity, error) {
 
 // networkRow returns the row of a network that a project sees.
 func networkRow(view *raftstore.View, project, name string) (*state.Entity, error) {
-	row, ok := view.Network(view.Owner(project, state.FeatureNetworks), name)
+	row, ok := view.Network(view.Owner(project, state.ProjectFeatureNetworks), name)
 	if !ok || !view.ShowsNetwork(project, name, true) {
 		return nil, api.Errorf(api.NotFound, "Network not found")
 	}

@@ -80,7 +80,7 @@ func TestTablesThatLagAfterACrashUndoNothing(t *testing.T) {
 			leader.report("changed", 2, api.EntityCreated)
 			leader.must(state.KindEntityDelete, state.EntityDelete{ID: "deleted"})
 			leader.must(state.KindEntityReport, state.EntityReport{ID: "deleted", MemberID: "id1", Revision: 2, Status: api.EntityPending, Gone: true})
-			records := memory{"changed": localstore.Made{ID: "changed", Owner: "id1", Kind: state.EntityNetwork, Project: "default", Name: "changed", Type: "bridge",
+			records := memory{"changed": localstore.Resource{ID: "changed", Owner: "id1", Kind: state.EntityNetwork, Project: "default", Name: "changed", Type: "bridge",
 				Config: map[string]string{"ipv4.address": "10.0.3.1/24"}, Revision: 2, Done: true}}
 
 			up := map[string]string{}
@@ -112,7 +112,7 @@ func TestNetworksStartWithoutAQuorum(t *testing.T) {
 	leader.bridge("old", "10.0.1.1/24")
 	leader.report("old", 1, api.EntityCreated)
 	leader.bridge("new", "10.0.2.1/24")
-	records := memory{"old": localstore.Made{ID: "old", Owner: "id1", Kind: state.EntityNetwork, Project: "default", Name: "old", Type: "bridge",
+	records := memory{"old": localstore.Resource{ID: "old", Owner: "id1", Kind: state.EntityNetwork, Project: "default", Name: "old", Type: "bridge",
 		Config: map[string]string{"ipv4.address": "10.0.1.1/24"}, Revision: 1, Done: true}}
 	up := map[string]string{}
 	store := &silent{accepting{lagging{leader: leader, stale: leader.view()}}}
@@ -127,7 +127,7 @@ func TestNetworkThatWasMadeButNotReportedIsStarted(t *testing.T) {
 	t.Parallel()
 	leader := newTables(t)
 	leader.bridge("br0", "10.0.1.1/24")
-	records := memory{"br0": localstore.Made{ID: "br0", Owner: "id1", Kind: state.EntityNetwork, Project: "default", Name: "br0", Type: "bridge",
+	records := memory{"br0": localstore.Resource{ID: "br0", Owner: "id1", Kind: state.EntityNetwork, Project: "default", Name: "br0", Type: "bridge",
 		Config: map[string]string{"ipv4.address": "10.0.1.1/24"}, Revision: 1, Done: true}}
 	up := map[string]string{}
 	store := &accepting{lagging{leader: leader, stale: leader.view()}}

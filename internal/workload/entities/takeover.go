@@ -15,7 +15,7 @@ import (
 
 // takeOver looks for an entity on the disks of a former member and, if it is there, activates and records it. Otherwise
 // found is false, and next is the record of its replacement.
-func (m *Machine) takeOver(ctx context.Context, n localstore.Made) (next localstore.Made, found bool, err error) {
+func (m *Machine) takeOver(ctx context.Context, n localstore.Resource) (next localstore.Resource, found bool, err error) {
 	if n.Mark == "" {
 		return n, false, nil
 	}
@@ -24,12 +24,12 @@ func (m *Machine) takeOver(ctx context.Context, n localstore.Made) (next localst
 		return n, found, err
 	}
 	n.Done = true
-	return n, true, m.cfg.Records.SetMade(n)
+	return n, true, m.cfg.Records.SetResource(n)
 }
 
 // remount looks for a pool that is unavailable under the other markers that its disk may have, and activates it. This
 // recovers a predecessor's disk that was mounted only after an empty pool had been created on its mount point.
-func (m *Machine) remount(ctx context.Context, n localstore.Made, row *state.Entity, former []api.FormerPool) bool {
+func (m *Machine) remount(ctx context.Context, n localstore.Resource, row *state.Entity, former []api.FormerPool) bool {
 	defer m.lockQueue(n)()
 	current := poolFrom(n).Owner
 	if owner := m.unrecordedOwner(ctx, poolFrom(n), row); owner != "" {
@@ -41,7 +41,7 @@ func (m *Machine) remount(ctx context.Context, n localstore.Made, row *state.Ent
 			continue
 		}
 		if _, found, _ := m.cfg.Storage.FindPool(ctx, poolFrom(n)); found { // the next start retries after an error
-			return m.cfg.Records.SetMade(n) == nil
+			return m.cfg.Records.SetResource(n) == nil
 		}
 	}
 	return false

@@ -73,10 +73,10 @@ func TestDiskOfAFormerMemberIsUsedAgainWithItsVolumes(t *testing.T) {
 	must(t, m.start(t.Context(), found))
 	found, _ = m.record(found.ID)
 	must(t, m.disown(t.Context(), found))
-	if kept, _ := m.record(found.ID); !isThere() || kept.Fate != localstore.FateKeep {
+	if kept, _ := m.record(found.ID); !isThere() || kept.Retention != localstore.RetentionKeep {
 		t.Fatalf("it is there: %v; %+v", isThere(), kept)
 	}
-	_, err = m.setFate(found, localstore.FateDiscard)
+	_, err = m.setFate(found, localstore.RetentionDiscard)
 	must(t, err)
 	must(t, m.disown(t.Context(), found))
 	if left, _ := os.ReadDir(disk); len(left) != 0 {
@@ -132,7 +132,7 @@ func TestPoolWhoseDiskIsLostIsMadeAnewWithoutWipingAnother(t *testing.T) {
 func TestNetworkOfAFormerMemberIsMadeLikeAnyOther(t *testing.T) {
 	t.Parallel()
 	m, _ := anotherServer(t)
-	n := localstore.Made{ID: "n", Kind: state.EntityNetwork, Name: "br0", Mark: "me"}
+	n := localstore.Resource{ID: "n", Kind: state.EntityNetwork, Name: "br0", Mark: "me"}
 	if _, ok, err := m.takeOver(t.Context(), n); ok || err != nil {
 		t.Errorf("%v, %v", ok, err)
 	}

@@ -21,7 +21,7 @@ func (s *Service) LocalVolume(row *state.Entity) (storage.Pool, storage.Volume, 
 }
 
 // lockVolume locks an entity that is a volume against its other users.
-func (m *Machine) lockVolume(ctx context.Context, n localstore.Made, mode lock.Mode, purpose string) (unlock func(), err error) {
+func (m *Machine) lockVolume(ctx context.Context, n localstore.Resource, mode lock.Mode, purpose string) (unlock func(), err error) {
 	if n.Kind != state.EntityVolume {
 		return func() {}, nil
 	}

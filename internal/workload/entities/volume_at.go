@@ -28,7 +28,7 @@ func (at VolumeAt) rows(view *raftstore.View) (on, row *state.Entity, err error)
 	if err != nil {
 		return nil, nil, err
 	}
-	all := view.Volumes(at.Pool, view.Owner(at.Project, state.FeatureVolumes), at.Name)
+	all := view.Volumes(at.Pool, view.Owner(at.Project, state.ProjectFeatureVolumes), at.Name)
 	found := withoutDeleted(all)
 	if member != nil {
 		found = volumesOn(all, member)

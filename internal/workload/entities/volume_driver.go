@@ -13,19 +13,19 @@ import (
 // volumeDriver is the driver of custom storage volumes.
 type volumeDriver struct{}
 
-func volumeFrom(n localstore.Made) storage.Volume {
+func volumeFrom(n localstore.Resource) storage.Volume {
 	return storage.Volume{ID: n.ID, Project: n.Project, Name: n.Name, ContentType: n.Type, Config: n.Config}
 }
 
 // poolOf returns the pool that a volume is on.
-func (m *Machine) poolOf(volume localstore.Made) (storage.Pool, error) {
+func (m *Machine) poolOf(volume localstore.Resource) (storage.Pool, error) {
 	return m.Pool(volume.Owner, volume.Pool)
 }
 
 // Pool returns a pool as this host has it; owner is the ID of the database that it was created for. Pool fails with
 // api.Unavailable if the pool is not there.
 func (m *Machine) Pool(owner, name string) (storage.Pool, error) {
-	for _, n := range m.cfg.Records.MadeNamed(state.EntityPool, name) {
+	for _, n := range m.cfg.Records.ResourcesNamed(state.EntityPool, name) {
 		if n.Owner == owner && n.Done {
 			return poolFrom(n), nil
 		}
@@ -36,7 +36,7 @@ func (m *Machine) Pool(owner, name string) (storage.Pool, error) {
 // Pools lists the pools that this host has, or should have, for a database; owner is the database's ID.
 func (m *Machine) Pools(owner string) []storage.Pool {
 	var all []storage.Pool
-	for _, n := range m.cfg.Records.Made() {
+	for _, n := range m.cfg.Records.Resources() {
 		if n.Kind == state.EntityPool && n.Owner == owner && n.Done {
 			all = append(all, poolFrom(n))
 		}
@@ -47,11 +47,11 @@ func (m *Machine) Pools(owner string) []storage.Pool {
 // queue is that of the pool: a volume is created after its pool, and removed before it.
 func (volumeDriver) queue(pool, _ string) string { return poolDriver{}.queue("", pool) }
 
-func (volumeDriver) holds(localstore.Made, bool) []string { return nil }
+func (volumeDriver) holds(localstore.Resource, bool) []string { return nil }
 
-func (volumeDriver) needs(localstore.Made, bool) []string { return nil }
+func (volumeDriver) needs(localstore.Resource, bool) []string { return nil }
 
-func (volumeDriver) check(ctx context.Context, m *Machine, n localstore.Made) error {
+func (volumeDriver) check(ctx context.Context, m *Machine, n localstore.Resource) error {
 	pool, err := m.poolOf(n)
 	if err != nil {
 		return err
@@ -59,7 +59,7 @@ func (volumeDriver) check(ctx context.Context, m *Machine, n localstore.Made) er
 	return m.cfg.Storage.CheckVolume(ctx, pool, volumeFrom(n))
 }
 
-func (volumeDriver) create(ctx context.Context, m *Machine, n localstore.Made) (map[string]string, error) {
+func (volumeDriver) create(ctx context.Context, m *Machine, n localstore.Resource) (map[string]string, error) {
 	pool, err := m.poolOf(n)
 	if err != nil {
 		return nil, err
@@ -68,11 +68,11 @@ func (volumeDriver) create(ctx context.Context, m *Machine, n localstore.Made) (
 }
 
 // start has nothing to do: a volume is usable when its pool is.
-func (volumeDriver) start(context.Context, *Machine, localstore.Made) error { return nil }
+func (volumeDriver) start(context.Context, *Machine, localstore.Resource) error { return nil }
 
 func (volumeDriver) startsFirst() bool { return true }
 
-func (volumeDriver) update(ctx context.Context, m *Machine, before, next localstore.Made) (map[string]string, error) {
+func (volumeDriver) update(ctx context.Context, m *Machine, before, next localstore.Resource) (map[string]string, error) {
 	pool, err := m.poolOf(next)
 	if err == nil {
 		err = m.cfg.Storage.UpdateVolume(ctx, pool, volumeFrom(before), volumeFrom(next))
@@ -85,7 +85,7 @@ func (volumeDriver) update(ctx context.Context, m *Machine, before, next localst
 	return nil, err
 }
 
-func (volumeDriver) remove(ctx context.Context, m *Machine, n localstore.Made) error {
+func (volumeDriver) remove(ctx context.Context, m *Machine, n localstore.Resource) error {
 	pool, err := m.poolOf(n)
 	if err != nil {
 		return nil // the volume has gone with its pool
@@ -97,7 +97,7 @@ func (volumeDriver) remove(ctx context.Context, m *Machine, n localstore.Made) e
 	return err
 }
 
-func (volumeDriver) takeOver(ctx context.Context, m *Machine, n localstore.Made) (localstore.Made, bool, error) {
+func (volumeDriver) takeOver(ctx context.Context, m *Machine, n localstore.Resource) (localstore.Resource, bool, error) {
 	pool, err := m.poolOf(n)
 	if err != nil {
 		return n, false, err

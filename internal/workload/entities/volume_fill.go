@@ -98,7 +98,7 @@ func (m *Machine) reserve(ctx context.Context, g goal) error {
 	if err := m.check(ctx, g); err != nil {
 		return err
 	}
-	return m.cfg.Records.SetMade(n)
+	return m.cfg.Records.SetResource(n)
 }
 
 // fill writes a reserved volume, and completes its record.
@@ -130,7 +130,7 @@ func (m *Machine) fill(ctx context.Context, id string, fill Filler) error {
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	n.Done = true
-	return m.cfg.Records.SetMade(n)
+	return m.cfg.Records.SetResource(n)
 }
 
 // reserve is the step before a request writes a volume.

@@ -15,17 +15,17 @@ func (s *Service) RecordMoved(view *state.View, id string) error {
 			return nil
 		}
 		s.machine.usable.set(id, false)
-		return s.machine.cfg.Records.ClearMade(id)
+		return s.machine.cfg.Records.ClearResource(id)
 	}
 	next := goalOf(row, row.Members[row.Home()], row.Home()).record()
 	next.Done = true
 	if recorded && isInPlace(record, row) && record.Name == row.Name && record.Revision == row.Revision {
 		return nil
 	}
-	return s.machine.cfg.Records.SetMade(next)
+	return s.machine.cfg.Records.SetResource(next)
 }
 
 // isInPlace reports whether a record has the pool and project of its row. It has not between a move and RecordMoved.
-func isInPlace(record localstore.Made, row *state.Entity) bool {
+func isInPlace(record localstore.Resource, row *state.Entity) bool {
 	return record.Pool == row.Pool && record.Project == row.Project
 }

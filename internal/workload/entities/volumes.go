@@ -73,7 +73,7 @@ func (s *Service) newVolume(view *raftstore.View, at VolumeAt, post api.StorageV
 		}
 	}
 	return state.EntityCreate{
-		ID: uuid.NewString(), Kind: state.EntityVolume, Project: view.Owner(at.Project, state.FeatureVolumes), Pool: at.Pool, Name: at.Name, Type: post.ContentType,
+		ID: uuid.NewString(), Kind: state.EntityVolume, Project: view.Owner(at.Project, state.ProjectFeatureVolumes), Pool: at.Pool, Name: at.Name, Type: post.ContentType,
 		Description: post.Description, Config: config, MemberID: member.ID,
 	}, member, nil
 }

@@ -105,7 +105,7 @@ func (a *Applier) execute(ctx context.Context, s step) outcome {
 }
 
 // change updates an entity to match its row. Some kinds must be usable before they can be changed.
-func (a *Applier) change(ctx context.Context, s step) (localstore.Made, error) {
+func (a *Applier) change(ctx context.Context, s step) (localstore.Resource, error) {
 	if s.aside {
 		s.record, _ = a.machine.record(s.row.ID)
 	}
@@ -126,13 +126,13 @@ func (a *Applier) change(ctx context.Context, s step) (localstore.Made, error) {
 	if rolledBack {
 		made := s.goal.record()
 		made.Done, made.Mark, made.Used = true, s.record.Mark, s.record.Used
-		return made, a.machine.cfg.Records.SetMade(made)
+		return made, a.machine.cfg.Records.SetResource(made)
 	}
 	return a.machine.change(ctx, s.record, s.goal)
 }
 
 // drop applies the fate of an entity of an abandoned database. A failure is logged once, since no cluster has a row for it.
-func (a *Applier) drop(ctx context.Context, record localstore.Made) error {
+func (a *Applier) drop(ctx context.Context, record localstore.Resource) error {
 	err := a.machine.disown(ctx, record)
 	if err != nil {
 		if _, known := a.failures.Swap(record.ID, err); !known {
@@ -141,7 +141,7 @@ func (a *Applier) drop(ctx context.Context, record localstore.Made) error {
 		return err
 	}
 	a.failures.Delete(record.ID)
-	if now, _ := a.machine.record(record.ID); now.Fate == localstore.FateKeep {
+	if now, _ := a.machine.record(record.ID); now.Retention == localstore.RetentionKeep {
 		a.env.Log.Warn("keeping a storage pool of a former replica because it has data; see incus admin recover", "name", record.Name)
 	} else {
 		a.env.Log.Info("released an entity of a former replica", "kind", record.Kind, "name", record.Name)
@@ -182,7 +182,7 @@ func (a *Applier) finishDelete(ctx context.Context, s step) outcome {
 }
 
 // settle returns the outcome of a step that creates or changes an entity.
-func (a *Applier) settle(ctx context.Context, s step, made localstore.Made, err error) outcome {
+func (a *Applier) settle(ctx context.Context, s step, made localstore.Resource, err error) outcome {
 	switch {
 	case err == nil:
 		a.env.Log.Info("entity created", "kind", s.row.Kind, "name", s.row.Name, "revision", s.row.Revision)
@@ -217,7 +217,7 @@ func (a *Applier) start(ctx, work context.Context, s step) outcome {
 	if record.ID == "" { // the records were lost, but the row says that the entity was created
 		record = s.goal.record()
 		record.Done = true
-		if err := a.machine.cfg.Records.SetMade(record); err != nil {
+		if err := a.machine.cfg.Records.SetResource(record); err != nil {
 			return outcome{again: true}
 		}
 	}

@@ -64,7 +64,7 @@ func tieToHost(device map[string]string) string {
 func actionOf(view *state.View, i *state.Instance, mode string) action {
 	config, devices := view.Expand(i)
 	for name, device := range devices {
-		if network, ok := view.Network(view.Owner(i.Project, state.FeatureNetworks), device["parent"]); ok && device["nictype"] == "bridged" {
+		if network, ok := view.Network(view.Owner(i.Project, state.ProjectFeatureNetworks), device["parent"]); ok && device["nictype"] == "bridged" {
 			devices[name] = map[string]string{"type": "nic", "network": network.Name}
 		}
 	}

@@ -44,7 +44,7 @@ type Ref struct {
 
 // network returns the network of a reference.
 func (ref Ref) network(view *raftstore.View) (*state.Entity, error) {
-	row, ok := view.Network(view.Owner(ref.Project, state.FeatureNetworks), ref.Network)
+	row, ok := view.Network(view.Owner(ref.Project, state.ProjectFeatureNetworks), ref.Network)
 	if !ok || !view.ShowsNetwork(ref.Project, ref.Network, true) {
 		return nil, api.Errorf(api.NotFound, "Network not found")
 	}

@@ -161,5 +161,5 @@ func (s *Service) owner(ctx context.Context, project string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return view.Owner(project, state.FeatureImages), nil
+	return view.Owner(project, state.ProjectFeatureImages), nil
 }

@@ -20,7 +20,7 @@ func (c *cluster) limited(project string) *api.EventRequestor {
 func TestClientWithLimitsLearnsNothingOfPrivateServers(t *testing.T) {
 	s, m := serveImages(t), newCluster(t).member("id1")
 	want := s.publish(t, "20260101", "one")
-	config := map[string]string{state.FeatureImages: "true"}
+	config := map[string]string{state.ProjectFeatureImages: "true"}
 	m.must(state.KindProjectCreate, state.ProjectCreate{Project: state.Project{Name: "web", Config: config}})
 	by := m.limited("web")
 	get := func(source api.InstanceSource) (*state.Image, error) {
@@ -50,7 +50,7 @@ func TestClientWithLimitsGetsNoImageOfOthersByItsFingerprint(t *testing.T) {
 	s, m := serveImages(t), newCluster(t).member("id1")
 	want := s.publish(t, "20260101", "one")
 	m.must(state.KindImageCreate, state.ImageCreate{Image: state.Image{Project: "default", Fingerprint: want}, MemberID: "id1"})
-	m.must(state.KindProjectCreate, state.ProjectCreate{Project: state.Project{Name: "web", Config: map[string]string{state.FeatureImages: "true", allowedServers: s.Listener.Addr().String()}}})
+	m.must(state.KindProjectCreate, state.ProjectCreate{Project: state.Project{Name: "web", Config: map[string]string{state.ProjectFeatureImages: "true", allowedServers: s.Listener.Addr().String()}}})
 	s.act(func(w http.ResponseWriter, r *http.Request, _ []byte) bool {
 		if isRoot(r) {
 			w.WriteHeader(http.StatusForbidden)
@@ -72,7 +72,7 @@ func TestRedirectLeadsOnlyToServersThatTheProjectMayUse(t *testing.T) {
 		return isRoot(r)
 	})
 	other.files = s.files
-	config := map[string]string{state.FeatureImages: "true", "features.profiles": "true", "restricted": "true", allowedServers: s.Listener.Addr().String()}
+	config := map[string]string{state.ProjectFeatureImages: "true", "features.profiles": "true", "restricted": "true", allowedServers: s.Listener.Addr().String()}
 	m.must(state.KindProjectCreate, state.ProjectCreate{Project: state.Project{Name: "web", Config: config}})
 	if _, err := m.resolve("web", s.source("tiny")); !errors.Is(err, api.ProjectRestricted) || !strings.Contains(err.Error(), other.Listener.Addr().String()) {
 		t.Errorf("a redirect to a server that is not in the list: %v", err)

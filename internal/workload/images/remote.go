@@ -82,7 +82,7 @@ func (s *Service) Download(ctx context.Context, from Source, w Wanted, by *api.E
 	if err != nil {
 		return nil, err
 	}
-	w.Project = view.Owner(w.Project, state.FeatureImages)
+	w.Project = view.Owner(w.Project, state.ProjectFeatureImages)
 	if from.Protocol != protocolDirect && from.Secret == "" {
 		w.source = &from.ImageSource
 	}

@@ -44,7 +44,7 @@ func TestImageOfAnImageServerIsDownloadedOnce(t *testing.T) {
 		t.Errorf("after a copy it is %+v, %v", i, err)
 	}
 	// Another project gets the image without a download.
-	m.must(state.KindProjectCreate, state.ProjectCreate{Project: state.Project{Name: "web", Config: map[string]string{state.FeatureImages: "true"}}})
+	m.must(state.KindProjectCreate, state.ProjectCreate{Project: state.Project{Name: "web", Config: map[string]string{state.ProjectFeatureImages: "true"}}})
 	if row, err := m.resolve("web", s.source(first[:12])); err != nil || row.Project != "web" || row.Source != nil || len(s.asked) != n {
 		t.Errorf("for another project: %+v, %v, and the server was asked for %q", row, err, s.asked[n:])
 	}
@@ -101,7 +101,7 @@ func TestWrongFilesOfAnImageServerAreNotKept(t *testing.T) {
 func TestOnlyAllowedImageServersAreAsked(t *testing.T) {
 	s, m := serveImages(t), newCluster(t).member("id1")
 	s.publish(t, "20260101", "one")
-	config := map[string]string{state.FeatureImages: "true", "features.profiles": "true", "restricted": "true", "restricted.images.servers": "images.example"}
+	config := map[string]string{state.ProjectFeatureImages: "true", "features.profiles": "true", "restricted": "true", "restricted.images.servers": "images.example"}
 	m.must(state.KindProjectCreate, state.ProjectCreate{Project: state.Project{Name: "web", Config: config}})
 	if _, err := m.resolve("web", s.source("tiny")); !errors.Is(err, api.ProjectRestricted) {
 		t.Errorf("a server that is not allowed: %v", err)

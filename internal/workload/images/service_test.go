@@ -133,7 +133,7 @@ func TestImageHasWhatItsFileAndItsSenderSay(t *testing.T) {
 func TestFilesGoWhenNoProjectNeedsThem(t *testing.T) {
 	c := newCluster(t)
 	m := c.member("id1")
-	c.must(state.KindProjectCreate, state.ProjectCreate{Project: state.Project{Name: "web", Config: map[string]string{state.FeatureImages: "true"}}})
+	c.must(state.KindProjectCreate, state.ProjectCreate{Project: state.Project{Name: "web", Config: map[string]string{state.ProjectFeatureImages: "true"}}})
 	data := tarOf(t, tiny()...)
 	fingerprint := m.mustAdd("", data)
 	u, err := m.Receive(t.Context(), "", bytes.NewReader(data), math.MaxInt64)

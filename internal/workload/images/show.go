@@ -16,7 +16,7 @@ func Rows(view *raftstore.View, project string, all bool) []*state.Image {
 	if all {
 		return view.Images()
 	}
-	return view.ImagesFrom(view.Owner(project, state.FeatureImages), "")
+	return view.ImagesFrom(view.Owner(project, state.ProjectFeatureImages), "")
 }
 
 // Aliases returns the aliases that a project uses, or those of all projects.
@@ -24,12 +24,12 @@ func Aliases(view *raftstore.View, project string, all bool) []*state.ImageAlias
 	if all {
 		return view.ImageAliases()
 	}
-	return view.ImageAliasesIn(view.Owner(project, state.FeatureImages))
+	return view.ImageAliasesIn(view.Owner(project, state.ProjectFeatureImages))
 }
 
 // Find returns the image whose fingerprint is, or begins with, the given text.
 func Find(view *raftstore.View, project, fingerprint string) (*state.Image, error) {
-	owner := view.Owner(project, state.FeatureImages)
+	owner := view.Owner(project, state.ProjectFeatureImages)
 	found := view.ImagesFrom(owner, fingerprint)
 	switch {
 	case fingerprint == "" || len(found) == 0:
@@ -42,7 +42,7 @@ func Find(view *raftstore.View, project, fingerprint string) (*state.Image, erro
 
 // FindAlias returns the alias of that name.
 func FindAlias(view *raftstore.View, project, name string) (*state.ImageAlias, error) {
-	alias, ok := view.ImageAlias(view.Owner(project, state.FeatureImages), name)
+	alias, ok := view.ImageAlias(view.Owner(project, state.ProjectFeatureImages), name)
 	if !ok {
 		return nil, api.Errorf(api.NotFound, "Image alias not found")
 	}

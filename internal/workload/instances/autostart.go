@@ -52,7 +52,7 @@ func (s *Service) awaitFirstRead(ctx context.Context) {
 		case err == nil, ctx.Err() != nil:
 			return
 		case !errors.Is(err, api.MemberBehind):
-			s.cfg.Log.Info("no quorum; managing instances from the local replica", "err", err)
+			s.cfg.Log.Info("no quorum; managing instances from the local database", "err", err)
 			return
 		}
 		s.cfg.Log.Warn("instances are started when this member has caught up", "err", err)

@@ -43,7 +43,7 @@ func (s *Service) ApplyProfile(ctx context.Context, project, profile string) (ma
 		return nil, err
 	}
 	users := slices.DeleteFunc(view.InstancesOn(s.cfg.Store.ID()), func(i *state.Instance) bool {
-		return !i.Running || view.Owner(i.Project, state.FeatureProfiles) != project || !slices.Contains(i.Profiles, profile)
+		return !i.Running || view.Owner(i.Project, state.ProjectFeatureProfiles) != project || !slices.Contains(i.Profiles, profile)
 	})
 	results := make([]error, len(users))
 	var group errgroup.Group

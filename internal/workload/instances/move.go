@@ -65,7 +65,7 @@ func CheckMove(view *state.View, i *state.Instance, req MoveRequest) error {
 func checkNetworksOn(view *state.View, i *state.Instance, member string) error {
 	_, devices := view.Expand(i)
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
-		network, ok := view.Network(view.Owner(i.Project, state.FeatureNetworks), cmp.Or(devices[name]["network"], devices[name]["parent"]))
+		network, ok := view.Network(view.Owner(i.Project, state.ProjectFeatureNetworks), cmp.Or(devices[name]["network"], devices[name]["parent"]))
 		if ok && devices[name]["type"] == "nic" && member != i.MemberID && network.Members[member].Status != state.EntityCreated {
 			return api.Errorf(api.Unavailable, "Network %q is not available on member %q", network.Name, view.MemberName(member)).
 				WithHint("see incus network show %s --target %s", network.Name, view.MemberName(member))

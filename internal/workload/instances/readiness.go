@@ -73,7 +73,7 @@ func checkParents(view *state.View, i *state.Instance) error {
 	_, devices := view.Expand(i)
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
 		parent := devices[name]["parent"]
-		_, managed := view.Network(view.Owner(i.Project, state.FeatureNetworks), parent)
+		_, managed := view.Network(view.Owner(i.Project, state.ProjectFeatureNetworks), parent)
 		if parent == "" || managed || !spec.IsAttachedNIC(devices[name]) {
 			continue
 		}

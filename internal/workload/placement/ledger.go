@@ -100,7 +100,7 @@ func (l *ledger) setting(i *state.Instance, key string) string {
 	for _, name := range slices.Backward(i.Profiles) {
 		config, cached := l.profiles[scopedName{i.Project, name}]
 		if !cached {
-			if p, ok := l.view.Profile(l.view.Owner(i.Project, state.FeatureProfiles), name); ok {
+			if p, ok := l.view.Profile(l.view.Owner(i.Project, state.ProjectFeatureProfiles), name); ok {
 				config = p.Config
 			}
 			l.profiles[scopedName{i.Project, name}] = config

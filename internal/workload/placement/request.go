@@ -56,7 +56,7 @@ func dependencies(view *state.View, req *Request) (all []dependency) {
 		if pool, ok := view.Pool(device["pool"]); ok {
 			all = append(all, dependency{"storage pool", pool})
 		}
-		if network, ok := view.Network(view.Owner(req.Project, state.FeatureNetworks), device["network"]); ok {
+		if network, ok := view.Network(view.Owner(req.Project, state.ProjectFeatureNetworks), device["network"]); ok {
 			all = append(all, dependency{"network", network})
 		}
 	}

@@ -145,7 +145,7 @@ func (r instanceReceiver) archive(view *state.View, o *offer) adapt.Archive {
 		a.Instance.CreatedAt, a.Instance.LastUsedAt = source.CreatedAt, source.LastUsedAt
 	}
 	isMissing := func(profile string) bool {
-		_, ok := view.Profile(view.Owner(r.project, state.FeatureProfiles), profile)
+		_, ok := view.Profile(view.Owner(r.project, state.ProjectFeatureProfiles), profile)
 		return !ok
 	}
 	for n := range a.Snapshots {

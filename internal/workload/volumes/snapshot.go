@@ -108,7 +108,7 @@ func (s *Service) CheckIdle(view *state.View, volume *state.Entity, verb string)
 	}
 	var names []string
 	for _, i := range users {
-		if view.Owner(i.Project, state.FeatureVolumes) == i.Project { // a client of the volume's project may not know of others
+		if view.Owner(i.Project, state.ProjectFeatureVolumes) == i.Project { // a client of the volume's project may not know of others
 			names = append(names, i.Name)
 		}
 	}

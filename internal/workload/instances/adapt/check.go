@@ -39,7 +39,7 @@ func (t *Target) Check() error {
 func (t *Target) missing(put api.InstancePut) (missing []string) {
 	add := func(kind, name string) { missing = append(missing, fmt.Sprintf("%s %.80q", kind, name)) }
 	for _, name := range put.Profiles {
-		if _, ok := t.view.Profile(t.view.Owner(t.project, state.FeatureProfiles), name); !ok {
+		if _, ok := t.view.Profile(t.view.Owner(t.project, state.ProjectFeatureProfiles), name); !ok {
 			add("profile", name)
 		}
 	}

@@ -133,7 +133,7 @@ const hostNameKey = "instances.nic.host_name"
 
 // NetworkOf returns the managed network of a NIC.
 func NetworkOf(view *state.View, i *state.Instance, name string, device map[string]string) (*state.Entity, error) {
-	row, ok := view.Network(view.Owner(i.Project, state.FeatureNetworks), device["network"])
+	row, ok := view.Network(view.Owner(i.Project, state.ProjectFeatureNetworks), device["network"])
 	if !ok {
 		return nil, api.Errorf(api.NotFound, "Failed loading device %q: Failed to load network %q for project %q: Network not found", name, device["network"], i.Project).
 			WithHint("see incus network list")

@@ -13,7 +13,7 @@ func Proxy(view *state.View, i *state.Instance, device map[string]string) (proxy
 		return proxy.Device{}, api.Errorf(api.BadRequest, "%v", err)
 	}
 	d, err := proxy.Parse(device)
-	if err == nil && d.NAT && view.Owner(i.Project, state.FeatureNetworks) != api.DefaultProject {
+	if err == nil && d.NAT && view.Owner(i.Project, state.ProjectFeatureNetworks) != api.DefaultProject {
 		err = api.Errorf(api.BadRequest, "NAT mode cannot be used in projects that have the networks feature").WithHint("unset nat")
 	}
 	return d, err

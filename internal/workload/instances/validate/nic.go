@@ -66,7 +66,7 @@ func checkNIC(view *state.View, i *state.Instance, name string, before, device m
 
 // checkCreated refuses a NIC on a network whose creation in two steps is unfinished.
 func checkCreated(view *state.View, i *state.Instance, device map[string]string) error {
-	row, ok := view.Network(view.Owner(i.Project, state.FeatureNetworks), device["network"])
+	row, ok := view.Network(view.Owner(i.Project, state.ProjectFeatureNetworks), device["network"])
 	if !ok {
 		row = view.BridgeOf(i.Project, device)
 	}
@@ -120,7 +120,7 @@ func segment(view *state.View, i *state.Instance, device map[string]string) stri
 		return bridge.Name
 	}
 	if device["network"] != "" {
-		return view.Owner(i.Project, state.FeatureNetworks) + "/" + device["network"]
+		return view.Owner(i.Project, state.ProjectFeatureNetworks) + "/" + device["network"]
 	}
 	if device["nictype"] == "p2p" || device["parent"] == "" {
 		return ""

@@ -100,7 +100,7 @@ func checkSources(view *state.View, changed func(device string) bool, next *stat
 
 // Profiles refuses profiles that do not exist or are listed twice.
 func Profiles(view *state.View, project string, profiles []string) error {
-	owner := view.Owner(project, state.FeatureProfiles)
+	owner := view.Owner(project, state.ProjectFeatureProfiles)
 	listed := map[string]bool{}
 	for _, name := range profiles {
 		if listed[name] {
