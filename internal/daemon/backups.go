@@ -60,7 +60,8 @@ func (d backupVolumes) find(ctx context.Context, id string) (pool storage.Pool, 
 		if err != nil {
 			return pool, v, err
 		}
-		if row, ok = current.Entity(id); !ok {
+		row, ok = current.Entity(id)
+		if !ok {
 			return pool, v, api.Errorf(api.NotFound, "The volume of the backup has been deleted")
 		}
 	}

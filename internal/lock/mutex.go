@@ -60,13 +60,15 @@ func (m *Mutex) TryLock(key string) (unlock func(), ok bool) {
 func (m *Mutex) RLock(key string) (unlock func()) {
 	e := m.ref(key)
 	e.readLock <- struct{}{}
-	if e.readers++; e.readers == 1 {
+	e.readers++
+	if e.readers == 1 {
 		e.held <- struct{}{}
 	}
 	<-e.readLock
 	return func() {
 		e.readLock <- struct{}{}
-		if e.readers--; e.readers == 0 {
+		e.readers--
+		if e.readers == 0 {
 			<-e.held
 		}
 		<-e.readLock
@@ -92,7 +94,8 @@ func (m *Mutex) ref(key string) *entry {
 func (m *Mutex) unref(key string, e *entry) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if e.refs--; e.refs == 0 {
+	e.refs--
+	if e.refs == 0 {
 		delete(m.entries, key)
 	}
 }

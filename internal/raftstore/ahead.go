@@ -62,7 +62,8 @@ func (a *aheadLog) StoreLogs(logs []*raft.Log) error {
 
 func (a *aheadLog) writePending(w *write) {
 	defer close(w.ended)
-	if w.err = a.LogStore.StoreLogs(w.logs); w.err == nil {
+	w.err = a.LogStore.StoreLogs(w.logs)
+	if w.err == nil {
 		a.mu.Lock()
 		a.pending = nil
 		a.mu.Unlock()

@@ -84,7 +84,8 @@ func (c *logCache) clear() { c.logs, c.bytes = nil, 0 }
 func limitEntries(entries []*raft.Log) []*raft.Log {
 	size := 0
 	for i, l := range entries {
-		if size += len(l.Data); size > appendBytes && i > 0 {
+		size += len(l.Data)
+		if size > appendBytes && i > 0 {
 			return entries[:i]
 		}
 	}

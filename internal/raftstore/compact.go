@@ -139,7 +139,8 @@ func (t *trailingLog) trailing(last uint64) uint64 {
 		if err := t.GetLog(last-n, &l); err != nil {
 			return n // the log begins here
 		}
-		if size += uint64(len(l.Data)); size > newest.room() {
+		size += uint64(len(l.Data))
+		if size > newest.room() {
 			return n
 		}
 	}

@@ -108,7 +108,8 @@ func (tx *transaction) countAllocations(n int, all ...*allocation) {
 		sums[at] = sums[at].withInstance(a, n)
 	}
 	for _, a := range all {
-		if add("", a); a.pool != "" {
+		add("", a)
+		if a.pool != "" {
 			add(a.pool, a)
 		}
 	}

@@ -51,7 +51,8 @@ func (v *View) keepsQuorumWithout(id string) bool {
 		if m.Role != RoleVoter {
 			continue
 		}
-		if voters++; m.ID != id && !m.unavailable() {
+		voters++
+		if m.ID != id && !m.unavailable() {
 			remaining++
 		}
 	}

@@ -252,7 +252,8 @@ func (tx *readTx) attachRound(i *Instance, volumes []ReplicaVolume) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(current)) {
 		if IsVolumeDevice(current[name]) && wanted[name] == nil {
-			if delete(i.Devices, name); IsVolumeDevice(expanded(tx.Txn, i).Devices[name]) {
+			delete(i.Devices, name)
+			if IsVolumeDevice(expanded(tx.Txn, i).Devices[name]) {
 				i.Devices[name] = map[string]string{"type": "none"}
 			}
 		}

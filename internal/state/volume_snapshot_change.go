@@ -391,7 +391,8 @@ func SnapshotBatches(body SnapshotAdd, snapshots []Snapshot) (batches []Snapshot
 	room := 0
 	for _, s := range snapshots {
 		size := rowOverhead + escaped*s.rowBytes()
-		if room -= size; room < 0 {
+		room -= size
+		if room < 0 {
 			batches = append(batches, body)
 			room = MaxCommand/2 - size
 		}

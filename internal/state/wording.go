@@ -63,15 +63,18 @@ func formatArgs(text string, literals []string) (args []string, ok bool) {
 	if last == 0 {
 		return nil, text == literals[0]
 	}
-	if text, ok = strings.CutPrefix(text, literals[0]); !ok {
+	text, ok = strings.CutPrefix(text, literals[0])
+	if !ok {
 		return nil, false
 	}
-	if text, ok = strings.CutSuffix(text, literals[last]); !ok {
+	text, ok = strings.CutSuffix(text, literals[last])
+	if !ok {
 		return nil, false
 	}
 	for _, literal := range literals[1:last] {
 		var arg string
-		if arg, text, ok = strings.Cut(text, literal); !ok {
+		arg, text, ok = strings.Cut(text, literal)
+		if !ok {
 			return nil, false
 		}
 		args = append(args, arg)

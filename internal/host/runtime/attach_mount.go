@@ -260,7 +260,8 @@ func (m Mount) detach(ctx context.Context, c *live) error {
 				return err
 			}
 			point := ""
-			if point, id = findMount(mounts, id, place); point == "" {
+			point, id = findMount(mounts, id, place)
+			if point == "" {
 				return nil
 			}
 			if err := unix.Unmount(point, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil {

@@ -20,7 +20,8 @@ func (r *Runtime) Peer(conn *net.UnixConn) (name string, root bool, err error) {
 	var p *process
 	var failed error
 	err = raw.Control(func(fd uintptr) {
-		if who, failed = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED); failed == nil {
+		who, failed = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
+		if failed == nil {
 			p, failed = peerProcess(int(fd), int(who.Pid))
 		}
 	})

@@ -139,7 +139,8 @@ func (m *Manager) FindPool(ctx context.Context, p Pool) (config map[string]strin
 	p.Config = config
 	err = m.withPool(ctx, p, func(d driver) (err error) {
 		if m.host.isLoop(p) {
-			if found, err = m.host.ownsLoop(p); found {
+			found, err = m.host.ownsLoop(p)
+			if found {
 				config["source"] = m.host.loopFile(p)
 			}
 			return err

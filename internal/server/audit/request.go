@@ -41,7 +41,8 @@ func (q *Request) edit(change func()) (_ api.AuditEntry, isOpen bool) {
 	}
 	q.recorder.mu.Lock()
 	defer q.recorder.mu.Unlock()
-	if _, isOpen = q.recorder.open[q.id]; isOpen {
+	_, isOpen = q.recorder.open[q.id]
+	if isOpen {
 		change()
 	}
 	return q.entry, isOpen
@@ -77,7 +78,8 @@ func (q *Request) End(reason api.Reason) {
 	if !wasOpen {
 		return
 	}
-	switch e.Reason = string(reason); reason {
+	e.Reason = string(reason)
+	switch reason {
 	case "":
 		e.Result = api.AuditSuccess
 	case api.OutcomeUnknown, api.Timeout:

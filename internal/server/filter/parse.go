@@ -111,7 +111,8 @@ func parseClause(s *scanner) (c clause, err error) {
 		return c, invalid("clause has no value")
 	}
 	var ok bool
-	if c.value, ok = s.value(); !ok {
+	c.value, ok = s.value()
+	if !ok {
 		return c, invalid("unterminated quote")
 	}
 	if len(c.value) > MaxValue {

@@ -119,7 +119,8 @@ func put(all map[string]map[string]Stored, b Stored) {
 }
 
 func drop(all map[string]map[string]Stored, b Stored) {
-	if delete(all[b.Parent], b.Name); len(all[b.Parent]) == 0 {
+	delete(all[b.Parent], b.Name)
+	if len(all[b.Parent]) == 0 {
 		delete(all, b.Parent)
 	}
 }

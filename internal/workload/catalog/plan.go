@@ -201,7 +201,8 @@ func (p *planner) skip(u *unknownVolume, why string) {
 }
 
 func (p *planner) requireProject(name string) (exists bool) {
-	if _, exists = p.view.Project(name); !exists {
+	_, exists = p.view.Project(name)
+	if !exists {
 		p.missing[fmt.Sprintf("Project %q", name)] = true
 	}
 	return exists

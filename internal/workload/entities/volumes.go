@@ -68,7 +68,8 @@ func (s *Service) newVolume(view *raftstore.View, at VolumeAt, post api.StorageV
 		return body, nil, err
 	}
 	if member == nil {
-		if member, ok = view.Member(s.env.Store.ID()); !ok {
+		member, ok = view.Member(s.env.Store.ID())
+		if !ok {
 			return body, nil, api.MemberNotFound
 		}
 	}

@@ -186,7 +186,8 @@ func (d *drain) record(st step, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	i := st.instance
-	if delete(d.moving, i.ID); err == nil {
+	delete(d.moving, i.ID)
+	if err == nil {
 		delete(d.tried, i.ID)
 		d.lastMove = time.Now()
 		return

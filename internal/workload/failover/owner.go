@@ -62,7 +62,8 @@ func (o *Owner) pass(ctx context.Context, view *state.View) (busy bool, err erro
 	var unread error
 	if slices.ContainsFunc(owned, func(r *state.Replication) bool { return o.needsRecord(view, r) }) {
 		var latest *state.View
-		if latest, unread = o.cfg.read(ctx); unread == nil {
+		latest, unread = o.cfg.read(ctx)
+		if unread == nil {
 			view = latest
 			for _, r := range view.ReplicationsOn(member) {
 				if o.needsRecord(view, r) {

@@ -399,7 +399,8 @@ func (a *progressHub) add(fingerprint string, progress func(string)) (leave func
 	return func() {
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		if delete(a.of[fingerprint], &progress); len(a.of[fingerprint]) == 0 {
+		delete(a.of[fingerprint], &progress)
+		if len(a.of[fingerprint]) == 0 {
 			delete(a.of, fingerprint)
 		}
 	}

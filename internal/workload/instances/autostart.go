@@ -74,7 +74,8 @@ func (s *Service) awaitAutostart(ctx context.Context, delays bootDelays) {
 		case <-poll:
 		}
 		before := len(delays)
-		if maps.DeleteFunc(delays, func(_ string, d bootDelay) bool { return !s.isDelaying(d) }); len(delays) < before {
+		maps.DeleteFunc(delays, func(_ string, d bootDelay) bool { return !s.isDelaying(d) })
+		if len(delays) < before {
 			return
 		}
 	}

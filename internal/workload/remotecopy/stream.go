@@ -42,7 +42,8 @@ func (d *dataStream) track(io func([]byte) (int, error), p []byte) (int, error) 
 // Close interrupts pending reads and writes. An idle socket stays open until the session ends, since a reset could discard
 // the last bytes before the peer has read them.
 func (d *dataStream) Close() error {
-	if d.closed.Store(true); d.pending.Load() > 0 {
+	d.closed.Store(true)
+	if d.pending.Load() > 0 {
 		_ = d.socket.CloseNow() // it may have been closed already
 	}
 	return nil

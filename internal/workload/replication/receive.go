@@ -99,7 +99,8 @@ func (s *Service) incoming(ctx context.Context, call RoundCall) (*state.Replicat
 	}
 	for _, v := range call.Content.Volumes {
 		target := storage.Target{Chain: state.ReplicaChain(r.Instance, v.Parent), Snapshots: map[string]string{}}
-		if target.Volume, ok = volumeOf(view.View, v.Parent); !ok || !r.Covers(v.Parent, v.Pool) {
+		target.Volume, ok = volumeOf(view.View, v.Parent)
+		if !ok || !r.Covers(v.Parent, v.Pool) {
 			return nil, in, outdated
 		}
 		if target.Pool, err = s.cfg.Pool(v.Pool); err != nil {

@@ -150,7 +150,8 @@ func (s *Service) addMissing(ctx context.Context, parent state.SnapshotParent, p
 		body := state.SnapshotAdd{Parent: parent.ID, Generation: parent.Generation, Snapshots: []state.Snapshot{row}}
 		err = s.cfg.Propose(ctx, state.KindSnapshotAdd, body, by)
 	}
-	if maps.Copy(ids, plan.common); err == nil {
+	maps.Copy(ids, plan.common)
+	if err == nil {
 		skipped, err = fill(ids)
 	}
 	for n, row := range rows[:recorded] {

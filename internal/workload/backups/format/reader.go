@@ -324,7 +324,8 @@ func (s *stream) Read(p []byte) (n int, err error) {
 		s.deferred = s.ctx.Err()
 	}
 	if s.deferred == nil {
-		if n, s.deferred = s.ReadCloser.Read(p); s.deferred == nil && s.check != nil {
+		n, s.deferred = s.ReadCloser.Read(p)
+		if s.deferred == nil && s.check != nil {
 			s.deferred = s.check(n)
 		}
 		if s.spool != nil {

@@ -103,7 +103,8 @@ func (u *unpacker) add(name string, head *tar.Header, content io.Reader) error {
 	var link string
 	if head.Typeflag == tar.TypeLink {
 		var ok bool
-		if link, ok = u.within(path.Clean(head.Linkname)); !ok || u.isInstance && !inRootfs(link) {
+		link, ok = u.within(path.Clean(head.Linkname))
+		if !ok || u.isInstance && !inRootfs(link) {
 			return escapes(head.Name)
 		}
 	}
