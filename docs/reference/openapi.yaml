@@ -8083,7 +8083,7 @@ components:
           items:
             $ref: '#/components/schemas/Finding'
         stale:
-          description: '`stale` is true if that member could not reach a leader, and used its local replica.'
+          description: '`stale` is true if that member could not reach a leader, and used its local database.'
           type: boolean
     DivergedCopy:
       description: A DivergedCopy is what the former owner of a promoted instance has of it, including the writes that were not replicated.
@@ -8130,6 +8130,9 @@ components:
           description: '`code` overrides the reason''s HTTP status, unless it is 0.'
           type: integer
           format: int64
+        detail:
+          description: '`detail` is empty for most errors.'
+          type: string
         hint:
           description: '`hint` overrides the reason''s default hint, unless it is empty.'
           type: string
@@ -8142,6 +8145,8 @@ components:
       type: object
       required: [reason]
       properties:
+        detail:
+          type: string
         hint:
           type: string
         problems:

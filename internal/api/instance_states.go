@@ -65,7 +65,7 @@ func (s *Server) collectStates(ctx context.Context, responsive func() []*state.M
 	query := url.Values{"usage": {strconv.FormatBool(usage)}}
 	if len(ids) == 1 {
 		query.Set("id", ids[0])
-	} else if len(ids) <= maxStateIDs { // 919139c ignores this parameter, and sends all
+	} else if len(ids) <= maxStateIDs { // release 0.2.0 ignores this parameter, and sends all
 		query["ids"] = ids
 	}
 	owners := slices.DeleteFunc(responsive(), func(m *state.Member) bool { return !ownsAny(m.ID, rows) })

@@ -12,7 +12,7 @@ import (
 	"incusd/api"
 )
 
-// Phases of an instance. Commit 919139c deletes an instance in any other phase, so a new phase needs a new command
+// Phases of an instance. Release 0.2.0 deletes an instance in any other phase, so a new phase needs a new command
 // version; prefer a PendingOperation.
 const (
 	// InstanceCreating: its owner is creating the root volume. If that is interrupted, the instance is deleted.

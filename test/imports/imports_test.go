@@ -135,6 +135,7 @@ var allowed = map[string][]string{
 	"test/vm":                    {},
 	"test/interop":               {},
 	"test/replay":                {},
+	"test/style":                 {},
 	"test/report":                {},
 	"test/web":                   {},
 	"test/upgrade":               {},

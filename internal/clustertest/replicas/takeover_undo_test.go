@@ -92,10 +92,10 @@ func TestTakeoverThatCannotStart(t *testing.T) {
 				return map[bool]error{true: errors.New("it has not")}[fixture.InstanceRow(c.m3, "c1").Failure == ""]
 			})
 			if err := c.m3.Run(c.Context(), "POST", "/1.0/instances/c1", api.InstancePost{Name: "c2"}); !errors.Is(err, api.Conflict) {
-				c.t.Errorf("a rename, which would end the takeover: %v", err)
+				c.T.Errorf("a rename, which would end the takeover: %v", err)
 			}
 			if failure := c.replica().Failure; !strings.Contains(failure, "no such cgroup") {
-				c.t.Errorf("the replica shows the failure %q", failure)
+				c.T.Errorf("the replica shows the failure %q", failure)
 			}
 			c.m2.MustStart()
 			c.requireUndone()

@@ -19,7 +19,7 @@ import (
 const (
 	// longPass is the duration of a pass after which another one is worth it, to send what has changed meanwhile.
 	longPass = 5 * time.Second
-	// maxPasses bounds the passes before the freeze. A receiver of release 8d79d80 accepts only maxLegacyPasses; see
+	// maxPasses bounds the passes before the freeze. A receiver of release 0.3.0 accepts only maxLegacyPasses; see
 	// requestsPerState.
 	maxPasses, maxLegacyPasses = 4, 2
 	// spoolStep is the number of bytes after which a spool examines its disk again.

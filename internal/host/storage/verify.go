@@ -16,7 +16,7 @@ import (
 // fails the round with api.CopyDiffers. The Verification remembers what was equal, so that a later round reads only what has
 // changed. It serves one round at a time.
 //
-// A receiver of release 8d79d80 or earlier cannot compare; see Round.Verified.
+// A receiver of release 0.3.0 or earlier cannot compare; see Round.Verified.
 type Verification struct {
 	// Existing also compares the snapshots that the receiver already has. Without it, a round that adds snapshots to those is not
 	// verified, because that would read whole volumes for the sake of small increments.

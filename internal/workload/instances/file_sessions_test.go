@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"incusd/internal/host/storage"
+	"incusd/internal/lock"
 	"incusd/internal/workload/instances/instancestest"
 )
 
@@ -25,12 +26,12 @@ func TestCloneAndFileSessionExcludeEachOther(t *testing.T) {
 			clones++
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			if _, err := h.sessions.enter(ctx, "c", asSession); err == nil {
+			if _, err := h.sessions.Wait(ctx, "c", lock.Request{Mode: lock.Write}); err == nil {
 				t.Error("a session begins during a clone")
 			}
 			return nil
 		})
-		leave, _ := h.sessions.enter(t.Context(), "c", asSession)
+		leave, _ := h.sessions.Wait(t.Context(), "c", lock.Request{Mode: lock.Write})
 		if err := h.cloneRoot(t.Context(), "c", root, root.volume.Snapshot("a")); err != nil || clones != 0 {
 			t.Errorf("with an open session: %v, %d clones", err, clones)
 		}

@@ -27,7 +27,7 @@ func decode(name string, text []byte, into any) error {
 // indicator and the chomping indicator.
 var blockHeader = regexp.MustCompile(`^([ -]*).*: \|(\d?)([-+]?)$`)
 
-// withIndentationIndicators repairs the YAML of releases up to 8d79d80. They wrote a value that begins with a tab as a literal
+// withIndentationIndicators repairs the YAML of releases up to 0.3.0. They wrote a value that begins with a tab as a literal
 // block without the indicator that the parser needs for it. Their blocks are indented by two spaces.
 func withIndentationIndicators(text []byte) []byte {
 	lines := strings.Split(string(text), "\n")

@@ -1,6 +1,6 @@
 package format
 
-// Origin relates an archive to the cluster that wrote it. Incus and releases up to 8d79d80 neither write nor read it.
+// Origin relates an archive to the cluster that wrote it. Incus and releases up to 0.3.0 neither write nor read it.
 type Origin struct {
 	// ID is that of the instance or volume.
 	ID string `yaml:"id,omitempty"`
