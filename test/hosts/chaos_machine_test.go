@@ -106,7 +106,8 @@ func (m *machine) unplug() {
 	m.must(m.links.LinkSetDown(link))
 }
 
-// killAll sends SIGKILL to the processes in the machine's network namespace and in its containers, and returns them.
+// killAll sends SIGKILL to the processes in the machine's network namespace and in its containers. It returns only the former,
+// because those of a frozen container exit only when removeCgroups thaws them.
 func (m *machine) killAll() (killed []int) {
 	all, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
 	for _, dir := range all {
@@ -116,8 +117,11 @@ func (m *machine) killAll() (killed []int) {
 			continue // it has exited
 		}
 		cgroups, _ := os.ReadFile(filepath.Join(dir, "cgroup"))
-		inContainer := strings.Contains(string(cgroups), "."+cgroupSuffix(m.state))
-		if (ns.Equal(m.ns) || inContainer) && pid != os.Getpid() && syscall.Kill(pid, syscall.SIGKILL) == nil {
+		onHost := ns.Equal(m.ns) && pid != os.Getpid()
+		if onHost || strings.Contains(string(cgroups), "."+cgroupSuffix(m.state)) {
+			_ = syscall.Kill(pid, syscall.SIGKILL) // it may have exited
+		}
+		if onHost {
 			killed = append(killed, pid)
 		}
 		ns.Close()
