@@ -177,7 +177,11 @@ func (r *Renewer) updateRow(ctx context.Context, body state.MemberCertificate) e
 
 // Replace installs a key pair that an administrator supplies. It fails with api.BadRequest in a cluster.
 func (r *Renewer) Replace(ctx context.Context, certPEM, keyPEM string) error {
-	if r.env.Store.Local().Cluster().Enabled {
+	view := r.env.Store.Local()
+	if !view.Loaded() {
+		return api.Errorf(api.Unavailable, "Daemon is starting up")
+	}
+	if view.Cluster().Enabled {
 		return api.Errorf(api.BadRequest, "Server certificate updates aren't supported in clusters").
 			WithHint("replace the cluster certificate: incus cluster update-certificate CERT KEY; member certificates are renewed automatically")
 	}

@@ -13,7 +13,7 @@ import (
 	"incusd/internal/state"
 )
 
-// callTimeout limits each call to the owner of an instance.
+// callTimeout limits the calls that start and cancel a move on an instance's owner.
 const callTimeout = 15 * time.Second
 
 // move moves an instance, and reports its progress in the words of Incus.

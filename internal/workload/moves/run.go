@@ -120,8 +120,8 @@ func (s *Service) reconcile(ctx context.Context, jobs *controller.Queue, job con
 	switch {
 	case err == nil:
 		return time.Time{}, nil
-	case next == stepNone: // the read has failed, which is no failure of the move
-		return time.Now().Add(retryInterval), nil
+	case next == stepNone: // as a success, it would restart the delay of the warning
+		return time.Now().Add(retryInterval), fmt.Errorf("read the move: %w", err)
 	case next == stepCleanUp && jobs.TryingFor(job) >= warningDelay:
 		s.warn(ctx, job.ID, err)
 	}

@@ -14,7 +14,7 @@ import (
 // the owner's database may have failed too. As after a manual takeover, the container starts when the owner's lease has expired.
 //
 // If a pool only cannot be mounted, the container may still be running from it, and disks may appear late after a boot. The holder
-// then waits for the start to fail, and for the grace period. The caller holds jobsMu.
+// then waits for the start to fail, and for the grace period.
 func (c *scheduler) wantHandover(ctx context.Context, view *state.View, r *state.Replication, unmounted map[string]time.Time) {
 	if !r.Protection.Armed {
 		return
