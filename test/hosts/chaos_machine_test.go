@@ -146,6 +146,11 @@ func (m *machine) mounts() (found []string) {
 
 func (m *machine) unmountAll() {
 	m.t.Helper()
+	// A start that was in progress has staged the container's volumes in /run, which a real power cut would empty.
+	staged, _ := filepath.Glob("/run/*." + cgroupSuffix(m.state) + ".mounts/*") // the pattern is valid
+	for _, mountpoint := range staged {
+		_ = unix.Unmount(mountpoint, unix.MNT_DETACH) // it may not have been mounted yet
+	}
 	for _, mountpoint := range slices.Backward(m.mounts()) {
 		m.must(unix.Unmount(mountpoint, unix.MNT_DETACH))
 	}
@@ -156,7 +161,6 @@ func (m *machine) unmountAll() {
 	for _, p := range m.pools {
 		if p.btrfsImage != "" {
 			m.eventually("unmount "+p.mountpoint, func() error { return unix.Unmount(p.mountpoint, 0) })
-			m.must(powerloss.DetachCopies(p.mountpoint))
 		}
 		p.Unmount()
 	}

@@ -5,7 +5,6 @@
 package powerloss
 
 import (
-	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -109,17 +108,14 @@ func (d *Disk) Unmount() {
 		d.t.Fatalf("unmount %s: %v\n%s", d.Dir, err, processes)
 	}
 	d.mounted = false
-	d.check(DetachCopies(d.Dir))
-}
-
-// DetachCopies removes the copies that other mount namespaces have of a former mount point. They would keep its file system
-// alive. The kernel detaches them when the directory is removed.
-func DetachCopies(dir string) error {
-	info, err := os.Stat(dir)
-	if err != nil || os.Remove(dir) != nil {
-		return err
+	// Another test may have copied the mount into its namespace, which would keep the file system alive. Removing the mount point
+	// detaches those copies.
+	info, err := os.Stat(d.Dir)
+	d.check(err)
+	if os.Remove(d.Dir) == nil {
+		d.check(os.Mkdir(d.Dir, 0o700))
+		d.check(os.Chmod(d.Dir, info.Mode().Perm()))
 	}
-	return errors.Join(os.Mkdir(dir, 0o700), os.Chmod(dir, info.Mode().Perm()))
 }
 
 // Mount is the second half of Restore. It disables the periodic journal commit and the implicit flush on rename, which
