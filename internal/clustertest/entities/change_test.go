@@ -126,7 +126,7 @@ func TestOfflineMemberNeitherBlocksNorRollsBackAChange(t *testing.T) {
 		if err := setOn(leader, "local", "", api.ConfigMap{"rsync.bwlimit": "2"}); err != nil {
 			t.Fatal(err)
 		}
-		mend := fixture.FailAction(away, "update", "storage-pool local", fixture.ErrDiskFull)
+		repair := fixture.FailAction(away, "update", "storage-pool local", fixture.ErrDiskFull)
 		away.MustStart()
 		c.Eventually("it has failed", func() error {
 			if p := fixture.PoolOn(t, leader, "local", away.Host); p.Status != api.EntityErrored {
@@ -141,7 +141,7 @@ func TestOfflineMemberNeitherBlocksNorRollsBackAChange(t *testing.T) {
 		if err := setOn(leader, "local", leader.Host, api.ConfigMap{"volatile.initial_source": "/x"}); err != nil {
 			t.Errorf("a change of another member: %v", err)
 		}
-		mend()
+		repair()
 		if err := setOn(leader, "local", "", api.ConfigMap{"rsync.bwlimit": "2"}); err != nil {
 			t.Errorf("the same once more, to try again: %v", err)
 		}
@@ -183,7 +183,7 @@ func TestKeysOfAPendingPoolCanBeChangedUntilItIsCreated(t *testing.T) {
 		if took := time.Since(begun); took.Seconds() > 5 {
 			t.Errorf("it took %s", took)
 		}
-		mend := fixture.FailAction(all[1], "check", "storage-pool local",
+		repair := fixture.FailAction(all[1], "check", "storage-pool local",
 			api.Errorf(api.ConfigInvalid, "Source path '/not/there' doesn't exist"))
 		if err := fixture.CreatePool(all[0], "local"); !errors.Is(err, api.EntityFailed) {
 			t.Fatalf("with a wrong source: %v", err)
@@ -201,7 +201,7 @@ func TestKeysOfAPendingPoolCanBeChangedUntilItIsCreated(t *testing.T) {
 		if err := setOn(all[0], "local", all[1].Host, api.ConfigMap{"source": "/right"}); err != nil {
 			t.Fatalf("correct the source: %v", err)
 		}
-		mend()
+		repair()
 		fixture.MustCreatePool(t, all[0], "local")
 		if p := fixture.PoolOn(t, all[0], "local", all[1].Host); p.Status != api.EntityCreated || p.Config["source"] != "/right" {
 			t.Errorf("%+v", p)

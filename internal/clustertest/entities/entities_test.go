@@ -102,7 +102,7 @@ func TestMemberThatFailsIsErroredAndRecoversWithTheSameCommand(t *testing.T) {
 		c := clustertest.New(t, 3)
 		all := c.Servers()
 		fixture.DefinePool(t, all[0], "local", all...)
-		mend := fixture.FailAction(all[2], "create", "storage-pool local", fixture.ErrDiskFull)
+		repair := fixture.FailAction(all[2], "create", "storage-pool local", fixture.ErrDiskFull)
 		err := fixture.CreatePool(all[0], "local")
 		if !errors.Is(err, api.EntityFailed) || !strings.Contains(err.Error(), all[2].Host) ||
 			!strings.Contains(err.Error(), fixture.ErrDiskFull.Error()) {
@@ -118,7 +118,7 @@ func TestMemberThatFailsIsErroredAndRecoversWithTheSameCommand(t *testing.T) {
 		if err := fixture.CreatePool(all[0], "local"); !errors.Is(err, api.EntityFailed) {
 			t.Errorf("a second try on the full disk: %v", err)
 		}
-		mend()
+		repair()
 		fixture.MustCreatePool(t, all[1], "local")
 		for _, s := range all {
 			if p := fixture.PoolOn(t, all[0], "local", s.Host); p.Status != api.EntityCreated || p.Message != "" {
@@ -136,12 +136,12 @@ func TestStandaloneServerLeavesNoPartialChange(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := &clustertest.Cluster{T: t, Net: clustertest.NewNetwork()}
 		s := c.AddServer()
-		mend := fixture.FailAction(s, "create", "storage-pool local", fixture.ErrDiskFull)
+		repair := fixture.FailAction(s, "create", "storage-pool local", fixture.ErrDiskFull)
 		if err := fixture.CreatePool(s, "local"); !errors.Is(err, api.EntityFailed) ||
 			!strings.Contains(err.Error(), fixture.ErrDiskFull.Error()) {
 			t.Fatalf("the error is %v", err)
 		}
-		mend()
+		repair()
 		c.Eventually("nothing is left", func() error {
 			if rows := s.View().Entities(state.EntityPool); len(rows) != 0 {
 				return fmt.Errorf("rows: %d", len(rows))
@@ -205,7 +205,7 @@ func TestCreatedEntitiesAreUsableAgainAfterAPowerCut(t *testing.T) {
 		fixture.MustCreateNetwork(t, s, "br0")
 		s.Kill()
 		s.Hardware.PowerCut()
-		mend := fixture.FailAction(s, "start", "storage-pool local", errors.New("the disk is not there"))
+		repair := fixture.FailAction(s, "start", "storage-pool local", errors.New("the disk is not there"))
 		s.MustStart()
 		c.Eventually("the network is back, the pool is not", func() error {
 			if !s.Hardware.InUse("network br0") {
@@ -216,7 +216,7 @@ func TestCreatedEntitiesAreUsableAgainAfterAPowerCut(t *testing.T) {
 			}
 			return nil
 		})
-		mend()
+		repair()
 		c.Eventually("the pool is back by itself", func() error {
 			if p := fixture.PoolOn(t, s, "local", s.Host); p.Status != api.EntityCreated || !s.Hardware.InUse("storage-pool local") {
 				return fmt.Errorf("%+v", p)
@@ -233,7 +233,7 @@ func TestPoolThatCannotBeRemovedIsShownUntilItCan(t *testing.T) {
 		all := c.Servers()
 		fixture.DefinePool(t, all[0], "local", all...)
 		fixture.MustCreatePool(t, all[0], "local")
-		mend := fixture.FailAction(all[1], "delete", "storage-pool local", errors.New("it is busy"))
+		repair := fixture.FailAction(all[1], "delete", "storage-pool local", errors.New("it is busy"))
 		err := all[0].Do(c.Context(), "DELETE", "/1.0/storage-pools/local", nil, nil)
 		if !errors.Is(err, api.EntityFailed) || !strings.Contains(err.Error(), "busy") {
 			t.Fatalf("the error is %v", err)
@@ -241,7 +241,7 @@ func TestPoolThatCannotBeRemovedIsShownUntilItCan(t *testing.T) {
 		if p := fixture.PoolOn(t, all[0], "local", ""); p.Status != api.EntityErrored || !strings.Contains(p.Message, "busy") {
 			t.Errorf("%+v", p)
 		}
-		mend()
+		repair()
 		if err := all[0].Do(c.Context(), "DELETE", "/1.0/storage-pools/local", nil, nil); err != nil {
 			t.Fatalf("delete again: %v", err)
 		}
@@ -309,7 +309,7 @@ func TestJoinThatFailsToCreateAnEntityIsRolledBack(t *testing.T) {
 		fixture.MustCreatePool(t, first, "fast")
 		fixture.MustCreatePool(t, first, "local")
 		joiner := c.AddServer()
-		mend := fixture.FailAction(joiner, "create", "storage-pool local", fixture.ErrDiskFull)
+		repair := fixture.FailAction(joiner, "create", "storage-pool local", fixture.ErrDiskFull)
 		token := first.MustToken(joiner.Host)
 		if err := fixture.JoinWith(joiner, token); err == nil || !strings.Contains(err.Error(), fixture.ErrDiskFull.Error()) {
 			t.Fatalf("the error is %v", err)
@@ -317,7 +317,7 @@ func TestJoinThatFailsToCreateAnEntityIsRolledBack(t *testing.T) {
 		if things := joiner.Hardware.Things(); len(things) > 0 {
 			t.Errorf("left behind: %v", things)
 		}
-		mend()
+		repair()
 		fixture.RequireCleanJoin(t, c, first, joiner, token)
 	})
 }

@@ -32,7 +32,7 @@ func TestNetworkThatLacksSomethingSaysSoAndCanBeChanged(t *testing.T) {
 		s := c.Servers()[0]
 		fixture.MustCreateNetwork(t, s, "br0")
 		s.Kill()
-		mend := fixture.FailAction(s, "start", "network br0", network.DegradedError{Reason: errors.New("no DHCP")})
+		repair := fixture.FailAction(s, "start", "network br0", network.DegradedError{Reason: errors.New("no DHCP")})
 		s.MustStart()
 		c.Eventually("the flaw is shown and warned of", func() error {
 			if n := networkOf(t, s, "br0"); n.Status != api.EntityCreated || !strings.Contains(n.Message, "no DHCP") {
@@ -48,7 +48,7 @@ func TestNetworkThatLacksSomethingSaysSoAndCanBeChanged(t *testing.T) {
 		if err := setNetwork(s, "br0", "user.a", "b"); err != nil {
 			t.Errorf("a change of it: %v", err)
 		}
-		mend()
+		repair()
 		c.Eventually("all is well", func() error {
 			if n := networkOf(t, s, "br0"); n.Message != "" || n.Config["user.a"] != "b" {
 				return fmt.Errorf("%+v", n)
@@ -73,11 +73,11 @@ func TestRollbackWhileAMemberIsOfflineLeavesItsNetworkUsable(t *testing.T) {
 		fixture.MustCreateNetwork(t, one, "br0")
 		away.Kill()
 		away.Hardware.PowerCut()
-		mend := fixture.FailAction(one, "update", "network br0", errors.New("no such option"))
+		repair := fixture.FailAction(one, "update", "network br0", errors.New("no such option"))
 		if err := setNetwork(one, "br0", "raw.dnsmasq", "no-such-option"); err == nil || !strings.Contains(err.Error(), "no such option") {
 			t.Errorf("the change: %v", err)
 		}
-		mend()
+		repair()
 		away.MustStart()
 		c.Eventually("the network is up everywhere, as it was", func() error {
 			n := networkOf(t, one, "br0")
