@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -22,6 +23,7 @@ import (
 	"incusd/internal/cluster/lifecycle"
 	"incusd/internal/cluster/presence"
 	"incusd/internal/cluster/settings"
+	"incusd/internal/collect"
 	"incusd/internal/controller"
 	"incusd/internal/doctor"
 	"incusd/internal/doctor/metrics"
@@ -123,9 +125,7 @@ func (c *Config) setDefaults() {
 	if c.Lookup == nil {
 		c.Lookup = resolve.System
 	}
-	if c.Reserve == 0 {
-		c.Reserve = 4 << 20
-	}
+	c.Reserve = cmp.Or(c.Reserve, 4<<20)
 	if c.Now == nil {
 		c.Now = time.Now
 	}
@@ -487,11 +487,6 @@ func (d *Daemon) Proposer() raftstore.Proposer { return d.current }
 
 // Voters returns the IDs of the voters in this server's own log, whether committed or not.
 func (d *Daemon) Voters() []string {
-	var out []string
-	for _, s := range d.current.Store().Servers() {
-		if s.Voter {
-			out = append(out, s.ID)
-		}
-	}
-	return out
+	voters := collect.Filter(d.current.Store().Servers(), func(s state.Server) bool { return s.Voter })
+	return collect.Map(voters, func(s state.Server) string { return s.ID })
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/config"
 	"incusd/internal/doctor"
 	"incusd/internal/doctor/findings"
@@ -52,10 +53,7 @@ func (d *Daemon) poolProblems() (problems []api.HostProblem) {
 
 // listenerProblems returns one problem for all configured addresses that are not bound.
 func (d *Daemon) listenerProblems() []api.HostProblem {
-	var causes []string
-	for _, err := range d.listeners.Unavailable() {
-		causes = append(causes, err.Error())
-	}
+	causes := collect.Map(d.listeners.Unavailable(), error.Error)
 	if len(causes) == 0 {
 		return nil
 	}

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -23,14 +24,8 @@ type Paths struct {
 
 // DefaultPaths returns the paths that INCUS_DIR and INCUS_SOCKET set, or the default ones.
 func DefaultPaths() Paths {
-	dir := os.Getenv("INCUS_DIR")
-	if dir == "" {
-		dir = "/var/lib/incus"
-	}
-	socket := os.Getenv("INCUS_SOCKET")
-	if socket == "" {
-		socket = filepath.Join(dir, "unix.socket")
-	}
+	dir := cmp.Or(os.Getenv("INCUS_DIR"), "/var/lib/incus")
+	socket := cmp.Or(os.Getenv("INCUS_SOCKET"), filepath.Join(dir, "unix.socket"))
 	return Paths{Dir: dir, Socket: socket}
 }
 

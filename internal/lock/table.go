@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 	"sync"
+
+	"incusd/internal/collect"
 )
 
 // A Mode is the kind of a lock.
@@ -134,10 +136,5 @@ func (t *Table) update(id string, change func([]*waiter) []*waiter) {
 func (e *waiter) isFirm() bool { return e.Interrupt == nil }
 
 func (e *waiter) blockers(earlier []*waiter) (all []*waiter) {
-	for _, other := range earlier {
-		if e.Mode.conflicts(other.Mode) {
-			all = append(all, other)
-		}
-	}
-	return all
+	return collect.Filter(earlier, func(other *waiter) bool { return e.Mode.conflicts(other.Mode) })
 }

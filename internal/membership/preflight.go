@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -124,9 +125,7 @@ func (s *Admissions) applicant(ctx context.Context, view *raftstore.View, caller
 		return nil, problems[0]
 	}
 	a.token, a.name = token, req.Name
-	if a.name == "" {
-		a.name = text.ServerName
-	}
+	a.name = cmp.Or(a.name, text.ServerName)
 	for _, p := range problems {
 		a.add(p)
 	}
@@ -147,9 +146,7 @@ func (s *Admissions) claimed(view *raftstore.View, caller string, a *applicant) 
 		return ended
 	}
 	a.token, a.name = token, a.req.Name
-	if a.name == "" {
-		a.name = token.Name
-	}
+	a.name = cmp.Or(a.name, token.Name)
 	a.checkTokenName()
 	a.add(a.readCertificate(token.ClaimedCert, s.env.Now()))
 	return nil

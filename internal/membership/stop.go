@@ -2,6 +2,7 @@ package membership
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"incusd/internal/raftstore"
@@ -81,10 +82,5 @@ func mayStop(view *raftstore.View, id string) bool {
 	if view.Leader != id {
 		return true
 	}
-	for _, c := range members {
-		if c.Voter && c.Online && c.steady() && c.ID != id {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(members, func(c Candidate) bool { return c.Voter && c.Online && c.steady() && c.ID != id })
 }

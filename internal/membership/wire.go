@@ -61,9 +61,7 @@ func writable(view *raftstore.View, m *state.Member) api.ClusterMemberPut {
 		Config:        api.ConfigMap{},
 		Groups:        append([]string{}, m.Groups...),
 	}
-	if put.FailureDomain == "" {
-		put.FailureDomain = state.DefaultFailureDomain
-	}
+	put.FailureDomain = cmp.Or(put.FailureDomain, state.DefaultFailureDomain)
 	for k, v := range m.Config {
 		put.Config[k] = v
 	}

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"sync"
 
+	"incusd/internal/collect"
 	"incusd/internal/state"
 )
 
@@ -44,10 +45,7 @@ func (m *addressOverrides) found(id, from, to string) {
 		delete(m.discovered, id)
 		return
 	}
-	if m.discovered == nil {
-		m.discovered = make(map[string]Move)
-	}
-	m.discovered[id] = Move{From: from, To: to}
+	collect.Put(&m.discovered, id, Move{From: from, To: to})
 }
 
 // missed records that a member was not found at address. The next attempt uses its other address.
@@ -60,10 +58,7 @@ func (m *addressOverrides) missed(id, address string) {
 	move, ok := m.configured[id]
 	switch {
 	case ok && address == move.To:
-		if m.unreachable == nil {
-			m.unreachable = make(map[string]bool)
-		}
-		m.unreachable[id] = true
+		collect.Put(&m.unreachable, id, true)
 	case ok && address == move.From:
 		delete(m.unreachable, id)
 	}

@@ -1,6 +1,7 @@
 package raftstore
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -209,9 +210,7 @@ func (c *Config) validate() error {
 	if c.Timing.Lease > c.Timing.Election {
 		return errors.New("raftstore: the lease must not exceed the election timeout")
 	}
-	if c.SnapshotEvery == 0 {
-		c.SnapshotEvery = 2048
-	}
+	c.SnapshotEvery = cmp.Or(c.SnapshotEvery, 2048)
 	if c.Now == nil {
 		c.Now = time.Now
 	}

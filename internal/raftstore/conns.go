@@ -1,9 +1,13 @@
 package raftstore
 
 import (
+	"maps"
 	"net"
 	"net/rpc"
+	"slices"
 	"sync"
+
+	"incusd/internal/collect"
 )
 
 // conns holds the open connections of a store, so that the store can close them.
@@ -38,10 +42,7 @@ func (s *Store) track(c net.Conn, peer string) *trackedConn {
 	s.conns.mu.Lock()
 	closed := s.conns.closed
 	if !closed {
-		if s.conns.open == nil {
-			s.conns.open = make(map[*trackedConn]bool)
-		}
-		s.conns.open[t] = true
+		collect.Put(&s.conns.open, t, true)
 	}
 	s.conns.mu.Unlock()
 	// The peer may have been removed while this connection was being opened. watchPeers has then closed the peer's
@@ -63,10 +64,7 @@ func (c *conns) closeAll() {
 // closeIf closes the connections with the peers for which match returns true.
 func (c *conns) closeIf(match func(peer string) bool) {
 	c.mu.Lock()
-	var chosen []*trackedConn
-	for t := range c.open {
-		chosen = append(chosen, t)
-	}
+	chosen := slices.Collect(maps.Keys(c.open))
 	c.mu.Unlock()
 	for _, t := range chosen {
 		if match(t.peer) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/state"
 )
 
@@ -68,13 +69,8 @@ func (s *Store) tellFenced(ctx context.Context) {
 }
 
 func fenced(view *state.View) []string {
-	var ids []string
-	for _, m := range view.Members() {
-		if m.Fenced != 0 {
-			ids = append(ids, m.ID)
-		}
-	}
-	return ids
+	fenced := collect.Filter(view.Members(), func(m *state.Member) bool { return m.Fenced != 0 })
+	return collect.Map(fenced, func(m *state.Member) string { return m.ID })
 }
 
 func (s *Store) tell(ctx context.Context, ids []string) {

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"incusd/internal/collect"
+
 	"github.com/hashicorp/raft"
 )
 
@@ -86,10 +88,7 @@ func checkFirstRecord(data []byte, records []journalRecord) error {
 		return errors.New("the header of its first record is damaged")
 	}
 	// The record is torn, unless its checksum fits another mark: that of another record, or one that differs in a bit.
-	var marks []journalMark
-	for _, r := range records {
-		marks = append(marks, r.mark)
-	}
+	marks := collect.Map(records, func(r journalRecord) journalMark { return r.mark })
 	for bit := range markLen * 8 {
 		flipped := mark
 		flipped[bit/8] ^= 1 << (bit % 8)

@@ -1,6 +1,7 @@
 package raftstore
 
 import (
+	"maps"
 	"sync"
 	"time"
 )
@@ -74,12 +75,7 @@ func silentMembers(before, answers map[string]time.Time, began, now time.Time, q
 }
 
 func sameMembers(a, b map[string]time.Time) bool {
-	for id := range a {
-		if _, ok := b[id]; !ok {
-			return false
-		}
-	}
-	return len(a) == len(b)
+	return maps.EqualFunc(a, b, func(_, _ time.Time) bool { return true })
 }
 
 // silent returns for how long each silent member has not answered the leader, by member ID; nil if all answer.

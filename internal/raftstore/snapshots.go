@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"incusd/internal/collect"
+
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 )
@@ -169,11 +171,6 @@ func (s *snapshots) finished() []string {
 	if err != nil {
 		return nil
 	}
-	var names []string
-	for _, e := range entries {
-		if e.IsDir() && !strings.HasSuffix(e.Name(), tmpSuffix) {
-			names = append(names, e.Name())
-		}
-	}
-	return names
+	finished := collect.Filter(entries, func(e os.DirEntry) bool { return e.IsDir() && !strings.HasSuffix(e.Name(), tmpSuffix) })
+	return collect.Map(finished, os.DirEntry.Name)
 }

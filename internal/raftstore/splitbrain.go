@@ -4,6 +4,8 @@ import (
 	"maps"
 	"sync"
 	"time"
+
+	"incusd/internal/collect"
 )
 
 // splitBrain tracks the authenticated members that were last seen in a diverged lineage of this cluster. The two
@@ -25,10 +27,7 @@ func (b *splitBrain) observe(id string, k relation) {
 		delete(b.seen, id)
 		return
 	}
-	if b.seen == nil {
-		b.seen = make(map[string]time.Time)
-	}
-	b.seen[id] = time.Now()
+	collect.Put(&b.seen, id, time.Now())
 }
 
 // list returns the members that were seen within splitBrainTTL, by ID; nil if there are none.

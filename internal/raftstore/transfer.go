@@ -1,6 +1,7 @@
 package raftstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -59,9 +60,7 @@ func (s *Store) MoveLeadership(ctx context.Context, to string) (leader string, e
 	for {
 		changed := s.leaderChanged()
 		leader := s.Leader()
-		if first == "" {
-			first = leader
-		}
+		first = cmp.Or(first, leader)
 		if to == "" && leader != "" && leader != first {
 			return leader, nil // it was handed on, and only the answer was lost
 		}

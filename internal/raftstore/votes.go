@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"incusd/internal/collect"
 	"incusd/internal/state"
 )
 
@@ -103,11 +104,7 @@ func (s *Store) changeServers(ctx context.Context, act string, future raft.Index
 }
 
 // voters returns the IDs of the members that vote by Raft's latest configuration.
-func (s *Store) voters() (ids []string) {
-	for _, srv := range s.servers() {
-		if srv.Voter {
-			ids = append(ids, srv.ID)
-		}
-	}
-	return ids
+func (s *Store) voters() []string {
+	voters := collect.Filter(s.servers(), func(srv state.Server) bool { return srv.Voter })
+	return collect.Map(voters, func(srv state.Server) string { return srv.ID })
 }

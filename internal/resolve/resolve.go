@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"incusd/internal/collect"
 )
 
 // Failure begins every text of Explain, so that the text can be recognized after it has passed between members.
@@ -62,10 +64,7 @@ func (f Func) Addresses(ctx context.Context, host string) ([]netip.Addr, error) 
 	if len(found) == 0 {
 		return nil, &net.DNSError{Name: host, Err: "no such host", IsNotFound: true}
 	}
-	var addresses []netip.Addr
-	for _, address := range found {
-		addresses = append(addresses, address.Unmap().WithZone(""))
-	}
+	addresses := collect.Map(found, func(address netip.Addr) netip.Addr { return address.Unmap().WithZone("") })
 	slices.SortFunc(addresses, netip.Addr.Compare)
 	return addresses, nil
 }

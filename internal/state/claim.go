@@ -6,16 +6,12 @@ import (
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // claimedToken returns the token that the server with that fingerprint claims, if the token has not ended.
 func claimedToken(txn *memdb.Txn, fingerprint string) (*Token, bool) {
-	for _, t := range tokenTable.list(txn, "claim", fingerprint) {
-		if t.Ended == "" {
-			return t, true
-		}
-	}
-	return nil, false
+	return collect.Find(tokenTable.list(txn, "claim", fingerprint), func(t *Token) bool { return t.Ended == "" })
 }
 
 const KindTokenClaim = "token.claim"

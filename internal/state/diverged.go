@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // Phases of a DivergedCopy. Its member ends each but DivergedKept with "diverged.settle".
@@ -64,10 +65,7 @@ type DivergedSnapshot struct {
 
 // SnapshotIDs returns the IDs of v.Snapshots.
 func (v DivergedVolume) SnapshotIDs() (ids []string) {
-	for _, s := range v.Snapshots {
-		ids = append(ids, s.ID)
-	}
-	return ids
+	return collect.Map(v.Snapshots, func(s DivergedSnapshot) string { return s.ID })
 }
 
 // Place returns the place of the nth volume after the phase DivergedPending.

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // Kinds of entities.
@@ -217,12 +218,7 @@ func visibleEntity(txn *memdb.Txn, kind, project, name string) (*Entity, bool) {
 	if e, ok := entityTable.get(txn, "name", at); ok {
 		return e, true
 	}
-	for _, e := range entityTable.list(txn, "place", at) {
-		if e.HasFailed() {
-			return e, true
-		}
-	}
-	return nil, false
+	return collect.Find(entityTable.list(txn, "place", at), (*Entity).HasFailed)
 }
 
 // HasFailed reports whether a member failed to create or remove its part.

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 const (
@@ -111,10 +112,7 @@ func (e *Entity) setHidden(member string, keys []string) {
 	if len(keys) == 0 {
 		return
 	}
-	if e.Hidden == nil {
-		e.Hidden = map[string][]string{}
-	}
-	e.Hidden[member] = keys
+	collect.Put(&e.Hidden, member, keys)
 }
 
 // updateContext returns the name of the member that a change is about, if it is about only one.

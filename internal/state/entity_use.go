@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // The devices of a profile refer to pools, networks and volumes by name. The index "use" maps each name to those
@@ -31,18 +32,8 @@ func (v *View) UsedBy(e *Entity) []string {
 // usersOf is UsedBy for commands, which need to know only whether there are users. It omits the instances of a profile that
 // is a user itself.
 func usersOf(txn *memdb.Txn, e *Entity) []string {
-	var users []string
-	for _, p := range candidateUsers(txn, e) {
-		if profileUses(txn, p, e) {
-			users = append(users, p.url())
-		}
-	}
-	for _, i := range instancesNaming(txn, e) {
-		if isLocalTo(i, e) && profileUses(txn, i.local(), e) {
-			users = append(users, i.URL())
-		}
-	}
-	users = append(users, indirectUsers(txn, e)...)
+	profiles, instances := referrersOf(txn, e)
+	users := slices.Concat(collect.Map(profiles, (*Profile).url), collect.Map(instances, (*Instance).URL), indirectUsers(txn, e))
 	if e.Kind == EntityPool {
 		for _, v := range entityTable.list(txn, "pool", e.Name) {
 			if !v.Deleting {

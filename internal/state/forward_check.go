@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // ListenAddress parses the listen address of a forward.
@@ -117,10 +118,7 @@ func forwardConfig(config map[string]string, listen netip.Addr, network *Entity)
 		default:
 			value = target.String()
 		}
-		if out == nil {
-			out = map[string]string{}
-		}
-		out[key] = value
+		collect.Put(&out, key, value)
 	}
 	return out, nil
 }

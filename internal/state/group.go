@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // Group is the row of a cluster group, a named set of members. Membership is stored only in the members' rows. The
@@ -129,11 +130,7 @@ func groupHash(txn *memdb.Txn, name string) string {
 const restrictedGroups = "restricted.cluster.groups"
 
 func groupUsers(txn *memdb.Txn, name string) []string {
-	var urls []string
-	for _, p := range projectTable.list(txn, "group", name) {
-		urls = append(urls, source("/1.0/projects", p.Name))
-	}
-	return urls
+	return collect.Map(projectTable.list(txn, "group", name), func(p *Project) string { return source("/1.0/projects", p.Name) })
 }
 
 func applyGroupCreate(tx *transaction, b *GroupCreate) (any, error) {

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // ProjectFeatureImages decides whether a project has images and aliases of its own.
@@ -187,11 +188,7 @@ func (v *View) ImageExists(fingerprint string) bool {
 
 // ImageFingerprints returns the fingerprints of the images of all projects, each once and in order.
 func (v *View) ImageFingerprints() []string {
-	var out []string
-	for _, f := range imageFileTable.list(v.txn, primary) {
-		out = append(out, f.Fingerprint)
-	}
-	return out
+	return collect.Map(imageFileTable.list(v.txn, primary), func(f *ImageFile) string { return f.Fingerprint })
 }
 
 // ImageHolders returns the members that have the files of an image, by name.

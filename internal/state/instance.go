@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // Phases of an instance. Release 0.2.0 deletes an instance in any other phase, so a new phase needs a new command
@@ -95,10 +97,7 @@ func (i *Instance) nameKey() string { return i.Project + separator + i.Name }
 
 // profileKeys are the names of its profiles, with the instance's project: which project has them may change.
 func (i *Instance) profileKeys() []string {
-	var keys []string
-	for _, name := range i.Profiles {
-		keys = append(keys, profileUserKey(name, i.Project))
-	}
+	keys := collect.Map(i.Profiles, func(name string) string { return profileUserKey(name, i.Project) })
 	slices.Sort(keys)
 	return slices.Compact(keys)
 }
@@ -269,4 +268,11 @@ func RootDisks(devices map[string]map[string]string) []string {
 		}
 	}
 	return names
+}
+
+// InstanceNames returns the sorted names of instances, separated by commas.
+func InstanceNames(all []*Instance) string {
+	names := collect.Map(all, func(i *Instance) string { return i.Name })
+	slices.Sort(names)
+	return strings.Join(names, ", ")
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // Phases of a Move.
@@ -85,10 +86,7 @@ var moveTable = &table[Move]{
 	indexes: []index[Move]{
 		{name: primary, key: func(m *Move) string { return m.ID }},
 		{name: "parent", keys: func(m *Move) (ids []string) {
-			for _, v := range m.Volumes {
-				ids = append(ids, v.Parent)
-			}
-			return ids
+			return collect.Map(m.Volumes, func(v MovedVolume) string { return v.Parent })
 		}},
 	},
 	member:  custom[Move]("endMovesOf", "forgetMoves"),
@@ -153,12 +151,7 @@ func (v *View) Moves() []*Move { return moveTable.list(v.txn, primary) }
 func (v *View) MoveOf(id string) (*Move, bool) { return moveOf(v.txn, id) }
 
 func moveOf(txn *memdb.Txn, id string) (*Move, bool) {
-	for _, m := range moveTable.list(txn, "parent", id) {
-		if m.InProgress() {
-			return m, true
-		}
-	}
-	return nil, false
+	return collect.Find(moveTable.list(txn, "parent", id), (*Move).InProgress)
 }
 
 // HasMoveOn reports whether a member has yet to end a move of an instance or a custom volume, or to clean up after one.

@@ -189,7 +189,7 @@ func (tx *readTx) checkUnshared(m *Move, e *Entity, leavesProject bool) error {
 			WithHint("move the instance, which takes the volume along, or detach it first: incus storage volume detach %s %s INSTANCE",
 				e.Pool, e.Name)
 	}
-	if profiles, _ := volumeReferrers(tx.Txn, e); leavesProject && len(profiles) > 0 {
+	if profiles, _ := referrersOf(tx.Txn, e); leavesProject && len(profiles) > 0 {
 		return api.Errorf(api.InUse, "The storage volume %q cannot leave its project, because the profile %q uses it",
 			e.Name, profiles[0].Name).
 			WithHint("remove the disk from the profile first")

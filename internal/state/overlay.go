@@ -10,6 +10,7 @@ import (
 	"strconv"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 const (
@@ -88,10 +89,7 @@ func (v *View) OverlayMTU(e *Entity) int {
 func (v *View) OverlayPayload(e *Entity) int {
 	var payloads []int
 	if o, ok := v.Overlay(e.ID); ok {
-		var addresses []netip.Addr
-		for _, id := range slices.Sorted(maps.Keys(o.Tunnels)) {
-			addresses = append(addresses, o.Tunnels[id].Addr())
-		}
+		addresses := collect.Map(slices.Sorted(maps.Keys(o.Tunnels)), func(id string) netip.Addr { return o.Tunnels[id].Addr() })
 		for _, id := range slices.Sorted(maps.Keys(o.Tunnels)) {
 			if t := o.Tunnels[id]; t.Addr().IsValid() && !t.Addr().IsLoopback() && !Outnumbered(t.Addr(), addresses) {
 				payloads = append(payloads, t.payload())

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // Keys that limit instances: in total on a project, individually on an instance.
@@ -86,11 +87,7 @@ func (p *Project) AllowedGroups() []string {
 
 // instancesForRules returns all instances of a project, with those that are being deleted.
 func (tx *readTx) instancesForRules(project string) []*expandedInstance {
-	var all []*expandedInstance
-	for _, i := range instancesIn(tx.Txn, project) {
-		all = append(all, expandForRules(tx.Txn, i))
-	}
-	return all
+	return collect.Map(instancesIn(tx.Txn, project), func(i *Instance) *expandedInstance { return expandForRules(tx.Txn, i) })
 }
 
 // putProfile writes a profile that was changed. It rejects a change by which the instances that have the profile break

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // Features that decide which project's objects a project sees.
@@ -137,10 +138,7 @@ func allProjects(txn *memdb.Txn) []*Project {
 func (v *View) ProjectUsedBy(name string) []string { return projectContents(v.txn, name) }
 
 func projectContents(txn *memdb.Txn, project string) []string {
-	var urls []string
-	for _, p := range profilesIn(txn, project) {
-		urls = append(urls, p.url())
-	}
+	urls := collect.Map(profilesIn(txn, project), (*Profile).url)
 	for _, kind := range []string{EntityNetwork, EntityVolume} {
 		for _, e := range entitiesIn(txn, kind, project) {
 			if !e.Deleting {

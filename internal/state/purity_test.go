@@ -20,7 +20,7 @@ import (
 var allowedImports = []string{
 	"bufio", "bytes", "cmp", "crypto/sha256", "encoding/binary", "encoding/hex", "encoding/json", "errors", "fmt", "hash", "io",
 	"log/slog", "maps", "net/netip", "net/url", "path", "regexp", "slices", "strconv", "strings", "sync", "sync/atomic", "time", "unicode", "unicode/utf8",
-	"github.com/hashicorp/go-memdb", "incusd/api", "incusd/internal/state/lease",
+	"github.com/hashicorp/go-memdb", "incusd/api", "incusd/internal/collect", "incusd/internal/state/lease",
 }
 
 var forbiddenTime = []string{"Now", "Since", "Until", "After", "AfterFunc", "Tick", "NewTimer", "NewTicker", "Sleep", "Local", "LoadLocation"}
@@ -28,8 +28,13 @@ var forbiddenTime = []string{"Now", "Since", "Until", "After", "AfterFunc", "Tic
 // Apply must be a pure function of state and command. So the package uses no clock, no random numbers and no
 // goroutines. It never walks a map either, because the order of Go's maps is random.
 func TestPackageIsPure(t *testing.T) {
+	checkPurity(t, ".")
+	checkPurity(t, "../collect")
+}
+
+func checkPurity(t *testing.T, dir string) {
 	fset := token.NewFileSet()
-	paths, err := filepath.Glob("*.go")
+	paths, err := filepath.Glob(filepath.Join(dir, "*.go"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -172,12 +172,7 @@ func (tx *readTx) checkRemoval(m *Member, force bool) error {
 			WithHint("start it, or remove it as it is: incus cluster remove %s --force", m.Name)
 	}
 	if all := instanceTable.list(tx.Txn, "member", m.ID); len(all) > 0 {
-		var names []string
-		for _, i := range all {
-			names = append(names, i.Name)
-		}
-		slices.Sort(names)
-		return api.Errorf(api.InUse, "Node still has the following instances: %s", strings.Join(names, ", ")).
+		return api.Errorf(api.InUse, "Node still has the following instances: %s", InstanceNames(all)).
 			WithDetail(api.MemberHasData).
 			WithHint("delete them first; with --force the member is removed, and its instances with it")
 	}

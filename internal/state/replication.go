@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // Keys of instances and profiles that configure replication.
@@ -92,10 +93,7 @@ var replicationTable = &table[Replication]{
 			return slices.DeleteFunc([]string{r.Owner, r.Holder, r.NextHolder}, func(id string) bool { return id == "" })
 		}},
 		{name: "parent", keys: func(r *Replication) (ids []string) {
-			for _, v := range r.Volumes {
-				ids = append(ids, v.Parent)
-			}
-			return ids
+			return collect.Map(r.Volumes, func(v ReplicatedVolume) string { return v.Parent })
 		}},
 	},
 	derive:  (*transaction).accountReplication,

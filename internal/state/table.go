@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"maps"
 
+	"incusd/internal/collect"
+
 	"github.com/hashicorp/go-memdb"
 )
 
@@ -275,10 +277,7 @@ type multiIndexer[T any] index[T]
 
 // FromObject implements memdb.MultiIndexer.
 func (x multiIndexer[T]) FromObject(obj any) (bool, [][]byte, error) {
-	var out [][]byte
-	for _, key := range x.keys(obj.(*T)) {
-		out = append(out, terminated(key))
-	}
+	out := collect.Map(x.keys(obj.(*T)), terminated)
 	return len(out) > 0, out, nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // During a rolling upgrade, members of different builds apply the same log and must not diverge. So every behaviour
@@ -57,11 +58,6 @@ func commandVersion(txn *memdb.Txn) int {
 
 // membersWithout returns the names of the active members that do not support a feature.
 func membersWithout(txn *memdb.Txn, f Feature) []string {
-	var names []string
-	for _, m := range membersIn(txn, MemberActive) {
-		if !m.Has(f) {
-			names = append(names, m.Name)
-		}
-	}
-	return names
+	outdated := collect.Filter(membersIn(txn, MemberActive), func(m *Member) bool { return !m.Has(f) })
+	return collect.Map(outdated, func(m *Member) string { return m.Name })
 }

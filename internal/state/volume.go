@@ -6,6 +6,7 @@ import (
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // A volume's name is unique on the member that holds it: each member of a cluster may have a volume "images" on the
@@ -77,12 +78,7 @@ func (tx *readTx) named(kind, project, pool, name, member string) (*Entity, bool
 	case tx.has(FeatureVolumesPerMember):
 		return entityTable.get(tx.Txn, "name", onMember(at, member))
 	}
-	for _, e := range entityTable.list(tx.Txn, "place", at) {
-		if !e.Deleting {
-			return e, true
-		}
-	}
-	return nil, false
+	return collect.Find(entityTable.list(tx.Txn, "place", at), func(e *Entity) bool { return !e.Deleting })
 }
 
 // fullURL returns the entity's URL for used-by lists. In a cluster, a volume's URL includes its member.
@@ -103,10 +99,7 @@ func (tx *readTx) volumeContext(e *Entity, what string, context map[string]any) 
 	if !ok || !clusterOf(tx.Txn).Enabled || !tx.has(FeatureVolumesPerMember) {
 		return context
 	}
-	if context == nil {
-		context = map[string]any{}
-	}
-	context["location"] = m.Name
+	collect.Put(&context, "location", any(m.Name))
 	if what == "created" {
 		context["type"] = api.VolumeCustom
 	}

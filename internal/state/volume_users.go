@@ -8,23 +8,16 @@ import (
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // The devices of profiles and instances refer to a volume by name. A rename updates them in the same command, so that
 // no reference dangles.
 
-// volumeReferrers returns the profiles and instances whose own devices name the volume.
-func volumeReferrers(txn *memdb.Txn, e *Entity) (profiles []*Profile, instances []*Instance) {
-	for _, p := range candidateUsers(txn, e) {
-		if profileUses(txn, p, e) {
-			profiles = append(profiles, p)
-		}
-	}
-	for _, i := range instancesNaming(txn, e) {
-		if isLocalTo(i, e) && profileUses(txn, i.local(), e) {
-			instances = append(instances, i)
-		}
-	}
+// referrersOf returns the profiles and instances whose own devices name the entity.
+func referrersOf(txn *memdb.Txn, e *Entity) (profiles []*Profile, instances []*Instance) {
+	profiles = collect.Filter(candidateUsers(txn, e), func(p *Profile) bool { return profileUses(txn, p, e) })
+	instances = collect.Filter(instancesNaming(txn, e), func(i *Instance) bool { return isLocalTo(i, e) && profileUses(txn, i.local(), e) })
 	return profiles, instances
 }
 
@@ -32,7 +25,7 @@ func volumeReferrers(txn *memdb.Txn, e *Entity) (profiles []*Profile, instances 
 // attached, or if a profile also refers to a volume of the same name on another member or in another project.
 func (tx *readTx) checkReferrers(e, next *Entity) error {
 	txn, inUse := tx.Txn, api.Errorf(api.InUse, "The storage volume is currently in use")
-	profiles, instances := volumeReferrers(txn, e)
+	profiles, instances := referrersOf(txn, e)
 	if users := usersOf(txn, next); len(users) > 0 {
 		return inUse.WithHint("choose another name than %q, which %s names already", next.Name, users[0])
 	}
@@ -66,7 +59,7 @@ func (tx *readTx) checkReferrers(e, next *Entity) error {
 
 // relocateInUsers changes the pool and the name of the volume in the devices that refer to it.
 func (tx *transaction) relocateInUsers(e *Entity, pool, name string) {
-	profiles, instances := volumeReferrers(tx.Txn, e)
+	profiles, instances := referrersOf(tx.Txn, e)
 	for _, p := range profiles {
 		next := *p
 		next.Devices = relocatedIn(p.Devices, e, pool, name)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // Types of warnings. The first four are the protocol's.
@@ -139,13 +140,9 @@ func (v *View) WarningOf(s Problem) (*Warning, bool) {
 func (v *View) Warnings() []*Warning { return warningTable.list(v.txn, primary) }
 
 // OpenWarnings returns the problems of the unresolved warnings of one type.
-func (v *View) OpenWarnings(kind string) (open []Problem) {
-	for _, w := range v.Warnings() {
-		if w.Type == kind && w.Status != api.WarningResolved {
-			open = append(open, w.Problem)
-		}
-	}
-	return open
+func (v *View) OpenWarnings(kind string) []Problem {
+	open := collect.Filter(v.Warnings(), func(w *Warning) bool { return w.Type == kind && w.Status != api.WarningResolved })
+	return collect.Map(open, func(w *Warning) Problem { return w.Problem })
 }
 
 func applyWarningReport(tx *transaction, b *WarningReport) (any, error) {

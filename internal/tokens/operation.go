@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -32,13 +33,8 @@ func Location(view *raftstore.View, t *state.Token) string {
 // Operations returns the operations of all tokens that are visible at the time now. They contain the secrets, so only
 // administrators may see them.
 func Operations(view *raftstore.View, now time.Time) []api.Operation {
-	var ops []api.Operation
-	for _, t := range view.Tokens() {
-		if Visible(t, now) {
-			ops = append(ops, Operation(t, Location(view, t), true))
-		}
-	}
-	return ops
+	visible := collect.Filter(view.Tokens(), func(t *state.Token) bool { return Visible(t, now) })
+	return collect.Map(visible, func(t *state.Token) api.Operation { return Operation(t, Location(view, t), true) })
 }
 
 // Operation returns t as an operation of class token, exactly as the protocol has it: the client makes the token's

@@ -23,7 +23,7 @@ var layers = [][]string{
 	{"raftstore"},
 	{"host", "state", "localstore", "trust"},
 	{"config"},
-	{"compression", "durable", "failpoint", "lock", "resolve", "wait"},
+	{"collect", "compression", "durable", "failpoint", "lock", "resolve", "wait"},
 }
 
 // sharedWithClient are the packages outside internal that the daemon may import.

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // problems are all the reasons why a cluster refuses a server.
@@ -22,10 +23,7 @@ func joinProblems(list []api.Error) error {
 }
 
 func (p problems) Error() string {
-	texts := make([]string, len(p))
-	for i, problem := range p {
-		texts[i] = fmt.Sprintf("%s (%s)", problem.Message, problem.Reason)
-	}
+	texts := collect.Map(p, func(problem api.Error) string { return fmt.Sprintf("%s (%s)", problem.Message, problem.Reason) })
 	return fmt.Sprintf("The cluster refuses this server for %d reasons: %s", len(p), strings.Join(texts, "; "))
 }
 

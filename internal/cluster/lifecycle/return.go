@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
 
 	"incusd/api"
 	"incusd/internal/localstore"
@@ -45,7 +44,7 @@ func (l *Lifecycle) vetJoin(report *api.JoinReport) (formerID string, err error)
 	case len(instances) == 0:
 		return "", nil
 	}
-	refusal := api.Errorf(api.InUse, "This server cannot join a cluster because it has instances: %s", instanceNames(instances))
+	refusal := api.Errorf(api.InUse, "This server cannot join a cluster because it has instances: %s", state.InstanceNames(instances))
 	if shared {
 		return "", refusal.WithHint("%s", state.ReturnHint("NAME"))
 	}
@@ -60,15 +59,6 @@ func (l *Lifecycle) hasPoolOfPredecessor(report *api.JoinReport) bool {
 		n, ok := l.local.ResourceOf(e.ID)
 		return ok && slices.ContainsFunc(e.Former, func(f api.FormerPool) bool { return f.Mark == cmp.Or(n.Mark, n.Owner) })
 	})
-}
-
-func instanceNames(all []*state.Instance) string {
-	var names []string
-	for _, i := range all {
-		names = append(names, i.Name)
-	}
-	slices.Sort(names)
-	return strings.Join(names, ", ")
 }
 
 // memberName returns the name that this server has or had in its cluster; "" if its database does not know.

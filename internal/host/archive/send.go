@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 const (
@@ -230,10 +231,7 @@ func (s *sender) opened(fd int, inode uint64, head *tar.Header) error {
 	defer opened.Close()
 	if head.Typeflag == tar.TypeDir {
 		if mark := SubvolumeMark(int(opened.Fd()), inode); mark != "" {
-			if head.PAXRecords == nil {
-				head.PAXRecords = map[string]string{}
-			}
-			head.PAXRecords[attribute+SubvolumeAttribute] = mark
+			collect.Put(&head.PAXRecords, attribute+SubvolumeAttribute, mark)
 		}
 		if err := s.send(item{Kind: entry, Head: head}); err != nil {
 			return err

@@ -13,6 +13,8 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+
+	"incusd/internal/collect"
 )
 
 // A Bridge is a managed bridge and the services that it should provide.
@@ -82,9 +84,9 @@ func blocks(tables []*table, bridge string, flows []flow) []Block {
 	for _, f := range flows {
 		for _, d := range slices.Concat(drops(tables, f.request), drops(tables, f.reply)) {
 			owner, fix := d.remedy(bridge, f)
-			owners = appendNew(owners, owner)
-			services[owner] = appendNew(services[owner], f.service)
-			commands[owner] = appendNew(commands[owner], fix...)
+			owners = collect.Union(owners, owner)
+			services[owner] = collect.Union(services[owner], f.service)
+			commands[owner] = collect.Union(commands[owner], fix...)
 		}
 	}
 	var all []Block
@@ -116,15 +118,6 @@ func missingNAT(bridge string) Block {
 func installed(program string) bool {
 	_, err := exec.LookPath(program)
 	return err == nil
-}
-
-func appendNew(list []string, values ...string) []string {
-	for _, v := range values {
-		if !slices.Contains(list, v) {
-			list = append(list, v)
-		}
-	}
-	return list
 }
 
 // enumerate joins at least one word as "a, b and c".

@@ -72,10 +72,7 @@ func dhcp4(n Network, cidr string) ([]string, error) {
 	if n.Config["ipv4.dhcp"] == "false" {
 		return args, nil
 	}
-	expiry := n.Config["ipv4.dhcp.expiry"]
-	if expiry == "" {
-		expiry = "1h"
-	}
+	expiry := cmp.Or(n.Config["ipv4.dhcp.expiry"], "1h")
 	ranges := api.ParseList(n.Config["ipv4.dhcp.ranges"])
 	if isOverlay(n) { // the cluster allocates every address
 		ranges = []string{subnet.IP.String() + ",static," + net.IP(subnet.Mask).String()}
@@ -109,10 +106,7 @@ func hosts(bridge net.IP, subnet *net.IPNet) (first, last net.IP) {
 func ipv4(n uint32) net.IP { return binary.BigEndian.AppendUint32(nil, n) }
 
 func dhcp6(n Network) []string {
-	expiry := n.Config["ipv6.dhcp.expiry"]
-	if expiry == "" {
-		expiry = "1h"
-	}
+	expiry := cmp.Or(n.Config["ipv6.dhcp.expiry"], "1h")
 	args, advertises := resolverOptions(n, 6), n.Config["ipv6.ra"] != "false"
 	if advertises {
 		args = append(args, "--enable-ra")

@@ -11,6 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // A DNAT redirects connections for a listen address to a target. It serves other hosts, containers and this host.
@@ -99,10 +100,7 @@ func (f *firewall) replaceDNAT(ctx context.Context, owner string, chains []chain
 		}
 		return before, true, nil
 	}
-	if f.dnat == nil {
-		f.dnat = map[string][]DNAT{}
-	}
-	f.dnat[owner] = slices.Clone(rules)
+	collect.Put(&f.dnat, owner, slices.Clone(rules))
 	for _, c := range chains {
 		f.chains[c.chainID] = c
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // A Filter drops a container's spoofed packets.
@@ -55,13 +56,7 @@ func (s Settings) rules(mac string) []string {
 
 // routesOf returns the subnets of one address family.
 func routesOf(subnets []string, v4 bool) []string {
-	var some []string
-	for _, subnet := range subnets {
-		if strings.Contains(subnet, ".") == v4 {
-			some = append(some, subnet)
-		}
-	}
-	return some
+	return collect.Filter(subnets, func(subnet string) bool { return strings.Contains(subnet, ".") == v4 })
 }
 
 // linkLocal returns the IPv6 link-local address derived from a MAC address (EUI-64).

@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 
+	"incusd/internal/collect"
+
 	"github.com/vishvananda/netlink"
 )
 
@@ -46,11 +48,7 @@ func (m *Manager) plugged(container string) ([]string, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	var devices []string
-	for _, file := range files {
-		devices = append(devices, file.Name())
-	}
-	return devices, nil
+	return collect.Map(files, os.DirEntry.Name), nil
 }
 
 func (m *Manager) writeNICRecord(record nicRecord) error {

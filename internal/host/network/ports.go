@@ -13,6 +13,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // portsFile lists the interfaces that this daemon has added to a bridge, to distinguish them from those added by
@@ -155,10 +156,7 @@ func (m *Manager) detachOthers(n Network, desired []port) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	var names []string
-	for _, p := range desired {
-		names = append(names, p.name)
-	}
+	names := collect.Map(desired, func(p port) string { return p.name })
 	if string(recorded) == strings.Join(names, "\n") {
 		return nil
 	}

@@ -1,6 +1,7 @@
 package network
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"net"
@@ -33,9 +34,7 @@ func chooseSubnets(config map[string]string) (map[string]string, error) {
 			return nil, err
 		}
 		config[key] = subnet
-		if config[family+".nat"] == "" {
-			config[family+".nat"] = "true"
-		}
+		config[family+".nat"] = cmp.Or(config[family+".nat"], "true")
 	}
 	return config, nil
 }

@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+
+	"incusd/internal/collect"
 )
 
 // cpuBalancer assigns the host's CPUs to containers.
@@ -91,10 +93,7 @@ func numbers(list string) ([]int, error) {
 }
 
 func listOf(cpus []int) string {
-	var all []string
-	for _, cpu := range cpus {
-		all = append(all, strconv.Itoa(cpu))
-	}
+	all := collect.Map(cpus, strconv.Itoa)
 	return strings.Join(all, ",")
 }
 

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"syscall"
 
+	"incusd/internal/collect"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -179,10 +181,7 @@ func (c Command) execute() int {
 			environment["PATH"] += ":" + extra[1]
 		}
 	}
-	var list []string
-	for _, key := range slices.Sorted(maps.Keys(environment)) {
-		list = append(list, key+"="+environment[key])
-	}
+	list := collect.Map(slices.Sorted(maps.Keys(environment)), func(key string) string { return key + "=" + environment[key] })
 	code := 127
 	for _, path := range c.candidatePaths(environment["PATH"]) {
 		err := syscall.Exec(path, c.Args, list)
@@ -201,9 +200,5 @@ func (c Command) candidatePaths(path string) []string {
 	if strings.Contains(c.Args[0], "/") {
 		return []string{c.Args[0]}
 	}
-	var all []string
-	for _, dir := range filepath.SplitList(path) {
-		all = append(all, filepath.Join(dir, c.Args[0]))
-	}
-	return all
+	return collect.Map(filepath.SplitList(path), func(dir string) string { return filepath.Join(dir, c.Args[0]) })
 }

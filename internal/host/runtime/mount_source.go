@@ -1,6 +1,7 @@
 package runtime
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"path/filepath"
@@ -14,10 +15,7 @@ import (
 // a link at any moment, so the kernel confines the resolution to that directory; checking the path first would be racy.
 func (m Mount) openSource() (int, error) {
 	failed := func(err error) (int, error) { return -1, &fs.PathError{Op: "open", Path: m.Source, Err: err} }
-	top := m.Within
-	if top == "" {
-		top = m.Source
-	}
+	top := cmp.Or(m.Within, m.Source)
 	above, err := unix.Open(top, unix.O_PATH|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return failed(err)

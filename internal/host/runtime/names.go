@@ -4,6 +4,8 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+
+	"incusd/internal/collect"
 )
 
 // Names lists the containers that have been started here, and were not removed since.
@@ -12,11 +14,6 @@ func (r *Runtime) Names() ([]string, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	var all []string
-	for _, dir := range dirs {
-		if dir.IsDir() && checkName(dir.Name()) == nil {
-			all = append(all, dir.Name())
-		}
-	}
-	return all, err
+	containers := collect.Filter(dirs, func(dir os.DirEntry) bool { return dir.IsDir() && checkName(dir.Name()) == nil })
+	return collect.Map(containers, os.DirEntry.Name), err
 }

@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // errPreempted ends a scrub that was in the way of a deletion.
@@ -31,10 +32,7 @@ func (b *backgroundReads) begin(key string, cancel context.CancelCauseFunc) (end
 	read := &backgroundRead{cancel: cancel, ended: make(chan struct{})}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.reads == nil {
-		b.reads = map[*backgroundRead]string{}
-	}
-	b.reads[read] = key
+	collect.Put(&b.reads, read, key)
 	return func() bool {
 		b.mu.Lock()
 		defer b.mu.Unlock()

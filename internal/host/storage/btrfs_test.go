@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 func TestVolumeIsDeletedWithItsNestedSubvolumes(t *testing.T) {
@@ -159,7 +160,7 @@ func TestRemovedMountOptionsAreNegated(t *testing.T) {
 	}
 	before, next := options(), p
 	for _, text := range []string{"compress=zstd:5,noatime,autodefrag", "ro", "sync,commit=5", "nosuid,strictatime"} {
-		next.Config = merged(p.Config, map[string]string{"btrfs.mount_options": text})
+		next.Config = collect.Merge(p.Config, map[string]string{"btrfs.mount_options": text})
 		_, err := m.UpdatePool(t.Context(), p, next)
 		must(t, err)
 		for option := range strings.SplitSeq(text, ",") {

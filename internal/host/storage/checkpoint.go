@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/durable"
 )
 
@@ -81,10 +82,7 @@ func (m *Manager) listIndexes(p Pool, chain string) ([]checkpoint, error) {
 }
 
 func withoutStaging(names []string) []string {
-	for i, name := range names {
-		names[i] = strings.TrimSuffix(name, stagingSuffix)
-	}
-	return names
+	return collect.Map(names, func(name string) string { return strings.TrimSuffix(name, stagingSuffix) })
 }
 
 // newIndex returns an empty file without a name.

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // dirDriver keeps a pool in a directory, which has the pool's marker. Volumes are subdirectories without quotas.
@@ -101,9 +102,6 @@ func (d *dirDriver) PoolResources(_ context.Context, p Pool) (*api.ResourcesStor
 }
 
 func (d *dirDriver) Sync(_ context.Context, p Pool) error {
-	var paths []string
-	for _, name := range volumeDirs {
-		paths = append(paths, filepath.Join(d.root(p), name))
-	}
+	paths := collect.Map(volumeDirs, func(name string) string { return filepath.Join(d.root(p), name) })
 	return syncExisting(append(paths, d.root(p))...)
 }

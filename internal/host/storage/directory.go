@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/durable"
 )
 
@@ -32,11 +33,7 @@ func listDirectories(root, dir string) ([]string, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	var names []string
-	for _, e := range entries {
-		names = append(names, e.Name())
-	}
-	return names, nil
+	return collect.Map(entries, os.DirEntry.Name), nil
 }
 
 // checkDirectory refuses a new volume whose path is taken.

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // recoverHint is the next step when the source of a new pool already holds one.
@@ -26,7 +27,7 @@ type Identifier interface {
 // mounting. OpenPool fails with api.NotFound if the source has no marker, or with the error of accept, which is called
 // before anything is mounted under the pool's name.
 func (m *Manager) OpenPool(ctx context.Context, p Pool, accept func(Pool) error) (found Pool, release func(), err error) {
-	p.Config = merged(p.Config, nil)
+	p.Config = collect.Merge(p.Config, nil)
 	delete(p.Config, "source.wipe")
 	delete(p.Config, "volatile.initial_source")
 	wasPresent := false
@@ -68,7 +69,7 @@ func (m *Manager) OpenPool(ctx context.Context, p Pool, accept func(Pool) error)
 
 // PoolOwner returns the Owner in the marker on a pool's source, if that marks a part of the same pool; otherwise "".
 func (m *Manager) PoolOwner(ctx context.Context, p Pool) (owner string) {
-	p.Config = merged(p.Config, nil)
+	p.Config = collect.Merge(p.Config, nil)
 	_ = m.withPool(ctx, p, func(d driver) error { // the caller's next access reports a source that cannot be read
 		key, err := m.identify(ctx, d, p)
 		if before, ok := strings.CutSuffix(key, "-"+p.ID); ok {

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // A Pool is the desired state of a storage pool on this host.
@@ -132,7 +133,7 @@ func (m *Manager) MountPool(ctx context.Context, p Pool) error {
 // with which this member can adopt it. It changes nothing. In the state directory it finds dir pools and loop
 // files, which survive when a member loses nothing but its database.
 func (m *Manager) FindPool(ctx context.Context, p Pool) (config map[string]string, found bool, err error) {
-	config = merged(p.Config, nil)
+	config = collect.Merge(p.Config, nil)
 	if config["source"] == "" && p.Driver == "dir" {
 		config["source"] = m.host.mountpoint(p)
 	}
@@ -158,7 +159,7 @@ func (m *Manager) FindPool(ctx context.Context, p Pool) (config map[string]strin
 // user's values and drops those that the former member chose, such as a path in its state directory. It also drops
 // source.wipe, because the disk may hold other data by now.
 func (m *Manager) ReplacementConfig(p Pool) map[string]string {
-	config := merged(p.Config, nil)
+	config := collect.Merge(p.Config, nil)
 	delete(config, "source.wipe")
 	switch requested := config["volatile.initial_source"]; {
 	case requested != "":

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/host/storage/compare"
 	"incusd/internal/host/storage/link"
 )
@@ -88,7 +89,7 @@ func (s *sender) recordMissing(o *outgoing, scrub Scrub) error {
 	if scrub.Committed && len(o.Checkpoints) == 0 {
 		missing = append(missing, o.Name)
 	}
-	expected := setOf(scrub.Snapshots)
+	expected := collect.Set(scrub.Snapshots)
 	for _, snapshot := range o.Snapshots {
 		if _, wanted := slices.BinarySearch(o.Wanted, snapshot.ID); wanted && expected[snapshot.ID] {
 			missing = append(missing, o.Name+"/"+snapshot.Name)

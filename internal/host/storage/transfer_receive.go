@@ -12,6 +12,7 @@ import (
 	"unicode"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/durable"
 	"incusd/internal/durable/reserve"
 	"incusd/internal/host/archive"
@@ -187,7 +188,7 @@ func (r *receiver) prepare(ctx context.Context, target Target) (*incoming, error
 			err = cmp.Or(err, SnapshotVolume(t.Snapshots[source]).validate())
 		}
 	}
-	t.wanted = setOf(t.offer.Wanted)
+	t.wanted = collect.Set(t.offer.Wanted)
 	return t, err
 }
 

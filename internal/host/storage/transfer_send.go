@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/host/storage/delta"
 	"incusd/internal/host/storage/link"
 )
@@ -302,7 +303,7 @@ func (s *sender) each(f func(context.Context, *outgoing) error) func(context.Con
 
 // sendSnapshots sends each wanted snapshot as a delta from the one before, and leaves the base for the volume itself.
 func (s *sender) sendSnapshots(ctx context.Context, o *outgoing) error {
-	wanted, sent := setOf(o.Wanted), false
+	wanted, sent := collect.Set(o.Wanted), false
 	o.setBase(s.checkpointBase(o))
 	for _, snapshot := range o.Snapshots {
 		v, state := o.Volume.Snapshot(snapshot.ID), stateRef{Snapshot: snapshot.ID}
@@ -350,14 +351,6 @@ func (s *sender) sendSnapshot(ctx context.Context, o *outgoing, v Volume, state 
 	}
 	_, err := s.call(request{Op: opCommit, Target: o.position})
 	return err
-}
-
-func setOf(ids []string) map[string]bool {
-	set := make(map[string]bool, len(ids))
-	for _, id := range ids {
-		set[id] = true
-	}
-	return set
 }
 
 // hold keeps a snapshot from being deleted until unpin is called, and reports whether it exists.

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/config/keys"
 )
 
@@ -97,7 +98,7 @@ func ValidateVolume(driver, contentType string, before, config map[string]string
 // NormalizeBooleans spells the booleans of a pool's configuration as "true" and "false". Members that know only
 // version 1 of the replicated commands accept no other spelling.
 func NormalizeBooleans(driver string, config map[string]string) map[string]string {
-	out := merged(config, nil)
+	out := collect.Merge(config, nil)
 	for name, value := range out {
 		if _, ok := api.ParseBool(value); !ok {
 			continue
@@ -113,7 +114,7 @@ func NormalizeBooleans(driver string, config map[string]string) map[string]strin
 
 // checkImmutable refuses changes of immutable keys.
 func checkImmutable(contentType string, before, next map[string]string, find func(string) (keys.Key, bool)) error {
-	for _, name := range slices.Sorted(maps.Keys(merged(before, next))) {
+	for _, name := range slices.Sorted(maps.Keys(collect.Merge(before, next))) {
 		k, ok := find(name)
 		immutable := k.IsImmutable || name == "zfs.blocksize" && contentType == api.VolumeBlock
 		if ok && immutable && !sameValue(k, before[name], next[name]) {
@@ -141,7 +142,7 @@ func VolumeDefaults(driver, contentType string, pool map[string]string) map[stri
 
 // PortableConfig returns the keys of a volume's configuration without those that belong to other drivers.
 func PortableConfig(driver, contentType string, config map[string]string) map[string]string {
-	out := merged(config, nil)
+	out := collect.Merge(config, nil)
 	maps.DeleteFunc(out, func(name, _ string) bool {
 		_, group, known := lookUpVolumeKey(name)
 		return known && (group.driver != "" && group.driver != driver || !group.hasContent(contentType))
@@ -173,14 +174,6 @@ func validate(before, config map[string]string, find func(string) (keys.Key, boo
 		}
 	}
 	return out, nil
-}
-
-// merged returns a copy of config with the keys of more.
-func merged(config, more map[string]string) map[string]string {
-	out := make(map[string]string, len(config)+len(more))
-	maps.Copy(out, config)
-	maps.Copy(out, more)
-	return out
 }
 
 // MemberSpecific reports whether a key of a pool has a value per member.

@@ -8,6 +8,7 @@ import (
 	"syscall"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/host/storage/compare"
 	"incusd/internal/host/storage/link"
 )
@@ -290,10 +291,7 @@ func (s *sender) distrustCheckpoints(o *outgoing) {
 }
 
 func errDiffers(name string, differences []compare.Difference) *api.Error {
-	var files []string
-	for _, difference := range differences {
-		files = append(files, difference.String())
-	}
+	files := collect.Map(differences, compare.Difference.String)
 	if len(files) == compare.MaxDifferences {
 		files = append(files, "there may be more")
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // A Kind is the purpose of a volume.
@@ -171,7 +172,7 @@ func (v Volume) isReadOnly() bool { return v.Kind == KindSnapshot && v.suffix ==
 
 // withSize returns the volume with another configured size.
 func (v Volume) withSize(size uint64) Volume {
-	v.Config = merged(v.Config, map[string]string{"size": decimal(size)})
+	v.Config = collect.Merge(v.Config, map[string]string{"size": decimal(size)})
 	return v
 }
 

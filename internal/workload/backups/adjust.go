@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/config/schema"
 	"incusd/internal/config/support"
 	"incusd/internal/host/storage"
@@ -43,10 +44,7 @@ func fixTimes(snaps []state.Snapshot, now time.Time) (warnings []string) {
 
 // fixNames renames the snapshots whose names are invalid here.
 func fixNames(snaps []state.Snapshot) (warnings []string) {
-	taken := map[string]bool{}
-	for _, s := range snaps {
-		taken[s.Name] = true
-	}
+	taken := collect.Set(collect.Map(snaps, func(s state.Snapshot) string { return s.Name }))
 	for n := range snaps {
 		s := &snaps[n]
 		if api.ValidateSnapshotName(s.Name) == nil {

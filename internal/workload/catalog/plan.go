@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/state"
 )
 
@@ -128,13 +129,13 @@ func (p *planner) planInstance(u *unknownVolume) {
 	}
 	i := &state.Instance{
 		ID: r.ID, Project: r.Project, Name: r.Name, MemberID: p.member, Description: r.Description, Architecture: r.Instance.Architecture,
-		Ephemeral: r.Instance.Ephemeral, Profiles: append([]string{}, r.Instance.Profiles...), Config: merge(r.Config, nil), Devices: map[string]map[string]string{},
+		Ephemeral: r.Instance.Ephemeral, Profiles: append([]string{}, r.Instance.Profiles...), Config: collect.Merge(r.Config, nil), Devices: map[string]map[string]string{},
 		Image: r.Instance.Image, CreatedAt: r.CreatedAt, LastUsedAt: r.Instance.LastUsedAt,
 	}
 	for name, device := range r.Instance.Devices {
 		i.Devices[name] = device
 		if device["type"] == "disk" && device["pool"] == r.Pool {
-			i.Devices[name] = merge(device, map[string]string{"pool": u.pool.Name}) // the pool may have a new name
+			i.Devices[name] = collect.Merge(device, map[string]string{"pool": u.pool.Name}) // the pool may have a new name
 		}
 	}
 	body := &state.InstanceRecover{}
@@ -164,7 +165,7 @@ func (p *planner) attachRoot(i *state.Instance, u *unknownVolume, name string, d
 	if inherited, _ := state.RootDisk(devices); inherited != "" {
 		name = inherited // the same name overrides it
 	}
-	i.Devices[cmp.Or(name, "root")] = merge(disk, map[string]string{"type": "disk", "path": "/", "pool": u.pool.Name})
+	i.Devices[cmp.Or(name, "root")] = collect.Merge(disk, map[string]string{"type": "disk", "path": "/", "pool": u.pool.Name})
 }
 
 func (p *planner) addInstance(u *unknownVolume, i *state.Instance, body *state.InstanceRecover, note string) {

@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
 )
@@ -99,7 +100,7 @@ func (s *Service) poolToAdopt(view *state.View, row *state.Entity, post api.Stor
 		if err := view.PermitPoolRecovery(row, s.cfg.Store.ID()); err != nil {
 			return p, err
 		}
-		p.Driver, p.Config = row.Type, merge(row.Config, row.Members[s.cfg.Store.ID()].Config)
+		p.Driver, p.Config = row.Type, collect.Merge(row.Config, row.Members[s.cfg.Store.ID()].Config)
 	case len(view.Hosts()) > 1:
 		return p, api.Errorf(api.BadRequest, "Storage pool recovery not supported when clustered").
 			WithHint("define the pool for each member first (incus storage create %s DRIVER --target MEMBER, with source= for this one), then repeat the recovery", post.Name)
@@ -109,12 +110,12 @@ func (s *Service) poolToAdopt(view *state.View, row *state.Entity, post api.Stor
 	if err := api.ValidateName(p.Name); err != nil {
 		return p, api.Errorf(api.NameInvalid, "Invalid storage pool name: %v", err)
 	}
-	given := merge(post.Config, nil)
+	given := collect.Merge(post.Config, nil)
 	maps.DeleteFunc(given, func(_, value string) bool { return value == "" })
 	if _, err := storage.ValidatePool(p.Driver, nil, given); err != nil {
 		return p, err
 	}
-	p.Config = merge(p.Config, given)
+	p.Config = collect.Merge(p.Config, given)
 	return p, nil
 }
 
@@ -136,7 +137,7 @@ func checkUnclaimed(view *state.View, self string, p storage.Pool, others []scan
 
 // adoptionOf returns the command that adopts a pool. The keys that locate it take precedence over those of its record.
 func adoptionOf(view *state.View, member string, p storage.Pool, r *record, description string) *state.EntityRecover {
-	config := merge(r.Config, p.Config)
+	config := collect.Merge(r.Config, p.Config)
 	delete(config, "source.wipe")
 	if config["source"] != r.Config["source"] {
 		delete(config, "volatile.initial_source")

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"time"
 
+	"incusd/internal/collect"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
 )
@@ -72,7 +73,7 @@ func recordOfVolume(e *state.Entity) *record {
 }
 
 func recordOfPool(e *state.Entity, member string) *record {
-	config := merge(e.Config, e.Members[member].Config)
+	config := collect.Merge(e.Config, e.Members[member].Config)
 	return &record{Key: storage.PoolKey, ID: e.ID, Pool: e.Name, Name: e.Name, Description: e.Description, Config: config, CreatedAt: e.CreatedAt, Type: e.Type}
 }
 
@@ -102,12 +103,4 @@ func decodeRecord(key string, data []byte) (*record, error) {
 		return nil, errors.New("its record is damaged")
 	}
 	return &r, nil
-}
-
-// merge returns a new map with the keys of both; those of more take precedence.
-func merge(config, more map[string]string) map[string]string {
-	out := make(map[string]string, len(config)+len(more))
-	maps.Copy(out, config)
-	maps.Copy(out, more)
-	return out
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"incusd/internal/collect"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
 )
@@ -52,10 +53,7 @@ func (s *Service) findUnknown(ctx context.Context, pool storage.Pool) ([]*unknow
 		return nil, err
 	}
 	volumes = append(volumes, replicas...)
-	present := make(map[string]bool, len(volumes))
-	for _, v := range volumes {
-		present[v.Key()] = true
-	}
+	present := collect.Set(collect.Map(volumes, storage.Volume.Key))
 	volumes = withoutKnown(before, s.cfg.Store.ID(), pool.Name, volumes)
 	if len(volumes) == 0 {
 		return nil, nil
@@ -136,10 +134,7 @@ func (s *Service) unknownContainers(ctx context.Context, except []*unknownVolume
 	if err != nil {
 		return nil, err
 	}
-	hasVolume := map[string]bool{}
-	for _, u := range except {
-		hasVolume[u.instanceID()] = true
-	}
+	hasVolume := collect.Set(collect.Map(except, (*unknownVolume).instanceID))
 	after := s.cfg.Store.Local() // it has the row of any container that this daemon has started
 	return slices.DeleteFunc(ids, func(id string) bool {
 		_, had := before.Instance(id)

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/controller/warnings"
 	"incusd/internal/state"
 )
@@ -32,10 +33,7 @@ func (s *Service) reportUnknown(ctx context.Context) (clean bool) {
 		if err != nil {
 			unreadable[pool.ID] = true
 		} else if len(unknown) > 0 {
-			names := make([]string, len(unknown))
-			for n, u := range unknown {
-				names[n] = u.label()
-			}
+			names := collect.Map(unknown, (*unknownVolume).label)
 			messages[pool.ID] = warningText(fmt.Sprintf("Storage pool %q has volumes", pool.Name), names)
 			all = append(all, unknown...)
 		}

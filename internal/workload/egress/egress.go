@@ -5,8 +5,10 @@ package egress
 import (
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 
+	"incusd/internal/collect"
 	"incusd/internal/state"
 )
 
@@ -21,10 +23,7 @@ var notPublic = prefixes("0.0.0.0/8 100.64.0.0/10 192.0.0.0/24 192.0.2.0/24 192.
 	"::/96 64:ff9b::/96 64:ff9b:1::/48 100::/64 2001::/23 2001:db8::/32 2002::/16 fec0::/10")
 
 func prefixes(list string) (out []netip.Prefix) {
-	for _, text := range strings.Fields(list) {
-		out = append(out, netip.MustParsePrefix(text))
-	}
-	return out
+	return collect.Map(strings.Fields(list), netip.MustParsePrefix)
 }
 
 // isPublic reports whether an address is globally reachable.
@@ -33,12 +32,7 @@ func isPublic(address netip.Addr) bool {
 	if !address.IsGlobalUnicast() || address.IsPrivate() {
 		return false
 	}
-	for _, network := range notPublic {
-		if network.Contains(address) {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(notPublic, func(network netip.Prefix) bool { return network.Contains(address) })
 }
 
 // isOurs reports whether an address is that of a member.

@@ -13,6 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/host/network"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -139,7 +140,7 @@ func (s *Service) checkHere(ctx context.Context, view *raftstore.View, row state
 		part = existing.Members[s.env.Store.ID()]
 	}
 	// The values of the first step hold, unless the row has others.
-	row.Config = merged(part.Config, row.Config)
+	row.Config = collect.Merge(part.Config, row.Config)
 	return s.machine.check(ctx, goalOf(&row, state.EntityMember{}, s.env.Store.ID()))
 }
 

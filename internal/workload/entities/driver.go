@@ -39,14 +39,7 @@ func kinds() []string {
 }
 
 // orderOf returns the place of a kind in that order, or -1 for a kind that this version does not know.
-func orderOf(kind string) int {
-	for i, row := range drivers {
-		if row.kind == kind {
-			return i
-		}
-	}
-	return -1
-}
+func orderOf(kind string) int { return slices.Index(kinds(), kind) }
 
 // A driver implements one kind of entity: how a Machine creates, changes and removes it, and what that depends on. It
 // receives the member's record of the entity, which is written before the entity is created.

@@ -1,6 +1,7 @@
 package entities
 
 import (
+	"incusd/internal/collect"
 	"incusd/internal/localstore"
 	"incusd/internal/state"
 )
@@ -24,7 +25,7 @@ type goal struct {
 func goalOf(row *state.Entity, part state.EntityMember, self string) goal {
 	return goal{
 		ID: row.ID, Kind: row.Kind, Project: row.Project, Pool: row.Pool, Name: row.Name, Type: row.Type,
-		Config: merged(row.Config, part.Config), Revision: row.Revision, Member: self, Mark: part.Mark,
+		Config: collect.Merge(row.Config, part.Config), Revision: row.Revision, Member: self, Mark: part.Mark,
 	}
 }
 

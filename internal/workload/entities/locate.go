@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/localstore"
 	"incusd/internal/state"
 )
@@ -132,12 +133,12 @@ func (j joining) locations(f api.FormerPool) []map[string]string {
 	var all []map[string]string
 	given, initial := j.own["source"], f.Config["volatile.initial_source"]
 	if j.opt.Replacement && initial != "" && (given == "" || given == initial) {
-		all = append(all, merged(merged(f.Config, j.goal.Config), map[string]string{"source": f.Config["source"]}))
+		all = append(all, collect.Merge(collect.Merge(f.Config, j.goal.Config), map[string]string{"source": f.Config["source"]}))
 	}
 	if given == "" {
 		return append(all, j.goal.Config)
 	}
-	return append(all, merged(j.goal.Config, map[string]string{"volatile.initial_source": given}))
+	return append(all, collect.Merge(j.goal.Config, map[string]string{"volatile.initial_source": given}))
 }
 
 // reuse returns the member's part of an entity that this server already has, and keeps the entity from being removed.
@@ -151,7 +152,7 @@ func (m *Machine) reuse(j joining) (state.EntityMember, error) {
 	}
 	given := maps.Clone(j.own)
 	delete(given, "source")
-	part := state.EntityMember{Config: merged(ownKeys(j.row, n.Config), given), Status: state.EntityPending}
+	part := state.EntityMember{Config: collect.Merge(ownKeys(j.row, n.Config), given), Status: state.EntityPending}
 	if n.Kind == state.EntityPool {
 		part.Mark = poolFrom(n).Owner
 	}

@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/failpoint"
 	"incusd/internal/host/network"
 	"incusd/internal/host/storage"
@@ -169,7 +169,7 @@ func (m *Machine) create(ctx context.Context, g goal) (localstore.Resource, erro
 	if err := m.cfg.Failpoint.At(PointMade); err != nil {
 		return n, err
 	}
-	n.Config, n.Done = merged(n.Config, chosen), true
+	n.Config, n.Done = collect.Merge(n.Config, chosen), true
 	if err := m.cfg.Records.SetResource(n); err != nil {
 		return n, m.undo(ctx, n, err)
 	}
@@ -245,7 +245,7 @@ func (m *Machine) change(ctx context.Context, before localstore.Resource, g goal
 	}
 	if err == nil {
 		changed := next
-		changed.Config, changed.Done = merged(next.Config, chosen), true
+		changed.Config, changed.Done = collect.Merge(next.Config, chosen), true
 		if err = m.cfg.Records.SetResource(changed); err == nil {
 			m.usable.set(next.ID, true)
 			return changed, nil
@@ -280,12 +280,4 @@ func (m *Machine) start(ctx context.Context, n localstore.Resource) error {
 		return m.cfg.Records.SetResource(n)
 	}
 	return err
-}
-
-// merged returns a copy of config with the keys of more.
-func merged(config, more map[string]string) map[string]string {
-	out := make(map[string]string, len(config)+len(more))
-	maps.Copy(out, config)
-	maps.Copy(out, more)
-	return out
 }

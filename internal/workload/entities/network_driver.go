@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/host/network"
 	"incusd/internal/localstore"
 	"incusd/internal/state"
@@ -82,7 +83,7 @@ func (networkDriver) withOwn(g goal, own map[string]string) (goal, map[string]st
 	if err != nil {
 		return g, nil, err
 	}
-	g.Config = merged(g.Config, own)
+	g.Config = collect.Merge(g.Config, own)
 	return g, own, nil
 }
 

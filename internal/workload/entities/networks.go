@@ -1,11 +1,13 @@
 package entities
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/config/support"
 	"incusd/internal/host/network"
 	"incusd/internal/raftstore"
@@ -15,9 +17,7 @@ import (
 // CreateNetwork creates a managed network. With target it does the first of two steps: it only defines the network for
 // that member.
 func (s *Service) CreateNetwork(ctx context.Context, project string, post api.NetworksPost, target string, by *api.EventRequestor) error {
-	if post.Type == "" {
-		post.Type = network.DefaultType
-	}
+	post.Type = cmp.Or(post.Type, network.DefaultType)
 	if err := network.ValidateName(post.Type, post.Name); err != nil {
 		return err
 	}
@@ -142,7 +142,7 @@ func (s *Service) UpdateNetwork(ctx context.Context, project, name, target strin
 // refill chooses the addresses that a change sets to "auto". An address that the change leaves out is none.
 func (s *Service) refill(row *state.Entity, config map[string]string) (map[string]string, error) {
 	auto := false
-	asked := merged(config, nil)
+	asked := collect.Merge(config, nil)
 	for _, key := range []string{"ipv4.address", "ipv6.address"} {
 		if asked[key] == "auto" {
 			auto = true

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"incusd/internal/collect"
 	"incusd/internal/localstore"
 	"incusd/internal/state"
 )
@@ -134,9 +135,5 @@ func (s step) needs() []string {
 
 // interfaces returns the names under which queues hold interfaces.
 func interfaces(names []string) []string {
-	out := make([]string, len(names))
-	for i, name := range names {
-		out[i] = "interface " + name
-	}
-	return out
+	return collect.Map(names, func(name string) string { return "interface " + name })
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/host/storage"
 	"incusd/internal/localstore"
 	"incusd/internal/state"
@@ -98,7 +99,7 @@ func (poolDriver) withOwn(g goal, own map[string]string) (goal, map[string]strin
 	if err != nil {
 		return g, nil, err
 	}
-	g.Config = merged(g.Config, own)
+	g.Config = collect.Merge(g.Config, own)
 	return g, own, nil
 }
 

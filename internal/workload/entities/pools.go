@@ -3,9 +3,11 @@ package entities
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/config/schema"
 	"incusd/internal/config/support"
 	"incusd/internal/host/storage"
@@ -92,7 +94,7 @@ func changeable(view *raftstore.View, row *state.Entity, target string, now, nex
 	if member == nil {
 		member, _ = alone(view)
 	}
-	for _, key := range changedKeys(now, next) {
+	for _, key := range slices.Sorted(maps.Keys(collect.Changes(now, next))) {
 		if target != "" && !storage.MemberSpecific(row.Type, key) {
 			continue // it stays as it is, whatever is written for one member
 		}
@@ -105,18 +107,6 @@ func changeable(view *raftstore.View, row *state.Entity, target string, now, nex
 		}
 	}
 	return nil
-}
-
-// changedKeys lists the keys whose value differs, in order.
-func changedKeys(a, b map[string]string) []string {
-	var keys []string
-	for key, value := range merged(a, b) {
-		if value != a[key] || value != b[key] {
-			keys = append(keys, key)
-		}
-	}
-	slices.Sort(keys)
-	return keys
 }
 
 // DeletePool removes a storage pool that nothing uses.
@@ -150,10 +140,7 @@ func (s *Service) localRecord(row *state.Entity) (localstore.Resource, error) {
 	if record, ok := s.machine.record(row.ID); ok && record.Done && isInPlace(record, row) {
 		return record, nil
 	}
-	reason := row.Members[s.env.Store.ID()].Reason
-	if reason == "" {
-		reason = "it has not been created yet"
-	}
+	reason := cmp.Or(row.Members[s.env.Store.ID()].Reason, "it has not been created yet")
 	return localstore.Resource{}, api.Errorf(api.Unavailable, "The %s %q is not available on this member: %s", kindText(row.Kind), row.Name, reason)
 }
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/config/schema"
 	"incusd/internal/config/support"
 	"incusd/internal/raftstore"
@@ -24,10 +25,9 @@ func (s *Service) CreateProfile(ctx context.Context, project string, post api.Pr
 	if err := checkProfile(ctx, view, project, api.ProfilePut{}, post.ProfilePut); err != nil {
 		return err
 	}
-	err = s.env.Propose(ctx, state.KindProfileCreate, state.ProfileCreate{
+	return s.env.Propose(ctx, state.KindProfileCreate, state.ProfileCreate{
 		Profile: profileRow(view.Owner(project, state.ProjectFeatureProfiles), post.Name, post.ProfilePut),
 	}, by)
-	return err
 }
 
 func profileRow(project, name string, put api.ProfilePut) state.Profile {
@@ -68,8 +68,7 @@ func (s *Service) UpdateProfile(ctx context.Context, project, name string, chang
 			return err
 		}
 		body := state.ProfileUpdate{Profile: profileRow(row.Project, name, put), Expect: row.Hash()}
-		err = s.env.Propose(ctx, state.KindProfileUpdate, body, by)
-		return markStale(err)
+		return markStale(s.env.Propose(ctx, state.KindProfileUpdate, body, by))
 	})
 }
 
@@ -87,7 +86,7 @@ func checkUsersCredentials(view *raftstore.View, p *state.Profile, config map[st
 		without.Profiles = slices.DeleteFunc(slices.Clone(i.Profiles), func(name string) bool { return name == p.Name })
 		before, _ := view.Expand(i)
 		others, _ := view.Expand(&without)
-		if err := schema.CheckCredentials(before, merged(config, others)); err != nil {
+		if err := schema.CheckCredentials(before, collect.Merge(config, others)); err != nil {
 			return fmt.Errorf("an instance of the profile has the other key: %w", err)
 		}
 	}
@@ -100,8 +99,7 @@ func (s *Service) RenameProfile(ctx context.Context, project, name, newName stri
 	if err != nil {
 		return err
 	}
-	err = s.env.Propose(ctx, state.KindProfileRename, state.ProfileRename{Project: owner, Name: name, NewName: newName}, by)
-	return err
+	return s.env.Propose(ctx, state.KindProfileRename, state.ProfileRename{Project: owner, Name: name, NewName: newName}, by)
 }
 
 // DeleteProfile removes a profile.
@@ -110,8 +108,7 @@ func (s *Service) DeleteProfile(ctx context.Context, project, name string, by *a
 	if err != nil {
 		return err
 	}
-	err = s.env.Propose(ctx, state.KindProfileDelete, state.ProfileDelete{Project: owner, Name: name}, by)
-	return err
+	return s.env.Propose(ctx, state.KindProfileDelete, state.ProfileDelete{Project: owner, Name: name}, by)
 }
 
 func (s *Service) owner(ctx context.Context, project, feature string) (string, error) {

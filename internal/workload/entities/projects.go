@@ -1,12 +1,14 @@
 package entities
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strconv"
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/config/schema"
 	"incusd/internal/config/support"
 	"incusd/internal/raftstore"
@@ -26,19 +28,16 @@ func (s *Service) CreateProject(ctx context.Context, post api.ProjectsPost, by *
 		return err
 	}
 	support.Warn(ctx, schema.ProjectWarnings(nil, post.Config))
-	config := merged(post.Config, nil)
+	config := collect.Merge(post.Config, nil)
 	for _, feature := range defaultFeatures {
-		if config[feature] == "" {
-			config[feature] = "true"
-		}
+		config[feature] = cmp.Or(config[feature], "true")
 	}
 	if config, err = projectConfig(view, nil, config); err != nil {
 		return err
 	}
-	err = s.env.Propose(ctx, state.KindProjectCreate, state.ProjectCreate{
+	return s.env.Propose(ctx, state.KindProjectCreate, state.ProjectCreate{
 		Project: state.Project{Name: post.Name, Description: post.Description, Config: config},
 	}, by)
-	return err
 }
 
 // UpdateProject changes a project; see UpdatePool.
@@ -61,10 +60,9 @@ func (s *Service) UpdateProject(ctx context.Context, name string, change func(ap
 		if err != nil {
 			return err
 		}
-		err = s.env.Propose(ctx, state.KindProjectUpdate, state.ProjectUpdate{
+		return markStale(s.env.Propose(ctx, state.KindProjectUpdate, state.ProjectUpdate{
 			Project: state.Project{Name: name, Description: put.Description, Config: config}, Expect: row.Hash(),
-		}, by)
-		return markStale(err)
+		}, by))
 	})
 }
 
@@ -73,14 +71,12 @@ func (s *Service) RenameProject(ctx context.Context, name, newName string, by *a
 	if err := checkProjectName(newName); err != nil {
 		return err
 	}
-	err := s.env.Propose(ctx, state.KindProjectRename, state.ProjectRename{Name: name, NewName: newName}, by)
-	return err
+	return s.env.Propose(ctx, state.KindProjectRename, state.ProjectRename{Name: name, NewName: newName}, by)
 }
 
 // DeleteProject removes an empty project.
 func (s *Service) DeleteProject(ctx context.Context, name string, by *api.EventRequestor) error {
-	err := s.env.Propose(ctx, state.KindProjectDelete, state.ProjectDelete{Name: name}, by)
-	return err
+	return s.env.Propose(ctx, state.KindProjectDelete, state.ProjectDelete{Name: name}, by)
 }
 
 // checkProjectName rejects an empty name, "*", "." and "..", and names with quotes, with underscores or with other

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -80,9 +81,6 @@ func withoutDeleted(all []*state.Entity) []*state.Entity {
 
 // homes names the members that the volumes reside on.
 func homes(view *raftstore.View, volumes []*state.Entity) string {
-	var names []string
-	for _, e := range volumes {
-		names = append(names, Location(view, e))
-	}
+	names := collect.Map(volumes, func(e *state.Entity) string { return Location(view, e) })
 	return strings.Join(names, ", ")
 }

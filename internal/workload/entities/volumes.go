@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/config/schema"
 	"incusd/internal/config/support"
 	"incusd/internal/host/storage"
@@ -53,9 +54,7 @@ func (s *Service) newVolume(view *raftstore.View, at VolumeAt, post api.StorageV
 	if err := mayBorrow(view, at.Project, at.Pool); err != nil {
 		return body, nil, err
 	}
-	if post.ContentType == "" {
-		post.ContentType = api.VolumeFilesystem
-	}
+	post.ContentType = cmp.Or(post.ContentType, api.VolumeFilesystem)
 	config, err := storage.ValidateVolume(on.Type, post.ContentType, nil, withDefaults(on, post.ContentType, post.Config))
 	if err != nil {
 		return body, nil, err
@@ -81,7 +80,7 @@ func (s *Service) newVolume(view *raftstore.View, at VolumeAt, post api.StorageV
 
 // withDefaults adds the values that the pool has for new volumes, unless config has its own.
 func withDefaults(pool *state.Entity, contentType string, config map[string]string) map[string]string {
-	return merged(storage.VolumeDefaults(pool.Type, contentType, pool.Config), config)
+	return collect.Merge(storage.VolumeDefaults(pool.Type, contentType, pool.Config), config)
 }
 
 // UpdateVolume changes a custom volume. change works as in UpdatePool.
@@ -95,7 +94,7 @@ func (s *Service) UpdateVolume(ctx context.Context, at VolumeAt, change func(api
 		if err != nil {
 			return err
 		}
-		support.Warn(ctx, storage.VolumeWarnings(storage.Pool{Driver: on.Type, Config: on.Config}, row.Type, merged(row.Config, nil), put.Config))
+		support.Warn(ctx, storage.VolumeWarnings(storage.Pool{Driver: on.Type, Config: on.Config}, row.Type, collect.Merge(row.Config, nil), put.Config))
 		config, err := storage.ValidateVolume(on.Type, row.Type, row.Config, put.Config)
 		if err != nil {
 			return err

@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"incusd/internal/collect"
 	"incusd/internal/controller"
 	"incusd/internal/durable"
 	"incusd/internal/host/network"
@@ -139,7 +140,7 @@ func (r *Reconciler) dropDepartedFlows(p plan, refresh bool) error {
 		r.departed = nil
 	}
 	if left := slices.DeleteFunc(slices.Clone(r.local), func(a netip.Addr) bool { return slices.Contains(p.local, a) }); len(left) > 0 {
-		r.departed = union(r.departed, left)
+		r.departed = collect.Union(r.departed, left...)
 		r.Refresh()
 	}
 	r.local = p.local
@@ -153,7 +154,7 @@ func (r *Reconciler) apply(ctx context.Context, view *raftstore.View, p plan, cu
 	if err != nil {
 		return err
 	}
-	all := record{Networks: union(r.record.Networks, ids), Floating: union(r.record.Floating, added)}
+	all := record{Networks: collect.Union(r.record.Networks, ids...), Floating: collect.Union(r.record.Floating, added...)}
 	if err := r.save(all); err != nil {
 		return err
 	}
@@ -343,15 +344,4 @@ func (r *Reconciler) save(next record) error {
 	}
 	*r.record = next
 	return nil
-}
-
-// union returns a copy of list with the missing elements of more appended.
-func union[T comparable](list, more []T) []T {
-	list = slices.Clone(list)
-	for _, element := range more {
-		if !slices.Contains(list, element) {
-			list = append(list, element)
-		}
-	}
-	return list
 }

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"incusd/internal/collect"
 	"incusd/internal/peer"
 	"incusd/internal/state"
 )
@@ -46,21 +47,12 @@ func (p *peers) set(u Update) error {
 }
 
 func (p *peers) find(id string) (Peer, bool) {
-	for _, m := range *p.list.Load() {
-		if m.ID == id {
-			return m, true
-		}
-	}
-	return Peer{}, false
+	return collect.Find(*p.list.Load(), func(m Peer) bool { return m.ID == id })
 }
 
-func (p *peers) readers() (ids []string) {
-	for _, m := range *p.list.Load() {
-		if m.Reader {
-			ids = append(ids, m.ID)
-		}
-	}
-	return ids
+func (p *peers) readers() []string {
+	readers := collect.Filter(*p.list.Load(), func(m Peer) bool { return m.Reader })
+	return collect.Map(readers, func(m Peer) string { return m.ID })
 }
 
 func (p *peers) call(ctx context.Context, id string, request Renewal) (answer Answer, err error) {

@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/durable"
 	"incusd/internal/host/archive"
 )
@@ -196,12 +197,8 @@ func (s *Service) present() ([]string, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	var out []string
-	for _, e := range entries {
-		if isFingerprint(e.Name()) {
-			out = append(out, e.Name())
-		}
-	}
+	images := collect.Filter(entries, func(e os.DirEntry) bool { return isFingerprint(e.Name()) })
+	out := collect.Map(images, os.DirEntry.Name)
 	slices.Sort(out)
 	return out, err
 }

@@ -6,17 +6,18 @@ import (
 	"errors"
 	"io"
 	"io/fs"
-	"maps"
 	"mime/multipart"
 	"os"
 	"path/filepath"
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/compression"
 	"incusd/internal/config"
 	"incusd/internal/host/archive"
 	"incusd/internal/raftstore"
+	"incusd/internal/state"
 	"incusd/yamltext"
 )
 
@@ -66,11 +67,7 @@ func (s *Service) Publish(ctx context.Context, folder string, m api.ImageMetadat
 
 // mergeProperties returns properties overridden by others. An empty value removes a property.
 func mergeProperties(below, above map[string]string) map[string]string {
-	all := map[string]string{}
-	maps.Copy(all, below)
-	maps.Copy(all, above)
-	maps.DeleteFunc(all, func(_, value string) bool { return value == "" })
-	return all
+	return state.WithoutEmpty(collect.Merge(below, above))
 }
 
 var errNotTaken = errors.New("the image was not written completely")

@@ -1,6 +1,7 @@
 package instances
 
 import (
+	"cmp"
 	"maps"
 	"math"
 	"strconv"
@@ -53,9 +54,7 @@ func applyInstanceType(view *state.View, i *state.Instance, text string) error {
 		config["limits.memory"] = strconv.Itoa(max(1, int(t.memoryGiB*1024))) + "MiB"
 	}
 	for key, value := range config {
-		if i.Config[key] == "" {
-			i.Config[key] = value
-		}
+		i.Config[key] = cmp.Or(i.Config[key], value)
 	}
 	if t.diskGiB == 0 {
 		return nil

@@ -22,16 +22,3 @@ func setConfig(i *state.Instance, changes map[string]string) {
 	maps.Copy(config, changes)
 	i.Config = state.WithoutEmpty(config)
 }
-
-// configChanges returns the changes that turn one configuration into another, in the form that setConfig takes.
-func configChanges(from, to map[string]string) map[string]string {
-	changes := map[string]string{}
-	for _, config := range []map[string]string{from, to} {
-		for key := range config {
-			if from[key] != to[key] {
-				changes[key] = to[key]
-			}
-		}
-	}
-	return changes
-}

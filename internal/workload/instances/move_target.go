@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances/idmap"
 	"incusd/internal/workload/instances/spec"
@@ -102,7 +103,7 @@ func arrivedRow(after *state.View, id string) (next *state.Instance, changed map
 	if next.Config["volatile.idmap.current"] != "" {
 		next.Config["volatile.idmap.current"] = next.Config["volatile.idmap.next"]
 	}
-	return next, configChanges(i.Config, next.Config), nil
+	return next, collect.Changes(i.Config, next.Config), nil
 }
 
 // Arrive is the target's part of a move whose data is complete: it proposes the switch, and starts the container if it should

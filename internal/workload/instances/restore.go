@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances/spec"
@@ -195,10 +196,7 @@ func moveRootDisk(view *state.View, i *state.Instance, pool string) {
 	}
 	disk = state.WithoutEmpty(disk)
 	disk["type"], disk["path"], disk["pool"] = "disk", "/", pool
-	if i.Devices == nil {
-		i.Devices = map[string]map[string]string{}
-	}
-	i.Devices[cmp.Or(name, "root")] = disk
+	collect.Put(&i.Devices, cmp.Or(name, "root"), disk)
 }
 
 // keepReplication gives the restored row then the replication settings of i, whose loss would delete the replica.

@@ -1,6 +1,7 @@
 package instances
 
 import (
+	"cmp"
 	"time"
 
 	"incusd/api"
@@ -12,9 +13,7 @@ var unknownState = api.InstanceState{Status: api.ErrorStatus.String(), StatusCod
 
 // Show returns an instance as clients see it. now is nil if its state is not known.
 func Show(view *state.View, i *state.Instance, now *api.InstanceState) api.Instance {
-	if now == nil {
-		now = &unknownState
-	}
+	now = cmp.Or(now, &unknownState)
 	config, all := view.Expand(i)
 	out := api.Instance{
 		InstancePut: api.InstancePut{
@@ -35,8 +34,6 @@ func Show(view *state.View, i *state.Instance, now *api.InstanceState) api.Insta
 
 // ShowFull returns an instance with its state.
 func ShowFull(view *state.View, i *state.Instance, now *api.InstanceState) api.InstanceFull {
-	if now == nil {
-		now = &unknownState
-	}
+	now = cmp.Or(now, &unknownState)
 	return api.InstanceFull{Instance: Show(view, i, now), State: now}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
 	"incusd/internal/workload/snapshots"
@@ -159,8 +160,5 @@ func ShowSnapshot(view *state.View, i *state.Instance, snap *state.Snapshot) api
 
 // ShowSnapshots returns all snapshots of an instance, oldest first; nil if it has none.
 func ShowSnapshots(view *state.View, i *state.Instance) (all []api.InstanceSnapshot) {
-	for _, snap := range view.Snapshots(i.ID) {
-		all = append(all, ShowSnapshot(view, i, snap))
-	}
-	return all
+	return collect.Map(view.Snapshots(i.ID), func(snap *state.Snapshot) api.InstanceSnapshot { return ShowSnapshot(view, i, snap) })
 }

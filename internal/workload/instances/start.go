@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/wait"
@@ -171,7 +172,7 @@ func (r *runner) recordStart(ctx context.Context, view *state.View, i *state.Ins
 		}
 	}
 	next.Config["volatile.idmap.current"], next.Running = next.Config["volatile.idmap.next"], true
-	if changed := configChanges(i.Config, next.Config); len(changed) > 0 || !i.Running || r.offline {
+	if changed := collect.Changes(i.Config, next.Config); len(changed) > 0 || !i.Running || r.offline {
 		if err := r.recordPower(ctx, i, powerChange{running: true, failure: i.Failure, config: changed, by: by, intent: true}); err != nil {
 			return nil, err
 		}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/state"
 )
 
@@ -238,10 +239,7 @@ type preference struct {
 }
 
 func (p preference) split(candidates []*Candidate) (best, outranked []*Candidate) {
-	scores := make([]int, len(candidates))
-	for n, c := range candidates {
-		scores[n] = p.score(c)
-	}
+	scores := collect.Map(candidates, p.score)
 	lowest := slices.Min(scores)
 	for n, c := range candidates {
 		if scores[n] == lowest {

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/config/support"
 	"incusd/internal/host/storage"
 	"incusd/internal/raftstore"
@@ -169,10 +170,10 @@ func rootPool(view *state.View, i *state.Instance) string {
 
 // overrides returns the user's changes to the source's settings. A snapshot gets them if it is not valid here otherwise.
 func overrides(source, requested api.InstancePut) adapt.Overrides {
-	o := adapt.Overrides{Config: changes(source.Config, requested.Config), Devices: map[string]map[string]string{}}
+	o := adapt.Overrides{Config: collect.Changes(source.Config, requested.Config), Devices: map[string]map[string]string{}}
 	maps.DeleteFunc(o.Config, func(key, _ string) bool { return state.IsVolatile(key) })
 	for name, device := range requested.Devices {
-		changed := changes(source.Devices[name], device)
+		changed := collect.Changes(source.Devices[name], device)
 		if device["type"] == "disk" && device["path"] == "/" { // adapt places the root disk
 			maps.DeleteFunc(changed, func(key, _ string) bool { return key == "type" || key == "path" || key == "pool" })
 		}
@@ -181,17 +182,4 @@ func overrides(source, requested api.InstancePut) adapt.Overrides {
 		}
 	}
 	return o
-}
-
-// changes returns the keys that differ, with an empty value for a removed one.
-func changes(from, to map[string]string) map[string]string {
-	changed := map[string]string{}
-	for _, config := range []map[string]string{from, to} {
-		for key := range config {
-			if from[key] != to[key] {
-				changed[key] = to[key]
-			}
-		}
-	}
-	return changed
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/state"
 )
 
@@ -92,10 +93,7 @@ func reserveLocalName(name string, used map[string]bool) string {
 // Rows returns new rows for the missing snapshots; row is like CopyOf. A row whose name is still in use has a provisional
 // one. That makes it outdated itself, so the next refresh cleans up after a crash.
 func (plan RefreshPlan) Rows(row func(*state.Snapshot) state.Snapshot) []state.Snapshot {
-	inUse := map[string]bool{}
-	for _, s := range plan.Outdated {
-		inUse[s.Name] = true
-	}
+	inUse := collect.Set(collect.Map(plan.Outdated, func(s *state.Snapshot) string { return s.Name }))
 	for _, d := range plan.displaced {
 		inUse[d.snapshot.Name] = true
 	}

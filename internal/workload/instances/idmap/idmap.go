@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/host/runtime"
 	"incusd/internal/state"
 )
@@ -147,11 +148,7 @@ func isolatedRanges(host Range, i *state.Instance) []Range {
 	if current := decode(i.Config["volatile.idmap.current"]); i.Running && !isShared(host, current) {
 		ids = append(ids, current...)
 	}
-	var all []Range
-	for _, r := range ids {
-		all = append(all, Range{uint64(r.Outside), uint64(r.Size)})
-	}
-	return all
+	return collect.Map(ids, func(r runtime.IDRange) Range { return Range{uint64(r.Outside), uint64(r.Size)} })
 }
 
 // isShared reports whether a map is the one that containers without isolation share. raw.idmap may have split it, and may
