@@ -10,6 +10,7 @@ import (
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/operations"
+	"incusd/internal/wait"
 )
 
 // Done is closed when the daemon has stopped.
@@ -100,9 +101,7 @@ const drainTimeout = 2 * time.Second
 
 // drainRequests rejects new requests, and waits for the in-flight ones while the store can still answer them.
 func (d *Daemon) drainRequests() {
-	select {
-	case <-d.opened:
-	default:
+	if !wait.IsClosed(d.opened) {
 		return // the daemon has not started, so there are no requests to finish
 	}
 	if d.rest == nil || d.failed.Err() != nil {

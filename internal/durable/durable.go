@@ -5,6 +5,7 @@
 package durable
 
 import (
+	"encoding/json"
 	"errors"
 	"io/fs"
 	"os"
@@ -74,4 +75,22 @@ func syncAndClose(file *os.File, err error) error {
 		return err
 	}
 	return errors.Join(file.Sync(), file.Close())
+}
+
+// WriteJSON is WriteFile for the JSON of a value. Only the owner may read the file.
+func WriteJSON(path string, value any) error {
+	data, err := json.Marshal(value)
+	if err != nil {
+		return err
+	}
+	return WriteFile(path, data, 0o600)
+}
+
+// ReadJSON decodes a file into value.
+func ReadJSON(path string, value any) error {
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(data, value)
 }

@@ -172,8 +172,7 @@ func openBolt(path string) (db *bolt.DB, err error) {
 // damageOr marks errors about the contents of the file as damage. Errors of the operating system and of the lock stay
 // as they are.
 func damageOr(err error) error {
-	var errno syscall.Errno
-	if errors.As(err, &errno) || errors.Is(err, bolterrors.ErrTimeout) || errors.Is(err, api.StoreDamaged) {
+	if errors.As(err, new(syscall.Errno)) || errors.Is(err, bolterrors.ErrTimeout) || errors.Is(err, api.StoreDamaged) {
 		return err
 	}
 	return damageError{err.Error()}
@@ -203,10 +202,9 @@ func damaged(path string, what any) error {
 
 // withReason gives an error of bbolt or of the operating system its reason code.
 func withReason(path string, err error) error {
-	var refusal *api.Error
 	var damage damageError
 	switch {
-	case errors.As(err, &refusal):
+	case errors.As(err, new(*api.Error)):
 		return err
 	case errors.As(err, &damage):
 		return damaged(path, damage.what)
@@ -245,8 +243,8 @@ func read(tx *bolt.Tx) (contents, error) {
 		getOptional(tx, keyExclusion, &data.exclusion),
 		getOptional(tx, keyReadmit, &data.readmit),
 		getOptional(tx, keyMoved, &data.moved),
-		readConfig(tx, data.config),
-		readResources(tx, data.resources),
+		readPrefixed(tx, bucketConfig, "", func(key, value string) { data.config[key] = value }),
+		readPrefixed(tx, bucketMember, prefixResource, func(_ string, r Resource) { data.resources.set(r) }),
 	)
 }
 
@@ -255,35 +253,32 @@ func getOptional(tx *bolt.Tx, key string, into any) error {
 	return err
 }
 
-func readResources(tx *bolt.Tx, all resourceIndex) error {
-	bucket := tx.Bucket([]byte(bucketMember))
-	if bucket == nil {
-		return missing(bucketMember)
+// readPrefixed decodes the records whose keys have a prefix, and passes each to add with the rest of its key.
+func readPrefixed[T any](tx *bolt.Tx, bucket, prefix string, add func(id string, value T)) error {
+	b := tx.Bucket([]byte(bucket))
+	if b == nil {
+		return missing(bucket)
 	}
-	rows := bucket.Cursor()
-	for key, data := rows.Seek([]byte(prefixResource)); bytes.HasPrefix(key, []byte(prefixResource)); key, data = rows.Next() {
-		var m Resource
-		if err := decode(bucketMember, string(key), data, &m); err != nil {
+	rows := b.Cursor()
+	for key, data := rows.Seek([]byte(prefix)); key != nil && bytes.HasPrefix(key, []byte(prefix)); key, data = rows.Next() {
+		var value T
+		if err := decode(bucket, string(key), data, &value); err != nil {
 			return err
 		}
-		all.set(m)
+		add(string(key[len(prefix):]), value)
 	}
 	return nil
 }
 
-func readConfig(tx *bolt.Tx, config map[string]string) error {
-	bucket := tx.Bucket([]byte(bucketConfig))
-	if bucket == nil {
-		return missing(bucketConfig)
-	}
-	return bucket.ForEach(func(key, data []byte) error {
-		var value string
-		if err := decode(bucketConfig, string(key), data, &value); err != nil {
-			return err
-		}
-		config[string(key)] = value
-		return nil
+// loadPrefixed reads records that the Store does not keep in memory, by the rest of their keys.
+func loadPrefixed[T any](s *Store, prefix string) (map[string]T, error) {
+	all := map[string]T{}
+	err := catchCorruption(s.path, func() error {
+		return s.db.View(func(tx *bolt.Tx) error {
+			return readPrefixed(tx, bucketMember, prefix, func(id string, value T) { all[id] = value })
+		})
 	})
+	return all, err
 }
 
 func get(tx *bolt.Tx, bucket, key string, into any) (bool, error) {

@@ -10,10 +10,7 @@ import (
 func (s *Store) Exclusion() (Exclusion, bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if s.data.exclusion == nil {
-		return Exclusion{}, false
-	}
-	return *s.data.exclusion, true
+	return optional(s.data.exclusion)
 }
 
 // SetExclusion records that this member does not take part any more with the local database in the directory dir. It
@@ -32,10 +29,7 @@ func (s *Store) SetExclusion(dir string, out Exclusion) error {
 func (s *Store) Readmission() (Readmission, bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if s.data.readmit == nil {
-		return Readmission{}, false
-	}
-	return *s.data.readmit, true
+	return optional(s.data.readmit)
 }
 
 // ClearReadmission records that the recovered cluster counts this member again.
@@ -79,13 +73,7 @@ func (s *Store) SwitchReplica(to Switch) error {
 				return err
 			}
 		}
-		data.config = maps.Clone(data.config)
-		for key, value := range to.Config {
-			if err := setKey(tx, data.config, key, value); err != nil {
-				return err
-			}
-		}
-		return nil
+		return data.setConfig(tx, to.Config)
 	})
 }
 
@@ -112,13 +100,7 @@ func (s *Store) SetMoved(moved map[string]Move, config map[string]string) error 
 		if err := putOrRemove(tx, keyMoved, moved, len(moved) > 0); err != nil {
 			return err
 		}
-		data.config = maps.Clone(data.config)
-		for key, value := range config {
-			if err := setKey(tx, data.config, key, value); err != nil {
-				return err
-			}
-		}
-		return nil
+		return data.setConfig(tx, config)
 	})
 }
 

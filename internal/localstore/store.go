@@ -67,10 +67,7 @@ func (s *Store) ReplicaIDs() []string {
 func (s *Store) Current() (Replica, bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if s.data.current == nil {
-		return Replica{}, false
-	}
-	return *s.data.current, true
+	return optional(s.data.current)
 }
 
 // SetCurrent makes r this member's local database.
@@ -124,9 +121,7 @@ func (s *Store) FinishJoin() (old Replica, err error) {
 		if data.join == nil {
 			return errors.New("no join has begun")
 		}
-		if data.current != nil {
-			old = *data.current
-		}
+		old, _ = optional(data.current)
 		fresh := data.join.Replica
 		data.current, data.join, data.exclusion, data.readmit = &fresh, nil, nil, nil
 		if err := errors.Join(remove(tx, bucketMember, keyExclusion), remove(tx, bucketMember, keyReadmit)); err != nil {
@@ -148,10 +143,7 @@ func (s *Store) FinishJoin() (old Replica, err error) {
 func (s *Store) Removal() (Removal, bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if s.data.removal == nil {
-		return Removal{}, false
-	}
-	return *s.data.removal, true
+	return optional(s.data.removal)
 }
 
 // SetRemoval records that this server was removed from the cluster of its current local database.
@@ -170,9 +162,7 @@ func (s *Store) StartOver(fresh Replica) error {
 		if data.join != nil {
 			return errors.New("a join has begun")
 		}
-		if data.current != nil {
-			old = *data.current
-		}
+		old, _ = optional(data.current)
 		data.current, data.peers, data.removal = &fresh, nil, nil
 		data.exclusion, data.readmit, data.moved = nil, nil, nil
 		var gone []error
@@ -223,23 +213,35 @@ func (s *Store) SetConfig(set map[string]string) error {
 		return nil
 	}
 	return s.change(func(tx *bolt.Tx, data *contents) error {
-		data.config = maps.Clone(data.config)
-		for key, value := range set {
-			if err := setKey(tx, data.config, key, value); err != nil {
-				return err
-			}
-		}
-		return nil
+		return data.setConfig(tx, set)
 	})
 }
 
-func setKey(tx *bolt.Tx, config map[string]string, key, value string) error {
-	if value == "" {
-		delete(config, key)
-		return remove(tx, bucketConfig, key)
+// setConfig sets keys in the file, and in a copy of the configuration. An empty value unsets its key.
+func (c *contents) setConfig(tx *bolt.Tx, set map[string]string) error {
+	c.config = maps.Clone(c.config)
+	for key, value := range set {
+		var err error
+		if value == "" {
+			delete(c.config, key)
+			err = remove(tx, bucketConfig, key)
+		} else {
+			c.config[key] = value
+			err = put(tx, bucketConfig, key, value)
+		}
+		if err != nil {
+			return err
+		}
 	}
-	config[key] = value
-	return put(tx, bucketConfig, key, value)
+	return nil
+}
+
+// optional returns a copy of a record, and false if there is none.
+func optional[T any](record *T) (value T, ok bool) {
+	if record == nil {
+		return value, false
+	}
+	return *record, true
 }
 
 // CommitHint returns an index up to which the log of the local database is certainly committed; 0 if nothing is known. After a

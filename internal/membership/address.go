@@ -142,12 +142,8 @@ func announceTo(ctx context.Context, n Neighbours, others []string, address stri
 
 // isFinal reports whether every other member would refuse for the same reason.
 func isFinal(err error) bool {
-	for _, r := range []api.Reason{api.AddressTaken, api.AddressInvalid, api.MemberNotFound, api.NotClustered} {
-		if errors.Is(err, r) {
-			return true
-		}
-	}
-	return false
+	return errors.Is(err, api.AddressTaken) || errors.Is(err, api.AddressInvalid) ||
+		errors.Is(err, api.MemberNotFound) || errors.Is(err, api.NotClustered)
 }
 
 // A Lookout is a member that receives another member's address announcement.

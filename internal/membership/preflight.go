@@ -31,12 +31,9 @@ import (
 //
 // After a linearizable read Preflight dials the server's address, so it blocks for up to Settings.ProbeTimeout.
 func (s *Admissions) Preflight(ctx context.Context, caller, source string, req JoinRequest) (*JoinReport, error) {
-	view, err := s.env.Store.Read(ctx)
+	view, err := s.readClustered(ctx)
 	if err != nil {
 		return nil, err
-	}
-	if !view.Cluster().Enabled {
-		return nil, api.NotClustered
 	}
 	a, err := s.applicant(ctx, view, caller, source, req)
 	if err != nil {
@@ -290,13 +287,12 @@ func isLoopback(host string) bool { return resolve.IsLocalhost(host) || net.Pars
 // cluster's network.
 func probeFailure(err error) string {
 	var timeout interface{ Timeout() bool }
-	var noTLS tls.RecordHeaderError
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return "connection refused"
 	case errors.As(err, &timeout) && timeout.Timeout():
 		return "timed out"
-	case errors.As(err, &noTLS):
+	case errors.As(err, new(tls.RecordHeaderError)):
 		return "the service at that address does not use TLS"
 	}
 	return "no connection"

@@ -30,12 +30,9 @@ const (
 // With rotate, the cluster then gets a new key, which the removed member does not have.
 func (s *Admissions) RemoveMember(ctx context.Context, name string, force, rotate bool, requestor *api.EventRequestor) error {
 	self := s.env.Store.ID()
-	view, err := s.env.Store.Read(ctx)
+	view, err := s.readClustered(ctx)
 	if err != nil {
 		return err
-	}
-	if !view.Cluster().Enabled {
-		return api.NotClustered
 	}
 	m, ok := view.MemberByName(name)
 	if !ok {
@@ -177,12 +174,9 @@ func removalStep(view *raftstore.View, m *state.Member) string {
 // AbortJoin ends the join of a server that was admitted under that name and is not a member yet. It fails with
 // MemberNotFound if there is no such server. It blocks until the change is committed.
 func (s *Admissions) AbortJoin(ctx context.Context, name string) error {
-	view, err := s.env.Store.Read(ctx)
+	view, err := s.readClustered(ctx)
 	if err != nil {
 		return err
-	}
-	if !view.Cluster().Enabled {
-		return api.NotClustered
 	}
 	for _, m := range view.Joining() {
 		if m.Name == name {
@@ -196,12 +190,9 @@ func (s *Admissions) AbortJoin(ctx context.Context, name string) error {
 // Leave makes this server leave its cluster. The last member turns clustering off and keeps what it has; any other is
 // removed as by RemoveMember.
 func (s *Admissions) Leave(ctx context.Context, requestor *api.EventRequestor) error {
-	view, err := s.env.Store.Read(ctx)
+	view, err := s.readClustered(ctx)
 	if err != nil {
 		return err
-	}
-	if !view.Cluster().Enabled {
-		return api.NotClustered
 	}
 	self, ok := view.Member(s.env.Store.ID())
 	if !ok {

@@ -12,12 +12,9 @@ import (
 // NameInvalid, and NameTaken if another member has the name or a server is about to join under it. It blocks until
 // the change is committed or ctx ends.
 func (s *Admissions) RenameMember(ctx context.Context, name, newName string, requestor *api.EventRequestor) error {
-	view, err := s.env.Store.Read(ctx)
+	view, err := s.readClustered(ctx)
 	if err != nil {
 		return err
-	}
-	if !view.Cluster().Enabled {
-		return api.NotClustered
 	}
 	m, err := view.FindMember(name)
 	if err != nil {

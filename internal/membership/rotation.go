@@ -67,12 +67,9 @@ func (s *Admissions) RotateKey(ctx context.Context, requestor *api.EventRequesto
 // then. If plan returns nil, there is nothing to do.
 func (s *Admissions) rotate(ctx context.Context, requestor *api.EventRequestor, plan func(*state.View) (*state.ClusterCertificate, error)) error {
 	for try := 1; ; try++ {
-		view, err := s.env.Store.Read(ctx)
+		view, err := s.readClustered(ctx)
 		if err != nil {
 			return err
-		}
-		if !view.Cluster().Enabled {
-			return api.NotClustered
 		}
 		body, err := plan(view.View)
 		if err != nil || body == nil {

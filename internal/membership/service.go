@@ -9,6 +9,7 @@ import (
 	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/tokens"
 )
 
 // Contacts reaches other members over Raft's transport.
@@ -37,14 +38,9 @@ type Admissions struct {
 	env       controller.Env
 	contacts  Contacts
 	prober    Prober
-	passwords Passwords
+	passwords *tokens.Service
 	inventory Inventory
 	set       Settings
-}
-
-// Passwords checks the cluster's trust password; see tokens.Service.Verify.
-type Passwords interface {
-	Verify(ctx context.Context, source, password string) error
 }
 
 // Inventory says which pools and networks a joining server has to make on its machine.
@@ -58,7 +54,7 @@ type Inventory interface {
 
 // NewAdmissions returns the admissions to the cluster of env.Store.
 func NewAdmissions(
-	env controller.Env, contacts Contacts, prober Prober, passwords Passwords, inventory Inventory, set Settings,
+	env controller.Env, contacts Contacts, prober Prober, passwords *tokens.Service, inventory Inventory, set Settings,
 ) *Admissions {
 	return &Admissions{env: env, contacts: contacts, prober: prober, passwords: passwords, inventory: inventory, set: set.withDefaults()}
 }
@@ -75,3 +71,12 @@ func (e *NotLeaderError) Error() string {
 
 // Unwrap gives the error a reason, for a caller that cannot go to the leader itself.
 func (e *NotLeaderError) Unwrap() error { return api.Unavailable }
+
+// readClustered returns a linearizable view. It fails with NotClustered on a standalone server.
+func (s *Admissions) readClustered(ctx context.Context) (*raftstore.View, error) {
+	view, err := s.env.Store.Read(ctx)
+	if err == nil && !view.Cluster().Enabled {
+		return nil, api.NotClustered
+	}
+	return view, err
+}

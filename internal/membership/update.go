@@ -13,12 +13,9 @@ import (
 // NotFound for an unknown group, and BadRequest or ConfigInvalid for values that are not allowed. It blocks until the
 // change is committed or ctx ends.
 func (s *Admissions) UpdateMember(ctx context.Context, id string, put api.ClusterMemberPut, expect string, requestor *api.EventRequestor) error {
-	view, err := s.env.Store.Read(ctx)
+	view, err := s.readClustered(ctx)
 	if err != nil {
 		return err
-	}
-	if !view.Cluster().Enabled {
-		return api.NotClustered
 	}
 	m, ok := view.Member(id)
 	if !ok {

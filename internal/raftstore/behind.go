@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"incusd/api"
+	"incusd/internal/wait"
 )
 
 // A member is behind while it knows of a committed entry that it has not applied, usually because its disk is slow. The
@@ -194,9 +195,7 @@ func contextUntil(ctx context.Context, delay time.Duration, done func() bool) (c
 	timer := time.AfterFunc(delay, func() {
 		defer cancel()
 		for !done() {
-			select {
-			case <-time.After(recheckInterval):
-			case <-ctx.Done():
+			if !wait.Sleep(ctx, recheckInterval) {
 				return
 			}
 		}

@@ -14,28 +14,6 @@ type peerBuild struct {
 	knows   int // the newest command version
 }
 
-// builds remembers which build each member runs. Members say it when this one connects to them. Its zero value is
-// empty.
-type builds struct {
-	mu   sync.Mutex
-	byID map[string]peerBuild
-}
-
-func (b *builds) record(id string, build peerBuild) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.byID == nil {
-		b.byID = make(map[string]peerBuild)
-	}
-	b.byID[id] = build
-}
-
-func (b *builds) of(id string) peerBuild {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.byID[id]
-}
-
 // BuildKnows returns the newest command version that a member's build knows; 0 if this member has not heard it yet.
 // After the other member was restarted with another build, the number is that of the former build until this member
 // connects again.
@@ -43,7 +21,7 @@ func (s *Store) BuildKnows(id string) int {
 	if id == s.cfg.ID {
 		return state.CommandVersion
 	}
-	return s.builds.of(id).knows
+	return s.builds.Get(id).knows
 }
 
 // askBuilds completes the contacts of a leader that is too old to know about versions, by asking the members themselves.
@@ -58,7 +36,7 @@ func (s *Store) askBuilds(ctx context.Context, contacts *Contacts) {
 		}
 		wg.Go(func() {
 			_, _ = s.Probe(ctx, c.ID) // without an answer, the member's last word counts
-			c.Build = s.builds.of(c.ID).version
+			c.Build = s.builds.Get(c.ID).version
 		})
 	}
 	wg.Wait()

@@ -222,8 +222,7 @@ func (s *Store) call(ctx context.Context, id, method string, args, reply any) er
 	case <-s.closed:
 		return errStopped
 	}
-	var remote rpc.ServerError
-	if err != nil && !errors.As(err, &remote) {
+	if err != nil && !errors.As(err, new(rpc.ServerError)) {
 		cl.drop(c)
 	}
 	return err

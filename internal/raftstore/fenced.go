@@ -9,6 +9,7 @@ import (
 	"incusd/api"
 	"incusd/internal/collect"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // askIfNewer connects to a fenced member that claims to be of a later lineage. A fenced member's key alone must not
@@ -60,9 +61,7 @@ func (s *Store) tellFenced(ctx context.Context) {
 	for {
 		view := s.fsm.state.View()
 		s.tell(ctx, fenced(view))
-		select {
-		case <-time.After(fencedPause):
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, fencedPause) {
 			return
 		}
 	}

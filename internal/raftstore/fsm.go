@@ -111,10 +111,7 @@ func (f *fsm) StoreConfiguration(index uint64, c raft.Configuration) {
 	if index <= f.applied.Load() {
 		return // known from the replay at start, and perhaps superseded
 	}
-	servers := make([]state.Server, len(c.Servers))
-	for i, s := range c.Servers {
-		servers[i] = state.Server{ID: string(s.ID), Voter: s.Suffrage == raft.Voter}
-	}
+	servers := serversOf(c)
 	f.state.SetServers(servers)
 	f.store.transport.setServers(servers)
 	f.applied.Store(index)

@@ -198,7 +198,7 @@ func (s *Store) ownContacts() Contacts {
 
 func (s *Store) contact(srv state.Server) Contact {
 	_, match := s.transport.lastAnswer(srv.ID)
-	c := Contact{ID: srv.ID, Build: s.builds.of(srv.ID).version, Match: match}
+	c := Contact{ID: srv.ID, Build: s.builds.Get(srv.ID).version, Match: match}
 	c.Ago, c.Heard = s.LastAnswer(srv.ID)
 	return c
 }

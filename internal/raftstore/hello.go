@@ -11,6 +11,7 @@ import (
 	"encoding/json"
 	"errors"
 	"net"
+	"sync"
 	"time"
 
 	"incusd/api"
@@ -156,12 +157,11 @@ func (s *Store) dialPeer(ctx context.Context, peer Peer, purpose string, open op
 	link := s.link()
 	st, err := open(link, ctx, peer, purpose)
 	if err == nil {
-		s.builds.record(peer.ID, st.build)
+		s.builds.Set(peer.ID, st.build)
 		return st, nil
 	}
 	s.overrides.missed(peer.ID, peer.Address)
-	var refused *refusedError
-	if errors.As(err, &refused) {
+	if refused, ok := errors.AsType[*refusedError](err); ok {
 		s.splitBrain.observe(peer.ID, link.Lineage.relationOf(refused.Lineage))
 		if link.Lineage.acceptsRemovalFrom(refused.Lineage) {
 			s.learnRemoval(refused.Removed)
@@ -278,7 +278,9 @@ func (e *refusedError) Unwrap() error { return e.welcome.Error }
 
 // An Endpoint passes the incoming connections of one listener to the local databases of this process: the one in use and,
 // during a join, the new one.
-type Endpoint struct{ stores registry }
+type Endpoint struct {
+	stores sync.Map // a *Store by member ID
+}
 
 // Serve answers one connection that negotiated ALPN, until it ends.
 func (e *Endpoint) Serve(conn *tls.Conn) {
@@ -318,7 +320,7 @@ func (e *Endpoint) welcome(h hello, chain []*x509.Certificate) (*Store, *welcome
 // admit returns the local database that is called, and the answer to a caller that is refused. The store is nil if the
 // caller has not proved to be a member or a former one, because strangers must not learn the cluster's lineage.
 func (e *Endpoint) admit(h hello, chain []*x509.Certificate) (*Store, *welcome) {
-	s, ok := e.stores.get(h.To)
+	s, ok := e.attached(h.To)
 	if !ok || s.cfg.ClusterID != h.Cluster || s.removed() {
 		return nil, &welcome{Error: api.Errorf(api.MemberNotFound, "this server is not member %s of cluster %s", h.To, h.Cluster)}
 	}

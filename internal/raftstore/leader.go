@@ -12,6 +12,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 var (
@@ -203,9 +204,7 @@ func (s *Store) declareUntilDone(ctx context.Context, term uint64) bool {
 			return true
 		}
 		s.cfg.Logger.Warn("cannot assume leadership", "term", term, "err", err)
-		select {
-		case <-time.After(retryPause):
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, retryPause) {
 			return false
 		}
 	}

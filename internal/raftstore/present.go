@@ -41,8 +41,7 @@ func Present(ctx context.Context, link Link, address string, peers []Peer) (id s
 	if err == nil {
 		return found.ID, st.Close()
 	}
-	var refused *refusedError
-	if errors.As(err, &refused) && !errors.Is(err, api.MemberNotFound) {
+	if errors.As(err, new(*refusedError)) && !errors.Is(err, api.MemberNotFound) {
 		return found.ID, nil
 	}
 	return "", err

@@ -1,35 +1,18 @@
 package raftstore
 
-import "sync"
-
-// A registry finds open local databases by member ID. Its zero value is empty.
-type registry struct {
-	mu     sync.RWMutex
-	stores map[string]*Store
-}
-
-func (r *registry) get(id string) (*Store, bool) {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	s, ok := r.stores[id]
+// attached returns the local database with a member ID.
+func (e *Endpoint) attached(id string) (*Store, bool) {
+	value, _ := e.stores.Load(id)
+	s, ok := value.(*Store)
 	return s, ok
 }
 
 // Attach makes s reachable for incoming connections.
 func (e *Endpoint) Attach(s *Store) {
-	e.stores.mu.Lock()
-	defer e.stores.mu.Unlock()
-	if e.stores.stores == nil {
-		e.stores.stores = make(map[string]*Store)
-	}
-	e.stores.stores[s.cfg.ID] = s
+	e.stores.Store(s.cfg.ID, s)
 }
 
 // Detach undoes Attach. Open connections stay until the store is closed.
 func (e *Endpoint) Detach(s *Store) {
-	e.stores.mu.Lock()
-	defer e.stores.mu.Unlock()
-	if e.stores.stores[s.cfg.ID] == s {
-		delete(e.stores.stores, s.cfg.ID)
-	}
+	e.stores.CompareAndDelete(s.cfg.ID, s)
 }

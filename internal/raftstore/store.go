@@ -15,6 +15,7 @@ import (
 	"incusd/api"
 	"incusd/internal/lock"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // A Store is one open local database. All its methods may be called concurrently.
@@ -60,7 +61,7 @@ type Store struct {
 	removal      removal
 	splitBrain   splitBrain
 	silence      silence
-	builds       builds
+	builds       lock.Map[peerBuild] // by member ID; a member names its build when this one connects to it
 	pauses       recentTimes
 
 	// fenceReason is why this member is fenced; nil if it is not.
@@ -451,14 +452,7 @@ func (s *Store) shutdown() error {
 	return err
 }
 
-func (s *Store) isClosed() bool {
-	select {
-	case <-s.closed:
-		return true
-	default:
-		return false
-	}
-}
+func (s *Store) isClosed() bool { return wait.IsClosed(s.closed) }
 
 // stopRaft tells Raft to stop, if that was not done before. The returned future waits for Raft's end.
 func (s *Store) stopRaft() raft.Future {

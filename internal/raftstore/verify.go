@@ -32,7 +32,6 @@ func damaged(format string, args ...any) error {
 // logError returns the error for a log that could not be opened: it is damaged, another process uses it, or the
 // system reports an error.
 func logError(path string, err error) error {
-	var errno syscall.Errno
 	var refusal *api.Error
 	switch {
 	case errors.As(err, &refusal):
@@ -40,7 +39,7 @@ func logError(path string, err error) error {
 	case errors.Is(err, bolterrors.ErrTimeout):
 		return api.Errorf(api.Conflict, "%s is in use by another process", path).
 			WithHint("stop the other incusd that uses this INCUS_DIR")
-	case errors.As(err, &errno):
+	case errors.As(err, new(syscall.Errno)):
 		return diskError("open the log", err)
 	default:
 		return damaged("%s: %v", path, err)

@@ -20,12 +20,7 @@ func (s *Store) servers() []state.Server {
 	if err := future.Error(); err != nil {
 		return nil
 	}
-	list := future.Configuration().Servers
-	out := make([]state.Server, len(list))
-	for i, srv := range list {
-		out[i] = state.Server{ID: string(srv.ID), Voter: srv.Suffrage == raft.Voter}
-	}
-	return out
+	return serversOf(future.Configuration())
 }
 
 // AddNonvoter adds a member to Raft's configuration. Only the leader can.

@@ -77,8 +77,7 @@ func Remote(addresses []netip.Addr) []netip.Addr {
 // Explain says why name resolution is the cause of a failed connection to another host at address; "" if it is not. err
 // is nil if the wrong server has answered. A nil Func recognizes only unknown names.
 func (f Func) Explain(ctx context.Context, address string, err error) string {
-	var unknown *net.DNSError
-	if errors.As(err, &unknown) {
+	if unknown, ok := errors.AsType[*net.DNSError](err); ok {
 		return fmt.Sprintf("%s: %q cannot be resolved", Failure, unknown.Name)
 	}
 	name := Name(address)

@@ -1,6 +1,8 @@
 package state
 
 import (
+	"cmp"
+
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
@@ -87,13 +89,7 @@ func applyClusterInit(tx *transaction, b *ClusterInit) (any, error) {
 	case c.ID != "":
 		return nil, api.Errorf(api.Conflict, "the store belongs to cluster %s already", c.ID)
 	}
-	if err := checkKey("cluster ID", b.ClusterID); err != nil {
-		return nil, err
-	}
-	if err := checkKey("member ID", b.Member.ID); err != nil {
-		return nil, err
-	}
-	if err := checkKey("fingerprint", b.Member.Fingerprint); err != nil {
+	if err := checkFounding(b.ClusterID, b.Member.ID, b.Member.Fingerprint); err != nil {
 		return nil, err
 	}
 	memberTable.put(tx, firstMember(tx, b.Member))
@@ -194,4 +190,9 @@ func applyLeaderSweep(tx *transaction, b *LeaderSweep) (any, error) {
 	tx.sweepTokens()
 	tx.sweepWarnings()
 	return nil, nil
+}
+
+// checkFounding checks the identifiers of a new cluster and of its first member.
+func checkFounding(clusterID, memberID, fingerprint string) error {
+	return cmp.Or(checkKey("cluster ID", clusterID), checkKey("member ID", memberID), checkKey("fingerprint", fingerprint))
 }

@@ -239,7 +239,7 @@ func applyImageCreate(tx *transaction, b *ImageCreate) (any, error) {
 	case !p.Enabled(ProjectFeatureImages):
 		return nil, api.Errorf(api.Conflict, "The project %q has no images of its own", p.Name).
 			WithHint("%s was switched off meanwhile; the same command again makes it in project %q", ProjectFeatureImages, api.DefaultProject)
-	case !isFingerprint(i.Fingerprint):
+	case !IsFingerprint(i.Fingerprint):
 		return nil, badRequest("Invalid image fingerprint %.80q", i.Fingerprint)
 	case i.Size < 0:
 		return nil, badRequest("The size of an image cannot be negative")
@@ -272,8 +272,8 @@ func applyImageCreate(tx *transaction, b *ImageCreate) (any, error) {
 	return nil, nil
 }
 
-// isFingerprint reports whether text is a SHA-256 in lower-case hex. It becomes the name of a directory on the members.
-func isFingerprint(text string) bool {
+// IsFingerprint reports whether text is a SHA-256 in lower-case hex. It becomes the name of a directory on the members.
+func IsFingerprint(text string) bool {
 	return len(text) == 64 && strings.Trim(text, "0123456789abcdef") == ""
 }
 

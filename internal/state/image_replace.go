@@ -36,7 +36,7 @@ func applyImageReplace(tx *transaction, b *ImageReplace) (any, error) {
 	next := b.Image
 	next.Project = b.Project
 	switch {
-	case !isFingerprint(next.Fingerprint) || next.Fingerprint == old.Fingerprint:
+	case !IsFingerprint(next.Fingerprint) || next.Fingerprint == old.Fingerprint:
 		return nil, badRequest("Invalid image fingerprint %.80q", next.Fingerprint)
 	case next.Size < 0:
 		return nil, badRequest("The size of an image cannot be negative")

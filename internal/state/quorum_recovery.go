@@ -309,13 +309,7 @@ func applyClusterRestore(tx *transaction, b *ClusterRestore) (any, error) {
 }
 
 func checkRestore(c Cluster, b *ClusterRestore) error {
-	if err := checkKey("cluster ID", b.ClusterID); err != nil {
-		return err
-	}
-	if err := checkKey("member ID", b.Member.ID); err != nil {
-		return err
-	}
-	if err := checkKey("fingerprint", b.Member.Fingerprint); err != nil {
+	if err := checkFounding(b.ClusterID, b.Member.ID, b.Member.Fingerprint); err != nil {
 		return err
 	}
 	switch {

@@ -119,21 +119,14 @@ func snapshotNameKey(parent string, length int, name string) string {
 
 // rowBytes returns the size of the texts that users control.
 func (s *Snapshot) rowBytes() int {
-	n := len(s.Description) + configBytes(s.Config)
+	n := len(s.Description) + textSize(s.Config)
 	if s.Instance != nil {
 		for _, name := range s.Instance.Profiles {
 			n += len(name)
 		}
 		for _, name := range slices.Sorted(maps.Keys(s.Instance.Devices)) {
-			n += len(name) + configBytes(s.Instance.Devices[name])
+			n += len(name) + textSize(s.Instance.Devices[name])
 		}
-	}
-	return n
-}
-
-func configBytes(config map[string]string) (n int) {
-	for _, key := range slices.Sorted(maps.Keys(config)) {
-		n += len(key) + len(config[key])
 	}
 	return n
 }

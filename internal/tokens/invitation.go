@@ -8,10 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/google/uuid"
-
 	"incusd/api"
-	"incusd/internal/config"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/trust"
@@ -35,25 +32,12 @@ func (s *Service) Invite(ctx context.Context, inv Invitation, requestor *api.Eve
 	if err != nil {
 		return nil, err
 	}
-	now := s.env.Now().UTC()
-	expires, err := api.Expiry(config.Get(view.Config(), "core.remote_token_expiry"), now)
+	token, err := s.newToken(view, inv.Client, inv.Fingerprint, "core.remote_token_expiry")
 	if err != nil {
-		return nil, api.Errorf(api.ConfigInvalid, "core.remote_token_expiry: %v", err)
+		return nil, err
 	}
-	secret := newSecret()
-	grant := inv.Grant
-	token := &state.Token{
-		Hash:        Hash(secret),
-		Secret:      secret,
-		Name:        inv.Client,
-		Operation:   uuid.NewString(),
-		Issuer:      s.env.Store.ID(),
-		Fingerprint: inv.Fingerprint,
-		Addresses:   invitationAddresses(view, inv, secret, expires),
-		CreatedAt:   now,
-		ExpiresAt:   expires,
-		Client:      &grant,
-	}
+	token.Addresses = invitationAddresses(view, inv, token.Secret, token.ExpiresAt)
+	token.Client = new(inv.Grant)
 	result, err := s.propose(ctx, state.KindTokenInvite, requestor, state.TokenInvite{Token: *token})
 	if err != nil {
 		return nil, err
@@ -63,7 +47,7 @@ func (s *Service) Invite(ctx context.Context, inv Invitation, requestor *api.Eve
 	if err != nil {
 		return nil, err
 	}
-	issued.Secret = secret // the answer does not have it
+	issued.Secret = token.Secret // the answer does not have it
 	return issued, nil
 }
 
@@ -120,10 +104,7 @@ func (s *Service) Redeem(ctx context.Context, secret string, cert *x509.Certific
 // invitationMetadata returns the metadata of a certificate add token's operation, as the protocol has them. The
 // client makes the token's text from them.
 func invitationMetadata(t *state.Token) map[string]any {
-	projects := make([]any, len(t.Client.Projects))
-	for i, p := range t.Client.Projects {
-		projects[i] = p
-	}
+	projects := asList(t.Client.Projects)
 	metadata := map[string]any{
 		"fingerprint": t.Fingerprint,
 		"addresses":   asList(t.Addresses),

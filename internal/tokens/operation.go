@@ -83,12 +83,12 @@ func outcome(t *state.Token) (code api.StatusCode, why string) {
 	return api.Cancelled, t.Refusal(t.EndedAt).Error()
 }
 
-// asList returns the addresses as decoded JSON would have them. So (*api.Operation).JoinToken can also read an
+// asList returns strings as decoded JSON would have them. So (*api.Operation).JoinToken can also read an
 // operation that was never sent over the wire.
-func asList(addresses []string) []any {
-	list := make([]any, len(addresses))
-	for i, a := range addresses {
-		list[i] = a
+func asList(texts []string) []any {
+	list := make([]any, len(texts))
+	for i, text := range texts {
+		list[i] = text
 	}
 	return list
 }

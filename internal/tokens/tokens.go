@@ -137,21 +137,9 @@ func (s *Service) draft(view *raftstore.View, name string, at place) (*state.Tok
 	if err != nil {
 		return nil, err
 	}
-	now := s.env.Now().UTC()
-	expires, err := api.Expiry(config.Get(view.Config(), "cluster.join_token_expiry"), now)
+	token, err := s.newToken(view, name, fingerprint, "cluster.join_token_expiry")
 	if err != nil {
-		return nil, api.Errorf(api.ConfigInvalid, "cluster.join_token_expiry: %v", err)
-	}
-	secret := newSecret()
-	token := &state.Token{
-		Hash:        Hash(secret),
-		Secret:      secret,
-		Name:        name,
-		Operation:   uuid.NewString(),
-		Issuer:      s.env.Store.ID(),
-		Fingerprint: fingerprint,
-		CreatedAt:   now,
-		ExpiresAt:   expires,
+		return nil, err
 	}
 	if err := at(view, token); err != nil {
 		return nil, err
@@ -161,6 +149,26 @@ func (s *Service) draft(view *raftstore.View, name string, at place) (*state.Tok
 		return nil, api.Errorf(api.NoAddress, "No member of the cluster has an address to put into a join token")
 	}
 	return token, nil
+}
+
+// newToken returns a token with a new secret, which expires as a configuration key says.
+func (s *Service) newToken(view *raftstore.View, name, fingerprint, expiryKey string) (*state.Token, error) {
+	now := s.env.Now().UTC()
+	expires, err := api.Expiry(config.Get(view.Config(), expiryKey), now)
+	if err != nil {
+		return nil, api.Errorf(api.ConfigInvalid, "%s: %v", expiryKey, err)
+	}
+	secret := newSecret()
+	return &state.Token{
+		Hash:        Hash(secret),
+		Secret:      secret,
+		Name:        name,
+		Operation:   uuid.NewString(),
+		Issuer:      s.env.Store.ID(),
+		Fingerprint: fingerprint,
+		CreatedAt:   now,
+		ExpiresAt:   expires,
+	}, nil
 }
 
 func fingerprintOf(cluster state.Cluster) (string, error) {

@@ -23,7 +23,8 @@ var layers = [][]string{
 	{"raftstore"},
 	{"host", "state", "localstore", "trust"},
 	{"config"},
-	{"collect", "compression", "durable", "failpoint", "lock", "resolve", "wait"},
+	{"compression", "durable", "failpoint", "lock", "resolve", "wait"},
+	{"collect"},
 }
 
 // sharedWithClient are the packages outside internal that the daemon may import.

@@ -9,6 +9,7 @@ import (
 	"incusd/api"
 	"incusd/internal/cluster/recovery"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // raftRemovalTimeout limits RemoveRaftNode.
@@ -59,9 +60,7 @@ func (l *Lifecycle) RemoveRaftNode(ctx context.Context, address string) error {
 			WithHint("a Raft node is named by its ID; incusd cluster show lists the members")
 	}
 	for inRaft() {
-		select {
-		case <-time.After(50 * time.Millisecond):
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, 50*time.Millisecond) {
 			return api.Errorf(api.Timeout, "The leader has not removed the Raft node %q yet", address)
 		}
 	}

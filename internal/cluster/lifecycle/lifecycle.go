@@ -2,38 +2,21 @@ package lifecycle
 
 import (
 	"context"
-	"crypto/tls"
 	"crypto/x509"
 	"log/slog"
 	"net"
 	"sync"
 
 	"incusd/api"
+	"incusd/internal/cluster/identity"
 	"incusd/internal/cluster/join"
 	"incusd/internal/controller"
 	"incusd/internal/localstore"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/listen"
 	"incusd/internal/state"
-	"incusd/internal/trust"
 )
-
-// Keys provides this server's key pair.
-type Keys interface {
-	Server() *trust.KeyPair
-	// ServerTLS returns the certificate that this server presents to other members.
-	ServerTLS() *tls.Certificate
-	// ExportCluster updates the files of the cluster's key pair from the database in use.
-	ExportCluster()
-}
-
-// Listeners are the server's HTTPS listeners.
-type Listeners interface {
-	// Hold listens on an additional address until release is called and Reconcile follows.
-	Hold(address string) (release func(), err error)
-	// Reconcile makes the listeners match the local configuration.
-	Reconcile()
-}
 
 // Builder creates and removes the storage pools and networks that belong to a database.
 type Builder interface {
@@ -69,10 +52,10 @@ type Config struct {
 	// Architecture is that of this host, such as "x86_64".
 	Architecture string
 
-	Keys Keys
+	Keys *identity.Keys
 	// RegenerateKey gives a standalone or returning server a new key pair. It is called with joins blocked.
 	RegenerateKey func(ctx context.Context) error
-	Listeners     Listeners
+	Listeners     *listen.Reconciler
 	Builder       Builder
 	// ConfigLock serializes changes of the local configuration.
 	ConfigLock sync.Locker

@@ -68,8 +68,7 @@ func (l *Lifecycle) watchFailure(store *raftstore.Store) {
 	l.wg.Go(func() {
 		select {
 		case err := <-store.Failed():
-			var rolledBack *raftstore.RollbackError
-			if errors.As(err, &rolledBack) && l.reopen(store) {
+			if errors.As(err, new(*raftstore.RollbackError)) && l.reopen(store) {
 				return
 			}
 			l.cfg.OnFailure(err)

@@ -6,11 +6,14 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/cluster/settings"
 	"incusd/internal/config"
 	"incusd/internal/controller"
 	"incusd/internal/doctor"
+	"incusd/internal/localstore"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/listen"
 	"incusd/internal/state"
 )
 
@@ -27,36 +30,15 @@ const (
 	PointAddressAnnounced = "address.told"
 )
 
-// LocalConfig stores this server's own configuration keys.
-type LocalConfig interface {
-	Config() map[string]string
-	SetConfig(set map[string]string) error
-}
-
-// Locker is a mutex.
-type Locker interface {
-	Lock()
-	TryLock() bool
-	Unlock()
-}
-
-// Listeners are the server's HTTPS listeners.
-type Listeners interface {
-	// Hold listens on an additional address until release is called and Reconcile follows.
-	Hold(address string) (release func(), err error)
-	// Reconcile makes the listeners match the local configuration.
-	Reconcile()
-}
-
 // Config configures an Announcer. All fields are required.
 type Config struct {
 	controller.Env
 	// Database returns the local database; nil before the daemon has started.
 	Database func() *raftstore.Store
-	Local    LocalConfig
+	Local    *localstore.Store
 	// ConfigLock serializes changes of the local configuration.
-	ConfigLock Locker
-	Listeners  Listeners
+	ConfigLock *settings.Settings
+	Listeners  *listen.Reconciler
 	Clones     CloneDetector
 	// Addresses checks whether this host has an address.
 	Addresses doctor.AddressCheck

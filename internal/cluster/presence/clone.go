@@ -3,7 +3,6 @@ package presence
 import (
 	"context"
 	"math/rand/v2"
-	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -29,17 +28,11 @@ const (
 	addressQuerySample = 5
 )
 
-// Peers provides transports to other servers.
-type Peers interface {
-	To(m *state.Member) http.RoundTripper
-	Pinned(serverName string, fingerprints ...string) *peer.Transport
-}
-
 // A CloneDetector detects that this server is a clone of a member that runs elsewhere.
 type CloneDetector struct {
 	// Database returns the local database.
 	Database func() *raftstore.Store
-	Peers    Peers
+	Peers    *peer.Pool
 	// KeyPair returns this server's key pair.
 	KeyPair func() *trust.KeyPair
 	// Process identifies this run of the daemon in its health report.

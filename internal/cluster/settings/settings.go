@@ -13,21 +13,16 @@ import (
 	"incusd/internal/config"
 	"incusd/internal/config/support"
 	"incusd/internal/controller"
+	"incusd/internal/localstore"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/trust"
 )
 
-// A LocalStore keeps the keys of this server alone.
-type LocalStore interface {
-	Config() map[string]string
-	SetConfig(set map[string]string) error
-}
-
 // A Config has the parts that Settings need.
 type Config struct {
 	controller.Env
-	Local LocalStore
+	Local *localstore.Store
 	// Listen makes the listeners follow local keys that are not saved yet. If they cannot, nothing changes.
 	Listen func(local map[string]string) error
 	// ListenAgain makes the listeners follow the saved local keys.

@@ -168,9 +168,7 @@ func (t *Tree) Add(name, link string, head *tar.Header, content io.Reader) error
 		t.enter(opened, dir)
 	}
 	err := t.create(path.Base(name), name, link, head, content)
-	var known *os.PathError
-	var refusal *api.Error
-	if err != nil && !errors.As(err, &known) && !errors.As(err, &refusal) {
+	if err != nil && !errors.As(err, new(*os.PathError)) && !errors.As(err, new(*api.Error)) {
 		err = &os.PathError{Op: "unpack", Path: name, Err: err}
 	}
 	return err

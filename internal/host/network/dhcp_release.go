@@ -34,7 +34,7 @@ func (m *Manager) releaseLeasesOf(h Host, mac string) error {
 	}
 	own := slices.DeleteFunc(strings.Split(string(text), "\n"), func(line string) bool { return !isOwn(line) })
 	// A DHCPv6 release needs a link-local address, which a bridge without running containers may lack.
-	if len(own) > 0 && (m.servers.get(bridge.ID) == nil || slices.ContainsFunc(own, isOwn6)) {
+	if len(own) > 0 && (m.servers.Get(bridge.ID) == nil || slices.ContainsFunc(own, isOwn6)) {
 		return m.deleteLeases(bridge, isOwn)
 	}
 	for _, line := range own {
@@ -47,7 +47,7 @@ func (m *Manager) releaseLeasesOf(h Host, mac string) error {
 
 // deleteLeases removes lines from the lease file. dnsmasq reads that only when it starts, so it is restarted.
 func (m *Manager) deleteLeases(bridge Network, matches func(line string) bool) error {
-	if running := m.servers.get(bridge.ID); running != nil {
+	if running := m.servers.Get(bridge.ID); running != nil {
 		defer func() {
 			if m.startServer(running.network) != nil {
 				m.healthChanged(bridge.ID) // Start retries, and reports the cause

@@ -139,12 +139,7 @@ func dnatChains(owner, link string, rules []DNAT) []chain {
 }
 
 // header returns nft's name for the rule's network header.
-func (r DNAT) header() string {
-	if r.Target.Is4() {
-		return "ip"
-	}
-	return "ip6"
-}
+func (r DNAT) header() string { return headerOf(r.Target) }
 
 func (r DNAT) redirects() []string {
 	ip := r.header()

@@ -31,7 +31,7 @@ func (m *Manager) startServer(n Network) error {
 	if link != nil {
 		key = fmt.Sprintf("%s\x00%d", key, link.Attrs().Index) // the server only serves the interface that was there when it started
 	}
-	old, adopted := m.servers.get(n.ID), 0
+	old, adopted := m.servers.Get(n.ID), 0
 	if old != nil && old.key == key {
 		return old.health()
 	} else if old == nil {
@@ -74,7 +74,7 @@ func (m *Manager) startServer(n Network) error {
 	if err != nil {
 		return err
 	}
-	m.servers.put(n.ID, s)
+	m.servers.Set(n.ID, s)
 	return nil
 }
 
@@ -115,12 +115,11 @@ func (m *Manager) checkServer(ctx context.Context, before, n Network) error {
 	cmd.Stdin = strings.NewReader(n.Config["raw.dnsmasq"] + "\n")
 	cmd.Stderr = stderr
 	err = cmd.Run()
-	var exit *exec.ExitError
 	switch {
 	case err == nil:
 		m.accepted.Store(n.ID, key)
 		return nil
-	case !errors.As(err, &exit) || ctx.Err() != nil:
+	case !errors.As(err, new(*exec.ExitError)) || ctx.Err() != nil:
 		return err
 	}
 	text := strings.TrimPrefix(strings.Join(strings.Fields(stderr.String()), " "), "dnsmasq: ")

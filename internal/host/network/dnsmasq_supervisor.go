@@ -11,6 +11,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"incusd/internal/wait"
 )
 
 const (
@@ -94,7 +96,7 @@ func (s *server) run(first chan<- error) {
 			crashes = 0
 			s.setHealth(nil)
 		})
-		if s.isStopped() {
+		if wait.IsClosed(s.stopped) {
 			report(err)
 			return
 		}
@@ -159,15 +161,6 @@ func (s *server) health() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.healthErr
-}
-
-func (s *server) isStopped() bool {
-	select {
-	case <-s.stopped:
-		return true
-	default:
-		return false
-	}
 }
 
 // runOnce runs the process until it exits or stop is called. It calls ready when the process is ready, and stable

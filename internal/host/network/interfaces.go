@@ -56,7 +56,22 @@ func (m *Manager) State(name string) (*api.NetworkState, error) {
 	if link == nil {
 		return nil, api.Errorf(api.NotFound, "Network interface %q not found", name)
 	}
-	attrs := link.Attrs()
+	s := LinkState(link.Attrs())
+	addresses, err := addressesOf(link)
+	if err != nil {
+		return nil, explain(err)
+	}
+	for _, a := range addresses {
+		s.Addresses = append(s.Addresses, AddressState(a.IPNet))
+	}
+	if link.Type() == "bridge" {
+		s.Bridge = bridgeState(name)
+	}
+	return s, nil
+}
+
+// LinkState returns the state of an interface without its addresses.
+func LinkState(attrs *netlink.LinkAttrs) *api.NetworkState {
 	s := &api.NetworkState{
 		Addresses: []api.NetworkStateAddress{}, Hwaddr: attrs.HardwareAddr.String(), MTU: attrs.MTU, State: "down", Type: "unknown",
 	}
@@ -78,20 +93,11 @@ func (m *Manager) State(name string) (*api.NetworkState, error) {
 			PacketsDroppedInbound: int64(c.RxDropped), PacketsDroppedOutbound: int64(c.TxDropped),
 		}
 	}
-	addresses, err := addressesOf(link)
-	if err != nil {
-		return nil, explain(err)
-	}
-	for _, a := range addresses {
-		s.Addresses = append(s.Addresses, stateAddress(a.IPNet))
-	}
-	if link.Type() == "bridge" {
-		s.Bridge = bridgeState(name)
-	}
-	return s, nil
+	return s
 }
 
-func stateAddress(n *net.IPNet) api.NetworkStateAddress {
+// AddressState describes an address of an interface.
+func AddressState(n *net.IPNet) api.NetworkStateAddress {
 	length, _ := n.Mask.Size()
 	a := api.NetworkStateAddress{Family: "inet", Address: n.IP.String(), Netmask: strconv.Itoa(length), Scope: "global"}
 	if n.IP.To4() == nil {

@@ -36,8 +36,7 @@ func linkByName(name string) (netlink.Link, error) {
 // find returns the interface of that name, or nil if there is none.
 func find(name string) (netlink.Link, error) {
 	link, err := linkByName(name)
-	var missing netlink.LinkNotFoundError
-	if errors.As(err, &missing) {
+	if errors.As(err, new(netlink.LinkNotFoundError)) {
 		return nil, nil
 	}
 	return link, err

@@ -237,9 +237,8 @@ func (m *Manager) dir(n Network) string { return filepath.Join(m.cfg.Dir, "netwo
 
 // explain gives an error of the kernel its reason code.
 func explain(err error) error {
-	var reasoned *api.Error
 	switch {
-	case err == nil, errors.As(err, &reasoned):
+	case err == nil, errors.As(err, new(*api.Error)):
 		return err
 	case errors.Is(err, syscall.EPERM), errors.Is(err, syscall.EACCES), errors.Is(err, fs.ErrPermission):
 		return api.Errorf(api.NotPermitted, "Not permitted: %v", err).WithHint("run incusd as root, or with CAP_NET_ADMIN")

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"reflect"
 	"slices"
@@ -237,8 +236,5 @@ func removeRoutes(n NIC, hostName string) error {
 // disableIPv6 disables IPv6 on the host end of a bridged interface: the host's address is on the bridge.
 func disableIPv6(hostName string) error {
 	err := sysctl("net/ipv6/conf/"+hostName+"/disable_ipv6", "1")
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	return err
+	return ignoreMissing(err)
 }

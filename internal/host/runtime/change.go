@@ -5,9 +5,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"reflect"
 	"slices"
+
+	"incusd/internal/durable"
 )
 
 // A part is a resource that can be attached to and detached from a running container.
@@ -109,10 +110,7 @@ func (now running) save(r *Runtime) error {
 
 // readRunning reads what save has written.
 func (r *Runtime) readRunning(name string) (now running, err error) {
-	b, err := os.ReadFile(r.path(name, "running"))
-	if err == nil {
-		err = json.Unmarshal(b, &now)
-	}
+	err = durable.ReadJSON(r.path(name, "running"), &now)
 	return now, err
 }
 

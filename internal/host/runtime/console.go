@@ -11,6 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"incusd/internal/wait"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -222,10 +224,8 @@ func (c *Console) waitWritable() error {
 		if err != nil || ready > 0 {
 			return err
 		}
-		select {
-		case <-c.closed:
+		if wait.IsClosed(c.closed) {
 			return os.ErrClosed
-		default:
 		}
 		if c.monitor.gone() {
 			return io.ErrClosedPipe

@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"time"
 
+	"incusd/internal/wait"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -247,13 +249,12 @@ func (p *Process) close() {
 
 func (p *Process) await(cmd *exec.Cmd) {
 	err := cmd.Wait()
-	var exit *exec.ExitError
 	p.code = cmd.ProcessState.ExitCode()
 	switch {
 	case p.code < 0: // LXC's program was killed itself, and the command with it or not
 		p.code = 128 + int(unix.SIGKILL)
 		p.Kill()
-	case err != nil && !errors.As(err, &exit):
+	case err != nil && !errors.As(err, new(*exec.ExitError)):
 		p.err = err
 	}
 	close(p.ended)
@@ -292,12 +293,10 @@ func resize(terminal *os.File, width, height int) error {
 // Signal signals the command's own process, not its children. It succeeds if the process has exited.
 func (p *Process) Signal(s syscall.Signal) error {
 	err := p.command.signal(s)
-	select {
-	case <-p.ended:
+	if wait.IsClosed(p.ended) {
 		return nil
-	default:
-		return err
 	}
+	return err
 }
 
 // Kill kills the command's own process. Its children on its terminal exit when that is closed.

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/internal/host/network"
 )
 
 // Usage returns the status and resource usage of a container, except for disks. The usage is zero unless it is running.
@@ -139,11 +140,10 @@ func interfaces(pid int) (map[string]api.InstanceStateNetwork, error) {
 	all := map[string]api.InstanceStateNetwork{}
 	for _, link := range links {
 		l := link.Attrs()
+		s := network.LinkState(l)
 		n := api.InstanceStateNetwork{
-			Addresses: []api.InstanceStateAddress{}, Hwaddr: l.HardwareAddr.String(), MTU: l.MTU, State: "down", Type: kind(l.Flags),
-		}
-		if l.Flags&net.FlagUp != 0 {
-			n.State = "up"
+			Addresses: []api.InstanceStateAddress{}, Hwaddr: s.Hwaddr, MTU: s.MTU, State: s.State, Type: s.Type,
+			Counters: api.InstanceStateCounters(s.Counters),
 		}
 		if l.Flags&net.FlagLoopback != 0 {
 			n.Hwaddr = ""
@@ -153,47 +153,12 @@ func interfaces(pid int) (map[string]api.InstanceStateNetwork, error) {
 				n.HostName = outer.Attrs().Name
 			}
 		}
-		if s := l.Statistics; s != nil {
-			n.Counters = api.InstanceStateCounters{
-				BytesReceived: int64(s.RxBytes), BytesSent: int64(s.TxBytes),
-				PacketsReceived: int64(s.RxPackets), PacketsSent: int64(s.TxPackets),
-				ErrorsReceived: int64(s.RxErrors), ErrorsSent: int64(s.TxErrors),
-				PacketsDroppedInbound: int64(s.RxDropped), PacketsDroppedOutbound: int64(s.TxDropped),
-			}
-		}
 		for _, a := range addresses {
 			if a.LinkIndex == l.Index {
-				n.Addresses = append(n.Addresses, address(a.IPNet))
+				n.Addresses = append(n.Addresses, api.InstanceStateAddress(network.AddressState(a.IPNet)))
 			}
 		}
 		all[l.Name] = n
 	}
 	return all, nil
-}
-
-func kind(flags net.Flags) string {
-	switch {
-	case flags&net.FlagLoopback != 0:
-		return "loopback"
-	case flags&net.FlagPointToPoint != 0:
-		return "point-to-point"
-	case flags&net.FlagBroadcast != 0:
-		return "broadcast"
-	}
-	return "unknown"
-}
-
-func address(n *net.IPNet) api.InstanceStateAddress {
-	length, _ := n.Mask.Size()
-	a := api.InstanceStateAddress{Family: "inet6", Address: n.IP.String(), Netmask: strconv.Itoa(length), Scope: "global"}
-	if n.IP.To4() != nil {
-		a.Family = "inet"
-	}
-	switch {
-	case n.IP.IsLoopback():
-		a.Scope = "local"
-	case n.IP.IsLinkLocalUnicast():
-		a.Scope = "link"
-	}
-	return a
 }

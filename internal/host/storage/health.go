@@ -12,6 +12,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/durable"
+	"incusd/internal/wait"
 )
 
 const (
@@ -102,12 +103,7 @@ type probeWrite struct {
 }
 
 func (w *probeWrite) hangs() bool {
-	select {
-	case <-w.done:
-		return false
-	default:
-		return time.Since(w.began) >= hangTimeout
-	}
+	return !wait.IsClosed(w.done) && time.Since(w.began) >= hangTimeout
 }
 
 func (m *Manager) proberOf(p Pool) *prober {

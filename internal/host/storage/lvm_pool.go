@@ -49,13 +49,7 @@ func (d *lvmDriver) Features(p Pool) Features {
 
 // group returns the name of the volume group.
 func (d *lvmDriver) group(p Pool) string {
-	switch {
-	case p.Config["lvm.vg_name"] != "":
-		return p.Config["lvm.vg_name"]
-	case p.isNamed():
-		return p.Config["source"]
-	}
-	return p.Name
+	return p.backingName("lvm.vg_name")
 }
 
 // thinPool returns the name of the thin pool, or "" if the pool uses none.

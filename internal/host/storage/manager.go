@@ -180,9 +180,8 @@ func withCleanupError(err, cleanup error) error {
 
 // withReason gives an operating system error its reason code.
 func withReason(err error) error {
-	var apiErr *api.Error
 	switch {
-	case err == nil, errors.As(err, &apiErr):
+	case err == nil, errors.As(err, new(*api.Error)):
 		return err
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
 		return api.Errorf(api.DiskFull, "No space left on the disk: %v", err).

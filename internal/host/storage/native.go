@@ -356,8 +356,7 @@ func (r *nativeReader) open(state nativeState, name string) error {
 
 // explain attributes the failure of a stream to the archive, unless it has another reason.
 func (r *nativeReader) explain(err error) error {
-	var known *api.Error
-	if err == nil || interrupted(err) || errors.As(withReason(err), &known) {
+	if err == nil || interrupted(err) || errors.As(withReason(err), new(*api.Error)) {
 		return err
 	}
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {

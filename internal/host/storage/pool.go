@@ -304,3 +304,11 @@ func (m *Manager) PoolResources(ctx context.Context, p Pool) (resources *api.Res
 	})
 	return resources, err
 }
+
+// backingName returns the name of the pool's volume group or dataset, which key overrides.
+func (p Pool) backingName(key string) string {
+	if p.isNamed() {
+		return cmp.Or(p.Config[key], p.Config["source"])
+	}
+	return cmp.Or(p.Config[key], p.Name)
+}

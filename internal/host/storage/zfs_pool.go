@@ -49,13 +49,7 @@ func (d *zfsDriver) Features(Pool) Features { return Features{CachesImages: true
 
 // dataset returns the name of the pool's dataset, the ancestor of all its volumes.
 func (d *zfsDriver) dataset(p Pool) string {
-	switch {
-	case p.Config["zfs.pool_name"] != "":
-		return p.Config["zfs.pool_name"]
-	case p.isNamed():
-		return p.Config["source"]
-	}
-	return p.Name
+	return p.backingName("zfs.pool_name")
 }
 
 // isMarked reports whether a dataset has the pool's key as the local value of a property. It fails with an absentError if

@@ -7,6 +7,8 @@ import (
 	"time"
 	"unsafe"
 
+	"incusd/internal/wait"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -52,10 +54,8 @@ func (d *zfsDriver) BlockPath(ctx context.Context, p Pool, v Volume) (string, er
 		if device := resolve("/dev/zvol/" + name); zvolName(device) == name {
 			return device, nil
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, 20*time.Millisecond) {
 			return "", fmt.Errorf("wait for udev to create /dev/zvol/%s: %w", name, ctx.Err())
-		case <-time.After(20 * time.Millisecond):
 		}
 	}
 }

@@ -3,7 +3,6 @@ package backups
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"io/fs"
 	"log/slog"
@@ -97,8 +96,7 @@ func OpenStore(cfg StoreConfig) *Store {
 			continue
 		}
 		var b Stored
-		text, err := os.ReadFile(filepath.Join(cfg.Dir, file.Name()))
-		err = cmp.Or(err, json.Unmarshal(text, &b))
+		err := durable.ReadJSON(filepath.Join(cfg.Dir, file.Name()), &b)
 		switch {
 		case err != nil || b.ID+suffix != file.Name():
 			cfg.Log.Error("cannot read the record of a stored backup", "file", file.Name(), "err", err)
@@ -128,11 +126,7 @@ func drop(all map[string]map[string]Stored, b Stored) {
 func (s *Store) record(b Stored, suffix string) string { return filepath.Join(s.cfg.Dir, b.ID+suffix) }
 
 func (s *Store) writeRecord(b Stored, suffix string) error {
-	text, err := json.Marshal(b)
-	if err != nil {
-		return err
-	}
-	return durable.WriteFile(s.record(b, suffix), text, 0o600)
+	return durable.WriteJSON(s.record(b, suffix), b)
 }
 
 // List returns the backups of a parent, oldest first.

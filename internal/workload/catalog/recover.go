@@ -14,6 +14,7 @@ import (
 	"incusd/api"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // parallelism is how many commands of an import are in flight, so that the store can batch them.
@@ -161,9 +162,7 @@ func (s *Service) adoptPool(ctx context.Context, b *state.EntityRecover, by *api
 		if err == nil {
 			return s.cfg.Storage.MountPool(ctx, pool)
 		}
-		select {
-		case <-time.After(20 * time.Millisecond):
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, 20*time.Millisecond) {
 			return err
 		}
 	}

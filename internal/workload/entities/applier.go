@@ -130,10 +130,10 @@ func (a *Applier) allIDs(view *raftstore.View) []string {
 
 // observe gathers the desired and recorded state of an entity.
 func (a *Applier) observe(view *raftstore.View, id string) entityState {
-	filling := a.machine.filling.has(id) // before the record, which is complete before a successful request ends
+	filling := a.machine.filling.Get(id) // before the record, which is complete before a successful request ends
 	record, recorded := a.machine.record(id)
 	// The record is read before the owners: a join is recorded before anything is created for it.
-	t := entityState{record: record, left: recorded && !slices.Contains(a.owners(), record.Owner), usable: a.machine.usable.has(id), filling: filling}
+	t := entityState{record: record, left: recorded && !slices.Contains(a.owners(), record.Owner), usable: a.machine.usable.Get(id), filling: filling}
 	if row, ok := view.Entity(id); ok && row.Created {
 		if part, mine := row.Members[a.env.Store.ID()]; mine {
 			t.row, t.part = row, part
@@ -221,7 +221,7 @@ func (a *Applier) plan(ids []string) []step {
 	for i, id := range ids {
 		if a.restart[id] {
 			delete(a.restart, id)
-			a.machine.usable.set(id, false)
+			a.machine.usable.Delete(id)
 		}
 		states[i] = a.observe(a.seen, id)
 	}

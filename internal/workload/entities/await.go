@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -69,7 +70,7 @@ func pendingMembers(view *raftstore.View, row *state.Entity, revision uint64) []
 	return names
 }
 
-// awaitPendingChange waits until the members have applied another request's change. It then returns a staleBasis, so
+// awaitPendingChange waits until the members have applied another request's change. It then returns a stale error, so
 // that the current change is recomputed.
 func (s *Service) awaitPendingChange(ctx context.Context, row *state.Entity) error {
 	revision := row.PendingChange.Revision
@@ -77,7 +78,7 @@ func (s *Service) awaitPendingChange(ctx context.Context, row *state.Entity) err
 	if err != nil {
 		return err
 	}
-	return staleBasis{api.PreconditionFail}
+	return controller.MarkStale(api.PreconditionFail)
 }
 
 // await waits until waiting names no members any more for a row that this member has proposed or read. It returns the row

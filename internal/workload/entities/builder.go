@@ -10,6 +10,7 @@ import (
 	"incusd/internal/localstore"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // cleanupTimeout limits the wait for the removal of a former cluster's entities while a removal keeps failing.
@@ -137,9 +138,7 @@ func (b *Builder) AwaitCleanup(ctx context.Context, progress func(string)) error
 				return api.Errorf(api.InUse, "Cannot delete %s %q: %v", kindText(n.Kind), n.Name, cause)
 			}
 		}
-		select {
-		case <-time.After(20 * time.Millisecond):
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, 20*time.Millisecond) {
 			return api.Errorf(api.Timeout, "The deletion of %s %q is still in progress", kindText(left[0].Kind), left[0].Name)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -24,7 +25,7 @@ func (s *Service) DeleteProjectWithAll(ctx context.Context, name string, by *api
 			}
 		}
 		// This fails with api.InUse if something was created in the project meanwhile.
-		if err := s.DeleteProject(ctx, name, by); !errors.Is(err, api.InUse) || try == maxAttempts {
+		if err := s.DeleteProject(ctx, name, by); !errors.Is(err, api.InUse) || try == controller.MaxAttempts {
 			return err
 		}
 	}

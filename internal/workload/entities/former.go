@@ -168,7 +168,7 @@ func (m *Machine) listPool(ctx context.Context, pool storage.Pool) ([]storage.Vo
 
 // forget deletes the record of an entity, and leaves the entity on the host.
 func (m *Machine) forget(n localstore.Resource) error {
-	m.usable.set(n.ID, false)
+	m.usable.Delete(n.ID)
 	return m.cfg.Records.ClearResource(n.ID)
 }
 

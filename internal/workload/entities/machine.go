@@ -102,9 +102,9 @@ type Machine struct {
 	cfg    MachineConfig
 	queues lock.Mutex
 	// usable holds the IDs of the entities that were created or started by this process.
-	usable idSet
+	usable lock.Map[bool]
 	// filling holds the IDs of the volumes that a request is creating. recheck is Applier.Recheck.
-	filling idSet
+	filling lock.Map[bool]
 	recheck func(id string)
 	health  poolHealth
 }
@@ -146,7 +146,7 @@ func (m *Machine) create(ctx context.Context, g goal) (localstore.Resource, erro
 	}
 	n, found, err := m.takeOver(ctx, n)
 	if found || err != nil {
-		m.usable.set(n.ID, err == nil)
+		m.usable.Set(n.ID, err == nil)
 		return n, err
 	}
 	d := driverOf(n.Kind)
@@ -173,7 +173,7 @@ func (m *Machine) create(ctx context.Context, g goal) (localstore.Resource, erro
 	if err := m.cfg.Records.SetResource(n); err != nil {
 		return n, m.undo(ctx, n, err)
 	}
-	m.usable.set(n.ID, true)
+	m.usable.Set(n.ID, true)
 	return n, m.cfg.Failpoint.At(PointMakeFinished)
 }
 
@@ -196,7 +196,7 @@ func (m *Machine) clear(ctx context.Context, n localstore.Resource) error {
 	if err := m.cfg.Failpoint.At(PointRemoved); err != nil {
 		return err
 	}
-	m.usable.set(n.ID, false)
+	m.usable.Delete(n.ID)
 	return m.cfg.Records.ClearResource(n.ID)
 }
 
@@ -247,12 +247,12 @@ func (m *Machine) change(ctx context.Context, before localstore.Resource, g goal
 		changed := next
 		changed.Config, changed.Done = collect.Merge(next.Config, chosen), true
 		if err = m.cfg.Records.SetResource(changed); err == nil {
-			m.usable.set(next.ID, true)
+			m.usable.Set(next.ID, true)
 			return changed, nil
 		}
 	}
 	if err = m.rollBack(ctx, before, next, err); errors.As(err, new(halfChanged)) {
-		m.usable.set(next.ID, false)
+		m.usable.Delete(next.ID)
 	}
 	return before, err
 }
@@ -274,7 +274,7 @@ func (m *Machine) rollBack(ctx context.Context, before, next localstore.Resource
 func (m *Machine) start(ctx context.Context, n localstore.Resource) error {
 	defer m.lockQueue(n)()
 	err := driverOf(n.Kind).start(ctx, m, n)
-	m.usable.set(n.ID, err == nil)
+	m.usable.Set(n.ID, err == nil)
 	if err == nil && n.Mark != "" && !n.Used {
 		n.Used = true
 		return m.cfg.Records.SetResource(n)

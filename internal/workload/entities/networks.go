@@ -98,11 +98,7 @@ func (s *Service) sharesParent(view *raftstore.View, row *state.Entity) bool {
 func (s *Service) UpdateNetwork(ctx context.Context, project, name, target string, change func(api.Network) (api.NetworkPut, error),
 	leases func(*raftstore.View) map[string][]api.NetworkLease, by *api.EventRequestor,
 ) error {
-	return repeat(func() error {
-		view, err := s.env.Store.Read(ctx)
-		if err != nil {
-			return err
-		}
+	return s.env.Modify(ctx, func(view *raftstore.View) error {
 		now, err := Network(view, project, name, target)
 		if err != nil {
 			return err

@@ -80,7 +80,7 @@ func planFor(view *raftstore.View, owners []string, records []localstore.Resourc
 	}
 	a := NewApplier(envOf(&lagging{stale: view}), newTestMachine(MachineConfig{Records: recorded}), func() []string { return owners })
 	for id, is := range usable {
-		a.machine.usable.set(id, is)
+		a.machine.usable.Set(id, is)
 	}
 	a.seen = view
 	return a.plan(a.allIDs(view))

@@ -41,7 +41,7 @@ func (a *Applier) watchPools(ctx context.Context) {
 			if before, _ := logged.Swap(pool.ID, h.failure); h.failure != nil && before == nil {
 				a.env.Log.Error("storage pool has failed", "name", pool.Name, "err", h.failure)
 			}
-			if h.last.Condition == storage.Missing && a.machine.usable.has(pool.ID) {
+			if h.last.Condition == storage.Missing && a.machine.usable.Get(pool.ID) {
 				a.Recheck(pool.ID) // mounts it again, or reports why that fails
 			}
 			report, due := failureReport(a.env.Store.Local(), a.env.Store.ID(), pool.ID, h.failure)

@@ -52,11 +52,7 @@ func poolConfig(view *raftstore.View, driver string, before, config map[string]s
 // UpdatePool changes a storage pool or, with target, the part that the member of that name has. change gets the present
 // pool and returns the new writable part. It may be called more than once.
 func (s *Service) UpdatePool(ctx context.Context, name, target string, change func(api.StoragePool) (api.StoragePoolPut, error), by *api.EventRequestor) error {
-	return repeat(func() error {
-		view, err := s.env.Store.Read(ctx)
-		if err != nil {
-			return err
-		}
+	return s.env.Modify(ctx, func(view *raftstore.View) error {
 		now, err := Pool(view, name, target)
 		if err != nil {
 			return err

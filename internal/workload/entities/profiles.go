@@ -11,6 +11,7 @@ import (
 	"incusd/internal/collect"
 	"incusd/internal/config/schema"
 	"incusd/internal/config/support"
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -47,11 +48,7 @@ func set(config map[string]string) map[string]string {
 
 // UpdateProfile changes a profile; see UpdatePool.
 func (s *Service) UpdateProfile(ctx context.Context, project, name string, change func(api.Profile) (api.ProfilePut, error), by *api.EventRequestor) error {
-	return repeat(func() error {
-		view, err := s.env.Store.Read(ctx)
-		if err != nil {
-			return err
-		}
+	return s.env.Modify(ctx, func(view *raftstore.View) error {
 		row, ok := view.Profile(view.Owner(project, state.ProjectFeatureProfiles), name)
 		if !ok {
 			return api.Errorf(api.NotFound, "Failed to retrieve profile %q: Profile not found", name)
@@ -68,7 +65,7 @@ func (s *Service) UpdateProfile(ctx context.Context, project, name string, chang
 			return err
 		}
 		body := state.ProfileUpdate{Profile: profileRow(row.Project, name, put), Expect: row.Hash()}
-		return markStale(s.env.Propose(ctx, state.KindProfileUpdate, body, by))
+		return controller.MarkStale(s.env.Propose(ctx, state.KindProfileUpdate, body, by))
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"incusd/internal/collect"
 	"incusd/internal/config/schema"
 	"incusd/internal/config/support"
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -42,11 +43,7 @@ func (s *Service) CreateProject(ctx context.Context, post api.ProjectsPost, by *
 
 // UpdateProject changes a project; see UpdatePool.
 func (s *Service) UpdateProject(ctx context.Context, name string, change func(api.Project) (api.ProjectPut, error), by *api.EventRequestor) error {
-	return repeat(func() error {
-		view, err := s.env.Store.Read(ctx)
-		if err != nil {
-			return err
-		}
+	return s.env.Modify(ctx, func(view *raftstore.View) error {
 		row, ok := view.Project(name)
 		if !ok {
 			return api.Errorf(api.NotFound, "Project not found")
@@ -60,7 +57,7 @@ func (s *Service) UpdateProject(ctx context.Context, name string, change func(ap
 		if err != nil {
 			return err
 		}
-		return markStale(s.env.Propose(ctx, state.KindProjectUpdate, state.ProjectUpdate{
+		return controller.MarkStale(s.env.Propose(ctx, state.KindProjectUpdate, state.ProjectUpdate{
 			Project: state.Project{Name: name, Description: put.Description, Config: config}, Expect: row.Hash(),
 		}, by))
 	})

@@ -183,31 +183,3 @@ func inQueues[T any](ctx context.Context, list []T, queue func(T) string, do fun
 	working.Wait()
 	return context.Cause(ctx)
 }
-
-// An idSet is a set of IDs. Several goroutines may use it at once. The zero value is empty and ready to use.
-type idSet struct {
-	mu  sync.Mutex
-	ids map[string]bool
-}
-
-func (s *idSet) has(id string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.ids[id]
-}
-
-// set puts the ID into the set or takes it out, and reports whether it was in the set before.
-func (s *idSet) set(id string, in bool) (was bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	was = s.ids[id]
-	switch {
-	case !in:
-		delete(s.ids, id)
-	case s.ids == nil:
-		s.ids = map[string]bool{id: true}
-	default:
-		s.ids[id] = true
-	}
-	return was
-}

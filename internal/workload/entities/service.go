@@ -2,7 +2,6 @@ package entities
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -16,14 +15,8 @@ import (
 	"incusd/internal/state"
 )
 
-const (
-	// settleTimeout is how long a change waits for the members' reports. It is shorter than the timeouts of servers and
-	// clients.
-	settleTimeout = 45 * time.Second
-	// maxAttempts limits how often a change is recomputed after a concurrent modification. Among concurrent requests
-	// for one object, one succeeds in each round.
-	maxAttempts = 50
-)
+// settleTimeout is how long a change waits for the members' reports. It is shorter than the timeouts of servers and clients.
+const settleTimeout = 45 * time.Second
 
 // A Service changes the cluster's resources. The replicated command decides whether a change is allowed. If members
 // must apply the change, the Service waits for them, for at most settleTimeout. It then returns nil, api.EntityFailed
@@ -42,31 +35,6 @@ func NewService(env controller.Env, machine *Machine) *Service {
 func (s *Service) propose(ctx context.Context, kind string, body any, by *api.EventRequestor) (row state.EntityResult, err error) {
 	err = s.env.ProposeInto(ctx, kind, body, by, &row)
 	return row, err
-}
-
-// repeat calls change, and calls it again if the object was changed between the read and the command. Callers that must
-// not overwrite such a change check for it themselves.
-func repeat(change func() error) error {
-	for try := 1; ; try++ {
-		err := change()
-		var stale staleBasis
-		if try == maxAttempts || !errors.As(err, &stale) {
-			return err
-		}
-	}
-}
-
-// A staleBasis is the rejection of a command whose object was modified concurrently.
-type staleBasis struct{ error }
-
-func (s staleBasis) Unwrap() error { return s.error }
-
-// markStale converts such a rejection into a staleBasis.
-func markStale(err error) error {
-	if errors.Is(err, api.PreconditionFail) {
-		return staleBasis{err}
-	}
-	return err
 }
 
 // alone returns the only host of a cluster, or the member of a server that is not clustered.
@@ -100,7 +68,7 @@ func (s *Service) change(ctx context.Context, row *state.Entity, kind string, bo
 	next, err := s.propose(ctx, kind, body, by)
 	switch {
 	case err != nil:
-		return markStale(err)
+		return controller.MarkStale(err)
 	case !next.Created:
 		return nil // the second step of its creation gives the members something to do
 	case next.Revision == row.Revision:

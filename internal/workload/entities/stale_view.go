@@ -40,7 +40,7 @@ func (a *Applier) asRecorded(steps []step) []step {
 	var out []step
 	for _, s := range steps {
 		if needsCurrent(s) {
-			if s.do == doRemove || s.do == doStepAside || !s.record.Done || a.machine.usable.has(s.id()) {
+			if s.do == doRemove || s.do == doStepAside || !s.record.Done || a.machine.usable.Get(s.id()) {
 				continue
 			}
 			s.do = doUse

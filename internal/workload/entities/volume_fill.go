@@ -40,7 +40,7 @@ func (s *Service) PrepareFill(ctx context.Context, view *raftstore.View, at Volu
 }
 
 func (s *Service) createFilled(ctx context.Context, body state.EntityCreate, fill Filler, by *api.EventRequestor) error {
-	s.machine.filling.set(body.ID, true)
+	s.machine.filling.Set(body.ID, true)
 	row, err := s.propose(ctx, state.KindEntityCreate, body, by)
 	recorded := err == nil
 	if recorded {
@@ -48,7 +48,7 @@ func (s *Service) createFilled(ctx context.Context, body state.EntityCreate, fil
 			err = s.machine.fill(ctx, row.ID, fill)
 		}
 	}
-	s.machine.filling.set(body.ID, false)
+	s.machine.filling.Delete(body.ID)
 	s.machine.recheck(body.ID)
 	if !recorded {
 		return err

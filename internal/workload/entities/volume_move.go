@@ -14,7 +14,7 @@ func (s *Service) RecordMoved(view *state.View, id string) error {
 		if !recorded {
 			return nil
 		}
-		s.machine.usable.set(id, false)
+		s.machine.usable.Delete(id)
 		return s.machine.cfg.Records.ClearResource(id)
 	}
 	next := goalOf(row, row.Members[row.Home()], row.Home()).record()

@@ -11,6 +11,7 @@ import (
 	"incusd/internal/collect"
 	"incusd/internal/config/schema"
 	"incusd/internal/config/support"
+	"incusd/internal/controller"
 	"incusd/internal/host/storage"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -85,7 +86,7 @@ func withDefaults(pool *state.Entity, contentType string, config map[string]stri
 
 // UpdateVolume changes a custom volume. change works as in UpdatePool.
 func (s *Service) UpdateVolume(ctx context.Context, at VolumeAt, change func(api.StorageVolume) (api.StorageVolumePut, error), by *api.EventRequestor) error {
-	return repeat(func() error {
+	return controller.Repeat(func() error {
 		view, row, on, err := s.volume(ctx, at)
 		if err != nil {
 			return err
@@ -118,7 +119,7 @@ func (s *Service) RenameVolume(ctx context.Context, at VolumeAt, newName string,
 }
 
 func (s *Service) rename(ctx context.Context, row *state.Entity, name string, by *api.EventRequestor) error {
-	return repeat(func() error {
+	return controller.Repeat(func() error {
 		if now, ok := s.env.Store.Local().Entity(row.ID); ok {
 			row = now // another change may have ended meanwhile
 		}

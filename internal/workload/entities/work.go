@@ -112,7 +112,7 @@ func (a *Applier) change(ctx context.Context, s step) (localstore.Resource, erro
 	// rolledBack is true if the row matches this member's state again, because a failed or interrupted change was
 	// rolled back.
 	rolledBack := s.record.Name == s.goal.Name && maps.Equal(s.record.Config, s.goal.Config)
-	if !a.machine.usable.has(s.row.ID) && (rolledBack || driverOf(s.row.Kind).startsFirst()) {
+	if !a.machine.usable.Get(s.row.ID) && (rolledBack || driverOf(s.row.Kind).startsFirst()) {
 		err := a.machine.start(ctx, s.record)
 		switch {
 		case isDegraded(err):
@@ -282,8 +282,7 @@ func ownKeys(row *state.Entity, config map[string]string) map[string]string {
 // reasonOf returns the message of an error and its hint, truncated to the length that a row can have.
 func reasonOf(err error) string {
 	text := err.Error()
-	var e *api.Error
-	if errors.As(err, &e) && e.Hint != "" {
+	if e, ok := errors.AsType[*api.Error](err); ok && e.Hint != "" {
 		text += " (" + e.Hint + ")"
 	}
 	return state.TruncateReason(text)

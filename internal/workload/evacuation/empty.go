@@ -12,13 +12,6 @@ import (
 	"incusd/internal/workload/moves"
 )
 
-// Volumes moves the custom volumes of this member; see moves.Service.
-type Volumes interface {
-	Check(ctx context.Context, begin state.MoveBegin) (needed map[string]int64, err error)
-	PrepareVolume(view *state.View, e *state.Entity, req moves.VolumeRequest, by *api.EventRequestor) (
-		func(ctx context.Context, progress func(string)) error, error)
-}
-
 // An obstacle is an instance, volume or replica that cannot leave its member.
 type obstacle struct{ what, reason, hint string }
 

@@ -23,11 +23,6 @@ const (
 	protectionPoll = 200 * time.Millisecond
 )
 
-// Replicas knows the possible holders of replicas; see replication.Service.
-type Replicas interface {
-	WhyNoSuccessor(ctx context.Context, view *state.View, all []*state.Replication) map[string]string
-}
-
 // Affected returns the IDs of the replicated instances that a member owns or holds, or that were evacuated from it.
 func Affected(view *state.View, member string) (ids []string) {
 	for _, r := range view.ReplicationsOn(member) {

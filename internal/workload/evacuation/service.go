@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"time"
 
+	"incusd/internal/membership"
 	"incusd/internal/peer"
 
 	"incusd/api"
@@ -14,7 +15,9 @@ import (
 	"incusd/internal/state"
 	"incusd/internal/wait"
 	"incusd/internal/workload/instances"
+	"incusd/internal/workload/moves"
 	"incusd/internal/workload/placement"
+	"incusd/internal/workload/replication"
 )
 
 const (
@@ -23,12 +26,6 @@ const (
 	// resumeInterval is the pause before interrupted work is resumed, and between the attempts.
 	resumeInterval = 2 * time.Second
 )
-
-// Members completes the change of a member's state; see membership.Admissions.
-type Members interface {
-	Evacuate(ctx context.Context, id, mode string, by *api.EventRequestor) (kept string, err error)
-	Restore(ctx context.Context, id string, by *api.EventRequestor) error
-}
 
 // Failpoints. Each is named after the step that precedes it.
 const (
@@ -39,10 +36,10 @@ const (
 // Config is what a Service needs. All fields are required.
 type Config struct {
 	controller.Env
-	Members    Members
+	Members    *membership.Admissions
 	Instances  *instances.Service
-	Volumes    Volumes
-	Replicas   Replicas
+	Volumes    *moves.Service
+	Replicas   *replication.Service
 	Placement  *placement.Service
 	Operations *operations.Registry
 	Peer       peer.Transports

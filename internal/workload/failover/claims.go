@@ -1,7 +1,6 @@
 package failover
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -22,23 +21,16 @@ func claimsPath(dir string) string { return filepath.Join(dir, "claims.json") }
 
 func readClaims(dir string) (claims, error) {
 	var all claims
-	data, err := os.ReadFile(claimsPath(dir))
-	if err == nil {
-		err = json.Unmarshal(data, &all)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := durable.ReadJSON(claimsPath(dir), &all); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return claims{}, fmt.Errorf("read %s: %w", claimsPath(dir), err)
 	}
 	return all, nil
 }
 
 func (c claims) write(dir string) error {
-	data, err := json.Marshal(c)
+	err := makeDir(dir)
 	if err == nil {
-		err = makeDir(dir)
-	}
-	if err == nil {
-		err = durable.WriteFile(claimsPath(dir), data, 0o600)
+		err = durable.WriteJSON(claimsPath(dir), c)
 	}
 	if err != nil {
 		return fmt.Errorf("save the failover claims: %w", err)

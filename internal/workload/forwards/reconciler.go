@@ -334,10 +334,7 @@ func (r *Reconciler) save(next record) error {
 	if slices.Equal(next.Networks, r.record.Networks) && slices.Equal(next.Floating, r.record.Floating) {
 		return nil
 	}
-	data, err := json.Marshal(next)
-	if err == nil {
-		err = durable.WriteFile(r.file, data, 0o600)
-	}
+	err := durable.WriteJSON(r.file, next)
 	// A record that lists too much is harmless, so a full disk does not fail a removal.
 	if grows := len(next.Networks) > len(r.record.Networks) || len(next.Floating) > len(r.record.Floating); err != nil && grows {
 		return fmt.Errorf("record the network forwards: %w", err)

@@ -17,9 +17,6 @@ import (
 	"incusd/internal/state"
 )
 
-// maxAttempts limits how often an update is recomputed after a concurrent one.
-const maxAttempts = 50
-
 // Config configures a Service.
 type Config struct {
 	controller.Env
@@ -176,11 +173,7 @@ func (s *Service) prepare(ctx context.Context, view *raftstore.View, network *st
 
 // Update replaces the writable part of a forward with the result of change, which may be called repeatedly.
 func (s *Service) Update(ctx context.Context, ref Ref, change func(api.NetworkForward) (api.NetworkForwardPut, error), by *api.EventRequestor) error {
-	for attempt := 1; ; attempt++ {
-		view, err := s.cfg.Store.Read(ctx)
-		if err != nil {
-			return err
-		}
+	return s.cfg.Modify(ctx, func(view *raftstore.View) error {
 		f, err := s.findForChange(view, ref, by)
 		if err != nil {
 			return failed("updating", err)
@@ -193,10 +186,8 @@ func (s *Service) Update(ctx context.Context, ref Ref, change func(api.NetworkFo
 		if err == nil {
 			err = s.commit(ctx, f.ForwardKey, state.KindForwardUpdate, state.ForwardUpdate{Forward: next, Expect: f.Hash()}, by)
 		}
-		if attempt == maxAttempts || !errors.Is(err, api.PreconditionFail) {
-			return failed("updating", err)
-		}
-	}
+		return controller.MarkStale(failed("updating", err))
+	})
 }
 
 // Delete deletes a forward.

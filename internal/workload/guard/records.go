@@ -1,12 +1,10 @@
 package guard
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -32,22 +30,14 @@ func recordsPath(dir string) string { return filepath.Join(dir, "leases.json") }
 
 func readRecords(dir string) (records, error) {
 	var all records
-	data, err := os.ReadFile(recordsPath(dir))
-	if err == nil {
-		err = json.Unmarshal(data, &all)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := durable.ReadJSON(recordsPath(dir), &all); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return records{}, fmt.Errorf("read %s: %w", recordsPath(dir), err)
 	}
 	return all, nil
 }
 
 func (r records) write(dir string) error {
-	data, err := json.Marshal(r)
-	if err != nil {
-		return err
-	}
-	return durable.WriteFile(recordsPath(dir), data, 0o600)
+	return durable.WriteJSON(recordsPath(dir), r)
 }
 
 // Recorded returns the IDs of the instances that the guard with this directory has a record of.

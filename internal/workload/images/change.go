@@ -2,16 +2,13 @@ package images
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
-
-// maxAttempts limits how often a change is recomputed after a concurrent modification.
-const maxAttempts = 50
 
 // Update changes the writable part of an image. change receives the current image, and may return an error. fingerprint
 // may be a prefix.
@@ -21,7 +18,7 @@ func (s *Service) Update(ctx context.Context, project, fingerprint string, chang
 
 // update implements Update. If claim is not nil, the image was explicitly requested, and is no longer merely cached.
 func (s *Service) update(ctx context.Context, project, fingerprint string, change func(api.Image) (api.ImagePut, error), claim *Wanted, by *api.EventRequestor) error {
-	return s.repeat(ctx, func(view *raftstore.View) error {
+	return s.cfg.Modify(ctx, func(view *raftstore.View) error {
 		row, err := Find(view, project, fingerprint)
 		if err != nil {
 			return err
@@ -57,36 +54,8 @@ func (s *Service) update(ctx context.Context, project, fingerprint string, chang
 			}
 			body.Profiles = row.Profiles
 		}
-		return markStale(s.cfg.Propose(ctx, state.KindImageUpdate, body, by))
+		return controller.MarkStale(s.cfg.Propose(ctx, state.KindImageUpdate, body, by))
 	})
-}
-
-// repeat calls change with the latest state, and retries after a concurrent modification.
-func (s *Service) repeat(ctx context.Context, change func(*raftstore.View) error) error {
-	for try := 1; ; try++ {
-		view, err := s.cfg.Store.Read(ctx)
-		if err != nil {
-			return err
-		}
-		err = change(view)
-		var stale staleBasis
-		if try == maxAttempts || !errors.As(err, &stale) {
-			return err
-		}
-	}
-}
-
-// A staleBasis is the rejection of a command whose object was modified concurrently. The caller's own precondition
-// fails with the same reason, but a retry cannot fix that.
-type staleBasis struct{ error }
-
-func (s staleBasis) Unwrap() error { return s.error }
-
-func markStale(err error) error {
-	if errors.Is(err, api.PreconditionFail) {
-		return staleBasis{err}
-	}
-	return err
 }
 
 // Delete deletes an image of a project, with its aliases. The files go when no project has the image any more.
@@ -119,7 +88,7 @@ func (s *Service) CreateAlias(ctx context.Context, project string, alias api.Ima
 
 // UpdateAlias changes an alias; see Update.
 func (s *Service) UpdateAlias(ctx context.Context, project, name string, change func(api.ImageAliasesEntry) (api.ImageAliasesEntryPut, error), by *api.EventRequestor) error {
-	return s.repeat(ctx, func(view *raftstore.View) error {
+	return s.cfg.Modify(ctx, func(view *raftstore.View) error {
 		alias, err := FindAlias(view, project, name)
 		if err != nil {
 			return err
@@ -134,7 +103,7 @@ func (s *Service) UpdateAlias(ctx context.Context, project, name string, change 
 		}
 		next := *alias
 		next.Description, next.Fingerprint = put.Description, row.Fingerprint
-		return markStale(s.cfg.Propose(ctx, state.KindImageAliasUpdate, state.ImageAliasUpdate{Alias: next, Expect: alias.Hash()}, by))
+		return controller.MarkStale(s.cfg.Propose(ctx, state.KindImageAliasUpdate, state.ImageAliasUpdate{Alias: next, Expect: alias.Hash()}, by))
 	})
 }
 

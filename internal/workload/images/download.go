@@ -18,6 +18,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/host/archive"
+	"incusd/internal/wait"
 )
 
 const (
@@ -67,8 +68,7 @@ func (s *Service) download(ctx context.Context, client *http.Client, file remote
 			failed = 0
 		}
 		failed++
-		var again *temporaryError
-		if !errors.As(err, &again) || failed == attempts || ctx.Err() != nil {
+		if !errors.As(err, new(*temporaryError)) || failed == attempts || ctx.Err() != nil {
 			if archive.IsFull(err) || errors.Is(err, api.ProjectLimit) {
 				os.Remove(at) // what is left of it would only keep the disk full
 			}
@@ -76,9 +76,7 @@ func (s *Service) download(ctx context.Context, client *http.Client, file remote
 		}
 		s.cfg.Log.Debug("download was interrupted", "url", file.url, "err", err)
 		progress(strings.TrimPrefix(file.label+": waiting for the server", ": "))
-		select {
-		case <-time.After(time.Second << failed):
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, time.Second<<failed) {
 			return "", ctx.Err()
 		}
 	}
@@ -97,7 +95,7 @@ func check(ctx context.Context, f *os.File, file remoteFile) error {
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return err
 	}
-	if _, err := io.Copy(sum, &cancelled{ctx, f}); err != nil {
+	if _, err := io.Copy(sum, wait.Reader(ctx, f)); err != nil {
 		return err
 	}
 	if got := hex.EncodeToString(sum.Sum(nil)); got != file.sha256 {
@@ -113,12 +111,10 @@ type temporaryError struct{ error }
 func (e *temporaryError) Unwrap() error { return e.error }
 
 func broken(file remoteFile, err error) error {
-	var known *api.Error
-	if errors.As(err, &known) {
+	if errors.As(err, new(*api.Error)) {
 		return err
 	}
-	var outer *url.Error
-	if errors.As(err, &outer) {
+	if outer, ok := errors.AsType[*url.Error](err); ok {
 		err = outer.Err // it repeats the address
 	}
 	return &temporaryError{api.Errorf(api.Unavailable, "Unable to fetch %s: %v", file.url, err).

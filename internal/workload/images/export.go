@@ -13,6 +13,7 @@ import (
 	"incusd/api"
 	"incusd/internal/compression"
 	"incusd/internal/peer"
+	"incusd/internal/wait"
 )
 
 // An Export holds the open files of an image for download. The receiver verifies them against the fingerprint.
@@ -69,7 +70,7 @@ func (e *Export) Send(w http.ResponseWriter, r *http.Request) error {
 		}
 		w.Header().Set("Content-Type", "application/octet-stream")
 		w.Header().Set("Content-Disposition", "inline;filename="+one.Filename)
-		http.ServeContent(w, r, "", info.ModTime(), seekable{cancelled{r.Context(), one.File}, one.File})
+		http.ServeContent(w, r, "", info.ModTime(), seekable{wait.Reader(r.Context(), one.File), one.File})
 		return r.Context().Err()
 	}
 	form := multipart.NewWriter(w)
@@ -79,7 +80,7 @@ func (e *Export) Send(w http.ResponseWriter, r *http.Request) error {
 		if err != nil {
 			return err
 		}
-		if _, err := io.Copy(out, &cancelled{r.Context(), part.File}); err != nil {
+		if _, err := io.Copy(out, wait.Reader(r.Context(), part.File)); err != nil {
 			return err
 		}
 	}
@@ -88,11 +89,9 @@ func (e *Export) Send(w http.ResponseWriter, r *http.Request) error {
 
 // seekable is a file whose reader ends with a context.
 type seekable struct {
-	cancelled
+	io.Reader
 	io.Seeker
 }
-
-func (s seekable) Read(p []byte) (int, error) { return s.cancelled.Read(p) }
 
 // Has reports whether this member has the files of an image.
 func (s *Service) Has(fingerprint string) bool {

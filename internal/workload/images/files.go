@@ -17,6 +17,8 @@ import (
 	"incusd/internal/collect"
 	"incusd/internal/durable"
 	"incusd/internal/host/archive"
+	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // Each image is a directory named by its fingerprint. It contains the file "image", or the files "metadata" and
@@ -89,7 +91,7 @@ func (f *files) size() int64 {
 func (f *files) verify(ctx context.Context, fingerprint string) error {
 	sum := sha256.New()
 	for _, one := range f.all() {
-		if _, err := io.Copy(sum, &cancelled{ctx, one}); err != nil {
+		if _, err := io.Copy(sum, wait.Reader(ctx, one)); err != nil {
 			return err
 		}
 		if _, err := one.Seek(0, io.SeekStart); err != nil {
@@ -107,19 +109,6 @@ type damagedError struct{ want, got string }
 
 func (e *damagedError) Error() string {
 	return fmt.Sprintf("Image fingerprint doesn't match. Got %s expected %s", e.got, e.want)
-}
-
-// cancelled is a reader that ends with its context.
-type cancelled struct {
-	ctx context.Context
-	io.Reader
-}
-
-func (c *cancelled) Read(p []byte) (int, error) {
-	if err := c.ctx.Err(); err != nil {
-		return 0, err
-	}
-	return c.Reader.Read(p)
 }
 
 // An Upload is a received image that is not committed yet.
@@ -165,7 +154,7 @@ func (s *Service) sweepIncoming() error {
 	err := os.RemoveAll(filepath.Join(s.cfg.Dir, incoming))
 	entries, _ := os.ReadDir(s.cfg.Dir) // the reconciler reports an unreadable directory
 	for _, e := range entries {
-		if fingerprint, ok := strings.CutSuffix(e.Name(), removedSuffix); ok && isFingerprint(fingerprint) {
+		if fingerprint, ok := strings.CutSuffix(e.Name(), removedSuffix); ok && state.IsFingerprint(fingerprint) {
 			err = errors.Join(err, os.RemoveAll(filepath.Join(s.cfg.Dir, e.Name())))
 		}
 	}
@@ -197,15 +186,10 @@ func (s *Service) present() ([]string, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	images := collect.Filter(entries, func(e os.DirEntry) bool { return isFingerprint(e.Name()) })
+	images := collect.Filter(entries, func(e os.DirEntry) bool { return state.IsFingerprint(e.Name()) })
 	out := collect.Map(images, os.DirEntry.Name)
 	slices.Sort(out)
 	return out, err
-}
-
-// isFingerprint reports whether text is a SHA-256 in lower-case hex.
-func isFingerprint(text string) bool {
-	return len(text) == 2*sha256.Size && strings.Trim(text, "0123456789abcdef") == ""
 }
 
 // remove deletes the files of an image. The directory is renamed first, so that the removal is atomic. It needs no free

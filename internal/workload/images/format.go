@@ -59,8 +59,7 @@ func unpacked(ctx context.Context, file io.Reader) (io.ReadCloser, error) {
 
 // damaged wraps the error of a reader that could not decode a file.
 func damaged(err error) error {
-	var known *api.Error
-	if errors.As(err, &known) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
+	if errors.As(err, new(*api.Error)) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}
 	return api.Errorf(api.BadRequest, "The image cannot be read: %v", err).WithHint("the file is corrupt or truncated; download it again")

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/state"
 )
 
 // maxAnswer limits what another server says about an image, in bytes.
@@ -47,7 +48,7 @@ func (s *Service) published(ctx context.Context, client *http.Client, from Sourc
 		return nil, err
 	}
 	switch {
-	case !isFingerprint(image.Fingerprint):
+	case !state.IsFingerprint(image.Fingerprint):
 		return nil, broken(remoteFile{url: from.Server}, errors.New("the response has an image without a fingerprint"))
 	case image.Type == "virtual-machine":
 		return nil, api.Errorf(api.BadRequest, `The requested image couldn't be found for instance type "container", but one was found for instance type "virtual-machine"`)

@@ -1,15 +1,14 @@
 package images
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
-	"os"
 	"slices"
 	"sync"
 
+	"incusd/internal/collect"
 	"incusd/internal/durable"
 	"incusd/internal/raftstore"
 )
@@ -57,13 +56,11 @@ func (l *ledger) load() {
 	}
 	l.loaded, l.images = true, map[string]bool{}
 	var file ledgerFile
-	if data, err := os.ReadFile(l.path); err != nil || json.Unmarshal(data, &file) != nil {
+	if durable.ReadJSON(l.path, &file) != nil {
 		return
 	}
 	l.history = file.History
-	for _, fingerprint := range file.Images {
-		l.images[fingerprint] = true
-	}
+	l.images = collect.Set(file.Images)
 }
 
 // has reports whether an image belongs to a history.
@@ -109,11 +106,8 @@ func (l *ledger) update(history string, add, drop []string) error {
 	if !changed {
 		return nil
 	}
-	data, err := json.Marshal(ledgerFile{history, slices.Sorted(maps.Keys(l.images))})
-	if err != nil {
-		return err
-	}
-	if err := durable.WriteFile(l.path, data, 0o600); !errors.Is(err, fs.ErrNotExist) { // the database was moved away
+	file := ledgerFile{history, slices.Sorted(maps.Keys(l.images))}
+	if err := durable.WriteJSON(l.path, file); !errors.Is(err, fs.ErrNotExist) { // the database was moved away
 		return err
 	}
 	return nil

@@ -14,6 +14,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/host/archive"
+	"incusd/internal/wait"
 )
 
 // Receive writes an image that arrives to the disk. contentType says whether it has one file, or two in a form. Receive
@@ -25,7 +26,7 @@ func (s *Service) Receive(ctx context.Context, contentType string, body io.Reade
 		return nil, full(err)
 	}
 	w := &writer{upload: u, sum: sha256.New(), limit: limit}
-	body = &cancelled{ctx, body}
+	body = wait.Reader(ctx, body)
 	kind, params, err := mime.ParseMediaType(contentType)
 	if err == nil && kind == "multipart/form-data" {
 		err = w.form(multipart.NewReader(body, params["boundary"]))

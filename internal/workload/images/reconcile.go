@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"incusd/internal/collect"
 	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -69,7 +70,7 @@ func (s *Service) reconcile(ctx context.Context, view *raftstore.View) error {
 // stored lists the images of which this member has files or unpacked copies, in order.
 func (s *Service) stored() ([]string, error) {
 	all, err := s.present()
-	all = append(all, s.inPools.list()...)
+	all = append(all, s.inPools.IDs()...)
 	slices.Sort(all)
 	return slices.Compact(all), err
 }
@@ -132,7 +133,7 @@ func (s *Service) removeDeleted(ctx context.Context, fingerprint string, poolsLi
 		return err
 	}
 	defer s.locks.Lock(fingerprint)()
-	if s.Has(fingerprint) || s.inPools.has(fingerprint) {
+	if s.Has(fingerprint) || s.inPools.Get(fingerprint) {
 		return nil // it was added again
 	}
 	s.updateLedger(view, nil, []string{fingerprint})
@@ -152,10 +153,7 @@ type pinned struct {
 func (s *pinned) add(fingerprint string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.at == nil {
-		s.at = map[string]time.Time{}
-	}
-	s.at[fingerprint] = time.Now()
+	collect.Put(&s.at, fingerprint, time.Now())
 }
 
 // remove unpins an image that the instance has received.

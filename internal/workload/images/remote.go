@@ -90,11 +90,10 @@ func (s *Service) Download(ctx context.Context, from Source, w Wanted, by *api.E
 		return row, nil
 	}
 	row, err := s.downloadFrom(ctx, client, from, w, false, by, progress)
-	var stale errStale
-	if errors.As(err, &stale) && from.Protocol == protocolStreams {
+	if errors.As(err, new(errStale)) && from.Protocol == protocolStreams {
 		// The server may have new builds since its list was read, or have deleted old ones.
 		row, err = s.downloadFrom(ctx, client, from, w, true, by, progress)
-		if errors.As(err, &stale) {
+		if errors.As(err, new(errStale)) {
 			s.lists.forget(from)
 		}
 	}
@@ -290,8 +289,7 @@ func (s *Service) filesOfIncus(ctx context.Context, client *http.Client, u *Uplo
 		body := newMeter(file.size, "", progress).reader(form.answer.Body)
 		split, err := s.Receive(ctx, form.answer.Header.Get("Content-Type"), body, limit)
 		form.answer.Body.Close()
-		var again interruptedError
-		if err == nil || try == attempts || !errors.As(err, &again) || ctx.Err() != nil {
+		if err == nil || try == attempts || !errors.As(err, new(interruptedError)) || ctx.Err() != nil {
 			u.Discard()
 			return split, err
 		}

@@ -47,7 +47,9 @@ type Service struct {
 	audience progressHub
 	// changed wakes Run after files were added, removed or unpacked here.
 	changed controller.Signal
-	inPools inPools
+	// inPools caches the contents of Unpacked, since listing the pools may run external tools. Only the Service unpacks
+	// images, so the pools are listed again only when this member's set of pools changes.
+	inPools lock.Map[bool]
 	pinned  pinned
 	ledger  ledger
 	swept   sync.Once
@@ -177,7 +179,7 @@ func (s *Service) Unpack(ctx context.Context, fingerprint, into string, limit in
 	}
 	defer unlock()
 	if s.cfg.Unpacked != nil {
-		s.inPools.add(fingerprint)
+		s.inPools.Set(fingerprint, true)
 	}
 	defer s.changed.Notify() // the image may have been deleted meanwhile
 	defer s.pinned.remove(fingerprint)
@@ -188,8 +190,7 @@ func (s *Service) Unpack(ctx context.Context, fingerprint, into string, limit in
 func (s *Service) use(ctx context.Context, fingerprint string, progress func(string)) (f *files, unlock func(), err error) {
 	for try := 1; ; try++ {
 		f, unlock, err = s.open(ctx, fingerprint)
-		var damaged *damagedError
-		isDamaged := errors.As(err, &damaged)
+		isDamaged := errors.As(err, new(*damagedError))
 		if err == nil || !isDamaged && !errors.Is(err, fs.ErrNotExist) || try == 3 {
 			return f, unlock, err
 		}

@@ -82,7 +82,7 @@ func (s *Service) problems(view *raftstore.View, unknown []string) warnings.Obse
 // Discard deletes this member's files and unpacked copies of an image that no project has. It fails with api.InUse if a
 // project has it, and with api.NotFound if this member does not.
 func (s *Service) Discard(ctx context.Context, fingerprint string) error {
-	if !isFingerprint(fingerprint) {
+	if !state.IsFingerprint(fingerprint) {
 		return api.Errorf(api.BadRequest, "Invalid image fingerprint %.80q", fingerprint).
 			WithHint("specify all 64 digits, as in incus warning list --format yaml")
 	}
@@ -101,7 +101,7 @@ func (s *Service) discardFiles(ctx context.Context, fingerprint string) error {
 		return err
 	case view.ImageExists(fingerprint):
 		return api.Errorf(api.InUse, "Image %.12s belongs to a project", fingerprint).WithHint("delete it there: incus image delete %.12s", fingerprint)
-	case !s.Has(fingerprint) && !s.inPools.has(fingerprint):
+	case !s.Has(fingerprint) && !s.inPools.Get(fingerprint):
 		return api.Errorf(api.NotFound, "This server has no files of image %.12s", fingerprint).
 			WithHint("incus warning list shows the member that has them; select it with --target")
 	}

@@ -13,6 +13,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/host/archive"
+	"incusd/internal/wait"
 )
 
 // extract unpacks the files of an image into a directory: its rootfs, metadata.yaml and templates.
@@ -159,7 +160,7 @@ func eachEntry(ctx context.Context, file io.Reader, b *budget, watch *meter, add
 		if !ok {
 			return leaves(head.Name)
 		}
-		if err := add(name, head, &cancelled{ctx, t}); err != nil {
+		if err := add(name, head, wait.Reader(ctx, t)); err != nil {
 			return err
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/state"
 )
 
 // linked finds the image that a web server offers at a URL. Its answer to HEAD says where the file is, and its hash.
@@ -40,7 +41,7 @@ func (s *Service) linked(ctx context.Context, client *http.Client, from Source) 
 		}
 	}
 	to, err := answer.Request.URL.Parse(place)
-	if err != nil || to.Scheme != "https" || !isFingerprint(hash) {
+	if err != nil || to.Scheme != "https" || !state.IsFingerprint(hash) {
 		return nil, api.Errorf(api.BadRequest, "The server returned an invalid image URL %.200q or hash %.80q", place, hash).
 			WithHint("it must be a URL that begins with https://, and a SHA-256 in hex")
 	}

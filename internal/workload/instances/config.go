@@ -14,7 +14,6 @@ import (
 	"incusd/internal/host/runtime"
 	"incusd/internal/host/storage"
 	"incusd/internal/lock"
-	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/workload/images"
 	"incusd/internal/workload/snapshots"
@@ -60,26 +59,17 @@ type Volumes interface {
 	CheckAvailable(ctx context.Context, p storage.Pool) error
 	CreateVolume(ctx context.Context, p storage.Pool, v storage.Volume, fill storage.Filler) error
 	CloneVolume(ctx context.Context, p storage.Pool, from, to storage.Volume) error
-	CreateSnapshot(ctx context.Context, p storage.Pool, source storage.Volume, id string) error
 	ReadVolume(ctx context.Context, p storage.Pool, v storage.Volume, release func(), read func(path string) error) error
 	AtomicSnapshots(p storage.Pool) bool
 	NeedsFreeze(p storage.Pool, v storage.Volume) bool
 	Send(ctx context.Context, conn io.ReadWriteCloser, out storage.Outgoing) (storage.Round, error)
 	Receive(ctx context.Context, conn io.ReadWriteCloser, in storage.Incoming) (storage.Round, error)
-	DeleteCheckpoints(ctx context.Context, p storage.Pool, chain string, keep uint64) error
 	// SendVolume and ReceiveVolume are for members before command version 3.
 	SendVolume(ctx context.Context, p storage.Pool, v storage.Volume, to io.Writer, release func()) error
 	ReceiveVolume(ctx context.Context, p storage.Pool, v storage.Volume, from io.Reader) error
 	MountVolume(ctx context.Context, p storage.Pool, v storage.Volume) (path string, err error)
 	ResizeVolume(ctx context.Context, p storage.Pool, v storage.Volume) error
 	VolumeUsage(ctx context.Context, p storage.Pool, v storage.Volume) (used, total int64, err error)
-}
-
-// Images resolves, unpacks and publishes images; *images.Service implements it.
-type Images interface {
-	ResolveWith(ctx context.Context, view *raftstore.View, project string, source api.InstanceSource, by *api.EventRequestor, progress func(string)) (*state.Image, error)
-	Unpack(ctx context.Context, fingerprint, into string, limit int64, progress func(string)) error
-	Publish(ctx context.Context, dir string, m api.ImageMetadata, p images.Publication, by *api.EventRequestor, progress func(string)) (fingerprint string, err error)
 }
 
 // NICs manages the host side of containers' NICs; *network.Manager implements it.
@@ -120,7 +110,7 @@ type Config struct {
 	Departures Departures
 	Replicas   Replicas
 	Records    Records
-	Images     Images
+	Images     *images.Service
 	NICs       NICs
 	Leases     Leases
 	Proxies    Proxies

@@ -33,7 +33,9 @@ type host struct {
 	locks   lock.Mutex
 	journal *journal
 	merged  mergedViewCache
-	mounted mountedVolumes
+	// mounted has, by instance ID, the custom volumes that this daemon has given to running containers. The rows are not
+	// enough: they lag behind an update, and run ahead of a profile change.
+	mounted lock.Map[[]string]
 	// sessions keeps the SFTP sessions that run outside a container, and that freezing it therefore does not pause, apart from
 	// clones of its root volume. A pool without atomic snapshots clones by path, so such a session could redirect it to files of
 	// the host. A session holds lock.Write, and a clone lock.Quiesce.

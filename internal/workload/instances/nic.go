@@ -58,7 +58,7 @@ func (r *runner) plug(ctx context.Context, view *state.View, i *state.Instance, 
 func (r *runner) unplug(ctx context.Context) {
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
-	r.mounted.set(r.id, nil)
+	r.setMounted(r.id, nil)
 	err := r.removeDevices(ctx)
 	r.cleanup.unplugged = err == nil
 	if err != nil {

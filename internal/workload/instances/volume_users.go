@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"sync"
 	"time"
 
 	"incusd/api"
@@ -42,44 +41,28 @@ func (a *attachment) lock(ctx context.Context, volume *state.Entity) error {
 // end releases the locks. complete says that the container has exactly these volumes; otherwise it may also have former ones.
 func (a *attachment) end(complete bool) {
 	if !complete {
-		a.volumes = append(a.volumes, a.mounted.of(a.instance)...)
+		a.volumes = append(a.volumes, a.mounted.Get(a.instance)...)
 	}
-	a.mounted.set(a.instance, a.volumes)
+	a.setMounted(a.instance, a.volumes)
 	for _, unlock := range a.unlocks {
 		unlock()
 	}
 }
 
-// mountedVolumes has, by instance ID, the custom volumes that this daemon has given to running containers. The rows are not
-// enough: they lag behind an update, and run ahead of a profile change.
-type mountedVolumes struct {
-	mu  sync.Mutex
-	ids map[string][]string
-}
-
-func (m *mountedVolumes) of(instance string) []string {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.ids[instance]
-}
-
-func (m *mountedVolumes) set(instance string, volumes []string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.ids == nil {
-		m.ids = map[string][]string{}
-	}
-	m.ids[instance] = slices.Compact(slices.Sorted(slices.Values(volumes)))
+// setMounted records the custom volumes that an instance's container has.
+func (h *host) setMounted(instance string, volumes []string) {
 	if len(volumes) == 0 {
-		delete(m.ids, instance)
+		h.mounted.Delete(instance)
+		return
 	}
+	h.mounted.Set(instance, slices.Compact(slices.Sorted(slices.Values(volumes))))
 }
 
 // VolumeUsers returns this member's instances whose containers are not stopped and may have a custom volume mounted. There
 // can be no new ones while the caller holds the volume's Exclusive or Quiesce lock.
 func (c *Containers) VolumeUsers(view *state.View, volume *state.Entity) (users []*state.Instance, err error) {
 	for _, i := range view.InstancesOn(c.cfg.Store.ID()) {
-		if !slices.Contains(c.mounted.of(i.ID), volume.ID) && !view.Mounts(i, volume) {
+		if !slices.Contains(c.mounted.Get(i.ID), volume.ID) && !view.Mounts(i, volume) {
 			continue
 		}
 		status, err := c.status(i.ID)

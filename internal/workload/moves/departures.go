@@ -2,9 +2,9 @@ package moves
 
 import (
 	"log/slog"
-	"maps"
 	"slices"
-	"sync"
+
+	"incusd/internal/lock"
 )
 
 // Departures has the durable marks of the moves that this member has allowed to switch. After a restart, the local view may lack
@@ -16,54 +16,45 @@ type Departures struct {
 	// inherited has the instances in those marks. It never changes.
 	inherited []string
 
-	mu sync.Mutex
 	// byMove has the instances that must not be started from a stale view.
-	byMove map[string][]string
+	byMove lock.Map[[]string]
 }
 
 // LoadDepartures reads the marks of the previous daemon. If it cannot, every instance may have left.
 func LoadDepartures(disk Records, log *slog.Logger) *Departures {
-	d := &Departures{disk: disk, byMove: map[string][]string{}}
+	d := &Departures{disk: disk}
 	stored, err := disk.Departures()
 	if err != nil {
 		d.unreadable = true
 		log.Error("cannot read the marks of moves; no instance starts without a quorum", "err", err)
 	}
-	maps.Copy(d.byMove, stored)
-	d.inherited = slices.Concat(slices.Collect(maps.Values(stored))...)
+	for move, instances := range stored {
+		d.byMove.Set(move, instances)
+		d.inherited = append(d.inherited, instances...)
+	}
 	return d
 }
 
 // set stores the mark of a move, or deletes it if there are no instances.
 func (d *Departures) set(move string, instances []string) error {
-	if len(instances) == 0 && !slices.Contains(d.moves(), move) {
+	if len(instances) == 0 && !slices.Contains(d.byMove.IDs(), move) {
 		return nil
 	}
 	if err := d.disk.SetDeparture(move, instances); err != nil {
 		return err
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
 	if len(instances) == 0 {
-		delete(d.byMove, move)
+		d.byMove.Delete(move)
 	} else {
-		d.byMove[move] = instances
+		d.byMove.Set(move, instances)
 	}
 	return nil
 }
 
-func (d *Departures) moves() []string {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return slices.Collect(maps.Keys(d.byMove))
-}
-
 // MayHaveLeft reports whether an instance, or one of its volumes, may have moved in log entries that the local view lacks.
 func (d *Departures) MayHaveLeft(instance string) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, instances := range d.byMove {
-		if slices.Contains(instances, instance) {
+	for _, move := range d.byMove.IDs() {
+		if slices.Contains(d.byMove.Get(move), instance) {
 			return true
 		}
 	}

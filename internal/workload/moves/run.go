@@ -68,12 +68,12 @@ func (s *Service) Run(ctx context.Context) {
 	defer jobs.Wait()
 	loop := controller.Loop{Watch: controller.Entities, Wake: s.wake}
 	loop.Run(ctx, s.cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
-		ids := s.cfg.Departures.moves()
+		ids := s.cfg.Departures.byMove.IDs()
 		for _, m := range pass.View.Moves() {
 			ids = append(ids, m.ID)
 		}
 		for _, id := range ids {
-			if _, next := s.plan(pass.View.View, id); next == stepNone || s.isDriven(id) {
+			if _, next := s.plan(pass.View.View, id); next == stepNone || s.driven.Get(id) {
 				continue
 			}
 			job := controller.Job{Kind: "move", ID: id}
@@ -105,13 +105,6 @@ func (s *Service) purgeLater(purge func()) {
 	default:
 		purge()
 	}
-}
-
-// isDriven reports whether a request of this daemon is working on a move.
-func (s *Service) isDriven(id string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.driven[id]
 }
 
 // reconcile runs the next step of the move of a job, and returns when to retry it.

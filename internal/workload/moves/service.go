@@ -100,9 +100,10 @@ type Service struct {
 	// writing orders the rounds that this member receives for a move before its cleanup.
 	writing lock.Mutex
 
-	mu sync.Mutex
 	// driven has the moves that a request of this daemon drives.
-	driven map[string]bool
+	driven lock.Map[bool]
+
+	mu sync.Mutex
 	// retentions is by the ID of a move, until its cleanup.
 	retentions map[string]*storage.Retention
 }
@@ -111,7 +112,7 @@ type Service struct {
 func New(cfg Config) *Service {
 	return &Service{
 		cfg: cfg, wake: controller.NewSignal(), purges: make(chan func(), queuedPurges),
-		driven: map[string]bool{}, retentions: map[string]*storage.Retention{},
+		retentions: map[string]*storage.Retention{},
 	}
 }
 

@@ -79,13 +79,9 @@ func (s *Service) Move(ctx context.Context, req Request) error {
 
 // drive keeps Run from aborting a move, and from cleaning up after it, until release is called.
 func (s *Service) drive(id string) (release func()) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.driven[id] = true
+	s.driven.Set(id, true)
 	return func() {
-		s.mu.Lock()
-		delete(s.driven, id)
-		s.mu.Unlock()
+		s.driven.Delete(id)
 		s.wake.Notify()
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/coder/websocket"
 
 	"incusd/api"
+	"incusd/internal/wait"
 )
 
 const (
@@ -254,21 +255,12 @@ func (s *session) handleMessage(data []byte) error {
 		return s.errInvalid("%.200v", err)
 	case m.Error != nil:
 		return s.peerError(m.Error)
-	case m.Committed && !isClosed(s.committed):
+	case m.Committed && !wait.IsClosed(s.committed):
 		close(s.committed)
 	case m.Offer != nil && len(s.offers) == 0:
 		s.offers <- m.Offer
 	}
 	return nil
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
 }
 
 // awaitOffer returns the source's validated offer.
@@ -318,7 +310,7 @@ func (s *session) awaitCommit(ctx context.Context) error {
 	case <-ctx.Done():
 	case <-time.After(commitTimeout):
 	}
-	if isClosed(s.committed) {
+	if wait.IsClosed(s.committed) {
 		return nil
 	}
 	return api.Errorf(api.OutcomeUnknown, "The target server did not confirm the copy within %s", commitTimeout)
@@ -381,7 +373,7 @@ func printable(text string) string {
 
 func (s *session) errLost() error {
 	lost := api.Errorf(api.Unavailable, "The connection to the %s server was lost", s.peer())
-	if !isClosed(s.greeted) {
+	if !wait.IsClosed(s.greeted) {
 		return api.Errorf(api.Unavailable, "%s before the transfer began. If that server runs Incus, use incus export and incus import", lost.Message)
 	}
 	return lost.WithHint("check both servers and the network between them, then repeat the command")

@@ -17,6 +17,7 @@ import (
 	"incusd/internal/host/storage/link"
 	"incusd/internal/peer"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // ReadinessEndpoint asks a member for the result of Service.Obstacle.
@@ -148,12 +149,7 @@ func (s *Service) beginSpaceCheck(ctx context.Context, pool storage.Pool) *space
 	defer s.mu.Unlock()
 	check := &spaceCheck{begun: time.Now(), done: make(chan struct{})}
 	if last := s.space[pool.Name]; last != nil {
-		select {
-		case <-last.done:
-		default:
-			return last
-		}
-		if time.Since(last.begun) < spaceValidity {
+		if !wait.IsClosed(last.done) || time.Since(last.begun) < spaceValidity {
 			return last
 		}
 		check.err = last.err

@@ -14,6 +14,7 @@ import (
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
+	"incusd/internal/workload/instances"
 	"incusd/internal/workload/snapshots"
 )
 
@@ -24,14 +25,7 @@ type Storage interface {
 	CloneVolume(ctx context.Context, p storage.Pool, from, to storage.Volume) error
 	Send(ctx context.Context, conn io.ReadWriteCloser, out storage.Outgoing) (storage.Round, error)
 	Receive(ctx context.Context, conn io.ReadWriteCloser, in storage.Incoming) (storage.Round, error)
-	DeleteCheckpoints(ctx context.Context, p storage.Pool, chain string, keep uint64) error
 	RestoreVolume(ctx context.Context, p storage.Pool, v storage.Volume, snapshotID string) error
-}
-
-// Instances finds and freezes the containers that use a volume; *instances.Service implements it.
-type Instances interface {
-	VolumeUsers(view *state.View, volume *state.Entity) ([]*state.Instance, error)
-	QuiesceVolume(ctx context.Context, volume *state.Entity, purpose string) (release func(), err error)
 }
 
 // Config has the dependencies of a Service. All are required.
@@ -41,7 +35,7 @@ type Config struct {
 	Locks     *lock.Volumes
 	Entities  *entities.Service
 	Snapshots *snapshots.Service
-	Instances Instances
+	Instances *instances.Service
 	// ServeFiles starts a confined SFTP server; see runtime.Runtime.Files.
 	ServeFiles func(ctx context.Context, s runtime.Spec) (io.ReadWriteCloser, error)
 	Peer       peer.Transports

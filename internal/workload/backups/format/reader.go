@@ -14,6 +14,7 @@ import (
 	"incusd/api"
 	"incusd/internal/compression"
 	"incusd/internal/host/archive"
+	"incusd/internal/wait"
 	"incusd/yamltext"
 )
 
@@ -112,19 +113,7 @@ func (r *Reader) readDocument() ([]byte, error) {
 }
 
 // content returns that of the current entry. It ends with the context also within a hole, where the stream is not read.
-func (r *Reader) content() io.Reader { return contextReader{r.stream.ctx, r.tar} }
-
-type contextReader struct {
-	ctx  context.Context
-	from io.Reader
-}
-
-func (r contextReader) Read(p []byte) (int, error) {
-	if err := r.ctx.Err(); err != nil {
-		return 0, err
-	}
-	return r.from.Read(p)
-}
+func (r *Reader) content() io.Reader { return wait.Reader(r.stream.ctx, r.tar) }
 
 // Close stops the decompression, and deletes the spool. It waits for a pending read of the source.
 func (r *Reader) Close() {
