@@ -85,3 +85,12 @@ func Changes(from, to map[string]string) map[string]string {
 	}
 	return changes
 }
+
+// MapValues returns a map with the results of f for the values of m. It is never nil.
+func MapValues[M ~map[string]V, V, R any](m M, f func(V) R) map[string]R {
+	results := make(map[string]R, len(m))
+	for _, key := range slices.Sorted(maps.Keys(m)) {
+		results[key] = f(m[key])
+	}
+	return results
+}

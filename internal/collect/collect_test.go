@@ -18,6 +18,7 @@ func TestResults(t *testing.T) {
 	for name, c := range map[string]struct{ got, want any }{
 		"Map":                {Map([]int{2, 1}, strconv.Itoa), []string{"2", "1"}},
 		"Map of nothing":     {Map([]int{}, strconv.Itoa), []string(nil)},
+		"MapValues":          {MapValues(map[string]int{"a": 1}, strconv.Itoa), config{"a": "1"}},
 		"Filter":             {Filter([]int{4, 1, 2}, isEven), []int{4, 2}},
 		"Filter, none kept":  {Filter([]int{1}, isEven), []int(nil)},
 		"Find":               {[]any{first, found, foundInOdd}, []any{2, true, false}},

@@ -7,15 +7,16 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"sync"
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/config"
 	"incusd/internal/doctor/findings"
 	"incusd/internal/host/network"
 	"incusd/internal/resolve"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 	"incusd/internal/workload/entities"
 )
 
@@ -32,22 +33,15 @@ type endpoint struct {
 func (d *Daemon) resolvePeers(ctx context.Context, endpoints []endpoint) []network.Peer {
 	ctx, cancel := context.WithTimeout(ctx, peerLookupTimeout)
 	defer cancel()
-	peers := make([][]network.Peer, len(endpoints))
-	var lookups sync.WaitGroup
-	for i, e := range endpoints {
+	peers := wait.All(endpoints, func(e endpoint) []network.Peer {
 		address := config.CanonicalAddress(e.address, config.DefaultPort)
 		host, _, err := net.SplitHostPort(address)
 		if err != nil || config.IsWildcard(address) {
-			continue
+			return nil
 		}
-		lookups.Go(func() {
-			found, _ := resolve.Func(d.cfg.Lookup).Addresses(ctx, host)
-			for _, ip := range found {
-				peers[i] = append(peers[i], network.Peer{Address: ip, Role: e.role, Local: e.local})
-			}
-		})
-	}
-	lookups.Wait()
+		found, _ := resolve.Func(d.cfg.Lookup).Addresses(ctx, host)
+		return collect.Map(found, func(ip netip.Addr) network.Peer { return network.Peer{Address: ip, Role: e.role, Local: e.local} })
+	})
 	return slices.Concat(peers...)
 }
 

@@ -135,6 +135,6 @@ func (t *Table) update(id string, change func([]*waiter) []*waiter) {
 
 func (e *waiter) isFirm() bool { return e.Interrupt == nil }
 
-func (e *waiter) blockers(earlier []*waiter) (all []*waiter) {
+func (e *waiter) blockers(earlier []*waiter) []*waiter {
 	return collect.Filter(earlier, func(other *waiter) bool { return e.Mode.conflicts(other.Mode) })
 }

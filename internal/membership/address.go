@@ -13,6 +13,7 @@ import (
 	"incusd/internal/raftstore"
 	"incusd/internal/resolve"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // Neighbours are the other members of the cluster. A member that moves to another address asks them for help. Each
@@ -37,21 +38,13 @@ type Neighbours interface {
 // CheckReached asks all other members at the same time whether they reach this one at address. It fails with
 // AddressUnreach, naming the members that do not. Members that do not answer are left out: they may be off.
 func CheckReached(ctx context.Context, n Neighbours, name func(id string) string, address string) error {
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	var problems []string
-	for _, id := range n.Others() {
-		wg.Go(func() {
-			answered, err := n.ReachedFrom(ctx, id, address)
-			if !answered || err == nil {
-				return
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			problems = append(problems, fmt.Sprintf("%s: %v", name(id), err))
-		})
-	}
-	wg.Wait()
+	problems := wait.All(n.Others(), func(id string) string {
+		if answered, err := n.ReachedFrom(ctx, id, address); answered && err != nil {
+			return fmt.Sprintf("%s: %v", name(id), err)
+		}
+		return ""
+	})
+	problems = slices.DeleteFunc(problems, func(problem string) bool { return problem == "" })
 	if len(problems) == 0 {
 		return nil
 	}

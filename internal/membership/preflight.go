@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"net"
 	"net/netip"
@@ -82,8 +81,7 @@ type applicant struct {
 	token *state.Token // nil if the server came with the trust password
 	// name and address are the ones that the server asked for, with defaults filled in.
 	name, address string
-	// If the certificate cannot be read, cert may be nil and fingerprint "".
-	cert        *x509.Certificate
+	// fingerprint may be "" if the certificate cannot be read.
 	fingerprint string
 	// dialBack is set when the address is good enough to try a connection.
 	dialBack bool
@@ -183,7 +181,7 @@ func (a *applicant) readCertificate(text string, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	a.cert, a.fingerprint = cert, trust.Fingerprint(cert)
+	a.fingerprint = trust.Fingerprint(cert)
 	return trust.CheckValid(cert, now)
 }
 

@@ -3,6 +3,7 @@ package membership
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -62,9 +63,7 @@ func writable(view *raftstore.View, m *state.Member) api.ClusterMemberPut {
 		Groups:        append([]string{}, m.Groups...),
 	}
 	put.FailureDomain = cmp.Or(put.FailureDomain, state.DefaultFailureDomain)
-	for k, v := range m.Config {
-		put.Config[k] = v
-	}
+	maps.Copy(put.Config, m.Config)
 	return put
 }
 

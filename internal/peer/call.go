@@ -52,13 +52,9 @@ func (e *ConnectionError) Unwrap() error { return e.Err }
 // Do makes a call and decodes the metadata of the answer into out, unless out is nil. It fails with a *Refusal if the
 // other server refuses, and with a *ConnectionError if that server does not answer.
 func Do(ctx context.Context, transport http.RoundTripper, call Call, out any) error {
-	req, err := request(ctx, call)
+	resp, err := send(ctx, transport, call)
 	if err != nil {
 		return err
-	}
-	resp, err := transport.RoundTrip(req)
-	if err != nil {
-		return &ConnectionError{err}
 	}
 	defer resp.Body.Close()
 	var envelope api.Response
@@ -81,13 +77,9 @@ func Do(ctx context.Context, transport http.RoundTripper, call Call, out any) er
 // Open makes a call whose answer is a stream, and returns that answer. The caller must close its body. Open fails in the
 // same way as Do.
 func Open(ctx context.Context, transport http.RoundTripper, call Call) (*http.Response, error) {
-	req, err := request(ctx, call)
+	resp, err := send(ctx, transport, call)
 	if err != nil {
 		return nil, err
-	}
-	resp, err := transport.RoundTrip(req)
-	if err != nil {
-		return nil, &ConnectionError{err}
 	}
 	if resp.StatusCode == http.StatusOK || resp.StatusCode == http.StatusSwitchingProtocols {
 		return resp, nil
@@ -100,7 +92,7 @@ func Open(ctx context.Context, transport http.RoundTripper, call Call) (*http.Re
 	return nil, &Refusal{Err: refusalOf(envelope)}
 }
 
-func request(ctx context.Context, call Call) (*http.Request, error) {
+func send(ctx context.Context, transport http.RoundTripper, call Call) (*http.Response, error) {
 	var body []byte
 	if call.Body != nil {
 		var err error
@@ -119,7 +111,11 @@ func request(ctx context.Context, call Call) (*http.Request, error) {
 	if call.Body != nil {
 		req.Header.Set("Content-Type", "application/json")
 	}
-	return req, nil
+	resp, err := transport.RoundTrip(req)
+	if err != nil {
+		return nil, &ConnectionError{err}
+	}
+	return resp, nil
 }
 
 // refusalOf reads an error envelope. If the other side gives no reason code, the reason is api.Internal.

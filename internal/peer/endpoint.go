@@ -3,9 +3,9 @@ package peer
 import (
 	"context"
 	"net/http"
-	"sync"
 
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // Transports returns the transport that reaches a member, shows this server's certificate, and accepts no other server.
@@ -81,14 +81,8 @@ type Result[T any] struct {
 
 // All runs do for all members concurrently, and returns the results in the order of the members.
 func All[T any](members []*state.Member, do func(*state.Member) (T, error)) []Result[T] {
-	results := make([]Result[T], len(members))
-	var calls sync.WaitGroup
-	for n, m := range members {
-		calls.Go(func() {
-			value, err := do(m)
-			results[n] = Result[T]{m, value, err}
-		})
-	}
-	calls.Wait()
-	return results
+	return wait.All(members, func(m *state.Member) Result[T] {
+		value, err := do(m)
+		return Result[T]{m, value, err}
+	})
 }

@@ -4,6 +4,8 @@ import (
 	"maps"
 	"sync"
 	"time"
+
+	"incusd/internal/collect"
 )
 
 // A silence says which members do not answer the leader. The leader finds out, and tells the others with its notices
@@ -85,11 +87,7 @@ func (s *Store) silent() map[string]time.Duration {
 	if len(s.silence.since) == 0 {
 		return nil
 	}
-	ago := make(map[string]time.Duration, len(s.silence.since))
-	for id, since := range s.silence.since {
-		ago[id] = time.Since(since)
-	}
-	return ago
+	return collect.MapValues(s.silence.since, time.Since)
 }
 
 // learnSilence records which members are silent by the leader's notice. It ignores the leader of an earlier term: that one may
@@ -104,10 +102,7 @@ func (s *Store) learnSilence(n CommitNotice) {
 		return
 	}
 	s.silence.term = n.Term
-	s.silence.since = make(map[string]time.Time, len(n.Silent))
-	for id, ago := range n.Silent {
-		s.silence.since[id] = time.Now().Add(-ago)
-	}
+	s.silence.since = collect.MapValues(n.Silent, func(ago time.Duration) time.Time { return time.Now().Add(-ago) })
 }
 
 // SilentFor returns for how long a member has not answered the leader, or the leaders before. It returns false if the

@@ -2,6 +2,7 @@ package raftstore
 
 import (
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -38,9 +39,5 @@ func (b *splitBrain) list() map[string]bool {
 	if len(b.seen) == 0 {
 		return nil
 	}
-	list := make(map[string]bool, len(b.seen))
-	for id := range b.seen {
-		list[id] = true
-	}
-	return list
+	return collect.Set(slices.Collect(maps.Keys(b.seen)))
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -122,10 +123,7 @@ func (s *Store) awaitLeader(ctx context.Context, leader string) error {
 // TransferLeadership hands leadership to a voter. It succeeds only when this member has seen the other one lead. Raft
 // itself reports success whenever leadership is lost, and accepts a member without a vote.
 func (s *Store) TransferLeadership(ctx context.Context, to string) error {
-	voter := false
-	for _, srv := range s.servers() {
-		voter = voter || srv.ID == to && srv.Voter
-	}
+	voter := slices.Contains(s.voters(), to)
 	if !voter || to == s.cfg.ID {
 		return api.Errorf(api.BadRequest, "leadership can only be transferred to another voter")
 	}

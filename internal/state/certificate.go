@@ -45,10 +45,7 @@ type CertificateAdd struct {
 }
 
 func applyCertificateAdd(tx *transaction, b *CertificateAdd) (any, error) {
-	if err := tx.trust(b.Certificate); err != nil {
-		return nil, err
-	}
-	return nil, nil
+	return nil, tx.trust(b.Certificate)
 }
 
 // trust adds a certificate to the trust store.

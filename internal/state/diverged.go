@@ -64,7 +64,7 @@ type DivergedSnapshot struct {
 }
 
 // SnapshotIDs returns the IDs of v.Snapshots.
-func (v DivergedVolume) SnapshotIDs() (ids []string) {
+func (v DivergedVolume) SnapshotIDs() []string {
 	return collect.Map(v.Snapshots, func(s DivergedSnapshot) string { return s.ID })
 }
 

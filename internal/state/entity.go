@@ -171,10 +171,7 @@ func (e *Entity) removeMember(member string) {
 
 // Hash is a SHA-256 of what "entity.update" writes, in hex; see EntityUpdate.Expect.
 func (e *Entity) Hash() string {
-	own := map[string]map[string]string{}
-	for _, id := range e.memberIDs() {
-		own[id] = WithoutEmpty(e.Members[id].Config)
-	}
+	own := collect.MapValues(e.Members, func(part EntityMember) map[string]string { return WithoutEmpty(part.Config) })
 	return hashOf(e.ID, e.Description, WithoutEmpty(e.Config), own)
 }
 

@@ -282,10 +282,7 @@ func (tx *readTx) checkImage(i *Image) error {
 	if err := checkEntityConfig("", i.Properties); err != nil {
 		return err
 	}
-	size := len(i.Filename) + len(i.Architecture)
-	for _, key := range slices.Sorted(maps.Keys(i.Properties)) {
-		size += len(key) + len(i.Properties[key])
-	}
+	size := len(i.Filename) + len(i.Architecture) + textSize(i.Properties)
 	if size > MaxEntityConfig {
 		return api.Errorf(api.TooLarge, "The properties of the image have %d bytes, the limit is %d", size, MaxEntityConfig)
 	}

@@ -252,11 +252,7 @@ func (tx *transaction) emitInstance(i *Instance, what string, context map[string
 
 // APIDevices returns a copy of devices in the API's type; never nil.
 func APIDevices(devices map[string]map[string]string) map[string]api.ConfigMap {
-	out := make(map[string]api.ConfigMap, len(devices))
-	for _, name := range slices.Sorted(maps.Keys(devices)) {
-		out[name] = maps.Clone(devices[name])
-	}
-	return out
+	return collect.MapValues(devices, func(device map[string]string) api.ConfigMap { return maps.Clone(device) })
 }
 
 // RootDisks returns the names of the devices that are root disks.
@@ -268,6 +264,11 @@ func RootDisks(devices map[string]map[string]string) []string {
 		}
 	}
 	return names
+}
+
+// RowDevices returns devices in the type of a row; never nil. It shares their options.
+func RowDevices(devices map[string]api.ConfigMap) map[string]map[string]string {
+	return collect.MapValues(devices, func(device api.ConfigMap) map[string]string { return device })
 }
 
 // InstanceNames returns the sorted names of instances, separated by commas.

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // DefaultGroup is the group that every new member is in. DefaultFailureDomain means that a member has no failure
@@ -263,10 +264,7 @@ func checkMemberConfig(config map[string]string) error {
 
 // WithoutEmpty returns a copy of config without the keys that are unset; never nil.
 func WithoutEmpty(config map[string]string) map[string]string {
-	out := maps.Clone(config)
-	if out == nil {
-		out = map[string]string{}
-	}
+	out := collect.Merge(config, nil)
 	maps.DeleteFunc(out, func(_, v string) bool { return v == "" })
 	return out
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // Profile is the row of a profile. The profile "default" of each project exists without a row, as View.Profile shows
@@ -81,10 +82,7 @@ func profileKey(project, name string) string { return project + separator + name
 
 // Hash is a SHA-256 of what "profile.update" writes, in hex.
 func (p *Profile) Hash() string {
-	devices := map[string]map[string]string{}
-	for _, name := range slices.Sorted(maps.Keys(p.Devices)) {
-		devices[name] = WithoutEmpty(p.Devices[name])
-	}
+	devices := collect.MapValues(p.Devices, WithoutEmpty)
 	return hashOf(p.Description, WithoutEmpty(p.Config), devices)
 }
 

@@ -260,12 +260,7 @@ func applyProjectUpdate(tx *transaction, b *ProjectUpdate) (any, error) {
 // checkFeatures rejects a change of features while the project is not empty, because its contents would become
 // invisible.
 func (tx *readTx) checkFeatures(old, next *Project) error {
-	all := maps.Clone(old.Config)
-	if all == nil {
-		all = map[string]string{}
-	}
-	maps.Copy(all, next.Config)
-	for _, key := range slices.Sorted(maps.Keys(all)) {
+	for _, key := range slices.Sorted(maps.Keys(collect.Merge(old.Config, next.Config))) {
 		switch {
 		case !strings.HasPrefix(key, "features.") || old.Enabled(key) == next.Enabled(key):
 		case next.Name == api.DefaultProject:

@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // A ReplicaCleanup is the recorded request that a member delete data that the replication of one volume has left there.
@@ -59,9 +60,7 @@ func (tx *transaction) releaseVolume(r *Replication, v ReplicatedVolume, member 
 	}
 	c := ReplicaCleanup{Member: member, Instance: r.Instance, Parent: v.Parent, Pool: v.Pool, Checkpoints: true}
 	if withSnapshots {
-		for _, s := range snapshotsOf(tx.Txn, v.Parent) {
-			c.Snapshots = append(c.Snapshots, s.ID)
-		}
+		c.Snapshots = collect.Map(snapshotsOf(tx.Txn, v.Parent), func(s *Snapshot) string { return s.ID })
 	}
 	tx.addCleanup(c)
 }

@@ -1,9 +1,10 @@
-// Package wait provides delays and reads that a context cancels.
+// Package wait provides delays and reads that a context cancels, and waits for concurrent calls.
 package wait
 
 import (
 	"context"
 	"io"
+	"sync"
 	"time"
 )
 
@@ -40,4 +41,15 @@ func (r contextReader) Read(p []byte) (int, error) {
 		return 0, err
 	}
 	return r.from.Read(p)
+}
+
+// All calls f for all elements concurrently, and returns the results in the order of the elements.
+func All[T, R any](list []T, f func(T) R) []R {
+	results := make([]R, len(list))
+	var calls sync.WaitGroup
+	for i, element := range list {
+		calls.Go(func() { results[i] = f(element) })
+	}
+	calls.Wait()
+	return results
 }

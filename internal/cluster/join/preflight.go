@@ -8,11 +8,12 @@ import (
 	"net"
 	"slices"
 	"strings"
-	"sync"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/resolve"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // prepare finds the cluster and asks it for all problems. It changes nothing anywhere.
@@ -117,15 +118,12 @@ func (a *attempt) verifyNames(ctx context.Context, present []string) []api.Error
 	}
 	ctx, cancel := context.WithTimeout(ctx, nameCheckTimeout)
 	defer cancel()
-	found, problems := a.found.Load(), make([][]api.Error, len(a.token.Addresses))
-	var asking sync.WaitGroup
-	for i, address := range a.token.Addresses {
+	found := a.found.Load()
+	others := collect.Filter(a.token.Addresses, func(address string) bool {
 		usesName := resolve.Name(address) != "" || resolve.Name(a.req.ServerAddress) != ""
-		if usesName && address != found.address && slices.Contains(present, address) {
-			asking.Go(func() { problems[i] = a.verifyNamesWith(ctx, address, found.cert) })
-		}
-	}
-	asking.Wait()
+		return usesName && address != found.address && slices.Contains(present, address)
+	})
+	problems := wait.All(others, func(address string) []api.Error { return a.verifyNamesWith(ctx, address, found.cert) })
 	return slices.Concat(problems...)
 }
 

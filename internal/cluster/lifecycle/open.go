@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/localstore"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
@@ -113,10 +114,7 @@ func (l *Lifecycle) storeConfig(rep localstore.Replica) raftstore.Config {
 	if current, ok := l.local.Current(); ok && current == rep {
 		cfg.FenceReason = l.savedExclusion()
 	}
-	cfg.Moved = make(map[string]raftstore.Move)
-	for id, m := range l.local.Moved() {
-		cfg.Moved[id] = raftstore.Move(m)
-	}
+	cfg.Moved = collect.MapValues(l.local.Moved(), func(m localstore.Move) raftstore.Move { return raftstore.Move(m) })
 	cfg.CommitHint = l.local.CommitHint(rep.ID)
 	cfg.SaveCommitHint = func(index uint64) { l.saveCommitHint(rep.ID, index) }
 	cfg.SyncCommitHint = func(index uint64) {

@@ -3,11 +3,11 @@ package recovery
 import (
 	"context"
 	"slices"
-	"sync"
 
 	"incusd/api"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // Alive tries the addresses of all members in a backup, at the same time, and returns the members that run, in the
@@ -25,16 +25,12 @@ func Alive(ctx context.Context, view *state.View, link raftstore.Link, own strin
 	}
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
-	answers := make([]string, len(members))
-	var wg sync.WaitGroup
-	for i, m := range members {
-		wg.Go(func() {
-			if id, err := raftstore.Present(ctx, link, m.Address, peers); err == nil {
-				answers[i] = id
-			}
-		})
-	}
-	wg.Wait()
+	answers := wait.All(members, func(m *state.Member) string {
+		if id, err := raftstore.Present(ctx, link, m.Address, peers); err == nil {
+			return id
+		}
+		return ""
+	})
 	return slices.DeleteFunc(members, func(m *state.Member) bool { return !slices.Contains(answers, m.ID) })
 }
 

@@ -54,9 +54,9 @@ func (m *Manager) checkBridge(n Network, formerName string) error {
 	return checkPorts(n, formerName)
 }
 
-// setUpBridge creates the bridge if necessary and applies its configuration, except for NAT, DHCP and DNS. It returns
+// setUpLinks creates the bridge if necessary and applies its configuration, except for NAT, DHCP and DNS. It returns
 // the names of the ports that do not exist yet.
-func (m *Manager) setUpBridge(n Network) (missing []string, err error) {
+func (bridgeDriver) setUpLinks(m *Manager, n Network) (missing []string, err error) {
 	if err := m.writeFile(n, markFile, m.mark(n)); err != nil {
 		return nil, err
 	}
@@ -268,8 +268,8 @@ func enableForwarding(n Network) error {
 	return nil
 }
 
-// removeBridge removes the bridge, if it is ours, and everything that belongs to it.
-func (m *Manager) removeBridge(ctx context.Context, n Network) error {
+// removeLinks removes the bridge, if it is ours, and everything that belongs to it.
+func (bridgeDriver) removeLinks(ctx context.Context, m *Manager, n Network) error {
 	if err := m.removeDraft(n); err != nil {
 		return err
 	}

@@ -95,8 +95,8 @@ func hasDNSMasq() bool {
 	return err == nil
 }
 
-// checkServer has dnsmasq validate the configuration that a change would give it.
-func (m *Manager) checkServer(ctx context.Context, before, n Network) error {
+// checkServices has dnsmasq validate the configuration that a change would give it.
+func (bridgeDriver) checkServices(ctx context.Context, m *Manager, before, n Network) error {
 	if m.sameServer(before, n) {
 		return nil
 	}

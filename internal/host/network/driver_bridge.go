@@ -38,10 +38,6 @@ func (bridgeDriver) validate(config, stored map[string]string) error {
 	return cmp.Or(validateOverlay(config), validateMTU(config), checkRouterRanges(config, stored))
 }
 
-func (bridgeDriver) fillIn(config map[string]string) (map[string]string, error) {
-	return chooseSubnets(config)
-}
-
 func (bridgeDriver) createdLinks(n Network) []string {
 	names := []string{n.Name}
 	for _, p := range ports(n) {
@@ -92,8 +88,6 @@ func (bridgeDriver) checkConflicts(m *Manager, before, next Network) error {
 	return checkRoutes(next.Name, added...)
 }
 
-func (bridgeDriver) setUpLinks(m *Manager, n Network) ([]string, error) { return m.setUpBridge(n) }
-
 func (bridgeDriver) pruneLinks(before, next Network) error {
 	for _, p := range ports(before) {
 		if !slices.Contains(ports(next), p) {
@@ -117,14 +111,6 @@ func (bridgeDriver) pruneLinks(before, next Network) error {
 	return setMTU(link, strconv.Itoa(defaultMTU))
 }
 
-func (bridgeDriver) removeLinks(ctx context.Context, m *Manager, n Network) error {
-	return m.removeBridge(ctx, n)
-}
-
-func (bridgeDriver) checkServices(ctx context.Context, m *Manager, before, next Network) error {
-	return m.checkServer(ctx, before, next)
-}
-
 func (bridgeDriver) setRules(ctx context.Context, m *Manager, n Network) error {
 	return m.setBridgeRules(ctx, n)
 }
@@ -144,8 +130,4 @@ func (bridgeDriver) checkEffective(n Network) error {
 		return err
 	}
 	return checkRoutes(n.Name, routedSubnets(n)...)
-}
-
-func (bridgeDriver) leases(m *Manager, n Network) ([]api.NetworkLease, error) {
-	return m.bridgeLeases(n)
 }

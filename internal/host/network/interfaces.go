@@ -136,7 +136,7 @@ func bridgeState(name string) *api.NetworkStateBridge {
 // Leases returns the network's DHCP leases on this host, and its gateway addresses.
 func (m *Manager) Leases(n Network) ([]api.NetworkLease, error) { return n.driver().leases(m, n) }
 
-func (m *Manager) bridgeLeases(n Network) ([]api.NetworkLease, error) {
+func (bridgeDriver) leases(m *Manager, n Network) ([]api.NetworkLease, error) {
 	leases := []api.NetworkLease{}
 	for _, key := range []string{"ipv4.address", "ipv6.address"} {
 		if ip, _, err := net.ParseCIDR(address(n, key)); err == nil {

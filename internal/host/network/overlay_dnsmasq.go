@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"os"
 	"path/filepath"
@@ -73,12 +74,8 @@ func (o *overlay) filesOf(e Endpoint) map[string]string {
 func (o *overlay) updateFiles(changes []endpointChange) error {
 	observed, desired := map[string]string{}, map[string]string{}
 	for _, c := range changes {
-		for path, content := range o.filesOf(c.old) {
-			observed[path] = content
-		}
-		for path, content := range o.filesOf(c.next) {
-			desired[path] = content
-		}
+		maps.Copy(observed, o.filesOf(c.old))
+		maps.Copy(desired, o.filesOf(c.next))
 	}
 	return o.replaceFiles(observed, desired)
 }
@@ -101,9 +98,7 @@ func (o *overlay) reconcileFiles() error {
 		}
 	}
 	for _, e := range o.endpoints {
-		for path, content := range o.filesOf(e) {
-			desired[path] = content
-		}
+		maps.Copy(desired, o.filesOf(e))
 	}
 	return o.replaceFiles(observed, desired)
 }

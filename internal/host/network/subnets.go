@@ -14,9 +14,9 @@ import (
 	"incusd/api"
 )
 
-// chooseSubnets replaces the bridge addresses that are "auto" or unset by random ones that the host does not use. It
+// fillIn replaces the bridge addresses that are "auto" or unset by random ones that the host does not use. It
 // enables NAT for them unless the NAT key is set. It modifies config.
-func chooseSubnets(config map[string]string) (map[string]string, error) {
+func (bridgeDriver) fillIn(config map[string]string) (map[string]string, error) {
 	if config == nil {
 		config = map[string]string{}
 	}

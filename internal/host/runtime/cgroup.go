@@ -13,6 +13,8 @@ import (
 	"sync"
 	"time"
 
+	"incusd/internal/wait"
+
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 )
@@ -131,18 +133,14 @@ func removeCgroup(group string) (busy bool) {
 
 // killOrphans kills the processes that have outlived a container's monitor, and removes their cgroups.
 func (h hierarchies) killOrphans(ctx context.Context, name string) error {
-	tick := time.NewTicker(pollInterval)
-	defer tick.Stop()
 	for !h.sweep(name) {
 		// Without cgroup.kill, init has at least been sent SIGKILL when its monitor died, which needs it thawed.
 		group := "lxc.payload." + name
 		g := cgroups{hierarchies: h, paths: map[string]string{"": group, "freezer": group}}
 		_ = g.write(limit{v2: true, file: "cgroup.kill", value: "1"})
 		_ = g.setFrozen(false)
-		select {
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, pollInterval) {
 			return fmt.Errorf("wait for the processes of the container's previous run: %w", ctx.Err())
-		case <-tick.C:
 		}
 	}
 	return nil
@@ -222,8 +220,6 @@ func (r *Runtime) Freeze(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	tick := time.NewTicker(pollInterval)
-	defer tick.Stop()
 	for i := 1; ; i++ {
 		if err := g.setFrozen(true); err != nil {
 			return fmt.Errorf("freeze the container: %w", err)
@@ -231,10 +227,8 @@ func (r *Runtime) Freeze(ctx context.Context, name string) error {
 		if g.fullyFrozen() {
 			return nil
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, pollInterval) {
 			return errors.Join(fmt.Errorf("freeze the container: %w", ctx.Err()), g.setFrozen(false))
-		case <-tick.C:
 		}
 		// cgroup v1 may miss a process that is being forked, and then waits for it forever.
 		if i%10 == 0 {

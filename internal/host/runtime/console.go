@@ -122,13 +122,11 @@ func (p *process) console() (*os.File, error) {
 
 // copyOf duplicates a file descriptor of p into this process.
 func (p *process) copyOf(theirs int) (fd int, err error) {
-	conn, err := p.file.SyscallConn()
-	if err != nil {
-		return -1, err
-	}
-	var failed error
-	err = conn.Control(func(own uintptr) { fd, failed = unix.PidfdGetfd(int(own), theirs, 0) })
-	return fd, errors.Join(err, failed)
+	err = withFD(p.file, func(own int) (err error) {
+		fd, err = unix.PidfdGetfd(own, theirs, 0)
+		return err
+	})
+	return fd, err
 }
 
 // Read returns console output.
@@ -208,20 +206,13 @@ func (c *Console) Write(b []byte) (int, error) {
 
 // waitWritable waits until the terminal accepts a byte.
 func (c *Console) waitWritable() error {
-	conn, err := c.terminal.SyscallConn()
-	if err != nil {
-		return err
-	}
 	for {
 		var ready int
-		var failed error
-		err := conn.Control(func(fd uintptr) {
-			ready, failed = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLOUT}}, 100)
+		err := withFD(c.terminal, func(fd int) (err error) {
+			ready, err = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLOUT}}, 100)
+			return err
 		})
-		if err == nil && !errors.Is(failed, unix.EINTR) {
-			err = failed
-		}
-		if err != nil || ready > 0 {
+		if ready > 0 || err != nil && !errors.Is(err, unix.EINTR) {
 			return err
 		}
 		if wait.IsClosed(c.closed) {

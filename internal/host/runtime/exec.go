@@ -282,12 +282,7 @@ func (p *Process) Resize(width, height int) error {
 }
 
 func resize(terminal *os.File, width, height int) error {
-	conn, err := terminal.SyscallConn()
-	if err != nil {
-		return err
-	}
-	var failed error
-	return errors.Join(conn.Control(func(fd uintptr) { failed = setSize(int(fd), width, height) }), failed)
+	return withFD(terminal, func(fd int) error { return setSize(fd, width, height) })
 }
 
 // Signal signals the command's own process, not its children. It succeeds if the process has exited.

@@ -12,20 +12,15 @@ import (
 // Peer identifies the container of a connection's peer process, and whether the process is root in it. The name is
 // empty if it is in no container.
 func (r *Runtime) Peer(conn *net.UnixConn) (name string, root bool, err error) {
-	raw, err := conn.SyscallConn()
-	if err != nil {
-		return "", false, err
-	}
 	var who *unix.Ucred
 	var p *process
-	var failed error
-	err = raw.Control(func(fd uintptr) {
-		who, failed = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
-		if failed == nil {
-			p, failed = peerProcess(int(fd), int(who.Pid))
+	err = withFD(conn, func(fd int) (err error) {
+		if who, err = unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil {
+			p, err = peerProcess(fd, int(who.Pid))
 		}
+		return err
 	})
-	if err = errors.Join(err, failed); err != nil || p == nil {
+	if err != nil || p == nil {
 		return "", false, err
 	}
 	defer p.close()

@@ -2,6 +2,7 @@ package runtime
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -50,18 +52,11 @@ func (p *process) read(file string) []byte {
 }
 
 func (p *process) signal(s unix.Signal) error {
-	conn, err := p.file.SyscallConn()
-	if err != nil {
-		return err
-	}
-	var sent error
-	if err := conn.Control(func(fd uintptr) { sent = unix.PidfdSendSignal(int(fd), s, nil, 0) }); err != nil {
-		return err
-	}
-	if errors.Is(sent, unix.ESRCH) {
+	err := withFD(p.file, func(fd int) error { return unix.PidfdSendSignal(fd, s, nil, 0) })
+	if errors.Is(err, unix.ESRCH) {
 		return nil // it has exited, and no signal can do more
 	}
-	return sent
+	return err
 }
 
 // gone reports whether the process has exited.
@@ -181,4 +176,15 @@ func (r *Runtime) init(name string) (*process, error) {
 	}
 	defer m.close()
 	return m.init()
+}
+
+// withFD calls do with the descriptor of a file or socket, which cannot be closed meanwhile.
+func withFD(c syscall.Conn, do func(fd int) error) error {
+	conn, err := c.SyscallConn()
+	if err != nil {
+		return err
+	}
+	var failed error
+	err = conn.Control(func(fd uintptr) { failed = do(int(fd)) })
+	return cmp.Or(err, failed)
 }

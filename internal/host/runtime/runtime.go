@@ -32,6 +32,7 @@ import (
 	"incusd/api"
 	"incusd/internal/durable"
 	"incusd/internal/lock"
+	"incusd/internal/wait"
 )
 
 const (
@@ -488,8 +489,6 @@ func (r *Runtime) Kill(ctx context.Context, name string) error {
 	}
 	defer m.close()
 	run := r.run(name, false)
-	tick := time.NewTicker(pollInterval)
-	defer tick.Stop()
 	for limit := time.Now().Add(r.lxcTimeout); !m.gone(); {
 		init, err := m.init()
 		switch {
@@ -506,10 +505,8 @@ func (r *Runtime) Kill(ctx context.Context, name string) error {
 		if err != nil {
 			return fmt.Errorf("kill the container: %w", err)
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, pollInterval) {
 			return fmt.Errorf("kill the container: %w", ctx.Err())
-		case <-tick.C:
 		}
 	}
 	r.cleanUp(name, run)

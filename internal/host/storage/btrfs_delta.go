@@ -224,7 +224,7 @@ func (d *btrfsDriver) ReceiveDelta(ctx context.Context, p Pool, base *Volume, wo
 		if err != nil {
 			return err
 		}
-		if err := errors.Join(setFlags(subvolume, btrfsReadOnly), subvolume.Close()); err != nil {
+		if err := errors.Join(archive.SetSubvolumeReadOnly(int(subvolume.Fd()), true), subvolume.Close()); err != nil {
 			return err
 		}
 	}

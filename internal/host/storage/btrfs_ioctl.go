@@ -14,7 +14,6 @@ import (
 const (
 	btrfsSnapCreate    = 0x50009417 // BTRFS_IOC_SNAP_CREATE_V2
 	btrfsGetFlags      = 0x80089419 // BTRFS_IOC_SUBVOL_GETFLAGS
-	btrfsSetFlags      = 0x4008941a // BTRFS_IOC_SUBVOL_SETFLAGS
 	btrfsGetRootRefs   = 0xd000943d // BTRFS_IOC_GET_SUBVOL_ROOTREF
 	btrfsInoLookupUser = 0xd000943e // BTRFS_IOC_INO_LOOKUP_USER
 
@@ -62,10 +61,6 @@ func isReadOnly(subvolume *os.File) (bool, error) {
 	var flags uint64
 	err := ioctl(subvolume, btrfsGetFlags, unsafe.Pointer(&flags))
 	return flags&btrfsReadOnly != 0, os.NewSyscallError("get btrfs subvolume flags", err)
-}
-
-func setFlags(subvolume *os.File, flags uint64) error {
-	return os.NewSyscallError("set btrfs subvolume flags", ioctl(subvolume, btrfsSetFlags, unsafe.Pointer(&flags)))
 }
 
 // listNested returns the relative paths of the subvolumes directly within a subvolume.

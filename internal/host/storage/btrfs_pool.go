@@ -18,7 +18,9 @@ import (
 
 // btrfsDriver keeps a pool in a loop file, on a block device, or in a subvolume of an existing btrfs. The pool's root has
 // its marker. Volumes are subvolumes, limited by qgroups.
-type btrfsDriver struct{ host }
+type btrfsDriver struct{ directoryVolumes }
+
+func newBtrfsDriver(h host) *btrfsDriver { return &btrfsDriver{directoryVolumes{h, h.btrfsRoot}} }
 
 func (d *btrfsDriver) Available(ctx context.Context) (string, error) {
 	if err := errors.Join(requireRoot(), requireTools("btrfs", "mkfs.btrfs", "mount", "umount", "losetup", "wipefs", "blkid")); err != nil {
@@ -38,16 +40,16 @@ func (d *btrfsDriver) Available(ctx context.Context) (string, error) {
 func (d *btrfsDriver) Features(Pool) Features { return Features{CachesImages: true, LimitsSize: true} }
 
 // isSubvolume reports whether the pool is a subvolume of an existing btrfs.
-func (d *btrfsDriver) isSubvolume(p Pool) bool {
-	return !d.isLoop(p) && !isBlockDevice(p.Config["source"]) && !strings.HasPrefix(p.Config["source"], "/dev/")
+func (h host) isSubvolume(p Pool) bool {
+	return !h.isLoop(p) && !isBlockDevice(p.Config["source"]) && !strings.HasPrefix(p.Config["source"], "/dev/")
 }
 
-// root returns the directory that contains the pool's volumes.
-func (d *btrfsDriver) root(p Pool) string {
-	if d.isSubvolume(p) {
+// btrfsRoot returns the directory that contains the pool's volumes.
+func (h host) btrfsRoot(p Pool) string {
+	if h.isSubvolume(p) {
 		return p.Config["source"]
 	}
-	return d.mountpoint(p)
+	return h.mountpoint(p)
 }
 
 const btrfsLabelPrefix = "incus-"

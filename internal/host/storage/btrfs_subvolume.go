@@ -36,7 +36,7 @@ func setReadOnly(path string) error {
 		return err
 	}
 	defer subvolume.Close()
-	return setFlags(subvolume, btrfsReadOnly)
+	return archive.SetSubvolumeReadOnly(int(subvolume.Fd()), true)
 }
 
 // removeSubvolume removes a subvolume, if it exists, with its nested subvolumes.
@@ -66,7 +66,7 @@ func (d *btrfsDriver) removeNested(ctx context.Context, path string) error {
 	if err != nil || len(nested) == 0 {
 		return err
 	}
-	if err := setFlags(subvolume, 0); err != nil { // a read-only subvolume keeps its children
+	if err := archive.SetSubvolumeReadOnly(int(subvolume.Fd()), false); err != nil { // a read-only subvolume keeps its children
 		return err
 	}
 	for _, inner := range nested {
@@ -126,7 +126,7 @@ func snapshotInto(source, parent *os.File, name string, readOnly bool) error {
 	if !readOnly {
 		return nil
 	}
-	return setFlags(target, btrfsReadOnly)
+	return archive.SetSubvolumeReadOnly(int(target.Fd()), true)
 }
 
 // snapshotNested replaces the placeholder of a nested subvolume in target, a snapshot of source, with a snapshot of it. It

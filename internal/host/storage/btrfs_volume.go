@@ -6,18 +6,6 @@ import (
 	"os"
 )
 
-func (d *btrfsDriver) FindVolume(_ context.Context, p Pool, v Volume) (string, bool, error) {
-	return findDirectory(d.root(p), v)
-}
-
-func (d *btrfsDriver) ListVolumes(_ context.Context, p Pool, dir string) ([]string, error) {
-	return listDirectories(d.root(p), dir)
-}
-
-func (d *btrfsDriver) CheckVolume(_ context.Context, p Pool, v Volume) error {
-	return checkDirectory(d.root(p), v)
-}
-
 func (d *btrfsDriver) CreateVolume(ctx context.Context, p Pool, v Volume, fill Filler) error {
 	err := createDirectory(ctx, d.root(p), p, v, fill, func(path string) error {
 		if _, err := d.run(ctx, "btrfs", "subvolume", "create", path); err != nil {
@@ -81,16 +69,6 @@ func (d *btrfsDriver) limitNew(ctx context.Context, p Pool, v Volume, uncommitte
 
 func (d *btrfsDriver) RenameVolume(_ context.Context, p Pool, from, to Volume) error {
 	return os.Rename(from.pathIn(d.root(p)), to.pathIn(d.root(p)))
-}
-
-func (d *btrfsDriver) MountVolume(_ context.Context, p Pool, v Volume) (string, error) {
-	return openDirectory(d.root(p), v)
-}
-
-func (d *btrfsDriver) UnmountVolume(context.Context, Pool, Volume) error { return nil }
-
-func (d *btrfsDriver) BlockPath(_ context.Context, p Pool, v Volume) (string, error) {
-	return findBlockFile(d.root(p), v)
 }
 
 // VolumeUsage is unknown until the first volume with a size enables quotas.

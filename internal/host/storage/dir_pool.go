@@ -12,18 +12,20 @@ import (
 )
 
 // dirDriver keeps a pool in a directory, which has the pool's marker. Volumes are subdirectories without quotas.
-type dirDriver struct{ host }
+type dirDriver struct{ directoryVolumes }
+
+func newDirDriver(h host) *dirDriver { return &dirDriver{directoryVolumes{h, h.dirRoot}} }
 
 func (d *dirDriver) Available(context.Context) (string, error) { return "1", nil }
 
 func (d *dirDriver) Features(Pool) Features { return Features{CachesImages: true} }
 
-// root returns the pool's directory.
-func (d *dirDriver) root(p Pool) string {
+// dirRoot returns the pool's directory.
+func (h host) dirRoot(p Pool) string {
 	if source := p.Config["source"]; source != "" {
 		return source
 	}
-	return d.mountpoint(p)
+	return h.mountpoint(p)
 }
 
 // isManaged reports whether the pool's directory is in the state directory, and so is created and removed with the pool.

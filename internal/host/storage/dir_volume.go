@@ -7,18 +7,6 @@ import (
 	"incusd/internal/durable"
 )
 
-func (d *dirDriver) FindVolume(_ context.Context, p Pool, v Volume) (string, bool, error) {
-	return findDirectory(d.root(p), v)
-}
-
-func (d *dirDriver) ListVolumes(_ context.Context, p Pool, dir string) ([]string, error) {
-	return listDirectories(d.root(p), dir)
-}
-
-func (d *dirDriver) CheckVolume(_ context.Context, p Pool, v Volume) error {
-	return checkDirectory(d.root(p), v)
-}
-
 func (d *dirDriver) CreateVolume(ctx context.Context, p Pool, v Volume, fill Filler) error {
 	return createDirectory(ctx, d.root(p), p, v, fill, func(path string) error { return os.Mkdir(path, 0o711) })
 }
@@ -49,16 +37,6 @@ func (d *dirDriver) RenameVolume(_ context.Context, p Pool, from, to Volume) err
 		return err
 	}
 	return os.Rename(from.pathIn(d.root(p)), to.pathIn(d.root(p)))
-}
-
-func (d *dirDriver) MountVolume(_ context.Context, p Pool, v Volume) (string, error) {
-	return openDirectory(d.root(p), v)
-}
-
-func (d *dirDriver) UnmountVolume(context.Context, Pool, Volume) error { return nil }
-
-func (d *dirDriver) BlockPath(_ context.Context, p Pool, v Volume) (string, error) {
-	return findBlockFile(d.root(p), v)
 }
 
 func (d *dirDriver) VolumeUsage(context.Context, Pool, Volume) (used, total int64, err error) {

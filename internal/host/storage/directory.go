@@ -14,18 +14,26 @@ import (
 	"incusd/internal/durable"
 )
 
-// The volumes of the dir and btrfs drivers are directories below the pool's root. A block volume is a directory with
-// a disk image in it.
+// directoryVolumes is the common part of the dir and btrfs drivers, whose volumes are directories below the pool's root. A
+// block volume is a directory with a disk image in it.
+type directoryVolumes struct {
+	host
+	root func(Pool) string
+}
 
 // containerMode keeps other users of the host from running the setuid programs in a container or image volume.
 const containerMode = 0o700
 
-func findDirectory(root string, v Volume) (path string, found bool, err error) {
-	path = v.pathIn(root)
+func (d directoryVolumes) FindVolume(_ context.Context, p Pool, v Volume) (path string, found bool, err error) {
+	path = v.pathIn(d.root(p))
 	if _, err = os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
 		return path, false, nil
 	}
 	return path, err == nil, err
+}
+
+func (d directoryVolumes) ListVolumes(_ context.Context, p Pool, dir string) ([]string, error) {
+	return listDirectories(d.root(p), dir)
 }
 
 func listDirectories(root, dir string) ([]string, error) {
@@ -36,9 +44,9 @@ func listDirectories(root, dir string) ([]string, error) {
 	return collect.Map(entries, os.DirEntry.Name), nil
 }
 
-// checkDirectory refuses a new volume whose path is taken.
-func checkDirectory(root string, v Volume) error {
-	path, found, err := findDirectory(root, v)
+// CheckVolume refuses a new volume whose path is taken.
+func (d directoryVolumes) CheckVolume(ctx context.Context, p Pool, v Volume) error {
+	path, found, err := d.FindVolume(ctx, p, v)
 	if found {
 		return api.Errorf(api.Conflict, "The storage volume %q cannot be created: '%s' already exists", v.Name, path).
 			WithHint("move it away, or choose another name; its contents are unchanged")
@@ -49,7 +57,7 @@ func checkDirectory(root string, v Volume) error {
 // createParentDir creates the directory that holds the volumes of v's kind.
 func createParentDir(root string, v Volume) error {
 	if v.Kind == KindCustom {
-		return os.MkdirAll(filepath.Join(root, v.dir()), 0o711) // see openDirectory
+		return os.MkdirAll(filepath.Join(root, v.dir()), 0o711) // see MountVolume
 	}
 	return os.MkdirAll(filepath.Join(root, v.dir()), containerMode)
 }
@@ -93,23 +101,26 @@ func createBlockFile(ctx context.Context, root string, p Pool, v Volume, fill Fi
 	return fill(ctx, file.Name())
 }
 
-// openDirectory returns the path of a volume. The owner and mode of a custom volume are the user's, so access to it is
+// MountVolume returns the path of a volume. The owner and mode of a custom volume are the user's, so access to it is
 // restricted at its parent.
-func openDirectory(root string, v Volume) (string, error) {
+func (d directoryVolumes) MountVolume(_ context.Context, p Pool, v Volume) (string, error) {
+	root := d.root(p)
 	if v.Kind != KindCustom {
 		return v.pathIn(root), nil
 	}
 	return v.pathIn(root), os.Chmod(filepath.Join(root, v.dir()), containerMode)
 }
 
+func (directoryVolumes) UnmountVolume(context.Context, Pool, Volume) error { return nil }
+
 const blockFileName = "root.img"
 
 // blockFile returns the disk image of a block volume.
 func blockFile(root string, v Volume) string { return filepath.Join(v.pathIn(root), blockFileName) }
 
-// findBlockFile is BlockPath for a disk image. An imported volume could have a symbolic link in its place.
-func findBlockFile(root string, v Volume) (string, error) {
-	path := blockFile(root, v)
+// BlockPath returns the disk image. An imported volume could have a symbolic link in its place.
+func (d directoryVolumes) BlockPath(_ context.Context, p Pool, v Volume) (string, error) {
+	path := blockFile(d.root(p), v)
 	if info, err := os.Lstat(path); err != nil || !info.Mode().IsRegular() {
 		return "", api.Errorf(api.BadRequest, "The block volume has no disk image: %s is missing or not a regular file", blockFileName)
 	}

@@ -42,9 +42,9 @@ func restarted(m *Manager, wrap func(runner) runner) *Manager {
 		next.available.Store(name, true)
 		switch d := d.(type) {
 		case *dirDriver:
-			next.drivers[name] = &dirDriver{host{d.dir, wrap(d.run)}}
+			next.drivers[name] = newDirDriver(host{d.dir, wrap(d.run)})
 		case *btrfsDriver:
-			next.drivers[name] = &btrfsDriver{host{d.dir, wrap(d.run)}}
+			next.drivers[name] = newBtrfsDriver(host{d.dir, wrap(d.run)})
 		case *lvmDriver:
 			next.drivers[name] = &lvmDriver{host{d.dir, wrap(d.run)}}
 		case *zfsDriver:

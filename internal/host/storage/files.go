@@ -59,10 +59,7 @@ func isWithin(dir, path string) bool {
 // checkEmpty refuses a directory that exists and is not empty.
 func checkEmpty(path string) error {
 	entries, err := os.ReadDir(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if len(entries) > 0 {

@@ -71,8 +71,8 @@ func newManager(cfg Config, run runner) *Manager {
 	}
 	h := host{cfg.Dir, run}
 	return &Manager{cfg: cfg, host: h, kernel: "/", reserve: &reserve.Keeper{Database: cfg.DatabaseDir}, drivers: map[string]driver{
-		"dir":   &dirDriver{h},
-		"btrfs": &btrfsDriver{h},
+		"dir":   newDirDriver(h),
+		"btrfs": newBtrfsDriver(h),
 		"lvm":   &lvmDriver{h},
 		"zfs":   &zfsDriver{h},
 	}}

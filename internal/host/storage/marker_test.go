@@ -182,7 +182,7 @@ func TestInterruptedDirPoolCanBeDeletedAndRecreated(t *testing.T) {
 			},
 		} {
 			m, log := newLoggingManager(t)
-			d := dirDriver{host{m.cfg.Dir, execute}}
+			d := newDirDriver(host{m.cfg.Dir, execute})
 			p := smallPool("dir")
 			if !own {
 				p.Config["source"] = t.TempDir()

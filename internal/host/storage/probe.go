@@ -9,10 +9,10 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"incusd/api"
+	"incusd/internal/wait"
 )
 
 const (
@@ -51,16 +51,12 @@ func (m *Manager) refresh() {
 func (m *Manager) probe() []api.StorageDriverInfo {
 	ctx, cancel := context.WithTimeout(context.Background(), probeTimeout)
 	defer cancel()
-	list := make([]api.StorageDriverInfo, len(driverNames))
-	var wg sync.WaitGroup
-	for i, name := range driverNames {
-		wg.Go(func() {
-			if version, err := m.drivers[name].Available(ctx); err == nil || interrupted(err) {
-				list[i] = api.StorageDriverInfo{Name: name, Version: cmp.Or(version, "unknown")}
-			}
-		})
-	}
-	wg.Wait()
+	list := wait.All(driverNames, func(name string) api.StorageDriverInfo {
+		if version, err := m.drivers[name].Available(ctx); err == nil || interrupted(err) {
+			return api.StorageDriverInfo{Name: name, Version: cmp.Or(version, "unknown")}
+		}
+		return api.StorageDriverInfo{}
+	})
 	return slices.DeleteFunc(list, func(d api.StorageDriverInfo) bool { return d.Name == "" })
 }
 

@@ -34,9 +34,9 @@ func TestDeleteSnapshotsDeletesOnlyTheNamedAndUnread(t *testing.T) {
 			t.Errorf("snapshots = %v, %v", ids, err)
 		}
 		if p.Driver == "btrfs" { // a process and a commit for each would take minutes for thousands
-			d := &btrfsDriver{host{m.host.dir, func(_ context.Context, name string, _ ...string) (string, error) {
+			d := newBtrfsDriver(host{m.host.dir, func(_ context.Context, name string, _ ...string) (string, error) {
 				return "", errors.New("it has run " + name)
-			}}}
+			}})
 			_, err := d.DeleteVolume(ctx, p, SnapshotVolume("kept"))
 			must(t, err)
 		}

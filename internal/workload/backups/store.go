@@ -18,6 +18,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/controller"
 	"incusd/internal/durable"
 	"incusd/internal/durable/reserve"
@@ -147,11 +148,7 @@ func (s *Store) Has(parent string) bool {
 func (s *Store) All() map[string][]Stored {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	all := map[string][]Stored{}
-	for parent, backups := range s.complete {
-		all[parent] = sorted(backups)
-	}
-	return all
+	return collect.MapValues(s.complete, sorted)
 }
 
 func sorted(backups map[string]Stored) []Stored {

@@ -178,7 +178,7 @@ func (s *Service) network(ctx context.Context, project, name string) (*state.Ent
 	if err != nil {
 		return nil, err
 	}
-	return networkRow(view, project, name)
+	return NetworkRow(view, project, name)
 }
 
 // Interfaces lists this member's interfaces by name, without those that are managed networks.
@@ -213,7 +213,7 @@ func (s *Service) NetworkState(_ context.Context, name string) (*api.NetworkStat
 // NetworkLeases lists the addresses that a network has given out on this member.
 func (s *Service) NetworkLeases(_ context.Context, project, name string) ([]api.NetworkLease, error) {
 	view := s.env.Store.Local()
-	row, err := networkRow(view, project, name)
+	row, err := NetworkRow(view, project, name)
 	if err != nil {
 		return nil, err
 	}

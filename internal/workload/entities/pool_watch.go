@@ -48,9 +48,7 @@ func (a *Applier) watchPools(ctx context.Context) {
 			if at, ok := unapplied.Load(pool.ID); !due || ok && time.Since(at.(time.Time)) < reportAgain {
 				return
 			}
-			ctx, cancel := context.WithTimeout(ctx, reportTimeout)
-			defer cancel()
-			err := a.env.Propose(ctx, state.KindEntityReport, report, nil)
+			err := a.env.ProposeWithin(ctx, reportTimeout, state.KindEntityReport, report, nil)
 			if errors.Is(err, raftstore.ErrNotApplied) {
 				unapplied.Store(pool.ID, time.Now())
 			}

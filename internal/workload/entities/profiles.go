@@ -32,11 +32,8 @@ func (s *Service) CreateProfile(ctx context.Context, project string, post api.Pr
 }
 
 func profileRow(project, name string, put api.ProfilePut) state.Profile {
-	row := state.Profile{Project: project, Name: name, Description: put.Description, Config: set(put.Config), Devices: map[string]map[string]string{}}
-	for device, config := range put.Devices {
-		row.Devices[device] = set(config)
-	}
-	return row
+	devices := collect.MapValues(state.RowDevices(put.Devices), set)
+	return state.Profile{Project: project, Name: name, Description: put.Description, Config: set(put.Config), Devices: devices}
 }
 
 // set returns a configuration without the keys whose value is empty.

@@ -68,7 +68,7 @@ func NetworkRows(view *raftstore.View, project string, all bool) []*state.Entity
 
 // Network returns one managed network; see Pool.
 func Network(view *raftstore.View, project, name, target string) (*api.Network, error) {
-	e, err := networkRow(view, project, name)
+	e, err := NetworkRow(view, project, name)
 	if err != nil {
 		return nil, err
 	}
@@ -148,14 +148,10 @@ func Profile(view *raftstore.View, project, name string) (*api.Profile, error) {
 
 // ShowProfile returns the protocol's object of a profile.
 func ShowProfile(p *state.Profile) api.Profile {
-	out := api.Profile{
-		ProfilePut: api.ProfilePut{Config: maps.Clone(p.Config), Description: p.Description, Devices: map[string]api.ConfigMap{}},
+	return api.Profile{
+		ProfilePut: api.ProfilePut{Config: maps.Clone(p.Config), Description: p.Description, Devices: state.APIDevices(p.Devices)},
 		Name:       p.Name, Project: p.Project, UsedBy: []string{},
 	}
-	for name, device := range p.Devices {
-		out.Devices[name] = maps.Clone(device)
-	}
-	return out
 }
 
 // Project returns one project.
@@ -188,8 +184,8 @@ func poolRow(view *raftstore.View, name string) (*state.Entity, error) {
 	return row, nil
 }
 
-// networkRow returns the row of a network that a project sees.
-func networkRow(view *raftstore.View, project, name string) (*state.Entity, error) {
+// NetworkRow returns the row of a network that a project sees.
+func NetworkRow(view *raftstore.View, project, name string) (*state.Entity, error) {
 	row, ok := view.Network(view.Owner(project, state.ProjectFeatureNetworks), name)
 	if !ok || !view.ShowsNetwork(project, name, true) {
 		return nil, api.Errorf(api.NotFound, "Network not found")

@@ -24,9 +24,7 @@ func (a *Applier) catchUp(ctx context.Context) bool {
 		return false
 	}
 	self := a.env.Store.ID()
-	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
-	defer cancel()
-	if _, err := a.env.Store.Read(ctx); err != nil {
+	if _, err := a.env.ReadWithin(ctx, catchUpTimeout); err != nil {
 		a.asked = time.Now()
 		return false
 	}

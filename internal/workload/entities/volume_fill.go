@@ -145,8 +145,6 @@ func (a *Applier) reserve(ctx, work context.Context, s step) outcome {
 
 // abandon deletes a volume whose request has ended without completing it.
 func (a *Applier) abandon(ctx context.Context, s step) outcome {
-	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
-	defer cancel()
-	err := a.env.Propose(ctx, state.KindEntityDelete, state.EntityDelete{ID: s.row.ID}, nil)
+	err := a.env.ProposeWithin(ctx, reportTimeout, state.KindEntityDelete, state.EntityDelete{ID: s.row.ID}, nil)
 	return outcome{again: err != nil && !errors.Is(err, api.NotFound)}
 }

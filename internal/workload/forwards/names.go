@@ -12,6 +12,7 @@ import (
 	"incusd/internal/config/support"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/workload/entities"
 )
 
 // A resolver replaces the instance names among the targets of a request with addresses. Only addresses are stored, so Incus's
@@ -29,7 +30,7 @@ type resolver struct {
 // resolveNames returns the row of a forward, with an address for each target that names an instance in the project of ref.
 func resolveNames(ctx context.Context, view *raftstore.View, ref Ref, key state.ForwardKey, put api.NetworkForwardPut) (state.Forward, error) {
 	f := state.Forward{ForwardKey: key, Description: put.Description, Config: maps.Clone(put.Config), Ports: slices.Clone(put.Ports)}
-	network, err := ref.network(view)
+	network, err := entities.NetworkRow(view, ref.Project, ref.Network)
 	if err != nil || network.Type != "bridge" || !network.Created {
 		return f, err // the command rejects other networks
 	}

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"incusd/internal/peer"
+	"incusd/internal/workload/entities"
 
 	"incusd/api"
 	"incusd/internal/config/support"
@@ -39,18 +40,9 @@ type Ref struct {
 	Leases func(*raftstore.View) map[string][]api.NetworkLease
 }
 
-// network returns the network of a reference.
-func (ref Ref) network(view *raftstore.View) (*state.Entity, error) {
-	row, ok := view.Network(view.Owner(ref.Project, state.ProjectFeatureNetworks), ref.Network)
-	if !ok || !view.ShowsNetwork(ref.Project, ref.Network, true) {
-		return nil, api.Errorf(api.NotFound, "Network not found")
-	}
-	return row, nil
-}
-
 // List returns the network of a reference, and its forwards on all members.
 func List(view *raftstore.View, ref Ref) (*state.Entity, []*state.Forward, error) {
-	network, err := ref.network(view)
+	network, err := entities.NetworkRow(view, ref.Project, ref.Network)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -84,7 +76,7 @@ func Find(view *raftstore.View, ref Ref) (*state.Forward, error) {
 // findForChange is Find for an update or a deletion. As in Incus, those default to this member's forward, and reach that
 // of another member only with a target. On an overlay they reach any forward that is unique.
 func (s *Service) findForChange(view *raftstore.View, ref Ref, by *api.EventRequestor) (*state.Forward, error) {
-	if network, err := ref.network(view); err == nil {
+	if network, err := entities.NetworkRow(view, ref.Project, ref.Network); err == nil {
 		if err := view.AuthorizeForward(state.ForwardKey{NetworkID: network.ID, Listen: ref.Listen}, by); err != nil {
 			return nil, err
 		}
@@ -103,7 +95,7 @@ func (s *Service) findForChange(view *raftstore.View, ref Ref, by *api.EventRequ
 	if errors.Is(err, api.NotFound) {
 		return nil, err
 	}
-	if network, _ := ref.network(view); network.IsOverlay() {
+	if network, _ := entities.NetworkRow(view, ref.Project, ref.Network); network.IsOverlay() {
 		return f, err
 	}
 	return nil, state.ErrNoForward().WithHint("it belongs to another member; add --target MEMBER")
@@ -126,7 +118,7 @@ func (s *Service) Create(ctx context.Context, ref Ref, put api.NetworkForwardPut
 	if err != nil {
 		return "", err
 	}
-	network, err := ref.network(view)
+	network, err := entities.NetworkRow(view, ref.Project, ref.Network)
 	if err != nil {
 		return "", err
 	}

@@ -13,6 +13,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"net/http"
 	"os"
@@ -273,11 +274,7 @@ func (s *Server) patch(w http.ResponseWriter, r *http.Request, i caller) {
 func (s *Server) mayChange(id string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for other, at := range s.changed {
-		if s.cfg.Now().Sub(at).Abs() > changeInterval {
-			delete(s.changed, other)
-		}
-	}
+	maps.DeleteFunc(s.changed, func(_ string, at time.Time) bool { return s.cfg.Now().Sub(at).Abs() > changeInterval })
 	if _, early := s.changed[id]; early {
 		return false
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"time"
 
@@ -102,11 +103,7 @@ func (c checked) due(view *raftstore.View) []*state.Image {
 			out = append(out, i)
 		}
 	}
-	for key := range c {
-		if !there[key] {
-			delete(c, key)
-		}
-	}
+	maps.DeleteFunc(c, func(key string, _ time.Time) bool { return !there[key] })
 	return out
 }
 

@@ -144,5 +144,5 @@ func (s *imageServer) source(alias string) api.InstanceSource {
 }
 
 func (m *member) resolve(project string, source api.InstanceSource) (*state.Image, error) {
-	return m.Resolve(m.t.Context(), m.Local(), project, source)
+	return m.ResolveWith(m.t.Context(), m.Local(), project, source, nil, func(string) {})
 }

@@ -112,12 +112,12 @@ func TestImageHasWhatItsFileAndItsSenderSay(t *testing.T) {
 		t.Errorf("it is %+v", i)
 	}
 	for _, source := range []api.InstanceSource{{Alias: "tiny"}, {Fingerprint: u.Fingerprint[:9]}, {Properties: map[string]string{"release": "13"}}} {
-		if found, err := m.Resolve(t.Context(), view, api.DefaultProject, source); err != nil || found.Fingerprint != u.Fingerprint {
+		if found, err := m.ResolveWith(t.Context(), view, api.DefaultProject, source, nil, func(string) {}); err != nil || found.Fingerprint != u.Fingerprint {
 			t.Errorf("%+v finds %v, %v", source, found, err)
 		}
 	}
 	for _, source := range []api.InstanceSource{{}, {Alias: "no"}, {Fingerprint: "zz"}, {Properties: map[string]string{"release": "14"}}} {
-		if found, err := m.Resolve(t.Context(), view, api.DefaultProject, source); err == nil {
+		if found, err := m.ResolveWith(t.Context(), view, api.DefaultProject, source, nil, func(string) {}); err == nil {
 			t.Errorf("%+v finds %v", source, found)
 		}
 	}

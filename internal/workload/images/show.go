@@ -81,13 +81,8 @@ func ShowAlias(row *state.ImageAlias) api.ImageAliasesEntry {
 	}
 }
 
-// Resolve returns the image from which an instance is to be created. If source names an image server, Resolve may have to
-// download the image first; ResolveWith shows how far that is.
-func (s *Service) Resolve(ctx context.Context, view *raftstore.View, project string, source api.InstanceSource) (*state.Image, error) {
-	return s.ResolveWith(ctx, view, project, source, nil, func(string) {})
-}
-
-// ResolveWith is Resolve on behalf of by, which may be nil. It calls progress with a progress message.
+// ResolveWith returns the image from which an instance is to be created. If source names an image server, it may have to
+// download the image first, on behalf of by, which may be nil. It calls progress with a progress message.
 func (s *Service) ResolveWith(ctx context.Context, view *raftstore.View, project string, source api.InstanceSource, by *api.EventRequestor, progress func(string)) (*state.Image, error) {
 	row, err := s.choose(ctx, view, project, source, by, progress)
 	if err != nil {

@@ -45,9 +45,7 @@ func (s *Service) runAutostart(ctx context.Context) {
 // awaitFirstRead waits until this member has caught up with the cluster, or has found no quorum within bootQuorumTimeout.
 func (s *Service) awaitFirstRead(ctx context.Context) {
 	for ctx.Err() == nil {
-		bounded, cancel := context.WithTimeout(ctx, bootQuorumTimeout)
-		_, err := s.cfg.Store.Read(bounded)
-		cancel()
+		_, err := s.cfg.ReadWithin(ctx, bootQuorumTimeout)
 		switch {
 		case err == nil, ctx.Err() != nil:
 			return

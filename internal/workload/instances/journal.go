@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/lock"
 	"incusd/internal/state"
 )
@@ -76,9 +77,7 @@ func (l *localRecord) clone() *localRecord {
 	if l != nil {
 		c = *l
 	}
-	config := map[string]string{}
-	maps.Copy(config, c.Config)
-	c.Config, c.Events = config, slices.Clone(c.Events)
+	c.Config, c.Events = collect.Merge(c.Config, nil), slices.Clone(c.Events)
 	return &c
 }
 

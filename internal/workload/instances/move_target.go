@@ -187,9 +187,8 @@ func (r *runner) startArrived(ctx context.Context, hasRun bool) error {
 	if err := r.cfg.Failpoint.At(moves.PointStarted); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(r.ctx, cleanupTimeout) // the start may have used up the other one
-	defer cancel()
-	return r.cfg.Propose(ctx, state.KindMoveFinish, state.MoveFinish{ID: m.ID, Generation: i.Generation}, nil)
+	// the start may have used up the other one
+	return r.cfg.ProposeWithin(r.ctx, cleanupTimeout, state.KindMoveFinish, state.MoveFinish{ID: m.ID, Generation: i.Generation}, nil)
 }
 
 func (r *runner) rollBackMove(view *state.View, m *state.Move, i *state.Instance, failure error) error {

@@ -30,9 +30,7 @@ func (h *host) releaseLeases(ctx context.Context, id string) bool {
 	if len(orphans) == 0 {
 		return true
 	}
-	ctx, cancel := context.WithTimeout(ctx, retryInterval)
-	defer cancel()
-	view, err := h.cfg.Store.Read(ctx) // the local view may be stale
+	view, err := h.cfg.ReadWithin(ctx, retryInterval) // the local view may be stale
 	if err == nil {
 		for _, r := range slices.DeleteFunc(orphans, keep) {
 			err = errors.Join(err, h.cfg.NICs.ReleaseLeases(r))

@@ -159,6 +159,6 @@ func ShowSnapshot(view *state.View, i *state.Instance, snap *state.Snapshot) api
 }
 
 // ShowSnapshots returns all snapshots of an instance, oldest first; nil if it has none.
-func ShowSnapshots(view *state.View, i *state.Instance) (all []api.InstanceSnapshot) {
+func ShowSnapshots(view *state.View, i *state.Instance) []api.InstanceSnapshot {
 	return collect.Map(view.Snapshots(i.ID), func(snap *state.Snapshot) api.InstanceSnapshot { return ShowSnapshot(view, i, snap) })
 }

@@ -12,6 +12,7 @@ import (
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
 	"incusd/internal/workload/migration"
+	"incusd/internal/workload/snapshots"
 )
 
 // A round is one transfer of all volumes of a move.
@@ -138,13 +139,11 @@ func (s *Service) clone(ctx context.Context, pool storage.Pool, name string, fro
 	return s.cfg.Storage.VerifyClone(ctx, pool, name, from, to)
 }
 
-func snapshotsToSend(view *state.View, m *state.Move, v state.MovedVolume) (all []storage.NamedSnapshot) {
-	if m.CopiesSnapshots(v) {
-		for _, snap := range view.Snapshots(v.Parent) {
-			all = append(all, storage.NamedSnapshot{Name: snap.Name, ID: snap.ID})
-		}
+func snapshotsToSend(view *state.View, m *state.Move, v state.MovedVolume) []storage.NamedSnapshot {
+	if !m.CopiesSnapshots(v) {
+		return nil
 	}
-	return all
+	return snapshots.Offer(view, v.Parent)
 }
 
 // Receive is the target's end of a round. It closes conn.

@@ -2,6 +2,7 @@ package placement
 
 import (
 	"context"
+	"maps"
 	"time"
 
 	"incusd/internal/state"
@@ -95,9 +96,7 @@ func (p *Planner) Place(ctx context.Context, move Move) (Decision, error) {
 	if !i.Running {
 		req.MemoryLimit = MemoryLimit{}
 	}
-	for pool, size := range move.Disk {
-		req.Disk[pool] = size
-	}
+	maps.Copy(req.Disk, move.Disk)
 	sv := p.service.newSurvey(&req, measureTimeout+time.Second, p.capacities)
 	sv.excluded[i.MemberID] = "current member"
 	verified := map[string]map[string]int64{} // the results of Verify, by member ID

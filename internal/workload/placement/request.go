@@ -10,6 +10,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances/spec"
 )
 
 // describe returns the request for an instance, which need not have a row. group is the targeted cluster group, or "".
@@ -76,19 +77,13 @@ func unusable(all []dependency, member string) string {
 // missingVolume returns which custom volume of a new instance is not on a member; "" if none.
 func missingVolume(view *state.View, req *Request, member string) string {
 	for _, name := range slices.Sorted(maps.Keys(req.Devices)) {
-		if device := req.Devices[name]; state.IsVolumeDevice(device) && !isOptional(device) {
+		if device := req.Devices[name]; state.IsVolumeDevice(device) && !spec.IsOptional(device) {
 			if _, err := view.VolumeFor(&state.Instance{Project: req.Project, MemberID: member}, device); err != nil {
 				return fmt.Sprintf("the volume of device %q is not on it", name)
 			}
 		}
 	}
 	return ""
-}
-
-func isOptional(device map[string]string) bool {
-	required, set := api.ParseBool(device["required"])
-	optional, _ := api.ParseBool(device["optional"])
-	return optional || set && !required
 }
 
 // HostDevices are the paths and network interfaces that an instance needs on its host.
@@ -102,7 +97,7 @@ func (h HostDevices) isEmpty() bool { return len(h.Paths)+len(h.Interfaces) == 0
 func hostDevices(devices map[string]map[string]string) (h HostDevices) {
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
 		switch device := devices[name]; {
-		case isOptional(device):
+		case spec.IsOptional(device):
 		case device["type"] == "nic" && device["parent"] != "":
 			h.Interfaces = append(h.Interfaces, device["parent"])
 		case device["type"] == "disk" && device["pool"] == "" && strings.HasPrefix(device["source"], "/"):

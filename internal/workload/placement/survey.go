@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"incusd/internal/peer"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // A survey collects what members say about themselves during one decision. A member that it has not asked counts as
@@ -67,14 +67,12 @@ func (s *survey) ask(ctx context.Context, view *state.View, m *state.Member) {
 		return
 	}
 	members := view.Members()
-	results := make([]string, len(members))
-	var wg sync.WaitGroup
-	for n, other := range members {
-		if unavailable(other) == "" {
-			wg.Go(func() { results[n] = s.missingOn(ctx, other) })
+	results := wait.All(members, func(other *state.Member) string {
+		if unavailable(other) != "" {
+			return ""
 		}
-	}
-	wg.Wait()
+		return s.missingOn(ctx, other)
+	})
 	for n, other := range members {
 		s.missing[other.ID] = cmp.Or(s.missing[other.ID], results[n])
 	}

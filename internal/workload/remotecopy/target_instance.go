@@ -135,10 +135,7 @@ func (r instanceReceiver) draft(ctx context.Context, view *raftstore.View, o *of
 func (r instanceReceiver) archive(view *state.View, o *offer) adapt.Archive {
 	put, source := r.post.InstancePut, o.Instance
 	a := adapt.Archive{Instance: api.Instance{InstancePut: put, Name: r.post.Name}, Snapshots: o.InstanceSnapshots, Overrides: overrides(source.InstancePut, put)}
-	row := &state.Instance{Project: r.project, Profiles: put.Profiles, Devices: map[string]map[string]string{}}
-	for name, device := range put.Devices {
-		row.Devices[name] = device
-	}
+	row := &state.Instance{Project: r.project, Profiles: put.Profiles, Devices: state.RowDevices(put.Devices)}
 	a.TargetPool = rootPool(view, row)
 
 	isMove := put.Config["volatile.uuid"] != "" && put.Config["volatile.uuid"] == source.Config["volatile.uuid"]

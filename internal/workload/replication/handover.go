@@ -40,10 +40,8 @@ func (c *scheduler) wantHandover(ctx context.Context, view *state.View, r *state
 		}
 		c.cfg.Log.Warn("the pool of a protected instance is unavailable on its owner; taking over",
 			"instance", i.Name, "project", i.Project, "member", view.MemberName(r.Owner), "pool", pool)
-		ctx, cancel := context.WithTimeout(ctx, commitTimeout)
-		defer cancel()
 		body := state.ReplicaPromote{Instance: r.Instance, Epoch: r.Epoch, PoolFailed: true}
-		return c.cfg.Propose(ctx, state.KindReplicaPromote, body, nil)
+		return c.cfg.ProposeWithin(ctx, commitTimeout, state.KindReplicaPromote, body, nil)
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
+	"incusd/internal/workload/snapshots"
 )
 
 func (s *Service) outgoing(view *state.View, call RoundCall) (storage.Outgoing, error) {
@@ -25,9 +26,7 @@ func (s *Service) outgoing(view *state.View, call RoundCall) (storage.Outgoing, 
 		if err != nil {
 			return out, err
 		}
-		for _, snap := range view.Snapshots(v.Parent) {
-			source.Snapshots = append(source.Snapshots, storage.NamedSnapshot{Name: snap.Name, ID: snap.ID})
-		}
+		source.Snapshots = snapshots.Offer(view, v.Parent)
 		out.Sources = append(out.Sources, source)
 		atomic = atomic && !s.cfg.Storage.NeedsFreeze(source.Pool, source.Volume)
 	}

@@ -259,9 +259,7 @@ func (c *hostCheck) reportChanges(ctx context.Context) error {
 	if len(changed) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
-	defer cancel()
-	return c.cfg.Propose(ctx, state.KindReplicaReadiness, state.ReplicaReadiness{Member: member, Obstacles: changed}, nil)
+	return c.cfg.ProposeWithin(ctx, askTimeout, state.KindReplicaReadiness, state.ReplicaReadiness{Member: member, Obstacles: changed}, nil)
 }
 
 // askObstacle returns why a member could not start an instance now; "" if it could, or if it is too old to tell.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
 )
@@ -156,10 +157,7 @@ func (s *Replicas) report(ctx context.Context, result state.RoundResult) error {
 func (s *Service) commitReports(ctx context.Context) {
 	for ctx.Err() == nil {
 		batch := s.collect(ctx)
-		var body state.ReplicaReport
-		for _, r := range batch {
-			body.Results = append(body.Results, r.result)
-		}
+		body := state.ReplicaReport{Results: collect.Map(batch, func(r report) state.RoundResult { return r.result })}
 		bounded, cancel := context.WithTimeout(ctx, commitTimeout)
 		err := bounded.Err()
 		if err == nil {

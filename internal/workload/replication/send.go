@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"time"
 
 	"incusd/api"
@@ -103,11 +104,7 @@ func (s *Service) prepareRequest(ctx context.Context, id string) (restricted boo
 func (s *Service) throttle(ctx context.Context, id string) {
 	for ctx.Err() == nil {
 		s.mu.Lock()
-		for other, at := range s.synced {
-			if time.Since(at) >= restrictedSyncInterval {
-				delete(s.synced, other)
-			}
-		}
+		maps.DeleteFunc(s.synced, func(_ string, at time.Time) bool { return time.Since(at) >= restrictedSyncInterval })
 		last, recent := s.synced[id]
 		if !recent {
 			s.synced[id] = time.Now()

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"incusd/internal/peer"
+	"incusd/internal/workload/entities"
 
 	"incusd/api"
 	"incusd/internal/controller"
@@ -43,21 +44,11 @@ type Instances interface {
 	RemoveDeparted(ctx context.Context, id string) error
 }
 
-// Volumes has this member's records of custom volumes; *entities.Service implements it.
-type Volumes interface {
-	// LocalVolume returns a volume as it is recorded, and fails if it is not.
-	LocalVolume(row *state.Entity) (storage.Pool, storage.Volume, error)
-	// ProbePool fails if the disk of a pool has failed.
-	ProbePool(ctx context.Context, name string) error
-	// RecordMoved updates the record of a volume from its row, which may be another member's or gone.
-	RecordMoved(view *state.View, id string) error
-}
-
 // Config has the dependencies of Replicas and of their Service. All are required.
 type Config struct {
 	controller.Env
 	Storage Storage
-	Volumes Volumes
+	Volumes *entities.Service
 	// Pool returns a storage pool with this member's configuration.
 	Pool func(name string) (storage.Pool, error)
 	// Memory measures the memory of this host.

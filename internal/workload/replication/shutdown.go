@@ -78,9 +78,7 @@ func (s *Service) sendLastRoundsTo(ctx context.Context, receiver string, all []*
 // awaitLoss blocks until the quorum is lost, a receiver is offline, or ctx ends, and returns which.
 func (s *Service) awaitLoss(ctx context.Context, receiver string) error {
 	for ctx.Err() == nil {
-		bounded, cancel := context.WithTimeout(ctx, quorumTimeout)
-		view, err := s.cfg.Store.Read(bounded)
-		cancel()
+		view, err := s.cfg.ReadWithin(ctx, quorumTimeout)
 		if err != nil {
 			return err
 		}

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances/spec"
 )
@@ -63,11 +64,8 @@ func (t *Target) hasPool(name string) bool {
 }
 
 func (t *Target) row(put api.InstancePut) *state.Instance {
-	i := &state.Instance{Project: t.project, MemberID: t.member, Profiles: put.Profiles, Config: put.Config, Devices: map[string]map[string]string{}}
-	for name, device := range put.Devices {
-		i.Devices[name] = device
-	}
-	return i
+	devices := state.RowDevices(put.Devices)
+	return &state.Instance{Project: t.project, MemberID: t.member, Profiles: put.Profiles, Config: put.Config, Devices: devices}
 }
 
 func (t *Target) inherited(profiles []string) map[string]map[string]string {
@@ -124,10 +122,7 @@ func (t *Target) place(put api.InstancePut, expanded map[string]api.ConfigMap) a
 	put.Profiles = append([]string{}, put.Profiles...)
 	put.Config = state.WithoutEmpty(put.Config)
 	maps.DeleteFunc(put.Config, func(key, _ string) bool { return strings.HasPrefix(key, "volatile.") && !isPortable(key) })
-	devices := map[string]api.ConfigMap{}
-	for name, device := range put.Devices {
-		devices[name] = state.WithoutEmpty(device)
-	}
+	devices := collect.MapValues(put.Devices, func(device api.ConfigMap) api.ConfigMap { return state.WithoutEmpty(device) })
 	put.Devices = devices
 
 	inheritedName, inherited := t.inheritedRoot(put.Profiles)

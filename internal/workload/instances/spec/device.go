@@ -58,7 +58,8 @@ func unsupportedDevice(i *state.Instance, name, what string) error {
 		WithHint("remove the device, or hide that of a profile: incus config device add %s %s none", i.Name, name)
 }
 
-func isOptional(device map[string]string) bool {
+// IsOptional reports whether an instance may start without a device.
+func IsOptional(device map[string]string) bool {
 	return isFalse(device["required"]) || isTrue(device["optional"])
 }
 

@@ -18,7 +18,7 @@ import (
 
 // CheckSource refuses a required disk whose source does not exist on this host.
 func CheckSource(view *state.View, i *state.Instance, name string, device map[string]string) error {
-	if device["type"] != "disk" || !filepath.IsAbs(device["source"]) || isOptional(device) || isFalse(device["attached"]) {
+	if device["type"] != "disk" || !filepath.IsAbs(device["source"]) || IsOptional(device) || isFalse(device["attached"]) {
 		return nil
 	}
 	if isMissing(device["source"], view.DiskBaseDir(i.Project, device["source"])) {
@@ -49,7 +49,7 @@ func isMissing(source, dir string) bool {
 
 // diskMount returns the mount of a disk device.
 func diskMount(name string, device map[string]string) (m runtime.Mount, err error) {
-	m = runtime.Mount{Device: name, Source: device["source"], Target: device["path"], Optional: isOptional(device)}
+	m = runtime.Mount{Device: name, Source: device["source"], Target: device["path"], Optional: IsOptional(device)}
 	m.ReadOnly, _ = api.ParseBool(device["readonly"])
 	m.Recursive, _ = api.ParseBool(device["recursive"])
 	m.Mapped, _ = api.ParseBool(device["shift"])

@@ -26,7 +26,7 @@ func statDevice(source string) *runtime.Node {
 func OptionalDevices(devices map[string]map[string]string) HostDevices {
 	found := HostDevices{}
 	for _, device := range devices {
-		if isUnixDevice(device) && isOptional(device) {
+		if isUnixDevice(device) && IsOptional(device) {
 			found[unixSource(device)] = statDevice(unixSource(device))
 		}
 	}

@@ -24,7 +24,7 @@ func addUnixDevice(spec *runtime.Spec, name string, device map[string]string) er
 		return api.Errorf(api.BadRequest, "Path specified is not a %s device", device["type"]).
 			WithHint("use unix-char for character devices and unix-block for block devices")
 	case err == nil, device["major"] != "" && device["minor"] != "":
-	case isOptional(device):
+	case IsOptional(device):
 		return nil
 	default:
 		return api.Errorf(api.BadRequest, "The required device path doesn't exist and the major and minor settings are not specified").
