@@ -65,6 +65,14 @@ func Put[M ~map[K]V, K comparable, V any](m *M, key K, value V) {
 	(*m)[key] = value
 }
 
+// Entry returns the value of a key. If the key is missing, it first adds a zero value as Put does.
+func Entry[K comparable, V any](m *map[K]*V, key K) *V {
+	if (*m)[key] == nil {
+		Put(m, key, new(V))
+	}
+	return (*m)[key]
+}
+
 // Merge returns a new map with the keys of config and more; those of more take precedence. It is never nil.
 func Merge(config, more map[string]string) map[string]string {
 	merged := make(map[string]string, len(config)+len(more))

@@ -12,6 +12,9 @@ func TestResults(t *testing.T) {
 	var created config
 	Put(&created, "a", "1")
 	Put(&created, "b", "2")
+	var counts map[string]*int
+	*Entry(&counts, "a")++
+	*Entry(&counts, "a")++
 	first, found := Find([]int{1, 2, 4}, isEven)
 	_, foundInOdd := Find([]int{1, 3}, isEven)
 
@@ -25,6 +28,7 @@ func TestResults(t *testing.T) {
 		"Union":              {Union([]int{2, 1}, 1, 3, 3), []int{2, 1, 3}},
 		"Set":                {Set([]int{1, 1, 2}), map[int]bool{1: true, 2: true}},
 		"Put":                {created, config{"a": "1", "b": "2"}},
+		"Entry":              {counts, map[string]*int{"a": new(2)}},
 		"Merge":              {Merge(config{"a": "1", "b": "1"}, config{"b": ""}), config{"a": "1", "b": ""}},
 		"Merge of nothing":   {Merge(nil, nil), config{}},
 		"Changes":            {Changes(config{"a": "1", "b": "1", "c": "1"}, config{"a": "1", "b": "2", "d": "2"}), config{"b": "2", "c": "", "d": "2"}},

@@ -10,6 +10,8 @@ import (
 	"context"
 	"io"
 
+	"incusd/internal/collect"
+
 	"github.com/klauspost/compress/zstd"
 	"github.com/klauspost/pgzip"
 )
@@ -45,12 +47,9 @@ var formats = []Format{
 
 // Detect returns the format of a file from its first HeadLength bytes.
 func Detect(head []byte) (Format, bool) {
-	for _, f := range formats {
-		if len(head) >= f.offset && bytes.HasPrefix(head[f.offset:], []byte(f.magic)) {
-			return f, true
-		}
-	}
-	return Format{}, false
+	return collect.Find(formats, func(f Format) bool {
+		return len(head) >= f.offset && bytes.HasPrefix(head[f.offset:], []byte(f.magic))
+	})
 }
 
 // IsSquashfs reports whether a file begins like a squashfs, which cannot be read as a stream.

@@ -5,6 +5,8 @@ import (
 	"log/slog"
 	"sync"
 	"time"
+
+	"incusd/internal/collect"
 )
 
 // A Job identifies background work, such as the cleanup of one instance. Both fields appear in the log.
@@ -52,11 +54,7 @@ func NewQueue(log *slog.Logger, failure string, wake Signal) *Queue {
 func (q *Queue) Want(ctx context.Context, pass *Pass, job Job, version any, work Work) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	j := q.jobs[job]
-	if j == nil {
-		j = &jobState{}
-		q.jobs[job] = j
-	}
+	j := collect.Entry(&q.jobs, job)
 	j.wanted = true
 	if j.running {
 		return

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // A Watch selects tables. It returns a channel that is closed when one of them changes after view.
@@ -42,8 +43,5 @@ func NewSignal() Signal { return make(Signal, 1) }
 
 // Notify wakes the loop, now or when it next waits. It does not block.
 func (s Signal) Notify() {
-	select {
-	case s <- struct{}{}:
-	default:
-	}
+	wait.Notify(s)
 }

@@ -5,6 +5,7 @@ import (
 	"os"
 
 	"incusd/api"
+	"incusd/internal/durable"
 	"incusd/internal/localstore"
 	"incusd/internal/server/listen"
 )
@@ -28,8 +29,5 @@ func (p Paths) NeedsStart() (bool, error) {
 		return true, nil
 	}
 	containers, err := os.ReadDir(p.containers())
-	if errors.Is(err, os.ErrNotExist) {
-		err = nil
-	}
-	return len(containers) > 0, err
+	return len(containers) > 0, durable.IgnoreMissing(err)
 }

@@ -128,10 +128,8 @@ func (b joinBuilder) Check(ctx context.Context, report *api.JoinReport, req api.
 	problems := b.Builder.Check(ctx, report, req)
 	// The builder does not know the members, and its hint is for a new network.
 	problems = slices.DeleteFunc(problems, func(p api.Error) bool { return errors.Is(&p, api.SubnetCaptures) })
-	var endpoints []endpoint
-	for _, address := range report.Addresses {
-		endpoints = append(endpoints, endpoint{address, "the address of a member", false})
-	}
+	ofMember := func(address string) endpoint { return endpoint{address, "the address of a member", false} }
+	endpoints := collect.Map(report.Addresses, ofMember)
 	peers := b.daemon.resolvePeers(ctx, append(endpoints, endpoint{req.ServerAddress, "the address of this server", false}))
 	for _, e := range report.Entities {
 		if e.Kind != state.EntityNetwork {

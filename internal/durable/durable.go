@@ -94,3 +94,11 @@ func ReadJSON(path string, value any) error {
 	}
 	return json.Unmarshal(data, value)
 }
+
+// IgnoreMissing returns err, unless that says that a file does not exist.
+func IgnoreMissing(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}

@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 
+	"incusd/internal/collect"
+
 	bolt "go.etcd.io/bbolt"
 )
 
@@ -64,11 +66,7 @@ func (s *Store) ResourcesNamed(kind, name string) []Resource {
 }
 
 func (s *Store) copies(ids []string) []Resource {
-	list := make([]Resource, 0, len(ids))
-	for _, id := range ids {
-		list = append(list, s.data.resources.byID[id].clone())
-	}
-	return list
+	return collect.Map(ids, func(id string) Resource { return s.data.resources.byID[id].clone() })
 }
 
 // SetResource records what is on this host, or is about to be.

@@ -43,3 +43,32 @@ func (m *Map[V]) IDs() []string {
 	defer m.mu.Unlock()
 	return slices.Sorted(maps.Keys(m.values))
 }
+
+// Groups has a changing group of members for each ID, behind a mutex. The zero value is empty and ready to use.
+type Groups[T any] struct {
+	mu      sync.Mutex
+	members map[*T]string
+}
+
+// Add adds a member to a group, until remove is called.
+func (g *Groups[T]) Add(id string, member T) (remove func()) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	collect.Put(&g.members, &member, id)
+	return func() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		delete(g.members, &member)
+	}
+}
+
+// Each calls f for the members of a group, in any order. No member is added or removed meanwhile.
+func (g *Groups[T]) Each(id string, f func(T)) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for member, group := range g.members {
+		if group == id {
+			f(*member)
+		}
+	}
+}

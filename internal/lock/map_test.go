@@ -20,3 +20,22 @@ func TestMapKeepsValuesUntilTheyAreDeleted(t *testing.T) {
 		t.Errorf("the map has %v", m.values)
 	}
 }
+
+func TestGroupsKeepEqualMembersApart(t *testing.T) {
+	var g Groups[int]
+	sum := func(id string) (total int) {
+		g.Each(id, func(n int) { total += n })
+		return total
+	}
+	remove := g.Add("a", 1)
+	g.Add("a", 1)
+	g.Add("b", 5)
+	if got := sum("a"); got != 2 {
+		t.Errorf("the sum is %d", got)
+	}
+	remove()
+	remove()
+	if sum("a") != 1 || sum("b") != 5 {
+		t.Errorf("the sums are %d and %d", sum("a"), sum("b"))
+	}
+}

@@ -3,6 +3,8 @@ package lock
 import (
 	"context"
 	"sync"
+
+	"incusd/internal/collect"
 )
 
 // A Mutex is a set of locks by key. It keeps no memory for a key that is not in use. The zero value is ready to use.
@@ -31,10 +33,7 @@ func (m *Mutex) LockContext(ctx context.Context, key string) (unlock func(), err
 	e := m.ref(key)
 	select {
 	case e.held <- struct{}{}:
-		return func() {
-			<-e.held
-			m.unref(key, e)
-		}, nil
+		return func() { m.unlock(key, e) }, nil
 	case <-ctx.Done():
 		m.unref(key, e)
 		return nil, ctx.Err()
@@ -46,10 +45,7 @@ func (m *Mutex) TryLock(key string) (unlock func(), ok bool) {
 	e := m.ref(key)
 	select {
 	case e.held <- struct{}{}:
-		return func() {
-			<-e.held
-			m.unref(key, e)
-		}, true
+		return func() { m.unlock(key, e) }, true
 	default:
 		m.unref(key, e)
 		return nil, false
@@ -76,16 +72,18 @@ func (m *Mutex) RLock(key string) (unlock func()) {
 	}
 }
 
+func (m *Mutex) unlock(key string, e *entry) {
+	<-e.held
+	m.unref(key, e)
+}
+
 func (m *Mutex) ref(key string) *entry {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	e, ok := m.entries[key]
 	if !ok {
-		if m.entries == nil {
-			m.entries = map[string]*entry{}
-		}
 		e = &entry{held: make(chan struct{}, 1), readLock: make(chan struct{}, 1)}
-		m.entries[key] = e
+		collect.Put(&m.entries, key, e)
 	}
 	e.refs++
 	return e

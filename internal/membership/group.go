@@ -6,6 +6,7 @@ import (
 	"maps"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -15,12 +16,7 @@ const groupAttempts = 10
 
 // Groups returns the cluster groups of view in API form, by name.
 func Groups(view *raftstore.View) []api.ClusterGroup {
-	rows := view.Groups()
-	out := make([]api.ClusterGroup, len(rows))
-	for i, g := range rows {
-		out[i] = groupOf(view, g)
-	}
-	return out
+	return collect.Map(view.Groups(), func(g *state.Group) api.ClusterGroup { return groupOf(view, g) })
 }
 
 // Group returns one cluster group in API form. It fails with NotFound.

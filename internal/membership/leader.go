@@ -2,11 +2,13 @@ package membership
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/config"
 	"incusd/internal/controller"
 	"incusd/internal/raftstore"
@@ -108,11 +110,8 @@ func (f firstSeen) since(id string) time.Time {
 
 // keepOnly forgets every ID that is not among members.
 func (f firstSeen) keepOnly(members []*state.Member) {
-	for id := range f {
-		if !slices.ContainsFunc(members, func(m *state.Member) bool { return m.ID == id }) {
-			delete(f, id)
-		}
-	}
+	ids := collect.Map(members, func(m *state.Member) string { return m.ID })
+	maps.DeleteFunc(f, func(id string, _ time.Time) bool { return !slices.Contains(ids, id) })
 }
 
 // sleep waits for d, or for a value from wake if that is not nil. It reports whether ctx is still active.

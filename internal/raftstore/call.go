@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/state"
 )
 
@@ -261,15 +262,7 @@ var errUnreached = errors.New("member not reached")
 func (c *clients) get(id string) *client {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.m == nil {
-		c.m = make(map[string]*client)
-	}
-	cl, ok := c.m[id]
-	if !ok {
-		cl = &client{}
-		c.m[id] = cl
-	}
-	return cl
+	return collect.Entry(&c.m, id)
 }
 
 // open returns the connection. It blocks until there is one, the attempt failed, or ctx ends.

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"sync/atomic"
 
+	"incusd/internal/wait"
+
 	"github.com/hashicorp/raft"
 )
 
@@ -40,10 +42,7 @@ func (b *backlog) add(commands, bytes int, maxCommands, maxBytes uint64) {
 
 // signal requests a snapshot.
 func (b *backlog) signal() {
-	select {
-	case b.full <- struct{}{}:
-	default:
-	}
+	wait.Notify(b.full)
 }
 
 // compact takes a snapshot when enough was applied since the last one. Raft itself would count entries, but one entry

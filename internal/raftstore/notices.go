@@ -1,6 +1,10 @@
 package raftstore
 
-import "time"
+import (
+	"time"
+
+	"incusd/internal/collect"
+)
 
 // notifyPeers tells all members of the newest commit. At most one message is in flight to each. A member that misses
 // it learns of the commit with the next round of replication.
@@ -10,11 +14,7 @@ func (s *Store) notifyPeers() {
 			continue
 		}
 		s.noticeMu.Lock()
-		n, ok := s.notices[srv.ID]
-		if !ok {
-			n = &notice{}
-			s.notices[srv.ID] = n
-		}
+		n := collect.Entry(&s.notices, srv.ID)
 		start := !n.running
 		n.running, n.again = true, n.running
 		s.noticeMu.Unlock()

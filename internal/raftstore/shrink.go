@@ -4,6 +4,8 @@ import (
 	"errors"
 	"os"
 
+	"incusd/internal/durable"
+
 	"go.etcd.io/bbolt"
 )
 
@@ -40,11 +42,7 @@ func shrinkLog(path string) error {
 
 // sweepShrunk removes an unfinished copy that a crash has left.
 func sweepShrunk(path string) error {
-	err := os.Remove(path + shrunkSuffix)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil
-	}
-	return err
+	return durable.IgnoreMissing(os.Remove(path + shrunkSuffix))
 }
 
 func copyLog(path string, from *bbolt.DB) error {

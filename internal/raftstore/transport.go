@@ -11,7 +11,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"incusd/internal/collect"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // transport is Raft's network transport with six additions:
@@ -257,20 +259,12 @@ func (t *transport) heard(id string, args *raft.AppendEntriesRequest, resp *raft
 	}
 	t.mu.Unlock()
 	if wasSilent {
-		select {
-		case t.answered <- struct{}{}:
-		default:
-		}
+		wait.Notify(t.answered)
 	}
 }
 
 func (t *transport) contact(id string) *peerContact {
-	c, ok := t.peers[id]
-	if !ok {
-		c = &peerContact{}
-		t.peers[id] = c
-	}
-	return c
+	return collect.Entry(&t.peers, id)
 }
 
 // awaitAnswer holds back the result of a failed replication call until the peer answers a heartbeat, until the peer

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // A PendingChange is a change of an entity that some members have yet to apply. If one of them fails, the command that
@@ -41,11 +42,7 @@ const maxRollbacks = 2
 
 // RolledBack returns why the change with that revision was rolled back, if it was.
 func (e *Entity) RolledBack(revision uint64) (Rollback, bool) {
-	at := slices.IndexFunc(e.Rollbacks, func(r Rollback) bool { return r.Revision == revision })
-	if at < 0 {
-		return Rollback{}, false
-	}
-	return e.Rollbacks[at], true
+	return collect.Find(e.Rollbacks, func(r Rollback) bool { return r.Revision == revision })
 }
 
 // differs reports whether a member must reconcile when e replaces old.

@@ -209,13 +209,9 @@ func (v *View) ImageHolders(fingerprint string) []*Member {
 
 // ImagesOn returns the sorted fingerprints of the images that the member is recorded to hold.
 func (v *View) ImagesOn(memberID string) []string {
-	var out []string
-	for _, f := range imageFileTable.list(v.txn, primary) {
-		if slices.Contains(f.Members, memberID) {
-			out = append(out, f.Fingerprint)
-		}
-	}
-	return out
+	files := imageFileTable.list(v.txn, primary)
+	held := collect.Filter(files, func(f *ImageFile) bool { return slices.Contains(f.Members, memberID) })
+	return collect.Map(held, func(f *ImageFile) string { return f.Fingerprint })
 }
 
 // OnlyImagesOn returns the fingerprints of the images that no other remaining member holds.

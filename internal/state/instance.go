@@ -147,12 +147,7 @@ func (v *View) Instances(project string) []*Instance {
 
 // PendingDeletion returns an instance that had that name, and whose deletion has not finished.
 func (v *View) PendingDeletion(project, name string) (*Instance, bool) {
-	for _, i := range instancesIn(v.txn, project) {
-		if i.Name == name && i.Phase == InstanceDeleting {
-			return i, true
-		}
-	}
-	return nil, false
+	return collect.Find(instancesIn(v.txn, project), func(i *Instance) bool { return i.Name == name && i.Phase == InstanceDeleting })
 }
 
 // WithInstances returns a private view of the latest tables, in which the instances with these IDs are replaced by the
@@ -270,6 +265,9 @@ func RootDisks(devices map[string]map[string]string) []string {
 func RowDevices(devices map[string]api.ConfigMap) map[string]map[string]string {
 	return collect.MapValues(devices, func(device api.ConfigMap) map[string]string { return device })
 }
+
+// RootPoolOf returns the pool of an instance's root disk, which may come from a profile.
+func (v *View) RootPoolOf(i *Instance) string { return RootPool(expanded(v.txn, i).Devices) }
 
 // InstanceNames returns the sorted names of instances, separated by commas.
 func InstanceNames(all []*Instance) string {

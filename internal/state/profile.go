@@ -95,7 +95,21 @@ func (v *View) Profile(project, name string) (*Profile, bool) {
 }
 
 // Profiles returns all profiles, by project and name.
-func (v *View) Profiles() []*Profile { return allProfiles(v.txn) }
+func (v *View) Profiles() []*Profile {
+	all := profileTable.list(v.txn, primary)
+	for _, project := range v.Projects() {
+		if !project.Enabled(ProjectFeatureProfiles) {
+			continue
+		}
+		if _, ok := profileTable.get(v.txn, primary, profileKey(project.Name, api.DefaultProfile)); !ok {
+			all = append(all, builtInProfile(project.Name))
+		}
+	}
+	slices.SortFunc(all, func(a, b *Profile) int {
+		return cmp.Or(strings.Compare(a.Project, b.Project), strings.Compare(a.Name, b.Name))
+	})
+	return all
+}
 
 // ProfilesIn returns the profiles of exactly that project, by name.
 func (v *View) ProfilesIn(project string) []*Profile {
@@ -123,22 +137,6 @@ func builtInProfile(project string) *Profile {
 		p.Description += " for project " + project
 	}
 	return p
-}
-
-func allProfiles(txn *memdb.Txn) []*Profile {
-	all := profileTable.list(txn, primary)
-	for _, project := range allProjects(txn) {
-		if !project.Enabled(ProjectFeatureProfiles) {
-			continue
-		}
-		if _, ok := profileTable.get(txn, primary, profileKey(project.Name, api.DefaultProfile)); !ok {
-			all = append(all, builtInProfile(project.Name))
-		}
-	}
-	slices.SortFunc(all, func(a, b *Profile) int {
-		return cmp.Or(strings.Compare(a.Project, b.Project), strings.Compare(a.Name, b.Name))
-	})
-	return all
 }
 
 // profilesIn returns the profiles of a project, by name. The profile "default" comes last if it has no row.

@@ -97,7 +97,15 @@ func (p *Project) Enabled(feature string) bool {
 func (v *View) Project(name string) (*Project, bool) { return projectOf(v.txn, name) }
 
 // Projects returns all projects, by name.
-func (v *View) Projects() []*Project { return allProjects(v.txn) }
+func (v *View) Projects() []*Project {
+	all := projectTable.list(v.txn, primary)
+	if _, ok := projectTable.get(v.txn, primary, api.DefaultProject); !ok {
+		def, _ := projectOf(v.txn, api.DefaultProject)
+		all = append(all, def)
+	}
+	slices.SortFunc(all, func(a, b *Project) int { return strings.Compare(a.Name, b.Name) })
+	return all
+}
 
 // Owner returns the project whose objects a project uses for a feature: itself if it has the feature of its own,
 // otherwise "default".
@@ -124,32 +132,18 @@ func projectOf(txn *memdb.Txn, name string) (*Project, bool) {
 	}}, true
 }
 
-func allProjects(txn *memdb.Txn) []*Project {
-	all := projectTable.list(txn, primary)
-	if _, ok := projectTable.get(txn, primary, api.DefaultProject); !ok {
-		def, _ := projectOf(txn, api.DefaultProject)
-		all = append(all, def)
-	}
-	slices.SortFunc(all, func(a, b *Project) int { return strings.Compare(a.Name, b.Name) })
-	return all
-}
-
 // ProjectUsedBy returns the URLs of everything in a project, in order.
-func (v *View) ProjectUsedBy(name string) []string { return projectContents(v.txn, name) }
-
-func projectContents(txn *memdb.Txn, project string) []string {
-	urls := collect.Map(profilesIn(txn, project), (*Profile).url)
+func (v *View) ProjectUsedBy(project string) []string {
+	urls := collect.Map(profilesIn(v.txn, project), (*Profile).url)
 	for _, kind := range []string{EntityNetwork, EntityVolume} {
-		for _, e := range entitiesIn(txn, kind, project) {
+		for _, e := range entitiesIn(v.txn, kind, project) {
 			if !e.Deleting {
-				urls = append(urls, e.fullURL(txn))
+				urls = append(urls, e.fullURL(v.txn))
 			}
 		}
 	}
-	for _, i := range imagesIn(txn, project) {
-		urls = append(urls, i.url())
-	}
-	for _, i := range instancesIn(txn, project) {
+	urls = append(urls, collect.Map(imagesIn(v.txn, project), (*Image).url)...)
+	for _, i := range instancesIn(v.txn, project) {
 		if i.Phase != InstanceDeleting {
 			urls = append(urls, i.URL())
 		}

@@ -100,13 +100,7 @@ func (v *View) Tokens() []*Token {
 }
 
 // Config returns a fresh copy of the cluster-wide configuration.
-func (v *View) Config() map[string]string {
-	out := make(map[string]string, configTable.size(v.counts))
-	for _, s := range configTable.list(v.txn, primary) {
-		out[s.Key] = s.Value
-	}
-	return out
-}
+func (v *View) Config() map[string]string { return v.ConfigFrom("") }
 
 // ConfigOf returns the given keys that are set. It does not read the others.
 func (v *View) ConfigOf(keys ...string) map[string]string {

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -34,10 +35,7 @@ func addresses(view *raftstore.View, text *api.ClusterMemberJoinToken) []string 
 	slices.SortStableFunc(members, func(a, b *state.Member) int {
 		return cmp.Or(cmp.Compare(rank(view, a), rank(view, b)), cmp.Compare(a.Number, b.Number))
 	})
-	all := make([]string, len(members))
-	for i, m := range members {
-		all[i] = m.Address
-	}
+	all := collect.Map(members, func(m *state.Member) string { return m.Address })
 	text.Addresses = []string{}
 	return fitting(all, jsonSize(text))
 }

@@ -3,12 +3,12 @@ package trust
 import (
 	"crypto/x509"
 	"encoding/pem"
-	"errors"
 	"fmt"
-	"io/fs"
 	"path/filepath"
 	"slices"
 	"time"
+
+	"incusd/internal/durable"
 )
 
 // Files of an Authority in the state directory.
@@ -33,10 +33,8 @@ type Authority struct {
 func LoadAuthority(dir string) (*Authority, error) {
 	file := filepath.Join(dir, authorityFile)
 	text, err := readFile(file)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	} else if err != nil {
-		return nil, err
+	if err != nil {
+		return nil, durable.IgnoreMissing(err)
 	}
 	ca, err := ParseCertificate(string(text))
 	if err != nil {
@@ -52,10 +50,8 @@ func LoadAuthority(dir string) (*Authority, error) {
 
 func (a *Authority) readRevocations(file string, ca *x509.Certificate) error {
 	der, err := readUpTo(file, maxRevocations)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	} else if err != nil {
-		return err
+	if err != nil {
+		return durable.IgnoreMissing(err)
 	}
 	if block, _ := pem.Decode(der); block != nil {
 		der = block.Bytes

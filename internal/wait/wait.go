@@ -1,4 +1,4 @@
-// Package wait provides delays and reads that a context cancels, and waits for concurrent calls.
+// Package wait has small tools for goroutines: delays and reads that a context cancels, wake-ups, and concurrent calls.
 package wait
 
 import (
@@ -52,4 +52,12 @@ func All[T, R any](list []T, f func(T) R) []R {
 	}
 	calls.Wait()
 	return results
+}
+
+// Notify wakes the receiver of a buffered channel, unless a wake-up is pending already. It does not block.
+func Notify(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
 }

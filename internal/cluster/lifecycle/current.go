@@ -40,7 +40,7 @@ func errStarting() error { return api.Errorf(api.Unavailable, "Daemon is startin
 
 // nextSwap returns a channel that is closed when the database is next replaced. A loop calls it before Store or Local, so
 // that it misses no swap.
-func (c *Current) nextSwap() <-chan struct{} {
+func (c *Current) nextSwap() chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.swapped
@@ -98,40 +98,35 @@ func (c *Current) Propose(ctx context.Context, cmd state.Command) (state.Result,
 	return s.Propose(ctx, cmd)
 }
 
-// Read is linearizable; see raftstore.Store.Read.
-func (c *Current) Read(ctx context.Context) (*raftstore.View, error) {
+// read calls one of the read methods of the database in use.
+func (c *Current) read(
+	ctx context.Context, method func(*raftstore.Store, context.Context) (*raftstore.View, error),
+) (*raftstore.View, error) {
 	s, err := c.get()
 	if err != nil {
 		return nil, err
 	}
-	return s.Read(ctx)
+	return method(s, ctx)
+}
+
+// Read is linearizable; see raftstore.Store.Read.
+func (c *Current) Read(ctx context.Context) (*raftstore.View, error) {
+	return c.read(ctx, (*raftstore.Store).Read)
 }
 
 // Basis returns a view for preparing a command; see raftstore.Store.Basis.
 func (c *Current) Basis(ctx context.Context) (*raftstore.View, error) {
-	s, err := c.get()
-	if err != nil {
-		return nil, err
-	}
-	return s.Basis(ctx)
+	return c.read(ctx, (*raftstore.Store).Basis)
 }
 
 // ReadOrStale returns a view to describe; see raftstore.Store.ReadOrStale.
 func (c *Current) ReadOrStale(ctx context.Context) (*raftstore.View, error) {
-	s, err := c.get()
-	if err != nil {
-		return nil, err
-	}
-	return s.ReadOrStale(ctx)
+	return c.read(ctx, (*raftstore.Store).ReadOrStale)
 }
 
 // ReadOrOffline returns a view to act on; see raftstore.Store.ReadOrOffline.
 func (c *Current) ReadOrOffline(ctx context.Context) (*raftstore.View, error) {
-	s, err := c.get()
-	if err != nil {
-		return nil, err
-	}
-	return s.ReadOrOffline(ctx)
+	return c.read(ctx, (*raftstore.Store).ReadOrOffline)
 }
 
 // MoveLeadership transfers leadership; see raftstore.Store.MoveLeadership.
@@ -175,9 +170,7 @@ func (c *Current) Local() *raftstore.View {
 
 // unloadedView returns a view whose watch channels are closed when the database has been opened.
 func (c *Current) unloadedView() *raftstore.View {
-	c.mu.Lock()
-	swapped := c.swapped
-	c.mu.Unlock()
+	swapped := c.nextSwap()
 	if s := c.store.Load(); s != nil { // the swap may have been signaled on an earlier channel
 		return s.Local()
 	}

@@ -7,7 +7,6 @@ import (
 	"net"
 	"sync"
 
-	"incusd/api"
 	"incusd/internal/cluster/identity"
 	"incusd/internal/cluster/join"
 	"incusd/internal/controller"
@@ -16,24 +15,8 @@ import (
 	"incusd/internal/raftstore"
 	"incusd/internal/server/listen"
 	"incusd/internal/state"
+	"incusd/internal/workload/entities"
 )
-
-// Builder creates and removes the storage pools and networks that belong to a database.
-type Builder interface {
-	join.Builder
-	// Abandon removes those of a failed join.
-	Abandon(ctx context.Context, databaseID string) error
-	// AwaitCleanup waits for a limited time until those of former databases are removed.
-	AwaitCleanup(ctx context.Context, progress func(string)) error
-	// SetFates records what happens to each of them once its database has been replaced.
-	SetFates(fate func(localstore.Resource) localstore.Retention) error
-	// Adopt transfers those that view has for the member self to that member.
-	Adopt(view *raftstore.View, self string) error
-	// LocalData lists them, with the instances and volumes on this host.
-	LocalData(ctx context.Context) (api.MemberData, error)
-	JoinEnded()
-	DatabaseSwapped()
-}
 
 // Config configures a Lifecycle. All fields are required.
 type Config struct {
@@ -56,7 +39,9 @@ type Config struct {
 	// RegenerateKey gives a standalone or returning server a new key pair. It is called with joins blocked.
 	RegenerateKey func(ctx context.Context) error
 	Listeners     *listen.Reconciler
-	Builder       Builder
+	// Builder creates and removes the pools and networks of a database. A join calls it through JoinBuilder.
+	Builder     *entities.Builder
+	JoinBuilder join.Builder
 	// ConfigLock serializes changes of the local configuration.
 	ConfigLock sync.Locker
 	// SetLocalConfig changes local keys and the listeners. It is called with ConfigLock held.
@@ -117,7 +102,7 @@ func New(ctx context.Context, cfg Config) *Lifecycle {
 		Connect:      cfg.Connect,
 		Listen:       l.holdAddress,
 		Open:         l.openJoining,
-		Builder:      cfg.Builder,
+		Builder:      cfg.JoinBuilder,
 		Discard:      l.discardJoining,
 		Adopt:        l.commitJoin,
 		Architecture: cfg.Architecture,

@@ -16,6 +16,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/state"
 )
 
@@ -217,10 +218,7 @@ func PlaceName(view *state.View, place Place) (string, error) {
 	if len(members) == 1 {
 		return members[0].Name, nil
 	}
-	names := make([]string, len(members))
-	for i, m := range members {
-		names[i] = m.Name
-	}
+	names := collect.Map(members, func(m *state.Member) string { return m.Name })
 	return "", api.Errorf(api.NameInvalid, "The backup has the members %s, and this server is none of them", list(names)).
 		WithHint("specify the member to restore, or a new name: --name NAME")
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/procfs"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // Read describes this host. It takes some milliseconds.
@@ -71,11 +72,7 @@ func (r reader) list(parts ...string) []string {
 	if err != nil {
 		return nil
 	}
-	names := make([]string, len(entries))
-	for i, e := range entries {
-		names[i] = e.Name()
-	}
-	return names
+	return collect.Map(entries, os.DirEntry.Name)
 }
 
 // linkTarget returns the base name of a symbolic link's target, or "" if there is no link.

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"syscall"
 
+	"incusd/internal/durable"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -21,7 +23,7 @@ func (m *Manager) releaseLeasesOf(h Host, mac string) error {
 	bridge := Network{ID: h.NetworkID, Name: h.Network}
 	text, err := os.ReadFile(filepath.Join(m.dir(bridge), leaseFile))
 	if err != nil {
-		return ignoreMissing(err)
+		return durable.IgnoreMissing(err)
 	}
 	isOwn6 := func(line string) bool {
 		lease, _ := parseLease(line)

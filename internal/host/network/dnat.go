@@ -123,7 +123,7 @@ func dnatChains(owner, link string, rules []DNAT) []chain {
 	hairpins := map[netip.Addr]bool{}
 	for _, r := range rules {
 		for _, a := range r.Resolvers {
-			in.rules = append(in.rules, fmt.Sprintf("%s daddr %s %s dport %d accept", r.header(), a, r.Protocol, dnsPort))
+			in.rules = append(in.rules, fmt.Sprintf("%s daddr %s %s dport %d accept", headerOf(r.Target), a, r.Protocol, dnsPort))
 		}
 		in.rules = append(in.rules, r.redirects()...)
 		if r.SNAT {
@@ -138,11 +138,8 @@ func dnatChains(owner, link string, rules []DNAT) []chain {
 	return []chain{in, out, post}
 }
 
-// header returns nft's name for the rule's network header.
-func (r DNAT) header() string { return headerOf(r.Target) }
-
 func (r DNAT) redirects() []string {
-	ip := r.header()
+	ip := headerOf(r.Target)
 	match := fmt.Sprintf("%s daddr %s", ip, r.Listen.WithZone(""))
 	if r.Listen.IsUnspecified() {
 		loopback := map[string]string{"ip": "127.0.0.0/8", "ip6": "::1"}[ip]
@@ -176,23 +173,23 @@ func portMap(from api.Ports, address netip.Addr, to api.Ports) string {
 }
 
 func (r DNAT) sourceRules() []string {
-	match := fmt.Sprintf("%s saddr %s", r.header(), r.Target)
+	match := fmt.Sprintf("%s saddr %s", headerOf(r.Target), r.Target)
 	switch {
 	case r.Protocol == "":
-		return []string{fmt.Sprintf("%s snat %s to %s", match, r.header(), r.Listen)}
+		return []string{fmt.Sprintf("%s snat %s to %s", match, headerOf(r.Target), r.Listen)}
 	case len(r.TargetPorts) == 0 || slices.Equal(r.ListenPorts, r.TargetPorts):
-		return []string{fmt.Sprintf("%s %s sport { %s } snat %s to %s", match, r.Protocol, r.ListenPorts, r.header(), r.Listen)}
+		return []string{fmt.Sprintf("%s %s sport { %s } snat %s to %s", match, r.Protocol, r.ListenPorts, headerOf(r.Target), r.Listen)}
 	}
 	return []string{fmt.Sprintf("%[1]s meta l4proto %[2]s snat %[3]s to %[2]s sport map { %[4]s }",
-		match, r.Protocol, r.header(), portMap(r.TargetPorts, r.Listen, r.ListenPorts))}
+		match, r.Protocol, headerOf(r.Target), portMap(r.TargetPorts, r.Listen, r.ListenPorts))}
 }
 
 // hairpinRules masquerade the clients that the target would answer directly: itself, and its neighbors if their packets
 // were routed. With br_netfilter those are bridged instead, have no input interface here, and keep their address.
 func (r DNAT) hairpinRules() []string {
-	rules := []string{fmt.Sprintf("ct status dnat %[1]s saddr %[2]s %[1]s daddr %[2]s masquerade", r.header(), r.Target)}
+	rules := []string{fmt.Sprintf("ct status dnat %[1]s saddr %[2]s %[1]s daddr %[2]s masquerade", headerOf(r.Target), r.Target)}
 	if r.Subnet.IsValid() {
-		rules = append(rules, fmt.Sprintf("ct status dnat meta iif != 0 %[1]s saddr %[2]s %[1]s daddr %[3]s masquerade", r.header(),
+		rules = append(rules, fmt.Sprintf("ct status dnat meta iif != 0 %[1]s saddr %[2]s %[1]s daddr %[3]s masquerade", headerOf(r.Target),
 			r.Subnet.Masked(), r.Target))
 	}
 	return rules

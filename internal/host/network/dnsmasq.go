@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/durable"
 )
 
 // startServer starts the DHCP and DNS server of a bridge that has addresses. A server that already runs with the same
@@ -43,7 +44,7 @@ func (m *Manager) startServer(n Network) error {
 		}
 	}
 	if args == nil {
-		return ignoreMissing(os.Remove(filepath.Join(m.dir(n), leaseFile)))
+		return durable.IgnoreMissing(os.Remove(filepath.Join(m.dir(n), leaseFile)))
 	}
 	if !hasDNSMasq() {
 		m.warnOnce("dnsmasq", "DHCP and DNS")

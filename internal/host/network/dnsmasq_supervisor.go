@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"incusd/internal/durable"
 	"incusd/internal/wait"
 )
 
@@ -172,7 +173,7 @@ func (s *server) runOnce(ready, stable func()) (served bool, err error) {
 			return true, err
 		}
 	}
-	if err := errors.Join(ignoreMissing(os.Remove(s.pidFile)), ignoreMissing(os.Remove(s.processFile))); err != nil {
+	if err := errors.Join(durable.IgnoreMissing(os.Remove(s.pidFile)), durable.IgnoreMissing(os.Remove(s.processFile))); err != nil {
 		return false, err
 	}
 	cmd := exec.Command("dnsmasq", slices.Concat(s.args, s.logArgs())...)

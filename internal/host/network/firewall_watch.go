@@ -32,12 +32,7 @@ func (m *Manager) WatchFirewall(ctx context.Context) {
 		m.cfg.Log.Warn("cannot load the NIC filters of running containers; they are not restored after a flush", "err", err)
 	}
 	wake := make(chan struct{}, 1)
-	notify := func() {
-		select {
-		case wake <- struct{}{}:
-		default:
-		}
-	}
+	notify := func() { wait.Notify(wake) }
 	var listener sync.WaitGroup
 	defer listener.Wait()
 	listener.Go(func() {

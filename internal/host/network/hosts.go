@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/durable"
 )
 
 // hostsDir holds one dnsmasq host file per container NIC on a bridge. dnsmasq reloads all of them on SIGHUP, without a
@@ -68,7 +69,7 @@ func (m *Manager) addHost(n NIC) error {
 	if err := m.writeHost(n); err != nil {
 		return err
 	}
-	return ignoreMissing(os.Remove(m.retainedFile(n.retained())))
+	return durable.IgnoreMissing(os.Remove(m.retainedFile(n.retained())))
 }
 
 // reservedFile holds the reservations made by Reserve.
@@ -163,7 +164,7 @@ func (m *Manager) unreserve(n NIC) error {
 	file := filepath.Join(m.hosts(h.Network), reservedFile)
 	text, err := os.ReadFile(file)
 	if err != nil {
-		return ignoreMissing(err)
+		return durable.IgnoreMissing(err)
 	}
 	kept := strings.Join(slices.DeleteFunc(strings.SplitAfter(string(text), "\n"), func(line string) bool {
 		return slices.ContainsFunc(api.ParseList(line), func(field string) bool {

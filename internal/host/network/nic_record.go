@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 
 	"incusd/internal/collect"
+	"incusd/internal/durable"
 
 	"github.com/vishvananda/netlink"
 )
@@ -72,11 +73,8 @@ func (m *Manager) writeNICRecord(record nicRecord) error {
 // readNICRecord returns the record of a NIC; ok is false if there is none.
 func (m *Manager) readNICRecord(container, device string) (record nicRecord, ok bool, err error) {
 	text, err := os.ReadFile(filepath.Join(m.nicDir(container), device))
-	if errors.Is(err, fs.ErrNotExist) {
-		return record, false, nil
-	}
 	if err != nil {
-		return record, false, err
+		return record, false, durable.IgnoreMissing(err)
 	}
 	// A power cut may have truncated the record. In that case the interfaces are gone, too.
 	_ = json.Unmarshal(text, &record)

@@ -12,6 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"incusd/api"
+	"incusd/internal/durable"
 )
 
 // Settings are the properties of a NIC that can change while it is attached. They apply to the host end, so only
@@ -235,6 +236,5 @@ func removeRoutes(n NIC, hostName string) error {
 
 // disableIPv6 disables IPv6 on the host end of a bridged interface: the host's address is on the bridge.
 func disableIPv6(hostName string) error {
-	err := sysctl("net/ipv6/conf/"+hostName+"/disable_ipv6", "1")
-	return ignoreMissing(err)
+	return durable.IgnoreMissing(sysctl("net/ipv6/conf/"+hostName+"/disable_ipv6", "1"))
 }

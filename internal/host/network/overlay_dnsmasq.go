@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"incusd/internal/durable"
 )
 
 // Each NIC on an overlay has one file in leasesDir and one in namesDir, on every member. dnsmasq notices new files through
@@ -110,7 +112,7 @@ func (o *overlay) replaceFiles(observed, desired map[string]string) (problems er
 		next, stays := desired[path]
 		reload = reload || !stays || next != content
 		if !stays {
-			problems = errors.Join(problems, ignoreMissing(os.Remove(filepath.Join(dir, path))))
+			problems = errors.Join(problems, durable.IgnoreMissing(os.Remove(filepath.Join(dir, path))))
 		}
 	}
 	for path, content := range desired {
@@ -151,7 +153,7 @@ func (m *Manager) reclaimIPv6(h Host) error {
 	}
 	leases, err := os.ReadFile(filepath.Join(m.dir(bridge), leaseFile))
 	if err != nil || !slices.ContainsFunc(strings.Split(string(leases), "\n"), isOwn) {
-		return ignoreMissing(err)
+		return durable.IgnoreMissing(err)
 	}
 	return m.deleteLeases(bridge, isOwn)
 }

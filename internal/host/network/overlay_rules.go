@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 
+	"incusd/internal/collect"
+
 	"github.com/vishvananda/netlink"
 )
 
@@ -108,6 +110,7 @@ func acceptMembers(u underlay, port int, to []netip.Addr) []string {
 	return rules
 }
 
+// headerOf returns nft's name for the network header of an address.
 func headerOf(address netip.Addr) string {
 	if address.Is4() {
 		return "ip"
@@ -116,10 +119,8 @@ func headerOf(address netip.Addr) string {
 }
 
 func addressSet(addresses []netip.Addr) string {
-	var texts []string
-	for _, address := range slices.Compact(slices.SortedFunc(slices.Values(addresses), netip.Addr.Compare)) {
-		texts = append(texts, address.String())
-	}
+	distinct := slices.Compact(slices.SortedFunc(slices.Values(addresses), netip.Addr.Compare))
+	texts := collect.Map(distinct, netip.Addr.String)
 	return "{ " + strings.Join(texts, ", ") + " }"
 }
 

@@ -8,6 +8,8 @@ import (
 	"path"
 	"path/filepath"
 	"strings"
+
+	"incusd/internal/durable"
 )
 
 // retainedDir, in the directory of a network, has a file CONTAINER_MAC for each Retained. It contains the Host.
@@ -52,7 +54,7 @@ func (m *Manager) ReleaseLeases(r Retained) error {
 	defer m.networks.Lock(r.Network)()
 	text, err := os.ReadFile(m.retainedFile(r))
 	if err != nil {
-		return ignoreMissing(err)
+		return durable.IgnoreMissing(err)
 	}
 	pluggedHosts, err := m.pluggedHosts(r.Network)
 	if err != nil {
@@ -72,11 +74,4 @@ func (m *Manager) ReleaseLeases(r Retained) error {
 		}
 	}
 	return os.Remove(m.retainedFile(r))
-}
-
-func ignoreMissing(err error) error {
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	return err
 }

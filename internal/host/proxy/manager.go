@@ -23,6 +23,7 @@ import (
 	"incusd/api"
 	"incusd/internal/host/network"
 	"incusd/internal/lock"
+	"incusd/internal/wait"
 )
 
 // stepTimeout bounds the start, the repair and the removal of one device.
@@ -178,7 +179,7 @@ func (m *Manager) Apply(
 		var err error
 		if p := kept[name]; p != nil {
 			err = m.repair(ctx, p)
-			p.notify()
+			wait.Notify(p.wake) // the supervisor must learn of the repair
 		} else if missing[name] == nil {
 			if err = m.start(ctx, container, name, devices[name]); err != nil && before[name] != nil {
 				_ = m.start(ctx, container, name, before[name].Device) // the first error is the cause

@@ -51,14 +51,6 @@ func (m *Manager) supervise(p *proxy, adopted bool) {
 	m.supervisors.Go(func() { s.run(ctx, adopted) })
 }
 
-// notify wakes the supervisor after another goroutine has repaired the device.
-func (p *proxy) notify() {
-	select {
-	case p.wake <- struct{}{}:
-	default:
-	}
-}
-
 // A supervisor is the goroutine that watches one device.
 type supervisor struct {
 	*Manager

@@ -5,16 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"math"
 	"net"
 	"os"
 	"os/exec"
-	"slices"
 	"strconv"
 	"sync"
 	"syscall"
 	"time"
+
+	"incusd/internal/lock"
 
 	"github.com/pkg/sftp"
 	"golang.org/x/sys/unix"
@@ -143,42 +143,18 @@ func (r *Runtime) enterStopped(ctx context.Context, s Spec, c Command) (_ *Proce
 		_ = cmd.Wait()
 		return nil, err
 	}
-	end := r.serving.add(s.Name, p)
+	end := r.serving.Add(s.Name, p)
 	go func() { p.await(cmd); end() }()
 	return p, nil
 }
 
 // serving holds the SFTP servers of stopped containers, by container name. They keep the root volume busy.
-type serving struct {
-	mu  sync.Mutex
-	all map[string]map[*Process]bool
-}
-
-func (s *serving) add(name string, p *Process) (remove func()) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.all == nil {
-		s.all = map[string]map[*Process]bool{}
-	}
-	if s.all[name] == nil {
-		s.all[name] = map[*Process]bool{}
-	}
-	s.all[name][p] = true
-	return func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		delete(s.all[name], p)
-		if len(s.all[name]) == 0 {
-			delete(s.all, name)
-		}
-	}
-}
+type serving struct{ lock.Groups[*Process] }
 
 // end stops the SFTP servers of a container, and waits for them to exit.
 func (s *serving) end(name string) {
-	s.mu.Lock()
-	all := slices.Collect(maps.Keys(s.all[name]))
-	s.mu.Unlock()
+	var all []*Process
+	s.Each(name, func(p *Process) { all = append(all, p) })
 	for _, p := range all {
 		p.Kill()
 		_, _ = p.Wait()

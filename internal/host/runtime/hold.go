@@ -4,8 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
+
+	"incusd/internal/durable"
 
 	"golang.org/x/sys/unix"
 )
@@ -59,10 +60,8 @@ func (r *Runtime) Release(name string) error {
 func (r *Runtime) ReleaseAbandoned(name string) error {
 	return r.withFreezer(name, func() error {
 		mark, err := os.Open(r.path(name, heldFile))
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil
-		} else if err != nil {
-			return err
+		if err != nil {
+			return durable.IgnoreMissing(err)
 		}
 		defer mark.Close()
 		if unix.Flock(int(mark.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil {

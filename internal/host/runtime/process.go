@@ -6,12 +6,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"strconv"
 	"strings"
 	"syscall"
 	"time"
+
+	"incusd/internal/durable"
 
 	"golang.org/x/sys/unix"
 )
@@ -116,11 +117,8 @@ func (p *process) startedAt() (time.Time, error) {
 // monitor finds LXC's monitor process of a container; nil if the container is not running.
 func (r *Runtime) monitor(name string) (*process, error) {
 	b, err := os.ReadFile(r.path(name, "monitor.pid"))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
 	if err != nil {
-		return nil, err
+		return nil, durable.IgnoreMissing(err)
 	}
 	pid, err := strconv.Atoi(strings.TrimSpace(string(b)))
 	if err != nil {

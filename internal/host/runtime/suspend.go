@@ -7,6 +7,8 @@ import (
 	"os"
 	"time"
 
+	"incusd/internal/durable"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -66,10 +68,7 @@ func (r *Runtime) marked(name, file string) bool {
 }
 
 func (r *Runtime) unmark(name, file string) error {
-	if err := os.Remove(r.path(name, file)); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
+	return durable.IgnoreMissing(os.Remove(r.path(name, file)))
 }
 
 func (r *Runtime) thawIfRunning(name string) error {
@@ -88,10 +87,8 @@ func (r *Runtime) withFreezer(name string, change func() error) error {
 		return err
 	}
 	dir, err := os.Open(r.path(name))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	} else if err != nil {
-		return err
+	if err != nil {
+		return durable.IgnoreMissing(err)
 	}
 	defer dir.Close()
 	for limit := time.Now().Add(time.Second); ; time.Sleep(pollInterval) {

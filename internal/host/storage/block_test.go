@@ -57,7 +57,7 @@ func TestConformanceBlockVolumesAreSnapshottedAndCopied(t *testing.T) {
 			t.Errorf("a truncated image: %v", err)
 		}
 		must(t, m.CreateBlockVolume(ctx, p, v, 4<<20, bytes.NewReader(one)))
-		must(t, m.CreateSnapshot(ctx, p, v, "one"))
+		must(t, m.CloneVolume(ctx, p, v, v.Snapshot("one")))
 		overwrite(t, m, p, v, two)
 		must(t, m.CloneVolume(ctx, p, v, blockVolume("clone", "8MiB")))
 		requireImage(t, m, p, blockVolume("clone", ""), two, 8<<20)

@@ -420,10 +420,6 @@ func (d *btrfsDriver) removeVolumes(ctx context.Context, path string) error {
 	return nil
 }
 
-func (d *btrfsDriver) PoolResources(_ context.Context, p Pool) (*api.ResourcesStoragePool, error) {
-	return filesystemResources(d.root(p))
-}
-
 // Sync commits the current transaction. fsync would miss quotas and deleted subvolumes, and syncfs would also wait for
 // the dirty data of every container.
 func (d *btrfsDriver) Sync(_ context.Context, p Pool) error {

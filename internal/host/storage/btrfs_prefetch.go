@@ -6,6 +6,8 @@ import (
 	"os"
 	"sync/atomic"
 
+	"incusd/internal/wait"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -43,10 +45,7 @@ func sendWhole(ctx context.Context, w io.Writer, subvolume string) error {
 
 func (p *prefetcher) Write(b []byte) (int, error) {
 	p.lead.Add(-int64(len(b)))
-	select {
-	case p.advanced <- struct{}{}:
-	default:
-	}
+	wait.Notify(p.advanced)
 	return p.stream.Write(b)
 }
 

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/internal/durable"
 	"incusd/internal/host/archive"
 )
 
@@ -134,11 +135,8 @@ func snapshotInto(source, parent *os.File, name string, readOnly bool) error {
 // meanwhile, so the path is opened beneath it.
 func snapshotNested(source, target *os.File, path string) error {
 	placeholder, err := openBeneath(target, path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
 	if err != nil {
-		return err
+		return durable.IgnoreMissing(err)
 	}
 	defer placeholder.Close()
 	var s unix.Stat_t

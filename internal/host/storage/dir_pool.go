@@ -99,10 +99,6 @@ func (d *dirDriver) DeletePool(_ context.Context, p Pool) (kept string, err erro
 	return removeEmptyDir(root)
 }
 
-func (d *dirDriver) PoolResources(_ context.Context, p Pool) (*api.ResourcesStoragePool, error) {
-	return filesystemResources(d.root(p))
-}
-
 func (d *dirDriver) Sync(_ context.Context, p Pool) error {
 	paths := collect.Map(volumeDirs, func(name string) string { return filepath.Join(d.root(p), name) })
 	return syncExisting(append(paths, d.root(p))...)

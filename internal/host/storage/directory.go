@@ -24,6 +24,10 @@ type directoryVolumes struct {
 // containerMode keeps other users of the host from running the setuid programs in a container or image volume.
 const containerMode = 0o700
 
+func (d directoryVolumes) PoolResources(_ context.Context, p Pool) (*api.ResourcesStoragePool, error) {
+	return filesystemResources(d.root(p))
+}
+
 func (d directoryVolumes) FindVolume(_ context.Context, p Pool, v Volume) (path string, found bool, err error) {
 	path = v.pathIn(d.root(p))
 	if _, err = os.Lstat(path); errors.Is(err, fs.ErrNotExist) {

@@ -8,7 +8,7 @@
 // A snapshot is a read-only volume that is named by an ID and does not depend on its source. Renaming, restoring or
 // deleting a volume therefore never affects a snapshot; the caller records which volume each belongs to.
 //
-//   - [Manager.CreateSnapshot] takes one, [Manager.DeleteVolume] deletes it, and [Manager.Snapshots] lists them.
+//   - [Manager.CloneVolume] takes one, [Manager.DeleteVolume] deletes it, and [Manager.Snapshots] lists them.
 //   - [Manager.ReadVolume] reads one.
 //   - [Manager.CloneVolume] turns one into a new volume, which is how a container is restored.
 //     [Manager.RestoreVolume] restores a custom volume in place.

@@ -354,7 +354,7 @@ func TestConformanceFullDiskUnderALoopFileRefusesWrites(t *testing.T) {
 		must(b.T, b.leaveFree(44*mebibyte))
 		b.requireRefusals("loop file")
 		must(b.T, b.leaveFree(16*mebibyte))
-		requireError(b.T, b.m.CreateSnapshot(b.Context(), b.pool, empty, "s"), api.DiskFull, "loop file")
+		requireError(b.T, b.m.CloneVolume(b.Context(), b.pool, empty, empty.Snapshot("s")), api.DiskFull, "loop file")
 		must(b.T, b.m.DeleteVolume(b.Context(), b.pool, empty))
 		must(b.T, b.leaveFree(gibibyte))
 		b.requireUsable()

@@ -231,7 +231,7 @@ func TestDeletedDirectoryWithASubvolumeLeavesNoOrphan(t *testing.T) {
 		for _, name := range []string{"a", "b", "c", "d", "e"} {
 			mustRun(t, "btrfs", "subvolume", "create", filepath.Join(top, "old", name))
 		}
-		must(t, errors.Join(m.CreateSnapshot(ctx, p, v, "s"), os.RemoveAll(filepath.Join(top, "old"))))
+		must(t, errors.Join(m.CloneVolume(ctx, p, v, v.Snapshot("s")), os.RemoveAll(filepath.Join(top, "old"))))
 		must(t, os.Rename(filepath.Join(top, "rootfs"), filepath.Join(top, "o257-9-9"))) // this one must stay
 		_, err := transfer(ctx, m, Outgoing{Sources: []Source{{Pool: p, Volume: v, Snapshots: []NamedSnapshot{{"s", "s"}}}}},
 			Incoming{Targets: []Target{{Pool: p, Volume: to, Snapshots: map[string]string{"s": "t"}}}})
@@ -285,7 +285,7 @@ func transferHistory(t *testing.T, m *Manager, a Pool, seed uint64) {
 		replicate("from-dir", dir, onDir, third, want)
 		if a.ID != third.ID {
 			snapshots, states = append(snapshots, NamedSnapshot{fmt.Sprint(n), fmt.Sprint("s", n)}), append(states, want)
-			must(t, m.CreateSnapshot(ctx, a, v, fmt.Sprint("s", n)))
+			must(t, m.CloneVolume(ctx, a, v, v.Snapshot(fmt.Sprint("s", n))))
 		}
 		if n == 3 {
 			requireOptimizedArchive(t, m, a, v, snapshots, b, states)

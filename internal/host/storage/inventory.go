@@ -78,16 +78,8 @@ func (m *Manager) GuessContentType(ctx context.Context, p Pool, v Volume) (conte
 	return contentType, err
 }
 
-func (d *dirDriver) IsBlockVolume(_ context.Context, p Pool, v Volume) (bool, error) {
-	return hasOnlyBlockFile(d.root(p), v)
-}
-
-func (d *btrfsDriver) IsBlockVolume(_ context.Context, p Pool, v Volume) (bool, error) {
-	return hasOnlyBlockFile(d.root(p), v)
-}
-
-func hasOnlyBlockFile(root string, v Volume) (bool, error) {
-	entries, err := os.ReadDir(v.pathIn(root))
+func (d directoryVolumes) IsBlockVolume(_ context.Context, p Pool, v Volume) (bool, error) {
+	entries, err := os.ReadDir(v.pathIn(d.root(p)))
 	return len(entries) == 1 && entries[0].Name() == blockFileName && entries[0].Type().IsRegular(), err
 }
 

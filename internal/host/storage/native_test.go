@@ -65,7 +65,7 @@ func TestConformanceNativeArchiveSurvivesABranchedHistory(t *testing.T) {
 		snapshot := func(name string) {
 			setVersion(t, m, p, v, name)
 			want[name] = describe(t, m, p, v)
-			must(t, m.CreateSnapshot(ctx, p, v, name))
+			must(t, m.CloneVolume(ctx, p, v, v.Snapshot(name)))
 		}
 		roundTrip := func(id string, names ...string) {
 			archive, entries := exportNative(t, m, p, v, named("", names...), []byte("the configuration"))
@@ -109,7 +109,7 @@ func TestConformanceNativeArchiveOfABlockVolume(t *testing.T) {
 	withNativePools(t, func(t *testing.T, m *Manager, p Pool) {
 		ctx, v, imported := t.Context(), blockVolume("v", "4MiB"), blockVolume("imported", "8MiB")
 		must(t, m.CreateBlockVolume(ctx, p, v, 4<<20, bytes.NewReader(diskImage("one"))))
-		must(t, m.CreateSnapshot(ctx, p, v, "one"))
+		must(t, m.CloneVolume(ctx, p, v, v.Snapshot("one")))
 		must(t, m.RestoreVolume(ctx, p, v, "one"))
 		overwrite(t, m, p, v, diskImage("two"))
 		archive, entries := exportNative(t, m, p, v, named("", "one"), nil)
@@ -144,7 +144,7 @@ func TestNativeArchiveIncludesNestedSubvolumesAndReflinks(t *testing.T) {
 	must(t, writeRandom(filepath.Join(dir, "rootfs/big"), 1))
 	mustRun(t, "cp", "--reflink", filepath.Join(dir, "rootfs/big"), filepath.Join(dir, "rootfs/same"))
 	first := describe(t, m, p, v)
-	must(t, m.CreateSnapshot(ctx, p, v, "one"))
+	must(t, m.CloneVolume(ctx, p, v, v.Snapshot("one")))
 	mustRun(t, "cp", "--reflink", filepath.Join(dir, "rootfs/big"), filepath.Join(dir, "rootfs/later"))
 	write(t, filepath.Join(dir, "rootfs/home/of-docker/later"))
 

@@ -3,6 +3,8 @@ package storage
 import (
 	"context"
 	"sync"
+
+	"incusd/internal/collect"
 )
 
 // ReadVolume calls read with the directory of a volume or snapshot or, if that is a block volume, with its device or image
@@ -100,10 +102,7 @@ type counter struct {
 func (c *counter) add(key string, n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.counts == nil {
-		c.counts = map[string]int{}
-	}
-	c.counts[key] += n
+	collect.Put(&c.counts, key, c.counts[key]+n)
 	if c.counts[key] == 0 {
 		delete(c.counts, key)
 	}

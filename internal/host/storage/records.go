@@ -137,15 +137,8 @@ func (m *Manager) PruneRecords(ctx context.Context, p Pool, keys []string) error
 // an underscore, because every release removes those with the pool and none sweeps them.
 var recordVolume = Volume{Kind: kindRecords}
 
-func (d *dirDriver) RecordDir(_ context.Context, p Pool, create bool) (string, error) {
-	return recordDirectory(d.root(p), create)
-}
-
-func (d *btrfsDriver) RecordDir(_ context.Context, p Pool, create bool) (string, error) {
-	return recordDirectory(d.root(p), create)
-}
-
-func recordDirectory(root string, create bool) (string, error) {
+func (d directoryVolumes) RecordDir(_ context.Context, p Pool, create bool) (string, error) {
+	root := d.root(p)
 	path := recordVolume.pathIn(root)
 	switch _, err := os.Lstat(path); {
 	case !errors.Is(err, fs.ErrNotExist):

@@ -17,10 +17,10 @@ func TestConformanceRestoreKeepsNewerSnapshotsAndTheSize(t *testing.T) {
 		ctx, v := t.Context(), kinds()["custom"]("my-data")
 		must(t, m.CreateVolume(ctx, p, v, richTree))
 		first := describe(t, m, p, v)
-		must(t, m.CreateSnapshot(ctx, p, v, "one"))
+		must(t, m.CloneVolume(ctx, p, v, v.Snapshot("one")))
 		setVersion(t, m, p, v, "two")
 		second := describe(t, m, p, v)
-		must(t, m.CreateSnapshot(ctx, p, v, "two"))
+		must(t, m.CloneVolume(ctx, p, v, v.Snapshot("two")))
 		renamed := sized(v, "80MiB")
 		renamed.Name = "renamed"
 		must(t, m.UpdateVolume(ctx, p, v, renamed))
@@ -84,13 +84,13 @@ func TestConformanceInterruptedRestoreLeavesTheOldOrTheNewContent(t *testing.T) 
 		ctx, v := t.Context(), kinds()["custom"]("my-data")
 		must(t, m.CreateVolume(ctx, p, v, richTree))
 		restored := describe(t, m, p, v)
-		if err := dyingAfter(m, p, 1).CreateSnapshot(ctx, p, v, "one"); !errors.Is(err, errKilled) {
+		if err := dyingAfter(m, p, 1).CloneVolume(ctx, p, v, v.Snapshot("one")); !errors.Is(err, errKilled) {
 			t.Fatal(err)
 		}
 		if ids, err := m.Snapshots(ctx, p); err != nil || len(ids) > 0 {
 			t.Errorf("snapshots after a crash: %v, %v", ids, err)
 		}
-		must(t, m.CreateSnapshot(ctx, p, v, "one"))
+		must(t, m.CloneVolume(ctx, p, v, v.Snapshot("one")))
 		setVersion(t, m, p, v, "two")
 		old := describe(t, m, p, v)
 		for _, c := range []struct {
@@ -130,7 +130,7 @@ func TestConformanceRestoreOnAFullPoolLeavesTheOldOrTheNewContent(t *testing.T) 
 		must(t, m.CreateVolume(ctx, p, v, emptyRootfs))
 		setVersion(t, m, p, v, "one")
 		restored := describe(t, m, p, v)
-		must(t, m.CreateSnapshot(ctx, p, v, "one"))
+		must(t, m.CloneVolume(ctx, p, v, v.Snapshot("one")))
 		setVersion(t, m, p, v, "two")
 		old := describe(t, m, p, v)
 		fillPool(t, m, p, ballast)

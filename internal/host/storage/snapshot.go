@@ -30,15 +30,6 @@ func (m *Manager) NeedsFreeze(p Pool, v Volume) bool {
 	return err != nil || len(nested) > 0
 }
 
-// CreateSnapshot captures a container or custom volume as source.Snapshot(id). The ID must never have named another
-// snapshot. The call is idempotent, and after a crash the snapshot is complete or absent.
-//
-// The snapshot is independent of its source, and lasts until DeleteVolume deletes it. It is a copy on dir pools, with
-// reflinks where the file system has them, and on thick LVM. On the others it shares its data with the source.
-func (m *Manager) CreateSnapshot(ctx context.Context, p Pool, source Volume, id string) error {
-	return m.CloneVolume(ctx, p, source, source.Snapshot(id))
-}
-
 // Snapshots returns the sorted IDs of the complete snapshots in a pool.
 func (m *Manager) Snapshots(ctx context.Context, p Pool) (ids []string, err error) {
 	err = m.usePool(ctx, p, func(d driver) error {

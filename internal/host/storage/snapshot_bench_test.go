@@ -64,7 +64,7 @@ func benchmarkVolume(b *testing.B, size string) (snapshot, restore, kernel func(
 	snapshot = func() {
 		snapshots++
 		check(os.WriteFile(file(snapshots), []byte("changed"), 0o644))
-		check(m.CreateSnapshot(ctx, p, v, fmt.Sprint(snapshots)))
+		check(m.CloneVolume(ctx, p, v, v.Snapshot(fmt.Sprint(snapshots))))
 	}
 	restore = func() {
 		clones++

@@ -15,14 +15,14 @@ func TestDeleteSnapshotsDeletesOnlyTheNamedAndUnread(t *testing.T) {
 		ctx, v := t.Context(), ContainerVolume("1")
 		must(t, m.CreateVolume(ctx, p, v, nil))
 		for _, id := range []string{"plain", "kept"} {
-			must(t, m.CreateSnapshot(ctx, p, v, id))
+			must(t, m.CloneVolume(ctx, p, v, v.Snapshot(id)))
 		}
 		if p.Driver == "btrfs" {
 			path, err := m.MountVolume(ctx, p, v)
 			must(t, err)
 			mustRun(t, "btrfs", "subvolume", "create", filepath.Join(path, "rootfs", "docker"))
 		}
-		must(t, m.CreateSnapshot(ctx, p, v, "nested"))
+		must(t, m.CloneVolume(ctx, p, v, v.Snapshot("nested")))
 		must(t, m.ReadVolume(ctx, p, SnapshotVolume("kept"), nil, func(string) error {
 			if err := m.DeleteSnapshots(ctx, p, []string{"kept"}); !errors.Is(err, api.InUse) {
 				t.Errorf("delete a snapshot that is being read: %v", err)

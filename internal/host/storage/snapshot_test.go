@@ -23,14 +23,14 @@ func TestConformanceSnapshotsOutliveTheirSource(t *testing.T) {
 	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
 		ctx, source, restored := t.Context(), ContainerVolume("1"), sized(ContainerVolume("2"), "80MiB")
 		one, two, copied := SnapshotVolume("one"), SnapshotVolume("two"), SnapshotVolume("copied")
-		requireError(t, m.CreateSnapshot(ctx, p, source, one.ID), api.NotFound, "its ID is 1")
+		requireError(t, m.CloneVolume(ctx, p, source, source.Snapshot(one.ID)), api.NotFound, "its ID is 1")
 		must(t, m.CreateVolume(ctx, p, source, richTree))
 		first := describe(t, m, p, source)
-		must(t, m.CreateSnapshot(ctx, p, source, one.ID))
+		must(t, m.CloneVolume(ctx, p, source, source.Snapshot(one.ID)))
 		setVersion(t, m, p, source, "two")
 		second := describe(t, m, p, source)
-		must(t, m.CreateSnapshot(ctx, p, source, one.ID)) // a retry
-		must(t, m.CreateSnapshot(ctx, p, source, two.ID))
+		must(t, m.CloneVolume(ctx, p, source, source.Snapshot(one.ID))) // a retry
+		must(t, m.CloneVolume(ctx, p, source, source.Snapshot(two.ID)))
 		if used, total, err := m.VolumeUsage(ctx, p, one); err != nil || used > 1<<20 || total != 0 {
 			t.Errorf("usage: %d of %d, %v", used, total, err)
 		}
@@ -100,7 +100,7 @@ func TestDeletingInAnyOrderFreesEverything(t *testing.T) {
 		for _, order := range []string{"abv", "avb", "bav", "bva", "vab", "vba"} {
 			must(t, m.CreateVolume(ctx, p, v, nil))
 			for _, id := range []string{"a", "b"} {
-				must(t, m.CreateSnapshot(ctx, p, v, id))
+				must(t, m.CloneVolume(ctx, p, v, v.Snapshot(id)))
 				must(t, m.RestoreVolume(ctx, p, v, "a"))
 			}
 			for _, id := range order {
@@ -155,7 +155,7 @@ func TestConformanceRepeatedRestoresLeaveNoDatasets(t *testing.T) {
 		must(t, m.CreateVolume(ctx, p, v, richTree))
 		want := describe(t, m, p, v)
 		for _, id := range []string{"a", "b"} {
-			must(t, m.CreateSnapshot(ctx, p, v, id))
+			must(t, m.CloneVolume(ctx, p, v, v.Snapshot(id)))
 			must(t, m.RestoreVolume(ctx, p, v, id))
 		}
 		must(t, errors.Join(m.DeleteVolume(ctx, p, SnapshotVolume("a")), m.DeleteVolume(ctx, p, SnapshotVolume("b"))))
@@ -172,7 +172,7 @@ func TestSnapshotsIncludeNestedSubvolumes(t *testing.T) {
 		must(t, m.CreateVolume(ctx, p, v, richTree))
 		addNested(t, mountPath(t, m, p, v))
 		want := describe(t, m, p, v)
-		must(t, m.CreateSnapshot(ctx, p, v, "one"))
+		must(t, m.CloneVolume(ctx, p, v, v.Snapshot("one")))
 		write(t, filepath.Join(mountPath(t, m, p, v), "rootfs/home/of-docker/later"))
 		must(t, m.RestoreVolume(ctx, p, v, "one"))
 		must(t, m.DeleteVolume(ctx, p, SnapshotVolume("one")))

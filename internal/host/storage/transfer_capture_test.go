@@ -155,7 +155,7 @@ func TestConformanceStoresThroughAMappingAreCaptured(t *testing.T) {
 		}
 
 		copy(mapping, "store 1")
-		must(t, m.CreateSnapshot(ctx, p, v, "s"))
+		must(t, m.CloneVolume(ctx, p, v, v.Snapshot("s")))
 		requireVersion(p, "s", "store 1")
 
 		out := Outgoing{Checkpoint: true, Sources: []Source{{Pool: p, Volume: v, Chain: "chain"}}}

@@ -35,7 +35,7 @@ func TestTransferBetweenBtrfsPoolsOmitsAnImageThatBothHave(t *testing.T) {
 		alter(t, at("big"), 3<<20, "changed")
 		alter(t, at("hard2"), 0, "both")
 		must(t, errors.Join(os.Rename(at("big"), at("home/moved")), os.Remove(at("link")), os.Mkdir(at("link"), 0o700), os.Chown(at("fifo"), 3, 4)))
-		must(t, m.CreateSnapshot(ctx, a, volume("1"), "s1"))
+		must(t, m.CloneVolume(ctx, a, volume("1"), volume("1").Snapshot("s1")))
 		setVersion(t, m, a, volume("1"), "2")
 
 		requireSameRootfs := func(p Pool, v Volume, otherPool Pool, other Volume) {

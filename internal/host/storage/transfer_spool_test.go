@@ -176,7 +176,7 @@ func TestConformanceDeletionOfASourceEndsItsRound(t *testing.T) {
 	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
 		ctx := t.Context()
 		out, in := groupRound(t, m, p, otherDirPool(t, m))
-		must(t, m.CreateSnapshot(ctx, p, ContainerVolume("b"), "s"))
+		must(t, m.CloneVolume(ctx, p, ContainerVolume("b"), ContainerVolume("b").Snapshot("s")))
 		out.Sources[1].Snapshots, in.Targets[1].Snapshots = []NamedSnapshot{{"one", "s"}}, map[string]string{"s": "s"}
 		out.Preemptible = true
 		deleted := make(chan error, 1)

@@ -102,7 +102,7 @@ func TestConformanceTransferMovesInRounds(t *testing.T) {
 		ctx, v := t.Context(), ContainerVolume("1")
 		rootfs := sourceTree(t, m, a, v)
 		at := func(name string) string { return filepath.Join(rootfs, name) }
-		must(t, m.CreateSnapshot(ctx, a, v, "s1"))
+		must(t, m.CloneVolume(ctx, a, v, v.Snapshot("s1")))
 		setVersion(t, m, a, v, "2")
 		out := Outgoing{Checkpoint: true, Sources: []Source{{Pool: a, Volume: v, Chain: "chain", Snapshots: []NamedSnapshot{{"gone", "s0"}, {"one", "s1"}}}}}
 		in := Incoming{Checkpoint: true, Disposable: true, Targets: []Target{{Pool: b, Volume: v, Chain: "chain", Snapshots: map[string]string{"s0": "t0", "s1": "t1"}}}}
@@ -191,7 +191,7 @@ func TestConformanceTransferRefreshesABlockVolume(t *testing.T) {
 		v := Volume{ID: "v", Project: "default", Name: "v", ContentType: api.VolumeBlock, Config: map[string]string{"size": "8MiB"}}
 		image := strings.Repeat("incusd..", 1<<18) + string(make([]byte, 6<<20))
 		must(t, m.CreateBlockVolume(ctx, a, v, int64(len(image)), strings.NewReader(image)))
-		must(t, m.CreateSnapshot(ctx, a, v, "s1"))
+		must(t, m.CloneVolume(ctx, a, v, v.Snapshot("s1")))
 		out := Outgoing{Sources: []Source{{Pool: a, Volume: v, Snapshots: []NamedSnapshot{{"one", "s1"}}}}}
 		in := Incoming{Targets: []Target{{Pool: b, Volume: v, Snapshots: map[string]string{"s1": "s1"}}}}
 		_, err := transfer(ctx, m, out, in)

@@ -44,7 +44,7 @@ func TestConformanceZFSDeletionIgnoresUnrelatedDeletedVolumes(t *testing.T) {
 		must(t, m.CreateVolume(ctx, p, from, nil))
 		for n := range 5 { // a chain of deleted volumes, as received snapshots leave
 			id, next := fmt.Sprint("s", n), ContainerVolume(fmt.Sprint(n+1))
-			must(t, errors.Join(m.CreateSnapshot(ctx, p, from, id), m.CloneVolume(ctx, p, from, next), m.DeleteVolume(ctx, p, from)))
+			must(t, errors.Join(m.CloneVolume(ctx, p, from, from.Snapshot(id)), m.CloneVolume(ctx, p, from, next), m.DeleteVolume(ctx, p, from)))
 			ids, from = append(ids, id), next
 		}
 		if got := commandsOfDeletion(); got != alone {
@@ -58,7 +58,7 @@ func TestConformanceZFSDeletionIgnoresUnrelatedDeletedVolumes(t *testing.T) {
 func TestConformanceZFSHoldFailsNoDeletion(t *testing.T) {
 	withPools(t, []string{"zfs"}, func(t *testing.T, m *Manager, p Pool) {
 		ctx, held, other := t.Context(), ContainerVolume("held"), ContainerVolume("other")
-		must(t, errors.Join(m.CreateVolume(ctx, p, held, nil), m.CreateVolume(ctx, p, other, nil), m.CreateSnapshot(ctx, p, other, "s")))
+		must(t, errors.Join(m.CreateVolume(ctx, p, held, nil), m.CreateVolume(ctx, p, other, nil), m.CloneVolume(ctx, p, other, other.Snapshot("s"))))
 		d := m.drivers["zfs"].(*zfsDriver)
 		runZFS(t, m, "snapshot", d.volume(p, held)+"@backup")
 		runZFS(t, m, "hold", "tool", d.volume(p, held)+"@backup")

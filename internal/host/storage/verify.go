@@ -55,11 +55,8 @@ func (v *verifiedSource) knownOf(state stateRef) *compare.Known {
 
 func (v *Verification) of(s Source) *verifiedSource {
 	key := volumeLockKey(s.Pool, s.Volume)
-	if v.sources == nil {
-		v.sources = map[string]*verifiedSource{}
-	}
 	if v.sources[key] == nil {
-		v.sources[key] = &verifiedSource{snapshots: map[string]bool{}}
+		collect.Put(&v.sources, key, &verifiedSource{snapshots: map[string]bool{}})
 	}
 	return v.sources[key]
 }

@@ -78,7 +78,7 @@ func TestConformanceVerifiedMoveFindsAPlantedFault(t *testing.T) {
 	withPoolPairs(t, func(t *testing.T, m *Manager, b, a Pool) {
 		ctx, v := t.Context(), ContainerVolume("1")
 		rootfs := sourceTree(t, m, a, v)
-		must(t, m.CreateSnapshot(ctx, a, v, "s1"))
+		must(t, m.CloneVolume(ctx, a, v, v.Snapshot("s1")))
 		verify := &Verification{Existing: true}
 		out := Outgoing{Checkpoint: true, Verify: verify, Sources: []Source{{Pool: a, Volume: v, Name: "c", Chain: "chain", Snapshots: []NamedSnapshot{{"one", "s1"}}}}}
 		in := Incoming{Checkpoint: true, Disposable: true, Targets: []Target{{Pool: b, Volume: v, Chain: "chain", Snapshots: map[string]string{"s1": "t1"}}}}
@@ -193,7 +193,7 @@ func TestConformanceScrubFindsAndRepairsAPlantedFault(t *testing.T) {
 func verifyPlantedReplica(t *testing.T, m *Manager, a, b Pool, v Volume, want string) {
 	ctx := t.Context()
 	sourceTree(t, m, a, v)
-	must(t, m.CreateSnapshot(ctx, a, v, "s1"))
+	must(t, m.CloneVolume(ctx, a, v, v.Snapshot("s1")))
 	out := Outgoing{Checkpoint: true, Sources: []Source{{Pool: a, Volume: v, Name: "c", Chain: "chain", Snapshots: []NamedSnapshot{{"one", "s1"}}}}}
 	out.Freeze = func(context.Context) (func(), error) { return func() {}, nil }
 	in := Incoming{Checkpoint: true, Targets: []Target{{Pool: b, Volume: v, Chain: "chain", Snapshots: map[string]string{"s1": "s1"}}}}
@@ -344,7 +344,7 @@ func TestDirPoolOnBtrfsKeepsTheMarksOfSubvolumes(t *testing.T) {
 		t.Cleanup(func() { _ = unix.Unmount(disk, unix.MNT_DETACH) })
 		dir := createPool(t, m, Pool{ID: "d", Name: "d", Driver: "dir", Config: map[string]string{"source": disk}})
 		_, err := m.host.run(ctx, "btrfs", "subvolume", "create", filepath.Join(sourceTree(t, m, p, v), "machines"))
-		must(t, errors.Join(err, m.CreateSnapshot(ctx, p, v, "s1")))
+		must(t, errors.Join(err, m.CloneVolume(ctx, p, v, v.Snapshot("s1"))))
 		out := Outgoing{Idle: true, Verify: new(Verification), Sources: []Source{{Pool: p, Volume: v, Snapshots: []NamedSnapshot{{"one", "s1"}}}}}
 		_, err = sendPlainly(ctx, m, out, Incoming{Targets: []Target{{Pool: dir, Volume: v, Snapshots: map[string]string{"s1": "s1"}}}})
 		must(t, errors.Join(err, deleteAll(m, dir)))

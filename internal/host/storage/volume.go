@@ -20,7 +20,7 @@ const (
 	KindContainer
 	// KindImage is an unpacked image, from which container volumes are cloned.
 	KindImage
-	// KindSnapshot is a read-only copy of a container or custom volume, which it can outlive; see Manager.CreateSnapshot.
+	// KindSnapshot is a read-only copy of a container or custom volume, which it can outlive; see Manager.CloneVolume.
 	KindSnapshot
 	// kindTemporary is a volume that exists during one operation; see withTemporary.
 	kindTemporary

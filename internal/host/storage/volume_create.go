@@ -77,6 +77,10 @@ func requireSameContent(from, to Volume) error {
 //
 // Unless the pool has AtomicSnapshots, containers that use the source must be stopped or frozen: the files are copied one
 // by one, and a running process could redirect the copy out of the volume. See also NeedsFreeze.
+//
+// To take a snapshot, clone a volume to from.Snapshot(id), with an ID that has never named another snapshot. The snapshot is
+// independent of its source, and lasts until DeleteVolume deletes it. It is a copy on dir pools, with reflinks where the
+// file system has them, and on thick LVM. On the others it shares its data with the source.
 func (m *Manager) CloneVolume(ctx context.Context, p Pool, from, to Volume) error {
 	if err := requireSameContent(from, to); err != nil {
 		return err

@@ -142,10 +142,8 @@ func (s *Store) collect(ctx context.Context, b Stored) {
 }
 
 func remove(path string) error {
-	if err := os.Remove(path); errors.Is(err, fs.ErrNotExist) {
-		return nil
-	} else if err != nil {
-		return err
+	if err := os.Remove(path); err != nil {
+		return durable.IgnoreMissing(err)
 	}
 	return durable.Sync(filepath.Dir(path))
 }

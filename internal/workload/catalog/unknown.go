@@ -63,10 +63,7 @@ func (s *Service) findUnknown(ctx context.Context, pool storage.Pool) ([]*unknow
 		return nil, err
 	}
 	volumes = withoutKnown(after, s.cfg.Store.ID(), pool.Name, volumes)
-	keys := make([]string, len(volumes))
-	for n, v := range volumes {
-		keys[n] = v.Key()
-	}
+	keys := collect.Map(volumes, storage.Volume.Key)
 	records, err := s.cfg.Storage.ReadRecords(ctx, pool, keys)
 	if err != nil {
 		return nil, err
@@ -76,8 +73,7 @@ func (s *Service) findUnknown(ctx context.Context, pool storage.Pool) ([]*unknow
 		u := &unknownVolume{pool: pool, volume: v}
 		u.record, u.unreadable = decodeRecord(keys[n], records[keys[n]])
 		if i, ok := before.Instance(u.instanceID()); ok {
-			_, devices := before.Expand(i)
-			u.rowRootMissing = state.RootPool(devices) == pool.Name && !present[rootKey(i.Root())]
+			u.rowRootMissing = before.RootPoolOf(i) == pool.Name && !present[rootKey(i.Root())]
 		}
 		unknown[n] = u
 	}

@@ -133,7 +133,8 @@ func (a *Applier) observe(view *raftstore.View, id string) entityState {
 	filling := a.machine.filling.Get(id) // before the record, which is complete before a successful request ends
 	record, recorded := a.machine.record(id)
 	// The record is read before the owners: a join is recorded before anything is created for it.
-	t := entityState{record: record, left: recorded && !slices.Contains(a.owners(), record.Owner), usable: a.machine.usable.Get(id), filling: filling}
+	left := recorded && !slices.Contains(a.owners(), record.Owner)
+	t := entityState{record: record, left: left, usable: a.machine.usable.Get(id), filling: filling}
 	if row, ok := view.Entity(id); ok && row.Created {
 		if part, mine := row.Members[a.env.Store.ID()]; mine {
 			t.row, t.part = row, part

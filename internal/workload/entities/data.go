@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/host/storage"
 	"incusd/internal/localstore"
 	"incusd/internal/raftstore"
@@ -54,13 +55,8 @@ func predecessorContents(view *raftstore.View, name, replaced string) map[string
 func (b *Builder) LocalData(ctx context.Context) (api.MemberData, error) {
 	m, self, view := b.applier.machine, b.applier.env.Store.ID(), b.applier.env.Store.Local()
 	data := view.DataOf(self)
-	roots, volumes := map[string]bool{}, map[api.DataItem]bool{}
-	for _, i := range view.InstancesOn(self) {
-		roots[i.Root()] = true
-	}
-	for _, v := range data.Volumes {
-		volumes[v] = true
-	}
+	roots := collect.Set(collect.Map(view.InstancesOn(self), (*state.Instance).Root))
+	volumes := collect.Set(data.Volumes)
 	for _, n := range m.cfg.Records.Resources() {
 		item := api.DataItem{ID: n.ID, Project: n.Project, Name: n.Name, Source: n.Config["source"], Unknown: n.Owner != self}
 		switch {

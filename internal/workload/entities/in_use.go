@@ -9,8 +9,8 @@ import (
 
 // explainInUse adds the commands that free an entity to the refusal of its deletion. They delete none of its users.
 func explainInUse(e *state.Entity, err error) error {
-	var refusal *api.Error
-	if !errors.As(err, &refusal) || refusal.Reason != api.InUse || refusal.Hint != "" {
+	refusal, ok := errors.AsType[*api.Error](err)
+	if !ok || refusal.Reason != api.InUse || refusal.Hint != "" {
 		return err
 	}
 	switch e.Kind {

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"incusd/internal/collect"
 	"incusd/internal/host/storage"
 	"incusd/internal/lock"
 	"incusd/internal/wait"
@@ -111,18 +112,11 @@ func (p *poolHealth) hangs(id string) bool {
 func (p *poolHealth) add(pool storage.Pool, result storage.Health) probeHistory {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	h, ok := p.pools[pool.ID]
-	if !ok {
-		h = new(probeHistory)
-		p.pools[pool.ID] = h
-	}
+	h := collect.Entry(&p.pools, pool.ID)
 	known := h.failure != nil
 	h.add(pool.Name, result, time.Now())
 	if h.failure != nil && !known {
-		select {
-		case p.failures <- struct{}{}:
-		default:
-		}
+		wait.Notify(p.failures)
 	}
 	return *h
 }

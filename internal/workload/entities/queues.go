@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 	"sync"
+
+	"incusd/internal/collect"
 )
 
 // Work on a host waits in queues. There is one queue for each storage pool, with the volumes on it, and one for each
@@ -70,11 +72,8 @@ func (q *queues) idle() []string {
 
 // holder returns a queue other than name that holds the name held; "" if there is none.
 func (q *queues) holder(held, name string) string {
-	at := slices.IndexFunc(q.holders[held], func(other string) bool { return other != name })
-	if at < 0 {
-		return ""
-	}
-	return q.holders[held][at]
+	holder, _ := collect.Find(q.holders[held], func(other string) bool { return other != name })
+	return holder
 }
 
 // next returns the IDs to work on next in a queue, each once. It returns none if the queue is empty.

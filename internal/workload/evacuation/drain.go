@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -12,6 +11,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/state"
 	"incusd/internal/wait"
 )
@@ -226,10 +226,8 @@ func (d *drain) failure(view *state.View, steps []step) error {
 	if len(reasons) == 0 {
 		return nil
 	}
-	var lines []string
-	for _, name := range slices.Sorted(maps.Keys(reasons)) {
-		lines = append(lines, fmt.Sprintf("%s: %s", name, reasons[name]))
-	}
+	names := slices.Sorted(maps.Keys(reasons))
+	lines := collect.Map(names, func(name string) string { return name + ": " + reasons[name] })
 	list, name := strings.Join(truncate(lines), "\n - "), view.MemberName(d.req.Member)
 	if d.during == state.MaintenanceRestoring {
 		return api.Errorf(api.Unavailable, "Failed to restore instances:\n - %s", list).

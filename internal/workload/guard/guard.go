@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"incusd/internal/state/lease"
+	"incusd/internal/wait"
 )
 
 const (
@@ -114,10 +115,7 @@ func (g *Guard) Run(ctx context.Context) {
 
 // renewSoon makes Run begin a round. It does not block.
 func (g *Guard) renewSoon() {
-	select {
-	case g.due <- struct{}{}:
-	default:
-	}
+	wait.Notify(g.due)
 }
 
 // shortest returns the Timeout that sets the pace of the renewals. No Timeout has a slower one than the default.

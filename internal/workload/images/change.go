@@ -103,7 +103,8 @@ func (s *Service) UpdateAlias(ctx context.Context, project, name string, change 
 		}
 		next := *alias
 		next.Description, next.Fingerprint = put.Description, row.Fingerprint
-		return controller.MarkStale(s.cfg.Propose(ctx, state.KindImageAliasUpdate, state.ImageAliasUpdate{Alias: next, Expect: alias.Hash()}, by))
+		body := state.ImageAliasUpdate{Alias: next, Expect: alias.Hash()}
+		return controller.MarkStale(s.cfg.Propose(ctx, state.KindImageAliasUpdate, body, by))
 	})
 }
 

@@ -117,7 +117,7 @@ func TestServerInTroubleEndsADownloadSoonAndIsUsedAgainOnceItIsWell(t *testing.T
 
 func TestTwoWhoWantAnImageDownloadItOnce(t *testing.T) {
 	s, m := serveImages(t), newCluster(t).member("id1")
-	s.publish(t, "20260101", big)
+	fingerprint := s.publish(t, "20260101", big)
 	both, said := make(chan struct{}), make([]string, 2)
 	s.act(func(_ http.ResponseWriter, r *http.Request, _ []byte) bool {
 		if isRoot(r) {
@@ -134,7 +134,7 @@ func TestTwoWhoWantAnImageDownloadItOnce(t *testing.T) {
 			}
 		})
 	}
-	for !m.listeners(2) {
+	for m.listeners(fingerprint) < 2 {
 		time.Sleep(time.Millisecond) // there is nothing else to wait for
 	}
 	close(both)
@@ -149,14 +149,11 @@ func TestTwoWhoWantAnImageDownloadItOnce(t *testing.T) {
 	}
 }
 
-// listeners reports whether so many wait for the same download.
-func (m *member) listeners(n int) bool {
-	m.audience.mu.Lock()
-	defer m.audience.mu.Unlock()
-	for _, all := range m.audience.of {
-		return len(all) == n
-	}
-	return false
+// listeners counts the requests that wait for the download of an image.
+func (m *member) listeners(fingerprint string) int {
+	n := 0
+	m.audience.Each(fingerprint, func(func(string)) { n++ })
+	return n
 }
 
 func TestTwoMembersCanGetAnImageAtTheSameTime(t *testing.T) {

@@ -20,11 +20,8 @@ const TemplatesDir = templates
 func ReadOwn(folder *os.Root) (api.ImageMetadata, error) {
 	var m api.ImageMetadata
 	file, err := folder.Open(metadataFile)
-	if errors.Is(err, fs.ErrNotExist) {
-		return m, nil
-	}
 	if err != nil {
-		return m, err
+		return m, durable.IgnoreMissing(err)
 	}
 	defer file.Close()
 	err = yamltext.Read(file, &m)

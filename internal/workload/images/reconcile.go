@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"incusd/internal/collect"
 	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -121,7 +120,7 @@ func (s *Service) removeDeleted(ctx context.Context, fingerprint string, poolsLi
 		unlock()
 		return err
 	}
-	if s.pinned.has(fingerprint) {
+	if time.Since(s.pinned.Get(fingerprint)) < pinDuration {
 		err = errPinned
 	} else if s.Has(fingerprint) {
 		s.cfg.Log.Info("removing the files of a deleted image", "fingerprint", fingerprint)
@@ -143,33 +142,3 @@ func (s *Service) removeDeleted(ctx context.Context, fingerprint string, poolsLi
 // pinDuration is how long the files of an image are kept after it was resolved for an instance, even if it is deleted
 // or replaced meanwhile.
 const pinDuration = 5 * time.Minute
-
-// pinned holds the images that were recently resolved for instances.
-type pinned struct {
-	mu sync.Mutex
-	at map[string]time.Time
-}
-
-func (s *pinned) add(fingerprint string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	collect.Put(&s.at, fingerprint, time.Now())
-}
-
-// remove unpins an image that the instance has received.
-func (s *pinned) remove(fingerprint string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	delete(s.at, fingerprint)
-}
-
-func (s *pinned) has(fingerprint string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	at, ok := s.at[fingerprint]
-	if ok && time.Since(at) >= pinDuration {
-		delete(s.at, fingerprint)
-		ok = false
-	}
-	return ok
-}

@@ -47,7 +47,7 @@ func (s *Service) refresh(ctx context.Context, view *raftstore.View, old *state.
 	if err != nil || found.fingerprint == old.Fingerprint {
 		return false, err
 	}
-	defer s.audience.add(found.fingerprint, progress)()
+	defer s.audience.Add(found.fingerprint, progress)()
 	unlock, err := s.locks.LockContext(ctx, "download "+found.fingerprint)
 	if err != nil {
 		return false, err

@@ -11,10 +11,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 
 	"incusd/api"
 	"incusd/internal/config"
+	"incusd/internal/lock"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -110,7 +110,7 @@ func (s *Service) downloadFrom(ctx context.Context, client *http.Client, from So
 		return nil, err
 	}
 	// Concurrent callers wait, receive the progress, and then find the image.
-	defer s.audience.add(found.fingerprint, progress)()
+	defer s.audience.Add(found.fingerprint, progress)()
 	unlock, err := s.locks.LockContext(ctx, "download "+found.fingerprint)
 	if err != nil {
 		return nil, err
@@ -378,36 +378,8 @@ func (s *Service) copyOf(f *files, fingerprint string) (*Upload, error) {
 }
 
 // A progressHub broadcasts the download progress of each image.
-type progressHub struct {
-	mu sync.Mutex
-	of map[string]map[*func(string)]bool // by fingerprint
-}
-
-// add subscribes progress to an image until leave is called.
-func (a *progressHub) add(fingerprint string, progress func(string)) (leave func()) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.of == nil {
-		a.of = map[string]map[*func(string)]bool{}
-	}
-	if a.of[fingerprint] == nil {
-		a.of[fingerprint] = map[*func(string)]bool{}
-	}
-	a.of[fingerprint][&progress] = true
-	return func() {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		delete(a.of[fingerprint], &progress)
-		if len(a.of[fingerprint]) == 0 {
-			delete(a.of, fingerprint)
-		}
-	}
-}
+type progressHub struct{ lock.Groups[func(string)] }
 
 func (a *progressHub) tell(fingerprint, text string) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for progress := range a.of[fingerprint] {
-		(*progress)(text)
-	}
+	a.Each(fingerprint, func(progress func(string)) { progress(text) })
 }

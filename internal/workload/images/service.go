@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"time"
 
 	"incusd/internal/peer"
 
@@ -50,9 +51,10 @@ type Service struct {
 	// inPools caches the contents of Unpacked, since listing the pools may run external tools. Only the Service unpacks
 	// images, so the pools are listed again only when this member's set of pools changes.
 	inPools lock.Map[bool]
-	pinned  pinned
-	ledger  ledger
-	swept   sync.Once
+	// pinned has the time at which each image was resolved for an instance, until that has received it.
+	pinned lock.Map[time.Time]
+	ledger ledger
+	swept  sync.Once
 	// listed identifies the pools of the last complete listing, and logged has the unknown images that were logged.
 	// Only Run uses them.
 	listed, logged []string
@@ -182,7 +184,7 @@ func (s *Service) Unpack(ctx context.Context, fingerprint, into string, limit in
 		s.inPools.Set(fingerprint, true)
 	}
 	defer s.changed.Notify() // the image may have been deleted meanwhile
-	defer s.pinned.remove(fingerprint)
+	defer s.pinned.Delete(fingerprint)
 	return f.extract(ctx, into, &budget{limit: limit, guard: reserve.FromContext(ctx)}, progress)
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"incusd/api"
 	"incusd/internal/raftstore"
@@ -88,7 +89,7 @@ func (s *Service) ResolveWith(ctx context.Context, view *raftstore.View, project
 	if err != nil {
 		return nil, err
 	}
-	s.pinned.add(row.Fingerprint)
+	s.pinned.Set(row.Fingerprint, time.Now())
 	return row, s.recordUse(ctx, row)
 }
 

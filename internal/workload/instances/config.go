@@ -16,6 +16,7 @@ import (
 	"incusd/internal/lock"
 	"incusd/internal/state"
 	"incusd/internal/workload/images"
+	"incusd/internal/workload/replication"
 	"incusd/internal/workload/snapshots"
 )
 
@@ -108,7 +109,7 @@ type Config struct {
 	Volumes    Volumes
 	Snapshots  *snapshots.Service
 	Departures Departures
-	Replicas   Replicas
+	Replicas   *replication.Replicas
 	Records    Records
 	Images     *images.Service
 	NICs       NICs

@@ -2,11 +2,10 @@ package instances
 
 import (
 	"context"
-	"errors"
-	"io/fs"
 	"os"
 
 	"incusd/api"
+	"incusd/internal/durable"
 	"incusd/internal/state"
 	"incusd/internal/workload/images"
 )
@@ -45,10 +44,7 @@ func (f Files) Templates(ctx context.Context, i *state.Instance) ([]string, erro
 	}
 	defer root.Close()
 	names, err := listFiles(root, images.TemplatesDir)
-	if errors.Is(err, fs.ErrNotExist) {
-		err = nil
-	}
-	return names, err
+	return names, durable.IgnoreMissing(err)
 }
 
 // Template returns the text of a template.

@@ -81,7 +81,7 @@ func MovedInstance(view *state.View, i *state.Instance, req MoveRequest) *state.
 
 // checkMoveChanges rejects a move that changes nothing, or too much for an instance that should run.
 func checkMoveChanges(view *state.View, i, next *state.Instance, req MoveRequest) error {
-	stays := cmp.Or(req.Member, i.MemberID) == i.MemberID && next.Project == i.Project && rootPool(view, next) == rootPool(view, i)
+	stays := cmp.Or(req.Member, i.MemberID) == i.MemberID && next.Project == i.Project && view.RootPoolOf(next) == view.RootPoolOf(i)
 	stop := "stop it first: incus stop " + commandTarget(i)
 	switch {
 	case stays && req.Member != "":
@@ -102,11 +102,6 @@ func checkMoveChanges(view *state.View, i, next *state.Instance, req MoveRequest
 // shouldRun reports whether an instance is to run, and its autostart has not given up.
 func shouldRun(i *state.Instance) bool { return i.Running && i.Failure == "" }
 
-func rootPool(view *state.View, i *state.Instance) string {
-	_, devices := view.Expand(i)
-	return state.RootPool(devices)
-}
-
 // draftMove returns the command that begins a move, without its ID. The root disk stays in its pool unless the request names
 // another one, whatever the new profiles say.
 func draftMove(view *state.View, i *state.Instance, req MoveRequest) state.MoveBegin {
@@ -119,7 +114,7 @@ func draftMove(view *state.View, i *state.Instance, req MoveRequest) state.MoveB
 		next.Devices = map[string]map[string]string{}
 	}
 	maps.Copy(next.Devices, req.Devices)
-	moveRootDisk(view, next, cmp.Or(req.Pool, state.RootPool(req.Devices), rootPool(view, i)))
+	moveRootDisk(view, next, cmp.Or(req.Pool, state.RootPool(req.Devices), view.RootPoolOf(i)))
 	config := map[string]string{}
 	if target != i.MemberID {
 		config[state.EvacuationOriginKey] = ""
@@ -201,7 +196,7 @@ func (r *runner) move(ctx context.Context, mover *moves.Service, req MoveRequest
 		defer context.AfterFunc(r.run.exited, func() { cancel(errExitedDuringMove(i)) })()
 	}
 	undoResize := func() error { return nil }
-	if next := MovedInstance(view, i, req); cmp.Or(req.Member, i.MemberID) == i.MemberID && rootPool(view, next) == rootPool(view, i) {
+	if next := MovedInstance(view, i, req); cmp.Or(req.Member, i.MemberID) == i.MemberID && view.RootPoolOf(next) == view.RootPoolOf(i) {
 		if undoResize, err = r.resize(ctx, view, i, next); err != nil { // no transfer applies the size that the project accounts
 			return err
 		}

@@ -187,7 +187,7 @@ func (r *runner) startArrived(ctx context.Context, hasRun bool) error {
 	if err := r.cfg.Failpoint.At(moves.PointStarted); err != nil {
 		return err
 	}
-	// the start may have used up the other one
+	// The start may have used up the time of ctx.
 	return r.cfg.ProposeWithin(r.ctx, cleanupTimeout, state.KindMoveFinish, state.MoveFinish{ID: m.ID, Generation: i.Generation}, nil)
 }
 

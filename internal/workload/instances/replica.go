@@ -8,14 +8,6 @@ import (
 	"incusd/internal/state"
 )
 
-// Replicas creates the volumes of promoted instances; *replication.Replicas implements it.
-type Replicas interface {
-	Activate(ctx context.Context, view *state.View, id string) error
-	// CheckPools fails if a protected instance is to be handed over because a pool has failed.
-	CheckPools(ctx context.Context, view *state.View, id string) error
-	PauseRounds(ctx context.Context, id string) (resume func(), err error)
-}
-
 // activate completes the promotion of an instance to this member. The container is then started like one that an evacuation
 // has stopped: by autostart, even with boot.autostart=false.
 func (r *runner) activate(ctx context.Context, view *state.View, i *state.Instance) error {

@@ -6,25 +6,15 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
+	"incusd/internal/workload/replication"
 )
-
-// Replicas orders moves with the replication of their instances; *replication.Service implements it.
-type Replicas interface {
-	// PauseRounds interrupts this member's part of a round, and waits for its end. No other begins until resume is called.
-	PauseRounds(ctx context.Context, instance string) (resume func(), err error)
-	// CompleteReplica runs a round unless the receiver of the rounds has all volumes and snapshots.
-	CompleteReplica(ctx context.Context, instance string, progress func(string)) error
-	// AwaitLeftovers waits for a limited time until a member has cleaned up after a replica.
-	AwaitLeftovers(ctx context.Context, parent, member string)
-	// ReportDifference schedules the verification of an instance's replica.
-	ReportDifference(ctx context.Context, instance string, difference error)
-}
 
 // A roundGate controls the rounds of replication on the source of a move.
 type roundGate struct {
-	replicas Replicas
+	replicas *replication.Service
 	instance string
 	// resume is nil unless the rounds are paused.
 	resume func()
@@ -74,10 +64,7 @@ func (s *Service) prepareRounds(ctx context.Context, m *state.Move, gate *roundG
 func (s *Service) retention(id string) *storage.Retention {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.retentions[id] == nil {
-		s.retentions[id] = new(storage.Retention)
-	}
-	return s.retentions[id]
+	return collect.Entry(&s.retentions, id)
 }
 
 func (s *Service) releaseRetention(id string) {

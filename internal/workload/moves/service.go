@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"incusd/internal/peer"
+	"incusd/internal/workload/replication"
 
 	"incusd/api"
 	"incusd/internal/controller"
@@ -61,7 +62,7 @@ type Config struct {
 	Storage    Storage
 	Pools      Pools
 	Departures *Departures
-	Replicas   Replicas
+	Replicas   *replication.Service
 	Locks      *lock.Volumes
 	Instances  Instances
 	// Pool returns a storage pool with this member's configuration.

@@ -9,6 +9,7 @@ import (
 	"os"
 	"time"
 
+	"incusd/internal/collect"
 	"incusd/internal/peer"
 	"incusd/internal/state"
 )
@@ -68,11 +69,7 @@ func Missing(h HostDevices) string {
 // capacityOf returns a recent measurement of a member. It waits for a new one no longer than timeout.
 func (s *Service) capacityOf(ctx context.Context, m *state.Member, timeout time.Duration) measurement {
 	s.mu.Lock()
-	e := s.cache[m.ID]
-	if e == nil {
-		e = &cacheEntry{}
-		s.cache[m.ID] = e
-	}
+	e := collect.Entry(&s.cache, m.ID)
 	if e.pending == nil && (time.Since(e.at) >= freshFor || e.last.unreachable) && s.ctx.Err() == nil {
 		e.pending = make(chan struct{})
 		s.measuring.Go(func() { s.refresh(m, e) })

@@ -102,7 +102,7 @@ func (r instanceReceiver) refresh(ctx context.Context, session *session) error {
 		return err
 	}
 	a := r.archive(view.View, o)
-	a.TargetPool = rootPool(view.View, r.existing)
+	a.TargetPool = view.RootPoolOf(r.existing)
 	drafts, _, err := r.cfg.Instances.DraftSnapshots(view.View, r.existing, a)
 	if err != nil {
 		return err
@@ -136,7 +136,7 @@ func (r instanceReceiver) archive(view *state.View, o *offer) adapt.Archive {
 	put, source := r.post.InstancePut, o.Instance
 	a := adapt.Archive{Instance: api.Instance{InstancePut: put, Name: r.post.Name}, Snapshots: o.InstanceSnapshots, Overrides: overrides(source.InstancePut, put)}
 	row := &state.Instance{Project: r.project, Profiles: put.Profiles, Devices: state.RowDevices(put.Devices)}
-	a.TargetPool = rootPool(view, row)
+	a.TargetPool = view.RootPoolOf(row)
 
 	isMove := put.Config["volatile.uuid"] != "" && put.Config["volatile.uuid"] == source.Config["volatile.uuid"]
 	if isMove {
@@ -158,11 +158,6 @@ func (r instanceReceiver) archive(view *state.View, o *offer) adapt.Archive {
 		}
 	}
 	return a
-}
-
-func rootPool(view *state.View, i *state.Instance) string {
-	_, devices := view.Expand(i)
-	return state.RootPool(devices)
 }
 
 // overrides returns the user's changes to the source's settings. A snapshot gets them if it is not valid here otherwise.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/controller/warnings"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
@@ -50,11 +51,8 @@ const (
 func (f *freezes) observe(id string, open *state.Warning, round storage.Round, frozen time.Duration, now time.Time) freezeVerdict {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.histories == nil {
-		f.histories = map[string]freezeHistory{}
-	}
 	if round.InPlace && frozen > longFreeze {
-		f.histories[id] = freezeHistory{lastLong: now}
+		collect.Put(&f.histories, id, freezeHistory{lastLong: now})
 		if open == nil || now.Sub(open.LastSeen) >= dampingTime {
 			return raiseWarning
 		}
@@ -69,7 +67,7 @@ func (f *freezes) observe(id string, open *state.Warning, round storage.Round, f
 		history.lastLong = now
 	}
 	history.quiet++
-	f.histories[id] = history
+	collect.Put(&f.histories, id, history)
 	usesSnapshots := !round.InPlace && !round.Unchanged
 	if usesSnapshots || history.quiet >= quietRounds && (open.Count == 1 || now.Sub(history.lastLong) >= dampingTime) {
 		return resolveWarning

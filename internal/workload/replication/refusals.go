@@ -4,6 +4,8 @@ import (
 	"maps"
 	"sync"
 	"time"
+
+	"incusd/internal/collect"
 )
 
 const (
@@ -53,12 +55,9 @@ func (r *refusals) penalize(c candidate) {
 
 // set stores a refusal, and drops old ones. The caller holds r.mu.
 func (r *refusals) set(c candidate, next refusal) {
-	if r.all == nil {
-		r.all = map[candidate]refusal{}
-	}
 	if time.Since(r.pruned) > time.Hour {
 		r.pruned = time.Now()
 		maps.DeleteFunc(r.all, func(_ candidate, old refusal) bool { return time.Since(old.until) > maxPenalty })
 	}
-	r.all[c] = next
+	collect.Put(&r.all, c, next)
 }

@@ -9,11 +9,6 @@ import (
 	"incusd/internal/host/storage"
 )
 
-// CreateSnapshot clones a root volume.
-func (m *Host) CreateSnapshot(ctx context.Context, p storage.Pool, source storage.Volume, id string) error {
-	return m.CloneVolume(ctx, p, source, source.Snapshot(id))
-}
-
 // ReadVolume calls read with the directory of a volume.
 func (m *Host) ReadVolume(ctx context.Context, p storage.Pool, v storage.Volume, _ func(), read func(path string) error) error {
 	dir, err := m.MountVolume(ctx, p, v)
