@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"net/netip"
 
 	"incusd/api"
@@ -14,7 +15,7 @@ func (tx *readTx) checkNetwork(old, e *Entity, shared bool) error {
 	if e.Kind != EntityNetwork || !e.Created || !tx.has(FeatureNetworkChecks) {
 		return nil
 	}
-	if err := tx.checkForwardsOf(e); err != nil {
+	if err := cmp.Or(tx.checkForwardsOf(e), tx.checkNetworkACLs(e)); err != nil {
 		return err
 	}
 	if old == nil || !old.Created {

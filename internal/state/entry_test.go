@@ -67,6 +67,13 @@ func samples() []sample {
 	alias := ImageAlias{Project: "web", Name: "tiny/1", Description: "text", Fingerprint: fingerprint}
 	instance := Instance{ID: "i1", Project: "web", Name: "c1", MemberID: "id1", Phase: InstanceCreating, Running: true, Description: "text", Architecture: "x86_64",
 		Ephemeral: true, Profiles: []string{"default"}, Config: options, Devices: profile.Devices, Image: "fp", CreatedAt: start, LastUsedAt: day}
+	object := Object{Project: "default", Name: "web", Description: "text", Config: options}
+	rules := []api.NetworkACLRule{{
+		Action: "allow", Source: "$a", Destination: "10.0.0.2", Protocol: "tcp", SourcePort: "1", DestinationPort: "2",
+		ICMPType: "8", ICMPCode: "0", Description: "text", State: "enabled",
+	}}
+	acl := ACL{Object: object, Ingress: rules, Egress: rules}
+	set := AddressSet{Object: object, Addresses: []string{"10.0.0.0/8"}}
 	forward := Forward{ForwardKey: ForwardKey{NetworkID: "e1", Listen: "192.0.2.1", MemberID: "id1"}, Description: "text", Config: options,
 		Ports: []api.NetworkForwardPort{{Description: "text", Protocol: "tcp", ListenPort: "80", TargetPort: "81", TargetAddress: "10.0.0.2", SNAT: true}}}
 	invitation := token
@@ -122,6 +129,14 @@ func samples() []sample {
 		{KindEntityDelete, 1, EntityDelete{ID: "e1"}},
 		{KindEntityReport, 1, EntityReport{ID: "e1", MemberID: "id1", Revision: 3, Status: EntityErrored, Reason: "disk full", Config: options, Gone: true, NotCreated: true, Kept: true, Failed: true}},
 		{KindOverlayReport, 1, OverlayReport{NetworkID: "e1", MemberID: "id1", Tunnel: Tunnel{Address: "192.0.2.1", MTU: 1500, Translated: true}}},
+		{"network-acl.create", 1, ObjectCreate[ACL]{Row: acl}},
+		{"network-acl.update", 1, ObjectUpdate[ACL]{Row: acl, Expect: "hash"}},
+		{"network-acl.rename", 1, ObjectRename{Project: "default", Name: "web", NewName: "www"}},
+		{"network-acl.delete", 1, ObjectDelete{Project: "default", Name: "web"}},
+		{"network-address-set.create", 1, ObjectCreate[AddressSet]{Row: set}},
+		{"network-address-set.update", 1, ObjectUpdate[AddressSet]{Row: set, Expect: "hash"}},
+		{"network-address-set.rename", 1, ObjectRename{Project: "default", Name: "web", NewName: "www"}},
+		{"network-address-set.delete", 1, ObjectDelete{Project: "default", Name: "web"}},
 		{KindForwardCreate, 1, ForwardCreate{Forward: forward}},
 		{KindForwardUpdate, 1, ForwardUpdate{Forward: forward, Expect: "hash"}},
 		{KindForwardDelete, 1, ForwardDelete{Forward: forward.ForwardKey}},

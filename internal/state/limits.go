@@ -66,12 +66,12 @@ type violation struct {
 // permit rejects a change that introduces or worsens a violation. had and old are the project's inventory and rules
 // before the change; has and next are those after it. Either or both may change.
 func (tx *readTx) permit(old *Project, had inventory, next *Project, has inventory) error {
-	broken := next.violations(has)
+	broken := append(next.violations(has), tx.nicViolations(next, has)...)
 	if len(broken) == 0 || !tx.has(FeatureProjectRules) {
 		return nil
 	}
 	before := map[string]int64{}
-	for _, b := range old.violations(had) {
+	for _, b := range append(old.violations(had), tx.nicViolations(old, had)...) {
 		before[b.what] = b.over
 	}
 	for _, b := range broken {
@@ -168,6 +168,9 @@ func (tx *readTx) permitNetwork(project string) error {
 
 // permitProfile checks a new (old is nil) or changed profile against its project's rules.
 func (tx *readTx) permitProfile(old, next *Profile) error {
+	if err := tx.checkNICACLs(old, next); err != nil {
+		return err
+	}
 	p, ok := projectOf(tx.Txn, next.Project)
 	if !ok || !p.hasRules() {
 		return nil

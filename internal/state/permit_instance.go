@@ -22,6 +22,11 @@ var example = map[string]string{limitCPU: "2", limitMemory: "1GiB", limitProcess
 // PermitInstance checks a new (old is nil) or changed instance against its project's current rules. It is a pre-check
 // before slow work or side effects on the host; the command checks again.
 func (v *View) PermitInstance(old, next *Instance) error {
+	for _, name := range changedDevices(old.localOrNil(), next.local()) {
+		if err := v.CheckACLKeys(next.Devices[name]); err != nil {
+			return err
+		}
+	}
 	return rewordError(v.read().permitInstance(old, next))
 }
 
@@ -47,6 +52,9 @@ func (tx *readTx) permitInstance(old, next *Instance) error {
 	p, ok := projectOf(tx.Txn, next.Project)
 	if !ok {
 		return api.Errorf(api.NotFound, "Project not found")
+	}
+	if err := tx.checkNICACLs(old.localOrNil(), next.local()); err != nil {
+		return err
 	}
 	if !p.hasRules() {
 		return nil

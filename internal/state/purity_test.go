@@ -20,7 +20,7 @@ import (
 var allowedImports = []string{
 	"bufio", "bytes", "cmp", "crypto/sha256", "encoding/binary", "encoding/hex", "encoding/json", "errors", "fmt", "hash", "io",
 	"log/slog", "maps", "net/netip", "net/url", "path", "regexp", "slices", "strconv", "strings", "sync", "sync/atomic", "time", "unicode", "unicode/utf8",
-	"github.com/hashicorp/go-memdb", "incusd/api", "incusd/internal/collect", "incusd/internal/state/lease",
+	"github.com/hashicorp/go-memdb", "incusd/api", "incusd/internal/collect", "incusd/internal/config/aclrule", "incusd/internal/state/lease",
 }
 
 var forbiddenTime = []string{"Now", "Since", "Until", "After", "AfterFunc", "Tick", "NewTimer", "NewTicker", "Sleep", "Local", "LoadLocation"}

@@ -80,6 +80,7 @@ var tables = []anyTable{
 	forwardTable, profileTable, attemptTable, warningTable, recoveryTable, retiredTable, removedTable, requestTable{},
 	overlayTable, endpointTable, imageTable, imageFileTable, imageAliasTable, instanceTable, snapshotTable,
 	scheduleTable, moveTable, replicationTable, cleanupTable, divergedTable, mainAudit, restrictedAudit,
+	aclTable, addressSetTable,
 }
 
 func newDB() *memdb.MemDB {

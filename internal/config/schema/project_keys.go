@@ -84,6 +84,8 @@ var workingProjectKeys = keys.Table{
 	keys.New("restricted.images.servers", nameList.As("list of hosts, with the port if the URL has one"), "(all)",
 		"Image servers that the project may download from"),
 	keys.New("restricted.networks.access", nameList, "(all)", "Networks that the project can see and use"),
+	keys.New("restricted.networks.acls", keys.StrictList("list of names", name), "(none)",
+		"Network ACLs that the project can see and put on its NICs"),
 	keys.New("restricted.networks.subnets", uplinkSubnets, "block", "Listen addresses of the forwards that restricted clients can change"),
 	keys.New("restricted.replication.interval", replicationInterval.As("duration"), "1m", "Shortest `replication.interval` in the project"),
 	keys.New("restricted.snapshots", allowOrBlock, "block", "Creation of snapshots, also by a schedule, a copy or an import"),

@@ -20,5 +20,5 @@ func checkKeyVersions(view *raftstore.View, config map[string]string) error {
 			return api.Errorf(api.UpgradeUnfinished, "The key %q cannot be set until all members are upgraded", key)
 		}
 	}
-	return nil
+	return view.CheckACLKeys(config)
 }
