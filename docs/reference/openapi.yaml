@@ -3526,6 +3526,498 @@ paths:
             text/plain: {}
         default:
           $ref: '#/components/responses/Error'
+  /1.0/network-acls:
+    get:
+      operationId: network_acls_get
+      tags: [network-acls]
+      summary: List network ACLs
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: all-projects
+          in: query
+          description: Include all projects. Cannot be combined with `project`.
+          schema: {type: boolean}
+        - name: recursion
+          in: query
+          description: With 1, return objects instead of URLs.
+          schema: {type: integer}
+        - name: filter
+          in: query
+          description: Filter expression, such as `name eq web1`.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        anyOf:
+                          - type: array
+                            nullable: true
+                            items:
+                              type: string
+                          - type: array
+                            nullable: true
+                            items:
+                              $ref: '#/components/schemas/NetworkACL'
+        default:
+          $ref: '#/components/responses/Error'
+    post:
+      operationId: network_acls_post
+      tags: [network-acls]
+      summary: Create a network ACL
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/NetworkACLsPost'
+      responses:
+        "201":
+          description: Created or renamed.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/SyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/network-acls/{name}:
+    delete:
+      operationId: network_acls_name_delete
+      tags: [network-acls]
+      summary: Delete a network ACL
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: object
+        default:
+          $ref: '#/components/responses/Error'
+    get:
+      operationId: network_acls_name_get
+      tags: [network-acls]
+      summary: Get a network ACL
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          headers:
+            ETag:
+              description: Version of the object, for If-Match.
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        $ref: '#/components/schemas/NetworkACL'
+        default:
+          $ref: '#/components/responses/Error'
+    patch:
+      operationId: network_acls_name_patch
+      tags: [network-acls]
+      summary: Update a network ACL
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: If-Match
+          in: header
+          description: ETag from a GET. The request fails with 412 if the object has changed since.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/NetworkACLPut'
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: object
+        default:
+          $ref: '#/components/responses/Error'
+    post:
+      operationId: network_acls_name_post
+      tags: [network-acls]
+      summary: Rename a network ACL
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/NetworkACLPost'
+      responses:
+        "201":
+          description: Created or renamed.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/SyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
+    put:
+      operationId: network_acls_name_put
+      tags: [network-acls]
+      summary: Replace a network ACL's settings
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: If-Match
+          in: header
+          description: ETag from a GET. The request fails with 412 if the object has changed since.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/NetworkACLPut'
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: object
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/network-address-sets:
+    get:
+      operationId: network_address_sets_get
+      tags: [network-address-sets]
+      summary: List address sets
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: all-projects
+          in: query
+          description: Include all projects. Cannot be combined with `project`.
+          schema: {type: boolean}
+        - name: recursion
+          in: query
+          description: With 1, return objects instead of URLs.
+          schema: {type: integer}
+        - name: filter
+          in: query
+          description: Filter expression, such as `name eq web1`.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        anyOf:
+                          - type: array
+                            nullable: true
+                            items:
+                              type: string
+                          - type: array
+                            nullable: true
+                            items:
+                              $ref: '#/components/schemas/NetworkAddressSet'
+        default:
+          $ref: '#/components/responses/Error'
+    post:
+      operationId: network_address_sets_post
+      tags: [network-address-sets]
+      summary: Create an address set
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/NetworkAddressSetsPost'
+      responses:
+        "201":
+          description: Created or renamed.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/SyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/network-address-sets/{name}:
+    delete:
+      operationId: network_address_sets_name_delete
+      tags: [network-address-sets]
+      summary: Delete an address set
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: object
+        default:
+          $ref: '#/components/responses/Error'
+    get:
+      operationId: network_address_sets_name_get
+      tags: [network-address-sets]
+      summary: Get an address set
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          headers:
+            ETag:
+              description: Version of the object, for If-Match.
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        $ref: '#/components/schemas/NetworkAddressSet'
+        default:
+          $ref: '#/components/responses/Error'
+    patch:
+      operationId: network_address_sets_name_patch
+      tags: [network-address-sets]
+      summary: Update an address set
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: If-Match
+          in: header
+          description: ETag from a GET. The request fails with 412 if the object has changed since.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/NetworkAddressSetPut'
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: object
+        default:
+          $ref: '#/components/responses/Error'
+    post:
+      operationId: network_address_sets_name_post
+      tags: [network-address-sets]
+      summary: Rename an address set
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/NetworkAddressSetPost'
+      responses:
+        "201":
+          description: Created or renamed.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/SyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
+    put:
+      operationId: network_address_sets_name_put
+      tags: [network-address-sets]
+      summary: Replace an address set's settings
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: If-Match
+          in: header
+          description: ETag from a GET. The request fails with 412 if the object has changed since.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/NetworkAddressSetPut'
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: object
+        default:
+          $ref: '#/components/responses/Error'
   /1.0/network-allocations:
     get:
       operationId: network_allocations_get
@@ -9532,6 +10024,179 @@ components:
           nullable: true
           items:
             type: string
+    NetworkACL:
+      description: NetworkACL is a named set of rules that filter the traffic of NICs. `ingress` is towards the instance.
+      type: object
+      required: [name, description, egress, ingress, config, used_by, project]
+      properties:
+        config:
+          type: object
+          additionalProperties:
+            type: string
+        description:
+          type: string
+        egress:
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/NetworkACLRule'
+        ingress:
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/NetworkACLRule'
+        name:
+          type: string
+        project:
+          type: string
+        used_by:
+          type: array
+          nullable: true
+          items:
+            type: string
+    NetworkACLPost:
+      description: NetworkACLPost renames a network ACL.
+      type: object
+      properties:
+        name:
+          type: string
+    NetworkACLPut:
+      description: NetworkACLPut is the writable part of a network ACL. The order of the rules has no effect.
+      type: object
+      properties:
+        config:
+          type: object
+          additionalProperties:
+            type: string
+        description:
+          type: string
+        egress:
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/NetworkACLRule'
+        ingress:
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/NetworkACLRule'
+    NetworkACLRule:
+      description: NetworkACLRule is a rule of a network ACL. An empty field matches every packet.
+      type: object
+      properties:
+        action:
+          description: '`action` is allow, drop or reject.'
+          type: string
+        description:
+          type: string
+        destination:
+          type: string
+        destination_port:
+          type: string
+        icmp_code:
+          type: string
+        icmp_type:
+          type: string
+        protocol:
+          description: '`protocol` is tcp, udp, icmp4 or icmp6.'
+          type: string
+        source:
+          description: '`source` and `destination` are lists of addresses, subnets, ranges and address sets ($NAME). The source of an ingress rule and the destination of an egress rule may also have names of ACLs, @internal and @external.'
+          type: string
+        source_port:
+          description: '`source_port` and `destination_port` are lists of ports and ranges, such as "80,8000-8010".'
+          type: string
+        state:
+          description: '`state` is enabled, disabled or logged.'
+          type: string
+    NetworkACLsPost:
+      description: NetworkACLsPost is the request for a new network ACL.
+      type: object
+      properties:
+        config:
+          type: object
+          additionalProperties:
+            type: string
+        description:
+          type: string
+        egress:
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/NetworkACLRule'
+        ingress:
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/NetworkACLRule'
+        name:
+          type: string
+    NetworkAddressSet:
+      description: NetworkAddressSet is a named list of addresses, which the rules of network ACLs refer to as $NAME.
+      type: object
+      required: [addresses, description, name, used_by, project]
+      properties:
+        addresses:
+          description: '`addresses` has IPv4 and IPv6 addresses, subnets and ranges.'
+          type: array
+          nullable: true
+          items:
+            type: string
+        config:
+          type: object
+          additionalProperties:
+            type: string
+        description:
+          type: string
+        name:
+          type: string
+        project:
+          type: string
+        used_by:
+          type: array
+          nullable: true
+          items:
+            type: string
+    NetworkAddressSetPost:
+      description: NetworkAddressSetPost renames an address set.
+      type: object
+      properties:
+        name:
+          type: string
+    NetworkAddressSetPut:
+      description: NetworkAddressSetPut is the writable part of an address set.
+      type: object
+      properties:
+        addresses:
+          description: '`addresses` has IPv4 and IPv6 addresses, subnets and ranges.'
+          type: array
+          nullable: true
+          items:
+            type: string
+        config:
+          type: object
+          additionalProperties:
+            type: string
+        description:
+          type: string
+    NetworkAddressSetsPost:
+      description: NetworkAddressSetsPost is the request for a new address set.
+      type: object
+      properties:
+        addresses:
+          description: '`addresses` has IPv4 and IPv6 addresses, subnets and ranges.'
+          type: array
+          nullable: true
+          items:
+            type: string
+        config:
+          type: object
+          additionalProperties:
+            type: string
+        description:
+          type: string
+        name:
+          type: string
     NetworkAllocation:
       description: NetworkAllocation is an address in use, with its owner.
       type: object

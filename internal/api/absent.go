@@ -24,10 +24,6 @@ type absence struct {
 
 // absences is every list of Incus 7.3 that is always empty here.
 var absences = []absence{
-	{"/1.0/network-acls", inProject, "Network ACL",
-		"Network ACLs are not supported", "write nftables rules on the hosts, or filter inside the instances"},
-	{"/1.0/network-address-sets", inProject, "Network address set",
-		"Network address sets are not supported", "list the addresses in nftables rules on the hosts"},
 	{"/1.0/network-integrations", inProject, "Network integration",
 		"Network integrations are not supported", "they connect OVN networks, which are not supported either; use a bridge"},
 	{"/1.0/network-zones", inProject, "Network zone",

@@ -62,7 +62,7 @@ func TestNothingIsListedBelowWhatIsMissing(t *testing.T) {
 		"/1.0/storage-pools/nope/buckets":                        "Storage pool not found",
 		"/1.0/networks/nope/peers":                               "Network not found",
 		"/1.0/instances/nope/snapshots":                          "Instance not found",
-		"/1.0/network-acls?project=nope":                         "Project not found",
+		"/1.0/network-zones?project=nope":                        "Project not found",
 	} {
 		for _, method := range []string{"GET", "POST"} {
 			if method == "POST" && strings.HasSuffix(path, "/state") {

@@ -8,6 +8,7 @@ import (
 	"incusd/internal/workload/catalog"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/doctor"
 	"incusd/internal/doctor/metrics"
 	"incusd/internal/host/hardware"
@@ -193,6 +194,9 @@ type Daemon interface {
 // waits until all online members have reported, for 45 s at most. Then it returns nil, or api.EntityFailed with the
 // members and their reasons.
 type Entities interface {
+	// Env is for the methods of entities.Objects.
+	Env() controller.Env
+
 	CreatePool(ctx context.Context, post api.StoragePoolsPost, target string, by *api.EventRequestor) error
 	UpdatePool(ctx context.Context, name, target string, change func(api.StoragePool) (api.StoragePoolPut, error), by *api.EventRequestor) error
 	DeletePool(ctx context.Context, name string, by *api.EventRequestor) error

@@ -68,6 +68,8 @@ var guarded = map[string][]string{
 	"file_storage_volume":               {"POST /1.0/storage-pools/{}/volumes/{}/{}/files"},
 	"network_allocations":               {"GET /1.0/network-allocations"},
 	"network_acl":                       {"POST /1.0/network-acls"},
+	"network_acls_all_projects":         {"GET /1.0/network-acls"},
+	"network_address_set":               {"POST /1.0/network-address-sets"},
 	"network_forward":                   {"POST /1.0/networks/{}/forwards"},
 	"storage_buckets":                   {"POST /1.0/storage-pools/{}/buckets"},
 	"custom_volume_backup":              {"POST /1.0/storage-pools/{}/volumes/{}/{}/backups"},

@@ -38,6 +38,17 @@ func uses(t *testing.T) map[string]useOf {
 	}
 	const volume, one = "/1.0/storage-pools/local/volumes/custom/v", "/1.0/cluster/members/node2"
 	return map[string]useOf{
+		"POST /1.0/network-acls":                  {"/1.0/network-acls", `{"name":"new"}`, false},
+		"PUT /1.0/network-acls/{name}":            {"/1.0/network-acls/a", `{"description":"d"}`, false},
+		"PATCH /1.0/network-acls/{name}":          {"/1.0/network-acls/a", `{"description":"d"}`, false},
+		"POST /1.0/network-acls/{name}":           {"/1.0/network-acls/a", `{"name":"new"}`, false},
+		"DELETE /1.0/network-acls/{name}":         {"/1.0/network-acls/a", "", false},
+		"POST /1.0/network-address-sets":          {"/1.0/network-address-sets", `{"name":"new"}`, false},
+		"PUT /1.0/network-address-sets/{name}":    {"/1.0/network-address-sets/a", `{"description":"d"}`, false},
+		"PATCH /1.0/network-address-sets/{name}":  {"/1.0/network-address-sets/a", `{"description":"d"}`, false},
+		"POST /1.0/network-address-sets/{name}":   {"/1.0/network-address-sets/a", `{"name":"new"}`, false},
+		"DELETE /1.0/network-address-sets/{name}": {"/1.0/network-address-sets/a", "", false},
+
 		"POST /1.0/networks/{name}/forwards":             {"/1.0/networks/br0/forwards", `{"listen_address":"192.0.2.2"}`, false},
 		"PUT /1.0/networks/{name}/forwards/{address}":    {"/1.0/networks/br0/forwards/192.0.2.1", `{"description":"d"}`, false},
 		"PATCH /1.0/networks/{name}/forwards/{address}":  {"/1.0/networks/br0/forwards/192.0.2.1", `{"description":"d"}`, false},
@@ -169,6 +180,8 @@ func withObjects(t *testing.T, cluster bool) (*bed, *strings.Replacer) {
 		b.settings.values["core.https_address"] = "10.0.0.1:8443"
 		b.inEachProject()
 		b.send("POST", "/1.0/networks/br0/forwards", `{"listen_address":"192.0.2.1"}`, 201)
+		b.send("POST", "/1.0/network-acls", `{"name":"a"}`, 201)
+		b.send("POST", "/1.0/network-address-sets", `{"name":"a"}`, 201)
 		b.instance("c1", false)
 		b.instance("c2", true)
 		b.mustPropose(state.KindSnapshotCreate, state.SnapshotCreate{ID: "s", Parent: "id-c2", Name: "s"})

@@ -115,6 +115,7 @@ func (s *Server) networksPost(c *call, post api.NetworksPost) (reply, error) {
 	if err := s.checkNewSubnets(c, project, post); err != nil {
 		return reply{}, err
 	}
+	s.warnAboutNetworkACLs(c, project, post.Name, nil, post.Config)
 	err = s.cfg.Entities.CreateNetwork(c.Context(), project, post, s.targetOf(c), c.caller.requestor())
 	return created(api.InProject(resource("networks", post.Name), project)), err
 }
@@ -132,6 +133,7 @@ func (s *Server) networkPut(c *call, _ *raftstore.View, project string) (reply, 
 		}
 		if err == nil {
 			err = s.checkSubnets(c, project, now.Type, now.Name, put.Config)
+			s.warnAboutNetworkACLs(c, project, now.Name, now.Config, put.Config)
 		}
 		return put, err
 	}

@@ -42,6 +42,7 @@ func (s *Server) profilesPost(c *call, post api.ProfilesPost) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
+	warnAboutNICACLs(c, s.cfg.Store.Local().View, project, nil, post.Devices)
 	err = s.cfg.Entities.CreateProfile(c.Context(), project, post, c.caller.requestor())
 	return created(api.InProject(resource("profiles", post.Name), project)), err
 }
@@ -52,7 +53,12 @@ func (s *Server) profilePut(c *call, _ *raftstore.View, project string) (reply, 
 	if err != nil {
 		return reply{}, err
 	}
-	if err := s.cfg.Entities.UpdateProfile(c.Context(), project, c.name("name"), next, c.caller.requestor()); err != nil {
+	warned := func(now api.Profile) (api.ProfilePut, error) {
+		put, err := next(now)
+		warnAboutNICACLs(c, s.cfg.Store.Local().View, project, now.Devices, put.Devices)
+		return put, err
+	}
+	if err := s.cfg.Entities.UpdateProfile(c.Context(), project, c.name("name"), warned, c.caller.requestor()); err != nil {
 		return reply{}, err
 	}
 	return empty, s.applyProfile(c, project, c.name("name"))

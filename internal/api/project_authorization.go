@@ -22,7 +22,7 @@ import (
 
 // owned has the paths of objects that belong to projects. The value is the feature that decides to which one: with
 // the feature a project has its own objects, without it the project uses those of the default project.
-var owned = map[string]string{
+var owned = withObjectPaths(func(feature string) string { return feature }, map[string]string{
 	"/1.0/diverged-copies":              ownInstances,
 	"/1.0/replicas":                     ownInstances,
 	"/1.0/images":                       state.ProjectFeatureImages,
@@ -30,7 +30,7 @@ var owned = map[string]string{
 	"/1.0/networks":                     state.ProjectFeatureNetworks,
 	"/1.0/profiles":                     state.ProjectFeatureProfiles,
 	"/1.0/storage-pools/{name}/volumes": state.ProjectFeatureVolumes,
-}
+})
 
 // ownInstances stands for a feature: every project has its own instances.
 const ownInstances = "instances"
@@ -59,13 +59,13 @@ func (rt *Route) isList() bool {
 
 // acrossProjects has the lists that a restricted client may ask for with all-projects=true. Each of them leaves out what is
 // not in the client's projects.
-var acrossProjects = map[string]bool{
+var acrossProjects = withObjectPaths(func(string) bool { return true }, map[string]bool{
 	"/1.0/events": true, "/1.0/images": true, "/1.0/images/aliases": true, "/1.0/instances": true, "/1.0/network-allocations": true,
 	"/1.0/networks": true, "/1.0/operations": true, "/1.0/profiles": true, "/1.0/replicas": true, "/1.0/diverged-copies": true,
 	"/1.0/storage-pools/{name}/volumes": true, "/1.0/storage-pools/{name}/volumes/{type}": true,
 	// These are always empty.
-	"/1.0/network-acls": true, "/1.0/network-address-sets": true, "/1.0/network-zones": true, "/1.0/storage-pools/{name}/buckets": true,
-}
+	"/1.0/network-zones": true, "/1.0/storage-pools/{name}/buckets": true,
+})
 
 // inProjects returns the rows of the projects that a list is about. rows returns those of one project, or all there are.
 // For a restricted client it is called for each project that the client may use.
@@ -91,6 +91,9 @@ func isOfProject(url string) bool {
 	path, _, _ := strings.Cut(url, "?")
 	if pool, volume, ok := strings.Cut(path, "/volumes/"); ok {
 		return strings.HasPrefix(pool, "/1.0/storage-pools/") && volume != ""
+	}
+	if state.ObjectPaths()[path[:max(0, strings.LastIndexByte(path, '/'))]] != "" {
+		return true
 	}
 	return slices.ContainsFunc([]string{"/1.0/projects/", "/1.0/profiles/", "/1.0/networks/", "/1.0/images/", "/1.0/instances/"}, func(list string) bool {
 		return strings.HasPrefix(path, list)

@@ -12,6 +12,21 @@ import (
 
 // ofProjects lists the routes about objects that belong to projects, independently of the code.
 var ofProjects = map[string]string{
+	"GET /1.0/network-acls":                   "list",
+	"POST /1.0/network-acls":                  "change",
+	"GET /1.0/network-acls/{name}":            "view",
+	"PUT /1.0/network-acls/{name}":            "change",
+	"PATCH /1.0/network-acls/{name}":          "change",
+	"POST /1.0/network-acls/{name}":           "change",
+	"DELETE /1.0/network-acls/{name}":         "change",
+	"GET /1.0/network-address-sets":           "list",
+	"POST /1.0/network-address-sets":          "change",
+	"GET /1.0/network-address-sets/{name}":    "view",
+	"PUT /1.0/network-address-sets/{name}":    "change",
+	"PATCH /1.0/network-address-sets/{name}":  "change",
+	"POST /1.0/network-address-sets/{name}":   "change",
+	"DELETE /1.0/network-address-sets/{name}": "change",
+
 	"GET /1.0/networks/{name}/forwards":              "view",
 	"POST /1.0/networks/{name}/forwards":             "change",
 	"GET /1.0/networks/{name}/forwards/{address}":    "view",

@@ -36,6 +36,7 @@ func (s *Server) withWarnings(c *call, handle func(*Server, *call) (reply, error
 func warnAboutInstance(c *call, view *raftstore.View, project string, before, after api.InstancePut) {
 	settings := func(i api.InstancePut) api.ProfilePut { return api.ProfilePut{Config: i.Config, Devices: i.Devices} }
 	support.Warn(c.Context(), schema.InstanceWarnings(settings(before), settings(after), view.NetworkTypes(project), view.PoolDriver))
+	warnAboutNICACLs(c, view.View, project, before.Devices, after.Devices)
 	for _, key := range slices.Sorted(maps.Keys(after.Config)) {
 		if idmap.IsKey(key) && before.Config[key] != "" && before.Config[key] != after.Config[key] {
 			support.Warn(c.Context(), []string{fmt.Sprintf("%q has no effect: the daemon chooses the ID map", key)})

@@ -67,6 +67,11 @@ func (a *ACL) Rules(direction aclrule.Direction) []aclrule.Rule {
 	return rules
 }
 
+// AllowsEgress reports whether an egress rule that is not disabled allows anything.
+func (a *ACL) AllowsEgress() bool {
+	return slices.ContainsFunc(a.Rules(aclrule.Egress), func(r aclrule.Rule) bool { return r.Action == aclrule.Allow && !r.Disabled })
+}
+
 func (a *ACL) written(direction aclrule.Direction) []api.NetworkACLRule {
 	if direction == aclrule.Ingress {
 		return a.Ingress

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -39,7 +40,7 @@ func (p *Project) aclRestriction(device map[string]string) *api.Error {
 	return nil
 }
 
-// nicViolations returns the NICs of an inventory that break the restrictions of a project on ACLs.
+// nicViolations returns the NICs of an inventory that break the restrictions of a project on ACLs and filters.
 func (tx *readTx) nicViolations(p *Project, h inventory) []violation {
 	if !p.restricted() || !tx.has(FeatureACLs) {
 		return nil
@@ -48,11 +49,14 @@ func (tx *readTx) nicViolations(p *Project, h inventory) []violation {
 	check := func(kind string, owner *Profile) {
 		for _, name := range slices.Sorted(maps.Keys(owner.Devices)) {
 			device := owner.Devices[name]
-			if why := p.aclRestriction(device); why != nil && device["type"] == "nic" {
+			if why := cmp.Or(p.aclRestriction(device), tx.filteringRestriction(p, device)); why != nil && device["type"] == "nic" {
 				err := forbidden("Invalid device %q on %s %q of project %q: %s", name, kind, owner.Name, p.Name, why.Message).
 					WithHint("%s", why.Hint)
-				what := strings.Join([]string{"nic", kind, owner.Name, name, hashOf(device)}, separator)
-				out = append(out, p.forbids(restrictedACLs, what, err))
+				out = append(out, violation{
+					what: strings.Join([]string{"nic", kind, owner.Name, name, why.Message, hashOf(device)}, separator), err: err,
+					ruleErr: forbidden("Conflict detected when changing the restrictions of project %q: %s", p.Name, err.Message).
+						WithHint("change that device first"),
+				})
 			}
 		}
 	}

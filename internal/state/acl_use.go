@@ -30,6 +30,9 @@ func aclSettings(config map[string]string) map[string]string {
 	return settings
 }
 
+// SameACLKeys reports whether two configurations of a network or NIC have the same ACLs and defaults.
+func SameACLKeys(a, b map[string]string) bool { return maps.Equal(aclSettings(a), aclSettings(b)) }
+
 // aclUsers returns the URLs of the networks, profiles, instances and other ACLs that name the ACLs of a project. That
 // includes the instances whose NIC comes from a profile, and the settings that a rollback would restore. It scans the tables.
 func (tx *readTx) aclUsers(project string) map[string][]string {

@@ -18,7 +18,7 @@ import (
 // A declaration does not compile without a policy, so it is enough that each kind has a declaration.
 func TestEveryCommandKindIsDeclared(t *testing.T) {
 	files, _ := filepath.Glob("*.go")
-	kinds := len(ACLs.commands()) + len(AddressSets.commands()) // an ObjectKind derives its kinds from its name
+	kinds := len(objectCommands()) // an ObjectKind derives its kinds from its name
 	for _, name := range files {
 		code, err := os.ReadFile(name)
 		if err != nil {

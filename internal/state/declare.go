@@ -19,7 +19,7 @@ var commands = byKind(
 	removalCommands, renameCommands, replicationCleanupCommands, replicationCommands, replicationPromoteCommands,
 	replicationReadinessCommands, replicationRoundCommands, replicationUndoCommands, replicationVerifyCommands,
 	rotationCommands, snapshotCommands, tokenCommands, upgradeCommands, warningCommands,
-	ACLs.commands(), AddressSets.commands(),
+	objectCommands(),
 )
 
 // bodyVersion is the only Command.Version that any release has written.

@@ -92,6 +92,9 @@ func (k *ObjectKind[T]) commands() []command {
 	}
 }
 
+// Path returns the path of the collection in the API.
+func (k *ObjectKind[T]) Path() string { return "/1.0/" + k.Name + "s" }
+
 // Hash is a SHA-256 of a row, in hex.
 func (k *ObjectKind[T]) Hash(row *T) string { return hashOf(row) }
 

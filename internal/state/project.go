@@ -134,7 +134,7 @@ func projectOf(txn *memdb.Txn, name string) (*Project, bool) {
 
 // ProjectUsedBy returns the URLs of everything in a project, in order.
 func (v *View) ProjectUsedBy(project string) []string {
-	urls := collect.Map(profilesIn(v.txn, project), (*Profile).url)
+	urls := append(objectURLs(v.txn, project), collect.Map(profilesIn(v.txn, project), (*Profile).url)...)
 	for _, kind := range []string{EntityNetwork, EntityVolume} {
 		for _, e := range entitiesIn(v.txn, kind, project) {
 			if !e.Deleting {

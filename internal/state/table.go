@@ -75,13 +75,12 @@ type anyTable interface {
 }
 
 // tables are all tables, in the order of the snapshot.
-var tables = []anyTable{
+var tables = append([]anyTable{
 	clusterTable, memberTable, tokenTable, configTable, certificateTable, groupTable, projectTable, entityTable,
 	forwardTable, profileTable, attemptTable, warningTable, recoveryTable, retiredTable, removedTable, requestTable{},
 	overlayTable, endpointTable, imageTable, imageFileTable, imageAliasTable, instanceTable, snapshotTable,
 	scheduleTable, moveTable, replicationTable, cleanupTable, divergedTable, mainAudit, restrictedAudit,
-	aclTable, addressSetTable,
-}
+}, objectTables()...)
 
 func newDB() *memdb.MemDB {
 	schema := &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{}}

@@ -208,6 +208,22 @@ func networkEndpoints() map[string]endpoint {
 		"PATCH /1.0/networks/{name}/forwards/{address}":  describe("Update a network forward", project, target, edits[api.NetworkForwardPut]()),
 		"DELETE /1.0/networks/{name}/forwards/{address}": describe("Delete a network forward", project, target, done),
 
+		"GET /1.0/network-acls":           describe("List network ACLs", project, allProjects, list[api.NetworkACL]()),
+		"POST /1.0/network-acls":          describe("Create a network ACL", project, accepts[api.NetworkACLsPost](), created),
+		"GET /1.0/network-acls/{name}":    describe("Get a network ACL", project, object[api.NetworkACL]()),
+		"PUT /1.0/network-acls/{name}":    describe("Replace a network ACL's settings", project, edits[api.NetworkACLPut]()),
+		"PATCH /1.0/network-acls/{name}":  describe("Update a network ACL", project, edits[api.NetworkACLPut]()),
+		"POST /1.0/network-acls/{name}":   describe("Rename a network ACL", project, accepts[api.NetworkACLPost](), created),
+		"DELETE /1.0/network-acls/{name}": describe("Delete a network ACL", project, done),
+
+		"GET /1.0/network-address-sets":           describe("List address sets", project, allProjects, list[api.NetworkAddressSet]()),
+		"POST /1.0/network-address-sets":          describe("Create an address set", project, accepts[api.NetworkAddressSetsPost](), created),
+		"GET /1.0/network-address-sets/{name}":    describe("Get an address set", project, object[api.NetworkAddressSet]()),
+		"PUT /1.0/network-address-sets/{name}":    describe("Replace an address set's settings", project, edits[api.NetworkAddressSetPut]()),
+		"PATCH /1.0/network-address-sets/{name}":  describe("Update an address set", project, edits[api.NetworkAddressSetPut]()),
+		"POST /1.0/network-address-sets/{name}":   describe("Rename an address set", project, accepts[api.NetworkAddressSetPost](), created),
+		"DELETE /1.0/network-address-sets/{name}": describe("Delete an address set", project, done),
+
 		"GET /1.0/networks":               describe("List managed networks and host interfaces", project, allProjects, target, list[api.Network]()),
 		"POST /1.0/networks":              describe("Create a network", pendingNote, project, target, accepts[api.NetworksPost](), created),
 		"GET /1.0/networks/{name}":        describe("Get a network", project, target, object[api.Network]()),

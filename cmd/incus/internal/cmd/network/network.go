@@ -51,6 +51,7 @@ func updateNetwork(c *client.Client, ctx context.Context, name string, put api.N
 func NewCommand(a *cli.App) *cobra.Command {
 	profiles, instances := device.ProfileOwner(a), device.InstanceOwner(a)
 	cmds := append([]*cobra.Command{createCommand(a), listCommand(a), infoCommand(a), leasesCommand(a), allocationsCommand(a), forwardCommand(a),
+		aclCommand(a), addressSetCommand(a),
 		attachCommand(a, profiles), detachCommand(a, profiles), attachCommand(a, instances), detachCommand(a, instances)},
 		networkType(a).CommonCommands()...)
 	return cli.NewGroup("network", "Manage networks", cmds...)

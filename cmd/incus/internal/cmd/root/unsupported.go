@@ -18,7 +18,6 @@ var unsupportedCommands = []struct{ parent, names, reason, hint string }{
 	{"admin", "os", "it applies only to IncusOS", "use the tools of the host's operating system"},
 	{"admin", "sql", "there is no SQL database", "query the API instead: incus query /1.0/profiles?recursion=1"},
 
-	{"network", "acl address-set", "network ACLs are not supported", "add your own nftables rules on the hosts"},
 	{"network", "load-balancer", "network load balancers are not supported", "run a load balancer in an instance, and publish it with incus network forward"},
 	{"network", "integration peer peer-group", "it applies only to OVN networks", "use a network of type physical to connect to other networks"},
 	{"network", "zone", "there are no DNS zones", "a bridge resolves the names of its own instances: see dns.domain and dns.mode in docs/how-to/networks.md"},

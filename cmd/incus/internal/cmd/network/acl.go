@@ -1,0 +1,92 @@
+package network
+
+import (
+	"context"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/listing"
+	"incusd/cmd/incus/internal/resource"
+)
+
+type aclResource = resource.Type[api.NetworkACL, api.NetworkACLPut]
+
+func aclType(a *cli.App) *aclResource {
+	return &aclResource{
+		App: a, Path: "network acl", Noun: "network ACL", Argument: "<acl>", ExampleName: "web", ExamplePair: "user.team=shop",
+		ExampleYAML: "description: Web servers\negress:\n- action: allow\n  state: enabled\ningress:\n- action: allow\n  protocol: tcp\n" +
+			"  destination_port: 80,443\n  state: enabled\n",
+		DeletedFormat: "Network ACL %s deleted", RenamedFormat: "Network ACL %s renamed to %s",
+		Get:      (*client.Client).NetworkACL,
+		Put:      (*client.Client).UpdateNetworkACL,
+		Delete:   (*client.Client).DeleteNetworkACL,
+		Rename:   (*client.Client).RenameNetworkACL,
+		Writable: func(acl *api.NetworkACL) *api.NetworkACLPut { return &acl.NetworkACLPut },
+		Config:   func(acl *api.NetworkACLPut) *api.ConfigMap { return &acl.Config },
+		Names: func(ctx context.Context, c *client.Client, _ []string) ([]string, error) {
+			return c.Names(ctx, "network-acls")
+		},
+	}
+}
+
+// aclCommand returns "incus network acl".
+func aclCommand(a *cli.App) *cobra.Command {
+	r := aclType(a)
+	rules := cli.NewGroup("rule", "Manage the rules of a network ACL", ruleAddCommand(r), ruleRemoveCommand(r))
+	return cli.NewGroup("acl", "Manage network ACLs", append(r.CommonCommands(), aclCreateCommand(r), aclListCommand(a), rules)...)
+}
+
+func aclCreateCommand(r *aclResource) *cobra.Command {
+	var description string
+	cmd := r.Command(r.Usage("create")+" [<key>=<value>...]", "Create a network ACL", 1, -1,
+		func(ctx context.Context, c *client.Client, name string, args []string) error {
+			put, err := r.ReadNew(args, description)
+			if err != nil {
+				return err
+			}
+			post := api.NetworkACLsPost{NetworkACLPost: api.NetworkACLPost{Name: name}, NetworkACLPut: put}
+			if err := c.CreateNetworkACL(ctx, post); err != nil {
+				return err
+			}
+			r.App.Infof("Network ACL %s created", name)
+			return nil
+		})
+	cmd.Aliases = []string{"add"}
+	cmd.Long = cmd.Short + ".\n\nIt takes effect when security.acls of a network or NIC names it.\n\n" +
+		"If stdin is not a terminal, the description, configuration and rules are read from it as YAML."
+	cmd.Example = r.Example("create", "") + "\n" + r.Example("create", "< web.yaml")
+	r.AddDescriptionFlag(cmd, &description)
+	return cmd
+}
+
+func aclListCommand(a *cli.App) *cobra.Command {
+	columns := []listing.Column[api.NetworkACL]{
+		{Key: 'e', Title: "PROJECT", Cell: func(acl api.NetworkACL) string { return acl.Project }},
+		{Key: 'n', Title: "NAME", Cell: func(acl api.NetworkACL) string { return acl.Name }},
+		{Key: 'd', Title: "DESCRIPTION", Cell: func(acl api.NetworkACL) string { return acl.Description }},
+		{Key: 'u', Title: "USED BY", Cell: func(acl api.NetworkACL) string { return strconv.Itoa(len(acl.UsedBy)) }},
+	}
+	return objectListCommand(a, "acl", "List network ACLs", "ndu", columns, (*client.Client).NetworkACLs)
+}
+
+// objectListCommand returns the list command of the group "incus network GROUP". shown has the default columns.
+func objectListCommand[T any](a *cli.App, group, short, shown string, columns []listing.Column[T],
+	fetch func(c *client.Client, ctx context.Context, allProjects bool) ([]T, error),
+) *cobra.Command {
+	var flags listing.Flags
+	cmd := &cobra.Command{
+		Use: "list [<remote>:] [<filter>...]", Aliases: []string{"ls"}, Short: short,
+		Long:    short + ".\n\n" + listing.FilterHelp("description=.*shop.*") + listing.ColumnHelp(columns),
+		Example: "  incus network " + group + " list\n  incus network " + group + " list --all-projects -f csv",
+		RunE: listing.RunFiltered(a, &flags, columns, func(ctx context.Context, c *client.Client) ([]T, error) {
+			return fetch(c, ctx, flags.AllProjects)
+		}),
+	}
+	flags.Register(cmd, shown)
+	flags.RegisterAllProjects(cmd)
+	return cmd
+}

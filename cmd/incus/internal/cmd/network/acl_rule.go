@@ -1,0 +1,111 @@
+package network
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+)
+
+const ruleHelp = `The direction is ingress, towards the instance, or egress. An omitted field matches every packet.
+
+  action                         allow, drop or reject; required
+  state                          enabled (default), disabled or logged
+  source, destination            addresses, subnets, ranges and address sets ($NAME); in an ingress source or
+                                 an egress destination also names of ACLs, @internal and @external
+  protocol                       tcp, udp, icmp4 or icmp6
+  source_port, destination_port  ports and ranges, such as 80,8000-8010
+  icmp_type, icmp_code           0 to 255
+  description                    any text`
+
+// ruleFields returns the fields of a rule by their names.
+func ruleFields(r *api.NetworkACLRule) map[string]*string {
+	return map[string]*string{
+		"action": &r.Action, "state": &r.State, "source": &r.Source, "destination": &r.Destination, "protocol": &r.Protocol,
+		"source_port": &r.SourcePort, "destination_port": &r.DestinationPort, "icmp_type": &r.ICMPType, "icmp_code": &r.ICMPCode,
+		"description": &r.Description,
+	}
+}
+
+// withFields returns a rule with the values of some fields replaced.
+func withFields(rule api.NetworkACLRule, values map[string]string) api.NetworkACLRule {
+	for name, value := range values {
+		*ruleFields(&rule)[name] = value
+	}
+	return rule.Normalized()
+}
+
+// changeRules changes the rules of one direction. args has the direction, and the FIELD=VALUE pairs that change gets.
+func changeRules(ctx context.Context, r *aclResource, c *client.Client, name string, args []string,
+	change func(rules *[]api.NetworkACLRule, values map[string]string) error,
+) error {
+	if args[0] != "ingress" && args[0] != "egress" {
+		return api.Errorf(api.BadRequest, "The direction argument must be one of: ingress, egress").WithHint("ingress is towards the instance")
+	}
+	values, err := cli.ParseKeyValues(args[1:])
+	if err != nil {
+		return err
+	}
+	known := slices.Sorted(maps.Keys(ruleFields(&api.NetworkACLRule{})))
+	for _, field := range slices.Sorted(maps.Keys(values)) {
+		if !slices.Contains(known, field) {
+			return api.Errorf(api.BadRequest, "Unknown key: %s", field).WithHint("a rule has: %s", strings.Join(known, ", "))
+		}
+	}
+	return r.Change(ctx, c, name, func(acl *api.NetworkACLPut) error {
+		if args[0] == "ingress" {
+			return change(&acl.Ingress, values)
+		}
+		return change(&acl.Egress, values)
+	})
+}
+
+func ruleAddCommand(r *aclResource) *cobra.Command {
+	var description string
+	cmd := r.Command(r.Usage("add")+" <direction> <field>=<value>...", "Add a rule to a network ACL", 2, -1,
+		func(ctx context.Context, c *client.Client, name string, args []string) error {
+			return changeRules(ctx, r, c, name, args, func(rules *[]api.NetworkACLRule, values map[string]string) error {
+				rule := withFields(api.NetworkACLRule{}, values)
+				rule.State = cmp.Or(rule.State, "enabled")
+				rule.Description = cmp.Or(description, rule.Description)
+				*rules = append(*rules, rule)
+				return nil
+			})
+		})
+	cmd.Aliases = []string{"create"}
+	cmd.Long = cmd.Short + ".\n\n" + ruleHelp
+	cmd.Example = r.Example("rule add", "ingress action=allow protocol=tcp destination_port=80,443") + "\n" +
+		r.Example("rule add", "egress action=allow")
+	cmd.Flags().StringVar(&description, "description", "", "Set the description of the rule to `TEXT`")
+	return cmd
+}
+
+func ruleRemoveCommand(r *aclResource) *cobra.Command {
+	var force bool
+	cmd := r.Command(r.Usage("remove")+" <direction> [<field>=<value>...]", "Remove rules from a network ACL", 2, -1,
+		func(ctx context.Context, c *client.Client, name string, args []string) error {
+			return changeRules(ctx, r, c, name, args, func(rules *[]api.NetworkACLRule, values map[string]string) error {
+				before := len(*rules)
+				*rules = slices.DeleteFunc(*rules, func(rule api.NetworkACLRule) bool { return withFields(rule, values) == rule })
+				switch removed := before - len(*rules); {
+				case removed == 0:
+					return api.Errorf(api.NotFound, "No matching rule(s) found").WithHint("incus network acl show %s lists the rules", name)
+				case removed > 1 && !force:
+					return api.Errorf(api.BadRequest, "Multiple rules match. Use --force to remove them all").WithHint("or give more fields")
+				}
+				return nil
+			})
+		})
+	cmd.Aliases = []string{"delete", "rm"}
+	cmd.Long = cmd.Short + ".\n\nA rule matches if it has the direction and all the given values."
+	cmd.Example = r.Example("rule remove", "ingress destination_port=80,443") + "\n" + r.Example("rule remove", "egress --force")
+	cmd.Flags().BoolVarP(&force, "force", "f", false, "Remove all matching rules")
+	return cmd
+}

@@ -1,0 +1,148 @@
+package api
+
+import (
+	"encoding/json"
+	"slices"
+
+	"incusd/api"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+	"incusd/internal/workload/entities"
+)
+
+// objectRoutes returns the routes of each state.ObjectKind.
+func objectRoutes() []Route {
+	return slices.Concat(routesOf(entities.ACLs), routesOf(entities.AddressSets))
+}
+
+func routesOf[T, O, P any](service *entities.Objects[T, O, P]) []Route {
+	h, path := objectHandlers[T, O, P]{service}, service.Kind.Path()
+	return []Route{
+		{"GET", path, trusted, anyMember, h.list},
+		{"POST", path, trusted, anyMember, h.create},
+		{"GET", path + "/{name}", trusted, anyMember, h.get},
+		{"PUT", path + "/{name}", trusted, anyMember, h.update},
+		{"PATCH", path + "/{name}", trusted, anyMember, h.update},
+		{"POST", path + "/{name}", trusted, anyMember, h.rename},
+		{"DELETE", path + "/{name}", trusted, anyMember, h.delete},
+	}
+}
+
+// objectHandlers has the handlers of one kind.
+type objectHandlers[T, O, P any] struct{ service *entities.Objects[T, O, P] }
+
+// objectName is the body of a rename, and the part of a creation that is not in P.
+type objectName struct {
+	Name string `json:"name"`
+}
+
+func (h objectHandlers[T, O, P]) tag(object O) any { return h.service.Part(object) }
+
+// shower returns a function that converts rows into what the caller may see of them. It finds the users once per project.
+func (h objectHandlers[T, O, P]) shower(c *call, view *raftstore.View) func(*T) O {
+	users := map[string]map[string][]string{}
+	return func(stored *T) O {
+		row := *stored
+		o := h.service.Kind.Object(&row)
+		if users[o.Project] == nil {
+			users[o.Project] = h.service.Kind.UsedBy(view.View, o.Project)
+		}
+		if c.caller.mayUse(o.Project) != nil {
+			o.Config = nil
+		}
+		return h.service.Show(&row, append([]string{}, c.caller.visible(users[o.Project][o.Name])...))
+	}
+}
+
+func (h objectHandlers[T, O, P]) list(s *Server, c *call) (reply, error) {
+	view, scope, err := s.scoped(c)
+	if err != nil {
+		return reply{}, err
+	}
+	rows := inProjects(c, scope, h.service.Kind.URL, func(project string, all bool) []*T { return h.service.List(view, project, all) })
+	return listed(c, view, rows, h.service.Kind.URL, h.shower(c, view))
+}
+
+func (h objectHandlers[T, O, P]) get(s *Server, c *call) (reply, error) {
+	view, scope, err := s.scoped(c)
+	if err != nil {
+		return reply{}, err
+	}
+	row, err := h.service.Find(view, scope.name, c.name("name"))
+	if err != nil {
+		return reply{}, unlessStale(view, api.AsError(err))
+	}
+	object := h.shower(c, view)(row)
+	return ok(view, object).tag(h.tag(object)), nil
+}
+
+func (h objectHandlers[T, O, P]) create(s *Server, c *call) (reply, error) {
+	project, err := s.project(c)
+	if err != nil {
+		return reply{}, err
+	}
+	post, err := decode[namedPut[P]](c)
+	if err != nil {
+		return reply{}, err
+	}
+	err = h.service.Create(c.Context(), s.cfg.Entities.Env(), project, post.Name, post.put, c.caller.requestor())
+	return h.created(project, post.Name), err
+}
+
+// A namedPut is the body of a creation. It stands in for a struct that embeds P, which Go does not allow.
+type namedPut[P any] struct {
+	objectName
+	put P
+}
+
+func (n *namedPut[P]) UnmarshalJSON(data []byte) error {
+	if err := json.Unmarshal(data, &n.objectName); err != nil {
+		return err
+	}
+	return json.Unmarshal(data, &n.put)
+}
+
+func (h objectHandlers[T, O, P]) created(project, name string) reply {
+	return created(api.InProject(resource(h.service.Kind.Name+"s", name), project))
+}
+
+func (h objectHandlers[T, O, P]) update(s *Server, c *call) (reply, error) {
+	project, err := s.project(c)
+	if err != nil {
+		return reply{}, err
+	}
+	next, err := change(c, h.service.Part, h.tag)
+	if err != nil {
+		return reply{}, err
+	}
+	return empty, h.service.Update(c.Context(), s.cfg.Entities.Env(), project, c.name("name"), next, c.caller.requestor())
+}
+
+func (h objectHandlers[T, O, P]) rename(s *Server, c *call) (reply, error) {
+	project, err := s.project(c)
+	if err != nil {
+		return reply{}, err
+	}
+	post, err := decode[objectName](c)
+	if err != nil {
+		return reply{}, err
+	}
+	err = h.service.Rename(c.Context(), s.cfg.Entities.Env(), project, c.name("name"), post.Name, c.caller.requestor())
+	return h.created(project, post.Name), err
+}
+
+func (h objectHandlers[T, O, P]) delete(s *Server, c *call) (reply, error) {
+	project, err := s.project(c)
+	if err != nil {
+		return reply{}, err
+	}
+	return empty, h.service.Delete(c.Context(), s.cfg.Entities.Env(), project, c.name("name"), c.caller.requestor())
+}
+
+// withObjectPaths adds the path of each state.ObjectKind to a table of paths. value gets the kind's project feature.
+func withObjectPaths[V any](value func(feature string) V, paths map[string]V) map[string]V {
+	for path, feature := range state.ObjectPaths() {
+		paths[path] = value(feature)
+	}
+	return paths
+}
