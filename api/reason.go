@@ -73,6 +73,7 @@ const (
 	SourceUnreadable  Reason = "source_unreadable"
 	InUse             Reason = "in_use"
 	NotOwner          Reason = "not_owner"
+	NoData            Reason = "no_data"
 	VolumeAmbiguous   Reason = "volume_ambiguous"
 	NotPermitted      Reason = "not_permitted"
 	EntityFailed      Reason = "entity_failed"
@@ -145,6 +146,7 @@ var reasons = map[Reason]reasonInfo{
 	VersionTooOld:     {http.StatusBadRequest, "The joining server is older than the cluster", "install the version that the message names"},
 	JoinRunning:       {http.StatusConflict, "Another bootstrap or join is running on this server", "wait for it to finish: incus operation list"},
 	JoinRefused:       {http.StatusBadRequest, "The cluster refused this server", "fix all listed problems, then try again with the same token"},
+	NoData:            {http.StatusConflict, "The instance or volume has a record, but no data", "see incus cluster doctor, which lists such records and the ways to restore them"},
 	NotOwner:          {http.StatusConflict, "The instance belongs to another cluster member", "try again; incus list shows its member"},
 	DriverUnavailable: {http.StatusBadRequest, "The driver isn't available on this host", "install the missing dependency, or choose another driver; incus info lists the available drivers"},
 	CopyDiffers:       {http.StatusInternalServerError, "The copy differs from its source", "the source is intact; check the disks and the kernel log of the target, then try again"},

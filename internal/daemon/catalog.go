@@ -13,6 +13,7 @@ func (d *Daemon) databaseSwapped() {
 	d.instances.TriggerReconcile()
 	d.snapshots.Trigger()
 	d.catalog.Trigger()
+	d.refills.Trigger()
 }
 
 // hostContainers implements catalog.Containers.

@@ -55,6 +55,7 @@ import (
 	"incusd/internal/workload/moves"
 	"incusd/internal/workload/overlay"
 	"incusd/internal/workload/placement"
+	"incusd/internal/workload/refill"
 	"incusd/internal/workload/replication"
 	"incusd/internal/workload/snapshots"
 	"incusd/internal/workload/volumes"
@@ -183,6 +184,7 @@ type Daemon struct {
 	backups     *backups.Service
 	archives    *backups.Store
 	catalog     *catalog.Service
+	refills     *refill.Service
 
 	evacuation *evacuation.Service
 
@@ -283,6 +285,7 @@ func (d *Daemon) start() error {
 	d.wg.Go(func() { d.forwarder.Run(d.ctx) })
 	d.wg.Go(func() { d.images.Run(d.ctx) })
 	d.wg.Go(func() { d.catalog.Run(d.ctx) })
+	d.wg.Go(func() { d.refills.Run(d.ctx) })
 	d.wg.Go(func() { d.host.Pools.Maintain(d.ctx, d.pools) })
 	d.host.ServeGuests()
 	d.wg.Go(func() { d.monitor.Run(d.ctx) })

@@ -25,6 +25,7 @@ import (
 	"incusd/internal/workload/instances"
 	"incusd/internal/workload/moves"
 	"incusd/internal/workload/overlay"
+	"incusd/internal/workload/refill"
 	"incusd/internal/workload/replication"
 	"incusd/internal/workload/volumes"
 )
@@ -76,6 +77,7 @@ type Volumes interface {
 	moves.Storage
 	replication.Storage
 	backups.Storage
+	refill.Storage
 }
 
 // Networks manages a host's bridges and overlays; *network.Manager implements it.

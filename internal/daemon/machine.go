@@ -16,6 +16,7 @@ import (
 	"incusd/internal/workload/instances"
 	"incusd/internal/workload/moves"
 	"incusd/internal/workload/overlay"
+	"incusd/internal/workload/refill"
 	"incusd/internal/workload/replication"
 	"incusd/internal/workload/snapshots"
 	"incusd/internal/workload/volumes"
@@ -53,6 +54,7 @@ func (d *Daemon) openMachine() {
 	d.snapshots = snapshots.New(snapshots.Config{
 		Env: d.env, Volumes: d.host.Volumes, Pool: pool, OnPurge: d.archives.Purge,
 	})
+	d.refills = refill.New(refill.Config{Env: d.env, Storage: d.host.Volumes, Snapshots: d.snapshots, Pool: pool})
 	replicas := replication.NewReplicas(replication.Config{
 		Env: d.env, Storage: d.host.Volumes, Volumes: d.entities, Pool: pool, Memory: d.host.Memory, Peer: d.peers.To,
 	})
@@ -61,6 +63,7 @@ func (d *Daemon) openMachine() {
 		Env: d.env, Runtime: d.host.Runtime, Volumes: d.host.Volumes, Images: d.images, NICs: d.host.NICs, Peer: d.peers.To,
 		Pool: pool, Snapshots: d.snapshots, Departures: departures, Replicas: replicas, VolumeLocks: locks, AttachAudit: d.audit.Attach,
 		Records: d.local, Leases: d.failover, Proxies: d.host.Proxies, GuestDir: d.host.GuestDir, Architecture: hardware.Architecture(),
+		Refills: d.refills,
 	})
 	d.replication = replication.New(replicas, containers)
 	d.moves = moves.New(moves.Config{
@@ -71,7 +74,7 @@ func (d *Daemon) openMachine() {
 	d.instances = instances.NewService(containers, d.moves)
 	d.volumes = volumes.New(volumes.Config{
 		Env: d.env, Storage: d.host.Volumes, Locks: locks, Entities: d.entities, Snapshots: d.snapshots, Instances: d.instances,
-		ServeFiles: d.host.Runtime.Files, Peer: d.peers.To,
+		ServeFiles: d.host.Runtime.Files, Peer: d.peers.To, Refills: d.refills,
 	})
 	d.applier = entities.NewApplier(d.env, d.machine, d.local.ReplicaIDs)
 	d.builder = entities.NewBuilder(d.applier)

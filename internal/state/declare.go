@@ -20,6 +20,7 @@ var commands = byKind(
 	replicationReadinessCommands, replicationRoundCommands, replicationUndoCommands, replicationVerifyCommands,
 	rotationCommands, snapshotCommands, tokenCommands, upgradeCommands, warningCommands,
 	objectCommands(),
+	missingDataCommands,
 )
 
 // bodyVersion is the only Command.Version that any release has written.

@@ -86,6 +86,9 @@ type EntityMember struct {
 	// Failed is true, with EntityUnavailable, if a probe has shown that the disk of a pool has failed. It is false for a
 	// pool that cannot be mounted, and for one that is full or slow.
 	Failed bool `json:"failed,omitempty"`
+	// NoData is true, with EntityUnavailable, if the member has not found a volume that it has inherited; see View.LacksData.
+	// Command version 4 introduced it.
+	NoData bool `json:"no_data,omitempty"`
 	// Mark is the ID of a former member that this one has replaced. That member's disks may still be there, with
 	// pools and volumes that are marked with its ID.
 	Mark string `json:"mark,omitempty"`

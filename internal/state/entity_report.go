@@ -52,7 +52,7 @@ func applyEntityReport(tx *transaction, b *EntityReport) (any, error) {
 		current.Revision = part.Revision
 		b = &current
 	}
-	if !ok || b.Revision < part.Revision || b.Revision > e.Revision {
+	if !ok || part.NoData || b.Revision < part.Revision || b.Revision > e.Revision {
 		return nil, nil
 	}
 	if e.Deleting && b.Revision < e.Revision {

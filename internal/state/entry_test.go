@@ -230,9 +230,12 @@ func samples() []sample {
 		{KindDivergedRecover, 1, DivergedRecover{ID: "d1", Name: "c"}},
 		{KindDivergedDiscard, 1, DivergedDiscard{ID: "d1"}},
 		{KindInstanceAssign, 1, InstanceAssign{ID: "i1", Generation: 2, MemberID: "id2"}},
+		{KindDataReport, 1, DataReport{MemberID: "id1", Findings: []DataFinding{{ID: "i1", Pool: "local", Generation: 2, Root: "r1", Missing: true}}}},
+		{KindDataClaim, 1, DataClaim{ID: "i1", MemberID: "id1", Root: "r2"}},
+		{KindDataRefill, 1, DataRefill{ID: "i1", Generation: 2, Root: "r2", Empty: true}},
 		{KindInstanceRecover, 1, InstanceRecover{Instance: Instance{
 			ID: "i1", Project: "p", Name: "c", MemberID: "id2", Generation: 2, Phase: InstanceCreated, Running: true, Description: "d", Architecture: "x86_64", Ephemeral: true,
-			Profiles: []string{"default"}, Config: options, Devices: map[string]map[string]string{"d": options}, Image: "fp", RootID: "r2",
+			Profiles: []string{"default"}, Config: options, Devices: map[string]map[string]string{"d": options}, Image: "fp", MissingRoot: "r0", MissingRoot: "r0", RootID: "r2",
 			CreatedAt: time.Unix(1, 0).UTC(), LastUsedAt: time.Unix(2, 0).UTC(),
 		}, Replaces: "r1"}},
 		{KindEntityRecover, 1, EntityRecover{
@@ -249,7 +252,7 @@ var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate:
 	KindMemberMaintenance: "-mode", KindEntityCreate: "-all", KindEntityUpdate: "-leases", KindImageUpdate: "-projects", KindImageCreate: "-projects", KindImageDelete: "-unused",
 	KindInstanceUpdate: "-generation", KindInstanceRename: "-generation", KindInstancePower: "-supersede", KindInstanceDelete: "-failure",
 	KindLeaseChange:    "-timeout",
-	KindInstanceCreate: "-addresses", KindSnapshotCreate: "-startup", KindSnapshotAdd: "-imported",
+	KindInstanceCreate: "-missing", KindInstanceRecover: "-missing", KindSnapshotCreate: "-startup", KindSnapshotAdd: "-imported",
 	KindInstanceSettle: "-start", KindInstanceRebuild: "-generation", KindOverlayReport: "-translated",
 	KindReplicaReport: "-memory", KindReplicaPromote: "-pool"}
 

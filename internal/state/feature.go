@@ -64,6 +64,7 @@ const (
 	FeatureFreezeWarning      Feature = 4 // a long freeze during a round raises a warning
 	FeatureImportIdentity     Feature = 4 // an import keeps the addresses of NICs and the origin of snapshots
 	FeatureIsolation          Feature = 4 // isolated networks, mandatory address filters, and the addresses of hosts
+	FeatureMissingData        Feature = 4 // records without data are marked, and can be refilled
 	FeatureMoreKeys           Feature = 4 // further keys of bridges, and btrfs.compression
 	FeatureNarrowMTU          Feature = 4 // a bridge may have an MTU that is too small for IPv6
 	FeaturePoolFailures       Feature = 4 // a failed pool stops rounds, and permits a takeover

@@ -63,6 +63,9 @@ type Instance struct {
 	Image string `json:"image,omitempty"`
 	// RootID is the ID of the root volume if that is not the first one; see Root.
 	RootID string `json:"root_id,omitempty"`
+	// MissingRoot is the ID of a root volume that the owner has not found; see View.LacksData. It has no effect once the instance
+	// has another root volume. Command version 4 introduced it.
+	MissingRoot string `json:"missing_root,omitempty"`
 	// Pending is the operation in progress, and SpareRoot its form before command version 3; see Operation.
 	Pending    PendingOperation `json:"pending,omitzero"`
 	SpareRoot  string           `json:"spare_root,omitempty"`

@@ -176,7 +176,10 @@ func (v *View) CheckNotMoving(id string) error {
 }
 
 // CheckStartable is CheckNotMoving for the start of an instance, which completes a promotion.
-func (v *View) CheckStartable(id string) error { return checkNotMoving(v.txn, id) }
+// It also rejects an instance that lacks data.
+func (v *View) CheckStartable(id string) error {
+	return cmp.Or(checkNotMoving(v.txn, id), checkData(v.txn, id))
+}
 
 func checkNotMoving(txn *memdb.Txn, id string) error {
 	if _, moving := moveOf(txn, id); !moving {

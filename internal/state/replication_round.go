@@ -136,6 +136,9 @@ func (v *View) CheckRound(r *Replication) error {
 	if err := checkNotMoving(v.txn, i.ID); err != nil && !besideMove {
 		return err
 	}
+	if err := v.CheckData(i.ID); err != nil {
+		return err
+	}
 	if err := v.CheckRoundPools(r); err != nil {
 		return err
 	}

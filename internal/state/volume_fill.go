@@ -17,8 +17,11 @@ func (v *View) CheckFill(b *EntityCreate) error {
 	})
 }
 
-// CheckFilled rejects the use of a volume that a copy or an import is still writing.
+// CheckFilled rejects the use of a volume that a copy or an import is still writing, or whose data are missing.
 func (e *Entity) CheckFilled() error {
+	if e.isMarked() {
+		return SnapshotParent{Project: e.Project, Pool: e.Pool, Name: e.Name, Volume: e}.ErrNoData()
+	}
 	if !e.Filling {
 		return nil
 	}

@@ -265,7 +265,7 @@ type SnapshotParent struct {
 	Config map[string]string
 	// Size is that of the root disk or volume, in bytes; 0 if it has none.
 	Size int64
-	// Ready is false while the parent is being created or deleted.
+	// Ready is false while the parent is being created or deleted, and while it is marked as lacking data.
 	Ready bool
 }
 
@@ -277,7 +277,7 @@ func snapshotParent(txn *memdb.Txn, id string) (SnapshotParent, bool) {
 		all := expandForRules(txn, i)
 		return SnapshotParent{
 			ID: id, Project: i.Project, Pool: all.pool, Name: i.Name, MemberID: i.MemberID, Generation: i.Generation, Instance: i,
-			Config: all.Config, Size: all.disk, Ready: i.Phase == InstanceCreated,
+			Config: all.Config, Size: all.disk, Ready: i.Phase == InstanceCreated && !i.lacksRoot(),
 		}, true
 	}
 	e, ok := entityTable.get(txn, primary, id)
@@ -287,7 +287,7 @@ func snapshotParent(txn *memdb.Txn, id string) (SnapshotParent, bool) {
 	size, _ := e.volumeSize()
 	return SnapshotParent{
 		ID: id, Project: e.Project, Pool: e.Pool, Name: e.Name, MemberID: e.Home(), Volume: e,
-		Config: e.Config, Size: size, Ready: !e.Deleting && !e.Filling && !e.Members[e.Home()].NotCreated,
+		Config: e.Config, Size: size, Ready: !e.Deleting && !e.Filling && !e.Members[e.Home()].NotCreated && !e.isMarked(),
 	}, true
 }
 

@@ -58,7 +58,7 @@ func applySnapshotCreate(tx *transaction, b *SnapshotCreate) (any, error) {
 	if !p.Ready {
 		return nil, errParentNotReady(p)
 	}
-	if err := checkNotMoving(tx.Txn, p.ID); err != nil {
+	if err := cmp.Or(checkNotMoving(tx.Txn, p.ID), checkData(tx.Txn, p.ID)); err != nil {
 		return nil, err
 	}
 	if !b.Run.IsZero() && !tx.isNextRun(p.ID, b.LastRun) {
@@ -368,6 +368,9 @@ func (tx *readTx) ownedParent(id string, generation uint64) (SnapshotParent, err
 func errSnapshotNotFound() error { return api.Errorf(api.NotFound, "Snapshot not found") }
 
 func errParentNotReady(p SnapshotParent) error {
+	if p.IsMarked() {
+		return p.ErrNoData()
+	}
 	return api.Errorf(api.Conflict, "The %s is being created or deleted", p).
 		WithHint("see incus operation list; try again when that has ended")
 }

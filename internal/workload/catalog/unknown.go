@@ -92,6 +92,9 @@ func withoutKnown(view *state.View, member, pool string, volumes []storage.Volum
 	for _, e := range view.Entities(state.EntityVolume) {
 		if part, here := e.Members[member]; here && e.Pool == pool && !part.NotCreated {
 			known[customKey(e)] = true
+			if part.NoData {
+				known[customKey(&state.Entity{Project: e.Project, Name: e.RefillName()})] = true
+			}
 			changing = changing || part.Revision != e.Revision
 		}
 	}

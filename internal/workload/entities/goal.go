@@ -19,6 +19,8 @@ type goal struct {
 	// Mark is the ID of a former member whose place this one has taken, or empty. The entity may still be on the
 	// disks of that member, marked with this ID.
 	Mark string
+	// MustExist is true for an inherited volume, which is marked as lacking data instead of being created empty.
+	MustExist bool
 }
 
 // goalOf returns the desired state of a row for the member self, given its part.

@@ -149,6 +149,9 @@ func (m *Machine) create(ctx context.Context, g goal) (localstore.Resource, erro
 		m.usable.Set(n.ID, err == nil)
 		return n, err
 	}
+	if g.MustExist {
+		return n, api.NoData
+	}
 	d := driverOf(n.Kind)
 	if err := d.check(ctx, m, n); err != nil {
 		return n, err

@@ -95,6 +95,8 @@ func decide(t entityState) (verb, bool) {
 	switch {
 	case row.Deleting:
 		return doRemove, !(settled && part.Status == state.EntityErrored)
+	case part.NoData:
+		return 0, false
 	case row.Filling && !record.Done && t.filling:
 		return doReserve, !settled
 	case row.Filling && !record.Done:

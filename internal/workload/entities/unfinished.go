@@ -38,7 +38,7 @@ func unfinishedOf(view *raftstore.View, e *state.Entity) []Unfinished {
 	var out []Unfinished
 	for _, m := range view.Members() {
 		part, ok := e.Members[m.ID]
-		if !ok {
+		if !ok || part.NoData { // records without data have a list of their own
 			continue
 		}
 		switch status := partStatus(e, part); {

@@ -28,6 +28,9 @@ func (s *Service) CreateVolume(ctx context.Context, at VolumeAt, post api.Storag
 	if err != nil {
 		return "", err
 	}
+	if old := volumesOn(view.Volumes(row.Pool, row.Project, row.Name), member); len(old) > 0 && view.LacksData(old[0].ID) {
+		return member.Name, s.recreateEmpty(ctx, old[0], post, by)
+	}
 	on, _ := view.Pool(at.Pool) // newVolume has found it
 	support.Warn(ctx, storage.VolumeWarnings(storage.Pool{Driver: on.Type, Config: on.Config}, cmp.Or(post.ContentType, api.VolumeFilesystem), nil, post.Config))
 	made, err := s.propose(ctx, state.KindEntityCreate, row, by)
@@ -43,6 +46,20 @@ func (s *Service) CreateVolume(ctx context.Context, at VolumeAt, post api.Storag
 		return "", s.rollBackCreate(ctx, made, err, true)
 	}
 	return member.Name, err
+}
+
+// recreateEmpty continues a volume whose data are lost as an empty one.
+func (s *Service) recreateEmpty(ctx context.Context, row *state.Entity, post api.StorageVolumesPost, by *api.EventRequestor) error {
+	if len(post.Config) > 0 || post.Description != "" || cmp.Or(post.ContentType, api.VolumeFilesystem) != row.Type {
+		return api.Errorf(api.Conflict, "The %s volume %q exists without data, and keeps its settings", row.Type, row.Name).
+			WithHint("to continue with an empty volume, repeat the command with that content type, and without keys or a description")
+	}
+	result, err := s.propose(ctx, state.KindDataRefill, state.DataRefill{ID: row.ID, Empty: true}, by)
+	if err != nil {
+		return err
+	}
+	support.Warn(ctx, []string{"The volume existed without data. It is now empty, and the instances that attach it can start"})
+	return s.awaitReports(ctx, result)
 }
 
 // newVolume computes the command that creates a volume, and the member that will hold it.

@@ -78,7 +78,11 @@ func (a *Applier) execute(ctx context.Context, s step) outcome {
 	case doRemove:
 		return a.delete(ctx, work, s)
 	case doCreate:
+		s.goal.MustExist = s.row.Kind == state.EntityVolume && s.part.Mark != "" && a.env.Store.Local().Has(state.FeatureMissingData)
 		made, err := a.machine.create(work, s.goal)
+		if errors.Is(err, api.NoData) {
+			return a.reportMissing(work, s)
+		}
 		return a.settle(ctx, s, made, err)
 	case doReserve:
 		return a.reserve(ctx, work, s)
@@ -102,6 +106,15 @@ func (a *Applier) execute(ctx context.Context, s step) outcome {
 		return outcome{again: err != nil} // the volume's own step comes later, and reports
 	}
 	return a.settle(ctx, s, s.record, nil)
+}
+
+// reportMissing marks an inherited volume that is not in its pool. Package refill ends the mark.
+func (a *Applier) reportMissing(ctx context.Context, s step) outcome {
+	if now, ok := a.env.Store.Local().Entity(s.row.ID); !ok || now.Members[s.goal.Member].Status != s.part.Status {
+		return outcome{} // it has been marked, and perhaps refilled, since the step was planned
+	}
+	body := state.DataReport{MemberID: s.goal.Member, Findings: []state.DataFinding{{ID: s.row.ID, Pool: s.row.Pool, Missing: true}}}
+	return outcome{again: a.env.ProposeWithin(ctx, reportTimeout, state.KindDataReport, body, nil) != nil}
 }
 
 // change updates an entity to match its row. Some kinds must be usable before they can be changed.

@@ -240,9 +240,15 @@ func (h *host) awaitPending(ctx context.Context, id string) {
 	}
 }
 
-// usesPending reports whether a device of an instance names a pool or network that its member has not reconciled yet.
+// usesPending reports whether a device of an instance names a pool, network or inherited volume that its member has not
+// reconciled yet.
 func usesPending(view *state.View, i *state.Instance) bool {
 	_, devices := view.Expand(i)
+	for _, attached := range view.ReplicaVolumesOf(i) {
+		if e, ok := view.Entity(attached.Parent); ok && e.Members[i.MemberID].Mark != "" && e.Members[i.MemberID].Revision == 0 {
+			return true
+		}
+	}
 	for kind, key := range map[string]string{state.EntityPool: "pool", state.EntityNetwork: "network"} {
 		for _, e := range view.Entities(kind) {
 			if part, ok := e.Members[i.MemberID]; !ok || !e.Created || part.Status == state.EntityErrored || part.Revision >= e.Revision {

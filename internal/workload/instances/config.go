@@ -16,6 +16,7 @@ import (
 	"incusd/internal/lock"
 	"incusd/internal/state"
 	"incusd/internal/workload/images"
+	"incusd/internal/workload/refill"
 	"incusd/internal/workload/replication"
 	"incusd/internal/workload/snapshots"
 )
@@ -108,6 +109,7 @@ type Config struct {
 	Runtime    Runtime
 	Volumes    Volumes
 	Snapshots  *snapshots.Service
+	Refills    *refill.Service
 	Departures Departures
 	Replicas   *replication.Replicas
 	Records    Records

@@ -35,6 +35,9 @@ func (s *Service) openSource(ctx context.Context, id, snapshot string, allowInco
 			c.view, c.row, err = s.findOwned(ctx, id) // a rebuild may have ended before the lock was taken
 		}
 	}
+	if err == nil {
+		err = c.view.CheckData(id)
+	}
 	if err == nil && snapshot != "" {
 		if snap, ok := c.view.Snapshot(snapshot); !ok || snap.Parent != id || snap.Phase != state.SnapshotCreated {
 			err = api.Errorf(api.NotFound, "Instance snapshot not found")

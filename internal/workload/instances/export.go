@@ -37,6 +37,9 @@ func (s *Service) OpenExport(ctx context.Context, id string) (*Export, error) {
 	e := &Export{Release: lock.unlock, Close: func() { unpin(); lock.unlock() }, lock: lock}
 	var root rootVolume
 	if e.View, e.Row, err = s.findOwned(ctx, id); err == nil {
+		err = s.checkReadable(ctx, e.View, e.Row)
+	}
+	if err == nil {
 		root, err = s.rootVolume(e.View, e.Row)
 	}
 	if err != nil {

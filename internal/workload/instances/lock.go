@@ -22,6 +22,7 @@ const (
 	opDiscard  = "discard"
 	opForget   = "forget"
 	opRebuild  = "rebuild"
+	opRefill   = "refill"
 	opRefresh  = "refresh"
 	opCopy     = "copy"
 	opPublish  = "publish"

@@ -44,6 +44,8 @@ type desired struct {
 	offline, startsOffline bool
 	// unconfirmed says that another member may be running the container.
 	unconfirmed bool
+	// lacksData says that the root volume or an attached volume is marked as missing.
+	lacksData bool
 	// unsaved says that the fields above include a local record.
 	unsaved bool
 }
@@ -99,11 +101,12 @@ const (
 	stepStayStopped   step = "stay stopped"   // by boot.autostart=false
 	stepWriteBack     step = "write back"     // bring the local record into the store
 	stepAwaitStore    step = "await store"    // the next step needs a quorum, or another member's confirmation
+	stepAwaitData     step = "await data"     // a start is due when the instance and its volumes have data
 )
 
 // needsStore reports whether a step may only be planned after an attempt at a linearizable read.
 func (s step) needsStore() bool {
-	return !slices.Contains([]step{stepNone, stepWatch, stepAwaitExit, stepThaw, stepUnplug}, s)
+	return !slices.Contains([]step{stepNone, stepAwaitData, stepWatch, stepAwaitExit, stepThaw, stepUnplug}, s)
 }
 
 // plan returns the next step for an instance that no request is working on. It deletes data only for a phase or a pending
@@ -159,7 +162,7 @@ func planRow(d desired, o observed) step {
 		return stepNone
 	}
 	next := planContainer(d, o)
-	if next == stepNone && d.pending == state.OperationRebuild { // last, so that a busy volume holds up nothing else
+	if (next == stepNone || next == stepAwaitData) && d.pending == state.OperationRebuild { // last, so that a busy volume holds up nothing else
 		return stepFinishRebuild
 	}
 	return next
@@ -224,6 +227,8 @@ func planStopped(d desired, o observed) step {
 		return stepNone
 	case d.neverStart && !o.stoppedByEvacuation:
 		return stepStayStopped
+	case d.lacksData:
+		return stepAwaitData
 	}
 	return stepStart
 }
@@ -238,6 +243,7 @@ func desiredState(view *state.View, i *state.Instance, member string) desired {
 		owner: ownerless, phase: i.Phase, pending: i.Operation().Kind, switched: i.Operation().Final, running: i.Running,
 		startReported: i.Config[state.PowerKey] == state.PowerRunning, evacuated: isEvacuated(view, i), startsOffline: mayStartOffline(i),
 	}
+	d.lacksData = view.CheckData(i.ID) != nil
 	if i.MemberID == member {
 		d.owner = ownedHere
 	} else if view.OwnedByOther(i, member) {

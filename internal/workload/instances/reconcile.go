@@ -72,7 +72,7 @@ func (r *runner) converge(ctx context.Context, freeSlot func()) (decision, error
 			}
 			next, err = r.decideFromStore(ctx)
 		}
-		if err != nil || next.step == stepStart || next.step == stepAwaitStore {
+		if err != nil || next.step == stepStart || next.step == stepAwaitStore || next.step == stepAwaitData {
 			return next, err
 		}
 		if next.step == stepNone {
@@ -117,7 +117,7 @@ func (r *runner) decide(view *state.View, offline bool) (decision, error) {
 	d := desiredState(view, i, r.cfg.Store.ID())
 	d.offline, d.unsaved, d.unconfirmed = offline, record != nil, r.isUnconfirmed(view)
 	d.startsOffline = d.startsOffline && r.outdated == nil && !r.mayHaveLeft(r.id) && !r.mayBePromoted()
-	if d.evacuated { // the end of the evacuation is a reason to try again
+	if d.evacuated || d.lacksData { // the end of either is a reason to try again
 		r.startFailures = 0
 	}
 	return decision{step: plan(d, o), view: view, row: i, desired: d}, nil

@@ -64,6 +64,7 @@ type scanner struct {
 type revision struct {
 	row       *state.Instance // rows are immutable
 	evacuated bool
+	lacksData bool
 	config    spec.Digest // only of a running instance
 }
 
@@ -85,8 +86,9 @@ func (s *scanner) withDroppedRows(view *raftstore.View) *state.View {
 func (s *scanner) scan(view *state.View, all bool) spec.HostDevices {
 	member, optional := s.cfg.Store.ID(), spec.HostDevices{}
 	current := make(map[string]revision, len(s.last))
+	inherits := view.MayLackData(member)
 	for _, i := range view.InstancesOn(member) {
-		now := revision{row: i, evacuated: isEvacuated(view, i)}
+		now := revision{row: i, evacuated: isEvacuated(view, i), lacksData: inherits && view.CheckData(i.ID) != nil}
 		if i.Running {
 			_, devices := view.Expand(i)
 			maps.Copy(optional, spec.OptionalDevices(devices))

@@ -59,11 +59,20 @@ func (h *host) checkPresent(ctx context.Context, view *state.View, i *state.Inst
 	return nil
 }
 
+// checkReadable refuses to export or back up an instance while it or one of its volumes lacks data.
+func (h *host) checkReadable(ctx context.Context, view *state.View, i *state.Instance) error {
+	if err := view.CheckData(i.ID); err != nil {
+		return err
+	}
+	return h.checkPresent(ctx, view, i)
+}
+
 func errOwnerAbsent(view *state.View, i *state.Instance) error {
 	rejoin := "return that server to the cluster"
 	if name := view.MemberName(i.MemberID); name != "" {
 		rejoin = state.ReturnHint(name)
 	}
 	return api.Errorf(api.NotOwner, "Instance %q is on a server that is not a cluster member, and may still be running there", i.Name).
-		WithHint("%s. If its disk is lost, drop only the record: incus delete --forget %s", rejoin, commandTarget(i))
+		WithHint("%s. If its disk is lost, restore the data with \"incus backup restore --missing\" or \"incus import FILE %s\", "+
+			"or drop only the record: incus delete --forget %[2]s", rejoin, commandTarget(i))
 }

@@ -37,6 +37,9 @@ func (h *host) rootVolume(view *state.View, i *state.Instance) (rootVolume, erro
 
 // mountRoot mounts an instance's root volume, and returns the directory that has its rootfs and metadata.
 func (h *host) mountRoot(ctx context.Context, view *state.View, i *state.Instance) (string, error) {
+	if p, _ := view.SnapshotParent(i.ID); p.IsMarked() && p.Instance.Root() == i.Root() {
+		return "", p.ErrNoData()
+	}
 	root, err := h.rootVolume(view, i)
 	if err != nil {
 		return "", err

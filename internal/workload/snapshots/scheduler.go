@@ -55,6 +55,7 @@ func (s scheduler) pass(ctx context.Context, view *state.View) {
 		}
 		schedule, err := schedule.ParseSchedule(row.Schedule, row.Parent)
 		switch {
+		case view.CheckData(parent.ID) != nil: // it catches up after the refill
 		case err != nil: // an earlier release has stored it
 			failures[row.Parent] = failureText(parent, err)
 		case schedule.Due(row.LastRun, now):

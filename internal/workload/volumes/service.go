@@ -1,6 +1,7 @@
 package volumes
 
 import (
+	"cmp"
 	"context"
 	"io"
 
@@ -15,6 +16,7 @@ import (
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
 	"incusd/internal/workload/instances"
+	"incusd/internal/workload/refill"
 	"incusd/internal/workload/snapshots"
 )
 
@@ -35,6 +37,7 @@ type Config struct {
 	Locks     *lock.Volumes
 	Entities  *entities.Service
 	Snapshots *snapshots.Service
+	Refills   *refill.Service
 	Instances *instances.Service
 	// ServeFiles starts a confined SFTP server; see runtime.Runtime.Files.
 	ServeFiles func(ctx context.Context, s runtime.Spec) (io.ReadWriteCloser, error)
@@ -91,10 +94,8 @@ func (h *Handle) load(view *state.View, id string) (err error) {
 	case row.Home() != h.service.cfg.Store.ID():
 		return api.Errorf(api.MemberOffline, "The storage volume %q is on the cluster member %q", row.Name, view.MemberName(row.Home())).
 			WithHint("see incus cluster list; try again when that member is online")
-	case row.Filling:
-		return row.CheckFilled()
 	}
-	if err := view.CheckNotMoving(id); err != nil {
+	if err := cmp.Or(row.CheckFilled(), view.CheckNotMoving(id)); err != nil {
 		return err
 	}
 	h.View, h.Row = view, row

@@ -3,6 +3,7 @@ package instancestest
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 
 	"incusd/api"
@@ -36,9 +37,16 @@ func (m *Host) HasVolume(_ context.Context, _ storage.Pool, v storage.Volume) (b
 func (m *Host) UpdateVolume(_ context.Context, _ storage.Pool, before, next storage.Volume) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.roots[next.ID], m.contents[next.ID] = next, m.contents[before.ID]
 	delete(m.roots, before.ID)
+	m.roots[next.ID], m.contents[next.ID] = next, m.contents[before.ID]
 	return nil
+}
+
+// Volumes lists the volumes and snapshots of all pools.
+func (m *Host) Volumes(context.Context, storage.Pool) ([]storage.Volume, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Collect(maps.Values(m.roots)), m.poolErr
 }
 
 // SeedChain does nothing: the Host's transfers have no base.

@@ -1,0 +1,205 @@
+// Package refill finds the instances and custom volumes of this member that have a row but no data, and gives them their data.
+//
+// Invariants:
+//
+//   - A refill writes under a name that no row uses: a new root ID, or Entity.RefillName. One step then makes the data the
+//     record's: a command for an instance, and a rename for a custom volume. After a crash before that step, the data are deleted.
+//   - Nothing else is deleted or overwritten. Data that have no row any more are left to package catalog, which reports them.
+//
+// The callers lock the instance or volume. The package knows nothing of archives, HTTP or containers.
+package refill
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"incusd/api"
+	"incusd/internal/controller"
+	"incusd/internal/host/storage"
+	"incusd/internal/lock"
+	"incusd/internal/state"
+	"incusd/internal/workload/snapshots"
+)
+
+// Failpoints. Each is named after the step that precedes it.
+const (
+	PointClaimed = "refill.claimed" // the record is this member's
+	PointWritten = "refill.written" // the data are complete, under their temporary name
+	PointRenamed = "refill.renamed" // a custom volume has its name, and its row is still marked
+)
+
+// Storage lists, renames and deletes the volumes in this member's pools; *storage.Manager implements it.
+type Storage interface {
+	Volumes(ctx context.Context, p storage.Pool) ([]storage.Volume, error)
+	UpdateVolume(ctx context.Context, p storage.Pool, before, next storage.Volume) error
+	DeleteVolume(ctx context.Context, p storage.Pool, v storage.Volume) error
+}
+
+// Config has the dependencies of a Service. All are required.
+type Config struct {
+	controller.Env
+	Storage   Storage
+	Snapshots *snapshots.Service
+	// Pool returns a storage pool with this member's configuration.
+	Pool func(name string) (storage.Pool, error)
+}
+
+// A Service marks and refills the records of this member.
+type Service struct {
+	cfg  Config
+	wake controller.Signal
+	// writing has a lock for each record that is being refilled, or cleaned up after a refill.
+	writing lock.Mutex
+}
+
+// New returns a Service. It marks nothing until Run or Survey is called.
+func New(cfg Config) *Service { return &Service{cfg: cfg, wake: controller.NewSignal()} }
+
+// Content is the data for a record.
+type Content struct {
+	// Snapshots are the rows of the snapshots that Create writes, oldest first. Each needs a new ID.
+	Snapshots []state.Snapshot
+	// Create creates v with its files, and the snapshots.
+	Create func(ctx context.Context, p storage.Pool, v storage.Volume) error
+}
+
+// Fill gives a record its content. root is the ID of an instance's new root volume, which the caller deletes by ending the pending
+// rebuild if Fill fails; it is empty for a custom volume. Fill fails with api.Conflict if the record has data.
+func (s *Service) Fill(ctx context.Context, id, root string, content Content, by *api.EventRequestor) error {
+	unlock, err := s.writing.LockContext(ctx, id)
+	if err != nil {
+		return err
+	}
+	defer s.Trigger() // the survey watches the claimed records, and cleans up after a failure
+	defer unlock()
+	if err := s.claim(ctx, state.DataClaim{ID: id, MemberID: s.cfg.Store.ID(), Root: root}, by); err != nil {
+		return err
+	}
+	if err := s.cfg.Failpoint.At(PointClaimed); err != nil {
+		return err
+	}
+	view := s.cfg.Store.Local().View
+	p, _ := view.SnapshotParent(id)
+	pool, err := s.cfg.Pool(p.Pool)
+	if err != nil {
+		return err
+	}
+	if err := s.discardRemains(ctx, p); err != nil {
+		return err
+	}
+	staged := stagedVolume(p, root)
+	staged.EnforceSize = p.Instance != nil && view.LimitsDisk(p.Project, p.Pool)
+	if p.Instance != nil {
+		_, devices := view.Expand(p.Instance)
+		_, disk := state.RootDisk(devices)
+		staged.Config = map[string]string{"size": disk["size"]}
+	}
+	defer s.cfg.Snapshots.Pin(id)()
+	if err := s.addSnapshots(ctx, p, content.Snapshots, by); err != nil {
+		return err
+	}
+	if err := content.Create(ctx, pool, staged); err != nil {
+		return err
+	}
+	if err := s.cfg.Failpoint.At(PointWritten); err != nil {
+		return err
+	}
+	if p.Volume != nil {
+		if err := s.rename(ctx, pool, staged, p); err != nil {
+			return err
+		}
+	}
+	return s.cfg.Propose(ctx, state.KindDataRefill, state.DataRefill{ID: id, Generation: p.Generation, Root: root}, by)
+}
+
+// claim proposes a claim, unless this host has data in the place of a record that the claim concerns.
+func (s *Service) claim(ctx context.Context, body state.DataClaim, by *api.EventRequestor) error {
+	before, err := s.cfg.Store.Read(ctx)
+	if err != nil {
+		return err
+	}
+	after, err := before.TryClaim(body)
+	if err != nil {
+		return err
+	}
+	pools := inventory{service: s}
+	for _, p := range after.RecordsWithoutData() {
+		if old, _ := before.SnapshotParent(p.ID); p.ID != body.ID && old.MemberID == p.MemberID {
+			continue
+		}
+		present, err := pools.keys(ctx, p.Pool)
+		if err != nil {
+			return err
+		}
+		if present[volumeOf(p).Key()] {
+			return api.Errorf(api.Conflict, "Storage pool %q of this member has data in the place of the %s", p.Pool, p).
+				WithHint("they are left as they are; if the record does not get them within a minute, see incus admin recover list")
+		}
+	}
+	return s.cfg.Propose(ctx, state.KindDataClaim, body, by)
+}
+
+// addSnapshots records snapshots as incomplete.
+func (s *Service) addSnapshots(ctx context.Context, p state.SnapshotParent, rows []state.Snapshot, by *api.EventRequestor) error {
+	for _, body := range state.SnapshotBatches(state.SnapshotAdd{Parent: p.ID, Generation: p.Generation}, rows) {
+		for n := range body.Snapshots {
+			body.Snapshots[n].Phase = state.SnapshotCreating
+		}
+		if err := s.cfg.Propose(ctx, state.KindSnapshotAdd, body, by); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// rename gives a complete custom volume its name. From then on the record has data: after a crash, the survey ends the mark.
+func (s *Service) rename(ctx context.Context, pool storage.Pool, staged storage.Volume, p state.SnapshotParent) error {
+	view, err := s.cfg.Store.Read(ctx)
+	if err != nil {
+		return err
+	}
+	if !view.LacksData(p.ID) { // the survey cleans up only after marked records
+		changed := api.Errorf(api.Conflict, "The %s was deleted or created meanwhile", p)
+		return cmp.Or(s.cfg.Storage.DeleteVolume(ctx, pool, staged), error(changed))
+	}
+	if err := s.cfg.Storage.UpdateVolume(ctx, pool, staged, volumeOf(p)); err != nil {
+		return err
+	}
+	return s.cfg.Failpoint.At(PointRenamed)
+}
+
+// discardRemains deletes the temporary volume and the incomplete snapshots of a failed refill. The caller holds the record's lock.
+func (s *Service) discardRemains(ctx context.Context, p state.SnapshotParent) error {
+	pool, err := s.cfg.Pool(p.Pool)
+	if err == nil && p.Volume != nil {
+		err = s.cfg.Storage.DeleteVolume(ctx, pool, stagedVolume(p, ""))
+	}
+	for _, snap := range s.cfg.Store.Local().UnsettledSnapshots(p.ID) {
+		if err == nil {
+			err = s.cfg.Snapshots.Delete(ctx, p, snap, nil)
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("clean up after an earlier restore of the %s: %w", p, err)
+	}
+	return nil
+}
+
+// volumeOf returns the volume in which a record has its data. Of a root volume, only the name is set.
+func volumeOf(p state.SnapshotParent) storage.Volume {
+	if p.Instance != nil {
+		return storage.ContainerVolume(p.Instance.Root())
+	}
+	return storage.Volume{ID: p.ID, Project: p.Project, Name: p.Name, ContentType: p.Volume.Type, Config: p.Config}
+}
+
+// stagedVolume returns the volume that a refill writes.
+func stagedVolume(p state.SnapshotParent, root string) storage.Volume {
+	if p.Instance != nil {
+		return storage.ContainerVolume(root)
+	}
+	v := volumeOf(p)
+	v.Name = p.Volume.RefillName()
+	return v
+}
