@@ -32,10 +32,6 @@ type InstanceRecover struct {
 	Replaces string `json:"replaces,omitempty"`
 }
 
-func (b *InstanceRecover) requires() Feature {
-	return requiredIf(b.Instance.MissingRoot != "", FeatureMissingData)
-}
-
 func applyInstanceRecover(tx *transaction, b *InstanceRecover) (any, error) {
 	i := b.Instance.Clone()
 	i.Phase, i.Running, i.Generation, i.Pending, i.SpareRoot = InstanceCreated, false, 0, PendingOperation{}, ""

@@ -235,7 +235,7 @@ func samples() []sample {
 		{KindDataRefill, 1, DataRefill{ID: "i1", Generation: 2, Root: "r2", Empty: true}},
 		{KindInstanceRecover, 1, InstanceRecover{Instance: Instance{
 			ID: "i1", Project: "p", Name: "c", MemberID: "id2", Generation: 2, Phase: InstanceCreated, Running: true, Description: "d", Architecture: "x86_64", Ephemeral: true,
-			Profiles: []string{"default"}, Config: options, Devices: map[string]map[string]string{"d": options}, Image: "fp", MissingRoot: "r0", MissingRoot: "r0", RootID: "r2",
+			Profiles: []string{"default"}, Config: options, Devices: map[string]map[string]string{"d": options}, Image: "fp", RootID: "r2",
 			CreatedAt: time.Unix(1, 0).UTC(), LastUsedAt: time.Unix(2, 0).UTC(),
 		}, Replaces: "r1"}},
 		{KindEntityRecover, 1, EntityRecover{
@@ -252,7 +252,7 @@ var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate:
 	KindMemberMaintenance: "-mode", KindEntityCreate: "-all", KindEntityUpdate: "-leases", KindImageUpdate: "-projects", KindImageCreate: "-projects", KindImageDelete: "-unused",
 	KindInstanceUpdate: "-generation", KindInstanceRename: "-generation", KindInstancePower: "-supersede", KindInstanceDelete: "-failure",
 	KindLeaseChange:    "-timeout",
-	KindInstanceCreate: "-missing", KindInstanceRecover: "-missing", KindSnapshotCreate: "-startup", KindSnapshotAdd: "-imported",
+	KindInstanceCreate: "-addresses", KindSnapshotCreate: "-startup", KindSnapshotAdd: "-imported",
 	KindInstanceSettle: "-start", KindInstanceRebuild: "-generation", KindOverlayReport: "-translated",
 	KindReplicaReport: "-memory", KindReplicaPromote: "-pool"}
 
@@ -268,7 +268,7 @@ func sampleCommand(t testing.TB, s sample) Command {
 
 // rowOnly has the fields of a member's row that no command has. The body of "cluster.init" has a whole Member, to
 // which these fields were added later.
-var rowOnly = []string{"Maintenance", "MaintenanceSince", "MaintenanceMode", "Stopping", "Removal", "Fenced", "Replacing", "Former", "Endorsements", "RootID", "SpareRoot", "Pending", "Held", "Failure"}
+var rowOnly = []string{"MissingRoot", "Maintenance", "MaintenanceSince", "MaintenanceMode", "Stopping", "Removal", "Fenced", "Replacing", "Former", "Endorsements", "RootID", "SpareRoot", "Pending", "Held", "Failure"}
 
 // invited is the field that only certificate add tokens have.
 const invited = "Client"

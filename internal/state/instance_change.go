@@ -42,7 +42,7 @@ type InstanceCreate struct {
 }
 
 func (b *InstanceCreate) requires() Feature {
-	return max(requiredIf(len(b.Addresses) > 0, FeatureImportIdentity), requiredIf(b.Instance.MissingRoot != "", FeatureMissingData))
+	return requiredIf(len(b.Addresses) > 0, FeatureImportIdentity)
 }
 
 func applyInstanceCreate(tx *transaction, b *InstanceCreate) (any, error) {
