@@ -3,6 +3,7 @@ package clustertest
 import (
 	"context"
 	"maps"
+	"net/netip"
 
 	"incusd/api"
 	"incusd/internal/daemon"
@@ -21,6 +22,7 @@ func (s *Server) host(cfg daemon.Config) *daemon.Host {
 		Networks:     s.Hardware,
 		NICs:         s.Containers,
 		Forwards:     &s.Hardware.Forwards,
+		Addresses:    func() ([]netip.Addr, error) { return []netip.Addr{netip.MustParseAddr("2001:db8::1")}, nil },
 		CheckSubnets: func(_, _ network.Network, _ []network.Peer) ([]string, error) { return nil, nil },
 		FindOverlaps: func([]network.Network, []network.Peer) ([]network.Overlap, error) { return nil, nil },
 		Runtime:      s.Containers,

@@ -52,6 +52,7 @@ import (
 	"incusd/internal/workload/forwards"
 	"incusd/internal/workload/images"
 	"incusd/internal/workload/instances"
+	"incusd/internal/workload/isolation"
 	"incusd/internal/workload/moves"
 	"incusd/internal/workload/overlay"
 	"incusd/internal/workload/placement"
@@ -283,6 +284,9 @@ func (d *Daemon) start() error {
 	d.wg.Go(func() { d.applier.Run(d.ctx) })
 	d.wg.Go(func() { overlay.Run(d.ctx, overlay.Config{Env: d.env, Planner: d.tunnels}) })
 	d.wg.Go(func() { d.forwarder.Run(d.ctx) })
+	d.wg.Go(func() {
+		isolation.Run(d.ctx, isolation.Config{Env: d.env, SetChain: d.host.Forwards.SetChain, Addresses: d.host.Addresses})
+	})
 	d.wg.Go(func() { d.images.Run(d.ctx) })
 	d.wg.Go(func() { d.catalog.Run(d.ctx) })
 	d.wg.Go(func() { d.refills.Run(d.ctx) })

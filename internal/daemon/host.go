@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"net"
+	"net/netip"
 	"os"
 
 	"incusd/api"
@@ -39,6 +40,8 @@ type Host struct {
 	Networks Networks
 	NICs     instances.NICs
 	Forwards forwards.Host
+	// Addresses is network.HostAddresses.
+	Addresses func() ([]netip.Addr, error)
 	// CheckSubnets and FindOverlaps compare bridges with the host's routes; see package network.
 	CheckSubnets func(before, next network.Network, peers []network.Peer) (overlaps []string, err error)
 	FindOverlaps func(networks []network.Network, peers []network.Peer) ([]network.Overlap, error)
@@ -124,6 +127,7 @@ func (d *Daemon) openHost() *Host {
 		Networks:     networks,
 		NICs:         networks,
 		Forwards:     forwards.Kernel{Manager: networks},
+		Addresses:    network.HostAddresses,
 		CheckSubnets: network.CheckSubnets,
 		FindOverlaps: network.FindOverlaps,
 		Runtime:      containers,

@@ -17,6 +17,7 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 	if e.Stale && view.Stale.Reason != api.NoQuorum {
 		e.Exclusion = view.Stale.Reason
 	}
+	e.Tenants = tenantsOf(view.View)
 	slow := warnedSlow(view)
 	unknown := map[string][]string{}
 	for _, w := range view.OpenWarnings(state.WarnUnknownData) {

@@ -129,6 +129,7 @@ func samples() []sample {
 		{KindEntityDelete, 1, EntityDelete{ID: "e1"}},
 		{KindEntityReport, 1, EntityReport{ID: "e1", MemberID: "id1", Revision: 3, Status: EntityErrored, Reason: "disk full", Config: options, Gone: true, NotCreated: true, Kept: true, Failed: true}},
 		{KindOverlayReport, 1, OverlayReport{NetworkID: "e1", MemberID: "id1", Tunnel: Tunnel{Address: "192.0.2.1", MTU: 1500, Translated: true}}},
+		{KindHostAddresses, 1, HostAddresses{MemberID: "id1", Addresses: []string{"192.0.2.1"}}},
 		{"network-acl.create", 1, ObjectCreate[ACL]{Row: acl}},
 		{"network-acl.update", 1, ObjectUpdate[ACL]{Row: acl, Expect: "hash"}},
 		{"network-acl.rename", 1, ObjectRename{Project: "default", Name: "web", NewName: "www"}},

@@ -69,5 +69,8 @@ func (tx *readTx) filteringRestriction(p *Project, device map[string]string) *ap
 			return why("A static %s is allowed only on an overlay", key)
 		}
 	}
+	if isStateful, _ := api.ParseBool(bridge.Config["ipv6.dhcp.stateful"]); isStateful && !bridge.IsOverlay() && device["ipv6.address"] == "" {
+		return why("Addresses from stateful DHCPv6 can be filtered only on an overlay")
+	}
 	return nil
 }

@@ -76,6 +76,7 @@ func TestFormat3ClusterIsUpgradedWithMovesAndReplicas(t *testing.T) {
 	first.Restart(binaries.Dir)
 	awaitProtected(first, "a", "b")
 	checkForward(members...)
+	checkACLsAreRefused(first)
 	for _, name := range instances {
 		write(name, "mixed")
 		second.Incus("snapshot", "create", name, "mixed")

@@ -86,6 +86,8 @@ var workingProjectKeys = keys.Table{
 	keys.New("restricted.networks.access", nameList, "(all)", "Networks that the project can see and use"),
 	keys.New("restricted.networks.acls", keys.StrictList("list of names", name), "(none)",
 		"Network ACLs that the project can see and put on its NICs"),
+	keys.New("restricted.networks.filtering", keys.Bool, "false",
+		"Whether the [MAC and IP filters](../how-to/projects.md#separate-the-traffic) are mandatory on all NICs"),
 	keys.New("restricted.networks.subnets", uplinkSubnets, "block", "Listen addresses of the forwards that restricted clients can change"),
 	keys.New("restricted.replication.interval", replicationInterval.As("duration"), "1m", "Shortest `replication.interval` in the project"),
 	keys.New("restricted.snapshots", allowOrBlock, "block", "Creation of snapshots, also by a schedule, a copy or an import"),

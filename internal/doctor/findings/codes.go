@@ -46,6 +46,8 @@ const (
 	Unprotected      Code = "unprotected"
 	ForwardDead      Code = "forward_dead"
 
+	ProjectsConnected Code = "projects_connected"
+
 	RouteCaptured Code = "route_captured"
 	SubnetOverlap Code = "subnet_overlap"
 
@@ -75,6 +77,6 @@ func Codes() []Code {
 		RemovalStuck, MaintenanceLong, NoneInService, EntityErrored, EntityPending, UnknownData,
 		ReplicaDegraded, DivergedCopy, Unprotected, ForwardDead, RouteCaptured, SubnetOverlap, TunnelBlocked, TunnelMTU, TunnelUnchecked,
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, HostUnchecked,
-		NotListening, PoolFailed, PoolDegraded, PoolCleanup, ZFSEncryption,
+		NotListening, PoolFailed, PoolDegraded, PoolCleanup, ZFSEncryption, ProjectsConnected,
 	}
 }

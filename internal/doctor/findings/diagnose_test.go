@@ -630,6 +630,14 @@ var cases = []struct {
 		[]string{"warning forward_dead m2"}, []string{"incus network forward edit br0 192.0.2.50"},
 	},
 	{
+		"tenants on one network", 3,
+		func(e *Evidence) {
+			shared := []TenantNetwork{{Name: "br0"}}
+			e.Tenants = []Tenant{{Project: "blue", Networks: shared}, {Project: "red", Networks: shared}}
+		},
+		[]string{"notice projects_connected"}, []string{"restricted.networks.access"},
+	},
+	{
 		"tunnels that are blocked, narrow and unverified", 3,
 		func(e *Evidence) {
 			to := func(network, member string, reached bool, pathMTU int) api.TunnelReach {

@@ -20,6 +20,7 @@ type Evidence struct {
 	Members      []Member
 	Entities     []Entity
 	Awaited      []Awaited
+	Tenants      []Tenant
 	// Overlays has the overlay networks, by name.
 	Overlays map[string]Overlay
 }

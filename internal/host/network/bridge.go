@@ -73,6 +73,7 @@ func (bridgeDriver) setUpLinks(m *Manager, n Network) (missing []string, err err
 		return nil, fmt.Errorf("mark the bridge: %w", err)
 	}
 	for _, step := range []func() error{
+		func() error { return joinManagedGroup(link) },
 		func() error { return m.setHardwareAddress(link, n) },
 		func() error { return m.setBridgeMTU(link, n) },
 		func() error { return setSnooping(link, n.Config[snoopingKey]) },

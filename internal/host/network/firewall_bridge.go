@@ -10,7 +10,7 @@ import (
 // bridgeTable is the nftables table with the chains of all bridges.
 const bridgeTable = "inet " + tablePrefix
 
-// bridgeChains returns the NAT and forwarding chains of a bridge. A chain without rules must not exist.
+// bridgeChains returns the NAT, forwarding and input chains of a bridge. A chain without rules must not exist.
 func bridgeChains(n Network) []chain {
 	empty := func(prefix, hook string) chain {
 		return chain{chainID: chainID{bridgeTable, prefix + identifier(n.Name)}, hook: hook, link: n.Name, networkID: n.ID}
@@ -36,7 +36,10 @@ func bridgeChains(n Network) []chain {
 				fmt.Sprintf("meta nfproto %s iifname != %[2]q oifname %[2]q drop", f.family, n.Name))
 		}
 	}
-	return []chain{nat, forward}
+	forward.rules = append(forward.rules, isolationForwardRules(n)...)
+	input := empty("in.", "type filter hook input priority 0")
+	input.rules = isolationInputRules(n)
+	return []chain{nat, forward, input}
 }
 
 // setBridgeRules reconciles the nftables chains of a network.
@@ -48,6 +51,8 @@ func (m *Manager) setBridgeRules(ctx context.Context, n Network) error {
 			err = m.firewall.install(ctx, c)
 		case installed:
 			err = m.firewall.removeChain(ctx, c.chainID)
+		case n.Config[isolatedKey] == "true":
+			err = errNoFirewall()
 		case len(c.rules) > 0:
 			m.warnOnce("nft", "NAT and forwarding rules")
 		}

@@ -39,6 +39,9 @@ func (o *overlay) reconcileHost(bridge netlink.Link) error {
 	if err != nil {
 		return err
 	}
+	if err := joinManagedGroup(link); err != nil {
+		return err
+	}
 	port, err := linkByName(hostPort(o.network.Name))
 	if err != nil {
 		return err

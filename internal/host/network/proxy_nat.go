@@ -111,6 +111,10 @@ func (m *Manager) setNATTarget(ctx context.Context, owner string, nic nicRecord,
 			rule.Subnet = subnet
 		}
 	}
+	if !rule.Subnet.IsValid() && isManagedOrLocal(rule.Target) { // isolated networks admit whatever DNAT has translated
+		return api.Errorf(api.BadRequest, "Connect IP %q belongs to the host or to another managed network", rule.Target).
+			WithHint("give the NIC an address in the subnet of %s", nic.NIC.Parent)
+	}
 	if err := setHairpin(nic.Plugged.HostName, true); err != nil {
 		return err
 	}

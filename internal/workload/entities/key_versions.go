@@ -1,6 +1,7 @@
 package entities
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -20,5 +21,5 @@ func checkKeyVersions(view *raftstore.View, config map[string]string) error {
 			return api.Errorf(api.UpgradeUnfinished, "The key %q cannot be set until all members are upgraded", key)
 		}
 	}
-	return view.CheckACLKeys(config)
+	return cmp.Or(view.CheckACLKeys(config), view.CheckIsolationKeys(config))
 }

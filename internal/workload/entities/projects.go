@@ -107,6 +107,9 @@ func projectConfig(view *raftstore.View, before, after map[string]string) (map[s
 	if err := view.CheckReplicationKeys(after); err != nil {
 		return nil, err
 	}
+	if err := view.CheckIsolationKeys(after); err != nil {
+		return nil, err
+	}
 	out := set(after)
 	own, _ := api.ParseBool(out[state.ProjectFeatureNetworks])
 	if had, _ := api.ParseBool(before[state.ProjectFeatureNetworks]); own && !had {

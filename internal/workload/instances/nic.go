@@ -42,6 +42,11 @@ func (r *runner) plug(ctx context.Context, view *state.View, i *state.Instance, 
 		return nic, "", err
 	}
 	if bridge := view.BridgeOf(i.Project, device); bridge != nil && !bridge.IsOverlay() {
+		if view.FiltersAddresses(i.Project) { // a profile or a volatile key could give a running container a neighbor's MAC address
+			if err := validate.NICAtStart(view, i, name, device, r.cfg.Log); err != nil {
+				return nic, "", err
+			}
+		}
 		if err := r.cfg.NICs.Reserve(bridge.ID, bridge.Name, spec.Reservations(view, i, bridge)); err != nil {
 			return nic, "", err
 		}

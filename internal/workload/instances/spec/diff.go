@@ -50,6 +50,11 @@ func DigestOf(view *state.View, i *state.Instance) Digest {
 	maps.DeleteFunc(config, func(key, _ string) bool { // these keys follow from the container
 		return strings.HasPrefix(key, "volatile.") && !strings.HasSuffix(key, ".hwaddr") && !strings.HasSuffix(key, ".name")
 	})
+	for name, device := range devices {
+		if device["type"] == "nic" {
+			devices[name] = view.EffectiveNIC(i.Project, device)
+		}
+	}
 	text, _ := json.Marshal([]any{config, devices, OptionalDevices(devices), bridgeConfigs(view, i.Project, devices), view.InstanceEndpoints(i.ID)}) // cannot fail
 	return sha256.Sum256(text)
 }

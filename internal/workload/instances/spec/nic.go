@@ -14,6 +14,7 @@ import (
 
 // NIC translates a NIC device, or refuses it.
 func NIC(view *state.View, i *state.Instance, name string, device map[string]string) (network.NIC, error) {
+	device = view.EffectiveNIC(i.Project, device)
 	nic := network.NIC{
 		Container: i.ID, Device: name, HostName: device["host_name"], HWAddr: MAC(i, name, device), Chosen: device["hwaddr"] == "",
 		Kind: device["nictype"], Parent: device["parent"], Mode: device["mode"],

@@ -1,0 +1,90 @@
+package entities_test
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+
+	"incusd/api"
+	"incusd/internal/clustertest"
+	"incusd/internal/clustertest/fixture"
+)
+
+func TestACLIsEitherAttachedOrDeletedByRacingRequests(t *testing.T) {
+	t.Parallel()
+	fixture.Virtual(t, func(t *testing.T) {
+		c := clustertest.New(t, 3)
+		servers := c.Servers()
+		fixture.MustCreateNetwork(t, servers[0], "br0")
+		servers[2].Kill()
+		var kept []string
+		for n := range 6 {
+			name := fmt.Sprint("acl", n)
+			c.Eventually("the ACL is created", func() error {
+				return servers[0].Do(c.Context(), "POST", "/1.0/network-acls", api.NetworkACLPost{Name: name}, nil)
+			})
+			profile := api.ProfilesPost{Name: name}
+			profile.Devices = map[string]api.ConfigMap{"eth0": {"type": "nic", "network": "br0", "security.acls": name}}
+			var attachErr, deleteErr error
+			var both sync.WaitGroup
+			both.Go(func() { attachErr = servers[n%2].Do(c.Context(), "POST", "/1.0/profiles", profile, nil) })
+			both.Go(func() { deleteErr = servers[1-n%2].Do(c.Context(), "DELETE", "/1.0/network-acls/"+name, nil, nil) })
+			both.Wait()
+			if (attachErr == nil) == (deleteErr == nil) {
+				t.Fatalf("attaching gives %v, and deleting %v", attachErr, deleteErr)
+			}
+			if attachErr == nil {
+				kept = append(kept, "/1.0/network-acls/"+name)
+			}
+		}
+		servers[2].MustStart()
+		c.Eventually("the member that was down has the ACLs", func() error {
+			var urls []string
+			if err := servers[2].Do(c.Context(), "GET", "/1.0/network-acls", nil, &urls); err != nil || fmt.Sprint(urls) != fmt.Sprint(kept) {
+				return fmt.Errorf("%q, %v; want %q", urls, err, kept)
+			}
+			return nil
+		})
+	})
+}
+
+func TestDoctorReportsTenantsUntilTheirNetworksAreIsolated(t *testing.T) {
+	t.Parallel()
+	fixture.Virtual(t, func(t *testing.T) {
+		c := clustertest.New(t, 2)
+		s := c.Servers()[0]
+		must := func(method, path string, body any) {
+			t.Helper()
+			if err := s.Do(c.Context(), method, path, body, nil); err != nil {
+				t.Fatalf("%s %s: %v", method, path, err)
+			}
+		}
+		must("POST", "/1.0/storage-pools", map[string]any{"name": "local", "driver": "dir"})
+		for n, team := range []string{"blue", "red"} {
+			must("POST", "/1.0/networks", map[string]any{"name": team, "config": api.ConfigMap{"ipv4.address": fmt.Sprintf("10.%d.0.1/24", n+8)}})
+			must("POST", "/1.0/projects", map[string]any{
+				"name": team, "config": api.ConfigMap{"restricted": "true", "restricted.networks.access": team},
+			})
+			must("POST", "/1.0/instances?project="+team, map[string]any{
+				"name": "a", "source": map[string]string{"type": "none"},
+				"devices": map[string]api.ConfigMap{"root": {"type": "disk", "path": "/", "pool": "local"}},
+			})
+		}
+		reports := func(want bool) func() error {
+			return func() error {
+				var d api.Diagnosis
+				err := s.Do(c.Context(), "GET", "/internal/cluster/doctor", nil, &d)
+				if err != nil || strings.Contains(fmt.Sprint(d.Findings), "route between the networks blue, red") != want {
+					return fmt.Errorf("%+v, %v", d.Findings, err)
+				}
+				return nil
+			}
+		}
+		c.Eventually("the tenants are reported", reports(true))
+		if err := setNetwork(s, "red", "security.isolated", "true"); err != nil {
+			t.Fatal(err)
+		}
+		c.Eventually("the finding is gone", reports(false))
+	})
+}

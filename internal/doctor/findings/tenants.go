@@ -1,0 +1,76 @@
+package findings
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"incusd/api"
+)
+
+// A Tenant is a restricted project with instances.
+type Tenant struct {
+	Project string
+	// Networks has the networks without ACLs that the project may use.
+	Networks []TenantNetwork
+	// Bypass is a key of the project whose value "allow" lets it get around the isolation of networks; empty if there is none.
+	Bypass string
+}
+
+// A TenantNetwork is a managed network. Routed is true if the hosts route between it and the other routed ones.
+type TenantNetwork struct {
+	Name   string
+	Routed bool
+}
+
+// TenantFindings returns the findings about restricted projects, which also apply to a standalone server.
+func TenantFindings(e Evidence) []api.Finding {
+	d := newDiagnosis(e)
+	d.tenants()
+	return d.findings
+}
+
+// tenants reports the restricted projects that can reach each other. These are notices, because that may be intended.
+func (d *diagnosis) tenants() {
+	if len(d.Tenants) < 2 {
+		return
+	}
+	report := func(cause, next string) { d.add(api.SeverityNotice, ProjectsConnected, nil, cause, next) }
+	users := map[string][]string{}
+	routedNetworks, routedProjects := map[string]bool{}, map[string]bool{}
+	for _, t := range d.Tenants {
+		for _, n := range t.Networks {
+			users[n.Name] = append(users[n.Name], t.Project)
+			if n.Routed {
+				routedNetworks[n.Name] = true
+				routedProjects[t.Project] = true
+			}
+		}
+		if t.Bypass != "" {
+			report(fmt.Sprintf("The restricted project %s can reach other projects, because it has %s=allow", t.Project, t.Bypass),
+				fmt.Sprintf("run `incus project unset %s %s`", t.Project, t.Bypass))
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(users)) {
+		if len(users[name]) > 1 {
+			report(fmt.Sprintf("The restricted projects %s can reach each other on the network %s", firstNames(users[name]), name),
+				"give each a network of its own with `incus project set PROJECT restricted.networks.access=NETWORK`, "+
+					"or set security.acls on the network")
+		}
+	}
+	if len(routedNetworks) > 1 && len(routedProjects) > 1 {
+		report(fmt.Sprintf("The restricted projects %s can reach each other, because the hosts route between the networks %s",
+			firstNames(slices.Sorted(maps.Keys(routedProjects))), firstNames(slices.Sorted(maps.Keys(routedNetworks)))),
+			"run `incus network set NETWORK security.isolated=true` for each")
+	}
+}
+
+// firstNames joins up to ten names, and counts the others.
+func firstNames(names []string) string {
+	const most = 10
+	if len(names) > most {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
+	}
+	return strings.Join(names, ", ")
+}

@@ -1,0 +1,47 @@
+package doctor
+
+import (
+	"incusd/api"
+	"incusd/internal/doctor/findings"
+	"incusd/internal/state"
+)
+
+// tenantsOf returns the restricted projects that have instances, with what they could connect to.
+func tenantsOf(view *state.View) (tenants []findings.Tenant) {
+	networks := view.Entities(state.EntityNetwork)
+	for _, p := range view.Projects() {
+		if !view.IsRestricted(p.Name) || view.ProjectUse(p.Name, "instances") == 0 {
+			continue
+		}
+		t := findings.Tenant{Project: p.Name}
+		isFiltered := view.FiltersAddresses(p.Name)
+		if p.Config["restricted.devices.proxy"] == "allow" {
+			t.Bypass = "restricted.devices.proxy"
+		} else if p.Config["restricted.devices.nic"] == "allow" && !isFiltered {
+			t.Bypass = "restricted.devices.nic"
+		}
+		for _, e := range networks {
+			isUsable := !e.Deleting && view.ShowsNetwork(p.Name, e.Name, true) && (e.Type == "bridge" || !isFiltered)
+			if isUsable && e.Config[state.ACLsKey] == "" { // with ACLs, an administrator has chosen what passes
+				t.Networks = append(t.Networks, findings.TenantNetwork{Name: e.Name, Routed: !e.IsIsolated() && isRouted(e)})
+			}
+		}
+		tenants = append(tenants, t)
+	}
+	return tenants
+}
+
+// isRouted reports whether the hosts route between a network and others, in any IP version.
+func isRouted(e *state.Entity) bool {
+	isOff := func(key string) bool {
+		on, isSet := api.ParseBool(e.Config[key])
+		return isSet && !on
+	}
+	for _, family := range []string{"ipv4", "ipv6"} {
+		address := e.Config[family+".address"]
+		if address != "" && address != "none" && (!isOff(family+".routing") || isOff(family+".firewall")) {
+			return true
+		}
+	}
+	return false
+}

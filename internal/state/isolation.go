@@ -1,0 +1,73 @@
+package state
+
+import (
+	"net/netip"
+
+	"incusd/api"
+)
+
+// IsolatedKey separates a bridge from the other managed networks, and from the services of the hosts.
+const IsolatedKey = "security.isolated"
+
+// MaxHostAddresses bounds the addresses that one member reports.
+const MaxHostAddresses = 1000
+
+// IsIsolated reports whether the entity is a network with IsolatedKey.
+func (e *Entity) IsIsolated() bool {
+	on, _ := api.ParseBool(e.Config[IsolatedKey])
+	return on && e.Kind == EntityNetwork
+}
+
+// CheckIsolationKeys rejects the keys of a network or project that separate tenants, while a member would ignore them.
+func (v *View) CheckIsolationKeys(config map[string]string) error {
+	for _, key := range []string{IsolatedKey, FilteringKey, restrictedACLs} {
+		if config[key] != "" && !v.Has(FeatureIsolation) {
+			return api.Errorf(api.UpgradeUnfinished, "The key %s requires that all members run a version that supports it", key).
+				WithHint("upgrade the members that incus cluster doctor reports, then try again")
+		}
+	}
+	return nil
+}
+
+// HostAddresses is the row with the IP addresses of a member's host, which the other members close to isolated networks. It is
+// also the body of "host.addresses", which replaces the row. Members report only while a network is isolated.
+type HostAddresses struct {
+	MemberID  string   `json:"member_id"`
+	Addresses []string `json:"addresses"`
+}
+
+var hostAddressTable = &table[HostAddresses]{
+	name:    "host-addresses",
+	topic:   topicEntities,
+	indexes: []index[HostAddresses]{{name: primary, key: func(h *HostAddresses) string { return h.MemberID }}},
+	member:  cascade(func(h *HostAddresses) *string { return &h.MemberID }),
+}
+
+// HostAddresses returns the addresses that a member has reported last.
+func (v *View) HostAddresses(member string) []string {
+	if row, ok := hostAddressTable.get(v.txn, primary, member); ok {
+		return row.Addresses
+	}
+	return nil
+}
+
+const KindHostAddresses = "host.addresses"
+
+var isolationCommands = []command{declare(KindHostAddresses, FeatureIsolation, applyHostAddresses, requireAdmin)}
+
+func applyHostAddresses(tx *transaction, b *HostAddresses) (any, error) {
+	if _, ok := activeMember(tx.Txn, b.MemberID); !ok {
+		return nil, refuse(api.MemberNotFound)
+	}
+	if len(b.Addresses) > MaxHostAddresses {
+		return nil, api.Errorf(api.TooLarge, "The host has %d addresses, the limit is %d", len(b.Addresses), MaxHostAddresses)
+	}
+	for _, text := range b.Addresses {
+		if a, err := netip.ParseAddr(text); err != nil || a.Zone() != "" {
+			return nil, badRequest("Not an IP address %.80q", text)
+		}
+	}
+	row := *b
+	hostAddressTable.put(tx, &row)
+	return nil, nil
+}

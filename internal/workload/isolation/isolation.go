@@ -1,0 +1,92 @@
+// Package isolation closes the other members' hosts to the containers of isolated networks.
+//
+// After outbound NAT, a container's packet has its host's address, so only the sending host can drop it. That host must know
+// the addresses of all members, and each member reports its own. The rules for this host and for other networks need no
+// cluster state; package network installs them with the bridge.
+package isolation
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"slices"
+	"time"
+
+	"incusd/internal/controller"
+	"incusd/internal/host/network"
+	"incusd/internal/state"
+)
+
+const (
+	// reportInterval is the longest time until a new address of this host is reported.
+	reportInterval = 10 * time.Second
+	retryInterval  = time.Second
+	storeTimeout   = 5 * time.Second
+)
+
+// Config has the dependencies of Run.
+type Config struct {
+	Env controller.Env
+	// SetChain and Addresses are network.Manager.SetChain and network.HostAddresses.
+	SetChain  func(ctx context.Context, c network.Chain) error
+	Addresses func() ([]netip.Addr, error)
+}
+
+// Run maintains the rules, and reports this host's addresses, until ctx ends. The rules stay afterwards.
+func Run(ctx context.Context, cfg Config) {
+	r := reconciler{Config: cfg, mayExist: true}
+	loop := controller.Loop{
+		Watch: controller.Entities, Retry: retryInterval, MaxRetry: reportInterval,
+		Failure: "cannot close the other members to isolated networks; retrying",
+	}
+	loop.Run(ctx, cfg.Env, r.pass)
+}
+
+type reconciler struct {
+	Config
+	// mayExist is false once the chain is known to be absent.
+	mayExist bool
+}
+
+func (r *reconciler) pass(ctx context.Context, pass *controller.Pass) error {
+	began := time.Now()
+	chain := chainFor(pass.View.View, r.Env.Store.ID())
+	pass.Throttle(time.Since(began))
+	if len(isolatedBridges(pass.View.View)) > 0 {
+		r.mayExist = true
+		pass.RepeatIn(reportInterval)
+		return errors.Join(r.SetChain(ctx, chain), r.report(ctx, pass.View.View))
+	}
+	if !r.mayExist {
+		return nil
+	}
+	// After a restart, the local view may be older than the rules that the previous daemon has left.
+	view, err := r.Env.ReadWithin(ctx, storeTimeout)
+	if err != nil || len(isolatedBridges(view.View)) > 0 {
+		pass.RepeatIn(reportInterval)
+		return nil
+	}
+	err = r.SetChain(ctx, chain)
+	r.mayExist = err != nil
+	return err
+}
+
+// report proposes this host's addresses if they have changed.
+func (r *reconciler) report(ctx context.Context, view *state.View) error {
+	if !view.Cluster().Enabled {
+		return nil
+	}
+	addresses, err := r.Addresses()
+	if err != nil {
+		return err
+	}
+	body := state.HostAddresses{MemberID: r.Env.Store.ID()}
+	for _, a := range addresses {
+		body.Addresses = append(body.Addresses, a.String())
+	}
+	slices.Sort(body.Addresses)
+	if slices.Equal(body.Addresses, view.HostAddresses(body.MemberID)) {
+		return nil
+	}
+	return r.Env.ProposeWithin(ctx, storeTimeout, state.KindHostAddresses, body, nil)
+}
