@@ -34,9 +34,10 @@ var variables = map[string][]string{
 	"s3":   {"AWS_ACCESS_KEY_ID", "AWS_DEFAULT_REGION", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"},
 }
 
-// sftpURL matches the two forms after "sftp:". The user and the host become arguments of ssh, so neither may look like an option.
+// sftpURL matches the two forms after "sftp:", and captures the user, the host and the port of each. They become arguments of ssh,
+// so none may look like an option.
 var sftpURL = regexp.MustCompile(
-	`^(//(\w[\w.-]*@)?(\w[\w.-]*|\[[0-9a-fA-F:]+\])(:\d{1,5})?/|(\w[\w.-]*@)?\w[\w.-]*:)[^@]+$`)
+	`^(?://(\w[\w.-]*@)?(\w[\w.-]*|\[[0-9a-fA-F:]+\])(?::(\d{1,5}))?/|(\w[\w.-]*@)?(\w[\w.-]*):)[^@]+$`)
 
 // CheckRepository validates r without accessing it. Its errors are api.BadRequest.
 func CheckRepository(r Repository) error {

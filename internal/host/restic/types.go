@@ -25,10 +25,19 @@ type Snapshot struct {
 	Bytes, Added int64
 }
 
-// A Filter selects the snapshots that have its Host, unless that is empty, and all of its Tags.
+// A Filter selects the snapshots that have all of its Tags, and its Host or any of its Hosts. Without either, any host matches.
 type Filter struct {
-	Host string
-	Tags []string
+	Host  string
+	Hosts []string
+	Tags  []string
+}
+
+// AllHosts returns Host, unless it is empty, and Hosts.
+func (f Filter) AllHosts() []string {
+	if f.Host == "" {
+		return f.Hosts
+	}
+	return append([]string{f.Host}, f.Hosts...)
 }
 
 // A Backup describes a new snapshot. All paths are relative to the top of the snapshot.

@@ -1,4 +1,4 @@
-// Package restictest has a fake of restic.Client, and starts real servers for repositories on the loopback interface.
+// Package restictest has a fake of restic.Client.
 package restictest
 
 import (
@@ -135,6 +135,9 @@ func (f *Fake) id(ctx context.Context, method string, r restic.Repository) (id s
 // Backup is restic.Client.Backup. It keeps directories, files and symbolic links, with their modes, owners and times.
 func (f *Fake) Backup(ctx context.Context, r restic.Repository, b restic.Backup) (restic.Snapshot, error) {
 	s := snapshot{Snapshot: restic.Snapshot{Time: time.Now().UTC(), Host: b.Host, Tags: slices.Clone(b.Tags)}}
+	if err := b.Validate(); err != nil {
+		return restic.Snapshot{}, err
+	}
 	var repo *repository
 	err := f.with(ctx, "Backup", r, func(opened *repository) error {
 		repo = opened
@@ -162,9 +165,10 @@ func (f *Fake) Backup(ctx context.Context, r restic.Repository, b restic.Backup)
 }
 
 func (repo *repository) matching(filter restic.Filter) (found []restic.Snapshot) {
+	hosts := filter.AllHosts()
 	for _, s := range repo.snapshots {
 		lacksTag := slices.ContainsFunc(filter.Tags, func(tag string) bool { return !slices.Contains(s.Tags, tag) })
-		if !lacksTag && (filter.Host == "" || filter.Host == s.Host) {
+		if !lacksTag && (len(hosts) == 0 || slices.Contains(hosts, s.Host)) {
 			found = append(found, s.Snapshot)
 		}
 	}
@@ -250,33 +254,13 @@ func (repo *repository) forget(ids []string) {
 
 // Retain is restic.Client.Retain.
 func (f *Fake) Retain(ctx context.Context, r restic.Repository, filter restic.Filter, keep restic.Keep) error {
+	if keep == (restic.Keep{}) || len(filter.AllHosts()) == 0 {
+		return nil
+	}
 	return f.with(ctx, "Retain", r, func(repo *repository) error {
-		if keep != (restic.Keep{}) {
-			repo.forget(expired(repo.matching(filter), keep))
-		}
+		repo.forget(keep.Expired(repo.matching(filter)))
 		return nil
 	})
-}
-
-// expired returns the IDs that a policy does not keep. As in restic, a rule that is not used up also keeps the oldest snapshot.
-func expired(snapshots []restic.Snapshot, keep restic.Keep) (ids []string) {
-	left := []int{keep.Last, keep.Hourly, keep.Daily, keep.Weekly, keep.Monthly, keep.Yearly}
-	previous := make([]string, len(left))
-	for i, s := range slices.Backward(snapshots) {
-		t := s.Time
-		periods := []string{s.ID, t.Format("2006010215"), t.Format("20060102"), fmt.Sprint(t.ISOWeek()), t.Format("200601"), t.Format("2006")}
-		kept := false
-		for rule, period := range periods {
-			if left[rule] > 0 && (period != previous[rule] || i == 0) {
-				left[rule]--
-				previous[rule], kept = period, true
-			}
-		}
-		if !kept {
-			ids = append(ids, s.ID)
-		}
-	}
-	return ids
 }
 
 // Prune is restic.Client.Prune.

@@ -1,0 +1,4 @@
+package restic
+
+// SetSSHOptions adds options to the command line of ssh.
+func (c *Client) SetSSHOptions(options ...string) { c.sshOptions = options }
