@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
@@ -163,4 +164,62 @@ func graft(subvolume, target *os.File, path string, readOnly bool) error {
 		}
 		return snapshotInto(subvolume, parent, name, readOnly)
 	})
+}
+
+// listSubvolumes returns the paths of all subvolumes below the one at the relative path in top, each before those within it.
+// Nothing may modify the tree meanwhile.
+func listSubvolumes(top, path string) (all []string, err error) {
+	subvolume, err := openDir(filepath.Join(top, path))
+	if err != nil {
+		return nil, err
+	}
+	nested, err := listNested(subvolume)
+	subvolume.Close()
+	if err != nil {
+		return nil, err
+	}
+	slices.Sort(nested)
+	for _, inner := range nested {
+		inner = filepath.Join(path, inner)
+		within, err := listSubvolumes(top, inner)
+		if err != nil {
+			return nil, err
+		}
+		all = append(append(all, inner), within...)
+	}
+	return all, nil
+}
+
+// CreateSubvolumes creates the subvolumes of a Captured, empty and writable, with the directories above them. dir is that of a
+// Filler, which sets the owners and modes afterwards. It does nothing unless dir is a btrfs subvolume. paths may be hostile.
+func CreateSubvolumes(dir string, paths []string) error {
+	top, err := openDir(dir)
+	if err != nil {
+		return err
+	}
+	defer top.Close()
+	if !archive.OnBtrfs(int(top.Fd())) || !isSubvolumeRoot(dir) {
+		return nil
+	}
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	for _, path := range slices.Compact(slices.Sorted(slices.Values(paths))) {
+		if !filepath.IsLocal(path) || path == "." || filepath.Clean(path) != path {
+			return api.Errorf(api.BadRequest, "Invalid path of a subvolume: %.200q", path)
+		}
+		if err := root.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+			return err
+		}
+		parent, err := root.Open(filepath.Dir(path))
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(archive.CreateSubvolume(int(parent.Fd()), filepath.Base(path)), parent.Close()); err != nil {
+			return fmt.Errorf("subvolume %.200q: %w", path, err)
+		}
+	}
+	return nil
 }

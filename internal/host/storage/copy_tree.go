@@ -6,6 +6,7 @@ import (
 	"io"
 	"math"
 	"os"
+	"time"
 
 	"incusd/internal/durable/reserve"
 	"incusd/internal/host/storage/delta"
@@ -13,7 +14,7 @@ import (
 
 // copyTree copies the files of a directory into an empty one. It does not sync.
 func copyTree(ctx context.Context, source, target string) error {
-	return pipeDelta(ctx, delta.Diff, delta.Patch, source, target, delta.Options{})
+	return pipeDelta(ctx, delta.Diff, delta.Patch, source, target, delta.Options{}, false)
 }
 
 // A mirror gives one directory or block device the content of several others in turn, and writes only what differs.
@@ -21,6 +22,10 @@ func copyTree(ctx context.Context, source, target string) error {
 type mirror struct {
 	host
 	block bool
+	// live says that all sources are one directory at different times, so that files with an old change time can be skipped.
+	live bool
+	// flat is delta.Limits.Flat.
+	flat  bool
 	index *os.File // of the target; nil at first
 }
 
@@ -35,10 +40,13 @@ func (m *mirror) update(ctx context.Context, source, target string) error {
 		return err
 	}
 	options := delta.Options{Index: next}
+	if m.live {
+		options.AsOf = time.Now()
+	}
 	if m.index != nil {
 		options.Base = io.NewSectionReader(m.index, 0, math.MaxInt64)
 	}
-	err = pipeDelta(ctx, diff, patch, source, target, options)
+	err = pipeDelta(ctx, diff, patch, source, target, options, m.flat)
 	m.close()
 	m.index = next
 	return err
@@ -56,7 +64,7 @@ type (
 )
 
 // pipeDelta applies the delta of source to target while it is computed.
-func pipeDelta(ctx context.Context, diff diffFunc, patch patchFunc, source, target string, options delta.Options) error {
+func pipeDelta(ctx context.Context, diff diffFunc, patch patchFunc, source, target string, options delta.Options, flat bool) error {
 	r, w := io.Pipe()
 	options.Delta = w
 	diffed := make(chan error)
@@ -65,7 +73,7 @@ func pipeDelta(ctx context.Context, diff diffFunc, patch patchFunc, source, targ
 		w.CloseWithError(err)
 		diffed <- err
 	}()
-	err := patch(ctx, target, r, delta.Limits{Devices: true, Spend: reserve.FromContext(ctx).Spend})
+	err := patch(ctx, target, r, delta.Limits{Devices: true, Flat: flat, Spend: reserve.FromContext(ctx).Spend})
 	r.Close()
 	if diffErr := <-diffed; diffErr != nil && (err == nil || !errors.Is(diffErr, io.ErrClosedPipe)) {
 		return diffErr

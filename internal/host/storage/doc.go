@@ -15,6 +15,8 @@
 //   - [Manager.CreateVolume] and [Manager.CreateBlockVolume] import one.
 //   - [Manager.SendNative] and [Manager.ReceiveNative] handle a volume with its snapshots in an optimized archive.
 //
+// [Manager.Capture] fixes the content of several volumes at one moment for a reader, and [Manager.CreateSnapshots] as snapshots.
+//
 // [Manager.Send] and [Manager.Receive] transfer volumes with their snapshots between any two pools, incrementally. Repeated rounds
 // leave checkpoints, which [Manager.ActivateCheckpoint] turns into volumes and [Manager.DeleteCheckpoints] deletes. Package link
 // frames their connection, and package delta has the file-level delta and the reasons against rsync.

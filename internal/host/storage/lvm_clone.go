@@ -51,19 +51,23 @@ func (d *lvmDriver) snapshotThin(ctx context.Context, p Pool, from, to Volume) e
 	return err
 }
 
+// canSnapshotThin reports whether a volume can have a thin snapshot that is mountable beside it.
+func (d *lvmDriver) canSnapshotThin(ctx context.Context, p Pool, v Volume) (bool, error) {
+	if d.thinPool(p) == "" || v.isBlock() {
+		return d.thinPool(p) != "", nil
+	}
+	fsType, err := d.filesystemOf(ctx, d.device(p, v))
+	return fsType != "btrfs", err
+}
+
 // maxSendUsage is the percentage of a thin pool in use above which a volume is sent in place. A snapshot needs space to be
 // mounted, and pins every block that the volume overwrites during the transfer.
 const maxSendUsage = 90
 
 // canSendFromSnapshot reports whether a thin snapshot can stand in for a volume during a transfer.
 func (d *lvmDriver) canSendFromSnapshot(ctx context.Context, p Pool, v Volume) (bool, error) {
-	if d.thinPool(p) == "" {
-		return false, nil
-	}
-	if !v.isBlock() {
-		if fsType, err := d.filesystemOf(ctx, d.device(p, v)); err != nil || fsType == "btrfs" {
-			return false, err
-		}
+	if possible, err := d.canSnapshotThin(ctx, p, v); err != nil || !possible {
+		return false, err
 	}
 	usage, err := d.PoolResources(ctx, p)
 	if err != nil {
@@ -95,6 +99,20 @@ func (d *lvmDriver) copyFiles(ctx context.Context, p Pool, from, to Volume) erro
 		}
 	}
 	return d.CreateVolume(ctx, p, to, func(ctx context.Context, dir string) error { return copyTree(ctx, source, dir) })
+}
+
+// sizedForCopy returns the volume to with the file system of from, which is mounted at source, and with room for its files.
+func (d *lvmDriver) sizedForCopy(ctx context.Context, p Pool, from Volume, source string, to Volume) (Volume, error) {
+	size, _, err := d.logicalSize(ctx, p, from)
+	if err != nil {
+		return to, err
+	}
+	to = to.withSize(size)
+	to.Config["block.filesystem"], err = d.filesystemOf(ctx, d.device(p, from))
+	if err != nil || d.thinPool(p) != "" {
+		return to, err
+	}
+	return shrinkToFit(p, source, to)
 }
 
 // shrinkToFit sizes a thick snapshot for the files at source, so that it does not reserve the source's free space too.

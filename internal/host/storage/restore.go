@@ -103,6 +103,9 @@ func (m *Manager) sweepInterrupted(ctx context.Context, d driver, p Pool) {
 }
 
 func (m *Manager) sweepVolume(ctx context.Context, d driver, p Pool, leftover Volume) error {
+	if _, inUse := m.temporary.Load(leftover.ID); inUse {
+		return nil
+	}
 	v := leftover.withSuffix("")
 	unlock, ok := m.volumes.TryLock(volumeLockKey(p, v))
 	if !ok {

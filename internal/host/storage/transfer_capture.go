@@ -2,26 +2,12 @@ package storage
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
 	"incusd/internal/durable"
 	"incusd/internal/host/storage/delta"
 )
-
-// A capture is a snapshot that a round takes of a volume.
-type capture struct {
-	pool     Pool
-	from, to Volume
-}
-
-// A groupSnapshotter is a Snapshotter that fixes the content of several volumes in one short step, and creates the usable
-// snapshots afterwards. DeleteVolume of capture.to removes the remains of both steps.
-type groupSnapshotter interface {
-	Capture(ctx context.Context, group []capture) error
-	CompleteCapture(ctx context.Context, c capture) error
-}
 
 // planCapture decides whether a source is sent from a snapshot or read in place.
 func (s *sender) planCapture(ctx context.Context, o *outgoing) error {
@@ -63,7 +49,7 @@ func (s *sender) capture(ctx context.Context) error {
 	defer s.release()
 	limit := &freezeLimit{thaw: thaw}
 	defer limit.stop()
-	var live []*outgoing // those that need a snapshot
+	var live []*capture // of the sources that need a snapshot
 	for _, o := range s.sources {
 		s.name = o.Name
 		switch {
@@ -74,7 +60,8 @@ func (s *sender) capture(ctx context.Context) error {
 		case o.Volume.Kind == KindSnapshot:
 			o.captured = &o.Volume
 		default:
-			live = append(live, o)
+			o.captured = new(s.nameCapture(ctx, o))
+			live = append(live, &capture{driver: o.driver, pool: o.Pool, from: o.Volume, to: o.captured.staging()})
 		}
 	}
 	if err := s.takeSnapshots(ctx, live, limit.stop); err != nil {
@@ -124,26 +111,6 @@ func (s *sender) flushSource(ctx context.Context, o *outgoing) error {
 	return s.read(ctx, o, o.Volume, durable.SyncFS)
 }
 
-// takeSnapshots captures sources, and calls thaw as soon as their content is fixed.
-func (s *sender) takeSnapshots(ctx context.Context, sources []*outgoing, thaw func()) error {
-	for _, o := range sources {
-		o.captured = new(s.nameCapture(ctx, o))
-	}
-	err := s.fixContent(ctx, sources)
-	thaw()
-	for _, o := range sources {
-		if err == nil {
-			err = s.completeCapture(ctx, o)
-		}
-	}
-	if err != nil {
-		for _, o := range sources {
-			err = withCleanupError(err, s.deleteVolume(context.WithoutCancel(ctx), o.driver, o.Pool, o.captured.staging()))
-		}
-	}
-	return err
-}
-
 // nameCapture returns the volume that will hold the captured state of a source. In a chain on an atomic pool that is a
 // checkpoint even in the last round, whose caller then need not wait for its deletion.
 func (s *sender) nameCapture(ctx context.Context, o *outgoing) Volume {
@@ -156,51 +123,4 @@ func (s *sender) nameCapture(ctx context.Context, o *outgoing) Volume {
 	temporary, discard := s.newDeferredTemporary(ctx, o.driver, o.Pool, o.Volume, s.Defer)
 	s.cleanups = append(s.cleanups, discard)
 	return temporary
-}
-
-func (o *outgoing) capture() capture { return capture{o.Pool, o.Volume, o.captured.staging()} }
-
-// fixContent is the part of taking snapshots that needs the freeze.
-func (s *sender) fixContent(ctx context.Context, sources []*outgoing) (err error) {
-	var keys []string
-	for _, o := range sources {
-		keys = append(keys, volumeLockKey(o.Pool, o.Volume), volumeLockKey(o.Pool, *o.captured))
-	}
-	slices.Sort(keys)
-	for _, key := range slices.Compact(keys) {
-		defer s.volumes.Lock(key)()
-	}
-	groups := map[groupSnapshotter][]capture{}
-	for _, o := range sources {
-		c := o.capture()
-		switch d := o.driver.(type) {
-		case groupSnapshotter:
-			groups[d] = append(groups[d], c)
-		case Snapshotter:
-			err = d.Snapshot(ctx, c.pool, c.from, c.to)
-		case *lvmDriver:
-			err = d.snapshotThin(ctx, c.pool, c.from, c.to)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	for d, group := range groups {
-		if err := d.Capture(ctx, group); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// completeCapture makes the result of fixContent a usable volume with its final name.
-func (s *sender) completeCapture(ctx context.Context, o *outgoing) error {
-	defer s.volumes.Lock(volumeLockKey(o.Pool, *o.captured))()
-	c := o.capture()
-	if d, ok := o.driver.(groupSnapshotter); ok {
-		if err := d.CompleteCapture(ctx, c); err != nil {
-			return err
-		}
-	}
-	return o.driver.RenameVolume(ctx, c.pool, c.to, *o.captured)
 }

@@ -15,6 +15,9 @@ import (
 // It announces what it writes to the guard in ctx; see reserve.FromContext.
 type Filler = func(ctx context.Context, dir string) error
 
+// A Creator creates the volume v with content, by CreateVolume, CreateBlockVolume or CloneVolume.
+type Creator = func(ctx context.Context, p Pool, v Volume) error
+
 // CheckVolume reports why CreateVolume would fail for a custom volume. It changes nothing.
 func (m *Manager) CheckVolume(ctx context.Context, p Pool, v Volume) error {
 	return m.withVolume(ctx, p, v, func(d driver) error { return d.CheckVolume(ctx, p, v) })

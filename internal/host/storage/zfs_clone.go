@@ -82,7 +82,7 @@ func (d *zfsDriver) Snapshot(ctx context.Context, p Pool, source, snapshot Volum
 }
 
 // Capture takes the ZFS snapshots of a zpool with one command, which is atomic and waits for one transaction group.
-func (d *zfsDriver) Capture(ctx context.Context, group []capture) error {
+func (d *zfsDriver) Capture(ctx context.Context, group []*capture) error {
 	snapshots := map[string][]string{} // by zpool
 	for _, c := range group {
 		if err := d.flushMapped(c.pool, c.from); err != nil {
@@ -100,7 +100,7 @@ func (d *zfsDriver) Capture(ctx context.Context, group []capture) error {
 }
 
 // CompleteCapture clones the ZFS snapshot that Capture has taken.
-func (d *zfsDriver) CompleteCapture(ctx context.Context, c capture) error {
+func (d *zfsDriver) CompleteCapture(ctx context.Context, c *capture) error {
 	if err := d.ensureParent(ctx, c.pool, c.to); err != nil {
 		return err
 	}

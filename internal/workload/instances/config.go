@@ -62,6 +62,8 @@ type Volumes interface {
 	CreateVolume(ctx context.Context, p storage.Pool, v storage.Volume, fill storage.Filler) error
 	CloneVolume(ctx context.Context, p storage.Pool, from, to storage.Volume) error
 	ReadVolume(ctx context.Context, p storage.Pool, v storage.Volume, release func(), read func(path string) error) error
+	Capture(ctx context.Context, sources []storage.CaptureSource, freeze storage.Freezer) ([]storage.Captured, func(), error)
+	CreateSnapshots(ctx context.Context, sources []storage.CaptureSource, ids []string, freeze storage.Freezer) error
 	AtomicSnapshots(p storage.Pool) bool
 	NeedsFreeze(p storage.Pool, v storage.Volume) bool
 	Send(ctx context.Context, conn io.ReadWriteCloser, out storage.Outgoing) (storage.Round, error)
@@ -122,6 +124,8 @@ type Config struct {
 	Peer        peer.Transports
 	// Pool returns a storage pool with this member's configuration.
 	Pool func(name string) (storage.Pool, error)
+	// LocalVolume returns a custom volume as this member has it.
+	LocalVolume func(row *state.Entity) (storage.Pool, storage.Volume, error)
 	// AttachAudit gives a command the audit entry of its requestor's request.
 	AttachAudit func(*state.Command)
 	// GuestDir has the socket of the guest API.

@@ -2,7 +2,11 @@ package instances
 
 import (
 	"context"
+	"errors"
+	"io"
 	"maps"
+	"strings"
+	"sync"
 
 	"incusd/api"
 	"incusd/internal/host/runtime"
@@ -83,4 +87,54 @@ func (e Exec) Console(i *state.Instance) (runtime.Terminal, error) {
 		return nil, err
 	}
 	return e.cfg.Runtime.Console(i.ID)
+}
+
+// maxCommandOutput is how many bytes from the end of its output the error of RunCommand has.
+const maxCommandOutput = 300
+
+// RunCommand runs a shell command as root in an instance of this member, and fails unless its exit code is 0. It does nothing if
+// the container is stopped or paused. The shell is killed when ctx ends, which must have a deadline.
+func (s *Service) RunCommand(ctx context.Context, id, shellCommand string) error {
+	view, i, err := s.findOwned(ctx, id)
+	if err != nil {
+		return err
+	}
+	command, err := s.Exec.Command(view, i, api.InstanceExecPost{Command: []string{"/bin/sh", "-c", shellCommand}})
+	if errors.Is(err, api.BadRequest) { // it does not run
+		return nil
+	} else if err != nil {
+		return err
+	}
+	p, err := s.Exec.Start(ctx, i, command)
+	if err != nil {
+		return err
+	}
+	p.Stdin.Close()
+	closeOutput := func() {
+		p.Stdout.Close()
+		p.Stderr.Close()
+	}
+	defer closeOutput()
+	defer context.AfterFunc(ctx, p.Kill)()
+	defer context.AfterFunc(ctx, closeOutput)() // its children may keep writing
+	var readers sync.WaitGroup
+	var stderr tail
+	readers.Go(func() { _, _ = io.Copy(io.Discard, p.Stdout) })
+	readers.Go(func() { _, _ = io.Copy(&stderr, p.Stderr) })
+	code, err := p.Wait()
+	readers.Wait()
+	if err = errors.Join(context.Cause(ctx), err); err != nil || code == 0 {
+		return err
+	}
+	return api.Errorf(api.BadRequest, "The command in instance %q exited with code %d: %+q", i.Name, code, strings.TrimSpace(string(stderr))).
+		WithHint("try it with incus exec %s", commandTarget(i))
+}
+
+// A tail keeps the last maxCommandOutput bytes that are written to it.
+type tail []byte
+
+func (t *tail) Write(p []byte) (int, error) {
+	*t = append(*t, p...)
+	*t = (*t)[max(0, len(*t)-maxCommandOutput):]
+	return len(p), nil
 }

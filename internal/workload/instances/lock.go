@@ -69,7 +69,7 @@ func newOperation(name string) *operation {
 
 // isBackground reports whether the daemon may begin the operation by itself. Requests wait for those instead of failing.
 func (op *operation) isBackground() bool {
-	return op.name == opReconcile || op.name == opAutostart || op.name == opSnapshot || op.name == opArrive || op.name == opReplicate
+	return op.copies.brief || slices.Contains([]string{opReconcile, opAutostart, opSnapshot, opArrive, opReplicate}, op.name)
 }
 
 // wait returns the operation's result when it has ended.

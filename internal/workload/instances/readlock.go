@@ -25,6 +25,8 @@ const (
 type copies struct {
 	readers  int // guarded by runnerSet.mu
 	freezers int // those that need the container frozen; guarded by host.locks under the instance's ID
+	// brief says that all readers are captures, which end without waiting for a client. It is guarded by runnerSet.mu.
+	brief bool
 	// admit lets commands enter the container again. It is set while there are freezers.
 	admit func()
 }
@@ -48,14 +50,33 @@ type readLock struct {
 // readLock takes an instance's lock for a copy, after any background operation. It fails with api.Conflict during
 // another kind of request.
 func (s *runnerSet) readLock(ctx context.Context, id string) (*readLock, error) {
-	return s.readLockAfter(ctx, id, (*operation).isBackground)
+	return s.readLockAfter(ctx, id, false, (*operation).isBackground)
 }
 
-// readLockAfter is readLock with another choice of the holders to wait for.
-func (s *runnerSet) readLockAfter(ctx context.Context, id string, waitFor func(holder *operation) bool) (*readLock, error) {
+// captureLock is readLock for a capture. It waits for every kind of operation, and requests wait for it.
+func (s *runnerSet) captureLock(ctx context.Context, id string) (*readLock, error) {
+	waiting, cancel := context.WithTimeout(ctx, volumeUserTimeout)
+	defer cancel()
+	l, err := s.readLockAfter(waiting, id, true, func(*operation) bool { return true })
+	if err != nil && ctx.Err() == nil {
+		return nil, api.Errorf(api.Conflict, "The instance has been busy with another operation for %v", volumeUserTimeout).
+			WithHint("see incus operation list")
+	}
+	return l, err
+}
+
+// readLockAfter is readLock with another choice of the holders to wait for. brief is as in copies.
+func (s *runnerSet) readLockAfter(ctx context.Context, id string, brief bool, waitFor func(holder *operation) bool) (*readLock, error) {
 	op := newOperation(opCopy)
 	op.copies.readers = 1
-	r, holder, err := s.lock(ctx, id, op, func(holder *operation) bool { return !holder.joinCopy() && waitFor(holder) })
+	op.copies.brief = brief
+	r, holder, err := s.lock(ctx, id, op, func(holder *operation) bool {
+		if !holder.joinCopy() {
+			return waitFor(holder)
+		}
+		holder.copies.brief = holder.copies.brief && brief
+		return false
+	})
 	switch {
 	case err != nil:
 		return nil, err

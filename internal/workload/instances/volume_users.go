@@ -3,6 +3,7 @@ package instances
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -60,12 +61,12 @@ func (h *host) setMounted(instance string, volumes []string) {
 
 // VolumeUsers returns this member's instances whose containers are not stopped and may have a custom volume mounted. There
 // can be no new ones while the caller holds the volume's Exclusive or Quiesce lock.
-func (c *Containers) VolumeUsers(view *state.View, volume *state.Entity) (users []*state.Instance, err error) {
-	for _, i := range view.InstancesOn(c.cfg.Store.ID()) {
-		if !slices.Contains(c.mounted.Get(i.ID), volume.ID) && !view.Mounts(i, volume) {
+func (h *host) VolumeUsers(view *state.View, volume *state.Entity) (users []*state.Instance, err error) {
+	for _, i := range view.InstancesOn(h.cfg.Store.ID()) {
+		if !slices.Contains(h.mounted.Get(i.ID), volume.ID) && !view.Mounts(i, volume) {
 			continue
 		}
-		status, err := c.status(i.ID)
+		status, err := h.status(i.ID)
 		if err != nil {
 			return nil, err
 		}
@@ -80,52 +81,98 @@ func (c *Containers) VolumeUsers(view *state.View, volume *state.Entity) (users 
 // the volume's Quiesce lock, for which the caller holds a Shared one, and freezes the VolumeUsers. After a crash, the next
 // daemon thaws them.
 func (s *Service) QuiesceVolume(ctx context.Context, volume *state.Entity, purpose string) (release func(), err error) {
-	users, unlock := map[string]*readLock{}, func() {}
-	release = func() {
-		for _, l := range users {
-			l.unlock()
-		}
-		unlock()
-	}
-	// An operation in progress on a user may need the volume, so it is awaited first. Then come those that have started since.
-	if err = s.lockVolumeUsers(ctx, volume, users); err == nil {
-		var held func()
-		if held, err = s.cfg.VolumeLocks.Lock(ctx, volume.ID, lock.Request{Mode: lock.Quiesce, Purpose: purpose}); err == nil {
-			unlock = held
-			err = s.lockVolumeUsers(ctx, volume, users)
-		}
-	}
-	for _, l := range users {
-		if err == nil {
-			err = l.freezeActive(ctx)
-		}
-	}
-	if err != nil {
-		release()
+	q := &quiescence{runners: s.runners}
+	if err := q.begin(ctx, []*state.Entity{volume}, purpose); err != nil {
 		return nil, err
 	}
-	return release, nil
+	return q.end, nil
 }
 
-// lockVolumeUsers adds the read locks of the VolumeUsers to locks, by instance ID. It waits for their operations, since an
-// instance's snapshot may be due in the same minute as the volume's.
-func (s *Service) lockVolumeUsers(ctx context.Context, volume *state.Entity, locks map[string]*readLock) error {
-	users, err := s.VolumeUsers(s.cfg.Store.Local().View, volume)
-	if err != nil {
+// A quiescence keeps all writers from custom volumes.
+type quiescence struct {
+	runners *runnerSet
+	// own is nil, or an instance that the caller has locked. It is frozen too, whether or not it uses the volumes.
+	own *readLock
+	// brief is as in copies.
+	brief bool
+
+	users   map[string]*readLock // by instance ID
+	unlocks []func()
+	// frozenAt is when the first container was frozen; zero if none was.
+	frozenAt time.Time
+}
+
+// begin is QuiesceVolume for several volumes. After an error, nothing is left to end.
+func (q *quiescence) begin(ctx context.Context, volumes []*state.Entity, purpose string) (err error) {
+	defer func() {
+		if err != nil {
+			q.end()
+		}
+	}()
+	q.users = map[string]*readLock{}
+	// An operation in progress on a user may need a volume, so it is awaited first. Then come those that have started since.
+	if err := q.lockUsers(ctx, volumes); err != nil {
 		return err
 	}
+	for _, volume := range volumes {
+		unlock, err := q.runners.host.cfg.VolumeLocks.Lock(ctx, volume.ID, lock.Request{Mode: lock.Quiesce, Purpose: purpose})
+		if err != nil {
+			return err
+		}
+		q.unlocks = append(q.unlocks, unlock)
+	}
+	if err := q.lockUsers(ctx, volumes); err != nil {
+		return err
+	}
+	all, begun := slices.Collect(maps.Values(q.users)), time.Now()
+	if q.own != nil {
+		all = append(all, q.own)
+	}
+	for _, l := range all {
+		if err := l.freezeActive(ctx); err != nil {
+			return err
+		}
+		if l.frozen {
+			q.frozenAt = begun
+		}
+	}
+	return nil
+}
+
+func (q *quiescence) end() {
+	if q.own != nil {
+		q.own.thaw()
+	}
+	for _, l := range q.users {
+		l.unlock()
+	}
+	for _, unlock := range q.unlocks {
+		unlock()
+	}
+}
+
+// lockUsers takes the read locks of the VolumeUsers. It waits for their operations, since an instance's snapshot may be due in
+// the same minute as the volume's.
+func (q *quiescence) lockUsers(ctx context.Context, volumes []*state.Entity) error {
+	h := q.runners.host
 	waiting, cancel := context.WithTimeout(ctx, volumeUserTimeout)
 	defer cancel()
-	for _, i := range users {
-		if locks[i.ID] != nil {
-			continue
-		}
-		l, err := s.runners.readLockAfter(waiting, i.ID, func(*operation) bool { return true })
+	for _, volume := range volumes {
+		users, err := h.VolumeUsers(h.cfg.Store.Local().View, volume)
 		if err != nil {
-			return cmp.Or(ctx.Err(), error(api.Errorf(api.Conflict, "An instance that uses the volume has been busy for %s", volumeUserTimeout).
-				WithHint("see incus operation list; try again when its operation has ended")))
+			return err
 		}
-		locks[i.ID] = l
+		for _, i := range users {
+			if q.users[i.ID] != nil || q.own != nil && q.own.r.id == i.ID {
+				continue
+			}
+			l, err := q.runners.readLockAfter(waiting, i.ID, q.brief, func(*operation) bool { return true })
+			if err != nil {
+				return cmp.Or(ctx.Err(), error(api.Errorf(api.Conflict, "An instance that uses the volume has been busy for %s", volumeUserTimeout).
+					WithHint("see incus operation list; try again when its operation has ended")))
+			}
+			q.users[i.ID] = l
+		}
 	}
 	return nil
 }

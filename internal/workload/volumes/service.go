@@ -25,6 +25,7 @@ type Storage interface {
 	NeedsFreeze(p storage.Pool, v storage.Volume) bool
 	MountVolume(ctx context.Context, p storage.Pool, v storage.Volume) (path string, err error)
 	CloneVolume(ctx context.Context, p storage.Pool, from, to storage.Volume) error
+	Capture(ctx context.Context, sources []storage.CaptureSource, freeze storage.Freezer) ([]storage.Captured, func(), error)
 	Send(ctx context.Context, conn io.ReadWriteCloser, out storage.Outgoing) (storage.Round, error)
 	Receive(ctx context.Context, conn io.ReadWriteCloser, in storage.Incoming) (storage.Round, error)
 	RestoreVolume(ctx context.Context, p storage.Pool, v storage.Volume, snapshotID string) error

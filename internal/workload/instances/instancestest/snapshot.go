@@ -4,10 +4,68 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"os"
+	"path/filepath"
 	"slices"
 
 	"incusd/internal/host/storage"
 )
+
+// CreateSnapshots clones volumes during a freeze.
+func (m *Host) CreateSnapshots(ctx context.Context, sources []storage.CaptureSource, ids []string, freeze storage.Freezer) error {
+	thaw, err := freeze(ctx)
+	if err != nil {
+		return err
+	}
+	defer thaw()
+	for n, source := range slices.Backward(sources) {
+		if err := m.CloneVolume(ctx, source.Pool, source.Volume, source.Volume.Snapshot(ids[n])); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ContentFile is the file in which Capture shows the Content of a volume.
+const ContentFile = "content"
+
+// Capture returns a new directory for each volume, with its Content in ContentFile and a copy of its files, if it has any. It
+// calls the hook of FailOn with "capture" during the freeze.
+func (m *Host) Capture(ctx context.Context, sources []storage.CaptureSource, freeze storage.Freezer) ([]storage.Captured, func(), error) {
+	thaw, err := freeze(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer thaw()
+	top, err := os.MkdirTemp(m.Dir, "capture-")
+	if err != nil {
+		return nil, nil, err
+	}
+	release := func() { os.RemoveAll(top) }
+	var captured []storage.Captured
+	for _, source := range sources {
+		dir := filepath.Join(top, source.Volume.ID)
+		if err := m.captureInto(ctx, source, dir); err != nil {
+			release()
+			return nil, nil, err
+		}
+		captured = append(captured, storage.Captured{Path: dir})
+	}
+	return captured, release, nil
+}
+
+func (m *Host) captureInto(ctx context.Context, source storage.CaptureSource, dir string) error {
+	files, err := m.MountVolume(ctx, source.Pool, source.Volume)
+	if err = errors.Join(err, m.runHook("capture", source.Volume.ID), os.Mkdir(dir, 0o700)); err != nil {
+		return err
+	}
+	if m.Dir != "" && source.Volume.Kind != storage.KindCustom {
+		if err := os.CopyFS(dir, os.DirFS(files)); err != nil {
+			return err
+		}
+	}
+	return os.WriteFile(filepath.Join(dir, ContentFile), []byte(m.Content(source.Volume.ID)), 0o600)
+}
 
 // ReadVolume calls read with the directory of a volume.
 func (m *Host) ReadVolume(ctx context.Context, p storage.Pool, v storage.Volume, _ func(), read func(path string) error) error {

@@ -1,0 +1,212 @@
+package storage
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"incusd/api"
+)
+
+// A capturedGroup is a root volume and a custom volume in the pool of a test, and a custom volume in a dir pool.
+type capturedGroup struct {
+	t       *testing.T
+	sources []CaptureSource
+	dirs    []string
+}
+
+func newCapturedGroup(t *testing.T, m *Manager, p Pool) *capturedGroup {
+	data := Volume{ID: "v1", Project: "default", Name: "data", Config: map[string]string{"size": "32MiB"}}
+	g := &capturedGroup{t: t, sources: []CaptureSource{{p, ContainerVolume("1")}, {p, data}, {otherDirPool(t, m), data}}}
+	for _, source := range g.sources {
+		must(t, m.CreateVolume(t.Context(), source.Pool, source.Volume, richTree))
+		dir, err := m.MountVolume(t.Context(), source.Pool, source.Volume)
+		must(t, err)
+		g.dirs = append(g.dirs, dir)
+	}
+	g.write("before")
+	return g
+}
+
+func (g *capturedGroup) write(text string) {
+	for _, dir := range g.dirs {
+		must(g.t, os.WriteFile(filepath.Join(dir, "rootfs", "version"), []byte(text), 0o644))
+	}
+}
+
+// freeze stands for a container that writes until it is frozen, and again as soon as it is thawed.
+func (g *capturedGroup) freeze(context.Context) (func(), error) {
+	g.write("frozen")
+	return func() { g.write("thawed") }, nil
+}
+
+func (g *capturedGroup) deleteSources(m *Manager) {
+	for _, source := range g.sources {
+		must(g.t, m.DeleteVolume(g.t.Context(), source.Pool, source.Volume))
+	}
+}
+
+func requireVersionIn(t *testing.T, dir, want string) {
+	t.Helper()
+	if got, err := os.ReadFile(filepath.Join(dir, "rootfs", "version")); string(got) != want {
+		t.Errorf("%s has %q, want %q: %v", dir, got, want, err)
+	}
+}
+
+func TestConformanceCaptureIsOneMomentAndOutlivesItsSources(t *testing.T) {
+	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
+		g := newCapturedGroup(t, m, p)
+		captured, release, err := m.Capture(t.Context(), g.sources, g.freeze)
+		must(t, err)
+		defer release()
+		requireVersionIn(t, g.dirs[0], "thawed")
+		g.deleteSources(m)
+		must(t, m.MountPool(t.Context(), p)) // it sweeps
+		for _, c := range captured {
+			requireVersionIn(t, c.Path, "frozen")
+		}
+		release()
+		requireEmptyPool(t, m, p)
+		requireEmptyPool(t, m, g.sources[2].Pool)
+	})
+}
+
+func TestConformanceNextDaemonDeletesACapture(t *testing.T) {
+	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
+		g := newCapturedGroup(t, m, p)
+		_, release, err := m.Capture(t.Context(), g.sources[:2], g.freeze)
+		must(t, err)
+		defer release()
+		next := restarted(m, func(run runner) runner { return run })
+		must(t, next.MountPool(t.Context(), p))
+		g.deleteSources(next)
+		requireEmptyPool(t, next, p)
+	})
+}
+
+func TestConformanceFailedFreezeLeavesNoCapture(t *testing.T) {
+	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
+		g := newCapturedGroup(t, m, p)
+		_, _, err := m.Capture(t.Context(), g.sources, func(context.Context) (func(), error) { return nil, errInjected })
+		if !errors.Is(err, errInjected) {
+			t.Errorf("the capture: %v", err)
+		}
+		g.deleteSources(m)
+		requireEmptyPool(t, m, p)
+		requireEmptyPool(t, m, g.sources[2].Pool)
+	})
+}
+
+func TestConformanceCaptureFreezesOnlyWithoutOneAtomicSnapshot(t *testing.T) {
+	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
+		g := newCapturedGroup(t, m, p)
+		copies := p.Driver == "dir" || p.Driver == "lvm" && m.drivers["lvm"].(*lvmDriver).thinPool(p) == ""
+		for count, want := range map[int]bool{1: copies, 2: p.Driver != "zfs"} {
+			frozen := false
+			_, release, err := m.Capture(t.Context(), g.sources[:count], func(context.Context) (func(), error) {
+				frozen = true
+				return func() {}, nil
+			})
+			must(t, err)
+			release()
+			if frozen != want {
+				t.Errorf("%d volumes: frozen is %t", count, frozen)
+			}
+		}
+	})
+}
+
+func TestConformanceCapturesKeepInodesAndChangeTimes(t *testing.T) {
+	withRealPools(t, func(t *testing.T, m *Manager, p Pool) {
+		if p.Driver == "dir" || p.Driver == "lvm" && m.drivers["lvm"].(*lvmDriver).thinPool(p) == "" {
+			t.Skip("a capture is a copy")
+		}
+		g := newCapturedGroup(t, m, p)
+		must(t, os.WriteFile(filepath.Join(g.dirs[0], "unchanged"), []byte("x"), 0o644))
+		var seen [2]unix.Stat_t
+		for n := range seen {
+			captured, release, err := m.Capture(t.Context(), g.sources[:2], g.freeze)
+			must(t, err)
+			err = unix.Stat(filepath.Join(captured[0].Path, "unchanged"), &seen[n])
+			release()
+			must(t, err)
+		}
+		if seen[0].Ino != seen[1].Ino || seen[0].Ctim != seen[1].Ctim {
+			t.Errorf("first %+v, then %+v", seen[0], seen[1])
+		}
+	})
+}
+
+func TestConformanceCaptureOfABlockVolume(t *testing.T) {
+	withRealPools(t, func(t *testing.T, m *Manager, p Pool) {
+		v := Volume{ID: "b", Project: "default", Name: "b", ContentType: api.VolumeBlock}
+		image := slices.Repeat([]byte("image..."), 1<<19)
+		must(t, m.CreateBlockVolume(t.Context(), p, v, int64(len(image)), bytes.NewReader(image)))
+		captured, release, err := m.Capture(t.Context(), []CaptureSource{{p, v}}, func(context.Context) (func(), error) { return func() {}, nil })
+		must(t, err)
+		defer release()
+		must(t, m.DeleteVolume(t.Context(), p, v))
+		if got, err := os.ReadFile(captured[0].Path); !bytes.Equal(got, image) {
+			t.Errorf("the capture has %d other bytes: %v", len(got), err)
+		}
+	})
+}
+
+func TestConformanceSnapshotsOfAGroupAreOneMoment(t *testing.T) {
+	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
+		g, ids := newCapturedGroup(t, m, p), []string{"s0", "s1", "s2"}
+		must(t, m.CreateSnapshots(t.Context(), g.sources, ids, g.freeze))
+		for n, source := range g.sources {
+			clone := source.Volume
+			clone.ID, clone.Name = "clone", "clone"
+			must(t, m.CloneVolume(t.Context(), source.Pool, source.Volume.Snapshot(ids[n]), clone))
+			dir, err := m.MountVolume(t.Context(), source.Pool, clone)
+			must(t, err)
+			requireVersionIn(t, dir, "frozen")
+		}
+		must(t, errors.Join(deleteAll(m, p), deleteAll(m, g.sources[2].Pool)))
+		requireEmptyPool(t, m, p)
+	})
+}
+
+func TestCaptureIsRefusedWithoutRoomForItsCopy(t *testing.T) {
+	withPools(t, []string{"dir"}, func(t *testing.T, m *Manager, _ Pool) {
+		disk := t.TempDir()
+		must(t, unix.Mount("tmpfs", disk, "tmpfs", 0, "size=32m"))
+		t.Cleanup(func() { _ = unix.Unmount(disk, unix.MNT_DETACH) })
+		p, v := createPool(t, m, Pool{ID: "small", Name: "small", Driver: "dir", Config: map[string]string{"source": disk}}), ContainerVolume("1")
+		must(t, m.CreateVolume(t.Context(), p, v, nil))
+		must(t, writeRandom(filepath.Join(mountPath(t, m, p, v), "big"), 20))
+		_, _, err := m.Capture(t.Context(), []CaptureSource{{p, v}}, nil)
+		requireError(t, err, api.DiskFull, "needs 21 MiB")
+	})
+}
+
+func TestCapturedSubvolumesCanBeCreatedAgain(t *testing.T) {
+	withPools(t, []string{"btrfs"}, func(t *testing.T, m *Manager, p Pool) {
+		ctx, v, nested := t.Context(), ContainerVolume("1"), []string{"rootfs/a", "rootfs/a/b/c", "rootfs/z"}
+		create := func(paths ...string) error {
+			return m.CreateVolume(ctx, p, v, func(_ context.Context, dir string) error { return CreateSubvolumes(dir, paths) })
+		}
+		for _, hostile := range []string{"../out", "/out", "", ".", "a/../b"} {
+			requireError(t, create(hostile), api.BadRequest, "Invalid path")
+		}
+		must(t, create(nested[2], nested[1], nested[0]))
+		frozen := false
+		captured, release, err := m.Capture(ctx, []CaptureSource{{p, v}}, func(context.Context) (func(), error) {
+			frozen = true
+			return func() {}, nil
+		})
+		must(t, err)
+		defer release()
+		if !frozen || !slices.Equal(captured[0].Subvolumes, nested) {
+			t.Errorf("frozen: %t, subvolumes: %q", frozen, captured[0].Subvolumes)
+		}
+	})
+}
