@@ -32,9 +32,51 @@ func (s Snapshots) PrepareRestore(view *state.View, i *state.Instance, put api.I
 	return func(ctx context.Context, _ Progress) error {
 		return s.runners.do(ctx, i.ID, opRestore, func(r *runner) error {
 			defer r.cfg.Snapshots.Pin(i.ID)()
-			return (&restoration{runner: r, snap: snap, diskOnly: put.DiskOnly, by: by, spare: uuid.NewString()}).run(ctx)
+			view, i, err := r.loadForReplacement(ctx)
+			if err != nil {
+				return err
+			}
+			if current, ok := view.Snapshot(snap.ID); !ok || current.Phase != state.SnapshotCreated {
+				return errNoSnapshot(i, snap.Name)
+			}
+			with := Replacement{Source: i.Name + "/" + snap.Name, Settings: snap, DiskOnly: put.DiskOnly, Root: r.cloneOf(snap)}
+			return (&restoration{runner: r, Replacement: with, by: by, spare: uuid.NewString()}).run(ctx, view, i)
 		})
 	}, nil
+}
+
+func (h *host) cloneOf(snap *state.Snapshot) storage.Creator {
+	return func(ctx context.Context, p storage.Pool, v storage.Volume) error {
+		return h.cfg.Snapshots.Explain(ctx, snap, h.cfg.Volumes.CloneVolume(ctx, p, v.Snapshot(snap.ID), v))
+	}
+}
+
+// A Replacement is new content for an instance.
+type Replacement struct {
+	// Source names the origin of the content, in messages and in the event.
+	Source string
+	// Settings are as DraftSnapshots returns them. If they are nil, the instance keeps its configuration.
+	Settings *state.Snapshot
+	// DiskOnly takes from Settings only the keys that describe the files.
+	DiskOnly bool
+	// Root creates the new root volume.
+	Root storage.Creator
+	// Volumes create the new content of custom volumes on this member, by their IDs.
+	Volumes map[string]storage.Creator
+}
+
+// Replace gives an instance of this member new content, as the restore of a snapshot does.
+func (s *Service) Replace(ctx context.Context, id string, with Replacement, by *api.EventRequestor) error {
+	if len(with.Volumes) > 0 {
+		return api.Errorf(api.NotImplemented, "Custom volumes cannot be replaced together with an instance")
+	}
+	return s.runners.do(ctx, id, opRestore, func(r *runner) error {
+		view, i, err := r.loadForReplacement(ctx)
+		if err != nil {
+			return err
+		}
+		return (&restoration{runner: r, Replacement: with, by: by, spare: uuid.NewString()}).run(ctx, view, i)
+	})
 }
 
 func errNoSnapshot(i *state.Instance, name string) error {
@@ -44,23 +86,15 @@ func errNoSnapshot(i *state.Instance, name string) error {
 // A restoration is one restore of a snapshot.
 type restoration struct {
 	*runner
-	snap     *state.Snapshot
-	diskOnly bool
-	by       *api.EventRequestor
+	Replacement
+	by *api.EventRequestor
 	// spare is the ID of the new root volume.
 	spare string
 	// killed says that the container was running, and must be started again.
 	killed bool
 }
 
-func (t *restoration) run(ctx context.Context) error {
-	view, i, err := t.loadForReplacement(ctx)
-	if err != nil {
-		return err
-	}
-	if current, ok := view.Snapshot(t.snap.ID); !ok || current.Phase != state.SnapshotCreated {
-		return errNoSnapshot(i, t.snap.Name)
-	}
+func (t *restoration) run(ctx context.Context, view *state.View, i *state.Instance) error {
 	next, err := t.draft(view, i)
 	if err != nil {
 		return err
@@ -95,7 +129,7 @@ func (t *restoration) swap(ctx context.Context, view *state.View, i, next *state
 		if err != nil {
 			return err
 		}
-		return t.cfg.Snapshots.Explain(ctx, t.snap, t.cfg.Volumes.CloneVolume(ctx, root.pool, storage.SnapshotVolume(t.snap.ID), root.volume))
+		return t.Root(ctx, root.pool, root.volume)
 	})
 	if err == nil {
 		err = t.killContainer(ctx)
@@ -130,17 +164,18 @@ func (t *restoration) killContainer(ctx context.Context) error {
 
 func (t *restoration) record(ctx context.Context, i, next *state.Instance, swap bool) error {
 	return t.cfg.Propose(ctx, state.KindInstanceRestore, state.InstanceRestore{
-		ID: i.ID, Generation: i.Generation, Spare: t.spare, Snapshot: i.Name + "/" + t.snap.Name, Image: next.Image, Update: updateOf(i, next), Switch: swap,
+		ID: i.ID, Generation: i.Generation, Spare: t.spare, Snapshot: t.Source, Image: next.Image, Update: updateOf(i, next), Switch: swap,
 	}, t.by)
 }
 
 // draft returns the row after the restore, validated like an update and, if the container runs, like a start.
 func (t *restoration) draft(view *state.View, i *state.Instance) (*state.Instance, error) {
-	next, err := draftRestore(view, i, t.snap, t.diskOnly)
+	snap := cmp.Or(t.Settings, &state.Snapshot{Config: i.Config, Instance: &state.InstanceSnapshot{}})
+	next, err := draftRestore(view, i, snap, t.DiskOnly || t.Settings == nil)
 	if err != nil {
 		refusal := *api.AsError(err)
-		refusal.Message = fmt.Sprintf("The configuration of snapshot %q cannot be restored: %s", t.snap.Name, refusal.Message)
-		return nil, refusal.WithHint("remove the cause, or restore only the files: incus snapshot restore %s %s --diskonly", i.Name, t.snap.Name)
+		refusal.Message = fmt.Sprintf("The configuration of snapshot %q cannot be restored: %s", snap.Name, refusal.Message)
+		return nil, refusal.WithHint("remove the cause, or restore only the files: incus snapshot restore %s %s --diskonly", i.Name, snap.Name)
 	}
 	next.RootID = t.spare
 	if status, err := t.status(t.id); err != nil || !isActive(status) {
@@ -160,7 +195,8 @@ func draftRestore(view *state.View, i *state.Instance, snap *state.Snapshot, dis
 	if !diskOnly {
 		then = snap.Of(i)
 		then.Config = state.WithoutVolatile(then.Config)
-		moveRootDisk(view, then, snap.Pool)
+		parent, _ := view.SnapshotParent(i.ID)
+		moveRootDisk(view, then, parent.Pool)
 		keepReplication(view, i, then)
 	}
 	put := Show(view, then, nil).InstancePut
