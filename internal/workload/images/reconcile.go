@@ -120,7 +120,7 @@ func (s *Service) removeDeleted(ctx context.Context, fingerprint string, poolsLi
 		unlock()
 		return err
 	}
-	if time.Since(s.pinned.Get(fingerprint)) < pinDuration {
+	if s.checkPin(fingerprint) {
 		err = errPinned
 	} else if s.Has(fingerprint) {
 		s.cfg.Log.Info("removing the files of a deleted image", "fingerprint", fingerprint)
@@ -142,3 +142,12 @@ func (s *Service) removeDeleted(ctx context.Context, fingerprint string, poolsLi
 // pinDuration is how long the files of an image are kept after it was resolved for an instance, even if it is deleted
 // or replaced meanwhile.
 const pinDuration = 5 * time.Minute
+
+// checkPin reports whether an image is pinned, and drops a pin that has expired.
+func (s *Service) checkPin(fingerprint string) bool {
+	if time.Since(s.pinned.Get(fingerprint)) < pinDuration {
+		return true
+	}
+	s.pinned.Delete(fingerprint)
+	return false
+}

@@ -134,6 +134,27 @@ func TestImageThatIsReplacedStaysUntilTheInstanceHasIt(t *testing.T) {
 	})
 }
 
+func TestExpiredPinIsDroppedWithItsImage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newCluster(t).member("id1")
+		image := m.mustAdd("", tarOf(t, tiny()...))
+		if _, err := m.resolve("default", api.InstanceSource{Fingerprint: image}); err != nil {
+			t.Fatal(err)
+		}
+		if err := m.Delete(t.Context(), "default", image, nil); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(pinDuration)
+		if err := m.reconcile(t.Context(), m.Local()); err != nil {
+			t.Fatal(err)
+		}
+		m.requireEmpty()
+		if left := m.pinned.IDs(); len(left) > 0 {
+			t.Errorf("pins are left: %v", left)
+		}
+	})
+}
+
 func TestWrongClockDeletesNoImages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newClusterOf(t, 3)
