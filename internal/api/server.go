@@ -176,7 +176,7 @@ func (e *endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}()
 	forbidActiveContent(w, r)
 	rep, err := e.answer(w, r)
-	if rep.serve == nil {
+	if err != nil || rep.serve == nil { // a reply that comes with an error is not served
 		e.server.limitAnswer(w)
 	}
 	if err == nil {
