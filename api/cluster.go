@@ -239,6 +239,33 @@ type ClusterRestored struct {
 	RevokedClientTokens []string `json:"revoked_client_tokens,omitempty"`
 	// Certificates are trusted again. Some of them may have been removed after the backup.
 	Certificates []RestoredCertificate `json:"certificates"`
+	// WithoutData are the instances and custom volumes whose data this server has not found, or whose member has not returned.
+	WithoutData []RecordWithoutData `json:"without_data,omitempty"`
+	// Problems describe the pools, networks and forwards that need the administrator's attention, each with its remedy.
+	Problems []string `json:"problems,omitempty"`
+}
+
+// RecordWithoutData is an instance or a custom volume of which the cluster has only the definition.
+type RecordWithoutData struct {
+	// Type is InstanceContainer or VolumeCustom.
+	Type    string `json:"type"`
+	Project string `json:"project"`
+	Pool    string `json:"pool"`
+	Name    string `json:"name"`
+	// Location is the name of the member that had the data.
+	Location string `json:"location"`
+}
+
+// String names the record in messages.
+func (r RecordWithoutData) String() string {
+	text := "instance " + r.Name
+	if r.Type == VolumeCustom {
+		text = "volume " + r.Pool + "/" + r.Name
+	}
+	if r.Project != DefaultProject {
+		text += " in project " + r.Project
+	}
+	return text
 }
 
 // RestoredCertificate is the certificate of a client that a restored cluster trusts.

@@ -54,8 +54,13 @@ func (s *sink) Write(p []byte) (n int, err error) {
 
 // Restore makes a backup the state of the server. name and address may be empty.
 func (c *Client) Restore(ctx context.Context, backup io.Reader, name, address string) (api.ClusterRestored, error) {
+	return c.RestoreWithPools(ctx, backup, name, address, nil)
+}
+
+// RestoreWithPools is Restore with definitions of storage pools for this server, each NAME=DRIVER[,KEY=VALUE...] or NAME=defer.
+func (c *Client) RestoreWithPools(ctx context.Context, backup io.Reader, name, address string, pools []string) (api.ClusterRestored, error) {
 	var done api.ClusterRestored
-	query := url.Values{"name": {name}, "address": {address}}
+	query := url.Values{"name": {name}, "address": {address}, "pool": pools}
 	header := http.Header{"Content-Type": {"application/octet-stream"}}
 	reply, err := c.upload(ctx, http.MethodPut, "/internal/cluster/restore?"+query.Encode(), header, backup)
 	if err != nil {

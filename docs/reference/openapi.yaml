@@ -7551,6 +7551,10 @@ paths:
           in: query
           description: Member in the backup that this server becomes.
           schema: {type: string}
+        - name: pool
+          in: query
+          description: 'Definition of a storage pool for this server: NAME=DRIVER[,KEY=VALUE...] or NAME=defer. Repeatable.'
+          schema: {type: string}
         - name: address
           in: query
           description: Cluster address of this server.
@@ -8450,6 +8454,12 @@ components:
           description: '`index` is the index of the last change in the backup. `created_at` is when the backup was taken.'
           type: integer
           format: uint64
+        problems:
+          description: '`problems` describe the pools, networks and forwards that need the administrator''s attention, each with its remedy.'
+          type: array
+          nullable: true
+          items:
+            type: string
         revoked_client_tokens:
           description: '`revoked_client_tokens` are the names of the clients for which the backup had a live certificate add token.'
           type: array
@@ -8465,6 +8475,12 @@ components:
         server_name:
           description: '`server_name` and `address` are those of this server in the restored cluster. For a standalone server they are "none" and "".'
           type: string
+        without_data:
+          description: '`without_data` are the instances and custom volumes whose data this server has not found, or whose member has not returned.'
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/RecordWithoutData'
     DataItem:
       description: DataItem is a storage pool, network, instance or custom volume in MemberData.
       type: object
@@ -10639,6 +10655,23 @@ components:
         description:
           type: string
         name:
+          type: string
+    RecordWithoutData:
+      description: RecordWithoutData is an instance or a custom volume of which the cluster has only the definition.
+      type: object
+      required: [type, project, pool, name, location]
+      properties:
+        location:
+          description: '`location` is the name of the member that had the data.'
+          type: string
+        name:
+          type: string
+        pool:
+          type: string
+        project:
+          type: string
+        type:
+          description: '`type` is InstanceContainer or VolumeCustom.'
           type: string
     RecoverDiscardPost:
       description: RecoverDiscardPost is the body of POST /internal/recover/discard.

@@ -21,8 +21,9 @@ type Recovery interface {
 	// Backup writes the whole replicated state, as of one index.
 	Backup(ctx context.Context, w io.Writer) error
 	// Restore makes a backup the state of this server, which must be a standalone one without anything of its own.
-	// name and address may be empty where the backup and the server's configuration leave only one choice.
-	Restore(ctx context.Context, r io.Reader, name, address string) (api.ClusterRestored, error)
+	// name and address may be empty where the backup and the server's configuration leave only one choice. pools has
+	// definitions of the form NAME=DRIVER[,KEY=VALUE...].
+	Restore(ctx context.Context, r io.Reader, name, address string, pools []string) (api.ClusterRestored, error)
 }
 
 // transferTime limits how long it may take to read or write a backup.
@@ -58,9 +59,9 @@ func (s *Server) backupGet(c *call) (reply, error) {
 }
 
 // restorePut makes the backup in its body the state of this server: PUT
-// /internal/cluster/restore?name=&address=.
+// /internal/cluster/restore?name=&address=&pool=.
 func (s *Server) restorePut(c *call) (reply, error) {
-	restored, err := s.cfg.Recovery.Restore(c.Context(), c.Body, c.param("name"), c.param("address"))
+	restored, err := s.cfg.Recovery.Restore(c.Context(), c.Body, c.param("name"), c.param("address"), c.query["pool"])
 	return reply{metadata: restored}, err
 }
 

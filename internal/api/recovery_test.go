@@ -30,7 +30,7 @@ func (*fakeRecovery) Backup(_ context.Context, w io.Writer) error {
 	return err
 }
 
-func (f *fakeRecovery) Restore(_ context.Context, r io.Reader, name, address string) (api.ClusterRestored, error) {
+func (f *fakeRecovery) Restore(_ context.Context, r io.Reader, name, address string, _ []string) (api.ClusterRestored, error) {
 	data, err := io.ReadAll(r)
 	f.restored = name + " " + address + " " + string(data)
 	return api.ClusterRestored{ServerName: name, Address: address}, err

@@ -81,8 +81,8 @@ func (s *Server) Backup(ctx context.Context) ([]byte, error) {
 }
 
 // Restore restores a backup on the server.
-func (s *Server) Restore(ctx context.Context, backup []byte, name, address string) error {
-	query := url.Values{"name": {name}, "address": {address}}
+func (s *Server) Restore(ctx context.Context, backup []byte, name, address string, pools ...string) error {
+	query := url.Values{"name": {name}, "address": {address}, "pool": pools}
 	_, err := s.raw(ctx, http.MethodPut, "/internal/cluster/restore?"+query.Encode(), backup)
 	return err
 }

@@ -83,7 +83,7 @@ func (d *Daemon) openMachine() {
 	})
 	d.backups = backups.New(backups.Config{
 		Instances: d.instances, Volumes: d.volumes, Entities: d.entities, Snapshots: d.snapshots,
-		Storage: d.host.Volumes, Stored: d.archives, Now: d.cfg.Now,
+		Storage: d.host.Volumes, Stored: d.archives, Now: d.cfg.Now, Member: d.current.ID,
 	})
 
 	// These need no database, so they start before it is open. Supported calls other programs, for which the first request

@@ -68,6 +68,7 @@ func (d *Doctor) diagnoseStandalone(ctx context.Context, view *raftstore.View) a
 	out.Findings = append(findings.StorageFindings(e), findings.HostFindings(e)...)
 	out.Findings = append(out.Findings, findings.ForwardFindings(e)...)
 	out.Findings = append(out.Findings, findings.TenantFindings(e)...)
+	out.Findings = append(out.Findings, findings.NoDataFindings(e)...)
 	out.Checked = []string{"the disk", "network forwards", findings.HostChecks}
 	return out
 }

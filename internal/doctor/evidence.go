@@ -58,7 +58,12 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 	}
 	for _, r := range view.AwaitedMembers() {
 		data := view.DataOf(r.ID)
-		e.Awaited = append(e.Awaited, findings.Awaited{Name: r.Name, Instances: len(data.Instances), Volumes: len(data.Volumes)})
+		e.Awaited = append(e.Awaited, findings.Awaited{
+			Name: r.Name, Instances: len(data.Instances), Volumes: len(data.Volumes), Forwards: view.ForwardsOn(r.ID),
+		})
+	}
+	for _, p := range view.RecordsWithoutData() {
+		e.WithoutData = append(e.WithoutData, view.DescribeRecord(p))
 	}
 	e.Overlays = map[string]findings.Overlay{}
 	for _, n := range view.Entities(state.EntityNetwork) {

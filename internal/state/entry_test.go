@@ -232,6 +232,9 @@ func samples() []sample {
 		{KindDivergedDiscard, 1, DivergedDiscard{ID: "d1"}},
 		{KindInstanceAssign, 1, InstanceAssign{ID: "i1", Generation: 2, MemberID: "id2"}},
 		{KindDataReport, 1, DataReport{MemberID: "id1", Findings: []DataFinding{{ID: "i1", Pool: "local", Generation: 2, Root: "r1", Missing: true}}}},
+		{KindPoolRedefine, 1, PoolRedefine{
+			Name: "local", ID: "e2", Driver: "dir", Config: options, MemberID: "id1", MemberConfig: options, Mark: "id0", DropKeys: []string{"zfs.blocksize"},
+		}},
 		{KindDataClaim, 1, DataClaim{ID: "i1", MemberID: "id1", Root: "r2"}},
 		{KindDataRefill, 1, DataRefill{ID: "i1", Generation: 2, Root: "r2", Empty: true}},
 		{KindInstanceRecover, 1, InstanceRecover{Instance: Instance{
@@ -269,7 +272,7 @@ func sampleCommand(t testing.TB, s sample) Command {
 
 // rowOnly has the fields of a member's row that no command has. The body of "cluster.init" has a whole Member, to
 // which these fields were added later.
-var rowOnly = []string{"MissingRoot", "Maintenance", "MaintenanceSince", "MaintenanceMode", "Stopping", "Removal", "Fenced", "Replacing", "Former", "Endorsements", "RootID", "SpareRoot", "Pending", "Held", "Failure"}
+var rowOnly = []string{"Maintenance", "MaintenanceSince", "MaintenanceMode", "Stopping", "Removal", "Fenced", "Replacing", "Former", "Endorsements", "RootID", "MissingRoot", "SpareRoot", "Pending", "Held", "Failure"}
 
 // invited is the field that only certificate add tokens have.
 const invited = "Client"

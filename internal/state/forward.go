@@ -80,6 +80,15 @@ func (v *View) Forwards(networkID string) []*Forward {
 	return forwardTable.withPrefix(v.txn, primary, networkID+separator)
 }
 
+// ForwardsOn describes the forwards that belong to one member, as "LISTEN-ADDRESS of network NAME".
+func (v *View) ForwardsOn(member string) (all []string) {
+	for _, f := range forwardTable.related(v.txn, toMember, ruleInherit, member) {
+		network, _ := v.Entity(f.NetworkID)
+		all = append(all, f.Listen+" of network "+network.Name)
+	}
+	return all
+}
+
 // SubnetOf returns a bridge's subnet in the family of an address; the zero value if it has none.
 func (e *Entity) SubnetOf(family netip.Addr) netip.Prefix {
 	key := "ipv6.address"

@@ -58,6 +58,15 @@ func (v *View) RecordsWithoutData() []SnapshotParent {
 	return all
 }
 
+// DescribeRecord returns a record without data as the API has it.
+func (v *View) DescribeRecord(p SnapshotParent) api.RecordWithoutData {
+	r := api.RecordWithoutData{Type: api.InstanceContainer, Project: p.Project, Pool: p.Pool, Name: p.Name, Location: v.MemberName(p.MemberID)}
+	if p.Volume != nil {
+		r.Type = api.VolumeCustom
+	}
+	return r
+}
+
 // MayLackData reports whether the rows of a member may be older than its disks, because the cluster was restored or the member
 // has inherited a pool. Other members have no marked records.
 func (v *View) MayLackData(member string) bool {
@@ -104,7 +113,7 @@ func (p SnapshotParent) RefillHint() string {
 	project := api.ProjectFlag(p.Project)
 	if p.Instance != nil {
 		return fmt.Sprintf(format, "incus import FILE "+p.Name+project, "incus delete "+p.Name+project) +
-			". If the pool has a newer root volume: incus admin recover"
+			". If the pool has a newer root volume, run incus admin recover"
 	}
 	return fmt.Sprintf(format, fmt.Sprintf("incus storage volume import %s FILE %s%s", p.Pool, p.Name, project),
 		fmt.Sprintf("delete the volume, or continue with an empty one: incus storage volume create %s %s%s", p.Pool, p.Name, project))

@@ -439,6 +439,7 @@ func internalEndpoints() map[string]endpoint {
 		"GET /internal/cluster/backup":                  describe("Download a backup of the cluster database", raw(http.StatusOK, binaryType, "The backup.")),
 		"PUT /internal/cluster/restore": describe("Restore a backup of the cluster database",
 			query("name", "string", "Member in the backup that this server becomes."),
+			query("pool", "string", "Definition of a storage pool for this server: NAME=DRIVER[,KEY=VALUE...] or NAME=defer. Repeatable."),
 			query("address", "string", "Cluster address of this server."), body{mediaType: binaryType}, returns[api.ClusterRestored]()),
 	}
 }

@@ -42,6 +42,8 @@ type Config struct {
 	// Builder creates and removes the pools and networks of a database. A join calls it through JoinBuilder.
 	Builder     *entities.Builder
 	JoinBuilder join.Builder
+	// Survey marks this member's records without data. It fails while it cannot decide about all.
+	Survey func(ctx context.Context) error
 	// ConfigLock serializes changes of the local configuration.
 	ConfigLock sync.Locker
 	// SetLocalConfig changes local keys and the listeners. It is called with ConfigLock held.

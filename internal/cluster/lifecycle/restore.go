@@ -19,12 +19,17 @@ import (
 	"incusd/internal/state"
 )
 
-// restoredReadyTimeout limits the wait for the first read from a restored database.
-const restoredReadyTimeout = 10 * time.Second
+const (
+	// restoredReadyTimeout limits the wait for the first read from a restored database.
+	restoredReadyTimeout = 10 * time.Second
+	// poolCheckTimeout limits the search for the pools of a backup.
+	poolCheckTimeout = 2 * time.Minute
+)
 
 // Restore replaces the database of an empty standalone server by one built from a backup. name and address may be empty
-// if the backup and the local configuration leave only one choice.
-func (l *Lifecycle) Restore(ctx context.Context, in io.Reader, name, address string) (api.ClusterRestored, error) {
+// if the backup and the local configuration leave only one choice. pools has definitions of pools for this server; see
+// entities.Builder.PlanPools.
+func (l *Lifecycle) Restore(ctx context.Context, in io.Reader, name, address string, pools []string) (api.ClusterRestored, error) {
 	header, tables, err := recovery.ReadBackup(in)
 	if err != nil {
 		return api.ClusterRestored{}, err
@@ -39,7 +44,7 @@ func (l *Lifecycle) Restore(ctx context.Context, in io.Reader, name, address str
 	}
 	var out api.ClusterRestored // read only after success: the task may outlive this call
 	err = l.runTask(ctx, "restore", func() error {
-		restored, err := l.restore(tables, name, address)
+		restored, err := l.restore(tables, name, address, pools)
 		if err != nil {
 			return err
 		}
@@ -55,6 +60,7 @@ func (l *Lifecycle) Restore(ctx context.Context, in io.Reader, name, address str
 	if err != nil {
 		return api.ClusterRestored{}, err
 	}
+	l.describeRestored(ctx, &out)
 	return out, nil
 }
 
@@ -84,7 +90,7 @@ func (l *Lifecycle) checkRestore(ctx context.Context, backup *state.View, name, 
 }
 
 // restore rejects all other writes while it runs: one that was acknowledged after checkEmpty would be lost.
-func (l *Lifecycle) restore(tables *state.Store, name, address string) (r recovery.Restoration, err error) {
+func (l *Lifecycle) restore(tables *state.Store, name, address string, pools []string) (r recovery.Restoration, err error) {
 	unblock, err := l.BlockJoins()
 	if err != nil {
 		return r, err
@@ -98,7 +104,13 @@ func (l *Lifecycle) restore(tables *state.Store, name, address string) (r recove
 	if err := l.checkEmpty(store.Local().View); err != nil {
 		return r, err
 	}
-	if r, err = recovery.Restored(tables, l.restorePlace(name, address), l.cfg.Now().UTC()); err != nil {
+	place := l.restorePlace(name, address)
+	place.PlanPools = func(restored *state.View, member string) ([]state.PoolRedefine, error) {
+		ctx, cancel := context.WithTimeout(l.ctx, poolCheckTimeout)
+		defer cancel()
+		return l.cfg.Builder.PlanPools(ctx, restored, member, pools)
+	}
+	if r, err = recovery.Restored(tables, place, l.cfg.Now().UTC()); err != nil {
 		return r, err
 	}
 	return r, l.commitRestore(r.View, r.View.Members()[0])
@@ -109,7 +121,7 @@ func (l *Lifecycle) commitRestore(view *state.View, self *state.Member) error {
 	to := localstore.Switch{Replica: rep, Peers: []localstore.Peer{}}
 	if self.Address != "" {
 		release, err := l.holdAddress(self.Address)
-		if errors.Is(err, api.AddressInUse) {
+		if errors.Is(err, api.AddressInUse) || errors.Is(err, api.AddressInvalid) {
 			return api.AsError(err).WithHint("give an address of this server with --address ADDRESS")
 		}
 		if err != nil {

@@ -161,6 +161,8 @@ type Place struct {
 	Own state.Member
 	// Addresses are those in this server's own configuration, best first.
 	Addresses []string
+	// PlanPools, if set, returns the changes of the restored pools that this server needs, or why it cannot have them.
+	PlanPools func(restored *state.View, member string) ([]state.PoolRedefine, error)
 }
 
 // A Restoration is the result of a restore.
@@ -200,9 +202,25 @@ func Restored(tables *state.Store, place Place, now time.Time) (r Restoration, e
 	if err := apply(tables, view.Index()+1, view.Term(), now, state.KindClusterRestore, body); err != nil {
 		return r, err
 	}
+	if err := redefinePools(tables, place, now); err != nil {
+		return r, err
+	}
 	tables.SetServers([]state.Server{{ID: place.Own.ID, Voter: true}})
 	r.View = tables.View()
 	return r, nil
+}
+
+func redefinePools(tables *state.Store, place Place, now time.Time) error {
+	if place.PlanPools == nil {
+		return nil
+	}
+	commands, err := place.PlanPools(tables.View(), place.Own.ID)
+	for _, body := range commands {
+		if view := tables.View(); err == nil {
+			err = apply(tables, view.Index()+1, view.Term(), now, state.KindPoolRedefine, body)
+		}
+	}
+	return err
 }
 
 // PlaceName returns the name of the member that the server at place should be: the requested name, or that of the row

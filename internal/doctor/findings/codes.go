@@ -40,6 +40,7 @@ const (
 	EntityErrored    Code = "entity_errored"
 	EntityPending    Code = "entity_pending"
 	PoolFailed       Code = "pool_failed"
+	NoData           Code = "no_data"
 	UnknownData      Code = "unknown_data"
 	ReplicaDegraded  Code = "replica_degraded"
 	DivergedCopy     Code = "diverged_copy"
@@ -74,7 +75,7 @@ func Codes() []Code {
 		NoQuorum, MemberOffline, MemberHangs, MemberSlow, MemberUnheard, MemberRefuses, WrongServer, AddressWrong, OneWay, LinkBroken,
 		Partition, ClockSkew, VersionsDiffer, CommandVersion, DiskHangs, DiskSlow, DiskFull, DiskLow, Lag,
 		CertExpired, CertNotYetValid, CertExpires, TooFewVoters, NoFaultTolerance, Fenced, Copied, SplitBrain, Removed, NotReturned,
-		RemovalStuck, MaintenanceLong, NoneInService, EntityErrored, EntityPending, UnknownData,
+		RemovalStuck, MaintenanceLong, NoneInService, EntityErrored, EntityPending, NoData, UnknownData,
 		ReplicaDegraded, DivergedCopy, Unprotected, ForwardDead, RouteCaptured, SubnetOverlap, TunnelBlocked, TunnelMTU, TunnelUnchecked,
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, HostUnchecked,
 		NotListening, PoolFailed, PoolDegraded, PoolCleanup, ZFSEncryption, ProjectsConnected,

@@ -501,6 +501,18 @@ var cases = []struct {
 		[]string{"warning not_returned m5", "notice not_returned m4"}, []string{"instances (2)", "incus cluster replace m5", "remove --force m4"},
 	},
 	{
+		"records without data, and a forward of an absent member", 3,
+		func(e *Evidence) {
+			e.Awaited = []Awaited{{Name: "m4", Forwards: []string{"192.0.2.1 of network lan"}}}
+			e.WithoutData = []api.RecordWithoutData{
+				{Type: api.VolumeCustom, Project: "shop", Pool: "local", Name: "data", Location: "m1"},
+				{Type: api.InstanceContainer, Project: api.DefaultProject, Name: "web", Location: "m1"},
+			}
+		},
+		[]string{"warning not_returned m4", "warning no_data m1"},
+		[]string{"192.0.2.1 of network lan", "volume local/data in project shop, instance web", "incus import"},
+	},
+	{
 		"a removal that does not end", 3,
 		func(e *Evidence) { e.member("m2").Removing = now.Add(-11 * time.Minute) },
 		[]string{"warning removal_stuck m2"}, []string{"check its progress: incus cluster show m2"},

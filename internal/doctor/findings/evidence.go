@@ -21,6 +21,8 @@ type Evidence struct {
 	Entities     []Entity
 	Awaited      []Awaited
 	Tenants      []Tenant
+	// WithoutData has the instances and volumes whose data are missing.
+	WithoutData []api.RecordWithoutData
 	// Overlays has the overlay networks, by name.
 	Overlays map[string]Overlay
 }
@@ -36,6 +38,8 @@ type Overlay struct {
 type Awaited struct {
 	Name               string
 	Instances, Volumes int
+	// Forwards describes its network forwards, which no member has.
+	Forwards []string
 }
 
 // A Member has what the state says about a member, and what the member itself has reported.

@@ -3,6 +3,7 @@ package findings
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"incusd/api"
 )
@@ -91,8 +92,13 @@ func (d *diagnosis) awaited() {
 			severity = api.SeverityWarning
 			cause += fmt.Sprintf("; its instances (%d) and volumes (%d) are unavailable", m.Instances, m.Volumes)
 		}
+		if len(m.Forwards) > 0 {
+			severity = api.SeverityWarning
+			cause += "; these forwards have no effect until it returns, or they are created on another member: " + strings.Join(m.Forwards, ", ")
+		}
 		d.add(severity, NotReturned, []string{m.Name}, cause,
-			fmt.Sprintf("%s. If the server and its disks are lost: incus cluster remove --force %s", rejoinStep(m.Name), m.Name))
+			fmt.Sprintf("%s. If the server and its disks are lost, restore what you need of its data, and then drop the remaining records: "+
+				"incus cluster remove --force %s", rejoinStep(m.Name), m.Name))
 	}
 }
 

@@ -49,6 +49,18 @@ func (p Pool) isNamed() bool {
 	return p.requestedSource() != "" && !strings.HasPrefix(p.requestedSource(), "/")
 }
 
+// NamedDisk returns the block device, volume group or dataset that the user gave as the source; "" for a directory or a loop file.
+func (p Pool) NamedDisk() string {
+	source := p.requestedSource()
+	if source == "" || p.Driver == "dir" {
+		return ""
+	}
+	if p.isNamed() || strings.HasPrefix(resolve(source), "/dev/") {
+		return source
+	}
+	return ""
+}
+
 // anyDirectory is the sourceLockKey of all pools in existing directories. They share it because pools must not nest.
 const anyDirectory = "/"
 

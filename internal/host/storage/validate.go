@@ -150,6 +150,18 @@ func PortableConfig(driver, contentType string, config map[string]string) map[st
 	return out
 }
 
+// ForeignVolumeKeys lists the keys of volumes that only other drivers have.
+func ForeignVolumeKeys(driver string) (names []string) {
+	for _, group := range volumeKeys {
+		if group.driver != "" && group.driver != driver {
+			for _, k := range group.Table {
+				names = append(names, k.Name)
+			}
+		}
+	}
+	return names
+}
+
 func validate(before, config map[string]string, find func(string) (keys.Key, bool)) (map[string]string, error) {
 	out := map[string]string{}
 	for _, name := range slices.Sorted(maps.Keys(config)) {

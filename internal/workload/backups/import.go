@@ -71,6 +71,9 @@ func (im *Import) PrepareInstance(ctx context.Context, view *raftstore.View, pro
 	a.Instance.Name = name
 	config, dropped := withoutInvalid(a.Instance.Config, checkInstanceKey)
 	a.Instance.Config = config
+	if i, ok := view.InstanceNamed(project, name); ok && view.Has(state.FeatureMissingData) && view.LacksData(i.ID) {
+		return im.prepareInstanceRefill(ctx, view, i, a, by)
+	}
 	plan, err := cfg.Instances.DraftImport(ctx, view, project, a)
 	if err != nil {
 		return nil, err
@@ -81,9 +84,7 @@ func (im *Import) PrepareInstance(ctx context.Context, view *raftstore.View, pro
 	settings := api.ProfilePut{Config: plan.Row.Config, Devices: state.APIDevices(plan.Row.Devices)}
 	support.Warn(ctx, schema.InstanceWarnings(api.ProfilePut{}, settings, view.NetworkTypes(project), view.PoolDriver))
 	support.Warn(ctx, slices.Concat(im.reader.Warnings, dropped, plan.Warnings))
-	support.Warn(ctx, fixTimes(plan.Snapshots, cfg.Now()))
-	markImported(view.View, plan.Snapshots, x.Origin)
-	support.Warn(ctx, fixNames(plan.Snapshots))
+	support.Warn(ctx, im.adjustSnapshots(view, plan.Snapshots))
 	addresses, lost := view.PlanAddresses(plan.Row, x.Origin.Addresses)
 	plan.Addresses = addresses
 	support.Warn(ctx, lost)
@@ -103,6 +104,9 @@ func (im *Import) PrepareVolume(ctx context.Context, view *raftstore.View, at en
 	post := api.StorageVolumesPost{Name: at.Name, Type: api.VolumeCustom, ContentType: cmp.Or(from.ContentType, api.VolumeFilesystem)}
 	config, dropped := volumeOptions(driver, post.ContentType, from.Config)
 	post.Description, post.Config = from.Description, config
+	if record := im.volumeRecord(view, project, at); record != nil {
+		return im.prepareVolumeRefill(ctx, view, record, post.ContentType, by)
+	}
 	run, err := cfg.Entities.PrepareFill(ctx, view, at, post, from.CreatedAt, by)
 	if errors.Is(err, api.ProjectLimit) && post.Config["size"] == "" {
 		return nil, api.AsError(err).WithHint("the archive has no size; set it on the volume before the export, or ask an administrator to set the pool's volume.size")
@@ -113,17 +117,11 @@ func (im *Import) PrepareVolume(ctx context.Context, view *raftstore.View, at en
 	if err := im.checkStreams(view, project, at.Pool, by); err != nil {
 		return nil, err
 	}
-	originals := slices.Clone(x.Config.VolumeSnapshots)
-	for n := range originals {
-		originals[n].Config, _ = volumeOptions(driver, post.ContentType, originals[n].Config)
-	}
-	snaps, err := volumes.DraftSnapshots(driver, post.ContentType, originals)
+	snaps, err := im.draftVolumeSnapshots(driver, post.ContentType)
 	if err != nil {
 		return nil, err
 	}
-	support.Warn(ctx, fixTimes(snaps, cfg.Now()))
-	markImported(view.View, snaps, x.Origin)
-	support.Warn(ctx, slices.Concat(im.reader.Warnings, dropped, fixNames(snaps)))
+	support.Warn(ctx, slices.Concat(im.reader.Warnings, dropped, im.adjustSnapshots(view, snaps)))
 	return func(ctx context.Context, progress func(string)) error {
 		im.meter.start(progress)
 		return run(ctx, func(ctx context.Context, pool storage.Pool, v storage.Volume) error {
@@ -134,6 +132,22 @@ func (im *Import) PrepareVolume(ctx context.Context, view *raftstore.View, at en
 			return im.fill(ctx, pool, v, snaps)
 		})
 	}, nil
+}
+
+// draftVolumeSnapshots returns the rows for the snapshots in the archive of a custom volume.
+func (im *Import) draftVolumeSnapshots(driver, contentType string) ([]state.Snapshot, error) {
+	originals := slices.Clone(im.reader.Index.Config.VolumeSnapshots)
+	for n := range originals {
+		originals[n].Config, _ = volumeOptions(driver, contentType, originals[n].Config)
+	}
+	return volumes.DraftSnapshots(driver, contentType, originals)
+}
+
+// adjustSnapshots corrects the times and names of drafted snapshots, records their origin, and returns warnings.
+func (im *Import) adjustSnapshots(view *raftstore.View, snaps []state.Snapshot) []string {
+	warnings := fixTimes(snaps, im.service.cfg.Now())
+	markImported(view.View, snaps, im.reader.Index.Origin)
+	return append(warnings, fixNames(snaps)...)
 }
 
 // checkStreams refuses an optimized archive that a pool cannot receive, or cannot receive safely from this source.

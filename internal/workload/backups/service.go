@@ -44,6 +44,8 @@ type Config struct {
 	Volumes   *volumes.Service
 	Entities  *entities.Service
 	Snapshots *snapshots.Service
+	// Member returns the ID of this member.
+	Member func() string
 	// Storage may be nil. Exports and imports then fail with api.NotImplemented.
 	Storage Storage
 	Stored  *Store

@@ -44,7 +44,10 @@ func (poolDriver) check(ctx context.Context, m *Machine, n localstore.Resource) 
 		if _, found, err := m.cfg.Storage.FindPool(ctx, poolFrom(n)); err != nil || found {
 			return err
 		}
-		n = newInPlace(m, n)
+		var err error
+		if n, err = newInPlace(m, n); err != nil {
+			return err
+		}
 	}
 	return m.cfg.Storage.CheckPool(ctx, poolFrom(n))
 }
@@ -77,17 +80,22 @@ func (poolDriver) takeOver(ctx context.Context, m *Machine, n localstore.Resourc
 		return n, false, err
 	}
 	if !found {
-		return newInPlace(m, n), false, nil
+		n, err = newInPlace(m, n)
+		return n, false, err
 	}
 	n.Config = config
 	return n, true, m.cfg.Storage.MountPool(ctx, poolFrom(n))
 }
 
-// newInPlace returns the record of a pool that is created because the one of a former member was not found.
-func newInPlace(m *Machine, n localstore.Resource) localstore.Resource {
+// newInPlace returns the record of a pool that is created because the one of a former member was not found. It refuses a
+// source that is a disk: the administrator has named that for another server, and on this one it may be any disk.
+func newInPlace(m *Machine, n localstore.Resource) (localstore.Resource, error) {
+	if disk := poolFrom(n).NamedDisk(); disk != "" {
+		return n, api.Errorf(api.Unavailable, "'%s' was its source on the former server; here it is missing, or lacks the pool", disk)
+	}
 	n.Config = m.cfg.Storage.ReplacementConfig(poolFrom(n))
 	n.Mark = ""
-	return n
+	return n, nil
 }
 
 func (poolDriver) isOwnKey(ofType, key string) bool { return storage.MemberSpecific(ofType, key) }

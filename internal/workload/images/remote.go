@@ -120,11 +120,11 @@ func (s *Service) downloadFrom(ctx context.Context, client *http.Client, from So
 	if err != nil {
 		return nil, err
 	}
-	if row, ok := view.Image(w.Project, found.fingerprint); ok {
+	if row, ok := view.Image(w.Project, found.fingerprint); ok && !lacksFiles(view, row) {
 		return row, s.claim(ctx, row, w, by)
 	}
 	for _, name := range w.Aliases {
-		if _, taken := view.ImageAlias(w.Project, name); taken {
+		if alias, taken := view.ImageAlias(w.Project, name); taken && alias.Fingerprint != found.fingerprint {
 			return nil, api.Errorf(api.Conflict, "Alias %q already exists", name)
 		}
 	}
@@ -220,7 +220,7 @@ func keptUpToDate(view *raftstore.View, w Wanted) *state.Image {
 	if config.GetDuration(setting(view, w.Project, updateKey), updateKey) == 0 {
 		return nil
 	}
-	same := slices.DeleteFunc(sameSource(view, w), func(i *state.Image) bool { return !i.AutoUpdate })
+	same := slices.DeleteFunc(sameSource(view, w), func(i *state.Image) bool { return !i.AutoUpdate || lacksFiles(view, i) })
 	if len(same) == 0 {
 		return nil
 	}

@@ -16,6 +16,7 @@ import (
 	"incusd/internal/controller"
 	"incusd/internal/durable/reserve"
 	"incusd/internal/lock"
+	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
@@ -103,6 +104,9 @@ func (s *Service) Add(ctx context.Context, u *Upload, w Wanted, by *api.EventReq
 	if w.ProfilesOf != "" && !slices.Equal(w.Profiles, []string{api.DefaultProfile}) && s.cfg.Store.Local().HasOwnImageProfiles(w.ProfilesOf, row.Project) {
 		row.Profiles, row.ProjectProfiles = []string{api.DefaultProfile}, map[string][]string{w.ProfilesOf: w.Profiles}
 	}
+	if old, ok := s.cfg.Store.Local().Image(w.Project, u.Fingerprint); ok && lacksFiles(s.cfg.Store.Local(), old) {
+		return s.restoreFiles(ctx, u, old, w, by)
+	}
 	body := state.ImageCreate{Image: *row, MemberID: s.cfg.Store.ID()}
 	for _, name := range w.Aliases {
 		body.Aliases = append(body.Aliases, state.ImageAlias{Name: name})
@@ -112,6 +116,20 @@ func (s *Service) Add(ctx context.Context, u *Upload, w Wanted, by *api.EventReq
 		s.replicate(ctx, u.Fingerprint)
 	}
 	return err
+}
+
+// lacksFiles reports whether no member has the files of an image, as after a restore onto new disks.
+func lacksFiles(view *raftstore.View, row *state.Image) bool {
+	return len(view.ImageHolders(row.Fingerprint)) == 0
+}
+
+// restoreFiles gives an image without files those of an upload, and applies the request's options to it.
+func (s *Service) restoreFiles(ctx context.Context, u *Upload, row *state.Image, w Wanted, by *api.EventRequestor) error {
+	if err := s.claim(ctx, row, w, by); err != nil {
+		return err
+	}
+	body := state.ImageFiles{MemberID: s.cfg.Store.ID(), Has: []string{u.Fingerprint}}
+	return s.publish(u, func() error { return s.cfg.Propose(ctx, state.KindImageFiles, body, nil) })
 }
 
 // rowOf builds the row of an upload from its metadata and the options.

@@ -37,8 +37,8 @@ type Import struct {
 // DraftImport validates the instance in an archive like a new instance on this member. It changes nothing. Its error
 // lists everything that is missing.
 func (s *Service) DraftImport(ctx context.Context, view *raftstore.View, project string, a adapt.Archive) (*Import, error) {
-	if isOCI, _ := api.ParseBool(a.Instance.Config["volatile.container.oci"]); isOCI {
-		return nil, api.Errorf(api.NotImplemented, "The instance is an OCI container; this server runs system containers only")
+	if err := checkSystemContainer(a); err != nil {
+		return nil, err
 	}
 	target := adapt.NewTarget(view.View, project, s.cfg.Store.ID(), a)
 	if err := target.Check(); err != nil {
@@ -68,6 +68,32 @@ func (s *Service) DraftImport(ctx context.Context, view *raftstore.View, project
 		return nil, err
 	}
 	return &Import{Row: i, Snapshots: snaps, Pool: root.pool, Volume: root.volume, Warnings: append(warnings, unrestorable...)}, nil
+}
+
+func checkSystemContainer(a adapt.Archive) error {
+	if isOCI, _ := api.ParseBool(a.Instance.Config["volatile.container.oci"]); isOCI {
+		return api.Errorf(api.NotImplemented, "The instance is an OCI container; this server runs system containers only")
+	}
+	return nil
+}
+
+// DraftRefill validates an archive as the data of an instance that lacks them, and returns the rows for its snapshots. The instance
+// keeps its own settings.
+func (s *Service) DraftRefill(view *state.View, i *state.Instance, a adapt.Archive) (snaps []state.Snapshot, warnings []string, err error) {
+	record, _ := view.SnapshotParent(i.ID)
+	architecture, _ := api.Architecture(a.Instance.Architecture)
+	switch {
+	case len(a.Config)+len(a.Devices) > 0, cmp.Or(a.TargetPool, record.Pool) != record.Pool:
+		return nil, nil, api.Errorf(api.BadRequest, "Instance %q exists without data, and keeps its settings and its storage pool", i.Name).
+			WithHint("import without -c, -d and --storage, and change the instance before or afterwards; or import under another name")
+	case cmp.Or(architecture, i.Architecture) != i.Architecture:
+		return nil, nil, api.Errorf(api.BadRequest, "The archive is for %s, and instance %q is %s", architecture, i.Name, i.Architecture)
+	}
+	if err := checkSystemContainer(a); err != nil {
+		return nil, nil, err
+	}
+	a.TargetPool = record.Pool
+	return s.DraftSnapshots(view, i, a)
 }
 
 // DraftSnapshots returns the rows, with new IDs, for the snapshots in an archive as those of i.

@@ -46,6 +46,8 @@ type desired struct {
 	unconfirmed bool
 	// lacksData says that the root volume or an attached volume is marked as missing.
 	lacksData bool
+	// failed says that the row has the failure of an autostart.
+	failed bool
 	// unsaved says that the fields above include a local record.
 	unsaved bool
 }
@@ -101,6 +103,7 @@ const (
 	stepStayStopped   step = "stay stopped"   // by boot.autostart=false
 	stepWriteBack     step = "write back"     // bring the local record into the store
 	stepAwaitStore    step = "await store"    // the next step needs a quorum, or another member's confirmation
+	stepReportNoData  step = "report no data" // record missing data as the failure of autostart
 	stepAwaitData     step = "await data"     // a start is due when the instance and its volumes have data
 )
 
@@ -227,6 +230,8 @@ func planStopped(d desired, o observed) step {
 		return stepNone
 	case d.neverStart && !o.stoppedByEvacuation:
 		return stepStayStopped
+	case d.lacksData && !d.failed:
+		return stepReportNoData
 	case d.lacksData:
 		return stepAwaitData
 	}
@@ -243,7 +248,7 @@ func desiredState(view *state.View, i *state.Instance, member string) desired {
 		owner: ownerless, phase: i.Phase, pending: i.Operation().Kind, switched: i.Operation().Final, running: i.Running,
 		startReported: i.Config[state.PowerKey] == state.PowerRunning, evacuated: isEvacuated(view, i), startsOffline: mayStartOffline(i),
 	}
-	d.lacksData = view.CheckData(i.ID) != nil
+	d.lacksData, d.failed = view.CheckData(i.ID) != nil, i.Failure != ""
 	if i.MemberID == member {
 		d.owner = ownedHere
 	} else if view.OwnedByOther(i, member) {

@@ -211,6 +211,8 @@ func (r *runner) execute(ctx context.Context, d decision) error {
 			r.cfg.Log.Warn("instance exits repeatedly; not restarting it", "instance", d.row.Name, "project", d.row.Project)
 		}
 		return r.finishStop(ctx, d.view, d.row, "shutdown", nil)
+	case stepReportNoData:
+		return r.recordPower(ctx, d.row, powerChange{running: d.row.Running, failure: d.view.CheckData(r.id).Error()})
 	case stepStayStopped:
 		return r.recordStop(ctx, d.row, powerChange{})
 	}

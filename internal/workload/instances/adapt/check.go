@@ -31,8 +31,12 @@ func (t *Target) Check() error {
 	if nameErr != nil {
 		message += ". " + nameErr.Error()
 	}
+	hint := "create or import them first"
+	if slices.ContainsFunc(missing, func(text string) bool { return strings.HasPrefix(text, "storage volume") }) {
+		hint += " (a volume has its own archive: incus storage volume import POOL FILE)"
+	}
 	return api.Errorf(api.NotFound, "%s", message).
-		WithHint("create or import them first; or choose others with --storage POOL and -d DEVICE,KEY=VALUE, or remove a device with -d DEVICE,type=none")
+		WithHint("%s; or choose others with --storage POOL and -d DEVICE,KEY=VALUE, or remove a device with -d DEVICE,type=none", hint)
 }
 
 // missing lists the objects that some settings need.

@@ -121,6 +121,7 @@ func notAFileError(path string) error {
 
 func restoreCommand(a *cli.App) *cobra.Command {
 	var name, address string
+	var pools []string
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "restore FILE",
@@ -128,15 +129,19 @@ func restoreCommand(a *cli.App) *cobra.Command {
 		Long: "Restore a backup as a single-member cluster.\n\n" +
 			"The server must be standalone and have no storage pools, networks or volumes. It becomes the member\n" +
 			"in the backup that matches its key or --name; the other members return with \"incus cluster replace\".\n" +
-			"Use - to read from stdin, which requires --yes.",
-		Example: "  incus admin cluster restore cluster.backup\n  incus admin cluster restore cluster.backup --name server1 --address 192.0.2.101:8443",
-		Args:    cli.ArgsRange(1, 1),
+			"Use - to read from stdin, which requires --yes.\n\n" +
+			"If this server lacks the driver or the disk of a storage pool, define the pool with --pool, or postpone\n" +
+			"it with --pool NAME=defer. The command lists the instances and volumes whose data it has not found.",
+		Example: "  incus admin cluster restore cluster.backup\n  incus admin cluster restore cluster.backup --name server1 --address 192.0.2.101:8443\n" +
+			"  incus admin cluster restore cluster.backup --name server1 --pool local=btrfs,source=/dev/sdc",
+		Args: cli.ArgsRange(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return runRestore(cmd.Context(), a, args[0], name, address, yes)
+			return runRestore(cmd.Context(), a, args[0], name, address, pools, yes)
 		},
 	}
 	cmd.Flags().StringVar(&name, "name", "", "Restore as the member `NAME`, either from the backup or new")
 	cmd.Flags().StringVar(&address, "address", "", "Advertise `ADDRESS` to other members")
+	cmd.Flags().StringArrayVar(&pools, "pool", nil, "Define a storage pool for this server as `NAME=DRIVER[,KEY=VALUE...]` (repeatable)")
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "Do not prompt for confirmation")
 	return cmd
 }
@@ -169,7 +174,7 @@ func openBackup(a *cli.App, path string, yes bool) (io.ReadCloser, error) {
 	return file, nil
 }
 
-func runRestore(ctx context.Context, a *cli.App, path, name, address string, yes bool) error {
+func runRestore(ctx context.Context, a *cli.App, path, name, address string, pools []string, yes bool) error {
 	file, err := openBackup(a, path, yes)
 	if err != nil {
 		return err
@@ -184,7 +189,7 @@ func runRestore(ctx context.Context, a *cli.App, path, name, address string, yes
 			return api.Errorf(api.BadRequest, "Restore aborted")
 		}
 	}
-	done, err := a.ConnectLocal().Restore(ctx, file, name, address)
+	done, err := a.ConnectLocal().RestoreWithPools(ctx, file, name, address, pools)
 	if err != nil {
 		return err
 	}
@@ -211,5 +216,25 @@ func runRestore(ctx context.Context, a *cli.App, path, name, address string, yes
 			a.Infof("  %s  %s  %s", c.Fingerprint, c.Type, c.Name)
 		}
 	}
+	reportMissingData(a, done)
 	return nil
+}
+
+// reportMissingData lists what keeps the restored instances from running.
+func reportMissingData(a *cli.App, done api.ClusterRestored) {
+	if len(done.WithoutData) > 0 {
+		a.Infof("These instances and volumes have no data on this server:")
+		for _, r := range done.WithoutData {
+			if done.Address == "" {
+				a.Infof("  %s", r)
+			} else {
+				a.Infof("  %s (%s)", r, r.Location)
+			}
+		}
+		a.Infof(`Unless their disks return, restore them with "incus backup restore --missing", or from exports with ` +
+			`"incus storage volume import" and "incus import".`)
+	}
+	for _, problem := range done.Problems {
+		a.Warnf("%s", problem)
+	}
 }

@@ -111,7 +111,8 @@ func parseImportArgs(args []string) (importSource, error) {
 	return src, nil
 }
 
-// requireUnusedAliases rejects aliases that are in use, before a large image is uploaded.
+// requireUnusedAliases rejects aliases that are in use, before a large image is uploaded. It accepts those of an image
+// whose files no member has, because the import may be the one that restores them.
 func requireUnusedAliases(ctx context.Context, c *client.Client, names []string) error {
 	if len(names) == 0 {
 		return nil
@@ -121,7 +122,10 @@ func requireUnusedAliases(ctx context.Context, c *client.Client, names []string)
 		return err
 	}
 	for _, alias := range existing {
-		if slices.Contains(names, alias.Name) {
+		if !slices.Contains(names, alias.Name) {
+			continue
+		}
+		if image, _, err := c.Image(ctx, alias.Target); err != nil || len(image.Locations) > 0 {
 			return api.Errorf(api.Conflict, "Alias %q already exists", alias.Name).WithHint("choose another name, or take it over with --reuse")
 		}
 	}

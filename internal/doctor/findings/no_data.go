@@ -1,0 +1,47 @@
+package findings
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"incusd/api"
+)
+
+// maxRecords bounds the records without data that one finding names.
+const maxRecords = 50
+
+// NoDataFindings returns the findings about records without data, which also apply to a standalone server.
+func NoDataFindings(e Evidence) []api.Finding {
+	d := newDiagnosis(e)
+	d.recordsWithoutData(nil, "", e.WithoutData)
+	return d.findings
+}
+
+// noData reports the instances and volumes whose data are missing, by member.
+func (d *diagnosis) noData() {
+	byMember := map[string][]api.RecordWithoutData{}
+	for _, r := range d.WithoutData {
+		byMember[r.Location] = append(byMember[r.Location], r)
+	}
+	for _, member := range slices.Sorted(maps.Keys(byMember)) {
+		d.recordsWithoutData([]string{member}, " of "+member, byMember[member])
+	}
+}
+
+func (d *diagnosis) recordsWithoutData(members []string, owner string, records []api.RecordWithoutData) {
+	if len(records) == 0 {
+		return
+	}
+	var names []string
+	for _, r := range records[:min(len(records), maxRecords)] {
+		names = append(names, r.String())
+	}
+	if more := len(records) - len(names); more > 0 {
+		names = append(names, fmt.Sprintf("and %d more", more))
+	}
+	d.add(api.SeverityWarning, NoData, members, fmt.Sprintf("These records%s have no data: %s", owner, strings.Join(names, ", ")),
+		"unless their disk returns, restore them with `incus backup restore --missing`, or from exports with `incus storage volume import` "+
+			"and `incus import`; or delete them. See docs/how-to/cluster-backup.md")
+}
