@@ -63,6 +63,7 @@ var extensions = [][]string{
 		"network_dhcp_expiry", "network_dhcp_gateway", "network_hwaddr", "network_nat_address", "network_bridge_external_create",
 		"network_forward", "network_forward_snat",
 		"network_acl", "network_acls_all_projects", "network_address_set", "network_address_set_ip_ranges",
+		"network_bridge_acl", "network_bridge_acl_devices", "network_acl_log",
 	},
 	{ // Images.
 		"image_types", "images_expiry", "images_all_projects", "image_create_aliases", "image_compression_algorithm",

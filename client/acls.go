@@ -37,6 +37,11 @@ func (c *Client) DeleteNetworkACL(ctx context.Context, name string) error {
 	return c.send(ctx, http.MethodDelete, nil, "", "network-acls", name)
 }
 
+// NetworkACLLog returns the packets that a network ACL has logged on all members. Each line is an api.NetworkACLLogEntry in JSON.
+func (c *Client) NetworkACLLog(ctx context.Context, name string) ([]byte, error) {
+	return c.text(ctx, c.path(nil, "network-acls", name, "log"))
+}
+
 // NetworkAddressSets lists the address sets that the client's project sees, or those of all projects.
 func (c *Client) NetworkAddressSets(ctx context.Context, all bool) ([]api.NetworkAddressSet, error) {
 	return list[api.NetworkAddressSet](ctx, c, everywhere(all), "network-address-sets")

@@ -3772,6 +3772,39 @@ paths:
                         type: object
         default:
           $ref: '#/components/responses/Error'
+  /1.0/network-acls/{name}/log:
+    get:
+      operationId: network_acls_name_log_get
+      tags: [network-acls]
+      summary: Get the log of a network ACL, with one JSON object per line
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      responses:
+        "200":
+          description: The content of the file.
+          content:
+            application/octet-stream:
+              schema:
+                type: string
+                format: binary
+        "206":
+          description: The requested range.
+          content:
+            '*/*': {}
+        "416":
+          description: The range is outside of the file.
+          content:
+            text/plain: {}
+        default:
+          $ref: '#/components/responses/Error'
   /1.0/network-address-sets:
     get:
       operationId: network_address_sets_get

@@ -37,6 +37,8 @@ import (
 	"incusd/internal/state"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"
+	"incusd/internal/workload/acls"
+	"incusd/internal/workload/acls/aclstest"
 	"incusd/internal/workload/backups"
 	"incusd/internal/workload/evacuation"
 	"incusd/internal/workload/forwards"
@@ -279,6 +281,7 @@ func (o *openAddresses) Probe(context.Context, string) (string, error) { return 
 
 // A bed is one server with everything that it works with.
 type bed struct {
+	filters  aclstest.Host
 	imageDir string
 	audit    *auditStore
 	machine  *instancestest.Host // has the containers
@@ -340,8 +343,10 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 	snaps := snapshots.New(snapshots.Config{Env: env, Volumes: b.machine, Pool: pool, OnPurge: noBackups})
 	held := replication.NewReplicas(replication.Config{Env: env})
 	departures := moves.LoadDepartures(noDepartures{}, env.Log)
+	filters := acls.New(acls.Config{Env: env, Host: &b.filters, Peer: b.peer})
 	runners := instances.NewContainers(instances.Config{
-		Env: env, Departures: departures, Replicas: held, Records: b.machine, Runtime: b.machine, Volumes: b.machine, NICs: b.machine,
+		ACLs: filters,
+		Env:  env, Departures: departures, Replicas: held, Records: b.machine, Runtime: b.machine, Volumes: b.machine, NICs: b.machine,
 		Images: pictures, Peer: b.peer, Architecture: "x86_64", Pool: pool, Snapshots: snaps,
 		Leases: instancestest.NoLeases{}, Proxies: instancestest.Proxies{}, VolumeLocks: new(lock.Volumes), AttachAudit: func(*state.Command) {},
 	})
@@ -351,7 +356,8 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 	forwarder := forwards.NewReconciler(env, new(forwardstest.Host), filepath.Join(t.TempDir(), "forwards.json"), func(string) bool { return false })
 	configured := withEntities(t, b)
 	placer := placement.New(placement.Config{
-		Env: env, Peer: b.peer, PoolResources: configured.PoolResources, Memory: func() (api.ResourcesMemory, error) { return api.ResourcesMemory{}, nil },
+		CheckACLs: filters.Check,
+		Env:       env, Peer: b.peer, PoolResources: configured.PoolResources, Memory: func() (api.ResourcesMemory, error) { return api.ResourcesMemory{}, nil },
 	})
 	t.Cleanup(placer.Close)
 	b.server = New(Config{
@@ -367,6 +373,7 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 			Env: env, Storage: b.machine, Locks: new(lock.Volumes), Entities: configured.Service, Snapshots: snaps, Instances: containers, ServeFiles: b.machine.Files,
 		}),
 		Forwards: forwards.New(forwards.Config{Env: env, Reconciler: forwarder, Peer: b.peer}),
+		ACLs:     filters,
 		Entities: configured, StorageDrivers: fakeDrivers{}.Supported,
 		Resources: func() (*api.Resources, error) { return &api.Resources{CPU: api.ResourcesCPU{Total: 2}}, nil },
 		Bootstrap: func(_ context.Context, name string, _ *api.EventRequestor, progress func(string)) error {

@@ -22,6 +22,7 @@ import (
 	"incusd/internal/state"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"
+	"incusd/internal/workload/acls"
 	"incusd/internal/workload/backups"
 	"incusd/internal/workload/entities"
 	"incusd/internal/workload/evacuation"
@@ -63,6 +64,7 @@ type Config struct {
 	Events          *events.Hub
 	Entities        Entities
 	Forwards        *forwards.Service
+	ACLs            *acls.Service
 	Volumes         *volumes.Service
 	Moves           *moves.Service
 	Replication     *replication.Service

@@ -126,8 +126,10 @@ func (s *Server) networkPut(c *call, _ *raftstore.View, project string) (reply, 
 	if err != nil {
 		return reply{}, err
 	}
+	changesACLs := false
 	allowed := func(now api.Network) (api.NetworkPut, error) {
 		put, err := next(now)
+		changesACLs = !state.SameACLKeys(now.Config, put.Config)
 		if err == nil {
 			err = c.caller.maySet(now.Config, put.Config)
 		}
@@ -138,7 +140,11 @@ func (s *Server) networkPut(c *call, _ *raftstore.View, project string) (reply, 
 		return put, err
 	}
 	leases := s.leasesByMember(c, project)
-	return empty, s.cfg.Entities.UpdateNetwork(c.Context(), project, c.name("name"), s.targetOf(c), allowed, leases, c.caller.requestor())
+	err = s.cfg.Entities.UpdateNetwork(c.Context(), project, c.name("name"), s.targetOf(c), allowed, leases, c.caller.requestor())
+	if err != nil || !changesACLs {
+		return empty, err
+	}
+	return empty, s.cfg.ACLs.Await(c.Context())
 }
 
 // leasesByMember returns a function that collects the leases of the request's network from the members that answer, by member ID.

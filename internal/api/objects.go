@@ -115,7 +115,10 @@ func (h objectHandlers[T, O, P]) update(s *Server, c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	return empty, h.service.Update(c.Context(), s.cfg.Entities.Env(), project, c.name("name"), next, c.caller.requestor())
+	if err := h.service.Update(c.Context(), s.cfg.Entities.Env(), project, c.name("name"), next, c.caller.requestor()); err != nil {
+		return reply{}, err
+	}
+	return empty, s.cfg.ACLs.Await(c.Context()) // all kinds are part of the hosts' packet filters
 }
 
 func (h objectHandlers[T, O, P]) rename(s *Server, c *call) (reply, error) {

@@ -85,8 +85,8 @@ func (s *Server) capacityGet(c *call, _ peer.None) (placement.Capacity, error) {
 	return s.cfg.Placement.Capacity(c.Context()), nil
 }
 
-func (s *Server) hostDevicesPost(_ *call, devices placement.HostDevices) (missing string, err error) {
-	return placement.Missing(devices), nil
+func (s *Server) hostDevicesPost(c *call, devices placement.HostDevices) (missing string, err error) {
+	return s.cfg.Placement.Missing(c.Context(), devices), nil
 }
 
 func (s *Server) reservePost(c *call, req placement.Request) (member string, err error) {

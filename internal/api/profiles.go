@@ -4,6 +4,7 @@ import (
 	"incusd/api"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/workload/acls"
 	"incusd/internal/workload/entities"
 )
 
@@ -53,13 +54,20 @@ func (s *Server) profilePut(c *call, _ *raftstore.View, project string) (reply, 
 	if err != nil {
 		return reply{}, err
 	}
+	changesACLs := false
 	warned := func(now api.Profile) (api.ProfilePut, error) {
 		put, err := next(now)
+		changesACLs = acls.DifferIn(now.Devices, put.Devices)
 		warnAboutNICACLs(c, s.cfg.Store.Local().View, project, now.Devices, put.Devices)
 		return put, err
 	}
 	if err := s.cfg.Entities.UpdateProfile(c.Context(), project, c.name("name"), warned, c.caller.requestor()); err != nil {
 		return reply{}, err
+	}
+	if changesACLs {
+		if err := s.cfg.ACLs.Await(c.Context()); err != nil {
+			return reply{}, err
+		}
 	}
 	return empty, s.applyProfile(c, project, c.name("name"))
 }

@@ -15,6 +15,7 @@ var ofProjects = map[string]string{
 	"GET /1.0/network-acls":                   "list",
 	"POST /1.0/network-acls":                  "change",
 	"GET /1.0/network-acls/{name}":            "view",
+	"GET /1.0/network-acls/{name}/log":        "view",
 	"PUT /1.0/network-acls/{name}":            "change",
 	"PATCH /1.0/network-acls/{name}":          "change",
 	"POST /1.0/network-acls/{name}":           "change",

@@ -7,6 +7,7 @@ import (
 	"incusd/internal/workload/failover"
 
 	"incusd/internal/doctor"
+	"incusd/internal/workload/acls"
 	"incusd/internal/workload/forwards"
 	"incusd/internal/workload/guard"
 	"incusd/internal/workload/images"
@@ -327,6 +328,9 @@ func routeTable() []Route {
 		serve(failover.HeardEndpoint, anyMember, (*Server).leasesGet),
 		serve(forwards.InspectEndpoint.With("{address}"), anyMember, (*Server).forwardAddressInspect),
 		serve(forwards.ApplyEndpoint, anyMember, (*Server).forwardsApply),
+		{"GET", "/1.0/network-acls/{name}/log", trusted, anyMember, (*Server).aclLogGet},
+		serve(acls.LogEndpoint.With("{name}"), anyMember, (*Server).aclMemberLogGet),
+		serve(acls.ApplyEndpoint, anyMember, (*Server).aclsApply),
 		serve(relayEvents, anyMember, (*Server).eventsPost),
 		{"GET", doctor.PathReport, Member | UnixSocket, anyMember, (*Server).reportGet},
 		{"GET", images.PathFiles + "{fingerprint}", Member, anyMember, (*Server).imageFiles},

@@ -10,6 +10,7 @@ import (
 	"incusd/api"
 	"incusd/internal/host/network"
 	"incusd/internal/host/storage"
+	"incusd/internal/workload/acls/aclstest"
 	"incusd/internal/workload/forwards/forwardstest"
 )
 
@@ -19,6 +20,7 @@ import (
 type Hardware struct {
 	Overlays
 	Forwards forwardstest.Host
+	ACLs     aclstest.Host
 	mu       sync.Mutex
 	made     map[string]map[string]string // configuration, by "storage-pool NAME", …
 	inUse    map[string]bool              // those usable since the last power cut

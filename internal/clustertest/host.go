@@ -21,6 +21,7 @@ func (s *Server) host(cfg daemon.Config) *daemon.Host {
 		Volumes:      s.Containers,
 		Networks:     s.Hardware,
 		NICs:         s.Containers,
+		ACLs:         &s.Hardware.ACLs,
 		Forwards:     &s.Hardware.Forwards,
 		Addresses:    func() ([]netip.Addr, error) { return []netip.Addr{netip.MustParseAddr("2001:db8::1")}, nil },
 		CheckSubnets: func(_, _ network.Network, _ []network.Peer) ([]string, error) { return nil, nil },

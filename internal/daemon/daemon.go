@@ -44,6 +44,7 @@ import (
 	"incusd/internal/state"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"
+	"incusd/internal/workload/acls"
 	"incusd/internal/workload/backups"
 	"incusd/internal/workload/catalog"
 	"incusd/internal/workload/entities"
@@ -173,6 +174,7 @@ type Daemon struct {
 	applier     *entities.Applier
 	builder     *entities.Builder
 	forwarder   *forwards.Reconciler
+	acls        *acls.Service
 	tunnels     *overlay.Planner
 	images      *images.Service
 	instances   *instances.Service
@@ -282,6 +284,7 @@ func (d *Daemon) start() error {
 	d.wg.Go(func() { d.listeners.Run(d.ctx) })
 	d.wg.Go(func() { d.audit.Run(d.ctx) })
 	d.wg.Go(func() { d.applier.Run(d.ctx) })
+	d.wg.Go(func() { d.acls.Run(d.ctx) })
 	d.wg.Go(func() { overlay.Run(d.ctx, overlay.Config{Env: d.env, Planner: d.tunnels}) })
 	d.wg.Go(func() { d.forwarder.Run(d.ctx) })
 	d.wg.Go(func() {
@@ -347,7 +350,7 @@ func (d *Daemon) buildServices() error {
 	}
 	d.openMachine()
 	d.placement = placement.New(placement.Config{
-		Env: d.env, Peer: d.peers.To, Memory: d.host.Memory, PoolResources: d.entities.PoolResources,
+		Env: d.env, Peer: d.peers.To, Memory: d.host.Memory, PoolResources: d.entities.PoolResources, CheckACLs: d.acls.Check,
 	})
 	d.tokens = tokens.New(d.env)
 	d.cfg.Membership.Lookup = d.cfg.Lookup
@@ -386,6 +389,7 @@ func (d *Daemon) buildServices() error {
 		Events:          d.events,
 		Entities:        d.entities,
 		Forwards:        forwards.New(forwards.Config{Env: d.env, Reconciler: d.forwarder, Peer: d.peers.To}),
+		ACLs:            d.acls,
 		Volumes:         d.volumes,
 		Moves:           d.moves,
 		Replication:     d.replication,

@@ -16,6 +16,7 @@ import (
 	"incusd/internal/host/runtime"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
+	"incusd/internal/workload/acls"
 	"incusd/internal/workload/backups"
 	"incusd/internal/workload/catalog"
 	"incusd/internal/workload/entities"
@@ -40,6 +41,7 @@ type Host struct {
 	Networks Networks
 	NICs     instances.NICs
 	Forwards forwards.Host
+	ACLs     acls.Host
 	// Addresses is network.HostAddresses.
 	Addresses func() ([]netip.Addr, error)
 	// CheckSubnets and FindOverlaps compare bridges with the host's routes; see package network.
@@ -126,6 +128,7 @@ func (d *Daemon) openHost() *Host {
 		Volumes:      pools,
 		Networks:     networks,
 		NICs:         networks,
+		ACLs:         networks,
 		Forwards:     forwards.Kernel{Manager: networks},
 		Addresses:    network.HostAddresses,
 		CheckSubnets: network.CheckSubnets,
@@ -137,7 +140,7 @@ func (d *Daemon) openHost() *Host {
 		GuestDir:     paths.guest(),
 		Guard:        &guard.Process{Dir: paths.Failover(), Containers: paths.containers()},
 		Memory:       hardware.Memory,
-		Check:        hostcheck.New(containers.Check).Check,
+		Check:        hostcheck.New(containers.Check, networks).Check,
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"incusd/internal/host/hardware"
 	"incusd/internal/host/storage"
 	"incusd/internal/lock"
+	"incusd/internal/workload/acls"
 	"incusd/internal/workload/backups"
 	"incusd/internal/workload/catalog"
 	"incusd/internal/workload/entities"
@@ -26,6 +27,7 @@ import (
 func (d *Daemon) openMachine() {
 	d.openFailover()
 	d.forwarder = forwards.NewReconciler(d.env, d.host.Forwards, d.cfg.Paths.forwards(), d.failover.Expired)
+	d.acls = acls.New(acls.Config{Env: d.env, Host: d.host.ACLs, Peer: d.peers.To})
 	locks := new(lock.Volumes)
 	needed := func(pool, volume string) string { return entities.VolumeKey(d.local.Config(), pool, volume) }
 	d.tunnels = &overlay.Planner{Host: d.host.Networks, Lookup: d.cfg.Lookup, ListensOnAll: d.listensOnAll}
@@ -63,7 +65,7 @@ func (d *Daemon) openMachine() {
 		Env: d.env, Runtime: d.host.Runtime, Volumes: d.host.Volumes, Images: d.images, NICs: d.host.NICs, Peer: d.peers.To,
 		Pool: pool, Snapshots: d.snapshots, Departures: departures, Replicas: replicas, VolumeLocks: locks, AttachAudit: d.audit.Attach,
 		Records: d.local, Leases: d.failover, Proxies: d.host.Proxies, GuestDir: d.host.GuestDir, Architecture: hardware.Architecture(),
-		Refills: d.refills, LocalVolume: d.entities.LocalVolume,
+		Refills: d.refills, LocalVolume: d.entities.LocalVolume, ACLs: d.acls,
 	})
 	d.replication = replication.New(replicas, containers)
 	d.moves = moves.New(moves.Config{

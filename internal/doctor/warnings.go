@@ -33,6 +33,7 @@ func MemberWarnings(ctx context.Context, store *raftstore.Store) (seen []state.P
 	}
 	for _, m := range evidence.Members {
 		seen = append(seen, firewallWarnings(view, m)...)
+		seen = append(seen, hostWarnings(view, m, findings.ACLUnenforced, state.WarnACL, api.WarningHigh)...)
 		seen = append(seen, diskWarnings(view, m)...)
 		seen = append(seen, hostWarnings(view, m, findings.PoolCleanup, state.WarnPoolCleanup, api.WarningLow)...)
 		seen = append(seen, hostWarnings(view, m, findings.PoolDegraded, state.WarnPoolDegraded, api.WarningModerate)...)

@@ -32,7 +32,7 @@ func (t *term) reconcileWarnings(ctx context.Context) {
 	var polled []state.Problem
 	for _, kind := range []string{
 		state.WarnSlow, state.WarnFirewall, state.WarnDiskFull, state.WarnPoolCleanup, state.WarnPoolDegraded, state.WarnZFSEncryption,
-		state.WarnListener,
+		state.WarnListener, state.WarnACL,
 	} {
 		polled = append(polled, t.env.Store.Local().OpenWarnings(kind)...)
 	}

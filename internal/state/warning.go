@@ -28,6 +28,7 @@ const (
 	WarnImage              = "Unknown image"
 	WarnDiskFull           = "Disk full"
 	WarnFirewall           = "Network blocked by firewall"
+	WarnACL                = "Network ACL not enforceable"
 	WarnListener           = "Unable to listen on an address"
 	WarnPoolCleanup        = "Failed to free the space of deleted volumes"
 	WarnPoolDegraded       = "Storage pool full or slow"

@@ -10,6 +10,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/host/archive"
+	"incusd/internal/host/network"
 	"incusd/internal/state"
 	"incusd/yamltext"
 )
@@ -30,6 +31,8 @@ var limits = map[string]string{
 	"Network address set, as JSON":        size(state.MaxAddressSetRow),
 	"Rules of an ACL, each counted per pair of a source and a destination; a field's literal addresses count as one": number(state.MaxACLTerms),
 	"Addresses, subnets and ranges of an ACL, with a set's wherever a rule names it":                                 number(state.MaxACLAddresses),
+
+	"Logged packets of an ACL, per member; the oldest are evicted": number(network.MaxACLLog),
 
 	"Network forwards":                                           number(state.MaxForwards),
 	"Network forward, as JSON":                                   size(state.MaxForwardRow),

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"incusd/internal/config/aclrule"
 	"incusd/internal/config/keys"
 	"incusd/internal/config/support"
 )
@@ -98,11 +99,7 @@ var onNetwork = slices.Concat(
 		keys.Of(addressOr(4, "none"), "ipv4.gateway"), keys.Of(subnets(4), "ipv4.routes.external"),
 		keys.Of(addressOr(6, "none"), "ipv6.gateway"), keys.Of(subnets(6), "ipv6.routes.external"),
 	),
-	blocking("network ACLs are not supported",
-		keys.Of(keys.StrictList("", name), "security.acls"),
-		keys.Of(keys.OneOf("allow", "reject", "drop"), "security.acls.default.egress.action", "security.acls.default.ingress.action"),
-		keys.Of(keys.Bool, "security.acls.default.egress.logged", "security.acls.default.ingress.logged"),
-	),
+	aclrule.NICKeys,
 	tagged,
 )
 

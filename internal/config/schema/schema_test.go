@@ -279,7 +279,7 @@ func TestSnapshotsOfVolumes(t *testing.T) {
 }
 
 func TestOnlyBooleanOptionsCanBeSwitchedOff(t *testing.T) {
-	for option, want := range map[string]string{"vlan": "vlan", "security.acls": "security.acls", "gvrp": "", "typo": "typo"} {
+	for option, want := range map[string]string{"vlan": "vlan", "security.acls": "", "gvrp": "", "typo": "typo"} {
 		if got := BlockingOption(map[string]string{"type": "nic", "network": "br0", option: "0"}); got != want {
 			t.Errorf("%s=0 is blocked by %q, want %q", option, got, want)
 		}

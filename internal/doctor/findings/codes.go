@@ -62,6 +62,7 @@ const (
 	AppArmorDisabled      Code = "apparmor_disabled"
 	AppArmorParserMissing Code = "apparmor_parser_missing"
 	FirewallBlocks        Code = "firewall_blocks"
+	ACLUnenforced         Code = "acl_unenforced"
 	NotListening          Code = "not_listening"
 	PoolCleanup           Code = "pool_cleanup"
 	PoolDegraded          Code = "pool_degraded"
@@ -77,7 +78,7 @@ func Codes() []Code {
 		CertExpired, CertNotYetValid, CertExpires, TooFewVoters, NoFaultTolerance, Fenced, Copied, SplitBrain, Removed, NotReturned,
 		RemovalStuck, MaintenanceLong, NoneInService, EntityErrored, EntityPending, NoData, UnknownData,
 		ReplicaDegraded, DivergedCopy, Unprotected, ForwardDead, RouteCaptured, SubnetOverlap, TunnelBlocked, TunnelMTU, TunnelUnchecked,
-		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, HostUnchecked,
+		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, ACLUnenforced, HostUnchecked,
 		NotListening, PoolFailed, PoolDegraded, PoolCleanup, ZFSEncryption, ProjectsConnected,
 	}
 }

@@ -18,11 +18,12 @@ import (
 // checkBridges checks the firewall for the managed bridges that the member has finished configuring.
 func (c *Checker) checkBridges(ctx context.Context, view *state.View, member string) (problems []api.HostProblem) {
 	var bridges []firewall.Bridge
-	ids := map[string]string{}
+	ids, filtered := map[string]string{}, c.acls.FilteredBridges()
 	for _, e := range view.Entities(state.EntityNetwork) {
 		part := e.Members[member]
 		if network.TraitsOf(e.Type).OwnsBridge && !e.Deleting && part.Status == state.EntityCreated && part.Revision == e.Revision {
 			bridge := bridgeOf(e)
+			bridge.Filtered = slices.Contains(filtered, e.Name)
 			bridge.Tunnel = tunnelOf(view, e, member)
 			bridge.Published = publications(view, e, member)
 			bridges = append(bridges, bridge)

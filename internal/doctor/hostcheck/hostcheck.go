@@ -1,5 +1,5 @@
 // Package hostcheck checks whether this host can run containers and connect them: LXC, ID ranges, cgroup controllers,
-// AppArmor and the firewall. It changes nothing.
+// AppArmor, network ACLs and the firewall. It changes nothing.
 //
 // Severities assume that the member has containers; package health lowers them if it has none.
 package hostcheck
@@ -23,13 +23,16 @@ import (
 // A Checker checks the host. It is not safe for concurrent use.
 type Checker struct {
 	checkRuntime func() error
+	acls         ACLs
 	firewall     firewall.Checker
 	// verifiedLXC identifies the LXC programs that last passed the runtime's check, which has to run one of them.
 	verifiedLXC string
 }
 
 // New returns a Checker. checkRuntime says why the host cannot run containers.
-func New(checkRuntime func() error) *Checker { return &Checker{checkRuntime: checkRuntime} }
+func New(checkRuntime func() error, acls ACLs) *Checker {
+	return &Checker{checkRuntime: checkRuntime, acls: acls}
+}
 
 // Check returns the problems of the host, which is that of the member with the given ID. A witness has none.
 func (c *Checker) Check(ctx context.Context, view *state.View, member string) []api.HostProblem {
@@ -44,6 +47,7 @@ func (c *Checker) Check(ctx context.Context, view *state.View, member string) []
 		problems = append(problems, checkCgroups(runtime.MissingControllers())...)
 		problems = append(problems, checkAppArmor(root)...)
 	}
+	problems = append(problems, checkACLs(c.acls)...)
 	return append(problems, c.checkBridges(ctx, view, member)...)
 }
 

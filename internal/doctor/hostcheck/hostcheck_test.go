@@ -50,7 +50,7 @@ func TestLXCIsCheckedAgainUntilItWorksAndAfterItChanges(t *testing.T) {
 	checker := New(func() error {
 		calls++
 		return failure
-	})
+	}, nil)
 	check := func(wantProblems, wantCalls int) {
 		t.Helper()
 		if got := checker.checkLXC(); len(got) != wantProblems || calls != wantCalls {

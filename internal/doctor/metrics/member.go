@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/host/network"
 	"incusd/internal/raftstore"
 )
 
@@ -23,6 +24,10 @@ func (m *Metrics) addMember(s *samples, view *raftstore.View) {
 	if report.Disk.TotalBytes > 0 {
 		s.gauge("incus_cluster_disk_size_bytes", "Size of the file system that holds the state directory.", float64(report.Disk.TotalBytes))
 		s.gauge("incus_cluster_disk_free_bytes", "Free space on the file system that holds the state directory.", float64(report.Disk.FreeBytes))
+	}
+	if count, limit, err := network.ConntrackUsage(); err == nil {
+		s.gauge("incus_conntrack_entries", "Number of connections that the host's kernel tracks.", count)
+		s.gauge("incus_conntrack_entries_limit", "Number of tracked connections at which the host's kernel drops new ones.", limit)
 	}
 	for _, c := range append(report.Certificates, m.firstToEnd(view)...) {
 		s.gauge("incus_certificate_expiry_timestamp_seconds",

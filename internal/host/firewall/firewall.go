@@ -24,6 +24,8 @@ type Bridge struct {
 	// Tunnel is zero unless the bridge is an overlay.
 	Tunnel    Tunnel
 	Published []Publication
+	// Filtered is true if the bridge has ACLs, for which its internal traffic passes the forward hook.
+	Filtered bool
 }
 
 // A Subnet is the IPv4 or IPv6 configuration of a bridge.

@@ -51,6 +51,15 @@ func (b Bridge) flows(host links) []flow {
 			continue
 		}
 		container := endpoint{[]string{b.Name}, s.Gateway.Masked(), "unicast", ephemeralPort}
+		if b.Filtered {
+			neighbor := container
+			neighbor.port = httpsPort
+			all = append(all, flow{
+				service: label + "traffic between neighbors",
+				request: packet{family, forward, "tcp", "new", container, neighbor},
+				reply:   packet{family, forward, "tcp", "established", neighbor, container},
+			})
+		}
 		gateway := endpoint{nil, single(s.Gateway.Addr()), "local", dnsPort}
 		if s.DHCP && family == ipv4 {
 			all = append(all, dhcp(container, gateway))

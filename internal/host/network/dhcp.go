@@ -36,6 +36,7 @@ func (m *Manager) serverArgs(n Network) ([]string, error) {
 	} else {
 		args = append(args, "--dhcp-hostsfile="+m.hosts(n.Name))
 	}
+	args = append(args, m.filteredArgs(n)...)
 	if !configuresLogging(n) {
 		args = append(args, "--quiet-dhcp", "--quiet-dhcp6", "--quiet-ra") // errors are still logged
 	}

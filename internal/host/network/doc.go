@@ -18,6 +18,8 @@
 // created, so that it is found after a crash. Rules and limits are per interface, and DHCP hosts are files that dnsmasq
 // reloads: the cost of one container does not depend on the number of others.
 //
+// SetACLs enforces network ACLs; DESIGN.md describes their rules.
+//
 // WatchFirewall restores the nftables rules of bridges and NICs when another program deletes them.
 //
 // The package knows nothing of the replicated state or of authorization.

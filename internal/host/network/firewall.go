@@ -81,10 +81,10 @@ func identifier(name string) string {
 }
 
 // nft runs a script. If one line fails, none has an effect.
-func nft(ctx context.Context, script string) (string, error) {
+func nft(ctx context.Context, script string, flags ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, toolTimeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "nft", "-f", "-")
+	cmd := exec.CommandContext(ctx, "nft", append(flags, "-f", "-")...)
 	var out, problems bytes.Buffer
 	cmd.Stdin = strings.NewReader(script)
 	cmd.Stdout = &out

@@ -26,7 +26,7 @@ const (
 )
 
 // WatchFirewall restores the nftables rules of bridges and NICs whenever another program deletes them, as a reload of
-// the host's firewall does. It returns when ctx ends.
+// the host's firewall does. It also receives the packets that ACLs log. It returns when ctx ends.
 func (m *Manager) WatchFirewall(ctx context.Context) {
 	if err := m.loadFilters(); err != nil {
 		m.cfg.Log.Warn("cannot load the NIC filters of running containers; they are not restored after a flush", "err", err)
@@ -35,6 +35,7 @@ func (m *Manager) WatchFirewall(ctx context.Context) {
 	notify := func() { wait.Notify(wake) }
 	var listener sync.WaitGroup
 	defer listener.Wait()
+	listener.Go(func() { m.receiveACLLog(ctx) })
 	listener.Go(func() {
 		for ok := true; ok; ok = wait.Sleep(ctx, restoreRetry) {
 			watchDeletions(ctx, notify)
@@ -50,7 +51,7 @@ func (m *Manager) WatchFirewall(ctx context.Context) {
 			return
 		}
 		retry = nil
-		if err := m.restoreRules(ctx); err != nil && ctx.Err() == nil {
+		if err := errors.Join(m.restoreACLs(ctx), m.restoreRules(ctx)); err != nil && ctx.Err() == nil {
 			m.cfg.Log.Warn("cannot restore nftables rules; retrying", "err", err)
 			retry = time.After(restoreRetry)
 		}
@@ -88,7 +89,7 @@ func (m *Manager) loadFiltersOf(container string) error {
 func (m *Manager) restoreRules(ctx context.Context) error {
 	m.firewall.Lock()
 	defer m.firewall.Unlock()
-	damaged, err := m.firewall.damaged()
+	damaged, err := damagedChains(m.firewall.chains)
 	if err != nil || len(damaged) == 0 {
 		return err
 	}
@@ -112,10 +113,10 @@ func (m *Manager) restoreRules(ctx context.Context) error {
 	return problems
 }
 
-// damaged returns the chains with fewer rules than desired. It does not compare their contents: members that share a
-// bridge would overwrite each other's rules endlessly while only one has applied a change. The caller holds the lock.
-func (f *firewall) damaged() ([]chain, error) {
-	if len(f.chains) == 0 {
+// damagedChains returns the chains with fewer rules than desired. It does not compare their contents: members that share a
+// bridge would overwrite each other's rules endlessly while only one has applied a change.
+func damagedChains(chains map[chainID]chain) ([]chain, error) {
+	if len(chains) == 0 {
 		return nil, nil
 	}
 	counts, err := retryDump(countRules)
@@ -123,7 +124,7 @@ func (f *firewall) damaged() ([]chain, error) {
 		return nil, fmt.Errorf("list the nftables rules: %w", err)
 	}
 	var damaged []chain
-	for id, c := range f.chains {
+	for id, c := range chains {
 		if counts[id] >= len(c.rules) {
 			continue
 		}

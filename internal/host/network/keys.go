@@ -4,12 +4,14 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/config/aclrule"
 	"incusd/internal/config/keys"
 	"incusd/internal/config/support"
 )
 
 var bridgeKeys = slices.Concat(
 	workingBridgeKeys,
+	aclrule.NetworkKeys,
 	ovnRanges,
 	bgpNextHops,
 	keys.WithGap(noBGP, keys.Of(keys.Bool, "bgp.ipv4.instances", "bgp.ipv6.instances")),

@@ -53,6 +53,8 @@ type Manager struct {
 	// links is held from the check for free interfaces and addresses until they are claimed.
 	links    sync.Mutex
 	firewall firewall
+	acls     aclState
+	aclLog   aclLog
 	servers  servers
 	left     orphans
 	accepted sync.Map // by network ID: the last configuration that dnsmasq has accepted
@@ -62,7 +64,12 @@ type Manager struct {
 
 // New returns a Manager.
 func New(cfg Config) *Manager {
-	return &Manager{cfg: cfg, firewall: firewall{chains: map[chainID]chain{}}}
+	return &Manager{
+		cfg:      cfg,
+		firewall: firewall{chains: map[chainID]chain{}},
+		acls:     aclState{nics: map[string]NIC{}, disconnected: map[string]bool{}},
+		aclLog:   aclLog{needed: make(chan struct{}), packets: map[string][]*LoggedPacket{}},
+	}
 }
 
 // Close stops the processes of all networks, including those left by an earlier daemon. Interfaces stay, and Start

@@ -432,7 +432,7 @@ func TestSchema(t *testing.T) {
 		"ipv4.dhcp.ranges=10.0.0.2": "range", "ipv4.dhcp.ranges=10.0.0.9-10.0.0.2": "range", "ipv4.dhcp.expiry=1day": "not a lease time",
 		"bridge.mtu=575": "not a number from 576", "volatile.x=1": "Invalid option", "ipv4.routes=10.0.0.1/24": "not an IPv4 network", "dns.nameservers=one": "not an IP address",
 		"ipv4.dhcp.routes=10.1.0.0/16": "subnet and gateway pairs", "bridge.external_interfaces=eth1.2/eth1/5000": "VLAN ID from 1 to 4094",
-		"ipv4.address=10.0.0.1/32": "is the network address", "tunnel.a.protocol=gre": "tunnels are not supported", "security.acls=x": "would not be enforced",
+		"ipv4.address=10.0.0.1/32": "is the network address", "tunnel.a.protocol=gre": "tunnels are not supported",
 		"parent=eth0": `Invalid option for network "br0" option "parent"`, "bridge.driver=openvswitch": "not supported", "bridge.external_interfaces=a/b": "neither an interface name nor",
 	} {
 		key, value, _ := strings.Cut(text, "=")

@@ -94,6 +94,10 @@ func (m *Manager) plug(ctx context.Context, n NIC) (Plugged, error) {
 			return Plugged{}, err
 		}
 	}
+	n, err := m.withReservation(n)
+	if err != nil {
+		return Plugged{}, err
+	}
 	record := nicRecord{NIC: n, Plugged: Plugged{Link: linkName(n, "p"), HostName: n.HostName}, Filtered: len(n.rules()) > 0}
 	switch n.Kind {
 	case "bridged", "p2p":
@@ -121,7 +125,11 @@ func (m *Manager) plug(ctx context.Context, n NIC) (Plugged, error) {
 	if err := m.allocateAddress(&record); err != nil {
 		return Plugged{}, err
 	}
-	return record.Plugged, m.set(ctx, record.NIC, record.Plugged.HostName)
+	if err := m.set(ctx, record.NIC, record.Plugged.HostName); err != nil {
+		return Plugged{}, err
+	}
+	m.dropInheritedFlows(record.Plugged.HostName)
+	return record.Plugged, nil
 }
 
 // CheckBridge fails if this host has an interface of that name which is not a bridge.
@@ -238,5 +246,6 @@ func (m *Manager) unplug(ctx context.Context, container, device string) error {
 			return fmt.Errorf("remove the interface %s: %w", name, err)
 		}
 	}
+	m.forget(ctx, record.Plugged.HostName)
 	return m.removeNICRecord(container, device)
 }

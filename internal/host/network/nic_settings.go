@@ -28,6 +28,8 @@ type Settings struct {
 	// Routes are subnets that the host routes to the container.
 	Routes []string
 	Filter Filter
+	// Policy applies until SetACLs names the NIC, as after a hot-plug.
+	Policy Policy `json:",omitzero"`
 	// Isolated interfaces do not reach other isolated ones on their bridge.
 	Isolated bool
 	// Unplugged interfaces have no carrier.
@@ -50,6 +52,9 @@ func (m *Manager) Adjust(ctx context.Context, n NIC) (done bool, err error) {
 	}
 	if err != nil || !ok || !record.NIC.keeps(n) {
 		return false, explain(err)
+	}
+	if n, err = m.withReservation(n); err != nil {
+		return false, err
 	}
 	if n.Settings.Pick != "" && n.Settings.Pick == record.NIC.Settings.Pick && n.Settings.Host.IPv4 == "" {
 		n.Settings.Host.IPv4 = record.NIC.Settings.Host.IPv4
@@ -99,6 +104,9 @@ func (m *Manager) set(ctx context.Context, n NIC, hostName string) error {
 		return err
 	}
 	if n.Kind == "bridged" {
+		if err := m.enforce(ctx, n, hostName); err != nil {
+			return err
+		}
 		if err := netlink.LinkSetIsolated(outer, n.Settings.Isolated); err != nil {
 			return fmt.Errorf("isolate %s: %w", hostName, err)
 		}

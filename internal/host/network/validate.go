@@ -21,11 +21,10 @@ func Warnings(kind string, before, after map[string]string) []string {
 
 // refused maps the options of unsupported features to the reason.
 var refused = map[string]string{
-	"security.acls": "network ACLs are not supported, so the rules would not be enforced",
-	"tunnel.":       "tunnels are not supported; bridge.mode=overlay connects the members of a cluster",
-	"bgp.peers.":    "BGP is not supported",
-	"fan.":          "fan networking is not supported",
-	"vlan.tagged":   "VLAN filtering is not supported, so containers would not be confined to these VLANs",
+	"tunnel.":     "tunnels are not supported; bridge.mode=overlay connects the members of a cluster",
+	"bgp.peers.":  "BGP is not supported",
+	"fan.":        "fan networking is not supported",
+	"vlan.tagged": "VLAN filtering is not supported, so containers would not be confined to these VLANs",
 }
 
 // Refused returns why options are refused, by the prefix of their names.

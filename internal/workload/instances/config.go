@@ -88,6 +88,13 @@ type NICs interface {
 	ReleaseLeases(r network.Retained) error
 }
 
+// ACLs enforces the network ACLs; *acls.Service implements it, and documents the methods.
+type ACLs interface {
+	Refresh(ctx context.Context)
+	Check(ctx context.Context, bridges map[string]bool) error
+	Await(ctx context.Context) error
+}
+
 // Proxies runs the proxy devices of containers; *proxy.Manager implements it.
 type Proxies interface {
 	Check(container string, devices map[string]proxy.Device, selected func(device string) bool) error
@@ -117,6 +124,7 @@ type Config struct {
 	Records    Records
 	Images     *images.Service
 	NICs       NICs
+	ACLs       ACLs
 	Leases     Leases
 	Proxies    Proxies
 	// VolumeLocks coordinates the users of custom volumes.

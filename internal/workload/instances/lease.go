@@ -23,8 +23,10 @@ func (r *runner) admit(ctx context.Context, i *state.Instance) error {
 	return r.cfg.Leases.Admit(ctx, i, r.op.unleased)
 }
 
-// plugFenced creates the host side of a NIC, with its packet fence. The other end is down until the container receives it.
+// plugFenced creates the host side of a NIC, with its ACLs and its packet fence. The other end is down until the container
+// receives it.
 func (h *host) plugFenced(ctx context.Context, n network.NIC) (network.Plugged, error) {
+	h.cfg.ACLs.Refresh(ctx)
 	plugged, err := h.cfg.NICs.Plug(ctx, n)
 	if err != nil {
 		return plugged, err

@@ -44,6 +44,10 @@ func (c *Containers) CheckArrival(before, after *state.View, id string) error {
 	if !next.Running {
 		return nil
 	}
+	if err := c.checkACLs(after, next); err != nil {
+		return api.Errorf(api.BadRequest, "The instance cannot run on member %q: %v", after.MemberName(next.MemberID), err).
+			WithHint("see incus cluster doctor, or choose another member")
+	}
 	if err := c.cfg.Proxies.CheckClaims(id, spec.Proxies(after, next)); err != nil {
 		return api.Errorf(api.BadRequest, "The instance cannot run on member %q: %v", after.MemberName(next.MemberID), err).
 			WithHint("change the device's listen address with --device, or choose another member")

@@ -9,6 +9,7 @@ import (
 
 	"incusd/internal/host/runtime"
 	"incusd/internal/state"
+	"incusd/internal/workload/acls"
 	"incusd/internal/workload/instances/spec"
 	"incusd/internal/workload/instances/validate"
 )
@@ -57,6 +58,12 @@ func (r *runner) plug(ctx context.Context, view *state.View, i *state.Instance, 
 	plugged, err := r.plugFenced(ctx, n)
 	nic.Link = plugged.Link
 	return nic, plugged.HostName, err
+}
+
+// checkACLs fails if this host could not filter the NICs of an instance.
+func (h *host) checkACLs(view *state.View, i *state.Instance) error {
+	_, devices := view.Expand(i)
+	return h.cfg.ACLs.Check(h.ctx, acls.BridgesOf(view, i.Project, devices))
 }
 
 // unplug removes the host side of a stopped container's NICs. A failure holds up nothing else, and is retried.

@@ -51,6 +51,7 @@ func (h hotplug) Adjust(ctx context.Context, to string) error {
 	if err != nil {
 		return err
 	}
+	h.host.cfg.ACLs.Refresh(ctx)
 	done, err := h.host.cfg.NICs.Adjust(ctx, n)
 	if err == nil && !done {
 		return errors.New("the interface cannot be changed while the container holds it: restart the container")

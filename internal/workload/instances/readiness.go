@@ -17,7 +17,7 @@ import (
 )
 
 // CheckTakeover reports why this host could not start another member's instance if it had the volumes: for lack of LXC, a
-// network, a device, a port or an ID range.
+// network, a device, a port, an ID range or a packet filter.
 func (c *Containers) CheckTakeover(view *state.View, id string) error {
 	i, ok := view.Instance(id)
 	if !ok {
@@ -39,6 +39,9 @@ func (c *Containers) CheckTakeover(view *state.View, id string) error {
 		return err
 	}
 	if err := checkDevices(view, next, slog.New(slog.DiscardHandler)); err != nil {
+		return err
+	}
+	if err := c.checkACLs(view, next); err != nil {
 		return err
 	}
 	if err := checkListenAddresses(view, i); err != nil {

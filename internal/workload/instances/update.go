@@ -9,6 +9,7 @@ import (
 	"incusd/api"
 	"incusd/internal/host/runtime"
 	"incusd/internal/state"
+	"incusd/internal/workload/acls"
 	"incusd/internal/workload/instances/idmap"
 	"incusd/internal/workload/instances/spec"
 	"incusd/internal/workload/instances/validate"
@@ -83,6 +84,10 @@ func (r *runner) update(ctx context.Context, edit Edit, by *api.EventRequestor) 
 	if err != nil {
 		r.config = appliedConfig{} // in case the rollback fails, too
 		return errors.Join(err, undoResize(), r.configureFromStore(ctx))
+	}
+	_, had := view.Expand(i)
+	if _, has := view.Expand(next); acls.DifferIn(had, has) {
+		return r.cfg.ACLs.Await(ctx)
 	}
 	return nil
 }

@@ -51,8 +51,13 @@ func (s *Service) Capacity(ctx context.Context) Capacity {
 	return c
 }
 
-// Missing describes a path or interface that this host lacks; "" if it has all.
-func Missing(h HostDevices) string {
+// Missing describes a path, an interface or a packet filter that this host lacks; "" if it has all.
+func (s *Service) Missing(ctx context.Context, h HostDevices) string {
+	if len(h.Bridges) > 0 {
+		if err := s.cfg.CheckACLs(ctx, h.Bridges); err != nil {
+			return err.Error()
+		}
+	}
 	for _, path := range h.Paths {
 		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 			return fmt.Sprintf("host path %q does not exist", path)

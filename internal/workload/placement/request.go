@@ -90,9 +90,11 @@ func missingVolume(view *state.View, req *Request, member string) string {
 type HostDevices struct {
 	Paths      []string `json:"paths,omitempty"`
 	Interfaces []string `json:"interfaces,omitempty"`
+	// Bridges may require that the host enforces ACLs; see acls.BridgesOf.
+	Bridges map[string]bool `json:"bridges,omitempty"`
 }
 
-func (h HostDevices) isEmpty() bool { return len(h.Paths)+len(h.Interfaces) == 0 }
+func (h HostDevices) isEmpty() bool { return len(h.Paths)+len(h.Interfaces)+len(h.Bridges) == 0 }
 
 func hostDevices(devices map[string]map[string]string) (h HostDevices) {
 	for _, name := range slices.Sorted(maps.Keys(devices)) {

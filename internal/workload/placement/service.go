@@ -26,6 +26,8 @@ type Config struct {
 	// Memory and PoolResources measure this host.
 	Memory        func() (api.ResourcesMemory, error)
 	PoolResources func(ctx context.Context, name string) (*api.ResourcesStoragePool, error)
+	// CheckACLs is acls.Service.Check.
+	CheckACLs func(ctx context.Context, bridges map[string]bool) error
 }
 
 // A Service places instances. Its methods may be called from any goroutine.

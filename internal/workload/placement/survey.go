@@ -9,6 +9,7 @@ import (
 	"incusd/internal/peer"
 	"incusd/internal/state"
 	"incusd/internal/wait"
+	"incusd/internal/workload/acls"
 )
 
 // A survey collects what members say about themselves during one decision. A member that it has not asked counts as
@@ -30,9 +31,11 @@ type survey struct {
 }
 
 func (s *Service) newSurvey(req *Request, timeout time.Duration, capacities map[string]measurement) *survey {
+	host := hostDevices(req.Devices)
+	host.Bridges = acls.BridgesOf(s.cfg.Store.Local().View, req.Project, req.Devices)
 	return &survey{
 		service: s, timeout: timeout, capacities: capacities,
-		host: hostDevices(req.Devices), missing: map[string]string{}, excluded: map[string]string{},
+		host: host, missing: map[string]string{}, excluded: map[string]string{},
 	}
 }
 
@@ -81,7 +84,7 @@ func (s *survey) ask(ctx context.Context, view *state.View, m *state.Member) {
 // missingOn returns a host device that a member lacks; "" if it has all, or cannot say.
 func (s *survey) missingOn(ctx context.Context, m *state.Member) (missing string) {
 	if m.ID == s.service.cfg.Store.ID() {
-		return Missing(s.host)
+		return s.service.Missing(ctx, s.host)
 	}
 	ctx, cancel := context.WithTimeout(ctx, max(s.timeout, time.Second))
 	defer cancel()

@@ -10,6 +10,7 @@ import (
 	"incusd/api"
 	"incusd/internal/host/network"
 	"incusd/internal/state"
+	"incusd/internal/workload/acls"
 )
 
 // NIC translates a NIC device, or refuses it.
@@ -23,6 +24,11 @@ func NIC(view *state.View, i *state.Instance, name string, device map[string]str
 	if nic.Settings, err = nicSettings(device); err != nil {
 		return nic, err
 	}
+	policy, err := view.ACLPolicyOf(i.Project, device)
+	if err != nil {
+		return nic, err
+	}
+	nic.Settings.Policy = acls.PolicyOf(policy)
 	mtu := device["mtu"]
 	if bridge := view.BridgeOf(i.Project, device); bridge != nil {
 		if err := connect(view, i, &nic, device, bridge); err != nil {

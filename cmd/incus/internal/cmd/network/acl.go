@@ -37,7 +37,23 @@ func aclType(a *cli.App) *aclResource {
 func aclCommand(a *cli.App) *cobra.Command {
 	r := aclType(a)
 	rules := cli.NewGroup("rule", "Manage the rules of a network ACL", ruleAddCommand(r), ruleRemoveCommand(r))
-	return cli.NewGroup("acl", "Manage network ACLs", append(r.CommonCommands(), aclCreateCommand(r), aclListCommand(a), rules)...)
+	commands := append(r.CommonCommands(), aclCreateCommand(r), aclListCommand(a), aclShowLogCommand(r), rules)
+	return cli.NewGroup("acl", "Manage network ACLs", commands...)
+}
+
+func aclShowLogCommand(r *aclResource) *cobra.Command {
+	cmd := r.Command(r.Usage("show-log"), "Show the packets that a network ACL has logged", 1, 1,
+		func(ctx context.Context, c *client.Client, name string, _ []string) error {
+			lines, err := c.NetworkACLLog(ctx, name)
+			if err == nil {
+				_, err = r.App.Stdout.Write(lines)
+			}
+			return err
+		})
+	cmd.Long = cmd.Short + ".\n\nThe log has the rules with state=logged, and the logged defaults of the NICs that have the ACL.\n" +
+		"Each line is a JSON object."
+	cmd.Example = r.Example("show-log", "")
+	return cmd
 }
 
 func aclCreateCommand(r *aclResource) *cobra.Command {

@@ -1,0 +1,312 @@
+package network
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/vishvananda/netlink"
+
+	"incusd/api"
+)
+
+// ACLs is the desired state of the network ACLs on this host; see DESIGN.md. The Manager keeps its maps and slices, so the
+// caller must not change them.
+type ACLs struct {
+	// Rules has the ACLs, and AddressSets the entries of the address sets, by name.
+	Rules       map[string]ACL
+	AddressSets map[string][]string
+	// Networks has this host's managed bridges, by name.
+	Networks map[string]ACLNetwork
+}
+
+// An ACL has the rules of both directions. Ingress is towards the container.
+type ACL struct{ Ingress, Egress []api.NetworkACLRule }
+
+// An ACLNetwork is a managed bridge.
+type ACLNetwork struct {
+	ID     string
+	Config map[string]string
+	// Filtered is true if the network, or one of its NICs on any member, has an ACL.
+	Filtered bool
+	// Policy applies to a plugged NIC that is not in NICs and has no policy of its own.
+	Policy Policy
+	// Hosts has the addresses of the members' own interfaces on an overlay.
+	Hosts []netip.Addr
+	// NICs has the NICs of this member and, on an overlay, those of all members.
+	NICs map[NICKey]ACLNIC
+}
+
+// A NICKey identifies a NIC.
+type NICKey struct{ Container, Device string }
+
+// An ACLNIC is the desired state of a NIC, whether or not it is plugged. Its policy overrides that in the NIC's Settings.
+type ACLNIC struct {
+	Policy Policy
+	// HWAddr and Addresses are set on an overlay, where the cluster allocates them.
+	HWAddr    string
+	Addresses []netip.Addr
+}
+
+// A Policy is the filter of one NIC. The zero value filters nothing.
+type Policy struct {
+	// ACLs has sorted names. If one cannot be resolved, the policy drops everything.
+	ACLs []string
+	// Ingress and Egress apply to the packets that no rule matches.
+	Ingress, Egress Default
+	// Fault, if set, says why the policy drops everything.
+	Fault string `json:",omitempty"`
+}
+
+// A Default is the treatment of the packets of one direction that no rule matches.
+type Default struct {
+	Action string // aclrule.Allow, Drop or Reject
+	Logged bool
+}
+
+// Filters reports whether the policy is to be enforced.
+func (p Policy) Filters() bool { return p.Ingress.Action != "" }
+
+// aclState is the desired and the installed state of the ACLs. Its lock is taken after that of a container's NICs, and no
+// other lock is taken while it is held.
+type aclState struct {
+	sync.Mutex
+	// desired is nil until the first SetACLs. Until then, the rules of an earlier daemon stay as they are.
+	desired *ACLs
+	// nics has the plugged NICs of the kind bridged, by the name of the host end.
+	nics map[string]NIC
+	// installed is the last ruleset that the kernel has accepted; nil if its rules are unknown.
+	installed *aclRuleset
+	// err is the result of the last installation.
+	err error
+	// disconnected has the host ends that are down because their rules could not be installed.
+	disconnected map[string]bool
+	// checked is the time of the last success of CheckACLs.
+	checked time.Time
+}
+
+// SetACLs replaces the desired state, and applies it to the plugged NICs in one nftables transaction. If the rules cannot be
+// installed, SetACLs disconnects the NICs whose rules are outdated, and fails; a later success connects them again. A call
+// that changes nothing is cheap.
+func (m *Manager) SetACLs(ctx context.Context, desired ACLs) error {
+	a := &m.acls
+	a.Lock()
+	if a.desired == nil {
+		m.loadNICs()
+	}
+	a.Unlock()
+	m.reserveAddresses(&desired) // first, so that no running NIC is filtered without its address
+
+	a.Lock()
+	changed := a.desired == nil || !reflect.DeepEqual(*a.desired, desired)
+	a.desired = &desired
+	filtered := desired.filtered(a.nics)
+	if changed || a.err != nil || a.isOutdated() || enableBridgeFilters(ctx, filtered) != nil {
+		m.applyACLs(ctx)
+	}
+	err := a.err
+	a.Unlock()
+
+	m.aclLog.retain(desired.Rules)
+	for name, n := range desired.Networks {
+		if failed := m.markFiltered(Network{ID: n.ID, Name: name}, slices.Contains(filtered, name)); failed != nil {
+			err = errors.Join(err, fmt.Errorf("configure the DHCP server of %s: %w", name, failed))
+		}
+	}
+	return explain(err)
+}
+
+// isOutdated reports whether a NIC on a filtered bridge has changed since the last installation.
+func (a *aclState) isOutdated() bool {
+	return a.installed == nil || !reflect.DeepEqual(a.installed.ports, a.desired.ports(a.nics))
+}
+
+// filtered returns the sorted names of the bridges on which ACLs are enforced. A hot-plugged NIC may be the first with one.
+func (d *ACLs) filtered(nics map[string]NIC) []string {
+	names := map[string]bool{}
+	for name, n := range d.Networks {
+		if n.Filtered {
+			names[name] = true
+		}
+	}
+	for _, n := range nics {
+		if d.policyOf(n).Filters() {
+			names[n.Parent] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(names))
+}
+
+func (d *ACLs) policyOf(n NIC) Policy {
+	bridge := d.Networks[n.Parent]
+	if known, ok := bridge.NICs[NICKey{n.Container, n.Device}]; ok {
+		return known.Policy
+	}
+	if n.Settings.Policy.Filters() {
+		return n.Settings.Policy
+	}
+	return bridge.Policy
+}
+
+// applyACLs installs the desired state, and records the result in err. The caller holds the lock.
+func (m *Manager) applyACLs(ctx context.Context) {
+	a := &m.acls
+	ctx = context.WithoutCancel(ctx) // a cancelled request must not disconnect NICs
+	a.err = m.installACLs(ctx)
+	if a.err != nil {
+		m.disconnectOutdated()
+		return
+	}
+	for hostName := range a.disconnected {
+		n, ok := a.nics[hostName]
+		if ok && !n.Settings.Unplugged {
+			if err := changeLink(hostName, netlink.LinkSetUp); err != nil {
+				a.err = errors.Join(a.err, fmt.Errorf("connect %s: %w", hostName, err))
+				continue
+			}
+		}
+		delete(a.disconnected, hostName)
+	}
+}
+
+// installACLs applies the difference to the installed rules or, if that is unknown or fails, replaces them all.
+func (m *Manager) installACLs(ctx context.Context) error {
+	a := &m.acls
+	next := renderACLs(m.aclTable(), a.desired, a.nics)
+	if len(next.bridges) == 0 && !m.hasACLTable() {
+		a.installed = next
+		return nil
+	}
+	if Firewall() == "none" {
+		return errNoFirewall()
+	}
+	m.aclLog.start()
+	if err := enableBridgeFilters(ctx, next.bridges); err != nil {
+		a.installed = nil // traffic between neighbors bypasses the rules
+		return err
+	}
+	if a.installed == nil || a.err != nil || len(next.bridges) == 0 || runScript(ctx, next.scriptFrom(a.installed)) != nil {
+		maps.DeleteFunc(a.nics, func(hostName string, _ NIC) bool { return isGone(hostName) })
+		next = renderACLs(m.aclTable(), a.desired, a.nics)
+		if err := runScript(ctx, next.scriptFrom(nil)); err != nil {
+			return fmt.Errorf("install the rules of network ACLs: %w", err)
+		}
+	}
+	a.installed = next
+	m.aclLog.setPorts(next.ports)
+	return nil
+}
+
+// hasACLTable reports whether the kernel has rules for ACLs. It runs no program, since most hosts have none.
+func (m *Manager) hasACLTable() bool {
+	if installed := m.acls.installed; installed != nil {
+		return len(installed.bridges) > 0
+	}
+	counts, _ := retryDump(countRules) // a process that cannot list rules has not installed any
+	return counts[chainID{"inet " + m.aclTable(), "input"}] > 0
+}
+
+// disconnectOutdated takes down the host ends of the NICs that lack their current rules. That needs no nft.
+func (m *Manager) disconnectOutdated() {
+	a := &m.acls
+	for hostName, p := range a.desired.ports(a.nics).plugged {
+		if a.installed != nil && a.installed.enforces(a.desired, p) {
+			continue
+		}
+		if err := changeLink(hostName, netlink.LinkSetDown); err != nil {
+			m.cfg.Log.Error("cannot disconnect a NIC whose ACLs are not enforced", "interface", hostName, "err", err)
+		} else if !a.disconnected[hostName] {
+			m.cfg.Log.Warn("disconnected a NIC whose ACLs cannot be enforced", "id", p.container, "interface", hostName)
+		}
+		a.disconnected[hostName] = true
+	}
+}
+
+// changeLink calls change for an interface, if it exists.
+func changeLink(name string, change func(netlink.Link) error) error {
+	link, err := find(name)
+	if err != nil || link == nil {
+		return err
+	}
+	return change(link)
+}
+
+func isGone(name string) bool {
+	link, err := find(name)
+	return err == nil && link == nil
+}
+
+// restoreACLs installs the rules again if another program has deleted some.
+func (m *Manager) restoreACLs(ctx context.Context) error {
+	a := &m.acls
+	a.Lock()
+	defer a.Unlock()
+	if a.installed == nil || len(a.installed.chains) == 0 {
+		return nil
+	}
+	damaged, err := damagedChains(a.installed.chains)
+	if err != nil || len(damaged) == 0 {
+		return err
+	}
+	m.cfg.Log.Warn("another program deleted the rules of network ACLs; restoring them", "chains", len(damaged))
+	a.installed = nil
+	m.applyACLs(ctx)
+	return a.err
+}
+
+// aclCheckValidity is how long a success of CheckACLs is reused, because it runs a program.
+const aclCheckValidity = 5 * time.Second
+
+// CheckACLs reports why this host could not filter another NIC. It may load br_netfilter.
+func (m *Manager) CheckACLs(ctx context.Context) error {
+	a := &m.acls
+	a.Lock()
+	defer a.Unlock()
+	switch {
+	case a.err != nil:
+		return a.err
+	case Firewall() == "none":
+		return errNoFirewall()
+	case time.Since(a.checked) < aclCheckValidity:
+		return nil
+	}
+	if err := loadBridgeNetfilter(ctx); err != nil {
+		return err
+	}
+	logged := Default{Action: "reject", Logged: true}
+	sample := NIC{HWAddr: "02:00:00:00:00:01", Parent: "lo", Settings: Settings{Policy: Policy{Ingress: logged, Egress: logged}}}
+	script := renderACLs(m.aclTable()+"_check", &ACLs{}, map[string]NIC{"lo": sample}).scriptFrom(nil)
+	if _, err := nft(ctx, script, "--check"); err != nil {
+		return fmt.Errorf("check the rules of network ACLs: %w", err)
+	}
+	a.checked = time.Now()
+	return nil
+}
+
+// ACLProblems returns why the rules are not installed, or nil, and the faults for which a policy drops everything.
+func (m *Manager) ACLProblems() (unresolved []string, err error) {
+	a := &m.acls
+	a.Lock()
+	defer a.Unlock()
+	if a.installed != nil {
+		unresolved = slices.Sorted(maps.Keys(a.installed.unresolved))
+	}
+	return unresolved, a.err
+}
+
+// FilteredBridges returns the sorted names of the bridges on which ACLs are enforced.
+func (m *Manager) FilteredBridges() []string {
+	a := &m.acls
+	a.Lock()
+	defer a.Unlock()
+	if a.desired == nil {
+		return nil
+	}
+	return a.desired.filtered(a.nics)
+}

@@ -1,0 +1,236 @@
+package network
+
+import (
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"incusd/internal/config/aclrule"
+)
+
+// established is the first rule of each inet hook, and the only one that the packets of an allowed connection meet there.
+const established = "ct state established,related accept"
+
+// linkRules accept neighbor discovery and multicast membership, which no router forwards.
+var linkRules = []string{
+	"icmpv6 type { nd-router-solicit, nd-router-advert, nd-neighbor-solicit, nd-neighbor-advert } ip6 hoplimit 255 accept",
+	"icmpv6 type { mld-listener-query, mld-listener-report, mld-listener-done, mld2-listener-report } ip6 daddr ff00::/8 accept",
+	"ip protocol igmp ip daddr 224.0.0.0/4 accept",
+}
+
+// renderACLs returns the rules for the desired state and the plugged NICs. They are empty unless a bridge is filtered.
+func renderACLs(table string, desired *ACLs, nics map[string]NIC) *aclRuleset {
+	r := &aclRuleset{
+		inet: "inet " + table, netdev: "netdev " + table, group: logGroup(table), chains: map[chainID]chain{}, sets: map[chainID]nftSet{},
+		desired: desired, bridges: desired.filtered(nics), ports: desired.ports(nics), unresolved: map[string]bool{},
+	}
+	if len(r.bridges) == 0 {
+		return r
+	}
+	var ports []aclPort
+	for _, hostName := range slices.Sorted(maps.Keys(r.ports.plugged)) {
+		ports = append(ports, r.ports.plugged[hostName])
+	}
+	r.addHooks()
+	r.addDispatch(aclrule.Egress, ports)
+	r.addDispatch(aclrule.Ingress, ports)
+	r.addSharedPortChains()
+	for _, p := range ports {
+		r.addSourceFilter(p)
+		r.addDestinationFilter(p)
+	}
+	return r
+}
+
+func (r *aclRuleset) addChain(table, name, hook string, rules ...string) {
+	id := chainID{table, name}
+	r.chains[id] = chain{chainID: id, hook: hook, rules: rules}
+}
+
+// addHooks adds the base chains of the inet table. Egress and ingress have separate ones, so that both must accept a packet.
+func (r *aclRuleset) addHooks() {
+	var quoted, trusted []string
+	var subnets, overlays []netip.Prefix
+	var dns, spoofed, keepSource []string
+	for _, name := range r.bridges {
+		n := r.desired.Networks[name]
+		quoted = append(quoted, fmt.Sprintf("%q", name))
+		subnets = append(subnets, n.subnets()...)
+		if isOverlay(Network{Config: n.Config}) {
+			trusted = append(trusted, fmt.Sprintf("%q", HostLink(name)))
+			overlays = append(overlays, n.subnets()...)
+		}
+		if DHCPRanges(n.Config) != "" { // a request without an address meets no egress policy, so only the host may receive it
+			spoofed = append(spoofed, fmt.Sprintf("ip saddr 0.0.0.0 iifname %q drop", name))
+		}
+		for _, gateway := range n.subnets() {
+			dns = append(dns, fmt.Sprintf("meta l4proto { tcp, udp } th dport 53 iifname %q %s daddr %s accept",
+				name, headerOf(gateway.Addr()), gateway.Addr()))
+		}
+	}
+	bridges := anyOf(quoted)
+	for _, f := range ipFamilies {
+		if own := f.literal(rangesOf(subnets)); own != "" {
+			spoofed = append(spoofed, fmt.Sprintf("%s saddr %s iifname != %s drop", f.header, own, anyOf(slices.Concat(quoted, trusted))))
+			// A bridged packet has no input interface here. Outbound NAT would masquerade broadcast and multicast.
+			keepSource = append(keepSource, fmt.Sprintf("meta iif 0 oifname %s %[2]s saddr %[3]s snat %[2]s to %[2]s saddr", bridges, f.header, own))
+		}
+		if own := f.literal(rangesOf(overlays)); own != "" {
+			keepSource = append(keepSource, fmt.Sprintf("%[1]s saddr %[2]s %[1]s daddr %[2]s snat %[1]s to %[1]s saddr", f.header, own))
+		}
+	}
+	r.addChain(r.inet, "link", "", linkRules...)
+	r.addChain(r.inet, "forward.egress", "type filter hook forward priority -6",
+		slices.Concat([]string{established, "jump link"}, spoofed, []string{"goto egress"})...)
+	r.addChain(r.inet, "forward.ingress", "type filter hook forward priority -5", established, "jump link", "goto ingress")
+	r.addChain(r.inet, "input", "type filter hook input priority -5", established, "jump link", "iifname "+bridges+" jump services", "goto egress")
+	r.addChain(r.inet, "services", "", append(dns,
+		"meta l4proto { tcp, udp } th dport 53 ip6 daddr fe80::/64 accept",
+		"meta nfproto ipv4 udp dport 67 accept",
+		"meta nfproto ipv6 udp dport 547 accept",
+		"fib daddr type { broadcast, multicast } drop", // these addresses are @internal, which the host is not
+	)...)
+	r.addChain(r.inet, "output", "type filter hook output priority -5", established, "jump link",
+		"udp sport 67 udp dport 68 accept",
+		"udp sport 547 udp dport 546 accept",
+		"icmpv6 type echo-request accept", // dnsmasq confirms a SLAAC address before it publishes its name
+		"goto ingress")
+	r.addChain(r.inet, "source", "type nat hook postrouting priority 99", append([]string{"ct status dnat accept"}, keepSource...)...)
+	r.addChain(r.inet, "refuse", "",
+		"tcp flags & (syn | ack) != syn drop", // a reset could end an allowed connection that conntrack has not seen yet
+		"ct status dnat reject",               // br_netfilter would send a reset without translating its address back
+		"meta l4proto tcp reject with tcp reset",
+		"reject")
+}
+
+// addDispatch adds the chain that leads from the address of a NIC to its policy for one direction.
+func (r *aclRuleset) addDispatch(direction aclrule.Direction, ports []aclPort) {
+	link, field := "iifname", "saddr"
+	if direction == aclrule.Ingress {
+		link, field = "oifname", "daddr"
+	}
+	name := string(direction)
+	rules := []string{
+		fmt.Sprintf("ip %s vmap @%s.ip", field, name),
+		fmt.Sprintf("ip6 %s vmap @%s.ip6", field, name),
+		fmt.Sprintf("%s . ip6 %s vmap @%s.local", link, field, name),
+	}
+	verdicts := map[string]map[string]string{"ip": {}, "ip6": {}, "local": {}}
+	for _, p := range ports {
+		verdict, policy := "accept", ""
+		if p.policy.Filters() {
+			policy = r.policyChain(r.inet, p.bridge, p.policy, direction)
+			verdict = "goto " + policy
+		}
+		for _, a := range p.addresses {
+			kind, key := headerOf(a), a.String()
+			if a.IsLinkLocalUnicast() {
+				kind, key = "local", fmt.Sprintf("%q . %s", p.bridge, a)
+			}
+			if other, taken := verdicts[kind][key]; taken && other != verdict {
+				verdicts[kind][key] = "drop"
+				r.unresolved[fmt.Sprintf("several NICs have the address %s", a)] = true
+			} else {
+				verdicts[kind][key] = verdict
+			}
+		}
+		for _, route := range p.routes { // they may overlap, which the keys of a map cannot
+			if policy != "" {
+				rules = append(rules, fmt.Sprintf("%s %q %s %s %s goto %s", link, p.bridge, headerOf(route.Addr()), field, route, policy))
+			}
+		}
+	}
+	for kind, keyType := range map[string]string{"ip": "ipv4_addr", "ip6": "ipv6_addr", "local": "ifname . ipv6_addr"} {
+		r.sets[chainID{r.inet, name + "." + kind}] = nftSet{keyType: keyType, verdicts: verdicts[kind]}
+	}
+	r.addChain(r.inet, name, "", rules...)
+}
+
+// addSharedPortChains adds the parts of the NICs' filters that do not depend on the NIC.
+func (r *aclRuleset) addSharedPortChains() {
+	r.addChain(r.netdev, "forbidden", "",
+		"ether type != { ip, ip6, arp } drop", // br_netfilter ignores frames with a VLAN tag
+		"icmpv6 type { nd-router-advert, nd-redirect } drop",
+		"udp dport { 68, 546 } drop",                            // replies of a DHCP server
+		"udp dport 67 ip frag-off & 0x3fff != 0 drop",           // a fragment could hide the client's hardware address
+		"ip protocol udp udp dport 67 @th,72,16 != 0x0106 drop", // that address is not one of Ethernet
+		"udp dport 547 @th,64,8 12 drop",                        // a DHCPv6 relay can name any client
+	)
+	r.addChain(r.netdev, "unconfigured", "",
+		"ip saddr 0.0.0.0 ip daddr 255.255.255.255 udp dport 67 accept",
+		"arp saddr ip 0.0.0.0 accept",
+		"ip6 saddr :: ip6 daddr ff02::/16 icmpv6 type { nd-router-solicit, nd-neighbor-solicit, mld-listener-report, mld2-listener-report } accept",
+		"drop")
+	r.addChain(r.netdev, "link", "", slices.Concat(
+		[]string{"ether type arp accept", "ether type != { ip, ip6 } drop"},
+		linkRules,
+		[]string{
+			"udp sport 67 udp dport 68 accept",
+			"ether daddr & 01:00:00:00:00:00 == 00:00:00:00:00:00 drop",
+			"ip frag-off & 0x1fff != 0 accept", // only the first fragment has the ports, and the others are useless without it
+			"frag frag-off != 0 accept",
+		})...)
+}
+
+func (r *aclRuleset) addPortChain(p aclPort, hook string, rules []string) {
+	id := chainID{r.netdev, hook + "." + identifier(p.hostName)}
+	r.chains[id] = chain{
+		chainID: id, hook: fmt.Sprintf("type filter hook %s device %q priority 1", hook, p.hostName), rules: rules, link: p.hostName,
+	}
+}
+
+// addSourceFilter adds the chain that drops the packets of a NIC with another MAC or IP address. TCP, which carries most traffic
+// and needs no other check, comes first. The rules have no anonymous sets, which every run of nft would load.
+func (r *aclRuleset) addSourceFilter(p aclPort) {
+	mac, _ := net.ParseMAC(p.mac)
+	if len(mac) != 6 {
+		r.addPortChain(p, "ingress", []string{"drop"})
+		return
+	}
+	var tcp, own, targets []string
+	for _, prefix := range p.prefixes() {
+		a := prefix.Addr()
+		if a.Is4() {
+			own = append(own, fmt.Sprintf("ip saddr %s accept", prefix), fmt.Sprintf("arp saddr ip %s accept", prefix))
+		} else {
+			own = append(own, fmt.Sprintf("ip6 saddr %s accept", prefix))
+			targets = append(targets, fmt.Sprintf("@th,64,128 & 0x%x == 0x%x return", []byte(net.CIDRMask(prefix.Bits(), 128)), a.AsSlice()))
+		}
+		if prefix.IsSingleIP() && !a.IsLinkLocalUnicast() {
+			tcp = append(tcp, fmt.Sprintf("ether saddr %s ether type %[2]s %[2]s saddr %[3]s meta l4proto tcp accept", mac, headerOf(a), a))
+		}
+	}
+	advertised := "advertised." + identifier(p.hostName)
+	r.addChain(r.netdev, advertised, "", append(targets, "drop")...)
+	r.addPortChain(p, "ingress", slices.Concat(tcp, []string{
+		fmt.Sprintf("ether saddr != %s drop", mac),
+		"jump forbidden",
+		fmt.Sprintf("udp dport 67 @th,288,48 != 0x%x drop", []byte(mac)), // the client's hardware address in DHCP
+		fmt.Sprintf("arp saddr ether != %s drop", mac),
+		"icmpv6 type nd-neighbor-advert jump " + advertised,
+	}, own, []string{"goto unconfigured"}))
+}
+
+// addDestinationFilter adds the chain for the packets to a NIC. Those for its addresses have passed its policy in the inet table.
+// Broadcast and multicast have not, and meet a stateless copy of it.
+func (r *aclRuleset) addDestinationFilter(p aclPort) {
+	if !p.policy.Filters() {
+		return
+	}
+	var rules []string
+	for _, prefix := range p.prefixes() {
+		rules = append(rules, fmt.Sprintf("ether type %[1]s %[1]s daddr %[2]s accept", headerOf(prefix.Addr()), prefix))
+	}
+	r.addPortChain(p, "egress", append(rules, "jump link", "goto "+r.policyChain(r.netdev, p.bridge, p.policy, aclrule.Ingress)))
+}
+
+// anyOf returns the nft expression that matches one of some values.
+func anyOf(values []string) string {
+	if len(values) == 1 {
+		return values[0]
+	}
+	return "{ " + strings.Join(values, ", ") + " }"
+}

@@ -1,0 +1,262 @@
+package network
+
+import (
+	"context"
+	"maps"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"incusd/api"
+)
+
+// An aclPort is a NIC on a filtered bridge, with the addresses that it may use.
+type aclPort struct {
+	// hostName is empty unless the NIC is plugged on this host.
+	container, bridge, hostName, mac string
+	policy                           Policy
+	// addresses ends with the link-local one.
+	addresses []netip.Addr
+	routes    []netip.Prefix
+}
+
+// prefixes returns the addresses and the routes.
+func (p aclPort) prefixes() []netip.Prefix {
+	var all []netip.Prefix
+	for _, a := range p.addresses {
+		all = append(all, netip.PrefixFrom(a, a.BitLen()))
+	}
+	return append(all, p.routes...)
+}
+
+// aclPorts has the NICs of all filtered bridges.
+type aclPorts struct {
+	// plugged is indexed by the name of the host end. remote has the NICs of overlays that are stopped or on other members.
+	plugged map[string]aclPort
+	remote  map[NICKey]aclPort
+}
+
+func (all aclPorts) list() []aclPort {
+	return slices.AppendSeq(slices.Collect(maps.Values(all.plugged)), maps.Values(all.remote))
+}
+
+// ports joins the desired state with the plugged NICs.
+func (d *ACLs) ports(nics map[string]NIC) aclPorts {
+	all := aclPorts{plugged: map[string]aclPort{}, remote: map[NICKey]aclPort{}}
+	filtered := d.filtered(nics)
+	var subnets []netip.Prefix
+	for _, name := range filtered {
+		subnets = append(subnets, d.Networks[name].subnets()...)
+	}
+	for _, name := range filtered {
+		bridge := d.Networks[name]
+		for key, n := range bridge.NICs {
+			if n.HWAddr != "" {
+				addresses := bridge.usable(n.Addresses, n.HWAddr, subnets)
+				all.remote[key] = aclPort{container: key.Container, bridge: name, mac: n.HWAddr, policy: n.Policy, addresses: addresses}
+			}
+		}
+	}
+	for hostName, n := range nics {
+		if !slices.Contains(filtered, n.Parent) {
+			continue
+		}
+		key, bridge := NICKey{n.Container, n.Device}, d.Networks[n.Parent]
+		addresses := Endpoint{IPv4: n.Settings.Host.IPv4, IPv6: n.Settings.Host.IPv6}.addresses()
+		if known := bridge.NICs[key]; known.HWAddr != "" { // the Settings lag while the container's runner is busy
+			addresses = known.Addresses
+			delete(all.remote, key)
+		}
+		p := aclPort{container: n.Container, bridge: n.Parent, hostName: hostName, mac: n.HWAddr, policy: d.policyOf(n)}
+		p.addresses = bridge.usable(addresses, n.HWAddr, subnets)
+		for _, text := range n.Settings.Routes {
+			if route, err := netip.ParsePrefix(text); err == nil {
+				p.routes = append(p.routes, route.Masked())
+			}
+		}
+		all.plugged[hostName] = p
+	}
+	return all
+}
+
+// subnets returns the bridge's own addresses, with the prefix lengths of their subnets.
+func (n ACLNetwork) subnets() []netip.Prefix {
+	var all []netip.Prefix
+	for _, key := range []string{"ipv4.address", "ipv6.address"} {
+		if subnet, err := netip.ParsePrefix(n.Config[key]); err == nil {
+			all = append(all, subnet)
+		}
+	}
+	return all
+}
+
+// usable completes the assigned addresses of a NIC with those that follow from its MAC address. It omits an address in the
+// subnet of another bridge, which a static address on a bridge without a subnet could claim. all has the subnets of all bridges.
+func (n ACLNetwork) usable(assigned []netip.Addr, mac string, all []netip.Prefix) []netip.Addr {
+	own := n.subnets()
+	addresses := slices.DeleteFunc(slices.Clone(assigned), func(a netip.Addr) bool {
+		return a.IsLinkLocalUnicast() || a.Zone() != "" || a.Is4In6() || inAny(all, a) && !inAny(own, a)
+	})
+	if slaac, err := netip.ParseAddr(SLAACAddress(n.Config, mac)); err == nil && !slices.ContainsFunc(addresses, netip.Addr.Is6) {
+		addresses = append(addresses, slaac)
+	}
+	return append(addresses, toAddr(linkLocal(mac)))
+}
+
+func inAny(subnets []netip.Prefix, a netip.Addr) bool {
+	return slices.ContainsFunc(subnets, func(subnet netip.Prefix) bool { return subnet.Contains(a) })
+}
+
+// loadNICs finds the NICs that an earlier daemon has plugged, and may have disconnected. The caller holds the lock.
+func (m *Manager) loadNICs() {
+	containers, _ := os.ReadDir(m.nicDir("")) // it is missing until the first NIC is plugged
+	for _, container := range containers {
+		devices, _ := m.plugged(container.Name())
+		for _, device := range devices {
+			record, _, err := m.readNICRecord(container.Name(), device)
+			if err != nil {
+				m.cfg.Log.Error("cannot read the record of a NIC; its ACLs are not enforced", "id", container.Name(), "err", err)
+			}
+			if hostName := record.Plugged.HostName; record.NIC.Kind == "bridged" && !isGone(hostName) {
+				m.acls.nics[hostName] = record.NIC
+				if m.isMarkedFiltered(Network{Name: record.NIC.Parent}) {
+					m.acls.disconnected[hostName] = true
+				}
+			}
+		}
+	}
+}
+
+// enforce installs the rules of a NIC that is being plugged or adjusted. It fails if the NIC must not carry packets.
+func (m *Manager) enforce(ctx context.Context, n NIC, hostName string) error {
+	a := &m.acls
+	a.Lock()
+	defer a.Unlock()
+	a.nics[hostName] = n
+	switch {
+	case a.desired == nil && n.Settings.Policy.Filters():
+		return api.Errorf(api.Unavailable, "The network ACLs have not been loaded yet").WithHint("try again")
+	case a.desired == nil || !slices.Contains(a.desired.filtered(a.nics), n.Parent):
+		return nil
+	}
+	m.applyACLs(ctx)
+	return a.err
+}
+
+// forget removes the rules of a NIC whose interface is gone. The next SetACLs repeats a failed removal.
+func (m *Manager) forget(ctx context.Context, hostName string) {
+	a := &m.acls
+	a.Lock()
+	defer a.Unlock()
+	delete(a.nics, hostName)
+	delete(a.disconnected, hostName)
+	if a.installed != nil && a.installed.ports.plugged[hostName].hostName != "" {
+		m.applyACLs(ctx)
+	}
+}
+
+// withReservation returns a NIC that is about to be plugged or adjusted, with the settings that its bridge's ACLs require. It
+// refuses a NIC that would bypass them.
+func (m *Manager) withReservation(n NIC) (NIC, error) {
+	a := &m.acls
+	a.Lock()
+	defer a.Unlock()
+	if a.desired == nil || !a.desired.policyOf(n).Filters() && !slices.Contains(a.desired.filtered(a.nics), n.Parent) {
+		return n, nil
+	}
+	if n.Kind == "macvlan" || n.HWAddr == "" {
+		return n, api.Errorf(api.BadRequest, "NIC %q would bypass the ACLs on network %q", n.Device, n.Parent).
+			WithHint("connect it with network=%s", n.Parent)
+	}
+	n.Settings = a.desired.Networks[n.Parent].reserve(n)
+	return n, nil
+}
+
+// reserve returns the settings of a NIC with fixed DHCP addresses, which rules by address depend on. An overlay has them anyway.
+func (bridge ACLNetwork) reserve(n NIC) Settings {
+	s := n.Settings
+	if s.Host.Network == "" || s.Host.Overlay {
+		return s
+	}
+	isDynamic := s.Pick != "" || s.Host.IPv4 == "" && !s.Filter.IPv4
+	if ranges := DHCPRanges(bridge.Config); isDynamic && s.Pick != ranges {
+		s.Pick, s.Host.IPv4 = ranges, ""
+	}
+	if stateful, _ := api.ParseBool(bridge.Config["ipv6.dhcp.stateful"]); stateful && s.Host.IPv6 == "" && !s.Filter.IPv6 {
+		s.Host.IPv6 = SLAACAddress(map[string]string{"ipv6.address": bridge.Config["ipv6.address"]}, n.HWAddr)
+	}
+	return s
+}
+
+// reserveAddresses gives fixed addresses to the plugged NICs on filtered bridges. A NIC keeps the IPv4 address that it has leased.
+func (m *Manager) reserveAddresses(desired *ACLs) {
+	a := &m.acls
+	a.Lock()
+	var lacking []NIC
+	filtered := desired.filtered(a.nics)
+	for _, n := range a.nics {
+		if !slices.Contains(filtered, n.Parent) {
+			continue
+		}
+		if s := desired.Networks[n.Parent].reserve(n); s.Pick != n.Settings.Pick || s.Host != n.Settings.Host {
+			lacking = append(lacking, n)
+		}
+	}
+	a.Unlock()
+	for _, n := range lacking {
+		if err := m.reserveAddressesOf(n, desired.Networks[n.Parent]); err != nil {
+			m.cfg.Log.Warn("cannot reserve an address for a NIC on a network with ACLs; retrying", "id", n.Container, "err", err)
+		}
+	}
+}
+
+func (m *Manager) reserveAddressesOf(n NIC, bridge ACLNetwork) error {
+	defer m.nics.Lock(n.Container)()
+	record, ok, err := m.readNICRecord(n.Container, n.Device)
+	if err != nil || !ok || record.NIC.Parent != n.Parent {
+		return err
+	}
+	record.NIC.Settings = bridge.reserve(record.NIC)
+	if err := m.allocateAddress(&record); err != nil {
+		return err
+	}
+	if err := m.writeNICRecord(record); err != nil {
+		return err
+	}
+	m.acls.Lock()
+	m.acls.nics[record.Plugged.HostName] = record.NIC
+	m.acls.Unlock()
+	return m.addHost(record.NIC)
+}
+
+// dropInheritedFlows deletes the conntrack entries of a new NIC's addresses. A peer of their former owner would otherwise count as
+// established.
+func (m *Manager) dropInheritedFlows(hostName string) {
+	m.acls.Lock()
+	var p aclPort
+	if m.acls.installed != nil {
+		p = m.acls.installed.ports.plugged[hostName]
+	}
+	m.acls.Unlock()
+	if !p.policy.Filters() {
+		return
+	}
+	for _, family := range []netlink.InetFamily{unix.AF_INET, unix.AF_INET6} {
+		if _, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, family, flowsOf(p.addresses)); err != nil {
+			m.cfg.Log.Debug("cannot delete all conntrack entries of a new NIC", "interface", hostName, "err", err) // one may have expired
+		}
+	}
+}
+
+type flowsOf []netip.Addr
+
+// MatchConntrackFlow implements netlink.CustomConntrackFilter.
+func (addresses flowsOf) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
+	return slices.ContainsFunc([]net.IP{flow.Forward.SrcIP, flow.Reverse.SrcIP}, func(ip net.IP) bool {
+		return slices.Contains(addresses, toAddr(ip))
+	})
+}

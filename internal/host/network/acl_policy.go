@@ -1,0 +1,174 @@
+package network
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"incusd/api"
+	"incusd/internal/config/aclrule"
+)
+
+// actions are in the order of evaluation.
+var actions = []string{aclrule.Drop, aclrule.Reject, aclrule.Allow}
+
+// logLimit bounds the packets that one rule or default logs.
+const logLimit = "limit rate 10/second burst 50 packets"
+
+// An aclScope says where rules are evaluated. Named subjects depend on the bridge.
+type aclScope struct {
+	table, bridge string
+	direction     aclrule.Direction
+}
+
+// policyChain returns the name of the chain that decides about the packets of one direction, and adds it if necessary. It only
+// jumps to the chains of its ACLs, so that a changed rule rewrites one chain however many policies have it.
+func (r *aclRuleset) policyChain(table, bridge string, p Policy, direction aclrule.Direction) string {
+	scope, fallback := aclScope{table, bridge, direction}, p.Ingress
+	if direction == aclrule.Egress {
+		fallback = p.Egress
+	}
+	if p.Fault != "" {
+		r.unresolved[p.Fault] = true
+	}
+	name := fmt.Sprintf("policy.%s.%s", direction, digest(bridge, p.ACLs, fallback))
+	if _, exists := r.chains[chainID{table, name}]; exists {
+		return name
+	}
+	for _, acl := range p.ACLs {
+		if err := r.addACL(scope, acl); err != nil {
+			r.unresolved[fmt.Sprintf("network ACL %.80q: %v", acl, err)] = true
+			r.addChain(table, name, "", "drop")
+			return name
+		}
+	}
+	var rules []string
+	for _, action := range actions {
+		for _, acl := range p.ACLs {
+			rules = append(rules, "jump "+scope.chainOf(acl, action))
+		}
+	}
+	r.addChain(table, name, "", append(rules, r.decide(scope, "", "", fallback.Action, fallback.Logged)...)...)
+	return name
+}
+
+func (s aclScope) chainOf(acl, action string) string {
+	return fmt.Sprintf("%s.%s.%s.%s", s.direction, identifier(s.bridge), identifier(acl), action)
+}
+
+// addACL adds the chains of an ACL, one for each action, unless they exist.
+func (r *aclRuleset) addACL(scope aclScope, name string) error {
+	if _, exists := r.chains[chainID{scope.table, scope.chainOf(name, aclrule.Allow)}]; exists {
+		return nil
+	}
+	acl, ok := r.desired.Rules[name]
+	if !ok || aclrule.ValidateName(name) != nil {
+		return errors.New("it does not exist")
+	}
+	texts := acl.Ingress
+	if scope.direction == aclrule.Egress {
+		texts = acl.Egress
+	}
+	rules := map[string][]string{}
+	for _, text := range texts {
+		rule, err := aclrule.Parse(scope.direction, text)
+		if err != nil {
+			return err
+		}
+		if rule.Disabled {
+			continue
+		}
+		matches, err := r.matches(scope, rule)
+		if err != nil {
+			return err
+		}
+		for _, match := range matches {
+			rules[rule.Action] = append(rules[rule.Action], r.decide(scope, name, match, rule.Action, rule.Logged)...)
+		}
+	}
+	for _, action := range actions {
+		r.addChain(scope.table, scope.chainOf(name, action), "", rules[action]...)
+	}
+	return nil
+}
+
+// decide returns the rules that apply an action to the packets that match. acl is empty for a default.
+func (r *aclRuleset) decide(scope aclScope, acl, match, action string, logged bool) []string {
+	verdict := "drop"
+	switch {
+	case action == aclrule.Allow:
+		verdict = "accept"
+	case action == aclrule.Reject && scope.table == r.inet: // nobody answers a broadcast
+		verdict = "goto refuse"
+	case action != aclrule.Reject:
+		action = aclrule.Drop
+	}
+	if !logged {
+		return []string{match + verdict}
+	}
+	prefix := strings.TrimSpace(fmt.Sprintf("%s %s %s", scope.direction, action, acl))
+	return []string{fmt.Sprintf("%s%s log prefix %q group %d", match, logLimit, prefix, r.group), match + verdict}
+}
+
+// matches returns the alternative nft matches of a rule: one for each address family, or one for both. Each ends in a space,
+// unless it is empty.
+func (r *aclRuleset) matches(scope aclScope, rule aclrule.Rule) ([]string, error) {
+	if rule.Source.IsAny() && rule.Destination.IsAny() {
+		return []string{protocolMatch(rule)}, nil
+	}
+	var matches []string
+	for _, f := range ipFamilies {
+		if rule.Protocol == f.foreignICMP {
+			continue
+		}
+		source, hasSource, err := r.subjectMatch(scope, f, "saddr", rule.Source)
+		if err != nil {
+			return nil, err
+		}
+		destination, hasDestination, err := r.subjectMatch(scope, f, "daddr", rule.Destination)
+		if err != nil {
+			return nil, err
+		}
+		if hasSource && hasDestination {
+			matches = append(matches, source+destination+protocolMatch(rule))
+		}
+	}
+	return matches, nil
+}
+
+func protocolMatch(rule aclrule.Rule) string {
+	if rule.Protocol == "" {
+		return ""
+	}
+	header := cmp.Or(map[string]string{aclrule.ICMP4: "icmp", aclrule.ICMP6: "icmpv6"}[rule.Protocol], rule.Protocol)
+	number := map[string]int{aclrule.ICMP4: 1, aclrule.TCP: 6, aclrule.UDP: 17, aclrule.ICMP6: 58}[rule.Protocol]
+	match := fmt.Sprintf("meta l4proto %d ", number)
+	if len(rule.SourcePorts) > 0 {
+		match += fmt.Sprintf("%s sport %s ", header, portSet(rule.SourcePorts))
+	}
+	if len(rule.DestinationPorts) > 0 {
+		match += fmt.Sprintf("%s dport %s ", header, portSet(rule.DestinationPorts))
+	}
+	if rule.ICMPType != aclrule.AnyICMP {
+		match += fmt.Sprintf("%s type %d ", header, rule.ICMPType)
+	}
+	if rule.ICMPCode != aclrule.AnyICMP {
+		match += fmt.Sprintf("%s code %d ", header, rule.ICMPCode)
+	}
+	return match
+}
+
+// portSet returns the nft expression for ports, whose ranges may overlap.
+func portSet(ports api.Ports) string {
+	var merged api.Ports
+	for _, next := range slices.SortedFunc(slices.Values(ports), func(a, b api.PortRange) int { return cmp.Compare(a.First, b.First) }) {
+		if last := len(merged) - 1; last >= 0 && next.First <= merged[last].Last {
+			merged[last].Last = max(merged[last].Last, next.Last)
+		} else {
+			merged = append(merged, next)
+		}
+	}
+	return anyOf(strings.Split(strings.ReplaceAll(merged.String(), " ", ""), ","))
+}

@@ -1,0 +1,127 @@
+package acls
+
+import (
+	"net/netip"
+	"strings"
+
+	"incusd/api"
+	"incusd/internal/host/network"
+	"incusd/internal/state"
+)
+
+// planFor returns the desired state of a member's host.
+func planFor(view *state.View, member string) network.ACLs {
+	plan := network.ACLs{Rules: map[string]network.ACL{}, AddressSets: map[string][]string{}, Networks: map[string]network.ACLNetwork{}}
+	for _, a := range state.ACLs.List(view, api.DefaultProject) {
+		plan.Rules[a.Name] = network.ACL{Ingress: a.Ingress, Egress: a.Egress}
+	}
+	for _, s := range state.AddressSets.List(view, api.DefaultProject) {
+		plan.AddressSets[s.Name] = s.Addresses
+	}
+	for _, e := range view.Entities(state.EntityNetwork) {
+		if _, ok := e.Members[member]; ok && network.TraitsOf(e.Type).OwnsBridge && !e.Deleting {
+			plan.Networks[e.Name] = networkOf(view, e)
+		}
+	}
+	instances := view.InstancesOn(member)
+	if len(plan.Rules) > 0 { // the NICs of other members are subjects, and may be the first with an ACL on their network
+		instances = view.Instances("")
+	}
+	for _, i := range instances {
+		addNICs(plan.Networks, view, i, member)
+	}
+	return plan
+}
+
+func networkOf(view *state.View, e *state.Entity) network.ACLNetwork {
+	policy, _ := view.ACLPolicyOf(e.Project, map[string]string{"type": "nic", "network": e.Name}) // see addNICs
+	n := network.ACLNetwork{
+		ID: e.ID, Config: network.Normalize(e.Type, e.Config), Filtered: policy.Filters(), Policy: PolicyOf(policy),
+		NICs: map[network.NICKey]network.ACLNIC{},
+	}
+	for _, m := range view.Members() {
+		if endpoint, ok := view.HostEndpoint(e.ID, m.ID); ok {
+			n.Hosts = append(n.Hosts, addressesOf(endpoint)...)
+		}
+	}
+	return n
+}
+
+// addNICs adds the NICs of an instance that concern a member to their networks.
+func addNICs(networks map[string]network.ACLNetwork, view *state.View, i *state.Instance, member string) {
+	_, devices := view.Expand(i)
+	for name, device := range devices {
+		bridge := view.BridgeOf(i.Project, device)
+		if bridge == nil {
+			continue
+		}
+		n, ok := networks[bridge.Name]
+		if !ok {
+			continue
+		}
+		policy, err := view.ACLPolicyOf(i.Project, device) // with an error, the policy drops everything
+		nic := network.ACLNIC{Policy: PolicyOf(policy)}
+		if err != nil {
+			nic.Policy.Fault = api.AsError(err).Message
+		}
+		// An earlier release has stored any name on a NIC that it never started, which must not affect the neighbors.
+		n.Filtered = n.Filtered || policy.Filters() && (err == nil || i.Running)
+		networks[bridge.Name] = n
+		if endpoint, ok := view.EndpointOf(i.ID, name); ok && endpoint.NetworkID == bridge.ID {
+			nic.HWAddr, nic.Addresses = endpoint.HWAddr, addressesOf(endpoint)
+		}
+		if i.MemberID == member || bridge.IsOverlay() {
+			n.NICs[network.NICKey{Container: i.ID, Device: name}] = nic
+		}
+	}
+}
+
+// addressesOf includes the former addresses that a running container may still use.
+func addressesOf(e *state.Endpoint) []netip.Addr {
+	var addresses []netip.Addr
+	for _, text := range append([]string{e.IPv4, e.IPv6}, strings.Fields(e.Held)...) {
+		if a, err := netip.ParseAddr(text); err == nil {
+			addresses = append(addresses, a)
+		}
+	}
+	return addresses
+}
+
+// PolicyOf translates the policy of a NIC for the host.
+func PolicyOf(p state.ACLPolicy) network.Policy {
+	policy := network.Policy{Ingress: network.Default(p.Ingress), Egress: network.Default(p.Egress)}
+	for _, a := range p.ACLs {
+		policy.ACLs = append(policy.ACLs, a.Name)
+	}
+	return policy
+}
+
+// BridgesOf returns the managed bridges of some devices, and for each whether a NIC on it has a policy. It is the argument of
+// Service.Check, and nil in a cluster without ACLs.
+func BridgesOf(view *state.View, project string, devices map[string]map[string]string) map[string]bool {
+	if !inUse(view) {
+		return nil
+	}
+	bridges := map[string]bool{}
+	for _, device := range devices {
+		if bridge := view.BridgeOf(project, device); bridge != nil {
+			policy, _ := view.ACLPolicyOf(project, device) // the member reports the error when it validates the device
+			bridges[bridge.Name] = bridges[bridge.Name] || policy.Filters()
+		}
+	}
+	return bridges
+}
+
+func inUse(view *state.View) bool { return len(state.ACLs.List(view, api.DefaultProject)) > 0 }
+
+// DifferIn reports whether two sets of devices differ in their ACL keys.
+func DifferIn[Device ~map[string]string](before, after map[string]Device) bool {
+	for _, devices := range []map[string]Device{before, after} {
+		for name := range devices {
+			if !state.SameACLKeys(before[name], after[name]) {
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -1,0 +1,180 @@
+package acls
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/config/support"
+	"incusd/internal/controller"
+	"incusd/internal/host/network"
+	"incusd/internal/lock"
+	"incusd/internal/peer"
+	"incusd/internal/state"
+)
+
+// The calls between members.
+var (
+	ApplyEndpoint = peer.Post[peer.None, peer.None]("/internal/network-acls/apply")
+	// LogEndpoint is followed by the name of an ACL.
+	LogEndpoint = peer.Get[[]api.NetworkACLLogEntry]("/internal/network-acls/logs/")
+)
+
+const (
+	// repairInterval is the time between two passes without a change. They detect a bridge that has lost its settings.
+	repairInterval = 30 * time.Second
+	// applyTimeout and logTimeout limit the wait for the members.
+	applyTimeout = 20 * time.Second
+	logTimeout   = 3 * time.Second
+)
+
+// Host filters the NICs of this member; *network.Manager implements it, and documents the methods.
+type Host interface {
+	SetACLs(ctx context.Context, desired network.ACLs) error
+	CheckACLs(ctx context.Context) error
+	FilteredBridges() []string
+	ACLLog(name string) []network.LoggedPacket
+}
+
+// Config is what a Service needs. All fields are required.
+type Config struct {
+	controller.Env
+	Host Host
+	Peer peer.Transports
+}
+
+// A Service reconciles this member's host with the ACLs. Its methods may be called from any goroutine.
+type Service struct {
+	cfg Config
+	// passes keeps an older view from overwriting a newer one.
+	passes lock.Mutex
+}
+
+// New returns a Service.
+func New(cfg Config) *Service { return &Service{cfg: cfg} }
+
+// Run reconciles until ctx ends. The rules stay afterwards.
+func (s *Service) Run(ctx context.Context) {
+	current := "" // the member ID whose local view has caught up since the daemon's start
+	loop := controller.Loop{
+		Watch: controller.Entities, Retry: time.Second, MaxRetry: 5 * time.Second, Failure: "cannot enforce network ACLs; retrying",
+	}
+	loop.Run(ctx, s.cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
+		if member := s.cfg.Store.ID(); current != member { // until then, the host may have newer rules than the view
+			if _, err := s.cfg.Store.ReadOrOffline(ctx); err != nil {
+				pass.RepeatIn(time.Second)
+				return nil
+			}
+			current = member
+		}
+		begun := time.Now()
+		err := s.reconcile(ctx)
+		pass.Throttle(time.Since(begun))
+		if len(s.cfg.Host.FilteredBridges()) > 0 {
+			pass.RepeatIn(repairInterval)
+		}
+		return err
+	})
+}
+
+func (s *Service) reconcile(ctx context.Context) error {
+	defer s.passes.Lock("")()
+	view := s.cfg.Store.Local()
+	if !view.Loaded() {
+		return nil
+	}
+	return s.cfg.Host.SetACLs(ctx, planFor(view.View, s.cfg.Store.ID()))
+}
+
+// Refresh gives the host the ACLs of the local view. It ignores a failure, which must not affect the NICs on other networks: the
+// host refuses those that it cannot filter, and Run reports the cause.
+func (s *Service) Refresh(ctx context.Context) { _ = s.reconcile(ctx) }
+
+// Check reports why this member could not plug NICs into some bridges; see BridgesOf.
+func (s *Service) Check(ctx context.Context, bridges map[string]bool) error {
+	for name, hasPolicy := range bridges {
+		if !hasPolicy && !slices.Contains(s.cfg.Host.FilteredBridges(), name) {
+			continue
+		}
+		if err := s.cfg.Host.CheckACLs(ctx); err != nil {
+			return fmt.Errorf("it cannot enforce network ACLs: %w", err)
+		}
+	}
+	return nil
+}
+
+// Apply returns when this member enforces all changes that were committed before the call.
+func (s *Service) Apply(ctx context.Context) error {
+	if _, err := s.cfg.Store.Read(ctx); err != nil {
+		return err
+	}
+	return s.reconcile(ctx)
+}
+
+// Await returns when the members enforce a committed change. It warns about those that do not respond, and fails if one cannot
+// apply the change.
+func (s *Service) Await(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, applyTimeout)
+	defer cancel()
+	if !inUse(s.cfg.Store.Local().View) {
+		return nil
+	}
+	var failures []string
+	for _, a := range onMembers(ctx, s, ApplyEndpoint, func() (peer.None, error) { return peer.None{}, s.Apply(ctx) }) {
+		switch _, silent := errors.AsType[*peer.ConnectionError](a.Err); {
+		case silent || errors.Is(a.Err, api.MemberOffline):
+			support.Warn(ctx, []string{fmt.Sprintf("Member %s is not responding; it keeps its previous rules until its daemon is back", a.Member.Name)})
+		case a.Err != nil:
+			failures = append(failures, fmt.Sprintf("on %s: %v", a.Member.Name, a.Err))
+		}
+	}
+	if len(failures) == 0 {
+		return nil
+	}
+	return api.Errorf(api.EntityFailed, "The change was saved, but could not be applied %s", strings.Join(failures, "; ")).
+		WithHint("see incus cluster doctor; the daemon retries, and disconnects the NICs that it cannot filter")
+}
+
+// Log returns the log of an ACL from all members, the oldest entry first. It warns about the members that do not respond.
+func (s *Service) Log(ctx context.Context, name string) []api.NetworkACLLogEntry {
+	ctx, cancel := context.WithTimeout(ctx, logTimeout)
+	defer cancel()
+	var entries []api.NetworkACLLogEntry
+	for _, a := range onMembers(ctx, s, LogEndpoint.With(name), func() ([]api.NetworkACLLogEntry, error) { return s.LocalLog(name), nil }) {
+		if a.Err != nil {
+			support.Warn(ctx, []string{fmt.Sprintf("Member %s is not responding; its entries are missing", a.Member.Name)})
+		}
+		entries = append(entries, a.Value...)
+	}
+	slices.SortStableFunc(entries, func(a, b api.NetworkACLLogEntry) int { return a.Time.Compare(b.Time) })
+	return entries
+}
+
+// LocalLog returns this member's part of the log of an ACL.
+func (s *Service) LocalLog(name string) []api.NetworkACLLogEntry {
+	view, entries := s.cfg.Store.Local(), []api.NetworkACLLogEntry{}
+	for _, p := range s.cfg.Host.ACLLog(name) {
+		if i, ok := view.Instance(p.Container); ok {
+			p.Instance, p.Project = i.Name, i.Project
+		}
+		entries = append(entries, p.NetworkACLLogEntry)
+	}
+	return entries
+}
+
+// onMembers concurrently calls an endpoint on the members that can have NICs. For this member it calls local.
+func onMembers[T any](ctx context.Context, s *Service, e peer.Endpoint[peer.None, T], local func() (T, error)) []peer.Result[T] {
+	return peer.All(s.cfg.Store.Local().Hosts(), func(m *state.Member) (none T, err error) {
+		switch {
+		case m.ID == s.cfg.Store.ID():
+			return local()
+		case m.Offline:
+			return none, api.MemberOffline
+		}
+		return e.Call(ctx, s.cfg.Peer, m, peer.None{})
+	})
+}
