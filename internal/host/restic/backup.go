@@ -126,6 +126,7 @@ func (c *Client) saveStream(ctx context.Context, r Repository, b Backup) (string
 	}
 	defer data.Close()
 	defer dataWriter.Close()
+	defer context.AfterFunc(ctx, func() { dataWriter.Close() })() // restic does not exit while it waits for data
 	confirmation, confirm, err := os.Pipe()
 	if err != nil {
 		return "", api.AsError(err)
@@ -148,7 +149,7 @@ func (c *Client) saveStream(ctx context.Context, r Repository, b Backup) (string
 	}})
 	select {
 	case err := <-readErr:
-		return "", fmt.Errorf("read %s: %w", b.StreamName, err)
+		return "", cmp.Or(ctx.Err(), fmt.Errorf("read %s: %w", b.StreamName, err))
 	default:
 		return id, err
 	}

@@ -10,6 +10,8 @@
 // restic saves a snapshot even if it could not read some files, and an append-only repository cannot delete it. Each snapshot
 // therefore has a tag with the number of files that it must contain, and one that has fewer is neither listed nor retained.
 //
+// The cache has no fixed size. It holds a repository's metadata, and is deleted before its disk is down to the database's reserve.
+//
 // Only Backup.Trees and the restoration of owners and privileged attributes need root.
 package restic
 

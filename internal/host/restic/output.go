@@ -137,7 +137,7 @@ func (o *output) stderr() io.Writer {
 		}
 		switch {
 		case report != nil && report[2] != "":
-			if o.command.kind == probe || isFull.MatchString(report[2]) {
+			if o.command.kind == probe || isFull.MatchString(report[2]) || strings.Contains(report[2], "read-only file system") {
 				o.fail(classify(o.repository, report[2]))
 			}
 		case message != "" && (report == nil || report[3] == ""):

@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -90,7 +91,11 @@ func (c *Client) run(ctx context.Context, r Repository, cmd command) (err error)
 	}
 	if reason := p.supervise(ctx, exited); reason != nil {
 		_ = p.cmd.Process.Signal(syscall.SIGTERM)
-		kill := time.AfterFunc(stopTimeout, func() { _ = p.cmd.Process.Kill() })
+		grace := stopTimeout
+		if slices.Contains(p.args, "--no-lock") {
+			grace /= 10
+		}
+		kill := time.AfterFunc(grace, func() { _ = p.cmd.Process.Kill() })
 		defer kill.Stop()
 		<-exited
 		return reason
