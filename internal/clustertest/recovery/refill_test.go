@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -19,13 +20,27 @@ import (
 )
 
 // A lostCluster has been backed up and exported, and its servers are down. Each member mN had the running instance cN, which
-// attaches the volume "data". Both have a snapshot, and a file with their member's name.
+// attaches the volume "data". Both have a snapshot, and a file with their member's name. The member's forward at 198.51.100.N led
+// to the instance's address on the overlay net0.
 type lostCluster struct {
 	*clustertest.Cluster
 	backup []byte
 	// instances and volumes have the archives, and rows the former instances, by the name of their member.
 	instances, volumes map[string][]byte
 	rows               map[string]*state.Instance
+	overlay            string
+	// addresses has the overlay addresses, by the name of their instance.
+	addresses map[string]string
+}
+
+func overlayAddresses(s *clustertest.Server, network string) map[string]string {
+	addresses := map[string]string{}
+	for _, e := range s.View().Endpoints(network) {
+		if e.Name != "" { // not a member's own address
+			addresses[e.Name] = e.IPv4
+		}
+	}
+	return addresses
 }
 
 func poolPath(s *clustertest.Server, parts ...string) string {
@@ -43,12 +58,20 @@ func loseCluster(t *testing.T, size int, config api.ConfigMap) *lostCluster {
 		return []func(*clustertest.Server){clustertest.WithRealPools}
 	})
 	fixture.MustCreatePool(t, c.Servers()[0], "local")
+	overlay := api.NetworksPost{Name: "net0"}
+	overlay.Config = api.ConfigMap{"bridge.mode": "overlay", "ipv4.address": "10.7.0.1/24", "ipv6.address": "none"}
+	fixture.Must(t, c.Servers()[0].Do(c.Context(), "POST", "/1.0/networks", overlay, nil))
+	network, _ := c.Servers()[0].View().Network(api.DefaultProject, "net0")
+	c.overlay = network.ID
 	for _, s := range c.Servers() {
-		target, post := "?target="+s.Host, fixture.EmptyInstance("c"+s.Host[1:])
+		target, post := "?target="+s.Host, fixture.InstanceOnOverlay("c"+s.Host[1:])
 		post.Config, post.Devices["data"] = config, api.ConfigMap{"type": "disk", "pool": "local", "source": "data", "path": "/data"}
 		fixture.Must(t, s.Do(c.Context(), "POST", fixture.CustomVolumes+target, api.StorageVolumesPost{Name: "data"}, nil))
 		fixture.Must(t, s.Run(c.Context(), "POST", "/1.0/instances"+target, post))
-		c.rows[s.Host] = fixture.InstanceRow(s, post.Name)
+		c.rows[s.Host], c.addresses = fixture.InstanceRow(s, post.Name), overlayAddresses(s, c.overlay)
+		forward := api.NetworkForwardsPost{ListenAddress: "198.51.100." + s.Host[1:]}
+		forward.Config = api.ConfigMap{"target_address": c.addresses[post.Name]}
+		fixture.Must(t, s.Client().WithTarget(s.Host).CreateNetworkForward(c.Context(), "net0", forward))
 		fixture.Must(t, os.WriteFile(rootFile(s, c.rows[s.Host]), []byte(s.Host), 0o600))
 		fixture.Must(t, os.WriteFile(poolPath(s, "custom", "default_data", "file"), []byte(s.Host), 0o600))
 		fixture.Must(t, s.Run(c.Context(), "POST", "/1.0/instances/"+post.Name+"/snapshots", api.InstanceSnapshotsPost{}))
@@ -82,8 +105,13 @@ func checkHolder(s *clustertest.Server, i *state.Instance) error {
 // restore restores the backup as m1 on a new server.
 func (c *lostCluster) restore(t *testing.T, prepare ...func(*clustertest.Server)) (*clustertest.Server, api.ClusterRestored) {
 	t.Helper()
+	return c.restoreAs(t, "m1", prepare...)
+}
+
+func (c *lostCluster) restoreAs(t *testing.T, name string, prepare ...func(*clustertest.Server)) (*clustertest.Server, api.ClusterRestored) {
+	t.Helper()
 	s := c.AddServer(append(prepare, clustertest.WithRealPools)...)
-	done, err := s.Client().Restore(c.Context(), bytes.NewReader(c.backup), "m1", s.Address())
+	done, err := s.Client().Restore(c.Context(), bytes.NewReader(c.backup), name, s.Address())
 	fixture.Must(t, err)
 	return s, done
 }
@@ -127,11 +155,51 @@ func awaitPoolContent(s *clustertest.Server, roots, volumes, snapshots int) {
 	})
 }
 
+// requireNetworkRebuilt checks that the instances have their former addresses, and that s has the overlay and all forwards.
+func (c *lostCluster) requireNetworkRebuilt(t *testing.T, s *clustertest.Server) {
+	t.Helper()
+	fixture.RequireOverlayConverged(c.Cluster, c.overlay, s)
+	if got := overlayAddresses(s, c.overlay); !maps.Equal(got, c.addresses) {
+		t.Errorf("the addresses %v have become %v", c.addresses, got)
+	}
+	if got := s.View().ForwardsOn(fixture.InstanceRow(s, "c1").MemberID); len(got) != len(c.rows) {
+		t.Errorf("the server has the forwards %v", got)
+	}
+}
+
+var protected = api.ConfigMap{state.ReplicationInterval: "1h", state.ReplicationFailover: "auto", state.ReplicationTarget: "@default"}
+
+func TestClusterIsRebuiltUnderANewName(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := loseCluster(t, 3, protected)
+		s, _ := c.restoreAs(t, "spare")
+		for _, member := range []string{"m2", "m1", "m3"} {
+			fixture.Must(t, errors.Join(importVolume(s, c.volumes[member]), importInstance(s, c.instances[member])))
+		}
+		for member := range c.rows {
+			fixture.Must(t, fixture.RemoveMember(c.Context(), s, member, true))
+		}
+		c.Eventually("the instances run", func() error { return fixture.CheckRunning(s, "c1", "c2", "c3") })
+		s.Kill()
+		s.Hardware.PowerCut()
+		s.MustStart()
+		time.Sleep(2 * time.Minute)
+		fixture.Must(t, fixture.CheckRunning(s, "c1", "c2", "c3"))
+		awaitPoolContent(s, 3, 3, 6)
+		c.requireNetworkRebuilt(t, s)
+		for member, before := range c.rows {
+			i := fixture.InstanceRow(s, before.Name)
+			requireFile(t, rootFile(s, i), member)
+			requireFile(t, poolPath(s, "custom", "default_"+i.Devices["data"]["source"], "file"), member)
+		}
+	})
+}
+
 func TestThreeMembersAreRebuiltOnOneServer(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		c := loseCluster(t, 3, api.ConfigMap{state.ReplicationInterval: "1h", state.ReplicationFailover: "auto", state.ReplicationTarget: "@default"})
+		c := loseCluster(t, 3, protected)
 		s, done := c.restore(t)
-		if len(done.WithoutData) != 6 || len(done.Problems) > 0 || !fixture.FindingCodes(t, s)["no_data"] {
+		if len(done.WithoutData) != 6 || len(done.Problems) != 1 || !fixture.FindingCodes(t, s)["no_data"] {
 			t.Fatalf("the restore lists %v and %q", done.WithoutData, done.Problems)
 		}
 		awaitPoolContent(s, 0, 0, 0)
@@ -158,6 +226,7 @@ func TestThreeMembersAreRebuiltOnOneServer(t *testing.T) {
 		fixture.Must(t, errors.Join(importVolume(s, c.volumes["m1"]), importVolume(s, c.volumes["m3"])))
 		c.Eventually("the instances run", func() error { return fixture.CheckRunning(s, "c1", "c2", "c3") })
 		awaitPoolContent(s, 3, 3, 6)
+		c.requireNetworkRebuilt(t, s)
 		for member, before := range c.rows {
 			i := fixture.InstanceRow(s, before.Name)
 			if i.ID != before.ID || i.HWAddr("eth0", nil) != before.HWAddr("eth0", nil) || s.View().SnapshotCount(i.ID) != 1 {
@@ -201,6 +270,25 @@ func TestMemberThatReturnsAfterARefillKeepsItsData(t *testing.T) {
 		requireFile(t, rootFile(m2, c.rows["m2"]), "m2")
 		requireFile(t, poolPath(m2, "custom", "default_data", "file"), "m2")
 		awaitPoolContent(m2, 1, 1, 2)
+	})
+}
+
+func TestProtectedInstanceRunsOnceAfterItsMembersReturn(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := loseCluster(t, 3, protected)
+		s, _ := c.restore(t)
+		fixture.Must(t, errors.Join(importVolume(s, c.volumes["m2"]), importInstance(s, c.instances["m2"])))
+		c.Eventually("c2 runs", func() error { return fixture.CheckRunning(s, "c2") })
+		m2, m3 := c.Servers()[1], c.Servers()[2]
+		for _, late := range []*clustertest.Server{m2, m3} {
+			late.MustStart()
+			fixture.Must(t, late.Join(c.Context(), fixture.ReplacementToken(s, late.Host)))
+		}
+		time.Sleep(5 * time.Minute)
+		fixture.Must(t, errors.Join(fixture.CheckRunning(s, "c2"), fixture.CheckRunning(m2), fixture.CheckRunning(m3, "c3")))
+		fixture.Must(t, s.Run(c.Context(), "POST", "/1.0/instances/c2/replica", api.ReplicaPost{Action: api.ReplicaSync}))
+		requireFile(t, rootFile(m2, c.rows["m2"]), "m2")
+		requireFile(t, poolPath(m2, "custom", "default_data", "file"), "m2")
 	})
 }
 
