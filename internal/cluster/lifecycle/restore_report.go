@@ -15,7 +15,7 @@ import (
 
 const (
 	// settleTimeout limits the wait for the pools and networks of a restored member.
-	settleTimeout = 25 * time.Second
+	settleTimeout = 15 * time.Second
 	settlePoll    = 100 * time.Millisecond
 )
 
