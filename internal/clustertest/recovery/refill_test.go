@@ -430,9 +430,12 @@ func TestRestoreOntoOtherDisksAndInterfaces(t *testing.T) {
 		_ = s.Do(c.Context(), "PATCH", "/1.0/networks/lan?target=m1", api.NetworkPut{Config: api.ConfigMap{"parent": "eth6"}}, nil)
 		repair()
 		fixture.Must(t, s.Do(c.Context(), "PATCH", "/1.0/networks/lan?target=m1", api.NetworkPut{Config: api.ConfigMap{"parent": "eth0"}}, nil))
-		if config, _ := s.Hardware.Has("network lan"); config["parent"] != "eth0" {
-			t.Errorf("the network has %v", config)
-		}
+		c.Eventually("the network is created", func() error {
+			if config, _ := s.Hardware.Has("network lan"); config["parent"] != "eth0" {
+				return fmt.Errorf("the network has %v", config)
+			}
+			return nil
+		})
 		s.Kill()
 
 		deferred := c.AddServer()
