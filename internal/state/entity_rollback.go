@@ -75,7 +75,11 @@ func (tx *readTx) beginChange(old, e *Entity) {
 		e.Revision++
 		return
 	}
-	ready := slices.ContainsFunc(e.memberIDs(), func(id string) bool { return !e.Members[id].NotCreated && e.differs(old, id) })
+	ready := slices.ContainsFunc(e.memberIDs(), func(id string) bool {
+		// A member that retries the creation by itself needs a new revision, or an attempt with the old keys would count as current.
+		retries := tx.has(FeatureMissingData) && e.Members[id].Status == EntityUnavailable
+		return (!e.Members[id].NotCreated || retries) && e.differs(old, id)
+	})
 	if !ready {
 		return
 	}

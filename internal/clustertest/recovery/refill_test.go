@@ -432,7 +432,8 @@ func TestRestoreOntoOtherDisksAndInterfaces(t *testing.T) {
 		fixture.Must(t, s.Do(c.Context(), "PATCH", "/1.0/networks/lan?target=m1", api.NetworkPut{Config: api.ConfigMap{"parent": "eth0"}}, nil))
 		c.Eventually("the network is created", func() error {
 			if config, _ := s.Hardware.Has("network lan"); config["parent"] != "eth0" {
-				return fmt.Errorf("the network has %v", config)
+				row, _ := s.View().Network(api.DefaultProject, "lan")
+				return fmt.Errorf("the network has %v, and its row is %+v", config, row)
 			}
 			return nil
 		})

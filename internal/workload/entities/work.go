@@ -199,7 +199,10 @@ func (a *Applier) settle(ctx context.Context, s step, made localstore.Resource, 
 	switch {
 	case err == nil:
 		a.env.Log.Info("entity created", "kind", s.row.Kind, "name", s.row.Name, "revision", s.row.Revision)
-		return outcome{report: &state.EntityReport{Status: state.EntityCreated, Config: ownKeys(s.row, made.Config)}}
+		// Only the keys that the host has chosen are reported. The others would overwrite a change made during the step.
+		chosen := ownKeys(s.row, made.Config)
+		maps.DeleteFunc(chosen, func(key, value string) bool { return s.part.Config[key] == value })
+		return outcome{report: &state.EntityReport{Status: state.EntityCreated, Config: chosen}}
 	case ctx.Err() != nil:
 		return outcome{}
 	}
