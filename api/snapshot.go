@@ -44,6 +44,16 @@ type InstanceSnapshot struct {
 	Stateful bool `json:"stateful" yaml:"stateful"`
 	// Size is the number of bytes that only this snapshot holds; -1 if that is unknown.
 	Size int64 `json:"size" yaml:"size"`
+	// Volumes are the custom volumes that were snapshotted at the same moment, and are restored too. Incus does not have it.
+	Volumes []InstanceSnapshotVolume `json:"volumes,omitempty" yaml:"volumes,omitempty"`
+}
+
+// InstanceSnapshotVolume is a custom volume that is part of an instance's snapshot.
+type InstanceSnapshotVolume struct {
+	Pool string `json:"pool" yaml:"pool"`
+	Name string `json:"name" yaml:"name"`
+	// Snapshot is the name of the volume's snapshot; empty if that was deleted.
+	Snapshot string `json:"snapshot" yaml:"snapshot"`
 }
 
 // StorageVolumeSnapshotsPost creates a snapshot of a custom volume. The fields are those of InstanceSnapshotsPost.

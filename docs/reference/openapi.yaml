@@ -3193,6 +3193,41 @@ paths:
                 $ref: '#/components/schemas/AsyncResponse'
         default:
           $ref: '#/components/responses/Error'
+  /1.0/instances/{name}/snapshots-with-volumes:
+    post:
+      operationId: instances_name_snapshots_with_volumes_post
+      tags: [instances]
+      summary: Create a snapshot of an instance and its attached custom volumes
+      description: 'Not in Incus. All parts are of one moment. They are restored and deleted with the instance''s snapshot. Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/InstanceSnapshotsPost'
+      responses:
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
   /1.0/instances/{name}/snapshots/{snapshot}:
     delete:
       operationId: instances_name_snapshots_snapshot_delete
@@ -9488,6 +9523,12 @@ components:
         stateful:
           description: '`stateful` is always false.'
           type: boolean
+        volumes:
+          description: '`volumes` are the custom volumes that were snapshotted at the same moment, and are restored too. Incus does not have it.'
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/InstanceSnapshotVolume'
     InstanceSnapshotPost:
       description: InstanceSnapshotPost renames a snapshot of an instance.
       type: object
@@ -9505,6 +9546,18 @@ components:
           description: '`expires_at` is the zero time for never.'
           type: string
           format: date-time
+    InstanceSnapshotVolume:
+      description: InstanceSnapshotVolume is a custom volume that is part of an instance's snapshot.
+      type: object
+      required: [pool, name, snapshot]
+      properties:
+        name:
+          type: string
+        pool:
+          type: string
+        snapshot:
+          description: '`snapshot` is the name of the volume''s snapshot; empty if that was deleted.'
+          type: string
     InstanceSnapshotsPost:
       description: InstanceSnapshotsPost creates a snapshot of an instance.
       type: object

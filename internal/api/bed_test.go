@@ -348,6 +348,9 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 		ACLs: filters,
 		Env:  env, Departures: departures, Replicas: held, Records: b.machine, Runtime: b.machine, Volumes: b.machine, NICs: b.machine,
 		Images: pictures, Peer: b.peer, Architecture: "x86_64", Pool: pool, Snapshots: snaps,
+		LocalVolume: func(row *state.Entity) (storage.Pool, storage.Volume, error) {
+			return storage.Pool{Name: row.Pool}, storage.Volume{ID: row.ID, Project: row.Project, Name: row.Name}, nil
+		},
 		Leases: instancestest.NoLeases{}, Proxies: instancestest.Proxies{}, VolumeLocks: new(lock.Volumes), AttachAudit: func(*state.Command) {},
 	})
 	replicas := replication.New(held, runners)

@@ -211,6 +211,7 @@ var mayCall = map[string]Callers{
 	"GET /internal/remote-copies/{id}":                                              Member,
 	"GET /1.0/instances/{name}/snapshots":                                           trusted,
 	"POST /1.0/instances/{name}/snapshots":                                          trusted,
+	"POST /1.0/instances/{name}/snapshots-with-volumes":                             trusted,
 	"GET /1.0/instances/{name}/snapshots/{snapshot}":                                trusted,
 	"PUT /1.0/instances/{name}/snapshots/{snapshot}":                                trusted,
 	"PATCH /1.0/instances/{name}/snapshots/{snapshot}":                              trusted,

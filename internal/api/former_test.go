@@ -121,6 +121,7 @@ func uses(t *testing.T) map[string]useOf {
 		"POST /1.0/instances/{name}/files":                         {"/1.0/instances/c2/files?path=FILE", "text", false},
 		"DELETE /1.0/instances/{name}/files":                       {"/1.0/instances/c2/files?path=FILE", "", false},
 		"POST /1.0/instances/{name}/snapshots":                     {"/1.0/instances/c2/snapshots", `{}`, false},
+		"POST /1.0/instances/{name}/snapshots-with-volumes":        {"/1.0/instances/c2/snapshots-with-volumes", `{}`, false},
 		"PUT /1.0/instances/{name}/snapshots/{snapshot}":           {"/1.0/instances/c2/snapshots/s", `{}`, false},
 		"PATCH /1.0/instances/{name}/snapshots/{snapshot}":         {"/1.0/instances/c2/snapshots/s", `{}`, false},
 		"POST /1.0/instances/{name}/snapshots/{snapshot}":          {"/1.0/instances/c2/snapshots/s", `{"name":"t"}`, false},

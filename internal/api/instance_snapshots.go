@@ -37,7 +37,9 @@ func findSnapshot(view *raftstore.View, i *state.Instance, name string) (*state.
 func (s *Server) instanceSnapshotsGet(c *call, view *raftstore.View, i *state.Instance) (reply, error) {
 	parent, _ := view.SnapshotParent(i.ID)
 	return listed(c, view, view.Snapshots(i.ID), func(snap *state.Snapshot) string { return parent.SnapshotURL(snap.Name) },
-		func(snap *state.Snapshot) api.InstanceSnapshot { return instances.ShowSnapshot(view.View, i, snap) })
+		func(snap *state.Snapshot) api.InstanceSnapshot {
+			return instances.ShowSnapshotWithVolumes(view.View, i, snap)
+		})
 }
 
 // instanceSnapshotGet shows a snapshot: GET /1.0/instances/NAME/snapshots/SNAPSHOT. Only the owner knows its size; while that
@@ -47,7 +49,7 @@ func (s *Server) instanceSnapshotGet(c *call, view *raftstore.View, i *state.Ins
 	if err != nil {
 		return reply{}, err
 	}
-	shown := instances.ShowSnapshot(view.View, i, snap)
+	shown := instances.ShowSnapshotWithVolumes(view.View, i, snap)
 	if i.MemberID == s.cfg.Store.ID() {
 		shown.Size = s.cfg.Instances.Snapshots.Size(c.Context(), snap)
 	} else if m, err := s.remoteOwner(c, view, i); err == nil && m != nil && !m.Offline && view.HasQuorum() {
@@ -58,7 +60,19 @@ func (s *Server) instanceSnapshotGet(c *call, view *raftstore.View, i *state.Ins
 
 // instanceSnapshotsPost takes a snapshot: POST /1.0/instances/NAME/snapshots.
 func (s *Server) instanceSnapshotsPost(c *call, view *raftstore.View, i *state.Instance, post api.InstanceSnapshotsPost) (reply, error) {
-	name, task, err := s.cfg.Instances.Snapshots.PrepareCreate(view.View, i, post, c.caller.requestor())
+	return s.createSnapshot(c, view, i, post, false)
+}
+
+// instanceSnapshotsWithVolumesPost also takes the attached custom volumes: POST /1.0/instances/NAME/snapshots-with-volumes. It is
+// a route because an older server would ignore a field.
+func (s *Server) instanceSnapshotsWithVolumesPost(c *call, view *raftstore.View, i *state.Instance,
+	post api.InstanceSnapshotsPost) (reply, error) {
+	return s.createSnapshot(c, view, i, post, true)
+}
+
+func (s *Server) createSnapshot(c *call, view *raftstore.View, i *state.Instance, post api.InstanceSnapshotsPost,
+	withVolumes bool) (reply, error) {
+	name, task, err := s.cfg.Instances.Snapshots.PrepareCreate(view.View, i, post, withVolumes, c.caller.requestor())
 	if err != nil {
 		return reply{}, err
 	}

@@ -94,6 +94,7 @@ var ofProjects = map[string]string{
 
 	"GET /1.0/instances/{name}/snapshots":                                           "view",
 	"POST /1.0/instances/{name}/snapshots":                                          "own",
+	"POST /1.0/instances/{name}/snapshots-with-volumes":                             "own",
 	"GET /1.0/instances/{name}/snapshots/{snapshot}":                                "view",
 	"PUT /1.0/instances/{name}/snapshots/{snapshot}":                                "own",
 	"PATCH /1.0/instances/{name}/snapshots/{snapshot}":                              "own",

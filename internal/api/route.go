@@ -254,6 +254,8 @@ func routeTable() []Route {
 		{"POST", "/1.0/instances/{name}/replica", trusted, anyMember, confirmed((*Server).replicaPost)},
 		{"GET", "/1.0/instances/{name}/snapshots", trusted, anyMember, onInstance((*Server).instanceSnapshotsGet)},
 		{"POST", "/1.0/instances/{name}/snapshots", trusted, anyMember, confirmed(forwardToOwner(andBody((*Server).instanceSnapshotsPost)))},
+		{"POST", "/1.0/instances/{name}/snapshots-with-volumes", trusted, anyMember,
+			confirmed(forwardToOwner(andBody((*Server).instanceSnapshotsWithVolumesPost)))},
 		{"GET", "/1.0/instances/{name}/snapshots/{snapshot}", trusted, anyMember, onInstance((*Server).instanceSnapshotGet)},
 		{"PUT", "/1.0/instances/{name}/snapshots/{snapshot}", trusted, anyMember, confirmed(onInstance((*Server).instanceSnapshotPut))},
 		{"PATCH", "/1.0/instances/{name}/snapshots/{snapshot}", trusted, anyMember, confirmed(onInstance((*Server).instanceSnapshotPut))},

@@ -20,7 +20,7 @@ var commands = byKind(
 	replicationReadinessCommands, replicationRoundCommands, replicationUndoCommands, replicationVerifyCommands,
 	rotationCommands, snapshotCommands, tokenCommands, upgradeCommands, warningCommands,
 	isolationCommands, objectCommands(),
-	missingDataCommands, poolRedefineCommands,
+	missingDataCommands, volumeReplaceCommands, poolRedefineCommands,
 )
 
 // bodyVersion is the only Command.Version that any release has written.

@@ -53,6 +53,8 @@ type DivergedVolume struct {
 	// Snapshots has those that were not replicated, oldest first. They are deleted with the row; a recovery first takes the
 	// complete ones out.
 	Snapshots []DivergedSnapshot `json:"snapshots,omitempty"`
+	// Replacement is that of a restore which the promotion has interrupted. Command version 4 introduced it.
+	Replacement VolumeReplacement `json:"replacement,omitzero"`
 }
 
 // A DivergedSnapshot is a snapshot that only a DivergedCopy has. It lacks the settings, which would make the row unbounded.

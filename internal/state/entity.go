@@ -66,6 +66,8 @@ type Entity struct {
 	PendingChange *PendingChange `json:"trial,omitempty"`
 	// Rollbacks holds the most recent changes that were rolled back, oldest first.
 	Rollbacks []Rollback `json:"refusals,omitempty"`
+	// Replacement is set while a volume is restored together with an instance. Command version 4 introduced it.
+	Replacement VolumeReplacement `json:"replacement,omitzero"`
 }
 
 // Description stands for an entity's description among the keys of Entity.Hidden.
@@ -129,6 +131,7 @@ var entityTable = &table[Entity]{
 		{name: "name", key: func(e *Entity) string { return keyIf(!e.Deleting, e.nameKey()) }},
 		{name: "place", key: (*Entity).sortKey, many: true},
 		{name: "pool", key: func(e *Entity) string { return e.Pool }, many: true}, // volumes, by their pool
+		{name: "replacement", key: func(e *Entity) string { return e.Replacement.Instance }, many: true},
 	},
 	count: func(c *counts, e *Entity, n int) {
 		if e.Kind == EntityVolume {

@@ -210,6 +210,9 @@ func applyEntityDelete(tx *transaction, b *EntityDelete) (any, error) {
 		}
 		return nil, api.Errorf(api.InUse, "The %s is currently in use", e.kindName())
 	}
+	if awaitsInstance(tx.Txn, e) {
+		return nil, errVolumeReplacing(e)
+	}
 	err := cmp.Or(tx.checkNoUnknownData(e), tx.checkEntityNotMoving(e), tx.releasePoolFromMoves(e), tx.checkPoolNotReplicating(e))
 	if err != nil {
 		return nil, err

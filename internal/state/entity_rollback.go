@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -193,7 +194,7 @@ func (e *Entity) revert() {
 // checkChange rejects a change while another one is pending. A change that affects all members is also rejected while
 // one of them has not created the entity.
 func (tx *readTx) checkChange(e *Entity, all bool) error {
-	if err := e.CheckFilled(); err != nil {
+	if err := cmp.Or(e.CheckFilled(), e.checkNotReplacing()); err != nil {
 		return err
 	}
 	if err := tx.checkEntityNotMoving(e); err != nil {

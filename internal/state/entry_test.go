@@ -189,14 +189,16 @@ func samples() []sample {
 		{KindInstanceDelete, 1, InstanceDelete{ID: "i1", Generation: 2, Failure: "reason"}},
 		{KindInstanceSettle, 1, InstanceSettle{ID: "i1", Generation: 2, Gone: true, Image: "fp", Config: options, Start: true}},
 		{KindInstanceRebuild, 1, InstanceRebuild{ID: "i1", Generation: 2, Spare: "r2", Switch: true, Abort: true, Image: "fp", Config: options}},
-		{KindInstanceRestore, 1, InstanceRestore{ID: "i1", Generation: 2, Spare: "r2", Snapshot: "snap0", Image: "fp", Switch: true, Update: InstanceUpdate{
+		{KindInstanceRestore, 1, InstanceRestore{ID: "i1", Generation: 2, Spare: "r2", Snapshot: "snap0", Image: "fp", Switch: true, Volumes: []string{"v1"}, Update: InstanceUpdate{
 			ID: "i1", Generation: 2, Expect: "hash", Description: "d", Architecture: "x86_64", Ephemeral: true, Profiles: []string{"default"}, Config: options,
 			Devices: map[string]map[string]string{"d": options},
 		}}},
-		{KindSnapshotCreate, 1, SnapshotCreate{ID: "s1", Parent: "i1", Generation: 2, Name: "n", Pattern: "snap%d", ExpiresAt: day, Run: day, LastRun: start, Startup: true}},
+		{KindSnapshotCreate, 1, SnapshotCreate{ID: "s1", Parent: "i1", Generation: 2, Name: "n", Pattern: "snap%d", ExpiresAt: day, Run: day, LastRun: start, Startup: true, Volumes: options}},
+		{KindVolumeSettle, 1, VolumeSettle{ID: "v1", Done: VolumeReplacement{Instance: "i1", Spare: "spare-1", Phase: ReplacementSwitched}}},
+		{KindVolumeRestored, 1, VolumeRestored{ID: "v1", By: &api.EventRequestor{Username: "root", Protocol: "unix", Address: "@"}}},
 		{KindSnapshotAdd, 1, SnapshotAdd{Parent: "i1", Generation: 2, Recovered: true, Snapshots: []Snapshot{{
 			ID: "s1", Parent: "i1", Project: "p", Pool: "local", Name: "n", Phase: SnapshotCreated, Description: "d", Config: options,
-			CreatedAt: start, ExpiresAt: day, Size: 1, Run: start, CopiedFrom: "i0", ImportedFrom: []string{"i9"}, Startup: true, Instance: &InstanceSnapshot{
+			CreatedAt: start, ExpiresAt: day, Size: 1, Run: start, CopiedFrom: "i0", ImportedFrom: []string{"i9"}, Startup: true, Parts: []SnapshotPart{{"s2", "local", "data"}}, Instance: &InstanceSnapshot{
 				Architecture: "x86_64", Ephemeral: true, Profiles: []string{"default"}, Devices: map[string]map[string]string{"d": options}, Image: "fp", LastUsedAt: start,
 			},
 		}}}},
@@ -256,7 +258,7 @@ var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate:
 	KindMemberMaintenance: "-mode", KindEntityCreate: "-all", KindEntityUpdate: "-leases", KindImageUpdate: "-projects", KindImageCreate: "-projects", KindImageDelete: "-unused",
 	KindInstanceUpdate: "-generation", KindInstanceRename: "-generation", KindInstancePower: "-supersede", KindInstanceDelete: "-failure",
 	KindLeaseChange:    "-timeout",
-	KindInstanceCreate: "-addresses", KindSnapshotCreate: "-startup", KindSnapshotAdd: "-imported",
+	KindInstanceCreate: "-addresses", KindSnapshotCreate: "-volumes", KindSnapshotAdd: "-parts", KindInstanceRestore: "-volumes",
 	KindInstanceSettle: "-start", KindInstanceRebuild: "-generation", KindOverlayReport: "-translated",
 	KindReplicaReport: "-memory", KindReplicaPromote: "-pool"}
 

@@ -76,6 +76,7 @@ const (
 	FeatureTakeoverUndo       Feature = 4 // a takeover whose container does not start is undone
 	FeatureTranslatedTunnels  Feature = 4 // Tunnel.Translated
 	FeatureVerification       Feature = 4 // replicas are compared with their originals
+	FeatureVolumeGroups       Feature = 4 // an instance and its custom volumes are snapshotted and restored together
 )
 
 // Has reports whether every member supports a feature.

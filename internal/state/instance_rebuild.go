@@ -56,6 +56,7 @@ func applyInstanceRebuild(tx *transaction, b *InstanceRebuild) (any, error) {
 	case b.Abort:
 		pending.Final = pending.Kind != ""
 		tx.setPending(i, pending)
+		tx.abortReplacements(i.ID)
 	case b.Spare == "":
 		tx.setPending(i, PendingOperation{})
 	case i.Running:

@@ -6,11 +6,11 @@ const KindInstanceRestore = "instance.restore"
 
 var instanceRestoreCommands = []command{
 	declare(KindInstanceRestore, FeatureSnapshots, applyInstanceRestore,
-		requireProject(func(tx *readTx, b *InstanceRestore) string { return tx.projectOfInstance(b.ID) })),
+		requireParents(func(_ *readTx, b *InstanceRestore) []string { return append([]string{b.ID}, b.Volumes...) })),
 }
 
-// InstanceRestore is the body of "instance.restore". A restore is a rebuild whose new root volume is a clone of a
-// snapshot: the first command records that volume, the second swaps it in together with the settings, and
+// InstanceRestore is the body of "instance.restore". A restore is a rebuild whose new root volume comes from a
+// snapshot or a backup: the first command records that volume, the second swaps it in together with the settings, and
 // "instance.rebuild" ends or aborts the operation. The desired power state stays, so an interrupted restore leaves a running
 // instance running. The owner must have stopped the container before the second command.
 type InstanceRestore struct {
@@ -24,6 +24,17 @@ type InstanceRestore struct {
 	// Update has the new settings. Its ID and Generation are not used. The first command only checks it.
 	Update InstanceUpdate `json:"update"`
 	Switch bool           `json:"switch,omitempty"`
+	// Volumes has the IDs of the custom volumes that get new content with the same switch; see VolumeReplacement. Command version 4
+	// introduced it.
+	Volumes []string `json:"volumes,omitempty"`
+}
+
+func (b *InstanceRestore) requires() Feature {
+	return requiredIf(len(b.Volumes) > 0, FeatureVolumeGroups)
+}
+
+func errRestoreAborted() error {
+	return api.Errorf(api.Conflict, "The restore was aborted").WithHint("repeat it")
 }
 
 func applyInstanceRestore(tx *transaction, b *InstanceRestore) (any, error) {
@@ -42,11 +53,17 @@ func applyInstanceRestore(tx *transaction, b *InstanceRestore) (any, error) {
 		if err := checkKey("root file system ID", b.Spare); err != nil {
 			return nil, err
 		}
+		if err := tx.beginReplacements(old, b.Spare, b.Volumes); err != nil {
+			return nil, err
+		}
 		next = old.Clone()
 		tx.setPending(next, PendingOperation{Kind: OperationRebuild, Volume: b.Spare})
 	case pending != PendingOperation{Kind: OperationRebuild, Volume: b.Spare}:
-		return nil, api.Errorf(api.Conflict, "The restore was aborted").WithHint("repeat it")
+		return nil, errRestoreAborted()
 	default:
+		if err := tx.switchReplacements(old, b.Spare, b.Volumes); err != nil {
+			return nil, err
+		}
 		tx.setPending(next, PendingOperation{Kind: OperationRebuild, Volume: old.Root(), Final: true})
 		next.RootID, next.Image = b.Spare, b.Image
 		tx.emitInstance(next, "restored", map[string]any{"snapshot": b.Snapshot})

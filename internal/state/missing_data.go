@@ -92,14 +92,15 @@ func markedParts(txn *memdb.Txn, id string) (marked []SnapshotParent) {
 	return marked
 }
 
-// CheckData rejects the use of a marked custom volume, and of an instance that is marked or attaches such a volume.
+// CheckData rejects the use of a marked custom volume, and of an instance that is marked or attaches such a volume. It treats a
+// volume that a restore has yet to swap in the same way.
 func (v *View) CheckData(id string) error { return checkData(v.txn, id) }
 
 func checkData(txn *memdb.Txn, id string) error {
 	if marked := markedParts(txn, id); len(marked) > 0 {
 		return marked[0].ErrNoData()
 	}
-	return nil
+	return checkContentDecided(txn, id)
 }
 
 // ErrNoData returns the error for the use of a marked record.

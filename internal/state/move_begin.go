@@ -184,6 +184,8 @@ func (v *View) BusyWith(i *Instance) string {
 	for _, volume := range append(attachedVolumes(v.txn, i, expanded(v.txn, i).Devices), ReplicaVolume{Parent: i.ID}) {
 		if e, ok := v.Entity(volume.Parent); ok && e.PendingChange != nil {
 			return "volume update"
+		} else if ok && e.Replacement.Phase != "" {
+			return "restore"
 		}
 		if slices.ContainsFunc(v.AllSnapshots(volume.Parent), func(s *Snapshot) bool { return s.Phase == SnapshotCreating }) {
 			return "snapshot"
@@ -198,7 +200,7 @@ func (tx *readTx) checkMovable(m *Move, v MovedVolume) error {
 		return err
 	}
 	if e, ok := entityTable.get(tx.Txn, primary, v.Parent); ok {
-		if err := e.CheckFilled(); err != nil {
+		if err := cmp.Or(e.CheckFilled(), e.checkNotReplacing()); err != nil {
 			return err
 		}
 		if part := e.Members[m.Source]; e.PendingChange != nil || part.Status != EntityCreated || part.Revision != e.Revision {

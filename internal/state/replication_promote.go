@@ -216,8 +216,10 @@ func (tx *transaction) promoteVolume(r *Replication, former *Instance, v Replica
 	if e, ok := entityTable.get(tx.Txn, primary, v.Parent); ok {
 		kept.From = placeOf(e)
 		kept.Config = e.Config
+		kept.Replacement = e.Replacement
 		e = e.movedTo(r.Holder, placeOf(e))
 		e.PendingChange = nil
+		e.Replacement = VolumeReplacement{}
 		entityTable.put(tx, e)
 	}
 	replicated, followed := distinct(v.Snapshots), tx.snapshots

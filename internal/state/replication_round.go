@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -136,7 +137,7 @@ func (v *View) CheckRound(r *Replication) error {
 	if err := checkNotMoving(v.txn, i.ID); err != nil && !besideMove {
 		return err
 	}
-	if err := v.CheckData(i.ID); err != nil {
+	if err := cmp.Or(v.CheckData(i.ID), checkRestoreDecided(v.txn, i.ID)); err != nil {
 		return err
 	}
 	if err := v.CheckRoundPools(r); err != nil {

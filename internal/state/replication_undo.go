@@ -242,7 +242,9 @@ func (tx *transaction) returnVolume(r *Replication, promoted *Instance, member s
 	if e, ok := entityTable.get(tx.Txn, primary, v.Parent); ok {
 		unused.From = placeOf(e)
 		unused.Config = e.Config
-		entityTable.put(tx, e.movedTo(member, placeOf(e)))
+		e = e.movedTo(member, placeOf(e))
+		e.Replacement = v.Replacement
+		entityTable.put(tx, e)
 	}
 	followed := tx.snapshots
 	for _, s := range snapshotsOf(tx.Txn, v.Parent) {

@@ -17,10 +17,14 @@ func (v *View) CheckFill(b *EntityCreate) error {
 	})
 }
 
-// CheckFilled rejects the use of a volume that a copy or an import is still writing, or whose data are missing.
+// CheckFilled rejects the use of a volume that a copy or an import is still writing, that a restore may yet
+// replace, or whose data are missing.
 func (e *Entity) CheckFilled() error {
 	if e.isMarked() {
 		return SnapshotParent{Project: e.Project, Pool: e.Pool, Name: e.Name, Volume: e}.ErrNoData()
+	}
+	if e.Replacement.isOpen() {
+		return errVolumeReplacing(e)
 	}
 	if !e.Filling {
 		return nil

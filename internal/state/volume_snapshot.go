@@ -53,6 +53,8 @@ type Snapshot struct {
 	ImportedFrom []string `json:"imported_from,omitempty"`
 	// Startup is true if the schedule @startup took the snapshot. Command version 4 introduced it.
 	Startup bool `json:"startup,omitempty"`
+	// Parts are the snapshots of custom volumes that were taken with that of an instance. Command version 4 introduced it.
+	Parts []SnapshotPart `json:"parts,omitempty"`
 }
 
 // UnknownOrigin stands for the parent of an archive that does not name it.
@@ -120,6 +122,9 @@ func snapshotNameKey(parent string, length int, name string) string {
 // rowBytes returns the size of the texts that users control.
 func (s *Snapshot) rowBytes() int {
 	n := len(s.Description) + textSize(s.Config)
+	for _, part := range s.Parts {
+		n += len(part.ID) + len(part.Pool) + len(part.Volume)
+	}
 	if s.Instance != nil {
 		for _, name := range s.Instance.Profiles {
 			n += len(name)

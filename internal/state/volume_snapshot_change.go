@@ -2,6 +2,7 @@ package state
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -19,15 +20,17 @@ const (
 
 var snapshotCommands = []command{
 	declare(KindSnapshotCreate, FeatureSnapshots, applySnapshotCreate,
-		requireProject(func(tx *readTx, b *SnapshotCreate) string { return tx.projectOfParent(b.Parent) })),
+		requireParents(func(_ *readTx, b *SnapshotCreate) []string {
+			return append([]string{b.Parent}, slices.Sorted(maps.Keys(b.Volumes))...)
+		})),
 	declare(KindSnapshotAdd, FeatureSnapshots, applySnapshotAdd, authorizeSnapshotAdd),
 	declare(KindSnapshotSettle, FeatureSnapshots, applySnapshotSettle, requireAdmin),
 	declare(KindSnapshotDelete, FeatureSnapshots, applySnapshotDelete,
-		requireProject(func(tx *readTx, b *SnapshotDelete) string { return tx.projectOfSnapshot(b.ID) })),
+		requireParents(func(tx *readTx, b *SnapshotDelete) []string { return tx.parentsOfSnapshot(b.ID) })),
 	declare(KindSnapshotRename, FeatureSnapshots, applySnapshotRename,
 		requireProject(func(tx *readTx, b *SnapshotRename) string { return tx.projectOfSnapshot(b.ID) })),
 	declare(KindSnapshotUpdate, FeatureSnapshots, applySnapshotUpdate,
-		requireProject(func(tx *readTx, b *SnapshotUpdate) string { return tx.projectOfSnapshot(b.ID) })),
+		requireParents(func(tx *readTx, b *SnapshotUpdate) []string { return tx.parentsOfSnapshot(b.ID) })),
 }
 
 // SnapshotCreate is the body of "snapshot.create": a snapshot in the phase SnapshotCreating, with the parent's
@@ -46,9 +49,13 @@ type SnapshotCreate struct {
 	LastRun time.Time `json:"last_run,omitzero"`
 	// Startup is Snapshot.Startup. Command version 4 introduced it.
 	Startup bool `json:"startup,omitempty"`
+	// Volumes has the IDs of the Snapshot.Parts, by those of their custom volumes. Command version 4 introduced it.
+	Volumes map[string]string `json:"volumes,omitempty"`
 }
 
-func (b *SnapshotCreate) requires() Feature { return requiredIf(b.Startup, FeatureStartupSnapshots) }
+func (b *SnapshotCreate) requires() Feature {
+	return max(requiredIf(b.Startup, FeatureStartupSnapshots), requiredIf(len(b.Volumes) > 0, FeatureVolumeGroups))
+}
 
 func applySnapshotCreate(tx *transaction, b *SnapshotCreate) (any, error) {
 	p, err := tx.ownedParent(b.Parent, b.Generation)
@@ -78,6 +85,9 @@ func applySnapshotCreate(tx *transaction, b *SnapshotCreate) (any, error) {
 	} else {
 		s.Description, s.Config = p.Volume.Description, p.Volume.Config
 	}
+	if err := tx.createParts(p, &s, b.Volumes); err != nil {
+		return nil, err
+	}
 	if err := tx.permitSnapshots(p.Project, p.Pool, p.Size, 1); err != nil {
 		return nil, err
 	}
@@ -98,7 +108,8 @@ type SnapshotAdd struct {
 func (b *SnapshotAdd) requires() Feature {
 	required := featureBase
 	for _, s := range b.Snapshots {
-		required = max(required, requiredIf(len(s.ImportedFrom) > 0, FeatureImportIdentity), requiredIf(s.Startup, FeatureStartupSnapshots))
+		required = max(required, requiredIf(len(s.ImportedFrom) > 0, FeatureImportIdentity), requiredIf(s.Startup, FeatureStartupSnapshots),
+			requiredIf(len(s.Parts) > 0, FeatureVolumeGroups))
 	}
 	return required
 }
@@ -229,18 +240,26 @@ func applySnapshotSettle(tx *transaction, b *SnapshotSettle) (any, error) {
 		return nil, err
 	case b.Gone && s.Phase == SnapshotCreated:
 		return nil, api.Errorf(api.Conflict, "Snapshot %q is not being deleted", s.Name)
+	case b.Gone && s.Phase == SnapshotCreating:
+		snapshotTable.drop(tx, s)
+		return nil, tx.deleteParts(s)
 	case b.Gone:
 		snapshotTable.drop(tx, s)
 	case s.Phase == SnapshotDeleting:
 		return nil, api.Errorf(api.Conflict, "Snapshot %q is being deleted", s.Name)
 	case s.Phase == SnapshotCreating:
-		next := *s
-		next.Phase = SnapshotCreated
-		snapshotTable.put(tx, &next)
-		tx.recordRun(s)
-		tx.emitSnapshot(p, s, "created", nil, b.By)
+		tx.completeParts(s, b.By)
+		tx.completeSnapshot(p, s, b.By)
 	}
 	return nil, nil
+}
+
+func (tx *transaction) completeSnapshot(p SnapshotParent, s *Snapshot, by *api.EventRequestor) {
+	next := *s
+	next.Phase = SnapshotCreated
+	snapshotTable.put(tx, &next)
+	tx.recordRun(s)
+	tx.emitSnapshot(p, s, "created", nil, by)
 }
 
 // SnapshotDelete is the body of "snapshot.delete". It frees the name; "snapshot.settle" drops the row. The command
@@ -263,13 +282,21 @@ func applySnapshotDelete(tx *transaction, b *SnapshotDelete) (any, error) {
 		return nil, err
 	case b.Expired && (s.ExpiresAt.IsZero() || s.ExpiresAt.After(tx.now)):
 		return nil, refuse(api.PreconditionFail)
-	case s.Phase == SnapshotCreated:
+	}
+	tx.beginSnapshotDeletion(p, s)
+	if b.Expired { // a part whose expiry was extended stays
+		return nil, nil
+	}
+	return nil, tx.deleteParts(s)
+}
+
+func (tx *transaction) beginSnapshotDeletion(p SnapshotParent, s *Snapshot) {
+	if s.Phase == SnapshotCreated {
 		tx.emitSnapshot(p, s, "deleted", nil, nil)
 	}
 	next := *s
 	next.Phase = SnapshotDeleting
 	snapshotTable.put(tx, &next)
-	return nil, nil
 }
 
 // SnapshotRename is the body of "snapshot.rename". It touches no data, so any member may propose it.
@@ -333,6 +360,7 @@ func applySnapshotUpdate(tx *transaction, b *SnapshotUpdate) (any, error) {
 	s.Description = b.Description
 	s.ExpiresAt = tx.storedExpiry(b.ExpiresAt)
 	snapshotTable.put(tx, s)
+	tx.expirePartsWith(s)
 	tx.emitSnapshot(p, s, "updated", nil, nil)
 	return nil, nil
 }

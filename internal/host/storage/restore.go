@@ -37,8 +37,7 @@ func (m *Manager) replace(ctx context.Context, d driver, p Pool, v Volume, build
 	return nil
 }
 
-// buildAndSwap builds a volume under the staging name of v, and swaps the two. ZFS and LVM cannot do that atomically, so the
-// names on disk record the progress: the second rename commits, and rollBackRestore undoes the first one.
+// buildAndSwap builds a volume under the staging name of v, and swaps the two.
 func buildAndSwap(ctx context.Context, d driver, p Pool, v Volume, build func(staging Volume) error) error {
 	v, err := withCurrentSize(ctx, d, p, v)
 	if err != nil {
@@ -47,11 +46,17 @@ func buildAndSwap(ctx context.Context, d driver, p Pool, v Volume, build func(st
 	if err := syncAfter(ctx, d, p, build(v.staging())); err != nil {
 		return err
 	}
+	return swap(ctx, d, p, v, v.staging())
+}
+
+// swap gives the name of v to next. ZFS and LVM cannot do that atomically, so the names on disk record the progress: the second
+// rename commits, and rollBackRestore undoes the first one.
+func swap(ctx context.Context, d driver, p Pool, v, next Volume) error {
 	ctx = context.WithoutCancel(ctx) // a killed tool would leave its outcome unknown
 	if err := d.RenameVolume(ctx, p, v, v.withSuffix(replacedSuffix)); err != nil {
 		return err
 	}
-	return syncAfter(ctx, d, p, d.RenameVolume(ctx, p, v.staging(), v))
+	return syncAfter(ctx, d, p, d.RenameVolume(ctx, p, next, v))
 }
 
 // withCurrentSize fills in the size of an existing volume, because a device keeps its size when the key is unset.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
 )
@@ -18,8 +19,16 @@ type snapshotRecord struct {
 	ExpiresAt    time.Time `json:"expires_at,omitzero"`
 	CopiedFrom   string    `json:"copied_from,omitempty"`
 	ImportedFrom []string  `json:"imported_from,omitempty"`
+	// Parts are the snapshots of custom volumes that were taken with that of an instance.
+	Parts []partRecord `json:"parts,omitempty"`
 	// Instance is nil for the snapshot of a custom volume. It has no RootDisk.
 	Instance *instanceRecord `json:"instance,omitempty"`
+}
+
+type partRecord struct {
+	ID     string `json:"id"`
+	Pool   string `json:"pool"`
+	Volume string `json:"volume"`
 }
 
 func snapshotKey(id string) string { return storage.SnapshotVolume(id).Key() }
@@ -29,6 +38,7 @@ func recordOfSnapshot(s *state.Snapshot) *record {
 		Key: snapshotKey(s.ID), ID: s.ID, Pool: s.Pool, Project: s.Project, Name: s.Name, Description: s.Description, Config: s.Config, CreatedAt: s.CreatedAt,
 		Snapshot: &snapshotRecord{Parent: s.Parent, ExpiresAt: s.ExpiresAt, CopiedFrom: s.CopiedFrom, ImportedFrom: s.ImportedFrom},
 	}
+	r.Snapshot.Parts = collect.Map(s.Parts, func(part state.SnapshotPart) partRecord { return partRecord(part) })
 	if i := s.Instance; i != nil {
 		r.Snapshot.Instance = &instanceRecord{Architecture: i.Architecture, Ephemeral: i.Ephemeral, Profiles: i.Profiles, Devices: i.Devices, Image: i.Image, LastUsedAt: i.LastUsedAt}
 	}
@@ -44,6 +54,7 @@ func (p *planner) snapshotRow(u *unknownVolume) state.Snapshot {
 	s := state.Snapshot{
 		ID: u.volume.ID, Name: r.Name, Description: r.Description, Config: r.Config, CreatedAt: r.CreatedAt, ExpiresAt: r.Snapshot.ExpiresAt,
 		CopiedFrom: r.Snapshot.CopiedFrom, ImportedFrom: r.Snapshot.ImportedFrom,
+		Parts: collect.Map(r.Snapshot.Parts, func(part partRecord) state.SnapshotPart { return state.SnapshotPart(part) }),
 	}
 	if i := r.Snapshot.Instance; i != nil {
 		s.Instance = &state.InstanceSnapshot{Architecture: i.Architecture, Ephemeral: i.Ephemeral, Profiles: i.Profiles, Devices: i.Devices, Image: i.Image, LastUsedAt: i.LastUsedAt}

@@ -95,6 +95,9 @@ func withoutKnown(view *state.View, member, pool string, volumes []storage.Volum
 			if part.NoData {
 				known[customKey(&state.Entity{Project: e.Project, Name: e.RefillName()})] = true
 			}
+			if spare := e.Replacement.Spare; spare != "" {
+				known[customKey(&state.Entity{Project: e.Project, Name: spare})] = true
+			}
 			changing = changing || part.Revision != e.Revision
 		}
 	}

@@ -64,6 +64,8 @@ type Volumes interface {
 	ReadVolume(ctx context.Context, p storage.Pool, v storage.Volume, release func(), read func(path string) error) error
 	Capture(ctx context.Context, sources []storage.CaptureSource, freeze storage.Freezer) ([]storage.Captured, func(), error)
 	CreateSnapshots(ctx context.Context, sources []storage.CaptureSource, ids []string, freeze storage.Freezer) error
+	SwapVolume(ctx context.Context, p storage.Pool, v storage.Volume, spareName string) error
+	DeleteSpare(ctx context.Context, p storage.Pool, v storage.Volume, spareName string) error
 	AtomicSnapshots(p storage.Pool) bool
 	NeedsFreeze(p storage.Pool, v storage.Volume) bool
 	Send(ctx context.Context, conn io.ReadWriteCloser, out storage.Outgoing) (storage.Round, error)
@@ -157,6 +159,10 @@ const (
 
 	PointRebuildRecorded = "instance.rebuild-recorded" // the row names the new root volume, also of a restore
 	PointRebuilt         = "instance.rebuilt"          // the new volume is in use, and the old one still exists
+
+	PointSpareFilled   = "instance.spare-filled"   // the new content of a custom volume is complete
+	PointVolumeSwapped = "instance.volume-swapped" // the volume has it, and that is not recorded yet
+	PointSpareDeleted  = "instance.spare-deleted"  // the unused content is gone, and that is not recorded yet
 
 	PointFrozenForCopy = "instance.frozen-for-copy" // the source of a copy is frozen
 	PointConfigured    = "instance.configured"      // the container has a change that its row lacks

@@ -148,7 +148,7 @@ func (r *runner) purge(ctx context.Context, i *state.Instance) error {
 	return r.cfg.Propose(ctx, state.KindInstanceSettle, state.InstanceSettle{ID: i.ID, Generation: i.Generation, Gone: true}, nil)
 }
 
-// endRound ends the replication round of a deleted instance, which may be reading its snapshots. No other round can begin.
+// endRound ends an instance's replication round, which may be reading its snapshots. The row must keep others from beginning.
 func (r *runner) endRound(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
 	defer cancel()

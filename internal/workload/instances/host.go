@@ -43,6 +43,8 @@ type host struct {
 	// entries orders the starts of commands in a container, which share its lock, and the freezes for copies. The key is the
 	// instance's ID.
 	entries lock.Table
+	// replacing serializes finishReplacement, by the volume's ID.
+	replacing lock.Mutex
 
 	// ctx ends with Service.Run, which then waits for the goroutines in tasks. mu orders spawn before that wait.
 	ctx    context.Context

@@ -44,7 +44,7 @@ type desired struct {
 	offline, startsOffline bool
 	// unconfirmed says that another member may be running the container.
 	unconfirmed bool
-	// lacksData says that the root volume or an attached volume is marked as missing.
+	// lacksData says that the root volume or an attached volume is marked as missing, or that a restore has yet to swap it.
 	lacksData bool
 	// failed says that the row has the failure of an autostart.
 	failed bool

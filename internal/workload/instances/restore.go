@@ -3,7 +3,6 @@ package instances
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"strings"
@@ -14,12 +13,10 @@ import (
 	"incusd/internal/collect"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
-	"incusd/internal/workload/instances/spec"
 	"incusd/internal/workload/instances/validate"
 )
 
-// PrepareRestore prepares to return an instance of this member to the snapshot that put names. A running container is killed
-// and started again. After a failure or a crash, the instance has its old files and settings or those of the snapshot.
+// PrepareRestore prepares to return an instance of this member to the snapshot that put names, as Service.Replace does.
 func (s Snapshots) PrepareRestore(view *state.View, i *state.Instance, put api.InstancePut, by *api.EventRequestor) (Task, error) {
 	name := strings.TrimPrefix(put.Restore, i.Name+"/")
 	snap, ok := view.SnapshotNamed(i.ID, name)
@@ -39,153 +36,40 @@ func (s Snapshots) PrepareRestore(view *state.View, i *state.Instance, put api.I
 			if current, ok := view.Snapshot(snap.ID); !ok || current.Phase != state.SnapshotCreated {
 				return errNoSnapshot(i, snap.Name)
 			}
-			with := Replacement{Source: i.Name + "/" + snap.Name, Settings: snap, DiskOnly: put.DiskOnly, Root: r.cloneOf(snap)}
-			return (&restoration{runner: r, Replacement: with, by: by, spare: uuid.NewString()}).run(ctx, view, i)
+			with, err := r.replacementFrom(view, i, snap, put.DiskOnly)
+			if err != nil {
+				return err
+			}
+			return r.replace(ctx, view, i, with, by)
 		})
 	}, nil
-}
-
-func (h *host) cloneOf(snap *state.Snapshot) storage.Creator {
-	return func(ctx context.Context, p storage.Pool, v storage.Volume) error {
-		return h.cfg.Snapshots.Explain(ctx, snap, h.cfg.Volumes.CloneVolume(ctx, p, v.Snapshot(snap.ID), v))
-	}
-}
-
-// A Replacement is new content for an instance.
-type Replacement struct {
-	// Source names the origin of the content, in messages and in the event.
-	Source string
-	// Settings are as DraftSnapshots returns them. If they are nil, the instance keeps its configuration.
-	Settings *state.Snapshot
-	// DiskOnly takes from Settings only the keys that describe the files.
-	DiskOnly bool
-	// Root creates the new root volume.
-	Root storage.Creator
-	// Volumes create the new content of custom volumes on this member, by their IDs.
-	Volumes map[string]storage.Creator
-}
-
-// Replace gives an instance of this member new content, as the restore of a snapshot does.
-func (s *Service) Replace(ctx context.Context, id string, with Replacement, by *api.EventRequestor) error {
-	if len(with.Volumes) > 0 {
-		return api.Errorf(api.NotImplemented, "Custom volumes cannot be replaced together with an instance")
-	}
-	return s.runners.do(ctx, id, opRestore, func(r *runner) error {
-		view, i, err := r.loadForReplacement(ctx)
-		if err != nil {
-			return err
-		}
-		return (&restoration{runner: r, Replacement: with, by: by, spare: uuid.NewString()}).run(ctx, view, i)
-	})
 }
 
 func errNoSnapshot(i *state.Instance, name string) error {
 	return api.Errorf(api.NotFound, "Snapshot %s/%s does not exist", i.Name, name).WithHint("see incus snapshot list %s", i.Name)
 }
 
-// A restoration is one restore of a snapshot.
-type restoration struct {
-	*runner
-	Replacement
-	by *api.EventRequestor
-	// spare is the ID of the new root volume.
-	spare string
-	// killed says that the container was running, and must be started again.
-	killed bool
+// replacementFrom returns the content of a snapshot. Unless diskOnly is set, that includes the volumes that were taken with it.
+func (h *host) replacementFrom(view *state.View, i *state.Instance, snap *state.Snapshot, diskOnly bool) (with Replacement, err error) {
+	with = Replacement{
+		Source: i.Name + "/" + snap.Name, Settings: snap, DiskOnly: diskOnly, Root: h.cloneOf(snap), Volumes: map[string]storage.Creator{},
+		settingsHint: fmt.Sprintf("remove the cause, or restore only the files: incus snapshot restore %s %s --diskonly", i.Name, snap.Name),
+	}
+	if diskOnly {
+		return with, nil
+	}
+	var parts []*state.Snapshot
+	with.Settings, parts, err = view.ResolveParts(i, snap)
+	for _, part := range parts {
+		with.Volumes[part.Parent] = h.cloneOf(part)
+	}
+	return with, err
 }
 
-func (t *restoration) run(ctx context.Context, view *state.View, i *state.Instance) error {
-	next, err := t.draft(view, i)
-	if err != nil {
-		return err
+func (h *host) cloneOf(snap *state.Snapshot) storage.Creator {
+	return func(ctx context.Context, p storage.Pool, v storage.Volume) error {
+		return h.cfg.Snapshots.Explain(ctx, snap, h.cfg.Volumes.CloneVolume(ctx, p, v.Snapshot(snap.ID), v))
 	}
-	if err := t.record(ctx, i, next, false); err != nil {
-		return err
-	}
-	if err = t.swap(ctx, view, i, next); err != nil {
-		t.cleanUpRebuild(ctx)
-	} // otherwise the reconciler deletes the old volume, which the request need not wait for
-	if !t.killed {
-		return err
-	}
-	view, i, startErr := t.findOwned(ctx, t.id)
-	if startErr == nil {
-		startErr = t.startAgain(ctx, view, i, t.by)
-	}
-	if err == nil && startErr != nil {
-		return fmt.Errorf("the snapshot was restored, but the instance did not start: %w", startErr)
-	}
-	return errors.Join(err, startErr)
-}
-
-// swap clones the snapshot and makes that the root volume. The container keeps running until the clone exists, so a full
-// pool does not interrupt it.
-func (t *restoration) swap(ctx context.Context, view *state.View, i, next *state.Instance) error {
-	if err := t.cfg.Failpoint.At(PointRebuildRecorded); err != nil {
-		return err
-	}
-	err := t.populate(next, func(next *state.Instance) error {
-		root, err := t.rootVolume(view, next)
-		if err != nil {
-			return err
-		}
-		return t.Root(ctx, root.pool, root.volume)
-	})
-	if err == nil {
-		err = t.killContainer(ctx)
-	}
-	if err == nil && t.killed { // the guest may have changed a volatile key until now
-		if view, i, err = t.findOwned(ctx, t.id); err == nil {
-			next, err = t.draft(view, i)
-		}
-	}
-	if err == nil {
-		err = t.record(ctx, i, next, true)
-	}
-	if err != nil {
-		return err
-	}
-	return t.cfg.Failpoint.At(PointRebuilt)
-}
-
-// killContainer kills the container if it runs. The desired state stays, so the next daemon would start it.
-func (t *restoration) killContainer(ctx context.Context) error {
-	status, err := t.status(t.id)
-	if err != nil || status == api.Stopped {
-		return err
-	}
-	t.endRun()
-	if _, err := t.stop(ctx, status, 0); err != nil {
-		return err
-	}
-	t.killed = true
-	return t.cfg.Failpoint.At(PointStopped)
-}
-
-func (t *restoration) record(ctx context.Context, i, next *state.Instance, swap bool) error {
-	return t.cfg.Propose(ctx, state.KindInstanceRestore, state.InstanceRestore{
-		ID: i.ID, Generation: i.Generation, Spare: t.spare, Snapshot: t.Source, Image: next.Image, Update: updateOf(i, next), Switch: swap,
-	}, t.by)
-}
-
-// draft returns the row after the restore, validated like an update and, if the container runs, like a start.
-func (t *restoration) draft(view *state.View, i *state.Instance) (*state.Instance, error) {
-	snap := cmp.Or(t.Settings, &state.Snapshot{Config: i.Config, Instance: &state.InstanceSnapshot{}})
-	next, err := draftRestore(view, i, snap, t.DiskOnly || t.Settings == nil)
-	if err != nil {
-		refusal := *api.AsError(err)
-		refusal.Message = fmt.Sprintf("The configuration of snapshot %q cannot be restored: %s", snap.Name, refusal.Message)
-		return nil, refusal.WithHint("remove the cause, or restore only the files: incus snapshot restore %s %s --diskonly", i.Name, snap.Name)
-	}
-	next.RootID = t.spare
-	if status, err := t.status(t.id); err != nil || !isActive(status) {
-		return next, err
-	}
-	config, _ := view.Expand(next)
-	if err := cmp.Or(t.checkMayRun(view, i), spec.CheckStartable(config)); err != nil {
-		return nil, api.AsError(err).WithHint("it could not be started again after the restore; stop it first: incus stop %s", i.Name)
-	}
-	return next, nil
 }
 
 // draftRestore keeps the instance's identity, such as its MAC addresses and ID map. Only the volatile keys that describe the

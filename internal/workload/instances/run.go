@@ -19,6 +19,7 @@ func (s *Service) Run(ctx context.Context) {
 	s.runners.enabled.Store(true)
 	s.spawn(s.runAutostart)
 	s.spawn(s.watchQuorum)
+	s.spawn(s.runReplacements)
 
 	scanner := scanner{host: s.host, runners: s.runners}
 	var members <-chan struct{} // of the last scan; a later view has another channel if the members have changed
@@ -86,9 +87,9 @@ func (s *scanner) withDroppedRows(view *raftstore.View) *state.View {
 func (s *scanner) scan(view *state.View, all bool) spec.HostDevices {
 	member, optional := s.cfg.Store.ID(), spec.HostDevices{}
 	current := make(map[string]revision, len(s.last))
-	inherits := view.MayLackData(member)
+	mayLackData := view.MayLackData(member) || len(view.ReplacedVolumes()) > 0
 	for _, i := range view.InstancesOn(member) {
-		now := revision{row: i, evacuated: isEvacuated(view, i), lacksData: inherits && view.CheckData(i.ID) != nil}
+		now := revision{row: i, evacuated: isEvacuated(view, i), lacksData: mayLackData && view.CheckData(i.ID) != nil}
 		if i.Running {
 			_, devices := view.Expand(i)
 			maps.Copy(optional, spec.OptionalDevices(devices))

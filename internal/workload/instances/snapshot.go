@@ -22,9 +22,14 @@ type Snapshots struct {
 type SnapshotTask func(ctx context.Context) (name string, err error)
 
 // PrepareCreate prepares a snapshot of an instance of this member. It predicts the name, which a concurrent request may change.
-func (s Snapshots) PrepareCreate(view *state.View, i *state.Instance, post api.InstanceSnapshotsPost, by *api.EventRequestor) (string, SnapshotTask, error) {
+// withVolumes includes the attached custom volumes.
+func (s Snapshots) PrepareCreate(view *state.View, i *state.Instance, post api.InstanceSnapshotsPost, withVolumes bool,
+	by *api.EventRequestor) (string, SnapshotTask, error) {
 	if post.Stateful {
 		return "", nil, api.Errorf(api.NotImplemented, "Unable to create a stateful snapshot. CRIU isn't installed").WithHint("omit --stateful to snapshot the files and the configuration")
+	}
+	if withVolumes && !view.Has(state.FeatureVolumeGroups) {
+		return "", nil, api.Errorf(api.UpgradeUnfinished, "A snapshot with volumes requires that all members run a version that supports it")
 	}
 	parent, _ := view.SnapshotParent(i.ID)
 	if err := view.PermitSnapshots(parent.Project, parent.Pool, parent.Size, 1); err != nil {
@@ -35,8 +40,12 @@ func (s Snapshots) PrepareCreate(view *state.View, i *state.Instance, post api.I
 		return "", nil, err
 	}
 	return name, func(ctx context.Context) (string, error) {
+		req := snapshots.Request{Name: post.Name, ExpiresAt: post.ExpiresAt, By: by}
+		if withVolumes {
+			return s.createWithVolumes(ctx, i.ID, req)
+		}
 		waitFor := func(holder *operation) bool { return holder.isBackground() || holder.name == opCopy }
-		return s.create(ctx, ctx, i.ID, snapshots.Request{Name: post.Name, ExpiresAt: post.ExpiresAt, By: by}, waitFor)
+		return s.create(ctx, ctx, i.ID, req, waitFor)
 	}, nil
 }
 
@@ -160,5 +169,6 @@ func ShowSnapshot(view *state.View, i *state.Instance, snap *state.Snapshot) api
 
 // ShowSnapshots returns all snapshots of an instance, oldest first; nil if it has none.
 func ShowSnapshots(view *state.View, i *state.Instance) []api.InstanceSnapshot {
-	return collect.Map(view.Snapshots(i.ID), func(snap *state.Snapshot) api.InstanceSnapshot { return ShowSnapshot(view, i, snap) })
+	show := func(snap *state.Snapshot) api.InstanceSnapshot { return ShowSnapshotWithVolumes(view, i, snap) }
+	return collect.Map(view.Snapshots(i.ID), show)
 }

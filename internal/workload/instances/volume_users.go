@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"incusd/api"
@@ -75,6 +76,30 @@ func (h *host) VolumeUsers(view *state.View, volume *state.Entity) (users []*sta
 		}
 	}
 	return users, nil
+}
+
+// CheckVolumeIdle refuses to replace the content of a volume that is incomplete, or that a running instance uses, other than the
+// one with the ID except. verb names the operation.
+func (h *host) CheckVolumeIdle(view *state.View, volume *state.Entity, verb, except string) error {
+	if err := volume.CheckFilled(); err != nil {
+		return err
+	}
+	users, err := h.VolumeUsers(view, volume)
+	users = slices.DeleteFunc(users, func(i *state.Instance) bool { return i.ID == except })
+	if err != nil || len(users) == 0 {
+		return err
+	}
+	var names []string
+	for _, i := range users {
+		if view.Owner(i.Project, state.ProjectFeatureVolumes) == i.Project { // a client of the volume's project may not know of others
+			names = append(names, i.Name)
+		}
+	}
+	refusal := api.Errorf(api.InUse, "Cannot %s custom volume used by running instances", verb)
+	if len(names) < len(users) {
+		return refusal.WithHint("stop the instances that use it, also in the projects that share the volumes of %q", volume.Project)
+	}
+	return refusal.WithHint("stop them first: incus stop %s", strings.Join(names, " "))
 }
 
 // QuiesceVolume keeps all writers from a custom volume until release is called, which may be done more than once. It takes

@@ -96,6 +96,9 @@ func (s *Service) setVolumeAside(ctx context.Context, view *state.View, d *state
 		return err
 	}
 	from, to := s.formerVolume(view, v), volumeAt(d.Place(n), v.Config)
+	if err := s.finishReplacement(ctx, pool, from, v.Replacement); err != nil {
+		return err
+	}
 	renamed, err := s.cfg.Storage.HasVolume(ctx, pool, to)
 	if err == nil && !renamed {
 		renamed, err = s.cfg.Storage.HasVolume(ctx, pool, from)

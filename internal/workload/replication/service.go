@@ -27,6 +27,8 @@ type Storage interface {
 	CheckSpace(ctx context.Context, p storage.Pool) error
 	HasVolume(ctx context.Context, p storage.Pool, v storage.Volume) (bool, error)
 	UpdateVolume(ctx context.Context, p storage.Pool, before, next storage.Volume) error
+	SwapVolume(ctx context.Context, p storage.Pool, v storage.Volume, spareName string) error
+	DeleteSpare(ctx context.Context, p storage.Pool, v storage.Volume, spareName string) error
 	ResizeVolume(ctx context.Context, p storage.Pool, v storage.Volume) error
 	DeleteVolume(ctx context.Context, p storage.Pool, v storage.Volume) error
 	DeleteSnapshots(ctx context.Context, p storage.Pool, ids []string) error

@@ -20,3 +20,16 @@ func (s *Service) deleteSpareRoot(ctx context.Context, d *state.DivergedCopy) er
 	}
 	return s.cfg.Storage.DeleteVolume(ctx, pool, storage.ContainerVolume(pending.Volume))
 }
+
+// finishReplacement is deleteSpareRoot for a custom volume, which first gets the content that belongs to the former root volume.
+func (s *Service) finishReplacement(ctx context.Context, pool storage.Pool, v storage.Volume, r state.VolumeReplacement) error {
+	if r.Phase == "" {
+		return nil
+	}
+	if r.Phase == state.ReplacementSwitched {
+		if err := s.cfg.Storage.SwapVolume(ctx, pool, v, r.Spare); err != nil {
+			return err
+		}
+	}
+	return s.cfg.Storage.DeleteSpare(ctx, pool, v, r.Spare)
+}

@@ -42,6 +42,9 @@ func (s *Service) delete(ctx context.Context, parent state.SnapshotParent, body 
 
 // remove deletes the data of a snapshot that is not complete, and then its row.
 func (s *Service) remove(ctx context.Context, parent state.SnapshotParent, id string) error {
+	if snap, ok := s.cfg.Store.Local().Snapshot(id); ok && len(snap.Parts) > 0 {
+		defer s.Trigger() // Run removes the parts
+	}
 	if err := s.deleteData(ctx, parent.Pool, id); err != nil {
 		return err
 	}

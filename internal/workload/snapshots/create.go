@@ -20,6 +20,8 @@ type Request struct {
 	ExpiresAt *time.Time
 	// By is nil for the daemon's own snapshots, to which snapshots.expiry.manual does not apply.
 	By *api.EventRequestor
+	// Volumes is state.SnapshotCreate.Volumes. Their data must be complete before those of the instance.
+	Volumes map[string]string
 
 	// run and lastRun are set for a scheduled run; see state.SnapshotCreate.
 	run, lastRun time.Time
@@ -49,7 +51,7 @@ func (s *Service) pattern(parent state.SnapshotParent) (string, error) {
 func (s *Service) Create(ctx context.Context, parent state.SnapshotParent, req Request, take func(id string) error) (name string, err error) {
 	body := state.SnapshotCreate{
 		ID: uuid.NewString(), Parent: parent.ID, Generation: parent.Generation, Name: req.Name,
-		Run: req.run, LastRun: req.lastRun, Startup: req.startup,
+		Run: req.run, LastRun: req.lastRun, Startup: req.startup, Volumes: req.Volumes,
 	}
 	if req.Name == "" {
 		if body.Pattern, err = s.pattern(parent); err != nil {
@@ -62,6 +64,9 @@ func (s *Service) Create(ctx context.Context, parent state.SnapshotParent, req R
 		return "", api.Errorf(api.ConfigInvalid, "Invalid configuration of %s: %v", parent, err).WithHint("correct or unset the key")
 	}
 	defer s.Pin(parent.ID)()
+	for volume := range req.Volumes {
+		defer s.Pin(volume)()
+	}
 	if err := s.cfg.ProposeInto(ctx, state.KindSnapshotCreate, body, req.By, &name); err != nil {
 		return "", err
 	}

@@ -5,6 +5,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/host/storage"
+	"incusd/internal/state"
 )
 
 // Replace gives a volume of this member the content that create writes, with the guarantees of Restore. The volume keeps its
@@ -16,5 +17,11 @@ func (s *Service) Replace(ctx context.Context, id string, create storage.Creator
 	}
 	defer h.Close()
 	h.Volume.Replace = true
-	return create(ctx, h.Pool, h.Volume)
+	if err := create(ctx, h.Pool, h.Volume); err != nil {
+		return err
+	}
+	if err := s.cfg.Propose(ctx, state.KindVolumeRestored, state.VolumeRestored{ID: id, By: by}, nil); err != nil {
+		s.cfg.Log.Warn("cannot publish the event of a restored volume", "volume", h.Row.Name, "project", h.Row.Project, "err", err)
+	}
+	return nil
 }

@@ -3,7 +3,6 @@ package volumes
 import (
 	"context"
 	"maps"
-	"strings"
 
 	"incusd/api"
 	"incusd/internal/lock"
@@ -99,22 +98,5 @@ func (s *Service) openExclusive(ctx context.Context, id, purpose string) (*Handl
 // CheckIdle refuses to replace the content of a volume that is incomplete, or that a running instance uses. verb names the
 // operation. As a pre-check, it keeps a refused request from interrupting the volume's other users.
 func (s *Service) CheckIdle(view *state.View, volume *state.Entity, verb string) error {
-	if err := volume.CheckFilled(); err != nil {
-		return err
-	}
-	users, err := s.cfg.Instances.VolumeUsers(view, volume)
-	if err != nil || len(users) == 0 {
-		return err
-	}
-	var names []string
-	for _, i := range users {
-		if view.Owner(i.Project, state.ProjectFeatureVolumes) == i.Project { // a client of the volume's project may not know of others
-			names = append(names, i.Name)
-		}
-	}
-	refusal := api.Errorf(api.InUse, "Cannot %s custom volume used by running instances", verb)
-	if len(names) < len(users) {
-		return refusal.WithHint("stop the instances that use it, also in the projects that share the volumes of %q", volume.Project)
-	}
-	return refusal.WithHint("stop them first: incus stop %s", strings.Join(names, " "))
+	return s.cfg.Instances.CheckVolumeIdle(view, volume, verb, "")
 }

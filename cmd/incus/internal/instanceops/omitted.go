@@ -65,6 +65,13 @@ func (at *Attachments) Add(devices map[string]api.ConfigMap) {
 	}
 }
 
+// Remove removes the volumes that are part of a snapshot.
+func (at *Attachments) Remove(included []api.InstanceSnapshotVolume) {
+	for _, part := range included {
+		at.volumes = slices.DeleteFunc(at.volumes, func(v Volume) bool { return v == Volume{part.Pool, part.Name} })
+	}
+}
+
 // WarnNotExported says that an archive or an image, which result names, lacks the volumes.
 func (at *Attachments) WarnNotExported(result string) {
 	for _, v := range at.volumes {

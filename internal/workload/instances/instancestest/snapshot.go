@@ -108,3 +108,17 @@ func (m *Host) Lose(id string) {
 func (m *Host) RestoreVolume(context.Context, storage.Pool, storage.Volume, string) error {
 	return errors.New("this host cannot restore volumes")
 }
+
+// SwapVolume gives a custom volume the Content of its spare one. It calls the hook of FailOn with "swap".
+func (m *Host) SwapVolume(ctx context.Context, p storage.Pool, v storage.Volume, spareName string) error {
+	if err := m.runHook("swap", v.ID); err != nil || !slices.Contains(m.Roots(), spareName) {
+		return err
+	}
+	m.SetContent(v.ID, m.Content(spareName))
+	return m.DeleteSpare(ctx, p, v, spareName)
+}
+
+// DeleteSpare deletes the spare volume of a custom volume.
+func (m *Host) DeleteSpare(ctx context.Context, p storage.Pool, v storage.Volume, spareName string) error {
+	return m.DeleteVolume(ctx, p, v.Spare(spareName))
+}

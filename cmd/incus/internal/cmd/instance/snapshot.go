@@ -53,13 +53,14 @@ func onSnapshot(a *cli.App, least, most int, run cli.Action) func(*cobra.Command
 
 func snapshotCreateCommand(a *cli.App) *cobra.Command {
 	var expiry cli.ExpiryFlags
-	var stateful, reuse bool
+	var stateful, reuse, withVolumes bool
 	cmd := &cobra.Command{
 		Use: "create [<remote>:]<instance> [<snapshot>]", Aliases: []string{"add"}, Short: "Create an instance snapshot",
 		Long: "Create an instance snapshot.\n\n" +
-			"The snapshot holds the root disk and the configuration, but no attached volumes. Without a name, the key\n" +
+			"The snapshot holds the root disk and the configuration. With --with-volumes it also holds the attached custom\n" +
+			"volumes at the same moment, and they are restored and deleted with it. Without a name, the key\n" +
 			"snapshots.pattern generates one. If stdin is not a terminal, expires_at is read from it as YAML.",
-		Example: "  incus snapshot create web1\n  incus snapshot create web1 before-upgrade --expiry 2w",
+		Example: "  incus snapshot create web1\n  incus snapshot create web1 before-upgrade --with-volumes --expiry 2w",
 		Args:    cli.ArgsRange(1, 2), ValidArgsFunction: a.CompleteInstances(0),
 	}
 	cmd.RunE = onSnapshot(a, 0, 1, func(ctx context.Context, c *client.Client, instance string, names []string) error {
@@ -68,8 +69,8 @@ func snapshotCreateCommand(a *cli.App) *cobra.Command {
 		if post.ExpiresAt, err = expiry.ExpiresAt(); err != nil {
 			return err
 		}
-		name, err := createSnapshot(ctx, a, c, instance, post, reuse)
-		if err == nil {
+		name, err := createSnapshot(ctx, a, c, instance, post, reuse, withVolumes)
+		if err == nil && !withVolumes {
 			instanceops.ReadAttachments(ctx, a, c, cmd.Flags().Arg(0), instance).WarnNotSnapshotted(name)
 		}
 		return err
@@ -77,11 +78,13 @@ func snapshotCreateCommand(a *cli.App) *cobra.Command {
 	expiry.Register(cmd)
 	cmd.Flags().BoolVar(&stateful, "stateful", false, "Also save the running state (not supported)")
 	cmd.Flags().BoolVar(&reuse, "reuse", false, "Delete an existing snapshot of that name first")
+	cmd.Flags().BoolVar(&withVolumes, "with-volumes", false, "Also snapshot the attached custom volumes, at the same moment")
 	return cmd
 }
 
 // createSnapshot returns the name of the new snapshot.
-func createSnapshot(ctx context.Context, a *cli.App, c *client.Client, instance string, post api.InstanceSnapshotsPost, reuse bool) (string, error) {
+func createSnapshot(ctx context.Context, a *cli.App, c *client.Client, instance string, post api.InstanceSnapshotsPost,
+	reuse, withVolumes bool) (string, error) {
 	put, err := cli.ReadObject[api.InstanceSnapshotPut](a)
 	if err != nil {
 		return "", err
@@ -89,12 +92,22 @@ func createSnapshot(ctx context.Context, a *cli.App, c *client.Client, instance 
 	if post.ExpiresAt == nil && !put.ExpiresAt.IsZero() {
 		post.ExpiresAt = &put.ExpiresAt
 	}
+	begin := c.CreateInstanceSnapshot
+	if withVolumes {
+		begin = c.CreateInstanceSnapshotWithVolumes
+	}
 	if reuse && post.Name != "" && !post.Stateful { // the server refuses a stateful one, which must not cost the old one
+		if withVolumes { // neither must a server that lacks the call. One that has it rejects the name, and does nothing.
+			_, err := begin(ctx, instance, api.InstanceSnapshotsPost{Name: "/"})
+			if errors.Is(err, api.NotImplemented) || errors.Is(err, api.UpgradeUnfinished) {
+				return "", err
+			}
+		}
 		if err := deleteSnapshot(ctx, a, c, instance, post.Name); err != nil && !errors.Is(err, api.NotFound) {
 			return "", err
 		}
 	}
-	op, err := c.CreateInstanceSnapshot(ctx, instance, post)
+	op, err := begin(ctx, instance, post)
 	if err == nil {
 		op, err = a.Wait(ctx, c, op, "")
 	}
@@ -177,8 +190,9 @@ func snapshotRestoreCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "restore [<remote>:]<instance> <snapshot>", Short: "Restore an instance from a snapshot",
 		Long: "Restore an instance from a snapshot.\n\n" +
-			"The root disk, configuration, devices and profiles return to their state in the snapshot. A running\n" +
-			"instance is force-stopped and started again. Newer snapshots are kept.",
+			"The root disk, configuration, devices and profiles return to their state in the snapshot, and so do the\n" +
+			"volumes of a snapshot that was created with --with-volumes. A running instance is force-stopped and started\n" +
+			"again. Newer snapshots are kept.",
 		Example: "  incus snapshot restore web1 snap0\n  incus snapshot restore web1 snap0 --diskonly",
 		Args:    cli.ArgsRange(1, 2), ValidArgsFunction: completeSnapshot(a),
 	}
@@ -194,10 +208,13 @@ func snapshotRestoreCommand(a *cli.App) *cobra.Command {
 		if restored, _, err := c.Instance(ctx, instance); err == nil { // the snapshot may attach other volumes
 			attached.Add(restored.ExpandedDevices)
 		}
+		if snapshot, _, err := c.InstanceSnapshot(ctx, instance, path.Base(put.Restore)); err == nil && !put.DiskOnly {
+			attached.Remove(snapshot.Volumes)
+		}
 		attached.WarnNotRestored(path.Base(put.Restore))
 		return nil
 	})
-	cmd.Flags().BoolVar(&put.DiskOnly, "diskonly", false, "Restore only the root disk, and keep the configuration")
+	cmd.Flags().BoolVar(&put.DiskOnly, "diskonly", false, "Restore only the root disk, and keep the configuration and the volumes")
 	cmd.Flags().BoolVar(&put.Stateful, "stateful", false, "Also restore the running state (not supported)")
 	return cmd
 }

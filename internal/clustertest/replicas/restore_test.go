@@ -1,0 +1,65 @@
+package replicas_test
+
+import (
+	"testing"
+
+	"incusd/api"
+	"incusd/internal/clustertest/fixture"
+	"incusd/internal/workload/instances"
+)
+
+// snapshotWithVolumes takes the snapshot "all", which has the text "first", and replicates it with the text "second".
+func (c replicaCluster) snapshotWithVolumes() {
+	c.T.Helper()
+	post := api.InstanceSnapshotsPost{Name: "all"}
+	fixture.Must(c.T, c.Leader().Run(c.Context(), "POST", "/1.0/instances/c1/snapshots-with-volumes", post))
+	c.write("second")
+	c.mustSync()
+}
+
+func (c replicaCluster) restoreWithVolumes() error {
+	return c.Owner().Run(c.Context(), "PUT", "/1.0/instances/c1", api.InstancePut{Restore: "all"})
+}
+
+func TestRestoreWithVolumesIsReplicatedAndWorksAfterAMove(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newReplicaCluster(t)
+		m1, m2 := c.Servers()[0], c.Servers()[1]
+		c.snapshotWithVolumes()
+		fixture.Must(t, c.restoreWithVolumes())
+		c.mustSync()
+		c.crash(m2)
+		fixture.Must(t, c.post(m1, api.ReplicaTakeOver))
+		c.requireData("c1", "first")
+		m2.MustStart()
+		c.requireRoles("m3", "m2")
+
+		c.write("third")
+		fixture.Must(t, c.Move(m1, "m1", api.InstancePost{}))
+		fixture.Must(t, c.restoreWithVolumes())
+		c.requireData("c1", "first")
+	})
+}
+
+func TestTakeoverDuringARestoreLeavesAConsistentDivergedCopy(t *testing.T) {
+	for point, want := range map[string]string{instances.PointSpareFilled: "second", instances.PointRebuilt: "first"} {
+		t.Run(point, func(t *testing.T) {
+			t.Parallel()
+			fixture.Virtual(t, func(t *testing.T) {
+				c := newReplicaCluster(t)
+				m1 := c.Servers()[0]
+				c.snapshotWithVolumes()
+				owner := c.crashAt(point, func() { _ = c.restoreWithVolumes() })
+				c.crash(owner)
+				fixture.Must(t, c.post(m1, api.ReplicaTakeOver))
+				c.requireData("c1", "second")
+				owner.MustStart()
+				c.requireRoles("m3", "m2")
+				post := api.DivergedCopyPost{Name: "former"}
+				fixture.Must(t, m1.Run(c.Context(), "POST", "/1.0/diverged-copies/"+c.diverged()[0].ID, post))
+				c.requireData("former", want)
+				c.requireNothingLeft()
+			})
+		})
+	}
+}

@@ -1,0 +1,195 @@
+package instances
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/google/uuid"
+
+	"incusd/api"
+	"incusd/internal/host/storage"
+	"incusd/internal/state"
+	"incusd/internal/workload/instances/spec"
+)
+
+// A Replacement is new content for an instance.
+type Replacement struct {
+	// Source names the origin of the content, in messages and in the event.
+	Source string
+	// Settings are as DraftSnapshots returns them. If they are nil, the instance keeps its configuration.
+	Settings *state.Snapshot
+	// DiskOnly takes from Settings only the keys that describe the files.
+	DiskOnly bool
+	// Root creates the new root volume. Its Image is that of Settings, and empty without them.
+	Root storage.Creator
+	// Volumes create the new content of custom volumes on this member, by their IDs. The volumes need not be attached, and keep
+	// their configuration.
+	Volumes map[string]storage.Creator
+
+	// settingsHint is the next step if Settings are invalid.
+	settingsHint string
+}
+
+// Replace gives an instance of this member a new root volume, and custom volumes new content. It writes all of them beside the old
+// ones, kills a running container, switches them by one command, starts the container again, and deletes the old data. Snapshots
+// are kept. After a failure or a crash, all parts are old or all are new.
+//
+// The instance and the volumes are locked throughout. Replace fails with api.InUse if another running instance uses a volume.
+func (s *Service) Replace(ctx context.Context, id string, with Replacement, by *api.EventRequestor) error {
+	return s.runners.do(ctx, id, opRestore, func(r *runner) error {
+		view, i, err := r.loadForReplacement(ctx)
+		if err != nil {
+			return err
+		}
+		return r.replace(ctx, view, i, with, by)
+	})
+}
+
+// A restoration is one Replacement in progress.
+type restoration struct {
+	*runner
+	Replacement
+	by *api.EventRequestor
+	// spare is the ID of the new root volume.
+	spare string
+	// volumes has the sorted keys of Volumes.
+	volumes []string
+	// recorded says that the rows may name the new volumes.
+	recorded bool
+	// killed says that the container was running, and must be started again.
+	killed bool
+}
+
+// replace is Replace for the result of loadForReplacement.
+func (r *runner) replace(ctx context.Context, view *state.View, i *state.Instance, with Replacement, by *api.EventRequestor) error {
+	t := &restoration{runner: r, Replacement: with, by: by, spare: uuid.NewString(), volumes: slices.Sorted(maps.Keys(with.Volumes))}
+	err := t.fillAndSwitch(ctx, view, i)
+	if !t.recorded {
+		return err
+	}
+	if err != nil {
+		t.cleanUpRebuild(ctx)
+	} else if err = t.finishVolumes(ctx); err != nil {
+		err = fmt.Errorf("%s was restored, but its volumes are not in place yet, which is retried: %w", t.Source, err)
+	}
+	if startErr := t.restart(ctx); err == nil && startErr != nil {
+		err = fmt.Errorf("%s was restored, but the instance did not start: %w", t.Source, startErr)
+	} else {
+		err = errors.Join(err, startErr)
+	}
+	// The reconciler deletes an old root volume, which the request need not wait for. Custom volumes cannot be changed until then.
+	if len(t.volumes) > 0 {
+		t.cleanUpRebuild(ctx)
+		_ = t.finishVolumes(ctx) // runReplacements retries a failure, and logs the cause
+	}
+	return err
+}
+
+// fillAndSwitch creates the new volumes, and commits to them. The container keeps running until they exist, so a full pool does
+// not interrupt it.
+func (t *restoration) fillAndSwitch(ctx context.Context, view *state.View, i *state.Instance) error {
+	next, err := t.draft(view, i)
+	if err != nil {
+		return err
+	}
+	unlock, err := t.lockVolumes(ctx, i)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	if err := t.record(ctx, i, next, false); err != nil {
+		return err
+	}
+	t.recorded = true
+	if err := t.cfg.Failpoint.At(PointRebuildRecorded); err != nil {
+		return err
+	}
+	root, err := t.rootVolume(view, next)
+	if err != nil {
+		return err
+	}
+	if err := t.populate(next, func(*state.Instance) error { return t.Root(ctx, root.pool, root.volume) }); err != nil {
+		return err
+	}
+	if err := t.fillVolumes(ctx); err != nil {
+		return err
+	}
+	if err := t.killContainer(ctx); err != nil {
+		return err
+	}
+	view, i, err = t.findOwned(ctx, t.id) // the guest may have changed a volatile key until now
+	if err == nil {
+		next, err = t.draft(view, i)
+	}
+	if err == nil {
+		err = t.record(ctx, i, next, true)
+	}
+	if err != nil {
+		return err
+	}
+	return t.cfg.Failpoint.At(PointRebuilt)
+}
+
+// killContainer kills the container if it runs. The desired state stays, so the next daemon would start it.
+func (t *restoration) killContainer(ctx context.Context) error {
+	status, err := t.status(t.id)
+	if err != nil || status == api.Stopped {
+		return err
+	}
+	t.endRun()
+	if _, err := t.stop(ctx, status, 0); err != nil {
+		return err
+	}
+	t.killed = true
+	return t.cfg.Failpoint.At(PointStopped)
+}
+
+// restart starts a killed container again. While a volume has yet to be swapped, it leaves that to the reconciler.
+func (t *restoration) restart(ctx context.Context) error {
+	if !t.killed {
+		return nil
+	}
+	view, i, err := t.findOwned(ctx, t.id)
+	if err != nil {
+		return err
+	}
+	if view.CheckData(t.id) != nil {
+		t.evacuated = true // like a container that an evacuation has stopped, it starts even with boot.autostart=false
+		return nil
+	}
+	return t.startAgain(ctx, view, i, t.by)
+}
+
+func (t *restoration) record(ctx context.Context, i, next *state.Instance, swap bool) error {
+	return t.cfg.Propose(ctx, state.KindInstanceRestore, state.InstanceRestore{
+		ID: i.ID, Generation: i.Generation, Spare: t.spare, Snapshot: t.Source, Image: next.Image, Update: updateOf(i, next), Switch: swap,
+		Volumes: t.volumes,
+	}, t.by)
+}
+
+// draft returns the row after the restore, validated like an update and, if the container runs, like a start.
+func (t *restoration) draft(view *state.View, i *state.Instance) (*state.Instance, error) {
+	settings := cmp.Or(t.Settings, &state.Snapshot{Config: i.Config, Instance: &state.InstanceSnapshot{}})
+	next, err := draftRestore(view, i, settings, t.DiskOnly || t.Settings == nil)
+	if err != nil {
+		refusal := *api.AsError(err)
+		refusal.Message = fmt.Sprintf("The configuration of %s cannot be restored: %s", t.Source, refusal.Message)
+		if t.settingsHint != "" {
+			return nil, refusal.WithHint("%s", t.settingsHint)
+		}
+		return nil, &refusal
+	}
+	next.RootID = t.spare
+	if status, err := t.status(t.id); err != nil || !isActive(status) {
+		return next, err
+	}
+	config, _ := view.Expand(next)
+	if err := cmp.Or(t.checkMayRun(view, i), spec.CheckStartable(config)); err != nil {
+		return nil, api.AsError(err).WithHint("it could not be started again after the restore; stop it first: incus stop %s", i.Name)
+	}
+	return next, nil
+}

@@ -1,0 +1,59 @@
+package instances
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/google/uuid"
+
+	"incusd/api"
+	"incusd/internal/state"
+	"incusd/internal/workload/snapshots"
+)
+
+// createWithVolumes takes a snapshot of an instance and of its attached custom volumes at one moment. It shares the instance's lock
+// with copies, because two instances with a common volume must be able to freeze each other.
+func (s Snapshots) createWithVolumes(ctx context.Context, id string, req snapshots.Request) (name string, err error) {
+	lock, err := s.runners.readLockAfter(ctx, id, true, (*operation).isBackground)
+	if err != nil {
+		return "", err
+	}
+	defer lock.unlock()
+	view, i, err := s.findOwned(ctx, id)
+	if err == nil {
+		err = cmp.Or(s.checkComplete(view, i), view.CheckNotMoving(id))
+	}
+	if err != nil {
+		return "", err
+	}
+	g, err := lock.openGroup(ctx, view, i, nil, opSnapshot)
+	if err != nil {
+		return "", err
+	}
+	defer g.close()
+	req.Volumes = map[string]string{}
+	ids := make([]string, len(g.sources))
+	for n, row := range g.volumes {
+		ids[n+1] = uuid.NewString()
+		req.Volumes[row.ID] = ids[n+1]
+	}
+	parent, _ := view.SnapshotParent(id)
+	return s.cfg.Snapshots.Create(ctx, parent, req, func(id string) error {
+		ids[0] = id
+		return s.cfg.Volumes.CreateSnapshots(ctx, g.sources, ids, g.freeze)
+	})
+}
+
+// ShowSnapshotWithVolumes is ShowSnapshot with the snapshots of custom volumes that belong to it. Archives and copies lack those.
+func ShowSnapshotWithVolumes(view *state.View, i *state.Instance, snap *state.Snapshot) api.InstanceSnapshot {
+	shown := ShowSnapshot(view, i, snap)
+	for _, part := range snap.Parts {
+		volume := api.InstanceSnapshotVolume{Pool: part.Pool, Name: part.Volume}
+		if row, ok := view.SnapshotOfPart(snap, part); ok {
+			parent, _ := view.SnapshotParent(row.Parent)
+			volume = api.InstanceSnapshotVolume{Pool: parent.Pool, Name: parent.Name, Snapshot: row.Name}
+		}
+		shown.Volumes = append(shown.Volumes, volume)
+	}
+	return shown
+}
