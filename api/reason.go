@@ -25,6 +25,7 @@ const (
 	ShuttingDown      Reason = "shutting_down"
 	NoQuorum          Reason = "no_quorum"
 	MemberBehind      Reason = "member_behind"
+	RepositoryFailed  Reason = "repository_failed"
 	OutcomeUnknown    Reason = "outcome_unknown"
 	Timeout           Reason = "timeout"
 	StoreDamaged      Reason = "store_damaged"
@@ -104,6 +105,7 @@ var reasons = map[Reason]reasonInfo{
 	ShuttingDown:      {http.StatusServiceUnavailable, "Incus is shutting down", "retry after the daemon has restarted, or use another member"},
 	NoQuorum:          {http.StatusServiceUnavailable, "No quorum", "start the unreachable members; incus cluster doctor lists them and any other problems"},
 	MemberBehind:      {http.StatusServiceUnavailable, "This member is behind the cluster", "try again in a moment; if it stays behind, check its disk and its network with incus cluster doctor"},
+	RepositoryFailed:  {http.StatusBadGateway, "The backup repository has failed", "an administrator finds the cause with incus backup repo show NAME"},
 	OutcomeUnknown:    {http.StatusGatewayTimeout, "Outcome unknown", "check whether the change was applied before you retry"},
 	Timeout:           {http.StatusGatewayTimeout, "Timed out", "try again; if the problem persists, check incus cluster list for offline members"},
 	StoreDamaged:      {http.StatusInternalServerError, "The replicated store is damaged", "stop incusd and move its INCUS_DIR aside; keep it, because it may contain volumes. If other members remain, start incusd and rejoin with a token from: incus cluster replace NAME. Do not restore an older copy of its files, which lacks votes and committed changes. If no member remains: incus admin cluster restore"},

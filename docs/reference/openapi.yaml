@@ -148,6 +148,555 @@ paths:
                         type: object
         default:
           $ref: '#/components/responses/Error'
+  /1.0/backup-repositories:
+    get:
+      operationId: backup_repositories_get
+      tags: [backup-repositories]
+      summary: List the backup repositories
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: recursion
+          in: query
+          description: With 1, return objects instead of URLs.
+          schema: {type: integer}
+        - name: filter
+          in: query
+          description: Filter expression, such as `name eq web1`.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        anyOf:
+                          - type: array
+                            nullable: true
+                            items:
+                              type: string
+                          - type: array
+                            nullable: true
+                            items:
+                              $ref: '#/components/schemas/BackupRepository'
+        default:
+          $ref: '#/components/responses/Error'
+    post:
+      operationId: backup_repositories_post
+      tags: [backup-repositories]
+      summary: Add a backup repository
+      description: 'Access: unrestricted clients.'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/BackupRepositoriesPost'
+      responses:
+        "201":
+          description: Created or renamed.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/SyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/backup-repositories/{name}:
+    delete:
+      operationId: backup_repositories_name_delete
+      tags: [backup-repositories]
+      summary: Remove a backup repository from the cluster, and keep its content
+      description: 'Access: unrestricted clients.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: object
+        default:
+          $ref: '#/components/responses/Error'
+    get:
+      operationId: backup_repositories_name_get
+      tags: [backup-repositories]
+      summary: Get a backup repository
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          headers:
+            ETag:
+              description: Version of the object, for If-Match.
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        $ref: '#/components/schemas/BackupRepository'
+        default:
+          $ref: '#/components/responses/Error'
+    patch:
+      operationId: backup_repositories_name_patch
+      tags: [backup-repositories]
+      summary: Update a backup repository
+      description: 'Access: unrestricted clients.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: If-Match
+          in: header
+          description: ETag from a GET. The request fails with 412 if the object has changed since.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/BackupRepositoryPut'
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: object
+        default:
+          $ref: '#/components/responses/Error'
+    put:
+      operationId: backup_repositories_name_put
+      tags: [backup-repositories]
+      summary: Replace a backup repository's settings
+      description: 'Access: unrestricted clients.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: If-Match
+          in: header
+          description: ETag from a GET. The request fails with 412 if the object has changed since.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/BackupRepositoryPut'
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: object
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/backup-repositories/{name}/backups:
+    delete:
+      operationId: backup_repositories_name_backups_delete
+      tags: [backup-repositories]
+      summary: Delete backups from a repository
+      description: 'Access: unrestricted clients.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: id
+          in: query
+          description: Complete ID of a backup. It may be repeated.
+          required: true
+          schema: {type: string}
+      responses:
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
+    get:
+      operationId: backup_repositories_name_backups_get
+      tags: [backup-repositories]
+      summary: List the backups in a repository
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: all-projects
+          in: query
+          description: Include all projects. Cannot be combined with `project`.
+          schema: {type: boolean}
+        - name: recursion
+          in: query
+          description: With 1, return objects instead of URLs.
+          schema: {type: integer}
+        - name: filter
+          in: query
+          description: Filter expression, such as `name eq web1`.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        anyOf:
+                          - type: array
+                            nullable: true
+                            items:
+                              type: string
+                          - type: array
+                            nullable: true
+                            items:
+                              $ref: '#/components/schemas/OffsiteBackup'
+        default:
+          $ref: '#/components/responses/Error'
+    post:
+      operationId: backup_repositories_name_backups_post
+      tags: [backup-repositories]
+      summary: Back up an instance or a custom volume to a repository
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/OffsiteBackupsPost'
+      responses:
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/backup-repositories/{name}/backups/{backup}:
+    get:
+      operationId: backup_repositories_name_backups_backup_get
+      tags: [backup-repositories]
+      summary: Get a backup in a repository
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: backup
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        $ref: '#/components/schemas/OffsiteBackup'
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/backup-repositories/{name}/backups/{backup}/content:
+    get:
+      operationId: backup_repositories_name_backups_backup_content_get
+      tags: [backup-repositories]
+      summary: Download a file of a backup
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: backup
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: path
+          in: query
+          description: Absolute path in the instance or volume. The default is `/`.
+          schema: {type: string}
+      responses:
+        "200":
+          description: The content of the file.
+          content:
+            application/octet-stream:
+              schema:
+                type: string
+                format: binary
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/backup-repositories/{name}/backups/{backup}/files:
+    get:
+      operationId: backup_repositories_name_backups_backup_files_get
+      tags: [backup-repositories]
+      summary: List a directory of a backup
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: backup
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: path
+          in: query
+          description: Absolute path in the instance or volume. The default is `/`.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: array
+                        nullable: true
+                        items:
+                          $ref: '#/components/schemas/BackupFile'
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/backup-repositories/{name}/backups/{backup}/restore:
+    post:
+      operationId: backup_repositories_name_backups_backup_restore_post
+      tags: [backup-repositories]
+      summary: Restore an instance or a custom volume from a repository
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: backup
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Name of the cluster member that the request applies to.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/OffsiteRestorePost'
+      responses:
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/backup-repositories/{name}/connection:
+    put:
+      operationId: backup_repositories_name_connection_put
+      tags: [backup-repositories]
+      summary: Change a backup repository's URL or credentials
+      description: 'Access: unrestricted clients.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/BackupConnection'
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: object
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/backup-repositories/{name}/state:
+    post:
+      operationId: backup_repositories_name_state_post
+      tags: [backup-repositories]
+      summary: Confirm, pause, resume, prune or verify a backup repository, or back up the cluster state
+      description: 'Access: unrestricted clients.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/BackupRepositoryStatePost'
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: object
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/backup-status:
+    get:
+      operationId: backup_status_get
+      tags: [backup-status]
+      summary: List how the instances and custom volumes are backed up
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: all-projects
+          in: query
+          description: Include all projects. Cannot be combined with `project`.
+          schema: {type: boolean}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: array
+                        nullable: true
+                        items:
+                          $ref: '#/components/schemas/BackupStatus'
+        default:
+          $ref: '#/components/responses/Error'
   /1.0/certificates:
     get:
       operationId: certificates_get
@@ -7538,6 +8087,28 @@ paths:
                           $ref: '#/components/schemas/ClusterEvacuationStep'
         default:
           $ref: '#/components/responses/Error'
+  /internal/cluster/offsite-backup:
+    post:
+      operationId: internal_cluster_offsite_backup_post
+      tags: [internal]
+      summary: Download a backup of a cluster database from a repository
+      description: 'Access: Unix socket only.'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/ClusterBackupPost'
+      responses:
+        "200":
+          description: The backup.
+          content:
+            application/octet-stream:
+              schema:
+                type: string
+                format: binary
+        default:
+          $ref: '#/components/responses/Error'
   /internal/cluster/raft-node/{address}:
     delete:
       operationId: internal_cluster_raft_node_address_delete
@@ -8042,11 +8613,184 @@ components:
           description: '`last` is the entry number from which the next request can continue.'
           type: integer
           format: uint64
+    BackupConnection:
+      description: A BackupConnection locates and opens a restic repository. No response contains one.
+      type: object
+      properties:
+        environment:
+          description: '`environment` has the credentials of the storage server, under the names of restic''s variables.'
+          type: object
+          nullable: true
+          additionalProperties:
+            type: string
+        password:
+          type: string
+        url:
+          type: string
+    BackupFile:
+      description: A BackupFile is an entry in the file tree of an OffsiteBackup.
+      type: object
+      required: [name, type, size, mode, uid, gid, modified_at]
+      properties:
+        gid:
+          type: integer
+          format: int64
+        mode:
+          type: integer
+          format: int64
+        modified_at:
+          type: string
+          format: date-time
+        name:
+          type: string
+        size:
+          type: integer
+          format: int64
+        type:
+          description: '`type` is "file", "dir", "symlink", "dev", "chardev" or "fifo". `mode` has the permission bits.'
+          type: string
+        uid:
+          type: integer
+          format: int64
     BackupPost:
       description: BackupPost renames a stored backup.
       type: object
       properties:
         name:
+          type: string
+    BackupRepositoriesPost:
+      description: BackupRepositoriesPost is the body of POST /1.0/backup-repositories. An empty location is initialized with the password.
+      type: object
+      properties:
+        config:
+          type: object
+          additionalProperties:
+            type: string
+        connection:
+          $ref: '#/components/schemas/BackupConnection'
+        description:
+          type: string
+        name:
+          type: string
+    BackupRepository:
+      description: A BackupRepository is a restic repository outside the cluster. A restricted client sees only its name and description.
+      type: object
+      required: [description, config, name, url, id, paused, kit_confirmed, problems]
+      properties:
+        checked_at:
+          type: string
+          format: date-time
+        cluster_backup_at:
+          description: These are the times of the latest successful backup of the cluster state, check, and trial restore.
+          type: string
+          format: date-time
+        config:
+          type: object
+          additionalProperties:
+            type: string
+        description:
+          type: string
+        id:
+          type: string
+        kit_confirmed:
+          description: '`kit_confirmed` is true once an administrator has confirmed that the recovery kit is stored elsewhere.'
+          type: boolean
+        name:
+          type: string
+        paused:
+          description: '`paused` is true while the cluster only reads from the repository, as it does after a restore of the cluster.'
+          type: boolean
+        problems:
+          description: '`problems` says what an administrator has to do about the repository.'
+          type: array
+          nullable: true
+          items:
+            type: string
+        restore_tested_at:
+          type: string
+          format: date-time
+        restored_from:
+          description: '`restored_from` is the time of the cluster backup whose restore has paused the repository.'
+          type: string
+          format: date-time
+        url:
+          description: '`url` has no credentials. `id` is the one that restic has given the repository.'
+          type: string
+    BackupRepositoryPut:
+      description: BackupRepositoryPut is the writable part of a BackupRepository.
+      type: object
+      properties:
+        config:
+          type: object
+          additionalProperties:
+            type: string
+        description:
+          type: string
+    BackupRepositoryStatePost:
+      description: BackupRepositoryStatePost is the body of POST /1.0/backup-repositories/NAME/state.
+      type: object
+      properties:
+        action:
+          type: string
+        pool:
+          type: string
+        restore:
+          description: '`restore` makes a verification restore the latest backup of each instance and volume into a temporary volume on `pool`.'
+          type: boolean
+    BackupStatus:
+      description: 'A BackupStatus says how an instance or a custom volume is backed up: GET /1.0/backup-status.'
+      type: object
+      required: [type, project, subject_id, name, location, repository, schedule, excluded]
+      properties:
+        excluded:
+          type: boolean
+        lacks_data:
+          description: '`lacks_data` is true for a record whose data were lost with their server.'
+          type: boolean
+        last_backup_at:
+          description: '`last_backup_at` is when the latest successful backup in `repository` was taken.'
+          type: string
+          format: date-time
+        location:
+          type: string
+        name:
+          type: string
+        pool:
+          description: '`pool` is empty for an instance.'
+          type: string
+        problem:
+          description: '`problem` says why the backups fail or are overdue; it is empty if they are not.'
+          type: string
+        project:
+          type: string
+        repository:
+          description: '`repository`, `schedule` and `excluded` are the values of its configuration keys.'
+          type: string
+        schedule:
+          type: string
+        subject_id:
+          description: '`subject_id` stays the same when the instance or volume is renamed or moved.'
+          type: string
+        type:
+          type: string
+        volume_ids:
+          description: '`volume_ids` are the attached custom volumes that a backup of an instance includes.'
+          type: array
+          nullable: true
+          items:
+            type: string
+    BackupSubject:
+      description: A BackupSubject identifies an instance or a custom volume.
+      type: object
+      required: [subject_id, name]
+      properties:
+        name:
+          type: string
+        pool:
+          description: '`pool` is empty for an instance.'
+          type: string
+        subject_id:
+          description: '`subject_id` stays the same when the instance or volume is renamed or moved.'
           type: string
     Certificate:
       description: '`certificate` is an entry of the trust store.'
@@ -8144,6 +8888,15 @@ components:
         force:
           description: '`force` accepts an address that the other members do not reach yet.'
           type: boolean
+    ClusterBackupPost:
+      description: ClusterBackupPost is the body of POST /internal/cluster/offsite-backup, which returns a backup of the cluster state.
+      type: object
+      properties:
+        connection:
+          $ref: '#/components/schemas/BackupConnection'
+        id:
+          description: '`id` is that of the backup, or its beginning; empty for the latest.'
+          type: string
     ClusterCertificatePut:
       description: ClusterCertificatePut is PUT /1.0/cluster/certificate. Both fields are PEM.
       type: object
@@ -10534,6 +11287,86 @@ components:
         name:
           type: string
         type:
+          type: string
+    OffsiteBackup:
+      description: An OffsiteBackup is one snapshot in a BackupRepository. It has the names that were in use when it was taken.
+      type: object
+      required: [id, repository, type, subject_id, name, created_at, size, added]
+      properties:
+        added:
+          type: integer
+          format: int64
+        created_at:
+          type: string
+          format: date-time
+        foreign:
+          description: '`foreign` is true if another cluster has written the backup.'
+          type: boolean
+        id:
+          type: string
+        name:
+          type: string
+        pool:
+          description: '`pool` is empty for an instance.'
+          type: string
+        project:
+          type: string
+        repository:
+          type: string
+        size:
+          description: '`size` is that of the files, and `added` what the backup has added to the repository, in bytes.'
+          type: integer
+          format: int64
+        subject_id:
+          description: '`subject_id` stays the same when the instance or volume is renamed or moved.'
+          type: string
+        type:
+          type: string
+        volumes:
+          description: '`volumes` are the attached custom volumes in the backup of an instance.'
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/BackupSubject'
+    OffsiteBackupsPost:
+      description: OffsiteBackupsPost is the body of POST /1.0/backup-repositories/NAME/backups.
+      type: object
+      properties:
+        subject_id:
+          description: '`subject_id` is that of a BackupStatus.'
+          type: string
+    OffsiteRestorePost:
+      description: OffsiteRestorePost is the body of POST /1.0/backup-repositories/NAME/backups/ID/restore.
+      type: object
+      properties:
+        config:
+          type: object
+          additionalProperties:
+            type: string
+        copy:
+          description: '`copy` creates a stopped instance with new addresses, and with copies of its volumes, beside the original.'
+          type: boolean
+        devices:
+          type: object
+          nullable: true
+          additionalProperties:
+            type: object
+            additionalProperties:
+              type: string
+        disk_only:
+          description: '`disk_only` keeps the configuration of an instance that is replaced.'
+          type: boolean
+        name:
+          description: '`name` is that of the instance or volume to restore; empty for the one in the backup.'
+          type: string
+        pool:
+          description: '`pool`, `config` and `devices` override those of a new instance or volume.'
+          type: string
+        replace:
+          description: '`replace` permits replacing the data of an existing instance or volume. A record without data is filled without it.'
+          type: boolean
+        volume_id:
+          description: '`volume_id` selects one of the Volumes of an instance''s backup, in place of the instance.'
           type: string
     Operation:
       description: An Operation is a background task that outlives its request.

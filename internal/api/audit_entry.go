@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/raftstore"
 	"incusd/internal/workload/entities"
 )
@@ -45,6 +46,12 @@ var actions = map[string]string{
 	"DELETE " + pathVolume + "/files":                   "delete-file",
 	"GET " + pathVolume + "/backups/{backup}/export":    "export",
 	"GET /1.0/instances/{name}/backups/{backup}/export": "export",
+	"PUT " + pathRepository + "/connection":             "connect",
+	"POST " + pathRepository + "/state":                 "change-state",
+	"POST " + pathOffsiteBackup + "/restore":            "restore",
+	"GET " + pathOffsiteBackup + "/files":               "read-file",
+	"GET " + pathOffsiteBackup + "/content":             "read-file",
+	"POST /internal/cluster/offsite-backup":             "read-backup",
 	"PUT /internal/shutdown":                            "shutdown",
 	"GET /internal/cluster/backup":                      "backup",
 	"PUT /internal/cluster/restore":                     "restore",
@@ -209,7 +216,13 @@ func refine(e *api.AuditEntry, view *raftstore.View, route *Route, c *call, body
 			program, _, _ := strings.Cut(body.Command[0], " ") // arguments may be secrets
 			e.Detail = strings.Clone(program)                  // and must not stay in memory with it
 		}
-	case "/1.0/instances/{name}/files", pathVolume + "/files":
+	case pathRepository + "/state":
+		e.Detail = body.Action
+	case pathOffsiteBackups:
+		e.Detail = strings.Join(collect.Map(c.query["id"], func(id string) string { return id[:min(len(id), 8)] }), " ")
+	case pathOffsiteBackup + "/restore":
+		e.Detail = body.Name
+	case "/1.0/instances/{name}/files", pathVolume + "/files", pathOffsiteBackup + "/files", pathOffsiteBackup + "/content":
 		e.Detail = c.param("path")
 	case pathVolume:
 		if snapshot := peekBody[volumePutBody](c).Restore; snapshot != "" && e.Action == "update" {

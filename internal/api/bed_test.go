@@ -27,6 +27,7 @@ import (
 	"incusd/internal/doctor"
 	"incusd/internal/doctor/metrics"
 	"incusd/internal/host/hardware"
+	"incusd/internal/host/restic/restictest"
 	"incusd/internal/host/storage"
 	"incusd/internal/lock"
 	"incusd/internal/membership"
@@ -47,6 +48,7 @@ import (
 	"incusd/internal/workload/instances"
 	"incusd/internal/workload/instances/instancestest"
 	"incusd/internal/workload/moves"
+	"incusd/internal/workload/offsite"
 	"incusd/internal/workload/placement"
 	"incusd/internal/workload/remotecopy"
 	"incusd/internal/workload/replication"
@@ -375,6 +377,7 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 		Volumes: volumes.New(volumes.Config{
 			Env: env, Storage: b.machine, Locks: new(lock.Volumes), Entities: configured.Service, Snapshots: snaps, Instances: containers, ServeFiles: b.machine.Files,
 		}),
+		Offsite:  offsite.New(offsite.Config{Env: env, Restic: new(restictest.Fake)}),
 		Forwards: forwards.New(forwards.Config{Env: env, Reconciler: forwarder, Peer: b.peer}),
 		ACLs:     filters,
 		Entities: configured, StorageDrivers: fakeDrivers{}.Supported,

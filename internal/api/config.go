@@ -31,6 +31,7 @@ import (
 	"incusd/internal/workload/images"
 	"incusd/internal/workload/instances"
 	"incusd/internal/workload/moves"
+	"incusd/internal/workload/offsite"
 	"incusd/internal/workload/placement"
 	"incusd/internal/workload/remotecopy"
 	"incusd/internal/workload/replication"
@@ -81,6 +82,8 @@ type Config struct {
 	// Backups exports and imports instances and volumes. StoredBackups has the archives that this member keeps.
 	Backups       *backups.Service
 	StoredBackups *backups.Store
+	// Offsite has the backups in repositories.
+	Offsite *offsite.Service
 	// RemoteCopies copies instances and volumes to and from other clusters.
 	RemoteCopies *remotecopy.Service
 	// Resources describes this host. StorageDrivers lists the drivers that can create pools on it.

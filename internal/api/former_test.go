@@ -13,8 +13,12 @@ import (
 	"testing"
 
 	"incusd/api"
+	"incusd/internal/controller"
+	"incusd/internal/host/restic"
+	"incusd/internal/host/restic/restictest"
 	"incusd/internal/state"
 	"incusd/internal/trust"
+	"incusd/internal/workload/offsite"
 )
 
 // A useOf a route is a call of it that works, as an administrator makes it.
@@ -38,6 +42,16 @@ func uses(t *testing.T) map[string]useOf {
 	}
 	const volume, one = "/1.0/storage-pools/local/volumes/custom/v", "/1.0/cluster/members/node2"
 	return map[string]useOf{
+		"POST /1.0/backup-repositories":                                 {"/1.0/backup-repositories", `{"name":"new","connection":{"url":"/new","password":"p"}}`, false},
+		"PUT /1.0/backup-repositories/{name}":                           {"/1.0/backup-repositories/r", `{"description":"d"}`, false},
+		"PATCH /1.0/backup-repositories/{name}":                         {"/1.0/backup-repositories/r", `{"description":"d"}`, false},
+		"DELETE /1.0/backup-repositories/{name}":                        {"/1.0/backup-repositories/r", ``, false},
+		"PUT /1.0/backup-repositories/{name}/connection":                {"/1.0/backup-repositories/r/connection", `{}`, false},
+		"POST /1.0/backup-repositories/{name}/state":                    {"/1.0/backup-repositories/r/state", `{"action":"pause"}`, false},
+		"POST /1.0/backup-repositories/{name}/backups":                  {"/1.0/backup-repositories/r/backups", `{"subject_id":"id-c2"}`, false},
+		"DELETE /1.0/backup-repositories/{name}/backups":                {"/1.0/backup-repositories/r/backups?id=BACKUP", ``, false},
+		"POST /1.0/backup-repositories/{name}/backups/{backup}/restore": {"/1.0/backup-repositories/r/backups/BACKUP/restore", `{"replace":true}`, false},
+
 		"POST /1.0/network-acls":                  {"/1.0/network-acls", `{"name":"new"}`, false},
 		"PUT /1.0/network-acls/{name}":            {"/1.0/network-acls/a", `{"description":"d"}`, false},
 		"PATCH /1.0/network-acls/{name}":          {"/1.0/network-acls/a", `{"description":"d"}`, false},
@@ -214,6 +228,26 @@ func withObjects(t *testing.T, cluster bool) (*bed, *strings.Replacer) {
 	return b, strings.NewReplacer("CERT", trust.Fingerprint(b.trustClient(false)), "TOKEN", token, "FILE", file)
 }
 
+// withRepository adds the backup repository r with a backup of a volume, and returns the backup's ID.
+func (b *bed) withRepository() string {
+	b.t.Helper()
+	fake, repository := new(restictest.Fake), restic.Repository{URL: "/backups", Password: "p"}
+	cfg := &b.server.cfg
+	cfg.Offsite = offsite.New(offsite.Config{
+		Env: controller.Env{Store: b.store, Now: b.now, Log: cfg.Log}, Restic: fake, Storage: b.machine,
+		Instances: cfg.Instances, Volumes: cfg.Volumes,
+	})
+	b.send("POST", "/1.0/backup-repositories", `{"name":"r","connection":{"url":"/backups","password":"p"}}`, 201)
+	snapshot, err := fake.Backup(b.ctx, repository, restic.Backup{
+		Host: "gone", Tags: []string{"cluster=" + b.store.view().Cluster().BackupOrigin, "type=volume", "name=v", "pool=local"},
+		Files: map[string][]byte{"index.json": []byte(`{"version":1,"volumes":[{"id":"gone","pool":"local","name":"v","content_type":"filesystem"}]}`)},
+	})
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	return snapshot.ID
+}
+
 // all returns everything that a change could change, without the remembered answers to requests.
 func (b *bed) all() string {
 	b.t.Helper()
@@ -254,6 +288,9 @@ func TestFormerAdministratorChangesNothingByAnyRoute(t *testing.T) {
 			b, names := withObjects(t, call.cluster)
 			if strings.Contains(name, "/replica") || strings.Contains(name, "/diverged") {
 				names = strings.NewReplacer("DIVERGED", b.withPromotion())
+			}
+			if strings.Contains(name, "/backup-repositories") {
+				names = strings.NewReplacer("BACKUP", b.withRepository())
 			}
 			former := b.trustClient(false)
 			b.lag()

@@ -55,6 +55,14 @@ func (s *Server) other(c *call, view *raftstore.View, name string) (*state.Membe
 	return m, nil
 }
 
+// remoteMember returns the member with an ID; nil if that is this member, or if there is none.
+func (s *Server) remoteMember(c *call, view *raftstore.View, id string) (*state.Member, error) {
+	if m, ok := view.Member(id); ok && m.ID != s.cfg.Store.ID() {
+		return s.other(c, view, m.Name)
+	}
+	return nil, nil
+}
+
 // forward lets m answer a call, and passes the answer on unchanged. Headers tell m who the original caller is.
 func (s *Server) forward(c *call, m *state.Member) reply {
 	return reply{serve: func(w http.ResponseWriter, r *http.Request) {
@@ -77,7 +85,7 @@ func (s *Server) forward(c *call, m *state.Member) reply {
 // forwardLongRunning is forward for an answer that may take as long as the caller wants to wait. It ends when this
 // server closes or does not trust the caller any more.
 func (s *Server) forwardLongRunning(c *call, m *state.Member) reply {
-	return s.streamReply(c, s.proxy(c, m).ServeHTTP)
+	return s.streamReply(c, func(w http.ResponseWriter, r *http.Request) { s.proxy(c, m).ServeHTTP(w, r) })
 }
 
 // forwardBody is forwardLongRunning for a handler that has begun to read the body, and has put it back into c.Body.

@@ -91,11 +91,7 @@ func (s *Server) confirmUnlessLocal(c *call, view *raftstore.View) error {
 
 // remoteOwner returns the owner of an instance, or nil if this member handles its requests.
 func (s *Server) remoteOwner(c *call, view *raftstore.View, i *state.Instance) (*state.Member, error) {
-	m, ok := view.Member(i.MemberID)
-	if !ok || m.ID == s.cfg.Store.ID() {
-		return nil, nil
-	}
-	return s.other(c, view, m.Name)
+	return s.remoteMember(c, view, i.MemberID)
 }
 
 // place returns the member that choose selects for a new instance, or nil if that is this member.

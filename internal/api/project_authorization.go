@@ -25,6 +25,8 @@ import (
 var owned = withObjectPaths(func(feature string) string { return feature }, map[string]string{
 	"/1.0/diverged-copies":              ownInstances,
 	"/1.0/replicas":                     ownInstances,
+	"/1.0/backup-status":                ownInstances,
+	pathOffsiteBackups:                  ownInstances,
 	"/1.0/images":                       state.ProjectFeatureImages,
 	"/1.0/instances":                    ownInstances,
 	"/1.0/networks":                     state.ProjectFeatureNetworks,
@@ -63,6 +65,7 @@ var acrossProjects = withObjectPaths(func(string) bool { return true }, map[stri
 	"/1.0/events": true, "/1.0/images": true, "/1.0/images/aliases": true, "/1.0/instances": true, "/1.0/network-allocations": true,
 	"/1.0/networks": true, "/1.0/operations": true, "/1.0/profiles": true, "/1.0/replicas": true, "/1.0/diverged-copies": true,
 	"/1.0/storage-pools/{name}/volumes": true, "/1.0/storage-pools/{name}/volumes/{type}": true,
+	"/1.0/backup-status": true, pathOffsiteBackups: true,
 	// These are always empty.
 	"/1.0/network-zones": true, "/1.0/storage-pools/{name}/buckets": true,
 })
@@ -116,7 +119,7 @@ func (s *Server) authorizeProject(rt *Route, c *call) error {
 		return err
 	}
 	isNew := rt.Method == http.MethodPost && rt.isList()
-	places := feature == ownInstances && (isNew || rt.String() == "POST /1.0/instances/{name}")
+	places := feature == ownInstances && (isNew || rt.String() == "POST /1.0/instances/{name}" || rt.Path == pathOffsiteBackup+"/restore")
 	if feature != state.ProjectFeatureVolumes && !places && c.param("target") != "" {
 		return api.Errorf(api.NotAuthorized, "Certificate is restricted")
 	}
@@ -219,6 +222,9 @@ func (c *caller) maskHostPaths(err error) error {
 		return err
 	}
 	whole := refusalOf(err)
+	if whole.Reason == api.RepositoryFailed { // its message has the repository's URL
+		return maskedError{err, api.AsError(api.RepositoryFailed)}
+	}
 	if whole.Reason != api.EntityFailed && whole.Reason != api.Internal {
 		return err
 	}

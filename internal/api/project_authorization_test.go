@@ -28,6 +28,14 @@ var ofProjects = map[string]string{
 	"POST /1.0/network-address-sets/{name}":   "change",
 	"DELETE /1.0/network-address-sets/{name}": "change",
 
+	"GET /1.0/backup-repositories/{name}/backups":                   "list",
+	"GET /1.0/backup-status":                                        "list",
+	"POST /1.0/backup-repositories/{name}/backups":                  "own",
+	"GET /1.0/backup-repositories/{name}/backups/{backup}":          "view",
+	"GET /1.0/backup-repositories/{name}/backups/{backup}/files":    "view",
+	"GET /1.0/backup-repositories/{name}/backups/{backup}/content":  "view",
+	"POST /1.0/backup-repositories/{name}/backups/{backup}/restore": "own",
+
 	"GET /1.0/networks/{name}/forwards":              "view",
 	"POST /1.0/networks/{name}/forwards":             "change",
 	"GET /1.0/networks/{name}/forwards/{address}":    "view",
@@ -189,7 +197,7 @@ func TestRestrictedClientIsConfinedToItsProjectsOnEveryRoute(t *testing.T) {
 			for _, kind := range []Callers{RestrictedClient, Client, UnixSocket} {
 				text := map[string]string{"list": want.list, "view": want.view, "change": want.change, "add": want.change, "own": want.change}[ofProjects[name]]
 				switch {
-				case text == restricted && strings.Contains(query, "target=") && (strings.Contains(name, "/volumes") || name == "POST /1.0/instances" || name == "POST /1.0/instances/{name}"):
+				case text == restricted && strings.Contains(query, "target=") && (strings.Contains(name, "/volumes") || strings.Contains(name, "/restore") || name == "POST "+pathOffsiteBackups || name == "POST /1.0/instances" || name == "POST /1.0/instances/{name}"):
 					text = "" // they are on one member, which the client may name
 				case (ofProjects[name] == "add" || ofProjects[name] == "own") && query == "project=lean":
 					text = "" // it is made in the project whose objects lean uses, or each project has its own

@@ -25,6 +25,7 @@ import (
 	"incusd/api"
 	"incusd/client"
 	"incusd/internal/daemon"
+	"incusd/internal/host/restic/restictest"
 	"incusd/internal/localstore"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
@@ -36,6 +37,8 @@ import (
 type Cluster struct {
 	T   testing.TB
 	Net *Network
+	// Restic has the backup repositories that all servers reach.
+	Restic restictest.Fake
 	// Timeout bounds each request and each wait for a condition; 0 means 30 seconds.
 	Timeout time.Duration
 

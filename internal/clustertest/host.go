@@ -30,6 +30,7 @@ func (s *Server) host(cfg daemon.Config) *daemon.Host {
 		Proxies:      instancestest.Proxies{},
 		ServeGuests:  func() {}, // the containers have no processes that could connect
 		Guard:        s.Guard,
+		Restic:       &s.C.Restic,
 		Memory:       s.Hardware.Memory,
 		Check:        func(context.Context, *state.View, string) []api.HostProblem { return nil },
 	}

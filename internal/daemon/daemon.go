@@ -55,6 +55,7 @@ import (
 	"incusd/internal/workload/instances"
 	"incusd/internal/workload/isolation"
 	"incusd/internal/workload/moves"
+	"incusd/internal/workload/offsite"
 	"incusd/internal/workload/overlay"
 	"incusd/internal/workload/placement"
 	"incusd/internal/workload/refill"
@@ -186,6 +187,7 @@ type Daemon struct {
 	replication *replication.Service
 	backups     *backups.Service
 	archives    *backups.Store
+	offsite     *offsite.Service
 	catalog     *catalog.Service
 	refills     *refill.Service
 
@@ -305,6 +307,7 @@ func (d *Daemon) start() error {
 		d.snapshots.Run(d.ctx, snapshots.Takers{Instance: d.instances.Snapshots.TakeScheduled, Volume: d.snapshotVolume})
 	})
 	d.wg.Go(func() { d.archives.Run(d.ctx, d.rest.BackupExpired) })
+	d.wg.Go(func() { d.offsite.Run(d.ctx) })
 	d.lifecycle.Start()
 	d.wg.Go(d.becomeReady)
 	return nil
@@ -365,6 +368,10 @@ func (d *Daemon) buildServices() error {
 		},
 	})
 	d.buildCluster()
+	d.offsite = offsite.New(offsite.Config{
+		Env: d.env, Restic: d.host.Restic, Storage: d.host.Volumes, Instances: d.instances, Volumes: d.volumes, Entities: d.entities,
+		Peer: d.peers.To, WriteState: d.lifecycle.Backup, ClockAgrees: d.clockAgrees, Dial: d.cfg.Dial,
+	})
 	facts.Firewall = network.Firewall()
 	if d.host.LXCVersion != "" {
 		facts.Driver, facts.DriverVersion = "lxc", d.host.LXCVersion
@@ -397,6 +404,7 @@ func (d *Daemon) buildServices() error {
 		Backups:         d.backups,
 		RemoteCopies:    d.newRemoteCopies(),
 		StoredBackups:   d.archives,
+		Offsite:         d.offsite,
 		Images:          d.images,
 		Catalog:         d.catalog,
 		Instances:       d.instances,

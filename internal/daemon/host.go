@@ -13,6 +13,7 @@ import (
 	"incusd/internal/host/hardware"
 	"incusd/internal/host/network"
 	"incusd/internal/host/proxy"
+	"incusd/internal/host/restic"
 	"incusd/internal/host/runtime"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
@@ -26,6 +27,7 @@ import (
 	"incusd/internal/workload/guest"
 	"incusd/internal/workload/instances"
 	"incusd/internal/workload/moves"
+	"incusd/internal/workload/offsite"
 	"incusd/internal/workload/overlay"
 	"incusd/internal/workload/refill"
 	"incusd/internal/workload/replication"
@@ -57,6 +59,9 @@ type Host struct {
 	GuestDir    string
 	// Guard renews the failover leases.
 	Guard failover.Guard
+
+	// Restic accesses the backup repositories.
+	Restic offsite.Restic
 
 	// Memory measures the memory that placement and failover consider.
 	Memory func() (api.ResourcesMemory, error)
@@ -139,6 +144,7 @@ func (d *Daemon) openHost() *Host {
 		ServeGuests:  func() { d.serveGuests(containers) },
 		GuestDir:     paths.guest(),
 		Guard:        &guard.Process{Dir: paths.Failover(), Containers: paths.containers()},
+		Restic:       restic.New(restic.Config{Dir: paths.restic(), Log: d.log}),
 		Memory:       hardware.Memory,
 		Check:        hostcheck.New(containers.Check, networks).Check,
 	}

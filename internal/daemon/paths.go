@@ -35,6 +35,7 @@ func (p Paths) databases() string  { return filepath.Join(p.database(), "global"
 
 func (p Paths) images() string     { return filepath.Join(p.Dir, "images") }
 func (p Paths) backups() string    { return filepath.Join(p.Dir, "backups") }
+func (p Paths) restic() string     { return filepath.Join(p.Dir, "restic") }
 func (p Paths) forwards() string   { return filepath.Join(p.Dir, "forwards.json") }
 func (p Paths) reserve() string    { return filepath.Join(p.Dir, "reserve") }
 func (p Paths) guest() string      { return filepath.Join(p.Dir, "guest") }

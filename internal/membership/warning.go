@@ -91,7 +91,8 @@ func compareWarnings(view *state.View, seen []state.Problem, now time.Time) *sta
 	for _, w := range view.Warnings() {
 		switch {
 		case w.Status == api.WarningResolved:
-		case lasting[w.UUID], w.Type == state.WarnUnknownData, w.Type == state.WarnSchedule:
+		case lasting[w.UUID], w.Type == state.WarnUnknownData, w.Type == state.WarnSchedule,
+			w.Type == state.WarnBackup, w.Type == state.WarnBackupRepository:
 			open++
 		default:
 			report.Resolve = append(report.Resolve, w.UUID)

@@ -32,6 +32,8 @@ type Cluster struct {
 	RotateKey bool `json:"rotate_key,omitempty"`
 	// Restored is true if the cluster was restored from a backup. Command version 3 introduced it.
 	Restored bool `json:"restored,omitempty"`
+	// BackupOrigin marks this cluster's backups in a repository. Unlike ID, it survives a restore. Command version 4 introduced it.
+	BackupOrigin string `json:"backup_origin,omitempty"`
 	// LeaseSeq is the sequence number of the leases of instances without a replication. Command version 3 introduced it.
 	LeaseSeq uint64 `json:"lease_seq,omitempty"`
 	// LongestTimeout is the longest that cluster.failover_timeout has been, and at least the default. Command version 4

@@ -21,6 +21,7 @@ var commands = byKind(
 	rotationCommands, snapshotCommands, tokenCommands, upgradeCommands, warningCommands,
 	isolationCommands, objectCommands(),
 	missingDataCommands, volumeReplaceCommands, poolRedefineCommands,
+	backupRepositoryCommands, backupStatusCommands, backupWindowCommands,
 )
 
 // bodyVersion is the only Command.Version that any release has written.

@@ -104,7 +104,7 @@ func samples() []sample {
 			Until: day, Reissue: []TokenReissue{{Hash: "t", NewHash: "t2", NewSecret: "s2", NewOperation: "op2"}}}},
 		{KindClusterRecover, 1, ClusterRecover{ID: "r1", MemberID: "id1", Incarnation: 2, Copy: LogExtent{Compacted: 5, Terms: []TermStart{{Term: 2, Index: 6}}, Last: 9},
 			Voters: []string{"id2"}}},
-		{KindClusterRestore, 1, ClusterRestore{ClusterID: "c2", Member: member, Name: "node1", Address: "10.0.0.1:8443"}},
+		{KindClusterRestore, 1, ClusterRestore{ClusterID: "c2", Member: member, Name: "node1", Address: "10.0.0.1:8443", BackupTime: start}},
 		{KindClusterUpgrade, 1, ClusterUpgrade{Version: 2, Members: []string{"id1", "id2"}}},
 		{KindMemberReadmit, 1, MemberReadmit{ID: "id2", Incarnation: 2, Recovery: "r1", Index: 8, Term: 2}},
 		{KindTokenIssue, 1, TokenIssue{Token: returning}},
@@ -237,6 +237,12 @@ func samples() []sample {
 		{KindPoolRedefine, 1, PoolRedefine{
 			Name: "local", ID: "e2", Driver: "dir", Config: options, MemberID: "id1", MemberConfig: options, Mark: "id0", DropKeys: []string{"zfs.blocksize"},
 		}},
+		{KindBackupRepositoryCreate, 1, BackupRepositoryCreate{ID: "r1", Name: "offsite", Description: "S3", Config: options, Connection: api.BackupConnection{URL: "/srv/backups", Password: "secret", Environment: options}}},
+		{KindBackupRepositoryUpdate, 1, BackupRepositoryUpdate{BackupRepositoryRef: BackupRepositoryRef{"offsite", "r1"}, Settings: &api.BackupRepositoryPut{Description: "S3"}, Expect: "hash", Connection: &api.BackupConnection{URL: "/srv/backups"}, ConfirmKit: true, Paused: new(true)}},
+		{KindBackupRepositoryDelete, 1, BackupRepositoryRef{"offsite", "r1"}},
+		{KindBackupWindow, 1, BackupWindowChange{BackupRepositoryRef: BackupRepositoryRef{"offsite", "r1"}, Member: "id1", Close: true, Maintenance: &BackupMaintenance{Checks: 1, Damage: "pack 1"}}},
+		{KindBackupRecord, 1, BackupRecord{BackupRepositoryRef: BackupRepositoryRef{"offsite", "r1"}, Subject: "i1", Member: "id1", Attempt: BackupOutcome{Snapshot: "s1", Time: start, Bytes: 1}}},
+		{KindBackupTag, 1, BackupTag{Project: "red", Tag: "t1"}},
 		{KindDataClaim, 1, DataClaim{ID: "i1", MemberID: "id1", Root: "r2"}},
 		{KindDataRefill, 1, DataRefill{ID: "i1", Generation: 2, Root: "r2", Empty: true}},
 		{KindInstanceRecover, 1, InstanceRecover{Instance: Instance{
@@ -260,7 +266,7 @@ var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate:
 	KindLeaseChange:    "-timeout",
 	KindInstanceCreate: "-addresses", KindSnapshotCreate: "-volumes", KindSnapshotAdd: "-parts", KindInstanceRestore: "-volumes",
 	KindInstanceSettle: "-start", KindInstanceRebuild: "-generation", KindOverlayReport: "-translated",
-	KindReplicaReport: "-memory", KindReplicaPromote: "-pool"}
+	KindReplicaReport: "-memory", KindReplicaPromote: "-pool", KindClusterRestore: "-time"}
 
 func sampleCommand(t testing.TB, s sample) Command {
 	t.Helper()
@@ -274,7 +280,7 @@ func sampleCommand(t testing.TB, s sample) Command {
 
 // rowOnly has the fields of a member's row that no command has. The body of "cluster.init" has a whole Member, to
 // which these fields were added later.
-var rowOnly = []string{"Maintenance", "MaintenanceSince", "MaintenanceMode", "Stopping", "Removal", "Fenced", "Replacing", "Former", "Endorsements", "RootID", "MissingRoot", "SpareRoot", "Pending", "Held", "Failure"}
+var rowOnly = []string{"Maintenance", "MaintenanceSince", "MaintenanceMode", "Stopping", "Removal", "Fenced", "Replacing", "Former", "Endorsements", "RootID", "MissingRoot", "SpareRoot", "Pending", "Held", "Failure", "BackupTag"}
 
 // invited is the field that only certificate add tokens have.
 const invited = "Client"

@@ -67,6 +67,7 @@ const (
 	FeatureMissingData        Feature = 4 // records without data are marked, and can be refilled
 	FeatureMoreKeys           Feature = 4 // further keys of bridges, and btrfs.compression
 	FeatureNarrowMTU          Feature = 4 // a bridge may have an MTU that is too small for IPv6
+	FeatureOffsiteBackups     Feature = 4 // backup repositories, and the keys backups.*
 	FeaturePoolFailures       Feature = 4 // a failed pool stops rounds, and permits a takeover
 	FeatureReasonOnly         Feature = 4 // the retained result of a rejection has no message or hint
 	FeatureReadiness          Feature = 4 // holders report whether they could start an instance

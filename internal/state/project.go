@@ -25,6 +25,8 @@ type Project struct {
 	Name        string            `json:"name"`
 	Description string            `json:"description,omitempty"`
 	Config      map[string]string `json:"config,omitempty"`
+	// BackupTag is set by "backup.tag"; see View.ProjectBackupTag.
+	BackupTag string `json:"backup_tag,omitempty"`
 }
 
 const (
@@ -246,6 +248,7 @@ func applyProjectUpdate(tx *transaction, b *ProjectUpdate) (any, error) {
 	if old.Enabled(ProjectFeatureProfiles) && !p.Enabled(ProjectFeatureProfiles) {
 		tx.dropProfiles(p.Name)
 	}
+	p.BackupTag = old.BackupTag
 	projectTable.put(tx, &p)
 	tx.emitProject(&p, "updated", nil)
 	return nil, nil

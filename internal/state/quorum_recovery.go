@@ -257,6 +257,8 @@ type ClusterRestore struct {
 	// Name and Address are empty for a standalone server.
 	Name    string `json:"name"`
 	Address string `json:"address"`
+	// BackupTime is when the backup was taken. Command version 4 introduced it.
+	BackupTime time.Time `json:"backup_time,omitzero"`
 }
 
 func applyClusterRestore(tx *transaction, b *ClusterRestore) (any, error) {
@@ -270,6 +272,7 @@ func applyClusterRestore(tx *transaction, b *ClusterRestore) (any, error) {
 	tx.revokeAll()
 	tx.forgetMoves()
 	tx.forgetReplicas("")
+	tx.pauseBackupRepositories(b.BackupTime)
 	m := firstMember(tx, b.Member)
 	if c.Enabled {
 		m.Name, m.Address = b.Name, b.Address

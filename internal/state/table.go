@@ -80,7 +80,7 @@ var tables = append([]anyTable{
 	forwardTable, profileTable, attemptTable, warningTable, recoveryTable, retiredTable, removedTable, requestTable{},
 	overlayTable, endpointTable, imageTable, imageFileTable, imageAliasTable, instanceTable, snapshotTable,
 	scheduleTable, moveTable, replicationTable, cleanupTable, divergedTable, mainAudit, restrictedAudit,
-	hostAddressTable,
+	hostAddressTable, backupRepositoryTable, backupStatusTable,
 }, objectTables()...)
 
 func newDB() *memdb.MemDB {

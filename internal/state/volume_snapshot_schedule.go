@@ -49,6 +49,7 @@ func (tx *transaction) followParents() {
 				snapshotTable.drop(tx, s)
 			}
 		}
+		tx.followBackups(id, p)
 		switch row, ok := scheduleTable.get(tx.Txn, primary, id); {
 		case p.schedule() == "" && ok:
 			scheduleTable.drop(tx, row)

@@ -90,6 +90,13 @@ func keySections() []section {
 			column:  "Types", variants: networkVariants(func(t network.Traits) bool { return !t.OwnsBridge }),
 		},
 		{
+			heading: "## Backup repository",
+			intro:   "Set with ´incus backup repo set NAME KEY=VALUE´.",
+			variants: []variant{{keys: schema.RepositoryKeys, validate: func(key, value string) error {
+				return schema.CheckRepository(map[string]string{key: value})
+			}}},
+		},
+		{
 			heading:  "## Cluster member",
 			intro:    "Set with ´incus cluster set MEMBER KEY=VALUE´. ´user.*´ is free-form.",
 			variants: []variant{{keys: memberKeys}},

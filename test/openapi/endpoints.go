@@ -60,7 +60,7 @@ func endpoints() map[string]endpoint {
 		serverEndpoints(), clusterEndpoints(), storageEndpoints(), networkEndpoints(), projectEndpoints(), imageEndpoints(),
 		instanceEndpoints(),
 		fileEndpoints("/1.0/instances/{name}", parts{project}), fileEndpoints("/1.0/storage-pools/{name}/volumes/{type}/{volume}", parts{project, target}),
-		internalEndpoints(),
+		internalEndpoints(), offsiteEndpoints(),
 		backupEndpoints[api.InstanceBackup, api.InstanceBackupsPost]("/1.0/instances/{name}", "an instance", project),
 		backupEndpoints[api.StorageVolumeBackup, api.StorageVolumeBackupsPost]("/1.0/storage-pools/{name}/volumes/{type}/{volume}", "a storage volume", parts{project, target}),
 	} {
@@ -333,6 +333,35 @@ func backupEndpoints[Backup, Post any](parent, noun string, scope part) map[stri
 		"POST " + one:            describe("Rename a stored backup of "+noun, scope, accepts[api.BackupPost](), async),
 		"DELETE " + one:          describe("Delete a stored backup of "+noun, scope, async),
 		"GET " + one + "/export": describe("Download a stored backup of "+noun, scope, download),
+	}
+}
+
+func offsiteEndpoints() map[string]endpoint {
+	const all, one = "/1.0/backup-repositories", "/1.0/backup-repositories/{name}"
+	const backups, backup = one + "/backups", one + "/backups/{backup}"
+	path := query("path", "string", "Absolute path in the instance or volume. The default is `/`.")
+	return map[string]endpoint{
+		"GET " + all:                 describe("List the backup repositories", list[api.BackupRepository]()),
+		"POST " + all:                describe("Add a backup repository", accepts[api.BackupRepositoriesPost](), created),
+		"GET " + one:                 describe("Get a backup repository", object[api.BackupRepository]()),
+		"PUT " + one:                 describe("Replace a backup repository's settings", edits[api.BackupRepositoryPut]()),
+		"PATCH " + one:               describe("Update a backup repository", edits[api.BackupRepositoryPut]()),
+		"DELETE " + one:              describe("Remove a backup repository from the cluster, and keep its content", done),
+		"PUT " + one + "/connection": describe("Change a backup repository's URL or credentials", accepts[api.BackupConnection](), done),
+		"POST " + one + "/state": describe("Confirm, pause, resume, prune or verify a backup repository, or back up the cluster state",
+			accepts[api.BackupRepositoryStatePost](), done, async),
+		"GET " + backups:  describe("List the backups in a repository", project, allProjects, list[api.OffsiteBackup]()),
+		"POST " + backups: describe("Back up an instance or a custom volume to a repository", project, accepts[api.OffsiteBackupsPost](), async),
+		"DELETE " + backups: describe("Delete backups from a repository",
+			query("id", "string", "Complete ID of a backup. It may be repeated.").required(), async),
+		"GET " + backup:              describe("Get a backup in a repository", project, returns[api.OffsiteBackup]()),
+		"GET " + backup + "/files":   describe("List a directory of a backup", project, path, returns[[]api.BackupFile]()),
+		"GET " + backup + "/content": describe("Download a file of a backup", project, path, raw(http.StatusOK, binaryType, "The content of the file.")),
+		"POST " + backup + "/restore": describe("Restore an instance or a custom volume from a repository",
+			project, target, accepts[api.OffsiteRestorePost](), async),
+		"GET /1.0/backup-status": describe("List how the instances and custom volumes are backed up", project, allProjects, returns[[]api.BackupStatus]()),
+		"POST /internal/cluster/offsite-backup": describe("Download a backup of a cluster database from a repository",
+			accepts[api.ClusterBackupPost](), raw(http.StatusOK, binaryType, "The backup.")),
 	}
 }
 

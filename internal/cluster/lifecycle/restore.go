@@ -44,7 +44,7 @@ func (l *Lifecycle) Restore(ctx context.Context, in io.Reader, name, address str
 	}
 	var out api.ClusterRestored // read only after success: the task may outlive this call
 	err = l.runTask(ctx, "restore", func() error {
-		restored, err := l.restore(tables, name, address, pools)
+		restored, err := l.restore(tables, header.CreatedAt, name, address, pools)
 		if err != nil {
 			return err
 		}
@@ -90,7 +90,9 @@ func (l *Lifecycle) checkRestore(ctx context.Context, backup *state.View, name, 
 }
 
 // restore rejects all other writes while it runs: one that was acknowledged after checkEmpty would be lost.
-func (l *Lifecycle) restore(tables *state.Store, name, address string, pools []string) (r recovery.Restoration, err error) {
+func (l *Lifecycle) restore(
+	tables *state.Store, taken time.Time, name, address string, pools []string,
+) (r recovery.Restoration, err error) {
 	unblock, err := l.BlockJoins()
 	if err != nil {
 		return r, err
@@ -105,6 +107,7 @@ func (l *Lifecycle) restore(tables *state.Store, name, address string, pools []s
 		return r, err
 	}
 	place := l.restorePlace(name, address)
+	place.BackupTime = taken
 	place.PlanPools = func(restored *state.View, member string) ([]state.PoolRedefine, error) {
 		ctx, cancel := context.WithTimeout(l.ctx, poolCheckTimeout)
 		defer cancel()

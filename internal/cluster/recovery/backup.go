@@ -161,6 +161,8 @@ type Place struct {
 	Own state.Member
 	// Addresses are those in this server's own configuration, best first.
 	Addresses []string
+	// BackupTime is when the backup was taken.
+	BackupTime time.Time
 	// PlanPools, if set, returns the changes of the restored pools that this server needs, or why it cannot have them.
 	PlanPools func(restored *state.View, member string) ([]state.PoolRedefine, error)
 }
@@ -176,7 +178,7 @@ type Restoration struct {
 // Restored turns the tables of a backup into those of a new cluster. Its only member is the server at place.
 func Restored(tables *state.Store, place Place, now time.Time) (r Restoration, err error) {
 	view := tables.View()
-	body := state.ClusterRestore{ClusterID: uuid.NewString(), Member: place.Own}
+	body := state.ClusterRestore{ClusterID: uuid.NewString(), Member: place.Own, BackupTime: place.BackupTime}
 	if view.Cluster().Enabled {
 		if body.Name, err = PlaceName(view, place); err != nil {
 			return r, err

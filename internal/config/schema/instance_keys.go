@@ -3,13 +3,14 @@ package schema
 import (
 	"slices"
 
+	"incusd/api"
 	"incusd/internal/config/keys"
 	"incusd/internal/config/schedule"
 	"incusd/internal/config/support"
 )
 
 // instanceKeys has the keys of profiles and instances.
-var instanceKeys = slices.Concat(workingInstanceKeys, unsupportedInstanceKeys)
+var instanceKeys = slices.Concat(workingInstanceKeys, BackupKeys, unsupportedInstanceKeys)
 
 var (
 	priority   = keys.Between(0, 10)
@@ -109,6 +110,8 @@ var workingInstanceKeys = keys.Table{
 	keys.New("security.syscalls.deny", syscalls, "", "System calls to deny, in addition to the default list"),
 	keys.New("security.syscalls.deny_default", keys.Bool, "true", "Whether to apply the default list of denied system calls"),
 	keys.New("security.syscalls.whitelist", syscalls, "", "Legacy name of `security.syscalls.allow`"),
+
+	keys.New(api.BackupsBefore, keys.String, "", "Shell command to run in the container [before a backup](../how-to/backups.md#databases)"),
 
 	keys.New("snapshots.expiry", keys.Expiry.As("time span, such as `1w 3d`"), "(never)",
 		"Lifetime of new [snapshots](../how-to/snapshots.md)"),

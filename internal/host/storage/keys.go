@@ -6,6 +6,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/config/keys"
+	"incusd/internal/config/schema"
 	"incusd/internal/config/support"
 )
 
@@ -76,6 +77,7 @@ var volumeKeys = []keyGroup{
 			"When to create [snapshots](../how-to/snapshots.md#schedules)"),
 		keys.New("dependent", keys.Bool, "", "").WithGap(noDependents),
 	}},
+	{Table: schema.BackupKeys},
 	{content: api.VolumeBlock, Table: keys.Table{
 		keys.New("security.shared", keys.Bool, "", "").WithGap(support.NoVMs),
 	}},

@@ -98,9 +98,9 @@ func checkInstanceKey(key, value string) error {
 	return schema.CheckInstance(nil, map[string]string{key: value})
 }
 
-// volumeOptions returns the options of a volume that a driver accepts. As in Incus, the others are dropped, except those
+// VolumeOptions returns the options of a volume that a driver accepts. As in Incus, the others are dropped, except those
 // that determine its size and its owners.
-func volumeOptions(driver, contentType string, config map[string]string) (valid map[string]string, warnings []string) {
+func VolumeOptions(driver, contentType string, config map[string]string) (valid map[string]string, warnings []string) {
 	return withoutInvalid(storage.PortableConfig(driver, contentType, state.WithoutVolatile(config)), func(key, value string) error {
 		if key == "size" || key == "security.unmapped" || key == "security.shifted" {
 			return nil

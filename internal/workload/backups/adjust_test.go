@@ -42,7 +42,7 @@ func TestUnknownVolumeOptionsAreDropped(t *testing.T) {
 	want := map[string]string{"size": "nonsense", "user.note": "a\nb", "snapshots.schedule": "0 */24 * * *"}
 	config := map[string]string{"ceph.rbd.features": "x", "snapshots.pattern": "_%d", "volatile.uuid": "x", "zfs.blocksize": "16KiB"}
 	maps.Copy(config, want)
-	if got, warnings := volumeOptions("dir", api.VolumeFilesystem, config); !maps.Equal(got, want) || len(warnings) != 2 {
+	if got, warnings := VolumeOptions("dir", api.VolumeFilesystem, config); !maps.Equal(got, want) || len(warnings) != 2 {
 		t.Errorf("got %q with the warnings %q", got, warnings)
 	}
 }

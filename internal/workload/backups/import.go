@@ -102,7 +102,7 @@ func (im *Import) PrepareVolume(ctx context.Context, view *raftstore.View, at en
 	}
 	from, driver, project := x.Config.Volume, view.PoolDriver(at.Pool), view.Owner(at.Project, state.ProjectFeatureVolumes)
 	post := api.StorageVolumesPost{Name: at.Name, Type: api.VolumeCustom, ContentType: cmp.Or(from.ContentType, api.VolumeFilesystem)}
-	config, dropped := volumeOptions(driver, post.ContentType, from.Config)
+	config, dropped := VolumeOptions(driver, post.ContentType, from.Config)
 	post.Description, post.Config = from.Description, config
 	if record := im.volumeRecord(view, project, at); record != nil {
 		return im.prepareVolumeRefill(ctx, view, record, post.ContentType, by)
@@ -138,7 +138,7 @@ func (im *Import) PrepareVolume(ctx context.Context, view *raftstore.View, at en
 func (im *Import) draftVolumeSnapshots(driver, contentType string) ([]state.Snapshot, error) {
 	originals := slices.Clone(im.reader.Index.Config.VolumeSnapshots)
 	for n := range originals {
-		originals[n].Config, _ = volumeOptions(driver, contentType, originals[n].Config)
+		originals[n].Config, _ = VolumeOptions(driver, contentType, originals[n].Config)
 	}
 	return volumes.DraftSnapshots(driver, contentType, originals)
 }

@@ -41,7 +41,7 @@ func (s *Service) CreatePool(ctx context.Context, post api.StoragePoolsPost, tar
 func poolConfig(view *raftstore.View, driver string, before, config map[string]string) (map[string]string, error) {
 	checked, err := storage.ValidatePool(driver, before, config)
 	if err == nil {
-		err = cmp.Or(schema.CheckSnapshots("volume.", before, config), checkKeyVersions(view, checked))
+		err = cmp.Or(schema.CheckSnapshots("volume.", before, config), checkKeyVersions(view, checked), view.CheckBackupKeys(before, config, false))
 	}
 	if err == nil && !view.Has(state.FeatureBooleanSpelling) {
 		return storage.NormalizeBooleans(driver, checked), nil

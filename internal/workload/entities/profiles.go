@@ -1,6 +1,7 @@
 package entities
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -121,7 +122,7 @@ func checkProfile(ctx context.Context, view *raftstore.View, project string, bef
 	if err := view.CheckPlacementGroup(after.Config); err != nil {
 		return err
 	}
-	if err := view.CheckReplicationKeys(after.Config); err != nil {
+	if err := cmp.Or(view.CheckReplicationKeys(after.Config), view.CheckBackupKeys(before.Config, after.Config, false)); err != nil {
 		return err
 	}
 	if err := schema.CheckDevices(before.Devices, after.Devices, view.NetworkTypes(project)); err != nil {

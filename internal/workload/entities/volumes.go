@@ -80,6 +80,9 @@ func (s *Service) newVolume(view *raftstore.View, at VolumeAt, post api.StorageV
 	if err := cmp.Or(schema.CheckSnapshots("", nil, post.Config), checkKeyVersions(view, config)); err != nil {
 		return body, nil, err
 	}
+	if err := view.CheckBackupKeys(nil, config, true); err != nil {
+		return body, nil, err
+	}
 	member, err := targeted(view, at.Target)
 	if err != nil {
 		return body, nil, err
@@ -118,6 +121,9 @@ func (s *Service) UpdateVolume(ctx context.Context, at VolumeAt, change func(api
 			return err
 		}
 		if err := cmp.Or(schema.CheckSnapshots("", row.Config, put.Config), checkKeyVersions(view, config)); err != nil {
+			return err
+		}
+		if err := view.CheckBackupKeys(row.Config, config, false); err != nil {
 			return err
 		}
 		return s.change(ctx, row, state.KindEntityUpdate, state.EntityUpdate{

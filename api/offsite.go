@@ -1,0 +1,179 @@
+package api
+
+import (
+	"log/slog"
+	"time"
+)
+
+// Configuration keys of instances, profiles and custom volumes that concern backups in a repository.
+const (
+	BackupsRepository = "backups.repository"
+	BackupsSchedule   = "backups.schedule"
+	BackupsKeep       = "backups.keep"
+	BackupsExclude    = "backups.exclude"
+	BackupsBefore     = "backups.before"
+)
+
+// A BackupConnection locates and opens a restic repository. No response contains one.
+type BackupConnection struct {
+	URL      string `json:"url"`
+	Password string `json:"password"`
+	// Environment has the credentials of the storage server, under the names of restic's variables.
+	Environment map[string]string `json:"environment,omitempty"`
+}
+
+func (BackupConnection) String() string { return "[redacted]" }
+
+// LogValue implements slog.LogValuer.
+func (c BackupConnection) LogValue() slog.Value { return slog.StringValue(c.String()) }
+
+// BackupRepositoryPut is the writable part of a BackupRepository.
+type BackupRepositoryPut struct {
+	Description string    `json:"description" yaml:"description"`
+	Config      ConfigMap `json:"config" yaml:"config"`
+}
+
+// BackupRepositoriesPost is the body of POST /1.0/backup-repositories. An empty location is initialized with the password.
+type BackupRepositoriesPost struct {
+	BackupRepositoryPut `yaml:",inline"`
+	Name                string           `json:"name" yaml:"name"`
+	Connection          BackupConnection `json:"connection" yaml:"-"`
+}
+
+// A BackupRepository is a restic repository outside the cluster. A restricted client sees only its name and description.
+type BackupRepository struct {
+	BackupRepositoryPut `yaml:",inline"`
+	Name                string `json:"name" yaml:"name"`
+	// URL has no credentials. ID is the one that restic has given the repository.
+	URL string `json:"url" yaml:"url"`
+	ID  string `json:"id" yaml:"id"`
+	// Paused is true while the cluster only reads from the repository, as it does after a restore of the cluster.
+	Paused bool `json:"paused" yaml:"paused"`
+	// RestoredFrom is the time of the cluster backup whose restore has paused the repository.
+	RestoredFrom time.Time `json:"restored_from,omitzero" yaml:"restored_from,omitempty"`
+	// KitConfirmed is true once an administrator has confirmed that the recovery kit is stored elsewhere.
+	KitConfirmed bool `json:"kit_confirmed" yaml:"kit_confirmed"`
+	// These are the times of the latest successful backup of the cluster state, check, and trial restore.
+	ClusterBackupAt time.Time `json:"cluster_backup_at,omitzero" yaml:"cluster_backup_at,omitempty"`
+	CheckedAt       time.Time `json:"checked_at,omitzero" yaml:"checked_at,omitempty"`
+	RestoreTestedAt time.Time `json:"restore_tested_at,omitzero" yaml:"restore_tested_at,omitempty"`
+	// Problems says what an administrator has to do about the repository.
+	Problems []string `json:"problems" yaml:"problems"`
+}
+
+// Actions of a BackupRepositoryStatePost. The last three start an operation.
+const (
+	RepositoryConfirm       = "confirm"
+	RepositoryPause         = "pause"
+	RepositoryResume        = "resume"
+	RepositoryBackUpCluster = "back-up-cluster"
+	RepositoryPrune         = "prune"
+	RepositoryVerify        = "verify"
+)
+
+// BackupRepositoryStatePost is the body of POST /1.0/backup-repositories/NAME/state.
+type BackupRepositoryStatePost struct {
+	Action string `json:"action"`
+	// Restore makes a verification restore the latest backup of each instance and volume into a temporary volume on Pool.
+	Restore bool   `json:"restore,omitempty"`
+	Pool    string `json:"pool,omitempty"`
+}
+
+// Types of an OffsiteBackup.
+const (
+	BackupOfInstance = "instance"
+	BackupOfVolume   = "volume"
+	BackupOfCluster  = "cluster"
+)
+
+// A BackupSubject identifies an instance or a custom volume.
+type BackupSubject struct {
+	// SubjectID stays the same when the instance or volume is renamed or moved.
+	SubjectID string `json:"subject_id" yaml:"subject_id"`
+	Name      string `json:"name" yaml:"name"`
+	// Pool is empty for an instance.
+	Pool string `json:"pool,omitempty" yaml:"pool,omitempty"`
+}
+
+// An OffsiteBackup is one snapshot in a BackupRepository. It has the names that were in use when it was taken.
+type OffsiteBackup struct {
+	ID            string `json:"id" yaml:"id"`
+	Repository    string `json:"repository" yaml:"repository"`
+	Type          string `json:"type" yaml:"type"`
+	Project       string `json:"project,omitempty" yaml:"project,omitempty"`
+	BackupSubject `yaml:",inline"`
+	// Volumes are the attached custom volumes in the backup of an instance.
+	Volumes   []BackupSubject `json:"volumes,omitempty" yaml:"volumes,omitempty"`
+	CreatedAt time.Time       `json:"created_at" yaml:"created_at"`
+	// Size is that of the files, and Added what the backup has added to the repository, in bytes.
+	Size  int64 `json:"size" yaml:"size"`
+	Added int64 `json:"added" yaml:"added"`
+	// Foreign is true if another cluster has written the backup.
+	Foreign bool `json:"foreign,omitempty" yaml:"foreign,omitempty"`
+}
+
+// OffsiteBackupsPost is the body of POST /1.0/backup-repositories/NAME/backups.
+type OffsiteBackupsPost struct {
+	// SubjectID is that of a BackupStatus.
+	SubjectID string `json:"subject_id"`
+}
+
+// OffsiteRestorePost is the body of POST /1.0/backup-repositories/NAME/backups/ID/restore.
+type OffsiteRestorePost struct {
+	// Name is that of the instance or volume to restore; empty for the one in the backup.
+	Name string `json:"name,omitempty"`
+	// VolumeID selects one of the Volumes of an instance's backup, in place of the instance.
+	VolumeID string `json:"volume_id,omitempty"`
+	// Replace permits replacing the data of an existing instance or volume. A record without data is filled without it.
+	Replace bool `json:"replace,omitempty"`
+	// DiskOnly keeps the configuration of an instance that is replaced.
+	DiskOnly bool `json:"disk_only,omitempty"`
+	// Copy creates a stopped instance with new addresses, and with copies of its volumes, beside the original.
+	Copy bool `json:"copy,omitempty"`
+	// Pool, Config and Devices override those of a new instance or volume.
+	Pool    string               `json:"pool,omitempty"`
+	Config  ConfigMap            `json:"config,omitempty"`
+	Devices map[string]ConfigMap `json:"devices,omitempty"`
+}
+
+// A BackupFile is an entry in the file tree of an OffsiteBackup.
+type BackupFile struct {
+	Name string `json:"name" yaml:"name"`
+	// Type is "file", "dir", "symlink", "dev", "chardev" or "fifo". Mode has the permission bits.
+	Type       string    `json:"type" yaml:"type"`
+	Size       int64     `json:"size" yaml:"size"`
+	Mode       uint32    `json:"mode" yaml:"mode"`
+	UID        uint32    `json:"uid" yaml:"uid"`
+	GID        uint32    `json:"gid" yaml:"gid"`
+	ModifiedAt time.Time `json:"modified_at" yaml:"modified_at"`
+}
+
+// A BackupStatus says how an instance or a custom volume is backed up: GET /1.0/backup-status.
+type BackupStatus struct {
+	Type          string `json:"type" yaml:"type"`
+	Project       string `json:"project" yaml:"project"`
+	BackupSubject `yaml:",inline"`
+	Location      string `json:"location" yaml:"location"`
+	// Repository, Schedule and Excluded are the values of its configuration keys.
+	Repository string `json:"repository" yaml:"repository"`
+	Schedule   string `json:"schedule" yaml:"schedule"`
+	Excluded   bool   `json:"excluded" yaml:"excluded"`
+	// VolumeIDs are the attached custom volumes that a backup of an instance includes.
+	VolumeIDs []string `json:"volume_ids,omitempty" yaml:"volume_ids,omitempty"`
+	// LastBackupAt is when the latest successful backup in Repository was taken.
+	LastBackupAt time.Time `json:"last_backup_at,omitzero" yaml:"last_backup_at,omitempty"`
+	// Problem says why the backups fail or are overdue; it is empty if they are not.
+	Problem string `json:"problem,omitempty" yaml:"problem,omitempty"`
+	// LacksData is true for a record whose data were lost with their server.
+	LacksData bool `json:"lacks_data,omitempty" yaml:"lacks_data,omitempty"`
+}
+
+// ClusterBackupPost is the body of POST /internal/cluster/offsite-backup, which returns a backup of the cluster state.
+type ClusterBackupPost struct {
+	Connection BackupConnection `json:"connection"`
+	// ID is that of the backup, or its beginning; empty for the latest.
+	ID string `json:"id,omitempty"`
+}
+
+// RepositoryIDHeader has the BackupRepository.ID in the response to a ClusterBackupPost.
+const RepositoryIDHeader = "X-Incus-Repository"

@@ -1,0 +1,303 @@
+package offsite
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+
+	"incusd/api"
+	"incusd/internal/config/support"
+	"incusd/internal/controller"
+	"incusd/internal/host/restic"
+	"incusd/internal/state"
+	"incusd/internal/workload/entities"
+	"incusd/internal/workload/instances"
+)
+
+const (
+	// storeTimeout limits a read from the store, and a proposal.
+	storeTimeout = 30 * time.Second
+	// beforeTimeout limits backups.before.
+	beforeTimeout = time.Hour
+	// uploadLock is held from a capture to the end of its upload, so that a member has one capture and one upload at a time.
+	uploadLock = "upload"
+)
+
+// PrepareBackup validates a request for a backup of a subject of this member. The task calls done with the backup. PrepareBackup
+// adds a warning to ctx for each disk that the backup leaves out.
+func (s *Service) PrepareBackup(
+	ctx context.Context, view *state.View, r *state.BackupRepository, p state.SnapshotParent, c Caller, done func(api.OffsiteBackup),
+) (Task, error) {
+	if err := c.permit(view, p.Project); err != nil {
+		return nil, err
+	}
+	if err := r.CheckWritable(); err != nil {
+		return nil, err
+	}
+	if err := checkReady(view, p); err != nil {
+		return nil, err
+	}
+	if p.Instance != nil {
+		support.Warn(ctx, omittedDisks(view, p.Instance))
+	}
+	return func(ctx context.Context, progress Progress) error {
+		snapshot, err := s.backUp(ctx, r.Ref(), p.ID, progress)
+		if err != nil {
+			return err
+		}
+		b, _ := parseSnapshot(snapshot)
+		b.Repository = r.Name
+		done(b.OffsiteBackup)
+		return nil
+	}, nil
+}
+
+func checkReady(view *state.View, p state.SnapshotParent) error {
+	if err := view.CheckData(p.ID); err != nil {
+		return err
+	}
+	if !p.Ready || view.LacksData(p.ID) {
+		return api.Errorf(api.Conflict, "The %s is being created or deleted, or has no data", p).WithHint("see incus backup status")
+	}
+	return view.CheckNotMoving(p.ID)
+}
+
+// isIncluded reports whether the backups of an instance include an attached volume.
+func isIncluded(volume *state.Entity) bool { return !state.ExcludesBackups(volume.Config) }
+
+// omittedDisks returns a warning for each host path and each excluded volume of an instance.
+func omittedDisks(view *state.View, i *state.Instance) (warnings []string) {
+	_, devices := view.Expand(i)
+	for _, name := range slices.Sorted(maps.Keys(devices)) {
+		device := devices[name]
+		if device["type"] == "disk" && device["pool"] == "" {
+			warnings = append(warnings, fmt.Sprintf("the disk %+q of %+q is a host path, which is not in the backup", name, i.Name))
+		} else if v, err := view.VolumeFor(i, device); state.IsVolumeDevice(device) && err == nil && !isIncluded(v) {
+			warnings = append(warnings, fmt.Sprintf("the volume %+q of %+q has %s, and is not in the backup", v.Name, i.Name, api.BackupsExclude))
+		}
+	}
+	return warnings
+}
+
+// errRunning is the error of backUp while another backup of the subject is in progress.
+var errRunning = api.Errorf(api.InUse, "A backup of it is already in progress").WithHint("wait for its end; see incus backup status")
+
+// backUp takes a backup of a subject of this member, and records the outcome unless ctx has ended.
+func (s *Service) backUp(ctx context.Context, ref state.BackupRepositoryRef, id string, progress Progress) (restic.Snapshot, error) {
+	unlock, ok := s.locks.TryLock(id)
+	if !ok {
+		return restic.Snapshot{}, errRunning
+	}
+	defer unlock()
+	snapshot, taken, err := s.take(ctx, ref, id, progress)
+	if err == nil {
+		if err := s.cfg.Failpoint.At(PointUploaded); err != nil {
+			return snapshot, err
+		}
+	}
+	s.record(ctx, ref, id, snapshot, taken, err)
+	return snapshot, err
+}
+
+// record proposes the outcome of a backup. If that fails, the schedule repeats the backup.
+func (s *Service) record(ctx context.Context, ref state.BackupRepositoryRef, id string, snapshot restic.Snapshot, taken time.Time, failure error) {
+	attempt := state.BackupOutcome{Snapshot: snapshot.ID, Time: taken.UTC(), Bytes: snapshot.Bytes}
+	if failure != nil {
+		attempt = state.BackupOutcome{Failure: state.TruncateReason(failure.Error())}
+	}
+	if ctx.Err() != nil {
+		return
+	}
+	defer s.wake.Notify()
+	body := state.BackupRecord{BackupRepositoryRef: ref, Subject: id, Member: s.cfg.Store.ID(), Attempt: attempt}
+	if err := s.cfg.ProposeWithin(ctx, storeTimeout, state.KindBackupRecord, body, nil); err != nil {
+		s.cfg.Log.Warn("cannot record the outcome of a backup", "repository", ref.Name, "subject", id, "err", err)
+	}
+}
+
+// take runs backups.before, waits for its turn, and then captures and uploads a subject.
+func (s *Service) take(
+	ctx context.Context, ref state.BackupRepositoryRef, id string, progress Progress,
+) (snapshot restic.Snapshot, taken time.Time, err error) {
+	p, _ := s.cfg.Store.Local().SnapshotParent(id)
+	if err := s.runBefore(ctx, p, progress); err != nil {
+		return snapshot, taken, err
+	}
+	progress("waiting for other backups")
+	unlock, err := s.locks.LockContext(ctx, uploadLock)
+	if err != nil {
+		return snapshot, taken, err
+	}
+	defer unlock()
+	r, err := s.awaitRepository(ctx, ref, progress)
+	if err != nil {
+		return snapshot, taken, err
+	}
+	progress("capturing")
+	taken = s.cfg.Now()
+	capture := s.captureVolume
+	if p.Instance != nil {
+		capture = s.captureInstance
+	}
+	from, err := capture(ctx, id)
+	if err != nil {
+		return snapshot, taken, err
+	}
+	defer from.close()
+	if err := s.cfg.Failpoint.At(PointCaptured); err != nil {
+		return snapshot, taken, err
+	}
+	snapshot, err = s.upload(ctx, r, id, from, progress)
+	return snapshot, taken, err
+}
+
+func (s *Service) runBefore(ctx context.Context, p state.SnapshotParent, progress Progress) error {
+	command := p.Config[api.BackupsBefore]
+	if p.Instance == nil || command == "" {
+		return nil
+	}
+	progress("running " + api.BackupsBefore)
+	ctx, cancel := context.WithTimeout(ctx, beforeTimeout)
+	defer cancel()
+	if err := s.cfg.Instances.RunCommand(ctx, p.ID, command); err != nil {
+		return api.Errorf(api.BadRequest, "The command in %s has failed: %v", api.BackupsBefore, err).
+			WithHint("try it with incus exec %s -- sh -c COMMAND", p.Name)
+	}
+	return nil
+}
+
+// awaitRepository returns a writable repository once no member maintains it. A window ends by itself if its member dies.
+func (s *Service) awaitRepository(ctx context.Context, ref state.BackupRepositoryRef, progress Progress) (*state.BackupRepository, error) {
+	for {
+		_, r, err := s.findWritable(ctx, ref)
+		if err != nil || !r.Window.IsOpen(s.cfg.Now()) {
+			return r, err
+		}
+		progress("waiting for the maintenance of the repository")
+		bounded, cancel := context.WithTimeout(ctx, time.Minute)
+		s.cfg.Await(bounded, controller.AllTables, func(view *state.View) bool {
+			now, err := view.BackupRepository(ref.Name)
+			return err != nil || now.Window != r.Window
+		})
+		cancel()
+	}
+}
+
+// A source is a captured subject.
+type source struct {
+	index
+	project string
+	// trees has the captured directories by their paths in the backup; for a block volume, its device or image.
+	trees map[string]string
+	close func()
+}
+
+func (s *Service) captureInstance(ctx context.Context, id string) (*source, error) {
+	c, err := s.cfg.Instances.Capture(ctx, id, isIncluded)
+	if err != nil {
+		return nil, err
+	}
+	from := &source{project: c.Row.Project, trees: map[string]string{rootTree: c.Root.Path}, close: c.Close}
+	from.Instance = new(instances.Show(c.View, c.Row, &api.InstanceState{Status: api.Stopped.String(), StatusCode: api.Stopped}))
+	from.Running, from.Addresses, from.Subvolumes = c.Row.Running, c.View.OverlayAddresses(id), c.Root.Subvolumes
+	for _, name := range c.Row.Profiles {
+		if p, ok := c.View.Profile(c.View.Owner(c.Row.Project, state.ProjectFeatureProfiles), name); ok {
+			from.Profiles = append(from.Profiles, entities.ShowProfile(p))
+		}
+	}
+	for _, captured := range c.Volumes {
+		v := describeVolume(captured.Row, captured.Subvolumes)
+		v.Shared = v.Project != c.Row.Project
+		from.Volumes = append(from.Volumes, v)
+		from.trees[v.tree()] = captured.Path
+	}
+	return from, nil
+}
+
+func (s *Service) captureVolume(ctx context.Context, id string) (*source, error) {
+	captured, row, release, err := s.cfg.Volumes.Capture(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	v := describeVolume(row, captured.Subvolumes)
+	return &source{index: index{Volumes: []indexVolume{v}}, project: row.Project, trees: map[string]string{v.tree(): captured.Path}, close: release}, nil
+}
+
+func (s *Service) upload(ctx context.Context, r *state.BackupRepository, id string, from *source, progress Progress) (restic.Snapshot, error) {
+	view, err := s.tagProject(ctx, from.project)
+	if err != nil {
+		return restic.Snapshot{}, err
+	}
+	from.Version = indexVersion
+	encoded, err := json.MarshalIndent(from.index, "", "\t")
+	if err != nil {
+		return restic.Snapshot{}, err
+	}
+	b := restic.Backup{Host: id, Tags: from.tags(view, from.project), Progress: progress.of("uploading")}
+	if slices.Contains(b.Tags, tagBlock) {
+		b.StreamName = blockFile
+		return s.uploadStream(ctx, r, b, func(_ context.Context, w io.Writer) error {
+			return writeImage(w, encoded, from.trees[from.Volumes[0].tree()])
+		})
+	}
+	b.Files, b.Trees = map[string][]byte{indexFile: encoded}, from.trees
+	if b.Parent, err = s.parent(ctx, view, r, id); err != nil {
+		return restic.Snapshot{}, err
+	}
+	snapshot, err := s.cfg.Restic.Backup(ctx, open(r), b)
+	return snapshot, repositoryError(err)
+}
+
+func (s *Service) uploadStream(
+	ctx context.Context, r *state.BackupRepository, b restic.Backup, write func(context.Context, io.Writer) error,
+) (snapshot restic.Snapshot, err error) {
+	err = read(ctx, write, func(stream io.Reader) error {
+		b.Stream = stream
+		snapshot, err = s.cfg.Restic.Backup(ctx, open(r), b)
+		return err
+	})
+	return snapshot, repositoryError(err)
+}
+
+func writeImage(w io.Writer, index []byte, path string) error {
+	image, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer image.Close()
+	size, err := image.Seek(0, io.SeekEnd) // stat has no size for a device
+	if err != nil {
+		return err
+	}
+	return writeBlockFile(w, index, io.NewSectionReader(image, 0, size), size)
+}
+
+// tagProject returns a view in which a project has its backup tag.
+func (s *Service) tagProject(ctx context.Context, project string) (*state.View, error) {
+	if s.cfg.Store.Local().ProjectBackupTag(project) == "" {
+		body := state.BackupTag{Project: project, Tag: uuid.NewString()}
+		if err := s.cfg.ProposeWithin(ctx, storeTimeout, state.KindBackupTag, body, nil); err != nil {
+			return nil, err
+		}
+	}
+	return s.cfg.Store.Local().View, nil
+}
+
+// parent returns the ID of a subject's latest backup, whose unchanged files restic need not read again; "" if there is none.
+func (s *Service) parent(ctx context.Context, view *state.View, r *state.BackupRepository, id string) (string, error) {
+	if status, ok := view.BackupStatus(id); ok && status.Repository == r.Name && status.Snapshot != "" {
+		return status.Snapshot, nil
+	}
+	history, err := s.cfg.Restic.Snapshots(ctx, open(r), restic.Filter{Host: id})
+	if len(history) == 0 {
+		return "", repositoryError(err)
+	}
+	return history[len(history)-1].ID, nil
+}

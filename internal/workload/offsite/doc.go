@@ -1,0 +1,18 @@
+// Package offsite keeps backups of instances, custom volumes and the cluster state in restic repositories, and restores them.
+//
+// The repository is the authority for the list of backups. The cluster state has only the repositories and the latest result of
+// each subject, which is an instance or a custom volume. A subject's owner takes its backups. One member, the coordinator, backs
+// up the cluster state, maintains the repositories, and raises the warnings.
+//
+// Invariants:
+//
+//   - Only adding a repository initializes one. A missing repository fails every other call.
+//   - A backup is deleted only on request or by a retention policy, and only if this cluster has written it. A missing row deletes
+//     nothing, and neither does a run that has found damage, or a member whose clock disagrees with the others.
+//   - A paused repository is only read.
+//   - The content of a backup is untrusted: a restore validates it like an imported archive. Its tags are written by the daemon, and
+//     decide who may see it.
+//   - A restore writes new volumes, and switches to them when they are complete.
+//
+// The package knows nothing of HTTP.
+package offsite

@@ -1,0 +1,149 @@
+package offsite
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"sync/atomic"
+
+	"incusd/api"
+	"incusd/internal/collect"
+	"incusd/internal/host/restic"
+	"incusd/internal/lock"
+	"incusd/internal/state"
+)
+
+// A Caller is the client of a request.
+type Caller struct {
+	// Project is that of the request.
+	Project string
+	// Restricted is set for a client that may use only Projects.
+	Restricted bool
+	Projects   []string
+	Requestor  *api.EventRequestor
+}
+
+func (c Caller) mayUse(project string) bool {
+	return !c.Restricted || slices.Contains(c.Projects, project)
+}
+
+// permit refuses a restricted client a project that is not its own, or that forbids backups.
+func (c Caller) permit(view *state.View, project string) error {
+	if !c.Restricted {
+		return nil
+	}
+	if !c.mayUse(project) {
+		return api.Errorf(api.NotAuthorized, "User does not have permission for project %q", project)
+	}
+	return view.PermitBackup(project)
+}
+
+// readersPerCaller is how many restic processes serve the reads of all administrators, and how many those of one project.
+const readersPerCaller = 2
+
+// readers makes the reads of one project wait for each other, and not for those of another project.
+type readers struct {
+	locks lock.Mutex
+	next  atomic.Uint32
+}
+
+func (r *readers) acquire(ctx context.Context, c Caller) (release func(), err error) {
+	key := func(slot uint32) string {
+		if c.Restricted {
+			return strconv.Itoa(int(slot)) + c.Project
+		}
+		return strconv.Itoa(int(slot))
+	}
+	for slot := range uint32(readersPerCaller) {
+		if release, ok := r.locks.TryLock(key(slot)); ok {
+			return release, nil
+		}
+	}
+	return r.locks.LockContext(ctx, key(r.next.Add(1)%readersPerCaller))
+}
+
+// List returns the backups that a caller may see, oldest first: those of the request's project, or of all projects. An administrator
+// also gets those of the cluster state, and those from before a subject's move into the project.
+func (s *Service) List(ctx context.Context, view *state.View, r *state.BackupRepository, c Caller, allProjects bool) ([]*Backup, error) {
+	if !allProjects {
+		if err := c.permit(view, c.Project); err != nil {
+			return nil, err
+		}
+	}
+	snapshots, err := s.snapshots(ctx, r, c)
+	if err != nil {
+		return nil, err
+	}
+	return collect.Filter(visible(view, r, c, snapshots), func(b *Backup) bool {
+		project := c.Project
+		if b.Type == api.BackupOfVolume {
+			project = view.Owner(project, state.ProjectFeatureVolumes)
+		}
+		if allProjects || b.Project == project || b.Type == api.BackupOfCluster {
+			return true
+		}
+		subject, exists := view.SnapshotParent(b.SubjectID)
+		return exists && subject.Project == project
+	}), nil
+}
+
+func (s *Service) snapshots(ctx context.Context, r *state.BackupRepository, c Caller) ([]restic.Snapshot, error) {
+	release, err := s.readers.acquire(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	snapshots, err := s.cfg.Restic.Snapshots(ctx, open(r), restic.Filter{})
+	if err == nil {
+		s.listings.Set(r.ID, snapshots)
+	}
+	return snapshots, repositoryError(err)
+}
+
+// visible returns the backups that a caller may see, with the current names of their projects. A restricted client sees only those
+// that this cluster has written for its projects: a project's name can be reused, but its tag cannot.
+func visible(view *state.View, r *state.BackupRepository, c Caller, snapshots []restic.Snapshot) (backups []*Backup) {
+	projects := map[string]string{} // by tag
+	for _, p := range view.Projects() {
+		projects[view.ProjectBackupTag(p.Name)] = p.Name
+	}
+	delete(projects, "")
+	for _, snapshot := range snapshots {
+		b, ok := parseSnapshot(snapshot)
+		b.repository, b.Repository = r, r.Name
+		b.Foreign = b.origin != view.Cluster().BackupOrigin
+		project, isCurrent := projects[b.projectTag]
+		isCurrent = isCurrent && !b.Foreign
+		if isCurrent {
+			b.Project = project
+		}
+		if ok && (!c.Restricted || isCurrent && c.permit(view, project) == nil) {
+			backups = append(backups, b)
+		}
+	}
+	return backups
+}
+
+// Find returns the backup with a complete ID. It fails with api.NotFound also if the caller may not see the backup.
+func (s *Service) Find(ctx context.Context, view *state.View, r *state.BackupRepository, c Caller, id string) (*Backup, error) {
+	if err := c.permit(view, c.Project); err != nil {
+		return nil, err
+	}
+	hasID := func(snapshot restic.Snapshot) bool { return snapshot.ID == id }
+	found := collect.Filter(s.listings.Get(r.ID), hasID)
+	if len(found) == 0 {
+		all, err := s.snapshots(ctx, r, c)
+		if err != nil {
+			return nil, err
+		}
+		found = collect.Filter(all, hasID)
+	}
+	if backups := visible(view, r, c, found); len(backups) > 0 {
+		return backups[0], nil
+	}
+	return nil, errNoBackup(r, id)
+}
+
+func errNoBackup(r *state.BackupRepository, id string) error {
+	return api.Errorf(api.NotFound, "Backup %.64q not found in the repository %q", id, r.Name).WithHint("see incus backup list")
+}

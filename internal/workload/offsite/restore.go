@@ -1,0 +1,188 @@
+package offsite
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"slices"
+
+	"incusd/api"
+	"incusd/internal/collect"
+	"incusd/internal/host/restic"
+	"incusd/internal/host/storage"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+)
+
+// A restore is one request to restore a backup on this member.
+type restore struct {
+	*Service
+	backup *Backup
+	index  *index
+	post   api.OffsiteRestorePost
+	caller Caller
+	// progress is set when the task begins.
+	progress Progress
+	// verify reads the restored files again.
+	verify bool
+}
+
+// A step is a validated part of a restore.
+type step func(ctx context.Context) error
+
+// restoredVolume returns the volume that a request restores by itself; false if the request restores an instance.
+func restoredVolume(b *Backup, post api.OffsiteRestorePost) (api.BackupSubject, bool) {
+	if b.Type == api.BackupOfVolume {
+		return b.BackupSubject, true
+	}
+	v, _ := collect.Find(b.Volumes, func(v api.BackupSubject) bool { return v.SubjectID == post.VolumeID })
+	return v, post.VolumeID != ""
+}
+
+// findVolume returns the existing volume that takes the place of one in a backup: that volume itself, or else one of its name in its
+// pool or in another pool. Of several members' volumes of that name, only that of member qualifies.
+func findVolume(view *state.View, project, member string, v api.BackupSubject, pool string) (*state.Entity, bool) {
+	project = view.Owner(project, state.ProjectFeatureVolumes)
+	if row, ok := view.Entity(v.SubjectID); ok && row.Kind == state.EntityVolume && row.Project == project && !row.Deleting {
+		return row, true
+	}
+	named := view.Volumes(cmp.Or(pool, v.Pool), project, v.Name)
+	return collect.Find(named, func(row *state.Entity) bool { return !row.Deleting && (len(named) == 1 || row.Home() == member) })
+}
+
+// existingVolume returns the volume that a request for one volume fills or replaces.
+func existingVolume(view *state.View, project, member string, v api.BackupSubject, post api.OffsiteRestorePost) (*state.Entity, bool) {
+	if post.Name != "" {
+		named := api.BackupSubject{Name: post.Name, Pool: v.Pool}
+		if row, ok := view.Entity(v.SubjectID); ok && row.Name == post.Name {
+			named.SubjectID = row.ID
+		}
+		v = named
+	}
+	return findVolume(view, project, member, v, post.Pool)
+}
+
+// Home returns the ID of the member on which a restore has to run, because that has the instance or its volumes; "" if any will do.
+// member is the one that would run it otherwise.
+func Home(view *state.View, b *Backup, project, member string, post api.OffsiteRestorePost) string {
+	var homes []string
+	if v, isVolume := restoredVolume(b, post); isVolume {
+		if row, ok := existingVolume(view, project, member, v, post); ok {
+			homes = append(homes, row.Home())
+		}
+	} else if i, ok := view.InstanceNamed(project, cmp.Or(post.Name, b.Name)); ok {
+		homes = append(homes, i.MemberID)
+	} else if !post.Copy {
+		for _, v := range b.Volumes {
+			if row, ok := findVolume(view, project, member, v, post.Pool); ok {
+				homes = append(homes, row.Home())
+			}
+		}
+	}
+	home, _ := collect.Find(homes, func(id string) bool {
+		_, exists := view.Member(id) // the records of a member that a cluster restore has dropped may be filled anywhere
+		return exists
+	})
+	return home
+}
+
+// PrepareRestore validates a restore on this member, and adds its warnings to ctx. It returns the URL of the instance or volume.
+func (s *Service) PrepareRestore(ctx context.Context, b *Backup, c Caller, post api.OffsiteRestorePost) (url string, _ Task, err error) {
+	release, err := s.readers.acquire(ctx, c)
+	if err != nil {
+		return "", nil, err
+	}
+	x, err := s.loadIndex(ctx, b)
+	release()
+	if err != nil {
+		return "", nil, err
+	}
+	view, err := s.cfg.Store.Read(ctx)
+	if err != nil {
+		return "", nil, err
+	}
+	r := &restore{Service: s, backup: b, index: x, post: post, caller: c}
+	if err := cmp.Or(c.permit(view.View, c.Project), checkOptions(post)); err != nil {
+		return "", nil, err
+	}
+	var run step
+	if v, isVolume := restoredVolume(b, post); isVolume {
+		url, run, err = r.planVolume(ctx, view, v)
+	} else {
+		url, run, err = r.planInstance(ctx, view)
+	}
+	return url, func(ctx context.Context, progress Progress) error {
+		r.progress = progress
+		return run(ctx)
+	}, err
+}
+
+func checkOptions(post api.OffsiteRestorePost) error {
+	switch {
+	case post.Copy && (post.Name == "" || post.Replace):
+		return api.Errorf(api.BadRequest, "A copy needs a new name, and replaces nothing").WithHint("use --as NAME")
+	case post.DiskOnly && !post.Replace:
+		return api.Errorf(api.BadRequest, "Only an instance that is replaced can keep its configuration").WithHint("omit --diskonly")
+	}
+	return nil
+}
+
+// refuseOverrides refuses the options that apply only to a new instance or volume. pool is that of the existing one.
+func (r *restore) refuseOverrides(name, pool string) error {
+	if len(r.post.Config)+len(r.post.Devices) > 0 || cmp.Or(r.post.Pool, pool) != pool {
+		return api.Errorf(api.BadRequest, "%q exists, so the restore cannot change its storage pool or override its settings", name).
+			WithHint("omit --storage, -c and -d, or restore a copy with --as NAME")
+	}
+	return nil
+}
+
+// errExists is the error for an instance or volume whose data the request does not permit to replace.
+func errExists(p state.SnapshotParent) error {
+	return api.Errorf(api.Conflict, "The %s exists, and has data", p).
+		WithHint("confirm that the backup replaces them, or restore a copy with --as NAME")
+}
+
+// tree returns the function that creates a volume from a directory of the backup. name is for the progress.
+func (r *restore) tree(name, tree string, subvolumes []string) storage.Creator {
+	return func(ctx context.Context, p storage.Pool, v storage.Volume) error {
+		err := r.cfg.Storage.CreateVolume(ctx, p, v, func(ctx context.Context, dir string) error {
+			if err := storage.CreateSubvolumes(dir, subvolumes); err != nil {
+				return err
+			}
+			to := restic.Restore{ID: r.backup.ID, Path: tree, Dir: dir, Verify: r.verify, Progress: r.progress.of("restoring " + name)}
+			return repositoryError(r.cfg.Restic.Restore(ctx, open(r.backup.repository), to))
+		})
+		return cmp.Or(err, r.cfg.Failpoint.At(PointFilled))
+	}
+}
+
+// volume returns the function that creates a custom volume with its content in the backup.
+func (r *restore) volume(from *indexVolume) storage.Creator {
+	if !r.backup.isBlock {
+		return r.tree("volume "+from.Name, from.tree(), from.Subvolumes)
+	}
+	return func(ctx context.Context, p storage.Pool, v storage.Volume) error {
+		r.progress("restoring volume " + from.Name)
+		return r.readBlockFile(ctx, r.backup, imageFile, func(size int64, image io.Reader) error {
+			return r.cfg.Storage.CreateBlockVolume(ctx, p, v, size, image)
+		})
+	}
+}
+
+// runAll returns the step that runs several, until one fails.
+func runAll(steps []step) step {
+	steps = slices.Clone(steps)
+	return func(ctx context.Context) error {
+		for _, run := range steps {
+			if err := run(ctx); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
+
+// latest returns a linearizable view for a later step.
+func (r *restore) latest(ctx context.Context) (*raftstore.View, error) {
+	return r.cfg.ReadWithin(ctx, storeTimeout)
+}
