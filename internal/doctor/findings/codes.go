@@ -67,6 +67,7 @@ const (
 	PoolCleanup           Code = "pool_cleanup"
 	PoolDegraded          Code = "pool_degraded"
 	ZFSEncryption         Code = "zfs_encryption"
+	ResticUnavailable     Code = "restic_unavailable"
 	HostUnchecked         Code = "host_unchecked"
 )
 
@@ -79,6 +80,6 @@ func Codes() []Code {
 		RemovalStuck, MaintenanceLong, NoneInService, EntityErrored, EntityPending, NoData, UnknownData,
 		ReplicaDegraded, DivergedCopy, Unprotected, ForwardDead, RouteCaptured, SubnetOverlap, TunnelBlocked, TunnelMTU, TunnelUnchecked,
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, ACLUnenforced, HostUnchecked,
-		NotListening, PoolFailed, PoolDegraded, PoolCleanup, ZFSEncryption, ProjectsConnected,
+		NotListening, PoolFailed, PoolDegraded, PoolCleanup, ZFSEncryption, ResticUnavailable, ProjectsConnected,
 	}
 }

@@ -88,7 +88,7 @@ func hostProblems(m Member) []api.HostProblem {
 // affects reports whether a problem matters for the way in which the member is used.
 func affects(m Member, code Code) bool {
 	switch code {
-	case FirewallBlocks, ACLUnenforced, NotListening, PoolCleanup, PoolDegraded, ZFSEncryption:
+	case FirewallBlocks, ACLUnenforced, NotListening, PoolCleanup, PoolDegraded, ZFSEncryption, ResticUnavailable:
 		return true
 	case RouteCaptured, SubnetOverlap:
 		return true

@@ -1,11 +1,12 @@
 // Package hostcheck checks whether this host can run containers and connect them: LXC, ID ranges, cgroup controllers,
-// AppArmor, network ACLs and the firewall. It changes nothing.
+// AppArmor, network ACLs and the firewall. It also checks restic, if the cluster has a backup repository. It changes nothing.
 //
 // Severities assume that the member has containers; package health lowers them if it has none.
 package hostcheck
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -15,6 +16,7 @@ import (
 	"incusd/api"
 	"incusd/internal/doctor/findings"
 	"incusd/internal/host/firewall"
+	"incusd/internal/host/restic"
 	"incusd/internal/host/runtime"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances/idmap"
@@ -25,13 +27,14 @@ type Checker struct {
 	checkRuntime func() error
 	acls         ACLs
 	firewall     firewall.Checker
+	restic       *restic.Client
 	// verifiedLXC identifies the LXC programs that last passed the runtime's check, which has to run one of them.
 	verifiedLXC string
 }
 
 // New returns a Checker. checkRuntime says why the host cannot run containers.
 func New(checkRuntime func() error, acls ACLs) *Checker {
-	return &Checker{checkRuntime: checkRuntime, acls: acls}
+	return &Checker{checkRuntime: checkRuntime, acls: acls, restic: restic.New(restic.Config{})}
 }
 
 // Check returns the problems of the host, which is that of the member with the given ID. A witness has none.
@@ -48,6 +51,7 @@ func (c *Checker) Check(ctx context.Context, view *state.View, member string) []
 		problems = append(problems, checkAppArmor(root)...)
 	}
 	problems = append(problems, checkACLs(c.acls)...)
+	problems = append(problems, c.checkRestic(ctx, len(view.BackupRepositories()) > 0)...)
 	return append(problems, c.checkBridges(ctx, view, member)...)
 }
 
@@ -70,6 +74,18 @@ func (c *Checker) checkLXC() []api.HostProblem {
 		remedy = "run incusd as root"
 	}
 	return problem(api.SeverityError, findings.LXCUnavailable, err.Error(), remedy)
+}
+
+func (c *Checker) checkRestic(ctx context.Context, needed bool) []api.HostProblem {
+	if !needed {
+		return nil
+	}
+	_, err := c.restic.Version(ctx)
+	if !errors.Is(err, api.DriverUnavailable) {
+		return nil
+	}
+	return problem(api.SeverityWarning, findings.ResticUnavailable, "backups to repositories fail: "+err.Error(),
+		"install restic "+restic.MinVersion+" or later; on Debian 13, run `apt-get install restic`")
 }
 
 // programStamp changes when a program is installed, replaced or removed.

@@ -80,3 +80,26 @@ func TestMissingCgroupControllersAreNamedWithARemedy(t *testing.T) {
 		}
 	}
 }
+
+func TestResticIsCheckedOnlyIfItIsNeeded(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv("PATH", dir)
+	checker := New(nil, nil)
+	check := func(needed bool, want string) {
+		t.Helper()
+		if got := fmt.Sprint(checker.checkRestic(t.Context(), needed)); !strings.Contains(got, want) {
+			t.Errorf("%s, want %s", got, want)
+		}
+	}
+	install := func(version string) {
+		if err := os.WriteFile(filepath.Join(dir, "restic"), []byte("#!/bin/sh\necho restic "+version), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	check(false, "[]")
+	check(true, "restic isn't installed")
+	install("0.14.0")
+	check(true, "restic 0.14.0 is too old")
+	install("0.17.1 compiled with go1.23")
+	check(true, "[]")
+}
