@@ -105,16 +105,16 @@ func (tx *readTx) aclsNaming(project, subject string) []*ACL {
 
 func (tx *readTx) checkACL(a *ACL) error {
 	for _, direction := range []aclrule.Direction{aclrule.Ingress, aclrule.Egress} {
-		seen := map[api.NetworkACLRule]bool{}
+		seen := map[api.NetworkACLRule]int{}
 		for n, text := range a.written(direction) {
 			if err := tx.checkACLRule(a.Project, direction, text); err != nil {
 				return api.Errorf(api.ConfigInvalid, "Invalid %s rule %d: %v", direction, n, err).
 					WithHint("incus network acl rule add --help describes the fields of a rule")
 			}
-			if seen[text] {
-				return api.Errorf(api.ConfigInvalid, "Duplicate of %s rule %d", direction, n).WithHint("the ACL already has this rule")
+			if first, ok := seen[text]; ok {
+				return api.Errorf(api.ConfigInvalid, "Duplicate of %s rule %d", direction, first).WithHint("the ACL already has this rule")
 			}
-			seen[text] = true
+			seen[text] = n
 		}
 	}
 	return tx.checkACLExpansion(a)

@@ -82,7 +82,7 @@ func TestInvalidOrOversizedACLIsRejected(t *testing.T) {
 		"only contain alphanumeric":       aclOf("10.0.0.1"),
 		`Invalid subject "db"`:            aclOf("a", "db"),
 		`Address set "no" does not exist`: aclOf("a", "$no"),
-		"Duplicate of ingress rule 2":     aclOf("a", "web", "$big", "web"),
+		"Duplicate of ingress rule 0":     aclOf("a", "web", "$big", "web"),
 		"expands to 1002 rules":           aclOf("a", many...),
 		"expands to 50010 addresses":      aclOf("a", wide...),
 		"the limit is 131072":             large,
