@@ -246,13 +246,23 @@ func isGone(name string) bool {
 func (m *Manager) restoreACLs(ctx context.Context) error {
 	a := &m.acls
 	a.Lock()
-	defer a.Unlock()
-	if a.installed == nil || len(a.installed.chains) == 0 {
+	installed := a.installed
+	a.Unlock()
+	if installed == nil {
 		return nil
 	}
-	damaged, err := damagedChains(a.installed.chains)
+	// Listing the rules of many NICs is slow, and follows each of the daemon's own changes. It must not delay the next one.
+	damaged, err := damagedChains(installed.chains)
 	if err != nil || len(damaged) == 0 {
 		return err
+	}
+	a.Lock()
+	defer a.Unlock()
+	if a.installed == nil {
+		return nil // SetACLs is retried, and replaces all rules
+	}
+	if damaged, err = damagedChains(a.installed.chains); err != nil || len(damaged) == 0 {
+		return err // a concurrent change had removed them
 	}
 	m.cfg.Log.Warn("another program deleted the rules of network ACLs; restoring them", "chains", len(damaged))
 	a.installed = nil

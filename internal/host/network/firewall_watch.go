@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
@@ -51,7 +52,10 @@ func (m *Manager) WatchFirewall(ctx context.Context) {
 			return
 		}
 		retry = nil
-		if err := errors.Join(m.restoreACLs(ctx), m.restoreRules(ctx)); err != nil && ctx.Err() == nil {
+		switch err := errors.Join(m.restoreACLs(ctx), m.restoreRules(ctx)); {
+		case errors.Is(err, netlink.ErrDumpInterrupted): // by a concurrent change, so the list may lack rules that exist
+			notify()
+		case err != nil && ctx.Err() == nil:
 			m.cfg.Log.Warn("cannot restore nftables rules; retrying", "err", err)
 			retry = time.After(restoreRetry)
 		}
@@ -119,7 +123,7 @@ func damagedChains(chains map[chainID]chain) ([]chain, error) {
 	if len(chains) == 0 {
 		return nil, nil
 	}
-	counts, err := retryDump(countRules)
+	counts, err := countRules()
 	if err != nil {
 		return nil, fmt.Errorf("list the nftables rules: %w", err)
 	}
@@ -183,6 +187,8 @@ func watchDeletions(ctx context.Context, notify func()) {
 func deletesOwnRules(message syscall.NetlinkMessage) bool {
 	switch message.Header.Type & 0xff {
 	case unix.NFT_MSG_NEWTABLE, unix.NFT_MSG_NEWCHAIN, unix.NFT_MSG_NEWRULE:
+		return false
+	case unix.NFT_MSG_NEWSET, unix.NFT_MSG_DELSET, unix.NFT_MSG_NEWSETELEM, unix.NFT_MSG_DELSETELEM: // only rules are compared
 		return false
 	}
 	// Messages about tables, chains and rules all name the table in the same attribute.
