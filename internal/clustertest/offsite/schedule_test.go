@@ -3,7 +3,6 @@ package offsite_test
 import (
 	"context"
 	"encoding/json"
-	"os"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -80,6 +79,9 @@ func TestScheduleContinuesAcrossARenameAndAMoveAndRetentionThinsIt(t *testing.T)
 		c.set(repositoryPath, api.ConfigMap{"append_only": "true"})
 		requireReason(t, c.act(api.RepositoryPrune), api.Conflict, "append-only")
 		c.set(repositoryPath, api.ConfigMap{"append_only": ""})
+		requireReason(t, c.act(api.RepositoryPrune), api.Conflict, "clocks") // the members report their virtual time
+		c.set("/1.0/instances/www", api.ConfigMap{api.BackupsSchedule: ""})
+		c.ahead.Store(0)
 		c.must(c.act(api.RepositoryPrune))
 		if web, www, gone := c.backups(c.api, "web"), c.backups(c.api, "www"), c.backups(c.api, "gone"); len(web) != 1 || len(www) != 1 || len(gone) != 2 {
 			t.Fatalf("the retention has left %d, %d and %d backups", len(web), len(www), len(gone))
@@ -202,7 +204,7 @@ func TestDamageSuspendsTheRetentionUntilAllDataHavePassedACheck(t *testing.T) {
 		if n := len(c.backups(c.api, "web")); n != 1 || r.RestoreTestedAt.IsZero() || c.warning(state.WarnBackupRepository) != "" {
 			t.Errorf("%d backups are left, and the repository is %+v", n, r)
 		}
-		if left, _ := os.ReadDir(filepath.Join(c.first.Dir(), "storage-pools", "local", "custom")); len(left) != 1 {
+		if left, _ := filepath.Glob(filepath.Join(c.first.Dir(), "storage-pools", "local", "custom", "[^.]*")); len(left) != 1 {
 			t.Errorf("the trial restore has left %v", left)
 		}
 	})

@@ -18,7 +18,7 @@ import (
 // addTenant creates a restricted project with the instance "web", and returns a client that may use only that project.
 func (c *cluster) addTenant(project string, config api.ConfigMap) *client.Client {
 	c.t.Helper()
-	config["restricted"] = "true"
+	config["restricted"], config["restricted.devices.nic"] = "true", "allow"
 	c.must(c.first.Do(c.Context(), "POST", "/1.0/projects", api.ProjectsPost{Name: project, ProjectPut: api.ProjectPut{Config: config}}, nil))
 	c.launch(project, "web", "tenant-data")
 	pair, err := trust.Generate(trust.Client)
@@ -44,7 +44,7 @@ func TestTenantSeesAndRestoresOnlyItsOwnBackups(t *testing.T) {
 		if status := c.status(red, "web"); !status.LastBackupAt.IsZero() || !strings.Contains(status.Problem, "restricted.backups") {
 			t.Fatalf("the status is %+v", status)
 		}
-		c.set("/1.0/instances/web?project=red", api.ConfigMap{api.BackupsSchedule: "", "security.nesting": "false"})
+		c.set("/1.0/instances/web?project=red", api.ConfigMap{api.BackupsSchedule: ""})
 		c.set("/1.0/projects/red", api.ConfigMap{"restricted.backups": "allow", "limits.instances": "1"})
 		c.must(c.tryBackUp(red, "web"))
 
