@@ -53,15 +53,16 @@ var allowed = map[string][]string{
 	// The command line's side: it knows the daemon by the wire only.
 	"cmd/incus": inCLI("cmd/root", "cli"),
 	cli + "cmd/root": append(withClient(
-		"cmd/admin", "cmd/alias", "cmd/cluster", "cmd/config", "cmd/defaults", "cmd/file", "cmd/image", "cmd/info", "cmd/instance", "cmd/monitor",
+		"cmd/admin", "cmd/alias", "cmd/backup", "cmd/cluster", "cmd/config", "cmd/defaults", "cmd/file", "cmd/image", "cmd/info", "cmd/instance", "cmd/monitor",
 		"cmd/network", "cmd/operation", "cmd/profile", "cmd/project", "cmd/query", "cmd/remote", "cmd/replica", "cmd/storage", "cmd/version", "cmd/warning",
 		"cli", "listing",
 	), "cmd/internal/help"),
 
 	// Command groups. One imports another only to mount it as a subcommand, except that cmd/instance resolves images with cmd/image.
-	cli + "cmd/admin":       withClient("cli", "clusterops", "cmd/admininit", "listing", "prompt"),
+	cli + "cmd/admin":       withClient("cli", "clusterops", "cmd/admininit", "kit", "listing", "prompt"),
 	cli + "cmd/admininit":   withClient("cli", "dialogue", "preseed"),
 	cli + "cmd/alias":       withClient("cli", "conf", "listing"),
+	cli + "cmd/backup":      withClient("cli", "kit", "listing", "resource", "table"),
 	cli + "cmd/cluster":     withClient("cli", "clusterops", "cmd/clusterform", "dialogue", "jsonfield", "listing", "preseed", "resource", "table"),
 	cli + "cmd/clusterform": withClient("cli", "clusterops", "dialogue", "document", "listing", "preseed", "prompt", "session", "table"),
 	cli + "cmd/config":      withClient("cli", "cmd/profile", "device", "document", "instanceops", "listing", "table"),
@@ -89,6 +90,7 @@ var allowed = map[string][]string{
 	cli + "resource":    withClient("cli", "jsonfield", "table"),
 	cli + "clusterops":  withClient("cli", "listing", "table"),
 	cli + "backupfile":  withClient("cli"),
+	cli + "kit":         withClient("cli"),
 	cli + "instanceops": withClient("cli"),
 	cli + "listing":     withClient("cli", "jsonfield", "table"),
 	cli + "cli":         withClient("conf", "document", "prompt", "table"),

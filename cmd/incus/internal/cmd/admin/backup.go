@@ -119,30 +119,54 @@ func notAFileError(path string) error {
 	return api.Errorf(api.BadRequest, "%s is not a file", path).WithHint("name the file of the backup")
 }
 
+type restoreFlags struct {
+	name, address string
+	kit, backupID string
+	pools         []string
+	yes           bool
+}
+
 func restoreCommand(a *cli.App) *cobra.Command {
-	var name, address string
-	var pools []string
-	var yes bool
+	var f restoreFlags
 	cmd := &cobra.Command{
-		Use:   "restore FILE",
+		Use:   "restore [FILE]",
 		Short: "Restore a backup as a single-member cluster",
 		Long: "Restore a backup as a single-member cluster.\n\n" +
 			"The server must be standalone and have no storage pools, networks or volumes. It becomes the member\n" +
 			"in the backup that matches its key or --name; the other members return with \"incus cluster replace\".\n" +
 			"Use - to read from stdin, which requires --yes.\n\n" +
+			"With --kit in place of FILE, the backup comes from the repository of that recovery kit. Afterwards,\n" +
+			"\"incus backup restore --missing\" restores the instances and volumes.\n\n" +
 			"If this server lacks the driver or the disk of a storage pool, define the pool with --pool, or postpone\n" +
 			"it with --pool NAME=defer. The command lists the instances and volumes whose data it has not found.",
 		Example: "  incus admin cluster restore cluster.backup\n  incus admin cluster restore cluster.backup --name server1 --address 192.0.2.101:8443\n" +
-			"  incus admin cluster restore cluster.backup --name server1 --pool local=btrfs,source=/dev/sdc",
-		Args: cli.ArgsRange(1, 1),
+			"  incus admin cluster restore cluster.backup --name server1 --pool local=btrfs,source=/dev/sdc\n" +
+			"  incus admin cluster restore --kit kit.txt --name server1",
+		Args: cli.ArgsRange(0, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return runRestore(cmd.Context(), a, args[0], name, address, pools, yes)
+			switch {
+			case (f.kit == "") == (len(args) == 0):
+				return api.Errorf(api.BadRequest, "Name either a backup file, or a recovery kit with --kit").WithHint("usage: %s", cmd.UseLine())
+			case f.kit != "":
+				return f.restoreFromKit(cmd.Context(), a)
+			case f.backupID != "":
+				return api.Errorf(api.BadRequest, "--backup chooses a backup in a repository").WithHint("omit it, or use --kit")
+			}
+			file, err := openBackup(a, args[0], f.yes)
+			if err != nil {
+				return err
+			}
+			defer file.Close()
+			_, err = f.restore(cmd.Context(), a, file)
+			return err
 		},
 	}
-	cmd.Flags().StringVar(&name, "name", "", "Restore as the member `NAME`, either from the backup or new")
-	cmd.Flags().StringVar(&address, "address", "", "Advertise `ADDRESS` to other members")
-	cmd.Flags().StringArrayVar(&pools, "pool", nil, "Define a storage pool for this server as `NAME=DRIVER[,KEY=VALUE...]` (repeatable)")
-	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "Do not prompt for confirmation")
+	cmd.Flags().StringVar(&f.name, "name", "", "Restore as the member `NAME`, either from the backup or new")
+	cmd.Flags().StringVar(&f.address, "address", "", "Advertise `ADDRESS` to other members")
+	cmd.Flags().StringArrayVar(&f.pools, "pool", nil, "Define a storage pool for this server as `NAME=DRIVER[,KEY=VALUE...]` (repeatable)")
+	cmd.Flags().StringVar(&f.kit, "kit", "", "Restore from the repository of the recovery kit in `FILE`")
+	cmd.Flags().StringVar(&f.backupID, "backup", "", "With --kit, restore the backup with this `ID` instead of the latest")
+	cmd.Flags().BoolVarP(&f.yes, "yes", "y", false, "Do not prompt for confirmation")
 	return cmd
 }
 
@@ -159,8 +183,7 @@ func openBackup(a *cli.App, path string, yes bool) (io.ReadCloser, error) {
 			return nil, err
 		}
 		if !yes {
-			return nil, api.Errorf(api.BadRequest, "Cannot prompt for confirmation while reading the backup from stdin").
-				WithHint("add --yes if this server may become the only member of a restored cluster")
+			return nil, errStdinIsTaken("backup")
 		}
 		return io.NopCloser(a.Stdin), nil
 	}
@@ -174,29 +197,34 @@ func openBackup(a *cli.App, path string, yes bool) (io.ReadCloser, error) {
 	return file, nil
 }
 
-func runRestore(ctx context.Context, a *cli.App, path, name, address string, pools []string, yes bool) error {
-	file, err := openBackup(a, path, yes)
-	if err != nil {
-		return err
-	}
-	defer file.Close()
-	if !yes {
+func errStdinIsTaken(by string) error {
+	return api.Errorf(api.BadRequest, "Cannot prompt for confirmation while reading the %s from stdin", by).
+		WithHint("add --yes if this server may become the only member of a restored cluster")
+}
+
+// restore asks for confirmation, restores a backup, and reports the result.
+func (f *restoreFlags) restore(ctx context.Context, a *cli.App, backup io.Reader) (api.ClusterRestored, error) {
+	if !f.yes {
 		answer, err := a.Prompter().Line(ctx, restoreQuestion)
 		if err != nil && !errors.Is(err, io.EOF) {
-			return err
+			return api.ClusterRestored{}, err
 		}
 		if !strings.EqualFold(answer, "yes") {
-			return api.Errorf(api.BadRequest, "Restore aborted")
+			return api.ClusterRestored{}, api.Errorf(api.BadRequest, "Restore aborted")
 		}
 	}
-	done, err := a.ConnectLocal().RestoreWithPools(ctx, file, name, address, pools)
-	if err != nil {
-		return err
+	done, err := a.ConnectLocal().RestoreWithPools(ctx, backup, f.name, f.address, f.pools)
+	if err == nil {
+		f.report(a, done)
 	}
+	return done, err
+}
+
+func (f *restoreFlags) report(a *cli.App, done api.ClusterRestored) {
 	restored := strconv.Quote(done.ServerName)
 	if done.Address == "" {
 		restored = "a standalone server"
-		if name != "" || address != "" {
+		if f.name != "" || f.address != "" {
 			a.Warnf("--name and --address have no effect, because the backup is of a standalone server")
 		}
 	}
@@ -217,7 +245,6 @@ func runRestore(ctx context.Context, a *cli.App, path, name, address string, poo
 		}
 	}
 	reportMissingData(a, done)
-	return nil
 }
 
 // reportMissingData lists what keeps the restored instances from running.

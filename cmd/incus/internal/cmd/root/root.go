@@ -10,6 +10,7 @@ import (
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/cmd/admin"
 	"incusd/cmd/incus/internal/cmd/alias"
+	"incusd/cmd/incus/internal/cmd/backup"
 	"incusd/cmd/incus/internal/cmd/cluster"
 	"incusd/cmd/incus/internal/cmd/config"
 	"incusd/cmd/incus/internal/cmd/defaults"
@@ -57,6 +58,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 	root := cli.NewGroup("incus", "Manage containers and clusters",
 		admin.NewCommand(a),
 		alias.NewCommand(a),
+		backup.NewCommand(a),
 		cluster.NewCommand(a),
 		config.NewCommand(a),
 		defaults.NewCommand(a),

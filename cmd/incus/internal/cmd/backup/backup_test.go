@@ -1,0 +1,78 @@
+package backup_test
+
+import (
+	"encoding/json"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"incusd/api"
+	"incusd/cmd/incus/internal/clitest"
+)
+
+const backups = "/1.0/backup-repositories/offsite/backups"
+
+func withBackup(t *testing.T) *clitest.Shell {
+	s := clitest.NewShell(t)
+	web := api.BackupSubject{SubjectID: "w", Name: "web"}
+	s.Reply("GET /1.0/backup-repositories", []api.BackupRepository{{Name: "offsite"}})
+	s.Reply("GET /1.0/backup-status", []api.BackupStatus{{Type: api.BackupOfInstance, BackupSubject: web}})
+	s.Reply("GET "+backups, []api.OffsiteBackup{{
+		ID: "abc", Repository: "offsite", Type: api.BackupOfInstance, BackupSubject: web, CreatedAt: time.Date(2026, 1, 2, 3, 4, 0, 0, time.UTC),
+		Volumes: []api.BackupSubject{{SubjectID: "d", Pool: "local", Name: "data"}},
+	}})
+	return s
+}
+
+func TestRetryAfterALostReplySendsTheSamePassword(t *testing.T) {
+	s := clitest.NewShell(t)
+	const add = "POST /1.0/backup-repositories"
+	s.Reply("GET /1.0/backup-repositories", []api.BackupRepository{})
+	s.Handle(add, func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
+	path := filepath.Join(t.TempDir(), "kit.txt")
+	attempt := func(env string) string {
+		if s.Run(env, "backup", "repo", "add", "offsite", "rest:https://backup.test/a", "--env-file", "-", "--kit", path) {
+			t.Fatal("succeeded without a reply")
+		}
+		var post api.BackupRepositoriesPost
+		if err := json.Unmarshal([]byte(s.Body(t, add)), &post); err != nil {
+			t.Fatal(err)
+		}
+		return post.Connection.Password
+	}
+	first, second := attempt("RESTIC_REST_PASSWORD=wrong"), attempt("RESTIC_REST_PASSWORD=right")
+	kit, err := os.ReadFile(path)
+	if len(first) < 26 || second != first || !strings.Contains(string(kit), first) || !strings.Contains(string(kit), "'right'") {
+		t.Errorf("passwords %q and %q, %v:\n%s", first, second, err, kit)
+	}
+}
+
+func TestRestoreAsksOnATerminal(t *testing.T) {
+	s := withBackup(t)
+	s.System.StdinIsTerminal = true
+	s.MustFail(t, "Error: User aborted operation\n", "no\n", "backup", "restore", "web")
+	s.WantNoWrites(t)
+	if want := "replaces the instance web and its volumes local/data by the backup abc of 2026/01/02 03:04 UTC"; !strings.Contains(s.Stdout.String(), want) {
+		t.Errorf("question: %s", &s.Stdout)
+	}
+}
+
+func TestTruncatedPullLeavesTheDestinationAlone(t *testing.T) {
+	s := withBackup(t)
+	s.Handle("GET "+backups+"/abc/content", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Length", "100")
+		_, _ = w.Write([]byte("part"))
+	})
+	dir := t.TempDir()
+	clitest.WriteFiles(t, dir, map[string]string{"hosts": "old"})
+	if s.Run("", "backup", "file", "pull", "web/etc/hosts", dir) || !strings.Contains(s.Stderr.String(), "write "+dir) {
+		t.Errorf("exit code %d: %s", s.ExitCode, &s.Stderr)
+	}
+	entries, _ := os.ReadDir(dir)
+	if content, _ := os.ReadFile(filepath.Join(dir, "hosts")); len(entries) != 1 || string(content) != "old" {
+		t.Errorf("%v, %q", entries, content)
+	}
+}

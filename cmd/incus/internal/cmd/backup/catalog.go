@@ -1,0 +1,168 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	"incusd/api"
+	"incusd/client"
+)
+
+// A catalog has the backups in some repositories, and the instances and volumes that exist.
+type catalog struct {
+	repositories []api.BackupRepository
+	statuses     []api.BackupStatus
+	// backups has the oldest first.
+	backups []api.OffsiteBackup
+	// unreadable has the error of each repository that could not be listed.
+	unreadable map[string]error
+}
+
+// findRepositories returns the repository with a name, or all if name is empty. It never returns none.
+func findRepositories(ctx context.Context, c *client.Client, name string) ([]api.BackupRepository, error) {
+	if name != "" {
+		r, _, err := c.BackupRepository(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		return []api.BackupRepository{*r}, nil
+	}
+	all, err := c.BackupRepositories(ctx)
+	if err == nil && len(all) == 0 {
+		err = api.Errorf(api.NotFound, "There is no backup repository").WithHint("an administrator adds one with incus backup repo add")
+	}
+	return all, err
+}
+
+// readPartialCatalog reads one repository, or all if repository is empty. It succeeds if it can list at least one.
+func readPartialCatalog(ctx context.Context, c *client.Client, repository string, allProjects bool) (*catalog, error) {
+	repositories, err := findRepositories(ctx, c, repository)
+	if err != nil {
+		return nil, err
+	}
+	cat := &catalog{repositories: repositories, backups: []api.OffsiteBackup{}, unreadable: map[string]error{}}
+	if cat.statuses, err = c.BackupStatuses(ctx, allProjects); err != nil {
+		return nil, err
+	}
+	for _, r := range repositories {
+		backups, err := c.OffsiteBackups(ctx, r.Name, allProjects)
+		if err != nil {
+			cat.unreadable[r.Name] = err
+		}
+		if len(cat.unreadable) == len(repositories) || errors.Is(err, context.Canceled) {
+			return nil, err
+		}
+		cat.backups = append(cat.backups, backups...)
+	}
+	slices.SortStableFunc(cat.backups, func(a, b api.OffsiteBackup) int { return a.CreatedAt.Compare(b.CreatedAt) })
+	return cat, nil
+}
+
+// readCatalog is readPartialCatalog for a command that must not miss a backup.
+func readCatalog(ctx context.Context, c *client.Client, repository string, allProjects bool) (*catalog, error) {
+	cat, err := readPartialCatalog(ctx, c, repository, allProjects)
+	if err != nil {
+		return nil, err
+	}
+	return cat, cat.checkComplete()
+}
+
+// checkComplete returns the error of the first unreadable repository.
+func (cat *catalog) checkComplete() error {
+	if len(cat.unreadable) == 0 {
+		return nil
+	}
+	name := slices.Min(slices.Collect(maps.Keys(cat.unreadable)))
+	cause := api.AsError(cat.unreadable[name])
+	return api.Errorf(cause.Reason, "Cannot list the backups in %q: %v", name, cause).WithHint("use another repository with --repo NAME")
+}
+
+func sameName(a, b api.BackupSubject) bool { return a.Name == b.Name && a.Pool == b.Pool }
+
+// namesakes returns the existing instances or volumes with the name of wanted.
+func namesakes(statuses []api.BackupStatus, wanted api.BackupSubject) []api.BackupStatus {
+	return filter(statuses, func(s api.BackupStatus) bool { return sameName(s.BackupSubject, wanted) })
+}
+
+// findExisting returns the instance or volume with the name of wanted, or nil. member chooses among the volumes of several members.
+func findExisting(statuses []api.BackupStatus, wanted api.BackupSubject, member string) (*api.BackupStatus, error) {
+	found := namesakes(statuses, wanted)
+	if len(found) > 1 {
+		found = filter(found, func(s api.BackupStatus) bool { return s.Location == member })
+		if member == "" {
+			return nil, api.Errorf(api.BadRequest, "Several members have a volume %s", label(wanted)).WithHint("choose one with --target MEMBER")
+		}
+	}
+	if len(found) == 0 {
+		return nil, nil
+	}
+	return &found[0], nil
+}
+
+// contents returns the subject of a backup, followed by the volumes that it includes.
+func contents(b api.OffsiteBackup) []api.BackupSubject {
+	return append([]api.BackupSubject{b.BackupSubject}, b.Volumes...)
+}
+
+// A version is an instance or a volume as one backup has it.
+type version struct {
+	backup  api.OffsiteBackup
+	subject api.BackupSubject
+}
+
+// isIncluded reports whether the subject is a volume in the backup of an instance.
+func (v version) isIncluded() bool { return v.subject.SubjectID != v.backup.SubjectID }
+
+// request returns the request that restores the version under a name.
+func (v version) request(name string) api.OffsiteRestorePost {
+	post := api.OffsiteRestorePost{Name: name}
+	if v.isIncluded() {
+		post.VolumeID = v.subject.SubjectID
+	}
+	return post
+}
+
+// history returns the versions that a name means, oldest first: those of its current bearers under any name, and those that carry it.
+func (cat *catalog) history(wanted api.BackupSubject) (versions []version) {
+	current := map[string]bool{}
+	for _, status := range namesakes(cat.statuses, wanted) {
+		current[status.SubjectID] = true
+	}
+	for _, b := range cat.backups {
+		for _, subject := range contents(b) {
+			if current[subject.SubjectID] || sameName(subject, wanted) {
+				versions = append(versions, version{b, subject})
+			}
+		}
+	}
+	return versions
+}
+
+// choose returns the version in the backup whose ID begins with prefix. Without a prefix it returns the newest version of existing,
+// which may be nil; else the newest one that this cluster has written; else the newest one.
+func choose(history []version, wanted api.BackupSubject, existing *api.BackupStatus, prefix string) (version, error) {
+	isOwn := func(v version) bool { return existing != nil && v.subject.SubjectID == existing.SubjectID }
+	history = filter(history, func(v version) bool { return strings.HasPrefix(v.backup.ID, prefix) })
+	switch {
+	case len(history) == 0 && prefix == "":
+		return version{}, api.Errorf(api.NotFound, "There is no backup of the %s", describe("", wanted)).WithHint("see incus backup list")
+	case len(history) == 0:
+		return version{}, api.Errorf(api.NotFound, "The %s has no backup %q", describe("", wanted), prefix).WithHint("see incus backup list")
+	case prefix != "" && history[0].backup.ID != history[len(history)-1].backup.ID:
+		return version{}, errAmbiguousID(prefix)
+	}
+	for _, prefer := range []func(version) bool{isOwn, func(v version) bool { return !v.backup.Foreign }} {
+		if preferred := filter(history, prefer); len(preferred) > 0 {
+			return preferred[len(preferred)-1], nil
+		}
+	}
+	return history[len(history)-1], nil
+}
+
+func errAmbiguousID(prefix string) error {
+	return api.Errorf(api.BadRequest, "Several backups have an ID that begins with %q", prefix).
+		WithHint("give more of the ID; incus backup list --format yaml shows all of it")
+}

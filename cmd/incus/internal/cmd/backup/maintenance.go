@@ -1,0 +1,160 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+)
+
+// runOn starts an operation on a repository, and waits for its end.
+func runOn(ctx context.Context, a *cli.App, c *client.Client, repository string, post api.BackupRepositoryStatePost, title string) error {
+	op, err := c.RunOnBackupRepository(ctx, repository, post)
+	if err == nil {
+		_, err = a.WaitOrCancel(ctx, c, op, title)
+	}
+	return err
+}
+
+func verifyCommand(a *cli.App) *cobra.Command {
+	r := repoType(a)
+	post := api.BackupRepositoryStatePost{Action: api.RepositoryVerify}
+	cmd := r.Command(r.Usage("verify"), "Read and check all data of a backup repository", 1, 1,
+		func(ctx context.Context, c *client.Client, name string, _ []string) error {
+			done := "Backup repository %s is intact"
+			if post.Restore {
+				done += ", and its latest backups can be restored"
+			}
+			return a.ReportSuccess(runOn(ctx, a, c, name, post, "Verifying "+name), done, name)
+		})
+	cmd.Long = cmd.Short + ".\n\nBackups wait meanwhile. With --restore, the latest backup of each existing instance and volume is then\n" +
+		"restored into a temporary volume, and compared with the repository."
+	cmd.Example = "  incus backup verify offsite\n  incus backup verify offsite --restore --storage local"
+	cmd.Flags().BoolVar(&post.Restore, "restore", false, "Also try to restore the latest backups")
+	cmd.Flags().StringVarP(&post.Pool, "storage", "s", "", "Storage `POOL` for the temporary volumes")
+	return cmd
+}
+
+func pruneCommand(a *cli.App) *cobra.Command {
+	r := repoType(a)
+	cmd := r.Command(r.Usage("prune"), "Delete expired backups, and free their space", 1, 1,
+		func(ctx context.Context, c *client.Client, name string, _ []string) error {
+			err := runOn(ctx, a, c, name, api.BackupRepositoryStatePost{Action: api.RepositoryPrune}, "Pruning "+name)
+			return a.ReportSuccess(err, "Backup repository %s pruned", name)
+		})
+	cmd.Long = cmd.Short + ".\n\nThe command applies backups.keep and cluster.keep now, as the scheduled maintenance does."
+	cmd.Example = "  incus backup prune offsite"
+	return cmd
+}
+
+func deleteCommand(a *cli.App) *cobra.Command {
+	var s selection
+	var all, yes bool
+	cmd := &cobra.Command{
+		Use: "delete [<remote>:]<ID>...", Aliases: []string{"rm"}, Short: "Delete backups",
+		Long: "Delete backups by their IDs or, with --all, all backups of the named instance or volume.\n\n" +
+			"The command lists the backups, and asks for confirmation. The next prune frees their space.",
+		Example: "  incus backup delete 4f2a9c1e\n  incus backup delete web --all\n  incus backup delete --volume local/data --all",
+		Args:    cli.ArgsRange(1, -1),
+	}
+	cmd.RunE = a.Required("backup ID").Run(func(ctx context.Context, c *client.Client, first string, more []string) error {
+		if all && len(more) > 0 || s.isVolume && !all {
+			return usageError(cmd, "Give either IDs, or one instance or volume with --all")
+		}
+		cat, err := readCatalog(ctx, c, s.repository, !all && coversAllProjects(cmd))
+		if err != nil {
+			return err
+		}
+		var backups []api.OffsiteBackup
+		if all {
+			backups, err = cat.deletableOf(s, first)
+		} else {
+			backups, err = cat.withIDs(append([]string{first}, more...))
+		}
+		if err != nil {
+			return err
+		}
+		if err := a.ConfirmUnless(ctx, yes, deleteQuestion(a, backups)); err != nil {
+			return err
+		}
+		return a.ReportSuccess(deleteBackups(ctx, a, c, backups), "Backups deleted: %d", len(backups))
+	})
+	s.register(a, cmd)
+	cmd.Flags().BoolVar(&all, "all", false, "Delete all backups of the instance or volume that the argument names")
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "Do not prompt for confirmation")
+	return cmd
+}
+
+// withIDs returns the one backup for each prefix of an ID.
+func (cat *catalog) withIDs(prefixes []string) ([]api.OffsiteBackup, error) {
+	chosen := map[string]bool{}
+	for _, prefix := range prefixes {
+		found := filter(cat.backups, func(b api.OffsiteBackup) bool { return prefix != "" && strings.HasPrefix(b.ID, prefix) })
+		switch {
+		case len(found) == 0:
+			return nil, api.Errorf(api.NotFound, "No backup has the ID %q", prefix).
+				WithHint("see incus backup list; for all backups of an instance, add --all")
+		case len(found) > 1:
+			return nil, errAmbiguousID(prefix)
+		}
+		chosen[found[0].ID] = true
+	}
+	return filter(cat.backups, func(b api.OffsiteBackup) bool { return chosen[b.ID] }), nil
+}
+
+// deletableOf returns the history of a name, without the backups that belong to something else: to another cluster, to an instance
+// that includes the volume, or to a subject that has another name now.
+func (cat *catalog) deletableOf(s selection, name string) ([]api.OffsiteBackup, error) {
+	wanted, err := s.parse(name)
+	if err != nil {
+		return nil, err
+	}
+	renamed := map[string]bool{}
+	for _, status := range cat.statuses {
+		renamed[status.SubjectID] = !sameName(status.BackupSubject, wanted)
+	}
+	own := filter(cat.history(wanted), func(v version) bool { return !v.backup.Foreign && !v.isIncluded() && !renamed[v.subject.SubjectID] })
+	if len(own) == 0 {
+		return nil, api.Errorf(api.NotFound, "The %s has no backups of its own", describe("", wanted)).WithHint("see incus backup list")
+	}
+	return backupsOf(own), nil
+}
+
+func deleteQuestion(a *cli.App, backups []api.OffsiteBackup) string {
+	var question strings.Builder
+	for _, b := range backups {
+		subject := describe(b.Project, b.BackupSubject)
+		if b.Type == api.BackupOfCluster {
+			subject = "the cluster state"
+		}
+		fmt.Fprintf(&question, "  %s  %s  %s\n", shortID(b), a.FormatTime(b.CreatedAt), subject)
+	}
+	return question.String() + "Delete these backups? (yes/no): "
+}
+
+func deleteBackups(ctx context.Context, a *cli.App, c *client.Client, backups []api.OffsiteBackup) error {
+	const idsPerRequest = 100 // they are part of the URL
+	ids := map[string][]string{}
+	for _, b := range backups {
+		ids[b.Repository] = append(ids[b.Repository], b.ID)
+	}
+	for _, repository := range slices.Sorted(maps.Keys(ids)) {
+		for batch := range slices.Chunk(ids[repository], idsPerRequest) {
+			op, err := c.DeleteOffsiteBackups(ctx, repository, batch)
+			if err == nil {
+				_, err = a.WaitOrCancel(ctx, c, op, "Deleting backups")
+			}
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,87 @@
+package backup
+
+import (
+	"context"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/listing"
+	"incusd/cmd/incus/internal/resource"
+)
+
+type repoResource = resource.Type[api.BackupRepository, api.BackupRepositoryPut]
+
+func repoType(a *cli.App) *repoResource {
+	return &repoResource{
+		App: a, Path: "backup repo", Noun: "backup repository", Argument: "<repository>",
+		ExampleName: "offsite", ExamplePair: "limits.upload=10MB",
+		ExampleYAML:   "description: Bucket in another region\nconfig:\n  limits.upload: 10MB\n",
+		DeletedFormat: "Backup repository %s removed; its backups are not deleted",
+		Get:           (*client.Client).BackupRepository,
+		Put:           (*client.Client).UpdateBackupRepository,
+		Delete:        (*client.Client).RemoveBackupRepository,
+		Writable:      func(r *api.BackupRepository) *api.BackupRepositoryPut { return &r.BackupRepositoryPut },
+		Config:        func(r *api.BackupRepositoryPut) *api.ConfigMap { return &r.Config },
+		Names:         repositoryNames,
+	}
+}
+
+func repositoryNames(ctx context.Context, c *client.Client, _ []string) ([]string, error) {
+	return c.Names(ctx, "backup-repositories")
+}
+
+// repoCommand returns "incus backup repo".
+func repoCommand(a *cli.App) *cobra.Command {
+	r := repoType(a)
+	remove := r.DeleteCommand()
+	remove.Use, remove.Aliases, remove.Example = r.Usage("remove")+"...", []string{"rm"}, r.Example("remove", "")
+	remove.Short = "Remove backup repositories from the cluster"
+	remove.Long = remove.Short + ".\n\nThe backups stay in a repository, and its recovery kit adds it again."
+	cmd := cli.NewGroup("repo", "Manage backup repositories",
+		addCommand(r), connectCommand(r), repoListCommand(a), remove,
+		r.ShowCommand(), r.GetCommand(), r.SetCommand(), r.UnsetCommand(), r.EditCommand(),
+		stateCommand(r, api.RepositoryConfirm, "Confirm that the recovery kit is stored outside the cluster",
+			"A warning stays until then, and returns when the URL or the credentials change.", "Recovery kit of %s confirmed"),
+		stateCommand(r, api.RepositoryPause, "Stop writing to a backup repository",
+			"No backup is taken, verified or deleted until it is resumed. Restores still work.", "Backup repository %s paused"),
+		stateCommand(r, api.RepositoryResume, "Resume writing to a backup repository",
+			"A restored cluster pauses its repositories. Do not resume them in a drill, while the original cluster runs.",
+			"Backup repository %s resumed"))
+	cmd.Aliases = []string{"repository"}
+	return cmd
+}
+
+func stateCommand(r *repoResource, action, short, details, doneFormat string) *cobra.Command {
+	cmd := r.Command(r.Usage(action), short, 1, 1, func(ctx context.Context, c *client.Client, name string, _ []string) error {
+		return r.App.ReportSuccess(c.SetBackupRepositoryState(ctx, name, action), doneFormat, name)
+	})
+	cmd.Long, cmd.Example = short+".\n\n"+details, r.Example(action, "")
+	return cmd
+}
+
+func repoListCommand(a *cli.App) *cobra.Command {
+	columns := []listing.Column[api.BackupRepository]{
+		{Key: 'n', Title: "NAME", Cell: func(r api.BackupRepository) string { return r.Name }},
+		{Key: 'u', Title: "URL", Cell: func(r api.BackupRepository) string { return r.URL }},
+		{Key: 'd', Title: "DESCRIPTION", Cell: func(r api.BackupRepository) string { return r.Description }},
+		{Key: 'b', Title: "CLUSTER BACKUP", Cell: func(r api.BackupRepository) string { return a.FormatTime(r.ClusterBackupAt) }},
+		{Key: 'c', Title: "CHECKED", Cell: func(r api.BackupRepository) string { return a.FormatTime(r.CheckedAt) }},
+		{Key: 't', Title: "RESTORE TESTED", Cell: func(r api.BackupRepository) string { return a.FormatTime(r.RestoreTestedAt) }},
+		{Key: 'p', Title: "PROBLEMS", Cell: func(r api.BackupRepository) string { return strings.Join(r.Problems, "\n") }},
+	}
+	var flags listing.Flags
+	cmd := &cobra.Command{
+		Use: "list [<remote>:]", Aliases: []string{"ls"}, Short: "List backup repositories",
+		Long: "List backup repositories.\n\n" + listing.ColumnHelp(columns), Example: "  incus backup repo list",
+		Args: cli.ArgsRange(0, 1), ValidArgsFunction: a.CompleteRemotes(),
+		RunE: listing.RunAll(a, &flags, columns, func(ctx context.Context, c *client.Client) ([]api.BackupRepository, error) {
+			return c.BackupRepositories(ctx)
+		}),
+	}
+	flags.Register(cmd, "nubcp")
+	return cmd
+}

@@ -1,0 +1,113 @@
+package backup
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"incusd/api"
+)
+
+func hour(n int) time.Time { return time.Date(2026, 1, 1, n, 0, 0, 0, time.UTC) }
+
+// subject parses ID:NAME or ID:POOL/NAME.
+func subject(text string) api.BackupSubject {
+	id, name, _ := strings.Cut(text, ":")
+	if pool, volume, ok := strings.Cut(name, "/"); ok {
+		return api.BackupSubject{SubjectID: id, Pool: pool, Name: volume}
+	}
+	return api.BackupSubject{SubjectID: id, Name: name}
+}
+
+// taken returns a backup whose ID is its hour.
+func taken(at int, of string, volumes ...string) api.OffsiteBackup {
+	b := api.OffsiteBackup{ID: fmt.Sprintf("%02d", at), Repository: "offsite", BackupSubject: subject(of), CreatedAt: hour(at)}
+	for _, v := range volumes {
+		b.Volumes = append(b.Volumes, subject(v))
+	}
+	return b
+}
+
+func foreign(b api.OffsiteBackup) api.OffsiteBackup {
+	b.Foreign = true
+	return b
+}
+
+func record(of string, lacksData bool) api.BackupStatus {
+	return api.BackupStatus{BackupSubject: subject(of), LacksData: lacksData, Repository: "offsite"}
+}
+
+func wantPlan(t *testing.T, cat *catalog, want ...string) {
+	t.Helper()
+	var got []string
+	for _, s := range planMissing(cat) {
+		got = append(got, s.subject.SubjectID+"@"+s.backup.ID)
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("steps %q, want %q", got, want)
+	}
+}
+
+func TestMissingComesFromTheNewestBackups(t *testing.T) {
+	cat := &catalog{
+		repositories: []api.BackupRepository{{Name: "offsite", RestoredFrom: hour(10)}},
+		statuses: []api.BackupStatus{
+			record("db:db", true), record("data:p/data", true), record("logs:p/logs", true), record("whole:whole", false),
+			record("unsaved:unsaved", true),
+		},
+		backups: []api.OffsiteBackup{
+			taken(1, "deleted:deleted"), taken(2, "logs:p/logs"), taken(3, "db:former-name", "data:p/data", "logs:p/logs"),
+			taken(4, "data:p/data"), taken(11, "whole:whole"), taken(12, "late:late", "its:p/its"), taken(13, "late:late", "its:p/its"),
+			taken(14, "alone:p/alone"), foreign(taken(15, "other:other")), foreign(taken(16, "db:db")),
+			{Type: api.BackupOfCluster, Repository: "offsite", CreatedAt: hour(17)},
+		},
+	}
+	wantPlan(t, cat, "data@04", "logs@03", "db@03", "alone@14", "late@13", "its@13")
+
+	cat.repositories[0].RestoredFrom = time.Time{} // resumed: a backup without a record is that of a deleted instance
+	wantPlan(t, cat, "data@04", "logs@03", "db@03")
+
+	cat.statuses[0].Repository = "broken"
+	cat.unreadable = map[string]error{"broken": errors.New("unreachable")}
+	wantPlan(t, cat, "data@04", "logs@03")
+}
+
+func TestNameMeansItsCurrentBearerFirst(t *testing.T) {
+	cat := &catalog{
+		statuses: []api.BackupStatus{record("a:web", false), record("b:retired", false)},
+		backups: []api.OffsiteBackup{
+			taken(1, "a:staging"), taken(2, "b:web"), taken(3, "c:web"), foreign(taken(4, "d:web")), taken(10, "e:db", "v:p/web"),
+		},
+	}
+	web := api.BackupSubject{Name: "web"}
+	for _, test := range []struct {
+		existing     *api.BackupStatus
+		prefix, want string
+	}{
+		{&cat.statuses[0], "", "01"}, {nil, "", "03"}, {&cat.statuses[0], "04", "04"}, {nil, "0", "Several"}, {nil, "10", "no backup"},
+	} {
+		got, err := choose(cat.history(web), web, test.existing, test.prefix)
+		if got.backup.ID != test.want && (err == nil || !strings.Contains(err.Error(), test.want)) {
+			t.Errorf("%+v: %q, %v", test, got.backup.ID, err)
+		}
+	}
+	if got, err := cat.deletableOf(selection{}, "web"); err != nil || len(got) != 2 || got[0].ID != "01" || got[1].ID != "03" {
+		t.Errorf("delete web --all: %+v, %v", got, err)
+	}
+	if got, err := cat.deletableOf(selection{isVolume: true}, "p/web"); err == nil {
+		t.Errorf("deleting a volume's backups deletes an instance's: %+v", got)
+	}
+}
+
+func TestAllCoversTheVolumeOfAnExcludedInstance(t *testing.T) {
+	all := subjectsOfAll([]api.BackupStatus{
+		{BackupSubject: subject("a:a"), VolumeIDs: []string{"v"}}, {BackupSubject: subject("b:b"), VolumeIDs: []string{"w"}, Excluded: true},
+		{BackupSubject: subject("v:p/v")}, {BackupSubject: subject("w:p/w")},
+	})
+	if len(all) != 2 || all[0].Name != "a" || all[1].Name != "w" {
+		t.Errorf("%+v", all)
+	}
+}

@@ -1,0 +1,113 @@
+package kit
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"unicode"
+	"unicode/utf16"
+	"unicode/utf8"
+)
+
+var assignment = regexp.MustCompile(`^(?:export\s+)?([A-Z_][A-Z0-9_]*)\s*=(.*)$`)
+
+// parseEnv returns the variables of an env file that have a value. Its errors quote nothing, because any text may be a secret.
+func parseEnv(data []byte) (map[string]string, error) {
+	variables := map[string]string{}
+	text := strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(decode(data))
+	for n, line := range strings.Split(text, "\n") {
+		line = strings.TrimSpace(line)
+		if line == "" || line[0] == '#' {
+			continue
+		}
+		match := assignment.FindStringSubmatch(line)
+		if match == nil {
+			return nil, fmt.Errorf("line %d: expected NAME=VALUE, with a name in capital letters", n+1)
+		}
+		name := match[1]
+		value, err := unquote(match[2])
+		switch {
+		case err != nil:
+			return nil, fmt.Errorf("line %d: %w", n+1, err)
+		case !isText(value):
+			return nil, fmt.Errorf("line %d: the value has a control character, or is not UTF-8", n+1)
+		case variables[name] != "" && variables[name] != value:
+			return nil, fmt.Errorf("line %d: an earlier line gives the variable another value", n+1)
+		case value != "":
+			variables[name] = value
+		}
+	}
+	return variables, nil
+}
+
+func isText(value string) bool {
+	return utf8.ValidString(value) && !strings.ContainsFunc(value, unicode.IsControl)
+}
+
+// decode removes a byte order mark, and converts the UTF-16 that Windows programs write.
+func decode(data []byte) string {
+	var order binary.ByteOrder
+	switch {
+	case bytes.HasPrefix(data, []byte{0xff, 0xfe}):
+		order = binary.LittleEndian
+	case bytes.HasPrefix(data, []byte{0xfe, 0xff}):
+		order = binary.BigEndian
+	default:
+		return strings.TrimPrefix(string(data), "\ufeff")
+	}
+	var units []uint16
+	for n := 2; n+1 < len(data); n += 2 {
+		units = append(units, order.Uint16(data[n:]))
+	}
+	return string(utf16.Decode(units))
+}
+
+// errAmbiguous refuses what a shell would expand, and other readers of env files would not.
+var errAmbiguous = errors.New("a value with $, ` or \\ has to be in single quotes")
+
+// unquote returns the value in the text after "=", without its quotes and its comment.
+func unquote(text string) (string, error) {
+	var value []byte
+	var quote byte
+	spaces := "" // unquoted spaces belong to the value only if they are inside it
+	for n := 0; n < len(text); n++ {
+		c := text[n]
+		switch {
+		case quote != 0 && c == quote:
+			quote = 0
+		case quote == '\'':
+			value = append(value, c)
+		case c == '\\' && n+1 < len(text) && (quote == 0 && text[n+1] == '\'' || quote != 0 && strings.Contains("\"$`\\", text[n+1:n+2])):
+			n++
+			value = append(append(value, spaces...), text[n])
+			spaces = ""
+		case c == '$', c == '`', c == '\\':
+			return "", errAmbiguous
+		case quote != 0:
+			value = append(value, c)
+		case c == ' ', c == '\t':
+			if len(value) > 0 {
+				spaces += string(c)
+			}
+		case c == '#' && n > 0 && (text[n-1] == ' ' || text[n-1] == '\t'):
+			return string(value), nil
+		case c == '\'', c == '"':
+			quote = c
+			value = append(value, spaces...)
+			spaces = ""
+		default:
+			value = append(append(value, spaces...), c)
+			spaces = ""
+		}
+	}
+	if quote != 0 {
+		return "", errors.New("a quote is not closed")
+	}
+	return string(value), nil
+}
+
+// quote returns a value as one word of the shell.
+func quote(value string) string { return "'" + strings.ReplaceAll(value, "'", `'\''`) + "'" }
