@@ -36,6 +36,7 @@ var limits = map[string]string{
 
 	"Network forwards":                                           number(state.MaxForwards),
 	"Network forward, as JSON":                                   size(state.MaxForwardRow),
+	"Backup repositories":                                        number(state.MaxBackupRepositories),
 	"Cluster groups":                                             number(state.MaxGroups),
 	"Trusted client certificates":                                number(state.MaxCertificates),
 	"Valid tokens":                                               number(state.MaxTokens),
