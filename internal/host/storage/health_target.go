@@ -63,7 +63,10 @@ func (t *probeTarget) closeDevice() {
 
 // rootOf returns the directory of a pool that is one file system, and otherwise "".
 func (m *Manager) rootOf(p Pool) string {
-	if d, ok := m.drivers[p.Driver].(interface{ root(Pool) string }); ok {
+	switch d := m.drivers[p.Driver].(type) {
+	case *dirDriver:
+		return d.root(p)
+	case *btrfsDriver:
 		return d.root(p)
 	}
 	return ""
