@@ -175,7 +175,7 @@ var libraries = map[string][]string{
 	"github.com/sethvargo/go-diceware":    {cli + "session"},
 	"github.com/spf13/cobra": append(inCLI(
 		"cli", "backupfile", "device", "listing", "resource",
-		"cmd/admin", "cmd/admininit", "cmd/alias", "cmd/cluster", "cmd/clusterform", "cmd/config", "cmd/defaults", "cmd/file", "cmd/image", "cmd/info", "cmd/instance",
+		"cmd/admin", "cmd/admininit", "cmd/alias", "cmd/backup", "cmd/cluster", "cmd/clusterform", "cmd/config", "cmd/defaults", "cmd/file", "cmd/image", "cmd/info", "cmd/instance",
 		"cmd/monitor", "cmd/network", "cmd/operation", "cmd/profile", "cmd/project", "cmd/query", "cmd/remote", "cmd/replica", "cmd/root", "cmd/storage", "cmd/version", "cmd/warning",
 	), "cmd/incusd", "cmd/internal/help", "cmd/internal/help/helptest"),
 	"github.com/cilium/ebpf":         {"internal/host/fence"},

@@ -55,7 +55,8 @@ func TestRestoreAsksOnATerminal(t *testing.T) {
 	s.System.StdinIsTerminal = true
 	s.MustFail(t, "Error: User aborted operation\n", "no\n", "backup", "restore", "web")
 	s.WantNoWrites(t)
-	if want := "replaces the instance web and its volumes local/data by the backup abc of 2026/01/02 03:04 UTC"; !strings.Contains(s.Stdout.String(), want) {
+	const want = "replaces the instance web and its volumes local/data by the backup abc of 2026/01/02 03:04 UTC"
+	if !strings.Contains(s.Stdout.String(), want) {
 		t.Errorf("question: %s", &s.Stdout)
 	}
 }

@@ -93,7 +93,8 @@ func findExisting(statuses []api.BackupStatus, wanted api.BackupSubject, member 
 	if len(found) > 1 {
 		found = filter(found, func(s api.BackupStatus) bool { return s.Location == member })
 		if member == "" {
-			return nil, api.Errorf(api.BadRequest, "Several members have a volume %s", label(wanted)).WithHint("choose one with --target MEMBER")
+			return nil, api.Errorf(api.BadRequest, "Several members have a volume %s", label(wanted)).
+				WithHint("choose one with --target MEMBER")
 		}
 	}
 	if len(found) == 0 {
@@ -150,7 +151,8 @@ func choose(history []version, wanted api.BackupSubject, existing *api.BackupSta
 	case len(history) == 0 && prefix == "":
 		return version{}, api.Errorf(api.NotFound, "There is no backup of the %s", describe("", wanted)).WithHint("see incus backup list")
 	case len(history) == 0:
-		return version{}, api.Errorf(api.NotFound, "The %s has no backup %q", describe("", wanted), prefix).WithHint("see incus backup list")
+		return version{}, api.Errorf(api.NotFound, "The %s has no backup %q", describe("", wanted), prefix).
+			WithHint("see incus backup list")
 	case prefix != "" && history[0].backup.ID != history[len(history)-1].backup.ID:
 		return version{}, errAmbiguousID(prefix)
 	}

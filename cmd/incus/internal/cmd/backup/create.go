@@ -177,7 +177,8 @@ func (cr *creator) backUp(ctx context.Context, subject api.BackupStatus) error {
 	}
 	cr.output.Lock()
 	defer cr.output.Unlock()
-	cr.app.Infof("Backup %s of %s created in %s (size %s, added %s)", shortID(b), name, b.Repository, formatSize(b.Size), formatSize(b.Added))
+	cr.app.Infof("Backup %s of %s created in %s (size %s, added %s)",
+		shortID(b), name, b.Repository, formatSize(b.Size), formatSize(b.Added))
 	return nil
 }
 

@@ -109,7 +109,9 @@ func fileListCommand(a *cli.App) *cobra.Command {
 		Example: "  incus backup file list web/etc/nginx\n  incus backup file list --volume local/data@4f2a9c1e/",
 		Args:    cli.ArgsRange(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			list, err := listing.NewFunc(flags, func(format table.Format) []listing.Column[api.BackupFile] { return fileColumns(a, format) })
+			list, err := listing.NewFunc(flags, func(format table.Format) []listing.Column[api.BackupFile] {
+				return fileColumns(a, format)
+			})
 			if err != nil {
 				return err
 			}

@@ -37,7 +37,9 @@ func backupColumns(a *cli.App, f table.Format) []listing.Column[api.OffsiteBacku
 			return b.Type
 		}},
 		{Key: 'd', Title: "TAKEN AT", Cell: func(b api.OffsiteBackup) string { return a.FormatTime(b.CreatedAt) }},
-		{Key: 'v', Title: "VOLUMES", Cell: func(b api.OffsiteBackup) string { return strings.Join(cli.NamesOf(b.Volumes, label), f.Separator()) }},
+		{Key: 'v', Title: "VOLUMES", Cell: func(b api.OffsiteBackup) string {
+			return strings.Join(cli.NamesOf(b.Volumes, label), f.Separator())
+		}},
 		{Key: 's', Title: "SIZE", Cell: func(b api.OffsiteBackup) string { return sizeCell(f, b.Size) }},
 		{Key: 'a', Title: "ADDED", Cell: func(b api.OffsiteBackup) string { return sizeCell(f, b.Added) }},
 		{Key: 'r', Title: "REPOSITORY", Cell: func(b api.OffsiteBackup) string { return b.Repository }},

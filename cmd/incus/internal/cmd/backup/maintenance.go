@@ -120,7 +120,9 @@ func (cat *catalog) deletableOf(s selection, name string) ([]api.OffsiteBackup, 
 	for _, status := range cat.statuses {
 		renamed[status.SubjectID] = !sameName(status.BackupSubject, wanted)
 	}
-	own := filter(cat.history(wanted), func(v version) bool { return !v.backup.Foreign && !v.isIncluded() && !renamed[v.subject.SubjectID] })
+	own := filter(cat.history(wanted), func(v version) bool {
+		return !v.backup.Foreign && !v.isIncluded() && !renamed[v.subject.SubjectID]
+	})
 	if len(own) == 0 {
 		return nil, api.Errorf(api.NotFound, "The %s has no backups of its own", describe("", wanted)).WithHint("see incus backup list")
 	}
