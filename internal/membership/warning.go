@@ -77,8 +77,8 @@ func (t *term) warningReport(view *raftstore.View, ends trust.Ends, polled []sta
 	return compareWarnings(view.View, append(problemsIn(view.View, ends, now), polled...), now)
 }
 
-// compareWarnings determines which observed problems are new, and which warnings are resolved. When there are more than
-// state.MaxWarnings, it leaves out the last ones.
+// compareWarnings determines which observed problems are new, and which warnings are resolved. It leaves out the last
+// problems if there is no room for all.
 func compareWarnings(view *state.View, seen []state.Problem, now time.Time) *state.WarningReport {
 	var report state.WarningReport
 	lasting := make(map[string]bool)
@@ -87,29 +87,22 @@ func compareWarnings(view *state.View, seen []state.Problem, now time.Time) *sta
 			lasting[w.UUID] = true
 		}
 	}
-	open := 0
 	for _, w := range view.Warnings() {
 		switch {
-		case w.Status == api.WarningResolved:
-		case lasting[w.UUID], w.Type == state.WarnUnknownData, w.Type == state.WarnSchedule,
-			w.Type == state.WarnBackup, w.Type == state.WarnBackupRepository:
-			open++
+		case w.Status == api.WarningResolved, lasting[w.UUID]:
+		case w.Type == state.WarnUnknownData, w.Type == state.WarnSchedule, w.Type == state.WarnBackup, w.Type == state.WarnBackupRepository:
 		default:
 			report.Resolve = append(report.Resolve, w.UUID)
 		}
 	}
 	for _, s := range seen {
 		w, ok := view.WarningOf(s)
-		switch isOpen := ok && w.Status != api.WarningResolved; {
-		case isOpen && w.Severity == s.Severity && now.Sub(w.LastSeen).Abs() < recountInterval:
+		if ok && w.Status != api.WarningResolved && w.Severity == s.Severity && now.Sub(w.LastSeen).Abs() < recountInterval {
 			continue
-		case !isOpen && open == state.MaxWarnings:
-			continue
-		case !isOpen:
-			open++
 		}
 		report.Raise = append(report.Raise, state.WarningRaise{UUID: uuid.NewString(), Problem: s})
 	}
+	report.Raise = view.StorableRaises(report)
 	if len(report.Raise)+len(report.Resolve) == 0 {
 		return nil
 	}

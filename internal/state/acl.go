@@ -34,6 +34,7 @@ var aclTable = &table[ACL]{
 		{name: "subject", keys: (*ACL).subjectKeys},
 	},
 	limit:   MaxACLs,
+	charges: perRow("network ACLs", MaxACLs, func(a *ACL) string { return a.Project }),
 	project: restrict(func(a *ACL) *string { return &a.Project }),
 }
 

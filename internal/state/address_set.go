@@ -22,6 +22,7 @@ var addressSetTable = &table[AddressSet]{
 	topic:   topicEntities,
 	indexes: []index[AddressSet]{{name: primary, key: (*AddressSet).key}},
 	limit:   MaxAddressSets,
+	charges: perRow("network address sets", MaxAddressSets, func(s *AddressSet) string { return s.Project }),
 	project: restrict(func(s *AddressSet) *string { return &s.Project }),
 }
 

@@ -49,7 +49,9 @@ func (b *batch) run(st step) Result {
 }
 
 func (b *batch) begin(cmd *Command) *transaction {
-	return &transaction{readTx: newReadTx(b.db.Txn(true), cmd, b.counts), now: cmd.Time.UTC(), logs: b.logs, requestSeqs: b.requestSeqs}
+	tx := &transaction{readTx: newReadTx(b.db.Txn(true), cmd, b.counts), now: cmd.Time.UTC(), logs: b.logs, requestSeqs: b.requestSeqs}
+	tx.before = b.db.Txn(false)
+	return tx
 }
 
 func (b *batch) commit(tx *transaction) {
@@ -94,7 +96,7 @@ func (tx *transaction) execute(st step) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := tx.follow(configuresReplication(st.cmd.Kind)); err != nil {
+	if err := tx.follow(tx.configuresReplication()); err != nil {
 		return nil, err
 	}
 	if st.cmd.Audit != nil {

@@ -87,7 +87,7 @@ func (a *allocator) allocateNICs(ids []string) error {
 		return joinConflicts(a.conflicts)
 	}
 	a.store(ids, nics)
-	return nil
+	return a.checkSubnetShares(nics)
 }
 
 func (a *allocator) nicsOf(i *Instance) []*overlayNIC {
@@ -146,6 +146,10 @@ func (a *allocator) claim(n *overlayNIC, field *string, taken, value, hint strin
 		return
 	}
 	holder := a.holder(n, value)
+	if holder == nil && a.isReserved(n, value) {
+		a.reject(n, api.Errorf(api.BadRequest, ipReserved, value).WithHint(ipReservedHint))
+		return
+	}
 	if holder != nil && holder.InstanceID == "" && holder.HWAddr != value {
 		endpointTable.put(a.tx, withoutAddress(holder, value))
 		a.vacate(n.network)
@@ -166,6 +170,12 @@ func (a *allocator) claim(n *overlayNIC, field *string, taken, value, hint strin
 	}
 	a.reject(n, api.Errorf(api.BadRequest, taken+": %s conflicts with %s on %q",
 		value, a.describe(&n.next), a.describe(holder), n.network.Name).WithHint("%s", hint))
+}
+
+// isReserved reports whether a forward keeps an address that is new to a NIC for another project.
+func (a *allocator) isReserved(n *overlayNIC, value string) bool {
+	isNew := !slices.Contains(n.old.claims(), claimKey(n.network.ID, value))
+	return isNew && !a.tx.restoresRows() && a.tx.isReservedForOther(bridgeAddress{networkID: n.network.ID, address: value}, n.instance.Project)
 }
 
 func withoutAddress(e *Endpoint, address string) *Endpoint {

@@ -87,6 +87,8 @@ func (v *View) addressObstacle(i *Instance, device map[string]string, f family, 
 		return fmt.Sprintf("network %q does not assign that address", network.Name)
 	case isHeld && holder.InstanceID != "": // a member gives up its own address, as for a static one
 		return "another instance has it"
+	case v.read().isReservedForOther(bridgeAddress{networkID: network.ID, address: address.String()}, i.Project):
+		return "it is reserved for another project"
 	case !v.Has(FeatureImportIdentity):
 		return "not all cluster members are upgraded"
 	}

@@ -140,6 +140,7 @@ var entityTable = &table[Entity]{
 			c.entities += n
 		}
 	},
+	charges: entityCharges,
 	derive:  (*transaction).accountVolume,
 	member:  custom[Entity]("leaveEntities", "inheritEntities", "inheritVolumes", "awaitMember"),
 	project: custom[Entity]("checkEmpty"),

@@ -296,6 +296,7 @@ func requireFilled(t *testing.T, path string, v reflect.Value) {
 	case path == KindImageReplace+".Image.ProjectProfiles": // inherited from the old build
 	case path == KindInstanceCreate+".Instance.Generation": // a new instance has its first owner
 	case strings.HasPrefix(path, KindMemberActivate) && strings.HasSuffix(path, ".Failed"): // only a report sets it
+	case strings.HasSuffix(path, ".Forward.Reserved"): // commands ignore it
 	case v.IsZero():
 		t.Errorf("the sample leaves %s empty", path)
 	case v.Type() == reflect.TypeFor[time.Time]():

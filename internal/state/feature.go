@@ -75,6 +75,9 @@ const (
 	FeatureRoundsDuringMoves  Feature = 4
 	FeatureStartupSnapshots   Feature = 4 // SnapshotCreate.Startup
 	FeatureTakeoverUndo       Feature = 4 // a takeover whose container does not start is undone
+	FeatureTargetReservations Feature = 4 // Forward.Reserved
+	FeatureTenantRules        Feature = 4 // restrictions cover host_name, promotions, and the replicas of added snapshots
+	FeatureTenantShares       Feature = 4 // a restricted project gets a share of each table and shared overlay
 	FeatureTranslatedTunnels  Feature = 4 // Tunnel.Translated
 	FeatureVerification       Feature = 4 // replicas are compared with their originals
 	FeatureVolumeGroups       Feature = 4 // an instance and its custom volumes are snapshotted and restored together

@@ -23,6 +23,9 @@ type Forward struct {
 	Description string                   `json:"description,omitempty"`
 	Config      map[string]string        `json:"config,omitempty"`
 	Ports       []api.NetworkForwardPort `json:"ports,omitempty"`
+	// Reserved maps the targets that a NIC has given up to that NIC's project. Commands ignore it in their bodies. Command
+	// version 4 introduced it.
+	Reserved map[string]string `json:"reserved,omitempty"`
 }
 
 // A ForwardKey identifies a forward.
@@ -49,6 +52,7 @@ var forwardTable = &table[Forward]{
 		{name: "listen", key: func(f *Forward) string { return f.Listen }, many: true},
 	},
 	limit:   MaxForwards,
+	charges: forwardCharges,
 	member:  inherit(func(f *Forward) *string { return &f.MemberID }, listenAddressIsTaken),
 	network: cascade(func(f *Forward) *string { return &f.NetworkID }),
 }

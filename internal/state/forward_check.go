@@ -78,6 +78,7 @@ func (tx *readTx) checkForward(f Forward) (*Forward, *Entity, error) {
 	if err != nil {
 		return nil, nil, err
 	}
+	f.Reserved = nil
 	data, err := json.Marshal(f)
 	must(err)
 	if len(data) > MaxForwardRow {
@@ -91,6 +92,7 @@ func (tx *readTx) checkForward(f Forward) (*Forward, *Entity, error) {
 	if f.Ports, err = forwardPorts(&f, listen, network); err != nil {
 		return nil, nil, err
 	}
+	f.Reserved = tx.reservationsFor(&f)
 	return &f, network, tx.checkClusterPorts(&f, listen)
 }
 

@@ -39,3 +39,25 @@ func TestRecoveredInstanceGetsTheTargetOfAForward(t *testing.T) {
 		t.Errorf("the instance has %s", got)
 	}
 }
+
+func TestTargetOfAForwardStaysReservedForItsProject(t *testing.T) {
+	for member, w := range map[string]*world{"": withOverlay(t), "id1": withBridge(t, "ipv4.address=10.0.0.1/24")} {
+		atTarget := func(project string, n int) InstanceCreate {
+			return inProject(project, onBridge(n, "id1", "ipv4.address=10.0.0.9"))
+		}
+		w.restrictedProject("red")
+		w.restrictedProject("blue")
+		w.must(KindInstanceCreate, atTarget("blue", 1))
+		w.forward(member, "192.0.2.1", "tcp 80 10.0.0.9")
+		w.must(KindInstanceDelete, InstanceDelete{ID: "i1"})
+		w.rejectedWith("reserved for another project", KindInstanceCreate, atTarget("red", 2))
+		w.must(KindInstanceCreate, atTarget("blue", 3))
+		w.must(KindInstanceDelete, InstanceDelete{ID: "i3"})
+
+		w.forward(member, "192.0.2.2", "tcp 80 10.0.0.9")
+		w.must(KindForwardDelete, ForwardDelete{forwardOf(member, "192.0.2.1").ForwardKey})
+		w.rejectedWith("reserved for another project", KindInstanceCreate, atTarget("red", 2))
+		w.must(KindForwardUpdate, ForwardUpdate{Forward: forwardOf(member, "192.0.2.2"), Expect: w.s.View().Forwards("br0")[0].Hash()})
+		w.must(KindInstanceCreate, atTarget("red", 2))
+	}
+}

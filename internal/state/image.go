@@ -143,6 +143,7 @@ var imageTable = &table[Image]{
 		{name: "fingerprint", key: func(i *Image) string { return i.Fingerprint }, many: true},
 	},
 	limit:   MaxImages,
+	charges: perRow("images", MaxImages, func(i *Image) string { return i.Project }),
 	derive:  (*transaction).accountImage,
 	project: restrict(func(i *Image) *string { return &i.Project }), // for ProjectProfiles, see editProjectProfiles
 }

@@ -69,6 +69,7 @@ var imageAliasTable = &table[ImageAlias]{
 		{name: "image", key: func(a *ImageAlias) string { return imageKey(a.Project, a.Fingerprint) }, many: true},
 	},
 	limit:   MaxImageAliases,
+	charges: perRow("image aliases", MaxImageAliases, func(a *ImageAlias) string { return a.Project }),
 	project: custom[ImageAlias]("applyImageDelete"),
 }
 

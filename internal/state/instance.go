@@ -91,6 +91,7 @@ var instanceTable = &table[Instance]{
 		{name: "use", keys: func(i *Instance) []string { return i.local().uses() }}, // by what its own devices name
 	},
 	limit:   MaxInstances,
+	charges: perRow("instances", MaxInstances, func(i *Instance) string { return i.Project }),
 	derive:  (*transaction).accountInstance,
 	member:  custom[Instance]("dropInstances", "inheritInstances", "restoreInstances", "awaitMember"),
 	project: restrict(func(i *Instance) *string { return &i.Project }),

@@ -1,6 +1,10 @@
 package state
 
-import "incusd/api"
+import (
+	"slices"
+
+	"incusd/api"
+)
 
 // unboundedRoom is math.MaxInt64.
 const unboundedRoom = 1<<63 - 1
@@ -9,6 +13,12 @@ const unboundedRoom = 1<<63 - 1
 func (v *View) LimitsDisk(project, pool string) bool {
 	p, ok := v.Project(project)
 	return ok && (p.Config[limitDisk] != "" || p.Config[limitPool+pool] != "")
+}
+
+// ConfinesDisk reports whether a project is restricted, and has a disk limit on any pool.
+func (v *View) ConfinesDisk(project string) bool {
+	return v.IsRestricted(project) &&
+		slices.ContainsFunc(v.Entities(EntityPool), func(pool *Entity) bool { return v.LimitsDisk(project, pool.Name) })
 }
 
 // DiskRoom returns the most bytes that a project's disk limits leave on any pool; math.MaxInt64 if they do not bound that.

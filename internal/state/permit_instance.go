@@ -131,6 +131,15 @@ func (tx *transaction) putProfile(next *Profile) error {
 	return nil
 }
 
+// TryProfile returns a private view of the latest tables after the change of a profile, and the instances that have it.
+func (v *View) TryProfile(next *Profile) (after *View, users []*Instance, err error) {
+	after, err = v.simulate(func(tx *transaction) error {
+		users = instancesByProfile(tx.Txn, next)
+		return tx.putProfile(next)
+	})
+	return after, users, err
+}
+
 // mayDisclose reports whether the requestor may see the contents of a project or, if that is empty, of all projects.
 func (tx *readTx) mayDisclose(project string) bool {
 	if tx.cmd.Requestor == nil {

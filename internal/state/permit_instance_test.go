@@ -276,7 +276,7 @@ func TestProfileLeavesTheFilesOfInstancesWhereTheyAre(t *testing.T) {
 
 func TestInstanceCostIsIndependentOfTableSize(t *testing.T) {
 	costs := func(others int) float64 {
-		w := newTenant(t, map[string]string{limitDisk: "100TiB", limitMemory: "1TiB", "limits.instances": "5000", "restricted": "true"})
+		w := newTenant(t, map[string]string{limitDisk: "100TiB", limitMemory: "1TiB", "limits.instances": "5000", "restricted": "true", ShareKey: "50"})
 		for n := range others {
 			w.withInstances(addInstance(fmt.Sprintf("c%04d", n), map[string]string{limitMemory: "1MiB"}))
 		}

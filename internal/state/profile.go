@@ -75,6 +75,7 @@ var profileTable = &table[Profile]{
 		{name: "use", keys: (*Profile).uses}, // by the pools, networks and volumes that the devices name
 	},
 	limit:   MaxProfiles,
+	charges: perRow("profiles", MaxProfiles, func(p *Profile) string { return p.Project }),
 	project: custom[Profile]("checkEmpty", "moveProfiles", "dropProfiles"),
 }
 

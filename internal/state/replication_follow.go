@@ -11,11 +11,14 @@ import (
 )
 
 // configuresReplication reports whether a command is a user's change, which the rules of replication may reject.
-func configuresReplication(kind string) bool {
+func (tx *transaction) configuresReplication() bool {
+	if tx.cmd.Kind == KindSnapshotAdd {
+		return tx.has(FeatureTenantRules) && !tx.recovers
+	}
 	return slices.Contains([]string{
 		KindInstanceCreate, KindInstanceUpdate, KindInstanceRestore, KindProfileUpdate, KindEntityUpdate,
 		KindSnapshotCreate, KindDivergedRecover,
-	}, kind)
+	}, tx.cmd.Kind)
 }
 
 // followReplications updates the replications of the instances and volumes that the command has changed. If strict is set,

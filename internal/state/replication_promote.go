@@ -92,6 +92,11 @@ func (tx *readTx) checkPromotable(r *Replication, cause string) error {
 	if m, ok := moveOf(tx.Txn, i.ID); ok && m.Phase == MoveStarting { // the source has newer data than the holder
 		return ErrInstanceBusy(OperationMove)
 	}
+	if p, ok := projectOf(tx.Txn, i.Project); ok && cause != PromotedByRemoval && tx.has(FeatureTenantRules) {
+		if err := tx.permitMember(p, holder.ID); err != nil {
+			return err
+		}
+	}
 	for _, v := range tx.promotedVolumes(r, i) {
 		if cause != PromotedByRemoval && hasFailedPool(tx.Txn, holder.ID, v.Pool) {
 			return errPoolUnavailable(v.Pool, holder)

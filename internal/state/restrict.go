@@ -156,6 +156,13 @@ func (p *Project) deviceViolations(kind string, profile *Profile) []violation {
 			err := forbidden("Invalid device %q on %s %q of project %q: %s", name, kind, profile.Name, p.Name, why)
 			out = append(out, p.forbids(rule, strings.Join([]string{"device", profile.Name, name, exposedResource(device)}, "\x01"), err))
 		}
+		if hostName := device["host_name"]; hostName != "" && device["type"] == "nic" && p.Config[restrictedNIC] != allow {
+			err := forbidden("Invalid device %q on %s %q of project %q: Naming the host's interface with host_name is forbidden",
+				name, kind, profile.Name, p.Name)
+			b := p.forbids(restrictedNIC, strings.Join([]string{"host_name", profile.Name, name, hostName}, "\x01"), err)
+			b.since = FeatureTenantRules
+			out = append(out, b)
+		}
 		if p.forbidsShift(device) {
 			err := forbidden("Invalid device %q on %s %q of project %q: %s", name, kind, profile.Name, p.Name, shiftForbidden).
 				WithHint(shiftHint)

@@ -34,6 +34,8 @@ type table[T any] struct {
 	limit int
 	// count, if not nil, adds n times the contribution of rec to c. It is for limits on sizes, or on some of the rows.
 	count func(c *counts, rec *T, n int)
+	// charges, if not nil, returns what a row uses of its project's shares; see checkShares.
+	charges func(tx *readTx, rec *T) []charge
 	// member, project and network say what happens to a row when the object that it refers to goes away.
 	member, project, network relation[T]
 	// tracked is true if readers can ask which records have changed.
@@ -85,7 +87,7 @@ var tables = append([]anyTable{
 
 func newDB() *memdb.MemDB {
 	schema := &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{}}
-	for _, t := range append([]anyTable{usageTable, allocationTable, snapshotTotalTable}, tables...) {
+	for _, t := range append([]anyTable{usageTable, allocationTable, snapshotTotalTable, chargeTable}, tables...) {
 		if indexed, ok := t.(interface{ schema() *memdb.TableSchema }); ok { // all but the logs
 			schema.Tables[t.tableName()] = indexed.schema()
 		}
@@ -211,6 +213,11 @@ func (t *table[T]) markChanged(tx *transaction, rec *T) {
 func (t *table[T]) updateDerived(tx *transaction, rec *T, n int) {
 	if t.count != nil {
 		t.count(&tx.counts, rec, n)
+	}
+	if t.charges != nil {
+		for _, c := range t.charges(&tx.readTx, rec) {
+			tx.addCharge(c, n)
+		}
 	}
 	if t.derive != nil {
 		t.derive(tx, rec, n)

@@ -11,6 +11,8 @@ import (
 // tables, and so that a View can run the same check before a command is proposed.
 type readTx struct {
 	Txn *memdb.Txn
+	// before has the tables as they were before the command. It is nil in a View, and while a snapshot is loaded.
+	before *memdb.Txn
 	// cmd is the command being applied. In a View it is empty, like an internal command without an origin.
 	cmd *Command
 	// version is the command version that every member supports; see has.
@@ -51,6 +53,10 @@ type transaction struct {
 	// replication may be affected; see followReplications.
 	snapshots  []*Snapshot
 	replicated []string
+	// charges names the shares of which the command may have increased the use.
+	charges []charge
+	// recovers says that the command adds rows for data that an administrator has found in a pool.
+	recovers bool
 	// leases is EntityUpdate.Leases, and importedAddresses is InstanceCreate.Addresses, for followOverlays.
 	leases, importedAddresses map[string][]string
 }
@@ -66,13 +72,17 @@ func (tx *transaction) follow(strict bool) error {
 	}
 	tx.followParents()
 	tx.followSnapshots()
-	return nil
+	if err := tx.followReservations(strict); err != nil {
+		return err
+	}
+	return tx.checkShares()
 }
 
 // simulate returns a private view of the latest tables after a change, which is followed like a command.
 func (v *View) simulate(change func(*transaction) error) (*View, error) {
 	db := v.db.Snapshot()
 	tx := &transaction{readTx: newReadTx(db.Txn(true), &Command{}, v.counts)}
+	tx.before = db.Txn(false)
 	defer tx.Txn.Abort()
 	err := change(tx)
 	if err == nil {

@@ -109,6 +109,7 @@ var snapshotTable = &table[Snapshot]{
 		{name: "unsettled", key: func(s *Snapshot) string { return keyIf(s.Phase != SnapshotCreated, s.Parent+separator+s.ID) }},
 	},
 	limit:   MaxAllSnapshots,
+	charges: snapshotCharges,
 	count:   func(c *counts, s *Snapshot, n int) { c.snapshotBytes += n * s.rowBytes() },
 	derive:  (*transaction).accountSnapshot,
 	project: custom[Snapshot]("followParents", "relocateSnapshots"),

@@ -115,6 +115,7 @@ func (b *SnapshotAdd) requires() Feature {
 }
 
 func applySnapshotAdd(tx *transaction, b *SnapshotAdd) (any, error) {
+	tx.recovers = b.Recovered
 	p, err := tx.ownedParent(b.Parent, b.Generation)
 	if err != nil {
 		return nil, err

@@ -118,6 +118,7 @@ var warningTable = &table[Warning]{
 	indexes: []index[Warning]{
 		{name: primary, key: func(w *Warning) string { return w.UUID }},
 		{name: "place", key: func(w *Warning) string { return w.key() }},
+		{name: "project", key: func(w *Warning) string { return w.Project }, many: true},
 	},
 	limit:   MaxWarnings,
 	member:  cascade(func(w *Warning) *string { return &w.Member }),
@@ -178,7 +179,7 @@ func (tx *transaction) raise(r WarningRaise) error {
 		w = &c
 	} else if _, taken := warningTable.get(tx.Txn, primary, r.UUID); taken {
 		return badRequest("warning %s is about something else", r.UUID)
-	} else if !tx.roomForWarning() {
+	} else if !tx.roomForWarning(r.Project) {
 		return nil
 	}
 	if w.Status == api.WarningResolved || w.Severity != r.Severity {
@@ -192,18 +193,70 @@ func (tx *transaction) raise(r WarningRaise) error {
 	return nil
 }
 
-// roomForWarning reports whether another warning can be stored. If there are too many, it drops the oldest resolved
-// one.
-func (tx *transaction) roomForWarning() bool {
+// roomForWarning reports whether another warning of a project can be stored. If the table or the project's share is full, it
+// drops the oldest resolved warning in it. Failing that, an open warning of a restricted project yields to any other warning.
+func (tx *transaction) roomForWarning(project string) bool {
+	isResolved := func(w *Warning) bool { return w.Status == api.WarningResolved }
+	share, isLimited := tx.shareOf(project, MaxWarnings)
+	if isLimited {
+		if own := warningTable.list(tx.Txn, "project", project); len(own) >= share {
+			return tx.evictWarning(collect.Filter(own, isResolved))
+		}
+	}
 	if !warningTable.isFull(tx.counts) {
 		return true
 	}
-	resolved := slices.DeleteFunc(warningTable.list(tx.Txn, primary), func(w *Warning) bool { return w.Status != api.WarningResolved })
-	if len(resolved) == 0 {
+	all := warningTable.list(tx.Txn, primary)
+	return tx.evictWarning(collect.Filter(all, isResolved)) || !isLimited && tx.evictWarning(collect.Filter(all, tx.isTenantWarning))
+}
+
+func (tx *readTx) isTenantWarning(w *Warning) bool {
+	_, isLimited := tx.shareOf(w.Project, MaxWarnings)
+	return isLimited
+}
+
+// evictWarning drops the oldest of some warnings, and reports whether there was one.
+func (tx *transaction) evictWarning(candidates []*Warning) bool {
+	if len(candidates) == 0 {
 		return false
 	}
-	warningTable.drop(tx, slices.MinFunc(resolved, func(a, b *Warning) int { return a.Updated.Compare(b.Updated) }))
+	warningTable.drop(tx, slices.MinFunc(candidates, func(a, b *Warning) int { return a.Updated.Compare(b.Updated) }))
 	return true
+}
+
+// StorableRaises returns the raises of a report for which there is room. Proposing the others would have no effect, and would
+// be repeated for as long as their problems last.
+func (v *View) StorableRaises(report WarningReport) (storable []WarningRaise) {
+	if len(report.Raise) == 0 {
+		return nil
+	}
+	tx, resolved := v.read(), distinct(report.Resolve)
+	open, byProject, yielding := 0, map[string]int{}, 0
+	for _, w := range v.Warnings() {
+		if _, ends := slices.BinarySearch(resolved, w.UUID); ends || w.Status == api.WarningResolved {
+			continue
+		}
+		open++
+		byProject[w.Project]++
+		if tx.isTenantWarning(w) {
+			yielding++
+		}
+	}
+	for _, r := range report.Raise {
+		share, isLimited := tx.shareOf(r.Project, MaxWarnings)
+		switch w, exists := v.WarningOf(r.Problem); {
+		case exists && w.Status != api.WarningResolved:
+		case byProject[r.Project] >= share, open >= MaxWarnings && (isLimited || yielding == 0):
+			continue
+		case open >= MaxWarnings:
+			yielding--
+		default:
+			open++
+			byProject[r.Project]++
+		}
+		storable = append(storable, r)
+	}
+	return storable
 }
 
 func (tx *transaction) setWarning(w *Warning, status string) {

@@ -90,6 +90,8 @@ var workingProjectKeys = keys.Table{
 		"Whether the [MAC and IP filters](../how-to/projects.md#separate-the-traffic) are mandatory on all NICs"),
 	keys.New("restricted.networks.subnets", uplinkSubnets, "block", "Listen addresses of the forwards that restricted clients can change"),
 	keys.New("restricted.replication.interval", replicationInterval.As("duration"), "1m", "Shortest `replication.interval` in the project"),
+	keys.New("restricted.share", keys.Between(1, 100), "10",
+		"Percentage of each [cluster-wide limit](limits.md#shares-of-restricted-projects) that the project may use"),
 	keys.New("restricted.snapshots", allowOrBlock, "block", "Creation of snapshots, also by a schedule, a copy or an import"),
 	keys.New("restricted.storage-pools.access", nameList, "(all)", "Storage pools that the project can see and use"),
 	keys.New("restricted.virtual-machines.lowlevel", allowOrBlock, "block", "Use of `raw.qemu*` and `limits.memory.hugepages`"),

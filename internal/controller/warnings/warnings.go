@@ -55,7 +55,6 @@ func (o *Observed) changes(view *state.View) (report state.WarningReport) {
 			report.Raise = append(report.Raise, raise(problem))
 		}
 	}
-	report.Raise = report.Raise[:min(len(report.Raise), state.MaxWarnings)]
 	for _, w := range view.Warnings() {
 		if w.Type != o.Type || w.Member != o.Member || w.Status == api.WarningResolved {
 			continue
@@ -64,6 +63,7 @@ func (o *Observed) changes(view *state.View) (report state.WarningReport) {
 			report.Resolve = append(report.Resolve, w.UUID)
 		}
 	}
+	report.Raise = view.StorableRaises(report)
 	return report
 }
 

@@ -1,0 +1,107 @@
+package state
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+
+	"github.com/hashicorp/go-memdb"
+
+	"incusd/api"
+	"incusd/internal/collect"
+)
+
+// When a NIC gives up the target address of a forward, the forward records the NIC's project. No NIC of another project can
+// then take the address, and with it the published ports, until the address is no longer a target.
+
+const (
+	ipReserved     = "IP address %q is reserved for another project"
+	ipReservedHint = "a network forward leads to it; choose another address, or let an administrator remove it from the forward"
+)
+
+// A bridgeAddress is an address that a NIC has on a managed bridge. member is empty on an overlay, which spans all members.
+type bridgeAddress struct{ networkID, member, address string }
+
+// forwardsAt returns the forwards that may lead to the address.
+func (tx *readTx) forwardsAt(at bridgeAddress) []*Forward {
+	return collect.Filter(tx.forwardsOfNetwork(at.networkID), func(f *Forward) bool { return at.member == "" || f.AppliesTo(at.member) })
+}
+
+// isReservedForOther reports whether an address is reserved for another project than this one.
+func (tx *readTx) isReservedForOther(at bridgeAddress, project string) bool {
+	return slices.ContainsFunc(tx.forwardsAt(at), func(f *Forward) bool {
+		return f.Reserved[at.address] != "" && f.Reserved[at.address] != project
+	})
+}
+
+// bridgeAddresses returns the project of an instance, and its addresses other than the DHCP leases of ordinary bridges.
+func bridgeAddresses(txn *memdb.Txn, id string) (project string, all []bridgeAddress) {
+	i, ok := instanceTable.get(txn, primary, id)
+	if !ok || i.Phase == InstanceDeleting {
+		return "", nil
+	}
+	view := &View{txn: txn}
+	devices, seen := expanded(txn, i).Devices, map[string]bool{}
+	for _, name := range slices.Sorted(maps.Keys(devices)) {
+		network := bridgeOf(txn, i.Project, devices[name])
+		if network == nil || seen[network.ID] {
+			continue
+		}
+		seen[network.ID] = true
+		for _, like := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
+			for _, nic := range view.BridgedNICs(i, network, like) {
+				if nic.Address.IsValid() {
+					all = append(all, bridgeAddress{network.ID, keyIf(asOverlay(network) == nil, i.MemberID), nic.Address.String()})
+				}
+			}
+		}
+	}
+	return i.Project, all
+}
+
+// followReservations reserves the targets that the command's instances have given up. If strict is set, it rejects a NIC that
+// takes a reserved address on an ordinary bridge; on an overlay, the allocator has done so.
+func (tx *transaction) followReservations(strict bool) error {
+	if !tx.has(FeatureTargetReservations) || forwardTable.size(tx.counts) == 0 {
+		return nil
+	}
+	for _, id := range distinct(tx.parents) {
+		formerProject, had := bridgeAddresses(tx.before, id)
+		project, has := bridgeAddresses(tx.Txn, id)
+		for _, at := range had {
+			if !slices.Contains(has, at) {
+				tx.reserve(at, formerProject)
+			}
+		}
+		for _, at := range has {
+			if strict && at.member != "" && !slices.Contains(had, at) && tx.isReservedForOther(at, project) {
+				return api.Errorf(api.BadRequest, ipReserved, at.address).WithHint(ipReservedHint).WithCode(409)
+			}
+		}
+	}
+	return nil
+}
+
+func (tx *transaction) reserve(at bridgeAddress, project string) {
+	address, _ := netip.ParseAddr(at.address)
+	for _, f := range tx.forwardsAt(at) {
+		if f.Reserved[at.address] != project && slices.Contains(f.Targets(), address) {
+			next := *f
+			next.Reserved = collect.Merge(f.Reserved, map[string]string{at.address: project})
+			forwardTable.put(tx, &next)
+		}
+	}
+}
+
+// reservationsFor returns Forward.Reserved for a new or changed forward: what the stored ones have reserved of its targets.
+func (tx *readTx) reservationsFor(f *Forward) (reserved map[string]string) {
+	targets := f.Targets()
+	for _, other := range tx.forwardsAt(bridgeAddress{networkID: f.NetworkID, member: f.MemberID}) {
+		for _, text := range slices.Sorted(maps.Keys(other.Reserved)) {
+			if address, _ := netip.ParseAddr(text); slices.Contains(targets, address) {
+				collect.Put(&reserved, text, other.Reserved[text])
+			}
+		}
+	}
+	return reserved
+}
