@@ -15,6 +15,8 @@ type Syscalls struct {
 	Allow, Deny string
 	// Unusual omits the default denylist.
 	Unusual bool
+	// NoSubvolumes extends a denylist by the creation of btrfs subvolumes.
+	NoSubvolumes bool
 	// Profile is a complete LXC seccomp profile that overrides the other fields.
 	Profile string
 }
@@ -30,7 +32,18 @@ delete_module errno 1
 syslog errno 1
 `
 
+// subvolumeCalls denies both versions of BTRFS_IOC_SNAP_CREATE and BTRFS_IOC_SUBVOL_CREATE. They fail with ENOTTY as on other
+// file systems, so that programs fall back to directories. The kernel ignores the upper half of the request.
+const subvolumeCalls = `ioctl errno 25 [1,0x50009401,SCMP_CMP_MASKED_EQ,0xffffffff]
+ioctl errno 25 [1,0x5000940e,SCMP_CMP_MASKED_EQ,0xffffffff]
+ioctl errno 25 [1,0x50009417,SCMP_CMP_MASKED_EQ,0xffffffff]
+ioctl errno 25 [1,0x50009418,SCMP_CMP_MASKED_EQ,0xffffffff]
+`
+
 func (s Syscalls) profile() string {
+	if s.NoSubvolumes {
+		s.Deny = subvolumeCalls + s.Deny
+	}
 	switch {
 	case s.Profile != "":
 		return s.Profile

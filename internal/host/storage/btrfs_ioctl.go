@@ -54,7 +54,15 @@ func createSnapshot(subvolume, parent *os.File, name string, readOnly bool) erro
 		args.flags = btrfsReadOnly
 	}
 	copy(args.name[:len(args.name)-1], name)
-	return os.NewSyscallError("create btrfs snapshot", ioctl(parent, btrfsSnapCreate, unsafe.Pointer(&args)))
+	if err := ioctl(parent, btrfsSnapCreate, unsafe.Pointer(&args)); err != nil {
+		return os.NewSyscallError("create btrfs snapshot", err)
+	}
+	snapshot, err := openBeneath(parent, name)
+	if err != nil {
+		return err
+	}
+	defer snapshot.Close()
+	return dropDistributedLimit(snapshot)
 }
 
 func isReadOnly(subvolume *os.File) (bool, error) {

@@ -2,18 +2,8 @@ package storage
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"io/fs"
 	"os"
-	"path/filepath"
-	"strconv"
-	"strings"
-	"unsafe"
 )
-
-// errNoQuotas reports that a btrfs does not account for the space of its subvolumes.
-var errNoQuotas = errors.New("quotas not enabled")
 
 // enableQuotas turns on space accounting, and waits for the initial scan.
 func (d *btrfsDriver) enableQuotas(ctx context.Context, p Pool) error {
@@ -24,14 +14,15 @@ func (d *btrfsDriver) enableQuotas(ctx context.Context, p Pool) error {
 	return err
 }
 
-// setQuota limits a volume to quota bytes, or removes its limit if that is 0.
+// setQuota limits a volume with its nested subvolumes to quota bytes, or removes its limit if that is 0.
 func (d *btrfsDriver) setQuota(ctx context.Context, p Pool, v Volume, quota uint64) error {
-	limit := "none"
-	if quota > 0 {
-		limit = decimal(quota)
+	path := v.pathIn(d.root(p))
+	if quota > 0 { // unlike distribute, this fails if the volume has no qgroup
+		if _, err := d.run(ctx, "btrfs", "qgroup", "limit", decimal(quota), path); err != nil {
+			return err
+		}
 	}
-	_, err := d.run(ctx, "btrfs", "qgroup", "limit", limit, v.pathIn(d.root(p)))
-	return err
+	return withQgroupsAt(path, func(q *qgroups) error { return q.distribute(quota) })
 }
 
 // checkQuota enables quotas, and refuses one below the space in use: the subvolume could not even delete a file.
@@ -50,54 +41,21 @@ func (d *btrfsDriver) checkQuota(ctx context.Context, p Pool, v Volume, quota ui
 	return checkFits(v, used, quota)
 }
 
-// qgroupUsage returns the "referenced" or "exclusive" bytes of a subvolume, and its limit, or 0 if it has none. It fails
-// with errNoQuotas if quotas are disabled. It runs no tool, because a listing calls it for every container.
+// qgroupUsage returns the "referenced" or "exclusive" bytes of a volume with its nested subvolumes, and its limit, or 0 if it
+// has none. It fails with errNoQuotas if quotas are disabled.
 func qgroupUsage(path, measure string) (used, limit uint64, err error) {
 	dir, err := os.Open(path)
 	if err != nil {
 		return 0, 0, err
 	}
 	defer dir.Close()
-	// These are struct btrfs_ioctl_fs_info_args and struct btrfs_ioctl_ino_lookup_args of linux/btrfs.h.
-	var info struct {
-		_    [2]uint64
-		fsid [16]byte
-		_    [1024 - 32]byte
-	}
-	lookup := struct {
-		tree, object uint64
-		_            [4096 - 16]byte
-	}{object: 256} // the root directory of any subvolume
-	const fsInfo, inoLookup = 0x8400941f, 0xd0009412
-	if err := ioctl(dir, fsInfo, unsafe.Pointer(&info)); err != nil {
-		return 0, 0, fmt.Errorf("get the file system ID of %s: %w", path, err)
-	}
-	if err := ioctl(dir, inoLookup, unsafe.Pointer(&lookup)); err != nil {
-		return 0, 0, fmt.Errorf("get the subvolume ID of %s: %w", path, err)
-	}
-	id := info.fsid
-	groups := fmt.Sprintf("/sys/fs/btrfs/%x-%x-%x-%x-%x/qgroups", id[:4], id[4:6], id[6:8], id[8:10], id[10:])
-	if _, err := os.Stat(groups); errors.Is(err, fs.ErrNotExist) {
-		return 0, 0, errNoQuotas
-	}
-	group := filepath.Join(groups, fmt.Sprintf("0_%d", lookup.tree))
-	used, err = readNumber(group, measure)
+	q, err := qgroupsOf(dir)
 	if err != nil {
 		return 0, 0, err
 	}
-	const hasLimit = 1 // BTRFS_QGROUP_LIMIT_MAX_RFER
-	flags, err := readNumber(group, "limit_flags")
-	if err != nil || flags&hasLimit == 0 {
-		return used, 0, err
+	if _, _, used, err = q.measure(measure); err != nil {
+		return 0, 0, err
 	}
-	limit, err = readNumber(group, "max_referenced")
+	limit, err = q.quota()
 	return used, limit, err
-}
-
-func readNumber(dir, name string) (uint64, error) {
-	text, err := os.ReadFile(filepath.Join(dir, name))
-	if err != nil {
-		return 0, err
-	}
-	return strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64)
 }

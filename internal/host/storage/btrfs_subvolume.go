@@ -71,6 +71,10 @@ func (d *btrfsDriver) removeNested(ctx context.Context, path string) error {
 	if err := archive.SetSubvolumeReadOnly(int(subvolume.Fd()), false); err != nil { // a read-only subvolume keeps its children
 		return err
 	}
+	unlimit := func(q *qgroups) error { return q.setLimits(q.subvolume, qgroupLimits{}) }
+	if err := withQgroups(subvolume, unlimit); err != nil { // so does a full one
+		return err
+	}
 	for _, inner := range nested {
 		if err := d.removeSubvolume(ctx, filepath.Join(path, inner)); err != nil {
 			return err

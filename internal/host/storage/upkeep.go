@@ -99,8 +99,8 @@ func (m *Manager) Problems() (all []Problem) {
 	return all
 }
 
-// Maintain examines the ZFS pools among those that pools returns, until ctx ends. It destroys what failed or interrupted
-// deletions and rounds have left.
+// Maintain examines the pools that pools returns, until ctx ends. On ZFS it destroys what failed or interrupted deletions and
+// rounds have left. On btrfs it distributes the quotas of volumes over their nested subvolumes.
 func (m *Manager) Maintain(ctx context.Context, pools func() []Pool) {
 	for wait.Sleep(ctx, upkeepTick) {
 		m.maintainDue(ctx, pools())
@@ -110,6 +110,9 @@ func (m *Manager) Maintain(ctx context.Context, pools func() []Pool) {
 func (m *Manager) maintainDue(ctx context.Context, pools []Pool) {
 	m.upkeep.forgetOthers(pools)
 	for _, p := range pools {
+		if d, isBtrfs := m.drivers[p.Driver].(*btrfsDriver); isBtrfs {
+			m.maintainBtrfs(ctx, d, p)
+		}
 		d, isZFS := m.drivers[p.Driver].(*zfsDriver)
 		if !isZFS || !m.upkeep.begin(p) {
 			continue
@@ -121,6 +124,18 @@ func (m *Manager) maintainDue(ctx context.Context, pools []Pool) {
 		})
 		// An unavailable pool has its own warning.
 		m.upkeep.finish(p, problems, err != nil)
+	}
+}
+
+func (m *Manager) maintainBtrfs(ctx context.Context, d *btrfsDriver, p Pool) {
+	var err error
+	_ = m.usePool(ctx, p, func(driver) error { // an unavailable pool has its own warning
+		err = m.maintainQuotas(ctx, d, p)
+		return nil
+	})
+	if err != nil && m.upkeep.begin(p) { // which limits the rate of the messages
+		m.cfg.Log.Warn("applying quotas to nested subvolumes failed; retrying", "pool", p.Name, "err", err)
+		m.upkeep.finish(p, nil, false)
 	}
 }
 

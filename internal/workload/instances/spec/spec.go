@@ -61,6 +61,7 @@ func Build(view *state.View, i *state.Instance, host Host, reject RejectFunc) (s
 	if spec.Syscalls, err = syscalls(config); err != nil {
 		return spec, err
 	}
+	spec.Syscalls.NoSubvolumes = view.ConfinesDisk(i.Project) // a new subvolume is outside the quota for a while
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
 		device := devices[name]
 		if device["type"] == "disk" && isFalse(device["attached"]) && device["path"] != "/" {
