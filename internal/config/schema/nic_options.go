@@ -65,7 +65,7 @@ var anyNIC = slices.Concat(
 var veth = slices.Concat(
 	keys.Table{
 		keys.New("connected", keys.Bool, "true", "Whether the link is up"),
-		keys.New("host_name", interfaceName, "(generated)", "Name of the host-side interface"),
+		keys.New("host_name", hostInterfaceName, "(generated)", "Name of the host-side interface"),
 		keys.New("ipv4.routes", subnets(4), "", "IPv4 subnets that the host routes to the container"),
 		keys.New("ipv6.routes", subnets(6), "", "IPv6 subnets that the host routes to the container"),
 		keys.New("limits.egress", bitRate, "(unlimited)", "Limit on traffic from the container"),

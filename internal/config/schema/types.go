@@ -221,6 +221,10 @@ var interfaceName = keys.Checked("interface name", func(value string) error {
 	return nil
 })
 
+// hostInterfaceName is for an interface that is named in firewall rules.
+var hostInterfaceName = keys.Matching("interface name", `^([-\w][-.\w]|\.[-\w])[-.\w]{0,13}$`,
+	"Invalid interface name %q: expected 2 to 15 letters, digits, dots, hyphens or underscores")
+
 // address accepts an address of an IP version, with or without a prefix length.
 func address(version int) keys.Type {
 	return keys.Checked(fmt.Sprintf("IPv%d address", version), func(value string) error {

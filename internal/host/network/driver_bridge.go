@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"strconv"
+	"strings"
 
 	"incusd/api"
 )
@@ -25,6 +26,8 @@ func (bridgeDriver) validateName(name string) error {
 			WithHint("choose another name, such as incusbr0")
 	case len(name) < 2:
 		return invalid("Network interface is too short (minimum 2 characters)")
+	case strings.Contains(strconv.Quote(name), `\`):
+		return invalid("Network interface contains a character that firewall rules cannot name")
 	case len(name) > 15:
 		return invalid("Network interface is too long (maximum 15 characters)")
 	}

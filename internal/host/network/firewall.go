@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"incusd/api"
 )
 
 // toolTimeout is the timeout for one call of nft or dnsmasq.
@@ -81,7 +83,14 @@ func identifier(name string) string {
 }
 
 // nft runs a script. If one line fails, none has an effect.
+//
+// Scripts quote names with %q, but the strings of nft have no escapes. A name that needs one would end its string early, or
+// match another interface, so a script with a backslash is refused.
 func nft(ctx context.Context, script string, flags ...string) (string, error) {
+	if strings.Contains(script, `\`) {
+		return "", api.Errorf(api.NameInvalid, "Firewall rules cannot name an interface with a quote, a backslash or an unprintable character").
+			WithHint("rename the network, or change the NIC's host_name")
+	}
 	ctx, cancel := context.WithTimeout(ctx, toolTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "nft", append(flags, "-f", "-")...)
