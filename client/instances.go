@@ -105,6 +105,15 @@ func (c *Client) DeleteInstance(ctx context.Context, name string) (*api.Operatio
 	return c.begin(ctx, http.MethodDelete, nil, "", "instances", name)
 }
 
+// ForceDeleteInstance is DeleteInstance that interrupts the instance's exports. A server before 0.4.0 does not interrupt them.
+func (c *Client) ForceDeleteInstance(ctx context.Context, name string) (*api.Operation, error) {
+	reply, err := c.Query(ctx, http.MethodDelete, c.path(url.Values{"force": {"1"}}, "instances", name), nil, "")
+	if err != nil {
+		return nil, err
+	}
+	return reply.Operation()
+}
+
 // ForgetInstance drops the record of a stopped instance, or of a pending deletion, and leaves its root volume untouched.
 // It is for an instance whose disk or server is lost.
 func (c *Client) ForgetInstance(ctx context.Context, name string) (*api.Operation, error) {

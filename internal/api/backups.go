@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"io"
 	"maps"
 	"net/http"
 	"net/url"
@@ -191,8 +192,11 @@ func (s *Server) streamExport(c *call, p backupParent, export *backups.Export) r
 		if readsTrailers {
 			w.Header().Set("Trailer", api.OutcomeTrailer)
 		}
-		body := newTransferWriter(r.Context(), w)
-		err := export.Stream(r.Context(), body)
+		body := &transferWriter{stop: func() {}}
+		err := export.Stream(r.Context(), func(ctx context.Context) io.Writer {
+			body = newTransferWriter(ctx, w)
+			return body
+		})
 		body.stop()
 		if err == nil {
 			w.Header().Set(api.OutcomeTrailer, api.OutcomeComplete)

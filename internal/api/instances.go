@@ -178,9 +178,13 @@ func (s *Server) instanceForget(c *call) (reply, error) {
 	return s.runTask("Deleting instance", s.cfg.Instances.PrepareForget(i, c.caller.requestor()), i)
 }
 
-// instanceDelete deletes an instance: DELETE /1.0/instances/NAME.
+// instanceDelete deletes an instance: DELETE /1.0/instances/NAME. force=true interrupts its exports.
 func (s *Server) instanceDelete(c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
-	task, err := s.cfg.Instances.PrepareDelete(i, c.caller.requestor())
+	force, err := boolean(c, "force")
+	if err != nil {
+		return reply{}, err
+	}
+	task, err := s.cfg.Instances.PrepareDelete(i, force, c.caller.requestor())
 	if err != nil {
 		return reply{}, err
 	}

@@ -32,7 +32,7 @@ func (s *Server) metricsGet(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	scrape := metrics.Scrape{View: view, Instances: s.measureInstances(c, view), Restricted: c.caller.kind == RestrictedClient}
+	scrape := metrics.Scrape{View: view, Instances: s.measureInstances(c, view), Restricted: c.caller.seesOnlyItsProjects()}
 	return reply{serve: func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", metrics.ContentType)
 		if err := s.cfg.Metrics.Write(r.Context(), s.withWriteDeadlines(w), scrape); err != nil {
@@ -41,10 +41,13 @@ func (s *Server) metricsGet(c *call) (reply, error) {
 	}}, nil
 }
 
+// seesOnlyItsProjects reports whether the caller has a restricted client or metrics certificate.
+func (c *caller) seesOnlyItsProjects() bool { return c.kind == RestrictedClient || c.projects != nil }
+
 // measureInstances measures the running containers of this member that the caller may see: those of the project that it
 // names, or of all.
 func (s *Server) measureInstances(c *call, view *raftstore.View) (all []metrics.Instance) {
-	project, isLimited := c.param("project"), c.caller.kind == RestrictedClient || c.caller.projects != nil
+	project, isLimited := c.param("project"), c.caller.seesOnlyItsProjects()
 	for _, i := range view.InstancesOn(s.cfg.Store.ID()) {
 		if project != "" && project != i.Project || isLimited && !slices.Contains(c.caller.projects, i.Project) || c.Context().Err() != nil {
 			continue

@@ -201,6 +201,9 @@ func (s *Server) networkLeasesGet(c *call, view *raftstore.View, scope projectSc
 		return ok(view, []api.NetworkLease{}), nil
 	}
 	leases, err := s.leases(c, view, scope.name, c.name("name"))
+	if c.caller.kind == RestrictedClient {
+		leases = entities.LeasesOfProjects(view, leases, c.caller.projects)
+	}
 	return ok(view, leases), err
 }
 

@@ -118,6 +118,9 @@ func (s *Server) authorizeProject(rt *Route, c *call) error {
 	if err != nil || rt.Method == http.MethodGet {
 		return err
 	}
+	if err := s.cfg.Operations.CheckRoom(scope.name); err != nil {
+		return err
+	}
 	isNew := rt.Method == http.MethodPost && rt.isList()
 	places := feature == ownInstances && (isNew || rt.String() == "POST /1.0/instances/{name}" || rt.Path == pathOffsiteBackup+"/restore")
 	if feature != state.ProjectFeatureVolumes && !places && c.param("target") != "" {

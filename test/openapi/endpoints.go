@@ -382,7 +382,7 @@ func instanceEndpoints() map[string]endpoint {
 		"PUT " + one:                describe("Replace an instance's settings, or restore a snapshot", project, ifMatch, accepts[api.InstancePut](), async),
 		"PATCH " + one:              describe("Update an instance", project, edits[api.InstancePut]()),
 		"POST " + one:               describe("Rename or move an instance, or send it to another cluster", project, query("target", "string", "Member or @group to move the instance to."), accepts[api.InstancePost](), accepts[api.RemoteCopyPost](), async),
-		"DELETE " + one:             describe("Delete an instance", project, async),
+		"DELETE " + one:             describe("Delete an instance", project, query("force", "boolean", "Interrupt the instance's exports."), async),
 		"DELETE " + one + "/record": describe("Drop an instance's record, and leave its root volume", project, async),
 		"POST " + one + "/rebuild":  describe("Replace an instance's root file system", project, accepts[api.InstanceRebuildPost](), async),
 		"GET " + one + "/access":    describe("List the clients with access to an instance", project, returns[[]api.AccessEntry]()),

@@ -39,6 +39,7 @@ type Registry struct {
 	mu         sync.Mutex
 	closed     bool
 	operations map[string]*Op
+	runningIn  map[string]int // by project
 }
 
 // New returns an empty registry. location names this member. publish is called at each change of an operation, in
@@ -48,7 +49,7 @@ func New(location func() string, publish func(project string, op api.Operation),
 	return &Registry{
 		location: location, publish: publish, clock: clock,
 		ctx: ctx, cancel: cancel,
-		operations: make(map[string]*Op),
+		operations: make(map[string]*Op), runningIn: make(map[string]int),
 	}
 }
 
@@ -118,6 +119,7 @@ func (r *Registry) start(op *Op, run func(ctx context.Context, op *Op) error) (*
 		defer r.running.Done()
 		defer cancel()
 		err := run(ctx, op)
+		r.countEnded(op)
 		op.finish(err)
 		op.end(err)
 		time.AfterFunc(retention, func() { r.forget(op) })
@@ -133,6 +135,7 @@ func (r *Registry) add(op *Op) error {
 		return api.Errorf(api.ShuttingDown, "Incus is shutting down")
 	}
 	r.operations[op.id] = op
+	r.runningIn[op.project]++
 	r.running.Add(1)
 	return nil
 }
@@ -150,6 +153,27 @@ func (r *Registry) List() []*Op {
 	return slices.SortedFunc(maps.Values(r.operations), func(a, b *Op) int {
 		return cmp.Or(a.created.Compare(b.created), strings.Compare(a.id, b.id))
 	})
+}
+
+// MaxPerProject is the number of running operations of a project on this member at which restricted clients can start no more.
+const MaxPerProject = 1000
+
+// CheckRoom fails with api.TooMany if a project has MaxPerProject running operations.
+func (r *Registry) CheckRoom(project string) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.runningIn[project] < MaxPerProject {
+		return nil
+	}
+	return api.Errorf(api.TooMany, "Project %q has %d running operations on this member, which is the limit", project, MaxPerProject).
+		WithHint("wait for them, or cancel some; see incus operation list")
+}
+
+// countEnded reverts the count of add.
+func (r *Registry) countEnded(op *Op) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.runningIn[op.project]--
 }
 
 // Len returns how many operations List would return.

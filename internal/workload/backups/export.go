@@ -57,14 +57,27 @@ func (s *Service) PrepareExport(view *raftstore.View, project string, parent sta
 	return &Export{s, parent, req, algorithm, requireUpgraded(view)}, err
 }
 
-// Stream writes the archive. Nothing is written before the instance or volume is locked.
-func (e *Export) Stream(ctx context.Context, to io.Writer) error {
+// Stream writes the archive to the writer that connect returns, whose writes must fail when its context ends. Nothing is written
+// before the instance or volume is locked.
+func (e *Export) Stream(ctx context.Context, connect func(context.Context) io.Writer) error {
+	return e.withSource(ctx, func(ctx context.Context, from *source) error { return e.write(ctx, from, connect(ctx)) })
+}
+
+// withSource calls read while the instance or volume is locked. A forced stop or deletion of an instance cancels its context.
+func (e *Export) withSource(ctx context.Context, read func(context.Context, *source) error) (err error) {
+	if e.parent.Volume == nil {
+		var end func(error) error
+		if ctx, end, err = e.service.cfg.Instances.Preemptible(ctx, e.parent.ID); err != nil {
+			return err
+		}
+		defer func() { err = end(err) }()
+	}
 	from, err := e.open(ctx)
 	if err != nil {
 		return err
 	}
 	defer from.close()
-	return e.write(ctx, from, to)
+	return read(ctx, from)
 }
 
 // A source is an instance or volume that is locked for reading.

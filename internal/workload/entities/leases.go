@@ -1,8 +1,10 @@
 package entities
 
 import (
+	"cmp"
 	"maps"
 	"slices"
+	"strings"
 
 	"incusd/api"
 	"incusd/internal/host/network"
@@ -39,6 +41,30 @@ func ownLeases(view *raftstore.View, on *state.Entity, member string) []api.Netw
 		}
 	}
 	return own
+}
+
+// LeasesOfProjects returns the leases of the gateway, the hosts, and the instances of some projects. A lease belongs to the
+// instance with its MAC address or, since DHCPv6 records none, with its name on its member.
+func LeasesOfProjects(view *raftstore.View, leases []api.NetworkLease, projects []string) []api.NetworkLease {
+	type holder struct{ location, nameOrMAC string }
+	visible := map[holder]bool{}
+	for _, project := range projects {
+		for _, i := range view.Instances(project) {
+			var location string
+			if view.Cluster().Enabled {
+				location = view.MemberName(i.MemberID)
+			}
+			visible[holder{location, strings.ToLower(i.Name)}] = true
+			_, devices := view.Expand(i)
+			for name, device := range devices {
+				visible[holder{location, strings.ToLower(i.HWAddr(name, device))}] = true
+			}
+		}
+	}
+	return slices.DeleteFunc(leases, func(l api.NetworkLease) bool {
+		id := strings.ToLower(cmp.Or(l.Hwaddr, l.Hostname))
+		return l.Type != "gateway" && l.Type != "host" && (id == "" || !visible[holder{l.Location, id}])
+	})
 }
 
 // withOwn adds the addresses of instances to those that the DHCP server has given out, which may be the same.

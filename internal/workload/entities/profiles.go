@@ -15,6 +15,7 @@ import (
 	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances/validate"
 )
 
 // CreateProfile creates a profile. It belongs to project, or to the default project if project has no profiles of its
@@ -63,6 +64,9 @@ func (s *Service) UpdateProfile(ctx context.Context, project, name string, chang
 			return err
 		}
 		body := state.ProfileUpdate{Profile: profileRow(row.Project, name, put), Expect: row.Hash()}
+		if err := validate.ProfileChange(view.View, row, &body.Profile); err != nil {
+			return err
+		}
 		return controller.MarkStale(s.env.Propose(ctx, state.KindProfileUpdate, body, by))
 	})
 }

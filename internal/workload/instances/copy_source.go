@@ -76,7 +76,13 @@ func (c *copySource) close() {
 
 // Serve is the sending end of a copy of an instance of this member or, unless snapshot is empty, of its snapshot with that ID.
 // It closes conn, and reports errors on it too. progress may be nil.
-func (s *Service) Serve(ctx context.Context, conn io.ReadWriteCloser, id, snapshot string, withSnapshots, allowInconsistent bool, progress func(string)) error {
+func (s *Service) Serve(ctx context.Context, conn io.ReadWriteCloser, id, snapshot string, withSnapshots, allowInconsistent bool, progress func(string)) (err error) {
+	ctx, end, err := s.Preemptible(ctx, id)
+	if err != nil {
+		storage.Refuse(conn, err)
+		return err
+	}
+	defer func() { err = end(err) }()
 	from, err := s.openOwnSource(ctx, id, snapshot, allowInconsistent)
 	if err != nil {
 		storage.Refuse(conn, err)

@@ -11,15 +11,21 @@ import (
 )
 
 // PrepareDelete prepares the deletion of a stopped instance. An autostart that has not completed yet does not count: the
-// deletion supersedes it.
-func (s *Service) PrepareDelete(i *state.Instance, by *api.EventRequestor) (Task, error) {
+// deletion supersedes it. force interrupts the instance's exports.
+func (s *Service) PrepareDelete(i *state.Instance, force bool, by *api.EventRequestor) (Task, error) {
 	if op := s.runners.holder(i.ID); op == nil || op.name != opAutostart {
 		if err := s.checkStopped(i.ID, errRunning(i)); err != nil {
 			return nil, err
 		}
 	}
 	return func(ctx context.Context, _ Progress) error {
-		return s.runners.do(ctx, i.ID, opDelete, func(r *runner) error { return r.handleDelete(ctx, by) })
+		request := func() error {
+			return s.runners.do(ctx, i.ID, opDelete, func(r *runner) error { return r.handleDelete(ctx, by) })
+		}
+		if force && s.cfg.Store.Local().PermitDelete(i) == nil {
+			return s.preempting(ctx, i.ID, request)
+		}
+		return request()
 	}, nil
 }
 

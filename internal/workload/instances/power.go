@@ -51,7 +51,7 @@ func (s *Service) PrepareSetState(view *state.View, i *state.Instance, put api.I
 	} else if put.Timeout != nil && *put.Timeout >= 0 {
 		timeout = time.Duration(*put.Timeout) * time.Second
 	}
-	return func(ctx context.Context, _ Progress) error {
+	run := func(ctx context.Context) error {
 		switch put.Action {
 		case opStart:
 			return s.start(ctx, i.ID, put.Force, by)
@@ -64,6 +64,12 @@ func (s *Service) PrepareSetState(view *state.View, i *state.Instance, put api.I
 			r.op.unleased = put.Force && isLocal(by)
 			return r.setFrozen(ctx, put.Action == opFreeze, by)
 		})
+	}
+	return func(ctx context.Context, _ Progress) error {
+		if timeout == 0 && (put.Action == opStop || put.Action == opRestart) && s.checkStopped(i.ID, errRunning(i)) != nil {
+			return s.preempting(ctx, i.ID, func() error { return run(ctx) })
+		}
+		return run(ctx)
 	}, nil
 }
 

@@ -14,17 +14,18 @@ import (
 // Publish creates an image from a stopped instance of this member or, if snap is not nil, from that snapshot of it. It returns
 // the fingerprint; see images.Service.Publish. It waits for any other publication.
 func (s *Service) Publish(ctx context.Context, id string, snap *state.Snapshot, p images.Publication, by *api.EventRequestor, progress func(string)) (fingerprint string, err error) {
-	select {
-	case s.publishing <- struct{}{}:
-	default:
+	if s.publishing.IsFull() {
 		progress("waiting for another image that is being made")
-		select {
-		case s.publishing <- struct{}{}:
-		case <-ctx.Done():
-			return "", ctx.Err()
-		}
 	}
-	defer func() { <-s.publishing }()
+	var project string
+	if i, ok := s.cfg.Store.Local().Instance(id); ok {
+		project = i.Project
+	}
+	free, err := s.publishing.Take(ctx, project)
+	if err != nil {
+		return "", err
+	}
+	defer free()
 	publish := func(i *state.Instance, dir string) error {
 		root, err := os.OpenRoot(dir)
 		if err != nil {

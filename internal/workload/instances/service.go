@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"incusd/internal/controller"
+	"incusd/internal/lock"
 	"incusd/internal/workload/moves"
 )
 
@@ -39,7 +40,9 @@ type Service struct {
 	wake   controller.Signal
 	rescan atomic.Bool
 	// publishing admits one publication at a time.
-	publishing chan struct{}
+	publishing *lock.Slots
+	// exports has a lock.Write for each export of an instance, and a lock.Quiesce for each request that preempts them.
+	exports lock.Table
 	// takeoverSlots limits the concurrent starts of startAtOnce.
 	takeoverSlots chan struct{}
 }
@@ -63,7 +66,7 @@ func NewService(containers *Containers, moves *moves.Service) *Service {
 	h, runners := containers.host, containers.runners
 	s := &Service{
 		Containers: containers, Status: Status{h}, Exec: Exec{h}, Files: Files{h, runners}, Logs: Logs{h}, Snapshots: Snapshots{h, runners},
-		moves: moves, wake: controller.NewSignal(), publishing: make(chan struct{}, 1), takeoverSlots: make(chan struct{}, parallelism),
+		moves: moves, wake: controller.NewSignal(), publishing: lock.NewSlots(1), takeoverSlots: make(chan struct{}, parallelism),
 	}
 	runners.startAtOnce = s.startAtOnce
 	return s

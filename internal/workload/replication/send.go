@@ -175,17 +175,16 @@ func isRepetition(r *state.Replication, result storage.Round) bool {
 
 func (s *Service) takeSlot(ctx context.Context, id string) (free func(), err error) {
 	view, slots := s.cfg.Store.Local(), s.rounds
-	if i, ok := view.Instance(id); ok && view.IsRestricted(i.Project) {
+	var project string
+	if i, ok := view.Instance(id); ok {
+		project = i.Project
+	}
+	if view.IsRestricted(project) {
 		slots = s.restrictedRounds
 	} else if r, ok := view.Replication(id); ok && r.Last == nil {
 		slots = s.firstRounds
 	}
-	select {
-	case slots <- struct{}{}:
-		return func() { <-slots }, nil
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
+	return slots.Take(ctx, project)
 }
 
 // readReady returns the replication of an instance of this member from a linearizable read, or why no round can begin.

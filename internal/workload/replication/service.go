@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"incusd/internal/lock"
 	"incusd/internal/peer"
 	"incusd/internal/workload/entities"
 
@@ -100,7 +101,7 @@ type Service struct {
 	wake      controller.Signal
 	freezes   freezes
 	// Each channel has one element for each round of its class in progress.
-	rounds, firstRounds, restrictedRounds chan struct{}
+	rounds, firstRounds, restrictedRounds *lock.Slots
 	// scrubs has an element while a verification runs in the background.
 	scrubs chan struct{}
 
@@ -122,9 +123,9 @@ func New(replicas *Replicas, instances Instances) *Service {
 		Replicas:         replicas,
 		instances:        instances,
 		wake:             controller.NewSignal(),
-		rounds:           make(chan struct{}, maxRounds),
-		firstRounds:      make(chan struct{}, maxFirstRounds),
-		restrictedRounds: make(chan struct{}, maxRestrictedRounds),
+		rounds:           lock.NewSlots(maxRounds),
+		firstRounds:      lock.NewSlots(maxFirstRounds),
+		restrictedRounds: lock.NewSlots(maxRestrictedRounds),
 		scrubs:           make(chan struct{}, 1),
 		space:            map[string]*spaceCheck{},
 		failures:         map[string]roundFailure{},

@@ -8,6 +8,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/controller"
+	"incusd/internal/lock"
 	"incusd/internal/state"
 )
 
@@ -25,7 +26,7 @@ type Takers struct{ Instance, Volume Taker }
 func (s *Service) Run(ctx context.Context, takers Takers) {
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
-	sched := scheduler{Service: s, takers: takers, tasks: &tasks, slots: make(chan struct{}, parallelism)}
+	sched := scheduler{Service: s, takers: takers, tasks: &tasks, slots: lock.NewSlots(parallelism)}
 	logged := map[string]string{}
 	controller.Loop{Wake: s.wake, Retry: retryInterval}.Run(ctx, s.cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
 		now := s.now()

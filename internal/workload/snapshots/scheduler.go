@@ -11,6 +11,7 @@ import (
 	"incusd/api"
 	"incusd/internal/config/schedule"
 	"incusd/internal/controller/warnings"
+	"incusd/internal/lock"
 	"incusd/internal/state"
 )
 
@@ -38,7 +39,7 @@ type scheduler struct {
 	*Service
 	takers Takers
 	tasks  *sync.WaitGroup
-	slots  chan struct{}
+	slots  *lock.Slots
 }
 
 func (s scheduler) pass(ctx context.Context, view *state.View) {
@@ -87,12 +88,11 @@ func (s scheduler) start(ctx context.Context, parent state.SnapshotParent, take 
 	r.active = true
 	s.runs[parent.ID] = r
 	s.tasks.Go(func() {
-		select {
-		case s.slots <- struct{}{}:
-			defer func() { <-s.slots }()
-		case <-ctx.Done():
+		free, err := s.slots.Take(ctx, parent.Project)
+		if err != nil {
 			return
 		}
+		defer free()
 		bounded, cancel := context.WithTimeout(ctx, runTimeout)
 		defer cancel()
 		if err := take(bounded, parent.ID, Request{run: s.now().UTC(), lastRun: lastRun}); ctx.Err() == nil {

@@ -13,15 +13,21 @@ import (
 
 // checkConflicts refuses new or changed NICs whose DNS name or address another NIC uses.
 func checkConflicts(view *state.View, before, after *state.Instance) error {
+	return (&neighbors{view: view}).checkChanged(before, after)
+}
+
+// checkChanged is checkConflicts. It may be repeated for other instances of the member, if the view has their changes.
+func (n *neighbors) checkChanged(before, after *state.Instance) error {
+	view := n.view
+	n.instance = after
 	_, had := view.Expand(before)
 	_, all := view.Expand(after)
-	others := neighbors{view: view, instance: after}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		if all[name]["type"] != "nic" || maps.Equal(all[name], had[name]) {
 			continue
 		}
 		joins := segment(view, before, had[name]) != segment(view, after, all[name])
-		if err := others.check(name, all[name], joins); err != nil {
+		if err := n.check(name, all[name], joins); err != nil {
 			return fmt.Errorf("Invalid devices: Device validation failed for %q: %w", name, err) //nolint // text of the protocol
 		}
 	}
@@ -72,11 +78,7 @@ func (n *neighbors) index() {
 				continue
 			}
 			user, on := nic{i, name, devices[name]}, segment(n.view, i, devices[name])
-			claims := user.addresses(on)
-			if i != n.instance {
-				claims = append(claims, claim{on, "name", strings.ToLower(i.Name)})
-			}
-			for _, c := range claims {
+			for _, c := range append(user.addresses(on), claim{on, "name", strings.ToLower(i.Name)}) {
 				n.users[c] = append(n.users[c], user)
 			}
 		}
@@ -112,7 +114,7 @@ func (n *neighbors) check(name string, device map[string]string, joins bool) err
 	}
 	if hasDNSRecords(n.view.BridgeOf(i.Project, device)) {
 		for _, other := range n.usersOf(claim{on, "name", strings.ToLower(i.Name)}, device) {
-			if joins || device["network"] != "" && other.device["network"] != "" {
+			if other.instance.ID != i.ID && (joins || device["network"] != "" && other.device["network"] != "") {
 				return errTaken("Instance DNS name %q already used on network", strings.ToLower(i.Name)).
 					WithHint("an instance in another project has the same name; rename one of them")
 			}
@@ -120,7 +122,7 @@ func (n *neighbors) check(name string, device map[string]string, joins bool) err
 	}
 	for _, c := range (nic{i, name, device}).addresses(on) {
 		for _, other := range n.usersOf(c, device) {
-			if other.instance == i && other.name == name {
+			if other.instance.ID == i.ID && other.name == name {
 				continue
 			}
 			err := errTaken("IP address %q already defined on another NIC", device[c.kind])
