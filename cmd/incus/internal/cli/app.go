@@ -8,6 +8,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"io"
 	"log/slog"
 	"sync"
 	"time"
@@ -45,6 +46,7 @@ type App struct {
 	forceLocal, debug, verbose bool
 
 	output    *trackingWriter // wraps stdout; all commands write through it
+	stderr    io.Writer       // without the replacement of control characters
 	conf      *conf.Config    // nil until loaded
 	stale     *client.Stale   // the first response marked as stale, or nil
 	staleOnce sync.Once
@@ -54,8 +56,11 @@ type App struct {
 // New returns the state for one invocation. It does not modify sys.
 func New(sys *System) *App {
 	copied := *sys
-	a := &App{System: &copied, output: &trackingWriter{Writer: sys.Stdout}, Conn: &Connection{}}
-	copied.Stdout = a.output
+	a := &App{System: &copied, output: &trackingWriter{Writer: sys.Stdout}, stderr: sys.Stderr, Conn: &Connection{}}
+	a.Stdout, a.Stderr = a.output, escapingWriter{a.stderr}
+	if a.StdoutIsTerminal {
+		a.EscapeStdout()
+	}
 	return a
 }
 

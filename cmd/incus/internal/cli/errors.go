@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
-	"unicode"
 
 	"incusd/api"
 )
@@ -15,7 +13,7 @@ func (a *App) PrintError(err error) {
 	if errors.Is(err, context.Canceled) {
 		err = errors.New("interrupted")
 	}
-	fmt.Fprintf(a.Stderr, "Error: %s\n", sanitize(err.Error()))
+	fmt.Fprintf(a.Stderr, "Error: %s\n", err)
 	var multi interface{ Problems() []api.Error }
 	if errors.As(err, &multi) {
 		for _, p := range multi.Problems() {
@@ -51,16 +49,6 @@ func Errorf(reason api.Reason, format string, args ...any) *api.Error {
 func WithDefaultHint(err error) *api.Error {
 	e := api.AsError(err)
 	return e.WithHint("%s", e.NextStep())
-}
-
-// sanitize replaces terminal control characters. Messages may contain file names chosen by an instance.
-func sanitize(text string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) && r != '\n' && r != '\t' {
-			return unicode.ReplacementChar
-		}
-		return r
-	}, text)
 }
 
 // An ExitError sets the exit code without printing a message, because the output or a child process has already

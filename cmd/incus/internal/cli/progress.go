@@ -10,6 +10,7 @@ import (
 
 	"incusd/api"
 	"incusd/client"
+	"incusd/cmd/incus/internal/table"
 )
 
 // WaitBounded is Wait, limited to OperationTimeout.
@@ -95,7 +96,7 @@ func (a *App) StatusLine() func(string) {
 			return
 		}
 		shown = text
-		fmt.Fprintf(a.Stderr, "\r\x1b[K%s", sanitize(text))
+		fmt.Fprintf(a.stderr, "\r\x1b[K%s", table.Printable(text))
 	}
 }
 

@@ -108,7 +108,7 @@ func (a *App) RawStdout() io.Writer { return a.output.Writer }
 
 // RunProgram runs a program on the streams of this command. Its exit code becomes an ExitError.
 func (a *App) RunProgram(run *exec.Cmd) error {
-	run.Stdin, run.Stdout, run.Stderr = a.Stdin, a.RawStdout(), a.Stderr
+	run.Stdin, run.Stdout, run.Stderr = a.Stdin, a.RawStdout(), a.stderr
 	err := run.Run()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		return ExitError{Code: exit.ExitCode()}

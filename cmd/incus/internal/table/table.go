@@ -12,6 +12,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"unicode"
 
 	"incusd/yamltext"
 )
@@ -136,10 +137,25 @@ func markdownRule(widths []int) string {
 
 func noRule([]int) string { return "" }
 
+// Printable replaces the characters that control a terminal, other than tabs and line ends.
+func Printable(text string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) && r != '\n' && r != '\t' {
+			return unicode.ReplacementChar
+		}
+		return r
+	}, strings.ReplaceAll(text, "\r\n", "\n"))
+}
+
 // renderTable returns the text for the kinds table, compact and Markdown.
 func renderTable(f Format, header []string, rows [][]string) string {
 	if !f.Header && len(rows) == 0 {
 		return ""
+	}
+	for _, row := range rows {
+		for i, cell := range row {
+			row[i] = Printable(cell)
+		}
 	}
 	s := styles[f.Kind]
 	widths := columnWidths(f, header, rows)

@@ -309,7 +309,7 @@ func (p puller) pullArg(remotePath, target string, intoDir, contents bool) error
 		if !info.Mode().IsRegular() {
 			return unsupportedTypeError(remotePath)
 		}
-		return cmp.Or(p.copyContent(remotePath, "stdout", info, p.app.Stdout), cli.Sync(p.app.RawStdout()))
+		return cmp.Or(p.copyContent(remotePath, "stdout", info, p.app.VerbatimStdout()), cli.Sync(p.app.RawStdout()))
 	}
 	if _, err := os.Stat(target); err == nil && !intoDir && info.Mode().IsRegular() {
 		return p.overwrite(remotePath, target, info)

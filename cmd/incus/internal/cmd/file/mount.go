@@ -80,7 +80,7 @@ func (t *tree) mount(ctx context.Context, name, remotePath, dir string) error {
 	name = name[strings.LastIndexByte(name, ':')+1:]
 	sshfs := exec.CommandContext(ctx, program, "-o", "slave", name+".incus:"+remotePath, dir)
 	sshfs.Cancel = func() error { return sshfs.Process.Signal(os.Interrupt) }
-	sshfs.WaitDelay, sshfs.Stdout, sshfs.Stderr = unmountTimeout, conn, t.app.Stderr
+	sshfs.WaitDelay, sshfs.Stdout, sshfs.Stderr = unmountTimeout, conn, t.app.VerbatimStderr()
 	responses, err := sshfs.StdinPipe()
 	if err == nil {
 		err = sshfs.Start()

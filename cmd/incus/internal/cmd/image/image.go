@@ -169,7 +169,7 @@ func infoCommand(a *cli.App) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			i, err := getImage(cmd.Context(), a, args[0])
 			if err == nil {
-				fmt.Fprint(a.Stdout, describeImage(a, i))
+				fmt.Fprint(a.Stdout, table.Printable(describeImage(a, i)))
 			}
 			return err
 		},

@@ -38,7 +38,7 @@ func generateMetadataCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			if cli.IsStream(args[0], a.RawStdout()) {
-				return metadata.write(a.Stdout)
+				return metadata.write(a.VerbatimStdout())
 			}
 			file, err := os.Create(args[0])
 			if err != nil {

@@ -39,6 +39,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 		Args:              cli.ArgsRange(0, 1),
 		ValidArgsFunction: a.CompleteInstances(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			a.EscapeStdout()
 			c, name, err := a.Connect(cli.Arg(args, 0))
 			switch {
 			case err != nil:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"regexp"
 	"sync"
 	"time"
 
@@ -37,6 +38,9 @@ func consoleCommand(a *cli.App) *cobra.Command {
 				return attachConsole(ctx, a, c, name, api.InstanceConsolePost{Type: kind, Force: force}, false)
 			}
 			text, err := c.InstanceConsoleLog(ctx, name)
+			if a.StdoutIsTerminal { // remove colors and cursor movements, which Stdout would show as garbage
+				text = regexp.MustCompile(`\x1b\[[0-?]*[ -/]*[@-~]|\r`).ReplaceAll(text, nil)
+			}
 			if err == nil {
 				fmt.Fprintf(a.Stdout, "%s\n", text)
 			}
@@ -77,13 +81,13 @@ func attachConsole(ctx context.Context, a *cli.App, c *client.Client, name strin
 		return err
 	}
 	defer restore()
-	fmt.Fprint(a.Stdout, "To detach from the console, press: <ctrl>+a q\r\n")
+	fmt.Fprint(a.VerbatimStdout(), "To detach from the console, press: <ctrl>+a q\r\n")
 	if log {
 		text, err := c.InstanceConsoleLog(ctx, name)
 		if err != nil {
 			return err
 		}
-		if _, err := a.Stdout.Write(text); err != nil {
+		if _, err := a.VerbatimStdout().Write(text); err != nil {
 			return err
 		}
 	}
@@ -113,14 +117,14 @@ func attachConsole(ctx context.Context, a *cli.App, c *client.Client, name strin
 			}
 		}
 	}()
-	err = console.Run(ctx, &escapeReader{r: a.Stdin, detach: detach}, a.Stdout)
+	err = console.Run(ctx, &escapeReader{r: a.Stdin, detach: detach}, a.VerbatimStdout())
 	select {
 	case <-detached:
 		return nil
 	default:
 	}
 	if err != nil {
-		fmt.Fprint(a.Stdout, "\r\n") // start the error message on a new line
+		fmt.Fprint(a.VerbatimStdout(), "\r\n") // start the error message on a new line
 	}
 	return err
 }

@@ -115,7 +115,11 @@ func stopAndDelete(ctx context.Context, a *cli.App, c *client.Client, arg string
 			return nil // stopping has deleted it
 		}
 	}
-	op, err := c.DeleteInstance(ctx, instance.Name)
+	remove := c.DeleteInstance
+	if force {
+		remove = c.ForceDeleteInstance
+	}
+	op, err := remove(ctx, instance.Name)
 	if err := a.Await(ctx, c, op, err); err != nil {
 		return fmt.Errorf("Failed deleting instance %s in project %q: %w", arg, c.InProject(), err)
 	}

@@ -175,7 +175,7 @@ func streamProcess(ctx context.Context, a *cli.App, process *client.Process, std
 		}
 		defer restore()
 	}
-	return process.Run(ctx, stdin, a.Stdout, a.Stderr)
+	return process.Run(ctx, stdin, a.VerbatimStdout(), a.VerbatimStderr())
 }
 
 // forwardSignal forwards a signal to a process, or resizes its terminal on SIGWINCH.

@@ -114,7 +114,7 @@ func runTop(ctx context.Context, a *cli.App, c *client.Client, list *listing.Lis
 			return cmp.Or(cmp.Compare(by(y), by(x)), cmp.Compare(x.project, y.project), cmp.Compare(x.name, y.name))
 		})
 		if a.StdoutIsTerminal {
-			fmt.Fprint(a.Stdout, "\x1b[H\x1b[2J")
+			fmt.Fprint(a.VerbatimStdout(), "\x1b[H\x1b[2J")
 		}
 		if err := list.Print(a, usage); err != nil || !a.StdoutIsTerminal {
 			return err

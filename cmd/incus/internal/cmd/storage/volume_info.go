@@ -108,7 +108,7 @@ func volumeUsage(ctx context.Context, c *client.Client, v api.StorageVolume) api
 func printVolume(a *cli.App, v *api.StorageVolume, space api.StorageVolumeStateUsage) {
 	line := func(name, value string) {
 		if value != "" {
-			fmt.Fprintf(a.Stdout, "%s: %s\n", name, value)
+			fmt.Fprintf(a.Stdout, "%s: %s\n", name, table.Printable(value))
 		}
 	}
 	line("Name", v.Name)
