@@ -11,6 +11,7 @@ import (
 	"incusd/api"
 	"incusd/internal/host/archive"
 	"incusd/internal/host/network"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
 	"incusd/yamltext"
 )
@@ -56,6 +57,11 @@ var limits = map[string]string{
 	"Levels of directories; an instance's `/` is the second":     number(archive.MaxDepth),
 	"Total length of the sparse files, with their holes":         fmt.Sprintf("%d TiB", archive.MaxSparse>>40),
 	"Request body":                                               size(api.MaxBody),
+
+	"Instances, volumes, profiles, images, aliases, networks, forwards, ACLs, address sets, warnings":                number(state.DefaultShare) + "%",
+	"Snapshots, and the size of their configuration; see [their limits](../how-to/snapshots.md#projects-and-limits)": number(state.DefaultShare) + "%",
+	"Addresses of a shared overlay, and of its DHCP ranges; `restricted.share` only raises it":                       number(state.MinSubnetShare) + "%",
+	"Running operations per member, at which restricted clients can change nothing in the project":                   number(operations.MaxPerProject),
 
 	"Size of the text": size(yamltext.MaxSize),
 	"Lines, list entries, commas and opening brackets together": number(yamltext.MaxEntries),
