@@ -192,12 +192,11 @@ func (s *Server) streamExport(c *call, p backupParent, export *backups.Export) r
 		if readsTrailers {
 			w.Header().Set("Trailer", api.OutcomeTrailer)
 		}
-		body := &transferWriter{stop: func() {}}
-		err := export.Stream(r.Context(), func(ctx context.Context) io.Writer {
+		body := &transferWriter{}
+		err := export.Stream(r.Context(), func(ctx context.Context) (io.Writer, func()) {
 			body = newTransferWriter(ctx, w)
-			return body
+			return body, body.stop
 		})
-		body.stop()
 		if err == nil {
 			w.Header().Set(api.OutcomeTrailer, api.OutcomeComplete)
 			s.emitEvent(c, p.Project, p.event(p.url("/backups"), "retrieved", nil))

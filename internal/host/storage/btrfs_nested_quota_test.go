@@ -54,7 +54,7 @@ func TestNestedSubvolumesCountTowardsTheQuota(t *testing.T) {
 	must(t, errors.Join(writeSynced(path+"/file", 4), writeSynced(path+"/sub/inner/file", 8)))
 	settle()
 	m.maintainDue(ctx, []Pool{p})
-	must(t, m.drivers["btrfs"].Snapshot(ctx, p, v, v.Snapshot("s")))
+	must(t, m.drivers["btrfs"].(*btrfsDriver).Snapshot(ctx, p, v, v.Snapshot("s")))
 	requireLimited(v)
 	if err := writeSynced(path+"/more", 14); !errors.Is(err, unix.EDQUOT) {
 		t.Errorf("writing beyond the quota in the top subvolume gives %v", err)

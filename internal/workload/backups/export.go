@@ -57,10 +57,14 @@ func (s *Service) PrepareExport(view *raftstore.View, project string, parent sta
 	return &Export{s, parent, req, algorithm, requireUpgraded(view)}, err
 }
 
-// Stream writes the archive to the writer that connect returns, whose writes must fail when its context ends. Nothing is written
-// before the instance or volume is locked.
-func (e *Export) Stream(ctx context.Context, connect func(context.Context) io.Writer) error {
-	return e.withSource(ctx, func(ctx context.Context, from *source) error { return e.write(ctx, from, connect(ctx)) })
+// Stream writes the archive to the writer that connect returns, whose writes must fail if its context ends before disconnect is
+// called. Nothing is written before the instance or volume is locked.
+func (e *Export) Stream(ctx context.Context, connect func(context.Context) (to io.Writer, disconnect func())) error {
+	return e.withSource(ctx, func(ctx context.Context, from *source) error {
+		to, disconnect := connect(ctx)
+		defer disconnect()
+		return e.write(ctx, from, to)
+	})
 }
 
 // withSource calls read while the instance or volume is locked. A forced stop or deletion of an instance cancels its context.
