@@ -2369,6 +2369,10 @@ paths:
           in: query
           description: Project name. The default is `default`.
           schema: {type: string}
+        - name: force
+          in: query
+          description: Interrupt the instance's exports.
+          schema: {type: boolean}
       responses:
         "202":
           description: A background operation was started.
