@@ -89,7 +89,7 @@ func TestInstancesAreDeleted(t *testing.T) {
 	const stop, remove = "PUT /1.0/instances/run/state", "DELETE /1.0/instances/run"
 	for args, want := range map[string][]string{
 		"delete halt":    {"DELETE /1.0/instances/halt"},
-		"rm -f run halt": {stop, remove, "DELETE /1.0/instances/halt"},
+		"rm -f run halt": {stop, remove + "?force=1", "DELETE /1.0/instances/halt?force=1"},
 		"delete -f once": {"PUT /1.0/instances/once/state"},
 	} {
 		t.Run(args, func(t *testing.T) {
