@@ -7,7 +7,6 @@ import (
 	"incusd/api"
 	"incusd/internal/config"
 	"incusd/internal/doctor/metrics"
-	"incusd/internal/raftstore"
 )
 
 // metricsRoutes returns the routes of the listener that serves only metrics.
@@ -32,7 +31,8 @@ func (s *Server) metricsGet(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	scrape := metrics.Scrape{View: view, Instances: s.measureInstances(c, view), Restricted: c.caller.seesOnlyItsProjects()}
+	scrape := metrics.Scrape{View: view, Projects: projectsOfScrape(c), Restricted: c.caller.seesOnlyItsProjects()}
+	scrape.Instances = s.measureInstances(c, scrape)
 	return reply{serve: func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", metrics.ContentType)
 		if err := s.cfg.Metrics.Write(r.Context(), s.withWriteDeadlines(w), scrape); err != nil {
@@ -46,10 +46,10 @@ func (c *caller) seesOnlyItsProjects() bool { return c.kind == RestrictedClient 
 
 // measureInstances measures the running containers of this member that the caller may see: those of the project that it
 // names, or of all.
-func (s *Server) measureInstances(c *call, view *raftstore.View) (all []metrics.Instance) {
-	project, isLimited := c.param("project"), c.caller.seesOnlyItsProjects()
+func (s *Server) measureInstances(c *call, scrape metrics.Scrape) (all []metrics.Instance) {
+	view := scrape.View
 	for _, i := range view.InstancesOn(s.cfg.Store.ID()) {
-		if project != "" && project != i.Project || isLimited && !slices.Contains(c.caller.projects, i.Project) || c.Context().Err() != nil {
+		if !scrape.Shows(i.Project) || c.Context().Err() != nil {
 			continue
 		}
 		values, err := s.cfg.Instances.Status.Metrics(c.Context(), view.View, i)
@@ -59,6 +59,20 @@ func (s *Server) measureInstances(c *call, view *raftstore.View) (all []metrics.
 		all = append(all, metrics.Instance{Name: i.Name, Project: i.Project, Values: values})
 	}
 	return all
+}
+
+// projectsOfScrape returns the projects that the caller may see and has asked for; nil for all.
+func projectsOfScrape(c *call) []string {
+	project, isLimited := c.param("project"), c.caller.seesOnlyItsProjects()
+	switch {
+	case project == "" && !isLimited:
+		return nil
+	case project == "":
+		return append([]string{}, c.caller.projects...)
+	case isLimited && !slices.Contains(c.caller.projects, project):
+		return []string{}
+	}
+	return []string{project}
 }
 
 // otherLabel stands for all paths and methods that there are not, so that callers cannot add series.

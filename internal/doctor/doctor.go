@@ -69,7 +69,8 @@ func (d *Doctor) diagnoseStandalone(ctx context.Context, view *raftstore.View) a
 	out.Findings = append(out.Findings, findings.ForwardFindings(e)...)
 	out.Findings = append(out.Findings, findings.TenantFindings(e)...)
 	out.Findings = append(out.Findings, findings.NoDataFindings(e)...)
-	out.Checked = []string{"the disk", "network forwards", findings.HostChecks}
+	out.Findings = append(out.Findings, findings.BackupFindings(e)...)
+	out.Checked = []string{"the disk", "network forwards", "backups", findings.HostChecks}
 	return out
 }
 

@@ -65,6 +65,12 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 	for _, p := range view.RecordsWithoutData() {
 		e.WithoutData = append(e.WithoutData, view.DescribeRecord(p))
 	}
+	for _, w := range view.OpenWarnings(state.WarnBackup) {
+		e.Backups = append(e.Backups, w.Message+" (project "+w.Project+")")
+	}
+	for _, w := range view.OpenWarnings(state.WarnBackupRepository) {
+		e.BackupRepositories = append(e.BackupRepositories, w.Message)
+	}
 	e.Overlays = map[string]findings.Overlay{}
 	for _, n := range view.Entities(state.EntityNetwork) {
 		if n.IsOverlay() {

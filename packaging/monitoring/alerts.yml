@@ -123,3 +123,19 @@ groups:
         annotations:
           summary: "{{ $labels.name }} in project {{ $labels.project }} would not fail over automatically"
           description: "For the reason, run: incus replica list --all-projects"
+
+      - alert: IncusBackupFailing
+        expr: max by (job, project, type, subject, member) (incus_backup_failing) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backups of the {{ $labels.type }} {{ $labels.subject }} in project {{ $labels.project }} fail or are overdue"
+          description: "For the cause, run: incus backup status --all-projects"
+
+      - alert: IncusBackupRepositoryProblem
+        expr: max by (job, repository) (incus_backup_repository_problems) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup repository {{ $labels.repository }} needs attention"
+          description: "For the cause, run: incus backup repo list"

@@ -41,6 +41,8 @@ var causes = map[string]cause{
 	"IncusReplicaDegraded":          {members: 1, labels: `name="db"`, begin: replicateAlone},
 	"IncusInstanceTakenOver":        {members: 2, begin: takeOver},
 	"IncusInstanceUnprotected":      {members: 1, labels: `name="db"`, begin: protectAlone},
+	"IncusBackupFailing":            {members: 1, labels: `subject="db"`, begin: loseRepository},
+	"IncusBackupRepositoryProblem":  {members: 1, labels: `repository="offsite"`, begin: leaveKitUnconfirmed},
 	"IncusPoolFailed":               {members: 1, labels: `pool="local"`, begin: breakPool},
 	"IncusPoolOrNetworkUnavailable": {members: 1, labels: `warning="Storage pool unavailable"`, begin: losePool},
 }
@@ -183,6 +185,35 @@ func takeOver(_ *testing.T, all cluster) func() {
 	return func() {
 		all[1].Start()
 		all[0].Incus("replica", "diverged", "discard", "--yes", "db")
+	}
+}
+
+// addRepository adds the backup repository "offsite", and returns its directory.
+func addRepository(t *testing.T, s *servers.Server) string {
+	servers.Need(t, "restic")
+	if os.Geteuid() != 0 {
+		t.Skip("backups need root")
+	}
+	s.Incus("backup", "repo", "add", "offsite", s.Dir+".backups")
+	return s.Dir + ".backups"
+}
+
+func leaveKitUnconfirmed(t *testing.T, all cluster) func() {
+	addRepository(t, all[0])
+	return func() { all[0].Incus("backup", "repo", "confirm", "offsite") }
+}
+
+func loseRepository(t *testing.T, all cluster) func() {
+	dir := addRepository(t, all[0])
+	all[0].Incus("storage", "create", "local", "dir")
+	all[0].Incus("create", "--empty", "db", "-s", "local", "-c", "backups.repository=offsite")
+	must(t, os.Rename(dir, dir+".away"))
+	if output, err := all[0].Try(t.Context(), "backup", "create", "db"); err == nil {
+		t.Fatal("a backup without a repository has succeeded: ", output)
+	}
+	return func() {
+		must(t, os.Rename(dir+".away", dir))
+		all[0].Incus("backup", "create", "db")
 	}
 }
 

@@ -22,6 +22,9 @@ func TestEachNameIsThereAndEachPanelShowsSomething(t *testing.T) {
 	all[1].Join(all[0].Incus("cluster", "add", "-q", "m2"))
 	all[0].Incus("config", "set", "c1", "replication.interval=1h", "replication.failover=auto")
 	all[0].Incus("replica", "sync", "c1")
+	addRepository(t, all[0])
+	all[0].Incus("config", "set", "c1", "backups.repository=offsite")
+	all[0].Incus("backup", "create", "c1")
 	p := watch(t, all)
 
 	texts := read(t, rulesFile) + read(t, dashboardFile) + read(t, sources+"/docs/how-to/monitoring.md")
@@ -32,6 +35,7 @@ func TestEachNameIsThereAndEachPanelShowsSomething(t *testing.T) {
 		"max(incus_cluster_joins_total) == 1", `incus_cluster_tokens{kind="join", status="used"} == 1`, "sum(incus_instances) == 1",
 		`incus_cluster_roles{role="stand-by", status="online"} == 1`, `incus_operations_ended_total{status="success"} > 2`,
 		"incus_cluster_commit_seconds_sum > 0", "min(incus_cluster_disk_write_seconds_sum) > 0",
+		`abs(time() - incus_backup_last_success_timestamp_seconds{subject="c1"}) < 600`,
 	} {
 		p.await(t, fact)
 	}

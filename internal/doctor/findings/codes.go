@@ -46,6 +46,8 @@ const (
 	DivergedCopy     Code = "diverged_copy"
 	Unprotected      Code = "unprotected"
 	ForwardDead      Code = "forward_dead"
+	BackupFailing    Code = "backup_failing"
+	BackupRepository Code = "backup_repository"
 
 	ProjectsConnected Code = "projects_connected"
 
@@ -81,5 +83,6 @@ func Codes() []Code {
 		ReplicaDegraded, DivergedCopy, Unprotected, ForwardDead, RouteCaptured, SubnetOverlap, TunnelBlocked, TunnelMTU, TunnelUnchecked,
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, ACLUnenforced, HostUnchecked,
 		NotListening, PoolFailed, PoolDegraded, PoolCleanup, ZFSEncryption, ResticUnavailable, ProjectsConnected,
+		BackupFailing, BackupRepository,
 	}
 }

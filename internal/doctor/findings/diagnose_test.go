@@ -623,6 +623,13 @@ var cases = []struct {
 		[]string{"warning unknown_data m2"}, []string{"On m2, recover them with incus admin recover"},
 	},
 	{
+		"a failed backup and a paused repository", 3,
+		func(e *Evidence) {
+			e.Backups, e.BackupRepositories = []string{"web: failed"}, []string{"offsite: paused"}
+		},
+		[]string{"warning backup_repository", "warning backup_failing"}, []string{"web: failed", "offsite: paused", "incus backup create"},
+	},
+	{
 		"a stale replica and a diverged copy", 3,
 		func(e *Evidence) {
 			e.Members[1].Replicas, e.Members[2].Diverged = []string{"db: stale"}, []string{"db: diverged"}

@@ -23,6 +23,8 @@ type Evidence struct {
 	Tenants      []Tenant
 	// WithoutData has the instances and volumes whose data are missing.
 	WithoutData []api.RecordWithoutData
+	// Backups and BackupRepositories have the messages of the open warnings about them.
+	Backups, BackupRepositories []string
 	// Overlays has the overlay networks, by name.
 	Overlays map[string]Overlay
 }
@@ -99,7 +101,7 @@ func Checked() []string {
 	return []string{
 		"quorum", "unreachable or slow members", "connectivity in both directions", "agreement on the leader", "clocks", "versions",
 		"disks", "replication lag", "certificates", "number of voters", "recovery, removal and maintenance",
-		"storage pools, networks and volumes", "overlay tunnels", "network forwards", HostChecks,
+		"storage pools, networks and volumes", "overlay tunnels", "network forwards", "backups", HostChecks,
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -105,6 +106,13 @@ type Scrape struct {
 	Instances []Instance
 	// Restricted omits the series about other projects and about the host.
 	Restricted bool
+	// Projects, unless it is nil, selects the projects whose containers and backups are described. It also omits the repositories.
+	Projects []string
+}
+
+// Shows reports whether the scrape describes a project.
+func (s Scrape) Shows(project string) bool {
+	return s.Projects == nil || slices.Contains(s.Projects, project)
 }
 
 // Write writes the metrics in the text format. If some of them cannot be collected, it writes the others and fails.
@@ -112,6 +120,10 @@ func (m *Metrics) Write(ctx context.Context, w io.Writer, scrape Scrape) error {
 	var now samples
 	now.addQuorum(scrape.View, m.cfg.ID())
 	now.addInstances(scrape.Instances)
+	now.addBackups(scrape.View.View, scrape.Shows, time.Now())
+	if scrape.Projects == nil {
+		now.addBackupRepositories(scrape.View.View, time.Now())
+	}
 	read := prometheus.NewRegistry()
 	sources := prometheus.Gatherers{read}
 	if !scrape.Restricted {

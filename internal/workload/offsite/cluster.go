@@ -45,7 +45,7 @@ func (s *Service) ping(ctx context.Context, r *state.BackupRepository) {
 	address := r.Config[schema.RepositoryPingURL]
 	view := s.cfg.Store.Local().View
 	fails := func(status *state.BackupStatus) bool {
-		return status.Repository == r.Name && subjectProblem(view, status, s.cfg.Now()) != ""
+		return status.Repository == r.Name && SubjectProblem(view, status, s.cfg.Now()) != ""
 	}
 	if address == "" || r.Maintenance.Damage+r.Maintenance.Failure != "" || slices.ContainsFunc(view.BackupStatuses(), fails) {
 		return

@@ -30,7 +30,7 @@ func Show(r *state.BackupRepository, now time.Time) api.BackupRepository {
 		Name:                r.Name, URL: restic.RedactURL(r.Connection.URL), ID: r.ID,
 		Paused: r.Paused, RestoredFrom: r.RestoredFrom, KitConfirmed: r.KitConfirmed,
 		ClusterBackupAt: r.Cluster.Time, CheckedAt: r.Maintenance.CheckedAt, RestoreTestedAt: r.Maintenance.RestoreTestedAt,
-		Problems: repositoryProblems(r, now),
+		Problems: RepositoryProblems(r, now),
 	}
 }
 

@@ -174,14 +174,14 @@ func (s *Service) report(ctx context.Context, view *state.View) error {
 	now := s.cfg.Now()
 	subjects, repositories := warnings.Observed{Type: state.WarnBackup}, warnings.Observed{Type: state.WarnBackupRepository}
 	for _, status := range view.BackupStatuses() {
-		if problem := subjectProblem(view, status, now); problem != "" {
+		if problem := SubjectProblem(view, status, now); problem != "" {
 			p, _ := view.SnapshotParent(status.Subject)
 			message := fmt.Sprintf("Backups of the %s: %s", p, problem)
 			subjects.Add(state.Problem{Project: p.Project, Entity: p.ID, Severity: api.WarningHigh, Message: message})
 		}
 	}
 	for _, r := range view.BackupRepositories() {
-		if problems := repositoryProblems(r, now); len(problems) > 0 {
+		if problems := RepositoryProblems(r, now); len(problems) > 0 {
 			severity := api.WarningHigh
 			if len(problems) == 1 && !r.KitConfirmed {
 				severity = api.WarningModerate

@@ -57,7 +57,7 @@ func Status(view *state.View, p state.SnapshotParent, restricted bool, now time.
 		if restricted && shown.Failure != "" {
 			shown.Failure = "incus backup create shows the cause"
 		}
-		out.LastBackupAt, out.Problem = status.Time, subjectProblem(view, &shown, now)
+		out.LastBackupAt, out.Problem = status.Time, SubjectProblem(view, &shown, now)
 	}
 	return out
 }
@@ -73,8 +73,8 @@ func isOverdue(text, id string, last, now time.Time) bool {
 	return last.Before(deadline) && isDue(text, id, last, deadline)
 }
 
-// subjectProblem says why the backups of a subject fail or are overdue; "" if they do not. A paused repository has its own warning.
-func subjectProblem(view *state.View, status *state.BackupStatus, now time.Time) string {
+// SubjectProblem says why the backups of a subject fail or are overdue; "" if they do not. A paused repository has its own warning.
+func SubjectProblem(view *state.View, status *state.BackupStatus, now time.Time) string {
 	p, _ := view.SnapshotParent(status.Subject)
 	r, missing := view.BackupRepository(status.Repository)
 	switch {
@@ -96,8 +96,8 @@ func subjectProblem(view *state.View, status *state.BackupStatus, now time.Time)
 	return "a backup is overdue; the latest is from " + status.Time.Format(time.RFC3339)
 }
 
-// repositoryProblems says what an administrator has to do about a repository, the most urgent first.
-func repositoryProblems(r *state.BackupRepository, now time.Time) []string {
+// RepositoryProblems says what an administrator has to do about a repository, the most urgent first.
+func RepositoryProblems(r *state.BackupRepository, now time.Time) []string {
 	problems := []string{}
 	add := func(applies bool, format string, args ...any) {
 		if applies {

@@ -1,0 +1,21 @@
+package findings
+
+import "incusd/api"
+
+// BackupFindings returns the findings about backups, which also apply to a standalone server.
+func BackupFindings(e Evidence) []api.Finding {
+	d := newDiagnosis(e)
+	d.backups()
+	return d.findings
+}
+
+// backups reports the open warnings about backup repositories, and about the backups of instances and volumes.
+func (d *diagnosis) backups() {
+	for _, message := range d.BackupRepositories {
+		d.add(api.SeverityWarning, BackupRepository, nil, message, "See incus backup repo list, and docs/how-to/backups.md")
+	}
+	for _, message := range d.Backups {
+		d.add(api.SeverityWarning, BackupFailing, nil, message,
+			"Fix the cause, and take a backup with incus backup create; see incus backup status --all-projects")
+	}
+}
