@@ -105,6 +105,7 @@ type database struct {
 	losses    []loss
 	restores  []*restore
 	snapshots []snapshot
+	backups   []*backup
 	// boots is keyed by the MAC address of each start of the container.
 	boots map[string]boot
 }

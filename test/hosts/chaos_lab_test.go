@@ -97,7 +97,7 @@ func newChaos(t *testing.T, dir string, seed uint64) *chaos {
 	}
 	c.servers = c.members[:layout.servers]
 	c.observer = newObserver(c.lab, hosts)
-	c.outside()
+	storage := c.outside().serveREST()
 	ctx, cancel := context.WithCancel(context.Background())
 	c.ctx = ctx
 	t.Cleanup(func() {
@@ -105,6 +105,7 @@ func newChaos(t *testing.T, dir string, seed uint64) *chaos {
 		c.end()
 	})
 	c.form()
+	c.admin(storage.addCommand(filepath.Join(dir, "kit.txt"))...)
 	for n := range 2 {
 		c.databases = append(c.databases, c.launchDatabase(n+1, c.pools[n%len(c.pools)]))
 	}

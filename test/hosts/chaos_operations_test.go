@@ -33,6 +33,8 @@ var chaosOperations = []chaosOperation{
 	{weight: 1, run: func(u *user, db *database) { u.incus("config", "set", db.name, "user.note="+u.newName("note")) }},
 	{weight: 1, run: func(u *user, db *database) { u.incus("export", db.name, "-", "--compression", "none") }},
 	{weight: 1, run: (*user).copy},
+	{weight: 3, run: (*user).backUp},
+	{weight: 1, run: (*user).restoreBackup},
 	{weight: 2, interrupts: true, run: func(u *user, db *database) { u.move(db, "--target", pick(u.rng, u.servers).name) }},
 	{weight: 1, interrupts: true, run: func(u *user, db *database) { u.move(db, "--storage", pick(u.rng, u.pools)) }},
 	{weight: 2, interrupts: true, run: func(u *user, db *database) { u.incus("replica", "promote", db.name) }},

@@ -70,3 +70,16 @@ func TestBootsThatAreHeardAtOnceOverlap(t *testing.T) {
 		t.Error("a container that has resumed after a takeover was not noticed")
 	}
 }
+
+func TestBackupMustHaveTheWritesBeforeItsRequest(t *testing.T) {
+	db := &database{expected: map[row]period{}}
+	for n := range int64(3) {
+		db.acknowledge(int(n+1), period{ended: time.Unix(2*n, 0)})
+	}
+	for audit, want := range map[string]string{"1,2|1,2": "[]", "1,2|1": "[write 2 on the custom volume]", "2|1,2": "[write 1 on the root disk]"} {
+		found, _ := parseAudit("audit|ok|" + audit)
+		if got := fmt.Sprint(db.missingFrom(&backup{requested: time.Unix(3, 0), found: found})); got != want {
+			t.Errorf("%s lacks %s, want %s", audit, got, want)
+		}
+	}
+}

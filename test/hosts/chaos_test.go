@@ -48,7 +48,7 @@ func TestChaos(t *testing.T) {
 		return
 	}
 	servers.NeedContainers(t)
-	servers.Need(t, "busybox", "dnsmasq", "nft", "sqlite3", "unshare")
+	servers.Need(t, "busybox", "dnsmasq", "nft", "sqlite3", "unshare", "ss", "restic", restServer)
 	powerloss.Need(t)
 	if err := fence.Check(); err != nil {
 		t.Skipf("the kernel cannot load the fence: %v", err)
@@ -129,6 +129,7 @@ func (c *chaos) play(episodes int) {
 		next = pick(c.rng, chaosFaults)
 	}
 	c.requireMovable()
+	c.requireSoundBackups()
 	c.requireNoLeftovers()
 }
 
