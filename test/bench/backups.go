@@ -82,19 +82,10 @@ func (b *bench) backupsOn(ctx context.Context, pool string) error {
 		extensions, err := s.running[0].incus(ctx, "", "query", "/1.0")
 		return err == nil && !strings.Contains(extensions, `"container_backup"`)
 	})
-	cache, _ := os.UserCacheDir() // without one, the file is missing
-	root, err := os.ReadFile(filepath.Join(cache, "incusd-test", debianRoot))
-	if err != nil {
-		b.ours.results.note("Snapshots and exports on %s were not measured: %s.", pool, err)
-		return nil
-	}
-	metadata, rootfs := filepath.Join(b.dir, "metadata.tar"), filepath.Join(b.dir, "rootfs.tar") // Incus's sandbox sees b.dir
-	if err := errors.Join(writeMetadata(metadata), os.WriteFile(rootfs, root, 0o644)); err != nil {
+	created, err := b.createDebian(ctx, systems, pool)
+	if !created {
 		return err
 	}
-	err = alternate(systems, 1, func(s *system, _ int) error {
-		return s.running[0].runAll(ctx, [][]string{{"image", "import", metadata, rootfs, "--alias", "debian"}, {"create", "-q", "debian", "debian", "-s", pool}})
-	})
 	run := func(row string, n int, command string) {
 		if row != "" {
 			row += " of a Debian container, " + pool
@@ -118,6 +109,26 @@ func (b *bench) backupsOn(ctx context.Context, pool string) error {
 	}
 	run("", 1, "image delete debian")
 	return err
+}
+
+// createDebian gives each system an image and a stopped container named debian. Without a cached root it only adds a note.
+func (b *bench) createDebian(ctx context.Context, systems []*system, pool string) (created bool, err error) {
+	cache, _ := os.UserCacheDir() // without one, the file is missing
+	root, err := os.ReadFile(filepath.Join(cache, "incusd-test", debianRoot))
+	if err != nil {
+		b.ours.results.note("A Debian container on %s was not measured: %s.", pool, err)
+		return false, nil
+	}
+	metadata, rootfs := filepath.Join(b.dir, "metadata.tar"), filepath.Join(b.dir, "rootfs.tar") // Incus's sandbox sees b.dir
+	if err := errors.Join(writeMetadata(metadata), os.WriteFile(rootfs, root, 0o644)); err != nil {
+		return false, err
+	}
+	err = alternate(systems, 1, func(s *system, _ int) error {
+		return s.running[0].runAll(ctx, [][]string{
+			{"image", "import", metadata, rootfs, "--alias", "debian"}, {"create", "-q", "debian", "debian", "-s", pool},
+		})
+	})
+	return err == nil, err
 }
 
 // exportAndImport lets a system import its own archive.
