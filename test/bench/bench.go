@@ -72,7 +72,7 @@ type step struct {
 	groups []string
 }
 
-const groupNames = "cluster, writes, network, containers, backups, offsite, moves, replicas, failover, large or together"
+const groupNames = "cluster, writes, network, acls, containers, backups, offsite, moves, replicas, failover, large or together"
 
 // steps returns the steps in order. Those from "cluster of three" to "restart after load" share their clusters. Methods
 // of b.ours have no peer.
@@ -97,6 +97,7 @@ func (b *bench) steps() []step {
 		{"rolling restart", b.ours.rolling, nil},
 		{"large configuration", b.ours.large, []string{"large"}},
 		{"overlay", b.ours.network, []string{"network"}},
+		{"network ACLs", b.ours.acls, []string{"acls"}},
 		{"containers", b.containers, []string{"containers"}},
 		{"snapshots and exports", b.backups, []string{"backups"}},
 		{"backups to a repository", b.offsite, []string{"offsite"}},
