@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"incusd/api"
 )
@@ -51,18 +52,22 @@ func (c *Client) Retain(ctx context.Context, r Repository, f Filter, keep Keep) 
 	if err != nil {
 		return err
 	}
-	return c.Forget(ctx, r, append(keep.Expired(complete), incomplete...))
+	return c.Forget(ctx, r, append(keep.Expired(complete, time.Now()), incomplete...))
 }
 
 // Expired returns the sorted IDs of the snapshots, given oldest first, that the policy does not keep. Each host's snapshots are
 // one group. restic's own forget is not used, because it would count incomplete snapshots too.
-func (k Keep) Expired(snapshots []Snapshot) (ids []string) {
+//
+// A snapshot that is later than now is kept, and not counted. A wrong clock has dated it, and it would displace every new one.
+func (k Keep) Expired(snapshots []Snapshot, now time.Time) (ids []string) {
 	if k == (Keep{}) {
 		return nil
 	}
 	groups := map[string][]Snapshot{}
 	for _, s := range snapshots {
-		groups[s.Host] = append(groups[s.Host], s)
+		if !s.Time.After(now) {
+			groups[s.Host] = append(groups[s.Host], s)
+		}
 	}
 	for _, group := range groups {
 		ids = append(ids, k.expiredOfHost(group)...)

@@ -110,9 +110,34 @@ func TestPolicyKeepsTheLatestSnapshotOfEachPeriod(t *testing.T) {
 		{}: "", {Last: 2}: "abcde", {Hourly: 2}: "abcdf", {Daily: 3}: "abef", {Weekly: 2}: "acdef", {Monthly: 2}: "abdef",
 		{Yearly: 2}: "abdef", {Yearly: 3}: "bdef", {Last: 2, Weekly: 2}: "acde", {Last: -1}: "",
 	} {
-		if got := strings.Join(keep.Expired(snapshots), ""); got != want {
+		if got := strings.Join(keep.Expired(snapshots, snapshots[len(snapshots)-1].Time), ""); got != want {
 			t.Errorf("%+v forgets %q, want %q", keep, got, want)
 		}
+	}
+}
+
+func TestSnapshotsFromTheFutureDisplaceNoOthers(t *testing.T) {
+	now := time.Now()
+	var snapshots []Snapshot
+	for i, days := range []int{-3, -2, -1, 365, 366} {
+		snapshots = append(snapshots, Snapshot{ID: string(rune('a' + i)), Time: now.AddDate(0, 0, days)})
+	}
+	if got := (Keep{Daily: 2}).Expired(snapshots, now); !slices.Equal(got, []string{"a"}) {
+		t.Errorf("the policy forgets %q", got)
+	}
+}
+
+func TestSnapshotThatAnAdministratorHasEditedStaysComplete(t *testing.T) {
+	const start = `"tags":["incusd-files=3"],"summary":{"backup_start":"2026-01-01T00:00:00Z",`
+	const listing = `[{"id":"rewritten",` + start + `"files_new":1,"files_changed":1,"files_unmodified":1,"total_files_processed":2}},
+		{"id":"copied by restic 0.14","tags":["incusd-files=3"]},
+		{"id":"partial",` + start + `"files_new":2,"total_files_processed":2}}]`
+	var stored []storedSnapshot
+	if err := json.Unmarshal([]byte(listing), &stored); err != nil {
+		t.Fatal(err)
+	}
+	if _, incomplete := convertSnapshots(stored); !slices.Equal(incomplete, []string{"partial"}) {
+		t.Errorf("the retention would delete %q", incomplete)
 	}
 }
 

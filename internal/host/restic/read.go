@@ -45,7 +45,13 @@ type storedSnapshot struct {
 	Time         time.Time
 	Tags         []string
 	Summary      struct {
-		Files int64 `json:"total_files_processed"`
+		// Start is zero if a restic before 0.17 has copied or tagged the snapshot, which drops the summary.
+		Start time.Time `json:"backup_start"`
+		// These count the files of the backup. "restic rewrite" keeps them, while it recomputes total_files_processed.
+		New        int64 `json:"files_new"`
+		Changed    int64 `json:"files_changed"`
+		Unmodified int64 `json:"files_unmodified"`
+
 		Bytes int64 `json:"total_bytes_processed"`
 		Added int64 `json:"data_added_packed"`
 	}
@@ -82,7 +88,8 @@ func skippedSnapshot(r Repository, message string) error {
 func convertSnapshots(stored []storedSnapshot) (complete []Snapshot, incomplete []string) {
 	for _, s := range stored {
 		if i := slices.IndexFunc(s.Tags, func(tag string) bool { return strings.HasPrefix(tag, filesTag) }); i >= 0 {
-			if s.Tags[i] != filesTag+strconv.FormatInt(s.Summary.Files, 10) {
+			files := s.Summary.New + s.Summary.Changed + s.Summary.Unmodified
+			if !s.Summary.Start.IsZero() && s.Tags[i] != filesTag+strconv.FormatInt(files, 10) {
 				incomplete = append(incomplete, s.ID)
 				continue
 			}

@@ -31,7 +31,9 @@ type Hook func(ctx context.Context, method string, r restic.Repository) error
 type repository struct {
 	id, password string
 	damaged      bool
-	snapshots    []snapshot // oldest first
+	// unreadable says that the file of a snapshot is damaged.
+	unreadable bool
+	snapshots  []snapshot // oldest first
 }
 
 type snapshot struct {
@@ -51,6 +53,15 @@ func (f *Fake) SetDamaged(url string, damaged bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.repositories[restic.RedactURL(url)].damaged = damaged
+}
+
+// DamageSnapshot makes the file of a snapshot unreadable, so that Snapshots returns the others together with restic.ErrDamaged.
+func (f *Fake) DamageSnapshot(url, id string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	repo := f.repositories[restic.RedactURL(url)]
+	repo.forget([]string{id})
+	repo.damaged, repo.unreadable = true, true
 }
 
 // Remove deletes a repository, as if its disk were no longer mounted.
@@ -179,6 +190,9 @@ func (repo *repository) matching(filter restic.Filter) (found []restic.Snapshot)
 func (f *Fake) Snapshots(ctx context.Context, r restic.Repository, filter restic.Filter) (found []restic.Snapshot, err error) {
 	err = f.with(ctx, "Snapshots", r, func(repo *repository) error {
 		found = repo.matching(filter)
+		if repo.unreadable {
+			return errDamaged(r)
+		}
 		return nil
 	})
 	return found, err
@@ -258,7 +272,7 @@ func (f *Fake) Retain(ctx context.Context, r restic.Repository, filter restic.Fi
 		return nil
 	}
 	return f.with(ctx, "Retain", r, func(repo *repository) error {
-		repo.forget(keep.Expired(repo.matching(filter)))
+		repo.forget(keep.Expired(repo.matching(filter), time.Now()))
 		return nil
 	})
 }
@@ -272,8 +286,12 @@ func (f *Fake) Prune(ctx context.Context, r restic.Repository) error {
 func (f *Fake) Check(ctx context.Context, r restic.Repository, _, _ int, _ restic.Progress) error {
 	return f.with(ctx, "Check", r, func(repo *repository) error {
 		if repo.damaged {
-			return api.Errorf(api.SourceUnreadable, "The repository %s is damaged", restic.RedactURL(r.URL)).WithDetail(restic.ErrDamaged)
+			return errDamaged(r)
 		}
 		return nil
 	})
+}
+
+func errDamaged(r restic.Repository) error {
+	return api.Errorf(api.SourceUnreadable, "The repository %s is damaged", restic.RedactURL(r.URL)).WithDetail(restic.ErrDamaged)
 }
