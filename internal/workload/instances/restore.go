@@ -81,7 +81,7 @@ func draftRestore(view *state.View, i *state.Instance, snap *state.Snapshot, dis
 		then.Config = state.WithoutVolatile(then.Config)
 		parent, _ := view.SnapshotParent(i.ID)
 		moveRootDisk(view, then, parent.Pool)
-		keepReplication(view, i, then)
+		keepProtection(view, i, then)
 	}
 	put := Show(view, then, nil).InstancePut
 	for key, value := range i.Config {
@@ -119,13 +119,19 @@ func moveRootDisk(view *state.View, i *state.Instance, pool string) {
 	collect.Put(&i.Devices, cmp.Or(name, "root"), disk)
 }
 
-// keepReplication gives the restored row then the replication settings of i, whose loss would delete the replica.
-func keepReplication(view *state.View, i, then *state.Instance) {
-	maps.DeleteFunc(then.Config, func(key, _ string) bool { return state.IsReplicationKey(key) })
+// isProtectionKey reports whether a key says how an instance is replicated or backed up. backups.before belongs to its files.
+func isProtectionKey(key string) bool {
+	return state.IsReplicationKey(key) || strings.HasPrefix(key, "backups.") && key != api.BackupsBefore
+}
+
+// keepProtection gives the restored row then the replication and backup settings of i. Earlier settings could delete the replica,
+// end the schedule of the backups, or expire them.
+func keepProtection(view *state.View, i, then *state.Instance) {
+	maps.DeleteFunc(then.Config, func(key, _ string) bool { return isProtectionKey(key) })
 	current, _ := view.Expand(i)
 	inherited, _ := view.Expand(then)
 	for key, value := range current {
-		if state.IsReplicationKey(key) && (i.Config[key] != "" || inherited[key] != value) {
+		if isProtectionKey(key) && (i.Config[key] != "" || inherited[key] != value) {
 			then.Config[key] = value
 		}
 	}
