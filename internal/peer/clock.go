@@ -30,6 +30,19 @@ func ClockAgrees(ctx context.Context, view *state.View, self string, to Transpor
 	return same >= other
 }
 
+// HostClocksWithin reports whether the clocks of all responding hosts differ from that of the member self by less than limit.
+func HostClocksWithin(ctx context.Context, view *state.View, self string, to Transports, now func() time.Time, limit time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	others := slices.DeleteFunc(view.Hosts(), func(m *state.Member) bool { return m.ID == self || m.Offline })
+	for _, result := range All(others, func(m *state.Member) (time.Duration, error) { return offsetOf(ctx, to(m), m, now), nil }) {
+		if result.Value != unknownOffset && result.Value.Abs() >= limit {
+			return false
+		}
+	}
+	return true
+}
+
 // unknownOffset is that of a member that does not answer.
 const unknownOffset = time.Duration(-1 << 63)
 

@@ -51,7 +51,7 @@ var RepositoryKeys = keys.Table{
 	keys.New(RepositoryUploadLimit, keys.Checked("size, such as `10MB`", func(value string) error {
 		_, err := api.ParseSize(value)
 		return err
-	}), "(none)", "Bytes per second that each member may upload"),
+	}), "(none)", "Bytes per second that each backup may upload"),
 	keys.New(RepositoryMaintenance, BackupSchedule, "@weekly", "When to check the repository, and to delete expired backups"),
 	keys.New(RepositoryPingURL, keys.Matching("HTTP or HTTPS URL", `^https?://[^\s/?#]+\S*$`, "invalid URL %.40q"), "",
 		"URL that is requested after each backup of the cluster state, while no backup fails or is overdue"),

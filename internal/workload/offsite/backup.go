@@ -3,6 +3,7 @@ package offsite
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -26,8 +27,6 @@ const (
 	storeTimeout = 30 * time.Second
 	// beforeTimeout limits backups.before.
 	beforeTimeout = time.Hour
-	// uploadLock is held from a capture to the end of its upload, so that a member has one capture and one upload at a time.
-	uploadLock = "upload"
 )
 
 // PrepareBackup validates a request for a backup of a subject of this member. The task calls done with the backup. PrepareBackup
@@ -130,16 +129,11 @@ func (s *Service) take(
 	if err := s.runBefore(ctx, p, progress); err != nil {
 		return snapshot, taken, err
 	}
-	progress("waiting for other backups")
-	unlock, err := s.locks.LockContext(ctx, uploadLock)
+	r, endTurn, err := s.awaitTurn(ctx, ref, p.Project, progress)
 	if err != nil {
 		return snapshot, taken, err
 	}
-	defer unlock()
-	r, err := s.awaitRepository(ctx, ref, progress)
-	if err != nil {
-		return snapshot, taken, err
-	}
+	defer endTurn()
 	progress("capturing")
 	taken = s.cfg.Now()
 	capture := s.captureVolume
@@ -171,6 +165,30 @@ func (s *Service) runBefore(ctx context.Context, p state.SnapshotParent, progres
 			WithHint("try it with incus exec %s -- sh -c COMMAND", p.Name)
 	}
 	return nil
+}
+
+// awaitTurn is awaitRepository for a backup that also needs this member's turn. It waits for a maintenance without the turn, which
+// the backups to other repositories can use meanwhile.
+func (s *Service) awaitTurn(
+	ctx context.Context, ref state.BackupRepositoryRef, project string, progress Progress,
+) (r *state.BackupRepository, endTurn func(), err error) {
+	for {
+		if _, err := s.awaitRepository(ctx, ref, progress); err != nil {
+			return nil, nil, err
+		}
+		progress("waiting for other backups")
+		if endTurn, err = s.turns.acquire(ctx, project); err != nil {
+			return nil, nil, err
+		}
+		if _, r, err = s.findWritable(ctx, ref); err != nil {
+			endTurn()
+			return nil, nil, err
+		}
+		if !r.Window.IsOpen(s.cfg.Now()) {
+			return r, endTurn, nil
+		}
+		endTurn()
+	}
 }
 
 // awaitRepository returns a writable repository once no member maintains it. A window ends by itself if its member dies.
@@ -296,8 +314,11 @@ func (s *Service) parent(ctx context.Context, view *state.View, r *state.BackupR
 		return status.Snapshot, nil
 	}
 	history, err := s.cfg.Restic.Snapshots(ctx, open(r), restic.Filter{Host: id})
-	if len(history) == 0 {
-		return "", repositoryError(err)
+	switch {
+	case len(history) > 0:
+		return history[len(history)-1].ID, nil
+	case errors.Is(err, restic.ErrDamaged): // a damaged snapshot does not prevent new ones
+		return "", nil
 	}
-	return history[len(history)-1].ID, nil
+	return "", repositoryError(err)
 }

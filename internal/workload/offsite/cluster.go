@@ -82,9 +82,9 @@ func (s *Service) OpenClusterBackup(ctx context.Context, post api.ClusterBackupP
 	if err != nil {
 		return "", nil, err
 	}
-	snapshots, err := s.cfg.Restic.Snapshots(ctx, connect(post.Connection), restic.Filter{Tags: []string{tag(tagType, api.BackupOfCluster)}})
+	snapshots, err := s.readableSnapshots(ctx, connect(post.Connection), restic.Filter{Tags: []string{tag(tagType, api.BackupOfCluster)}})
 	if err != nil {
-		return "", nil, repositoryError(err)
+		return "", nil, err
 	}
 	b, err := chooseClusterBackup(snapshots, post.ID)
 	if err != nil {

@@ -38,7 +38,7 @@ func (s *Service) OpenFile(ctx context.Context, b *Backup, c Caller, name string
 			WithHint("name a regular file; for a whole directory, restore a copy with incus backup restore --as NAME")
 	}
 	return showFile(self), func(ctx context.Context, w io.Writer) error {
-		release, err := s.readers.acquire(ctx, c)
+		release, err := s.downloads.acquire(ctx, c)
 		if err != nil {
 			return err
 		}

@@ -2,12 +2,14 @@ package offsite
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strconv"
 	"sync/atomic"
 
 	"incusd/api"
 	"incusd/internal/collect"
+	"incusd/internal/config/support"
 	"incusd/internal/host/restic"
 	"incusd/internal/lock"
 	"incusd/internal/state"
@@ -93,9 +95,19 @@ func (s *Service) snapshots(ctx context.Context, r *state.BackupRepository, c Ca
 		return nil, err
 	}
 	defer release()
-	snapshots, err := s.cfg.Restic.Snapshots(ctx, open(r), restic.Filter{})
+	snapshots, err := s.readableSnapshots(ctx, open(r), restic.Filter{})
 	if err == nil {
 		s.listings.Set(r.ID, snapshots)
+	}
+	return snapshots, err
+}
+
+// readableSnapshots lists a repository. Damaged snapshots cause only a warning in ctx, so that the others can still be restored.
+func (s *Service) readableSnapshots(ctx context.Context, r restic.Repository, f restic.Filter) ([]restic.Snapshot, error) {
+	snapshots, err := s.cfg.Restic.Snapshots(ctx, r, f)
+	if errors.Is(err, restic.ErrDamaged) && len(snapshots) > 0 {
+		support.Warn(ctx, []string{"the repository has damaged backups, which are left out and may be the latest ones; see incus backup verify"})
+		return snapshots, nil
 	}
 	return snapshots, repositoryError(err)
 }

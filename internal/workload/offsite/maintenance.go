@@ -7,15 +7,21 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"time"
 
 	"incusd/api"
 	"incusd/internal/collect"
 	"incusd/internal/config/schedule"
 	"incusd/internal/config/schema"
 	"incusd/internal/host/restic"
+	"incusd/internal/peer"
 	"incusd/internal/state"
 	"incusd/internal/wait"
 )
+
+// maxLockSkew is how far the clocks of the hosts may differ during a prune. restic renews its lock every 5 minutes, and takes one for
+// stale after 30. A prune that overlaps a backup deletes data that the backup needs.
+const maxLockSkew = 20 * time.Minute
 
 // A window is this member's exclusive use of a repository.
 type window struct {
@@ -67,8 +73,7 @@ func (s *Service) inWindow(ctx context.Context, ref state.BackupRepositoryRef, p
 // maintain is the scheduled maintenance. It deletes expired backups only after a check has passed.
 func (s *Service) maintain(ctx context.Context, ref state.BackupRepositoryRef, progress Progress) error {
 	return s.inWindow(ctx, ref, progress, func(w *window) error {
-		parts, _ := strconv.Atoi(setting(w.repository, schema.RepositoryCheckParts))
-		err := w.check(ctx, w.result.Checks%max(parts, 1)+1, parts)
+		err := w.checkNextPart(ctx)
 		if err == nil {
 			err = s.cfg.Failpoint.At(PointChecked)
 		}
@@ -79,12 +84,26 @@ func (s *Service) maintain(ctx context.Context, ref state.BackupRepositoryRef, p
 		case ctx.Err() != nil:
 		case err == nil, errors.Is(err, restic.ErrDamaged): // repeating the check would not repair anything
 			w.result.LastRun, w.result.Failure = s.cfg.Now().UTC(), ""
-			w.result.Checks++
 		default:
 			w.result.Failure = err.Error()
 		}
 		return err
 	})
+}
+
+// checkNextPart is the check of the scheduled maintenance. A run that is retried after its check has passed does not repeat that
+// check, whose downloads may cost money and keep the backups waiting.
+func (w *window) checkNextPart(ctx context.Context) error {
+	hasPassed := w.result.Failure != "" && w.result.CheckedAt.After(w.result.LastRun)
+	if hasPassed && !isDue(setting(w.repository, schema.RepositoryMaintenance), w.repository.ID, w.result.CheckedAt, w.cfg.Now()) {
+		return nil
+	}
+	parts, _ := strconv.Atoi(setting(w.repository, schema.RepositoryCheckParts))
+	err := w.check(ctx, w.result.Checks%max(parts, 1)+1, parts)
+	if err == nil || errors.Is(err, restic.ErrDamaged) {
+		w.result.Checks++
+	}
+	return err
 }
 
 // check reads one of several parts of the data, or only the structure if parts is 0. Only a check of all data clears earlier damage.
@@ -131,7 +150,7 @@ func (w *window) prune(ctx context.Context) error {
 	if err := checkDeletable(r); err != nil {
 		return err
 	}
-	if !w.cfg.ClockAgrees(ctx) {
+	if !w.cfg.ClockAgrees(ctx) || !peer.HostClocksWithin(ctx, view, w.cfg.Store.ID(), w.cfg.Peer, w.cfg.Now, maxLockSkew) {
 		return api.Errorf(api.Conflict, "No backups expire while the clocks of the members disagree").WithHint("see incus cluster doctor")
 	}
 	w.progress("deleting expired backups")

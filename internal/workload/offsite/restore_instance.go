@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"path"
+	"slices"
 	"strings"
 
 	"incusd/api"
@@ -45,7 +46,7 @@ func (r *restore) planInstance(ctx context.Context, view *raftstore.View) (strin
 	}
 	plan := &instanceRestore{restore: r, archive: r.newArchive(name), replaced: map[string]storage.Creator{}}
 	for n := range r.index.Volumes {
-		if err := plan.addVolume(ctx, view, &r.index.Volumes[n], exists); err != nil {
+		if err := plan.addVolume(ctx, view, &r.index.Volumes[n], existing); err != nil {
 			return "", nil, err
 		}
 	}
@@ -109,14 +110,15 @@ func (r *restore) newArchive(name string) adapt.Archive {
 	return a
 }
 
-// addVolume plans what happens to a volume of the backup. An existing volume that has data is replaced only with its instance.
-func (r *instanceRestore) addVolume(ctx context.Context, view *raftstore.View, from *indexVolume, instanceExists bool) error {
+// addVolume plans what happens to a volume of the backup. An existing volume that has data is replaced only with an instance that
+// attaches it now: a detached one may have been set aside, or given to another instance. existing is nil for a new instance.
+func (r *instanceRestore) addVolume(ctx context.Context, view *raftstore.View, from *indexVolume, existing *state.Instance) error {
 	if !r.caller.mayAccess(from) {
 		support.Warn(ctx, []string{fmt.Sprintf("the volume %+q belongs to the default project, and is not restored", from.Name)})
 		return nil
 	}
 	at := entities.VolumeAt{Pool: from.Pool, Project: r.caller.Project, Name: from.Name}
-	if !instanceExists {
+	if existing == nil {
 		at.Pool = cmp.Or(r.post.Pool, from.Pool)
 	}
 	if r.post.Copy {
@@ -136,15 +138,16 @@ func (r *instanceRestore) addVolume(ctx context.Context, view *raftstore.View, f
 		return err
 	}
 	devices := r.attach(from, row.Pool, row.Name)
+	replacesInstance := existing != nil && !view.LacksData(existing.ID)
 	switch {
 	case view.LacksData(row.ID):
 		r.first = append(r.first, r.refillVolume(from, row))
 		r.pending = append(r.pending, devices...)
-	case instanceExists && r.post.Replace && !view.LacksData(r.instanceID(view.View)):
+	case replacesInstance && attaches(view.View, existing, row):
 		r.replaced[row.ID] = r.volume(from)
 	default:
 		const format = "the volume %+q exists, and keeps its content; to replace that: incus backup restore --volume %s/%s"
-		if !instanceExists {
+		if existing == nil || replacesInstance {
 			support.Warn(ctx, []string{fmt.Sprintf(format, row.Name, row.Pool, row.Name)})
 		}
 		return nil
@@ -152,9 +155,8 @@ func (r *instanceRestore) addVolume(ctx context.Context, view *raftstore.View, f
 	return r.checkTarget(view.View, from, row)
 }
 
-func (r *instanceRestore) instanceID(view *state.View) string {
-	i, _ := view.InstanceNamed(r.caller.Project, r.archive.Instance.Name)
-	return i.ID
+func attaches(view *state.View, i *state.Instance, volume *state.Entity) bool {
+	return slices.ContainsFunc(view.ReplicaVolumesOf(i), func(v state.ReplicaVolume) bool { return v.Parent == volume.ID })
 }
 
 // attach makes the devices that mounted a volume of the backup mount the volume with a pool and a name, and returns their names.

@@ -75,10 +75,11 @@ type Config struct {
 type Service struct {
 	cfg  Config
 	wake controller.Signal
-	// locks has a key for each subject that is being backed up, for each repository that is being maintained, and uploadLock.
+	// locks has a key for each subject that is being backed up, and for each repository that is being maintained.
 	locks lock.Mutex
-	// readers bounds the restic processes for the reads of each project.
-	readers readers
+	turns turns
+	// readers bounds the restic processes for the reads of each project. Downloads can take hours, and are bounded separately.
+	readers, downloads readers
 	// listings has the latest list of each repository, by its ID. A backup never changes, so the list serves to look one up.
 	listings lock.Map[[]restic.Snapshot]
 	// retries has the backoff of each subject whose latest scheduled backup has failed.
