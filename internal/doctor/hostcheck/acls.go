@@ -26,7 +26,7 @@ func checkACLs(acls ACLs) []api.HostProblem {
 			"install the package nftables, and use Linux 6.1 or later; the daemon retries")
 	case len(unresolved) > 0:
 		return problem(api.SeverityError, findings.ACLUnenforced, "all traffic of some NICs is dropped: "+unresolved[0],
-			"correct the NIC's security.acls or its addresses, or create the missing ACL")
+			"correct the NIC's security.acls, addresses or host_name, or create the missing ACL")
 	}
 	return nil
 }

@@ -105,6 +105,7 @@ func (m *Manager) SetACLs(ctx context.Context, desired ACLs) error {
 
 	a.Lock()
 	changed := a.desired == nil || !reflect.DeepEqual(*a.desired, desired)
+	allocated := desired.allocatedSince(a.desired)
 	a.desired = &desired
 	filtered := desired.filtered(a.nics)
 	if changed || a.err != nil || a.isOutdated() || enableBridgeFilters(ctx, filtered) != nil {
@@ -113,6 +114,7 @@ func (m *Manager) SetACLs(ctx context.Context, desired ACLs) error {
 	err := a.err
 	a.Unlock()
 
+	m.dropInheritedFlows(allocated)
 	m.aclLog.retain(desired.Rules)
 	for name, n := range desired.Networks {
 		if failed := m.markFiltered(Network{ID: n.ID, Name: name}, slices.Contains(filtered, name)); failed != nil {
@@ -158,12 +160,20 @@ func (d *ACLs) policyOf(n NIC) Policy {
 func (m *Manager) applyACLs(ctx context.Context) {
 	a := &m.acls
 	ctx = context.WithoutCancel(ctx) // a cancelled request must not disconnect NICs
+	for hostName, n := range a.nics {
+		if a.desired.checkFilterable(a.nics, hostName) != nil {
+			m.disconnect(n.Container, hostName)
+		}
+	}
 	a.err = m.installACLs(ctx)
 	if a.err != nil {
 		m.disconnectOutdated()
 		return
 	}
 	for hostName := range a.disconnected {
+		if a.desired.checkFilterable(a.nics, hostName) != nil {
+			continue
+		}
 		n, ok := a.nics[hostName]
 		if ok && !n.Settings.Unplugged {
 			if err := changeLink(hostName, netlink.LinkSetUp); err != nil {
@@ -216,16 +226,19 @@ func (m *Manager) hasACLTable() bool {
 func (m *Manager) disconnectOutdated() {
 	a := &m.acls
 	for hostName, p := range a.desired.ports(a.nics).plugged {
-		if a.installed != nil && a.installed.enforces(a.desired, p) {
-			continue
+		if a.installed == nil || !a.installed.enforces(a.desired, p) {
+			m.disconnect(p.container, hostName)
 		}
-		if err := changeLink(hostName, netlink.LinkSetDown); err != nil {
-			m.cfg.Log.Error("cannot disconnect a NIC whose ACLs are not enforced", "interface", hostName, "err", err)
-		} else if !a.disconnected[hostName] {
-			m.cfg.Log.Warn("disconnected a NIC whose ACLs cannot be enforced", "id", p.container, "interface", hostName)
-		}
-		a.disconnected[hostName] = true
 	}
+}
+
+func (m *Manager) disconnect(container, hostName string) {
+	if err := changeLink(hostName, netlink.LinkSetDown); err != nil {
+		m.cfg.Log.Error("cannot disconnect a NIC whose ACLs are not enforced", "interface", hostName, "err", err)
+	} else if !m.acls.disconnected[hostName] {
+		m.cfg.Log.Warn("disconnected a NIC whose ACLs cannot be enforced", "id", container, "interface", hostName)
+	}
+	m.acls.disconnected[hostName] = true
 }
 
 // changeLink calls change for an interface, if it exists.

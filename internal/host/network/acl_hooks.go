@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"incusd/api"
 	"incusd/internal/config/aclrule"
 )
 
@@ -29,6 +30,11 @@ func renderACLs(table string, desired *ACLs, nics map[string]NIC) *aclRuleset {
 	}
 	if len(r.bridges) == 0 {
 		return r
+	}
+	for hostName := range nics {
+		if err := desired.checkFilterable(nics, hostName); err != nil {
+			r.unresolved[api.AsError(err).Message] = true
+		}
 	}
 	var ports []aclPort
 	for _, hostName := range slices.Sorted(maps.Keys(r.ports.plugged)) {
@@ -82,6 +88,9 @@ func (r *aclRuleset) addHooks() {
 			keepSource = append(keepSource, fmt.Sprintf("%[1]s saddr %[2]s %[1]s daddr %[2]s snat %[1]s to %[1]s saddr", f.header, own))
 		}
 	}
+	// br_netfilter confirms the connection of a broadcast frame before any policy sees it, so a reply would count as established.
+	r.addChain(r.inet, "untracked", "type filter hook prerouting priority -300",
+		"meta pkttype != host iifname "+bridges+" fib daddr type != { broadcast, multicast } notrack")
 	r.addChain(r.inet, "link", "", linkRules...)
 	r.addChain(r.inet, "forward.egress", "type filter hook forward priority -6",
 		slices.Concat([]string{established, "jump link"}, spoofed, []string{"goto egress"})...)
@@ -106,7 +115,8 @@ func (r *aclRuleset) addHooks() {
 		"reject")
 }
 
-// addDispatch adds the chain that leads from the address of a NIC to its policy for one direction.
+// addDispatch adds the chain that leads from the address of a NIC to its policy for one direction. An address outside the
+// bridge's subnets counts only on that bridge: elsewhere it may be that of another NIC, a member or the outside.
 func (r *aclRuleset) addDispatch(direction aclrule.Direction, ports []aclPort) {
 	link, field := "iifname", "saddr"
 	if direction == aclrule.Ingress {
@@ -116,19 +126,21 @@ func (r *aclRuleset) addDispatch(direction aclrule.Direction, ports []aclPort) {
 	rules := []string{
 		fmt.Sprintf("ip %s vmap @%s.ip", field, name),
 		fmt.Sprintf("ip6 %s vmap @%s.ip6", field, name),
-		fmt.Sprintf("%s . ip6 %s vmap @%s.local", link, field, name),
+		fmt.Sprintf("%s . ip %s vmap @%s.local.ip", link, field, name),
+		fmt.Sprintf("%s . ip6 %s vmap @%s.local.ip6", link, field, name),
 	}
-	verdicts := map[string]map[string]string{"ip": {}, "ip6": {}, "local": {}}
+	verdicts := map[string]map[string]string{"ip": {}, "ip6": {}, "local.ip": {}, "local.ip6": {}}
 	for _, p := range ports {
 		verdict, policy := "accept", ""
 		if p.policy.Filters() {
 			policy = r.policyChain(r.inet, p.bridge, p.policy, direction)
 			verdict = "goto " + policy
 		}
+		subnets := r.desired.Networks[p.bridge].subnets()
 		for _, a := range p.addresses {
 			kind, key := headerOf(a), a.String()
-			if a.IsLinkLocalUnicast() {
-				kind, key = "local", fmt.Sprintf("%q . %s", p.bridge, a)
+			if a.IsLinkLocalUnicast() || !inAny(subnets, a) {
+				kind, key = "local."+kind, fmt.Sprintf("%q . %s", p.bridge, a)
 			}
 			if other, taken := verdicts[kind][key]; taken && other != verdict {
 				verdicts[kind][key] = "drop"
@@ -143,8 +155,9 @@ func (r *aclRuleset) addDispatch(direction aclrule.Direction, ports []aclPort) {
 			}
 		}
 	}
-	for kind, keyType := range map[string]string{"ip": "ipv4_addr", "ip6": "ipv6_addr", "local": "ifname . ipv6_addr"} {
-		r.sets[chainID{r.inet, name + "." + kind}] = nftSet{keyType: keyType, verdicts: verdicts[kind]}
+	for _, f := range ipFamilies {
+		r.sets[chainID{r.inet, name + "." + f.header}] = nftSet{keyType: f.keyType, verdicts: verdicts[f.header]}
+		r.sets[chainID{r.inet, name + ".local." + f.header}] = nftSet{keyType: "ifname . " + f.keyType, verdicts: verdicts["local."+f.header]}
 	}
 	r.addChain(r.inet, name, "", rules...)
 }
@@ -153,6 +166,7 @@ func (r *aclRuleset) addDispatch(direction aclrule.Direction, ports []aclPort) {
 func (r *aclRuleset) addSharedPortChains() {
 	r.addChain(r.netdev, "forbidden", "",
 		"ether type != { ip, ip6, arp } drop", // br_netfilter ignores frames with a VLAN tag
+		dropReservedMACs,
 		"icmpv6 type { nd-router-advert, nd-redirect } drop",
 		"udp dport { 68, 546 } drop",                            // replies of a DHCP server
 		"udp dport 67 ip frag-off & 0x3fff != 0 drop",           // a fragment could hide the client's hardware address

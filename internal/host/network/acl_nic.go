@@ -1,15 +1,12 @@
 package network
 
 import (
+	"cmp"
 	"context"
 	"maps"
-	"net"
 	"net/netip"
 	"os"
 	"slices"
-
-	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
 
 	"incusd/api"
 )
@@ -62,7 +59,7 @@ func (d *ACLs) ports(nics map[string]NIC) aclPorts {
 		}
 	}
 	for hostName, n := range nics {
-		if !slices.Contains(filtered, n.Parent) {
+		if !slices.Contains(filtered, n.Parent) || checkQuotable(hostName) != nil { // see checkFilterable
 			continue
 		}
 		key, bridge := NICKey{n.Container, n.Device}, d.Networks[n.Parent]
@@ -81,6 +78,14 @@ func (d *ACLs) ports(nics map[string]NIC) aclPorts {
 		all.plugged[hostName] = p
 	}
 	return all
+}
+
+// checkFilterable fails for a plugged NIC on a filtered bridge if no rule can name its host end. Such a NIC stays disconnected.
+func (d *ACLs) checkFilterable(nics map[string]NIC, hostName string) error {
+	if err := checkQuotable(hostName); err != nil && slices.Contains(d.filtered(nics), nics[hostName].Parent) {
+		return err
+	}
+	return nil
 }
 
 // subnets returns the bridge's own addresses, with the prefix lengths of their subnets.
@@ -144,7 +149,7 @@ func (m *Manager) enforce(ctx context.Context, n NIC, hostName string) error {
 		return nil
 	}
 	m.applyACLs(ctx)
-	return a.err
+	return cmp.Or(a.desired.checkFilterable(a.nics, hostName), a.err)
 }
 
 // forget removes the rules of a NIC whose interface is gone. The next SetACLs repeats a failed removal.
@@ -231,32 +236,4 @@ func (m *Manager) reserveAddressesOf(n NIC, bridge ACLNetwork) error {
 	m.acls.nics[record.Plugged.HostName] = record.NIC
 	m.acls.Unlock()
 	return m.addHost(record.NIC)
-}
-
-// dropInheritedFlows deletes the conntrack entries of a new NIC's addresses. A peer of their former owner would otherwise count as
-// established.
-func (m *Manager) dropInheritedFlows(hostName string) {
-	m.acls.Lock()
-	var p aclPort
-	if m.acls.installed != nil {
-		p = m.acls.installed.ports.plugged[hostName]
-	}
-	m.acls.Unlock()
-	if !p.policy.Filters() {
-		return
-	}
-	for _, family := range []netlink.InetFamily{unix.AF_INET, unix.AF_INET6} {
-		if _, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, family, flowsOf(p.addresses)); err != nil {
-			m.cfg.Log.Debug("cannot delete all conntrack entries of a new NIC", "interface", hostName, "err", err) // one may have expired
-		}
-	}
-}
-
-type flowsOf []netip.Addr
-
-// MatchConntrackFlow implements netlink.CustomConntrackFilter.
-func (addresses flowsOf) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
-	return slices.ContainsFunc([]net.IP{flow.Forward.SrcIP, flow.Reverse.SrcIP}, func(ip net.IP) bool {
-		return slices.Contains(addresses, toAddr(ip))
-	})
 }

@@ -18,6 +18,10 @@ const toolTimeout = 20 * time.Second
 // tablePrefix begins the name of every nftables table of this daemon.
 const tablePrefix = "incus"
 
+// dropReservedMACs drops the frames for the group addresses of IEEE 802.1D. A bridge delivers them to the host as input of the
+// port itself, which the rules that name the bridge do not match.
+const dropReservedMACs = "ether daddr & ff:ff:ff:ff:ff:f0 == 01:80:c2:00:00:00 drop"
+
 // Firewall names the program that does NAT: "nftables", or "none" if it is not installed.
 func Firewall() string {
 	if _, err := exec.LookPath("nft"); err != nil {
@@ -80,6 +84,16 @@ func identifier(name string) string {
 		}
 	}
 	return id.String()
+}
+
+// checkQuotable rejects the name of a NIC's host end that a script cannot contain. nft has no escape sequences, and takes an
+// asterisk for a wildcard.
+func checkQuotable(hostName string) error {
+	if strings.ContainsFunc(hostName, func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune(`"\*`, r) }) {
+		return api.Errorf(api.BadRequest, "A NIC with the host_name %q cannot be filtered", hostName).
+			WithHint("use only letters, digits, dots, hyphens and underscores")
+	}
+	return nil
 }
 
 // nft runs a script. If one line fails, none has an effect.

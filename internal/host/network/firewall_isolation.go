@@ -59,7 +59,7 @@ func isolationInputRules(n Network) []string {
 	if n.Config[isolatedKey] != "true" {
 		return nil
 	}
-	rules := []string{"ct direction reply accept", "meta l4proto { icmp, ipv6-icmp } accept"}
+	rules := []string{dropReservedMACs, "ct direction reply accept", "meta l4proto { icmp, ipv6-icmp } accept"}
 	var services []string
 	for _, key := range []string{"ipv4.address", "ipv6.address"} {
 		gateway, err := netip.ParsePrefix(n.Config[key])

@@ -128,7 +128,7 @@ func (m *Manager) plug(ctx context.Context, n NIC) (Plugged, error) {
 	if err := m.set(ctx, record.NIC, record.Plugged.HostName); err != nil {
 		return Plugged{}, err
 	}
-	m.dropInheritedFlows(record.Plugged.HostName)
+	m.dropInheritedFlows(m.filteredAddresses(record.Plugged.HostName))
 	return record.Plugged, nil
 }
 

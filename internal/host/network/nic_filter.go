@@ -90,6 +90,9 @@ func (m *Manager) filter(ctx context.Context, n NIC, hostName string) error {
 		return api.Errorf(api.DriverUnavailable, "NIC filtering and egress limits require nft, which is not installed").
 			WithHint("install the nftables package")
 	}
+	if err := checkQuotable(hostName); err != nil {
+		return err
+	}
 	return m.firewall.install(ctx, c)
 }
 

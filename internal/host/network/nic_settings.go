@@ -87,8 +87,12 @@ func (m *Manager) adjust(ctx context.Context, record nicRecord, n NIC) error {
 		return err
 	}
 	n.Settings.Host = record.NIC.Settings.Host
+	had := m.filteredAddresses(hostName)
 	if err := m.set(ctx, n, hostName); err != nil {
 		return err
+	}
+	if len(had) > 0 { // the first ACL on a bridge ends no connection
+		m.dropInheritedFlows(gained(had, m.filteredAddresses(hostName)))
 	}
 	record.NIC, record.Filtered, record.Changing = n, len(n.rules()) > 0, false
 	return m.writeNICRecord(record)
