@@ -60,6 +60,7 @@ var backupRepositoryTable = &table[BackupRepository]{
 	topic:   topicOther,
 	indexes: []index[BackupRepository]{{name: primary, key: func(r *BackupRepository) string { return r.Name }}},
 	limit:   MaxBackupRepositories,
+	member:  retain[BackupRepository](), // the window of a former member expires by itself
 }
 
 // BackupRepositories returns all repositories, by name.
