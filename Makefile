@@ -30,7 +30,7 @@ GOBUILD = CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -ldflags "-s -w -X
 STATIC  = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) -trimpath"
 
 .DEFAULT_GOAL := help
-.PHONY: help build install uninstall package check test test-tools test-vm lint apidiff deadcode fuzz histories random chaos failures test-failover test-saturation bench demo demo-stop docs clean
+.PHONY: help build install uninstall package check test test-long test-tools test-vm lint apidiff deadcode fuzz histories random chaos failures test-failover test-saturation bench demo demo-stop docs clean
 
 help: ## list the commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-10s %s\n", $$1, $$2}' Makefile
@@ -71,11 +71,11 @@ check: vet ## vet, formatting, the quick tests, and a cluster test of each featu
 
 test-tools: ## install the tools that some tests drive (Debian, as root)
 	scripts/test-tools
-	scripts/test-roots
+	scripts/test-roots trixie
 	scripts/incus-root || [ "$$CI" != true ]
 
-test: ## run all tests except those of test-vm, and list the skipped ones; RACE=all has the race detector in the long ones too
-	@$(MAKE) --no-print-directory -j2 test-tools build test-compile
+test: ## run all tests except those of test-long and test-vm, and list the skipped ones; RACE=all uses the race detector in more
+	@GOGC=400 $(MAKE) --no-print-directory -j2 test-tools build test-compile
 	GO="$(GO)" INCUS_BIN_DIR="$(CURDIR)/bin" scripts/test
 
 # On a new machine, this uses the CPUs while test-tools downloads.
@@ -83,7 +83,12 @@ test: ## run all tests except those of test-vm, and list the skipped ones; RACE=
 test-compile:
 	GO="$(GO)" scripts/test compile
 
+test-long: test-tools build ## run the long tests: fault matrices, large clusters, old releases, the package on clean systems
+	scripts/test-roots bookworm
+	GO="$(GO)" INCUS_BIN_DIR="$(CURDIR)/bin" scripts/test long
+
 test-vm: test-tools ## test in QEMU guests; RUN=PATTERN selects, VM_KEEP=1 keeps them up, VM_SUITE=bookworm is Debian 12
+	scripts/test-roots bookworm
 	scripts/test-tools vm
 	$(STATIC) $(GO) test -tags vm -count=1 -v -timeout 8h ./test/vm -run '$(value RUN)'
 
