@@ -3,6 +3,7 @@ package daemon
 import (
 	"cmp"
 	"context"
+	"crypto/elliptic"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -93,6 +94,8 @@ type Config struct {
 	Now func() time.Time
 	// MachineID returns an ID that a clone of this host does not share; "" if there is none.
 	MachineID func() string
+	// KeyCurve is the curve of the keys that the server generates for itself and for a new cluster; by default P-384.
+	KeyCurve elliptic.Curve
 
 	// Host has the pools, networks and containers; by default those of the host that the daemon runs on.
 	Host *Host
@@ -337,7 +340,7 @@ func (d *Daemon) openLocal() error {
 		d.log.Info("client certificates must be signed by the CA in server.ca")
 	}
 	hasPeers := len(d.local.Peers()) > 1 // the list includes this server
-	d.keys, err = identity.Load(identity.Config{Dir: d.cfg.Paths.Dir, Env: d.env}, hasPeers)
+	d.keys, err = identity.Load(identity.Config{Dir: d.cfg.Paths.Dir, Env: d.env, Curve: d.cfg.KeyCurve}, hasPeers)
 	return err
 }
 

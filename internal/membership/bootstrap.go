@@ -20,7 +20,9 @@ type FormingStore interface {
 // Bootstrap makes a standalone server the first member of a cluster. One entry gives the server its name and address,
 // and the cluster its key pair. What the server holds stays. It fails with api.AlreadyClustered, unless this server
 // formed the cluster under the same name and address: then the first answer was lost, and Bootstrap succeeds.
-func Bootstrap(ctx context.Context, store FormingStore, name, address string, now func() time.Time, requestor *api.EventRequestor) error {
+func Bootstrap(
+	ctx context.Context, store FormingStore, name, address string, pair *trust.KeyPair, now func() time.Time, requestor *api.EventRequestor,
+) error {
 	if err := api.ValidateMemberName(name); err != nil {
 		return err
 	}
@@ -37,10 +39,6 @@ func Bootstrap(ctx context.Context, store FormingStore, name, address string, no
 			return nil // a member that joined has a token
 		}
 		return api.AlreadyClustered
-	}
-	pair, err := trust.GenerateAt(now(), trust.Server, trust.LocalHosts()...)
-	if err != nil {
-		return err
 	}
 	_, err = raftstore.Propose(ctx, store, state.KindClusterEnable, now(), requestor, state.ClusterEnable{
 		MemberID:    store.ID(),

@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"strings"
 	"syscall"
-	"time"
 
 	"incusd/api"
 	"incusd/internal/durable"
@@ -59,10 +58,10 @@ func readUpTo(name string, limit int64) ([]byte, error) {
 	return os.ReadFile(name)
 }
 
-// LoadOrGenerate loads the pair base.crt and base.key from dir. If neither file exists, it makes a pair that is valid
-// at the time now. If one file is missing, or the two do not belong together, it fails. It never replaces them by a
+// LoadOrGenerate loads the pair base.crt and base.key from dir. If neither file exists, it saves the pair that
+// generate returns. If one file is missing, or the two do not belong together, it fails. It never replaces them by a
 // new pair, because others may trust the old certificate already.
-func LoadOrGenerate(dir, base string, now time.Time) (*KeyPair, error) {
+func LoadOrGenerate(dir, base string, generate func() (*KeyPair, error)) (*KeyPair, error) {
 	certFile, keyFile := filepath.Join(dir, base+".crt"), filepath.Join(dir, base+".key")
 	if err := finishSave(certFile, keyFile); err != nil {
 		return nil, err
@@ -87,7 +86,7 @@ func LoadOrGenerate(dir, base string, now time.Time) (*KeyPair, error) {
 	case haveKey:
 		return nil, halfPair(keyFile, certFile)
 	}
-	pair, err := GenerateAt(now, Server, LocalHosts()...)
+	pair, err := generate()
 	if err != nil {
 		return nil, err
 	}

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"incusd/api"
 )
@@ -30,11 +29,11 @@ func write(t *testing.T, name string, data []byte) {
 
 func TestLoadOrGenerateMakesAPairOnce(t *testing.T) {
 	f := newFiles(t)
-	first, err := LoadOrGenerate(f.dir, "server", time.Now())
+	first, err := LoadOrGenerate(f.dir, "server", generateServer)
 	if err != nil {
 		t.Fatal(err)
 	}
-	second, err := LoadOrGenerate(f.dir, "server", time.Now())
+	second, err := LoadOrGenerate(f.dir, "server", generateServer)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -69,7 +68,7 @@ func TestLoadOrGenerateRefusesHalfAPairByName(t *testing.T) {
 			data = pair.KeyPEM
 		}
 		write(t, filepath.Join(f.dir, test.there), data)
-		_, err := LoadOrGenerate(f.dir, "server", time.Now())
+		_, err := LoadOrGenerate(f.dir, "server", generateServer)
 		want := filepath.Join(f.dir, test.there) + " exists but " + filepath.Join(f.dir, test.missing) + " does not"
 		if err == nil || !strings.HasPrefix(err.Error(), want) {
 			t.Errorf("got %v, want %s", err, want)
@@ -97,7 +96,7 @@ func TestLoadRefusesFilesThatAreNoPair(t *testing.T) {
 		write(t, f.key, test.key)
 		for _, load := range []func() (*KeyPair, error){
 			func() (*KeyPair, error) { return Load(f.cert, f.key) },
-			func() (*KeyPair, error) { return LoadOrGenerate(f.dir, "server", time.Now()) },
+			func() (*KeyPair, error) { return LoadOrGenerate(f.dir, "server", generateServer) },
 		} {
 			_, err := load()
 			if err == nil || !strings.Contains(err.Error(), test.want) || !strings.Contains(err.Error(), f.cert) {
@@ -155,7 +154,7 @@ func TestSaveInterruptedAnywhereLeavesAWholePair(t *testing.T) {
 				}
 			}
 			test.steps(f)
-			pair, err := LoadOrGenerate(f.dir, "server", time.Now())
+			pair, err := LoadOrGenerate(f.dir, "server", generateServer)
 			if err != nil {
 				t.Errorf("%s, replacing %t: %v", test.name, replacing, err)
 				continue
@@ -202,3 +201,5 @@ func TestFullDiskHasItsReason(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func generateServer() (*KeyPair, error) { return Generate(Server, LocalHosts()...) }

@@ -88,7 +88,15 @@ func Generate(usage Usage, hosts ...string) (*KeyPair, error) {
 
 // GenerateAt is Generate with a given clock.
 func GenerateAt(now time.Time, usage Usage, hosts ...string) (*KeyPair, error) {
-	key, err := ecdsa.GenerateKey(elliptic.P384(), rand.Reader)
+	return GenerateOn(nil, now, usage, hosts...)
+}
+
+// GenerateOn is GenerateAt with a given curve. A nil curve means P-384, which Incus uses.
+func GenerateOn(curve elliptic.Curve, now time.Time, usage Usage, hosts ...string) (*KeyPair, error) {
+	if curve == nil {
+		curve = elliptic.P384()
+	}
+	key, err := ecdsa.GenerateKey(curve, rand.Reader)
 	if err != nil {
 		return nil, fmt.Errorf("generate a private key: %w", err)
 	}

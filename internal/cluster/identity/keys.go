@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"crypto/elliptic"
 	"crypto/tls"
 	"crypto/x509"
 	"sync"
@@ -16,6 +17,8 @@ type Config struct {
 	controller.Env
 	// Dir is the state directory.
 	Dir string
+	// Curve is the curve of generated keys; see trust.GenerateOn.
+	Curve elliptic.Curve
 }
 
 // Keys provides the key pairs of this server and its cluster. It reads the local view on every call, so listeners
@@ -42,7 +45,7 @@ func Load(cfg Config, hasPeers bool) (*Keys, error) {
 
 func (k *Keys) load(hasPeers bool) (*trust.KeyPair, error) {
 	if !hasPeers {
-		return trust.LoadOrGenerate(k.cfg.Dir, serverPair, k.cfg.Now())
+		return trust.LoadOrGenerate(k.cfg.Dir, serverPair, k.Generate)
 	}
 	pair, err := trust.Load(k.files(serverPair))
 	if err != nil {
@@ -50,6 +53,11 @@ func (k *Keys) load(hasPeers bool) (*trust.KeyPair, error) {
 			WithHint("restore both files, for example from a backup. If they are lost, move INCUS_DIR aside (keep it: it may contain volumes), start incusd, and rejoin with a token from: incus cluster replace NAME")
 	}
 	return pair, nil
+}
+
+// Generate returns a new key pair for this server, or for a cluster that it forms.
+func (k *Keys) Generate() (*trust.KeyPair, error) {
+	return trust.GenerateOn(k.cfg.Curve, k.cfg.Now(), trust.Server, trust.LocalHosts()...)
 }
 
 // Server returns the key pair in server.crt and server.key.

@@ -127,7 +127,7 @@ func (r *Renewer) runStep(ctx context.Context, s step, next *trust.KeyPair) erro
 	current := r.keys.Server()
 	switch s {
 	case stepGenerate:
-		pair, err := trust.GenerateAt(r.env.Now(), trust.Server, trust.LocalHosts()...)
+		pair, err := r.keys.Generate()
 		if err != nil {
 			return err
 		}

@@ -29,7 +29,11 @@ func (l *Lifecycle) Bootstrap(ctx context.Context, name string, requestor *api.E
 	if err != nil {
 		return err
 	}
-	err = membership.Bootstrap(ctx, l.current, name, address, l.cfg.Now, requestor)
+	pair, err := l.cfg.Keys.Generate()
+	if err != nil {
+		return err
+	}
+	err = membership.Bootstrap(ctx, l.current, name, address, pair, l.cfg.Now, requestor)
 	switch {
 	case err == nil:
 		l.cfg.Keys.ExportCluster()
