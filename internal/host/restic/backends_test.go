@@ -4,6 +4,7 @@ import (
 	"crypto/ed25519"
 	"crypto/sha1"
 	"encoding/base64"
+	"encoding/pem"
 	"fmt"
 	"io"
 	"net"
@@ -160,6 +161,27 @@ func TestRESTRepository(t *testing.T) {
 	f.repo.Env["RESTIC_REST_PASSWORD"] = "wrong-of-the-tests"
 	_, err = f.Open(t.Context(), f.repo)
 	refusedWith(t, err, "refuses access")
+}
+
+// The test runs itself in a mount namespace, where it can replace the host's certificate authorities.
+func TestRESTServerNeedsACertificateThatTheHostTrusts(t *testing.T) {
+	const authorities = "/etc/ssl/certs"
+	f := newFixture(t)
+	if os.Getenv("OWN_MOUNTS") == "" {
+		cmd := exec.CommandContext(t.Context(), "unshare", "--mount", os.Args[0], "-test.run=^"+t.Name()+"$")
+		cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), "OWN_MOUNTS=true"), t.Output(), t.Output()
+		must(t, cmd.Run())
+		return
+	}
+	must(t, syscall.Mount("tmpfs", authorities, "tmpfs", 0, ""))
+	address := f.serveREST()
+	server := httptest.NewTLSServer(httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: address}))
+	defer server.Close()
+	f.repo.URL = fmt.Sprintf("rest:https://user:%s@%s/repo", serverSecret, server.Listener.Addr())
+	_, err := f.Open(t.Context(), f.repo)
+	refusedWith(t, err, "certificate")
+	write(t, authorities+"/own.pem", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})))
+	f.save(small("web"))
 }
 
 func refusedWith(t *testing.T, err error, text string) {

@@ -42,7 +42,7 @@ type Config struct {
 	// Program is the name or path of restic. The default is "restic".
 	Program string
 	// Timeout is how long restic may make no progress, or retry one request. The default is 5 minutes. Open, Init, Snapshots
-	// and List get a tenth of it.
+	// and List get a tenth of it, but may compute for all of it.
 	Timeout time.Duration
 	// LockWait is how long a call waits for the locks of other processes. The default is 10 minutes.
 	LockWait time.Duration

@@ -79,7 +79,7 @@ func (p *process) confine() (seen paths, leave func(), err error) {
 }
 
 // lockHostname returns a name that is unique to this host and boot. restic judges a lock with its own host name by sending
-// SIGHUP to the process ID in it. It would otherwise remove the live lock of a namesake, or signal a stranger after a reboot.
+// SIGHUP to the process ID in it. It would otherwise remove the live lock of a namesake, or signal an unrelated process after a reboot.
 func lockHostname() []byte {
 	name, _ := os.Hostname()
 	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")

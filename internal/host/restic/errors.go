@@ -78,7 +78,8 @@ func noProgress(r Repository, timeout time.Duration) error {
 }
 
 func unexpectedOutput(problem any) error {
-	return api.Errorf(api.Internal, "Unexpected output of restic: %v", problem).WithHint("try restic 0.18, with which this release was tested")
+	return api.Errorf(api.Internal, "Unexpected output of restic: %v", problem).
+		WithHint("try restic 0.18, with which this release was tested")
 }
 
 // clean makes restic's messages fit for an error: without secrets and control characters, and of bounded length.

@@ -264,3 +264,41 @@ func TestMissingOrOldResticIsNamed(t *testing.T) {
 		}
 	}
 }
+
+func TestRepositoryThatLeavesItsPathKeepsAllFilesOfABackup(t *testing.T) {
+	f := newFixture(t)
+	_, input, result := f.startBackup(t.Context())
+	must(t, os.Rename(f.dir, f.dir+".away"))
+	_, err := input.Write(random(100_000))
+	must(t, err)
+	must(t, input.Close())
+	refused(t, <-result, restic.ErrNoRepository)
+	must(t, os.Rename(f.dir+".away", f.dir)) // fails if restic has created the directory again
+	must(t, f.Check(t.Context(), f.repo, 1, 1, nil))
+}
+
+// The script stands for the derivation of the key on a slow host.
+func TestComputingIsProgressForABoundedTime(t *testing.T) {
+	for seconds, wantTimeout := range map[int]bool{2: false, 60: true} {
+		t.Run(fmt.Sprint(seconds), func(t *testing.T) {
+			f, program := newFixture(t), filepath.Join(t.TempDir(), "restic")
+			installed, err := exec.LookPath("restic")
+			must(t, err)
+			const script = `#!/bin/bash
+				exec 9<> <(:) # the reads of a sleep command would count as progress
+				while [ "$1" != version ] && ((SECONDS <= %d)); do
+					for ((i = 0; i < 2000; i++)); do :; done
+					read -t 0.05 -u 9
+				done
+				exec %q "$@"`
+			// A descriptor of this process could leak into a concurrent fork, and make the script busy.
+			must(t, exec.Command("sh", "-c", `printf %s "$1" >"$0" && chmod +x "$0"`, program, fmt.Sprintf(script, seconds, installed)).Run())
+			f.configure(restic.Config{Program: program, Timeout: 10 * time.Second})
+			if _, err = f.Open(t.Context(), f.repo); wantTimeout {
+				refused(t, err, api.Timeout)
+			} else {
+				must(t, err)
+			}
+		})
+	}
+}

@@ -82,7 +82,9 @@ func (k Keep) expiredOfHost(snapshots []Snapshot) (ids []string) {
 	previous := make([]string, len(left))
 	for i, s := range slices.Backward(snapshots) {
 		t := s.Time.UTC()
-		periods := []string{s.ID, t.Format("2006010215"), t.Format("20060102"), fmt.Sprint(t.ISOWeek()), t.Format("200601"), t.Format("2006")}
+		periods := []string{
+			s.ID, t.Format("2006010215"), t.Format("20060102"), fmt.Sprint(t.ISOWeek()), t.Format("200601"), t.Format("2006"),
+		}
 		kept := false
 		for rule, period := range periods {
 			if left[rule] != 0 && (period != previous[rule] || i == 0) {

@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"incusd/api"
 	"incusd/internal/durable/reserve"
 )
@@ -27,6 +29,8 @@ const (
 	stopTimeout = 10 * time.Second
 	// minRead is the number of bytes whose reading counts as progress. An idle restic reads a few as well.
 	minRead = 32 << 10
+	// busyShare is the inverse of the share of a CPU from which restic counts as computing. An idle restic uses far less.
+	busyShare = 300
 )
 
 // A kind of command decides on the timeout and the priority.
@@ -160,12 +164,29 @@ func (p *process) start() (leave func(), err error) {
 	if err := errors.Join(err, writer.Close()); err != nil {
 		return leave, err
 	}
+	files := append([]*os.File{password}, p.descriptors...)
+	if dir := p.pinRepository(paths.repository); dir != nil {
+		defer dir.Close()
+		paths.repository = fmt.Sprint("/proc/self/fd/", 3+len(files))
+		files = append(files, dir)
+	}
 	p.cmd = &exec.Cmd{
 		Path: paths.program, Args: p.arguments(paths), Env: p.environment(paths), Dir: paths.work,
-		Stdout: p.output.stdout(), Stderr: p.output.stderr(), ExtraFiles: append([]*os.File{password}, p.descriptors...),
+		Stdout: p.output.stdout(), Stderr: p.output.stderr(), ExtraFiles: files,
 		SysProcAttr: &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL},
 	}
 	return leave, p.cmd.Start()
+}
+
+// pinRepository opens the directory of a local repository for a long command, which then uses it instead of the path. restic creates
+// missing directories, so after an unmount or a rename it would write some of its files in the place of the repository. The result is
+// nil for other commands and repositories, and after a failure, which restic reports better.
+func (p *process) pinRepository(path string) *os.File {
+	if p.kind < bulk || !filepath.IsAbs(path) {
+		return nil
+	}
+	dir, _ := os.OpenFile(path, unix.O_PATH|unix.O_DIRECTORY, 0)
+	return dir
 }
 
 func (p *process) arguments(paths paths) []string {
@@ -230,6 +251,8 @@ func (p *process) supervise(ctx context.Context, exited <-chan struct{}) error {
 	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
 	var lastRead, lastWritten int64
+	var lastCPU time.Duration
+	started := time.Now()
 	for {
 		select {
 		case <-exited:
@@ -244,6 +267,13 @@ func (p *process) supervise(ctx context.Context, exited <-chan struct{}) error {
 		if read-lastRead >= minRead {
 			lastRead = read
 			p.output.progressed()
+		}
+		// Deriving the key from the password shows no other progress, and takes long on a slow or busy host.
+		if p.kind < bulk && time.Since(started) < p.client.config.Timeout {
+			if used := cpuTime(p.cmd.Process.Pid); used-lastCPU >= p.timeout()/busyShare {
+				lastCPU = used
+				p.output.progressed()
+			}
 		}
 		if err := cmp.Or(p.output.overdue(p.timeout()), p.checkSpace(), p.spend(max(written-lastWritten, 0))); err != nil {
 			return err
@@ -273,4 +303,12 @@ func transferred(pid int) (read, written int64) {
 	data, _ := os.ReadFile(fmt.Sprintf("/proc/%d/io", pid))
 	_, _ = fmt.Sscanf(string(data), "rchar: %d\nwchar: %d", &read, &written) // zero after the exit
 	return read, written
+}
+
+// cpuTime returns the CPU time that all threads of a process have used; zero after its exit.
+func cpuTime(pid int) time.Duration {
+	const schedulerClock = 2 // CPUCLOCK_SCHED; the clock's ID is that of clock_getcpuclockid(3)
+	var used unix.Timespec
+	_ = unix.ClockGettime(int32(^pid<<3|schedulerClock), &used)
+	return time.Duration(used.Nano())
 }
