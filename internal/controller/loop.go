@@ -49,6 +49,17 @@ func (p *Pass) RepeatAt(at time.Time) {
 // RepeatIn is RepeatAt for a delay from now.
 func (p *Pass) RepeatIn(delay time.Duration) { p.RepeatAt(time.Now().Add(delay)) }
 
+// RepeatNextMinute is RepeatAt for the start of the next minute of a wall clock that shows now, as schedules need it.
+func (p *Pass) RepeatNextMinute(now time.Time) {
+	p.RepeatIn(now.Truncate(time.Minute).Add(time.Minute).Sub(now))
+}
+
+// ScheduleBackoff limits the delay before a failed run of a schedule is repeated to between a minute and an hour. Such a run may
+// freeze a container and fill a pool.
+func ScheduleBackoff(delay time.Duration) time.Duration {
+	return min(max(delay, time.Minute), time.Hour)
+}
+
 // IsDue reports whether a time has come. If it has not, the loop is repeated then.
 func (p *Pass) IsDue(at time.Time) bool {
 	if time.Now().Before(at) {

@@ -29,8 +29,7 @@ func (s *Service) Run(ctx context.Context, takers Takers) {
 	sched := scheduler{Service: s, takers: takers, tasks: &tasks, slots: lock.NewSlots(parallelism)}
 	logged := map[string]string{}
 	controller.Loop{Wake: s.wake, Retry: retryInterval}.Run(ctx, s.cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
-		now := s.now()
-		nextMinute := time.Now().Add(now.Truncate(time.Minute).Add(time.Minute).Sub(now))
+		pass.RepeatNextMinute(s.now())
 		if s.hasWork() {
 			view, err := s.catchUp(ctx)
 			if err != nil {
@@ -39,7 +38,6 @@ func (s *Service) Run(ctx context.Context, takers Takers) {
 			logged = s.sweep(ctx, view, logged)
 			sched.pass(ctx, s.cfg.Store.Local().View)
 		}
-		pass.RepeatAt(nextMinute)
 		return nil
 	})
 }

@@ -10,6 +10,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/config/schedule"
+	"incusd/internal/controller"
 	"incusd/internal/controller/warnings"
 	"incusd/internal/lock"
 	"incusd/internal/state"
@@ -18,8 +19,6 @@ import (
 const (
 	// parallelism is how many scheduled snapshots are taken at the same time.
 	parallelism = 4
-	// maxBackoff is the longest delay before a failed run is repeated. A run may freeze a container and fill a pool.
-	maxBackoff = time.Hour
 	// runTimeout bounds a run, including its wait for the parent.
 	runTimeout = 6 * time.Hour
 )
@@ -116,7 +115,7 @@ func (s *Service) finish(parent state.SnapshotParent, err error) {
 		r.active = false
 		s.runs[parent.ID] = r
 	default:
-		backoff := min(max(2*r.backoff, time.Minute), maxBackoff)
+		backoff := controller.ScheduleBackoff(2 * r.backoff)
 		// The passes are a minute apart, so half a minute less selects the right one.
 		s.runs[parent.ID] = run{failure: failureText(parent, err), config: parent.Config, backoff: backoff, retry: time.Now().Add(backoff - 30*time.Second)}
 		s.cfg.Log.Warn("scheduled snapshot failed; retrying", "parent", parent.Name, "project", parent.Project, "err", err)
