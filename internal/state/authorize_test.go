@@ -78,7 +78,7 @@ func TestRevokedRequestorIsRejected(t *testing.T) {
 		"a process on it":                         {Requestor: &api.EventRequestor{Protocol: "unix", Username: "root"}, Origin: "id3"},
 		"a process on it, by a member":            {Requestor: &api.EventRequestor{Protocol: "unix", Username: "root"}, Origin: "id1", Standing: api.Standing{Via: "fp3"}},
 		"an administrator by a member that left":  {Requestor: &api.EventRequestor{Protocol: "tls", Username: "admin"}, Standing: api.Standing{Via: "fp3"}},
-		"a stranger":                              {Requestor: &api.EventRequestor{Address: "192.0.2.1"}},
+		"an unauthenticated client":               {Requestor: &api.EventRequestor{Address: "192.0.2.1"}},
 		"who is known in a way that nobody knows": {Requestor: &api.EventRequestor{Protocol: "oidc", Username: "admin"}},
 	} {
 		for _, kind := range slices.Sorted(maps.Keys(commands)) {

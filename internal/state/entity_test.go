@@ -174,7 +174,7 @@ func TestStaleReportsDoNotDescribeCurrentRevision(t *testing.T) {
 	w.made("e1", "id1", 2)
 	w.must(KindEntityReport, EntityReport{ID: "e1", MemberID: "id1", Revision: 1, Status: EntityErrored, Reason: "late"})
 	w.must(KindEntityReport, EntityReport{ID: "e1", MemberID: "id1", Revision: 9, Status: EntityErrored, Reason: "of what never was"})
-	w.must(KindEntityReport, EntityReport{ID: "e1", MemberID: "id9", Revision: 2, Status: EntityErrored, Reason: "of a stranger"})
+	w.must(KindEntityReport, EntityReport{ID: "e1", MemberID: "id9", Revision: 2, Status: EntityErrored, Reason: "of an unknown member"})
 	w.must(KindEntityReport, EntityReport{ID: "gone", MemberID: "id1", Revision: 1, Status: EntityCreated})
 	w.refused(api.Conflict, KindEntityReport, EntityReport{ID: "e1", MemberID: "id1", Revision: 2, Status: EntityCreated, Gone: true})
 	if e, _ := w.s.View().Entity("e1"); len(e.Members) != 1 || e.Members["id1"].Status != EntityCreated || e.Members["id1"].Revision != 2 {

@@ -108,7 +108,7 @@ func TestGroupCommands(t *testing.T) {
 		{name: "create twice", kind: KindGroupCreate, body: GroupCreate{Group: Group{Name: "gpu"}}, reason: api.Conflict, text: `Cluster group "gpu" already exists`},
 		{name: "create the one that is always there", kind: KindGroupCreate, body: GroupCreate{Group: Group{Name: "default"}}, reason: api.Conflict, text: `Cluster group "default" already exists`},
 		{name: "create with a bad name", kind: KindGroupCreate, body: GroupCreate{Group: Group{Name: "a b"}}, reason: api.NameInvalid, text: "Invalid cluster group name: Name cannot contain white space"},
-		{name: "create with a stranger", kind: KindGroupCreate, body: GroupCreate{Group: Group{Name: "new"}, Members: []string{"id1", "id9"}}, reason: api.MemberNotFound, text: "Cluster member not found"},
+		{name: "create with an unknown member", kind: KindGroupCreate, body: GroupCreate{Group: Group{Name: "new"}, Members: []string{"id1", "id9"}}, reason: api.MemberNotFound, text: "Cluster member not found"},
 
 		{name: "put one in", kind: KindGroupUpdate, body: update("gpu", false, "id1", "id2", "id3"),
 			after: "node1=default+gpu node2=gpu node3=default+gpu", event: "updated /1.0/cluster/groups/gpu"},
@@ -121,7 +121,7 @@ func TestGroupCommands(t *testing.T) {
 		{name: "empty the default one", kind: KindGroupUpdate, body: update("default", false),
 			after: "node1=gpu node2=gpu node3=default", event: "updated /1.0/cluster/groups/default"},
 		{name: "update what is not there", kind: KindGroupUpdate, body: update("new", false), reason: api.NotFound, text: "Cluster_group not found"},
-		{name: "update with a stranger", kind: KindGroupUpdate, body: update("gpu", false, "id9"), reason: api.MemberNotFound, text: "Cluster member not found"},
+		{name: "update with an unknown member", kind: KindGroupUpdate, body: update("gpu", false, "id9"), reason: api.MemberNotFound, text: "Cluster member not found"},
 		{name: "update of something else", kind: KindGroupUpdate, body: GroupUpdate{Group: Group{Name: "gpu"}, Expect: "x"}, reason: api.PreconditionFail, text: "ETag doesn't match"},
 		{name: "unknown key", kind: KindGroupUpdate, body: config("scheduler.instance", "all"), reason: api.ConfigInvalid, text: `Invalid cluster group configuration key "scheduler.instance"`},
 		{name: "unknown architecture", kind: KindGroupUpdate, body: config("instances.vm.cpu.z80.baseline", "x"), reason: api.ConfigInvalid, text: `Invalid cluster group configuration key "instances.vm.cpu.z80.baseline"`},

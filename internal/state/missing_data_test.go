@@ -113,12 +113,12 @@ func TestOnlyAnAdministratorTakesOverARecord(t *testing.T) {
 	w := restoredWithVolumes(t)
 	w.reportData(DataFinding{ID: "v-id1", Missing: true})
 	tenant := &principal{certificate: &Certificate{Restricted: true, Projects: []string{"default"}}}
-	stranger := &principal{certificate: &Certificate{Restricted: true, Projects: []string{"other"}}}
+	otherTenant := &principal{certificate: &Certificate{Restricted: true, Projects: []string{"other"}}}
 	for _, test := range []struct {
 		by      *principal
 		id      string
 		allowed bool
-	}{{tenant, "v-id1", true}, {stranger, "v-id1", false}, {tenant, "v-id2", false}, {&principal{admin: true}, "v-id2", true}} {
+	}{{tenant, "v-id1", true}, {otherTenant, "v-id1", false}, {tenant, "v-id2", false}, {&principal{admin: true}, "v-id2", true}} {
 		if err := authorizeDataClaim(w.s.View().read(), test.by, &DataClaim{ID: test.id, MemberID: "idR"}); (err == nil) != test.allowed {
 			t.Errorf("claim of %s by %+v: %v", test.id, test.by.certificate, err)
 		}
