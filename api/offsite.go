@@ -33,11 +33,13 @@ type BackupRepositoryPut struct {
 	Config      ConfigMap `json:"config" yaml:"config"`
 }
 
-// BackupRepositoriesPost is the body of POST /1.0/backup-repositories. An empty location is initialized with the password.
+// BackupRepositoriesPost is the body of POST /1.0/backup-repositories.
 type BackupRepositoriesPost struct {
 	BackupRepositoryPut `yaml:",inline"`
 	Name                string           `json:"name" yaml:"name"`
 	Connection          BackupConnection `json:"connection" yaml:"-"`
+	// MustExist refuses an empty location, which is otherwise initialized with the password.
+	MustExist bool `json:"must_exist,omitempty" yaml:"must_exist,omitempty"`
 }
 
 // A BackupRepository is a restic repository outside the cluster. A restricted client sees only its name and description.
@@ -166,6 +168,8 @@ type BackupStatus struct {
 	Problem string `json:"problem,omitempty" yaml:"problem,omitempty"`
 	// LacksData is true for a record whose data were lost with their server.
 	LacksData bool `json:"lacks_data,omitempty" yaml:"lacks_data,omitempty"`
+	// DataUnknown is true while the answering member has yet to look for the data of its record, as it does after a restore.
+	DataUnknown bool `json:"data_unknown,omitempty" yaml:"data_unknown,omitempty"`
 }
 
 // ClusterBackupPost is the body of POST /internal/cluster/offsite-backup, which returns a backup of the cluster state.

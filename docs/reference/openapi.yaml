@@ -499,6 +499,10 @@ paths:
           in: query
           description: Absolute path in the instance or volume. The default is `/`.
           schema: {type: string}
+        - name: volume
+          in: query
+          description: ID of a volume in the backup of an instance. The path is then within that volume.
+          schema: {type: string}
       responses:
         "200":
           description: The content of the file.
@@ -531,6 +535,10 @@ paths:
         - name: path
           in: query
           description: Absolute path in the instance or volume. The default is `/`.
+          schema: {type: string}
+        - name: volume
+          in: query
+          description: ID of a volume in the backup of an instance. The path is then within that volume.
           schema: {type: string}
       responses:
         "200":
@@ -8663,7 +8671,7 @@ components:
         name:
           type: string
     BackupRepositoriesPost:
-      description: BackupRepositoriesPost is the body of POST /1.0/backup-repositories. An empty location is initialized with the password.
+      description: BackupRepositoriesPost is the body of POST /1.0/backup-repositories.
       type: object
       properties:
         config:
@@ -8674,6 +8682,9 @@ components:
           $ref: '#/components/schemas/BackupConnection'
         description:
           type: string
+        must_exist:
+          description: '`must_exist` refuses an empty location, which is otherwise initialized with the password.'
+          type: boolean
         name:
           type: string
     BackupRepository:
@@ -8746,6 +8757,9 @@ components:
       type: object
       required: [type, project, subject_id, name, location, repository, schedule, excluded]
       properties:
+        data_unknown:
+          description: '`data_unknown` is true while the answering member has yet to look for the data of its record, as it does after a restore.'
+          type: boolean
         excluded:
           type: boolean
         lacks_data:

@@ -26,7 +26,8 @@ func offsiteRoutes() []Route {
 		{"PATCH", pathRepository, administrators, anyMember, (*Server).repositoryPut},
 		{"DELETE", pathRepository, administrators, anyMember, onRepository((*Server).repositoryDelete)},
 		{"PUT", pathRepository + "/connection", administrators, longRunning, confirmed(delegated(withBody((*Server).repositoryConnect)))},
-		{"POST", pathRepository + "/state", administrators, longRunning, confirmed(delegated(onRepository(andBody((*Server).repositoryAct))))},
+		{"POST", pathRepository + "/state", administrators, longRunning,
+			confirmed(delegated(onRepository(andBody((*Server).repositoryAct))))},
 		{"GET", pathOffsiteBackups, trusted, longRunning, confirmed(delegated(onRepository((*Server).offsiteBackupsGet)))},
 		{"POST", pathOffsiteBackups, trusted, longRunning, confirmed(onRepository((*Server).offsiteBackupsPost))},
 		{"DELETE", pathOffsiteBackups, administrators, longRunning, confirmed(delegated(onRepository((*Server).offsiteBackupsDelete)))},
@@ -112,7 +113,9 @@ func (s *Server) repositoryOpen(c *call, connection api.BackupConnection) (strin
 }
 
 // repositoryAct performs an action on a backup repository: POST /1.0/backup-repositories/NAME/state.
-func (s *Server) repositoryAct(c *call, view *raftstore.View, r *state.BackupRepository, post api.BackupRepositoryStatePost) (reply, error) {
+func (s *Server) repositoryAct(
+	c *call, view *raftstore.View, r *state.BackupRepository, post api.BackupRepositoryStatePost,
+) (reply, error) {
 	service := s.cfg.Offsite
 	var task offsite.Task
 	var description string
@@ -148,11 +151,12 @@ func (s *Server) repositoryAct(c *call, view *raftstore.View, r *state.BackupRep
 func (s *Server) runOffsite(
 	c *call, project, description string, resources map[string][]string, task offsite.Task, done func() map[string]any,
 ) (reply, error) {
-	return c.begunByCaller(s.cfg.Operations.RunIn(project, description, resources, true, func(ctx context.Context, op *operations.Op) error {
+	run := func(ctx context.Context, op *operations.Op) error {
 		err := task(ctx, func(text string) { op.SetMetadata(map[string]any{"backup_progress": text}) })
 		if err == nil && done != nil {
 			op.SetMetadata(done())
 		}
 		return err
-	}))
+	}
+	return c.begunByCaller(s.cfg.Operations.RunIn(project, description, resources, true, run))
 }

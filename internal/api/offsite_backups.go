@@ -17,7 +17,7 @@ import (
 
 func (c *call) offsiteCaller() offsite.Caller {
 	return offsite.Caller{
-		Project: cmp.Or(c.param("project"), defaultName), Restricted: c.caller.kind == RestrictedClient, Projects: c.caller.projects,
+		Project: cmp.Or(c.param("project"), defaultName), Restricted: c.caller.kind == RestrictedClient, MayUse: c.caller.mayUse,
 		Requestor: c.caller.requestor(),
 	}
 }
@@ -50,7 +50,8 @@ func (s *Server) offsiteBackupsGet(c *call, view *raftstore.View, r *state.Backu
 	if err != nil {
 		return reply{}, err
 	}
-	return listedItems(c, view, collect.Map(backups, func(b *offsite.Backup) api.OffsiteBackup { return b.OffsiteBackup }), offsiteBackupURL)
+	shown := collect.Map(backups, func(b *offsite.Backup) api.OffsiteBackup { return b.OffsiteBackup })
+	return listedItems(c, view, shown, offsiteBackupURL)
 }
 
 // offsiteBackupGet shows a backup: GET /1.0/backup-repositories/NAME/backups/ID.
@@ -91,15 +92,19 @@ func (s *Server) offsiteBackupsDelete(c *call, view *raftstore.View, r *state.Ba
 	return s.runOffsite(c, "", "Deleting backups", map[string][]string{"backup_repositories": {r.URL()}}, task, nil)
 }
 
-// offsiteFilesGet lists a directory of a backup: GET /1.0/backup-repositories/NAME/backups/ID/files?path=.
+func (c *call) backupPath() offsite.Path {
+	return offsite.Path{VolumeID: c.param("volume"), Name: c.param("path")}
+}
+
+// offsiteFilesGet lists a directory of a backup: GET /1.0/backup-repositories/NAME/backups/ID/files?path=&volume=.
 func (s *Server) offsiteFilesGet(c *call, view *raftstore.View, b *offsite.Backup) (reply, error) {
-	files, err := s.cfg.Offsite.Files(c.Context(), b, c.offsiteCaller(), c.param("path"))
+	files, err := s.cfg.Offsite.Files(c.Context(), b, c.offsiteCaller(), c.backupPath())
 	return ok(view, append([]api.BackupFile{}, files...)), err
 }
 
-// offsiteContentGet sends a regular file of a backup: GET /1.0/backup-repositories/NAME/backups/ID/content?path=.
+// offsiteContentGet sends a regular file of a backup: GET /1.0/backup-repositories/NAME/backups/ID/content?path=&volume=.
 func (s *Server) offsiteContentGet(c *call, _ *raftstore.View, b *offsite.Backup) (reply, error) {
-	file, write, err := s.cfg.Offsite.OpenFile(c.Context(), b, c.offsiteCaller(), c.param("path"))
+	file, write, err := s.cfg.Offsite.OpenFile(c.Context(), b, c.offsiteCaller(), c.backupPath())
 	return s.streamBytes(c, http.Header{
 		"Content-Length": {strconv.FormatInt(file.Size, 10)}, "X-Incus-Mode": {"0" + strconv.FormatUint(uint64(file.Mode), 8)},
 	}, write), err
@@ -200,7 +205,7 @@ func (s *Server) backupStatusGet(c *call, view *raftstore.View, scope projectSco
 	for _, p := range offsite.Subjects(view.View) {
 		isListed := scope.all || p.Instance != nil && p.Project == scope.name || p.Volume != nil && p.Project == volumes
 		if isListed && c.caller.mayUse(p.Project) == nil {
-			statuses = append(statuses, offsite.Status(view.View, p, c.caller.kind == RestrictedClient, s.cfg.Now()))
+			statuses = append(statuses, s.cfg.Offsite.Status(view.View, p, c.caller.kind == RestrictedClient))
 		}
 	}
 	return ok(view, statuses), nil

@@ -373,7 +373,7 @@ func (d *Daemon) buildServices() error {
 	d.buildCluster()
 	d.offsite = offsite.New(offsite.Config{
 		Env: d.env, Restic: d.host.Restic, Storage: d.host.Volumes, Instances: d.instances, Volumes: d.volumes, Entities: d.entities,
-		Peer: d.peers.To, WriteState: d.lifecycle.Backup, ClockAgrees: d.clockAgrees, Dial: d.cfg.Dial,
+		Refills: d.refills, Peer: d.peers.To, WriteState: d.lifecycle.Backup, ClockAgrees: d.clockAgrees, Dial: d.cfg.Dial,
 	})
 	facts.Firewall = network.Firewall()
 	if d.host.LXCVersion != "" {

@@ -24,6 +24,8 @@ type BackupOutcome struct {
 	Bytes int64 `json:"bytes,omitempty"`
 	// Failure is why the latest attempt has failed; empty if it has succeeded.
 	Failure string `json:"failure,omitempty"`
+	// IsPublic says that restricted clients may read Failure.
+	IsPublic bool `json:"public,omitempty"`
 }
 
 // after returns the outcome after an attempt. A failure does not erase the latest success.
@@ -31,7 +33,7 @@ func (o BackupOutcome) after(attempt BackupOutcome) BackupOutcome {
 	if attempt.Failure == "" {
 		return attempt
 	}
-	o.Failure = TruncateReason(attempt.Failure)
+	o.Failure, o.IsPublic = TruncateReason(attempt.Failure), attempt.IsPublic
 	return o
 }
 

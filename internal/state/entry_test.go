@@ -241,7 +241,7 @@ func samples() []sample {
 		{KindBackupRepositoryUpdate, 1, BackupRepositoryUpdate{BackupRepositoryRef: BackupRepositoryRef{"offsite", "r1"}, Settings: &api.BackupRepositoryPut{Description: "S3"}, Expect: "hash", Connection: &api.BackupConnection{URL: "/srv/backups"}, ConfirmKit: true, Paused: new(true)}},
 		{KindBackupRepositoryDelete, 1, BackupRepositoryRef{"offsite", "r1"}},
 		{KindBackupWindow, 1, BackupWindowChange{BackupRepositoryRef: BackupRepositoryRef{"offsite", "r1"}, Member: "id1", Close: true, Maintenance: &BackupMaintenance{Checks: 1, Damage: "pack 1"}}},
-		{KindBackupRecord, 1, BackupRecord{BackupRepositoryRef: BackupRepositoryRef{"offsite", "r1"}, Subject: "i1", Member: "id1", Attempt: BackupOutcome{Snapshot: "s1", Time: start, Bytes: 1}}},
+		{KindBackupRecord, 1, BackupRecord{BackupRepositoryRef: BackupRepositoryRef{"offsite", "r1"}, Subject: "i1", Member: "id1", Attempt: BackupOutcome{Snapshot: "s1", Time: start, Bytes: 1, IsPublic: true}}},
 		{KindBackupTag, 1, BackupTag{Project: "red", Tag: "t1"}},
 		{KindDataClaim, 1, DataClaim{ID: "i1", MemberID: "id1", Root: "r2"}},
 		{KindDataRefill, 1, DataRefill{ID: "i1", Generation: 2, Root: "r2", Empty: true}},

@@ -340,6 +340,7 @@ func offsiteEndpoints() map[string]endpoint {
 	const all, one = "/1.0/backup-repositories", "/1.0/backup-repositories/{name}"
 	const backups, backup = one + "/backups", one + "/backups/{backup}"
 	path := query("path", "string", "Absolute path in the instance or volume. The default is `/`.")
+	volume := query("volume", "string", "ID of a volume in the backup of an instance. The path is then within that volume.")
 	return map[string]endpoint{
 		"GET " + all:                 describe("List the backup repositories", list[api.BackupRepository]()),
 		"POST " + all:                describe("Add a backup repository", accepts[api.BackupRepositoriesPost](), created),
@@ -354,9 +355,10 @@ func offsiteEndpoints() map[string]endpoint {
 		"POST " + backups: describe("Back up an instance or a custom volume to a repository", project, accepts[api.OffsiteBackupsPost](), async),
 		"DELETE " + backups: describe("Delete backups from a repository",
 			query("id", "string", "Complete ID of a backup. It may be repeated.").required(), async),
-		"GET " + backup:              describe("Get a backup in a repository", project, returns[api.OffsiteBackup]()),
-		"GET " + backup + "/files":   describe("List a directory of a backup", project, path, returns[[]api.BackupFile]()),
-		"GET " + backup + "/content": describe("Download a file of a backup", project, path, raw(http.StatusOK, binaryType, "The content of the file.")),
+		"GET " + backup:            describe("Get a backup in a repository", project, returns[api.OffsiteBackup]()),
+		"GET " + backup + "/files": describe("List a directory of a backup", project, path, volume, returns[[]api.BackupFile]()),
+		"GET " + backup + "/content": describe("Download a file of a backup", project, path, volume,
+			raw(http.StatusOK, binaryType, "The content of the file.")),
 		"POST " + backup + "/restore": describe("Restore an instance or a custom volume from a repository",
 			project, target, accepts[api.OffsiteRestorePost](), async),
 		"GET /1.0/backup-status": describe("List how the instances and custom volumes are backed up", project, allProjects, returns[[]api.BackupStatus]()),

@@ -77,6 +77,7 @@ func TestFormat3ClusterIsUpgradedWithMovesAndReplicas(t *testing.T) {
 	awaitProtected(first, "a", "b")
 	checkForward(members...)
 	checkACLsAreRefused(first)
+	checkBackupsAreRefused(first)
 	for _, name := range instances {
 		write(name, "mixed")
 		second.Incus("snapshot", "create", name, "mixed")

@@ -44,8 +44,9 @@ func TestOffsiteBackups(t *testing.T) {
 	})
 	g.run("rebuild with exchanged drivers", func(g *guest) {
 		g.sh("dpkg --purge incusd; test ! -e /var/lib/incus; dpkg --install /share/incusd.deb")
-		g.sh("incus admin cluster restore --kit kit.txt --yes --pool default=lvm,source=/dev/vdb --pool thin=zfs,source=/dev/vdc")
-		g.sh("incus backup restore --missing")
+		g.sh(`incus admin cluster restore --kit kit.txt --yes \
+				--pool default=lvm,source=/dev/vdb,volume.size=64MiB --pool thin=zfs,source=/dev/vdc
+			incus backup restore --missing`)
 		g.await("incus list -f csv -c s | xargs", "^RUNNING RUNNING$")
 		g.says("for c in on-default on-thin; do incus exec $c"+read+"; done | xargs", "^(saved ?){4}$")
 		g.says("incus storage list -f csv -c nD", "^default,lvm\nthin,zfs$")

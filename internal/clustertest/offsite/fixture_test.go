@@ -156,6 +156,10 @@ func (c *cluster) restore(b api.OffsiteBackup, post api.OffsiteRestorePost) erro
 	return c.await(c.api)(c.api.RestoreOffsiteBackup(c.Context(), "offsite", b.ID, post))
 }
 
+func fileIn(b api.OffsiteBackup, path string) client.BackupPath {
+	return client.BackupPath{Repository: b.Repository, ID: b.ID, Path: path}
+}
+
 func (c *cluster) act(action string) error {
 	return c.await(c.api)(c.api.RunOnBackupRepository(c.Context(), "offsite", api.BackupRepositoryStatePost{Action: action}))
 }
@@ -182,6 +186,16 @@ func (c *cluster) warning(kind string) string {
 		}
 	}
 	return ""
+}
+
+func (c *cluster) awaitWarning(kind string, open bool) {
+	c.t.Helper()
+	c.Eventually(fmt.Sprintf("the warning %q is open: %t", kind, open), func() error {
+		if message := c.warning(kind); (message != "") != open {
+			return fmt.Errorf("its message is %q", message)
+		}
+		return nil
+	})
 }
 
 func (c *cluster) awaitClosed(caught <-chan struct{}) {

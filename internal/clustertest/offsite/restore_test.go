@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -65,7 +66,7 @@ func TestFilesAreFoundWhereTheContainerSeesThem(t *testing.T) {
 		b := c.backUp("web")
 		for path, want := range map[string]string{"/file": "one", "var/data/file": "in the volume", "/../../file": "one"} {
 			var got []byte
-			c.must(c.api.ReadOffsiteBackupFile(c.Context(), "offsite", b.ID, path, func(_ http.Header, r io.Reader) (err error) {
+			c.must(c.api.ReadOffsiteBackupFile(c.Context(), fileIn(b, path), func(_ http.Header, r io.Reader) (err error) {
 				got, err = io.ReadAll(r)
 				return err
 			}))
@@ -73,13 +74,22 @@ func TestFilesAreFoundWhereTheContainerSeesThem(t *testing.T) {
 				t.Errorf("%s has %q, want %q", path, got, want)
 			}
 		}
-		files, err := c.api.OffsiteBackupFiles(c.Context(), "offsite", b.ID, "/var/data")
+		files, err := c.api.OffsiteBackupFiles(c.Context(), fileIn(b, "/var/data"))
 		if err != nil || len(files) != 1 || files[0].Mode != 0o600 {
 			t.Errorf("got %+v, %v", files, err)
 		}
-		_, err = c.api.OffsiteBackupFiles(c.Context(), "offsite", b.ID, "../../index.json")
+		_, err = c.api.OffsiteBackupFiles(c.Context(), fileIn(b, "../../index.json"))
 		requireReason(t, err, api.NotFound)
-		requireReason(t, c.api.ReadOffsiteBackupFile(c.Context(), "offsite", b.ID, "/", nil), api.BadRequest, "not a regular file")
+		requireReason(t, c.api.ReadOffsiteBackupFile(c.Context(), fileIn(b, "/"), nil), api.BadRequest, "not a regular file")
+
+		inVolume := fileIn(b, "../..")
+		inVolume.VolumeID = b.Volumes[0].SubjectID
+		if files, err := c.api.OffsiteBackupFiles(c.Context(), inVolume); err != nil || len(files) != 1 || files[0].Name != "file" {
+			t.Errorf("the volume has %+v, %v", files, err)
+		}
+		inVolume.VolumeID = "other"
+		_, err = c.api.OffsiteBackupFiles(c.Context(), inVolume)
+		requireReason(t, err, api.NotFound, "volume")
 	})
 }
 
@@ -153,6 +163,34 @@ func TestCrashDuringARestoreLeavesTheOldDataAndCanBeRepeated(t *testing.T) {
 		c.requireContent("web", "data", "two two")
 		c.must(c.restore(b, api.OffsiteRestorePost{Replace: true}))
 		c.requireContent("web", "data", "one one")
+	})
+}
+
+func TestRestoredServerSaysWhatItHasYetToExamineAndARefillEndsItsWarning(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		b := c.backUp("web")
+		stored, err := c.first.Backup(c.Context())
+		c.must(err)
+		c.first.Kill()
+
+		c.use(c.AddServer(clustertest.WithRealPools, clustertest.WithClock(c.now)))
+		restored := make(chan error, 1)
+		go func() { restored <- c.first.Restore(c.Context(), stored, "m1", c.first.Address(), "local=dir") }()
+		for len(restored) == 0 {
+			statuses, _ := c.api.BackupStatuses(c.Context(), false)
+			if slices.ContainsFunc(statuses, func(s api.BackupStatus) bool { return !s.LacksData && !s.DataUnknown }) {
+				t.Errorf("a record seems to have data: %+v", statuses)
+			}
+			time.Sleep(5 * time.Millisecond)
+		}
+		c.must(<-restored)
+		c.awaitWarning(state.WarnInstance, true)
+		c.must(c.restore(b, api.OffsiteRestorePost{}))
+		c.awaitWarning(state.WarnInstance, false)
+		if status := c.status(c.api, "web"); status.LacksData || status.DataUnknown {
+			t.Errorf("the status is %+v", status)
+		}
 	})
 }
 

@@ -3,6 +3,7 @@ package offsite_test
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -93,9 +94,9 @@ func TestScheduleContinuesAcrossARenameAndAMoveAndRetentionThinsIt(t *testing.T)
 	})
 }
 
-func TestFailedAndOverdueBackupsRaiseAWarningUntilOneSucceeds(t *testing.T) {
+func TestFailedBackupRaisesAWarningUntilOneSucceeds(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		c := newCluster(t, 3)
+		c := newCluster(t, 1)
 		c.set("/1.0/instances/web", api.ConfigMap{api.BackupsSchedule: "0 * * * *"})
 		c.skip(0)
 		var attempts atomic.Int32
@@ -116,17 +117,30 @@ func TestFailedAndOverdueBackupsRaiseAWarningUntilOneSucceeds(t *testing.T) {
 		if warning := c.warning(state.WarnBackup); warning != "" {
 			t.Fatalf("the warning stays: %s", warning)
 		}
+	})
+}
 
+func TestBackupOfAnOfflineMemberIsOverdueUntilItHasCaughtUp(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		c.set("/1.0/instances/web", api.ConfigMap{api.BackupsSchedule: "0 * * * *"})
+		fixture.AwaitRoles(c.Cluster, fixture.Voters("m1", "m2", "m3"))
+		awaitOverdue := func(want bool) {
+			t.Helper()
+			c.Eventually("the warning follows", func() error {
+				// The request wakes the coordinator, which saves the wait for the next minute.
+				err := c.api.SetBackupRepositoryState(c.Context(), "offsite", api.RepositoryConfirm)
+				if warning := c.warning(state.WarnBackup); strings.Contains(warning, "overdue") != want {
+					return fmt.Errorf("the warning is %q", warning)
+				}
+				return err
+			})
+		}
 		c.owner.Kill()
-		c.skip(7 * time.Hour)
-		if warning := c.warning(state.WarnBackup); !strings.Contains(warning, "overdue") {
-			t.Fatalf("the warning is %q", warning)
-		}
+		c.ahead.Add(int64(7*time.Hour + time.Minute))
+		awaitOverdue(true)
 		c.owner.MustStart()
-		c.skip(0)
-		if warning := c.warning(state.WarnBackup); warning != "" {
-			t.Fatalf("the owner has not caught up: %s", warning)
-		}
+		awaitOverdue(false)
 	})
 }
 

@@ -55,7 +55,7 @@ func TestTenantSeesAndRestoresOnlyItsOwnBackups(t *testing.T) {
 		restore := func(id string, post api.OffsiteRestorePost) error {
 			return c.await(red)(red.RestoreOffsiteBackup(c.Context(), "offsite", id, post))
 		}
-		_, files := red.OffsiteBackupFiles(c.Context(), "offsite", foreign.ID, "/")
+		_, files := red.OffsiteBackupFiles(c.Context(), fileIn(foreign, "/"))
 		_, other := red.CreateOffsiteBackup(c.Context(), "offsite", foreign.SubjectID)
 		for _, err := range []error{files, other, restore(foreign.ID, api.OffsiteRestorePost{Name: "stolen", Copy: true})} {
 			requireReason(t, err, api.NotFound)
@@ -93,9 +93,50 @@ func TestTenantCannotReadAVolumeOfTheDefaultProjectThroughItsBackup(t *testing.T
 		lean := c.addTenant("lean", api.ConfigMap{"restricted.backups": "allow", "features.storage.volumes": "false"})
 		c.must(c.tryBackUp(lean, "web"))
 		b := c.backups(lean, "web")[0]
-		_, err := lean.OffsiteBackupFiles(c.Context(), "offsite", b.ID, "/var/data")
+		_, err := lean.OffsiteBackupFiles(c.Context(), fileIn(b, "/var/data"))
 		requireReason(t, err, api.NotAuthorized, "default")
 		_, err = lean.RestoreOffsiteBackup(c.Context(), "offsite", b.ID, api.OffsiteRestorePost{VolumeID: b.Volumes[0].SubjectID, Replace: true})
 		requireReason(t, err, api.NotAuthorized, "default")
+	})
+}
+
+func TestTenantCannotExpireWhatTheRepositoryKeeps(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		red := c.addTenant("red", api.ConfigMap{"restricted.backups": "allow"})
+		c.set("/1.0/instances/web?project=red", api.ConfigMap{api.BackupsKeep: "last=1"})
+		for range 3 {
+			time.Sleep(time.Second)
+			c.must(c.tryBackUp(red, "web"))
+		}
+		// The default's rules are not used up, so they keep the oldest backup too.
+		for n, keep := range []string{"last=3", "", "last=1"} {
+			c.set(repositoryPath, api.ConfigMap{"restricted.keep": keep})
+			c.must(c.act(api.RepositoryPrune))
+			if left := c.backups(red, "web"); len(left) != 3-n {
+				t.Errorf("restricted.keep=%s has left %d backups", keep, len(left))
+			}
+		}
+	})
+}
+
+func TestTenantSeesTheFailuresThatItsOwnFilesCause(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		red := c.addTenant("red", api.ConfigMap{"restricted.backups": "allow"})
+		c.must(c.tryBackUp(red, "web"))
+		c.Restic.SetHook(func(_ context.Context, method string, _ restic.Repository) error {
+			return map[string]error{
+				"Backup":  api.Errorf(api.SourceUnreadable, "file name too long"),
+				"Restore": api.Errorf(api.DiskFull, "the files don't fit"),
+			}[method]
+		})
+		fixture.RequireMentions(t, c.tryBackUp(red, "web"), "name too long")
+		if problem := c.status(red, "web").Problem; !strings.Contains(problem, "name too long") {
+			t.Errorf("the problem is %q", problem)
+		}
+		id := c.backups(red, "web")[0].ID
+		err := c.await(red)(red.RestoreOffsiteBackup(c.Context(), "offsite", id, api.OffsiteRestorePost{Replace: true}))
+		fixture.RequireMentions(t, err, "don't fit")
 	})
 }

@@ -10,6 +10,17 @@ import (
 // each. The zero value keeps all backups.
 type Keep struct{ Last, Hourly, Daily, Weekly, Monthly, Yearly int }
 
+// Union returns the policy that keeps the backups of both k and other.
+func (k Keep) Union(other Keep) Keep {
+	if k == (Keep{}) || other == (Keep{}) {
+		return Keep{}
+	}
+	return Keep{
+		Last: max(k.Last, other.Last), Hourly: max(k.Hourly, other.Hourly), Daily: max(k.Daily, other.Daily),
+		Weekly: max(k.Weekly, other.Weekly), Monthly: max(k.Monthly, other.Monthly), Yearly: max(k.Yearly, other.Yearly),
+	}
+}
+
 // maxKeep bounds each number of a Keep.
 const maxKeep = 100000
 

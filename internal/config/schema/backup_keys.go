@@ -40,6 +40,7 @@ const (
 	RepositoryUploadLimit = "limits.upload"
 	RepositoryMaintenance = "maintenance.schedule"
 	RepositoryPingURL     = "ping.url"
+	RepositoryTenantKeep  = "restricted.keep"
 )
 
 // RepositoryKeys are the keys of a backup repository.
@@ -55,6 +56,8 @@ var RepositoryKeys = keys.Table{
 	keys.New(RepositoryMaintenance, BackupSchedule, "@weekly", "When to check the repository, and to delete expired backups"),
 	keys.New(RepositoryPingURL, keys.Matching("HTTP or HTTPS URL", `^https?://[^\s/?#]+\S*$`, "invalid URL %.40q"), "",
 		"URL that is requested after each backup of the cluster state, while no backup fails or is overdue"),
+	keys.New(RepositoryTenantKeep, BackupKeep, "daily=7 weekly=4 monthly=6",
+		"Which backups of restricted projects to keep in addition to those of their `backups.keep`"),
 	keys.New("user.*", keys.String, "", "Free-form"),
 }
 

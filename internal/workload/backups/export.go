@@ -133,17 +133,12 @@ func (e *Export) describe(view *state.View, from *source) *source {
 func (from *source) describeInstance(view *state.View, i *state.Instance) {
 	x, c := from.index, &from.index.Config
 	x.Name, x.Type = i.Name, api.InstanceContainer
-	c.Container = new(instances.Show(view, i, &api.InstanceState{Status: api.Stopped.String(), StatusCode: api.Stopped}))
+	c.Container, c.Profiles = DescribeInstance(view, i)
 	if len(c.Container.ExpandedConfig) > state.MaxConfigKeys {
 		c.Container.ExpandedConfig = nil // more than an import parses, and no import reads it
 	}
 	// Incus requires the pool but replaces it. Its configuration is hidden from restricted clients.
 	c.Pool = &api.StoragePool{Name: x.Pool, Driver: x.Backend, Status: state.EntityCreated}
-	for _, name := range i.Profiles {
-		if p, ok := view.Profile(view.Owner(i.Project, state.ProjectFeatureProfiles), name); ok {
-			c.Profiles = append(c.Profiles, entities.ShowProfile(p))
-		}
-	}
 	c.Volume = &api.StorageVolume{
 		Name: i.Name, Pool: x.Pool, Type: api.InstanceContainer, ContentType: api.VolumeFilesystem, Project: i.Project, CreatedAt: i.CreatedAt,
 	}
@@ -155,6 +150,16 @@ func (from *source) describeInstance(view *state.View, i *state.Instance) {
 		c.Snapshots = append(c.Snapshots, shown)
 		c.VolumeSnapshots = append(c.VolumeSnapshots, volume)
 	}
+}
+
+// DescribeInstance returns an instance and its profiles as every kind of backup has them.
+func DescribeInstance(view *state.View, i *state.Instance) (shown *api.Instance, profiles []api.Profile) {
+	for _, name := range i.Profiles {
+		if p, ok := view.Profile(view.Owner(i.Project, state.ProjectFeatureProfiles), name); ok {
+			profiles = append(profiles, entities.ShowProfile(p))
+		}
+	}
+	return new(instances.Show(view, i, &api.InstanceState{Status: api.Stopped.String(), StatusCode: api.Stopped})), profiles
 }
 
 // A volume's volatile keys are omitted: Incus keeps the ID map of the files in them, and ours are never shifted.

@@ -18,8 +18,7 @@ import (
 	"incusd/internal/controller"
 	"incusd/internal/host/restic"
 	"incusd/internal/state"
-	"incusd/internal/workload/entities"
-	"incusd/internal/workload/instances"
+	"incusd/internal/workload/backups"
 )
 
 const (
@@ -79,7 +78,8 @@ func omittedDisks(view *state.View, i *state.Instance) (warnings []string) {
 		if device["type"] == "disk" && device["pool"] == "" {
 			warnings = append(warnings, fmt.Sprintf("the disk %+q of %+q is a host path, which is not in the backup", name, i.Name))
 		} else if v, err := view.VolumeFor(i, device); state.IsVolumeDevice(device) && err == nil && !isIncluded(v) {
-			warnings = append(warnings, fmt.Sprintf("the volume %+q of %+q has %s, and is not in the backup", v.Name, i.Name, api.BackupsExclude))
+			const format = "the volume %+q of %+q has %s, and is not in the backup"
+			warnings = append(warnings, fmt.Sprintf(format, v.Name, i.Name, api.BackupsExclude))
 		}
 	}
 	return warnings
@@ -106,10 +106,12 @@ func (s *Service) backUp(ctx context.Context, ref state.BackupRepositoryRef, id 
 }
 
 // record proposes the outcome of a backup. If that fails, the schedule repeats the backup.
-func (s *Service) record(ctx context.Context, ref state.BackupRepositoryRef, id string, snapshot restic.Snapshot, taken time.Time, failure error) {
+func (s *Service) record(
+	ctx context.Context, ref state.BackupRepositoryRef, id string, snapshot restic.Snapshot, taken time.Time, failure error,
+) {
 	attempt := state.BackupOutcome{Snapshot: snapshot.ID, Time: taken.UTC(), Bytes: snapshot.Bytes}
 	if failure != nil {
-		attempt = state.BackupOutcome{Failure: state.TruncateReason(failure.Error())}
+		attempt = state.BackupOutcome{Failure: state.TruncateReason(failure.Error()), IsPublic: isPublic(failure)}
 	}
 	if ctx.Err() != nil {
 		return
@@ -119,6 +121,11 @@ func (s *Service) record(ctx context.Context, ref state.BackupRepositoryRef, id 
 	if err := s.cfg.ProposeWithin(ctx, storeTimeout, state.KindBackupRecord, body, nil); err != nil {
 		s.cfg.Log.Warn("cannot record the outcome of a backup", "repository", ref.Name, "subject", id, "err", err)
 	}
+}
+
+// isPublic reports whether a failure is of a kind that names neither the repository nor a path of the host.
+func isPublic(failure error) bool {
+	return !slices.Contains([]api.Reason{api.RepositoryFailed, api.EntityFailed, api.Internal}, api.AsError(failure).Reason)
 }
 
 // take runs backups.before, waits for its turn, and then captures and uploads a subject.
@@ -223,13 +230,8 @@ func (s *Service) captureInstance(ctx context.Context, id string) (*source, erro
 		return nil, err
 	}
 	from := &source{project: c.Row.Project, trees: map[string]string{rootTree: c.Root.Path}, close: c.Close}
-	from.Instance = new(instances.Show(c.View, c.Row, &api.InstanceState{Status: api.Stopped.String(), StatusCode: api.Stopped}))
+	from.Instance, from.Profiles = backups.DescribeInstance(c.View, c.Row)
 	from.Running, from.Addresses, from.Subvolumes = c.Row.Running, c.View.OverlayAddresses(id), c.Root.Subvolumes
-	for _, name := range c.Row.Profiles {
-		if p, ok := c.View.Profile(c.View.Owner(c.Row.Project, state.ProjectFeatureProfiles), name); ok {
-			from.Profiles = append(from.Profiles, entities.ShowProfile(p))
-		}
-	}
 	for _, captured := range c.Volumes {
 		v := describeVolume(captured.Row, captured.Subvolumes)
 		v.Shared = v.Project != c.Row.Project
@@ -245,10 +247,13 @@ func (s *Service) captureVolume(ctx context.Context, id string) (*source, error)
 		return nil, err
 	}
 	v := describeVolume(row, captured.Subvolumes)
-	return &source{index: index{Volumes: []indexVolume{v}}, project: row.Project, trees: map[string]string{v.tree(): captured.Path}, close: release}, nil
+	trees := map[string]string{v.tree(): captured.Path}
+	return &source{index: index{Volumes: []indexVolume{v}}, project: row.Project, trees: trees, close: release}, nil
 }
 
-func (s *Service) upload(ctx context.Context, r *state.BackupRepository, id string, from *source, progress Progress) (restic.Snapshot, error) {
+func (s *Service) upload(
+	ctx context.Context, r *state.BackupRepository, id string, from *source, progress Progress,
+) (restic.Snapshot, error) {
 	view, err := s.tagProject(ctx, from.project)
 	if err != nil {
 		return restic.Snapshot{}, err

@@ -77,7 +77,9 @@ func (s *Service) request(ctx context.Context, address string) error {
 
 // OpenClusterBackup finds a backup of the cluster state in a repository that this server need not know. It returns the repository's
 // ID, and the function that writes the backup.
-func (s *Service) OpenClusterBackup(ctx context.Context, post api.ClusterBackupPost) (string, func(context.Context, io.Writer) error, error) {
+func (s *Service) OpenClusterBackup(
+	ctx context.Context, post api.ClusterBackupPost,
+) (string, func(context.Context, io.Writer) error, error) {
 	repositoryID, err := s.Open(ctx, post.Connection)
 	if err != nil {
 		return "", nil, err

@@ -14,10 +14,17 @@ import (
 	"incusd/internal/host/restic"
 )
 
-// Files returns the entries of a directory in a backup, or the one entry of another file. name is a path as the container sees it,
-// so it may lead into an attached volume.
-func (s *Service) Files(ctx context.Context, b *Backup, c Caller, name string) ([]api.BackupFile, error) {
-	_, self, children, err := s.lookUp(ctx, b, c, name)
+// A Path names a file in a backup.
+type Path struct {
+	// VolumeID, if set, selects one of the volumes in the backup of an instance.
+	VolumeID string
+	// Name is within the volume. In an instance it is as the container sees it, so it may lead into an attached volume.
+	Name string
+}
+
+// Files returns the entries of a directory in a backup, or the one entry of another file.
+func (s *Service) Files(ctx context.Context, b *Backup, c Caller, at Path) ([]api.BackupFile, error) {
+	_, self, children, err := s.lookUp(ctx, b, c, at)
 	if err != nil {
 		return nil, err
 	}
@@ -27,14 +34,16 @@ func (s *Service) Files(ctx context.Context, b *Backup, c Caller, name string) (
 	return collect.Map(children, showFile), nil
 }
 
-// OpenFile returns a regular file in a backup, and the function that writes its content. name is as for Files.
-func (s *Service) OpenFile(ctx context.Context, b *Backup, c Caller, name string) (api.BackupFile, func(context.Context, io.Writer) error, error) {
-	stored, self, _, err := s.lookUp(ctx, b, c, name)
+// OpenFile returns a regular file in a backup, and the function that writes its content.
+func (s *Service) OpenFile(
+	ctx context.Context, b *Backup, c Caller, at Path,
+) (api.BackupFile, func(context.Context, io.Writer) error, error) {
+	stored, self, _, err := s.lookUp(ctx, b, c, at)
 	if err != nil {
 		return api.BackupFile{}, nil, err
 	}
 	if self.Type != "file" {
-		return api.BackupFile{}, nil, api.Errorf(api.BadRequest, "%.200q is not a regular file, but of type %s", name, self.Type).
+		return api.BackupFile{}, nil, api.Errorf(api.BadRequest, "%.200q is not a regular file, but of type %s", at.Name, self.Type).
 			WithHint("name a regular file; for a whole directory, restore a copy with incus backup restore --as NAME")
 	}
 	return showFile(self), func(ctx context.Context, w io.Writer) error {
@@ -48,7 +57,7 @@ func (s *Service) OpenFile(ctx context.Context, b *Backup, c Caller, name string
 }
 
 // lookUp returns the path of a file within the snapshot, with its node and its children.
-func (s *Service) lookUp(ctx context.Context, b *Backup, c Caller, name string) (string, restic.Node, []restic.Node, error) {
+func (s *Service) lookUp(ctx context.Context, b *Backup, c Caller, at Path) (string, restic.Node, []restic.Node, error) {
 	if b.isBlock {
 		return "", restic.Node{}, nil, api.Errorf(api.BadRequest, "The backup of a block volume has no files").
 			WithHint("restore a copy with incus backup restore --volume POOL/VOLUME --as NAME")
@@ -62,13 +71,19 @@ func (s *Service) lookUp(ctx context.Context, b *Backup, c Caller, name string) 
 	if err != nil {
 		return "", restic.Node{}, nil, err
 	}
-	stored, volume := x.locate(name)
+	stored, volume := x.locate(at.Name)
+	if at.VolumeID != "" {
+		if volume, err = x.volume(at.VolumeID); err != nil {
+			return "", restic.Node{}, nil, err
+		}
+		stored = path.Join(volume.tree(), path.Clean("/"+at.Name))
+	}
 	if volume != nil && !c.mayAccess(volume) {
 		return "", restic.Node{}, nil, errSharedVolume(volume)
 	}
 	self, children, err := s.cfg.Restic.List(ctx, open(b.repository), b.ID, stored)
 	if err != nil && api.AsError(err).Reason == api.NotFound {
-		err = api.Errorf(api.NotFound, "The backup has no file %.200q", name).
+		err = api.Errorf(api.NotFound, "The backup has no file %.200q", at.Name).
 			WithHint("see incus backup file list; symbolic links in a path are not followed")
 	}
 	return stored, self, children, repositoryError(err)
@@ -97,7 +112,9 @@ func (x *index) locate(name string) (stored string, volume *indexVolume) {
 }
 
 // mayAccess reports whether the caller may read and replace the content of a volume in a backup that it sees.
-func (c Caller) mayAccess(v *indexVolume) bool { return !v.Shared || c.mayUse(api.DefaultProject) }
+func (c Caller) mayAccess(v *indexVolume) bool {
+	return !v.Shared || !c.Restricted || c.MayUse(api.DefaultProject) == nil
+}
 
 func errSharedVolume(v *indexVolume) error {
 	return api.Errorf(api.NotAuthorized, "The storage volume %q belongs to the project %q", v.Name, api.DefaultProject).
@@ -111,5 +128,7 @@ func showFile(node restic.Node) api.BackupFile {
 			mode |= bit
 		}
 	}
-	return api.BackupFile{Name: node.Name, Type: node.Type, Size: node.Size, Mode: mode, UID: node.UID, GID: node.GID, ModifiedAt: node.ModTime}
+	return api.BackupFile{
+		Name: node.Name, Type: node.Type, Size: node.Size, Mode: mode, UID: node.UID, GID: node.GID, ModifiedAt: node.ModTime,
+	}
 }

@@ -45,6 +45,15 @@ type index struct {
 	Volumes    []indexVolume `json:"volumes,omitempty"`
 }
 
+// volume returns the custom volume with an ID.
+func (x *index) volume(id string) (*indexVolume, error) {
+	n := slices.IndexFunc(x.Volumes, func(v indexVolume) bool { return v.ID == id })
+	if n < 0 {
+		return nil, api.Errorf(api.NotFound, "The backup does not contain that volume").WithHint("see incus backup list")
+	}
+	return &x.Volumes[n], nil
+}
+
 // An indexVolume is a custom volume in a backup.
 type indexVolume struct {
 	ID string `json:"id"`
@@ -183,7 +192,9 @@ func tag(key string, values ...string) string {
 
 // tags returns the tags of the backup that an index describes.
 func (x *index) tags(view *state.View, project string) []string {
-	tags := []string{tag(tagOrigin, view.Cluster().BackupOrigin), tag(tagProject, project), tag(tagProjectTag, view.ProjectBackupTag(project))}
+	tags := []string{
+		tag(tagOrigin, view.Cluster().BackupOrigin), tag(tagProject, project), tag(tagProjectTag, view.ProjectBackupTag(project)),
+	}
 	if x.Instance != nil {
 		tags = append(tags, tag(tagType, api.BackupOfInstance), tag(tagName, x.Instance.Name))
 		for _, v := range x.Volumes {

@@ -1,9 +1,9 @@
 package offsite
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"strconv"
 	"sync/atomic"
 
@@ -19,14 +19,10 @@ import (
 type Caller struct {
 	// Project is that of the request.
 	Project string
-	// Restricted is set for a client that may use only Projects.
+	// Restricted is set for a client that may use only some projects. MayUse refuses the others, and is called only for such a client.
 	Restricted bool
-	Projects   []string
+	MayUse     func(project string) error
 	Requestor  *api.EventRequestor
-}
-
-func (c Caller) mayUse(project string) bool {
-	return !c.Restricted || slices.Contains(c.Projects, project)
 }
 
 // permit refuses a restricted client a project that is not its own, or that forbids backups.
@@ -34,10 +30,7 @@ func (c Caller) permit(view *state.View, project string) error {
 	if !c.Restricted {
 		return nil
 	}
-	if !c.mayUse(project) {
-		return api.Errorf(api.NotAuthorized, "User does not have permission for project %q", project)
-	}
-	return view.PermitBackup(project)
+	return cmp.Or(c.MayUse(project), view.PermitBackup(project))
 }
 
 // readersPerCaller is how many restic processes serve the reads of all administrators, and how many those of one project.
@@ -106,7 +99,8 @@ func (s *Service) snapshots(ctx context.Context, r *state.BackupRepository, c Ca
 func (s *Service) readableSnapshots(ctx context.Context, r restic.Repository, f restic.Filter) ([]restic.Snapshot, error) {
 	snapshots, err := s.cfg.Restic.Snapshots(ctx, r, f)
 	if errors.Is(err, restic.ErrDamaged) && len(snapshots) > 0 {
-		support.Warn(ctx, []string{"the repository has damaged backups, which are left out and may be the latest ones; see incus backup verify"})
+		const warning = "the repository has damaged backups, which are left out and may be the latest ones; see incus backup verify"
+		support.Warn(ctx, []string{warning})
 		return snapshots, nil
 	}
 	return snapshots, repositoryError(err)

@@ -179,8 +179,12 @@ func policies(view *state.View, r *state.BackupRepository) []policy {
 	origin := view.Cluster().BackupOrigin
 	keep, _ := schedule.ParseKeep(setting(r, schema.RepositoryClusterKeep))
 	all := []policy{{restic.Filter{Hosts: []string{origin}, Tags: clusterTags(origin)}, keep}}
+	minimum, _ := schedule.ParseKeep(setting(r, schema.RepositoryTenantKeep))
 	for _, p := range Subjects(view) {
 		keep, _ := schedule.ParseKeep(p.Config[api.BackupsKeep])
+		if view.IsRestricted(p.Project) { // a tenant, or an intruder with its certificate, must not erase its history
+			keep = keep.Union(minimum)
+		}
 		projectTag := view.ProjectBackupTag(p.Project)
 		if keep == (schedule.Keep{}) || projectTag == "" || cmp.Or(p.Config[api.BackupsRepository], r.Name) != r.Name {
 			continue
@@ -214,7 +218,8 @@ func (s *Service) PrepareDelete(ctx context.Context, view *state.View, r *state.
 			return nil, errNoBackup(r, id)
 		}
 		if b.Foreign {
-			return nil, api.Errorf(api.Conflict, "Another cluster has written the backup %.8s", id).WithHint("delete it there, or with restic")
+			return nil, api.Errorf(api.Conflict, "Another cluster has written the backup %.8s", id).
+				WithHint("delete it there, or with restic")
 		}
 	}
 	return func(ctx context.Context, progress Progress) error {

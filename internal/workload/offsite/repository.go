@@ -34,7 +34,10 @@ func Show(r *state.BackupRepository, now time.Time) api.BackupRepository {
 	}
 }
 
-// Add opens a repository, or initializes it if its location is empty, and records it once all online hosts have opened it too.
+// errNotOpened is the detail of a failure of Add that has no other, if the repository was certainly not initialized.
+const errNotOpened api.Detail = "repository_not_opened"
+
+// Add opens or initializes a repository, and records it once all online hosts have opened it too.
 func (s *Service) Add(ctx context.Context, post api.BackupRepositoriesPost, by *api.EventRequestor) error {
 	view, err := s.cfg.Store.Read(ctx)
 	if err != nil {
@@ -47,8 +50,10 @@ func (s *Service) Add(ctx context.Context, post api.BackupRepositoriesPost, by *
 		return err
 	}
 	body.ID, err = s.Open(ctx, post.Connection)
-	if errors.Is(err, restic.ErrNoRepository) {
+	if errors.Is(err, restic.ErrNoRepository) && !post.MustExist {
 		body.ID, err = s.cfg.Restic.Init(ctx, connect(post.Connection))
+	} else if failure, ok := errors.AsType[*api.Error](err); ok && failure.Detail == "" {
+		err = failure.WithDetail(errNotOpened)
 	}
 	if err != nil {
 		return repositoryError(err)

@@ -3,14 +3,13 @@ package offsite
 import (
 	"cmp"
 	"context"
+	"errors"
 	"io"
-	"slices"
 
 	"incusd/api"
 	"incusd/internal/collect"
 	"incusd/internal/host/restic"
 	"incusd/internal/host/storage"
-	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
@@ -150,7 +149,11 @@ func (r *restore) tree(name, tree string, subvolumes []string) storage.Creator {
 				return err
 			}
 			to := restic.Restore{ID: r.backup.ID, Path: tree, Dir: dir, Verify: r.verify, Progress: r.progress.of("restoring " + name)}
-			return repositoryError(r.cfg.Restic.Restore(ctx, open(r.backup.repository), to))
+			err := r.cfg.Restic.Restore(ctx, open(r.backup.repository), to)
+			if errors.Is(err, api.DiskFull) { // a restore writes nothing to the repository
+				return err
+			}
+			return repositoryError(err)
 		})
 		return cmp.Or(err, r.cfg.Failpoint.At(PointFilled))
 	}
@@ -171,7 +174,6 @@ func (r *restore) volume(from *indexVolume) storage.Creator {
 
 // runAll returns the step that runs several, until one fails.
 func runAll(steps []step) step {
-	steps = slices.Clone(steps)
 	return func(ctx context.Context) error {
 		for _, run := range steps {
 			if err := run(ctx); err != nil {
@@ -180,9 +182,4 @@ func runAll(steps []step) step {
 		}
 		return nil
 	}
-}
-
-// latest returns a linearizable view for a later step.
-func (r *restore) latest(ctx context.Context) (*raftstore.View, error) {
-	return r.cfg.ReadWithin(ctx, storeTimeout)
 }

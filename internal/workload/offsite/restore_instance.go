@@ -90,7 +90,7 @@ func (r *restore) newArchive(name string) adapt.Archive {
 	a := adapt.Archive{Instance: *r.index.Instance}
 	a.Instance.Name = name
 	a.Instance.Config = state.WithoutEmpty(a.Instance.Config)
-	a.Instance.Devices = collect.MapValues(a.Instance.Devices, func(device api.ConfigMap) api.ConfigMap { return state.WithoutEmpty(device) })
+	a.Instance.Devices = collect.MapValues(a.Instance.Devices, func(d api.ConfigMap) api.ConfigMap { return state.WithoutEmpty(d) })
 	a.Pool = state.RootPool(state.RowDevices(a.Instance.ExpandedDevices))
 	a.TargetPool, a.Config = r.post.Pool, r.post.Config
 	a.Devices = collect.MapValues(r.post.Devices, func(device api.ConfigMap) map[string]string { return device })
@@ -168,7 +168,8 @@ func (r *instanceRestore) attach(from *indexVolume, pool, name string) (devices 
 		}
 		devices = append(devices, key)
 		if pool != from.Pool || name != from.Name {
-			r.archive.Instance.Devices[key] = collect.Merge(device, map[string]string{"pool": pool, "source": path.Join(name, subdirectory)})
+			source := path.Join(name, subdirectory)
+			r.archive.Instance.Devices[key] = collect.Merge(device, map[string]string{"pool": pool, "source": source})
 		}
 	}
 	return devices
@@ -243,7 +244,8 @@ func (r *instanceRestore) replace(view *state.View, i *state.Instance) (step, er
 		if err != nil {
 			return err
 		}
-		replacement := instances.Replacement{Source: fmt.Sprintf("backup %.8s", r.backup.ID), Settings: settings, Root: r.root(), Volumes: r.replaced}
+		source := fmt.Sprintf("backup %.8s", r.backup.ID)
+		replacement := instances.Replacement{Source: source, Settings: settings, Root: r.root(), Volumes: r.replaced}
 		return r.cfg.Instances.Replace(ctx, i.ID, replacement, r.caller.Requestor)
 	}), nil
 }
@@ -269,7 +271,7 @@ func (r *instanceRestore) settings(view *state.View, i *state.Instance, a adapt.
 // created, unless an instance uses them. After a crash they stay, and the next attempt uses them.
 func (r *instanceRestore) afterVolumes(last func(context.Context, *raftstore.View) error) step {
 	all := runAll(append(r.first, func(ctx context.Context) error {
-		view, err := r.latest(ctx)
+		view, err := r.cfg.ReadWithin(ctx, storeTimeout)
 		if err != nil {
 			return err
 		}

@@ -6,7 +6,6 @@ import (
 	"maps"
 
 	"incusd/api"
-	"incusd/internal/collect"
 	"incusd/internal/config/support"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -16,11 +15,10 @@ import (
 
 // planVolume validates the restore of one custom volume.
 func (r *restore) planVolume(ctx context.Context, view *raftstore.View, subject api.BackupSubject) (string, step, error) {
-	found, ok := collect.Find(r.index.Volumes, func(v indexVolume) bool { return v.ID == subject.SubjectID })
-	from := &found
+	from, err := r.index.volume(subject.SubjectID)
 	switch {
-	case !ok:
-		return "", nil, api.Errorf(api.NotFound, "The backup does not contain that volume").WithHint("see incus backup list")
+	case err != nil:
+		return "", nil, err
 	case !r.caller.mayAccess(from):
 		return "", nil, errSharedVolume(from)
 	case len(r.post.Devices) > 0, r.post.DiskOnly:

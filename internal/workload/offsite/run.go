@@ -17,8 +17,6 @@ import (
 )
 
 const (
-	// maxBackoff is the longest delay before failed work is repeated. The shortest is a minute.
-	maxBackoff = time.Hour
 	// The cluster state is backed up every stateInterval, and after a batch of other backups, which a pause of batchPause ends.
 	// These backups are at least minStateInterval apart. A batch that does not end is interrupted after maxBatch.
 	stateInterval    = 24 * time.Hour
@@ -32,8 +30,7 @@ func (s *Service) Run(ctx context.Context) {
 	jobs := controller.NewQueue(s.cfg.Log, "scheduled backup work failed; retrying", s.wake)
 	defer jobs.Wait()
 	controller.Loop{Wake: s.wake, Retry: 5 * time.Second}.Run(ctx, s.cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
-		now := s.cfg.Now()
-		pass.RepeatIn(now.Truncate(time.Minute).Add(time.Minute).Sub(now))
+		pass.RepeatNextMinute(s.cfg.Now())
 		pass.Pause(time.Second) // every recorded backup wakes the loop
 		defer jobs.Prune()
 		if !hasWork(s.cfg.Store.Local().View) {
@@ -76,12 +73,12 @@ type retry struct {
 // isBackupDue reports whether this member has to back up a subject now.
 func (s *Service) isBackupDue(view *state.View, id string) bool {
 	status, ok := view.BackupStatus(id)
-	if !ok || !isDue(status.Schedule, id, status.LastRun, s.cfg.Now()) {
+	p, _ := view.SnapshotParent(id)
+	if !ok || p.MemberID != s.cfg.Store.ID() || !isDue(status.Schedule, id, status.LastRun, s.cfg.Now()) {
 		return false
 	}
-	p, _ := view.SnapshotParent(id)
 	r, err := view.BackupRepository(status.Repository)
-	return p.MemberID == s.cfg.Store.ID() && err == nil && !r.Paused && view.PermitBackup(p.Project) == nil && checkReady(view, p) == nil
+	return err == nil && !r.Paused && view.PermitBackup(p.Project) == nil && checkReady(view, p) == nil
 }
 
 // dueBackups returns the subjects that this member has to back up, the longest waiting first. Each project has a job per repository,
@@ -120,7 +117,7 @@ func (s *Service) backUpAll(ctx context.Context, subjects []*state.BackupStatus)
 			continue
 		}
 		// A backup whose outcome could not be recorded is still due, and must not be repeated at once either.
-		backoff := min(max(2*s.retries.Get(p.ID).backoff, time.Minute), maxBackoff)
+		backoff := controller.ScheduleBackoff(2 * s.retries.Get(p.ID).backoff)
 		s.retries.Set(p.ID, retry{at: time.Now().Add(backoff), backoff: backoff})
 		if failure != nil {
 			err = fmt.Errorf("back up the %s in project %q: %w", p, p.Project, failure)
@@ -133,7 +130,9 @@ func (s *Service) backUpAll(ctx context.Context, subjects []*state.BackupStatus)
 }
 
 // coordinate starts the work that is due on a repository as a whole. A change of its settings or its connection ends a backoff.
-func (s *Service) coordinate(ctx context.Context, pass *controller.Pass, jobs *controller.Queue, view *state.View, r *state.BackupRepository) {
+func (s *Service) coordinate(
+	ctx context.Context, pass *controller.Pass, jobs *controller.Queue, view *state.View, r *state.BackupRepository,
+) {
 	want := func(kind string, work func(context.Context, state.BackupRepositoryRef, Progress) error) {
 		job := controller.Job{Kind: kind, ID: r.Name}
 		version := fmt.Sprint(r.ID, r.Hash(), r.Connection.URL, r.Connection.Environment)
@@ -142,7 +141,7 @@ func (s *Service) coordinate(ctx context.Context, pass *controller.Pass, jobs *c
 			if err == nil {
 				return time.Now().Add(time.Minute), nil
 			}
-			return time.Now().Add(min(max(jobs.TryingFor(job), time.Minute), maxBackoff)), err
+			return time.Now().Add(controller.ScheduleBackoff(jobs.TryingFor(job))), err
 		})
 	}
 	now := s.cfg.Now()

@@ -20,6 +20,7 @@ import (
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
 	"incusd/internal/workload/instances"
+	"incusd/internal/workload/refill"
 	"incusd/internal/workload/volumes"
 )
 
@@ -62,6 +63,7 @@ type Config struct {
 	Instances *instances.Service
 	Volumes   *volumes.Service
 	Entities  *entities.Service
+	Refills   *refill.Service
 	Peer      peer.Transports
 	// WriteState writes a backup of the cluster state.
 	WriteState func(ctx context.Context, w io.Writer) error
@@ -127,11 +129,12 @@ func open(r *state.BackupRepository) restic.Repository {
 }
 
 // repositoryError gives an error of restic the reason api.RepositoryFailed, whose message restricted clients do not see. It leaves
-// alone nil, an ended context, and an error about the requested file.
+// alone nil, an ended context, and an error about the requested file or the files that are backed up.
 func repositoryError(err error) error {
 	var known *api.Error
 	isAboutRequest := errors.Is(err, api.NotFound) || errors.Is(err, api.BadRequest) && !errors.Is(err, restic.ErrWrongPassword)
-	if !errors.As(err, &known) || isAboutRequest {
+	isAboutSource := errors.Is(err, api.SourceUnreadable) && !errors.Is(err, restic.ErrDamaged)
+	if !errors.As(err, &known) || isAboutRequest || isAboutSource {
 		return err
 	}
 	failure := *known

@@ -33,12 +33,12 @@ func Subjects(view *state.View) (subjects []state.SnapshotParent) {
 	return subjects
 }
 
-// Status says how a subject is backed up. It hides from a restricted client why a backup has failed, which may name the repository.
-func Status(view *state.View, p state.SnapshotParent, restricted bool, now time.Time) api.BackupStatus {
+// Status says how a subject is backed up. A restricted client does not see a failure that may name the repository or a host path.
+func (s *Service) Status(view *state.View, p state.SnapshotParent, restricted bool) api.BackupStatus {
 	out := api.BackupStatus{
 		Type: api.BackupOfInstance, Project: p.Project, BackupSubject: api.BackupSubject{SubjectID: p.ID, Name: p.Name}, Location: "none",
 		Repository: p.Config[api.BackupsRepository], Schedule: p.Config[api.BackupsSchedule],
-		Excluded: state.ExcludesBackups(p.Config), LacksData: view.LacksData(p.ID),
+		Excluded: state.ExcludesBackups(p.Config), LacksData: view.LacksData(p.ID), DataUnknown: s.cfg.Refills.IsUndecided(view, p),
 	}
 	if name := view.MemberName(p.MemberID); name != "" && view.Cluster().Enabled {
 		out.Location = name
@@ -54,10 +54,10 @@ func Status(view *state.View, p state.SnapshotParent, restricted bool, now time.
 	}
 	if status, ok := view.BackupStatus(p.ID); ok {
 		shown := *status
-		if restricted && shown.Failure != "" {
-			shown.Failure = "incus backup create shows the cause"
+		if restricted && shown.Failure != "" && !shown.IsPublic {
+			shown.Failure = "an administrator can see the cause"
 		}
-		out.LastBackupAt, out.Problem = status.Time, SubjectProblem(view, &shown, now)
+		out.LastBackupAt, out.Problem = status.Time, SubjectProblem(view, &shown, s.cfg.Now())
 	}
 	return out
 }

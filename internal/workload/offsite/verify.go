@@ -30,7 +30,8 @@ func (s *Service) PrepareVerify(view *state.View, r *state.BackupRepository, pos
 	}
 	switch {
 	case post.Restore && view.PoolDriver(pool) == "":
-		return nil, api.Errorf(api.NotFound, "Storage pool %.80q not found", pool).WithHint("a trial restore needs a pool; see incus storage list")
+		return nil, api.Errorf(api.NotFound, "Storage pool %.80q not found", pool).
+			WithHint("a trial restore needs a pool; see incus storage list")
 	case !post.Restore && post.Pool != "":
 		return nil, api.Errorf(api.BadRequest, "Only a trial restore uses a storage pool").WithHint("add --restore, or omit --storage")
 	}
@@ -39,7 +40,7 @@ func (s *Service) PrepareVerify(view *state.View, r *state.BackupRepository, pos
 		if err != nil || !post.Restore {
 			return err
 		}
-		if err := s.tryRestores(ctx, r, pool, progress); err != nil { // it only reads, so backups go on
+		if err := s.tryRestores(ctx, r, pool, progress); err != nil { // it only reads, so backups need not wait
 			return err
 		}
 		return s.inWindow(ctx, r.Ref(), progress, func(w *window) error {

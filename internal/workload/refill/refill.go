@@ -13,6 +13,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"sync/atomic"
 
 	"incusd/api"
 	"incusd/internal/controller"
@@ -51,6 +52,8 @@ type Service struct {
 	wake controller.Signal
 	// writing has a lock for each record that is being refilled, or cleaned up after a refill.
 	writing lock.Mutex
+	// surveyed is nil before the first survey.
+	surveyed atomic.Pointer[outcome]
 }
 
 // New returns a Service. It marks nothing until Run or Survey is called.

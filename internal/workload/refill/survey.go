@@ -26,6 +26,23 @@ const (
 // errUndecided says that the member has yet to create a pool, or to look for a custom volume.
 var errUndecided = errors.New("the storage pools are not ready")
 
+// An outcome says what a survey has left open.
+type outcome struct {
+	// cluster is the ID of the surveyed cluster, which a restore changes.
+	cluster string
+	// undecided has the IDs of the records that may or may not have data.
+	undecided map[string]bool
+}
+
+// IsUndecided reports whether this member has yet to find out if one of its records has data.
+func (s *Service) IsUndecided(view *state.View, p state.SnapshotParent) bool {
+	if p.MemberID != s.cfg.Store.ID() || p.IsMarked() || !view.Has(state.FeatureMissingData) || !view.MayLackData(p.MemberID) {
+		return false
+	}
+	last := s.surveyed.Load()
+	return last == nil || last.cluster != view.Cluster().ID || last.undecided[p.ID]
+}
+
 // Trigger makes Run survey the pools, as it must after the local database was replaced. It does not block.
 func (s *Service) Trigger() { s.wake.Notify() }
 
@@ -55,11 +72,13 @@ func (s *Service) Survey(ctx context.Context) error {
 	pools := inventory{service: s}
 	var findings []state.DataFinding
 	var problem error
+	result := &outcome{cluster: view.Cluster().ID, undecided: map[string]bool{}}
 	for _, p := range inheritedRecords(view.View, member) {
 		found, err := s.examine(ctx, view.View, &pools, p)
 		findings = append(findings, found...)
 		if err != nil {
 			problem = err
+			result.undecided[p.ID] = true
 		}
 	}
 	for batch := range slices.Chunk(findings, maxFindings) {
@@ -67,6 +86,7 @@ func (s *Service) Survey(ctx context.Context) error {
 			return err
 		}
 	}
+	s.surveyed.Store(result)
 	if len(findings) > 0 {
 		s.cfg.Snapshots.Trigger() // it completes the snapshots of a volume that was renamed just before a crash
 	}

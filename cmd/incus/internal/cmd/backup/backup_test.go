@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -47,6 +48,21 @@ func TestRetryAfterALostReplySendsTheSamePassword(t *testing.T) {
 	kit, err := os.ReadFile(path)
 	if len(first) < 26 || second != first || !strings.Contains(string(kit), first) || !strings.Contains(string(kit), "'right'") {
 		t.Errorf("passwords %q and %q, %v:\n%s", first, second, err, kit)
+	}
+}
+
+func TestMissingWaitsUntilTheServerHasExaminedItsPools(t *testing.T) {
+	s := withBackup(t)
+	var requests atomic.Int32
+	s.Handle("GET /1.0/backup-status", func(w http.ResponseWriter, _ *http.Request) {
+		isFirst := requests.Add(1) <= 1
+		status := api.BackupStatus{BackupSubject: api.BackupSubject{SubjectID: "d", Name: "db"}, DataUnknown: isFirst, LacksData: !isFirst}
+		w.Header().Set("Content-Type", "application/json")
+		_ = json.NewEncoder(w).Encode(map[string]any{"type": "sync", "status_code": 200, "metadata": []api.BackupStatus{status}})
+	})
+	s.Reply("GET "+backups, []api.OffsiteBackup{})
+	if s.Run("", "backup", "restore", "--missing") || !strings.Contains(s.Stderr.String(), "no data and no backup") {
+		t.Errorf("%s%s", &s.Stdout, &s.Stderr)
 	}
 }
 

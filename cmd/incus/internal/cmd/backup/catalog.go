@@ -80,6 +80,15 @@ func (cat *catalog) checkComplete() error {
 	return api.Errorf(cause.Reason, "Cannot list the backups in %q: %v", name, cause).WithHint("use another repository with --repo NAME")
 }
 
+// status returns the existing instance or volume with an ID.
+func (cat *catalog) status(id string) (api.BackupStatus, bool) {
+	n := slices.IndexFunc(cat.statuses, func(s api.BackupStatus) bool { return s.SubjectID == id })
+	if n < 0 {
+		return api.BackupStatus{}, false
+	}
+	return cat.statuses[n], true
+}
+
 func sameName(a, b api.BackupSubject) bool { return a.Name == b.Name && a.Pool == b.Pool }
 
 // namesakes returns the existing instances or volumes with the name of wanted.
@@ -117,13 +126,17 @@ type version struct {
 // isIncluded reports whether the subject is a volume in the backup of an instance.
 func (v version) isIncluded() bool { return v.subject.SubjectID != v.backup.SubjectID }
 
+// volumeID selects the subject within its backup. It is empty for the backup's own subject.
+func (v version) volumeID() string {
+	if v.isIncluded() {
+		return v.subject.SubjectID
+	}
+	return ""
+}
+
 // request returns the request that restores the version under a name.
 func (v version) request(name string) api.OffsiteRestorePost {
-	post := api.OffsiteRestorePost{Name: name}
-	if v.isIncluded() {
-		post.VolumeID = v.subject.SubjectID
-	}
-	return post
+	return api.OffsiteRestorePost{Name: name, VolumeID: v.volumeID()}
 }
 
 // history returns the versions that a name means, oldest first: those of its current bearers under any name, and those that carry it.

@@ -21,8 +21,12 @@ import (
 	"incusd/cmd/incus/internal/kit"
 )
 
-// errWrongPassword is the detail of the server's error for a password that does not open the repository.
-const errWrongPassword api.Detail = "wrong_repository_password"
+// These are details of the server's errors about opening a repository.
+const (
+	errNoRepository  api.Detail = "no_repository"
+	errWrongPassword api.Detail = "wrong_repository_password"
+	errNotOpened     api.Detail = "repository_not_opened"
+)
 
 func addCommand(r *repoResource) *cobra.Command {
 	var envFile, kitFile, description string
@@ -49,7 +53,7 @@ func addCommand(r *repoResource) *cobra.Command {
 		"The URL is an absolute path that all members share, or begins with s3:, rest: or sftp:. An empty location\n" +
 		"is initialized, with a generated password unless the env file has RESTIC_PASSWORD.\n\n" +
 		"The recovery kit has the URL, the password and the credentials. It is written first, to stdout or to the\n" +
-		"file of --kit. If that file exists, its password is used, and the URL may be omitted."
+		"file of --kit. If that file exists, its repository must exist too, and the URL may be omitted."
 	cmd.Example = r.Example("add", "s3:https://s3.example.org/bucket --env-file keys.env --kit kit.txt") + "\n" +
 		r.Example("add", "/mnt/backups limits.upload=10MB --kit kit.txt") + "\n" + r.Example("add", "--kit kit.txt")
 	cmd.ValidArgsFunction = cobra.NoFileCompletions
@@ -89,6 +93,7 @@ func addRepository(ctx context.Context, a *cli.App, c *client.Client, post api.B
 	if err != nil {
 		return err
 	}
+	post.MustExist = !isNew // a new repository in the place of an unmounted disk would hide the backups
 	if err := c.AddBackupRepository(ctx, post); err != nil {
 		return explainFailedAdd(a, err, kitFile, isNew)
 	}
@@ -118,7 +123,7 @@ func writeNewKit(a *cli.App, path, name string, c api.BackupConnection) (api.Bac
 	return c, cmp.Or(err, cli.Sync(a.RawStdout()))
 }
 
-// reuseKit returns the connection in an existing kit. Credentials in given replace the kit's, as after a failure with wrong ones.
+// reuseKit returns the connection in an existing kit. Credentials in given replace the kit's.
 func reuseKit(a *cli.App, path, name string, given api.BackupConnection) (api.BackupConnection, error) {
 	stored, err := kit.Read(a, path)
 	if err != nil {
@@ -151,9 +156,14 @@ func location(url string) string { return strings.TrimRight(userInfo.ReplaceAllS
 
 // explainFailedAdd says what to do with the kit. It deletes a new kit if the server certainly has not used its password.
 func explainFailedAdd(a *cli.App, err error, kitFile string, isNew bool) error {
-	refusals := []error{api.BadRequest, api.NameInvalid, api.ConfigInvalid, api.NotAuthorized, api.UpgradeUnfinished, errWrongPassword}
+	refusals := []error{
+		api.BadRequest, api.NameInvalid, api.ConfigInvalid, api.NotAuthorized, api.UpgradeUnfinished, errWrongPassword, errNotOpened,
+	}
 	isRefused := slices.ContainsFunc(refusals, func(refusal error) bool { return errors.Is(err, refusal) })
 	switch {
+	case !isNew && errors.Is(err, errNoRepository):
+		return api.AsError(err).WithHint("check the kit's URL, and that a local repository's disk is mounted; " +
+			"to create a new repository, give its URL, and a new file with --kit")
 	case !isNew:
 	case isRefused && kitFile == "":
 		a.Warnf("no repository was created; discard the kit that was printed")

@@ -38,8 +38,7 @@ type fileFlags struct {
 // A backupPath is a path in a backup.
 type backupPath struct {
 	client *client.Client
-	backup api.OffsiteBackup
-	path   string
+	client.BackupPath
 }
 
 var idSuffix = regexp.MustCompile(`@[0-9a-f]+$`)
@@ -78,15 +77,11 @@ func (f *fileFlags) find(ctx context.Context, a *cli.App, arg string) (backupPat
 	if err != nil {
 		return backupPath{}, err
 	}
-	if from.isIncluded() {
-		instance := printable(from.backup.Name)
-		return backupPath{}, api.Errorf(api.BadRequest, "The volume is part of a backup of the instance %s", instance).
-			WithHint("omit --volume, and give the path in the container: %s@%s/PATH", instance, shortID(from.backup))
-	}
 	if id == "" {
 		a.Noticef("Reading %s", describeBackup(a, from.backup))
 	}
-	return backupPath{c, from.backup, file}, nil
+	at := client.BackupPath{Repository: from.backup.Repository, ID: from.backup.ID, VolumeID: from.volumeID(), Path: file}
+	return backupPath{c, at}, nil
 }
 
 func fileColumns(a *cli.App, format table.Format) []listing.Column[api.BackupFile] {
@@ -119,7 +114,7 @@ func fileListCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			files, err := at.client.OffsiteBackupFiles(cmd.Context(), at.backup.Repository, at.backup.ID, at.path)
+			files, err := at.client.OffsiteBackupFiles(cmd.Context(), at.BackupPath)
 			if err != nil {
 				return err
 			}
@@ -151,13 +146,13 @@ func filePullCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return at.client.ReadOffsiteBackupFile(cmd.Context(), at.backup.Repository, at.backup.ID, at.path,
+			return at.client.ReadOffsiteBackupFile(cmd.Context(), at.BackupPath,
 				func(header http.Header, content io.Reader) error {
 					size, _ := strconv.ParseInt(header.Get("Content-Length"), 10, 64)
 					mode, _ := strconv.ParseUint(cmp.Or(header.Get("X-Incus-Mode"), "0600"), 8, 32)
-					progress := a.NewTransfer("Pulling "+at.path, size)
+					progress := a.NewTransfer("Pulling "+at.Path, size)
 					defer progress.Clear()
-					return save(a, cmp.Or(cli.Arg(args, 1), "."), path.Base(at.path), fs.FileMode(mode).Perm(), content, progress)
+					return save(a, cmp.Or(cli.Arg(args, 1), "."), path.Base(at.Path), fs.FileMode(mode).Perm(), content, progress)
 				})
 		},
 	}

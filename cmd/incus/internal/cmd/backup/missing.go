@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"incusd/api"
@@ -18,6 +19,8 @@ type step struct {
 	project string
 	// isNew is true if the cluster has no record of the subject.
 	isNew bool
+	// predecessor is the ID of a record without data that has the name of a new subject. The user has to choose between the two.
+	predecessor string
 }
 
 // The phases of "incus backup restore --missing". An instance starts as soon as it has data, so its volumes come first.
@@ -48,9 +51,13 @@ func (s step) phase() int {
 // planMissing returns the steps in their order. Each subject comes from the newest backup that contains it. A subject without a record
 // is restored only if that backup is later than the cluster state; otherwise it was deleted on purpose.
 func planMissing(cat *catalog) (steps []step) {
-	records := map[string]api.BackupStatus{}
+	type fullName struct{ project, pool, name string }
+	records, emptyRecords := map[string]api.BackupStatus{}, map[fullName]string{}
 	for _, s := range cat.statuses {
 		records[s.SubjectID] = s
+		if s.LacksData {
+			emptyRecords[fullName{s.Project, s.Pool, s.Name}] = s.SubjectID
+		}
 	}
 	restoredFrom := map[string]time.Time{}
 	for _, r := range cat.repositories {
@@ -69,7 +76,9 @@ func planMissing(cat *catalog) (steps []step) {
 			case record.LacksData && cat.unreadable[record.Repository] == nil: // its own repository may have a newer backup
 				steps = append(steps, step{version: version{b, subject}, project: record.Project})
 			case !hasRecord && !stateTime.IsZero() && b.CreatedAt.After(stateTime):
-				steps = append(steps, step{version: version{b, subject}, project: b.Project, isNew: true})
+				predecessor := emptyRecords[fullName{b.Project, subject.Pool, subject.Name}]
+				steps = append(steps, step{version: version{b, subject}, project: b.Project, isNew: true, predecessor: predecessor})
+				seen[predecessor] = true // its older backups are not used
 			}
 			seen[subject.SubjectID] = true
 		}
@@ -92,13 +101,21 @@ func restoreMissing(ctx context.Context, a *cli.App, c *client.Client, repositor
 	if err := r.checkTarget(ctx); err != nil {
 		return err
 	}
+	if err := r.awaitSurvey(ctx, allProjects); err != nil {
+		return err
+	}
 	cat, err := readPartialCatalog(ctx, c, repository, allProjects)
 	if err != nil {
 		return err
 	}
-	failed := map[string]bool{} // by subject ID
+	failed, contested := map[string]bool{}, map[string]bool{} // by subject ID
 	for _, s := range planMissing(cat) {
-		if err := r.run(ctx, s); err != nil && ctx.Err() != nil {
+		if s.predecessor != "" {
+			if !contested[s.predecessor] {
+				a.PrintError(s.explainRecreation(a))
+			}
+			failed[s.predecessor], contested[s.predecessor] = true, true
+		} else if err := r.run(ctx, s); err != nil && ctx.Err() != nil {
 			return err
 		} else if err != nil {
 			failed[s.subject.SubjectID] = true
@@ -110,12 +127,34 @@ func restoreMissing(ctx context.Context, a *cli.App, c *client.Client, repositor
 		return err
 	}
 	for _, s := range statuses {
-		if s.LacksData && !failed[s.SubjectID] {
+		isMissing := s.LacksData || s.DataUnknown || contested[s.SubjectID]
+		if isMissing && !failed[s.SubjectID] {
 			a.PrintError(cat.explainMissing(s))
 		}
-		failed[s.SubjectID] = s.LacksData
+		failed[s.SubjectID] = isMissing
 	}
 	return r.conclude(cat, failed)
+}
+
+// surveyTimeout limits the wait for a restored server that is still setting up its pools.
+const surveyTimeout = 2 * time.Minute
+
+// awaitSurvey waits until the server knows which of its records lack data, or for surveyTimeout.
+func (r *rebuild) awaitSurvey(ctx context.Context, allProjects bool) error {
+	notify := sync.OnceFunc(func() { r.app.Noticef("Waiting for the server to set up and examine its storage pools") })
+	for deadline := time.Now().Add(surveyTimeout); time.Now().Before(deadline); {
+		statuses, err := r.client.BackupStatuses(ctx, allProjects)
+		if err != nil || !slices.ContainsFunc(statuses, func(s api.BackupStatus) bool { return s.DataUnknown }) {
+			return err
+		}
+		notify()
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(time.Second):
+		}
+	}
+	return nil
 }
 
 func (r *rebuild) checkTarget(ctx context.Context) error {
@@ -153,9 +192,26 @@ func (r *rebuild) run(ctx context.Context, s step) error {
 	return restore(ctx, r.app, c, s.backup, s.request(record.Name), describe(s.project, record.BackupSubject))
 }
 
+// explainRecreation returns the error for a step with a predecessor.
+func (s step) explainRecreation(a *cli.App) error {
+	name := label(s.subject) + api.ProjectFlag(s.project)
+	err := api.Errorf(api.Conflict, "The %s is not restored: after the backup of the cluster state, another one took its name, "+
+		"whose data are in the %s", describe(s.project, s.subject), describeBackup(a, s.backup))
+	if s.subject.Pool != "" {
+		return err.WithHint(`to get those data, run "incus backup restore --volume %s %s"; for the earlier volume, omit the ID`,
+			name, shortID(s.backup))
+	}
+	return err.WithHint(`to get the newer instance, run "incus delete %s", which deletes no backup, and repeat this command; `+
+		`for the earlier one, run "incus backup restore %[1]s"`, name)
+}
+
 // explainMissing returns the error for a record without data that had no step.
 func (cat *catalog) explainMissing(s api.BackupStatus) error {
 	name := describe(s.Project, s.BackupSubject)
+	if before, _ := cat.status(s.SubjectID); s.DataUnknown || before.DataUnknown {
+		return api.Errorf(api.Unavailable, "The %s is not restored, because the server had not yet looked for its data", name).
+			WithHint("incus storage list shows whether its pool is ready")
+	}
 	if cat.unreadable[s.Repository] != nil {
 		return api.Errorf(api.RepositoryFailed, "The %s is not restored, because its repository %q cannot be read", name, s.Repository).
 			WithHint("to use the backups in another repository, add --repo NAME")

@@ -75,6 +75,20 @@ func TestMissingComesFromTheNewestBackups(t *testing.T) {
 	wantPlan(t, cat, "data@04", "logs@03")
 }
 
+func TestRecordWhoseNameWasReusedIsNotFilledWithOldData(t *testing.T) {
+	cat := &catalog{
+		repositories: []api.BackupRepository{{Name: "offsite", RestoredFrom: hour(10)}},
+		statuses:     []api.BackupStatus{record("web1:web", true), record("data1:p/data", true), record("db2:db", true)},
+		backups: []api.OffsiteBackup{
+			taken(1, "web1:web", "data1:p/data"), taken(2, "db1:db"), taken(3, "db2:db"), taken(11, "web2:web", "data2:p/data"),
+		},
+	}
+	wantPlan(t, cat, "db2@03", "web2@11", "data2@11")
+	if steps := planMissing(cat); steps[1].predecessor != "web1" || steps[2].predecessor != "data1" {
+		t.Errorf("%+v", steps)
+	}
+}
+
 func TestNameMeansItsCurrentBearerFirst(t *testing.T) {
 	cat := &catalog{
 		statuses: []api.BackupStatus{record("a:web", false), record("b:retired", false)},
