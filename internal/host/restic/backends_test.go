@@ -124,7 +124,7 @@ func (f *fixture) roundTrip() {
 	t, ctx, source, target := f.t, f.t.Context(), dirWith(f.t, 100_000), f.t.TempDir()
 	f.save(small("web"))
 	s := f.save(tree(source))
-	must(t, f.Retain(ctx, f.repo, restic.Filter{Host: "web"}, restic.Keep{Last: 1}))
+	must(t, f.Retain(ctx, f.repo, restic.Filter{Hosts: []string{"web"}}, restic.Keep{Last: 1}))
 	must(t, f.Prune(ctx, f.repo))
 	must(t, f.Check(ctx, f.repo, 1, 1, nil))
 	expectSnapshots(t, f, f.repo, restic.Filter{}, s)
@@ -196,7 +196,7 @@ func TestAppendOnlyRepositoryTakesBackupsAndRefusesDeletions(t *testing.T) {
 	f := newFixture(t)
 	f.serveREST("--append-only")
 	first, second := f.save(small("web")), f.save(small("web"))
-	refusedWith(t, f.Retain(t.Context(), f.repo, restic.Filter{Host: "web"}, restic.Keep{Last: 1}), "refuses access")
+	refusedWith(t, f.Retain(t.Context(), f.repo, restic.Filter{Hosts: []string{"web"}}, restic.Keep{Last: 1}), "refuses access")
 	expectSnapshots(t, f, f.repo, restic.Filter{}, first, second)
 	must(t, f.Check(t.Context(), f.repo, 0, 0, nil))
 }

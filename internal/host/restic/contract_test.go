@@ -171,7 +171,7 @@ func checkRetention(t *testing.T, e engine, r restic.Repository) {
 	must(t, e.Retain(ctx, r, filter, restic.Keep{Last: 1}))
 	expectSnapshots(t, e, r, restic.Filter{}, foreign, c1, a2, b2, c2)
 	must(t, e.Forget(ctx, r, []string{c1.ID, unknownID}))
-	expectSnapshots(t, e, r, restic.Filter{Host: "c"}, c2)
+	expectSnapshots(t, e, r, restic.Filter{Hosts: []string{"c"}}, c2)
 	must(t, e.Prune(ctx, r))
 	must(t, e.Check(ctx, r, 1, 1, nil))
 }

@@ -45,7 +45,7 @@ func (c *Client) delete(ctx context.Context, r Repository, cmd command) error {
 // does nothing for a filter without hosts, so that an empty list of instances cannot select all of them. It changes nothing if the
 // file of any snapshot is damaged, and takes no lock if there is nothing to forget.
 func (c *Client) Retain(ctx context.Context, r Repository, f Filter, keep Keep) error {
-	if keep == (Keep{}) || len(f.AllHosts()) == 0 {
+	if keep == (Keep{}) || len(f.Hosts) == 0 {
 		return nil
 	}
 	complete, incomplete, err := c.filtered(ctx, r, f)

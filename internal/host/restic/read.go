@@ -30,7 +30,7 @@ func (c *Client) filtered(ctx context.Context, r Repository, f Filter) (complete
 		return nil, nil, err
 	}
 	var args []string
-	for _, host := range f.AllHosts() {
+	for _, host := range f.Hosts {
 		args = append(args, "--host="+host)
 	}
 	if len(f.Tags) > 0 {

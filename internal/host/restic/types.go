@@ -25,20 +25,8 @@ type Snapshot struct {
 	Bytes, Added int64
 }
 
-// A Filter selects the snapshots that have all of its Tags, and its Host or any of its Hosts. Without either, any host matches.
-type Filter struct {
-	Host  string
-	Hosts []string
-	Tags  []string
-}
-
-// AllHosts returns Host, unless it is empty, and Hosts.
-func (f Filter) AllHosts() []string {
-	if f.Host == "" {
-		return f.Hosts
-	}
-	return append([]string{f.Host}, f.Hosts...)
-}
+// A Filter selects the snapshots that have all of its Tags, and any of its Hosts. Without Hosts, any host matches.
+type Filter struct{ Hosts, Tags []string }
 
 // A Backup describes a new snapshot. All paths are relative to the top of the snapshot.
 type Backup struct {

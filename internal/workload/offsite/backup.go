@@ -318,7 +318,7 @@ func (s *Service) parent(ctx context.Context, view *state.View, r *state.BackupR
 	if status, ok := view.BackupStatus(id); ok && status.Repository == r.Name && status.Snapshot != "" {
 		return status.Snapshot, nil
 	}
-	history, err := s.cfg.Restic.Snapshots(ctx, open(r), restic.Filter{Host: id})
+	history, err := s.cfg.Restic.Snapshots(ctx, open(r), restic.Filter{Hosts: []string{id}})
 	switch {
 	case len(history) > 0:
 		return history[len(history)-1].ID, nil

@@ -35,7 +35,6 @@ const (
 
 // Restic accesses repositories; *restic.Client implements it.
 type Restic interface {
-	Version(ctx context.Context) (string, error)
 	Open(ctx context.Context, r restic.Repository) (id string, err error)
 	Init(ctx context.Context, r restic.Repository) (id string, err error)
 	Backup(ctx context.Context, r restic.Repository, b restic.Backup) (restic.Snapshot, error)

@@ -176,7 +176,7 @@ func (f *Fake) Backup(ctx context.Context, r restic.Repository, b restic.Backup)
 }
 
 func (repo *repository) matching(filter restic.Filter) (found []restic.Snapshot) {
-	hosts := filter.AllHosts()
+	hosts := filter.Hosts
 	for _, s := range repo.snapshots {
 		lacksTag := slices.ContainsFunc(filter.Tags, func(tag string) bool { return !slices.Contains(s.Tags, tag) })
 		if !lacksTag && (len(hosts) == 0 || slices.Contains(hosts, s.Host)) {
@@ -268,7 +268,7 @@ func (repo *repository) forget(ids []string) {
 
 // Retain is restic.Client.Retain.
 func (f *Fake) Retain(ctx context.Context, r restic.Repository, filter restic.Filter, keep restic.Keep) error {
-	if keep == (restic.Keep{}) || len(filter.AllHosts()) == 0 {
+	if keep == (restic.Keep{}) || len(filter.Hosts) == 0 {
 		return nil
 	}
 	return f.with(ctx, "Retain", r, func(repo *repository) error {

@@ -80,13 +80,12 @@ func (cat *catalog) checkComplete() error {
 	return api.Errorf(cause.Reason, "Cannot list the backups in %q: %v", name, cause).WithHint("use another repository with --repo NAME")
 }
 
-// status returns the existing instance or volume with an ID.
-func (cat *catalog) status(id string) (api.BackupStatus, bool) {
-	n := slices.IndexFunc(cat.statuses, func(s api.BackupStatus) bool { return s.SubjectID == id })
-	if n < 0 {
-		return api.BackupStatus{}, false
+// statusOf returns the status of a subject, which is empty if the subject does not exist.
+func statusOf(statuses []api.BackupStatus, subject api.BackupSubject) api.BackupStatus {
+	if n := slices.IndexFunc(statuses, func(s api.BackupStatus) bool { return s.SubjectID == subject.SubjectID }); n >= 0 {
+		return statuses[n]
 	}
-	return cat.statuses[n], true
+	return api.BackupStatus{BackupSubject: subject}
 }
 
 func sameName(a, b api.BackupSubject) bool { return a.Name == b.Name && a.Pool == b.Pool }

@@ -179,10 +179,7 @@ func (r *rebuild) run(ctx context.Context, s step) error {
 	if err != nil {
 		return err
 	}
-	record := api.BackupStatus{BackupSubject: s.subject}
-	if n := slices.IndexFunc(statuses, func(now api.BackupStatus) bool { return now.SubjectID == s.subject.SubjectID }); n >= 0 {
-		record = statuses[n]
-	}
+	record := statusOf(statuses, s.subject)
 	if s.isNew && len(namesakes(statuses, s.subject)) > 0 || !s.isNew && !record.LacksData {
 		return nil
 	}
@@ -208,7 +205,7 @@ func (s step) explainRecreation(a *cli.App) error {
 // explainMissing returns the error for a record without data that had no step.
 func (cat *catalog) explainMissing(s api.BackupStatus) error {
 	name := describe(s.Project, s.BackupSubject)
-	if before, _ := cat.status(s.SubjectID); s.DataUnknown || before.DataUnknown {
+	if s.DataUnknown || statusOf(cat.statuses, s.BackupSubject).DataUnknown {
 		return api.Errorf(api.Unavailable, "The %s is not restored, because the server had not yet looked for its data", name).
 			WithHint("incus storage list shows whether its pool is ready")
 	}
