@@ -15,7 +15,7 @@ func checkBackupsAreRefused(s *servers.Server) {
 		"backup repo add offsite " + repository,
 		"config set a backups.schedule=@daily",
 		"profile set default backups.keep=last=1",
-		"create --empty saved -c backups.repository=offsite",
+		"create --empty saved -c backups.repository=offsite --target " + s.Name,
 	} {
 		said, err := s.Try(s.T.Context(), strings.Fields(command+" --verbose")...)
 		if err == nil || !strings.Contains(said+err.Error(), "upgrade_unfinished") {
