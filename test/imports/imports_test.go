@@ -87,7 +87,7 @@ var allowed = map[string][]string{
 	cli + "dialogue":    withClient("cli", "clusterops", "device", "preseed", "prompt", "table"),
 	cli + "preseed":     withClient("cli", "clusterops", "device", "document", "table"),
 	cli + "device":      withClient("cli", "instanceops", "table"),
-	cli + "resource":    withClient("cli", "jsonfield", "table"),
+	cli + "resource":    withClient("cli", "jsonfield", "listing", "table"),
 	cli + "clusterops":  withClient("cli", "listing", "table"),
 	cli + "backupfile":  withClient("cli"),
 	cli + "kit":         withClient("cli"),

@@ -53,6 +53,9 @@ type Type[O, P any] struct {
 	BlankIfUnset     bool
 	// DeletedFormat and RenamedFormat are the confirmations. They take the name, or the old and new name.
 	DeletedFormat, RenamedFormat string
+
+	// list is set by OfObjects.
+	list func(c *client.Client, ctx context.Context, allProjects bool) ([]O, error)
 }
 
 // Command returns a command whose first argument is a resource name.

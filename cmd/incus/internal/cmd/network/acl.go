@@ -16,28 +16,21 @@ import (
 type aclResource = resource.Type[api.NetworkACL, api.NetworkACLPut]
 
 func aclType(a *cli.App) *aclResource {
-	return &aclResource{
+	return resource.OfObjects((*client.Client).NetworkACLs, &aclResource{
 		App: a, Path: "network acl", Noun: "network ACL", Argument: "<acl>", ExampleName: "web", ExamplePair: "user.team=shop",
 		ExampleYAML: "description: Web servers\negress:\n- action: allow\n  state: enabled\ningress:\n- action: allow\n  protocol: tcp\n" +
 			"  destination_port: 80,443\n  state: enabled\n",
 		DeletedFormat: "Network ACL %s deleted", RenamedFormat: "Network ACL %s renamed to %s",
-		Get:      (*client.Client).NetworkACL,
-		Put:      (*client.Client).UpdateNetworkACL,
-		Delete:   (*client.Client).DeleteNetworkACL,
-		Rename:   (*client.Client).RenameNetworkACL,
 		Writable: func(acl *api.NetworkACL) *api.NetworkACLPut { return &acl.NetworkACLPut },
 		Config:   func(acl *api.NetworkACLPut) *api.ConfigMap { return &acl.Config },
-		Names: func(ctx context.Context, c *client.Client, _ []string) ([]string, error) {
-			return c.Names(ctx, "network-acls")
-		},
-	}
+	})
 }
 
 // aclCommand returns "incus network acl".
 func aclCommand(a *cli.App) *cobra.Command {
 	r := aclType(a)
 	rules := cli.NewGroup("rule", "Manage the rules of a network ACL", ruleAddCommand(r), ruleRemoveCommand(r))
-	commands := append(r.CommonCommands(), aclCreateCommand(r), aclListCommand(a), aclShowLogCommand(r), rules)
+	commands := append(r.CommonCommands(), aclCreateCommand(r), aclListCommand(r), aclShowLogCommand(r), rules)
 	return cli.NewGroup("acl", "Manage network ACLs", commands...)
 }
 
@@ -65,7 +58,7 @@ func aclCreateCommand(r *aclResource) *cobra.Command {
 				return err
 			}
 			post := api.NetworkACLsPost{NetworkACLPost: api.NetworkACLPost{Name: name}, NetworkACLPut: put}
-			if err := c.CreateNetworkACL(ctx, post); err != nil {
+			if err := c.NetworkACLs().Create(ctx, post); err != nil {
 				return err
 			}
 			r.App.Infof("Network ACL %s created", name)
@@ -79,30 +72,12 @@ func aclCreateCommand(r *aclResource) *cobra.Command {
 	return cmd
 }
 
-func aclListCommand(a *cli.App) *cobra.Command {
+func aclListCommand(r *aclResource) *cobra.Command {
 	columns := []listing.Column[api.NetworkACL]{
 		{Key: 'e', Title: "PROJECT", Cell: func(acl api.NetworkACL) string { return acl.Project }},
 		{Key: 'n', Title: "NAME", Cell: func(acl api.NetworkACL) string { return acl.Name }},
 		{Key: 'd', Title: "DESCRIPTION", Cell: func(acl api.NetworkACL) string { return acl.Description }},
 		{Key: 'u', Title: "USED BY", Cell: func(acl api.NetworkACL) string { return strconv.Itoa(len(acl.UsedBy)) }},
 	}
-	return objectListCommand(a, "acl", "List network ACLs", "ndu", columns, (*client.Client).NetworkACLs)
-}
-
-// objectListCommand returns the list command of the group "incus network GROUP". shown has the default columns.
-func objectListCommand[T any](a *cli.App, group, short, shown string, columns []listing.Column[T],
-	fetch func(c *client.Client, ctx context.Context, allProjects bool) ([]T, error),
-) *cobra.Command {
-	var flags listing.Flags
-	cmd := &cobra.Command{
-		Use: "list [<remote>:] [<filter>...]", Aliases: []string{"ls"}, Short: short,
-		Long:    short + ".\n\n" + listing.FilterHelp("description=.*shop.*") + listing.ColumnHelp(columns),
-		Example: "  incus network " + group + " list\n  incus network " + group + " list --all-projects -f csv",
-		RunE: listing.RunFiltered(a, &flags, columns, func(ctx context.Context, c *client.Client) ([]T, error) {
-			return fetch(c, ctx, flags.AllProjects)
-		}),
-	}
-	flags.Register(cmd, shown)
-	flags.RegisterAllProjects(cmd)
-	return cmd
+	return r.ListCommand("ndu", columns)
 }

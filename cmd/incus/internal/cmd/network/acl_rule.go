@@ -47,7 +47,8 @@ func changeRules(ctx context.Context, r *aclResource, c *client.Client, name str
 	change func(rules *[]api.NetworkACLRule, values map[string]string) error,
 ) error {
 	if args[0] != "ingress" && args[0] != "egress" {
-		return api.Errorf(api.BadRequest, "The direction argument must be one of: ingress, egress").WithHint("ingress is towards the instance")
+		return api.Errorf(api.BadRequest, "The direction argument must be one of: ingress, egress").
+			WithHint("ingress is towards the instance")
 	}
 	values, err := cli.ParseKeyValues(args[1:])
 	if err != nil {
@@ -98,7 +99,8 @@ func ruleRemoveCommand(r *aclResource) *cobra.Command {
 				case removed == 0:
 					return api.Errorf(api.NotFound, "No matching rule(s) found").WithHint("incus network acl show %s lists the rules", name)
 				case removed > 1 && !force:
-					return api.Errorf(api.BadRequest, "Multiple rules match. Use --force to remove them all").WithHint("or give more fields")
+					return api.Errorf(api.BadRequest, "Multiple rules match. Use --force to remove them all").
+						WithHint("or give more fields")
 				}
 				return nil
 			})

@@ -18,21 +18,14 @@ import (
 type addressSetResource = resource.Type[api.NetworkAddressSet, api.NetworkAddressSetPut]
 
 func addressSetType(a *cli.App) *addressSetResource {
-	return &addressSetResource{
+	return resource.OfObjects((*client.Client).NetworkAddressSets, &addressSetResource{
 		App: a, Path: "network address-set", Noun: "network address set", Argument: "<address-set>",
 		ExampleName: "office", ExamplePair: "user.site=berlin",
 		ExampleYAML:   "description: The office\naddresses:\n- 192.0.2.0/24\n- 2001:db8::1-2001:db8::9\n",
 		DeletedFormat: "Network address set %s deleted", RenamedFormat: "Network address set %s renamed to %s",
-		Get:      (*client.Client).NetworkAddressSet,
-		Put:      (*client.Client).UpdateNetworkAddressSet,
-		Delete:   (*client.Client).DeleteNetworkAddressSet,
-		Rename:   (*client.Client).RenameNetworkAddressSet,
 		Writable: func(s *api.NetworkAddressSet) *api.NetworkAddressSetPut { return &s.NetworkAddressSetPut },
 		Config:   func(s *api.NetworkAddressSetPut) *api.ConfigMap { return &s.Config },
-		Names: func(ctx context.Context, c *client.Client, _ []string) ([]string, error) {
-			return c.Names(ctx, "network-address-sets")
-		},
-	}
+	})
 }
 
 // addressSetCommand returns "incus network address-set".
@@ -40,7 +33,7 @@ func addressSetCommand(a *cli.App) *cobra.Command {
 	r := addressSetType(a)
 	remove := r.DeleteCommand()
 	remove.Aliases = []string{"rm"} // "remove" removes addresses
-	return cli.NewGroup("address-set", "Manage network address sets", addressSetCreateCommand(r), addressSetListCommand(a),
+	return cli.NewGroup("address-set", "Manage network address sets", addressSetCreateCommand(r), addressSetListCommand(r),
 		addressAddCommand(r), addressRemoveCommand(r), r.ShowCommand(), r.GetCommand(), r.SetCommand(), r.UnsetCommand(),
 		r.EditCommand(), r.RenameCommand(), remove)
 }
@@ -63,7 +56,7 @@ func addressSetCreateCommand(r *addressSetResource) *cobra.Command {
 			}
 			put.Addresses = append(put.Addresses, addresses...)
 			post := api.NetworkAddressSetsPost{NetworkAddressSetPost: api.NetworkAddressSetPost{Name: name}, NetworkAddressSetPut: put}
-			if err := c.CreateNetworkAddressSet(ctx, post); err != nil {
+			if err := c.NetworkAddressSets().Create(ctx, post); err != nil {
 				return err
 			}
 			r.App.Infof("Network address set %s created", name)
@@ -76,7 +69,7 @@ func addressSetCreateCommand(r *addressSetResource) *cobra.Command {
 	return cmd
 }
 
-func addressSetListCommand(a *cli.App) *cobra.Command {
+func addressSetListCommand(r *addressSetResource) *cobra.Command {
 	columns := []listing.Column[api.NetworkAddressSet]{
 		{Key: 'e', Title: "PROJECT", Cell: func(s api.NetworkAddressSet) string { return s.Project }},
 		{Key: 'n', Title: "NAME", Cell: func(s api.NetworkAddressSet) string { return s.Name }},
@@ -84,7 +77,7 @@ func addressSetListCommand(a *cli.App) *cobra.Command {
 		{Key: 'a', Title: "ADDRESSES", Cell: func(s api.NetworkAddressSet) string { return strings.Join(s.Addresses, "\n") }},
 		{Key: 'u', Title: "USED BY", Cell: func(s api.NetworkAddressSet) string { return strconv.Itoa(len(s.UsedBy)) }},
 	}
-	return objectListCommand(a, "address-set", "List network address sets", "ndau", columns, (*client.Client).NetworkAddressSets)
+	return r.ListCommand("ndau", columns)
 }
 
 func addressAddCommand(r *addressSetResource) *cobra.Command {
