@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -43,27 +44,34 @@ func generation() uint32 {
 	request := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_GETGEN, 0)
 	request.AddData(&nl.Nfgenmsg{})
 	replies, err := request.Execute(unix.NETLINK_NETFILTER, 0)
-	if err != nil || len(replies) != 1 || len(replies[0]) < nl.SizeofNfgenmsg {
+	if err != nil || len(replies) != 1 {
 		return 0
 	}
-	attributes, _ := nl.ParseRouteAttr(replies[0][nl.SizeofNfgenmsg:])
-	for _, a := range attributes {
-		if a.Attr.Type == unix.NFTA_GEN_ID && len(a.Value) == 4 {
-			return binary.BigEndian.Uint32(a.Value)
-		}
+	if id := attribute(replies[0], unix.NFTA_GEN_ID); len(id) == 4 {
+		return binary.BigEndian.Uint32(id)
 	}
 	return 0
+}
+
+// attribute returns an attribute of an nftables message; nil if it has none.
+func attribute(message []byte, kind uint16) []byte {
+	attributes, _ := nl.ParseRouteAttr(message[min(nl.SizeofNfgenmsg, len(message)):])
+	for _, a := range attributes {
+		if a.Attr.Type == kind {
+			return a.Value
+		}
+	}
+	return nil
 }
 
 // readNftables reads the tables of iptables-nft with iptables itself, because nft omits the options of its extensions.
 func readNftables(ctx context.Context) (tables []*table, err error) {
 	hasNft := installed("nft")
 	if hasNft {
-		data, err := run(ctx, "nft", "--json", "list", "ruleset")
-		if err != nil {
-			return nil, err
+		if tables, err = listEachTable(ctx); err != nil { // a table may have been deleted meanwhile
+			tables, err = list(ctx, "ruleset")
 		}
-		if tables, err = parseNftables(data); err != nil {
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -83,6 +91,43 @@ func readNftables(ctx context.Context) (tables []*table, err error) {
 		}
 	}
 	return tables, ctx.Err()
+}
+
+var plainName = regexp.MustCompile(`^[\w.-]+$`)
+
+// listEachTable reads the tables of the families inet, ip and ip6. The whole ruleset also has the filters of each NIC, and
+// listing those takes seconds on a host with many.
+func listEachTable(ctx context.Context) (tables []*table, err error) {
+	request := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_GETTABLE, unix.NLM_F_DUMP)
+	request.AddData(&nl.Nfgenmsg{})
+	replies, err := request.Execute(unix.NETLINK_NETFILTER, 0)
+	if err != nil {
+		return nil, err
+	}
+	names := map[uint8]string{unix.NFPROTO_INET: "inet", unix.NFPROTO_IPV4: "ip", unix.NFPROTO_IPV6: "ip6"}
+	for _, reply := range replies {
+		name := unix.ByteSliceToString(attribute(reply, unix.NFTA_TABLE_NAME))
+		if name == "" || names[reply[0]] == "" {
+			continue
+		}
+		if !plainName.MatchString(name) { // nft parses its arguments as a script
+			return nil, fmt.Errorf("cannot name the table %q", name)
+		}
+		listed, err := list(ctx, "table", names[reply[0]], name)
+		if err != nil {
+			return nil, err
+		}
+		tables = append(tables, listed...)
+	}
+	return tables, nil
+}
+
+func list(ctx context.Context, what ...string) ([]*table, error) {
+	data, err := run(ctx, "nft", append([]string{"--json", "list"}, what...)...)
+	if err != nil {
+		return nil, err
+	}
+	return parseNftables(data)
 }
 
 // fitsIptables reports whether all base chains are named as iptables names them. It does not show others.
