@@ -22,7 +22,8 @@ func (s *Server) aclLogGet(c *call) (reply, error) {
 		return reply{}, unlessStale(view, api.AsError(err))
 	}
 	var lines bytes.Buffer
-	for _, entry := range within(&c.caller, s.cfg.ACLs.Log(c.Context(), acl.Name), func(e api.NetworkACLLogEntry) string { return e.Project }) {
+	entries := s.cfg.ACLs.Log(c.Context(), acl.Name)
+	for _, entry := range within(&c.caller, entries, func(e api.NetworkACLLogEntry) string { return e.Project }) {
 		if err := json.NewEncoder(&lines).Encode(entry); err != nil {
 			return reply{}, err
 		}
