@@ -49,7 +49,8 @@ func (tx *readTx) filteringRestriction(p *Project, device map[string]string) *ap
 		return nil
 	}
 	why := func(format string, args ...any) *api.Error {
-		return forbidden(format, args...).WithHint("%s of project %q confines each NIC to the addresses that it is assigned", FilteringKey, p.Name)
+		return forbidden(format, args...).
+			WithHint("%s of project %q confines each NIC to the addresses that it is assigned", FilteringKey, p.Name)
 	}
 	for _, key := range filterKeys {
 		if on, isSet := api.ParseBool(device[key]); isSet && !on {
@@ -69,7 +70,8 @@ func (tx *readTx) filteringRestriction(p *Project, device map[string]string) *ap
 			return why("A static %s is allowed only on an overlay", key)
 		}
 	}
-	if isStateful, _ := api.ParseBool(bridge.Config["ipv6.dhcp.stateful"]); isStateful && !bridge.IsOverlay() && device["ipv6.address"] == "" {
+	isStateful, _ := api.ParseBool(bridge.Config["ipv6.dhcp.stateful"])
+	if isStateful && !bridge.IsOverlay() && device["ipv6.address"] == "" {
 		return why("Addresses from stateful DHCPv6 can be filtered only on an overlay")
 	}
 	return nil

@@ -14,7 +14,8 @@ func keysOf(description, action, logged string) keys.Table {
 	for _, direction := range []string{string(Egress), string(Ingress)} {
 		prefix := "security.acls.default." + direction
 		table = append(table,
-			keys.New(prefix+".action", keys.OneOf(Allow, Reject, Drop), action, "Action for "+direction+" traffic that no rule of the ACLs matches"),
+			keys.New(prefix+".action", keys.OneOf(Allow, Reject, Drop), action,
+				"Action for "+direction+" traffic that no rule of the ACLs matches"),
 			keys.New(prefix+".logged", keys.Bool, logged, "Whether to log "+direction+" traffic that no rule of the ACLs matches"))
 	}
 	return table

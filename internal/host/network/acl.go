@@ -73,8 +73,8 @@ type Default struct {
 // Filters reports whether the policy is to be enforced.
 func (p Policy) Filters() bool { return p.Ingress.Action != "" }
 
-// aclState is the desired and the installed state of the ACLs. Its lock is taken after that of a container's NICs, and no
-// other lock is taken while it is held.
+// aclState is the desired and the installed state of the ACLs. Its lock is taken after that of a container's NICs, and only
+// that of the transactions is taken while it is held.
 type aclState struct {
 	sync.Mutex
 	// desired is nil until the first SetACLs. Until then, the rules of an earlier daemon stay as they are.
@@ -201,10 +201,10 @@ func (m *Manager) installACLs(ctx context.Context) error {
 		a.installed = nil // traffic between neighbors bypasses the rules
 		return err
 	}
-	if a.installed == nil || a.err != nil || len(next.bridges) == 0 || runScript(ctx, next.scriptFrom(a.installed)) != nil {
+	if a.installed == nil || a.err != nil || len(next.bridges) == 0 || m.runScript(ctx, next.scriptFrom(a.installed)) != nil {
 		maps.DeleteFunc(a.nics, func(hostName string, _ NIC) bool { return isGone(hostName) })
 		next = renderACLs(m.aclTable(), a.desired, a.nics)
-		if err := runScript(ctx, next.scriptFrom(nil)); err != nil {
+		if err := m.runScript(ctx, next.scriptFrom(nil)); err != nil {
 			return fmt.Errorf("install the rules of network ACLs: %w", err)
 		}
 	}
@@ -255,7 +255,7 @@ func isGone(name string) bool {
 	return err == nil && link == nil
 }
 
-// restoreACLs installs the rules again if another program has deleted some.
+// restoreACLs installs the rules again if another program has deleted or added some, or has loaded an outdated copy.
 func (m *Manager) restoreACLs(ctx context.Context) error {
 	a := &m.acls
 	a.Lock()
@@ -264,8 +264,9 @@ func (m *Manager) restoreACLs(ctx context.Context) error {
 	if installed == nil {
 		return nil
 	}
-	// Listing the rules of many NICs is slow, and follows each of the daemon's own changes. It must not delay the next one.
-	damaged, err := damagedChains(installed.chains)
+	same := func(found, desired int) bool { return found == desired }
+	// Listing the rules of many NICs is slow, and must not delay a change.
+	damaged, err := damagedChains(installed.chains, same)
 	if err != nil || len(damaged) == 0 {
 		return err
 	}
@@ -274,10 +275,10 @@ func (m *Manager) restoreACLs(ctx context.Context) error {
 	if a.installed == nil {
 		return nil // SetACLs is retried, and replaces all rules
 	}
-	if damaged, err = damagedChains(a.installed.chains); err != nil || len(damaged) == 0 {
+	if damaged, err = damagedChains(a.installed.chains, same); err != nil || len(damaged) == 0 {
 		return err // a concurrent change had removed them
 	}
-	m.cfg.Log.Warn("another program deleted the rules of network ACLs; restoring them", "chains", len(damaged))
+	m.cfg.Log.Warn("another program changed the rules of network ACLs; restoring them", "chains", len(damaged))
 	a.installed = nil
 	m.applyACLs(ctx)
 	return a.err

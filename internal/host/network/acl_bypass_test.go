@@ -156,3 +156,30 @@ func TestHostNameThatNFTCannotQuoteAffectsOnlyItsNIC(t *testing.T) {
 		}
 	}
 }
+
+func TestLongestRouteDecidesWhoseAnAddressIs(t *testing.T) {
+	l := newACLLab(t)
+	closed := Policy{ACLs: []string{"none"}, Ingress: Default{Action: "drop"}, Egress: Default{Action: "drop"}}
+	must(t, l.set(map[string]ACL{"none": {}}, map[string]Policy{"wide": closed}))
+	wide := l.plug("wide", 1, Settings{Routes: []string{"10.78.0.0/16", "10.78.1.16/28", "fd78::/48"}})
+	narrow := l.plug("narrow", 2, Settings{Routes: []string{"10.78.1.0/24", "fd78:0:0:1::/64"}})
+	web := l.plug("web", 3, Settings{})
+	for _, c := range []struct {
+		from    guest
+		source  string
+		arrives bool
+	}{{narrow, "10.78.1.5", true}, {wide, "10.78.1.5", false}, {wide, "10.78.2.5", false}, {narrow, "10.78.1.17", false}} {
+		conn := web.listen("", 80)
+		if arrives(t, conn, c.arrives, func() { c.from.inject(frame(c.from, web, nil, c.source, web.address, 80, []byte("x"))) }) != c.arrives {
+			t.Errorf("%s sends from %s: arrival should be %t", c.from.nic.Container, c.source, c.arrives)
+		}
+		conn.Close()
+	}
+	for to, should := range map[*guest]bool{&narrow: true, &wide: false} {
+		to.shell("ip address add 10.78.1.6/32 dev eth0")
+		send := func() { web.inject(frame(web, *to, nil, web.address, "10.78.1.6", 80, []byte("x"))) }
+		if arrives(t, to.listen("", 80), should, send) != should {
+			t.Errorf("%s receives for the longer route: arrival should be %t", to.nic.Container, should)
+		}
+	}
+}

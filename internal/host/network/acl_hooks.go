@@ -1,6 +1,7 @@
 package network
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net"
@@ -9,6 +10,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/config/aclrule"
 )
 
@@ -44,10 +46,13 @@ func renderACLs(table string, desired *ACLs, nics map[string]NIC) *aclRuleset {
 	r.addDispatch(aclrule.Egress, ports)
 	r.addDispatch(aclrule.Ingress, ports)
 	r.addSharedPortChains()
+	routed := collect.Filter(ports, func(p aclPort) bool { return len(p.routes) > 0 })
 	for _, p := range ports {
-		r.addSourceFilter(p)
-		r.addDestinationFilter(p)
+		prefixes := p.prefixes(routed)
+		r.addSourceFilter(p, prefixes)
+		r.addDestinationFilter(p, prefixes)
 	}
+	r.addChecksum()
 	return r
 }
 
@@ -60,7 +65,7 @@ func (r *aclRuleset) addChain(table, name, hook string, rules ...string) {
 func (r *aclRuleset) addHooks() {
 	var quoted, trusted []string
 	var subnets, overlays []netip.Prefix
-	var dns, spoofed, keepSource []string
+	var dns, spoofed, keepSource, notFromNIC, notToNIC []string
 	for _, name := range r.bridges {
 		n := r.desired.Networks[name]
 		quoted = append(quoted, fmt.Sprintf("%q", name))
@@ -79,11 +84,18 @@ func (r *aclRuleset) addHooks() {
 	}
 	bridges := anyOf(quoted)
 	for _, f := range ipFamilies {
+		fromOutside := "meta protocol " + f.header
+		toOutside := fromOutside
 		if own := f.literal(rangesOf(subnets)); own != "" {
+			fromOutside, toOutside = f.header+" saddr != "+own, f.header+" daddr != "+own
 			spoofed = append(spoofed, fmt.Sprintf("%s saddr %s iifname != %s drop", f.header, own, anyOf(slices.Concat(quoted, trusted))))
 			// A bridged packet has no input interface here. Outbound NAT would masquerade broadcast and multicast.
-			keepSource = append(keepSource, fmt.Sprintf("meta iif 0 oifname %s %[2]s saddr %[3]s snat %[2]s to %[2]s saddr", bridges, f.header, own))
+			keepSource = append(keepSource,
+				fmt.Sprintf("meta iif 0 oifname %s %[2]s saddr %[3]s snat %[2]s to %[2]s saddr", bridges, f.header, own))
 		}
+		// No policy applies to these packets. Among them are those of the tunnels, which never count as established.
+		notFromNIC = append(notFromNIC, fmt.Sprintf("%s iifname != %s accept", fromOutside, bridges))
+		notToNIC = append(notToNIC, fmt.Sprintf("%s oifname != %s accept", toOutside, bridges))
 		if own := f.literal(rangesOf(overlays)); own != "" {
 			keepSource = append(keepSource, fmt.Sprintf("%[1]s saddr %[2]s %[1]s daddr %[2]s snat %[1]s to %[1]s saddr", f.header, own))
 		}
@@ -95,18 +107,21 @@ func (r *aclRuleset) addHooks() {
 	r.addChain(r.inet, "forward.egress", "type filter hook forward priority -6",
 		slices.Concat([]string{established, "jump link"}, spoofed, []string{"goto egress"})...)
 	r.addChain(r.inet, "forward.ingress", "type filter hook forward priority -5", established, "jump link", "goto ingress")
-	r.addChain(r.inet, "input", "type filter hook input priority -5", established, "jump link", "iifname "+bridges+" jump services", "goto egress")
+	r.addChain(r.inet, "input", "type filter hook input priority -5",
+		slices.Concat([]string{established}, notFromNIC, []string{"jump link", "iifname " + bridges + " jump services", "goto egress"})...)
 	r.addChain(r.inet, "services", "", append(dns,
 		"meta l4proto { tcp, udp } th dport 53 ip6 daddr fe80::/64 accept",
 		"meta nfproto ipv4 udp dport 67 accept",
 		"meta nfproto ipv6 udp dport 547 accept",
 		"fib daddr type { broadcast, multicast } drop", // these addresses are @internal, which the host is not
 	)...)
-	r.addChain(r.inet, "output", "type filter hook output priority -5", established, "jump link",
+	r.addChain(r.inet, "output", "type filter hook output priority -5", slices.Concat([]string{established}, notToNIC, []string{
+		"jump link",
 		"udp sport 67 udp dport 68 accept",
 		"udp sport 547 udp dport 546 accept",
 		"icmpv6 type echo-request accept", // dnsmasq confirms a SLAAC address before it publishes its name
-		"goto ingress")
+		"goto ingress",
+	})...)
 	r.addChain(r.inet, "source", "type nat hook postrouting priority 99", append([]string{"ct status dnat accept"}, keepSource...)...)
 	r.addChain(r.inet, "refuse", "",
 		"tcp flags & (syn | ack) != syn drop", // a reset could end an allowed connection that conntrack has not seen yet
@@ -129,12 +144,20 @@ func (r *aclRuleset) addDispatch(direction aclrule.Direction, ports []aclPort) {
 		fmt.Sprintf("%s . ip %s vmap @%s.local.ip", link, field, name),
 		fmt.Sprintf("%s . ip6 %s vmap @%s.local.ip6", link, field, name),
 	}
-	verdicts := map[string]map[string]string{"ip": {}, "ip6": {}, "local.ip": {}, "local.ip6": {}}
+	verdicts := map[string]map[string]string{"ip": {}, "ip6": {}, "local.ip": {}, "local.ip6": {}, "route": {}}
+	lengths := map[string]int{} // of the routes
 	for _, p := range ports {
-		verdict, policy := "accept", ""
+		verdict := "accept"
 		if p.policy.Filters() {
-			policy = r.policyChain(r.inet, p.bridge, p.policy, direction)
-			verdict = "goto " + policy
+			verdict = "goto " + r.policyChain(r.inet, p.bridge, p.policy, direction)
+		}
+		assign := func(kind, key string, address fmt.Stringer) {
+			if other, taken := verdicts[kind][key]; taken && other != verdict {
+				verdicts[kind][key] = "drop"
+				r.unresolved[fmt.Sprintf("several NICs have the address %s", address)] = true
+			} else {
+				verdicts[kind][key] = verdict
+			}
 		}
 		subnets := r.desired.Networks[p.bridge].subnets()
 		for _, a := range p.addresses {
@@ -142,22 +165,22 @@ func (r *aclRuleset) addDispatch(direction aclrule.Direction, ports []aclPort) {
 			if a.IsLinkLocalUnicast() || !inAny(subnets, a) {
 				kind, key = "local."+kind, fmt.Sprintf("%q . %s", p.bridge, a)
 			}
-			if other, taken := verdicts[kind][key]; taken && other != verdict {
-				verdicts[kind][key] = "drop"
-				r.unresolved[fmt.Sprintf("several NICs have the address %s", a)] = true
-			} else {
-				verdicts[kind][key] = verdict
-			}
+			assign(kind, key, a)
 		}
-		for _, route := range p.routes { // they may overlap, which the keys of a map cannot
-			if policy != "" {
-				rules = append(rules, fmt.Sprintf("%s %q %s %s %s goto %s", link, p.bridge, headerOf(route.Addr()), field, route, policy))
-			}
+		for _, route := range p.routes {
+			match := fmt.Sprintf("%s %q %s %s %s", link, p.bridge, headerOf(route.Addr()), field, route)
+			lengths[match] = route.Bits()
+			assign("route", match, route)
 		}
+	}
+	longestFirst := func(a, b string) int { return cmp.Or(lengths[b]-lengths[a], strings.Compare(a, b)) }
+	for _, match := range slices.SortedFunc(maps.Keys(lengths), longestFirst) { // routes may overlap, which the keys of a map cannot
+		rules = append(rules, match+" "+verdicts["route"][match])
 	}
 	for _, f := range ipFamilies {
 		r.sets[chainID{r.inet, name + "." + f.header}] = nftSet{keyType: f.keyType, verdicts: verdicts[f.header]}
-		r.sets[chainID{r.inet, name + ".local." + f.header}] = nftSet{keyType: "ifname . " + f.keyType, verdicts: verdicts["local."+f.header]}
+		local := "local." + f.header
+		r.sets[chainID{r.inet, name + "." + local}] = nftSet{keyType: "ifname . " + f.keyType, verdicts: verdicts[local]}
 	}
 	r.addChain(r.inet, name, "", rules...)
 }
@@ -176,7 +199,8 @@ func (r *aclRuleset) addSharedPortChains() {
 	r.addChain(r.netdev, "unconfigured", "",
 		"ip saddr 0.0.0.0 ip daddr 255.255.255.255 udp dport 67 accept",
 		"arp saddr ip 0.0.0.0 accept",
-		"ip6 saddr :: ip6 daddr ff02::/16 icmpv6 type { nd-router-solicit, nd-neighbor-solicit, mld-listener-report, mld2-listener-report } accept",
+		"ip6 saddr :: ip6 daddr ff02::/16 "+
+			"icmpv6 type { nd-router-solicit, nd-neighbor-solicit, mld-listener-report, mld2-listener-report } accept",
 		"drop")
 	r.addChain(r.netdev, "link", "", slices.Concat(
 		[]string{"ether type arp accept", "ether type != { ip, ip6 } drop"},
@@ -198,22 +222,26 @@ func (r *aclRuleset) addPortChain(p aclPort, hook string, rules []string) {
 
 // addSourceFilter adds the chain that drops the packets of a NIC with another MAC or IP address. TCP, which carries most traffic
 // and needs no other check, comes first. The rules have no anonymous sets, which every run of nft would load.
-func (r *aclRuleset) addSourceFilter(p aclPort) {
+func (r *aclRuleset) addSourceFilter(p aclPort, prefixes []portPrefix) {
 	mac, _ := net.ParseMAC(p.mac)
 	if len(mac) != 6 {
 		r.addPortChain(p, "ingress", []string{"drop"})
 		return
 	}
 	var tcp, own, targets []string
-	for _, prefix := range p.prefixes() {
-		a := prefix.Addr()
-		if a.Is4() {
-			own = append(own, fmt.Sprintf("ip saddr %s accept", prefix), fmt.Sprintf("arp saddr ip %s accept", prefix))
-		} else {
-			own = append(own, fmt.Sprintf("ip6 saddr %s accept", prefix))
-			targets = append(targets, fmt.Sprintf("@th,64,128 & 0x%x == 0x%x return", []byte(net.CIDRMask(prefix.Bits(), 128)), a.AsSlice()))
+	for _, prefix := range prefixes {
+		a, asSource, asTarget := prefix.Addr(), "accept", "return"
+		if !prefix.own {
+			asSource, asTarget = "goto unconfigured", "drop"
 		}
-		if prefix.IsSingleIP() && !a.IsLinkLocalUnicast() {
+		if a.Is4() {
+			own = append(own, fmt.Sprintf("ip saddr %s %s", prefix, asSource), fmt.Sprintf("arp saddr ip %s %s", prefix, asSource))
+		} else {
+			own = append(own, fmt.Sprintf("ip6 saddr %s %s", prefix, asSource))
+			mask := []byte(net.CIDRMask(prefix.Bits(), 128))
+			targets = append(targets, fmt.Sprintf("@th,64,128 & 0x%x == 0x%x %s", mask, a.AsSlice(), asTarget))
+		}
+		if prefix.own && prefix.IsSingleIP() && !a.IsLinkLocalUnicast() {
 			tcp = append(tcp, fmt.Sprintf("ether saddr %s ether type %[2]s %[2]s saddr %[3]s meta l4proto tcp accept", mac, headerOf(a), a))
 		}
 	}
@@ -230,13 +258,17 @@ func (r *aclRuleset) addSourceFilter(p aclPort) {
 
 // addDestinationFilter adds the chain for the packets to a NIC. Those for its addresses have passed its policy in the inet table.
 // Broadcast and multicast have not, and meet a stateless copy of it.
-func (r *aclRuleset) addDestinationFilter(p aclPort) {
+func (r *aclRuleset) addDestinationFilter(p aclPort, prefixes []portPrefix) {
 	if !p.policy.Filters() {
 		return
 	}
 	var rules []string
-	for _, prefix := range p.prefixes() {
-		rules = append(rules, fmt.Sprintf("ether type %[1]s %[1]s daddr %[2]s accept", headerOf(prefix.Addr()), prefix))
+	for _, prefix := range prefixes {
+		verdict := "accept"
+		if !prefix.own { // the packet has passed the neighbor's policy instead
+			verdict = "drop"
+		}
+		rules = append(rules, fmt.Sprintf("ether type %[1]s %[1]s daddr %[2]s %[3]s", headerOf(prefix.Addr()), prefix, verdict))
 	}
 	r.addPortChain(p, "egress", append(rules, "jump link", "goto "+r.policyChain(r.netdev, p.bridge, p.policy, aclrule.Ingress)))
 }

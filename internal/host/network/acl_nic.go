@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/netip"
 	"os"
+	"reflect"
 	"slices"
 
 	"incusd/api"
@@ -21,13 +22,32 @@ type aclPort struct {
 	routes    []netip.Prefix
 }
 
-// prefixes returns the addresses and the routes.
-func (p aclPort) prefixes() []netip.Prefix {
-	var all []netip.Prefix
+// A portPrefix is an address or a route. It is a NIC's own, or a neighbor's route within one of the NIC's.
+type portPrefix struct {
+	netip.Prefix
+	own bool
+}
+
+// prefixes returns the addresses, and then the routes with the longest first. The first that contains an address says whether
+// the NIC may use it. routed has the NICs with routes.
+func (p aclPort) prefixes(routed []aclPort) []portPrefix {
+	var addresses, routes []portPrefix
 	for _, a := range p.addresses {
-		all = append(all, netip.PrefixFrom(a, a.BitLen()))
+		addresses = append(addresses, portPrefix{netip.PrefixFrom(a, a.BitLen()), true})
 	}
-	return append(all, p.routes...)
+	if len(p.routes) == 0 {
+		return addresses
+	}
+	for _, other := range routed {
+		for _, route := range other.routes {
+			covers := func(own netip.Prefix) bool { return own.Bits() < route.Bits() && own.Overlaps(route) }
+			if own := other.hostName == p.hostName; own || other.bridge == p.bridge && slices.ContainsFunc(p.routes, covers) {
+				routes = append(routes, portPrefix{route, slices.Contains(p.routes, route)})
+			}
+		}
+	}
+	slices.SortStableFunc(routes, func(a, b portPrefix) int { return b.Bits() - a.Bits() })
+	return append(addresses, routes...)
 }
 
 // aclPorts has the NICs of all filtered bridges.
@@ -62,22 +82,29 @@ func (d *ACLs) ports(nics map[string]NIC) aclPorts {
 		if !slices.Contains(filtered, n.Parent) || checkQuotable(hostName) != nil { // see checkFilterable
 			continue
 		}
-		key, bridge := NICKey{n.Container, n.Device}, d.Networks[n.Parent]
-		addresses := Endpoint{IPv4: n.Settings.Host.IPv4, IPv6: n.Settings.Host.IPv6}.addresses()
-		if known := bridge.NICs[key]; known.HWAddr != "" { // the Settings lag while the container's runner is busy
-			addresses = known.Addresses
+		if key := (NICKey{n.Container, n.Device}); d.Networks[n.Parent].NICs[key].HWAddr != "" {
 			delete(all.remote, key)
 		}
-		p := aclPort{container: n.Container, bridge: n.Parent, hostName: hostName, mac: n.HWAddr, policy: d.policyOf(n)}
-		p.addresses = bridge.usable(addresses, n.HWAddr, subnets)
-		for _, text := range n.Settings.Routes {
-			if route, err := netip.ParsePrefix(text); err == nil {
-				p.routes = append(p.routes, route.Masked())
-			}
-		}
-		all.plugged[hostName] = p
+		all.plugged[hostName] = d.portOf(n, hostName, subnets)
 	}
 	return all
+}
+
+// portOf returns the port of a plugged NIC. subnets has those of all filtered bridges.
+func (d *ACLs) portOf(n NIC, hostName string, subnets []netip.Prefix) aclPort {
+	bridge := d.Networks[n.Parent]
+	addresses := Endpoint{IPv4: n.Settings.Host.IPv4, IPv6: n.Settings.Host.IPv6}.addresses()
+	if known := bridge.NICs[NICKey{n.Container, n.Device}]; known.HWAddr != "" { // the Settings lag while the runner is busy
+		addresses = known.Addresses
+	}
+	p := aclPort{container: n.Container, bridge: n.Parent, hostName: hostName, mac: n.HWAddr, policy: d.policyOf(n)}
+	p.addresses = bridge.usable(addresses, n.HWAddr, subnets)
+	for _, text := range n.Settings.Routes {
+		if route, err := netip.ParsePrefix(text); err == nil {
+			p.routes = append(p.routes, route.Masked())
+		}
+	}
+	return p
 }
 
 // checkFilterable fails for a plugged NIC on a filtered bridge if no rule can name its host end. Such a NIC stays disconnected.
@@ -141,6 +168,7 @@ func (m *Manager) enforce(ctx context.Context, n NIC, hostName string) error {
 	a := &m.acls
 	a.Lock()
 	defer a.Unlock()
+	former := a.nics[hostName]
 	a.nics[hostName] = n
 	switch {
 	case a.desired == nil && n.Settings.Policy.Filters():
@@ -148,18 +176,28 @@ func (m *Manager) enforce(ctx context.Context, n NIC, hostName string) error {
 	case a.desired == nil || !slices.Contains(a.desired.filtered(a.nics), n.Parent):
 		return nil
 	}
-	m.applyACLs(ctx)
+	// A change of a network adjusts each of its NICs, after SetACLs has installed the rules for all of them.
+	if !a.hasRulesOf(hostName) || a.err != nil ||
+		!reflect.DeepEqual(a.desired.portOf(former, hostName, nil), a.desired.portOf(n, hostName, nil)) {
+		m.applyACLs(ctx)
+	}
 	return cmp.Or(a.desired.checkFilterable(a.nics, hostName), a.err)
 }
 
-// forget removes the rules of a NIC whose interface is gone. The next SetACLs repeats a failed removal.
-func (m *Manager) forget(ctx context.Context, hostName string) {
+func (a *aclState) hasRulesOf(hostName string) bool {
+	return a.installed != nil && a.installed.ports.plugged[hostName].hostName != ""
+}
+
+// forget removes the rules of NICs whose interfaces are gone, in one transaction. The next SetACLs repeats a failed removal.
+func (m *Manager) forget(ctx context.Context, hostNames []string) {
 	a := &m.acls
 	a.Lock()
 	defer a.Unlock()
-	delete(a.nics, hostName)
-	delete(a.disconnected, hostName)
-	if a.installed != nil && a.installed.ports.plugged[hostName].hostName != "" {
+	for _, hostName := range hostNames {
+		delete(a.nics, hostName)
+		delete(a.disconnected, hostName)
+	}
+	if slices.ContainsFunc(hostNames, a.hasRulesOf) {
 		m.applyACLs(ctx)
 	}
 }

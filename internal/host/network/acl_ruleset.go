@@ -4,6 +4,8 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"hash/fnv"
+	"io"
 	"maps"
 	"reflect"
 	"slices"
@@ -45,10 +47,35 @@ func digest(values ...any) string {
 	return fmt.Sprintf("%x", sum[:8])
 }
 
+// addChecksum adds an unused chain to each table, whose name derives from all other content. An outdated copy of the tables
+// therefore lacks a chain, which the comparison of the numbers of rules detects.
+func (r *aclRuleset) addChecksum() {
+	var sum uint64
+	hash := fnv.New64a()
+	add := func(id chainID, texts ...string) { // a sum does not depend on the order of the maps
+		hash.Reset()
+		_, _ = io.WriteString(hash, id.table+id.name+strings.Join(texts, "\n")) // a hash does not fail
+		sum += hash.Sum64()
+	}
+	for id, c := range r.chains {
+		add(id, c.rules...)
+	}
+	for id, s := range r.sets {
+		add(id, s.ranges...)
+		for key, verdict := range s.verdicts {
+			add(id, key, verdict)
+		}
+	}
+	for _, table := range []string{r.inet, r.netdev} {
+		r.addChain(table, fmt.Sprintf("checksum.%016x", sum), "", "counter")
+	}
+}
+
 // enforces reports whether the ruleset has the rules that a port should have, apart from the addresses of other NICs.
 func (r *aclRuleset) enforces(desired *ACLs, p aclPort) bool {
 	differs := func(name string) bool {
-		return !reflect.DeepEqual(r.desired.Rules[name], desired.Rules[name]) || !reflect.DeepEqual(r.desired.AddressSets, desired.AddressSets)
+		return !reflect.DeepEqual(r.desired.Rules[name], desired.Rules[name]) ||
+			!reflect.DeepEqual(r.desired.AddressSets, desired.AddressSets)
 	}
 	return reflect.DeepEqual(r.ports.plugged[p.hostName], p) && !slices.ContainsFunc(p.policy.ACLs, differs)
 }
@@ -133,11 +160,11 @@ func (s nftSet) scriptFrom(id chainID, old nftSet) (script string) {
 }
 
 // runScript runs an nft script that may be empty. nft quotes the failed commands, so the error is truncated.
-func runScript(ctx context.Context, script string) error {
+func (m *Manager) runScript(ctx context.Context, script string) error {
 	if script == "" {
 		return nil
 	}
-	if _, err := nft(ctx, script); err != nil {
+	if err := m.firewall.transactions.run(ctx, script); err != nil {
 		return fmt.Errorf("%.300s", err)
 	}
 	return nil

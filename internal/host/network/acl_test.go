@@ -409,10 +409,10 @@ func TestKernelAcceptsEachKindOfRuleAndChange(t *testing.T) {
 		if len(next.unresolved) > 0 {
 			t.Fatalf("step %d: %v", n, next.unresolved)
 		}
-		must(t, runScript(t.Context(), next.scriptFrom(l.acls.installed)))
+		must(t, l.runScript(t.Context(), next.scriptFrom(l.acls.installed)))
 		l.acls.installed = next
 		changed := listing()
-		must(t, runScript(t.Context(), next.scriptFrom(nil)))
+		must(t, l.runScript(t.Context(), next.scriptFrom(nil)))
 		if fresh := listing(); fresh != changed {
 			t.Errorf("step %d: the difference gives\n%s\nand a fresh installation\n%s", n, changed, fresh)
 		}
@@ -436,7 +436,7 @@ func TestChangeOfOneRuleRewritesOnlyItsChains(t *testing.T) {
 		}
 		return renderACLs("t", desired, nics)
 	}
-	if script := render(81).scriptFrom(render(80)); strings.Count(script, "\n") != 4 {
+	if script := render(81).scriptFrom(render(80)); strings.Count(script, "\n")-strings.Count(script, " checksum.") != 4 {
 		t.Errorf("want a flush and a rule in each table:\n%.2000s", script)
 	}
 }

@@ -86,7 +86,7 @@ func (f *firewall) replaceDNAT(ctx context.Context, owner string, chains []chain
 			fmt.Fprintf(&script, "delete chain %s %s\n", c.table, c.name)
 		}
 	}
-	if _, err := nft(ctx, script.String()); err != nil {
+	if err := f.run(ctx, script.String()); err != nil {
 		return nil, false, err
 	}
 	before = f.dnat[owner]
@@ -96,7 +96,7 @@ func (f *firewall) replaceDNAT(ctx context.Context, owner string, chains []chain
 			delete(f.chains, c.chainID)
 		}
 		if listed, err := nft(ctx, "list table "+bridgeTable+"\n"); err == nil && !strings.Contains(listed, "\tchain ") {
-			_, _ = nft(ctx, "delete table "+bridgeTable+"\n") // an empty table is harmless
+			_ = f.run(ctx, "delete table "+bridgeTable+"\n") // an empty table is harmless
 		}
 		return before, true, nil
 	}

@@ -35,7 +35,24 @@ type firewall struct {
 	sync.Mutex
 	chains map[chainID]chain
 	dnat   map[string][]DNAT // by owner
+	// handle is the bridgeTableHandle of the table that has the desired rules; "" if there is none.
+	handle string
+	// transactions is shared with the ACLs, and does not need the lock.
+	transactions transactions
 }
+
+// run runs a script that changes the rules. The caller holds the lock.
+func (f *firewall) run(ctx context.Context, script string) error {
+	replaced := f.isReplaced()
+	err := f.transactions.run(ctx, script)
+	if !replaced { // the script may have created or deleted the table
+		f.handle = bridgeTableHandle()
+	}
+	return err
+}
+
+// isReplaced reports whether another program has deleted bridgeTable, and may have loaded an outdated copy of the ruleset.
+func (f *firewall) isReplaced() bool { return f.handle != "" && f.handle != bridgeTableHandle() }
 
 // A chainID identifies an nftables chain. table includes the family, as in "inet incus".
 type chainID struct{ table, name string }
@@ -66,7 +83,7 @@ func (c chain) script() string {
 func (f *firewall) install(ctx context.Context, c chain) error {
 	f.Lock()
 	defer f.Unlock()
-	if _, err := nft(ctx, c.script()); err != nil {
+	if err := f.run(ctx, c.script()); err != nil {
 		return err
 	}
 	f.chains[c.chainID] = c

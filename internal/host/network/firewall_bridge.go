@@ -78,7 +78,7 @@ func (f *firewall) removeChain(ctx context.Context, id chainID) error {
 	if err != nil || script == "" {
 		return err
 	}
-	if _, err := nft(ctx, script); err != nil {
+	if err := f.run(ctx, script); err != nil {
 		// A member that shares the network namespace may just have removed it.
 		if again, listErr := removalOf(ctx, id); listErr == nil && again == "" {
 			return nil

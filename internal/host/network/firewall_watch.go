@@ -24,10 +24,12 @@ const (
 	restoreInterval = 100 * time.Millisecond
 	// restoreRetry is the time until the next comparison after a failure, or while notifications are unavailable.
 	restoreRetry = 5 * time.Second
+	// outdatedHandle is the handle of no table. With it, the next comparison applies all chains.
+	outdatedHandle = "outdated"
 )
 
-// WatchFirewall restores the nftables rules of bridges and NICs whenever another program deletes them, as a reload of
-// the host's firewall does. It also receives the packets that ACLs log. It returns when ctx ends.
+// WatchFirewall restores the nftables rules of bridges and NICs whenever another program deletes or replaces them, as a
+// reload of the host's firewall does. It also receives the packets that ACLs log. It returns when ctx ends.
 func (m *Manager) WatchFirewall(ctx context.Context) {
 	if err := m.loadFilters(); err != nil {
 		m.cfg.Log.Warn("cannot load the NIC filters of running containers; they are not restored after a flush", "err", err)
@@ -39,11 +41,12 @@ func (m *Manager) WatchFirewall(ctx context.Context) {
 	listener.Go(func() { m.receiveACLLog(ctx) })
 	listener.Go(func() {
 		for ok := true; ok; ok = wait.Sleep(ctx, restoreRetry) {
-			watchDeletions(ctx, notify)
+			watchChanges(ctx, notify)
 			notify()
 		}
 	})
 	var retry <-chan time.Time
+	var err error // of the last comparison
 	for wait.Sleep(ctx, restoreInterval) {
 		select {
 		case <-wake:
@@ -52,7 +55,12 @@ func (m *Manager) WatchFirewall(ctx context.Context) {
 			return
 		}
 		retry = nil
-		switch err := errors.Join(m.restoreACLs(ctx), m.restoreRules(ctx)); {
+		// Listing the rules of many NICs takes longer than changing one, so the daemon's own changes start no comparison.
+		if foreign := m.firewall.transactions.takeForeign(); !foreign && err == nil {
+			continue
+		}
+		err = errors.Join(m.restoreACLs(ctx), m.restoreRules(ctx))
+		switch {
 		case errors.Is(err, netlink.ErrDumpInterrupted): // by a concurrent change, so the list may lack rules that exist
 			notify()
 		case err != nil && ctx.Err() == nil:
@@ -89,37 +97,48 @@ func (m *Manager) loadFiltersOf(container string) error {
 	return problems
 }
 
-// restoreRules applies the chains that have lost rules.
+// restoreRules applies the chains that have lost rules, or all if their table has been replaced. It does not compare their
+// contents: members that share a bridge would overwrite each other's rules endlessly while only one has applied a change.
 func (m *Manager) restoreRules(ctx context.Context) error {
-	m.firewall.Lock()
-	defer m.firewall.Unlock()
-	damaged, err := damagedChains(m.firewall.chains)
-	if err != nil || len(damaged) == 0 {
+	f := &m.firewall
+	f.Lock()
+	defer f.Unlock()
+	replaced := f.isReplaced()
+	damaged, err := damagedChains(f.chains, func(found, desired int) bool { return found >= desired && !replaced })
+	if err != nil {
 		return err
+	}
+	if replaced {
+		f.handle = "" // the first script adopts the new table, so that a further replacement is noticed
+	}
+	if len(damaged) == 0 {
+		return nil
 	}
 	m.cfg.Log.Warn("another program deleted nftables rules of this daemon; restoring them", "chains", len(damaged))
 	var script strings.Builder
 	for _, c := range damaged {
 		script.WriteString(c.script())
 	}
-	if _, err := nft(ctx, script.String()); err == nil {
+	if f.run(ctx, script.String()) == nil {
 		return nil
 	}
 	var problems error
 	for _, c := range damaged { // one chain must not block the others
-		if _, err := nft(ctx, c.script()); err != nil {
+		if err := f.run(ctx, c.script()); err != nil {
 			problems = errors.Join(problems, fmt.Errorf("chain %s of table %s: %w", c.name, c.table, err))
 			if c.networkID != "" {
 				m.healthChanged(c.networkID)
 			}
 		}
 	}
+	if replaced && problems != nil {
+		f.handle = outdatedHandle
+	}
 	return problems
 }
 
-// damagedChains returns the chains with fewer rules than desired. It does not compare their contents: members that share a
-// bridge would overwrite each other's rules endlessly while only one has applied a change.
-func damagedChains(chains map[chainID]chain) ([]chain, error) {
+// damagedChains returns the chains whose number of rules isIntact rejects.
+func damagedChains(chains map[chainID]chain, isIntact func(found, desired int) bool) ([]chain, error) {
 	if len(chains) == 0 {
 		return nil, nil
 	}
@@ -129,7 +148,7 @@ func damagedChains(chains map[chainID]chain) ([]chain, error) {
 	}
 	var damaged []chain
 	for id, c := range chains {
-		if counts[id] >= len(c.rules) {
+		if isIntact(counts[id], len(c.rules)) {
 			continue
 		}
 		if c.link == "" {
@@ -164,9 +183,9 @@ func countRules() (map[chainID]int, error) {
 	return counts, nil
 }
 
-// watchDeletions calls notify once it has subscribed, and whenever rules of this daemon may have been deleted. It returns
+// watchChanges calls notify once it has subscribed, and whenever rules of this daemon may have been changed. It returns
 // when ctx ends or the subscription fails, as it does without CAP_NET_ADMIN.
-func watchDeletions(ctx context.Context, notify func()) {
+func watchChanges(ctx context.Context, notify func()) {
 	socket, err := nl.Subscribe(unix.NETLINK_NETFILTER, unix.NFNLGRP_NFTABLES)
 	if err != nil {
 		return
@@ -176,7 +195,7 @@ func watchDeletions(ctx context.Context, notify func()) {
 	notify()
 	for {
 		messages, _, err := socket.Receive()
-		if errors.Is(err, unix.ENOBUFS) || slices.ContainsFunc(messages, deletesOwnRules) {
+		if errors.Is(err, unix.ENOBUFS) || slices.ContainsFunc(messages, changesOwnRules) {
 			notify()
 		} else if err != nil {
 			return
@@ -184,9 +203,9 @@ func watchDeletions(ctx context.Context, notify func()) {
 	}
 }
 
-func deletesOwnRules(message syscall.NetlinkMessage) bool {
+func changesOwnRules(message syscall.NetlinkMessage) bool {
 	switch message.Header.Type & 0xff {
-	case unix.NFT_MSG_NEWTABLE, unix.NFT_MSG_NEWCHAIN, unix.NFT_MSG_NEWRULE:
+	case unix.NFT_MSG_NEWTABLE, unix.NFT_MSG_NEWCHAIN:
 		return false
 	case unix.NFT_MSG_NEWSET, unix.NFT_MSG_DELSET, unix.NFT_MSG_NEWSETELEM, unix.NFT_MSG_DELSETELEM: // only rules are compared
 		return false
@@ -197,11 +216,15 @@ func deletesOwnRules(message syscall.NetlinkMessage) bool {
 
 // attribute returns a string attribute of an nftables message, or "" if it has none.
 func attribute(message []byte, kind uint16) string {
+	return unix.ByteSliceToString(rawAttribute(message, kind))
+}
+
+func rawAttribute(message []byte, kind uint16) []byte {
 	attributes, _ := nl.ParseRouteAttr(message[min(nl.SizeofNfgenmsg, len(message)):])
 	for _, a := range attributes {
 		if a.Attr.Type == kind {
-			return unix.ByteSliceToString(a.Value)
+			return a.Value
 		}
 	}
-	return ""
+	return nil
 }

@@ -68,11 +68,7 @@ func (m *Manager) Unplug(ctx context.Context, container, device string) error {
 			return err
 		}
 	}
-	var problems error
-	for _, device := range devices {
-		problems = errors.Join(problems, m.unplug(ctx, container, device))
-	}
-	return explain(problems)
+	return explain(m.unplug(ctx, container, devices...))
 }
 
 func (m *Manager) plug(ctx context.Context, n NIC) (Plugged, error) {
@@ -217,12 +213,31 @@ var macvlanModes = map[string]netlink.MacvlanMode{
 	"passthru": netlink.MACVLAN_MODE_PASSTHRU, "private": netlink.MACVLAN_MODE_PRIVATE,
 }
 
-// unplug removes the recorded resources of a NIC, and then the record.
-func (m *Manager) unplug(ctx context.Context, container, device string) error {
-	record, ok, err := m.readNICRecord(container, device)
-	if err != nil || !ok {
-		return err
+// unplug removes the recorded resources of some NICs, and then their records. A failure of one does not stop the others.
+func (m *Manager) unplug(ctx context.Context, container string, devices ...string) (problems error) {
+	var removed, hostNames []string
+	for _, device := range devices {
+		record, ok, err := m.readNICRecord(container, device)
+		if err == nil && ok {
+			err = m.removeNIC(ctx, record)
+		}
+		if err == nil && ok {
+			removed = append(removed, device)
+			hostNames = append(hostNames, record.Plugged.HostName)
+		}
+		problems = errors.Join(problems, err)
 	}
+	if len(removed) > 0 {
+		m.forget(ctx, hostNames)
+	}
+	for _, device := range removed {
+		problems = errors.Join(problems, m.removeNICRecord(container, device))
+	}
+	return problems
+}
+
+// removeNIC removes the resources of a NIC, except for the rules of ACLs.
+func (m *Manager) removeNIC(ctx context.Context, record nicRecord) error {
 	if record.Filtered {
 		if err := m.removeFilter(ctx, record.Plugged.HostName); err != nil {
 			return err
@@ -246,6 +261,5 @@ func (m *Manager) unplug(ctx context.Context, container, device string) error {
 			return fmt.Errorf("remove the interface %s: %w", name, err)
 		}
 	}
-	m.forget(ctx, record.Plugged.HostName)
-	return m.removeNICRecord(container, device)
+	return nil
 }

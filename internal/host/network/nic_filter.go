@@ -105,6 +105,5 @@ func (m *Manager) removeFilter(ctx context.Context, hostName string) error {
 		return nil
 	}
 	table := filterTable(hostName)
-	_, err := nft(ctx, fmt.Sprintf("add table %s\ndelete table %s\n", table, table))
-	return err
+	return m.firewall.run(ctx, fmt.Sprintf("add table %s\ndelete table %s\n", table, table))
 }

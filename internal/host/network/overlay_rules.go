@@ -77,7 +77,7 @@ func (o *overlay) inputRules(u underlay) []string {
 func (o *overlay) forwardRules(u underlay) []string {
 	members := append(slices.Collect(maps.Values(u.peers)), u.address)
 	rules := append(acceptMembers(u, o.cluster.Port, members),
-		fmt.Sprintf("%s daddr %s udp dport %d drop", headerOf(u.address), addressSet(members), o.cluster.Port))
+		fmt.Sprintf("udp dport %d %s daddr %s drop", o.cluster.Port, headerOf(u.address), addressSet(members)))
 	for _, family := range []string{"ipv4", "ipv6"} {
 		if o.network.Config[family+".routing"] == "false" && o.network.Config[family+".firewall"] != "false" {
 			rules = append(rules,

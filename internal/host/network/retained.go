@@ -50,15 +50,33 @@ func (m *Manager) Retained() []Retained {
 }
 
 // ReleaseLeases ends retained leases, unless a NIC with the same MAC address has been plugged since. It is idempotent.
-func (m *Manager) ReleaseLeases(r Retained) error {
-	defer m.networks.Lock(r.Network)()
+func (m *Manager) ReleaseLeases(all ...Retained) (problems error) {
+	byNetwork := map[string][]Retained{}
+	for _, r := range all {
+		byNetwork[r.Network] = append(byNetwork[r.Network], r)
+	}
+	for network, retained := range byNetwork {
+		problems = errors.Join(problems, m.releaseLeasesOn(network, retained))
+	}
+	return problems
+}
+
+func (m *Manager) releaseLeasesOn(network string, retained []Retained) (problems error) {
+	defer m.networks.Lock(network)()
+	pluggedHosts, err := m.pluggedHosts(network) // once, because it reads a file for each NIC
+	if err != nil {
+		return err
+	}
+	for _, r := range retained {
+		problems = errors.Join(problems, m.releaseRetained(r, pluggedHosts))
+	}
+	return problems
+}
+
+func (m *Manager) releaseRetained(r Retained, pluggedHosts map[string]bool) error {
 	text, err := os.ReadFile(m.retainedFile(r))
 	if err != nil {
 		return durable.IgnoreMissing(err)
-	}
-	pluggedHosts, err := m.pluggedHosts(r.Network)
-	if err != nil {
-		return err
 	}
 	var host Host
 	// If a power cut has truncated the file, the leases are left to expire.

@@ -52,6 +52,8 @@ type Service struct {
 	cfg Config
 	// passes keeps an older view from overwriting a newer one.
 	passes lock.Mutex
+	// applied is the view of the last pass, or nil if that has failed. passes guards it.
+	applied *state.View
 }
 
 // New returns a Service.
@@ -72,7 +74,7 @@ func (s *Service) Run(ctx context.Context) {
 			current = member
 		}
 		begun := time.Now()
-		err := s.reconcile(ctx)
+		err := s.reconcile(ctx, true)
 		pass.Throttle(time.Since(begun))
 		if len(s.cfg.Host.FilteredBridges()) > 0 {
 			pass.RepeatIn(repairInterval)
@@ -81,18 +83,24 @@ func (s *Service) Run(ctx context.Context) {
 	})
 }
 
-func (s *Service) reconcile(ctx context.Context) error {
+// reconcile gives the host the local view. Planning takes time for every NIC, so only a repair repeats it for the same view.
+func (s *Service) reconcile(ctx context.Context, repair bool) error {
 	defer s.passes.Lock("")()
 	view := s.cfg.Store.Local()
-	if !view.Loaded() {
+	if !view.Loaded() || view.View == s.applied && !repair {
 		return nil
 	}
-	return s.cfg.Host.SetACLs(ctx, planFor(view.View, s.cfg.Store.ID()))
+	s.applied = nil
+	if err := s.cfg.Host.SetACLs(ctx, planFor(view.View, s.cfg.Store.ID())); err != nil {
+		return err
+	}
+	s.applied = view.View
+	return nil
 }
 
 // Refresh gives the host the ACLs of the local view. It ignores a failure, which must not affect the NICs on other networks: the
 // host refuses those that it cannot filter, and Run reports the cause.
-func (s *Service) Refresh(ctx context.Context) { _ = s.reconcile(ctx) }
+func (s *Service) Refresh(ctx context.Context) { _ = s.reconcile(ctx, false) }
 
 // Check reports why this member could not plug NICs into some bridges; see BridgesOf.
 func (s *Service) Check(ctx context.Context, bridges map[string]bool) error {
@@ -112,7 +120,7 @@ func (s *Service) Apply(ctx context.Context) error {
 	if _, err := s.cfg.Store.Read(ctx); err != nil {
 		return err
 	}
-	return s.reconcile(ctx)
+	return s.reconcile(ctx, false)
 }
 
 // Await returns when the members enforce a committed change. It warns about those that do not respond, and fails if one cannot
@@ -127,7 +135,9 @@ func (s *Service) Await(ctx context.Context) error {
 	for _, a := range onMembers(ctx, s, ApplyEndpoint, func() (peer.None, error) { return peer.None{}, s.Apply(ctx) }) {
 		switch _, silent := errors.AsType[*peer.ConnectionError](a.Err); {
 		case silent || errors.Is(a.Err, api.MemberOffline):
-			support.Warn(ctx, []string{fmt.Sprintf("Member %s is not responding; it keeps its previous rules until its daemon is back", a.Member.Name)})
+			support.Warn(ctx, []string{
+				fmt.Sprintf("Member %s is not responding; it keeps its previous rules until its daemon is back", a.Member.Name),
+			})
 		case a.Err != nil:
 			failures = append(failures, fmt.Sprintf("on %s: %v", a.Member.Name, a.Err))
 		}

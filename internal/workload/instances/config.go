@@ -87,7 +87,7 @@ type NICs interface {
 	RefreshCarrier(container, device string) error
 	HostLinks(container string) (map[string]int, error)
 	Retained() []network.Retained
-	ReleaseLeases(r network.Retained) error
+	ReleaseLeases(all ...network.Retained) error
 }
 
 // ACLs enforces the network ACLs; *acls.Service implements it, and documents the methods.

@@ -2,7 +2,6 @@ package instances
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"sync"
 
@@ -32,9 +31,7 @@ func (h *host) releaseLeases(ctx context.Context, id string) bool {
 	}
 	view, err := h.cfg.ReadWithin(ctx, retryInterval) // the local view may be stale
 	if err == nil {
-		for _, r := range slices.DeleteFunc(orphans, keep) {
-			err = errors.Join(err, h.cfg.NICs.ReleaseLeases(r))
-		}
+		err = h.cfg.NICs.ReleaseLeases(slices.DeleteFunc(orphans, keep)...)
 	}
 	if err != nil {
 		h.cfg.Log.Warn("cannot release the DHCP leases of deleted NICs; retrying", "err", err)

@@ -47,7 +47,7 @@ func (m *Host) Reserve(string, string, map[string]network.Host) error { return n
 func (m *Host) Retained() []network.Retained { return nil }
 
 // ReleaseLeases does nothing.
-func (m *Host) ReleaseLeases(network.Retained) error { return nil }
+func (m *Host) ReleaseLeases(...network.Retained) error { return nil }
 
 // RefreshCarrier does nothing.
 func (m *Host) RefreshCarrier(string, string) error { return nil }
