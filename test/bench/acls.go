@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// aclRounds is the number of transfers on each path with and without the ACL, and ruleChanges that of changed rules.
+	// aclRounds is the number of transfers on each path in each mode, and ruleChanges that of changed rules.
 	aclRounds, ruleChanges = 15, 9
 	// crowdContainers containers on one member have crowdNICs NICs each, besides eth0. A bridge has at most 1,023 ports.
 	crowdContainers, crowdNICs = 20, 49
@@ -20,9 +20,19 @@ const (
 	rowNeighborsOpen     = "512 MiB between neighbors, without an ACL"
 	rowMembersFiltered   = "512 MiB between members, with 100 rules"
 	rowMembersOpen       = "512 MiB between members, without an ACL"
+	rowNeighborsFloor    = "512 MiB between neighbors, with br_netfilter and one stateful rule"
+	rowMembersFloor      = "512 MiB between members, with br_netfilter and one stateful rule"
 	rowAttachACL         = "attaching 100 rules to a network with 1,000 NICs"
 	rowRuleChange        = "change of one rule with 1,000 NICs"
 	rowLaunchInCrowd     = "launch beside 1,000 filtered NICs"
+)
+
+// The floor is the least that any stateful filter between the ports of a bridge costs. addFloor installs it on a host, without
+// the daemon.
+const (
+	addFloor = `ip link set overlay type bridge nf_call_iptables 1 nf_call_ip6tables 1
+		nft 'table inet floor { chain forward { type filter hook forward priority 0; ct state established accept; }; }'`
+	removeFloor = "ip link set overlay type bridge nf_call_iptables 0 nf_call_ip6tables 0; nft delete table inet floor"
 )
 
 // hundredRules returns an ACL with 100 rules in each direction, of which only the last matches the benchmark's traffic.
@@ -72,13 +82,26 @@ func (s *system) acls(ctx context.Context) error {
 	return s.changesInCrowd(ctx, &l, ends[2], ends[0])
 }
 
-// filteredThroughput alternately attaches and removes the ACL, and leaves the network without it.
+// filteredThroughput alternates between the ACL, no filter and the floor, and leaves the network without a filter.
 func (s *system) filteredThroughput(ctx context.Context, from, neighbor, remote guest) error {
+	attach := func(acls string) error {
+		_, err := s.running[0].incus(ctx, "", "network", "set", "overlay", "security.acls="+acls)
+		return err
+	}
+	onHosts := func(script string) error {
+		return errors.Join(s.running[0].host.sh("%s", script), s.running[1].host.sh("%s", script))
+	}
 	for range aclRounds {
-		for _, mode := range []struct{ acls, neighbors, members string }{
-			{"hundred", rowNeighborsFiltered, rowMembersFiltered}, {"", rowNeighborsOpen, rowMembersOpen},
+		for _, mode := range []struct {
+			enter              func(string) error
+			argument           string
+			neighbors, members string
+		}{
+			{attach, "hundred", rowNeighborsFiltered, rowMembersFiltered},
+			{attach, "", rowNeighborsOpen, rowMembersOpen},
+			{onHosts, addFloor, rowNeighborsFloor, rowMembersFloor},
 		} {
-			if _, err := s.running[0].incus(ctx, "", "network", "set", "overlay", "security.acls="+mode.acls); err != nil {
+			if err := mode.enter(mode.argument); err != nil {
 				return err
 			}
 			for row, to := range map[string]guest{mode.neighbors: neighbor, mode.members: remote} {
@@ -89,6 +112,9 @@ func (s *system) filteredThroughput(ctx context.Context, from, neighbor, remote 
 				s.results.durations(row, took)
 			}
 		}
+		if err := onHosts(removeFloor); err != nil {
+			return err
+		}
 	}
 	median := func(row string) float64 {
 		value, _, _ := s.results.cell(row).result()
@@ -96,6 +122,8 @@ func (s *system) filteredThroughput(ctx context.Context, from, neighbor, remote 
 	}
 	s.results.note("With 100 rules, throughput is %.2f of that without between neighbors, and %.2f between members; the target is 0.9.",
 		median(rowNeighborsOpen)/median(rowNeighborsFiltered), median(rowMembersOpen)/median(rowMembersFiltered))
+	s.results.note("With br_netfilter and one stateful rule, it is %.2f between neighbors, and %.2f between members.",
+		median(rowNeighborsOpen)/median(rowNeighborsFloor), median(rowMembersOpen)/median(rowMembersFloor))
 	return nil
 }
 
@@ -121,8 +149,6 @@ func (s *system) changesInCrowd(ctx context.Context, l *lan, from, to guest) err
 		if _, err := m.incus(ctx, "", "network", "acl", "create", name); err != nil {
 			return err
 		}
-		// Unplugging all NICs may take longer than shutDown waits. It reports a container that is left.
-		defer func() { _, _ = m.incus(context.WithoutCancel(ctx), "", "delete", "--force", name) }()
 		if _, err := m.incus(ctx, config, "launch", "-q", "dhcp", name, "--target", m.name); err != nil {
 			return err
 		}
