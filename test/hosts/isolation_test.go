@@ -1,6 +1,10 @@
 package hosts
 
 import (
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
 	"testing"
 )
 
@@ -38,13 +42,23 @@ func TestIsolatedNetworksAndMandatoryFiltersSeparateTenants(t *testing.T) {
 			p.from.await(p.command+" && echo open", "open$")
 		}
 		one.sh(isolate, "")
-		for _, p := range probes {
-			p.from.await(p.command+" || "+p.command+" || echo closed", "closed$") // twice, so that a slow reply does not count
-		}
+		one.eventually("the probes fail", func() error {
+			problems := make([]error, len(probes))
+			var senders sync.WaitGroup
+			for n, p := range probes {
+				senders.Go(func() { // twice, so that a slow reply does not count
+					if output, _ := p.from.try(p.command + " || " + p.command + " || echo closed"); !strings.HasSuffix(output, "closed") {
+						problems[n] = fmt.Errorf("%s prints %q", p.command, output)
+					}
+				})
+			}
+			senders.Wait()
+			return errors.Join(problems...)
+		})
 	}
 	check("incus network set blue security.isolated=true",
 		probe{one, red.enter + quick(blue.address)},
-		probe{one, red.enter + "busybox ping -c1 -w1 " + blue6},
+		probe{one, red.enter + "busybox ping -c1 -W1 " + blue6},
 		probe{outside, quick("192.0.2.50:81")}, // a forward to the host itself
 		probe{two, blue.enter + quick("10.9.0.129")},
 		probe{two, blue.enter + quick("[fd43::1]")},
@@ -78,8 +92,8 @@ func TestIsolatedNetworksAndMandatoryFiltersSeparateTenants(t *testing.T) {
 	one.sh(red.enter+"ip address add 10.9.0.126/25 dev eth0", "")
 	two.sh(blue.enter+"ip address add 10.9.0.250/25 dev eth0", "")
 	check("incus project set default restricted.networks.filtering=true",
-		probe{one, red.enter + "busybox ping -c1 -w1 -I 10.9.0.126 10.9.0.1"},
-		probe{two, blue.enter + "busybox ping -c1 -w1 -I 10.9.0.250 10.9.0.129"},
+		probe{one, red.enter + "busybox ping -c1 -W1 -I 10.9.0.126 10.9.0.1"},
+		probe{two, blue.enter + "busybox ping -c1 -W1 -I 10.9.0.250 10.9.0.129"},
 	)
 	one.sh(red.enter+fetch("192.0.2.50"), "^blue ")
 	one.sh("! incus config device set red eth0 security.ipv4_filtering=false", "forbidden")
