@@ -59,7 +59,8 @@ func JudgeRestore(view *state.View, running []*state.Member, place string) *api.
 	}
 	if len(voting) > voters/2 {
 		return api.Errorf(api.Conflict, "A quorum is alive: %d of %d voters are reachable (%s)", len(voting), voters, list(voting)).
-			WithHint("join it instead: on %s run incus cluster %s, and use the token on this server", names[0], next)
+			WithHint("join it instead: on %s run incus cluster %s, and use the token on this server; "+
+				"for a drill, block this server's access to the members", names[0], next)
 	}
 	return api.Errorf(api.Conflict, "The cluster of this backup still exists: it has running members (%s), whose state is newer than the backup", list(names)).
 		WithHint("see incus cluster list on %s. If the cluster works, join it instead: incus cluster %s; "+

@@ -86,7 +86,8 @@ func ReadBackup(r io.Reader) (Header, *state.Store, error) {
 func readHeader(in *bufio.Reader) (h Header, err error) {
 	line, err := in.ReadSlice('\n')
 	if err != nil || json.Unmarshal(line, &h) != nil || h.Magic != backupMagic || h.Format < 1 {
-		return h, damaged("the header is missing")
+		return h, api.Errorf(api.StoreDamaged, "The backup is damaged: the header is missing").
+			WithHint("use another backup; if the file is a recovery kit, name it with --kit")
 	}
 	if h.Format > backupFormat {
 		return h, api.Errorf(api.StoreTooNew, "The backup has format %d, this version reads up to %d; it was written by version %s", h.Format, backupFormat, h.Version)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/client"
 	"incusd/internal/clustertest"
 	"incusd/internal/clustertest/fixture"
 	"incusd/internal/host/restic"
@@ -207,6 +208,13 @@ func TestDamageSuspendsTheRetentionUntilAllDataHavePassedACheck(t *testing.T) {
 		c.skip(5 * time.Minute)
 		if n, warning := len(c.backups(c.api, "web")), c.warning(state.WarnBackupRepository); n != 2 || !strings.Contains(warning, "damage") {
 			t.Fatalf("%d backups are left, and the warning is %q", n, warning)
+		}
+		var warnings []string
+		warned := c.first.ClientWith(client.Options{OnWarning: func(text string) { warnings = append(warnings, text) }})
+		defer warned.Close()
+		c.must(c.tryBackUp(warned, "web"))
+		if !strings.Contains(strings.Join(warnings, "\n"), "is damaged") {
+			t.Errorf("a backup into the damaged repository warns of %q", warnings)
 		}
 
 		verify := api.BackupRepositoryStatePost{Action: api.RepositoryVerify, Restore: true}

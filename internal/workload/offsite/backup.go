@@ -29,7 +29,7 @@ const (
 )
 
 // PrepareBackup validates a request for a backup of a subject of this member. The task calls done with the backup. PrepareBackup
-// adds a warning to ctx for each disk that the backup leaves out.
+// adds a warning to ctx for a damaged repository, and for each disk that the backup leaves out.
 func (s *Service) PrepareBackup(
 	ctx context.Context, view *state.View, r *state.BackupRepository, p state.SnapshotParent, c Caller, done func(api.OffsiteBackup),
 ) (Task, error) {
@@ -41,6 +41,10 @@ func (s *Service) PrepareBackup(
 	}
 	if err := checkReady(view, p); err != nil {
 		return nil, err
+	}
+	if r.Maintenance.Damage != "" {
+		support.Warn(ctx, []string{fmt.Sprintf("the repository %+q is damaged, and this backup may reuse its damaged data; "+
+			"an administrator has to repair it", r.Name)})
 	}
 	if p.Instance != nil {
 		support.Warn(ctx, omittedDisks(view, p.Instance))

@@ -68,10 +68,14 @@ func TestMissingWaitsUntilTheServerHasExaminedItsPools(t *testing.T) {
 
 func TestRestoreAsksOnATerminal(t *testing.T) {
 	s := withBackup(t)
+	s.Reply("GET /1.0/backup-status", []api.BackupStatus{
+		{Type: api.BackupOfInstance, BackupSubject: api.BackupSubject{SubjectID: "w", Name: "web"}},
+		{Type: api.BackupOfVolume, BackupSubject: api.BackupSubject{SubjectID: "d", Pool: "local", Name: "renamed"}},
+	})
 	s.System.StdinIsTerminal = true
 	s.MustFail(t, "Error: User aborted operation\n", "no\n", "backup", "restore", "web")
 	s.WantNoWrites(t)
-	const want = "replaces the instance web and its volumes local/data by the backup abc of 2026/01/02 03:04 UTC"
+	const want = "replaces the instance web and its volumes local/renamed by the backup abc of 2026/01/02 03:04 UTC"
 	if !strings.Contains(s.Stdout.String(), want) {
 		t.Errorf("question: %s", &s.Stdout)
 	}

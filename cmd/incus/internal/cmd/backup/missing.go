@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -21,6 +22,8 @@ type step struct {
 	isNew bool
 	// predecessor is the ID of a record without data that has the name of a new subject. The user has to choose between the two.
 	predecessor string
+	// isAfterState is true if the backup is later than the cluster state, whose settings a record keeps.
+	isAfterState bool
 }
 
 // The phases of "incus backup restore --missing". An instance starts as soon as it has data, so its volumes come first.
@@ -69,13 +72,14 @@ func planMissing(cat *catalog) (steps []step) {
 			continue
 		}
 		stateTime := restoredFrom[b.Repository]
+		isAfterState := !stateTime.IsZero() && b.CreatedAt.After(stateTime)
 		for _, subject := range contents(b) {
 			record, hasRecord := records[subject.SubjectID]
 			switch {
 			case seen[subject.SubjectID]:
 			case record.LacksData && cat.unreadable[record.Repository] == nil: // its own repository may have a newer backup
-				steps = append(steps, step{version: version{b, subject}, project: record.Project})
-			case !hasRecord && !stateTime.IsZero() && b.CreatedAt.After(stateTime):
+				steps = append(steps, step{version: version{b, subject}, project: record.Project, isAfterState: isAfterState})
+			case !hasRecord && isAfterState:
 				predecessor := emptyRecords[fullName{b.Project, subject.Pool, subject.Name}]
 				steps = append(steps, step{version: version{b, subject}, project: b.Project, isNew: true, predecessor: predecessor})
 				seen[predecessor] = true // its older backups are not used
@@ -176,6 +180,10 @@ func (r *rebuild) checkTarget(ctx context.Context) error {
 func (r *rebuild) run(ctx context.Context, s step) error {
 	c := r.client.WithProject(s.project)
 	statuses, err := c.BackupStatuses(ctx, false)
+	if s.isNew && errors.Is(err, api.NotFound) {
+		return api.Errorf(api.NotFound, "Its project is newer than the backup of the cluster state").
+			WithHint("run incus project create %s, set up its profiles, and repeat this command", s.project)
+	}
 	if err != nil {
 		return err
 	}
@@ -186,7 +194,15 @@ func (r *rebuild) run(ctx context.Context, s step) error {
 	if !slices.Contains(r.members, record.Location) {
 		c = c.WithTarget(r.target)
 	}
-	return restore(ctx, r.app, c, s.backup, s.request(record.Name), describe(s.project, record.BackupSubject))
+	name := describe(s.project, record.BackupSubject)
+	if err := restore(ctx, r.app, c, s.backup, s.request(record.Name), name); err != nil {
+		return err
+	}
+	if s.isAfterState && s.subject.Pool == "" {
+		r.app.Warnf(`the %s has the settings and disks of the cluster state, which is older than its backup; `+
+			`to get those of the backup, run "incus backup restore %s%s"`, name, record.Name, api.ProjectFlag(s.project))
+	}
+	return nil
 }
 
 // explainRecreation returns the error for a step with a predecessor.
@@ -216,6 +232,10 @@ func (cat *catalog) explainMissing(s api.BackupStatus) error {
 	err := api.Errorf(api.NotFound, "The %s has no data and no backup", name)
 	if slices.ContainsFunc(cat.history(s.BackupSubject), func(v version) bool { return v.backup.Project == s.Project }) {
 		return err.WithHint("another one of that name has backups; incus backup restore fills the record from them if you name it")
+	}
+	if s.Pool != "" {
+		return err.WithHint("import an export of it, delete it, or leave it empty with: incus storage volume create %s %s%s",
+			s.Pool, s.Name, api.ProjectFlag(s.Project))
 	}
 	return err.WithHint("import an export of it, or delete it")
 }

@@ -83,9 +83,13 @@ func (f *restoreFlags) restoreNamed(ctx context.Context, a *cli.App, c *client.C
 	if err != nil {
 		return err
 	}
-	from, err := choose(cat.history(wanted), wanted, existing, id)
+	history := cat.history(wanted)
+	from, err := choose(history, wanted, existing, id)
 	if err != nil {
 		return err
+	}
+	if latest := history[len(history)-1]; id == "" && !latest.backup.Foreign && latest.backup.ID != from.backup.ID {
+		a.Warnf("the later %s is of another %s; to restore that one, add its ID", describeBackup(a, latest.backup), describe("", wanted))
 	}
 	post := from.request(cmp.Or(f.as, wanted.Name))
 	post.Copy, post.DiskOnly, post.Pool, post.Config, post.Devices = f.as != "", f.diskOnly, f.pool, config, devices
@@ -94,7 +98,7 @@ func (f *restoreFlags) restoreNamed(ctx context.Context, a *cli.App, c *client.C
 		post.Pool = wanted.Pool
 	}
 	if post.Replace {
-		if err := f.confirmReplacement(ctx, a, *existing, from, id != ""); err != nil {
+		if err := f.confirmReplacement(ctx, a, cat.statuses, *existing, from, id != ""); err != nil {
 			return err
 		}
 	}
@@ -109,17 +113,20 @@ func (f *restoreFlags) restoreNamed(ctx context.Context, a *cli.App, c *client.C
 }
 
 // confirmReplacement asks only on a terminal, so that scripts can restore a backup as they restore a snapshot.
-func (f *restoreFlags) confirmReplacement(ctx context.Context, a *cli.App, existing api.BackupStatus, from version, isChosen bool) error {
+func (f *restoreFlags) confirmReplacement(
+	ctx context.Context, a *cli.App, statuses []api.BackupStatus, existing api.BackupStatus, from version, isChosen bool,
+) error {
 	what := "the " + describe(existing.Project, existing.BackupSubject)
 	if from.backup.Foreign && !isChosen {
 		return api.Errorf(api.Conflict, "Only another cluster has backups under the name of %s", what).
 			WithHint("to replace its data by the latest one, add the ID %s; or restore a copy with --as NAME", shortID(from.backup))
 	}
 	if from.subject.SubjectID != existing.SubjectID {
-		a.Warnf("the %s is not of %s, but of an earlier one with that name", describeBackup(a, from.backup), what)
+		a.Warnf("the %s is not of %s, but of another one that had that name", describeBackup(a, from.backup), what)
 	}
 	if !f.isVolume && len(from.backup.Volumes) > 0 {
-		what += " and its volumes " + strings.Join(cli.NamesOf(from.backup.Volumes, label), ", ")
+		currentLabel := func(v api.BackupSubject) string { return label(statusOf(statuses, v).BackupSubject) }
+		what += " and its volumes " + strings.Join(cli.NamesOf(from.backup.Volumes, currentLabel), ", ")
 	}
 	question := fmt.Sprintf("This replaces %s by the %s. All later changes are lost.\nDo you want to proceed? (yes/no): ",
 		what, describeBackup(a, from.backup))
