@@ -256,6 +256,7 @@ func TestACLsHoldInACluster(t *testing.T) {
 	l.requirePublishedPortsAreFiltered()
 	l.requireChangesApplyAtOnce()
 	l.requireIsolationOverridesRules()
+	l.requireUnfilteredOverlayIsRouted()
 
 	// The log is gathered from all members.
 	l.third.sh("incus network acl show-log db", `(?m)^\{"time":"20[^"]*","proto":"tcp","src":"10.9.0.12","dst":"10.9.0.10",`+
@@ -342,6 +343,32 @@ func (l *aclLab) requireChangesApplyAtOnce() {
 		incus exec plain -- sh -c 'ip address add 10.9.0.13/24 dev eth1; ip link set eth1 up'`, "")
 	l.probes.require("after a hot-plug", []probe{{l.plain, "tcp", "10.9.0.10", allPort, refused}})
 	l.third.sh("incus config device remove plain eth1", "")
+}
+
+// requireUnfilteredOverlayIsRouted checks the traffic without NAT to and from an overlay without ACLs, also on hosts that enable
+// br_netfilter for all bridges.
+func (l *aclLab) requireUnfilteredOverlayIsRouted() {
+	setNAT := func(on bool) {
+		l.third.sh(fmt.Sprintf("for n in br0 br1; do incus network set $n ipv4.nat=%t ipv6.nat=%[1]t; done", on), "")
+	}
+	setNAT(false)
+	l.third.sh("incus config device unset other eth0 security.acls", "")
+	for _, h := range l.hosts() {
+		h.await("nft list table inet incus | grep -c 'pstrt.br[01]' || true", "^0$")
+	}
+	for _, global := range []string{"1", "0"} {
+		for _, h := range l.hosts() {
+			h.sh("echo "+global+" | tee /proc/sys/net/bridge/bridge-nf-call-ip*tables", "")
+		}
+		l.probes.require("without NAT, and bridge-nf-call="+global, slices.Concat(
+			between(l.near, l.other.addresses, map[int]string{allPort: passes}),
+			between(l.other, l.near.addresses, map[int]string{allPort: passes}),
+			between(l.db, l.other.addresses, map[int]string{allPort: passes, defaultPort: refused}),
+			between(l.other, l.db.addresses, map[int]string{allPort: passes, namedPort: refused}),
+		))
+	}
+	l.third.sh("incus config device set other eth0 security.acls=client", "")
+	setNAT(true)
 }
 
 // requireIsolationOverridesRules checks that a packet must pass both the ACLs and security.isolated.

@@ -65,7 +65,7 @@ func (r *aclRuleset) addChain(table, name, hook string, rules ...string) {
 func (r *aclRuleset) addHooks() {
 	var quoted, trusted []string
 	var subnets, overlays []netip.Prefix
-	var dns, spoofed, keepSource, notFromNIC, notToNIC []string
+	var dns, spoofed, transit, keepSource, notFromNIC, notToNIC []string
 	for _, name := range r.bridges {
 		n := r.desired.Networks[name]
 		quoted = append(quoted, fmt.Sprintf("%q", name))
@@ -89,6 +89,7 @@ func (r *aclRuleset) addHooks() {
 		if own := f.literal(rangesOf(subnets)); own != "" {
 			fromOutside, toOutside = f.header+" saddr != "+own, f.header+" daddr != "+own
 			spoofed = append(spoofed, fmt.Sprintf("%s saddr %s iifname != %s drop", f.header, own, anyOf(slices.Concat(quoted, trusted))))
+			transit = append(transit, r.transitMatches(f.header, own)...)
 			// A bridged packet has no input interface here. Outbound NAT would masquerade broadcast and multicast.
 			keepSource = append(keepSource,
 				fmt.Sprintf("meta iif 0 oifname %s %[2]s saddr %[3]s snat %[2]s to %[2]s saddr", bridges, f.header, own))
@@ -101,11 +102,16 @@ func (r *aclRuleset) addHooks() {
 		}
 	}
 	// br_netfilter confirms the connection of a broadcast frame before any policy sees it, so a reply would count as established.
-	r.addChain(r.inet, "untracked", "type filter hook prerouting priority -300",
-		"meta pkttype != host iifname "+bridges+" fib daddr type != { broadcast, multicast } notrack")
+	untracked := []string{"meta pkttype != host iifname " + bridges + " fib daddr type != { broadcast, multicast } notrack"}
+	var inTransit []string
+	for _, match := range transit {
+		untracked = append(untracked, match+" notrack")
+		inTransit = append(inTransit, match+" accept")
+	}
+	r.addChain(r.inet, "untracked", "type filter hook prerouting priority -300", untracked...)
 	r.addChain(r.inet, "link", "", linkRules...)
 	r.addChain(r.inet, "forward.egress", "type filter hook forward priority -6",
-		slices.Concat([]string{established, "jump link"}, spoofed, []string{"goto egress"})...)
+		slices.Concat([]string{established, "jump link"}, inTransit, spoofed, []string{"goto egress"})...)
 	r.addChain(r.inet, "forward.ingress", "type filter hook forward priority -5", established, "jump link", "goto ingress")
 	r.addChain(r.inet, "input", "type filter hook input priority -5",
 		slices.Concat([]string{established}, notFromNIC, []string{"jump link", "iifname " + bridges + " jump services", "goto egress"})...)
@@ -128,6 +134,24 @@ func (r *aclRuleset) addHooks() {
 		"ct status dnat reject",               // br_netfilter would send a reset without translating its address back
 		"meta l4proto tcp reject with tcp reset",
 		"reject")
+}
+
+// transitMatches returns the matches for packets from some subnets that cross an unfiltered overlay to one of its containers. They
+// reach the hooks only on a host that enables br_netfilter for all bridges, as Docker does. Their source cannot be verified there, so
+// they must not be tracked: the answer to a forged packet would pass the ingress rules of its alleged sender.
+func (r *aclRuleset) transitMatches(header, sources string) (matches []string) {
+	for _, name := range slices.Sorted(maps.Keys(r.desired.Networks)) {
+		n := r.desired.Networks[name]
+		if !isOverlay(Network{Config: n.Config}) || slices.Contains(r.bridges, name) {
+			continue
+		}
+		for _, subnet := range n.subnets() {
+			if headerOf(subnet.Addr()) == header {
+				matches = append(matches, fmt.Sprintf("iifname %q %[2]s saddr %[3]s %[2]s daddr %[4]s", name, header, sources, subnet.Masked()))
+			}
+		}
+	}
+	return matches
 }
 
 // addDispatch adds the chain that leads from the address of a NIC to its policy for one direction. An address outside the
