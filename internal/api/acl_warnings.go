@@ -41,10 +41,16 @@ func (s *Server) warnAboutNetworkACLs(c *call, project, name string, before, aft
 // warnAboutNICACLs warns about the new and changed NICs of a profile or an instance.
 func warnAboutNICACLs(c *call, view *state.View, project string, before, after map[string]api.ConfigMap) {
 	for _, name := range slices.Sorted(maps.Keys(after)) {
-		if after[name][state.ACLsKey] == "" || state.SameACLKeys(before[name], after[name]) {
+		if state.SameACLKeys(nil, after[name]) || state.SameACLKeys(before[name], after[name]) {
 			continue
 		}
-		if policy, err := view.ACLPolicyOf(project, after[name]); err == nil && policy.Filters() {
+		policy, err := view.ACLPolicyOf(project, after[name])
+		switch {
+		case err != nil: // the request is refused
+		case !policy.Filters():
+			support.Warn(c.Context(), []string{fmt.Sprintf("The keys %s.default.* of device %+q have no effect until the device or its "+
+				"network has an ACL; set %[1]s", state.ACLsKey, name)})
+		case after[name][state.ACLsKey] != "":
 			warnAboutEgress(c, fmt.Sprintf("device %+q", name), policy)
 			warnAboutFilters(c, view, view.BridgeOf(project, after[name]))
 		}
@@ -54,7 +60,7 @@ func warnAboutNICACLs(c *call, view *state.View, project string, before, after m
 func warnAboutEgress(c *call, subject string, policy state.ACLPolicy) {
 	if policy.Egress.Action != aclrule.Allow && !slices.ContainsFunc(policy.ACLs, (*state.ACL).AllowsEgress) {
 		support.Warn(c.Context(), []string{fmt.Sprintf("The ACLs of %s allow no egress, which blocks all outgoing connections; "+
-			"add an egress rule, or set %s.default.egress.action=allow", subject, state.ACLsKey)})
+			"an administrator can add an egress rule, or set %s.default.egress.action=allow", subject, state.ACLsKey)})
 	}
 }
 

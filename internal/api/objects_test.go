@@ -84,6 +84,10 @@ func TestAttachingAnACLWarnsAboutEgressAndFilters(t *testing.T) {
 	nic := func(acls string) string {
 		return `{"devices":{"eth0":{"type":"nic","network":"br0","security.acls":"` + acls + `"}}}`
 	}
+	onlyDefault := `{"devices":{"eth0":{"type":"nic","network":"br0","security.acls.default.ingress.action":"drop"}}}`
+	if got := warnings("PUT", "/1.0/profiles/p", onlyDefault); !strings.Contains(got, "no effect until") {
+		t.Errorf("a default without an ACL: %s", got)
+	}
 	got := warnings("PUT", "/1.0/profiles/p", nic("closed"))
 	if !strings.Contains(got, `device "eth0" allow no egress`) || !strings.Contains(got, `addresses on: "web/c1/eth0"`) {
 		t.Errorf("an ACL without egress: %s", got)

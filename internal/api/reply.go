@@ -72,11 +72,11 @@ func begun(op *operations.Op, err error) (reply, error) {
 
 // write sends rep. A truncatedError error says that part of the answer was sent. After any other error nothing was sent.
 func (s *Server) write(w http.ResponseWriter, r *http.Request, rep reply) error {
+	maps.Copy(w.Header(), rep.header)
 	if rep.serve != nil {
 		rep.serve(w, r)
 		return nil
 	}
-	maps.Copy(w.Header(), rep.header)
 	if rep.etag != "" {
 		w.Header().Set("ETag", strconv.Quote(rep.etag))
 	}

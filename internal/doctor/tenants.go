@@ -22,9 +22,12 @@ func tenantsOf(view *state.View) (tenants []findings.Tenant) {
 		}
 		for _, e := range networks {
 			isUsable := !e.Deleting && view.ShowsNetwork(p.Name, e.Name, true) && (e.Type == "bridge" || !isFiltered)
-			if isUsable && e.Config[state.ACLsKey] == "" { // with ACLs, an administrator has chosen what passes
-				t.Networks = append(t.Networks, findings.TenantNetwork{Name: e.Name, Routed: !e.IsIsolated() && isRouted(e)})
+			if !isUsable {
+				continue
 			}
+			policy, _ := view.ACLPolicyOf(e.Project, map[string]string{"type": "nic", "network": e.Name}) // after an error, it drops all
+			routed := !e.IsIsolated() && isRouted(e) && policy.AllowsEgress()
+			t.Networks = append(t.Networks, findings.TenantNetwork{Name: e.Name, Routed: routed, Filtered: policy.Filters()})
 		}
 		tenants = append(tenants, t)
 	}

@@ -135,7 +135,7 @@ func (tx *readTx) checkACLRule(project string, direction aclrule.Direction, text
 func (tx *readTx) checkSubjects(project, field string, s aclrule.Subjects) error {
 	for _, name := range s.ACLs {
 		if _, ok := tx.view().ACL(project, name); !ok {
-			return badRequest("Invalid %s: Invalid subject %q", field, name)
+			return badRequest("Invalid %s: Invalid subject %q: no network ACL has that name, and an address set begins with $", field, name)
 		}
 	}
 	for _, name := range s.Sets {

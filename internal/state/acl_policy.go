@@ -27,6 +27,11 @@ type ACLDefault struct {
 // Filters reports whether the policy is to be enforced. Defaults without an ACL have no effect.
 func (p ACLPolicy) Filters() bool { return p.Ingress.Action != "" }
 
+// AllowsEgress reports whether the NIC can open any connection.
+func (p ACLPolicy) AllowsEgress() bool {
+	return !p.Filters() || p.Egress.Action == aclrule.Allow || slices.ContainsFunc(p.ACLs, (*ACL).AllowsEgress)
+}
+
 // ACLPolicyOf returns the policy of a device of an instance in a project. A default of the NIC overrides that of its network.
 //
 // It fails for a NIC whose keys cannot be enforced or are forbidden, which an earlier release may have stored. Such a NIC must

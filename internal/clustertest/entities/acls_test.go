@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"incusd/api"
+	"incusd/client"
 	"incusd/internal/clustertest"
 	"incusd/internal/clustertest/fixture"
 )
@@ -86,5 +87,23 @@ func TestDoctorReportsTenantsUntilTheirNetworksAreIsolated(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.Eventually("the finding is gone", reports(false))
+	})
+}
+
+func TestLogOfAnACLSaysThatAMemberIsMissing(t *testing.T) {
+	t.Parallel()
+	fixture.Virtual(t, func(t *testing.T) {
+		c := clustertest.New(t, 3)
+		s := c.Servers()[0]
+		if err := s.Do(c.Context(), "POST", "/1.0/network-acls", api.NetworkACLPost{Name: "web"}, nil); err != nil {
+			t.Fatal(err)
+		}
+		c.Servers()[2].Kill()
+		var warnings []string
+		cl := s.ClientWith(client.Options{OnWarning: func(text string) { warnings = append(warnings, text) }})
+		defer cl.Close()
+		if _, err := cl.NetworkACLLog(c.Context(), "web"); err != nil || !strings.Contains(fmt.Sprint(warnings), "m3 is not responding") {
+			t.Errorf("the warnings are %q, and the error is %v", warnings, err)
+		}
 	})
 }

@@ -33,6 +33,9 @@ func checkKeys(before, after map[string]string) error {
 		switch {
 		case strings.HasPrefix(key, "image."):
 			continue
+		case !ok && strings.HasPrefix(key, "security.acls"):
+			return api.Errorf(api.ConfigInvalid, "Unknown configuration key: %s", key).
+				WithHint("this is a key of NICs and networks; use: incus config device override INSTANCE eth0 %s=VALUE", key)
 		case !ok:
 			return api.Errorf(api.ConfigInvalid, "Unknown configuration key: %s", key).WithHint("custom keys must start with user.")
 		}

@@ -12,16 +12,19 @@ import (
 // A Tenant is a restricted project with instances.
 type Tenant struct {
 	Project string
-	// Networks has the networks without ACLs that the project may use.
+	// Networks has the networks that the project may use.
 	Networks []TenantNetwork
 	// Bypass is a key of the project whose value "allow" lets it get around the isolation of networks; empty if there is none.
 	Bypass string
 }
 
-// A TenantNetwork is a managed network. Routed is true if the hosts route between it and the other routed ones.
+// A TenantNetwork is a managed network.
 type TenantNetwork struct {
-	Name   string
+	Name string
+	// Routed is true if its containers can open connections to the other routed networks.
 	Routed bool
+	// Filtered is true if it has ACLs. An administrator has then chosen what reaches its containers.
+	Filtered bool
 }
 
 // TenantFindings returns the findings about restricted projects, which also apply to a standalone server.
@@ -39,10 +42,14 @@ func (d *diagnosis) tenants() {
 	report := func(cause, next string) { d.add(api.SeverityNotice, ProjectsConnected, nil, cause, next) }
 	users := map[string][]string{}
 	routedNetworks, routedProjects := map[string]bool{}, map[string]bool{}
+	hasOpenTarget := false
 	for _, t := range d.Tenants {
 		for _, n := range t.Networks {
-			users[n.Name] = append(users[n.Name], t.Project)
+			if !n.Filtered {
+				users[n.Name] = append(users[n.Name], t.Project)
+			}
 			if n.Routed {
+				hasOpenTarget = hasOpenTarget || !n.Filtered
 				routedNetworks[n.Name] = true
 				routedProjects[t.Project] = true
 			}
@@ -59,7 +66,7 @@ func (d *diagnosis) tenants() {
 					"or set security.acls on the network")
 		}
 	}
-	if len(routedNetworks) > 1 && len(routedProjects) > 1 {
+	if hasOpenTarget && len(routedNetworks) > 1 && len(routedProjects) > 1 {
 		report(fmt.Sprintf("The restricted projects %s can reach each other, because the hosts route between the networks %s",
 			firstNames(slices.Sorted(maps.Keys(routedProjects))), firstNames(slices.Sorted(maps.Keys(routedNetworks)))),
 			"run `incus network set NETWORK security.isolated=true` for each")

@@ -68,10 +68,31 @@ func changeRules(ctx context.Context, r *aclResource, c *client.Client, name str
 	})
 }
 
+// checkNewFields refuses the FIELD=VALUE pairs that would give a new rule another scope than intended. The shell expands an unquoted
+// address set to an empty value, which matches every packet.
+func checkNewFields(pairs []string) error {
+	seen := map[string]bool{}
+	for _, pair := range pairs {
+		field, value, isPair := strings.Cut(pair, "=")
+		switch {
+		case seen[field]:
+			return api.Errorf(api.BadRequest, "The field %s is given twice", field).WithHint("separate several values by commas")
+		case isPair && value == "" && (field == "source" || field == "destination"):
+			return api.Errorf(api.BadRequest, "The field %s is empty", field).
+				WithHint("quote an address set, as in '%s=$office'; omit the field to match every address", field)
+		}
+		seen[field] = true
+	}
+	return nil
+}
+
 func ruleAddCommand(r *aclResource) *cobra.Command {
 	var description string
 	cmd := r.Command(r.Usage("add")+" <direction> <field>=<value>...", "Add a rule to a network ACL", 2, -1,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
+			if err := checkNewFields(args[1:]); err != nil {
+				return err
+			}
 			return changeRules(ctx, r, c, name, args, func(rules *[]api.NetworkACLRule, values map[string]string) error {
 				rule := withFields(api.NetworkACLRule{}, values)
 				rule.State = cmp.Or(rule.State, "enabled")
