@@ -102,7 +102,7 @@ func (p *auditPart) after(l *logs, number uint64, yield func(page int, e *api.Au
 	}
 }
 
-// add appends an entry, evicting the oldest pages if necessary.
+// add appends an entry, evicting older ones if necessary.
 func (p *auditPart) add(tx *transaction, e *api.AuditEntry) {
 	pages := tx.logs.audit[p.index]
 	page, at := auditPage{First: e.Number}, len(pages)
@@ -114,19 +114,50 @@ func (p *auditPart) add(tx *transaction, e *api.AuditEntry) {
 	page.Size += auditSize(e)
 	p.replace(tx, at, len(pages), &page)
 	for *p.size(&tx.counts) > p.limit {
-		p.replace(tx, 0, 1)
+		if p == restrictedAudit && tx.has(FeatureTenantShares) {
+			p.evictFromLargestClient(tx, e)
+		} else {
+			p.replace(tx, 0, 1)
+		}
 	}
 }
 
-// remove removes an entry from the page with index i, and deletes the page if it becomes empty.
-func (p *auditPart) remove(tx *transaction, i int, e *api.AuditEntry) {
+// evictFromLargestClient removes the oldest entries of the client whose entries take the most room, so that one tenant cannot
+// displace the entries of the others. It spares the newest entry.
+func (p *auditPart) evictFromLargestClient(tx *transaction, newest *api.AuditEntry) {
+	pages := tx.logs.audit[p.index]
+	sizes, largest := map[string]int{}, ""
+	for _, page := range pages {
+		for _, e := range page.Entries {
+			if e != newest {
+				sizes[e.Fingerprint] += auditSize(e)
+			}
+			if sizes[e.Fingerprint] > sizes[largest] {
+				largest = e.Fingerprint
+			}
+		}
+	}
+	isEvicted := func(e *api.AuditEntry) bool { return e != newest && e.Fingerprint == largest }
+	i := slices.IndexFunc(pages, func(page *auditPage) bool { return slices.ContainsFunc(page.Entries, isEvicted) })
+	p.remove(tx, i, isEvicted)
+}
+
+// remove removes some entries from the page with index i, and deletes the page if it becomes empty.
+func (p *auditPart) remove(tx *transaction, i int, isRemoved func(*api.AuditEntry) bool) {
 	page := tx.logs.audit[p.index][i]
-	if len(page.Entries) == 1 {
+	rest := &auditPage{First: page.First, Size: page.Size}
+	for _, e := range page.Entries {
+		if isRemoved(e) {
+			rest.Size -= auditSize(e)
+		} else {
+			rest.Entries = append(rest.Entries, e)
+		}
+	}
+	if len(rest.Entries) == 0 {
 		p.replace(tx, i, i+1)
 		return
 	}
-	rest := slices.DeleteFunc(slices.Clone(page.Entries), func(other *api.AuditEntry) bool { return other == e })
-	p.replace(tx, i, i+1, &auditPage{First: page.First, Entries: rest, Size: page.Size - auditSize(e)})
+	p.replace(tx, i, i+1, rest)
 }
 
 func auditPartOf(e *api.AuditEntry) *auditPart {
@@ -233,7 +264,7 @@ func (tx *transaction) audit(e api.AuditEntry) {
 		e.Time = tx.now
 	}
 	if old != nil {
-		part.remove(tx, page, old)
+		part.remove(tx, page, func(other *api.AuditEntry) bool { return other == old })
 	}
 	part.add(tx, &e)
 }

@@ -75,6 +75,28 @@ func TestAuditLogIsBoundedPerClientClass(t *testing.T) {
 	}
 }
 
+func TestRestrictedClientEvictsOnlyItsOwnAuditEntries(t *testing.T) {
+	w := newCluster(t)
+	keys := slices.Repeat([]string{strings.Repeat("k", 200)}, MaxAuditKeys)
+	for n := range 400 {
+		if n%40 == 0 {
+			w.audit(api.AuditEntry{ID: fmt.Sprint("quiet", n), Restricted: true, Fingerprint: "quiet"})
+		}
+		w.audit(api.AuditEntry{ID: fmt.Sprint(n), Restricted: true, Fingerprint: "loud", Project: fmt.Sprint(n), Keys: keys})
+	}
+	counts, size := map[string]int{}, 0
+	for _, e := range w.s.View().AuditAfter(0) {
+		counts[e.Fingerprint]++
+		size += auditSize(e)
+	}
+	if counts["quiet"] != 10 || counts["loud"] == 400 || size > MaxRestrictedAudit || size != w.s.View().counts.restrictedAudit {
+		t.Errorf("the log has %v in %d bytes", counts, size)
+	}
+	if err := New().Restore(bytes.NewReader(persist(t, w.s.View()))); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestRequestsThatEndMuchLaterAreInTheAuditLogOnce(t *testing.T) {
 	w := newCluster(t)
 	const requests = 10*auditPageLength + 1
