@@ -1,0 +1,132 @@
+// Package application reads and writes config.json, the file that makes an image or a container an application container.
+//
+// The file is a subset of an OCI runtime configuration, and lies beside metadata.yaml. Settings for which that format has no
+// field are annotations. The file may come from any archive, so the package ignores everything that would act on the host,
+// such as hooks and bind mounts.
+package application
+
+import (
+	"encoding/json"
+	"fmt"
+	"time"
+)
+
+// File is the name of the file in an image's metadata and in a root volume.
+const File = "config.json"
+
+// MaxSize is the largest size of the file, in bytes.
+const MaxSize = 1 << 20
+
+const (
+	stopSignalAnnotation  = "org.opencontainers.image.stopSignal"
+	volumesAnnotation     = "incusd.volumes"
+	healthcheckAnnotation = "incusd.healthcheck"
+)
+
+// A Config says how the application of an image is run.
+type Config struct {
+	Args        []string // the entry point, followed by the command
+	Env         []string // NAME=VALUE
+	Cwd         string
+	User        User
+	StopSignal  string   // a name such as SIGQUIT, or a number; empty means SIGTERM
+	Volumes     []string // the directories that the image declares as VOLUME
+	Healthcheck *Healthcheck
+}
+
+// A User has the IDs of the application's process inside the container.
+type User struct {
+	UID    uint32   `json:"uid"`
+	GID    uint32   `json:"gid"`
+	Groups []uint32 `json:"additionalGids,omitempty"`
+}
+
+// A Healthcheck is the HEALTHCHECK of an image, in Docker's format. A zero value means the default.
+type Healthcheck struct {
+	Test        []string      `json:"Test,omitempty"` // NONE; CMD and the arguments; or CMD-SHELL and a script
+	Interval    time.Duration `json:"Interval,omitempty"`
+	Timeout     time.Duration `json:"Timeout,omitempty"`
+	StartPeriod time.Duration `json:"StartPeriod,omitempty"`
+	Retries     int           `json:"Retries,omitempty"`
+}
+
+// document is the stored form of a Config.
+type document struct {
+	Version string `json:"ociVersion"`
+	Process struct {
+		User User     `json:"user"`
+		Args []string `json:"args"`
+		Env  []string `json:"env,omitempty"`
+		Cwd  string   `json:"cwd"`
+	} `json:"process"`
+	Root struct {
+		Path string `json:"path"`
+	} `json:"root"`
+	Annotations map[string]string `json:"annotations,omitempty"`
+}
+
+// Marshal returns the content of the file. Equal configurations give equal bytes.
+func (c Config) Marshal() ([]byte, error) {
+	d := document{Version: "1.0.0", Annotations: map[string]string{}}
+	d.Root.Path = "rootfs"
+	d.Process.User = c.User
+	d.Process.Args = c.Args
+	d.Process.Env = c.Env
+	d.Process.Cwd = c.Cwd
+	if c.StopSignal != "" {
+		d.Annotations[stopSignalAnnotation] = c.StopSignal
+	}
+	if len(c.Volumes) > 0 {
+		if err := d.annotate(volumesAnnotation, c.Volumes); err != nil {
+			return nil, err
+		}
+	}
+	if c.Healthcheck != nil {
+		if err := d.annotate(healthcheckAnnotation, c.Healthcheck); err != nil {
+			return nil, err
+		}
+	}
+	return json.MarshalIndent(d, "", "\t")
+}
+
+func (d *document) annotate(name string, value any) error {
+	text, err := json.Marshal(value)
+	d.Annotations[name] = string(text)
+	return err
+}
+
+// Parse reads the content of the file.
+func Parse(data []byte) (Config, error) {
+	if len(data) > MaxSize {
+		return Config{}, fmt.Errorf("%s is larger than %d bytes", File, MaxSize)
+	}
+	var d document
+	if err := json.Unmarshal(data, &d); err != nil {
+		return Config{}, fmt.Errorf("parse %s: %w", File, err)
+	}
+	c := Config{
+		Args:       d.Process.Args,
+		Env:        d.Process.Env,
+		Cwd:        d.Process.Cwd,
+		User:       d.Process.User,
+		StopSignal: d.Annotations[stopSignalAnnotation],
+	}
+	if err := d.annotation(volumesAnnotation, &c.Volumes); err != nil {
+		return Config{}, err
+	}
+	if err := d.annotation(healthcheckAnnotation, &c.Healthcheck); err != nil {
+		return Config{}, err
+	}
+	return c, nil
+}
+
+func (d *document) annotation(name string, value any) error {
+	text, ok := d.Annotations[name]
+	if !ok {
+		return nil
+	}
+	if err := json.Unmarshal([]byte(text), value); err != nil {
+		return fmt.Errorf("parse the annotation %s of %s: %w", name, File, err)
+	}
+	return nil
+}
