@@ -141,8 +141,8 @@ func TestUploadsThatAreNoImagesAreRefused(t *testing.T) {
 	}
 	wantRefusal(t, b.do(request{method: "POST", path: "/1.0/images", body: `{"source":{}}`}), 400, api.BadRequest, "Invalid images JSON")
 	wantRefusal(t, b.do(request{method: "POST", path: "/1.0/images", body: `{"source":`}), 400, api.BadRequest, "Invalid JSON")
-	op := b.ended(b.do(request{method: "POST", path: "/1.0/images", body: `{"source":{"type":"image","mode":"pull","server":"https://images.example","protocol":"oci"}}`}))
-	if op.StatusCode != api.Failure || op.Err != "Images of OCI registries are not supported" {
+	op := b.ended(b.do(request{method: "POST", path: "/1.0/images", body: `{"source":{"type":"image","mode":"pull","server":"https://images.example","protocol":"ftp"}}`}))
+	if op.StatusCode != api.Failure || op.Err != "Unsupported protocol: ftp" {
 		t.Errorf("another protocol: %+v", op)
 	}
 	for header, text := range map[string]string{"X-Incus-public": "perhaps", "X-Incus-properties": "a=%zz"} {

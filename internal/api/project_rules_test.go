@@ -39,7 +39,7 @@ func TestInstanceThatItsProjectRefusesLeavesTheMachineAlone(t *testing.T) {
 		t.Errorf("the container has a disk of %s, and memory of %d", size, memory)
 	}
 	b.send("PATCH", "/1.0/projects/shop", `{"config":{"limits.instances":"1"}}`, 200)
-	remote := `{"name":"c2","source":{"type":"image","alias":"x","server":"https://images.example","protocol":"oci"}}` // which is asked by nobody, whatever happens here
+	remote := `{"name":"c2","source":{"type":"image","alias":"x","server":"https://images.example","protocol":"ftp"}}` // which is asked by nobody, whatever happens here
 	wantRefusal(t, b.do(request{method: "POST", path: "/1.0/instances" + in, body: remote}), 403, api.ProjectLimit, `Reached maximum number of instances in project "shop"`)
 	use := get[api.ProjectState](b, "/1.0/projects/shop/state").Resources
 	for resource, want := range map[string]int64{"instances": 1, "containers": 1, "disk": 5 << 30, "memory": 1 << 30, "cpu": 0, "virtual-machines": 0} {

@@ -57,6 +57,7 @@ const (
 // Features of command version 4.
 const (
 	FeatureACLs               Feature = 4 // network ACLs and address sets
+	FeatureApplications       Feature = 4 // OCI images and application containers
 	FeatureCreateOnAllMembers Feature = 4 // EntityCreate.AllMembers
 	FeatureExpiryOffsets      Feature = 4 // a snapshot's expiry keeps its UTC offset
 	FeatureFailoverTiming     Feature = 4 // a configurable timeout, and the grace period after a power failure

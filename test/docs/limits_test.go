@@ -13,6 +13,8 @@ import (
 	"incusd/internal/host/network"
 	"incusd/internal/server/operations"
 	"incusd/internal/state"
+	"incusd/internal/workload/images"
+	"incusd/internal/workload/images/oci"
 	"incusd/yamltext"
 )
 
@@ -63,6 +65,12 @@ var limits = map[string]string{
 	"Addresses of a shared overlay, and of its DHCP ranges; `restricted.share` only raises it":                       number(state.MinSubnetShare) + "%",
 	"Running operations per member, at which restricted clients can change nothing in the project":                   number(operations.MaxPerProject),
 
+	"Index, manifest or configuration":         size(oci.MaxManifest),
+	"Layers":                                   number(oci.MaxLayers),
+	"Decompressed layers together":             fmt.Sprintf("%d GiB", oci.MaxSize>>30),
+	"The same under a project's `limits.disk`": number(images.ExpansionFactor) + " times the remaining quota",
+	"Entries of all layers; a path counts once more for every 128 bytes": number(oci.MaxEntries),
+
 	"Size of the text": size(yamltext.MaxSize),
 	"Lines, list entries, commas and opening brackets together": number(yamltext.MaxEntries),
 	"Levels of nesting": number(yamltext.MaxDepth),
@@ -75,7 +83,7 @@ func number(n int) string {
 	if n < 1000 {
 		return fmt.Sprint(n)
 	}
-	return fmt.Sprintf("%d,%03d", n/1000, n%1000)
+	return fmt.Sprintf("%s,%03d", number(n/1000), n%1000)
 }
 
 func size(n int) string {

@@ -3,6 +3,7 @@ package schema
 import (
 	"maps"
 	"slices"
+	"strings"
 
 	"incusd/api"
 	"incusd/internal/config/keys"
@@ -20,6 +21,11 @@ func changed(before, after map[string]string) []string {
 // CheckProject checks what a change does to the configuration of a project. It fails with api.ConfigInvalid.
 func CheckProject(before, after map[string]string) error {
 	for _, key := range changed(before, after) {
+		if strings.HasPrefix(key, RegistryPrefix) {
+			if err := checkRegistryKey(key, after[key]); err != nil {
+				return err
+			}
+		}
 		k, ok := projectKeys.Find(key)
 		if !ok {
 			return api.Errorf(api.ConfigInvalid, "Invalid project configuration key %q", key).

@@ -53,7 +53,7 @@ func (s *Service) UpdateProject(ctx context.Context, name string, change func(ap
 			return err
 		}
 		support.Warn(ctx, append(schema.ProjectWarnings(row.Config, put.Config), diskLimitWarnings(view, name, put.Config)...))
-		config, err := projectConfig(view, row.Config, put.Config)
+		config, err := projectConfig(view, row.Config, schema.KeepPasswords(row.Config, put.Config))
 		if err != nil {
 			return err
 		}
@@ -111,6 +111,11 @@ func projectConfig(view *raftstore.View, before, after map[string]string) (map[s
 		return nil, err
 	}
 	out := set(after)
+	for key := range out {
+		if strings.HasPrefix(key, schema.RegistryPrefix) && !view.Has(state.FeatureApplications) { // an older member would show the password
+			return nil, api.Errorf(api.UpgradeUnfinished, "The keys %s* cannot be set until all members are upgraded", schema.RegistryPrefix)
+		}
+	}
 	own, _ := api.ParseBool(out[state.ProjectFeatureNetworks])
 	if had, _ := api.ParseBool(before[state.ProjectFeatureNetworks]); own && !had {
 		return nil, api.Errorf(api.ConfigInvalid, "Invalid project configuration key %q value: per-project networks require OVN, which is not supported", state.ProjectFeatureNetworks).

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/config/schema"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/workload/overlay"
@@ -171,7 +172,7 @@ func (s Renderer) Project(p *state.Project) api.Project {
 		used = []string{}
 	}
 	return api.Project{
-		ProjectPut: api.ProjectPut{Config: maps.Clone(p.Config), Description: p.Description}, Name: p.Name, UsedBy: used,
+		ProjectPut: api.ProjectPut{Config: schema.HidePasswords(p.Config), Description: p.Description}, Name: p.Name, UsedBy: used,
 	}
 }
 

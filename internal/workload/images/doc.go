@@ -2,7 +2,7 @@
 //
 // An image is one file, or two: the metadata and the root file system. It is named by its fingerprint, the SHA-256 of
 // these files. What the cluster knows of an image is in the replicated store; this package keeps the files, gets them
-// from other members and servers, replaces images by newer builds, and unpacks them.
+// from other members, servers and OCI registries, replaces images by newer builds, and unpacks them.
 //
 // Invariants:
 //

@@ -47,16 +47,21 @@ type errStale struct{ error }
 
 func (e errStale) Unwrap() error { return e.error }
 
-// download fetches a file into the directory partial, verifies its hash and returns its path. It retries when the
-// server fails, and gives up after about two minutes without progress.
+// download fetches a file into the directory partial, and returns its path.
 func (s *Service) download(ctx context.Context, client *http.Client, file remoteFile, limit int64, progress func(string)) (string, error) {
 	if err := os.MkdirAll(filepath.Join(s.cfg.Dir, partial), 0o700); err != nil {
 		return "", err
 	}
 	at := filepath.Join(s.cfg.Dir, partial, file.sha256)
+	return at, s.downloadTo(ctx, client, at, file, limit, progress)
+}
+
+// downloadTo fetches or completes the file at a path, and verifies its hash. It retries when the server fails, and gives up
+// after about two minutes without progress.
+func (s *Service) downloadTo(ctx context.Context, client *http.Client, at string, file remoteFile, limit int64, progress func(string)) error {
 	f, err := os.OpenFile(at, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
-		return "", err
+		return err
 	}
 	defer f.Close()
 	for failed := 0; ; {
@@ -72,12 +77,12 @@ func (s *Service) download(ctx context.Context, client *http.Client, file remote
 			if archive.IsFull(err) || errors.Is(err, api.ProjectLimit) {
 				os.Remove(at) // what is left of it would only keep the disk full
 			}
-			return "", err
+			return err
 		}
 		s.cfg.Log.Debug("download was interrupted", "url", file.url, "err", err)
 		progress(strings.TrimPrefix(file.label+": waiting for the server", ": "))
 		if !wait.Sleep(ctx, time.Second<<failed) {
-			return "", ctx.Err()
+			return ctx.Err()
 		}
 	}
 	if err = check(ctx, f, file); err == nil {
@@ -85,9 +90,9 @@ func (s *Service) download(ctx context.Context, client *http.Client, file remote
 	}
 	if err != nil {
 		os.Remove(at) // after a failed sync, the next attempt would verify the page cache instead of the disk
-		return "", err
+		return err
 	}
-	return at, nil
+	return nil
 }
 
 func check(ctx context.Context, f *os.File, file remoteFile) error {

@@ -52,8 +52,6 @@ func (s *Service) published(ctx context.Context, client *http.Client, from Sourc
 		return nil, broken(remoteFile{url: from.Server}, errors.New("the response has an image without a fingerprint"))
 	case image.Type == "virtual-machine":
 		return nil, api.Errorf(api.BadRequest, `The requested image couldn't be found for instance type "container", but one was found for instance type "virtual-machine"`)
-	case image.Properties["type"] == protocolOCI:
-		return nil, ociRefusal()
 	}
 	file := remoteFile{url: withQuery(at.JoinPath("1.0/images", image.Fingerprint, "export"), query), sha256: image.Fingerprint, size: image.Size, mayBeForm: true}
 	return &offer{fingerprint: image.Fingerprint, filename: image.Filename, size: image.Size, properties: image.Properties, files: []remoteFile{file}}, nil

@@ -15,6 +15,7 @@ import (
 	"incusd/internal/collect"
 	"incusd/internal/compression"
 	"incusd/internal/config"
+	"incusd/internal/config/application"
 	"incusd/internal/host/archive"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -113,7 +114,7 @@ type packing struct {
 }
 
 func (p *packing) unified(to io.Writer) error {
-	return p.tar(to, func(t io.Writer) error { return p.withMetadata(t, templates, rootfs) })
+	return p.tar(to, func(t io.Writer) error { return p.withMetadata(t, application.File, templates, rootfs) })
 }
 
 // split writes both files as Receive wants them.
@@ -122,7 +123,7 @@ func (p *packing) split(form *multipart.Writer) error {
 		name string
 		fill func(io.Writer) error
 	}{
-		{metadataName, func(t io.Writer) error { return p.withMetadata(t, templates) }},
+		{metadataName, func(t io.Writer) error { return p.withMetadata(t, application.File, templates) }},
 		{rootfsName, func(t io.Writer) error {
 			return archive.Pack(p.ctx, filepath.Join(p.folder, rootfs), []string{"."}, t)
 		}},

@@ -38,17 +38,16 @@ func (s *Service) refresh(ctx context.Context, view *raftstore.View, old *state.
 		return false, api.Errorf(api.BadRequest, "Image source not found").
 			WithHint("only images that were downloaded from an image server by alias can be refreshed")
 	}
-	from := Source{ImageSource: *old.Source}
-	client, err := s.httpClient(view, old.Project, from)
+	from, client, err := s.sourceOf(view, old)
 	if err != nil {
 		return false, err
 	}
 	found, err := s.offerOf(ctx, client, from, fresh)
-	if err != nil || found.fingerprint == old.Fingerprint {
+	if err != nil || found.is(old) {
 		return false, err
 	}
-	defer s.audience.Add(found.fingerprint, progress)()
-	unlock, err := s.locks.LockContext(ctx, "download "+found.fingerprint)
+	defer s.audience.Add(found.key(), progress)()
+	unlock, err := s.locks.LockContext(ctx, "download "+found.key())
 	if err != nil {
 		return false, err
 	}
@@ -63,7 +62,7 @@ func (s *Service) refresh(ctx context.Context, view *raftstore.View, old *state.
 	if _, ok := view.Image(old.Project, old.Fingerprint); !ok {
 		return false, api.Errorf(api.NotFound, "Image not found").WithHint("it was deleted or refreshed meanwhile")
 	}
-	if next, ok := view.Image(old.Project, found.fingerprint); ok {
+	if next, ok := found.in(view, old.Project); ok {
 		return true, replace(next) // somebody has asked for the newer build; Run corrects who has its files
 	}
 	room := view.ImageQuotaLeft(old.Project)
@@ -75,6 +74,9 @@ func (s *Service) refresh(ctx context.Context, view *raftstore.View, old *state.
 		return false, err
 	}
 	defer u.Discard()
+	if u.Fingerprint == old.Fingerprint {
+		return false, nil // only the property with the digest was edited
+	}
 	next, err := s.rowOf(ctx, u, found.wanted(Wanted{Project: old.Project}))
 	if err != nil {
 		return false, err

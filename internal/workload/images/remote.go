@@ -1,6 +1,7 @@
 package images
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,10 +14,12 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/config"
 	"incusd/internal/lock"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/workload/images/oci"
 )
 
 // Protocols of servers that have images.
@@ -33,6 +36,8 @@ type Source struct {
 	state.ImageSource
 	// Project has the image on another server of Incus. Secret opens it, if it is not public.
 	Project, Secret string
+
+	registry registrySource // set by prepare
 }
 
 // FromURL names the image that a web server offers at a URL.
@@ -47,6 +52,29 @@ type offer struct {
 	properties            map[string]string
 	// files has the metadata and the root file system, or a single file with both.
 	files []remoteFile
+	// manifest is set instead of all other fields if the server is an OCI registry.
+	manifest *manifest
+}
+
+// key identifies the offered image among the running downloads.
+func (o *offer) key() string {
+	if o.manifest != nil {
+		return o.manifest.ref.String() + " " + o.manifest.digest
+	}
+	return o.fingerprint
+}
+
+// is reports whether a row is that of the offered image.
+func (o *offer) is(i *state.Image) bool {
+	if o.manifest != nil {
+		return o.manifest.isSourceOf(i)
+	}
+	return i.Fingerprint == o.fingerprint
+}
+
+// in returns a project's row of the offered image.
+func (o *offer) in(view *raftstore.View, project string) (*state.Image, bool) {
+	return collect.Find(view.ImagesFrom(project, o.fingerprint), o.is)
 }
 
 // offerOf finds an image on its server. Unless fresh is set, the server's list may be an hour old.
@@ -59,14 +87,10 @@ func (s *Service) offerOf(ctx context.Context, client *http.Client, from Source,
 	case protocolIncus, "", "lxd":
 		return s.published(ctx, client, from)
 	case protocolOCI:
-		return nil, ociRefusal()
+		return s.registered(ctx, client, from.registry)
 	}
-	return nil, api.Errorf(api.BadRequest, "Unsupported protocol: %s", from.Protocol).WithHint("the supported protocols are simplestreams and incus")
-}
-
-func ociRefusal() error {
-	return api.Errorf(api.NotImplemented, "Images of OCI registries are not supported").
-		WithHint("use a system container image; see incus image list images:")
+	return nil, api.Errorf(api.BadRequest, "Unsupported protocol: %s", from.Protocol).
+		WithHint("the supported protocols are simplestreams, oci and incus")
 }
 
 // Download fetches an image from another server for a project, unless it is already present. progress receives progress
@@ -75,6 +99,9 @@ func ociRefusal() error {
 func (s *Service) Download(ctx context.Context, from Source, w Wanted, by *api.EventRequestor, progress func(string)) (*state.Image, error) {
 	view, err := s.cfg.Store.Read(ctx)
 	if err != nil {
+		return nil, err
+	}
+	if from, err = prepare(view, w.Project, from, s.cfg.Architectures); err != nil {
 		return nil, err
 	}
 	from.PublicOnly = view.IsLimited(by)
@@ -86,7 +113,7 @@ func (s *Service) Download(ctx context.Context, from Source, w Wanted, by *api.E
 	if from.Protocol != protocolDirect && from.Secret == "" {
 		w.source = &from.ImageSource
 	}
-	if row := keptUpToDate(view, w); row != nil {
+	if row := keptUpToDate(view, w); row != nil && from.permits(row) {
 		return row, nil
 	}
 	row, err := s.downloadFrom(ctx, client, from, w, false, by, progress)
@@ -100,18 +127,29 @@ func (s *Service) Download(ctx context.Context, from Source, w Wanted, by *api.E
 	return row, err
 }
 
+// permits reports whether a cached image from the source can take the place of the requested one. A registry has several
+// platforms under one name, and another member may have chosen the cached one.
+func (from Source) permits(i *state.Image) bool {
+	return from.Protocol != protocolOCI || slices.Contains(from.registry.architectures, i.Architecture)
+}
+
 func (s *Service) downloadFrom(ctx context.Context, client *http.Client, from Source, w Wanted, fresh bool, by *api.EventRequestor, progress func(string)) (*state.Image, error) {
 	found, err := s.offerOf(ctx, client, from, fresh)
 	if err != nil {
-		if row := lastOf(s.cfg.Store.Local(), w); row != nil && errors.Is(err, api.Unavailable) && ctx.Err() == nil {
+		if row := lastOf(s.cfg.Store.Local(), w); row != nil && from.permits(row) && errors.Is(err, api.Unavailable) && ctx.Err() == nil {
 			s.cfg.Log.Warn("image server is unreachable; using the cached image", "server", from.Server, "err", err)
 			return row, nil
 		}
 		return nil, err
 	}
+	if w.AutoUpdate {
+		if err := s.checkUpdatable(ctx, s.cfg.Store.Local(), client, w.Project, from); err != nil {
+			return nil, err
+		}
+	}
 	// Concurrent callers wait, receive the progress, and then find the image.
-	defer s.audience.Add(found.fingerprint, progress)()
-	unlock, err := s.locks.LockContext(ctx, "download "+found.fingerprint)
+	defer s.audience.Add(found.key(), progress)()
+	unlock, err := s.locks.LockContext(ctx, "download "+found.key())
 	if err != nil {
 		return nil, err
 	}
@@ -120,11 +158,12 @@ func (s *Service) downloadFrom(ctx context.Context, client *http.Client, from So
 	if err != nil {
 		return nil, err
 	}
-	if row, ok := view.Image(w.Project, found.fingerprint); ok && !lacksFiles(view, row) {
+	row, ok := found.in(view, w.Project)
+	if ok && !lacksFiles(view, row) {
 		return row, s.claim(ctx, row, w, by)
 	}
 	for _, name := range w.Aliases {
-		if alias, taken := view.ImageAlias(w.Project, name); taken && alias.Fingerprint != found.fingerprint {
+		if alias, taken := view.ImageAlias(w.Project, name); taken && (!ok || alias.Fingerprint != row.Fingerprint) {
 			return nil, api.Errorf(api.Conflict, "Alias %q already exists", name)
 		}
 	}
@@ -134,6 +173,8 @@ func (s *Service) downloadFrom(ctx context.Context, client *http.Client, from So
 	}
 	if w.Cached {
 		w.AutoUpdate = w.source != nil && config.GetBool(setting(view, w.Project, updateCachedKey), updateCachedKey)
+		// If updates failed, launches would use this build for ever. Without updates, each launch asks the registry.
+		w.AutoUpdate = w.AutoUpdate && s.checkUpdatable(ctx, view, client, w.Project, from) == nil
 	}
 	u, err := s.filesOf(ctx, view, client, from, found, view.ImageQuotaLeft(w.Project))
 	if err != nil {
@@ -141,7 +182,7 @@ func (s *Service) downloadFrom(ctx context.Context, client *http.Client, from So
 	}
 	err = s.Add(ctx, u, w, by)
 	view = s.cfg.Store.Local()
-	row, ok := view.Image(w.Project, found.fingerprint)
+	row, ok = view.Image(w.Project, u.Fingerprint)
 	if errors.Is(err, api.Conflict) && ok {
 		return row, s.claim(ctx, row, w, by) // another member has got it at the same time
 	}
@@ -157,6 +198,9 @@ func (o *offer) wanted(w Wanted) Wanted {
 	w.Properties = map[string]string{}
 	maps.Copy(w.Properties, o.properties)
 	maps.Copy(w.Properties, own)
+	if o.manifest != nil {
+		w.Properties[oci.DigestProperty] = o.manifest.digest // a request must not set it
+	}
 	w.Fingerprint, w.Filename = o.fingerprint, o.filename
 	return w
 }
@@ -202,7 +246,9 @@ func sameSource(view *raftstore.View, w Wanted) []*state.Image {
 		return nil
 	}
 	same := slices.DeleteFunc(view.ImagesFrom(w.Project, ""), func(i *state.Image) bool { return i.Source == nil || !i.Source.Is(*w.source) })
-	slices.SortFunc(same, func(a, b *state.Image) int { return b.CreatedAt.Compare(a.CreatedAt) })
+	slices.SortFunc(same, func(a, b *state.Image) int {
+		return cmp.Or(b.CreatedAt.Compare(a.CreatedAt), b.UploadedAt.Compare(a.UploadedAt)) // reproducible builds all have one date
+	})
 	return same
 }
 
@@ -232,7 +278,10 @@ func (s *Service) filesOf(ctx context.Context, view *raftstore.View, client *htt
 	if found.size > limit {
 		return nil, tooLarge(limit)
 	}
-	tell := func(text string) { s.audience.tell(found.fingerprint, text) }
+	tell := func(text string) { s.audience.tell(found.key(), text) }
+	if found.manifest != nil {
+		return s.pull(ctx, view, found.manifest, limit, tell)
+	}
 	if view.ImageExists(found.fingerprint) && mayShare(view, from, found.fingerprint) {
 		f, unlock, err := s.use(ctx, found.fingerprint, tell)
 		if err == nil {
@@ -296,18 +345,30 @@ func (s *Service) filesOfIncus(ctx context.Context, client *http.Client, u *Uplo
 	}
 }
 
+// sourceOf returns the source of a downloaded image, and a client for it.
+func (s *Service) sourceOf(view *raftstore.View, i *state.Image) (Source, *http.Client, error) {
+	from, err := prepare(view, i.Project, Source{ImageSource: *i.Source}, []string{i.Architecture})
+	if err != nil {
+		return Source{}, nil, err
+	}
+	client, err := s.httpClient(view, i.Project, from)
+	return from, client, err
+}
+
 // fromSource gets the files of an image again from the server where the image came from.
 func (s *Service) fromSource(ctx context.Context, view *raftstore.View, fingerprint string, progress func(string)) (*Upload, error) {
 	for _, i := range view.Images() {
 		if i.Fingerprint != fingerprint || i.Source == nil {
 			continue
 		}
-		from := Source{ImageSource: *i.Source}
-		from.Alias = fingerprint
-		client, err := s.httpClient(view, i.Project, from)
+		from, client, err := s.sourceOf(view, i)
 		if err != nil {
 			return nil, err
 		}
+		if from.Protocol == protocolOCI {
+			return s.pullAgain(ctx, client, from.registry, i, progress)
+		}
+		from.Alias = fingerprint
 		found, err := s.offerOf(ctx, client, from, false)
 		if err != nil {
 			return nil, err
@@ -380,6 +441,6 @@ func (s *Service) copyOf(f *files, fingerprint string) (*Upload, error) {
 // A progressHub broadcasts the download progress of each image.
 type progressHub struct{ lock.Groups[func(string)] }
 
-func (a *progressHub) tell(fingerprint, text string) {
-	a.Each(fingerprint, func(progress func(string)) { progress(text) })
+func (a *progressHub) tell(key, text string) {
+	a.Each(key, func(progress func(string)) { progress(text) })
 }

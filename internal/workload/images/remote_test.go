@@ -109,7 +109,7 @@ func TestOnlyAllowedImageServersAreAsked(t *testing.T) {
 	for _, change := range []func(*api.InstanceSource){
 		func(source *api.InstanceSource) { source.Server = strings.Replace(s.URL, "https", "http", 1) },
 		func(source *api.InstanceSource) { source.Server = "file:///etc" },
-		func(source *api.InstanceSource) { source.Protocol = "oci" },
+		func(source *api.InstanceSource) { source.Protocol = "ftp" },
 	} {
 		source := s.source("tiny")
 		change(&source)

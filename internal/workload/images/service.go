@@ -18,6 +18,7 @@ import (
 	"incusd/internal/lock"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/workload/images/oci"
 )
 
 // Config is what a Service needs.
@@ -45,6 +46,8 @@ type Service struct {
 	// locks has a lock per fingerprint: shared to read the files, exclusive to add or remove them.
 	locks lock.Mutex
 	lists lists
+	// manifests resolves the names of images in OCI registries.
+	manifests oci.Resolver
 	// audience broadcasts download progress.
 	audience progressHub
 	// changed wakes Run after files were added, removed or unpacked here.
@@ -138,6 +141,11 @@ func (s *Service) rowOf(ctx context.Context, u *Upload, w Wanted) (*state.Image,
 	if err != nil {
 		return nil, err
 	}
+	if meta.Properties[oci.TypeProperty] == oci.Type {
+		if err := checkApplications(s.cfg.Store.Local()); err != nil {
+			return nil, err
+		}
+	}
 	row := &state.Image{
 		Project: w.Project, Fingerprint: u.Fingerprint, Filename: w.Filename, Architecture: meta.Architecture, Size: u.Size,
 		Public: w.Public, AutoUpdate: w.AutoUpdate, Properties: map[string]string{}, Profiles: w.Profiles,
@@ -188,7 +196,7 @@ func (u *Upload) metadata(ctx context.Context) (*Metadata, error) {
 	return readMetadata(ctx, f.metadata, !f.split())
 }
 
-// Unpack unpacks an image into a directory, which gets its rootfs, metadata.yaml and templates. If this member lacks the
+// Unpack unpacks an image into a directory, which gets its rootfs and the files of its metadata. If this member lacks the
 // files, or if they are damaged, it gets them from another member first. progress is called with a progress message. If
 // Unpack fails, the directory has an unusable part of the image. It fails with api.ProjectLimit as soon as the image takes
 // more than limit bytes, unless that is 0.

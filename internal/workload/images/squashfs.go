@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/config/application"
 	"incusd/internal/host/archive"
 )
 
@@ -68,7 +69,7 @@ func unsquashAll(ctx context.Context, file, into string, b *budget) error {
 		return err
 	}
 	defer os.RemoveAll(aside)
-	if err := unsquash(ctx, file, aside, b, metadataFile, templates, rootfs); err != nil {
+	if err := unsquash(ctx, file, aside, b, metadataFile, application.File, templates, rootfs); err != nil {
 		return err
 	}
 	data, err := readRegular(aside, metadataFile)
@@ -77,6 +78,14 @@ func unsquashAll(ctx context.Context, file, into string, b *budget) error {
 	}
 	if err := addSmall(into, metadataFile, bytes.NewReader(data)); err != nil {
 		return err
+	}
+	if info, err := os.Lstat(filepath.Join(aside, application.File)); err == nil && info.Mode().IsRegular() {
+		if data, err = readRegular(aside, application.File); err != nil {
+			return err
+		}
+		if err := addSmall(into, application.File, bytes.NewReader(data)); err != nil {
+			return err
+		}
 	}
 	if info, err := os.Lstat(filepath.Join(aside, templates)); err == nil && info.IsDir() {
 		entries, err := os.ReadDir(filepath.Join(aside, templates))

@@ -12,11 +12,12 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/config/application"
 	"incusd/internal/host/archive"
 	"incusd/internal/wait"
 )
 
-// extract unpacks the files of an image into a directory: its rootfs, metadata.yaml and templates.
+// extract unpacks the files of an image into a directory: its rootfs, metadata.yaml, templates and config.json.
 func (f *files) extract(ctx context.Context, into string, b *budget, progress func(string)) error {
 	err := f.extractAll(ctx, into, b, progress)
 	if archive.IsFull(err) {
@@ -75,7 +76,7 @@ func untar(ctx context.Context, file io.Reader, into string, unified bool, b *bu
 			})
 		case head.Typeflag != tar.TypeReg:
 			return nil
-		case name == metadataFile, filepath.Dir(name) == templates:
+		case name == metadataFile, name == application.File, filepath.Dir(name) == templates:
 			if err := b.Spend(archive.EntryCost + min(head.Size, maxMetadata)); err != nil {
 				return err
 			}
@@ -86,7 +87,7 @@ func untar(ctx context.Context, file io.Reader, into string, unified bool, b *bu
 	return errors.Join(err, root.Finish())
 }
 
-// addSmall writes metadata.yaml or a template. The directory of the templates is created here, so nothing in the image
+// addSmall writes a file of the metadata. The directory of the templates is created here, so nothing in the image
 // can have put a link in its place.
 func addSmall(into, name string, content io.Reader) error {
 	data, err := readSmall(content, name)
@@ -195,7 +196,7 @@ func (r metered) Read(p []byte) (int, error) {
 
 func (m *meter) add(n int) {
 	m.read += int64(n)
-	if percent := m.read * 100 / m.all; percent != m.shown {
+	if percent := min(m.read*100/m.all, 100); percent != m.shown {
 		m.shown = percent
 		m.progress(fmt.Sprintf("%s%d%% (%s/s)", m.what, percent, speed(m.read-m.before, time.Since(m.begun))))
 	}

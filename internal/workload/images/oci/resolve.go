@@ -1,0 +1,190 @@
+package oci
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/types"
+
+	"incusd/api"
+)
+
+const (
+	// MaxLayers limits the layers of an image.
+	MaxLayers = 256
+	// maxChoices limits the entries of a Resolver's cache.
+	maxChoices = 1024
+)
+
+var digestPattern = regexp.MustCompile(`^sha256:[0-9a-f]{64}$`)
+
+// A Resolver finds the manifests that names stand for. Public registries limit the downloads of manifests but not HEAD
+// requests, so it caches its choices. The zero value is ready, and safe for concurrent use.
+type Resolver struct {
+	mu      sync.Mutex
+	choices map[choice]string // the digest of the platform's manifest
+}
+
+// A choice is the input of choosing a manifest: the digest of an index or manifest, and the host's architectures.
+type choice struct{ digest, architectures string }
+
+// Resolve returns the digest of the image's manifest for the first possible architecture, given by the kernel's names. It
+// always asks the registry, so success proves that the client has access.
+func (r *Resolver) Resolve(ctx context.Context, c *Client, architectures []string) (string, error) {
+	// Some registries do not answer HEAD, or omit the digest. The GET below reports a real failure.
+	header, _, _ := c.query(ctx, http.MethodHead, "manifests", c.ref.identifier)
+	key := choice{header.Get("Docker-Content-Digest"), strings.Join(architectures, ",")}
+	isPinned := digestPattern.MatchString(c.ref.identifier)
+	if digest := r.cached(key); digest != "" && (!isPinned || key.digest == c.ref.identifier) {
+		return digest, nil
+	}
+	body, err := c.document(ctx, "manifests", c.ref.identifier)
+	if err != nil {
+		return "", err
+	}
+	key.digest = digestOf(body)
+	var index v1.IndexManifest
+	if err := json.Unmarshal(body, &index); err != nil {
+		return "", c.invalid("its manifest cannot be read: %.200v", err)
+	}
+	digest := key.digest
+	if index.Manifests != nil {
+		if digest, err = c.choose(index.Manifests, architectures); err != nil {
+			return "", err
+		}
+	}
+	r.remember(key, digest)
+	return digest, nil
+}
+
+func (r *Resolver) cached(key choice) string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.choices[key]
+}
+
+func (r *Resolver) remember(key choice, digest string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.choices == nil || len(r.choices) >= maxChoices {
+		r.choices = map[choice]string{}
+	}
+	r.choices[key] = digest
+}
+
+// choose returns the digest of the best manifest of an index. Among the variants of an architecture, it takes the lowest, which
+// every CPU runs.
+func (c *Client) choose(manifests []v1.Descriptor, architectures []string) (string, error) {
+	manifests = slices.DeleteFunc(manifests, func(m v1.Descriptor) bool {
+		return m.Platform == nil || m.Platform.OS == "unknown" // such as an attestation
+	})
+	slices.SortStableFunc(manifests, func(a, b v1.Descriptor) int { return strings.Compare(a.Platform.Variant, b.Platform.Variant) })
+	for _, wanted := range architectures {
+		for _, m := range manifests {
+			if architectureOf(*m.Platform) == wanted && m.Digest.Algorithm == "sha256" {
+				return m.Digest.String(), nil
+			}
+		}
+	}
+	var platforms []string
+	for _, m := range manifests {
+		platforms = append(platforms, m.Platform.String())
+	}
+	return "", c.wrongPlatform(platforms, architectures)
+}
+
+// architectureOf returns the kernel's name for the architecture of a platform, or "" if Linux cannot run it.
+func architectureOf(p v1.Platform) string {
+	switch {
+	case p.OS != "linux":
+		return ""
+	case p.Architecture == "arm" && (p.Variant == "v7" || p.Variant == "v8"):
+		return "arm" + p.Variant + "l"
+	}
+	name, _ := api.Architecture(p.Architecture)
+	return name
+}
+
+func (c *Client) wrongPlatform(platforms, architectures []string) error {
+	return api.Errorf(api.BadRequest, "The image %s is not available for %s; its platforms are %.500q",
+		c.ref, strings.Join(architectures, " or "), strings.Join(platforms, ", ")).
+		WithHint("use another image, or a member with one of these architectures")
+}
+
+// An Image is the manifest and the configuration of an image for one platform.
+type Image struct {
+	// Layers are in the order in which they apply.
+	Layers []Layer
+
+	ref          Reference
+	digest       string
+	architecture string
+	config       v1.ConfigFile
+}
+
+// A Layer is a tar archive with changes to the root file system.
+type Layer struct {
+	URL string
+	// SHA256, in hex, and Size, in bytes, are those of the file at URL, which may be compressed.
+	SHA256 string
+	Size   int64
+
+	diffID string // the digest of the decompressed file
+}
+
+// Image fetches the manifest with a digest, and its configuration. The image must be for one of the architectures.
+func (c *Client) Image(ctx context.Context, digest string, architectures []string) (*Image, error) {
+	if !digestPattern.MatchString(digest) {
+		return nil, c.invalid("%.100q is not a SHA-256 digest", digest)
+	}
+	body, err := c.document(ctx, "manifests", digest)
+	if err != nil {
+		return nil, err
+	}
+	var manifest v1.Manifest
+	switch err := json.Unmarshal(body, &manifest); {
+	case err != nil:
+		return nil, c.invalid("its manifest cannot be read: %.200v", err)
+	case manifest.Config.MediaType != types.OCIConfigJSON && manifest.Config.MediaType != types.DockerConfigJSON:
+		return nil, c.invalid("it is not a container image of schema 2; its configuration has the type %.100q", manifest.Config.MediaType)
+	case manifest.Config.Digest.Algorithm != "sha256":
+		return nil, c.invalid("its configuration has no SHA-256 digest")
+	case len(manifest.Layers) > MaxLayers:
+		return nil, api.Errorf(api.TooLarge, "The image %s has %d layers, the limit is %d", c.ref, len(manifest.Layers), MaxLayers)
+	}
+	if body, err = c.document(ctx, "blobs", manifest.Config.Digest.String()); err != nil {
+		return nil, err
+	}
+	image := &Image{ref: c.ref, digest: digest}
+	if err := json.Unmarshal(body, &image.config); err != nil {
+		return nil, c.invalid("its configuration cannot be read: %.200v", err)
+	}
+	platform := v1.Platform{OS: image.config.OS, Architecture: image.config.Architecture, Variant: image.config.Variant}
+	image.architecture = architectureOf(platform)
+	if !slices.Contains(architectures, image.architecture) {
+		return nil, c.wrongPlatform([]string{platform.String()}, architectures)
+	}
+	image.Layers, err = c.layers(manifest.Layers, image.config.RootFS.DiffIDs)
+	return image, err
+}
+
+// layers ignores the URLs that a manifest may give for a layer, so that only the registry decides where requests go.
+func (c *Client) layers(blobs []v1.Descriptor, diffIDs []v1.Hash) ([]Layer, error) {
+	if len(blobs) != len(diffIDs) {
+		return nil, c.invalid("its manifest has %d layers, and its configuration %d", len(blobs), len(diffIDs))
+	}
+	layers := make([]Layer, len(blobs))
+	for n, blob := range blobs {
+		if blob.Digest.Algorithm != "sha256" || blob.Size <= 0 || blob.Size > MaxSize {
+			return nil, c.invalid("layer %d needs a SHA-256 digest, and a size of at most %d GiB", n+1, MaxSize>>30)
+		}
+		layers[n] = Layer{URL: c.ref.url("blobs", blob.Digest.String()), SHA256: blob.Digest.Hex, Size: blob.Size, diffID: diffIDs[n].String()}
+	}
+	return layers, nil
+}
