@@ -144,9 +144,9 @@ func TestUpdatePreservesTheRestOfTheFile(t *testing.T) {
 	}
 }
 
-func TestDefaultRemotesMatchIncus(t *testing.T) {
+func TestNewConfigurationHasTheDefaultRemotes(t *testing.T) {
 	d := dirs(t)
-	if names := read(t, d).Names(); !slices.Equal(names, []string{"images", "local"}) {
+	if names := read(t, d).Names(); !slices.Equal(names, []string{"docker", "images", "local"}) {
 		t.Errorf("got %q", names)
 	}
 	if _, err := os.Stat(d.User); !errors.Is(err, fs.ErrNotExist) {
@@ -154,6 +154,7 @@ func TestDefaultRemotesMatchIncus(t *testing.T) {
 	}
 	change(t, d, func(c *conf.Config) { c.SetDefault("images") })
 	want := "default-remote: images\nremotes:\n" +
+		"  docker:\n    protocol: oci\n    public: true\n    addr: https://docker.io\n" +
 		"  images:\n    protocol: simplestreams\n    public: true\n    addr: https://images.linuxcontainers.org\n" +
 		"  local:\n    protocol: incus\n    public: false\n    addr: unix://\n"
 	if diff := cmp.Diff(want, content(t, filepath.Join(d.User, "config.yml"))); diff != "" {
@@ -256,7 +257,7 @@ func TestConcurrentUpdatesArePreserved(t *testing.T) {
 		})
 	}
 	all.Wait()
-	if names := read(t, d).Names(); len(names) != 22 {
+	if names := read(t, d).Names(); len(names) != 23 {
 		t.Errorf("got %q", names)
 	}
 	if left, _ := filepath.Glob(filepath.Join(d.User, ".*")); len(left) > 0 {

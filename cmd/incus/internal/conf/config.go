@@ -24,7 +24,7 @@ type Config struct {
 	remotes map[string]Remote
 }
 
-// Read loads the configuration. Without a file it has the default remotes of Incus.
+// Read loads the configuration. Without a file it has the default remotes.
 func Read(d Dirs) (*Config, error) {
 	c := &Config{dirs: d, remotes: map[string]Remote{}}
 	found, err := readYAML(d.User, &c.root)
@@ -38,6 +38,7 @@ func Read(d Dirs) (*Config, error) {
 		c.root = yaml.Node{Kind: yaml.MappingNode}
 		put(&c.root, "default-remote", scalar(Local))
 		remotes := mappingOf(&c.root, "remotes")
+		dockerRemote().write(mappingOf(remotes, "docker"))
 		imagesRemote().write(mappingOf(remotes, "images"))
 		localRemote("").write(mappingOf(remotes, Local))
 	}
@@ -51,7 +52,7 @@ func Read(d Dirs) (*Config, error) {
 
 // Defaults returns the default configuration without reading any file.
 func Defaults() *Config {
-	return &Config{remotes: map[string]Remote{Local: localRemote(""), "images": imagesRemote()}}
+	return &Config{remotes: map[string]Remote{Local: localRemote(""), "docker": dockerRemote(), "images": imagesRemote()}}
 }
 
 // readYAML parses the configuration file in dir into root. It reports whether the file exists.

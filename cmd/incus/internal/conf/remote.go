@@ -18,7 +18,7 @@ const (
 
 	// ProtocolIncus is the protocol of all remotes except image servers.
 	ProtocolIncus = "incus"
-	// ProtocolSimpleStreams and ProtocolOCI are the protocols of image servers. Only Incus uses OCI.
+	// ProtocolSimpleStreams and ProtocolOCI are the protocols of image servers.
 	ProtocolSimpleStreams = "simplestreams"
 	ProtocolOCI           = "oci"
 )
@@ -31,10 +31,11 @@ type Remote struct {
 	LastWorking string
 	// AuthType is the authentication method: "tls", or empty for the same.
 	AuthType string
-	// KeepAlive and CredHelper are for Incus only.
-	KeepAlive  int
-	Project    string
-	Protocol   string
+	// KeepAlive is for Incus only.
+	KeepAlive int
+	Project   string
+	Protocol  string
+	// CredHelper is the program that has the credentials for an OCI registry.
 	CredHelper string
 	// Public is true for a server that needs no authentication.
 	Public bool
@@ -126,6 +127,19 @@ func localRemote(project string) Remote {
 // imagesRemote returns the default image server of Incus.
 func imagesRemote() Remote {
 	return Remote{Addrs: []string{"https://images.linuxcontainers.org"}, Protocol: ProtocolSimpleStreams, Public: true}
+}
+
+// dockerRemote returns the registry that most application images are published in.
+func dockerRemote() Remote {
+	return Remote{Addrs: []string{"https://docker.io"}, Protocol: ProtocolOCI, Public: true}
+}
+
+// WithoutCredentials returns an HTTPS address without its user name and password, for display. The address need not be valid.
+func WithoutCredentials(address string) string {
+	if at := strings.LastIndexByte(address, '@'); at >= 0 && strings.HasPrefix(address, "https://") {
+		return "https://" + address[at+1:]
+	}
+	return address
 }
 
 // CheckName validates a remote name, which is also used in certificate file names.

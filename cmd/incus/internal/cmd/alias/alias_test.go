@@ -14,7 +14,7 @@ func TestAliasesAreManagedAndUsed(t *testing.T) {
 	s.MustRun(t, "", "alias", "add", "where", "remote list -c n")
 	s.MustRun(t, "", "alias", "add", "remote", "remote get-default")
 	s.MustFail(t, "Error: Alias where already exists\nHint: remove it first: incus alias remove where\n", "", "alias", "add", "where", "x")
-	if got, want := s.MustRun(t, "", "--quiet", "where", "-f", "csv"), "images\nlocal (current)\n"; got != want {
+	if got, want := s.MustRun(t, "", "--quiet", "where", "-f", "csv"), "docker\nimages\nlocal (current)\n"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	if got := s.MustRun(t, "", "remote"); got != "local\n" {

@@ -116,17 +116,24 @@ func (f *copyFlags) post(source api.ImagesPostSource, names []string) api.Images
 	return post
 }
 
-// copyFromServer copies an image from a simplestreams server.
+// copyFromServer copies an image from a simplestreams server or an OCI registry.
 func copyFromServer(ctx context.Context, a *cli.App, from *imageServer, name string, to *client.Client, f copyFlags) (string, []string, error) {
+	if from.isRegistry() && (f.copyAliases || f.mode != "pull") {
+		return "", nil, api.Errorf(api.BadRequest, "An OCI registry supports neither --copy-aliases nor --mode relay").
+			WithHint("the server pulls the image itself; name it with --alias")
+	}
+	sources, err := from.pullable(ctx, a)
+	if err != nil {
+		return "", nil, err
+	}
 	found := &api.Image{}
 	if f.copyAliases {
-		var err error
 		if found, err = from.find(ctx, name); err != nil {
 			return "", nil, err
 		}
 	}
 	names := f.names(found)
-	fingerprint, err := pullImage(ctx, a, to, f.post(api.ImagesPostSource{Fingerprint: name, ImageSource: from.sources[0]}, names))
+	fingerprint, err := pullImage(ctx, a, to, f.post(api.ImagesPostSource{Fingerprint: name, ImageSource: sources[0]}, names))
 	return fingerprint, names, err
 }
 

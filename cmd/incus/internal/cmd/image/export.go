@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"incusd/api"
 	"incusd/cmd/incus/internal/cli"
 )
 
@@ -40,6 +41,10 @@ func imageFiles(ctx context.Context, a *cli.App, arg string) (int64, fileFetcher
 	server, name, err := lookupImageServer(a, arg)
 	if err != nil {
 		return 0, nil, err
+	}
+	if server != nil && server.isRegistry() {
+		return 0, nil, api.Errorf(api.BadRequest, "An image cannot be exported from an OCI registry").
+			WithHint("pull it first, and export the copy: incus image copy %s --alias NAME", arg)
 	}
 	if server != nil {
 		i, err := server.lookup(ctx, name)

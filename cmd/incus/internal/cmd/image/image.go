@@ -176,11 +176,14 @@ func infoCommand(a *cli.App) *cobra.Command {
 	}
 }
 
-// getImage fetches an image from an Incus remote or a simplestreams server.
+// getImage fetches an image from an Incus remote or an image server.
 func getImage(ctx context.Context, a *cli.App, arg string) (*api.Image, error) {
 	server, name, err := lookupImageServer(a, arg)
 	if err != nil {
 		return nil, err
+	}
+	if server != nil && server.isRegistry() {
+		return server.findPulled(ctx, a, name)
 	}
 	if server != nil {
 		return server.find(ctx, name)

@@ -18,14 +18,14 @@ import (
 	"incusd/simplestreams"
 )
 
-// An imageServer is a public simplestreams remote.
+// An imageServer is a simplestreams remote or an OCI registry.
 type imageServer struct {
 	name string
 	// sources has one entry per address.
 	sources []api.ImageSource
 }
 
-// lookupImageServer parses "[remote:]image" and returns the simplestreams server and the image name. The server is nil
+// lookupImageServer parses "[remote:]image" and returns the image server and the image name. The server is nil
 // for an Incus remote.
 func lookupImageServer(a *cli.App, arg string) (*imageServer, string, error) {
 	remote, image, err := a.ParseRemote(arg)
@@ -36,9 +36,9 @@ func lookupImageServer(a *cli.App, arg string) (*imageServer, string, error) {
 	if !known || r.Protocol == conf.ProtocolIncus {
 		return nil, image, nil
 	}
-	if r.Protocol != conf.ProtocolSimpleStreams {
+	if r.Protocol != conf.ProtocolSimpleStreams && r.Protocol != conf.ProtocolOCI {
 		return nil, "", api.Errorf(api.NotImplemented, "The remote %q uses the protocol %s, which is not supported yet", remote, r.Protocol).
-			WithHint("use a simplestreams image server")
+			WithHint("use a simplestreams image server or an OCI registry")
 	}
 	cert, err := a.Config().ServerCert(remote)
 	if err != nil {
@@ -60,6 +60,10 @@ func lookupImageServer(a *cli.App, arg string) (*imageServer, string, error) {
 
 // images returns the image list from the first reachable address.
 func (s *imageServer) images(ctx context.Context) (images []*simplestreams.Image, err error) {
+	if s.isRegistry() {
+		return nil, api.Errorf(api.BadRequest, "Can't list images from OCI registry").
+			WithHint("an image of a registry can be launched by its name, or pulled: incus image copy %s:NAME:TAG", s.name)
+	}
 	for _, source := range s.sources {
 		if images, err = listImages(ctx, source); err == nil || !errors.Is(err, api.Unavailable) || ctx.Err() != nil {
 			return images, err

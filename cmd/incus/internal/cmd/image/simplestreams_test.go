@@ -44,7 +44,6 @@ func withImageFiles(t *testing.T, files map[string]string) *clitest.Shell {
 	s.Env["INCUS_CONF"] = t.TempDir()
 	_, err := conf.Update(conf.FindDirs(s.System.Getenv, ""), func(c *conf.Config) error {
 		c.Put("tiny", conf.Remote{Addrs: []string{server.URL}, Protocol: conf.ProtocolSimpleStreams, Public: true})
-		c.Put("registry", conf.Remote{Addrs: []string{server.URL}, Protocol: conf.ProtocolOCI, Public: true})
 		return c.SaveServerCert("tiny", server.Certificate())
 	})
 	if err != nil {
@@ -86,9 +85,6 @@ func TestImageServerIsListed(t *testing.T) {
 	}
 	if s.Run("", "image", "list", "tyni:cloud") || !strings.HasPrefix(s.Stderr.String(), `Error: The remote "tyni" doesn't exist`) {
 		t.Errorf("a remote that is misspelt: %s", &s.Stderr)
-	}
-	if s.Run("", "image", "list", "registry:") || !strings.HasPrefix(s.Stderr.String(), `Error: The remote "registry" uses the protocol oci, which is not supported yet`) {
-		t.Errorf("a registry: %s", &s.Stderr)
 	}
 }
 

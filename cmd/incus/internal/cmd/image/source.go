@@ -127,7 +127,11 @@ func remoteInstanceSources(ctx context.Context, a *cli.App, remote, name string)
 	}
 	var candidates []api.ImagesPostSource
 	if server != nil {
-		for _, source := range server.sources {
+		pullable, err := server.pullable(ctx, a)
+		if err != nil {
+			return nil, err
+		}
+		for _, source := range pullable {
 			candidates = append(candidates, api.ImagesPostSource{ImageSource: source})
 		}
 	} else {

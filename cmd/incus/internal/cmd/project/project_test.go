@@ -127,6 +127,7 @@ func TestProjectSwitchPersists(t *testing.T) {
 		}
 	}
 	want := "default-remote: local\nremotes:\n" +
+		"  docker:\n    protocol: oci\n    public: true\n    addr: https://docker.io\n" +
 		"  images:\n    protocol: simplestreams\n    public: true\n    addr: https://images.linuxcontainers.org\n" +
 		"  local:\n    protocol: incus\n    public: false\n    addr: unix://\n    project: shop\n"
 	data, err := os.ReadFile(filepath.Join(dir, "config.yml"))

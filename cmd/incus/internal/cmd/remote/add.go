@@ -59,7 +59,7 @@ func addCommand(a *cli.App) *cobra.Command {
 	flags.BoolVar(&f.public, "public", false, "Add a public image server")
 	flags.StringVar(&f.project, "project", "", "Use the project `NAME` on the remote")
 	flags.IntVar(&f.keepAlive, "keepalive", 0, "Keepalive timeout in `SECONDS` (stored in config.yml; used only by Incus)")
-	flags.StringVar(&f.credentials, "credentials-helper", "", "Credentials helper `PROGRAM` for image servers (stored in config.yml; used only by Incus)")
+	flags.StringVar(&f.credentials, "credentials-helper", "", "Get the credentials for an OCI registry from `PROGRAM`, a Docker credential helper")
 	flags.StringVar(&f.tlsCert, "tls-cert", "", "Use the client certificate in `FILE` for this remote")
 	flags.StringVar(&f.tlsKey, "tls-key", "", "Use the client key in `FILE` for this remote")
 	cmd.MarkFlagsRequiredTogether("tls-cert", "tls-key")
@@ -103,10 +103,13 @@ func (d *adder) run(ctx context.Context, targets []string) error {
 	}
 	if token == nil && strings.Contains(d.name, ":") && targets[0] == d.name {
 		return api.Errorf(api.NameInvalid, "Remote names may not contain colons; please provide an explicit one").
-			WithHint("incus remote add NAME %s", d.name)
+			WithHint("incus remote add NAME %s", conf.WithoutCredentials(d.name))
 	}
 	if token != nil && targets[0] == d.name {
 		return api.Errorf(api.NameInvalid, "A remote that is added by a token needs a name").WithHint("incus remote add NAME TOKEN")
+	}
+	if d.repeatsRegistry(targets) {
+		return nil
 	}
 	if err := requireUnusedName(d.app.Config(), d.name); err != nil {
 		return err
@@ -143,6 +146,14 @@ func (d *adder) run(ctx context.Context, targets []string) error {
 		return d.addBySocket(ctx)
 	}
 	return d.addByAddress(ctx)
+}
+
+// repeatsRegistry reports whether the remote exists as the same OCI registry. Instructions for Incus add the remote "docker",
+// which a new configuration already has.
+func (d *adder) repeatsRegistry(targets []string) bool {
+	r, exists := d.app.Config().Remote(d.name)
+	return exists && r.Protocol == conf.ProtocolOCI && d.flags.protocol == conf.ProtocolOCI &&
+		slices.Equal(r.Addrs, targets) && r.CredHelper == d.flags.credentials
 }
 
 // parseAddToken parses a trust token. It rejects anything else locally, so that a join token is never sent to a server.

@@ -51,6 +51,15 @@ func remoteColumns(a *cli.App, f table.Format) []listing.Column[listedRemote] {
 	}
 }
 
+func withoutCredentials(r conf.Remote) conf.Remote {
+	r.Addrs = slices.Clone(r.Addrs)
+	for i, addr := range r.Addrs {
+		r.Addrs[i] = conf.WithoutCredentials(addr)
+	}
+	r.LastWorking = conf.WithoutCredentials(r.LastWorking)
+	return r
+}
+
 // addressLines returns the addresses, marking the last working one if there are several.
 func (r listedRemote) addressLines() []string {
 	lines := slices.Clone(r.Addrs)
@@ -120,7 +129,7 @@ func listCommand(a *cli.App) *cobra.Command {
 			all, objects := []listedRemote{}, map[string]remoteObject{}
 			for _, name := range a.Config().Names() {
 				r, _ := a.Config().Remote(name)
-				all = append(all, listedRemote{name, r})
+				all = append(all, listedRemote{name, withoutCredentials(r)})
 				objects[name] = all[len(all)-1].object()
 			}
 			return list.PrintAs(a, all, objects)

@@ -46,6 +46,7 @@ func TestRemoteIsAddedByAToken(t *testing.T) {
 		t.Errorf("sent %s", body)
 	}
 	want := "default-remote: local\nremotes:\n" +
+		"  docker:\n    protocol: oci\n    public: true\n    addr: https://docker.io\n" +
 		"  images:\n    protocol: simplestreams\n    public: true\n    addr: https://images.linuxcontainers.org\n" +
 		"  local:\n    protocol: incus\n    public: false\n    addr: unix://\n" +
 		"  prod:\n    auth_type: tls\n    protocol: incus\n    public: false\n    addr: https://" + dead + ",https://" + f.Address + "\n" +
@@ -356,8 +357,8 @@ func TestRemotesAreSwitchedRenamedMovedAndRemoved(t *testing.T) {
 		t.Errorf("left %s", s.ConfigFile("config.yml"))
 	}
 	for args, want := range map[string]string{
-		"switch x":         "Remote x doesn't exist\nHint: valid values: images, local\n",
-		"remove x":         "Remote x doesn't exist\nHint: valid values: images, local\n",
+		"switch x":         "Remote x doesn't exist\nHint: valid values: docker, images, local\n",
+		"remove x":         "Remote x doesn't exist\nHint: valid values: docker, images, local\n",
 		"remove local":     "Remote local is static and cannot be modified\nHint: local: always refers to the local unix socket\n",
 		"rename local x":   "Remote local is static and cannot be modified\nHint: local: always refers to the local unix socket\n",
 		"set-url local x":  "Remote local is static and cannot be modified\nHint: local: always refers to the local unix socket\n",
@@ -447,7 +448,7 @@ func TestCompletionOffersRemotes(t *testing.T) {
 	s.MustRun(t, "", "remote", "add", "prod", f.Token("s3cret", f.Address))
 	f.Reply("GET /1.0/projects", []string{"/1.0/projects/default", "/1.0/projects/shop"})
 	for args, want := range map[string]string{
-		"remote switch ":           "images\nlocal\nprod\n",
+		"remote switch ":           "docker\nimages\nlocal\nprod\n",
 		"remote remove p":          "prod\n",
 		"remote rename prod ":      "",
 		"cluster show prod:":       "prod:far1\n",

@@ -109,7 +109,7 @@ func TestWithoutDaemonTheErrorNamesTheSocket(t *testing.T) {
 }
 
 func TestUnknownRemotesAreRejected(t *testing.T) {
-	const hint = "Hint: known remotes: images, local; to add it: incus remote add web ADDRESS\n"
+	const hint = "Hint: known remotes: docker, images, local; to add it: incus remote add web ADDRESS\n"
 	s := clitest.Clustered(t)
 	for _, args := range []string{"cluster list web:", "cluster show web:node1", "query web:/1.0", "config get web: user.x"} {
 		s.MustFail(t, "Error: The remote \"web\" doesn't exist\n"+hint, "", strings.Fields(args)...)

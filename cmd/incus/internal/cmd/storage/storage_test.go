@@ -346,7 +346,7 @@ func TestInvalidArgumentsAreRejectedBeforeAnyRequest(t *testing.T) {
 		"storage create local dir =1":     "Invalid key=value configuration: =1",
 		"storage set local size=1 x":      "Invalid key=value configuration: x",
 		"storage show local:":             "Missing storage pool name\nHint: usage: incus storage show [<remote>:]<pool> [flags]",
-		"network delete web:br0":          "The remote \"web\" doesn't exist\nHint: known remotes: images, local; to add it: incus remote add web ADDRESS",
+		"network delete web:br0":          "The remote \"web\" doesn't exist\nHint: known remotes: docker, images, local; to add it: incus remote add web ADDRESS",
 		"profile device add p d nic a":    "Invalid key=value configuration: a",
 		"project create p --config a":     "Invalid key=value configuration: a",
 		"storage volume list local -f x":  "Invalid format \"x\": use one of csv, json, table, yaml, compact, markdown",
