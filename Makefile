@@ -30,7 +30,7 @@ GOBUILD = CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -ldflags "-s -w -X
 STATIC  = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) -trimpath"
 
 .DEFAULT_GOAL := help
-.PHONY: help build install uninstall package check test test-long test-tools test-vm lint apidiff deadcode fuzz histories random chaos failures test-failover test-saturation bench demo demo-stop docs clean
+.PHONY: help build install uninstall package check test test-long test-tools test-vm lint apidiff deadcode fuzz histories random chaos failures test-failover test-oci test-saturation bench demo demo-stop docs clean
 
 help: ## list the commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-10s %s\n", $$1, $$2}' Makefile
@@ -128,6 +128,10 @@ failures: build ## let one and two members fail at every step, in clusters of ev
 
 test-failover: build ## fail real containers over after deaths, partitions and hangs; needs root, and several minutes
 	INCUS_BIN_DIR="$(CURDIR)/bin" FAILOVER_ALL=1 $(GO) test ./test/hosts -run 'TestFailoverScenarios|TestKernelFences|TestServiceAnswersWithin' -count=1 -v -parallel 8 -timeout 30m
+
+test-oci: test-tools build ## run nginx and PostgreSQL images from Debian's docker-registry, with a failover and a backup; needs root
+	scripts/test-oci-images
+	INCUS_BIN_DIR="$(CURDIR)/bin" OCI_ALL=1 $(GO) test ./test/hosts -run TestOCI -count=1 -v -timeout 30m
 
 test-saturation: build ## check that saturated CPUs cause no failover at the shortest timeout, for SATURATION (20m); needs root
 	INCUS_BIN_DIR="$(CURDIR)/bin" FAILOVER_SATURATION="$(SATURATION)" $(GO) test ./test/hosts -run TestSaturatedCPUs -count=1 -v -timeout 24h

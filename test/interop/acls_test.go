@@ -21,7 +21,7 @@ func TestACLsBehaveAsInIncus(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	debianClient, image := clientDir(t)+"/incus", servers.TinyImage(t)
+	debianClient, image := servers.IncusClientDir(t)+"/incus", servers.TinyImage(t)
 	t.Run("incus", func(t *testing.T) {
 		dir, dial := startIncus(t)
 		(&daemon{t: t, isIncus: true, dir: dir, dial: dial, client: debianClient}).run(string(script), image)

@@ -23,7 +23,7 @@ func TestAContainerAndItsVolumeMoveFromIncusAndBack(t *testing.T) {
 	if servers.Need(t, "pivot_root"); !ownnet.Inside() {
 		t.Skip("the test has no network of its own")
 	}
-	client, image, files := clientDir(t)+"/incus", servers.TinyImage(t), t.TempDir()
+	client, image, files := servers.IncusClientDir(t)+"/incus", servers.TinyImage(t), t.TempDir()
 	dir, _ := startIncus(t)
 	s := servers.New(t, binaries.Dir, 1)[0]
 	s.Start()

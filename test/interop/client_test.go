@@ -27,7 +27,7 @@ func TestIncusClient(t *testing.T) {
 	if servers.Need(t, "dnsmasq", "nft"); !ownnet.Inside() {
 		t.Skip("the test has no network of its own")
 	}
-	client, image, members := clientDir(t), servers.TinyImage(t), servers.New(t, binaries.Dir, 2)
+	client, image, members := servers.IncusClientDir(t), servers.TinyImage(t), servers.New(t, binaries.Dir, 2)
 	for _, s := range members {
 		s.Start()
 		t.Cleanup(func() { s.Stop(syscall.SIGTERM) })

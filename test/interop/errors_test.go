@@ -34,7 +34,7 @@ func TestErrorsContainTheClausesOfIncus(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	debianClient, image := clientDir(t)+"/incus", servers.TinyImage(t)
+	debianClient, image := servers.IncusClientDir(t)+"/incus", servers.TinyImage(t)
 
 	t.Run("incus", func(t *testing.T) {
 		t.Parallel()

@@ -15,7 +15,7 @@ func TestIncusClientManagesForwards(t *testing.T) {
 		t.Skip("the test has no network of its own")
 	}
 	s := servers.New(t, binaries.Dir, 1)[0]
-	d := &daemon{t: t, dir: s.Dir, client: clientDir(t) + "/incus", conf: t.TempDir()}
+	d := &daemon{t: t, dir: s.Dir, client: servers.IncusClientDir(t) + "/incus", conf: t.TempDir()}
 	s.Start()
 	t.Cleanup(func() { s.Stop(syscall.SIGTERM) })
 	for line := range strings.Lines(`network create fwd0 ipv4.address=none ipv6.address=fd97::1/64

@@ -7,35 +7,14 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"runtime"
 	"syscall"
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"incusd/test/servers"
 )
-
-// incusRoot returns the root directory of Debian's Incus and its dynamic loader, or skips the test.
-func incusRoot(t *testing.T) (root, loader string) {
-	cache, _ := os.UserCacheDir()
-	root = filepath.Join(cache, "incusd-test", "incus")
-	loaders, _ := filepath.Glob(root + "/usr/lib/*/ld-linux*.so*")
-	if len(loaders) == 0 {
-		t.Skip("Debian's Incus is not installed; run make test-tools as root")
-	}
-	return root, loaders[0]
-}
-
-// clientDir returns a directory whose "incus" runs Debian's client with the libraries of its own root.
-func clientDir(t *testing.T) string {
-	root, loader := incusRoot(t)
-	dir := t.TempDir()
-	wrapper := fmt.Sprintf("#!/bin/sh\nexec %q --library-path %q %q \"$@\"\n", loader, filepath.Dir(loader), root+"/usr/bin/incus")
-	if err := os.WriteFile(dir+"/incus", []byte(wrapper), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	return dir
-}
 
 // runIncus starts the daemon in the read-only root $1, with the state directory $2. It uses pivot_root because a
 // process in a chroot cannot create user namespaces.
@@ -67,7 +46,7 @@ func startIncus(t *testing.T) (dir string, dial dialFunc) {
 
 // startIncusProcess is startIncus, but returns a process in the daemon's namespaces.
 func startIncusProcess(t *testing.T) (dir string, pid int) {
-	root, _ := incusRoot(t)
+	root, _ := servers.IncusRoot(t)
 	dir, err := os.MkdirTemp("/tmp", "incus-debian") // short, for the path of the unix socket
 	if err != nil {
 		t.Fatal(err)

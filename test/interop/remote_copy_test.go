@@ -55,7 +55,7 @@ func startOurs(t *testing.T, client string) (*daemon, *servers.Server) {
 
 func TestIncusClientCopiesAndMovesBetweenOurServers(t *testing.T) {
 	servers.NeedContainers(t)
-	client, image := clientDir(t)+"/incus", servers.TinyImage(t)
+	client, image := servers.IncusClientDir(t)+"/incus", servers.TinyImage(t)
 	near, first := startOurs(t, client)
 	far, second := startOurs(t, client)
 	near.serve(image, first.Address)
@@ -92,7 +92,7 @@ func TestCopiesToAndFromIncusPointToExportAndImport(t *testing.T) {
 	if servers.Need(t, "pivot_root", "nsenter", "ip"); !ownnet.Inside() {
 		t.Skip("the test has no network of its own")
 	}
-	debianClient, image := clientDir(t)+"/incus", servers.TinyImage(t)
+	debianClient, image := servers.IncusClientDir(t)+"/incus", servers.TinyImage(t)
 	dir, pid := startIncusProcess(t)
 	servers.Must(t, "", nil, "sh", "-ec", fmt.Sprintf(`
 		ip link add to-incus type veth peer name to-ours netns %[1]d
