@@ -140,6 +140,9 @@ type InstanceState struct {
 	CPU       InstanceStateCPU                `json:"cpu" yaml:"cpu"`
 	StartedAt time.Time                       `json:"started_at" yaml:"started_at"`
 	OSInfo    *struct{}                       `json:"os_info" yaml:"os_info"` // for virtual machines
+	// Health is nil unless the container runs and has a health check. Restarts is nil without recent automatic restarts.
+	Health   *InstanceHealth   `json:"health,omitempty" yaml:"health,omitempty"`
+	Restarts *InstanceRestarts `json:"restarts,omitempty" yaml:"restarts,omitempty"`
 }
 
 // InstanceStateDisk is in bytes. Usage is -1 where the storage driver cannot tell; Total is 0 without a limit.

@@ -93,6 +93,12 @@ var extensions = [][]string{
 	{ // Replicas, which Incus does not have.
 		"instance_replication",
 	},
+	{ // Health checks, which Incus does not have.
+		"instance_healthcheck",
+	},
+	{ // Logging targets of the type webhook.
+		"server_logging_webhook",
+	},
 	{ // Exports, imports and stored backups.
 		"container_backup", "container_backup_override_pool", "backup_override_name", "backup_override_config", "backup_compression",
 		"backup_compression_algorithm", "projects_compression", "projects_restricted_backups_and_snapshots", "custom_volume_backup", "direct_backup",

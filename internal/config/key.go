@@ -95,16 +95,33 @@ func Visible(values map[string]string) map[string]string {
 		k, ok := Lookup(key)
 		return !ok || value == "" || value == k.Default
 	})
-	for key := range shown {
-		if IsHashed(key) {
-			shown[key] = Masked
-		}
+	for key, value := range shown {
+		shown[key] = Shown(key, value)
 	}
 	return shown
 }
 
-// Masked is shown for a value that is stored as a hash. If a client sends it back, the value does not change.
+// Masked is shown in place of a password.
 const Masked = "true"
+
+// Shown returns a value that is set as users see it: without its secrets.
+func Shown(key, value string) string {
+	switch {
+	case IsHashed(key), matches("logging.*.target.password", key):
+		return Masked
+	case matches("logging.*.target.address", key):
+		return shownAddress(value)
+	}
+	return value
+}
+
+// IsPlaceholder reports whether a value is one that Shown returns in place of a secret.
+func IsPlaceholder(key, value string) bool {
+	if matches("logging.*.target.address", key) {
+		return value == Masked || strings.HasSuffix(value, hiddenPath)
+	}
+	return value == Masked && Shown(key, "secret") == Masked
+}
 
 // IsHashed reports whether the value of a key is stored as a hash.
 func IsHashed(key string) bool { return key == trustPassword }

@@ -31,7 +31,7 @@ const (
 var onlyStored = support.Gap{Reason: "it is stored only for compatibility with Incus"}
 
 // table has the server's keys. A "*" inside a name stands for one part between dots; see matches.
-var table = slices.Concat(workingKeys, keys.WithGap(onlyStored, storedKeys), refusedKeys)
+var table = slices.Concat(workingKeys, loggingKeys, keys.WithGap(onlyStored, storedKeys), refusedKeys)
 
 var workingKeys = keys.Table{
 	keys.New(ClusterAddress, memberListener, "",
@@ -126,13 +126,7 @@ var storedKeys = keys.Table{
 	keys.New("instances.placement.scriptlet", placementScriptlet, "", "Instance placement scriptlet"),
 	keys.New("instances.tpm.platform_cert", pem, "", "Platform certificate for new TPM devices"),
 	keys.New("instances.tpm.platform_key", pem, "", "Private key of the TPM platform certificate").Secret(),
-	keys.New("logging.*.lifecycle.projects", list, "", "Projects whose lifecycle events are sent to the logger"),
-	keys.New("logging.*.lifecycle.types", list, "", "Lifecycle event types sent to the logger"),
-	keys.New("logging.*.logging.level", logLevel, "", "Minimum level sent to the logger"),
-	keys.New("logging.*.target.*", keys.String, "",
-		"Destination of the logger: `type`, `address`, `username`, `password`, `ca_cert`, `instance`, "+
-			"`labels`, `facility`, `retry`").Secret(),
-	keys.New("logging.*.types", eventTypes, "", "Event types sent to the logger"),
+	keys.New("logging.*.target.*", keys.String, "", "Options of Loki and syslog targets: `instance`, `labels`, `facility`").Secret(),
 	keys.New("network.ovn.ca_cert", pem, "", "CA certificate for OVN"),
 	keys.New("network.ovn.client_cert", pem, "", "Client certificate for OVN"),
 	keys.New("network.ovn.client_key", pem, "", "Client key for OVN").Secret(),

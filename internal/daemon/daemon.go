@@ -42,6 +42,7 @@ import (
 	"incusd/internal/server/listen"
 	"incusd/internal/server/operations"
 	"incusd/internal/server/publish"
+	"incusd/internal/server/webhook"
 	"incusd/internal/state"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"
@@ -282,6 +283,7 @@ func (d *Daemon) start() error {
 	}
 	close(d.started)
 	d.wg.Go(func() { d.lifecycle.PersistMembers(d.publisher.RefreshLocation) })
+	d.wg.Go(func() { d.publisher.Webhooks.Run(d.ctx, webhook.Config{Env: d.env, Dial: d.cfg.Dial}) })
 	d.wg.Go(func() { d.announcer.Run(d.ctx) })
 	d.wg.Go(func() { d.renewer.Run(d.ctx) })
 	d.wg.Go(func() { presence.ClearStopping(d.ctx, d.env, d.stopping.Load) })
@@ -365,7 +367,7 @@ func (d *Daemon) buildServices() error {
 	d.listeners = listen.NewReconciler(d.local.Config, d.cfg.Lookup, d.log)
 	d.settings = settings.New(settings.Config{
 		Local: d.local, Env: d.env, Listen: d.listeners.Apply, ListenAgain: d.listeners.Reconcile,
-		Changed: d.publisher.Lifecycle,
+		Changed: func(e state.Event) { d.publisher.Lifecycle(e) },
 		Check: func(view *raftstore.View, local map[string]string) error {
 			return entities.CheckVolumeKeys(view, d.current.ID(), local)
 		},

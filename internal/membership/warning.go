@@ -91,6 +91,8 @@ func compareWarnings(view *state.View, seen []state.Problem, now time.Time) *sta
 		switch {
 		case w.Status == api.WarningResolved, lasting[w.UUID]:
 		case w.Type == state.WarnUnknownData, w.Type == state.WarnSchedule, w.Type == state.WarnBackup, w.Type == state.WarnBackupRepository:
+		case w.Type == state.WarnWebhook:
+		case (w.Type == state.WarnUnhealthy || w.Type == state.WarnRestarts) && view.WantsRunningOn(w.Entity, w.Member):
 		default:
 			report.Resolve = append(report.Resolve, w.UUID)
 		}

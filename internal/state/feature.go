@@ -63,11 +63,13 @@ const (
 	FeatureFailoverTiming     Feature = 4 // a configurable timeout, and the grace period after a power failure
 	FeatureForgetOrigin       Feature = 4 // a graceful removal clears EvacuationOriginKey
 	FeatureFreezeWarning      Feature = 4 // a long freeze during a round raises a warning
+	FeatureHealthChecks       Feature = 4 // the keys healthcheck.*, and the warnings about health and restarts
 	FeatureImportIdentity     Feature = 4 // an import keeps the addresses of NICs and the origin of snapshots
 	FeatureIsolation          Feature = 4 // isolated networks, mandatory address filters, and the addresses of hosts
 	FeatureMissingData        Feature = 4 // records without data are marked, and can be refilled
 	FeatureMoreKeys           Feature = 4 // further keys of bridges, and btrfs.compression
 	FeatureNarrowMTU          Feature = 4 // a bridge may have an MTU that is too small for IPv6
+	FeatureNotifications      Feature = 4 // webhooks, and the events of new and resolved warnings
 	FeatureOffsiteBackups     Feature = 4 // backup repositories, and the keys backups.*
 	FeaturePoolFailures       Feature = 4 // a failed pool stops rounds, and permits a takeover
 	FeatureReasonOnly         Feature = 4 // the retained result of a rejection has no message or hint

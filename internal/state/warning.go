@@ -33,6 +33,8 @@ const (
 	WarnPoolCleanup        = "Failed to free the space of deleted volumes"
 	WarnPoolDegraded       = "Storage pool full or slow"
 	WarnZFSEncryption      = "Encrypted pool on an unsafe ZFS version"
+	// WarnWebhook is raised and resolved by its member.
+	WarnWebhook = "Notifications not delivered"
 	// WarnMoveCleanup is raised by its member, and resolved by the leader.
 	WarnMoveCleanup = "Failed to clean up after a move"
 	// WarnUnknownData is raised and resolved by its member, and the other types by the leader.
@@ -151,6 +153,7 @@ func applyWarningReport(tx *transaction, b *WarningReport) (any, error) {
 	for _, uuid := range b.Resolve {
 		if w, ok := warningTable.get(tx.Txn, primary, uuid); ok && w.Status != api.WarningResolved {
 			tx.setWarning(w, api.WarningResolved)
+			tx.emitWarning(w, "resolved")
 		}
 	}
 	for _, r := range b.Raise {
@@ -182,7 +185,8 @@ func (tx *transaction) raise(r WarningRaise) error {
 	} else if !tx.roomForWarning(r.Project) {
 		return nil
 	}
-	if w.Status == api.WarningResolved || w.Severity != r.Severity {
+	isNew := w.Status == api.WarningResolved || w.Severity != r.Severity
+	if isNew {
 		w.Status, w.Updated = api.WarningNew, tx.now
 	}
 	w.Problem = r.Problem
@@ -190,7 +194,19 @@ func (tx *transaction) raise(r WarningRaise) error {
 	w.Count++
 	w.LastSeen = tx.now
 	warningTable.put(tx, w)
+	if isNew {
+		tx.emitWarning(w, "created")
+	}
 	return nil
+}
+
+// emitWarning adds the event warning-created or warning-resolved. Its context suffices for a notification.
+func (tx *transaction) emitWarning(w *Warning, what string) {
+	if !tx.has(FeatureNotifications) {
+		return
+	}
+	context := map[string]any{"type": w.Type, "severity": w.Severity, "message": w.Message, "location": tx.view().MemberName(w.Member)}
+	tx.add(Event{Action: "warning-" + what, Source: source("/1.0/warnings", w.UUID), Project: w.Project, Context: context})
 }
 
 // roomForWarning reports whether another warning of a project can be stored. If the table or the project's share is full, it

@@ -17,7 +17,6 @@ func problemFor(kind, member string) Problem {
 func (w *world) raise(uuid string, s Problem) {
 	w.t.Helper()
 	w.must(KindWarningReport, WarningReport{Raise: []WarningRaise{{UUID: uuid, Problem: s}}})
-	w.happened()
 }
 
 // warned checks all warnings. Each is written as "uuid status count".
@@ -53,19 +52,24 @@ func TestAWarningIsAcknowledgedResolvedAndForgotten(t *testing.T) {
 	w := newCluster(t)
 	s := problemFor(WarnOffline, "id1")
 	resolve := WarningReport{Resolve: []string{"w1", "other"}}
+	const created = "warning-created /1.0/warnings/w1"
 	w.raise("w1", s)
+	w.happened(created)
 	w.must(KindWarningStatus, WarningStatus{UUID: "w1", Status: api.WarningAcknowledged})
 	w.happened("warning-acknowledged /1.0/warnings/w1")
 	w.raise("w2", s)
+	w.happened()
 	w.warned("w1 acknowledged 2") // it stays acknowledged while its cause lasts
 	s.Severity = api.WarningHigh
 	w.raise("w2", s)
+	w.happened(created)
 	w.warned("w1 new 3") // it is new again when its severity changes
 	w.must(KindWarningStatus, WarningStatus{UUID: "w1", Status: api.WarningAcknowledged})
 	w.must(KindWarningReport, resolve)
-	w.happened()
+	w.happened("warning-resolved /1.0/warnings/w1")
 	w.warned("w1 resolved 3")
 	w.raise("w2", s)
+	w.happened(created)
 	w.warned("w1 new 4")
 	w.must(KindWarningStatus, WarningStatus{UUID: "w1", Status: api.WarningNew})
 	w.happened("warning-reset /1.0/warnings/w1")
@@ -73,6 +77,7 @@ func TestAWarningIsAcknowledgedResolvedAndForgotten(t *testing.T) {
 	w.must(KindWarningReport, resolve)
 	w.now = w.now.Add(ResolvedTime - time.Second)
 	w.must(KindWarningReport, resolve) // resolving it again does not make it younger
+	w.happened()
 	w.must(KindLeaderSweep, LeaderSweep{})
 	w.warned("w1 resolved 4")
 	w.now = w.now.Add(time.Second)

@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/config"
 	"incusd/internal/config/support"
 	"incusd/internal/controller"
@@ -60,6 +61,9 @@ func (s *Settings) Update(ctx context.Context, set map[string]string, replace bo
 	}
 	view, changes, err := s.plan(ctx, set, replace, match)
 	if err != nil {
+		return err
+	}
+	if err := checkWebhooks(ctx, view, changes); err != nil {
 		return err
 	}
 	support.Warn(ctx, support.Warnings(nil, changes, "", config.GapOf))
@@ -162,17 +166,33 @@ func changesOf(now, set map[string]string, replace bool) (map[string]string, err
 func seal(now, changes map[string]string) error {
 	for key, value := range changes {
 		switch {
-		case !config.IsHashed(key) || value == "":
-		case value != config.Masked:
-			changes[key] = trust.HashPassword(value)
-		case now[key] == "":
+		case value == "":
+		case !config.IsPlaceholder(key, value):
+			if config.IsHashed(key) {
+				changes[key] = trust.HashPassword(value)
+			}
+		case now[key] != "" && value == config.Shown(key, now[key]):
+			delete(changes, key)
+		case strings.HasSuffix(key, "password"):
 			return api.Errorf(api.ConfigInvalid, "cannot set '%s': %q is the placeholder for an existing password, but no password is set", key, value).
 				WithHint("choose another password")
 		default:
-			delete(changes, key)
+			return api.Errorf(api.ConfigInvalid, "cannot set '%s': the value has the placeholder for the hidden part of another address", key).
+				WithHint("give the complete address")
 		}
 	}
 	return nil
+}
+
+// checkWebhooks refuses a logging target whose keys do not fit together, and warns of one that has no effect yet.
+func checkWebhooks(ctx context.Context, view *raftstore.View, changes map[string]string) error {
+	after := collect.Merge(view.ConfigFrom(config.LoggingPrefix), changes)
+	warnings, err := config.CheckWebhooks(after, changes)
+	if len(config.Webhooks(after)) > 0 && !view.Has(state.FeatureNotifications) {
+		warnings = append(warnings, "Webhooks have no effect until all members are upgraded")
+	}
+	support.Warn(ctx, warnings)
+	return err
 }
 
 func (s *Settings) checkLocal(view *raftstore.View, local map[string]string) error {

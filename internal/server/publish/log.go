@@ -10,7 +10,7 @@ import (
 	"incusd/api"
 )
 
-// logHandler wraps a handler, and also publishes records as events while a client subscribes to them. Records below
+// logHandler wraps a handler, and also publishes records as events while a client or a webhook wants them. Records below
 // level info are published only if the wrapped handler is enabled for them.
 type logHandler struct {
 	slog.Handler // writes the records
@@ -20,12 +20,12 @@ type logHandler struct {
 }
 
 func (h *logHandler) Enabled(ctx context.Context, level slog.Level) bool {
-	return h.Handler.Enabled(ctx, level) || level >= slog.LevelInfo && h.publisher.hub.Wanted(api.EventLogging)
+	return h.Handler.Enabled(ctx, level) || level >= slog.LevelInfo && h.publisher.wanted(api.EventLogging)
 }
 
 func (h *logHandler) Handle(ctx context.Context, r slog.Record) error {
 	r = h.readable(r)
-	if h.publisher.hub.Wanted(api.EventLogging) {
+	if h.publisher.wanted(api.EventLogging) {
 		h.publish(r)
 	}
 	if !h.Handler.Enabled(ctx, r.Level) {
@@ -66,7 +66,9 @@ func (h *logHandler) publish(r slog.Record) {
 		return // cannot happen: strings can always be encoded
 	}
 	location, _ := h.publisher.logLocation.Load().(string)
-	h.publisher.hub.Publish(api.Event{Type: api.EventLogging, Timestamp: r.Time, Location: location, Metadata: data})
+	event := api.Event{Type: api.EventLogging, Timestamp: r.Time, Location: location, Metadata: data}
+	h.publisher.hub.Publish(event)
+	h.publisher.Webhooks.OfferLog(event, info.Level)
 }
 
 func (h *logHandler) WithAttrs(attrs []slog.Attr) slog.Handler {

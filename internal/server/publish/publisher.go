@@ -10,6 +10,7 @@ import (
 	"incusd/api"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/events"
+	"incusd/internal/server/webhook"
 	"incusd/internal/state"
 	"incusd/internal/tokens"
 )
@@ -26,6 +27,9 @@ type Store interface {
 
 // A Publisher publishes this server's events to a hub.
 type Publisher struct {
+	// Webhooks gets the events that originate on this server.
+	Webhooks webhook.Sender
+
 	hub   *events.Hub
 	store Store
 	now   func() time.Time
@@ -58,19 +62,22 @@ func (p *Publisher) RefreshLocation() { p.logLocation.Store(p.Location()) }
 
 // Applied publishes an event of an applied log entry.
 func (p *Publisher) Applied(e state.Event) {
-	if e.Action != "" {
-		p.Lifecycle(e)
+	if e.Action != "" && p.wanted(api.EventLifecycle) {
+		p.lifecycle(e, e.Origin == p.store.ID())
 	}
 	if e.Token != nil {
 		p.token(e.Token)
 	}
 }
 
-// Lifecycle publishes a lifecycle event.
-func (p *Publisher) Lifecycle(e state.Event) {
-	if !p.hub.Wanted(api.EventLifecycle) {
-		return
-	}
+// wanted reports whether a client or a webhook wants events of a type.
+func (p *Publisher) wanted(kind string) bool { return p.hub.Wanted(kind) || p.Webhooks.Wants(kind) }
+
+// Lifecycle publishes a lifecycle event that is not in the replicated log, and returns it so that it can be relayed to other members.
+func (p *Publisher) Lifecycle(e state.Event) api.Event { return p.lifecycle(e, true) }
+
+// lifecycle publishes a lifecycle event. isOwn says that it has originated on this server, which therefore sends it to the webhooks.
+func (p *Publisher) lifecycle(e state.Event, isOwn bool) api.Event {
 	at := e.Time
 	if at.IsZero() {
 		at = p.now()
@@ -79,7 +86,12 @@ func (p *Publisher) Lifecycle(e state.Event) {
 	if e.Name != "" {
 		info.Name, info.Project = e.Name, e.Project
 	}
-	p.publish(api.Event{Type: api.EventLifecycle, Timestamp: at, Location: p.origin(e), Project: cmp.Or(e.Project, api.DefaultProject)}, info)
+	event := api.Event{Type: api.EventLifecycle, Timestamp: at, Location: p.origin(e), Project: cmp.Or(e.Project, api.DefaultProject)}
+	event = p.publish(event, info)
+	if isOwn {
+		p.Webhooks.OfferLifecycle(event, e.Action, e.Project)
+	}
+	return event
 }
 
 // origin returns the name of the member on which e originated.
