@@ -10157,6 +10157,26 @@ components:
           format: int64
         type:
           type: string
+    InstanceHealth:
+      description: InstanceHealth is the result of a running container's health check.
+      type: object
+      required: [status, paused, failures, checked_at, failure]
+      properties:
+        checked_at:
+          description: '`checked_at` is when the latest probe ended, and `failure` why it failed; empty if it passed.'
+          type: string
+          format: date-time
+        failure:
+          type: string
+        failures:
+          description: '`failures` is the number of consecutive failed probes that count towards healthcheck.retries.'
+          type: integer
+          format: int64
+        paused:
+          description: '`paused` says that the latest probe was skipped, because the container is frozen, moving, stopping or fenced.'
+          type: boolean
+        status:
+          type: string
     InstancePost:
       description: InstancePost renames an instance or, with `migration`, moves it. The parameter target names the member or @group that it moves to. Empty fields keep their value.
       type: object
@@ -10236,6 +10256,22 @@ components:
       properties:
         source:
           $ref: '#/components/schemas/InstanceSource'
+    InstanceRestarts:
+      description: InstanceRestarts describes the automatic restarts of a container since it last worked for five minutes.
+      type: object
+      required: [count, cause, next_at]
+      properties:
+        cause:
+          description: '`cause` is the reason for the latest restart, or for the pending one.'
+          type: string
+        count:
+          description: '`count` includes the restarts that have failed.'
+          type: integer
+          format: int64
+        next_at:
+          description: '`next_at` is when the pending restart is due; zero if there is none.'
+          type: string
+          format: date-time
     InstanceSnapshot:
       description: 'InstanceSnapshot is an instance''s root disk and configuration at one moment: GET /1.0/instances/NAME/snapshots/SNAPSHOT.'
       type: object
@@ -10409,6 +10445,12 @@ components:
           nullable: true
           additionalProperties:
             $ref: '#/components/schemas/InstanceStateDisk'
+        health:
+          description: '`health` is null unless the container runs and has a health check. `restarts` is null without recent automatic restarts.'
+          type: object
+          nullable: true
+          allOf:
+            - $ref: '#/components/schemas/InstanceHealth'
         memory:
           $ref: '#/components/schemas/InstanceStateMemory'
         network:
@@ -10425,6 +10467,11 @@ components:
         processes:
           type: integer
           format: int64
+        restarts:
+          type: object
+          nullable: true
+          allOf:
+            - $ref: '#/components/schemas/InstanceRestarts'
         started_at:
           type: string
           format: date-time

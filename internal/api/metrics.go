@@ -56,7 +56,7 @@ func (s *Server) measureInstances(c *call, scrape metrics.Scrape) (all []metrics
 		if err != nil {
 			s.cfg.Log.Debug("cannot collect instance metrics", "instance", i.Name, "project", i.Project, "err", err) // it may just have ended
 		}
-		all = append(all, metrics.Instance{Name: i.Name, Project: i.Project, Values: values})
+		all = append(all, metrics.Instance{Name: i.Name, Project: i.Project, Values: values, Health: s.cfg.Instances.Status.Health(i.ID)})
 	}
 	return all
 }

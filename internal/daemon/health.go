@@ -31,7 +31,9 @@ func (d *Daemon) buildObservers() {
 		own.Host = d.monitor
 	}
 	d.doctor = doctor.New(doctor.Config{ID: d.current.ID, Report: own.Report, Contacts: d.current.Contacts, Peer: d.peers.To, Now: d.cfg.Now})
-	d.metrics = metrics.New(metrics.Config{ID: d.current.ID, Report: own.Local, Health: d.doctor.Health, Operations: d.operations.Len})
+	d.metrics = metrics.New(metrics.Config{
+		ID: d.current.ID, Report: own.Local, Health: d.doctor.Health, Operations: d.operations.Len, Webhooks: d.publisher.Webhooks.Counts,
+	})
 }
 
 // poolProblems returns what the probes and Pools.Maintain have found in pools that have not failed.
@@ -79,6 +81,9 @@ func (d *Daemon) eventApplied(e state.Event) {
 		d.metrics.Joined()
 	}
 }
+
+// publishEverywhere publishes a lifecycle event that is not in the replicated log on all members that can be reached.
+func (d *Daemon) publishEverywhere(e state.Event) { d.rest.Relay(d.publisher.Lifecycle(e)) }
 
 // operationChanged counts an update of a local operation, and publishes it on all members.
 func (d *Daemon) operationChanged(project string, op api.Operation) {

@@ -70,7 +70,8 @@ func (d *Doctor) diagnoseStandalone(ctx context.Context, view *raftstore.View) a
 	out.Findings = append(out.Findings, findings.TenantFindings(e)...)
 	out.Findings = append(out.Findings, findings.NoDataFindings(e)...)
 	out.Findings = append(out.Findings, findings.BackupFindings(e)...)
-	out.Checked = []string{"the disk", "network forwards", "backups", findings.HostChecks}
+	out.Findings = append(out.Findings, findings.HealthFindings(e)...)
+	out.Checked = []string{"the disk", "network forwards", "backups", "health checks", findings.HostChecks}
 	return out
 }
 

@@ -23,6 +23,13 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 	for _, w := range view.OpenWarnings(state.WarnUnknownData) {
 		unknown[w.Member] = append(unknown[w.Member], w.Message)
 	}
+	unhealthy, undelivered := map[string][]string{}, map[string][]string{}
+	for _, w := range append(view.OpenWarnings(state.WarnUnhealthy), view.OpenWarnings(state.WarnRestarts)...) {
+		unhealthy[w.Member] = append(unhealthy[w.Member], w.Message+" (project "+w.Project+")")
+	}
+	for _, w := range view.OpenWarnings(state.WarnWebhook) {
+		undelivered[w.Member] = append(undelivered[w.Member], w.Message)
+	}
 	replicas := map[[2]string][]string{} // by type and member
 	for _, p := range append(view.ReplicaProblems(now), view.FailoverProblems(now)...) {
 		replicas[[2]string{p.Type, p.Member}] = append(replicas[[2]string{p.Type, p.Member}], p.Message)
@@ -37,7 +44,7 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 			Offline: m.Offline, Maintenance: m.Maintenance, MaintenanceSince: m.MaintenanceSince, Stopping: m.Stopping,
 			Fenced: m.Fenced != 0, SplitBrain: view.SplitBrain[m.ID],
 			Report: x.report, Problem: x.problem, Detail: x.detail, Offset: x.offset, Uncertainty: x.uncertainty, ClockKnown: x.clockKnown,
-			Slow: slow[m.ID], UnknownData: unknown[m.ID],
+			Slow: slow[m.ID], UnknownData: unknown[m.ID], Unhealthy: unhealthy[m.ID], Undelivered: undelivered[m.ID],
 			Replicas:    append(replicas[[2]string{state.WarnReplica, m.ID}], replicas[[2]string{state.WarnReplicaDiffers, m.ID}]...),
 			Diverged:    replicas[[2]string{state.WarnDiverged, m.ID}],
 			Unprotected: replicas[[2]string{state.WarnFailover, m.ID}],

@@ -124,6 +124,22 @@ groups:
           summary: "{{ $labels.name }} in project {{ $labels.project }} would not fail over automatically"
           description: "For the reason, run: incus replica list --all-projects"
 
+      - alert: IncusInstanceUnhealthy
+        expr: max by (job, project, name) (incus_instance_unhealthy) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.name }} in project {{ $labels.project }} fails its health check"
+          description: "For the cause, run: incus info {{ $labels.name }} --project {{ $labels.project }}"
+
+      - alert: IncusInstanceRestartsOften
+        expr: max by (job, project, name) (incus_instance_restarts) >= 3
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.name }} in project {{ $labels.project }} is restarted again and again"
+          description: "For the cause, run: incus info {{ $labels.name }} --project {{ $labels.project }}"
+
       - alert: IncusBackupFailing
         expr: max by (job, project, type, subject, member) (incus_backup_failing) == 1
         for: 15m

@@ -41,6 +41,8 @@ var causes = map[string]cause{
 	"IncusReplicaDegraded":          {members: 1, labels: `name="db"`, begin: replicateAlone},
 	"IncusInstanceTakenOver":        {members: 2, begin: takeOver},
 	"IncusInstanceUnprotected":      {members: 1, labels: `name="db"`, begin: protectAlone},
+	"IncusInstanceUnhealthy":        {members: 1, labels: `name="web"`, begin: failCheck},
+	"IncusInstanceRestartsOften":    {members: 1, labels: `name="web"`, begin: crashRepeatedly},
 	"IncusBackupFailing":            {members: 1, labels: `subject="db"`, begin: loseRepository},
 	"IncusBackupRepositoryProblem":  {members: 1, labels: `repository="offsite"`, begin: leaveKitUnconfirmed},
 	"IncusPoolFailed":               {members: 1, labels: `pool="local"`, begin: breakPool},
@@ -160,6 +162,29 @@ func askTheDead(t *testing.T, all cluster) func() {
 		_, _ = all[0].Try(ctx, "cluster", "info", "m2") // it fails
 	})
 	return func() { stop(); revive() }
+}
+
+// launchTiny launches the container web with some keys.
+func launchTiny(t *testing.T, s *servers.Server, keys ...string) {
+	servers.NeedContainers(t)
+	s.Incus("storage", "create", "local", "dir")
+	s.Incus("image", "import", servers.TinyImage(t), "--alias", "tiny")
+	s.Incus(append([]string{"profile", "set", "default"}, keys...)...)
+	s.Launch("tiny", "web", "--storage", "local")
+}
+
+func failCheck(t *testing.T, all cluster) func() {
+	launchTiny(t, all[0], "healthcheck.tcp=80", "healthcheck.interval=1s", "healthcheck.retries=1")
+	return func() { all[0].Incus("config", "set", "web", "healthcheck.enabled=false") }
+}
+
+func crashRepeatedly(t *testing.T, all cluster) func() {
+	launchTiny(t, all[0], "boot.autorestart=true")
+	for restarts := range 3 {
+		_, _ = all[0].Try(t.Context(), "exec", "web", "--", "busybox", "poweroff", "-f") // the command dies with its container
+		servers.Await(t, fmt.Sprintf(`(?s)Status: RUNNING.*Count: %d`, restarts+1), func() string { return all[0].Incus("info", "web") })
+	}
+	return func() { all[0].Incus("stop", "--force", "web") }
 }
 
 func replicateAlone(_ *testing.T, all cluster) func() {

@@ -2,6 +2,8 @@ package alerts
 
 import (
 	"encoding/json"
+	"net/http"
+	"net/http/httptest"
 	"regexp"
 	"strings"
 	"testing"
@@ -25,6 +27,10 @@ func TestEachNameIsThereAndEachPanelShowsSomething(t *testing.T) {
 	addRepository(t, all[0])
 	all[0].Incus("config", "set", "c1", "backups.repository=offsite")
 	all[0].Incus("backup", "create", "c1")
+	all[0].Incus("config", "set", "c1", "healthcheck.tcp=80")
+	receiver := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	defer receiver.Close()
+	all[0].Incus("config", "set", "logging.ops.target.type=webhook", "logging.ops.target.address="+receiver.URL)
 	p := watch(t, all)
 
 	texts := read(t, rulesFile) + read(t, dashboardFile) + read(t, sources+"/docs/how-to/monitoring.md")
@@ -34,7 +40,7 @@ func TestEachNameIsThereAndEachPanelShowsSomething(t *testing.T) {
 	for _, fact := range []string{
 		"max(incus_cluster_joins_total) == 1", `incus_cluster_tokens{kind="join", status="used"} == 1`, "sum(incus_instances) == 1",
 		`incus_cluster_roles{role="stand-by", status="online"} == 1`, `incus_operations_ended_total{status="success"} > 2`,
-		"incus_cluster_commit_seconds_sum > 0", "min(incus_cluster_disk_write_seconds_sum) > 0",
+		"incus_cluster_commit_seconds_sum > 0", "min(incus_cluster_disk_write_seconds_sum) > 0", "sum(incus_webhook_delivered_total) > 0",
 		`abs(time() - incus_backup_last_success_timestamp_seconds{subject="c1"}) < 600`,
 	} {
 		p.await(t, fact)

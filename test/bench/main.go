@@ -27,6 +27,7 @@ type settings struct {
 	calls, clients           int
 	load                     time.Duration
 	failovers, restarts      int
+	checked                  int
 	only                     string
 	logs                     bool
 }
@@ -45,6 +46,7 @@ func main() {
 	flag.IntVar(&s.failovers, "failovers", 3, "number of times to kill, and to freeze, the leader")
 	flag.IntVar(&s.restarts, "restarts", 2, "number of times to restart an offline member")
 	flag.IntVar(&s.size, "size", 0, "measure only the idle cost of a cluster of this size")
+	flag.IntVar(&s.checked, "checked", 500, "number of containers with a health check; the row's rate needs at least 50")
 	flag.StringVar(&s.only, "only", "", "run one group: "+groupNames)
 	flag.BoolVar(&s.logs, "logs", false, "print the daemons' logs after a failure")
 	flag.Parse()

@@ -123,6 +123,8 @@ var rows = []row{
 	{"traffic of a refresh after a change of 10 MiB, btrfs", "≤ 15 MiB"},
 	{"traffic of a refresh after a change of 10 MiB, dir", "≤ 15 MiB"},
 	{"100 idle replicated containers, btrfs: CPU of owner and holder per second", "≤ 100 ms"},
+	{rowChecked, "≤ 50 ms"},
+	{rowUnchecked, ""},
 	{rowFirstTakeover, ""},
 	{rowLastTakeover, "≤ 30 s"},
 	{"resident memory, idle", "≤ 35 MiB"},

@@ -241,10 +241,13 @@ func serverKeys() string {
 			values = "integer, " + values
 		}
 		row := []string{code(k.Name), values, code(k.Default), k.Doc}
+		if k.Gap.When != nil {
+			row[3] += "; " + k.Gap.Reason
+		}
 		switch {
 		case k.Refused != "":
 			refused = append(refused, []string{code(k.Name), k.Refused})
-		case k.Gap.Reason != "":
+		case !works(k.Gap):
 			stored = append(stored, slices.Insert(row, 1, string(k.Scope)))
 		case k.Scope == config.Local:
 			local = append(local, row)

@@ -9,9 +9,11 @@ import (
 	"testing"
 
 	"incusd/api"
+	"incusd/internal/config"
 	"incusd/internal/host/archive"
 	"incusd/internal/host/network"
 	"incusd/internal/server/operations"
+	"incusd/internal/server/webhook"
 	"incusd/internal/state"
 	"incusd/internal/workload/images"
 	"incusd/internal/workload/images/oci"
@@ -37,9 +39,11 @@ var limits = map[string]string{
 
 	"Logged packets of an ACL, per member; the oldest are evicted": number(network.MaxACLLog),
 
-	"Network forwards":                                           number(state.MaxForwards),
-	"Network forward, as JSON":                                   size(state.MaxForwardRow),
-	"Backup repositories":                                        number(state.MaxBackupRepositories),
+	"Network forwards":         number(state.MaxForwards),
+	"Network forward, as JSON": size(state.MaxForwardRow),
+	"Backup repositories":      number(state.MaxBackupRepositories),
+	"Webhooks":                 number(config.MaxWebhooks),
+	"Events waiting for a webhook, per member; the oldest are dropped": number(webhook.QueueLength),
 	"Cluster groups":                                             number(state.MaxGroups),
 	"Trusted client certificates":                                number(state.MaxCertificates),
 	"Valid tokens":                                               number(state.MaxTokens),

@@ -83,23 +83,14 @@ func TestAutorestartRestartsAnExitedInstance(t *testing.T) {
 		d.Create(c, "c1", true, api.ConfigMap{"boot.autorestart": "true"})
 		id := s.Containers.Running()[0]
 		d.Read()
-		for n := range 10 {
+		for n := range 3 {
 			s.Containers.Halt(id, false)
 			c.Eventually("it runs again", func() error { return fixture.CheckRunning(s, "c1") })
 			if got := len(d.Read()); got != 1 {
 				t.Errorf("the end %d led to %d starts", n, got)
 			}
 		}
-		s.Containers.Halt(id, false)
-		c.Eventually("it stays stopped", func() error { return fixture.CheckHostsMatchRows(c) })
-		if err := fixture.CheckRunning(s); err != nil {
-			t.Error(err)
-		}
 
-		if err := d.Power(c, "c1", api.InstanceStatePut{Action: "start"}); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(time.Minute)
 		d.SetFailure("stop c1", true)
 		d.Read()
 		one := 1

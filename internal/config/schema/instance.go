@@ -100,7 +100,7 @@ func CheckSnapshots(prefix string, before, after map[string]string) error {
 // InstanceKeys returns the sorted keys of instances and profiles that can take effect. A name that ends with ".*" stands for all
 // keys with that prefix.
 func InstanceKeys() (names []string) {
-	for _, k := range slices.Concat(workingInstanceKeys, BackupKeys).Sorted() {
+	for _, k := range slices.Concat(workingInstanceKeys, BackupKeys, healthKeys).Sorted() {
 		names = append(names, k.Name)
 	}
 	return names

@@ -10,7 +10,7 @@ import (
 )
 
 // instanceKeys has the keys of profiles and instances.
-var instanceKeys = slices.Concat(workingInstanceKeys, BackupKeys, unsupportedInstanceKeys)
+var instanceKeys = slices.Concat(workingInstanceKeys, BackupKeys, healthKeys, unsupportedInstanceKeys)
 
 var (
 	priority   = keys.Between(0, 10)
@@ -33,7 +33,7 @@ var (
 
 var workingInstanceKeys = keys.Table{
 	keys.New("boot.autorestart", keys.Bool, "false",
-		"Whether to restart the container when it exits by itself, at most ten times per minute"),
+		"Whether to [restart](../how-to/health.md#automatic-restarts) the container when it exits by itself"),
 	keys.New("boot.autostart", keys.Either(keys.Bool, keys.OneOf("last-state")), "last-state",
 		"Whether to start the container when the host boots; `last-state` starts it if it was running"),
 	keys.New("boot.autostart.delay", keys.Integer, "0",

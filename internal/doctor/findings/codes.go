@@ -49,6 +49,9 @@ const (
 	BackupFailing    Code = "backup_failing"
 	BackupRepository Code = "backup_repository"
 
+	InstanceUnhealthy    Code = "instance_unhealthy"
+	NotificationsDropped Code = "notifications_dropped"
+
 	ProjectsConnected Code = "projects_connected"
 
 	RouteCaptured Code = "route_captured"
@@ -83,6 +86,6 @@ func Codes() []Code {
 		ReplicaDegraded, DivergedCopy, Unprotected, ForwardDead, RouteCaptured, SubnetOverlap, TunnelBlocked, TunnelMTU, TunnelUnchecked,
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, ACLUnenforced, HostUnchecked,
 		NotListening, PoolFailed, PoolDegraded, PoolCleanup, ZFSEncryption, ResticUnavailable, ProjectsConnected,
-		BackupFailing, BackupRepository,
+		BackupFailing, BackupRepository, InstanceUnhealthy, NotificationsDropped,
 	}
 }

@@ -623,6 +623,13 @@ var cases = []struct {
 		[]string{"warning unknown_data m2"}, []string{"On m2, recover them with incus admin recover"},
 	},
 	{
+		"an unhealthy instance and a dead webhook", 3,
+		func(e *Evidence) {
+			e.Members[0].Unhealthy, e.Members[0].Undelivered = []string{"web is unhealthy"}, []string{"Events were dropped"}
+		},
+		[]string{"warning instance_unhealthy m1", "warning notifications_dropped m1"}, []string{"web is unhealthy", "Events were dropped"},
+	},
+	{
 		"a failed backup and a paused repository", 3,
 		func(e *Evidence) {
 			e.Backups, e.BackupRepositories = []string{"web: failed"}, []string{"offsite: paused"}

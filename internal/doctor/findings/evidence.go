@@ -78,6 +78,8 @@ type Member struct {
 	UnknownData []string
 	// Replicas has the problems with the replicas of its instances, and Diverged describes its diverged copies.
 	Replicas, Diverged []string
+	// Unhealthy has the warnings about its unhealthy and restarted instances, and Undelivered those about its webhooks.
+	Unhealthy, Undelivered []string
 	// Unprotected says why instances of the member would not fail over automatically.
 	Unprotected []string
 	// HasInstances and HasPrivileged decide which problems of the host matter.
@@ -101,7 +103,7 @@ func Checked() []string {
 	return []string{
 		"quorum", "unreachable or slow members", "connectivity in both directions", "agreement on the leader", "clocks", "versions",
 		"disks", "replication lag", "certificates", "number of voters", "recovery, removal and maintenance",
-		"storage pools, networks and volumes", "overlay tunnels", "network forwards", "backups", HostChecks,
+		"storage pools, networks and volumes", "overlay tunnels", "network forwards", "backups", "health checks", HostChecks,
 	}
 }
 

@@ -5,12 +5,14 @@ import (
 
 	"incusd/api"
 	"incusd/internal/host/runtime"
+	"incusd/internal/workload/health"
 )
 
-// An Instance is a running container, as it was measured.
+// An Instance is a container of this member, as it was measured. A stopped one has no Values.
 type Instance struct {
 	Name, Project string
 	Values        []runtime.Metric
+	Health        health.Report
 }
 
 // addInstances adds containers under the names of Incus. Clients take every series with the label "name" for one of these.

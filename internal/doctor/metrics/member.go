@@ -25,6 +25,9 @@ func (m *Metrics) addMember(s *samples, view *raftstore.View) {
 		s.gauge("incus_cluster_disk_size_bytes", "Size of the file system that holds the state directory.", float64(report.Disk.TotalBytes))
 		s.gauge("incus_cluster_disk_free_bytes", "Free space on the file system that holds the state directory.", float64(report.Disk.FreeBytes))
 	}
+	if m.cfg.Webhooks != nil {
+		s.addWebhooks(m.cfg.Webhooks())
+	}
 	if count, limit, err := network.ConntrackUsage(); err == nil {
 		s.gauge("incus_conntrack_entries", "Number of connections that the host's kernel tracks.", count)
 		s.gauge("incus_conntrack_entries_limit", "Number of tracked connections at which the host's kernel drops new ones.", limit)

@@ -23,6 +23,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/webhook"
 	"incusd/internal/trust"
 )
 
@@ -39,6 +40,8 @@ type Config struct {
 	Health func(context.Context, *raftstore.View) (api.ClusterHealth, error)
 	// Operations returns how many operations this member has.
 	Operations func() int
+	// Webhooks, if set, returns the counts of this member's notifications.
+	Webhooks func() []webhook.Counts
 }
 
 // Metrics are those of one daemon. The methods may be called from any goroutine.
@@ -120,6 +123,7 @@ func (m *Metrics) Write(ctx context.Context, w io.Writer, scrape Scrape) error {
 	var now samples
 	now.addQuorum(scrape.View, m.cfg.ID())
 	now.addInstances(scrape.Instances)
+	now.addHealth(scrape.Instances)
 	now.addBackups(scrape.View.View, scrape.Shows, time.Now())
 	if scrape.Projects == nil {
 		now.addBackupRepositories(scrape.View.View, time.Now())

@@ -41,6 +41,8 @@ type Command struct {
 	// Terminal allocates a pseudo-terminal, of Width and Height characters if they are not 0.
 	Terminal      bool
 	Width, Height int
+	// OwnGroup gives the command a process group, so that Process.Kill also kills its children.
+	OwnGroup bool
 	// Files serves files over stdin and stdout instead of running a program; see Runtime.Files.
 	Files bool
 }
@@ -53,6 +55,7 @@ type Process struct {
 
 	terminal *os.File
 	command  *process
+	ownGroup bool
 	ended    chan struct{}
 	code     int
 	err      error
@@ -124,7 +127,7 @@ func (r *Runtime) enter(ctx context.Context, name string, users IDs, c Command) 
 	cmd := r.command(context.Background(), "lxc-attach", name, "--quiet", "--logfile", logPath, "--logpriority", "ERROR", "--clear-env",
 		"--", "/proc/self/fd/"+strconv.Itoa(programFD), InsideCommand)
 	cmd.ExtraFiles = []*os.File{self, theirs}
-	p := &Process{ended: make(chan struct{})}
+	p := &Process{ended: make(chan struct{}), ownGroup: c.OwnGroup}
 	var inner []*os.File
 	defer func() {
 		for _, f := range inner {
@@ -294,8 +297,14 @@ func (p *Process) Signal(s syscall.Signal) error {
 	return err
 }
 
-// Kill kills the command's own process. Its children on its terminal exit when that is closed.
-func (p *Process) Kill() { _ = p.Signal(unix.SIGKILL) }
+// Kill kills the command's own process and, with Command.OwnGroup, its process group. Its children on its terminal exit when that
+// is closed.
+func (p *Process) Kill() {
+	if p.ownGroup && !p.command.gone() { // afterwards the ID of the group may be reused
+		_ = unix.Kill(-p.command.pid, unix.SIGKILL)
+	}
+	_ = p.Signal(unix.SIGKILL)
+}
 
 // socketPair creates a socket pair whose first end receives the sender's credentials.
 func socketPair() (*net.UnixConn, *os.File, error) {

@@ -109,6 +109,11 @@ func (c Command) prepare() (terminal int, err error) {
 			return -1, fmt.Errorf("open a terminal: %w", err)
 		}
 	}
+	if c.OwnGroup {
+		if err := unix.Setpgid(0, 0); err != nil && !errors.Is(err, unix.EPERM) { // EPERM: it has a session of its own
+			return -1, fmt.Errorf("create a process group: %w", err)
+		}
+	}
 	if err := syscall.Setgroups(nil); err != nil {
 		return -1, fmt.Errorf("drop supplementary groups: %w", err)
 	}

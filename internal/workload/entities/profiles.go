@@ -123,7 +123,7 @@ func checkProfile(ctx context.Context, view *raftstore.View, project string, bef
 	if err := schema.CheckProfile(before.Config, after.Config); err != nil {
 		return err
 	}
-	if err := view.CheckPlacementGroup(after.Config); err != nil {
+	if err := cmp.Or(view.CheckPlacementGroup(after.Config), view.CheckHealthKeys(before.Config, after.Config)); err != nil {
 		return err
 	}
 	if err := cmp.Or(view.CheckReplicationKeys(after.Config), view.CheckBackupKeys(before.Config, after.Config, false)); err != nil {

@@ -265,7 +265,7 @@ func usesPending(view *state.View, i *state.Instance) bool {
 }
 
 // autostart makes one attempt. After the last one it records the failure, which raises a warning; the instance then waits
-// for a request, a restart of the daemon or the end of an evacuation.
+// for a request, a restart of the daemon or the end of an evacuation, unless it is restarted automatically.
 func (r *runner) autostart(ctx context.Context) (started, retry bool) {
 	next, err := r.converge(ctx, func() {})
 	if err != nil || next.step != stepStart {
@@ -279,6 +279,9 @@ func (r *runner) autostart(ctx context.Context) (started, retry bool) {
 	r.startFailures++
 	if r.startFailures < maxStartFailures {
 		return false, true
+	}
+	if next.desired.keepsTrying() {
+		r.scheduleRestart(i, startFailureCause(err))
 	}
 	if err := r.recordPower(ctx, i, powerChange{running: i.Running, failure: err.Error()}); err != nil {
 		r.cfg.Log.Warn("cannot record an autostart failure", "instance", i.Name, "project", i.Project, "err", err)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"io"
+	"net"
+	"net/netip"
 
 	"incusd/internal/peer"
 
@@ -47,6 +49,7 @@ type Runtime interface {
 	Remove(ctx context.Context, name string) error
 	Names() ([]string, error)
 	Exec(ctx context.Context, name string, c runtime.Command) (*runtime.Process, error)
+	Dial(ctx context.Context, name string, to netip.AddrPort) (net.Conn, error)
 	Files(ctx context.Context, s runtime.Spec) (io.ReadWriteCloser, error)
 	Console(name string) (runtime.Terminal, error)
 	ConsoleLog(name string) ([]byte, error)
@@ -114,7 +117,7 @@ type Departures interface {
 	WasInterrupted(instance string) bool
 }
 
-// Config has the dependencies of Containers and of their Service. All but GuestDir are required.
+// Config has the dependencies of Containers and of their Service. All but GuestDir and Publish are required.
 type Config struct {
 	controller.Env
 	Runtime    Runtime
@@ -138,6 +141,8 @@ type Config struct {
 	LocalVolume func(row *state.Entity) (storage.Pool, storage.Volume, error)
 	// AttachAudit gives a command the audit entry of its requestor's request.
 	AttachAudit func(*state.Command)
+	// Publish publishes an event that is not in the replicated log.
+	Publish func(state.Event)
 	// GuestDir has the socket of the guest API.
 	GuestDir string
 	// Architecture is the host's, such as "x86_64".

@@ -105,9 +105,20 @@ func (s *Service) RunCommand(ctx context.Context, id, shellCommand string) error
 	} else if err != nil {
 		return err
 	}
-	p, err := s.Exec.Start(ctx, i, command)
-	if err != nil {
+	var stderr tail
+	code, err := s.Exec.run(ctx, i, command, io.Discard, &stderr)
+	if err != nil || code == 0 {
 		return err
+	}
+	return api.Errorf(api.BadRequest, "The command in instance %q exited with code %d: %+q", i.Name, code, strings.TrimSpace(string(stderr))).
+		WithHint("try it with incus exec %s", commandTarget(i))
+}
+
+// run runs a command without input, and returns its exit code. The command is killed when ctx ends.
+func (e Exec) run(ctx context.Context, i *state.Instance, command runtime.Command, stdout, stderr io.Writer) (code int, err error) {
+	p, err := e.Start(ctx, i, command)
+	if err != nil {
+		return 0, err
 	}
 	p.Stdin.Close()
 	closeOutput := func() {
@@ -118,16 +129,11 @@ func (s *Service) RunCommand(ctx context.Context, id, shellCommand string) error
 	defer context.AfterFunc(ctx, p.Kill)()
 	defer context.AfterFunc(ctx, closeOutput)() // its children may keep writing
 	var readers sync.WaitGroup
-	var stderr tail
-	readers.Go(func() { _, _ = io.Copy(io.Discard, p.Stdout) })
-	readers.Go(func() { _, _ = io.Copy(&stderr, p.Stderr) })
-	code, err := p.Wait()
+	readers.Go(func() { _, _ = io.Copy(stdout, p.Stdout) })
+	readers.Go(func() { _, _ = io.Copy(stderr, p.Stderr) })
+	code, err = p.Wait()
 	readers.Wait()
-	if err = errors.Join(context.Cause(ctx), err); err != nil || code == 0 {
-		return err
-	}
-	return api.Errorf(api.BadRequest, "The command in instance %q exited with code %d: %+q", i.Name, code, strings.TrimSpace(string(stderr))).
-		WithHint("try it with incus exec %s", commandTarget(i))
+	return code, errors.Join(context.Cause(ctx), err)
 }
 
 // A tail keeps the last maxCommandOutput bytes that are written to it.

@@ -9,6 +9,7 @@ import (
 	"incusd/api"
 	"incusd/internal/lock"
 	"incusd/internal/state"
+	"incusd/internal/workload/health"
 )
 
 const (
@@ -33,6 +34,7 @@ type host struct {
 	locks   lock.Mutex
 	journal *journal
 	merged  mergedViewCache
+	health  *health.Monitor
 	// mounted has, by instance ID, the custom volumes that this daemon has given to running containers. The rows are not
 	// enough: they lag behind an update, and run ahead of a profile change.
 	mounted lock.Map[[]string]
@@ -43,6 +45,8 @@ type host struct {
 	// entries orders the starts of commands in a container, which share its lock, and the freezes for copies. The key is the
 	// instance's ID.
 	entries lock.Table
+	// probing has the instances in which the command of a health check runs.
+	probing lock.Map[bool]
 	// replacing serializes finishReplacement, by the volume's ID.
 	replacing lock.Mutex
 

@@ -16,6 +16,8 @@ type Leases interface {
 	Plugged(ctx context.Context, id string) error
 	// Leased reports whether the instance has a valid lease.
 	Leased(id string) bool
+	// Expired reports whether the instance is off the network for lack of a lease.
+	Expired(id string) bool
 }
 
 // admit refuses to run a protected instance without a lease, unless the current request forces it.

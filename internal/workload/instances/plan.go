@@ -5,14 +5,11 @@ import (
 
 	"incusd/api"
 	"incusd/internal/state"
+	"incusd/internal/workload/health"
 )
 
-const (
-	// maxStartFailures is how often autostart tries an instance.
-	maxStartFailures = 3
-	// maxRestarts is how often boot.autorestart restarts an instance within a minute.
-	maxRestarts = 10
-)
+// maxStartFailures is how often autostart tries an instance.
+const maxStartFailures = 3
 
 // ownership says whose an instance is, from the view of this member.
 type ownership int
@@ -38,7 +35,8 @@ type desired struct {
 	evacuated     bool
 	// alwaysStart and neverStart are boot.autostart=true and false. With neither, an instance returns to its last state.
 	alwaysStart, neverStart bool
-	autorestart             bool
+	// autorestart is boot.autorestart, and restartsUnhealthy is healthcheck.action=restart.
+	autorestart, restartsUnhealthy bool
 	// offline says that the row may be stale, or that the store accepts no proposals. The result of mayStartOffline is in
 	// startsOffline.
 	offline, startsOffline bool
@@ -51,6 +49,9 @@ type desired struct {
 	// unsaved says that the fields above include a local record.
 	unsaved bool
 }
+
+// keepsTrying reports whether a failed start is repeated without end.
+func (d desired) keepsTrying() bool { return d.running && (d.autorestart || d.restartsUnhealthy) }
 
 // observed is what this member knows about a container.
 type observed struct {
@@ -72,8 +73,10 @@ type observed struct {
 	// powerDecided says that boot.autostart=true has had its effect, or that a request has overridden it.
 	powerDecided bool
 	// configStale says that the running container lacks part of its configuration.
-	configStale                   bool
-	startFailures, recentRestarts int
+	configStale   bool
+	startFailures int
+	// restartPending says that an automatic restart is scheduled, and restartDue that nothing delays it any more.
+	restartPending, restartDue bool
 }
 
 // A step is one action that brings the observed state closer to the desired state.
@@ -98,14 +101,23 @@ const (
 	stepReportStart   step = "report start"   // complete an interrupted start
 	stepConfigure     step = "configure"      // apply the configuration to the running container
 	stepStart         step = "start"          // autostart
-	stepRestart       step = "restart"        // after a reboot from inside, or by boot.autorestart
+	stepRestart       step = "restart"        // after a reboot from inside
 	stepRecordExit    step = "record exit"    // the guest has powered off, which counts as a request to stop
-	stepStayStopped   step = "stay stopped"   // by boot.autostart=false
+	stepStayStopped   step = "stay stopped"   // by boot.autostart=false, or because automatic restarts were switched off
 	stepWriteBack     step = "write back"     // bring the local record into the store
 	stepAwaitStore    step = "await store"    // the next step needs a quorum, or another member's confirmation
 	stepReportNoData  step = "report no data" // record missing data as the failure of autostart
 	stepAwaitData     step = "await data"     // a start is due when the instance and its volumes have data
+
+	stepDelayRestart     step = "delay restart"     // record an exit, keep the desired state, and schedule a restart
+	stepRestartDelayed   step = "restart delayed"   // start the container whose scheduled restart is due
+	stepRestartUnhealthy step = "restart unhealthy" // stop and start the container, by healthcheck.action=restart
 )
+
+// starts reports whether a step starts a container.
+func (s step) starts() bool {
+	return slices.Contains([]step{stepStart, stepRestart, stepRestartDelayed, stepRestartUnhealthy}, s)
+}
 
 // needsStore reports whether a step may only be planned after an attempt at a linearizable read.
 func (s step) needsStore() bool {
@@ -119,7 +131,7 @@ func plan(d desired, o observed) step {
 	switch {
 	case next != stepNone && !next.needsStore(), d.owner == noRow:
 		return next
-	case d.unconfirmed && (next == stepStart || next == stepRestart):
+	case d.unconfirmed && next.starts():
 		return stepAwaitStore
 	case d.offline:
 		return restrictOffline(d, next)
@@ -133,8 +145,8 @@ func plan(d desired, o observed) step {
 func restrictOffline(d desired, next step) step {
 	switch {
 	case next == stepNone && !d.unsaved,
-		next == stepReportStart, next == stepRecordExit, next == stepStayStopped,
-		(next == stepStart || next == stepRestart) && d.startsOffline:
+		next == stepReportStart, next == stepRecordExit, next == stepStayStopped, next == stepDelayRestart,
+		next.starts() && d.startsOffline:
 		return next
 	}
 	return stepAwaitStore
@@ -211,19 +223,32 @@ func planActive(d desired, o observed) step {
 		return stepReportStart
 	case o.configStale:
 		return stepConfigure
+	case o.restartDue && d.restartsUnhealthy && !o.stopRequested:
+		return stepRestartUnhealthy
 	}
 	return stepNone
 }
 
 func planStopped(d desired, o observed) step {
 	if d.running && o.exited {
-		switch restart := o.rebooted || d.autorestart && !o.stopRequested && o.recentRestarts < maxRestarts; {
+		switch restart := o.rebooted || d.autorestart && !o.stopRequested; {
 		case !restart:
 			return stepRecordExit
 		case d.evacuated:
 			return stepNone
+		case !o.rebooted:
+			return stepDelayRestart
 		}
 		return stepRestart
+	}
+	if d.running && o.restartPending && !d.evacuated && !d.lacksData {
+		switch {
+		case !d.keepsTrying():
+			return stepStayStopped
+		case o.restartDue:
+			return stepRestartDelayed
+		}
+		return stepNone
 	}
 	switch wanted := d.running || d.alwaysStart && !o.powerDecided; {
 	case !wanted, d.evacuated, o.startFailures >= maxStartFailures:
@@ -257,5 +282,6 @@ func desiredState(view *state.View, i *state.Instance, member string) desired {
 	autostart, set := api.ParseBool(config["boot.autostart"])
 	d.alwaysStart, d.neverStart = autostart && !i.Held, set && !autostart && !view.AwaitsStartAfterPromotion(i)
 	d.autorestart, _ = api.ParseBool(config["boot.autorestart"])
+	d.restartsUnhealthy = health.Restarts(config)
 	return d
 }

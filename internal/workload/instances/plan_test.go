@@ -18,6 +18,12 @@ var (
 )
 
 func TestPlan(t *testing.T) {
+	restarting := wantRunning
+	restarting.autorestart, restarting.restartsUnhealthy = true, true
+	due := func(o observed) observed {
+		o.restartPending, o.restartDue = true, true
+		return o
+	}
 	for _, c := range []struct {
 		name   string
 		d      desired
@@ -66,8 +72,20 @@ func TestPlan(t *testing.T) {
 		{"powered off", wantRunning, exited, func(*desired, *observed) {}, stepRecordExit},
 		{"rebooted", wantRunning, exited, func(_ *desired, o *observed) { o.rebooted = true }, stepRestart},
 		{"rebooted during an evacuation", wantRunning, exited, func(d *desired, o *observed) { d.evacuated, o.rebooted = true, true }, stepNone},
-		{"autorestart", wantRunning, exited, func(d *desired, o *observed) { d.autorestart, o.recentRestarts = true, maxRestarts-1 }, stepRestart},
-		{"autorestart too often", wantRunning, exited, func(d *desired, o *observed) { d.autorestart, o.recentRestarts = true, maxRestarts }, stepRecordExit},
+		{"autorestart", restarting, exited, func(*desired, *observed) {}, stepDelayRestart},
+		{"autorestart offline", restarting, exited, func(d *desired, _ *observed) { d.offline = true }, stepDelayRestart},
+		{"restart delayed", restarting, stopped, func(_ *desired, o *observed) { o.restartPending = true }, stepNone},
+		{"restart due", restarting, due(stopped), func(*desired, *observed) {}, stepRestartDelayed},
+		{"restart due after autostart gave up", restarting, due(stopped), func(_ *desired, o *observed) { o.startFailures = maxStartFailures }, stepRestartDelayed},
+		{"restart due, autostart=false", restarting, due(stopped), func(d *desired, _ *observed) { d.neverStart = true }, stepRestartDelayed},
+		{"restart due, switched off", wantRunning, due(stopped), func(*desired, *observed) {}, stepStayStopped},
+		{"restart due, stopped by a user", restarting, due(stopped), func(d *desired, _ *observed) { d.running = false }, stepNone},
+		{"restart due, evacuated", restarting, due(stopped), func(d *desired, _ *observed) { d.evacuated = true }, stepNone},
+		{"restart due, unconfirmed", restarting, due(stopped), func(d *desired, _ *observed) { d.unconfirmed = true }, stepAwaitStore},
+		{"unhealthy", restarting, due(running), func(*desired, *observed) {}, stepRestartUnhealthy},
+		{"unhealthy after a stop", restarting, due(running), func(_ *desired, o *observed) { o.stopRequested = true }, stepNone},
+		{"unhealthy during a move", restarting, due(running), func(d *desired, _ *observed) { d.pending = state.OperationMove }, stepNone},
+		{"unhealthy, start forbidden", restarting, due(running), func(d *desired, _ *observed) { d.offline = true }, stepAwaitStore},
 		{"autorestart after a stop", wantRunning, exited, func(d *desired, o *observed) { d.autorestart, o.stopRequested = true, true }, stepRecordExit},
 
 		{"host booted", wantRunning, stopped, func(*desired, *observed) {}, stepStart},
@@ -106,17 +124,18 @@ func TestPlanDeletesAndStartsOnlyWhatTheRowSays(t *testing.T) {
 		d := desired{
 			owner: ownership(random.IntN(4)), phase: phases[random.IntN(4)], pending: []string{"", state.OperationRebuild, "future"}[random.IntN(3)],
 			running: flip(), startReported: flip(), evacuated: flip(), alwaysStart: flip(), neverStart: flip(), autorestart: flip(),
-			offline: flip(), startsOffline: flip(), unsaved: flip(),
+			offline: flip(), startsOffline: flip(), unsaved: flip(), restartsUnhealthy: flip(),
 		}
 		o := observed{
 			status: statuses[random.IntN(5)], watched: flip(), exited: flip(), rebooted: flip(), startReported: flip(), stopRequested: flip(),
 			plugged: flip(), mayBeFrozen: flip(), hasRun: flip(), stoppedByEvacuation: flip(), powerDecided: flip(), configStale: flip(),
+			restartPending: flip(), restartDue: flip(),
 		}
 		mine := d.owner == ownedHere || d.owner == ownerless
 		allowed := true
 		switch got := plan(d, o); {
 		case d.offline && (got == stepKillStale || got == stepDelete || got == stepFinishRebuild || got == stepEvacuate),
-			d.offline && !d.startsOffline && (got == stepStart || got == stepRestart):
+			d.offline && !d.startsOffline && got.starts():
 			allowed = false
 		case !d.offline && d.owner == ownedThere && isActive(o.status):
 			allowed = got == stepKillStale
@@ -124,7 +143,7 @@ func TestPlanDeletesAndStartsOnlyWhatTheRowSays(t *testing.T) {
 			allowed = d.owner == ownedHere && (d.phase == state.InstanceCreating && !o.hasRun || d.phase == state.InstanceDeleting)
 		case got == stepFinishRebuild:
 			allowed = mine && d.pending == state.OperationRebuild
-		case got == stepStart, got == stepRestart:
+		case got == stepStart, got == stepRestart, got == stepRestartDelayed:
 			allowed = mine && d.phase == state.InstanceCreated && d.pending != "future" && !d.evacuated && o.status == api.Stopped
 		}
 		if !allowed {

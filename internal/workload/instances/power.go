@@ -25,13 +25,16 @@ func CheckAction(put api.InstanceStatePut) error {
 	return nil
 }
 
-// ActionApplies reports whether a request for all instances of a project concerns one with this status.
-func ActionApplies(action string, status api.StatusCode) bool {
-	switch action {
-	case opStart:
+// ActionApplies reports whether a request for all instances of a project concerns one in this state.
+func ActionApplies(action string, now api.InstanceState) bool {
+	status := now.StatusCode
+	switch {
+	case action == opStart:
 		return status == api.Stopped
-	case opUnfreeze:
+	case action == opUnfreeze:
 		return status == api.Frozen
+	case action == opStop && status == api.Stopped:
+		return now.AwaitsRestart()
 	}
 	return status == api.Running || status == api.Ready
 }

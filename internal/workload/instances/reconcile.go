@@ -2,7 +2,6 @@ package instances
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"incusd/internal/controller"
@@ -85,6 +84,9 @@ func (r *runner) converge(ctx context.Context, freeSlot func()) (decision, error
 			}
 			freeSlot()
 		}
+		if next.step == stepRestartUnhealthy {
+			freeSlot()
+		}
 		if err := r.execute(ctx, next); next.step == stepWriteBack && isStoreFailure(err) {
 			r.offline = true
 		} else if err != nil {
@@ -120,15 +122,15 @@ func (r *runner) decide(view *state.View, offline bool) (decision, error) {
 	if d.evacuated || d.lacksData { // the end of either is a reason to try again
 		r.startFailures = 0
 	}
+	r.observeRestart(view, i, d, &o)
 	return decision{step: plan(d, o), view: view, row: i, desired: d}, nil
 }
 
 func (r *runner) observe(view *state.View, i *state.Instance) (o observed, err error) {
 	now := time.Now()
-	r.restarts = slices.DeleteFunc(r.restarts, func(at time.Time) bool { return now.Sub(at) > time.Minute })
 	o = observed{
 		plugged: !r.cleanup.unplugged && !now.Before(r.cleanup.unplugRetry), mayBeFrozen: !r.cleanup.thawed, stoppedByEvacuation: r.evacuated,
-		powerDecided: r.powerDecided, startFailures: r.startFailures, recentRestarts: len(r.restarts),
+		powerDecided: r.powerDecided, startFailures: r.startFailures,
 	}
 	if r.run != nil { // before the status: an exit in between must not look like a new run
 		exit := r.run.exit.Load()
@@ -157,7 +159,7 @@ func (r *runner) nextRetry() (d time.Duration, ok bool) {
 
 func (r *runner) execute(ctx context.Context, d decision) error {
 	// A container that has died with its disk must stay wanted, or the holder of its replica would not take it over.
-	if exited := d.step == stepRecordExit || d.step == stepRestart; exited && !r.run.stopRequested {
+	if exited := d.step == stepRecordExit || d.step == stepRestart || d.step == stepDelayRestart; exited && !r.run.stopRequested {
 		if err := r.cfg.Replicas.CheckPools(ctx, d.view, r.id); err != nil {
 			return err
 		}
@@ -166,10 +168,16 @@ func (r *runner) execute(ctx context.Context, d decision) error {
 	case stepEvacuate:
 		return r.stopForEvacuation(ctx, d.view, d.row)
 	case stepRestart:
-		if !r.run.exit.Load().Reboot {
-			r.restarts = append(r.restarts, time.Now())
+		if d.desired.keepsTrying() {
+			return r.startOrDelay(ctx, d.view, d.row)
 		}
 		return r.startAgain(ctx, d.view, d.row, nil)
+	case stepDelayRestart:
+		return r.delayRestart(ctx, d.row, "shutdown", r.exitCause())
+	case stepRestartDelayed:
+		return r.startOrDelay(ctx, d.view, d.row)
+	case stepRestartUnhealthy:
+		return r.restartUnhealthy(ctx, d.view, d.row)
 	}
 	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
 	defer cancel()
@@ -207,9 +215,6 @@ func (r *runner) execute(ctx context.Context, d decision) error {
 	case stepConfigure:
 		_ = r.configure(ctx, d.view, d.row) // it logs the failure and schedules a retry
 	case stepRecordExit:
-		if d.desired.autorestart && !r.run.stopRequested {
-			r.cfg.Log.Warn("instance exits repeatedly; not restarting it", "instance", d.row.Name, "project", d.row.Project)
-		}
 		return r.finishStop(ctx, d.view, d.row, "shutdown", nil)
 	case stepReportNoData:
 		return r.recordPower(ctx, d.row, powerChange{running: d.row.Running, failure: d.view.CheckData(r.id).Error()})

@@ -30,7 +30,8 @@ func (r *runner) activate(ctx context.Context, view *state.View, i *state.Instan
 // lease rules a takeover out.
 func (r *runner) mayBePromoted() bool {
 	replication, ok := r.cfg.Store.Local().Replication(r.id)
-	return ok && replication.Holder != "" && r.run == nil && !r.cfg.Leases.Leased(r.id)
+	restarts, _ := r.health.Restart(r.id) // a pending restart continues the run
+	return ok && replication.Holder != "" && r.run == nil && !restarts && !r.cfg.Leases.Leased(r.id)
 }
 
 // isUnconfirmed reports whether a recovery may have forgotten a takeover, so that a start would be refused.

@@ -20,6 +20,7 @@ func (s *Service) Run(ctx context.Context) {
 	s.spawn(s.runAutostart)
 	s.spawn(s.watchQuorum)
 	s.spawn(s.runReplacements)
+	s.spawn(s.health.Run)
 
 	scanner := scanner{host: s.host, runners: s.runners}
 	var members <-chan struct{} // of the last scan; a later view has another channel if the members have changed

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/config/application"
 	"incusd/internal/controller"
 	"incusd/internal/host/runtime"
 	"incusd/internal/wait"
@@ -34,7 +35,6 @@ type runner struct {
 	evacuated     bool
 	powerDecided  bool
 	startFailures int
-	restarts      []time.Time // by boot.autorestart
 	config        appliedConfig
 	lastError     controller.LastError // of the reconciliation
 	retry         *time.Timer
@@ -57,7 +57,11 @@ type run struct {
 	autostarted time.Time
 	// stopRequested says that a user has asked the container to shut down, even if that request has timed out.
 	stopRequested bool
+	// imageCheck is the health check of the image, or nil. It is valid if hasImageCheck is set.
+	imageCheck    *application.Healthcheck
+	hasImageCheck bool
 
+	ctx    context.Context // ends at the exit, and with endRun
 	cancel context.CancelFunc
 	exit   atomic.Pointer[runtime.End] // set by the watcher
 	exited context.Context             // ends at an exit before endRun
@@ -68,7 +72,7 @@ func (r *runner) watch() *run {
 	r.endRun()
 	ctx, cancel := context.WithCancel(r.ctx)
 	exited, reportExit := context.WithCancel(context.Background())
-	current := &run{cancel: cancel, exited: exited}
+	current := &run{ctx: ctx, cancel: cancel, exited: exited}
 	r.run = current
 	r.cleanup.unplugged = false
 	r.evacuated = false

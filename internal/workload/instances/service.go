@@ -7,6 +7,7 @@ import (
 
 	"incusd/internal/controller"
 	"incusd/internal/lock"
+	"incusd/internal/workload/health"
 	"incusd/internal/workload/moves"
 )
 
@@ -22,7 +23,9 @@ type Containers struct {
 // NewContainers returns the Containers of this member. They are not reconciled until their Service runs.
 func NewContainers(cfg Config) *Containers {
 	h := newHost(cfg)
-	return &Containers{host: h, runners: newRunnerSet(h)}
+	runners := newRunnerSet(h)
+	h.health = health.New(health.Config{Env: cfg.Env, Containers: probeTargets{h, runners}, Spawn: h.spawn, Publish: cfg.Publish})
+	return &Containers{host: h, runners: runners}
 }
 
 // A Service carries out the lifecycle requests for the instances of this member. Requests that take time have a Prepare

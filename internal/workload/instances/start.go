@@ -108,6 +108,7 @@ func (r *runner) startAdmitted(ctx context.Context, view *state.View, i *state.I
 		return errors.Join(err, r.rollBackStart(ctx, i))
 	}
 	r.watch()
+	r.followHealth(view, next)
 	r.config = appliedConfig{digest: digest}
 	if r.op.name == opAutostart {
 		r.run.autostarted = time.Now()
@@ -245,16 +246,23 @@ func (r *runner) reportStart(ctx context.Context, i *state.Instance, event strin
 // ephemeral one is kept. A start that the daemon's exit or the store interrupts is left to the reconciler.
 func (r *runner) startAgain(ctx context.Context, view *state.View, i *state.Instance, by *api.EventRequestor) error {
 	err := r.start(ctx, view, i, "restarted", by)
-	if err == nil || errors.Is(ctx.Err(), context.Canceled) {
-		return err
-	}
-	if errors.Is(err, api.NoQuorum) || errors.Is(err, api.MemberBehind) || errors.Is(err, raftstore.ErrNotApplied) {
-		return err
-	}
-	if status, unknown := r.status(r.id); unknown != nil || isActive(status) || r.shuttingDown.Load() {
+	if err == nil || !r.hasStartFailed(ctx, err) {
 		return err
 	}
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
 	return errors.Join(err, r.recordStop(ctx, i, powerChange{event: "shutdown", by: by}))
+}
+
+// hasStartFailed reports whether the error of a start is final, and the container is stopped. Otherwise the daemon's exit or the
+// store has interrupted the start.
+func (r *runner) hasStartFailed(ctx context.Context, err error) bool {
+	if errors.Is(ctx.Err(), context.Canceled) || r.shuttingDown.Load() {
+		return false
+	}
+	if errors.Is(err, api.NoQuorum) || errors.Is(err, api.MemberBehind) || errors.Is(err, raftstore.ErrNotApplied) {
+		return false
+	}
+	status, err := r.status(r.id)
+	return err == nil && !isActive(status)
 }

@@ -78,6 +78,8 @@ func (s Status) state(ctx context.Context, view *state.View, i *state.Instance, 
 		out.StatusCode = api.Ready
 	}
 	out.Status = out.StatusCode.String()
+	report := s.health.Report(i.ID)
+	out.Health, out.Restarts = report.Health, report.Restarts
 	if !usage {
 		return out
 	}

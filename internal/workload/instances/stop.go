@@ -140,7 +140,7 @@ func (r *runner) finishStop(ctx context.Context, view *state.View, i *state.Inst
 	return r.delete(ctx, view, i, by)
 }
 
-// recordStop sets the desired state of an instance whose container has exited to stopped.
+// recordStop records that the container of an instance has exited. The desired state becomes stopped, unless c.running is set.
 func (r *runner) recordStop(ctx context.Context, i *state.Instance, c powerChange) error {
 	c.config = map[string]string{state.PowerKey: state.PowerStopped, state.ReadyKey: "false"}
 	for key := range i.Config {
@@ -152,6 +152,9 @@ func (r *runner) recordStop(ctx context.Context, i *state.Instance, c powerChang
 	if err == nil {
 		r.endRun()
 		r.startFailures = 0
+	}
+	if err == nil && !c.running {
+		r.health.Forget(r.id)
 	}
 	return err
 }

@@ -41,7 +41,9 @@ type Host struct {
 	memory int64
 	fault  func(action, name string) error
 	held   map[string]bool
-	chains map[string]uint64 // the latest round of each
+	// listening is that of SetListening.
+	listening map[string]bool
+	chains    map[string]uint64 // the latest round of each
 }
 
 type container struct {

@@ -29,6 +29,9 @@ func (NoLeases) Plugged(context.Context, string) error { return nil }
 // Leased returns false.
 func (NoLeases) Leased(string) bool { return false }
 
+// Expired returns false.
+func (NoLeases) Expired(string) bool { return false }
+
 // Proxies fakes proxy.Manager for containers without processes: it accepts all devices, and has no logs.
 type Proxies struct{}
 

@@ -36,6 +36,9 @@ func Config(view *state.View, before, after *state.Instance) error {
 	if err := view.CheckBackupKeys(before.Config, after.Config, before.ID == ""); err != nil {
 		return err
 	}
+	if err := view.CheckHealthKeys(before.Config, after.Config); err != nil {
+		return err
+	}
 	err := schema.CheckDevices(state.APIDevices(before.Devices), state.APIDevices(after.Devices), view.NetworkTypes(after.Project))
 	if err != nil {
 		return fmt.Errorf("Invalid devices: %w", err) //nolint // text of the protocol

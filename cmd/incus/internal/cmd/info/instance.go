@@ -22,6 +22,7 @@ func showInstance(ctx context.Context, a *cli.App, c *client.Client, name, log s
 		return err
 	}
 	writeInstance(a, instance)
+	writeHealth(a, instance.State)
 	writeBackupStatus(ctx, a, c, instance)
 	if err := cmp.Or(writeReplica(ctx, a, c, instance), writeSnapshots(a, instance.Snapshots), writeBackups(a, instance.Backups)); err != nil || log == "" {
 		return err

@@ -68,6 +68,7 @@ func instanceColumns(a *cli.App, format table.Format) []listing.Column[instance]
 			return image[:min(12, len(image))]
 		}},
 		{Key: 'F', Title: "BASE IMAGE", Cell: func(i instance) string { return i.Config["volatile.base_image"] }},
+		{Key: 'H', Title: "HEALTH", Cell: healthOf},
 		{Key: 'l', Title: "LAST USED AT", Cell: func(i instance) string { return a.FormatTime(i.LastUsedAt) }},
 		{Key: 'L', Title: "LOCATION", Cell: func(i instance) string { return i.Location }},
 		{Key: 'm', Title: "MEMORY USAGE", Cell: state(func(s *api.InstanceState) string { return size(s.Memory.Usage) })},
@@ -101,7 +102,7 @@ func instanceColumns(a *cli.App, format table.Format) []listing.Column[instance]
 }
 
 // stateColumns are the columns that require querying the instance's member.
-const stateColumns = "46DmMNpSuU"
+const stateColumns = "46DHmMNpSuU"
 
 // addresses returns the externally reachable addresses of one family, one per line.
 func addresses(s *api.InstanceState, family string) string {
@@ -370,6 +371,9 @@ func listInstances(ctx context.Context, a *cli.App, remotes []string, filter ins
 			return errors.New("Can't specify column L when not clustered")
 		}
 		columns = slices.DeleteFunc(columns, isLocation)
+	}
+	if n := slices.IndexFunc(columns, func(c listing.Column[instance]) bool { return c.Key == 's' }); isDefault && n >= 0 {
+		columns[n].Cell = stateWithHealth
 	}
 	objects := make([]api.InstanceFull, len(all))
 	for i := range all {

@@ -18,9 +18,10 @@ func waitCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "wait [<remote>:]<instance> <condition>", Short: "Wait for an instance to meet a condition",
 		Long: "Wait for an instance to meet a condition.\n\nConditions:\n" +
+			"  healthy        - The instance has passed its health check\n" +
 			"  ip, ipv4, ipv6 - The instance has a global address\n" +
 			"  status=STATUS  - The instance has the given status, such as running or stopped",
-		Example:           "  incus wait web1 ipv4 --timeout 60\n  incus wait web1 status=stopped",
+		Example:           "  incus wait web1 ipv4 --timeout 60\n  incus wait db healthy\n  incus wait web1 status=stopped",
 		Args:              cli.ArgsRange(2, 2),
 		ValidArgsFunction: a.CompleteInstances(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -30,6 +31,9 @@ func waitCommand(a *cli.App) *cobra.Command {
 				return err
 			case interval < 1:
 				return api.Errorf(api.BadRequest, "--interval needs at least 1 second")
+			}
+			if args[1] == api.HealthHealthy && !cmd.Flags().Changed("interval") {
+				interval = 1
 			}
 			ctx := cmd.Context()
 			if timeout > 0 {
@@ -41,13 +45,16 @@ func waitCommand(a *cli.App) *cobra.Command {
 			return waitFor(ctx, a, args[0], time.Duration(interval)*time.Second, isMet)
 		},
 	}
-	cmd.Flags().IntVar(&interval, "interval", interval, "Poll every `SECONDS`")
+	cmd.Flags().IntVar(&interval, "interval", interval, "Poll every `SECONDS`; for healthy, the default is 1")
 	cmd.Flags().IntVar(&timeout, "timeout", timeout, "Time out after `SECONDS`")
 	return cmd
 }
 
+// A condition reports whether a state is the awaited one. It fails if waiting is pointless.
+type condition func(*api.InstanceState) (bool, error)
+
 // waitFor polls an instance until its state satisfies isMet.
-func waitFor(ctx context.Context, a *cli.App, arg string, interval time.Duration, isMet func(*api.InstanceState) bool) error {
+func waitFor(ctx context.Context, a *cli.App, arg string, interval time.Duration, isMet condition) error {
 	c, name, err := a.ConnectInstance(arg)
 	if err != nil {
 		return err
@@ -59,8 +66,10 @@ func waitFor(ctx context.Context, a *cli.App, arg string, interval time.Duration
 			return context.Cause(ctx)
 		case err != nil && (isFirst || errors.Is(err, api.NotFound)):
 			return err // other errors after the first poll may be a temporarily offline member
-		case err == nil && instance.State != nil && isMet(instance.State):
-			return nil
+		case err == nil && instance.State != nil:
+			if met, err := isMet(instance.State); met || err != nil {
+				return err
+			}
 		}
 		select {
 		case <-time.After(interval):
@@ -74,28 +83,31 @@ func waitFor(ctx context.Context, a *cli.App, arg string, interval time.Duration
 var instanceStatuses = []api.StatusCode{api.Running, api.Stopped, api.Frozen, api.ErrorStatus, api.Ready, api.Starting, api.Stopping, api.Freezing, api.Thawed}
 
 // parseCondition parses a wait condition into a predicate.
-func parseCondition(text string) (func(*api.InstanceState) bool, error) {
+func parseCondition(text string) (condition, error) {
+	if text == api.HealthHealthy {
+		return healthyCondition(), nil
+	}
 	if status, ok := strings.CutPrefix(text, "status="); ok {
 		if !slices.ContainsFunc(instanceStatuses, func(s api.StatusCode) bool { return strings.EqualFold(s.String(), status) }) {
 			return nil, api.Errorf(api.BadRequest, "Unknown instance status %q", status).WithHint("use one of %s", strings.Join(cli.NamesOf(instanceStatuses, api.StatusCode.String), ", "))
 		}
-		return func(s *api.InstanceState) bool { return strings.EqualFold(s.Status, status) }, nil
+		return func(s *api.InstanceState) (bool, error) { return strings.EqualFold(s.Status, status), nil }, nil
 	}
 	families, known := map[string][]string{"ip": {"inet", "inet6"}, "ipv4": {"inet"}, "ipv6": {"inet6"}}[text]
 	switch {
 	case text == "agent":
 		return nil, api.Errorf(api.BadRequest, "The agent condition is only valid for virtual-machines")
 	case !known:
-		return nil, api.Errorf(api.BadRequest, "Unknown condition %q", text).WithHint("use ip, ipv4, ipv6 or status=STATUS")
+		return nil, api.Errorf(api.BadRequest, "Unknown condition %q", text).WithHint("use healthy, ip, ipv4, ipv6 or status=STATUS")
 	}
-	return func(s *api.InstanceState) bool {
+	return func(s *api.InstanceState) (bool, error) {
 		for _, nic := range s.Network {
 			if slices.ContainsFunc(nic.Addresses, func(a api.InstanceStateAddress) bool {
 				return a.Scope == "global" && slices.Contains(families, a.Family)
 			}) {
-				return true
+				return true, nil
 			}
 		}
-		return false
+		return false, nil
 	}, nil
 }

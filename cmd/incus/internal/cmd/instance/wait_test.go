@@ -51,7 +51,7 @@ func TestWaitReturnsWhenTheConditionIsMet(t *testing.T) {
 
 func TestWaitReportsInvalidConditionsAndTimeouts(t *testing.T) {
 	s := clitest.NewShell(t)
-	s.MustFail(t, "Error: Unknown condition \"ipv5\"\nHint: use ip, ipv4, ipv6 or status=STATUS\n", "", "wait", "web1", "ipv5")
+	s.MustFail(t, "Error: Unknown condition \"ipv5\"\nHint: use healthy, ip, ipv4, ipv6 or status=STATUS\n", "", "wait", "web1", "ipv5")
 	s.MustFail(t, "Error: The agent condition is only valid for virtual-machines\n", "", "wait", "web1", "agent")
 	s.MustFail(t, "Error: Unknown instance status \"runing\"\nHint: use one of Running, Stopped, Frozen, Error, Ready, Starting, Stopping, Freezing, Thawed\n",
 		"", "wait", "web1", "status=runing")

@@ -1,0 +1,43 @@
+package instance
+
+import (
+	"strings"
+
+	"incusd/api"
+)
+
+// healthOf returns the result of an instance's health check, RESTARTING while it awaits an automatic restart, or "".
+func healthOf(i instance) string {
+	switch {
+	case i.State == nil:
+		return ""
+	case i.State.Health != nil:
+		return strings.ToUpper(i.State.Health.Status)
+	case i.State.AwaitsRestart():
+		return "RESTARTING"
+	}
+	return ""
+}
+
+// stateWithHealth is the column STATE of the default list. A script that selects the column gets the status alone.
+func stateWithHealth(i instance) string {
+	if health := healthOf(i); health != "" {
+		return strings.ToUpper(i.Status) + " (" + health + ")"
+	}
+	return strings.ToUpper(i.Status)
+}
+
+// healthyCondition returns the condition "healthy" of incus wait. It fails for a running instance without a check, but only at the
+// second poll, because a check begins shortly after its keys are set or the daemon has started.
+func healthyCondition() condition {
+	wasUnchecked := false
+	return func(s *api.InstanceState) (bool, error) {
+		isUnchecked := s.Health == nil && (s.StatusCode == api.Running || s.StatusCode == api.Ready)
+		if isUnchecked && wasUnchecked {
+			return false, api.Errorf(api.BadRequest, "The instance has no health check").
+				WithHint("set healthcheck.command, healthcheck.http or healthcheck.tcp, or wait for status=running")
+		}
+		wasUnchecked = isUnchecked
+		return s.Health != nil && s.Health.Status == api.HealthHealthy, nil
+	}
+}

@@ -1,0 +1,29 @@
+package metrics
+
+import "incusd/internal/server/webhook"
+
+// addHealth adds the instances of this member that have a health check or recent restarts, whether or not they run.
+func (s *samples) addHealth(all []Instance) {
+	for _, i := range all {
+		report := i.Health
+		if report.Health == nil && report.Restarts == nil && report.Problem == "" {
+			continue
+		}
+		restarts := 0
+		if report.Restarts != nil {
+			restarts = report.Restarts.Count
+		}
+		labels := []string{"project", i.Project, "name", i.Name}
+		s.gauge("incus_instance_unhealthy", "1 from when an instance becomes unhealthy until a probe passes.",
+			one(report.Problem != ""), labels...)
+		s.gauge("incus_instance_restarts", "Automatic restarts since an instance last worked for five minutes.", float64(restarts), labels...)
+	}
+}
+
+func (s *samples) addWebhooks(all []webhook.Counts) {
+	for _, c := range all {
+		s.counter("incus_webhook_delivered_total", "Events that this member has delivered to a webhook.", float64(c.Delivered), "target", c.Name)
+		s.counter("incus_webhook_dropped_total", "Events for a webhook that this member has dropped.", float64(c.Dropped), "target", c.Name)
+		s.gauge("incus_webhook_queued", "Events that wait on this member for a webhook.", float64(c.Queued), "target", c.Name)
+	}
+}
