@@ -143,6 +143,8 @@ type InstanceState struct {
 	// Health is nil unless the container runs and has a health check. Restarts is nil without recent automatic restarts.
 	Health   *InstanceHealth   `json:"health,omitempty" yaml:"health,omitempty"`
 	Restarts *InstanceRestarts `json:"restarts,omitempty" yaml:"restarts,omitempty"`
+	// LastExit is set for an application container that has exited before. Incus does not have it.
+	LastExit *InstanceExit `json:"last_exit,omitempty" yaml:"last_exit,omitempty"`
 }
 
 // InstanceStateDisk is in bytes. Usage is -1 where the storage driver cannot tell; Total is 0 without a limit.
@@ -217,7 +219,7 @@ type InstanceExecPost struct {
 type InstanceConsolePost struct {
 	Width  int `json:"width" yaml:"width"`
 	Height int `json:"height" yaml:"height"`
-	// Type is console, which is the default.
+	// Type is console, which is the default, or ConsoleTypeLog.
 	Type string `json:"type" yaml:"type"`
 	// Force takes the console over from another client.
 	Force bool `json:"force" yaml:"force"`

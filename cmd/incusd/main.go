@@ -9,6 +9,7 @@ import (
 	"os"
 
 	"incusd/internal/host/proxy/relay"
+	"incusd/internal/host/runtime"
 	"incusd/internal/workload/guard"
 	"incusd/internal/workload/images"
 )
@@ -19,6 +20,12 @@ func main() {
 	}
 	if len(os.Args) == 3 && os.Args[1] == relay.Command {
 		os.Exit(relay.Main())
+	}
+	if len(os.Args) == 2 && os.Args[1] == runtime.ApplicationCommand {
+		os.Exit(runtime.StartApplication())
+	}
+	if len(os.Args) == 4 && os.Args[1] == runtime.DHCPCommand {
+		os.Exit(runtime.RunDHCPClient(os.Args[2], os.Args[3]))
 	}
 	if len(os.Args) == 4 && os.Args[1] == guard.Command {
 		os.Exit(guard.Main(os.Args[2], os.Args[3]))

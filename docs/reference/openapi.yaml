@@ -10014,7 +10014,7 @@ components:
           type: integer
           format: int64
         type:
-          description: '`type` is console, which is the default.'
+          description: '`type` is console, which is the default, or ConsoleTypeLog.'
           type: string
         width:
           type: integer
@@ -10067,6 +10067,18 @@ components:
           description: '`wait-for-websocket` delays the command until the client has opened a WebSocket for each of its streams.'
           type: boolean
         width:
+          type: integer
+          format: int64
+    InstanceExit:
+      description: InstanceExit says how the application of a container has exited.
+      type: object
+      required: [code, at]
+      properties:
+        at:
+          type: string
+          format: date-time
+        code:
+          description: '`code` is 128 plus the signal''s number if the application was killed.'
           type: integer
           format: int64
     InstanceFull:
@@ -10451,6 +10463,12 @@ components:
           nullable: true
           allOf:
             - $ref: '#/components/schemas/InstanceHealth'
+        last_exit:
+          description: '`last_exit` is set for an application container that has exited before. Incus does not have it.'
+          type: object
+          nullable: true
+          allOf:
+            - $ref: '#/components/schemas/InstanceExit'
         memory:
           $ref: '#/components/schemas/InstanceStateMemory'
         network:

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"io"
 	"maps"
 	"sync"
 	"syscall"
@@ -74,6 +75,8 @@ func (t takenOver) Unwrap() []error {
 func (s *Server) consolePost(c *call, _ *raftstore.View, i *state.Instance, post api.InstanceConsolePost) (reply, error) {
 	switch cmp.Or(post.Type, "console") {
 	case "console":
+	case api.ConsoleTypeLog:
+		return s.consoleFollow(c, i)
 	case "vga":
 		return reply{}, api.Errorf(api.BadRequest, "VGA console is only supported by virtual machines")
 	default:
@@ -110,6 +113,36 @@ func (s *Server) consolePost(c *call, _ *raftstore.View, i *state.Instance, post
 	s.emitInstanceEvent(c, i, "console", map[string]any{"type": "console"})
 	return accepted(op.API()), nil
 }
+
+// consoleFollow streams the console log to any number of clients.
+func (s *Server) consoleFollow(c *call, i *state.Instance) (reply, error) {
+	log, err := s.cfg.Instances.Logs.FollowConsoleLog(i)
+	if err != nil {
+		return reply{}, err
+	}
+	streams, secrets := s.sockets.offer(c.caller.identity(), streamControl, streamStdin)
+	leave := func() { s.sockets.withdraw(streams); log.Close() }
+	follow := func(ctx context.Context, _ *operations.Op) error {
+		defer leave()
+		ctx, distrust := s.whileTrusted(ctx, &c.caller)
+		defer distrust()
+		return streamConsole(ctx, streams, outputOnly{log})
+	}
+	about := map[string][]string{"instances": {i.URL()}}
+	op, err := s.cfg.Operations.RunConnected(i.Project, "Showing console", about, map[string]any{"fds": secrets}, follow)
+	if err != nil {
+		leave()
+		return reply{}, err
+	}
+	s.emitInstanceEvent(c, i, "console-retrieved", nil)
+	return accepted(op.API()), nil
+}
+
+// outputOnly is a terminal that discards its input.
+type outputOnly struct{ io.ReadCloser }
+
+func (outputOnly) Write(p []byte) (int, error) { return len(p), nil }
+func (outputOnly) Resize(int, int) error       { return nil }
 
 // streamConsole copies data between a console and its client until either side closes.
 func streamConsole(ctx context.Context, streams map[string]*socket, console runtime.Terminal) error {

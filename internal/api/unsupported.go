@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 
 	"incusd/api"
 	"incusd/internal/config/schema"
@@ -40,6 +41,10 @@ func warnAboutInstance(c *call, view *raftstore.View, project string, before, af
 	for _, key := range slices.Sorted(maps.Keys(after.Config)) {
 		if idmap.IsKey(key) && before.Config[key] != "" && before.Config[key] != after.Config[key] {
 			support.Warn(c.Context(), []string{fmt.Sprintf("%q has no effect: the daemon chooses the ID map", key)})
+		}
+		exists := before.Architecture != "" // the type of a new instance is not known yet
+		if strings.HasPrefix(key, "oci.") && exists && !api.IsApplication(before.Config) && before.Config[key] != after.Config[key] {
+			support.Warn(c.Context(), []string{fmt.Sprintf("%+.80q has no effect: the instance is not an application container", key)})
 		}
 	}
 }

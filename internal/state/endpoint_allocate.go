@@ -241,7 +241,11 @@ func canonicalMAC(text string) string { return strings.ReplaceAll(strings.ToLowe
 // start, but not the change of the subnet that has caused this.
 func (a *allocator) claimStatic(n *overlayNIC, f family) {
 	key, pool := string(f)+".address", a.pool(n, f)
-	if static, err := netip.ParseAddr(n.device[key]); err == nil && pool.isAssignable(static) {
+	text := n.device[key]
+	if a.tx.has(FeatureApplications) {
+		text = WithoutPrefixLength(text)
+	}
+	if static, err := netip.ParseAddr(text); err == nil && pool.isAssignable(static) {
 		a.claim(n, f.address(&n.next), ipInUse, static.String(), "choose another "+key+"; incus network list-leases shows those in use")
 	} else if n.device[key] == "" {
 		a.claim(n, f.address(&n.next), ipInUse, pool.autoconfigured(n.next.HWAddr), "change the NIC's hwaddr")

@@ -61,7 +61,7 @@ func (f family) first(texts []string) netip.Addr {
 // followsFromConfig reports whether a NIC gets an address anyway: as its static one, or from its MAC address.
 func (v *View) followsFromConfig(i *Instance, name string, device map[string]string, f family, address netip.Addr) bool {
 	if text := device[string(f)+".address"]; text != "" {
-		static, _ := netip.ParseAddr(text)
+		static, _ := netip.ParseAddr(WithoutPrefixLength(text))
 		return static == address
 	}
 	network := asOverlay(bridgeOf(v.txn, i.Project, device))

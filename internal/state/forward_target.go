@@ -27,7 +27,7 @@ func (v *View) BridgedNICs(i *Instance, network *Entity, like netip.Addr) []Brid
 			continue
 		}
 		nic := BridgedNIC{Device: name, HWAddr: canonicalMAC(i.HWAddr(name, devices[name]))}
-		text := devices[name][string(f)+".address"]
+		text := WithoutPrefixLength(devices[name][string(f)+".address"])
 		if e, ok := v.EndpointOf(i.ID, name); ok {
 			text = *f.address(e)
 		} else if text == "" {

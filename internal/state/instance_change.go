@@ -249,7 +249,7 @@ func applyInstancePower(tx *transaction, b *InstancePower) (any, error) {
 	i.setConfig(b.Config)
 	instanceTable.put(tx, i)
 	if b.Event != "" {
-		tx.emitInstance(i, b.Event, nil)
+		tx.emitInstance(i, b.Event, tx.powerEventContext(i, b.Event))
 	}
 	return nil, nil
 }
@@ -337,10 +337,13 @@ type InstanceSettle struct {
 	Config map[string]string `json:"config,omitempty"`
 	// Start also sets the desired state to running, which saves a launch one log entry. Command version 3 introduced it.
 	Start bool `json:"start,omitempty"`
+	// Application says that the root volume is that of an application container, which an older member would boot as a system
+	// container. Command version 4 introduced it.
+	Application bool `json:"application,omitempty"`
 }
 
 func (b *InstanceSettle) requires() Feature {
-	return requiredIf(b.Start || b.Generation > 0, FeatureInstanceRecords)
+	return max(requiredIf(b.Start || b.Generation > 0, FeatureInstanceRecords), requiredIf(b.Application, FeatureApplications))
 }
 
 func applyInstanceSettle(tx *transaction, b *InstanceSettle) (any, error) {

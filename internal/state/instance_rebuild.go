@@ -33,10 +33,12 @@ type InstanceRebuild struct {
 	// Abort makes the operation final without a switch. A switch whose outcome is unknown may still be on its way, and must
 	// be rejected before the new volume is deleted. Command version 3 introduced it.
 	Abort bool `json:"abort,omitempty"`
+	// Application is as in InstanceSettle.
+	Application bool `json:"application,omitempty"`
 }
 
 func (b *InstanceRebuild) requires() Feature {
-	return requiredIf(b.Abort || b.Generation > 0, FeatureInstanceRecords)
+	return max(requiredIf(b.Abort || b.Generation > 0, FeatureInstanceRecords), requiredIf(b.Application, FeatureApplications))
 }
 
 func applyInstanceRebuild(tx *transaction, b *InstanceRebuild) (any, error) {

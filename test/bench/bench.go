@@ -72,7 +72,8 @@ type step struct {
 	groups []string
 }
 
-const groupNames = "cluster, writes, network, acls, containers, health, backups, offsite, moves, replicas, failover, large or together"
+const groupNames = "cluster, writes, network, acls, containers, applications, health, backups, offsite, moves, replicas, failover, " +
+	"large or together"
 
 // steps returns the steps in order. Those from "cluster of three" to "restart after load" share their clusters. Methods
 // of b.ours have no peer.
@@ -100,6 +101,7 @@ func (b *bench) steps() []step {
 		{"network ACLs", b.ours.acls, []string{"acls"}},
 		{"containers", b.containers, []string{"containers"}},
 		{"health checks", b.healthChecks, []string{"health"}},
+		{"application containers", b.applications, []string{"applications"}},
 		{"snapshots and exports", b.backups, []string{"backups"}},
 		{"backups to a repository", b.offsite, []string{"offsite"}},
 		{"moves", b.moves, []string{"moves"}},

@@ -10,6 +10,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/config"
+	"incusd/internal/config/application"
 	"incusd/internal/host/archive"
 	"incusd/internal/host/network"
 	"incusd/internal/server/operations"
@@ -53,6 +54,7 @@ var limits = map[string]string{
 	"Name, in characters":                                        number(api.MaxName),
 	"Configuration keys":                                         number(state.MaxConfigKeys),
 	"Value or description":                                       size(state.MaxConfigValue),
+	"An application's `config.json`":                             size(application.MaxSize),
 	"Server configuration":                                       size(state.MaxConfigSize),
 	"Configuration and description of a pool, network or volume": size(state.MaxEntityConfig),
 	"Its member-specific keys, per member":                       size(state.MaxPartConfig),

@@ -133,7 +133,7 @@ var allowed = map[string][]string{
 	"test/property":              {},
 	"test/roundtrip":             {},
 	"test/seeds":                 {},
-	"test/servers":               {"test/loopback"},
+	"test/servers":               {"test/loopback", "internal/config/application"},
 	"test/vm":                    {},
 	"test/interop":               {},
 	"test/registry":              {},
@@ -187,6 +187,7 @@ var libraries = map[string][]string{
 
 	"github.com/cilium/ebpf":         {"internal/host/fence"},
 	"github.com/vishvananda/netlink": {"internal/host/fence", "internal/workload/guard", "internal/host/firewall", "internal/workload/forwards", "internal/host/network", "internal/host/runtime", "test/bench", "test/ownnet"},
+	"github.com/insomniacslk/dhcp":   {"internal/host/runtime"},
 	"github.com/vishvananda/netns":   {"internal/host/network", "internal/host/runtime", "test/bench"},
 	"go.etcd.io/bbolt":               {"internal/localstore", "internal/raftstore"},
 	"go.yaml.in/yaml/v3":             {"api", "yamltext", cli + "conf", cli + "document", "test/openapi"},

@@ -8,6 +8,9 @@ package application
 import (
 	"encoding/json"
 	"fmt"
+	"path"
+	"slices"
+	"strings"
 	"time"
 )
 
@@ -31,6 +34,7 @@ type Config struct {
 	User        User
 	StopSignal  string   // a name such as SIGQUIT, or a number; empty means SIGTERM
 	Volumes     []string // the directories that the image declares as VOLUME
+	Tmpfs       []string // the directories that are empty at each start
 	Healthcheck *Healthcheck
 }
 
@@ -62,7 +66,29 @@ type document struct {
 	Root struct {
 		Path string `json:"path"`
 	} `json:"root"`
+	Mounts      []mount           `json:"mounts,omitempty"`
 	Annotations map[string]string `json:"annotations,omitempty"`
+}
+
+type mount struct {
+	Destination string `json:"destination"`
+	Type        string `json:"type"`
+	Source      string `json:"source"`
+}
+
+// addMount takes over a tmpfs, unless the runtime provides the directory. Incus 7.3.0 writes a VOLUME as a tmpfs with the
+// source "none", which would lose its data at each stop.
+func (c *Config) addMount(m mount) {
+	dir := path.Join("/", m.Destination)
+	top, _, _ := strings.Cut(dir[1:], "/")
+	switch {
+	case m.Type != "tmpfs", slices.Contains([]string{"", "dev", "proc", "sys"}, top):
+	case slices.Contains(c.Volumes, dir), slices.Contains(c.Tmpfs, dir):
+	case m.Source == "none":
+		c.Volumes = append(c.Volumes, dir)
+	default:
+		c.Tmpfs = append(c.Tmpfs, dir)
+	}
 }
 
 // Marshal returns the content of the file. Equal configurations give equal bytes.
@@ -73,6 +99,9 @@ func (c Config) Marshal() ([]byte, error) {
 	d.Process.Args = c.Args
 	d.Process.Env = c.Env
 	d.Process.Cwd = c.Cwd
+	for _, dir := range c.Tmpfs {
+		d.Mounts = append(d.Mounts, mount{Destination: dir, Type: "tmpfs", Source: "tmpfs"})
+	}
 	if c.StopSignal != "" {
 		d.Annotations[stopSignalAnnotation] = c.StopSignal
 	}
@@ -95,7 +124,7 @@ func (d *document) annotate(name string, value any) error {
 	return err
 }
 
-// Parse reads the content of the file.
+// Parse reads and validates the content of the file.
 func Parse(data []byte) (Config, error) {
 	if len(data) > MaxSize {
 		return Config{}, fmt.Errorf("%s is larger than %d bytes", File, MaxSize)
@@ -117,7 +146,12 @@ func Parse(data []byte) (Config, error) {
 	if err := d.annotation(healthcheckAnnotation, &c.Healthcheck); err != nil {
 		return Config{}, err
 	}
-	return c, nil
+	for _, m := range d.Mounts {
+		if len(c.Volumes)+len(c.Tmpfs) <= maxPaths { // Validate rejects more
+			c.addMount(m)
+		}
+	}
+	return c, c.Validate()
 }
 
 func (d *document) annotation(name string, value any) error {

@@ -79,7 +79,7 @@ func optionsOf(device map[string]string, typeOf func(network string) string) key
 func managed(network string) keys.Table {
 	known := slices.Concat(managedOptions, nicTypes[nicTypeOf[network]])
 	if network == "" {
-		known = slices.Concat(known, nicTypes["ovn"], nicTypes["sriov"], nicTypes["macvlan"])
+		known = slices.Concat(known, nicTypes["ovn"], nicTypes["sriov"], nicTypes["macvlan"], onNetwork)
 	}
 	if network != "physical" {
 		known = append(known, notWithNetwork("mtu"))

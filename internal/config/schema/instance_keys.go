@@ -76,6 +76,17 @@ var workingInstanceKeys = keys.Table{
 	keys.New("linux.kernel_modules", keys.StrictList("list of names", kernelModule), "",
 		"Kernel modules to load on the host, when the key is set and before each start"),
 	keys.New("linux.sysctl.*", keys.String, "", "Sysctl in the container, such as `linux.sysctl.net.ipv4.ip_forward`"),
+
+	// A system container may have stored any value of these keys, so package application checks them.
+	keys.New("oci.cwd", keys.String.As("absolute path"), "(the image's)",
+		"Working directory of an [application container](../how-to/applications.md)"),
+	keys.New("oci.dns.domain", keys.String.As("domain name"), "", "Local domain in an application container's `/etc/resolv.conf`"),
+	keys.New("oci.dns.nameservers", keys.String.As("list of IP addresses"), "(the network's)", "Name servers of an application container"),
+	keys.New("oci.dns.search", keys.String.As("list of domain names"), "(the network's)", "Search domains of an application container"),
+	keys.New("oci.entrypoint", keys.String.As("command, quoted as in a shell"), "(the image's)", "Command of an application container"),
+	keys.New("oci.gid", keys.String.As("numeric ID"), "(the image's)", "Group of an application container's command"),
+	keys.New("oci.uid", keys.String.As("numeric ID"), "(the image's)", "User of an application container's command"),
+
 	keys.New("placement.group", name, "", "Spreads the project's instances with this value over members and failure domains"),
 
 	keys.New("raw.apparmor", keys.String, "", "Rules to add to the container's AppArmor profile"),
@@ -149,7 +160,7 @@ var unsupportedInstanceKeys = slices.Concat(
 			"security.bpffs.delegate_progs"),
 		keys.Of(absolutePath, "security.bpffs.path"),
 	),
-	ignored("OCI containers are not supported", keys.Of(keys.String, "oci.*")),
+	ignored("application containers have no such key", keys.Of(keys.String, "oci.*")),
 	ignored("the feature is not implemented",
 		keys.Of(keys.Bool, "security.guestapi.images"),
 		keys.Of(keys.String, "security.tags", "ubuntu_pro.guest_attach"),

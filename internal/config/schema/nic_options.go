@@ -1,6 +1,8 @@
 package schema
 
 import (
+	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -12,11 +14,11 @@ import (
 // nicTypes has the options of NICs, by nictype.
 var nicTypes = map[string]keys.Table{
 	"bridged": slices.Concat(anyNIC, veth, onNetwork, vlan),
-	"macvlan": slices.Concat(anyNIC, vlan, keys.Table{
+	"macvlan": slices.Concat(anyNIC, vlan, guestAddresses, keys.Table{
 		keys.New("mode", keys.OneOf("bridge", "vepa", "passthru", "private"), "bridge", "Macvlan mode"),
 	}),
-	"p2p":      slices.Concat(anyNIC, veth, ignored("a p2p NIC has no parent", keys.Of(interfaceName, "parent"))),
-	"physical": slices.Concat(anyNIC, vlan, tagged),
+	"p2p":      slices.Concat(anyNIC, veth, guestAddresses, ignored("a p2p NIC has no parent", keys.Of(interfaceName, "parent"))),
+	"physical": slices.Concat(anyNIC, vlan, tagged, guestAddresses),
 
 	"ipvlan": slices.Concat(anyNIC, vlan, routed, keys.Of(keys.OneOf("l2", "l3s"), "mode")),
 	"ovn": slices.Concat(anyNIC, veth, onNetwork, vlan,
@@ -85,9 +87,9 @@ var veth = slices.Concat(
 var onNetwork = slices.Concat(
 	keys.Table{
 		keys.New("ipv4.address", addressOr(4, "none"), "(dynamic)",
-			"Static DHCP lease, and the address that `security.ipv4_filtering` allows"),
+			"Static DHCP lease, and the address that `security.ipv4_filtering` allows; "+cidrUse),
 		keys.New("ipv6.address", addressOr(6, "none"), "(dynamic)",
-			"Static lease for stateful DHCPv6, and the address that `security.ipv6_filtering` allows"),
+			"Static lease for stateful DHCPv6, and the address that `security.ipv6_filtering` allows; "+cidrUse),
 		keys.New("security.ipv4_filtering", keys.Bool, "false",
 			"Prevents IPv4 address spoofing; needs `ipv4.address` on an unmanaged bridge"),
 		keys.New("security.ipv6_filtering", keys.Bool, "false",
@@ -95,13 +97,35 @@ var onNetwork = slices.Concat(
 		keys.New("security.mac_filtering", keys.Bool, "false", "Prevents MAC address spoofing"),
 		keys.New("security.port_isolation", keys.Bool, "false", "Blocks traffic to other NICs on the bridge that also have this option"),
 	},
-	blocking("gateways and external routes per NIC are not supported",
-		keys.Of(addressOr(4, "none"), "ipv4.gateway"), keys.Of(subnets(4), "ipv4.routes.external"),
-		keys.Of(addressOr(6, "none"), "ipv6.gateway"), keys.Of(subnets(6), "ipv6.routes.external"),
+	gateways,
+	blocking("external routes per NIC are not supported",
+		keys.Of(subnets(4), "ipv4.routes.external"), keys.Of(subnets(6), "ipv6.routes.external"),
 	),
 	aclrule.NICKeys,
 	tagged,
 )
+
+const cidrUse = "in CIDR form, the address of an [application container](../how-to/applications.md#addresses)"
+
+var gateways = keys.Table{
+	keys.New("ipv4.gateway", addressOr(4, "none"), "(the network's)", "Default IPv4 gateway of an application container"),
+	keys.New("ipv6.gateway", addressOr(6, "none"), "(the network's)", "Default IPv6 gateway of an application container"),
+}
+
+// guestAddresses are the address options of the NICs that are not on a bridge.
+var guestAddresses = slices.Concat(gateways, keys.Table{
+	keys.New("ipv4.address", cidrOrNone(4), "(DHCP)", "IPv4 address of an application container"),
+	keys.New("ipv6.address", cidrOrNone(6), "(SLAAC)", "IPv6 address of an application container"),
+})
+
+func cidrOrNone(version int) keys.Type {
+	return keys.Checked("CIDR address, or `none`", func(value string) error {
+		if p, err := netip.ParsePrefix(value); value != "none" && (err != nil || p.Addr().Is4() != (version == 4)) {
+			return fmt.Errorf("Invalid IP address %q: expected ADDRESS/BITS or none", value)
+		}
+		return nil
+	})
+}
 
 const noVLANs = "VLANs per NIC are not supported"
 

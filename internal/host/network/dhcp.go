@@ -34,7 +34,7 @@ func (m *Manager) serverArgs(n Network) ([]string, error) {
 	if isOverlay(n) {
 		args = append(args, m.overlayArgs(n)...)
 	} else {
-		args = append(args, "--dhcp-hostsfile="+m.hosts(n.Name))
+		args = append(args, "--dhcp-hostsfile="+m.hosts(n.Name), "--addn-hosts="+m.staticNames(n.Name))
 	}
 	args = append(args, m.filteredArgs(n)...)
 	if !configuresLogging(n) {

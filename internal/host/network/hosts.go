@@ -25,6 +25,8 @@ type Host struct {
 	Name string
 	// IPv4 and IPv6 are static addresses. They are empty for dynamic ones.
 	IPv4, IPv6 string
+	// Domain is the network's DNS domain if the NIC sends no DHCP requests, and otherwise empty; see staticNamesDir.
+	Domain string `json:",omitempty"`
 	// Overlay is true if the bridge is one. Its dnsmasq reads the endpoints instead of the host files, which then only record
 	// the plugged NICs.
 	Overlay bool `json:",omitempty"`
@@ -49,12 +51,14 @@ func (m *Manager) hosts(network string) string {
 	return filepath.Join(m.dir(Network{Name: network}), hostsDir)
 }
 
-// createHostsDir creates the directory of host files. dnsmasq reads it without root privileges.
+// createHostsDir creates the directories of host files and static names. dnsmasq reads them without root privileges.
 func (m *Manager) createHostsDir(network string) error {
-	if err := os.MkdirAll(m.hosts(network), 0o755); err != nil {
-		return err
+	for _, dir := range []string{m.hosts(network), m.staticNames(network)} {
+		if err := errors.Join(os.MkdirAll(dir, 0o755), os.Chmod(dir, 0o755)); err != nil {
+			return err
+		}
 	}
-	return os.Chmod(m.hosts(network), 0o755)
+	return nil
 }
 
 // addHost registers a NIC with the bridge's dnsmasq.
@@ -178,7 +182,7 @@ func (m *Manager) unreserve(n NIC) error {
 }
 
 func (m *Manager) writeHost(n NIC) error {
-	if err := errors.Join(m.createHostsDir(n.Settings.Host.Network), m.unreserve(n)); err != nil {
+	if err := errors.Join(m.createHostsDir(n.Settings.Host.Network), m.unreserve(n), m.writeStaticNames(n)); err != nil {
 		return err
 	}
 	file := filepath.Join(m.hosts(n.Settings.Host.Network), linkName(n, ""))
@@ -201,6 +205,9 @@ func (m *Manager) removeHost(n NIC) error {
 		return nil
 	}
 	defer m.networks.Lock(n.Settings.Host.Network)()
+	if err := m.removeStaticNames(n); err != nil {
+		return err
+	}
 	if err := os.Remove(filepath.Join(m.hosts(n.Settings.Host.Network), linkName(n, ""))); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}

@@ -143,6 +143,7 @@ func (bridgeDriver) leases(m *Manager, n Network) ([]api.NetworkLease, error) {
 			leases = append(leases, api.NetworkLease{Hostname: n.Name + ".gw", Address: ip.String(), Type: "gateway"})
 		}
 	}
+	leases = append(leases, m.staticLeases(n.Name)...)
 	file, err := os.Open(filepath.Join(m.dir(n), leaseFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return leases, nil

@@ -2,6 +2,8 @@ package network
 
 import (
 	"net"
+	"slices"
+	"strings"
 
 	"incusd/api"
 )
@@ -12,15 +14,22 @@ import (
 func CheckNICAddresses(bridge *Network, before, device map[string]string) error {
 	for _, family := range []string{"ipv4", "ipv6"} {
 		key, filter := family+".address", "security."+family+"_filtering"
+		static, _, isCIDR := strings.Cut(device[key], "/")
+		gateway := family + ".gateway"
+		hasGateway := device[gateway] != "" && device[gateway] != "none" && !slices.Contains([]string{"ipvlan", "routed"}, device["nictype"])
+		if hasGateway && !isCIDR && !same(before, device, []string{key, gateway}) {
+			return api.Errorf(api.BadRequest, "%q requires %q to be set to a CIDR value", gateway, key)
+		}
 		if device[key] == "" || device[key] == "none" || same(before, device, []string{key, filter, "network", "parent"}) {
 			continue
 		}
 		filtered, _ := api.ParseBool(device[filter])
+		withoutDHCP := filtered || isCIDR
 		if bridge != nil {
-			if err := checkStatic(normalized(*bridge), family, device[key], filtered); err != nil {
+			if err := checkStatic(normalized(*bridge), family, static, withoutDHCP); err != nil {
 				return err
 			}
-		} else if device["nictype"] == "bridged" && !filtered {
+		} else if device["nictype"] == "bridged" && !withoutDHCP {
 			return api.Errorf(api.BadRequest, "Cannot use manually specified %s when using unmanaged parent bridge", key).
 				WithHint("configure the address in the container or in the DHCP server of %s", device["parent"])
 		}
@@ -28,7 +37,7 @@ func CheckNICAddresses(bridge *Network, before, device map[string]string) error 
 	return nil
 }
 
-func checkStatic(n Network, family, static string, filtered bool) error {
+func checkStatic(n Network, family, static string, withoutDHCP bool) error {
 	key, ip := family+".address", net.ParseIP(static)
 	own, subnet, err := net.ParseCIDR(n.Config[key])
 	off := err != nil || n.Config[family+".dhcp"] == "false"
@@ -38,7 +47,7 @@ func checkStatic(n Network, family, static string, filtered bool) error {
 			WithHint("the subnet is %s", subnet)
 	case err == nil && own.Equal(ip):
 		return api.Errorf(api.BadRequest, "IP address %q is assigned to parent managed network device %q", static, n.Name)
-	case filtered:
+	case withoutDHCP:
 	case family == "ipv4" && off:
 		return api.Errorf(api.BadRequest,
 			"Cannot specify %q when DHCP is disabled (unless using security.ipv4_filtering) on network %q", key, n.Name)

@@ -1,6 +1,7 @@
 package runtime
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -240,7 +241,28 @@ func (c *Console) Close() error {
 	return nil
 }
 
-// ConsoleLog returns a container's console output since its last start; at most the newest 2 MB.
+// FollowConsoleLog returns the ConsoleLog, and then the new output until the container exits.
+func (r *Runtime) FollowConsoleLog(name string) (io.ReadCloser, error) {
+	m, err := r.monitor(name)
+	if err != nil {
+		return nil, err
+	}
+	if m == nil {
+		text, err := r.ConsoleLog(name)
+		return io.NopCloser(bytes.NewReader(text)), err
+	}
+	c := &Console{monitor: m, path: r.path(name, consoleLog), closed: make(chan struct{})}
+	c.log, err = os.Open(r.path(name, rotatedConsoleLog)) // Read goes on with the current log
+	if errors.Is(err, fs.ErrNotExist) {
+		c.log, err = os.Open(c.path)
+	}
+	if err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	return c, nil
+}
+
+// ConsoleLog returns the newest 2 MB of a container's console output: since its last start, or of all runs of an Application.
 func (r *Runtime) ConsoleLog(name string) ([]byte, error) {
 	var all []byte
 	for _, file := range []string{rotatedConsoleLog, consoleLog} {

@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"incusd/internal/collect"
 	"incusd/internal/wait"
 
 	"golang.org/x/sys/unix"
@@ -33,6 +34,8 @@ type Command struct {
 	Args []string
 	// Environment is added to that of the container.
 	Environment map[string]string
+	// Defaults are variables that Environment and, in an application container, those of the image override.
+	Defaults map[string]string `json:"-"`
 	// ExtendPath adds the program directories of Snap and NixOS to PATH, if the container has them.
 	ExtendPath  bool
 	User, Group uint32 // as they are inside
@@ -78,6 +81,12 @@ func (r *Runtime) Exec(ctx context.Context, name string, c Command) (*Process, e
 		return nil, err
 	} else if g.frozen() { // entering it would last until it thaws
 		return nil, errors.New("the container is frozen")
+	}
+	if c.Defaults != nil {
+		if now, _ := r.readRunning(name); now.Spec.Application != nil {
+			c.Defaults = collect.Merge(c.Defaults, now.Spec.Application.Environment)
+		}
+		c.Environment = collect.Merge(c.Defaults, c.Environment)
 	}
 	ctx, cancel := context.WithTimeout(ctx, enterTimeout)
 	defer cancel()
@@ -326,7 +335,7 @@ func socketPair() (*net.UnixConn, *os.File, error) {
 	return conn.(*net.UnixConn), theirs, nil
 }
 
-// program is this executable, which runs in containers as the exec helper.
+// A program is an executable of the host that runs in containers, such as this one as the exec helper.
 type program struct {
 	path string
 	mu   sync.Mutex
@@ -344,7 +353,7 @@ func (p *program) open(privileged bool) (*os.File, error) {
 	if p.copy == nil {
 		sealed, err := sealedCopy(p.path)
 		if err != nil {
-			return nil, fmt.Errorf("copy the daemon's executable into memory: %w", err)
+			return nil, fmt.Errorf("copy %s into memory: %w", p.path, err)
 		}
 		p.copy = sealed
 	}

@@ -13,15 +13,38 @@ import (
 // The range of real-time signals, as the C library numbers them.
 const sigRTMin, sigRTMax = 34, 64
 
+// halt sends the halt signal to a container's init or, if first is set, to the application below a minimal init.
+func (r *Runtime) halt(name string, init *process, first bool) error {
+	app, hasInit := r.application(name, init)
+	if !hasInit {
+		return init.signal(r.haltSignal(name, init))
+	}
+	if app == nil {
+		return nil
+	}
+	defer app.close()
+	if !first {
+		return nil
+	}
+	return app.signal(r.haltSignal(name, app))
+}
+
 // haltSignal returns the signal that asks a container's init to halt: that of lxc.signal.halt, if the user has set it.
 func (r *Runtime) haltSignal(name string, init *process) unix.Signal {
 	now, _ := r.readRunning(name) // without it the default still applies
 	if signal := parseSignal(rawValue(now.Spec.Raw, "signal.halt")); signal != 0 {
 		return signal
 	}
+	app := now.Spec.Application
+	if app != nil && app.stopSignal() != 0 {
+		return app.stopSignal()
+	}
 	program, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", init.pid))
 	if strings.HasPrefix(filepath.Base(program), "systemd") { // "systemd (deleted)" after an upgrade
 		return sigRTMin + 3
+	}
+	if app != nil {
+		return unix.SIGTERM
 	}
 	return unix.SIGPWR
 }

@@ -5,7 +5,9 @@ import (
 	"io/fs"
 	"os"
 	"regexp"
+	"strconv"
 	"strings"
+	"time"
 )
 
 // End describes how a container exited. The zero value means a normal halt.
@@ -14,6 +16,31 @@ type End struct {
 	Killed bool
 	// Cause is empty if the container halted or rebooted by itself.
 	Cause string
+}
+
+// An Exit is the status with which a container's init has exited.
+type Exit struct {
+	// Code is 128 plus the signal's number if the process was killed.
+	Code int
+	At   time.Time
+}
+
+// LastExit returns how a stopped container has exited; ok is false if that is not known, as after a crash of the host.
+func (r *Runtime) LastExit(name string) (exit Exit, ok bool) {
+	info, err := os.Stat(r.path(name, "lxc.log"))
+	if _, ended := r.loggedEnd(name); err != nil || !ended {
+		return exit, false
+	}
+	log, _ := r.Log(name)
+	m := exitPattern.FindSubmatch(log)
+	if m != nil && len(m[3]) > 0 {
+		exit.Code, _ = strconv.Atoi(string(m[3]))
+	} else if m != nil && string(m[2]) != "1" && string(m[2]) != "2" { // see loggedEnd
+		signal, _ := strconv.Atoi(string(m[2]))
+		exit.Code = 128 + signal
+	}
+	exit.At = info.ModTime().UTC()
+	return exit, true
 }
 
 // Log returns LXC's log of the last run of a container; nothing if it never ran.

@@ -1,4 +1,4 @@
-// Package runtime starts, stops and enters the system containers of this host.
+// Package runtime starts, stops and enters the containers of this host.
 //
 // It is the only package that knows LXC, whose programs do the work. Each container has a directory below Runtime's,
 // with its configuration and logs. Containers are independent of the daemon: they keep running when it exits, and the
@@ -51,6 +51,7 @@ type Runtime struct {
 	log         *slog.Logger
 	locks       lock.Mutex // serializes starts, changes and removals, by container name
 	self        program
+	minimalInit program
 	cpuBalancer cpuBalancer
 	lxcfs       string // see lxcfsPath
 	// serving has the processes that serve the files of stopped containers.
@@ -83,7 +84,10 @@ func New(dir string, log *slog.Logger) *Runtime {
 	if signal.Ignored(unix.SIGHUP) {
 		signal.Notify(make(chan os.Signal, 1), unix.SIGHUP)
 	}
-	return &Runtime{dir: dir, log: log, self: program{path: "/proc/self/exe"}, lxcfs: lxcfsPath, lxcTimeout: 10 * time.Second}
+	return &Runtime{
+		dir: dir, log: log, self: program{path: "/proc/self/exe"}, minimalInit: program{path: minimalInitPath},
+		lxcfs: lxcfsPath, lxcTimeout: 10 * time.Second,
+	}
 }
 
 // Check returns why this host cannot run containers, or nil.
@@ -162,8 +166,8 @@ func (r *Runtime) lxcDir(name string) string { return filepath.Join(lxcPath, r.l
 // minFree is the free space in bytes below which a failed start is attributed to the disk. LXC cannot log that cause.
 const minFree = 1 << 20
 
-// Start starts a container and returns when its init runs. On failure, no process of the container remains, and the
-// error has the cause. Starting a running container is an error, and does not affect it.
+// Start starts a container and returns when its init runs, or its Application has been executed. On failure, no process of
+// the container remains, and the error has the cause. Starting a running container is an error, and does not affect it.
 func (r *Runtime) Start(ctx context.Context, s Spec) error {
 	if err := checkName(s.Name); err != nil {
 		return err
@@ -173,6 +177,11 @@ func (r *Runtime) Start(ctx context.Context, s Spec) error {
 	defer cancel()
 	if err := r.clear(ctx, s.Name); err != nil {
 		return err
+	}
+	if s.Application == nil { // an application's log has the cause of its last exit
+		if err := r.removeFiles(s.Name, consoleLog, rotatedConsoleLog); err != nil {
+			return err
+		}
 	}
 	r.serving.end(s.Name) // a file session could put a symbolic link at a mount point
 	if err := os.MkdirAll(r.path(s.Name), 0o700); err != nil {
@@ -194,7 +203,12 @@ func (r *Runtime) Start(ctx context.Context, s Spec) error {
 	if err != nil {
 		return err
 	}
-	err = r.launch(ctx, s.Name)
+	starter, err := r.newStarter(s)
+	if err != nil {
+		return err
+	}
+	defer starter.close()
+	err = r.launch(ctx, s.Name, starter.files()...)
 	if err == nil {
 		err = s.Syscalls.check(r.path(s.Name, "lxc.log"))
 	} else if space, statErr := durable.SpaceOf(r.path(s.Name)); statErr == nil && (space.Free < minFree || space.NoInodes) {
@@ -205,12 +219,17 @@ func (r *Runtime) Start(ctx context.Context, s Spec) error {
 	} else if s.Syscalls.Allow != "" {
 		err = fmt.Errorf("%w; security.syscalls.allow may lack a system call that is required to start", err)
 	}
-	started = err == nil
-	if started {
+	if err == nil {
 		r.refreshPinning(s.Name, cpus)
 		if err := r.recordLinks(now); err != nil { // then Change finds them by their names
 			r.log.Warn("cannot record container network interfaces", "container", s.Name, "err", err)
 		}
+	}
+	if err == nil && starter != nil {
+		err = r.runApplication(ctx, s, starter)
+	}
+	started = err == nil
+	if started {
 		return nil
 	}
 	after, cancel := context.WithTimeout(context.WithoutCancel(ctx), killTimeout)
@@ -237,7 +256,11 @@ func (r *Runtime) prepare(ctx context.Context, s Spec) (now running, cpus string
 	if err != nil {
 		return now, "", err
 	}
-	mounts, err := r.stage(s, slices.Concat(override, s.Mounts, shown))
+	provided, err := r.applicationMounts(s)
+	if err != nil {
+		return now, "", err
+	}
+	mounts, err := r.stage(s, slices.Concat(override, s.Mounts, shown, provided))
 	if err != nil {
 		return now, "", err
 	}
@@ -263,13 +286,17 @@ func (r *Runtime) prepare(ctx context.Context, s Spec) (now running, cpus string
 	return now, cpus, err
 }
 
-// launch runs lxc-start, and returns the cause if the container is not running afterwards.
-func (r *Runtime) launch(ctx context.Context, name string) error {
+// launch runs lxc-start, and returns the cause if the container is not running afterwards. Its init gets the inherited files.
+func (r *Runtime) launch(ctx context.Context, name string, inherited ...*os.File) error {
 	// ctx does not kill LXC's program, since the start would continue without it.
 	hard, cancel := context.WithTimeout(context.WithoutCancel(ctx), startTimeout+killTimeout)
 	defer cancel()
 	cmd := r.command(hard, "lxc-start", name, "--logfile", r.path(name, "lxc.log"), "--logpriority", "INFO",
 		"--pidfile", r.path(name, "monitor.pid"))
+	if len(inherited) > 0 {
+		cmd.ExtraFiles = inherited
+		cmd.Env = append(cmd.Env, fmt.Sprint(inheritVariable, "=", unix.Stderr+len(inherited)))
+	}
 	done := make(chan error, 1)
 	go func() { done <- cmd.Run() }()
 	var failed error
@@ -329,10 +356,8 @@ func (r *Runtime) clear(ctx context.Context, name string) error {
 	if err := errors.Join(unstage(r.stagingDir(name)), os.RemoveAll(r.path(name, "devices"))); err != nil {
 		return err
 	}
-	for _, file := range []string{"lxc.log", "monitor.pid", consoleLog, rotatedConsoleLog, restartFile, suspendedFile, suspendedFrozenFile} {
-		if err := os.Remove(r.path(name, file)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
+	if err := r.removeFiles(name, "lxc.log", "monitor.pid", applicationFile, restartFile, suspendedFile, suspendedFrozenFile); err != nil {
+		return err
 	}
 	cgroups, err := readHierarchies()
 	if err != nil {
@@ -344,6 +369,16 @@ func (r *Runtime) clear(ctx context.Context, name string) error {
 	r.cpuBalancer.mu.Lock() // as tidy, which may remove the same files
 	defer r.cpuBalancer.mu.Unlock()
 	return r.removeLXCFiles(name)
+}
+
+// removeFiles removes those of the files that exist in a container's directory.
+func (r *Runtime) removeFiles(name string, files ...string) error {
+	for _, file := range files {
+		if err := durable.IgnoreMissing(os.Remove(r.path(name, file))); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // removeLXCFiles removes LXC's directory of a container without processes. Earlier versions staged mounts there.
@@ -431,6 +466,7 @@ func (r *Runtime) Wait(ctx context.Context, name string) (End, error) {
 		}
 		if init != nil {
 			defer init.close()
+			defer r.endOrphans(ctx, name, init)()
 		}
 		if err := r.waitAndCleanUp(ctx, name, m, init); err != nil {
 			return End{}, err
@@ -457,11 +493,13 @@ func (r *Runtime) waitAndCleanUp(ctx context.Context, name string, monitor, init
 
 // Stop signals the container's init to halt, and waits for the container to exit. A frozen one is thawed. Init may not
 // handle the signal yet, so it is repeated every second until ctx ends. Stop succeeds if the container is not running.
+//
+// An Application gets its signal only once, because many take a second one as a request to exit at once.
 func (r *Runtime) Stop(ctx context.Context, name string) error {
-	for {
+	for first := true; ; first = false {
 		init, err := r.init(name)
 		if err == nil && init != nil { // else LXC may still clean up behind it
-			err = errors.Join(thaw(init), init.signal(r.haltSignal(name, init)))
+			err = errors.Join(thaw(init), r.halt(name, init, first))
 			init.close()
 		}
 		if err != nil {

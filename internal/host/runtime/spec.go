@@ -22,6 +22,8 @@ type Spec struct {
 	Privileged  bool
 	IDs         IDs
 	Environment map[string]string
+	// Application is nil for a system container.
+	Application *Application `json:",omitempty"`
 	// Credentials are for the services inside, by name. Only root of the container can read them.
 	Credentials map[string][]byte
 	Mounts      []Mount
@@ -91,6 +93,9 @@ func (s Spec) config(dir string, h hierarchies, mounts []stagedMount) (string, e
 		c.set("arch", "linux32")
 	}
 	c.kernelMounts(s, h)
+	if err := c.application(s); err != nil {
+		return "", err
+	}
 	c.set("pty.max", "1024")
 	c.set("tty.max", "0")
 	if s.Syscalls != (Syscalls{Unusual: true}) {

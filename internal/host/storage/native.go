@@ -278,7 +278,7 @@ func checkReceived(ctx context.Context, d driver, p Pool, v Volume, kind Kind) e
 	if err != nil {
 		return err
 	}
-	for name, want := range map[string]fs.FileMode{"rootfs": fs.ModeDir, "templates": fs.ModeDir, "metadata.yaml": 0} {
+	for name, want := range map[string]fs.FileMode{"rootfs": fs.ModeDir, "templates": fs.ModeDir, "metadata.yaml": 0, "config.json": 0} {
 		info, err := os.Lstat(filepath.Join(dir, name))
 		if errors.Is(err, fs.ErrNotExist) && name != "rootfs" {
 			continue

@@ -134,6 +134,7 @@ func (from *source) describeInstance(view *state.View, i *state.Instance) {
 	x, c := from.index, &from.index.Config
 	x.Name, x.Type = i.Name, api.InstanceContainer
 	c.Container, c.Profiles = DescribeInstance(view, i)
+	dropExit(c.Container.Config, c.Container.ExpandedConfig)
 	if len(c.Container.ExpandedConfig) > state.MaxConfigKeys {
 		c.Container.ExpandedConfig = nil // more than an import parses, and no import reads it
 	}
@@ -145,6 +146,7 @@ func (from *source) describeInstance(view *state.View, i *state.Instance) {
 	for _, snap := range from.snapshots {
 		shown := instances.ShowSnapshot(view, i, snap)
 		shown.ExpandedConfig = nil // no import reads it, and Incus limits the index to 1 MiB
+		dropExit(shown.Config)
 		volume := api.StorageVolumeSnapshot{Name: snap.Name, ContentType: api.VolumeFilesystem, CreatedAt: snap.CreatedAt}
 		volume.ExpiresAt = new(snap.ExpiresAt)
 		c.Snapshots = append(c.Snapshots, shown)
@@ -160,6 +162,14 @@ func DescribeInstance(view *state.View, i *state.Instance) (shown *api.Instance,
 		}
 	}
 	return new(instances.Show(view, i, &api.InstanceState{Status: api.Stopped.String(), StatusCode: api.Stopped})), profiles
+}
+
+// dropExit removes the keys of an application's last exit, which Incus would refuse.
+func dropExit(configs ...api.ConfigMap) {
+	for _, config := range configs {
+		delete(config, state.ExitCodeKey)
+		delete(config, state.ExitTimeKey)
+	}
 }
 
 // A volume's volatile keys are omitted: Incus keeps the ID map of the files in them, and ours are never shifted.

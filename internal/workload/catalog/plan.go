@@ -250,7 +250,7 @@ func (p *planner) claims(i *state.Instance) []string {
 		}
 		for _, key := range []string{"ipv4.address", "ipv6.address"} {
 			// Each member has its own bridges.
-			if ip := net.ParseIP(device[key]); device["type"] == "nic" && ip != nil && i.MemberID == p.member {
+			if ip := net.ParseIP(state.WithoutPrefixLength(device[key])); device["type"] == "nic" && ip != nil && i.MemberID == p.member {
 				claims = append(claims, fmt.Sprintf("the address %s on %q", ip, cmp.Or(device["network"], device["parent"])))
 			}
 		}

@@ -64,7 +64,7 @@ func isRootVolume(entries []os.DirEntry) (hasRootfs bool) {
 	for _, e := range entries {
 		if e.Name() == "rootfs" && e.IsDir() {
 			hasRootfs = true
-		} else if !slices.Contains([]string{"metadata.yaml", "backup.yaml", "templates", "lost+found"}, e.Name()) {
+		} else if !slices.Contains([]string{"metadata.yaml", "config.json", "backup.yaml", "templates", "lost+found"}, e.Name()) {
 			return false
 		}
 	}

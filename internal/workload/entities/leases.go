@@ -28,7 +28,7 @@ func ownLeases(view *raftstore.View, on *state.Entity, member string) []api.Netw
 			}
 			lease := api.NetworkLease{Hostname: i.Name, Hwaddr: i.HWAddr(name, nic), Type: "static"}
 			for _, key := range []string{"ipv4.address", "ipv6.address"} {
-				lease.Address = nic[key]
+				lease.Address = state.WithoutPrefixLength(nic[key])
 				if lease.Address != "" && lease.Address != "none" {
 					own = append(own, lease)
 				}

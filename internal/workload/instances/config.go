@@ -37,6 +37,7 @@ type Runtime interface {
 	Stop(ctx context.Context, name string) error
 	Kill(ctx context.Context, name string) error
 	Change(ctx context.Context, s runtime.Spec, must func(device string) bool, missing runtime.Missing, plugs runtime.Plugs) error
+	SetNetwork(ctx context.Context, name string, n runtime.Network) error
 	Freeze(ctx context.Context, name string) error
 	Unfreeze(ctx context.Context, name string) error
 	Hold(ctx context.Context, name string) error
@@ -46,6 +47,7 @@ type Runtime interface {
 	Usage(name string) (api.InstanceState, error)
 	Metrics(name string) ([]runtime.Metric, error)
 	Wait(ctx context.Context, name string) (runtime.End, error)
+	LastExit(name string) (exit runtime.Exit, ok bool)
 	Remove(ctx context.Context, name string) error
 	Names() ([]string, error)
 	Exec(ctx context.Context, name string, c runtime.Command) (*runtime.Process, error)
@@ -53,6 +55,7 @@ type Runtime interface {
 	Files(ctx context.Context, s runtime.Spec) (io.ReadWriteCloser, error)
 	Console(name string) (runtime.Terminal, error)
 	ConsoleLog(name string) ([]byte, error)
+	FollowConsoleLog(name string) (io.ReadCloser, error)
 	ClearConsoleLog(name string) error
 	Log(name string) ([]byte, error)
 }
@@ -87,6 +90,7 @@ type NICs interface {
 	Unplug(ctx context.Context, container, device string) error
 	Reserve(networkID, network string, hosts map[string]network.Host) error
 	Adjust(ctx context.Context, n network.NIC) (done bool, err error)
+	PluggedHost(container, device string) (h network.Host, ok bool, err error)
 	RefreshCarrier(container, device string) error
 	HostLinks(container string) (map[string]int, error)
 	Retained() []network.Retained

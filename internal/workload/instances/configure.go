@@ -166,6 +166,9 @@ func (r *runner) change(ctx context.Context, view *state.View, i *state.Instance
 	}
 	applied = true
 	r.refreshCarriers(i, volatile)
+	if err := r.changeNetwork(ctx, view, i); err != nil {
+		return err
+	}
 	return r.changeProxies(ctx, view, i, required, missing)
 }
 

@@ -79,6 +79,9 @@ func (r *runner) create(ctx context.Context, record state.InstanceCreate, settle
 		err = r.populate(i, populate)
 	}
 	if err == nil {
+		err = r.settleType(ctx, i, &settle)
+	}
+	if err == nil {
 		err = r.cfg.Propose(ctx, state.KindInstanceSettle, settle, nil)
 	}
 	if err == nil {

@@ -35,11 +35,15 @@ func (e Exec) Command(view *state.View, i *state.Instance, post api.InstanceExec
 	config, _ := view.Expand(i)
 	given := spec.Environment(config)
 	maps.Copy(given, post.Environment)
+	var defaults map[string]string
+	if i.IsApplication() { // the runtime puts the image's variables between the two
+		defaults, environment = environment, map[string]string{}
+	}
 	maps.Copy(environment, given)
 	_, hasPath := given["PATH"]
 	return runtime.Command{
 		Args: post.Command, Environment: environment, ExtendPath: !hasPath, User: post.User, Group: post.Group, Dir: post.Cwd,
-		Terminal: post.Interactive && post.WaitForWS, Width: post.Width, Height: post.Height,
+		Terminal: post.Interactive && post.WaitForWS, Width: post.Width, Height: post.Height, Defaults: defaults,
 	}, nil
 }
 

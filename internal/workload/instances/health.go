@@ -3,11 +3,8 @@ package instances
 import (
 	"context"
 	"errors"
-	"io"
-	"io/fs"
 	"net"
 	"net/netip"
-	"os"
 	"strconv"
 	"time"
 
@@ -33,7 +30,7 @@ func (s Status) Health(id string) health.Report { return s.health.Report(id) }
 // followHealth applies the current health check to the watched container.
 func (r *runner) followHealth(view *state.View, i *state.Instance) {
 	config, _ := view.Expand(i)
-	if !r.run.hasImageCheck && isApplication(i) {
+	if !r.run.hasImageCheck && i.IsApplication() {
 		var err error
 		if r.run.imageCheck, err = r.readImageCheck(view, i); err != nil {
 			r.cfg.Log.Warn("cannot read the health check of an instance's image", "instance", i.Name, "project", i.Project, "err", err)
@@ -43,32 +40,15 @@ func (r *runner) followHealth(view *state.View, i *state.Instance) {
 	r.health.Follow(r.run.ctx, r.id, health.Resolve(config, r.run.imageCheck))
 }
 
-func isApplication(i *state.Instance) bool {
-	is, _ := api.ParseBool(i.Config["volatile.container.oci"])
-	return is
-}
-
 // readImageCheck returns the health check in the config.json of an instance's root volume; nil if there is none.
 func (h *host) readImageCheck(view *state.View, i *state.Instance) (*application.Healthcheck, error) {
 	ctx, cancel := context.WithTimeout(h.ctx, operationTimeout)
 	defer cancel()
-	dir, err := h.mountRoot(ctx, view, i)
-	if err != nil {
+	app, err := h.readApplication(ctx, view, i)
+	if app == nil {
 		return nil, err
 	}
-	file, err := os.OpenInRoot(dir, application.File)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	} else if err != nil {
-		return nil, err
-	}
-	defer file.Close()
-	data, err := io.ReadAll(io.LimitReader(file, application.MaxSize+1))
-	if err != nil {
-		return nil, err
-	}
-	app, err := application.Parse(data)
-	return app.Healthcheck, err
+	return app.Healthcheck, nil
 }
 
 // probeTargets implements health.Containers.
@@ -89,7 +69,7 @@ func (p probeTargets) Run(ctx context.Context, id string, args []string) (code i
 		return 0, "", runtime.ErrNotRunning
 	}
 	post := api.InstanceExecPost{Command: args}
-	if isApplication(i) {
+	if i.IsApplication() {
 		config, _ := view.Expand(i)
 		user, _ := strconv.ParseUint(config["oci.uid"], 10, 32)
 		group, _ := strconv.ParseUint(config["oci.gid"], 10, 32)

@@ -37,9 +37,6 @@ type Import struct {
 // DraftImport validates the instance in an archive like a new instance on this member. It changes nothing. Its error
 // lists everything that is missing.
 func (s *Service) DraftImport(ctx context.Context, view *raftstore.View, project string, a adapt.Archive) (*Import, error) {
-	if err := checkSystemContainer(a); err != nil {
-		return nil, err
-	}
 	target := adapt.NewTarget(view.View, project, s.cfg.Store.ID(), a)
 	if err := target.Check(); err != nil {
 		return nil, err
@@ -70,13 +67,6 @@ func (s *Service) DraftImport(ctx context.Context, view *raftstore.View, project
 	return &Import{Row: i, Snapshots: snaps, Pool: root.pool, Volume: root.volume, Warnings: append(warnings, unrestorable...)}, nil
 }
 
-func checkSystemContainer(a adapt.Archive) error {
-	if isOCI, _ := api.ParseBool(a.Instance.Config["volatile.container.oci"]); isOCI {
-		return api.Errorf(api.NotImplemented, "The instance is an OCI container; this server runs system containers only")
-	}
-	return nil
-}
-
 // DraftRefill validates an archive as the data of an instance that lacks them, and returns the rows for its snapshots. The instance
 // keeps its own settings.
 func (s *Service) DraftRefill(view *state.View, i *state.Instance, a adapt.Archive) (snaps []state.Snapshot, warnings []string, err error) {
@@ -88,9 +78,6 @@ func (s *Service) DraftRefill(view *state.View, i *state.Instance, a adapt.Archi
 			WithHint("import without -c, -d and --storage, and change the instance before or afterwards; or import under another name")
 	case cmp.Or(architecture, i.Architecture) != i.Architecture:
 		return nil, nil, api.Errorf(api.BadRequest, "The archive is for %s, and instance %q is %s", architecture, i.Name, i.Architecture)
-	}
-	if err := checkSystemContainer(a); err != nil {
-		return nil, nil, err
 	}
 	a.TargetPool = record.Pool
 	return s.DraftSnapshots(view, i, a)

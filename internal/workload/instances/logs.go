@@ -94,7 +94,12 @@ func (l Logs) withRecorded(ctx context.Context, i *state.Instance, name string, 
 	return err
 }
 
-// ConsoleLog returns an instance's console output since its last start.
+// FollowConsoleLog returns the ConsoleLog, and then the new output until the container exits.
+func (l Logs) FollowConsoleLog(i *state.Instance) (io.ReadCloser, error) {
+	return l.cfg.Runtime.FollowConsoleLog(i.ID)
+}
+
+// ConsoleLog returns an instance's console output since its last start; that of an application container includes earlier runs.
 func (l Logs) ConsoleLog(i *state.Instance) ([]byte, error) {
 	return l.cfg.Runtime.ConsoleLog(i.ID)
 }

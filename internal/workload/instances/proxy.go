@@ -21,6 +21,11 @@ func (r *runner) checkProxies(view *state.View, i *state.Instance, required func
 // startProxies starts the proxy devices of a container that has just started. If one fails, it kills the container.
 func (r *runner) startProxies(ctx context.Context, view *state.View, i *state.Instance) error {
 	err := r.cfg.Proxies.Apply(ctx, r.id, spec.Proxies(view, i), allDevices, runtime.Missing{})
+	if err != nil && i.IsApplication() {
+		if now, stateErr := r.cfg.Runtime.State(r.id); stateErr == nil && now.PID == 0 {
+			return nil // a job that ends at once has not failed
+		}
+	}
 	if err != nil {
 		return killedAfterStart{errors.Join(err, r.kill(context.WithoutCancel(ctx), r.id))}
 	}

@@ -89,6 +89,9 @@ func (r *runner) replaceRoot(ctx context.Context, image string, config map[strin
 	}
 	if err == nil {
 		record.Switch, record.Image, record.Config = true, image, config
+		err = r.rebuildType(ctx, view, i, next, &record)
+	}
+	if err == nil {
 		err = r.cfg.Propose(ctx, state.KindInstanceRebuild, record, nil)
 	}
 	if err == nil {

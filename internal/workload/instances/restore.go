@@ -92,6 +92,7 @@ func draftRestore(view *state.View, i *state.Instance, snap *state.Snapshot, dis
 		}
 	}
 	put.Config["volatile.base_image"] = snap.Config["volatile.base_image"]
+	put.Config[api.ApplicationKey] = snap.Config[api.ApplicationKey]
 	put.Config["volatile.apply_template"] = cmp.Or(snap.Config["volatile.apply_template"], i.Config["volatile.apply_template"])
 	if err := validate.Profiles(view, i.Project, put.Profiles); err != nil {
 		return nil, err

@@ -152,6 +152,9 @@ func (r *runner) recordStart(ctx context.Context, view *state.View, i *state.Ins
 	if next.Config[state.ReadyKey] == "true" || r.op.name == opAutostart { // left by the previous run
 		delete(next.Config, state.ReadyKey)
 	}
+	if err := r.markType(ctx, view, next); err != nil {
+		return nil, err
+	}
 	if _, err := spec.AssignNICs(view, next); err != nil { // a profile may have gained one
 		return nil, err
 	}
@@ -194,10 +197,16 @@ func (r *runner) rollBackStart(ctx context.Context, before *state.Instance) erro
 // launch mounts the volumes, applies the templates, plugs the NICs and starts the container. It returns the volatile keys
 // with the host-side interface names.
 func (r *runner) launch(ctx context.Context, view *state.View, i *state.Instance) (hostNames map[string]string, err error) {
+	if err := r.seedVolumes(ctx, view, i); err != nil {
+		return nil, err
+	}
 	attach := &attachment{host: r.host, instance: r.id}
 	defer func() { attach.end(err == nil) }()
 	container, rootDir, err := r.buildSpec(ctx, view, i, attach, errStartValidation)
 	if err != nil {
+		return nil, err
+	}
+	if err := addApplication(view, i, rootDir, &container); err != nil {
 		return nil, err
 	}
 	if err := r.checkProxies(view, i, allDevices); err != nil {
@@ -207,7 +216,11 @@ func (r *runner) launch(ctx context.Context, view *state.View, i *state.Instance
 		return nil, err
 	}
 	r.cleanup.unplugged = false
-	if container.NICs, hostNames, err = r.plugNICs(ctx, view, i); err == nil {
+	container.NICs, hostNames, err = r.plugNICs(ctx, view, i)
+	if err == nil && container.Application != nil {
+		container.Application.Network, err = r.applicationNetwork(view, i)
+	}
+	if err == nil {
 		if err = r.cfg.Runtime.Start(ctx, container); err != nil {
 			err = fmt.Errorf("start instance %q: %w", i.Name, err)
 		} else {

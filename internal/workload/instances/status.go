@@ -80,6 +80,7 @@ func (s Status) state(ctx context.Context, view *state.View, i *state.Instance, 
 	out.Status = out.StatusCode.String()
 	report := s.health.Report(i.ID)
 	out.Health, out.Restarts = report.Health, report.Restarts
+	out.LastExit = i.LastExit()
 	if !usage {
 		return out
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"time"
 
 	"incusd/api"
@@ -143,6 +144,10 @@ func (r *runner) finishStop(ctx context.Context, view *state.View, i *state.Inst
 // recordStop records that the container of an instance has exited. The desired state becomes stopped, unless c.running is set.
 func (r *runner) recordStop(ctx context.Context, i *state.Instance, c powerChange) error {
 	c.config = map[string]string{state.PowerKey: state.PowerStopped, state.ReadyKey: "false"}
+	if i.IsApplication() { // an unknown exit must not appear as an earlier one
+		c.config[state.ExitCodeKey], c.config[state.ExitTimeKey] = "", ""
+		maps.Copy(c.config, r.exitKeys(i))
+	}
 	for key := range i.Config {
 		if _, ok := hostNameKeyDevice(key); ok {
 			c.config[key] = ""

@@ -98,20 +98,26 @@ func (h *host) buildSpec(ctx context.Context, view *state.View, i *state.Instanc
 		return container, "", err
 	}
 	mountVolume := func(row *state.Entity) (string, error) {
-		pool, err := h.cfg.Pool(row.Pool)
-		if err == nil {
-			err = attach.lock(ctx, row)
-		}
-		if err == nil {
-			err = h.checkVolumeStays(row, i.ID)
-		}
-		if err != nil {
+		if err := attach.lock(ctx, row); err != nil {
 			return "", err
 		}
-		return h.cfg.Volumes.MountVolume(ctx, pool, storage.Volume{ID: row.ID, Project: row.Project, Name: row.Name, ContentType: row.Type, Config: row.Config})
+		return h.mountVolume(ctx, row, i.ID)
 	}
 	container, err = spec.Build(h.withRetainedVolumes(view, i.ID), i, spec.Host{RootDir: rootDir, GuestDir: h.cfg.GuestDir, MountVolume: mountVolume}, reject)
 	return container, rootDir, err
+}
+
+// mountVolume mounts a custom volume for an instance. The caller holds a lock on the volume.
+func (h *host) mountVolume(ctx context.Context, row *state.Entity, instance string) (string, error) {
+	pool, err := h.cfg.Pool(row.Pool)
+	if err == nil {
+		err = h.checkVolumeStays(row, instance)
+	}
+	if err != nil {
+		return "", err
+	}
+	volume := storage.Volume{ID: row.ID, Project: row.Project, Name: row.Name, ContentType: row.Type, Config: row.Config}
+	return h.cfg.Volumes.MountVolume(ctx, pool, volume)
 }
 
 // checkVolumeStays rejects a volume that is moving without the instance, or has moved since its row was read.

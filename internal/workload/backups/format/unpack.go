@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"incusd/api"
+	"incusd/internal/config/application"
 	"incusd/internal/durable/reserve"
 	"incusd/internal/host/archive"
 )
@@ -21,7 +22,7 @@ import (
 const (
 	// Rootfs is the directory of an instance that has its root file system.
 	Rootfs = "rootfs"
-	// maxMetadata bounds an instance's metadata.yaml and each template, in bytes. The daemon reads them into memory.
+	// maxMetadata bounds an instance's metadata.yaml, config.json and each template, in bytes. The daemon reads them into memory.
 	maxMetadata = 1 << 20
 	// holeFactor bounds the length of all files as a multiple of the limit. Holes take no space, but CPU time.
 	holeFactor = 1024
@@ -137,7 +138,7 @@ func inRootfs(name string) bool { return strings.HasPrefix(name, Rootfs+"/") }
 // takes only their content.
 func (u *unpacker) addMetadata(name string, head *tar.Header, content io.Reader) error {
 	switch {
-	case head.Typeflag != tar.TypeReg || name != "metadata.yaml" && path.Dir(name) != "templates":
+	case head.Typeflag != tar.TypeReg || name != "metadata.yaml" && name != application.File && path.Dir(name) != "templates":
 		return u.budget.Spend(archive.EntryCost)
 	case head.Size > maxMetadata:
 		return api.Errorf(api.TooLarge, "%.200q in the archive has more than %d bytes", head.Name, maxMetadata)

@@ -155,7 +155,9 @@ func isPortable(key string) bool {
 	if _, ok := spec.NICOfKey(key); ok {
 		return !strings.HasSuffix(key, ".host_name")
 	}
-	return slices.Contains([]string{"volatile.apply_template", "volatile.base_image", state.CloudInitIDKey, "volatile.uuid", "volatile.uuid.generation"}, key)
+	return slices.Contains([]string{
+		"volatile.apply_template", "volatile.base_image", state.CloudInitIDKey, "volatile.uuid", "volatile.uuid.generation", api.ApplicationKey,
+	}, key)
 }
 
 // override applies the overrides in place. Unless mayAdd is set, it skips the devices that the object does not have.

@@ -285,6 +285,7 @@ func (m *Host) Change(_ context.Context, s runtime.Spec, _ func(string) bool, mi
 	isMissing := func(mount runtime.Mount) bool { return missing[mount.Device] != nil }
 	kept := slices.DeleteFunc(slices.Clone(c.spec.Mounts), func(mount runtime.Mount) bool { return !isMissing(mount) })
 	s.Mounts = append(slices.DeleteFunc(s.Mounts, isMissing), kept...)
+	s.Application = c.spec.Application
 	c.spec = s
 	return nil
 }

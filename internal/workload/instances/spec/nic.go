@@ -15,12 +15,14 @@ import (
 
 // NIC translates a NIC device, or refuses it.
 func NIC(view *state.View, i *state.Instance, name string, device map[string]string) (network.NIC, error) {
-	device = view.EffectiveNIC(i.Project, device)
+	device, err := hostDevice(i, view.EffectiveNIC(i.Project, device))
+	if err != nil {
+		return network.NIC{}, err
+	}
 	nic := network.NIC{
 		Container: i.ID, Device: name, HostName: device["host_name"], HWAddr: MAC(i, name, device), Chosen: device["hwaddr"] == "",
 		Kind: device["nictype"], Parent: device["parent"], Mode: device["mode"],
 	}
-	var err error
 	if nic.Settings, err = nicSettings(device); err != nil {
 		return nic, err
 	}
@@ -87,6 +89,9 @@ func connect(view *state.View, i *state.Instance, nic *network.NIC, device map[s
 			return unsupportedDevice(i, nic.Device, "filter for IPv6 without ipv6.address where ipv6.dhcp.stateful is on")
 		}
 	}
+	if i.IsApplication() {
+		allocateForApplication(nic, device, bridge)
+	}
 	return nil
 }
 
@@ -150,7 +155,8 @@ func NetworkOf(view *state.View, i *state.Instance, name string, device map[stri
 
 // hostOf returns the DHCP and DNS entry of a NIC on a bridge.
 func hostOf(row *state.Entity, i *state.Instance, device map[string]string) network.Host {
-	h := network.Host{NetworkID: row.ID, Network: row.Name, IPv4: staticAddress(device["ipv4.address"]), IPv6: staticAddress(device["ipv6.address"])}
+	static := func(key string) string { return staticAddress(state.WithoutPrefixLength(device[key])) }
+	h := network.Host{NetworkID: row.ID, Network: row.Name, IPv4: static("ipv4.address"), IPv6: static("ipv6.address")}
 	if mode := row.Config["dns.mode"]; mode == "" || mode == "managed" { // otherwise guests choose their names, or have none
 		h.Name = i.Name
 	}

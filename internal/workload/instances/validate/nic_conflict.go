@@ -56,7 +56,7 @@ func (n nic) addresses(on string) (claims []claim) {
 		claims = append(claims, claim{on, "hwaddr", mac})
 	}
 	for _, key := range []string{"ipv4.address", "ipv6.address"} {
-		if ip := net.ParseIP(n.device[key]); ip != nil {
+		if ip := net.ParseIP(state.WithoutPrefixLength(n.device[key])); ip != nil {
 			claims = append(claims, claim{on, key, ip.String()})
 		}
 	}

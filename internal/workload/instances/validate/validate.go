@@ -76,7 +76,7 @@ func Update(view *state.View, before, after *state.Instance) error {
 	if err := checkCounts(after); err != nil {
 		return err
 	}
-	if err := cmp.Or(permitVolatile(view, before, after), Config(view, before, after)); err != nil {
+	if err := cmp.Or(permitVolatile(view, before, after), Config(view, before, after), ForType(view, before, after)); err != nil {
 		return err
 	}
 	if err := view.PermitInstance(before, after); err != nil {

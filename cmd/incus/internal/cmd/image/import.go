@@ -266,8 +266,9 @@ func packDir(ctx context.Context, path string) (*imageFile, error) {
 func writeDir(ctx context.Context, out io.Writer, path string) error {
 	packed := gzip.NewWriter(out)
 	t := pack.New(ctx, packed)
-	for _, name := range []string{"metadata.yaml", "templates", "rootfs"} {
-		if err := t.Add(filepath.Join(path, name), name); err != nil && !(name == "templates" && errors.Is(err, os.ErrNotExist)) {
+	for _, name := range []string{"metadata.yaml", "config.json", "templates", "rootfs"} {
+		isOptional := name == "config.json" || name == "templates"
+		if err := t.Add(filepath.Join(path, name), name); err != nil && !(isOptional && errors.Is(err, os.ErrNotExist)) {
 			return err
 		}
 	}

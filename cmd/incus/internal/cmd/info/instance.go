@@ -40,11 +40,14 @@ func writeInstance(a *cli.App, i *api.InstanceFull) {
 	o.line("Name", i.Name)
 	fmt.Fprintf(a.Stdout, "Description: %s\n", i.Description)
 	o.line("Status", strings.ToUpper(i.Status))
-	if i.Ephemeral {
-		o.line("Type", i.Type+" (ephemeral)")
-	} else {
-		o.line("Type", i.Type)
+	kind := i.Type
+	if api.IsApplication(i.Config) {
+		kind += " (application)"
 	}
+	if i.Ephemeral {
+		kind += " (ephemeral)"
+	}
+	o.line("Type", kind)
 	o.line("Architecture", i.Architecture)
 	if i.Location != "none" {
 		o.line("Location", i.Location)
@@ -55,6 +58,9 @@ func writeInstance(a *cli.App, i *api.InstanceFull) {
 	}
 	o.line("Created", a.FormatTime(i.CreatedAt))
 	o.line("Last Used", a.FormatTime(i.LastUsedAt))
+	if i.State != nil && i.State.LastExit != nil {
+		o.line("Last Exit", fmt.Sprintf("code %d at %s", i.State.LastExit.Code, a.FormatTime(i.State.LastExit.At)))
+	}
 	if isRunning {
 		o.line("Started", a.FormatTime(i.State.StartedAt))
 		fmt.Fprintln(a.Stdout)

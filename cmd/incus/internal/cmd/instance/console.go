@@ -23,34 +23,51 @@ const detachTimeout = 2 * time.Second
 const consoleType = "console"
 
 func consoleCommand(a *cli.App) *cobra.Command {
-	var force, log bool
+	var force, log, follow bool
 	var kind string
 	cmd := &cobra.Command{
 		Use: "console [<remote>:]<instance>", Short: "Attach to the console of an instance",
 		Long: "Attach to the console of an instance, or show its log.\n\n" +
 			"The console shows boot messages and usually a login prompt; press Enter to display it. For a shell\n" +
 			"without a password, use \"incus shell\".",
-		Example:           "  incus console web1\n  incus console web1 --show-log",
+		Example:           "  incus console web1\n  incus console web1 --show-log --follow",
 		Args:              cli.ArgsRange(1, 1),
 		ValidArgsFunction: a.CompleteInstances(0),
 		RunE: a.OnInstance(func(ctx context.Context, c *client.Client, name string, _ []string) error {
-			if !log {
+			switch {
+			case follow && !log:
+				return api.Errorf(api.BadRequest, "--follow requires --show-log")
+			case follow:
+				return followConsoleLog(ctx, a, c, name)
+			case !log:
 				return attachConsole(ctx, a, c, name, api.InstanceConsolePost{Type: kind, Force: force}, false)
 			}
-			text, err := c.InstanceConsoleLog(ctx, name)
-			if a.StdoutIsTerminal { // remove colors and cursor movements, which Stdout would show as garbage
-				text = regexp.MustCompile(`\x1b\[[0-?]*[ -/]*[@-~]|\r`).ReplaceAll(text, nil)
-			}
-			if err == nil {
-				fmt.Fprintf(a.Stdout, "%s\n", text)
-			}
-			return err
+			return showConsoleLog(ctx, a, c, name)
 		}),
 	}
 	cmd.Flags().BoolVarP(&force, "force", "f", false, "Take over the console from another session")
-	cmd.Flags().BoolVar(&log, "show-log", false, "Show the console output since the instance started")
+	cmd.Flags().BoolVar(&log, "show-log", false, "Show the console output since the instance started; for an application, also of earlier runs")
+	cmd.Flags().BoolVar(&follow, "follow", false, "With --show-log, keep printing new output until the instance stops")
 	cmd.Flags().StringVarP(&kind, "type", "t", consoleType, "Console `TYPE`; containers support only console")
 	return cmd
+}
+
+func showConsoleLog(ctx context.Context, a *cli.App, c *client.Client, name string) error {
+	text, err := c.InstanceConsoleLog(ctx, name)
+	if err == nil {
+		fmt.Fprintf(a.Stdout, "%s\n", plainText(a, text))
+	}
+	return err
+}
+
+var terminalControls = regexp.MustCompile(`\x1b\[[0-?]*[ -/]*[@-~]|\r`)
+
+// plainText removes colors and cursor movements from console output, which Stdout would show as garbage on a terminal.
+func plainText(a *cli.App, text []byte) []byte {
+	if !a.StdoutIsTerminal {
+		return text
+	}
+	return terminalControls.ReplaceAll(text, nil)
 }
 
 // requireTerminal fails if stdin is not a terminal. The message matches that of Incus.
@@ -70,6 +87,9 @@ func attachConsole(ctx context.Context, a *cli.App, c *client.Client, name strin
 	post.Width, post.Height = a.TerminalSize()
 	console, err := c.Console(ctx, name, post)
 	if err != nil {
+		if log && hasFinished(ctx, c, name) {
+			return showConsoleLog(ctx, a, c, name)
+		}
 		return err
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -127,6 +147,12 @@ func attachConsole(ctx context.Context, a *cli.App, c *client.Client, name strin
 		fmt.Fprint(a.VerbatimStdout(), "\r\n") // start the error message on a new line
 	}
 	return err
+}
+
+// hasFinished reports whether an instance is an application container that has stopped, as a short job does at once.
+func hasFinished(ctx context.Context, c *client.Client, name string) bool {
+	i, _, err := c.Instance(ctx, name)
+	return err == nil && api.IsApplication(i.Config) && (i.StatusCode == api.Stopped || i.StatusCode == api.Stopping)
 }
 
 // An escapeReader handles the console's escape sequence in keyboard input: Ctrl-a q detaches, and Ctrl-a Ctrl-a sends

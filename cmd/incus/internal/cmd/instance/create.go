@@ -140,8 +140,16 @@ func newInstance(ctx context.Context, a *cli.App, imageRef, arg, progressVerb st
 		name = client.InstanceOf(op)
 		fmt.Fprintf(a.Stdout, "Instance name is: %s\n", name) // even with --quiet: the name is generated
 	}
-	if err := warnIfNoNetwork(ctx, a, c, name); err != nil || flags.console == "" {
+	instance, _, err := c.Instance(ctx, name)
+	if errors.Is(err, api.NotFound) && start && post.Ephemeral { // a short job has already been deleted
+		return nil
+	} else if err != nil {
 		return err
+	}
+	warnIfNoNetwork(a, instance)
+	warnAboutApplication(a, instance)
+	if flags.console == "" {
+		return nil
 	}
 	return attachConsole(ctx, a, c, name, api.InstanceConsolePost{Type: flags.console}, true)
 }
@@ -157,19 +165,14 @@ func trySources(sources []api.InstanceSource, use func(api.InstanceSource) error
 }
 
 // warnIfNoNetwork warns if an instance has no NIC, which is rarely intended.
-func warnIfNoNetwork(ctx context.Context, a *cli.App, c *client.Client, name string) error {
-	instance, _, err := c.Instance(ctx, name)
-	if err != nil {
-		return err
-	}
+func warnIfNoNetwork(a *cli.App, instance *api.Instance) {
 	for _, device := range instance.ExpandedDevices {
 		if device["type"] == "nic" {
-			return nil
+			return
 		}
 	}
 	a.Noticef("The instance you are starting doesn't have any network attached to it.\n"+
-		"Hint: add one: incus config device add %s eth0 nic network=NETWORK", name)
-	return nil
+		"Hint: add one: incus config device add %s eth0 nic network=NETWORK", instance.Name)
 }
 
 // applyCreateFlags applies the flags to the configuration of a new instance.

@@ -86,10 +86,14 @@ func instanceColumns(a *cli.App, format table.Format) []listing.Column[instance]
 		{Key: 's', Title: "STATE", Cell: func(i instance) string { return strings.ToUpper(i.Status) }},
 		{Key: 'S', Title: "SNAPSHOTS", Cell: func(i instance) string { return strconv.Itoa(len(i.Snapshots) + i.SnapshotCount) }},
 		{Key: 't', Title: "TYPE", Cell: func(i instance) string {
-			if i.Ephemeral {
-				return strings.ToUpper(i.Type) + " (EPHEMERAL)"
+			kind := strings.ToUpper(i.Type)
+			if api.IsApplication(i.Config) {
+				kind += " (APP)"
 			}
-			return strings.ToUpper(i.Type)
+			if i.Ephemeral {
+				kind += " (EPHEMERAL)"
+			}
+			return kind
 		}},
 		{Key: 'u', Title: "CPU USAGE", Cell: state(func(s *api.InstanceState) string {
 			if s.CPU.Usage <= 0 {

@@ -1,0 +1,28 @@
+package api
+
+import "time"
+
+// Keys that the server sets on an application container.
+const (
+	// ApplicationKey is "true" on an application container.
+	ApplicationKey = "volatile.container.oci"
+	// ApplicationVolumesKey lists the directories that its image declares as VOLUME, separated by commas.
+	ApplicationVolumesKey = "image.oci.volumes"
+)
+
+// ConsoleTypeLog is the InstanceConsolePost.Type that streams the console log until the instance stops. It takes no input, and
+// does not take the console.
+const ConsoleTypeLog = "log"
+
+// InstanceExit says how the application of a container has exited.
+type InstanceExit struct {
+	// Code is 128 plus the signal's number if the application was killed.
+	Code int       `json:"code" yaml:"code"`
+	At   time.Time `json:"at" yaml:"at"`
+}
+
+// IsApplication reports whether the configuration is that of an application container.
+func IsApplication(config map[string]string) bool {
+	on, _ := ParseBool(config[ApplicationKey])
+	return on
+}

@@ -1,0 +1,90 @@
+package runtime
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"runtime"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"incusd/internal/collect"
+)
+
+// ApplicationCommand is the argument with which this program runs StartApplication.
+const ApplicationCommand = "start-application"
+
+const (
+	// initFD is the minimal init. It follows programFD and socketFD.
+	initFD = 5
+	// inheritVariable tells LXC the highest file descriptor to pass on to init. For systemd, which defines it, it is a count.
+	inheritVariable = "LISTEN_FDS"
+)
+
+// An applicationStart is the daemon's message to StartApplication.
+type applicationStart struct {
+	Command
+	Groups []uint32
+	// Sysctls are set where the container may do so.
+	Sysctls map[string]string
+}
+
+// StartApplication runs in a container, and replaces itself with the Application. It returns an exit code only if that
+// fails, or if the daemon has exited meanwhile.
+func StartApplication() int {
+	runtime.LockOSThread() // the parent-death signal belongs to the thread that executes the application
+	for _, fd := range []int{programFD, socketFD, initFD} {
+		unix.CloseOnExec(fd)
+	}
+	// LXC's monitor has a copy of the socket, so only the end of a new pipe tells the daemon that execve has succeeded.
+	var pipe [2]int
+	var start applicationStart
+	err := unix.Pipe2(pipe[:], unix.O_CLOEXEC)
+	if err == nil {
+		err = unix.Sendmsg(socketFD, []byte{0}, unix.UnixRights(pipe[0]), nil, 0)
+	}
+	if err == nil {
+		err = json.NewDecoder(os.NewFile(socketFD, "socket")).Decode(&start)
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "Error: incusd has not sent the application's command:", err)
+		return 1
+	}
+	code, cause := start.run()
+	_, _ = unix.Write(pipe[1], []byte(cause))
+	return code
+}
+
+// run returns only if the application cannot be executed.
+func (s applicationStart) run() (code int, cause string) {
+	for name, value := range s.Sysctls {
+		_ = os.WriteFile("/proc/sys/"+strings.ReplaceAll(name, ".", "/"), []byte(value), 0)
+	}
+	_ = os.Unsetenv(inheritVariable)
+	_ = unix.Fchown(1, int(s.User), -1) // so that the application can open /dev/stdout
+	unix.Umask(0o022)
+	_ = os.MkdirAll(s.Dir, 0o755) // Chdir reports the problem
+	err := syscall.Setgroups(collect.Map(s.Groups, func(id uint32) int { return int(id) }))
+	if err == nil {
+		err = syscall.Setgid(int(s.Group))
+	}
+	if err == nil {
+		err = syscall.Setuid(int(s.User))
+	}
+	if err != nil {
+		return 1, fmt.Sprintf("The container's ID map lacks user %d, group %d or one of the groups %v: %v", s.User, s.Group, s.Groups, err)
+	}
+	if err := unix.Chdir(s.Dir); err != nil {
+		return 1, fmt.Sprintf("Cannot enter the working directory %q: %v", s.Dir, err)
+	}
+	if os.Getpid() == 1 { // the container must not outlive its monitor
+		_ = unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(unix.SIGKILL), 0, 0, 0)
+	}
+	code = s.execute()
+	if code == 127 {
+		return code, fmt.Sprintf("The entry point %q, or its interpreter, does not exist in the container", s.Args[0])
+	}
+	return code, fmt.Sprintf("The entry point %q cannot be executed by user %d", s.Args[0], s.User)
+}

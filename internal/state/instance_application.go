@@ -1,0 +1,43 @@
+package state
+
+import (
+	"strconv"
+	"strings"
+	"time"
+
+	"incusd/api"
+)
+
+// Keys in which the owner of an application container reports its last exit. The time is in the format of RFC 3339.
+const (
+	ExitCodeKey = "volatile.last_state.exit_code"
+	ExitTimeKey = "volatile.last_state.exit_time"
+)
+
+// IsApplication reports whether the instance is an application container.
+func (i *Instance) IsApplication() bool { return api.IsApplication(i.Config) }
+
+// LastExit returns nil if no exit is recorded.
+func (i *Instance) LastExit() *api.InstanceExit {
+	code, errCode := strconv.Atoi(i.Config[ExitCodeKey])
+	at, errTime := time.Parse(time.RFC3339, i.Config[ExitTimeKey])
+	if errCode != nil || errTime != nil {
+		return nil
+	}
+	return &api.InstanceExit{Code: code, At: at}
+}
+
+// powerEventContext returns the context of an event of "instance.power".
+func (tx *readTx) powerEventContext(i *Instance, event string) map[string]any {
+	exit := i.LastExit()
+	if exit == nil || !tx.has(FeatureApplications) || event != "shutdown" && event != "stopped" && event != "restarted" {
+		return nil
+	}
+	return map[string]any{"exit_code": exit.Code, "exited_at": i.Config[ExitTimeKey]}
+}
+
+// WithoutPrefixLength returns the address in a NIC's option, which is in CIDR form if an application container configures it.
+func WithoutPrefixLength(address string) string {
+	address, _, _ = strings.Cut(address, "/")
+	return address
+}

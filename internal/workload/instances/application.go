@@ -1,0 +1,208 @@
+package instances
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/config/application"
+	"incusd/internal/host/archive"
+	"incusd/internal/host/network"
+	"incusd/internal/host/runtime"
+	"incusd/internal/lock"
+	"incusd/internal/state"
+	"incusd/internal/workload/instances/spec"
+	"incusd/internal/workload/instances/validate"
+)
+
+// A container is an application container if its root volume has an application.File. api.ApplicationKey in the row follows
+// that file: it is set with each new root volume, and corrected at each start.
+
+// readApplication returns the configuration in an instance's root volume; nil for a system container.
+func (h *host) readApplication(ctx context.Context, view *state.View, i *state.Instance) (*application.Config, error) {
+	dir, err := h.mountRoot(ctx, view, i)
+	if err != nil {
+		return nil, err
+	}
+	return readApplicationIn(dir)
+}
+
+func readApplicationIn(rootDir string) (*application.Config, error) {
+	image, err := application.Read(rootDir)
+	if err != nil && !errors.As(err, new(*fs.PathError)) {
+		err = api.Errorf(api.BadRequest, "Invalid application container: %v", err).WithHint("use another image, or correct its %s", application.File)
+	}
+	return image, err
+}
+
+// settleType completes the last command of a creation from the new root volume, and validates the settings for its type.
+func (h *host) settleType(ctx context.Context, i *state.Instance, settle *state.InstanceSettle) error {
+	view := h.cfg.Store.Local().View
+	image, err := h.readApplication(ctx, view, i)
+	if err != nil {
+		return err
+	}
+	keys := spec.ApplicationKeys(view, i, nil, image)
+	if image != nil && i.Config["volatile.apply_template"] != "create" { // a copy or an import keeps its keys
+		keys = spec.ApplicationMarks(image)
+	}
+	next := i.Clone()
+	setConfig(next, keys)
+	if len(keys) > 0 {
+		maps.Copy(keys, settle.Config)
+		settle.Config, settle.Application = keys, image != nil
+	}
+	return validate.ForType(view, &state.Instance{Project: i.Project}, next)
+}
+
+// rebuildType adds to the switch of a rebuild the keys that change from the root volume of i to that of next.
+func (h *host) rebuildType(ctx context.Context, view *state.View, i, next *state.Instance, record *state.InstanceRebuild) error {
+	image, err := h.readApplication(ctx, view, next)
+	if err != nil {
+		return err
+	}
+	var old *application.Config
+	if i.IsApplication() {
+		old, _ = h.readApplication(ctx, view, i) // a rebuild also replaces a volume that is lost; its keys then stay
+	}
+	maps.Copy(record.Config, spec.ApplicationKeys(view, i, old, image))
+	record.Application = image != nil
+	return nil
+}
+
+// markType corrects api.ApplicationKey in the cloned row of an instance that is about to start. The root volume may have come from
+// a backup or a recovery, and a client may have changed the key.
+func (h *host) markType(ctx context.Context, view *state.View, i *state.Instance) error {
+	image, err := h.readApplication(ctx, view, i)
+	switch {
+	case err != nil: // the start fails with the same error, and knows how to report it
+	case image == nil:
+		delete(i.Config, api.ApplicationKey)
+	case !view.Has(state.FeatureApplications):
+		return api.Errorf(api.UpgradeUnfinished, "Application containers cannot start until all cluster members are upgraded")
+	default:
+		setConfig(i, h.exitKeys(i))
+		i.Config[api.ApplicationKey] = "true"
+	}
+	return nil
+}
+
+// exitKeys returns the keys that record the last exit of a stopped application container; none if that is not known.
+func (h *host) exitKeys(i *state.Instance) map[string]string {
+	if !i.IsApplication() {
+		return nil
+	}
+	exit, ok := h.cfg.Runtime.LastExit(i.ID)
+	if !ok {
+		return nil
+	}
+	return map[string]string{state.ExitCodeKey: strconv.Itoa(exit.Code), state.ExitTimeKey: exit.At.Format(time.RFC3339)}
+}
+
+// addApplication completes the spec of an application container.
+func addApplication(view *state.View, i *state.Instance, rootDir string, container *runtime.Spec) error {
+	image, err := readApplicationIn(rootDir)
+	if image == nil {
+		return err
+	}
+	config, _ := view.Expand(i)
+	container.Application, err = spec.Application(*image, config)
+	return err
+}
+
+// applicationNetwork returns the IP configuration for the NICs of an application container that are plugged.
+func (h *host) applicationNetwork(view *state.View, i *state.Instance) (runtime.Network, error) {
+	_, devices := view.Expand(i)
+	plugged := map[string]network.Host{}
+	for name, device := range devices {
+		if !spec.IsAttachedNIC(device) {
+			continue
+		}
+		host, ok, err := h.cfg.NICs.PluggedHost(i.ID, name)
+		if err != nil {
+			return runtime.Network{}, err
+		}
+		if ok {
+			plugged[name] = host
+		}
+	}
+	return spec.ApplicationNetwork(view, i, plugged), nil
+}
+
+// changeNetwork gives a running application container the addresses of its NICs. It fails with a partialChangeError.
+func (h *host) changeNetwork(ctx context.Context, view *state.View, i *state.Instance) error {
+	if !i.IsApplication() {
+		return nil
+	}
+	n, err := h.applicationNetwork(view, i)
+	if err == nil {
+		err = h.cfg.Runtime.SetNetwork(ctx, i.ID, n)
+	}
+	if err != nil {
+		return &partialChangeError{err}
+	}
+	return nil
+}
+
+// seedVolumes gives each empty custom volume of a stopped application container the files that its mount would hide.
+func (h *host) seedVolumes(ctx context.Context, view *state.View, i *state.Instance) error {
+	if !i.IsApplication() {
+		return nil
+	}
+	_, devices := view.Expand(i)
+	for _, name := range slices.Sorted(maps.Keys(devices)) {
+		device := devices[name]
+		attached, isSet := api.ParseBool(device["attached"])
+		if _, subdir := state.SplitVolume(device["source"]); !state.IsVolumeDevice(device) || subdir != "" || isSet && !attached {
+			continue
+		}
+		row, err := view.VolumeFor(i, device)
+		if err != nil || row.Type != api.VolumeFilesystem || row.CheckFilled() != nil {
+			continue // buildSpec decides whether the container may start
+		}
+		readOnly, _ := api.ParseBool(device["readonly"])
+		if unmapped, _ := api.ParseBool(row.Config["security.unmapped"]); readOnly || unmapped {
+			continue
+		}
+		if err := h.seedVolume(ctx, view, i, row, device["path"]); err != nil {
+			return errStartValidation(name, fmt.Errorf("copy %s into the empty volume %q: %w", device["path"], row.Name, err))
+		}
+	}
+	return nil
+}
+
+func (h *host) seedVolume(ctx context.Context, view *state.View, i *state.Instance, row *state.Entity, dir string) error {
+	unlock, err := h.cfg.VolumeLocks.Lock(ctx, row.ID, lock.Request{Mode: lock.Shared, Purpose: "attach"})
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	volume, err := h.mountVolume(ctx, row, i.ID)
+	if err != nil {
+		return err
+	}
+	if needed, err := archive.NeedsSeed(volume); err != nil || !needed {
+		return err
+	}
+	resume, err := h.cfg.VolumeLocks.Lock(ctx, row.ID, lock.Request{Mode: lock.Quiesce, Purpose: "attach"})
+	if err != nil {
+		return err
+	}
+	defer resume()
+	if users, err := h.VolumeUsers(h.cfg.Store.Local().View, row); err != nil || len(users) > 0 {
+		return err // this is not its first use
+	}
+	rootDir, err := h.mountRoot(ctx, view, i)
+	if err != nil {
+		return err
+	}
+	hasOwner := row.Config["initial.uid"]+row.Config["initial.gid"]+row.Config["initial.mode"] != ""
+	return archive.Seed(ctx, filepath.Join(rootDir, "rootfs"), dir, volume, !hasOwner)
+}

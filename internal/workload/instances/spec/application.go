@@ -1,0 +1,66 @@
+package spec
+
+import (
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"incusd/api"
+	"incusd/internal/config/application"
+	"incusd/internal/host/runtime"
+	"incusd/internal/state"
+)
+
+// Application returns the process of an application container, without its network. config is expanded.
+func Application(image application.Config, config map[string]string) (*runtime.Application, error) {
+	c, err := image.Override(config)
+	if err != nil {
+		return nil, api.Errorf(api.ConfigInvalid, "%v", err).WithHint("correct the value, or unset the key to use the image's")
+	}
+	return &runtime.Application{
+		Args: c.Args, Environment: c.Environment(), Dir: c.Cwd, UID: c.User.UID, GID: c.User.GID, Groups: c.User.Groups,
+		StopSignal: c.StopSignal, Tmpfs: c.Tmpfs,
+	}, nil
+}
+
+// ApplicationKeys returns the keys that change when an instance gets a root volume with the configuration next in place of one
+// with old. Either is nil for a system container. An empty value unsets a key.
+//
+// A key that has the old image's value follows the image. Other values, also those of profiles, stay.
+func ApplicationKeys(view *state.View, i *state.Instance, old, next *application.Config) map[string]string {
+	changes := map[string]string{}
+	if old == nil && next == nil && !i.IsApplication() {
+		return changes
+	}
+	changes[api.ApplicationKey], changes[api.ApplicationVolumesKey] = "", ""
+	changes[state.ExitCodeKey], changes[state.ExitTimeKey] = "", ""
+	kept := i.Clone()
+	for key, value := range i.Config {
+		if old != nil && old.Sets(key, value) {
+			changes[key] = ""
+			delete(kept.Config, key)
+		}
+	}
+	if next == nil {
+		return changes
+	}
+	config, _ := view.Expand(kept)
+	for key, value := range next.Keys() {
+		if config[key] == "" {
+			changes[key] = value
+		}
+	}
+	maps.Copy(changes, ApplicationMarks(next))
+	return changes
+}
+
+// ApplicationMarks returns the keys that tell clients of an application container and its volumes.
+func ApplicationMarks(image *application.Config) map[string]string {
+	var volumes []string
+	for _, dir := range image.Volumes {
+		volumes = append(volumes, path.Join("/", dir))
+	}
+	slices.Sort(volumes)
+	return map[string]string{api.ApplicationKey: "true", api.ApplicationVolumesKey: strings.Join(slices.Compact(volumes), ",")}
+}
