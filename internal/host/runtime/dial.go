@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"runtime"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -19,19 +20,18 @@ var ErrNotRunning = errors.New("the container is stopped or frozen")
 // Dial opens a TCP connection from the network namespace of a running container. The connection has the container's addresses,
 // routes and packet filters, so it reaches only what the container can reach.
 func (r *Runtime) Dial(ctx context.Context, name string, to netip.AddrPort) (net.Conn, error) {
-	init, err := r.init(name)
-	if err != nil || init == nil {
-		return nil, cmp.Or(err, ErrNotRunning)
+	source, err := r.dialSource(name)
+	if err != nil {
+		return nil, err
 	}
-	defer init.close()
-	if g, err := cgroupsOf(init.pid); err != nil || g.frozen() {
-		return nil, cmp.Or(err, ErrNotRunning)
+	if source.cgroups.frozen() {
+		return nil, ErrNotRunning
 	}
 	family, address := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Addr: to.Addr().As16(), Port: int(to.Port())})
 	if to.Addr().Is4() {
 		family, address = unix.AF_INET, &unix.SockaddrInet4{Addr: to.Addr().As4(), Port: int(to.Port())}
 	}
-	socket, err := init.openSocket(family)
+	socket, err := source.init.openSocket(family)
 	if err != nil {
 		return nil, fmt.Errorf("open a socket in the container: %w", err)
 	}
@@ -42,20 +42,69 @@ func (r *Runtime) Dial(ctx context.Context, name string, to netip.AddrPort) (net
 	return net.FileConn(socket)
 }
 
-// openSocket creates a non-blocking TCP socket in the network namespace of p, in which the socket stays.
-func (p *process) openSocket(family int) (*os.File, error) {
-	var socket int
-	err := onOwnThread(context.Background(), func() (err error) { // neither call blocks
-		if err := withFD(p.file, func(fd int) error { return unix.Setns(fd, unix.CLONE_NEWNET) }); err != nil {
-			return err
-		}
-		socket, err = unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
-		return err
-	})
+// A dialSource is what Dial keeps of a running container, because finding it costs more than a connection.
+type dialSource struct {
+	init    *process
+	cgroups cgroups
+}
+
+// dialSource returns the source for the current run of a container. It fails with ErrNotRunning.
+func (r *Runtime) dialSource(name string) (*dialSource, error) {
+	if source := r.dialSources.Get(name); source != nil && !source.init.gone() {
+		return source, nil
+	}
+	init, err := r.init(name)
+	if err != nil || init == nil {
+		return nil, cmp.Or(err, ErrNotRunning)
+	}
+	g, err := cgroupsOf(init.pid)
 	if err != nil {
+		init.close()
 		return nil, err
 	}
-	return os.NewFile(uintptr(socket), "socket"), nil
+	// Another call may still use the source that this one replaces, so the garbage collector closes its handle.
+	source := &dialSource{init, g}
+	r.dialSources.Set(name, source)
+	return source, nil
+}
+
+// openSocket creates a non-blocking TCP socket in the network namespace of p, in which the socket stays. Unlike onOwnThread, it
+// reuses its thread, unless that cannot return to its own namespace.
+func (p *process) openSocket(family int) (socket *os.File, err error) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		runtime.LockOSThread()
+		isHome := true
+		if unix.Gettid() == unix.Getpid() { // /proc/self reflects the main thread, so another one does the work
+			socket, err = p.openSocket(family)
+		} else {
+			socket, isHome, err = p.openSocketOnThread(family)
+		}
+		if isHome {
+			runtime.UnlockOSThread()
+		}
+	}()
+	<-done
+	return socket, err
+}
+
+// openSocketOnThread is openSocket for a locked thread. isHome says that the thread is in its own namespace again.
+func (p *process) openSocketOnThread(family int) (socket *os.File, isHome bool, err error) {
+	home, err := unix.Open("/proc/thread-self/ns/net", unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, true, err
+	}
+	defer unix.Close(home)
+	if err := withFD(p.file, func(fd int) error { return unix.Setns(fd, unix.CLONE_NEWNET) }); err != nil {
+		return nil, true, err
+	}
+	fd, err := unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
+	isHome = unix.Setns(home, unix.CLONE_NEWNET) == nil
+	if err != nil {
+		return nil, isHome, err
+	}
+	return os.NewFile(uintptr(fd), "socket"), isHome, nil
 }
 
 // connect connects a non-blocking socket, and waits for the result without occupying a thread.

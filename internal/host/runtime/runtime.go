@@ -58,6 +58,8 @@ type Runtime struct {
 	serving serving
 	// holds has the locked heldFile of each container that this Runtime holds, by name.
 	holds sync.Map
+	// dialSources is the cache of Dial, by name.
+	dialSources lock.Map[*dialSource]
 	// lxcTimeout bounds the start and the cleanup of a container. LXC is killed when it expires.
 	lxcTimeout time.Duration
 }
@@ -564,6 +566,7 @@ func (r *Runtime) Remove(ctx context.Context, name string) error {
 	}
 	r.serving.end(name)
 	r.forget(name)
+	r.dialSources.Delete(name)
 	if err := os.Remove("/run/lxc/lock" + lxcPath + "/." + r.lxcName(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
