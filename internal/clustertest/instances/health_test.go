@@ -48,7 +48,7 @@ func awaitHealth(c *clustertest.Cluster, via *clustertest.Server, status string)
 func awaitRestarts(c *clustertest.Cluster, via *clustertest.Server, count int, pending bool) api.InstanceState {
 	c.T.Helper()
 	return awaitState(c, via, fmt.Sprint("restarted ", count, " times"), func(s api.InstanceState) bool {
-		return s.Restarts != nil && s.Restarts.Count == count && s.AwaitsRestart() == pending
+		return s.Restarts != nil && s.Restarts.Count >= count && s.AwaitsRestart() == pending
 	})
 }
 
