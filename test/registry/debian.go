@@ -92,7 +92,8 @@ func selfSigned(t testing.TB, host string) (certificate, key []byte) {
 	must(t, err)
 	key, err = x509.MarshalPKCS8PrivateKey(private)
 	must(t, err)
-	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate}),
+		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})
 }
 
 // debianWith returns an image of Debian 13 with a package that scripts/test-oci-images has installed, and with more files.

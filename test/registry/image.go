@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
+	"strings"
 	"testing"
 	"time"
 
@@ -139,7 +140,7 @@ func Busybox(t testing.TB, config Config) Image {
 		{Name: "etc/passwd", Mode: 0o644, Body: "root:x:0:0::/root:/bin/sh\napp:x:1000:1000::/home/app:/bin/sh\n"},
 		{Name: "etc/group", Mode: 0o644, Body: "root:x:0:\naudio:x:29:app\napp:x:1000:\n"},
 	}
-	for _, program := range []string{"cat", "echo", "env", "httpd", "id", "ip", "ls", "nc", "ping", "rm", "sh", "sleep", "test", "true", "wget"} {
+	for _, program := range strings.Fields("cat echo env httpd id ip ls nc ping rm sh sleep test true wget") {
 		files = append(files, Symlink("bin/"+program, "busybox"))
 	}
 	return Image{Config: config, Layers: []Layer{Files(t, files...)}}
@@ -171,7 +172,8 @@ func LayerCases(t testing.TB) (Image, map[string]string) {
 		File{Name: ".wh.deleted"},
 		File{Name: "lib/library", Body: "new"}))
 	return Image{Layers: []Layer{lower, upper}}, map[string]string{
-		"opaque/new": "new", "replaced": "new", "replaced.other": "old", "deleted.other": "old", "lib": "-> usr/lib", "usr/lib/library": "new",
+		"opaque/new": "new", "replaced": "new", "replaced.other": "old", "deleted.other": "old",
+		"lib": "-> usr/lib", "usr/lib/library": "new",
 	}
 }
 

@@ -58,7 +58,9 @@ func (s *Service) download(ctx context.Context, client *http.Client, file remote
 
 // downloadTo fetches or completes the file at a path, and verifies its hash. It retries when the server fails, and gives up
 // after about two minutes without progress.
-func (s *Service) downloadTo(ctx context.Context, client *http.Client, at string, file remoteFile, limit int64, progress func(string)) error {
+func (s *Service) downloadTo(
+	ctx context.Context, client *http.Client, at string, file remoteFile, limit int64, progress func(string),
+) error {
 	f, err := os.OpenFile(at, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return err

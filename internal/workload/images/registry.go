@@ -148,7 +148,9 @@ func (s *Service) reuse(ctx context.Context, fingerprint, digest string, progres
 }
 
 // pullAgain converts the manifest of an image again, after its files were lost.
-func (s *Service) pullAgain(ctx context.Context, client *http.Client, from registrySource, i *state.Image, progress func(string)) (*Upload, error) {
+func (s *Service) pullAgain(
+	ctx context.Context, client *http.Client, from registrySource, i *state.Image, progress func(string),
+) (*Upload, error) {
 	c, err := oci.Connect(ctx, client.Transport, from.ref, from.login)
 	if err != nil {
 		return nil, err
@@ -195,7 +197,9 @@ func (s *Service) convert(ctx context.Context, m *manifest, limit int64, progres
 }
 
 // applyLayer downloads a layer to the file at, verifies it, applies it and deletes the file.
-func (s *Service) applyLayer(ctx context.Context, c *oci.Client, root *oci.RootFS, l oci.Layer, at, label string, progress func(string)) error {
+func (s *Service) applyLayer(
+	ctx context.Context, c *oci.Client, root *oci.RootFS, l oci.Layer, at, label string, progress func(string),
+) error {
 	file := remoteFile{url: l.URL, sha256: l.SHA256, size: l.Size, label: "Retrieving " + label}
 	if err := s.downloadTo(ctx, c.HTTP, at, file, oci.MaxSize, progress); err != nil {
 		return err
@@ -212,7 +216,9 @@ func (s *Service) applyLayer(ctx context.Context, c *oci.Client, root *oci.RootF
 }
 
 // packConverted writes the two files of an image whose layers have been applied.
-func (s *Service) packConverted(ctx context.Context, image *oci.Image, root *oci.RootFS, limit int64, progress func(string)) (*Upload, error) {
+func (s *Service) packConverted(
+	ctx context.Context, image *oci.Image, root *oci.RootFS, limit int64, progress func(string),
+) (*Upload, error) {
 	u, err := s.newUpload()
 	if err != nil {
 		return nil, err

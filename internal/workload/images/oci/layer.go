@@ -47,6 +47,8 @@ type RootFS struct {
 	entries       int
 	// times has the modification time that the layers give each directory, by its path on the host.
 	times map[string]time.Time
+	// whiteouts has those of the current layer. Repeating one changes nothing, but umoci would walk its directory again.
+	whiteouts map[string]bool
 }
 
 // NewRootFS creates the directory of a root file system. Only root may have access to its parent, since layers have setuid files.
@@ -85,6 +87,7 @@ func (r *RootFS) apply(ctx context.Context, l Layer, blob io.Reader) error {
 		return err
 	}
 	defer decompressed.Close()
+	r.whiteouts = map[string]bool{}
 	sum := sha256.New()
 	stream := io.TeeReader(boundedStream{wait.Reader(ctx, decompressed), r}, sum)
 	entries, extractor := tar.NewReader(stream), layer.NewTarExtractor(nil)
@@ -136,7 +139,7 @@ func (s boundedStream) Read(p []byte) (int, error) {
 
 func (r *RootFS) exceeded() error {
 	if r.limit < MaxSize {
-		return api.Errorf(api.ProjectLimit, "The layers of the image expand to more than %d bytes, too much for the project's disk quota", r.limit)
+		return api.Errorf(api.ProjectLimit, "The layers of the image expand to more than the %d bytes that the disk quota allows", r.limit)
 	}
 	return api.Errorf(api.TooLarge, "The layers of the image expand to more than %d GiB", MaxSize>>30).WithHint("use a smaller image")
 }
@@ -181,10 +184,13 @@ func (r *RootFS) add(extractor *layer.TarExtractor, head *tar.Header, content io
 	if isDevice || head.Typeflag == tar.TypeXGlobalHeader || strings.HasPrefix(head.Name, "/dev/") {
 		return nil // the server fills /dev when the container starts
 	}
-	if !strings.HasPrefix(path.Base(name), whiteout) {
-		if err := r.createParents(extractor, parent); err != nil {
-			return err
-		}
+	if r.whiteouts[head.Name] {
+		return nil
+	}
+	if strings.HasPrefix(path.Base(name), whiteout) {
+		r.whiteouts[head.Name] = true
+	} else if err := r.createParents(extractor, parent); err != nil {
+		return err
 	}
 	return r.extract(extractor, head, content)
 }

@@ -184,7 +184,8 @@ func (c *Client) layers(blobs []v1.Descriptor, diffIDs []v1.Hash) ([]Layer, erro
 		if blob.Digest.Algorithm != "sha256" || blob.Size <= 0 || blob.Size > MaxSize {
 			return nil, c.invalid("layer %d needs a SHA-256 digest, and a size of at most %d GiB", n+1, MaxSize>>30)
 		}
-		layers[n] = Layer{URL: c.ref.url("blobs", blob.Digest.String()), SHA256: blob.Digest.Hex, Size: blob.Size, diffID: diffIDs[n].String()}
+		url := c.ref.url("blobs", blob.Digest.String())
+		layers[n] = Layer{URL: url, SHA256: blob.Digest.Hex, Size: blob.Size, diffID: diffIDs[n].String()}
 	}
 	return layers, nil
 }

@@ -59,7 +59,8 @@ func addCommand(a *cli.App) *cobra.Command {
 	flags.BoolVar(&f.public, "public", false, "Add a public image server")
 	flags.StringVar(&f.project, "project", "", "Use the project `NAME` on the remote")
 	flags.IntVar(&f.keepAlive, "keepalive", 0, "Keepalive timeout in `SECONDS` (stored in config.yml; used only by Incus)")
-	flags.StringVar(&f.credentials, "credentials-helper", "", "Get the credentials for an OCI registry from `PROGRAM`, a Docker credential helper")
+	flags.StringVar(&f.credentials, "credentials-helper", "",
+		"Get the credentials for an OCI registry from `PROGRAM`, a Docker credential helper")
 	flags.StringVar(&f.tlsCert, "tls-cert", "", "Use the client certificate in `FILE` for this remote")
 	flags.StringVar(&f.tlsKey, "tls-key", "", "Use the client key in `FILE` for this remote")
 	cmd.MarkFlagsRequiredTogether("tls-cert", "tls-key")
