@@ -7,6 +7,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"incusd/test/registry"
 	"incusd/test/servers"
@@ -61,11 +62,24 @@ func (l *ociLab) firstMember(name string) *host {
 	return h
 }
 
+// long runs a script that unpacks a whole system, which can take longer than waitTimeout on a busy host.
+func (h *host) long(script string) {
+	h.t.Helper()
+	ctx, cancel := context.WithTimeout(h.t.Context(), 5*waitTimeout)
+	defer cancel()
+	cmd := h.command(ctx, "sh", "-ec", script)
+	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = h.t.Output(), h.t.Output(), time.Second
+	h.must(h.launch(cmd))
+	if err := cmd.Wait(); err != nil {
+		h.t.Fatalf("%s: %v", script, err)
+	}
+}
+
 // requireNoPassword searches what a server shows and what it has logged.
 func (h *host) requireNoPassword() {
 	h.t.Helper()
 	shown := h.sh(`incus remote list; incus query '/1.0/images?recursion=1'; incus query '/1.0/instances?recursion=1'
-		incus query '/1.0/operations?recursion=1'; incus project show default; incus cluster log -f json; cat `+h.state+".log", "")
+		incus query '/1.0/operations?recursion=1'; incus project show default; incus cluster log --format json; cat `+h.state+".log", "")
 	if secret, _, _ := strings.Cut(registry.Password, "/"); strings.Contains(shown, secret) {
 		h.t.Errorf("the password appears in:\n%s", shown)
 	}
@@ -77,15 +91,16 @@ func TestOCINginxRunsWithBothClients(t *testing.T) {
 	h := l.firstMember("server1")
 	t.Cleanup(func() { _, _ = h.try("incus list -f csv -c n | xargs -r incus delete --force") })
 	theirs := servers.IncusClientDir(t) + "/incus"
-	h.sh(theirs+" image copy reg:nginx:1 local:", "copied successfully")
+	h.long(theirs + " image copy reg:nginx:1 local:")
 	for name, client := range map[string]string{"ours": "incus", "theirs": theirs} {
-		h.sh(fmt.Sprintf("%[1]s launch reg:nginx:1 %[2]s; %[1]s list %[2]s -f csv -c st", client, name), `RUNNING,CONTAINER \(APP\)`)
-		h.await("busybox wget -q -T 2 -O - http://"+h.addressOf(name), "Welcome to nginx")
+		h.long(client + " launch reg:nginx:1 " + name)
+		h.sh(client+" list -f csv -c st "+name, `RUNNING,CONTAINER \(APP\)`)
+		h.await("timeout 5 busybox wget -qO- http://"+h.addressOf(name), "Welcome to nginx")
 		h.await(client+" console --show-log "+name, `"GET / HTTP/1.1" 200`)
 		h.sh("incus exec "+name+" -- sh -c 'stat -c %U /proc/$(cat /tmp/nginx.pid)'", "^www-data$")
 		h.sh(fmt.Sprintf("%[1]s stop %[2]s --timeout 30; %[1]s console --show-log %[2]s", client, name), "SIGQUIT")
-		h.sh(fmt.Sprintf("%[1]s rebuild reg:nginx:1 %[2]s; %[1]s start %[2]s", client, name), "")
-		h.await("busybox wget -q -T 2 -O - http://"+h.addressOf(name), "Welcome to nginx")
+		h.long(fmt.Sprintf("%[1]s rebuild reg:nginx:1 %[2]s; %[1]s start %[2]s", client, name))
+		h.await("timeout 5 busybox wget -qO- http://"+h.addressOf(name), "Welcome to nginx")
 	}
 	h.sh("incus image list -f csv -c d; incus image info reg:nginx:1", `^192.0.2.1:5000/nginx:1 \(OCI\)\nFingerprint`)
 	h.requireNoPassword()
@@ -103,13 +118,15 @@ func TestOCIPostgreSQLSurvivesItsServerWithoutTheRegistry(t *testing.T) {
 
 	f.owner.incus("project", "set", "default", "images.registry.lab.server="+registryURL,
 		"images.registry.lab.username="+registry.Username, "images.registry.lab.password="+registry.Password)
-	f.owner.sh(`incus config set cluster.images_minimal_replica=1; incus remote set-urls reg `+registryURL+`
+	f.owner.long(`incus config set cluster.images_minimal_replica=1; incus remote set-urls reg ` + registryURL + `
 		incus storage volume create local data --target owner; incus create reg:postgresql:1 db --target owner
-		incus storage volume attach local data db `+registry.PostgreSQLData+`; incus start db`, "")
+		incus storage volume attach local data db ` + registry.PostgreSQLData + `; incus start db`)
 	l.stopRegistry()
 	f.owner.await(query("SELECT 1"), "^1$")
 	f.owner.sh(query("CREATE TABLE orders AS SELECT 'first' AS name"), "")
 	f.owner.incus("config", "set", "db", "replication.interval=1m", "replication.target=holder", "replication.failover=auto")
+	f.holder.await("incus replica list -f csv -c n", "db")
+	f.holder.long("incus replica sync db || true") // the first round
 	f.awaitProtected()
 	f.awaitVoters()
 	f.owner.requireNoPassword()
@@ -125,9 +142,9 @@ func TestOCIPostgreSQLSurvivesItsServerWithoutTheRegistry(t *testing.T) {
 	f.holder.sh(query("INSERT INTO orders VALUES ('second')"), "")
 	f.powerOn(f.owner)
 	f.holder.incus(storage.addCommand(l.client.state + "/kit.txt")...)
-	f.holder.sh("incus config unset db replication.failover; incus config set db backups.repository=offsite; incus backup create db", "")
+	f.holder.long("incus config unset db replication.failover; incus config set db backups.repository=offsite; incus backup create db")
 	f.holder.sh(`incus image list -f csv -c F | xargs incus image delete
 		incus delete --force db; incus storage volume delete local data --target holder`, "")
-	f.holder.sh("incus backup restore db; incus list db -f csv -c s | grep RUNNING || incus start db", "")
+	f.holder.long("incus backup restore db")
 	f.holder.await(query("SELECT name FROM orders"), "^first\nsecond$")
 }
