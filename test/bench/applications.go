@@ -14,6 +14,11 @@ import (
 // applicationStarts is the number of starts of each type of container.
 const applicationStarts = 20
 
+const (
+	systemStartRow      = "start of a system container, without its address"
+	applicationStartRow = "start of an application container, with its address"
+)
+
 // applicationFiles make an image an application's. Incus needs the property, and the section linux.
 var applicationFiles = map[string]string{
 	"metadata.yaml": string(imageMetadata()) + "properties: {type: oci}\n",
@@ -34,8 +39,7 @@ func (b *bench) applications(ctx context.Context) error {
 			}
 		}
 		return alternate(b.systems, applicationStarts, func(s *system, _ int) error {
-			return errors.Join(s.timeStart(ctx, "system", "start of a system container, without its address"),
-				s.timeStart(ctx, "app", "start of an application container, with its address"))
+			return errors.Join(s.timeStart(ctx, "system", systemStartRow), s.timeStart(ctx, "app", applicationStartRow))
 		})
 	})
 }

@@ -77,6 +77,8 @@ var rows = []row{
 	{"launch of 256 MB in 8,000 files, dir", "≤ 1 s"},
 	{"start, btrfs", "≤ 120 ms"},
 	{"start, dir", "≤ 120 ms"},
+	{systemStartRow, ""},
+	{applicationStartRow, "≤ 1.5 times the former"},
 	{"stop --force, btrfs", "≤ 100 ms"},
 	{"stop --force, dir", "≤ 100 ms"},
 	{"delete --force, btrfs", ""},

@@ -50,6 +50,12 @@ func TestApplicationContainers(t *testing.T) {
 	}
 	one.sh(`incus launch app job -c security.privileged=true -c oci.entrypoint="sh -c 'trap \"\" HUP; sleep 1000 & echo done; exit 7'"`+on, "")
 	one.await("incus query /1.0/instances/job/state; incus console job --show-log", `(?s)"code": 7.*"Stopped".*done`)
+	events := one.command(t.Context(), "sh", "-c", `exec incus monitor --type lifecycle -f json >"$INCUS_DIR/events"`)
+	one.must(one.launch(events))
+	one.await(`incus start job; cat "$INCUS_DIR/events"`, `instance-shutdown.*"exit_code":7|"exit_code":7.*instance-shutdown`)
+	one.must(events.Process.Kill())
+	_ = events.Wait()
+	one.await("incus list job -f csv -c s; incus config get job volatile.last_state.power", "STOPPED\nSTOPPED")
 	one.sh("incus config set job oci.entrypoint=true; incus start job", "")
 	one.await("incus query /1.0/instances/job/state", `(?s)"code": 0.*"Stopped"`)
 	one.sh("incus config set job oci.entrypoint=/sbin/init oci.uid=0; incus start job; incus exec job -- cat /proc/1/comm", "init")
@@ -68,12 +74,18 @@ func TestApplicationContainers(t *testing.T) {
 	t.Log("DHCP on a foreign network")
 	ctx, cancel := context.WithCancel(t.Context())
 	server := two.command(ctx, "dnsmasq", "--keep-in-foreground", "--conf-file=/dev/null", "--pid-file=", "--leasefile-ro", "--port=0", "--no-ping",
-		"--user=root", "--bind-interfaces", "--interface=eth0", "--dhcp-range=192.0.2.200,192.0.2.200,2m", "--dhcp-option=option:T1,4",
-		"--dhcp-option=option:dns-server,192.0.2.53")
+		"--user=root", "--bind-interfaces", "--interface=eth0", "--dhcp-range=192.0.2.200,192.0.2.200,2m", "--dhcp-option=option:T1,2",
+		"--dhcp-option=option:dns-server,192.0.2.53", "--log-facility="+two.state+"/dhcp.log")
 	two.must(two.launch(server))
 	defer func() { cancel(); _ = server.Wait() }()
 	one.sh("incus config device add job lan nic nictype=macvlan parent=eth0 name=lan", "")
 	one.await("incus exec job -- sh -c 'ip -4 -o address show lan; cat /etc/resolv.conf'", "(?s)192.0.2.200/24.*nameserver 192.0.2.53")
+	one.kill() // the client renews its lease without the daemon
+	two.sh(`: >"$INCUS_DIR/dhcp.log"`, "")
+	two.await(`cat "$INCUS_DIR/dhcp.log"`, "DHCPACK")
+	two.sh(`cat "$INCUS_DIR/dhcp.log"`, `^[^\n]*DHCP(REQUEST|ACK)`)
+	one.start()
+	one.await("incus config set job user.note=changed && pgrep -cf 'dhcp-clien[t] '$INCUS_DIR", "^1$")
 	one.sh(`incus stop -f job; incus config set job oci.entrypoint='ip route'; incus start job`, "")
 	one.await("incus console job --show-log", "default via "+two.address)
 
