@@ -33,7 +33,8 @@ func (b *bench) applications(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		for _, command := range []string{"image import " + image + " --alias app", "create -q app app -s dir", "create -q small system -s dir"} {
+		setup := []string{"image import " + image + " --alias app", "create -q app app -s dir", "create -q small system -s dir"}
+		for _, command := range setup {
 			if err := timeCommand(ctx, b.systems, "", 1, command); err != nil {
 				return err
 			}

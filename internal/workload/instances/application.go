@@ -37,7 +37,8 @@ func (h *host) readApplication(ctx context.Context, view *state.View, i *state.I
 func readApplicationIn(rootDir string) (*application.Config, error) {
 	image, err := application.Read(rootDir)
 	if err != nil && !errors.As(err, new(*fs.PathError)) {
-		err = api.Errorf(api.BadRequest, "Invalid application container: %v", err).WithHint("use another image, or correct its %s", application.File)
+		err = api.Errorf(api.BadRequest, "Invalid application container: %v", err).
+			WithHint("use another image, or correct its %s", application.File)
 	}
 	return image, err
 }

@@ -156,7 +156,8 @@ func isPortable(key string) bool {
 		return !strings.HasSuffix(key, ".host_name")
 	}
 	return slices.Contains([]string{
-		"volatile.apply_template", "volatile.base_image", state.CloudInitIDKey, "volatile.uuid", "volatile.uuid.generation", api.ApplicationKey,
+		"volatile.apply_template", "volatile.base_image", state.CloudInitIDKey, "volatile.uuid", "volatile.uuid.generation",
+		api.ApplicationKey,
 	}, key)
 }
 

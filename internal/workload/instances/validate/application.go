@@ -21,8 +21,8 @@ func ForType(view *state.View, before, after *state.Instance) error {
 		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(has)) {
-		// The other types of NICs cannot be attached, and take these options in Incus.
-		if has[name]["type"] != "nic" || maps.Equal(had[name], has[name]) || slices.Contains([]string{"ipvlan", "routed"}, has[name]["nictype"]) {
+		takesOptions := slices.Contains([]string{"ipvlan", "routed"}, has[name]["nictype"]) // in Incus; here they cannot be attached
+		if has[name]["type"] != "nic" || maps.Equal(had[name], has[name]) || takesOptions {
 			continue
 		}
 		if err := spec.CheckSystemNIC(has[name]); err != nil {

@@ -30,8 +30,8 @@ func KeepVolatile(before, next *state.Instance) {
 
 // isSafeVolatile reports whether a restricted project may set a volatile key.
 func isSafeVolatile(key string) bool {
-	return slices.Contains([]string{"volatile.apply_template", "volatile.base_image", "volatile.last_state.power", api.ApplicationKey}, key) ||
-		strings.HasSuffix(key, ".hwaddr") || strings.HasSuffix(key, ".apply_quota")
+	return slices.Contains([]string{"volatile.apply_template", "volatile.base_image", "volatile.last_state.power"}, key) ||
+		key == api.ApplicationKey || strings.HasSuffix(key, ".hwaddr") || strings.HasSuffix(key, ".apply_quota")
 }
 
 // permitVolatile refuses a client's change of volatile keys in a restricted project. The replicated command cannot decide

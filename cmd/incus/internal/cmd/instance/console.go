@@ -46,7 +46,8 @@ func consoleCommand(a *cli.App) *cobra.Command {
 		}),
 	}
 	cmd.Flags().BoolVarP(&force, "force", "f", false, "Take over the console from another session")
-	cmd.Flags().BoolVar(&log, "show-log", false, "Show the console output since the instance started; for an application, also of earlier runs")
+	cmd.Flags().BoolVar(&log, "show-log", false,
+		"Show the console output since the instance started; for an application, also of earlier runs")
 	cmd.Flags().BoolVar(&follow, "follow", false, "With --show-log, keep printing new output until the instance stops")
 	cmd.Flags().StringVarP(&kind, "type", "t", consoleType, "Console `TYPE`; containers support only console")
 	return cmd
