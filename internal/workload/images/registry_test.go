@@ -94,7 +94,7 @@ func TestLayersAreAppliedInOrder(t *testing.T) {
 	const capability = "\x01\x00\x00\x02\x00\x04\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00" // to bind low ports
 	image = image.With(registry.Uncompressed(registry.Tar(t))).With(registry.Files(t,
 		registry.File{Name: "implied/server", Body: "x", Mode: 0o4750, UID: 7, GID: 8, Attributes: map[string]string{"security.capability": capability}},
-		registry.File{Name: "disk", Type: tar.TypeBlock},
+		registry.File{Name: "disk", Type: tar.TypeBlock}, registry.File{Name: "./", Type: tar.TypeDir, Mode: 0o700},
 		registry.Symlink("up", "../../.."), registry.File{Name: "up/inside", Body: "x"}))
 	maps.Copy(want, map[string]string{"implied/server": "x", "up": "-> ../../..", "inside": "x"})
 	r.Push(t, "app:1", image)
@@ -119,6 +119,9 @@ func TestLayersAreAppliedInOrder(t *testing.T) {
 		info.Mode&0o7777 != 0o4750 || info.Uid != 7 || info.Gid != 8 || info.Mtim.Sec != registry.FileTime.Unix() {
 		t.Errorf("the file has %+v: %v", info, err)
 	}
+	if err := unix.Stat(into+"/rootfs", &info); err != nil || info.Mode&0o7777 != 0o755 {
+		t.Errorf("the root directory has the mode %o: %v", info.Mode, err)
+	}
 }
 
 func TestConfigurationBecomesConfigJSON(t *testing.T) {
@@ -138,6 +141,13 @@ func TestConfigurationBecomesConfigJSON(t *testing.T) {
 			Args: []string{"/entry", "a\nb"}, Env: []string{"PATH=/opt", "TERM=xterm", "HOME=/home/app"}, Cwd: "/srv", StopSignal: "SIGQUIT",
 			User: application.User{UID: 1000, GID: 100, Groups: []uint32{29}}, Volumes: []string{"/data", "/logs"},
 			Healthcheck: &application.Healthcheck{Test: []string{"CMD", "true"}, Retries: 2},
+		}},
+		{registry.Scratch(t, registry.Config{
+			Entrypoint: []string{""}, Cmd: []string{"app"}, Shell: []string{"bash", "-c"},
+			Healthcheck: &registry.Healthcheck{Test: []string{"CMD-SHELL", "true"}},
+		}), application.Config{
+			Args: []string{"app"}, Env: []string{path, "TERM=xterm", "HOME=/"}, Cwd: "/",
+			Healthcheck: &application.Healthcheck{Test: []string{"CMD", "bash", "-c", "true"}},
 		}},
 	} {
 		name := fmt.Sprint("app:", n)

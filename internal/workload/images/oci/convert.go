@@ -88,6 +88,9 @@ func (i *Image) application(root *RootFS) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	if slices.Equal(from.Entrypoint, []string{""}) { // ENTRYPOINT [""] removes that of the base image
+		from.Entrypoint = nil
+	}
 	c := application.Config{
 		Args:       slices.Concat(from.Entrypoint, from.Cmd),
 		Env:        withDefaults(from.Env, "PATH="+defaultPath, "TERM=xterm", "HOME="+cmp.Or(account.Home, "/")),
@@ -105,8 +108,12 @@ func (i *Image) application(root *RootFS) ([]byte, error) {
 		c.Volumes = append(c.Volumes, path.Join("/", volume))
 	}
 	if h := from.Healthcheck; h != nil {
+		test := h.Test
+		if len(test) > 1 && test[0] == "CMD-SHELL" && len(from.Shell) > 0 { // the image's SHELL replaces /bin/sh -c
+			test = slices.Concat([]string{"CMD"}, from.Shell, test[1:])
+		}
 		c.Healthcheck = &application.Healthcheck{
-			Test: h.Test, Interval: h.Interval, Timeout: h.Timeout, StartPeriod: h.StartPeriod, Retries: h.Retries,
+			Test: test, Interval: h.Interval, Timeout: h.Timeout, StartPeriod: h.StartPeriod, Retries: h.Retries,
 		}
 	}
 	data, err := c.Marshal()

@@ -184,6 +184,9 @@ func (r *RootFS) add(extractor *layer.TarExtractor, head *tar.Header, content io
 	if isDevice || head.Typeflag == tar.TypeXGlobalHeader || strings.HasPrefix(head.Name, "/dev/") {
 		return nil // the server fills /dev when the container starts
 	}
+	if head.Name == "/" && head.Typeflag == tar.TypeDir {
+		return nil // as in containerd: the mode of a build directory, such as 0700, would lock out all users but root
+	}
 	if r.whiteouts[head.Name] {
 		return nil
 	}
