@@ -189,6 +189,11 @@ func (h *host) seedVolume(ctx context.Context, view *state.View, i *state.Instan
 	if err != nil {
 		return err
 	}
+	done, err := h.seeding.LockContext(ctx, row.ID)
+	if err != nil {
+		return err
+	}
+	defer done()
 	if needed, err := archive.NeedsSeed(volume); err != nil || !needed {
 		return err
 	}
