@@ -205,8 +205,8 @@ func (s Spec) applicationStart() applicationStart {
 	}
 	environment = collect.Merge(collect.Merge(environment, a.Environment), s.Environment)
 	start := applicationStart{
-		Command: Command{Args: a.Args, Environment: environment, User: a.UID, Group: a.GID, Dir: path.Join("/", a.Dir)},
-		Groups:  a.Groups, Sysctls: map[string]string{},
+		Command: Command{Args: a.Args, Environment: environment, User: a.UID, Group: a.GID, Groups: a.Groups, Dir: path.Join("/", a.Dir)},
+		Sysctls: map[string]string{},
 	}
 	// Images expect that any user can bind any port, and can ping. With the type none, the network namespace is the host's.
 	for name, value := range map[string]string{"net.ipv4.ip_unprivileged_port_start": "0", "net.ipv4.ping_group_range": "0 65535"} {

@@ -9,8 +9,6 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
-
-	"incusd/internal/collect"
 )
 
 // ApplicationCommand is the argument with which this program runs StartApplication.
@@ -26,7 +24,6 @@ const (
 // An applicationStart is the daemon's message to StartApplication.
 type applicationStart struct {
 	Command
-	Groups []uint32
 	// Sysctls are set where the container may do so.
 	Sysctls map[string]string
 }
@@ -66,7 +63,7 @@ func (s applicationStart) run() (code int, cause string) {
 	_ = unix.Fchown(1, int(s.User), -1) // so that the application can open /dev/stdout
 	unix.Umask(0o022)
 	_ = os.MkdirAll(s.Dir, 0o755) // Chdir reports the problem
-	err := syscall.Setgroups(collect.Map(s.Groups, func(id uint32) int { return int(id) }))
+	err := s.setGroups()
 	if err == nil {
 		err = syscall.Setgid(int(s.Group))
 	}

@@ -38,7 +38,11 @@ type Command struct {
 	Defaults map[string]string `json:"-"`
 	// ExtendPath adds the program directories of Snap and NixOS to PATH, if the container has them.
 	ExtendPath  bool
-	User, Group uint32 // as they are inside
+	User, Group uint32   // as they are inside
+	Groups      []uint32 // the supplementary groups
+	// AsApplication gives the command the user, groups, directory and Defaults with which the container's Application was
+	// started. It has no effect in a system container.
+	AsApplication bool `json:"-"`
 	// Dir is the working directory; HOME or the root if it is empty or inaccessible.
 	Dir string
 	// Terminal allocates a pseudo-terminal, of Width and Height characters if they are not 0.
@@ -82,11 +86,9 @@ func (r *Runtime) Exec(ctx context.Context, name string, c Command) (*Process, e
 	} else if g.frozen() { // entering it would last until it thaws
 		return nil, errors.New("the container is frozen")
 	}
-	if c.Defaults != nil {
-		if now, _ := r.readRunning(name); now.Spec.Application != nil {
-			c.Defaults = collect.Merge(c.Defaults, now.Spec.Application.Environment)
-		}
-		c.Environment = collect.Merge(c.Defaults, c.Environment)
+	if c.Defaults != nil || c.AsApplication {
+		now, _ := r.readRunning(name) // without it the command's own values apply
+		c = c.within(now.Spec)
 	}
 	ctx, cancel := context.WithTimeout(ctx, enterTimeout)
 	defer cancel()
@@ -95,6 +97,20 @@ func (r *Runtime) Exec(ctx context.Context, name string, c Command) (*Process, e
 		return nil, fmt.Errorf("run a command in the container: %w", err)
 	}
 	return p, nil
+}
+
+// within applies Defaults and AsApplication for a container that was started with s.
+func (c Command) within(s Spec) Command {
+	switch {
+	case s.Application != nil && c.AsApplication:
+		app := s.applicationStart()
+		c.User, c.Group, c.Groups = app.User, app.Group, app.Groups
+		c.Dir, c.Defaults = app.Dir, app.Environment
+	case s.Application != nil:
+		c.Defaults = collect.Merge(c.Defaults, s.Application.Environment)
+	}
+	c.Environment = collect.Merge(c.Defaults, c.Environment)
+	return c
 }
 
 // users returns the ID map of the container whose init is p.

@@ -114,8 +114,8 @@ func (c Command) prepare() (terminal int, err error) {
 			return -1, fmt.Errorf("create a process group: %w", err)
 		}
 	}
-	if err := syscall.Setgroups(nil); err != nil {
-		return -1, fmt.Errorf("drop supplementary groups: %w", err)
+	if err := c.setGroups(); err != nil {
+		return -1, fmt.Errorf("set the supplementary groups: %w", err)
 	}
 	if err := syscall.Setgid(int(c.Group)); err != nil {
 		return -1, fmt.Errorf("set GID %d: %w", c.Group, err)
@@ -129,6 +129,10 @@ func (c Command) prepare() (terminal int, err error) {
 		}
 	}
 	return terminal, nil
+}
+
+func (c Command) setGroups() error {
+	return syscall.Setgroups(collect.Map(c.Groups, func(id uint32) int { return int(id) }))
 }
 
 // openTerminal allocates a terminal in the container and installs it as the standard streams. One allocated on the host

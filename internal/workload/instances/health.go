@@ -5,7 +5,6 @@ import (
 	"errors"
 	"net"
 	"net/netip"
-	"strconv"
 	"time"
 
 	"incusd/api"
@@ -68,17 +67,11 @@ func (p probeTargets) Run(ctx context.Context, id string, args []string) (code i
 	if i == nil || !p.IsRunning(id) {
 		return 0, "", runtime.ErrNotRunning
 	}
-	post := api.InstanceExecPost{Command: args}
-	if i.IsApplication() {
-		config, _ := view.Expand(i)
-		user, _ := strconv.ParseUint(config["oci.uid"], 10, 32)
-		group, _ := strconv.ParseUint(config["oci.gid"], 10, 32)
-		post.User, post.Group, post.Cwd = uint32(user), uint32(group), config["oci.cwd"]
-	}
-	command, err := Exec{p.host}.Command(view, i, post)
+	command, err := Exec{p.host}.Command(view, i, api.InstanceExecPost{Command: args})
 	if err != nil {
 		return 0, "", err
 	}
+	command.AsApplication = i.IsApplication()
 	command.OwnGroup = true // the children of a hung shell would pile up
 	return p.runKillable(ctx, i, command)
 }
