@@ -96,6 +96,9 @@ var extensions = [][]string{
 	{ // Replicas, which Incus does not have.
 		"instance_replication",
 	},
+	{ // Updates of application containers, which Incus does not have.
+		"instance_image_update",
+	},
 	{ // Health checks, which Incus does not have.
 		"instance_healthcheck",
 	},

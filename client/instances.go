@@ -131,6 +131,12 @@ func (c *Client) UpdateInstanceStates(ctx context.Context, put api.InstanceState
 	return c.begin(ctx, http.MethodPut, api.InstancesPut{State: &put}, "", "instances")
 }
 
+// UpdateInstanceImage updates an application container to another image, and returns the operation that does it. The operation fails
+// if the update is rolled back; otherwise api.UpdateResultOf reads its result.
+func (c *Client) UpdateInstanceImage(ctx context.Context, name string, post api.InstanceUpdatePost) (*api.Operation, error) {
+	return c.begin(ctx, http.MethodPost, post, "", "instances", name, "update")
+}
+
 // RebuildInstance gives a stopped instance a new root file system, and returns the operation that does it.
 func (c *Client) RebuildInstance(ctx context.Context, name string, source api.InstanceSource) (*api.Operation, error) {
 	return c.begin(ctx, http.MethodPost, api.InstanceRebuildPost{Source: source}, "", "instances", name, "rebuild")

@@ -4048,6 +4048,41 @@ paths:
                 $ref: '#/components/schemas/AsyncResponse'
         default:
           $ref: '#/components/responses/Error'
+  /1.0/instances/{name}/update:
+    post:
+      operationId: instances_name_update_post
+      tags: [instances]
+      summary: Update an application container's image
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/InstanceUpdatePost'
+      responses:
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
   /1.0/metadata/configuration:
     get:
       operationId: metadata_configuration_get
@@ -10621,6 +10656,23 @@ components:
           type: integer
           format: int64
           nullable: true
+    InstanceUpdatePost:
+      description: InstanceUpdatePost gives an application container the root file system of another image, and returns to the present one unless the new version works. Incus does not have it.
+      type: object
+      properties:
+        discard:
+          description: '`discard` permits the update although a VOLUME on the root disk has data.'
+          type: boolean
+        source:
+          description: '`source` is the new image. The default is the name from which the present image was downloaded.'
+          type: object
+          nullable: true
+          allOf:
+            - $ref: '#/components/schemas/InstanceSource'
+        timeout:
+          description: '`timeout` is the time in which the new version must become healthy, in seconds; 0 means 600.'
+          type: integer
+          format: int64
     InstancesPost:
       description: InstancesPost creates an instance.
       type: object

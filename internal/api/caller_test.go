@@ -202,6 +202,7 @@ var mayCall = map[string]Callers{
 	"POST /1.0/diverged-copies/{id}":                                                trusted,
 	"DELETE /1.0/diverged-copies/{id}":                                              trusted,
 	"POST /1.0/instances/{name}/rebuild":                                            trusted,
+	"POST /1.0/instances/{name}/update":                                             trusted,
 	"GET /1.0/instances/{name}/state":                                               trusted,
 	"PUT /1.0/instances/{name}/state":                                               trusted,
 	"POST /1.0/instances/{name}/exec":                                               trusted,

@@ -60,6 +60,7 @@ var guarded = map[string][]string{
 	"instance_bulk_state_change":        {"PUT /1.0/instances"},
 	"instance_replication":              {"GET /1.0/replicas"},
 	"instances_rebuild":                 {"POST /1.0/instances/{}/rebuild"},
+	"instance_image_update":             {"POST /1.0/instances/{}/update"},
 	"instance_access":                   {"GET /1.0/instances/{}/access"},
 	"storage_volume_state":              {"GET /1.0/storage-pools/{}/volumes/{}/{}/state"},
 	"storage_volume_full":               {"GET /1.0/storage-pools/{}/volumes/{}/{}", "GET /internal/volumes/states"},

@@ -164,6 +164,20 @@ func (s *Server) instanceRebuild(c *call, view *raftstore.View, i *state.Instanc
 	return s.runTask("Rebuilding instance", task, i)
 }
 
+// instanceImageUpdate updates an application container to another image: POST /1.0/instances/NAME/update.
+func (s *Server) instanceImageUpdate(c *call, view *raftstore.View, i *state.Instance, post api.InstanceUpdatePost) (reply, error) {
+	task, err := s.cfg.Instances.PrepareImageUpdate(view, i, post, c.caller.requestor())
+	if err != nil {
+		return reply{}, err
+	}
+	run := func(ctx context.Context, op *operations.Op) error {
+		result, err := task(ctx, func(key, text string) { op.SetMetadata(map[string]any{key: text}) })
+		op.SetMetadata(result.Metadata())
+		return err
+	}
+	return c.begunByCaller(s.cfg.Operations.RunIn(i.Project, "Updating instance image", instanceResources([]*state.Instance{i}), true, run))
+}
+
 // instanceForget drops an instance's record and leaves its root volume: DELETE /1.0/instances/NAME/record. Only an
 // administrator may, because the volume no longer counts towards any limit. It is not a parameter of instanceDelete,
 // since an older server would ignore that and delete the volume.

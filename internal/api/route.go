@@ -250,6 +250,7 @@ func routeTable() []Route {
 		{"POST", "/1.0/instances/{name}", trusted, anyMember, orSendInstance(confirmed(forwardToOwner(andBody((*Server).instancePost))))},
 		{"DELETE", "/1.0/instances/{name}", trusted, anyMember, confirmed(forwardToOwner((*Server).instanceDelete))},
 		{"POST", "/1.0/instances/{name}/rebuild", trusted, anyMember, confirmed(forwardToOwner(andBody((*Server).instanceRebuild)))},
+		{"POST", "/1.0/instances/{name}/update", trusted, anyMember, confirmed(forwardToOwner(andBody((*Server).instanceImageUpdate)))},
 		{"GET", "/1.0/instances/{name}/replica", trusted, anyMember, onInstance((*Server).replicaGet)},
 		{"POST", "/1.0/instances/{name}/replica", trusted, anyMember, confirmed((*Server).replicaPost)},
 		{"GET", "/1.0/instances/{name}/snapshots", trusted, anyMember, onInstance((*Server).instanceSnapshotsGet)},

@@ -148,6 +148,7 @@ func problemsIn(view *state.View, ends trust.Ends, now time.Time) []state.Proble
 	seen = append(seen, view.ReplicaProblems(now)...)
 	seen = append(seen, view.FailoverProblems(now)...)
 	seen = append(seen, view.FreezeProblems()...)
+	seen = append(seen, view.ApplicationProblems()...)
 	for _, c := range view.Certificates() {
 		certificate(state.Problem{Type: state.WarnClientCertificate, Entity: c.Fingerprint}, fmt.Sprintf("The trusted certificate %q", c.Name), c.PEM,
 			"it no longer grants access")

@@ -19,7 +19,7 @@ var commands = byKind(
 	removalCommands, renameCommands, replicationCleanupCommands, replicationCommands, replicationPromoteCommands,
 	replicationReadinessCommands, replicationRoundCommands, replicationUndoCommands, replicationVerifyCommands,
 	rotationCommands, snapshotCommands, tokenCommands, upgradeCommands, warningCommands,
-	isolationCommands, objectCommands(),
+	isolationCommands, objectCommands(), instanceImageUpdateCommands,
 	missingDataCommands, volumeReplaceCommands, poolRedefineCommands,
 	backupRepositoryCommands, backupStatusCommands, backupWindowCommands,
 )

@@ -195,6 +195,10 @@ func samples() []sample {
 		}}},
 		{KindSnapshotCreate, 1, SnapshotCreate{ID: "s1", Parent: "i1", Generation: 2, Name: "n", Pattern: "snap%d", ExpiresAt: day, Run: day, LastRun: start, Startup: true, Volumes: options}},
 		{KindVolumeSettle, 1, VolumeSettle{ID: "v1", Done: VolumeReplacement{Instance: "i1", Spare: "spare-1", Phase: ReplacementSwitched}}},
+		{KindInstanceImageUpdate, 1, InstanceImageUpdate{
+			ID: "i1", Generation: 2, Step: UpdateSwitch, Root: "root-2", Image: "f2", Config: map[string]string{"oci.cwd": "/"},
+			Snapshot: "update0", Failure: "it exited",
+		}},
 		{KindVolumeRestored, 1, VolumeRestored{ID: "v1", By: &api.EventRequestor{Username: "root", Protocol: "unix", Address: "@"}}},
 		{KindSnapshotAdd, 1, SnapshotAdd{Parent: "i1", Generation: 2, Recovered: true, Snapshots: []Snapshot{{
 			ID: "s1", Parent: "i1", Project: "p", Pool: "local", Name: "n", Phase: SnapshotCreated, Description: "d", Config: options,

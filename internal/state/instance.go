@@ -88,6 +88,7 @@ var instanceTable = &table[Instance]{
 			many: true,
 		},
 		{name: "profile", keys: (*Instance).profileKeys},
+		{name: "problem", key: func(i *Instance) string { return keyIf(i.hasApplicationProblem(), "problem") }, many: true},
 		{name: "use", keys: func(i *Instance) []string { return i.local().uses() }}, // by what its own devices name
 	},
 	limit:   MaxInstances,

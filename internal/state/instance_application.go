@@ -12,6 +12,8 @@ import (
 const (
 	ExitCodeKey = "volatile.last_state.exit_code"
 	ExitTimeKey = "volatile.last_state.exit_time"
+	// CrashedKey is "true" from an exit with an error that no request has caused and no restart follows, until the next start.
+	CrashedKey = "volatile.last_state.crashed"
 )
 
 // IsApplication reports whether the instance is an application container.

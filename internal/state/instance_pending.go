@@ -12,6 +12,8 @@ const (
 	OperationMove = "move"
 	// OperationPromote creates the volumes from a replica; see Replication.Activating.
 	OperationPromote = "promote"
+	// OperationUpdate has a new root volume on trial, and keeps the former one; see InstanceImageUpdate.
+	OperationUpdate = "update"
 )
 
 // A PendingOperation is a multi-step operation on a complete instance. It is recorded before its first step, so that
@@ -22,6 +24,8 @@ type PendingOperation struct {
 	Volume string `json:"volume,omitempty"`
 	// Final says that Volume can no longer become the root volume, so that deleting it is safe.
 	Final bool `json:"final,omitempty"`
+	// Rollback is set for OperationUpdate. Command version 4 introduced it.
+	Rollback *FormerRoot `json:"rollback,omitempty"`
 }
 
 // Operation returns the instance's pending operation, in whichever form it is stored.

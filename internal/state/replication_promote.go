@@ -144,6 +144,7 @@ func (tx *transaction) promoteReplica(r *Replication, cause string) error {
 		memberTable.put(tx, holder)
 	}
 	former, _ := instanceTable.get(tx.Txn, primary, r.Instance)
+	former = former.rolledBack("its replica was promoted") // which has the former version
 	view := tx.view()
 	running := view.shouldRun(r, former)
 	content := *r.Last.Content

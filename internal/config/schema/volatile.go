@@ -12,8 +12,8 @@ import (
 var volatileKeys = slices.Concat(
 	keys.Of(keys.String, "apply_template", "base_image", "cluster.group", "cpu.nodes", "evacuate.origin", "idmap.base",
 		"idmap.current", "idmap.next", "last_state.agent", "last_state.idmap", "last_state.power", "selinux.context", "vm.*"),
-	keys.Of(keys.Bool, "apply_nvram", "container.oci", "last_state.agent.once", "last_state.ready"),
-	keys.Of(keys.String, "last_state.exit_time"),
+	keys.Of(keys.Bool, "apply_nvram", "container.oci", "last_state.agent.once", "last_state.crashed", "last_state.ready"),
+	keys.Of(keys.String, "last_state.exit_time", "last_state.update_failure"),
 	keys.Of(keys.Integer, "last_state.exit_code", "rebalance.last_move", "vsock_id"),
 	keys.Of(uuid, "cloud-init.instance-id", "uuid", "uuid.generation"),
 	keys.Of(uuid, "cloud_init.instance-id"), // the spelling of Incus's manual

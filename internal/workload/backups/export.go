@@ -164,11 +164,13 @@ func DescribeInstance(view *state.View, i *state.Instance) (shown *api.Instance,
 	return new(instances.Show(view, i, &api.InstanceState{Status: api.Stopped.String(), StatusCode: api.Stopped})), profiles
 }
 
-// dropExit removes the keys of an application's last exit, which Incus would refuse.
+// dropExit removes the keys of an application's last exit and update, which Incus would refuse.
 func dropExit(configs ...api.ConfigMap) {
 	for _, config := range configs {
 		delete(config, state.ExitCodeKey)
 		delete(config, state.ExitTimeKey)
+		delete(config, state.CrashedKey)
+		delete(config, state.UpdateFailureKey)
 	}
 }
 

@@ -116,7 +116,7 @@ func (s *Service) Download(ctx context.Context, from Source, w Wanted, by *api.E
 	if row := keptUpToDate(view, w); row != nil && from.permits(row) {
 		return row, nil
 	}
-	row, err := s.downloadFrom(ctx, client, from, w, false, by, progress)
+	row, err := s.downloadFrom(ctx, client, from, w, w.latest, by, progress)
 	if errors.As(err, new(errStale)) && from.Protocol == protocolStreams {
 		// The server may have new builds since its list was read, or have deleted old ones.
 		row, err = s.downloadFrom(ctx, client, from, w, true, by, progress)
@@ -242,7 +242,7 @@ func (s *Service) claim(ctx context.Context, row *state.Image, w Wanted, by *api
 // sameSource returns the images of a project that came from the same place as the one that is wanted for an instance, newest
 // first.
 func sameSource(view *raftstore.View, w Wanted) []*state.Image {
-	if !w.Cached || w.source == nil {
+	if !w.Cached || w.source == nil || w.latest {
 		return nil
 	}
 	same := slices.DeleteFunc(view.ImagesFrom(w.Project, ""), func(i *state.Image) bool { return i.Source == nil || !i.Source.Is(*w.source) })

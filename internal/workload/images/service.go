@@ -91,6 +91,7 @@ type Wanted struct {
 	// Cached is true if the image is fetched for an instance.
 	Cached bool
 	source *state.ImageSource // where it was downloaded
+	latest bool               // no cached image replaces the answer of the server
 }
 
 // Add commits an upload as an image of a project. It blocks until the image is committed and the reachable members have

@@ -85,7 +85,20 @@ func ShowAlias(row *state.ImageAlias) api.ImageAliasesEntry {
 // ResolveWith returns the image from which an instance is to be created. If source names an image server, it may have to
 // download the image first, on behalf of by, which may be nil. It calls progress with a progress message.
 func (s *Service) ResolveWith(ctx context.Context, view *raftstore.View, project string, source api.InstanceSource, by *api.EventRequestor, progress func(string)) (*state.Image, error) {
-	row, err := s.choose(ctx, view, project, source, by, progress)
+	return s.resolveAs(ctx, view, Wanted{Project: project}, source, by, progress)
+}
+
+// ResolveLatest is ResolveWith, but always asks the image server, and fails if that cannot be reached.
+func (s *Service) ResolveLatest(
+	ctx context.Context, view *raftstore.View, project string, source api.InstanceSource, by *api.EventRequestor, progress func(string),
+) (*state.Image, error) {
+	return s.resolveAs(ctx, view, Wanted{Project: project, latest: true}, source, by, progress)
+}
+
+func (s *Service) resolveAs(
+	ctx context.Context, view *raftstore.View, w Wanted, source api.InstanceSource, by *api.EventRequestor, progress func(string),
+) (*state.Image, error) {
+	row, err := s.choose(ctx, view, w, source, by, progress)
 	if err != nil {
 		return nil, err
 	}
@@ -93,12 +106,13 @@ func (s *Service) ResolveWith(ctx context.Context, view *raftstore.View, project
 	return row, s.recordUse(ctx, row)
 }
 
-func (s *Service) choose(ctx context.Context, view *raftstore.View, project string, source api.InstanceSource, by *api.EventRequestor, progress func(string)) (*state.Image, error) {
+func (s *Service) choose(ctx context.Context, view *raftstore.View, w Wanted, source api.InstanceSource, by *api.EventRequestor, progress func(string)) (*state.Image, error) {
 	if source.Server == "" {
-		return FindSource(view, project, source)
+		return FindSource(view, w.Project, source)
 	}
 	from := Source{ImageSource: state.ImageSource{Server: source.Server, Protocol: source.Protocol, Certificate: source.Certificate, Alias: cmp.Or(source.Fingerprint, source.Alias)}, Project: source.Project, Secret: source.Secret}
-	return s.Download(ctx, from, Wanted{Project: project, Profiles: []string{api.DefaultProfile}, Cached: true}, by, progress)
+	w.Profiles, w.Cached = []string{api.DefaultProfile}, true
+	return s.Download(ctx, from, w, by, progress)
 }
 
 // FindSource returns the local image that the source of a new instance names.

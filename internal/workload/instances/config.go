@@ -169,6 +169,11 @@ const (
 	PointRebuildRecorded = "instance.rebuild-recorded" // the row names the new root volume, also of a restore
 	PointRebuilt         = "instance.rebuilt"          // the new volume is in use, and the old one still exists
 
+	PointUpdateSaved   = "instance.update-saved"   // the container is stopped, and has its snapshot
+	PointUpdateTried   = "instance.update-tried"   // the new version has worked or failed, and that is not recorded yet
+	PointUpdateStopped = "instance.update-stopped" // the failed version is stopped
+	PointUpdateSettled = "instance.update-settled" // the update is committed or rolled back, and both root volumes exist
+
 	PointSpareFilled   = "instance.spare-filled"   // the new content of a custom volume is complete
 	PointVolumeSwapped = "instance.volume-swapped" // the volume has it, and that is not recorded yet
 	PointSpareDeleted  = "instance.spare-deleted"  // the unused content is gone, and that is not recorded yet

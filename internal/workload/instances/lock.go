@@ -31,6 +31,8 @@ const (
 	opMove     = "move"
 	opArrive   = "arrive"
 
+	opImageUpdate = "image update"
+
 	// The daemon's own operations.
 	opReconcile = "reconcile"
 	opAutostart = "autostart"

@@ -98,7 +98,8 @@ func (s *Service) stop(ctx context.Context, id string, timeout time.Duration, by
 	waitFor := func(holder *operation) bool {
 		holder.force()
 		shared = holder.name == opStop
-		return holder.isBackground() || slices.Contains([]string{opStart, opRestart, opFreeze, opUnfreeze, opUpdate, opMove}, holder.name)
+		ending := []string{opStart, opRestart, opFreeze, opUnfreeze, opUpdate, opMove, opImageUpdate}
+		return holder.isBackground() || slices.Contains(ending, holder.name)
 	}
 	err := s.runners.doAfter(ctx, id, opStop, waitFor, stop)
 	if shared && errors.Is(err, context.DeadlineExceeded) { // the other stop had just timed out, and has killed nothing

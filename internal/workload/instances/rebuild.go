@@ -44,10 +44,9 @@ func errRebuildRunning(i *state.Instance) error {
 
 // rebuildSource resolves the image of a rebuild, and returns its fingerprint and the keys that change with it.
 func (h *host) rebuildSource(ctx context.Context, view *raftstore.View, i *state.Instance, source api.InstanceSource, by *api.EventRequestor, progress Progress) (string, map[string]string, error) {
-	config := map[string]string{"volatile.base_image": "", "volatile.apply_template": "create"}
 	switch source.Type {
 	case "none":
-		return "", config, nil
+		return "", map[string]string{"volatile.base_image": "", "volatile.apply_template": "create"}, nil
 	case "image":
 	default:
 		return "", nil, api.Errorf(api.BadRequest, "Unknown source type %s", source.Type).WithHint("instances are rebuilt from an image, or empty (none)")
@@ -58,14 +57,21 @@ func (h *host) rebuildSource(ctx context.Context, view *raftstore.View, i *state
 		return "", nil, api.Errorf(api.NotFound, "Image not provided for instance rebuild").WithHint("see incus image list")
 	case err != nil:
 		return "", nil, err
-	case image.Architecture != i.Architecture:
-		return "", nil, api.Errorf(api.BadRequest, "The image is for %s, and the instance is %s", image.Architecture, i.Architecture)
 	}
-	config["volatile.base_image"] = image.Fingerprint
+	config, err := rootKeys(i, image)
+	return image.Fingerprint, config, err
+}
+
+// rootKeys returns the keys that describe a new root volume from an image. It refuses an image of another architecture.
+func rootKeys(i *state.Instance, image *state.Image) (map[string]string, error) {
+	if image.Architecture != i.Architecture {
+		return nil, api.Errorf(api.BadRequest, "The image is for %s, and the instance is %s", image.Architecture, i.Architecture)
+	}
+	config := map[string]string{"volatile.base_image": image.Fingerprint, "volatile.apply_template": "create"}
 	for key, value := range image.Properties {
 		config["image."+key] = value
 	}
-	return image.Fingerprint, config, nil
+	return config, nil
 }
 
 // replaceRoot gives a stopped instance the root volume that populate creates. image is its origin, and config has the keys

@@ -84,7 +84,7 @@ func (r *runner) converge(ctx context.Context, freeSlot func()) (decision, error
 			}
 			freeSlot()
 		}
-		if next.step == stepRestartUnhealthy {
+		if next.step == stepRestartUnhealthy || next.step == stepSettleUpdate {
 			freeSlot()
 		}
 		if err := r.execute(ctx, next); next.step == stepWriteBack && isStoreFailure(err) {
@@ -178,6 +178,9 @@ func (r *runner) execute(ctx context.Context, d decision) error {
 		return r.startOrDelay(ctx, d.view, d.row)
 	case stepRestartUnhealthy:
 		return r.restartUnhealthy(ctx, d.view, d.row)
+	case stepSettleUpdate:
+		_, err := r.settleUpdate()
+		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
 	defer cancel()

@@ -36,6 +36,7 @@ type runner struct {
 	powerDecided  bool
 	startFailures int
 	config        appliedConfig
+	trial         trialResult          // of the last image update
 	lastError     controller.LastError // of the reconciliation
 	retry         *time.Timer
 }

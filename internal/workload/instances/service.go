@@ -60,6 +60,7 @@ const (
 	progressDownload = "download_progress"
 	progressUnpack   = "create_instance_from_image_unpack_progress"
 	progressCopy     = "fs_progress"
+	progressUpdate   = "update_progress"
 )
 
 func (p Progress) under(key string) func(text string) { return func(text string) { p(key, text) } }

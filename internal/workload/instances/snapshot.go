@@ -97,7 +97,7 @@ func (r *runner) snapshot(ctx context.Context, view *state.View, i *state.Instan
 
 // snapshotBeforeStart takes the snapshot that the schedule @startup asks for.
 func (r *runner) snapshotBeforeStart(ctx context.Context, view *state.View, i *state.Instance) {
-	if r.offline || r.arriving || r.op.name == opRestore || !view.Has(state.FeatureSnapshots) {
+	if r.offline || r.arriving || r.op.name == opRestore || r.op.name == opImageUpdate || !view.Has(state.FeatureSnapshots) {
 		return
 	}
 	parent, _ := view.SnapshotParent(i.ID)

@@ -26,7 +26,14 @@ func (s Snapshots) createWithVolumes(ctx context.Context, id string, req snapsho
 	if err != nil {
 		return "", err
 	}
-	g, err := lock.openGroup(ctx, view, i, nil, opSnapshot)
+	return lock.snapshotGroup(ctx, view, i, nil, req)
+}
+
+// snapshotGroup takes a snapshot of the locked instance with the attached volumes that include selects, or with all if that is nil.
+func (l *readLock) snapshotGroup(
+	ctx context.Context, view *state.View, i *state.Instance, include func(*state.Entity) bool, req snapshots.Request,
+) (name string, err error) {
+	g, err := l.openGroup(ctx, view, i, include, opSnapshot)
 	if err != nil {
 		return "", err
 	}
@@ -37,10 +44,10 @@ func (s Snapshots) createWithVolumes(ctx context.Context, id string, req snapsho
 		ids[n+1] = uuid.NewString()
 		req.Volumes[row.ID] = ids[n+1]
 	}
-	parent, _ := view.SnapshotParent(id)
-	return s.cfg.Snapshots.Create(ctx, parent, req, func(id string) error {
+	parent, _ := view.SnapshotParent(i.ID)
+	return l.r.cfg.Snapshots.Create(ctx, parent, req, func(id string) error {
 		ids[0] = id
-		return s.cfg.Volumes.CreateSnapshots(ctx, g.sources, ids, g.freeze)
+		return l.r.cfg.Volumes.CreateSnapshots(ctx, g.sources, ids, g.freeze)
 	})
 }
 

@@ -126,6 +126,9 @@ func (r *runner) prepareStart(ctx context.Context, view *state.View, i *state.In
 	if err != nil {
 		return nil, nil, err
 	}
+	if i.Operation().Kind == state.OperationUpdate && r.op.name != opImageUpdate { // a rollback may be about to commit
+		return nil, nil, state.ErrInstanceBusy(opImageUpdate)
+	}
 	config, _ := view.Expand(i)
 	if err := spec.CheckStartable(config); err != nil {
 		return nil, nil, err
@@ -250,6 +253,9 @@ func applyTemplates(ctx context.Context, view *state.View, i *state.Instance, ro
 // reportStart reports that the watched container has started, and emits event. It adds its keys to volatile.
 func (r *runner) reportStart(ctx context.Context, i *state.Instance, event string, volatile map[string]string, by *api.EventRequestor) error {
 	volatile[state.PowerKey], volatile["volatile.apply_template"] = state.PowerRunning, ""
+	if i.Config[state.CrashedKey] != "" {
+		volatile[state.CrashedKey] = ""
+	}
 	err := r.recordPower(ctx, i, powerChange{running: true, event: event, config: volatile, by: by})
 	r.run.reported = err == nil
 	return err

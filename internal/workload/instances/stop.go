@@ -147,6 +147,11 @@ func (r *runner) recordStop(ctx context.Context, i *state.Instance, c powerChang
 	if i.IsApplication() { // an unknown exit must not appear as an earlier one
 		c.config[state.ExitCodeKey], c.config[state.ExitTimeKey] = "", ""
 		maps.Copy(c.config, r.exitKeys(i))
+		c.config[state.CrashedKey] = ""
+		byItself := c.by == nil && r.run != nil && !r.run.stopRequested
+		if code := c.config[state.ExitCodeKey]; byItself && !c.running && code != "" && code != "0" {
+			c.config[state.CrashedKey] = "true"
+		}
 	}
 	for key := range i.Config {
 		if _, ok := hostNameKeyDevice(key); ok {

@@ -61,7 +61,8 @@ func (h *host) mountRootOf(ctx context.Context, id string) (*state.View, *state.
 	if i.Phase == state.InstanceCreating {
 		return nil, nil, "", api.Errorf(api.Conflict, "Instance %q is still being created", i.Name).WithHint("see incus operation list; retry when it has finished")
 	}
-	if pending := i.Operation(); latest.Stale != nil && pending.Kind == state.OperationRebuild && !pending.Final {
+	pending := i.Operation()
+	if latest.Stale != nil && (pending.Kind == state.OperationRebuild && !pending.Final || pending.Kind == state.OperationUpdate) {
 		return nil, nil, "", api.Errorf(latest.Stale.Reason, "The root volume of instance %q may have been replaced, which this member cannot confirm", i.Name)
 	}
 	if moving := view.CheckNotMoving(id); moving != nil { // only the running container's own writes are certain to be sent

@@ -25,6 +25,7 @@ func NewCommands(a *cli.App) []*cobra.Command {
 		shellCommand(a),
 		snapshotCommand(a),
 		topCommand(a),
+		updateCommand(a),
 		waitCommand(a),
 	)
 }

@@ -1,0 +1,35 @@
+package api
+
+// InstanceUpdatePost gives an application container the root file system of another image, and returns to the present one unless
+// the new version works. Incus does not have it.
+type InstanceUpdatePost struct {
+	// Source is the new image. The default is the name from which the present image was downloaded.
+	Source *InstanceSource `json:"source,omitempty" yaml:"source,omitempty"`
+	// Discard permits the update although a VOLUME on the root disk has data.
+	Discard bool `json:"discard,omitempty" yaml:"discard,omitempty"`
+	// Timeout is the time in which the new version must become healthy, in seconds; 0 means 600.
+	Timeout int `json:"timeout,omitempty" yaml:"timeout,omitempty"`
+}
+
+// InstanceUpdateResult is the metadata of a successful update's operation.
+type InstanceUpdateResult struct {
+	// Updated is false if the instance had the image already.
+	Updated bool `json:"updated" yaml:"updated"`
+	// Tested is false if the new version was not started, because the instance is stopped.
+	Tested bool `json:"tested" yaml:"tested"`
+	// Snapshot is the name of the snapshot with the former version.
+	Snapshot string `json:"snapshot" yaml:"snapshot"`
+}
+
+// Metadata returns the result as the metadata of an operation.
+func (r InstanceUpdateResult) Metadata() map[string]any {
+	return map[string]any{"updated": r.Updated, "tested": r.Tested, "snapshot": r.Snapshot}
+}
+
+// UpdateResultOf returns the result in the metadata of an update's operation.
+func UpdateResultOf(op *Operation) (r InstanceUpdateResult) {
+	r.Updated, _ = op.Metadata["updated"].(bool)
+	r.Tested, _ = op.Metadata["tested"].(bool)
+	r.Snapshot, _ = op.Metadata["snapshot"].(string)
+	return r
+}

@@ -1,0 +1,236 @@
+package instances_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/clustertest"
+	"incusd/internal/clustertest/fixture"
+	"incusd/internal/host/runtime"
+	"incusd/internal/state"
+	"incusd/internal/workload/instances"
+)
+
+// An updateCluster runs the application container c1 on its last member. Only the version "broken" fails its health check.
+type updateCluster struct {
+	fixture.Instance
+	t    *testing.T
+	id   string
+	trap atomic.Pointer[fixture.Trap]
+	// started is the program of the last start.
+	started atomic.Value
+}
+
+func newUpdateCluster(t *testing.T, size int) *updateCluster {
+	c := &updateCluster{t: t}
+	c.trap.Store(fixture.NewTrap(""))
+	c.Cluster = fixture.NewCluster(t, size, func(string) []func(*clustertest.Server) {
+		return []func(*clustertest.Server){
+			clustertest.WithRealPools, clustertest.OnFailpoint(func(point string) error { return c.trap.Load().Failpoint(point) }),
+		}
+	})
+	c.Owner = c.Servers()[size-1]
+	for _, s := range c.Servers() {
+		fixture.Must(t, c.Owner.Do(c.Context(), "POST", "/1.0/storage-pools?target="+s.Host, api.StoragePoolsPost{Name: "local", Driver: "dir"}, nil))
+		s.Containers.OnPower = func(spec runtime.Spec, running bool) {
+			if running {
+				c.started.Store(spec.Application.Args[0])
+				go s.Containers.SetListening(spec.Name, spec.Application.Args[0] != "broken")
+			}
+		}
+	}
+	fixture.MustCreatePool(t, c.Owner, "local")
+	for _, version := range []string{"v1", "v2", "broken"} {
+		importApplication(t, c.Owner, version, fmt.Sprintf(`{"process": {"args": [%q], "cwd": "/"}}`, version))
+	}
+	post := fixture.EmptyInstance("c1")
+	post.Source = api.InstanceSource{Type: "image", Alias: "v1"}
+	post.Config = api.ConfigMap{"healthcheck.tcp": "80", "healthcheck.interval": "1s", "boot.autorestart": "true"}
+	c.MustRun("POST", "?target="+c.Owner.Host, post)
+	c.id = fixture.InstanceRow(c.Owner, "c1").ID
+	return c
+}
+
+func (c *updateCluster) update(version string) error {
+	return c.Run("POST", "/c1/update", api.InstanceUpdatePost{Source: &api.InstanceSource{Type: "image", Alias: version}})
+}
+
+// updateUntil begins an update, and returns when that is held at a failpoint.
+func (c *updateCluster) updateUntil(version, point string) (*fixture.Trap, <-chan error) {
+	c.t.Helper()
+	trap, done := fixture.NewTrap(point), make(chan error, 1)
+	c.trap.Store(trap)
+	go func() { done <- c.update(version) }()
+	select {
+	case <-trap.Caught:
+	case err := <-done:
+		c.t.Fatalf("the update has not reached %s: %v", point, err)
+	}
+	return trap, done
+}
+
+// beginTrial begins an update, and returns when the new version runs.
+func (c *updateCluster) beginTrial(version string) <-chan error {
+	done := make(chan error, 1)
+	go func() { done <- c.update(version) }()
+	c.Eventually("the trial", func() error {
+		if c.started.Load() != version {
+			return fmt.Errorf("%v runs", c.started.Load())
+		}
+		return nil
+	})
+	return done
+}
+
+// require waits until c1 has no pending operation, and its keys, its only root volume and its program are those of a version.
+func (c *updateCluster) require(version string, running bool) {
+	c.t.Helper()
+	c.Eventually("version "+version, func() error {
+		i := fixture.InstanceRow(c.Owner, "c1")
+		runs := slices.Contains(c.Owner.Containers.Running(), c.id)
+		if i.Operation().Kind != "" || i.Config["oci.entrypoint"] != version || i.Config["volatile.base_image"] != i.Image ||
+			i.Running != running || runs != running || running && c.started.Load() != version {
+			return fmt.Errorf("%v runs: %t; the row is %+v", c.started.Load(), runs, i)
+		}
+		files, _ := filepath.Glob(filepath.Join(c.Owner.Dir(), "storage-pools/local/containers/*/rootfs/app"))
+		if len(files) != 1 || !strings.Contains(files[0], i.Root()) {
+			return fmt.Errorf("the root volumes are %v, want %s", files, i.Root())
+		}
+		if content, err := os.ReadFile(files[0]); string(content) != version {
+			return fmt.Errorf("the root volume has %q: %v", content, err)
+		}
+		return nil
+	})
+}
+
+func TestBrokenUpdateIsRolledBackAcrossCrashes(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newUpdateCluster(t, 1)
+		crash := func(version, point string) {
+			t.Log("crash at", point)
+			trap, done := c.updateUntil(version, point)
+			fixture.KillHeld(c.Cluster, c.Owner, trap.Release)
+			c.Owner.MustStart()
+			<-done
+		}
+		for _, point := range []string{
+			instances.PointRebuildRecorded, instances.PointVolumeCreated, instances.PointStopped, instances.PointUpdateSaved,
+			instances.PointRebuilt, instances.PointStartRecorded, instances.PointStarted, instances.PointUpdateTried,
+			instances.PointUpdateStopped, instances.PointUpdateSettled,
+		} {
+			crash("broken", point)
+			c.require("v1", true)
+		}
+		awaitOpenWarnings(c.Cluster, c.Owner, state.WarnUpdate, 1)
+		crash("v2", instances.PointUpdateTried)
+		c.require("v1", true)
+		crash("v2", instances.PointUpdateSettled)
+		c.require("v2", true)
+		awaitOpenWarnings(c.Cluster, c.Owner, state.WarnUpdate, 0)
+	})
+}
+
+func TestUpdateAndOtherRequests(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newUpdateCluster(t, 1)
+		for _, name := range []string{"own", "shared"} {
+			fixture.Must(t, c.Owner.Run(c.Context(), "POST", "/1.0/storage-pools/local/volumes/custom", map[string]string{"name": name}))
+			disk := map[string]api.ConfigMap{name: {"type": "disk", "pool": "local", "source": name, "path": "/" + name}}
+			fixture.Must(t, c.Owner.Do(c.Context(), "PATCH", "/1.0/instances/c1", map[string]any{"devices": disk}, nil))
+		}
+		other := fixture.EmptyInstance("system")
+		other.Start = false
+		other.Devices["shared"] = api.ConfigMap{"type": "disk", "pool": "local", "source": "shared", "path": "/shared"}
+		c.MustRun("POST", "", other)
+		fixture.RequireMentions(t, c.Run("POST", "/system/update", api.InstanceUpdatePost{}), "is a system container")
+		fixture.RequireMentions(t, c.Run("POST", "/c1/update", api.InstanceUpdatePost{}), "does not come from a registry")
+		fixture.RequireMentions(t, c.Run("POST", "/c1/update", api.InstanceUpdatePost{Timeout: -1}), "Invalid timeout")
+		clustertest.ImportImage(t, c.Owner)
+		fixture.RequireMentions(t, c.update("tiny"), "that of a system container")
+		fixture.Must(t, c.update("v1"))
+		if c.Owner.View().SnapshotCount(c.id) > 0 {
+			t.Fatal("a refused or needless update has taken a snapshot")
+		}
+
+		fixture.RequireMentions(t, c.update("broken"), "rolled back", "unhealthy: connection refused", "(volume snapshots: own/update0)")
+		c.require("v1", true)
+
+		c.Set(api.ConfigMap{"healthcheck.start_period": "1h"})
+		done := c.beginTrial("broken")
+		fixture.RequireMentions(t, c.update("v2"), "busy")
+		fixture.RequireMentions(t, c.Run("PUT", "/c1/state", api.InstanceStatePut{Action: "stop"}), "busy")
+		c.Owner.Containers.Halt(c.id, false)
+		fixture.RequireMentions(t, <-done, "the new version exited")
+		c.require("v1", true)
+
+		done = c.beginTrial("broken")
+		(&fixture.MoveCluster{Cluster: c.Cluster, T: t}).CancelOperation(c.Owner)
+		<-done
+		c.require("v1", true)
+
+		post := api.InstanceUpdatePost{Source: &api.InstanceSource{Type: "image", Alias: "broken"}, Timeout: 15}
+		fixture.RequireMentions(t, c.Run("POST", "/c1/update", post), "not healthy after 15s")
+
+		done = c.beginTrial("broken")
+		c.MustRun("PUT", "/c1/state", api.InstanceStatePut{Action: "stop", Force: true})
+		fixture.RequireMentions(t, <-done, "the instance was stopped")
+		c.require("v1", false)
+
+		fixture.Must(t, c.update("v2"))
+		c.require("v2", false)
+	})
+}
+
+func TestUpdateSurvivesALostQuorumAndATakeover(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newUpdateCluster(t, 3)
+		holder := c.Servers()[0]
+		fixture.AwaitRoles(c.Cluster, fixture.Voters("m1", "m2", "m3"))
+		c.Set(api.ConfigMap{"healthcheck.interval": "5s"})
+		for _, version := range []string{"broken", "v2"} {
+			before := fixture.InstanceRow(c.Owner, "c1").Config["oci.entrypoint"]
+			c.Set(api.ConfigMap{"healthcheck.enabled": fmt.Sprint(version == "broken")}) // v2 is on trial for ten seconds
+			done := c.beginTrial(version)
+			if err := c.Run("POST", "/c1?target=m1", api.InstancePost{Migration: true}); err == nil {
+				t.Fatal("the instance has moved during its update")
+			}
+			c.Net.Isolate("m3", "m1", "m2")
+			time.Sleep(time.Minute)
+			<-done
+			c.Net.Heal()
+			c.require(map[string]string{"broken": before, "v2": "v2"}[version], true)
+		}
+
+		c.Set(api.ConfigMap{"healthcheck.enabled": "true", state.ReplicationInterval: "1m", state.ReplicationTarget: "m1"})
+		c.Eventually("a round", func() error { return c.Run("POST", "/c1/replica", api.ReplicaPost{Action: api.ReplicaSync}) })
+		trap, done := c.updateUntil("broken", instances.PointUpdateTried)
+		time.Sleep(90 * time.Second) // a round is due
+		former := c.Owner
+		fixture.KillHeld(c.Cluster, former, trap.Release)
+		<-done
+		c.Owner = holder
+		c.Timeout = 2 * time.Minute
+		c.Eventually("the takeover", func() error {
+			time.Sleep(time.Second)
+			return c.Run("POST", "/c1/replica", api.ReplicaPost{Action: api.ReplicaTakeOver})
+		})
+		c.require("v2", true)
+		former.MustStart()
+		c.Eventually("the former owner has dropped the broken version", func() error {
+			files, _ := filepath.Glob(filepath.Join(former.Dir(), "storage-pools/local/containers/*/rootfs/app"))
+			for _, file := range files {
+				if content, _ := os.ReadFile(file); string(content) == "broken" {
+					return fmt.Errorf("%s is left", file)
+				}
+			}
+			return nil
+		})
+	})
+}

@@ -1,0 +1,199 @@
+package instances
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/state"
+	"incusd/internal/workload/health"
+)
+
+// An update is on trial from the switch of the root volume until it is committed or rolled back. Only a run that this daemon has
+// seen working commits it, so the reconciler rolls back any trial that it finds interrupted.
+
+const (
+	// trialSettleTime is how long a new version without a health check must run.
+	trialSettleTime = 10 * time.Second
+	// The default and the bounds of the time in which a new version must become healthy.
+	defaultTrialTimeout = 10 * time.Minute
+	minTrialTimeout     = 15 * time.Second
+	maxTrialTimeout     = 24 * time.Hour
+)
+
+// trialTimeout validates the timeout of a request.
+func trialTimeout(seconds int) (time.Duration, error) {
+	least, most := int(minTrialTimeout.Seconds()), int(maxTrialTimeout.Seconds())
+	if seconds != 0 && (seconds < least || seconds > most) {
+		return 0, api.Errorf(api.BadRequest, "Invalid timeout %d", seconds).WithHint("use %d to %d seconds", least, most)
+	}
+	return cmp.Or(time.Duration(seconds)*time.Second, defaultTrialTimeout), nil
+}
+
+// try runs the new version, and commits or rolls back the update. A stopped instance is committed without a start.
+func (u *imageUpdate) try(ctx context.Context) error {
+	view, i, err := u.ownedRow()
+	if err = cmp.Or(err, u.cfg.Failpoint.At(PointRebuilt)); err != nil {
+		return err
+	}
+	u.endRun()
+	u.health.Forget(u.id)
+	failure := ""
+	if i.Running {
+		failure = u.runTrial(ctx, view, i)
+	}
+	u.trial = trialResult{root: u.root, failure: failure, run: u.run}
+	if err := u.cfg.Failpoint.At(PointUpdateTried); err != nil {
+		return err
+	}
+	if failure != "" {
+		u.report("Returning to the former version")
+	}
+	failure, err = u.settleUpdate()
+	switch {
+	case err != nil && failure == "":
+		return fmt.Errorf("The new version works, but that is not recorded yet: %w", err) //nolint // shown to the user
+	case err != nil:
+		return fmt.Errorf("The update has failed: %s. The former version is not running yet: %w", failure, err) //nolint // shown to the user
+	case failure != "":
+		return api.Errorf(api.Conflict, "The update of %s was rolled back: %s", i.Name, failure).
+			WithHint("see the output of the new version: incus console %s --show-log", commandTarget(i))
+	}
+	u.result.Updated, u.result.Tested = true, i.Running
+	return nil
+}
+
+// runTrial starts the new version, and returns why it does not work; nothing if it does.
+func (u *imageUpdate) runTrial(ctx context.Context, view *state.View, i *state.Instance) (failure string) {
+	u.report("Starting the new version")
+	err := u.start(u.ctx, view, i, "restarted", nil)
+	if err != nil {
+		return "the new version did not start: " + api.AsError(err).Message
+	}
+	u.report("Waiting for the new version to become healthy")
+	waiting, cancel := context.WithTimeout(ctx, u.timeout)
+	defer cancel()
+	outcome, err := u.health.Await(waiting, u.id, trialSettleTime)
+	switch {
+	case u.op.forced.Err() != nil || u.shuttingDown.Load():
+		return "the instance was stopped"
+	case errors.Is(err, context.DeadlineExceeded):
+		return fmt.Sprintf("the new version was not healthy after %v", u.timeout)
+	case err != nil:
+		return "it was canceled"
+	case outcome == health.Unhealthy:
+		return "the new version was unhealthy: " + u.health.Report(u.id).Problem
+	case outcome == health.Exited:
+		if code := u.exitKeys(i)[state.ExitCodeKey]; code != "" {
+			return "the new version exited with code " + code
+		}
+		return "the new version exited"
+	}
+	return ""
+}
+
+// A trialResult is the verdict on a new root volume, which the runner keeps until the store has it.
+type trialResult struct {
+	root    string
+	failure string
+	// run is the run that has been tried; nil for a stopped instance.
+	run *run
+}
+
+// trialFailure returns why an update that is on trial must be rolled back; nothing if it is to be committed.
+func (r *runner) trialFailure(i *state.Instance) string {
+	switch t := r.trial; {
+	case t.root != i.Root():
+		return "it was interrupted"
+	case t.failure != "":
+		return t.failure
+	case t.run != r.run || t.run != nil && t.run.exit.Load() != nil:
+		return "the new version did not keep running"
+	}
+	return ""
+}
+
+// settleUpdate commits an update that is on trial, or rolls it back and starts the former version. It returns the reason for a
+// rollback. Only the daemon's exit interrupts it.
+func (r *runner) settleUpdate() (failure string, err error) {
+	ctx, cancel := context.WithTimeout(r.ctx, operationTimeout)
+	defer cancel()
+	view, i, err := r.loadLinearizably(ctx)
+	if err != nil || i.Operation().Kind != state.OperationUpdate {
+		return r.trial.failure, err
+	}
+	body := state.InstanceImageUpdate{ID: i.ID, Generation: i.Generation, Step: state.UpdateCommit, Root: i.Root()}
+	failure = r.trialFailure(i)
+	if failure != "" {
+		r.trial = trialResult{root: i.Root(), failure: failure}
+		failure += savedVolumes(view, i)
+		body.Step, body.Failure = state.UpdateRollBack, failure
+		if _, err := r.haltForUpdate(view, i); err != nil {
+			return failure, err
+		}
+		if err := r.cfg.Failpoint.At(PointUpdateStopped); err != nil {
+			return failure, err
+		}
+		r.endRun()
+		r.health.Forget(r.id)
+		r.evacuated = true // like a container that an evacuation has stopped, it starts even with boot.autostart=false
+	}
+	ctx, cancel = context.WithTimeout(r.ctx, operationTimeout) // the shutdown may have taken long
+	defer cancel()
+	if err := r.cfg.Propose(ctx, state.KindInstanceImageUpdate, body, nil); err != nil {
+		return failure, err
+	}
+	if err := r.cfg.Failpoint.At(PointUpdateSettled); err != nil || failure == "" {
+		return failure, err
+	}
+	if view, i, err = r.ownedRow(); err != nil {
+		return failure, err
+	}
+	return failure, r.resumeFormer(view, i)
+}
+
+// savedVolumes names the snapshots of custom volumes that an update has taken, as the continuation of a sentence.
+func savedVolumes(view *state.View, i *state.Instance) string {
+	snap, ok := view.SnapshotNamed(i.ID, i.Operation().Rollback.Snapshot)
+	if !ok || len(snap.Parts) == 0 {
+		return ""
+	}
+	var names []string
+	for _, volume := range ShowSnapshotWithVolumes(view, i, snap).Volumes {
+		names = append(names, volume.Name+"/"+volume.Snapshot)
+	}
+	return fmt.Sprintf("; its volumes keep what the new version wrote, unless you run incus snapshot restore %s %s (volume snapshots: %s)",
+		commandTarget(i), snap.Name, strings.Join(names, ", "))
+}
+
+// haltForUpdate shuts a container down, and reports whether it was running. The desired state stays. A canceled request does not
+// shorten the shutdown, which would kill the program.
+func (r *runner) haltForUpdate(view *state.View, i *state.Instance) (wasRunning bool, err error) {
+	status, err := r.status(r.id)
+	if err != nil {
+		return false, err
+	}
+	if status != api.Stopped {
+		config, _ := view.Expand(i)
+		if err := r.halt(r.ctx, r.op, r.id, config, ""); err != nil {
+			return false, err
+		}
+	}
+	r.unplug(r.ctx)
+	return status != api.Stopped, nil
+}
+
+// resumeFormer starts the former version, unless the instance is meant to be stopped.
+func (r *runner) resumeFormer(view *state.View, i *state.Instance) error {
+	switch d := desiredState(view, i, r.cfg.Store.ID()); {
+	case !d.running, d.evacuated, r.op.forced.Err() != nil: // a forced stop records the result next
+		return nil
+	case d.keepsTrying():
+		return r.startOrDelay(r.ctx, view, i)
+	}
+	return r.startAgain(r.ctx, view, i, nil)
+}
