@@ -187,8 +187,8 @@ func samples() []sample {
 		{KindInstanceRename, 1, InstanceRename{ID: "i1", Generation: 2, Name: "c2"}},
 		{KindInstancePower, 1, InstancePower{ID: "i1", Generation: 2, Running: true, Stay: true, Event: "started", Failure: "reason", Config: options, Supersede: true}},
 		{KindInstanceDelete, 1, InstanceDelete{ID: "i1", Generation: 2, Failure: "reason"}},
-		{KindInstanceSettle, 1, InstanceSettle{ID: "i1", Generation: 2, Gone: true, Image: "fp", Config: options, Start: true}},
-		{KindInstanceRebuild, 1, InstanceRebuild{ID: "i1", Generation: 2, Spare: "r2", Switch: true, Abort: true, Image: "fp", Config: options}},
+		{KindInstanceSettle, 1, InstanceSettle{ID: "i1", Generation: 2, Gone: true, Image: "fp", Config: options, Start: true, Application: true}},
+		{KindInstanceRebuild, 1, InstanceRebuild{ID: "i1", Generation: 2, Spare: "r2", Switch: true, Abort: true, Image: "fp", Config: options, Application: true}},
 		{KindInstanceRestore, 1, InstanceRestore{ID: "i1", Generation: 2, Spare: "r2", Snapshot: "snap0", Image: "fp", Switch: true, Volumes: []string{"v1"}, Update: InstanceUpdate{
 			ID: "i1", Generation: 2, Expect: "hash", Description: "d", Architecture: "x86_64", Ephemeral: true, Profiles: []string{"default"}, Config: options,
 			Devices: map[string]map[string]string{"d": options},
@@ -269,7 +269,7 @@ var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate:
 	KindInstanceUpdate: "-generation", KindInstanceRename: "-generation", KindInstancePower: "-supersede", KindInstanceDelete: "-failure",
 	KindLeaseChange:    "-timeout",
 	KindInstanceCreate: "-addresses", KindSnapshotCreate: "-volumes", KindSnapshotAdd: "-parts", KindInstanceRestore: "-volumes",
-	KindInstanceSettle: "-start", KindInstanceRebuild: "-generation", KindOverlayReport: "-translated",
+	KindInstanceSettle: "-application", KindInstanceRebuild: "-application", KindOverlayReport: "-translated",
 	KindReplicaReport: "-memory", KindReplicaPromote: "-pool", KindClusterRestore: "-time"}
 
 func sampleCommand(t testing.TB, s sample) Command {
