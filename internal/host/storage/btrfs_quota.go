@@ -27,11 +27,12 @@ func (d *btrfsDriver) setQuota(ctx context.Context, p Pool, v Volume, quota uint
 
 // checkQuota enables quotas, and refuses one below the space in use: the subvolume could not even delete a file.
 func (d *btrfsDriver) checkQuota(ctx context.Context, p Pool, v Volume, quota uint64) error {
-	if err := d.enableQuotas(ctx, p); err != nil {
+	path := v.pathIn(d.root(p))
+	// Dirty data are not accounted for, and the initial scan can miss those that are written back while it runs.
+	if _, err := d.run(ctx, "btrfs", "filesystem", "sync", path); err != nil {
 		return err
 	}
-	path := v.pathIn(d.root(p))
-	if _, err := d.run(ctx, "btrfs", "filesystem", "sync", path); err != nil { // dirty data are not accounted for
+	if err := d.enableQuotas(ctx, p); err != nil {
 		return err
 	}
 	used, _, err := qgroupUsage(path, "referenced")
