@@ -50,6 +50,7 @@ import (
 	"incusd/internal/workload/moves"
 	"incusd/internal/workload/offsite"
 	"incusd/internal/workload/placement"
+	"incusd/internal/workload/refill"
 	"incusd/internal/workload/remotecopy"
 	"incusd/internal/workload/replication"
 	"incusd/internal/workload/snapshots"
@@ -377,7 +378,7 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 		Volumes: volumes.New(volumes.Config{
 			Env: env, Storage: b.machine, Locks: new(lock.Volumes), Entities: configured.Service, Snapshots: snaps, Instances: containers, ServeFiles: b.machine.Files,
 		}),
-		Offsite:  offsite.New(offsite.Config{Env: env, Restic: new(restictest.Fake)}),
+		Offsite:  offsite.New(offsite.Config{Env: env, Restic: new(restictest.Fake), Refills: refill.New(refill.Config{Env: env})}),
 		Forwards: forwards.New(forwards.Config{Env: env, Reconciler: forwarder, Peer: b.peer}),
 		ACLs:     filters,
 		Entities: configured, StorageDrivers: fakeDrivers{}.Supported,

@@ -19,6 +19,7 @@ import (
 	"incusd/internal/state"
 	"incusd/internal/trust"
 	"incusd/internal/workload/offsite"
+	"incusd/internal/workload/refill"
 )
 
 // A useOf a route is a call of it that works, as an administrator makes it.
@@ -236,7 +237,7 @@ func (b *bed) withRepository() string {
 	cfg := &b.server.cfg
 	cfg.Offsite = offsite.New(offsite.Config{
 		Env: controller.Env{Store: b.store, Now: b.now, Log: cfg.Log}, Restic: fake, Storage: b.machine,
-		Instances: cfg.Instances, Volumes: cfg.Volumes,
+		Instances: cfg.Instances, Volumes: cfg.Volumes, Refills: refill.New(refill.Config{Env: controller.Env{Store: b.store}}),
 	})
 	b.send("POST", "/1.0/backup-repositories", `{"name":"r","connection":{"url":"/backups","password":"p"}}`, 201)
 	snapshot, err := fake.Backup(b.ctx, repository, restic.Backup{

@@ -49,10 +49,12 @@ func (m *Manager) seen(t *testing.T, n Network) string {
 	}
 	files, err := filepath.Glob(m.dir(n) + "/*")
 	must(t, err)
-	hosts, err := filepath.Glob(m.hosts(n.Name) + "/*")
+	nested, err := filepath.Glob(m.dir(n) + "/*/*")
 	must(t, err)
-	for _, file := range append(files, hosts...) {
-		if file == m.hosts(n.Name) || filepath.Base(file) == processFile || filepath.Base(file) == logFile {
+	for _, file := range append(files, nested...) {
+		info, err := os.Stat(file)
+		must(t, err)
+		if info.IsDir() || filepath.Base(file) == processFile || filepath.Base(file) == logFile {
 			continue
 		}
 		content, err := os.ReadFile(file)
