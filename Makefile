@@ -69,26 +69,27 @@ package-%:
 check: vet ## vet, formatting, the quick tests, and a cluster test of each feature
 	$(STATIC) GO="$(GO)" scripts/check
 
-test-tools: ## install the tools that some tests drive (Debian, as root)
+.PHONY: test-programs
+test-programs:
 	scripts/test-tools
-	scripts/test-roots trixie
+
+test-tools: test-programs ## install the tools and Debian systems that some tests need (Debian, as root)
+	scripts/test-roots bookworm trixie
 	scripts/incus-root || [ "$$CI" != true ]
 
 test: ## run all tests except those of test-long and test-vm, and list the skipped ones; RACE=all uses the race detector in more
-	@GOGC=400 $(MAKE) --no-print-directory -j2 test-tools build test-compile
+	@GOGC=400 $(MAKE) --no-print-directory -j2 test-programs build test-compile
 	GO="$(GO)" INCUS_BIN_DIR="$(CURDIR)/bin" scripts/test
 
-# On a new machine, this uses the CPUs while test-tools downloads.
+# On a new machine, this uses the CPUs while test-programs downloads.
 .PHONY: test-compile
 test-compile:
 	GO="$(GO)" scripts/test compile
 
-test-long: test-tools build ## run the long tests: fault matrices, large clusters, old releases, the package on clean systems
-	scripts/test-roots bookworm
+test-long: test-tools build ## run the long tests: fault matrices, long scenarios, old releases, the package, Incus's client
 	GO="$(GO)" INCUS_BIN_DIR="$(CURDIR)/bin" scripts/test long
 
 test-vm: test-tools ## test in QEMU guests; RUN=PATTERN selects, VM_KEEP=1 keeps them up, VM_SUITE=bookworm is Debian 12
-	scripts/test-roots bookworm
 	scripts/test-tools vm
 	$(STATIC) $(GO) test -tags vm -count=1 -v -timeout 8h ./test/vm -run '$(value RUN)'
 

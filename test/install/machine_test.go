@@ -38,7 +38,7 @@ func newHost(t *testing.T) *servers.Server {
 	for _, suite := range []string{"bookworm", "trixie"} {
 		root := filepath.Join(cache, "incusd-test", suite+".tar")
 		if _, err := os.Stat(root); err != nil {
-			t.Skip("make test-long creates the clean systems: ", err)
+			t.Skip("make test-tools creates the clean systems: ", err)
 		}
 		host.Incus("image", "import", share+"/metadata.tar", root, "--alias", suite)
 	}
