@@ -98,11 +98,12 @@ func (u *imageUpdate) execute(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(u.op.forced, cancel)()
-	view, i, err := u.loadForReplacement(ctx)
+	_, i, err := u.loadForReplacement(ctx)
 	if err != nil || images.IsImageOf(u.image, i) {
 		return err
 	}
-	if view, i, err = u.ownedRow(); err != nil { // an earlier replacement may have ended just now
+	view, i, err := u.ownedRow() // an earlier replacement may have ended just now
+	if err != nil {
 		return err
 	}
 	if err := u.check(ctx, view, i); err != nil {
