@@ -38,12 +38,15 @@ func warnAboutInstance(c *call, view *raftstore.View, project string, before, af
 	settings := func(i api.InstancePut) api.ProfilePut { return api.ProfilePut{Config: i.Config, Devices: i.Devices} }
 	support.Warn(c.Context(), schema.InstanceWarnings(settings(before), settings(after), view.NetworkTypes(project), view.PoolDriver))
 	warnAboutNICACLs(c, view.View, project, before.Devices, after.Devices)
+	isSystem := before.Architecture != "" && !api.IsApplication(before.Config) // the type of a new instance is not known yet
+	if isSystem {
+		support.Warn(c.Context(), schema.SystemNICWarnings(before.Devices, after.Devices))
+	}
 	for _, key := range slices.Sorted(maps.Keys(after.Config)) {
 		if idmap.IsKey(key) && before.Config[key] != "" && before.Config[key] != after.Config[key] {
 			support.Warn(c.Context(), []string{fmt.Sprintf("%q has no effect: the daemon chooses the ID map", key)})
 		}
-		exists := before.Architecture != "" // the type of a new instance is not known yet
-		if strings.HasPrefix(key, "oci.") && exists && !api.IsApplication(before.Config) && before.Config[key] != after.Config[key] {
+		if strings.HasPrefix(key, "oci.") && isSystem && before.Config[key] != after.Config[key] {
 			support.Warn(c.Context(), []string{fmt.Sprintf("%+.80q has no effect: the instance is not an application container", key)})
 		}
 	}

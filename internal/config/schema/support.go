@@ -60,6 +60,39 @@ func InstanceWarnings(before, after api.ProfilePut, typeOf, driverOf func(name s
 	return all
 }
 
+// ApplicationOptions returns the options of a NIC that only an application container supports: gateways, and addresses in CIDR form.
+func ApplicationOptions(device map[string]string) (all []string) {
+	if device["type"] != "nic" || slices.Contains([]string{"ipvlan", "routed"}, device["nictype"]) { // Incus applies theirs to any container
+		return nil
+	}
+	for _, family := range []string{"ipv4", "ipv6"} {
+		if strings.Contains(device[family+".address"], "/") {
+			all = append(all, family+".address")
+		}
+		if device[family+".gateway"] != "" {
+			all = append(all, family+".gateway")
+		}
+	}
+	return all
+}
+
+// SystemNICWarnings returns the warnings about the ApplicationOptions that a change gives to the devices of a system container.
+func SystemNICWarnings(before, after map[string]api.ConfigMap) (all []string) {
+	for _, name := range slices.Sorted(maps.Keys(after)) {
+		for _, key := range ApplicationOptions(after[name]) {
+			if after[name][key] == before[name][key] {
+				continue
+			}
+			format := "Device %+.80q: a CIDR value for %q is only supported on application containers"
+			if strings.HasSuffix(key, ".gateway") {
+				format = "Device %+.80q: %q prevents a system container from starting"
+			}
+			all = append(all, fmt.Sprintf(format, name, key))
+		}
+	}
+	return all
+}
+
 // BlockingKey returns the first key with which a container must not start, or "".
 func BlockingKey(config map[string]string) string {
 	for _, name := range slices.Sorted(maps.Keys(config)) {

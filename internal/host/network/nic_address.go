@@ -15,11 +15,6 @@ func CheckNICAddresses(bridge *Network, before, device map[string]string) error 
 	for _, family := range []string{"ipv4", "ipv6"} {
 		key, filter := family+".address", "security."+family+"_filtering"
 		static, _, isCIDR := strings.Cut(device[key], "/")
-		gateway := family + ".gateway"
-		hasGateway := device[gateway] != "" && device[gateway] != "none" && !slices.Contains([]string{"ipvlan", "routed"}, device["nictype"])
-		if hasGateway && !isCIDR && !same(before, device, []string{key, gateway}) {
-			return api.Errorf(api.BadRequest, "%q requires %q to be set to a CIDR value", gateway, key)
-		}
 		if device[key] == "" || device[key] == "none" || same(before, device, []string{key, filter, "network", "parent"}) {
 			continue
 		}
@@ -32,6 +27,18 @@ func CheckNICAddresses(bridge *Network, before, device map[string]string) error 
 		} else if device["nictype"] == "bridged" && !withoutDHCP {
 			return api.Errorf(api.BadRequest, "Cannot use manually specified %s when using unmanaged parent bridge", key).
 				WithHint("configure the address in the container or in the DHCP server of %s", device["parent"])
+		}
+	}
+	return nil
+}
+
+// CheckNICGateways rejects a changed gateway of a NIC device whose address is not in CIDR form. It fails with api.BadRequest.
+func CheckNICGateways(before, device map[string]string) error {
+	for _, family := range []string{"ipv4", "ipv6"} {
+		key, gateway := family+".address", family+".gateway"
+		hasGateway := device[gateway] != "" && device[gateway] != "none" && !slices.Contains([]string{"ipvlan", "routed"}, device["nictype"])
+		if hasGateway && !strings.Contains(device[key], "/") && !same(before, device, []string{key, gateway}) {
+			return api.Errorf(api.BadRequest, "%q requires %q to be set to a CIDR value", gateway, key)
 		}
 	}
 	return nil

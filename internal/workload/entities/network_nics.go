@@ -1,6 +1,7 @@
 package entities
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -23,7 +24,8 @@ func checkProfileNICs(view *raftstore.View, project string, before, after map[st
 			}
 			bridge = &network.Network{Name: row.Name, Type: row.Type, Config: row.Config}
 		}
-		if err := network.CheckNICAddresses(bridge, before[name], after[name]); err != nil {
+		err := cmp.Or(network.CheckNICGateways(before[name], after[name]), network.CheckNICAddresses(bridge, before[name], after[name]))
+		if err != nil {
 			return fmt.Errorf("Device validation failed for %q: %w", name, err) //nolint // text of the protocol
 		}
 	}

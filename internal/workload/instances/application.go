@@ -43,7 +43,7 @@ func readApplicationIn(rootDir string) (*application.Config, error) {
 	return image, err
 }
 
-// settleType completes the last command of a creation from the new root volume, and validates the settings for its type.
+// settleType completes the last command of a creation from the new root volume, and validates the settings of an application.
 func (h *host) settleType(ctx context.Context, i *state.Instance, settle *state.InstanceSettle) error {
 	view := h.cfg.Store.Local().View
 	image, err := h.readApplication(ctx, view, i)
@@ -60,7 +60,24 @@ func (h *host) settleType(ctx context.Context, i *state.Instance, settle *state.
 		maps.Copy(keys, settle.Config)
 		settle.Config, settle.Application = keys, image != nil
 	}
+	if image == nil {
+		return nil
+	}
 	return validate.ForType(view, &state.Instance{Project: i.Project}, next)
+}
+
+// checkNewNICs refuses an instance that is new from the image of a system container if its own NICs have the options of an
+// application. A copy or an import only gets a warning, because it must keep whatever its source has.
+func (h *host) checkNewNICs(ctx context.Context, i *state.Instance) error {
+	view := h.cfg.Store.Local().View
+	refusal := validate.SystemNICs(view, &state.Instance{Project: i.Project, Profiles: i.Profiles}, i)
+	if refusal == nil {
+		return nil
+	}
+	if image, err := h.readApplication(ctx, view, i); err != nil || image != nil {
+		return err
+	}
+	return refusal
 }
 
 // rebuildType adds to the switch of a rebuild the keys that change from the root volume of i to that of next.

@@ -40,7 +40,12 @@ func (s *Service) PrepareCreate(ctx context.Context, view *raftstore.View, proje
 				return err
 			}
 		}
-		return s.create(ctx, state.InstanceCreate{Instance: *i}, post.Start, by, func(i *state.Instance) error { return s.unpackImage(ctx, i, progress) })
+		return s.create(ctx, state.InstanceCreate{Instance: *i}, post.Start, by, func(i *state.Instance) error {
+			if err := s.unpackImage(ctx, i, progress); err != nil {
+				return err
+			}
+			return s.checkNewNICs(ctx, i)
+		})
 	}, nil
 }
 

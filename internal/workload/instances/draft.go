@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/config/schema"
 	"incusd/internal/config/support"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -116,6 +117,9 @@ func (h *host) draftCopy(ctx context.Context, view *raftstore.View, source *stat
 	i, err := h.draft(ctx, view, project, post, nil, func(string) {})
 	if err != nil {
 		return nil, err
+	}
+	if !source.IsApplication() {
+		support.Warn(ctx, schema.SystemNICWarnings(nil, devices))
 	}
 	i.Image = source.Image
 	i.Config["volatile.apply_template"] = "copy"

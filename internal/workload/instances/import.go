@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/config/schema"
 	"incusd/internal/config/support"
 	"incusd/internal/host/storage"
 	"incusd/internal/raftstore"
@@ -46,6 +47,9 @@ func (s *Service) DraftImport(ctx context.Context, view *raftstore.View, project
 	i, err := s.draft(ctx, view, project, post, nil, func(string) {})
 	if err != nil {
 		return nil, adapt.WithOverrideHint(err)
+	}
+	if !api.IsApplication(a.Instance.Config) {
+		warnings = append(warnings, schema.SystemNICWarnings(nil, put.Devices)...)
 	}
 	keepIdentity(view.View, i, put.Config)
 	i.CreatedAt = a.Instance.CreatedAt.UTC()

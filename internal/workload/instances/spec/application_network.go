@@ -9,6 +9,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/config/application"
+	"incusd/internal/config/schema"
 	"incusd/internal/host/network"
 	"incusd/internal/host/runtime"
 	"incusd/internal/state"
@@ -16,40 +17,31 @@ import (
 
 var families = []string{"ipv4", "ipv6"}
 
-// CheckSystemNIC refuses the options of a NIC that only an application container has.
-func CheckSystemNIC(device map[string]string) error {
-	for _, family := range families {
-		if strings.Contains(device[family+".address"], "/") {
-			return api.Errorf(api.BadRequest, "A CIDR value for %q is only supported on OCI containers", family+".address").
-				WithHint("a system container configures its own interfaces; on a managed bridge, give the address without a prefix length")
-		}
+// ApplicationOptionError refuses one of the schema.ApplicationOptions on a system container.
+func ApplicationOptionError(key string) error {
+	if strings.HasSuffix(key, ".gateway") {
+		return api.Errorf(api.BadRequest, "%q is only supported on OCI containers", key).
+			WithHint("unset it; a system container configures its own routes")
 	}
-	return checkNoGateway(device)
-}
-
-func checkNoGateway(device map[string]string) error {
-	for _, family := range families {
-		if device[family+".gateway"] != "" {
-			return api.Errorf(api.BadRequest, "%q is only supported on OCI containers", family+".gateway").
-				WithHint("unset it; a system container configures its own routes")
-		}
-	}
-	return nil
+	return api.Errorf(api.BadRequest, "A CIDR value for %q is only supported on OCI containers", key).
+		WithHint("a system container configures its own interfaces; on a managed bridge, give the address without a prefix length")
 }
 
 // hostDevice returns the options of a NIC as the host side takes them: without the prefix lengths of an application's addresses.
 func hostDevice(i *state.Instance, device map[string]string) (map[string]string, error) {
-	switch {
-	case i.IsApplication():
-		device = maps.Clone(device)
+	if i.IsApplication() {
+		onHost := maps.Clone(device)
 		for _, family := range families {
-			device[family+".address"] = state.WithoutPrefixLength(device[family+".address"])
+			onHost[family+".address"] = state.WithoutPrefixLength(device[family+".address"])
 		}
-		return device, nil
-	case device["nictype"] == "bridged": // earlier versions accepted a CIDR value here
-		return device, checkNoGateway(device)
+		return onHost, network.CheckNICGateways(nil, device)
 	}
-	return device, CheckSystemNIC(device)
+	for _, key := range schema.ApplicationOptions(device) {
+		if device["nictype"] != "bridged" || strings.HasSuffix(key, ".gateway") { // earlier versions started with such a CIDR value
+			return nil, ApplicationOptionError(key)
+		}
+	}
+	return device, nil
 }
 
 // allocateForApplication gives a NIC on an ordinary bridge the addresses and the name that DHCP and SLAAC would.

@@ -2,7 +2,6 @@ package validate
 
 import (
 	"cmp"
-	"fmt"
 	"log/slog"
 	"maps"
 	"net/http"
@@ -39,7 +38,7 @@ func checkNICs(view *state.View, before, after *state.Instance) error {
 			continue
 		}
 		if err := checkNIC(view, after, name, had[name], device, onBridge); err != nil {
-			return fmt.Errorf("Invalid devices: Device validation failed for %q: %w", name, err) //nolint // text of the protocol
+			return invalidDevice(name, err)
 		}
 	}
 	return nil
