@@ -33,6 +33,7 @@ func TestRegistryPasswordIsNeverReadBack(t *testing.T) {
 	for _, config := range []string{
 		`"images.registry.hub.server":"https://me:hunter2@r.example"`, `"images.registry.hub.server":"http://r.example"`,
 		`"images.registry.hub.pasword":"hunter2"`, `"images.registry.password":"hunter2"`, `"images.registry.other.password":"true"`,
+		`"images.registry.hub.certificate":"hunter2"`,
 	} {
 		if w := b.do(request{method: "PATCH", path: path, body: `{"config":{` + config + `}}`}); w.Code != 400 || strings.Contains(w.Body.String(), "hunter2") {
 			t.Errorf("%s: %d %s", config, w.Code, w.Body)

@@ -40,8 +40,8 @@ var workingProjectKeys = keys.Table{
 	keys.New("features.storage.volumes", keys.Bool, "true", "Whether the project has its own storage volumes"),
 
 	keys.New(RegistryPrefix+"*", keys.String, "",
-		"`NAME.server`, `NAME.username` and `NAME.password` of a [private registry](../how-to/images.md#private-registries); "+
-			"the password is shown as `true`"),
+		"`NAME.server`, `NAME.username`, `NAME.password` and `NAME.certificate` of a "+
+			"[private registry](../how-to/images.md#private-registries); the password is shown as `true`"),
 	keys.New("limits.containers", keys.Count, "(unlimited)", "Maximum number of containers"),
 	keys.New("limits.cpu", keys.Count, "(unlimited)",
 		"Maximum sum of the instances' `limits.cpu`; each instance must then set a CPU count"),

@@ -1,6 +1,8 @@
 package schema
 
 import (
+	"crypto/x509"
+	"encoding/pem"
 	"maps"
 	"net/url"
 	"regexp"
@@ -18,12 +20,30 @@ const (
 )
 
 // registryKey has the groups name and field.
-var registryKey = regexp.MustCompile(`^images\.registry\.([\w-]{1,64})\.(server|username|password)$`)
+var registryKey = regexp.MustCompile(`^images\.registry\.([\w-]{1,64})\.(server|username|password|certificate)$`)
 
 // A Registry has the keys images.registry.NAME.* of a project.
 type Registry struct {
 	Server, Username string
 	Password         api.Secret
+	// Certificate, in PEM, is that of the server. Without it, the system's CAs verify the server.
+	Certificate string
+}
+
+// HasCertificate reports whether a text in PEM is the registry's Certificate.
+func (r Registry) HasCertificate(text string) bool {
+	own, other := parseCertificate(r.Certificate), parseCertificate(text)
+	return own != nil && own.Equal(other)
+}
+
+// parseCertificate returns nil unless the text begins with a certificate in PEM.
+func parseCertificate(text string) *x509.Certificate {
+	block, _ := pem.Decode([]byte(text))
+	if block == nil {
+		return nil
+	}
+	certificate, _ := x509.ParseCertificate(block.Bytes)
+	return certificate
 }
 
 // Registries returns the registries in a project's configuration, by name.
@@ -31,7 +51,10 @@ func Registries(config map[string]string) (all []Registry) {
 	for _, key := range slices.Sorted(maps.Keys(config)) {
 		if prefix, ok := strings.CutSuffix(key, ".server"); ok && strings.HasPrefix(key, RegistryPrefix) {
 			password := strings.TrimRight(config[prefix+".password"], "\r\n") // one that was read from a file has a line break
-			all = append(all, Registry{Server: config[key], Username: config[prefix+".username"], Password: api.Secret(password)})
+			all = append(all, Registry{
+				Server: config[key], Username: config[prefix+".username"], Password: api.Secret(password),
+				Certificate: config[prefix+".certificate"],
+			})
 		}
 	}
 	return all
@@ -68,12 +91,14 @@ func checkRegistryKey(key, value string) error {
 	parts := registryKey.FindStringSubmatch(key)
 	if parts == nil {
 		return api.Errorf(api.ConfigInvalid, "Invalid project configuration key %q", key).
-			WithHint("use %sNAME.server, .username and .password, with letters, digits, dashes and underscores in NAME", RegistryPrefix)
+			WithHint("use %sNAME.server, .username, .password and .certificate, with letters, digits, dashes and underscores in NAME", RegistryPrefix)
 	}
 	invalid := api.Errorf(api.ConfigInvalid, "Invalid project configuration key %q value", key)
 	switch field := parts[2]; {
 	case field == "server" && value != "" && !isRegistryURL(value):
 		return invalid.WithHint("use https://HOST[:PORT][/PATH], without credentials")
+	case field == "certificate" && value != "" && parseCertificate(value) == nil:
+		return invalid.WithHint("use the registry's certificate in PEM format")
 	case field == "password" && value == hiddenPassword:
 		return invalid.WithHint("%q stands for a hidden password, but this key has none; set the password itself", hiddenPassword)
 	}

@@ -1,6 +1,7 @@
 package images
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"net/netip"
@@ -43,5 +44,5 @@ func (s *Service) httpClient(view *raftstore.View, project string, from Source) 
 			return fmt.Errorf("%s has the address %s, which is not public", host, address)
 		}
 	}
-	return simplestreams.NewClient(from.Certificate, guard)
+	return simplestreams.NewClient(cmp.Or(from.Certificate, from.registry.certificate), guard)
 }

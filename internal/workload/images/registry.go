@@ -28,6 +28,8 @@ const ExpansionFactor = 10
 type registrySource struct {
 	ref   oci.Reference
 	login oci.Credentials
+	// certificate is the one that the project has for the registry. It is pinned unless the Source has its own.
+	certificate string
 	// architectures are those that the image may have, the best one first.
 	architectures []string
 }
@@ -50,6 +52,9 @@ func checkApplications(view *raftstore.View) error {
 
 // prepare completes the source of an image in a registry, and returns other sources unchanged. It removes the credentials from
 // the URL, so that the source can be stored and logged. Without any, it takes those of the project.
+//
+// The client chooses the certificate of a source, and must not learn the project's password. So a source with a certificate gets
+// that password only if the project has the same certificate.
 func prepare(view *raftstore.View, project string, from Source, architectures []string) (Source, error) {
 	if from.Protocol != protocolOCI {
 		return from, nil
@@ -58,17 +63,17 @@ func prepare(view *raftstore.View, project string, from Source, architectures []
 	if err != nil {
 		return Source{}, err
 	}
-	if login == (oci.Credentials{}) {
-		login = loginOf(view, project, ref)
+	stored := registryOf(view, project, ref)
+	if login == (oci.Credentials{}) && (from.Certificate == "" || stored.HasCertificate(from.Certificate)) {
+		login = oci.Credentials{Username: stored.Username, Password: stored.Password}
 	}
 	from.Server, from.Alias, from.Secret = ref.Server, ref.Name, ""
-	from.registry = registrySource{ref: ref, login: login, architectures: architectures}
+	from.registry = registrySource{ref: ref, login: login, certificate: stored.Certificate, architectures: architectures}
 	return from, checkApplications(view)
 }
 
-// loginOf returns a project's credentials for an image. Of several matching registries, that with the longest URL counts.
-func loginOf(view *raftstore.View, project string, ref oci.Reference) oci.Credentials {
-	var best schema.Registry
+// registryOf returns a project's settings for an image. Of several matching registries, that with the longest URL counts.
+func registryOf(view *raftstore.View, project string, ref oci.Reference) (best schema.Registry) {
 	if p, ok := view.Project(project); ok {
 		for _, r := range schema.Registries(p.Config) {
 			if ref.Within(r.Server) && len(r.Server) > len(best.Server) {
@@ -76,7 +81,7 @@ func loginOf(view *raftstore.View, project string, ref oci.Reference) oci.Creden
 			}
 		}
 	}
-	return oci.Credentials{Username: best.Username, Password: best.Password}
+	return best
 }
 
 // registered finds an image in an OCI registry.
@@ -94,13 +99,19 @@ func (s *Service) registered(ctx context.Context, client *http.Client, from regi
 
 // checkUpdatable returns an error if automatic updates, which have only the credentials of the image's project, would be denied
 // access to an image.
-func (s *Service) checkUpdatable(ctx context.Context, view *raftstore.View, client *http.Client, project string, from Source) error {
-	update := from.registry
-	update.login = loginOf(view, project, update.ref)
-	if from.Protocol != protocolOCI || update.login == from.registry.login {
+func (s *Service) checkUpdatable(ctx context.Context, view *raftstore.View, project string, from Source) error {
+	if from.Protocol != protocolOCI {
 		return nil
 	}
-	if _, err := s.registered(ctx, client, update); err != nil {
+	update, err := prepare(view, project, from, from.registry.architectures)
+	if err != nil || update.registry.login == from.registry.login && update.registry.certificate == from.registry.certificate {
+		return err
+	}
+	client, err := s.httpClient(view, project, update)
+	if err == nil {
+		_, err = s.registered(ctx, client, update.registry)
+	}
+	if err != nil {
 		return api.Errorf(api.AsError(err).Reason, "The image cannot be updated automatically: %v", err).
 			WithHint("updates cannot use the credentials of this request; set images.registry.* in the project %q", project)
 	}
@@ -115,9 +126,13 @@ func (m *manifest) isSourceOf(i *state.Image) bool {
 }
 
 // pull gets the files of an image in a registry. It reuses those of another project, since the registry has granted access.
-func (s *Service) pull(ctx context.Context, view *raftstore.View, m *manifest, limit int64, progress func(string)) (*Upload, error) {
+// With another certificate, a different server may have done that.
+func (s *Service) pull(
+	ctx context.Context, view *raftstore.View, m *manifest, certificate string, limit int64, progress func(string),
+) (*Upload, error) {
 	all := view.Images()
-	if n := slices.IndexFunc(all, m.isSourceOf); n >= 0 {
+	isReusable := func(i *state.Image) bool { return m.isSourceOf(i) && i.Source.Certificate == certificate }
+	if n := slices.IndexFunc(all, isReusable); n >= 0 {
 		if all[n].Size > limit {
 			return nil, tooLarge(limit)
 		}

@@ -84,8 +84,11 @@ func (m *member) addProject(name string, keys ...string) {
 	m.must(state.KindProjectCreate, state.ProjectCreate{Project: state.Project{Name: name, Config: config}})
 }
 
-func loginKeys(server, password string) []string {
-	return []string{"images.registry.a.server=" + server, "images.registry.a.username=" + registry.Username, "images.registry.a.password=" + password}
+func loginKeys(server, password, certificate string) []string {
+	const prefix = "images.registry.a."
+	return []string{
+		prefix + "server=" + server, prefix + "username=" + registry.Username, prefix + "password=" + password, prefix + "certificate=" + certificate,
+	}
 }
 
 func TestLayersAreAppliedInOrder(t *testing.T) {
@@ -291,11 +294,12 @@ func TestPrivateImageNeedsTheCredentialsOfEachProject(t *testing.T) {
 	m, r := withRegistry(t)
 	r.Push(t, "private/app:1", version(t, "one"))
 	source := inRegistry(r, "private/app:1")
-	m.addProject("owner", loginKeys(r.URL, registry.Password)...)
-	m.addProject("partner", append(loginKeys(r.URL, "wrong"), "images.registry.b.server="+r.URL+"/private",
-		"images.registry.b.username="+registry.Username, "images.registry.b.password="+registry.Password)...)
-	m.addProject("guesser", loginKeys(r.URL, "wrong")...)
-	m.addProject("elsewhere", loginKeys("https://"+r.StorageHost, registry.Password)...)
+	m.addProject("owner", loginKeys(r.URL, registry.Password, r.Certificate)...)
+	m.addProject("partner", append(loginKeys(r.URL, "wrong", r.Certificate), "images.registry.b.server="+r.URL+"/private",
+		"images.registry.b.username="+registry.Username, "images.registry.b.password="+registry.Password,
+		"images.registry.b.certificate="+r.Certificate)...)
+	m.addProject("guesser", loginKeys(r.URL, "wrong", r.Certificate)...)
+	m.addProject("elsewhere", loginKeys("https://"+r.StorageHost, registry.Password, r.Certificate)...)
 	row := m.mustResolve("owner", source)
 	if !row.AutoUpdate {
 		t.Error("the image is not updated with the project's credentials")
@@ -312,6 +316,39 @@ func TestPrivateImageNeedsTheCredentialsOfEachProject(t *testing.T) {
 	r.Stop()
 	if _, err := m.resolve("default", source); !errors.Is(err, api.Unavailable) {
 		t.Errorf("without the registry: %v", err)
+	}
+}
+
+func TestProjectsPasswordGoesOnlyToAServerThatTheProjectTrusts(t *testing.T) {
+	m, r := withRegistry(t)
+	r.Push(t, "app:1", version(t, "public"))
+	r.Push(t, "private/app:1", version(t, "private"))
+	other, err := os.ReadFile(registry.NewDebian(t, "unix", "unused", r.Host).CertificateFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.SetTamper(func(_ http.ResponseWriter, r *http.Request, _ []byte) bool {
+		if _, _, ok := r.BasicAuth(); ok {
+			t.Error("the password was sent to a server that only the request's certificate verifies")
+		}
+		return false
+	})
+	for project, certificate := range map[string]string{"system": "", "other": string(other)} {
+		m.addProject(project, loginKeys(r.URL, registry.Password, certificate)...)
+		row := m.mustResolve(project, inRegistry(r, "app:1"))
+		if _, err := m.Refresh(t.Context(), project, row.Fingerprint, nil, func(string) {}); err != nil {
+			t.Errorf("%s: %v", project, err)
+		}
+		if _, err := m.resolve(project, inRegistry(r, "private/app:1")); err == nil || !strings.Contains(err.Error(), "denies access") {
+			t.Errorf("%s: %v", project, err)
+		}
+	}
+	r.SetTamper(nil)
+	m.addProject("pinned", loginKeys(r.URL, registry.Password, r.Certificate)...)
+	source := inRegistry(r, "private/app:1")
+	source.Certificate = ""
+	if row := m.mustResolve("pinned", source); !row.AutoUpdate || row.Source.Certificate != "" {
+		t.Errorf("with the project's certificate: %+v", row)
 	}
 }
 
@@ -635,7 +672,7 @@ func TestPullFromDebiansRegistry(t *testing.T) {
 	if _, err := m.resolve("default", source); err == nil || !strings.HasPrefix(err.Error(), "The registry denies access") {
 		t.Errorf("without credentials: %v", err)
 	}
-	m.addProject("web", loginKeys(pusher.URL, registry.Password)...)
+	m.addProject("web", loginKeys(pusher.URL, registry.Password, string(certificate))...)
 	row := m.mustResolve("web", source)
 	if got := m.mustUnpack(row)["rootfs/replaced.other"]; got != want["replaced.other"] || row.Properties["oci.digest"] != digest {
 		t.Errorf("the file has %q in %+v", got, row)

@@ -143,7 +143,7 @@ func (s *Service) downloadFrom(ctx context.Context, client *http.Client, from So
 		return nil, err
 	}
 	if w.AutoUpdate {
-		if err := s.checkUpdatable(ctx, s.cfg.Store.Local(), client, w.Project, from); err != nil {
+		if err := s.checkUpdatable(ctx, s.cfg.Store.Local(), w.Project, from); err != nil {
 			return nil, err
 		}
 	}
@@ -174,7 +174,7 @@ func (s *Service) downloadFrom(ctx context.Context, client *http.Client, from So
 	if w.Cached {
 		w.AutoUpdate = w.source != nil && config.GetBool(setting(view, w.Project, updateCachedKey), updateCachedKey)
 		// If updates failed, launches would use this build for ever. Without updates, each launch asks the registry.
-		w.AutoUpdate = w.AutoUpdate && s.checkUpdatable(ctx, view, client, w.Project, from) == nil
+		w.AutoUpdate = w.AutoUpdate && s.checkUpdatable(ctx, view, w.Project, from) == nil
 	}
 	u, err := s.filesOf(ctx, view, client, from, found, view.ImageQuotaLeft(w.Project))
 	if err != nil {
@@ -280,7 +280,7 @@ func (s *Service) filesOf(ctx context.Context, view *raftstore.View, client *htt
 	}
 	tell := func(text string) { s.audience.tell(found.key(), text) }
 	if found.manifest != nil {
-		return s.pull(ctx, view, found.manifest, limit, tell)
+		return s.pull(ctx, view, found.manifest, from.Certificate, limit, tell)
 	}
 	if view.ImageExists(found.fingerprint) && mayShare(view, from, found.fingerprint) {
 		f, unlock, err := s.use(ctx, found.fingerprint, tell)

@@ -133,7 +133,8 @@ func (c *Client) explain(ctx context.Context, err error) error {
 			return api.Errorf(api.NotFound, "Image %s not found", c.ref).WithHint("check its name and tag")
 		case http.StatusUnauthorized, http.StatusForbidden:
 			return api.Errorf(api.BadRequest, "The registry denies access to %s", c.ref).
-				WithHint("check the name; a private image needs valid credentials, in the remote or in images.registry.* of the project")
+				WithHint("check the name; a private image needs valid credentials, in the remote or in images.registry.* of the project, " +
+					"which must also have the remote's certificate if that has one")
 		}
 	}
 	return api.Errorf(api.Unavailable, "Unable to fetch %s: %.300s", c.ref, cause).WithHint("%s", hint)
