@@ -17,7 +17,7 @@ while :; do sleep 0.1; done`
 func TestApplicationContainers(t *testing.T) {
 	one, two := twoMembers(t)
 	metadata, rootfs := servers.ApplicationImage(t, application.Config{
-		Args: []string{"sh", "-c", describingProgram}, Env: []string{"GREETING=hello", "KEPT=kept"}, Cwd: "/data",
+		Args: []string{"sh", "-c", describingProgram}, Env: []string{"GREETING=hello", "KEPT=kept"}, Cwd: "/data", Home: "/srv",
 		User: application.User{UID: 1000, GID: 100, Groups: []uint32{100, 7}}, StopSignal: "SIGQUIT", Volumes: []string{"/data"},
 	}, `for program in id grep stat nslookup; do ln -s busybox rootfs/bin/$program; done
 		mkdir rootfs/data; echo seed >rootfs/data/file; chown -R 1000 rootfs/data; ln -s /missing/file rootfs/etc/resolv.conf`)
@@ -30,6 +30,7 @@ func TestApplicationContainers(t *testing.T) {
 	one.sh("incus launch app web -n plain -c environment.GREETING=hi"+on+"2>&1", `(?s)keeps data in "/data".*volume attach local web-data1 web web-data1 '/data'`)
 	one.await("incus console web --show-log", `1000 100 7 /data hi kept web 2`)
 	one.sh("incus list web -f csv -c t; incus exec web -- sh -c 'echo $GREETING $KEPT; stat -c %a /dev/shm'", `CONTAINER \(APP\)\nhi kept\n1777`)
+	one.sh("for user in 0 1000; do incus exec web --user $user -- sh -c 'echo $HOME'; done", "^/root\n/srv$")
 	one.sh(`incus exec web -- sh -c 'echo written >>/data/file'
 		mkfifo "$INCUS_DIR/log"; incus console web --show-log --follow >"$INCUS_DIR/log" &
 		{ read -r first; incus stop web; echo "$first"; cat; } <"$INCUS_DIR/log"; wait; incus info web`,

@@ -24,6 +24,7 @@ const (
 	stopSignalAnnotation  = "org.opencontainers.image.stopSignal"
 	volumesAnnotation     = "incusd.volumes"
 	healthcheckAnnotation = "incusd.healthcheck"
+	homeAnnotation        = "incusd.home"
 )
 
 // A Config says how the application of an image is run.
@@ -32,6 +33,7 @@ type Config struct {
 	Env         []string // NAME=VALUE
 	Cwd         string
 	User        User
+	Home        string   // the home directory of User, which is its HOME unless Env has one
 	StopSignal  string   // a name such as SIGQUIT, or a number; empty means SIGTERM
 	Volumes     []string // the directories that the image declares as VOLUME
 	Tmpfs       []string // the directories that are empty at each start
@@ -105,6 +107,9 @@ func (c Config) Marshal() ([]byte, error) {
 	if c.StopSignal != "" {
 		d.Annotations[stopSignalAnnotation] = c.StopSignal
 	}
+	if c.Home != "" {
+		d.Annotations[homeAnnotation] = c.Home
+	}
 	if len(c.Volumes) > 0 {
 		if err := d.annotate(volumesAnnotation, c.Volumes); err != nil {
 			return nil, err
@@ -138,6 +143,7 @@ func Parse(data []byte) (Config, error) {
 		Env:        d.Process.Env,
 		Cwd:        d.Process.Cwd,
 		User:       d.Process.User,
+		Home:       d.Annotations[homeAnnotation],
 		StopSignal: d.Annotations[stopSignalAnnotation],
 	}
 	if err := d.annotation(volumesAnnotation, &c.Volumes); err != nil {

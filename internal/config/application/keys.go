@@ -57,7 +57,7 @@ func (c Config) Override(config map[string]string) (Config, error) {
 		}
 	}
 	if c.User.UID != uid {
-		c.User.Groups = nil // they are another user's
+		c.User.Groups, c.Home = nil, "" // they are another user's
 	}
 	return c, nil
 }

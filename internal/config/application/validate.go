@@ -15,7 +15,7 @@ const (
 
 // Validate rejects a configuration that exceeds the limits, or that no process can have.
 func (c Config) Validate() error {
-	paths := slices.Concat(c.Volumes, c.Tmpfs, []string{c.Cwd})
+	paths := slices.Concat(c.Volumes, c.Tmpfs, []string{c.Cwd, c.Home})
 	switch {
 	case len(JoinWords(c.Args)) > maxArgsSize:
 		return fmt.Errorf("the entry point in %s is longer than %d bytes", File, maxArgsSize)

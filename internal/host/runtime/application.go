@@ -47,6 +47,8 @@ type Application struct {
 	Dir      string
 	UID, GID uint32
 	Groups   []uint32
+	// Home is the default of HOME for the processes of UID; empty if it is not known.
+	Home string
 	// StopSignal is a name such as SIGQUIT or QUIT, or a number; empty for SIGTERM.
 	StopSignal string
 	// Tmpfs has the directories that are empty at each start.
@@ -58,6 +60,14 @@ type Application struct {
 // isInit reports whether the application is an init system, which must be PID 1.
 func (a *Application) isInit() bool {
 	return slices.Contains([]string{"/init", "/s6-init", "/sbin/init", "/usr/bin/init", "/usr/sbin/init"}, a.Args[0])
+}
+
+// home returns Home or its default.
+func (a *Application) home() string {
+	if a.UID == 0 {
+		return cmp.Or(a.Home, "/root")
+	}
+	return cmp.Or(a.Home, "/")
 }
 
 // stopSignal returns 0 if the signal is not set or not valid.
@@ -199,10 +209,7 @@ func (t *starter) receiveReport() (pid int, result *os.File, err error) {
 // applicationStart returns the message for StartApplication.
 func (s Spec) applicationStart() applicationStart {
 	a := s.Application
-	environment := map[string]string{"HOME": "/", "HOSTNAME": s.Hostname}
-	if a.UID == 0 {
-		environment["HOME"] = "/root"
-	}
+	environment := map[string]string{"HOME": a.home(), "HOSTNAME": s.Hostname}
 	environment = collect.Merge(collect.Merge(environment, a.Environment), s.Environment)
 	start := applicationStart{
 		Command: Command{Args: a.Args, Environment: environment, User: a.UID, Group: a.GID, Groups: a.Groups, Dir: path.Join("/", a.Dir)},

@@ -107,6 +107,9 @@ func (c Command) within(s Spec) Command {
 		c.User, c.Group, c.Groups = app.User, app.Group, app.Groups
 		c.Dir, c.Defaults = app.Dir, app.Environment
 	case s.Application != nil:
+		if c.User == s.Application.UID {
+			c.Defaults = collect.Merge(c.Defaults, map[string]string{"HOME": s.Application.home()})
+		}
 		c.Defaults = collect.Merge(c.Defaults, s.Application.Environment)
 	}
 	c.Environment = collect.Merge(c.Defaults, c.Environment)

@@ -136,12 +136,12 @@ func TestConfigurationBecomesConfigJSON(t *testing.T) {
 		image registry.Image
 		want  application.Config
 	}{
-		{version(t, "scratch"), application.Config{Args: []string{"sh"}, Env: []string{path, "TERM=xterm", "HOME=/"}, Cwd: "/"}},
+		{version(t, "scratch"), application.Config{Args: []string{"sh"}, Env: []string{path, "TERM=xterm"}, Home: "/", Cwd: "/"}},
 		{registry.Image{Layers: []registry.Layer{accounts}, Config: registry.Config{
 			Entrypoint: []string{"/entry"}, Cmd: []string{"a\nb"}, Env: []string{"PATH=/opt"}, User: "app", WorkingDir: "/srv", StopSignal: "SIGQUIT",
 			Volumes: map[string]struct{}{"/logs/": {}, "/data": {}}, Healthcheck: &registry.Healthcheck{Test: []string{"CMD", "true"}, Retries: 2},
 		}}, application.Config{
-			Args: []string{"/entry", "a\nb"}, Env: []string{"PATH=/opt", "TERM=xterm", "HOME=/home/app"}, Cwd: "/srv", StopSignal: "SIGQUIT",
+			Args: []string{"/entry", "a\nb"}, Env: []string{"PATH=/opt", "TERM=xterm"}, Home: "/home/app", Cwd: "/srv", StopSignal: "SIGQUIT",
 			User: application.User{UID: 1000, GID: 100, Groups: []uint32{29}}, Volumes: []string{"/data", "/logs"},
 			Healthcheck: &application.Healthcheck{Test: []string{"CMD", "true"}, Retries: 2},
 		}},
@@ -149,7 +149,7 @@ func TestConfigurationBecomesConfigJSON(t *testing.T) {
 			Entrypoint: []string{""}, Cmd: []string{"app"}, Shell: []string{"bash", "-c"},
 			Healthcheck: &registry.Healthcheck{Test: []string{"CMD-SHELL", "true"}},
 		}), application.Config{
-			Args: []string{"app"}, Env: []string{path, "TERM=xterm", "HOME=/"}, Cwd: "/",
+			Args: []string{"app"}, Env: []string{path, "TERM=xterm"}, Home: "/", Cwd: "/",
 			Healthcheck: &application.Healthcheck{Test: []string{"CMD", "bash", "-c", "true"}},
 		}},
 	} {

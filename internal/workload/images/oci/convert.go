@@ -93,9 +93,10 @@ func (i *Image) application(root *RootFS) ([]byte, error) {
 	}
 	c := application.Config{
 		Args:       slices.Concat(from.Entrypoint, from.Cmd),
-		Env:        withDefaults(from.Env, "PATH="+defaultPath, "TERM=xterm", "HOME="+cmp.Or(account.Home, "/")),
+		Env:        withDefaults(from.Env, "PATH="+defaultPath, "TERM=xterm"),
 		Cwd:        path.Join("/", from.WorkingDir),
 		User:       application.User{UID: uint32(account.Uid), GID: uint32(account.Gid)},
+		Home:       cmp.Or(account.Home, "/"),
 		StopSignal: from.StopSignal,
 	}
 	if len(c.Args) == 0 {

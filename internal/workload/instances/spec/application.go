@@ -20,7 +20,7 @@ func Application(image application.Config, config map[string]string) (*runtime.A
 	}
 	return &runtime.Application{
 		Args: c.Args, Environment: c.Environment(), Dir: c.Cwd, UID: c.User.UID, GID: c.User.GID, Groups: c.User.Groups,
-		StopSignal: c.StopSignal, Tmpfs: c.Tmpfs,
+		Home: c.Home, StopSignal: c.StopSignal, Tmpfs: c.Tmpfs,
 	}, nil
 }
 
