@@ -20,7 +20,8 @@ func TestApplicationContainers(t *testing.T) {
 		Args: []string{"sh", "-c", describingProgram}, Env: []string{"GREETING=hello", "KEPT=kept"}, Cwd: "/data", Home: "/srv",
 		User: application.User{UID: 1000, GID: 100, Groups: []uint32{100, 7}}, StopSignal: "SIGQUIT", Volumes: []string{"/data"},
 	}, `for program in id grep stat nslookup; do ln -s busybox rootfs/bin/$program; done
-		mkdir rootfs/data; echo seed >rootfs/data/file; chown -R 1000 rootfs/data; ln -s /missing/file rootfs/etc/resolv.conf`)
+		mkdir rootfs/data; echo seed >rootfs/data/file; chown -R 1000 rootfs/data; ln -s /missing/file rootfs/etc/resolv.conf
+		printf '#!/bin/sh\ntrap "echo asked" QUIT; echo ready; while :; do sleep 0.1; done' >rootfs/init; chmod +x rootfs/init`)
 	one.incus("image", "import", metadata, rootfs, "--alias", "app")
 	one.sh(`incus network create plain ipv4.address=10.20.0.1/24 ipv6.address=fd42:20::1/64
 		incus network create wide bridge.mode=overlay ipv4.address=10.30.0.1/24 ipv6.address=fd42:30::1/64`, "")
@@ -60,6 +61,12 @@ func TestApplicationContainers(t *testing.T) {
 	one.sh("incus config set job oci.entrypoint=true; incus start job", "")
 	one.await("incus query /1.0/instances/job/state", `(?s)"code": 0.*"Stopped"`)
 	one.sh("incus config set job oci.entrypoint=/sbin/init oci.uid=0; incus start job; incus exec job -- cat /proc/1/comm", "init")
+
+	t.Log("PID 1 gets the stop signal once")
+	one.sh("incus launch app slow -c oci.entrypoint=/init"+on, "")
+	one.await("incus console slow --show-log", "ready")
+	one.refused("", "stop", "slow", "--timeout", "3")
+	one.sh("incus console slow --show-log | grep -c asked; incus delete -f slow", "^1$")
 
 	t.Log("addresses, names, filters and hot-plug")
 	one.sh(`incus config device set web eth0 security.ipv4_filtering=true security.ipv6_filtering=true

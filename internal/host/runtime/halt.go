@@ -13,20 +13,33 @@ import (
 // The range of real-time signals, as the C library numbers them.
 const sigRTMin, sigRTMax = 34, 64
 
-// halt sends the halt signal to a container's init or, if first is set, to the application below a minimal init.
-func (r *Runtime) halt(name string, init *process, first bool) error {
+// halt sends the halt signal to a container's init, or to the application below a minimal init. final says that the signal must
+// not be repeated.
+func (r *Runtime) halt(name string, init *process) (final bool, err error) {
 	app, hasInit := r.application(name, init)
 	if !hasInit {
-		return init.signal(r.haltSignal(name, init))
+		now, _ := r.readRunning(name) // without it the signal is repeated
+		signal := r.haltSignal(name, init)
+		final = now.Spec.Application != nil && init.handles(signal)
+		return final, init.signal(signal)
 	}
 	if app == nil {
-		return nil
+		return true, nil
 	}
 	defer app.close()
-	if !first {
-		return nil
+	return true, app.signal(r.haltSignal(name, app))
+}
+
+// handles reports whether the process catches or blocks a signal. The kernel may discard any other signal to PID 1.
+func (p *process) handles(signal unix.Signal) bool {
+	for line := range strings.Lines(string(p.read("status"))) {
+		field, value, _ := strings.Cut(line, ":")
+		mask, err := strconv.ParseUint(strings.TrimSpace(value), 16, 64)
+		if err == nil && (field == "SigCgt" || field == "SigBlk") && mask&(1<<(signal-1)) != 0 {
+			return true
+		}
 	}
-	return app.signal(r.haltSignal(name, app))
+	return false
 }
 
 // haltSignal returns the signal that asks a container's init to halt: that of lxc.signal.halt, if the user has set it.

@@ -496,12 +496,19 @@ func (r *Runtime) waitAndCleanUp(ctx context.Context, name string, monitor, init
 // Stop signals the container's init to halt, and waits for the container to exit. A frozen one is thawed. Init may not
 // handle the signal yet, so it is repeated every second until ctx ends. Stop succeeds if the container is not running.
 //
-// An Application gets its signal only once, because many take a second one as a request to exit at once.
+// An Application gets its signal only once, because many take a second one as a request to exit at once. If it is PID 1, the
+// signal is repeated until it has a handler.
 func (r *Runtime) Stop(ctx context.Context, name string) error {
-	for first := true; ; first = false {
+	signaled := false
+	for {
 		init, err := r.init(name)
 		if err == nil && init != nil { // else LXC may still clean up behind it
-			err = errors.Join(thaw(init), r.halt(name, init, first))
+			err = thaw(init)
+			if !signaled {
+				var haltErr error
+				signaled, haltErr = r.halt(name, init)
+				err = errors.Join(err, haltErr)
+			}
 			init.close()
 		}
 		if err != nil {
