@@ -16,10 +16,12 @@ const (
 	Shared Mode = iota
 	// Exclusive permits creating, renaming, replacing and deleting the object.
 	Exclusive
-	// Write permits the holder of a Shared lock to change files, or to give a container access. It conflicts with Quiesce.
+	// Write permits the holder of a Shared lock to change files, or to give a container access. It conflicts with Quiesce and Fill.
 	Write
 	// Quiesce keeps out writers while the holder of a Shared lock copies a volume file by file.
 	Quiesce
+	// Fill permits the holder of a Shared lock to write the first files of a volume. It conflicts with Write, Quiesce and Fill.
+	Fill
 )
 
 func (m Mode) conflicts(other Mode) bool {
@@ -29,9 +31,11 @@ func (m Mode) conflicts(other Mode) bool {
 	case Exclusive:
 		return other == Exclusive || other == Shared
 	case Write:
-		return other == Quiesce
+		return other == Quiesce || other == Fill
+	case Quiesce:
+		return other == Write || other == Fill
 	}
-	return other == Write
+	return other == Write || other == Quiesce || other == Fill
 }
 
 // A Request describes a lock.

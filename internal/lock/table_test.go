@@ -22,11 +22,12 @@ func mustLock(t *testing.T, table *Volumes, req Request) func() {
 func TestConflictingLockTimesOutAndNamesTheHolder(t *testing.T) {
 	conflicts := map[[2]Mode]bool{
 		{Shared, Exclusive}: true, {Exclusive, Shared}: true, {Exclusive, Exclusive}: true, {Write, Quiesce}: true, {Quiesce, Write}: true,
+		{Fill, Write}: true, {Write, Fill}: true, {Fill, Quiesce}: true, {Quiesce, Fill}: true, {Fill, Fill}: true,
 	}
 	synctest.Test(t, func(t *testing.T) {
 		var table Volumes
-		for held := range Quiesce + 1 {
-			for wanted := range Quiesce + 1 {
+		for held := range Fill + 1 {
+			for wanted := range Fill + 1 {
 				release := mustLock(t, &table, Request{Mode: held, Purpose: "first"})
 				unlock, err := table.Lock(t.Context(), "v", Request{Mode: wanted})
 				if err == nil {

@@ -214,7 +214,7 @@ func (h *host) seedVolume(ctx context.Context, view *state.View, i *state.Instan
 	if needed, err := archive.NeedsSeed(volume); err != nil || !needed {
 		return err
 	}
-	resume, err := h.cfg.VolumeLocks.Lock(ctx, row.ID, lock.Request{Mode: lock.Quiesce, Purpose: "attach"})
+	resume, err := h.cfg.VolumeLocks.Lock(ctx, row.ID, lock.Request{Mode: lock.Fill, Purpose: "attach"})
 	if err != nil {
 		return err
 	}

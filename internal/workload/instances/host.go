@@ -49,7 +49,7 @@ type host struct {
 	probing lock.Map[bool]
 	// replacing serializes finishReplacement, by the volume's ID.
 	replacing lock.Mutex
-	// seeding serializes seedVolume, by the volume's ID. The lock.Quiesce that it takes does not exclude another.
+	// seeding serializes seedVolume, by the volume's ID. A start waits for it without the timeout of a lock.Fill.
 	seeding lock.Mutex
 
 	// ctx ends with Service.Run, which then waits for the goroutines in tasks. mu orders spawn before that wait.

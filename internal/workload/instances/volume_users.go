@@ -61,7 +61,7 @@ func (h *host) setMounted(instance string, volumes []string) {
 }
 
 // VolumeUsers returns this member's instances whose containers are not stopped and may have a custom volume mounted. There
-// can be no new ones while the caller holds the volume's Exclusive or Quiesce lock.
+// can be no new ones while the caller holds the volume's Exclusive, Quiesce or Fill lock.
 func (h *host) VolumeUsers(view *state.View, volume *state.Entity) (users []*state.Instance, err error) {
 	for _, i := range view.InstancesOn(h.cfg.Store.ID()) {
 		if !slices.Contains(h.mounted.Get(i.ID), volume.ID) && !view.Mounts(i, volume) {
