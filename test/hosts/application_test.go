@@ -88,6 +88,8 @@ func TestApplicationContainers(t *testing.T) {
 	defer func() { cancel(); _ = server.Wait() }()
 	one.sh("incus config device add job lan nic nictype=macvlan parent=eth0 name=lan", "")
 	one.await("incus exec job -- sh -c 'ip -4 -o address show lan; cat /etc/resolv.conf'", "(?s)192.0.2.200/24.*nameserver 192.0.2.53")
+	one.sh("cat /proc/$(pgrep -f 'dhcp-clien[t] '$INCUS_DIR)/task/*/status | grep -E '^(Uid|CapPrm|NoNewPrivs):' | sort -u",
+		`^CapPrm:\s0+3000\nNoNewPrivs:\s1\nUid:(\s65534){4}$`)
 	one.kill() // the client renews its lease without the daemon
 	two.sh(`: >"$INCUS_DIR/dhcp.log"`, "")
 	two.await(`cat "$INCUS_DIR/dhcp.log"`, "DHCPACK")

@@ -52,7 +52,7 @@ func (c dhcpClient) args() []string {
 	return []string{"incusd", DHCPCommand, c.dir, strconv.Itoa(c.index)}
 }
 
-// lease returns the configuration that the client has applied; zero if there is none.
+// lease returns the configuration that the client has applied; zero if there is none, or while it is being written.
 func (c dhcpClient) lease() (a Addressing) {
 	_ = durable.ReadJSON(c.file("lease"), &a)
 	return a
@@ -77,6 +77,9 @@ func (c dhcpClient) start(init *process) error {
 	} else if p != nil {
 		p.close()
 		return nil
+	}
+	if err := c.grantFiles(); err != nil {
+		return fmt.Errorf("prepare the files of the DHCP client: %w", err)
 	}
 	fd, err := unix.PidfdOpen(init.pid, 0)
 	if err != nil {
@@ -136,7 +139,11 @@ func (r *Runtime) awaitLeases(ctx context.Context, name string) {
 // RunDHCPClient is the main function of a DHCP client, with the arguments after DHCPCommand. It returns the exit code.
 func RunDHCPClient(dir, index string) int {
 	number, err := strconv.Atoi(index)
+	if err == nil {
+		err = confineDHCPClient(dir)
+	}
 	if err != nil {
+		fmt.Fprintln(os.Stderr, "Error: cannot start the DHCP client:", err)
 		return 1
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -148,7 +155,7 @@ func RunDHCPClient(dir, index string) int {
 			}
 		}
 	}()
-	dhcpClient{dir, number}.run(ctx)
+	dhcpClient{"/", number}.run(ctx)
 	return 0
 }
 
@@ -213,7 +220,7 @@ func (c dhcpClient) configure(link netlink.Link, ack *dhcpv4.DHCPv4) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(replace(c.file("lease"), string(text)), writeNameFiles(c.dir))
+	return errors.Join(rewrite(c.file("lease"), string(text)), writeNameFiles(c.dir))
 }
 
 func leaseTime(ack *dhcpv4.DHCPv4) time.Duration {

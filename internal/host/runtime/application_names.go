@@ -59,15 +59,19 @@ func writeNameFiles(dir string) error {
 		links = append(links, dhcpClient{dir, index}.lease(), n.Links[index])
 	}
 	for name, text := range map[string]string{"hostname": n.Hostname + "\n", "hosts": n.hosts(links), "resolv.conf": n.resolvConf(links)} {
-		file := filepath.Join(dir, name)
-		if now, err := os.ReadFile(file); err == nil && string(now) == text {
-			continue
-		}
-		if err := errors.Join(os.WriteFile(file, []byte(text), 0o644), os.Chmod(file, 0o644)); err != nil {
+		if err := rewrite(filepath.Join(dir, name), text); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// rewrite writes a file in place, unless it has that text. Any user can read the file afterwards.
+func rewrite(file, text string) error {
+	if now, err := os.ReadFile(file); err == nil && string(now) == text {
+		return nil
+	}
+	return errors.Join(os.WriteFile(file, []byte(text), 0o644), os.Chmod(file, 0o644))
 }
 
 // hosts gives the host name the container's own addresses, since some applications listen on that name.

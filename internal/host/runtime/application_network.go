@@ -74,9 +74,13 @@ func readNetwork(dir string) (applied appliedNetwork, err error) {
 
 // save records the configuration, and rewrites the name files.
 func (n appliedNetwork) save(dir string) error {
+	file := filepath.Join(dir, networkFile)
 	text, err := json.Marshal(n)
 	if err == nil {
-		err = replace(filepath.Join(dir, networkFile), string(text))
+		err = rewrite(file+".new", string(text)) // unlike with replace, the DHCP clients can read it
+	}
+	if err == nil {
+		err = os.Rename(file+".new", file)
 	}
 	if err != nil {
 		return err
