@@ -23,10 +23,14 @@ type ociLab struct {
 	stopRegistry func()
 }
 
-func newOCILab(t *testing.T) *ociLab {
+// needDebianImages skips the tests that pull a whole system, except in make test-oci.
+func needDebianImages(t *testing.T) {
 	if os.Getenv("OCI_ALL") == "" {
 		t.Skip("run make test-oci")
 	}
+}
+
+func newOCILab(t *testing.T) *ociLab {
 	servers.NeedContainers(t)
 	servers.Need(t, "busybox", "dnsmasq", "nft")
 	l := &ociLab{lab: newLab(t)}
@@ -85,7 +89,53 @@ func (h *host) requireNoPassword() {
 	}
 }
 
+func TestOCIUpdateAsksTheRegistryWithinTheRulesOfTheProject(t *testing.T) {
+	l := newOCILab(t)
+	push := func(version string) {
+		l.Push(t, "app:latest", registry.Busybox(t, registry.Config{
+			Cmd: []string{"sleep", "1000"}, Env: []string{"VERSION=" + version}, User: "app",
+			Healthcheck: &registry.Healthcheck{Test: []string{"CMD-SHELL", "test $HOME = /home/app"}},
+		}))
+	}
+	h := l.host("server1", "192.0.2.101")
+	h.incus("remote", "add", "reg", registry.WithCredentials(registryURL, registry.Password), "--protocol", "oci")
+	refused := func(want string) {
+		t.Helper()
+		if said := h.refused("", "update", "app"); !strings.Contains(said, want) {
+			t.Errorf("got %s, want %s", said, want)
+		}
+	}
+	const describe = "incus exec app -- sh -c 'echo $VERSION $HOME'; incus snapshot list app -f csv -c n"
+
+	push("1")
+	t.Cleanup(func() { _, _ = h.try("incus delete --force app") })
+	h.sh(`incus storage create local dir; incus project create shop -c restricted=true; incus project switch shop
+		incus profile device add default root disk path=/ pool=local; incus launch reg:app app`, "")
+	pid := h.incus("list", "app", "-f", "csv", "-c", "p")
+	refused("The registry denies access") // the credentials of the launch were not stored
+	h.incus("project", "set", "shop", "images.registry.lab.server="+registryURL,
+		"images.registry.lab.username="+registry.Username, "images.registry.lab.password="+registry.Password)
+	h.sh("incus update app 2>&1", "app is up to date")
+
+	push("2")
+	h.incus("project", "set", "shop", "restricted.images.servers=images.example")
+	refused("isn't allowed in this project")
+	h.incus("project", "unset", "shop", "restricted.images.servers")
+	refused("doesn't allow for snapshot creation")
+	h.sh(describe, "^1 /root$")
+	if now := h.incus("list", "app", "-f", "csv", "-c", "p"); now != pid {
+		t.Error("a refused update has restarted the container")
+	}
+	h.sh("incus project set shop restricted.snapshots=allow; incus update app 2>&1", "app was updated")
+	h.sh(describe, "^2 /root\nupdate0$")
+
+	push("3")
+	h.sh("incus image list -f csv -c F | xargs incus image delete; incus update app 2>&1", "app was updated")
+	h.sh(describe, "^3 /root\nupdate0\nupdate1$")
+}
+
 func TestOCINginxRunsWithBothClients(t *testing.T) {
+	needDebianImages(t)
 	l := newOCILab(t)
 	l.Push(t, "nginx:1", registry.Nginx(t))
 	h := l.firstMember("server1")
@@ -107,6 +157,7 @@ func TestOCINginxRunsWithBothClients(t *testing.T) {
 }
 
 func TestOCIPostgreSQLSurvivesItsServerWithoutTheRegistry(t *testing.T) {
+	needDebianImages(t)
 	l := newOCILab(t)
 	l.Push(t, "postgresql:1", registry.PostgreSQL(t))
 	storage := l.client.serveREST()
