@@ -137,7 +137,7 @@ func TestOCIUpdateAsksTheRegistryWithinTheRulesOfTheProject(t *testing.T) {
 func TestOCINginxRunsWithBothClients(t *testing.T) {
 	needDebianImages(t)
 	l := newOCILab(t)
-	l.Push(t, "nginx:1", registry.Nginx(t))
+	l.Push(t, "nginx:1", registry.Nginx(t, registry.Whole))
 	h := l.firstMember("server1")
 	t.Cleanup(func() { _, _ = h.try("incus list -f csv -c n | xargs -r incus delete --force") })
 	theirs := servers.IncusClientDir(t) + "/incus"
@@ -159,7 +159,7 @@ func TestOCINginxRunsWithBothClients(t *testing.T) {
 func TestOCIPostgreSQLSurvivesItsServerWithoutTheRegistry(t *testing.T) {
 	needDebianImages(t)
 	l := newOCILab(t)
-	l.Push(t, "postgresql:1", registry.PostgreSQL(t))
+	l.Push(t, "postgresql:1", registry.PostgreSQL(t, registry.Whole))
 	storage := l.client.serveREST()
 	f := &failoverLab{lab: l.lab, owner: l.firstMember("owner"), holder: l.host("holder", "192.0.2.102"), third: l.host("third", "192.0.2.103")}
 	f.holder.joinLab(f.owner)

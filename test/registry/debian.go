@@ -25,6 +25,8 @@ import (
 type Debian struct {
 	// Command runs the registry. The test starts it, so that it can choose the network namespace.
 	Command []string
+	// Dir has config.yml and the other files of the registry, and its images.
+	Dir string
 	// CertificateFile has the self-signed certificate.
 	CertificateFile string
 
@@ -41,7 +43,7 @@ func NewDebian(t testing.TB, network, address, host string) Debian {
 		t.Skip(err)
 	}
 	dir := t.TempDir()
-	d := Debian{Command: []string{program, "serve", dir + "/config.yml"}, CertificateFile: dir + "/cert.pem", url: "https://" + host}
+	d := Debian{Command: []string{program, "serve", dir + "/config.yml"}, Dir: dir, CertificateFile: dir + "/cert.pem", url: "https://" + host}
 	certificate, key := selfSigned(t, host)
 	d.roots = x509.NewCertPool()
 	d.roots.AppendCertsFromPEM(certificate)
@@ -96,13 +98,27 @@ func selfSigned(t testing.TB, host string) (certificate, key []byte) {
 		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})
 }
 
+// An Extent says how much of Debian an image has.
+type Extent int
+
+const (
+	// Whole is the base system with the package.
+	Whole Extent = iota
+	// Minimal is the package's programs, their libraries and a shell. An emulated guest needs too long to pull more.
+	Minimal
+)
+
 // debianWith returns an image of Debian 13 with a package that scripts/test-oci-images has installed, and with more files.
-func debianWith(t testing.TB, name string, config Config, more ...File) Image {
+func debianWith(t testing.TB, name string, extent Extent, config Config, more ...File) Image {
 	t.Helper()
 	cache, err := os.UserCacheDir()
 	must(t, err)
 	image := Image{Config: config}
-	for _, file := range []string{"trixie.tar", "oci-" + name + ".tar"} {
+	files := []string{"trixie.tar", "oci-" + name + ".tar"}
+	if extent == Minimal {
+		files = []string{"oci-" + name + "-minimal.tar"}
+	}
+	for _, file := range files {
 		archive, err := os.ReadFile(filepath.Join(cache, "incusd-test", file))
 		if err != nil {
 			t.Fatalf("%v; scripts/test-oci-images creates it", err)
@@ -127,11 +143,11 @@ http {
 
 // Nginx returns an image that serves Debian's welcome page on port 80. It runs as www-data, and its logs are links to the standard
 // streams.
-func Nginx(t testing.TB) Image {
+func Nginx(t testing.TB, extent Extent) Image {
 	t.Helper()
 	const wwwData = 33
 	config := Config{Cmd: []string{"nginx", "-g", "daemon off;"}, User: "www-data", StopSignal: "SIGQUIT"}
-	return debianWith(t, "nginx", config,
+	return debianWith(t, "nginx", extent, config,
 		File{Name: "etc/nginx/nginx.conf", Body: nginxConfig, Mode: 0o644},
 		File{Name: "var/lib/nginx", Type: tar.TypeDir, UID: wwwData, GID: wwwData},
 		Symlink("var/log/nginx/access.log", "/dev/stdout"), Symlink("var/log/nginx/error.log", "/dev/stderr"))
@@ -154,11 +170,11 @@ exec "$@"
 `
 
 // PostgreSQL returns an image whose entry script drops its privileges, creates a database in an empty VOLUME, and starts the server.
-func PostgreSQL(t testing.TB) Image {
+func PostgreSQL(t testing.TB, extent Extent) Image {
 	t.Helper()
 	config := Config{
 		Entrypoint: []string{"entry.sh"}, Cmd: []string{"postgres"}, Env: []string{"PGDATA=" + PostgreSQLData}, StopSignal: "SIGINT",
 		Volumes: map[string]struct{}{PostgreSQLData: {}},
 	}
-	return debianWith(t, "postgresql", config, File{Name: "usr/local/bin/entry.sh", Body: postgreSQLEntry}, Dir(PostgreSQLData))
+	return debianWith(t, "postgresql", extent, config, File{Name: "usr/local/bin/entry.sh", Body: postgreSQLEntry}, Dir(PostgreSQLData))
 }
