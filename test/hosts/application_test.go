@@ -2,6 +2,9 @@ package hosts
 
 import (
 	"context"
+	"os"
+	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -111,4 +114,36 @@ func TestApplicationContainers(t *testing.T) {
 	if now := one.incus("list", "web", "-f", "csv", "-c", "46"); now != addresses || !strings.Contains(now, "fd42:30:") {
 		t.Errorf("web has %s, and had %s", now, addresses)
 	}
+}
+
+func TestApplicationIsRecoveredFromItsPoolWithoutItsImage(t *testing.T) {
+	servers.NeedContainers(t)
+	servers.Need(t, "dnsmasq", "nft")
+	l := newLab(t)
+	l.must(os.Chmod(l.dir, 0o711)) // dnsmasq drops its privileges
+	h := l.host("server1", "192.0.2.101")
+	metadata, rootfs := servers.ApplicationImage(t, application.Config{
+		Args: []string{"sh", "-c", `trap 'exit 3' QUIT; echo "$GREETING from $PWD"; while :; do sleep 0.1; done`},
+		Env:  []string{"GREETING=hello"}, Cwd: "/srv", StopSignal: "SIGQUIT",
+	}, "")
+	h.incus("image", "import", metadata, rootfs, "--alias", "app")
+	const network = "incus network create br0 ipv4.address=10.9.0.1/24 ipv6.address=fd42::1/64\n"
+	const ping = "incus exec web -- sh -c 'ping -c 1 -w 3 10.9.0.1 && ping -c 1 -w 3 fd42::1' && echo reached"
+	t.Cleanup(func() { _, _ = h.try("incus delete --force web idle") })
+	h.sh(network+`incus storage create local dir; incus create app idle -s local -c oci.cwd=/other
+		incus launch app web -s local -n br0 -c healthcheck.command=true -c healthcheck.interval=1s; incus image delete app`, "")
+	h.await(`grep -l '"volatile.eth0.hwaddr"' "$INCUS_DIR"/storage-pools/local/*/.records/*.json`, `json$`)
+	const list = "incus list -f csv -c nstp4"
+	before := h.sh(list, `^idle,STOPPED,CONTAINER \(APP\).*\nweb,RUNNING,CONTAINER \(APP\),\d+,10\.9\.`)
+	h.await(ping, "reached$") // the container caches the bridge's MAC address, which changes when the network is created again
+
+	h.kill()
+	l.must(os.RemoveAll(filepath.Join(h.state, "database")))
+	h.start()
+	h.sh(network+"incus admin recover --yes --pool local,dir", "")
+	h.await(list, "^"+regexp.QuoteMeta(before)+"$")
+	h.sh("incus wait web healthy --timeout 30; "+ping, "reached$")
+	h.sh("incus stop web; incus console web --show-log; incus info web", "(?s)hello from /srv.*Last Exit: code 3")
+	h.incus("start", "idle")
+	h.await("incus console idle --show-log", "hello from /other")
 }

@@ -139,6 +139,12 @@ func (m *Manager) setHardwareAddress(link netlink.Link, n Network) error {
 	if bytes.Equal(link.Attrs().HardwareAddr, desired) {
 		return nil
 	}
+	// The kernel announces the change, or running containers would send to the former address until their caches expire.
+	for _, key := range []string{"net/ipv4/conf/" + n.Name + "/arp_notify", "net/ipv6/conf/" + n.Name + "/ndisc_notify"} {
+		if err := sysctl(key, "1"); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
 	if err := netlink.LinkSetHardwareAddr(link, desired); err != nil {
 		return fmt.Errorf("set the MAC address of %s to %s: %w", n.Name, desired, err)
 	}
