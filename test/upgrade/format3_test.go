@@ -78,6 +78,7 @@ func TestFormat3ClusterIsUpgradedWithMovesAndReplicas(t *testing.T) {
 	checkForward(members...)
 	checkACLsAreRefused(first)
 	checkBackupsAreRefused(first)
+	checkApplicationsAreRefused(first, second)
 	for _, name := range instances {
 		write(name, "mixed")
 		second.Incus("snapshot", "create", name, "mixed")
