@@ -98,6 +98,7 @@ func TestScheduleContinuesAcrossARenameAndAMoveAndRetentionThinsIt(t *testing.T)
 func TestFailedBackupRaisesAWarningUntilOneSucceeds(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newCluster(t, 1)
+		webhook := fixture.NewWebhook(c.Cluster)
 		c.set("/1.0/instances/web", api.ConfigMap{api.BackupsSchedule: "0 * * * *"})
 		c.skip(0)
 		var attempts atomic.Int32
@@ -117,6 +118,11 @@ func TestFailedBackupRaisesAWarningUntilOneSucceeds(t *testing.T) {
 		time.Sleep(4 * time.Minute)
 		if warning := c.warning(state.WarnBackup); warning != "" {
 			t.Fatalf("the warning stays: %s", warning)
+		}
+		webhook.AwaitOne("warning-resolved", "type", state.WarnBackup)
+		message := fmt.Sprint(webhook.AwaitOne("warning-created", "type", state.WarnBackup).Context["message"])
+		if !strings.Contains(message, "web") || !strings.Contains(message, "is full") {
+			t.Errorf("the webhook has the message %q", message)
 		}
 	})
 }

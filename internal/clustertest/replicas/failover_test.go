@@ -211,6 +211,25 @@ func TestHolderTakesOverThirtyInstancesWithinThirtySeconds(t *testing.T) {
 	})
 }
 
+func TestFailoverReachesAWebhookOnceAlthoughTheOwnerHasLed(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newFailoverCluster(t, 1)
+		webhook := fixture.NewWebhook(c.Cluster)
+		_, err := fixture.TransferLeadership(c.third, c.owner.Host)
+		fixture.Must(t, err)
+		c.owner.PowerCut()
+		c.awaitTakeover(time.Minute)
+		webhook.AwaitOne("instance-promoted", "cause", state.PromotedByFailover)
+
+		c.owner.MustStart() // and applies the entry of the takeover
+		time.Sleep(15 * time.Second)
+		event := webhook.AwaitOne("instance-promoted", "cause", state.PromotedByFailover)
+		if event.Source != "/1.0/instances/db0" || event.Context["old_location"] != "m2" || event.Context["location"] != "m3" {
+			t.Errorf("the webhook has %+v", event)
+		}
+	})
+}
+
 func TestHolderTakesOverFromAFailedOwner(t *testing.T) {
 	returns := func(c *failoverCluster) {
 		c.within(time.Minute, "the former owner kills its container", func() bool { return c.status(c.owner, c.id) == api.Stopped })
