@@ -19,6 +19,26 @@ const (
 // IsApplication reports whether the instance is an application container.
 func (i *Instance) IsApplication() bool { return api.IsApplication(i.Config) }
 
+// programKeys returns the keys that say how the program in a root volume is run. Those that config lacks are empty.
+func programKeys(config map[string]string) map[string]string {
+	keys := map[string]string{}
+	for _, key := range []string{api.ApplicationKey, "oci.entrypoint", "oci.cwd", "oci.uid", "oci.gid"} {
+		keys[key] = config[key]
+	}
+	return keys
+}
+
+// ProgramChanges returns the keys that change when an instance with the configuration now gets the root volume that it had with the
+// configuration then; an empty value unsets a key. There are none unless that volume comes from another image, whose program the
+// present keys may not fit.
+func ProgramChanges(now, then map[string]string) map[string]string {
+	const image = "volatile.base_image"
+	if now[image] == then[image] || !api.IsApplication(now) && !api.IsApplication(then) {
+		return nil
+	}
+	return programKeys(then)
+}
+
 // LastExit returns nil if no exit is recorded.
 func (i *Instance) LastExit() *api.InstanceExit {
 	code, errCode := strconv.Atoi(i.Config[ExitCodeKey])

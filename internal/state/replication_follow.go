@@ -183,6 +183,9 @@ func (v *View) ReplicaVolumesOf(i *Instance) []ReplicaVolume {
 func (v *View) ReplicaContentOf(i *Instance) *ReplicaContent {
 	c := &ReplicaContent{Image: i.Image, Config: WithoutEmpty(i.Config), Volumes: v.ReplicaVolumesOf(i)}
 	maps.DeleteFunc(c.Config, func(key, _ string) bool { return !describesRoot(key) })
+	if v.Has(FeatureApplications) && i.IsApplication() {
+		c.Program = WithoutEmpty(programKeys(i.Config))
+	}
 	for n, volume := range c.Volumes {
 		for _, s := range v.Snapshots(volume.Parent) {
 			c.Volumes[n].Snapshots = append(c.Volumes[n].Snapshots, s.ID)

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // Causes of a Promotion.
@@ -167,6 +168,9 @@ func (tx *transaction) promoteReplica(r *Replication, cause string) error {
 	i.Running = running
 	maps.DeleteFunc(i.Config, func(key, _ string) bool { return describesRoot(key) && key != "volatile.apply_template" })
 	i.setConfig(content.Config)
+	if tx.has(FeatureApplications) {
+		i.setConfig(ProgramChanges(former.Config, collect.Merge(content.Config, content.Program)))
+	}
 	tx.attachRound(i, content.Volumes[1:])
 	instanceTable.put(tx, i)
 

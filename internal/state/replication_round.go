@@ -29,6 +29,8 @@ type ReplicaContent struct {
 	// Image is the instance's, and Config has its keys that describe the root volume.
 	Image  string            `json:"image,omitempty"`
 	Config map[string]string `json:"config,omitempty"`
+	// Program has the keys of an application container that ProgramChanges needs. Command version 4 introduced it.
+	Program map[string]string `json:"program,omitempty"`
 	// Volumes has the root volume first.
 	Volumes []ReplicaVolume `json:"volumes"`
 }
@@ -61,7 +63,11 @@ type ReplicaReport struct {
 
 func (b *ReplicaReport) requires() Feature {
 	hasMemory := func(r RoundResult) bool { return r.Round != nil && r.Round.Memory != 0 }
-	return requiredIf(slices.ContainsFunc(b.Results, hasMemory), FeatureReadiness)
+	hasProgram := func(r RoundResult) bool {
+		return r.Round != nil && r.Round.Content != nil && len(r.Round.Content.Program) > 0
+	}
+	return max(requiredIf(slices.ContainsFunc(b.Results, hasMemory), FeatureReadiness),
+		requiredIf(slices.ContainsFunc(b.Results, hasProgram), FeatureApplications))
 }
 
 // A RoundResult is either a round that is on the holder's disks, or a failure.

@@ -266,6 +266,7 @@ func (tx *readTx) returnedInstance(promoted *Instance, d *DivergedCopy) *Instanc
 	restored := maps.Clone(former.Config)
 	maps.DeleteFunc(restored, func(key, _ string) bool { return !describesHost(key) })
 	i.setConfig(restored)
+	i.setConfig(ProgramChanges(promoted.Config, former.Config))
 	formerDevices := expanded(tx.Txn, former).Devices
 	for _, name := range slices.Sorted(maps.Keys(promoted.Devices)) {
 		newlyMasked := promoted.Devices[name]["type"] == "none" && former.Devices[name]["type"] != "none"
