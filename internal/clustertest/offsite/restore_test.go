@@ -59,6 +59,23 @@ func TestInstanceIsRestoredInPlaceAsACopyAndAfterItsDeletion(t *testing.T) {
 	})
 }
 
+func TestRestoreOfTheDisksKeepsTheKeysExceptThoseOfAnotherImage(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		setVersion := func(v string) {
+			c.set("/1.0/instances/web", api.ConfigMap{api.ApplicationKey: "true", "volatile.base_image": v, "oci.entrypoint": v, "user.v": v})
+		}
+		setVersion("v1")
+		b := c.backUp("web")
+		setVersion("v2")
+		c.must(c.restore(b, api.OffsiteRestorePost{Replace: true, DiskOnly: true}))
+		config := fixture.InstanceRow(c.first, "web").Config
+		if config["volatile.base_image"] != "v1" || config["oci.entrypoint"] != "v1" || config["user.v"] != "v2" {
+			t.Errorf("the configuration is %v", config)
+		}
+	})
+}
+
 func TestFilesAreFoundWhereTheContainerSeesThem(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newCluster(t, 1)

@@ -82,6 +82,9 @@ func draftRestore(view *state.View, i *state.Instance, snap *state.Snapshot, dis
 		parent, _ := view.SnapshotParent(i.ID)
 		moveRootDisk(view, then, parent.Pool)
 		keepProtection(view, i, then)
+	} else if program := state.ProgramChanges(i.Config, snap.Config); program != nil {
+		setConfig(then, program)
+		copyImageKeys(then, snap.Config)
 	}
 	put := Show(view, then, nil).InstancePut
 	for key, value := range i.Config {
@@ -106,6 +109,16 @@ func draftRestore(view *state.View, i *state.Instance, snap *state.Snapshot, dis
 	}
 	next.Config["volatile.uuid.generation"], next.Image = uuid.NewString(), snap.Instance.Image
 	return next, nil
+}
+
+// copyImageKeys replaces the keys image.* of a cloned row. An update decides by them whether an application is up to date.
+func copyImageKeys(i *state.Instance, from map[string]string) {
+	maps.DeleteFunc(i.Config, func(key, _ string) bool { return strings.HasPrefix(key, "image.") })
+	for key, value := range from {
+		if strings.HasPrefix(key, "image.") {
+			i.Config[key] = value
+		}
+	}
 }
 
 // moveRootDisk makes the root disk of a cloned row name a pool. It overrides that of a profile if necessary.

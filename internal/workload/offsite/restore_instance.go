@@ -245,12 +245,14 @@ func (r *instanceRestore) replace(view *state.View, i *state.Instance) (step, er
 			return err
 		}
 		source := fmt.Sprintf("backup %.8s", r.backup.ID)
-		replacement := instances.Replacement{Source: source, Settings: settings, Root: r.root(), Volumes: r.replaced}
+		replacement := instances.Replacement{
+			Source: source, Settings: settings, DiskOnly: r.post.DiskOnly, Root: r.root(), Volumes: r.replaced,
+		}
 		return r.cfg.Instances.Replace(ctx, i.ID, replacement, r.caller.Requestor)
 	}), nil
 }
 
-// settings returns the settings in an archive as those of a snapshot of i; nil if the instance keeps its own.
+// settings returns the settings in an archive as those of a snapshot of i. With DiskOnly, they need not be valid here.
 func (r *instanceRestore) settings(view *state.View, i *state.Instance, a adapt.Archive) (*state.Snapshot, error) {
 	from := a.Instance
 	a.Snapshots = []api.InstanceSnapshot{{
@@ -259,9 +261,9 @@ func (r *instanceRestore) settings(view *state.View, i *state.Instance, a adapt.
 	}}
 	snapshots, problems, err := r.cfg.Instances.DraftRefill(view, i, a)
 	switch {
-	case err != nil || r.post.DiskOnly:
+	case err != nil:
 		return nil, err
-	case len(problems) > 0:
+	case len(problems) > 0 && !r.post.DiskOnly:
 		return nil, api.Errorf(api.BadRequest, "The settings of the backup are not valid here: %s", problems[0])
 	}
 	return &snapshots[0], nil
