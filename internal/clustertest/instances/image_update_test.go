@@ -188,10 +188,111 @@ func TestUpdateAndOtherRequests(t *testing.T) {
 	})
 }
 
+func TestUpdateKeepsTheDataOfAVOLUME(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newUpdateCluster(t, 1)
+		importApplication(t, c.Owner, "db", `{"process": {"args": ["db"], "cwd": "/"}, "annotations": {"incusd.volumes": "[\"/data\"]"}}`)
+		fixture.Must(t, c.update("db"))
+		c.require("db", true)
+		pool := filepath.Join(c.Owner.Dir(), "storage-pools/local")
+		data := filepath.Join(pool, "containers", fixture.InstanceRow(c.Owner, "c1").Root(), "rootfs/data")
+		fixture.Must(t, os.Mkdir(data, 0o755))
+		fixture.Must(t, os.WriteFile(filepath.Join(data, "rows"), nil, 0o644))
+		c.MustRun("PUT", "/c1/state", api.InstanceStatePut{Action: "stop"})
+		attach := func(disk api.ConfigMap) {
+			fixture.Must(t, c.Owner.Do(c.Context(), "PATCH", "/1.0/instances/c1", map[string]any{"devices": map[string]any{"data": disk}}, nil))
+		}
+
+		attach(api.ConfigMap{"type": "disk", "source": filepath.Join(t.TempDir(), "absent"), "path": "/data", "required": "false"})
+		fixture.RequireMentions(t, c.update("v2"), "would erase data")
+
+		fixture.Must(t, c.Owner.Run(c.Context(), "POST", "/1.0/storage-pools/local/volumes/custom", map[string]string{"name": "data"}))
+		attach(api.ConfigMap{"type": "disk", "pool": "local", "source": "data", "path": "/data"})
+		fixture.Must(t, c.update("v2")) // without a start in between
+		c.require("v2", false)
+		if files, _ := filepath.Glob(filepath.Join(pool, "custom/*/rows")); len(files) != 1 {
+			t.Error("the volume lacks the data of the former root disk")
+		}
+	})
+}
+
+func TestRestoreOfTheRootDiskUndoesAnUpdate(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newUpdateCluster(t, 1)
+		c.Set(api.ConfigMap{"image.release": "1"})
+		fixture.Must(t, c.update("v2"))
+		c.Set(api.ConfigMap{"user.kept": "yes"})
+		c.MustRun("PUT", "/c1", api.InstancePut{Restore: "update0", DiskOnly: true})
+		c.require("v1", true)
+		if config := fixture.InstanceRow(c.Owner, "c1").Config; config["image.release"] != "1" || config["user.kept"] != "yes" {
+			t.Errorf("the configuration is %v", config)
+		}
+	})
+}
+
+func TestRollbackFreesThePoolBeforeTheStart(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newUpdateCluster(t, 1)
+		onPower := c.Owner.Containers.OnPower
+		c.Owner.Containers.OnPower = func(spec runtime.Spec, running bool) {
+			roots, _ := filepath.Glob(filepath.Join(c.Owner.Dir(), "storage-pools/local/containers/*/rootfs"))
+			if running && spec.Application.Args[0] == "v1" && len(roots) != 1 {
+				t.Errorf("the former version starts beside the root volumes %v", roots)
+			}
+			onPower(spec, running)
+		}
+		fixture.RequireMentions(t, c.update("broken"), "rolled back")
+		c.require("v1", true)
+	})
+}
+
+func TestRepeatedUpdateDoesNotTakeAnImageOnTrialAsPresent(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newUpdateCluster(t, 1)
+		request, first := c.updateUntil("broken", instances.PointUpdateTried)
+		reconciler := fixture.NewTrap(instances.PointUpdateStopped)
+		c.trap.Store(reconciler)
+		close(request.Release)
+		<-first
+		<-reconciler.Caught
+		time.AfterFunc(time.Second, func() { close(reconciler.Release) }) // by then, the next request waits for the lock
+		fixture.RequireMentions(t, c.update("broken"), "rolled back")
+		c.require("v1", true)
+	})
+}
+
+func TestTakeoverAfterAnUpdateStartsTheReplicasVersion(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newUpdateCluster(t, 3)
+		fixture.AwaitRoles(c.Cluster, fixture.Voters("m1", "m2", "m3"))
+		c.replicate()
+		trap, done := c.updateUntil("v2", instances.PointUpdateSettled) // no round has followed yet
+		fixture.KillHeld(c.Cluster, c.Owner, trap.Release)
+		<-done
+		c.takeOver()
+		c.require("v1", true)
+	})
+}
+
+// replicate gives c1 a complete replica on m1.
+func (c *updateCluster) replicate() {
+	c.Set(api.ConfigMap{state.ReplicationInterval: "1m", state.ReplicationTarget: "m1"})
+	c.Eventually("a round", func() error { return c.Run("POST", "/c1/replica", api.ReplicaPost{Action: api.ReplicaSync}) })
+}
+
+// takeOver makes m1 the owner of c1, whose former owner is down.
+func (c *updateCluster) takeOver() {
+	c.Owner = c.Servers()[0]
+	c.Timeout = 2 * time.Minute
+	c.Eventually("the takeover", func() error {
+		time.Sleep(time.Second)
+		return c.Run("POST", "/c1/replica", api.ReplicaPost{Action: api.ReplicaTakeOver})
+	})
+}
+
 func TestUpdateSurvivesALostQuorumAndATakeover(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newUpdateCluster(t, 3)
-		holder := c.Servers()[0]
 		fixture.AwaitRoles(c.Cluster, fixture.Voters("m1", "m2", "m3"))
 		c.Set(api.ConfigMap{"healthcheck.interval": "5s"})
 		for _, version := range []string{"broken", "v2"} {
@@ -208,19 +309,14 @@ func TestUpdateSurvivesALostQuorumAndATakeover(t *testing.T) {
 			c.require(map[string]string{"broken": before, "v2": "v2"}[version], true)
 		}
 
-		c.Set(api.ConfigMap{"healthcheck.enabled": "true", state.ReplicationInterval: "1m", state.ReplicationTarget: "m1"})
-		c.Eventually("a round", func() error { return c.Run("POST", "/c1/replica", api.ReplicaPost{Action: api.ReplicaSync}) })
+		c.Set(api.ConfigMap{"healthcheck.enabled": "true"})
+		c.replicate()
 		trap, done := c.updateUntil("broken", instances.PointUpdateTried)
 		time.Sleep(90 * time.Second) // a round is due
 		former := c.Owner
 		fixture.KillHeld(c.Cluster, former, trap.Release)
 		<-done
-		c.Owner = holder
-		c.Timeout = 2 * time.Minute
-		c.Eventually("the takeover", func() error {
-			time.Sleep(time.Second)
-			return c.Run("POST", "/c1/replica", api.ReplicaPost{Action: api.ReplicaTakeOver})
-		})
+		c.takeOver()
 		c.require("v2", true)
 		former.MustStart()
 		c.Eventually("the former owner has dropped the broken version", func() error {

@@ -98,6 +98,9 @@ func (u *imageUpdate) execute(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(u.op.forced, cancel)()
+	if _, err := u.settleUpdate(); err != nil { // an image that is still on trial must not count as the present one
+		return err
+	}
 	_, i, err := u.loadForReplacement(ctx)
 	if err != nil || images.IsImageOf(u.image, i) {
 		return err
@@ -213,6 +216,9 @@ func (u *imageUpdate) switchRoot(ctx context.Context, config map[string]string) 
 		return err
 	}
 	if err := u.checkData(ctx, view, i); err != nil { // a program may save its data only when it exits
+		return err
+	}
+	if err := u.seedVolumes(ctx, view, i); err != nil { // the next start would fill them from the new root volume, without the data
 		return err
 	}
 	u.report("Taking a snapshot")

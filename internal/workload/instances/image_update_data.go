@@ -73,8 +73,12 @@ func (u *imageUpdate) surveyData(ctx context.Context, view *state.View, i *state
 	}
 	_, devices := view.Expand(i)
 	for _, device := range devices {
-		attached, isSet := api.ParseBool(device["attached"])
-		if point := path.Join("/", device["path"]); device["type"] == "disk" && point != "/" && (attached || !isSet) {
+		isOff := func(option string) bool {
+			on, isSet := api.ParseBool(device[option])
+			return isSet && !on
+		}
+		mayBeAbsent := isOff("attached") || isOff("required") // the program then writes to the root disk
+		if point := path.Join("/", device["path"]); device["type"] == "disk" && point != "/" && !mayBeAbsent {
 			u.data.mounts = append(u.data.mounts, point)
 		}
 	}

@@ -150,6 +150,7 @@ func (r *runner) settleUpdate() (failure string, err error) {
 	if err := r.cfg.Failpoint.At(PointUpdateSettled); err != nil || failure == "" {
 		return failure, err
 	}
+	r.cleanUpRebuild(ctx) // before the start, because the new version may have filled the pool
 	if view, i, err = r.ownedRow(); err != nil {
 		return failure, err
 	}
