@@ -24,6 +24,8 @@ const (
 	// queryTimeout limits the login, and each request except for those for layers.
 	queryTimeout = time.Minute
 	maxRedirects = 5
+	// identityTokenUser is the user name with which a credentials helper says that its secret is an OAuth 2 refresh token.
+	identityTokenUser = "<token>"
 	// accepted lists the formats of manifests that the client reads.
 	accepted = types.OCIImageIndex + "," + types.DockerManifestList + "," + types.OCIManifestSchema1 + "," + types.DockerManifestSchema2
 )
@@ -39,7 +41,10 @@ type Client struct {
 // api.Unavailable only if the registry is unreachable, overloaded or broken, and never if it has refused the credentials.
 func Connect(ctx context.Context, base http.RoundTripper, ref Reference, login Credentials) (*Client, error) {
 	auth := authn.Anonymous
-	if login != (Credentials{}) {
+	switch {
+	case login.Username == identityTokenUser:
+		auth = authn.FromConfig(authn.AuthConfig{Username: login.Username, IdentityToken: string(login.Password)})
+	case login != (Credentials{}):
 		auth = &authn.Basic{Username: login.Username, Password: string(login.Password)}
 	}
 	c := &Client{ref: ref}
