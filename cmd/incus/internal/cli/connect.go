@@ -38,6 +38,9 @@ func (a *App) UnknownRemoteError(name string) error {
 	if a.forceLocal {
 		return err.WithHint("--force-local ignores the remotes in config.yml")
 	}
+	if r, ok := conf.Defaults().Remote(name); ok && r.Protocol == conf.ProtocolOCI { // the configuration is older than that default
+		return err.WithHint("to add it: incus remote add %s %s --protocol oci", name, r.Addrs[0])
+	}
 	return err.WithHint("known remotes: %s; to add it: incus remote add %s ADDRESS", strings.Join(a.Config().Names(), ", "), cmp.Or(name, "NAME"))
 }
 

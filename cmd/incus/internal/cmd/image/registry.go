@@ -19,6 +19,8 @@ const (
 	helperTimeout = 2 * time.Minute
 	// noCredentials is the output with which a credentials helper says that it has none for a registry.
 	noCredentials = "credentials not found in native keychain"
+	// dockerHubKey is the name under which "docker login" stores the credentials for docker.io.
+	dockerHubKey = "https://index.docker.io/v1/"
 )
 
 // isRegistry reports whether the server is an OCI registry. Only the daemon connects to one.
@@ -38,6 +40,9 @@ func (s *imageServer) pullable(ctx context.Context, a *cli.App) ([]api.ImageSour
 				WithHint("correct it: incus remote set-urls %s URL", s.name)
 		}
 		login, err := askHelper(ctx, a, r.CredHelper, u.Host)
+		if err == nil && login == nil && u.Host == "docker.io" {
+			login, err = askHelper(ctx, a, r.CredHelper, dockerHubKey)
+		}
 		if err != nil {
 			return nil, err
 		}

@@ -29,6 +29,11 @@ func TestNewConfigurationHasTheRemoteDocker(t *testing.T) {
 	if s.Run("", "remote", "add", "docker", "https://r.example", "--protocol=oci") {
 		t.Error("another registry has taken the name")
 	}
+	s.MustRun(t, "", "remote", "remove", "docker") // as in a configuration of an earlier release
+	const hint = "incus remote add docker https://docker.io --protocol oci"
+	if s.Run("", "create", "docker:app", "c1") || !strings.Contains(s.Stderr.String(), hint) {
+		t.Errorf("without the remote: %s", &s.Stderr)
+	}
 }
 
 func TestCredentialsOfARegistryAreSentButNotPrinted(t *testing.T) {
@@ -67,6 +72,21 @@ func TestCredentialsHelperIsAskedForEachPull(t *testing.T) {
 		if !strings.Contains(got, want) {
 			t.Errorf("%s: %s", script, got)
 		}
+	}
+}
+
+func TestCredentialsHelperIsAskedForTheKeyOfDockerLogin(t *testing.T) {
+	helper := filepath.Join(t.TempDir(), "helper")
+	const script = `#!/bin/sh
+[ "$(cat)" = https://index.docker.io/v1/ ] && exec echo '{"Username": "me", "Secret": "hunter2"}'
+echo credentials not found in native keychain; exit 1`
+	if err := os.WriteFile(helper, []byte(script), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	s := withRegistry(t, "https://docker.io", "--credentials-helper", helper)
+	s.MustRun(t, "", "image", "copy", "reg:app:1", "local:")
+	if body := s.Body(t, "POST /1.0/images"); !strings.Contains(body, `"https://me:hunter2@docker.io"`) {
+		t.Errorf("the request is %s", body)
 	}
 }
 
