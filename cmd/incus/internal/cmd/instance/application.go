@@ -14,8 +14,9 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
-// warnAboutApplication warns of the image's volumes that are on the root disk, and of oci.* keys on a system container.
-func warnAboutApplication(a *cli.App, i *api.Instance) {
+// warnAboutApplication warns of the image's volumes that are on the root disk, and of oci.* keys on a system container. arg is the
+// argument that has named the instance.
+func warnAboutApplication(a *cli.App, arg string, i *api.Instance) {
 	for _, key := range slices.Sorted(maps.Keys(i.Config)) {
 		if strings.HasPrefix(key, "oci.") && !api.IsApplication(i.Config) {
 			a.Noticef("Warning: %q has no effect: %s is not an application container", key, i.Name)
@@ -30,15 +31,20 @@ func warnAboutApplication(a *cli.App, i *api.Instance) {
 			mounted = append(mounted, path.Join("/", device["path"])+"/")
 		}
 	}
+	remote := arg[:strings.IndexByte(arg, ':')+1]
+	flags := api.ProjectFlag(i.Project)
+	if i.Location != "" && i.Location != "none" { // the volume must be on the instance's member
+		flags += " --target " + i.Location
+	}
 	for n, dir := range api.ParseList(i.Config[api.ApplicationVolumesKey]) {
 		if slices.ContainsFunc(mounted, func(point string) bool { return strings.HasPrefix(dir+"/", point) }) {
 			continue
 		}
-		volume, project := fmt.Sprintf("%s-data%d", i.Name, n+1), api.ProjectFlag(i.Project)
+		volume := fmt.Sprintf("%s-data%d", i.Name, n+1)
 		a.Noticef("Warning: The image keeps data in %q, which is on the root disk: a rebuild erases it.\n"+
 			"Hint: stop the instance, and attach a volume, which gets the files at the next start:\n"+
-			"  incus storage volume create %s %s%s\n  incus storage volume attach %[2]s %[3]s %[5]s %[3]s %[6]s%[4]s",
-			dir, pool, volume, project, i.Name, quoteWord(dir))
+			"  incus storage volume create %s %s%s\n  incus storage volume attach %[2]s %[3]s %[5]s %[3]s %[6]s%[7]s",
+			dir, remote+pool, volume, flags, i.Name, quoteWord(dir), api.ProjectFlag(i.Project))
 	}
 }
 

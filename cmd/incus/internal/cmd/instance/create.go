@@ -141,17 +141,18 @@ func newInstance(ctx context.Context, a *cli.App, imageRef, arg, progressVerb st
 		fmt.Fprintf(a.Stdout, "Instance name is: %s\n", name) // even with --quiet: the name is generated
 	}
 	instance, _, err := c.Instance(ctx, name)
-	if errors.Is(err, api.NotFound) && start && post.Ephemeral { // a short job has already been deleted
-		return nil
-	} else if err != nil {
-		return err
+	if err == nil {
+		warnIfNoNetwork(a, instance)
+		warnAboutApplication(a, arg, instance)
 	}
-	warnIfNoNetwork(a, instance)
-	warnAboutApplication(a, instance)
-	if flags.console == "" {
+	if err == nil && flags.console != "" {
+		err = attachConsole(ctx, a, c, name, api.InstanceConsolePost{Type: flags.console}, true)
+	}
+	if errors.Is(err, api.NotFound) && start && post.Ephemeral {
+		a.Noticef("%s has already exited, and was deleted with its log.\nHint: to see its output, launch it without --ephemeral", name)
 		return nil
 	}
-	return attachConsole(ctx, a, c, name, api.InstanceConsolePost{Type: flags.console}, true)
+	return err
 }
 
 // trySources calls use for each source until one does not fail with api.Unavailable.

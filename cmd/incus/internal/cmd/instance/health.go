@@ -19,7 +19,7 @@ func healthOf(i instance) string {
 	return ""
 }
 
-// stateWithHealth is the column STATE of the default list. A script that selects the column gets the status alone.
+// stateWithHealth is the column STATE of the default list. A script that selects the column, or reads CSV, gets the status alone.
 func stateWithHealth(i instance) string {
 	if health := healthOf(i); health != "" {
 		return strings.ToUpper(i.Status) + " (" + health + ")"
@@ -27,11 +27,17 @@ func stateWithHealth(i instance) string {
 	return strings.ToUpper(i.Status)
 }
 
-// healthyCondition returns the condition "healthy" of incus wait. It fails for a running instance without a check, but only at the
-// second poll, because a check begins shortly after its keys are set or the daemon has started.
+// healthyCondition returns the condition "healthy" of incus wait. It fails for an application that has crashed. It also fails for a
+// running instance without a check, but only at the second poll, because a check begins shortly after its keys are set or the daemon
+// has started.
 func healthyCondition() condition {
 	wasUnchecked := false
-	return func(s *api.InstanceState) (bool, error) {
+	return func(i *api.InstanceFull) (bool, error) {
+		s := i.State
+		if s.StatusCode == api.Stopped && s.LastExit != nil && i.Config["volatile.last_state.crashed"] != "" {
+			return false, api.Errorf(api.Conflict, "The instance has exited with code %d, and is not restarted", s.LastExit.Code).
+				WithHint("see its output: incus console %s --show-log%s", i.Name, api.ProjectFlag(i.Project))
+		}
 		isUnchecked := s.Health == nil && (s.StatusCode == api.Running || s.StatusCode == api.Ready)
 		if isUnchecked && wasUnchecked {
 			return false, api.Errorf(api.BadRequest, "The instance has no health check").

@@ -376,7 +376,8 @@ func listInstances(ctx context.Context, a *cli.App, remotes []string, filter ins
 		}
 		columns = slices.DeleteFunc(columns, isLocation)
 	}
-	if n := slices.IndexFunc(columns, func(c listing.Column[instance]) bool { return c.Key == 's' }); isDefault && n >= 0 {
+	isForPeople := isDefault && format.Kind != table.CSV
+	if n := slices.IndexFunc(columns, func(c listing.Column[instance]) bool { return c.Key == 's' }); isForPeople && n >= 0 {
 		columns[n].Cell = stateWithHealth
 	}
 	objects := make([]api.InstanceFull, len(all))

@@ -56,10 +56,14 @@ func runUpdate(ctx context.Context, a *cli.App, args []string, post api.Instance
 	switch result := api.UpdateResultOf(op); {
 	case !result.Updated:
 		a.Noticef("%s is up to date", name)
+		return nil
 	case result.Tested:
 		a.Noticef("%s was updated; the snapshot %s has the former version", name, result.Snapshot)
 	default:
 		a.Noticef("%s was updated, but not tested, because it is stopped; the snapshot %s has the former version", name, result.Snapshot)
+	}
+	if i, _, err := c.Instance(ctx, name); err == nil { // the new image may keep its data in another directory
+		warnAboutApplication(a, args[0], i)
 	}
 	return nil
 }

@@ -50,8 +50,8 @@ func waitCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// A condition reports whether a state is the awaited one. It fails if waiting is pointless.
-type condition func(*api.InstanceState) (bool, error)
+// A condition reports whether the State of an instance is the awaited one. It fails if waiting is pointless.
+type condition func(*api.InstanceFull) (bool, error)
 
 // waitFor polls an instance until its state satisfies isMet.
 func waitFor(ctx context.Context, a *cli.App, arg string, interval time.Duration, isMet condition) error {
@@ -67,7 +67,7 @@ func waitFor(ctx context.Context, a *cli.App, arg string, interval time.Duration
 		case err != nil && (isFirst || errors.Is(err, api.NotFound)):
 			return err // other errors after the first poll may be a temporarily offline member
 		case err == nil && instance.State != nil:
-			if met, err := isMet(instance.State); met || err != nil {
+			if met, err := isMet(instance); met || err != nil {
 				return err
 			}
 		}
@@ -91,7 +91,7 @@ func parseCondition(text string) (condition, error) {
 		if !slices.ContainsFunc(instanceStatuses, func(s api.StatusCode) bool { return strings.EqualFold(s.String(), status) }) {
 			return nil, api.Errorf(api.BadRequest, "Unknown instance status %q", status).WithHint("use one of %s", strings.Join(cli.NamesOf(instanceStatuses, api.StatusCode.String), ", "))
 		}
-		return func(s *api.InstanceState) (bool, error) { return strings.EqualFold(s.Status, status), nil }, nil
+		return func(i *api.InstanceFull) (bool, error) { return strings.EqualFold(i.State.Status, status), nil }, nil
 	}
 	families, known := map[string][]string{"ip": {"inet", "inet6"}, "ipv4": {"inet"}, "ipv6": {"inet6"}}[text]
 	switch {
@@ -100,8 +100,8 @@ func parseCondition(text string) (condition, error) {
 	case !known:
 		return nil, api.Errorf(api.BadRequest, "Unknown condition %q", text).WithHint("use healthy, ip, ipv4, ipv6 or status=STATUS")
 	}
-	return func(s *api.InstanceState) (bool, error) {
-		for _, nic := range s.Network {
+	return func(i *api.InstanceFull) (bool, error) {
+		for _, nic := range i.State.Network {
 			if slices.ContainsFunc(nic.Addresses, func(a api.InstanceStateAddress) bool {
 				return a.Scope == "global" && slices.Contains(families, a.Family)
 			}) {

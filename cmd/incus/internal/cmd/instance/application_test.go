@@ -1,0 +1,63 @@
+package instance_test
+
+import (
+	"strings"
+	"testing"
+
+	"incusd/api"
+	"incusd/cmd/incus/internal/clitest"
+)
+
+// requireNotice runs a command, which must succeed with a text on stderr.
+func requireNotice(t *testing.T, s *clitest.Shell, command, want string) {
+	t.Helper()
+	s.Run("", strings.Fields(command)...)
+	if s.ExitCode != 0 || !strings.Contains(s.Stderr.String(), want) {
+		t.Errorf("%s: exit code %d and stderr %q, want %q in it", command, s.ExitCode, &s.Stderr, want)
+	}
+}
+
+func TestLaunchAndUpdateWarnOfAVOLUMEOnTheRootDisk(t *testing.T) {
+	s := clitest.WithCreatableInstance(t)
+	app := api.Instance{Name: "c1", Project: "default", Location: "m2"}
+	app.Config = api.ConfigMap{api.ApplicationKey: "true", api.ApplicationVolumesKey: "/data"}
+	app.ExpandedDevices = map[string]api.ConfigMap{"root": {"type": "disk", "path": "/", "pool": "fast"}}
+	s.Reply("GET /1.0/instances/c1", app)
+	updated := clitest.SucceededTask("Updating instance image")
+	updated.Metadata = api.InstanceUpdateResult{Updated: true}.Metadata()
+	s.ReplyAsync("POST /1.0/instances/c1/update", updated)
+	for _, command := range []string{"launch bb local:c1", "update local:c1"} {
+		requireNotice(t, s, command, "create local:fast c1-data1 --target m2\n"+
+			"  incus storage volume attach local:fast c1-data1 c1 c1-data1 '/data'\n")
+	}
+}
+
+func TestLaunchSaysThatAnEphemeralJobHasTakenItsLogAlong(t *testing.T) {
+	s := clitest.WithCreatableInstance(t)
+	onTerminal(s)
+	s.Refuse("POST /1.0/instances/c1/console", 404, "Instance not found", nil)
+	requireNotice(t, s, "launch bb c1 --ephemeral --console", "c1 has already exited")
+	s.Refuse("GET /1.0/instances/c1", 404, "Instance not found", nil)
+	requireNotice(t, s, "launch bb c1 --ephemeral --console", "c1 has already exited")
+}
+
+func TestWaitForHealthFailsAfterACrash(t *testing.T) {
+	s := clitest.NewShell(t)
+	crashed := api.InstanceFull{State: &api.InstanceState{StatusCode: api.Stopped, LastExit: &api.InstanceExit{Code: 3}}}
+	crashed.Name, crashed.Project, crashed.Config = "db", "default", api.ConfigMap{"volatile.last_state.crashed": "true"}
+	s.Reply("GET /1.0/instances/db", crashed)
+	const want = "Error: The instance has exited with code 3, and is not restarted\nHint: see its output: incus console db --show-log\n"
+	s.MustFail(t, want, "", "wait", "db", "healthy", "--timeout", "5")
+}
+
+func TestListAddsTheHealthToTheStateExceptInCSV(t *testing.T) {
+	s := clitest.Standalone(t, nil)
+	healthy := api.InstanceFull{State: &api.InstanceState{Health: &api.InstanceHealth{Status: api.HealthHealthy}}}
+	healthy.Name, healthy.Status = "db", "Running"
+	s.Reply("GET /1.0/instances", []api.InstanceFull{healthy})
+	for format, want := range map[string]string{"table": "| RUNNING (HEALTHY) |", "csv": "db,RUNNING,"} {
+		if got := s.MustRun(t, "", "list", "-f", format); !strings.Contains(got, want) {
+			t.Errorf("the format %s is %q", format, got)
+		}
+	}
+}
