@@ -10,8 +10,8 @@ import (
 	"incusd/test/servers"
 )
 
-// checkApplicationsAreRefused requires that an upgraded member refuses the application containers, health checks and webhooks that
-// members of 0.3.0 would not run, and that the refusals change nothing.
+// checkApplicationsAreRefused requires that an upgraded member refuses the application containers and health checks that members of
+// 0.3.0 would not run, and that the refusals change nothing. The keys of a webhook, which 0.3.0 accepts, are stored without effect.
 func checkApplicationsAreRefused(s, older *servers.Server) {
 	t := s.T
 	t.Helper()
@@ -22,7 +22,17 @@ func checkApplicationsAreRefused(s, older *servers.Server) {
 	s.Incus("remote", "add", "reg", remote.URL, "--protocol", "oci")
 	metadata, rootfs := servers.ApplicationImage(t, application.Config{Args: []string{"sleep", "1000"}}, "")
 	s.Incus("image", "import", metadata, rootfs, "--alias", "app")
-	older.Incus("config", "set", "logging.old.target.type=webhook", "logging.old.target.address="+remote.URL)
+	said, err := s.Try(t.Context(), "config", "set",
+		"logging.ops.target.type=webhook", "logging.ops.target.address="+remote.URL, "logging.ops.target.username=ops",
+		"logging.ops.target.password=secret")
+	if err != nil || !strings.Contains(said, "Webhooks have no effect until all members are upgraded") {
+		t.Errorf("a webhook beside an older member: %v: %s", err, said)
+	}
+	for member, want := range map[*servers.Server]string{s: "true", older: "secret"} {
+		if got := member.Incus("config", "get", "logging.ops.target.password"); got != want {
+			t.Errorf("%s shows the password of the webhook as %q, want %q", member.Name, got, want)
+		}
+	}
 
 	describe := func() (all string) {
 		for _, command := range []string{
@@ -43,8 +53,6 @@ func checkApplicationsAreRefused(s, older *servers.Server) {
 		"config set a healthcheck.tcp=80",
 		"profile set default healthcheck.command=true",
 		"create --empty web -c healthcheck.tcp=80 --target " + s.Name,
-		"config set logging.ops.target.type=webhook logging.ops.target.address=" + remote.URL,
-		"config set logging.old.target.password=secret",
 	} {
 		said, err := s.Try(t.Context(), strings.Fields(command+" --verbose")...)
 		if err == nil || !strings.Contains(said, "upgrade_unfinished") {
@@ -54,6 +62,7 @@ func checkApplicationsAreRefused(s, older *servers.Server) {
 	if after := describe(); after != before {
 		t.Errorf("the refused commands have changed\n%s\nto\n%s", before, after)
 	}
-	s.Incus("config", "set", "logging.old.target.type=", "logging.old.target.address=")
+	s.Incus("config", "set",
+		"logging.ops.target.type=", "logging.ops.target.address=", "logging.ops.target.username=", "logging.ops.target.password=")
 	s.Incus("image", "delete", "app")
 }

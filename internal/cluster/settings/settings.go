@@ -187,27 +187,12 @@ func seal(now, changes map[string]string) error {
 // checkWebhooks refuses a logging target whose keys do not fit together, and warns of one that has no effect yet.
 func checkWebhooks(ctx context.Context, view *raftstore.View, changes map[string]string) error {
 	after := collect.Merge(view.ConfigFrom(config.LoggingPrefix), changes)
-	if !view.Has(state.FeatureNotifications) {
-		if err := refuseWebhooks(after, changes); err != nil {
-			return err
-		}
-	}
 	warnings, err := config.CheckWebhooks(after, changes)
+	if len(config.Webhooks(after)) > 0 && !view.Has(state.FeatureNotifications) {
+		warnings = append(warnings, "Webhooks have no effect until all members are upgraded")
+	}
 	support.Warn(ctx, warnings)
 	return err
-}
-
-// refuseWebhooks refuses new values for the keys of a webhook, because an older member would show their secrets and send no events.
-// Keys can still be unset.
-func refuseWebhooks(after, changes map[string]string) error {
-	for _, hook := range config.Webhooks(after) {
-		for key, value := range changes {
-			if value != "" && strings.HasPrefix(key, config.LoggingPrefix+hook.Name+".") {
-				return api.Errorf(api.UpgradeUnfinished, "The webhook %q cannot be configured until all members are upgraded", hook.Name)
-			}
-		}
-	}
-	return nil
 }
 
 func (s *Settings) checkLocal(view *raftstore.View, local map[string]string) error {
