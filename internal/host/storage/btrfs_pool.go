@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -439,12 +438,8 @@ func (d *btrfsDriver) Sync(_ context.Context, p Pool) error {
 		return err
 	}
 	defer dir.Close()
-	const startSync, waitSync = 0x80089418, 0x40089416 // BTRFS_IOC_START_SYNC, BTRFS_IOC_WAIT_SYNC
-	var transaction uint64
-	for _, request := range []uintptr{startSync, waitSync} {
-		if err := ioctl(dir, request, unsafe.Pointer(&transaction)); err != nil {
-			return fmt.Errorf("commit the btrfs at %s: %w", path, err)
-		}
+	if err := commitTransaction(dir); err != nil {
+		return fmt.Errorf("commit the btrfs at %s: %w", path, err)
 	}
 	return nil
 }
