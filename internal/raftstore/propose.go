@@ -45,7 +45,8 @@ type proposal struct {
 // or within a second if there has been no leader for Timing.GiveUp.
 //
 // If a leader may have taken the command but no answer came, Propose fails with api.OutcomeUnknown. The change may
-// have been made, or may still be made. Only a command with the same Request may then be proposed again.
+// have been made, or may still be made. Only a command with the same Request may then be proposed again, and only for as long
+// as the tables retain that ID. The retries within one call never take effect twice.
 func (s *Store) Propose(ctx context.Context, cmd state.Command) (state.Result, error) {
 	if len(cmd.Body) > maxCommand {
 		return state.Result{}, api.Errorf(api.TooLarge, "a change of %d bytes is too large, the limit is %d", len(cmd.Body), maxCommand)
@@ -54,6 +55,7 @@ func (s *Store) Propose(ctx context.Context, cmd state.Command) (state.Result, e
 		return state.Result{}, err
 	}
 	cmd.Origin = s.cfg.ID
+	cmd.Since = s.fsm.state.View().NextRequest()
 	start := time.Now()
 	var maybe bool
 	var last string
@@ -66,6 +68,10 @@ func (s *Store) Propose(ctx context.Context, cmd state.Command) (state.Result, e
 		changed := s.leaderChanged()
 		reply := s.offer(ctx, cmd, changed)
 		maybe = maybe || reply.Maybe
+		if next := reply.Result.NextRequest; next != 0 && !maybe { // this member's view is too old, and no attempt is undecided
+			cmd.Since = next
+			reply.Refused = "this member is far behind the leader"
+		}
 		if reply.Refused == "" {
 			if s.cfg.OnCommit != nil && reply.Commit.Index != 0 {
 				s.cfg.OnCommit(time.Since(start))

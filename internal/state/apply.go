@@ -34,6 +34,10 @@ func (b *batch) run(st step) Result {
 		defer tx.Txn.Abort()
 		return tx.repeatResult(earlier, st)
 	}
+	if tx.mayBeEvicted() {
+		defer tx.Txn.Abort()
+		return tx.evictedResult()
+	}
 	value, err := tx.execute(st)
 	if err != nil {
 		tx.Txn.Abort()

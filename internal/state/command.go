@@ -16,6 +16,9 @@ type Command struct {
 	// Request is an idempotency key chosen by the proposer. Commands with the same ID take effect once. A command
 	// without an ID takes effect as often as it is in the log.
 	Request string `json:"request"`
+	// Since is View.NextRequest from before the command was first sent. Once a request from then on has been evicted, the command
+	// is not applied, because that request may have been the same. Zero disables the check. Command version 4 introduced it.
+	Since uint64 `json:"since,omitempty"`
 	// Time is the proposer's clock, and then the leader's, which replaces it; in UTC. It is the only clock that Apply
 	// has.
 	Time time.Time `json:"time"`
@@ -35,6 +38,9 @@ type Result struct {
 	// Value is the JSON of the command's result; empty if the command has none.
 	Value json.RawMessage `json:"value,omitempty"`
 	Err   *api.Error      `json:"error,omitempty"`
+	// NextRequest is set only if the command was not applied because of its Since. A proposer that has made no other attempt may
+	// send the command again with this value. Such a result is never retained.
+	NextRequest uint64 `json:"-"`
 }
 
 // An Event follows from an applied command. Every member emits it.

@@ -23,5 +23,5 @@
 //   - No two members have the same ID, number, name, address or fingerprint. Only a server that joins to replace a
 //     member may have the name and the address of that member.
 //   - At most one member or client consumes a token, and the token's secret is erased when it ends.
-//   - A request takes effect once, for as long as its ID is retained; see MaxRequests.
+//   - A request takes effect once. After its ID has been evicted, that depends on Command.Since.
 package state

@@ -94,6 +94,9 @@ func Fit(c *Command, view *View) {
 	if !view.Has(FeatureAudit) {
 		c.Audit = nil
 	}
+	if !view.Has(FeatureRequestWindow) {
+		c.Since = 0
+	}
 }
 
 // Offline reports whether commands of that kind are only written into the tables of a server that is not part of a

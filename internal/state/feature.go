@@ -76,6 +76,7 @@ const (
 	FeatureReasonOnly         Feature = 4 // the retained result of a rejection has no message or hint
 	FeatureReadiness          Feature = 4 // holders report whether they could start an instance
 	FeatureReservedTargets    Feature = 4 // the target addresses of forwards are not allocated
+	FeatureRequestWindow      Feature = 4 // Command.Since, and no result has an instance's row
 	FeatureRoundsDuringMoves  Feature = 4
 	FeatureStartupSnapshots   Feature = 4 // SnapshotCreate.Startup
 	FeatureTakeoverUndo       Feature = 4 // a takeover whose container does not start is undone

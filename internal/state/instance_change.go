@@ -33,7 +33,7 @@ var instanceChangeCommands = []command{
 }
 
 // InstanceCreate is the body of "instance.create": an instance in the phase InstanceCreating. The command is
-// rejected with Conflict if the name is taken. Its result is the Instance.
+// rejected with Conflict if the name is taken.
 type InstanceCreate struct {
 	Instance Instance `json:"instance"`
 	// Addresses has the overlay addresses that the NICs of an imported instance keep, by device; see View.PlanAddresses.
@@ -79,7 +79,16 @@ func applyInstanceCreate(tx *transaction, b *InstanceCreate) (any, error) {
 	tx.emitInstance(i, "created", map[string]any{
 		"type": api.InstanceContainer, "location": m.Name, "storage-pool": RootPool(expanded(tx.Txn, i).Devices),
 	})
-	return i, nil
+	return tx.instanceResult(i), nil
+}
+
+// instanceResult returns the result of a creation or a deletion. Earlier command versions retain the whole row, which no
+// proposer reads, and with which a tenant could evict all other results in a few commands.
+func (tx *readTx) instanceResult(i *Instance) any {
+	if !tx.has(FeatureRequestWindow) {
+		return i
+	}
+	return nil
 }
 
 // checkInstanceName rejects an invalid or taken name.
@@ -264,7 +273,7 @@ func (i *Instance) setConfig(set map[string]string) {
 }
 
 // InstanceDelete is the body of "instance.delete". It frees the name; "instance.settle" drops the row. The
-// command is idempotent. Its result is the Instance.
+// command is idempotent.
 type InstanceDelete struct {
 	ID         string `json:"id"`
 	Generation uint64 `json:"generation,omitempty"`
@@ -291,7 +300,7 @@ func applyInstanceDelete(tx *transaction, b *InstanceDelete) (any, error) {
 			i.Failure = TruncateReason(b.Failure)
 			instanceTable.put(tx, i)
 		}
-		return i, nil
+		return tx.instanceResult(i), nil
 	case InstanceCreating, InstanceCreated:
 	default:
 		return nil, ErrInstanceBusy(i.Phase)
@@ -312,7 +321,7 @@ func applyInstanceDelete(tx *transaction, b *InstanceDelete) (any, error) {
 	}
 	instanceTable.put(tx, i)
 	tx.emitInstance(i, "deleted", nil)
-	return i, nil
+	return tx.instanceResult(i), nil
 }
 
 // PermitDelete rejects the deletion of a protected instance.

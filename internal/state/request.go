@@ -42,7 +42,8 @@ func (r *request) size() int {
 }
 
 // requestLog holds the retained requests, ordered by Seq. It is bounded by count and size, never by age, because a
-// proposer may be partitioned for any length of time.
+// proposer may be partitioned for any length of time. It has no shares, because an eviction cannot make a command take
+// effect twice; see Command.Since.
 //
 // Views share the slice. It is appended to only by a transaction that is certain to commit, and its elements are never
 // overwritten.
@@ -51,6 +52,17 @@ type requestLog struct {
 	// evicted is the total size of the evicted requests that the slice's array may still reference, in bytes.
 	evicted int
 }
+
+// next returns the Seq that the next request gets.
+func (log requestLog) next() uint64 {
+	if len(log.all) == 0 {
+		return 1
+	}
+	return log.all[len(log.all)-1].Seq + 1
+}
+
+// NextRequest returns the value of Command.Since for a command that has not been sent yet.
+func (v *View) NextRequest() uint64 { return v.logs.requests.next() }
 
 // maxEvicted is the size of evicted requests at which the slice is copied to release them, in bytes.
 const maxEvicted = 256 << 10
@@ -102,6 +114,17 @@ func (tx *transaction) earlierRequest() (*request, bool) {
 	return all[i], true
 }
 
+// mayBeEvicted reports whether an earlier attempt of the command may be among the evicted requests.
+func (tx *transaction) mayBeEvicted() bool {
+	all := tx.logs.requests.all
+	return tx.cmd.Request != "" && tx.cmd.Since != 0 && len(all) > 0 && all[0].Seq > tx.cmd.Since
+}
+
+func (tx *transaction) evictedResult() Result {
+	err := api.Errorf(api.OutcomeUnknown, "Outcome unknown: the reply was lost, and too many other changes have followed to repeat it")
+	return Result{Err: err, NextRequest: tx.logs.requests.next()}
+}
+
 // repeatResult answers a command that was sent again after a lost reply. The caller must abort the transaction.
 //
 // A rejection is retained without its text. So the command is evaluated again, and if it fails in the same way, that
@@ -127,11 +150,7 @@ func (tx *transaction) cacheResult(res Result) {
 	if tx.cmd.Request == "" {
 		return
 	}
-	seq := uint64(1)
-	if all := tx.logs.requests.all; len(all) > 0 {
-		seq = all[len(all)-1].Seq + 1
-	}
-	r := &request{Seq: seq, ID: tx.cmd.Request}
+	r := &request{Seq: tx.logs.requests.next(), ID: tx.cmd.Request}
 	if res.Err != nil && tx.has(FeatureReasonOnly) {
 		r.Rejection = new(rejectionOf(res.Err))
 	} else {

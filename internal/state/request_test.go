@@ -231,3 +231,44 @@ func TestDetailOfARejectionIsStoredOnlyIfAllMembersCanReadIt(t *testing.T) {
 		}
 	}
 }
+
+func TestEvictedRequestIsNotAppliedAgain(t *testing.T) {
+	w := newCluster(t)
+	first, err := NewCommand(KindConfigSet, "first", w.now, nil, ConfigSet{Set: map[string]string{"a": "1"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	first.Since = w.s.View().NextRequest()
+	delayed := first
+	delayed.Request = "delayed"
+	w.entry(first)
+	for i := range MaxRequests - 1 {
+		w.ask(fmt.Sprint("x", i), KindConfigSet, ConfigSet{Set: map[string]string{"a": "2"}})
+	}
+	if res := w.entry(first)[0]; res.Err != nil {
+		t.Errorf("the oldest retained request is answered with %v", res.Err)
+	}
+	if res := w.entry(delayed)[0]; res.Err != nil { // it evicts the first
+		t.Errorf("a new request of the same age is answered with %v", res.Err)
+	}
+	w.must(KindConfigSet, ConfigSet{Set: map[string]string{"a": "3"}})
+	next := w.s.View().NextRequest()
+	res := w.entry(first)[0]
+	if got := w.s.View().Config()["a"]; got != "3" || !errors.Is(res.Err, api.OutcomeUnknown) || res.NextRequest != next {
+		t.Errorf("a=%s, and the evicted request is answered with %+v", got, res)
+	}
+	if Fit(&first, clusterAtVersion(t, 3).s.View()); first.Since != 0 {
+		t.Error("older members get a field that they cannot decode")
+	}
+}
+
+func TestLargeInstanceEvictsNoMoreResultsThanASmallOne(t *testing.T) {
+	w := withInstance(newCluster(t))
+	create, before := container("large", "large"), w.s.View().counts.resultBytes
+	create.Instance.Config = map[string]string{"user.a": strings.Repeat("x", 60000)}
+	w.must(KindInstanceCreate, create)
+	w.must(KindInstanceDelete, InstanceDelete{ID: "large"})
+	if added := w.s.View().counts.resultBytes - before; added > 2*MaxResultBytes/MaxRequests {
+		t.Errorf("two results have %d bytes", added)
+	}
+}
