@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -64,21 +63,17 @@ func warnAboutEgress(c *call, subject string, policy state.ACLPolicy) {
 	}
 }
 
-// warnAboutFilters names the NICs that get address filters by the first ACL on a bridge, and those that bypass the bridge's
-// ports, as far as the caller may see them.
+// warnAboutFilters names the NICs that get address filters by the first ACL on a bridge, as far as the caller may see them.
 func warnAboutFilters(c *call, view *state.View, bridge *state.Entity) {
 	if bridge.Config[state.ACLsKey] != "" {
 		return
 	}
-	var filtered, bypassing []string
+	var filtered []string
 	for _, i := range view.Instances("") {
 		_, devices := view.Expand(i)
 		for _, name := range slices.Sorted(maps.Keys(devices)) {
 			device, visible := devices[name], c.caller.mayUse(i.Project) == nil
 			nic := fmt.Sprintf("%+q", strings.TrimPrefix(i.Project+"/", defaultName+"/")+i.Name+"/"+name)
-			if visible && macvlanParent(view, i, device) == bridge.Name {
-				bypassing = append(bypassing, nic)
-			}
 			if on := view.BridgeOf(i.Project, device); on == nil || on.ID != bridge.ID {
 				continue
 			}
@@ -90,28 +85,11 @@ func warnAboutFilters(c *call, view *state.View, bridge *state.Entity) {
 			}
 		}
 	}
-	warnAboutNICs(c, filtered, fmt.Sprintf("With an ACL on it, network %+q filters the MAC and IP addresses of all its NICs, "+
-		"which ends nested bridges and IPv6 privacy addresses on", bridge.Name))
-	warnAboutNICs(c, bypassing, fmt.Sprintf("The macvlan NICs on network %+q bypass its ACLs until they are stopped, "+
-		"and cannot be started; replace them with bridged NICs", bridge.Name))
-}
-
-func warnAboutNICs(c *call, nics []string, text string) {
-	if more := len(nics) - maxNamedNICs; more > 0 {
-		nics = append(nics[:maxNamedNICs], fmt.Sprintf("and %d more", more))
+	if more := len(filtered) - maxNamedNICs; more > 0 {
+		filtered = append(filtered[:maxNamedNICs], fmt.Sprintf("and %d more", more))
 	}
-	if len(nics) > 0 {
-		support.Warn(c.Context(), []string{text + ": " + strings.Join(nics, ", ")})
+	if len(filtered) > 0 {
+		support.Warn(c.Context(), []string{fmt.Sprintf("With an ACL on it, network %+q filters the MAC and IP addresses of all its NICs, "+
+			"which ends nested bridges and IPv6 privacy addresses on: %s", bridge.Name, strings.Join(filtered, ", "))})
 	}
-}
-
-// macvlanParent returns the host interface of a macvlan NIC; "" for any other device.
-func macvlanParent(view *state.View, i *state.Instance, device map[string]string) string {
-	if device["nictype"] == "macvlan" {
-		return device["parent"]
-	}
-	if n, ok := view.Network(view.Owner(i.Project, state.ProjectFeatureNetworks), device["network"]); ok && n.Type == "macvlan" {
-		return cmp.Or(n.Members[i.MemberID].Config["parent"], n.Config["parent"])
-	}
-	return ""
 }

@@ -68,8 +68,7 @@ func TestTenantSeesOnlyTheACLsThatItIsGranted(t *testing.T) {
 func TestAttachingAnACLWarnsAboutEgressAndFilters(t *testing.T) {
 	b := newBed(t)
 	b.inEachProject()
-	b.send("PATCH", "/1.0/profiles/default?project=web",
-		`{"devices":{"eth0":{"type":"nic","network":"br0"},"eth1":{"type":"nic","nictype":"macvlan","parent":"br0"}}}`, 200)
+	b.send("PATCH", "/1.0/profiles/default?project=web", `{"devices":{"eth0":{"type":"nic","network":"br0"}}}`, 200)
 	b.withInstance("web")
 	b.send("POST", "/1.0/network-acls", `{"name":"closed"}`, 201)
 	b.send("POST", "/1.0/network-acls", `{"name":"open","egress":[{"action":"allow","state":"enabled"}]}`, 201)
@@ -91,9 +90,6 @@ func TestAttachingAnACLWarnsAboutEgressAndFilters(t *testing.T) {
 	got := warnings("PUT", "/1.0/profiles/p", nic("closed"))
 	if !strings.Contains(got, `device "eth0" allow no egress`) || !strings.Contains(got, `addresses on: "web/c1/eth0"`) {
 		t.Errorf("an ACL without egress: %s", got)
-	}
-	if !strings.Contains(got, `with bridged NICs: "web/c1/eth1"`) {
-		t.Errorf("a macvlan NIC on the bridge: %s", got)
 	}
 	if got := warnings("PUT", "/1.0/profiles/p", nic("closed,open")); strings.Contains(got, "no egress") {
 		t.Errorf("an ACL with egress: %s", got)

@@ -229,3 +229,54 @@ func TestMandatoryFiltersCannotBeAvoided(t *testing.T) {
 	w.must(KindProfileCreate, profileWithNIC("red", "p", "ipv4.routes=10.0.0.0/24"))
 	w.rejectedWith("Conflict detected", KindProjectUpdate, w.projectUpdate("red", FilteringKey+"=true"))
 }
+
+func TestBridgeCannotHaveBothACLsAndMacvlanNICs(t *testing.T) {
+	const text = `macvlan NIC of instance "c1" in project "default" would bypass`
+	for _, nic := range []string{"network= nictype=macvlan parent=br0", "network=lan"} {
+		w := withBridge(t, "ipv4.address=10.0.0.1/24")
+		w.createACL("web")
+		for member, parent := range map[string]string{"id1": "eth0", "id2": "br0", "id3": "eth0"} {
+			w.must(KindEntityDefine, EntityDefine{
+				ID: "lan", Kind: EntityNetwork, Project: "default", Name: "lan", Type: "macvlan", MemberID: member,
+				Config: map[string]string{"parent": parent},
+			})
+		}
+		w.must(KindEntityCreate, EntityCreate{ID: "lan", Kind: EntityNetwork, Project: "default", Name: "lan", Type: "macvlan"})
+		macvlan, filtered := onBridge(1, "id1", strings.Fields(nic)...), onBridge(2, "id2", ACLsKey+"=web")
+		w.must(KindInstanceCreate, macvlan)
+		w.rejectedWith(text, KindEntityUpdate, w.bridgeUpdate(ACLsKey+"=web"))
+		w.rejectedWith(text, KindInstanceCreate, filtered)
+		profile, _ := w.s.View().Profile("default", "default")
+		next := Profile{Project: "default", Name: "default", Devices: map[string]map[string]string{"eth1": nicOf(ACLsKey + "=web")}}
+		w.rejectedWith(text, KindProfileUpdate, ProfileUpdate{Profile: next, Expect: profile.Hash()})
+
+		w.must(KindInstanceDelete, InstanceDelete{ID: "i1"})
+		w.must(KindInstanceCreate, filtered)
+		w.must(KindInstanceSettle, InstanceSettle{ID: "i1", Gone: true})
+		w.rejectedWith(text, KindInstanceCreate, macvlan)
+
+		lanUpdate := func(parent string) EntityUpdate {
+			lan, _ := w.s.View().Entity("lan")
+			return EntityUpdate{ID: "lan", Expect: lan.Hash(), Members: map[string]map[string]string{"id2": {"parent": parent}}}
+		}
+		w.must(KindEntityUpdate, lanUpdate("eth0"))
+		lan, _ := w.s.View().Entity("lan")
+		for _, member := range lan.memberIDs() {
+			w.made("lan", member, lan.Revision)
+		}
+		w.must(KindInstanceCreate, onBridge(1, "id1", "network=lan"))
+		w.rejectedWith(text, KindEntityUpdate, lanUpdate("br0"))
+	}
+}
+
+func TestFirstACLCannotActivateAStoredKeyBesideAMacvlanNIC(t *testing.T) {
+	w := clusterAtVersion(t, 3)
+	w.must(KindEntityCreate, EntityCreate{ID: "p1", Kind: EntityPool, Name: "local", Type: "dir", MemberID: "id1"})
+	w.must(KindEntityCreate, EntityCreate{ID: "br0", Kind: EntityNetwork, Project: "default", Name: "br0", Type: "bridge", MemberID: "id1"})
+	w.must(KindInstanceCreate, onBridge(1, "id1", "network=", "nictype=macvlan", "parent=br0"))
+	w.must(KindInstanceCreate, onBridge(2, "id1", ACLsKey+"=web"))
+	w.must(KindClusterUpgrade, ClusterUpgrade{Version: CommandVersion, Members: []string{"id1"}})
+	w.rejectedWith(`macvlan NIC of instance "c1"`, ACLs.Command("create"), ObjectCreate[ACL]{aclOf("web")})
+	w.must(KindInstanceDelete, InstanceDelete{ID: "i1"})
+	w.createACL("web")
+}

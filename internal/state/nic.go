@@ -2,6 +2,8 @@ package state
 
 import (
 	"cmp"
+	"maps"
+	"slices"
 
 	"github.com/hashicorp/go-memdb"
 
@@ -28,6 +30,59 @@ func bridgeOf(txn *memdb.Txn, project string, device map[string]string) *Entity 
 		return nil
 	}
 	return row
+}
+
+// A bridgeSelector returns the managed bridges that a device in a project uses in one particular way.
+type bridgeSelector func(txn *memdb.Txn, project string, device map[string]string) []*Entity
+
+// attachedBridges is bridgeOf as a bridgeSelector.
+func attachedBridges(txn *memdb.Txn, project string, device map[string]string) []*Entity {
+	if bridge := bridgeOf(txn, project, device); bridge != nil {
+		return []*Entity{bridge}
+	}
+	return nil
+}
+
+// countNICs returns the number of an instance's devices that use each bridge, by the bridge's ID.
+func countNICs(txn *memdb.Txn, i *Instance, bridgesOf bridgeSelector) map[string]int {
+	counts, devices := map[string]int{}, expanded(txn, i).Devices
+	for _, name := range slices.Sorted(maps.Keys(devices)) {
+		for _, bridge := range bridgesOf(txn, i.Project, devices[name]) {
+			counts[bridge.ID]++
+		}
+	}
+	return counts
+}
+
+// changedInstances returns the instances whose row or profiles the command has changed.
+func (tx *transaction) changedInstances() (instances []*Instance) {
+	for _, id := range distinct(tx.parents) {
+		if i, ok := instanceTable.get(tx.Txn, primary, id); ok {
+			instances = append(instances, i)
+		}
+	}
+	return instances
+}
+
+// gainedBridges returns the bridges that more devices of an instance use than before the command. After a move into another
+// project, all devices count as new.
+func (tx *readTx) gainedBridges(i *Instance, bridgesOf bridgeSelector) []*Entity {
+	has := countNICs(tx.Txn, i, bridgesOf)
+	var had map[string]int
+	if former, ok := instanceTable.get(tx.before, primary, i.ID); ok && len(has) > 0 && former.Project == i.Project {
+		had = countNICs(tx.before, former, bridgesOf)
+	}
+	return slices.DeleteFunc(bridgesWithIDs(tx.Txn, has), func(bridge *Entity) bool { return has[bridge.ID] <= had[bridge.ID] })
+}
+
+// bridgesWithIDs returns the bridges in a result of countNICs, ordered by ID.
+func bridgesWithIDs(txn *memdb.Txn, counts map[string]int) (bridges []*Entity) {
+	for _, id := range slices.Sorted(maps.Keys(counts)) {
+		if bridge, ok := entityTable.get(txn, primary, id); ok {
+			bridges = append(bridges, bridge)
+		}
+	}
+	return bridges
 }
 
 // MACPattern returns the network.hwaddr_pattern of a project or, failing that, of the server; "" if neither is set.

@@ -11,7 +11,7 @@ import (
 // tables, and so that a View can run the same check before a command is proposed.
 type readTx struct {
 	Txn *memdb.Txn
-	// before has the tables as they were before the command. It is nil in a View, and while a snapshot is loaded.
+	// before has the tables as they were before the command. It is nil while a snapshot is loaded, and usually in a View.
 	before *memdb.Txn
 	// cmd is the command being applied. In a View it is empty, like an internal command without an origin.
 	cmd *Command
@@ -73,6 +73,9 @@ func (tx *transaction) follow(strict bool) error {
 	tx.followParents()
 	tx.followSnapshots()
 	if err := tx.followReservations(strict); err != nil {
+		return err
+	}
+	if err := tx.checkMacvlans(); err != nil {
 		return err
 	}
 	return tx.checkShares()

@@ -55,6 +55,9 @@ func DigestOf(view *state.View, i *state.Instance) Digest {
 			devices[name] = view.EffectiveNIC(i.Project, device)
 		}
 	}
-	text, _ := json.Marshal([]any{config, devices, OptionalDevices(devices), bridgeConfigs(view, i.Project, devices), view.InstanceEndpoints(i.ID)}) // cannot fail
+	text, _ := json.Marshal([]any{ // cannot fail
+		config, devices, OptionalDevices(devices), networkConfigs(view, i, devices), view.InstanceEndpoints(i.ID),
+		view.FiltersAddresses(i.Project),
+	})
 	return sha256.Sum256(text)
 }

@@ -124,12 +124,15 @@ func NICsOn(view *state.View, i *state.Instance, bridge *state.Entity) []string 
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(name string) bool { return !isOnBridge(view, i, all[name], bridge) })
 }
 
-// bridgeConfigs returns the configuration of the managed bridge of each NIC. DNS entries and filters depend on it.
-func bridgeConfigs(view *state.View, project string, devices map[string]map[string]string) map[string]map[string]string {
+// networkConfigs returns the configuration of the managed bridge of each NIC, on which DNS entries and filters depend. For a
+// macvlan network it has the parent, because a NIC that stayed on a former parent would bypass the ACLs there.
+func networkConfigs(view *state.View, i *state.Instance, devices map[string]map[string]string) map[string]map[string]string {
 	configs := map[string]map[string]string{}
 	for name, device := range devices {
-		if row := view.BridgeOf(project, device); row != nil {
+		if row := view.BridgeOf(i.Project, device); row != nil {
 			configs[name] = row.Config
+		} else if row, ok := view.Network(view.Owner(i.Project, state.ProjectFeatureNetworks), device["network"]); ok && row.Type == "macvlan" {
+			configs[name] = map[string]string{"parent": cmp.Or(row.Members[i.MemberID].Config["parent"], row.Config["parent"])}
 		}
 	}
 	return configs
