@@ -27,7 +27,12 @@ func (v *View) PermitInstance(old, next *Instance) error {
 			return err
 		}
 	}
-	return rewordError(v.read().permitInstance(old, next))
+	tx := v.read()
+	if err := tx.permitInstance(old, next); err != nil || old == nil {
+		return rewordError(err)
+	}
+	tx.before = v.txn
+	return tx.checkLeasesOf(next) // a hot-plugged NIC gets its lease before the command
 }
 
 // PermitOneMore checks only the project's limits on the number of instances. PermitInstance needs the complete

@@ -134,6 +134,36 @@ func TestRestrictedProjectGetsHalfOfASharedOverlay(t *testing.T) {
 	w.must(KindInstanceSettle, InstanceSettle{ID: "i2", Start: true}) // the excess stays usable
 }
 
+func TestProjectWithFiltersGetsHalfOfTheLeasesOfASharedBridge(t *testing.T) {
+	w := withBridge(t, "ipv4.address=10.0.0.1/24", "ipv4.dhcp.ranges=10.0.0.2-10.0.0.9")
+	w.restrictedProject("red", FilteringKey+"=true", "restricted.networks.access=br0")
+	w.restrictedProject("blue")
+	inRed := func(n int) InstanceCreate { return inProject("red", onBridge(n, fmt.Sprint("id", 1+n%3))) }
+	w.must(KindInstanceCreate, inRed(0))
+	w.must(KindInstanceCreate, inRed(1))
+	w.rejectedWith("share of 2 NICs", KindInstanceCreate, inRed(2))
+	unplugged := inRed(9)
+	delete(unplugged.Instance.Devices, "eth0")
+	w.must(KindInstanceCreate, unplugged)
+	profile, _ := w.s.View().Profile("red", "default")
+	next := Profile{Project: "red", Name: "default", Devices: map[string]map[string]string{"eth0": nicOf()}}
+	w.refused(api.ProjectLimit, KindProfileUpdate, ProfileUpdate{Profile: next, Expect: profile.Hash()})
+	hotplugged := w.instance("i9").Clone()
+	hotplugged.Devices["eth0"] = nicOf()
+	if err := w.s.View().PermitInstance(w.instance("i9"), hotplugged); api.AsError(err).Reason != api.ProjectLimit {
+		t.Errorf("before a hot-plug: %v", err)
+	}
+
+	w.must(KindProjectUpdate, w.projectUpdate("blue", "restricted.networks.access=other")) // which dedicates it to red
+	w.must(KindInstanceCreate, inRed(2))
+	w.must(KindInstanceCreate, onBridge(3, "id1")) // which shares it again
+	w.refused(api.ProjectLimit, KindInstanceCreate, inRed(4))
+	w.must(KindInstanceSettle, InstanceSettle{ID: "i2", Start: true}) // the excess stays usable
+	w.must(KindProjectUpdate, w.projectUpdate("red", ShareKey+"=100"))
+	w.must(KindInstanceCreate, inRed(4))
+	w.must(KindInstanceCreate, inRed(5))
+}
+
 func (w *world) freeAddress() string {
 	for n := 2; ; n++ {
 		if _, taken := w.s.View().EndpointWith("br0", fmt.Sprint("10.0.0.", n)); !taken {

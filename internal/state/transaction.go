@@ -78,6 +78,9 @@ func (tx *transaction) follow(strict bool) error {
 	if err := tx.checkMacvlans(); err != nil {
 		return err
 	}
+	if err := tx.checkLeaseShares(); err != nil {
+		return err
+	}
 	return tx.checkShares()
 }
 

@@ -106,10 +106,11 @@ func (m *Manager) markFiltered(n Network, filtered bool) error {
 // filteredArgs returns the arguments with which dnsmasq identifies its clients by their MAC address alone, which the NICs'
 // filters verify. A client identifier or a host name could be another container's.
 func (m *Manager) filteredArgs(n Network) []string {
+	isFiltered := m.isMarkedFiltered(n)
 	switch {
-	case !m.isMarkedFiltered(n):
+	case !isFiltered && !m.isMarkedConfined(n):
 		return nil
-	case n.Config["dns.mode"] == "dynamic" || n.Config["dns.mode"] == "none" || isOverlay(n):
+	case !isFiltered || n.Config["dns.mode"] == "dynamic" || n.Config["dns.mode"] == "none" || isOverlay(n):
 		return []string{"--dhcp-ignore-clid"}
 	}
 	return []string{"--dhcp-ignore-clid", "--dhcp-ignore-names"}

@@ -215,10 +215,10 @@ func (r *aclRuleset) addSharedPortChains() {
 		"ether type != { ip, ip6, arp } drop", // br_netfilter ignores frames with a VLAN tag
 		dropReservedMACs,
 		"icmpv6 type { nd-router-advert, nd-redirect } drop",
-		"udp dport { 68, 546 } drop",                            // replies of a DHCP server
-		"udp dport 67 ip frag-off & 0x3fff != 0 drop",           // a fragment could hide the client's hardware address
-		"ip protocol udp udp dport 67 @th,72,16 != 0x0106 drop", // that address is not one of Ethernet
-		"udp dport 547 @th,64,8 12 drop",                        // a DHCPv6 relay can name any client
+		"udp dport { 68, 546 } drop", // replies of a DHCP server
+		dropFragmentedDHCP,
+		dropNonEthernetDHCP,
+		"udp dport 547 @th,64,8 12 drop", // a DHCPv6 relay can name any client
 	)
 	r.addChain(r.netdev, "unconfigured", "",
 		"ip saddr 0.0.0.0 ip daddr 255.255.255.255 udp dport 67 accept",
@@ -274,7 +274,7 @@ func (r *aclRuleset) addSourceFilter(p aclPort, prefixes []portPrefix) {
 	r.addPortChain(p, "ingress", slices.Concat(tcp, []string{
 		fmt.Sprintf("ether saddr != %s drop", mac),
 		"jump forbidden",
-		fmt.Sprintf("udp dport 67 @th,288,48 != 0x%x drop", []byte(mac)), // the client's hardware address in DHCP
+		dropForeignDHCP(mac),
 		fmt.Sprintf("arp saddr ether != %s drop", mac),
 		"icmpv6 type nd-neighbor-advert jump " + advertised,
 	}, own, []string{"goto unconfigured"}))

@@ -30,6 +30,8 @@ type Host struct {
 	// Overlay is true if the bridge is one. Its dnsmasq reads the endpoints instead of the host files, which then only record
 	// the plugged NICs.
 	Overlay bool `json:",omitempty"`
+	// Confined limits a NIC on an ordinary bridge to one DHCP lease. It requires the NIC's MAC filter.
+	Confined bool `json:",omitempty"`
 }
 
 // line returns the entry in the format of dnsmasq.
@@ -71,6 +73,9 @@ func (m *Manager) addHost(n NIC) error {
 		return err
 	}
 	if err := m.writeHost(n); err != nil {
+		return err
+	}
+	if err := m.confine(n); err != nil {
 		return err
 	}
 	return durable.IgnoreMissing(os.Remove(m.retainedFile(n.retained())))

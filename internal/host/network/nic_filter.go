@@ -31,6 +31,9 @@ func (s Settings) rules(mac string) []string {
 	if s.Filter.IPv4 || s.Filter.IPv6 {
 		add("meta protocol != { ip, ip6, arp } drop")
 	}
+	if s.Host.Confined {
+		rules = append(rules, confinementRules(mac)...)
+	}
 	if s.Filter.IPv4 && s.Host.IPv4 == "" {
 		add("meta protocol { ip, arp } drop")
 	} else if s.Filter.IPv4 {

@@ -80,6 +80,7 @@ func connect(view *state.View, i *state.Instance, nic *network.NIC, device map[s
 		useEndpoint(view, i, nic, device, bridge)
 		return nil
 	}
+	nic.Settings.Host.Confined = view.FiltersAddresses(i.Project)
 	if nic.Settings.Filter.IPv4 && device["ipv4.address"] == "" {
 		nic.Settings.Pick = network.DHCPRanges(bridge.Config)
 	}
