@@ -216,6 +216,48 @@ func TestUpdateKeepsTheDataOfAVOLUME(t *testing.T) {
 	})
 }
 
+func TestUpdateRefusesAVOLUMEThatHasMoved(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newUpdateCluster(t, 1)
+		for version, dirs := range map[string]string{
+			"db": `["/db/17"]`, "moved": `["/db/18"]`, "parent": `["/db"]`, "more": `["/db/18", "/logs"]`,
+		} {
+			config := fmt.Sprintf(`{"process": {"args": [%q], "cwd": "/"}, "annotations": {"incusd.volumes": %q}}`, version, dirs)
+			importApplication(t, c.Owner, version, config)
+		}
+		data := filepath.Join(c.Owner.Dir(), "storage-pools/local/containers", fixture.InstanceRow(c.Owner, "c1").Root(), "rootfs/db/17")
+		fixture.Must(t, os.MkdirAll(data, 0o755))
+		fixture.Must(t, os.WriteFile(filepath.Join(data, "rows"), nil, 0o644))
+		if err := c.update("db"); err == nil || !strings.HasPrefix(err.Error(), "The update would erase data") {
+			t.Fatalf("data in a VOLUME that only the new image declares: %v", err)
+		}
+
+		c.MustRun("PUT", "/c1/state", api.InstanceStatePut{Action: "stop"})
+		fixture.Must(t, c.Owner.Run(c.Context(), "POST", "/1.0/storage-pools/local/volumes/custom", map[string]string{"name": "data"}))
+		attachAt := func(path string) {
+			disk := api.ConfigMap{"type": "disk", "pool": "local", "source": "data", "path": path}
+			fixture.Must(t, c.Owner.Do(c.Context(), "PATCH", "/1.0/instances/c1", map[string]any{"devices": map[string]any{"data": disk}}, nil))
+		}
+		attachAt("/db/17")
+		fixture.Must(t, c.update("db"))
+		fixture.RequireMentions(t, c.update("parent"), `in "/db" instead of "/db/17"`)
+		for _, path := range []string{"/db/17", "/db", "/db/17/tables"} {
+			attachAt(path)
+			fixture.RequireMentions(t, c.update("moved"), `in "/db/18" instead of "/db/17"`, `the disk "data"`)
+		}
+		c.require("db", false)
+		if count := c.Owner.View().SnapshotCount(c.id); count != 1 {
+			t.Errorf("%d snapshots after one update", count)
+		}
+
+		attachAt("/db/18")
+		fixture.Must(t, c.update("moved"))
+		fixture.Must(t, c.update("more"))
+		c.MustRun("POST", "/c1/update", api.InstanceUpdatePost{Source: &api.InstanceSource{Type: "image", Alias: "db"}, Discard: true})
+		c.require("db", false)
+	})
+}
+
 func TestRestoreOfTheRootDiskUndoesAnUpdate(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newUpdateCluster(t, 1)

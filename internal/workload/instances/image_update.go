@@ -173,12 +173,9 @@ func (u *imageUpdate) prepare(ctx context.Context, view *state.View, i *state.In
 	if err := u.cfg.Failpoint.At(PointRebuildRecorded); err != nil {
 		return nil, err
 	}
-	if err := u.surveyData(ctx, view, i); err != nil {
-		return nil, err
-	}
 	next := i.Clone()
 	next.RootID, next.Image = u.root, u.image.Fingerprint
-	if err := u.populate(next, func(next *state.Instance) error { return u.unpack(ctx, view, next) }); err != nil {
+	if err := u.populate(next, func(next *state.Instance) error { return u.createRoot(ctx, view, i, next) }); err != nil {
 		return nil, err
 	}
 	record := state.InstanceRebuild{Config: config}
@@ -189,7 +186,7 @@ func (u *imageUpdate) prepare(ctx context.Context, view *state.View, i *state.In
 		return nil, api.Errorf(api.BadRequest, "The new image is that of a system container").
 			WithHint("use an OCI image; or, to change the type: incus rebuild IMAGE %s", commandTarget(i))
 	}
-	return record.Config, u.checkData(ctx, view, i)
+	return record.Config, nil
 }
 
 // pauseRounds keeps the replica at the former version, to which a takeover returns.
