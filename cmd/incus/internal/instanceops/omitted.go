@@ -115,10 +115,17 @@ func (at *Attachments) warn(v Volume, text string, args ...string) {
 	if at.app.Project != "" {
 		args = append(args, "--project", at.app.Project)
 	}
-	for n, arg := range args {
+	at.app.Warnf("the attached volume %q %s: incus storage volume %s", v.Name, text, shellWords(args...))
+}
+
+// shellWords joins arguments, quoted for a shell.
+func shellWords(args ...string) string {
+	var words []string
+	for _, arg := range args {
 		if !plainWord.MatchString(arg) {
-			args[n] = "'" + strings.ReplaceAll(arg, "'", `'\''`) + "'"
+			arg = "'" + strings.ReplaceAll(arg, "'", `'\''`) + "'"
 		}
+		words = append(words, arg)
 	}
-	at.app.Warnf("the attached volume %q %s: incus storage volume %s", v.Name, text, strings.Join(args, " "))
+	return strings.Join(words, " ")
 }

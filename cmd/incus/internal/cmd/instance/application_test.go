@@ -61,3 +61,35 @@ func TestListAddsTheHealthToTheStateExceptInCSV(t *testing.T) {
 		}
 	}
 }
+
+func TestStartWarnsOfASecondWriterToAVOLUME(t *testing.T) {
+	const warning = `c1 keeps its data on the volume "data", to which the running instance db writes too`
+	for name, tt := range map[string]struct {
+		path, otherSource string
+		otherStatus       api.StatusCode
+		warns             bool
+	}{
+		"same files":           {"/data", "data", api.Running, true},
+		"stopped":              {"/data", "data", api.Stopped, false},
+		"no VOLUME":            {"/database", "data", api.Running, false},
+		"another subdirectory": {"/data", "data/two", api.Running, false},
+	} {
+		s := clitest.WithCreatableInstance(t)
+		reply := func(name, source string, status api.StatusCode) {
+			i := api.Instance{Name: name, Project: "default", StatusCode: status}
+			i.Config = api.ConfigMap{api.ApplicationKey: "true", api.ApplicationVolumesKey: "/data"}
+			i.ExpandedDevices = map[string]api.ConfigMap{"d": {"type": "disk", "path": tt.path, "pool": "fast", "source": source}}
+			s.Reply("GET /1.0/instances/"+name, i)
+		}
+		reply("c1", "data/one", api.Running)
+		reply("db", tt.otherSource, tt.otherStatus)
+		s.Reply("GET /1.0/storage-pools/fast/volumes/custom/data", api.StorageVolume{UsedBy: []string{"/1.0/instances/c1", "/1.0/instances/db"}})
+		s.ReplyAsync("PUT /1.0/instances/c1/state", clitest.SucceededTask("Starting instance"))
+		for _, command := range []string{"start c1", "launch bb c1"} {
+			s.Run("", strings.Fields(command)...)
+			if s.ExitCode != 0 || strings.Contains(s.Stderr.String(), warning) != tt.warns {
+				t.Errorf("%s, %s: exit code %d and stderr %q", name, command, s.ExitCode, &s.Stderr)
+			}
+		}
+	}
+}

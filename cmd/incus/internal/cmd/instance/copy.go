@@ -12,6 +12,7 @@ import (
 	"incusd/api"
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/instanceops"
 )
 
 // copyFlags are the flags of "incus copy".
@@ -30,7 +31,7 @@ func copyCommand(a *cli.App) *cobra.Command {
 		Use: "copy [<remote>:]<source>[/<snapshot>] [[<remote>:]<destination>]", Aliases: []string{"cp"}, Short: "Copy an instance",
 		Long: "Copy an instance.\n\n" +
 			"The copy is created stopped. It has the files, configuration, devices and snapshots of the source, and\n" +
-			"new MAC addresses. --device NAME,type=none removes a device.",
+			"new MAC addresses. Attached volumes are shared, not copied. --device NAME,type=none removes a device.",
 		Example: "  incus copy web1 web2\n  incus copy web1/snap0 web2\n  incus copy web1 prod:\n  incus copy web1 web2 --target server2 --storage fast\n" +
 			"  incus copy web1 web2 -c limits.memory=1GiB -d root,size=20GiB",
 		Args:              cli.ArgsRange(1, 2),
@@ -99,13 +100,17 @@ func copyInstance(ctx context.Context, a *cli.App, source, destination string, f
 	if to.InProject() != c.InProject() {
 		post.Source.Project = c.InProject()
 	}
-	return copyOrRefresh(ctx, a, to, post, f, func() error {
+	err = copyOrRefresh(ctx, a, to, post, f, func() error {
 		op, err := to.WithTarget(f.target).CreateInstance(ctx, post)
 		if err == nil {
 			_, err = a.WaitOrCancel(ctx, to, op, "Transferring instance")
 		}
 		return err
 	})
+	if err == nil {
+		instanceops.WarnOfSharedVolumes(ctx, a, to, source, copied)
+	}
+	return err
 }
 
 // copyRequest returns a request with the settings of an instance, or of INSTANCE/SNAPSHOT.

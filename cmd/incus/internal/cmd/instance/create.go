@@ -14,6 +14,7 @@ import (
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/cmd/image"
 	"incusd/cmd/incus/internal/device"
+	"incusd/cmd/incus/internal/instanceops"
 )
 
 // createFlags are the flags of "incus create" and "incus launch".
@@ -144,6 +145,9 @@ func newInstance(ctx context.Context, a *cli.App, imageRef, arg, progressVerb st
 	if err == nil {
 		warnIfNoNetwork(a, instance)
 		warnAboutApplication(a, arg, instance)
+	}
+	if err == nil && start {
+		instanceops.WarnOfSecondWriter(ctx, a, c, arg, instance)
 	}
 	if err == nil && flags.console != "" {
 		err = attachConsole(ctx, a, c, name, api.InstanceConsolePost{Type: flags.console}, true)

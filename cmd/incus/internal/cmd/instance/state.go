@@ -169,6 +169,14 @@ func setStateEach(ctx context.Context, a *cli.App, args []string, s stateAction,
 		wg.Go(func() { instances[i].err = instanceops.SetState(ctx, a, instances[i].client, instances[i].name, put) })
 	}
 	wg.Wait()
+	for i, started := range instances { // after all starts, because the other writer may be among them
+		if s.action != "start" || started.err != nil {
+			continue
+		}
+		if instance, _, err := started.client.Instance(ctx, started.name); err == nil {
+			instanceops.WarnOfSecondWriter(ctx, a, started.client, args[i], instance)
+		}
+	}
 	if len(instances) == 1 {
 		return instances[0].err
 	}
