@@ -25,6 +25,9 @@ const (
 	rowAttachACL         = "attaching 100 rules to a network with 1,000 NICs"
 	rowRuleChange        = "change of one rule with 1,000 NICs"
 	rowLaunchInCrowd     = "launch beside 1,000 filtered NICs"
+	rowFirstOfCrowd      = "launch with 50 filtered NICs, as the first of 20"
+	rowLastOfCrowd       = "launch with 50 filtered NICs, as the last of 20"
+	rowWholeCrowd        = "20 launches with 50 filtered NICs each"
 )
 
 // The floor is the least that any stateful filter between the ports of a bridge costs. addFloor installs it on a host, without
@@ -141,6 +144,8 @@ func (s *system) changesInCrowd(ctx context.Context, l *lan, from, to guest) err
 		return err
 	}
 	// Without IPv6, the NICs do not flood each other with address probes.
+	var launches []time.Duration
+	var total time.Duration
 	for c := range crowdContainers {
 		name, config := fmt.Sprint("crowd", c), "config: {linux.sysctl.net.ipv6.conf.all.disable_ipv6: 1}\ndevices:\n"
 		for n := range crowdNICs {
@@ -149,10 +154,16 @@ func (s *system) changesInCrowd(ctx context.Context, l *lan, from, to guest) err
 		if _, err := m.incus(ctx, "", "network", "acl", "create", name); err != nil {
 			return err
 		}
+		started := time.Now()
 		if _, err := m.incus(ctx, config, "launch", "-q", "dhcp", name, "--target", m.name); err != nil {
 			return err
 		}
+		launches = append(launches, time.Since(started))
+		total += launches[c]
 	}
+	s.results.durations(rowFirstOfCrowd, launches[0])
+	s.results.durations(rowLastOfCrowd, launches[crowdContainers-1])
+	s.results.durations(rowWholeCrowd, total)
 	if err := timed(rowAttachACL, "network", "set", "overlay", "security.acls=hundred"); err != nil {
 		return err
 	}
