@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"io"
 	"strings"
+
+	"incusd/api"
+	"incusd/cmd/incus/internal/document"
 )
 
 // ReadKeyValues parses the arguments of a set command: key=value pairs, or the deprecated form with key and value as
@@ -55,6 +58,20 @@ func ParseKeyValues(args []string) (map[string]string, error) {
 		values[key] = value
 	}
 	return values, nil
+}
+
+// ReadEnvironmentFile returns the variables of a .env file.
+func (a *App) ReadEnvironmentFile(path string) (map[string]string, error) {
+	data, err := a.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	variables, err := document.Environment(data)
+	if err != nil {
+		return nil, api.Errorf(api.BadRequest, "Invalid environment file %q: %v", path, err).
+			WithHint(`write one NAME=VALUE or NAME="VALUE" per line, and begin a comment with #`)
+	}
+	return variables, nil
 }
 
 // EmptyValues maps each key to the empty value, which unsets it.

@@ -84,7 +84,9 @@ func notUTF8(data []byte) error {
 			line = line[size:]
 		}
 		text := shown.String()
-		if key, value, isPair := strings.Cut(text, ": "); isPair {
+		if match := assignment.FindString(text); match != "" { // any value of an environment file may be a secret
+			text = match + "…"
+		} else if key, value, isPair := strings.Cut(text, ": "); isPair {
 			text = key + ": " + redact(key, value)
 		}
 		return fmt.Errorf("line %d is not UTF-8 (%s): save the file again, and choose UTF-8 as its encoding", i+1, printable(text))
