@@ -24,8 +24,10 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 		unknown[w.Member] = append(unknown[w.Member], w.Message)
 	}
 	unhealthy, undelivered := map[string][]string{}, map[string][]string{}
-	for _, w := range append(view.OpenWarnings(state.WarnUnhealthy), view.OpenWarnings(state.WarnRestarts)...) {
-		unhealthy[w.Member] = append(unhealthy[w.Member], w.Message+" (project "+w.Project+")")
+	for _, kind := range []string{state.WarnUnhealthy, state.WarnRestarts, state.WarnCrashed, state.WarnUpdate} {
+		for _, w := range view.OpenWarnings(kind) {
+			unhealthy[w.Member] = append(unhealthy[w.Member], w.Message+" (project "+w.Project+")")
+		}
 	}
 	for _, w := range view.OpenWarnings(state.WarnWebhook) {
 		undelivered[w.Member] = append(undelivered[w.Member], w.Message)

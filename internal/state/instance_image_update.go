@@ -79,12 +79,13 @@ func applyInstanceImageUpdate(tx *transaction, b *InstanceImageUpdate) (any, err
 		i.Pending = prepared
 	case b.Step == UpdateSwitch && pending == prepared:
 		i.RootID, i.Image = b.Root, b.Image
-		maps.DeleteFunc(i.Config, func(key, _ string) bool { return strings.HasPrefix(key, "image.") || key == UpdateFailureKey })
+		maps.DeleteFunc(i.Config, func(key, _ string) bool { return strings.HasPrefix(key, "image.") })
 		i.setConfig(b.Config)
 		rollback := &FormerRoot{Image: old.Image, Config: collect.Changes(i.Config, old.Config), Snapshot: b.Snapshot}
 		i.Pending = PendingOperation{Kind: OperationUpdate, Volume: old.Root(), Rollback: rollback}
 		tx.emitInstance(i, "updated", nil)
 	case b.Step == UpdateCommit && onTrial:
+		delete(i.Config, UpdateFailureKey)
 		i.Pending = PendingOperation{Kind: OperationRebuild, Volume: pending.Volume, Final: true}
 	case b.Step == UpdateRollBack && onTrial:
 		i = old.rolledBack(b.Failure)

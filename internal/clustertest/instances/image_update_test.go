@@ -272,6 +272,24 @@ func TestRestoreOfTheRootDiskUndoesAnUpdate(t *testing.T) {
 	})
 }
 
+func TestRollbackReportsTheStateOfTheFormerVersion(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newUpdateCluster(t, 1)
+		fixture.RequireMentions(t, c.update("broken"), "The former version is running again")
+
+		c.Set(api.ConfigMap{"healthcheck.enabled": "false", "boot.autorestart": "false"})
+		done := c.beginTrial("broken")
+		if fixture.InstanceRow(c.Owner, "c1").Config[state.UpdateFailureKey] == "" {
+			t.Error("the warning is resolved before an update has succeeded")
+		}
+		c.Owner.Containers.Halt(c.id, false)
+		c.require("v1", true)
+		time.Sleep(time.Second)
+		c.Owner.Containers.Halt(c.id, false)
+		fixture.RequireMentions(t, <-done, "the new version exited", "The former version is not running")
+	})
+}
+
 func TestRollbackFreesThePoolBeforeTheStart(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newUpdateCluster(t, 1)

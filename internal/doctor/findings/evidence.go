@@ -78,7 +78,8 @@ type Member struct {
 	UnknownData []string
 	// Replicas has the problems with the replicas of its instances, and Diverged describes its diverged copies.
 	Replicas, Diverged []string
-	// Unhealthy has the warnings about its unhealthy and restarted instances, and Undelivered those about its webhooks.
+	// Unhealthy has the warnings about its unhealthy, restarted, crashed and rolled-back instances, and Undelivered those about
+	// its webhooks.
 	Unhealthy, Undelivered []string
 	// Unprotected says why instances of the member would not fail over automatically.
 	Unprotected []string

@@ -43,6 +43,9 @@ func (s *Service) PrepareImageUpdate(
 			u.runner = r
 			return u.execute(ctx)
 		})
+		if u.rollback != nil { // without the lock, so that the instance is not busy meanwhile
+			err = u.explainRollback(ctx)
+		}
 		return u.result, err
 	}, nil
 }
@@ -90,7 +93,9 @@ type imageUpdate struct {
 	data rootData
 	// halted says that the update has stopped the former version.
 	halted bool
-	result api.InstanceUpdateResult
+	// rollback is nil unless the update has been rolled back.
+	rollback *rollback
+	result   api.InstanceUpdateResult
 }
 
 // execute does the update under the runner's lock. A forced stop ends it like a cancellation.

@@ -60,11 +60,48 @@ func (u *imageUpdate) try(ctx context.Context) error {
 	case err != nil:
 		return fmt.Errorf("The update has failed: %s. The former version is not running yet: %w", failure, err) //nolint // shown to the user
 	case failure != "":
-		return api.Errorf(api.Conflict, "The update of %s was rolled back: %s", i.Name, failure).
-			WithHint("see the output of the new version: incus console %s --show-log", commandTarget(i))
+		u.rollback = &rollback{instance: i, failure: failure, resumed: i.Running && u.op.forced.Err() == nil}
+		return errors.New(failure)
 	}
 	u.result.Updated, u.result.Tested = true, i.Running
 	return nil
+}
+
+// A rollback describes an update that has been rolled back.
+type rollback struct {
+	instance *state.Instance
+	failure  string
+	// resumed is false if the former version was not meant to start.
+	resumed bool
+}
+
+// explainRollback returns the error of an update that has been rolled back. It first watches the former version for a short time,
+// because that may be unable to read what the new version has written to a volume.
+func (u *imageUpdate) explainRollback(ctx context.Context) error {
+	i, former := u.rollback.instance, "The instance is stopped"
+	if u.rollback.resumed {
+		former = "The former version " + u.observeFormer(ctx, i)
+	}
+	return api.Errorf(api.Conflict, "The update of %s was rolled back: %s. %s", i.Name, u.rollback.failure, former).
+		WithHint("see the output of both versions: incus console %s --show-log", commandTarget(i))
+}
+
+// observeFormer returns the state of the former version as the predicate of a sentence.
+func (u *imageUpdate) observeFormer(ctx context.Context, i *state.Instance) string {
+	ctx, cancel := context.WithTimeout(ctx, minTrialTimeout)
+	defer cancel()
+	switch outcome, err := u.health.Await(ctx, i.ID, trialSettleTime); {
+	case err != nil:
+		return "has been started, but is not known to work yet"
+	case outcome == health.Healthy:
+		return "is running again"
+	case outcome == health.Unhealthy:
+		return "is running, but is unhealthy: " + u.health.Report(i.ID).Problem
+	}
+	if code := u.exitKeys(i)[state.ExitCodeKey]; code != "" {
+		return "is not running: it has exited with code " + code
+	}
+	return "is not running"
 }
 
 // runTrial starts the new version, and returns why it does not work; nothing if it does.
