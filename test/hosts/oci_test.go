@@ -112,7 +112,7 @@ func TestOCIUpdateAsksTheRegistryWithinTheRulesOfTheProject(t *testing.T) {
 	h.sh(`incus storage create local dir; incus project create shop -c restricted=true; incus project switch shop
 		incus profile device add default root disk path=/ pool=local; incus launch reg:app app`, "")
 	pid := h.incus("list", "app", "-f", "csv", "-c", "p")
-	refused("The registry denies access") // the credentials of the launch were not stored
+	refused("no credentials were sent") // the credentials of the launch were not stored
 	h.incus("project", "set", "shop", "images.registry.lab.server="+registryURL,
 		"images.registry.lab.username="+registry.Username, "images.registry.lab.password="+registry.Password)
 	h.sh("incus update app 2>&1", "app is up to date")

@@ -305,7 +305,8 @@ func TestPrivateImageNeedsTheCredentialsOfEachProject(t *testing.T) {
 		t.Error("the image is not updated with the project's credentials")
 	}
 	for _, project := range []string{"default", "guesser", "elsewhere"} {
-		if _, err := m.resolve(project, source); err == nil || !strings.HasPrefix(err.Error(), "The registry denies access") {
+		if _, err := m.resolve(project, source); err == nil || !strings.HasPrefix(err.Error(), "The registry denies access") ||
+			strings.Contains(err.Error(), "with the credentials") != (project == "guesser") {
 			t.Errorf("%s: %v", project, err)
 		}
 	}
@@ -339,7 +340,7 @@ func TestProjectsPasswordGoesOnlyToAServerThatTheProjectTrusts(t *testing.T) {
 		if _, err := m.Refresh(t.Context(), project, row.Fingerprint, nil, func(string) {}); err != nil {
 			t.Errorf("%s: %v", project, err)
 		}
-		if _, err := m.resolve(project, inRegistry(r, "private/app:1")); err == nil || !strings.Contains(err.Error(), "denies access") {
+		if _, err := m.resolve(project, inRegistry(r, "private/app:1")); err == nil || !strings.Contains(err.Error(), "no credentials were sent") {
 			t.Errorf("%s: %v", project, err)
 		}
 	}

@@ -35,6 +35,8 @@ type Client struct {
 	// HTTP authorizes the requests to the registry, and renews its token. It sends no credentials to other hosts.
 	HTTP *http.Client
 	ref  Reference
+	// hasLogin is false for anonymous requests.
+	hasLogin bool
 }
 
 // Connect logs in to the registry of an image, and sends all requests through base. Like the methods of Client, it fails with
@@ -47,7 +49,7 @@ func Connect(ctx context.Context, base http.RoundTripper, ref Reference, login C
 	case login != (Credentials{}):
 		auth = &authn.Basic{Username: login.Username, Password: string(login.Password)}
 	}
-	c := &Client{ref: ref}
+	c := &Client{ref: ref, hasLogin: login != Credentials{}}
 	limited, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	scopes := []string{ref.repository.Scope(transport.PullScope)}
@@ -129,7 +131,8 @@ func (c *Client) explain(ctx context.Context, err error) error {
 		err = outer.Err
 	}
 	cause, _, _ := strings.Cut(err.Error(), "\n")
-	hint := "check the registry's address, that it uses HTTPS, and that the server trusts its certificate"
+	hint := "check the registry's address, that it uses HTTPS, and that the server trusts its certificate; " +
+		"save a self-signed one as ~/.config/incus/servercerts/REMOTE.crt"
 	if refusal, ok := errors.AsType[*transport.Error](err); ok {
 		cause = fmt.Sprintf("%d %s", refusal.StatusCode, http.StatusText(refusal.StatusCode))
 		hint = "the registry may be down or limit the rate of pulls; try again later"
@@ -137,8 +140,12 @@ func (c *Client) explain(ctx context.Context, err error) error {
 		case http.StatusNotFound:
 			return api.Errorf(api.NotFound, "Image %s not found", c.ref).WithHint("check its name and tag")
 		case http.StatusUnauthorized, http.StatusForbidden:
-			return api.Errorf(api.BadRequest, "The registry denies access to %s", c.ref).
-				WithHint("check the name; a private image needs valid credentials, in the remote or in images.registry.* of the project, " +
+			if c.hasLogin {
+				return api.Errorf(api.BadRequest, "The registry denies access to %s with the credentials that were sent", c.ref).
+					WithHint("check the name, and the credentials: those of the remote or, without any, images.registry.* of the project")
+			}
+			return api.Errorf(api.BadRequest, "The registry denies access to %s; no credentials were sent", c.ref).
+				WithHint("check the name; a private image needs credentials, in the remote or in images.registry.* of the project, " +
 					"which must also have the remote's certificate if that has one")
 		}
 	}
