@@ -22,7 +22,8 @@ func (s *Service) PrepareRebuild(view *raftstore.View, i *state.Instance, source
 	}
 	if view.SnapshotCount(i.ID) > 0 { // as in Incus; snapshots do not depend on the root volume
 		return nil, api.Errorf(api.BadRequest, "Cannot remove an instance volume that has snapshots").
-			WithHint("they would be lost. Create a new instance instead; or export this one, and delete its snapshots: see incus snapshot list %s", i.Name)
+			WithHint("they would be lost. Use incus update for an application container, or create a new instance; "+
+				"or export this one, and delete its snapshots: see incus snapshot list %s", i.Name)
 	}
 	return func(ctx context.Context, progress Progress) error {
 		return s.runners.do(ctx, i.ID, opRebuild, func(r *runner) error {

@@ -82,7 +82,7 @@ func (at *Attachments) WarnNotExported(result string) {
 // WarnNotSnapshotted says that a new snapshot lacks the volumes.
 func (at *Attachments) WarnNotSnapshotted(snapshot string) {
 	for _, v := range at.volumes {
-		at.warn(v, "is not in the snapshot; to save it", "snapshot", "create", at.remote+v.Pool, v.Name, snapshot)
+		at.warn(v, "is not in the snapshot (see --with-volumes); to save it", "snapshot", "create", at.remote+v.Pool, v.Name, snapshot)
 	}
 }
 

@@ -95,6 +95,9 @@ func InstanceSources(ctx context.Context, a *cli.App, c *client.Client, arg, ima
 		return []api.InstanceSource{{Type: "none"}}, nil
 	}
 	remote, name, err := a.ParseRemote(image)
+	if unknown, ok := errors.AsType[*api.Error](err); ok && errors.Is(err, api.NotFound) && strings.Count(image, ":") == 1 {
+		return nil, unknown.WithHint("%s; an image with a tag needs its remote, as in docker:postgres:17", unknown.Hint)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -110,7 +113,7 @@ func InstanceSources(ctx context.Context, a *cli.App, c *client.Client, arg, ima
 	switch {
 	case errors.Is(err, api.NotFound):
 		return nil, api.Errorf(api.NotFound, "Image %q not found", name).
-			WithHint("see incus image list; an image of the public server needs the prefix images:, as in images:debian/13")
+			WithHint("see incus image list; a public image needs the prefix of its remote, as in images:debian/13 or docker:nginx")
 	case err != nil:
 		return nil, err
 	case kind != found.Type && found.Type == api.InstanceContainer:

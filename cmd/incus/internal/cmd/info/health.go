@@ -32,7 +32,9 @@ func writeHealth(a *cli.App, s *api.InstanceState) {
 		o.section("Automatic restarts", func(o outline) {
 			o.line("Count", strconv.Itoa(s.Restarts.Count))
 			o.line("Cause", s.Restarts.Cause)
-			o.line("Next", a.FormatTime(s.Restarts.NextAt))
+			if next := s.Restarts.NextAt; !next.IsZero() { // the delay begins at one second
+				o.line("Next", next.In(a.Location).Format("2006/01/02 15:04:05 MST"))
+			}
 		})
 	}
 }

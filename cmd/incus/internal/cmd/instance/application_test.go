@@ -93,3 +93,31 @@ func TestStartWarnsOfASecondWriterToAVOLUME(t *testing.T) {
 		}
 	}
 }
+
+func TestUnhealthyInstanceInTheListAndInATimeout(t *testing.T) {
+	s := clitest.Standalone(t, nil)
+	sick := api.InstanceFull{State: &api.InstanceState{Health: &api.InstanceHealth{Status: api.HealthUnhealthy, Failure: "refused"}}}
+	sick.Name, sick.Status = "db", "Running"
+	s.Reply("GET /1.0/instances", []api.InstanceFull{sick})
+	for filter, want := range map[string]string{"status=unhealthy": "db\n", "state=HEALTHY": ""} {
+		if got := s.MustRun(t, "", "list", filter, "-f", "csv", "-c", "n"); got != want {
+			t.Errorf("%s lists %q", filter, got)
+		}
+	}
+	s.Reply("GET /1.0/instances/db", sick)
+	const want = `Error: Timeout for instance db for condition: healthy; it is RUNNING (UNHEALTHY), and its last probe has failed: "refused"`
+	s.MustFail(t, want+"\nHint: check its state: incus info db\n", "", "wait", "db", "healthy", "--timeout", "1")
+}
+
+func TestLaunchExplainsMistakesWithVariables(t *testing.T) {
+	s := clitest.WithCreatableInstance(t)
+	dir := t.TempDir()
+	clitest.WriteFiles(t, dir, map[string]string{"app.env": "A=b\nC\n"})
+	for flag, want := range map[string]string{"-e A=b": "-c environment.NAME=VALUE", "--environment-file " + dir + "/app.env": `app.env": line 2`} {
+		s.Run("", strings.Fields("launch bb c1 "+flag)...)
+		if s.ExitCode == 0 || !strings.Contains(s.Stderr.String(), want) {
+			t.Errorf("%s: exit code %d and stderr %q", flag, s.ExitCode, &s.Stderr)
+		}
+	}
+	s.WantNoWrites(t)
+}

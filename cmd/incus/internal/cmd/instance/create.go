@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -69,7 +70,13 @@ func newInstanceCommand(a *cli.App, verb, short, progressVerb string, start bool
 		Use: verb + " ([<remote>:]<image> | --empty) [[<remote>:]<name>]", Short: short, Long: short + "." + createHelp,
 		Example: "  incus " + verb + " images:debian/13 web1\n  incus " + verb + " debian/13 web1 -c limits.memory=1GiB -d root,size=10GiB\n" +
 			"  incus " + verb + " debian/13 web1 < web.yaml",
-		Args: cli.ArgsRange(0, 2),
+		Args: func(cmd *cobra.Command, args []string) error {
+			if flags.ephemeral && slices.ContainsFunc(args, func(arg string) bool { return strings.Contains(arg, "=") }) {
+				return api.Errorf(api.BadRequest, "The flag -e means --ephemeral, and takes no value").
+					WithHint("to set a variable: -c environment.NAME=VALUE")
+			}
+			return cli.ArgsRange(0, 2)(cmd, args)
+		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			imageRef := ""
 			if !flags.empty {
@@ -189,11 +196,7 @@ func applyCreateFlags(ctx context.Context, a *cli.App, c *client.Client, put *ap
 		put.Devices = map[string]api.ConfigMap{}
 	}
 	if flags.environmentFile != "" {
-		data, err := a.ReadFile(flags.environmentFile)
-		if err != nil {
-			return err
-		}
-		variables, err := cli.ParseKeyValues(strings.FieldsFunc(string(data), func(r rune) bool { return r == '\n' }))
+		variables, err := a.ReadEnvironmentFile(flags.environmentFile)
 		if err != nil {
 			return err
 		}

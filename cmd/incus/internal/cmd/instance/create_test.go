@@ -21,7 +21,7 @@ func newInstance(changes ...string) string {
 
 func TestCreateRequestReflectsTheFlags(t *testing.T) {
 	variables := filepath.Join(t.TempDir(), "variables")
-	if err := os.WriteFile(variables, []byte("A=b c\n\nD=\n"), 0o600); err != nil {
+	if err := os.WriteFile(variables, []byte("# comment\r\nexport A=\"b c\"\r\n\r\nD=\r\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	none := []string{`"config":{}`, `"config":{}`}
@@ -79,13 +79,13 @@ func TestCreateWarnsOfAMissingNetwork(t *testing.T) {
 
 func TestFailedCreateReportsTheCause(t *testing.T) {
 	for args, want := range map[string]string{
-		"create nope c1":                    "Error: Image \"nope\" not found\nHint: see incus image list; an image of the public server needs the prefix images:, as in images:debian/13\n",
+		"create nope c1":                    "Error: Image \"nope\" not found\nHint: see incus image list; a public image needs the prefix of its remote, as in images:debian/13 or docker:nginx\n",
 		"create bb c1 -n nope":              "Error: Failed loading network \"nope\": Network not found\n",
 		"create bb c1 -s nope":              "Error: Failed loading storage pool \"nope\": Storage pool not found\n",
 		"create bb c1 -d data,size=1GiB":    "Error: Cannot override config for device \"data\": Device not found in profile devices\n",
 		"create bb c1 -d root":              "Error: Invalid device setting \"root\"\nHint: use DEVICE,KEY=VALUE: root,size=10GiB\n",
 		"create bb c1 --vm":                 "Error: Asked for a VM but image is of type container\n",
-		"create lab:bb c1 --force-local":    "Error: The remote \"lab\" doesn't exist\nHint: --force-local ignores the remotes in config.yml\n",
+		"create lab:bb c1 --force-local":    "Error: The remote \"lab\" doesn't exist\nHint: --force-local ignores the remotes in config.yml; an image with a tag needs its remote, as in docker:postgres:17\n",
 		"init":                              "Error: Missing image name\nHint: to initialize this server: incus admin init\n",
 		"create bb c1 -c novalue":           "Error: Invalid key=value configuration: novalue\n",
 		"create bb c1 c2":                   "",

@@ -1,6 +1,7 @@
 package instance
 
 import (
+	"fmt"
 	"strings"
 
 	"incusd/api"
@@ -25,6 +26,18 @@ func stateWithHealth(i instance) string {
 		return strings.ToUpper(i.Status) + " (" + health + ")"
 	}
 	return strings.ToUpper(i.Status)
+}
+
+// describeHealth says why an instance, which has a State, is not healthy.
+func describeHealth(i *api.InstanceFull) string {
+	text := "it is " + stateWithHealth(instance{InstanceFull: *i})
+	switch s := i.State; {
+	case s.Health != nil && s.Health.Failure != "":
+		return fmt.Sprintf("%s, and its last probe has failed: %q", text, s.Health.Failure)
+	case s.StatusCode == api.Stopped && s.LastExit != nil:
+		return fmt.Sprintf("%s, and has exited with code %d", text, s.LastExit.Code)
+	}
+	return text
 }
 
 // healthyCondition returns the condition "healthy" of incus wait. It fails for an application that has crashed. It also fails for a

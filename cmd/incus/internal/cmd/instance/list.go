@@ -196,6 +196,8 @@ type instanceFilter struct {
 	expression string // evaluated by the server
 	// addresses holds, by family, the subnet in which an instance must have an address. It is evaluated locally.
 	addresses map[string]netip.Prefix
+	// health is HEALTHY, UNHEALTHY or empty. The server does not filter by it.
+	health string
 }
 
 // parseFilter parses list filters: name prefixes and property=value pairs.
@@ -209,6 +211,8 @@ func parseFilter(args []string) (instanceFilter, error) {
 			clauses = append(clauses, fmt.Sprintf("name eq (%s|^%s.*)", arg, arg))
 		case !hasValue:
 			clauses = append(clauses, fmt.Sprintf("name eq (^%s$|^%s.*)", arg, arg))
+		case filterField(key) == "status" && (strings.EqualFold(value, api.HealthHealthy) || strings.EqualFold(value, api.HealthUnhealthy)):
+			f.health = strings.ToUpper(value)
 		case key == "ipv4", key == "ipv6":
 			network, err := parseNetwork(value)
 			if err != nil || network.Addr().Is4() != (key == "ipv4") {
@@ -253,8 +257,11 @@ func filterField(key string) string {
 	return "expanded_config." + key
 }
 
-// matches reports whether an instance satisfies the address filters.
+// matches reports whether an instance satisfies the filters of addresses and health.
 func (f instanceFilter) matches(i instance) bool {
+	if f.health != "" && healthOf(i) != f.health {
+		return false
+	}
 	for family, network := range f.addresses {
 		if i.State == nil {
 			return false
@@ -350,7 +357,8 @@ func listInstances(ctx context.Context, a *cli.App, remotes []string, filter ins
 	if err != nil {
 		return err
 	}
-	isObjects, needState := format.Kind == table.JSON || format.Kind == table.YAML, needState || len(filter.addresses) > 0
+	isObjects := format.Kind == table.JSON || format.Kind == table.YAML
+	needState = needState || len(filter.addresses) > 0 || filter.health != ""
 	fetch := func(c *client.Client) ([]api.InstanceFull, error) {
 		if needState && !isObjects {
 			return c.InstanceSummaries(ctx, filter.expression, flags.AllProjects)

@@ -56,7 +56,8 @@ func runRebuild(ctx context.Context, a *cli.App, imageRef, arg string, force boo
 	if running { // the server would refuse only after the stop
 		if snapshots, _ := c.InstanceSnapshots(ctx, name); len(snapshots) > 0 {
 			return api.Errorf(api.BadRequest, "Cannot remove an instance volume that has snapshots").
-				WithHint("they would be lost. Create a new instance instead; or export this one, and delete its snapshots: see incus snapshot list %s", arg)
+				WithHint("they would be lost. Use incus update for an application container, or create a new instance; "+
+					"or export this one, and delete its snapshots: see incus snapshot list %s", arg)
 		}
 	}
 	sources, err := image.InstanceSources(ctx, a, c, arg, imageRef, instance.Type)

@@ -24,7 +24,7 @@ func updateCommand(a *cli.App) *cobra.Command {
 			return runUpdate(cmd.Context(), a, args, post)
 		},
 	}
-	cmd.Flags().BoolVar(&post.Discard, "discard", false, "Update even if that erases the data of a VOLUME, or the new image looks for them elsewhere")
+	cmd.Flags().BoolVar(&post.Discard, "discard", false, "Update even if that erases the data of a VOLUME, or leaves them unused")
 	cmd.Flags().IntVar(&post.Timeout, "timeout", 600, "Seconds in which the new version must become healthy")
 	return cmd
 }

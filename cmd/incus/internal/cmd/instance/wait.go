@@ -3,6 +3,7 @@ package instance
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -42,7 +43,15 @@ func waitCommand(a *cli.App) *cobra.Command {
 				ctx, cancel = context.WithTimeoutCause(ctx, time.Duration(timeout)*time.Second, timeoutErr)
 				defer cancel()
 			}
-			return waitFor(ctx, a, args[0], time.Duration(interval)*time.Second, isMet)
+			var last *api.InstanceFull
+			err = waitFor(ctx, a, args[0], time.Duration(interval)*time.Second, func(i *api.InstanceFull) (bool, error) {
+				last = i
+				return isMet(i)
+			})
+			if args[1] == api.HealthHealthy && last != nil && errors.Is(err, api.Timeout) {
+				return fmt.Errorf("%w; %s", err, describeHealth(last))
+			}
+			return err
 		},
 	}
 	cmd.Flags().IntVar(&interval, "interval", interval, "Poll every `SECONDS`; for healthy, the default is 1")
