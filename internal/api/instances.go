@@ -114,7 +114,11 @@ func (s *Server) instancesPost(c *call, view *raftstore.View, project string) (r
 	if err != nil {
 		return reply{}, err
 	}
-	return s.runTask("Creating instance", task, &state.Instance{Project: project, Name: name})
+	created := &state.Instance{Project: project, Name: name}
+	if post.Source.Server != "" { // the image may have to be downloaded
+		return s.runTransfer(c, "Creating instance", task, created)
+	}
+	return s.runTask("Creating instance", task, created)
 }
 
 // instancePut changes an instance: PUT and PATCH /1.0/instances/NAME. A PATCH is synchronous.
@@ -233,7 +237,7 @@ func (s *Server) runTask(description string, task instances.Task, about ...*stat
 	return s.runOperation(description, reporting(task), about...)
 }
 
-// runTransfer is runTask for a copy or a move, which the caller may cancel.
+// runTransfer is runTask for a download, a copy or a move, which the caller may cancel.
 func (s *Server) runTransfer(c *call, description string, task instances.Task, about ...*state.Instance) (reply, error) {
 	return c.begunByCaller(s.cfg.Operations.RunIn(about[0].Project, description, instanceResources(about), true, reporting(task)))
 }

@@ -181,7 +181,7 @@ func (s *Server) operationDelete(c *call) (reply, error) {
 	case f.at != nil:
 		return s.forward(c, f.at), nil
 	case f.token == nil && !c.caller.admin() && f.here.Requestor() != c.caller.identity():
-		return reply{}, api.Errorf(api.NotAuthorized, "Certificate is restricted").WithHint("a restricted client can cancel only its own copies and moves")
+		return reply{}, api.Errorf(api.NotAuthorized, "Certificate is restricted").WithHint("a restricted client can cancel only its own downloads, copies and moves")
 	case f.token == nil:
 		if err := f.here.Cancel(); err != nil {
 			return reply{}, err
