@@ -76,6 +76,7 @@ test-programs:
 test-tools: test-programs ## install the tools and Debian systems that some tests need (Debian, as root)
 	scripts/test-roots bookworm trixie
 	scripts/incus-root || [ "$$CI" != true ]
+	scripts/web install || [ "$$CI" != true ]
 
 test: ## run all tests except those of test-long and test-vm, and list the skipped ones; RACE=all uses the race detector in more
 	@GOGC=400 $(MAKE) --no-print-directory -j2 test-programs build test-compile
@@ -99,10 +100,11 @@ vet:
 	@unformatted=$$(gofmt -l $$($(GO) list -tags vm -f '{{.Dir}}' ./...)); \
 	if [ -n "$$unformatted" ]; then echo "gofmt -w is due for:"; echo "$$unformatted"; exit 1; fi
 
-lint: vet ## go vet, gofmt, staticcheck and shellcheck
+lint: vet ## go vet, gofmt, staticcheck, shellcheck, and the types and style of the web interface
 	$(STATIC) $(GO) run $(STATICCHECK) -tags vm ./...
 	scripts/test-tools lint
 	shellcheck $$(grep -rlE '^#!.*sh$$' .ci scripts packaging)
+	scripts/web lint
 
 apidiff: ## check that the Go API of the public packages is compatible with 0.3.0; needs the git history
 	$(STATIC) GO="$(GO)" scripts/apidiff $(APIDIFF) $(API_RELEASE)

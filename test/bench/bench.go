@@ -73,7 +73,7 @@ type step struct {
 }
 
 const groupNames = "cluster, writes, network, acls, containers, applications, health, backups, offsite, moves, replicas, failover, " +
-	"large or together"
+	"web, large or together"
 
 // steps returns the steps in order. Those from "cluster of three" to "restart after load" share their clusters. Methods
 // of b.ours have no peer.
@@ -101,6 +101,7 @@ func (b *bench) steps() []step {
 		{"network ACLs", b.ours.acls, []string{"acls"}},
 		{"containers", b.containers, []string{"containers"}},
 		{"health checks", b.healthChecks, []string{"health"}},
+		{"web interface", b.ours.webInterface, []string{"web"}},
 		{"application containers", b.applications, []string{"applications"}},
 		{"snapshots and exports", b.backups, []string{"backups"}},
 		{"backups to a repository", b.offsite, []string{"offsite"}},

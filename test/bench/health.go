@@ -68,20 +68,28 @@ func (b *bench) healthChecks(ctx context.Context) error {
 // daemonLoad records the CPU time that a member's daemon uses per second.
 func (s *system) daemonLoad(ctx context.Context, m *member, row string) error {
 	for range healthPeriods {
-		before, err := cpuTimes(m.cmd.Process.Pid)
-		if err != nil {
+		if err := s.loadDuring(ctx, m, row, healthPeriod); err != nil {
 			return err
 		}
-		select {
-		case <-time.After(healthPeriod):
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-		after, err := cpuTimes(m.cmd.Process.Pid)
-		if err != nil {
-			return err
-		}
-		s.results.durations(row, (after[0]-before[0])/(healthPeriod/time.Second))
 	}
+	return nil
+}
+
+// loadDuring records one sample of daemonLoad.
+func (s *system) loadDuring(ctx context.Context, m *member, row string, period time.Duration) error {
+	before, err := cpuTimes(m.cmd.Process.Pid)
+	if err != nil {
+		return err
+	}
+	select {
+	case <-time.After(period):
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	after, err := cpuTimes(m.cmd.Process.Pid)
+	if err != nil {
+		return err
+	}
+	s.results.durations(row, (after[0]-before[0])/(period/time.Second))
 	return nil
 }

@@ -1,102 +1,103 @@
+// Package web uses the daemon's own page in a real browser, against real daemons.
 package web
 
 import (
-	"bytes"
-	"encoding/json"
-	"flag"
 	"fmt"
-	"io"
-	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
 	"testing"
-	"time"
 
+	"incusd/test/binaries"
+	"incusd/test/ownnet"
 	"incusd/test/servers"
+	"incusd/test/webdriver"
 )
 
-var screenshots = flag.String("screenshots", "", "a folder for pictures of the page")
-
-type object = map[string]any
-
-// A browser is a headless Chromium, driven by the WebDriver protocol.
-type browser struct {
-	t   *testing.T
-	url string // of its session
+func TestMain(m *testing.M) {
+	if code, ran := ownnet.Again(); ran {
+		os.Exit(code)
+	}
+	binaries.Main(m)
 }
 
-// newBrowser starts a browser with that home directory. It shows every server the certificate that it has there, if any,
-// and resolves no name.
+type object = webdriver.Object
+
+type browser struct {
+	*webdriver.Browser
+	t *testing.T
+}
+
 func newBrowser(t *testing.T, home string) *browser {
 	servers.Need(t, "chromium", "chromedriver")
-	program, _ := exec.LookPath("chromium")
-	driver := servers.Background(t, []string{"HOME=" + home}, "chromedriver", "--port=0")
-	b := &browser{t: t, url: "http://127.0.0.1:" + servers.Await(t, `successfully on port (\d+)\.`, driver)}
-	args := []string{
-		"--headless", "--disable-gpu", "--disable-quic", "--disable-background-networking", "--disable-component-update",
-		"--disable-dev-shm-usage", "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.*", "--window-size=1280,1150",
+	started, err := webdriver.Start(home)
+	if err != nil {
+		t.Fatal(err)
 	}
-	if os.Geteuid() == 0 {
-		args = append(args, "--no-sandbox")
-	}
-	anyCertificate := object{"*,*": object{"setting": object{"filters": []object{{}}}}}
-	var session struct{ SessionID string }
-	b.must("POST", "/session", object{"capabilities": object{"alwaysMatch": object{
-		"acceptInsecureCerts": true,
-		"goog:chromeOptions": object{
-			"binary": program, "args": args, "prefs": object{"profile.content_settings.exceptions.auto_select_certificate": anyCertificate},
-		},
-	}}}, &session)
-	b.url += "/session/" + session.SessionID
-	t.Cleanup(func() { b.must("DELETE", "", nil, nil) })
+	b := &browser{started, t}
+	t.Cleanup(func() {
+		if t.Failed() {
+			text, _ := b.Eval("location.href + '\\n' + document.body.innerText")
+			t.Logf("the page: %s", text)
+		}
+		b.requireNoErrors()
+		b.check(b.Close())
+	})
 	return b
 }
 
-func (b *browser) do(method, path string, in object, out any) error {
-	var body bytes.Buffer
-	if in != nil {
-		if err := json.NewEncoder(&body).Encode(in); err != nil {
-			return err
-		}
-	}
-	req, err := http.NewRequest(method, b.url+path, &body)
-	if err != nil {
-		return err
-	}
-	resp, err := (&http.Client{Timeout: 2 * time.Minute}).Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		said, _ := io.ReadAll(resp.Body) // as much as there is
-		return fmt.Errorf("%s %s: %.300s", method, path, said)
-	}
-	return json.NewDecoder(resp.Body).Decode(&struct{ Value any }{out})
+// administrator returns a browser that has opened the link of incus webui.
+func administrator(s *servers.Server) *browser {
+	b := newBrowser(s.T, s.T.TempDir())
+	b.open(link(s))
+	return b
 }
 
-func (b *browser) must(method, path string, in object, out any) {
+// link runs incus webui until the test ends, and returns what it prints.
+func link(s *servers.Server) string {
+	return servers.Await(s.T, `at: (\S+)\n`, servers.Background(s.T, s.Env(), filepath.Join(s.Bin, "incus"), "webui"))
+}
+
+// withCertificate returns a browser that presents the certificate in the returned file to the server.
+func withCertificate(s *servers.Server) (b *browser, certificate string) {
+	servers.Need(s.T, "openssl", "certutil", "pk12util")
+	home := s.T.TempDir()
+	s.Incus("remote", "generate-certificate")
+	servers.Must(s.T, home, s.Env(), "sh", "-ec", `mkdir -p .pki/nssdb
+		openssl pkcs12 -export -in "$INCUS_CONF/client.crt" -inkey "$INCUS_CONF/client.key" -out incus.pfx -passout pass:x
+		certutil -N -d sql:.pki/nssdb --empty-password
+		pk12util -i incus.pfx -d sql:.pki/nssdb -W x`)
+	b = newBrowser(s.T, home)
+	b.open("https://" + s.Address)
+	return b, s.Dir + ".conf/client.crt"
+}
+
+func (b *browser) check(err error) {
 	b.t.Helper()
-	if err := b.do(method, path, in, out); err != nil {
+	if err != nil {
 		b.t.Fatal(err)
 	}
 }
 
-func (b *browser) open(url string) { b.must("POST", "/url", object{"url": url}, nil) }
+func (b *browser) open(url string) { b.check(b.Open(url)) }
 
-// eval returns the value of an expression as a text.
-func (b *browser) eval(expression string) (value string) {
-	b.must("POST", "/execute/sync", object{"script": "return String(await (" + expression + "))", "args": []any{}}, &value)
+// visit loads the view with that URL below /ui/.
+func (b *browser) visit(view string) { b.open(b.eval("location.origin") + "/ui/" + view) }
+
+func (b *browser) eval(expression string) string {
+	b.t.Helper()
+	value, err := b.Eval(expression)
+	b.check(err)
 	return value
 }
 
-// sees waits until an element can be seen, with a text that matches. It returns the match of the pattern's last group.
+// sees waits until the texts of the visible elements, joined by commas, match. It returns the match of the pattern's last group.
 func (b *browser) sees(selector, pattern string) string {
 	b.t.Helper()
-	return servers.Await(b.t, pattern, func() string {
-		return b.eval(fmt.Sprintf(`[...document.querySelectorAll(%q)].filter(e => e.checkVisibility()).map(e => e.innerText || e.textContent)`, selector))
-	})
+	const texts = `[...document.querySelectorAll(%q)].filter(e => e.checkVisibility()).map(e => e.innerText || e.textContent)`
+	return servers.Await(b.t, pattern, func() string { return b.eval(fmt.Sprintf(texts, selector)) })
 }
 
 // use acts on an element as a person does, as soon as that is possible.
@@ -106,38 +107,143 @@ func (b *browser) use(selector, action string, in object) {
 		var found struct {
 			ID string `json:"element-6066-11e4-a52e-4f735466cecf"`
 		}
-		if err := b.do("POST", "/element", object{"using": "css selector", "value": selector}, &found); err != nil {
+		if err := b.Do("POST", "/element", object{"using": "css selector", "value": selector}, &found); err != nil {
 			return err
 		}
-		return b.do("POST", "/element/"+found.ID+"/"+action, in, nil)
+		return b.Do("POST", "/element/"+found.ID+"/"+action, in, nil)
 	})
 }
 
-func (b *browser) click(selector string) { b.use(selector, "click", object{}) }
+func (b *browser) click(selector string) {
+	b.t.Helper()
+	b.use(selector, "click", object{})
+}
+
+// follow clicks the link to a view.
+func (b *browser) follow(view string) {
+	b.t.Helper()
+	b.click(`a[href="/ui/` + view + `"]`)
+}
 
 func (b *browser) enter(selector, text string) {
-	b.use(selector, "clear", object{})
-	b.use(selector, "value", object{"text": text})
+	b.t.Helper()
+	b.use(selector, "value", object{"text": control + "a" + release + backspace + text})
+}
+
+// choose selects the option of a list that has a value.
+func (b *browser) choose(selector, value string) {
+	b.t.Helper()
+	const position = `1 + [...document.querySelector(%q)?.options ?? []].findIndex((option) => option.value === %q)`
+	n := servers.Await(b.t, `^[1-9]\d*$`, func() string { return b.eval(fmt.Sprintf(position, "select"+selector, value)) })
+	b.click(fmt.Sprintf("select%s option:nth-child(%s)", selector, n))
+}
+
+// fill sets the fields of a form: "NAME" toggles a checkbox, "NAME=TEXT" types a text, and "NAME:VALUE" chooses an option.
+func (b *browser) fill(fields ...string) {
+	b.t.Helper()
+	for _, field := range fields {
+		parts := regexp.MustCompile(`(?s)^(\w+)([=:]?)(.*)$`).FindStringSubmatch(field)
+		switch selector := "[name=" + parts[1] + "]"; parts[2] {
+		case "=":
+			b.enter(selector+":not(select)", parts[3])
+		case ":":
+			b.choose(selector, parts[3])
+		default:
+			b.click(selector)
+		}
+	}
+}
+
+// Keys of the WebDriver protocol.
+const (
+	release, backspace, tab, enter = "\ue000", "\ue003", "\ue004", "\ue007"
+	shift, control, escape         = "\ue008", "\ue009", "\ue00c"
+)
+
+// press types keys into the element that has the focus.
+func (b *browser) press(keys string) {
+	b.t.Helper()
+	var actions, held []object
+	for _, key := range strings.Split(keys, "") {
+		actions = append(actions, object{"type": "keyDown", "value": key})
+		held = append([]object{{"type": "keyUp", "value": key}}, held...)
+		if key != shift {
+			actions, held = append(actions, held...), nil
+		}
+	}
+	b.check(b.Do("POST", "/actions", object{"actions": []object{{"type": "key", "id": "keyboard", "actions": actions}}}, nil))
+}
+
+// begin opens the dialog of an action as soon as that is enabled, and fills its fields.
+func (b *browser) begin(action string, fields ...string) {
+	b.t.Helper()
+	b.click(fmt.Sprintf("button[aria-label=%q][aria-disabled=false]", action))
+	b.fill(fields...)
+}
+
+// submit confirms a dialog or form, after it has checked that the client accepts the commands in it.
+func (b *browser) submit() {
+	b.t.Helper()
+	commands := b.sees("form .command pre", `(?s)incus .*`)
+	help := servers.Must(b.t, "", nil, "sh", "-ec", `incus() { "$0" "$@" --help; }`+"\n"+commands, filepath.Join(binaries.Dir, "incus"))
+	if strings.Contains(help, "Available Commands") {
+		b.t.Errorf("the client does not know a command of: %s", commands)
+	}
+	b.click("form [type=submit]:enabled")
+}
+
+// outcome waits until the latest task has ended, and returns its text.
+func (b *browser) outcome(action string) string {
+	b.t.Helper()
+	return b.sees("#tasks li:last-child", `(?s)^`+regexp.QuoteMeta(action)+`\s+((?:Done|Failed|Cancelled).*)`)
+}
+
+// confirm submits the dialog or form, and requires that its task succeeds.
+func (b *browser) confirm(action string) {
+	b.t.Helper()
+	b.submit()
+	if outcome := b.outcome(action); !strings.HasPrefix(outcome, "Done") {
+		b.t.Fatalf("%s: %s", action, outcome)
+	}
+}
+
+// act runs an action whose dialog has a matching text.
+func (b *browser) act(action, pattern string, fields ...string) {
+	b.t.Helper()
+	b.begin(action, fields...)
+	b.sees("dialog", pattern)
+	b.confirm(action)
+}
+
+// fails submits the dialog or form, requires that its task fails with a matching text, and dismisses it.
+func (b *browser) fails(action, pattern string) {
+	b.t.Helper()
+	b.submit()
+	if outcome := b.outcome(action); !regexp.MustCompile(`(?s)^Failed.*` + pattern).MatchString(outcome) {
+		b.t.Fatalf("%s: %s", action, outcome)
+	}
+	b.click("#tasks li:last-child button")
+}
+
+// isDisabled waits until an action is disabled for a matching reason, and requires that its dialog gives the reason.
+func (b *browser) isDisabled(action, reason string) {
+	b.t.Helper()
+	button := fmt.Sprintf("button[aria-label=%q][aria-disabled=true]", action)
+	servers.Await(b.t, reason, func() string { return b.eval(fmt.Sprintf("document.querySelector(%q)?.title", button)) })
+	b.click(button)
+	b.sees("dialog:has([type=submit]:disabled)", reason)
+	b.click("dialog .cancel")
 }
 
 // requireNoErrors fails if a script has failed, or has tried what the page's policy forbids.
 func (b *browser) requireNoErrors() {
 	var lines []struct{ Source, Message string }
-	b.must("POST", "/se/log", object{"type": "browser"}, &lines)
-	for _, line := range lines {
+	b.check(b.Do("POST", "/se/log", object{"type": "browser"}, &lines))
+	for _, line := range slices.Compact(lines) {
 		if line.Source != "network" { // refusals of the API are shown on the page
 			b.t.Errorf("the browser says: %+v", line)
+		} else if b.t.Failed() {
+			b.t.Log(line.Message)
 		}
-	}
-}
-
-func (b *browser) screenshot(name string) {
-	if *screenshots == "" {
-		return
-	}
-	var png []byte
-	b.must("GET", "/screenshot", nil, &png)
-	if err := os.WriteFile(filepath.Join(*screenshots, name+".png"), png, 0o600); err != nil {
-		b.t.Fatal(err)
 	}
 }

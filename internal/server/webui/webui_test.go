@@ -35,7 +35,7 @@ func TestFolderIsServedAndNothingBesideIt(t *testing.T) {
 
 func TestOwnPageIsServedWithoutAnInterface(t *testing.T) {
 	for _, folder := range []string{"", t.TempDir()} {
-		if w := get(folder, Path); !strings.Contains(w.Body.String(), "Join tokens") || w.Header().Get("Content-Security-Policy") != ownPolicy {
+		if w := get(folder, Path); !strings.Contains(w.Body.String(), "/ui/main.js") || w.Header().Get("Content-Security-Policy") != ownPolicy {
 			t.Errorf("%q: %d %v", folder, w.Code, w.Header())
 		}
 	}

@@ -1,0 +1,209 @@
+// Actions on the life cycle of containers. Those that take a list are also the bulk actions.
+
+import { get, path } from "../core/api.js";
+import { cluster, isAdministrator, isClustered, needsMember, needsQuorum, targets } from "../core/cluster.js";
+import { attachedVolumes, containerURL, isApplication, isRunning, isTrue, setting } from "../core/containers.js";
+import { counted, incus, qualified } from "../core/format.js";
+import { html } from "../core/html.js";
+import { needsPermission } from "../core/inventory.js";
+import { checkField, choiceField } from "../widgets/fields.js";
+import { lines, note } from "../widgets/parts.js";
+import { needsContainer } from "./configuration.js";
+import { imageFields, imageSource, remoteChoice } from "./image_source.js";
+
+/** @import {Identity} from "../core/containers.js" */
+/** @import {Content} from "../core/html.js" */
+/** @import {Item} from "../core/inventory.js" */
+/** @import {Step, Task} from "../core/tasks.js" */
+/** @import {Container, Operation} from "../core/types.js" */
+/** @import {Action} from "../widgets/action.js" */
+/** @import {Values} from "../widgets/fields.js" */
+
+/**
+ * @typedef {object} Each what an action does to each container
+ * @property {string} verb
+ * @property {(item: Item) => string} obstacle
+ * @property {(items: Item[], values: Values) => Content} body
+ * @property {(item: Item, values: Values) => Step} step
+ * @property {boolean} [isDestructive]
+ */
+
+/**
+ * forEach returns an action on those containers for which it can work. Its dialog names the others.
+ * @param {Item[]} items
+ * @param {Each} each
+ * @returns {Action}
+ */
+export function forEach(items, { verb, obstacle, body, step, isDestructive }) {
+  const able = items.filter((item) => !obstacle(item));
+  const reasons = items.filter(obstacle).map((item) => `${qualified(item.container)}: ${obstacle(item)}`);
+  const skipped =
+    reasons.length > 0 && html`<details><summary>${counted(reasons.length, "container")} skipped</summary>${lines(reasons)}</details>`;
+  return {
+    verb,
+    subject: items.length === 1 ? qualified(items[0].container) : counted(items.length, "container"),
+    obstacle: able.length > 0 ? "" : [...new Set(items.map(obstacle))].slice(0, 3).join(" ") || "Select containers first.",
+    isDestructive,
+    independent: true,
+    body: (values) => [body(able, values), skipped],
+    steps: (values) => able.map((item) => step(item, values)),
+  };
+}
+
+/** @type {(c: Identity, action: string, force?: boolean) => Step} */
+export const stateStep = (c, action, force = false) => ({
+  command: incus(c.project, action === "unfreeze" ? "resume" : action, c.name, force && "--force"),
+  run: (task) => task.request("PUT", containerURL(c, "/state"), { action, force }),
+});
+
+/**
+ * needsPower lets the local administrator start and stop the member's own containers without quorum, as the daemon does.
+ * @param {Container} c
+ */
+function needsPower(c) {
+  const { isLocal, self } = cluster.value;
+  return needsMember(c.location) || (isLocal && c.location === self ? "" : needsQuorum());
+}
+
+/** @param {Container} c */
+const isActive = (c) => isRunning(c) || c.status === "Frozen";
+
+/** @type {(items: Item[]) => string} */
+const names = (items) => items.map((item) => qualified(item.container)).join(", ");
+
+const killField = () => checkField("force", "Kill without a shutdown");
+
+/** @param {Item} item */
+function startObstacle({ container: c, replica }) {
+  const mayBePromoted = replica && !isActive(c) && needsQuorum();
+  return (
+    needsPower(c) || (isRunning(c) ? "It is running already." : "") || (mayBePromoted ? `${mayBePromoted} Its replica may be running.` : "")
+  );
+}
+
+/** @param {Item[]} items */
+export const start = (items) =>
+  forEach(items, {
+    verb: "Start",
+    obstacle: startObstacle,
+    body: (able) => html`<p>This starts ${names(able)}.</p>`,
+    step: ({ container: c }) => stateStep(c, c.status === "Frozen" ? "unfreeze" : "start"),
+  });
+
+/** @param {Item[]} items */
+export const stop = (items) =>
+  forEach(items, {
+    verb: "Stop",
+    isDestructive: items.some((item) => item.container.ephemeral),
+    obstacle: ({ container: c, usage }) => needsPower(c) || (isActive(c) || usage?.state.restarts ? "" : "It is not running."),
+    body(able) {
+      const ephemeral = able.filter((item) => item.container.ephemeral);
+      const warning =
+        ephemeral.length > 0 && html`<p class="bad">Stopping deletes an ephemeral container and its data: ${names(ephemeral)}.</p>`;
+      return [html`<p>This shuts down ${names(able)}.</p>`, warning, killField()];
+    },
+    step: ({ container }, { force }) => stateStep(container, "stop", Boolean(force)),
+  });
+
+/** @param {Item[]} items */
+export const restart = (items) =>
+  forEach(items, {
+    verb: "Restart",
+    obstacle: ({ container: c }) => needsPower(c) || (isRunning(c) ? "" : "It is not running."),
+    body: (able) => [html`<p>This restarts ${names(able)}.</p>`, killField()],
+    step: ({ container }, { force }) => stateStep(container, "restart", Boolean(force)),
+  });
+
+/** @param {Item} item */
+function moveObstacle({ container: c, project }) {
+  if (!isClustered()) return "This server is not clustered.";
+  const forbidden = isAdministrator() ? "" : needsPermission(project, "restricted.cluster.target");
+  return forbidden || needsContainer(c) || (targets().some((name) => name !== c.location) ? "" : "No other member accepts containers.");
+}
+
+/** @param {Item[]} items */
+export function move(items) {
+  const action = forEach(items, {
+    verb: "Move",
+    obstacle: moveObstacle,
+    body: (able) => [
+      html`<p>This moves ${names(able)} with the attached volumes. A running container is copied while it runs, and then restarts.</p>`,
+      choiceField(
+        "target",
+        "To member",
+        targets().filter((name) => able.some((item) => item.container.location !== name)),
+      ),
+    ],
+    step: ({ container: c }, { target = "" }) => ({
+      command: incus(c.project, "move", c.name, "--target", target, "--stateless", "--refresh"),
+      run: (task) => task.request("POST", containerURL(c) + path`&target=${target}`, { migration: true, refresh: true }),
+    }),
+  });
+  const movable = items.filter((item) => !moveObstacle(item));
+  return {
+    ...action,
+    steps: (/** @type {Values} */ values) => action.steps(values).filter((_, n) => movable[n].container.location !== values.target),
+  };
+}
+
+/** @param {Item} item */
+function deleted({ container: c, replica }) {
+  const volumes = attachedVolumes(c);
+  const parts = `root disk${replica ? ", replica" : ""} and snapshots${isActive(c) ? "; it is killed first" : ""}`;
+  return html`<strong>${qualified(c)}</strong> with its ${parts}.${volumes.length > 0 && ` These volumes stay: ${volumes.join(", ")}.`}`;
+}
+
+/**
+ * deleteStep refuses to delete another container that has got the name since the page showed it.
+ * @param {Container} c
+ * @returns {Step}
+ */
+const deleteStep = (c) => ({
+  command: incus(c.project, "delete", c.name, isActive(c) && "--force"),
+  async run(task) {
+    /** @type {Container} */
+    const current = await get(containerURL(c));
+    if (current.created_at !== c.created_at) throw new Error(`${qualified(c)} is now another container; it was not deleted`);
+    if (isActive(c) && isActive(current) && !isProtected(current)) {
+      await stateStep(c, "stop", true).run(task);
+      if (current.ephemeral) return;
+    }
+    await task.request("DELETE", containerURL(c));
+  },
+});
+
+/** @param {Container} c */
+const isProtected = (c) => isTrue(setting(c, "security.protection.delete"));
+
+/** @param {Item[]} items */
+export const remove = (items) =>
+  forEach(items, {
+    verb: "Delete",
+    isDestructive: true,
+    obstacle: ({ container: c }) => needsContainer(c) || (isProtected(c) ? "It has security.protection.delete." : ""),
+    body: (able) => [html`<p>This deletes, permanently:</p>`, lines(able.map(deleted)), note("Backups in a repository stay.")],
+    step: ({ container }) => deleteStep(container),
+  });
+
+/** @type {(c: Container) => Action} */
+export const update = (c) => ({
+  verb: "Update",
+  subject: qualified(c),
+  obstacle: isApplication(c) ? needsContainer(c) : "Only application containers can be updated.",
+  body: (values) => [
+    html`<p>The container restarts with a new root disk, after a snapshot. If the new version exits or does not become healthy, the
+      former one is started again. Attached volumes are never rolled back.</p>`,
+    imageFields(values, [["", "The present image's name, pulled again"], remoteChoice("docker"), remoteChoice("registry")], []),
+  ],
+  steps(values) {
+    const { source, argument, preamble } = imageSource(values, []);
+    /** @param {Task} task */
+    async function run(task) {
+      /** @type {Operation} */
+      const { metadata } = await task.request("POST", containerURL(c, "/update"), { source });
+      if (!metadata?.updated) task.note(`${c.name} is up to date.`);
+      else if (!metadata.tested) task.note("The new version was not tested, because the container is stopped.");
+    }
+    return [{ command: preamble + incus(c.project, "update", c.name, argument), run }];
+  },
+});

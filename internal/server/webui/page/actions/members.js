@@ -1,0 +1,157 @@
+// Actions on members and their join tokens.
+
+import { path } from "../core/api.js";
+import { cluster, isClustered, isDown, isWitness, needsAdministrator, needsMember } from "../core/cluster.js";
+import { instanceOf } from "../core/containers.js";
+import { incus, qualified } from "../core/format.js";
+import { html } from "../core/html.js";
+import { urlSource, useResource } from "../core/resource.js";
+import { navigate, pageURL } from "../core/router.js";
+import { checkField, textField } from "../widgets/fields.js";
+import { lines, loaded, note } from "../widgets/parts.js";
+
+/** @import {Source} from "../core/resource.js" */
+/** @import {Step, Task} from "../core/tasks.js" */
+/** @import {EvacuationStep, Member, MemberData, Operation} from "../core/types.js" */
+/** @import {Action} from "../widgets/action.js" */
+
+/** @param {string} name */
+export const tokenPage = (name) => pageURL("members") + path`?joining=${name}`;
+
+/** @type {(command: string, request: {server_name: string, witness?: boolean, replace?: boolean}) => Step} */
+const tokenStep = (command, request) => ({
+  command,
+  async run(task) {
+    await task.request("POST", "/1.0/cluster/members", request);
+    navigate(tokenPage(request.server_name));
+  },
+});
+
+/** @type {(namesWithToken: string[]) => Action} */
+export const addMember = (namesWithToken) => ({
+  verb: "Add",
+  subject: "a member",
+  obstacle: needsAdministrator() || (isClustered() ? "" : "This server is not clustered. Form a cluster with: incus admin init"),
+  body: ({ name = "" }) => [
+    html`<p>This issues a token with which one server can join, once.</p>`,
+    textField("name", "Name of the new member", { required: true }),
+    namesWithToken.includes(name.trim()) && html`<p class="doubt">This revokes the token that ${name} has.</p>`,
+    checkField("witness", "A witness, which votes but runs no containers"),
+  ],
+  steps: ({ name = "", witness }) => [
+    tokenStep(incus("", "cluster", "add", name.trim(), witness && "--witness"), { server_name: name.trim(), witness: Boolean(witness) }),
+  ],
+});
+
+/** @type {(name: string, token: Operation) => Action} */
+export const revokeToken = (name, token) => ({
+  verb: "Revoke",
+  subject: `the token of ${name}`,
+  isDestructive: true,
+  obstacle: needsAdministrator(),
+  body: () => html`<p>No server can join with this token afterwards.</p>`,
+  steps: () => [
+    { command: incus("", "cluster", "revoke-token", name), run: (task) => task.request("DELETE", path`/1.0/operations/${token.id}`) },
+  ],
+});
+
+/** @type {(m: Member) => Action} */
+export const replaceMember = (m) => ({
+  verb: "Replace",
+  subject: m.server_name,
+  obstacle: needsAdministrator() || (m.status === "Offline" ? "" : "Only an offline member can be replaced."),
+  body: () =>
+    html`<p>This issues a token with which the repaired server, or a new one that has its disks, takes the place of ${m.server_name} with
+      its containers and volumes. Nothing changes until that server joins.</p>`,
+  steps: () => [tokenStep(incus("", "cluster", "replace", m.server_name), { server_name: m.server_name, replace: true })],
+});
+
+/** @param {{name: string}} props */
+function EvacuationPlan({ name }) {
+  /** @type {Source<EvacuationStep[] | null>} */
+  const source = urlSource(path`/internal/cluster/members/${name}/evacuation`, Infinity);
+  /** @param {EvacuationStep} step */
+  const describe = (step) =>
+    html`<strong>${qualified(instanceOf(step))}</strong>: ${step.action}${step.target && ` to ${step.target}`}
+      ${step.reason && html` <span class="quiet">(${step.reason})</span>`}
+      ${step.unprotected && html` <span class="doubt">No failover afterwards: ${step.unprotected}</span>`}`;
+  return loaded(useResource(source), (steps) => lines((steps ?? []).map(describe)) || note("The member has no containers."));
+}
+
+/** @type {(m: Member, action: string) => Step} */
+const stateStep = (m, action) => ({
+  command: incus("", "cluster", action, m.server_name),
+  run: (task) => task.request("POST", path`/1.0/cluster/members/${m.server_name}/state`, { action }),
+});
+
+/** @param {Member} m */
+const needsRunning = (m) => needsAdministrator() || needsMember(m.server_name);
+
+/** @type {(m: Member) => Action} */
+export const evacuate = (m) => ({
+  verb: "Evacuate",
+  subject: m.server_name,
+  obstacle: needsRunning(m) || (m.status === "Evacuated" ? "The member is evacuated already." : ""),
+  body: () =>
+    html`<p>Its containers move to other members with a restart, or stop. It accepts no new ones until it is restored.</p>
+      <${EvacuationPlan} name=${m.server_name} />`,
+  steps: () => [stateStep(m, "evacuate")],
+});
+
+/** @type {(m: Member) => Action} */
+export const restoreMember = (m) => ({
+  verb: "Restore",
+  subject: m.server_name,
+  obstacle: needsRunning(m) || (m.status === "Online" ? "The member is not evacuated." : ""),
+  body: () => html`<p>The containers that its evacuation stopped start again, and those that it moved return with a restart.</p>`,
+  steps: () => [stateStep(m, "restore")],
+});
+
+/** @param {{name: string}} props */
+function LostRecords({ name }) {
+  /** @type {Source<MemberData>} */
+  const source = urlSource(path`/internal/cluster/data?member=${name}`, Infinity);
+  return loaded(useResource(source), ({ instances = [], volumes = [] }) => {
+    const records = [
+      ...instances.map((c) => `the container ${qualified(c)}`),
+      ...volumes.map((v) => `the volume ${qualified(v)} in ${v.pool}`),
+    ];
+    const effect = html`<p><strong>This deletes the records of:</strong></p>${lines(records)}
+      <p>A container with a complete replica is promoted instead. The data stay on the server's disks.</p>`;
+    return [
+      records.length > 0 ? effect : note("The member has no containers or volumes."),
+      checkField("lost", "The server is permanently lost"),
+    ];
+  });
+}
+
+/** @type {(m: Member) => Action} */
+export function removeMember(m) {
+  const name = m.server_name;
+  const url = path`/1.0/cluster/members/${name}`;
+  const common = { verb: "Remove", subject: name, isDestructive: true, onSuccess: () => navigate(pageURL("members")) };
+  if (m.status === "Offline") {
+    return {
+      ...common,
+      obstacle: needsAdministrator(),
+      body: () => html`<p>If the server or its disks will return, replace the member instead.</p><${LostRecords} name=${name} />`,
+      steps: () => [{ command: incus("", "cluster", "remove", name, "--force"), run: (task) => task.request("DELETE", `${url}?force=1`) }],
+      isReady: ({ lost }) => Boolean(lost),
+    };
+  }
+  /** @param {Task} task */
+  async function run(task) {
+    if (!isWitness(m)) await task.request("POST", path`/internal/cluster/members/${name}/empty`);
+    await task.request("DELETE", url);
+  }
+  const waiting = isDown(m) ? "The member is not responding. Wait until it responds, or counts as offline." : "";
+  const own = name === cluster.value.self ? "This member serves the page. Open the page of another member to remove it." : "";
+  return {
+    ...common,
+    obstacle: needsAdministrator() || waiting || own,
+    body: () =>
+      html`<p>The containers and volumes of ${name} first move to other members, which restarts running containers. The server then
+        deletes its copy of the cluster state, its pools and its networks, and is standalone.</p>`,
+    steps: () => [{ command: incus("", "cluster", "remove", name, !isWitness(m) && "--evacuate"), run }],
+  };
+}

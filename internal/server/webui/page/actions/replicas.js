@@ -1,0 +1,122 @@
+// Actions on the replicas of containers.
+
+import { needsMember, needsQuorum, targets } from "../core/cluster.js";
+import { containerURL, setting } from "../core/containers.js";
+import { date, duration, incus, qualified } from "../core/format.js";
+import { html } from "../core/html.js";
+import { checkField, textField } from "../widgets/fields.js";
+import { lines } from "../widgets/parts.js";
+import { needsContainer, setKeys } from "./configuration.js";
+import { forEach } from "./containers.js";
+
+/** @import {Item} from "../core/inventory.js" */
+/** @import {Step} from "../core/tasks.js" */
+/** @import {Container, Operation, Replica} from "../core/types.js" */
+/** @import {Action} from "../widgets/action.js" */
+
+export const defaultInterval = "1m";
+
+export const needsHolder = () => (targets().length > 1 ? "" : "A replica needs a second member that accepts containers.");
+
+/** @type {(c: Container) => Action} */
+export const protect = (c) => ({
+  verb: "Protect",
+  subject: qualified(c),
+  obstacle: needsContainer(c) || (setting(c, "replication.interval") ? "" : needsHolder()),
+  body: () => [
+    html`<p>Another member keeps a replica of the container and its volumes. A takeover loses the writes since the last round.</p>`,
+    textField("interval", "Time between rounds", { required: true, defaultValue: setting(c, "replication.interval") || defaultInterval }),
+    checkField("failover", "Fail over automatically", { defaultChecked: setting(c, "replication.failover") === "auto" }),
+  ],
+  steps: ({ interval = "", failover }) => [
+    setKeys(c, { "replication.interval": interval.trim(), "replication.failover": failover ? "auto" : "manual" }),
+  ],
+});
+
+/** @type {(c: Container, replica: Replica) => Action} */
+export const unprotect = (c, replica) => ({
+  verb: "Delete",
+  subject: `the replica of ${qualified(c)}`,
+  isDestructive: true,
+  obstacle: c.config["replication.interval"] ? needsContainer(c) : "A profile sets replication.interval.",
+  body: () =>
+    html`<p>This deletes the replica${replica.holder && ` on ${replica.holder}`}, and ends the failover. The container stays.</p>`,
+  steps() {
+    const keys = Object.keys(c.config).filter((key) => key.startsWith("replication."));
+    return [setKeys(c, Object.fromEntries(keys.map((key) => [key, ""])))];
+  },
+});
+
+/** @param {Replica} replica */
+const needsReplica = (replica) => needsQuorum() || (replica.holder ? needsMember(replica.holder) : "No member can hold the replica.");
+
+/** @type {(c: Container, replica: Replica) => string} */
+const needsBoth = (c, replica) => needsContainer(c) || needsReplica(replica);
+
+/** @type {(c: Container, verb: string, request: object, ...flags: string[]) => Step} */
+const replicaStep = (c, verb, request, ...flags) => ({
+  command: incus(c.project, "replica", verb, c.name, ...flags),
+  async run(task) {
+    /** @type {Operation} */
+    const { metadata } = await task.request("POST", containerURL(c, "/replica"), request);
+    task.note(metadata?.difference && `The replica differed, and was repaired: ${metadata.difference}`);
+  },
+});
+
+/** @type {(c: Container, replica: Replica) => Action} */
+export const sync = (c, replica) => ({
+  verb: "Sync",
+  subject: `the replica of ${qualified(c)}`,
+  obstacle: needsBoth(c, replica),
+  body: () => html`<p>This sends the changes since the last round to ${replica.holder}.</p>`,
+  steps: () => [replicaStep(c, "sync", { action: "sync" })],
+});
+
+/** @type {(c: Container, replica: Replica) => Action} */
+export const verify = (c, replica) => ({
+  verb: "Verify",
+  subject: `the replica of ${qualified(c)}`,
+  obstacle: needsBoth(c, replica),
+  body: () => html`<p>This reads all data on both members, and repairs the replica if it differs.</p>`,
+  steps: () => [replicaStep(c, "verify", { action: "verify" })],
+});
+
+/** @param {Replica} replica */
+export const needsTakeover = (replica) => !replica.owner_online || Boolean(replica.owner_unavailable_pool);
+
+/** @type {(c: Container, replica: Replica) => Action} */
+export const switchOver = (c, replica) => ({
+  verb: "Switch over",
+  subject: qualified(c),
+  obstacle: needsBoth(c, replica),
+  body: () => html`<p>The container restarts on ${replica.holder}, and ${replica.owner} then holds the replica. No data are lost.</p>`,
+  steps: () => [replicaStep(c, "promote", { action: "switchover" })],
+});
+
+/** @param {Replica} replica */
+export const loss = (replica) => `the writes after ${date(replica.captured_at)}, which was ${duration(replica.age_seconds)} ago`;
+
+/** @param {Item} item */
+function takeoverObstacle({ replica }) {
+  if (!replica) return "It has no replica.";
+  if (!needsTakeover(replica)) return `The cluster can still reach ${replica.owner}.`;
+  return needsReplica(replica) || (replica.age_seconds < 0 ? "Its replica has no data yet." : "");
+}
+
+/**
+ * promote names the epoch that the user has seen, so that it never undoes a takeover that has happened meanwhile.
+ * @param {Item[]} items
+ */
+export const promote = (items) =>
+  forEach(items, {
+    verb: "Promote",
+    isDestructive: true,
+    obstacle: takeoverObstacle,
+    body: (able) => [
+      lines(
+        able.map(({ container: c, replica: r }) => r && html`<strong>${qualified(c)}</strong> runs on ${r.holder}, without ${loss(r)}.`),
+      ),
+      html`<p>If the former member returns with its disks, it keeps those writes as a diverged copy.</p>`,
+    ],
+    step: ({ container, replica }) => replicaStep(container, "promote", { action: "takeover", epoch: replica?.epoch }, "--yes"),
+  });

@@ -1,0 +1,100 @@
+// Joins the lists of the API into what the page knows about each container.
+
+import { containerKey, instanceOf, isRunning, isTrue } from "./containers.js";
+import { ago, isTime } from "./format.js";
+import { useResource } from "./resource.js";
+import * as sources from "./sources.js";
+
+/** @import {Resource} from "./resource.js" */
+/** @import {BackupStatus, Container, Project, Replica} from "./types.js" */
+
+/**
+ * An Item is a container with what has been loaded about it so far.
+ * @typedef {object} Item
+ * @property {Container} container
+ * @property {sources.Usage} [usage]
+ * @property {Replica} [replica]
+ * @property {BackupStatus} [backup]
+ * @property {Project} [project]
+ */
+
+/** The age up to which a backup without a schedule counts as recent. With a schedule, the server says what is overdue. */
+const recentDays = 7;
+
+/** @type {<T>(list: T[] | undefined, key: (element: T) => string) => Map<string, T>} */
+const indexed = (list, key) => new Map(list?.map((element) => [key(element), element]));
+
+/**
+ * useInventory returns all containers. isComplete says that their replicas, backups and usage are known too.
+ * @returns {Resource<Item[]> & {isComplete: boolean}}
+ */
+export function useInventory() {
+  const containers = useResource(sources.containers);
+  const replicas = useResource(sources.replicas);
+  const statuses = useResource(sources.backupStatuses);
+  const projects = useResource(sources.projects);
+  const usages = useResource(containers.value ? sources.usages : null); // it must not delay the list
+
+  const usageByKey = indexed(usages.value, (usage) => usage.key);
+  const replicaOf = indexed(replicas.value, (replica) => containerKey(instanceOf(replica)));
+  const backupOf = indexed(statuses.value?.filter(isOfContainer), containerKey);
+  const projectOf = indexed(projects.value, (project) => project.name);
+  const value = containers.value?.map((container) => {
+    const key = containerKey(container);
+    const usage = usageByKey.get(key);
+    const isCurrent = usage?.state.status === container.status;
+    const project = projectOf.get(container.project);
+    return { container, usage: isCurrent ? usage : undefined, replica: replicaOf.get(key), backup: backupOf.get(key), project };
+  });
+  const details = [replicas, statuses, usages];
+  const error = containers.error ?? details.find((resource) => resource.error)?.error;
+  return { value, error, isComplete: details.every((resource) => resource.value) };
+}
+
+/** @param {BackupStatus} status */
+export const isOfContainer = (status) => status.type === "instance";
+
+/**
+ * needsPermission returns why a restricted project forbids an action, or "".
+ * @param {Project | undefined} project
+ * @param {string} key a restriction whose default is to block
+ */
+export function needsPermission(project, key) {
+  const isBlocked = project && isTrue(project.config.restricted ?? "") && project.config[key] !== "allow";
+  return isBlocked ? `The project ${project.name} does not allow this (${key}).` : "";
+}
+
+/** @param {Item} item */
+function healthProblem({ container, usage }) {
+  if (container.status === "Error") return "its state is unknown";
+  const { health, restarts } = usage?.state ?? {};
+  if (health?.status === "unhealthy") return health.failure || "its health check fails";
+  return restarts ? `it restarts: ${restarts.cause}` : "";
+}
+
+/** @param {Item} item */
+function protectionProblem({ container, replica }) {
+  if (!replica) return isRunning(container) && !container.ephemeral ? "no replica" : "";
+  if (replica.state !== "current") return replica.failure || `its replica is ${replica.state}`;
+  return replica.failover === "unprotected" ? (replica.failover_reason ?? "no automatic failover") : "";
+}
+
+/** @param {Item} item */
+function backupProblem({ container, backup }) {
+  if (!backup || backup.excluded || container.ephemeral) return "";
+  if (backup.problem) return backup.problem;
+  if (!backup.repository) return "no regular backups"; // the cluster does not record the others
+  if (!isTime(backup.last_backup_at)) return "never backed up";
+  const isOld = !backup.schedule && Date.now() - Date.parse(backup.last_backup_at) > recentDays * 86400_000;
+  return isOld ? `backed up ${ago(backup.last_backup_at)}` : "";
+}
+
+/**
+ * concerns are the reasons to look at a container, by their name in URLs. problem returns "" if there is none.
+ * @type {Record<string, {title: string, tab: string, problem: (item: Item) => string}>}
+ */
+export const concerns = {
+  unhealthy: { title: "Unhealthy", tab: "logs", problem: healthProblem },
+  unprotected: { title: "Unprotected", tab: "replica", problem: protectionProblem },
+  "no-backup": { title: "Without a recent backup", tab: "backups", problem: backupProblem },
+};

@@ -1,0 +1,141 @@
+// Keeps the data that the page shows up to date.
+//
+// A source is loaded only while a component uses it and the page is visible. It is polled, because a member that falls
+// silent sends no event. The pause between two loads grows with the number of objects, so the cost of an idle page does not
+// grow with the cluster. An event shortens the pause, and an action of this page ends it.
+
+import { asAPIError, get, openSocket } from "./api.js";
+import { Store, useStore } from "./store.js";
+
+/**
+ * @template T
+ * @typedef {object} Source
+ * @property {string} key identifies the data
+ * @property {(previous: T | undefined) => Promise<T>} load
+ * @property {number} seconds the pause between two loads of up to objectsPerPause objects; with Infinity, only actions reload
+ * @property {boolean} [ignoresEvents]
+ */
+
+/**
+ * A Resource keeps its last value after an error, unless the object is gone or forbidden.
+ * @template T
+ * @typedef {{value?: T, error?: import("./api.js").APIError}} Resource
+ */
+
+const objectsPerPause = 50;
+
+/** Milliseconds. */
+const retryPause = 5000;
+const cacheLifetime = 60_000;
+
+/** The parts of its pause that a source waits after an event, and after an action. */
+const afterEvent = 0.1;
+const afterAction = 0;
+
+/** Lifecycle events that change nothing. */
+const readEvent = /-(retrieved|exec|console)$/;
+
+/**
+ * @template T
+ * @extends {Store<Resource<T>>}
+ */
+class Entry extends Store {
+  isLoading = false;
+  loadedAt = 0;
+  usedAt = performance.now();
+  pauseFactor = afterAction;
+
+  /** @param {Source<T>} source */
+  constructor(source) {
+    super({});
+    this.source = source;
+  }
+
+  isDue() {
+    if (this.isLoading) return false;
+    if (this.pauseFactor === afterAction) return true;
+    const { value, error } = this.value;
+    const objects = Array.isArray(value) ? value.length : 1;
+    let pause = 1000 * this.source.seconds * Math.max(1, objects / objectsPerPause);
+    if (error && Number.isFinite(pause)) pause = Math.min(pause, retryPause);
+    return performance.now() - this.loadedAt >= pause * this.pauseFactor;
+  }
+
+  async load() {
+    this.isLoading = true;
+    this.pauseFactor = 1;
+    try {
+      this.set({ value: await this.source.load(this.value.value) });
+    } catch (thrown) {
+      const error = asAPIError(thrown);
+      this.set({ value: [403, 404].includes(error.status) ? undefined : this.value.value, error });
+    }
+    this.loadedAt = performance.now();
+    this.isLoading = false;
+  }
+}
+
+/** @type {Map<string, Entry<unknown>>} */
+const entries = new Map();
+
+/** @type {Store<Resource<never>>} */
+const absent = new Store({});
+
+/**
+ * @template T
+ * @param {string} url
+ * @param {number} seconds
+ * @returns {Source<T>}
+ */
+export const urlSource = (url, seconds) => ({ key: url, load: () => get(url), seconds });
+
+/**
+ * useResource returns the current data of a source. Without a source, there is neither a value nor an error.
+ * @template T
+ * @param {Source<T> | null} source
+ * @returns {Resource<T>}
+ */
+export function useResource(source) {
+  if (source && !entries.has(source.key)) {
+    entries.set(source.key, new Entry(/** @type {Source<unknown>} */ (source)));
+    setTimeout(loadDue);
+  }
+  const store = source ? entries.get(source.key) : absent;
+  return useStore(/** @type {Store<Resource<T>>} */ (store));
+}
+
+function loadDue() {
+  if (document.hidden) return;
+  const now = performance.now();
+  for (const [key, entry] of entries) {
+    if (entry.listeners.size > 0) {
+      entry.usedAt = now;
+      if (entry.isDue()) entry.load();
+    } else if (now - entry.usedAt > cacheLifetime || !Number.isFinite(entry.source.seconds)) {
+      entries.delete(key);
+    }
+  }
+}
+
+/** refreshAll reloads all sources at once. */
+export function refreshAll() {
+  for (const entry of entries.values()) entry.pauseFactor = afterAction;
+  loadDue();
+}
+
+/** @type {WebSocket | undefined} */
+let events;
+
+/** watchEvents subscribes to the cluster's changes, unless the page is subscribed. */
+export function watchEvents() {
+  if (events && events.readyState !== WebSocket.CLOSED) return;
+  events = openSocket("/1.0/events?type=lifecycle&all-projects=true");
+  events.onmessage = ({ data }) => {
+    if (readEvent.test(JSON.parse(data).metadata.action)) return;
+    for (const entry of entries.values()) {
+      if (!entry.source.ignoresEvents) entry.pauseFactor = Math.min(entry.pauseFactor, afterEvent);
+    }
+  };
+}
+
+setInterval(loadDue, 100);

@@ -1,0 +1,91 @@
+// The lists that several views show.
+
+import { get, path } from "./api.js";
+import { containerKey } from "./containers.js";
+import { urlSource } from "./resource.js";
+
+/** @import {Source} from "./resource.js" */
+/** @import {BackupStatus, Container, ContainerState, Diagnosis, Image, Network, Operation, Pool, Project, Replica, Repository} from "./types.js" */
+
+export const everywhere = "?recursion=1&all-projects=true";
+
+/** @type {Source<Container[]>} */
+export const containers = urlSource(`/1.0/instances${everywhere}`, 5);
+
+/** @type {Source<Replica[]>} */
+export const replicas = urlSource(`/1.0/replicas${everywhere}`, 3);
+
+/** @type {Source<BackupStatus[]>} */
+export const backupStatuses = urlSource("/1.0/backup-status?all-projects=true", 10);
+
+/** @type {Source<Repository[]>} */
+export const repositories = urlSource("/1.0/backup-repositories?recursion=1", 30);
+
+/** @type {Source<Pool[]>} */
+export const pools = urlSource("/1.0/storage-pools?recursion=1", 10);
+
+/** @type {Source<Project[]>} */
+export const projects = urlSource("/1.0/projects?recursion=1", 60);
+
+/** @type {Source<Image[]>} */
+export const images = urlSource(`/1.0/images${everywhere}`, 30);
+
+/** @type {Source<Network[]>} the managed networks */
+export const networks = {
+  key: "networks",
+  seconds: 30,
+  async load() {
+    /** @type {Network[]} */
+    const all = await get(`/1.0/networks${everywhere}`);
+    return [...new Map(all.filter((network) => network.managed).map((network) => [network.name, network])).values()];
+  },
+};
+
+/** @type {Source<Diagnosis>} */
+export const diagnosis = { ...urlSource("/internal/cluster/doctor?standalone=true", 60), ignoresEvents: true };
+
+/** @type {(name: string) => Source<import("./types.js").MemberState>} */
+export const memberState = (name) => ({ ...urlSource(path`/1.0/cluster/members/${name}/state`, 10), ignoresEvents: true });
+
+/** @type {Source<Operation[]>} */
+export const operations = {
+  key: "operations",
+  seconds: 2,
+  async load() {
+    /** @type {Record<string, Operation[]> | null} */
+    const byStatus = await get(`/1.0/operations${everywhere}`);
+    return Object.values(byStatus ?? {}).flat();
+  },
+};
+
+/**
+ * @typedef {object} Usage
+ * @property {string} key
+ * @property {ContainerState} state
+ * @property {number} time when the state was received, in milliseconds
+ * @property {number} cpu percent of one core since the previous sample or, without one, since the container's start
+ */
+
+/** @type {(key: string, state: ContainerState, previous: Usage | undefined) => Usage} */
+export function usageOf(key, state, previous) {
+  const time = Date.now();
+  const base = previous?.state.started_at === state.started_at ? previous : undefined;
+  const nanoseconds = state.cpu.usage - (base?.state.cpu.usage ?? 0);
+  const milliseconds = time - (base?.time ?? Date.parse(state.started_at));
+  return { key, state, time, cpu: Math.max(0, nanoseconds / 1e4 / Math.max(1000, milliseconds)) };
+}
+
+/**
+ * usages is separate from containers, because measuring takes the members much longer than listing.
+ * @type {Source<Usage[]>}
+ */
+export const usages = {
+  key: "usages",
+  seconds: 8,
+  async load(previous = []) {
+    /** @type {(Container & {state: ContainerState | null})[]} */
+    const list = await get("/1.0/instances?recursion=2&snapshots=count&all-projects=true");
+    const earlier = new Map(previous.map((usage) => [usage.key, usage]));
+    return list.flatMap(({ state, ...c }) => (state ? [usageOf(containerKey(c), state, earlier.get(containerKey(c)))] : []));
+  },
+};

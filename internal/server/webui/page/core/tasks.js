@@ -1,0 +1,149 @@
+// Runs the steps of an action, and records their progress and outcome.
+
+import { APIError, asAPIError, call, get, path } from "./api.js";
+import { refreshAll } from "./resource.js";
+import { Store } from "./store.js";
+
+/** @import {Operation} from "./types.js" */
+
+/**
+ * A Step is one or more requests, and the command that does the same.
+ * @typedef {{command: string, run: (task: Task) => Promise<unknown>}} Step
+ */
+
+/** How many independent steps run at a time. Each occupies one of the browser's six connections to the server. */
+const concurrency = 3;
+
+/** @type {Store<Task[]>} */
+export const tasks = new Store(/** @type {Task[]} */ ([]));
+
+/** @param {Operation} operation */
+export const progressOf = (operation) =>
+  Object.entries(operation.metadata ?? {})
+    .flatMap(([key, text]) => (key.endsWith("_progress") ? [text] : []))
+    .join("; ");
+
+/** A Task is an action that was confirmed. */
+export class Task {
+  isRunning = true;
+  isCancelled = false;
+  completed = 0;
+  /** @type {{command: string, error: APIError}[]} */
+  failures = [];
+  /** @type {string[]} warnings and remarks of the server */
+  notes = [];
+  /** @type {Map<string, Operation>} the operations that are running, by ID */
+  operations = new Map();
+
+  /**
+   * @param {string} title
+   * @param {Step[]} steps
+   */
+  constructor(title, steps) {
+    this.title = title;
+    this.total = steps.length;
+    /** The steps that have not begun. */
+    this.pending = [...steps];
+  }
+
+  /**
+   * request sends a request. If that begins an operation, it waits for the end and returns the operation.
+   * @template T
+   * @param {string} method
+   * @param {string} url
+   * @param {unknown} [body]
+   * @param {Record<string, string>} [headers]
+   * @returns {Promise<T>}
+   */
+  async request(method, url, body, headers) {
+    const response = await call(method, url, body, headers);
+    this.note(response.headers.get("X-Incus-Warning"));
+    const isTask = response.isAsync && response.value.class === "task";
+    return isTask ? /** @type {T} */ (await this.follow(response.value)) : response.value;
+  }
+
+  /** @param {unknown} text */
+  note(text) {
+    if (typeof text === "string" && text && !this.notes.includes(text)) this.notes.push(text);
+  }
+
+  /**
+   * follow polls without timers: browsers delay those in background tabs for longer than the server keeps an ended operation.
+   * @param {Operation} begun
+   */
+  async follow(begun) {
+    let operation = begun;
+    try {
+      while (operation.status_code < 200) {
+        this.operations.set(operation.id, operation);
+        tasks.set(tasks.value);
+        const poll = () => get(path`/1.0/operations/${begun.id}/wait?timeout=1`);
+        operation = await poll().catch(poll).catch(poll); // a change of the client's network aborts its requests
+      }
+    } finally {
+      this.operations.delete(begun.id);
+    }
+    if (operation.status_code !== 200) throw new APIError(operation.err || operation.status, 0, String(operation.metadata?.hint ?? ""));
+    this.note(operation.metadata?.remains);
+    return operation;
+  }
+
+  /** @param {boolean} stopsAtFailure */
+  async work(stopsAtFailure) {
+    while (!this.isCancelled && !(stopsAtFailure && this.failures.length > 0)) {
+      const step = this.pending.shift();
+      if (!step) return;
+      try {
+        await step.run(this);
+        this.completed++;
+      } catch (error) {
+        this.failures.push({ command: step.command, error: asAPIError(error) });
+      }
+      tasks.set(tasks.value);
+    }
+  }
+
+  mayCancel() {
+    return this.isRunning && !this.isCancelled && (this.pending.length > 0 || [...this.operations.values()].some((op) => op.may_cancel));
+  }
+
+  /** cancel skips the pending steps, and cancels the running operations that permit it. */
+  cancel() {
+    this.isCancelled = true;
+    for (const operation of this.operations.values()) {
+      if (operation.may_cancel) call("DELETE", path`/1.0/operations/${operation.id}`).catch((error) => this.note(error.message));
+      else this.note("The current step cannot be cancelled. The later ones are skipped.");
+    }
+    tasks.set(tasks.value);
+  }
+
+  hasSucceeded() {
+    return !this.isRunning && this.completed === this.total;
+  }
+
+  dismiss() {
+    tasks.set(tasks.value.filter((task) => task !== this));
+  }
+}
+
+/**
+ * runTask resolves when the task has ended, also after a failure. A plain success is shown until the next task; failures
+ * and notes are shown until they are dismissed.
+ * @param {string} title
+ * @param {Step[]} steps
+ * @param {boolean} independent the steps may run concurrently, and continue after a failure
+ */
+export async function runTask(title, steps, independent) {
+  const task = new Task(title, steps);
+  tasks.set([...tasks.value.filter((other) => !other.hasSucceeded() || other.notes.length > 0), task]);
+  await Promise.all(Array.from({ length: independent ? concurrency : 1 }, () => task.work(!independent)));
+  task.isRunning = false;
+  tasks.set(tasks.value);
+  refreshAll();
+  return task;
+}
+
+// The server continues an operation, but only the page begins the next step.
+addEventListener("beforeunload", (event) => {
+  if (tasks.value.some((task) => task.isRunning && task.pending.length > 0)) event.preventDefault();
+});

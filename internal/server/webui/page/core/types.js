@@ -1,0 +1,67 @@
+// The fields of the REST API's objects that the page uses. The Go package api documents them.
+
+/** @typedef {Record<string, string>} Config */
+
+/**
+ * @typedef {{auth: string, auth_user_method?: string, environment: {server_name: string, server_clustered: boolean}}} Server
+ * @typedef {{server_name: string, url: string, status: string, message: string, roles: string[], architecture: string,
+ *   failure_domain: string, groups: string[], description: string}} Member
+ * @typedef {{sysinfo: {load_averages: number[], total_ram: number, free_ram: number, buffered_ram: number, uptime: number},
+ *   storage_pools: Record<string, {space: {used?: number, total: number}}>}} MemberState
+ * @typedef {{project?: string, name: string, pool?: string}} DataItem
+ * @typedef {{instances?: DataItem[], volumes?: DataItem[]}} MemberData
+ * @typedef {{project: string, instance: string, action: string, target: string, reason: string, unprotected?: string}} EvacuationStep
+ * @typedef {{severity: string, code: string, members: string[] | null, cause: string, next_step: string}} Finding
+ * @typedef {{findings: Finding[] | null, checked_at: string}} Diagnosis
+ * @typedef {{uuid: string, status: string, severity: string, type: string, last_message: string, first_seen_at: string}} Warning
+ */
+
+/**
+ * @typedef {{name: string, project: string, location: string, status: string, description: string, ephemeral: boolean,
+ *   profiles: string[], created_at: string, config: Config, devices: Record<string, Config>, expanded_config?: Config,
+ *   expanded_devices?: Record<string, Config>}} Container
+ * @typedef {{addresses: {address: string, family: string, scope: string}[] | null, type: string,
+ *   counters: {bytes_received: number, bytes_sent: number}}} Interface
+ * @typedef {{status: string, started_at: string, processes: number, cpu: {usage: number}, memory: {usage: number, total: number},
+ *   disk: Record<string, {usage: number, total: number}> | null, network: Record<string, Interface> | null,
+ *   health?: {status: string, failure: string}, restarts?: {count: number, cause: string},
+ *   last_exit?: {code: number, at: string}}} ContainerState
+ * @typedef {{name: string, created_at: string, expires_at: string, volumes?: {pool: string, name: string}[]}} Snapshot
+ * @typedef {{instance: string, project: string, owner: string, owner_online: boolean, holder: string, holder_online: boolean,
+ *   owner_unavailable_pool?: string, epoch: number, state: string, interval: string, captured_at: string, age_seconds: number,
+ *   failure?: string, failover: string, failover_reason?: string, verified_at?: string, difference?: string,
+ *   promotion?: {at: string, from: string, cause: string}}} Replica
+ * @typedef {{name: string, paused: boolean}} Repository
+ * @typedef {{id: string, repository: string, type: string, subject_id: string, name: string, created_at: string, size: number,
+ *   added: number, foreign?: boolean, volumes?: {pool: string, name: string}[]}} Backup
+ * @typedef {{type: string, project: string, subject_id: string, name: string, repository: string, schedule: string,
+ *   excluded: boolean, last_backup_at?: string, problem?: string, lacks_data?: boolean}} BackupStatus
+ * @typedef {{id: string, time: string, user: string, action: string, object: string, project?: string, detail?: string, keys?: string[],
+ *   result: string, reason?: string}} AuditEntry
+ * @typedef {{id: string, class: string, description: string, created_at: string, status: string, status_code: number, err: string,
+ *   may_cancel: boolean, location: string, resources: Record<string, string[]> | null,
+ *   metadata: Record<string, unknown> | null}} Operation
+ */
+
+/**
+ * @typedef {{name: string, description: string, config: Config}} Project
+ * @typedef {{name: string, devices: Record<string, Config>}} Profile
+ * @typedef {{name: string, description: string, driver: string, status: string, message?: string, config: Config,
+ *   used_by: string[] | null}} Pool
+ * @typedef {{name: string, description: string, pool: string, project: string, location: string, content_type: string,
+ *   created_at: string, config: Config, used_by: string[] | null}} Volume
+ * @typedef {{name: string, description: string, project: string, type: string, managed: boolean, status: string, message?: string,
+ *   config: Config, used_by: string[] | null}} Network
+ * @typedef {{protocol: string, listen_port: string, target_address: string, target_port: string, description: string}} ForwardPort
+ * @typedef {{listen_address: string, description: string, location: string, announced_by?: string, config: Config,
+ *   ports: ForwardPort[] | null}} Forward
+ * @typedef {{action: string, state: string, source?: string, destination?: string, protocol?: string, source_port?: string,
+ *   destination_port?: string, icmp_type?: string, icmp_code?: string, description?: string}} Rule
+ * @typedef {{name: string, description: string, project: string, ingress: Rule[] | null, egress: Rule[] | null, config: Config,
+ *   used_by: string[] | null}} ACL
+ * @typedef {{fingerprint: string, project: string, aliases: {name: string}[] | null, architecture: string, size: number,
+ *   uploaded_at: string, last_used_at: string, auto_update: boolean, properties: Config | null, locations?: string[],
+ *   update_source?: {server: string, alias: string}}} Image
+ */
+
+export {};

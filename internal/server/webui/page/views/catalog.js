@@ -1,0 +1,102 @@
+// The list and the detail view of a kind of object that the page only shows.
+
+import { html } from "../core/html.js";
+import { useResource } from "../core/resource.js";
+import { pageURL } from "../core/router.js";
+import { commandBox } from "../widgets/action.js";
+import { card, facts, grid, heading, link, loaded, note, notFound, toolbar } from "../widgets/parts.js";
+import { filterField, table } from "../widgets/table.js";
+import { containerLink } from "./cells.js";
+
+/** @import {Content} from "../core/html.js" */
+/** @import {Config} from "../core/types.js" */
+
+/**
+ * @template T
+ * @typedef {object} Catalog
+ * @property {string} section the first segment of its URLs
+ * @property {string} title
+ * @property {string} noun
+ * @property {import("../core/resource.js").Source<T[]>} source
+ * @property {(object: T) => string[]} segments identify an object in its URL
+ * @property {(object: T) => string} name
+ * @property {(import("../widgets/table.js").Column<T> | false)[]} columns those after the name; the detail view shows them too
+ * @property {(object: T) => Content} details cards
+ * @property {(object: T) => string} showCommand
+ * @property {string} createCommand
+ */
+
+/**
+ * useCatalog returns the list or, with segments, one object.
+ * @template T
+ * @param {Catalog<T>} catalog
+ * @param {string[]} segments
+ * @returns {Content}
+ */
+export function useCatalog(catalog, segments) {
+  const { section, title, name, columns } = catalog;
+  const resource = useResource(catalog.source);
+  /** @param {T} object */
+  const urlOf = (object) => pageURL(section, ...catalog.segments(object).filter(Boolean));
+
+  /** @param {T[]} rows */
+  const list = (rows) =>
+    table({
+      label: title,
+      rows,
+      key: urlOf,
+      sort: "Name",
+      empty: html`There is no ${catalog.noun}. Add one with <code>${catalog.createCommand}</code>.`,
+      columns: [{ name: "Name", value: name, cell: (object) => link(urlOf(object), name(object)) }, ...columns],
+    });
+  if (segments.length === 0) {
+    const filter = Boolean(resource.value?.length) && toolbar(filterField(`Filter the ${title}`));
+    return html`${heading(title, filter)}${card("", loaded(resource, list))}`;
+  }
+
+  return loaded(resource, (all) => {
+    const object = all.find((candidate) => urlOf(candidate) === pageURL(section, ...segments));
+    if (!object) return notFound(catalog.noun, pageURL(section), "list");
+    const properties = columns.flatMap((column) => (column ? [[column.name, (column.cell ?? column.value)?.(object)]] : []));
+    const summary = card("Summary", facts(Object.fromEntries(properties)), commandBox([catalog.showCommand(object)]));
+    return html`${heading(name(object), link(pageURL(section), "Back to the list"))}${grid(summary, catalog.details(object))}`;
+  });
+}
+
+/** @type {(title: string, config: Config | null) => Content} */
+export const configCard = (title, config) =>
+  card(title, Object.keys(config ?? {}).length > 0 ? facts(config ?? {}) : note("No key is set."));
+
+/** @param {string} url a path and query of the API */
+function user(url) {
+  const { pathname, searchParams } = new URL(url, location.origin);
+  const [kind, ...names] = pathname.split("/").slice(2).map(decodeURIComponent);
+  const project = searchParams.get("project") ?? "default";
+  if (kind === "instances") return containerLink({ project, name: names[0] }, ...(names.length > 1 ? ["snapshots"] : []));
+  return `${[kind, ...names].join("/")}${project === "default" ? "" : ` in ${project}`}`;
+}
+
+/** @param {{used_by: string[] | null}} object */
+export const usersCard = (object) =>
+  card(
+    "Used by",
+    table({
+      id: "users",
+      label: "Used by",
+      rows: object.used_by ?? [],
+      key: (url) => url,
+      sort: "Object",
+      pageSize: 10,
+      empty: "Nothing uses it.",
+      columns: [{ name: "Object", value: (url) => url, cell: user }],
+    }),
+  );
+
+/** @type {import("../widgets/table.js").Column<{used_by: string[] | null}>} */
+export const usersColumn = { name: "Used by", kind: "number", value: (object) => object.used_by?.length ?? 0 };
+
+/** @type {import("../widgets/table.js").Column<{description: string}>} */
+export const descriptionColumn = { name: "Description", kind: "text", value: (object) => object.description };
+
+/** @type {(...content: Content[]) => Content} a card across the whole grid */
+export const wide = (...content) => html`<div class="wide">${content}</div>`;

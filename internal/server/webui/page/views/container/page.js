@@ -1,0 +1,94 @@
+// One container: its actions and its tabs.
+
+import { move, remove, restart, start, stop, update } from "../../actions/containers.js";
+import { path } from "../../core/api.js";
+import { needsMember } from "../../core/cluster.js";
+import { containerPage, containerURL, isApplication, setting } from "../../core/containers.js";
+import { qualified } from "../../core/format.js";
+import { html } from "../../core/html.js";
+import { isOfContainer } from "../../core/inventory.js";
+import { urlSource, useResource } from "../../core/resource.js";
+import { navigate, pageURL } from "../../core/router.js";
+import * as sources from "../../core/sources.js";
+import { actionButton } from "../../widgets/action.js";
+import { badge, heading, link, loaded, notFound, notice, toolbar } from "../../widgets/parts.js";
+import { statusOf } from "../cells.js";
+import { Activity } from "./activity.js";
+import { Backups } from "./backups.js";
+import { Configuration } from "./configuration.js";
+import { Logs } from "./logs.js";
+import { ReplicaTab } from "./replica.js";
+import { Snapshots } from "./snapshots.js";
+import { Summary, useSamples } from "./summary.js";
+import { TerminalTab } from "./terminal.js";
+
+/** @import {Identity} from "../../core/containers.js" */
+/** @import {Content} from "../../core/html.js" */
+/** @import {Item} from "../../core/inventory.js" */
+/** @import {Resource, Source} from "../../core/resource.js" */
+/** @import {BackupStatus, Container, Replica} from "../../core/types.js" */
+
+/** @type {Map<string, {title: string, view: (props: {item: Item, samples: sources.Usage[]}) => Content}>} by the URL's last segment */
+const tabs = new Map([
+  ["", { title: "Summary", view: Summary }],
+  ["terminal", { title: "Terminal", view: TerminalTab }],
+  ["logs", { title: "Logs", view: Logs }],
+  ["configuration", { title: "Configuration", view: Configuration }],
+  ["snapshots", { title: "Snapshots", view: Snapshots }],
+  ["backups", { title: "Backups", view: Backups }],
+  ["replica", { title: "Replica", view: ReplicaTab }],
+  ["activity", { title: "Activity", view: Activity }],
+]);
+
+/** @type {(c: Identity) => Source<BackupStatus[]>} */
+const backupStatuses = (c) => urlSource(path`/1.0/backup-status?project=${c.project}`, 10);
+
+/** @type {(c: Identity) => Resource<Item> & {samples: sources.Usage[]}} */
+function useItem(identity) {
+  /** @type {Resource<Container>} */
+  const { value: container, error } = useResource(urlSource(containerURL(identity), 3));
+  /** @type {Resource<Replica>} */
+  const replica = useResource(
+    container && setting(container, "replication.interval") ? urlSource(containerURL(identity, "/replica"), 2) : null,
+  );
+  const backup = useResource(backupStatuses(identity)).value?.find((status) => isOfContainer(status) && status.name === identity.name);
+  const project = useResource(sources.projects).value?.find((candidate) => candidate.name === identity.project);
+  const samples = useSamples(container && !needsMember(container.location) ? identity : null);
+  const usage = samples.at(-1)?.state.status === container?.status ? samples.at(-1) : undefined;
+  return { value: container && { container, usage, replica: replica.value, backup, project }, error, samples };
+}
+
+/** @param {Item} item */
+function actions(item) {
+  const deletion = { ...remove([item]), onSuccess: () => navigate(pageURL("containers")) };
+  const all = [
+    start([item]),
+    stop([item]),
+    restart([item]),
+    move([item]),
+    isApplication(item.container) && update(item.container),
+    deletion,
+  ];
+  return toolbar(all.map((action) => action && actionButton(action)));
+}
+
+/** @param {{segments: string[]}} props */
+export function ContainerPage({ segments: [project, name = "", current = ""] }) {
+  const resource = useItem({ project, name });
+  const tab = tabs.get(current);
+  if (!tab || !name || [403, 404].includes(resource.error?.status ?? 0)) return notFound("container", pageURL("containers"), "containers");
+
+  return loaded(resource, (item) => {
+    const c = item.container;
+    const remedy = html`<p>${needsMember(c.location)} ${link(pageURL("members", c.location), "Its page")} shows what you can do.</p>`;
+    /** @param {string} segment */
+    const urlOf = (segment) => containerPage(c, ...(segment ? [segment] : []));
+    return html`
+      ${heading(qualified(c), badge(statusOf(item)), actions(item))}
+      ${c.status === "Error" && needsMember(c.location) && notice("bad", remedy)}
+      <nav class="tabs" aria-label="Tabs">
+        ${[...tabs].map(([segment, { title }]) => html`<a href=${urlOf(segment)} aria-current=${segment === current ? "page" : undefined}>${title}</a>`)}
+      </nav>
+      <${tab.view} item=${item} samples=${resource.samples} />`;
+  });
+}

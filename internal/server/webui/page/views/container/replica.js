@@ -1,0 +1,38 @@
+// A container's replica and automatic failover.
+
+import { needsTakeover, promote, protect, switchOver, sync, unprotect, verify } from "../../actions/replicas.js";
+import { setting } from "../../core/containers.js";
+import { ago, date } from "../../core/format.js";
+import { html } from "../../core/html.js";
+import { actionButton } from "../../widgets/action.js";
+import { badge, card, facts, note, toolbar } from "../../widgets/parts.js";
+import { memberLink, replicaAge } from "../cells.js";
+
+/** @param {{item: import("../../core/inventory.js").Item}} props */
+export function ReplicaTab({ item }) {
+  const { container: c, replica: r } = item;
+  if (!r) {
+    const risk = note("The container has no replica. If its member fails, it cannot run elsewhere with its data.");
+    return card("", toolbar(actionButton(protect(c), { isPrimary: true })), risk);
+  }
+  const actions = [sync(c, r), verify(c, r), needsTakeover(r) ? promote([item]) : switchOver(c, r)];
+  return card(
+    "",
+    toolbar(
+      actionButton({ ...protect(c), verb: "Configure" }),
+      actions.map((action) => actionButton(action)),
+      actionButton(unprotect(c, r), { namesSubject: true }),
+    ),
+    facts({
+      State: html`${badge(r.state)} ${r.failure}`,
+      Failover: html`${badge(r.failover)} ${r.failover_reason}`,
+      "Runs on": html`${memberLink(r.owner)}${!r.owner_online && " (not responding)"}`,
+      "Replica on": r.holder && html`${memberLink(r.holder)}${!r.holder_online && " (not responding)"}`,
+      "Last round": replicaAge(r),
+      Interval: setting(c, "replication.interval"),
+      Verified: ago(r.verified_at),
+      Difference: r.difference,
+      "Last takeover": r.promotion && `${date(r.promotion.at)}, from ${r.promotion.from}: ${r.promotion.cause}`,
+    }),
+  );
+}

@@ -1,0 +1,60 @@
+// The operations of all members, whoever has begun them.
+
+import { path } from "../core/api.js";
+import { isClustered, needsConnection } from "../core/cluster.js";
+import { ago, incus } from "../core/format.js";
+import { html } from "../core/html.js";
+import { useResource } from "../core/resource.js";
+import * as sources from "../core/sources.js";
+import { progressOf } from "../core/tasks.js";
+import { actionButton } from "../widgets/action.js";
+import { badge, card, heading, loaded } from "../widgets/parts.js";
+import { table } from "../widgets/table.js";
+import { containerLink, memberLink } from "./cells.js";
+
+/** @import {Operation} from "../core/types.js" */
+
+/** @param {Operation} op */
+export const containersOf = (op) =>
+  (op.resources?.instances ?? []).map((text) => {
+    const url = new URL(text, location.origin);
+    return { project: url.searchParams.get("project") ?? "default", name: decodeURIComponent(url.pathname.split("/")[3]) };
+  });
+
+/** @type {(op: Operation) => import("../widgets/action.js").Action} */
+const cancel = (op) => ({
+  verb: "Cancel",
+  subject: op.description,
+  obstacle: needsConnection() || (op.may_cancel ? "" : "This operation cannot be cancelled."),
+  body: () => html`<p>The operation ends unfinished.</p>`,
+  steps: () => [
+    { command: incus("", "operation", "delete", op.id), run: (task) => task.request("DELETE", path`/1.0/operations/${op.id}`) },
+  ],
+});
+
+/**
+ * operationTable omits join and trust tokens, which are operations only in the API.
+ * @param {Operation[]} operations
+ */
+export const operationTable = (operations) =>
+  table({
+    id: "operations",
+    label: "Operations",
+    rows: operations.filter((op) => op.class !== "token"),
+    key: (op) => op.id,
+    sort: "-Started",
+    empty: "No operation is running.",
+    columns: [
+      { name: "Operation", value: (op) => op.description },
+      { name: "Container", cell: (op) => containersOf(op).length > 0 && containerLink(containersOf(op)[0]) },
+      isClustered() && { name: "Member", value: (op) => op.location, cell: (op) => memberLink(op.location) },
+      { name: "Status", value: (op) => op.status, cell: (op) => badge(op.status) },
+      { name: "Progress", kind: "text", cell: (op) => op.err || progressOf(op) },
+      { name: "Started", value: (op) => Date.parse(op.created_at), cell: (op) => ago(op.created_at) },
+      { name: "Actions", kind: "actions", cell: (op) => op.status_code < 200 && actionButton(cancel(op)) },
+    ],
+  });
+
+export function Operations() {
+  return html`${heading("Operations")}${card("", loaded(useResource(sources.operations), operationTable))}`;
+}

@@ -1,0 +1,73 @@
+// The fields of forms. They keep their own values; useFormValues reads them.
+
+import { html } from "../core/html.js";
+import { useLayoutEffect, useRef, useState } from "../lib/hooks.js";
+
+/** @import {Content} from "../core/html.js" */
+
+/** @typedef {Record<string, string | undefined>} Values by field name; a checkbox has a value only while it is checked */
+
+/** @typedef {{defaultValue?: string, placeholder?: string, required?: boolean, pattern?: string, list?: string, help?: string}} Options */
+
+/** @type {(label: string, control: Content, help?: string) => Content} */
+const labelled = (label, control, help) =>
+  html`<label class="field"><span>${label}</span>${control}${help && html`<small>${help}</small>`}</label>`;
+
+/** @type {(name: string, label: string, options?: Options) => Content} */
+export const textField = (name, label, { help, ...attributes } = {}) =>
+  labelled(
+    label,
+    html`<input key=${name} name=${name} autocomplete="off" autocapitalize="off" spellcheck=${false} ...${attributes} />`,
+    help,
+  );
+
+/** @type {(name: string, label: string, options?: Options) => Content} */
+export const linesField = (name, label, { help, ...attributes } = {}) =>
+  labelled(label, html`<textarea key=${name} name=${name} rows="3" autocapitalize="off" spellcheck=${false} ...${attributes} />`, help);
+
+/**
+ * @param {string} name
+ * @param {string} label
+ * @param {(string | [value: string, text: string])[]} choices the first is the default
+ * @param {Options} [options]
+ */
+export function choiceField(name, label, choices, { help, required } = {}) {
+  const items = choices.map((choice) => (typeof choice === "string" ? [choice, choice] : choice));
+  const options = items.map(([value, text]) => html`<option key=${value} value=${value}>${text}</option>`);
+  return labelled(label, html`<select key=${name} name=${name} required=${required}>${options}</select>`, help);
+}
+
+/** @type {(name: string, label: string, options?: {defaultChecked?: boolean, obstacle?: string}) => Content} */
+export const checkField = (name, label, { obstacle, ...attributes } = {}) =>
+  html`<label class="check">
+    <input key=${name} type="checkbox" name=${name} disabled=${Boolean(obstacle)} ...${attributes} />
+    <span>${label}${obstacle && html`<small>${obstacle}</small>`}</span>
+  </label>`;
+
+/**
+ * parsePairs reads the lines KEY=VALUE of a linesField. A line without "=" has an empty value.
+ * @param {string | undefined} text
+ * @returns {Record<string, string>}
+ */
+export function parsePairs(text = "") {
+  const filled = text.split(/\r?\n/).filter((line) => line.trim());
+  return Object.fromEntries(
+    filled.map((line) => {
+      const [key, ...value] = line.split("=");
+      return [key.trim(), value.join("=")];
+    }),
+  );
+}
+
+/** useFormValues returns the values of a form, and the attributes that the form needs for that. */
+export function useFormValues() {
+  const ref = useRef(/** @type {HTMLFormElement | null} */ (null));
+  const [values, setValues] = useState(/** @type {Values} */ ({}));
+  function read() {
+    const fields = ref.current ? [...new FormData(ref.current)] : [];
+    const current = Object.fromEntries(fields.map(([name, value]) => [name, String(value)]));
+    if (JSON.stringify(current) !== JSON.stringify(values)) setValues(current);
+  }
+  useLayoutEffect(read); // fields appear and disappear
+  return { values, attributes: { ref, onInput: read, onChange: read } };
+}

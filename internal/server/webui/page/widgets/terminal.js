@@ -1,0 +1,65 @@
+// A terminal emulator that works under the page's content security policy.
+
+import { Terminal } from "../lib/xterm.js";
+import { FitAddon } from "../lib/xterm-fit.js";
+
+const createElement = document.createElement.bind(document);
+
+/** styleElement stands in for a style element, which the policy forbids. Its text goes into a constructed style sheet. */
+function styleElement() {
+  const sheet = new CSSStyleSheet();
+  document.adoptedStyleSheets.push(sheet);
+  const element = createElement("template");
+  Object.defineProperty(element, "textContent", { set: (text) => sheet.replaceSync(text) });
+  element.remove = () => {
+    document.adoptedStyleSheets = document.adoptedStyleSheets.filter((other) => other !== sheet);
+  };
+  return element;
+}
+
+/** spanElement returns a span whose style attribute, which the policy forbids, is set through the CSS object model. */
+function spanElement() {
+  const span = createElement("span");
+  span.setAttribute = (name, value) => {
+    if (name === "style") span.style.cssText = value;
+    else Element.prototype.setAttribute.call(span, name, value);
+  };
+  return span;
+}
+
+/** @param {string} tag */
+function createStrictElement(tag) {
+  if (tag === "style") return styleElement();
+  return tag === "span" ? spanElement() : createElement(tag);
+}
+
+// The option documentOverride of xterm.js does not reach its rows and its scroll bar, so the document itself is changed.
+Object.defineProperty(document, "createElement", { value: createStrictElement });
+
+/**
+ * openTerminal fills an element with a terminal, until dispose is called.
+ * @param {HTMLElement} element
+ */
+export function openTerminal(element) {
+  const terminal = new Terminal({
+    fontFamily: "ui-monospace, monospace",
+    fontSize: 14,
+    scrollback: 5000,
+    minimumContrastRatio: 4.5,
+    linkHandler: { activate() {} }, // a program's output must not open other pages
+  });
+  // Shift+Tab leaves the terminal, which would otherwise trap the keyboard.
+  terminal.attachCustomKeyEventHandler((event) => !(event.key === "Tab" && event.shiftKey));
+  const fit = new FitAddon();
+  terminal.loadAddon(fit);
+  terminal.open(element);
+  fit.fit();
+  const observer = new ResizeObserver(() => fit.fit());
+  observer.observe(element);
+
+  function dispose() {
+    observer.disconnect();
+    terminal.dispose();
+  }
+  return { terminal, dispose };
+}

@@ -1,0 +1,62 @@
+package web
+
+import (
+	"context"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"incusd/test/binaries"
+	"incusd/test/servers"
+)
+
+// markup must appear on the page as it is.
+const markup = `<img src=x onerror=alert(1)>`
+
+// newCluster forms a cluster of the first members of n servers, with a pool in the default profile and the image "tiny". The third
+// member is a witness.
+func newCluster(t *testing.T, members, n int) []*servers.Server {
+	servers.NeedContainers(t)
+	all := servers.New(t, binaries.Dir, n)
+	first := all[0]
+	servers.Form(all[:1])
+	first.Incus("storage", "create", "local", "dir")
+	first.Incus("profile", "device", "add", "default", "root", "disk", "path=/", "pool=local")
+	first.Incus("profile", "set", "default", "boot.host_shutdown_timeout=1")
+	first.Incus("config", "set", "cluster.offline_threshold=11")
+	const script = `for p in echo printf stty; do ln -s busybox rootfs/bin/$p; done
+		sed -i 's,^::,null::,' rootfs/etc/inittab
+		echo "console::once:/bin/echo '` + markup + `'" >> rootfs/etc/inittab`
+	first.Incus("image", "import", servers.Image(t, script), "--alias", "tiny")
+	for index, s := range all[1:members] {
+		s.Start()
+		args := []string{"cluster", "add", "-q", s.Name}
+		if index == 1 {
+			args = append(args, "--witness")
+		}
+		s.Join(first.Incus(args...))
+	}
+	t.Cleanup(func() { killContainers(all) })
+	return all
+}
+
+// killContainers ends the daemons that still run, with their containers.
+func killContainers(all []*servers.Server) {
+	for _, s := range all {
+		s.Try(context.Background(), "admin", "shutdown", "--force", "--timeout", "30")
+	}
+}
+
+func addRepository(s *servers.Server) {
+	servers.Need(s.T, "restic")
+	dir := s.T.TempDir()
+	s.Incus("backup", "repo", "add", "offsite", filepath.Join(dir, "repository"), "--kit", filepath.Join(dir, "kit"))
+}
+
+// want requires that a command prints a text.
+func want(s *servers.Server, text, command string, more ...string) {
+	s.T.Helper()
+	if got := s.Incus(append(strings.Fields(command), more...)...); got != text {
+		s.T.Fatalf("incus %s %s prints %q, want %q", command, more, got, text)
+	}
+}

@@ -1,0 +1,123 @@
+package web
+
+import (
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"incusd/test/registry"
+	"incusd/test/servers"
+)
+
+// The form and the commands that it shows must have the same result.
+func TestFormCreatesPublishesAndBacksUpLikeItsCommands(t *testing.T) {
+	servers.Need(t, "nft", "dnsmasq")
+	s := newCluster(t, 1, 1)[0]
+	addRepository(s)
+	s.Incus("network", "create", "net0", "bridge.mode=overlay", "ipv4.address=10.7.0.1/24", "ipv6.address=none")
+	s.Incus("network", "create", "br0", "ipv4.address=10.8.0.1/24", "ipv6.address=none")
+	b := administrator(s)
+	b.follow("create")
+	b.fill("name=shell", "environment=GREETING=it's $me", "memory=256MiB", "network:net0", "directory=/srv/my data")
+	b.fill("publish", "port=80", "listenPort=8080", "address=192.0.2.50", "backup")
+	commands := b.sees(".command pre", "(?s)incus create tiny shell .*backup create.*")
+	servers.Must(t, "", append(s.Env(), "PATH="+s.Bin+":"+os.Getenv("PATH")), "sh", "-ec", commands)
+	b.fill("name=page", "listenPort=8081")
+	b.confirm("Create page")
+	b.sees(".facts", `Addresses\s+10\.7\.0\.`)
+	describe := func(name string) string {
+		text := s.Incus("config", "show", name) + s.Incus("storage", "volume", "get", "local", name+"-data", "name", "--property")
+		return strings.ReplaceAll(regexp.MustCompile(`(?m)^  volatile\..*\n`).ReplaceAllString(text, ""), name, "NAME")
+	}
+	if page, shell := describe("page"), describe("shell"); page != shell || !strings.Contains(page, "it's $me") {
+		t.Errorf("the form has created\n%s\nand its commands\n%s", page, shell)
+	}
+	b.follow("forwards")
+	b.follow("forwards/net0/192.0.2.50")
+	b.sees("[aria-label=Ports] tbody", `8080/tcp\s+10\.7\.0\.\d+\s+80\s[^$]*8081/tcp\s+10\.7\.0\.\d+\s+80\s`)
+
+	b.visit("create")
+	b.fill("name=other", "network:net0", "publish", "port=22", "address=192.0.2.51")
+	b.confirm("Create other")
+	want(s, "192.0.2.50,2\n192.0.2.51,1", "network forward list net0 -c lp -f csv")
+	b.visit("create")
+	b.fill("name=other", "network:br0", "publish", "port=2222")
+	b.fails("Create other", `already exists.*These commands were not run.*incus start other`)
+	b.fill("name=proxied")
+	b.confirm("Create proxied")
+	want(s, "tcp:0.0.0.0:2222", "config device get proxied port-2222 listen")
+
+	write := func(text string) { s.Incus("exec", "page", "--", "sh", "-c", "echo "+text+" > '/srv/my data/file'") }
+	write("saved")
+	b.visit("containers/default/page/backups")
+	b.act("Back up page", "backup create page")
+	b.sees("td code", `^\w+,\w+$`)
+	id := b.sees("tbody tr:first-child code", `^\w+$`)
+	write("lost")
+	b.act("Copy the backup "+id, "--as page-restored")
+	b.act("Restore the backup "+id, "volumes local/page-data")
+	want(s, "saved", "exec page cat", "/srv/my data/file")
+	want(s, "STOPPED", "list page-restored -c s -f csv")
+	b.act("Schedule backups of page", "backups.schedule=@weekly", "schedule=@weekly")
+	b.sees(".facts", `Schedule\s+@weekly`)
+}
+
+func TestApplicationIsPulledUpdatedAndItsPullCancelled(t *testing.T) {
+	r := registry.Start(t)
+	authorities := filepath.Join(t.TempDir(), "registry.crt")
+	if err := os.WriteFile(authorities, []byte(r.Certificate), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("SSL_CERT_FILE", authorities)
+	push := func(version string) {
+		command := []string{"/bin/sh", "-c", "echo version " + version + "; trap exit TERM; sleep 1000 & wait"}
+		r.Push(t, "team/app:latest", registry.Busybox(t, registry.Config{Cmd: command, Volumes: map[string]struct{}{"/data": {}}}))
+	}
+	push("one")
+	s := newCluster(t, 1, 1)[0]
+	b := administrator(s)
+	form := []string{"origin:registry", "registry=" + r.URL, "image=team/app"}
+	b.follow("create")
+	b.fill(append(form, "name=app")...)
+	b.confirm("Create app")
+	b.sees(".notice", "keeps data in /data, which is on the root disk")
+	b.follow("containers/default/app/logs")
+	b.sees(".log", "version one")
+
+	s.Incus("config", "set", "app", "healthcheck.command=/bin/sh -c 'test ! -e /sick'", "healthcheck.interval=1s", "healthcheck.retries=1")
+	b.act("Update app", "incus update app")
+	b.sees("#tasks", "app is up to date")
+	push("two")
+	b.act("Update app", "incus update app")
+	b.sees(".log", "version two")
+	s.Incus("exec", "app", "--", "sh", "-c", "> /sick")
+	b.follow("")
+	b.sees("[aria-label=Unhealthy] li", "^app ")
+
+	r.SetTamper(func(w http.ResponseWriter, request *http.Request, blob []byte) bool {
+		if len(blob) < 10_000 {
+			return false
+		}
+		w.Write(blob[:len(blob)/2])
+		<-request.Context().Done()
+		return true
+	})
+	large := registry.Uncompressed(registry.Tar(t, registry.File{Name: "large", Body: strings.Repeat("x", 8<<20)}))
+	r.Push(t, "team/large:latest", registry.Busybox(t, registry.Config{Cmd: []string{"/bin/sh"}}).With(large))
+	for _, button := range []string{`#tasks [aria-label^="Cancel"]`, `main [aria-label^="Cancel"][aria-disabled=false]`} {
+		b.visit("create")
+		b.fill(append(form, "image=team/large", "name=slow")...)
+		b.submit()
+		b.follow("operations")
+		b.sees("main tbody", `Running\s+.*\d+%`)
+		b.click(button)
+		if strings.HasPrefix(button, "main") {
+			b.submit()
+		}
+		b.sees("#tasks li", `Create slow\s+(Cancelled|Failed)`)
+		want(s, "app", "list -c n -f csv")
+	}
+}
