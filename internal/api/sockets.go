@@ -148,13 +148,15 @@ func (s *Server) operationWebsocket(c *call) (reply, error) {
 	switch {
 	case err != nil:
 		return reply{}, err
-	case f.at != nil:
-		return s.forwardLongRunning(c, f.at), nil
-	case f.token != nil:
+	case f.at == nil && f.token != nil:
 		return reply{}, api.Errorf(api.BadRequest, "Only websocket operations can be connected")
 	}
 	if err := s.checkUpgrade(c.Request); err != nil {
 		return reply{}, err
+	}
+	if f.at != nil {
+		c.Header.Del("Origin") // it may name this member, which the other one would refuse
+		return s.forwardLongRunning(c, f.at), nil
 	}
 	one, err := s.sockets.take(secret, c.caller.identity())
 	if err != nil {

@@ -36,7 +36,7 @@ func TestCertificateOfTheBrowserDecidesWhatItSees(t *testing.T) {
 func TestTenantWorksWithinItsProject(t *testing.T) {
 	s := newCluster(t, 2, 2)[0]
 	addRepository(s)
-	s.Incus("create", "--empty", "foreign")
+	s.Incus("create", "--empty", "foreign", "--target", "m1") // so the tenant's container is not on the page's member
 	s.Incus("project", "create", "shop", "-c", "features.images=false", "-c", "restricted=true")
 	s.Incus("profile", "device", "add", "default", "root", "disk", "path=/", "pool=local", "--project", "shop")
 	b, certificate := withCertificate(s)
@@ -47,6 +47,7 @@ func TestTenantWorksWithinItsProject(t *testing.T) {
 	b.fill("name=web", "directory=/data", "protect")
 	b.confirm("Create shop/web")
 	b.sees("header.heading", `shop/web\s+Running`)
+	want(s, "m2", "list --project shop -c L -f csv")
 	b.isDisabled("Move shop/web", "restricted.cluster.target")
 	b.follow("containers/shop/web/terminal")
 	b.types("echo $((6*7)) > /data/answer; cat /data/answer", `\b42\b`)
