@@ -49,7 +49,7 @@ func (m *Manager) SetDNAT(ctx context.Context, owner, link string, rules []DNAT)
 	if err != nil || !changed {
 		return explain(err)
 	}
-	if err := dropStaleFlows(before, rules); err != nil {
+	if err := dropStaleFlows(changedRules(before, rules)); err != nil {
 		m.cfg.Log.Warn("cannot delete conntrack entries; existing flows keep their destination", "owner", owner, "err", err)
 	}
 	return nil
@@ -79,14 +79,16 @@ func (f *firewall) replaceDNAT(ctx context.Context, owner string, chains []chain
 	if !slices.ContainsFunc(chains, func(c chain) bool { return !reflect.DeepEqual(c, f.chains[c.chainID]) }) {
 		return nil, false, nil
 	}
-	var script strings.Builder
-	for _, c := range chains {
-		script.WriteString(c.script()) // also before a deletion, which fails for a missing chain
-		if len(rules) == 0 {
-			fmt.Fprintf(&script, "delete chain %s %s\n", c.table, c.name)
+	if len(rules) > 0 {
+		err = f.update(ctx, chains...)
+	} else {
+		var script strings.Builder
+		for _, c := range chains {
+			fmt.Fprintf(&script, "%sdelete chain %s %s\n", c.script(), c.table, c.name) // deleting a missing chain would fail
 		}
+		err = f.run(ctx, script.String())
 	}
-	if err := f.run(ctx, script.String()); err != nil {
+	if err != nil {
 		return nil, false, err
 	}
 	before = f.dnat[owner]
@@ -94,6 +96,7 @@ func (f *firewall) replaceDNAT(ctx context.Context, owner string, chains []chain
 		delete(f.dnat, owner)
 		for _, c := range chains {
 			delete(f.chains, c.chainID)
+			delete(f.written, c.chainID)
 		}
 		if listed, err := nft(ctx, "list table "+bridgeTable+"\n"); err == nil && !strings.Contains(listed, "\tchain ") {
 			_ = f.run(ctx, "delete table "+bridgeTable+"\n") // an empty table is harmless

@@ -4,10 +4,13 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"reflect"
 	"slices"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"incusd/internal/collect"
 )
 
 // dropStaleFlows deletes the conntrack entries that a change of DNAT rules has outdated. Rules see only the first packet
@@ -31,6 +34,29 @@ func dropStaleFlows(before, after []DNAT) error {
 		}
 	}
 	return err
+}
+
+// changedRules omits from both lists the rules of each listen address that has the same rules before and after.
+func changedRules(before, after []DNAT) (from, to []DNAT) {
+	byListen := func(rules []DNAT) map[netip.Addr][]DNAT {
+		groups := map[netip.Addr][]DNAT{}
+		for _, r := range rules {
+			groups[r.Listen] = append(groups[r.Listen], r)
+		}
+		return groups
+	}
+	if slices.ContainsFunc(slices.Concat(before, after), func(r DNAT) bool { return r.Listen.IsUnspecified() }) {
+		return before, after // such a rule competes with those of every address
+	}
+	old, next := byListen(before), byListen(after)
+	changed := map[netip.Addr]bool{}
+	for _, groups := range []map[netip.Addr][]DNAT{old, next} {
+		for listen := range groups {
+			changed[listen] = !reflect.DeepEqual(old[listen], next[listen])
+		}
+	}
+	hasChanged := func(r DNAT) bool { return changed[r.Listen] }
+	return collect.Filter(before, hasChanged), collect.Filter(after, hasChanged)
 }
 
 // staleFlows selects the flows, except TCP connections, whose destination differs under the new rules.

@@ -35,6 +35,8 @@ type firewall struct {
 	sync.Mutex
 	chains map[chainID]chain
 	dnat   map[string][]DNAT // by owner
+	// written has the handles of the rules of long chains, as update has left them.
+	written map[chainID][]uint64
 	// handle is the bridgeTableHandle of the table that has the desired rules; "" if there is none.
 	handle string
 	// transactions is shared with the ACLs, and does not need the lock.
@@ -83,7 +85,7 @@ func (c chain) script() string {
 func (f *firewall) install(ctx context.Context, c chain) error {
 	f.Lock()
 	defer f.Unlock()
-	if err := f.run(ctx, c.script()); err != nil {
+	if err := f.update(ctx, c); err != nil {
 		return err
 	}
 	f.chains[c.chainID] = c

@@ -74,6 +74,7 @@ func (f *firewall) removeChain(ctx context.Context, id chainID) error {
 	f.Lock()
 	defer f.Unlock()
 	delete(f.chains, id)
+	delete(f.written, id)
 	script, err := removalOf(ctx, id)
 	if err != nil || script == "" {
 		return err
@@ -90,6 +91,9 @@ func (f *firewall) removeChain(ctx context.Context, id chainID) error {
 
 // removalOf returns the script that removes a chain, or "" if it does not exist.
 func removalOf(ctx context.Context, id chainID) (string, error) {
+	if id.table == bridgeTable && lacksChain(id.name) { // listing the table takes time for each of its rules
+		return "", nil
+	}
 	listed, err := nft(ctx, "list table "+id.table+"\n")
 	switch {
 	case err != nil:
