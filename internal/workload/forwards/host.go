@@ -16,10 +16,10 @@ type Host interface {
 	DropFlowsTo(targets []netip.Addr) error
 	EnableHairpin(port string, bridges []string) error
 
-	HasAddress(a netip.Addr) (bool, error)
+	Addresses() (map[netip.Addr]bool, error)
 	AddAddress(a, own netip.Addr) (link string, err error)
 	RemoveAddress(a netip.Addr) error
-	Announce(a netip.Addr) error
+	Announce(addresses []netip.Addr) error
 	NeighborAt(ctx context.Context, a netip.Addr) net.HardwareAddr
 }
 

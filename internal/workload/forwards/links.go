@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"os"
@@ -13,6 +14,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"incusd/internal/collect"
 	"incusd/internal/host/network"
 )
 
@@ -21,34 +23,36 @@ const forever = -1
 
 var errNoRoute = errors.New("the host has no route to it")
 
-func familyOf(a netip.Addr) int {
-	if a.Is4() {
-		return netlink.FAMILY_V4
-	}
-	return netlink.FAMILY_V6
-}
-
-// linkWith returns the interface that has an address; nil if none has.
-func linkWith(a netip.Addr) (netlink.Link, error) {
-	all, err := netlink.AddrList(nil, familyOf(a))
+// linkIndexes returns the index of the interface of each address of the host.
+func linkIndexes() (map[netip.Addr]int, error) {
+	all, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
 	for try := 0; errors.Is(err, netlink.ErrDumpInterrupted) && try < 10; try++ {
-		all, err = netlink.AddrList(nil, familyOf(a))
+		all, err = netlink.AddrList(nil, netlink.FAMILY_ALL)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("list the host's addresses: %w", err)
 	}
-	for _, found := range all {
-		if found.IP.Equal(a.AsSlice()) {
-			return netlink.LinkByIndex(found.LinkIndex)
-		}
+	indexes := map[netip.Addr]int{}
+	for _, found := range slices.Backward(all) { // the first interface counts
+		a, _ := netip.AddrFromSlice(found.IP)
+		indexes[a.Unmap()] = found.LinkIndex
 	}
-	return nil, nil
+	return indexes, nil
 }
 
-// HasAddress reports whether one of the host's interfaces has an address.
-func (Kernel) HasAddress(a netip.Addr) (bool, error) {
-	link, err := linkWith(a)
-	return link != nil, err
+// linkWith returns the interface that has an address; nil if none has.
+func linkWith(a netip.Addr) (netlink.Link, error) {
+	indexes, err := linkIndexes()
+	if index, ok := indexes[a.Unmap().WithZone("")]; ok {
+		return netlink.LinkByIndex(index)
+	}
+	return nil, err
+}
+
+// Addresses returns the addresses of the host's interfaces.
+func (Kernel) Addresses() (map[netip.Addr]bool, error) {
+	indexes, err := linkIndexes()
+	return collect.Set(slices.Collect(maps.Keys(indexes))), err
 }
 
 // routeTo returns the interface of the route to an address, and whether the address is on-link; nil without a route.

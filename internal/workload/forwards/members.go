@@ -50,8 +50,8 @@ func (s *Service) Inspect(ctx context.Context, a netip.Addr, floating bool) (Ins
 	if err := s.Apply(ctx); err != nil { // a deleted forward may still have the address
 		s.cfg.Log.Debug("cannot apply network forwards before an inspection", "err", err)
 	}
-	var err error
-	found.Local, err = host.HasAddress(a)
+	present, err := host.Addresses()
+	found.Local = present[a]
 	if err == nil && !found.Local {
 		found.Neighbor = host.NeighborAt(ctx, a).String()
 	}

@@ -2,6 +2,7 @@ package forwards
 
 import (
 	"net/netip"
+	"slices"
 
 	"incusd/api"
 	"incusd/internal/host/network"
@@ -21,6 +22,15 @@ type networkPlan struct {
 	bridge  string
 	overlay bool
 	rules   []network.DNAT
+}
+
+// bridges returns the sorted names of the bridges with rules.
+func (p plan) bridges() (names []string) {
+	for _, n := range p.networks {
+		names = append(names, n.bridge)
+	}
+	slices.Sort(names)
+	return names
 }
 
 func planFor(view *state.View, member string) plan {

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"incusd/internal/collect"
@@ -48,8 +49,11 @@ type Reconciler struct {
 	local, departed []netip.Addr
 	// hairpins has the interfaces that have been considered for hairpin mode.
 	hairpins map[string]bool
-	// fresh is signaled by Refresh.
-	fresh controller.Signal
+	// announced has the new floating addresses, whose announcement is yet to be repeated.
+	announced []netip.Addr
+	// fresh is signaled for a new floating address, and by Refresh, which also sets refreshWanted.
+	fresh         controller.Signal
+	refreshWanted atomic.Bool
 }
 
 // A record lists what may exist on the host, so that a later daemon can remove it.
@@ -66,19 +70,21 @@ func NewReconciler(env controller.Env, host Host, file string, expired func(inst
 // Run reconciles until ctx ends. Rules and addresses stay afterwards.
 func (r *Reconciler) Run(ctx context.Context) {
 	regular := controller.Period{Length: refreshInterval}
-	var extra time.Time // when an additional refresh is due; zero if none is
+	var extra time.Time // when the repeated announcements and a wanted refresh are due; zero if none is
 	loop := controller.Loop{Watch: controller.Entities, Wake: r.fresh, Failure: "cannot apply network forwards; retrying"}
 	loop.Run(ctx, r.env, func(ctx context.Context, pass *controller.Pass) error {
 		refresh := regular.Begin()
 		if !extra.IsZero() && !time.Now().Before(extra) {
-			refresh = true
+			refresh = r.refreshWanted.Swap(false) || refresh
 			extra = time.Time{}
+			r.repeatAnnouncements()
 		}
 		if pass.Woken { // an announcement is a single unacknowledged packet, so it is repeated
 			extra = time.Now().Add(retryInterval)
 		}
 		current, err := r.pass(ctx, refresh)
 		if err != nil || !current {
+			r.refreshWanted.Store(true)
 			extra = time.Now().Add(retryInterval)
 		}
 		pass.RepeatAt(regular.End())
@@ -90,7 +96,31 @@ func (r *Reconciler) Run(ctx context.Context) {
 }
 
 // Refresh makes Run repair and announce the floating addresses soon. It does not block.
-func (r *Reconciler) Refresh() { r.fresh.Notify() }
+func (r *Reconciler) Refresh() {
+	r.refreshWanted.Store(true)
+	r.fresh.Notify()
+}
+
+// repeatAnnouncements announces the new floating addresses a second time, if this member still holds them.
+func (r *Reconciler) repeatAnnouncements() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.announced) == 0 {
+		return
+	}
+	leased := without(r.announced, collect.Set(r.unleased(r.env.Store.Local())))
+	r.announce(collect.Filter(leased, func(a netip.Addr) bool { return slices.Contains(r.applied.floating, a) }))
+	r.announced = nil
+}
+
+func (r *Reconciler) announce(addresses []netip.Addr) {
+	if len(addresses) == 0 {
+		return
+	}
+	if err := r.host.Announce(addresses); err != nil {
+		r.env.Log.Debug("cannot announce floating addresses", "err", err) // repeated at the next refresh
+	}
+}
 
 // Apply returns when the host has all changes that were committed before the call.
 func (r *Reconciler) Apply(ctx context.Context) error {
@@ -110,7 +140,7 @@ func (r *Reconciler) pass(ctx context.Context, refresh bool) (current bool, err 
 		return false, err
 	}
 	member := r.env.Store.ID()
-	if len(r.record.Networks)+len(r.record.Floating)+len(planFor(r.env.Store.Local().View, member).networks) == 0 {
+	if len(r.record.Networks)+len(r.record.Floating) == 0 && len(planFor(r.env.Store.Local().View, member).networks) == 0 {
 		return true, nil
 	}
 	if r.current != member {
@@ -121,7 +151,10 @@ func (r *Reconciler) pass(ctx context.Context, refresh bool) (current bool, err 
 	view, current := r.env.Store.Local(), r.current == member
 	p := planFor(view.View, member)
 	if refresh || !reflect.DeepEqual(p, r.applied) {
-		r.applied, r.hairpins = plan{}, nil
+		if refresh || !slices.Equal(p.bridges(), r.applied.bridges()) {
+			r.hairpins = nil
+		}
+		r.applied = plan{}
 		if err := r.apply(ctx, view, p, current, refresh); err != nil {
 			return current, err
 		}
@@ -139,7 +172,7 @@ func (r *Reconciler) dropDepartedFlows(p plan, refresh bool) error {
 		}
 		r.departed = nil
 	}
-	if left := slices.DeleteFunc(slices.Clone(r.local), func(a netip.Addr) bool { return slices.Contains(p.local, a) }); len(left) > 0 {
+	if left := without(r.local, collect.Set(p.local)); len(left) > 0 {
 		r.departed = collect.Union(r.departed, left...)
 		r.Refresh()
 	}
@@ -150,10 +183,11 @@ func (r *Reconciler) dropDepartedFlows(p plan, refresh bool) error {
 // apply changes the host in an order in which a floating address never exists without its rules.
 func (r *Reconciler) apply(ctx context.Context, view *raftstore.View, p plan, current, refresh bool) error {
 	ids := slices.Sorted(maps.Keys(p.networks))
-	added, err := r.newAddresses(p)
+	present, err := r.host.Addresses()
 	if err != nil {
 		return err
 	}
+	added := without(without(p.floating, collect.Set(r.record.Floating)), present) // a present one belongs to another program
 	all := record{Networks: collect.Union(r.record.Networks, ids...), Floating: collect.Union(r.record.Floating, added...)}
 	if err := r.save(all); err != nil {
 		return err
@@ -165,12 +199,21 @@ func (r *Reconciler) apply(ctx context.Context, view *raftstore.View, p plan, cu
 	if err := r.host.SetChain(ctx, guardChain(all.Floating)); err != nil {
 		return errors.Join(problems, err)
 	}
-	left, unleased := record{Networks: ids}, r.unleased(view)
+	left, wanted, unleased := record{Networks: ids}, collect.Set(p.floating), collect.Set(r.unleased(view))
+	var due []netip.Addr // for an announcement
 	for _, a := range all.Floating {
-		switch wanted := slices.Contains(p.floating, a); {
-		case wanted && slices.Contains(unleased, a): // the guard lets it expire, and restores it with the lease
-		case wanted:
-			problems = errors.Join(problems, r.hold(ctx, view, a, current, refresh))
+		switch {
+		case wanted[a] && unleased[a]: // the guard lets it expire, and restores it with the lease
+		case wanted[a] && present[a]:
+			if refresh && current {
+				due = append(due, a)
+			}
+		case wanted[a]:
+			isNew, err := r.add(ctx, view, a, current)
+			problems = errors.Join(problems, err)
+			if isNew {
+				due = append(due, a)
+			}
 		case current:
 			err := r.host.RemoveAddress(a)
 			problems = errors.Join(problems, err)
@@ -181,6 +224,7 @@ func (r *Reconciler) apply(ctx context.Context, view *raftstore.View, p plan, cu
 		}
 		left.Floating = append(left.Floating, a)
 	}
+	r.announce(due)
 	if !current {
 		return problems
 	}
@@ -206,50 +250,27 @@ func (r *Reconciler) unleased(view *raftstore.View) (all []netip.Addr) {
 	return all
 }
 
-// newAddresses returns the floating addresses to record. It omits those that another program has configured here.
-func (r *Reconciler) newAddresses(p plan) ([]netip.Addr, error) {
-	var added []netip.Addr
-	for _, a := range p.floating {
-		if slices.Contains(r.record.Floating, a) {
-			continue
-		}
-		present, err := r.host.HasAddress(a)
-		if err != nil {
-			return nil, err
-		}
-		if !present {
-			added = append(added, a)
-		}
-	}
-	return added, nil
+func without(addresses []netip.Addr, omitted map[netip.Addr]bool) []netip.Addr {
+	return collect.Filter(addresses, func(a netip.Addr) bool { return !omitted[a] })
 }
 
-// hold adds a floating address if it is missing, and announces it then. With refresh it announces it in any case, unless
-// the local view is stale.
-func (r *Reconciler) hold(ctx context.Context, view *raftstore.View, a netip.Addr, current, refresh bool) error {
-	present, err := r.host.HasAddress(a)
-	if err != nil || present && !(refresh && current) {
-		return err
+// add adds a missing floating address, and reports whether the host has it afterwards.
+func (r *Reconciler) add(ctx context.Context, view *raftstore.View, a netip.Addr, current bool) (bool, error) {
+	if !current && r.host.NeighborAt(ctx, a) != nil {
+		return false, nil // the address has moved, which a stale view does not show
 	}
-	if !present {
-		if !current && r.host.NeighborAt(ctx, a) != nil {
-			return nil // the address has moved, which a stale view does not show
-		}
-		link, err := r.host.AddAddress(a, clusterAddress(view, r.env.Store.ID()))
-		if errors.Is(err, errNoRoute) {
-			// Traffic that is routed here is forwarded without the address, and the next refresh tries again.
-			r.env.Log.Warn("cannot announce a floating address", "address", a, "err", err)
-			return nil
-		} else if err != nil {
-			return fmt.Errorf("add the floating address %s: %w", a, err)
-		}
-		r.env.Log.Info("announcing the floating address of a forward", "address", a, "interface", link)
-		r.Refresh()
+	link, err := r.host.AddAddress(a, clusterAddress(view, r.env.Store.ID()))
+	if errors.Is(err, errNoRoute) {
+		// Traffic that is routed here is forwarded without the address, and the next refresh tries again.
+		r.env.Log.Warn("cannot announce a floating address", "address", a, "err", err)
+		return false, nil
+	} else if err != nil {
+		return false, fmt.Errorf("add the floating address %s: %w", a, err)
 	}
-	if err := r.host.Announce(a); err != nil {
-		r.env.Log.Debug("cannot announce a floating address", "address", a, "err", err) // repeated at the next refresh
-	}
-	return nil
+	r.env.Log.Info("announcing the floating address of a forward", "address", a, "interface", link)
+	r.announced = append(r.announced, a)
+	r.fresh.Notify()
+	return true, nil
 }
 
 func clusterAddress(view *raftstore.View, member string) (own netip.Addr) {
@@ -288,10 +309,7 @@ func guardChain(floating []netip.Addr) network.Chain {
 
 // setHairpins lets the running containers on bridges with forwards reach themselves through a listen address.
 func (r *Reconciler) setHairpins(view *raftstore.View, member string, p plan) (problems error) {
-	var bridges []string
-	for _, n := range p.networks {
-		bridges = append(bridges, n.bridge)
-	}
+	bridges := p.bridges()
 	if len(bridges) == 0 {
 		return nil
 	}

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 
 	"incusd/internal/host/network"
 )
@@ -14,6 +15,8 @@ import (
 // to use.
 type Host struct {
 	addresses sync.Map // has a key for each netip.Addr
+	// Listings counts the calls of Addresses, and Announcements the addresses that Announce has been given.
+	Listings, Announcements atomic.Int64
 }
 
 // HasFirewall returns true.
@@ -31,10 +34,14 @@ func (*Host) DropFlowsTo([]netip.Addr) error { return nil }
 // EnableHairpin does nothing.
 func (*Host) EnableHairpin(string, []string) error { return nil }
 
-// HasAddress reports whether an address has been added, and not removed since.
-func (h *Host) HasAddress(a netip.Addr) (bool, error) {
-	_, ok := h.addresses.Load(a)
-	return ok, nil
+// Addresses returns the addresses that have been added, and not removed since.
+func (h *Host) Addresses() (map[netip.Addr]bool, error) {
+	h.Listings.Add(1)
+	present := map[netip.Addr]bool{}
+	for a := range h.addresses.Range {
+		present[a.(netip.Addr)] = true
+	}
+	return present, nil
 }
 
 // AddAddress adds an address to the interface eth0.
@@ -49,8 +56,11 @@ func (h *Host) RemoveAddress(a netip.Addr) error {
 	return nil
 }
 
-// Announce does nothing.
-func (*Host) Announce(netip.Addr) error { return nil }
+// Announce only counts.
+func (h *Host) Announce(addresses []netip.Addr) error {
+	h.Announcements.Add(int64(len(addresses)))
+	return nil
+}
 
 // NeighborAt returns nil.
 func (*Host) NeighborAt(context.Context, netip.Addr) net.HardwareAddr { return nil }

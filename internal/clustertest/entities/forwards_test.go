@@ -1,0 +1,44 @@
+package entities_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/clustertest/fixture"
+)
+
+func TestNewForwardCostsNothingForTheOthers(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c, _ := fixture.NewClusterWithOverlay(t, "10.9.0.1/24")
+		m1, post := c.Servers()[0], fixture.InstanceOnOverlay("web")
+		post.Devices["eth0"]["ipv4.address"] = "10.9.0.99"
+		fixture.Must(t, m1.Run(c.Context(), "POST", "/1.0/instances?target=m1", post))
+		host := &m1.Hardware.Forwards
+		var listings, announcements []int64
+		for n := range 20 {
+			host.Listings.Store(0)
+			host.Announcements.Store(0)
+			forward := api.NetworkForwardsPost{ListenAddress: fmt.Sprint("198.51.100.", n+1)}
+			forward.Config = api.ConfigMap{api.ForwardTargetKey: "10.9.0.99"}
+			fixture.Must(t, m1.Do(c.Context(), "POST", "/1.0/networks/net0/forwards", forward, nil))
+			time.Sleep(1100 * time.Millisecond) // of the virtual clock, until the announcement has been repeated
+			listings, announcements = append(listings, host.Listings.Load()), append(announcements, host.Announcements.Load())
+		}
+		refreshes := 0 // a periodic one may fall among the changes, and a member begins with one
+		for n := range listings {
+			if listings[n] > 2 || announcements[n] != 2 {
+				refreshes++
+			}
+		}
+		if refreshes > 2 {
+			t.Errorf("the changes have listed the addresses %v times, and announced %v", listings, announcements)
+		}
+		host.Announcements.Store(0)
+		time.Sleep(30 * time.Second)
+		if got := host.Announcements.Load(); got != 20 {
+			t.Errorf("a refresh has announced %d addresses, want 20", got)
+		}
+	})
+}
