@@ -262,6 +262,7 @@ var mayCall = map[string]Callers{
 	"GET /internal/networks/subnet-check":           Member,
 	"GET /internal/volumes/states":                  Member,
 	"POST /internal/moves/check":                    Member,
+	"POST /internal/moves/checks":                   Member,
 	"POST /internal/moves/round":                    Member,
 	"POST /internal/replication/round":              Member,
 	"POST /internal/replication/scrub":              Member,

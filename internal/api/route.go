@@ -318,6 +318,7 @@ func routeTable() []Route {
 		serve(replication.ReadinessEndpoint, anyMember, (*Server).replicaReadiness),
 		{"POST", replication.ScrubPath, Member, longRunning, withBody((*Server).replicaScrub)},
 		serve(moves.CheckEndpoint, longRunning, (*Server).moveCheck),
+		serve(moves.CheckAllEndpoint, longRunning, (*Server).moveCheckAll),
 		{"POST", moves.RoundPath, Member, longRunning, withBody((*Server).moveRound)},
 		serve(moves.SwitchEndpoint, longRunning, (*Server).moveSwitch),
 		{"GET", pathRemoteSocket + "{id}", Member, longRunning, (*Server).remoteSocket},

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"incusd/api"
 	"incusd/internal/host/network"
@@ -21,14 +22,17 @@ type Hardware struct {
 	Overlays
 	Forwards forwardstest.Host
 	ACLs     aclstest.Host
-	mu       sync.Mutex
-	made     map[string]map[string]string // configuration, by "storage-pool NAME", …
-	inUse    map[string]bool              // those usable since the last power cut
-	fault    func(action, thing string) error
-	memory   api.ResourcesMemory
-	pools    api.ResourcesStoragePool
-	health   map[string]storage.Health    // by the pool's name
-	records  map[string]map[string][]byte // by the pool's ID, and by key
+	// PoolQueries counts the calls of PoolResources.
+	PoolQueries atomic.Int64
+
+	mu      sync.Mutex
+	made    map[string]map[string]string // configuration, by "storage-pool NAME", …
+	inUse   map[string]bool              // those usable since the last power cut
+	fault   func(action, thing string) error
+	memory  api.ResourcesMemory
+	pools   api.ResourcesStoragePool
+	health  map[string]storage.Health    // by the pool's name
+	records map[string]map[string][]byte // by the pool's ID, and by key
 }
 
 func newHardware() *Hardware {
@@ -211,6 +215,7 @@ func (h *Hardware) UpdatePool(_ context.Context, before, next storage.Pool) (map
 func (h *Hardware) DeletePool(_ context.Context, p storage.Pool) error { return h.delete(pool(p)) }
 
 func (h *Hardware) PoolResources(context.Context, storage.Pool) (*api.ResourcesStoragePool, error) {
+	h.PoolQueries.Add(1)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	pool := h.pools

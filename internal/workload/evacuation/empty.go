@@ -95,10 +95,9 @@ func (s *Service) checkEmpty(ctx context.Context, view *state.View, member strin
 // member IDs of the others' targets.
 func (s *Service) instanceObstacles(ctx context.Context, view *state.View, member string) (all []obstacle, targets map[string]string) {
 	targets = map[string]string{}
-	planner := s.cfg.Placement.NewPlanner(view, view.InstancesOn(member)...)
-	for _, i := range instancesOn(view, member) {
+	for _, st := range s.planDepartures(ctx, view, member, state.ModeAuto) {
+		i := st.instance
 		all = append(all, proxyObstacles(view, i)...)
-		st := s.planDeparture(ctx, view, planner, i, state.ModeAuto, nil)
 		switch {
 		case st.action == api.EvacuationMigrate:
 			targets[i.ID] = st.target.ID

@@ -37,12 +37,9 @@ func (s step) waits() bool { return s.action == api.EvacuationWait }
 func (s *Service) Plan(ctx context.Context, view *state.View, member, mode string) ([]api.ClusterEvacuationStep, error) {
 	steps := stopAll(view, member, mode)
 	if member == s.cfg.Store.ID() && MovesOut(view, member, mode) {
-		planner := s.cfg.Placement.NewPlanner(view, view.InstancesOn(member)...)
-		for n, st := range steps {
-			steps[n] = s.planDeparture(ctx, view, planner, st.instance, mode, nil)
-			if ctx.Err() != nil {
-				return nil, ctx.Err()
-			}
+		steps = s.planDepartures(ctx, view, member, mode)
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
 		}
 	}
 	shown := []api.ClusterEvacuationStep{}
@@ -61,6 +58,32 @@ func (s *Service) Plan(ctx context.Context, view *state.View, member, mode strin
 	return shown, nil
 }
 
+// maxBatchRounds bounds the rounds of planDepartures that defer their checks.
+const maxBatchRounds = 3
+
+// planDepartures returns the steps for all instances of this member, or nil if ctx ends. It assumes that the targets accept their
+// instances, asks each target about all of them at once, and plans again with the answers. A refusal changes the later choices, so
+// that may take several rounds. The result rests only on answers.
+func (s *Service) planDepartures(ctx context.Context, view *state.View, member, mode string) []step {
+	leaving := view.InstancesOn(member)
+	planner, checks := s.cfg.Placement.NewPlanner(view, leaving...), s.newChecks(view)
+	for round := 0; ; round++ {
+		checks.defers = round < maxBatchRounds
+		var steps []step
+		for _, i := range instancesOn(view, member) {
+			steps = append(steps, s.planDeparture(ctx, checks, planner, i, mode, nil))
+			if ctx.Err() != nil {
+				return nil
+			}
+		}
+		if len(checks.deferred) == 0 {
+			return steps
+		}
+		checks.askDeferred(ctx)
+		planner.Reset(leaving...)
+	}
+}
+
 // stopAll is the plan of an evacuation that moves nothing.
 func stopAll(view *state.View, member, mode string) (steps []step) {
 	for _, i := range instancesOn(view, member) {
@@ -75,7 +98,8 @@ func stopAll(view *state.View, member, mode string) (steps []step) {
 }
 
 // planDeparture returns the step for an instance of this member. tried is nil unless a move of it has failed.
-func (s *Service) planDeparture(ctx context.Context, view *state.View, planner *placement.Planner, i *state.Instance, mode string, tried *attempt) step {
+func (s *Service) planDeparture(ctx context.Context, c *checks, planner *placement.Planner, i *state.Instance, mode string, tried *attempt) step {
+	view := c.view
 	a := actionOf(view, i, mode)
 	switch {
 	case a.kind != api.EvacuationMigrate:
@@ -83,7 +107,7 @@ func (s *Service) planDeparture(ctx context.Context, view *state.View, planner *
 	case view.BusyWith(i) != "":
 		return waitFor(view, i)
 	}
-	st := s.place(ctx, view, planner, i, tried)
+	st := s.place(ctx, c, planner, i, tried)
 	if st.action == api.EvacuationStop && (a.explicit || tried != nil) {
 		st.action = api.EvacuationFail
 	}
@@ -91,20 +115,20 @@ func (s *Service) planDeparture(ctx context.Context, view *state.View, planner *
 }
 
 // place returns the step that moves an instance. If no member can take it, the step stops it, or waits if that may change.
-func (s *Service) place(ctx context.Context, view *state.View, planner *placement.Planner, i *state.Instance, tried *attempt) step {
-	isTransient, hint := false, ""
+func (s *Service) place(ctx context.Context, c *checks, planner *placement.Planner, i *state.Instance, tried *attempt) step {
+	view, isTransient, hint := c.view, false, ""
 	move := placement.Move{Instance: i, Verify: func(ctx context.Context, m *state.Member) (map[string]int64, error) {
 		if tried != nil && slices.Contains(tried.targets, m.ID) {
 			return nil, errors.New("the move to it has failed")
 		}
-		needed, err := s.cfg.Instances.VerifyMove(ctx, view, i, departure(view, i, m))
+		needed, err := c.verify(ctx, i, m)
 		isTransient = isTransient || s.isBusy(i, err) || isRestarting(view, i, err)
 		if err != nil && hint == "" {
 			hint = api.AsError(err).Hint
 		}
 		return needed, err
 	}}
-	move.Memory, move.Disk = s.cfg.Instances.Status.Footprint(ctx, view, i)
+	move.Memory, move.Disk = c.footprint(ctx, i)
 	d, err := planner.Place(ctx, move)
 	d.Excluded = slices.DeleteFunc(d.Excluded, func(e placement.Exclusion) bool { return e.Member == view.MemberName(i.MemberID) })
 	switch {

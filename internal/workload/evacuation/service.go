@@ -103,7 +103,7 @@ func (s *Service) Evacuate(ctx context.Context, req Request) (notes []string, er
 	planner := s.cfg.Placement.NewPlanner(view.View)
 	d.plan = func(ctx context.Context, now situation, i *state.Instance) step {
 		planner.Update(now.view, now.moving, now.view.InstancesOn(req.Member)...)
-		return s.planDeparture(ctx, now.view, planner, i, mode, now.tried)
+		return s.planDeparture(ctx, s.newChecks(now.view), planner, i, mode, now.tried)
 	}
 	err = d.run(ctx, "", mode, func(left []step) error { return finish("", left) })
 	return notes, err

@@ -138,6 +138,22 @@ func (s *Service) VerifyMove(ctx context.Context, view *state.View, i *state.Ins
 	return s.moves.Check(ctx, draftMove(view, i, req))
 }
 
+// VerifyMoves is VerifyMove for several instances that go to one other member, which it asks about many at once. The verdicts are by
+// instance ID.
+func (s *Service) VerifyMoves(ctx context.Context, view *state.View, requests map[*state.Instance]MoveRequest) map[string]moves.Verdict {
+	verdicts := map[string]moves.Verdict{}
+	var begins []state.MoveBegin
+	for i, req := range requests {
+		if err := CheckMove(view, i, req); err != nil {
+			verdicts[i.ID] = moves.Verdict{Err: err}
+		} else {
+			begins = append(begins, draftMove(view, i, req))
+		}
+	}
+	maps.Copy(verdicts, s.moves.CheckAll(ctx, begins))
+	return verdicts
+}
+
 // PrepareMove prepares the move of an instance of this member. The Task returns when the container runs on the target, if it
 // should run. If it fails, the instance is as before, or the error says that the outcome is open. Cancelling it aborts the move.
 func (s *Service) PrepareMove(view *state.View, i *state.Instance, req MoveRequest, by *api.EventRequestor) (Task, error) {

@@ -10,32 +10,48 @@ import (
 	"syscall"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/host/archive"
+	"incusd/internal/host/storage"
 	"incusd/internal/state"
 )
 
 // A Capacity is the target's answer to a check: the free bytes of its pools by name, where it knows them.
 type Capacity map[string]int64
 
-// Check reports why a move of this member's instance or volume would fail. It asks the target, and changes nothing. needed
-// has the bytes that the move takes in the target's pools. It omits those of a pool that would fit there as a whole.
-func (s *Service) Check(ctx context.Context, begin state.MoveBegin) (needed map[string]int64, err error) {
+// A checker checks moves against one view. It asks each pool only once.
+type checker struct {
+	*Service
+	view *state.View
+	// These are by pool name. A value of resources is nil if they are unknown.
+	unavailable map[string]error
+	resources   map[string]*api.ResourcesStoragePool
+	snapshots   map[string][]string
+}
+
+// newChecker returns a checker with a linearizable view.
+func (s *Service) newChecker(ctx context.Context) (*checker, error) {
 	view, err := s.cfg.Store.Read(ctx)
 	if err != nil {
 		return nil, err
 	}
-	m, _, err := view.TryMove(begin)
+	return &checker{Service: s, view: view.View}, nil
+}
+
+// Check reports why a move of this member's instance or volume would fail. It asks the target, and changes nothing. needed
+// has the bytes that the move takes in the target's pools. It omits those of a pool that would fit there as a whole.
+func (s *Service) Check(ctx context.Context, begin state.MoveBegin) (needed map[string]int64, err error) {
+	c, err := s.newChecker(ctx)
 	if err != nil {
 		return nil, err
 	}
-	for _, v := range m.Volumes {
-		if err := s.checkLeaving(m, v); err != nil {
-			return nil, err
-		}
+	m, err := c.checkSource(begin)
+	if err != nil {
+		return nil, err
 	}
 	var free Capacity
 	if m.Target == m.Source {
-		free, err = s.CheckTarget(ctx, begin)
+		free, err = c.checkTarget(ctx, begin)
 	} else {
 		err = s.withMember(ctx, m.Target, func(ctx context.Context, target *state.Member) (err error) {
 			free, err = CheckEndpoint.Call(ctx, s.cfg.Peer, target, begin)
@@ -45,7 +61,21 @@ func (s *Service) Check(ctx context.Context, begin state.MoveBegin) (needed map[
 	if err != nil {
 		return nil, err
 	}
-	return s.checkSpace(ctx, view.View, m, free)
+	return c.checkSpace(ctx, m, free)
+}
+
+// checkSource returns the row of a move, unless the replicated state or this member rejects it.
+func (c *checker) checkSource(begin state.MoveBegin) (*state.Move, error) {
+	m, _, err := c.view.TryMove(begin)
+	if err != nil {
+		return nil, err
+	}
+	for _, v := range m.Volumes {
+		if err := c.checkLeaving(m, v); err != nil {
+			return nil, err
+		}
+	}
+	return m, nil
 }
 
 // checkLeaving rejects a volume on which something outside the replicated state depends.
@@ -71,11 +101,15 @@ func (s *Service) checkLeaving(m *state.Move, v state.MovedVolume) error {
 
 // CheckTarget is the part of Check that only the target can do.
 func (s *Service) CheckTarget(ctx context.Context, begin state.MoveBegin) (Capacity, error) {
-	view, err := s.cfg.Store.Read(ctx)
+	c, err := s.newChecker(ctx)
 	if err != nil {
 		return nil, err
 	}
-	m, after, err := view.TryMove(begin)
+	return c.checkTarget(ctx, begin)
+}
+
+func (c *checker) checkTarget(ctx context.Context, begin state.MoveBegin) (Capacity, error) {
+	m, after, err := c.view.TryMove(begin)
 	if err != nil {
 		return nil, err
 	}
@@ -84,26 +118,27 @@ func (s *Service) CheckTarget(ctx context.Context, begin state.MoveBegin) (Capac
 		if !m.Copies(v) {
 			continue
 		}
-		if err := s.checkPlace(ctx, view.View, m, v, free); err != nil {
+		if err := c.checkPlace(ctx, m, v, free); err != nil {
 			return nil, err
 		}
 	}
 	if m.Change != nil {
-		err = s.cfg.Instances.CheckArrival(view.View, after, m.Subject())
+		err = c.cfg.Instances.CheckArrival(c.view, after, m.Subject())
 	}
 	return free, err
 }
 
 // checkPlace rejects a pool that is unavailable, or has data that an abort would delete. It adds the pool to free.
-func (s *Service) checkPlace(ctx context.Context, view *state.View, m *state.Move, v state.MovedVolume, free Capacity) error {
-	pool, err := s.cfg.Pool(v.To.Pool)
+func (c *checker) checkPlace(ctx context.Context, m *state.Move, v state.MovedVolume, free Capacity) error {
+	view := c.view
+	pool, err := c.cfg.Pool(v.To.Pool)
 	if err == nil {
-		err = s.cfg.Storage.CheckAvailable(ctx, pool)
+		err = c.checkAvailable(ctx, pool)
 	}
 	if err != nil {
 		return err
 	}
-	if usage, err := s.cfg.Pools.PoolResources(ctx, pool); err == nil && usage.Space.Total > 0 {
+	if usage := c.resourcesOf(ctx, pool); usage != nil && usage.Space.Total > 0 {
 		free[pool.Name] = int64(usage.Space.Total) - int64(usage.Space.Used)
 	}
 	if view.HasMoveOn(v.Parent, m.Target) || view.HasReplicaLeftovers(v.Parent, m.Target) { // its leftovers are known, and delay the next move anyway
@@ -112,7 +147,7 @@ func (s *Service) checkPlace(ctx context.Context, view *state.View, m *state.Mov
 	occupied := api.Errorf(api.Conflict, "%s has unknown data in the place of %s", describePool(view, pool.Name, m.Target), nameOf(view, v)).
 		WithHint("recover or discard it on that member first: see incus admin recover --help")
 	if v.To.Root == "" {
-		if err := s.cfg.Pools.CheckVolume(ctx, pool, volumeAt(v.To, v.ContentType, v.Config)); errors.Is(err, api.Conflict) {
+		if err := c.cfg.Pools.CheckVolume(ctx, pool, volumeAt(v.To, v.ContentType, v.Config)); errors.Is(err, api.Conflict) {
 			return occupied
 		} else if err != nil {
 			return err
@@ -124,11 +159,40 @@ func (s *Service) checkPlace(ctx context.Context, view *state.View, m *state.Mov
 	if !m.CopiesSnapshots(v) || len(v.Snapshots) == 0 {
 		return nil
 	}
-	present, err := s.cfg.Storage.Snapshots(ctx, pool)
+	present, err := c.snapshotsOf(ctx, pool)
 	if slices.ContainsFunc(v.Snapshots, func(id string) bool { _, found := slices.BinarySearch(present, id); return found }) {
 		return occupied
 	}
 	return err
+}
+
+func (c *checker) checkAvailable(ctx context.Context, pool storage.Pool) error {
+	if _, known := c.unavailable[pool.Name]; !known {
+		collect.Put(&c.unavailable, pool.Name, c.cfg.Storage.CheckAvailable(ctx, pool))
+	}
+	return c.unavailable[pool.Name]
+}
+
+func (c *checker) resourcesOf(ctx context.Context, pool storage.Pool) *api.ResourcesStoragePool {
+	if _, known := c.resources[pool.Name]; !known {
+		usage, err := c.cfg.Pools.PoolResources(ctx, pool)
+		if err != nil {
+			usage = nil
+		}
+		collect.Put(&c.resources, pool.Name, usage)
+	}
+	return c.resources[pool.Name]
+}
+
+func (c *checker) snapshotsOf(ctx context.Context, pool storage.Pool) (ids []string, err error) {
+	ids, known := c.snapshots[pool.Name]
+	if known {
+		return ids, nil
+	}
+	if ids, err = c.cfg.Storage.Snapshots(ctx, pool); err == nil {
+		collect.Put(&c.snapshots, pool.Name, ids)
+	}
+	return ids, err
 }
 
 // describePool begins a sentence. A standalone server has no member name.
@@ -140,21 +204,21 @@ func describePool(view *state.View, pool, member string) string {
 }
 
 // checkSpace rejects a move whose volumes do not fit. Snapshots are not counted, because they may share their data.
-func (s *Service) checkSpace(ctx context.Context, view *state.View, m *state.Move, free Capacity) (map[string]int64, error) {
+func (c *checker) checkSpace(ctx context.Context, m *state.Move, free Capacity) (map[string]int64, error) {
 	needed := map[string]int64{}
 	for _, v := range m.Volumes {
 		available, known := free[v.To.Pool]
-		if !known || !m.Copies(v) || s.sharesData(m, v) {
+		if !known || !m.Copies(v) || c.sharesData(m, v) {
 			continue
 		}
-		size, err := s.sizeOf(ctx, view, v, available/int64(len(m.Volumes)))
+		size, err := c.sizeOf(ctx, v, available/int64(len(m.Volumes)))
 		if err != nil {
 			return nil, err
 		}
 		needed[v.To.Pool] += size
 		if needed[v.To.Pool] > available {
 			return nil, api.Errorf(api.DiskFull, "%s has %s free, and the move needs at least %s",
-				describePool(view, v.To.Pool, m.Target), archive.Size(float64(max(available, 0))), archive.Size(float64(needed[v.To.Pool]))).
+				describePool(c.view, v.To.Pool, m.Target), archive.Size(float64(max(available, 0))), archive.Size(float64(needed[v.To.Pool]))).
 				WithHint("free space there, or choose another member or pool")
 		}
 	}
@@ -162,20 +226,20 @@ func (s *Service) checkSpace(ctx context.Context, view *state.View, m *state.Mov
 }
 
 // sizeOf returns the bytes that a volume uses. It returns 0 instead of counting files if its whole pool uses less than harmless.
-func (s *Service) sizeOf(ctx context.Context, view *state.View, v state.MovedVolume, harmless int64) (int64, error) {
-	pool, err := s.cfg.Pool(v.From.Pool)
+func (c *checker) sizeOf(ctx context.Context, v state.MovedVolume, harmless int64) (int64, error) {
+	pool, err := c.cfg.Pool(v.From.Pool)
 	if err != nil {
 		return 0, err
 	}
-	if usage, err := s.cfg.Pools.PoolResources(ctx, pool); err == nil && int64(usage.Space.Used) < harmless {
+	if usage := c.resourcesOf(ctx, pool); usage != nil && int64(usage.Space.Used) < harmless {
 		return 0, nil
 	}
-	volume := sourceVolume(view, v)
-	used, _, err := s.cfg.Storage.VolumeUsage(ctx, pool, volume)
+	volume := sourceVolume(c.view, v)
+	used, _, err := c.cfg.Storage.VolumeUsage(ctx, pool, volume)
 	if err != nil || used > 0 || volume.ContentType == api.VolumeBlock {
 		return max(used, 0), err
 	}
-	dir, err := s.cfg.Storage.MountVolume(ctx, pool, volume)
+	dir, err := c.cfg.Storage.MountVolume(ctx, pool, volume)
 	if err != nil {
 		return 0, err
 	}

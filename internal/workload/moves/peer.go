@@ -12,10 +12,11 @@ import (
 	"incusd/internal/workload/migration"
 )
 
-// The source of a move calls these on the target; see Service.CheckTarget and Service.Switch.
+// The source of a move calls these on the target; see Service.CheckTarget, Service.CheckTargetAll and Service.Switch.
 var (
-	CheckEndpoint  = peer.Post[state.MoveBegin, Capacity]("/internal/moves/check")
-	SwitchEndpoint = peer.Post[SwitchCall, peer.None]("/internal/moves/switch")
+	CheckEndpoint    = peer.Post[state.MoveBegin, Capacity]("/internal/moves/check")
+	CheckAllEndpoint = peer.Post[[]state.MoveBegin, []TargetVerdict]("/internal/moves/checks")
+	SwitchEndpoint   = peer.Post[SwitchCall, peer.None]("/internal/moves/switch")
 )
 
 // RoundPath is where the source posts a RoundCall, which opens a stream for Service.Receive.

@@ -3,9 +3,11 @@ package placement
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"time"
 
+	"incusd/internal/lock"
 	"incusd/internal/peer"
 	"incusd/internal/state"
 	"incusd/internal/wait"
@@ -26,6 +28,8 @@ type survey struct {
 	host HostDevices
 	// missing has a host device that a member lacks, or "", for each member that was asked.
 	missing map[string]string
+	// answers, unless nil, has the results of missingOn by member and host devices, and is shared among the surveys of a plan.
+	answers *lock.Map[*string]
 	// excluded has the caller's reasons.
 	excluded map[string]string
 }
@@ -82,7 +86,21 @@ func (s *survey) ask(ctx context.Context, view *state.View, m *state.Member) {
 }
 
 // missingOn returns a host device that a member lacks; "" if it has all, or cannot say.
-func (s *survey) missingOn(ctx context.Context, m *state.Member) (missing string) {
+func (s *survey) missingOn(ctx context.Context, m *state.Member) string {
+	if s.answers == nil {
+		return s.askDevices(ctx, m)
+	}
+	question, _ := json.Marshal(s.host) // it is a request body
+	key := m.ID + string(question)
+	if known := s.answers.Get(key); known != nil {
+		return *known
+	}
+	missing := s.askDevices(ctx, m)
+	s.answers.Set(key, &missing)
+	return missing
+}
+
+func (s *survey) askDevices(ctx context.Context, m *state.Member) (missing string) {
 	if m.ID == s.service.cfg.Store.ID() {
 		return s.service.Missing(ctx, s.host)
 	}
