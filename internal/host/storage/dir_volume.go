@@ -5,19 +5,23 @@ import (
 	"os"
 
 	"incusd/internal/durable"
+	"incusd/internal/host/storage/delta"
 )
 
 func (d *dirDriver) CreateVolume(ctx context.Context, p Pool, v Volume, fill Filler) error {
 	return createDirectory(ctx, d.root(p), p, v, fill, func(path string) error { return os.Mkdir(path, 0o711) })
 }
 
-// CloneVolume copies the files, with reflinks where the file system has them.
+// CloneVolume copies the files, with reflinks where the file system has them. Without reflinks it honors Volume.Supersedes.
 func (d *dirDriver) CloneVolume(ctx context.Context, p Pool, from, to Volume) error {
 	root := d.root(p)
 	if err := createParentDir(root, to); err != nil {
 		return err
 	}
 	return durable.WriteFS(root, func() error {
+		if to.Supersedes != "" && lacksReflinks(root) {
+			return delta.Clone(ctx, from.pathIn(root), to.pathIn(root), ContainerVolume(to.Supersedes).pathIn(root))
+		}
 		_, err := d.run(ctx, "cp", "--archive", "--reflink=auto", from.pathIn(root), to.pathIn(root))
 		return err
 	})

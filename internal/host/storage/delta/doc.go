@@ -8,6 +8,8 @@
 // forge. Any other file is compared block by block at equal offsets, so a renamed file, or the part of a file after an
 // insertion, is sent again.
 //
+// [Clone] copies an unchanging tree within one file system, and takes the equal files from another tree.
+//
 // # Why not rsync
 //
 // rsync is not installed everywhere, and copies must work without it. It resolves paths by name as root, so a running

@@ -1,0 +1,118 @@
+package delta
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+func inodesOf(t *testing.T, dir string) map[uint64]bool {
+	inodes := map[uint64]bool{}
+	must(t, filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+		var s unix.Stat_t
+		err = errors.Join(err, unix.Lstat(path, &s))
+		inodes[s.Ino] = true
+		return err
+	}))
+	return inodes
+}
+
+func TestCloneEqualsItsSourceWhateverTheDonorHas(t *testing.T) {
+	r, reused := rand.New(rand.NewPCG(1, 2)), 0
+	for range 30 {
+		base := t.TempDir()
+		source, donor, target := filepath.Join(base, "source"), filepath.Join(base, "donor"), filepath.Join(base, "target")
+		must(t, os.Mkdir(source, 0o755))
+		for range 60 {
+			mutate(r, source)
+		}
+		want := describe(t, source)
+		must(t, Clone(t.Context(), source, donor, ""))
+		if got := describe(t, donor); got != want {
+			t.Fatalf("the clone has\n%swant\n%s", got, want)
+		}
+		for range 6 {
+			mutate(r, donor)
+		}
+		before := describe(t, donor)
+		must(t, Clone(t.Context(), source, target, donor))
+		if got := describe(t, target); got != want || describe(t, donor) != before {
+			t.Fatalf("with the donor\n%sthe clone has\n%swant\n%s", before, got, want)
+		}
+		ofSource, ofDonor := inodesOf(t, source), inodesOf(t, donor)
+		for number := range inodesOf(t, target) {
+			if ofSource[number] {
+				t.Fatal("the clone shares an inode with its source")
+			} else if ofDonor[number] {
+				reused++
+			}
+		}
+	}
+	if reused == 0 {
+		t.Error("no file of a donor was reused")
+	}
+}
+
+func TestParallelCloneKeepsHardLinksAndDirectoryTimes(t *testing.T) {
+	source, target := t.TempDir(), filepath.Join(t.TempDir(), "target")
+	at := func(n int) string { return filepath.Join(source, fmt.Sprint(n%4), fmt.Sprint(n)) }
+	for n := range 16 * cloneBatch {
+		must(t, os.MkdirAll(filepath.Dir(at(n)), 0o755))
+		if n%3 == 0 {
+			must(t, os.WriteFile(at(n), nil, 0o644))
+		} else {
+			must(t, os.Link(at(n-1), at(n)))
+		}
+	}
+	must(t, Clone(t.Context(), source, target, ""))
+	if got, want := describe(t, target), describe(t, source); got != want {
+		t.Errorf("the clone has\n%swant\n%s", got, want)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := Clone(ctx, source, target+"2", ""); !errors.Is(err, context.Canceled) {
+		t.Errorf("a canceled clone returns %v", err)
+	}
+}
+
+func TestCloneComparesTheDonorToItsLastByteAndKeepsAccessTimes(t *testing.T) {
+	source, donor, target := t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "target")
+	content, accessed, modified := bytes.Repeat([]byte{1}, 2*runSize+1), time.Unix(2e9, 1), time.Unix(1e9, 2)
+	for n, dir := range []string{donor, source} {
+		content[len(content)-1] = byte(n)
+		must(t, os.WriteFile(filepath.Join(dir, "file"), content, 0o644))
+		must(t, os.Chtimes(filepath.Join(dir, "file"), accessed, modified))
+	}
+	must(t, Clone(t.Context(), source, target, donor))
+	var s unix.Stat_t
+	if must(t, unix.Stat(filepath.Join(target, "file"), &s)); !time.Unix(s.Atim.Unix()).Equal(accessed) {
+		t.Errorf("the access time is %v", s.Atim)
+	}
+	if got, err := os.ReadFile(filepath.Join(target, "file")); !bytes.Equal(got, content) {
+		t.Errorf("the clone has the donor's content: %v", err)
+	}
+}
+
+func TestCloneCopiesAFileOfTheDonorThatIsOpenForWriting(t *testing.T) {
+	source, donor, target := t.TempDir(), filepath.Join(t.TempDir(), "donor"), filepath.Join(t.TempDir(), "target")
+	must(t, os.WriteFile(filepath.Join(source, "file"), []byte("then"), 0o644))
+	must(t, Clone(t.Context(), source, donor, ""))
+	writer, err := os.OpenFile(filepath.Join(donor, "file"), os.O_WRONLY, 0)
+	must(t, err)
+	defer writer.Close()
+	must(t, Clone(t.Context(), source, target, donor))
+	_, err = writer.WriteString("late")
+	must(t, err)
+	if got, err := os.ReadFile(filepath.Join(target, "file")); string(got) != "then" {
+		t.Errorf("the clone has %q: %v", got, err)
+	}
+}
