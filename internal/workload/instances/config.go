@@ -74,6 +74,7 @@ type Volumes interface {
 	DeleteSpare(ctx context.Context, p storage.Pool, v storage.Volume, spareName string) error
 	AtomicSnapshots(p storage.Pool) bool
 	NeedsFreeze(p storage.Pool, v storage.Volume) bool
+	ReusesFiles(p storage.Pool) bool
 	Send(ctx context.Context, conn io.ReadWriteCloser, out storage.Outgoing) (storage.Round, error)
 	Receive(ctx context.Context, conn io.ReadWriteCloser, in storage.Incoming) (storage.Round, error)
 	// SendVolume and ReceiveVolume are for members before command version 3.

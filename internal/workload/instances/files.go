@@ -34,7 +34,7 @@ func (f Files) Open(ctx context.Context, i *state.Instance) (io.ReadWriteCloser,
 	if err != nil {
 		return nil, err
 	}
-	if now, ok := f.cfg.Store.Local().Instance(i.ID); ok && now.Root() != i.Root() { // a move has held the session up
+	if now, ok := f.cfg.Store.Local().Instance(i.ID); ok && now.Root() != i.Root() { // a move or a restore has held the session up
 		leave()
 		return nil, api.Errorf(api.Conflict, "The root volume of instance %q was replaced meanwhile", i.Name).WithHint("try again")
 	}

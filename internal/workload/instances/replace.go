@@ -32,6 +32,8 @@ type Replacement struct {
 
 	// settingsHint is the next step if Settings are invalid.
 	settingsHint string
+	// clonesRoot says that Root is a clone, which can reuse files of the old volume; see storage.Volume.Supersedes.
+	clonesRoot bool
 }
 
 // Replace gives an instance of this member a new root volume, and custom volumes new content. It writes all of them beside the old
@@ -62,6 +64,8 @@ type restoration struct {
 	recorded bool
 	// killed says that the container was running, and must be started again.
 	killed bool
+	// sharesFiles says that the new root volume may have hard links to files of the old one.
+	sharesFiles bool
 }
 
 // replace is Replace for the result of loadForReplacement.
@@ -81,9 +85,12 @@ func (r *runner) replace(ctx context.Context, view *state.View, i *state.Instanc
 	} else {
 		err = errors.Join(err, startErr)
 	}
-	// The reconciler deletes an old root volume, which the request need not wait for. Custom volumes cannot be changed until then.
-	if len(t.volumes) > 0 {
+	// The reconciler deletes an old root volume, which the request need not wait for. But until then custom volumes cannot be changed,
+	// and shared files have a second link, for which programs such as cron reject them.
+	if len(t.volumes) > 0 || t.sharesFiles {
 		t.cleanUpRebuild(ctx)
+	}
+	if len(t.volumes) > 0 {
 		_ = t.finishVolumes(ctx) // runReplacements retries a failure, and logs the cause
 	}
 	return err
@@ -112,6 +119,11 @@ func (t *restoration) fillAndSwitch(ctx context.Context, view *state.View, i *st
 	if err != nil {
 		return err
 	}
+	if leave, ok := t.quiesceRoot(ctx, root.pool); ok {
+		defer leave()
+		root.volume.Supersedes = i.Root()
+		t.sharesFiles = true
+	}
 	if err := t.populate(next, func(*state.Instance) error { return t.Root(ctx, root.pool, root.volume) }); err != nil {
 		return err
 	}
@@ -132,6 +144,20 @@ func (t *restoration) fillAndSwitch(ctx context.Context, view *state.View, i *st
 		return err
 	}
 	return t.cfg.Failpoint.At(PointRebuilt)
+}
+
+// quiesceRoot keeps the old root volume unchanged until leave is called, so that the new one may reuse its files. That is possible
+// only if the container is stopped and has no file session. The runner's lock keeps it from starting, and any later start first
+// decides between the volumes; see fixRoot.
+func (t *restoration) quiesceRoot(ctx context.Context, pool storage.Pool) (leave func(), ok bool) {
+	if !t.clonesRoot || !t.cfg.Volumes.ReusesFiles(pool) {
+		return nil, false
+	}
+	if status, err := t.status(t.id); err != nil || status != api.Stopped {
+		return nil, false
+	}
+	leave, err := t.keepOutSessions(ctx, t.id)
+	return leave, err == nil
 }
 
 // killContainer kills the container if it runs. The desired state stays, so the next daemon would start it.

@@ -54,6 +54,7 @@ func (h *host) replacementFrom(view *state.View, i *state.Instance, snap *state.
 	with = Replacement{
 		Source: i.Name + "/" + snap.Name, Settings: snap, DiskOnly: diskOnly, Root: h.cloneOf(snap), Volumes: map[string]storage.Creator{},
 		settingsHint: fmt.Sprintf("remove the cause, or restore only the files: incus snapshot restore %s %s --diskonly", i.Name, snap.Name),
+		clonesRoot:   true,
 	}
 	if diskOnly {
 		return with, nil
