@@ -105,7 +105,10 @@ func (w *writer) plan(view *state.View) (newPool bool) {
 				if profiles[key] == nil {
 					profiles[key], _ = view.Profile(view.Owner(i.Project, state.ProjectFeatureProfiles), name)
 				}
-				sources = append(sources, profiles[key])
+				// Only devices reach the record, and an unchanged default profile has another address in each call.
+				if p := profiles[key]; p != nil && len(p.Devices) > 0 {
+					sources = append(sources, p)
+				}
 			}
 			add(i.ID, sources, func() *record { return recordOfInstance(view, i) })
 			addSnapshots(i.ID)
