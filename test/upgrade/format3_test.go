@@ -87,6 +87,10 @@ func TestFormat3ClusterIsUpgradedWithMovesAndReplicas(t *testing.T) {
 	second.Incus("replica", "sync", "a")
 	incus("move c --target m1 --stateless --refresh")
 	write("c", "moved")
+	// The old build has no call that checks several moves.
+	if plan := incus("cluster evacuate m1 --dry-run --format yaml"); strings.Count(plan, "action: migrate") != 2 {
+		t.Errorf("the plan for a and c is %s", plan)
+	}
 	second.Incus("move", "c", "--target", "m3", "--stateless", "--refresh")
 	expect("list -c sL -f csv c", "RUNNING,m3")
 
