@@ -99,6 +99,9 @@ func (b *bench) backupsOn(ctx context.Context, pool string) error {
 		n = exports
 	}
 	run("snapshot", n, "snapshot create debian NAME")
+	if err == nil && pool == "dir" {
+		err = b.ours.copyFloor(ctx, n)
+	}
 	run("restore", n, "snapshot restore debian NAME")
 	if err == nil {
 		err = alternate(systems, exports, func(s *system, _ int) error { return s.exportAndImport(ctx, pool) })

@@ -57,7 +57,7 @@ func (b *bench) withContainers(ctx context.Context, measure func(small string) e
 func (b *bench) containers(ctx context.Context) error {
 	return b.withContainers(ctx, func(small string) error {
 		for _, pool := range drivers {
-			if err := lifecycle(ctx, b.supporting(pool), pool); err != nil {
+			if err := b.lifecycle(ctx, pool); err != nil {
 				return err
 			}
 		}
@@ -154,7 +154,8 @@ func timeCommand(ctx context.Context, systems []*system, row string, n int, comm
 }
 
 // lifecycle measures the operations on containers whose root volumes are on pool.
-func lifecycle(ctx context.Context, systems []*system, pool string) error {
+func (b *bench) lifecycle(ctx context.Context, pool string) error {
+	systems := b.supporting(pool)
 	var err error
 	run := func(row string, n int, command string) {
 		if row != "" {
@@ -168,6 +169,9 @@ func lifecycle(ctx context.Context, systems []*system, pool string) error {
 	run("exec true", listed, "exec NAME -- true")
 	run("list of 20 containers", listed, "list")
 	if err != nil {
+		return err
+	}
+	if err := errors.Join(timeCommand(ctx, systems, rowClientFloor, listed, "--version"), b.ours.attachFloor(ctx)); err != nil {
 		return err
 	}
 	err = alternate(systems, 1, func(s *system, _ int) error {
