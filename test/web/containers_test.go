@@ -66,6 +66,14 @@ func TestListIsSortedFilteredAndActsOnTheSelection(t *testing.T) {
 	b.click(`[aria-label="Select all 3 containers"]`)
 	b.act("Delete 3 containers", `(?s)web2 with its root disk and snapshots; it is killed first.*1 container skipped`)
 	want(s, "db", "list -c n -f csv")
+
+	s.Incus("launch", "tiny", "job", "-s", "local")
+	b.visit("containers/default/job")
+	b.begin("Stop job", "force")
+	s.Incus("delete", "job", "--force")
+	s.Incus("launch", "tiny", "job", "-s", "local", "--ephemeral")
+	b.fails("Stop job", "is now another container")
+	want(s, "RUNNING", "list job -c s -f csv")
 }
 
 func TestContainerIsUsedAndConfigured(t *testing.T) {
@@ -80,6 +88,21 @@ func TestContainerIsUsedAndConfigured(t *testing.T) {
 	b.types(`printf '\033[31m<b>%s</b>\033[38;2;1;200;3m true\033[0m\n' red; stty size`, `(?s)<b>red</b> true.*\d\d 1\d\d`)
 	if got := b.eval(`getComputedStyle(document.querySelector(".xterm-rows")).fontFamily`); !strings.Contains(got, "monospace") {
 		t.Errorf("the terminal's style sheet is not in effect: its font is %s", got)
+	}
+	flooded := b.eval(`import("/ui/widgets/terminal.js").then(({openTerminal}) => new Promise((resolve) => {
+		const box = document.body.appendChild(document.createElement("div"));
+		const {terminal, write} = openTerminal(box);
+		const nulls = new Uint8Array(1 << 20);
+		for (let n = 0; n < 60; n++) write(nulls);
+		write(new TextEncoder().encode("end\x07"));
+		terminal.onBell(() => {
+			terminal.selectAll();
+			resolve(terminal.getSelection());
+			setTimeout(() => box.remove());
+		});
+	}))`)
+	if !regexp.MustCompile(`(?s)Output was skipped.*end`).MatchString(flooded) {
+		t.Errorf("after 60 MiB at once, the terminal shows %q", flooded)
 	}
 	b.types("echo before > /root/data; exit", "")
 	b.sees(".notice", "The session has ended")
@@ -100,6 +123,11 @@ func TestContainerIsUsedAndConfigured(t *testing.T) {
 	s.Incus("exec", "web", "--", "sh", "-c", "echo after > /root/data")
 	b.act("Restore the snapshot before", "All changes since .* are lost")
 	want(s, "before", "exec web cat /root/data")
+	b.begin("Delete the snapshot before")
+	s.Incus("snapshot", "delete", "web", "before")
+	s.Incus("snapshot", "create", "web", "before")
+	b.fails("Delete the snapshot before", "is now another snapshot")
+	b.visit("containers/default/web/snapshots")
 	b.act("Delete the snapshot before", "deletes the snapshot before of web")
 	b.sees("main", "no snapshots")
 

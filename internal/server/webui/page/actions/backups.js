@@ -7,7 +7,7 @@ import { date, incus, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
 import { isOfContainer, needsPermission } from "../core/inventory.js";
 import { choiceField, textField } from "../widgets/fields.js";
-import { needsContainer, setKeys } from "./configuration.js";
+import { guarded, needsContainer, setKeys } from "./configuration.js";
 import { forEach } from "./containers.js";
 import { replacement } from "./snapshots.js";
 
@@ -77,7 +77,7 @@ export function schedule({ container: c, project }, repositories) {
       }),
       textField("keep", "Keep", {
         defaultValue: isScheduled ? setting(c, "backups.keep") : setting(c, "backups.keep") || defaultRetention,
-        help: "The backups that these rules do not keep are deleted. Without rules, all are kept.",
+        help: "The backups that these rules do not keep are deleted. If it is empty, a profile's rules apply, or all are kept.",
       }),
     ],
     steps: ({ repository = "", schedule = "", keep = "" }) => [
@@ -103,7 +103,7 @@ export const restoreBackup = (c, backup) => ({
   isDestructive: true,
   obstacle: needsContainer(c),
   body: () => replacement(c, backup),
-  steps: () => [restoreStep(c, backup, { name: c.name, replace: true })],
+  steps: () => [guarded(c, restoreStep(c, backup, { name: c.name, replace: true }))],
 });
 
 /** @type {(c: Container, backup: Backup) => Action} */

@@ -1,6 +1,6 @@
 // Changes of a container's configuration and devices. None overwrites what somebody else has changed since the page showed it.
 
-import { APIError, asAPIError, call } from "../core/api.js";
+import { APIError, asAPIError, call, get } from "../core/api.js";
 import { needsMember, needsQuorum } from "../core/cluster.js";
 import { containerURL } from "../core/containers.js";
 import { incus, pairs, qualified } from "../core/format.js";
@@ -46,6 +46,31 @@ function requireUnchanged(what, seen = "", current = "") {
   throw new APIError(`Somebody else has ${change} meanwhile; nothing was changed`, 412, "check the new value, and repeat your edit");
 }
 
+/**
+ * requireSame throws if another container has taken the name. An imported container keeps its time of creation, so that is not enough.
+ * @param {Container} seen
+ * @param {Container} current
+ */
+function requireSame(seen, current) {
+  if (current.created_at === seen.created_at && current.config["volatile.uuid"] === seen.config["volatile.uuid"]) return;
+  throw new Error(`${qualified(seen)} is now another container; nothing was changed`);
+}
+
+/**
+ * reload returns a container's current record. It throws if a dialog that has described the container is no longer true.
+ * @param {Container} seen
+ */
+export async function reload(seen) {
+  /** @type {Container} */
+  const current = await get(containerURL(seen));
+  requireSame(seen, current);
+  if (current.ephemeral && !seen.ephemeral) throw new Error(`${qualified(seen)} is now ephemeral; nothing was changed`);
+  return current;
+}
+
+/** @type {(seen: Container, step: Step) => Step} the step runs only on the container that the user has seen */
+export const guarded = (seen, { command, run }) => ({ command, run: (task) => reload(seen).then(() => run(task)) });
+
 /** @type {(device: Config | undefined) => string} */
 export const deviceText = (device) =>
   pairs(device ?? {})
@@ -62,9 +87,10 @@ export const setKeys = (c, changes) => ({
   command: incus(c.project, "config", "set", c.name, ...pairs(changes)),
   run: (task) =>
     edit(task, containerURL(c), (/** @type {Container} */ current) => {
+      requireSame(c, current);
       for (const [key, value] of Object.entries(changes)) {
         requireUnchanged(key, c.config[key], current.config[key]);
-        if (value) current.config[key] = value;
+        if (value) current.config = { ...current.config, [key]: value };
         else delete current.config[key];
       }
     }),
@@ -81,7 +107,7 @@ export const setKeys = (c, changes) => ({
 const replaceDevice = (c, name, former, device) => (task) =>
   edit(task, containerURL(c), (/** @type {Container} */ current) => {
     requireUnchanged(`the device ${name}`, deviceText(former), deviceText(current.devices[name]));
-    if (device) current.devices[name] = device;
+    if (device) current.devices = { ...current.devices, [name]: device };
     else delete current.devices[name];
   });
 
@@ -122,7 +148,11 @@ export const unsetKey = (c, key) => ({
   verb: "Unset",
   subject: key,
   obstacle: key in c.config ? needsContainer(c) : "The key comes from a profile.",
-  body: () => html`<p>The value of a profile, or the default, then applies to ${qualified(c)}.</p>`,
+  isDestructive: key === "replication.interval",
+  body: () => [
+    html`<p>The value of a profile, or the default, then applies to ${qualified(c)}.</p>`,
+    key === "replication.interval" && html`<p class="bad">Without an interval, the replica is deleted.</p>`,
+  ],
   steps: () => [setKeys(c, { [key]: "" })],
 });
 
@@ -139,13 +169,13 @@ export const addDevice = (c) => ({
     linesField("options", "Options", { help: optionsHelp }),
   ],
   isReady: ({ name = "" }) => !Object.hasOwn(c.devices, name.trim()),
-  steps: ({ name = "", type = "", options }) => [addDeviceStep(c, name.trim(), type, parsePairs(options))],
+  steps: ({ name = "", type = "", options }) => [guarded(c, addDeviceStep(c, name.trim(), type, parsePairs(options)))],
 });
 
 /** @type {(c: Container, name: string) => Action} */
 export function editDevice(c, name) {
   const { type, ...shown } = c.expanded_devices?.[name] ?? {};
-  const isOwn = name in c.devices;
+  const isOwn = Object.hasOwn(c.devices, name);
   const help = isOwn ? optionsHelp : `${optionsHelp} The device replaces that of the profile, for this container only.`;
   return {
     verb: "Edit",
@@ -157,7 +187,7 @@ export function editDevice(c, name) {
       const keys = [...new Set([...Object.keys(shown), ...Object.keys(wanted)])].filter((key) => shown[key] !== wanted[key]);
       const changes = keys.map((key) => `${key}=${wanted[key] ?? ""}`);
       const command = incus(c.project, "config", "device", isOwn ? "set" : "override", c.name, name, ...changes);
-      return keys.length === 0 ? [] : [{ command, run: replaceDevice(c, name, c.devices[name], { type, ...wanted }) }];
+      return keys.length === 0 ? [] : [guarded(c, { command, run: replaceDevice(c, name, c.devices[name], { type, ...wanted }) })];
     },
   };
 }
@@ -167,9 +197,13 @@ export const removeDevice = (c, name) => ({
   verb: "Remove",
   subject: `the device ${name}`,
   isDestructive: true,
-  obstacle: name in c.devices ? needsContainer(c) : "The device comes from a profile.",
-  body: () => html`<p>This removes <code>${deviceText(c.devices[name])}</code> from ${qualified(c)}. A volume keeps its data.</p>`,
+  obstacle: Object.hasOwn(c.devices, name) ? needsContainer(c) : "The device comes from a profile.",
+  body: () => html`<p>This removes <code>${deviceText(c.devices[name])}</code> from ${qualified(c)}. A volume keeps its data.</p>
+    <p>If a profile has a device with this name, that one applies again.</p>`,
   steps: () => [
-    { command: incus(c.project, "config", "device", "remove", c.name, name), run: replaceDevice(c, name, c.devices[name], undefined) },
+    guarded(c, {
+      command: incus(c.project, "config", "device", "remove", c.name, name),
+      run: replaceDevice(c, name, c.devices[name], undefined),
+    }),
   ],
 });

@@ -1,14 +1,14 @@
 // Actions on the life cycle of containers. Those that take a list are also the bulk actions.
 
-import { get, path } from "../core/api.js";
+import { path } from "../core/api.js";
 import { cluster, isAdministrator, isClustered, needsMember, needsQuorum, targets } from "../core/cluster.js";
-import { attachedVolumes, containerURL, isApplication, isRunning, isTrue, setting } from "../core/containers.js";
+import { attachedVolumes, containerURL, isActive, isApplication, isRunning, isTrue, setting } from "../core/containers.js";
 import { counted, incus, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
 import { needsPermission } from "../core/inventory.js";
 import { checkField, choiceField } from "../widgets/fields.js";
 import { lines, note } from "../widgets/parts.js";
-import { needsContainer } from "./configuration.js";
+import { guarded, needsContainer, reload } from "./configuration.js";
 import { imageFields, imageSource, remoteChoice } from "./image_source.js";
 
 /** @import {Identity} from "../core/containers.js" */
@@ -65,9 +65,6 @@ function needsPower(c) {
   return needsMember(c.location) || (isLocal && c.location === self ? "" : needsQuorum());
 }
 
-/** @param {Container} c */
-const isActive = (c) => isRunning(c) || c.status === "Frozen";
-
 /** @type {(items: Item[]) => string} */
 const names = (items) => items.map((item) => qualified(item.container)).join(", ");
 
@@ -102,7 +99,7 @@ export const stop = (items) =>
         ephemeral.length > 0 && html`<p class="bad">Stopping deletes an ephemeral container and its data: ${names(ephemeral)}.</p>`;
       return [html`<p>This shuts down ${names(able)}.</p>`, warning, killField()];
     },
-    step: ({ container }, { force }) => stateStep(container, "stop", Boolean(force)),
+    step: ({ container }, { force }) => guarded(container, stateStep(container, "stop", Boolean(force))),
   });
 
 /** @param {Item[]} items */
@@ -111,7 +108,7 @@ export const restart = (items) =>
     verb: "Restart",
     obstacle: ({ container: c }) => needsPower(c) || (isRunning(c) ? "" : "It is not running."),
     body: (able) => [html`<p>This restarts ${names(able)}.</p>`, killField()],
-    step: ({ container }, { force }) => stateStep(container, "restart", Boolean(force)),
+    step: ({ container }, { force }) => guarded(container, stateStep(container, "restart", Boolean(force))),
   });
 
 /** @param {Item} item */
@@ -147,28 +144,22 @@ export function move(items) {
 }
 
 /** @param {Item} item */
-function deleted({ container: c, replica }) {
+function deleted({ container: c }) {
   const volumes = attachedVolumes(c);
-  const parts = `root disk${replica ? ", replica" : ""} and snapshots${isActive(c) ? "; it is killed first" : ""}`;
+  const parts = `root disk${setting(c, "replication.interval") ? ", replica" : ""} and snapshots${isActive(c) ? "; it is killed first" : ""}`;
   return html`<strong>${qualified(c)}</strong> with its ${parts}.${volumes.length > 0 && ` These volumes stay: ${volumes.join(", ")}.`}`;
 }
 
-/**
- * deleteStep refuses to delete another container that has got the name since the page showed it.
- * @param {Container} c
- * @returns {Step}
- */
+/** @type {(c: Container) => Step} */
 const deleteStep = (c) => ({
   command: incus(c.project, "delete", c.name, isActive(c) && "--force"),
   async run(task) {
-    /** @type {Container} */
-    const current = await get(containerURL(c));
-    if (current.created_at !== c.created_at) throw new Error(`${qualified(c)} is now another container; it was not deleted`);
+    const current = await reload(c);
     if (isActive(c) && isActive(current) && !isProtected(current)) {
       await stateStep(c, "stop", true).run(task);
       if (current.ephemeral) return;
     }
-    await task.request("DELETE", containerURL(c));
+    await task.request("DELETE", containerURL(c) + (isActive(c) ? "&force=1" : ""));
   },
 });
 
@@ -181,18 +172,29 @@ export const remove = (items) =>
     verb: "Delete",
     isDestructive: true,
     obstacle: ({ container: c }) => needsContainer(c) || (isProtected(c) ? "It has security.protection.delete." : ""),
-    body: (able) => [html`<p>This deletes, permanently:</p>`, lines(able.map(deleted)), note("Backups in a repository stay.")],
+    body: (able) => [
+      html`<p>This deletes, permanently:</p>`,
+      lines(able.map(deleted)),
+      note("Backups in a repository and diverged copies stay."),
+    ],
     step: ({ container }) => deleteStep(container),
   });
+
+/** @param {Container} c */
+function updateObstacle(c) {
+  if (!isApplication(c)) return "Only application containers can be updated.";
+  if (isProtected(c)) return "It has security.protection.delete.";
+  return c.status === "Frozen" ? "It is frozen." : needsContainer(c);
+}
 
 /** @type {(c: Container) => Action} */
 export const update = (c) => ({
   verb: "Update",
   subject: qualified(c),
-  obstacle: isApplication(c) ? needsContainer(c) : "Only application containers can be updated.",
+  obstacle: updateObstacle(c),
   body: (values) => [
-    html`<p>The container restarts with a new root disk, after a snapshot. If the new version exits or does not become healthy, the
-      former one is started again. Attached volumes are never rolled back.</p>`,
+    html`<p>The container gets a new root disk; only a snapshot keeps the files of the present one. A running container restarts. If the
+      new version exits or does not become healthy, the former one is started again. Attached volumes are never rolled back.</p>`,
     imageFields(values, [["", "The present image's name, pulled again"], remoteChoice("docker"), remoteChoice("registry")], []),
   ],
   steps(values) {
@@ -204,6 +206,6 @@ export const update = (c) => ({
       if (!metadata?.updated) task.note(`${c.name} is up to date.`);
       else if (!metadata.tested) task.note("The new version was not tested, because the container is stopped.");
     }
-    return [{ command: preamble + incus(c.project, "update", c.name, argument), run }];
+    return [guarded(c, { command: preamble + incus(c.project, "update", c.name, argument), run })];
   },
 });

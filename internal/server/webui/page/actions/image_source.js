@@ -56,7 +56,8 @@ export function imageSource({ origin = "", image = "", registry = "" }, localIma
   const name = image.trim();
   if (!(origin in remotes)) {
     const fingerprint = localImages.find((candidate) => imageName(candidate) === name)?.fingerprint;
-    return { source: origin ? { type: "image", fingerprint } : undefined, argument: name, preamble: "" };
+    const isAmbiguous = /^-|:/.test(name); // the client would read a flag or a remote
+    return { source: origin ? { type: "image", fingerprint } : undefined, argument: isAmbiguous ? fingerprint : name, preamble: "" };
   }
   const { protocol, server = registry.trim() } = remotes[origin];
   const preamble = origin === "registry" ? `${incus("", "remote", "add", origin, server, "--protocol", protocol)}\n` : "";

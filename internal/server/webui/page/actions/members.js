@@ -1,6 +1,6 @@
 // Actions on members and their join tokens.
 
-import { path } from "../core/api.js";
+import { get, path } from "../core/api.js";
 import { cluster, isClustered, isDown, isWitness, needsAdministrator, needsMember } from "../core/cluster.js";
 import { instanceOf } from "../core/containers.js";
 import { incus, qualified } from "../core/format.js";
@@ -117,9 +117,10 @@ function LostRecords({ name }) {
       ...volumes.map((v) => `the volume ${qualified(v)} in ${v.pool}`),
     ];
     const effect = html`<p><strong>This deletes the records of:</strong></p>${lines(records)}
-      <p>A container with a complete replica is promoted instead. The data stay on the server's disks.</p>`;
+      <p>A container with a complete replica is promoted instead, without the writes since its last round. The data stay on the server's disks.</p>`;
     return [
       records.length > 0 ? effect : note("The member has no containers or volumes."),
+      note("The cluster also gives up any replicas and diverged copies on the member."),
       checkField("lost", "The server is permanently lost"),
     ];
   });
@@ -130,12 +131,19 @@ export function removeMember(m) {
   const name = m.server_name;
   const url = path`/1.0/cluster/members/${name}`;
   const common = { verb: "Remove", subject: name, isDestructive: true, onSuccess: () => navigate(pageURL("members")) };
+  /** @param {Task} task */
+  async function force(task) {
+    /** @type {Member} */
+    const current = await get(url);
+    if (current.status !== "Offline") throw new Error(`${name} is no longer offline; nothing was changed`);
+    await task.request("DELETE", `${url}?force=1`);
+  }
   if (m.status === "Offline") {
     return {
       ...common,
       obstacle: needsAdministrator(),
       body: () => html`<p>If the server or its disks will return, replace the member instead.</p><${LostRecords} name=${name} />`,
-      steps: () => [{ command: incus("", "cluster", "remove", name, "--force"), run: (task) => task.request("DELETE", `${url}?force=1`) }],
+      steps: () => [{ command: incus("", "cluster", "remove", name, "--force"), run: force }],
       isReady: ({ lost }) => Boolean(lost),
     };
   }

@@ -40,7 +40,8 @@ export const unprotect = (c, replica) => ({
   isDestructive: true,
   obstacle: c.config["replication.interval"] ? needsContainer(c) : "A profile sets replication.interval.",
   body: () =>
-    html`<p>This deletes the replica${replica.holder && ` on ${replica.holder}`}, and ends the failover. The container stays.</p>`,
+    html`<p>This deletes the replica${replica.holder && ` on ${replica.holder}`}, and ends the failover. The container stays.</p>
+      <p>If a profile also sets replication.interval, the replication continues with the profile's settings instead.</p>`,
   steps() {
     const keys = Object.keys(c.config).filter((key) => key.startsWith("replication."));
     return [setKeys(c, Object.fromEntries(keys.map((key) => [key, ""])))];
@@ -116,7 +117,12 @@ export const promote = (items) =>
       lines(
         able.map(({ container: c, replica: r }) => r && html`<strong>${qualified(c)}</strong> runs on ${r.holder}, without ${loss(r)}.`),
       ),
-      html`<p>If the former member returns with its disks, it keeps those writes as a diverged copy.</p>`,
+      able.map(
+        ({ container: c, replica: r }) =>
+          r?.state === "damaged" && html`<p class="bad">The replica of ${qualified(c)} is damaged. ${r.difference}</p>`,
+      ),
+      html`<p>If the former member returns with its disks, it keeps those writes as a diverged copy. If it is only partitioned, or only
+        ${" "}its daemon is down, a container may also run there until the member reaches the cluster again.</p>`,
     ],
     step: ({ container, replica }) => replicaStep(container, "promote", { action: "takeover", epoch: replica?.epoch }, "--yes"),
   });

@@ -1,15 +1,16 @@
 // Actions on the snapshots of containers.
 
-import { path } from "../core/api.js";
-import { attachedVolumes, containerURL, isRunning } from "../core/containers.js";
+import { get, path } from "../core/api.js";
+import { attachedVolumes, containerURL, isActive } from "../core/containers.js";
 import { date, incus, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
 import { needsPermission } from "../core/inventory.js";
 import { checkField, textField } from "../widgets/fields.js";
-import { needsContainer } from "./configuration.js";
+import { guarded, needsContainer } from "./configuration.js";
 import { forEach } from "./containers.js";
 
 /** @import {Item} from "../core/inventory.js" */
+/** @import {Step} from "../core/tasks.js" */
 /** @import {Container, Snapshot} from "../core/types.js" */
 /** @import {Action} from "../widgets/action.js" */
 
@@ -41,9 +42,34 @@ export const volumeNames = ({ volumes = [] }) => volumes.map((volume) => `${volu
  * @param {Container} c
  * @param {{created_at: string, volumes?: {pool: string, name: string}[]}} version a snapshot or a backup
  */
-export const replacement = (c, version) =>
-  html`<p>This replaces the root disk and the configuration of ${qualified(c)}${volumeNames(version) && `, and the volumes ${volumeNames(version)}`}.
-    ${" "}<strong>All changes since ${date(version.created_at)} are lost.</strong>${isRunning(c) && " The container is killed, and started again."}</p>`;
+export function replacement(c, version) {
+  const volumes = volumeNames(version);
+  const scope = volumes ? `, and the volumes ${volumes}, also for other containers that use them` : "";
+  return [
+    html`<p>This replaces the root disk and the configuration of ${qualified(c)}${scope}.</p>`,
+    html`<p><strong>All changes since ${date(version.created_at)} are lost.</strong></p>`,
+    attachedVolumes(c).length > 0 && html`<p>${volumes ? "Other" : "The attached"} volumes keep their present data.</p>`,
+    isActive(c) && html`<p>The container is killed, and started again.</p>`,
+  ];
+}
+
+/** @type {(c: Container, s: Snapshot) => string} */
+const snapshotURL = (c, s) => containerURL(c, path`/snapshots/${s.name}`);
+
+/**
+ * snapshotStep runs only on the snapshot that the user has seen. Its name may have been used again since.
+ * @type {(c: Container, s: Snapshot, verb: string, run: Step["run"]) => Step}
+ */
+const snapshotStep = (c, s, verb, run) =>
+  guarded(c, {
+    command: incus(c.project, "snapshot", verb, c.name, s.name),
+    async run(task) {
+      /** @type {Snapshot} */
+      const current = await get(snapshotURL(c, s));
+      if (current.created_at !== s.created_at) throw new Error(`${s.name} is now another snapshot; nothing was changed`);
+      await run(task);
+    },
+  });
 
 /** @type {(c: Container, s: Snapshot) => Action} */
 export const restoreSnapshot = (c, s) => ({
@@ -52,12 +78,7 @@ export const restoreSnapshot = (c, s) => ({
   isDestructive: true,
   obstacle: needsContainer(c),
   body: () => replacement(c, s),
-  steps: () => [
-    {
-      command: incus(c.project, "snapshot", "restore", c.name, s.name),
-      run: (task) => task.request("PUT", containerURL(c), { restore: s.name }),
-    },
-  ],
+  steps: () => [snapshotStep(c, s, "restore", (task) => task.request("PUT", containerURL(c), { restore: s.name }))],
 });
 
 /** @type {(c: Container, s: Snapshot) => Action} */
@@ -68,10 +89,5 @@ export const deleteSnapshot = (c, s) => ({
   obstacle: needsContainer(c),
   body: () =>
     html`<p>This deletes the snapshot ${s.name} of ${qualified(c)}, from ${date(s.created_at)}${volumeNames(s) && `, and those of ${volumeNames(s)}`}.</p>`,
-  steps: () => [
-    {
-      command: incus(c.project, "snapshot", "delete", c.name, s.name),
-      run: (task) => task.request("DELETE", containerURL(c, path`/snapshots/${s.name}`)),
-    },
-  ],
+  steps: () => [snapshotStep(c, s, "delete", (task) => task.request("DELETE", snapshotURL(c, s)))],
 });

@@ -35,6 +35,9 @@ export const isApplication = (c) => isTrue(setting(c, "volatile.container.oci"))
 /** @param {Container} c */
 export const isRunning = (c) => c.status === "Running" || c.status === "Ready";
 
+/** @param {Container} c */
+export const isActive = (c) => isRunning(c) || c.status === "Frozen";
+
 /**
  * attachedVolumes returns the custom volumes of a container as POOL/NAME.
  * @param {Container} c

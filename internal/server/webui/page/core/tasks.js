@@ -80,6 +80,10 @@ export class Task {
         const poll = () => get(path`/1.0/operations/${begun.id}/wait?timeout=1`);
         operation = await poll().catch(poll).catch(poll); // a change of the client's network aborts its requests
       }
+    } catch (thrown) {
+      const error = asAPIError(thrown);
+      if (error.status === 0) error.hint = "the operation may still be running; check before you retry";
+      throw error;
     } finally {
       this.operations.delete(begun.id);
     }

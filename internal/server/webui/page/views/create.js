@@ -11,7 +11,7 @@ import { qualified } from "../core/format.js";
 import { html } from "../core/html.js";
 import { needsPermission } from "../core/inventory.js";
 import { urlSource, useResource } from "../core/resource.js";
-import { navigate, route } from "../core/router.js";
+import { navigate } from "../core/router.js";
 import * as sources from "../core/sources.js";
 import { runTask } from "../core/tasks.js";
 import { useState } from "../lib/hooks.js";
@@ -84,10 +84,11 @@ function Form({ projects, images, pools, networks, repositories }) {
   async function submit(event) {
     event.preventDefault();
     if (isBusy || obstacle) return;
+    const form = attributes.ref.current;
     setBusy(true);
     const task = await runTask(`Create ${qualified(draft.container)}`, steps, false);
     setBusy(false);
-    if (task.completed > 0 && route.value.segments[0] === "create") navigate(containerPage(draft.container));
+    if (task.completed > 0 && form?.isConnected) navigate(containerPage(draft.container));
   }
 
   const obstacle =

@@ -22,7 +22,7 @@ import { notice, preformatted } from "./parts.js";
  * @property {(values: Values) => Step[]} steps
  * @property {(values: Values) => boolean} [isReady] whether the action can be confirmed, if it has steps
  * @property {boolean} [independent] the steps may run concurrently, and continue after a failure
- * @property {() => void} [onSuccess]
+ * @property {() => void} [onSuccess] is skipped if the user has gone to another view meanwhile
  */
 
 /** @type {Store<Action | null>} */
@@ -64,8 +64,9 @@ function Dialog({ action }) {
   async function submit(event) {
     event.preventDefault();
     dialog.current?.close();
+    const view = location.pathname;
     const task = await runTask(title, steps, action.independent ?? false);
-    if (task.hasSucceeded()) action.onSuccess?.();
+    if (task.hasSucceeded() && location.pathname === view) action.onSuccess?.();
   }
   const onClose = () => opened.value === action && opened.set(null);
   return html`<dialog ref=${dialog} aria-labelledby="dialog-title" onClose=${onClose}>

@@ -3,6 +3,12 @@
 import { Terminal } from "../lib/xterm.js";
 import { FitAddon } from "../lib/xterm-fit.js";
 
+/** How many bytes of output may wait for the terminal. */
+const maxBacklog = 2 << 20;
+
+/** The first character ends an escape sequence that was truncated. */
+const gap = "\x18\x1b[0m\r\n[Output was skipped, because it came faster than the terminal can show it.]\r\n";
+
 const createElement = document.createElement.bind(document);
 
 /** styleElement stands in for a style element, which the policy forbids. Its text goes into a constructed style sheet. */
@@ -37,6 +43,34 @@ function createStrictElement(tag) {
 Object.defineProperty(document, "createElement", { value: createStrictElement });
 
 /**
+ * boundedWriter skips old output that the terminal cannot keep up with. A browser cannot slow down the sender of a WebSocket, so
+ * the backlog would delay the effect of Ctrl+C, and at 50 MB xterm.js discards the newest output.
+ * @param {Terminal} terminal
+ */
+function boundedWriter(terminal) {
+  /** @type {(Uint8Array | string)[]} */
+  let backlog = [];
+  let size = 0;
+  let isWriting = false;
+  function flush() {
+    const chunks = backlog;
+    backlog = [];
+    size = 0;
+    isWriting = chunks.length > 0;
+    for (const [n, chunk] of chunks.entries()) terminal.write(chunk, n === chunks.length - 1 ? flush : undefined);
+  }
+  return (/** @type {Uint8Array} */ data) => {
+    if (size > maxBacklog) {
+      backlog = [gap];
+      size = 0;
+    }
+    backlog.push(data);
+    size += data.length;
+    if (!isWriting) flush();
+  };
+}
+
+/**
  * openTerminal fills an element with a terminal, until dispose is called.
  * @param {HTMLElement} element
  */
@@ -61,5 +95,5 @@ export function openTerminal(element) {
     observer.disconnect();
     terminal.dispose();
   }
-  return { terminal, dispose };
+  return { terminal, write: boundedWriter(terminal), dispose };
 }

@@ -56,7 +56,7 @@ function devicesCard(c) {
       columns: [
         { name: "Name", value: (name) => name },
         { name: "Options", kind: "text", cell: (name) => html`<code>${deviceText(devices[name])}</code>` },
-        { name: "Set by", value: (name) => originText(name in c.devices) },
+        { name: "Set by", value: (name) => originText(Object.hasOwn(c.devices, name)) },
         { name: "Actions", kind: "actions", cell: (name) => [actionButton(editDevice(c, name)), actionButton(removeDevice(c, name))] },
       ],
     }),

@@ -67,7 +67,9 @@ function Followed({ url }) {
       controller.abort();
     };
   }, [url]);
-  return html`${failure && notice("doubt", `The log is no longer followed. ${failure}`)}<${LogText} text=${text} />`;
+  // A member of release 0.3.0, or a proxy without WebSockets, can send only the stored log.
+  const log = failure && !text ? html`<${Stored} url=${url} />` : html`<${LogText} text=${text} />`;
+  return html`${failure && notice("doubt", `The log is no longer followed. ${failure}`)}${log}`;
 }
 
 /** @param {{item: import("../../core/inventory.js").Item, samples: import("../../core/sources.js").Usage[]}} props */

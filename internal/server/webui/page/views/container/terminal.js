@@ -26,12 +26,12 @@ const shell = ["sh", "-c", "command -v bash >/dev/null && exec bash || exec sh"]
 async function runSession(element, c, isConsole, signal) {
   const { openTerminal } = await import("../../widgets/terminal.js"); // the largest part of the page
   signal.throwIfAborted();
-  const { terminal, dispose } = openTerminal(element);
+  const { terminal, write, dispose } = openTerminal(element);
   signal.addEventListener("abort", dispose);
   const size = { width: terminal.cols, height: terminal.rows };
   const exec = { ...size, command: shell, interactive: true, "wait-for-websocket": true, environment: { TERM: "xterm-256color" } };
   const url = containerURL(c, isConsole ? "/console" : "/exec");
-  const session = await attach(url, isConsole ? { ...size, type: "console" } : exec, (data) => terminal.write(data), signal);
+  const session = await attach(url, isConsole ? { ...size, type: "console" } : exec, write, signal);
   terminal.onData((text) => session.write(new TextEncoder().encode(text)));
   terminal.onBinary((text) => session.write(Uint8Array.from(text, (character) => character.charCodeAt(0))));
   terminal.onResize(({ cols, rows }) => session.resize(cols, rows));
