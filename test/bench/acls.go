@@ -61,7 +61,7 @@ func (s *system) acls(ctx context.Context) error {
 	var l lan
 	defer l.close()
 	defer s.shutDown()
-	if err := s.formOverlay(ctx, &l, "acls"); err != nil {
+	if err := s.formOverlay(ctx, &l, "acls", 3); err != nil {
 		return err
 	}
 	for _, m := range s.running { // as on Debian, only bridges with ACLs pay for br_netfilter

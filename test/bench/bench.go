@@ -72,8 +72,16 @@ type step struct {
 	groups []string
 }
 
-const groupNames = "cluster, writes, network, acls, containers, applications, health, backups, offsite, moves, replicas, failover, " +
-	"web, large or together"
+func (s step) announceAndRun(ctx context.Context) error {
+	fmt.Fprintln(os.Stderr, "bench:", s.name)
+	if err := s.run(ctx); err != nil {
+		return fmt.Errorf("%s: %w", s.name, err)
+	}
+	return nil
+}
+
+const groupNames = "quick, cluster, writes, network, acls, containers, applications, health, backups, offsite, moves, replicas, " +
+	"failover, web, large or together"
 
 // steps returns the steps in order. Those from "cluster of three" to "restart after load" share their clusters. Methods
 // of b.ours have no peer.
@@ -82,13 +90,13 @@ func (b *bench) steps() []step {
 		return func(ctx context.Context) error { return b.ours.restart(ctx, row) }
 	}
 	return []step{
-		{"disk and sizes", b.disk, []string{"cluster", "writes"}},
+		{"disk and sizes", b.disk, []string{"cluster", "writes", "quick"}},
 		{"formation", b.formation, []string{"cluster"}},
 		{"ten servers at once", b.ours.formTogether, []string{"together"}},
-		{"cluster of three", b.threeMembers, []string{"cluster", "writes"}},
+		{"cluster of three", b.threeMembers, []string{"cluster", "writes", "quick"}},
 		{"restart", restart("restarted member, start to Online"), nil},
-		{"configuration writes", b.writes, []string{"cluster", "writes"}},
-		{"member list", b.lists, []string{"cluster"}},
+		{"configuration writes", b.writes, []string{"cluster", "writes", "quick"}},
+		{"member list", b.lists, []string{"cluster", "quick"}},
 		{"tokens", b.tokens, []string{"cluster"}},
 		{"memory after load", b.memoryAfterLoad, []string{"cluster"}},
 		{"unauthenticated clients", b.ours.crowded, nil},
@@ -99,7 +107,7 @@ func (b *bench) steps() []step {
 		{"large configuration", b.ours.large, []string{"large"}},
 		{"overlay", b.ours.network, []string{"network"}},
 		{"network ACLs", b.ours.acls, []string{"acls"}},
-		{"containers", b.containers, []string{"containers"}},
+		{"containers", b.containers, []string{"containers", "quick"}},
 		{"health checks", b.healthChecks, []string{"health"}},
 		{"web interface", b.ours.webInterface, []string{"web"}},
 		{"application containers", b.applications, []string{"applications"}},
@@ -121,9 +129,8 @@ func (b *bench) measure(ctx context.Context) error {
 		return fmt.Errorf("-only %s: choose %s", b.only, groupNames)
 	}
 	for _, step := range steps {
-		fmt.Fprintln(os.Stderr, "bench:", step.name)
-		if err := step.run(ctx); err != nil {
-			return fmt.Errorf("%s: %w", step.name, err)
+		if err := step.announceAndRun(ctx); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -61,6 +61,9 @@ func (b *bench) containers(ctx context.Context) error {
 				return err
 			}
 		}
+		if b.only == "quick" {
+			return nil
+		}
 		if err := b.listByName(ctx); err != nil {
 			return err
 		}
@@ -108,7 +111,8 @@ func (b *bench) supporting(driver string) []*system {
 
 // standalone starts a server with pools, both images, and a bridge that is numbered n.
 func (s *system) standalone(ctx context.Context, n int, small, big string) error {
-	m, err := s.newMember("alone", "alone")
+	s.standalones++
+	m, err := s.newMember(fmt.Sprint("alone", s.standalones), "alone")
 	if err != nil {
 		return err
 	}

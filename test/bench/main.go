@@ -27,7 +27,7 @@ type settings struct {
 	calls, clients           int
 	load                     time.Duration
 	failovers, restarts      int
-	checked                  int
+	checked, containers      int
 	only                     string
 	logs                     bool
 }
@@ -45,7 +45,8 @@ func main() {
 	flag.IntVar(&s.clients, "clients", 16, "concurrent clients per throughput benchmark")
 	flag.IntVar(&s.failovers, "failovers", 3, "number of times to kill, and to freeze, the leader")
 	flag.IntVar(&s.restarts, "restarts", 2, "number of times to restart an offline member")
-	flag.IntVar(&s.size, "size", 0, "measure only the idle cost of a cluster of this size")
+	flag.IntVar(&s.size, "size", 0, "measure only an overlay with this number of members, from 3 to 150")
+	flag.IntVar(&s.containers, "containers", 100, "number of running containers for -size")
 	flag.IntVar(&s.checked, "checked", 500, "number of containers with a health check; the row's rate needs at least 50")
 	flag.StringVar(&s.only, "only", "", "run one group: "+groupNames)
 	flag.BoolVar(&s.logs, "logs", false, "print the daemons' logs after a failure")
@@ -64,8 +65,8 @@ func main() {
 
 // run measures and prints the table. After an error it prints the results so far.
 func run(ctx context.Context, s settings) error {
-	if s.members < 3 || s.size != 0 && s.size < 3 {
-		return errors.New("-members and -size must be at least 3")
+	if s.members < 3 || s.size != 0 && (s.size < 3 || s.size > 150) {
+		return errors.New("-members and -size must be at least 3, and -size at most 150")
 	}
 	if s.calls < 1 || s.clients < 1 || s.load <= 0 {
 		return errors.New("-calls, -clients and -load must be positive")

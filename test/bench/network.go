@@ -53,7 +53,7 @@ func (s *system) network(ctx context.Context) error {
 	var l lan
 	defer l.close()
 	defer s.shutDown()
-	if err := s.formOverlay(ctx, &l, "overlay"); err != nil {
+	if err := s.formOverlay(ctx, &l, "overlay", 3); err != nil {
 		return err
 	}
 	var containers [2]guest
@@ -74,24 +74,35 @@ func (s *system) network(ctx context.Context) error {
 	return s.allocations(ctx, len(containers)+newContainers)
 }
 
-// formOverlay forms a cluster of three hosts below dir, whose default profile has an overlay.
-func (s *system) formOverlay(ctx context.Context, l *lan, dir string) error {
+// addHost starts a server below dir, on a new host of the LAN.
+func (s *system) addHost(ctx context.Context, l *lan, dir string) (*member, error) {
+	n := len(s.running) + 1
+	host, err := l.host(100 + n)
+	if err != nil {
+		return nil, err
+	}
+	m, err := s.newMember(dir, fmt.Sprint("m", n))
+	if err != nil {
+		return nil, err
+	}
+	m.host, m.address = host, fmt.Sprintf("192.0.2.%d:8443", 100+n)
+	return m, m.startOnHost(ctx)
+}
+
+func (m *member) startOnHost(ctx context.Context) error {
+	return m.host.run(func() error { _, err := m.start(ctx); return err })
+}
+
+// formOverlay forms a cluster of hosts below dir, whose default profile has an overlay. No other member may be running.
+func (s *system) formOverlay(ctx context.Context, l *lan, dir string, size int) error {
 	image := filepath.Join(s.dir, "dhcp.tar")
-	for i := range 3 {
-		host, err := l.host(101 + i)
+	for i := range size {
+		m, err := s.addHost(ctx, l, dir)
 		if err != nil {
-			return err
-		}
-		m, err := s.newMember(dir, fmt.Sprint("m", i+1))
-		if err != nil {
-			return err
-		}
-		m.host, m.address = host, fmt.Sprintf("192.0.2.%d:8443", 101+i)
-		if err := host.run(func() error { _, err := m.start(ctx); return err }); err != nil {
 			return err
 		}
 		if i > 0 {
-			err = host.run(func() error { return new(formed).add(ctx, s.running[0], m) }) // the client connects to the cluster
+			err = m.host.run(func() error { return new(formed).add(ctx, s.running[0], m) }) // the client connects to the cluster
 		} else if _, err = m.bootstrap(ctx); err == nil {
 			err = errors.Join(writeImageWith(image, 0, dhcpClient), m.runAll(ctx, [][]string{
 				{"storage", "create", "dir", "dir"},
@@ -114,7 +125,7 @@ func (s *system) shutDown() {
 	if len(s.running) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 	defer cancel()
 	names, err := s.running[0].incus(ctx, "", "list", "status=running", "-c", "n", "-f", "csv")
 	if names != "" {

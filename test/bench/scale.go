@@ -2,52 +2,168 @@ package main
 
 import (
 	"context"
+	"fmt"
+	"slices"
+	"strings"
 	"time"
+
+	"incusd/api"
 )
 
-// scale forms a cluster of -size members, and measures the idle CPU time of its leader and of its newest member.
+const (
+	// idlePeriod is the time over which the idle cost of a large cluster is measured.
+	idlePeriod = 30 * time.Second
+	// scaleSamples is the number of timed lists and launches.
+	scaleSamples = 7
+
+	rowScaleLeaderCPU   = "at size: CPU of the idle leader per second"
+	rowScaleMemberCPU   = "at size: CPU of the idle newest member per second"
+	rowScaleMemory      = "at size: resident memory"
+	rowScaleList        = "at size: list of all containers, with addresses"
+	rowScaleLaunch      = "at size: launch"
+	rowScaleRestart     = "at size: restart of a daemon, until its list has all containers running"
+	rowScaleJoin        = "at size: join of one more member"
+	rowScaleEvacuation  = "at size: evacuation of a member, per container"
+	rowScaleLeaderDeath = "at size: leader killed, to the next write"
+)
+
+// scale measures an overlay of -size members that run -containers containers.
 func (s *system) scale(ctx context.Context) error {
-	started := time.Now()
-	f, err := s.form(ctx, "scale", s.size)
+	if err := containerSupport(); err != nil {
+		return err
+	}
+	var l lan
+	defer l.close()
+	defer s.shutDown()
+	if err := s.formOverlay(ctx, &l, "scale", s.size); err != nil {
+		return err
+	}
+	join := func(ctx context.Context) error { return s.joinOneMore(ctx, &l) }
+	for _, step := range []step{
+		{name: "launches", run: s.populate}, {name: "idle", run: s.idleCost}, {name: "commands", run: s.commandsAtSize},
+		{name: "restart", run: s.restartAtSize}, {name: "evacuation", run: s.evacuateAtSize}, {name: "join", run: join},
+		{name: "leader change", run: s.killLeaderAtSize},
+	} {
+		if err := step.announceAndRun(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// populate launches the containers, and waits until all have their addresses.
+func (s *system) populate(ctx context.Context) error {
+	started, first := time.Now(), s.running[0]
+	for n := range s.containers {
+		if _, err := first.incus(ctx, "", "launch", "-q", "dhcp", fmt.Sprint("resident", n)); err != nil {
+			return err
+		}
+	}
+	s.results.note("%d members; %d launches in a row took %s.", s.size, s.containers, short(time.Since(started)))
+	return first.awaitListed(ctx, "4", "(eth0)", s.containers)
+}
+
+// awaitListed waits until a column of incus list has a text at least n times.
+func (m *member) awaitListed(ctx context.Context, column, text string, n int) error {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
+	defer cancel()
+	found := 0
+	err := poll(ctx, 50*time.Millisecond, func() (bool, error) {
+		list, err := m.incus(ctx, "", "list", "-c", column, "-f", "csv")
+		found = strings.Count(list, text)
+		return err == nil && found >= n, nil
+	})
 	if err != nil {
-		return err
+		return fmt.Errorf("wait until %d containers are listed with %s, and not only %d: %w", n, text, found, err)
 	}
-	s.results.note("%d members formed in %s; the last join took %s.", s.size, time.Since(started).Round(time.Second), short(f.joins[len(f.joins)-1]))
-	if err := s.allOnline(ctx); err != nil {
-		return err
-	}
+	return nil
+}
+
+func (s *system) idleCost(ctx context.Context) error {
 	leader, others, err := s.leader(ctx)
 	if err != nil {
 		return err
 	}
-	newest := others[len(others)-1]
-	const span = 10 * time.Second
-	before, err := cpuTimes(leader.cmd.Process.Pid, newest.cmd.Process.Pid)
-	if err != nil {
+	if err := s.loadDuring(ctx, leader, rowScaleLeaderCPU, idlePeriod); err != nil {
 		return err
 	}
-	select {
-	case <-time.After(span):
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	after, err := cpuTimes(leader.cmd.Process.Pid, newest.cmd.Process.Pid)
-	if err != nil {
+	if err := s.loadDuring(ctx, others[len(others)-1], rowScaleMemberCPU, idlePeriod); err != nil {
 		return err
 	}
-	idle := func(i int) time.Duration { return (after[i] - before[i]) / time.Duration(span/time.Second) }
-	s.results.note("Idle, CPU time per second: leader %s (%s for each other member), the newest member %s.",
-		short(idle(0)), short(idle(0)/time.Duration(s.size-1)), short(idle(1)))
-	size, err := resident(leader.cmd.Process.Pid)
-	if err != nil {
+	return s.results.memory(rowScaleMemory, s.pids()...)
+}
+
+func (s *system) commandsAtSize(ctx context.Context) error {
+	if err := timeCommand(ctx, []*system{s}, rowScaleList, scaleSamples, "list"); err != nil {
 		return err
 	}
-	s.results.note("Resident memory of the leader: %.1f MiB.", float64(size)/(1<<20))
-	began := time.Now()
-	leader.kill()
-	if err := newest.nextWrite(ctx); err != nil {
+	return timeCommand(ctx, []*system{s}, rowScaleLaunch, scaleSamples, "launch -q dhcp NAME")
+}
+
+func (s *system) restartAtSize(ctx context.Context) error {
+	m := s.running[len(s.running)-1]
+	m.kill()
+	started := time.Now()
+	if err := m.startOnHost(ctx); err != nil {
 		return err
 	}
-	s.results.note("Leader killed, to the next write through the newest member: %s.", short(time.Since(began)))
+	if err := m.awaitListed(ctx, "s", "RUNNING", s.containers+scaleSamples); err != nil {
+		return err
+	}
+	s.results.durations(rowScaleRestart, time.Since(started))
 	return nil
+}
+
+func (s *system) evacuateAtSize(ctx context.Context) error {
+	first, evacuated := s.running[0], s.running[1]
+	if _, err := first.incus(ctx, "", "profile", "set", "default", "boot.host_shutdown_timeout=5"); err != nil {
+		return err
+	}
+	var all []api.Instance
+	if err := first.api.get(ctx, "/1.0/instances?recursion=1", &all); err != nil {
+		return err
+	}
+	moved := len(slices.DeleteFunc(all, func(i api.Instance) bool { return i.Location != evacuated.name }))
+	if moved == 0 {
+		s.results.note("The evacuation was not measured, because %s has no container.", evacuated.name)
+		return nil
+	}
+	started := time.Now()
+	if _, err := first.incus(ctx, "", "cluster", "evacuate", "--force", evacuated.name); err != nil {
+		return err
+	}
+	s.results.durations(rowScaleEvacuation, time.Since(started)/time.Duration(moved))
+	s.results.note("The evacuation of %d containers took %s.", moved, short(time.Since(started)))
+	return nil
+}
+
+func (s *system) joinOneMore(ctx context.Context, l *lan) error {
+	m, err := s.addHost(ctx, l, "scale")
+	if err != nil {
+		return err
+	}
+	var f formed
+	if err := m.host.run(func() error { return f.add(ctx, s.running[0], m) }); err != nil {
+		return err
+	}
+	s.results.durations(rowScaleJoin, f.joins...)
+	return nil
+}
+
+// killLeaderAtSize starts the killed member again, because it has containers to delete.
+func (s *system) killLeaderAtSize(ctx context.Context) error {
+	leader, others, err := s.leader(ctx)
+	if err != nil {
+		return err
+	}
+	started := time.Now()
+	leader.kill()
+	if err := others[len(others)-1].nextWrite(ctx); err != nil {
+		return err
+	}
+	s.results.durations(rowScaleLeaderDeath, time.Since(started))
+	if err := leader.startOnHost(ctx); err != nil {
+		return err
+	}
+	return others[0].waitStatus(ctx, leader.name, "Online")
 }

@@ -24,6 +24,8 @@ type system struct {
 	dir     string
 	results *column
 	running []*member
+	// standalones counts the standalone servers, each of which needs a new directory.
+	standalones int
 }
 
 func (s *system) String() string { return s.results.name }

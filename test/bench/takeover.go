@@ -42,7 +42,7 @@ func (s *system) takeover(ctx context.Context) error {
 	var l lan
 	defer l.close()
 	defer s.cleanUp()
-	if err := s.formOverlay(ctx, &l, "takeover"); err != nil {
+	if err := s.formOverlay(ctx, &l, "takeover", 3); err != nil {
 		return err
 	}
 	owner, survivor := s.running[0], s.running[1]
