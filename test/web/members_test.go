@@ -109,6 +109,8 @@ func TestDeadMemberHasRemediesAndLostQuorumDisablesChanges(t *testing.T) {
 	b.act("Promote 2 containers", `(?s)db runs on m1, without the writes after .* ago.*1 container skipped`)
 	want(s, "replicated", "file pull db/root/data -")
 
+	s.Incus("cluster", "evacuate", "m2", "--force") // the API then no longer calls it offline
+	b.visit("members/m2")
 	b.act("Replace m2", "cluster replace m2")
 	want(s, b.sees("#token", `\S+`), "cluster list-tokens -c t -f csv")
 	b.act("Revoke the token of m2", "No server can join")

@@ -1,6 +1,6 @@
 // The frame of the page: the navigation, the state of the connection, and the view that the URL names.
 
-import { cluster, isClustered, isDown, watchCluster } from "./core/cluster.js";
+import { cluster, isClustered, memberStatus, watchCluster } from "./core/cluster.js";
 import { html } from "./core/html.js";
 import { pageURL, route } from "./core/router.js";
 import { useStore } from "./core/store.js";
@@ -50,7 +50,7 @@ function summary() {
   const { members, error, hasQuorum } = cluster.value;
   if (error) return badge("Not connected", "bad");
   if (!hasQuorum) return badge("No quorum", "bad");
-  const online = members.filter((m) => !isDown(m)).length;
+  const online = members.filter((m) => memberStatus(m) === "Online").length; // an evacuated member may be off
   return isClustered() && badge(`${online} of ${members.length} members online`, online === members.length ? "good" : "doubt");
 }
 

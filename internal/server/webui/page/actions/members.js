@@ -1,12 +1,13 @@
 // Actions on members and their join tokens.
 
-import { get, path } from "../core/api.js";
-import { cluster, isClustered, isDown, isWitness, needsAdministrator, needsMember } from "../core/cluster.js";
+import { path } from "../core/api.js";
+import { cluster, isClustered, isDown, isWitness, needsAdministrator } from "../core/cluster.js";
 import { instanceOf } from "../core/containers.js";
 import { incus, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
 import { urlSource, useResource } from "../core/resource.js";
 import { navigate, pageURL } from "../core/router.js";
+import { memberOffline } from "../core/sources.js";
 import { checkField, textField } from "../widgets/fields.js";
 import { lines, loaded, note } from "../widgets/parts.js";
 
@@ -85,7 +86,7 @@ const stateStep = (m, action) => ({
 });
 
 /** @param {Member} m */
-const needsRunning = (m) => needsAdministrator() || needsMember(m.server_name);
+const needsRunning = (m) => needsAdministrator() || (isDown(m) ? `The member ${m.server_name} is not responding.` : "");
 
 /** @type {(m: Member) => Action} */
 export const evacuate = (m) => ({
@@ -133,9 +134,8 @@ export function removeMember(m) {
   const common = { verb: "Remove", subject: name, isDestructive: true, onSuccess: () => navigate(pageURL("members")) };
   /** @param {Task} task */
   async function force(task) {
-    /** @type {Member} */
-    const current = await get(url);
-    if (current.status !== "Offline") throw new Error(`${name} is no longer offline; nothing was changed`);
+    if (!(await memberOffline(name).load(undefined)))
+      throw new Error(`The cluster no longer reports ${name} as offline; nothing was changed`);
     await task.request("DELETE", `${url}?force=1`);
   }
   if (m.status === "Offline") {

@@ -1,6 +1,6 @@
 // The lists that several views show.
 
-import { get, path } from "./api.js";
+import { asAPIError, get, path } from "./api.js";
 import { containerKey } from "./containers.js";
 import { urlSource } from "./resource.js";
 
@@ -46,6 +46,20 @@ export const diagnosis = { ...urlSource("/internal/cluster/doctor?standalone=tru
 
 /** @type {(name: string) => Source<import("./types.js").MemberState>} */
 export const memberState = (name) => ({ ...urlSource(path`/1.0/cluster/members/${name}/state`, 10), ignoresEvents: true });
+
+/**
+ * memberOffline also works for a member in maintenance, whose status is "Evacuated" even while it is offline.
+ * @type {(name: string) => Source<boolean>}
+ */
+export const memberOffline = (name) => ({
+  key: `${name} is offline`,
+  seconds: 5,
+  load: () =>
+    get(path`/1.0/cluster/members/${name}/state`).then(
+      () => false,
+      (error) => asAPIError(error).message.endsWith(" is offline"),
+    ),
+});
 
 /** @type {Source<Operation[]>} */
 export const operations = {

@@ -7,7 +7,9 @@ import { containerKey } from "../core/containers.js";
 import { ago, duration, isTime } from "../core/format.js";
 import { html } from "../core/html.js";
 import { useInventory } from "../core/inventory.js";
+import { useResource } from "../core/resource.js";
 import { pageURL } from "../core/router.js";
+import { memberOffline } from "../core/sources.js";
 import { actionButton } from "../widgets/action.js";
 import { card, facts, grid, heading, loaded, note, notFound, toolbar } from "../widgets/parts.js";
 import { table } from "../widgets/table.js";
@@ -71,7 +73,9 @@ const heldTable = (held) =>
 /** @param {{segments: string[]}} props */
 export function MemberPage({ segments: [name] }) {
   const inventory = useInventory();
-  const m = findMember(name);
+  const listed = findMember(name);
+  const isOffline = useResource(listed && !["Online", "Offline"].includes(listed.status) ? memberOffline(name) : null).value;
+  const m = listed && isOffline ? { ...listed, status: "Offline" } : listed;
   if (!m) return notFound("member", pageURL("members"), "members");
 
   /** @param {(state: MemberState) => Content} show */
