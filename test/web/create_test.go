@@ -24,7 +24,10 @@ func TestFormCreatesPublishesAndBacksUpLikeItsCommands(t *testing.T) {
 	b.fill("name=shell", "environment=GREETING=it's $me", "memory=256MiB", "network:net0", "directory=/srv/my data")
 	b.fill("publish", "port=80", "listenPort=8080", "address=192.0.2.50", "backup")
 	commands := b.sees(".command pre", "(?s)incus create tiny shell .*backup create.*")
-	servers.Must(t, "", append(s.Env(), "PATH="+s.Bin+":"+os.Getenv("PATH")), "sh", "-ec", commands)
+	said := servers.Must(t, "", append(s.Env(), "PATH="+s.Bin+":"+os.Getenv("PATH")), "sh", "-exc", "exec 2>&1\n"+commands)
+	if !strings.Contains(said, "shell-data --target m1") {
+		t.Errorf("the volume is not created on the container's member: %s", said)
+	}
 	b.fill("name=page", "listenPort=8081")
 	b.confirm("Create page")
 	b.sees(".facts", `Addresses\s+10\.7\.0\.`)
@@ -61,6 +64,11 @@ func TestFormCreatesPublishesAndBacksUpLikeItsCommands(t *testing.T) {
 	b.act("Restore the backup "+id, "volumes local/page-data")
 	want(s, "saved", "exec page cat", "/srv/my data/file")
 	want(s, "STOPPED", "list page-restored -c s -f csv")
+	write("kept")
+	s.Incus("storage", "volume", "detach", "local", "page-data", "page")
+	b.visit("containers/default/page/backups")
+	b.act("Restore the backup "+id, `(?s)configuration of page\..*keep their present data unless they were deleted: local/page-data`)
+	want(s, "kept", "exec page cat", "/srv/my data/file")
 	b.act("Schedule backups of page", "backups.schedule=@weekly", "schedule=@weekly")
 	b.sees(".facts", `Schedule\s+@weekly`)
 }

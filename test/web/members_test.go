@@ -87,6 +87,7 @@ func TestDeadMemberHasRemediesAndLostQuorumDisablesChanges(t *testing.T) {
 	s := all[0]
 	s.Incus("launch", "tiny", "db", "--target", "m1")
 	s.Incus("create", "tiny", "plain", "--target", "m1")
+	s.Incus("storage", "volume", "create", "local", "archive", "--target", "m2")
 	s.Incus("create", "tiny", "lonely", "--target", "m2")
 	b := administrator(s)
 	b.sees("[aria-label=Unprotected]", "db no replica")
@@ -106,7 +107,8 @@ func TestDeadMemberHasRemediesAndLostQuorumDisablesChanges(t *testing.T) {
 	b.sees("[aria-label=Containers] tbody", `(?s)db\s+Its replica on m1 lacks the writes after .* ago.*lonely\s+It has no replica and no regular backups`)
 	b.isDisabled("Promote lonely", "no replica")
 	b.isDisabled("Evacuate m2", "not responding")
-	b.act("Promote 2 containers", `(?s)db runs on m1, without the writes after .* ago.*1 container skipped`)
+	b.sees(`[aria-label="Other volumes"] tbody`, `^archive\s+local\s+No regular backups$`)
+	b.act("Promote db", `(?s)db runs on m1, without the writes after .* ago`)
 	want(s, "replicated", "file pull db/root/data -")
 
 	s.Incus("cluster", "evacuate", "m2", "--force") // the API then no longer calls it offline

@@ -2,14 +2,14 @@
 
 import { get, path } from "../core/api.js";
 import { needsQuorum } from "../core/cluster.js";
-import { setting } from "../core/containers.js";
+import { attachedVolumes, setting } from "../core/containers.js";
 import { date, incus, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
-import { isOfContainer, needsPermission } from "../core/inventory.js";
+import { excludesVolumes, isOfContainer, needsPermission } from "../core/inventory.js";
 import { choiceField, textField } from "../widgets/fields.js";
 import { guarded, needsContainer, setKeys } from "./configuration.js";
 import { forEach } from "./containers.js";
-import { replacement } from "./snapshots.js";
+import { replacement, volumeNames } from "./snapshots.js";
 
 /** @import {Identity} from "../core/containers.js" */
 /** @import {Item} from "../core/inventory.js" */
@@ -57,6 +57,11 @@ export const backUp = (items, repositories) =>
     obstacle: ({ container, project }) => needsRepository(repositories, project) || needsContainer(container),
     body: (able) => [
       html`<p>A backup has the configuration, the root disk and the attached volumes, all from one moment.</p>`,
+      able.map(
+        (item) =>
+          excludesVolumes(item) &&
+          html`<p class="bad">It leaves out the volumes of ${qualified(item.container)} that have backups.exclude.</p>`,
+      ),
       repositoryField(repositories, setting(able[0].container, "backups.repository")),
     ],
     step: ({ container }, { repository = "" }) => backUpStep(container, repository),
@@ -96,13 +101,26 @@ const restoreStep = (c, backup, request, ...flags) => ({
     task.request("POST", path`/1.0/backup-repositories/${backup.repository}/backups/${backup.id}/restore?project=${c.project}`, request),
 });
 
-/** @type {(c: Container, backup: Backup) => Action} */
-export const restoreBackup = (c, backup) => ({
+/**
+ * restoration says what a restore does. It replaces only those volumes of the backup that the container attaches now.
+ * @type {(c: Container, status: BackupStatus, backup: Backup) => import("../core/html.js").Content}
+ */
+function restoration(c, status, { created_at, volumes = [] }) {
+  const replaced = volumes.filter((v) => status.volume_ids?.includes(v.subject_id) || attachedVolumes(c).includes(`${v.pool}/${v.name}`));
+  const detached = volumeNames({ volumes: volumes.filter((v) => !replaced.includes(v)) });
+  return [
+    replacement(c, { created_at, volumes: replaced }),
+    detached && html`<p>These volumes are attached again, and keep their present data unless they were deleted: ${detached}.</p>`,
+  ];
+}
+
+/** @type {(c: Container, status: BackupStatus, backup: Backup) => Action} */
+export const restoreBackup = (c, status, backup) => ({
   verb: "Restore",
   subject: `the backup ${shortID(backup)}`,
   isDestructive: true,
   obstacle: needsContainer(c),
-  body: () => replacement(c, backup),
+  body: () => restoration(c, status, backup),
   steps: () => [guarded(c, restoreStep(c, backup, { name: c.name, replace: true }))],
 });
 

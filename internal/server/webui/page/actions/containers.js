@@ -175,7 +175,7 @@ export const remove = (items) =>
     body: (able) => [
       html`<p>This deletes, permanently:</p>`,
       lines(able.map(deleted)),
-      note("Backups in a repository and diverged copies stay."),
+      note("Backups in a repository, diverged copies and the ports of network forwards stay."),
     ],
     step: ({ container }) => deleteStep(container),
   });

@@ -68,7 +68,7 @@ function createStep({ values, container: c, images }) {
  */
 function volumeSteps({ container: c, pool }, directory) {
   const name = `${c.name}-data`;
-  const target = isClustered() ? ` --target "$(${incus(c.project, "config", "get", c.name, "location", "--property")})"` : "";
+  const target = isClustered() ? ` --target "$(${incus(c.project, "list", `^${c.name}$`, "-c", "L", "-f", "csv")})"` : "";
   /** @param {Task} task */
   async function run(task) {
     /** @type {Container} */

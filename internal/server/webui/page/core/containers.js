@@ -42,10 +42,10 @@ export const isActive = (c) => isRunning(c) || c.status === "Frozen";
  * attachedVolumes returns the custom volumes of a container as POOL/NAME.
  * @param {Container} c
  */
-export const attachedVolumes = (c) =>
-  Object.values(c.expanded_devices ?? {})
-    .filter((device) => device.type === "disk" && device.pool && device.source)
-    .map((device) => `${device.pool}/${device.source}`);
+export function attachedVolumes(c) {
+  const disks = Object.values(c.expanded_devices ?? {}).filter((device) => device.type === "disk" && device.pool && device.source);
+  return [...new Set(disks.map((device) => `${device.pool}/${device.source.split("/")[0]}`))]; // a source may have a subdirectory
+}
 
 /**
  * addresses returns the global addresses of a container, those of IPv4 first.

@@ -1,6 +1,6 @@
 // Joins the lists of the API into what the page knows about each container.
 
-import { containerKey, instanceOf, isRunning, isTrue } from "./containers.js";
+import { attachedVolumes, containerKey, instanceOf, isRunning, isTrue } from "./containers.js";
 import { ago, isTime } from "./format.js";
 import { useResource } from "./resource.js";
 import * as sources from "./sources.js";
@@ -53,6 +53,13 @@ export function useInventory() {
 
 /** @param {BackupStatus} status */
 export const isOfContainer = (status) => status.type === "instance";
+
+/**
+ * excludesVolumes reports whether the backups of a container leave out one of its volumes.
+ * @param {Item} item
+ */
+export const excludesVolumes = ({ container, backup }) =>
+  backup !== undefined && attachedVolumes(container).length > (backup.volume_ids?.length ?? 0);
 
 /**
  * needsPermission returns why a restricted project forbids an action, or "".

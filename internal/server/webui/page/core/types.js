@@ -33,9 +33,9 @@
  *   promotion?: {at: string, from: string, cause: string}}} Replica
  * @typedef {{name: string, paused: boolean}} Repository
  * @typedef {{id: string, repository: string, type: string, subject_id: string, name: string, created_at: string, size: number,
- *   added: number, foreign?: boolean, volumes?: {pool: string, name: string}[]}} Backup
+ *   added: number, foreign?: boolean, volumes?: {subject_id: string, pool: string, name: string}[]}} Backup
  * @typedef {{type: string, project: string, subject_id: string, name: string, repository: string, schedule: string,
- *   excluded: boolean, last_backup_at?: string, problem?: string, lacks_data?: boolean}} BackupStatus
+ *   pool?: string, location: string, excluded: boolean, volume_ids?: string[], last_backup_at?: string, problem?: string}} BackupStatus
  * @typedef {{id: string, time: string, user: string, action: string, object: string, project?: string, detail?: string, keys?: string[],
  *   result: string, reason?: string}} AuditEntry
  * @typedef {{id: string, class: string, description: string, created_at: string, status: string, status_code: number, err: string,

@@ -3,15 +3,15 @@
 import { evacuate, removeMember, replaceMember, restoreMember } from "../actions/members.js";
 import { loss, promote } from "../actions/replicas.js";
 import { findMember, isDown, isWitness } from "../core/cluster.js";
-import { containerKey } from "../core/containers.js";
-import { ago, duration, isTime } from "../core/format.js";
+import { attachedVolumes, containerKey, containerPage } from "../core/containers.js";
+import { ago, duration, isTime, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
-import { useInventory } from "../core/inventory.js";
+import { excludesVolumes, isOfContainer, useInventory } from "../core/inventory.js";
 import { useResource } from "../core/resource.js";
 import { pageURL } from "../core/router.js";
-import { memberOffline } from "../core/sources.js";
+import { backupStatuses, memberOffline } from "../core/sources.js";
 import { actionButton } from "../widgets/action.js";
-import { card, facts, grid, heading, loaded, note, notFound, toolbar } from "../widgets/parts.js";
+import { badge, card, facts, grid, heading, link, loaded, note, notFound, toolbar } from "../widgets/parts.js";
 import { table } from "../widgets/table.js";
 import { itemColumns, loadOf, Measured, memberBadge, memberLink, memoryOf, poolsOf, replicaAge } from "./cells.js";
 import { roleOf } from "./diagram.js";
@@ -28,35 +28,68 @@ const itemTable = (id, label, rows, empty, ...columns) =>
     label,
     rows,
     empty,
-    sort: "Name",
+    sort: columns[0].name === "Data" ? "Data" : "Name", // the containers that can be promoted come first
     pageSize: 10,
     key: (item) => containerKey(item.container),
     columns: [itemColumns.name, ...columns],
   });
 
 /** @param {Item} item */
-function prospect({ replica, backup }) {
+function prospect(item) {
+  const { container, replica, backup } = item;
   if (replica && replica.age_seconds >= 0) {
     const automatic = ["protected", "claimed"].includes(replica.failover) ? " The holder takes over automatically." : "";
     return `Its replica on ${replica.holder} lacks ${loss(replica)}.${automatic}`;
   }
-  if (isTime(backup?.last_backup_at)) return `It has no replica. Its latest backup was made ${ago(backup.last_backup_at)}.`;
+  if (isTime(backup?.last_backup_at)) {
+    const volumes = attachedVolumes(container).length > 0 && link(containerPage(container, "backups"), "See which volumes it has");
+    const excluded = excludesVolumes(item) && html`<span class="bad">It leaves out a volume with backups.exclude.</span>`;
+    return html`It has no replica. Its latest backup was made ${ago(backup.last_backup_at)}. ${excluded} ${volumes}`;
+  }
   return html`<span class="bad">It has no replica and no regular backups. Its data may be only on this member's disks.</span>`;
 }
 
 /** @param {Item[]} own */
-const remedies = (own) => [
-  html`<p>Start the server again if you can: that loses nothing. Otherwise promote the replicas, and replace or remove the member.</p>`,
-  own.length > 1 && toolbar(actionButton(promote(own), { namesSubject: true })),
-  itemTable(
-    "own",
-    "Containers",
-    own,
-    "The member has no containers.",
-    { name: "Data", kind: "text", cell: prospect },
-    { name: "Actions", kind: "actions", cell: (item) => actionButton(promote([item])) },
-  ),
-];
+function remedies(own) {
+  const replicated = own.filter((item) => item.replica);
+  return [
+    html`<p>Start the server again if you can: that loses nothing. Otherwise promote the replicas, and replace or remove the member.</p>`,
+    replicated.length > 1 && toolbar(actionButton(promote(replicated), { namesSubject: true })),
+    itemTable(
+      "own",
+      "Containers",
+      own,
+      "The member has no containers.",
+      { name: "Data", kind: "text", value: (item) => (item.replica ? 0 : 1), cell: prospect },
+      { name: "Actions", kind: "actions", cell: (item) => actionButton(promote([item])) },
+    ),
+  ];
+}
+
+/**
+ * LoneVolumes lists a member's volumes that are detached, or excluded from the backups of their containers.
+ * @param {{name: string, own: Item[]}} props
+ */
+function LoneVolumes({ name, own }) {
+  const attached = new Set(own.flatMap((item) => item.backup?.volume_ids ?? []));
+  const statuses = useResource(backupStatuses).value ?? [];
+  const rows = statuses.filter((status) => !isOfContainer(status) && status.location === name && !attached.has(status.subject_id));
+  const list = table({
+    id: "volumes",
+    label: "Other volumes",
+    rows,
+    key: (v) => v.subject_id,
+    sort: "Name",
+    pageSize: 10,
+    empty: "",
+    columns: [
+      { name: "Name", value: qualified },
+      { name: "Pool", value: (v) => v.pool ?? "" },
+      { name: "Latest backup", cell: (v) => (isTime(v.last_backup_at) ? ago(v.last_backup_at) : badge("No regular backups", "bad")) },
+    ],
+  });
+  return rows.length > 0 && card("Volumes that no backup of a container includes", list);
+}
 
 /** @param {Item[]} held */
 const heldTable = (held) =>
@@ -87,9 +120,8 @@ export function MemberPage({ segments: [name] }) {
       Pools: !isWitness(m) && measured(poolsOf),
       Uptime: measured((state) => duration(state.sysinfo.uptime)),
     });
-  /** @param {Item[]} items */
-  function containers(items) {
-    const own = items.filter((item) => item.container.location === name);
+  const own = inventory.value?.filter((item) => item.container.location === name) ?? [];
+  function containers() {
     if (m && isDown(m)) return remedies(own);
     return itemTable(
       "own",
@@ -116,6 +148,7 @@ export function MemberPage({ segments: [name] }) {
     ${
       !isWitness(m) && [
         card("Containers", loaded(inventory, containers)),
+        isDown(m) && html`<${LoneVolumes} name=${name} own=${own} />`,
         card("Replicas on this member", inventory.value && heldTable(inventory.value.filter((item) => item.replica?.holder === name))),
       ]
     }`;

@@ -38,7 +38,7 @@ function History({ container: c, status, repository }) {
         { name: "Volumes", kind: "text", value: volumeNames },
         { name: "Size", kind: "number", value: (b) => b.size, cell: (b) => bytes(b.size) },
         { name: "Added", kind: "number", value: (b) => b.added, cell: (b) => bytes(b.added) },
-        { name: "Actions", kind: "actions", cell: (b) => [actionButton(copyBackup(c, b)), actionButton(restoreBackup(c, b))] },
+        { name: "Actions", kind: "actions", cell: (b) => [actionButton(copyBackup(c, b)), actionButton(restoreBackup(c, status, b))] },
       ],
     });
   return card(`In ${repository}`, loaded(resource, list));
