@@ -132,6 +132,7 @@ func TestDeadMemberHasRemediesAndLostQuorumDisablesChanges(t *testing.T) {
 	all[2].Start()
 
 	b.visit("containers/default/db/replica")
+	b.sees(".notice", "m2 keeps the writes after")
 	b.act("Delete the replica of db", "replication.interval=")
 	b.sees("main", "The container has no replica")
 	b.visit("members/m2")

@@ -73,9 +73,9 @@ const killField = () => checkField("force", "Kill without a shutdown");
 /** @param {Item} item */
 function startObstacle({ container: c, replica }) {
   const mayBePromoted = replica && !isActive(c) && needsQuorum();
-  return (
-    needsPower(c) || (isRunning(c) ? "It is running already." : "") || (mayBePromoted ? `${mayBePromoted} Its replica may be running.` : "")
-  );
+  const forced = incus(c.project, "start", "--force", c.name);
+  const doubt = mayBePromoted ? `${mayBePromoted} Its replica may be running. If you are sure that it is not, run: ${forced}` : "";
+  return needsPower(c) || (isRunning(c) ? "It is running already." : doubt);
 }
 
 /** @param {Item[]} items */
@@ -97,7 +97,10 @@ export const stop = (items) =>
       const ephemeral = able.filter((item) => item.container.ephemeral);
       const warning =
         ephemeral.length > 0 && html`<p class="bad">Stopping deletes an ephemeral container and its data: ${names(ephemeral)}.</p>`;
-      return [html`<p>This shuts down ${names(able)}.</p>`, warning, killField()];
+      const isStuck = needsQuorum() && able.some((item) => item.replica);
+      const stuck =
+        isStuck && html`<p class="doubt">Without quorum, a container with a replica starts again only with incus start --force.</p>`;
+      return [html`<p>This shuts down ${names(able)}.</p>`, warning, stuck, killField()];
     },
     step: ({ container }, { force }) => guarded(container, stateStep(container, "stop", Boolean(force))),
   });

@@ -40,6 +40,7 @@ export async function attach(url, request, onOutput, signal) {
   const opened = [control, stream].map((socket) => new Promise((resolve) => socket.addEventListener("open", resolve)));
   const isOpen = await Promise.race([Promise.all(opened).then(() => true), closed.then(() => false)]);
   signal.addEventListener("abort", close);
+  addEventListener("pagehide", close, { signal }); // the browser may keep the page for its back button
   if (signal.aborted) close();
 
   return {

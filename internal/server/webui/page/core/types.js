@@ -31,6 +31,7 @@
  *   owner_unavailable_pool?: string, epoch: number, state: string, interval: string, captured_at: string, age_seconds: number,
  *   failure?: string, failover: string, failover_reason?: string, verified_at?: string, difference?: string,
  *   promotion?: {at: string, from: string, cause: string}}} Replica
+ * @typedef {{id: string, instance: string, project: string, location: string, available: boolean, diverged_at: string}} DivergedCopy
  * @typedef {{name: string, paused: boolean}} Repository
  * @typedef {{id: string, repository: string, type: string, subject_id: string, name: string, created_at: string, size: number,
  *   added: number, foreign?: boolean, volumes?: {subject_id: string, pool: string, name: string}[]}} Backup

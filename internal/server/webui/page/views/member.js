@@ -2,7 +2,7 @@
 
 import { evacuate, removeMember, replaceMember, restoreMember } from "../actions/members.js";
 import { loss, promote } from "../actions/replicas.js";
-import { findMember, isDown, isWitness } from "../core/cluster.js";
+import { findMember, isAdministrator, isDown, isWitness } from "../core/cluster.js";
 import { attachedVolumes, containerKey, containerPage } from "../core/containers.js";
 import { ago, duration, isTime, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
@@ -127,7 +127,7 @@ export function MemberPage({ segments: [name] }) {
       "own",
       "Containers",
       own,
-      "The member has no containers.",
+      isAdministrator() ? "The member has no containers." : "The member has none of your containers.",
       itemColumns.status,
       itemColumns.replica,
       itemColumns.backup,

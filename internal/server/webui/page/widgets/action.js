@@ -81,6 +81,8 @@ function Dialog({ action }) {
   </dialog>`;
 }
 
+addEventListener("popstate", () => opened.set(null));
+
 export function ActionDialog() {
   const action = useStore(opened);
   return action && h(Dialog, { action, key: action });

@@ -4,7 +4,7 @@ import { move, remove, restart, start, stop, update } from "../../actions/contai
 import { path } from "../../core/api.js";
 import { needsMember } from "../../core/cluster.js";
 import { containerPage, containerURL, isApplication, setting } from "../../core/containers.js";
-import { qualified } from "../../core/format.js";
+import { incus, qualified } from "../../core/format.js";
 import { html } from "../../core/html.js";
 import { isOfContainer } from "../../core/inventory.js";
 import { urlSource, useResource } from "../../core/resource.js";
@@ -76,7 +76,10 @@ function actions(item) {
 export function ContainerPage({ segments: [project, name = "", current = ""] }) {
   const resource = useItem({ project, name });
   const tab = tabs.get(current);
-  if (!tab || !name || [403, 404].includes(resource.error?.status ?? 0)) return notFound("container", pageURL("containers"), "containers");
+  if (!tab || !name || [403, 404].includes(resource.error?.status ?? 0)) {
+    const restore = html`<p>If it is lost and has a backup, <code>${incus(project, "backup", "restore", name)}</code> brings it back.</p>`;
+    return [notFound("container", pageURL("containers"), "containers"), resource.error?.status === 404 && restore];
+  }
 
   return loaded(resource, (item) => {
     const c = item.container;

@@ -1,15 +1,38 @@
 // A container's replica and automatic failover.
 
 import { needsTakeover, promote, protect, switchOver, sync, unprotect, verify } from "../../actions/replicas.js";
+import { path } from "../../core/api.js";
 import { setting } from "../../core/containers.js";
-import { ago, date } from "../../core/format.js";
+import { ago, date, incus } from "../../core/format.js";
 import { html } from "../../core/html.js";
+import { urlSource, useResource } from "../../core/resource.js";
 import { actionButton } from "../../widgets/action.js";
-import { badge, card, facts, note, toolbar } from "../../widgets/parts.js";
+import { badge, card, facts, note, notice, toolbar } from "../../widgets/parts.js";
 import { memberLink, replicaAge } from "../cells.js";
 
-/** @param {{item: import("../../core/inventory.js").Item}} props */
+/** @import {Item} from "../../core/inventory.js" */
+/** @import {DivergedCopy} from "../../core/types.js" */
+
+/** @param {DivergedCopy} copy */
+function divergence(copy) {
+  const recover = incus(copy.project, "replica", "diverged", "recover", copy.id, "NEW-NAME");
+  const remedy = copy.available ? html`To look at them: <code>${recover}</code>` : "They are available when that member returns.";
+  return notice(
+    "doubt",
+    html`${copy.location} keeps the writes after ${date(copy.diverged_at)} that a takeover has left behind. ${remedy}`,
+  );
+}
+
+/** @param {{item: Item}} props */
 export function ReplicaTab({ item }) {
+  const { project, name } = item.container;
+  /** @type {import("../../core/resource.js").Resource<DivergedCopy[]>} */
+  const copies = useResource(urlSource(path`/1.0/diverged-copies?recursion=1&project=${project}`, 10));
+  return [copies.value?.filter((copy) => copy.instance === name).map(divergence), replicaCard(item)];
+}
+
+/** @param {Item} item */
+function replicaCard(item) {
   const { container: c, replica: r } = item;
   if (!r) {
     const risk = note("The container has no replica. If its member fails, it cannot run elsewhere with its data.");
