@@ -61,6 +61,8 @@ type diskBed struct {
 	payload     string // its description
 	// meddle is called whenever data are about to be written.
 	meddle func()
+	// mayAbortJournal says that the pool is on an ext4 whose disk fails writes.
+	mayAbortJournal bool
 }
 
 func withDiskBeds(t *testing.T, size uint64, test func(b *diskBed)) {
@@ -231,6 +233,10 @@ func (b *diskBed) requireRefusals(texts ...string) {
 	for _, i := range b.ingestions() {
 		err := i.attempt(b.Context())
 		b.Logf("%s: %v", i.name, err)
+		if err != nil && b.hasAbortedJournal() {
+			b.Log("ext4 has become read-only, so nothing can be cleaned up or tried any more")
+			return
+		}
 		var explained *api.Error
 		if !errors.As(err, &explained) || explained.Hint == "" ||
 			!slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(explained.Message, text) }) {
@@ -240,6 +246,16 @@ func (b *diskBed) requireRefusals(texts ...string) {
 			b.Fatalf("%s has left %v", i.name, left)
 		}
 	}
+}
+
+// hasAbortedJournal reports whether a write of ext4's metadata has failed. allocateMetadata cannot rule that out: a file that happens
+// to get many extents has their index among its data.
+func (b *diskBed) hasAbortedJournal() bool {
+	if !b.mayAbortJournal {
+		return false
+	}
+	probe := filepath.Join(b.poolRoot(), "..", "probe")
+	return errors.Is(errors.Join(os.WriteFile(probe, nil, 0o600), os.Remove(probe)), unix.EROFS)
 }
 
 // requireUsable requires that the pool takes the payload, and that the sources still have it.
@@ -281,9 +297,12 @@ func TestConformanceFailedWritebackIsReported(t *testing.T) {
 		case "dir", "btrfs": // the kernel reports an error only once to descriptors that are opened after it
 			b.meddle = func() { _ = durable.SyncFS(b.poolRoot()) }
 		}
+		b.mayAbortJournal = b.pool.Driver == "dir"
 		b.requireRefusals("do not fit", "No space left", "has failed")
 		must(b.T, b.leaveFree(gibibyte))
-		b.requireUsable()
+		if !b.hasAbortedJournal() {
+			b.requireUsable()
+		}
 	})
 }
 
