@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 
+	_ "incusd/cmd/incusd/internal/early"
 	"incusd/internal/host/proxy/relay"
 	"incusd/internal/host/runtime"
 	"incusd/internal/workload/guard"
@@ -21,8 +22,8 @@ func main() {
 	if len(os.Args) == 3 && os.Args[1] == relay.Command {
 		os.Exit(relay.Main())
 	}
-	if len(os.Args) == 2 && os.Args[1] == runtime.ApplicationCommand {
-		os.Exit(runtime.StartApplication())
+	if len(os.Args) == 2 && os.Args[1] == runtime.FilesCommand {
+		os.Exit(runtime.ServeFiles())
 	}
 	if len(os.Args) == 4 && os.Args[1] == runtime.DHCPCommand {
 		os.Exit(runtime.RunDHCPClient(os.Args[2], os.Args[3]))

@@ -21,7 +21,6 @@ import (
 	"incusd/buildinfo"
 	"incusd/cmd/internal/help"
 	"incusd/internal/daemon"
-	"incusd/internal/host/runtime"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/webui"
 )
@@ -62,9 +61,6 @@ func rootCommand() *cobra.Command {
 		&cobra.Command{Use: "daemon", Short: "Run the daemon", Hidden: true, Args: cobra.NoArgs, RunE: run},
 		&cobra.Command{Use: "version", Short: "Print the protocol version", Args: cobra.NoArgs, Run: func(cmd *cobra.Command, _ []string) {
 			fmt.Fprintln(cmd.OutOrStdout(), api.Version)
-		}},
-		&cobra.Command{Use: runtime.InsideCommand, Short: "Execute a command inside a container", Hidden: true, Args: cobra.NoArgs, Run: func(*cobra.Command, []string) {
-			os.Exit(runtime.Inside())
 		}},
 		activateCommand(), checkdirCommand(), waitreadyCommand(), shutdownCommand(), clusterCommand(), adminCommand(), help.ManualCommand(),
 	)

@@ -43,6 +43,9 @@ func withClient(names ...string) []string { return append(inCLI(names...), "clie
 var allowed = map[string][]string{
 	// It checks the transfers, so it must share no code with them.
 	"internal/host/storage/compare": {},
+	// They run before the other packages are initialized.
+	"cmd/incusd/internal/early":    {"internal/host/runtime/inside"},
+	"internal/host/runtime/inside": {"internal/collect"},
 	// What a fingerprint leads to is the same question on both sides.
 	"endorsement": {},
 	// Both sides read and write YAML.
@@ -194,7 +197,7 @@ var libraries = map[string][]string{
 	"go.yaml.in/yaml/v3":             {"api", "yamltext", cli + "conf", cli + "document", "test/openapi"},
 	"golang.org/x/crypto":            {"internal/trust", cli + "cmd/file", "test/registry"},
 	"golang.org/x/sync":              {"internal/api", "internal/workload/catalog", "internal/workload/instances"},
-	"golang.org/x/sys":               {"internal/server/listen", "internal/host/fence", "internal/workload/guard", "internal/host/proxy", "internal/host/proxy/relay", "internal/host/firewall", "internal/workload/forwards", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/host/archive", "internal/host/restic", "internal/durable", "internal/workload/images", "internal/workload/instances/spec", "internal/host/network", "internal/raftstore", "internal/host/hardware", "internal/host/runtime", "internal/host/storage", "internal/host/storage/compare", "internal/host/storage/delta", "test/bench", "test/ownnet", "test/powerloss"},
+	"golang.org/x/sys":               {"internal/server/listen", "internal/host/fence", "internal/workload/guard", "internal/host/proxy", "internal/host/proxy/relay", "internal/host/firewall", "internal/workload/forwards", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/host/archive", "internal/host/restic", "internal/durable", "internal/workload/images", "internal/workload/instances/spec", "internal/host/network", "internal/raftstore", "internal/host/hardware", "internal/host/runtime", "internal/host/runtime/inside", "internal/host/storage", "internal/host/storage/compare", "internal/host/storage/delta", "test/bench", "test/ownnet", "test/powerloss"},
 	"golang.org/x/term":              {cli + "cli", "cmd/incusd"},
 	"golang.org/x/time":              {"internal/host/proxy/relay", cli + "session", "internal/api"},
 }

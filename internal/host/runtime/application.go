@@ -19,10 +19,11 @@ import (
 
 	"incusd/api"
 	"incusd/internal/collect"
+	"incusd/internal/host/runtime/inside"
 	"incusd/internal/wait"
 )
 
-// An application container is started in two steps. LXC runs this program in it, as StartApplication, which reports to the
+// An application container is started in two steps. LXC runs this program in it, as inside.StartApplication, which reports to the
 // daemon and waits. The daemon configures the network, and sends the command, which then replaces the program.
 //
 // PID 1 is LXC's minimal init, which reaps orphans. It kills all processes one second after a SIGTERM, so the stop signal goes
@@ -75,7 +76,7 @@ func (a *Application) stopSignal() unix.Signal {
 	return cmp.Or(parseSignal(a.StopSignal), parseSignal("SIG"+a.StopSignal))
 }
 
-// application makes LXC run StartApplication.
+// application makes LXC run inside.StartApplication.
 func (c *config) application(s Spec) error {
 	switch a := s.Application; {
 	case a == nil:
@@ -87,9 +88,9 @@ func (c *config) application(s Spec) error {
 	case rawValue(s.Raw, "init.cmd") != "":
 		return api.Errorf(api.BadRequest, "An application container cannot have lxc.init.cmd").WithHint("set oci.entrypoint instead")
 	}
-	command := fmt.Sprintf("/proc/self/fd/%d %s", programFD, ApplicationCommand)
+	command := selfPath + " " + inside.ApplicationCommand
 	if !s.Application.isInit() {
-		command = fmt.Sprintf("/proc/self/fd/%d --name application --quiet -- %s", initFD, command)
+		command = fmt.Sprintf("/proc/self/fd/%d --name application --quiet -- %s", inside.InitFD, command)
 	}
 	c.set("init.cmd", command)
 	c.set("mount.entry", "mqueue dev/mqueue mqueue nosuid,nodev,noexec,create=dir,optional 0 0")
@@ -110,10 +111,10 @@ func (r *Runtime) applicationMounts(s Spec) ([]Mount, error) {
 	}), err
 }
 
-// A starter is the daemon's side of StartApplication. It is nil for a system container.
+// A starter is the daemon's side of inside.StartApplication. It is nil for a system container.
 type starter struct {
 	socket *net.UnixConn
-	// inherited has programFD, socketFD and initFD, until LXC has them.
+	// inherited has this program, the socket and the minimal init, until LXC has them.
 	inherited []*os.File
 }
 
@@ -186,7 +187,7 @@ func (r *Runtime) runApplication(ctx context.Context, s Spec, t *starter) error 
 	return err
 }
 
-// receiveReport returns the host PID of StartApplication, and the pipe to which it writes the cause of a failure.
+// receiveReport returns the host PID of inside.StartApplication, and the pipe to which it writes the cause of a failure.
 func (t *starter) receiveReport() (pid int, result *os.File, err error) {
 	control := make([]byte, 256)
 	_, n, _, _, err := t.socket.ReadMsgUnix(make([]byte, 1), control)
@@ -206,13 +207,13 @@ func (t *starter) receiveReport() (pid int, result *os.File, err error) {
 	return pid, result, nil
 }
 
-// applicationStart returns the message for StartApplication.
-func (s Spec) applicationStart() applicationStart {
+// applicationStart returns the message for inside.StartApplication.
+func (s Spec) applicationStart() inside.Application {
 	a := s.Application
 	environment := map[string]string{"HOME": a.home(), "HOSTNAME": s.Hostname}
 	environment = collect.Merge(collect.Merge(environment, a.Environment), s.Environment)
-	start := applicationStart{
-		Command: Command{Args: a.Args, Environment: environment, User: a.UID, Group: a.GID, Groups: a.Groups, Dir: path.Join("/", a.Dir)},
+	start := inside.Application{
+		Command: inside.Command{Args: a.Args, Environment: environment, User: a.UID, Group: a.GID, Groups: a.Groups, Dir: path.Join("/", a.Dir)},
 		Sysctls: map[string]string{},
 	}
 	// Images expect that any user can bind any port, and can ping. With the type none, the network namespace is the host's.

@@ -108,7 +108,7 @@ func TestContainersShareTheHostAnewWhenOneComesOrGoes(t *testing.T) {
 
 	// The next daemon knows what was given.
 	r = New(r.dir, r.log)
-	r.self.path = inside(t)
+	r.self.path = helperProgram(t)
 	b.Limits.CPUs = "1"
 	must(t, r.Change(soon(t), b, all, nil, nil))
 	has(a, "0")

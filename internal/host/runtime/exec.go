@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"incusd/internal/collect"
+	"incusd/internal/host/runtime/inside"
 	"incusd/internal/wait"
 
 	"golang.org/x/sys/unix"
@@ -35,14 +36,14 @@ type Command struct {
 	// Environment is added to that of the container.
 	Environment map[string]string
 	// Defaults are variables that Environment and, in an application container, those of the image override.
-	Defaults map[string]string `json:"-"`
+	Defaults map[string]string
 	// ExtendPath adds the program directories of Snap and NixOS to PATH, if the container has them.
 	ExtendPath  bool
 	User, Group uint32   // as they are inside
 	Groups      []uint32 // the supplementary groups
 	// AsApplication gives the command the user, groups, directory and Defaults with which the container's Application was
 	// started. It has no effect in a system container.
-	AsApplication bool `json:"-"`
+	AsApplication bool
 	// Dir is the working directory; HOME or the root if it is empty or inaccessible.
 	Dir string
 	// Terminal allocates a pseudo-terminal, of Width and Height characters if they are not 0.
@@ -52,6 +53,25 @@ type Command struct {
 	OwnGroup bool
 	// Files serves files over stdin and stdout instead of running a program; see Runtime.Files.
 	Files bool
+}
+
+// selfPath is the path of this program in a child process that has inherited it.
+var selfPath = "/proc/self/fd/" + strconv.Itoa(inside.ProgramFD)
+
+// helper returns the argument with which this program handles the command in the container.
+func (c Command) helper() string {
+	if c.Files {
+		return FilesCommand
+	}
+	return inside.ExecCommand
+}
+
+// message returns the command for the helper, after within has been applied.
+func (c Command) message() inside.Command {
+	return inside.Command{
+		Args: c.Args, Environment: c.Environment, ExtendPath: c.ExtendPath, User: c.User, Group: c.Group, Groups: c.Groups, Dir: c.Dir,
+		Terminal: c.Terminal, Width: c.Width, Height: c.Height, OwnGroup: c.OwnGroup,
+	}
 }
 
 // Process is a command that runs in a container. With a terminal, Stdin and Stdout are that terminal, and Stderr is
@@ -153,7 +173,7 @@ func (r *Runtime) enter(ctx context.Context, name string, users IDs, c Command) 
 
 	// The command does not use ctx, which bounds only the start.
 	cmd := r.command(context.Background(), "lxc-attach", name, "--quiet", "--logfile", logPath, "--logpriority", "ERROR", "--clear-env",
-		"--", "/proc/self/fd/"+strconv.Itoa(programFD), InsideCommand)
+		"--", selfPath, c.helper())
 	cmd.ExtraFiles = []*os.File{self, theirs}
 	p := &Process{ended: make(chan struct{}), ownGroup: c.OwnGroup}
 	var inner []*os.File
@@ -193,7 +213,7 @@ func (r *Runtime) enter(ctx context.Context, name string, users IDs, c Command) 
 func (p *Process) begin(ctx context.Context, socket *net.UnixConn, c Command) error {
 	defer context.AfterFunc(ctx, func() { _ = socket.SetDeadline(time.Unix(1, 0)) })()
 	explain := func(err error) error { return errors.Join(ctx.Err(), err) }
-	if err := json.NewEncoder(socket).Encode(c); err != nil {
+	if err := json.NewEncoder(socket).Encode(c.message()); err != nil {
 		return explain(err)
 	}
 	reply, control := make([]byte, 4096), make([]byte, 256)
@@ -221,7 +241,7 @@ func (p *Process) begin(ctx context.Context, socket *net.UnixConn, c Command) er
 			}
 		}
 	}
-	var failure helperError
+	var failure inside.Reply
 	if err := json.Unmarshal(reply[:n], &failure); err != nil {
 		return err
 	}
@@ -313,7 +333,7 @@ func (p *Process) Resize(width, height int) error {
 }
 
 func resize(terminal *os.File, width, height int) error {
-	return withFD(terminal, func(fd int) error { return setSize(fd, width, height) })
+	return withFD(terminal, func(fd int) error { return inside.SetSize(fd, width, height) })
 }
 
 // Signal signals the command's own process, not its children. It succeeds if the process has exited.

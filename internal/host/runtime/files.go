@@ -9,16 +9,19 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"strconv"
 	"sync"
 	"syscall"
 	"time"
 
+	"incusd/internal/host/runtime/inside"
 	"incusd/internal/lock"
 
 	"github.com/pkg/sftp"
 	"golang.org/x/sys/unix"
 )
+
+// FilesCommand is the argument with which this program runs ServeFiles.
+const FilesCommand = "serve-files"
 
 // filePacket is the largest piece of a file that a client gets in one packet, in bytes. Clients of Incus ask for more
 // than the usual 32 KiB.
@@ -120,7 +123,7 @@ func (r *Runtime) enterStopped(ctx context.Context, s Spec, c Command) (_ *Proce
 		return nil, err
 	}
 	users, groups := ids.maps()
-	cmd := exec.Command("/proc/self/fd/"+strconv.Itoa(programFD), InsideCommand)
+	cmd := exec.Command(selfPath, c.helper())
 	cmd.Env, cmd.Dir = []string{}, "/"
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = inner[0], inner[1], inner[2]
 	cmd.ExtraFiles = []*os.File{self, theirs}
@@ -189,27 +192,11 @@ func (s Spec) sendRoot(socket *net.UnixConn, pid int) error {
 	return err
 }
 
-// pivotRoot makes a received directory the root of this process, and detaches the old root.
-func pivotRoot(tree int) error {
-	defer unix.Close(tree)
-	if err := unix.MoveMount(tree, "", unix.AT_FDCWD, "/", unix.MOVE_MOUNT_F_EMPTY_PATH); err != nil {
-		return fmt.Errorf("mount the files: %w", err)
+// ServeFiles runs in a container. It serves all files that this process sees, and returns its exit code when the client disconnects.
+func ServeFiles() int {
+	if _, ok := inside.Receive(); !ok {
+		return 1
 	}
-	if err := unix.Fchdir(tree); err != nil {
-		return err
-	}
-	// Both roots are then stacked at the same path, the old one on top.
-	if err := unix.PivotRoot(".", "."); err != nil {
-		return fmt.Errorf("change the root: %w", err)
-	}
-	if err := unix.Unmount(".", unix.MNT_DETACH); err != nil {
-		return fmt.Errorf("unmount the old root: %w", err)
-	}
-	return os.Chdir("/")
-}
-
-// serveFiles serves all files that this process sees, and returns its exit code when the client disconnects.
-func serveFiles() int {
 	unix.Umask(0o022)
 	if err := serveSFTP(os.Stdin, os.Stdout); err != nil && !errors.Is(err, io.EOF) {
 		fmt.Fprintln(os.Stderr, err)

@@ -30,7 +30,7 @@ func TestPeerIsTheContainerWhoseProcessHasConnected(t *testing.T) {
 			}
 		}()
 		s.Mounts = append(s.Mounts, Mount{Source: dir, Target: "/dev/incus", ReadOnly: true})
-		program, err := os.ReadFile(inside(t))
+		program, err := os.ReadFile(helperProgram(t))
 		must(t, err)
 		must(t, os.WriteFile(filepath.Join(s.Root, "bin/dial"), program, 0o755))
 		start(t, r, s)

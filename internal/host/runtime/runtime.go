@@ -31,6 +31,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/durable"
+	"incusd/internal/host/runtime/inside"
 	"incusd/internal/lock"
 	"incusd/internal/wait"
 )
@@ -297,7 +298,7 @@ func (r *Runtime) launch(ctx context.Context, name string, inherited ...*os.File
 		"--pidfile", r.path(name, "monitor.pid"))
 	if len(inherited) > 0 {
 		cmd.ExtraFiles = inherited
-		cmd.Env = append(cmd.Env, fmt.Sprint(inheritVariable, "=", unix.Stderr+len(inherited)))
+		cmd.Env = append(cmd.Env, fmt.Sprint(inside.InheritVariable, "=", unix.Stderr+len(inherited)))
 	}
 	done := make(chan error, 1)
 	go func() { done <- cmd.Run() }()

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/internal/host/runtime/inside"
 	"incusd/test/ownnet"
 )
 
@@ -64,7 +65,7 @@ func newContainer(t *testing.T) (*Runtime, Spec) {
 	if !ownnet.Inside() {
 		t.Skip("a network namespace of its own cannot be made")
 	}
-	r.self.path = inside(t)
+	r.self.path = helperProgram(t)
 	busybox, err := os.ReadFile("/bin/busybox")
 	if err != nil {
 		t.Skip("the container is made of busybox: install the package busybox-static")
@@ -96,8 +97,8 @@ func newContainer(t *testing.T) (*Runtime, Spec) {
 	return r, s
 }
 
-// inside is the program that Exec takes into containers. It must be static: a container may have no libraries.
-func inside(t *testing.T) string {
+// helperProgram is the program that Exec takes into containers. It must be static: a container may have no libraries.
+func helperProgram(t *testing.T) string {
 	t.Helper()
 	path, err := buildInside()
 	must(t, err)
@@ -278,7 +279,7 @@ func TestOutputEndsAlthoughTheCommandLeavesSomebodyBehind(t *testing.T) {
 }
 
 func TestCommandForContainersSaysSoElsewhere(t *testing.T) {
-	said, err := exec.Command(inside(t)).CombinedOutput()
+	said, err := exec.Command(helperProgram(t)).CombinedOutput()
 	if err == nil || !strings.Contains(string(said), "runs it inside containers") {
 		t.Errorf("it says %q, %v", said, err)
 	}
@@ -318,7 +319,7 @@ func TestContainerSeesNothingOfTheHostThatItWasNotGiven(t *testing.T) {
 				{"ls /proc/self/fd", "0\n1\n2\n3\n"}, // 3 is the directory itself
 				{"ls /proc/1/fd", "0\n1\n2\n"},
 				{"cat /proc/1/environ", "container=lxc\x00"},
-				{"cat /proc/self/environ", "PATH=" + defaultPath + "\x00container=lxc\x00"},
+				{"cat /proc/self/environ", "PATH=" + inside.DefaultPath + "\x00container=lxc\x00"},
 				{"ls /", "bin\ndev\netc\nmnt\nproc\nroot\nsbin\nsys\ntmp\n"},
 				{"ls /sys/class/net", "lo\n"},
 			} {
@@ -327,7 +328,7 @@ func TestContainerSeesNothingOfTheHostThatItWasNotGiven(t *testing.T) {
 				}
 			}
 			// No such action exists, so the call reads nothing: the kernel would say that it is invalid.
-			program, err := os.ReadFile(inside(t))
+			program, err := os.ReadFile(helperProgram(t))
 			must(t, err)
 			must(t, os.WriteFile(filepath.Join(s.Root, "bin/ask-log"), program, 0o755))
 			if stdout, _, _ := run(t, r, s, Command{Args: []string{"ask-log", "log"}}); stdout != "operation not permitted" {

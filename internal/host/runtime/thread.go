@@ -7,10 +7,10 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
-	"strconv"
 	"syscall"
 
 	"golang.org/x/sys/unix"
+	"incusd/internal/host/runtime/inside"
 )
 
 // onOwnThread runs do on a dedicated thread that is discarded afterwards, so do may change its namespaces and
@@ -84,7 +84,7 @@ func (r *Runtime) holdNamespaces(ids IDs, cloneFlags uintptr) (pid int, release 
 		return 0, nil, err
 	}
 	defer theirs.Close()
-	cmd := exec.Command("/proc/self/fd/"+strconv.Itoa(programFD), InsideCommand) // it waits for a command on its socket
+	cmd := exec.Command(selfPath, inside.ExecCommand) // it waits for a command on its socket
 	cmd.Env, cmd.Dir = []string{}, "/"
 	cmd.ExtraFiles = []*os.File{self, theirs}
 	users, groups := ids.maps()

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/internal/host/runtime"
+	"incusd/internal/host/runtime/inside"
 )
 
 func main() {
@@ -28,5 +29,8 @@ func main() {
 		_, _ = io.Copy(os.Stdout, conn)
 		return
 	}
-	os.Exit(runtime.Inside())
+	if len(os.Args) > 1 && os.Args[1] == runtime.FilesCommand {
+		os.Exit(runtime.ServeFiles())
+	}
+	os.Exit(inside.Exec())
 }

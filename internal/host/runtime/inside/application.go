@@ -1,4 +1,4 @@
-package runtime
+package inside
 
 import (
 	"encoding/json"
@@ -15,29 +15,29 @@ import (
 const ApplicationCommand = "start-application"
 
 const (
-	// initFD is the minimal init. It follows programFD and socketFD.
-	initFD = 5
-	// inheritVariable tells LXC the highest file descriptor to pass on to init. For systemd, which defines it, it is a count.
-	inheritVariable = "LISTEN_FDS"
+	// InitFD is the minimal init. It follows ProgramFD and socketFD.
+	InitFD = 5
+	// InheritVariable tells LXC the highest file descriptor to pass on to init. For systemd, which defines it, it is a count.
+	InheritVariable = "LISTEN_FDS"
 )
 
-// An applicationStart is the daemon's message to StartApplication.
-type applicationStart struct {
+// An Application is the daemon's message to StartApplication.
+type Application struct {
 	Command
 	// Sysctls are set where the container may do so.
 	Sysctls map[string]string
 }
 
-// StartApplication runs in a container, and replaces itself with the Application. It returns an exit code only if that
+// StartApplication runs in a container, and replaces itself with the application. It returns an exit code only if that
 // fails, or if the daemon has exited meanwhile.
 func StartApplication() int {
 	runtime.LockOSThread() // the parent-death signal belongs to the thread that executes the application
-	for _, fd := range []int{programFD, socketFD, initFD} {
+	for _, fd := range []int{ProgramFD, socketFD, InitFD} {
 		unix.CloseOnExec(fd)
 	}
 	// LXC's monitor has a copy of the socket, so only the end of a new pipe tells the daemon that execve has succeeded.
 	var pipe [2]int
-	var start applicationStart
+	var start Application
 	err := unix.Pipe2(pipe[:], unix.O_CLOEXEC)
 	if err == nil {
 		err = unix.Sendmsg(socketFD, []byte{0}, unix.UnixRights(pipe[0]), nil, 0)
@@ -55,11 +55,11 @@ func StartApplication() int {
 }
 
 // run returns only if the application cannot be executed.
-func (s applicationStart) run() (code int, cause string) {
+func (s Application) run() (code int, cause string) {
 	for name, value := range s.Sysctls {
 		_ = os.WriteFile("/proc/sys/"+strings.ReplaceAll(name, ".", "/"), []byte(value), 0)
 	}
-	_ = os.Unsetenv(inheritVariable)
+	_ = os.Unsetenv(InheritVariable)
 	_ = unix.Fchown(1, int(s.User), -1) // so that the application can open /dev/stdout
 	unix.Umask(0o022)
 	_ = os.MkdirAll(s.Dir, 0o755) // Chdir reports the problem

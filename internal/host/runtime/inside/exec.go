@@ -1,4 +1,9 @@
-package runtime
+// Package inside is the part of this program that runs in a container. It receives a command from the daemon, prepares its own
+// process, and executes the command.
+//
+// The package runs before the daemon's other packages are initialized, which would take longer than entering the container.
+// That requires it to have few imports.
+package inside
 
 import (
 	"bytes"
@@ -19,33 +24,55 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// InsideCommand is the subcommand of this program that runs in a container and executes the command of Exec.
-const InsideCommand = "inside-container"
+// ExecCommand is the argument with which this program runs Exec.
+const ExecCommand = "inside-container"
 
-// The file descriptors that Inside inherits, beside the standard three.
+// The file descriptors that the process inherits, beside the standard three.
 const (
-	programFD = 3
+	ProgramFD = 3
 	socketFD  = 4
 )
 
-const defaultPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+// DefaultPath is the PATH of a command that has none.
+const DefaultPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-// helperError is the message that Inside sends on failure, instead of an empty one.
-type helperError struct {
+// A Command is the daemon's message. runtime.Command describes the fields.
+type Command struct {
+	Args          []string
+	Environment   map[string]string
+	ExtendPath    bool
+	User, Group   uint32
+	Groups        []uint32
+	Dir           string
+	Terminal      bool
+	Width, Height int
+	OwnGroup      bool
+}
+
+// A Reply answers a Command. Error is empty if the process is ready to execute it.
+type Reply struct {
 	Error string `json:"error"`
 }
 
-// Inside runs in a container. It receives a Command through a socket, since arguments are world-readable, and executes
-// it. It returns an exit code only if that fails, or after serving files.
-func Inside() int {
-	if _, err := unix.GetsockoptInt(socketFD, unix.SOL_SOCKET, unix.SO_TYPE); err != nil {
-		fmt.Fprintln(os.Stderr, "Error: this command is internal to incusd, which runs it inside containers")
+// Exec executes the command of Receive. It returns an exit code only if that fails.
+func Exec() int {
+	c, ok := Receive()
+	if !ok {
 		return 1
 	}
-	unix.CloseOnExec(programFD)
-	unix.CloseOnExec(socketFD)
+	return c.execute()
+}
+
+// Receive reads a Command from a socket, since arguments are world-readable, and gives this process the command's user,
+// directory and terminal. It returns when the daemon allows the command to run, and reports a failure to the daemon.
+func Receive() (c Command, ok bool) {
+	if _, err := unix.GetsockoptInt(socketFD, unix.SOL_SOCKET, unix.SO_TYPE); err != nil {
+		fmt.Fprintln(os.Stderr, "Error: this command is internal to incusd, which runs it inside containers")
+		return c, false
+	}
+	unix.Close(ProgramFD)
 	socket := os.NewFile(socketFD, "socket")
-	var c Command
+	defer socket.Close()
 	terminal := -1
 	first, err := receiveRoot()
 	if err == nil {
@@ -56,23 +83,16 @@ func Inside() int {
 	}
 	reply, control := []byte("{}"), []byte(nil)
 	if err != nil {
-		reply, _ = json.Marshal(helperError{err.Error()})
+		reply, _ = json.Marshal(Reply{err.Error()})
 	} else if terminal >= 0 {
 		control = unix.UnixRights(terminal)
 	}
 	if unix.Sendmsg(socketFD, reply, control, nil, 0) != nil || err != nil {
-		return 1
+		return c, false
 	}
 	// The daemon obtains a handle of this process before it can exit.
-	if n, err := socket.Read(make([]byte, 1)); n != 1 || err != nil {
-		return 1
-	}
-	if c.Files {
-		socket.Close()
-		unix.Close(programFD)
-		return serveFiles()
-	}
-	return c.execute()
+	n, err := socket.Read(make([]byte, 1))
+	return c, n == 1 && err == nil
 }
 
 // receiveRoot returns the first byte from the socket. If a directory comes with it, that becomes the root of this
@@ -99,6 +119,25 @@ func receiveRoot() ([]byte, error) {
 		}
 	}
 	return first[:n], nil
+}
+
+// pivotRoot makes a received directory the root of this process, and detaches the old root.
+func pivotRoot(tree int) error {
+	defer unix.Close(tree)
+	if err := unix.MoveMount(tree, "", unix.AT_FDCWD, "/", unix.MOVE_MOUNT_F_EMPTY_PATH); err != nil {
+		return fmt.Errorf("mount the files: %w", err)
+	}
+	if err := unix.Fchdir(tree); err != nil {
+		return err
+	}
+	// Both roots are then stacked at the same path, the old one on top.
+	if err := unix.PivotRoot(".", "."); err != nil {
+		return fmt.Errorf("change the root: %w", err)
+	}
+	if err := unix.Unmount(".", unix.MNT_DETACH); err != nil {
+		return fmt.Errorf("unmount the old root: %w", err)
+	}
+	return os.Chdir("/")
 }
 
 // prepare sets up this process for the command. It returns the daemon's end of a new terminal, or -1.
@@ -149,7 +188,7 @@ func (c Command) openTerminal() (int, error) {
 	if err := unix.IoctlSetPointerInt(outer, unix.TIOCSPTLCK, 0); err != nil {
 		return -1, err
 	}
-	if err := setSize(outer, c.Width, c.Height); err != nil {
+	if err := SetSize(outer, c.Width, c.Height); err != nil {
 		return -1, err
 	}
 	if _, err := syscall.Setsid(); err != nil && !errors.Is(err, unix.EPERM) { // EPERM: it has a session of its own
@@ -170,7 +209,8 @@ func (c Command) openTerminal() (int, error) {
 	return outer, unix.IoctlSetInt(0, unix.TIOCSCTTY, 0)
 }
 
-func setSize(terminal, width, height int) error {
+// SetSize sets the size of a terminal, in characters, unless a value is 0.
+func SetSize(terminal, width, height int) error {
 	if width <= 0 || height <= 0 {
 		return nil
 	}
@@ -179,7 +219,7 @@ func setSize(terminal, width, height int) error {
 
 // execute replaces this process with the command. The exit codes are those of a shell.
 func (c Command) execute() int {
-	environment := map[string]string{"PATH": defaultPath}
+	environment := map[string]string{"PATH": DefaultPath}
 	for _, pair := range os.Environ() { // what the container was started with
 		key, value, _ := strings.Cut(pair, "=")
 		environment[key] = value
