@@ -1,7 +1,9 @@
 package durable
 
 import (
+	"cmp"
 	"os"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -12,6 +14,9 @@ import (
 
 // maxTracked bounds the descriptors that a Writeback keeps for Track.
 const maxTracked = 128
+
+// bulkPause is the time between two flushes of WriteBulk.
+const bulkPause = 50 * time.Millisecond
 
 // A Writeback reports the writeback errors that a file system has had since WatchWriteback, whatever else syncs it meanwhile.
 // Those may be errors of other files. It keeps the file system from being unmounted, and is not safe for concurrent use.
@@ -95,4 +100,35 @@ func WriteFS(dir string, write func() error) error {
 		return err
 	}
 	return w.Sync()
+}
+
+// WriteBulk is WriteFS for much data. It also flushes while write runs, so that the disk works at the same time as the CPUs.
+func WriteBulk(dir string, write func() error) error {
+	w, err := WatchWriteback(dir)
+	if err != nil {
+		return err
+	}
+	defer w.Close()
+	written, flushed := make(chan struct{}), make(chan error)
+	go func() { flushed <- w.syncUntil(written) }()
+	err = write()
+	close(written)
+	if err := cmp.Or(err, <-flushed); err != nil {
+		return err
+	}
+	return w.Sync()
+}
+
+// syncUntil calls Sync repeatedly until done is closed. It returns the first error, which no later Sync would report again.
+func (w *Writeback) syncUntil(done <-chan struct{}) error {
+	for {
+		select {
+		case <-done:
+			return nil
+		case <-time.After(bulkPause):
+		}
+		if err := w.Sync(); err != nil {
+			return err
+		}
+	}
 }

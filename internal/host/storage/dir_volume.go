@@ -18,13 +18,18 @@ func (d *dirDriver) CloneVolume(ctx context.Context, p Pool, from, to Volume) er
 	if err := createParentDir(root, to); err != nil {
 		return err
 	}
-	return durable.WriteFS(root, func() error {
-		if to.Supersedes != "" && lacksReflinks(root) {
-			return delta.Clone(ctx, from.pathIn(root), to.pathIn(root), ContainerVolume(to.Supersedes).pathIn(root))
-		}
-		_, err := d.run(ctx, "cp", "--archive", "--reflink=auto", from.pathIn(root), to.pathIn(root))
-		return err
-	})
+	source, target := from.pathIn(root), to.pathIn(root)
+	if !lacksReflinks(root) {
+		return durable.WriteFS(root, func() error {
+			_, err := d.run(ctx, "cp", "--archive", "--reflink=auto", source, target)
+			return err
+		})
+	}
+	donor := ""
+	if to.Supersedes != "" {
+		donor = ContainerVolume(to.Supersedes).pathIn(root)
+	}
+	return durable.WriteBulk(root, func() error { return delta.Clone(ctx, source, target, donor) })
 }
 
 // linkVolume is CloneVolume with hard links, for a volume whose files are replaced rather than modified. It does not sync.

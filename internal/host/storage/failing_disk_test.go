@@ -306,6 +306,36 @@ func TestConformanceFailedWritebackIsReported(t *testing.T) {
 	})
 }
 
+// The kernel reports a failed writeback once, so only the flush that runs beside the copy learns of it.
+func TestBulkWriteReportsTheFailureOfAnEarlyFlush(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("changing the owners of files needs root")
+	}
+	b := newDiskBed(t, "dir", 256*mebibyte)
+	b.allocateMetadata()
+	must(t, b.leaveFree(mebibyte))
+	wasFlushed := false
+	err := durable.WriteBulk(b.poolRoot(), func() error {
+		if err := os.WriteFile(filepath.Join(b.poolRoot(), "file"), make([]byte, payloadFile), 0o600); err != nil {
+			return err
+		}
+		// The kernel's own writeback begins only after 30 s.
+		for deadline := time.After(20 * time.Second); !wasFlushed; {
+			select {
+			case <-deadline:
+				return nil
+			case <-time.After(10 * time.Millisecond):
+				space, _ := durable.SpaceOf(b.disk)
+				wasFlushed = space.Free == 0
+			}
+		}
+		return nil
+	})
+	if !wasFlushed || err == nil {
+		t.Errorf("flushed during the write: %v; error: %v", wasFlushed, err)
+	}
+}
+
 func (b *diskBed) poolRoot() string {
 	if b.pool.Driver == "dir" {
 		return b.pool.Config["source"]
