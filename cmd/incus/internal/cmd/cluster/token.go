@@ -13,6 +13,10 @@ import (
 	"incusd/cmd/incus/internal/listing"
 )
 
+// maxDiagnosedAddresses is the largest number of addresses in a token for which "cluster add" checks the members' addresses. That
+// makes every member probe the others and its host. With more, one wrong address cannot keep a server from joining.
+const maxDiagnosedAddresses = 5
+
 func addCommand(a *cli.App) *cobra.Command {
 	var name string
 	var witness bool
@@ -53,7 +57,9 @@ func addCommand(a *cli.App) *cobra.Command {
 			}
 			a.Infof("Member %s join token:", member)
 			fmt.Fprintln(a.Stdout, token.String())
-			clusterops.WarnAddresses(cmd.Context(), a, c)
+			if len(token.Addresses) <= maxDiagnosedAddresses {
+				clusterops.WarnAddresses(cmd.Context(), a, c)
+			}
 			return nil
 		},
 	}

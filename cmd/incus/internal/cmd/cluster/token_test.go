@@ -32,6 +32,15 @@ func TestClusterAddPrintsTheToken(t *testing.T) {
 	s.MustFail(t, "Error: No name for the new member\nHint: usage: incus cluster add [<remote>:]<name> [flags]\n", "", "cluster", "add")
 }
 
+func TestClusterAddDoesNotDiagnoseALargeCluster(t *testing.T) {
+	s := clitest.Clustered(t)
+	op := clitest.LoadJSON[map[string][]api.Operation](t, "query-operations.out")["cancelled"][0]
+	op.Metadata["addresses"] = []string{"m1:8443", "m2:8443", "m3:8443", "m4:8443", "m5:8443", "m6:8443"}
+	s.ReplyAsync("POST /1.0/cluster/members", op)
+	s.MustRun(t, "", "cluster", "add", "goldA")
+	s.WantRequests(t, "POST /1.0/cluster/members")
+}
+
 func TestListTokens(t *testing.T) {
 	s := clitest.Clustered(t)
 	s.Reply("GET /1.0/operations", map[string]any{})
