@@ -43,8 +43,8 @@ func plan(row *state.Member, current, next string, due bool) step {
 // its expiry. One that an administrator supplied is replaced only on a member and after it has expired, because nothing
 // else maintains a member's certificate.
 func renewalDue(current *trust.KeyPair, member bool, now time.Time) bool {
-	if current.Generated() {
-		return trust.RenewalDue(current.Cert, now)
+	if !trust.RenewalDue(current.Cert, now) { // first, because Generated verifies a signature
+		return false
 	}
-	return member && now.After(current.Cert.NotAfter)
+	return current.Generated() || member && now.After(current.Cert.NotAfter)
 }

@@ -35,13 +35,14 @@ func (o *overlay) findUnderlay() (u underlay, problem error) {
 	u = underlay{peers: map[string]netip.Addr{}, sources: map[string][]netip.Addr{}}
 	// If the address is missing for a moment, the routes still name the interfaces.
 	ownLink, _ := linkWithAddress(own)
+	names := linkNames{}
 	var local, otherVersion, usable []netip.Addr
 	for _, member := range slices.Sorted(maps.Keys(o.cluster.Tunnels)) {
 		address := o.cluster.Tunnels[member]
 		if member == o.cluster.Member {
 			continue
 		}
-		links, isLocal := linksTo(address)
+		links, isLocal := names.linksTo(address)
 		switch {
 		case isLocal:
 			local = append(local, address)
@@ -96,8 +97,11 @@ func (*Manager) RouteSource(to ...netip.Addr) netip.Addr {
 	return netip.Addr{}
 }
 
+// linkNames caches the names of interfaces by their index, since the routes to many members lead through few of them.
+type linkNames map[int]string
+
 // linksTo returns the interfaces of the route to an address, if there is one, and whether the address is this host's.
-func linksTo(address netip.Addr) (names []string, local bool) {
+func (known linkNames) linksTo(address netip.Addr) (names []string, local bool) {
 	routes, _ := netlink.RouteGetWithOptions(address.AsSlice(), &netlink.RouteGetOptions{FIBMatch: true})
 	for _, r := range routes {
 		local = local || r.Type == unix.RTN_LOCAL
@@ -106,9 +110,14 @@ func linksTo(address netip.Addr) (names []string, local bool) {
 			indexes = append(indexes, hop.LinkIndex)
 		}
 		for _, index := range indexes {
-			if link, err := netlink.LinkByIndex(index); err == nil {
-				names = append(names, link.Attrs().Name)
+			if known[index] == "" {
+				link, err := netlink.LinkByIndex(index)
+				if err != nil {
+					continue
+				}
+				known[index] = link.Attrs().Name
 			}
+			names = append(names, known[index])
 		}
 	}
 	return names, local || address.IsLoopback()
