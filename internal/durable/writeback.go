@@ -2,6 +2,7 @@ package durable
 
 import (
 	"cmp"
+	"context"
 	"os"
 	"time"
 
@@ -102,21 +103,28 @@ func WriteFS(dir string, write func() error) error {
 	return w.Sync()
 }
 
-// WriteBulk is WriteFS for much data. It also flushes while write runs, so that the disk works at the same time as the CPUs.
-func WriteBulk(dir string, write func() error) error {
+// WriteBulk is WriteFS for much data. It also flushes while write runs, so that the disk works at the same time as the CPUs. The
+// context of write ends when such a flush fails.
+func WriteBulk(ctx context.Context, dir string, write func(context.Context) error) error {
 	w, err := WatchWriteback(dir)
 	if err != nil {
 		return err
 	}
 	defer w.Close()
-	written, flushed := make(chan struct{}), make(chan error)
-	go func() { flushed <- w.syncUntil(written) }()
-	err = write()
-	close(written)
-	if err := cmp.Or(err, <-flushed); err != nil {
+	ctx, stop := context.WithCancel(ctx)
+	flushed := make(chan error)
+	go func() {
+		err := w.syncUntil(ctx.Done())
+		stop()
+		flushed <- err
+	}()
+	err = write(ctx)
+	stop()
+	flushErr := <-flushed
+	if err != nil && flushErr == nil {
 		return err
 	}
-	return w.Sync()
+	return cmp.Or(flushErr, w.Sync()) // also after a failure, or the next Writeback would report the errors of the remaining data
 }
 
 // syncUntil calls Sync repeatedly until done is closed. It returns the first error, which no later Sync would report again.

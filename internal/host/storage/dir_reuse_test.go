@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -93,4 +94,20 @@ func TestConformanceUnshareSeparatesTheVolumesOfAnInterruptedRestore(t *testing.
 		must(t, deleteAll(m, p))
 		requireEmptyPool(t, m, p)
 	})
+}
+
+func TestDirClonesATreeThatIsTooDeepForTheParallelCopy(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("changing the owners of files needs root")
+	}
+	m, _ := newTestManager(t)
+	ctx, p, v := t.Context(), smallDirPool(t, m), ContainerVolume("1")
+	must(t, m.CreateVolume(ctx, p, v, emptyRootfs))
+	deep := filepath.Join("rootfs", strings.Repeat("a/", 1100), "file")
+	must(t, os.MkdirAll(filepath.Dir(filepath.Join(mountPath(t, m, p, v), deep)), 0o755))
+	must(t, os.WriteFile(filepath.Join(mountPath(t, m, p, v), deep), []byte("deep"), 0o644))
+	must(t, m.CloneVolume(ctx, p, v, ContainerVolume("2")))
+	if got, err := os.ReadFile(filepath.Join(mountPath(t, m, p, ContainerVolume("2")), deep)); string(got) != "deep" {
+		t.Errorf("the clone has %q: %.200v", got, err)
+	}
 }

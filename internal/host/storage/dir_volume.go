@@ -12,24 +12,31 @@ func (d *dirDriver) CreateVolume(ctx context.Context, p Pool, v Volume, fill Fil
 	return createDirectory(ctx, d.root(p), p, v, fill, func(path string) error { return os.Mkdir(path, 0o711) })
 }
 
-// CloneVolume copies the files, with reflinks where the file system has them. Without reflinks it honors Volume.Supersedes.
+// CloneVolume copies the files, with reflinks where the file system has them. Without reflinks it copies in parallel and
+// honors Volume.Supersedes, unless the tree needs the tolerance of cp.
 func (d *dirDriver) CloneVolume(ctx context.Context, p Pool, from, to Volume) error {
 	root := d.root(p)
 	if err := createParentDir(root, to); err != nil {
 		return err
 	}
 	source, target := from.pathIn(root), to.pathIn(root)
-	if !lacksReflinks(root) {
-		return durable.WriteFS(root, func() error {
-			_, err := d.run(ctx, "cp", "--archive", "--reflink=auto", source, target)
+	if lacksReflinks(root) {
+		donor := ""
+		if to.Supersedes != "" {
+			donor = ContainerVolume(to.Supersedes).pathIn(root)
+		}
+		err := durable.WriteBulk(ctx, root, func(ctx context.Context) error { return delta.Clone(ctx, source, target, donor) })
+		if !delta.IsRefused(err) {
 			return err
-		})
+		}
+		if err := removeAll(target); err != nil {
+			return err
+		}
 	}
-	donor := ""
-	if to.Supersedes != "" {
-		donor = ContainerVolume(to.Supersedes).pathIn(root)
-	}
-	return durable.WriteBulk(root, func() error { return delta.Clone(ctx, source, target, donor) })
+	return durable.WriteFS(root, func() error {
+		_, err := d.run(ctx, "cp", "--archive", "--reflink=auto", source, target)
+		return err
+	})
 }
 
 // linkVolume is CloneVolume with hard links, for a volume whose files are replaced rather than modified. It does not sync.

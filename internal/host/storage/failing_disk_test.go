@@ -314,25 +314,15 @@ func TestBulkWriteReportsTheFailureOfAnEarlyFlush(t *testing.T) {
 	b := newDiskBed(t, "dir", 256*mebibyte)
 	b.allocateMetadata()
 	must(t, b.leaveFree(mebibyte))
-	wasFlushed := false
-	err := durable.WriteBulk(b.poolRoot(), func() error {
-		if err := os.WriteFile(filepath.Join(b.poolRoot(), "file"), make([]byte, payloadFile), 0o600); err != nil {
-			return err
-		}
-		// The kernel's own writeback begins only after 30 s.
-		for deadline := time.After(20 * time.Second); !wasFlushed; {
-			select {
-			case <-deadline:
-				return nil
-			case <-time.After(10 * time.Millisecond):
-				space, _ := durable.SpaceOf(b.disk)
-				wasFlushed = space.Free == 0
-			}
-		}
+	ctx, cancel := context.WithTimeout(t.Context(), ingestTimeout)
+	defer cancel()
+	err := durable.WriteBulk(ctx, b.poolRoot(), func(ctx context.Context) error {
+		must(t, os.WriteFile(filepath.Join(b.poolRoot(), "file"), make([]byte, payloadFile), 0o600))
+		<-ctx.Done()
 		return nil
 	})
-	if !wasFlushed || err == nil {
-		t.Errorf("flushed during the write: %v; error: %v", wasFlushed, err)
+	if err == nil || ctx.Err() != nil {
+		t.Errorf("got %v, want the flush to fail and to stop the write (timeout: %v)", err, ctx.Err())
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"path"
@@ -24,7 +23,18 @@ const (
 	cloneBatch = 16
 	// noDir is the descriptor of a directory that does not exist.
 	noDir = -1
+	// maxSharedPath is the longest path of a directory, in bytes, in which files of the donor are linked. Tools that work with
+	// absolute paths must be able to find every shared file.
+	maxSharedPath = 2048
 )
+
+var errTooDeep = errors.New("the directories are nested too deeply")
+
+// IsRefused reports whether Clone has failed because of a property of the tree, and not because of the disk: its depth, an extended
+// attribute that cannot be set, or files of other users in a process without privileges.
+func IsRefused(err error) bool {
+	return errors.Is(err, errTooDeep) || errors.Is(err, errAttribute) || errors.Is(err, os.ErrPermission)
+}
 
 // Clone copies a tree to a new directory, in parallel. It preserves what Patch does, and the access times of the files that it
 // copies. The copy is consistent only if nothing modifies the source meanwhile. Clone does not sync.
@@ -96,7 +106,7 @@ func (d dirSet) close() {
 // directory copies the entries of a directory, and then its metadata. It hands batches of entries to idle goroutines.
 func (c *cloner) directory(d dirSet, buffer []byte) error {
 	if d.depth > maxDepth {
-		return fmt.Errorf("the directories in %.100q are nested too deeply", d.at)
+		return errTooDeep
 	}
 	var s unix.Stat_t
 	if err := unix.Fstat(d.from, &s); err != nil {
@@ -254,7 +264,8 @@ func (c *cloner) file(d dirSet, name string, buffer []byte) error {
 		return err
 	}
 	defer unix.Close(from.fd)
-	if d.donor != noDir && c.donorEquals(d.donor, name, from, buffer) && unix.Linkat(d.donor, name, d.to, name, 0) == nil {
+	mayShare := d.donor != noDir && len(d.at) <= maxSharedPath
+	if mayShare && c.donorEquals(d.donor, name, from, buffer) && unix.Linkat(d.donor, name, d.to, name, 0) == nil {
 		return nil
 	}
 	to, err := create(d.to, name)
@@ -278,6 +289,7 @@ func (c *cloner) content(from, to int, s *unix.Stat_t, buffer []byte) (err error
 	if !isSparse(s) {
 		return c.copyRange(from, to, 0, s.Size, buffer)
 	}
+	err = unix.Fdatasync(from) // ext4 of older kernels may report a hole where writeback is just allocating blocks
 	for start, end := int64(0), int64(0); err == nil && end < s.Size; {
 		if start, end, err = nextExtent(from, end, s.Size); err == nil {
 			err = c.copyRange(from, to, start, end, buffer)

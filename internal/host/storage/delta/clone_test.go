@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -114,5 +115,19 @@ func TestCloneCopiesAFileOfTheDonorThatIsOpenForWriting(t *testing.T) {
 	must(t, err)
 	if got, err := os.ReadFile(filepath.Join(target, "file")); string(got) != "then" {
 		t.Errorf("the clone has %q: %v", got, err)
+	}
+}
+
+func TestCloneSharesNoFileBeyondTheReachOfAbsolutePaths(t *testing.T) {
+	source, donor, target := t.TempDir(), filepath.Join(t.TempDir(), "donor"), filepath.Join(t.TempDir(), "target")
+	far := strings.Repeat(strings.Repeat("d", 250)+"/", maxSharedPath/250+1)
+	must(t, os.MkdirAll(filepath.Join(source, far), 0o755))
+	must(t, errors.Join(os.WriteFile(filepath.Join(source, "near"), nil, 0o644), os.WriteFile(filepath.Join(source, far, "far"), nil, 0o644)))
+	must(t, Clone(t.Context(), source, donor, ""))
+	must(t, Clone(t.Context(), source, target, donor))
+	var near, distant unix.Stat_t
+	must(t, errors.Join(unix.Stat(filepath.Join(target, "near"), &near), unix.Stat(filepath.Join(target, far, "far"), &distant)))
+	if near.Nlink != 2 || distant.Nlink != 1 {
+		t.Errorf("the near file has %d names, and the distant one %d", near.Nlink, distant.Nlink)
 	}
 }

@@ -166,6 +166,9 @@ func (n node) removeAttribute(name string) error {
 	return unix.Lremovexattr(n.path(), name)
 }
 
+// errAttribute is in the error for an extended attribute that cannot be set.
+var errAttribute = errors.New("attribute")
+
 func (n node) setAttribute(name, value string) (err error) {
 	if n.name == "" {
 		err = unix.Fsetxattr(n.fd, name, []byte(value), 0)
@@ -175,7 +178,7 @@ func (n node) setAttribute(name, value string) (err error) {
 	if err == nil || errors.Is(err, unix.ENOTSUP) || name == archive.SubvolumeAttribute && errors.Is(err, unix.EPERM) {
 		return nil
 	}
-	return fmt.Errorf("attribute %s: %w", name, err)
+	return fmt.Errorf("%w %s: %w", errAttribute, name, err)
 }
 
 // setTimes sets the modification and access time of an entry of a directory.
