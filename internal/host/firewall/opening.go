@@ -33,7 +33,8 @@ func (t Tunnel) flows(host links) []flow {
 	var all []flow
 	for _, peer := range t.Peers {
 		local := func(port int) endpoint { return endpoint{nil, single(t.Local), "local", port} }
-		remote := func(port int) endpoint { return endpoint{host.route(peer), single(peer), "unicast", port} }
+		route := host.route(peer)
+		remote := func(port int) endpoint { return endpoint{route, single(peer), "unicast", port} }
 		all = append(all, flow{
 			service: fmt.Sprintf("the tunnel's UDP port %d", t.Port), opening: open,
 			request: packet{family, input, "udp", "new", remote(ephemeralPort), local(t.Port)},
