@@ -110,7 +110,7 @@ var workingInstanceKeys = keys.Table{
 	keys.New("security.nesting", keys.Bool, "false", "Whether the container may run nested containers"),
 	keys.New("security.privileged", keys.Bool, "false",
 		"Whether the container runs without a user namespace, so that its root is root on the host"),
-	keys.New("security.protection.delete", keys.Bool, "false", "Prevents the instance from being deleted, rebuilt or refreshed"),
+	keys.New("security.protection.delete", keys.Bool, "false", "Prevents the instance from being deleted, rebuilt, refreshed or updated"),
 	keys.New("security.protection.shift", keys.Bool, "false",
 		"Always satisfied: the daemon uses idmapped mounts, and never shifts file ownership on disk"),
 	keys.New("security.protection.start", keys.Bool, "false", "Prevents the instance from being started"),

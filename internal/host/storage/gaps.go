@@ -14,7 +14,7 @@ var (
 	noRsync        = support.Gap{Reason: "files are not copied with rsync"}
 	keepsSnapshots = support.Gap{Reason: "a restore keeps newer snapshots"}
 	noDelegation   = support.Gap{Reason: "ZFS delegation is not supported"}
-	noDependents   = support.Gap{Reason: "the snapshots, exports and deletion of an instance never include its volumes"}
+	noDependents   = support.Gap{Reason: "an instance's exports and deletion never include its volumes, and its snapshots only with --with-volumes"}
 	noLVMCluster   = support.Gap{Reason: "it applies to the lvmcluster driver, which is not supported"}
 	noMkfsOptions  = support.Gap{Reason: "options for mkfs are not supported, because they can read files of the host"}
 	noBlockMode    = support.Gap{

@@ -24,9 +24,9 @@ func backupCommand(a *cli.App) *cobra.Command {
 		Use:   "backup FILE",
 		Short: "Back up the cluster state to a file",
 		Long: "Write a consistent backup of the cluster state to a file while the cluster is running.\n\n" +
-			"Run this command on any member. The file contains the cluster key and valid join tokens: protect it\n" +
-			"like a private key. It does not include the data that storage pools and networks keep on the\n" +
-			"members' disks. Use - to write to stdout.",
+			"Run this command on any member. The file contains the cluster key, valid join tokens, and the secrets\n" +
+			"of repositories, registries and webhooks: protect it like a private key. It does not include the data\n" +
+			"that storage pools and networks keep on the members' disks. Use - to write to stdout.",
 		Example: "  incus admin cluster backup cluster.backup\n  ssh node1 incus admin cluster backup - > cluster.backup",
 		Args:    cli.ArgsRange(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {

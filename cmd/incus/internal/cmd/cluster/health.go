@@ -127,7 +127,7 @@ func doctorCommand(a *cli.App) *cobra.Command {
 			"The command queries every member for its health and connectivity. It takes at most about two\n" +
 			"seconds, and works without quorum and with unreachable members.\n\n" +
 			"The exit code is 1 if any finding is an error or the daemon is unreachable, and 0 if there are only\n" +
-			"warnings and notices.",
+			"warnings and notices. A server without a cluster prints its own findings, and always exits with 1.",
 		Example: "  incus cluster doctor\n  incus cluster doctor prod: --format json",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !slices.Contains(doctorFormats, format) {
