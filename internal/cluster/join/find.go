@@ -18,7 +18,14 @@ import (
 	"incusd/internal/wait"
 )
 
-// find tries all known addresses at the same time, and takes the first server that shows the expected certificate, or
+// findMember tries firstAddresses at once, and the others after othersDelay. In a large cluster that saves a TLS handshake with
+// nearly every member.
+const (
+	firstAddresses = 8
+	othersDelay    = 500 * time.Millisecond
+)
+
+// find tries the known addresses concurrently, and takes the first server that shows the expected certificate, or
 // a later one that the expected one has endorsed. If it finds none, the join stays with the member that it found
 // before.
 func (a *attempt) find(ctx context.Context) error {
@@ -75,7 +82,7 @@ func (a *attempt) target() (addresses, known []string, err error) {
 	return slices.Compact(addresses), slices.Compact(known), nil
 }
 
-// findMember tries addresses at the same time, and returns the first server whose certificate can be reached from
+// findMember tries addresses concurrently, and returns the first server whose certificate can be reached from
 // every known fingerprint. It fails with api.FingerprintMatch if only other servers answered, and with
 // api.NoMemberReachable if none did.
 func findMember(
@@ -90,8 +97,12 @@ func findMember(
 		err     error
 	}
 	answers := make(chan answer, len(addresses))
-	for _, addr := range addresses {
+	for i, addr := range addresses {
 		go func() {
+			if i >= firstAddresses && !wait.Sleep(ctx, othersDelay) {
+				answers <- answer{address: addr, err: ctx.Err()}
+				return
+			}
 			chain, err := trust.RemoteChain(ctx, dial, addr)
 			answers <- answer{addr, chain, err}
 		}()

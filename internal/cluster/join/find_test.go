@@ -2,10 +2,13 @@ package join
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -39,6 +42,31 @@ func TestJoinAsksOtherMembersThanOneThatWasRemoved(t *testing.T) {
 		})
 		if err != nil || calls != 2 || !slices.Equal(dialled, []string{"10.0.0.2:8443"}) {
 			t.Errorf("%v after %d calls, looked at %q", err, calls, dialled)
+		}
+	})
+}
+
+func TestFindTriesFewAddressesFirstAndThenAll(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var addresses []string
+		for n := range 100 {
+			addresses = append(addresses, fmt.Sprintf("10.0.0.%d:8443", n+1))
+		}
+		var dialled atomic.Int32
+		hang := func(ctx context.Context, _, _ string) (net.Conn, error) {
+			dialled.Add(1)
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}
+		failed := make(chan error)
+		go func() {
+			_, _, err := findMember(t.Context(), hang, nil, addresses, nil, time.Now())
+			failed <- err
+		}()
+		synctest.Wait()
+		first := dialled.Load()
+		if err := <-failed; first != firstAddresses || dialled.Load() != 100 || !errors.Is(err, api.NoMemberReachable) {
+			t.Errorf("%d addresses were tried first, and %d in all: %v", first, dialled.Load(), err)
 		}
 	})
 }
