@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"incusd/test/ownnet"
 )
 
@@ -148,6 +150,9 @@ func (m *member) runAll(ctx context.Context, commands [][]string) error {
 func timeCommand(ctx context.Context, systems []*system, row string, n int, command string) error {
 	return alternate(systems, n, func(s *system, i int) error {
 		args := strings.Fields(strings.ReplaceAll(command, "NAME", fmt.Sprintf("c%d", i)))
+		if row != "" {
+			unix.Sync() // or a system that syncs would wait for the data of one that does not
+		}
 		started := time.Now()
 		_, err := s.running[0].incus(ctx, "", args...)
 		if err == nil && row != "" {
@@ -183,6 +188,9 @@ func (b *bench) lifecycle(ctx context.Context, pool string) error {
 		return s.results.memory("memory of the daemon with 20 containers, "+pool, s.pids()...)
 	})
 	run("stop --force", listed, "stop --force NAME")
+	if err == nil && pool == "dir" { // its volumes are always mounted
+		err = b.ours.startFloor(ctx)
+	}
 	run("start", listed, "start NAME")
 	run("delete --force", listed, "delete --force NAME")
 	run("launch of 256 MB in 8,000 files", bigLaunches, "launch -q big NAME -s "+pool)

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,8 +18,13 @@ import (
 const (
 	rowClientFloor = "floor of a command: incus --version"
 	rowAttachFloor = "floor of exec: lxc-attach true"
+	rowStartFloor  = "floor of start: lxc-start with a veth"
 	rowCopyFloor   = "floor of a snapshot on dir: cp -a and sync"
 )
+
+// lxcPause separates two calls of LXC. The kernel waits for a grace period of RCU before it moves a process to another cgroup, except
+// just after another such move.
+const lxcPause = 100 * time.Millisecond
 
 // attachFloor measures LXC's own way into each running container of the system's first member.
 func (s *system) attachFloor(ctx context.Context) error {
@@ -38,11 +44,44 @@ func (s *system) attachFloor(ctx context.Context) error {
 			return fmt.Errorf("read the title %q of an LXC monitor: %w", title, err)
 		}
 		config := filepath.Join(filepath.Dir(file), "config")
+		time.Sleep(lxcPause)
 		started := time.Now()
 		if err := runTool(ctx, "lxc-attach", "--lxcpath", lxcPath, "--name", name, "--rcfile", config, "--", "/bin/true"); err != nil {
 			return err
 		}
 		s.results.durations(rowAttachFloor, time.Since(started))
+	}
+	return nil
+}
+
+// startFloor measures LXC's own start of each stopped container of the system's first member, without the mounts that the daemon
+// prepares, and with a veth pair that LXC creates.
+func (s *system) startFloor(ctx context.Context) error {
+	configs, _ := filepath.Glob(filepath.Join(s.running[0].dir, "containers", "*", "config")) // the pattern is valid
+	for _, config := range configs {
+		text, err := os.ReadFile(config)
+		if err != nil {
+			return err
+		}
+		lines := slices.DeleteFunc(strings.Split(string(text), "\n"), func(line string) bool {
+			return strings.HasPrefix(line, "lxc.mount.entry") || strings.HasPrefix(line, "lxc.net.")
+		})
+		plain := filepath.Join(s.dir, "floor.conf")
+		if err := os.WriteFile(plain, []byte(strings.Join(append(lines, "lxc.net.0.type = veth\n"), "\n")), 0o600); err != nil {
+			return err
+		}
+		container := []string{"--lxcpath", "/run", "--name", fmt.Sprint("bench", os.Getpid()), "--rcfile", plain}
+		start := exec.CommandContext(ctx, "lxc-start", container...)
+		start.Env = []string{"PATH=/usr/sbin:/sbin"} // without newuidmap, as the daemon runs it
+		time.Sleep(lxcPause)
+		started := time.Now()
+		if err := start.Run(); err != nil {
+			return fmt.Errorf("lxc-start: %w", err)
+		}
+		s.results.durations(rowStartFloor, time.Since(started))
+		if err := runTool(ctx, "lxc-stop", append(container, "--kill")...); err != nil {
+			return err
+		}
 	}
 	return nil
 }

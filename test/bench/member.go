@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -36,6 +37,9 @@ func (m *member) start(ctx context.Context) (time.Duration, error) {
 	}
 	defer log.Close()
 	cmd := exec.Command(m.system.daemon)
+	if m.system.size > crowdedSize && slices.Index(m.system.running, m) >= databaseMembers {
+		cmd = exec.Command("nice", m.system.daemon)
+	}
 	cmd.Env = m.env()
 	cmd.Stdout, cmd.Stderr = log, log
 	// A daemon must not outlive a killed benchmark, but must survive Ctrl-C, so that its containers can be deleted.
@@ -85,7 +89,11 @@ func (m *member) incus(ctx context.Context, stdin string, args ...string) (strin
 
 // env is the environment of the daemon and of the client.
 func (m *member) env() []string {
-	return append(os.Environ(), "INCUS_DIR="+m.dir, "INCUS_CONF="+filepath.Join(m.dir, "client"), "INCUS_SOCKET=")
+	env := append(os.Environ(), "INCUS_DIR="+m.dir, "INCUS_CONF="+filepath.Join(m.dir, "client"), "INCUS_SOCKET=")
+	if m.system.size > crowdedSize {
+		env = append(env, "INCUS_ELECTION_TIMEOUT=1000")
+	}
+	return env
 }
 
 func (m *member) logFile() string { return filepath.Join(m.dir, "incusd.log") }

@@ -112,6 +112,9 @@ func (s *system) formOverlay(ctx context.Context, l *lan, dir string, size int) 
 				{"image", "import", image, "--alias", "dhcp"},
 			}))
 		}
+		if err == nil {
+			err = s.awaitQuiet(ctx)
+		}
 		if err != nil {
 			return err
 		}
@@ -131,11 +134,12 @@ func (s *system) shutDown() {
 	if names != "" {
 		_, err = s.running[0].incus(ctx, "", append([]string{"delete", "--force"}, strings.Fields(names)...)...)
 	}
-	for _, m := range s.running {
+	// Without a quorum a shutdown takes seconds, so all run at once.
+	err = errors.Join(err, manyTimes(len(s.running), len(s.running), func(i int) error {
 		cmd := exec.CommandContext(ctx, s.daemon, "shutdown")
-		cmd.Env = m.env()
-		err = errors.Join(err, cmd.Run())
-	}
+		cmd.Env = s.running[i].env()
+		return cmd.Run()
+	}))
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "bench: %s: cleanup failed: %v\n", s, err)
 	}

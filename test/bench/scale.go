@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"time"
@@ -15,6 +16,10 @@ const (
 	idlePeriod = 30 * time.Second
 	// scaleSamples is the number of timed lists and launches.
 	scaleSamples = 7
+	// crowdedSize is the number of members above which their work on one host would cause elections. They then get a longer
+	// election timeout, and time to finish the work of one command before the next. All but the first databaseMembers, which
+	// vote or stand by, also get a lower priority.
+	crowdedSize, databaseMembers = 20, 5
 
 	rowScaleLeaderCPU   = "at size: CPU of the idle leader per second"
 	rowScaleMemberCPU   = "at size: CPU of the idle newest member per second"
@@ -44,6 +49,9 @@ func (s *system) scale(ctx context.Context) error {
 		{name: "restart", run: s.restartAtSize}, {name: "evacuation", run: s.evacuateAtSize}, {name: "join", run: join},
 		{name: "leader change", run: s.killLeaderAtSize},
 	} {
+		if err := s.awaitQuiet(ctx); err != nil {
+			return err
+		}
 		if err := step.announceAndRun(ctx); err != nil {
 			return err
 		}
@@ -51,11 +59,32 @@ func (s *system) scale(ctx context.Context) error {
 	return nil
 }
 
+// awaitQuiet waits until the members of a crowded host leave a third of the CPUs idle, or for ten seconds.
+func (s *system) awaitQuiet(ctx context.Context) error {
+	if len(s.running) <= crowdedSize {
+		return nil
+	}
+	const window = 500 * time.Millisecond
+	last, deadline := time.Duration(0), time.Now().Add(10*time.Second)
+	return poll(ctx, window, func() (bool, error) {
+		times, err := cpuTimes(s.pids()...)
+		before := last
+		last = 0
+		for _, t := range times {
+			last += t
+		}
+		return last-before < window*time.Duration(runtime.NumCPU())*2/3 || time.Now().After(deadline), err
+	})
+}
+
 // populate launches the containers, and waits until all have their addresses.
 func (s *system) populate(ctx context.Context) error {
 	started, first := time.Now(), s.running[0]
 	for n := range s.containers {
 		if _, err := first.incus(ctx, "", "launch", "-q", "dhcp", fmt.Sprint("resident", n)); err != nil {
+			return err
+		}
+		if err := s.awaitQuiet(ctx); err != nil {
 			return err
 		}
 	}
