@@ -144,7 +144,7 @@ func (s *system) restartAtSize(ctx context.Context) error {
 }
 
 func (s *system) evacuateAtSize(ctx context.Context) error {
-	first, evacuated := s.running[0], s.running[1]
+	first := s.running[0]
 	if _, err := first.incus(ctx, "", "profile", "set", "default", "boot.host_shutdown_timeout=5"); err != nil {
 		return err
 	}
@@ -152,13 +152,15 @@ func (s *system) evacuateAtSize(ctx context.Context) error {
 	if err := first.api.get(ctx, "/1.0/instances?recursion=1", &all); err != nil {
 		return err
 	}
-	moved := len(slices.DeleteFunc(all, func(i api.Instance) bool { return i.Location != evacuated.name }))
-	if moved == 0 {
-		s.results.note("The evacuation was not measured, because %s has no container.", evacuated.name)
+	all = slices.DeleteFunc(all, func(i api.Instance) bool { return i.Location == first.name })
+	if len(all) == 0 {
+		s.results.note("The evacuation was not measured, because only %s has containers.", first.name)
 		return nil
 	}
+	evacuated := all[0].Location
+	moved := len(slices.DeleteFunc(all, func(i api.Instance) bool { return i.Location != evacuated }))
 	started := time.Now()
-	if _, err := first.incus(ctx, "", "cluster", "evacuate", "--force", evacuated.name); err != nil {
+	if _, err := first.incus(ctx, "", "cluster", "evacuate", "--force", evacuated); err != nil {
 		return err
 	}
 	s.results.durations(rowScaleEvacuation, time.Since(started)/time.Duration(moved))

@@ -90,6 +90,7 @@ var rows = []row{
 	{"exec true, dir", "≤ 45 ms"},
 	{rowClientFloor, ""},
 	{rowAttachFloor, ""},
+	{rowStartFloor, ""},
 	{"list of 20 containers, btrfs", "≤ 50 ms"},
 	{"list of 20 containers, dir", "≤ 50 ms"},
 	{"30 launches over three members, six at once, btrfs", "≤ 4 s"},
