@@ -213,7 +213,9 @@ func (s Spec) applicationStart() inside.Application {
 	environment := map[string]string{"HOME": a.home(), "HOSTNAME": s.Hostname}
 	environment = collect.Merge(collect.Merge(environment, a.Environment), s.Environment)
 	start := inside.Application{
-		Command: inside.Command{Args: a.Args, Environment: environment, User: a.UID, Group: a.GID, Groups: a.Groups, Dir: path.Join("/", a.Dir)},
+		Command: inside.Command{
+			Args: a.Args, Environment: environment, User: a.UID, Group: a.GID, Groups: a.Groups, Dir: path.Join("/", a.Dir),
+		},
 		Sysctls: map[string]string{},
 	}
 	// Images expect that any user can bind any port, and can ping. With the type none, the network namespace is the host's.
