@@ -31,9 +31,10 @@ const (
 var errTooDeep = errors.New("the directories are nested too deeply")
 
 // IsRefused reports whether Clone has failed because of a property of the tree, and not because of the disk: its depth, an extended
-// attribute that cannot be set, or files of other users in a process without privileges.
+// attribute that the kernel finds invalid, or files of other users in a process without privileges.
 func IsRefused(err error) bool {
-	return errors.Is(err, errTooDeep) || errors.Is(err, errAttribute) || errors.Is(err, os.ErrPermission)
+	isInvalid := errors.Is(err, unix.EINVAL) || errors.Is(err, unix.E2BIG) || errors.Is(err, unix.ERANGE) || errors.Is(err, unix.EOVERFLOW)
+	return errors.Is(err, errTooDeep) || errors.Is(err, os.ErrPermission) || errors.Is(err, errAttribute) && isInvalid
 }
 
 // Clone copies a tree to a new directory, in parallel. It preserves what Patch does, and the access times of the files that it

@@ -131,3 +131,18 @@ func TestCloneSharesNoFileBeyondTheReachOfAbsolutePaths(t *testing.T) {
 		t.Errorf("the near file has %d names, and the distant one %d", near.Nlink, distant.Nlink)
 	}
 }
+
+// The fallback for a refused tree ignores the attributes that it cannot set, so it must not follow a fault of the disk.
+func TestOnlyAnInvalidAttributeCountsAsARefusal(t *testing.T) {
+	file, err := os.Create(filepath.Join(t.TempDir(), "file"))
+	must(t, err)
+	defer file.Close()
+	if err := (node{fd: int(file.Fd())}).setAttribute("user.large", strings.Repeat("x", maxAttribute+1)); !IsRefused(err) {
+		t.Errorf("an attribute beyond the kernel's limit: %v", err)
+	}
+	for _, fault := range []error{unix.EIO, unix.ENOSPC, unix.EDQUOT, unix.EROFS} {
+		if IsRefused(errors.Join(errAttribute, fault)) {
+			t.Errorf("%v counts as a refusal", fault)
+		}
+	}
+}
