@@ -74,6 +74,8 @@ type Server struct {
 	Containers *instancestest.Host
 	// Guard is its failover guard.
 	Guard *Guard
+	// exists ends with the test, after the daemon has stopped.
+	exists context.Context
 
 	mu     sync.Mutex
 	daemon *daemon.Daemon
@@ -94,6 +96,9 @@ func (c *Cluster) AddServer(prepare ...func(*Server)) *Server {
 	c.mu.Lock()
 	host := fmt.Sprintf("m%d", len(c.servers)+1)
 	s := &Server{C: c, Host: host, dir: filepath.Join(memory.TempDir(c.T), host), Hardware: newHardware(), Containers: instancestest.New()}
+	exists, end := context.WithCancel(context.Background())
+	s.exists = exists
+	c.T.Cleanup(end)
 	s.Guard = newGuard(s)
 	c.T.Cleanup(s.Guard.Kill)
 	c.servers = append(c.servers, s)
@@ -253,7 +258,11 @@ func (s *Server) ClientWith(options client.Options) *client.Client {
 	return client.Unix(s.socket(), options)
 }
 
+// dial opens a connection. A dial into a cut ends with the test at the latest, because net/http detaches it from its request.
 func (s *Server) dial(ctx context.Context, address string) (net.Conn, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(s.exists, cancel)()
 	return s.C.Net.Dialer(s.Host)(ctx, address)
 }
 

@@ -148,8 +148,8 @@ func (d *Daemon) close() {
 	if d.placement != nil {
 		d.placement.Close()
 	}
-	d.peers.Close()
 	d.wg.Wait()
+	d.peers.Close() // also cancels the dials that the loops have abandoned
 	if d.host != nil {
 		d.closeHost()
 	}

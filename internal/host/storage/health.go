@@ -18,6 +18,8 @@ import (
 const (
 	// writeTimeout is how long ProbePool waits for its write.
 	writeTimeout = 3 * time.Second
+	// cancelGrace is how long a canceled ProbePool still waits for its write, so that a healthy pool is idle when the daemon has stopped.
+	cancelGrace = 200 * time.Millisecond
 	// hangTimeout is how long one write may take before no container could be expected to start in the pool.
 	hangTimeout = 30 * time.Second
 	// diskTimeout is how long a disk may have requests in flight without completing any. It is several times the kernel's
@@ -130,6 +132,10 @@ func (m *Manager) ProbePool(ctx context.Context, p Pool) Health {
 	case <-time.After(writeTimeout):
 		return r.judgePending(ctx, p, w)
 	case <-ctx.Done():
+		select {
+		case <-w.done:
+		case <-time.After(cancelGrace):
+		}
 		return Health{Condition: Slow}
 	}
 }
