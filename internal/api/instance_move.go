@@ -16,6 +16,12 @@ import (
 
 // instanceMove moves an instance to another member, pool or project: POST /1.0/instances/NAME with "migration".
 func (s *Server) instanceMove(c *call, view *raftstore.View, i *state.Instance, post api.InstancePost) (reply, error) {
+	if s.cfg.Instances.AwaitOldRoot(c.Context(), i) {
+		latest := s.cfg.Store.Local()
+		if now, ok := latest.InstanceNamed(i.Project, i.Name); ok && now.ID == i.ID {
+			view, i = latest, now
+		}
+	}
 	req, err := s.moveRequest(c, view, i, post)
 	if err != nil {
 		return reply{}, err

@@ -2,6 +2,7 @@ package replicas_test
 
 import (
 	"testing"
+	"time"
 
 	"incusd/api"
 	"incusd/internal/clustertest/fixture"
@@ -62,4 +63,22 @@ func TestTakeoverDuringARestoreLeavesAConsistentDivergedCopy(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestMoveWaitsForTheCleanupAfterARestore(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newReplicaCluster(t)
+		m1 := c.Servers()[0]
+		fixture.Must(t, m1.Run(c.Context(), "POST", "/1.0/instances/c1/snapshots", api.InstanceSnapshotsPost{Name: "root"}))
+		held := c.holdAt(instances.PointRootDeleted)
+		fixture.Must(t, m1.Run(c.Context(), "PUT", "/1.0/instances/c1", api.InstancePut{Restore: "root"}))
+		<-held.Caught
+		moved := c.beginMove("m1", api.InstancePost{})
+		time.Sleep(5 * time.Second) // virtual
+		held.Release <- nil
+		fixture.Must(t, <-moved)
+		if location := fixture.InstanceLocation(t, m1, "c1"); location != "m1" {
+			t.Errorf("the instance is on %s", location)
+		}
+	})
 }

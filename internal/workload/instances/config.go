@@ -169,6 +169,7 @@ const (
 
 	PointRebuildRecorded = "instance.rebuild-recorded" // the row names the new root volume, also of a restore
 	PointRebuilt         = "instance.rebuilt"          // the new volume is in use, and the old one still exists
+	PointRootDeleted     = "instance.root-deleted"     // the unused root volume is gone, and that is not recorded yet
 
 	PointUpdateSaved   = "instance.update-saved"   // the container is stopped, and has its snapshot
 	PointUpdateTried   = "instance.update-tried"   // the new version has worked or failed, and that is not recorded yet

@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"time"
 
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -141,7 +143,29 @@ func (r *runner) finishRebuild(ctx context.Context, view *state.View, i *state.I
 	if err := r.deleteVolumes(ctx, view, i, i.Operation().Volume); err != nil {
 		return err
 	}
+	if err := r.cfg.Failpoint.At(PointRootDeleted); err != nil {
+		return err
+	}
 	return r.cfg.Propose(ctx, state.KindInstanceRebuild, state.InstanceRebuild{ID: i.ID, Generation: i.Generation}, nil)
+}
+
+// oldRootTimeout is how long a request waits for the deletion of a replaced root volume.
+const oldRootTimeout = 30 * time.Second
+
+// AwaitOldRoot waits until the root volume that a restore has replaced is deleted, which happens after the restore's reply. Until
+// then the instance cannot be moved. AwaitOldRoot gives up after oldRootTimeout, and reports whether it has waited.
+func (s *Service) AwaitOldRoot(ctx context.Context, i *state.Instance) bool {
+	pending := i.Operation()
+	if pending.Kind != state.OperationRebuild || !pending.Final {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, oldRootTimeout)
+	defer cancel()
+	s.cfg.Await(ctx, controller.Entities, func(view *state.View) bool {
+		now, ok := view.Instance(i.ID)
+		return !ok || now.Operation() != pending
+	})
+	return true
 }
 
 // fixRoot returns the instance after ruling out that a switch of unknown outcome still replaces its root volume.
