@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 )
@@ -33,13 +34,16 @@ func (b *bench) applications(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		systems := slices.DeleteFunc(slices.Clone(b.systems), func(s *system) bool { // a baseline may predate application containers
+			return s != b.ours && !s.isIncus()
+		})
 		setup := []string{"image import " + image + " --alias app", "create -q app app -s dir", "create -q small system -s dir"}
 		for _, command := range setup {
-			if err := timeCommand(ctx, b.systems, "", 1, command); err != nil {
+			if err := timeCommand(ctx, systems, "", 1, command); err != nil {
 				return err
 			}
 		}
-		return alternate(b.systems, applicationStarts, func(s *system, _ int) error {
+		return alternate(systems, applicationStarts, func(s *system, _ int) error {
 			return errors.Join(s.timeStart(ctx, "system", systemStartRow), s.timeStart(ctx, "app", applicationStartRow))
 		})
 	})
