@@ -19,9 +19,12 @@ func (d *Daemon) databaseSwapped() {
 // hostContainers implements catalog.Containers.
 type hostContainers struct{ host *Host }
 
-func (h hostContainers) Running() ([]string, error) {
+func (h hostContainers) Running(include func(id string) bool) ([]string, error) {
 	ids, err := h.host.Runtime.Names()
 	return slices.DeleteFunc(ids, func(id string) bool {
+		if !include(id) {
+			return true
+		}
 		now, err := h.host.Runtime.State(id)
 		return err == nil && now.Status == api.Stopped
 	}), err

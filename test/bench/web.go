@@ -18,6 +18,8 @@ const (
 	crowdSize, idleSize = 1000, 300
 	// pagePeriod includes each of the page's polls at least once.
 	pagePeriod = 3 * time.Minute
+	// quietPeriod includes the daemon's work of each minute. It begins after settlePeriod, in which the work of the launches ends.
+	quietPeriod, settlePeriod = time.Minute, 20 * time.Second
 
 	rowIdleCPU    = "idle member with 300 running containers: CPU of the daemon per second"
 	rowIdleMemory = "idle member with 300 running containers: resident memory"
@@ -97,7 +99,7 @@ func (s *system) crowdedMember(ctx context.Context) (*member, error) {
 	if err := m.runAll(ctx, launches[:idleSize]); err != nil {
 		return nil, err
 	}
-	if err := s.daemonLoad(ctx, m, rowIdleCPU); err != nil {
+	if err := s.idleLoad(ctx, m, rowIdleCPU); err != nil {
 		return nil, err
 	}
 	if err := s.results.memory(rowIdleMemory, s.pids()...); err != nil {
@@ -106,7 +108,17 @@ func (s *system) crowdedMember(ctx context.Context) (*member, error) {
 	if err := m.runAll(ctx, launches[idleSize:]); err != nil {
 		return nil, err
 	}
-	return m, s.daemonLoad(ctx, m, rowCrowdCPU)
+	return m, s.idleLoad(ctx, m, rowCrowdCPU)
+}
+
+// idleLoad records the CPU time that a member's daemon uses per second, once it has become idle.
+func (s *system) idleLoad(ctx context.Context, m *member, row string) error {
+	select {
+	case <-time.After(settlePeriod):
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	return s.loadDuring(ctx, m, row, quietPeriod)
 }
 
 // serveLink runs incus webui until ctx ends, and returns its link.

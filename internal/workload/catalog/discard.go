@@ -103,8 +103,8 @@ func (s *Service) stopUsers(ctx context.Context, u *unknownVolume, unknown []*un
 	row, hasRow := view.Instance(id)
 	switch {
 	case u.isRoot() && hasRow:
-		all, err := s.cfg.Containers.Running()
-		if err == nil && slices.Contains(all, id) && (u.rowRootMissing || row.MemberID != s.cfg.Store.ID()) {
+		found, err := s.cfg.Containers.Running(func(other string) bool { return other == id })
+		if err == nil && len(found) > 0 && (u.rowRootMissing || row.MemberID != s.cfg.Store.ID()) {
 			err = api.Errorf(api.InUse, "The instance %q is running from this volume", row.Name).WithHint("run incus admin recover, then delete the instance")
 		}
 		return err

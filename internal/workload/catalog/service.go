@@ -36,8 +36,8 @@ type Storage interface {
 
 // Containers are the containers on this host, by instance ID.
 type Containers interface {
-	// Running lists the containers that have processes.
-	Running() ([]string, error)
+	// Running lists the containers that have processes, among those that include accepts. It does not examine the others.
+	Running(include func(id string) bool) ([]string, error)
 	// Remove kills a container and removes everything of it but its volumes.
 	Remove(ctx context.Context, id string) error
 }

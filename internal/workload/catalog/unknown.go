@@ -132,15 +132,17 @@ func (s *Service) unknownContainers(ctx context.Context, except []*unknownVolume
 	if err != nil {
 		return nil, err
 	}
-	ids, err := s.cfg.Containers.Running()
+	hasVolume := collect.Set(collect.Map(except, (*unknownVolume).instanceID))
+	ids, err := s.cfg.Containers.Running(func(id string) bool {
+		_, had := before.Instance(id)
+		return !had && !hasVolume[id]
+	})
 	if err != nil {
 		return nil, err
 	}
-	hasVolume := collect.Set(collect.Map(except, (*unknownVolume).instanceID))
 	after := s.cfg.Store.Local() // it has the row of any container that this daemon has started
 	return slices.DeleteFunc(ids, func(id string) bool {
-		_, had := before.Instance(id)
 		_, has := after.Instance(id)
-		return had || has || hasVolume[id]
+		return has
 	}), nil
 }
