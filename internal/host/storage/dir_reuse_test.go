@@ -111,3 +111,25 @@ func TestDirClonesATreeThatIsTooDeepForTheParallelCopy(t *testing.T) {
 		t.Errorf("the clone has %q: %.200v", got, err)
 	}
 }
+
+func TestConformanceVolumeWithImmutableFilesIsDeleted(t *testing.T) {
+	withPools(t, []string{"dir", "btrfs"}, func(t *testing.T, m *Manager, p Pool) {
+		v, outside := ContainerVolume("1"), filepath.Join(t.TempDir(), "outside")
+		must(t, m.CreateVolume(t.Context(), p, v, emptyRootfs))
+		root := filepath.Join(mountPath(t, m, p, v), "rootfs")
+		must(t, os.Mkdir(filepath.Join(root, "dir"), 0o755))
+		for _, file := range []string{filepath.Join(root, "dir", "file"), filepath.Join(root, "log"), outside} {
+			must(t, os.WriteFile(file, nil, 0o644))
+		}
+		must(t, os.Symlink(outside, filepath.Join(root, "dir", "link")))
+		must(t, os.Symlink(filepath.Dir(outside), filepath.Join(root, "dir", "parent")))
+		mustRun(t, "chattr", "+a", filepath.Join(root, "log"))
+		mustRun(t, "chattr", "+i", filepath.Join(root, "dir", "file"), filepath.Join(root, "dir"), outside)
+		defer mustRun(t, "chattr", "-i", outside)
+		must(t, m.DeleteVolume(t.Context(), p, v))
+		requireEmptyPool(t, m, p)
+		if os.Remove(outside) == nil {
+			t.Error("a file outside the volume has lost its flag")
+		}
+	})
+}

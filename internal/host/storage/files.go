@@ -91,14 +91,6 @@ func removeEmptyDir(path string) (kept string, err error) {
 	}
 }
 
-// removeAll removes a directory recursively. It refuses one with a mount below it, whose data are not the pool's.
-func removeAll(path string) error {
-	if err := checkNoMounts(path); err != nil {
-		return err
-	}
-	return os.RemoveAll(path)
-}
-
 // filesystemResources returns the size and usage of the file system at path.
 func filesystemResources(path string) (*api.ResourcesStoragePool, error) {
 	var s unix.Statfs_t
