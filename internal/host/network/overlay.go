@@ -153,6 +153,9 @@ func (m *Manager) startOverlay(ctx context.Context, n Network) error {
 		return err
 	}
 	o.network = n
+	if err := o.createOptionsFile(); err != nil {
+		return err
+	}
 	if o.isComplete() {
 		o.filesErr = o.reconcileFiles()
 		o.tunnelErr = o.reconcileTunnel(ctx)

@@ -47,6 +47,14 @@ func (m *Manager) createOverlayDirs(n Network) error {
 	return nil
 }
 
+// createOptionsFile creates an empty optionsFile if there is none. dnsmasq may start before the MTU is known, and would report its absence.
+func (o *overlay) createOptionsFile() error {
+	if _, err := os.Stat(filepath.Join(o.m.dir(o.network), optionsFile)); !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	return o.publish(optionsFile, "")
+}
+
 // filesOf returns the contents of an endpoint's files, by their paths in the network's directory.
 func (o *overlay) filesOf(e Endpoint) map[string]string {
 	files := map[string]string{}

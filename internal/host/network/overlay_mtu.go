@@ -21,7 +21,7 @@ const mtuOption = "option:mtu,%d\n"
 func (m *Manager) lastOverlayMTU(n Network) int {
 	mtu := defaultMTU - 50
 	text, _ := os.ReadFile(filepath.Join(m.dir(n), optionsFile))
-	_, _ = fmt.Sscanf(string(text), mtuOption, &mtu) // a new overlay has no file
+	_, _ = fmt.Sscanf(string(text), mtuOption, &mtu) // the file of a new overlay is missing or empty
 	return usableMTU(n, mtu)
 }
 
