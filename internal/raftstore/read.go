@@ -210,10 +210,15 @@ func (s *Store) noQuorum(why string) error {
 		return errStopped
 	}
 	view := s.fsm.state.View()
-	if q, ok := s.lostQuorum(); ok {
+	q, ok := s.lostQuorum()
+	if ok {
 		why = q.describe(view)
 	}
-	return api.Errorf(api.NoQuorum, "No quorum: %s", why)
+	err := api.Errorf(api.NoQuorum, "No quorum: %s", why)
+	if ok && len(q.Missing) == 0 {
+		return err.WithHint("try again in a few seconds; if that recurs, incus cluster doctor finds overloaded members and broken links")
+	}
+	return err
 }
 
 // A readRound is one confirmation of the read index. All reads that wait for it share it.
