@@ -43,7 +43,13 @@ func (s *Admissions) RemoveMember(ctx context.Context, name string, force, rotat
 		return errUnreachable(m)
 	}
 	body := state.MemberRemove{ID: m.ID, Force: force, RotateKey: rotate}
-	if err := s.env.Propose(ctx, state.KindMemberRemove, body, requestor); err != nil {
+	err = s.env.Propose(ctx, state.KindMemberRemove, body, requestor)
+	if m.ID == self && !rotate && errors.Is(err, api.OutcomeUnknown) {
+		if _, readErr := s.env.Store.Read(ctx); errors.Is(readErr, api.MemberRemoved) { // the removal has cut off its own reply
+			return nil
+		}
+	}
+	if err != nil {
 		return withRemovalHint(err, m)
 	}
 	s.env.Log.Info("Member removal started", "member", name, "force", force)
