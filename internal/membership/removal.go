@@ -45,7 +45,7 @@ func (s *Admissions) RemoveMember(ctx context.Context, name string, force, rotat
 	body := state.MemberRemove{ID: m.ID, Force: force, RotateKey: rotate}
 	err = s.env.Propose(ctx, state.KindMemberRemove, body, requestor)
 	if m.ID == self && !rotate && errors.Is(err, api.OutcomeUnknown) {
-		if _, readErr := s.env.Store.Read(ctx); errors.Is(readErr, api.MemberRemoved) { // the removal has cut off its own reply
+		if _, readErr := s.env.Store.Read(ctx); errors.Is(readErr, api.MemberRemoved) { // the removal has interrupted its own reply
 			return nil
 		}
 	}

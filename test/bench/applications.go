@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 )
@@ -34,9 +33,7 @@ func (b *bench) applications(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		systems := slices.DeleteFunc(slices.Clone(b.systems), func(s *system) bool { // a baseline may predate application containers
-			return s != b.ours && !s.isIncus()
-		})
+		systems := b.withoutBaseline(b.systems)
 		setup := []string{"image import " + image + " --alias app", "create -q app app -s dir", "create -q small system -s dir"}
 		for _, command := range setup {
 			if err := timeCommand(ctx, systems, "", 1, command); err != nil {

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 )
 
 // A bench is one run.
@@ -146,6 +147,21 @@ func alternate[S fmt.Stringer](systems []S, rounds int, f func(s S, round int) e
 		}
 	}
 	return nil
+}
+
+// withoutBaseline returns the systems except the baseline, for a feature that an earlier build may lack.
+func (b *bench) withoutBaseline(systems []*system) []*system {
+	return slices.DeleteFunc(slices.Clone(systems), func(s *system) bool { return s != b.ours && !s.isIncus() })
+}
+
+// sleep waits for d. It fails if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // each calls f once for each system.

@@ -81,10 +81,8 @@ func (s *system) loadDuring(ctx context.Context, m *member, row string, period t
 	if err != nil {
 		return err
 	}
-	select {
-	case <-time.After(period):
-	case <-ctx.Done():
-		return ctx.Err()
+	if err := sleep(ctx, period); err != nil {
+		return err
 	}
 	after, err := cpuTimes(m.cmd.Process.Pid)
 	if err != nil {

@@ -42,10 +42,8 @@ func (b *bench) moves(ctx context.Context) error {
 func (b *bench) movesOn(ctx context.Context, image, pool string) (err error) {
 	defer b.cleanUp()
 	var movers []*mover
-	for _, s := range b.supporting(pool) {
-		if s == b.ours || s.isIncus() { // a baseline may predate moves
-			movers = append(movers, &mover{system: s, pool: pool})
-		}
+	for _, s := range b.withoutBaseline(b.supporting(pool)) {
+		movers = append(movers, &mover{system: s, pool: pool})
 	}
 	each := func(rounds int, f func(*mover) error) {
 		if err == nil {

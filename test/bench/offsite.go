@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"time"
 )
 
@@ -42,7 +41,7 @@ func (b *bench) offsite(ctx context.Context) error {
 		return nil
 	}
 	return b.withContainers(ctx, func(string) error {
-		systems := slices.DeleteFunc(b.supporting("btrfs"), func(s *system) bool { return s != b.ours && !s.isIncus() })
+		systems := b.withoutBaseline(b.supporting("btrfs"))
 		if created, err := b.createDebian(ctx, systems, "btrfs"); !created {
 			return err
 		}

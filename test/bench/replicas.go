@@ -46,10 +46,8 @@ func (b *bench) replicas(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	select {
-	case <-time.After(idleInterval):
-	case <-ctx.Done():
-		return ctx.Err()
+	if err := sleep(ctx, idleInterval); err != nil {
+		return err
 	}
 	after, err := cpuTimes(s.pids()...)
 	if err != nil {

@@ -113,10 +113,8 @@ func (s *system) crowdedMember(ctx context.Context) (*member, error) {
 
 // idleLoad records the CPU time that a member's daemon uses per second, once it has become idle.
 func (s *system) idleLoad(ctx context.Context, m *member, row string) error {
-	select {
-	case <-time.After(settlePeriod):
-	case <-ctx.Done():
-		return ctx.Err()
+	if err := sleep(ctx, settlePeriod); err != nil {
+		return err
 	}
 	return s.loadDuring(ctx, m, row, quietPeriod)
 }
