@@ -308,12 +308,12 @@ func (p *Process) await(cmd *exec.Cmd) {
 	case err != nil && !errors.As(err, new(*exec.ExitError)):
 		p.err = err
 	}
-	close(p.ended)
 	for _, s := range []io.ReadCloser{p.Stdout, p.Stderr} {
 		if out, ok := s.(*output); ok {
 			out.commandExited()
 		}
 	}
+	close(p.ended)
 	p.command.close()
 }
 
