@@ -1,6 +1,8 @@
 package membership
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -222,4 +224,44 @@ func TestOnlyAMemberOfAClusterThatWorksIsNotReset(t *testing.T) {
 		}
 		requireReason(t, MayReset(state.New().View(), id, true, false, true), api.NotClustered)
 	})
+}
+
+// A lostReply is a store whose proposals have an unknown outcome. After the first, its reads fail with readErr.
+type lostReply struct {
+	*bed
+	readErr     error
+	hasProposed bool
+}
+
+func (s *lostReply) Propose(context.Context, state.Command) (state.Result, error) {
+	s.hasProposed = true
+	return state.Result{}, api.OutcomeUnknown
+}
+
+func (s *lostReply) Read(ctx context.Context) (*raftstore.View, error) {
+	if s.hasProposed && s.readErr != nil {
+		return nil, s.readErr
+	}
+	return s.bed.Read(ctx)
+}
+
+func TestRemovalWithALostReplySucceedsOnlyIfItHasRemovedThisMember(t *testing.T) {
+	for name, tt := range map[string]struct {
+		member        string
+		rotate        bool
+		readErr, want error
+	}{
+		"this member is removed":      {"node1", false, api.MemberRemoved, nil},
+		"this member is still in":     {"node1", false, nil, api.OutcomeUnknown},
+		"the quorum is lost":          {"node1", false, api.NoQuorum, api.OutcomeUnknown},
+		"the rotation is unconfirmed": {"node1", true, api.MemberRemoved, api.OutcomeUnknown},
+		"the request was for another": {"node2", false, api.MemberRemoved, api.OutcomeUnknown},
+	} {
+		b := newBed(t)
+		b.join(2)
+		service := NewAdmissions(envOf(&lostReply{bed: b, readErr: tt.readErr}), b, nil, nil, nil, Settings{})
+		if err := service.RemoveMember(t.Context(), tt.member, false, tt.rotate, nil); !errors.Is(err, tt.want) {
+			t.Errorf("%s: got %v, want %v", name, err, tt.want)
+		}
+	}
 }
