@@ -8,7 +8,9 @@ import (
 	"maps"
 	"net"
 	"net/netip"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"runtime"
 	"slices"
@@ -352,6 +354,17 @@ func TestNICOnAnOverlayGetsItsDHCPv6AddressBack(t *testing.T) {
 	must(t, err)
 	if got := fmt.Sprint(leases); strings.Contains(got, "fd60::1:1") || !strings.Contains(got, "fd60::1:2") {
 		t.Errorf("leases: %s", got)
+	}
+}
+
+func TestNewOverlayHasAnOptionsFileBeforeItsMTUIsKnown(t *testing.T) {
+	needDNSMasq(t)
+	m := newTestManager(t, readable(t), "c1")
+	rules(t)
+	n := bridge("ov0", map[string]string{"bridge.mode": "overlay", "ipv4.address": "10.60.0.1/16"})
+	create(t, m, n)
+	if text, err := os.ReadFile(filepath.Join(m.dir(n), optionsFile)); err != nil || len(text) > 0 {
+		t.Errorf("the file has %q: %v", text, err)
 	}
 }
 
