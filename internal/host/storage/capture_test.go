@@ -122,11 +122,10 @@ func TestConformanceCaptureFreezesOnlyWithoutOneAtomicSnapshot(t *testing.T) {
 	})
 }
 
+// A capture that is a copy keeps only the modification times.
 func TestConformanceCapturesKeepInodesAndChangeTimes(t *testing.T) {
 	withRealPools(t, func(t *testing.T, m *Manager, p Pool) {
-		if p.Driver == "dir" || p.Driver == "lvm" && m.drivers["lvm"].(*lvmDriver).thinPool(p) == "" {
-			t.Skip("a capture is a copy")
-		}
+		isCopy := p.Driver == "dir" || p.Driver == "lvm" && m.drivers["lvm"].(*lvmDriver).thinPool(p) == ""
 		g := newCapturedGroup(t, m, p)
 		must(t, os.WriteFile(filepath.Join(g.dirs[0], "unchanged"), []byte("x"), 0o644))
 		var seen [2]unix.Stat_t
@@ -137,7 +136,8 @@ func TestConformanceCapturesKeepInodesAndChangeTimes(t *testing.T) {
 			release()
 			must(t, err)
 		}
-		if seen[0].Ino != seen[1].Ino || seen[0].Ctim != seen[1].Ctim {
+		isSameInode := seen[0].Ino == seen[1].Ino && seen[0].Ctim == seen[1].Ctim
+		if seen[0].Mtim != seen[1].Mtim || !isCopy && !isSameInode {
 			t.Errorf("first %+v, then %+v", seen[0], seen[1])
 		}
 	})
