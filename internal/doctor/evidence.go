@@ -11,9 +11,12 @@ import (
 	"incusd/internal/workload/entities"
 )
 
+// thisServer stands for the name of a server that has none.
+const thisServer = "this server"
+
 // evidenceOf combines the replicated state with the members' reports.
 func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string]examination) findings.Evidence {
-	e := findings.Evidence{Now: now, By: "this server", Stale: !view.HasQuorum(), TargetVoters: membership.WantedVoters(view)}
+	e := findings.Evidence{Now: now, By: thisServer, Stale: !view.HasQuorum(), TargetVoters: membership.WantedVoters(view)}
 	if e.Stale && view.Stale.Reason != api.NoQuorum {
 		e.Exclusion = view.Stale.Reason
 	}

@@ -21,6 +21,9 @@ func MemberWarnings(ctx context.Context, store *raftstore.Store) (seen []state.P
 	var wg sync.WaitGroup
 	for i, m := range members {
 		evidence.Members[i] = findings.Member{Name: m.Name, ID: m.ID, Offline: m.Offline}
+		if m.Name == state.Standalone {
+			evidence.Members[i].Name = thisServer
+		}
 		if !m.Offline {
 			wg.Go(func() { evidence.Members[i].Report = shortReport(ctx, store, view, m) })
 		}

@@ -42,6 +42,23 @@ func TestMemberBehindASlowNetworkIsNamedWithTheCause(t *testing.T) {
 	})
 }
 
+func TestWarningAboutASlowDiskNamesNoMemberOnAStandaloneServer(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c, disk := clustertest.New(t, 0), &slowDisk{}
+		s := c.AddServer(clustertest.OnDisk(func(l raft.LogStore) raft.LogStore { return &slowLog{l, disk} }))
+		disk.take(400 * time.Millisecond)
+		for n := range 40 {
+			fixture.Must(t, fixture.SetConfig(s, "user.x", fmt.Sprint(n)))
+			time.Sleep(time.Second)
+		}
+		var warnings []api.Warning
+		fixture.Must(t, s.Do(c.Context(), "GET", "/1.0/warnings?recursion=1", nil, &warnings))
+		if len(warnings) != 1 || !strings.Contains(warnings[0].LastMessage, "The disk of this server is slow") {
+			t.Errorf("the warnings are %+v", warnings)
+		}
+	})
+}
+
 func TestMemberWithASlowDiskIsNamedWithTheCause(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 2)
