@@ -54,13 +54,17 @@ func running(ctx context.Context) bool {
 }
 
 // readDatabase reads the list of members. A running daemon has locked the stores, so readDatabase asks the daemon;
-// otherwise it reads the stores itself.
+// otherwise, or if the daemon stops meanwhile, it reads the stores itself.
 func readDatabase(ctx context.Context) (api.ClusterDatabase, error) {
 	if err := daemon.DefaultPaths().CheckOurs(); err != nil {
 		return api.ClusterDatabase{}, err
 	}
 	if running(ctx) {
-		return socket().ClusterDatabase(ctx)
+		db, err := socket().ClusterDatabase(ctx)
+		isStopping := errors.Is(err, api.ShuttingDown) || err != nil && !running(ctx)
+		if !isStopping {
+			return db, err
+		}
 	}
 	var db api.ClusterDatabase
 	err := withStopped(ctx, func(s *recovery.Server) error {
