@@ -175,6 +175,8 @@ func TestOfflineMemberIsNotRejectedByAFencedOne(t *testing.T) {
 		all := c.Servers()
 		c.RequireConverged()
 		all[5].Stop()
+		time.Sleep(time.Second) // m3 must have the entries about that stop, or its recovery is refused
+		c.RequireConverged()
 		all[0].Kill()
 		all[1].Kill()
 		fixture.RecoverOn(c, all[2])
