@@ -69,3 +69,9 @@ func StoredTerm(dir string) (uint64, error) {
 	defer d.close()
 	return d.db.GetUint64(keyCurrentTerm)
 }
+
+// NoQuorumAfter returns the error of a request without a leader, after a probe round in which the members in silent did not answer.
+func (s *Store) NoQuorumAfter(silent map[string]bool) error {
+	s.reachability.set(silent)
+	return s.noQuorum("no leader")
+}

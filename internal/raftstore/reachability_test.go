@@ -43,6 +43,21 @@ func TestErrorWithoutAQuorumNamesTheMissingMembers(t *testing.T) {
 	})
 }
 
+func TestErrorWithoutAQuorumAdvisesARetryOnlyIfAllVotersAnswer(t *testing.T) {
+	c := newCluster(t, 1)
+	n := c.leader()
+	for answer, silent := range map[string]map[string]bool{"1 of 1 voters": {}, "0 of 1 voters": {n.id: true}} {
+		var refusal *api.Error
+		c.until("the error says "+answer, func() bool { // the election may still discard the probe round
+			refusal = api.AsError(n.store.NoQuorumAfter(silent))
+			return strings.Contains(refusal.Message, answer)
+		})
+		if strings.Contains(refusal.Hint, "try again in a few seconds") != (len(silent) == 0) {
+			t.Errorf("%s, with the hint %q", refusal.Message, refusal.Hint)
+		}
+	}
+}
+
 // until waits for a condition.
 func (c *cluster) until(what string, is func() bool) {
 	c.t.Helper()

@@ -13,6 +13,7 @@ import (
 func TestWithLaggingFollowers(t *testing.T) {
 	fixture.RepeatWithLag(t,
 		TestSnapshotRestoreKeepsTheReplication,
+		TestMoveWaitsForTheCleanupAfterARestore,
 		TestHolderPassesOnItsReplicaBeforeItLeaves,
 		TestTakeoverKeepsTheOwnersWritesAndReversesTheRoles,
 	)
