@@ -96,14 +96,15 @@ type Quorum struct {
 // lost reports whether too few voters answer to elect a leader.
 func (q Quorum) lost() bool { return len(q.Voters)-len(q.Missing) <= len(q.Voters)/2 }
 
-// lostQuorum returns what the last probe round says about the voters; false if there was none. The voters are those of
-// the latest configuration in the log, committed or not, because Raft counts by that one.
+// lostQuorum returns what the last probe round says about the voters; false if there was none, or if this member is new and
+// knows no voters yet. The voters are those of the latest configuration in the log, committed or not, because Raft counts by that one.
 func (s *Store) lostQuorum() (Quorum, bool) {
 	silent := s.reachability.get()
 	if silent == nil {
 		return Quorum{}, false
 	}
-	return s.quorumOf(silent), true
+	q := s.quorumOf(silent)
+	return q, len(q.Voters) > 0
 }
 
 func (s *Store) quorumOf(silent map[string]bool) Quorum {

@@ -16,6 +16,7 @@ import (
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/trust"
+	"incusd/internal/wait"
 )
 
 // enter claims the token, requests admission, synchronizes the new database, and makes this server a member.
@@ -235,7 +236,7 @@ func (a *attempt) synchronize(ctx context.Context) (*raftstore.View, error) {
 	if err := a.cfg.Failpoint.At(PointReady); err != nil {
 		return nil, err
 	}
-	view, err := a.database.Read(ctx)
+	view, err := a.firstRead(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("receive the cluster's state: %w", err)
 	}
@@ -243,6 +244,18 @@ func (a *attempt) synchronize(ctx context.Context) (*raftstore.View, error) {
 		return nil, errAborted()
 	}
 	return view, a.cfg.Failpoint.At(PointFilled)
+}
+
+// firstRead reads the new database. That has been without a leader since it was opened, so Read alone would give up on a leader
+// whose first message is late.
+func (a *attempt) firstRead(ctx context.Context) (*raftstore.View, error) {
+	deadline := time.Now().Add(stepTimeout)
+	for {
+		view, err := a.database.Read(ctx)
+		if !errors.Is(err, api.NoQuorum) || time.Now().After(deadline) || !wait.Sleep(ctx, retryInterval) {
+			return view, err
+		}
+	}
 }
 
 // activate makes this server a member, by one entry in the log.

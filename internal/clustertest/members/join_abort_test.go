@@ -2,9 +2,11 @@ package members_test
 
 import (
 	"errors"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -55,6 +57,29 @@ func TestRevokedTokenEndsTheJoinUnderIt(t *testing.T) {
 				}
 				joiner.MustJoin(first)
 				c.RequireConverged()
+			})
+		})
+	}
+}
+
+func TestJoinWaitsForALeaderThatIsLate(t *testing.T) {
+	for silence, joins := range map[time.Duration]bool{10 * time.Second: true, 25 * time.Second: false} {
+		t.Run(silence.String(), func(t *testing.T) {
+			fixture.Virtual(t, func(t *testing.T) {
+				c := clustertest.New(t, 1)
+				c.Timeout = 2 * time.Minute
+				var joiner *clustertest.Server
+				joiner = c.AddServer(at(join.PointOpened, func() error {
+					c.Net.Block("m1", joiner.Host) // the leader answers the joiner's calls, but cannot send it the log
+					time.AfterFunc(silence, c.Net.Heal)
+					return nil
+				}))
+				err := joiner.Join(c.Context(), c.Servers()[0].MustToken(joiner.Host))
+				if joins {
+					fixture.Must(t, err)
+				} else if !errors.Is(err, api.NoQuorum) || !strings.Contains(err.Error(), "no leader is known") {
+					t.Errorf("got %v", err)
+				}
 			})
 		})
 	}
