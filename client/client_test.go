@@ -272,6 +272,29 @@ func TestWaitDoesWithoutEvents(t *testing.T) {
 	}
 }
 
+func TestWaitOutlastsAMemberThatDoesNotRespond(t *testing.T) {
+	server, c := connect(t, client.Options{})
+	silent := api.ErrorMetadata{Reason: api.MemberOffline}
+	server.Refuse("GET /1.0/operations/b9", 503, "not responding", silent)
+	server.Refuse("GET /1.0/operations/b9/wait", 503, "not responding", silent)
+	start, ended := operation(api.Running), make(chan error, 1)
+	go func() {
+		_, err := c.Wait(t.Context(), &start, nil)
+		ended <- err
+	}()
+	for strings.Count(strings.Join(server.Lines(), " "), "/wait") < 2 {
+		select {
+		case err := <-ended:
+			t.Fatalf("the wait has ended with %v", err)
+		case <-time.After(10 * time.Millisecond):
+		}
+	}
+	server.Reply("GET /1.0/operations/b9/wait", operation(api.Success))
+	if err := <-ended; err != nil {
+		t.Error(err)
+	}
+}
+
 func TestFailedOperationsCarryReasonAndHint(t *testing.T) {
 	server, c := connect(t, client.Options{})
 	failed := operation(api.Failure)

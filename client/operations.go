@@ -26,6 +26,8 @@ const (
 	pollTime = 10 * time.Second
 	// holdPause is the pause between these requests. It protects a server that answers at once.
 	holdPause = 200 * time.Millisecond
+	// stallLimit is how long a wait continues while the member that runs the operation does not respond.
+	stallLimit = time.Minute
 )
 
 // Operations lists the operations of the client's project, or of all, in the order in which they were created.
@@ -76,16 +78,32 @@ func (c *Client) Wait(ctx context.Context, op *api.Operation, progress func(*api
 		progress = func(*api.Operation) {}
 	}
 	last, err := c.follow(ctx, op.ID, progress)
-	for err == nil && last == nil {
-		last, err = c.hold(ctx, op.ID, progress)
-		if err == nil && last == nil {
-			err = pause(ctx, holdPause)
-		}
+	if last == nil && (err == nil || errors.Is(err, api.MemberOffline)) {
+		last, err = c.poll(ctx, op.ID, progress)
 	}
 	if err != nil {
 		return nil, lost(op, err)
 	}
 	return last, operationError(last)
+}
+
+// poll waits without the event stream. It outlasts a stall of the member that runs the operation.
+func (c *Client) poll(ctx context.Context, id string, progress func(*api.Operation)) (*api.Operation, error) {
+	answered := time.Now()
+	for {
+		last, err := c.hold(ctx, id, progress)
+		switch {
+		case last != nil:
+			return last, nil
+		case err == nil:
+			answered = time.Now()
+		case !errors.Is(err, api.MemberOffline) || time.Since(answered) > stallLimit:
+			return nil, err
+		}
+		if err := pause(ctx, holdPause); err != nil {
+			return nil, err
+		}
+	}
 }
 
 // follow waits with the help of the event stream. It returns nil without an error if the server refuses the stream,

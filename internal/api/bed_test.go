@@ -16,6 +16,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -674,7 +675,7 @@ func wantRefusal(t testing.TB, w *httptest.ResponseRecorder, status int, reason 
 type deadPeer struct{}
 
 func (deadPeer) RoundTrip(*http.Request) (*http.Response, error) {
-	return nil, fmt.Errorf("connection refused")
+	return nil, syscall.ECONNREFUSED
 }
 
 // A livePeer is the server of another member, as this one reaches it.

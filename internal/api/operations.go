@@ -2,10 +2,12 @@ package api
 
 import (
 	"context"
+	"errors"
 	"math"
 	"net/http"
 	"net/url"
 	"strings"
+	"syscall"
 	"time"
 
 	"incusd/api"
@@ -112,8 +114,8 @@ func (f found) hasSecret(secret string) bool {
 	return own != "" && same(own, secret)
 }
 
-// busyMemberTimeout is how long a search waits for a late member. A client takes "not found" for the loss of the operation.
-const busyMemberTimeout = 15 * time.Second
+// busyMemberTimeout is how long a search waits for a late member.
+const busyMemberTimeout = callTimeout - time.Second
 
 // findOperation looks for the operation that the path names: on this member, among the tokens, and on the other
 // members. For a restricted client it finds only those that are about its projects.
@@ -130,24 +132,49 @@ func (s *Server) findOperation(c *call) (found, *raftstore.View, error) {
 	if err != nil {
 		return found{}, nil, err
 	}
-	if t, ok := view.TokenByOperation(id); ok && c.caller.admin() && tokens.Visible(t, s.cfg.Now()) {
-		return found{token: t}, view, nil
+	if t, ok := view.TokenByOperation(id); ok {
+		if c.caller.admin() && tokens.Visible(t, s.cfg.Now()) {
+			return found{token: t}, view, nil
+		}
+		return found{}, nil, unlessStale(view, missing)
 	}
 	if c.caller.forwarded {
 		return found{}, nil, missing // another member expected the operation here
 	}
-	for _, limit := range []time.Duration{askTimeout, busyMemberTimeout} {
-		begun := time.Now()
-		for m, op := range askWithin(c.Context(), s, limit, s.online(view), peer.Get[api.Operation](operationURL(id))) {
-			if c.caller.mayFollowOther(op) {
-				return found{at: m}, view, nil
-			}
-		}
-		if time.Since(begun) < limit { // no member was late
-			break
-		}
+	m, err := s.memberRunning(c, view, id)
+	switch {
+	case m != nil:
+		return found{at: m}, view, nil
+	case err != nil && view.Stale == nil:
+		return found{}, nil, err
 	}
 	return found{}, nil, unlessStale(view, missing)
+}
+
+// memberRunning returns the other member that has an operation which the caller may see. If there is none, it fails for a member
+// that may run without having answered, because a client takes "not found" for the loss of the operation.
+func (s *Server) memberRunning(c *call, view *raftstore.View, id string) (m *state.Member, err error) {
+	ctx, cancel := context.WithTimeout(c.Context(), busyMemberTimeout)
+	defer cancel()
+	answers := peer.All(s.online(view), func(other *state.Member) (api.Operation, error) {
+		op, err := peer.Get[api.Operation](operationURL(id)).Call(ctx, s.cfg.Peer, other, peer.None{})
+		if err == nil {
+			cancel() // no other member has it
+		}
+		return op, err
+	})
+	for _, answer := range answers {
+		if answer.Err == nil && c.caller.mayFollowOther(answer.Value) {
+			return answer.Member, nil
+		}
+		if answer.Err == nil {
+			return nil, nil
+		}
+		if silent, ok := errors.AsType[*peer.ConnectionError](answer.Err); ok && !errors.Is(silent, syscall.ECONNREFUSED) {
+			err = unreachable(answer.Member, silent.Err)
+		}
+	}
+	return nil, err
 }
 
 // operationGet shows one operation: GET /1.0/operations/ID.

@@ -2,12 +2,15 @@ package moves_test
 
 import (
 	"errors"
+	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"incusd/api"
+	"incusd/internal/clustertest"
 	"incusd/internal/clustertest/fixture"
 	"incusd/internal/workload/moves"
 	"incusd/internal/workload/snapshots"
@@ -164,5 +167,31 @@ func TestOperationOfAMemberThatRespondsLateIsFound(t *testing.T) {
 		}
 		held.Release <- nil
 		<-done
+	})
+}
+
+func TestOperationIsNotReportedMissingWhileItsMemberMayRun(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := clustertest.New(t, 3)
+		asked := c.Leader()
+		other := c.Servers()[(slices.Index(c.Servers(), asked)+1)%3]
+		c.Timeout = time.Minute
+		get := func() error { return asked.Do(c.Context(), "GET", "/1.0/operations/unknown", nil, nil) }
+		c.RequireConverged()
+		c.Net.Delay(other.Host, asked.Host, 12*time.Second)
+		if err := get(); !errors.Is(err, api.MemberOffline) {
+			t.Errorf("with a member that stalls: %v", err)
+		}
+		c.Net.Heal()
+		other.Kill()
+		c.Eventually("the operation is not found", func() error {
+			if err := get(); !errors.Is(err, api.NotFound) {
+				return fmt.Errorf("got %w", err)
+			}
+			return nil
+		})
+		if m, _ := asked.View().FindMember(other.Host); m.Offline {
+			t.Error("the refused connection did not count as an answer")
+		}
 	})
 }
