@@ -170,6 +170,24 @@ func TestOperationOfAMemberThatRespondsLateIsFound(t *testing.T) {
 	})
 }
 
+func TestWaitNamesTheMemberThatStopsResponding(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := fixture.NewMoveCluster(t)
+		m1, m2 := c.Servers()[0], c.Servers()[1]
+		held, done := c.MoveUntil(moves.PointRecorded, m2, "m3")
+		var ops map[string][]string
+		fixture.Must(t, m2.Do(c.Context(), "GET", "/1.0/operations", nil, &ops))
+		time.AfterFunc(time.Second, func() { c.Net.Cut("m1", "m2") })
+		err := m1.Do(c.Context(), "GET", ops["running"][0]+"/wait", nil, nil)
+		if !errors.Is(err, api.MemberOffline) || !strings.Contains(err.Error(), `"m2"`) {
+			t.Errorf("got %v", err)
+		}
+		c.Net.Heal()
+		held.Release <- nil
+		<-done
+	})
+}
+
 func TestOperationIsNotReportedMissingWhileItsMemberMayRun(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 3)
