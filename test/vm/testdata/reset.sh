@@ -19,6 +19,7 @@ ip -oneline address show to 192.0.2.50 | awk '{print $4, "dev", $2}' | xargs -rL
 ip -all netns delete
 if grep -q ENABLED=yes /etc/ufw/ufw.conf; then ufw --force reset; fi
 nft flush ruleset
+find /sys/fs/cgroup -depth -type d -path '/sys/fs/cgroup/lxc.*' -delete || true # a purge can leave empty ones
 rm -rf /etc/default/incusd /root/.config/incus /root/* /srv/*
 dmesg --clear
 [ ! -e /var/lib/incus ]
