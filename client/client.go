@@ -47,7 +47,7 @@ type Options struct {
 	Header http.Header
 	// Timeout limits one request, from dialling to the last byte of the answer. 0 means 60 s. A longer time allows
 	// for slower members; a shorter one gives up dead members earlier. For a list, the time is for each of its
-	// objects. Waits for operations are not limited by it, but by the caller's context.
+	// objects. It limits a wait for an operation only while the member that runs the operation does not respond.
 	Timeout time.Duration
 	// OnStale is called for every answer that the server has marked as stale.
 	OnStale func(Stale)

@@ -295,6 +295,17 @@ func TestWaitOutlastsAMemberThatDoesNotRespond(t *testing.T) {
 	}
 }
 
+func TestOperationOfAMemberThatStaysSilentHasAnUnknownOutcome(t *testing.T) {
+	server, c := connect(t, client.Options{Timeout: time.Second})
+	server.RefuseEvents()
+	server.Refuse("GET /1.0/operations/b9/wait", 503, "not responding", api.ErrorMetadata{Reason: api.MemberOffline})
+	start := operation(api.Running)
+	_, err := c.Wait(t.Context(), &start, nil)
+	if !errors.Is(err, api.OutcomeUnknown) || err.Error() != "Operation b9 may still be running: not responding" {
+		t.Errorf("got %v", err)
+	}
+}
+
 func TestFailedOperationsCarryReasonAndHint(t *testing.T) {
 	server, c := connect(t, client.Options{})
 	failed := operation(api.Failure)

@@ -26,8 +26,6 @@ const (
 	pollTime = 10 * time.Second
 	// holdPause is the pause between these requests. It protects a server that answers at once.
 	holdPause = 200 * time.Millisecond
-	// stallLimit is how long a wait continues while the member that runs the operation does not respond.
-	stallLimit = time.Minute
 )
 
 // Operations lists the operations of the client's project, or of all, in the order in which they were created.
@@ -87,7 +85,7 @@ func (c *Client) Wait(ctx context.Context, op *api.Operation, progress func(*api
 	return last, operationError(last)
 }
 
-// poll waits without the event stream. It outlasts a stall of the member that runs the operation.
+// poll waits without the event stream. It outlasts a stall of the member that runs the operation, for up to Options.Timeout.
 func (c *Client) poll(ctx context.Context, id string, progress func(*api.Operation)) (*api.Operation, error) {
 	answered := time.Now()
 	for {
@@ -97,8 +95,10 @@ func (c *Client) poll(ctx context.Context, id string, progress func(*api.Operati
 			return last, nil
 		case err == nil:
 			answered = time.Now()
-		case !errors.Is(err, api.MemberOffline) || time.Since(answered) > stallLimit:
+		case !errors.Is(err, api.MemberOffline):
 			return nil, err
+		case time.Since(answered) > c.opts.Timeout:
+			return nil, withNextStep(api.Errorf(api.OutcomeUnknown, "Operation %s may still be running: %v", id, err))
 		}
 		if err := pause(ctx, holdPause); err != nil {
 			return nil, err
@@ -225,7 +225,8 @@ func lost(op *api.Operation, err error) error {
 	if op.Location != "" && op.Location != "none" {
 		by = fmt.Sprintf("cluster member %q", op.Location)
 	}
-	return withNextStep(api.Errorf(api.OutcomeUnknown, "%s: %s no longer has the result of the operation; it may have been restarted", what, by))
+	const format = "%s: %s no longer has the result of the operation; it may have been restarted, or be offline"
+	return withNextStep(api.Errorf(api.OutcomeUnknown, format, what, by))
 }
 
 // operationError returns the error of an operation that has ended. Servers of this project put reason, hint and

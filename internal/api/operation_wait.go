@@ -3,6 +3,7 @@ package api
 import (
 	"bytes"
 	"context"
+	"errors"
 	"io"
 	"math"
 	"net/http"
@@ -24,6 +25,8 @@ func (s *Server) operationWait(c *call) (reply, error) {
 	}
 	f, _, err := s.findOperation(c)
 	switch {
+	case errors.Is(err, api.MemberOffline) && c.param("secret") == "": // the same for every ID, and only for trusted callers
+		return reply{}, err
 	case err != nil && !c.caller.admin():
 		return s.waitBySecret(c, seconds)
 	case err != nil:

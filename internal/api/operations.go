@@ -130,8 +130,8 @@ func (s *Server) findOperation(c *call) (found, *raftstore.View, error) {
 	if err != nil {
 		return found{}, nil, err
 	}
-	if t, ok := view.TokenByOperation(id); ok {
-		if c.caller.admin() && tokens.Visible(t, s.cfg.Now()) {
+	if t, ok := view.TokenByOperation(id); ok && c.caller.admin() {
+		if tokens.Visible(t, s.cfg.Now()) {
 			return found{token: t}, view, nil
 		}
 		return found{}, nil, unlessStale(view, missing)
@@ -143,30 +143,29 @@ func (s *Server) findOperation(c *call) (found, *raftstore.View, error) {
 	switch {
 	case m != nil:
 		return found{at: m}, view, nil
-	case err != nil && view.Stale == nil:
+	case err != nil && s.cfg.Store.Local().Leader != "": // otherwise the lost quorum is the better explanation
 		return found{}, nil, err
 	}
 	return found{}, nil, unlessStale(view, missing)
 }
 
-// memberRunning returns the other member that has an operation which the caller may see. If there is none, it fails for a member
-// that may run without having answered, because a client takes "not found" for the loss of the operation.
+// memberRunning returns the other member that has an operation which the caller may see; nil if there is none. It fails if it has
+// found none and a member has not answered, because a client takes "not found" for the loss of the operation. A refused connection
+// counts as an answer: operations end with their daemon.
 func (s *Server) memberRunning(c *call, view *raftstore.View, id string) (m *state.Member, err error) {
 	ctx, cancel := context.WithTimeout(c.Context(), busyMemberTimeout)
 	defer cancel()
-	answers := peer.All(s.online(view), func(other *state.Member) (api.Operation, error) {
+	answers := peer.All(s.online(view), func(other *state.Member) (bool, error) {
 		op, err := peer.Get[api.Operation](operationURL(id)).Call(ctx, s.cfg.Peer, other, peer.None{})
-		if err == nil {
-			cancel() // no other member has it
+		has := err == nil && c.caller.mayFollowOther(op)
+		if has {
+			cancel()
 		}
-		return op, err
+		return has, err
 	})
 	for _, answer := range answers {
-		if answer.Err == nil && c.caller.mayFollowOther(answer.Value) {
+		if answer.Value {
 			return answer.Member, nil
-		}
-		if answer.Err == nil {
-			return nil, nil
 		}
 		if silent, ok := errors.AsType[*peer.ConnectionError](answer.Err); ok && !errors.Is(silent, syscall.ECONNREFUSED) {
 			err = unreachable(answer.Member, silent.Err)

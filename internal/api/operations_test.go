@@ -336,6 +336,28 @@ func TestOperationsAreForAdministrators(t *testing.T) {
 	wantRefusal(t, see("DELETE", operationURL(op.ID())), 404, api.NotFound, "Operation not found")
 }
 
+// A silentPeer is a member whose connections time out.
+type silentPeer struct{}
+
+func (silentPeer) RoundTrip(*http.Request) (*http.Response, error) {
+	return nil, context.DeadlineExceeded
+}
+
+func TestRestrictedClientIsToldOfASilentMemberWhateverTheOperation(t *testing.T) {
+	b := newCluster(t, "node1", "node2")
+	b.setPeer("node2", silentPeer{})
+	hidden, end := b.run(false)
+	defer close(end)
+	restricted := b.trustClient(true, "default")
+	for _, id := range []string{"unknown", hidden.ID(), b.issue("node3").Operation} {
+		for _, path := range []string{operationURL(id), operationURL(id) + "/wait"} {
+			if got := b.do(request{method: "GET", path: path, cert: restricted}); !strings.Contains(got.Body.String(), string(api.MemberOffline)) {
+				t.Errorf("%s: %s", path, got.Body)
+			}
+		}
+	}
+}
+
 func TestRestrictedClientCancelsOnlyItsOwnOperations(t *testing.T) {
 	b := newCluster(t, "node1")
 	own, other := b.trustClient(true, "default"), b.trustClient(true, "default")

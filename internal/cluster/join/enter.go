@@ -246,8 +246,8 @@ func (a *attempt) synchronize(ctx context.Context) (*raftstore.View, error) {
 	return view, a.cfg.Failpoint.At(PointFilled)
 }
 
-// firstRead reads the new database. That has been without a leader since it was opened, so Read alone would give up on a leader
-// whose first message is late.
+// firstRead reads the new database. The database has had no leader since it was opened, so Read alone would give up on a
+// leader whose first message is late.
 func (a *attempt) firstRead(ctx context.Context) (*raftstore.View, error) {
 	deadline := time.Now().Add(stepTimeout)
 	for {
