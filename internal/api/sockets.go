@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/hex"
+	"maps"
 	"net/http"
 	"sync"
 	"time"
@@ -13,7 +14,7 @@ import (
 	"incusd/api"
 )
 
-// connectTimeout is how long a client may take to connect the WebSockets of an operation.
+// connectTimeout is how long a client may take to connect the next WebSocket of an operation.
 const connectTimeout = 10 * time.Second
 
 // sockets holds the WebSockets of this member's operations, to which clients connect with a secret.
@@ -109,18 +110,35 @@ func (s *socket) keepAlive(ctx context.Context) {
 	}
 }
 
-// connected waits until all data sockets of a command are connected.
+// connected waits until all data sockets of a command are connected. Clients connect them one after the other, each with its own
+// handshakes, so every socket restarts the timeout.
 func connected(ctx context.Context, streams map[string]*socket) (map[string]*websocket.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	conns := map[string]*websocket.Conn{}
+	arrived := make(chan string, len(streams))
 	for name, one := range streams {
-		if name == streamControl && len(streams) > 2 { // without a terminal, a client need not connect it
-			continue
-		}
+		go func() {
+			select {
+			case <-one.there:
+				arrived <- name
+			case <-ctx.Done():
+			}
+		}()
+	}
+	required := maps.Clone(streams)
+	if len(streams) > 2 { // without a terminal, a client need not connect it
+		delete(required, streamControl)
+	}
+	timeout := time.AfterFunc(connectTimeout, cancel)
+	defer timeout.Stop()
+	conns := map[string]*websocket.Conn{}
+	for len(conns) < len(required) {
 		select {
-		case <-one.there:
-			conns[name] = one.conn
+		case name := <-arrived:
+			timeout.Reset(connectTimeout)
+			if one, ok := required[name]; ok {
+				conns[name] = one.conn
+			}
 		case <-ctx.Done():
 			return nil, api.Errorf(api.Timeout, "Timed out waiting for websockets to connect")
 		}
