@@ -85,7 +85,7 @@ func TestDoctorAnswersWithoutAQuorum(t *testing.T) {
 	if !d.Stale || codes(d)[0] != "no_quorum node2 node3" {
 		t.Errorf("stale %t, found %q", d.Stale, codes(d))
 	}
-	if d.Members[1].Report != nil || d.Members[1].Problem != api.ReachFailed || d.Members[1].Detail != "connection refused" {
+	if d.Members[1].Report != nil || d.Members[1].Problem != api.ReachRefused || d.Members[1].Detail != "connection refused" {
 		t.Errorf("node2: %+v", d.Members[1])
 	}
 }

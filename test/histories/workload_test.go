@@ -197,7 +197,7 @@ func (k *worker) read(to *client.Client) {
 }
 
 // nothing are the refusals that say: not now; nothing was changed.
-var nothing = []api.Reason{api.NoQuorum, api.ShuttingDown, api.Unavailable, api.TooMany}
+var nothing = []api.Reason{api.NoQuorum, api.MemberOffline, api.ShuttingDown, api.Unavailable, api.TooMany}
 
 // unsure are those after which the outcome is open.
 var unsure = []api.Reason{api.OutcomeUnknown, api.Timeout}
