@@ -82,6 +82,7 @@ func (d *Daemon) openMachine() {
 	d.builder = entities.NewBuilder(d.applier)
 	d.catalog = catalog.New(catalog.Config{
 		Env: d.env, Storage: d.host.Pools, Containers: hostContainers{d.host}, Pool: pool, Architecture: hardware.Architecture(),
+		LocalVolume: d.entities.LocalVolume,
 	})
 	d.backups = backups.New(backups.Config{
 		Instances: d.instances, Volumes: d.volumes, Entities: d.entities, Snapshots: d.snapshots,

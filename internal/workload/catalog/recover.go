@@ -108,8 +108,33 @@ func (s *Service) Import(ctx context.Context, req api.RecoverPost, by *api.Event
 		}
 		_ = group.Wait()
 	}
+	s.awaitVolumes(ctx, items, failures)
 	s.reportUnknown(ctx)
 	return result, importError(items, failures)
+}
+
+// awaitVolumes waits until this member has adopted the recovered custom volumes, so that the next request can use them. It gives up
+// after stepTimeout; the adoption then continues in the background.
+func (s *Service) awaitVolumes(ctx context.Context, items []item, failures []error) {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	for n, it := range items {
+		for it.volume != nil && failures[n] == nil && s.isAdopting(it.volume.ID) {
+			if !wait.Sleep(ctx, 20*time.Millisecond) {
+				return
+			}
+		}
+	}
+}
+
+// isAdopting reports whether a volume's row says that this member has it, although the member cannot use it yet.
+func (s *Service) isAdopting(id string) bool {
+	row, ok := s.cfg.Store.Local().Entity(id)
+	if !ok || row.Members[s.cfg.Store.ID()].Status != state.EntityCreated {
+		return false
+	}
+	_, _, err := s.cfg.LocalVolume(row)
+	return err != nil
 }
 
 func (s *Service) importItem(ctx context.Context, it item, by *api.EventRequestor) (err error) {

@@ -49,6 +49,8 @@ type Config struct {
 	Containers Containers
 	// Pool returns a pool that this member has created or adopted.
 	Pool func(name string) (storage.Pool, error)
+	// LocalVolume fails for a custom volume that this member has not created or adopted yet.
+	LocalVolume func(*state.Entity) (storage.Pool, storage.Volume, error)
 	// Architecture is that of this host.
 	Architecture string
 }
