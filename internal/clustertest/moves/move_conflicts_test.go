@@ -153,38 +153,38 @@ func TestCancelledCopyLeavesNothing(t *testing.T) {
 	})
 }
 
-func TestOperationOfAMemberThatRespondsLateIsFound(t *testing.T) {
+// duringOperationOfM2 runs a test while m2 has a running operation with that URL.
+func duringOperationOfM2(t *testing.T, test func(t *testing.T, c *clustertest.Cluster, url string)) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := fixture.NewMoveCluster(t)
-		m1, m2 := c.Servers()[0], c.Servers()[1]
+		m2 := c.Servers()[1]
 		held, done := c.MoveUntil(moves.PointRecorded, m2, "m3")
 		var ops map[string][]string
 		fixture.Must(t, m2.Do(c.Context(), "GET", "/1.0/operations", nil, &ops))
-		c.Net.Cut("m1", "m2")
-		time.AfterFunc(7*time.Second, c.Net.Heal)
-		if err := m1.Do(c.Context(), "GET", ops["running"][0], nil, nil); err != nil {
-			t.Error(err)
-		}
+		test(t, c.Cluster, ops["running"][0])
 		held.Release <- nil
 		<-done
 	})
 }
 
+func TestOperationOfAMemberThatRespondsLateIsFound(t *testing.T) {
+	duringOperationOfM2(t, func(t *testing.T, c *clustertest.Cluster, url string) {
+		c.Net.Cut("m1", "m2")
+		time.AfterFunc(7*time.Second, c.Net.Heal)
+		if err := c.Servers()[0].Do(c.Context(), "GET", url, nil, nil); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 func TestWaitNamesTheMemberThatStopsResponding(t *testing.T) {
-	fixture.Virtual(t, func(t *testing.T) {
-		c := fixture.NewMoveCluster(t)
-		m1, m2 := c.Servers()[0], c.Servers()[1]
-		held, done := c.MoveUntil(moves.PointRecorded, m2, "m3")
-		var ops map[string][]string
-		fixture.Must(t, m2.Do(c.Context(), "GET", "/1.0/operations", nil, &ops))
+	duringOperationOfM2(t, func(t *testing.T, c *clustertest.Cluster, url string) {
 		time.AfterFunc(time.Second, func() { c.Net.Cut("m1", "m2") })
-		err := m1.Do(c.Context(), "GET", ops["running"][0]+"/wait", nil, nil)
+		err := c.Servers()[0].Do(c.Context(), "GET", url+"/wait", nil, nil)
 		if !errors.Is(err, api.MemberOffline) || !strings.Contains(err.Error(), `"m2"`) {
 			t.Errorf("got %v", err)
 		}
 		c.Net.Heal()
-		held.Release <- nil
-		<-done
 	})
 }
 
