@@ -99,12 +99,6 @@ func waited(op api.Operation, lost bool) ([]byte, error) {
 	return encode(api.Response{Type: api.SyncResponse, Status: api.Success.String(), StatusCode: int(api.Success)}, op)
 }
 
-// errorBody returns the envelope of an error.
-func errorBody(err error) ([]byte, error) {
-	refusal := api.AsError(err)
-	return encode(api.Response{Type: api.ErrorResponse, Code: refusal.Status(), Error: refusal.Message}, refusal.Metadata())
-}
-
 // forwardWait lets m answer a wait. If the connection to m fails after the headers, the body says so; the caller would otherwise
 // blame its own connection, and give up on an operation that still runs.
 func (s *Server) forwardWait(c *call, m *state.Member) reply {

@@ -121,24 +121,30 @@ func staleHeader(view *raftstore.View) string {
 	return text + "; missing=" + strings.Join(names, ",")
 }
 
-// writeError sends err as an error envelope. The protocol does not use the metadata of an error, so they carry the
+// errorBody returns err as an error envelope. The protocol does not use the metadata of an error, so they carry the
 // reason code and the next step.
-func writeError(w http.ResponseWriter, err error) error {
+func errorBody(err error) ([]byte, error) {
 	refusal := refusalOf(err)
-	w.Header().Set("X-Content-Type-Options", "nosniff")
 	body := api.Response{Type: api.ErrorResponse, Code: refusal.Status(), Error: refusal.Message}
 	metadata := refusal.Metadata()
 	var many interface{ Problems() []api.Error }
 	if errors.As(err, &many) {
 		metadata.Problems = many.Problems()
 	}
-	data, err := encode(body, metadata)
+	return encode(body, metadata)
+}
+
+// writeError sends err as an error envelope.
+func writeError(w http.ResponseWriter, err error) error {
+	status := refusalOf(err).Status()
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	data, err := errorBody(err)
 	if err != nil {
 		return err
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Content-Length", strconv.Itoa(len(data)))
-	w.WriteHeader(refusal.Status())
+	w.WriteHeader(status)
 	_, err = w.Write(data)
 	return err
 }
