@@ -54,10 +54,13 @@ type announcement struct {
 
 // announcedLeader returns the sender of the last heartbeat while Raft's main goroutine is waiting for the disk; otherwise "".
 // Raft needs several writes before it recognizes a new leader. On a slow disk this member would meanwhile take itself for
-// one without a quorum.
+// one without a quorum, or still for the leader.
 func (t *transport) announcedLeader() string {
 	s, last := t.store, t.announced.Load()
-	if last == nil || s.writing.Load() == 0 || last.term < s.raft.CurrentTerm() || s.IsLeader() {
+	if last == nil || s.writing.Load() == 0 {
+		return ""
+	}
+	if term := s.raft.CurrentTerm(); last.term < term || last.term == term && s.IsLeader() {
 		return ""
 	}
 	if time.Since(last.at) > followerStallFactor*s.cfg.Timing.DiskStall { // a leader repeats an unanswered heartbeat only slowly

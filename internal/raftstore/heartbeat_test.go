@@ -113,3 +113,20 @@ func TestSlowDisksCauseNoElectionsAndAllowFailover(t *testing.T) {
 		})
 	}
 }
+
+// A change of the voters is written by Raft's main goroutine. While that write hangs, Raft cannot step down.
+func TestLeaderWhoseDiskHangsLearnsOfItsSuccessor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, deposed, others, disk := clusterWithHeldLeader(t)
+		defer close(disk.held)
+		go func() { _ = deposed.store.AddNonvoter(t.Context(), "absent") }()
+		<-time.After(15 * time.Second)
+		successor := slices.IndexFunc(others, func(n *node) bool { return n.store.IsLeader() })
+		if successor < 0 || !deposed.store.IsLeader() {
+			t.Fatal("the others have elected nobody, or Raft has stepped down")
+		}
+		if got := deposed.store.Leader(); got != others[successor].id {
+			t.Errorf("%s sends its changes to %s, but %s leads", deposed.id, got, others[successor].id)
+		}
+	})
+}
