@@ -64,7 +64,8 @@ func TestEvacuation(t *testing.T) {
 		})
 	})
 
-	one.says(each+"incus snapshot restore $c snap0; incus exec $c -- cat /marker; done | xargs", "^first first first$")
+	one.sh(each + "incus snapshot restore $c snap0; done")
+	one.says(each+"incus exec $c -- cat /marker; done | xargs", "^first first first$")
 	one.sh(each + "incus delete -f $c; incus storage volume delete $c data; done")
 	one.await(listVolumes, "^$")
 }
