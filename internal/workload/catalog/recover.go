@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -108,33 +109,45 @@ func (s *Service) Import(ctx context.Context, req api.RecoverPost, by *api.Event
 		}
 		_ = group.Wait()
 	}
-	s.awaitVolumes(ctx, items, failures)
+	unusable := s.awaitVolumes(ctx, items, failures)
 	s.reportUnknown(ctx)
-	return result, importError(items, failures)
+	return result, cmp.Or(importError(items, failures), unusable)
 }
 
-// awaitVolumes waits until this member has adopted the recovered custom volumes, so that the next request can use them. It gives up
-// after stepTimeout; the adoption then continues in the background.
-func (s *Service) awaitVolumes(ctx context.Context, items []item, failures []error) {
-	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
-	defer cancel()
+// awaitVolumes waits until this member has adopted the recovered custom volumes, so that the next request can use them. It fails
+// at the first one that takes longer than stepTimeout.
+func (s *Service) awaitVolumes(ctx context.Context, items []item, failures []error) error {
 	for n, it := range items {
-		for it.volume != nil && failures[n] == nil && s.isAdopting(it.volume.ID) {
-			if !wait.Sleep(ctx, 20*time.Millisecond) {
-				return
-			}
+		if it.volume == nil || failures[n] != nil {
+			continue
+		}
+		if err := retryStep(ctx, func() error { return s.checkAdopted(it.volume.ID) }); err != nil {
+			return api.Errorf(api.Unavailable, "The volume %q in project %q was recovered, but cannot be used yet: %v", it.Name, it.Project, err).
+				WithHint("the server keeps trying; if this lasts, check the disk of the pool %q", it.Pool)
 		}
 	}
+	return nil
 }
 
-// isAdopting reports whether a volume's row says that this member has it, although the member cannot use it yet.
-func (s *Service) isAdopting(id string) bool {
+// checkAdopted fails if a volume's row says that this member has it, although the member cannot use it yet.
+func (s *Service) checkAdopted(id string) error {
 	row, ok := s.cfg.Store.Local().Entity(id)
 	if !ok || row.Members[s.cfg.Store.ID()].Status != state.EntityCreated {
-		return false
+		return nil
 	}
 	_, _, err := s.cfg.LocalVolume(row)
-	return err != nil
+	return err
+}
+
+// retryStep repeats check until it succeeds. It returns the last error after stepTimeout, or when ctx ends.
+func retryStep(ctx context.Context, check func() error) error {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	for {
+		if err := check(); err == nil || !wait.Sleep(ctx, 20*time.Millisecond) {
+			return err
+		}
+	}
 }
 
 func (s *Service) importItem(ctx context.Context, it item, by *api.EventRequestor) (err error) {
@@ -184,17 +197,17 @@ func (s *Service) adoptPool(ctx context.Context, b *state.EntityRecover, by *api
 	if err := s.cfg.ProposeWithin(ctx, stepTimeout, state.KindEntityRecover, b, by); err != nil {
 		return err
 	}
+	var pool storage.Pool
+	err := retryStep(ctx, func() (err error) {
+		pool, err = s.cfg.Pool(b.Name)
+		return err
+	})
+	if err != nil {
+		return err
+	}
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	for {
-		pool, err := s.cfg.Pool(b.Name)
-		if err == nil {
-			return s.cfg.Storage.MountPool(ctx, pool)
-		}
-		if !wait.Sleep(ctx, 20*time.Millisecond) {
-			return err
-		}
-	}
+	return s.cfg.Storage.MountPool(ctx, pool)
 }
 
 // guessContentTypes sets the content type of the custom volumes without a record.

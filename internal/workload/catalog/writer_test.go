@@ -7,7 +7,8 @@ import (
 	"incusd/internal/state"
 )
 
-func TestWriterRebuildsOnlyTheRecordsWhoseSourcesHaveChanged(t *testing.T) {
+// oneMember returns the tables of a cluster with the member m1, and a function that applies a command to them.
+func oneMember(t *testing.T) (*state.Store, func(kind string, body any)) {
 	tables, index := state.New(), uint64(0)
 	apply := func(kind string, body any) {
 		t.Helper()
@@ -27,6 +28,11 @@ func TestWriterRebuildsOnlyTheRecordsWhoseSourcesHaveChanged(t *testing.T) {
 	apply(state.KindClusterInit, state.ClusterInit{ClusterID: "c1", Member: state.Member{
 		ID: "m1", Certificate: "cert", Fingerprint: "fp1", Architecture: "x86_64", CommandVersion: state.CommandVersion,
 	}})
+	return tables, apply
+}
+
+func TestWriterRebuildsOnlyTheRecordsWhoseSourcesHaveChanged(t *testing.T) {
+	tables, apply := oneMember(t)
 	apply(state.KindInstanceCreate, state.InstanceCreate{Instance: state.Instance{
 		ID: "i1", Project: "default", Name: "web", MemberID: "m1", Architecture: "x86_64", Profiles: []string{"default"},
 	}})
