@@ -16,8 +16,9 @@ import (
 // UsedBy returns the URLs of everything that uses the pool, network or volume, in order. That includes the instances whose
 // device comes from a profile.
 func (v *View) UsedBy(e *Entity) []string {
-	users, seen := usersOf(v.txn, e), map[string]bool{}
-	for _, p := range candidateUsers(v.txn, e) {
+	profiles, instances := referrersOf(v.txn, e)
+	users, seen := usersWith(v.txn, e, profiles, instances), map[string]bool{}
+	for _, p := range profiles {
 		for _, i := range instancesByProfile(v.txn, p) {
 			if !seen[i.ID] && i.Phase != InstanceDeleting && isLocalTo(i, e) && profileUses(v.txn, expanded(v.txn, i), e) {
 				users = append(users, i.URL())
@@ -33,6 +34,11 @@ func (v *View) UsedBy(e *Entity) []string {
 // is a user itself.
 func usersOf(txn *memdb.Txn, e *Entity) []string {
 	profiles, instances := referrersOf(txn, e)
+	return usersWith(txn, e, profiles, instances)
+}
+
+// usersWith is usersOf for a caller that has the result of referrersOf.
+func usersWith(txn *memdb.Txn, e *Entity, profiles []*Profile, instances []*Instance) []string {
 	users := slices.Concat(collect.Map(profiles, (*Profile).url), collect.Map(instances, (*Instance).URL), indirectUsers(txn, e))
 	if e.Kind == EntityPool {
 		for _, v := range entityTable.list(txn, "pool", e.Name) {
