@@ -34,6 +34,7 @@ type node struct {
 	pair       *trust.KeyPair
 	hint       uint64
 	syncedHint atomic.Uint64
+	leading    atomic.Pointer[context.Context] // that of the last call of OnLeader
 	peers      []raftstore.Peer
 	wrap       func(raft.LogStore) raft.LogStore
 	reach      func(string) error
@@ -133,6 +134,7 @@ func (n *node) open(create, bootstrap bool) error {
 		Reach:          n.reach,
 		Reserve:        n.reserve,
 		SnapshotEvery:  n.every,
+		OnLeader:       func(ctx context.Context) { n.leading.Store(&ctx) },
 		OnReady: func(ctx context.Context, id string) error {
 			<-ready
 			return store.AddNonvoter(ctx, id)

@@ -52,21 +52,21 @@ type announcement struct {
 	at     time.Time
 }
 
-// announcedLeader returns the sender of the last heartbeat while Raft's main goroutine is waiting for the disk; otherwise "".
+// announcedLeader returns the last heartbeat while Raft's main goroutine is waiting for the disk; otherwise nil.
 // Raft needs several writes before it recognizes a new leader. On a slow disk this member would meanwhile take itself for
 // one without a quorum, or still for the leader.
-func (t *transport) announcedLeader() string {
+func (t *transport) announcedLeader() *announcement {
 	s, last := t.store, t.announced.Load()
 	if last == nil || s.writing.Load() == 0 {
-		return ""
+		return nil
 	}
 	if term := s.raft.CurrentTerm(); last.term < term || last.term == term && s.IsLeader() {
-		return ""
+		return nil
 	}
 	if time.Since(last.at) > followerStallFactor*s.cfg.Timing.DiskStall { // a leader repeats an unanswered heartbeat only slowly
-		return ""
+		return nil
 	}
-	return last.leader
+	return last
 }
 
 // rpcHeader returns the header of a Raft message from the member with that ID.

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"incusd/internal/state"
 )
 
 // logHook is a slog.Handler that calls a function with each message, in the goroutine that logs it.
@@ -117,7 +119,7 @@ func TestSlowDisksCauseNoElectionsAndAllowFailover(t *testing.T) {
 // A change of the voters is written by Raft's main goroutine. While that write hangs, Raft cannot step down.
 func TestLeaderWhoseDiskHangsLearnsOfItsSuccessor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, deposed, others, disk := clusterWithHeldLeader(t)
+		c, deposed, others, disk := clusterWithHeldLeader(t)
 		defer close(disk.held)
 		go func() { _ = deposed.store.AddNonvoter(t.Context(), "absent") }()
 		<-time.After(15 * time.Second)
@@ -127,6 +129,16 @@ func TestLeaderWhoseDiskHangsLearnsOfItsSuccessor(t *testing.T) {
 		}
 		if got := deposed.store.Leader(); got != others[successor].id {
 			t.Errorf("%s sends its changes to %s, but %s leads", deposed.id, got, others[successor].id)
+		}
+
+		// The loops of the deposed leader see no member answer, and must not tell its successor so.
+		for key, ctx := range map[string]context.Context{"user.member": c.ctx(), "user.leader": *deposed.leading.Load()} {
+			change := command(t, state.KindConfigSet, state.ConfigSet{Set: map[string]string{key: "1"}})
+			go func() { _, _ = deposed.store.Propose(ctx, change) }() // it cannot be applied on that disk
+			<-time.After(time.Second)
+		}
+		if member, leader := c.get(others[successor], "user.member"), c.get(others[successor], "user.leader"); member != "1" || leader != "" {
+			t.Errorf("the member's change has set %q, and that of its loops %q", member, leader)
 		}
 	})
 }

@@ -30,6 +30,7 @@ type leadership struct {
 	changed chan struct{} // closed and replaced when leader changes
 	term    uint64        // the term that this member leads in, 0 if it does not
 	ended   chan struct{} // closed when this member stops leading in term
+	cancel  func()        // ends the context of the loops of term
 }
 
 // Leader returns the ID of the member that leads, as far as this one knows; "" if it knows none.
@@ -95,9 +96,11 @@ func (s *Store) watchLeader() {
 	defer tick.Stop()
 	for {
 		_, id := s.raft.LeaderWithID()
-		if announced := s.transport.announcedLeader(); announced != "" {
-			id = raft.ServerID(announced)
+		term := s.raft.CurrentTerm()
+		if announced := s.transport.announcedLeader(); announced != nil {
+			id, term = raft.ServerID(announced.leader), announced.term
 		}
+		s.cancelLoopsBefore(term)
 		s.setLeader(string(id))
 		select {
 		case <-seen:
@@ -108,6 +111,16 @@ func (s *Store) watchLeader() {
 		case <-s.closed:
 			return
 		}
+	}
+}
+
+// cancelLoopsBefore ends what this member does as the leader of an earlier term. Raft reports the loss of the leadership only
+// when its disk responds. Until then, the loops would send the successor decisions that rest on a frozen view.
+func (s *Store) cancelLoopsBefore(term uint64) {
+	s.leadership.mu.Lock()
+	defer s.leadership.mu.Unlock()
+	if s.leadership.term != 0 && s.leadership.term < term {
+		s.leadership.cancel()
 	}
 }
 
@@ -166,13 +179,13 @@ func (s *Store) watchOwnLeadership(notify <-chan bool) {
 func (s *Store) startLeading() (stop func()) {
 	term := s.raft.CurrentTerm()
 	ended := make(chan struct{})
+	ctx, cancel := context.WithCancel(s.ctx)
 	s.leadership.mu.Lock()
-	s.leadership.term, s.leadership.ended = term, ended
+	s.leadership.term, s.leadership.ended, s.leadership.cancel = term, ended, cancel
 	s.leadership.mu.Unlock()
 	if s.leads(term) {
 		s.setLeader(s.cfg.ID)
 	}
-	ctx, cancel := context.WithCancel(s.ctx)
 	var wg sync.WaitGroup
 	s.transport.forgetMatches()
 	wg.Go(func() { s.tellFenced(ctx) })

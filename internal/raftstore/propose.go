@@ -179,6 +179,9 @@ func (s *Store) offer(ctx context.Context, cmd state.Command, changed <-chan str
 	case s.cfg.ID:
 		return s.lead(ctx, cmd)
 	}
+	if err := ctx.Err(); err != nil { // the caller may be a loop of this member's former term; see cancelLoopsBefore
+		return ProposeReply{Refused: err.Error()}
+	}
 	if err := s.cfg.reach(PointForward); err != nil {
 		return ProposeReply{Refused: err.Error()}
 	}
