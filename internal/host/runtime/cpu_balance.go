@@ -2,6 +2,7 @@ package runtime
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -324,6 +325,30 @@ func (r *Runtime) cleanUp(name string, run int) {
 	if err := errors.Join(err, err2); err != nil {
 		r.log.Warn("cannot clean up after container", "container", name, "err", err)
 	}
+}
+
+// releaseExited releases the CPUs of a pinned container that has exited before anything waited for it. It waits for a Start
+// in progress, which has its CPUs before it has a monitor.
+func (r *Runtime) releaseExited(ctx context.Context, name string) {
+	if !r.isPinned(name) {
+		return
+	}
+	unlock, err := r.locks.LockContext(ctx, name)
+	if err != nil {
+		return
+	}
+	defer unlock()
+	if m, err := r.monitor(name); m != nil {
+		m.close()
+	} else if err == nil {
+		r.cleanUp(name, r.run(name, false))
+	}
+}
+
+func (r *Runtime) isPinned(name string) bool {
+	r.cpuBalancer.mu.Lock()
+	defer r.cpuBalancer.mu.Unlock()
+	return r.cpuBalancer.shares[name] != nil
 }
 
 // forget drops the state of a removed container.

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"golang.org/x/sys/unix"
 )
 
 var twoNodes = topology{cpus: []int{0, 1, 2, 3}, nodes: map[int][]int{0: {0, 1}, 1: {2, 3}}}
@@ -117,5 +118,20 @@ func TestContainersShareTheHostAnewWhenOneComesOrGoes(t *testing.T) {
 	must(t, r.Change(soon(t), b, all, nil, nil))
 	has(a, "1")
 	must(t, r.Stop(soon(t), b.Name))
+	has(a, "0")
+
+	// A container may exit before anything waits for it.
+	start(t, r, b)
+	has(a, "1")
+	monitor, err := r.monitor(b.Name)
+	must(t, err)
+	defer monitor.close()
+	init, err := monitor.init()
+	must(t, err)
+	defer init.close()
+	must(t, init.signal(unix.SIGKILL))
+	must(t, monitor.ended(soon(t)))
+	_, err = r.Wait(soon(t), b.Name)
+	must(t, err)
 	has(a, "0")
 }

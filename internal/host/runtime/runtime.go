@@ -461,19 +461,21 @@ func (r *Runtime) Wait(ctx context.Context, name string) (End, error) {
 	if err != nil {
 		return End{}, err
 	}
-	if m != nil {
-		defer m.close()
-		init, err := m.init()
-		if err != nil {
-			return End{}, err
-		}
-		if init != nil {
-			defer init.close()
-			defer r.endOrphans(ctx, name, init)()
-		}
-		if err := r.waitAndCleanUp(ctx, name, m, init); err != nil {
-			return End{}, err
-		}
+	if m == nil {
+		r.releaseExited(ctx, name)
+		return r.lastEnd(name), nil
+	}
+	defer m.close()
+	init, err := m.init()
+	if err != nil {
+		return End{}, err
+	}
+	if init != nil {
+		defer init.close()
+		defer r.endOrphans(ctx, name, init)()
+	}
+	if err := r.waitAndCleanUp(ctx, name, m, init); err != nil {
+		return End{}, err
 	}
 	return r.lastEnd(name), nil
 }
