@@ -2,7 +2,6 @@ package runtime
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -21,8 +20,15 @@ type cpuBalancer struct {
 	mu sync.Mutex
 	// shares holds the pinned containers, by name. It is initialized lazily.
 	shares map[string]*share
-	// runs counts the starts of each container, until it is removed.
-	runs map[string]int
+	// runs holds the latest run of each container that this process has started, until it is removed.
+	runs map[string]runState
+}
+
+// A runState describes the latest run of a container.
+type runState struct {
+	number int
+	// starting is true during Start, in which a container has its CPUs before it has a monitor.
+	starting bool
 }
 
 // A share is a container's CPU request and assignment.
@@ -293,17 +299,29 @@ func (r *Runtime) move(name string, cpus []int) error {
 	return os.WriteFile(g.file("cpuset", "cpuset.cpus", "cpuset.cpus"), []byte(listOf(cpus)), 0)
 }
 
-// run returns the number of a container's current run, incrementing it on a start.
-func (r *Runtime) run(name string, starts bool) int {
+// beginStart begins a new run of a container, and returns its number. The caller calls endStart when the start has ended.
+func (r *Runtime) beginStart(name string) int {
 	r.cpuBalancer.mu.Lock()
 	defer r.cpuBalancer.mu.Unlock()
-	if starts {
-		if r.cpuBalancer.runs == nil {
-			r.cpuBalancer.runs = map[string]int{}
-		}
-		r.cpuBalancer.runs[name]++
+	if r.cpuBalancer.runs == nil {
+		r.cpuBalancer.runs = map[string]runState{}
 	}
-	return r.cpuBalancer.runs[name]
+	number := r.cpuBalancer.runs[name].number + 1
+	r.cpuBalancer.runs[name] = runState{number: number, starting: true}
+	return number
+}
+
+func (r *Runtime) endStart(name string, run int) {
+	r.cpuBalancer.mu.Lock()
+	defer r.cpuBalancer.mu.Unlock()
+	r.cpuBalancer.runs[name] = runState{number: run}
+}
+
+// run returns the number of a container's latest run.
+func (r *Runtime) run(name string) int {
+	r.cpuBalancer.mu.Lock()
+	defer r.cpuBalancer.mu.Unlock()
+	return r.cpuBalancer.runs[name].number
 }
 
 // cleanUp releases the CPUs of an exited container, and removes the cgroups that LXC has left. It does nothing if the
@@ -311,7 +329,7 @@ func (r *Runtime) run(name string, starts bool) int {
 func (r *Runtime) cleanUp(name string, run int) {
 	r.cpuBalancer.mu.Lock()
 	defer r.cpuBalancer.mu.Unlock()
-	if r.cpuBalancer.runs[name] != run {
+	if r.cpuBalancer.runs[name].number != run {
 		return
 	}
 	err := r.findShares()
@@ -327,33 +345,25 @@ func (r *Runtime) cleanUp(name string, run int) {
 	}
 }
 
-// releaseExited releases the CPUs of a pinned container that has exited before anything waited for it. It waits for a Start
-// in progress, which has its CPUs before it has a monitor.
-func (r *Runtime) releaseExited(ctx context.Context, name string) {
-	if !r.isPinned(name) {
+// releaseExited releases the CPUs of a pinned container that has exited before anything waited for it. It does nothing during
+// a Start, which releases them itself if it fails.
+func (r *Runtime) releaseExited(name string) {
+	r.cpuBalancer.mu.Lock()
+	run, pinned := r.cpuBalancer.runs[name], r.cpuBalancer.shares[name] != nil
+	r.cpuBalancer.mu.Unlock()
+	if !pinned || run.starting {
 		return
 	}
-	unlock, err := r.locks.LockContext(ctx, name)
-	if err != nil {
-		return
-	}
-	defer unlock()
-	if m, err := r.monitor(name); m != nil {
+	if m, err := r.monitor(name); m != nil { // a Start has ended since the caller looked
 		m.close()
 	} else if err == nil {
-		r.cleanUp(name, r.run(name, false))
+		r.cleanUp(name, run.number)
 	}
-}
-
-func (r *Runtime) isPinned(name string) bool {
-	r.cpuBalancer.mu.Lock()
-	defer r.cpuBalancer.mu.Unlock()
-	return r.cpuBalancer.shares[name] != nil
 }
 
 // forget drops the state of a removed container.
 func (r *Runtime) forget(name string) {
-	r.cleanUp(name, r.run(name, false))
+	r.cleanUp(name, r.run(name))
 	r.cpuBalancer.mu.Lock()
 	defer r.cpuBalancer.mu.Unlock()
 	delete(r.cpuBalancer.runs, name)

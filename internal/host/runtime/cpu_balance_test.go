@@ -76,7 +76,7 @@ func TestContainersThatStartAtOnceHaveOtherCPUs(t *testing.T) {
 				t.Error(err)
 			}
 		})
-		for r.run(s.Name, false) == 0 { // it has its place, and does not run yet
+		for r.run(s.Name) == 0 { // it has its place, and does not run yet
 			runtime.Gosched()
 		}
 	}
@@ -120,18 +120,29 @@ func TestContainersShareTheHostAnewWhenOneComesOrGoes(t *testing.T) {
 	must(t, r.Stop(soon(t), b.Name))
 	has(a, "0")
 
-	// A container may exit before anything waits for it.
-	start(t, r, b)
+	// A container may exit before anything waits for it or kills it.
+	for _, notice := range []func() error{
+		func() error { _, err := r.Wait(soon(t), b.Name); return err },
+		func() error { return r.Kill(soon(t), b.Name) },
+	} {
+		start(t, r, b)
+		has(a, "1")
+		monitor, err := r.monitor(b.Name)
+		must(t, err)
+		defer monitor.close()
+		init, err := monitor.init()
+		must(t, err)
+		defer init.close()
+		must(t, init.signal(unix.SIGKILL))
+		must(t, monitor.ended(soon(t)))
+		must(t, notice())
+		has(a, "0")
+	}
+
+	// During a start, a container has its CPUs and no monitor.
+	r.beginStart(b.Name)
+	_, err := r.share(b.Name, b.Limits)
+	must(t, err)
+	must(t, r.Kill(soon(t), b.Name))
 	has(a, "1")
-	monitor, err := r.monitor(b.Name)
-	must(t, err)
-	defer monitor.close()
-	init, err := monitor.init()
-	must(t, err)
-	defer init.close()
-	must(t, init.signal(unix.SIGKILL))
-	must(t, monitor.ended(soon(t)))
-	_, err = r.Wait(soon(t), b.Name)
-	must(t, err)
-	has(a, "0")
 }

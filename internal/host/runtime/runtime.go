@@ -196,7 +196,8 @@ func (r *Runtime) Start(ctx context.Context, s Spec) error {
 			r.log.Warn("cannot unmount staged mounts", "container", s.Name, "err", err)
 		}
 	}()
-	started, run := false, r.run(s.Name, true)
+	started, run := false, r.beginStart(s.Name)
+	defer r.endStart(s.Name, run)
 	defer func() {
 		if !started {
 			r.cleanUp(s.Name, run)
@@ -462,7 +463,7 @@ func (r *Runtime) Wait(ctx context.Context, name string) (End, error) {
 		return End{}, err
 	}
 	if m == nil {
-		r.releaseExited(ctx, name)
+		r.releaseExited(name)
 		return r.lastEnd(name), nil
 	}
 	defer m.close()
@@ -483,7 +484,7 @@ func (r *Runtime) Wait(ctx context.Context, name string) (End, error) {
 // waitAndCleanUp waits for a container's processes to exit, and cleans up after them. init, if not nil, briefly
 // outlives a killed monitor.
 func (r *Runtime) waitAndCleanUp(ctx context.Context, name string, monitor, init *process) error {
-	run := r.run(name, false)
+	run := r.run(name)
 	if err := monitor.ended(ctx); err != nil {
 		return err
 	}
@@ -534,11 +535,15 @@ func (r *Runtime) Stop(ctx context.Context, name string) error {
 // Kill kills a container, even a frozen one, and waits for it to exit. It succeeds if the container is not running.
 func (r *Runtime) Kill(ctx context.Context, name string) error {
 	m, err := r.monitor(name)
-	if err != nil || m == nil {
+	if err != nil {
 		return err
 	}
+	if m == nil {
+		r.releaseExited(name)
+		return nil
+	}
 	defer m.close()
-	run := r.run(name, false)
+	run := r.run(name)
 	for limit := time.Now().Add(r.lxcTimeout); !m.gone(); {
 		init, err := m.init()
 		switch {
