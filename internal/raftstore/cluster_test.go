@@ -205,6 +205,18 @@ func (n *node) kill() {
 	n.close()
 }
 
+// failure waits until the node's store has stopped itself, and returns the cause.
+func (n *node) failure() error {
+	n.t.Helper()
+	select {
+	case err := <-n.store.Failed():
+		return err
+	case <-time.After(time.Minute):
+		n.t.Fatalf("%s has not stopped", n.host)
+		return nil
+	}
+}
+
 func (c *cluster) begin(n *node) {
 	c.t.Helper()
 	c.must(n, state.KindClusterInit, state.ClusterInit{ClusterID: c.id, Member: state.Member{
@@ -225,6 +237,12 @@ func (c *cluster) join(n *node) {
 func (c *cluster) enter(n *node) {
 	c.t.Helper()
 	c.admit(n)
+	c.activate(n)
+}
+
+// activate opens a node that was admitted, and completes its join.
+func (c *cluster) activate(n *node) {
+	c.t.Helper()
 	must(c.t, n.open(true, false))
 	ctx := c.ctx()
 	must(c.t, n.store.Ready(ctx))
@@ -247,7 +265,7 @@ func (c *cluster) admit(n *node) {
 // leader waits until a node leads and can prove it by a read.
 func (c *cluster) leader() *node {
 	c.t.Helper()
-	for {
+	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); {
 		for _, n := range c.nodes {
 			if n.store != nil && n.store.IsLeader() {
 				if _, err := n.store.Read(c.ctx()); err == nil {
@@ -257,6 +275,13 @@ func (c *cluster) leader() *node {
 		}
 		<-time.After(5 * time.Millisecond)
 	}
+	for _, n := range c.nodes {
+		if n.store != nil {
+			c.t.Logf("%s (%s) is in term %d, has applied %d and knows %+v", n.host, n.id, n.store.Term(), n.store.Applied(), n.store.Servers())
+		}
+	}
+	c.t.Fatal("no leader was elected")
+	return nil
 }
 
 func (c *cluster) follower() *node {

@@ -30,6 +30,18 @@ func (s *Store) Track(c net.Conn, peer string) net.Conn { return s.track(c, peer
 // does not wait for the outcome. A leader does the same if its voters die right after it has asked them.
 func (s *Store) BeginDemotion(id string) { s.raft.DemoteVoter(raft.ServerID(id), 0, 0) }
 
+// RequestVote asks the member id for its vote in a term, as a candidate with this member's log would.
+func (s *Store) RequestVote(id string, term uint64) (granted bool, err error) {
+	var last raft.Log
+	if err := s.ahead.GetLog(s.raft.LastIndex(), &last); err != nil {
+		return false, err
+	}
+	request := raft.RequestVoteRequest{RPCHeader: rpcHeader(s.cfg.ID), Term: term, LastLogIndex: last.Index, LastLogTerm: last.Term}
+	var response raft.RequestVoteResponse
+	err = s.transport.RequestVote(raft.ServerID(id), raft.ServerAddress(id), &request, &response)
+	return response.Granted, err
+}
+
 // PacesHeartbeats reports whether this member sends the member id heartbeats at the lower rate for non-voters.
 func (s *Store) PacesHeartbeats(id string) bool {
 	s.transport.mu.Lock()

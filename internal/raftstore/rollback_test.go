@@ -46,7 +46,7 @@ func TestMembersAgreeAfterOneGotAnOlderCopyOfItsFiles(t *testing.T) {
 			if got := one.store.Local().Config()["user.paid"]; got != "yes" {
 				t.Fatalf("it had not applied what it loses: %q", got)
 			}
-			err := <-one.store.Failed()
+			err := one.failure()
 			var rolledBack *raftstore.RollbackError
 			if !errors.As(err, &rolledBack) {
 				t.Fatalf("it stops for another reason: %v", err)
@@ -106,7 +106,7 @@ func TestSecondLeaderOfATermLeavesNoTwoTruths(t *testing.T) {
 			}
 
 			must(t, one.open(false, false))
-			err := <-one.store.Failed()
+			err := one.failure()
 			var rolledBack *raftstore.RollbackError
 			if !errors.As(err, &rolledBack) {
 				t.Fatalf("it stops for another reason: %v", err)

@@ -16,7 +16,7 @@ import (
 	"incusd/internal/wait"
 )
 
-// transport is Raft's network transport with six additions:
+// transport is Raft's network transport with seven additions:
 //   - It knows when each peer last answered.
 //   - When a peer does not answer, it holds replication to that peer until it does. Raft's own back-off would sleep
 //     for up to ten seconds after the peer's return.
@@ -24,6 +24,7 @@ import (
 //   - It passes heartbeats to Raft's main goroutine, and answers none while the disk hangs; see receiveHeartbeat.
 //   - It finds entries of a second leader in the same term; see checkEntries.
 //   - It tells this member's Raft of a commit without waiting for the next round of replication; see inject.
+//   - It lets this member vote for a candidate whose promotion it has missed; see admitCandidate.
 type transport struct {
 	*raft.NetworkTransport
 	store   *Store
@@ -77,7 +78,8 @@ func (t *transport) pump() {
 	for {
 		select {
 		case rpc := <-in:
-			if req, ok := rpc.Command.(*raft.AppendEntriesRequest); ok {
+			switch req := rpc.Command.(type) {
+			case *raft.AppendEntriesRequest:
 				if err := t.store.checkEntries(req); err != nil {
 					rpc.Respond(nil, err)
 					continue
@@ -86,6 +88,10 @@ func (t *transport) pump() {
 					rpc.Respond(nil, err)
 					continue
 				}
+			case *raft.RequestPreVoteRequest:
+				t.store.admitCandidate(&req.RPCHeader)
+			case *raft.RequestVoteRequest:
+				t.store.admitCandidate(&req.RPCHeader)
 			}
 			t.deliver(rpc)
 		case rpc := <-t.heartbeats:

@@ -39,6 +39,70 @@ func TestChangeOfVotesNeedsAMajorityOfTheFutureVoters(t *testing.T) {
 	must(t, c.set(leader, "user.x", "1"))
 }
 
+// The new voter has the longer log, so only it can win, and it needs the vote of the member that lags.
+func TestMemberThatMissedAPromotionVotesForTheNewVoter(t *testing.T) {
+	c := newCluster(t, 2)
+	leader, lagging := c.leader(), c.follower()
+	promoted := c.newNode()
+	c.enter(promoted)
+	c.get(lagging, "user.x") // it has applied the join
+	lagging.close()
+	must(t, leader.store.Promote(c.ctx(), promoted.id))
+	must(t, c.set(leader, "user.x", "1"))
+	leader.kill()
+
+	must(t, lagging.open(false, false))
+	c.leader()
+	if got := c.get(lagging, "user.x"); got != "1" {
+		t.Errorf("it reads %q", got)
+	}
+}
+
+func TestMemberThatMissedAJoinVotesForTheNewVoter(t *testing.T) {
+	c := newCluster(t, 3)
+	leader, lagging := c.leader(), c.follower()
+	replaced := c.otherThan(leader, lagging)
+	joined := c.newNode()
+	c.admit(joined)
+	c.get(lagging, "user.x") // it has the new member's row, and can authenticate it
+	lagging.close()
+	c.activate(joined)
+	must(t, leader.store.Promote(c.ctx(), joined.id))
+	must(t, leader.store.Demote(c.ctx(), replaced.id))
+	replaced.kill()
+	must(t, c.set(leader, "user.x", "1"))
+	leader.kill()
+
+	must(t, lagging.open(false, false))
+	c.leader()
+	if got := c.get(lagging, "user.x"); got != "1" {
+		t.Errorf("it reads %q", got)
+	}
+}
+
+func TestMemberThatMissedItsDemotionGetsNoVote(t *testing.T) {
+	c := newCluster(t, 3)
+	leader, demoted := c.leader(), c.follower()
+	voter := c.otherThan(leader, demoted)
+	c.get(demoted, "user.x") // it knows of its own vote
+	demoted.close()
+	must(t, leader.store.Demote(c.ctx(), demoted.id))
+	leader.kill()
+	c.await("the voter has lost its leader", func() bool { return voter.store.Leader() == "" })
+
+	must(t, demoted.open(false, false))
+	granted, err := demoted.store.RequestVote(voter.id, voter.store.Term()+1)
+	must(t, err)
+	if granted {
+		t.Error("it got the vote")
+	}
+}
+
+// otherThan returns the first node that is none of these.
+func (c *cluster) otherThan(these ...*node) *node {
+	return c.nodes[slices.IndexFunc(c.nodes, func(n *node) bool { return !slices.Contains(these, n) })]
+}
+
 // Raft would be busy with such a transfer until the dead member is back, and would take no entries.
 func TestLeadershipIsNotTransferredToAMemberThatHasJustDied(t *testing.T) {
 	c := newCluster(t, 3)
