@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"crypto/x509"
 	"net"
+	"testing"
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
@@ -30,16 +31,19 @@ func (s *Store) Track(c net.Conn, peer string) net.Conn { return s.track(c, peer
 // does not wait for the outcome. A leader does the same if its voters die right after it has asked them.
 func (s *Store) BeginDemotion(id string) { s.raft.DemoteVoter(raft.ServerID(id), 0, 0) }
 
-// RequestVote asks the member id for its vote in a term, as a candidate with this member's log would.
-func (s *Store) RequestVote(id string, term uint64) (granted bool, err error) {
+// RequestVote reports whether the member id gives this member its vote in a term, for the log that logOf has.
+func (s *Store) RequestVote(t testing.TB, id string, term uint64, logOf *Store) bool {
+	t.Helper()
 	var last raft.Log
-	if err := s.ahead.GetLog(s.raft.LastIndex(), &last); err != nil {
-		return false, err
+	if err := logOf.ahead.GetLog(logOf.raft.LastIndex(), &last); err != nil {
+		t.Fatal(err)
 	}
 	request := raft.RequestVoteRequest{RPCHeader: rpcHeader(s.cfg.ID), Term: term, LastLogIndex: last.Index, LastLogTerm: last.Term}
 	var response raft.RequestVoteResponse
-	err = s.transport.RequestVote(raft.ServerID(id), raft.ServerAddress(id), &request, &response)
-	return response.Granted, err
+	if err := s.transport.RequestVote(raft.ServerID(id), raft.ServerAddress(id), &request, &response); err != nil {
+		t.Fatal(err)
+	}
+	return response.Granted
 }
 
 // PacesHeartbeats reports whether this member sends the member id heartbeats at the lower rate for non-voters.

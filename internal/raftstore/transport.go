@@ -24,7 +24,7 @@ import (
 //   - It passes heartbeats to Raft's main goroutine, and answers none while the disk hangs; see receiveHeartbeat.
 //   - It finds entries of a second leader in the same term; see checkEntries.
 //   - It tells this member's Raft of a commit without waiting for the next round of replication; see inject.
-//   - It lets this member vote for a candidate whose promotion it has missed; see admitCandidate.
+//   - It keeps an election possible during a change of the voters; see admitCandidate and withholdDemotion.
 type transport struct {
 	*raft.NetworkTransport
 	store   *Store
@@ -124,6 +124,10 @@ func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 	if t.store.log.stalled(t.store.cfg.Timing.DiskStall) || t.store.failed.Load() != nil {
 		return errSilent
 	}
+	if !t.store.opened.Load() {
+		return errStopped // Raft runs before NewRaft has returned it to the store, and sends again
+	}
+	args.Entries = t.store.withholdDemotion(string(id), args.Term, args.Entries)
 	limitRequest(args, t.store.ahead.safe())
 	if isHeartbeat(args) {
 		t.pace(string(id), args.Term)

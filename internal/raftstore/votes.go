@@ -98,20 +98,6 @@ func (s *Store) changeServers(ctx context.Context, act string, future raft.Index
 	return nil
 }
 
-// admitCandidate makes Raft decide on a request for a vote by the candidate's term and log alone, as section 4.1 of
-// the Raft dissertation requires. The library also refuses a candidate that has no vote in this member's configuration.
-// If this member has missed the candidate's promotion and the leader has died, a live majority would then elect no
-// leader. A candidate that has missed its own demotion still loses, because its log is the shorter one.
-//
-// The library uses the header's ID only for that check, so the ID of any voter passes it. The library identifies the
-// candidate, and records the vote, by the header's address.
-func (s *Store) admitCandidate(header *raft.RPCHeader) {
-	voters := s.voters()
-	if len(voters) > 0 && !slices.Contains(voters, string(header.ID)) {
-		header.ID = []byte(voters[0])
-	}
-}
-
 // voters returns the IDs of the members that vote by Raft's latest configuration.
 func (s *Store) voters() []string {
 	voters := collect.Filter(s.servers(), func(srv state.Server) bool { return srv.Voter })

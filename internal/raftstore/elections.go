@@ -1,0 +1,60 @@
+package raftstore
+
+import (
+	"context"
+	"slices"
+
+	"github.com/hashicorp/raft"
+
+	"incusd/internal/state"
+)
+
+// If a leader dies during a change of the voters, the other members may have different configurations. hashicorp/raft
+// then elects no leader in two cases, although a majority is alive. The transport prevents both.
+
+// admitCandidate makes Raft decide on a request for a vote by the candidate's term and log alone, as section 4.1 of
+// the Raft dissertation requires. The library also refuses a candidate that has no vote in this member's configuration,
+// even if this member has only missed its promotion. A candidate that has missed its own committed demotion still
+// loses, because its log is the shorter one.
+//
+// The library uses the header's ID only for that check, so the ID of any voter passes it. The library identifies the
+// candidate, and records the vote, by the header's address.
+func (s *Store) admitCandidate(header *raft.RPCHeader) {
+	voters := s.voters()
+	if len(voters) > 0 && !slices.Contains(voters, string(header.ID)) {
+		header.ID = []byte(voters[0])
+	}
+}
+
+// withholdDemotion returns the entries that the leader of a term may send to a peer now. A peer gets a configuration
+// in which it has no vote only once that entry is committed. If only the demoted member had the entry, it would not
+// campaign, and its longer log would make it refuse the others, who still need its vote.
+//
+// Raft sends again at once what was left out. So if the first entry is withheld, withholdDemotion waits for its commit,
+// for up to an election timeout.
+func (s *Store) withholdDemotion(peer string, term uint64, entries []*raft.Log) []*raft.Log {
+	withheld := func(l *raft.Log) bool { return s.isUncommittedDemotion(peer, term, l) }
+	if len(entries) > 0 && withheld(entries[0]) {
+		ctx, cancel := context.WithTimeout(s.ctx, s.cfg.Timing.Election)
+		defer cancel()
+		_ = s.fsm.wait(ctx, entries[0].Index) // after a timeout, the entry is still withheld
+	}
+	if i := slices.IndexFunc(entries, withheld); i >= 0 {
+		return entries[:i]
+	}
+	return entries
+}
+
+// isUncommittedDemotion reports whether l is a configuration in which peer has no vote, and which the leader of term has
+// yet to commit without that peer.
+func (s *Store) isUncommittedDemotion(peer string, term uint64, l *raft.Log) bool {
+	if l.Type != raft.LogConfiguration || s.hasApplied(l.Index) {
+		return false
+	}
+	if slices.Contains(serversOf(raft.DecodeConfiguration(l.Data)), state.Server{ID: peer, Voter: true}) {
+		return false
+	}
+	// A promotion may follow an entry of an earlier term, and the commit may then need the peer. For an entry of this
+	// term, voters may be outdated: Raft begins to send a configuration before it reports it.
+	return l.Term == term || !slices.Contains(s.voters(), peer)
+}
