@@ -10,7 +10,8 @@ import (
 )
 
 // If a leader dies during a change of the voters, the other members may have different configurations. hashicorp/raft
-// then elects no leader in two cases, although a majority is alive. The transport prevents both.
+// then elects no leader in two cases, although majorities of the old and the new voters are alive. The transport
+// prevents both.
 
 // admitCandidate makes Raft decide on a request for a vote by the candidate's term and log alone, as section 4.1 of
 // the Raft dissertation requires. The library also refuses a candidate that has no vote in this member's configuration,
@@ -26,23 +27,29 @@ func (s *Store) admitCandidate(header *raft.RPCHeader) {
 	}
 }
 
-// withholdDemotion returns the entries that the leader of a term may send to a peer now. A peer gets a configuration
-// in which it has no vote only once that entry is committed. If only the demoted member had the entry, it would not
-// campaign, and its longer log would make it refuse the others, who still need its vote.
+// withholdDemotion shortens a leader's request, so that a peer gets a configuration in which it has no vote only once
+// that entry is committed. If only the demoted member had the entry, it would not campaign, and its longer log would
+// make it refuse the others, who still need its vote.
 //
 // Raft sends again at once what was left out. So if the first entry is withheld, withholdDemotion waits for its commit,
-// for up to an election timeout.
-func (s *Store) withholdDemotion(peer string, term uint64, entries []*raft.Log) []*raft.Log {
-	withheld := func(l *raft.Log) bool { return s.isUncommittedDemotion(peer, term, l) }
-	if len(entries) > 0 && withheld(entries[0]) {
+// for up to an election timeout. It fails if this member no longer leads by then.
+func (s *Store) withholdDemotion(peer string, req *raft.AppendEntriesRequest) error {
+	withheld := func(l *raft.Log) bool { return s.isUncommittedDemotion(peer, req.Term, l) }
+	if len(req.Entries) > 0 && withheld(req.Entries[0]) {
 		ctx, cancel := context.WithTimeout(s.ctx, s.cfg.Timing.Election)
 		defer cancel()
-		_ = s.fsm.wait(ctx, entries[0].Index) // after a timeout, the entry is still withheld
+		first := req.Entries[0].Index
+		if s.fsm.wait(ctx, first) == nil {
+			req.LeaderCommitIndex = max(req.LeaderCommitIndex, first)
+		}
+		if !s.leads(req.Term) {
+			return raft.ErrLeadershipLost
+		}
 	}
-	if i := slices.IndexFunc(entries, withheld); i >= 0 {
-		return entries[:i]
+	if i := slices.IndexFunc(req.Entries, withheld); i >= 0 {
+		req.Entries = req.Entries[:i]
 	}
-	return entries
+	return nil
 }
 
 // isUncommittedDemotion reports whether l is a configuration in which peer has no vote, and which the leader of term has

@@ -5,6 +5,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
 )
 
 // The new voter has the longer log, so only it can win, and it needs the vote of the member that lags.
@@ -77,23 +80,33 @@ func TestMemberThatMissedItsDemotionGetsNoVote(t *testing.T) {
 // A member that has its own demotion does not campaign. If only it had that entry, it would also refuse its vote to
 // the others, who still count it as a voter.
 func TestLeaderIsElectedAfterADemotionThatCouldReachOnlyTheDemotedMember(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 4)
-		leader, demoted := c.leader(), c.follower()
-		for _, n := range c.nodes {
-			c.get(n, "user.x") // it has all earlier entries
-		}
-		for _, n := range c.nodes {
-			if n != leader && n != demoted {
-				c.net.Cut(leader.host, n.host)
-			}
-		}
-		leader.store.BeginDemotion(demoted.id)
-		time.Sleep(100 * time.Millisecond)
-		leader.kill()
+	for name, begin := range map[string]func(*raftstore.Store, string){
+		"demotion": (*raftstore.Store).BeginDemotion,
+		"removal":  (*raftstore.Store).BeginRemoval,
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, 4)
+				leader, demoted := c.leader(), c.follower()
+				for _, n := range c.nodes {
+					c.get(n, "user.x") // it has all earlier entries
+				}
+				for _, n := range c.nodes {
+					if n != leader && n != demoted {
+						c.net.Cut(leader.host, n.host)
+					}
+				}
+				begin(leader.store, demoted.id)
+				time.Sleep(100 * time.Millisecond)
+				if slices.Contains(leader.store.Servers(), state.Server{ID: demoted.id, Voter: true}) {
+					t.Fatal("the change has not begun")
+				}
+				leader.kill()
 
-		must(t, c.set(c.leader(), "user.x", "1"))
-	})
+				must(t, c.set(c.leader(), "user.x", "1"))
+			})
+		})
+	}
 }
 
 // After a restart, the leader does not know that the demotion is committed, and cannot commit without that member.

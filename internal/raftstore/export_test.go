@@ -31,6 +31,9 @@ func (s *Store) Track(c net.Conn, peer string) net.Conn { return s.track(c, peer
 // does not wait for the outcome. A leader does the same if its voters die right after it has asked them.
 func (s *Store) BeginDemotion(id string) { s.raft.DemoteVoter(raft.ServerID(id), 0, 0) }
 
+// BeginRemoval is to Remove what BeginDemotion is to Demote.
+func (s *Store) BeginRemoval(id string) { s.raft.RemoveServer(raft.ServerID(id), 0, 0) }
+
 // RequestVote reports whether the member id gives this member its vote in a term, for the log that logOf has.
 func (s *Store) RequestVote(t testing.TB, id string, term uint64, logOf *Store) bool {
 	t.Helper()

@@ -127,7 +127,9 @@ func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 	if !t.store.opened.Load() {
 		return errStopped // Raft runs before NewRaft has returned it to the store, and sends again
 	}
-	args.Entries = t.store.withholdDemotion(string(id), args.Term, args.Entries)
+	if err := t.store.withholdDemotion(string(id), args); err != nil {
+		return err
+	}
 	limitRequest(args, t.store.ahead.safe())
 	if isHeartbeat(args) {
 		t.pace(string(id), args.Term)
