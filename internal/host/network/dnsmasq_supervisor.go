@@ -29,12 +29,13 @@ const (
 	pollInterval = 2 * time.Millisecond
 	// stopTimeout is how long dnsmasq may take to exit after SIGTERM. Then it is killed.
 	stopTimeout = 5 * time.Second
-	// bindAttempts limits the attempts of a new dnsmasq to bind its ports, bindInterval apart. The dnsmasq of another
-	// member that shares the bridge may just be exiting.
+	// bindAttempts limits the attempts of a new dnsmasq to bind its ports, bindInterval apart; see isTransient.
 	bindAttempts = 5
 	bindInterval = 100 * time.Millisecond
 	// maxOutput is how much of the output of dnsmasq is kept, in bytes.
 	maxOutput = 4096
+	// The exit codes of dnsmasq for a problem with network access, and for a miscellaneous one.
+	exitNetwork, exitMiscellaneous = 2, 5
 )
 
 // A server supervises the dnsmasq of one bridge, and restarts it when it exits.
@@ -114,7 +115,7 @@ func (s *server) run(first chan<- error) {
 		case s.shared():
 			report(nil)
 			s.setHealth(nil)
-		case !reported && tries < bindAttempts && isPortTaken(err):
+		case !reported && tries < bindAttempts && isTransient(err):
 			pause = bindInterval
 		case !reported:
 			report(err)
@@ -128,6 +129,14 @@ func (s *server) run(first chan<- error) {
 			return
 		}
 	}
+}
+
+// isTransient reports whether dnsmasq has exited for a cause that may be gone in a moment. The dnsmasq of another
+// member that shares the bridge may just be exiting. And dnsmasq fails if any interface of the host is deleted, or many
+// addresses change, while it lists them.
+func isTransient(err error) bool {
+	exit, ok := errors.AsType[*exec.ExitError](err)
+	return ok && (exit.ExitCode() == exitNetwork || exit.ExitCode() == exitMiscellaneous)
 }
 
 // isPortTaken reports whether dnsmasq has exited because its ports are in use.
@@ -263,8 +272,17 @@ func (s *server) failure(err error, output string) error {
 		return fmt.Errorf("dnsmasq exited: %w", err)
 	}
 	output = strings.Replace(output, s.raw, `"raw.dnsmasq"`, 1)
-	return fmt.Errorf("dnsmasq exited: %s", output)
+	return &exitMessage{output: output, exit: err}
 }
+
+// An exitMessage is the exit of a dnsmasq that has printed its cause.
+type exitMessage struct {
+	output string
+	exit   error // the result of waiting for the process
+}
+
+func (e *exitMessage) Error() string { return "dnsmasq exited: " + e.output }
+func (e *exitMessage) Unwrap() error { return e.exit }
 
 // tailBuffer keeps the end of a program's output.
 type tailBuffer struct{ text []byte }

@@ -249,6 +249,29 @@ func TestServerWaitsForPortsThatAnotherOneIsGivingUp(t *testing.T) {
 	}
 }
 
+// A container that stops deletes an interface, and dnsmasq may be listing the interfaces at that moment.
+func TestServerIsStartedAgainIfAnInterfaceVanishedDuringItsStart(t *testing.T) {
+	needDNSMasq(t)
+	program, err := exec.LookPath("dnsmasq")
+	must(t, err)
+	bin := t.TempDir()
+	failed := filepath.Join(bin, "failed")
+	script := fmt.Sprintf(`#!/bin/sh
+case "$*" in *--test*) ;; *--interface=churn0*)
+	mkdir '%s' 2>/dev/null && echo "dnsmasq: failed to find list of interfaces: No such device" >&2 && exit 5
+esac
+exec '%s' "$@"
+`, failed, program)
+	must(t, os.WriteFile(filepath.Join(bin, "dnsmasq"), []byte(script), 0o700))
+	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
+
+	create(t, newTestManager(t, readable(t), "c1"), bridge("churn0", map[string]string{"ipv4.address": "10.97.2.1/24"}))
+	answers(t, "10.97.2.1")
+	if _, err := os.Stat(failed); err != nil {
+		t.Errorf("the first start did not fail: %v", err)
+	}
+}
+
 func TestPortMayComeLater(t *testing.T) {
 	m := newTestManager(t, t.TempDir(), "c1")
 	var reported []string
