@@ -6,6 +6,8 @@ import (
 	"net/netip"
 
 	"github.com/vishvananda/netlink"
+
+	"incusd/internal/host/linkcache"
 )
 
 // links describes the network interfaces of the host.
@@ -21,7 +23,7 @@ type links struct {
 }
 
 func readLinks() (links, error) {
-	all, err := netlink.LinkList()
+	all, err := linkcache.List()
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) { // containers come and go
 		return links{}, err
 	}

@@ -1,6 +1,7 @@
 package network
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -8,18 +9,13 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 )
 
-const (
-	// processFile has the PID of a bridge's dnsmasq and a hash of its configuration, for the next daemon.
-	processFile = "dnsmasq.process"
-	// adoptedInterval is the time between two checks that an adopted dnsmasq still runs.
-	adoptedInterval = 200 * time.Millisecond
-)
+// processFile has the PID of a bridge's dnsmasq and a hash of its configuration, for the next daemon.
+const processFile = "dnsmasq.process"
 
 // Detach ends the supervision of the networks' processes. The dnsmasq of a bridge with ports keeps serving them, and the
 // next Manager adopts it. The others are stopped.
@@ -56,28 +52,36 @@ func (m *Manager) adoptable(n Network, key string) int {
 
 // watchAdopted is runOnce for a process that is not a child of this one.
 func (s *server) watchAdopted(pid int, ready func()) (served bool, err error) {
-	handle, err := unix.PidfdOpen(pid, 0)
+	handle, err := unix.PidfdOpen(pid, unix.PIDFD_NONBLOCK)
 	if err != nil {
 		return false, err
 	}
-	defer unix.Close(handle)
+	file := os.NewFile(uintptr(handle), "dnsmasq")
+	defer file.Close() // also ends the wait below
+	conn, err := file.SyscallConn()
+	if err != nil {
+		return false, err
+	}
+	exited := make(chan error, 1)
+	go func() { exited <- conn.Read(hasExited) }()
+
 	process, _ := os.FindProcess(pid) // never fails on Unix
 	s.setProcess(process)
 	defer s.setProcess(nil)
 	ready()
-	ticker := time.NewTicker(adoptedInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-s.stopped:
-			if s.detached {
-				return true, nil
-			}
-			return true, stopHandle(handle)
-		case <-ticker.C:
-			if exited, _ := unix.Poll([]unix.PollFd{{Fd: int32(handle), Events: unix.POLLIN}}, 0); exited > 0 {
-				return true, errors.New("dnsmasq exited unexpectedly")
-			}
+	select {
+	case <-s.stopped:
+		if s.detached {
+			return true, nil
 		}
+		return true, stopHandle(handle)
+	case err := <-exited:
+		return true, cmp.Or(err, errors.New("dnsmasq exited unexpectedly"))
 	}
+}
+
+// hasExited reports whether the process of a pidfd has exited.
+func hasExited(handle uintptr) bool {
+	ready, _ := unix.Poll([]unix.PollFd{{Fd: int32(handle), Events: unix.POLLIN}}, 0)
+	return ready > 0
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"incusd/api"
+	"incusd/internal/host/linkcache"
 )
 
 // A bridge's subnet becomes a route of its host. If that route is at least as specific as the one to a member or a gateway, it
@@ -52,7 +53,7 @@ func prefixOf(n *net.IPNet) netip.Prefix {
 }
 
 func readRouting() (r routing, err error) {
-	links, err := retryDump(netlink.LinkList)
+	links, err := retryDump(linkcache.List)
 	if err != nil {
 		return r, err
 	}

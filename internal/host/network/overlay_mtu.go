@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/internal/host/linkcache"
 )
 
 // mtuOption is the content of optionsFile.
@@ -77,7 +78,7 @@ func (m *Manager) resizeBridge(n Network, mtu int) (problems error) {
 	if err != nil {
 		return err
 	}
-	links, err := retryDump(netlink.LinkList)
+	links, err := retryDump(linkcache.List)
 	if err != nil {
 		return err
 	}
