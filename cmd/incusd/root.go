@@ -9,6 +9,7 @@ import (
 	"log/syslog"
 	"os"
 	"os/signal"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"syscall"
@@ -81,6 +82,7 @@ func runDaemon(o options) error {
 	}
 	defer closeLog()
 	logStart(logger)
+	limitHeapGrowth()
 	timing, err := timingFromEnvironment()
 	if err != nil {
 		return err
@@ -110,6 +112,17 @@ func runDaemon(o options) error {
 		notify(logger, sdaemon.SdNotifyStopping)
 	}
 	return explain(d.Err())
+}
+
+// gcPercent is the daemon's default for GOGC. The cluster state is allocated amid short-lived objects, so the heap stays
+// about as large as it may grow between two collections, even when the daemon is idle.
+const gcPercent = 70
+
+// limitHeapGrowth applies gcPercent unless the administrator has set GOGC.
+func limitHeapGrowth() {
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(gcPercent)
+	}
 }
 
 // logStart writes which version starts. It does so at every log level, because whoever reads a log needs to know that.
