@@ -137,7 +137,7 @@ func (d *Daemon) openHost() *Host {
 		Forwards:     forwards.Kernel{Manager: networks},
 		Addresses:    network.HostAddresses,
 		CheckSubnets: network.CheckSubnets,
-		FindOverlaps: network.FindOverlaps,
+		FindOverlaps: networks.FindOverlaps,
 		Runtime:      containers,
 		LXCVersion:   lxc,
 		Proxies:      proxies,
@@ -146,7 +146,7 @@ func (d *Daemon) openHost() *Host {
 		Guard:        &guard.Process{Dir: paths.Failover(), Containers: paths.containers()},
 		Restic:       restic.New(restic.Config{Dir: paths.restic(), Log: d.log}),
 		Memory:       hardware.Memory,
-		Check:        hostcheck.New(containers.Check, networks).Check,
+		Check:        hostcheck.New(containers.Check, networks, networks.LinkCache()).Check,
 	}
 }
 

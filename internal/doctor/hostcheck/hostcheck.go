@@ -16,6 +16,7 @@ import (
 	"incusd/api"
 	"incusd/internal/doctor/findings"
 	"incusd/internal/host/firewall"
+	"incusd/internal/host/linkcache"
 	"incusd/internal/host/restic"
 	"incusd/internal/host/runtime"
 	"incusd/internal/state"
@@ -33,8 +34,8 @@ type Checker struct {
 }
 
 // New returns a Checker. checkRuntime says why the host cannot run containers.
-func New(checkRuntime func() error, acls ACLs) *Checker {
-	return &Checker{checkRuntime: checkRuntime, acls: acls, restic: restic.New(restic.Config{})}
+func New(checkRuntime func() error, acls ACLs, links *linkcache.Cache) *Checker {
+	return &Checker{checkRuntime: checkRuntime, acls: acls, firewall: firewall.Checker{Links: links}, restic: restic.New(restic.Config{})}
 }
 
 // Check returns the problems of the host, which is that of the member with the given ID. A witness has none.

@@ -50,7 +50,7 @@ func TestLXCIsCheckedAgainUntilItWorksAndAfterItChanges(t *testing.T) {
 	checker := New(func() error {
 		calls++
 		return failure
-	}, nil)
+	}, nil, nil)
 	check := func(wantProblems, wantCalls int) {
 		t.Helper()
 		if got := checker.checkLXC(); len(got) != wantProblems || calls != wantCalls {
@@ -84,7 +84,7 @@ func TestMissingCgroupControllersAreNamedWithARemedy(t *testing.T) {
 func TestResticIsCheckedOnlyIfItIsNeeded(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("PATH", dir)
-	checker := New(nil, nil)
+	checker := New(nil, nil, nil)
 	check := func(needed bool, want string) {
 		t.Helper()
 		if got := fmt.Sprint(checker.checkRestic(t.Context(), needed)); !strings.Contains(got, want) {

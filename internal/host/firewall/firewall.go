@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"incusd/internal/collect"
+	"incusd/internal/host/linkcache"
 )
 
 // A Bridge is a managed bridge and the services that it should provide.
@@ -46,6 +47,9 @@ type Block struct {
 
 // A Checker checks the network namespace of the process. The zero value is ready. It is not safe for concurrent use.
 type Checker struct {
+	// Links lists the interfaces. It may be nil.
+	Links *linkcache.Cache
+
 	// tables is the nftables ruleset as of generation; 0 if none is cached.
 	tables     []*table
 	generation uint32
@@ -57,7 +61,7 @@ func (c *Checker) Check(ctx context.Context, bridges []Bridge) ([]Block, error) 
 	if len(bridges) == 0 {
 		return nil, nil
 	}
-	host, err := readLinks()
+	host, err := readLinks(c.Links)
 	if err != nil {
 		return nil, fmt.Errorf("list network interfaces: %w", err)
 	}

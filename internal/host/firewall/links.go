@@ -22,8 +22,8 @@ type links struct {
 	names map[int]string
 }
 
-func readLinks() (links, error) {
-	all, err := linkcache.List()
+func readLinks(cache *linkcache.Cache) (links, error) {
+	all, err := cache.List()
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) { // containers come and go
 		return links{}, err
 	}

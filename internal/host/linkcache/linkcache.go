@@ -10,27 +10,29 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-var cache struct {
-	sync.Mutex
+// A Cache serves one network namespace. The zero value is ready, and a nil Cache reads the list each time. It is safe for
+// concurrent use.
+type Cache struct {
+	mu    sync.Mutex
 	links []netlink.Link
 	// changes was opened before links was read. It is nil if nothing is cached.
 	changes *subscription
 }
 
-// List is netlink.LinkList for the network namespace of the calling thread. The caller must not modify the links.
+// List is netlink.LinkList. The caller must not modify the links.
 //
-// The index, type, name, MTU, master, veth peer and net.FlagUp are current. Other attributes may be outdated, because the
+// The index, type, name, MTU, master and net.FlagUp of each are current. Other attributes may be outdated, because the
 // kernel announces neither counters nor every change of an interface that is down.
-func List() ([]netlink.Link, error) {
-	cache.Lock()
-	defer cache.Unlock()
-	if cache.changes != nil {
-		if cache.changes.isQuiet() {
-			return slices.Clone(cache.links), nil
-		}
-		cache.changes.close()
-		cache.links, cache.changes = nil, nil
+func (c *Cache) List() ([]netlink.Link, error) {
+	if c == nil {
+		return netlink.LinkList()
 	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.changes != nil && c.changes.isQuiet() {
+		return slices.Clone(c.links), nil
+	}
+	c.drop()
 	changes, err := subscribe()
 	if err != nil {
 		return netlink.LinkList() // correct, and only slower
@@ -40,27 +42,33 @@ func List() ([]netlink.Link, error) {
 		changes.close()
 		return links, err
 	}
-	cache.links, cache.changes = links, changes
+	c.links, c.changes = links, changes
 	return slices.Clone(links), nil
 }
 
-// A subscription receives the announcements of the interfaces of one network namespace. They are never read.
-type subscription struct {
-	socket int
-	// namespace is an inode number. The socket keeps the namespace alive, so no other one gets that number.
-	namespace uint64
+// Reset drops the list and closes the Cache's socket, until the next List.
+func (c *Cache) Reset() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.drop()
 }
 
-func subscribe() (*subscription, error) {
-	namespace, err := currentNamespace()
-	if err != nil {
-		return nil, err
+func (c *Cache) drop() {
+	if c.changes != nil {
+		c.changes.close()
 	}
+	c.links, c.changes = nil, nil
+}
+
+// A subscription receives the kernel's announcements of changed interfaces. They are never read.
+type subscription struct{ socket int }
+
+func subscribe() (*subscription, error) {
 	socket, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_ROUTE)
 	if err != nil {
 		return nil, err
 	}
-	s := &subscription{socket: socket, namespace: namespace}
+	s := &subscription{socket}
 	if err := unix.Bind(socket, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Groups: unix.RTMGRP_LINK}); err != nil {
 		s.close()
 		return nil, err
@@ -68,20 +76,11 @@ func subscribe() (*subscription, error) {
 	return s, nil
 }
 
-// isQuiet reports whether no interface of the calling thread's namespace has changed since subscribe. For a lost
-// announcement, poll reports an error condition on the socket, which counts as a change.
+// isQuiet reports whether no interface has changed since subscribe. For a lost announcement, poll reports an error
+// condition on the socket, which counts as a change.
 func (s *subscription) isQuiet() bool {
-	if namespace, err := currentNamespace(); err != nil || namespace != s.namespace {
-		return false
-	}
 	ready, err := unix.Poll([]unix.PollFd{{Fd: int32(s.socket), Events: unix.POLLIN}}, 0)
 	return err == nil && ready == 0
 }
 
 func (s *subscription) close() { _ = unix.Close(s.socket) }
-
-func currentNamespace() (uint64, error) {
-	var stat unix.Stat_t
-	err := unix.Stat("/proc/thread-self/ns/net", &stat)
-	return stat.Ino, err
-}

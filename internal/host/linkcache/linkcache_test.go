@@ -11,13 +11,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// enterNewNamespace moves the test to an empty network namespace. Its thread ends with it.
-func enterNewNamespace(t *testing.T) {
+// cacheInNewNamespace moves the test to an empty network namespace. Its thread ends with it.
+func cacheInNewNamespace(t *testing.T) *Cache {
 	t.Helper()
 	runtime.LockOSThread()
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 		t.Skipf("needs a network namespace: %v", err)
 	}
+	c := &Cache{}
+	t.Cleanup(c.Reset)
+	return c
 }
 
 func must(t *testing.T, err error) {
@@ -46,7 +49,7 @@ func veth(name string) *netlink.Veth {
 }
 
 func TestEachChangeIsListedAtOnce(t *testing.T) {
-	enterNewNamespace(t)
+	c := cacheInNewNamespace(t)
 	port, bridge := veth("port"), &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "bridge"}}
 	for _, change := range []struct {
 		name  string
@@ -70,9 +73,9 @@ func TestEachChangeIsListedAtOnce(t *testing.T) {
 			return nil
 		}},
 	} {
-		before := describe(t, List)
+		before := describe(t, c.List)
 		must(t, change.apply())
-		got, want := describe(t, List), describe(t, netlink.LinkList)
+		got, want := describe(t, c.List), describe(t, netlink.LinkList)
 		if slices.Equal(before, want) || !slices.Equal(got, want) {
 			t.Fatalf("%s: listed %q, then %q; the kernel has %q", change.name, before, got, want)
 		}
@@ -80,24 +83,14 @@ func TestEachChangeIsListedAtOnce(t *testing.T) {
 }
 
 func TestUnchangedInterfacesAreNotReadAgain(t *testing.T) {
-	enterNewNamespace(t)
-	first, err := List()
+	c := cacheInNewNamespace(t)
+	first, err := c.List()
 	must(t, err)
 	loopback := first[0]
 	first[0] = nil // the slice belongs to the caller
-	second, err := List()
+	second, err := c.List()
 	must(t, err)
 	if second[0] != loopback {
 		t.Fatalf("the second list has %v, and not the link of the first", second[0])
-	}
-}
-
-func TestAnotherNamespaceGetsItsOwnList(t *testing.T) {
-	enterNewNamespace(t)
-	must(t, netlink.LinkAdd(veth("port")))
-	former := describe(t, List)
-	enterNewNamespace(t)
-	if got := describe(t, List); slices.Equal(got, former) || !slices.Equal(got, describe(t, netlink.LinkList)) {
-		t.Fatalf("the new namespace lists %q; the former had %q", got, former)
 	}
 }

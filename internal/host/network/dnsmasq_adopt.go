@@ -1,7 +1,6 @@
 package network
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -20,6 +19,7 @@ const processFile = "dnsmasq.process"
 // Detach ends the supervision of the networks' processes. The dnsmasq of a bridge with ports keeps serving them, and the
 // next Manager adopts it. The others are stopped.
 func (m *Manager) Detach() error {
+	m.linkCache.Reset()
 	links, err := retryDump(netlink.LinkList)
 	m.servers.stopAll(func(s *server) bool {
 		bridge := slices.IndexFunc(links, func(l netlink.Link) bool { return l.Attrs().Name == s.network.Name })
@@ -76,7 +76,10 @@ func (s *server) watchAdopted(pid int, ready func()) (served bool, err error) {
 		}
 		return true, stopHandle(handle)
 	case err := <-exited:
-		return true, cmp.Or(err, errors.New("dnsmasq exited unexpectedly"))
+		if err != nil { // the process cannot be awaited, and must not run beside its replacement
+			return true, errors.Join(err, stopHandle(handle))
+		}
+		return true, errors.New("dnsmasq exited unexpectedly")
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"incusd/api"
+	"incusd/internal/host/linkcache"
 	"incusd/internal/lock"
 )
 
@@ -60,6 +61,8 @@ type Manager struct {
 	accepted sync.Map // by network ID: the last configuration that dnsmasq has accepted
 	overlays sync.Map // by network ID: *overlay
 	warned   sync.Map // missing tools that have been logged
+
+	linkCache linkcache.Cache
 }
 
 // New returns a Manager.
@@ -75,9 +78,13 @@ func New(cfg Config) *Manager {
 // Close stops the processes of all networks, including those left by an earlier daemon. Interfaces stay, and Start
 // restarts the processes. See also Detach.
 func (m *Manager) Close() error {
+	m.linkCache.Reset()
 	m.servers.stopAll(func(*server) bool { return false })
 	return m.stopOrphans()
 }
+
+// LinkCache returns the cache of the host's interfaces, for other periodic checks.
+func (m *Manager) LinkCache() *linkcache.Cache { return &m.linkCache }
 
 // FillIn returns config with the values that are chosen once and then stored, such as the subnets of a bridge.
 func (m *Manager) FillIn(kind string, config map[string]string) (map[string]string, error) {

@@ -52,8 +52,8 @@ func prefixOf(n *net.IPNet) netip.Prefix {
 	return netip.PrefixFrom(toAddr(n.IP), bits)
 }
 
-func readRouting() (r routing, err error) {
-	links, err := retryDump(linkcache.List)
+func readRouting(cache *linkcache.Cache) (r routing, err error) {
+	links, err := retryDump(cache.List)
 	if err != nil {
 		return r, err
 	}
@@ -217,7 +217,7 @@ func (r routing) check(before, next Network, peers []Peer) (overlaps []string, e
 // there are no peers but on loopback. Otherwise it describes the new subnets that overlap those of other interfaces. before
 // is zero for a new network. It changes nothing.
 func CheckSubnets(before, next Network, peers []Peer) (overlaps []string, err error) {
-	r, err := readRouting()
+	r, err := readRouting(nil)
 	if err != nil {
 		return nil, explain(err)
 	}
@@ -253,8 +253,8 @@ type Overlap struct {
 }
 
 // FindOverlaps returns the conflicts of the networks' bridges on this host.
-func FindOverlaps(networks []Network, peers []Peer) (all []Overlap, err error) {
-	r, err := readRouting()
+func (m *Manager) FindOverlaps(networks []Network, peers []Peer) (all []Overlap, err error) {
+	r, err := readRouting(&m.linkCache)
 	if err != nil {
 		return nil, explain(err)
 	}

@@ -106,7 +106,7 @@ func TestExistingBridgeOnTheGatewaysSubnetStartsAndIsReported(t *testing.T) {
 	must(t, m.Update(t.Context(), n, edited))
 	requireOverlap := func(captures bool) {
 		t.Helper()
-		found, err := FindOverlaps([]Network{n}, []Peer{{Address: netip.MustParseAddr("10.66.0.3")}})
+		found, err := m.FindOverlaps([]Network{n}, []Peer{{Address: netip.MustParseAddr("10.66.0.3")}})
 		if err != nil || len(found) != 1 || found[0].Captures != captures {
 			t.Fatalf("%+v, %v", found, err)
 		}

@@ -12,7 +12,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
-	"incusd/internal/host/linkcache"
 )
 
 // mtuOption is the content of optionsFile.
@@ -78,7 +77,7 @@ func (m *Manager) resizeBridge(n Network, mtu int) (problems error) {
 	if err != nil {
 		return err
 	}
-	links, err := retryDump(linkcache.List)
+	links, err := retryDump(m.linkCache.List)
 	if err != nil {
 		return err
 	}
@@ -126,6 +125,10 @@ func (m *Manager) nicRecords() map[string]nicRecord {
 
 // resizeNIC sets the MTU of both ends of a NIC. The container's end keeps an MTU that its device sets.
 func (m *Manager) resizeNIC(n NIC, outer netlink.Link, mtu int) error {
+	outer, err := netlink.LinkByIndex(outer.Attrs().Index) // a cached link may name a former index or namespace of its peer
+	if err != nil {
+		return err
+	}
 	if n.MTU == 0 {
 		handle, err := m.peerHandle(n, outer)
 		if err != nil {
