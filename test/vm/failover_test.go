@@ -76,7 +76,8 @@ func TestFailover(t *testing.T) {
 		g.says("nft list counter ip observer twice", "packets 0 ")
 	}
 	protect(one, "first")
-	pids := one.sh("incus list -f csv -c np")
+	// A list omits the PIDs while their member is too busy to answer.
+	pids := one.await("incus list -f csv -c np", `^db,\d+\nplain,\d+\nthin,\d+$`)
 	step := func(name string, test func(g *guest)) {
 		if one.run(name, test); t.Failed() {
 			t.FailNow() // each step begins where the previous one has ended
@@ -99,14 +100,14 @@ func TestFailover(t *testing.T) {
 		}
 	})
 	step("a hung and partitioned owner whose clock steps back", func(g *guest) {
-		two, plain := two.on(g), g.sh(plainPID)
+		two, plain := two.on(g), g.await(plainPID, `^\d+$`)
 		protect(g, "second")
 		const signal = "pkill -f '^(/usr/bin/)?incusd (--group|failover-guard)' "
 		two.sh(signal + "-STOP; date -s '-1 hour'; " + partition)
 		requireTakeover(g, "second")
 		two.sh(signal + "-CONT; date -s '+1 hour'; nft delete table ip partition")
 		requireReturn(g)
-		g.await(plainPID, "^"+plain+"$") // a list omits the PID while its member is too busy to answer
+		g.await(plainPID, "^"+plain+"$")
 	})
 	step("a power cut", func(g *guest) {
 		g.sh("incus replica promote -q db; incus replica promote -q thin; " + observer)
