@@ -225,6 +225,7 @@ func planContainer(d desired, o observed) step {
 // planActive never stops a container because the desired state is stopped. Requests clear that state only after the exit,
 // so the row is then older than the container, as after a recovery, and is corrected.
 func planActive(d desired, o observed) step {
+	restarts := o.restartDue && d.restartsUnhealthy && !o.stopRequested
 	switch {
 	case !o.watched || o.exited:
 		return stepWatch
@@ -232,9 +233,11 @@ func planActive(d desired, o observed) step {
 		return stepEvacuate
 	case !d.running, !d.startReported && !o.startReported:
 		return stepReportStart
+	case restarts && d.offline: // stepConfigure needs the store, and must not hold up the restart
+		return stepRestartUnhealthy
 	case o.configStale:
 		return stepConfigure
-	case o.restartDue && d.restartsUnhealthy && !o.stopRequested:
+	case restarts:
 		return stepRestartUnhealthy
 	}
 	return stepNone

@@ -86,6 +86,10 @@ func TestPlan(t *testing.T) {
 		{"unhealthy after a stop", restarting, due(running), func(_ *desired, o *observed) { o.stopRequested = true }, stepNone},
 		{"unhealthy during a move", restarting, due(running), func(d *desired, _ *observed) { d.pending = state.OperationMove }, stepNone},
 		{"unhealthy, start forbidden", restarting, due(running), func(d *desired, _ *observed) { d.offline = true }, stepAwaitStore},
+		{"unhealthy and reconfigured", restarting, due(running), func(_ *desired, o *observed) { o.configStale = true }, stepConfigure},
+		{"unhealthy and reconfigured, offline", restarting, due(running), func(d *desired, o *observed) {
+			d.offline, d.startsOffline, o.configStale = true, true, true
+		}, stepRestartUnhealthy},
 		{"autorestart after a stop", wantRunning, exited, func(d *desired, o *observed) { d.autorestart, o.stopRequested = true, true }, stepRecordExit},
 
 		{"host booted", wantRunning, stopped, func(*desired, *observed) {}, stepStart},
