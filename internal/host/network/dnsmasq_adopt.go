@@ -1,6 +1,7 @@
 package network
 
 import (
+	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -10,7 +11,8 @@ import (
 	"strings"
 
 	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
+
+	"incusd/internal/host/pidfd"
 )
 
 // processFile has the PID of a bridge's dnsmasq and a hash of its configuration, for the next daemon.
@@ -52,18 +54,15 @@ func (m *Manager) adoptable(n Network, key string) int {
 
 // watchAdopted is runOnce for a process that is not a child of this one.
 func (s *server) watchAdopted(pid int, ready func()) (served bool, err error) {
-	handle, err := unix.PidfdOpen(pid, unix.PIDFD_NONBLOCK)
+	handle, err := pidfd.Open(pid)
 	if err != nil {
 		return false, err
 	}
-	file := os.NewFile(uintptr(handle), "dnsmasq")
-	defer file.Close() // also ends the wait below
-	conn, err := file.SyscallConn()
-	if err != nil {
-		return false, err
-	}
+	defer handle.Close()
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
 	exited := make(chan error, 1)
-	go func() { exited <- conn.Read(hasExited) }()
+	go func() { exited <- handle.Wait(ctx) }()
 
 	process, _ := os.FindProcess(pid) // never fails on Unix
 	s.setProcess(process)
@@ -74,6 +73,8 @@ func (s *server) watchAdopted(pid int, ready func()) (served bool, err error) {
 		if s.detached {
 			return true, nil
 		}
+		cancel()
+		<-exited // stopHandle waits itself
 		return true, stopHandle(handle)
 	case err := <-exited:
 		if err != nil { // the process cannot be awaited, and must not run beside its replacement
@@ -81,10 +82,4 @@ func (s *server) watchAdopted(pid int, ready func()) (served bool, err error) {
 		}
 		return true, errors.New("dnsmasq exited unexpectedly")
 	}
-}
-
-// hasExited reports whether the process of a pidfd has exited.
-func hasExited(handle uintptr) bool {
-	ready, _ := unix.Poll([]unix.PollFd{{Fd: int32(handle), Events: unix.POLLIN}}, 0)
-	return ready > 0
 }

@@ -2,6 +2,7 @@ package network
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -10,9 +11,10 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"time"
 
 	"golang.org/x/sys/unix"
+
+	"incusd/internal/host/pidfd"
 )
 
 // processesWith finds the processes that were started with that argument.
@@ -103,39 +105,28 @@ func stopAll(left []int) error {
 
 // stopProcess stops a process that is not a child of this one, and waits for it to exit.
 func stopProcess(pid int) error {
-	handle, err := unix.PidfdOpen(pid, 0)
+	handle, err := pidfd.Open(pid)
 	if errors.Is(err, unix.ESRCH) {
 		return nil
 	} else if err != nil {
 		return err
 	}
-	defer unix.Close(handle)
+	defer handle.Close()
 	return stopHandle(handle)
 }
 
-// stopHandle stops the process of a pidfd, and waits for it to exit.
-func stopHandle(handle int) error {
-	if err := unix.PidfdSendSignal(handle, unix.SIGTERM, nil, 0); err != nil && !errors.Is(err, unix.ESRCH) {
-		return err
-	}
-	gone, err := waitFor(handle)
-	if err != nil || gone {
-		return err
-	}
-	if err := unix.PidfdSendSignal(handle, unix.SIGKILL, nil, 0); err != nil && !errors.Is(err, unix.ESRCH) {
-		return err
-	}
-	_, err = waitFor(handle)
-	return err
-}
-
-// waitFor waits for the process to exit, for at most stopTimeout.
-func waitFor(handle int) (gone bool, err error) {
-	for deadline := time.Now().Add(stopTimeout); ; {
-		left := max(time.Until(deadline), 0)
-		ready, err := unix.Poll([]unix.PollFd{{Fd: int32(handle), Events: unix.POLLIN}}, int(left/time.Millisecond))
-		if !errors.Is(err, unix.EINTR) {
-			return ready > 0, err
+// stopHandle stops a process, and waits for it to exit. It gives up without an error if the process outlasts SIGKILL.
+func stopHandle(handle *pidfd.Handle) error {
+	for _, signal := range []unix.Signal{unix.SIGTERM, unix.SIGKILL} {
+		if err := handle.Signal(signal); err != nil {
+			return err
+		}
+		ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
+		err := handle.Wait(ctx)
+		cancel()
+		if !errors.Is(err, context.DeadlineExceeded) {
+			return err
 		}
 	}
+	return nil
 }

@@ -8,31 +8,29 @@ import (
 	"runtime"
 
 	"golang.org/x/sys/unix"
+
+	"incusd/internal/host/pidfd"
 )
 
-// A process is a handle of a relay or of a container's init that is safe against PID reuse.
+// A process is a relay or a container's init.
 type process struct {
-	pid   int
-	pidfd *os.File
+	pid    int
+	handle *pidfd.Handle
 	// exited is closed when the process has exited, and has been reaped if it is a child.
 	exited chan struct{}
 }
 
 // openProcess fails with unix.ESRCH if there is no such process.
 func openProcess(pid int) (*process, error) {
-	fd, err := unix.PidfdOpen(pid, unix.PIDFD_NONBLOCK)
+	handle, err := pidfd.Open(pid)
 	if err != nil {
-		return nil, fmt.Errorf("open process %d: %w", pid, err)
+		return nil, err
 	}
-	p := &process{pid: pid, pidfd: os.NewFile(uintptr(fd), "pidfd"), exited: make(chan struct{})}
-	raw, err := p.pidfd.SyscallConn()
-	if err != nil {
-		return nil, errors.Join(err, p.pidfd.Close())
-	}
+	p := &process{pid: pid, handle: handle, exited: make(chan struct{})}
 	go func() { // ends with close
-		if raw.Read(isReadable) == nil {
-			_ = raw.Control(func(fd uintptr) {
-				_ = unix.Waitid(unix.P_PIDFD, int(fd), new(unix.Siginfo), unix.WEXITED|unix.WNOHANG, nil)
+		if handle.Wait(context.Background()) == nil {
+			_ = handle.Control(func(fd int) error {
+				return unix.Waitid(unix.P_PIDFD, fd, new(unix.Siginfo), unix.WEXITED|unix.WNOHANG, nil)
 			})
 			close(p.exited)
 		}
@@ -40,33 +38,12 @@ func openProcess(pid int) (*process, error) {
 	return p, nil
 }
 
-func isReadable(fd uintptr) bool {
-	for {
-		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
-		if !errors.Is(err, unix.EINTR) {
-			return n == 1
-		}
-	}
-}
-
-// control calls do with the pidfd, unless the handle is closed.
-func (p *process) control(do func(fd uintptr)) {
-	if raw, err := p.pidfd.SyscallConn(); err == nil {
-		_ = raw.Control(do)
-	}
-}
-
 // running reports whether the process has not exited. A nil process has.
-func (p *process) running() (running bool) {
-	if p != nil {
-		p.control(func(fd uintptr) { running = !isReadable(fd) })
-	}
-	return running
-}
+func (p *process) running() bool { return p != nil && !p.handle.Exited() }
 
 // kill kills the process and waits for it to exit.
 func (p *process) kill(ctx context.Context) error {
-	p.control(func(fd uintptr) { _ = unix.PidfdSendSignal(int(fd), unix.SIGKILL, nil, 0) }) // fails if it has exited
+	_ = p.handle.Signal(unix.SIGKILL) // the wait shows the result
 	select {
 	case <-p.exited:
 		return nil
@@ -77,7 +54,7 @@ func (p *process) kill(ctx context.Context) error {
 
 func (p *process) close() {
 	if p != nil {
-		p.pidfd.Close()
+		p.handle.Close()
 	}
 }
 
@@ -112,8 +89,11 @@ func inNetworkOf[T any](ctx context.Context, init *process, do func() (T, error)
 			return
 		}
 		if init != nil {
-			r.err = errNotRunning
-			init.control(func(fd uintptr) { r.err = os.NewSyscallError("setns", unix.Setns(int(fd), unix.CLONE_NEWNET)) })
+			r.err = errNotRunning // if the handle is closed
+			_ = init.handle.Control(func(fd int) error {
+				r.err = os.NewSyscallError("setns", unix.Setns(fd, unix.CLONE_NEWNET))
+				return nil
+			})
 		}
 		if r.err == nil {
 			r.value, r.err = do()

@@ -69,7 +69,7 @@ func (m *Manager) startRelay(ctx context.Context, p *proxy) error {
 	defer context.AfterFunc(ctx, func() { control.Close() })()
 	cmd := &exec.Cmd{
 		Path: "/proc/self/exe", Args: m.relayArgs(p), Env: []string{}, Dir: "/",
-		ExtraFiles: relay.Files(theirs, p.init.pidfd, root, l.sockets), SysProcAttr: &syscall.SysProcAttr{Setsid: true},
+		ExtraFiles: relay.Files(theirs, p.init.handle.File(), root, l.sockets), SysProcAttr: &syscall.SysProcAttr{Setsid: true},
 	}
 	if users != nil {
 		// With the container's ID map in a user namespace of its own, the relay has no more access to files than the

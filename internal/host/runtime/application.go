@@ -241,7 +241,7 @@ func (r *Runtime) application(name string, init *process) (app *process, hasInit
 	}
 	status, err := app.readFile("status")
 	if !strings.Contains(string(status), fmt.Sprintf("\nPPid:\t%d\n", init.pid)) { // the ID may be another process's by now
-		app.close()
+		app.Close()
 		return nil, err == nil
 	}
 	return app, true
@@ -258,13 +258,13 @@ func (r *Runtime) endOrphans(ctx context.Context, name string, init *process) (s
 	go func() {
 		defer close(done)
 		if app != nil {
-			defer app.close()
-			if app.ended(ctx) != nil {
+			defer app.Close()
+			if app.Wait(ctx) != nil {
 				return
 			}
 		}
 		for wait.Sleep(ctx, orphanInterval) { // the init loses a signal that coincides with another
-			_ = init.signal(unix.SIGTERM)
+			_ = init.Signal(unix.SIGTERM)
 		}
 	}()
 	return func() {

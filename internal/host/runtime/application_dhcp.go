@@ -64,7 +64,7 @@ func (c dhcpClient) find() (*process, error) {
 	pid, _ := strconv.Atoi(string(text))
 	p, err := openProcess(pid)
 	if p != nil && string(p.read("cmdline")) != strings.Join(c.args(), "\x00")+"\x00" {
-		p.close()
+		p.Close()
 		return nil, nil
 	}
 	return p, err
@@ -75,7 +75,7 @@ func (c dhcpClient) start(init *process) error {
 	if p, err := c.find(); err != nil {
 		return err
 	} else if p != nil {
-		p.close()
+		p.Close()
 		return nil
 	}
 	if err := c.grantFiles(); err != nil {
@@ -105,10 +105,10 @@ func (c dhcpClient) start(init *process) error {
 func (c dhcpClient) stop() error {
 	p, err := c.find()
 	if p != nil {
-		defer p.close()
+		defer p.Close()
 		ctx, cancel := context.WithTimeout(context.Background(), killTimeout)
 		defer cancel()
-		err = errors.Join(p.signal(unix.SIGKILL), p.ended(ctx))
+		err = errors.Join(p.Signal(unix.SIGKILL), p.Wait(ctx))
 	}
 	if err != nil {
 		return err

@@ -100,7 +100,7 @@ func (r *Runtime) setNetwork(ctx context.Context, name string, n Network) error 
 	if err != nil || init == nil {
 		return err
 	}
-	defer init.close()
+	defer init.Close()
 	now, err := r.readRunning(name)
 	if err != nil || now.Spec.Application == nil {
 		return err
@@ -125,7 +125,7 @@ func (r *Runtime) setNetwork(ctx context.Context, name string, n Network) error 
 		}
 		return next.apply(dir, old, init)
 	})
-	if err != nil && !init.gone() {
+	if err != nil && !init.Exited() {
 		return fmt.Errorf("configure the container's addresses: %w", err)
 	}
 	return nil
@@ -133,7 +133,7 @@ func (r *Runtime) setNetwork(ctx context.Context, name string, n Network) error 
 
 // enterNetwork moves the calling thread, which must be dedicated, into the network namespace of the container whose init is p.
 func (p *process) enterNetwork() error {
-	return withFD(p.file, func(fd int) error { return unix.Setns(fd, unix.CLONE_NEWNET) })
+	return p.Control(func(fd int) error { return unix.Setns(fd, unix.CLONE_NEWNET) })
 }
 
 // apply changes the network namespace of the calling thread from old to n. It can be repeated after a failure.

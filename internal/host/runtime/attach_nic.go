@@ -153,7 +153,7 @@ func (c *live) network() (*netlink.Handle, error) {
 		return nil, err
 	}
 	defer ns.Close()
-	if c.init.gone() { // perhaps it was another process's
+	if c.init.Exited() { // perhaps it was another process's
 		return nil, errors.New("the container has exited")
 	}
 	return netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
@@ -165,7 +165,7 @@ func (r *Runtime) recordLinks(now running) error {
 	if err != nil || init == nil || len(now.Spec.NICs) == 0 {
 		return err
 	}
-	defer init.close()
+	defer init.Close()
 	now.recordInitialLinks(init)
 	return now.save(r)
 }

@@ -265,7 +265,7 @@ func (r *Runtime) cgroups(name string) (cgroups, error) {
 	if init == nil {
 		return cgroups{}, errors.New("the container is not running")
 	}
-	defer init.close()
+	defer init.Close()
 	return cgroupsOf(init.pid)
 }
 
@@ -273,7 +273,7 @@ func (r *Runtime) cgroups(name string) (cgroups, error) {
 func thaw(init *process) error {
 	g, err := cgroupsOf(init.pid)
 	if err != nil || !g.frozen() {
-		if init.gone() {
+		if init.Exited() {
 			return nil
 		}
 		return err

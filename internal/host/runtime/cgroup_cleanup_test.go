@@ -22,18 +22,18 @@ func TestNoControlGroupsAreLeft(t *testing.T) {
 	start(t, r, s)
 	m, err := r.monitor(s.Name)
 	must(t, err)
-	defer m.close()
+	defer m.Close()
 	init, err := m.init()
 	must(t, err)
-	defer init.close()
-	must(t, m.signal(unix.SIGKILL))
+	defer init.Close()
+	must(t, m.Signal(unix.SIGKILL))
 	must(t, r.waitAndCleanUp(soon(t), s.Name, m, init)) // as a Wait that has begun before
 	left("the end of the monitor")
 	start(t, r, s)
 	init, err = r.init(s.Name)
 	must(t, err)
-	defer init.close()
-	must(t, init.signal(unix.SIGKILL))
+	defer init.Close()
+	must(t, init.Signal(unix.SIGKILL))
 	if _, err := New(r.dir, r.log).Wait(soon(t), s.Name); err != nil {
 		t.Fatal(err)
 	}

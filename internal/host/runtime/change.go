@@ -141,7 +141,7 @@ func (r *Runtime) Change(ctx context.Context, s Spec, must func(device string) b
 	if init == nil {
 		return errors.New("the container is not running")
 	}
-	defer init.close()
+	defer init.Close()
 	c := &live{runtime: r, init: init, plugs: plugs}
 	if c.running, err = r.readRunning(s.Name); err != nil {
 		return fmt.Errorf("read the container's running configuration: %w", err)

@@ -123,7 +123,7 @@ func (p *process) console() (*os.File, error) {
 
 // copyOf duplicates a file descriptor of p into this process.
 func (p *process) copyOf(theirs int) (fd int, err error) {
-	err = withFD(p.file, func(own int) (err error) {
+	err = p.Control(func(own int) (err error) {
 		fd, err = unix.PidfdGetfd(own, theirs, 0)
 		return err
 	})
@@ -133,7 +133,7 @@ func (p *process) copyOf(theirs int) (fd int, err error) {
 // Read returns console output.
 func (c *Console) Read(b []byte) (int, error) {
 	for {
-		hasEnded := c.monitor.gone() // what it wrote before is there
+		hasEnded := c.monitor.Exited() // what it wrote before is there
 		if n, err := c.readLog(b); n > 0 || err != nil {
 			return n, err
 		}
@@ -219,7 +219,7 @@ func (c *Console) waitWritable() error {
 		if wait.IsClosed(c.closed) {
 			return os.ErrClosed
 		}
-		if c.monitor.gone() {
+		if c.monitor.Exited() {
 			return io.ErrClosedPipe
 		}
 	}
@@ -236,7 +236,7 @@ func (c *Console) Close() error {
 		defer c.mu.Unlock()
 		c.log.Close()
 		c.terminal.Close()
-		c.monitor.close()
+		c.monitor.Close()
 	})
 	return nil
 }
@@ -287,6 +287,6 @@ func (r *Runtime) ClearConsoleLog(name string) error {
 	if m == nil {
 		return os.Remove(r.path(name, consoleLog))
 	}
-	defer m.close()
+	defer m.Close()
 	return os.Truncate(r.path(name, consoleLog), 0) // LXC has it open
 }

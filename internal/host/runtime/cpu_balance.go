@@ -271,7 +271,7 @@ func (r *Runtime) findShares() error {
 			h.sweep(r.lxcName(name))
 			continue
 		}
-		m.close()
+		m.Close()
 		now, err := r.readRunning(name)
 		if err != nil || now.Spec.Limits.anyCPU() {
 			continue
@@ -291,9 +291,9 @@ func (r *Runtime) move(name string, cpus []int) error {
 	if err != nil || init == nil {
 		return err
 	}
-	defer init.close()
+	defer init.Close()
 	g, err := cgroupsOf(init.pid)
-	if err != nil || init.gone() {
+	if err != nil || init.Exited() {
 		return nil
 	}
 	return os.WriteFile(g.file("cpuset", "cpuset.cpus", "cpuset.cpus"), []byte(listOf(cpus)), 0)
@@ -355,7 +355,7 @@ func (r *Runtime) releaseExited(name string) {
 		return
 	}
 	if m, err := r.monitor(name); m != nil { // a Start has ended since the caller looked
-		m.close()
+		m.Close()
 	} else if err == nil {
 		r.cleanUp(name, run.number)
 	}

@@ -50,7 +50,7 @@ type dialSource struct {
 
 // dialSource returns the source for the current run of a container. It fails with ErrNotRunning.
 func (r *Runtime) dialSource(name string) (*dialSource, error) {
-	if source := r.dialSources.Get(name); source != nil && !source.init.gone() {
+	if source := r.dialSources.Get(name); source != nil && !source.init.Exited() {
 		return source, nil
 	}
 	init, err := r.init(name)
@@ -59,7 +59,7 @@ func (r *Runtime) dialSource(name string) (*dialSource, error) {
 	}
 	g, err := cgroupsOf(init.pid)
 	if err != nil {
-		init.close()
+		init.Close()
 		return nil, err
 	}
 	// Another call may still use the source that this one replaces, so the garbage collector closes its handle.
@@ -96,7 +96,7 @@ func (p *process) openSocketOnThread(family int) (socket *os.File, isHome bool, 
 		return nil, true, err
 	}
 	defer unix.Close(home)
-	if err := withFD(p.file, func(fd int) error { return unix.Setns(fd, unix.CLONE_NEWNET) }); err != nil {
+	if err := p.Control(func(fd int) error { return unix.Setns(fd, unix.CLONE_NEWNET) }); err != nil {
 		return nil, true, err
 	}
 	fd, err := unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)

@@ -100,7 +100,7 @@ func (r *Runtime) Exec(ctx context.Context, name string, c Command) (*Process, e
 	if init == nil {
 		return nil, errors.New("the container is not running")
 	}
-	defer init.close()
+	defer init.Close()
 	if g, err := cgroupsOf(init.pid); err != nil {
 		return nil, err
 	} else if g.frozen() { // entering it would last until it thaws
@@ -294,7 +294,7 @@ func (p *Process) close() {
 		p.terminal.Close()
 	}
 	if p.command != nil {
-		p.command.close()
+		p.command.Close()
 	}
 }
 
@@ -314,7 +314,7 @@ func (p *Process) await(cmd *exec.Cmd) {
 		}
 	}
 	close(p.ended)
-	p.command.close()
+	p.command.Close()
 }
 
 // Wait waits for the command to exit and returns its exit code: 127 if the program does not exist, 126 if it cannot be
@@ -338,7 +338,7 @@ func resize(terminal *os.File, width, height int) error {
 
 // Signal signals the command's own process, not its children. It succeeds if the process has exited.
 func (p *Process) Signal(s syscall.Signal) error {
-	err := p.command.signal(s)
+	err := p.command.Signal(s)
 	if wait.IsClosed(p.ended) {
 		return nil
 	}
@@ -348,7 +348,7 @@ func (p *Process) Signal(s syscall.Signal) error {
 // Kill kills the command's own process and, with Command.OwnGroup, its process group. Its children on its terminal exit when that
 // is closed.
 func (p *Process) Kill() {
-	if p.ownGroup && !p.command.gone() { // afterwards the ID of the group may be reused
+	if p.ownGroup && !p.command.Exited() { // afterwards the ID of the group may be reused
 		_ = unix.Kill(-p.command.pid, unix.SIGKILL)
 	}
 	_ = p.Signal(unix.SIGKILL)

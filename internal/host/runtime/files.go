@@ -47,7 +47,7 @@ func (r *Runtime) Files(ctx context.Context, s Spec) (io.ReadWriteCloser, error)
 	}
 	var p *Process
 	if init != nil {
-		init.close()
+		init.Close()
 		p, err = r.Exec(ctx, s.Name, c)
 	} else {
 		p, err = r.enterStopped(ctx, s, c)

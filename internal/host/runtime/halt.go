@@ -21,13 +21,13 @@ func (r *Runtime) halt(name string, init *process) (final bool, err error) {
 		now, _ := r.readRunning(name) // without it the signal is repeated
 		signal := r.haltSignal(name, init)
 		final = now.Spec.Application != nil && init.handles(signal)
-		return final, init.signal(signal)
+		return final, init.Signal(signal)
 	}
 	if app == nil {
 		return true, nil
 	}
-	defer app.close()
-	return true, app.signal(r.haltSignal(name, app))
+	defer app.Close()
+	return true, app.Signal(r.haltSignal(name, app))
 }
 
 // handles reports whether the process catches or blocks a signal. The kernel may discard any other signal to PID 1.

@@ -44,8 +44,8 @@ func TestWaitSaysHowAContainerEnded(t *testing.T) {
 		"its monitor was killed": {func(t *testing.T, r *Runtime, s Spec) {
 			m, err := r.monitor(s.Name)
 			must(t, err)
-			defer m.close()
-			must(t, m.signal(unix.SIGKILL))
+			defer m.Close()
+			must(t, m.Signal(unix.SIGKILL))
 		}, End{Killed: true, Cause: "its monitor was killed"}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -83,19 +83,19 @@ func TestStopWaitsUntilLXCHasCleanedUp(t *testing.T) {
 	start(t, r, s)
 	m, err := r.monitor(s.Name)
 	must(t, err)
-	defer m.close()
+	defer m.Close()
 	init, err := m.init()
 	must(t, err)
-	defer init.close()
-	must(t, m.signal(unix.SIGSTOP)) // so that it takes long
-	must(t, init.signal(unix.SIGKILL))
-	must(t, init.ended(soon(t)))
+	defer init.Close()
+	must(t, m.Signal(unix.SIGSTOP)) // so that it takes long
+	must(t, init.Signal(unix.SIGKILL))
+	must(t, init.Wait(soon(t)))
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	if err := r.Stop(ctx, s.Name); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("Stop says %v", err)
 	}
-	must(t, m.signal(unix.SIGCONT))
+	must(t, m.Signal(unix.SIGCONT))
 	must(t, r.Stop(soon(t), s.Name))
 	status(t, r, s, api.Stopped)
 }

@@ -3,10 +3,11 @@ package runtime
 import (
 	"errors"
 	"net"
-	"os"
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"incusd/internal/host/pidfd"
 )
 
 // Peer identifies the container of a connection's peer process, and whether the process is root in it. The name is
@@ -23,7 +24,7 @@ func (r *Runtime) Peer(conn *net.UnixConn) (name string, root bool, err error) {
 	if err != nil || p == nil {
 		return "", false, err
 	}
-	defer p.close()
+	defer p.Close()
 	name = r.containerOf(string(p.read("cgroup")))
 	if name == "" {
 		return "", false, nil
@@ -32,7 +33,7 @@ func (r *Runtime) Peer(conn *net.UnixConn) (name string, root bool, err error) {
 	if err != nil || init == nil {
 		return "", false, err
 	}
-	defer init.close()
+	defer init.Close()
 	uid, known := init.users().outside(0)
 	return name, known && who.Uid == uid, nil
 }
@@ -42,7 +43,7 @@ func (r *Runtime) Peer(conn *net.UnixConn) (name string, root bool, err error) {
 func peerProcess(socket, pid int) (*process, error) {
 	switch fd, err := unix.GetsockoptInt(socket, unix.SOL_SOCKET, unix.SO_PEERPIDFD); {
 	case err == nil:
-		return &process{pid: pid, file: os.NewFile(uintptr(fd), "pidfd")}, nil
+		return &process{pidfd.Adopt(fd), pid}, nil
 	case errors.Is(err, unix.ENOPROTOOPT):
 		return openProcess(pid)
 	}

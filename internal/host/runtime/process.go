@@ -3,7 +3,6 @@ package runtime
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -13,34 +12,33 @@ import (
 	"time"
 
 	"incusd/internal/durable"
+	"incusd/internal/host/pidfd"
 
 	"golang.org/x/sys/unix"
 )
 
 // A process is a handle that is safe against PID reuse.
 type process struct {
-	pid  int
-	file *os.File // a pidfd, which can be polled
+	*pidfd.Handle
+	pid int
 }
 
 // openProcess returns nil if there is no such process.
 func openProcess(pid int) (*process, error) {
-	fd, err := unix.PidfdOpen(pid, unix.PIDFD_NONBLOCK)
+	handle, err := pidfd.Open(pid)
 	switch {
 	case errors.Is(err, unix.ESRCH), errors.Is(err, unix.EINVAL): // EINVAL: an ID that no process can have
 		return nil, nil
 	case err != nil:
-		return nil, fmt.Errorf("open process %d: %w", pid, err)
+		return nil, err
 	}
-	return &process{pid: pid, file: os.NewFile(uintptr(fd), "pidfd")}, nil
+	return &process{handle, pid}, nil
 }
-
-func (p *process) close() { p.file.Close() }
 
 // readFile reads a file of the process in /proc. It is empty when the process has exited.
 func (p *process) readFile(file string) ([]byte, error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", p.pid, file))
-	if p.gone() || errors.Is(err, os.ErrNotExist) || errors.Is(err, unix.ESRCH) {
+	if p.Exited() || errors.Is(err, os.ErrNotExist) || errors.Is(err, unix.ESRCH) {
 		return nil, nil // perhaps it was another process's
 	}
 	return b, err
@@ -50,46 +48,6 @@ func (p *process) readFile(file string) ([]byte, error) {
 func (p *process) read(file string) []byte {
 	b, _ := p.readFile(file)
 	return b
-}
-
-func (p *process) signal(s unix.Signal) error {
-	err := withFD(p.file, func(fd int) error { return unix.PidfdSendSignal(fd, s, nil, 0) })
-	if errors.Is(err, unix.ESRCH) {
-		return nil // it has exited, and no signal can do more
-	}
-	return err
-}
-
-// gone reports whether the process has exited.
-func (p *process) gone() bool {
-	conn, err := p.file.SyscallConn()
-	if err != nil {
-		return true
-	}
-	gone := true
-	_ = conn.Control(func(fd uintptr) { gone = readable(fd) })
-	return gone
-}
-
-func readable(fd uintptr) bool {
-	n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
-	return err == nil && n == 1
-}
-
-// ended blocks until the process has exited or ctx ends.
-func (p *process) ended(ctx context.Context) error {
-	defer context.AfterFunc(ctx, func() { _ = p.file.SetReadDeadline(time.Unix(1, 0)) })()
-	conn, err := p.file.SyscallConn()
-	if err != nil {
-		return err
-	}
-	if err := conn.Read(readable); err != nil {
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		return fmt.Errorf("wait for process %d: %w", p.pid, err)
-	}
-	return nil
 }
 
 // startedAt is exact to a second, and always the same for a process.
@@ -130,12 +88,12 @@ func (r *Runtime) monitor(name string) (*process, error) {
 	}
 	cmdline, err := p.readFile("cmdline")
 	if err != nil { // a running container must not count as stopped
-		p.close()
+		p.Close()
 		return nil, err
 	}
 	title, _, _ := bytes.Cut(cmdline, []byte{0})
 	if string(title) != "[lxc monitor] "+lxcPath+" "+r.lxcName(name) {
-		p.close()
+		p.Close()
 		return nil, nil // the ID is another process's by now
 	}
 	return p, nil
@@ -161,7 +119,7 @@ func (p *process) init() (*process, error) {
 		if ids := strings.Fields(line); len(ids) > 1 && ids[len(ids)-1] == "1" {
 			return child, nil
 		}
-		child.close()
+		child.Close()
 	}
 	return nil, nil
 }
@@ -172,7 +130,7 @@ func (r *Runtime) init(name string) (*process, error) {
 	if err != nil || m == nil {
 		return nil, err
 	}
-	defer m.close()
+	defer m.Close()
 	return m.init()
 }
 

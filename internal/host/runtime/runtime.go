@@ -344,16 +344,16 @@ func (r *Runtime) clear(ctx context.Context, name string) error {
 		return err
 	}
 	if m != nil {
-		defer m.close()
+		defer m.Close()
 		init, err := m.init()
 		if err != nil {
 			return err
 		}
 		if init != nil {
-			init.close()
+			init.Close()
 			return errors.New("the container is running")
 		}
-		if err := m.ended(ctx); err != nil {
+		if err := m.Wait(ctx); err != nil {
 			return fmt.Errorf("wait for cleanup of the container's previous run: %w", err)
 		}
 	}
@@ -422,7 +422,7 @@ func (r *Runtime) State(name string) (State, error) {
 	if err != nil || m == nil {
 		return State{Status: api.Stopped}, err
 	}
-	defer m.close()
+	defer m.Close()
 	init, err := m.init()
 	if err != nil {
 		return State{}, err
@@ -433,14 +433,14 @@ func (r *Runtime) State(name string) (State, error) {
 		}
 		return State{Status: api.Starting}, nil
 	}
-	defer init.close()
+	defer init.Close()
 	s := State{Status: api.Running, PID: init.pid}
 	var g cgroups
 	if s.StartedAt, err = init.startedAt(); err == nil {
 		g, err = cgroupsOf(init.pid)
 	}
 	switch {
-	case err != nil && init.gone():
+	case err != nil && init.Exited():
 		return State{Status: api.Stopping}, nil
 	case err != nil:
 		return State{}, err
@@ -466,13 +466,13 @@ func (r *Runtime) Wait(ctx context.Context, name string) (End, error) {
 		r.releaseExited(name)
 		return r.lastEnd(name), nil
 	}
-	defer m.close()
+	defer m.Close()
 	init, err := m.init()
 	if err != nil {
 		return End{}, err
 	}
 	if init != nil {
-		defer init.close()
+		defer init.Close()
 		defer r.endOrphans(ctx, name, init)()
 	}
 	if err := r.waitAndCleanUp(ctx, name, m, init); err != nil {
@@ -485,11 +485,11 @@ func (r *Runtime) Wait(ctx context.Context, name string) (End, error) {
 // outlives a killed monitor.
 func (r *Runtime) waitAndCleanUp(ctx context.Context, name string, monitor, init *process) error {
 	run := r.run(name)
-	if err := monitor.ended(ctx); err != nil {
+	if err := monitor.Wait(ctx); err != nil {
 		return err
 	}
 	if init != nil {
-		if err := init.ended(ctx); err != nil {
+		if err := init.Wait(ctx); err != nil {
 			return err
 		}
 	}
@@ -513,7 +513,7 @@ func (r *Runtime) Stop(ctx context.Context, name string) error {
 				signaled, haltErr = r.halt(name, init)
 				err = errors.Join(err, haltErr)
 			}
-			init.close()
+			init.Close()
 		}
 		if err != nil {
 			return fmt.Errorf("signal the container to shut down: %w", err)
@@ -542,20 +542,20 @@ func (r *Runtime) Kill(ctx context.Context, name string) error {
 		r.releaseExited(name)
 		return nil
 	}
-	defer m.close()
+	defer m.Close()
 	run := r.run(name)
-	for limit := time.Now().Add(r.lxcTimeout); !m.gone(); {
+	for limit := time.Now().Add(r.lxcTimeout); !m.Exited(); {
 		init, err := m.init()
 		switch {
 		case err != nil:
 		case init != nil:
 			// The cgroup v1 freezer delivers the signal only after a thaw.
-			err = errors.Join(init.signal(unix.SIGKILL), thaw(init))
-			init.close()
+			err = errors.Join(init.Signal(unix.SIGKILL), thaw(init))
+			init.Close()
 			limit = time.Now().Add(r.lxcTimeout)
 		case time.Now().After(limit):
 			// LXC cleans up in a moment, but hangs if init was killed before it was ready.
-			err = m.signal(unix.SIGKILL)
+			err = m.Signal(unix.SIGKILL)
 		}
 		if err != nil {
 			return fmt.Errorf("kill the container: %w", err)

@@ -30,7 +30,7 @@ func (r *Runtime) Suspend(name string) error {
 		if err != nil || init == nil {
 			return err
 		}
-		defer init.close()
+		defer init.Close()
 		g, err := cgroupsOf(init.pid)
 		if err != nil {
 			return err
@@ -76,7 +76,7 @@ func (r *Runtime) thawIfRunning(name string) error {
 	if err != nil || init == nil {
 		return err
 	}
-	defer init.close()
+	defer init.Close()
 	return thaw(init)
 }
 

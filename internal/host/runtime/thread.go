@@ -47,7 +47,7 @@ func (p *process) enterFiles() error {
 	if err := enterMounts(p.pid); err != nil {
 		return err
 	}
-	if p.gone() { // perhaps it was another process's
+	if p.Exited() { // perhaps it was another process's
 		return errors.New("the container has exited")
 	}
 	if err := unix.Fchdir(root); err != nil {

@@ -33,7 +33,7 @@ func (r *Runtime) Usage(name string) (api.InstanceState, error) {
 	}
 	var g cgroups
 	if init != nil {
-		defer init.close()
+		defer init.Close()
 		if g, err = cgroupsOf(init.pid); err == nil {
 			u.Network, err = interfaces(init.pid)
 		}
@@ -41,7 +41,7 @@ func (r *Runtime) Usage(name string) (api.InstanceState, error) {
 		u.CPU = g.cpu()
 		u.Processes = g.number("pids", "pids.current", "pids.current")
 	}
-	if init == nil || init.gone() { // the PID may have been reused
+	if init == nil || init.Exited() { // the PID may have been reused
 		return api.InstanceState{Status: api.Stopped.String(), StatusCode: api.Stopped}, nil
 	}
 	if err != nil {
