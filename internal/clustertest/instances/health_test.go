@@ -229,6 +229,7 @@ func TestEachEventReachesAWebhookOnceWhoeverLeads(t *testing.T) {
 			time.Sleep(15 * time.Second)
 			mu.Lock()
 			defer mu.Unlock()
+			slices.Sort(heard) // the events of different members may overtake each other
 			if !slices.Equal(heard, want) {
 				t.Fatalf("heard %q, want %q", heard, want)
 			}
