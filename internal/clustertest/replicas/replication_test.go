@@ -29,6 +29,7 @@ func newReplicaCluster(t *testing.T) replicaCluster {
 		s.Containers.OnPower = nil // a takeover loses data, and does not stop a partitioned container
 	}
 	c.configure(state.ReplicationInterval, "24h", state.ReplicationTarget, "m3")
+	c.requireRoles("m2", "m3") // a requested round could overtake the first scheduled one, which would then carry later writes
 	c.write("first")
 	c.mustSync()
 	return c
