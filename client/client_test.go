@@ -329,6 +329,20 @@ func TestOperationThatVanishedHasAnUnknownOutcome(t *testing.T) {
 	}
 }
 
+func TestWaitGetsTheResultOfAnOperationThatCannotBeReadAnyMore(t *testing.T) {
+	server, c := connect(t, client.Options{})
+	server.Reply("GET /1.0/operations/b9/wait", operation(api.Success))
+	start := operation(api.Running)
+	if last, err := c.Wait(t.Context(), &start, nil); err != nil || last.StatusCode != api.Success {
+		t.Errorf("got %+v, %v", last, err)
+	}
+
+	server.Refuse("GET /1.0/operations/b9/wait", 403, "not authorized", api.ErrorMetadata{Reason: api.NotAuthorized})
+	if _, err := c.Wait(t.Context(), &start, nil); !errors.Is(err, api.OutcomeUnknown) {
+		t.Errorf("a restricted client whose result is lost: %v", err)
+	}
+}
+
 func TestWaitEndsWithItsContext(t *testing.T) {
 	server, c := connect(t, client.Options{})
 	server.Reply("GET /1.0/operations/b9", operation(api.Running))

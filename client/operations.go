@@ -76,7 +76,13 @@ func (c *Client) Wait(ctx context.Context, op *api.Operation, progress func(*api
 		progress = func(*api.Operation) {}
 	}
 	last, err := c.follow(ctx, op.ID, progress)
-	if last == nil && (err == nil || errors.Is(err, api.MemberOffline)) {
+	switch missing := err; {
+	case isNotFound(missing): // the last event was lost or late, and a wait finds the result for longer
+		last, err = c.poll(ctx, op.ID, progress)
+		if errors.Is(err, api.NotAuthorized) { // what a wait says to a restricted client instead of "not found"
+			err = missing
+		}
+	case last == nil && (err == nil || errors.Is(err, api.MemberOffline)):
 		last, err = c.poll(ctx, op.ID, progress)
 	}
 	if err != nil {
@@ -204,10 +210,14 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
+func isNotFound(err error) bool {
+	e, ok := errors.AsType[*api.Error](err)
+	return ok && e.Status() == http.StatusNotFound
+}
+
 // lost replaces the error "not found" for an operation that was certainly started. It has ended, and its result is lost.
 func lost(op *api.Operation, err error) error {
-	var e *api.Error
-	if !errors.As(err, &e) || e.Status() != http.StatusNotFound {
+	if !isNotFound(err) {
 		return err
 	}
 	what, by := cmp.Or(op.Description, "operation "+op.ID), "the server"

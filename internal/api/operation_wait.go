@@ -23,7 +23,7 @@ func (s *Server) operationWait(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	f, _, err := s.findOperation(c)
+	f, _, err := s.findOperationWith(c, s.cfg.Operations.GetOrResult)
 	switch {
 	case errors.Is(err, api.MemberOffline) && c.param("secret") == "": // the same for every ID, and only for trusted callers
 		return reply{}, err

@@ -118,9 +118,17 @@ const busyMemberTimeout = callTimeout - time.Second
 // findOperation looks for the operation that the path names: on this member, among the tokens, and on the other
 // members. For a restricted client it finds only those that are about its projects.
 func (s *Server) findOperation(c *call) (found, *raftstore.View, error) {
+	if c.caller.notification { // the member that searches may do so for a wait
+		return s.findOperationWith(c, s.cfg.Operations.GetOrResult)
+	}
+	return s.findOperationWith(c, s.cfg.Operations.Get)
+}
+
+// findOperationWith is findOperation with a given lookup on this member.
+func (s *Server) findOperationWith(c *call, getLocal func(id string) (*operations.Op, bool)) (found, *raftstore.View, error) {
 	id := c.name("id")
 	missing := api.Errorf(api.NotFound, "Operation not found")
-	if op, ok := s.cfg.Operations.Get(id); ok && c.caller.mayFollow(op) {
+	if op, ok := getLocal(id); ok && c.caller.mayFollow(op) {
 		return found{here: op}, s.cfg.Store.Local(), nil
 	}
 	if c.caller.notification || c.caller.kind&trusted == 0 {

@@ -128,6 +128,29 @@ func TestWaitEndsWithTheOperation(t *testing.T) {
 	})
 }
 
+func TestOnlyAWaitFindsAnOperationThatEndedMinutesAgo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newCluster(t, "node1", "node2")
+		other := b.secondServer("node2")
+		here, endHere := b.run(false)
+		there, endThere := other.run(false)
+		close(endHere)
+		close(endThere)
+		time.Sleep(4 * time.Minute)
+		for _, op := range []*operations.Op{here, there} {
+			path := operationURL(op.ID())
+			if got := get[api.Operation](b, path+"/wait"); got.ID != op.ID() || got.Status != "Success" {
+				t.Errorf("got %+v", got)
+			}
+			wantRefusal(t, b.do(request{method: "GET", path: path}), 404, api.NotFound, "Operation not found")
+		}
+		time.Sleep(2 * time.Minute)
+		for _, op := range []*operations.Op{here, there} {
+			wantRefusal(t, b.do(request{method: "GET", path: operationURL(op.ID()) + "/wait"}), 404, api.NotFound, "Operation not found")
+		}
+	})
+}
+
 func TestWaitMayBeLongerThanAnyOperation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newCluster(t, "node1")

@@ -1,8 +1,8 @@
 // Package operations runs work that outlives the request that asked for it.
 //
 // Each operation runs on this member, in a goroutine of its own. Clients see it while it runs and for five seconds
-// after that. The registry is in memory, so operations end with the daemon. Clients see join tokens as operations,
-// too, but tokens are replicated state and are not kept here.
+// after that; a wait finds its result for longer. The registry is in memory, so operations end with the daemon. Clients see
+// join tokens as operations, too, but tokens are replicated state and are not kept here.
 //
 // The package knows nothing of HTTP, nor of what an operation does.
 package operations
@@ -23,8 +23,14 @@ import (
 	"incusd/api"
 )
 
-// retention is how long clients can still read an operation after it has ended. The protocol's clients rely on that.
-const retention = 5 * time.Second
+const (
+	// retention is how long clients can still read an operation after it has ended. The protocol's clients rely on that.
+	retention = 5 * time.Second
+	// resultRetention is how long a wait still gets the result, for a client that has missed the last event or was held up.
+	resultRetention = 5 * time.Minute
+	// maxResults bounds the results that are kept beyond retention. While there are that many, no others are kept.
+	maxResults = 10_000
+)
 
 // A Registry holds the operations of this member.
 type Registry struct {
@@ -39,6 +45,7 @@ type Registry struct {
 	mu         sync.Mutex
 	closed     bool
 	operations map[string]*Op
+	results    map[string]*Op // those whose retention is over
 	runningIn  map[string]int // by project
 }
 
@@ -49,7 +56,7 @@ func New(location func() string, publish func(project string, op api.Operation),
 	return &Registry{
 		location: location, publish: publish, clock: clock,
 		ctx: ctx, cancel: cancel,
-		operations: make(map[string]*Op), runningIn: make(map[string]int),
+		operations: make(map[string]*Op), results: make(map[string]*Op), runningIn: make(map[string]int),
 	}
 }
 
@@ -122,7 +129,7 @@ func (r *Registry) start(op *Op, run func(ctx context.Context, op *Op) error) (*
 		r.countEnded(op)
 		op.finish(err)
 		op.end(err)
-		time.AfterFunc(retention, func() { r.forget(op) })
+		time.AfterFunc(retention, func() { r.unlist(op) })
 	}()
 	return op, nil
 }
@@ -140,10 +147,21 @@ func (r *Registry) add(op *Op) error {
 	return nil
 }
 
-func (r *Registry) forget(op *Op) {
+// unlist ends the retention of op, and keeps its result. The secret in a token's operation is not kept.
+func (r *Registry) unlist(op *Op) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.operations, op.id)
+	if op.class != api.OperationClassToken && len(r.results) < maxResults {
+		r.results[op.id] = op
+		time.AfterFunc(resultRetention-retention, func() { r.forget(op) })
+	}
+}
+
+func (r *Registry) forget(op *Op) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.results, op.id)
 }
 
 // List returns the operations that run or have just ended, oldest first.
@@ -189,6 +207,14 @@ func (r *Registry) Get(id string) (*Op, bool) {
 	defer r.mu.Unlock()
 	op, ok := r.operations[id]
 	return op, ok
+}
+
+// GetOrResult is Get that also finds an operation which has ended within resultRetention.
+func (r *Registry) GetOrResult(id string) (*Op, bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	op := cmp.Or(r.operations[id], r.results[id])
+	return op, op != nil
 }
 
 // Shutdown refuses new operations and waits for the running ones. If ctx ends first, it cancels all of them, waits
@@ -304,8 +330,10 @@ func (o *Op) Cancel() error {
 // ends only when f has returned. An operation has one such function.
 func (o *Op) AtEnd(f func(error)) {
 	o.mu.Lock()
-	o.atEnd = f
 	outcome := o.outcome
+	if outcome == nil {
+		o.atEnd = f
+	}
 	o.mu.Unlock()
 	if outcome != nil {
 		f(*outcome)
@@ -316,6 +344,7 @@ func (o *Op) finish(err error) {
 	o.mu.Lock()
 	o.outcome = &err
 	f := o.atEnd
+	o.atEnd = nil // the result must not keep the request alive
 	o.mu.Unlock()
 	if f != nil {
 		f(err)

@@ -88,6 +88,32 @@ func TestOperationIsSeenWhileItRunsAndFiveSecondsAfter(t *testing.T) {
 	})
 }
 
+func TestResultsAreBoundedAndHaveNoTokens(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := New(func() string { return "node1" }, func(string, api.Operation) {}, time.Now)
+		isKept := func(op *Op) bool {
+			time.Sleep(2 * retention)
+			_, ok := r.GetOrResult(op.ID())
+			return ok
+		}
+		run := func() *Op { return mustRun(t, r, false, func(context.Context, *Op) error { return nil }) }
+		token, err := r.RunToken("default", "Image download token", nil, map[string]any{"secret": "s"})
+		if err != nil || isKept(token) {
+			t.Errorf("a token is kept, or has failed: %v", err)
+		}
+		for range maxResults - 1 {
+			run()
+		}
+		if !isKept(run()) || isKept(run()) {
+			t.Error("the limit is not maxResults")
+		}
+		time.Sleep(resultRetention)
+		if !isKept(run()) {
+			t.Error("expired results still count")
+		}
+	})
+}
+
 func TestFailureCarriesTheReason(t *testing.T) {
 	r := newRegistry(&recorder{})
 	op := mustRun(t, r, false, func(_ context.Context, op *Op) error {
