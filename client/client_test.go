@@ -341,6 +341,12 @@ func TestWaitGetsTheResultOfAnOperationThatCannotBeReadAnyMore(t *testing.T) {
 	if _, err := c.Wait(t.Context(), &start, nil); !errors.Is(err, api.OutcomeUnknown) {
 		t.Errorf("a restricted client whose result is lost: %v", err)
 	}
+
+	server.Refuse("GET /1.0/operations/b9", 503, "No quorum", api.ErrorMetadata{Reason: api.NoQuorum})
+	server.Reply("GET /1.0/operations/b9/wait", operation(api.Success))
+	if _, err := c.Wait(t.Context(), &start, nil); err != nil {
+		t.Errorf("without quorum: %v", err)
+	}
 }
 
 func TestWaitEndsWithItsContext(t *testing.T) {

@@ -76,19 +76,22 @@ func (c *Client) Wait(ctx context.Context, op *api.Operation, progress func(*api
 		progress = func(*api.Operation) {}
 	}
 	last, err := c.follow(ctx, op.ID, progress)
-	switch missing := err; {
-	case isNotFound(missing): // the last event was lost or late, and a wait finds the result for longer
+	if unread := err; last == nil && (unread == nil || mayBeAwaited(unread)) {
 		last, err = c.poll(ctx, op.ID, progress)
-		if errors.Is(err, api.NotAuthorized) { // what a wait says to a restricted client instead of "not found"
-			err = missing
+		if unread != nil && errors.Is(err, api.NotAuthorized) { // what a wait tells a restricted client if it finds nothing
+			err = unread
 		}
-	case last == nil && (err == nil || errors.Is(err, api.MemberOffline)):
-		last, err = c.poll(ctx, op.ID, progress)
 	}
 	if err != nil {
 		return nil, lost(op, err)
 	}
 	return last, operationError(last)
+}
+
+// mayBeAwaited reports whether a wait may get the result of an operation that could not be read. The server keeps a result longer
+// for a wait. Without a current view, it gives the reason for that instead of "not found".
+func mayBeAwaited(err error) bool {
+	return isNotFound(err) || errors.Is(err, api.MemberOffline) || errors.Is(err, api.NoQuorum) || errors.Is(err, api.MemberBehind)
 }
 
 // poll waits without the event stream. It outlasts a stall of the member that runs the operation, for up to Options.Timeout.

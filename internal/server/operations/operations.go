@@ -10,6 +10,7 @@ package operations
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -28,8 +29,8 @@ const (
 	retention = 5 * time.Second
 	// resultRetention is how long a wait still gets the result, for a client that has missed the last event or was held up.
 	resultRetention = 5 * time.Minute
-	// maxResults bounds the results that are kept beyond retention. While there are that many, no others are kept.
-	maxResults = 10_000
+	// maxResultBytes bounds the results that are kept beyond retention, as JSON. A result that does not fit is not kept.
+	maxResultBytes = 8 << 20
 )
 
 // A Registry holds the operations of this member.
@@ -45,8 +46,10 @@ type Registry struct {
 	mu         sync.Mutex
 	closed     bool
 	operations map[string]*Op
-	results    map[string]*Op // those whose retention is over
 	runningIn  map[string]int // by project
+	// results has the operations whose retention is over, and resultBytes is their size.
+	results     map[string]*Op
+	resultBytes int
 }
 
 // New returns an empty registry. location names this member. publish is called at each change of an operation, in
@@ -149,19 +152,24 @@ func (r *Registry) add(op *Op) error {
 
 // unlist ends the retention of op, and keeps its result. The secret in a token's operation is not kept.
 func (r *Registry) unlist(op *Op) {
+	encoded, err := json.Marshal(op.API())
+	size := len(encoded)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.operations, op.id)
-	if op.class != api.OperationClassToken && len(r.results) < maxResults {
-		r.results[op.id] = op
-		time.AfterFunc(resultRetention-retention, func() { r.forget(op) })
+	if err != nil || op.class == api.OperationClassToken || r.resultBytes+size > maxResultBytes {
+		return
 	}
+	r.results[op.id] = op
+	r.resultBytes += size
+	time.AfterFunc(resultRetention-retention, func() { r.forget(op, size) })
 }
 
-func (r *Registry) forget(op *Op) {
+func (r *Registry) forget(op *Op, size int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.results, op.id)
+	r.resultBytes -= size
 }
 
 // List returns the operations that run or have just ended, oldest first.

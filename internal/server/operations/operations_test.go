@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -96,19 +97,22 @@ func TestResultsAreBoundedAndHaveNoTokens(t *testing.T) {
 			_, ok := r.GetOrResult(op.ID())
 			return ok
 		}
-		run := func() *Op { return mustRun(t, r, false, func(context.Context, *Op) error { return nil }) }
+		run := func(size int) *Op {
+			return mustRun(t, r, false, func(_ context.Context, op *Op) error {
+				op.SetMetadata(map[string]any{"environment": strings.Repeat("x", size)})
+				return nil
+			})
+		}
+		const large = maxResultBytes * 2 / 3
 		token, err := r.RunToken("default", "Image download token", nil, map[string]any{"secret": "s"})
 		if err != nil || isKept(token) {
 			t.Errorf("a token is kept, or has failed: %v", err)
 		}
-		for range maxResults - 1 {
-			run()
-		}
-		if !isKept(run()) || isKept(run()) {
-			t.Error("the limit is not maxResults")
+		if !isKept(run(large)) || isKept(run(large)) || !isKept(run(1)) {
+			t.Error("the results that are kept are not those that fit")
 		}
 		time.Sleep(resultRetention)
-		if !isKept(run()) {
+		if !isKept(run(large)) {
 			t.Error("expired results still count")
 		}
 	})
