@@ -122,10 +122,12 @@ func stopHandle(handle *pidfd.Handle) error {
 			return err
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
-		err := handle.Wait(ctx)
+		if handle.Wait(ctx) != nil { // a process that cannot be awaited gets the whole time, too
+			<-ctx.Done()
+		}
 		cancel()
-		if !errors.Is(err, context.DeadlineExceeded) {
-			return err
+		if handle.Exited() {
+			break
 		}
 	}
 	return nil
