@@ -103,7 +103,7 @@ func (l Loop) Run(ctx context.Context, env Env, reconcile func(context.Context, 
 		case retry > 0:
 			pass.RepeatIn(retry)
 		case l.Interval > 0:
-			pass.RepeatIn(l.Interval)
+			pass.RepeatAt(wait.Coalesce(time.Now(), l.Interval))
 		}
 		woken = l.awaitNext(ctx, pass, changed)
 	}

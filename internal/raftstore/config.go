@@ -24,11 +24,9 @@ import (
 type Timing struct {
 	// Election is how long a follower waits for a message from the leader before it stands for election. The actual
 	// wait is up to twice as long, by chance. Default 350 ms: a fail-over then takes some 0.6 s, and a machine whose
-	// two cores are busy has no needless elections (at 100 ms it has). Less is faster and less stable.
+	// two cores are busy has no needless elections (at 100 ms it has). Less is faster and less stable. It is also the
+	// leader's lease: how long it goes on leading when it does not hear from a majority.
 	Election time.Duration
-	// Lease is how long a leader goes on leading when it does not hear from a majority. Default 6/7 of Election,
-	// which it must not exceed.
-	Lease time.Duration
 	// Call bounds one call to another member. A large call may take longer, as long as the other member keeps
 	// receiving it. Default 2 s.
 	Call time.Duration
@@ -52,7 +50,6 @@ func (t Timing) withDefaults() Timing {
 		}
 	}
 	def(&t.Election, 350*time.Millisecond)
-	def(&t.Lease, t.Election*6/7)
 	def(&t.Call, 2*time.Second)
 	def(&t.DiskStall, 3*time.Second)
 	def(&t.GiveUp, 10*t.Election)
@@ -60,6 +57,10 @@ func (t Timing) withDefaults() Timing {
 	def(&t.CatchUp, 30*time.Second)
 	return t
 }
+
+// heartbeatInterval is the longest time between two heartbeats to a voter. By default it is 100 ms, which leaves 250 ms of
+// the lease: enough for TCP to repeat a lost packet, which takes a little over 200 ms.
+func (t Timing) heartbeatInterval() time.Duration { return t.Election * 2 / 7 }
 
 // A Peer is what must be known of another member to connect to it.
 type Peer struct {
@@ -207,9 +208,6 @@ func (c *Config) validate() error {
 		return errors.New("raftstore: no certificate")
 	}
 	c.Timing = c.Timing.withDefaults()
-	if c.Timing.Lease > c.Timing.Election {
-		return errors.New("raftstore: the lease must not exceed the election timeout")
-	}
 	c.SnapshotEvery = cmp.Or(c.SnapshotEvery, 2048)
 	if c.Now == nil {
 		c.Now = time.Now

@@ -10,6 +10,7 @@ import (
 	"incusd/api"
 	"incusd/buildinfo"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // This file describes the health of the local database, and what the leader knows of the other members, to people who ask
@@ -99,9 +100,9 @@ func (c *calls) Health(_ *struct{}, reply *Health) error {
 // that, so it tells a member that does not get to run from one that is far away.
 func (s *Store) watchPauses() {
 	for {
-		due := time.Now().Add(nap)
+		due := wait.Coalesce(time.Now(), nap)
 		select {
-		case <-time.After(nap):
+		case <-time.After(time.Until(due)):
 			s.pauses.add(due, time.Since(due))
 		case <-s.closed:
 			return

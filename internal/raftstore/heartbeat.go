@@ -4,12 +4,37 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"incusd/internal/wait"
 )
 
 // followerStallFactor is how many times Timing.DiskStall a follower's write may take before the follower stops
 // answering heartbeats. It waits longer than a leader: if only two of three voters are left, its silence ends the
 // leadership, although its disk may recover in a moment.
 const followerStallFactor = 3
+
+// pace holds back a heartbeat until it is due. Raft would send some twenty per second to each peer, each at a random time,
+// and the wake-ups for them are most of the cost of an idle cluster. A peer without a vote needs them only to know who leads.
+func (t *transport) pace(id string, term uint64) {
+	t.mu.Lock()
+	c := t.contact(id)
+	interval := t.store.cfg.Timing.heartbeatInterval()
+	if c.nonVoter {
+		interval = t.store.cfg.Timing.Election
+	}
+	due := wait.Coalesce(c.sent, interval)
+	t.mu.Unlock()
+	if delay := time.Until(due); delay > 0 {
+		select {
+		case <-time.After(delay):
+		case <-t.store.leadershipEnd(term):
+		case <-t.store.closed:
+		}
+	}
+	t.mu.Lock()
+	c.sent = time.Now()
+	t.mu.Unlock()
+}
 
 // SetHeartbeatHandler implements raft.Transport. It discards Raft's fast path, which changes the term outside the main
 // goroutine, so that a deposed leader can append entries in its successor's term (hashicorp/raft#695).

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -139,6 +140,54 @@ func TestLeaderWhoseDiskHangsLearnsOfItsSuccessor(t *testing.T) {
 		}
 		if member, leader := c.get(others[successor], "user.member"), c.get(others[successor], "user.leader"); member != "1" || leader != "" {
 			t.Errorf("the member's change has set %q, and that of its loops %q", member, leader)
+		}
+	})
+}
+
+func TestIdleVoterGetsTenHeartbeatsPerSecond(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		leader, follower := c.leader(), c.follower()
+		count := func() int { return leader.store.Health().Answers[follower.id].Count }
+		<-time.After(time.Second)
+		before := count()
+		<-time.After(10 * time.Second)
+		if sent := count() - before; sent < 99 || sent > 101 {
+			t.Errorf("%d heartbeats in ten seconds", sent)
+		}
+	})
+}
+
+// lossyConn delays the next write as TCP does when it has to repeat a packet.
+type lossyConn struct {
+	net.Conn
+	lose *atomic.Bool
+}
+
+func (c lossyConn) Write(p []byte) (int, error) {
+	if c.lose.Swap(false) {
+		<-time.After(220 * time.Millisecond)
+	}
+	return c.Conn.Write(p)
+}
+
+func TestLostPacketDoesNotDeposeALeaderWithOneFollowerLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var lose atomic.Bool
+		c := newCluster(t, 0)
+		c.wrapConn = func(conn net.Conn) net.Conn { return lossyConn{conn, &lose} }
+		for range 3 {
+			c.add()
+		}
+		leader := c.leader()
+		c.follower().kill()
+		term := leader.store.Term()
+		for range 50 {
+			<-time.After(time.Second)
+			lose.Store(true)
+		}
+		if now := leader.store.Term(); now != term || !leader.store.IsLeader() {
+			t.Errorf("%s lost its leadership of term %d; the term is %d", leader.host, term, now)
 		}
 	})
 }

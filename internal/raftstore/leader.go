@@ -92,8 +92,7 @@ func (s *Store) watchLeader() {
 	})
 	s.raft.RegisterObserver(observer)
 	defer s.raft.DeregisterObserver(observer)
-	tick := time.NewTicker(s.cfg.Timing.Election)
-	defer tick.Stop()
+	tick := wait.Coalesced(s.cfg.Timing.Election)
 	for {
 		_, id := s.raft.LeaderWithID()
 		term := s.raft.CurrentTerm()
@@ -104,7 +103,8 @@ func (s *Store) watchLeader() {
 		s.setLeader(string(id))
 		select {
 		case <-seen:
-		case <-tick.C:
+		case <-tick:
+			tick = wait.Coalesced(s.cfg.Timing.Election)
 			if id != "" && !s.caughtUp.Load() {
 				s.spawn(s.catchUpOnce)
 			}

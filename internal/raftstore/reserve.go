@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"incusd/internal/durable"
+	"incusd/internal/wait"
 )
 
 // A local database survives a full disk on blocks that are already allocated to its files, since a container that keeps writing
@@ -172,8 +173,6 @@ func (s *Store) watchSpace() {
 	if s.reserve.size == 0 {
 		return
 	}
-	tick := time.NewTicker(spaceInterval)
-	defer tick.Stop()
 	for wasFull := false; ; {
 		s.checkSpace()
 		full := s.reserve.full()
@@ -188,7 +187,7 @@ func (s *Store) watchSpace() {
 			s.yieldLeadership()
 		}
 		select {
-		case <-tick.C:
+		case <-wait.Coalesced(spaceInterval):
 		case <-s.closed:
 			return
 		}

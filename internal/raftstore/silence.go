@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"incusd/internal/collect"
+	"incusd/internal/wait"
 )
 
 // A silence says which members do not answer the leader. The leader finds out, and tells the others with its notices
@@ -22,11 +23,9 @@ const quietFactor = 4
 // watchSilence checks which members are silent for as long as this member leads, and tells the others of each change.
 func (s *Store) watchSilence(ended <-chan struct{}, term uint64) {
 	began := time.Now()
-	tick := time.NewTicker(s.cfg.Timing.Election)
-	defer tick.Stop()
 	for {
 		select {
-		case <-tick.C:
+		case <-wait.Coalesced(s.cfg.Timing.Election):
 		case <-ended:
 			return
 		case <-s.closed:

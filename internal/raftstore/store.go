@@ -210,7 +210,7 @@ func (s *Store) raftConfig() (*raft.Config, <-chan bool) {
 	conf.LocalID = raft.ServerID(s.cfg.ID)
 	conf.HeartbeatTimeout = s.cfg.Timing.Election
 	conf.ElectionTimeout = s.cfg.Timing.Election
-	conf.LeaderLeaseTimeout = s.cfg.Timing.Lease
+	conf.LeaderLeaseTimeout = s.cfg.Timing.Election
 	conf.CommitTimeout = commitRepeat
 	conf.SnapshotThreshold = s.cfg.SnapshotEvery // of entries; compact counts commands and bytes
 	conf.TrailingLogs = rawTail                  // trailingLog keeps more
@@ -294,12 +294,10 @@ func (s *Store) electAlone() error {
 		return nil
 	}
 	normal := s.raft.ReloadableConfig()
-	lower := normal
-	lower.HeartbeatTimeout -= time.Millisecond
-	if lower.HeartbeatTimeout < s.cfg.Timing.Lease {
-		return nil
-	}
-	if err := s.raft.ReloadConfig(lower); err != nil {
+	raised := normal // Raft accepts no timeout below the lease
+	raised.HeartbeatTimeout += time.Millisecond
+	raised.ElectionTimeout = raised.HeartbeatTimeout
+	if err := s.raft.ReloadConfig(raised); err != nil {
 		return err
 	}
 	return s.raft.ReloadConfig(normal)
@@ -350,8 +348,7 @@ func (s *Store) saveHints() {
 		return
 	}
 	var saved uint64
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
+	tick := wait.Coalesced(time.Second)
 	changed, soon := s.fsm.state.View().WatchEntities(), (<-chan time.Time)(nil)
 	for {
 		select {
@@ -361,7 +358,8 @@ func (s *Store) saveHints() {
 			continue
 		case <-soon:
 			changed = s.fsm.state.View().WatchEntities()
-		case <-tick.C:
+		case <-tick:
+			tick = wait.Coalesced(time.Second)
 		case <-s.closed:
 			s.cfg.SaveCommitHint(s.Applied())
 			return

@@ -20,7 +20,7 @@ import (
 //   - It knows when each peer last answered.
 //   - When a peer does not answer, it holds replication to that peer until it does. Raft's own back-off would sleep
 //     for up to ten seconds after the peer's return.
-//   - It sends fewer heartbeats to peers without a vote.
+//   - It sends fewer heartbeats, especially to peers without a vote; see pace.
 //   - It passes heartbeats to Raft's main goroutine, and answers none while the disk hangs; see receiveHeartbeat.
 //   - It finds entries of a second leader in the same term; see checkEntries.
 //   - It tells this member's Raft of a commit without waiting for the next round of replication; see inject.
@@ -47,7 +47,7 @@ type peerContact struct {
 	back     chan struct{} // closed at the next answer; nil if nothing waits for it
 	gone     bool          // not in Raft's configuration any more
 	nonVoter bool          // it has a longer heartbeat timeout; see watchVote
-	sent     time.Time     // when the last heartbeat was sent to a non-voter
+	sent     time.Time     // when the last heartbeat was sent
 	// answers has the times that the peer took to answer heartbeats in this term; nil before its first answer.
 	answers *recentTimes
 }
@@ -174,32 +174,6 @@ func (t *transport) withEntryBefore(id string, args *raft.AppendEntriesRequest) 
 	more := *args
 	more.Entries = append([]*raft.Log{&before}, args.Entries...)
 	return &more
-}
-
-// pace holds back a heartbeat to a peer without a vote until one is due. Raft sends some twenty per second to each
-// peer, and each costs the leader half a millisecond of CPU time. A peer without a vote needs them only to know
-// who leads.
-func (t *transport) pace(id string, term uint64) {
-	t.mu.Lock()
-	c := t.contact(id)
-	wait := t.store.cfg.Timing.Election - time.Since(c.sent)
-	nonVoter := c.nonVoter
-	t.mu.Unlock()
-	if !nonVoter {
-		return
-	}
-	if wait > 0 {
-		timer := time.NewTimer(wait)
-		defer timer.Stop()
-		select {
-		case <-timer.C:
-		case <-t.store.leadershipEnd(term):
-		case <-t.store.closed:
-		}
-	}
-	t.mu.Lock()
-	c.sent = time.Now()
-	t.mu.Unlock()
 }
 
 // InstallSnapshot implements raft.Transport. Like a failed append, a failed snapshot is
