@@ -2,6 +2,7 @@ package entities_test
 
 import (
 	"fmt"
+	"maps"
 	"strings"
 	"sync"
 	"testing"
@@ -105,5 +106,66 @@ func TestLogOfAnACLSaysThatAMemberIsMissing(t *testing.T) {
 		if _, err := cl.NetworkACLLog(c.Context(), "web"); err != nil || !strings.Contains(fmt.Sprint(warnings), "m3 is not responding") {
 			t.Errorf("the warnings are %q, and the error is %v", warnings, err)
 		}
+	})
+}
+
+func TestEachNICHasThePolicyOfItsOwnProjectProfilesAndDevices(t *testing.T) {
+	t.Parallel()
+	fixture.Virtual(t, func(t *testing.T) {
+		c := clustertest.New(t, 1)
+		s := c.Servers()[0]
+		post := func(path string, body map[string]any) {
+			t.Helper()
+			if err := s.Do(c.Context(), "POST", path, body, nil); err != nil {
+				t.Fatalf("%s: %v", path, err)
+			}
+		}
+		type devices = map[string]api.ConfigMap
+		nic := func(acl string) api.ConfigMap {
+			return api.ConfigMap{"type": "nic", "network": "br0", "security.acls": acl}
+		}
+		post("/1.0/storage-pools", map[string]any{"name": "local", "driver": "dir"})
+		post("/1.0/networks", map[string]any{"name": "br0", "config": api.ConfigMap{"dns.mode": "none"}})
+		post("/1.0/projects", map[string]any{"name": "other"})
+		for _, name := range []string{"a", "b", "c"} {
+			post("/1.0/network-acls", map[string]any{"name": name})
+		}
+		root := api.ConfigMap{"type": "disk", "path": "/", "pool": "local"}
+		post("/1.0/profiles", map[string]any{"name": "p", "devices": devices{"root": root, "eth0": nic("a")}})
+		post("/1.0/profiles", map[string]any{"name": "q", "devices": devices{"eth0": nic("b")}})
+		post("/1.0/profiles?project=other", map[string]any{"name": "p", "devices": devices{"root": root, "eth0": nic("c")}})
+
+		want := map[string]string{}
+		create := func(project, name, profiles string, own devices, acls string) {
+			t.Helper()
+			post("/1.0/instances?project="+project, map[string]any{
+				"name": name, "source": map[string]string{"type": "none"}, "profiles": strings.Fields(profiles), "devices": own,
+			})
+			want[name] = acls
+		}
+		create("default", "plain", "p", nil, "map[eth0:[a]]")
+		create("default", "added", "p", devices{"eth1": nic("c")}, "map[eth0:[a] eth1:[c]]")
+		create("default", "overridden", "p", devices{"eth0": nic("b")}, "map[eth0:[b]]")
+		create("default", "masked", "p", devices{"eth0": {"type": "none"}}, "map[]")
+		create("default", "layered", "p q", nil, "map[eth0:[b]]")
+		create("default", "reversed", "q p", nil, "map[eth0:[a]]")
+		create("other", "foreign", "p", nil, "map[eth0:[c]]")
+
+		c.Eventually("the host has the policies", func() error {
+			got := map[string]string{}
+			for _, i := range s.View().Instances("") {
+				acls := map[string][]string{}
+				for key, n := range s.Hardware.ACLs.Desired().Networks["br0"].NICs {
+					if key.Container == i.ID {
+						acls[key.Device] = n.Policy.ACLs
+					}
+				}
+				got[i.Name] = fmt.Sprint(acls)
+			}
+			if !maps.Equal(got, want) {
+				return fmt.Errorf("got %v, want %v", got, want)
+			}
+			return nil
+		})
 	})
 }

@@ -27,14 +27,15 @@ func planFor(view *state.View, member string) network.ACLs {
 	if len(plan.Rules) > 0 { // the NICs of other members are subjects, and may be the first with an ACL on their network
 		instances = view.Instances("")
 	}
+	resolver := nicResolver{view: view, inherited: map[string]map[string]bridgedNIC{}}
 	for _, i := range instances {
-		addNICs(plan.Networks, view, i, member)
+		addNICs(plan.Networks, view, i, resolver.nicsOf(i), member)
 	}
 	return plan
 }
 
 func networkOf(view *state.View, e *state.Entity) network.ACLNetwork {
-	policy, _ := view.ACLPolicyOf(e.Project, map[string]string{"type": "nic", "network": e.Name}) // see addNICs
+	policy, _ := view.ACLPolicyOf(e.Project, map[string]string{"type": "nic", "network": e.Name}) // see resolve
 	n := network.ACLNetwork{
 		ID: e.ID, Config: network.Normalize(e.Type, e.Config), Filtered: policy.Filters(), Policy: PolicyOf(policy),
 		NICs: map[network.NICKey]network.ACLNIC{},
@@ -47,25 +48,69 @@ func networkOf(view *state.View, e *state.Entity) network.ACLNetwork {
 	return n
 }
 
-// addNICs adds the NICs of an instance that concern a member to their networks.
-func addNICs(networks map[string]network.ACLNetwork, view *state.View, i *state.Instance, member string) {
-	_, devices := view.Expand(i)
+// A bridgedNIC is a device on a managed bridge, with its policy.
+type bridgedNIC struct {
+	bridge *state.Entity
+	policy network.Policy
+}
+
+// A nicResolver finds the bridged NICs of the instances in one view. Most instances have theirs from the same few profiles, so it
+// resolves each list of profiles once.
+type nicResolver struct {
+	view *state.View
+	// inherited has the NICs that a list of profiles provides, by project and list.
+	inherited map[string]map[string]bridgedNIC
+}
+
+// nicsOf returns the bridged NICs of an instance by name. The caller must not change the map.
+func (r nicResolver) nicsOf(i *state.Instance) map[string]bridgedNIC {
+	key := i.Project + "\x00" + strings.Join(i.Profiles, "\x00")
+	inherited, ok := r.inherited[key]
+	if !ok {
+		_, devices := r.view.Expand(&state.Instance{Project: i.Project, Profiles: i.Profiles})
+		inherited = r.resolve(i.Project, devices)
+		r.inherited[key] = inherited
+	}
+	if len(i.Devices) == 0 {
+		return inherited
+	}
+	nics := r.resolve(i.Project, i.Devices)
+	for name, nic := range inherited {
+		if _, overridden := i.Devices[name]; !overridden {
+			nics[name] = nic
+		}
+	}
+	return nics
+}
+
+// resolve returns those of the devices that are on a managed bridge.
+func (r nicResolver) resolve(project string, devices map[string]map[string]string) map[string]bridgedNIC {
+	nics := map[string]bridgedNIC{}
 	for name, device := range devices {
-		bridge := view.BridgeOf(i.Project, device)
+		bridge := r.view.BridgeOf(project, device)
 		if bridge == nil {
 			continue
 		}
+		policy, err := r.view.ACLPolicyOf(project, device) // with an error, the policy drops everything
+		nic := bridgedNIC{bridge: bridge, policy: PolicyOf(policy)}
+		if err != nil {
+			nic.policy.Fault = api.AsError(err).Message
+		}
+		nics[name] = nic
+	}
+	return nics
+}
+
+// addNICs adds those NICs of an instance that concern a member to their networks.
+func addNICs(networks map[string]network.ACLNetwork, view *state.View, i *state.Instance, nics map[string]bridgedNIC, member string) {
+	for name, bridged := range nics {
+		bridge, nic := bridged.bridge, network.ACLNIC{Policy: bridged.policy}
 		n, ok := networks[bridge.Name]
 		if !ok {
 			continue
 		}
-		policy, err := view.ACLPolicyOf(i.Project, device) // with an error, the policy drops everything
-		nic := network.ACLNIC{Policy: PolicyOf(policy)}
-		if err != nil {
-			nic.Policy.Fault = api.AsError(err).Message
-		}
 		// An earlier release has stored any name on a NIC that it never started, which must not affect the neighbors.
-		n.Filtered = n.Filtered || policy.Filters() && (err == nil || i.Running)
+		n.Filtered = n.Filtered || nic.Policy.Filters() && (nic.Policy.Fault == "" || i.Running)
 		networks[bridge.Name] = n
 		if endpoint, ok := view.EndpointOf(i.ID, name); ok && endpoint.NetworkID == bridge.ID {
 			nic.HWAddr, nic.Addresses = endpoint.HWAddr, addressesOf(endpoint)
