@@ -202,13 +202,16 @@ func snapshotRestoreCommand(a *cli.App) *cobra.Command {
 			put.Restore = instance + "/" + put.Restore
 		}
 		attached := instanceops.ReadAttachments(ctx, a, c, cmd.Flags().Arg(0), instance)
+		read := make(chan *api.InstanceSnapshot, 1) // during the restore, so that the warnings do not delay it
+		go func() {
+			snapshot, _, _ := c.InstanceSnapshot(ctx, instance, path.Base(put.Restore)) // a failure only affects the warnings
+			read <- snapshot
+		}()
 		if err := instanceops.Put(ctx, a, c, instance, put, ""); err != nil {
 			return err
 		}
-		if restored, _, err := c.Instance(ctx, instance); err == nil { // the snapshot may attach other volumes
-			attached.Add(restored.ExpandedDevices)
-		}
-		if snapshot, _, err := c.InstanceSnapshot(ctx, instance, path.Base(put.Restore)); err == nil && !put.DiskOnly {
+		if snapshot := <-read; snapshot != nil && !put.DiskOnly {
+			attached.Add(snapshot.ExpandedDevices)
 			attached.Remove(snapshot.Volumes)
 		}
 		attached.WarnNotRestored(path.Base(put.Restore))
