@@ -211,7 +211,7 @@ func snapshotRestoreCommand(a *cli.App) *cobra.Command {
 			return err
 		}
 		if snapshot := <-read; snapshot != nil && !put.DiskOnly {
-			attached.Add(snapshot.ExpandedDevices)
+			attached.Add(restoredDevices(ctx, c, instance, snapshot))
 			attached.Remove(snapshot.Volumes)
 		}
 		attached.WarnNotRestored(path.Base(put.Restore))
@@ -220,6 +220,18 @@ func snapshotRestoreCommand(a *cli.App) *cobra.Command {
 	cmd.Flags().BoolVar(&put.DiskOnly, "diskonly", false, "Restore only the root disk, and keep the configuration and the volumes")
 	cmd.Flags().BoolVar(&put.Stateful, "stateful", false, "Also restore the running state (not supported)")
 	return cmd
+}
+
+// restoredDevices returns the devices that an instance has after the restore of a snapshot, or nil if it cannot be read.
+func restoredDevices(ctx context.Context, c *client.Client, instance string, snapshot *api.InstanceSnapshot) map[string]api.ConfigMap {
+	if len(snapshot.Volumes) == 0 {
+		return snapshot.ExpandedDevices
+	}
+	restored, _, err := c.Instance(ctx, instance) // it attaches the snapshot's volumes by their current names
+	if err != nil {
+		return nil
+	}
+	return restored.ExpandedDevices
 }
 
 func snapshotShowCommand(a *cli.App) *cobra.Command {
