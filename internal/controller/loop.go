@@ -15,7 +15,7 @@ type Loop struct {
 	Watch Watch
 	// Wake starts a pass when it yields a value. Usually it is a Signal.
 	Wake <-chan struct{}
-	// Interval is the longest time from the end of one pass to the next; 0 means no limit.
+	// Interval is the longest time from the end of one pass to the next; 0 means no limit. It is coalesced with other timers.
 	Interval time.Duration
 	// Retry replaces Interval after a failed pass. It doubles with each further failure, up to MaxRetry; without
 	// MaxRetry it is constant. A change or a wake-up starts the next pass earlier.

@@ -14,6 +14,7 @@ import (
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/trust"
+	"incusd/internal/wait"
 )
 
 const (
@@ -44,7 +45,7 @@ func (t *term) reconcileWarnings(ctx context.Context) {
 	loop.Run(ctx, t.env, func(ctx context.Context, pass *controller.Pass) error {
 		if !time.Now().Before(due) {
 			polled = t.set.MemberWarnings(ctx)
-			due = time.Now().Add(t.set.SweepInterval)
+			due = wait.Coalesce(time.Now(), t.set.SweepInterval) // like Interval, which would otherwise add a pass
 		}
 		pass.RepeatAt(due)
 		view := t.env.Store.Local() // the poll may have taken seconds

@@ -58,9 +58,10 @@ func (t Timing) withDefaults() Timing {
 	return t
 }
 
-// heartbeatInterval is the longest time between two heartbeats to a voter. By default it is 100 ms, which leaves 250 ms of
-// the lease: enough for TCP to repeat a lost packet, which takes a little over 200 ms.
-func (t Timing) heartbeatInterval() time.Duration { return t.Election * 2 / 7 }
+// heartbeatInterval is how long pace may hold back a heartbeat to a voter, from the previous one. By default it is 100 ms, which
+// leaves 250 ms of the lease: enough for TCP to repeat a lost packet, which takes a little over 200 ms. The limit of a second
+// keeps enough samples for Health.Answers.
+func (t Timing) heartbeatInterval() time.Duration { return min(t.Election*2/7, time.Second) }
 
 // A Peer is what must be known of another member to connect to it.
 type Peer struct {

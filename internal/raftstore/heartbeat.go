@@ -36,6 +36,16 @@ func (t *transport) pace(id string, term uint64) {
 	t.mu.Unlock()
 }
 
+// hastenRetry exempts the repetition of a failed heartbeat to a voter from pace. After a reset of all connections, Raft needs
+// one attempt for each that it has pooled, and the new connection must be open before the lease ends.
+func (t *transport) hastenRetry(id string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if c := t.contact(id); !c.nonVoter {
+		c.sent = time.Time{}
+	}
+}
+
 // SetHeartbeatHandler implements raft.Transport. It discards Raft's fast path, which changes the term outside the main
 // goroutine, so that a deposed leader can append entries in its successor's term (hashicorp/raft#695).
 func (t *transport) SetHeartbeatHandler(func(raft.RPC)) {

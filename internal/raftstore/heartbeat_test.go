@@ -158,29 +158,39 @@ func TestIdleVoterGetsTenHeartbeatsPerSecond(t *testing.T) {
 	})
 }
 
-// lossyConn delays the next write as TCP does when it has to repeat a packet.
-type lossyConn struct {
+// hookedConn calls a function before each write, and fails with its error.
+type hookedConn struct {
 	net.Conn
-	lose *atomic.Bool
+	hook func() error
 }
 
-func (c lossyConn) Write(p []byte) (int, error) {
-	if c.lose.Swap(false) {
-		<-time.After(220 * time.Millisecond)
+func (c hookedConn) Write(p []byte) (int, error) {
+	if err := c.hook(); err != nil {
+		return 0, err
 	}
 	return c.Conn.Write(p)
+}
+
+// leaderWithOneFollower returns the leader of three voters, of which one is dead. Their outgoing connections have a hook.
+func leaderWithOneFollower(t *testing.T, hook func() error) *node {
+	c := newCluster(t, 0)
+	c.wrapConn = func(conn net.Conn) net.Conn { return hookedConn{conn, hook} }
+	for range 3 {
+		c.add()
+	}
+	c.follower().kill()
+	return c.leader()
 }
 
 func TestLostPacketDoesNotDeposeALeaderWithOneFollowerLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var lose atomic.Bool
-		c := newCluster(t, 0)
-		c.wrapConn = func(conn net.Conn) net.Conn { return lossyConn{conn, &lose} }
-		for range 3 {
-			c.add()
-		}
-		leader := c.leader()
-		c.follower().kill()
+		leader := leaderWithOneFollower(t, func() error {
+			if lose.Swap(false) {
+				<-time.After(220 * time.Millisecond) // until TCP repeats it
+			}
+			return nil
+		})
 		term := leader.store.Term()
 		for range 50 {
 			<-time.After(time.Second)
@@ -188,6 +198,34 @@ func TestLostPacketDoesNotDeposeALeaderWithOneFollowerLeft(t *testing.T) {
 		}
 		if now := leader.store.Term(); now != term || !leader.store.IsLeader() {
 			t.Errorf("%s lost its leadership of term %d; the term is %d", leader.host, term, now)
+		}
+	})
+}
+
+func TestFailedHeartbeatIsRepeatedBeforeTheNextIsDue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var reset atomic.Bool
+		var failed atomic.Pointer[time.Time]
+		gap := make(chan time.Duration, 1)
+		leaderWithOneFollower(t, func() error {
+			if reset.Swap(false) {
+				failed.Store(new(time.Now()))
+				return net.ErrClosed
+			}
+			if at := failed.Load(); at != nil && time.Since(*at) > 0 && failed.CompareAndSwap(at, nil) { // TLS also writes as it closes
+				gap <- time.Since(*at)
+			}
+			return nil
+		})
+		var gaps []time.Duration
+		for range 31 {
+			<-time.After(time.Second)
+			reset.Store(true)
+			gaps = append(gaps, <-gap)
+		}
+		slices.Sort(gaps)
+		if median := gaps[len(gaps)/2]; median > 80*time.Millisecond { // a few of the writes are no heartbeats
+			t.Errorf("the next attempt comes after %v; Raft alone waits for up to 80 ms", median)
 		}
 	})
 }

@@ -143,7 +143,9 @@ func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 		}
 		return nil
 	}
-	if !isHeartbeat(args) {
+	if isHeartbeat(args) {
+		t.hastenRetry(string(id))
+	} else {
 		t.awaitAnswer(string(id), args.Term)
 	}
 	return err

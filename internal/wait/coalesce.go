@@ -2,11 +2,8 @@ package wait
 
 import "time"
 
-// slot is the distance between the instants at which coalesced delays end.
+// slot is the distance between the instants at which coalesced delays end. It divides a second.
 const slot = 100 * time.Millisecond
-
-// origin is one of those instants. It differs between processes, so that the members of a cluster do not act in step.
-var origin = time.Now()
 
 // Coalesce returns the end of a delay that begins at start, moved earlier by less than 100 ms so that the periodic work of
 // this process shares its wake-ups. Waking a thread costs more than most of that work. A shorter delay is not changed.
@@ -15,8 +12,8 @@ func Coalesce(start time.Time, delay time.Duration) time.Time {
 	if delay < slot {
 		return end
 	}
-	excess := (end.Sub(origin)%slot + slot) % slot
-	return end.Add(-excess)
+	excess := time.Duration(end.Nanosecond()) % slot
+	return end.Add(-excess) // Truncate would drop the monotonic clock reading
 }
 
 // Coalesced is time.After for a delay that Coalesce shortens.
