@@ -25,7 +25,7 @@ type Timing struct {
 	// Election is how long a follower waits for a message from the leader before it stands for election. The actual
 	// wait is up to twice as long, by chance. Default 350 ms: a fail-over then takes some 0.6 s, and a machine whose
 	// two cores are busy has no needless elections (at 100 ms it has). Less is faster and less stable. It is also the
-	// leader's lease: how long it goes on leading when it does not hear from a majority.
+	// leader's lease: how long it remains the leader without a response from a majority.
 	Election time.Duration
 	// Call bounds one call to another member. A large call may take longer, as long as the other member keeps
 	// receiving it. Default 2 s.
