@@ -130,6 +130,30 @@ func TestSlowFollowerIsNotOfflineDuringAChangeOfTheLeader(t *testing.T) {
 	})
 }
 
+// The leader dies while the slow follower is writing, so the other follower has to wait that long for its vote.
+func TestMemberWorksOfflineOnlyIfNoLeaderIsElectedInTime(t *testing.T) {
+	for _, tc := range []struct {
+		write   time.Duration
+		offline bool
+	}{{2 * time.Second, false}, {8 * time.Second, true}} {
+		t.Run(tc.write.String(), func(t *testing.T) {
+			withSlowFollower(t, tc.write, func(t *testing.T, b *slowBed) {
+				leader := b.leader()
+				other := b.nodes[slices.IndexFunc(b.nodes, func(n *node) bool { return n != leader && n != b.slow })]
+				must(t, b.set(other, "user.x", "1"))
+				synctest.Wait()
+				b.delay.Store(0)
+				leader.kill()
+				view, err := other.store.ReadOrOffline(t.Context())
+				must(t, err)
+				if offline := view.Stale != nil; offline != tc.offline {
+					t.Errorf("offline is %v: %+v", offline, view.Stale)
+				}
+			})
+		})
+	}
+}
+
 func TestSlowFollowerThatRestartsWaitsForWhatItHasMissed(t *testing.T) {
 	withSlowFollower(t, 5*time.Second, func(t *testing.T, b *slowBed) {
 		b.slow.kill()

@@ -125,7 +125,7 @@ func (s *Store) ReadOrOffline(ctx context.Context) (*View, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timing.CatchUp)
 	defer cancel()
 	for {
-		if !s.isLeaderless() {
+		if !s.isLeaderless() || !s.expectsNoLeader() {
 			if v, err := s.readWhileUseful(ctx); err == nil {
 				v.SplitBrain = s.splitBrain.list()
 				return v, nil
@@ -144,16 +144,23 @@ func (s *Store) ReadOrOffline(ctx context.Context) (*View, error) {
 	}
 }
 
-// readWhileUseful is Read that gives up after Timing.StaleAfter, unless this member is catching up. A leader that is still
-// heard has Timing.GiveUp to answer.
+// readWhileUseful is Read that gives up after Timing.StaleAfter, unless this member is catching up or an election may still
+// succeed. A leader that is still heard has Timing.GiveUp to answer. If the leader changes, the election gets as much again.
+// With a long election timeout, that wait still ends before Timing.CatchUp, so that the caller works offline and does not fail.
 func (s *Store) readWhileUseful(ctx context.Context) (*View, error) {
-	since := time.Now()
+	since, changed := time.Now(), s.leaderChanged()
 	ctx, cancel := contextUntil(ctx, s.cfg.Timing.StaleAfter, func() bool {
 		if s.isBehind() {
 			since = time.Now()
 			return s.reserve.full()
 		}
-		return s.Leader() == "" || time.Since(since) >= s.cfg.Timing.GiveUp
+		timeout := s.cfg.Timing.GiveUp
+		select {
+		case <-changed:
+			timeout *= 2
+		default:
+		}
+		return s.expectsNoLeader() || time.Since(since) >= min(timeout, s.cfg.Timing.CatchUp/2)
 	})
 	defer cancel()
 	return s.Read(ctx)
@@ -163,6 +170,13 @@ func (s *Store) readWhileUseful(ctx context.Context) (*View, error) {
 func (s *Store) isLeaderless() bool {
 	lost, since := s.leaderLost()
 	return s.excluded() != nil || lost && time.Since(since) > s.cfg.Timing.StaleAfter
+}
+
+// expectsNoLeader reports whether waiting for an election is useless: this member is excluded, a majority of the voters does
+// not answer it, or the elections have failed for Timing.GiveUp.
+func (s *Store) expectsNoLeader() bool {
+	lost, since := s.leaderLost()
+	return s.excluded() != nil || lost && (s.isPartitioned() || time.Since(since) > s.cfg.Timing.GiveUp)
 }
 
 // staleView returns the local database. behind must be determined first, or the view could lack the entry that ends a lag.
