@@ -114,7 +114,8 @@ type Store interface {
 	// ReadOrStale is linearizable if the leader answers within a second. Otherwise it returns the local view, marked
 	// as stale.
 	ReadOrStale(ctx context.Context) (*raftstore.View, error)
-	// ReadOrOffline is like ReadOrStale, but waits while this member is behind, and then fails with api.MemberBehind.
+	// ReadOrOffline is like ReadOrStale, but waits for an election that may succeed. It also waits while this member is behind,
+	// and then fails with api.MemberBehind.
 	ReadOrOffline(ctx context.Context) (*raftstore.View, error)
 	// Local is this member's own view, which may be stale. It is empty before the store is open.
 	Local() *raftstore.View

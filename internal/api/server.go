@@ -28,7 +28,7 @@ const (
 	provisioningTimeout = 50 * time.Second
 	// readTimeout limits how long ordinary reads wait for a leader. After it the answer is 503.
 	readTimeout = 3 * time.Second
-	// catchUpTimeout is how long a description of one object waits for a member that is behind.
+	// catchUpTimeout is how long a description of one object waits for a member that is behind, or for an election.
 	catchUpTimeout = 5 * time.Second
 	// answerTimeout limits how long a client may take to read answerStep bytes of an answer that is not a stream.
 	answerTimeout = 30 * time.Second

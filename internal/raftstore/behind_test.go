@@ -133,10 +133,15 @@ func TestSlowFollowerIsNotOfflineDuringAChangeOfTheLeader(t *testing.T) {
 // The leader dies while the slow follower is writing, so the other follower has to wait that long for its vote.
 func TestMemberWorksOfflineOnlyIfNoLeaderIsElectedInTime(t *testing.T) {
 	for _, tc := range []struct {
-		write   time.Duration
-		offline bool
-	}{{2 * time.Second, false}, {8 * time.Second, true}} {
-		t.Run(tc.write.String(), func(t *testing.T) {
+		name           string
+		write, timeout time.Duration
+		offline        bool
+	}{
+		{"a slow election", 2 * time.Second, time.Minute, false},
+		{"a stalled election", 8 * time.Second, time.Minute, true},
+		{"the caller's deadline comes first", 8 * time.Second, 3 * time.Second, true},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
 			withSlowFollower(t, tc.write, func(t *testing.T, b *slowBed) {
 				leader := b.leader()
 				other := b.nodes[slices.IndexFunc(b.nodes, func(n *node) bool { return n != leader && n != b.slow })]
@@ -144,7 +149,9 @@ func TestMemberWorksOfflineOnlyIfNoLeaderIsElectedInTime(t *testing.T) {
 				synctest.Wait()
 				b.delay.Store(0)
 				leader.kill()
-				view, err := other.store.ReadOrOffline(t.Context())
+				ctx, cancel := context.WithTimeout(t.Context(), tc.timeout)
+				defer cancel()
+				view, err := other.store.ReadOrOffline(ctx)
 				must(t, err)
 				if offline := view.Stale != nil; offline != tc.offline {
 					t.Errorf("offline is %v: %+v", offline, view.Stale)
@@ -152,6 +159,23 @@ func TestMemberWorksOfflineOnlyIfNoLeaderIsElectedInTime(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestMemberWithoutAMajorityDoesNotWaitForAnElection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		c.net.Isolate("m3", "m1", "m2")
+		defer c.net.Heal()
+		for c.nodes[2].store.Leader() != "" {
+			time.Sleep(10 * time.Millisecond) // virtual
+		}
+		start := time.Now()
+		view, err := c.nodes[2].store.ReadOrOffline(t.Context())
+		must(t, err)
+		if waited := time.Since(start); view.Stale == nil || waited > time.Second {
+			t.Errorf("after %v the view is %+v", waited, view.Stale)
+		}
+	})
 }
 
 func TestSlowFollowerThatRestartsWaitsForWhatItHasMissed(t *testing.T) {

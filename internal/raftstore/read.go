@@ -119,7 +119,7 @@ func (s *Store) ReadOrStale(ctx context.Context) (*View, error) {
 }
 
 // ReadOrOffline is like Read, but for actions that must also be possible without the cluster. It returns the local database,
-// with Stale set, only if waiting would not help: there is no quorum, this member is excluded, or its disk is full. A member
+// with Stale set, if there is no quorum, no leader is elected in time, this member is excluded, or its disk is full. A member
 // that is behind waits, and fails with api.MemberBehind when ctx ends or after Timing.CatchUp.
 func (s *Store) ReadOrOffline(ctx context.Context) (*View, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timing.CatchUp)
@@ -144,10 +144,11 @@ func (s *Store) ReadOrOffline(ctx context.Context) (*View, error) {
 	}
 }
 
-// readWhileUseful is Read that gives up after Timing.StaleAfter, unless this member is catching up or an election may still
-// succeed. A leader that is still heard has Timing.GiveUp to answer. If the leader changes, the election gets as much again.
-// With a long election timeout, that wait still ends before Timing.CatchUp, so that the caller works offline and does not fail.
+// readWhileUseful is Read that gives up after Timing.StaleAfter, unless this member is catching up or a leader may still answer.
+// It waits for a leader for Timing.GiveUp, and twice as long if the leader changes. That wait takes at most half of the time
+// until the deadline, which ctx must have. The other half is left for the caller's work offline.
 func (s *Store) readWhileUseful(ctx context.Context) (*View, error) {
+	deadline, _ := ctx.Deadline()
 	since, changed := time.Now(), s.leaderChanged()
 	ctx, cancel := contextUntil(ctx, s.cfg.Timing.StaleAfter, func() bool {
 		if s.isBehind() {
@@ -160,7 +161,7 @@ func (s *Store) readWhileUseful(ctx context.Context) (*View, error) {
 			timeout *= 2
 		default:
 		}
-		return s.expectsNoLeader() || time.Since(since) >= min(timeout, s.cfg.Timing.CatchUp/2)
+		return s.expectsNoLeader() || time.Since(since) >= min(timeout, deadline.Sub(since)/2)
 	})
 	defer cancel()
 	return s.Read(ctx)
@@ -173,10 +174,12 @@ func (s *Store) isLeaderless() bool {
 }
 
 // expectsNoLeader reports whether waiting for an election is useless: this member is excluded, a majority of the voters does
-// not answer it, or the elections have failed for Timing.GiveUp.
+// not answer it, or the elections have failed for Timing.GiveUp. Half of Timing.CatchUp bounds the latter, so that the waits of
+// consecutive reads do not add up with a long election timeout.
 func (s *Store) expectsNoLeader() bool {
 	lost, since := s.leaderLost()
-	return s.excluded() != nil || lost && (s.isPartitioned() || time.Since(since) > s.cfg.Timing.GiveUp)
+	timeout := min(s.cfg.Timing.GiveUp, s.cfg.Timing.CatchUp/2)
+	return s.excluded() != nil || lost && (s.isPartitioned() || time.Since(since) > timeout)
 }
 
 // staleView returns the local database. behind must be determined first, or the view could lack the entry that ends a lag.
