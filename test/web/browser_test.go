@@ -50,8 +50,9 @@ func newBrowser(t *testing.T, home string) *browser {
 
 // administrator returns a browser that has opened the link of incus webui.
 func administrator(s *servers.Server) *browser {
+	url := link(s) // first, so that it still runs when a failed test logs the page
 	b := newBrowser(s.T, s.T.TempDir())
-	b.open(link(s))
+	b.open(url)
 	return b
 }
 
@@ -174,10 +175,20 @@ func (b *browser) press(keys string) {
 	b.check(b.Do("POST", "/actions", object{"actions": []object{{"type": "key", "id": "keyboard", "actions": actions}}}, nil))
 }
 
+// openDialog clicks a button until a dialog is open. WebDriver clicks at a position, and misses without an error if the
+// layout changes at that moment.
+func (b *browser) openDialog(button string) {
+	b.t.Helper()
+	servers.Await(b.t, "^true$", func() string {
+		b.click(button)
+		return b.eval("Boolean(document.querySelector('dialog[open]'))")
+	})
+}
+
 // begin opens the dialog of an action as soon as that is enabled, and fills its fields.
 func (b *browser) begin(action string, fields ...string) {
 	b.t.Helper()
-	b.click(fmt.Sprintf("button[aria-label=%q][aria-disabled=false]", action))
+	b.openDialog(fmt.Sprintf("button[aria-label=%q][aria-disabled=false]", action))
 	b.fill(fields...)
 }
 
@@ -230,7 +241,7 @@ func (b *browser) isDisabled(action, reason string) {
 	b.t.Helper()
 	button := fmt.Sprintf("button[aria-label=%q][aria-disabled=true]", action)
 	servers.Await(b.t, reason, func() string { return b.eval(fmt.Sprintf("document.querySelector(%q)?.title", button)) })
-	b.click(button)
+	b.openDialog(button)
 	b.sees("dialog:has([type=submit]:disabled)", reason)
 	b.click("dialog .cancel")
 }

@@ -60,7 +60,7 @@ func TestMembersAreMaintainedAndRemoved(t *testing.T) {
 	s.Incus("launch", "tiny", "web1", "--target", "m2")
 	s.Incus("launch", "tiny", "web2", "--target", "m2")
 	b := administrator(s)
-	b.sees("[aria-label=Members] tbody", `(?s)m2\s+Online\s+voter\s+2\s+\d\.\d\d .* of .*local: .* of .*witness, voter`)
+	b.sees("[aria-label=Members] tbody", `(?s)m2\s+Online\s+voter\s+2\s+\d+\.\d\d .* of .*local: .* of .*witness, voter`)
 	b.follow("containers")
 	b.follow("containers/default/web2")
 	b.act("Move web2", "--target m1")
