@@ -5,7 +5,6 @@ import (
 	"errors"
 	"os"
 	"path"
-	"runtime"
 	"slices"
 	"sync"
 
@@ -13,9 +12,9 @@ import (
 )
 
 const (
-	// maxCloneWorkers bounds the goroutines of one Clone.
-	maxCloneWorkers = 8
-	// cloneBatch is the number of directory entries that are worth another goroutine.
+	// cloneWorkers is the number of goroutines of one Clone. They often wait for the disk, so it may exceed the number of CPUs.
+	cloneWorkers = 8
+	// cloneBatch is the number of directory entries that one goroutine reads ahead and copies together.
 	cloneBatch = 16
 	// noDir is the descriptor of a directory that does not exist.
 	noDir = -1
@@ -51,7 +50,7 @@ func Clone(ctx context.Context, source, target, donor string) error {
 	}
 	defer d.close()
 	c := &cloner{ctx: ctx, fail: fail, root: d.to, links: map[inode]string{}}
-	c.idle = make(chan []byte, min(2*runtime.GOMAXPROCS(0), maxCloneWorkers)-1)
+	c.idle = make(chan []byte, cloneWorkers-1)
 	for range cap(c.idle) {
 		c.idle <- nil
 	}
@@ -158,15 +157,48 @@ func readNames(dir int, buffer []byte) (names []string, err error) {
 }
 
 // entries copies some entries of a directory. A failure ends c.ctx.
+//
+// It opens all plain files before it copies the first, so that the disk reads them at the same time. They are closed again before it
+// descends into a subdirectory, which bounds the open files of a goroutine.
 func (c *cloner) entries(d dirSet, names []string, buffer []byte) {
+	var files []*pendingFile
+	var others []string
 	for _, name := range names {
-		if c.ctx.Err() != nil {
-			return
-		}
-		if err := c.entry(d, name, buffer); err != nil {
-			c.fail(&os.PathError{Op: "copy", Path: path.Join(d.at, name), Err: err})
-		}
+		c.step(d, name, func() error {
+			if !isPlainFile(d.from, name) {
+				others = append(others, name)
+				return nil
+			}
+			f, err := d.prepareFile(name, buffer)
+			if err == nil {
+				files = append(files, f)
+			}
+			return err
+		})
 	}
+	for _, f := range files {
+		c.step(d, f.name, func() error { return c.file(d, f, buffer) })
+		f.close()
+	}
+	for _, name := range others {
+		c.step(d, name, func() error { return c.entry(d, name, buffer) })
+	}
+}
+
+// step does some work on an entry of a directory, unless the clone has failed. An error ends c.ctx.
+func (c *cloner) step(d dirSet, name string, work func() error) {
+	if c.ctx.Err() != nil {
+		return
+	}
+	if err := work(); err != nil {
+		c.fail(&os.PathError{Op: "copy", Path: path.Join(d.at, name), Err: err})
+	}
+}
+
+// isPlainFile reports whether an entry of a directory is a regular file without another name.
+func isPlainFile(dir int, name string) bool {
+	var s unix.Stat_t
+	return unix.Fstatat(dir, name, &s, unix.AT_SYMLINK_NOFOLLOW) == nil && isType(s.Mode, unix.S_IFREG) && s.Nlink == 1
 }
 
 func (c *cloner) entry(d dirSet, name string, buffer []byte) error {
@@ -196,7 +228,12 @@ func (c *cloner) entry(d dirSet, name string, buffer []byte) error {
 // inode copies an entry with the status s that is no directory.
 func (c *cloner) inode(d dirSet, name string, s *unix.Stat_t, buffer []byte) error {
 	if isType(s.Mode, unix.S_IFREG) {
-		return c.file(d, name, buffer)
+		f, err := d.prepareFile(name, buffer)
+		if err != nil {
+			return err
+		}
+		defer f.close()
+		return c.file(d, f, buffer)
 	}
 	m, err := node{d.from, name}.read(s, buffer)
 	if err != nil {

@@ -10,6 +10,9 @@ import (
 	"incusd/internal/host/archive"
 )
 
+// readAheadSize is how much of a file is requested from the disk before its turn. The kernel's own readahead covers the rest.
+const readAheadSize = 256 << 10
+
 // A regularFile is open for reading.
 type regularFile struct {
 	fd     int
@@ -43,15 +46,48 @@ func openRegularFile(dir int, name string, buffer []byte) (f *regularFile, err e
 	return f, nil
 }
 
-// file copies a regular file, or links the donor's.
-func (c *cloner) file(d dirSet, name string, buffer []byte) error {
+// readAhead starts to read the beginning of the file into the page cache.
+func (f *regularFile) readAhead() {
+	_ = unix.Fadvise(f.fd, 0, readAheadSize, unix.FADV_WILLNEED) // a later read reports any error
+}
+
+// A pendingFile is a regular file of the source that is about to be copied.
+type pendingFile struct {
+	name string
+	from *regularFile
+	// old is the donor's file if that can differ only in its content, and nil otherwise.
+	old *regularFile
+}
+
+// prepareFile opens a regular file of the source and its counterpart in the donor, and starts to read both.
+func (d dirSet) prepareFile(name string, buffer []byte) (*pendingFile, error) {
 	from, err := openRegularFile(d.from, name, buffer)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	defer unix.Close(from.fd)
-	mayShare := d.donor != noDir && len(d.at) <= maxSharedPath
-	if mayShare && c.donorEquals(d.donor, name, from, buffer) && unix.Linkat(d.donor, name, d.to, name, 0) == nil {
+	f := &pendingFile{name: name, from: from}
+	if isSparse(&from.status) { // reading its holes could take far longer than a copy
+		return f, nil
+	}
+	from.readAhead()
+	f.old = d.openCounterpart(name, from, buffer)
+	if f.old != nil {
+		f.old.readAhead()
+	}
+	return f, nil
+}
+
+func (f *pendingFile) close() {
+	unix.Close(f.from.fd)
+	if f.old != nil {
+		unix.Close(f.old.fd)
+	}
+}
+
+// file copies a regular file, or links the donor's.
+func (c *cloner) file(d dirSet, f *pendingFile, buffer []byte) error {
+	name, from := f.name, f.from
+	if f.old != nil && c.haveEqualContent(from, f.old, buffer) && unix.Linkat(d.donor, name, d.to, name, 0) == nil {
 		return nil
 	}
 	to, err := create(d.to, name)
@@ -114,25 +150,30 @@ func copyBuffered(from, to int, at int64, buffer []byte) (int, error) {
 	return unix.Pwrite(to, buffer[:n], at)
 }
 
-// donorEquals reports whether a file of the donor can stand for a file of the source. It compares every byte, because a container
-// can forge sizes and times. A file with another name or with a writer is never used, because the copy could be modified through them.
-func (c *cloner) donorEquals(dir int, name string, from *regularFile, buffer []byte) bool {
-	if isSparse(&from.status) { // reading its holes could take far longer than a copy
-		return false
+// openCounterpart opens the donor's file if it has the metadata of a file of the source, and returns nil otherwise. A file with another
+// name or with a writer is never used, because the copy could be modified through them.
+func (d dirSet) openCounterpart(name string, from *regularFile, buffer []byte) *regularFile {
+	if d.donor == noDir || len(d.at) > maxSharedPath {
+		return nil
 	}
 	var s unix.Stat_t
-	err := unix.Fstatat(dir, name, &s, unix.AT_SYMLINK_NOFOLLOW)
+	err := unix.Fstatat(d.donor, name, &s, unix.AT_SYMLINK_NOFOLLOW)
 	if err != nil || s.Nlink != 1 || s.Mode != from.mode || s.Blocks != from.status.Blocks {
-		return false
+		return nil
 	}
-	old, err := openRegularFile(dir, name, buffer)
+	old, err := openRegularFile(d.donor, name, buffer)
 	if err != nil {
-		return false
+		return nil
 	}
-	defer unix.Close(old.fd)
 	if !bytes.Equal(old.encode(), from.encode()) || inodeFlags(old.fd) != inodeFlags(from.fd) || mayHaveWriter(old.fd) {
-		return false
+		unix.Close(old.fd)
+		return nil
 	}
+	return old
+}
+
+// haveEqualContent compares every byte of two files of one size, because a container can forge sizes and times.
+func (c *cloner) haveEqualContent(from, old *regularFile, buffer []byte) bool {
 	half := int64(len(buffer) / 2)
 	for at := int64(0); at < from.size; at += half {
 		n := min(half, from.size-at)

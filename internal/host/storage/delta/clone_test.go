@@ -146,3 +146,33 @@ func TestOnlyAnInvalidAttributeCountsAsARefusal(t *testing.T) {
 		}
 	}
 }
+
+func TestFailedBatchLeavesNoFileOpen(t *testing.T) {
+	base := t.TempDir()
+	source, donor, target := filepath.Join(base, "source"), filepath.Join(base, "donor"), filepath.Join(base, "target")
+	must(t, errors.Join(os.Mkdir(source, 0o755), os.Mkdir(target, 0o755)))
+	names := []string{"equal", "older", "taken", "skipped"}
+	for _, name := range names {
+		must(t, os.WriteFile(filepath.Join(source, name), []byte(name), 0o644))
+	}
+	must(t, Clone(t.Context(), source, donor, ""))
+	must(t, os.Chtimes(filepath.Join(donor, "older"), time.Time{}, time.Unix(1, 0)))
+	must(t, os.Mkdir(filepath.Join(target, "taken"), 0o755))
+
+	ctx, fail := context.WithCancelCause(t.Context())
+	defer fail(nil)
+	d, err := dirSet{from: unix.AT_FDCWD, to: unix.AT_FDCWD, donor: unix.AT_FDCWD}.open(source, target, donor)
+	must(t, err)
+	(&cloner{ctx: ctx, fail: fail}).entries(d, names, make([]byte, runSize))
+	d.close()
+	if failed, ok := errors.AsType[*os.PathError](context.Cause(ctx)); !ok || failed.Path != "taken" {
+		t.Errorf("the batch ends with %v", context.Cause(ctx))
+	}
+	descriptors, err := filepath.Glob("/proc/self/fd/*")
+	must(t, err)
+	for _, descriptor := range descriptors {
+		if path, _ := os.Readlink(descriptor); strings.HasPrefix(path, base) {
+			t.Errorf("%s is still open", path)
+		}
+	}
+}
