@@ -87,7 +87,8 @@ func (f *pendingFile) close() {
 // file copies a regular file, or links the donor's.
 func (c *cloner) file(d dirSet, f *pendingFile, buffer []byte) error {
 	name, from := f.name, f.from
-	if f.old != nil && c.haveEqualContent(from, f.old, buffer) && unix.Linkat(d.donor, name, d.to, name, 0) == nil {
+	mayShare := f.old != nil && c.haveEqualContent(from, f.old, buffer) && f.old.isUnchanged(d.donor, name)
+	if mayShare && unix.Linkat(d.donor, name, d.to, name, 0) == nil {
 		return nil
 	}
 	to, err := create(d.to, name)
@@ -183,6 +184,16 @@ func (c *cloner) haveEqualContent(from, old *regularFile, buffer []byte) bool {
 		}
 	}
 	return true
+}
+
+// isUnchanged reports whether an entry of a directory is still this file as it was opened, and has no writer. The earlier files of
+// a batch may have taken long, and nothing keeps the processes of the host out of a donor.
+func (f *regularFile) isUnchanged(dir int, name string) bool {
+	var s unix.Stat_t
+	if mayHaveWriter(f.fd) || unix.Fstatat(dir, name, &s, unix.AT_SYMLINK_NOFOLLOW) != nil {
+		return false
+	}
+	return s.Nlink == 1 && stampOf(&s) == stampOf(&f.status)
 }
 
 // mayHaveWriter reports whether a process may have a file open or mapped for writing. The kernel then refuses a read lease.

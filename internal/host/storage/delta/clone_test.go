@@ -176,3 +176,39 @@ func TestFailedBatchLeavesNoFileOpen(t *testing.T) {
 		}
 	}
 }
+
+func TestFileOfTheDonorThatChangesBeforeItsTurnIsCopied(t *testing.T) {
+	for name, change := range map[string]func(t *testing.T, path string){
+		"appended": func(t *testing.T, path string) { must(t, os.WriteFile(path, []byte("then and later"), 0o644)) },
+		"linked":   func(t *testing.T, path string) { must(t, os.Link(path, path+"2")) },
+		"replaced": func(t *testing.T, path string) {
+			must(t, os.Remove(path))
+			must(t, os.WriteFile(path, []byte("late"), 0o644))
+		},
+		"opened": func(t *testing.T, path string) {
+			writer, err := os.OpenFile(path, os.O_WRONLY, 0)
+			must(t, err)
+			t.Cleanup(func() { writer.Close() })
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			source, donor, target := t.TempDir(), filepath.Join(t.TempDir(), "donor"), t.TempDir()
+			must(t, os.WriteFile(filepath.Join(source, "file"), []byte("then"), 0o644))
+			must(t, Clone(t.Context(), source, donor, ""))
+			d, err := dirSet{from: unix.AT_FDCWD, to: unix.AT_FDCWD, donor: unix.AT_FDCWD}.open(source, target, donor)
+			must(t, err)
+			defer d.close()
+			buffer := make([]byte, runSize)
+			f, err := d.prepareFile("file", buffer)
+			must(t, err)
+			defer f.close()
+			change(t, filepath.Join(donor, "file"))
+			must(t, (&cloner{ctx: t.Context()}).file(d, f, buffer))
+			var s unix.Stat_t
+			must(t, unix.Stat(filepath.Join(target, "file"), &s))
+			if got, err := os.ReadFile(filepath.Join(target, "file")); string(got) != "then" || s.Nlink != 1 {
+				t.Errorf("the clone has %q under %d names: %v", got, s.Nlink, err)
+			}
+		})
+	}
+}
