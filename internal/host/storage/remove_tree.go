@@ -3,6 +3,7 @@ package storage
 import (
 	"errors"
 	"os"
+	"path/filepath"
 	"sync"
 
 	"golang.org/x/sys/unix"
@@ -29,7 +30,9 @@ func removeAll(path string) error {
 	if err := checkNoMounts(path); err != nil {
 		return err
 	}
-	removeInParallel(unix.AT_FDCWD, path, 0, make(chan struct{}, removalHelpers))
+	if filepath.IsAbs(path) && path == filepath.Clean(path) { // a final "/" or "/." would follow a symbolic link
+		removeInParallel(unix.AT_FDCWD, path, 0, make(chan struct{}, removalHelpers))
+	}
 	err := os.RemoveAll(path)
 	if !errors.Is(err, unix.EPERM) {
 		return err

@@ -32,19 +32,22 @@ func TestParallelRemovalEmptiesAWideTreeAndFollowsNoLink(t *testing.T) {
 	}
 	removeInParallel(unix.AT_FDCWD, tree, 0, make(chan struct{}, removalHelpers))
 	requireRemoved(t, tree)
-	must(t, os.Symlink(outside, link))
-	must(t, removeAll(link))
-	requireRemoved(t, link)
+	for _, suffix := range []string{"", "/"} {
+		must(t, os.Symlink(outside, link))
+		must(t, removeAll(link+suffix))
+		requireRemoved(t, link)
+	}
 	if got, err := os.ReadFile(kept); string(got) != "data" {
 		t.Errorf("the file outside the tree has %q: %v", got, err)
 	}
 }
 
-func TestTreeBeyondTheBoundsOfTheParallelRemovalIsRemoved(t *testing.T) {
+func TestTreeThatIsTooDeepForTheParallelRemovalIsRemoved(t *testing.T) {
 	tree := filepath.Join(t.TempDir(), "tree")
 	must(t, os.MkdirAll(filepath.Join(tree, strings.Repeat("d/", 2*maxParallelDepth)), 0o755))
-	for n := range 2*removalBatch + 1 {
-		must(t, os.WriteFile(filepath.Join(tree, fmt.Sprint(n)), nil, 0o644))
+	removeInParallel(unix.AT_FDCWD, tree, 0, make(chan struct{}, removalHelpers))
+	if _, err := os.Stat(tree); err != nil {
+		t.Errorf("the parallel removal has exceeded its depth: %v", err)
 	}
 	must(t, removeAll(tree))
 	requireRemoved(t, tree)
