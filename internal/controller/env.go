@@ -22,7 +22,7 @@ type Store interface {
 	Local() *raftstore.View
 	// Read returns a linearizable view.
 	Read(ctx context.Context) (*raftstore.View, error)
-	// ReadOrOffline is like Read, but returns the local view, with Stale set, if waiting would not help.
+	// ReadOrOffline is like Read, but returns the local view, with Stale set, if the cluster cannot answer in time.
 	ReadOrOffline(ctx context.Context) (*raftstore.View, error)
 	// Basis returns a view for preparing a command. It may be stale, so the command must check what it relies on.
 	Basis(ctx context.Context) (*raftstore.View, error)

@@ -145,8 +145,8 @@ func (s *Store) ReadOrOffline(ctx context.Context) (*View, error) {
 }
 
 // readWhileUseful is Read that gives up after Timing.StaleAfter, unless this member is catching up or a leader may still answer.
-// It waits for a leader for Timing.GiveUp, and twice as long if the leader changes. That wait takes at most half of the time
-// until the deadline, which ctx must have. The other half is left for the caller's work offline.
+// It waits for a leader for Timing.GiveUp, and twice as long if the leader changes. After Timing.StaleAfter, that wait also ends
+// halfway to the deadline, which ctx must have. The other half is left for the caller's work offline.
 func (s *Store) readWhileUseful(ctx context.Context) (*View, error) {
 	deadline, _ := ctx.Deadline()
 	since, changed := time.Now(), s.leaderChanged()
