@@ -130,16 +130,19 @@ func TestSlowFollowerIsNotOfflineDuringAChangeOfTheLeader(t *testing.T) {
 	})
 }
 
-// The leader dies while the slow follower is writing, so the other follower has to wait that long for its vote.
+// The leader dies while the slow follower is writing, so the other follower has to wait that long for its vote. The new
+// leader answers reads only when the slow follower has also written the first two entries of the new term.
 func TestMemberWorksOfflineOnlyIfNoLeaderIsElectedInTime(t *testing.T) {
 	for _, tc := range []struct {
-		name           string
-		write, timeout time.Duration
-		offline        bool
+		name                       string
+		write, laterWrite, timeout time.Duration
+		offline                    bool
 	}{
-		{"a slow election", 2 * time.Second, time.Minute, false},
-		{"a stalled election", 8 * time.Second, time.Minute, true},
-		{"the caller's deadline comes first", 8 * time.Second, 3 * time.Second, true},
+		{"a slow election", 2 * time.Second, 0, time.Minute, false},
+		{"a slow election and slow first entries", 1500 * time.Millisecond, 1500 * time.Millisecond, time.Minute, false},
+		{"a stalled first entry", 2 * time.Second, 8 * time.Second, time.Minute, true},
+		{"a stalled election", 8 * time.Second, 0, time.Minute, true},
+		{"the caller's deadline comes first", 8 * time.Second, 0, 3 * time.Second, true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			withSlowFollower(t, tc.write, func(t *testing.T, b *slowBed) {
@@ -147,18 +150,45 @@ func TestMemberWorksOfflineOnlyIfNoLeaderIsElectedInTime(t *testing.T) {
 				other := b.nodes[slices.IndexFunc(b.nodes, func(n *node) bool { return n != leader && n != b.slow })]
 				must(t, b.set(other, "user.x", "1"))
 				synctest.Wait()
-				b.delay.Store(0)
+				b.delay.Store(int64(tc.laterWrite))
 				leader.kill()
 				ctx, cancel := context.WithTimeout(t.Context(), tc.timeout)
 				defer cancel()
+				start := time.Now()
 				view, err := other.store.ReadOrOffline(ctx)
 				must(t, err)
+				if waited := time.Since(start); waited > 8*time.Second {
+					t.Errorf("the read has waited for %v", waited)
+				}
 				if offline := view.Stale != nil; offline != tc.offline {
 					t.Errorf("offline is %v: %+v", offline, view.Stale)
 				}
 			})
 		})
 	}
+}
+
+func TestWaitForAnElectionIsBoundedWithALongTimeout(t *testing.T) {
+	withSlowFollower(t, 0, func(t *testing.T, b *slowBed) {
+		leader := b.leader()
+		other := b.nodes[slices.IndexFunc(b.nodes, func(n *node) bool { return n != leader && n != b.slow })]
+		other.close()
+		other.timing.GiveUp = 100 * time.Second // as with an election timeout of ten seconds
+		must(t, other.open(false, false))
+		b.get(other, "user.x")
+		b.delay.Store(int64(time.Minute))
+		must(t, b.set(other, "user.x", "1"))
+		synctest.Wait()
+		leader.kill()
+		start := time.Now()
+		for range 2 { // the waits of consecutive reads must not add up
+			view, err := other.store.ReadOrOffline(t.Context())
+			must(t, err)
+			if waited := time.Since(start); view.Stale == nil || waited < 15*time.Second || waited > 17*time.Second {
+				t.Fatalf("after %v the view is %+v", waited, view.Stale)
+			}
+		}
+	})
 }
 
 func TestMemberWithoutAMajorityDoesNotWaitForAnElection(t *testing.T) {

@@ -40,6 +40,7 @@ type node struct {
 	reach      func(string) error
 	every      uint64
 	reserve    int64
+	timing     raftstore.Timing
 	log        *slog.Logger // replaces the default logger
 
 	store *raftstore.Store
@@ -134,6 +135,7 @@ func (n *node) open(create, bootstrap bool) error {
 		Reach:          n.reach,
 		Reserve:        n.reserve,
 		SnapshotEvery:  n.every,
+		Timing:         n.timing,
 		OnLeader:       func(ctx context.Context) { n.leading.Store(&ctx) },
 		OnReady: func(ctx context.Context, id string) error {
 			<-ready
