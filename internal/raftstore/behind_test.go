@@ -41,6 +41,11 @@ func setX(t *testing.T, value string) state.Command {
 	return command(t, state.KindConfigSet, state.ConfigSet{Set: map[string]string{"user.x": value}})
 }
 
+// otherFollower returns the follower that is not slow.
+func (b *slowBed) otherFollower(leader *node) *node {
+	return b.nodes[slices.IndexFunc(b.nodes, func(n *node) bool { return n != leader && n != b.slow })]
+}
+
 // requireCurrent requires that the slow follower gets a linearizable view to act on, with that value.
 func (b *slowBed) requireCurrent(value string) {
 	b.t.Helper()
@@ -121,7 +126,7 @@ func TestSlowFollowerIsNotOfflineDuringAChangeOfTheLeader(t *testing.T) {
 	t.Run("the leader hands over", func(t *testing.T) {
 		withSlowFollower(t, 6*time.Second, func(t *testing.T, b *slowBed) {
 			leader := b.leader()
-			next := b.nodes[slices.IndexFunc(b.nodes, func(n *node) bool { return n != leader && n != b.slow })]
+			next := b.otherFollower(leader)
 			must(t, b.set(leader, "user.x", "1"))
 			must(t, leader.store.TransferLeadership(b.ctx(), next.id))
 			must(t, b.set(next, "user.x", "2"))
@@ -147,7 +152,7 @@ func TestMemberWorksOfflineOnlyIfNoLeaderIsElectedInTime(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			withSlowFollower(t, tc.write, func(t *testing.T, b *slowBed) {
 				leader := b.leader()
-				other := b.nodes[slices.IndexFunc(b.nodes, func(n *node) bool { return n != leader && n != b.slow })]
+				other := b.otherFollower(leader)
 				must(t, b.set(other, "user.x", "1"))
 				synctest.Wait()
 				b.delay.Store(int64(tc.laterWrite))
@@ -171,7 +176,7 @@ func TestMemberWorksOfflineOnlyIfNoLeaderIsElectedInTime(t *testing.T) {
 func TestWaitForAnElectionIsBoundedWithALongTimeout(t *testing.T) {
 	withSlowFollower(t, 0, func(t *testing.T, b *slowBed) {
 		leader := b.leader()
-		other := b.nodes[slices.IndexFunc(b.nodes, func(n *node) bool { return n != leader && n != b.slow })]
+		other := b.otherFollower(leader)
 		other.close()
 		other.timing.GiveUp = 100 * time.Second // as with an election timeout of ten seconds
 		must(t, other.open(false, false))
