@@ -13,6 +13,7 @@ import (
 	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // Raft reports the state of the other members to the leader, and changes Raft's configuration. A change blocks until it
@@ -134,7 +135,8 @@ func (t *term) reconcileRoles(ctx context.Context) {
 		// written, so a server without a row in the later view has lost that row.
 		servers := t.raft.Servers()
 		view := t.env.Store.Local()
-		pass.RepeatIn(t.roleStep(ctx, view, servers))
+		delay := t.roleStep(ctx, view, servers)
+		pass.RepeatAt(wait.Coalesce(time.Now(), delay))
 		return nil
 	})
 }

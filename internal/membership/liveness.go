@@ -10,19 +10,24 @@ import (
 	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // trackLiveness records which members are online, as this leader sees them. It writes only changes.
 func (t *term) trackLiveness(ctx context.Context) {
 	known := make(firstSeen)
 	loop := controller.Loop{
-		Wake: t.raft.Answered(), Interval: t.set.LivenessInterval, Retry: t.set.RetryInterval,
+		Watch: controller.Members, Wake: t.raft.Answered(), Interval: t.set.AnswerWithin, Retry: t.set.RetryInterval,
 		Failure: "Member liveness was not recorded; retrying",
 	}
-	loop.Run(ctx, t.env, func(ctx context.Context, _ *controller.Pass) error {
-		view := t.env.Store.Local()
+	loop.Run(ctx, t.env, func(ctx context.Context, pass *controller.Pass) error {
+		view := pass.View
+		hasSuspect := slices.ContainsFunc(view.Members(), t.isSuspect) // first, so that an answer during this pass is not missed
 		changes := t.livenessChanges(view, known)
 		if len(changes) == 0 {
+			if hasSuspect {
+				pass.RepeatAt(wait.Coalesce(time.Now(), t.set.LivenessInterval))
+			}
 			return nil
 		}
 		if err := t.propose(ctx, state.KindMemberLiveness, state.MemberLiveness{Changes: changes}); err != nil {
@@ -31,6 +36,12 @@ func (t *term) trackLiveness(ctx context.Context) {
 		t.logLiveness(view, changes)
 		return nil
 	})
+}
+
+// isSuspect reports whether a member's liveness may change at any moment. A member that answers stays online for at least
+// the offline threshold, which is over ten seconds.
+func (t *term) isSuspect(m *state.Member) bool {
+	return m.Fenced == 0 && m.ID != t.env.Store.ID() && !t.answers(m.ID)
 }
 
 // livenessChanges compares what this leader sees of each active member with what the state says.

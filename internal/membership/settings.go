@@ -10,8 +10,8 @@ import (
 
 // Settings has the intervals and limits of the package. A zero field means its default.
 type Settings struct {
-	// LivenessInterval is how often the leader checks which members answer. It also checks at once when a member
-	// answers again. Default 100 ms. A shorter interval costs idle wake-ups, a longer one delays what members show.
+	// LivenessInterval is how often the leader checks the members while one of them does not answer. Otherwise it checks
+	// every AnswerWithin, and at once when a member answers again. Default 100 ms. A longer one delays what members show.
 	LivenessInterval time.Duration
 	// AnswerWithin is how fresh a member's last answer must be for it to be given a role. Default 1 s: several
 	// heartbeats. A longer time trusts members that may be dying.
