@@ -10,7 +10,6 @@ import (
 	"incusd/api"
 	"incusd/buildinfo"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // This file describes the health of the local database, and what the leader knows of the other members, to people who ask
@@ -94,20 +93,6 @@ func (c *calls) Health(_ *struct{}, reply *Health) error {
 	}
 	*reply = c.store.Health()
 	return nil
-}
-
-// watchPauses sleeps again and again, and records how much too late it wakes up. Neither disk nor network has a part in
-// that, so it tells a member that does not get to run from one that is far away.
-func (s *Store) watchPauses() {
-	for {
-		due := wait.Coalesce(time.Now(), nap)
-		select {
-		case <-time.After(time.Until(due)):
-			s.pauses.add(due, time.Since(due))
-		case <-s.closed:
-			return
-		}
-	}
 }
 
 // Probe opens a new connection to the member with that ID, in the same way as Raft does, and returns how long that
@@ -208,10 +193,9 @@ const (
 	// keptTimes is how many recent times are remembered, and timeAge is how long they count.
 	keptTimes = 256
 	timeAge   = 5 * time.Minute
-	// nap is how long watchPauses sleeps. Answers count no longer than pauses are remembered: otherwise a member that
-	// gets to run again would seem to have a slow network.
-	nap       = 100 * time.Millisecond
-	answerAge = keptTimes * nap
+	// Answers count no longer than pauses are remembered: otherwise a member that gets to run again would seem to have a
+	// slow network.
+	answerAge = keptTimes * pauseInterval
 )
 
 // recentTimes remembers how long something took the last times, such as a write to the log.
