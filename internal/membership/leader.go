@@ -135,8 +135,7 @@ func (t *term) reconcileRoles(ctx context.Context) {
 		// written, so a server without a row in the later view has lost that row.
 		servers := t.raft.Servers()
 		view := t.env.Store.Local()
-		delay := t.roleStep(ctx, view, servers)
-		pass.RepeatAt(wait.Coalesce(time.Now(), delay))
+		pass.RepeatIn(t.roleStep(ctx, view, servers))
 		return nil
 	})
 }
@@ -147,7 +146,7 @@ func (t *term) roleStep(ctx context.Context, view *raftstore.View, servers []sta
 		return t.set.RetryInterval // not leading any more, or closing
 	}
 	members := t.candidates(view, servers)
-	idle := t.set.PlanInterval
+	idle := time.Until(wait.Coalesce(time.Now(), t.set.PlanInterval))
 	if slices.ContainsFunc(members, func(c Candidate) bool { return c.Online && !c.Ready }) {
 		if time.Since(t.start) < t.set.SettleTime {
 			return t.set.CatchUpInterval

@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
@@ -9,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // within fails unless cond holds within d of the bubble's time.
@@ -475,6 +477,35 @@ func TestLeaderWithoutContactHealsNobody(t *testing.T) {
 			if got := b.member(n).Maintenance; got != "" {
 				t.Errorf("member %d is %s", n, got)
 			}
+		}
+	})
+}
+
+// slowRefusal is a Raft whose promotions fail after 350 ms.
+type slowRefusal struct {
+	*bed
+	attempts chan time.Time
+}
+
+func (r slowRefusal) Promote(ctx context.Context, _ string) error {
+	r.attempts <- time.Now()
+	wait.Sleep(ctx, 350*time.Millisecond)
+	return context.DeadlineExceeded
+}
+
+// Raft refuses writes during some steps, so the pause is their only chance.
+func TestFailedStepIsFollowedByTheWholePause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBed(t)
+		b.join(2)
+		b.join(3)
+		defer b.keepAnswering(2, 3)()
+		raft := slowRefusal{b, make(chan time.Time, 1)}
+		go NewLeader(envOf(b), raft, Settings{}).Run(t.Context())
+		<-raft.attempts // the change of the roles may start the second attempt
+		second, third := <-raft.attempts, <-raft.attempts
+		if gap := third.Sub(second); gap != 550*time.Millisecond {
+			t.Errorf("%v between two attempts", gap)
 		}
 	})
 }

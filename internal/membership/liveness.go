@@ -34,7 +34,7 @@ func (t *term) trackLiveness(ctx context.Context) {
 			return err
 		}
 		t.logLiveness(view, changes)
-		return nil
+		return nil // the change starts the next pass
 	})
 }
 

@@ -14,7 +14,8 @@ type Settings struct {
 	// every AnswerWithin, and at once when a member answers again. Default 100 ms. A longer one delays what members show.
 	LivenessInterval time.Duration
 	// AnswerWithin is how fresh a member's last answer must be for it to be given a role. Default 1 s: several
-	// heartbeats. A longer time trusts members that may be dying.
+	// heartbeats. A longer time trusts members that may be dying. As the longest time between two liveness checks, it must
+	// stay below half of the offline threshold.
 	AnswerWithin time.Duration
 	// SettleTime is how long a new leader waits to hear all online members, before it plans without the silent ones.
 	// Default 1 s.

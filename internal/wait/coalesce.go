@@ -9,7 +9,7 @@ const slot = 100 * time.Millisecond
 // its wake-ups. Waking a thread costs more than most of that work.
 //
 // A delay under 100 ms is not changed, and one over a second loses less than 100 ms. A delay between those ends at a tick of a
-// clock that all equal delays share. It may therefore end at once, but its repetitions lose less than 100 ms each.
+// clock that all equal delays share. It may therefore end at once, so it is no backoff.
 func Coalesce(start time.Time, delay time.Duration) time.Time {
 	end := start.Add(delay)
 	if delay < slot {
