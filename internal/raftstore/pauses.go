@@ -8,7 +8,7 @@ import (
 
 const (
 	// pauseInterval is the time between two samples of the scheduling delay. It becomes idlePauseInterval while all kept samples
-	// are below latePause, because the wake-ups would be a third of an idle server's CPU time.
+	// are below latePause, because wake-ups are most of an idle server's CPU time.
 	pauseInterval     = 100 * time.Millisecond
 	idlePauseInterval = 300 * time.Millisecond
 	latePause         = 50 * time.Millisecond
@@ -19,7 +19,7 @@ const (
 func (s *Store) watchPauses() {
 	var schedule pauseSchedule
 	for {
-		due := wait.Coalesce(time.Now(), schedule.interval())
+		due := schedule.next(time.Now())
 		select {
 		case <-time.After(time.Until(due)):
 			pause := time.Since(due)
@@ -44,9 +44,15 @@ func (p *pauseSchedule) record(pause time.Duration) {
 	}
 }
 
-func (p *pauseSchedule) interval() time.Duration {
+// next returns when the next sample is due.
+func (p *pauseSchedule) next(now time.Time) time.Time {
 	if p.punctual < keptTimes {
-		return pauseInterval
+		return wait.Coalesce(now, pauseInterval)
 	}
-	return idlePauseInterval
+	// A periodic stall could always fall between the ticks of one interval. Other work wakes the process each second anyway.
+	tick, second := wait.Coalesce(now, idlePauseInterval), wait.Coalesce(now, time.Second)
+	if second.Before(tick) {
+		return second
+	}
+	return tick
 }

@@ -7,18 +7,37 @@ import (
 
 func TestPausesAreSampledOftenUntilNoKeptSampleIsLate(t *testing.T) {
 	var schedule pauseSchedule
-	for _, event := range []string{"the start", "a late sample"} {
-		var elapsed time.Duration
-		for range keptTimes {
-			elapsed += schedule.interval()
+	now := time.Unix(1e9, 0)
+	sample := func(count int) time.Duration {
+		began := now
+		for range count {
+			now = schedule.next(now)
 			schedule.record(time.Millisecond)
 		}
-		if elapsed != answerAge {
-			t.Errorf("after %s, the samples are replaced in %v, and the heartbeats in %v", event, elapsed, answerAge)
+		return now.Sub(began)
+	}
+	for _, event := range []string{"the start", "a late sample"} {
+		if took := sample(keptTimes); took != answerAge {
+			t.Errorf("after %s, the samples are replaced in %v, and the heartbeats in %v", event, took, answerAge)
 		}
-		if got := schedule.interval(); got != idlePauseInterval {
-			t.Errorf("%v after %s, the interval is %v", elapsed, event, got)
+		if took := sample(120); took < 29*time.Second || took > 30*time.Second {
+			t.Errorf("long after %s, 120 samples take %v", event, took)
 		}
 		schedule.record(latePause)
+	}
+}
+
+func TestPeriodicStallCannotHideBetweenIdleSamples(t *testing.T) {
+	const stall, period = 280 * time.Millisecond, 2 * idlePauseInterval
+	began := time.Unix(1e9, 0)
+	for phase := time.Duration(0); phase < period; phase += 10 * time.Millisecond {
+		schedule := pauseSchedule{punctual: keptTimes}
+		for now := began; schedule.punctual > 0; {
+			now = schedule.next(now)
+			schedule.record(max(0, stall-(now.Sub(began)+phase)%period))
+			if now.Sub(began) > 3*time.Second {
+				t.Fatalf("a stall with the phase %v is not noticed", phase)
+			}
+		}
 	}
 }
