@@ -17,6 +17,9 @@ import (
 	"incusd/test/servers"
 )
 
+// highLeases keeps the leases of br0, which depend on random MAC addresses, apart from the addresses that a test assigns later.
+const highLeases = "ipv4.dhcp.ranges=10.9.0.100-10.9.0.120"
+
 // withContainers is a host that runs containers of the image tiny on the bridge br0.
 func withContainers(t *testing.T) *host {
 	t.Helper()
@@ -67,6 +70,7 @@ func (h *host) resolve(name string) string {
 
 func TestContainerIsFoundByItsNameUntilItIsDeleted(t *testing.T) {
 	h := withContainers(t)
+	h.incus("network", "set", "br0", highLeases)
 	h.incus("launch", "tiny", "web1", "-n", "br0")
 	address := h.addressOf("web1")
 	if got := h.resolve("web1.incus"); !strings.Contains(got, address) {

@@ -11,6 +11,7 @@ const (
 func TestForwardToANameOnABridgeAndAnOverlay(t *testing.T) {
 	one, two := twoMembers(t)
 	client := one.outside()
+	one.incus("network", "set", "br0", highLeases)
 	one.sh(`incus launch tiny web -n br0 --target server2; incus create tiny off -n br0 --target server2; incus create tiny bare`, "")
 	web := one.addressOf("web")
 	two.serveWeb("web")

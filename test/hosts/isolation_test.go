@@ -19,8 +19,10 @@ func TestIsolatedNetworksAndMandatoryFiltersSeparateTenants(t *testing.T) {
 		h.sh("ip route add default via 192.0.2.1", "")
 	}
 	two.sh("ip address add 192.0.2.202/24 dev eth0", "")
+	one.incus("network", "set", "br0", highLeases)
 	one.sh(`incus network set br0 ipv4.address=10.9.0.1/25 ipv6.nat=true
 		incus network create blue bridge.mode=overlay ipv4.address=10.9.0.129/25 ipv4.nat=true ipv6.address=fd43::1/64
+		incus network set blue ipv4.dhcp.ranges=10.9.0.200-10.9.0.220
 		incus project set default restricted=true restricted.cluster.target=allow
 		incus launch tiny red -n br0 --target server1; incus launch tiny blue -n blue --target server2`, "")
 	red, blue := one.serveWeb("red"), two.serveWeb("blue")
