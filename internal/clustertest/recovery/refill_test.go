@@ -393,6 +393,28 @@ func TestRecordsWithoutDataCanBeDeleted(t *testing.T) {
 	})
 }
 
+// The restore's own survey then overlaps with the one in the background.
+func TestRestoreListsMissingDataOfASlowPool(t *testing.T) {
+	for range 16 { // either survey may come first
+		fixture.Virtual(t, func(t *testing.T) {
+			c := clustertest.New(t, 1)
+			m1 := c.Servers()[0]
+			fixture.MustCreatePool(t, m1, "local")
+			fixture.LaunchOn(m1, "web")
+			backup, err := m1.Backup(c.Context())
+			fixture.Must(t, err)
+			m1.Kill()
+
+			s := c.AddServer(func(s *clustertest.Server) { s.Containers.OnList = func() { <-time.After(time.Second) } })
+			done, err := s.Client().Restore(c.Context(), bytes.NewReader(backup), "m1", s.Address())
+			fixture.Must(t, err)
+			if len(done.WithoutData) != 1 || len(done.Problems) > 0 {
+				t.Errorf("the restore lists %v and %q", done.WithoutData, done.Problems)
+			}
+		})
+	}
+}
+
 func TestRestoreOntoOtherDisksAndInterfaces(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 1)

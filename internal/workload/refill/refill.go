@@ -52,6 +52,8 @@ type Service struct {
 	wake controller.Signal
 	// writing has a lock for each record that is being refilled, or cleaned up after a refill.
 	writing lock.Mutex
+	// surveying serializes the surveys. One would otherwise take the other's lock in writing for a refill, and skip that record.
+	surveying lock.Mutex
 	// surveyed is nil before the first survey.
 	surveyed atomic.Pointer[outcome]
 }

@@ -64,6 +64,11 @@ func (s *Service) Run(ctx context.Context) {
 func (s *Service) Survey(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
+	unlock, err := s.surveying.LockContext(ctx, "")
+	if err != nil {
+		return err
+	}
+	defer unlock()
 	member := s.cfg.Store.ID()
 	view, err := s.cfg.ReadWithin(ctx, surveyInterval) // before the listing: a row that is complete now has had its data since
 	if err != nil || !view.Has(state.FeatureMissingData) {

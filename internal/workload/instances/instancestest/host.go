@@ -28,6 +28,8 @@ type Host struct {
 	RealRoots bool
 	// OnPower, if set, is called when a container starts or exits. It must not call the Host.
 	OnPower func(s runtime.Spec, running bool)
+	// OnList, if set, is called before the volumes are listed.
+	OnList func()
 
 	mu         sync.Mutex
 	records    map[string]json.RawMessage

@@ -44,6 +44,9 @@ func (m *Host) UpdateVolume(_ context.Context, _ storage.Pool, before, next stor
 
 // Volumes lists the volumes and snapshots of all pools.
 func (m *Host) Volumes(context.Context, storage.Pool) ([]storage.Volume, error) {
+	if m.OnList != nil {
+		m.OnList()
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Collect(maps.Values(m.roots)), m.poolErr
