@@ -110,6 +110,9 @@ func (s *Service) Import(ctx context.Context, req api.RecoverPost, by *api.Event
 		_ = group.Wait()
 	}
 	unusable := s.awaitVolumes(ctx, items, failures)
+	if unusable == nil {
+		s.awaitEarlierVolumes(ctx)
+	}
 	s.reportUnknown(ctx)
 	return result, cmp.Or(importError(items, failures), unusable)
 }
@@ -127,6 +130,18 @@ func (s *Service) awaitVolumes(ctx context.Context, items []item, failures []err
 		}
 	}
 	return nil
+}
+
+// awaitEarlierVolumes waits up to stepTimeout for the custom volumes of an interrupted Import, which a scan no longer finds. Their
+// rows look like those of any unchanged volume, so one that stays unusable does not fail this Import.
+func (s *Service) awaitEarlierVolumes(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	for _, row := range s.cfg.Store.Local().Entities(state.EntityVolume) {
+		if row.Revision == 1 && !row.Deleting && !row.Filling {
+			_ = retryStep(ctx, func() error { return s.checkAdopted(row.ID) })
+		}
+	}
 }
 
 // checkAdopted fails if a volume's row says that this member has it, although the member cannot use it yet.
