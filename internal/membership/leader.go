@@ -146,7 +146,7 @@ func (t *term) roleStep(ctx context.Context, view *raftstore.View, servers []sta
 		return t.set.RetryInterval // not leading any more, or closing
 	}
 	members := t.candidates(view, servers)
-	idle := time.Until(wait.Coalesce(time.Now(), t.set.PlanInterval))
+	idle := time.Until(wait.Coalesce(time.Now(), t.set.PlanInterval)) // Loop.Interval would also shorten the pause after a failure
 	if slices.ContainsFunc(members, func(c Candidate) bool { return c.Online && !c.Ready }) {
 		if time.Since(t.start) < t.set.SettleTime {
 			return t.set.CatchUpInterval
