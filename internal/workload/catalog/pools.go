@@ -39,7 +39,10 @@ func (s *Service) scanPools(ctx context.Context, view *state.View, requested []a
 			continue
 		}
 		seen[post.Name] = true
-		row, _ := view.Pool(post.Name)
+		row, known := view.Pool(post.Name)
+		if known {
+			s.awaitEarlierImport(ctx, view, row)
+		}
 		found, err := s.scanPool(ctx, view, row, post, pools)
 		switch {
 		case err == nil:

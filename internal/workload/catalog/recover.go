@@ -110,9 +110,6 @@ func (s *Service) Import(ctx context.Context, req api.RecoverPost, by *api.Event
 		_ = group.Wait()
 	}
 	unusable := s.awaitVolumes(ctx, items, failures)
-	if unusable == nil {
-		s.awaitEarlierVolumes(ctx)
-	}
 	s.reportUnknown(ctx)
 	return result, cmp.Or(importError(items, failures), unusable)
 }
@@ -124,7 +121,7 @@ func (s *Service) awaitVolumes(ctx context.Context, items []item, failures []err
 		if it.volume == nil || failures[n] != nil {
 			continue
 		}
-		if err := retryStep(ctx, func() error { return s.checkAdopted(it.volume.ID) }); err != nil {
+		if err := s.awaitAdoption(ctx, it.volume.ID); err != nil {
 			return api.Errorf(api.Unavailable, "The volume %q in project %q was recovered, but cannot be used yet: %v", it.Name, it.Project, err).
 				WithHint("the server keeps trying; if this lasts, check the disk of the pool %q", it.Pool)
 		}
@@ -132,26 +129,33 @@ func (s *Service) awaitVolumes(ctx context.Context, items []item, failures []err
 	return nil
 }
 
-// awaitEarlierVolumes waits up to stepTimeout for the custom volumes of an interrupted Import, which a scan no longer finds. Their
-// rows look like those of any unchanged volume, so one that stays unusable does not fail this Import.
-func (s *Service) awaitEarlierVolumes(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
-	defer cancel()
-	for _, row := range s.cfg.Store.Local().Entities(state.EntityVolume) {
-		if row.Revision == 1 && !row.Deleting && !row.Filling {
-			_ = retryStep(ctx, func() error { return s.checkAdopted(row.ID) })
+// awaitAdoption waits while the row of a pool or volume says that this member has it, although the member cannot use it yet.
+func (s *Service) awaitAdoption(ctx context.Context, id string) error {
+	return retryStep(ctx, func() (err error) {
+		row, ok := s.cfg.Store.Local().Entity(id)
+		if !ok || row.Deleting || row.Filling || row.Members[s.cfg.Store.ID()].Status != state.EntityCreated {
+			return nil
 		}
-	}
+		if row.Kind == state.EntityPool {
+			_, err = s.cfg.Pool(row.Name)
+		} else {
+			_, _, err = s.cfg.LocalVolume(row)
+		}
+		return err
+	})
 }
 
-// checkAdopted fails if a volume's row says that this member has it, although the member cannot use it yet.
-func (s *Service) checkAdopted(id string) error {
-	row, ok := s.cfg.Store.Local().Entity(id)
-	if !ok || row.Members[s.cfg.Store.ID()].Status != state.EntityCreated {
-		return nil
+// awaitEarlierImport waits until this member has adopted a pool and its volumes, which an interrupted Import may have just
+// recorded. Such rows look like any others, so one that stays unusable only ends the wait.
+func (s *Service) awaitEarlierImport(ctx context.Context, view *state.View, pool *state.Entity) {
+	if pool.Members[s.cfg.Store.ID()].Status != state.EntityCreated || s.awaitAdoption(ctx, pool.ID) != nil {
+		return
 	}
-	_, _, err := s.cfg.LocalVolume(row)
-	return err
+	for _, row := range view.Entities(state.EntityVolume) {
+		if row.Pool == pool.Name && row.Revision == 1 && s.awaitAdoption(ctx, row.ID) != nil {
+			return
+		}
+	}
 }
 
 // retryStep repeats check until it succeeds. It returns the last error after stepTimeout, or when ctx ends.
