@@ -52,6 +52,9 @@ func TestResticDiesWithTheDaemonAndLeavesNoObstacle(t *testing.T) {
 	kill := f.startDaemon(host)
 	pid := f.awaitRestic(host)
 	family := append(children(pid), pid)
+	// The daemon's pipes close before its death signal is sent. In between, a running restic could fail and remove its lock.
+	must(t, unix.Kill(pid, unix.SIGSTOP))
+	eventually(t, "restic has stopped", func() bool { return strings.Contains(procFile(pid, "status"), "T (stopped)") })
 	kill()
 	eventually(t, "restic and its children are gone", func() bool { return commandsOf(family) == "" && procFile(pid, "stat") == "" })
 	if len(f.files("locks")) != 1 || len(f.files("snapshots")) != 0 {
