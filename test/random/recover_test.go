@@ -250,3 +250,29 @@ func TestFullPoolKeepsTheOldRecordUntilThereIsSpace(t *testing.T) {
 		}
 	})
 }
+
+func TestKeptPoolIsRecoveredUnderAnotherName(t *testing.T) {
+	scenario(t, 2, func(w *world) {
+		anchor, n, source := w.nodes[0], w.nodes[1], w.newPath("late")
+		w.must(os.MkdirAll(source, 0o700))
+		post := api.StoragePoolsPost{Name: "late", Driver: "dir"}
+		w.must(w.run(n, "POST", "/1.0/storage-pools?target="+anchor.name, post))
+		post.Config = api.ConfigMap{"source": source}
+		w.must(w.run(n, "POST", "/1.0/storage-pools?target="+n.name, post))
+		w.must(w.run(n, "POST", "/1.0/storage-pools", api.StoragePoolsPost{Name: "late", Driver: "dir"}))
+		w.must(n.api.WithTarget(n.name).CreateStorageVolume(w.ctx, "late", api.StorageVolumesPost{Name: "data"}))
+		time.Sleep(time.Second)
+		w.restoreInPlace(anchor)
+		w.startAll()
+		w.rejoin(anchor, n)
+		w.must(anchor.api.RemoveMember(w.ctx, anchor.name, true, false))
+		time.Sleep(10 * time.Second)
+
+		post.Name = "renamed"
+		_, err := n.api.RecoverPools(w.ctx, api.RecoverPost{Pools: []api.StoragePoolsPost{post}})
+		w.must(err)
+		conn, err := n.api.StorageVolumeFiles(w.ctx, "renamed", "data")
+		w.must(err)
+		w.must(conn.Close())
+	})
+}

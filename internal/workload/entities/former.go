@@ -42,6 +42,9 @@ func (m *Machine) adopt(g goal) error {
 	if !ok || n.Owner == g.Member {
 		return nil
 	}
+	if g.isElsewhere(n) {
+		return m.forget(n)
+	}
 	if n.Kind == state.EntityPool {
 		n.Mark, n.Used = poolFrom(n).Owner, true
 	}
@@ -50,6 +53,16 @@ func (m *Machine) adopt(g goal) error {
 		n.Revision = g.Revision
 	}
 	return m.cfg.Records.SetResource(n)
+}
+
+// isElsewhere reports whether a record and its row differ in a way that no update reconciles: a volume was moved after a backup,
+// or a pool was recovered under another name. Such a record must not be adopted, or deleting the row would delete data at a
+// location that the row does not name. The member looks for the entity as a server without records does.
+func (g goal) isElsewhere(n localstore.Resource) bool {
+	if n.Kind == state.EntityPool {
+		return n.Name != g.Name
+	}
+	return n.Kind == state.EntityVolume && (n.Pool != g.Pool || n.Project != g.Project)
 }
 
 // isAdoptedOntoOther reports whether a volume that was just adopted could not get the name of its row, because another volume
