@@ -225,6 +225,10 @@ func applyEntityDelete(tx *transaction, b *EntityDelete) (any, error) {
 		entityTable.drop(tx, e)
 		return tx.entityResult(e), nil
 	}
+	if e.isMarked() {
+		// The snapshots stay on the disk: the volume may exist under the name or in the project that it got after a backup.
+		tx.dropCompleteSnapshots(e.ID)
+	}
 	e.Deleting, e.PendingChange, e.Rollbacks = true, nil, nil
 	e.Revision++
 	for _, id := range e.memberIDs() {

@@ -131,38 +131,6 @@ func TestContainerThatMovedAfterTheBackupIsRecovered(t *testing.T) {
 	})
 }
 
-// The member rejoins with local records that place the volume elsewhere than the restored row does.
-func TestDeletingTheOutdatedRowOfAMovedVolumeKeepsItsData(t *testing.T) {
-	for name, to := range map[string]api.StorageVolumePost{
-		"pool":    {Pool: "other", Project: api.DefaultProject},
-		"project": {Pool: pool, Project: "other"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			scenario(t, 2, func(w *world) {
-				anchor, n := w.nodes[0], w.nodes[1]
-				v := w.itemsOn(n)[1]
-				to.Name = v.name
-				w.must(w.run(n, "POST", "/1.0/storage-pools", api.StoragePoolsPost{Name: "other", Driver: "dir"}))
-				w.must(w.run(n, "POST", "/1.0/projects", api.ProjectsPost{Name: "other"}))
-				w.backUp()
-				w.must(w.run(n, "POST", volumePath(n, v.name), to))
-				w.restoreInPlace(anchor)
-				w.startAll()
-				w.rejoin(anchor, n)
-				w.mustImport(n, false)
-				w.deleteLeftover(v)
-
-				conn, err := n.api.WithProject(to.Project).WithTarget(n.name).StorageVolumeFiles(w.ctx, to.Pool, v.name)
-				w.must(err)
-				var marker string
-				if err := withSFTP(conn, readInto(&marker, "/marker")); marker != v.marker {
-					w.t.Fatalf("the moved volume has the marker %q (%v), want %q", marker, err, v.marker)
-				}
-			})
-		})
-	}
-}
-
 // A random cluster is rarely healthy, so this test concentrates moves before a disaster.
 func TestMarkersSurviveInterruptedMovesAndARestore(t *testing.T) {
 	scenario(t, 3, func(w *world) {

@@ -106,6 +106,9 @@ func (p *planner) planVolume(u *unknownVolume) {
 	if e, taken := p.view.Entity(r.ID); r.ID == "" || taken && !p.view.IsOwnerless(e) || p.recorded[r.ID] {
 		it.volume.ID = uuid.NewString() // for example, it was renamed after the backup
 	}
+	if old, _ := p.view.SnapshotParent(r.ID); old.MemberID == p.member && old.IsMarked() && len(p.view.Snapshots(r.ID)) > 0 {
+		it.Note = fmt.Sprintf("to recover its older snapshots too, first delete its outdated entry %q in pool %q of project %q", old.Name, old.Pool, old.Project)
+	}
 	p.recorded[it.volume.ID], p.volumes[it.Reference] = true, true
 	it.parent, it.recordedID = it.volume.ID, r.ID
 	p.requireProject(v.Project)
@@ -116,6 +119,7 @@ func (p *planner) planVolume(u *unknownVolume) {
 func (p *planner) planInstance(u *unknownVolume) {
 	r := u.record
 	old, exists := p.view.Instance(r.ID)
+	entry, _ := p.view.SnapshotParent(r.ID)
 	switch {
 	case !exists:
 	case p.view.OwnedByOther(old, p.member):
@@ -124,6 +128,9 @@ func (p *planner) planInstance(u *unknownVolume) {
 		return
 	case old.Phase == state.InstanceDeleting:
 		p.skip(u, "its instance was deleted")
+		return
+	case old.MemberID == p.member && entry.IsMarked() && p.view.RootPoolOf(old) != u.pool.Name:
+		p.skip(u, fmt.Sprintf("it may be the only copy; first delete the outdated entry %q in project %q, which has no data", old.Name, old.Project))
 		return
 	case old.MemberID == p.member && !u.rowRootMissing:
 		p.skip(u, "its instance uses another root volume")
