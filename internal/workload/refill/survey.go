@@ -40,7 +40,11 @@ func (s *Service) IsUndecided(view *state.View, p state.SnapshotParent) bool {
 		return false
 	}
 	last := s.surveyed.Load()
-	return last == nil || last.cluster != view.Cluster().ID || last.undecided[p.ID]
+	if last == nil || last.cluster != view.Cluster().ID || last.undecided[p.ID] {
+		return true
+	}
+	current, _ := s.cfg.Store.Local().SnapshotParent(p.ID) // view may be older than that survey
+	return current.IsMarked()
 }
 
 // Trigger makes Run survey the pools, as it must after the local database was replaced. It does not block.
