@@ -539,18 +539,30 @@ func (s *Server) Leads() bool {
 	return member && v.Cluster().Enabled && v.Leader == s.daemon.ID()
 }
 
-// Leader waits until a running server leads, by its own belief and the others'.
+// FindLeader returns the first of servers that believes it leads both before and after it has served a read.
+// A deposed leader learns of its successor during the read, and then serves it as a follower.
+func FindLeader(servers []*Server) (*Server, error) {
+	failure := errors.New("nobody leads")
+	for _, s := range servers {
+		if !s.Leads() {
+			continue
+		}
+		if err := s.Do(s.C.Context(), "GET", "/1.0", nil, nil); err != nil {
+			failure = err
+		} else if s.Leads() {
+			return s, nil
+		}
+	}
+	return nil, failure
+}
+
+// Leader waits until FindLeader finds one among the running servers.
 func (c *Cluster) Leader() *Server {
 	c.T.Helper()
 	var leader *Server
-	c.Eventually("a leader", func() error {
-		for _, s := range c.Running() {
-			if s.Leads() {
-				leader = s
-				return s.Do(c.Context(), "GET", "/1.0", nil, nil)
-			}
-		}
-		return errors.New("nobody leads")
+	c.Eventually("a leader", func() (err error) {
+		leader, err = FindLeader(c.Running())
+		return err
 	})
 	return leader
 }

@@ -551,12 +551,8 @@ func (x *trial) left() []*clustertest.Server {
 
 // leader is who leads those who are left.
 func (x *trial) leader() *clustertest.Server {
-	for _, s := range x.left() {
-		if s.Leads() && s.Do(x.c.Context(), "GET", "/1.0", nil, nil) == nil {
-			return s
-		}
-	}
-	return nil
+	leader, _ := clustertest.FindLeader(x.left())
+	return leader
 }
 
 // learnIDs records the IDs of the members, and of those that are about to be.

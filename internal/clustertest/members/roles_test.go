@@ -383,12 +383,7 @@ func TestEvacuationIsEndedWhoeverDies(t *testing.T) {
 					close(trap.Release)
 				}
 				<-ended
-				c.Eventually("somebody leads", func() error {
-					if fixture.CurrentLeader(c) == nil {
-						return errors.New("nobody")
-					}
-					return nil
-				})
+				c.Leader()
 				time.Sleep(61 * time.Second)
 				c.Eventually("evacuated", func() error {
 					if got := statusOf(c.Leader(), victim.Host); got != "Evacuated" {
