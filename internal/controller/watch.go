@@ -16,6 +16,9 @@ func Members(view *state.View) <-chan struct{} { return view.WatchMembers() }
 // Entities watches the tables of Members, and those of the resources, such as pools, instances and moves.
 func Entities(view *state.View) <-chan struct{} { return view.WatchEntities() }
 
+// Settings watches the tables of Members, and the cluster's configuration without the keys user.*.
+func Settings(view *state.View) <-chan struct{} { return view.WatchSettings() }
+
 // AllTables also watches the tables that Entities omits, such as the configuration and the rounds of replication.
 func AllTables(view *state.View) <-chan struct{} { return view.Watch() }
 

@@ -27,6 +27,11 @@ var configTable = &table[setting]{
 	indexes: []index[setting]{{name: primary, key: func(s *setting) string { return s.Key }}},
 	limit:   MaxConfigKeys,
 	count:   func(c *counts, s *setting, n int) { c.configSize += n * (len(s.Key) + len(s.Value)) },
+	derive: func(tx *transaction, s *setting, _ int) {
+		if !strings.HasPrefix(s.Key, "user.") {
+			tx.topics |= topicSettings
+		}
+	},
 }
 
 // configHash is the SHA-256 of all keys and values, in hex.

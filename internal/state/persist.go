@@ -108,7 +108,7 @@ func (s *Store) Restore(r io.Reader) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.db, s.requestSeqs = db, requestSeqs
-	s.publish(v, topicMembers|topicOther)
+	s.publish(v, allTopics)
 	return nil
 }
 

@@ -197,7 +197,7 @@ func TestRestoreWakesWatchersAndLeavesViews(t *testing.T) {
 	if err := w.s.Restore(bytes.NewReader(persist(t, New().View()))); err != nil {
 		t.Fatal(err)
 	}
-	if !closed(old.Watch()) || !closed(old.WatchMembers()) {
+	if !closed(old.Watch()) || !closed(old.WatchMembers()) || !closed(old.WatchSettings()) {
 		t.Error("watchers sleep on")
 	}
 	if closed(w.s.View().Watch()) {

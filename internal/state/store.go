@@ -24,7 +24,7 @@ func New() *Store {
 	s := &Store{db: newDB(), requestSeqs: map[string]uint64{}}
 	s.view.Store(&View{
 		db: s.db, txn: s.db.Txn(false), changes: noChanges(), endpointChanges: noChanges(),
-		changed: make(chan struct{}), membersChanged: make(chan struct{}), entitiesChanged: make(chan struct{}),
+		watches: watches{}.renewed(allTopics),
 	})
 	return s
 }
@@ -32,7 +32,9 @@ func New() *Store {
 // EmptyView returns a view of empty tables, which uses changed for all its watch channels.
 func EmptyView(changed chan struct{}) *View {
 	v := *New().View()
-	v.changed, v.membersChanged, v.entitiesChanged = changed, changed, changed
+	for i := range v.watches {
+		v.watches[i] = changed
+	}
 	return &v
 }
 
@@ -86,26 +88,9 @@ func (s *Store) SetServers(servers []Server) {
 func (s *Store) publish(v *View, topics topic) {
 	old := s.view.Load()
 	v.db = s.db
-	v.changed, v.membersChanged, v.entitiesChanged = old.changed, old.membersChanged, old.entitiesChanged
-	if topics != topicNone {
-		v.changed = make(chan struct{})
-	}
-	if topics&topicMembers != 0 {
-		v.membersChanged = make(chan struct{})
-	}
-	if topics&(topicMembers|topicEntities) != 0 {
-		v.entitiesChanged = make(chan struct{})
-	}
+	v.watches = old.watches.renewed(topics)
 	s.view.Store(v)
-	if topics != topicNone {
-		close(old.changed)
-	}
-	if topics&topicMembers != 0 {
-		close(old.membersChanged)
-	}
-	if topics&(topicMembers|topicEntities) != 0 {
-		close(old.entitiesChanged)
-	}
+	old.watches.end(topics)
 }
 
 // WakeWatchers closes the watch channels of all existing views without changing any table.
@@ -113,5 +98,5 @@ func (s *Store) WakeWatchers() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	next := *s.view.Load()
-	s.publish(&next, topicMembers|topicEntities|topicOther)
+	s.publish(&next, allTopics)
 }

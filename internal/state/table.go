@@ -14,16 +14,6 @@ import (
 // primary is the name that go-memdb requires for the first index.
 const primary = "id"
 
-// A topic is a group of tables whose changes readers can wait for.
-type topic uint8
-
-const (
-	topicNone     topic = 0
-	topicMembers  topic = 1 << iota // cluster, members, servers and certificates
-	topicOther                      // tokens, configuration, warnings and the audit log
-	topicEntities                   // pools, networks, volumes, profiles, projects and images
-)
-
 // A table is one kind of record. Its variable is initialized once and never changes.
 type table[T any] struct {
 	name  string

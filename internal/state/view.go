@@ -20,8 +20,7 @@ type View struct {
 	logs        logs
 	// changes is for ChangedEntities, and endpointChanges for ChangedEndpoints.
 	changes, endpointChanges changes
-	// changed, membersChanged and entitiesChanged are closed when a later view differs.
-	changed, membersChanged, entitiesChanged chan struct{}
+	watches                  watches
 }
 
 // Index returns the index of the last applied entry; 0 if there is none.
@@ -137,16 +136,6 @@ func (v *View) Certificates() []*Certificate { return v.CertificatesFrom("") }
 func (v *View) CertificatesFrom(prefix string) []*Certificate {
 	return certificateTable.withPrefix(v.txn, primary, prefix)
 }
-
-// Watch returns a channel that is closed when an entry or a restore after v has changed any table. It may already be
-// closed.
-func (v *View) Watch() <-chan struct{} { return v.changed }
-
-// WatchMembers is like Watch, but only for the cluster, its members, servers and certificates.
-func (v *View) WatchMembers() <-chan struct{} { return v.membersChanged }
-
-// WatchEntities is like Watch, but only for entities, profiles, projects and members.
-func (v *View) WatchEntities() <-chan struct{} { return v.entitiesChanged }
 
 // sortedServers returns a sorted copy, so that equal configurations make equal snapshots.
 func sortedServers(servers []Server) []Server {

@@ -86,7 +86,7 @@ func (s *Sender) Run(ctx context.Context, cfg Config) {
 	defer tasks.Wait()
 	tasks.Go(func() { s.runWarnings(ctx, cfg.Env) })
 	var applied map[string]string
-	controller.Loop{Watch: controller.AllTables}.Run(ctx, cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
+	controller.Loop{Watch: controller.Settings}.Run(ctx, cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
 		values := pass.View.ConfigFrom(config.LoggingPrefix)
 		if len(values) > 0 && !pass.View.Has(state.FeatureNotifications) { // an older member would not send its events
 			values = nil

@@ -52,7 +52,7 @@ func (s *Service) awaitChange(ctx context.Context, view *raftstore.View, timeout
 	settings := func(v *raftstore.View) map[string]string { return v.ConfigOf(copiesKey, expiryKey, updateKey) }
 	for now := view; now.Leader == view.Leader && maps.Equal(settings(now), settings(view)); now = s.cfg.Store.Local() {
 		select {
-		case <-now.Watch():
+		case <-now.WatchSettings():
 		case <-view.WatchEntities():
 			return
 		case <-ctx.Done():
