@@ -61,7 +61,7 @@ var (
 func (p *auditPart) tableName() string { return p.name }
 
 func (p *auditPart) each(v *View, yield func(rec any) error) error {
-	return yieldAll(v.logs.audit[p.index], yield)
+	return yieldAll(v.logs.audit[p.index].all(), yield)
 }
 
 func (p *auditPart) load(tx *transaction, data json.RawMessage) error {
@@ -69,32 +69,36 @@ func (p *auditPart) load(tx *transaction, data json.RawMessage) error {
 	if err := decodeStrict(data, page); err != nil {
 		return err
 	}
-	pages := tx.logs.audit[p.index]
-	if len(pages) > 0 && page.First <= pages[len(pages)-1].First {
-		return errOutOfOrder
+	pages := &tx.logs.audit[p.index]
+	if pages.newest != nil {
+		if page.First <= pages.newest.First {
+			return errOutOfOrder
+		}
+		pages.older = append(pages.older, pages.newest) // no view shares the slice yet
 	}
-	tx.logs.audit[p.index] = append(pages, page) // no view shares the slice yet
+	pages.newest = page
 	*p.size(&tx.counts) += page.Size
 	return nil
 }
 
-// replace replaces the pages from i up to j in a copy of the slice.
+// replace replaces the pages from i up to j.
 func (p *auditPart) replace(tx *transaction, i, j int, with ...*auditPage) {
 	pages, size := tx.logs.audit[p.index], p.size(&tx.counts)
-	for _, page := range pages[i:j] {
-		*size -= page.Size
+	for at := i; at < j; at++ {
+		*size -= pages.at(at).Size
 	}
 	for _, page := range with {
 		*size += page.Size
 	}
-	tx.logs.audit[p.index] = slices.Concat(pages[:i], with, pages[j:])
+	tx.logs.audit[p.index] = pages.replaced(i, j, with...)
 	tx.topics |= topicOther
 }
 
 // after calls yield for the entries with a higher number, the newest first, until it returns false. page is an index.
 func (p *auditPart) after(l *logs, number uint64, yield func(page int, e *api.AuditEntry) bool) {
-	for i, page := range slices.Backward(l.audit[p.index]) {
-		for _, e := range slices.Backward(page.Entries) {
+	pages := l.audit[p.index]
+	for i := pages.len() - 1; i >= 0; i-- {
+		for _, e := range slices.Backward(pages.at(i).Entries) {
 			if e.Number <= number || !yield(i, e) {
 				return
 			}
@@ -105,14 +109,14 @@ func (p *auditPart) after(l *logs, number uint64, yield func(page int, e *api.Au
 // add appends an entry, evicting older ones if necessary.
 func (p *auditPart) add(tx *transaction, e *api.AuditEntry) {
 	pages := tx.logs.audit[p.index]
-	page, at := auditPage{First: e.Number}, len(pages)
-	if at > 0 && len(pages[at-1].Entries) < auditPageLength {
+	page, at := auditPage{First: e.Number}, pages.len()
+	if at > 0 && len(pages.newest.Entries) < auditPageLength {
 		at--
-		page = *pages[at]
+		page = *pages.newest
 	}
 	page.Entries = slices.Concat(page.Entries, []*api.AuditEntry{e})
 	page.Size += auditSize(e)
-	p.replace(tx, at, len(pages), &page)
+	p.replace(tx, at, pages.len(), &page)
 	for *p.size(&tx.counts) > p.limit {
 		if p == restrictedAudit && tx.has(FeatureTenantShares) {
 			p.evictFromLargestClient(tx, e)
@@ -125,7 +129,7 @@ func (p *auditPart) add(tx *transaction, e *api.AuditEntry) {
 // evictFromLargestClient removes the oldest entries of the client whose entries take the most room, so that one tenant cannot
 // displace the entries of the others. It spares the newest entry.
 func (p *auditPart) evictFromLargestClient(tx *transaction, newest *api.AuditEntry) {
-	pages := tx.logs.audit[p.index]
+	pages := tx.logs.audit[p.index].all()
 	sizes, largest := map[string]int{}, ""
 	for _, page := range pages {
 		for _, e := range page.Entries {
@@ -144,7 +148,7 @@ func (p *auditPart) evictFromLargestClient(tx *transaction, newest *api.AuditEnt
 
 // remove removes some entries from the page with index i, and deletes the page if it becomes empty.
 func (p *auditPart) remove(tx *transaction, i int, isRemoved func(*api.AuditEntry) bool) {
-	page := tx.logs.audit[p.index][i]
+	page := tx.logs.audit[p.index].at(i)
 	rest := &auditPage{First: page.First, Size: page.Size}
 	for _, e := range page.Entries {
 		if isRemoved(e) {
@@ -167,20 +171,19 @@ func auditPartOf(e *api.AuditEntry) *auditPart {
 	return mainAudit
 }
 
-// auditStrings returns all strings of an entry.
+// auditStrings returns all strings of an entry other than its keys.
 func auditStrings(e *api.AuditEntry) []*string {
-	texts := []*string{&e.ID, &e.User, &e.Protocol, &e.Fingerprint, &e.Address, &e.Member, &e.Target, &e.Action, &e.Object,
+	return []*string{&e.ID, &e.User, &e.Protocol, &e.Fingerprint, &e.Address, &e.Member, &e.Target, &e.Action, &e.Object,
 		&e.Project, &e.Detail, &e.Result, &e.Reason}
-	for i := range e.Keys {
-		texts = append(texts, &e.Keys[i])
-	}
-	return texts
 }
 
 func auditSize(e *api.AuditEntry) int {
 	size := auditOverhead
 	for _, text := range auditStrings(e) {
 		size += len(*text)
+	}
+	for _, key := range e.Keys {
+		size += len(key)
 	}
 	return size
 }
@@ -191,9 +194,16 @@ func TruncateAudit(e api.AuditEntry) api.AuditEntry {
 	e.MoreKeys += len(e.Keys) - kept
 	e.Keys = slices.Clone(e.Keys[:kept])
 	for _, text := range auditStrings(&e) {
-		*text = truncate(strings.ToValidUTF8(*text, "\uFFFD"), maxKeyText)
+		*text = truncateAuditText(*text)
+	}
+	for i, key := range e.Keys {
+		e.Keys[i] = truncateAuditText(key)
 	}
 	return e
+}
+
+func truncateAuditText(text string) string {
+	return truncate(strings.ToValidUTF8(text, "\uFFFD"), maxKeyText)
 }
 
 // auditResults is the order in which the result of a request can change, so that updates for one request may arrive in

@@ -8,8 +8,8 @@ import "errors"
 // Like counts, logs is copied by value from a view to a transaction and back, so an aborted transaction leaves no trace.
 type logs struct {
 	requests requestLog
-	// audit holds the pages of each auditPart, the oldest first. The slices and pages are immutable.
-	audit [2][]*auditPage
+	// audit holds the pages of each auditPart.
+	audit [2]auditPages
 }
 
 var errOutOfOrder = errors.New("the records are duplicated or out of order")
