@@ -47,8 +47,8 @@ func EncodeEntry(cmds []Command) ([]byte, error) {
 
 // DecodeEntry is the inverse of EncodeEntry. It fails with api.StoreDamaged.
 func DecodeEntry(data []byte) ([]Command, error) {
-	var cmds []Command
-	if err := decodeStrict(data, &cmds); err != nil {
+	cmds, err := decodeCommands(data)
+	if err != nil {
 		return nil, api.Errorf(api.StoreDamaged, "an entry of the log cannot be read: %v", err)
 	}
 	if len(cmds) == 0 {
@@ -57,14 +57,44 @@ func DecodeEntry(data []byte) ([]Command, error) {
 	return cmds, nil
 }
 
+// decodeCommands is decodeStrict for an array of commands. It reads one at a time, because the decoder would otherwise allocate
+// several times the size of the entry for its buffer.
+func decodeCommands(data []byte) ([]Command, error) {
+	dec := newStrictDecoder(data)
+	if opening, _ := dec.Token(); opening != json.Delim('[') {
+		return nil, errors.New("it has no commands, because it is not a JSON array")
+	}
+	var cmds []Command
+	for dec.More() {
+		cmds = append(cmds, Command{})
+		if err := dec.Decode(&cmds[len(cmds)-1]); err != nil {
+			return nil, err
+		}
+	}
+	if closing, _ := dec.Token(); closing != json.Delim(']') {
+		return nil, errors.New("the JSON array is not closed")
+	}
+	return cmds, checkEnd(dec)
+}
+
 // decodeStrict reads exactly one JSON value. An unknown field is an error: a newer version has written it, and a member
 // that ignored it would diverge.
 func decodeStrict(data []byte, into any) error {
-	dec := json.NewDecoder(bytes.NewReader(data))
-	dec.DisallowUnknownFields()
+	dec := newStrictDecoder(data)
 	if err := dec.Decode(into); err != nil {
 		return err
 	}
+	return checkEnd(dec)
+}
+
+func newStrictDecoder(data []byte) *json.Decoder {
+	dec := json.NewDecoder(bytes.NewReader(data))
+	dec.DisallowUnknownFields()
+	return dec
+}
+
+// checkEnd fails unless only white space is left of a decoder's input.
+func checkEnd(dec *json.Decoder) error {
 	if _, err := dec.Token(); err != io.EOF {
 		return errors.New("unexpected data after the JSON value")
 	}

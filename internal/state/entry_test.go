@@ -511,9 +511,16 @@ func FuzzDecodeEntry(f *testing.F) {
 		f.Add(data)
 	}
 	f.Add([]byte(`[{"kind":"config.set","version":1,"request":"","time":"0001-01-01T00:00:00Z","body":{}}]`))
-	f.Add([]byte(`[null]`))
+	for _, text := range []string{`[null]`, ` [ {} , {} ] `, `[{},]`, `[,{}]`, `[{}{}]`, `[{}}`, `[{}`, `[{}]]`, `[{}],`, `{}`} {
+		f.Add([]byte(text))
+	}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		cmds, err := DecodeEntry(data)
+		var whole []Command // as released versions decode an entry
+		isValid := decodeStrict(data, &whole) == nil && len(whole) > 0
+		if isValid != (err == nil) || isValid && !reflect.DeepEqual(cmds, whole) {
+			t.Fatalf("got %v, %v, but as a whole %v, valid: %v", cmds, err, whole, isValid)
+		}
 		if err != nil {
 			if !errors.Is(err, api.StoreDamaged) {
 				t.Fatalf("error without a reason: %v", err)

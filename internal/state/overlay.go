@@ -222,7 +222,12 @@ func (tx *transaction) followOverlays() error {
 	return nil
 }
 
-func distinct(ids []string) []string { return slices.Compact(slices.Sorted(slices.Values(ids))) }
+// distinct returns a sorted copy of ids without duplicates; nil if there are none.
+func distinct(ids []string) []string {
+	sorted := append([]string(nil), ids...)
+	slices.Sort(sorted)
+	return slices.Compact(sorted)
+}
 
 // followNetwork updates the row of an overlay; e is nil if the network is none. It reports whether the NICs' addresses
 // must be allocated again.
