@@ -68,9 +68,11 @@ func decode[T any](c *call) (T, error) {
 	if len(bytes.TrimSpace(data)) == 0 {
 		return value, api.Errorf(api.BadRequest, "Request body is empty; expected a JSON object")
 	}
-	var first json.RawMessage
-	if decoder := json.NewDecoder(bytes.NewReader(data)); decoder.Decode(&first) == nil {
-		data = data[:decoder.InputOffset()]
+	if !json.Valid(data) {
+		var first json.RawMessage
+		if decoder := json.NewDecoder(bytes.NewReader(data)); decoder.Decode(&first) == nil {
+			data = data[:decoder.InputOffset()]
+		}
 	}
 	err = unmarshal(data, &value)
 	return value, err
