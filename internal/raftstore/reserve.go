@@ -7,6 +7,7 @@ import (
 	"os"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"incusd/internal/durable"
@@ -114,7 +115,8 @@ func (r *reserve) allocate(extra int64) error {
 // little, because bbolt doubles it without allocating blocks.
 func usedBytes(path string) (int64, error) {
 	const pageSizeAt, pageCountAt = 24, 56 // offsets in each of the two meta pages
-	file, err := os.Open(path)
+	// This runs after every write. O_NONBLOCK has no effect on a regular file, but saves the system calls that set and clear it.
+	file, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return 0, err
 	}
