@@ -243,6 +243,45 @@ func TestWaitFollowsEvents(t *testing.T) {
 	}
 }
 
+// ignoreProgress makes a wait begin with the event stream.
+func ignoreProgress(*api.Operation) {}
+
+func TestWaitWithoutProgressTakesOneRequestForAShortOperation(t *testing.T) {
+	for _, status := range []api.StatusCode{api.Success, api.Failure} {
+		server, c := connect(t, client.Options{})
+		server.Reply("GET /1.0/operations/b9/wait", operation(status))
+		start := operation(api.Running)
+		op, err := c.Wait(t.Context(), &start, nil)
+		if op == nil || op.StatusCode != status || (err == nil) != (status == api.Success) {
+			t.Errorf("%s: got %v, %v", status, op, err)
+		}
+		if diff := cmp.Diff([]string{"GET /1.0/operations/b9/wait?timeout=1"}, server.Lines()); diff != "" {
+			t.Errorf("%s: -want +got:\n%s", status, diff)
+		}
+	}
+}
+
+func TestWaitWithoutProgressContinuesWithEvents(t *testing.T) {
+	for name, answer := range map[string]http.HandlerFunc{
+		"still running": func(w http.ResponseWriter, _ *http.Request) { clienttest.Sync(w, operation(api.Running)) },
+		"refused":       func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadGateway) },
+		"unanswered":    func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			server, c := connect(t, client.Options{})
+			server.Handle("GET /1.0/operations/b9/wait", answer)
+			server.Handle("GET /1.0/operations/b9", func(w http.ResponseWriter, _ *http.Request) {
+				clienttest.Sync(w, operation(api.Running))
+				server.Publish(operation(api.Success))
+			})
+			start := operation(api.Running)
+			if op, err := c.Wait(t.Context(), &start, nil); err != nil || op.StatusCode != api.Success {
+				t.Errorf("got %v, %v", op, err)
+			}
+		})
+	}
+}
+
 func TestWaitDoesWithoutEvents(t *testing.T) {
 	for name, prepare := range map[string]func(*clienttest.Server){
 		"refused": (*clienttest.Server).RefuseEvents,
@@ -261,7 +300,7 @@ func TestWaitDoesWithoutEvents(t *testing.T) {
 				answers = answers[1:]
 			})
 			start := operation(api.Running)
-			op, err := c.Wait(t.Context(), &start, nil)
+			op, err := c.Wait(t.Context(), &start, ignoreProgress)
 			if err != nil || op.StatusCode != api.Success {
 				t.Fatalf("got %v, %v", op, err)
 			}
@@ -279,7 +318,7 @@ func TestWaitOutlastsAMemberThatDoesNotRespond(t *testing.T) {
 	server.Refuse("GET /1.0/operations/b9/wait", 503, "not responding", silent)
 	start, ended := operation(api.Running), make(chan error, 1)
 	go func() {
-		_, err := c.Wait(t.Context(), &start, nil)
+		_, err := c.Wait(t.Context(), &start, ignoreProgress)
 		ended <- err
 	}()
 	for strings.Count(strings.Join(server.Lines(), " "), "/wait") < 2 {
@@ -333,18 +372,18 @@ func TestWaitGetsTheResultOfAnOperationThatCannotBeReadAnyMore(t *testing.T) {
 	server, c := connect(t, client.Options{})
 	server.Reply("GET /1.0/operations/b9/wait", operation(api.Success))
 	start := operation(api.Running)
-	if last, err := c.Wait(t.Context(), &start, nil); err != nil || last.StatusCode != api.Success {
+	if last, err := c.Wait(t.Context(), &start, ignoreProgress); err != nil || last.StatusCode != api.Success {
 		t.Errorf("got %+v, %v", last, err)
 	}
 
 	server.Refuse("GET /1.0/operations/b9/wait", 403, "not authorized", api.ErrorMetadata{Reason: api.NotAuthorized})
-	if _, err := c.Wait(t.Context(), &start, nil); !errors.Is(err, api.OutcomeUnknown) {
+	if _, err := c.Wait(t.Context(), &start, ignoreProgress); !errors.Is(err, api.OutcomeUnknown) {
 		t.Errorf("a restricted client whose result is lost: %v", err)
 	}
 
 	server.Refuse("GET /1.0/operations/b9", 503, "No quorum", api.ErrorMetadata{Reason: api.NoQuorum})
 	server.Reply("GET /1.0/operations/b9/wait", operation(api.Success))
-	if _, err := c.Wait(t.Context(), &start, nil); err != nil {
+	if _, err := c.Wait(t.Context(), &start, ignoreProgress); err != nil {
 		t.Errorf("without quorum: %v", err)
 	}
 }

@@ -26,6 +26,8 @@ const (
 	pollTime = 10 * time.Second
 	// holdPause is the pause between these requests. It protects a server that answers at once.
 	holdPause = 200 * time.Millisecond
+	// briefTime is how long a wait without progress runs before it opens the event stream.
+	briefTime = time.Second
 )
 
 // Operations lists the operations of the client's project, or of all, in the order in which they were created.
@@ -68,11 +70,17 @@ func (c *Client) CancelOperation(ctx context.Context, id string) error {
 //
 // Wait uses the event stream. If the server refuses the stream, or if it breaks, Wait sends a request that the server
 // answers when the operation ends. A nil op counts as ended; synchronous answers have no operation.
+//
+// Without progress, Wait begins with one short request of that kind. Most operations then need no stream, which costs another
+// connection.
 func (c *Client) Wait(ctx context.Context, op *api.Operation, progress func(*api.Operation)) (*api.Operation, error) {
 	if op == nil {
 		return nil, nil
 	}
 	if progress == nil {
+		if last := c.waitBriefly(ctx, op.ID); last != nil {
+			return last, operationError(last)
+		}
 		progress = func(*api.Operation) {}
 	}
 	last, err := c.follow(ctx, op.ID, progress)
@@ -88,6 +96,15 @@ func (c *Client) Wait(ctx context.Context, op *api.Operation, progress func(*api
 	return last, operationError(last)
 }
 
+// waitBriefly returns the last state of an operation that ends within briefTime. Otherwise it returns nil, also after an error,
+// which the rest of Wait reports if it lasts.
+func (c *Client) waitBriefly(ctx context.Context, id string) *api.Operation {
+	ctx, cancel := context.WithTimeout(ctx, 2*briefTime)
+	defer cancel()
+	last, _ := c.hold(ctx, id, briefTime, func(*api.Operation) {})
+	return last
+}
+
 // mayBeAwaited reports whether a wait may get the result of an operation that could not be read. The server keeps a result longer
 // for a wait. Without a current view, it gives the reason for that instead of "not found".
 func mayBeAwaited(err error) bool {
@@ -98,7 +115,7 @@ func mayBeAwaited(err error) bool {
 func (c *Client) poll(ctx context.Context, id string, progress func(*api.Operation)) (*api.Operation, error) {
 	answered := time.Now()
 	for {
-		last, err := c.hold(ctx, id, progress)
+		last, err := c.hold(ctx, id, pollTime, progress)
 		switch {
 		case last != nil:
 			return last, nil
@@ -184,12 +201,12 @@ func readStates(ctx context.Context, events *Events, id string, states chan<- *a
 	}
 }
 
-// hold sends a request that the server answers when the operation ends, or after pollTime. It returns nil if the
+// hold sends a request that the server answers when the operation ends, or after timeout. It returns nil if the
 // operation still runs.
-func (c *Client) hold(ctx context.Context, id string, progress func(*api.Operation)) (*api.Operation, error) {
-	seconds := strconv.Itoa(int(pollTime.Seconds()))
+func (c *Client) hold(ctx context.Context, id string, timeout time.Duration, progress func(*api.Operation)) (*api.Operation, error) {
+	seconds := strconv.Itoa(int(timeout.Seconds()))
 	path := c.path(url.Values{"timeout": {seconds}}, "operations", id, "wait")
-	reply, err := c.query(ctx, pollTime+c.opts.Timeout, http.MethodGet, path, nil, "")
+	reply, err := c.query(ctx, timeout+c.opts.Timeout, http.MethodGet, path, nil, "")
 	if err != nil {
 		return nil, err
 	}

@@ -25,14 +25,18 @@ func (a *App) WaitBounded(ctx context.Context, c *client.Client, op *api.Operati
 // empty title disables the display.
 func (a *App) Wait(ctx context.Context, c *client.Client, op *api.Operation, title string) (*api.Operation, error) {
 	line := a.StatusLine()
-	ended, err := c.Wait(ctx, op, func(op *api.Operation) {
-		if text := progressText(op); text != "" && title != "" {
+	progress := func(op *api.Operation) {
+		if text := progressText(op); text != "" {
 			line(title + ": " + text)
 			if a.OnProgress != nil {
 				a.OnProgress(text)
 			}
 		}
-	})
+	}
+	if title == "" {
+		progress = nil
+	}
+	ended, err := c.Wait(ctx, op, progress)
 	line("")
 	if errors.Is(err, context.Canceled) {
 		return nil, InterruptedError(op)
