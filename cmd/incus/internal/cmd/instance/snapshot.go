@@ -202,16 +202,15 @@ func snapshotRestoreCommand(a *cli.App) *cobra.Command {
 			put.Restore = instance + "/" + put.Restore
 		}
 		attached := instanceops.ReadAttachments(ctx, a, c, cmd.Flags().Arg(0), instance)
-		op, err := c.UpdateInstance(ctx, instance, put, "")
-		if err != nil {
+		read := make(chan *api.InstanceSnapshot, 1) // during the restore, so that the warnings do not delay it
+		go func() {
+			snapshot, _, _ := c.InstanceSnapshot(ctx, instance, path.Base(put.Restore)) // a failure only affects the warnings
+			read <- snapshot
+		}()
+		if err := instanceops.Put(ctx, a, c, instance, put, ""); err != nil {
 			return err
 		}
-		// The snapshot is read while the restore runs. A failure only affects the warnings.
-		snapshot, _, _ := c.InstanceSnapshot(ctx, instance, path.Base(put.Restore))
-		if _, err := a.Wait(ctx, c, op, ""); err != nil {
-			return err
-		}
-		if snapshot != nil && !put.DiskOnly {
+		if snapshot := <-read; snapshot != nil && !put.DiskOnly {
 			attached.Add(restoredDevices(ctx, c, instance, snapshot))
 			attached.Remove(snapshot.Volumes)
 		}
