@@ -350,11 +350,13 @@ func TestFailedOperationsCarryReasonAndHint(t *testing.T) {
 	failed := operation(api.Failure)
 	failed.Err = "Join token has been used"
 	failed.Metadata = map[string]any{"reason": "token_used", "hint": "issue another"}
-	server.Reply("GET /1.0/operations/b9", failed)
-	_, err := c.Wait(t.Context(), &failed, nil)
-	var refusal *api.Error
-	if !errors.As(err, &refusal) || refusal.Reason != api.TokenUsed || refusal.Hint != "issue another" || err.Error() != failed.Err {
-		t.Errorf("got %#v", err)
+	for _, route := range []string{"GET /1.0/operations/b9", "GET /1.0/operations/b9/wait"} {
+		server.Reply(route, failed)
+		_, err := c.Wait(t.Context(), &failed, nil)
+		var refusal *api.Error
+		if !errors.As(err, &refusal) || refusal.Reason != api.TokenUsed || refusal.Hint != "issue another" || err.Error() != failed.Err {
+			t.Errorf("%s: got %#v", route, err)
+		}
 	}
 }
 
@@ -395,6 +397,19 @@ func TestWaitEndsWithItsContext(t *testing.T) {
 	start := operation(api.Running)
 	_, err := c.Wait(ctx, &start, func(*api.Operation) { cancel(errors.New("enough")) })
 	if !errors.Is(err, context.Canceled) || err.Error() != "enough" {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestWaitWithoutProgressEndsWithItsContext(t *testing.T) {
+	server, c := connect(t, client.Options{})
+	ctx, cancel := context.WithCancelCause(t.Context())
+	server.Handle("GET /1.0/operations/b9/wait", func(_ http.ResponseWriter, r *http.Request) {
+		cancel(errors.New("enough"))
+		<-r.Context().Done()
+	})
+	start := operation(api.Running)
+	if _, err := c.Wait(ctx, &start, nil); !errors.Is(err, context.Canceled) || err.Error() != "enough" {
 		t.Errorf("got %v", err)
 	}
 }

@@ -71,8 +71,8 @@ func (c *Client) CancelOperation(ctx context.Context, id string) error {
 // Wait uses the event stream. If the server refuses the stream, or if it breaks, Wait sends a request that the server
 // answers when the operation ends. A nil op counts as ended; synchronous answers have no operation.
 //
-// Without progress, Wait begins with one short request of that kind. Most operations then need no stream, which costs another
-// connection.
+// Without progress, Wait first asks the server to answer when the operation ends, or after a second. Most operations then need
+// no stream, which costs another connection.
 func (c *Client) Wait(ctx context.Context, op *api.Operation, progress func(*api.Operation)) (*api.Operation, error) {
 	if op == nil {
 		return nil, nil
@@ -96,8 +96,8 @@ func (c *Client) Wait(ctx context.Context, op *api.Operation, progress func(*api
 	return last, operationError(last)
 }
 
-// waitBriefly returns the last state of an operation that ends within briefTime. Otherwise it returns nil, also after an error,
-// which the rest of Wait reports if it lasts.
+// waitBriefly returns the last state of an operation that ends within briefTime. Otherwise it returns nil. It ignores errors,
+// because Wait then asks for the operation again.
 func (c *Client) waitBriefly(ctx context.Context, id string) *api.Operation {
 	ctx, cancel := context.WithTimeout(ctx, 2*briefTime)
 	defer cancel()
