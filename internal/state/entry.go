@@ -2,6 +2,7 @@ package state
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -61,8 +62,8 @@ func DecodeEntry(data []byte) ([]Command, error) {
 // several times the size of the entry for its buffer.
 func decodeCommands(data []byte) ([]Command, error) {
 	dec := newStrictDecoder(data)
-	if opening, _ := dec.Token(); opening != json.Delim('[') {
-		return nil, errors.New("it has no commands, because it is not a JSON array")
+	if opening, err := dec.Token(); opening != json.Delim('[') {
+		return nil, cmp.Or(err, errors.New("it has no commands, because it is not a JSON array"))
 	}
 	var cmds []Command
 	for dec.More() {
@@ -71,8 +72,8 @@ func decodeCommands(data []byte) ([]Command, error) {
 			return nil, err
 		}
 	}
-	if closing, _ := dec.Token(); closing != json.Delim(']') {
-		return nil, errors.New("the JSON array is not closed")
+	if _, err := dec.Token(); err != nil { // only the closing bracket is valid here
+		return nil, err
 	}
 	return cmds, checkEnd(dec)
 }
