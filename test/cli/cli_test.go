@@ -27,13 +27,13 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"incusd/test/binaries"
 	"incusd/test/loopback"
+	"incusd/test/servers"
 )
 
 var (
@@ -99,14 +99,6 @@ func workRoot(t *testing.T) string {
 	return dir
 }
 
-// unmountPools unmounts the pools that a script has not deleted. Each would keep its loop device and its disk space.
-func unmountPools(workDir string) {
-	pools, _ := filepath.Glob(filepath.Join(workDir, "*", "storage-pools", "*")) // the pattern is valid
-	for _, pool := range pools {
-		_ = syscall.Unmount(pool, syscall.MNT_DETACH) // a dir pool is no mount point
-	}
-}
-
 // architectures are the protocol's names of those that differ from Go's.
 var architectures = map[string]string{"amd64": "x86_64", "arm64": "aarch64", "386": "i686", "arm": "armv7l"}
 
@@ -138,7 +130,7 @@ func setup(env *testscript.Env) error {
 		deaths := daemons.deaths()
 		daemons.deleteContainers(env.Vars)
 		daemons.killAll()
-		unmountPools(env.WorkDir)
+		servers.UnmountPools(env.WorkDir + "/*")
 		if t, ok := env.T().(interface{ Failed() bool }); ok && t.Failed() {
 			env.T().Log(deaths + daemons.logs())
 		}

@@ -27,16 +27,8 @@ func newBackupLab(t *testing.T) *lab {
 	}
 	l := newLab(t)
 	l.must(os.Chmod(l.dir, 0o711)) // dnsmasq drops its privileges
-	t.Cleanup(func() { unmountPools(l.dir + "/*") })
+	t.Cleanup(func() { servers.UnmountPools(l.dir + "/*") })
 	return l
-}
-
-// unmountPools unmounts the btrfs pools in the state directories that match a pattern, which a shutdown leaves mounted.
-func unmountPools(pattern string) {
-	pools, _ := filepath.Glob(pattern + "/storage-pools/local") // the pattern is valid
-	for _, pool := range pools {
-		_ = syscall.Unmount(pool, syscall.MNT_DETACH) // a dir pool is no mount point
-	}
 }
 
 // erase takes a host off the network, and deletes its state directory, which has the disks of its pools.
@@ -45,7 +37,7 @@ func (h *host) erase() {
 	h.sh("ip link set eth0 down", "")
 	h.sh("incusd shutdown", "")
 	h.stop()
-	unmountPools(h.state)
+	servers.UnmountPools(h.state)
 	h.must(os.RemoveAll(h.state))
 }
 

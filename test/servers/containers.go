@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 )
 
@@ -57,4 +58,13 @@ func (s *Server) Launch(image, name string, args ...string) {
 		}
 	})
 	s.Incus(append([]string{"launch", image, name}, args...)...)
+}
+
+// UnmountPools unmounts the pools in the state directories that match a pattern. A daemon's shutdown leaves them mounted, and
+// each would keep its loop device and its disk space.
+func UnmountPools(pattern string) {
+	pools, _ := filepath.Glob(pattern + "/storage-pools/*") // the pattern is valid
+	for _, pool := range pools {
+		_ = syscall.Unmount(pool, syscall.MNT_DETACH) // a dir pool is no mount point
+	}
 }
