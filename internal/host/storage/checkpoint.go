@@ -120,16 +120,11 @@ func (m *Manager) DeleteCheckpoints(ctx context.Context, p Pool, chain string, k
 	}
 	if keep == 0 {
 		m.chains.forget(p, chain)
+		return m.usePool(ctx, p, func(d driver) error { return m.deleteChain(ctx, d, p, chain) })
 	}
 	return m.usePool(ctx, p, func(d driver) error {
 		return m.deleteCheckpoints(ctx, d, p, chain, func(c checkpoint) bool {
-			if c.round() == keep {
-				return false
-			}
-			if keep == 0 {
-				return true
-			}
-			if m.chains.isRetained(p, chain, c) {
+			if c.round() == keep || m.chains.isRetained(p, chain, c) {
 				return false
 			}
 			leftToScrub := m.background.supersede(volumeLockKey(p, SnapshotVolume(c.id(chain))))
@@ -138,24 +133,45 @@ func (m *Manager) DeleteCheckpoints(ctx context.Context, p Pool, chain string, k
 	})
 }
 
+// deleteChain deletes a whole chain durably, because nothing looks for its remains afterwards. It also syncs if it finds nothing:
+// an earlier attempt may have ended before its syncs.
+func (m *Manager) deleteChain(ctx context.Context, d driver, p Pool, chain string) error {
+	if _, err := m.removeUnsynced(ctx, d, p, chain, func(checkpoint) bool { return true }); err != nil {
+		return err
+	}
+	if err := syncExisting(filepath.Join(m.cfg.Dir, indexDir)); err != nil {
+		return err
+	}
+	return d.Sync(ctx, p)
+}
+
+// deleteCheckpoints deletes a part of a chain. An index that a power cut brings back is deleted with the chain at the latest.
 func (m *Manager) deleteCheckpoints(ctx context.Context, d driver, p Pool, chain string, selected func(checkpoint) bool) error {
+	poolChanged, err := m.removeUnsynced(ctx, d, p, chain, selected)
+	if err != nil || !poolChanged {
+		return err
+	}
+	return d.Sync(ctx, p)
+}
+
+// removeUnsynced removes the indexes and snapshots of the selected checkpoints.
+func (m *Manager) removeUnsynced(ctx context.Context, d driver, p Pool, chain string, selected func(checkpoint) bool) (poolChanged bool, err error) {
 	indexes, err := m.listIndexes(p, chain)
 	if err != nil {
-		return err
+		return false, err
 	}
 	for _, c := range indexes {
 		if selected(c) {
 			path := m.indexPath(p, chain, c)
 			if err := cmp.Or(removeFile(path), removeFile(path+stagingSuffix)); err != nil {
-				return err
+				return false, err
 			}
 		}
 	}
 	names, err := d.ListVolumes(ctx, p, snapshotsDir)
 	if err != nil {
-		return err
+		return false, err
 	}
-	deleted := false
 	for _, c := range parseCheckpoints(withoutStaging(names), checkpoint("").id(chain)) {
 		if selected(c) {
 			v := SnapshotVolume(c.id(chain))
@@ -163,15 +179,12 @@ func (m *Manager) deleteCheckpoints(ctx context.Context, d driver, p Pool, chain
 			err := m.deleteVolume(ctx, d, p, v)
 			unlock()
 			if err != nil {
-				return err
+				return false, err
 			}
-			deleted = true
+			poolChanged = true
 		}
 	}
-	if !deleted {
-		return nil
-	}
-	return d.Sync(ctx, p)
+	return poolChanged, nil
 }
 
 // ActivateCheckpoint creates a writable volume from a received checkpoint without copying data, with the guarantees of
