@@ -568,7 +568,7 @@ func (r *Runtime) Kill(ctx context.Context, name string) error {
 	return nil
 }
 
-// Remove removes the configuration and logs of a stopped container. Its root file system stays.
+// Remove durably removes the configuration and logs of a stopped container. Its root file system stays.
 func (r *Runtime) Remove(ctx context.Context, name string) error {
 	if err := checkName(name); err != nil {
 		return err
@@ -585,5 +585,8 @@ func (r *Runtime) Remove(ctx context.Context, name string) error {
 	if err := os.Remove("/run/lxc/lock" + lxcPath + "/." + r.lxcName(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return os.RemoveAll(r.path(name))
+	if err := os.RemoveAll(r.path(name)); err != nil {
+		return err
+	}
+	return durable.IgnoreMissing(durable.Sync(r.dir))
 }
