@@ -136,13 +136,19 @@ func (m *Manager) DeleteCheckpoints(ctx context.Context, p Pool, chain string, k
 // deleteChain deletes a whole chain durably, because nothing looks for its remains afterwards. It also syncs if it finds nothing:
 // an earlier attempt may have ended before its syncs.
 func (m *Manager) deleteChain(ctx context.Context, d driver, p Pool, chain string) error {
-	if _, err := m.removeUnsynced(ctx, d, p, chain, func(checkpoint) bool { return true }); err != nil {
+	poolChanged, err := m.removeUnsynced(ctx, d, p, chain, func(checkpoint) bool { return true })
+	if err != nil {
 		return err
 	}
 	if err := syncExisting(filepath.Join(m.cfg.Dir, indexDir)); err != nil {
 		return err
 	}
-	return d.Sync(ctx, p)
+	err = d.Sync(ctx, p)
+	if err != nil && !poolChanged { // an unfinished cleanup would block the move that rescues a volume from a failed pool
+		m.cfg.Log.Warn("cannot sync the storage pool after a transfer", "pool", p.Name, "err", err)
+		return nil
+	}
+	return err
 }
 
 // deleteCheckpoints deletes a part of a chain. An index that a power cut brings back is deleted with the chain at the latest.

@@ -1,9 +1,12 @@
 package storage
 
 import (
+	"context"
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
+	"syscall"
 	"testing"
 
 	"incusd/test/powerloss"
@@ -28,11 +31,8 @@ func TestDeletedChainStaysDeletedAfterAPowerCut(t *testing.T) {
 				}
 				return found
 			}
-			from, to, v := newPool("from"), newPool("to"), ContainerVolume("1")
-			sourceTree(t, m, from, v)
-			_, err := transfer(t.Context(), m, Outgoing{Checkpoint: true, Sources: []Source{{Pool: from, Volume: v, Chain: "chain"}}},
-				Incoming{Checkpoint: true, Targets: []Target{{Pool: to, Volume: v, Chain: "chain"}}})
-			must(t, err)
+			from, to := newPool("from"), newPool("to")
+			sendFirstRound(t, m, from, to)
 			if found := files(); len(found) != 2 {
 				t.Fatalf("the round has created %q, want an index and a checkpoint", found)
 			}
@@ -54,4 +54,35 @@ func TestDeletedChainStaysDeletedAfterAPowerCut(t *testing.T) {
 			must(t, deleteAll(m, from))
 		})
 	}
+}
+
+// An unsyncableDriver has a disk that can be read but not synced, like an ext4 whose journal has aborted.
+type unsyncableDriver struct{ driver }
+
+func (unsyncableDriver) Sync(context.Context, Pool) error { return syscall.EROFS }
+
+func TestFailedSyncOnlyFailsTheDeletionOfAChainInThatPool(t *testing.T) {
+	m, _ := newTestManager(t)
+	from, to := createPool(t, m, Pool{ID: "a", Name: "a", Driver: "dir"}), createPool(t, m, Pool{ID: "b", Name: "b", Driver: "dir"})
+	sendFirstRound(t, m, from, to)
+	working := m.drivers["dir"]
+	m.drivers["dir"] = unsyncableDriver{working}
+	if err := m.DeleteCheckpoints(t.Context(), from, "chain", 0); err != nil {
+		t.Errorf("the sender, which has only an index: %v", err)
+	}
+	if err := m.DeleteCheckpoints(t.Context(), to, "chain", 0); err == nil || !strings.Contains(err.Error(), "read-only") {
+		t.Errorf("the receiver: %v, want the error of the sync", err)
+	}
+	m.drivers["dir"] = working
+	must(t, deleteAll(m, from))
+}
+
+// sendFirstRound creates a volume, and sends a checkpoint of it in the chain "chain".
+func sendFirstRound(t *testing.T, m *Manager, from, to Pool) {
+	t.Helper()
+	v := ContainerVolume("1")
+	sourceTree(t, m, from, v)
+	_, err := transfer(t.Context(), m, Outgoing{Checkpoint: true, Sources: []Source{{Pool: from, Volume: v, Chain: "chain"}}},
+		Incoming{Checkpoint: true, Targets: []Target{{Pool: to, Volume: v, Chain: "chain"}}})
+	must(t, err)
 }
