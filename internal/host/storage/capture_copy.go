@@ -141,7 +141,6 @@ func (g *captureGroup) updateCopies(ctx context.Context) error {
 			continue
 		}
 		err := g.guarded(ctx, c.pool, func(ctx context.Context) error {
-			reserve.FromContext(ctx).SetTarget(c.copy.target)
 			return c.copy.update(ctx, c.copy.source, c.copy.target)
 		})
 		if err != nil {

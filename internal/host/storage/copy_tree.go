@@ -46,6 +46,9 @@ func (m *mirror) update(ctx context.Context, source, target string) error {
 	if m.index != nil {
 		options.Base = io.NewSectionReader(m.index, 0, math.MaxInt64)
 	}
+	guard := reserve.FromContext(ctx)
+	guard.SetTarget(target)
+	defer guard.SetTarget("")
 	err = pipeDelta(ctx, diff, patch, source, target, options, m.flat)
 	m.close()
 	m.index = next

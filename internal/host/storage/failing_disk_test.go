@@ -231,7 +231,7 @@ func (b *diskBed) requireRefusals(texts ...string) {
 	b.Helper()
 	before := remainingVolumes(b.T, b.m, b.pool)
 	for _, i := range b.ingestions() {
-		err := i.attempt(b.Context())
+		err := b.attemptOrResume(i)
 		b.Logf("%s: %v", i.name, err)
 		if err != nil && b.hasAbortedJournal() {
 			b.Log("ext4 has become read-only, so nothing can be cleaned up or tried any more")
@@ -333,17 +333,33 @@ func (b *diskBed) poolRoot() string {
 	return b.m.host.mountpoint(b.pool)
 }
 
+// resumeZpool ends the suspension of a zpool whose disk is full.
+func (b *diskBed) resumeZpool() error {
+	err := b.leaveFree(gibibyte)
+	_, clearErr := execute(context.Background(), "zpool", "clear", b.m.drivers["zfs"].(*zfsDriver).zpool(b.pool))
+	return errors.Join(err, clearErr)
+}
+
+// attemptOrResume is ingestion.attempt, but also ends a write to a suspended zpool, which no context can interrupt.
+func (b *diskBed) attemptOrResume(i ingestion) error {
+	if b.pool.Driver != "zfs" {
+		return i.attempt(b.Context())
+	}
+	resumed := make(chan error, 1)
+	timer := time.AfterFunc(ingestTimeout, func() { resumed <- b.resumeZpool() })
+	err := i.attempt(b.Context())
+	if !timer.Stop() {
+		b.Fatalf("%s did not end in time (result: %v; zpool clear: %v)", i.name, err, <-resumed)
+	}
+	return err
+}
+
 // requireSuspension requires that a transfer does not succeed while ZFS waits for its disk, and loses nothing afterwards.
 func (b *diskBed) requireSuspension() {
 	zpool := b.m.drivers["zfs"].(*zfsDriver).zpool(b.pool)
 	ended := make(chan error, 1)
 	go func() { ended <- b.ingestions()[0].attempt(b.Context()) }()
-	resume := func() error {
-		err := b.leaveFree(gibibyte)
-		_, clearErr := execute(context.Background(), "zpool", "clear", zpool)
-		return errors.Join(err, clearErr)
-	}
-	b.Cleanup(func() { _ = resume() })
+	b.Cleanup(func() { _ = b.resumeZpool() })
 	for deadline := time.After(ingestTimeout); ; {
 		if state, _ := os.ReadFile("/proc/spl/kstat/zfs/" + zpool + "/state"); strings.Contains(string(state), "SUSPENDED") {
 			break
@@ -359,7 +375,7 @@ func (b *diskBed) requireSuspension() {
 	if len(ended) > 0 {
 		b.Fatalf("the transfer to a suspended zpool has ended with %v", <-ended)
 	}
-	must(b.T, resume())
+	must(b.T, b.resumeZpool())
 	select {
 	case err := <-ended:
 		if err != nil {

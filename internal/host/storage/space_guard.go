@@ -28,9 +28,8 @@ func (m *Manager) Guard(ctx context.Context, p Pool) *reserve.Guard {
 		to.LoopFile = m.host.loopFile(p)
 	}
 	to.Flush = func(target string) error {
-		if d, ok := m.drivers[p.Driver].(*zfsDriver); ok { // syncfs would only write the data to the intent log
-			_, err := d.run(ctx, "zpool", "sync", d.zpool(p))
-			return err
+		if d, ok := m.drivers[p.Driver].(*zfsDriver); ok {
+			return flushZpool(ctx, d, p, target)
 		}
 		if root != "" {
 			return durable.SyncFS(root)
@@ -38,6 +37,18 @@ func (m *Manager) Guard(ctx context.Context, p Pool) *reserve.Guard {
 		return flushVolume(target)
 	}
 	return m.reserve.Guard(to)
+}
+
+// flushZpool commits what has been written to a zpool; syncfs would only write it to the intent log. If target is a zvol, ZFS
+// has not yet seen the data in its page cache.
+func flushZpool(ctx context.Context, d *zfsDriver, p Pool, target string) error {
+	if info, err := os.Stat(target); err == nil && !info.IsDir() {
+		if err := durable.Sync(target); err != nil {
+			return err
+		}
+	}
+	_, err := d.run(ctx, "zpool", "sync", d.zpool(p))
+	return err
 }
 
 // flushVolume flushes a mounted volume or a block device, unless path is "".
