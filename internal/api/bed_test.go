@@ -281,7 +281,9 @@ func (f fakeLeadership) MoveLeadership(_ context.Context, to string) (string, er
 // openAddresses finds a server with the test's certificate at every address.
 type openAddresses struct{ fingerprint string }
 
-func (o *openAddresses) Probe(context.Context, string) (string, error) { return o.fingerprint, nil }
+func (o *openAddresses) Probe(context.Context, string, func()) (string, error) {
+	return o.fingerprint, nil
+}
 
 // A bed is one server with everything that it works with.
 type bed struct {

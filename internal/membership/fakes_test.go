@@ -366,7 +366,7 @@ func (b *bed) setLagging(n int, lagging bool) {
 // prober knows the fingerprint of the server at each address.
 type prober map[string]string
 
-func (p prober) Probe(ctx context.Context, address string) (string, error) {
+func (p prober) Probe(ctx context.Context, address string, _ func()) (string, error) {
 	switch fp := p[address]; fp {
 	case "":
 		return "", errors.New("connection refused")

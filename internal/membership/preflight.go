@@ -28,7 +28,7 @@ import (
 // caller learns only the error: TokenUnknown, TokenUsed, TokenRevoked, TokenExpired, TokenMalformed or
 // TokenNotClaimed.
 //
-// After a linearizable read Preflight dials the server's address, so it blocks for up to Settings.ProbeTimeout.
+// After a linearizable read Preflight dials the server's address, so it blocks for up to dialBackTimeout.
 func (s *Admissions) Preflight(ctx context.Context, caller, source string, req JoinRequest) (*JoinReport, error) {
 	view, err := s.readClustered(ctx)
 	if err != nil {
@@ -250,12 +250,20 @@ func (a *applicant) checkVersion(view *raftstore.View) {
 	}
 }
 
+// dialBackTimeout limits the check of a joining server's address, including the TLS handshake. The kernel of a busy
+// server accepts a connection long before its daemon answers. The joining server waits 8 s for the whole preflight.
+const dialBackTimeout = 5 * time.Second
+
 // dialBack checks that this member reaches the joining server at the address that the server gave. source is the
 // host from which the server calls.
 func (s *Admissions) dialBack(ctx context.Context, view *raftstore.View, a *applicant, source string) {
-	probeCtx, cancel := context.WithTimeout(ctx, s.set.ProbeTimeout)
+	probeCtx, cancel := context.WithTimeout(ctx, dialBackTimeout)
 	defer cancel()
-	got, err := s.prober.Probe(probeCtx, a.address)
+	connectTimer := time.AfterFunc(s.set.ProbeTimeout, cancel)
+	defer connectTimer.Stop()
+	connected := false
+	got, err := s.prober.Probe(probeCtx, a.address, func() { connected = connectTimer.Stop() })
+	timedOut := err != nil && probeCtx.Err() != nil
 	if err == nil && got == a.fingerprint {
 		return
 	}
@@ -268,7 +276,10 @@ func (s *Admissions) dialBack(ctx context.Context, view *raftstore.View, a *appl
 	case cause != "":
 		a.add(api.Errorf(api.AddressUnreach, "Address %s cannot be reached from member %s: %s", a.address, view.MemberName(s.env.Store.ID()), cause).
 			WithHint("%s", resolve.Hint))
-	case probeCtx.Err() != nil:
+	case timedOut && connected:
+		a.add(api.Errorf(api.AddressUnreach, "Address %s accepted the connection, but did not finish the TLS handshake within %s", a.address, dialBackTimeout).
+			WithHint("check the address, the load on the joining server and the MTU between the servers; then join again"))
+	case timedOut:
 		a.add(api.Errorf(api.AddressUnreach, "Address %s did not answer within %s", a.address, s.set.ProbeTimeout))
 	case err != nil:
 		s.env.Log.Debug("A joining server is unreachable", "address", a.address, "err", err)

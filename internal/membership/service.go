@@ -27,9 +27,9 @@ type Adder interface {
 }
 
 // A Prober connects to an address as other members would and returns the fingerprint of the certificate that is shown
-// there, without trusting it.
+// there, without trusting it. Probe calls connected before the TLS handshake, on the caller's goroutine.
 type Prober interface {
-	Probe(ctx context.Context, address string) (fingerprint string, err error)
+	Probe(ctx context.Context, address string, connected func()) (fingerprint string, err error)
 }
 
 // Admissions admits servers to the cluster and changes members. Every member can do this. Admissions holds no state

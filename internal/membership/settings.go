@@ -50,7 +50,7 @@ type Settings struct {
 	// HealConfirm is how long the leader must have been in contact with its quorum, with the member offline all that
 	// time, before it heals the member. Default 5 s.
 	HealConfirm time.Duration
-	// ProbeTimeout limits the connection that a member tries to a joining server's address. Default 2 s.
+	// ProbeTimeout limits the wait for a joining server to accept a connection, and for a member to answer. Default 2 s.
 	ProbeTimeout time.Duration
 	// MaxClockSkew is how far a joining server's clock may be off. Default 1 minute. The clock decides when tokens
 	// expire and certificates are valid; with a larger limit those times may be wrong by as much.

@@ -125,9 +125,17 @@ func (w *Transport) CloseIdleConnections() {
 	w.upgrades.CloseIdleConnections()
 }
 
-// Probe connects to a server without trusting it, and returns the fingerprint of its certificate.
-func (p *Pool) Probe(ctx context.Context, address string) (fingerprint string, err error) {
-	cert, err := trust.RemoteCertificate(ctx, p.cfg.Dial, address)
+// Probe connects to a server without trusting it, and returns the fingerprint of its certificate. It calls connected
+// before the TLS handshake.
+func (p *Pool) Probe(ctx context.Context, address string, connected func()) (fingerprint string, err error) {
+	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := p.cfg.Dial(ctx, network, address)
+		if err == nil {
+			connected()
+		}
+		return conn, err
+	}
+	cert, err := trust.RemoteCertificate(ctx, dial, address)
 	if err != nil {
 		return "", err
 	}
