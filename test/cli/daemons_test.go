@@ -121,14 +121,17 @@ func (d *daemons) signal(name string, sig syscall.Signal) error {
 	return running.wait()
 }
 
-// deleteContainers deletes the containers that a script has left, because they outlive their daemon.
+// deleteContainers deletes the containers that a script has left in any project, because they outlive their daemon.
 func (d *daemons) deleteContainers(env []string) {
+	const script = `incus list --all-projects -c en -f csv | while IFS=, read -r project name; do
+		incus delete -f "$name" --project "$project"
+	done`
 	for name := range d.running {
 		if left, _ := filepath.Glob(filepath.Join(d.stateDir(name), "containers", "*")); len(left) == 0 {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
-		cmd := exec.CommandContext(ctx, "sh", "-c", "incus delete -f $(incus list -c n -f csv)")
+		cmd := exec.CommandContext(ctx, "sh", "-c", script)
 		cmd.Env = append(slices.Clone(env), "INCUS_DIR="+d.stateDir(name))
 		_ = cmd.Run() // if the daemon does not answer, the script has failed anyway
 		cancel()
