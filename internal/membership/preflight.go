@@ -28,7 +28,8 @@ import (
 // caller learns only the error: TokenUnknown, TokenUsed, TokenRevoked, TokenExpired, TokenMalformed or
 // TokenNotClaimed.
 //
-// After a linearizable read Preflight dials the server's address, so it blocks for up to dialBackTimeout.
+// After a linearizable read Preflight dials the server's address, for up to dialBackTimeout. Probing a member with the
+// same key and explaining a failed lookup have their own timeouts, which add to that.
 func (s *Admissions) Preflight(ctx context.Context, caller, source string, req JoinRequest) (*JoinReport, error) {
 	view, err := s.readClustered(ctx)
 	if err != nil {

@@ -134,7 +134,8 @@ func (m *Manager) DeleteCheckpoints(ctx context.Context, p Pool, chain string, k
 }
 
 // deleteChain deletes a whole chain durably, because nothing looks for its remains afterwards. It also syncs if it finds nothing:
-// an earlier attempt may have ended before its syncs.
+// an earlier attempt may have ended before its syncs. A failed sync of the pool is then only logged, so checkpoints can return
+// to a failing pool and occupy space.
 func (m *Manager) deleteChain(ctx context.Context, d driver, p Pool, chain string) error {
 	poolChanged, err := m.removeUnsynced(ctx, d, p, chain, func(checkpoint) bool { return true })
 	if err != nil {
