@@ -2,7 +2,7 @@ package state
 
 // CommandVersion is the newest set of commands and rules that this build can apply. Members exchange theirs when they
 // connect. When all members support a newer one, the leader writes that into their rows; see ClusterUpgrade.
-const CommandVersion = 4
+const CommandVersion = 5
 
 // A Feature is a command, field or rule that members of an older build lack. Its value is the command version that
 // introduced it. A feature takes effect only when every member supports that version, so that members of different builds
@@ -54,7 +54,7 @@ const (
 	FeatureWitnesses            Feature = 3
 )
 
-// Features of command version 4.
+// Features of command version 4 (release 0.4.0).
 const (
 	FeatureACLs               Feature = 4 // network ACLs and address sets
 	FeatureApplications       Feature = 4 // OCI images and application containers
@@ -87,6 +87,9 @@ const (
 	FeatureVerification       Feature = 4 // replicas are compared with their originals
 	FeatureVolumeGroups       Feature = 4 // an instance and its custom volumes are snapshotted and restored together
 )
+
+// Features of command version 5. It is unreleased, so new features belong here.
+const ()
 
 // Has reports whether every member supports a feature.
 func (v *View) Has(f Feature) bool { return f.in(v.CommandVersion()) }

@@ -55,6 +55,39 @@ func TestUpgradeDoesNotWaitForFencedMember(t *testing.T) {
 	}
 }
 
+func TestUpgradeFromFormat4ChangesOnlyTheVersions(t *testing.T) {
+	released, err := os.ReadFile(filepath.Join("testdata", "snapshot", "v4.jsonl"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	w := newWorld(t)
+	if err := w.s.Restore(bytes.NewReader(released)); err != nil {
+		t.Fatal(err)
+	}
+	w.index = w.s.View().Index()
+	w.asked = 1000
+
+	// Until the last member is upgraded, release 0.4.0 must be able to read the snapshot.
+	if got := persist(t, w.s.View()); !bytes.Equal(got, released) {
+		t.Fatalf("before the upgrade, the snapshot is\n%s", got)
+	}
+	w.refused(api.Conflict, KindClusterUpgrade, ClusterUpgrade{Version: 5, Members: []string{"id1", "id2"}})
+	w.must(KindClusterUpgrade, ClusterUpgrade{Version: 5, Members: []string{"id1", "id2", "id4"}})
+
+	upgraded := persist(t, w.s.View())
+	if !bytes.HasPrefix(upgraded, []byte(`{"magic":"incusd-state","format":5,`)) {
+		t.Errorf("the upgraded snapshot begins with %.60s", upgraded)
+	}
+	for line := range bytes.Lines(released) {
+		if bytes.HasPrefix(line, []byte(`{"table":"member"`)) {
+			line = bytes.Replace(line, []byte(`"command_version":4`), []byte(`"command_version":5`), 1)
+		}
+		if bytes.HasPrefix(line, []byte(`{"table"`)) && !bytes.Contains(upgraded, line) {
+			t.Errorf("the upgraded snapshot lacks %s", line)
+		}
+	}
+}
+
 // needsNext is a body with a field that the next command version introduces.
 type needsNext struct {
 	Field string `json:"field,omitempty"`

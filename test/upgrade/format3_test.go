@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"incusd/internal/state"
 	"incusd/test/binaries"
 	"incusd/test/ownnet"
 	"incusd/test/servers"
@@ -20,6 +21,12 @@ func storeFormat(s *servers.Server) string {
 		return found[1]
 	}
 	return fmt.Sprint("unknown: ", err)
+}
+
+// awaitNewestFormat waits until a member's replicated state has the format of this build.
+func awaitNewestFormat(s *servers.Server) {
+	s.T.Helper()
+	servers.Await(s.T, fmt.Sprintf("^%d$", state.CommandVersion), func() string { return storeFormat(s) })
 }
 
 func TestFormat3ClusterIsUpgradedWithMovesAndReplicas(t *testing.T) {
@@ -131,7 +138,7 @@ func TestFormat3ClusterIsUpgradedWithMovesAndReplicas(t *testing.T) {
 	requireFailoverKeysRefused(members, second)
 	ownerOfC := upgradeTargetOfMove(third, second, "c")
 	for _, s := range members {
-		servers.Await(t, `^4$`, func() string { return storeFormat(s) })
+		awaitNewestFormat(s)
 		servers.Eventually(t, s.Name+" has everything", func() error { return same(before, s) })
 	}
 	servers.Await(t, `(?s)state: current.*verified_at: .*"/rootfs/log" has 0 bytes`, func() string {

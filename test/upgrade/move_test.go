@@ -108,7 +108,7 @@ func upgradeTargetOfMove(source, target *servers.Server, instance string) (owner
 	target.Stop(syscall.SIGKILL)
 	target.Bin = binaries.Dir
 	target.Start()
-	servers.Await(source.T, `^4$`, func() string { return storeFormat(source) })
+	awaitNewestFormat(source)
 	m.release()
 	if err := <-m.done; err != nil {
 		source.T.Log("the move was rolled back:", err)
