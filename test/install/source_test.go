@@ -61,6 +61,23 @@ func TestWhatACloneInstallsFormsACluster(t *testing.T) {
 	}
 }
 
+func TestProgramsOfTheGoCommandKnowTheirRelease(t *testing.T) {
+	_, sh := clone(t)
+	release, commit := sh("cat buildinfo/VERSION"), sh("git rev-parse HEAD | cut -c-7")
+	for _, step := range []struct{ build, want string }{
+		{`GOBIN="$PWD/bin" go install ./cmd/...`, release + "+g" + commit},
+		{"rm -rf .git bin; go build -o bin/ ./cmd/...", release},
+	} {
+		sh(step.build)
+		if got := sh("bin/incusd --version"); !strings.HasSuffix(got, "Build: "+step.want) {
+			t.Errorf("after %s, incusd says %q, want %s", step.build, got, step.want)
+		}
+		if got := sh(`INCUS_DIR="$PWD/none" INCUS_CONF="$PWD/none" bin/incus version`); !strings.Contains(got, "Client build: "+step.want+"\n") {
+			t.Errorf("after %s, incus says %q, want %s", step.build, got, step.want)
+		}
+	}
+}
+
 func TestVersionsGrowWithReleasesAndCommits(t *testing.T) {
 	servers.Need(t, "dpkg")
 	_, sh := clone(t)

@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"incusd/api"
+	"incusd/buildinfo"
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/clitest"
@@ -101,7 +102,8 @@ func TestWithoutDaemonTheErrorNamesTheSocket(t *testing.T) {
 	s.System.LocalClient = func(opts client.Options) *client.Client { return client.Unix(path, opts) }
 	s.MustFail(t, "Error: The incus daemon doesn't appear to be started (socket path: "+path+")\n"+
 		"Hint: start incusd (systemctl start incus), or set INCUS_DIR to the state directory of a running one\n", "", "cluster", "list")
-	if got := s.MustRun(t, "", "version"); got != "Client version: 7.3\nServer version: unreachable\nClient build: 0.0.0+unknown\nServer build: unreachable\n" {
+	want := "Client version: 7.3\nServer version: unreachable\nClient build: " + buildinfo.Version() + "\nServer build: unreachable\n"
+	if got := s.MustRun(t, "", "version"); got != want {
 		t.Errorf("got %q", got)
 	}
 	s.MustFail(t, "Error: Daemon still not running after 1s timeout (The incus daemon doesn't appear to be started (socket path: "+path+"))\n"+
