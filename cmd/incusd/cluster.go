@@ -199,7 +199,11 @@ Do you want to proceed? (yes/no): `
 
 func recoverCluster(cmd *cobra.Command, s *recovery.Server, quiet, force bool) error {
 	ctx, out := cmd.Context(), cmd.OutOrStdout()
-	found, err := s.Survey(ctx, (&net.Dialer{}).DialContext)
+	names, err := daemon.DefaultPaths().SavedNames()
+	if err != nil {
+		fmt.Fprintf(cmd.ErrOrStderr(), "Warning: ignoring the saved IP addresses of members: %v\n", err)
+	}
+	found, err := s.Survey(ctx, (&net.Dialer{}).DialContext, names)
 	if err != nil {
 		return err
 	}

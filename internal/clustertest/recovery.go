@@ -28,7 +28,7 @@ func (s *Server) Survey(ctx context.Context) ([]recovery.Survivor, error) {
 	if err != nil {
 		return nil, err
 	}
-	found, err := r.Survey(ctx, func(ctx context.Context, _, address string) (net.Conn, error) { return s.dial(ctx, address) })
+	found, err := r.Survey(ctx, func(ctx context.Context, _, address string) (net.Conn, error) { return s.dial(ctx, address) }, nil)
 	return found, errors.Join(err, r.Close())
 }
 

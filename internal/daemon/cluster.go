@@ -39,7 +39,7 @@ func (d *Daemon) buildCluster() {
 		Template: raftstore.Config{
 			Host: d.monitor.Latest, OnWrite: d.metrics.Wrote, OnCommit: d.metrics.Committed,
 			Timing: d.cfg.Timing, SnapshotEvery: d.cfg.SnapshotEvery, WrapLog: d.cfg.WrapLog, ApplyLag: d.cfg.ApplyLag,
-			Reserve: d.cfg.Reserve, Ballast: d.ballast(), Lookup: d.cfg.Lookup,
+			Reserve: d.cfg.Reserve, Ballast: d.ballast(), Lookup: d.cfg.Lookup, Names: d.names,
 		},
 		Membership:     d.cfg.Membership,
 		Architecture:   hardware.Architecture(),
@@ -51,7 +51,7 @@ func (d *Daemon) buildCluster() {
 		Survey:         func(ctx context.Context) error { return d.refills.Survey(ctx) },
 		ConfigLock:     d.settings,
 		SetLocalConfig: d.settings.SetLocal,
-		Dial:           d.cfg.Dial,
+		Dial:           d.dialServer,
 		VerifyNames:    d.cfg.Interfaces != nil,
 		Connect: func(address string, cert *x509.Certificate) join.Cluster {
 			return join.NewRemote(address, d.peers.Pinned("", trust.Fingerprint(cert)))

@@ -89,7 +89,8 @@ type Config struct {
 	Dial       func(ctx context.Context, network, address string) (net.Conn, error)
 	// Lookup returns the addresses of a name; by default from the host's resolver.
 	Lookup func(ctx context.Context, host string) ([]netip.Addr, error)
-	// Interfaces returns the host's addresses. It is nil if Listen is given; then the daemon does not check them.
+	// Interfaces returns the host's addresses. It is nil if Listen is given; then the daemon does not check them, and
+	// leaves host names to Listen and Dial.
 	Interfaces func() ([]net.Addr, error)
 	// Now is the wall clock.
 	Now func() time.Time
@@ -161,6 +162,9 @@ type Daemon struct {
 	announcer *presence.Announcer
 	clones    presence.CloneDetector
 	peers     *peer.Pool
+	// names is nil if the network is injected. dialServer opens the connections to other servers of the cluster.
+	names      *resolve.Cache
+	dialServer resolve.DialFunc
 
 	audit      *audit.Recorder
 	operations *operations.Registry
@@ -265,7 +269,8 @@ func newDaemon(cfg Config) *Daemon {
 	d.audit = audit.New(d.env)
 	d.operations = operations.New(d.publisher.Location, d.operationChanged, cfg.Now)
 	own := func() *tls.Certificate { return d.keys.ServerTLS() } // openLocal loads the keys
-	d.peers = peer.NewPool(peer.Config{Dial: cfg.Dial, Own: own, Now: cfg.Now, IsMember: d.current.IsMember})
+	d.cacheNames()
+	d.peers = peer.NewPool(peer.Config{Dial: d.dialServer, Names: d.names, Own: own, Now: cfg.Now, IsMember: d.current.IsMember})
 	d.buildObservers()
 	return d
 }
@@ -273,7 +278,7 @@ func newDaemon(cfg Config) *Daemon {
 // start opens all parts in order, and starts their loops. Stop may interrupt it, because the socket answers early and
 // the store may fail.
 func (d *Daemon) start() error {
-	for _, open := range []func() error{d.openLocal, d.buildServices, d.serveUnix, d.openDatabase, d.replaceClonedKey, d.serveHTTPS} {
+	for _, open := range []func() error{d.openLocal, d.loadNames, d.buildServices, d.serveUnix, d.openDatabase, d.replaceClonedKey, d.serveHTTPS} {
 		if err := open(); err != nil {
 			return err
 		}

@@ -28,7 +28,7 @@ func (d *Daemon) openFailover() {
 			d.forwarder.Refresh()
 		},
 		Own:  func() *tls.Certificate { return d.keys.ServerTLS() },
-		Peer: d.peers.To,
+		Peer: d.peers.To, Names: d.names,
 	})
 }
 

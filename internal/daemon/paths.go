@@ -33,6 +33,7 @@ func (p Paths) database() string   { return filepath.Join(p.Dir, "database") }
 func (p Paths) localStore() string { return filepath.Join(p.database(), "local.db") }
 func (p Paths) databases() string  { return filepath.Join(p.database(), "global") }
 
+func (p Paths) names() string      { return filepath.Join(p.Dir, "names.json") }
 func (p Paths) images() string     { return filepath.Join(p.Dir, "images") }
 func (p Paths) backups() string    { return filepath.Join(p.Dir, "backups") }
 func (p Paths) restic() string     { return filepath.Join(p.Dir, "restic") }

@@ -52,10 +52,6 @@ func joined(ips []netip.Addr) string {
 
 // isOwn reports whether this host has the address. It also returns true if the host's addresses cannot be read.
 func (c AddressCheck) isOwn(ip netip.Addr) bool {
-	ip = ip.Unmap().WithZone("")
 	all, err := c.Interfaces()
-	return err != nil || ip.IsLoopback() || slices.ContainsFunc(all, func(a net.Addr) bool {
-		prefix, err := netip.ParsePrefix(a.String())
-		return err == nil && prefix.Addr().Unmap() == ip
-	})
+	return err != nil || resolve.IsLocal(ip, all)
 }

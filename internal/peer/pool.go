@@ -3,18 +3,25 @@ package peer
 import (
 	"context"
 	"crypto/tls"
+	"fmt"
 	"net"
 	"net/http"
 	"sync"
 	"time"
 
+	"incusd/internal/resolve"
 	"incusd/internal/state"
 	"incusd/internal/trust"
 )
 
+// handshakeTimeout limits one TLS handshake.
+const handshakeTimeout = 5 * time.Second
+
 // A Config says how this server reaches other servers.
 type Config struct {
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+	// Names resolves the host names of members. If it is nil, Dial does.
+	Names *resolve.Cache
 	// Own returns this server's certificate.
 	Own func() *tls.Certificate
 	Now func() time.Time
@@ -48,7 +55,7 @@ func (p *Pool) To(m *state.Member) http.RoundTripper {
 			known.transport.CloseIdleConnections()
 		}
 		p.forget()
-		known = &member{m.Fingerprint, m.Former, p.Pinned(trust.MemberServerName, m.Fingerprint, m.Former)}
+		known = &member{m.Fingerprint, m.Former, p.newTransport(p.cfg.Names, trust.MemberServerName, m.Fingerprint, m.Former)}
 		p.to[m.ID] = known
 	}
 	return known.transport
@@ -85,11 +92,14 @@ func (p *Pool) Close() {
 // Pinned returns a transport to a server whose certificate has one of the known fingerprints, or is endorsed by the key of
 // such a certificate. name is the server name in the TLS handshake.
 func (p *Pool) Pinned(name string, known ...string) *Transport {
+	return p.newTransport(nil, name, known...)
+}
+
+// newTransport is Pinned. With names, the pin must identify one member, because a handshake verifies an address.
+func (p *Pool) newTransport(names *resolve.Cache, name string, known ...string) *Transport {
 	pin := trust.Pin{Known: known, Own: p.cfg.Own, Now: p.cfg.Now, ServerName: name}
 	calls := &http.Transport{
-		DialContext:           p.cfg.Dial,
-		TLSClientConfig:       pin.TLS(),
-		TLSHandshakeTimeout:   5 * time.Second,
+		DialTLSContext:        p.dialTLS(names, pin, "h2", "http/1.1"),
 		ResponseHeaderTimeout: time.Minute,
 		IdleConnTimeout:       20 * time.Second,
 		MaxIdleConnsPerHost:   4,
@@ -100,8 +110,39 @@ func (p *Pool) Pinned(name string, known ...string) *Transport {
 	upgrades := calls.Clone()
 	upgrades.ForceAttemptHTTP2, upgrades.Protocols = false, new(http.Protocols)
 	upgrades.Protocols.SetHTTP1(true)
-	upgrades.TLSClientConfig.NextProtos = []string{"http/1.1"} // Clone has added HTTP/2, and only websockets remove it
+	upgrades.DialTLSContext = p.dialTLS(names, pin, "http/1.1")
 	return &Transport{calls: calls, upgrades: upgrades}
+}
+
+// dialTLS returns the function that opens the connections of a transport. The handshake is part of it, because only that
+// tells which of a name's addresses leads to the server.
+func (p *Pool) dialTLS(names *resolve.Cache, pin trust.Pin, protocols ...string) resolve.DialFunc {
+	config := pin.TLS()
+	config.NextProtos = protocols
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		return resolve.Connect(ctx, names, address, func(ctx context.Context, address string) (net.Conn, error) {
+			raw, err := p.cfg.Dial(ctx, network, address)
+			if err != nil {
+				return nil, err
+			}
+			ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
+			defer cancel()
+			conn := tls.Client(raw, config)
+			if err := conn.HandshakeContext(ctx); err != nil {
+				raw.Close()
+				return nil, handshakeFailure(ctx, err)
+			}
+			return conn, nil
+		})
+	}
+}
+
+// handshakeFailure names the step in a timeout. The other errors of a handshake explain themselves.
+func handshakeFailure(ctx context.Context, err error) error {
+	if ctx.Err() != nil {
+		return fmt.Errorf("TLS handshake: %w", err)
+	}
+	return err
 }
 
 // A Transport is an http.RoundTripper that leads to one server.

@@ -116,6 +116,8 @@ type Config struct {
 	SyncCommitHint func(index uint64)
 	// Dial opens a plain connection to host:port.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
+	// Names resolves the host names of members. If it is nil, Dial does.
+	Names *resolve.Cache
 	// Lookup resolves a new address of another member that cannot be reached, to explain the failure. It may be nil.
 	Lookup resolve.Func
 	// OnEvents, if set, gets the events of each newly applied entry, in order. It must not block.

@@ -16,6 +16,7 @@ import (
 
 	"incusd/api"
 	"incusd/buildinfo"
+	"incusd/internal/resolve"
 	"incusd/internal/state"
 )
 
@@ -178,6 +179,17 @@ func (s *Store) dialPeer(ctx context.Context, peer Peer, purpose string, open op
 // Timing.Call, and then has as long again, so that a dead connection delays the others little. After one that took that
 // long, the next has helloTime.
 func (s *Store) openInTurn(link Link, ctx context.Context, peer Peer, purpose string) (*stream, error) {
+	// This limit is for a name that was never resolved. Each attempt has its own.
+	ctx, cancel := context.WithTimeout(ctx, 2*helloTime)
+	defer cancel()
+	return resolve.Connect(ctx, link.Names, peer.Address, func(ctx context.Context, address string) (*stream, error) {
+		at := peer
+		at.Address = address
+		return s.openAddressInTurn(link, ctx, at, purpose)
+	})
+}
+
+func (s *Store) openAddressInTurn(link Link, ctx context.Context, peer Peer, purpose string) (*stream, error) {
 	begin, cancel := context.WithTimeout(ctx, min(helloTime, s.cfg.Timing.Call))
 	defer cancel()
 	raw, err := link.Dial(begin, peer.Address)
@@ -207,7 +219,7 @@ func (s *Store) openInTurn(link Link, ctx context.Context, peer Peer, purpose st
 func (s *Store) link() Link {
 	return Link{
 		ID: s.cfg.ID, ClusterID: s.cfg.ClusterID, Lineage: s.lineage(), Certificate: *s.cfg.Certificate(), Dial: s.cfg.Dial,
-		Now: s.cfg.Now,
+		Names: s.cfg.Names, Now: s.cfg.Now,
 	}
 }
 
@@ -218,17 +230,26 @@ type Link struct {
 	Lineage       Lineage
 	Certificate   tls.Certificate
 	Dial          func(ctx context.Context, address string) (net.Conn, error)
+	// Names resolves the host names of members. If it is nil, Dial does.
+	Names *resolve.Cache
 	// Now is the clock by which endorsements are verified; time.Now if nil.
 	Now func() time.Time
 }
 
 // open opens a connection to peer. It blocks until the peer has accepted it or ctx ends.
 func (l Link) open(ctx context.Context, peer Peer, purpose string) (*stream, error) {
-	raw, err := l.Dial(ctx, peer.Address)
-	if err != nil {
-		return nil, err
+	return resolve.Connect(ctx, l.Names, peer.Address, l.opener(peer, purpose))
+}
+
+// opener returns the function that opens a connection to peer at one of its IP addresses.
+func (l Link) opener(peer Peer, purpose string) resolve.OpenFunc[*stream] {
+	return func(ctx context.Context, address string) (*stream, error) {
+		raw, err := l.Dial(ctx, address)
+		if err != nil {
+			return nil, err
+		}
+		return l.handshake(ctx, raw, peer, purpose)
 	}
-	return l.handshake(ctx, raw, peer, purpose)
 }
 
 // handshake authenticates a new connection, and closes it on failure.
@@ -276,6 +297,9 @@ type refusedError struct{ welcome }
 func (e *refusedError) Error() string { return e.welcome.Error.Error() }
 func (e *refusedError) Unwrap() error { return e.welcome.Error }
 
+// Authenticated implements resolve.OpenFunc. A server that has the key, but is not the member, may be a copy of its host.
+func (e *refusedError) Authenticated() bool { return e.welcome.Error.Reason != api.MemberNotFound }
+
 // An Endpoint passes the incoming connections of one listener to the local databases of this process: the one in use and,
 // during a join, the new one.
 type Endpoint struct {
@@ -299,6 +323,7 @@ func (e *Endpoint) Serve(conn *tls.Conn) {
 	if known, ok := conn.NetConn().(interface{ Recognized(who string) }); ok {
 		known.Recognized(h.From) // the listener keeps room for members
 	}
+	s.suggestSource(h.From, conn.RemoteAddr())
 	s.serveStream(st, h)
 }
 

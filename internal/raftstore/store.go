@@ -167,6 +167,7 @@ func (s *Store) start() error {
 	}
 	s.wg.Go(s.watchLeader)
 	s.wg.Go(s.watchPeers)
+	s.wg.Go(s.watchNames)
 	s.wg.Go(s.watchReachability)
 	s.wg.Go(func() { s.watchOwnLeadership(notify) })
 	s.wg.Go(s.batchProposals)

@@ -2,6 +2,9 @@
 //
 // A name may resolve differently on each host. Debian, for example, maps a host's own name to 127.0.1.1 in /etc/hosts,
 // while all other hosts resolve it to the address of an interface.
+//
+// The name servers may be containers of the cluster, so every connection between members goes through a Cache, which needs
+// them only to find a new address.
 package resolve
 
 import (

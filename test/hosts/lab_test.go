@@ -38,8 +38,10 @@ type lab struct {
 	dir string
 	hub netns.NsHandle // has the bridge that joins the hosts
 	env []string       // added to the environment of all programs
-	// etcHosts has the /etc/hosts of the hosts that have their own, by name. They have no DNS server.
-	etcHosts map[string]string
+	// etcHosts has the /etc/hosts of the hosts that have their own, by name. They have no name server, unless
+	// resolvConf names a file.
+	etcHosts   map[string]string
+	resolvConf string
 }
 
 func newLab(t *testing.T) *lab {
@@ -197,8 +199,8 @@ func (h *host) command(ctx context.Context, name string, args ...string) *exec.C
 		name = filepath.Join(binaries.Dir, name)
 	}
 	if _, ok := h.etcHosts[h.name]; ok {
-		const script = `mount --bind "$0" /etc/hosts && mount --bind /dev/null /etc/resolv.conf && exec "$@"`
-		name, args = "unshare", append([]string{"--mount", "sh", "-c", script, h.state + ".hosts", name}, args...)
+		const script = `mount --bind "$0" /etc/hosts && mount --bind "$1" /etc/resolv.conf && shift && exec "$@"`
+		name, args = "unshare", append([]string{"--mount", "sh", "-c", script, h.state + ".hosts", cmp.Or(h.resolvConf, os.DevNull), name}, args...)
 	}
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Env = []string{

@@ -23,7 +23,8 @@ var layers = [][]string{
 	{"raftstore"},
 	{"host", "state", "localstore", "trust"},
 	{"config"},
-	{"compression", "durable", "failpoint", "lock", "resolve", "wait"},
+	{"resolve"},
+	{"compression", "durable", "failpoint", "lock", "wait"},
 	{"collect"},
 }
 

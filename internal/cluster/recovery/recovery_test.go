@@ -110,7 +110,7 @@ func TestLossNamesTheMembersThatMayHaveLaterChanges(t *testing.T) {
 // A member that runs while it is removed by force may have the end of its own row in its copy.
 func TestSurveyOfARemovedServer(t *testing.T) {
 	s := &Server{copy: &raftstore.Copy{Tables: clusterTables(t)}, database: localstore.Replica{ID: "gone"}}
-	if _, err := s.Survey(t.Context(), nil); !errors.Is(err, api.MemberRemoved) {
+	if _, err := s.Survey(t.Context(), nil, nil); !errors.Is(err, api.MemberRemoved) {
 		t.Errorf("got %v", err)
 	}
 }

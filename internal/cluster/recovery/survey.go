@@ -14,6 +14,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
+	"incusd/internal/resolve"
 	"incusd/internal/state"
 	"incusd/internal/trust"
 	"incusd/internal/wait"
@@ -62,10 +63,10 @@ func (p Position) Compare(q Position) int {
 }
 
 // Survey concurrently queries the logs of all other members that this server knows. It repeats the queries while
-// members follow a leader that does not answer. It blocks for some seconds at most.
-func (s *Server) Survey(ctx context.Context, dial func(ctx context.Context, network, address string) (net.Conn, error)) ([]Survivor, error) {
+// members follow a leader that does not answer. It blocks for some seconds at most. names may be nil.
+func (s *Server) Survey(ctx context.Context, dial resolve.DialFunc, names *resolve.Cache) ([]Survivor, error) {
 	for start := time.Now(); ; {
-		found, err := s.survey(ctx, dial)
+		found, err := s.survey(ctx, dial, names)
 		if err != nil || !followsSilentLeader(found) || time.Since(start) > silentLeaderTimeout {
 			return found, err
 		}
@@ -84,7 +85,7 @@ func followsSilentLeader(found []Survivor) bool {
 	return followed != "" && !slices.ContainsFunc(found, func(f Survivor) bool { return f.ID == followed && f.Reached })
 }
 
-func (s *Server) survey(ctx context.Context, dial func(ctx context.Context, network, address string) (net.Conn, error)) ([]Survivor, error) {
+func (s *Server) survey(ctx context.Context, dial resolve.DialFunc, names *resolve.Cache) ([]Survivor, error) {
 	view := s.copy.Tables.View()
 	if !view.Cluster().Enabled {
 		return nil, notClustered()
@@ -111,7 +112,7 @@ func (s *Server) survey(ctx context.Context, dial func(ctx context.Context, netw
 	if own, err = own.Chained(links...); err != nil { // for members that know only its former certificate
 		return nil, err
 	}
-	link := s.link(own.TLS, dial)
+	link := s.link(own.TLS, dial, names)
 	moved := s.local.Moved()
 	members := view.Members()
 	found := make([]Survivor, len(members))
@@ -141,9 +142,9 @@ func notClustered() error {
 
 func (f Files) keyPair() (cert, key string) { return f.Dir + "/server.crt", f.Dir + "/server.key" }
 
-func (s *Server) link(own tls.Certificate, dial func(ctx context.Context, network, address string) (net.Conn, error)) raftstore.Link {
+func (s *Server) link(own tls.Certificate, dial resolve.DialFunc, names *resolve.Cache) raftstore.Link {
 	return raftstore.Link{
-		ID: s.database.ID, ClusterID: s.database.ClusterID, Lineage: s.copy.Lineage(), Certificate: own,
+		ID: s.database.ID, ClusterID: s.database.ClusterID, Lineage: s.copy.Lineage(), Certificate: own, Names: names,
 		Dial: func(ctx context.Context, address string) (net.Conn, error) { return dial(ctx, "tcp", address) },
 	}
 }

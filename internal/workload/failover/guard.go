@@ -113,7 +113,10 @@ func (o *Owner) envelope(view *state.View) (u guard.Update, err error) {
 	}
 	asked := readers(view)
 	for _, m := range view.Members() {
-		u.Peers = append(u.Peers, guard.Peer{ID: m.ID, Address: m.Address, Fingerprint: m.Fingerprint, Former: m.Former, Reader: slices.Contains(asked, m)})
+		u.Peers = append(u.Peers, guard.Peer{
+			ID: m.ID, Address: m.Address, IP: o.cfg.Names.Verified(m.Address), Fingerprint: m.Fingerprint, Former: m.Former,
+			Reader: slices.Contains(asked, m),
+		})
 	}
 	return u, nil
 }

@@ -13,6 +13,7 @@ import (
 
 	"incusd/internal/controller"
 	"incusd/internal/durable"
+	"incusd/internal/resolve"
 	"incusd/internal/state"
 	"incusd/internal/state/lease"
 	"incusd/internal/wait"
@@ -34,7 +35,7 @@ type Guard interface {
 	Disconnect()
 }
 
-// Config has the dependencies of a Service. All are required.
+// Config has the dependencies of a Service. All but Names are required.
 type Config struct {
 	controller.Env
 	// Dir has the records of the guard and of the holder. It is created when it is needed.
@@ -55,6 +56,8 @@ type Config struct {
 	// Own returns this server's certificate, and Peer the transport to another member.
 	Own  func() *tls.Certificate
 	Peer peer.Transports
+	// Names has the IP addresses of members, which the guard gets with each update.
+	Names *resolve.Cache
 }
 
 // A Service is the owner's and the holder's side of the leases on one member.

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"incusd/internal/resolve"
 	"incusd/internal/state/lease"
 	"incusd/internal/wait"
 )
@@ -21,13 +22,15 @@ const (
 	firstRenewalTimeout = 2 * time.Second
 )
 
-// Config has the dependencies of a Guard. All are required.
+// Config has the dependencies of a Guard. All but Names are required.
 type Config struct {
 	// Dir has the records. Only one Guard may use it at a time.
 	Dir  string
 	Host Host
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
-	Log  *slog.Logger
+	// Names resolves the host names of members. If it is nil, Dial does.
+	Names *resolve.Cache
+	Log   *slog.Logger
 }
 
 // A Guard has the leases of one host.
@@ -73,7 +76,7 @@ func New(cfg Config) *Guard {
 		cfg.Log.Error("ignoring damaged lease records", "err", err)
 	}
 	g := &Guard{
-		cfg: cfg, started: cfg.Host.Now(), peers: newPeers(cfg.Dial), due: make(chan struct{}, 1),
+		cfg: cfg, started: cfg.Host.Now(), peers: newPeers(cfg.Dial, cfg.Names), due: make(chan struct{}, 1),
 		member: saved.Member, leases: map[string]*entry{}, saved: saved,
 		write: func(r records) error { return r.write(cfg.Dir) },
 	}

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/internal/host/runtime"
+	"incusd/internal/resolve"
 )
 
 // Command is the first argument of a guard process. The guard's directory and that of the containers follow.
@@ -51,7 +52,8 @@ func serve(dir, containers string, log *slog.Logger) error {
 		return err
 	}
 	host := kernel{runtime.New(containers, log), map[netip.Addr]netlink.Addr{}}
-	g := New(Config{Dir: dir, Host: host, Dial: (&net.Dialer{Timeout: 5 * time.Second}).DialContext, Log: log})
+	names := resolve.NewCache(resolve.CacheConfig{Lookup: resolve.System, Log: log}) // each update has the daemon's addresses
+	g := New(Config{Dir: dir, Host: host, Names: names, Dial: (&net.Dialer{Timeout: 5 * time.Second}).DialContext, Log: log})
 	go g.Run(context.Background())
 	for {
 		report, err := g.Update(u)

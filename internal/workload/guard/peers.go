@@ -6,27 +6,28 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
-	"net"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"incusd/internal/collect"
 	"incusd/internal/peer"
+	"incusd/internal/resolve"
 	"incusd/internal/state"
 )
 
 // peers has the guard's connections to the members.
 type peers struct {
-	pool *peer.Pool
-	own  atomic.Pointer[tls.Certificate]
-	list atomic.Pointer[[]Peer]
+	pool  *peer.Pool
+	names *resolve.Cache
+	own   atomic.Pointer[tls.Certificate]
+	list  atomic.Pointer[[]Peer]
 }
 
-func newPeers(dial func(ctx context.Context, network, address string) (net.Conn, error)) *peers {
-	p := &peers{}
+func newPeers(dial resolve.DialFunc, names *resolve.Cache) *peers {
+	p := &peers{names: names}
 	p.list.Store(new([]Peer))
-	p.pool = peer.NewPool(peer.Config{Dial: dial, Own: p.own.Load, Now: time.Now, IsMember: func(id string) bool {
+	p.pool = peer.NewPool(peer.Config{Dial: dial, Names: names, Own: p.own.Load, Now: time.Now, IsMember: func(id string) bool {
 		_, ok := p.find(id)
 		return ok
 	}})
@@ -41,6 +42,9 @@ func (p *peers) set(u Update) error {
 		}
 		p.own.Store(&tls.Certificate{Certificate: u.Chain, PrivateKey: key})
 		p.pool.Renew()
+	}
+	for _, m := range u.Peers {
+		p.names.Suggest(m.Address, m.IP)
 	}
 	p.list.Store(&u.Peers)
 	return nil

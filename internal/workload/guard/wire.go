@@ -47,6 +47,8 @@ type Update struct {
 // A Peer is a member that the guard may ask.
 type Peer struct {
 	ID, Address, Fingerprint, Former string
+	// IP is where the daemon has reached the member, if Address has a host name.
+	IP netip.Addr
 	// Reader says that the member is asked for reads.
 	Reader bool
 }
