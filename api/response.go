@@ -17,6 +17,11 @@ const MaxBody = 16 << 20
 // code. The request has changed nothing, and the client can send it to any member of the cluster.
 const HeaderOutcast = "X-Incus-Outcast"
 
+// MembersHeader in the request of a trusted client asks for the addresses of the cluster's members, whatever its value. The
+// response then has them in the same header, as host:port separated by commas, unless the server is standalone or its list may
+// be outdated. Incus does not have it.
+const MembersHeader = "X-Incus-Members"
+
 // A Response is the envelope of every JSON answer. It always has all seven keys.
 type Response struct {
 	Type       string          `json:"type" yaml:"type"`

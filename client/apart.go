@@ -7,7 +7,9 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptrace"
+	"strings"
 	"sync"
+	"sync/atomic"
 
 	"incusd/api"
 )
@@ -17,6 +19,8 @@ import (
 type remoteTransport struct {
 	*http.Transport
 	dialer *remoteDialer
+	// hasMembers is set once Remote.Members was called.
+	hasMembers atomic.Bool
 }
 
 // An apartServer is a server that was skipped for one request.
@@ -32,7 +36,7 @@ func (t *remoteTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	for {
 		attempt, address := traced(req)
 		attempt.Body = body
-		resp, err := t.Transport.RoundTrip(attempt)
+		resp, err := t.send(attempt)
 		if err != nil && refused != nil {
 			return refused, nil
 		}
@@ -56,6 +60,23 @@ func (t *remoteTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 		skipped = append(skipped, apartServer{address(), why})
 		t.CloseIdleConnections()
 	}
+}
+
+// send makes one attempt. It also asks for the members' addresses, until a server has sent them.
+func (t *remoteTransport) send(req *http.Request) (*http.Response, error) {
+	if t.dialer.Members == nil || t.hasMembers.Load() {
+		return t.Transport.RoundTrip(req)
+	}
+	req = req.Clone(req.Context())
+	req.Header.Set(api.MembersHeader, "1")
+	resp, err := t.Transport.RoundTrip(req)
+	if err != nil {
+		return nil, err
+	}
+	if list := resp.Header.Get(api.MembersHeader); list != "" && t.hasMembers.CompareAndSwap(false, true) {
+		t.dialer.Members(strings.Split(list, ","))
+	}
+	return resp, nil
 }
 
 // again returns the body of req, to be sent once more. It fails if the body can be sent only once.

@@ -50,6 +50,9 @@ type Remote struct {
 	// request. The skipped server takes no part in the cluster any more, or does not know this client; why has its
 	// answer.
 	LeftOut func(address string, why error)
+	// Members, if not nil, is called once with the addresses of all members of the cluster, as host:port. They come with the
+	// response to another request. A standalone or older server sends none, and neither does a member without a leader.
+	Members func(addresses []string)
 }
 
 // Client returns a client of r. It does not connect yet. If a connection is lost, the client connects to the first

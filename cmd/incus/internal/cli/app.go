@@ -77,6 +77,7 @@ func (a *App) AddGlobalFlags(root *cobra.Command) {
 // Finish ends a command that returned err: it saves the connection state, prints the error and returns the exit code.
 func (a *App) Finish(ctx context.Context, err error) int {
 	a.saveConnection()
+	a.saveMembers()
 	if a.output.err != nil && (err == nil || errors.Is(err, a.output.err)) {
 		err = a.output.exitError()
 	}

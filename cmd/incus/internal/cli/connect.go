@@ -168,7 +168,10 @@ func (a *App) ConnectSocket(addr string) *client.Client {
 
 // TLSRemote returns the TLS settings for conn. pinned is nil if the server certificate is signed by a CA.
 func (a *App) TLSRemote(conn *Connection, pinned *x509.Certificate, own *conf.ClientCert) (client.Remote, error) {
-	remote := client.Remote{Name: conn.Name, Pinned: pinned, Connected: conn.recordPeer, Moved: conn.recordEndorsed, LeftOut: a.warnSkippedAddress}
+	remote := client.Remote{
+		Name: conn.Name, Pinned: pinned, Connected: conn.recordPeer, Moved: conn.recordEndorsed, LeftOut: a.warnSkippedAddress,
+		Members: conn.recordMembers,
+	}
 	for _, addr := range conn.Remote.OrderedAddrs() {
 		address, err := hostPort(addr)
 		if err != nil {

@@ -29,6 +29,8 @@ type Connection struct {
 	// this command uploaded it.
 	newCert  *x509.Certificate
 	endorsed bool
+	// members has the addresses of the cluster's members, or is nil if the server has not sent them.
+	members []string
 }
 
 func (u *Connection) recordPeer(address string, cert *x509.Certificate) {
@@ -83,7 +85,7 @@ func (a *App) saveConnection() {
 				return err
 			}
 		}
-		if addr != "" && slices.Contains(r.Addrs, addr) {
+		if addr != "" && slices.Contains(r.CurrentAddrs(), addr) {
 			r.LastWorking = addr
 			c.Put(conn.Name, r)
 		}

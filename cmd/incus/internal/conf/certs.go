@@ -182,7 +182,9 @@ type remoteFile struct {
 
 // serverFiles lists the files that describe a remote's server; clientFiles lists its client credentials.
 func serverFiles() []remoteFile {
-	return []remoteFile{{"servercerts", ".crt", certMode}, {"oidctokens", ".json", keyMode}, {"jars", "", keyMode}}
+	return []remoteFile{
+		{"servercerts", ".crt", certMode}, {"members", ".json", configMode}, {"oidctokens", ".json", keyMode}, {"jars", "", keyMode},
+	}
 }
 
 func clientFiles() []remoteFile {

@@ -119,6 +119,9 @@ func (c *Config) collect(dir string, root *yaml.Node, global bool) error {
 		}
 		r := e.remote()
 		r.Global = global
+		if r.Protocol == ProtocolIncus && !r.Unix() {
+			r.Learned = readLearned(c.dirs, name, r.Addrs)
+		}
 		c.remotes[name] = r
 	}
 	if !global {

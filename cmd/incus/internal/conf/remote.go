@@ -27,6 +27,8 @@ const (
 type Remote struct {
 	// Addrs are URLs, tried in order. A URL that starts with "unix:" is a socket.
 	Addrs []string
+	// Learned is zero unless the remote follows the members of a cluster. It is not part of config.yml.
+	Learned Learned
 	// LastWorking is the address that responded last, if there are several, or "" if unknown.
 	LastWorking string
 	// AuthType is the authentication method: "tls", or empty for the same.
@@ -48,14 +50,15 @@ type Remote struct {
 // Unix reports whether the remote is reached over a socket.
 func (r Remote) Unix() bool { return len(r.Addrs) > 0 && strings.HasPrefix(r.Addrs[0], "unix:") }
 
-// OrderedAddrs returns Addrs rotated so that the last working address comes first.
+// OrderedAddrs returns CurrentAddrs rotated so that the last working address comes first.
 func (r Remote) OrderedAddrs() []string {
-	for i, addr := range r.Addrs {
+	addrs := r.CurrentAddrs()
+	for i, addr := range addrs {
 		if addr == r.LastWorking {
-			return append(append([]string{}, r.Addrs[i:]...), r.Addrs[:i]...)
+			return append(append([]string{}, addrs[i:]...), addrs[:i]...)
 		}
 	}
-	return r.Addrs
+	return addrs
 }
 
 // entry is the YAML form of a remote. Several addresses are joined with commas, as in Incus since version 7.0. A list

@@ -485,6 +485,6 @@ func (d *adder) save() error {
 			}
 		}
 		c.Put(d.name, d.remote)
-		return nil
+		return c.ForgetLearned(d.name) // Incus leaves the file when it removes a remote
 	})
 }

@@ -52,7 +52,8 @@ func remoteColumns(a *cli.App, f table.Format) []listing.Column[listedRemote] {
 }
 
 func withoutCredentials(r conf.Remote) conf.Remote {
-	r.Addrs = slices.Clone(r.Addrs)
+	r.Addrs = slices.Clone(r.CurrentAddrs())
+	r.Learned = conf.Learned{}
 	for i, addr := range r.Addrs {
 		r.Addrs[i] = conf.WithoutCredentials(addr)
 	}
@@ -177,6 +178,9 @@ func modifyRemote(a *cli.App, name string, change func(*conf.Remote) error) erro
 			return err
 		}
 		c.Put(name, r)
+		if r.Learned.Addrs == nil {
+			return c.ForgetLearned(name)
+		}
 		return nil
 	})
 }
@@ -300,7 +304,7 @@ func setURLCommand(a *cli.App) *cobra.Command {
 		RunE: func(_ *cobra.Command, args []string) error {
 			name := trimColon(args[0])
 			return modifyRemote(a, name, func(r *conf.Remote) (err error) {
-				r.LastWorking = ""
+				r.LastWorking, r.Learned = "", conf.Learned{}
 				if r.Protocol == conf.ProtocolIncus {
 					r.Addrs, err = normalizeAddresses(args[1:])
 				} else {
