@@ -31,6 +31,9 @@ type MemberReport struct {
 	AddressProblem string `json:"address_problem,omitempty" yaml:"address_problem,omitempty"`
 	// ListensOnAll is true if the member listens on a wildcard address, so that a router may translate its address.
 	ListensOnAll bool `json:"listens_on_all,omitempty" yaml:"listens_on_all,omitempty"`
+	// UnknownCaller is the IP address of a server that claims to be a member, and that this member rejects because it does
+	// not know its certificate. It is set only while this member has no leader.
+	UnknownCaller string `json:"unknown_caller,omitempty" yaml:"unknown_caller,omitempty"`
 	// Raft is nil while the replicated store is being opened.
 	Raft         *MemberRaft         `json:"raft" yaml:"raft"`
 	Disk         MemberDisk          `json:"disk" yaml:"disk"`

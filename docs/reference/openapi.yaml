@@ -10972,6 +10972,9 @@ components:
           nullable: true
           items:
             $ref: '#/components/schemas/TunnelReach'
+        unknown_caller:
+          description: '`unknown_caller` is the IP address of a server that claims to be a member, and that this member rejects because it does not know its certificate. It is set only while this member has no leader.'
+          type: string
         uptime_seconds:
           type: integer
           format: int64

@@ -80,6 +80,7 @@ func (r *Reporter) report(reach func(*api.MemberReport, *raftstore.Store)) api.M
 		if m, ok := view.Member(store.ID()); ok && view.Cluster().Enabled {
 			report.Name, report.ID, report.Address = m.Name, m.ID, m.Address
 		}
+		report.UnknownCaller = store.UnknownCaller()
 		if fenced := store.FenceReason(); fenced != nil {
 			report.ShutOut, report.ShutOutReason = fenced.Message, fenced.Reason
 		}

@@ -316,6 +316,9 @@ func (e *Endpoint) Serve(conn *tls.Conn) {
 		return
 	}
 	s, answer := e.welcome(h, conn.ConnectionState().PeerCertificates)
+	if called, ok := e.attached(h.To); ok && h.From != h.To && answer.Error != nil && answer.Error.Reason == api.NotAuthorized {
+		called.hints.refused(conn.RemoteAddr())
+	}
 	if err := writeMessage(conn, answer); err != nil || answer.Error != nil {
 		return
 	}

@@ -2,6 +2,7 @@ package raftstore
 
 import (
 	"context"
+	"net"
 	"sync"
 	"time"
 )
@@ -12,11 +13,18 @@ import (
 // leader cannot tell: its connections are refused as those of an unauthenticated caller, and all others are followers.
 // So when a server with an unknown ID connects, this member asks the members that it knows who that is. They answer on
 // connections on which both ends have proved who they are.
+//
+// If none of those members is left, this member stays out until an administrator gives it a replacement token. Any proof that
+// the caller could bring, such as the cluster key or a signed introduction, would also be in the hands of the servers that
+// were removed meanwhile.
 type peerHints struct {
 	mu     sync.Mutex
 	peers  map[string]hint
 	asking bool
 	asked  time.Time
+	// refusedFrom is the source address of the last caller that was refused as unknown, at the time refusedAt.
+	refusedFrom string
+	refusedAt   time.Time
 }
 
 type hint struct {
@@ -31,6 +39,8 @@ const (
 	askPause = 100 * time.Millisecond
 	// maxHints bounds how many hints are remembered.
 	maxHints = 64
+	// refusalAge is how long a refused caller is reported. A leader retries more often.
+	refusalAge = 30 * time.Second
 )
 
 func (h *peerHints) get(id string, applied uint64) (Peer, bool) {
@@ -54,6 +64,27 @@ func (h *peerHints) put(id string, r PeerReply) {
 		h.peers = make(map[string]hint)
 	}
 	h.peers[id] = hint{Peer{ID: id, Address: r.Address, Fingerprint: r.Fingerprint}, r.Index}
+	h.refusedAt = time.Time{}
+}
+
+// refused records that an unknown server at source has called this member by its ID.
+func (h *peerHints) refused(source net.Addr) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.refusedFrom, _, _ = net.SplitHostPort(source.String()) // it is a TCP address
+	h.refusedAt = time.Now()
+}
+
+// UnknownCaller returns the IP address of a server that claims to be a member, and that no known member has confirmed since
+// this member lost its leader; "" if there is none. The claim is not authenticated, so it serves only for a diagnosis.
+func (s *Store) UnknownCaller() string {
+	lost, since := s.leaderLost()
+	s.hints.mu.Lock()
+	defer s.hints.mu.Unlock()
+	if !lost || s.hints.refusedAt.Before(since) || time.Since(s.hints.refusedAt) > refusalAge {
+		return ""
+	}
+	return s.hints.refusedFrom
 }
 
 // begin reports whether a question may be asked now.

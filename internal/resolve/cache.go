@@ -90,22 +90,24 @@ func NewCache(cfg CacheConfig) *Cache {
 	return &Cache{cfg: cfg, changed: make(chan struct{}, 1)}
 }
 
-// Load adds the records in the file. A missing file is no error. After an error the Cache works without the records.
+// Load reads the file, before the first use. A missing file is no error. After an error the Cache works without the records.
 func (c *Cache) Load() error {
 	var saved map[string]record
 	if err := durable.ReadJSON(c.cfg.File, &saved); err != nil {
 		return durable.IgnoreMissing(err)
 	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	for name, r := range saved {
 		r.Answer = collect.Filter(r.Answer, netip.Addr.IsValid)
-		c.update(name, func(e *entry) { e.record = r })
+		collect.Put(&c.entries, name, &entry{record: r, used: time.Now()})
 	}
 	return nil
 }
 
 // Run writes the file after each change, until ctx ends. No connection waits for the disk.
 func (c *Cache) Run(ctx context.Context) {
-	for ctx.Err() == nil {
+	for failing := false; ctx.Err() == nil; {
 		select {
 		case <-c.changed:
 		case <-ctx.Done():
@@ -113,8 +115,12 @@ func (c *Cache) Run(ctx context.Context) {
 				return
 			}
 		}
-		if err := durable.WriteJSON(c.cfg.File, c.prune()); err != nil {
+		err := durable.WriteJSON(c.cfg.File, c.prune())
+		if err != nil && !failing {
 			c.cfg.Log.Warn("cannot save the IP addresses of members; retrying", "err", err)
+		}
+		failing = err != nil
+		if failing {
 			wait.Notify(c.changed)
 			wait.Sleep(ctx, saveRetryInterval)
 		}
@@ -148,7 +154,7 @@ func (c *Cache) get(name string) (copied entry) {
 	return copied
 }
 
-// candidates returns all addresses at which the server may be, in the resolver's favor.
+// candidates returns all addresses at which the server may be, the resolver's answer first.
 func (e entry) candidates() []netip.Addr {
 	return collect.Filter(collect.Union(slices.Clone(e.Answer), e.Verified, e.suggested), netip.Addr.IsValid)
 }

@@ -88,6 +88,7 @@ func TestMembersWithNamesNeedNoNameServer(t *testing.T) {
 		{serverFailure, nil},
 		{unknownName, nil},
 		{answerQueries, map[string]string{"node1.lab": "192.0.2.102", "node2.lab": "192.0.2.9", "node3.lab": "192.0.2.101"}},
+		{answerQueries, map[string]string{"node1.lab": "127.0.0.1", "node2.lab": "127.0.0.1", "node3.lab": "0.0.0.0"}},
 	} {
 		t.Logf("name servers: %+v", fault)
 		c.setDNS(fault.code, fault.records)

@@ -11,9 +11,10 @@ import (
 
 // Base names of the key pairs in the state directory. Each pair is NAME.crt and NAME.key.
 const (
-	serverPair  = "server"
-	nextPair    = "server.next" // replaces serverPair once the member's row has its certificate
-	clusterPair = "cluster"
+	serverPair   = "server"
+	nextPair     = "server.next" // replaces serverPair once the member's row has its certificate
+	clusterPair  = "cluster"
+	suppliedPair = "server.supplied" // an administrator's pair that a rejoin has replaced; never read
 )
 
 func (k *Keys) files(pair string) (cert, key string) {

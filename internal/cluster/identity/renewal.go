@@ -81,11 +81,17 @@ func (r *Renewer) reconcile(ctx context.Context) error {
 }
 
 // Regenerate gives a standalone or returning server a new key pair. It refuses to replace one that an administrator
-// supplied. The caller must have blocked joins.
+// has supplied to a standalone server, whose clients trust it. A returning member shows its pair only to other members, and
+// cannot rejoin without a new one, so it sets a supplied pair aside. The caller must have blocked joins.
 func (r *Renewer) Regenerate(ctx context.Context) error {
 	defer r.renewing.Lock("")()
-	if !r.keys.Server().Generated() {
-		return errors.New("its certificate was supplied by an administrator")
+	if current := r.keys.Server(); !current.Generated() {
+		if !r.env.Store.Local().Cluster().Enabled {
+			return errors.New("its certificate was supplied by an administrator")
+		}
+		if err := current.Save(r.keys.files(suppliedPair)); err != nil {
+			return err
+		}
 	}
 	if err := r.runStep(ctx, stepGenerate, nil); err != nil {
 		return err

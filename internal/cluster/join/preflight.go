@@ -103,7 +103,8 @@ func (a *attempt) checkWithCluster(ctx context.Context) (newKey bool, err error)
 		problems = append(problems, a.verifyNames(ctx, report.Addresses)...)
 	}
 	isKey := func(p api.Error) bool { return p.Reason == api.CertTaken }
-	if others := slices.DeleteFunc(slices.Clone(problems), isKey); report.NewKey && a.cfg.Own().Generated() && len(others) > 0 {
+	mayReplaceKey := a.cfg.Own().Generated() || a.formerID != ""
+	if others := slices.DeleteFunc(slices.Clone(problems), isKey); report.NewKey && mayReplaceKey && len(others) > 0 {
 		return false, joinProblems(others) // the server will generate a new key when these problems are solved
 	}
 	return report.NewKey, joinProblems(problems)

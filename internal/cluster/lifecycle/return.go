@@ -27,9 +27,10 @@ func (l *Lifecycle) vetJoin(report *api.JoinReport) (formerID string, err error)
 		case name != "" && name != report.Name && !l.hasPoolOfPredecessor(report):
 			return "", api.Errorf(api.TokenWrongName, "This server was member %q, but the token replaces %q", name, report.Name).
 				WithHint("%s", state.ReturnHint(name))
-		case report.Offline == self && l.current.Excluded() == nil:
-			return "", api.Errorf(api.AlreadyClustered, "This server is still member %q of that cluster, and needs no join", name).
-				WithHint("run incus cluster doctor to find out why it is offline")
+		case report.Offline == self && l.current.Excluded() == nil && view.Leader != "":
+			// A member without a leader may know none of the present members. Only the token tells it whom to trust.
+			return "", api.Errorf(api.AlreadyClustered, "This server has reconnected to that cluster as member %q, and needs no join", name).
+				WithHint("revoke the token: incus cluster revoke-token %s", report.Name)
 		}
 		return self, nil
 	}

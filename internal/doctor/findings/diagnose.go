@@ -10,7 +10,7 @@ import (
 // Diagnose returns the findings, the most severe first.
 func Diagnose(e Evidence) []api.Finding {
 	d := newDiagnosis(e)
-	if d.notParticipating() {
+	if d.notParticipating() || d.stranded() {
 		return d.findings // its knowledge of the other members is out of date
 	}
 	for _, check := range []func(){

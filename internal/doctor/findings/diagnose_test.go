@@ -235,7 +235,17 @@ var cases = []struct {
 			m := e.member("m4")
 			m.Report, m.Problem, m.Detail = nil, api.ReachRejected, "not authorized"
 		},
-		[]string{"error member_refuses m4 m1"}, []string{"rejects m1 as a member: not authorized", "compare the clocks"},
+		[]string{"error member_refuses m4 m1"}, []string{"rejects m1 as a member: not authorized", "incus cluster replace m4"},
+	},
+	{
+		"a member whose peers were all replaced", 3,
+		func(e *Evidence) {
+			e.down("m2", api.ReachRefused)
+			e.down("m3", api.ReachWrongServer)
+			e.leaderless(time.Minute)
+			e.member("m1").Report.UnknownCaller = "10.0.0.7"
+		},
+		[]string{"error member_stranded m1"}, []string{"the server at 10.0.0.7", "(m2 and m3)", "incus cluster replace m1"},
 	},
 	{
 		"a member that shuts others out", 4,

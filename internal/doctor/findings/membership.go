@@ -30,6 +30,24 @@ func (d *diagnosis) notParticipating() bool {
 	return true
 }
 
+// stranded reports whether By has no leader because it does not know the present members. If so, it adds that as a finding.
+func (d *diagnosis) stranded() bool {
+	by, ok := d.member(d.By)
+	if !ok || by.Report == nil || by.Report.UnknownCaller == "" || d.hasQuorum() {
+		return false
+	}
+	silent := slices.DeleteFunc(slices.Clone(d.Members), func(m Member) bool { return m.Report != nil })
+	next := "to continue, " + rejoinStep(d.By)
+	if len(silent) > 0 {
+		next = fmt.Sprintf("if none of the members that %s knows (%s) is left in the cluster at its former address, %s. "+
+			"Otherwise start one of them, which then confirms the new members", d.By, list(names(silent)), rejoinStep(d.By))
+	}
+	d.add(api.SeverityError, MemberStranded, []string{d.By},
+		fmt.Sprintf("%s has no leader, and rejects the server at %s, which claims to be a member: that server may have joined "+
+			"while %s was offline, and no member that %s knows confirms it", d.By, by.Report.UnknownCaller, d.By, d.By), next)
+	return true
+}
+
 // transitions checks recoveries, removals and maintenance.
 func (d *diagnosis) transitions() {
 	if others := slices.DeleteFunc(slices.Clone(d.Members), func(m Member) bool { return !m.SplitBrain }); len(others) > 0 {

@@ -85,6 +85,9 @@ func (d *diagnosis) quorum() {
 		next += "; if their disks are permanently lost, see docs/how-to/quorum-loss.md; " +
 			"if the cluster was restored elsewhere, see docs/how-to/rejoin.md"
 	}
+	if len(d.reported()) == 1 { // no member tells a server that was removed, or that has a new address, of its successors
+		next += fmt.Sprintf(". If the other members were replaced while %s was offline, %s", d.By, rejoinStep(d.By))
+	}
 	if by, ok := d.member(d.By); ok && d.addressWrong(by) {
 		next = fmt.Sprintf("fix the address of %s first, see below; "+
 			"if all members have new addresses, stop all daemons, and set the new list on each with incus admin cluster edit, "+

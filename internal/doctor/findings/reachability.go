@@ -101,10 +101,14 @@ func (d *diagnosis) refuses(m Member, callers []string, detail string) {
 			fmt.Sprintf("upgrade %s, which then verifies only the key; see below for the certificate of %s", m.Name, callers[i]))
 		return
 	}
+	next := fmt.Sprintf("run incus cluster doctor on %s and on %s: one of them has missed a change of the members, "+
+		"such as a join, a removal or a recovery", m.Name, callers[0])
+	if d.hasQuorum() { // the callers are members, so m is the one with the outdated list
+		next = fmt.Sprintf("%s accepts a member that has joined in its absence once a member that it knows confirms it, "+
+			"which takes seconds; if none of those is left, %s", m.Name, rejoinStep(m.Name))
+	}
 	d.add(api.SeverityError, MemberRefuses, append([]string{m.Name}, callers...),
-		fmt.Sprintf("%s responds, but rejects %s as a member: %s", m.Name, list(callers), detail),
-		fmt.Sprintf("compare the clocks (run date on %s and %s): a certificate is accepted only during its validity period; "+
-			"if the clocks agree, one of the members was removed, or fenced by a recovery", m.Name, list(callers)))
+		fmt.Sprintf("%s responds, but rejects %s as a member: %s", m.Name, list(callers), detail), next)
 }
 
 // hasInvalidCertificate reports whether the member of that name says that its own certificate is not valid at present.
@@ -152,9 +156,11 @@ func (d *diagnosis) offline(m Member) {
 }
 
 func (d *diagnosis) wrongServer(m Member, detail string) {
-	d.add(api.SeverityError, WrongServer, []string{m.Name},
-		fmt.Sprintf("The server at %s is not %s (%s)", m.Address, m.Name, detail),
-		fmt.Sprintf("restore the address of %s, or set its new address: on %s, incus admin cluster set-address ADDRESS", m.Name, m.Name))
+	next := fmt.Sprintf("restore the address of %s, or set its new address: on %s, incus admin cluster set-address ADDRESS", m.Name, m.Name)
+	if m.Offline && d.hasQuorum() {
+		next += "; if that server is " + m.Name + " with a new key or database, " + rejoinStep(m.Name)
+	}
+	d.add(api.SeverityError, WrongServer, []string{m.Name}, fmt.Sprintf("The server at %s is not %s (%s)", m.Address, m.Name, detail), next)
 }
 
 // bySpecificity has the kinds of problems, the most specific first. A refused connection comes from the host itself,
