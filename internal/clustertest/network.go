@@ -30,8 +30,10 @@ type link struct {
 	cut bool
 	// blocked lets no new connection be opened in this direction.
 	blocked bool
-	delay   time.Duration
-	rate    int // bytes per second of each connection; 0 is without limit
+	// limit is the size of the largest write that arrives; 0 is without limit.
+	limit int
+	delay time.Duration
+	rate  int // bytes per second of each connection; 0 is without limit
 }
 
 // NewNetwork returns a network without hosts or faults.
@@ -52,6 +54,11 @@ func (n *Network) Cut(a, b string) { n.CutOneWay(a, b); n.CutOneWay(b, a) }
 // CutOneWay stops what from sends to to.
 func (n *Network) CutOneWay(from, to string) {
 	n.change(func() { n.link(from, to).cut = true })
+}
+
+// Reconnect ends the cut of one direction.
+func (n *Network) Reconnect(from, to string) {
+	n.change(func() { n.link(from, to).cut = false })
 }
 
 // Block drops what would open a connection from one host to another, as a firewall does.
@@ -89,6 +96,12 @@ func (n *Network) Delay(from, to string, d time.Duration) {
 // Throttle lets each connection carry so many bytes per second from one host to another.
 func (n *Network) Throttle(from, to string, rate int) {
 	n.change(func() { n.link(from, to).rate = rate })
+}
+
+// Narrow holds back each write of more than limit bytes from one host to another, and what follows it on its connection, as a link
+// does that drops large packets. 0 removes the limit.
+func (n *Network) Narrow(from, to string, limit int) {
+	n.change(func() { n.link(from, to).limit = limit })
 }
 
 // Heal removes all cuts, delays and limits.
@@ -299,6 +312,7 @@ func (c *conn) Read(p []byte) (int, error) {
 		case expired(c.readDeadline):
 			return 0, &net.OpError{Op: "read", Net: "mem", Err: os.ErrDeadlineExceeded}
 		case c.in.link.cut, c.in.forgotten:
+		case len(c.in.chunks) > 0 && c.in.link.limit > 0 && len(c.in.chunks[0].data) > c.in.link.limit:
 		case len(c.in.chunks) > 0:
 			first := &c.in.chunks[0]
 			if wait := time.Until(first.ready); wait > 0 {

@@ -129,6 +129,7 @@ var allowed = map[string][]string{
 	"test/hosts":                 {},
 	"test/imports":               {},
 	"test/loopback":              {},
+	"test/liveness":              {"internal/wait"},
 	"test/memory":                {},
 	"test/ownnet":                {},
 	"test/webdriver":             {},

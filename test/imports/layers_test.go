@@ -34,7 +34,7 @@ var sharedWithClient = []string{"api", "buildinfo", "endorsement", "simplestream
 // exceptions are the imports that the layers would forbid.
 var exceptions = map[string][]string{
 	"cmd/incusd":           {"client", "cmd/incusd/internal/early", "cmd/internal/help"},
-	"internal/clustertest": {"client", "test/memory"},
+	"internal/clustertest": {"client", "test/liveness", "test/memory"},
 }
 
 func isOfDaemon(path string) bool {
