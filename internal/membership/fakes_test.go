@@ -313,10 +313,10 @@ func (b *bed) Remove(_ context.Context, id string) error {
 }
 
 // TransferLeadership blocks, as Raft's method does, until this member stops leading.
-func (b *bed) TransferLeadership(ctx context.Context, to string) error {
-	b.step("transfer", to)
+func (b *bed) TransferLeadership(ctx context.Context, to ...string) (string, error) {
+	b.step("transfer", to[0])
 	<-ctx.Done()
-	return ctx.Err()
+	return "", ctx.Err()
 }
 
 func (b *bed) SilentFor(id string) (time.Duration, bool) {

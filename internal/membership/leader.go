@@ -25,7 +25,8 @@ type Raft interface {
 	Promote(ctx context.Context, id string) error
 	Demote(ctx context.Context, id string) error
 	Remove(ctx context.Context, id string) error
-	TransferLeadership(ctx context.Context, to string) error
+	// TransferLeadership tries the members in the given order, and returns the one that leads.
+	TransferLeadership(ctx context.Context, to ...string) (leader string, err error)
 	// LastAnswer returns how long ago a member answered this one, by the monotonic clock. heard is false if it never
 	// did.
 	LastAnswer(id string) (ago time.Duration, heard bool)
@@ -156,11 +157,12 @@ func (t *term) roleStep(ctx context.Context, view *raftstore.View, servers []sta
 	if changes := Plan(members, targets(view.View)); len(changes) > 0 {
 		return t.assign(ctx, view, changes)
 	}
-	step, ok := nextStep(seats(view.View, servers, members))
+	seats := seats(view.View, servers, members)
+	step, ok := nextStep(seats)
 	if !ok {
 		return idle
 	}
-	return t.applyStep(ctx, view, step)
+	return t.applyStep(ctx, view, step, seats)
 }
 
 func targets(view *state.View) Targets {
@@ -186,7 +188,7 @@ func (t *term) assign(ctx context.Context, view *raftstore.View, changes []state
 }
 
 // applyStep makes one change of Raft's configuration.
-func (t *term) applyStep(ctx context.Context, view *raftstore.View, step Step) time.Duration {
+func (t *term) applyStep(ctx context.Context, view *raftstore.View, step Step, seats []Seat) time.Duration {
 	stepCtx, cancel := context.WithTimeout(ctx, t.set.ChangeTimeout)
 	defer cancel()
 	var err error
@@ -200,7 +202,7 @@ func (t *term) applyStep(ctx context.Context, view *raftstore.View, step Step) t
 	case StepRemove:
 		err = t.raft.Remove(stepCtx, step.ID)
 	case StepTransfer:
-		err = t.raft.TransferLeadership(stepCtx, step.ID)
+		_, err = t.raft.TransferLeadership(stepCtx, nextLeaders(seats)...)
 	}
 	switch {
 	case ctx.Err() != nil: // the next leader looks again

@@ -1,6 +1,10 @@
 package membership
 
-import "slices"
+import (
+	"slices"
+
+	"incusd/internal/collect"
+)
 
 // A StepKind is a kind of change of Raft's configuration.
 type StepKind int
@@ -161,23 +165,28 @@ func nextStep(seats []Seat) (Step, bool) {
 }
 
 // stepAside hands leadership to a less reluctant member. The leader may keep its vote.
-func stepAside(seats []Seat) (Step, bool) {
-	from, to := slices.IndexFunc(seats, func(s Seat) bool { return s.Leader }), nextLeader(seats)
-	if from < 0 || to < 0 || seats[to].reluctance() >= seats[from].reluctance() {
-		return Step{}, false
-	}
-	return Step{StepTransfer, seats[to].ID}, true
+func stepAside(seats []Seat) (Step, bool) { return transferTo(successorsOf(seats, false)) }
+
+// nextLeaders returns the IDs of the voters that may replace the leader in a StepTransfer, the preferred one first.
+func nextLeaders(seats []Seat) []string { return successorsOf(seats, count(seats).leaving) }
+
+// successorsOf returns the IDs of the voters that have the log and keep their vote, the least reluctant first. Unless the leader
+// must leave, they are less reluctant than the leader, so that none of them hands leadership back.
+func successorsOf(seats []Seat, leaving bool) []string {
+	leader := slices.IndexFunc(seats, func(s Seat) bool { return s.Leader })
+	able := collect.Filter(seats, func(s Seat) bool {
+		better := leaving || leader >= 0 && s.reluctance() < seats[leader].reluctance()
+		return better && s.Wanted && s.Voter && s.Ready && s.Online && !s.Leader
+	})
+	slices.SortStableFunc(able, func(a, b Seat) int { return a.reluctance() - b.reluctance() })
+	return collect.Map(able, func(s Seat) string { return s.ID })
 }
 
-// nextLeader returns the index of the voter that should lead next; -1 if none can. It must have the log.
-func nextLeader(seats []Seat) int {
-	best := -1
-	for i, s := range seats {
-		if s.Wanted && s.Voter && s.Ready && s.Online && !s.Leader && (best < 0 || s.reluctance() < seats[best].reluctance()) {
-			best = i
-		}
+func transferTo(successors []string) (Step, bool) {
+	if len(successors) == 0 {
+		return Step{}, false
 	}
-	return best
+	return Step{StepTransfer, successors[0]}, true
 }
 
 // replaceGone demotes a dead voter whose successor is ready.
@@ -218,11 +227,7 @@ func (t tally) shrink(seats []Seat) (Step, bool) {
 	if !t.leaving {
 		return Step{}, false
 	}
-	to := nextLeader(seats)
-	if to < 0 {
-		return Step{}, false
-	}
-	return Step{StepTransfer, seats[to].ID}, true
+	return transferTo(successorsOf(seats, true))
 }
 
 // drop demotes a member. It removes a server that is not a member from the configuration altogether.

@@ -31,24 +31,25 @@ func Transfer(ctx context.Context, store LeadingStore, set Settings, to string) 
 	if to == store.ID() {
 		return to, nil
 	}
-	to, err = awaitNext(ctx, store, set, to)
+	next, err := awaitNext(ctx, store, set, to)
 	if err != nil {
 		return "", err
 	}
-	if err := store.TransferLeadership(ctx, to); err != nil {
-		if ctx.Err() != nil {
-			return "", fmt.Errorf("transfer leadership: %w", err)
-		}
-		return "", api.Errorf(api.Unavailable, "Leadership was not transferred to cluster member %q: %v", memberName(store.Local(), to), err).
-			WithHint("incus cluster list shows the leader")
+	leader, err = store.TransferLeadership(ctx, next...)
+	switch {
+	case err == nil:
+		return leader, nil
+	case ctx.Err() != nil:
+		return "", fmt.Errorf("transfer leadership: %w", err)
 	}
-	return to, nil
+	return "", api.Errorf(api.Unavailable, "Leadership was not transferred: %v", err).
+		WithHint("incus cluster list shows the leader, and incus cluster doctor finds slow members")
 }
 
-// awaitNext chooses which member leads next: the one with the ID to, or the best one if to is empty. A new leader has
+// awaitNext returns the members that may lead next: the one with the ID to, or all successors if to is empty. A new leader has
 // not heard all members yet, and a member may lack the newest entries for a moment. awaitNext waits for that, for
 // retryTimeout at most.
-func awaitNext(ctx context.Context, store LeadingStore, set Settings, to string) (next string, err error) {
+func awaitNext(ctx context.Context, store LeadingStore, set Settings, to string) (next []string, err error) {
 	const (
 		retryTimeout = 2 * time.Second
 		interval     = 10 * time.Millisecond
@@ -66,40 +67,39 @@ func awaitNext(ctx context.Context, store LeadingStore, set Settings, to string)
 	}
 }
 
-// chooseNext chooses among members which one leads next: the one with the ID to, called name, or the best one if to
-// is empty. If it rejects, soon says that the refusal may end when a member answers.
-func chooseNext(members []Candidate, to, name string) (next string, soon bool, err error) {
+// chooseNext returns the members that may lead next: the one with the ID to, called name, or all successors if to is
+// empty. If it rejects, soon says that the refusal may end when a member answers.
+func chooseNext(members []Candidate, to, name string) (next []string, soon bool, err error) {
 	if to != "" {
 		soon, err = mayLead(members, to, name)
-		return to, soon, err
+		return []string{to}, soon, err
 	}
-	next = successor(members)
-	if next != "" {
+	next = successors(members)
+	if len(next) > 0 {
 		return next, false, nil
 	}
 	for i := range members {
 		soon = soon || members[i].Online && !members[i].Ready
 		members[i].Ready = members[i].Online
 	}
-	return "", soon && successor(members) != "",
+	return nil, soon && len(successors(members)) > 0,
 		api.Errorf(api.CannotLead, "No other member can become leader: no other voter is online and caught up")
 }
 
-// successor returns the ID of the voter that should lead after the current leader; "" if none can. The voter must be
-// ready, and not a witness, which would hand leadership back. One that will keep its vote is preferred.
-func successor(members []Candidate) string {
-	members = inOrder(members)
-	best := ""
-	for _, m := range members {
+// successors returns the IDs of the voters that can lead after the current leader. They are ready, and no witnesses, which
+// would hand leadership back. Those that will keep their vote come first.
+func successors(members []Candidate) []string {
+	var staying, leaving []string
+	for _, m := range inOrder(members) {
 		switch {
 		case m.Leader || !m.Voter || !m.Ready || m.Fenced || m.Witness:
 		case m.steady() && m.Role == state.RoleVoter:
-			return m.ID
-		case best == "":
-			best = m.ID
+			staying = append(staying, m.ID)
+		default:
+			leaving = append(leaving, m.ID)
 		}
 	}
-	return best
+	return append(staying, leaving...)
 }
 
 // mayLead fails with the reason why the member id, called name, cannot lead next. soon says that this ends when the

@@ -2,6 +2,7 @@ package membership
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -13,15 +14,15 @@ import (
 
 func TestSuccessorIsAVoterThatStays(t *testing.T) {
 	for _, tt := range []struct{ name, members, want string }{
-		{"the first other voter", "1:voter*,leader 2:voter* 3:voter*", "m2"},
+		{"the first other voter", "1:voter*,leader 2:voter* 3:voter*", "m2 m3"},
 		{"not one that is offline or slow", "1:voter*,leader 2:voter*,off 3:voter*,slow 4:voter*", "m4"},
 		{"not a stand-by", "1:voter*,leader 2:stand-by", ""},
-		{"rather one that stays", "1:voter*,leader 2:voter*,evac 3:spare* 4:voter*", "m4"},
+		{"rather one that stays", "1:voter*,leader 2:voter*,evac 3:spare* 4:voter*", "m4 m2 m3"},
 		{"or one that goes", "1:voter*,leader 2:voter*,evac 3:stand-by", "m2"},
 		{"never a fenced one", "1:voter*,leader 2:voter*,fenced 3:stand-by", ""},
 		{"nobody", "1:voter*,leader", ""},
 	} {
-		if got := successor(parseMembers(t, tt.members)); got != tt.want {
+		if got := strings.Join(successors(parseMembers(t, tt.members)), " "); got != tt.want {
 			t.Errorf("%s: %q, expected %q", tt.name, got, tt.want)
 		}
 	}
@@ -37,7 +38,7 @@ func TestTransferWaitsForAMemberThatAnswersSoon(t *testing.T) {
 			delete(b.answers, "id-2") // the leader is new and has heard of nobody
 			time.AfterFunc(time.Second, func() { b.answer(2) })
 			start := time.Now()
-			if next, err := awaitNext(t.Context(), b, Settings{}.withDefaults(), to); err != nil || next != "id-2" || time.Since(start) < time.Second {
+			if next, err := awaitNext(t.Context(), b, Settings{}.withDefaults(), to); err != nil || !slices.Equal(next, []string{"id-2"}) || time.Since(start) < time.Second {
 				t.Errorf("to %q: %q, %v", to, next, err)
 			}
 			b.setLagging(2, true)
@@ -65,7 +66,7 @@ func TestChooseNextWaitsOnlyForMembersThatMayLead(t *testing.T) {
 		{"one that is offline", "1:voter*,leader 2:voter*,off", "m2", "m2", false},
 	} {
 		next, soon, err := chooseNext(parseMembers(t, tt.members), tt.to, "node")
-		if next != tt.want || soon != tt.soon || (err == nil) != (tt.name == "any, the one that is ready") {
+		if strings.Join(next, " ") != tt.want || soon != tt.soon || (err == nil) != (tt.name == "any, the one that is ready") {
 			t.Errorf("%s: %q, soon %v, %v", tt.name, next, soon, err)
 		}
 	}

@@ -15,11 +15,11 @@ func TestLogBehindASnapshotIsBoundedByNumberAndBytes(t *testing.T) {
 		snapshot extent
 		first    uint64 // the log's first index after Raft wanted all but the last four entries deleted
 	}{
-		{"small entries", 100, extent{100, 1 << 20}, 51},
-		{"large ones", minLogBytes / 20, extent{100, 1 << 20}, 81},
-		{"large ones, as the state", minLogBytes / 20, extent{100, 2 * minLogBytes}, 61},
-		{"each larger than all may be", minLogBytes + 1, extent{100, 1 << 20}, 97},
-		{"all older than a leader's snapshot", 100, extent{1000, 1 << 20}, 97},
+		{"small entries", 100, extent{index: 100, bytes: 1 << 20}, 51},
+		{"large ones", minLogBytes / 20, extent{index: 100, bytes: 1 << 20}, 81},
+		{"large ones, as the state", minLogBytes / 20, extent{index: 100, bytes: 2 * minLogBytes}, 61},
+		{"each larger than all may be", minLogBytes + 1, extent{index: 100, bytes: 1 << 20}, 97},
+		{"all older than a leader's snapshot", 100, extent{index: 1000, bytes: 1 << 20}, 97},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -61,7 +61,7 @@ func TestSnapshotThatTheLogDoesNotGoOnFromIsDropped(t *testing.T) {
 		if err := sink.Close(); err != nil {
 			t.Fatal(err)
 		}
-		if got := s.newestExtent(); got != (extent{index, index}) {
+		if got := s.newestExtent(); got != (extent{index: index, term: 1, bytes: index}) {
 			t.Errorf("the newest snapshot is %+v", got)
 		}
 	}
@@ -78,5 +78,24 @@ func TestSnapshotThatTheLogDoesNotGoOnFromIsDropped(t *testing.T) {
 	}
 	if _, err := os.Stat(filepath.Join(s.dir, s.finished()[0], "state.bin")); err != nil {
 		t.Error(err)
+	}
+}
+
+// The leader's snapshot arrives while this member writes one of its own.
+func TestEarlierSnapshotThatIsFinishedLastIsNotTheNewest(t *testing.T) {
+	s, err := openSnapshots(t.TempDir(), newRaftLog(discard))
+	if err != nil {
+		t.Fatal(err)
+	}
+	own, ownErr := s.Create(raft.SnapshotVersionMax, 10, 1, raft.Configuration{}, 1, idEncoder{})
+	received, receivedErr := s.Create(raft.SnapshotVersionMax, 20, 1, raft.Configuration{}, 1, idEncoder{})
+	if ownErr != nil || receivedErr != nil {
+		t.Fatal(ownErr, receivedErr)
+	}
+	if err := received.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if err := own.Close(); err == nil || s.newestExtent().index != 20 {
+		t.Errorf("the newest snapshot is %+v, after: %v", s.newestExtent(), err)
 	}
 }

@@ -185,6 +185,9 @@ const (
 	PointPublished = "published"
 )
 
+// PointTerm is the step at which Config.Reach is called before each write of a member's term or vote.
+const PointTerm = "term"
+
 // These are the steps of a change of who votes or leads at which Config.Reach is called, on the leader.
 const (
 	// PointPromote: a member is about to get a vote. PointPromoted: it has it.

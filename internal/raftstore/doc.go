@@ -14,6 +14,7 @@
 //   - An acknowledged command is committed. Every Read that begins later sees it, on any member.
 //   - When Propose succeeds, the proposing member has applied the command.
 //   - A member that is behind is not taken for one without a quorum.
+//   - A leader that cannot commit does not remain the leader.
 //   - A request takes effect once, however often it is sent again.
 //   - No call waits for ever for a leader: without a quorum it fails with api.NoQuorum, and if the answer to a change
 //     was lost, with api.OutcomeUnknown.

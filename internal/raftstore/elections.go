@@ -1,6 +1,7 @@
 package raftstore
 
 import (
+	"bytes"
 	"context"
 	"slices"
 
@@ -64,4 +65,33 @@ func (s *Store) isUncommittedDemotion(peer string, term uint64, l *raft.Log) boo
 	// A promotion may follow an entry of an earlier term, and the commit may then need the peer. For an entry of this
 	// term, voters may be outdated: Raft begins to send a configuration before it reports it.
 	return l.Term == term || !slices.Contains(s.voters(), peer)
+}
+
+// These are the keys under which hashicorp/raft records this member's last vote.
+var (
+	keyVoteTerm      = []byte("LastVoteTerm")
+	keyVoteCandidate = []byte("LastVoteCand")
+)
+
+// voteOrder writes the candidate of a vote before its term. The library writes the term first. After a crash between the two, it
+// takes the candidate of an earlier vote for that of the new term, and repeats that vote without comparing the logs
+// (hashicorp/raft#661). In the other order, the half-written vote belongs to a term that has passed.
+type voteOrder struct {
+	raft.StableStore
+	term uint64 // of the vote that Raft's main goroutine is writing
+}
+
+func (v *voteOrder) SetUint64(key []byte, value uint64) error {
+	if bytes.Equal(key, keyVoteTerm) {
+		v.term = value
+		return nil
+	}
+	return v.StableStore.SetUint64(key, value)
+}
+
+func (v *voteOrder) Set(key, value []byte) error {
+	if err := v.StableStore.Set(key, value); err != nil || !bytes.Equal(key, keyVoteCandidate) {
+		return err
+	}
+	return v.StableStore.SetUint64(keyVoteTerm, v.term)
 }

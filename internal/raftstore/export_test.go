@@ -4,6 +4,8 @@ import (
 	"bufio"
 	"bytes"
 	"crypto/x509"
+	"errors"
+	"io"
 	"net"
 	"testing"
 
@@ -93,4 +95,74 @@ func StoredTerm(dir string) (uint64, error) {
 func (s *Store) NoQuorumAfter(silent map[string]bool) error {
 	s.reachability.set(silent)
 	return s.noQuorum("no leader")
+}
+
+// AppendUncommitted appends n entries at once, without waiting for the commit of any.
+func (s *Store) AppendUncommitted(n int) {
+	for range n {
+		s.raft.Apply([]byte("never applied"), 0)
+	}
+}
+
+// SnapshotAndTruncate takes a snapshot, and deletes the entries that it covers, as a member does whose disk is full.
+func (s *Store) SnapshotAndTruncate(t testing.TB) {
+	t.Helper()
+	if err := errors.Join(s.Snapshot(), s.logs.DeleteRange(1, s.snapshotIndex()-1)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TermAt returns the term of an entry, if the log has it.
+func (s *Store) TermAt(index uint64) (uint64, bool) {
+	var entry raft.Log
+	err := s.logs.GetLog(index, &entry)
+	return entry.Term, err == nil
+}
+
+// SendSnapshot sends this leader's newest snapshot to a member. If midway is set, the snapshot is padded, and midway is
+// called after a part of it.
+func (s *Store) SendSnapshot(id string, midway func()) error {
+	meta, rc, err := s.disk.snapshots.newest()
+	if err != nil {
+		return err
+	}
+	defer rc.Close()
+	request := raft.InstallSnapshotRequest{
+		RPCHeader: rpcHeader(s.cfg.ID), SnapshotVersion: meta.Version, Term: s.Term(), LastLogIndex: meta.Index, LastLogTerm: meta.Term,
+		Configuration: raft.EncodeConfiguration(meta.Configuration), ConfigurationIndex: meta.ConfigurationIndex, Size: meta.Size,
+	}
+	var data io.Reader = rc
+	if midway != nil {
+		const padding = 1 << 20
+		request.Size += 2 * padding
+		data = io.MultiReader(rc, bytes.NewReader(make([]byte, padding)), callingReader(midway), bytes.NewReader(make([]byte, padding)))
+	}
+	return s.transport.InstallSnapshot(raft.ServerID(id), raft.ServerAddress(id), &request, &raft.InstallSnapshotResponse{}, data)
+}
+
+type callingReader func()
+
+func (f callingReader) Read([]byte) (int, error) { f(); return 0, io.EOF }
+
+// SendTimeoutNow tells a member to campaign.
+func (s *Store) SendTimeoutNow(id string) error {
+	request := raft.TimeoutNowRequest{RPCHeader: rpcHeader(s.cfg.ID)}
+	return s.transport.TimeoutNow(raft.ServerID(id), raft.ServerAddress(id), &request, &raft.TimeoutNowResponse{})
+}
+
+// SetVote changes the candidate of this member's last vote.
+func (s *Store) SetVote(t testing.TB, id string) {
+	t.Helper()
+	if err := s.disk.db.Set(keyVoteCandidate, []byte(id)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// RequestVoteAsSuccessor asks for a vote that a member gives although it has a leader.
+func (s *Store) RequestVoteAsSuccessor(id string, term uint64) {
+	index, lastTerm := s.lastEntry()
+	request := raft.RequestVoteRequest{
+		RPCHeader: rpcHeader(s.cfg.ID), Term: term, LastLogIndex: index, LastLogTerm: lastTerm, LeadershipTransfer: true,
+	}
+	_ = s.transport.RequestVote(raft.ServerID(id), raft.ServerAddress(id), &request, &raft.RequestVoteResponse{})
 }

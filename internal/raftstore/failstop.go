@@ -91,6 +91,16 @@ func (g *failStopStable) check(err error) error {
 	return nil
 }
 
+// persistTerm is persist for the term and the vote.
+func (s *Store) persistTerm(write func() error) error {
+	return s.persist(func() error {
+		if err := s.cfg.reach(PointTerm); err != nil {
+			return err
+		}
+		return write()
+	})
+}
+
 // persistentLog and persistentStable pass each write through Store.persist.
 type (
 	persistentLog struct {

@@ -131,7 +131,11 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 // Restore implements raft.FSM.
 func (f *fsm) Restore(r io.ReadCloser) error {
 	defer r.Close()
-	if err := f.state.Restore(r); err != nil {
+	err := f.state.Restore(r)
+	if err == nil {
+		err = f.store.dropSuperseded() // Raft's main goroutine is waiting, and does not use the log
+	}
+	if err != nil {
 		f.failed = true
 		f.store.fail(err)
 		return err

@@ -189,6 +189,7 @@ func (s *Store) startLeading() (stop func()) {
 	var wg sync.WaitGroup
 	s.transport.forgetMatches()
 	wg.Go(func() { s.tellFenced(ctx) })
+	wg.Go(func() { s.watchProgress(ctx, term) })
 	wg.Go(func() { s.watchSilence(ended, term) })
 	wg.Go(func() {
 		if !s.declareUntilDone(ctx, term) {

@@ -21,10 +21,6 @@ const (
 	maxCommand = state.MaxCommand
 	// largeCommand is the size in bytes above which a command goes to the leader on a connection of its own.
 	largeCommand = 64 << 10
-	// entriesInFlight is how many entries may wait for their commit at the same time. Meanwhile further proposals
-	// gather for the next entry. With 2, sixteen writers got a fifth less done: the same commands needed more
-	// entries, and so more syncs and messages.
-	entriesInFlight = 1
 	// retryPause is the wait before a call tries again to reach a leader.
 	retryPause = 20 * time.Millisecond
 )
@@ -275,38 +271,33 @@ func (s *Store) hold(reason *api.Error) {
 }
 
 // batchProposals combines proposals into entries. Proposals that arrive while an entry waits for its commit share the
-// next entry.
+// next entry. With two entries in flight, sixteen writers got a fifth less done: the same commands needed more entries, and so
+// more syncs and messages.
 func (s *Store) batchProposals() {
-	slots := make(chan struct{}, entriesInFlight)
-	var held *proposal // did not fit into the last entry
+	var first *proposal // set in advance if it did not fit into the last entry
 	for {
-		select {
-		case slots <- struct{}{}:
-		case <-s.closed:
+		if first == nil {
+			select {
+			case first = <-s.proposals:
+			case <-s.closed:
+				return
+			}
+		}
+		s.queued.Store(true)
+		release, err := s.locks.LockContext(s.ctx, lockAppend)
+		if err != nil {
 			return
 		}
-		batch := s.gather(held)
-		if batch == nil {
-			return
-		}
-		batch, held = split(batch)
-		s.append(batch, func() { <-slots })
+		var batch []*proposal
+		batch, first = split(s.gather(first))
+		s.queued.Store(first != nil)
+		s.append(batch, release)
 	}
 }
 
-// gather blocks until there is a proposal, and takes the others that are waiting at that moment.
-func (s *Store) gather(held *proposal) []*proposal {
-	batch := make([]*proposal, 0, 8)
-	if held != nil {
-		batch = append(batch, held)
-	} else {
-		select {
-		case p := <-s.proposals:
-			batch = append(batch, p)
-		case <-s.closed:
-			return nil
-		}
-	}
+// gather returns first with the proposals that are waiting at this moment.
+func (s *Store) gather(first *proposal) []*proposal {
+	batch := append(make([]*proposal, 0, 8), first)
 	size := len(batch[0].cmd.Body)
 	for len(batch) < maxBatch && size < maxBatchBytes {
 		select {
@@ -333,6 +324,7 @@ func split(batch []*proposal) ([]*proposal, *proposal) {
 // append stamps the commands with the leader's clock, proposes their entry, and
 // answers each when it is applied.
 func (s *Store) append(batch []*proposal, release func()) {
+	s.watchdog.waiting.Store(true)
 	if err := s.cfg.reach(PointAppend); err != nil {
 		defer release()
 		answerAll(batch, ProposeReply{Refused: err.Error()})
@@ -348,6 +340,7 @@ func (s *Store) append(batch []*proposal, release func()) {
 	entry, err := state.EncodeEntry(cmds)
 	if err != nil {
 		defer release()
+		s.watchdog.waiting.Store(false)
 		answerAll(batch, ProposeReply{Result: state.Result{Err: api.Errorf(api.BadRequest, "encode the change: %v", err)}})
 		return
 	}
@@ -361,8 +354,7 @@ func (s *Store) append(batch []*proposal, release func()) {
 func (s *Store) answer(batch []*proposal, future raft.ApplyFuture) {
 	if err := s.await(s.ctx, future); err != nil {
 		// Only these errors prove that the entry was never appended.
-		never := errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrEnqueueTimeout) ||
-			errors.Is(err, raft.ErrLeadershipTransferInProgress)
+		never := errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrEnqueueTimeout)
 		answerAll(batch, ProposeReply{Refused: err.Error(), Maybe: !never})
 		return
 	}
@@ -371,9 +363,10 @@ func (s *Store) answer(batch []*proposal, future raft.ApplyFuture) {
 		answerAll(batch, ProposeReply{Refused: fmt.Sprintf("the entry was not applied: %v", future.Response()), Maybe: true})
 		return
 	}
+	s.watchdog.committed(done.term)
 	// The entry's own term, not the current one: this member may have stopped leading.
 	notice := CommitNotice{Leader: s.cfg.ID, Term: done.term, Index: future.Index(), EntryTerm: done.term, Silent: s.silent()}
-	if len(s.proposals) == 0 { // otherwise the next entry follows at once, and carries the commit index
+	if !s.queued.Load() { // otherwise the next entry follows at once, and carries the commit index
 		s.notifyPeers()
 	}
 	if err := s.cfg.reach(PointCommitted); err != nil {

@@ -32,7 +32,7 @@ func (e *RollbackError) Error() string {
 }
 
 // Unwrap gives the error a reason, for the requests that end with it.
-func (e *RollbackError) Unwrap() error { return api.Unavailable }
+func (e *RollbackError) Unwrap() []error { return []error{api.Unavailable, ErrReopen} }
 
 var keyRollback = []byte("incus.undone")
 

@@ -26,7 +26,10 @@ func TestSilentMemberIsKnownToAllAndToTheNextLeader(t *testing.T) {
 			return silent && len(view.Silent) == 1
 		})
 	}
-	c.until("transferred", func() bool { return leader.store.TransferLeadership(c.ctx(), next.id) == nil })
+	c.until("transferred", func() bool {
+		_, err := leader.store.TransferLeadership(c.ctx(), next.id)
+		return err == nil
+	})
 	ago, silent := next.store.SilentFor(dead.id)
 	if !silent || ago > time.Since(died)+time.Second || ago < time.Since(died)-time.Second {
 		t.Errorf("the new leader counts from %v ago (%v), the member died %v ago", ago, silent, time.Since(died))

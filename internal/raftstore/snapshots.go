@@ -36,8 +36,8 @@ type snapshots struct {
 	readers   int // of open snapshots
 }
 
-// An extent says what a snapshot has: everything up to an index, in that many bytes.
-type extent struct{ index, bytes uint64 }
+// An extent says what a snapshot has: everything up to the entry with an index and term, in that many bytes.
+type extent struct{ index, term, bytes uint64 }
 
 // room returns how many bytes of the log are kept beside the snapshot; see compact.go.
 func (e extent) room() uint64 { return max(e.bytes, minLogBytes) }
@@ -89,39 +89,68 @@ func (s *snapshots) sweep() error {
 // Create implements raft.SnapshotStore.
 func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64, conf raft.Configuration,
 	confIndex uint64, trans raft.Transport) (raft.SnapshotSink, error) {
+	meta := raft.SnapshotMeta{Version: version, Index: index, Term: term, Configuration: conf, ConfigurationIndex: confIndex}
+	before := s.last.Load()
+	sink, err := s.createSink(meta, trans)
+	if err != nil {
+		return nil, err
+	}
+	return &extentSink{SnapshotSink: sink, store: s, before: before, extent: extent{index: index, term: term}}, nil
+}
+
+func (s *snapshots) createSink(meta raft.SnapshotMeta, trans raft.Transport) (raft.SnapshotSink, error) {
 	if s.diskFull != nil && s.diskFull() {
-		meta := raft.SnapshotMeta{Version: version, Index: index, Term: term, Configuration: conf, ConfigurationIndex: confIndex}
 		if sink := s.createInSpare(meta); sink != nil {
 			return sink, nil
 		}
 	}
-	sink, err := s.FileSnapshotStore.Create(version, index, term, conf, confIndex, trans)
+	sink, err := s.FileSnapshotStore.Create(meta.Version, meta.Index, meta.Term, meta.Configuration, meta.ConfigurationIndex, trans)
 	if err != nil {
 		return nil, err
 	}
-	return &cleanupSink{SnapshotSink: sink, store: s, dir: filepath.Join(s.dir, sink.ID()+tmpSuffix), extent: extent{index: index}}, nil
+	return &cleanupSink{SnapshotSink: sink, dir: filepath.Join(s.dir, sink.ID()+tmpSuffix)}, nil
+}
+
+// extentSink makes a finished snapshot the store's newest extent.
+type extentSink struct {
+	raft.SnapshotSink
+	store  *snapshots
+	before *extent // the newest one when this snapshot was begun
+	extent extent
+}
+
+func (s *extentSink) Write(p []byte) (int, error) {
+	n, err := s.SnapshotSink.Write(p)
+	s.extent.bytes += uint64(n)
+	return n, err
+}
+
+// Close fails if a later snapshot has arrived from the leader meanwhile. Raft would otherwise take the one that was finished
+// last for the newest (hashicorp/raft#248).
+func (s *extentSink) Close() error {
+	if err := s.SnapshotSink.Close(); err != nil {
+		return err
+	}
+	for {
+		last := s.store.last.Load()
+		if last != s.before && last.index > s.extent.index {
+			return errors.New("a later snapshot has superseded this one")
+		}
+		if s.store.last.CompareAndSwap(last, &s.extent) {
+			return nil
+		}
+	}
 }
 
 // cleanupSink is a snapshot that is being written in the directory dir. The directory is renamed when the snapshot is
 // finished.
 type cleanupSink struct {
 	raft.SnapshotSink
-	store  *snapshots
-	dir    string
-	extent extent
-}
-
-func (s *cleanupSink) Write(p []byte) (int, error) {
-	n, err := s.SnapshotSink.Write(p)
-	s.extent.bytes += uint64(n)
-	return n, err
+	dir string
 }
 
 func (s *cleanupSink) Close() error {
 	err := s.SnapshotSink.Close()
-	if err == nil {
-		s.store.last.Store(&s.extent)
-	}
 	return errors.Join(err, os.RemoveAll(s.dir))
 }
 
@@ -146,7 +175,7 @@ func (s *snapshots) newest() (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if err != nil {
 		return nil, nil, damaged("snapshot %s: %v", list[0].ID, err)
 	}
-	s.last.Store(&extent{index: meta.Index, bytes: uint64(meta.Size)})
+	s.last.Store(&extent{index: meta.Index, term: meta.Term, bytes: uint64(meta.Size)})
 	return meta, rc, nil
 }
 

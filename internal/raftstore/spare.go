@@ -142,7 +142,6 @@ func (s *spareSink) Close() error {
 	if err := durable.Rename(s.dir, filepath.Join(s.store.dir, s.meta.ID)); err != nil {
 		return err
 	}
-	s.store.last.Store(&extent{index: s.meta.Index, bytes: uint64(s.meta.Size)})
 	return s.store.recycle(s.dir)
 }
 

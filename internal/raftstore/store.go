@@ -36,6 +36,7 @@ type Store struct {
 	disk      *disk
 	log       *failStopLog
 	ahead     *aheadLog
+	logs      *logCache // ahead, behind the cache
 	reserve   *reserve
 	fsm       *fsm
 	transport *transport
@@ -53,6 +54,7 @@ type Store struct {
 	caughtUp   atomic.Bool
 	catchingUp atomic.Bool // set while catchUpOnce runs
 	leadership leadership
+	watchdog   watchdog
 
 	commits      knownCommits
 	hints        peerHints
@@ -73,6 +75,8 @@ type Store struct {
 	raftDone raft.Future
 
 	proposals chan *proposal
+	queued    atomic.Bool // set while batchProposals has taken a proposal for the next entry
+	locks     lock.Mutex  // see lockAppend
 	// Each change that this leader takes holds writes for reading. If held is set, it is the reason to refuse all
 	// changes.
 	writes    sync.RWMutex
@@ -129,6 +133,7 @@ func newStore(cfg Config, d *disk) *Store {
 		LogStore: persistentLog{logs, s.persist}, fail: s.fail, mayDelete: s.mayDelete, epoch: time.Now(), wrote: cfg.OnWrite,
 	}
 	s.ahead = &aheadLog{LogStore: s.log, leads: s.IsLeader, spawn: s.spawn, closed: s.closed}
+	s.logs = &logCache{LogStore: s.ahead}
 	s.transport = newTransport(s)
 	return s
 }
@@ -137,15 +142,18 @@ func (s *Store) start() error {
 	if err := s.replay(); err != nil {
 		return err
 	}
+	if err := s.dropSuperseded(); err != nil { // a crash may have followed the receipt of a snapshot
+		return err
+	}
 	if err := s.reclaimSpace(); err != nil {
 		return err
 	}
 	s.learnRemoval(s.cfg.Removed)
 	logs := &trailingLog{
-		LogStore: &logCache{LogStore: s.ahead}, entries: max(s.cfg.SnapshotEvery/2, 1), snapshots: s.disk.snapshots,
+		LogStore: s.logs, entries: max(s.cfg.SnapshotEvery/2, 1), snapshots: s.disk.snapshots,
 		short: &s.reserve.short,
 	}
-	stable := &failStopStable{StableStore: persistentStable{s.disk.db, s.persist}, fail: s.fail}
+	stable := &voteOrder{StableStore: &failStopStable{StableStore: persistentStable{s.disk.db, s.persistTerm}, fail: s.fail}}
 	conf, notify := s.raftConfig()
 	err := s.runIsolated(func() (err error) {
 		if s.cfg.Create && s.cfg.Bootstrap {
@@ -165,6 +173,7 @@ func (s *Store) start() error {
 	if s.cfg.FenceReason != nil {
 		s.Fence(s.cfg.FenceReason)
 	}
+	s.wg.Go(s.transport.pump)
 	s.wg.Go(s.watchLeader)
 	s.wg.Go(s.watchPeers)
 	s.wg.Go(s.watchNames)
@@ -396,7 +405,7 @@ func (s *Store) Dir() string { return s.cfg.Dir }
 func (s *Store) Synced() bool { return s.caughtUp.Load() }
 
 // Failed returns a channel that gives the reason, once, when this member had to stop: the disk cannot be written,
-// this version cannot apply an entry, or the cluster rolled back entries. The store must then be closed.
+// this version cannot apply an entry, or the reason has ErrReopen. The store must then be closed.
 func (s *Store) Failed() <-chan error { return s.failure }
 
 // fail ends this member's part in the cluster, and sends the reason to the reader of Failed.

@@ -552,7 +552,7 @@ func TestReturningMemberFindsALeaderThatJoinedMeanwhile(t *testing.T) {
 	d := c.add()
 	for c.leader() != d {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-		if err := c.leader().store.TransferLeadership(ctx, d.id); err != nil {
+		if _, err := c.leader().store.TransferLeadership(ctx, d.id); err != nil {
 			t.Log(err)
 		}
 		cancel()

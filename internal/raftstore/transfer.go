@@ -4,11 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"slices"
 	"time"
-
-	"github.com/hashicorp/raft"
 
 	"incusd/api"
 	"incusd/internal/state"
@@ -118,64 +114,4 @@ func (s *Store) awaitLeader(ctx context.Context, leader string) error {
 			return errStopped
 		}
 	}
-}
-
-// TransferLeadership hands leadership to a voter. It succeeds only when this member has seen the other one lead. Raft
-// itself reports success whenever leadership is lost, and accepts a member without a vote.
-func (s *Store) TransferLeadership(ctx context.Context, to string) error {
-	voter := slices.Contains(s.voters(), to)
-	if !voter || to == s.cfg.ID {
-		return api.Errorf(api.BadRequest, "leadership can only be transferred to another voter")
-	}
-	if err := s.cfg.reach(PointTransfer); err != nil {
-		return err
-	}
-	if err := s.confirmAnswer(ctx, to); err != nil {
-		return err
-	}
-	if err := s.await(ctx, s.raft.LeadershipTransferToServer(raft.ServerID(to), raft.ServerAddress(to))); err != nil {
-		return err
-	}
-	for {
-		changed := s.leaderChanged()
-		switch leader := s.Leader(); leader {
-		case to:
-			return nil
-		case "", s.cfg.ID:
-		default:
-			return fmt.Errorf("member %s became the leader instead", leader)
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-s.closed:
-			return errStopped
-		}
-	}
-}
-
-// confirmAnswer blocks until the member with that ID has answered, after it was asked now. If a member has died, Raft
-// may never end a second transfer to it, and Raft takes no entries while a transfer is in progress.
-func (s *Store) confirmAnswer(ctx context.Context, id string) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*s.cfg.Timing.Election)
-	defer cancel()
-	if s.askTerms(ctx, []string{id}, s.raft.CurrentTerm(), 1) != nil {
-		return fmt.Errorf("member %s is not responding", id)
-	}
-	return nil
-}
-
-// Handover gives leadership to another voter that is up to date, if this member leads and there is one. A planned
-// stop then costs the cluster some milliseconds only. Handover blocks until that is done or ctx ends.
-func (s *Store) Handover(ctx context.Context) error {
-	if !s.IsLeader() {
-		return nil
-	}
-	for _, srv := range s.servers() {
-		if srv.Voter && srv.ID != s.cfg.ID && s.CaughtUp(srv.ID) {
-			return s.TransferLeadership(ctx, srv.ID)
-		}
-	}
-	return nil
 }

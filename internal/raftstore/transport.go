@@ -16,7 +16,7 @@ import (
 	"incusd/internal/wait"
 )
 
-// transport is Raft's network transport with seven additions:
+// transport is Raft's network transport with these additions:
 //   - It knows when each peer last answered.
 //   - When a peer does not answer, it holds replication to that peer until it does. Raft's own back-off would sleep
 //     for up to ten seconds after the peer's return.
@@ -25,6 +25,8 @@ import (
 //   - It finds entries of a second leader in the same term; see checkEntries.
 //   - It tells this member's Raft of a commit without waiting for the next round of replication; see inject.
 //   - It keeps an election possible during a change of the voters; see admitCandidate and withholdDemotion.
+//   - It withholds the messages of a leader that has given up; see watchdog.
+//   - It reconciles requests with the snapshot that this member has; see install.go.
 type transport struct {
 	*raft.NetworkTransport
 	store   *Store
@@ -48,6 +50,7 @@ type peerContact struct {
 	gone     bool          // not in Raft's configuration any more
 	nonVoter bool          // it has a longer heartbeat timeout; see watchVote
 	sent     time.Time     // when the last heartbeat was sent
+	transfer time.Time     // when the call with entries or a snapshot that is in flight began; zero if there is none
 	// answers has the times that the peer took to answer heartbeats in this term; nil before its first answer.
 	answers *recentTimes
 }
@@ -68,7 +71,6 @@ func newTransport(s *Store) *transport {
 		Timeout:         s.cfg.Timing.Call,
 		Logger:          newRaftLog(s.cfg.Logger),
 	})
-	s.wg.Go(t.pump)
 	return t
 }
 
@@ -78,28 +80,41 @@ func (t *transport) pump() {
 	for {
 		select {
 		case rpc := <-in:
-			switch req := rpc.Command.(type) {
-			case *raft.AppendEntriesRequest:
-				if err := t.store.checkEntries(req); err != nil {
-					rpc.Respond(nil, err)
-					continue
-				}
-				if err := t.store.admitEntries(req.Entries); err != nil {
-					rpc.Respond(nil, err)
-					continue
-				}
-			case *raft.RequestPreVoteRequest:
-				t.store.admitCandidate(&req.RPCHeader)
-			case *raft.RequestVoteRequest:
-				t.store.admitCandidate(&req.RPCHeader)
+			if t.admit(&rpc) {
+				t.deliver(rpc)
 			}
-			t.deliver(rpc)
 		case rpc := <-t.heartbeats:
 			t.deliver(rpc)
 		case <-t.store.closed:
 			return
 		}
 	}
+}
+
+// admit prepares a call for Raft. If Raft must not get the call, admit answers it and returns false.
+func (t *transport) admit(rpc *raft.RPC) bool {
+	s := t.store
+	var refusal error
+	switch req := rpc.Command.(type) {
+	case *raft.AppendEntriesRequest:
+		refusal = s.checkEntries(req)
+		if refusal == nil {
+			s.skipSnapshotted(req)
+			refusal = s.admitEntries(req.Entries)
+		}
+	case *raft.InstallSnapshotRequest:
+		return s.admitSnapshot(rpc, req)
+	case *raft.TimeoutNowRequest:
+		refusal = s.admitTimeoutNow(req)
+	case *raft.RequestPreVoteRequest:
+		s.admitCandidate(&req.RPCHeader)
+	case *raft.RequestVoteRequest:
+		s.admitCandidate(&req.RPCHeader)
+	}
+	if refusal != nil {
+		rpc.Respond(nil, refusal)
+	}
+	return refusal == nil
 }
 
 // deliver blocks until Raft's main goroutine has received rpc, or the store is closed.
@@ -127,6 +142,9 @@ func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 	if !t.store.opened.Load() {
 		return errStopped // Raft runs before NewRaft has returned it to the store, and sends again
 	}
+	if err := t.store.watchdog.maySend(args.Term); err != nil {
+		return err
+	}
 	if err := t.store.withholdDemotion(string(id), args); err != nil {
 		return err
 	}
@@ -135,7 +153,9 @@ func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 		t.pace(string(id), args.Term)
 	}
 	began := time.Now()
+	ended := t.beginTransfer(string(id), len(args.Entries) > 0)
 	err := t.NetworkTransport.AppendEntries(id, target, t.withEntryBefore(string(id), args), resp)
+	ended()
 	if err == nil {
 		t.heard(string(id), args, resp)
 		if isHeartbeat(args) {
@@ -182,11 +202,54 @@ func (t *transport) withEntryBefore(id string, args *raft.AppendEntriesRequest) 
 // tried again when the peer answers, not when Raft's back-off ends.
 func (t *transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest,
 	resp *raft.InstallSnapshotResponse, data io.Reader) error {
+	if err := t.store.watchdog.maySend(args.Term); err != nil {
+		return err
+	}
+	ended := t.beginTransfer(string(id), true)
 	err := t.NetworkTransport.InstallSnapshot(id, target, args, resp, data)
+	ended()
 	if err != nil {
 		t.awaitAnswer(string(id), args.Term)
 	}
 	return err
+}
+
+// RequestPreVote implements raft.WithPreVote.
+func (t *transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest,
+	resp *raft.RequestPreVoteResponse) error {
+	if err := t.store.watchdog.mayCampaign(); err != nil {
+		return err
+	}
+	return t.NetworkTransport.RequestPreVote(id, target, args, resp)
+}
+
+// beginTransfer records that a call to a peer is in flight until ended is called, if the call has entries or a snapshot.
+func (t *transport) beginTransfer(id string, hasData bool) (ended func()) {
+	if !hasData {
+		return func() {}
+	}
+	set := func(began time.Time) {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.contact(id).transfer = began
+	}
+	set(time.Now())
+	return func() { set(time.Time{}) }
+}
+
+// replication returns the sum of the indexes that the given peers have reached, and whether one of them is receiving a
+// long message. A call that has outlasted its timeouts is still moving data; see progressConn.
+func (t *transport) replication(ids []string) (matched uint64, transferring bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, id := range ids {
+		c := t.contact(id)
+		matched += c.match
+		if !c.transfer.IsZero() && time.Since(c.transfer) > 2*t.store.cfg.Timing.Call {
+			transferring = true
+		}
+	}
+	return matched, transferring
 }
 
 // timed records how long a peer took to answer a heartbeat.
@@ -238,7 +301,7 @@ func (t *transport) heard(id string, args *raft.AppendEntriesRequest, resp *raft
 	c := t.contact(id)
 	wasSilent := time.Since(c.last) > t.store.cfg.Timing.Election*2
 	c.last = time.Now()
-	if resp.Success && !isHeartbeat(args) {
+	if resp.Success && !isHeartbeat(args) && t.store.leads(args.Term) {
 		c.match = max(c.match, args.PrevLogEntry+uint64(len(args.Entries)))
 	}
 	if c.back != nil {

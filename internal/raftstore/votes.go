@@ -25,7 +25,9 @@ func (s *Store) servers() []state.Server {
 
 // AddNonvoter adds a member to Raft's configuration. Only the leader can.
 func (s *Store) AddNonvoter(ctx context.Context, id string) error {
-	return s.changeServers(ctx, "add", s.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(id), 0, s.cfg.Timing.Call))
+	return s.changeServers(ctx, "add", func() raft.IndexFuture {
+		return s.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(id), 0, s.cfg.Timing.Call)
+	})
 }
 
 // Promote gives a member a vote. Only the leader can.
@@ -36,8 +38,10 @@ func (s *Store) Promote(ctx context.Context, id string) error {
 	if err := s.confirmVotes(ctx, id, true); err != nil {
 		return err
 	}
-	promotion := s.raft.AddVoter(raft.ServerID(id), raft.ServerAddress(id), 0, s.cfg.Timing.Call)
-	if err := s.changeServers(ctx, "promote", promotion); err != nil {
+	promote := func() raft.IndexFuture {
+		return s.raft.AddVoter(raft.ServerID(id), raft.ServerAddress(id), 0, s.cfg.Timing.Call)
+	}
+	if err := s.changeServers(ctx, "promote", promote); err != nil {
 		return err
 	}
 	return s.cfg.reach(PointPromoted)
@@ -55,7 +59,8 @@ func (s *Store) Demote(ctx context.Context, id string) error {
 	if err := s.confirmVotes(ctx, id, false); err != nil {
 		return err
 	}
-	if err := s.changeServers(ctx, "demote", s.raft.DemoteVoter(raft.ServerID(id), 0, s.cfg.Timing.Call)); err != nil {
+	demote := func() raft.IndexFuture { return s.raft.DemoteVoter(raft.ServerID(id), 0, s.cfg.Timing.Call) }
+	if err := s.changeServers(ctx, "demote", demote); err != nil {
 		return err
 	}
 	return s.cfg.reach(PointDemoted)
@@ -69,7 +74,8 @@ func (s *Store) Remove(ctx context.Context, id string) error {
 	if err := s.confirmVotes(ctx, id, false); err != nil {
 		return err
 	}
-	return s.changeServers(ctx, "remove", s.raft.RemoveServer(raft.ServerID(id), 0, s.cfg.Timing.Call))
+	remove := func() raft.IndexFuture { return s.raft.RemoveServer(raft.ServerID(id), 0, s.cfg.Timing.Call) }
+	return s.changeServers(ctx, "remove", remove)
 }
 
 // confirmVotes blocks until a majority of the future voters has answered, after it was asked now. votes says whether
@@ -88,10 +94,15 @@ func (s *Store) confirmVotes(ctx context.Context, id string, votes bool) error {
 	return nil
 }
 
-// changeServers waits until a change of the configuration is committed. The time limit that Raft got covers only the
-// wait in its queue.
-func (s *Store) changeServers(ctx context.Context, act string, future raft.IndexFuture) error {
-	if err := s.await(ctx, future); err != nil {
+// changeServers begins a change of the configuration, and waits until it is committed. The time limit that Raft gets covers
+// only the wait in its queue.
+func (s *Store) changeServers(ctx context.Context, act string, begin func() raft.IndexFuture) error {
+	unlock, err := s.locks.LockContext(ctx, lockConfiguration)
+	if err == nil {
+		defer unlock()
+		err = s.await(ctx, begin())
+	}
+	if err != nil {
 		return fmt.Errorf("%s a member in Raft's configuration: %w", act, err)
 	}
 	s.notifyPeers()

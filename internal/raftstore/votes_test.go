@@ -46,7 +46,7 @@ func TestLeadershipIsNotTransferredToAMemberThatHasJustDied(t *testing.T) {
 	dead.kill()
 	for range 5 {
 		must(t, c.set(leader, "user.x", "1")) // the dead member does not have this change
-		if err := leader.store.TransferLeadership(c.ctx(), dead.id); err == nil {
+		if _, err := leader.store.TransferLeadership(c.ctx(), dead.id); err == nil {
 			t.Error("it succeeded")
 		}
 	}

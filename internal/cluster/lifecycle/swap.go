@@ -63,12 +63,12 @@ func (l *Lifecycle) openAndSwap(rep localstore.Replica) error {
 }
 
 // watchFailure stops the daemon when store fails: a member that cannot write must not appear healthy. If the cluster
-// has only rolled back entries that store had applied, it reopens store instead.
+// has only rolled back entries that store had applied, or if Raft is stuck, it reopens store instead.
 func (l *Lifecycle) watchFailure(store *raftstore.Store) {
 	l.wg.Go(func() {
 		select {
 		case err := <-store.Failed():
-			if errors.As(err, new(*raftstore.RollbackError)) && l.reopen(store) {
+			if errors.Is(err, raftstore.ErrReopen) && l.reopen(store, err) {
 				return
 			}
 			l.cfg.OnFailure(err)
@@ -79,7 +79,7 @@ func (l *Lifecycle) watchFailure(store *raftstore.Store) {
 
 // reopen closes and reopens the database in use, which rebuilds its tables. Requests fail as unavailable meanwhile. It
 // returns false if the caller must stop the daemon instead.
-func (l *Lifecycle) reopen(store *raftstore.Store) bool {
+func (l *Lifecycle) reopen(store *raftstore.Store, cause error) bool {
 	unblock, err := l.BlockJoins()
 	if err != nil {
 		return false
@@ -93,7 +93,7 @@ func (l *Lifecycle) reopen(store *raftstore.Store) bool {
 		l.log.Warn("cannot close the database before reopening it", "err", err)
 	}
 	if err := l.openAndSwap(rep); err == nil {
-		l.log.Warn("reopened the database without the entries that the cluster rolled back")
+		l.log.Warn("reopened the database", "cause", cause)
 	}
 	return true // openAndSwap has stopped the daemon if it failed
 }
