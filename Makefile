@@ -30,7 +30,7 @@ GOBUILD = CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -ldflags "-s -w -X
 STATIC  = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) -trimpath"
 
 .DEFAULT_GOAL := help
-.PHONY: help build install uninstall package check test test-long test-tools test-vm lint apidiff deadcode fuzz histories random chaos failures test-failover test-oci test-saturation bench demo demo-stop docs clean
+.PHONY: help build install uninstall package check test test-long test-tools test-vm lint apidiff deadcode fuzz histories liveness random chaos failures test-failover test-oci test-saturation bench demo demo-stop docs clean
 
 help: ## list the commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-10s %s\n", $$1, $$2}' Makefile
@@ -117,6 +117,9 @@ fuzz: ## fuzz each target for FUZZTIME (10s)
 
 histories: build ## check histories under faults that no run has had yet
 	INCUS_BIN_DIR="$(CURDIR)/bin" HISTORIES_SEED=$$(date +%s) HISTORIES_RUNS=20 $(GO) test ./test/histories -count=1 -v -timeout 30m
+
+liveness: ## check that a cluster recovers by itself from overlapping faults; SEEDS=7,100-199 selects the runs
+	LIVENESS_SEEDS=$(or $(SEEDS),1-1000) $(STATIC) $(GO) test ./internal/clustertest/faults -run OverlappingFaults -count=1 -timeout 24h
 
 random: ## interleave disasters and container operations; SEEDS=7,100-199 selects the runs
 	RANDOM_SEEDS=$(or $(SEEDS),1-200) $(GO) test ./test/random -run TestMarkersSurvive -count=1 -v -timeout 24h

@@ -56,7 +56,7 @@ func play(t *testing.T, seed uint64) (*history, *storm) {
 	}
 	stop()
 	s.heal()
-	c.Leader()
+	c.RequireLive()
 	c.RequireConverged()
 	w.requireMarks(w.last())
 	c.RequireConverged()

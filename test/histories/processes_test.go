@@ -20,6 +20,7 @@ import (
 	"incusd/api"
 	"incusd/client"
 	"incusd/test/binaries"
+	"incusd/test/liveness"
 	"incusd/test/loopback"
 )
 
@@ -53,6 +54,7 @@ func TestHistoryOfProcesses(t *testing.T) {
 	}
 	c.acked(w.h, 50)
 	stop()
+	c.requireLive(ctx)
 	c.converge(ctx)
 	w.requireMarks(w.last())
 	c.converge(ctx)
@@ -440,4 +442,18 @@ func (p *process) logEnd() string {
 	}
 	const end = 6 << 10
 	return strings.TrimSpace(string(data[max(0, len(data)-end):]))
+}
+
+// requireLive requires that every member accepts a write.
+func (c *processes) requireLive(ctx context.Context) {
+	c.t.Helper()
+	writers := make(map[string]liveness.Writer)
+	for _, p := range c.all {
+		writers[p.name] = func(ctx context.Context, key, value string) error {
+			return p.client().PatchServer(ctx, api.ServerPut{Config: api.ConfigMap{key: value}}, "")
+		}
+	}
+	if err := liveness.Check(ctx, time.Now(), writers); err != nil {
+		c.t.Fatal(err)
+	}
 }

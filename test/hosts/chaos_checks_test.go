@@ -2,6 +2,7 @@ package hosts
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/test/liveness"
 )
 
 // An episode has what the checks need to know about one fault.
@@ -254,6 +256,20 @@ func (c *chaos) settle() {
 	}
 	c.fenceable.Store(false)
 	c.logf("SETTLED")
+}
+
+// requireLive requires that every member accepts a write in time, now that the faults have ended.
+func (c *chaos) requireLive() {
+	writers := make(map[string]liveness.Writer)
+	for _, m := range c.members {
+		writers[m.name] = func(_ context.Context, key, value string) error {
+			_, err := c.run(m, "config", "set", key+"="+value)
+			return err
+		}
+	}
+	if err := liveness.Check(c.ctx, time.Now(), writers); err != nil {
+		c.violated("%v", err)
+	}
 }
 
 // checkEpisode checks the takeovers, the lost writes and the boots of a cluster that has settled.

@@ -2,11 +2,13 @@ package hosts
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"reflect"
 	"slices"
+	"sync"
 	"syscall"
 	"time"
 
@@ -39,6 +41,10 @@ var chaosFaults = []chaosFault{
 	{"short partition", func(c *chaos, db *database) { c.briefly(c.partition(c.involved(db))) }},
 	{"power cut of all members", powerCutOfAll},
 	{"clean shutdown of the owner, and a manual takeover", ownerShutsDown},
+	{"stalled system disk", func(c *chaos, db *database) { c.briefly(c.stallSystemDisk(c.involved(db))) }},
+	{"one-way link", func(c *chaos, db *database) { c.briefly(c.cutOneWay(c.involved(db))) }},
+	{"interrupted handover of leadership", interruptHandover},
+	{"overlapping faults", overlapFaults},
 }
 
 // endure lets a fault last long enough for a takeover, which it must not cause.
@@ -163,6 +169,61 @@ func ownerShutsDown(c *chaos, db *database) {
 	owner.powerOn()
 }
 
+// interruptHandover unplugs the leader while it hands over to a voter whose disk stalls. The former leader must be able to
+// lead again.
+func interruptHandover(c *chaos, _ *database) {
+	leader := c.withRole(api.RoleDatabaseLeader, nil)
+	successor := c.withRole(api.RoleDatabase, leader)
+	thaw := c.stallSystemDisk(successor)
+	var requests sync.WaitGroup
+	requests.Go(func() {
+		_, _ = c.runLogged("admin", leader, "config", "set", fmt.Sprint("user.handover=", c.names.Add(1)))
+		for range 3 {
+			_, _ = c.runLogged("admin", leader, "admin", "cluster", "transfer-leader", successor.name) // each is likely to fail
+		}
+	})
+	c.pause(500*time.Millisecond, 2*time.Second)
+	reconnect := c.partition(leader)
+	c.pause(time.Second, 3*time.Second)
+	reconnect()
+	thaw()
+	requests.Wait()
+	c.requireLive()
+	_, _ = c.runLogged("admin", leader, "admin", "cluster", "transfer-leader", leader.name) // a user may have evacuated it
+}
+
+// withRole returns a member that has a database role, other than except.
+func (c *chaos) withRole(role string, except *machine) (found *machine) {
+	c.require("a member has the role "+role, func() error {
+		var members []api.ClusterMember
+		list, err := c.run(c.responsive(), "cluster", "list", "-f", "json")
+		if err == nil {
+			err = json.Unmarshal([]byte(list), &members)
+		}
+		for _, m := range members {
+			if found = c.member(m.ServerName); found != except && slices.Contains(m.Roles, role) {
+				return nil
+			}
+		}
+		return cmp.Or(err, errors.New("none has"))
+	})
+	return found
+}
+
+// overlapFaults begins a fault of a second member before that of the first has ended, which may cost the quorum.
+func overlapFaults(c *chaos, db *database) {
+	faults := []func(*machine) (heal func()){c.stallSystemDisk, c.cutOneWay, c.partition, c.killDaemon, c.hangDaemon}
+	first := c.involved(db)
+	second := pick(c.rng, slices.DeleteFunc(slices.Clone(c.members), func(m *machine) bool { return m == first }))
+	c.mayFailOver(first) // without a quorum, a guard may find no way to renew its leases
+	c.mayFailOver(second)
+	healFirst := pick(c.rng, faults)(first)
+	c.pause(0, 3*time.Second)
+	healSecond := pick(c.rng, faults)(second)
+	c.briefly(healFirst)
+	c.briefly(healSecond)
+}
+
 // roles returns the owner and the holder of a protected database, which no user changes afterwards.
 func (c *chaos) roles(db *database) (owner, holder *machine) {
 	c.reserve(db)
@@ -211,6 +272,22 @@ func (c *chaos) partition(m *machine) (heal func()) {
 	c.mayFailOver(m)
 	c.filter.isolate(m.host)
 	return c.impair(m, "is partitioned", func() { c.filter.reconnect(m.host) })
+}
+
+// cutOneWay drops the packets to a member, or those from it.
+func (c *chaos) cutOneWay(m *machine) (heal func()) {
+	c.mayFailOver(m)
+	how, drop := "receives nothing", c.filter.dropInput
+	if c.rng.IntN(2) == 0 {
+		how, drop = "sends nothing", c.filter.dropOutput
+	}
+	drop(m.host)
+	return c.impair(m, how, func() { c.filter.reconnect(m.host) })
+}
+
+func (c *chaos) stallSystemDisk(m *machine) (heal func()) {
+	c.mayFailOver(m)
+	return c.impair(m, "has a stalled system disk", m.freeze(m.state))
 }
 
 func (c *chaos) killDaemon(m *machine) (heal func()) {

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -219,6 +220,16 @@ func (m *machine) throttle(mountpoint string, iops int) (lift func()) {
 	m.must(os.WriteFile(filepath.Join(group, file), []byte(limited), 0))
 	m.must(os.WriteFile(filepath.Join(group, "cgroup.procs"), []byte(strconv.Itoa(m.daemon.Process.Pid)), 0))
 	return func() { m.must(os.WriteFile(filepath.Join(group, file), []byte(unlimited), 0)) }
+}
+
+// freeze blocks all writes to the file system of a mount point, and returns the function that thaws it.
+func (m *machine) freeze(mountpoint string) (thaw func()) {
+	m.t.Helper()
+	servers.Must(m.t, "", nil, "mountpoint", "-q", mountpoint) // fsfreeze also accepts a directory of the host's own file system
+	servers.Must(m.t, "", nil, "fsfreeze", "--freeze", mountpoint)
+	thaw = sync.OnceFunc(func() { servers.Must(m.t, "", nil, "fsfreeze", "--unfreeze", mountpoint) })
+	m.t.Cleanup(thaw) // a process that waits for a frozen file system cannot be killed
+	return thaw
 }
 
 // cgroupSuffix is how the runtime distinguishes the cgroups of the daemon with a state directory from those of other daemons.

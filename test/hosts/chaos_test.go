@@ -144,6 +144,7 @@ func (c *chaos) playEpisode(f chaosFault) {
 	f.run(c, db)
 	c.setFaulty(false)
 	c.logf("HEALED")
+	c.requireLive()
 	c.pause(time.Second, 4*time.Second)
 	stopUsers()
 	c.settle()

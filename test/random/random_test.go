@@ -9,6 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"incusd/internal/clustertest"
+	"incusd/internal/collect"
 	"incusd/test/seeds"
 )
 
@@ -49,7 +51,8 @@ func (w *world) play(seed uint64) {
 		w.rand = rand.New(rand.NewPCG(seed, 2+step))
 		w.perform(draw(sequence, operations()))
 	}
-	w.repair()
+	w.repair() // a disaster needs an administrator, unlike the faults of other tests
+	w.cluster.RequireLive(collect.Map(w.nodes, func(n *node) *clustertest.Server { return n.server })...)
 }
 
 // populate forms a cluster with data on each member, and takes the first backup.

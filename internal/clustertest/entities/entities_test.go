@@ -442,6 +442,7 @@ func TestRandomChangesUnderFaultsEndAsTheRowsSay(t *testing.T) {
 						s.MustStart()
 					}
 				}
+				c.RequireLive()
 				fixture.RequirePoolsReconciled(t, c)
 			})
 		})

@@ -50,6 +50,7 @@ func TestVolumesOfOneNameFollowTheirRowsUnderFaults(t *testing.T) {
 					change(24, away, away, all[0])
 					away.MustStart()
 				}
+				c.RequireLive()
 				c.Eventually("each member has its volumes", func() error { return ownVolumes(c) })
 				c.RequireConverged()
 			})
