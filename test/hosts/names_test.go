@@ -37,6 +37,16 @@ func newNamedCluster(t *testing.T) *namedCluster {
 	return c
 }
 
+// add joins the host with that number, and returns it.
+func (c *namedCluster) add(number int) *host {
+	name, address := fmt.Sprint("node", number), fmt.Sprint("192.0.2.", 100+number)
+	c.setDNS(answerQueries, map[string]string{name + ".lab": address})
+	c.etcHosts[name] = ""
+	h := c.host(name, address)
+	h.sh(joinScript(c.hosts[0].token(name), name+".lab", ""), "")
+	return h
+}
+
 func (c *namedCluster) setDNS(code int, records map[string]string) {
 	c.first.set(code, records)
 	c.second.set(code, records)
@@ -75,9 +85,10 @@ func (c *namedCluster) requireHealthy() {
 
 func TestMembersWithNamesNeedNoNameServer(t *testing.T) {
 	c := newNamedCluster(t)
-	c.setDNS(dropQueries, nil) // the followers have had no reason to connect to each other yet
+	c.setDNS(answerQueries, map[string]string{"node1.lab": "192.0.2.9", "node2.lab": "192.0.2.9", "node3.lab": "192.0.2.9"})
 	c.killLeader()
-	c.second.set(answerQueries, nil)
+	c.first.set(dropQueries, nil)
+	c.second.set(answerQueries, map[string]string{"node1.lab": "192.0.2.101", "node2.lab": "192.0.2.102", "node3.lab": "192.0.2.103"})
 	c.requireHealthy()
 
 	for _, fault := range []struct {
@@ -98,6 +109,23 @@ func TestMembersWithNamesNeedNoNameServer(t *testing.T) {
 	}
 }
 
+// A join connects the new member to the leader and a few others, but most followers never need each other.
+func TestFollowersReachEachOtherBeforeTheyNeedTo(t *testing.T) {
+	c := newNamedCluster(t)
+	all := append(c.hosts, c.add(4), c.add(5), c.add(6))
+	wrong := map[string]string{}
+	for _, h := range all {
+		h.await("grep -o verified $INCUS_DIR/names.json | wc -l", "^6$")
+		wrong[h.name+".lab"] = "192.0.2.9"
+	}
+	c.setDNS(answerQueries, wrong)
+	for _, from := range all {
+		for _, to := range all {
+			from.sh("incus info --target "+to.name, "server_name: "+to.name)
+		}
+	}
+}
+
 func TestMembersFollowANameToItsNewAddress(t *testing.T) {
 	c := newNamedCluster(t)
 	one, two, three := c.hosts[0], c.hosts[1], c.hosts[2]
@@ -115,9 +143,13 @@ func TestMembersFollowANameToItsNewAddress(t *testing.T) {
 	startAll(one, three)
 	c.requireHealthy()
 
+	// A member misses a join, and learns the new member's address from that member's connection.
+	three.stop()
+	c.add(4)
 	c.setDNS(dropQueries, nil)
 	c.restartAll()
-	c.requireHealthy()
+	three.await("incus info --target node4", "server_name: node4")
+	three.sh("incus info --target node1; incus info --target node2", "")
 }
 
 func TestGuardRenewsLeasesWithoutANameServer(t *testing.T) {
