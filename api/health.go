@@ -34,6 +34,8 @@ type MemberReport struct {
 	// UnknownCaller is the IP address of a server that claims to be a member, and that this member rejects because it does
 	// not know its certificate. It is set only while this member has no leader.
 	UnknownCaller string `json:"unknown_caller,omitempty" yaml:"unknown_caller,omitempty"`
+	// NeverSynced is true if the member has not caught up with any leader since its daemon started.
+	NeverSynced bool `json:"never_synced,omitempty" yaml:"never_synced,omitempty"`
 	// Raft is nil while the replicated store is being opened.
 	Raft         *MemberRaft         `json:"raft" yaml:"raft"`
 	Disk         MemberDisk          `json:"disk" yaml:"disk"`

@@ -10936,6 +10936,9 @@ components:
         name:
           description: '`name` is empty while the server is not a member.'
           type: string
+        never_synced:
+          description: '`never_synced` is true if the member has not caught up with any leader since its daemon started.'
+          type: boolean
         pauses:
           $ref: '#/components/schemas/MemberPauses'
         peers:

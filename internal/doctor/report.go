@@ -81,6 +81,7 @@ func (r *Reporter) report(reach func(*api.MemberReport, *raftstore.Store)) api.M
 			report.Name, report.ID, report.Address = m.Name, m.ID, m.Address
 		}
 		report.UnknownCaller = store.UnknownCaller()
+		report.NeverSynced = !store.Synced()
 		if fenced := store.FenceReason(); fenced != nil {
 			report.ShutOut, report.ShutOutReason = fenced.Message, fenced.Reason
 		}

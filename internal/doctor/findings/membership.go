@@ -48,6 +48,16 @@ func (d *diagnosis) stranded() bool {
 	return true
 }
 
+// mayHaveMissedRenewal reports whether all members that By knows could have been replaced in its absence. If By was removed too,
+// or has a new address, the new members do not call it, so there is no evidence for stranded.
+func (d *diagnosis) mayHaveMissedRenewal() bool {
+	by, ok := d.member(d.By)
+	if !ok || by.Report == nil || by.Report.Raft == nil || len(d.reported()) > 1 {
+		return false
+	}
+	return by.Report.NeverSynced || noLeaderFor(by) > transitionTime
+}
+
 // transitions checks recoveries, removals and maintenance.
 func (d *diagnosis) transitions() {
 	if others := slices.DeleteFunc(slices.Clone(d.Members), func(m Member) bool { return !m.SplitBrain }); len(others) > 0 {

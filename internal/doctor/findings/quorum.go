@@ -85,7 +85,7 @@ func (d *diagnosis) quorum() {
 		next += "; if their disks are permanently lost, see docs/how-to/quorum-loss.md; " +
 			"if the cluster was restored elsewhere, see docs/how-to/rejoin.md"
 	}
-	if len(d.reported()) == 1 { // no member tells a server that was removed, or that has a new address, of its successors
+	if d.mayHaveMissedRenewal() {
 		next += fmt.Sprintf(". If the other members were replaced while %s was offline, %s", d.By, rejoinStep(d.By))
 	}
 	if by, ok := d.member(d.By); ok && d.addressWrong(by) {
