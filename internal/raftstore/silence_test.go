@@ -2,6 +2,7 @@ package raftstore_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -42,4 +43,30 @@ func TestSilentMemberIsKnownToAllAndToTheNextLeader(t *testing.T) {
 			return len(view.Silent) == 0
 		})
 	}
+}
+
+func TestNewServerIsSilentFromItsAdditionUntilItsFirstAnswer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		leader := c.leader()
+		<-time.After(time.Minute)
+		n := c.newNode()
+		c.admit(n)
+		must(t, n.open(true, false))
+		c.net.Block(leader.host, n.host)
+		must(t, n.store.Ready(c.ctx()))
+		added := time.Now()
+		c.until("silent", func() bool {
+			ago, silent := leader.store.SilentFor(n.id)
+			if ago > time.Since(added) {
+				t.Fatalf("silent for %v, but added %v ago", ago, time.Since(added))
+			}
+			return silent
+		})
+		c.net.Heal()
+		<-leader.store.Answered()
+		if ago, silent := leader.store.SilentFor(n.id); silent {
+			t.Errorf("still silent for %v after its answer", ago)
+		}
+	})
 }
