@@ -20,6 +20,11 @@ func (s *Admissions) RenameMember(ctx context.Context, name, newName string, req
 	if err != nil {
 		return err
 	}
+	if newName != name {
+		if err := view.CheckNameCase(newName, m.Fingerprint, s.env.Now()); err != nil {
+			return err
+		}
+	}
 	err = s.env.Propose(ctx, state.KindMemberRename, state.MemberRename{ID: m.ID, Expect: name, Name: newName}, requestor)
 	if err != nil {
 		return err

@@ -88,6 +88,11 @@ func (tx *readTx) checkAdmission(b *MemberAdmit, t *Token) error {
 	if err := tx.checkName(b.Name, b.Fingerprint, t.Replaces); err != nil {
 		return err
 	}
+	if tx.has(FeatureNameCase) && !t.IsReplacement() {
+		if err := tx.view().CheckMemberNameCase(b.Name, b.Fingerprint); err != nil {
+			return err
+		}
+	}
 	if err := tx.checkFreeAddress(b.Address, b.Fingerprint, t.Replaces); err != nil {
 		return err
 	}

@@ -89,7 +89,9 @@ const (
 )
 
 // Features of command version 5. It is unreleased, so new features belong here.
-const ()
+const (
+	FeatureNameCase Feature = 5 // a new member name may not differ from another one only in case
+)
 
 // Has reports whether every member supports a feature.
 func (v *View) Has(f Feature) bool { return f.in(v.CommandVersion()) }

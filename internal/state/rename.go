@@ -32,6 +32,11 @@ func applyMemberRename(tx *transaction, b *MemberRename) (any, error) {
 	if err := tx.checkNameFree(b.Name); err != nil {
 		return nil, err
 	}
+	if tx.has(FeatureNameCase) {
+		if err := tx.view().CheckNameCase(b.Name, m.Fingerprint, tx.now); err != nil {
+			return nil, err
+		}
+	}
 	old := m.Name
 	m = m.Clone()
 	m.Name = b.Name

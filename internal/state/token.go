@@ -178,6 +178,11 @@ func applyTokenIssue(tx *transaction, b *TokenIssue) (any, error) {
 	if err := tx.checkTokenName(&b.Token); err != nil {
 		return nil, err
 	}
+	if tx.has(FeatureNameCase) {
+		if err := tx.view().CheckTokenNameCase(&b.Token, tx.now); err != nil {
+			return nil, err
+		}
+	}
 	if earlier, ok := tokenTable.get(tx.Txn, "name", b.Token.Name); ok {
 		tx.revoke(earlier)
 	}

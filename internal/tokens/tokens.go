@@ -144,6 +144,9 @@ func (s *Service) draft(view *raftstore.View, name string, at place) (*state.Tok
 	if err := at(view, token); err != nil {
 		return nil, err
 	}
+	if err := view.CheckTokenNameCase(token, token.CreatedAt); err != nil {
+		return nil, err
+	}
 	token.Addresses = addresses(view, Text(token))
 	if len(token.Addresses) == 0 {
 		return nil, api.Errorf(api.NoAddress, "No member of the cluster has an address to put into a join token")
