@@ -73,6 +73,8 @@ type JoinReport struct {
 	Problems []Error `json:"problems"`
 	// Addresses are the members' present addresses. An older member omits them.
 	Addresses []string `json:"addresses,omitempty"`
+	// Leader is the member that leads the cluster. An older member omits it.
+	Leader JoinLeader `json:"leader,omitzero"`
 	// NewKey says that the server can solve the problem CertTaken by making itself a new key, and that nothing is
 	// lost by it.
 	NewKey bool `json:"new_key,omitempty"`
@@ -82,6 +84,12 @@ type JoinReport struct {
 	Witness bool `json:"witness,omitempty"`
 	// Offline is the ID of the member to replace if it is merely offline, and would resume its place by reconnecting.
 	Offline string `json:"offline,omitempty"`
+}
+
+// JoinLeader is the leader of a cluster. It must be able to connect to a joining server, and the server to it.
+type JoinLeader struct {
+	Name    string `json:"name"`
+	Address string `json:"address"`
 }
 
 // JoinEntity is a storage pool or network that a joining server has to make on its machine.

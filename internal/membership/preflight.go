@@ -65,6 +65,9 @@ func (s *Admissions) Preflight(ctx context.Context, caller, source string, req J
 		Replacement:  a.token != nil && a.token.IsReplacement(),
 		Offline:      offline,
 	}
+	if leader, ok := view.Member(view.Leader); ok {
+		report.Leader = api.JoinLeader{Name: leader.Name, Address: leader.Address}
+	}
 	for _, m := range view.Members() {
 		if m.ID != a.replaces() {
 			report.Addresses = append(report.Addresses, m.Address)
@@ -198,6 +201,9 @@ func (a *applicant) checkName(view *raftstore.View) {
 		case m.Name == a.name:
 			a.add(api.Errorf(api.NameTaken, "The cluster already has a member with name: %s", a.name))
 		}
+	}
+	if a.token == nil || !a.token.IsReplacement() {
+		a.add(view.CheckMemberNameCase(a.name, a.fingerprint))
 	}
 }
 

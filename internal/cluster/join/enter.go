@@ -117,7 +117,7 @@ func (a *attempt) admit(ctx context.Context) error {
 		return err
 	})
 	if errors.Is(err, api.NotAuthorized) { // the cluster says this to a key without a claim; ask what became of the claim
-		if lost := a.checkClaim(ctx); claimLost(lost) {
+		if _, lost := a.checkClaim(ctx); claimLost(lost) {
 			err = lost
 		}
 	}
@@ -149,8 +149,8 @@ func (a *attempt) open() error {
 	return a.cfg.Failpoint.At(PointOpened)
 }
 
-// supervise runs f, and cancels its context when the join cannot succeed: the new database has failed, or the cluster has ended
-// the join. It closes a database that has failed, whatever the result of f.
+// supervise runs f, and cancels its context when the join cannot succeed: the new database has failed, the cluster has ended
+// the join, or the leader is unreachable. It closes a database that has failed, whatever the result of f.
 func (a *attempt) supervise(ctx context.Context, f func(ctx context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var failed, ended error
@@ -163,7 +163,7 @@ func (a *attempt) supervise(ctx context.Context, f func(ctx context.Context) err
 		}
 	})
 	wg.Go(func() {
-		ended = a.watchClaim(ctx)
+		ended = a.watchCluster(ctx)
 		if ended != nil {
 			cancel()
 		}
@@ -176,37 +176,50 @@ func (a *attempt) supervise(ctx context.Context, f func(ctx context.Context) err
 		a.closeDatabase()
 		return fmt.Errorf("the new database failed: %w", failed)
 	case err != nil && ended != nil:
-		return fmt.Errorf("the cluster aborted the join: %w", ended)
+		return ended
 	}
 	return err
 }
 
-// watchClaim asks the cluster regularly whether this server's claim is still valid, and returns the reason if it is
-// not. It returns nil when ctx ends. The database cannot tell this: members do not talk to the database of a server
-// whose join has ended.
-func (a *attempt) watchClaim(ctx context.Context) error {
+// watchCluster regularly checks that this server's claim is still valid and that the leader reaches this server. It
+// returns the reason if not, and nil when ctx ends. The database cannot tell either: it merely hears nothing.
+func (a *attempt) watchCluster(ctx context.Context) error {
 	tick := time.NewTicker(claimCheckInterval)
 	defer tick.Stop()
+	var link leaderWatch
 	for {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
 			return nil
 		}
-		if err := a.checkClaim(ctx); claimLost(err) {
+		report, err := a.checkClaim(ctx)
+		if claimLost(err) {
+			return fmt.Errorf("the cluster aborted the join: %w", err)
+		}
+		if err != nil {
+			continue
+		}
+		if err := a.watchLeader(ctx, &link, report.Leader); err != nil {
 			return err
 		}
 	}
 }
 
-// checkClaim queries the state of the token claim of this server's key.
-func (a *attempt) checkClaim(ctx context.Context) error {
-	req := a.joinRequest()
-	req.Token, req.Password = "", "" // the cluster finds the claim by the key
-	return a.call(ctx, stepTimeout, func(ctx context.Context, cluster Cluster) error {
-		_, err := cluster.Preflight(ctx, req)
+// checkClaim repeats the preflight, which fails if the token claim of this server's key has ended.
+func (a *attempt) checkClaim(ctx context.Context) (report *api.JoinReport, err error) {
+	err = a.call(ctx, stepTimeout, func(ctx context.Context, cluster Cluster) (err error) {
+		report, err = cluster.Preflight(ctx, a.claimRequest())
 		return err
 	})
+	return report, err
+}
+
+// claimRequest is joinRequest after the claim, which the cluster finds by this server's key.
+func (a *attempt) claimRequest() api.JoinRequest {
+	req := a.joinRequest()
+	req.Token, req.Password = "", ""
+	return req
 }
 
 // claimLost reports whether err says that the claim is gone, and with it the join.
@@ -238,7 +251,7 @@ func (a *attempt) synchronize(ctx context.Context) (*raftstore.View, error) {
 	}
 	view, err := a.firstRead(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("receive the cluster's state: %w", err)
+		return nil, fmt.Errorf("receive the cluster's state: %w", a.explainNoLeader(ctx, err))
 	}
 	if _, ok := view.Member(a.rec.Replica.ID); !ok {
 		return nil, errAborted()

@@ -67,6 +67,8 @@ type Database interface {
 	Ready(ctx context.Context) error
 	Read(ctx context.Context) (*raftstore.View, error)
 	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
+	// Leader returns the ID of the leader, or "" while the database does not hear from one.
+	Leader() string
 	// Failed yields the error, once, if the database had to stop.
 	Failed() <-chan error
 	Close() error
@@ -151,6 +153,8 @@ type attempt struct {
 	by       *api.EventRequestor // the requestor of the join
 	progress func(string)
 	formerID string // see Config.Vet
+	// checkedBy is the address of the member that has run the preflight.
+	checkedBy string
 }
 
 // foundMember is a member that a join talks to, with the cluster's certificate that the member has shown.

@@ -98,6 +98,8 @@ func (a *attempt) checkWithCluster(ctx context.Context) (newKey bool, err error)
 	if len(report.Addresses) == 0 {
 		report.Addresses, _, _ = a.target() // find has accepted them
 	}
+	a.checkedBy = a.found.Load().address
+	a.nameLeader(report)
 	problems := append(report.Problems, a.cfg.Builder.Check(ctx, report, a.req)...)
 	if len(report.Problems) == 0 {
 		problems = append(problems, a.verifyNames(ctx, report.Addresses)...)

@@ -77,7 +77,7 @@ func TestJoinWaitsForALeaderThatIsLate(t *testing.T) {
 				err := joiner.Join(c.Context(), c.Servers()[0].MustToken(joiner.Host))
 				if joins {
 					fixture.Must(t, err)
-				} else if !errors.Is(err, api.NoQuorum) || !strings.Contains(err.Error(), "no leader is known") {
+				} else if !errors.Is(err, api.NoQuorum) || !strings.Contains(err.Error(), "The leader cannot reach this server") {
 					t.Errorf("got %v", err)
 				}
 			})
