@@ -47,7 +47,7 @@ func (s *Server) clusterPut(c *call, req api.ClusterPut) (reply, error) {
 		if errors.Is(err, api.MemberRemoved) {
 			return reply{}, err
 		}
-		return reply{}, api.Errorf(api.AlreadyClustered, "This server is already clustered")
+		return reply{}, s.errAlreadyClustered(&req)
 	}
 	if joins {
 		return s.join(c, req)

@@ -22,6 +22,8 @@ func (l *Lifecycle) vetJoin(report *api.JoinReport) (formerID string, err error)
 	}
 	if view.Cluster().Enabled {
 		switch name := l.memberName(); {
+		case !report.Replacement && report.ClusterID != view.Cluster().ID:
+			return "", l.errOtherCluster()
 		case !report.Replacement:
 			return "", l.errNeedsReplacement()
 		case name != "" && name != report.Name && !l.hasPoolOfPredecessor(report):
@@ -78,6 +80,18 @@ func (l *Lifecycle) errNeedsReplacement() error {
 		refusal = api.Errorf(excluded.Reason, "%s. It can only join with a replacement token", excluded.Message)
 	}
 	return refusal.WithHint("%s. All members must run this version. To delete its data instead: incus admin cluster reset", state.ReturnHint(name))
+}
+
+// errOtherCluster is errNeedsReplacement for a token of a cluster with another ID. A restore also changes the ID.
+func (l *Lifecycle) errOtherCluster() error {
+	refusal := api.AsError(l.errNeedsReplacement())
+	reset := "incus admin cluster reset"
+	if l.current.Excluded() == nil { // the server is here because its cluster has no quorum, or has been restored
+		reset = "incus admin cluster disable, or without a quorum incus admin cluster reset --force"
+	}
+	return api.Errorf(refusal.Reason, "%s. The token belongs to another cluster, or to a restored one", refusal.Message).
+		WithHint("if this server's cluster was restored: %s. To give up its data and join another cluster, first run %s",
+			state.ReturnHint(cmp.Or(l.memberName(), "NAME")), reset)
 }
 
 // fateAtJoin returns the fates for a join that replaces the database old. A standalone server gives up its volumes by
