@@ -80,6 +80,17 @@ func isNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.Tag == "!
 // Empty reports whether the document has no values. It may have comments.
 func (d *Document) Empty() bool { return d.root == nil }
 
+// Has reports whether a top-level mapping has a key, even one without a value.
+func (d *Document) Has(section, key string) bool {
+	var sections map[string]any
+	if d.root == nil || yamltext.Decode(d.root, &sections) != nil { // decoding resolves aliases and merge keys
+		return false
+	}
+	keys, _ := sections[section].(map[string]any)
+	_, found := keys[key]
+	return found
+}
+
 // Line returns the line of the value at path, which consists of mapping keys and list indexes. For a missing value it
 // returns the line of the nearest existing ancestor.
 func (d *Document) Line(path ...any) int {

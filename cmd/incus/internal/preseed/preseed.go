@@ -251,8 +251,10 @@ func (p *Preseed) ValidateCluster() error {
 			WithHint("to join, add the token from incus cluster add NAME; to bootstrap, omit those keys")
 	case c.ClusterPassword != "":
 		return api.Errorf(api.BadRequest, "cluster: cluster_password requires cluster_address and cluster_certificate to identify the cluster")
+	case p.hasEmptyToken() && len(c.MemberConfig) > 0:
+		return p.errJoinWithoutToken()
 	case c.ServerName == "":
-		return api.Errorf(api.BadRequest, "ServerName is required when enabling clustering").WithHint("add server_name to the section cluster")
+		return p.errNoServerName()
 	}
 	if err := api.ValidateMemberName(c.ServerName); err != nil {
 		return p.invalidValueError("server_name", c.ServerName, err)
@@ -340,6 +342,7 @@ func Read(a *cli.App, name string) (*Preseed, error) {
 		return nil, err
 	}
 	a.WarnDocument(p.Source)
+	p.warnOfJoinFields(a)
 	if p.Source.Empty() {
 		a.Warnf("the preseed has no keys; nothing is changed")
 	}
