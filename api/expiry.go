@@ -2,6 +2,7 @@ package api
 
 import (
 	"errors"
+	"fmt"
 	"strconv"
 	"strings"
 	"time"
@@ -46,3 +47,22 @@ func expiryCount(digits string) (int, error) {
 	}
 	return strconv.Atoi(digits)
 }
+
+// ExpiryWarning returns a warning if a valid expression has more than usualMonths in the unit m, which most other programs
+// use for minutes. It also warns of months beside hours or seconds, as in "1H 30m". Otherwise it returns "".
+func ExpiryWarning(expr string, usualMonths int) string {
+	if _, err := Expiry(expr, time.Time{}); err != nil {
+		return ""
+	}
+	for field := range strings.FieldsSeq(expr) {
+		digits, isMonths := strings.CutSuffix(field, "m")
+		months, _ := expiryCount(digits)
+		if isMonths && (months > usualMonths || months > 0 && strings.ContainsAny(expr, "HS")) {
+			return fmt.Sprintf("the unit of %dm is months; for minutes, write %dM", months, months)
+		}
+	}
+	return ""
+}
+
+// UsualSnapshotMonths is the argument of ExpiryWarning for snapshots, which are often kept for some months.
+const UsualSnapshotMonths = 12

@@ -62,3 +62,18 @@ func FuzzExpiry(f *testing.F) {
 		}
 	})
 }
+
+func TestExpiryWarnsOfMonthsThatMayBeMinutes(t *testing.T) {
+	for _, tt := range []struct {
+		expr  string
+		usual int
+		warns bool
+	}{
+		{"30m", 0, true}, {"1m", 0, true}, {"30M", 0, false}, {"0m 3H", 0, false}, {" ", 0, false}, {"30mm", 0, false},
+		{"12m", 12, false}, {"1y 6m 2d", 12, false}, {"15m", 12, true}, {"1H 10m", 12, true},
+	} {
+		if got := ExpiryWarning(tt.expr, tt.usual); (got != "") != tt.warns {
+			t.Errorf("%q with %d usual months: got %q", tt.expr, tt.usual, got)
+		}
+	}
+}

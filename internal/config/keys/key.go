@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"incusd/api"
 	"incusd/internal/config/support"
 )
 
@@ -69,6 +70,12 @@ func (k Key) Secret() Key {
 // WithGap returns the key with a gap.
 func (k Key) WithGap(gap support.Gap) Key {
 	k.Gap = gap
+	return k
+}
+
+// UsualMonths returns a key for time spans that warns of more than that many months; see api.ExpiryWarning.
+func (k Key) UsualMonths(months int) Key {
+	k.Gap.Doubt = func(value string) string { return api.ExpiryWarning(value, months) }
 	return k
 }
 

@@ -125,8 +125,9 @@ var workingInstanceKeys = keys.Table{
 	keys.New(api.BackupsBefore, keys.String, "", "Shell command to run in the container [before a backup](../how-to/backups.md#databases)"),
 
 	keys.New("snapshots.expiry", keys.Expiry.As("time span, such as `1w 3d`"), "(never)",
-		"Lifetime of new [snapshots](../how-to/snapshots.md)"),
-	keys.New("snapshots.expiry.manual", keys.Expiry, "(as for scheduled ones)", "Lifetime of the snapshots that a user creates"),
+		"Lifetime of new [snapshots](../how-to/snapshots.md)").UsualMonths(api.UsualSnapshotMonths),
+	keys.New("snapshots.expiry.manual", keys.Expiry, "(as for scheduled ones)",
+		"Lifetime of the snapshots that a user creates").UsualMonths(api.UsualSnapshotMonths),
 	keys.New("snapshots.pattern", keys.Checked("template", schedule.CheckPattern), "snap%d", "Name of scheduled and unnamed snapshots"),
 	keys.New("snapshots.schedule", snapshotSchedule, "(none)", "When to create [snapshots](../how-to/snapshots.md#schedules)"),
 	keys.New("snapshots.schedule.stopped", keys.Bool, "false", "Whether the schedule also applies while the instance is stopped"),

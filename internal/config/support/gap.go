@@ -18,6 +18,8 @@ type Gap struct {
 	BlocksStart bool
 	// When limits the gap to some settings; nil means all.
 	When func(Setting) bool
+	// Doubt, if set, returns a warning about a value that works but is probably a mistake, and otherwise "".
+	Doubt func(value string) string
 }
 
 // A Setting is the value of a key with its context.
@@ -57,8 +59,8 @@ func (g Gap) Consequence() string {
 	return "has no effect"
 }
 
-// Warnings returns a warning for each key that a change sets to a value that does not work. They never contain a value,
-// which may be a secret.
+// Warnings returns a warning for each key that a change sets to a value that does not work, or is probably a
+// mistake. Only a Doubt quotes from the value, which for other keys may be a secret.
 func Warnings(before, after map[string]string, driver string, gapOf func(key string) Gap) []string {
 	var warnings []string
 	for _, key := range slices.Sorted(maps.Keys(after)) {
@@ -66,6 +68,12 @@ func Warnings(before, after map[string]string, driver string, gapOf func(key str
 		known := after[key] == before[key] && gap.Affects(Setting{before[key], before, driver})
 		if !known && gap.Affects(Setting{after[key], after, driver}) {
 			warnings = append(warnings, fmt.Sprintf("%+.80q %s: %s", key, gap.Consequence(), gap.Reason))
+		}
+		if gap.Doubt == nil || after[key] == before[key] {
+			continue
+		}
+		if doubt := gap.Doubt(after[key]); doubt != "" {
+			warnings = append(warnings, fmt.Sprintf("%+.80q: %s", key, doubt))
 		}
 	}
 	return warnings

@@ -22,16 +22,19 @@ func (f *ExpiryFlags) Register(cmd *cobra.Command) {
 }
 
 // ExpiresAt returns the expiry that the flags ask for: nil without them, and the zero time for never.
-func (f *ExpiryFlags) ExpiresAt() (*time.Time, error) {
+func (f *ExpiryFlags) ExpiresAt(a *App) (*time.Time, error) {
 	if f.expiry == "" && !f.never {
 		return nil, nil
 	}
-	at, err := ParseExpiry(f.expiry)
+	at, err := a.ParseExpiry(f.expiry)
 	return &at, err
 }
 
 // ParseExpiry parses a span from now, or a date in RFC 3339 or DateFormat. The empty text means never: the zero time.
-func ParseExpiry(text string) (time.Time, error) {
+func (a *App) ParseExpiry(text string) (time.Time, error) {
+	if warning := api.ExpiryWarning(text, api.UsualSnapshotMonths); warning != "" {
+		a.Warnf("%s", warning)
+	}
 	if at, err := api.Expiry(text, time.Now()); err == nil {
 		return at, nil
 	}

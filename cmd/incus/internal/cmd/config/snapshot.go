@@ -62,7 +62,7 @@ func setSnapshotKeys(ctx context.Context, a *cli.App, c *client.Client, name str
 	if !isProperty || !ok || len(values) > 1 {
 		return api.Errorf(api.BadRequest, "Only the expiry of a snapshot can be changed").WithHint("incus config set %s --property %s=TIME", name, expiryProperty)
 	}
-	at, err := cli.ParseExpiry(text)
+	at, err := a.ParseExpiry(text)
 	if err != nil {
 		return err
 	}

@@ -66,7 +66,7 @@ func snapshotCreateCommand(a *cli.App) *cobra.Command {
 	cmd.RunE = onSnapshot(a, 0, 1, func(ctx context.Context, c *client.Client, instance string, names []string) error {
 		post := api.InstanceSnapshotsPost{Name: cli.Arg(names, 0), Stateful: stateful}
 		var err error
-		if post.ExpiresAt, err = expiry.ExpiresAt(); err != nil {
+		if post.ExpiresAt, err = expiry.ExpiresAt(a); err != nil {
 			return err
 		}
 		name, err := createSnapshot(ctx, a, c, instance, post, reuse, withVolumes)

@@ -88,7 +88,7 @@ func (f snapshotFlags) create(ctx context.Context, a *cli.App, v volumeRef, name
 	if err != nil {
 		return err
 	}
-	expiresAt, err := f.expiry.ExpiresAt()
+	expiresAt, err := f.expiry.ExpiresAt(a)
 	if err != nil {
 		return err
 	}
