@@ -29,6 +29,8 @@ type MemberReport struct {
 	ShutOutReason Reason `json:"shut_out_reason,omitempty" yaml:"shut_out_reason,omitempty"`
 	// AddressProblem says why the member's host does not have its address.
 	AddressProblem string `json:"address_problem,omitempty" yaml:"address_problem,omitempty"`
+	// TemporaryAddress is set if the kernel will remove the member's address from its host.
+	TemporaryAddress *TemporaryAddress `json:"temporary_address,omitempty" yaml:"temporary_address,omitempty"`
 	// ListensOnAll is true if the member listens on a wildcard address, so that a router may translate its address.
 	ListensOnAll bool `json:"listens_on_all,omitempty" yaml:"listens_on_all,omitempty"`
 	// UnknownCaller is the IP address of a server that claims to be a member, and that this member rejects because it does
@@ -242,6 +244,13 @@ type Diagnosis struct {
 	Notes []Finding `json:"notes,omitempty" yaml:"notes,omitempty"`
 	// Checked lists the checks that were run.
 	Checked []string `json:"checked" yaml:"checked"`
+}
+
+// A TemporaryAddress explains why a member will lose its address.
+type TemporaryAddress struct {
+	Cause string `json:"cause" yaml:"cause"`
+	// Replacement is an address of the same interface that lasts, with the port. It is empty if there is none.
+	Replacement string `json:"replacement,omitempty" yaml:"replacement,omitempty"`
 }
 
 // ClusterHealth is the leader's view of each member: GET /internal/cluster/health.

@@ -10962,6 +10962,12 @@ components:
         shut_out_reason:
           description: '`shut_out_reason` is the reason code for `shut_out`.'
           type: string
+        temporary_address:
+          description: '`temporary_address` is set if the kernel will remove the member''s address from its host.'
+          type: object
+          nullable: true
+          allOf:
+            - $ref: '#/components/schemas/TemporaryAddress'
         time:
           description: '`time` is the member''s wall clock when it responded. `took_ms` is how long the report took to prepare.'
           type: string
@@ -12912,6 +12918,16 @@ components:
         type:
           type: string
           enum: [sync]
+    TemporaryAddress:
+      description: A TemporaryAddress explains why a member will lose its address.
+      type: object
+      required: [cause]
+      properties:
+        cause:
+          type: string
+        replacement:
+          description: '`replacement` is an address of the same interface that lasts, with the port. It is empty if there is none.'
+          type: string
     TunnelReach:
       description: TunnelReach is the result of a probe through an overlay's tunnel to another member.
       type: object

@@ -7,6 +7,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/config"
+	"incusd/internal/config/support"
+	"incusd/internal/doctor/findings"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/operations"
 	"incusd/internal/state"
@@ -116,9 +118,11 @@ func (s *Server) isMember() bool {
 
 // bootstrap makes this server the first member of a new cluster.
 func (s *Server) bootstrap(c *call, name string) (reply, error) {
-	if _, err := config.FormingAddress(s.settings()); err != nil {
+	address, err := config.FormingAddress(s.settings())
+	if err != nil {
 		return reply{}, err
 	}
+	s.warnAboutAddress(c, address)
 	requestor := c.caller.requestor()
 	return s.form("Creating bootstrap node", "bootstrap_progress", func(ctx context.Context, op *operations.Op, progress func(string)) error {
 		if err := s.cfg.Bootstrap(ctx, name, requestor, progress); err != nil {
@@ -135,6 +139,7 @@ func (s *Server) join(c *call, req api.ClusterPut) (reply, error) {
 	if err := checkJoin(s.settings(), &req); err != nil {
 		return reply{}, err
 	}
+	s.warnAboutAddress(c, req.ServerAddress)
 	requestor := c.caller.requestor()
 	return s.form("Joining cluster", "join_progress", func(ctx context.Context, _ *operations.Op, progress func(string)) error {
 		return s.cfg.Join(ctx, req, requestor, progress)
@@ -164,6 +169,13 @@ func checkJoin(settings map[string]string, req *api.ClusterPut) error {
 			WithHint("join with a covered address, or change the setting first: incus config set cluster.https_address=%s", address)
 	}
 	return nil
+}
+
+// warnAboutAddress warns if the kernel will remove the address that this server takes as a member.
+func (s *Server) warnAboutAddress(c *call, address string) {
+	if temporary := s.cfg.Addresses.Temporary(c.Context(), config.CanonicalAddress(address, config.DefaultPort)); temporary != nil {
+		support.Warn(c.Context(), []string{temporary.Cause + "; this member would then be unreachable, so " + findings.ReplaceAddress(temporary)})
+	}
 }
 
 // settings returns the configuration as this member alone knows it.

@@ -59,6 +59,7 @@ type Config struct {
 	Daemon          Daemon
 	Recovery        Recovery
 	Doctor          *doctor.Doctor
+	Addresses       doctor.AddressCheck
 	Audit           *audit.Recorder
 	Metrics         *metrics.Metrics
 	Operations      *operations.Registry

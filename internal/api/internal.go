@@ -68,6 +68,7 @@ func (s *Server) shutdownPut(c *call) (reply, error) {
 
 // addressPut moves this member to another address: PUT /internal/cluster/address.
 func (s *Server) addressPut(c *call, req api.ClusterAddressPut) (reply, error) {
+	s.warnAboutAddress(c, req.Address)
 	return empty, s.cfg.Daemon.SetAddress(c.Context(), req.Address, req.Force)
 }
 

@@ -7,10 +7,12 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"net/netip"
 	"os"
 	"strings"
 
 	"incusd/api"
+	"incusd/hostaddr"
 	"incusd/internal/config"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -178,7 +180,7 @@ func storageInUse(view *raftstore.View, supported []api.StorageDriverInfo) (name
 }
 
 // expand returns the addresses at which a listen address can be reached. For a wildcard these are the addresses of
-// all interfaces that other hosts can reach.
+// all interfaces that other hosts can reach, without temporary ones that have an alternative.
 func expand(listen string) []string {
 	addresses := []string{}
 	if listen == "" {
@@ -192,16 +194,10 @@ func expand(listen string) []string {
 	if err != nil {
 		return addresses
 	}
-	interfaces, err := net.InterfaceAddrs()
-	if err != nil {
-		return addresses
-	}
-	for _, a := range interfaces {
-		network, ok := a.(*net.IPNet)
-		if !ok || !network.IP.IsGlobalUnicast() || host == "0.0.0.0" && network.IP.To4() == nil {
-			continue // 0.0.0.0 listens to IPv4 only
+	for _, ip := range hostaddr.Read().Preferred(netip.Prefix{}) {
+		if host != "0.0.0.0" || ip.Is4() { // 0.0.0.0 listens to IPv4 only
+			addresses = append(addresses, net.JoinHostPort(ip.String(), port))
 		}
-		addresses = append(addresses, net.JoinHostPort(network.IP.String(), port))
 	}
 	return addresses
 }

@@ -399,6 +399,7 @@ func (d *Daemon) buildServices() error {
 		TrustStore:      identity.TrustStore{Env: d.env},
 		Daemon:          control{d},
 		Recovery:        d.lifecycle,
+		Addresses:       d.addressCheck(),
 		Doctor:          d.doctor,
 		Metrics:         d.metrics,
 		Audit:           d.audit,

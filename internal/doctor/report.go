@@ -53,6 +53,7 @@ func (r *Reporter) Report(ctx context.Context, requester string) api.MemberRepor
 		if r.Host != nil {
 			probes.Go(func() { report.Tunnels = probeTunnels(ctx, view.View, store.ID(), members) })
 		}
+		probes.Go(func() { report.TemporaryAddress = r.Addresses.Temporary(ctx, report.Address) })
 		probes.Go(func() { report.DeadTargets = r.deadTargets(ctx, view.View, store.ID()) })
 		report.Peers = r.probe(ctx, store, members)
 	})

@@ -50,6 +50,7 @@ var allowed = map[string][]string{
 	"endorsement": {},
 	// Both sides read and write YAML.
 	"yamltext":      {},
+	"hostaddr":      {},
 	"buildinfo":     {},
 	"simplestreams": {"api"},
 
@@ -67,7 +68,7 @@ var allowed = map[string][]string{
 	cli + "cmd/alias":       withClient("cli", "conf", "listing"),
 	cli + "cmd/backup":      withClient("cli", "kit", "listing", "resource", "table"),
 	cli + "cmd/cluster":     withClient("cli", "clusterops", "cmd/clusterform", "dialogue", "jsonfield", "listing", "preseed", "resource", "table"),
-	cli + "cmd/clusterform": withClient("cli", "clusterops", "dialogue", "document", "listing", "preseed", "prompt", "session", "table"),
+	cli + "cmd/clusterform": append(withClient("cli", "clusterops", "dialogue", "document", "listing", "preseed", "prompt", "session", "table"), "hostaddr"),
 	cli + "cmd/config":      withClient("cli", "cmd/profile", "device", "document", "instanceops", "listing", "table"),
 	cli + "cmd/defaults":    withClient("cli", "conf", "table"),
 	cli + "cmd/file":        withClient("cli"),
@@ -96,7 +97,7 @@ var allowed = map[string][]string{
 	cli + "kit":         withClient("cli"),
 	cli + "instanceops": withClient("cli"),
 	cli + "listing":     withClient("cli", "jsonfield", "table"),
-	cli + "cli":         withClient("conf", "document", "prompt", "table"),
+	cli + "cli":         append(withClient("conf", "document", "prompt", "table"), "buildinfo", "hostaddr"),
 	cli + "prompt":      {"api"},
 	cli + "jsonfield":   {},
 
@@ -191,14 +192,14 @@ var libraries = map[string][]string{
 	"github.com/moby/sys/user":               {"internal/workload/images/oci"},
 
 	"github.com/cilium/ebpf":         {"internal/host/fence"},
-	"github.com/vishvananda/netlink": {"internal/host/fence", "internal/host/linkcache", "internal/workload/guard", "internal/host/firewall", "internal/workload/forwards", "internal/host/network", "internal/host/runtime", "test/bench", "test/ownnet"},
+	"github.com/vishvananda/netlink": {"hostaddr", "internal/host/fence", "internal/host/linkcache", "internal/workload/guard", "internal/host/firewall", "internal/workload/forwards", "internal/host/network", "internal/host/runtime", "test/bench", "test/ownnet"},
 	"github.com/insomniacslk/dhcp":   {"internal/host/runtime"},
 	"github.com/vishvananda/netns":   {"internal/host/network", "internal/host/runtime", "test/bench"},
 	"go.etcd.io/bbolt":               {"internal/localstore", "internal/raftstore"},
 	"go.yaml.in/yaml/v3":             {"api", "yamltext", cli + "conf", cli + "document", "test/openapi"},
 	"golang.org/x/crypto":            {"internal/trust", cli + "cmd/file", "test/registry"},
 	"golang.org/x/sync":              {"internal/api", "internal/workload/catalog", "internal/workload/instances"},
-	"golang.org/x/sys":               {"internal/server/listen", "internal/host/fence", "internal/host/linkcache", "internal/host/pidfd", "internal/workload/guard", "internal/host/proxy", "internal/host/proxy/relay", "internal/host/firewall", "internal/workload/forwards", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/host/archive", "internal/host/restic", "internal/durable", "internal/workload/images", "internal/workload/instances/spec", "internal/host/network", "internal/raftstore", "internal/host/hardware", "internal/host/runtime", "internal/host/runtime/inside", "internal/host/storage", "internal/host/storage/compare", "internal/host/storage/delta", "test/bench", "test/ownnet", "test/powerloss"},
+	"golang.org/x/sys":               {"hostaddr", "internal/server/listen", "internal/host/fence", "internal/host/linkcache", "internal/host/pidfd", "internal/workload/guard", "internal/host/proxy", "internal/host/proxy/relay", "internal/host/firewall", "internal/workload/forwards", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/host/archive", "internal/host/restic", "internal/durable", "internal/workload/images", "internal/workload/instances/spec", "internal/host/network", "internal/raftstore", "internal/host/hardware", "internal/host/runtime", "internal/host/runtime/inside", "internal/host/storage", "internal/host/storage/compare", "internal/host/storage/delta", "test/bench", "test/ownnet", "test/powerloss"},
 	"golang.org/x/term":              {cli + "cli", "cmd/incusd"},
 	"golang.org/x/time":              {"internal/host/proxy/relay", cli + "session", "internal/api"},
 }

@@ -57,8 +57,8 @@ func (a *attempt) testLeader(ctx context.Context, leader api.JoinLeader, cert *x
 	conn, err := a.cfg.Dial(dialCtx, "tcp", leader.Address)
 	if err != nil {
 		// A firewall that drops all packets from the leader also drops its replies, so the direction is unknown.
-		return api.Errorf(api.AddressUnreach, "The leader %s cannot reach this server, or this server cannot reach the leader: connect to %s: %v",
-			leader.Name, leader.Address, err).WithHint("%s", a.leaderHint(leader))
+		return api.Errorf(api.AddressUnreach, "The leader %s cannot reach this server, or this server cannot reach the leader: %v",
+			leader.Name, err).WithHint("%s", a.leaderHint(leader))
 	}
 	conn.Close()
 

@@ -14,6 +14,7 @@ const (
 	MemberStranded   Code = "member_stranded"
 	WrongServer      Code = "wrong_server"
 	AddressWrong     Code = "address_wrong"
+	AddressTemporary Code = "address_temporary"
 	OneWay           Code = "one_way"
 	LinkBroken       Code = "link_broken"
 	Partition        Code = "partition"
@@ -88,6 +89,6 @@ func Codes() []Code {
 		ReplicaDegraded, DivergedCopy, Unprotected, ForwardDead, RouteCaptured, SubnetOverlap, TunnelBlocked, TunnelMTU, TunnelUnchecked,
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, ACLUnenforced, HostUnchecked,
 		NotListening, PoolFailed, PoolDegraded, PoolCleanup, ZFSEncryption, ResticUnavailable, ProjectsConnected,
-		BackupFailing, BackupRepository, InstanceUnhealthy, NotificationsDropped,
+		BackupFailing, BackupRepository, InstanceUnhealthy, NotificationsDropped, AddressTemporary,
 	}
 }

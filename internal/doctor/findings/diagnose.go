@@ -16,7 +16,7 @@ func Diagnose(e Evidence) []api.Finding {
 	for _, check := range []func(){
 		d.quorum, d.addresses, d.unresponsive, d.slow, d.links, d.tunnels, d.leaders, d.clocks, d.versions, d.disks, d.lag,
 		d.certificates, d.voters, d.transitions, d.awaited, d.entities, d.noData, d.unknownData, d.replicas, d.forwards, d.hosts,
-		d.backups, d.tenants, d.health,
+		d.backups, d.tenants, d.health, d.temporaryAddresses,
 	} {
 		check()
 	}

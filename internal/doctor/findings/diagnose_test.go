@@ -546,6 +546,13 @@ var cases = []struct {
 		[]string{"Other servers cannot reach m1 at", "on m1, set an IP address that the other members can reach: incus admin cluster set-address"},
 	},
 	{
+		"an address that the kernel will remove", 3,
+		func(e *Evidence) {
+			e.member("m2").Report.TemporaryAddress = &api.TemporaryAddress{Cause: "it is temporary", Replacement: "[2001:db8::2]:8443"}
+		},
+		[]string{"warning address_temporary m2"}, []string{"m2 will become unreachable at", "set-address [2001:db8::2]:8443"},
+	},
+	{
 		"a translated address that the others reach", 3,
 		func(e *Evidence) { e.member("m2").Report.AddressProblem = "this host does not have the address" },
 		nil, nil,

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/hostaddr"
 )
 
 // An underlay is the path between this member and the others.
@@ -91,10 +92,18 @@ func (*Manager) RouteSource(to ...netip.Addr) netip.Addr {
 	for _, address := range to {
 		routes, _ := netlink.RouteGet(address.AsSlice()) // an error means that there is no route
 		if len(routes) > 0 && toAddr(routes[0].Src).IsGlobalUnicast() {
-			return toAddr(routes[0].Src)
+			return lasting(toAddr(routes[0].Src))
 		}
 	}
 	return netip.Addr{}
+}
+
+// lasting replaces a temporary IPv6 address, which the kernel prefers as a source, and which a tunnel would outlive.
+func lasting(source netip.Addr) netip.Addr {
+	if source.Is4() {
+		return source
+	}
+	return hostaddr.Read().Replace(source)
 }
 
 // linkNames caches the names of interfaces by their index, since the routes to many members lead through few of them.

@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"io"
 	"net"
+	"net/netip"
 	"os"
 	"os/user"
 	"strconv"
@@ -15,6 +16,7 @@ import (
 
 	"incusd/api"
 	"incusd/client"
+	"incusd/hostaddr"
 )
 
 // System is the process environment that commands depend on. Tests substitute its fields.
@@ -120,18 +122,13 @@ func checkListen(address string) error {
 	return l.Close()
 }
 
-// localAddress returns the first global unicast address of this host.
+// localAddress implements System.LocalAddress.
 func localAddress() string {
-	addresses, err := net.InterfaceAddrs()
-	if err != nil {
+	addresses := hostaddr.Read().Preferred(netip.Prefix{})
+	if len(addresses) == 0 {
 		return ""
 	}
-	for _, address := range addresses {
-		if network, ok := address.(*net.IPNet); ok && network.IP.IsGlobalUnicast() {
-			return network.IP.String()
-		}
-	}
-	return ""
+	return addresses[0].String()
 }
 
 // StateDir returns the state directory of the local daemon.

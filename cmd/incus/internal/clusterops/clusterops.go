@@ -3,6 +3,7 @@ package clusterops
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,12 +14,28 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
-// findingAddressWrong is the doctor's finding code for an unreachable member address.
-const findingAddressWrong = "address_wrong"
+// LeaveHint is the next step for a member that should join another cluster.
+const LeaveHint = "to join another cluster, leave this one first: incus admin cluster disable"
+
+// The doctor's finding codes for a member address that is unreachable, or will be.
+const (
+	findingAddressWrong     = "address_wrong"
+	findingAddressTemporary = "address_temporary"
+)
 
 // WarnAddresses warns about member addresses that other servers cannot reach, because a joining server could not
 // diagnose that itself. Slower checks are left to "incus cluster doctor".
 func WarnAddresses(ctx context.Context, a *cli.App, c *client.Client) {
+	warnOfFindings(ctx, a, c, findingAddressWrong)
+}
+
+// WarnTokenAddresses is WarnAddresses that also warns about addresses that will be removed. A bootstrap does not need
+// that, because the daemon warns of its own address.
+func WarnTokenAddresses(ctx context.Context, a *cli.App, c *client.Client) {
+	warnOfFindings(ctx, a, c, findingAddressWrong, findingAddressTemporary)
+}
+
+func warnOfFindings(ctx context.Context, a *cli.App, c *client.Client, codes ...string) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	diagnosis, err := c.Diagnosis(ctx)
@@ -26,7 +43,7 @@ func WarnAddresses(ctx context.Context, a *cli.App, c *client.Client) {
 		return
 	}
 	for _, f := range diagnosis.Findings {
-		if f.Code == findingAddressWrong {
+		if slices.Contains(codes, f.Code) {
 			a.Warnf("%s; %s", f.Cause, f.NextStep)
 		}
 	}

@@ -58,7 +58,7 @@ func addCommand(a *cli.App) *cobra.Command {
 			a.Infof("Member %s join token:", member)
 			fmt.Fprintln(a.Stdout, token.String())
 			if len(token.Addresses) <= maxDiagnosedAddresses {
-				clusterops.WarnAddresses(cmd.Context(), a, c)
+				clusterops.WarnTokenAddresses(cmd.Context(), a, c)
 			}
 			return nil
 		},

@@ -7,6 +7,7 @@ package clusterform
 import (
 	"context"
 	"net"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -17,6 +18,7 @@ import (
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/preseed"
+	"incusd/hostaddr"
 )
 
 // formFlags are the flags of "incus cluster form".
@@ -96,6 +98,11 @@ func (f *formFlags) validate(args []string) error {
 	if f.address != "" {
 		if err := cli.ValidateAddress(f.address); err != nil {
 			return api.Errorf(api.AddressInvalid, "--address %q: %v", f.address, err)
+		}
+	}
+	for i, name := range f.expect {
+		if slices.ContainsFunc(f.expect[:i], func(earlier string) bool { return strings.EqualFold(earlier, name) }) {
+			return invalid("--expect lists " + name + " more than once; names must differ in more than case")
 		}
 	}
 	for _, name := range append(slices.Clone(f.expect), f.name) {
@@ -201,21 +208,15 @@ func (s *participant) memberAddress() (string, error) {
 	return "", cli.Errorf(api.NoAddress, "This member does not know its address")
 }
 
-// usableAddresses returns the global unicast addresses of this host, limited to subnet if it is not nil. The address of
+// usableAddresses returns the addresses that this host offers to others, limited to subnet if it is not nil. The address of
 // the default route comes first.
 func usableAddresses(subnet *net.IPNet) []string {
-	all, err := net.InterfaceAddrs()
-	if err != nil {
-		return nil
+	var within netip.Prefix
+	if subnet != nil {
+		within, _ = netip.ParsePrefix(subnet.String()) // net.ParseCIDR has accepted it
 	}
-	var out []string
-	for _, address := range all {
-		network, ok := address.(*net.IPNet)
-		if ok && network.IP.IsGlobalUnicast() && (subnet == nil || subnet.Contains(network.IP)) {
-			out = append(out, network.IP.String())
-		}
-	}
-	outward := defaultRouteAddress()
+	out := cli.NamesOf(hostaddr.Read().Preferred(within), netip.Addr.String)
+	outward := lastingAddress(defaultRouteAddress())
 	slices.SortStableFunc(out, func(a, b string) int {
 		switch {
 		case a == outward && b != outward:
@@ -240,4 +241,13 @@ func defaultRouteAddress() string {
 		return conn.LocalAddr().(*net.UDPAddr).IP.String()
 	}
 	return ""
+}
+
+// lastingAddress replaces the source address of a connection if it is one that the kernel will remove.
+func lastingAddress(source string) string {
+	ip, err := netip.ParseAddr(source)
+	if err != nil {
+		return source
+	}
+	return hostaddr.Read().Replace(ip).String()
 }

@@ -14,6 +14,7 @@ import (
 	"incusd/api"
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/clusterops"
 	"incusd/cmd/incus/internal/preseed"
 	"incusd/cmd/incus/internal/session"
 )
@@ -26,8 +27,8 @@ func (f *formFlags) search(passphrase string) session.Search {
 	return session.Search{Passphrase: passphrase, Address: f.initiator}
 }
 
-// join discovers the session, waits for admission, and joins the cluster. An empty address selects the local address of
-// the session connection. initiatorName may be empty if it is unknown.
+// join discovers the session, waits for admission, and joins the cluster. An empty address selects a lasting address
+// of the interface that the session uses. initiatorName may be empty if it is unknown.
 func (s *participant) join(ctx context.Context, search session.Search, address, initiatorName string) error {
 	if s.cluster.Enabled {
 		return s.reportAlreadyMember(ctx, initiatorName)
@@ -46,7 +47,7 @@ func (s *participant) join(ctx context.Context, search session.Search, address, 
 		return err
 	}
 	defer conn.Close()
-	address = client.CanonicalAddress(cmp.Or(address, conn.Local()))
+	address = client.CanonicalAddress(cmp.Or(address, lastingAddress(conn.Local())))
 	disks, err := emptyDisks(ctx, s.client)
 	if err != nil {
 		return err
@@ -176,10 +177,16 @@ func (s *participant) reportAlreadyMember(ctx context.Context, initiatorName str
 	}
 	if initiatorName == "" || slices.Contains(members, initiatorName) {
 		s.app.Infof("This server is a member of a cluster already, as %s, with %s.", s.name, strings.Join(otherMembers(members, s.name), ", "))
+		if len(members) == 1 {
+			s.app.Warnf("it has not joined the session's cluster; %s", clusterops.LeaveHint)
+		}
 		return nil
 	}
-	return api.Errorf(api.AlreadyClustered, "This server is a member of another cluster, as %q, without %q", s.name, initiatorName).
-		WithHint("remove it there first, which moves its instances to the other members: incus cluster remove %s --evacuate", s.name)
+	refusal := api.Errorf(api.AlreadyClustered, "This server is a member of another cluster, as %q, without %q", s.name, initiatorName)
+	if len(members) == 1 { // the last member cannot be removed
+		return refusal.WithHint("%s", clusterops.LeaveHint)
+	}
+	return refusal.WithHint("remove it there first, which moves its instances to the other members: incus cluster remove %s --evacuate", s.name)
 }
 
 func otherMembers(members []string, own string) []string {
