@@ -97,7 +97,8 @@ func (d *Dialogue) mayReturn(ctx context.Context) bool {
 }
 
 func (d *Dialogue) errClustered() error {
-	return cli.Errorf(api.AlreadyClustered, "This server is already clustered, as %q", d.server.Environment.ServerName)
+	return api.Errorf(api.AlreadyClustered, "This server is already clustered, as %q", d.server.Environment.ServerName).
+		WithHint("incus cluster list shows its cluster; %s", clusterops.LeaveHint)
 }
 
 // AskMemberName asks for this server's name in the cluster.
@@ -174,8 +175,7 @@ func (d *Dialogue) ConfirmJoin(ctx context.Context, p *preseed.Preseed, report *
 	case preseed.Returns(d.server, local, report):
 		question = "This server keeps its instances and volumes, and adopts the cluster's configuration, continue? (yes/no) [default=no] "
 	case d.server.Environment.ServerClustered:
-		return api.Errorf(api.AlreadyClustered, "This server still has the data of member %q, and can only join with a replacement token", d.server.Environment.ServerName).
-			WithHint("to rejoin with its instances and volumes, use a token from: incus cluster replace %s", d.server.Environment.ServerName)
+		return d.errNotReplacement(ctx, p)
 	case report.Replacement && !report.Witness:
 		fmt.Fprintf(d.Out, "It replaces the former %s. Storage pools of that member that are on this server's disks are reused with their data,\n"+
 			"and an empty source selects the former one. The next question is only about what this server has now.\n", report.Name)
@@ -201,6 +201,22 @@ func (d *Dialogue) ConfirmJoin(ctx context.Context, p *preseed.Preseed, report *
 	})
 	p.Cluster.MemberConfig, err = d.askMemberConfig(ctx, keys)
 	return err
+}
+
+// errNotReplacement refuses the join of a clustered server that has no replacement token.
+func (d *Dialogue) errNotReplacement(ctx context.Context, p *preseed.Preseed) error {
+	env := d.server.Environment
+	// Without a quorum, this server may have missed a change of its own cluster's certificate.
+	diagnosis, err := d.client.Diagnosis(ctx)
+	hasQuorum := err == nil && !diagnosis.Stale
+	presented, err := cli.ParseCertificate(p.Cluster.ClusterCertificate)
+	if hasQuorum && err == nil && client.Fingerprint(presented) != env.CertificateFingerprint {
+		return api.Errorf(api.AlreadyClustered, "This server is already clustered, as %q, and %s belongs to another cluster",
+			env.ServerName, p.Cluster.ClusterAddress).WithHint("%s", clusterops.LeaveHint)
+	}
+	return api.Errorf(api.AlreadyClustered, "This server still has the data of member %q, and can only join with a replacement token", env.ServerName).
+		WithHint("to rejoin with its instances and volumes, use a token from: incus cluster replace %s. "+
+			"To give them up and join another cluster, see: incus admin cluster reset --help", env.ServerName)
 }
 
 // printIdentity says under which name the server joins. The name comes from the token, which may be meant for another server.

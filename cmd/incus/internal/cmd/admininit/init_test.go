@@ -220,7 +220,8 @@ func TestDialogueReportsFatalErrors(t *testing.T) {
 		})
 	}
 	s := clitest.Clustered(t)
-	s.MustFail(t, "Error: This server is already clustered, as \"node1\"\nHint: nothing to do; see incus cluster list\n", "yes\n", "admin", "init")
+	s.MustFail(t, "Error: This server is already clustered, as \"node1\"\nHint: incus cluster list shows its cluster; "+
+		"to join another cluster, leave this one first: incus admin cluster disable\n", "yes\n", "admin", "init")
 }
 
 func TestDialogueWithoutClusteringChangesNothing(t *testing.T) {

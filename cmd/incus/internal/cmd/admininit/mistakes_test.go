@@ -132,3 +132,20 @@ func TestTokenInCloudInitDataIsLeftAlone(t *testing.T) {
 		t.Errorf("got %+v, %v", p, err)
 	}
 }
+
+// A member is asked for a token if another member is offline, because it may have to rejoin.
+func TestDialogueReportsATokenOfAnotherCluster(t *testing.T) {
+	c := newFakeCluster(t)
+	for stale, want := range map[bool]string{
+		false: "belongs to another cluster\nHint: to join another cluster, leave this one first: incus admin cluster disable",
+		true:  "To give them up and join another cluster, see: incus admin cluster reset",
+	} {
+		s := c.joiner(t)
+		s.Reply("GET /1.0", clitest.LoadJSON[api.Server](t, "server.json"))
+		s.Reply("GET /internal/cluster/doctor", api.Diagnosis{Stale: stale, Members: []api.DiagnosedMember{{}}})
+		if s.Run("yes\n\nyes\n"+c.token.String()+"\n", "admin", "init") || !strings.Contains(s.Stderr.String(), want) {
+			t.Errorf("got %q, want %q", &s.Stderr, want)
+		}
+		s.WantNoWrites(t)
+	}
+}

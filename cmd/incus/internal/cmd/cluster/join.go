@@ -8,6 +8,7 @@ import (
 	"incusd/api"
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/clusterops"
 	"incusd/cmd/incus/internal/dialogue"
 	"incusd/cmd/incus/internal/preseed"
 )
@@ -61,7 +62,8 @@ func runJoin(ctx context.Context, a *cli.App, clusterArg, serverArg string) erro
 		return err
 	case joining.Environment.ServerClustered:
 		return api.Errorf(api.AlreadyClustered, "Target server is already clustered").
-			WithHint(`if it has lost its membership, run "incus cluster replace %s" on a member, then "incus admin init" with that token on the server`, joining.Environment.ServerName)
+			WithHint(`if it has lost its membership, run "incus cluster replace %s" on a member, then "incus admin init" with that token on the server; %s`,
+				joining.Environment.ServerName, clusterops.LeaveHint)
 	}
 	address, certificate := clusterConn.Peer()
 	if address == "" {

@@ -66,7 +66,7 @@ func (h *initiator) run(ctx context.Context) error {
 		results, err = h.admitChosen(ctx)
 	}
 	if err != nil {
-		reason = fmt.Sprintf("%s could not form the cluster: %v", h.name, err)
+		reason = fmt.Sprintf("%s could not form the cluster: %v.", h.name, err)
 		return err
 	}
 	return h.report(ctx, results)
@@ -155,7 +155,9 @@ func (h *initiator) admitExpected(ctx context.Context, missing []string) ([]join
 		case <-h.session.Changed():
 		case r := <-ended:
 			delete(joining, r.name)
-			results[r.name] = r.err
+			if earlier, known := results[r.name]; !known || earlier != nil { // a second server of that name undoes no success
+				results[r.name] = r.err
+			}
 		case <-poll.C: // a previous attempt may still complete in the daemon
 			if err := h.recordJoined(ctx, missing, joining, results); err != nil {
 				return nil, err
@@ -440,7 +442,7 @@ func (h *initiator) bootstrap(ctx context.Context, plan *preseed.Preseed) error 
 func (h *initiator) admit(ctx context.Context, g session.Guest) error {
 	token, err := h.client.CreateJoinToken(ctx, g.Name)
 	switch {
-	case errors.Is(err, api.NameTaken): // by this server's previous attempt, or by another server
+	case errors.Is(err, api.NameTaken) && h.isMember(ctx, g.Name): // by this server's previous attempt, or by another server
 		if err := h.session.Admit(g, session.Admission{}); err != nil {
 			return err
 		}
@@ -454,6 +456,12 @@ func (h *initiator) admit(ctx context.Context, g session.Guest) error {
 		return fmt.Errorf("it disconnected: %w", errors.Join(err, h.client.CancelOperation(ctx, token.Operation)))
 	}
 	return h.waitForJoin(ctx, g.Name)
+}
+
+// isMember reports whether the cluster has a member with exactly that name.
+func (h *initiator) isMember(ctx context.Context, name string) bool {
+	members, err := cli.MemberNames(ctx, h.client, nil)
+	return err == nil && slices.Contains(members, name)
 }
 
 // waitForJoin prints a server's progress until its join finishes.
