@@ -42,6 +42,8 @@ type App struct {
 	OnProgress func(progress string)
 	// OmitHints suppresses the hints below error messages.
 	OmitHints bool
+	// RawRequest says that the user has chosen the request's path, so a server that lacks the path need not be too old.
+	RawRequest bool
 
 	forceLocal, debug, verbose bool
 
@@ -88,7 +90,7 @@ func (a *App) Finish(ctx context.Context, err error) int {
 	case errors.As(err, &exit):
 		return exit.Code
 	}
-	a.PrintError(a.explainUntrusted(ctx, err))
+	a.PrintError(a.explainOldServer(ctx, a.explainUntrusted(ctx, err)))
 	return 1
 }
 
