@@ -26,6 +26,12 @@ func Errorf(reason Reason, format string, args ...any) *Error {
 	return &Error{Reason: reason, Message: fmt.Sprintf(format, args...)}
 }
 
+// FormatTooNew returns the StoreTooNew error for data of a format that this build cannot read. A new format of any stored
+// data takes the number N of the release 0.N.0 that introduces it, so an older build can name a release that it predates.
+func FormatTooNew(subject string, format uint64) *Error {
+	return Errorf(StoreTooNew, "%s has format %d, which needs incusd 0.%d.0 or later", subject, format, format)
+}
+
 // WithHint returns a copy of e with hint as the next step.
 func (e *Error) WithHint(format string, args ...any) *Error {
 	c := *e

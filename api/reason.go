@@ -109,7 +109,7 @@ var reasons = map[Reason]reasonInfo{
 	OutcomeUnknown:    {http.StatusGatewayTimeout, "Outcome unknown", "check whether the change was applied before you retry"},
 	Timeout:           {http.StatusGatewayTimeout, "Timed out", "try again; if the problem persists, check incus cluster list for offline members"},
 	StoreDamaged:      {http.StatusInternalServerError, "The replicated store is damaged", "stop incusd and move its INCUS_DIR aside; keep it, because it may contain volumes. If other members remain, start incusd and rejoin with a token from: incus cluster replace NAME. Do not restore an older copy of its files, which lacks votes and committed changes. If no member remains: incus admin cluster restore"},
-	StoreTooNew:       {http.StatusInternalServerError, "The replicated store was written by a newer version", "install the version that the message names, or a later one"},
+	StoreTooNew:       {http.StatusInternalServerError, "The replicated store was written by a newer version", "install the version that the message names, or a later one; for a downgrade, see docs/how-to/upgrade.md"},
 	DiskFull:          {http.StatusInsufficientStorage, "No space left on the disk of the store", "free space on the disk that holds the state directory, then try again"},
 	NotClustered:      {http.StatusBadRequest, "This server is not clustered", "form a cluster first: incus admin init, or incus cluster enable NAME"},
 	AlreadyClustered:  {http.StatusBadRequest, "This server is already clustered", "nothing to do; see incus cluster list"},

@@ -17,11 +17,11 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 
 	"incusd/api"
-	"incusd/buildinfo"
 	"incusd/internal/durable"
 )
 
 // Format is the version of the file format that this build writes. It reads this version and all older ones.
+// See api.FormatTooNew for the next number.
 const Format = 1
 
 // lockTimeout is how long Open waits until another process closes the file. That is enough for a daemon that is just
@@ -228,9 +228,7 @@ func read(tx *bolt.Tx) (contents, error) {
 		return data, damageError{"it has no format version"}
 	}
 	if format > Format {
-		return data, api.Errorf(api.StoreTooNew,
-			"The local store %s has format %d, written by a newer version; this one (%s) reads up to format %d",
-			tx.DB().Path(), format, buildinfo.Version(), Format)
+		return data, api.FormatTooNew("The local store "+tx.DB().Path(), uint64(format))
 	}
 	if size, err := os.Stat(tx.DB().Path()); err == nil && size.Size() < tx.Size() {
 		return data, damageError{fmt.Sprintf("it is truncated: %d bytes of %d", size.Size(), tx.Size())}

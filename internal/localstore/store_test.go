@@ -326,12 +326,12 @@ func TestAFullDiskIsNamed(t *testing.T) {
 
 func TestANewerFormatIsRefusedAndLeftAlone(t *testing.T) {
 	s := mustOpen(t, newPath(t))
-	must(t, s.db.Update(func(tx *bolt.Tx) error { return put(tx, bucketMeta, keyFormat, Format+1) }))
+	must(t, s.db.Update(func(tx *bolt.Tx) error { return put(tx, bucketMeta, keyFormat, 99) }))
 	must(t, s.Close())
 	before, err := os.ReadFile(s.Path())
 	must(t, err)
 	_, err = Open(s.Path())
-	if !errors.Is(err, api.StoreTooNew) || !strings.Contains(err.Error(), "has format 2, written by a newer version") {
+	if !errors.Is(err, api.StoreTooNew) || !strings.Contains(err.Error(), "has format 99, which needs incusd 0.99.0 or later") {
 		t.Errorf("got %v", err)
 	}
 	if after, _ := os.ReadFile(s.Path()); string(after) != string(before) {

@@ -15,7 +15,7 @@ import (
 	"incusd/internal/durable"
 )
 
-// The formats of a database directory. raft.db holds the number under keyFormat.
+// The formats of a database directory. raft.db holds the number under keyFormat. See api.FormatTooNew for the next one.
 const (
 	// formatBolt means that raft.db has all entries. Every release reads it, and this build writes no other.
 	formatBolt = 1

@@ -91,6 +91,9 @@ func (f *fsm) apply(l *raft.Log) any {
 		return nil // it was applied at the start, up to the commit hint
 	}
 	results, events, err := f.state.Apply(l.Index, l.Term, l.Data)
+	if err == nil {
+		err = f.state.View().CheckFormat(f.store.cfg.ID)
+	}
 	if err != nil {
 		// If this member skipped an entry, its tables would differ from those of the others. So it stops.
 		f.failed = true

@@ -170,7 +170,7 @@ func checkFormat(path string, stored []byte) error {
 		return damaged("%s has no readable format", path)
 	}
 	if got := binary.BigEndian.Uint64(stored); got > formatJournal {
-		return api.Errorf(api.StoreTooNew, "The store %s has format %d, this version knows up to %d", path, got, formatJournal)
+		return api.FormatTooNew("The store "+path, got)
 	}
 	return nil
 }

@@ -105,7 +105,7 @@ func decodeStep(cmd *Command) (step, error) {
 	}
 	if !known || cmd.Version > newest {
 		return step{}, api.Errorf(api.StoreTooNew, "the log has a command %q version %d, this build knows none newer than %d of it; "+
-			"install the version of incusd that the other members run", cmd.Kind, cmd.Version, newest)
+			"it needs incusd 0.%d.0 or later", cmd.Kind, cmd.Version, newest, CommandVersion+1)
 	}
 	if cmd.Version < 1 {
 		return step{}, api.Errorf(api.StoreDamaged, "command %q has version %d, but versions start at 1", cmd.Kind, cmd.Version)

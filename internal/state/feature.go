@@ -2,6 +2,7 @@ package state
 
 // CommandVersion is the newest set of commands and rules that this build can apply. Members exchange theirs when they
 // connect. When all members support a newer one, the leader writes that into their rows; see ClusterUpgrade.
+// It is N in the releases 0.N.x; see api.FormatTooNew.
 const CommandVersion = 5
 
 // A Feature is a command, field or rule that members of an older build lack. Its value is the command version that

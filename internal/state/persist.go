@@ -158,8 +158,7 @@ func (r *snapshotReader) header() (*View, error) {
 		return nil, damaged("the header is missing")
 	}
 	if h.Format > snapshotFormat {
-		return nil, api.Errorf(api.StoreTooNew, "the snapshot has format %d, this build reads up to %d; "+
-			"install the version of incusd that wrote it", h.Format, snapshotFormat)
+		return nil, api.FormatTooNew("the snapshot", uint64(h.Format))
 	}
 	return &View{index: h.Index, term: h.Term}, nil
 }

@@ -167,7 +167,7 @@ func TestRestoreNoticesFlippedBytes(t *testing.T) {
 
 func TestRestoreNamesANewerFormat(t *testing.T) {
 	err := New().Restore(strings.NewReader(`{"magic":"incusd-state","format":99,"index":1,"term":1,"codec":"zstd"}` + "\n\x00\x01"))
-	if !errors.Is(err, api.StoreTooNew) || !strings.Contains(err.Error(), fmt.Sprintf("format 99, this build reads up to %d", snapshotFormat)) {
+	if !errors.Is(err, api.StoreTooNew) || !strings.Contains(err.Error(), "format 99, which needs incusd 0.99.0 or later") {
 		t.Errorf("error %v", err)
 	}
 }

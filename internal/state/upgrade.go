@@ -56,6 +56,20 @@ func commandVersion(txn *memdb.Txn) int {
 	return lowest
 }
 
+// CheckFormat fails with api.StoreTooNew if the cluster has a command version that this build lacks, as after a downgrade.
+// The given member would then apply commands by outdated rules. A member that has left passes: its removal may be what has
+// raised the version.
+func (v *View) CheckFormat(member string) error {
+	m, ok := v.Member(member)
+	if !ok || m.State != MemberActive || m.CommandVersion <= CommandVersion {
+		return nil
+	}
+	if needed := v.CommandVersion(); needed > CommandVersion {
+		return api.FormatTooNew("the cluster state", uint64(needed))
+	}
+	return nil
+}
+
 // membersWithout returns the names of the active members that do not support a feature.
 func membersWithout(txn *memdb.Txn, f Feature) []string {
 	outdated := collect.Filter(membersIn(txn, MemberActive), func(m *Member) bool { return !m.Has(f) })

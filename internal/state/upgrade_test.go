@@ -5,12 +5,14 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"incusd/api"
+	"incusd/buildinfo"
 )
 
 func TestNeededVersionIsMinimumOfAllMembers(t *testing.T) {
@@ -52,6 +54,35 @@ func TestUpgradeDoesNotWaitForFencedMember(t *testing.T) {
 	w.must(KindClusterUpgrade, ClusterUpgrade{Version: 2, Members: []string{"id1"}})
 	if got := w.s.View().CommandVersion(); got != 2 {
 		t.Errorf("version %d, want 2: a member that comes back takes over a snapshot that only newer builds read", got)
+	}
+}
+
+// Released builds derive the release that they need from the number of a format; see api.FormatTooNew.
+func TestFormatHasTheNumberOfItsRelease(t *testing.T) {
+	if !strings.HasPrefix(buildinfo.Version(), fmt.Sprintf("0.%d.", CommandVersion)) {
+		t.Errorf("release %s has the command version %d", buildinfo.Version(), CommandVersion)
+	}
+}
+
+func TestOnlyActiveMembersMustSupportTheFormat(t *testing.T) {
+	w := newCluster(t)
+	w.issue("t", "node2")
+	w.claim("t", "node2", "fp2")
+	newer := admitBody("id2", "node2", "fp2")
+	newer.CommandVersion = CommandVersion + 1
+	w.must(KindMemberAdmit, newer)
+	w.must(KindMemberActivate, MemberActivate{ID: "id2"})
+	for _, id := range []string{"id1", "id2"} { // id2 may be downgraded while the cluster is mixed
+		if err := w.s.View().CheckFormat(id); err != nil {
+			t.Errorf("%s in a mixed cluster: %v", id, err)
+		}
+	}
+	w.must(KindClusterUpgrade, ClusterUpgrade{Version: CommandVersion + 1, Members: []string{"id1", "id2"}})
+	if err := w.s.View().CheckFormat("id1"); !errors.Is(err, api.StoreTooNew) {
+		t.Errorf("a member of the upgraded cluster: %v", err)
+	}
+	if err := w.s.View().CheckFormat("removed"); err != nil {
+		t.Errorf("a removed member: %v", err)
 	}
 }
 

@@ -24,7 +24,7 @@ import (
 // before it. It contains the cluster's key and live join tokens.
 const (
 	backupMagic = "incusd-backup"
-	// backupFormat must be raised when older builds cannot read new backups any more.
+	// backupFormat must be raised when older builds cannot read new backups any more. See api.FormatTooNew for the number.
 	backupFormat = 1
 	// maxHeader limits the length of the first line, in bytes.
 	maxHeader = 1 << 20
@@ -90,7 +90,7 @@ func readHeader(in *bufio.Reader) (h Header, err error) {
 			WithHint("use another backup; if the file is a recovery kit, name it with --kit")
 	}
 	if h.Format > backupFormat {
-		return h, api.Errorf(api.StoreTooNew, "The backup has format %d, this version reads up to %d; it was written by version %s", h.Format, backupFormat, h.Version)
+		return h, api.FormatTooNew("The backup", uint64(h.Format))
 	}
 	return h, nil
 }

@@ -214,8 +214,9 @@ func TestDamagedBackupsAreRefused(t *testing.T) {
 			t.Fatalf("byte %d changed: %v", at, err)
 		}
 	}
-	newer := bytes.Replace(good, []byte(`"format":1`), []byte(`"format":2`), 1)
-	if _, _, err := ReadBackup(bytes.NewReader(newer)); !errors.Is(err, api.StoreTooNew) {
+	newer := bytes.Replace(good, []byte(`"format":1`), []byte(`"format":99`), 1)
+	_, _, err := ReadBackup(bytes.NewReader(newer))
+	if !errors.Is(err, api.StoreTooNew) || !strings.Contains(err.Error(), "needs incusd 0.99.0 or later") {
 		t.Errorf("a later format: %v", err)
 	}
 }
