@@ -24,10 +24,7 @@ func awaitProtected(s *servers.Server, instances ...string) {
 func requireFailoverKeysRefused(members []*servers.Server, leader *servers.Server) {
 	t := leader.T
 	t.Helper()
-	servers.Eventually(t, leader.Name+" leads", func() error {
-		_, err := leader.Try(t.Context(), "admin", "cluster", "transfer-leader", leader.Name)
-		return err
-	})
+	makeLeader(leader)
 	for _, setting := range failoverSettings {
 		key, _, _ := strings.Cut(setting, "=")
 		for _, s := range members {

@@ -14,6 +14,7 @@ const (
 	release010 = "450886d52e8a6188336fa547484c29343477de61" // store format 1
 	release020 = "919139ca7fdb9337913fda25cd209c3c4b8bf37a" // store format 2
 	release030 = "8d79d808b0d4a8cfb551261d56f4ae2ed6dd1dd6" // store format 3
+	release040 = "cff31921f4feb9eb6bfaca46ec64153f2d85487a" // store format 4
 )
 
 // buildReleased returns a directory with the programs of the released commit. It skips the test where the

@@ -48,10 +48,7 @@ func upgradeCluster(t *testing.T, bin string) {
 
 	versions := func() string { return members[0].Incus("cluster", "list", "-c", "nv", "-f", "csv") }
 	for _, leader := range members[:2] { // one of each build
-		servers.Eventually(t, leader.Name+" leads", func() error {
-			_, err := members[0].Try(t.Context(), "admin", "cluster", "transfer-leader", leader.Name)
-			return err
-		})
+		makeLeader(leader)
 		servers.Await(t, `^m1,\d\S+\nm2,unnumbered\nm3,unnumbered$`, versions)
 	}
 	servers.Await(t, `versions_differ.* on m1; unnumbered on m2 and m3`, func() string {
@@ -106,6 +103,15 @@ func upgradeCluster(t *testing.T, bin string) {
 	if err := same(before, members[1]); err != nil {
 		t.Errorf("one of two volumes was deleted: %v", err)
 	}
+}
+
+// makeLeader transfers the leadership to s.
+func makeLeader(s *servers.Server) {
+	s.T.Helper()
+	servers.Eventually(s.T, s.Name+" leads", func() error {
+		_, err := s.Try(s.T.Context(), "admin", "cluster", "transfer-leader", s.Name)
+		return err
+	})
 }
 
 // upgradeAlone opens the data of a released server that is no cluster.
