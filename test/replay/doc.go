@@ -10,10 +10,11 @@
 // NAME.sum has the expected checksums, one line per interval: the line number in the log, the command version, and the
 // checksums of the interval's results and events, of the tables, and of the retained requests.
 //
-// The logs come from test/upgrade, test/random, a failover test of clustertest, and the tests of package state. restore.log
-// restores a cluster with replicas and forwards, and lets a member return. No log has an accepted command of these kinds:
-// certificate.update, diverged.discard, group.delete, image-alias.delete, image.replace, member.address, member.readmit,
-// password.attempt, replica.retry, snapshot.update and warning.status. "go test -v" lists the others.
+// The logs come from test/upgrade, test/random, some tests of clustertest, and the tests of package state. restore.log
+// restores a cluster with replicas and forwards, and lets a member return. The logs NAME-tests-4.log join several recordings
+// of release 0.4.0. No log has an accepted command of these kinds: backup-repository.delete, backup.tag, diverged.discard,
+// network-acl.rename, network-address-set.delete, .rename and .update, password.attempt, replica.retry and volume.restored.
+// "go test -v" lists the others.
 //
 // To add a recording:
 //
