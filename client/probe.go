@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"crypto/sha256"
-	"crypto/tls"
 	"crypto/x509"
 	"encoding/hex"
 	"errors"
@@ -17,6 +16,7 @@ import (
 
 	"incusd/api"
 	"incusd/endorsement"
+	"incusd/pathmtu"
 )
 
 // probeLimit limits the search for a cluster member at all its addresses.
@@ -41,11 +41,7 @@ func remoteChain(ctx context.Context, dial DialFunc, address string) ([]*x509.Ce
 		return nil, err
 	}
 	defer conn.Close()
-	session := tls.Client(conn, &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS13})
-	if err := session.HandshakeContext(ctx); err != nil {
-		return nil, err
-	}
-	return session.ConnectionState().PeerCertificates, nil
+	return pathmtu.Chain(ctx, conn, "")
 }
 
 // Fingerprint returns the lower-case hex SHA-256 of the certificate's DER.
@@ -85,7 +81,13 @@ func FindMember(ctx context.Context, dial DialFunc, token *api.ClusterMemberJoin
 		if r.err == nil && endorsement.Follow(r.chain, token.Fingerprint, time.Now()) == nil {
 			return r.address, r.chain[0], nil
 		}
+		stall, stalled := errors.AsType[*pathmtu.StallError](r.err)
 		switch cause := nameProblem(ctx, dial, r.address, r.err); {
+		case stalled:
+			problems = append(problems, fmt.Sprintf("%s: %v", r.address, stall))
+			if hint == "" || stall.DropsLarge {
+				hint = stall.Hint()
+			}
 		case cause != "":
 			problems = append(problems, fmt.Sprintf("%s: name resolution failed: %s", r.address, cause))
 			hint = "make the members' names resolve to their addresses on this host (DNS or /etc/hosts)"

@@ -19,6 +19,7 @@ import (
 	"incusd/internal/state"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"
+	"incusd/pathmtu"
 )
 
 // Preflight reports everything that would keep a server from joining, and changes nothing. caller is the fingerprint
@@ -276,6 +277,7 @@ func (s *Admissions) dialBack(ctx context.Context, view *raftstore.View, a *appl
 	}
 	host, _, _ := net.SplitHostPort(a.address) // MemberAddress has accepted it
 	cause := s.set.Lookup.Explain(ctx, a.address, err)
+	stall, stalled := errors.AsType[*pathmtu.StallError](err)
 	switch {
 	case isLoopback(host) && !isLoopback(source):
 		a.add(api.Errorf(api.AddressUnreach, "Address %s cannot be reached from the cluster: it is a loopback address", a.address).
@@ -283,6 +285,10 @@ func (s *Admissions) dialBack(ctx context.Context, view *raftstore.View, a *appl
 	case cause != "":
 		a.add(api.Errorf(api.AddressUnreach, "Address %s cannot be reached from member %s: %s", a.address, view.MemberName(s.env.Store.ID()), cause).
 			WithHint("%s", resolve.Hint))
+	case stalled && stall.DropsLarge:
+		a.add(api.Errorf(api.AddressUnreach, "Address %s accepted the connection, but did not finish the TLS handshake: "+
+			"the path from member %s drops packets of the full MTU of %d bytes", a.address, view.MemberName(s.env.Store.ID()), stall.MTU).
+			WithHint("on that member, %s", stall.Hint()))
 	case timedOut && connected:
 		a.add(api.Errorf(api.AddressUnreach, "Address %s accepted the connection, but did not finish the TLS handshake within %s", a.address, dialBackTimeout).
 			WithHint("check the address, the load on the joining server and the MTU between the servers; then join again"))

@@ -12,6 +12,7 @@ import (
 
 	"incusd/api"
 	"incusd/endorsement"
+	"incusd/pathmtu"
 )
 
 // MemberServerName is the server name that members use when they call each other. A listener that is called by this
@@ -81,6 +82,7 @@ func RemoteCertificate(
 // RemoteChain returns the certificate that the server at addr (host:port) shows, and those that the server sends with
 // it. It does not check them: the caller must compare the fingerprint, or follow the endorsements. It connects with
 // dial, or directly if dial is nil, and never through a proxy. It blocks until the handshake is done or ctx ends.
+// If the handshake stalls, the error wraps a *pathmtu.StallError.
 func RemoteChain(
 	ctx context.Context, dial func(ctx context.Context, network, addr string) (net.Conn, error), addr string,
 ) ([]*x509.Certificate, error) {
@@ -99,11 +101,10 @@ func remoteChain(
 	}
 	// The connection is closed without TLS's goodbye, which would wait for a server that has stopped reading.
 	defer raw.Close()
-	conn := tls.Client(raw, &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true, ServerName: serverName})
-	if err := conn.HandshakeContext(ctx); err != nil {
+	certs, err := pathmtu.Chain(ctx, raw, serverName)
+	if err != nil {
 		return nil, fmt.Errorf("read the certificate of %s: %w", addr, err)
 	}
-	certs := conn.ConnectionState().PeerCertificates
 	if len(certs) == 0 {
 		return nil, fmt.Errorf("read the certificate of %s: the server presented none", addr)
 	}

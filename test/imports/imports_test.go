@@ -48,6 +48,7 @@ var allowed = map[string][]string{
 	"internal/host/runtime/inside": {"internal/collect"},
 	// What a fingerprint leads to is the same question on both sides.
 	"endorsement": {},
+	"pathmtu":     {},
 	// Both sides read and write YAML.
 	"yamltext":      {},
 	"hostaddr":      {},
@@ -109,7 +110,7 @@ var allowed = map[string][]string{
 	cli + "pack":        {},
 	cli + "table":       {"yamltext"},
 	"cmd/internal/help": {}, // both programs explain themselves in the same way
-	"client":            {"endorsement", "api"},
+	"client":            {"endorsement", "pathmtu", "api"},
 	"api":               {},
 
 	// For tests only; see TestWhatIsForTestsIsInNoProgram.
@@ -199,7 +200,7 @@ var libraries = map[string][]string{
 	"go.yaml.in/yaml/v3":             {"api", "yamltext", cli + "conf", cli + "document", "test/openapi"},
 	"golang.org/x/crypto":            {"internal/trust", cli + "cmd/file", "test/registry"},
 	"golang.org/x/sync":              {"internal/api", "internal/workload/catalog", "internal/workload/instances"},
-	"golang.org/x/sys":               {"hostaddr", "internal/server/listen", "internal/host/fence", "internal/host/linkcache", "internal/host/pidfd", "internal/workload/guard", "internal/host/proxy", "internal/host/proxy/relay", "internal/host/firewall", "internal/workload/forwards", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/host/archive", "internal/host/restic", "internal/durable", "internal/workload/images", "internal/workload/instances/spec", "internal/host/network", "internal/raftstore", "internal/host/hardware", "internal/host/runtime", "internal/host/runtime/inside", "internal/host/storage", "internal/host/storage/compare", "internal/host/storage/delta", "test/bench", "test/ownnet", "test/powerloss"},
+	"golang.org/x/sys":               {"hostaddr", "pathmtu", "internal/server/listen", "internal/host/fence", "internal/host/linkcache", "internal/host/pidfd", "internal/workload/guard", "internal/host/proxy", "internal/host/proxy/relay", "internal/host/firewall", "internal/workload/forwards", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/host/archive", "internal/host/restic", "internal/durable", "internal/workload/images", "internal/workload/instances/spec", "internal/host/network", "internal/raftstore", "internal/host/hardware", "internal/host/runtime", "internal/host/runtime/inside", "internal/host/storage", "internal/host/storage/compare", "internal/host/storage/delta", "test/bench", "test/ownnet", "test/powerloss"},
 	"golang.org/x/term":              {cli + "cli", "cmd/incusd"},
 	"golang.org/x/time":              {"internal/host/proxy/relay", cli + "session", "internal/api"},
 }

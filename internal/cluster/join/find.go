@@ -16,6 +16,7 @@ import (
 	"incusd/internal/resolve"
 	"incusd/internal/trust"
 	"incusd/internal/wait"
+	"incusd/pathmtu"
 )
 
 // findMember tries firstAddresses at once, and the others after othersDelay. In a large cluster that saves a TLS handshake with
@@ -119,7 +120,13 @@ func findMember(
 				return r.address, r.chain[0], nil
 			}
 		}
+		stall, stalled := errors.AsType[*pathmtu.StallError](r.err)
 		switch cause := lookup.Explain(ctx, r.address, r.err); {
+		case stalled:
+			failed = append(failed, fmt.Sprintf("%s: %v", r.address, stall))
+			if hint == "" || stall.DropsLarge {
+				hint = stall.Hint()
+			}
 		case cause != "":
 			failed = append(failed, fmt.Sprintf("%s: %s", r.address, cause))
 			hint = resolve.Hint
