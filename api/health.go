@@ -45,6 +45,9 @@ type MemberReport struct {
 	Certificates []MemberCertificate `json:"certificates" yaml:"certificates"`
 	// Host is nil if the member's build does not check its host.
 	Host *MemberHost `json:"host,omitempty" yaml:"host,omitempty"`
+	// RoundTripMS is the longest round trip between members that the member knows. The timeouts of its probes follow it.
+	// Releases before 0.5.0 omit it, and have fixed timeouts.
+	RoundTripMS *float64 `json:"round_trip_ms,omitempty" yaml:"round_trip_ms,omitempty"`
 	// Peers are the other members that this one has tried to reach. In a small cluster these are all; in a large one
 	// they are the voters, the stand-bys and the member that asked.
 	Peers []PeerReach `json:"peers" yaml:"peers"`
@@ -114,6 +117,8 @@ type MemberRaft struct {
 	// NoLeaderMS.
 	Leader     string `json:"leader" yaml:"leader"`
 	NoLeaderMS int64  `json:"no_leader_ms" yaml:"no_leader_ms"`
+	// Voters has the names of the voters according to the member's log. Releases before 0.5.0 omit it.
+	Voters []string `json:"voters,omitempty" yaml:"voters,omitempty"`
 }
 
 // MemberDisk is the disk of a member's state directory.
@@ -186,6 +191,18 @@ type PeerReach struct {
 	// Problem classifies the failure, and Detail is its message. Both are empty if the member is reachable.
 	Problem string `json:"problem,omitempty" yaml:"problem,omitempty"`
 	Detail  string `json:"detail,omitempty" yaml:"detail,omitempty"`
+	// DroppedMTU is set if the member has answered only in small packets. It is the size of the IP packets that were lost.
+	DroppedMTU int `json:"dropped_mtu,omitempty" yaml:"dropped_mtu,omitempty"`
+}
+
+// A WriteCheck is the outcome of a change without effect that a member has proposed.
+type WriteCheck struct {
+	// Committed is true if the cluster has committed the change, and the member has applied it.
+	Committed bool    `json:"committed" yaml:"committed"`
+	TookMS    float64 `json:"took_ms" yaml:"took_ms"`
+	// Reason and Detail are those of the error. Both are empty after a success.
+	Reason Reason `json:"reason,omitempty" yaml:"reason,omitempty"`
+	Detail string `json:"detail,omitempty" yaml:"detail,omitempty"`
 }
 
 // Severities of a finding.
@@ -224,6 +241,8 @@ type DiagnosedMember struct {
 	// Problem classifies the failure, and Detail is its message. Both are empty if there is a report.
 	Problem string `json:"problem,omitempty" yaml:"problem,omitempty"`
 	Detail  string `json:"detail,omitempty" yaml:"detail,omitempty"`
+	// Write is absent if the member has not reported, if too few voters have, or if the member's release precedes 0.5.0.
+	Write *WriteCheck `json:"write,omitempty" yaml:"write,omitempty"`
 	// ClockOffsetMS is how far the member's clock is ahead of the diagnosing member's; null if unknown. ClockErrorMS is
 	// its margin of error.
 	ClockOffsetMS *float64 `json:"clock_offset_ms" yaml:"clock_offset_ms"`

@@ -7,7 +7,7 @@ import (
 )
 
 // Diagnosis returns what is wrong with the server's cluster. The server answers within about two seconds, even
-// without a quorum.
+// without a quorum, unless its network is slow or its test of a change hangs.
 func (c *Client) Diagnosis(ctx context.Context) (*api.Diagnosis, error) {
 	return fetch[api.Diagnosis](ctx, c, "/internal/cluster/doctor")
 }

@@ -9430,6 +9430,12 @@ components:
         role:
           description: '`role` is voter, stand-by or spare.'
           type: string
+        write:
+          description: '`write` is absent if the member has not reported, if too few voters have, or if the member''s release precedes 0.5.0.'
+          type: object
+          nullable: true
+          allOf:
+            - $ref: '#/components/schemas/WriteCheck'
     Diagnosis:
       description: A Diagnosis is GET /internal/cluster/doctor.
       type: object
@@ -10893,6 +10899,12 @@ components:
         term:
           type: integer
           format: uint64
+        voters:
+          description: '`voters` has the names of the voters according to the member''s log. Releases before 0.5.0 omit it.'
+          type: array
+          nullable: true
+          items:
+            type: string
     MemberReport:
       description: 'A MemberReport describes a member''s health and its connectivity to the others: GET /internal/cluster/report. Times that are compared between members are durations, because the members'' clocks may differ.'
       type: object
@@ -10956,6 +10968,11 @@ components:
           nullable: true
           allOf:
             - $ref: '#/components/schemas/MemberRaft'
+        round_trip_ms:
+          description: '`round_trip_ms` is the longest round trip between members that the member knows. The timeouts of its probes follow it. Releases before 0.5.0 omit it, and have fixed timeouts.'
+          type: number
+          format: double
+          nullable: true
         shut_out:
           description: '`shut_out` says why the member is fenced or removed; empty while it participates in the cluster.'
           type: string
@@ -11567,6 +11584,10 @@ components:
           type: string
         detail:
           type: string
+        dropped_mtu:
+          description: '`dropped_mtu` is set if the member has answered only in small packets. It is the size of the IP packets that were lost.'
+          type: integer
+          format: int64
         heartbeat_p90_ms:
           type: number
           format: double
@@ -12993,6 +13014,22 @@ components:
       properties:
         status:
           type: string
+    WriteCheck:
+      description: A WriteCheck is the outcome of a change without effect that a member has proposed.
+      type: object
+      required: [committed, took_ms]
+      properties:
+        committed:
+          description: '`committed` is true if the cluster has committed the change, and the member has applied it.'
+          type: boolean
+        detail:
+          type: string
+        reason:
+          description: '`reason` and `detail` are those of the error. Both are empty after a success.'
+          type: string
+        took_ms:
+          type: number
+          format: double
   securitySchemes:
     bearer:
       bearerFormat: JWT

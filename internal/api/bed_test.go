@@ -66,6 +66,13 @@ type fakeStore struct {
 
 func (f *fakeStore) ID() string { return f.id }
 
+func (f *fakeStore) Writable(ctx context.Context) error {
+	_, err := f.Read(ctx)
+	return err
+}
+
+func (f *fakeStore) RoundTrip() time.Duration { return 0 }
+
 func (f *fakeStore) Departed(context.Context, *state.Member) bool { return true }
 
 // Probe reaches every member.
@@ -343,7 +350,10 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 	b.machine = instancestest.New()
 	b.imageDir = t.TempDir()
 	pictures := images.New(images.Config{Dir: b.imageDir, DatabaseDir: t.TempDir(), Env: env, Peer: b.peer})
-	doctor := doctor.New(doctor.Config{ID: b.store.ID, Report: b.health.Report, Contacts: b.health.Contacts, Peer: b.peer, Now: b.now})
+	doctor := doctor.New(doctor.Config{
+		ID: b.store.ID, Report: b.health.Report, Contacts: b.health.Contacts, ProbeWrite: b.store.Writable,
+		RoundTrip: b.store.RoundTrip, Peer: b.peer, Now: b.now,
+	})
 	pool := func(name string) (storage.Pool, error) { return storage.Pool{Name: name}, nil }
 	noBackups := func(context.Context, string) error { return nil }
 	snaps := snapshots.New(snapshots.Config{Env: env, Volumes: b.machine, Pool: pool, OnPurge: noBackups})

@@ -118,6 +118,10 @@ type Store interface {
 	// ReadOrOffline is like ReadOrStale, but waits for an election that may succeed. It also waits while this member is behind,
 	// and then fails with api.MemberBehind.
 	ReadOrOffline(ctx context.Context) (*raftstore.View, error)
+	// Writable returns why no change can be made through this member, or nil. It rarely writes, however often it is called.
+	Writable(ctx context.Context) error
+	// RoundTrip is the longest round trip between members that has been measured lately.
+	RoundTrip() time.Duration
 	// Local is this member's own view, which may be stale. It is empty before the store is open.
 	Local() *raftstore.View
 	// Excluded returns why this server is excluded from its cluster; nil while it takes part.

@@ -252,9 +252,14 @@ func lastOf(t *testing.T, conn *websocket.Conn, id string) (op api.Operation) {
 // A swappingStore holds the replica in use, which a join replaces.
 type swappingStore struct{ atomic.Pointer[fakeStore] }
 
-func (s *swappingStore) ID() string             { return s.Load().ID() }
-func (s *swappingStore) Local() *raftstore.View { return s.Load().Local() }
-func (s *swappingStore) Excluded() *api.Error   { return s.Load().Excluded() }
+func (s *swappingStore) ID() string               { return s.Load().ID() }
+func (s *swappingStore) Local() *raftstore.View   { return s.Load().Local() }
+func (s *swappingStore) Excluded() *api.Error     { return s.Load().Excluded() }
+func (s *swappingStore) RoundTrip() time.Duration { return 0 }
+func (s *swappingStore) Writable(ctx context.Context) error {
+	return s.Load().Writable(ctx)
+}
+
 func (s *swappingStore) Read(ctx context.Context) (*raftstore.View, error) {
 	return s.Load().Read(ctx)
 }

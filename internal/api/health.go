@@ -2,6 +2,7 @@ package api
 
 import (
 	"incusd/api"
+	"incusd/internal/peer"
 )
 
 // reportGet reports how this member is: GET /internal/cluster/report. It needs no quorum.
@@ -14,8 +15,13 @@ func (s *Server) reportGet(c *call) (reply, error) {
 	return reply{metadata: s.cfg.Doctor.Report(c.Context(), requester)}, nil
 }
 
-// doctorGet says what is wrong with the cluster: GET /internal/cluster/doctor. Any member answers within two seconds,
-// even if no other member does.
+// writeCheckGet commits a change without effect through this member, for the doctor of another.
+func (s *Server) writeCheckGet(c *call, _ peer.None) (api.WriteCheck, error) {
+	return s.cfg.Doctor.CheckWrite(c.Context()), nil
+}
+
+// doctorGet says what is wrong with the cluster: GET /internal/cluster/doctor. Any member answers, even if no other member
+// does.
 func (s *Server) doctorGet(c *call) (reply, error) {
 	view, err := s.cfg.Store.ReadOrStale(c.Context())
 	if c.param("standalone") != "true" {

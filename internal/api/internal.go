@@ -1,13 +1,13 @@
 package api
 
 import (
-	"context"
 	"net/http"
 	"time"
 
 	"incusd/api"
 	"incusd/buildinfo"
 	"incusd/internal/membership"
+	"incusd/internal/raftstore"
 )
 
 // buildGet says which version this daemon is: GET /internal/build. GET /1.0 has the version of the protocol.
@@ -15,7 +15,7 @@ func (s *Server) buildGet(*call) (reply, error) {
 	return reply{metadata: api.ServerBuild{Version: buildinfo.Version()}}, nil
 }
 
-// readyTime limits how long readyGet waits for the leader.
+// readyTime limits how long readyGet waits for the leader, on a fast network.
 const readyTime = time.Second
 
 // readyGet reports whether the daemon has started and can make changes: GET /internal/ready. Programs wait for this
@@ -29,7 +29,7 @@ func (s *Server) readyGet(c *call) (reply, error) {
 	default:
 		return reply{}, api.Errorf(api.Unavailable, "Daemon not ready yet")
 	}
-	ctx, cancel := context.WithTimeout(c.Context(), readyTime)
+	ctx, cancel := raftstore.Timeout{Least: readyTime, RoundTrips: 8}.Start(c.Context(), s.cfg.Store.RoundTrip)
 	defer cancel()
 	if _, err := s.cfg.Store.Read(ctx); err != nil {
 		why := api.AsError(err)

@@ -32,6 +32,9 @@ func (s *Server) metricsGet(c *call) (reply, error) {
 		return reply{}, err
 	}
 	scrape := metrics.Scrape{View: view, Projects: projectsOfScrape(c), Restricted: c.caller.seesOnlyItsProjects()}
+	if !scrape.Restricted {
+		scrape.Writable = s.whyNotWritable() == ""
+	}
 	scrape.Instances = s.measureInstances(c, scrape)
 	return reply{serve: func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", metrics.ContentType)

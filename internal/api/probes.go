@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"fmt"
 	"net/http"
 	"time"
@@ -28,21 +27,22 @@ type writable struct {
 // aliveGet answers as long as the daemon does: GET /healthz.
 func (s *Server) aliveGet(*call) (reply, error) { return s.verdict(""), nil }
 
-// writableGet says whether changes can be made through this member: GET /readyz. It answers within readyTime.
-func (s *Server) writableGet(*call) (reply, error) {
+// writableGet says whether changes can be made through this member: GET /readyz.
+func (s *Server) writableGet(*call) (reply, error) { return s.verdict(s.whyNotWritable()), nil }
+
+// whyNotWritable returns why no change can be made through this member; "" if one can. It blocks like Store.Writable.
+func (s *Server) whyNotWritable() api.Reason {
 	if s.cfg.Daemon.Stopping() {
-		return s.verdict(api.ShuttingDown), nil
+		return api.ShuttingDown
 	}
 	last := &s.writable
 	last.lock <- struct{}{}
 	defer func() { <-last.lock }()
 	if time.Since(last.at) >= writableFor {
-		ctx, cancel := context.WithTimeout(s.closing, readyTime) // a caller who leaves must not spoil the verdict
-		defer cancel()
-		_, err := s.cfg.Store.Read(ctx)
+		err := s.cfg.Store.Writable(s.closing) // a caller who leaves must not spoil the verdict
 		last.at, last.reason = time.Now(), reasonOf(err)
 	}
-	return s.verdict(last.reason), nil
+	return last.reason
 }
 
 // verdict answers "ok", or 503 with a reason code. The text of an error would name members.

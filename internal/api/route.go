@@ -337,6 +337,7 @@ func routeTable() []Route {
 		serve(acls.ApplyEndpoint, anyMember, (*Server).aclsApply),
 		serve(relayEvents, anyMember, (*Server).eventsPost),
 		{"GET", doctor.PathReport, Member | UnixSocket, anyMember, (*Server).reportGet},
+		serve(doctor.WriteEndpoint, anyMember, (*Server).writeCheckGet),
 		{"GET", images.PathFiles + "{fingerprint}", Member, anyMember, (*Server).imageFiles},
 		{"POST", images.PathFiles + "{fingerprint}", Member, anyMember, (*Server).imageReplicate},
 		{"DELETE", "/internal/unknown-images/{fingerprint}", administrators, thisMember, confirmed((*Server).imageDiscard)},

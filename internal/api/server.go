@@ -301,7 +301,7 @@ func (s *Server) checkAccepting(route *Route, r *http.Request) error {
 	if s.closing.Err() != nil { // the store is about to be closed
 		return api.Errorf(api.ShuttingDown, "Incus is shutting down")
 	}
-	if route.Who == local || route.Path == doctor.PathReport {
+	if route.Who == local || route.Path == doctor.PathReport || route.Path == doctor.WriteEndpoint.Path {
 		return nil // these calls must work while the daemon starts and stops
 	}
 	if s.cfg.Daemon.Stopping() && !answersWhileStopping(route) {

@@ -252,6 +252,13 @@ func (s *Server) Start() error {
 // Client returns a client of the server's socket. The caller closes it.
 func (s *Server) Client() *client.Client { return s.ClientWith(client.Options{}) }
 
+// HTTP returns a plain client of the server's socket, for responses that are not JSON.
+func (s *Server) HTTP() *http.Client {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.http
+}
+
 // ClientWith is Client with options.
 func (s *Server) ClientWith(options client.Options) *client.Client {
 	options.Dial = func(ctx context.Context, _, address string) (net.Conn, error) { return s.dial(ctx, address) }

@@ -22,7 +22,7 @@ func (d *Daemon) buildCluster() {
 	clock := identity.ClockCheck{
 		Env: d.env, Started: d.begun,
 		Offsets: func(ctx context.Context, members []*state.Member) []time.Duration {
-			return doctor.ClockOffsets(ctx, d.peers.To, members, d.cfg.Now)
+			return d.doctor.ClockOffsets(ctx, members)
 		},
 	}
 	d.renewer = identity.NewRenewer(d.keys, identity.RenewerConfig{

@@ -30,7 +30,10 @@ func (d *Daemon) buildObservers() {
 	if d.cfg.Host == nil { // with a monitor, the Reporter also sends probes through the kernel's interfaces
 		own.Host = d.monitor
 	}
-	d.doctor = doctor.New(doctor.Config{ID: d.current.ID, Report: own.Report, Contacts: d.current.Contacts, Peer: d.peers.To, Now: d.cfg.Now})
+	d.doctor = doctor.New(doctor.Config{
+		ID: d.current.ID, Report: own.Report, Contacts: d.current.Contacts, ProbeWrite: d.current.ProbeWrite,
+		RoundTrip: d.current.RoundTrip, Peer: d.peers.To, Now: d.cfg.Now,
+	})
 	d.metrics = metrics.New(metrics.Config{
 		ID: d.current.ID, Report: own.Local, Health: d.doctor.Health, Operations: d.operations.Len, Webhooks: d.publisher.Webhooks.Counts,
 	})

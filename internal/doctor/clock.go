@@ -4,20 +4,19 @@ import (
 	"context"
 	"time"
 
-	"incusd/internal/peer"
-
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // ClockOffsets asks all these members for the time, at the same time and within reportTimeout. It returns how far the
 // clock of each member that answers is ahead of now. Members that refuse to report also return their time.
-func ClockOffsets(ctx context.Context, to peer.Transports, members []*state.Member, now func() time.Time) []time.Duration {
-	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+func (d *Doctor) ClockOffsets(ctx context.Context, members []*state.Member) []time.Duration {
+	ctx, cancel := reportTimeout().Start(ctx, d.cfg.RoundTrip)
 	defer cancel()
 	var out []time.Duration
-	for _, result := range peer.All(members, func(m *state.Member) (examination, error) { return examinePeer(ctx, to(m), m, now), nil }) {
-		if result.Value.clockKnown {
-			out = append(out, result.Value.offset)
+	for _, x := range wait.All(members, func(m *state.Member) examination { return d.examinePeer(ctx, m) }) {
+		if x.clockKnown {
+			out = append(out, x.offset)
 		}
 	}
 	return out

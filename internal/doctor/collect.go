@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
+	"sync/atomic"
 	"time"
 
 	"incusd/api"
@@ -12,6 +14,7 @@ import (
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // An examination is the answer of one member.
@@ -25,27 +28,37 @@ type examination struct {
 
 // examine asks all members for their reports at the same time.
 func (d *Doctor) examine(ctx context.Context, view *raftstore.View) map[string]examination {
-	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
-	defer cancel()
+	var own atomic.Pointer[api.MemberReport]
+	examine := func(m *state.Member) (examination, error) {
+		ctx, cancel := wait.WithTimeoutFunc(ctx, func() time.Duration { return d.timeoutFor(m, own.Load()) })
+		defer cancel()
+		if m.ID != d.cfg.ID() {
+			return d.examinePeer(ctx, m), nil
+		}
+		report := d.cfg.Report(ctx, "")
+		own.Store(&report)
+		return examination{report: &report, clockKnown: true}, nil
+	}
 	seen := make(map[string]examination)
-	for _, result := range peer.All(view.Members(), func(m *state.Member) (examination, error) { return d.examineOne(ctx, m), nil }) {
+	for _, result := range peer.All(view.Members(), examine) {
 		seen[result.Member.ID] = result.Value
 	}
 	return seen
 }
 
-func (d *Doctor) examineOne(ctx context.Context, m *state.Member) examination {
-	if m.ID == d.cfg.ID() {
-		report := d.cfg.Report(ctx, "")
-		return examination{report: &report, clockKnown: true}
+// timeoutFor returns how long m may take to report. own is this member's report; nil until it is complete.
+func (d *Doctor) timeoutFor(m *state.Member, own *api.MemberReport) time.Duration {
+	timeout := reportTimeout().At(d.cfg.RoundTrip())
+	if own != nil && slices.ContainsFunc(own.Peers, func(p api.PeerReach) bool { return p.ID == m.ID && p.Reached }) {
+		return max(timeout, reachedTimeout)
 	}
-	return examinePeer(ctx, d.cfg.Peer(m), m, d.cfg.Now)
+	return timeout
 }
 
-func examinePeer(ctx context.Context, peer http.RoundTripper, m *state.Member, now func() time.Time) examination {
-	sent := now()
-	report, date, err := FetchReport(ctx, peer, m.Address)
-	received := now()
+func (d *Doctor) examinePeer(ctx context.Context, m *state.Member) examination {
+	sent := d.cfg.Now()
+	report, date, err := FetchReport(ctx, d.cfg.Peer(m), m.Address)
+	received := d.cfg.Now()
 	switch {
 	case err != nil:
 		out := examination{problem: findings.Problem(err), detail: err.Error()}

@@ -12,13 +12,6 @@ import (
 	"incusd/internal/raftstore"
 )
 
-const (
-	// reportTimeout is how long members may take to report. They need less than a second; the rest is for the network.
-	reportTimeout = 1200 * time.Millisecond
-	// contactsTimeout is how long the leader may take to return the state of its connections.
-	contactsTimeout = 800 * time.Millisecond
-)
-
 // PathReport is the path at which a member reports about itself.
 const PathReport = "/internal/cluster/report"
 
@@ -31,6 +24,10 @@ type Config struct {
 	// Contacts returns the contacts of the leader. If no leader answers before ctx ends, it returns those of this
 	// member.
 	Contacts func(ctx context.Context) (raftstore.Contacts, error)
+	// ProbeWrite commits a change without effect through this member; see raftstore.Store.ProbeWrite.
+	ProbeWrite func(ctx context.Context) error
+	// RoundTrip returns the longest round trip between members, which the timeouts follow.
+	RoundTrip func() time.Duration
 	// Peer returns the transport to another member, for URLs of its address.
 	Peer peer.Transports
 	Now  func() time.Time
@@ -43,27 +40,33 @@ type Doctor struct{ cfg Config }
 func New(cfg Config) *Doctor { return &Doctor{cfg} }
 
 // Report reports about this member. It tries to reach the other members, among them requester (an ID, which may be
-// empty), and blocks for less than a second.
+// empty), and blocks like Reporter.Report.
 func (d *Doctor) Report(ctx context.Context, requester string) api.MemberReport {
 	return d.cfg.Report(ctx, requester)
 }
 
-// Diagnose returns the findings about the cluster of view. It asks all members, and blocks for less than two seconds,
-// even if they do not answer.
+// Diagnose returns the findings about the cluster of view. It asks all members for their reports, and then has each
+// of them commit a change. Members that do not answer delay it by reportTimeout, and a change that hangs by writeTimeout.
 func (d *Doctor) Diagnose(ctx context.Context, view *raftstore.View) api.Diagnosis {
 	if !view.Cluster().Enabled {
 		return d.diagnoseStandalone(ctx, view)
 	}
-	return diagnosisOf(evidenceOf(view, d.cfg.Now(), d.cfg.ID(), d.examine(ctx, view)))
+	e := evidenceOf(view, d.cfg.Now(), d.cfg.ID(), d.examine(ctx, view))
+	e.RoundTrip = d.cfg.RoundTrip()
+	if findings.MayCommit(e) { // otherwise each change would wait for a leader
+		d.checkWrites(ctx, view, e.Members)
+	}
+	return diagnosisOf(e)
 }
 
-// diagnoseStandalone checks only the host, its storage and its forwards, since all other checks concern a cluster.
+// diagnoseStandalone omits the checks that concern a cluster.
 func (d *Doctor) diagnoseStandalone(ctx context.Context, view *raftstore.View) api.Diagnosis {
 	report := d.cfg.Report(ctx, "")
 	e := evidenceOf(view, d.cfg.Now(), "", map[string]examination{d.cfg.ID(): {report: &report}})
 	for i := range e.Members {
 		e.Members[i].Name = e.By
 	}
+	d.checkWrites(ctx, view, e.Members)
 	out := diagnosisOf(e)
 	out.Findings = append(findings.StorageFindings(e), findings.HostFindings(e)...)
 	out.Findings = append(out.Findings, findings.ForwardFindings(e)...)
@@ -71,13 +74,13 @@ func (d *Doctor) diagnoseStandalone(ctx context.Context, view *raftstore.View) a
 	out.Findings = append(out.Findings, findings.NoDataFindings(e)...)
 	out.Findings = append(out.Findings, findings.BackupFindings(e)...)
 	out.Findings = append(out.Findings, findings.HealthFindings(e)...)
-	out.Checked = []string{"the disk", "network forwards", "backups", "health checks", findings.HostChecks}
+	out.Checked = []string{"writes", "the disk", "network forwards", "backups", "health checks", findings.HostChecks}
 	return out
 }
 
 // Health returns what the leader knows about the members of view. Without a leader it returns what this member knows.
 func (d *Doctor) Health(ctx context.Context, view *raftstore.View) (api.ClusterHealth, error) {
-	ctx, cancel := context.WithTimeout(ctx, contactsTimeout)
+	ctx, cancel := contactsTimeout().Start(ctx, d.cfg.RoundTrip)
 	defer cancel()
 	contacts, err := d.cfg.Contacts(ctx)
 	if err != nil {

@@ -111,7 +111,7 @@ func diagnosisOf(e findings.Evidence) api.Diagnosis {
 	for _, m := range e.Members {
 		row := api.DiagnosedMember{
 			Name: m.Name, ID: m.ID, Address: m.Address, Role: m.Role, Offline: m.Offline, OfflineSince: m.Since,
-			Report: m.Report, Problem: m.Problem, Detail: m.Detail,
+			Report: m.Report, Problem: m.Problem, Detail: m.Detail, Write: m.Write,
 		}
 		if m.ClockKnown {
 			offset := milliseconds(m.Offset)

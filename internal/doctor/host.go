@@ -69,7 +69,7 @@ func (h *HostMonitor) refresh(ctx context.Context) *api.MemberHost {
 	if h == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout().Least)
 	defer cancel()
 	done := make(chan struct{})
 	for requests := h.requests; ; requests = nil {

@@ -2,24 +2,24 @@ package doctor
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
 
 	"incusd/api"
 	"incusd/buildinfo"
+	"incusd/internal/collect"
 	"incusd/internal/doctor/findings"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/pathmtu"
 )
 
-const (
-	// probeTimeout limits the attempts to reach the other members, which run concurrently.
-	probeTimeout = 700 * time.Millisecond
-	// probedMembers is the largest cluster in which every member tries all others. Each attempt is a TLS handshake,
-	// and their number grows with the square of the number of members.
-	probedMembers = 16
-)
+// probedMembers is the largest cluster in which every member tries all others. Each attempt is a TLS handshake,
+// and their number grows with the square of the number of members.
+const probedMembers = 16
 
 // A Reporter reports about this member.
 type Reporter struct {
@@ -37,7 +37,7 @@ type Reporter struct {
 }
 
 // Report reports about this member. It works without a quorum, and before the store is open. It tries to reach the
-// other members, among them requester (an ID, which may be empty), and blocks for less than a second.
+// other members, among them requester (an ID, which may be empty), and blocks for less than a second on a fast network.
 func (r *Reporter) Report(ctx context.Context, requester string) api.MemberReport {
 	began, host := time.Now(), make(chan *api.MemberHost, 1)
 	go func() { host <- r.Host.refresh(ctx) }()
@@ -47,15 +47,12 @@ func (r *Reporter) Report(ctx context.Context, requester string) api.MemberRepor
 			report.ListensOnAll = r.Addresses.ListensOnAll(report.Address)
 		}
 		view := store.Local()
-		members := probed(view, store.ID(), requester)
 		var probes sync.WaitGroup
 		defer probes.Wait()
-		if r.Host != nil {
-			probes.Go(func() { report.Tunnels = probeTunnels(ctx, view.View, store.ID(), members) })
-		}
 		probes.Go(func() { report.TemporaryAddress = r.Addresses.Temporary(ctx, report.Address) })
 		probes.Go(func() { report.DeadTargets = r.deadTargets(ctx, view.View, store.ID()) })
-		report.Peers = r.probe(ctx, store, members)
+		report.Peers, report.Tunnels = r.probeAll(ctx, store, probed(view, store.ID(), requester))
+		report.RoundTripMS = new(milliseconds(store.RoundTrip()))
 	})
 	report.Host = <-host
 	report.Time = r.Now()
@@ -97,12 +94,14 @@ func describe(report *api.MemberReport, view *raftstore.View, h raftstore.Health
 		State: h.State, Term: h.Term, LastIndex: h.LastIndex, CommitIndex: h.CommitIndex, AppliedIndex: h.AppliedIndex,
 		SnapshotIndex: h.SnapshotIndex, NoLeaderMS: h.NoLeader.Milliseconds(),
 	}
-	if h.Leader != "" {
-		report.Raft.Leader = h.Leader // a member that joined while this one was offline has no name here
-		if m, ok := view.Member(h.Leader); ok {
-			report.Raft.Leader = m.Name
+	nameOf := func(id string) string {
+		if m, ok := view.Member(id); ok {
+			return m.Name
 		}
+		return id // a member that joined while this one was offline has no name here
 	}
+	report.Raft.Leader = nameOf(h.Leader)
+	report.Raft.Voters = collect.Map(h.Voters, nameOf)
 	for i, p := range report.Peers {
 		answers := h.Answers[p.ID]
 		report.Peers[i].Heartbeats = answers.Count
@@ -133,28 +132,37 @@ func probed(view *raftstore.View, own, requester string) []*state.Member {
 	return out
 }
 
-// probe opens a new connection to each of the members, concurrently.
-func (r *Reporter) probe(ctx context.Context, store *raftstore.Store, members []*state.Member) []api.PeerReach {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	out := make([]api.PeerReach, len(members))
+// probeAll probes the members concurrently: first a new connection to each, and then its tunnels.
+func (r *Reporter) probeAll(ctx context.Context, store *raftstore.Store, members []*state.Member) ([]api.PeerReach, []api.TunnelReach) {
+	peers, tunnels := make([]api.PeerReach, len(members)), make([][]api.TunnelReach, len(members))
 	var wg sync.WaitGroup
 	for i, m := range members {
 		wg.Go(func() {
-			took, err := store.Probe(ctx, m.ID)
-			out[i] = api.PeerReach{Name: m.Name, ID: m.ID, Address: m.Address, Reached: err == nil, TookMS: milliseconds(took)}
-			if err == nil {
-				return
-			}
-			out[i].Problem = findings.Problem(err)
-			out[i].Detail = err.Error()
-			if cause := r.Addresses.Lookup.Explain(ctx, m.Address, err); cause != "" {
-				out[i].Problem, out[i].Detail = api.ReachFailed, cause
+			peers[i] = r.probe(ctx, store, m)
+			if r.Host != nil && peers[i].Reached {
+				tunnels[i] = probeTunnels(ctx, store.Local().View, store.ID(), m, store.RoundTrip())
 			}
 		})
 	}
 	wg.Wait()
-	return out
+	return peers, slices.Concat(tunnels...)
+}
+
+func (r *Reporter) probe(ctx context.Context, store *raftstore.Store, m *state.Member) api.PeerReach {
+	ctx, cancel := probeTimeout().Start(ctx, store.RoundTrip)
+	defer cancel()
+	took, err := store.Probe(ctx, m.ID)
+	reach := api.PeerReach{Name: m.Name, ID: m.ID, Address: m.Address, Reached: err == nil, TookMS: milliseconds(took)}
+	if err == nil {
+		return reach
+	}
+	reach.Problem, reach.Detail = findings.Problem(err), err.Error()
+	if stall, ok := errors.AsType[*pathmtu.StallError](err); ok && stall.DropsLarge {
+		reach.DroppedMTU = stall.MTU
+	} else if cause := r.Addresses.Lookup.Explain(ctx, m.Address, err); cause != "" {
+		reach.Problem, reach.Detail = api.ReachFailed, cause
+	}
+	return reach
 }
 
 // space returns the free and total bytes of the file system that has dir; zeros if they cannot be read.

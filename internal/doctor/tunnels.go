@@ -7,15 +7,16 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"time"
 
 	"incusd/api"
 	"incusd/internal/host/network"
 	"incusd/internal/state"
 )
 
-// probeTunnels probes the tunnels of all overlays to the given members, concurrently. It skips the members that have not
-// finished configuring a tunnel, and those with an unusable address, which the network's status reports.
-func probeTunnels(ctx context.Context, view *state.View, own string, members []*state.Member) []api.TunnelReach {
+// probeTunnels probes the tunnels of all overlays to m, concurrently. It skips a tunnel that either member has not finished
+// configuring, or whose address is unusable, which the network's status reports.
+func probeTunnels(ctx context.Context, view *state.View, own string, m *state.Member, roundTrip time.Duration) []api.TunnelReach {
 	var all []*api.TunnelReach
 	var probes sync.WaitGroup
 	for _, o := range view.Overlays() {
@@ -29,29 +30,27 @@ func probeTunnels(ctx context.Context, view *state.View, own string, members []*
 			usable := at.IsValid() && !at.IsLoopback() && at.Is4() == from.Is4()
 			return e.Members[id].Revision == e.Revision && usable && (id == own || at != from)
 		}
-		for _, m := range members {
-			host, ok := view.HostEndpoint(e.ID, m.ID)
-			if !ok || !ready(own) || !ready(m.ID) {
-				continue
-			}
-			to, err := netip.ParseAddr(cmp.Or(host.IPv4, host.IPv6))
-			if err != nil {
-				continue // the overlay has no subnet
-			}
-			reach := &api.TunnelReach{
-				Network: e.Name, Member: m.Name, Address: o.Tunnels[m.ID].Address, Port: e.OverlayPort(), MTU: view.OverlayMTU(e),
-			}
-			all = append(all, reach)
-			probes.Go(func() {
-				probe, err := network.ProbeTunnel(ctx, e.Name, to, reach.MTU)
-				reach.Reached, reach.PathMTU = probe.Reached, probe.MTU
-				if errors.Is(err, network.ErrNoTunnel) {
-					reach.Network = ""
-				} else if err != nil {
-					reach.Detail = err.Error()
-				}
-			})
+		host, ok := view.HostEndpoint(e.ID, m.ID)
+		if !ok || !ready(own) || !ready(m.ID) {
+			continue
 		}
+		to, err := netip.ParseAddr(cmp.Or(host.IPv4, host.IPv6))
+		if err != nil {
+			continue // the overlay has no subnet
+		}
+		reach := &api.TunnelReach{
+			Network: e.Name, Member: m.Name, Address: o.Tunnels[m.ID].Address, Port: e.OverlayPort(), MTU: view.OverlayMTU(e),
+		}
+		all = append(all, reach)
+		probes.Go(func() {
+			probe, err := network.ProbeTunnel(ctx, e.Name, to, reach.MTU, roundTrip)
+			reach.Reached, reach.PathMTU = probe.Reached, probe.MTU
+			if errors.Is(err, network.ErrNoTunnel) {
+				reach.Network = ""
+			} else if err != nil {
+				reach.Detail = err.Error()
+			}
+		})
 	}
 	probes.Wait()
 	var out []api.TunnelReach

@@ -107,6 +107,7 @@ func (s *Store) catchUp(ctx context.Context, n CommitNotice) error {
 func (s *Store) follow(ctx context.Context, n CommitNotice) {
 	s.commits.add(n)
 	s.learnSilence(n)
+	s.roundTrips.learn(n.RoundTrip)
 	ctx, cancel := context.WithTimeout(ctx, promptApply)
 	defer cancel()
 	_ = s.catchUp(ctx, n) // a caller that needs the entry continues with awaitApplied

@@ -44,6 +44,8 @@ type CommitNotice struct {
 	Index, EntryTerm uint64
 	// Silent says for how long each silent member has not answered the leader, by member ID; see silence.
 	Silent map[string]time.Duration
+	// RoundTrip is the leader's Store.RoundTrip. The reply to a proposal lacks it, as do the notices of older builds.
+	RoundTrip time.Duration
 }
 
 // ReadIndexReply gives the index that a local database must have applied before it answers a read.

@@ -30,6 +30,7 @@ type fsm struct {
 
 	mu      sync.Mutex
 	changed chan struct{} // closed and replaced after each step
+	stepped time.Time     // when the last step ended
 	// failed is set when an entry could not be applied. Only Raft's FSM goroutine uses it, and the replay before that
 	// starts.
 	failed bool
@@ -153,7 +154,15 @@ func (f *fsm) announce() {
 	f.mu.Lock()
 	close(f.changed)
 	f.changed = make(chan struct{})
+	f.stepped = time.Now()
 	f.mu.Unlock()
+}
+
+// lastApply returns when Raft last had entries or a snapshot applied; zero if it never did.
+func (f *fsm) lastApply() time.Time {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.stepped
 }
 
 // wait blocks until the entry at index is applied here, or ctx ends.

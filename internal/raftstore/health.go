@@ -23,7 +23,9 @@ type Health struct {
 	// Leader is the ID of the member that this one follows. If it is empty, there has been no leader for NoLeader.
 	Leader   string
 	NoLeader time.Duration
-	Writes   Writes
+	// Voters has the IDs of the voters in the latest configuration of the log, committed or not.
+	Voters []string
+	Writes Writes
 	// DiskFull is true if the local database's disk is full, even if the reserve still lasts.
 	DiskFull bool
 	// Pauses is how much too late this process woke up when it had slept.
@@ -57,6 +59,7 @@ func (s *Store) Health() Health {
 		AppliedIndex:  s.fsm.applied.Load(),
 		SnapshotIndex: s.snapshotIndex(),
 		Leader:        s.Leader(),
+		Voters:        s.voters(),
 		DiskFull:      s.reserve.full(),
 		Pauses:        s.pauses.summary(time.Now(), timeAge),
 		Writes:        Writes{Times: s.log.recent.summary(time.Now(), timeAge)},
@@ -93,20 +96,6 @@ func (c *calls) Health(_ *struct{}, reply *Health) error {
 	}
 	*reply = c.store.Health()
 	return nil
-}
-
-// Probe opens a new connection to the member with that ID, in the same way as Raft does, and returns how long that
-// took. If the other side accepted the connection but did not complete the opening, the error wraps a connectedError.
-func (s *Store) Probe(ctx context.Context, id string) (time.Duration, error) {
-	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timing.Call)
-	defer cancel()
-	began := time.Now()
-	conn, err := s.dialWith(ctx, id, purposeCall, Link.open) // an earlier handshake that hangs must not affect the result
-	took := time.Since(began)
-	if err != nil {
-		return took, err
-	}
-	return took, conn.Close()
 }
 
 // A connectedError means that the other side accepted the connection, and that opening it failed afterwards, with

@@ -234,6 +234,9 @@ type Link struct {
 	Names *resolve.Cache
 	// Now is the clock by which endorsements are verified; time.Now if nil.
 	Now func() time.Time
+
+	// padding enlarges the ClientHello; see pathmtu.Func.
+	padding []string
 }
 
 // open opens a connection to peer. It blocks until the peer has accepted it or ctx ends.
@@ -257,7 +260,9 @@ func (l Link) handshake(ctx context.Context, raw net.Conn, peer Peer, purpose st
 	if l.Now == nil {
 		l.Now = time.Now
 	}
-	conn := tls.Client(raw, clientTLS(l.Certificate, peer, l.Now))
+	config := clientTLS(l.Certificate, peer, l.Now)
+	config.NextProtos = append(config.NextProtos, l.padding...)
+	conn := tls.Client(raw, config)
 	st, err := openStream(ctx, conn, hello{
 		Cluster: l.ClusterID, From: l.ID, To: peer.ID, Purpose: purpose, Lineage: l.Lineage, CommandVersion: state.CommandVersion,
 	})

@@ -35,6 +35,7 @@ func (s *Store) sendNotices(id string, n *notice) {
 			// read, and this member still leads afterwards. Otherwise the index may be another leader's.
 			ready := s.fsm.state.View().Term() == term
 			msg := CommitNotice{Leader: s.cfg.ID, Term: term, Index: s.fsm.applied.Load(), EntryTerm: term, Silent: s.silent()}
+			msg.RoundTrip = s.RoundTrip()
 			if ready && s.leads(term) {
 				if err := s.call(s.ctx, id, "Commit", &msg, &struct{}{}); err != nil {
 					s.cfg.Logger.Debug("commit notice not delivered", "member", id, "err", err)

@@ -73,6 +73,7 @@ func (s *Store) Propose(ctx context.Context, cmd state.Command) (state.Result, e
 				s.cfg.OnCommit(time.Since(start))
 			}
 			unapplied := s.awaitOwn(ctx, cmd.Kind, reply)
+			s.outcomes.observe(cmd.Kind, reply.Commit.Index != 0 && unapplied == nil)
 			if reply.Result.Err != nil {
 				// A full disk refuses a command before the log, so it says nothing about an earlier attempt.
 				if maybe && reply.Result.Err.Reason == api.DiskFull {
@@ -147,6 +148,7 @@ func (s *Store) awaitOwn(ctx context.Context, kind string, reply ProposeReply) e
 }
 
 func (s *Store) undecided(ctx context.Context, maybe bool, why string) error {
+	s.outcomes.doubt()
 	switch failed := s.failed.Load(); {
 	case maybe && failed != nil:
 		return api.Errorf(api.OutcomeUnknown, "Outcome unknown: this member stopped before the change was confirmed (%v)", *failed).

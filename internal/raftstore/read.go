@@ -377,7 +377,7 @@ func (s *Store) leaderReadIndex(ctx context.Context) (CommitNotice, error) {
 	// A command of this term is applied, so the entry at the index is of this term, and is not Raft's no-op. Entries
 	// that this member's disk is still writing are visible nowhere, and must not be announced; see aheadLog.
 	index := min(s.raft.CommitIndex(), s.ahead.safe())
-	notice := CommitNotice{Leader: s.cfg.ID, Term: term, Index: index, EntryTerm: term, Silent: s.silent()}
+	notice := CommitNotice{Leader: s.cfg.ID, Term: term, Index: index, EntryTerm: term, Silent: s.silent(), RoundTrip: s.RoundTrip()}
 	if err := s.confirmTerm(ctx, term); err != nil {
 		return CommitNotice{}, err
 	}

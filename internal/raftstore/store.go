@@ -65,6 +65,8 @@ type Store struct {
 	silence      silence
 	builds       lock.Map[peerBuild] // by member ID; a member names its build when this one connects to it
 	pauses       recentTimes
+	roundTrips   roundTrips
+	outcomes     writeOutcomes
 
 	// fenceReason is why this member is fenced; nil if it is not.
 	fenceReason atomic.Pointer[api.Error]

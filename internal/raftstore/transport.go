@@ -262,6 +262,7 @@ func (t *transport) timed(id string, at time.Time, took time.Duration) {
 	answers := c.answers
 	t.mu.Unlock()
 	answers.add(at, took)
+	t.store.roundTrips.add(id, "heartbeat", took)
 }
 
 // answerTimes returns how long each peer took to answer lately, by ID.

@@ -10,6 +10,14 @@ groups:
           summary: "The cluster {{ $labels.job }} has no quorum"
           description: "Containers keep running, but changes are rejected. On any member, run: incus cluster doctor"
 
+      - alert: IncusWritesFail
+        expr: incus_cluster_writable == 0 unless on (job) max by (job) (incus_cluster_quorum) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No change can be committed through {{ $labels.instance }}"
+          description: "The cluster has a leader, but this member's changes fail. On this member, run: incus cluster doctor"
+
       - alert: IncusNotScraped
         expr: up{job=~"incus.*"} == 0
         for: 5m

@@ -2,6 +2,7 @@ package alerts
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"regexp"
@@ -29,6 +30,7 @@ type cause struct {
 
 var causes = map[string]cause{
 	"IncusNoQuorum":                 {members: 2, begin: killLeader},
+	"IncusWritesFail":               {members: 1, prepare: tinyDisk, begin: useUpReserve},
 	"IncusNotScraped":               {members: 1, begin: killLeader},
 	"IncusMemberOffline":            {members: 2, labels: `member="m2"`, begin: killFollower},
 	"IncusMemberSlow":               {members: 2, labels: `member="m2", cause="processor"`, begin: starve},
@@ -130,9 +132,13 @@ func changeLeaders(t *testing.T, all cluster) func() {
 	})
 }
 
-func smallDisk(t *testing.T, all cluster) {
+func smallDisk(t *testing.T, all cluster) { mountDisk(t, all, "200m") }
+
+func tinyDisk(t *testing.T, all cluster) { mountDisk(t, all, "32m") }
+
+func mountDisk(t *testing.T, all cluster, size string) {
 	must(t, os.Mkdir(all[0].Dir, 0o711))
-	if err := syscall.Mount("tmpfs", all[0].Dir, "tmpfs", 0, "size=200m,mode=711"); err != nil {
+	if err := syscall.Mount("tmpfs", all[0].Dir, "tmpfs", 0, "size="+size+",mode=711"); err != nil {
 		t.Skip("a small disk cannot be mounted: ", err)
 	}
 	t.Cleanup(func() { must(t, syscall.Unmount(all[0].Dir, syscall.MNT_DETACH)) })
@@ -141,6 +147,24 @@ func smallDisk(t *testing.T, all cluster) {
 func fillDisk(t *testing.T, all cluster) func() {
 	servers.Must(t, all[0].Dir, nil, "fallocate", "--length", "168M", "ballast") // the daemon reserves another 15 MiB
 	return func() { must(t, os.Remove(all[0].Dir+"/ballast")) }
+}
+
+// useUpReserve fills the disk, and makes changes until even a small one is refused. The member still leads, and answers reads.
+func useUpReserve(t *testing.T, all cluster) func() {
+	filler := all[0].Dir + "/filler"
+	if err := os.WriteFile(filler, make([]byte, 32<<20), 0o600); !errors.Is(err, syscall.ENOSPC) {
+		t.Fatal("the disk is not full: ", err)
+	}
+	for size, n := 32<<10, 0; size > 0; n++ {
+		if _, err := all[0].Try(t.Context(), "profile", "set", "default", fmt.Sprintf("user.x=%0*d", size, n)); err != nil {
+			size /= 8
+		}
+	}
+	servers.Await(t, "write_failed: .*No space left", func() string {
+		said, _ := all[0].Try(t.Context(), "cluster", "doctor") // the text counts
+		return said
+	})
+	return func() { must(t, os.Remove(filler)) }
 }
 
 func trustBriefly(t *testing.T, all cluster) func() {

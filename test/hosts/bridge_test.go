@@ -27,15 +27,16 @@ func (h *host) sh(script, pattern string) string {
 	return output
 }
 
-// await repeats a script until its output matches.
-func (h *host) await(script, pattern string) {
+// await repeats a script until its output matches, and returns that output.
+func (h *host) await(script, pattern string) (output string) {
 	h.t.Helper()
 	h.eventually(script+" prints "+pattern, func() error {
-		if output, _ := h.try(script); !regexp.MustCompile(pattern).MatchString(output) {
+		if output, _ = h.try(script); !regexp.MustCompile(pattern).MatchString(output) {
 			return fmt.Errorf("it prints %q", output)
 		}
 		return nil
 	})
+	return output
 }
 
 func TestManagedParentBehavesLikeItsNetwork(t *testing.T) {

@@ -144,6 +144,32 @@ func (c *Current) Departed(ctx context.Context, m *state.Member) bool {
 	return err == nil && s.Departed(ctx, m)
 }
 
+// Writable says whether changes can be made through this member; see raftstore.Store.Writable.
+func (c *Current) Writable(ctx context.Context) error {
+	s, err := c.get()
+	if err != nil {
+		return err
+	}
+	return s.Writable(ctx)
+}
+
+// ProbeWrite commits an entry without effect; see raftstore.Store.ProbeWrite.
+func (c *Current) ProbeWrite(ctx context.Context) error {
+	s, err := c.get()
+	if err != nil {
+		return err
+	}
+	return s.ProbeWrite(ctx)
+}
+
+// RoundTrip returns the longest round trip between members; 0 before the store is open.
+func (c *Current) RoundTrip() time.Duration {
+	if s := c.store.Load(); s != nil {
+		return s.RoundTrip()
+	}
+	return 0
+}
+
 // Probe contacts a member; see raftstore.Store.Probe.
 func (c *Current) Probe(ctx context.Context, id string) (time.Duration, error) {
 	s, err := c.get()

@@ -2,6 +2,7 @@ package faults_test
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -173,7 +174,9 @@ func TestMemberThatIsFarBehindSaysSoAndChangesNothing(t *testing.T) {
 		if err != nil || strings.Contains(members[0].Message, "quorum") || !strings.Contains(members[0].Message, "behind") {
 			t.Errorf("the members are %+v: %v", members, err)
 		}
-		requireFindings(f.Owner)
+		if got := errorsOf(t, f.Owner, stuckTime); !slices.Equal(got, []string{"error write_failed m2"}) {
+			t.Errorf("the doctor finds %q", got)
+		}
 		f.Owner.Lag(0)
 		f.requireStable()
 	})

@@ -6,6 +6,8 @@ type Code string
 // Kinds of findings; docs/how-to/troubleshooting.md explains each.
 const (
 	NoQuorum         Code = "no_quorum"
+	WriteFailed      Code = "write_failed"
+	WriteUnchecked   Code = "write_unchecked"
 	MemberOffline    Code = "member_offline"
 	MemberHangs      Code = "member_hangs"
 	MemberSlow       Code = "member_slow"
@@ -17,6 +19,7 @@ const (
 	AddressTemporary Code = "address_temporary"
 	OneWay           Code = "one_way"
 	LinkBroken       Code = "link_broken"
+	LinkMTU          Code = "link_mtu"
 	Partition        Code = "partition"
 	ClockSkew        Code = "clock_skew"
 	VersionsDiffer   Code = "versions_differ"
@@ -82,6 +85,7 @@ const (
 func Codes() []Code {
 	return []Code{
 		NoQuorum, MemberOffline, MemberHangs, MemberSlow, MemberUnheard, MemberRefuses, WrongServer, AddressWrong, OneWay, LinkBroken,
+		WriteFailed, WriteUnchecked, LinkMTU,
 		Partition, ClockSkew, VersionsDiffer, CommandVersion, DiskHangs, DiskSlow, DiskFull, DiskLow, Lag,
 		CertExpired, CertNotYetValid, CertExpires, TooFewVoters, NoFaultTolerance, Fenced, Copied, SplitBrain, Removed, NotReturned,
 		MemberStranded,

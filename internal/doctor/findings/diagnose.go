@@ -14,9 +14,10 @@ func Diagnose(e Evidence) []api.Finding {
 		return d.findings // its knowledge of the other members is out of date
 	}
 	for _, check := range []func(){
-		d.quorum, d.addresses, d.unresponsive, d.slow, d.links, d.tunnels, d.leaders, d.clocks, d.versions, d.disks, d.lag,
-		d.certificates, d.voters, d.transitions, d.awaited, d.entities, d.noData, d.unknownData, d.replicas, d.forwards, d.hosts,
-		d.backups, d.tenants, d.health, d.temporaryAddresses,
+		d.quorum, d.addresses, d.unresponsive, d.slow, d.largePackets, d.links, d.tunnels, d.leaders, d.clocks, d.versions,
+		d.disks, d.lag, d.certificates, d.voters, d.transitions, d.awaited, d.entities, d.noData, d.unknownData, d.replicas,
+		d.forwards, d.hosts, d.backups, d.tenants, d.health, d.temporaryAddresses,
+		d.writes, // last, because it refers to the causes that the others have found
 	} {
 		check()
 	}
@@ -30,7 +31,9 @@ var severityOrder = map[string]int{api.SeverityError: 0, api.SeverityWarning: 1,
 type diagnosis struct {
 	Evidence
 	// probes has the result of each attempt to connect, by the two members.
-	probes   map[link]api.PeerReach
+	probes map[link]api.PeerReach
+	// narrow has the links that drop large packets, with the size of those packets. Each is there in one direction only.
+	narrow   map[link]int
 	findings []api.Finding
 }
 

@@ -95,6 +95,24 @@ func (e *Evidence) leaderless(since time.Duration) {
 	}
 }
 
+// wrote records a test change through every member that has reported. Those of the named members fail.
+func (e *Evidence) wrote(failed ...string) {
+	for i, m := range e.Members {
+		switch {
+		case slices.Contains(failed, m.Name):
+			e.Members[i].Write = &api.WriteCheck{Reason: api.NoQuorum, Detail: "it failed"}
+		case m.Report != nil:
+			e.Members[i].Write = &api.WriteCheck{Committed: true}
+		}
+	}
+}
+
+// probe returns the result of a member's attempt to reach another.
+func (e *Evidence) probe(from, to string) *api.PeerReach {
+	peers := e.member(from).Report.Peers
+	return &peers[slices.IndexFunc(peers, func(p api.PeerReach) bool { return p.Name == to })]
+}
+
 // cases change a healthy cluster of the given size, and say what must be found: severity, code and members, and parts
 // of the cause and of the next step.
 var cases = []struct {
@@ -106,6 +124,104 @@ var cases = []struct {
 }{
 	{"nothing", 3, func(*Evidence) {}, nil, nil},
 	{"nothing in a large cluster", 20, func(*Evidence) {}, nil, nil},
+	{
+		"no member can write", 3,
+		func(e *Evidence) { e.wrote("m1", "m2", "m3") },
+		[]string{"error write_failed m1 m2 m3"}, []string{"(it failed)", "no cause was found", "restart incusd on m1"},
+	},
+	{
+		"one follower cannot write", 3,
+		func(e *Evidence) { e.wrote("m3") },
+		[]string{"error write_failed m3"}, []string{"no cause was found", "the disk of m3"},
+	},
+	{
+		"an older member makes no test change", 3,
+		func(e *Evidence) {
+			e.wrote()
+			e.member("m2").Write = nil
+		},
+		nil, nil,
+	},
+	{
+		"the reports were made during an election", 3,
+		func(e *Evidence) {
+			e.leaderless(time.Second)
+			e.wrote()
+		},
+		nil, nil,
+	},
+	{
+		"the election does not end", 3,
+		func(e *Evidence) {
+			e.leaderless(time.Minute)
+			e.wrote("m1", "m2", "m3")
+		},
+		[]string{"error no_quorum m1 m2 m3"}, nil,
+	},
+	{
+		"writes fail for a known cause", 3,
+		func(e *Evidence) {
+			e.wrote("m2")
+			e.member("m2").Report.Disk.StalledMS = 5000
+		},
+		[]string{"error disk_hangs m2", "error write_failed m2"}, []string{"fix the errors above"},
+	},
+	{
+		"an older member gives up on a slow link", 3,
+		func(e *Evidence) {
+			e.RoundTrip = 300 * time.Millisecond
+			e.broken("m2", "m3", api.ReachSilent)
+			e.probe("m2", "m3").TookMS = 700
+		},
+		nil, nil,
+	},
+	{
+		"a link is blocked on a slow network", 3,
+		func(e *Evidence) {
+			e.RoundTrip = 300 * time.Millisecond
+			e.broken("m2", "m3", api.ReachTimeout)
+			e.probe("m2", "m3").TookMS = 700
+			e.member("m2").Report.RoundTripMS = new(1.0)
+		},
+		[]string{"error one_way m3 m2"}, nil,
+	},
+	{
+		"large packets to one member are lost", 3,
+		func(e *Evidence) {
+			e.down("m3", api.ReachSilent)
+			e.probe("m1", "m3").DroppedMTU = 1500
+			e.probe("m2", "m3").DroppedMTU = 1500
+		},
+		[]string{"error link_mtu m3 m1 m2"}, []string{"between m3 and m1 and m2", "on m3, confirm it with: ping -c 3 -M do -s 1472 10.0.0.1"},
+	},
+	{
+		"large packets of this member are lost", 3,
+		func(e *Evidence) {
+			e.down("m2", api.ReachSilent)
+			e.down("m3", api.ReachSilent)
+			e.probe("m1", "m2").DroppedMTU = 9000
+			e.probe("m1", "m3").DroppedMTU = 9000
+			e.leaderless(time.Minute)
+		},
+		[]string{"error no_quorum m2 m3", "error link_mtu m1 m2 m3"}, []string{"fix the MTU first", "-s 8972 10.0.0.2"},
+	},
+	{
+		"enough voters respond, and the last one is down", 3,
+		func(e *Evidence) {
+			e.down("m3", api.ReachRefused)
+			e.leaderless(time.Minute)
+		},
+		[]string{"error no_quorum m1 m2", "error member_offline m3"}, []string{"enough voters respond (m1 and m2)", "start incusd on m3, "},
+	},
+	{
+		"the votes have moved to a member that this one does not know", 3,
+		func(e *Evidence) {
+			e.leaderless(time.Minute)
+			raft := e.member("m3").Report.Raft
+			raft.LastIndex, raft.Voters = 5010, []string{"m3", "m4", "m5"}
+		},
+		[]string{"error no_quorum m4 m5"}, []string{"start incusd on 1 of m4 and m5"},
+	},
 	{
 		"one member", 1,
 		func(*Evidence) {},
@@ -765,7 +881,7 @@ func TestEveryCodeIsFoundInSomeCase(t *testing.T) {
 	for _, tt := range cases {
 		e := healthy(tt.size)
 		tt.do(e)
-		for _, f := range Diagnose(*e) {
+		for _, f := range append(Diagnose(*e), uncheckedWrites(*e)...) {
 			seen[Code(f.Code)] = true
 		}
 	}
@@ -777,5 +893,15 @@ func TestEveryCodeIsFoundInSomeCase(t *testing.T) {
 	}
 	for code := range seen {
 		t.Errorf("%s is found, and not in Codes", code)
+	}
+}
+
+func TestMemberOfAnOlderReleaseGetsANoteAboutItsWrites(t *testing.T) {
+	e := healthy(3)
+	e.wrote()
+	e.member("m2").Write = nil
+	notes := slices.DeleteFunc(Notes(*e), func(f api.Finding) bool { return Code(f.Code) != WriteUnchecked })
+	if len(notes) != 1 || !slices.Equal(notes[0].Members, []string{"m2"}) || len(Diagnose(*e)) > 0 {
+		t.Errorf("notes %+v, findings %+v", notes, Diagnose(*e))
 	}
 }

@@ -13,7 +13,8 @@ func (d *diagnosis) disks() {
 	}
 }
 
-// StorageFindings returns the findings about a standalone server's disk, failed pools and unknown data. It never returns nil.
+// StorageFindings returns the findings about a standalone server's disk, failed pools, unknown data and writes. It never
+// returns nil.
 func StorageFindings(e Evidence) []api.Finding {
 	d := newDiagnosis(e)
 	d.disks()
@@ -22,6 +23,7 @@ func StorageFindings(e Evidence) []api.Finding {
 			d.poolFailed(pool.Name, e.By, pool.Reason)
 		}
 	}
+	d.writes()
 	d.unknownData()
 	for i, f := range d.findings {
 		if f.Code == string(UnknownData) { // a member that has lost its database starts as a standalone server

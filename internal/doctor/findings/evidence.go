@@ -15,6 +15,8 @@ type Evidence struct {
 	Stale bool
 	// Exclusion is api.MemberRemoved, MemberFenced or MemberCopied if By does not participate in the cluster.
 	Exclusion api.Reason
+	// RoundTrip is the longest round trip between members that By knows.
+	RoundTrip time.Duration
 	// TargetVoters is the desired number of voters.
 	TargetVoters int
 	Members      []Member
@@ -69,6 +71,8 @@ type Member struct {
 	// Report is the member's report. If there is none, Problem says why, by one of api's Reach constants.
 	Report          *api.MemberReport
 	Problem, Detail string
+	// Write is the outcome of a change through the member; nil if none was tried.
+	Write *api.WriteCheck
 	// Offset is how far the member's clock is ahead of By's. It may be wrong by Uncertainty.
 	Offset, Uncertainty time.Duration
 	ClockKnown          bool
@@ -102,8 +106,8 @@ type Entity struct {
 // Checked lists what Diagnose checks.
 func Checked() []string {
 	return []string{
-		"quorum", "unreachable or slow members", "connectivity in both directions", "agreement on the leader", "clocks", "versions",
-		"disks", "replication lag", "certificates", "number of voters", "recovery, removal and maintenance",
+		"quorum", "writes", "unreachable or slow members", "connectivity in both directions", "agreement on the leader", "clocks",
+		"versions", "disks", "replication lag", "certificates", "number of voters", "recovery, removal and maintenance",
 		"storage pools, networks and volumes", "overlay tunnels", "network forwards", "backups", "health checks", HostChecks,
 	}
 }

@@ -15,7 +15,7 @@ const maxHostAge = 2 * time.Minute
 // votes needs no LXC.
 func Notes(e Evidence) []api.Finding {
 	_, notes := hostFindings(e)
-	return notes
+	return append(notes, uncheckedWrites(e)...)
 }
 
 // HostChecks names the checks of hosts.

@@ -32,6 +32,10 @@ func Problem(err error) string {
 	return api.ReachFailed
 }
 
+func isTimeoutProblem(problem string) bool {
+	return problem == api.ReachTimeout || problem == api.ReachSilent
+}
+
 func isTimeout(err error) bool {
 	var timeout net.Error
 	return errors.Is(err, context.DeadlineExceeded) || errors.As(err, &timeout) && timeout.Timeout()

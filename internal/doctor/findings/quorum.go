@@ -34,10 +34,10 @@ func (d *diagnosis) leader() (Member, bool) {
 	return found, found.Report != nil
 }
 
-// hasQuorum reports whether the cluster can make changes. That is so if By has reached a leader, or if a majority of
-// the voters follows a member that leads.
+// hasQuorum reports whether the cluster can make changes. That is so if By has reached a leader, if a test change was
+// committed, or if a majority of the voters follows a member that leads.
 func (d *diagnosis) hasQuorum() bool {
-	if !d.Stale {
+	if !d.Stale || slices.ContainsFunc(d.Members, wrote) {
 		return true
 	}
 	leader, ok := d.leader()
@@ -53,17 +53,52 @@ func (d *diagnosis) hasQuorum() bool {
 	return follow > len(d.allVoters())/2
 }
 
+// MayCommit reports whether a change could succeed: the cluster has a quorum, or enough voters answer to elect a leader.
+func MayCommit(e Evidence) bool {
+	d := &diagnosis{Evidence: e}
+	voters := d.electorate()
+	answer := slices.DeleteFunc(slices.Clone(voters), isAbsent)
+	return e.Exclusion == "" && (d.hasQuorum() || len(answer) > len(voters)/2)
+}
+
+// isAbsent reports whether a member cannot take part in an election.
+func isAbsent(m Member) bool { return m.Report == nil || m.selfFenced() }
+
+// wrote reports whether this cluster has committed a member's test change. That outweighs the member's report, which is older,
+// and may have been made during an election.
+func wrote(m Member) bool { return m.Write != nil && m.Write.Committed && !m.Fenced && !m.SplitBrain }
+
+// electorate returns the voters that the next leader needs. They are those of the longest log among the members that answer,
+// because the votes may have moved on while By was stopped, as in a shutdown of one member after the other.
+func (d *diagnosis) electorate() []Member {
+	var longest *api.MemberRaft
+	for _, m := range d.followers() {
+		if !m.Fenced && !m.selfFenced() && (longest == nil || m.Report.Raft.LastIndex > longest.LastIndex) {
+			longest = m.Report.Raft
+		}
+	}
+	if longest == nil || len(longest.Voters) == 0 {
+		return d.allVoters()
+	}
+	voters := slices.DeleteFunc(slices.Clone(d.Members), func(m Member) bool { return !slices.Contains(longest.Voters, m.Name) })
+	for _, name := range longest.Voters {
+		if _, known := d.member(name); !known { // it has joined while By was stopped
+			voters = append(voters, Member{Name: name})
+		}
+	}
+	return voters
+}
+
 func (d *diagnosis) quorum() {
 	if d.hasQuorum() {
 		return
 	}
-	voters := d.allVoters()
-	absent := func(m Member) bool { return m.Report == nil || m.selfFenced() }
-	answer := slices.DeleteFunc(slices.Clone(voters), absent)
-	missing := slices.DeleteFunc(slices.Clone(voters), func(m Member) bool { return !absent(m) })
+	voters := d.electorate()
+	answer := slices.DeleteFunc(slices.Clone(voters), isAbsent)
+	missing := slices.DeleteFunc(slices.Clone(voters), func(m Member) bool { return !isAbsent(m) })
 	need := len(voters)/2 + 1
 	if len(answer) >= need {
-		d.noLeader(voters)
+		d.noLeader(answer, missing)
 		return
 	}
 	parts := []string{fmt.Sprintf("The cluster has no quorum, so nothing can be changed%s: of %s (%s) %s %s, and %d %s needed",
@@ -96,6 +131,9 @@ func (d *diagnosis) quorum() {
 	if by, ok := d.member(d.By); ok && hasCapturedRoute(by) {
 		next = fmt.Sprintf("restore the routes of %s first, see %s below", d.By, RouteCaptured)
 	}
+	if slices.ContainsFunc(missing, func(m Member) bool { return d.isNarrow(d.By, m.Name) }) {
+		next = fmt.Sprintf("fix the MTU first, see %s below", LinkMTU)
+	}
 	if len(answer)+len(startable) < need {
 		out := slices.DeleteFunc(slices.Clone(missing), func(m Member) bool { return !m.selfFenced() })
 		next = fmt.Sprintf("%s can no longer vote in this cluster: recover it on a member that is not fenced; "+
@@ -125,13 +163,17 @@ func (d *diagnosis) lostSince() string {
 	return " " + d.since(d.Now.Add(-noLeaderFor(m)))
 }
 
-// noLeader adds the finding that enough voters answer, but none of them leads.
-func (d *diagnosis) noLeader(voters []Member) {
-	next := "an election may be in progress, so retry in a few seconds; " +
-		"if the problem persists, fix the broken links and check the voters' logs"
-	d.add(api.SeverityError, NoQuorum, names(voters),
+// noLeader adds the finding that enough voters answer, but none of them leads. missing has the other voters.
+func (d *diagnosis) noLeader(answer, missing []Member) {
+	next := "an election may be in progress, so retry in a few seconds; if the problem persists, "
+	stopped := slices.DeleteFunc(slices.Clone(missing), d.alive)
+	if len(stopped) > 0 { // its log may be longer than all others
+		next += fmt.Sprintf("start incusd on %s, ", list(names(stopped)))
+	}
+	next += "fix the broken links and check the voters' logs"
+	d.add(api.SeverityError, NoQuorum, names(answer),
 		fmt.Sprintf("The cluster has no leader%s, although enough voters respond (%s): nothing can be changed", d.lostSince(),
-			list(names(voters))), next)
+			list(names(answer))), next)
 }
 
 // leaders reports the members that follow another leader than the rest, or no leader.
@@ -146,7 +188,7 @@ func (d *diagnosis) leaders() {
 		switch {
 		case m.Report.Raft.Leader == leader.Name:
 			follow = append(follow, m.Name)
-		case m.Fenced, m.selfFenced(), m.Report.Raft.Leader == "" && noLeaderFor(m) < electionTime:
+		case m.Fenced, m.selfFenced(), wrote(m), m.Report.Raft.Leader == "" && noLeaderFor(m) < electionTime:
 		default:
 			if rest[m.Report.Raft.Leader] == nil {
 				order = append(order, m.Report.Raft.Leader)

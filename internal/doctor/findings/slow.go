@@ -150,7 +150,7 @@ func (d *diagnosis) slow() {
 
 // onlySlow reports whether a problem in reaching a member means no more than that it is slow: the leader has contact with it.
 func onlySlow(m Member, problem string) bool {
-	return (problem == api.ReachTimeout || problem == api.ReachSilent) && slices.ContainsFunc(m.Slow, func(s Slowness) bool {
+	return isTimeoutProblem(problem) && slices.ContainsFunc(m.Slow, func(s Slowness) bool {
 		return s.Cause != CauseDisk
 	})
 }

@@ -13,8 +13,10 @@ import (
 )
 
 // addQuorum adds what every client can see in the list of members, too.
-func (s *samples) addQuorum(view *raftstore.View, own string) {
-	s.gauge("incus_cluster_quorum", "1 if the cluster has a reachable leader, otherwise 0.", one(view.HasQuorum()))
+func (s *samples) addQuorum(scrape Scrape, own string) {
+	view := scrape.View
+	hasQuorum := view.HasQuorum() || scrape.Writable // on a slow network, the read of the view gives up first
+	s.gauge("incus_cluster_quorum", "1 if the cluster has a reachable leader, otherwise 0.", one(hasQuorum))
 	s.gauge("incus_cluster_leader", "1 if this member is the leader.", one(view.Leader == own))
 	counts := map[string]float64{"online": 0, "offline": 0}
 	for _, m := range view.Members() {

@@ -107,6 +107,8 @@ func (m *Metrics) Committed(took time.Duration) { m.commits.Observe(took.Seconds
 type Scrape struct {
 	View      *raftstore.View
 	Instances []Instance
+	// Writable is true if changes can be made through this member. It is not set for a restricted scrape.
+	Writable bool
 	// Restricted omits the series about other projects and about the host.
 	Restricted bool
 	// Projects, unless it is nil, selects the projects whose containers and backups are described. It also omits the repositories.
@@ -121,7 +123,7 @@ func (s Scrape) Shows(project string) bool {
 // Write writes the metrics in the text format. If some of them cannot be collected, it writes the others and fails.
 func (m *Metrics) Write(ctx context.Context, w io.Writer, scrape Scrape) error {
 	var now samples
-	now.addQuorum(scrape.View, m.cfg.ID())
+	now.addQuorum(scrape, m.cfg.ID())
 	now.addInstances(scrape.Instances)
 	now.addHealth(scrape.Instances)
 	now.addBackups(scrape.View.View, scrape.Shows, time.Now())
@@ -131,6 +133,7 @@ func (m *Metrics) Write(ctx context.Context, w io.Writer, scrape Scrape) error {
 	read := prometheus.NewRegistry()
 	sources := prometheus.Gatherers{read}
 	if !scrape.Restricted {
+		now.gauge("incus_cluster_writable", "1 if changes can be committed through this member, otherwise 0.", one(scrape.Writable))
 		m.addCluster(ctx, &now, scrape.View)
 		m.addMember(&now, scrape.View)
 		sources = append(sources, m.counted)

@@ -14,7 +14,7 @@ import (
 const (
 	// smallProbe is the size of an IP packet that fits any path.
 	smallProbe = 100
-	// probeRound is how long a round of echo requests waits for the largest one's reply.
+	// probeRound is how long a round of echo requests waits for the largest one's reply, on a fast network.
 	probeRound = 100 * time.Millisecond
 	// probeSteps is the number of sizes in a round that narrows down the path MTU.
 	probeSteps = 40
@@ -32,8 +32,8 @@ type TunnelProbe struct {
 var ErrNoTunnel = errors.New("the overlay has no tunnel on this host")
 
 // ProbeTunnel pings another member's address on an overlay with packets of up to mtu bytes that must not be fragmented.
-// It takes one round trip if the largest passes, and up to half a second otherwise.
-func ProbeTunnel(ctx context.Context, network string, to netip.Addr, mtu int) (TunnelProbe, error) {
+// It takes one round trip if the largest passes, and otherwise half a second or eight times roundTrip, whichever is longer.
+func ProbeTunnel(ctx context.Context, network string, to netip.Addr, mtu int, roundTrip time.Duration) (TunnelProbe, error) {
 	link, err := find(HostLink(network))
 	if err != nil {
 		return TunnelProbe{}, err
@@ -46,6 +46,7 @@ func ProbeTunnel(ctx context.Context, network string, to netip.Addr, mtu int) (T
 		return TunnelProbe{}, err
 	}
 	defer unix.Close(p.socket)
+	p.timeout = max(probeRound, roundTrip*3/2)
 	for range 3 { // one lost packet is no finding
 		p.round(mtu, smallProbe)
 		if p.largest == mtu {
@@ -74,6 +75,8 @@ type pinger struct {
 	// header is the length of the IP header, and skip the length of that part of it which the socket returns.
 	header, skip int
 	id           uint16
+	// timeout is how long a round waits.
+	timeout time.Duration
 	// largest is the size of the largest IP packet that was answered.
 	largest int
 }
@@ -101,7 +104,7 @@ func newPinger(link string, to netip.Addr) (*pinger, error) {
 	return p, nil
 }
 
-// round sends one request of each size, the largest first, and waits for its reply for at most probeRound. It reads the
+// round sends one request of each size, the largest first, and waits for its reply for at most p.timeout. It reads the
 // socket after the last wait, so that a delay of this process does not look like a loss.
 func (p *pinger) round(sizes ...int) {
 	for _, size := range sizes {
@@ -114,7 +117,7 @@ func (p *pinger) round(sizes ...int) {
 		_, _ = unix.Write(p.socket, message) // a packet that cannot be sent counts as lost
 		p.drain()
 	}
-	for end := time.Now().Add(probeRound); p.largest < sizes[0] && time.Now().Before(end); p.drain() {
+	for end := time.Now().Add(p.timeout); p.largest < sizes[0] && time.Now().Before(end); p.drain() {
 		_, _ = unix.Poll([]unix.PollFd{{Fd: int32(p.socket), Events: unix.POLLIN}}, 10) // a signal only shortens the wait
 	}
 }

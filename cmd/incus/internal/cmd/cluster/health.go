@@ -124,8 +124,9 @@ func doctorCommand(a *cli.App) *cobra.Command {
 		Use:   "doctor [<remote>:]",
 		Short: "Diagnose cluster problems and suggest fixes",
 		Long: "Diagnose cluster problems and suggest fixes.\n\n" +
-			"The command queries every member for its health and connectivity. It takes at most about two\n" +
-			"seconds, and works without quorum and with unreachable members.\n\n" +
+			"The command queries every member for its health and connectivity, and commits a change without\n" +
+			"effect through each. It works without quorum and with unreachable members, and takes up to two\n" +
+			"seconds, or longer if the network is slow or a change hangs.\n\n" +
 			"The exit code is 1 if any finding is an error or the daemon is unreachable, and 0 if there are only\n" +
 			"warnings and notices. A server without a cluster prints its own findings, and always exits with 1.",
 		Example: "  incus cluster doctor\n  incus cluster doctor prod: --format json",

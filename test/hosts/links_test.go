@@ -1,0 +1,141 @@
+package hosts
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"incusd/test/servers"
+)
+
+// wiredLab returns three servers behind wires with that MTU. The first so many of them form a cluster.
+func wiredLab(t *testing.T, mtu, members int, env ...string) (hosts []*host, wires []*wire) {
+	t.Parallel()
+	l := newLab(t)
+	l.env = env
+	for n := 1; n <= 3; n++ {
+		h := l.host(fmt.Sprint("node", n), fmt.Sprint("192.0.2.10", n))
+		hosts, wires = append(hosts, h), append(wires, h.rewire(mtu))
+	}
+	hosts[0].sh("incus config set core.https_address=192.0.2.101; incus cluster enable node1", "")
+	for _, h := range hosts[1:members] {
+		h.sh(joinScript(hosts[0].token(h.name), h.address, ""), "")
+	}
+	if members == 3 {
+		hosts[0].await("incus cluster list -f csv -c r | grep -c 'database\\($\\|[^-]\\)'", "^3$")
+	}
+	return hosts, wires
+}
+
+// doctorErrors is a script that prints the errors of the doctor about the cluster, each with its next step.
+const doctorErrors = `incus cluster doctor | grep -A1 '^.ERROR' || true`
+
+func TestDoctorRecognizesALinkThatDropsLargePackets(t *testing.T) {
+	for name, test := range map[string]struct {
+		mtu           int
+		maxOut, maxIn int64
+	}{
+		"outbound":           {1500, 1400, 0},
+		"inbound":            {1500, 0, 1400},
+		"jumbo, nearly full": {9000, 8950, 8950},
+	} {
+		t.Run(name, func(t *testing.T) {
+			hosts, wires := wiredLab(t, test.mtu, 3)
+			wires[2].maxOut.Store(test.maxOut)
+			wires[2].maxIn.Store(test.maxIn)
+			ping := fmt.Sprintf("ping -c 3 -M do -s %d 192.0.2.101", test.mtu-28)
+			check := func() {
+				for _, h := range []*host{hosts[0], hosts[2]} {
+					said := h.await(doctorErrors, fmt.Sprintf(
+						`link_mtu: The network between node3 and node1 and node2 drops large packets.* %d bytes.\s+-> on node3, .*%s;`, test.mtu, ping))
+					t.Log(h.name, said)
+					if strings.Contains(said, "hung") || strings.Contains(said, "start incusd") {
+						t.Errorf("%s blames a daemon:\n%s", h.name, said)
+					}
+				}
+			}
+			check()
+			hosts[0].sh(`incus config set user.large="$(head -c 20000 /dev/zero | tr '\0' x)"`, "")
+			hosts[2].kill() // it then has no connection from before the fault
+			hosts[2].spawn()
+			check()
+
+			servers.Need(t, "ping")
+			hosts[2].sh("! "+ping+" -i 0.2 -W 0.3; ping -c 1 -M do -s 1372 192.0.2.101", "")
+			wires[2].maxOut.Store(0)
+			wires[2].maxIn.Store(0)
+			hosts[0].await(doctorErrors, "^$")
+		})
+	}
+}
+
+func TestDoctorStillCallsAStoppedProcessHung(t *testing.T) {
+	hosts, _ := wiredLab(t, 1500, 3)
+	process := hosts[2].daemon.Process
+	hosts[2].must(process.Signal(syscall.SIGSTOP))
+	defer func() { hosts[2].must(process.Signal(syscall.SIGCONT)) }()
+	began := time.Now()
+	said := hosts[0].await(doctorErrors, "member_offline: node3 accepts connections .* its daemon is hung")
+	t.Log(time.Since(began), said)
+	if strings.Contains(said, "MTU") {
+		t.Error(said)
+	}
+}
+
+func TestJoinRecognizesALinkThatDropsLargePackets(t *testing.T) {
+	for name, test := range map[string]struct {
+		mtu           int
+		maxOut, maxIn int64
+		says          string
+	}{
+		"outbound":        {1500, 1400, 0, `TCP connected, but the TLS handshake did not finish: .* MTU of 1500 .*ping -c 3 -M do -s 1472 192.0.2.101`},
+		"inbound":         {1500, 0, 1400, `TCP connected, but the TLS handshake did not finish: .* MTU of 1500 .*ping -c 3 -M do -s 1472 192.0.2.101`},
+		"jumbo, outbound": {9000, 8950, 0, `TCP connected, but the TLS handshake did not finish: .* MTU of 9000 .*ping -c 3 -M do -s 8972 192.0.2.101`},
+		"jumbo, inbound":  {9000, 0, 8950, `did not finish the TLS handshake.*MTU of 9000 .*ping -c 3 -M do -s 8972 192.0.2.102`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			hosts, wires := wiredLab(t, test.mtu, 1)
+			joiner, token := hosts[1], hosts[0].token("node2")
+			wires[1].maxOut.Store(test.maxOut)
+			wires[1].maxIn.Store(test.maxIn)
+			t.Log(joiner.joinFails(token, joiner.address, "(?s)"+test.says))
+			// The client searches for a member first. This request leaves the search to the daemon.
+			t.Log(joiner.sh(fmt.Sprintf(`! incus query --wait -X PUT /1.0/cluster 2>&1 `+
+				`-d '{"enabled": true, "server_name": "node2", "server_address": "192.0.2.102:8443", "cluster_token": %q}'`, token), "MTU of"))
+			wires[1].maxOut.Store(0)
+			wires[1].maxIn.Store(0)
+			joiner.sh(joinScript(token, joiner.address, ""), "")
+		})
+	}
+}
+
+func TestDoctorFindsNoErrorOnSlowLinks(t *testing.T) {
+	servers.Need(t, "dnsmasq", "nft")
+	for roundTrip, env := range map[time.Duration][]string{
+		300 * time.Millisecond: nil,
+		600 * time.Millisecond: {"INCUS_ELECTION_TIMEOUT=2000"},
+	} {
+		t.Run(roundTrip.String(), func(t *testing.T) {
+			hosts, wires := wiredLab(t, 1500, 3, env...)
+			hosts[0].must(os.Chmod(hosts[0].dir, 0o711)) // dnsmasq drops its privileges
+			hosts[0].sh(createOverlay, "")
+			hosts[0].awaitTunnels(3, 1450)
+			for _, w := range wires {
+				w.delay.Store(int64(roundTrip / 4)) // a round trip passes two wires twice
+			}
+			for _, h := range hosts {
+				h.await("incus config set user.x="+h.name+" && echo written", "written$")
+			}
+			for _, h := range hosts {
+				began := time.Now()
+				h.sh(doctorErrors, "^$")
+				t.Log(h.name, time.Since(began))
+				h.incus("admin", "waitready", "-t", "30")
+				h.sh("incus query /1.0/metrics", "(?m)^incus_cluster_writable 1$")
+			}
+		})
+	}
+}
