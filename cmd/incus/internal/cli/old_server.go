@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"incusd/api"
@@ -19,7 +20,7 @@ const buildCheckTimeout = 5 * time.Second
 // of their own, and a command that succeeds costs no further request.
 func (a *App) explainOldServer(ctx context.Context, err error) error {
 	refusal, ok := errors.AsType[*api.Error](err)
-	if !ok || refusal.Code == 0 || a.Conn.Client == nil || a.RawRequest { // only an error from a server has a code
+	if !ok || !isFromServer(refusal) || a.Conn.Client == nil || a.RawRequest {
 		return err
 	}
 	unknownCall := isUnknownCall(refusal)
@@ -36,6 +37,12 @@ func (a *App) explainOldServer(ctx context.Context, err error) error {
 	}
 	return api.AsError(err).WithHint("the %s may be too old for this: it runs %s, and this client is %s. Otherwise: %s",
 		who, build, buildinfo.Version(), refusal.Hint)
+}
+
+// isFromServer tells a server's refusal from the client's own errors. A response has a code. A failed operation has none,
+// so the refusal of an instance's key is recognized by its text.
+func isFromServer(e *api.Error) bool {
+	return e.Code != 0 || e.Reason == api.ConfigInvalid && strings.Contains(e.Message, "Unknown configuration key")
 }
 
 // isUnknownCall reports whether e is the answer of incusd to a path or method that it does not have. All releases give

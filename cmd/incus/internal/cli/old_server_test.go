@@ -6,6 +6,7 @@ import (
 
 	"incusd/api"
 	"incusd/buildinfo"
+	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/clitest"
 )
 
@@ -39,5 +40,18 @@ func TestCommandThatNeedsANewerServerSaysSo(t *testing.T) {
 		if s.Run("", "query", "/1.0/networks/br0") || strings.Contains(s.Stderr.String(), "too old") {
 			t.Errorf("%s: a query got %q", name, &s.Stderr)
 		}
+	}
+}
+
+func TestOperationThatFailsForAnUnknownKeyNamesTheOldServer(t *testing.T) {
+	s := clitest.Clustered(t)
+	s.Reply("GET /internal/build", api.ServerBuild{Version: "0.3.0"})
+	a := cli.New(s.System)
+	a.Conn.Client = a.ConnectLocal()
+	op := api.Operation{Err: "Unknown configuration key: x", Metadata: map[string]any{"reason": api.ConfigInvalid, "hint": "check it"}}
+	failure, _ := op.Failure()
+	a.Finish(t.Context(), failure)
+	if got := s.Stderr.String(); !strings.Contains(got, "the server may be too old") {
+		t.Errorf("got %q", got)
 	}
 }
