@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+
+	"incusd/internal/state"
 )
 
 func TestLogBehindASnapshotIsBoundedByNumberAndBytes(t *testing.T) {
@@ -87,15 +89,15 @@ func TestEarlierSnapshotThatIsFinishedLastIsNotTheNewest(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	own, ownErr := s.Create(raft.SnapshotVersionMax, 10, 1, raft.Configuration{}, 1, idEncoder{})
-	received, receivedErr := s.Create(raft.SnapshotVersionMax, 20, 1, raft.Configuration{}, 1, idEncoder{})
-	if ownErr != nil || receivedErr != nil {
-		t.Fatal(ownErr, receivedErr)
+	received, err := s.Create(raft.SnapshotVersionMax, 20, 1, raft.Configuration{}, 1, idEncoder{})
+	if err != nil || received.Close() != nil {
+		t.Fatal("the leader's snapshot was not written:", err)
 	}
-	if err := received.Close(); err != nil {
+	own, err := s.Create(raft.SnapshotVersionMax, 10, 1, raft.Configuration{}, 1, idEncoder{})
+	if err != nil {
 		t.Fatal(err)
 	}
-	if err := own.Close(); err == nil || s.newestExtent().index != 20 {
+	if err := (snapshot{state.New().View()}).Persist(own); err == nil || s.newestExtent().index != 20 {
 		t.Errorf("the newest snapshot is %+v, after: %v", s.newestExtent(), err)
 	}
 }

@@ -97,10 +97,10 @@ func (s *Store) NoQuorumAfter(silent map[string]bool) error {
 	return s.noQuorum("no leader")
 }
 
-// AppendUncommitted appends n entries at once, without waiting for the commit of any.
-func (s *Store) AppendUncommitted(n int) {
+// AppendUncommitted appends an entry n times, without waiting for the commit of any.
+func (s *Store) AppendUncommitted(entry []byte, n int) {
 	for range n {
-		s.raft.Apply([]byte("never applied"), 0)
+		s.raft.Apply(entry, 0)
 	}
 }
 
@@ -135,6 +135,7 @@ func (s *Store) SendSnapshot(id string, midway func()) error {
 	if midway != nil {
 		const padding = 1 << 20
 		request.Size += 2 * padding
+		request.LastLogIndex += 100 // so that the member needs it
 		data = io.MultiReader(rc, bytes.NewReader(make([]byte, padding)), callingReader(midway), bytes.NewReader(make([]byte, padding)))
 	}
 	return s.transport.InstallSnapshot(raft.ServerID(id), raft.ServerAddress(id), &request, &raft.InstallSnapshotResponse{}, data)
@@ -160,9 +161,8 @@ func (s *Store) SetVote(t testing.TB, id string) {
 
 // RequestVoteAsSuccessor asks for a vote that a member gives although it has a leader.
 func (s *Store) RequestVoteAsSuccessor(id string, term uint64) {
-	index, lastTerm := s.lastEntry()
 	request := raft.RequestVoteRequest{
-		RPCHeader: rpcHeader(s.cfg.ID), Term: term, LastLogIndex: index, LastLogTerm: lastTerm, LeadershipTransfer: true,
+		RPCHeader: rpcHeader(s.cfg.ID), Term: term, LastLogIndex: s.LastIndex(), LastLogTerm: s.lastTerm(), LeadershipTransfer: true,
 	}
 	_ = s.transport.RequestVote(raft.ServerID(id), raft.ServerAddress(id), &request, &raft.RequestVoteResponse{})
 }

@@ -135,11 +135,7 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 // Restore implements raft.FSM.
 func (f *fsm) Restore(r io.ReadCloser) error {
 	defer r.Close()
-	err := f.state.Restore(r)
-	if err == nil {
-		err = f.store.dropSuperseded() // Raft's main goroutine is waiting, and does not use the log
-	}
-	if err != nil {
+	if err := f.restore(r); err != nil {
 		f.failed = true
 		f.store.fail(err)
 		return err
@@ -148,6 +144,18 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	f.store.transport.setServers(f.state.View().Servers()) // Raft reports no configuration that comes with a snapshot
 	f.announce()
 	return nil
+}
+
+// restore replaces the tables, and reconciles the log with them. Raft's main goroutine is waiting, and does not use the log.
+func (f *fsm) restore(r io.Reader) error {
+	if err := f.state.Restore(r); err != nil {
+		return err
+	}
+	contradicted, err := f.store.dropSuperseded()
+	if err == nil && contradicted {
+		return errLogSuperseded
+	}
+	return err
 }
 
 func (f *fsm) announce() {
@@ -187,6 +195,9 @@ func (f *fsm) wait(ctx context.Context, index uint64) error {
 type snapshot struct{ view *state.View }
 
 func (s snapshot) Persist(sink raft.SnapshotSink) error {
+	if own, ok := sink.(*extentSink); ok {
+		own.local = true
+	}
 	if err := s.view.Persist(sink); err != nil {
 		sink.Cancel()
 		return err

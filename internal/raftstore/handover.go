@@ -48,12 +48,15 @@ func (s *Store) TransferLeadership(ctx context.Context, to ...string) (leader st
 	if err := s.cfg.reach(PointTransfer); err != nil {
 		return "", err
 	}
+	if !s.leads(term) {
+		return "", errNotLeader
+	}
 	for _, id := range to {
 		err = s.yieldTo(ctx, term, id)
-		if err == nil {
+		if !s.leads(term) { // an earlier request to campaign may have arrived late
 			return s.awaitSuccessor(ctx, to)
 		}
-		if ctx.Err() != nil || !s.leads(term) {
+		if ctx.Err() != nil {
 			break
 		}
 		s.cfg.Logger.Warn("cannot transfer leadership to a member", "member", s.NameOf(id), "err", err)
@@ -61,7 +64,7 @@ func (s *Store) TransferLeadership(ctx context.Context, to ...string) (leader st
 	return "", err
 }
 
-// yieldTo makes one attempt. It succeeds when this member has told the voter id to campaign, and no longer leads in term.
+// yieldTo makes one attempt to end term in favor of the voter id, and returns why the attempt has ended.
 func (s *Store) yieldTo(ctx context.Context, term uint64, id string) error {
 	timeout := 2 * s.cfg.Timing.Election // of each step
 	if err := s.confirmAnswer(ctx, term, id, timeout); err != nil {
@@ -121,13 +124,10 @@ func (s *Store) startCampaign(ctx context.Context, term uint64, id string, timeo
 	})
 	select {
 	case <-ended:
-		return nil
+		return errNotLeader
 	case err := <-refused:
 		return fmt.Errorf("tell member %q to campaign: %w", s.NameOf(id), err)
 	case <-time.After(timeout):
-		if !s.leads(term) {
-			return nil // Raft reports the end only after its disk has responded
-		}
 		return fmt.Errorf("member %q has not started an election in time", s.NameOf(id))
 	case <-ctx.Done():
 		return ctx.Err()

@@ -2,10 +2,13 @@ package raftstore
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"incusd/api"
 )
 
 // hashicorp/raft does not reconcile a follower's log with a snapshot that it receives. This file does, so that the follower
@@ -20,14 +23,28 @@ func (s *Store) admitSnapshot(rpc *raft.RPC, req *raft.InstallSnapshotRequest) b
 	rpc.Reader = &watchedReader{Reader: rpc.Reader, timeout: snapshotSilenceFactor * s.cfg.Timing.Call, abort: func() {
 		s.conns.closeIf(func(peer string) bool { return peer == string(req.ID) })
 	}}
-	index, term := s.lastEntry()
-	if req.Term != s.raft.CurrentTerm() || term != req.Term || index <= req.LastLogIndex {
+	// Raft answers a heartbeat only after it has finished the previous call, which may have extended the log.
+	err := s.transport.inject(s.ctx, CommitNotice{Leader: string(req.ID), Term: req.Term})
+	if err != nil || req.Term != s.raft.CurrentTerm() || !s.hasEntryOf(req) {
 		return true
 	}
-	// This leader has already sent later entries, so the request was delayed or repeated.
-	_, err := io.Copy(io.Discard, rpc.Reader)
+	_, err = io.Copy(io.Discard, rpc.Reader)
 	rpc.Respond(&raft.InstallSnapshotResponse{RPCHeader: rpcHeader(s.cfg.ID), Term: req.Term, Success: true}, err)
 	return false
+}
+
+// hasEntryOf reports whether this member already has the last entry of the current leader's snapshot. The request was then
+// delayed, or is repeated because the installation took longer than the leader waited.
+func (s *Store) hasEntryOf(req *raft.InstallSnapshotRequest) bool {
+	var entry raft.Log
+	if s.logs.GetLog(req.LastLogIndex, &entry) == nil {
+		return entry.Term == req.LastLogTerm
+	}
+	snapshot := s.disk.snapshots.newestExtent()
+	if snapshot.index < req.LastLogIndex || !s.hasApplied(snapshot.index) {
+		return false
+	}
+	return s.lastTerm() == req.Term || snapshot.index == req.LastLogIndex && snapshot.term == req.LastLogTerm
 }
 
 // skipSnapshotted removes the entries from a request that this member has in its snapshot, if they are known to be the same.
@@ -37,9 +54,8 @@ func (s *Store) skipSnapshotted(req *raft.AppendEntriesRequest) {
 	if req.PrevLogEntry == 0 || req.PrevLogEntry > snapshot.index || !s.hasApplied(snapshot.index) {
 		return
 	}
-	_, lastTerm := s.lastEntry()
 	continues := req.PrevLogEntry == snapshot.index && req.PrevLogTerm == snapshot.term
-	if !continues && lastTerm != req.Term {
+	if !continues && s.lastTerm() != req.Term {
 		return
 	}
 	sent := req.PrevLogEntry + uint64(len(req.Entries))
@@ -48,36 +64,43 @@ func (s *Store) skipSnapshotted(req *raft.AppendEntriesRequest) {
 	req.PrevLogEntry, req.PrevLogTerm = 0, 0 // Raft compares nothing then
 }
 
-// lastEntry returns the index and term of the last entry that this member has, in its log or in its snapshot.
-func (s *Store) lastEntry() (index, term uint64) {
+// lastTerm returns the term of the last entry that this member has, in its log or in its snapshot.
+func (s *Store) lastTerm() uint64 {
 	snapshot := s.disk.snapshots.newestExtent()
 	var last raft.Log
 	if index := s.raft.LastIndex(); index > snapshot.index && s.logs.GetLog(index, &last) == nil {
-		return last.Index, last.Term
+		return last.Term
 	}
-	return snapshot.index, snapshot.term
+	return snapshot.term
 }
 
-// dropSuperseded deletes the entries that the newest snapshot covers, unless the log has the snapshot's last entry. They may
-// never have been committed then, and this member must not send them to others when it leads.
-func (s *Store) dropSuperseded() error {
+// errLogSuperseded is the failure of a store whose Raft still counts the entries that dropSuperseded has deleted.
+var errLogSuperseded = fmt.Errorf("%w: %w", api.Errorf(api.Unavailable, "The leader's snapshot has replaced this member's log"), ErrReopen)
+
+// dropSuperseded deletes the entries that may never have been committed, now that the newest snapshot is known to be. This member
+// must not send them to others when it leads. It reports whether the log has contradicted the snapshot, and is deleted whole.
+func (s *Store) dropSuperseded() (contradicted bool, err error) {
 	snapshot := s.disk.snapshots.newestExtent()
-	var entry raft.Log
-	err := s.logs.GetLog(snapshot.index, &entry)
-	if err == nil && entry.Term == snapshot.term {
-		return nil
-	}
-	if err != nil && !errors.Is(err, raft.ErrLogNotFound) {
-		return logError(logFile(s.cfg.Dir), err)
-	}
-	first, err := s.logs.FirstIndex()
+	first, last, err := s.disk.logBounds()
 	if err != nil {
-		return logError(logFile(s.cfg.Dir), err)
+		return false, logError(logFile(s.cfg.Dir), err)
 	}
-	if first == 0 || first > snapshot.index {
-		return nil
+	if s.disk.contradicts(snapshot.index, snapshot.term) {
+		return true, s.logs.DeleteRange(first, last)
 	}
-	return s.logs.DeleteRange(first, snapshot.index)
+	if first == 0 || first > snapshot.index || !errors.Is(s.logs.GetLog(snapshot.index, new(raft.Log)), raft.ErrLogNotFound) {
+		return false, nil
+	}
+	return false, s.logs.DeleteRange(first, snapshot.index) // nothing connects these entries with the snapshot
+}
+
+// contradicts reports whether the log belongs to another history than the snapshot that ends with index and term.
+func (d *disk) contradicts(index, term uint64) bool {
+	var entry raft.Log
+	if d.readEntry(index, &entry) == nil {
+		return entry.Term != term
+	}
+	return d.readEntry(index+1, &entry) == nil && entry.Term < term
 }
 
 // A watchedReader calls abort, which must end the read, when a read has blocked for timeout.

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"incusd/internal/raftstore"
+	"incusd/internal/state"
 )
 
 // outrun writes and takes a snapshot, so that a member that lacks these entries needs it.
@@ -30,12 +31,27 @@ func TestFollowerWhoseLogConflictsWithASnapshotCatchesUp(t *testing.T) {
 				deposed := c.leader()
 				c.net.Isolate(deposed.host, "m1", "m2", "m3")
 				first := deposed.store.LastIndex() + 1
-				deposed.store.AppendUncommitted(uncommitted)
+				lost := command(t, state.KindConfigSet, state.ConfigSet{Set: map[string]string{"user.lost": "1"}})
+				entry, err := state.EncodeEntry([]state.Command{lost})
+				must(t, err)
+				deposed.store.AppendUncommitted(entry, uncommitted)
 				synctest.Wait()
 				c.until("it has stepped down", func() bool { return !deposed.store.IsLeader() })
 				leader := c.leader()
 				c.outrun(leader, "1")
 				c.net.Heal()
+				if uncommitted > 10 {
+					if err := deposed.failure(); !errors.Is(err, raftstore.ErrReopen) {
+						t.Fatal(err)
+					}
+					deposed.close()
+					stored, err := raftstore.ReadCopy(deposed.dir)
+					must(t, err)
+					if config := stored.Tables.View().Config(); config["user.x"] != "1" || config["user.lost"] != "" {
+						t.Errorf("a recovery would begin with %v", config)
+					}
+					must(t, deposed.open(false, false))
+				}
 				c.requireLive(deposed)
 				if term, ok := deposed.store.TermAt(first); ok {
 					t.Errorf("it keeps the uncommitted entry %d of term %d", first, term)
@@ -83,6 +99,47 @@ func TestDelayedSnapshotDoesNotUndoLaterChanges(t *testing.T) {
 		if got := c.get(follower, "user.x"); got != "new" {
 			t.Errorf("it reads %q", got)
 		}
+	})
+}
+
+func TestSnapshotThatArrivesDuringALaterWriteIsNotInstalled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 2)
+		var delay atomic.Int64
+		follower := c.addWith(func(n *node) { n.wrap = func(l raft.LogStore) raft.LogStore { return lateLog{l, &delay} } })
+		leader := c.leader()
+		must(t, c.set(follower, "user.x", "old"))
+		must(t, leader.store.Snapshot())
+		follower.close()
+		must(t, c.set(leader, "user.x", "new"))
+		delay.Store(int64(300 * time.Millisecond))
+		must(t, follower.open(false, false))
+		c.until("it is writing", func() bool { return delay.Load() == 0 })
+		must(t, leader.store.SendSnapshot(follower.id, nil))
+		if got := c.get(follower, "user.x"); got != "new" {
+			t.Errorf("it reads %q", got)
+		}
+	})
+}
+
+// A slowDeletionLog takes longer for each deletion than a leader waits for the answer to a small snapshot.
+type slowDeletionLog struct{ raft.LogStore }
+
+func (l slowDeletionLog) DeleteRange(from, to uint64) error {
+	time.Sleep(2200 * time.Millisecond)
+	return l.LogStore.DeleteRange(from, to)
+}
+
+func TestFollowerCatchesUpIfItInstallsASnapshotSlowly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 2)
+		away := c.add()
+		away.kill()
+		c.outrun(c.leader(), "1")
+		must(t, c.set(c.leader(), "user.x", "2"))
+		away.wrap = func(l raft.LogStore) raft.LogStore { return slowDeletionLog{l} }
+		must(t, away.open(false, false))
+		c.requireLive(away)
 	})
 }
 

@@ -73,6 +73,9 @@ func (c *Copy) readLog(d *disk) error {
 	if err != nil {
 		return err
 	}
+	if d.contradicts(c.Extent.Compacted, c.LastTerm) {
+		last = 0 // the member was stopped before dropSuperseded
+	}
 	for i := c.Extent.Compacted + 1; i <= last; i++ {
 		if err := c.applyEntry(d, i); err != nil {
 			return err

@@ -365,7 +365,7 @@ func (s *Store) answer(batch []*proposal, future raft.ApplyFuture) {
 		answerAll(batch, ProposeReply{Refused: fmt.Sprintf("the entry was not applied: %v", future.Response()), Maybe: true})
 		return
 	}
-	s.watchdog.committed(done.term)
+	s.watchdog.waiting.Store(false)
 	// The entry's own term, not the current one: this member may have stopped leading.
 	notice := CommitNotice{Leader: s.cfg.ID, Term: done.term, Index: future.Index(), EntryTerm: done.term, Silent: s.silent()}
 	if !s.queued.Load() { // otherwise the next entry follows at once, and carries the commit index

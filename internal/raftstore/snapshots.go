@@ -90,12 +90,11 @@ func (s *snapshots) sweep() error {
 func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64, conf raft.Configuration,
 	confIndex uint64, trans raft.Transport) (raft.SnapshotSink, error) {
 	meta := raft.SnapshotMeta{Version: version, Index: index, Term: term, Configuration: conf, ConfigurationIndex: confIndex}
-	before := s.last.Load()
 	sink, err := s.createSink(meta, trans)
 	if err != nil {
 		return nil, err
 	}
-	return &extentSink{SnapshotSink: sink, store: s, before: before, extent: extent{index: index, term: term}}, nil
+	return &extentSink{SnapshotSink: sink, store: s, extent: extent{index: index, term: term}}, nil
 }
 
 func (s *snapshots) createSink(meta raft.SnapshotMeta, trans raft.Transport) (raft.SnapshotSink, error) {
@@ -115,7 +114,7 @@ func (s *snapshots) createSink(meta raft.SnapshotMeta, trans raft.Transport) (ra
 type extentSink struct {
 	raft.SnapshotSink
 	store  *snapshots
-	before *extent // the newest one when this snapshot was begun
+	local  bool // this member has taken the snapshot, and not received it
 	extent extent
 }
 
@@ -125,7 +124,7 @@ func (s *extentSink) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// Close fails if a later snapshot has arrived from the leader meanwhile. Raft would otherwise take the one that was finished
+// Close fails for a local snapshot if a later one has arrived from the leader. Raft would otherwise take the one that was finished
 // last for the newest (hashicorp/raft#248).
 func (s *extentSink) Close() error {
 	if err := s.SnapshotSink.Close(); err != nil {
@@ -133,7 +132,7 @@ func (s *extentSink) Close() error {
 	}
 	for {
 		last := s.store.last.Load()
-		if last != s.before && last.index > s.extent.index {
+		if s.local && last != nil && last.index > s.extent.index {
 			return errors.New("a later snapshot has superseded this one")
 		}
 		if s.store.last.CompareAndSwap(last, &s.extent) {

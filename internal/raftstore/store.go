@@ -144,7 +144,7 @@ func (s *Store) start() error {
 	if err := s.replay(); err != nil {
 		return err
 	}
-	if err := s.dropSuperseded(); err != nil { // a crash may have followed the receipt of a snapshot
+	if _, err := s.dropSuperseded(); err != nil { // a crash may have followed the receipt of a snapshot
 		return err
 	}
 	if err := s.reclaimSpace(); err != nil {
@@ -453,11 +453,16 @@ func (s *Store) shutdown() error {
 		s.conns.closeAll()
 		s.clients.closeAll()
 		s.transport.Close()
-		if done != nil {
-			err = done.Error()
+		var stopped error
+		err = s.awaitEnd(func() {
+			if done != nil {
+				stopped = done.Error()
+			}
+			s.wg.Wait()
+		})
+		if err == nil {
+			err = errors.Join(stopped, s.disk.close())
 		}
-		s.wg.Wait()
-		err = errors.Join(err, s.disk.close())
 	})
 	return err
 }

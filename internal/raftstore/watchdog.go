@@ -24,22 +24,17 @@ var ErrReopen = errors.New("the local database must be reopened")
 // errAbdicated is the error of the messages that a member withholds because it has given up leadership.
 var errAbdicated = errors.New("this member has given up leadership, because it could not commit")
 
+// relapseFactor is the number of commit timeouts within which a second abdication has the store reopened.
+const relapseFactor = 6
+
 // A watchdog has what the store knows about its progress as the leader.
 type watchdog struct {
 	// waiting is set from an attempt to append an entry until an entry has been applied.
 	waiting atomic.Bool
-	// abdicated is the term that this member has given up; 0 if there is none, or if it has committed as the leader since.
+	// abdicated is the last term that this member has given up; 0 if there is none.
 	abdicated atomic.Uint64
 	// abstainUntil is the end of the time in which this member leaves elections to the others; nil if there was none.
 	abstainUntil atomic.Pointer[time.Time]
-}
-
-// committed records that the leader of term has applied one of its entries.
-func (w *watchdog) committed(term uint64) {
-	w.waiting.Store(false)
-	if abdicated := w.abdicated.Load(); abdicated < term {
-		w.abdicated.CompareAndSwap(abdicated, 0)
-	}
 }
 
 // maySend fails if this member has given up term.
@@ -68,6 +63,7 @@ func (t Timing) commitTimeout() time.Duration {
 func (s *Store) watchProgress(ctx context.Context, term uint64) {
 	var stalled time.Duration
 	var reached uint64
+	retried := false
 	for stalled < s.cfg.Timing.commitTimeout() {
 		began := time.Now()
 		select {
@@ -82,21 +78,46 @@ func (s *Store) watchProgress(ctx context.Context, term uint64) {
 		case position != reached, !uncommitted && !s.watchdog.waiting.Load():
 			reached = position
 			stalled = 0
+			retried = false
 		case uncommitted && transferring:
 		case len(voters) == 1 && s.writing.Load() > 0: // nothing can replace this disk
 		default:
 			stalled += min(time.Since(began), s.cfg.Timing.Election) // a pause of this process does not count
 		}
+		if !retried && stalled > s.cfg.Timing.commitTimeout()/2 { // the proposer of a refused entry may have given up
+			retried = s.spawn(func() { _ = s.declare(ctx, term) }) // its outcome shows as progress
+		}
 	}
 	s.abdicate(term)
+}
+
+// awaitEnd calls join, which blocks until the store's goroutines have ended. If the store is to be reopened, one of them may be
+// stuck for good. awaitEnd then fails after the commit timeout, so that the owner can end the process instead.
+func (s *Store) awaitEnd(join func()) error {
+	if failed := s.failed.Load(); failed == nil || !errors.Is(*failed, ErrReopen) {
+		join()
+		return nil
+	}
+	ended := make(chan struct{})
+	go func() {
+		join()
+		close(ended)
+	}()
+	select {
+	case <-ended:
+		return nil
+	case <-time.After(s.cfg.Timing.commitTimeout()):
+		return errors.New("the local database cannot be closed: one of its goroutines is stuck")
+	}
 }
 
 // abdicate ends this member's leadership of term.
 func (s *Store) abdicate(term uint64) {
 	timeout := s.cfg.Timing.commitTimeout()
 	until := time.Now().Add(s.cfg.Timing.GiveUp)
-	s.watchdog.abstainUntil.Store(&until)
-	repeated := s.watchdog.abdicated.Swap(term) != 0
+	previous := s.watchdog.abstainUntil.Swap(&until)
+	repeated := previous != nil && time.Since(*previous) < relapseFactor*timeout
+	s.watchdog.abdicated.Store(term)
 	s.cfg.Logger.Error("giving up leadership: no change could be committed", "term", term, "timeout", timeout)
 	if repeated || len(s.voters()) == 1 {
 		s.fail(fmt.Errorf("%w: %w", api.Errorf(api.Unavailable, "The leader has committed no change for %s", timeout), ErrReopen))

@@ -105,6 +105,40 @@ func TestStuckLeaderThatNobodyCanReplaceAsksToBeReopened(t *testing.T) {
 	}
 }
 
+func TestStoreWithAStuckGoroutineDoesNotBlockItsOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, stuck := stuckCluster(t, 1, raftstore.PointPublished, true)
+		only := c.leader()
+		stuck.Store(only)
+		go c.set(only, "user.x", "1")
+		only.failure()
+		if err := only.store.Close(); err == nil {
+			t.Error("it claims to be closed")
+		}
+		stuck.Store(nil)
+		time.Sleep(time.Second) // virtual: the goroutine ends
+	})
+}
+
+func TestRefusalThatNobodyRepeatsDoesNotEndTheTerm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, stuck := stuckCluster(t, 1, raftstore.PointAppend, false)
+		only := c.leader()
+		stuck.Store(only)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := only.store.Propose(ctx, command(t, state.KindConfigSet, state.ConfigSet{})); err == nil {
+			t.Fatal("it was not refused")
+		}
+		stuck.Store(nil)
+		select {
+		case err := <-only.store.Failed():
+			t.Error(err)
+		case <-time.After(time.Minute):
+		}
+	})
+}
+
 // A slowConn sends 10 KiB per second.
 type slowConn struct{ net.Conn }
 

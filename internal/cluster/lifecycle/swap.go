@@ -91,6 +91,7 @@ func (l *Lifecycle) reopen(store *raftstore.Store, cause error) bool {
 	}
 	if err := l.closeStore(store); err != nil {
 		l.log.Warn("cannot close the database before reopening it", "err", err)
+		return false
 	}
 	if err := l.openAndSwap(rep); err == nil {
 		l.log.Warn("reopened the database", "cause", cause)

@@ -223,7 +223,7 @@ func (s *storm) requireRecovery() {
 	s.logf("all faults have ended")
 	s.c.RequireLive()
 	for _, server := range s.c.Servers() {
-		s.c.Eventually(server.Host+" is restored", func() error { return restore(s.c.Context(), server) })
+		s.restore(server)
 	}
 	fixture.RequireRolesSettled(s.t, s.c)
 	for _, server := range s.c.Servers() {
@@ -361,15 +361,20 @@ func (s *storm) evacuate(server *clustertest.Server, lasts time.Duration) {
 	_ = server.Run(ctx, "POST", "/1.0/cluster/members/"+server.Host+"/state", api.ClusterMemberStatePost{Action: "evacuate"})
 }
 
-func restore(ctx context.Context, server *clustertest.Server) error {
-	var member api.ClusterMember
-	if err := server.Do(ctx, "GET", "/1.0/cluster/members/"+server.Host, nil, &member); err != nil {
-		return err
+// restore ends a member's evacuation. If that was interrupted, the leader first completes it, after a minute.
+func (s *storm) restore(server *clustertest.Server) {
+	s.t.Helper()
+	ctx, cancel := context.WithTimeout(s.t.Context(), 2*time.Minute)
+	defer cancel()
+	for {
+		if m, _ := server.View().MemberByName(server.Host); m.Maintenance == "" {
+			return
+		}
+		err := server.Run(ctx, "POST", "/1.0/cluster/members/"+server.Host+"/state", api.ClusterMemberStatePost{Action: "restore"})
+		if err != nil && !wait.Sleep(ctx, time.Second) {
+			s.t.Fatalf("restore %s: %v", server.Host, err)
+		}
 	}
-	if m, _ := server.View().MemberByName(server.Host); m.Maintenance == "" {
-		return nil
-	}
-	return server.Run(ctx, "POST", "/1.0/cluster/members/"+server.Host+"/state", api.ClusterMemberStatePost{Action: "restore"})
 }
 
 // interruptHandover asks repeatedly for a handover to a voter whose disk stalls, and unplugs the leader meanwhile.
