@@ -122,13 +122,18 @@ func (s *Store) TermAt(index uint64) (uint64, bool) {
 // SendSnapshot sends this leader's newest snapshot to a member. If midway is set, the snapshot is padded, and midway is
 // called after a part of it.
 func (s *Store) SendSnapshot(id string, midway func()) error {
+	return s.SendSnapshotInTerm(id, s.Term(), midway)
+}
+
+// SendSnapshotInTerm is SendSnapshot as the leader of term, without the sender's checks.
+func (s *Store) SendSnapshotInTerm(id string, term uint64, midway func()) error {
 	meta, rc, err := s.disk.snapshots.newest()
 	if err != nil {
 		return err
 	}
 	defer rc.Close()
 	request := raft.InstallSnapshotRequest{
-		RPCHeader: rpcHeader(s.cfg.ID), SnapshotVersion: meta.Version, Term: s.Term(), LastLogIndex: meta.Index, LastLogTerm: meta.Term,
+		RPCHeader: rpcHeader(s.cfg.ID), SnapshotVersion: meta.Version, Term: term, LastLogIndex: meta.Index, LastLogTerm: meta.Term,
 		Configuration: raft.EncodeConfiguration(meta.Configuration), ConfigurationIndex: meta.ConfigurationIndex, Size: meta.Size,
 	}
 	var data io.Reader = rc
@@ -138,7 +143,7 @@ func (s *Store) SendSnapshot(id string, midway func()) error {
 		request.LastLogIndex += 100 // so that the member needs it
 		data = io.MultiReader(rc, bytes.NewReader(make([]byte, padding)), callingReader(midway), bytes.NewReader(make([]byte, padding)))
 	}
-	return s.transport.InstallSnapshot(raft.ServerID(id), raft.ServerAddress(id), &request, &raft.InstallSnapshotResponse{}, data)
+	return s.transport.NetworkTransport.InstallSnapshot(raft.ServerID(id), raft.ServerAddress(id), &request, &raft.InstallSnapshotResponse{}, data)
 }
 
 type callingReader func()

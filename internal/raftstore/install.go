@@ -23,13 +23,21 @@ func (s *Store) admitSnapshot(rpc *raft.RPC, req *raft.InstallSnapshotRequest) b
 	rpc.Reader = &watchedReader{Reader: rpc.Reader, timeout: snapshotSilenceFactor * s.cfg.Timing.Call, abort: func() {
 		s.conns.closeIf(func(peer string) bool { return peer == string(req.ID) })
 	}}
+	if req.LastLogTerm > req.Term {
+		return discardSnapshot(rpc, nil, errLaterTerm)
+	}
 	// Raft answers a heartbeat only after it has finished the previous call, which may have extended the log.
 	err := s.transport.inject(s.ctx, CommitNotice{Leader: string(req.ID), Term: req.Term})
 	if err != nil || req.Term != s.raft.CurrentTerm() || !s.hasEntryOf(req) {
 		return true
 	}
-	_, err = io.Copy(io.Discard, rpc.Reader)
-	rpc.Respond(&raft.InstallSnapshotResponse{RPCHeader: rpcHeader(s.cfg.ID), Term: req.Term, Success: true}, err)
+	return discardSnapshot(rpc, &raft.InstallSnapshotResponse{RPCHeader: rpcHeader(s.cfg.ID), Term: req.Term, Success: true}, nil)
+}
+
+// discardSnapshot answers rpc in Raft's place, and returns false. The next call on the connection follows the snapshot's bytes.
+func discardSnapshot(rpc *raft.RPC, response any, refusal error) bool {
+	_, err := io.Copy(io.Discard, rpc.Reader)
+	rpc.Respond(response, errors.Join(refusal, err))
 	return false
 }
 

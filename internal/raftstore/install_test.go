@@ -122,6 +122,29 @@ func TestSnapshotThatArrivesDuringALaterWriteIsNotInstalled(t *testing.T) {
 	})
 }
 
+// The goroutine that replicated to a member in an earlier term sends the newest snapshot once more.
+func TestSnapshotOfALaterTermThanItsSenderDoesNotDamageTheStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		deposed, away := c.leader(), c.follower()
+		successor := c.otherThan(deposed, away)
+		term := deposed.store.Term()
+		away.kill()
+		_, err := deposed.store.TransferLeadership(c.ctx(), successor.id)
+		must(t, err)
+		must(t, c.set(deposed, "user.x", "1"))
+		must(t, deposed.store.Snapshot())
+		successor.kill()
+		c.net.Block(away.host, deposed.host)
+		must(t, away.open(false, false))
+		if deposed.store.SendSnapshotInTerm(away.id, term, nil) == nil {
+			t.Error("it was accepted")
+		}
+		away.close()
+		must(t, away.open(false, false))
+	})
+}
+
 // A slowDeletionLog takes longer for each deletion than a leader waits for the answer to a small snapshot.
 type slowDeletionLog struct{ raft.LogStore }
 

@@ -97,11 +97,7 @@ func (t *transport) admit(rpc *raft.RPC) bool {
 	var refusal error
 	switch req := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
-		refusal = s.checkEntries(req)
-		if refusal == nil {
-			s.skipSnapshotted(req)
-			refusal = s.admitEntries(req.Entries)
-		}
+		refusal = s.admitAppend(req)
 	case *raft.InstallSnapshotRequest:
 		return s.admitSnapshot(rpc, req)
 	case *raft.TimeoutNowRequest:
@@ -115,6 +111,17 @@ func (t *transport) admit(rpc *raft.RPC) bool {
 		rpc.Respond(nil, refusal)
 	}
 	return refusal == nil
+}
+
+func (s *Store) admitAppend(req *raft.AppendEntriesRequest) error {
+	if n := len(req.Entries); n > 0 && req.Entries[n-1].Term > req.Term {
+		return errLaterTerm
+	}
+	if err := s.checkEntries(req); err != nil {
+		return err
+	}
+	s.skipSnapshotted(req)
+	return s.admitEntries(req.Entries)
 }
 
 // deliver blocks until Raft's main goroutine has received rpc, or the store is closed.
@@ -142,7 +149,7 @@ func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 	if !t.store.opened.Load() {
 		return errStopped // Raft runs before NewRaft has returned it to the store, and sends again
 	}
-	if err := t.store.watchdog.maySend(args.Term); err != nil {
+	if err := t.maySend(args.Term); err != nil {
 		return err
 	}
 	if err := t.store.withholdDemotion(string(id), args); err != nil {
@@ -170,6 +177,22 @@ func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 	}
 	return err
 }
+
+// maySend fails unless this member still leads in the term of a request that Raft has built. The goroutines of a term outlive it
+// by one request, which they fill from the log and the snapshots of a later term.
+func (t *transport) maySend(term uint64) error {
+	switch {
+	case !t.store.leads(term):
+		return raft.ErrLeadershipLost
+	case t.store.watchdog.abdicated.Load() == term:
+		return errAbdicated
+	}
+	return nil
+}
+
+// errLaterTerm refuses a request that maySend withholds, from a member of an older release. A member whose data are of a later
+// term than its own seems to have lost its votes, and does not start again.
+var errLaterTerm = errors.New("the request has data of a later term than its own")
 
 // limitRequest bounds the size of a request, and its commit index by durable, the last index on the leader's disk. It
 // also bounds the commit index by the last entry sent: Raft commits up to the end of the follower's log, which may
@@ -202,7 +225,7 @@ func (t *transport) withEntryBefore(id string, args *raft.AppendEntriesRequest) 
 // tried again when the peer answers, not when Raft's back-off ends.
 func (t *transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest,
 	resp *raft.InstallSnapshotResponse, data io.Reader) error {
-	if err := t.store.watchdog.maySend(args.Term); err != nil {
+	if err := t.maySend(args.Term); err != nil {
 		return err
 	}
 	ended := t.beginTransfer(string(id), true)

@@ -37,14 +37,6 @@ type watchdog struct {
 	abstainUntil atomic.Pointer[time.Time]
 }
 
-// maySend fails if this member has given up term.
-func (w *watchdog) maySend(term uint64) error {
-	if w.abdicated.Load() == term {
-		return errAbdicated
-	}
-	return nil
-}
-
 // mayCampaign fails shortly after this member has given up leadership. It may have the longest log, and would win again.
 func (w *watchdog) mayCampaign() error {
 	if until := w.abstainUntil.Load(); until != nil && time.Now().Before(*until) {
