@@ -287,7 +287,7 @@ func (s *Admissions) dialBack(ctx context.Context, view *raftstore.View, a *appl
 			WithHint("%s", resolve.Hint))
 	case stalled && stall.DropsLarge:
 		a.add(api.Errorf(api.AddressUnreach, "Address %s accepted the connection, but did not finish the TLS handshake: "+
-			"the path from member %s drops packets of the full MTU of %d bytes", a.address, view.MemberName(s.env.Store.ID()), stall.MTU).
+			"the path from member %s %s of %d bytes", a.address, view.MemberName(s.env.Store.ID()), pathmtu.Failure, stall.MTU).
 			WithHint("on that member, %s", stall.Hint()))
 	case timedOut && connected:
 		a.add(api.Errorf(api.AddressUnreach, "Address %s accepted the connection, but did not finish the TLS handshake within %s", a.address, dialBackTimeout).

@@ -2,6 +2,7 @@ package hosts
 
 import (
 	"fmt"
+	"net/netip"
 	"os"
 	"strings"
 	"syscall"
@@ -108,6 +109,21 @@ func TestJoinRecognizesALinkThatDropsLargePackets(t *testing.T) {
 			wires[1].maxOut.Store(0)
 			wires[1].maxIn.Store(0)
 			joiner.sh(joinScript(token, joiner.address, ""), "")
+		})
+	}
+}
+
+// Another member passes the preflight. With jumbo frames the leader's handshake and heartbeats pass too, and only the state stalls.
+func TestJoinRecognizesThatOnlyTheLeadersLargePacketsAreDropped(t *testing.T) {
+	for mtu, limit := range map[int]int64{1500: 1400, 9000: 8950} {
+		t.Run(fmt.Sprint(mtu), func(t *testing.T) {
+			hosts, wires := wiredLab(t, mtu, 2)
+			hosts[0].sh(`incus config set user.large="$(head -c 60000 /dev/zero | tr '\0' x)"`, "")
+			joiner, token := hosts[2], hosts[0].token("node3")
+			wires[2].limitedTo.Store(new(netip.MustParseAddr(hosts[0].address)))
+			wires[2].maxIn.Store(limit)
+			wires[0].delay.Store(int64(30 * time.Millisecond)) // so that node2 answers first
+			t.Log(joiner.joinFails(token, joiner.address, fmt.Sprintf(`(?s)leader node1.*MTU of %d .*ping -c 3 -M do -s %d`, mtu, mtu-28)))
 		})
 	}
 }

@@ -1,6 +1,7 @@
 package hosts
 
 import (
+	"net/netip"
 	"os"
 	"runtime"
 	"sync"
@@ -18,6 +19,8 @@ type wire struct {
 	delay atomic.Int64
 	// maxOut and maxIn are the sizes of the largest IP packets that pass from and to the host; 0 is no limit.
 	maxOut, maxIn atomic.Int64
+	// limitedTo, if set, restricts these limits to the packets from and to one IPv4 address.
+	limitedTo atomic.Pointer[netip.Addr]
 }
 
 // rewire puts a wire between the host and the hub, and gives all interfaces on the way that MTU.
@@ -90,7 +93,7 @@ func (w *wire) carry(from, to *os.File, limit *atomic.Int64) {
 			if err != nil {
 				return
 			}
-			if largest := limit.Load(); largest == 0 || int64(n-ethernetHeader) <= largest {
+			if !w.drops(buffer[ethernetHeader:n], limit.Load()) {
 				frames <- frame{append([]byte(nil), buffer[:n]...), time.Now().Add(time.Duration(w.delay.Load()))}
 			}
 		}
@@ -99,4 +102,14 @@ func (w *wire) carry(from, to *os.File, limit *atomic.Int64) {
 		<-time.After(time.Until(f.due))
 		_, _ = to.Write(f.data) // a frame that cannot be written is lost
 	}
+}
+
+// drops reports whether an IP packet exceeds a limit that applies to it.
+func (w *wire) drops(packet []byte, limit int64) bool {
+	if limit == 0 || int64(len(packet)) <= limit {
+		return false
+	}
+	source, destination := netip.AddrFrom4([4]byte(packet[12:])), netip.AddrFrom4([4]byte(packet[16:]))
+	only := w.limitedTo.Load()
+	return only == nil || *only == source || *only == destination
 }

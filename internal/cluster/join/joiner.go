@@ -69,6 +69,8 @@ type Database interface {
 	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
 	// Leader returns the ID of the leader, or "" while the database does not hear from one.
 	Leader() string
+	// Synced reports whether the database has caught up with the cluster.
+	Synced() bool
 	// Failed yields the error, once, if the database had to stop.
 	Failed() <-chan error
 	Close() error

@@ -46,9 +46,11 @@ type databaseFake struct {
 
 func (r *databaseFake) Ready(context.Context) error                   { return nil }
 func (r *databaseFake) Read(context.Context) (*raftstore.View, error) { return nil, api.NoQuorum }
-func (r *databaseFake) Leader() string                                { return "" }
-func (r *databaseFake) Failed() <-chan error                          { return r.failed }
-func (r *databaseFake) Close() error                                  { *r.open--; return nil }
+func (r *databaseFake) Synced() bool                                  { return false }
+
+func (r *databaseFake) Leader() string       { return "" }
+func (r *databaseFake) Failed() <-chan error { return r.failed }
+func (r *databaseFake) Close() error         { *r.open--; return nil }
 func (r *databaseFake) Propose(context.Context, state.Command) (state.Result, error) {
 	return state.Result{}, api.NoQuorum
 }

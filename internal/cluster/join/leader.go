@@ -4,15 +4,19 @@ import (
 	"context"
 	"crypto/x509"
 	"errors"
+	"net"
+	"strings"
 	"time"
 
 	"incusd/api"
+	"incusd/pathmtu"
 )
 
 // Any member may run the preflight, but only the leader sends the cluster's state, and the leader may change during a
-// join. So the link to the leader is tested whenever the new database does not hear from one. A join that makes progress
-// needs no test, and cannot fail because of one. Nor is a leader tested that has reached this server in the preflight: no
-// firewall blocks it, so it gets all of stepTimeout for its first message.
+// join. So the link to the leader is tested whenever the new database does not hear from one, or lacks the state. While it
+// hears from the leader, only a path that drops large packets fails the join: heartbeats pass such a path, and the state
+// stalls. A leader that has reached this server in the preflight is not tested: no firewall blocks it, so it gets all of
+// stepTimeout for its first message.
 
 const (
 	// leaderDialTimeout limits a connection to the leader. The leader has as long to connect to this server.
@@ -28,17 +32,18 @@ type leaderWatch struct {
 	failures int
 }
 
-// watchLeader tests the link to leader if the new database has no leader. It returns an error once the link is known to be
+// watchLeader tests the link to leader if the new database waits for one. It returns an error once the link is known to be
 // broken. leader must come from a new report, which proves that this member still leads.
 func (a *attempt) watchLeader(ctx context.Context, w *leaderWatch, leader api.JoinLeader) error {
 	if leader != w.leader {
 		*w = leaderWatch{leader: leader}
 	}
 	var err error
-	if leader.Address != "" && leader.Address != a.checkedBy && a.database.Leader() == "" {
+	waits := a.database.Leader() == "" || !a.database.Synced()
+	if leader.Address != "" && leader.Address != a.checkedBy && waits {
 		err = a.testLeader(ctx, leader, a.found.Load().cert)
 	}
-	if err == nil || ctx.Err() != nil || a.database.Leader() != "" {
+	if err == nil || ctx.Err() != nil || a.database.Leader() != "" && !strings.Contains(err.Error(), pathmtu.Failure) {
 		w.failures = 0
 		return nil
 	}
@@ -60,7 +65,11 @@ func (a *attempt) testLeader(ctx context.Context, leader api.JoinLeader, cert *x
 		return api.Errorf(api.AddressUnreach, "The leader %s cannot reach this server, or this server cannot reach the leader: %v",
 			leader.Name, err).WithHint("%s", a.leaderHint(leader))
 	}
+	stall := stallOf(ctx, conn)
 	conn.Close()
+	if stall != nil && stall.DropsLarge {
+		return api.Errorf(api.AddressUnreach, "This server cannot reach the leader %s: %v", leader.Name, stall).WithHint("%s", stall.Hint())
+	}
 
 	ctx, cancel = context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -75,6 +84,15 @@ func (a *attempt) testLeader(ctx context.Context, leader api.JoinLeader, cert *x
 		}
 	}
 	return nil
+}
+
+// stallOf makes a TLS handshake on conn, and returns nil unless it stalls.
+func stallOf(ctx context.Context, conn net.Conn) *pathmtu.StallError {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	_, err := pathmtu.Chain(ctx, conn, "")
+	stall, _ := errors.AsType[*pathmtu.StallError](err)
+	return stall
 }
 
 // unreachedBy names the leader in a problem that the leader has found with this server's address.
