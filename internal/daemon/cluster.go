@@ -45,6 +45,7 @@ func (d *Daemon) buildCluster() {
 		Architecture:   hardware.Architecture(),
 		Keys:           d.keys,
 		RegenerateKey:  d.renewer.Regenerate,
+		SettleKey:      d.renewer.SettleRejoin,
 		Listeners:      d.listeners,
 		Builder:        d.builder,
 		JoinBuilder:    joinBuilder{d.builder, d},

@@ -14,6 +14,8 @@ const (
 	serverPair   = "server"
 	nextPair     = "server.next" // replaces serverPair once the member's row has its certificate
 	clusterPair  = "cluster"
+	formerPair   = "server.former"   // serverPair before a rejoin, until that has ended
+	rejoinPair   = "server.rejoin"   // serverPair during a rejoin, until one has succeeded
 	suppliedPair = "server.supplied" // an administrator's pair that a rejoin has replaced; never read
 )
 
@@ -24,11 +26,14 @@ func (k *Keys) files(pair string) (cert, key string) {
 
 // loadNext returns the pending key pair; nil if there is none. Unreadable files count as none, which is safe: either
 // the pending certificate is not in the member's row yet, or the row still accepts the current one.
-func (k *Keys) loadNext() *trust.KeyPair {
-	pair, err := trust.Load(k.files(nextPair))
+func (k *Keys) loadNext() *trust.KeyPair { return k.loadOptional(nextPair) }
+
+// loadOptional returns a key pair; nil if it is missing or unreadable.
+func (k *Keys) loadOptional(name string) *trust.KeyPair {
+	pair, err := trust.Load(k.files(name))
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
-			k.cfg.Log.Warn("cannot read the pending server key pair", "err", err)
+			k.cfg.Log.Warn("cannot read a server key pair", "pair", name, "err", err)
 		}
 		return nil
 	}
@@ -37,11 +42,13 @@ func (k *Keys) loadNext() *trust.KeyPair {
 
 func (k *Keys) saveNext(next *trust.KeyPair) error { return next.Save(k.files(nextPair)) }
 
-func (k *Keys) removeNext() {
-	cert, key := k.files(nextPair)
+func (k *Keys) removeNext() { k.remove(nextPair) }
+
+func (k *Keys) remove(name string) {
+	cert, key := k.files(name)
 	for _, f := range []string{key, cert} {
 		if err := os.Remove(f); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			k.cfg.Log.Warn("cannot remove the pending server key pair", "err", err)
+			k.cfg.Log.Warn("cannot remove a server key pair", "pair", name, "err", err)
 		}
 	}
 }

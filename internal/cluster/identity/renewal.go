@@ -85,19 +85,14 @@ func (r *Renewer) reconcile(ctx context.Context) error {
 // cannot rejoin without a new one, so it sets a supplied pair aside. The caller must have blocked joins.
 func (r *Renewer) Regenerate(ctx context.Context) error {
 	defer r.renewing.Lock("")()
-	if current := r.keys.Server(); !current.Generated() {
-		if !r.env.Store.Local().Cluster().Enabled {
-			return errors.New("its certificate was supplied by an administrator")
-		}
-		if err := current.Save(r.keys.files(suppliedPair)); err != nil {
-			return err
-		}
+	if r.env.Store.Local().Cluster().Enabled {
+		return r.installForRejoin(ctx)
+	}
+	if !r.keys.Server().Generated() {
+		return errors.New("its certificate was supplied by an administrator")
 	}
 	if err := r.runStep(ctx, stepGenerate, nil); err != nil {
 		return err
-	}
-	if next := r.keys.loadNext(); next != nil && r.env.Store.Local().Cluster().Enabled {
-		return r.runStep(ctx, stepInstall, next) // a returning server cannot change the database that it is leaving
 	}
 	return r.finish(ctx)
 }

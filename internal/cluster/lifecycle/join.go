@@ -61,7 +61,9 @@ func (l *Lifecycle) join(ctx context.Context, req api.ClusterPut, requestor *api
 		}
 	}
 	defer l.cfg.Builder.JoinEnded()
+	l.settleKey() // a crash may have interrupted an earlier attempt
 	err = l.joiner.Join(ctx, req, requestor, progress)
+	l.settleKey()
 	if clustered && (errors.Is(err, api.TokenUsed) || errors.Is(err, api.TokenUnknown) || errors.Is(err, api.TokenExpired) || errors.Is(err, api.TokenRevoked)) {
 		return api.AsError(err).WithHint("%s", state.ReturnHint(l.memberName()))
 	}
@@ -80,7 +82,23 @@ func (l *Lifecycle) resumeJoin() {
 	l.wg.Go(func() {
 		l.joiner.Resume(l.ctx)
 		l.cfg.Builder.JoinEnded()
+		if l.cfg.Keys.Rejoining() {
+			if unblock, err := l.joiner.BeginSettled(l.ctx); err == nil { // otherwise another join runs, and settles the key
+				defer unblock()
+				l.settleKey()
+			}
+		}
 	})
+}
+
+// settleKey does nothing while a join is unresolved, because the cluster may know this server by either key.
+func (l *Lifecycle) settleKey() {
+	if _, unresolved := l.local.Join(); unresolved {
+		return
+	}
+	if err := l.cfg.SettleKey(l.ctx); err != nil {
+		l.log.Error("cannot reinstall the server key after a failed rejoin; repeat the join", "err", err)
+	}
 }
 
 // holdAddress listens on address until release is called. The listener then stays only if the address is configured.

@@ -38,7 +38,9 @@ type Config struct {
 	Keys *identity.Keys
 	// RegenerateKey gives a standalone or returning server a new key pair. It is called with joins blocked.
 	RegenerateKey func(ctx context.Context) error
-	Listeners     *listen.Reconciler
+	// SettleKey gives a returning server its former key pair back if its join has failed. It is called with joins blocked.
+	SettleKey func(ctx context.Context) error
+	Listeners *listen.Reconciler
 	// Builder creates and removes the pools and networks of a database. A join calls it through JoinBuilder.
 	Builder     *entities.Builder
 	JoinBuilder join.Builder

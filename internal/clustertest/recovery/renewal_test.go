@@ -10,8 +10,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"incusd/api"
+	"incusd/internal/cluster/join"
 	"incusd/internal/clustertest"
 	"incusd/internal/clustertest/fixture"
 	"incusd/internal/trust"
@@ -47,6 +49,45 @@ func requireAdvice(s *clustertest.Server, code string) (codes []string) {
 		return err
 	})
 	return codes
+}
+
+// The member is offline only because it cannot reach the leader, which also makes its join fail.
+func TestMemberWhoseRejoinHasFailedReturnsByItself(t *testing.T) {
+	for name, crashes := range map[string]bool{"with an error": false, "by a crash": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			fixture.Virtual(t, func(t *testing.T) {
+				trap := fixture.NewTrap(join.PointClaimed)
+				trap.Armed.Store(false)
+				c, m1, m2, m3 := withInstanceOnM2(t, fixture.TrapOn("m2", trap))
+				m2.Kill()
+				fixture.RequireOffline(t, c, m1, m2)
+				leader, follower := m1, m3
+				if c.Leader() == m3 {
+					leader, follower = m3, m1
+				}
+				c.Net.Cut(leader.Host, m2.Host)
+				m2.MustStart()
+				key := fixture.MustLoadKeyPair(t, m2).Fingerprint()
+				c.Timeout = 3 * time.Minute
+				token := fixture.ReplacementToken(follower, "m2")
+				trap.Armed.Store(crashes)
+				if crashes {
+					go m2.Join(c.Context(), token)
+					<-trap.Caught
+					fixture.KillHeld(c, m2, trap.Release)
+					m2.MustStart()
+				} else if err := m2.Join(c.Context(), token); err == nil {
+					t.Fatal("it has joined without the leader")
+				}
+				c.Net.Heal()
+				c.RequireLive()
+				if fixture.MustLoadKeyPair(t, m2).Fingerprint() != key {
+					t.Error("it has another key")
+				}
+			})
+		})
+	}
 }
 
 func TestMemberReturnsAfterAllOthersWereReplaced(t *testing.T) {
