@@ -327,3 +327,39 @@ func FuzzDamagedFileLeavesTheResolverInUse(f *testing.F) {
 		})
 	})
 }
+
+func TestLoopbackAddressOfTheOwnNameYieldsToAnother(t *testing.T) {
+	for _, tt := range []struct{ name, before, after, want string }{
+		{"/etc/hosts is corrected behind NAT", "127.0.1.1", "203.0.113.7", "203.0.113.7"},
+		{"a name server answers with loopback", first, "127.0.0.1", first},
+	} {
+		inWorld(t, tt.before, func(w *world) {
+			w.local = []string{first}
+			w.cfg.IsOwn = func(string) bool { return true }
+			if _, err := w.Lookup(w.t.Context(), "member.test"); err != nil {
+				w.t.Fatal(err)
+			}
+			w.set(func() { w.answer = tt.after })
+			time.Sleep(time.Minute) // virtual
+			if found, err := w.Lookup(w.t.Context(), "member.test"); err != nil || len(found) != 1 || found[0].String() != tt.want {
+				w.t.Errorf("%s: %v, %v", tt.name, found, err)
+			}
+		})
+	}
+}
+
+func TestCorrectedRecordCountsAtOnceIfTheResolverIsSlow(t *testing.T) {
+	inWorld(t, closed, func(w *world) {
+		w.set(func() { w.delay = 150 * time.Millisecond })
+		if _, err := Connect(w.t.Context(), w.Cache, address, w.open); err == nil {
+			w.t.Fatal("the wrong address has answered")
+		}
+		w.set(func() { w.answer = first })
+		time.Sleep(time.Minute) // virtual
+		conn, err := Connect(w.t.Context(), w.Cache, address, w.open)
+		if err != nil {
+			w.t.Fatal(err)
+		}
+		conn.Close()
+	})
+}

@@ -169,6 +169,9 @@ func (r *race[C]) tryResolved(c *Cache, name string) {
 	} else {
 		r.awaitAttempts(q.done, nil)
 	}
+	if r.pending == 0 && !c.get(name).Verified.IsValid() { // all have failed, and nothing speaks for the cached answer
+		r.awaitQuery(q, nil)
+	}
 	r.try(c.get(name).candidates()...)
 	if len(r.tried) == 0 {
 		r.result.err = q.failure(name)

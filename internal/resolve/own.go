@@ -20,11 +20,14 @@ func (c *Cache) lookupOwn(ctx context.Context, name string) ([]netip.Addr, error
 		return []netip.Addr{e.Verified}, nil
 	}
 	isLocal := c.localAddresses()
-	switch local := collect.Filter(e.Answer, isLocal); {
+	local := collect.Filter(e.Answer, isLocal)
+	// Every host has the loopback addresses, so they prove nothing, and yield to any other address.
+	keepsVerified := isLocal(e.Verified) && !e.Verified.IsLoopback()
+	switch {
+	case keepsVerified && len(Remote(local)) == 0:
+		return []netip.Addr{e.Verified}, nil
 	case len(local) > 0 && !slices.Contains(local, e.Verified):
 		c.setVerified(name, local[0])
-	case len(local) == 0 && isLocal(e.Verified):
-		return []netip.Addr{e.Verified}, nil
 	}
 	return slices.Clone(e.Answer), nil
 }
