@@ -71,6 +71,10 @@ func (u *Connection) Peer() (address string, cert *x509.Certificate) {
 func (a *App) saveConnection() {
 	conn := a.Conn
 	addr := conn.fallbackAddress()
+	if configured := conn.bypassedAddress(addr); configured != "" {
+		a.Warnf("remote %q did not answer at %s, so the member at %s was used", conn.Name, configured, addr)
+		addr = "" // the next command tries the user's choice first again: some keys belong to one member
+	}
 	next, endorsed := conn.newCertificate()
 	if addr == "" && next == nil {
 		return

@@ -33,6 +33,26 @@ func (a *App) saveMembers() {
 	}
 }
 
+// bypassedAddress returns an address that the user has configured, and that is still in use, if the learned address addr has
+// answered instead; otherwise "".
+func (u *Connection) bypassedAddress(addr string) string {
+	if addr == "" || slices.Contains(u.Remote.Addrs, addr) {
+		return ""
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	inUse := u.Remote.CurrentAddrs()
+	if u.members != nil {
+		inUse = followMembers(u.Remote, u.members, u.address).Addrs
+	}
+	for _, configured := range u.Remote.Addrs {
+		if slices.Contains(inUse, configured) {
+			return configured
+		}
+	}
+	return ""
+}
+
 // followMembers returns the addresses of r with those of new members appended, and without those of former members, except
 // the address in use. All other addresses are the user's choice, and keep their place. A remote that has only such addresses,
 // as that of a load balancer, learns nothing.
