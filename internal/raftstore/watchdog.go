@@ -108,7 +108,7 @@ func (s *Store) abdicate(term uint64) {
 	timeout := s.cfg.Timing.commitTimeout()
 	until := time.Now().Add(s.cfg.Timing.GiveUp)
 	previous := s.watchdog.abstainUntil.Swap(&until)
-	repeated := previous != nil && time.Since(*previous) < relapseFactor*timeout
+	repeated := previous != nil && until.Sub(*previous) < relapseFactor*timeout
 	s.watchdog.abdicated.Store(term)
 	s.cfg.Logger.Error("giving up leadership: no change could be committed", "term", term, "timeout", timeout)
 	if repeated || len(s.voters()) == 1 {
