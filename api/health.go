@@ -38,6 +38,8 @@ type MemberReport struct {
 	UnknownCaller string `json:"unknown_caller,omitempty" yaml:"unknown_caller,omitempty"`
 	// NeverSynced is true if the member has not caught up with any leader since its daemon started.
 	NeverSynced bool `json:"never_synced,omitempty" yaml:"never_synced,omitempty"`
+	// Voters has the names of the voters according to the member's log. Releases before 0.5.0 omit it.
+	Voters []string `json:"voters,omitempty" yaml:"voters,omitempty"`
 	// Raft is nil while the replicated store is being opened.
 	Raft         *MemberRaft         `json:"raft" yaml:"raft"`
 	Disk         MemberDisk          `json:"disk" yaml:"disk"`
@@ -117,8 +119,6 @@ type MemberRaft struct {
 	// NoLeaderMS.
 	Leader     string `json:"leader" yaml:"leader"`
 	NoLeaderMS int64  `json:"no_leader_ms" yaml:"no_leader_ms"`
-	// Voters has the names of the voters according to the member's log. Releases before 0.5.0 omit it.
-	Voters []string `json:"voters,omitempty" yaml:"voters,omitempty"`
 }
 
 // MemberDisk is the disk of a member's state directory.

@@ -10899,12 +10899,6 @@ components:
         term:
           type: integer
           format: uint64
-        voters:
-          description: '`voters` has the names of the voters according to the member''s log. Releases before 0.5.0 omit it.'
-          type: array
-          nullable: true
-          items:
-            type: string
     MemberReport:
       description: 'A MemberReport describes a member''s health and its connectivity to the others: GET /internal/cluster/report. Times that are compared between members are durations, because the members'' clocks may differ.'
       type: object
@@ -11007,6 +11001,12 @@ components:
         version:
           description: '`version` is that of the protocol, and `build` that of the daemon itself. The first builds report no `build`.'
           type: string
+        voters:
+          description: '`voters` has the names of the voters according to the member''s log. Releases before 0.5.0 omit it.'
+          type: array
+          nullable: true
+          items:
+            type: string
     Network:
       description: Network is a managed network of the cluster, its state on one member, or an unmanaged host interface.
       type: object

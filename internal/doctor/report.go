@@ -101,7 +101,7 @@ func describe(report *api.MemberReport, view *raftstore.View, h raftstore.Health
 		return id // a member that joined while this one was offline has no name here
 	}
 	report.Raft.Leader = nameOf(h.Leader)
-	report.Raft.Voters = collect.Map(h.Voters, nameOf)
+	report.Voters = collect.Map(h.Voters, nameOf)
 	for i, p := range report.Peers {
 		answers := h.Answers[p.ID]
 		report.Peers[i].Heartbeats = answers.Count

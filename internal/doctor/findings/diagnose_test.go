@@ -217,8 +217,8 @@ var cases = []struct {
 		"the votes have moved to a member that this one does not know", 3,
 		func(e *Evidence) {
 			e.leaderless(time.Minute)
-			raft := e.member("m3").Report.Raft
-			raft.LastIndex, raft.Voters = 5010, []string{"m3", "m4", "m5"}
+			report := e.member("m3").Report
+			report.Raft.LastIndex, report.Voters = 5010, []string{"m3", "m4", "m5"}
 		},
 		[]string{"error no_quorum m4 m5"}, []string{"start incusd on 1 of m4 and m5"},
 	},

@@ -71,10 +71,10 @@ func wrote(m Member) bool { return m.Write != nil && m.Write.Committed && !m.Fen
 // electorate returns the voters that the next leader needs. They are those of the longest log among the members that answer,
 // because the votes may have moved on while By was stopped, as in a shutdown of one member after the other.
 func (d *diagnosis) electorate() []Member {
-	var longest *api.MemberRaft
+	var longest *api.MemberReport
 	for _, m := range d.followers() {
-		if !m.Fenced && !m.selfFenced() && (longest == nil || m.Report.Raft.LastIndex > longest.LastIndex) {
-			longest = m.Report.Raft
+		if !m.Fenced && !m.selfFenced() && (longest == nil || m.Report.Raft.LastIndex > longest.Raft.LastIndex) {
+			longest = m.Report
 		}
 	}
 	if longest == nil || len(longest.Voters) == 0 {
