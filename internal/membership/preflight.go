@@ -74,6 +74,11 @@ func (s *Admissions) Preflight(ctx context.Context, caller, source string, req J
 			report.Addresses = append(report.Addresses, m.Address)
 		}
 	}
+	if report.Replacement {
+		for _, r := range view.Tombstones() {
+			report.FormerMembers = append(report.FormerMembers, r.ID)
+		}
+	}
 	if a.token != nil && a.token.Witness {
 		report.Witness, report.MemberConfig, report.Entities = true, []api.ClusterMemberConfigKey{}, []api.JoinEntity{}
 	}

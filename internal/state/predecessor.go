@@ -44,6 +44,9 @@ func (v *View) MemberName(id string) string {
 // FormerMembers returns the tombstones with that name, newest first.
 func (v *View) FormerMembers(name string) []*Removed { return formerMembers(v.txn, name) }
 
+// Tombstones returns the records of all former members.
+func (v *View) Tombstones() []*Removed { return removedTable.list(v.txn, primary) }
+
 func formerMembers(txn *memdb.Txn, name string) []*Removed {
 	all := slices.DeleteFunc(removedTable.list(txn, primary), func(r *Removed) bool { return r.Name != name })
 	slices.Reverse(all)

@@ -103,8 +103,8 @@ type Config struct {
 	// calls it only before it has claimed a token.
 	NewKey func(ctx context.Context) error
 	// Vet decides whether this server may give up its database for the cluster of report. If the server rejoins with its
-	// data, formerID is its current member ID.
-	Vet func(report *api.JoinReport) (formerID string, err error)
+	// data, formerID is its current member ID. presented is the certificate of that cluster.
+	Vet func(report *api.JoinReport, presented *x509.Certificate) (formerID string, err error)
 	// Dial opens a plain connection to host:port.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 	// Lookup resolves the name of a member that cannot be reached, to explain the failure.

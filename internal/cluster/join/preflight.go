@@ -92,7 +92,7 @@ func (a *attempt) checkWithCluster(ctx context.Context) (newKey bool, err error)
 	if err != nil {
 		return false, fmt.Errorf("preflight check: %w", err)
 	}
-	if a.formerID, err = a.cfg.Vet(report); err != nil {
+	if a.formerID, err = a.cfg.Vet(report, a.found.Load().cert); err != nil {
 		return false, err
 	}
 	if len(report.Addresses) == 0 {

@@ -3,18 +3,20 @@ package lifecycle
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"slices"
 
 	"incusd/api"
 	"incusd/internal/localstore"
 	"incusd/internal/state"
+	"incusd/internal/trust"
 )
 
 // A server returns by joining with a replacement token while it still has the database of its former membership. Its
 // containers keep running, and nothing on its disks is deleted.
 
 // vetJoin implements join.Config.Vet.
-func (l *Lifecycle) vetJoin(report *api.JoinReport) (formerID string, err error) {
+func (l *Lifecycle) vetJoin(report *api.JoinReport, presented *x509.Certificate) (formerID string, err error) {
 	view, self := l.current.Local(), l.current.ID()
 	if data := view.DataOf(self); report.Witness && report.Replacement && len(data.Instances)+len(data.Volumes) > 0 {
 		return "", api.Errorf(api.InUse, "This server has instances or volumes, and the token replaces the witness %q", report.Name).
@@ -26,6 +28,8 @@ func (l *Lifecycle) vetJoin(report *api.JoinReport) (formerID string, err error)
 			return "", l.errOtherCluster()
 		case !report.Replacement:
 			return "", l.errNeedsReplacement()
+		case !l.sharesHistory(report, presented):
+			return "", l.errUnrelatedCluster(report.Name)
 		case name != "" && name != report.Name && !l.hasPoolOfPredecessor(report):
 			return "", api.Errorf(api.TokenWrongName, "This server was member %q, but the token replaces %q", name, report.Name).
 				WithHint("%s", state.ReturnHint(name))
@@ -36,10 +40,7 @@ func (l *Lifecycle) vetJoin(report *api.JoinReport) (formerID string, err error)
 		}
 		return self, nil
 	}
-	shared := slices.ContainsFunc(report.Entities, func(e api.JoinEntity) bool {
-		n, ok := l.local.ResourceOf(e.ID)
-		return ok && n.Owner == self
-	})
+	shared := l.sharesEntity(report)
 	instances := view.InstancesOn(self)
 	switch {
 	case shared && report.Replacement: // it has disabled clustering, or recovered its pools into an empty database
@@ -53,6 +54,28 @@ func (l *Lifecycle) vetJoin(report *api.JoinReport) (formerID string, err error)
 	}
 	return "", refusal.WithHint("move them into the cluster first: add it with incus remote add, then run incus move NAME REMOTE: for each; " +
 		"or bootstrap a cluster on this server: incus cluster enable NAME")
+}
+
+// sharesHistory reports whether the cluster of report is this server's cluster, or was restored or rebuilt from it. A restore
+// changes the cluster's ID, and names prove nothing: many clusters have a "node2" and a pool "local".
+func (l *Lifecycle) sharesHistory(report *api.JoinReport, presented *x509.Certificate) bool {
+	view := l.current.Local()
+	isKnown := func(id string) bool { return id == l.current.ID() || view.MemberName(id) != "" }
+	if report.ClusterID == view.Cluster().ID || slices.ContainsFunc(report.FormerMembers, isKnown) || l.sharesEntity(report) {
+		return true
+	}
+	// An older member lists no former members, and the member that was restored is not among them. A restore keeps the
+	// certificate, but a supplied one may serve several clusters.
+	own, err := trust.ParseCertificate(view.Cluster().Certificate)
+	return err == nil && !view.Cluster().Supplied && own.Equal(presented)
+}
+
+// sharesEntity reports whether this server uses a pool or network of the cluster of report.
+func (l *Lifecycle) sharesEntity(report *api.JoinReport) bool {
+	return slices.ContainsFunc(report.Entities, func(e api.JoinEntity) bool {
+		n, ok := l.local.ResourceOf(e.ID)
+		return ok && n.Owner == l.current.ID()
+	})
 }
 
 // hasPoolOfPredecessor reports whether this server has a pool of the member that the token replaces. The names differ if
@@ -85,13 +108,25 @@ func (l *Lifecycle) errNeedsReplacement() error {
 // errOtherCluster is errNeedsReplacement for a token of a cluster with another ID. A restore also changes the ID.
 func (l *Lifecycle) errOtherCluster() error {
 	refusal := api.AsError(l.errNeedsReplacement())
-	reset := "incus admin cluster reset"
-	if l.current.Excluded() == nil { // the server is here because its cluster has no quorum, or has been restored
-		reset = "incus admin cluster disable, or without a quorum incus admin cluster reset --force"
-	}
 	return api.Errorf(refusal.Reason, "%s. The token belongs to another cluster, or to a restored one", refusal.Message).
 		WithHint("if this server's cluster was restored: %s. To give up its data and join another cluster, first run %s",
-			state.ReturnHint(cmp.Or(l.memberName(), "NAME")), reset)
+			state.ReturnHint(cmp.Or(l.memberName(), "NAME")), l.leaveCommand())
+}
+
+// errUnrelatedCluster rejects a token that replaces the member called replaced in a cluster to which this server never belonged.
+func (l *Lifecycle) errUnrelatedCluster(replaced string) error {
+	name := cmp.Or(l.memberName(), "NAME")
+	return api.Errorf(api.AlreadyClustered, "This server has the data of member %q, but the token for %q belongs to another cluster", name, replaced).
+		WithHint("use the token on the server that it was issued for, or get one from this server's own cluster: incus cluster replace %s. "+
+			"To give up this server's data and join the other cluster, first run %s", name, l.leaveCommand())
+}
+
+// leaveCommand names the command that makes this server a standalone one.
+func (l *Lifecycle) leaveCommand() string {
+	if l.current.Excluded() == nil { // the server is here because its cluster has no quorum, or has been restored
+		return "incus admin cluster disable, or without a quorum incus admin cluster reset --force"
+	}
+	return "incus admin cluster reset"
 }
 
 // fateAtJoin returns the fates for a join that replaces the database old. A standalone server gives up its volumes by

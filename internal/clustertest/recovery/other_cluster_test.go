@@ -1,0 +1,70 @@
+package recovery_test
+
+import (
+	"testing"
+
+	"incusd/api"
+	"incusd/internal/clustertest"
+	"incusd/internal/clustertest/fixture"
+)
+
+func TestReplacementTokenOfAnotherClusterIsRefused(t *testing.T) {
+	for name, removed := range map[string]bool{"offline namesake": false, "removed namesake": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			fixture.Virtual(t, func(t *testing.T) {
+				c, m1, m2, m3 := withInstanceOnM2(t, fixture.Unprepared)
+				other, namesake := c.AddServer(), c.AddServer()
+				other.MustBootstrap()
+				fixture.Must(t, namesake.Join(c.Context(), other.MustToken("m2")))
+				fixture.MustCreatePool(t, other, "local")
+				namesake.Kill()
+				if removed {
+					fixture.Must(t, fixture.RemoveMember(c.Context(), other, "m2", true))
+				}
+				token := fixture.ReplacementToken(other, "m2")
+				m1.Kill()
+				m3.Kill()
+				forbidLosses(m2)
+				cluster, key := m2.View().Cluster().ID, fixture.MustLoadKeyPair(t, m2).Fingerprint()
+
+				err := m2.Join(c.Context(), token)
+				fixture.Must(t, fixture.CheckReason(err, api.AlreadyClustered))
+				fixture.RequireMentions(t, err, "belongs to another cluster")
+				if m2.View().Cluster().ID != cluster || fixture.MustLoadKeyPair(t, m2).Fingerprint() != key {
+					t.Error("the refused join has replaced the database or the key")
+				}
+			})
+		})
+	}
+}
+
+// The restored cluster has another ID, and no pool that could identify the server. That leaves the server's member ID if it
+// is in the backup, and otherwise the certificate.
+func TestServerWithoutPoolsReturnsToARestoredCluster(t *testing.T) {
+	for name, inBackup := range map[string]bool{"in the backup": true, "joined after the backup": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			fixture.Virtual(t, func(t *testing.T) {
+				c := clustertest.New(t, 1)
+				m1, m2, restored := c.Servers()[0], c.AddServer(), c.AddServer()
+				if inBackup {
+					m2.MustJoin(m1)
+				}
+				backup, err := m1.Backup(c.Context())
+				fixture.Must(t, err)
+				if !inBackup {
+					m2.MustJoin(m1)
+				}
+				m1.Kill()
+				m2.Kill()
+				fixture.Must(t, restored.Restore(c.Context(), backup, "m1", restored.Address()))
+				if inBackup {
+					fixture.Must(t, restored.Do(c.Context(), "POST", "/internal/cluster/rotate-key", nil, nil))
+				}
+				m2.MustStart()
+				fixture.Must(t, m2.Join(c.Context(), fixture.ReplacementToken(restored, "m2")))
+			})
+		})
+	}
+}
