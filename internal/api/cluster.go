@@ -136,7 +136,11 @@ func (s *Server) bootstrap(c *call, name string) (reply, error) {
 
 // join makes this server a member of an existing cluster.
 func (s *Server) join(c *call, req api.ClusterPut) (reply, error) {
-	if err := checkJoin(s.settings(), &req); err != nil {
+	listen := config.Get(s.settings(), config.ClusterAddress)
+	if s.cfg.Store.Local().Cluster().Enabled {
+		listen = "" // the address of the former membership: the join replaces it, and nothing else can without a quorum
+	}
+	if err := checkJoin(listen, &req); err != nil {
 		return reply{}, err
 	}
 	s.warnAboutAddress(c, req.ServerAddress)
@@ -147,8 +151,8 @@ func (s *Server) join(c *call, req api.ClusterPut) (reply, error) {
 }
 
 // checkJoin checks a request to join, as far as this server can do it alone: there must be a certificate or token of
-// the cluster, and an address that other members can reach here.
-func checkJoin(settings map[string]string, req *api.ClusterPut) error {
+// the cluster, and an address that other members can reach here. listen, unless empty, must cover that address.
+func checkJoin(listen string, req *api.ClusterPut) error {
 	if req.ClusterCertificate == "" && req.ClusterToken == "" {
 		return api.Errorf(api.BadRequest, "No target cluster member certificate provided")
 	}
@@ -164,7 +168,7 @@ func checkJoin(settings map[string]string, req *api.ClusterPut) error {
 	if err := config.ValidateListenAddress(address, config.AddressOptions{AllowDNS: true}); err != nil {
 		return api.Errorf(api.AddressInvalid, "Invalid server address %q: %v", req.ServerAddress, err)
 	}
-	if listen := config.Get(settings, config.ClusterAddress); listen != "" && !config.Covers(listen, address) {
+	if listen != "" && !config.Covers(listen, address) {
 		return api.Errorf(api.AddressInvalid, "Server address %q is not covered by %q from %q", req.ServerAddress, listen, config.ClusterAddress).
 			WithHint("join with a covered address, or change the setting first: incus config set cluster.https_address=%s", address)
 	}

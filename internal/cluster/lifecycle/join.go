@@ -187,8 +187,12 @@ func (l *Lifecycle) flushCommitHint(store *raftstore.Store) {
 
 // addressKeys returns the local keys to set for a member at address. The caller holds ConfigLock.
 func (l *Lifecycle) addressKeys(address string) map[string]string {
+	local := l.local.Config()
 	set := map[string]string{config.ClusterAddress: address}
-	if l.local.Config()[config.CoreAddress] == "" {
+	if l.current.Local().Cluster().Enabled { // a returning server may have moved
+		set = config.MovedAddresses(local, local[config.ClusterAddress], address)
+	}
+	if local[config.CoreAddress] == "" {
 		set[config.CoreAddress] = address
 	}
 	return set

@@ -117,7 +117,8 @@ func (a *Announcer) explainNoQuorum(ctx context.Context, store *raftstore.Store,
 		return err
 	}
 	return api.Errorf(api.NoQuorum, "No quorum: no other member responds, and this member is not reachable at its recorded address: %s", problem).
-		WithHint("if the other members' addresses have changed too, stop all daemons and apply the same new list on each with incus admin cluster edit; see docs/how-to/quorum-loss.md")
+		WithHint("if the other members' addresses have changed too, stop all daemons and apply the same new list on each with incus admin cluster edit; see docs/how-to/quorum-loss.md. "+
+			"If they were all replaced, the join sets the new address: %s", state.ReturnHint(m.Name))
 }
 
 // move saves and announces the address. It restores the former address if the cluster rejects the new one. If the

@@ -196,3 +196,26 @@ func TestMemberThatHasReconnectedRefusesItsReplacementToken(t *testing.T) {
 		}
 	})
 }
+
+// Without a quorum, the member cannot change its configured address before the join.
+func TestStrandedMemberReturnsAtAnotherAddress(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c, m1, m2, m3 := withInstanceOnM2(t, fixture.Unprepared)
+		forbidLosses(m2)
+		m2.Kill()
+		fixture.RequireOffline(t, c, m1, m2)
+		fresh := replaceOthers(t, c, m1, m3)
+		m2.MustStart()
+
+		const address = "m2:9443"
+		fixture.Must(t, m2.Run(c.Context(), "PUT", "/1.0/cluster", api.ClusterPut{
+			Cluster: api.Cluster{Enabled: true}, ServerAddress: address, ClusterToken: fixture.ReplacementToken(fresh[0], "m2"),
+		}))
+		requireReturned(c, fresh[0], m2)
+		for _, key := range []string{"cluster.https_address", "core.https_address"} {
+			if got, err := fixture.GetConfig(m2, key); err != nil || got != address {
+				t.Errorf("%s is %q, %v", key, got, err)
+			}
+		}
+	})
+}

@@ -127,6 +127,9 @@ func (d *diagnosis) quorum() {
 		next = fmt.Sprintf("fix the address of %s first, see below; "+
 			"if all members have new addresses, stop all daemons, and set the new list on each with incus admin cluster edit, "+
 			"see docs/how-to/quorum-loss.md", d.By)
+		if d.mayHaveMissedRenewal() {
+			next += fmt.Sprintf(". If the other members were replaced while %s was offline, the join sets its address: %s", d.By, rejoinStep(d.By))
+		}
 	}
 	if by, ok := d.member(d.By); ok && hasCapturedRoute(by) {
 		next = fmt.Sprintf("restore the routes of %s first, see %s below", d.By, RouteCaptured)
