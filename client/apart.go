@@ -1,8 +1,6 @@
 package client
 
 import (
-	"bytes"
-	"encoding/json"
 	"io"
 	"net"
 	"net/http"
@@ -16,6 +14,7 @@ import (
 
 // A remoteTransport sends a request to the next address if the server that answers takes no part in the cluster any
 // more: it was removed, or a recovery has shut it out. Such a server has not carried out the request.
+// Neither has a member without a quorum; see retryWithQuorum.
 type remoteTransport struct {
 	*http.Transport
 	dialer *remoteDialer
@@ -36,7 +35,7 @@ func (t *remoteTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	for {
 		attempt, address := traced(req)
 		attempt.Body = body
-		resp, err := t.send(attempt)
+		resp, err := t.send(t.Transport, attempt)
 		if err != nil && refused != nil {
 			return refused, nil
 		}
@@ -46,7 +45,7 @@ func (t *remoteTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 		why, sure := apart(resp)
 		if why == nil {
 			t.dialer.tell(skipped)
-			return resp, nil
+			return t.retryWithQuorum(req, resp, address())
 		}
 		if !sure && refused == nil {
 			refused = resp
@@ -63,13 +62,13 @@ func (t *remoteTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 }
 
 // send makes one attempt. It also asks for the members' addresses, until a server has sent them.
-func (t *remoteTransport) send(req *http.Request) (*http.Response, error) {
+func (t *remoteTransport) send(via http.RoundTripper, req *http.Request) (*http.Response, error) {
 	if t.dialer.Members == nil || t.hasMembers.Load() {
-		return t.Transport.RoundTrip(req)
+		return via.RoundTrip(req)
 	}
 	req = req.Clone(req.Context())
 	req.Header.Set(api.MembersHeader, "1")
-	resp, err := t.Transport.RoundTrip(req)
+	resp, err := via.RoundTrip(req)
 	if err != nil {
 		return nil, err
 	}
@@ -127,14 +126,11 @@ func apart(resp *http.Response) (why error, sure bool) {
 	if !sure && (resp.StatusCode != http.StatusForbidden || !isRead) {
 		return nil, false
 	}
-	data, err := io.ReadAll(resp.Body)
-	resp.Body.Close()
-	resp.Body = io.NopCloser(bytes.NewReader(data))
-	var body api.Response
-	if err != nil || json.Unmarshal(data, &body) != nil || !sure && body.Error != "not authorized" {
+	why = peekRefusal(resp)
+	if why == nil || !sure && why.Error() != "not authorized" {
 		return nil, false
 	}
-	return refusal(&body, resp.StatusCode), sure
+	return why, sure
 }
 
 // leaveOut skips the server at address from then on. If there is no other server, it returns false, and the next

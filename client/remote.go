@@ -47,8 +47,8 @@ type Remote struct {
 	// has shown.
 	Connected func(address string, cert *x509.Certificate)
 	// LeftOut, if not nil, is called when the server at address was skipped, and another server has answered the
-	// request. The skipped server takes no part in the cluster any more, or does not know this client; why has its
-	// answer.
+	// request. The skipped server takes no part in the cluster any more, has no quorum, or does not know this
+	// client; why has its answer.
 	LeftOut func(address string, why error)
 	// Members, if not nil, is called once with the addresses of all members of the cluster, as host:port. They come with the
 	// response to another request. A standalone or older server sends none, and neither does a member without a leader.
