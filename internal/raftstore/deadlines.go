@@ -136,6 +136,12 @@ func (c *progressConn) Read(p []byte) (int, error) {
 // unsent returns how many written bytes the other end has not received yet, by what the system knows. It returns 0 if
 // that cannot be found out.
 func unsent(conn net.Conn) (bytes int) {
+	withSocket(conn, func(fd int) { bytes, _ = unix.IoctlGetInt(fd, unix.SIOCOUTQ) })
+	return max(bytes, 0)
+}
+
+// withSocket calls f with the socket beneath a connection, if there is one and it is open.
+func withSocket(conn net.Conn, f func(fd int)) {
 	for {
 		switch c := conn.(type) {
 		case *trackedConn:
@@ -145,16 +151,12 @@ func unsent(conn net.Conn) (bytes int) {
 		case *tls.Conn:
 			conn = c.NetConn()
 		case syscall.Conn:
-			raw, err := c.SyscallConn()
-			if err != nil {
-				return 0
+			if raw, err := c.SyscallConn(); err == nil {
+				_ = raw.Control(func(fd uintptr) { f(int(fd)) }) // fails only if it is closed
 			}
-			if err := raw.Control(func(fd uintptr) { bytes, _ = unix.IoctlGetInt(int(fd), unix.SIOCOUTQ) }); err != nil {
-				return 0
-			}
-			return max(bytes, 0)
+			return
 		default:
-			return 0
+			return
 		}
 	}
 }

@@ -44,13 +44,14 @@ type transport struct {
 
 // peerContact is what the transport has seen of one peer.
 type peerContact struct {
-	last     time.Time     // of the last answer; zero if there was none
-	match    uint64        // the highest index known to be in its log
-	back     chan struct{} // closed at the next answer; nil if nothing waits for it
-	gone     bool          // not in Raft's configuration any more
-	nonVoter bool          // it has a longer heartbeat timeout; see watchVote
-	sent     time.Time     // when the last heartbeat was sent
-	transfer time.Time     // when the call with entries or a snapshot that is in flight began; zero if there is none
+	last      time.Time         // of the last answer; zero if there was none
+	match     uint64            // the highest index known to be in its log
+	back      chan struct{}     // closed at the next answer; nil if nothing waits for it
+	gone      bool              // not in Raft's configuration any more
+	nonVoter  bool              // it has a longer heartbeat timeout; see watchVote
+	sent      time.Time         // when the last heartbeat was sent
+	transfer  time.Time         // when the call with entries or a snapshot that is in flight began; zero if there is none
+	heartbeat *pendingHeartbeat // the one that is still unanswered; see sendHeartbeat
 	// answers has the times that the peer took to answer heartbeats in this term; nil before its first answer.
 	answers *recentTimes
 }
@@ -139,9 +140,8 @@ func (t *transport) Consumer() <-chan raft.RPC { return t.consume }
 // makes the others elect a leader that can write, and give the vote to a member that can use it.
 var errSilent = errors.New("not responding: disk I/O on this member is stalled")
 
-// AppendEntries implements raft.Transport. It never reports success without a real answer, which would renew the
-// leader's lease.
-func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest,
+// AppendEntries implements raft.Transport. A success renews the leader's lease, so it needs a sign of life from the peer.
+func (t *transport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, args *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse) error {
 	if t.store.log.stalled(t.store.cfg.Timing.DiskStall) || t.store.failed.Load() != nil {
 		return errSilent
@@ -158,24 +158,32 @@ func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 	limitRequest(args, t.store.ahead.safe())
 	if isHeartbeat(args) {
 		t.pace(string(id), args.Term)
+		return t.sendHeartbeat(string(id), args, resp)
 	}
-	began := time.Now()
-	ended := t.beginTransfer(string(id), len(args.Entries) > 0)
-	err := t.NetworkTransport.AppendEntries(id, target, t.withEntryBefore(string(id), args), resp)
-	ended()
-	if err == nil {
-		t.heard(string(id), args, resp)
-		if isHeartbeat(args) {
-			t.timed(string(id), time.Now(), time.Since(began))
-		}
-		return nil
-	}
-	if isHeartbeat(args) {
-		t.hastenRetry(string(id))
-	} else {
+	err := t.exchange(string(id), args, resp)
+	if err != nil {
 		t.awaitAnswer(string(id), args.Term)
 	}
 	return err
+}
+
+// exchange sends a request, and records its answer.
+func (t *transport) exchange(id string, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	began := time.Now()
+	ended := t.beginTransfer(id, len(args.Entries) > 0)
+	err := t.NetworkTransport.AppendEntries(raft.ServerID(id), raft.ServerAddress(id), t.withEntryBefore(id, args), resp)
+	ended()
+	if err != nil {
+		if isHeartbeat(args) {
+			t.hastenRetry(id)
+		}
+		return err
+	}
+	t.heard(id, args, resp)
+	if isHeartbeat(args) {
+		t.timed(id, time.Now(), time.Since(began))
+	}
+	return nil
 }
 
 // maySend fails unless this member still leads in the term of a request that Raft has built. The goroutines of a term outlive it

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vishvananda/netlink"
+
 	"incusd/test/servers"
 )
 
@@ -154,4 +156,32 @@ func TestDoctorFindsNoErrorOnSlowLinks(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The backlog fills the link's queue for much longer than an election timeout, and the heartbeats wait behind it.
+func TestQuorumFormsWithALaggingVoterBehindANarrowLink(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	leader, other, lagging := l.host("node1", "192.0.2.101"), l.host("node2", "192.0.2.102"), l.host("node3", "192.0.2.103")
+	leader.sh("incus config set core.https_address=192.0.2.101; incus cluster enable node1", "")
+	for _, h := range []*host{other, lagging} {
+		h.sh(joinScript(leader.token(h.name), h.address, ""), "")
+	}
+	leader.await("incus cluster list -f csv -c r | grep -c 'database\\($\\|[^-]\\)'", "^3$")
+	lagging.kill()
+	leader.sh(`for n in $(seq 12); do
+		incus profile create p$n; incus profile set p$n user.a=$(head -c 45000 /dev/urandom | base64 -w0)
+	done`, "")
+	other.kill()
+
+	hub := l.at(l.hub)
+	port, err := hub.LinkByName("to-node3")
+	l.must(err)
+	const rate, burst = 62_500, 10 << 10 // bytes; the queue holds 300 ms
+	l.must(hub.QdiscAdd(&netlink.Tbf{
+		QdiscAttrs: netlink.QdiscAttrs{LinkIndex: port.Attrs().Index, Parent: netlink.HANDLE_ROOT},
+		Rate:       rate, Limit: burst + rate*3/10, Buffer: netlink.Xmittime(rate, burst),
+	}))
+	lagging.spawn()
+	leader.await("incus config set user.x=1 && echo written", "written")
 }
