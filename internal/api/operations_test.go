@@ -109,7 +109,7 @@ func TestCancellation(t *testing.T) {
 	if got := get[api.Operation](b, path); got.Status != "Cancelled" || got.Metadata["secret"] != nil {
 		t.Errorf("got %+v", got)
 	}
-	b.clock = b.clock.Add(tokens.Lingering + time.Second)
+	b.clock = other.clock.Add(tokens.Lingering + time.Second) // the revocation has the time of the other member
 	wantRefusal(t, b.do(request{method: "GET", path: path}), 404, api.NotFound, "Operation not found")
 }
 
