@@ -70,6 +70,10 @@ func (s *Store) yieldTo(ctx context.Context, term uint64, id string) error {
 	if err := s.confirmAnswer(ctx, term, id, timeout); err != nil {
 		return err
 	}
+	if _, match := s.transport.lastAnswer(id); match < s.raft.LastIndex() {
+		// Raft repeats a failed append with the next entry, or else up to a second later. This entry has no effect.
+		s.spawn(func() { _ = s.declare(ctx, term) })
+	}
 	if err := s.awaitMatch(ctx, term, id, timeout); err != nil {
 		return err
 	}

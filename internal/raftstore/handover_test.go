@@ -46,6 +46,25 @@ func TestHandoverPassesOverAVoterWhoseDiskStalls(t *testing.T) {
 	}
 }
 
+func TestHandoverDoesNotWaitForTheRepetitionOfAFailedAppend(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		leader, successor := c.leader(), c.follower()
+		c.requireLive(successor)
+		successor.close()
+		must(t, c.set(leader, "user.x", "1"))
+		synctest.Wait()
+		must(t, successor.open(false, false))
+		time.Sleep(200 * time.Millisecond) // virtual: it has answered a heartbeat
+		began := time.Now()
+		_, _ = leader.store.TransferLeadership(c.ctx(), successor.id) // may find the connection of before the restart
+		_, _ = leader.store.TransferLeadership(c.ctx(), successor.id)
+		if took := time.Since(began); !successor.store.IsLeader() || took > 200*time.Millisecond {
+			t.Errorf("after %s, it leads: %v", took, successor.store.IsLeader())
+		}
+	})
+}
+
 func TestHandoverSucceedsUnderLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
