@@ -37,9 +37,10 @@ func TestFollowerWhoseLogConflictsWithASnapshotCatchesUp(t *testing.T) {
 				deposed.store.AppendUncommitted(entry, uncommitted)
 				synctest.Wait()
 				c.until("it has stepped down", func() bool { return !deposed.store.IsLeader() })
-				leader := c.leader()
-				c.outrun(leader, "1")
+				deposed.kill() // no append may reach it before the snapshot
 				c.net.Heal()
+				c.outrun(c.leader(), "1")
+				must(t, deposed.open(false, false))
 				if uncommitted > 10 {
 					if err := deposed.failure(); !errors.Is(err, raftstore.ErrReopen) {
 						t.Fatal(err)
