@@ -52,6 +52,7 @@ func (s *Store) Propose(ctx context.Context, cmd state.Command) (state.Result, e
 	}
 	cmd.Origin = s.cfg.ID
 	cmd.Since = s.fsm.state.View().NextRequest()
+	defer s.outcomes.watch().Stop()
 	start := time.Now()
 	var maybe bool
 	var last string

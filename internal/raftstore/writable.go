@@ -21,6 +21,8 @@ const (
 	writeProofAge = 30 * time.Second
 	// writeProbePause is the least time between two probes of Writable.
 	writeProbePause = time.Second
+	// overdueProposal is how long a proposal may wait for its outcome before it raises a doubt.
+	overdueProposal = time.Second
 )
 
 // writeProbeTimeout is how long a probe may take. It may have to connect to the leader, and to wait for an earlier entry.
@@ -34,8 +36,12 @@ type writeOutcomes struct {
 	mu sync.Mutex
 	// succeeded is when an ordinary proposal was last committed and applied; zero if none was.
 	succeeded time.Time
-	// doubted is set if a proposal has failed since then. That may be its caller's fault, so only a probe decides.
+	// doubted is set if a proposal has failed or become overdue since then. That may be its caller's fault, so only a probe
+	// decides.
 	doubted bool
+	// waitingSince is the start of the first proposal that has become overdue since one was applied or a probe ended; zero if
+	// none has.
+	waitingSince time.Time
 	// failure is the error of the last probe, until a proposal succeeds.
 	failure error
 	// probe is the last probe, which may still run; nil before the first.
@@ -53,12 +59,37 @@ type writeProbe struct {
 func (w *writeOutcomes) observe(kind string, applied bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	switch {
-	case !applied:
+	if !applied {
 		w.doubted = true
-	case priorityOf(kind) == ordinary: // the others also succeed on a full disk
+		return
+	}
+	w.waitingSince = time.Time{}
+	if priorityOf(kind) == ordinary { // the others also succeed on a full disk
 		w.succeeded, w.doubted, w.failure = time.Now(), false, nil
 	}
+}
+
+// watch raises a doubt if a proposal that begins now becomes overdue. The caller stops the timer when the proposal has ended.
+func (w *writeOutcomes) watch() *time.Timer {
+	began := time.Now()
+	return time.AfterFunc(overdueProposal, func() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.doubted = true
+		if w.waitingSince.IsZero() {
+			w.waitingSince = began
+		}
+	})
+}
+
+// unconfirmedFor returns how long the running probe p has waited, or an earlier proposal after which none was applied.
+func (w *writeOutcomes) unconfirmedFor(p *writeProbe) time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !w.waitingSince.IsZero() && w.waitingSince.Before(p.began) {
+		return time.Since(w.waitingSince)
+	}
+	return time.Since(p.began)
 }
 
 // doubt records that a proposal has found no leader, or got no answer.
@@ -81,10 +112,13 @@ func (s *Store) ProbeWrite(ctx context.Context) error {
 
 // Writable returns why no change can be made through this member, or nil. It blocks for a second at most, or longer on a slow
 // network. It makes a linearizable read, and starts a probe only if recent proposals leave a doubt. While that probe runs, the
-// previous outcome counts.
+// previous outcome counts, until proposals have been unconfirmed for as long as a probe may take.
 func (s *Store) Writable(ctx context.Context) error {
 	if s.isLeaderless() {
 		return s.noQuorum("no leader is known")
+	}
+	if s.log.stalled(s.cfg.Timing.DiskStall) && !s.reserve.full() { // on a full disk, the probe names the cause
+		return api.Errorf(api.Timeout, "A write to this member's disk is blocked")
 	}
 	ctx, cancel := writableTimeout().Start(ctx, s.RoundTrip)
 	defer cancel()
@@ -96,7 +130,7 @@ func (s *Store) Writable(ctx context.Context) error {
 		select {
 		case <-p.done:
 		case <-ctx.Done():
-			if time.Since(p.began) > writeProbeTimeout().At(s.RoundTrip()) { // it is blocked where no timeout applies
+			if s.outcomes.unconfirmedFor(p) > writeProbeTimeout().At(s.RoundTrip()) {
 				return errUnconfirmed()
 			}
 		}
@@ -136,6 +170,7 @@ func (s *Store) joinWriteProbe() *writeProbe {
 	finish := func(err error) {
 		p.err, p.ended = err, time.Now()
 		w.failure, w.doubted = err, err != nil
+		w.waitingSince = time.Time{}
 		close(p.done)
 	}
 	started := s.spawn(func() {

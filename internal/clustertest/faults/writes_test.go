@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"incusd/api"
 	"incusd/internal/clustertest"
 	"incusd/internal/clustertest/fixture"
@@ -151,6 +153,84 @@ func TestReadinessNoticesFailingWritesWithoutTheDoctor(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A delayedLog takes so many nanoseconds longer for each write.
+type delayedLog struct {
+	raft.LogStore
+	delay *atomic.Int64
+}
+
+func (l delayedLog) StoreLogs(logs []*raft.Log) error {
+	for began := time.Now(); time.Since(began) < time.Duration(l.delay.Load()); {
+		time.Sleep(50 * time.Millisecond)
+	}
+	return l.LogStore.StoreLogs(logs)
+}
+
+// soleVoter returns a cluster's only member, and the delay of its log writes.
+func soleVoter(t *testing.T) (*clustertest.Server, *atomic.Int64) {
+	delay := new(atomic.Int64)
+	c := fixture.NewCluster(t, 1, func(string) []func(*clustertest.Server) {
+		return []func(*clustertest.Server){clustertest.OnDisk(func(log raft.LogStore) raft.LogStore { return delayedLog{log, delay} })}
+	})
+	return c.Servers()[0], delay
+}
+
+// requireUnreadyDuringAChange starts a change that hangs until repair is called, and asks for the readiness once, after so long.
+func requireUnreadyDuringAChange(t *testing.T, s *clustertest.Server, after time.Duration, repair func()) {
+	t.Helper()
+	ended := make(chan error)
+	go func() { ended <- fixture.SetConfig(s, "user.x", "1") }()
+	time.Sleep(after)
+	requireWritable(t, s, false)
+	repair()
+	<-ended
+	time.Sleep(7 * time.Second)
+	requireWritable(t, s, true)
+}
+
+func TestReadinessFailsWhileALogWriteHangs(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		s, delay := soleVoter(t)
+		requireWritable(t, s, true)
+		delay.Store(int64(time.Hour))
+		requireUnreadyDuringAChange(t, s, 3100*time.Millisecond, func() { delay.Store(0) })
+	})
+}
+
+func TestReadinessFailsWhileAProposalHangs(t *testing.T) {
+	for _, after := range []time.Duration{5 * time.Second, 11 * time.Second} { // before and after the request has failed
+		fixture.Virtual(t, func(t *testing.T) {
+			c, fail := failing(t, 3, raftstore.PointForward)
+			s := fixture.ServerNamed(c, "m3")
+			requireWritable(t, s, true)
+			fail("m3")
+			requireUnreadyDuringAChange(t, s, after, func() { fail() })
+		})
+	}
+}
+
+func TestReadinessHoldsWhileChangesAreSlow(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		s, delay := soleVoter(t)
+		requireWritable(t, s, true)
+		delay.Store(int64(1500 * time.Millisecond))
+		var written atomic.Bool
+		go func() {
+			defer written.Store(true)
+			for i := range 10 {
+				if err := fixture.SetConfig(s, "user.x", fmt.Sprint(i)); err != nil {
+					t.Error(err)
+				}
+			}
+		}()
+		for !written.Load() {
+			requireWritable(t, s, true)
+			time.Sleep(300 * time.Millisecond)
+		}
+		delay.Store(0)
+	})
 }
 
 func TestPollingTheReadinessWritesRarelyAndChangesNothing(t *testing.T) {
