@@ -1,8 +1,8 @@
 // Package pathmtu recognizes a network path that silently drops large packets, as a tunnel or a switch without jumbo frames
 // does. TCP connects on such a path, and the TLS handshake then stalls, exactly as with a server that hangs.
 //
-// The package tells the two apart by a second handshake in small TCP segments. It needs no privileges and nothing from the
-// server. The second handshake is made only on Linux, and only if the first one uses a TCP socket directly.
+// The package tells the two apart by further handshakes, in small and in full-sized TCP segments. It needs no privileges and
+// nothing from the server. These handshakes are made only on Linux, and only if the first one uses a TCP socket directly.
 package pathmtu
 
 import (
@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -20,11 +21,15 @@ import (
 )
 
 const (
-	// stallTime is how long a handshake on a fast link may take before the second one begins.
+	// stallTime is how long a handshake on a fast link may take before the others begin.
 	stallTime = 200 * time.Millisecond
-	// minLead is how much longer than the second handshake the first must have waited. A server that is merely busy answers
-	// both at about the same time.
+	// minLead is how much longer than the small handshakes the large ones must have waited. A server that is merely busy
+	// answers all at about the same time.
 	minLead = 100 * time.Millisecond
+	// samples is the number of handshakes of each size. Random packet loss often stalls one handshake and spares another.
+	samples = 3
+	// fastLink is the longest round trip that leaves the time for two handshakes in sequence.
+	fastLink = 10 * time.Millisecond
 	// smallSegment is the size in bytes of a TCP segment that passes any path.
 	smallSegment = 536
 	// ethernetMTU is the largest MTU that an ordinary ClientHello fills, with its post-quantum key share.
@@ -42,7 +47,8 @@ type StallError struct {
 	Host string
 	// MTU is the size in bytes of the largest IP packet that the connection may send; 0 if it is unknown.
 	MTU int
-	// DropsLarge is true if a handshake in small packets has succeeded meanwhile, so the server is not the cause.
+	// DropsLarge is true if several handshakes in small packets have succeeded meanwhile, and none in large ones, so the
+	// server is not the cause.
 	DropsLarge bool
 	Err        error
 }
@@ -95,8 +101,8 @@ func ipHeader(host string) int {
 type Func[T any] func(ctx context.Context, conn net.Conn, padding []string) (T, error)
 
 // Handshake calls handshake on conn, and returns its result. If the handshake stalls, the error is a *StallError. To find the
-// cause, Handshake concurrently calls handshake on a second connection to the same address, and closes that one afterwards.
-// The second handshake ends about six round trips after the first began.
+// cause, Handshake concurrently calls handshake on up to five more connections to the same address, and closes those
+// afterwards. Their handshakes end about six round trips after the first began.
 func Handshake[T any](ctx context.Context, conn net.Conn, handshake Func[T]) (T, error) {
 	host, _, _ := net.SplitHostPort(conn.RemoteAddr().String())
 	mtu, roundTrip := measure(conn, host)
@@ -104,18 +110,20 @@ func Handshake[T any](ctx context.Context, conn net.Conn, handshake Func[T]) (T,
 	began := time.Now()
 
 	var smallPassed time.Time
-	var second sync.WaitGroup
-	secondCtx, cancel := context.WithCancel(ctx)
+	var comparison sync.WaitGroup
+	compareCtx, cancel := context.WithCancel(ctx)
 	if mtu > 0 {
-		second.Go(func() {
-			if passesInSmallSegments(secondCtx, patience, conn.RemoteAddr().String(), handshake) {
-				smallPassed = time.Now()
+		comparison.Go(func() {
+			select {
+			case <-time.After(patience):
+				smallPassed = compareSizes(compareCtx, conn.RemoteAddr().String(), mtu, roundTrip, handshake)
+			case <-compareCtx.Done():
 			}
 		})
 	}
 	result, err := handshake(ctx, conn, padding(mtu))
 	cancel()
-	second.Wait()
+	comparison.Wait()
 
 	if !isSilence(err) || time.Since(began) < patience {
 		return result, err
@@ -145,22 +153,51 @@ func isSilence(err error) bool {
 	return ok && timeout.Timeout() || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)
 }
 
-// passesInSmallSegments waits for delay, and reports whether handshake succeeds on a connection without large packets.
-func passesInSmallSegments[T any](ctx context.Context, delay time.Duration, address string, handshake Func[T]) bool {
-	select {
-	case <-time.After(delay):
-	case <-ctx.Done():
-		return false
+// compareSizes repeats a stalled handshake in small and in large segments. If all small ones pass, and all large ones stall
+// until ctx ends, it returns when the last small one has passed. Otherwise it returns the zero time.
+func compareSizes[T any](ctx context.Context, address string, mtu int, roundTrip time.Duration, handshake Func[T]) time.Time {
+	var passed [samples]time.Time
+	var stalled [samples - 1]bool // the caller has the first sample
+	small := func(i int) {
+		if _, err := repeat(ctx, net.Dialer{Control: limitSegments}, address, nil, handshake); err == nil {
+			passed[i] = time.Now()
+		}
 	}
-	dialer := net.Dialer{Control: limitSegments}
+	large := func(i int) {
+		connected, err := repeat(ctx, net.Dialer{}, address, padding(mtu), handshake)
+		stalled[i] = connected && err != nil && (ctx.Err() != nil || isSilence(err))
+	}
+
+	var all sync.WaitGroup
+	if roundTrip > fastLink {
+		all.Go(func() { small(0) })
+	} else {
+		small(0)
+		if passed[0].IsZero() { // an overloaded server is spared the other handshakes
+			return time.Time{}
+		}
+	}
+	for i := range stalled {
+		all.Go(func() { small(i + 1) })
+		all.Go(func() { large(i) })
+	}
+	all.Wait()
+	if slices.ContainsFunc(passed[:], time.Time.IsZero) || slices.Contains(stalled[:], false) {
+		return time.Time{}
+	}
+	return slices.MaxFunc(passed[:], time.Time.Compare)
+}
+
+// repeat calls handshake on a new connection, and closes the connection.
+func repeat[T any](ctx context.Context, dialer net.Dialer, address string, padding []string, handshake Func[T]) (connected bool, err error) {
 	conn, err := dialer.DialContext(ctx, "tcp", address)
 	if err != nil {
-		return false
+		return false, err
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	_, err = handshake(ctx, conn, nil)
-	return err == nil
+	_, err = handshake(ctx, conn, padding)
+	return true, err
 }
 
 // padding returns protocol names that make a ClientHello fill a jumbo frame. Without them, a handshake would pass a path that

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -14,6 +15,14 @@ import (
 // stall runs a handshake on the loopback interface that never ends with large segments, and takes so long with small ones.
 func stall(t *testing.T, small time.Duration) *StallError {
 	t.Helper()
+	return stallWith(t, func(int32) time.Duration { return small }, func(int32) time.Duration { return time.Hour })
+}
+
+// stallWith runs a handshake on the loopback interface. The functions say how long the nth handshake with small or large
+// segments takes, from 1.
+func stallWith(t *testing.T, small, large func(n int32) time.Duration) *StallError {
+	t.Helper()
+	var smalls, larges atomic.Int32
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -29,7 +38,9 @@ func stall(t *testing.T, small time.Duration) *StallError {
 	_, err = Handshake(ctx, conn, func(ctx context.Context, conn net.Conn, _ []string) (struct{}, error) {
 		var done <-chan time.Time
 		if mtu, _ := measure(conn, "127.0.0.1"); mtu <= 576 {
-			done = time.After(small)
+			done = time.After(small(smalls.Add(1)))
+		} else {
+			done = time.After(large(larges.Add(1)))
 		}
 		select {
 		case <-done:
@@ -56,6 +67,30 @@ func TestServerThatAnswersNoSegmentsIsNotExcused(t *testing.T) {
 	t.Parallel()
 	if e := stall(t, time.Hour); e.DropsLarge || !strings.Contains(e.Hint(), "check the load") {
 		t.Errorf("%v; %s", e, e.Hint())
+	}
+}
+
+func TestPacketLossIsNotTakenForAnMTU(t *testing.T) {
+	t.Parallel()
+	// lost returns the durations of handshakes of which those from first to last never end.
+	lost := func(first, last int32) func(int32) time.Duration {
+		return func(n int32) time.Duration {
+			if first <= n && n <= last {
+				return time.Hour
+			}
+			return 0
+		}
+	}
+	for name, test := range map[string]struct{ small, large func(int32) time.Duration }{
+		"a large handshake passes": {lost(0, 0), lost(1, 2)},
+		"a small handshake stalls": {lost(2, 2), lost(1, 99)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			if e := stallWith(t, test.small, test.large); e.DropsLarge {
+				t.Error(e)
+			}
+		})
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net/rpc"
 	"sync"
 	"time"
@@ -214,7 +215,7 @@ func (s *Store) call(ctx context.Context, id, method string, args, reply any) er
 	cl := s.clients.get(id)
 	c, err := cl.open(ctx, s, id)
 	if err != nil {
-		return errors.Join(errUnreached, err)
+		return fmt.Errorf("%w: %w", errUnreached, err)
 	}
 	call := c.Go(callService+"."+method, args, reply, make(chan *rpc.Call, 1))
 	select {
@@ -238,7 +239,7 @@ func (s *Store) callDedicated(ctx context.Context, id, method string, args, repl
 	defer cancel()
 	conn, err := s.dial(ctx, id, purposeCall)
 	if err != nil {
-		return errors.Join(errUnreached, err)
+		return fmt.Errorf("%w: %w", errUnreached, err)
 	}
 	c := rpc.NewClient(&boundedConn{s.track(conn, id), s.cfg.Timing.Call})
 	defer c.Close()

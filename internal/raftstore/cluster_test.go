@@ -57,7 +57,14 @@ type cluster struct {
 	wrapConn func(net.Conn) net.Conn
 }
 
+// lostDials is the context key of an *atomic.Int32: so many of the dials with that context get no answer.
+type lostDials struct{}
+
 func (n *node) dial(ctx context.Context, address string) (net.Conn, error) {
+	if lost, ok := ctx.Value(lostDials{}).(*atomic.Int32); ok && lost.Add(-1) >= 0 {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
 	conn, err := n.c.net.Dialer(n.host)(ctx, address)
 	if err == nil && n.c.wrapConn != nil {
 		conn = n.c.wrapConn(conn)

@@ -3,8 +3,11 @@ package raftstore_test
 import (
 	"context"
 	"errors"
+	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"incusd/api"
@@ -61,6 +64,33 @@ func TestHealthCountsWrites(t *testing.T) {
 	if h.State != "leader" || h.Leader != c.nodes[0].id || h.NoLeader != 0 || h.Writes.Count == 0 || h.Writes.Max <= 0 || h.Writes.Stalled != 0 {
 		t.Errorf("health %+v", h)
 	}
+}
+
+func TestProbeSurvivesLostPackets(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 2)
+		lost := new(atomic.Int32)
+		lost.Store(3)
+		ctx, cancel := context.WithTimeout(context.WithValue(t.Context(), lostDials{}, lost), 700*time.Millisecond)
+		defer cancel()
+		_, err := c.nodes[0].store.Probe(ctx, c.nodes[1].id)
+		must(t, err)
+	})
+}
+
+func TestErrorOfAnUnreachedMemberIsOneLine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		c.net.Cut(c.nodes[1].host, c.nodes[2].host)
+		var err error
+		for range 3 { // an open connection is dropped first
+			_, err = c.nodes[1].store.HealthOf(t.Context(), c.nodes[2].id)
+		}
+		if err == nil || !strings.HasPrefix(err.Error(), "member not reached: ") || strings.Contains(err.Error(), "\n") {
+			t.Errorf("got %q", err)
+		}
+		c.net.Heal()
+	})
 }
 
 func TestProbeTellsAMemberThatHangsFromOneThatIsDown(t *testing.T) {

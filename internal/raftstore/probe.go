@@ -2,17 +2,26 @@ package raftstore
 
 import (
 	"context"
+	"errors"
 	"net"
 	"sync"
 	"time"
 
 	"incusd/internal/resolve"
+	"incusd/internal/wait"
 	"incusd/pathmtu"
 )
 
 // ProbeRoundTrips is the number of round trips that Probe needs at most: three to connect, and the rest to find out why a
 // handshake stalls.
 const ProbeRoundTrips = 8
+
+// probeAttempts is the number of overlapping attempts of a probe. TCP repeats a lost SYN only after a second, which is longer
+// than the doctor waits.
+const probeAttempts = 4
+
+// probeStagger is the time between the starts of two attempts.
+func probeStagger() Timeout { return Timeout{Least: 150 * time.Millisecond, RoundTrips: 2} }
 
 // Probe opens a new connection to the member with that ID, in the same way as Raft does, and returns how long that
 // took. If the other side accepted the connection but did not complete the opening, the error wraps a connectedError, and
@@ -32,8 +41,58 @@ func (s *Store) Probe(ctx context.Context, id string) (time.Duration, error) {
 // openMeasured is Link.open that measures its round trips. Unlike openInTurn, it waits for no earlier handshake that hangs.
 func (s *Store) openMeasured(link Link, ctx context.Context, peer Peer, purpose string) (*stream, error) {
 	return resolve.Connect(ctx, link.Names, peer.Address, func(ctx context.Context, address string) (*stream, error) {
-		return s.openAddressMeasured(ctx, link, peer, address, purpose)
+		return s.openStaggered(ctx, func(ctx context.Context) (*stream, error) {
+			return s.openAddressMeasured(ctx, link, peer, address, purpose)
+		})
 	})
+}
+
+// openStaggered starts overlapping calls of open, until one of them has ended. It returns a connection if any call has opened
+// one, and otherwise the error of the call that has got furthest.
+func (s *Store) openStaggered(ctx context.Context, open func(context.Context) (*stream, error)) (*stream, error) {
+	attemptCtx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	type result struct {
+		st  *stream
+		err error
+	}
+	results := make(chan result, probeAttempts)
+	started := 0
+	for started == 0 || started < probeAttempts && attemptCtx.Err() == nil {
+		started++
+		go func() {
+			st, err := open(attemptCtx)
+			results <- result{st, err}
+			if ctx.Err() == nil { // otherwise the other calls must fail with the error of ctx
+				cancel()
+			}
+		}()
+		wait.Sleep(attemptCtx, probeStagger().At(s.RoundTrip()))
+	}
+	best := <-results
+	for range started - 1 {
+		switch r := <-results; {
+		case r.err == nil && best.err == nil:
+			r.st.Close()
+		case r.err == nil, best.err != nil && ctx.Err() != nil && progressOf(r.err) > progressOf(best.err):
+			best = r
+		}
+	}
+	return best.st, best.err
+}
+
+// progressOf ranks the errors of attempts that have timed out, by how much they say about the cause.
+func progressOf(err error) int {
+	stall, stalled := errors.AsType[*pathmtu.StallError](err)
+	switch {
+	case stalled && stall.DropsLarge:
+		return 3
+	case stalled:
+		return 2
+	case errors.As(err, new(*connectedError)):
+		return 1
+	}
+	return 0
 }
 
 func (s *Store) openAddressMeasured(ctx context.Context, link Link, peer Peer, address, purpose string) (*stream, error) {
