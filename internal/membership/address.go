@@ -52,7 +52,7 @@ func CheckReached(ctx context.Context, n Neighbours, name func(id string) string
 	all := strings.Join(problems, "; ")
 	hint := "open the port in the firewalls between the servers, or use --force if the address will become reachable later"
 	if strings.Contains(all, resolve.Failure) {
-		hint = resolve.Hint
+		hint = resolve.HintFor(all)
 	}
 	return api.Errorf(api.AddressUnreach, "This server is unreachable at %s from: %s", address, all).WithHint("%s", hint)
 }

@@ -289,7 +289,7 @@ func (s *Admissions) dialBack(ctx context.Context, view *raftstore.View, a *appl
 			WithHint("specify the address at which the other hosts reach the joining server (ip address)"))
 	case cause != "":
 		a.add(api.Errorf(api.AddressUnreach, "Address %s cannot be reached from member %s: %s", a.address, view.MemberName(s.env.Store.ID()), cause).
-			WithHint("%s", resolve.Hint))
+			WithHint("%s", resolve.HintFor(cause)))
 	case stalled && stall.DropsLarge:
 		a.add(api.Errorf(api.AddressUnreach, "Address %s accepted the connection, but did not finish the TLS handshake: "+
 			"the path from member %s %s of %d bytes", a.address, view.MemberName(s.env.Store.ID()), pathmtu.Failure, stall.MTU).

@@ -26,6 +26,18 @@ const Failure = "name resolution failed"
 // Hint is the next step after a Failure.
 const Hint = "make the name resolve to its server's address on every member (DNS or /etc/hosts), or use an IP address"
 
+// slowServer is in the text of Explain if the lookup had no result yet. The name may exist.
+const slowServer = "a name server did not answer"
+
+// HintFor returns the next step for a message that contains a text of Explain.
+func HintFor(message string) string {
+	if strings.Contains(message, slowServer) {
+		return "on the host that looked the name up, repair the name servers in /etc/resolv.conf or remove the dead ones " +
+			"(each delays a lookup by 5 seconds), or add the name to /etc/hosts; then retry"
+	}
+	return Hint
+}
+
 // explainTimeout limits the lookup of Explain.
 const explainTimeout = time.Second
 
@@ -81,6 +93,9 @@ func Remote(addresses []netip.Addr) []netip.Addr {
 // is nil if the wrong server has answered. A nil Func recognizes only unknown names.
 func (f Func) Explain(ctx context.Context, address string, err error) string {
 	if unknown, ok := errors.AsType[*net.DNSError](err); ok {
+		if unknown.IsTimeout || errors.Is(unknown, context.Canceled) {
+			return fmt.Sprintf("%s: %q cannot be resolved in time: %s", Failure, unknown.Name, slowServer)
+		}
 		return fmt.Sprintf("%s: %q cannot be resolved", Failure, unknown.Name)
 	}
 	name := Name(address)

@@ -129,7 +129,7 @@ func findMember(
 			}
 		case cause != "":
 			failed = append(failed, fmt.Sprintf("%s: %s", r.address, cause))
-			hint = resolve.Hint
+			hint = resolve.HintFor(cause)
 		case r.err != nil:
 			failed = append(failed, fmt.Sprintf("%s: %v", r.address, r.err))
 		default:

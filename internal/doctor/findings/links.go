@@ -93,7 +93,8 @@ func (d *diagnosis) linkFinding(g linkGroup) {
 			code = LinkBroken
 		}
 		d.add(d.linkSeverity(g), code, all,
-			fmt.Sprintf("%s %s not reach %s at %s: %s", list(g.from), verb(g.from, "does", "do"), g.to, to.Address, detail), resolve.Hint)
+			fmt.Sprintf("%s %s not reach %s at %s: %s", list(g.from), verb(g.from, "does", "do"), g.to, to.Address, detail),
+			resolve.HintFor(detail))
 	case g.both:
 		d.add(d.linkSeverity(g), LinkBroken, all,
 			fmt.Sprintf("%s and %s cannot reach each other (%s), although they are running", g.to, list(g.from), problemTexts[g.problem]),
