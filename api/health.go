@@ -119,6 +119,8 @@ type MemberRaft struct {
 	// NoLeaderMS.
 	Leader     string `json:"leader" yaml:"leader"`
 	NoLeaderMS int64  `json:"no_leader_ms" yaml:"no_leader_ms"`
+	// ElectionTimeoutMS is the member's election timeout. Releases before 0.5.0 omit it.
+	ElectionTimeoutMS int64 `json:"election_timeout_ms,omitempty" yaml:"election_timeout_ms,omitempty"`
 }
 
 // MemberDisk is the disk of a member's state directory.

@@ -10881,6 +10881,10 @@ components:
         commit_index:
           type: integer
           format: uint64
+        election_timeout_ms:
+          description: '`election_timeout_ms` is the member''s election timeout. Releases before 0.5.0 omit it.'
+          type: integer
+          format: int64
         last_index:
           type: integer
           format: uint64

@@ -92,7 +92,7 @@ func (r *Reporter) report(reach func(*api.MemberReport, *raftstore.Store)) api.M
 func describe(report *api.MemberReport, view *raftstore.View, h raftstore.Health) {
 	report.Raft = &api.MemberRaft{
 		State: h.State, Term: h.Term, LastIndex: h.LastIndex, CommitIndex: h.CommitIndex, AppliedIndex: h.AppliedIndex,
-		SnapshotIndex: h.SnapshotIndex, NoLeaderMS: h.NoLeader.Milliseconds(),
+		SnapshotIndex: h.SnapshotIndex, NoLeaderMS: h.NoLeader.Milliseconds(), ElectionTimeoutMS: h.Election.Milliseconds(),
 	}
 	nameOf := func(id string) string {
 		if m, ok := view.Member(id); ok {

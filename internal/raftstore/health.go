@@ -23,6 +23,8 @@ type Health struct {
 	// Leader is the ID of the member that this one follows. If it is empty, there has been no leader for NoLeader.
 	Leader   string
 	NoLeader time.Duration
+	// Election is Timing.Election.
+	Election time.Duration
 	// Voters has the IDs of the voters in the latest configuration of the log, committed or not.
 	Voters []string
 	Writes Writes
@@ -59,6 +61,7 @@ func (s *Store) Health() Health {
 		AppliedIndex:  s.fsm.applied.Load(),
 		SnapshotIndex: s.snapshotIndex(),
 		Leader:        s.Leader(),
+		Election:      s.cfg.Timing.Election,
 		Voters:        s.voters(),
 		DiskFull:      s.reserve.full(),
 		Pauses:        s.pauses.summary(time.Now(), timeAge),

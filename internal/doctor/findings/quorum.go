@@ -169,6 +169,9 @@ func (d *diagnosis) lostSince() string {
 // noLeader adds the finding that enough voters answer, but none of them leads. missing has the other voters.
 func (d *diagnosis) noLeader(answer, missing []Member) {
 	next := "an election may be in progress, so retry in a few seconds; if the problem persists, "
+	if step := d.electionTimeoutStep(); step != "" {
+		next = step + "; if the problem persists, "
+	}
 	stopped := slices.DeleteFunc(slices.Clone(missing), d.alive)
 	if len(stopped) > 0 { // its log may be longer than all others
 		next += fmt.Sprintf("start incusd on %s, ", list(names(stopped)))

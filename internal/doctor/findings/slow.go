@@ -140,7 +140,13 @@ func (d *diagnosis) slow() {
 			if s.Cause == CauseDisk {
 				code = DiskSlow
 			}
-			if m.Name == beats.leader.Name && len(d.Members) > 1 {
+			switch {
+			case m.Name != beats.leader.Name || len(d.Members) == 1:
+			case s.Cause == CauseNetwork && !d.hasFastLinkWithout(m.Name):
+				if step := d.electionTimeoutStep(); step != "" {
+					next += "; " + step
+				}
+			default:
 				next += "; until that is fixed, transfer leadership: incus admin cluster transfer-leader NAME"
 			}
 			d.add(api.SeverityWarning, code, []string{m.Name}, s.Text, next)

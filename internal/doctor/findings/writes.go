@@ -41,6 +41,8 @@ func (d *diagnosis) writeStep(failed []Member, worked int) string {
 		return "fix the errors above, and run this command again"
 	case failed[0].Write.Reason == api.Conflict, failed[0].Write.Reason == api.ShuttingDown, failed[0].Write.Reason == api.Unavailable:
 		return "run this command again when the restore, start or shutdown has finished"
+	case d.electionTimeoutStep() != "":
+		return d.electionTimeoutStep()
 	case worked == 0 && hasLeader && len(d.Members) > 1:
 		return fmt.Sprintf("no cause was found; check the log of the leader %s (journalctl -u incus) and the disks of the voters; "+
 			"if the problem persists, restart incusd on %s, which does not stop its containers", leader.Name, leader.Name)
