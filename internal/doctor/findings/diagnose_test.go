@@ -905,3 +905,13 @@ func TestMemberOfAnOlderReleaseGetsANoteAboutItsWrites(t *testing.T) {
 		t.Errorf("notes %+v, findings %+v", notes, Diagnose(*e))
 	}
 }
+
+func TestNoteAboutASlowMembersWritesNamesTheCommand(t *testing.T) {
+	e := healthy(3)
+	e.down("m2", api.ReachSilent)
+	e.member("m2").Slow = []Slowness{{Cause: CauseCPU}}
+	e.wrote()
+	if notes := uncheckedWrites(*e); len(notes) != 1 || notes[0].NextStep != "run on m2: incus cluster doctor" {
+		t.Errorf("notes %+v", notes)
+	}
+}

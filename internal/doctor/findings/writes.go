@@ -80,7 +80,8 @@ func uncheckedWrites(e Evidence) []api.Finding {
 	}
 	if len(slow) > 0 {
 		d.add(api.SeverityNotice, WriteUnchecked, slow,
-			fmt.Sprintf("No test change was made through %s, which did not report in time", list(slow)), "run this command there")
+			fmt.Sprintf("No test change was made through %s, which did not report in time", list(slow)),
+			fmt.Sprintf("run on %s: incus cluster doctor", list(slow)))
 	}
 	return d.findings
 }

@@ -168,15 +168,15 @@ func printDiagnosis(a *cli.App, format string, d *api.Diagnosis) error {
 	if format != table.Table {
 		return table.Write(a.Stdout, table.Format{Kind: format}, nil, nil, d)
 	}
-	for _, f := range d.Findings {
-		fmt.Fprintf(a.Stdout, "%s %s: %s.\n  -> %s.\n", severityLabels[f.Severity], f.Code, f.Cause, f.NextStep)
+	for _, f := range d.Findings { // a next step has no full stop, because it may end in a command that is pasted
+		fmt.Fprintf(a.Stdout, "%s %s: %s.\n  -> %s\n", severityLabels[f.Severity], f.Code, f.Cause, f.NextStep)
 	}
 	if len(d.Findings) > 0 {
 		fmt.Fprintln(a.Stdout)
 	}
 	fmt.Fprintln(a.Stdout, summary(d))
 	for _, note := range d.Notes {
-		fmt.Fprintf(a.Stdout, "Note (%s): %s.\n  -> %s.\n", note.Code, note.Cause, note.NextStep)
+		fmt.Fprintf(a.Stdout, "Note (%s): %s.\n  -> %s\n", note.Code, note.Cause, note.NextStep)
 	}
 	return nil
 }

@@ -97,11 +97,11 @@ func TestDoctorPrintsFindingsWithRemedies(t *testing.T) {
 	}{
 		{nil, 0, "Nothing wrong was found: 1 of 2 members answered node1.\nChecked: quorum, clocks.\n"},
 		{
-			[]api.Finding{slack}, 0, "[NOTICE] no_slack: One votes.\n  -> add a third member.\n\n" +
+			[]api.Finding{slack}, 0, "[NOTICE] no_slack: One votes.\n  -> add a third member\n\n" +
 				"Errors: 0, warnings: 0, notices: 1. 1 of 2 members answered node1.\n",
 		},
 		{
-			[]api.Finding{down, slack}, 1, "[ERROR] member_offline: node2 is down.\n  -> start incusd on node2.\n[NOTICE] no_slack: One votes.\n  -> add a third member.\n\n" +
+			[]api.Finding{down, slack}, 1, "[ERROR] member_offline: node2 is down.\n  -> start incusd on node2\n[NOTICE] no_slack: One votes.\n  -> add a third member\n\n" +
 				"Errors: 1, warnings: 0, notices: 1. 1 of 2 members answered node1.\n",
 		},
 	} {
