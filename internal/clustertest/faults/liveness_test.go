@@ -232,8 +232,9 @@ func (s *storm) requireRecovery() {
 		}
 		s.logf("%s is to lead", server.Host)
 		s.c.Eventually(server.Host+" leads", func() error {
+			s.restore(server) // an evacuation continues after its client has left, and may have begun only now
 			_, err := fixture.TransferLeadership(server, server.Host)
-			if server.Leads() {
+			if server.Leads() || !votes(server) {
 				return nil
 			}
 			return fmt.Errorf("it does not: %v", err)
