@@ -1,7 +1,6 @@
 package raftstore
 
 import (
-	"maps"
 	"slices"
 	"time"
 
@@ -76,10 +75,7 @@ func (t *transport) startHeartbeat(id string, args raft.AppendEntriesRequest) *p
 
 // isReceiving reports whether a large message to a peer is in flight, and its host has lately acknowledged a part of it.
 func (s *Store) isReceiving(peer string) bool {
-	s.conns.mu.Lock()
-	open := slices.Collect(maps.Keys(s.conns.open))
-	s.conns.mu.Unlock()
-	return slices.ContainsFunc(open, func(conn *trackedConn) bool {
+	return slices.ContainsFunc(s.conns.all(), func(conn *trackedConn) bool {
 		return conn.peer == peer && unsent(conn) >= congestingBytes && ackedWithin(conn, ackSilenceFactor*s.cfg.Timing.Election)
 	})
 }

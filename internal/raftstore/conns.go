@@ -61,12 +61,16 @@ func (c *conns) closeAll() {
 	c.closeIf(func(string) bool { return true })
 }
 
+// all returns the connections that are open at this moment.
+func (c *conns) all() []*trackedConn {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Collect(maps.Keys(c.open))
+}
+
 // closeIf closes the connections with the peers for which match returns true.
 func (c *conns) closeIf(match func(peer string) bool) {
-	c.mu.Lock()
-	chosen := slices.Collect(maps.Keys(c.open))
-	c.mu.Unlock()
-	for _, t := range chosen {
+	for _, t := range c.all() {
 		if match(t.peer) {
 			t.Close()
 		}
