@@ -106,7 +106,7 @@ type Func[T any] func(ctx context.Context, conn net.Conn, padding []string) (T, 
 func Handshake[T any](ctx context.Context, conn net.Conn, handshake Func[T]) (T, error) {
 	host, _, _ := net.SplitHostPort(conn.RemoteAddr().String())
 	mtu, roundTrip := measure(conn, host)
-	patience := max(stallTime, roundTrip*5/2) // TLS and one message take two round trips
+	stallTimeout := max(stallTime, roundTrip*5/2) // TLS and one message take two round trips
 	began := time.Now()
 
 	var smallPassed time.Time
@@ -115,7 +115,7 @@ func Handshake[T any](ctx context.Context, conn net.Conn, handshake Func[T]) (T,
 	if mtu > 0 {
 		comparison.Go(func() {
 			select {
-			case <-time.After(patience):
+			case <-time.After(stallTimeout):
 				smallPassed = compareSizes(compareCtx, conn.RemoteAddr().String(), mtu, roundTrip, handshake)
 			case <-compareCtx.Done():
 			}
@@ -125,7 +125,7 @@ func Handshake[T any](ctx context.Context, conn net.Conn, handshake Func[T]) (T,
 	cancel()
 	comparison.Wait()
 
-	if !isSilence(err) || time.Since(began) < patience {
+	if !isSilence(err) || time.Since(began) < stallTimeout {
 		return result, err
 	}
 	dropsLarge := !smallPassed.IsZero() && time.Since(smallPassed) >= minLead

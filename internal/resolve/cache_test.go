@@ -24,8 +24,8 @@ import (
 const (
 	address = "member.test:8443"
 	// These are IP addresses, named for what happens there.
-	first, second, silent, stranger, closed, refusing = "192.0.2.1", "192.0.2.2", "192.0.2.0", "192.0.2.3", "192.0.2.4", "192.0.2.5"
-	openTimeout                                       = 2 * time.Second
+	first, second, silent, otherServer, closed, refusing = "192.0.2.1", "192.0.2.2", "192.0.2.0", "192.0.2.3", "192.0.2.4", "192.0.2.5"
+	openTimeout                                          = 2 * time.Second
 )
 
 // A world is a resolver and the servers behind its answers.
@@ -99,7 +99,7 @@ func (w *world) open(ctx context.Context, address string) (*conn, error) {
 	case ip == silent || acts == silent:
 		wait.Sleep(ctx, openTimeout)
 		return nil, os.ErrDeadlineExceeded
-	case ip == stranger || acts == stranger:
+	case ip == otherServer || acts == otherServer:
 		return nil, errors.New("another certificate")
 	case ip == closed || acts == closed:
 		return nil, syscall.ECONNREFUSED
@@ -142,7 +142,7 @@ func faults() map[string]func(*world) {
 		"slow":           func(w *world) { w.delay = 5 * time.Second },
 		"unknown name":   func(w *world) { w.answer = "" },
 		"silent address": func(w *world) { w.answer = silent },
-		"another server": func(w *world) { w.answer = stranger },
+		"another server": func(w *world) { w.answer = otherServer },
 	}
 }
 
@@ -194,7 +194,7 @@ func TestSlowResolverDoesNotDelayAFailure(t *testing.T) {
 }
 
 func TestNewAddressIsFollowed(t *testing.T) {
-	for _, old := range []string{silent, stranger, closed} {
+	for _, old := range []string{silent, otherServer, closed} {
 		inWorld(t, first, func(w *world) {
 			w.reaches(first, 0)
 			w.set(func() { w.answer, w.acts[first] = second, old })
@@ -286,8 +286,8 @@ func TestOwnNameKeepsAnAddressOfThisHost(t *testing.T) {
 				time.Sleep(queryTimeout + time.Second)
 				w.set(func() { w.delay, w.answer = 0, silent+" "+second })
 				w.listensOn(second)
-				w.set(func() { w.local, w.answer = nil, stranger }) // the host has moved behind NAT
-				w.resolves(stranger)
+				w.set(func() { w.local, w.answer = nil, otherServer }) // the host has moved behind NAT
+				w.resolves(otherServer)
 			})
 		})
 	}
