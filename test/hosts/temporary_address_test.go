@@ -60,7 +60,7 @@ func TestTemporaryMemberAddressIsWarnedOfAndTheRemedyWorks(t *testing.T) {
 	one.sh("incus admin cluster set-address '[2001:db8::1]:8443'", "")
 
 	two.sh(joinScript(one.token("server2"), temporary, ""), `Warning: `+temporary+` is a temporary IPv6 address.*set-address \[2001:db8::2\]:8443`)
-	one.sh("incus cluster doctor | grep -A1 address_temporary", `(?s)^[^\n]*WARNING[^\n]*server2 will become unreachable.*set-address\s+\[2001:db8::2\]:8443\.$`)
+	one.sh("incus cluster doctor | grep -A1 address_temporary", `(?s)^[^\n]*WARNING[^\n]*server2 will become unreachable.*set-address \[2001:db8::2\]:8443$`)
 	two.sh("incus admin cluster set-address '[2001:db8::2]:8443'", "")
 	one.await("incus cluster doctor | grep -c address_", "^0")
 }
