@@ -42,6 +42,7 @@ type lab struct {
 	// resolvConf names a file.
 	etcHosts   map[string]string
 	resolvConf string
+	hostNames  bool // whether programs see their host's name as the host name
 }
 
 func newLab(t *testing.T) *lab {
@@ -220,9 +221,24 @@ func (h *host) launch(cmd *exec.Cmd) error {
 			started <- err
 			return
 		}
+		if err := h.setHostName(); err != nil {
+			started <- err
+			return
+		}
 		started <- cmd.Start()
 	}()
 	return <-started
+}
+
+// setHostName gives the calling thread a UTS namespace with the host's name, if the lab asks for that.
+func (h *host) setHostName() error {
+	if !h.hostNames {
+		return nil
+	}
+	if err := syscall.Unshare(syscall.CLONE_NEWUTS); err != nil {
+		return err
+	}
+	return syscall.Sethostname([]byte(h.name))
 }
 
 // start starts the daemon and waits until it is ready.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"regexp"
 	"strings"
 	"sync"
 	"syscall"
@@ -21,6 +22,7 @@ type terminal struct {
 
 	mu     sync.Mutex
 	screen bytes.Buffer
+	raw    bytes.Buffer  // the same with its carriage returns
 	wake   chan struct{} // closed and replaced when the screen changes
 	read   int           // how much of the screen expect has gone past
 	pid    int
@@ -29,10 +31,16 @@ type terminal struct {
 // terminal starts incus with a controlling terminal.
 func (h *host) terminal(args ...string) *terminal {
 	h.t.Helper()
+	return h.onTerminal("incus", args...)
+}
+
+// onTerminal starts any program with a controlling terminal.
+func (h *host) onTerminal(name string, args ...string) *terminal {
+	h.t.Helper()
 	master, slave, err := openPTY()
 	h.must(err)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*waitTimeout)
-	cmd := h.command(ctx, "incus", args...)
+	cmd := h.command(ctx, name, args...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = slave, slave, slave
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	h.must(h.launch(cmd))
@@ -76,6 +84,7 @@ func (t *terminal) copy() {
 		n, err := t.master.Read(chunk)
 		t.mu.Lock()
 		t.screen.Write(bytes.ReplaceAll(chunk[:n], []byte("\r"), nil))
+		t.raw.Write(chunk[:n])
 		close(t.wake)
 		t.wake = make(chan struct{})
 		t.mu.Unlock()
@@ -90,6 +99,44 @@ func (t *terminal) text() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.screen.String()
+}
+
+var (
+	// overwritten matches the part of a line that a later carriage return replaces, as progress displays do.
+	overwritten    = regexp.MustCompile(`.*\r`)
+	lineEnd        = regexp.MustCompile(`\r+\n`)
+	escapeSequence = regexp.MustCompile(`\x1b\[[0-9;?]*[a-zA-Z]`)
+)
+
+// visible is the text that remains on the screen.
+func (t *terminal) visible() string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	text := lineEnd.ReplaceAllString(escapeSequence.ReplaceAllString(t.raw.String(), ""), "\n")
+	return overwritten.ReplaceAllString(text, "")
+}
+
+// nextQuestion waits until the program has ended, or the cursor is behind a new line that matches a pattern and ends in a
+// space. The program's context limits the wait.
+func (t *terminal) nextQuestion(pattern *regexp.Regexp) (asked string, ended bool) {
+	for {
+		t.mu.Lock()
+		screen, wake := t.screen.String(), t.wake
+		t.mu.Unlock()
+		start := strings.LastIndex(screen, "\n") + 1
+		line := screen[start:]
+		if parts := pattern.FindStringSubmatch(line); start >= t.read && parts != nil && line == parts[1]+" " {
+			t.read = len(screen)
+			visible := t.visible()
+			return visible[strings.LastIndex(visible, "\n")+1:], false
+		}
+		select {
+		case <-wake:
+		case err := <-t.done:
+			t.done <- err
+			return "", true
+		}
+	}
 }
 
 // expect waits until the screen shows text, after what was expected before.
