@@ -90,7 +90,7 @@ func (w *world) locationOf(i *item, via *node) string {
 	return instance.Location
 }
 
-// dropRowsOlderThanMoves follows docs/how-to/move.md: it drops the rows whose data have left their member.
+// dropRowsOlderThanMoves follows docs/reference/moves.md: it drops the rows whose data have left their member.
 func (w *world) dropRowsOlderThanMoves(anchor *node) {
 	if !w.hasMoved || !slices.ContainsFunc(w.nodes, func(n *node) bool { return n.forgotten }) {
 		return
