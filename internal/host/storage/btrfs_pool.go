@@ -36,7 +36,9 @@ func (d *btrfsDriver) Available(ctx context.Context) (string, error) {
 	return strings.TrimPrefix(line, "btrfs-progs v"), nil
 }
 
-func (d *btrfsDriver) Features(Pool) Features { return Features{CachesImages: true, LimitsSize: true} }
+func (d *btrfsDriver) Features(Pool) Features {
+	return Features{CachesImages: true, LimitsSize: true, TearsWrites: true}
+}
 
 // isSubvolume reports whether the pool is a subvolume of an existing btrfs.
 func (h host) isSubvolume(p Pool) bool {

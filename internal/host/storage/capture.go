@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"incusd/internal/durable"
 )
@@ -20,6 +21,9 @@ type Captured struct {
 	Path string
 	// Subvolumes has the relative paths of the nested btrfs subvolumes, each before those within it.
 	Subvolumes []string
+	// History says whether a reader may skip files. If two captures of one daemon have the same History, a regular file with the
+	// same path, inode number, size, modification time and change time in both also has the same content.
+	History string
 }
 
 // A Freezer stops all writers of a group of volumes until thaw is called.
@@ -30,7 +34,8 @@ type Freezer = func(ctx context.Context) (thaw func(), err error)
 // freeze; Capture fails with api.DiskFull if the pool has no room for that copy.
 //
 // The results are temporary volumes that do not depend on their sources. release deletes them, and so does MountPool after a
-// crash. Until then their pools cannot be deleted or released. A snapshot keeps the inode numbers and change times of its files.
+// crash. Until then their pools cannot be deleted or released. A snapshot keeps the inode numbers of its files, and the change
+// times of those that have not changed recently.
 func (m *Manager) Capture(ctx context.Context, sources []CaptureSource, freeze Freezer) (captured []Captured, release func(), err error) {
 	g, err := m.openGroup(ctx, sources)
 	if err != nil {
@@ -40,6 +45,7 @@ func (m *Manager) Capture(ctx context.Context, sources []CaptureSource, freeze F
 		temporary, discard := m.newTemporary(ctx, c.driver, c.pool, c.from)
 		c.to = temporary.staging()
 		g.cleanups = append(g.cleanups, discard)
+		m.awaitWrites(ctx, c)
 	}
 	if err = g.take(ctx, freeze); err == nil {
 		captured, err = g.open(ctx)
@@ -80,6 +86,8 @@ type capture struct {
 	copy *liveCopy
 	// durable says that the result must survive a power failure once it has its final name.
 	durable bool
+	// asOf is the delta.Options.AsOf of a snapshot.
+	asOf time.Time
 }
 
 func (c *capture) result() Volume { return c.to.withSuffix("") }
@@ -216,7 +224,7 @@ func (g *captureGroup) open(ctx context.Context) ([]Captured, error) {
 		if err != nil {
 			return nil, err
 		}
-		captured[n].Path = path
+		captured[n].Path, captured[n].History = path, g.history(ctx, c, path)
 	}
 	return captured, nil
 }

@@ -128,17 +128,20 @@ func TestConformanceCapturesKeepInodesAndChangeTimes(t *testing.T) {
 		isCopy := p.Driver == "dir" || p.Driver == "lvm" && m.drivers["lvm"].(*lvmDriver).thinPool(p) == ""
 		g := newCapturedGroup(t, m, p)
 		must(t, os.WriteFile(filepath.Join(g.dirs[0], "unchanged"), []byte("x"), 0o644))
+		outwaitMargin(m)
 		var seen [2]unix.Stat_t
+		var histories [2]string
 		for n := range seen {
 			captured, release, err := m.Capture(t.Context(), g.sources[:2], g.freeze)
 			must(t, err)
 			err = unix.Stat(filepath.Join(captured[0].Path, "unchanged"), &seen[n])
+			histories[n] = captured[0].History
 			release()
 			must(t, err)
 		}
 		isSameInode := seen[0].Ino == seen[1].Ino && seen[0].Ctim == seen[1].Ctim
-		if seen[0].Mtim != seen[1].Mtim || !isCopy && !isSameInode {
-			t.Errorf("first %+v, then %+v", seen[0], seen[1])
+		if seen[0].Mtim != seen[1].Mtim || !isCopy && !isSameInode || histories[0] != histories[1] {
+			t.Errorf("first %+v, then %+v, with the histories %q", seen[0], seen[1], histories)
 		}
 	})
 }

@@ -50,6 +50,9 @@ type Features struct {
 	CachesImages bool
 	// LimitsSize is set if a file system volume cannot outgrow its size.
 	LimitsSize bool
+	// TearsWrites is set if a snapshot can have the change time of a write in progress without all its data. A thin snapshot
+	// waits for writes, and ZFS stores each part of a write together with a new change time.
+	TearsWrites bool
 }
 
 // A VolumeDriver manages volumes of every kind in a pool that is present. Calls may be concurrent, but a volume is

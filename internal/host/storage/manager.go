@@ -51,6 +51,7 @@ type Manager struct {
 	mountErrors sync.Map // the error of the last MountPool, by Pool.key
 	probers     sync.Map // a *prober by Pool.key
 	kernel      kernelFiles
+	faultMargin time.Duration // defaultFaultMargin, except in tests
 
 	imageDigests imageDigests
 	upkeep       upkeep
@@ -70,7 +71,8 @@ func newManager(cfg Config, run runner) *Manager {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
 	h := host{cfg.Dir, run}
-	return &Manager{cfg: cfg, host: h, kernel: "/", reserve: &reserve.Keeper{Database: cfg.DatabaseDir}, drivers: map[string]driver{
+	keeper := &reserve.Keeper{Database: cfg.DatabaseDir}
+	return &Manager{cfg: cfg, host: h, kernel: "/", faultMargin: defaultFaultMargin, reserve: keeper, drivers: map[string]driver{
 		"dir":   newDirDriver(h),
 		"btrfs": newBtrfsDriver(h),
 		"lvm":   &lvmDriver{h},

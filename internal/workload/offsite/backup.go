@@ -3,7 +3,6 @@ package offsite
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -225,7 +224,9 @@ type source struct {
 	project string
 	// trees has the captured directories by their paths in the backup; for a block volume, its device or image.
 	trees map[string]string
-	close func()
+	// history joins the storage.Captured.History of the trees.
+	history string
+	close   func()
 }
 
 func (s *Service) captureInstance(ctx context.Context, id string) (*source, error) {
@@ -233,7 +234,7 @@ func (s *Service) captureInstance(ctx context.Context, id string) (*source, erro
 	if err != nil {
 		return nil, err
 	}
-	from := &source{project: c.Row.Project, trees: map[string]string{rootTree: c.Root.Path}, close: c.Close}
+	from := &source{project: c.Row.Project, trees: map[string]string{rootTree: c.Root.Path}, history: c.Root.History, close: c.Close}
 	from.Instance, from.Profiles = backups.DescribeInstance(c.View, c.Row)
 	from.Running, from.Addresses, from.Subvolumes = c.Row.Running, c.View.OverlayAddresses(id), c.Root.Subvolumes
 	for _, captured := range c.Volumes {
@@ -241,6 +242,7 @@ func (s *Service) captureInstance(ctx context.Context, id string) (*source, erro
 		v.Shared = v.Project != c.Row.Project
 		from.Volumes = append(from.Volumes, v)
 		from.trees[v.tree()] = captured.Path
+		from.history += " " + captured.History
 	}
 	return from, nil
 }
@@ -252,7 +254,8 @@ func (s *Service) captureVolume(ctx context.Context, id string) (*source, error)
 	}
 	v := describeVolume(row, captured.Subvolumes)
 	trees := map[string]string{v.tree(): captured.Path}
-	return &source{index: index{Volumes: []indexVolume{v}}, project: row.Project, trees: trees, close: release}, nil
+	x := index{Volumes: []indexVolume{v}}
+	return &source{index: x, project: row.Project, trees: trees, history: captured.History, close: release}, nil
 }
 
 func (s *Service) upload(
@@ -275,10 +278,12 @@ func (s *Service) upload(
 		})
 	}
 	b.Files, b.Trees = map[string][]byte{indexFile: encoded}, from.trees
-	if b.Parent, err = s.parent(ctx, view, r, id); err != nil {
-		return restic.Snapshot{}, err
-	}
+	parent := s.parents.choose(id, r.ID, from.history, s.cfg.Now())
+	b.Parent = parent.snapshot
 	snapshot, err := s.cfg.Restic.Backup(ctx, open(r), b)
+	if err == nil {
+		s.parents.advance(parent, snapshot.ID)
+	}
 	return snapshot, repositoryError(err)
 }
 
@@ -315,19 +320,4 @@ func (s *Service) tagProject(ctx context.Context, project string) (*state.View, 
 		}
 	}
 	return s.cfg.Store.Local().View, nil
-}
-
-// parent returns the ID of a subject's latest backup, whose unchanged files restic need not read again; "" if there is none.
-func (s *Service) parent(ctx context.Context, view *state.View, r *state.BackupRepository, id string) (string, error) {
-	if status, ok := view.BackupStatus(id); ok && status.Repository == r.Name && status.Snapshot != "" {
-		return status.Snapshot, nil
-	}
-	history, err := s.cfg.Restic.Snapshots(ctx, open(r), restic.Filter{Hosts: []string{id}})
-	switch {
-	case len(history) > 0:
-		return history[len(history)-1].ID, nil
-	case errors.Is(err, restic.ErrDamaged): // a damaged snapshot does not prevent new ones
-		return "", nil
-	}
-	return "", repositoryError(err)
 }

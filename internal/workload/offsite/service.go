@@ -85,6 +85,7 @@ type Service struct {
 	listings lock.Map[[]restic.Snapshot]
 	// retries has the backoff of each subject whose latest scheduled backup has failed.
 	retries lock.Map[retry]
+	parents parents
 }
 
 // New returns a Service. It follows no schedule until Run is called.

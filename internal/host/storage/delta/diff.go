@@ -38,8 +38,8 @@ type differ struct {
 	indexes      bool
 	// probe ends the walk with errChanged at the first entry that may have changed.
 	probe bool
-	// awaits makes the walk that of AwaitWrites.
-	awaits bool
+	// visit, if set, replaces the comparison of the entries that are not directories.
+	visit func(dir int, name string, s *unix.Stat_t) error
 	// timed, if set, is the only directory whose tree has modification times.
 	timed  string
 	asOf   time.Time
@@ -235,7 +235,7 @@ func (d *differ) directory(fd int, name, at string, old entry) error {
 		d.discard(old)
 	}
 	for n, child := range names {
-		if now.tag != old.tag && !d.probe && !d.awaits { // every file is read
+		if now.tag != old.tag && !d.probe && d.visit == nil { // every file is read
 			archive.Prefetch(fd, names, n)
 		}
 		if name == "" && (isLostAndFound(fd, child) || archive.IsZFSControl(fd, child)) {
@@ -307,8 +307,8 @@ func (d *differ) child(dir int, name, at string, old entry) error {
 
 // nonDirectory returns a bare unix.ENOENT only before it has consumed old.
 func (d *differ) nonDirectory(dir int, name, at string, s *unix.Stat_t, old entry) (err error) {
-	if d.awaits {
-		return awaitWriteTo(dir, name, s)
+	if d.visit != nil {
+		return d.visit(dir, name, s)
 	}
 	if first := d.links[inode{uint64(s.Dev), s.Ino}]; first != nil && s.Nlink > 1 {
 		now := entry{tag: tagLink, name: name, digest: digestOf([]byte(first.path))}

@@ -3,6 +3,7 @@ package delta
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -26,7 +27,11 @@ const (
 	stampMargin = time.Second
 	// longestWrite exceeds the duration of any one system call that writes.
 	longestWrite = 24 * time.Hour
+	// writeTimeout bounds the wait for one write, which a program can stall for as long as it likes.
+	writeTimeout = 10 * time.Second
 )
+
+var errStalled = errors.New("a write to a file does not end")
 
 func stampOf(s *unix.Stat_t) stamp {
 	var status [16]byte
@@ -46,10 +51,9 @@ func (d *differ) settledStamp(s *unix.Stat_t) stamp {
 
 // settleFile is settledStamp for an open regular file that is about to be read. It updates s, the file's status.
 func (d *differ) settleFile(fd int, s *unix.Stat_t) (stamp, error) {
-	if d.settledStamp(s) == (stamp{}) {
+	if d.settledStamp(s) == (stamp{}) || awaitWrite(fd, s) != nil {
 		return stamp{}, nil
 	}
-	awaitWrite(fd)
 	if err := unix.Fstat(fd, s); err != nil {
 		return stamp{}, err
 	}
@@ -59,28 +63,57 @@ func (d *differ) settleFile(fd int, s *unix.Stat_t) (stamp, error) {
 	return d.settledStamp(s), nil
 }
 
-// awaitWrite returns when a write to an open file that is in progress has ended. A write holds the lock of the inode from before
-// it sets the change time until its last byte. The removal of an attribute takes that lock on every file system, and only then
-// finds that the name is in no namespace, so it changes nothing.
-func awaitWrite(fd int) { _ = unix.Fremovexattr(fd, "incusd") }
-
-// AwaitWrites returns when the writes to a tree that were in progress at the call have ended. A snapshot that is taken afterwards
-// has none of them in part, so the time before the call is its Options.AsOf. It reads no file.
-func AwaitWrites(ctx context.Context, dir string) error {
-	d := newDiffer(ctx, Options{})
-	d.awaits = true
-	return d.tree(dir)
-}
-
-// awaitWriteTo is awaitWrite for an entry of a directory with the status s, which need not be a regular file.
-func awaitWriteTo(dir int, name string, s *unix.Stat_t) error {
-	if !isType(s.Mode, unix.S_IFREG) || time.Since(time.Unix(s.Ctim.Unix())) > longestWrite {
+// awaitWrite returns when a write that is in progress to an open file with the status s has ended. A write holds the lock of the
+// inode from before it sets the change time until its last byte. The removal of an attribute takes that lock on every file system,
+// and only then finds that the name is in no namespace, so it changes nothing.
+func awaitWrite(fd int, s *unix.Stat_t) error {
+	if !mayBeWritten(s) {
 		return nil
 	}
-	fd, err := archive.OpenRegular(dir, name, unix.O_RDONLY|unix.O_NOATIME, s)
-	if err != nil {
-		return err
+	ended := make(chan error, 1)
+	go func() { ended <- unix.Fremovexattr(fd, "incusd") }()
+	select {
+	case <-ended:
+		return nil
+	case <-time.After(writeTimeout):
+		return errStalled
 	}
-	awaitWrite(fd)
-	return unix.Close(fd)
+}
+
+func mayBeWritten(s *unix.Stat_t) bool {
+	return isType(s.Mode, unix.S_IFREG) && time.Since(time.Unix(s.Ctim.Unix())) < longestWrite
+}
+
+// walk calls visit for each entry of a tree that is not a directory, with its open directory and its status.
+func walk(ctx context.Context, top string, visit func(dir int, name string, s *unix.Stat_t) error) error {
+	d := newDiffer(ctx, Options{})
+	d.visit = visit
+	return d.tree(top)
+}
+
+// AwaitWrites returns when the writes to a tree that were in progress at the call have ended. A snapshot that is taken afterwards
+// has none of them in part, so the time before the call is its Options.AsOf. It reads no file, and fails if a write stalls.
+func AwaitWrites(ctx context.Context, top string) error {
+	return walk(ctx, top, func(dir int, name string, s *unix.Stat_t) error {
+		if !mayBeWritten(s) {
+			return nil
+		}
+		fd, err := archive.OpenRegular(dir, name, unix.O_RDONLY|unix.O_NOATIME, s)
+		if err != nil {
+			return err
+		}
+		defer unix.Close(fd)
+		return awaitWrite(fd, s)
+	})
+}
+
+// Restamp gives a new change time to each regular file of a writable snapshot that has changed at or after a time, and alters
+// nothing else. It is the zero stamp for a reader with its own index, such as restic: no later snapshot has these change times.
+func Restamp(ctx context.Context, top string, since time.Time) error {
+	return walk(ctx, top, func(dir int, name string, s *unix.Stat_t) error {
+		if !isType(s.Mode, unix.S_IFREG) || time.Unix(s.Ctim.Unix()).Before(since) {
+			return nil
+		}
+		return copyTimes(dir, name, s)
+	})
 }
