@@ -55,6 +55,7 @@ type Guard struct {
 	disks  []disk
 	flush  func(target string) error
 	target string
+	limit  func(n int64) error // nil if there is none
 	// unflushed and unchecked are the bytes since the last flush and since the disks were last examined.
 	unflushed, unchecked int64
 }
@@ -99,8 +100,15 @@ func (g *Guard) SetTarget(path string) {
 	}
 }
 
+// SetLimit lets limit refuse the bytes that are spent from now on. nil removes the limit.
+func (g *Guard) SetLimit(limit func(n int64) error) {
+	if g != nil {
+		g.limit = limit
+	}
+}
+
 // Spend accounts for n bytes that are about to be written. It blocks during a flush, and fails with api.DiskFull or with the
-// error of the flush.
+// error of the flush or the limit.
 func (g *Guard) Spend(n int64) error {
 	if g == nil {
 		return nil
@@ -112,6 +120,9 @@ func (g *Guard) Spend(n int64) error {
 	}
 	g.unchecked += n
 	g.unflushed += n
+	if g.limit != nil {
+		return g.limit(n)
+	}
 	return nil
 }
 

@@ -57,7 +57,7 @@ func sizedFor(v Volume, imageSize int64) (Volume, error) {
 		return v.withSize(size), nil
 	case size > roundUp(configured, maxRounding):
 		return v, api.Errorf(api.ConfigInvalid, "Invalid value for option %q: the disk image has %d bytes", "size", size).
-			WithHint("choose a larger size")
+			WithDetail(ErrSizeExceeded).WithHint("choose a larger size")
 	default:
 		return v.withSize(max(size, configured)), nil
 	}

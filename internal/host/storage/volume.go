@@ -68,6 +68,8 @@ type Volume struct {
 	// EnforceSize is set if a project's disk limit depends on the size. A pool without quotas then refuses a size that
 	// it would otherwise ignore.
 	EnforceSize bool
+	// FillLimit applies the size while CreateVolume fills the volume. A pool may otherwise apply it only afterwards.
+	FillLimit FillLimit
 	// Replace makes the calls that create a custom volume with content replace that of the existing one, with the
 	// guarantees of RestoreVolume.
 	Replace bool

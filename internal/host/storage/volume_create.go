@@ -28,7 +28,7 @@ func (m *Manager) CheckVolume(ctx context.Context, p Pool, v Volume) error {
 // v is a clone of that. A size that the pool cannot honor is refused with api.ConfigInvalid.
 //
 // v may be a snapshot, as in an import. It then shares no data with other volumes. A pool may apply a size limit only after
-// fill has returned, and applies none to a snapshot, so fill must bound what it writes.
+// fill has returned, and applies none to a snapshot, so fill must bound what it writes, or v must have a FillLimit.
 //
 // A failed creation is rolled back. After a crash, the volume is complete or absent, except that the caller must delete the
 // remains of an empty custom volume. Creating an existing custom volume fails with api.Conflict; for the other kinds it
@@ -48,7 +48,7 @@ func (m *Manager) CreateVolume(ctx context.Context, p Pool, v Volume, fill Fille
 		}
 		return m.createGuarded(ctx, d, p, v, func(ctx context.Context, staging Volume) error {
 			if v.Kind != KindContainer || v.Image == "" || !d.Features(p).CachesImages {
-				return d.CreateVolume(ctx, p, staging, fill)
+				return d.CreateVolume(ctx, p, staging, m.limitFill(d, p, staging, fill))
 			}
 			return m.cloneImage(ctx, d, p, ImageVolume(v.Image), staging, fill)
 		})
