@@ -44,7 +44,8 @@ type Config struct {
 	// Timeout is how long restic may make no progress, or retry one request. The default is 5 minutes. Open, Init, Snapshots
 	// and List get a tenth of it, but may compute for all of it.
 	Timeout time.Duration
-	// LockWait is how long a call waits for the locks of other processes. The default is 10 minutes.
+	// LockWait is how long a call waits for the locks of other processes. The default is 10 minutes. One that needs
+	// the exclusive lock waits a fortieth of it, because its caller keeps new backups waiting meanwhile.
 	LockWait time.Duration
 }
 
@@ -150,6 +151,9 @@ func (c *Client) query(ctx context.Context, r Repository, cmd command, result an
 // runLocked runs a command that locks the repository. It waits itself, since restic's --retry-lock never removes a stale lock.
 func (c *Client) runLocked(ctx context.Context, r Repository, cmd command) error {
 	deadline := time.Now().Add(c.config.LockWait)
+	if cmd.args[0] != "backup" {
+		deadline = time.Now().Add(c.config.LockWait / 40)
+	}
 	err := c.run(ctx, r, cmd)
 	for delay := time.Duration(0); errors.Is(err, ErrLocked); delay = min(2*delay+time.Second, time.Minute) {
 		if delay > 0 && time.Now().After(deadline) {

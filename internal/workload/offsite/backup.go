@@ -158,7 +158,7 @@ func (s *Service) take(
 	if err := s.cfg.Failpoint.At(PointCaptured); err != nil {
 		return snapshot, taken, err
 	}
-	snapshot, err = s.upload(ctx, r, id, from, progress)
+	snapshot, err = s.uploadFairly(ctx, r, p, from, progress)
 	return snapshot, taken, err
 }
 

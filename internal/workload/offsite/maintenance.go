@@ -32,8 +32,8 @@ type window struct {
 	result state.BackupMaintenance
 }
 
-// inWindow runs work while backups wait for the repository. The window is renewed meanwhile.
-func (s *Service) inWindow(ctx context.Context, ref state.BackupRepositoryRef, progress Progress, work func(*window) error) error {
+// inOneWindow runs work while backups wait for the repository. The window is renewed meanwhile. Its only caller is inWindow.
+func (s *Service) inOneWindow(ctx context.Context, ref state.BackupRepositoryRef, progress Progress, work func(*window) error) error {
 	progress("waiting for other maintenance")
 	unlock, err := s.locks.LockContext(ctx, ref.ID)
 	if err != nil {

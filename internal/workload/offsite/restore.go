@@ -143,7 +143,7 @@ func errExists(p state.SnapshotParent) error {
 
 // tree returns the function that creates a volume from a directory of the backup. name is for the progress.
 func (r *restore) tree(name, tree string, subvolumes []string) storage.Creator {
-	return func(ctx context.Context, p storage.Pool, v storage.Volume) error {
+	return r.withinSize(name, func(ctx context.Context, p storage.Pool, v storage.Volume) error {
 		err := r.cfg.Storage.CreateVolume(ctx, p, v, func(ctx context.Context, dir string) error {
 			if err := storage.CreateSubvolumes(dir, subvolumes); err != nil {
 				return err
@@ -156,7 +156,7 @@ func (r *restore) tree(name, tree string, subvolumes []string) storage.Creator {
 			return repositoryError(err)
 		})
 		return cmp.Or(err, r.cfg.Failpoint.At(PointFilled))
-	}
+	})
 }
 
 // volume returns the function that creates a custom volume with its content in the backup.
@@ -164,12 +164,12 @@ func (r *restore) volume(from *indexVolume) storage.Creator {
 	if !r.backup.isBlock {
 		return r.tree("volume "+from.Name, from.tree(), from.Subvolumes)
 	}
-	return func(ctx context.Context, p storage.Pool, v storage.Volume) error {
+	return r.withinSize("volume "+from.Name, func(ctx context.Context, p storage.Pool, v storage.Volume) error {
 		r.progress("restoring volume " + from.Name)
 		return r.readBlockFile(ctx, r.backup, imageFile, func(size int64, image io.Reader) error {
 			return r.cfg.Storage.CreateBlockVolume(ctx, p, v, size, image)
 		})
-	}
+	})
 }
 
 // runAll returns the step that runs several, until one fails.

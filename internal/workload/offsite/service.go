@@ -81,6 +81,8 @@ type Service struct {
 	turns turns
 	// readers bounds the restic processes for the reads of each project. Downloads can take hours, and are bounded separately.
 	readers, downloads readers
+	// fills bounds the volumes that the restricted clients of each project restore at once.
+	fills readers
 	// listings has the latest list of each repository, by its ID. A backup never changes, so the list serves to look one up.
 	listings lock.Map[[]restic.Snapshot]
 	// retries has the backoff of each subject whose latest scheduled backup has failed.

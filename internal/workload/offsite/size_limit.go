@@ -1,0 +1,99 @@
+package offsite
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"incusd/api"
+	"incusd/internal/collect"
+	"incusd/internal/host/storage"
+	"incusd/internal/state"
+)
+
+// withinSize returns create, which restores one volume, under the limit of that volume's size. The size is applied while the files are
+// written: nothing in a backup says reliably how much space they take. name describes the volume in the backup.
+func (r *restore) withinSize(name string, create storage.Creator) storage.Creator {
+	return func(ctx context.Context, p storage.Pool, v storage.Volume) error {
+		if r.caller.Restricted { // each restore exceeds its size a little before it is stopped
+			r.progress("waiting for other restores")
+			release, err := r.fills.acquire(ctx, r.caller)
+			if err != nil {
+				return err
+			}
+			defer release()
+		}
+		view := r.cfg.Store.Local().View
+		reason := api.DiskFull
+		v.FillLimit = storage.LimitLikePool
+		if r.countsTowardsProject(view, p, v) {
+			reason = api.ProjectLimit
+			v.FillLimit = storage.LimitAlways
+		}
+		err := create(ctx, p, v)
+		if !errors.Is(err, storage.ErrSizeExceeded) {
+			return err
+		}
+		message := fmt.Sprintf("The backup of %s needs more space than its size", name)
+		if size := cmp.Or(v.Config["size"], p.Config["volume.size"]); size != "" {
+			message += " of " + size
+		}
+		hint := r.sizeHint(view, v)
+		if reason == api.ProjectLimit {
+			hint += "; the size counts towards the project's limits.disk"
+		}
+		return api.Errorf(reason, "%s", message).WithDetail(storage.ErrSizeExceeded).WithHint("%s", hint)
+	}
+}
+
+// countsTowardsProject reports whether a project's disk limit depends on the size of a restored volume.
+func (r *restore) countsTowardsProject(view *state.View, p storage.Pool, v storage.Volume) bool {
+	if r.verify { // the temporary volume of a trial restore stands for one of the backup's subject
+		subject, _ := view.SnapshotParent(r.backup.SubjectID)
+		return view.LimitsDisk(subject.Project, subject.Pool)
+	}
+	return view.LimitsDisk(cmp.Or(v.Project, r.caller.Project), p.Name)
+}
+
+// sizeHint says how to repeat a restore with a larger size for v.
+func (r *restore) sizeHint(view *state.View, v storage.Volume) string {
+	switch {
+	case r.verify:
+		return "give it a larger size, or delete files from it and take a new backup"
+	case v.Kind == storage.KindContainer:
+		return r.rootSizeHint(view)
+	}
+	row, exists := view.Entity(v.ID)
+	if !exists {
+		row, exists = collect.Find(view.ReplacedVolumes(), func(row *state.Entity) bool { return row.Replacement.Spare == v.ID })
+	}
+	if exists && !row.Filling {
+		return fmt.Sprintf("run incus storage volume set %s %s size=SIZE, and repeat the command", row.Pool, row.Name)
+	}
+	if _, isAlone := restoredVolume(r.backup, r.post); isAlone {
+		return "repeat the command with -c size=SIZE"
+	}
+	return "restore the volume by itself: incus backup restore --volume POOL/VOLUME --as NAME -c size=SIZE"
+}
+
+func (r *restore) rootSizeHint(view *state.View) string {
+	i, exists := view.InstanceNamed(r.caller.Project, cmp.Or(r.post.Name, r.index.Instance.Name))
+	if !exists {
+		return "repeat the command with -d root,size=SIZE"
+	}
+	_, devices := view.Expand(i)
+	device, _ := state.RootDisk(devices)
+	if i.Phase == state.InstanceCreating {
+		return fmt.Sprintf("repeat the command with -d %s,size=SIZE", device)
+	}
+	verb := "set"
+	if i.Devices[device] == nil {
+		verb = "override"
+	}
+	hint := fmt.Sprintf("run incus config device %s %s %s size=SIZE, and repeat the command", verb, i.Name, device)
+	if !view.LacksData(i.ID) && !r.post.DiskOnly {
+		hint += " with --diskonly"
+	}
+	return hint
+}
