@@ -1,4 +1,4 @@
-# The commands of the project; `make help` lists them. Go and make are enough to
+# The commands of the project; `make help-all` lists them. Go and make are enough to
 # build, test and run the demo. The linters are fetched through the Go module proxy.
 
 GO          ?= go
@@ -30,10 +30,17 @@ GOBUILD = CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -ldflags "-s -w -X
 STATIC  = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) -trimpath"
 
 .DEFAULT_GOAL := help
-.PHONY: help build install uninstall package check test test-long test-tools test-vm lint apidiff deadcode fuzz histories liveness random chaos failures test-failover test-oci test-saturation bench demo demo-stop docs clean
+.PHONY: help help-all build install uninstall package check test test-long test-tools test-vm lint apidiff deadcode fuzz histories liveness random chaos failures test-failover test-oci test-saturation bench demo demo-stop docs clean
 
-help: ## list the commands
-	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-10s %s\n", $$1, $$2}' Makefile
+# Prints the targets whose names match a regular expression, with their descriptions.
+describe = awk -F ':.*\#\# ' '/^($(1)):.*\#\# /{printf "  make %-15s %s\n", $$1, $$2}' Makefile
+
+help:
+	@for target in demo demo-stop build check package; do $(call describe,'$$target'); done
+	@echo; echo "make help-all also lists the targets for installation, the full test suites and benchmarks."
+
+help-all:
+	@$(call describe,[a-z-]+)
 
 build: ## build bin/incusd and bin/incus
 	$(GOBUILD) -o "$(BIN)/" ./cmd/incusd ./cmd/incus
@@ -66,7 +73,7 @@ package-%:
 	$(if $(CROSSBIN),GOARCH=$* $(GOBUILD) -o "$(CROSSBIN)/" ./cmd/incusd ./cmd/incus)
 	@BIN="$(BIN)" CROSSBIN="$(CROSSBIN)" GOARCH=$* DIST="$(DIST)" VERSION="$(VERSION)" scripts/package
 
-check: vet ## vet, formatting, the quick tests, and a cluster test of each feature
+check: vet ## run the quick tests, go vet and the format check; make test runs the full suite
 	$(STATIC) GO="$(GO)" scripts/check
 
 .PHONY: test-programs
@@ -148,7 +155,7 @@ bench: build ## measure a cluster of three processes; prints a table
 demo: build ## start three servers that form a cluster; as root, also fail a container over
 	scripts/demo start
 
-demo-stop: ## end the demo's servers and remove their data
+demo-stop: ## stop the demo's servers and delete their data
 	scripts/demo stop
 
 docs: ## regenerate the reference pages in docs/ from the code
