@@ -4,6 +4,5 @@
 // and only then do both members delete the older checkpoints. The holder therefore has the round that the row names at every
 // moment. A member deletes other data only for a state.ReplicaCleanup or a state.DivergedCopy in a phase that says so.
 //
-// The package knows nothing of containers, nor of the detection of failures. It is unrelated to package replica, which manages
-// a member's copy of the Raft state.
+// The package knows nothing of containers, nor of the detection of failures.
 package replication
