@@ -220,7 +220,7 @@ const (
 // A Finding is a problem that the doctor has found in a cluster.
 type Finding struct {
 	Severity string `json:"severity" yaml:"severity"`
-	// Code is stable; docs/how-to/troubleshooting.md lists them.
+	// Code is stable; docs/reference/findings.md lists them.
 	Code string `json:"code" yaml:"code"`
 	// Members are the names of the affected members. It is empty if the whole cluster is affected.
 	Members []string `json:"members" yaml:"members"`

@@ -33,7 +33,7 @@ func TestEachNameIsThereAndEachPanelShowsSomething(t *testing.T) {
 	all[0].Incus("config", "set", "logging.ops.target.type=webhook", "logging.ops.target.address="+receiver.URL)
 	p := watch(t, all)
 
-	texts := read(t, rulesFile) + read(t, dashboardFile) + read(t, sources+"/docs/how-to/monitoring.md")
+	texts := read(t, rulesFile) + read(t, dashboardFile) + read(t, sources+"/docs/reference/monitoring.md")
 	for _, name := range regexp.MustCompile(`\b(incus|process)_\w+`).FindAllString(texts, -1) {
 		p.await(t, name+" or "+name+"_bucket")
 	}

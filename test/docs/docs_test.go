@@ -15,19 +15,19 @@ import (
 const root = "../.."
 
 func TestEveryFindingIsDocumented(t *testing.T) {
-	page := read(t, "docs/how-to/troubleshooting.md")
+	page := read(t, "docs/reference/findings.md")
 	documented := map[string]bool{}
 	for _, match := range regexp.MustCompile("(?m)^\\| `([a-z_]+)` \\|").FindAllStringSubmatch(page, -1) {
 		documented[match[1]] = true
 	}
 	for _, code := range findings.Codes() {
 		if !documented[string(code)] {
-			t.Errorf("docs/how-to/troubleshooting.md has no row for %s", code)
+			t.Errorf("docs/reference/findings.md has no row for %s", code)
 		}
 		delete(documented, string(code))
 	}
 	for code := range documented {
-		t.Errorf("docs/how-to/troubleshooting.md describes %s, which nothing finds", code)
+		t.Errorf("docs/reference/findings.md describes %s, which nothing finds", code)
 	}
 }
 

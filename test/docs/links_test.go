@@ -33,13 +33,36 @@ func TestArchitectureListsEveryDesignDocument(t *testing.T) {
 	checkIndex(t, "ARCHITECTURE.md", filesEndingIn(t, "/DESIGN.md"))
 }
 
-// Hints, comments, scripts and the package name pages too.
+// Hints, comments, scripts, alerts and the web interface name pages too. A quoted text after a page is the beginning of a heading.
 func TestPagesNamedInSourcesExist(t *testing.T) {
-	files := append(glob(t, "Makefile", "scripts/*", "packaging/*/*"), filesEndingIn(t, ".go")...)
-	name := regexp.MustCompile(`(docs/[\w/-]+\.md)(?:#([\w-]+))?`)
+	files := append(glob(t, "Makefile", "scripts/*", "packaging/*/*"), filesEndingIn(t, ".go", ".js", ".html", ".txtar")...)
+	name := regexp.MustCompile(`(docs/[\w/-]+\.md)(?:#([\w-]+)|, \\"([\w ]+)\\")?`)
 	for _, file := range files {
 		for _, match := range name.FindAllStringSubmatch(read(t, file), -1) {
 			checkLink(t, file, link{match[1], match[2]})
+			if heading := match[3]; heading != "" && !strings.Contains(read(t, match[1]), "# "+heading) {
+				t.Errorf("%s refers to the missing section %q of %s", file, heading, match[1])
+			}
+		}
+	}
+}
+
+// These hints send the reader to a guide for something specific, which must not move to another page.
+func TestGuidesHaveWhatHintsPromise(t *testing.T) {
+	for page, texts := range map[string][]string{
+		"bootstrap.md":     {"`storage_volumes`", "`cluster_groups`"}, // the keys of a preseed
+		"form-together.md": {"`initiator_address`", "`session_timeout`"},
+		"rejoin.md":        {"cluster_token:"},
+		"quorum-loss.md":   {"incusd cluster edit", "split brain"},
+		"firewall.md":      {"To persist it", "4789"},
+		"monitoring.md":    {"## Notifications", "job_name: incus"},
+		"certificates.md":  {"update-certificate"},
+		"upgrade.md":       {"## Downgrade"},
+	} {
+		for _, text := range texts {
+			if !strings.Contains(read(t, "docs/how-to/"+page), text) {
+				t.Errorf("%s lacks %q, for which a hint refers to it", page, text)
+			}
 		}
 	}
 }
@@ -114,12 +137,12 @@ func glob(t *testing.T, patterns ...string) []string {
 	return all
 }
 
-// filesEndingIn returns the files of the whole project whose path has a suffix, relative to root.
-func filesEndingIn(t *testing.T, suffix string) []string {
+// filesEndingIn returns the files of the whole project whose path has one of the suffixes, relative to root.
+func filesEndingIn(t *testing.T, suffixes ...string) []string {
 	t.Helper()
 	var files []string
 	err := fs.WalkDir(os.DirFS(root), ".", func(file string, _ fs.DirEntry, err error) error {
-		if strings.HasSuffix(file, suffix) {
+		if slices.ContainsFunc(suffixes, func(suffix string) bool { return strings.HasSuffix(file, suffix) }) {
 			files = append(files, file)
 		}
 		return err

@@ -1,9 +1,132 @@
 package hosts
 
-import "testing"
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"incusd/test/servers"
+)
 
 // These tests run the transcripts of the README, the tutorial and the guides on the cluster.
 
+func TestManualReadme(t *testing.T) {
+	newManual(t, "README.md").image().run()
+}
+
 func TestManualTutorial(t *testing.T) {
 	newManual(t, "docs/tutorial.md").image().run()
+}
+
+// reinstall gives a host an empty daemon. Its containers must be stopped.
+func (h *host) reinstall() {
+	h.t.Helper()
+	h.end()
+	servers.UnmountPools(h.state)
+	h.must(os.RemoveAll(h.state))
+	h.must(os.Mkdir(h.state, 0o711))
+	h.sh("ip link delete incusbr0 || true", "")
+	h.start()
+}
+
+// directory creates a directory that stands in for a path of the page.
+func (m *manual) directory(shown string) string {
+	m.replace[shown] = filepath.Join(m.dir, filepath.Base(shown))
+	m.must(os.Mkdir(m.replace[shown], 0o711))
+	return m.replace[shown]
+}
+
+func TestManualBootstrap(t *testing.T) {
+	m := newManual(t, "docs/how-to/bootstrap.md")
+	m.before["From a standalone server"] = m.on("server1").reinstall
+	m.before["From a preseed file"] = m.on("server1").reinstall
+	m.run()
+}
+
+func TestManualJoin(t *testing.T) {
+	m := newManual(t, "docs/how-to/join.md").cluster(1)
+	m.directory("/srv/pool")
+	m.run()
+}
+
+func TestManualMembers(t *testing.T) {
+	m := newManual(t, "docs/how-to/members.md").cluster(3)
+	m.on("server2").sh("ip address add 192.0.2.112/24 dev eth0", "")
+	m.run()
+}
+
+func TestManualWitness(t *testing.T) {
+	newManual(t, "docs/how-to/witness.md").cluster(2).run()
+}
+
+func TestManualCertificates(t *testing.T) {
+	m := newManual(t, "docs/how-to/certificates.md").cluster(1)
+	other := m.on("server2").state // for a key pair
+	m.on("server1").sh("cd "+m.work+"; cp "+other+"/server.crt cluster.crt; cp "+other+"/server.key cluster.key", "")
+	m.run()
+}
+
+func TestManualAudit(t *testing.T) {
+	newManual(t, "docs/how-to/audit.md").cluster(1).run()
+}
+
+func TestManualRemotes(t *testing.T) {
+	m := newManual(t, "docs/how-to/remotes.md").cluster(2).image()
+	m.on("server1").incus("launch", "debian/13", "web", "--target", "server1")
+	m.before["Copy and move between clusters"] = func() {
+		lab := m.on("server4")
+		lab.sh(`incus config set core.https_address=192.0.2.104; incus storage create local dir
+			incus profile device add default root disk path=/ pool=local`, "")
+		m.on("client").sh("incus remote add lab "+lab.sh("incus config trust add laptop --quiet", ""), "")
+	}
+	m.run()
+}
+
+func TestManualMaintenance(t *testing.T) {
+	m := newManual(t, "docs/how-to/maintenance.md").cluster(3).image()
+	m.on("server1").sh(`incus launch debian/13 app --target server1
+		incus launch debian/13 web --target server3; incus launch debian/13 db --target server3 -c cluster.evacuate=stop`, "")
+	m.run()
+}
+
+func TestManualTroubleshooting(t *testing.T) {
+	m := newManual(t, "docs/how-to/troubleshooting.md").cluster(3)
+	m.on("server1").incus("config", "set", "cluster.offline_threshold=11")
+	m.on("server3").kill()
+	m.run()
+}
+
+func TestManualQuorumLoss(t *testing.T) {
+	m := newManual(t, "docs/how-to/quorum-loss.md").cluster(3)
+	m.on("server2").kill()
+	m.on("server3").kill()
+	m.varies = []string{`segment ID: \d+`, `entry \d+ of term \d+`, `\d{8}T\d{6}Z`}
+	m.before["incus admin init"] = m.on("server2").spawnAndAwaitSocket
+	m.run()
+}
+
+// awaitRecord waits until a dir pool has the recovery record of an instance, which the daemon writes asynchronously.
+func (h *host) awaitRecord(pool, instance string) {
+	h.t.Helper()
+	h.await(`grep -rl --exclude-dir=rootfs '"`+instance+`"' `+pool, "^/")
+}
+
+func TestManualRejoin(t *testing.T) {
+	m := newManual(t, "docs/how-to/rejoin.md").cluster(2).image()
+	m.on("server1").incus("launch", "debian/13", "web", "--target", "server2")
+	m.on("server2").awaitRecord(m.on("server2").state+"/storage-pools/local", "web")
+	m.on("server2").stop()
+	m.on("server1").incus("cluster", "remove", "server2", "--force", "--yes")
+	m.before["2. Join with the token"] = m.on("server2").spawnAndAwaitSocket
+	m.run()
+}
+
+func TestManualRecoverPools(t *testing.T) {
+	m := newManual(t, "docs/how-to/recover-pools.md").image()
+	h := m.on("server1")
+	pool := m.directory("/srv/pool")
+	h.sh("incus storage create local dir source="+pool+"; incus create debian/13 web --storage local", "")
+	h.awaitRecord(pool, "web")
+	h.reinstall()
+	m.run()
 }

@@ -159,11 +159,17 @@ func (m *manual) follow(s step) {
 	case command == "systemctl stop incus.socket incus.service":
 		h.stop()
 	case command == "systemctl start incus":
-		h.spawn()
-		h.await("incus query /1.0 >/dev/null && echo responds", "responds")
+		h.spawnAndAwaitSocket()
 	default:
 		m.check(h, s)
 	}
+}
+
+// spawnAndAwaitSocket starts the daemon, and waits as systemd does: until it responds, with or without a quorum.
+func (h *host) spawnAndAwaitSocket() {
+	h.t.Helper()
+	h.spawn()
+	h.await("incus query /1.0 >/dev/null && echo responds", "responds")
 }
 
 func withoutComment(command string) string {
@@ -240,6 +246,11 @@ func (m *manual) execute(h *host, s step) (screen string, err error) {
 func (m *manual) asOnPage(output string) string {
 	for _, h := range m.byName {
 		output = strings.ReplaceAll(output, h.state, "/var/lib/incus")
+	}
+	for shown, actual := range m.replace {
+		if filepath.IsAbs(actual) {
+			output = strings.ReplaceAll(output, actual, shown)
+		}
 	}
 	return strings.ReplaceAll(output, m.work, "/root")
 }

@@ -180,7 +180,7 @@ func patternOf(value string, patterns []string) string {
 }
 
 // question splits a line of a dialogue into the program's question and the reader's answer.
-var question = regexp.MustCompile(`^(.*\[default=[^\]]*\]:?|.*\(yes/no\):?|.*(?:token|password):)(?: (.*))?$`)
+var question = regexp.MustCompile(`^(.*\[default=[^\]]*\]:?|.*\(yes/no\):?|.*(?:token|password):|Choose ".*":)(?: (.*))?$`)
 
 // answerTo returns the answer that the page gives to a question. Where the page omits lines, the answer is the default.
 func (s step) answerTo(asked string) (answer string, ok bool) {

@@ -3,7 +3,7 @@ package findings
 // A Code names a kind of finding. Codes are stable: scripts compare them.
 type Code string
 
-// Kinds of findings; docs/how-to/troubleshooting.md explains each.
+// Kinds of findings; docs/reference/findings.md explains each.
 const (
 	NoQuorum         Code = "no_quorum"
 	WriteFailed      Code = "write_failed"

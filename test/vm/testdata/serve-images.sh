@@ -1,6 +1,6 @@
 #!/bin/bash
 # Serves /share/streams on the guest's loopback under the name of the "images" remote, with a certificate that the guest
-# trusts, so that the README's commands run unchanged.
+# trusts, so that the manual's commands run unchanged.
 set -e
 [ -e /share/streams ] # never on a developer's host
 

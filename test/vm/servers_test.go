@@ -45,7 +45,7 @@ func TestSmoke(t *testing.T) {
 	g.says("incus config set web limits.memory=512MiB; cat /sys/fs/cgroup/lxc.payload.*/{memory.max,pids.max,cpuset.cpus}", "^536870912\n200\n0$")
 }
 
-func TestReadmeOnTwoServers(t *testing.T) {
+func TestTwoServers(t *testing.T) {
 	first, second := newGuest(t, "server1"), newGuest(t, "server2")
 	first.serveImages()
 	second.serveImages()
