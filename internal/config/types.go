@@ -143,7 +143,7 @@ var macTemplate = keys.Checked("MAC address with `x` placeholders", func(value s
 })
 
 const compressors = "`bzip2`, `gzip`, `lz4`, `lzma`, `xz`, `zstd`, `none`, " +
-	"optionally followed by [options](../how-to/export.md#compression) such as `-9`"
+	"optionally followed by [options](archives.md#compression) such as `-9`"
 
 // compressor accepts what an export or a publication on this member can use.
 var compressor = keys.Checked(compressors, func(value string) error {

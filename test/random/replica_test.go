@@ -158,7 +158,7 @@ func (w *world) recoverDiverged(anchor *node) {
 	})
 }
 
-// discardFormerReplicas follows docs/how-to/replicas.md. The owners have recovered their data before.
+// discardFormerReplicas follows docs/reference/replicas.md. The owners have recovered their data before.
 func (w *world) discardFormerReplicas(n *node) {
 	for _, v := range w.scan(n).Skipped {
 		if w.hasReplicas && v.Type == api.RecoverSnapshot && (strings.Contains(v.Note, "former replica") || strings.Contains(v.Note, "assigns it to another member")) {

@@ -105,7 +105,7 @@ var onNetwork = slices.Concat(
 	tagged,
 )
 
-const cidrUse = "in CIDR form, the address of an [application container](../how-to/applications.md#addresses)"
+const cidrUse = "in CIDR form, the address of an [application container](applications.md#addresses)"
 
 var gateways = keys.Table{
 	keys.New("ipv4.gateway", addressOr(4, "none"), "(the network's)", "Default IPv4 gateway of an application container"),

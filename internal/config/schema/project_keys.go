@@ -54,7 +54,7 @@ var workingProjectKeys = keys.Table{
 	keys.New("limits.processes", keys.Count, "(unlimited)", "Maximum sum of the instances' `limits.processes`, which each must then set"),
 
 	keys.New("restricted", keys.Bool, "false", "Whether the `restricted.*` keys and their defaults are enforced"),
-	keys.New("restricted.backups", allowOrBlock, "block", "[Exports, stored backups](../how-to/export.md) and backups to repositories"),
+	keys.New("restricted.backups", allowOrBlock, "block", "[Exports, stored backups](archives.md) and backups to repositories"),
 	keys.New("restricted.cluster.groups", keys.StrictList("list of names", name), "(all)",
 		"Cluster groups whose members may host the project's instances"),
 	keys.New("restricted.cluster.target", allowOrBlock, "block",
