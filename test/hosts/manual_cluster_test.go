@@ -56,7 +56,7 @@ func TestManualMembers(t *testing.T) {
 }
 
 func TestManualWitness(t *testing.T) {
-	newManual(t, "docs/how-to/witness.md").cluster(2).run()
+	newManual(t, "docs/how-to/witness.md").cluster(2).bridge().run()
 }
 
 func TestManualCertificates(t *testing.T) {
