@@ -66,11 +66,11 @@ var limits = map[string]string{
 	"Total length of the sparse files, with their holes":         fmt.Sprintf("%d TiB", archive.MaxSparse>>40),
 	"Request body":                                               size(api.MaxBody),
 
-	"Instances, volumes, profiles, images, aliases, networks, forwards, ACLs, address sets, warnings":                number(state.DefaultShare) + "%",
-	"Snapshots, and the size of their configuration; see [their limits](snapshots.md#projects-and-limits)": number(state.DefaultShare) + "%",
-	"Addresses of a shared overlay, and of its DHCP ranges; `restricted.share` only raises it":                       number(state.MinSubnetShare) + "%",
-	"DHCP range of a shared ordinary bridge, with two addresses per NIC; `restricted.share` only raises it":          number(state.MinSubnetShare) + "%",
-	"Running operations per member, at which restricted clients can change nothing in the project":                   number(operations.MaxPerProject),
+	"Instances, volumes, profiles, images, aliases, networks, forwards, ACLs, address sets, warnings":       number(state.DefaultShare) + "%",
+	"Snapshots, and the size of their configuration; see [their limits](snapshots.md#projects-and-limits)":  number(state.DefaultShare) + "%",
+	"Addresses of a shared overlay, and of its DHCP ranges; `restricted.share` only raises it":              number(state.MinSubnetShare) + "%",
+	"DHCP range of a shared ordinary bridge, with two addresses per NIC; `restricted.share` only raises it": number(state.MinSubnetShare) + "%",
+	"Running operations per member, at which restricted clients can change nothing in the project":          number(operations.MaxPerProject),
 
 	"Index, manifest or configuration":         size(oci.MaxManifest),
 	"Layers":                                   number(oci.MaxLayers),
