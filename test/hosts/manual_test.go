@@ -18,7 +18,7 @@ import (
 )
 
 // A manual runs the transcripts of one page on a terminal, as its reader would, and compares their output with the page.
-// docs/explanation/testing.md describes what a page may contain. The runner substitutes:
+// test/DESIGN.md describes what a page may contain. The runner substitutes:
 //
 //   - for apt install of the package, the daemon that each host has already started; test/install covers the package;
 //   - for systemctl stop and start, SIGTERM and a new daemon process;

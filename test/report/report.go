@@ -140,7 +140,7 @@ func (r *report) summarize() bool {
 		}
 	}
 	r.list("Expected skips", expected)
-	r.list("Unexpected skips (these fail the run with CI=true; see docs/explanation/testing.md)", unexpected)
+	r.list("Unexpected skips (these fail the run with CI=true; see test/DESIGN.md)", unexpected)
 	r.list("Failures", r.failures)
 	fmt.Fprintf(r.out, "\n%d passed, %d failed, %d skipped\n", r.passed, len(r.failures), len(r.skips))
 	return r.passed > 0 && len(r.failures) == 0 && (!r.strict || len(unexpected) == 0)
