@@ -25,6 +25,23 @@ func TestLinksAndAnchorsResolve(t *testing.T) {
 	}
 }
 
+// scripts/install copies the manual, the README and the changelog without the source tree.
+func TestInstalledPagesLinkOnlyToInstalledFiles(t *testing.T) {
+	pages := glob(t, "README.md", "CHANGELOG.md", "docs/*.md", "docs/*/*.md")
+	installed := append(glob(t, "docs/*/*"), pages...)
+	script := read(t, "scripts/install")
+	_, rewrite, _ := strings.Cut(script, "sed -i")
+	rewrite, _, _ = strings.Cut(rewrite, "\n")
+	for _, page := range pages {
+		for _, l := range links(page, read(t, page)) {
+			becomesText := page == "README.md" && l.anchor == "" && strings.Contains(rewrite, regexp.QuoteMeta(l.file))
+			if !slices.Contains(installed, l.file) && !becomesText {
+				t.Errorf("%s links to %s, which is not installed", page, l.file)
+			}
+		}
+	}
+}
+
 func TestIndexListsEveryPage(t *testing.T) {
 	checkIndex(t, "docs/README.md", glob(t, "docs/*.md", "docs/*/*.md"))
 }
