@@ -118,3 +118,16 @@ func (m *Manager) maintainQuotas(ctx context.Context, d *btrfsDriver, p Pool) (e
 	}
 	return err
 }
+
+// Maintain distributes the quotas of volumes over their nested subvolumes.
+func (d *btrfsDriver) Maintain(ctx context.Context, m *Manager, p Pool) {
+	var err error
+	_ = m.usePool(ctx, p, func(driver) error { // an unavailable pool has its own warning
+		err = m.maintainQuotas(ctx, d, p)
+		return nil
+	})
+	if err != nil && m.upkeep.begin(p) { // which limits the rate of the messages
+		m.cfg.Log.Warn("applying quotas to nested subvolumes failed; retrying", "pool", p.Name, "err", err)
+		m.upkeep.finish(p, nil, false)
+	}
+}

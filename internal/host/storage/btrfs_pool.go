@@ -36,8 +36,11 @@ func (d *btrfsDriver) Available(ctx context.Context) (string, error) {
 	return strings.TrimPrefix(line, "btrfs-progs v"), nil
 }
 
-func (d *btrfsDriver) Features(Pool) Features {
-	return Features{CachesImages: true, LimitsSize: true, TearsWrites: true}
+func (d *btrfsDriver) Features(p Pool) Features {
+	return Features{
+		CachesImages: true, LimitsSize: true, TearsWrites: true, Subvolumes: true, ErasesSource: true,
+		Root: d.root(p), SharesFilesystem: d.isSubvolume(p),
+	}
 }
 
 // isSubvolume reports whether the pool is a subvolume of an existing btrfs.

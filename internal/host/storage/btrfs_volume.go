@@ -39,6 +39,25 @@ func (d *btrfsDriver) Snapshot(_ context.Context, p Pool, source, snapshot Volum
 	return snapshotTree(source.pathIn(root), snapshot.pathIn(root), snapshot.Kind == KindSnapshot)
 }
 
+func (d *btrfsDriver) CanCapture(context.Context, *capture) (bool, error) { return true, nil }
+
+// IsAtomic is true only for one volume without nested subvolumes, because subvolumes are captured one after the other.
+func (d *btrfsDriver) IsAtomic(group []*capture) bool {
+	subvolume, err := openDir(group[0].from.pathIn(d.root(group[0].pool)))
+	if err != nil {
+		return false // a needless freeze is harmless, and the operation reports the error
+	}
+	defer subvolume.Close()
+	nested, err := listNested(subvolume)
+	return err == nil && len(nested) == 0 && len(group) == 1
+}
+
+func (d *btrfsDriver) Capture(ctx context.Context, group []*capture) error {
+	return captureEach(ctx, group, d.Snapshot)
+}
+
+func (d *btrfsDriver) CompleteCapture(context.Context, *capture) error { return nil }
+
 // configureNew applies the options of a new volume, whose content may have brought along those of its source. uncommitted is
 // as for limitNew.
 func (d *btrfsDriver) configureNew(ctx context.Context, p Pool, v Volume, uncommitted bool) error {

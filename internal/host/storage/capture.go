@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -9,10 +10,16 @@ import (
 	"incusd/internal/durable"
 )
 
+// Snapshots, copies, backups and transfers all fix the content of their volumes in the same steps: plan, passes over the volumes
+// that have no snapshots, and fix. A transfer sends its passes (transfer_capture.go); the others copy them (capture_copy.go).
+
 // A CaptureSource is a container or custom volume that is captured together with others.
 type CaptureSource struct {
 	Pool   Pool
 	Volume Volume
+	// Exclude, if set, keeps out the writers that no freeze stops until admit is called. It is called only before a volume is copied
+	// by a means that they could redirect. If it fails, that means is not used.
+	Exclude func(ctx context.Context) (admit func(), err error)
 }
 
 // Captured is the content of a volume at one moment. Nothing modifies it. A reader must not follow its symbolic links.
@@ -26,7 +33,7 @@ type Captured struct {
 	History string
 }
 
-// A Freezer stops all writers of a group of volumes until thaw is called.
+// A Freezer stops all writers of a group of volumes until thaw is called. A nil Freezer says that no container uses them.
 type Freezer = func(ctx context.Context) (thaw func(), err error)
 
 // Capture fixes the content of volumes at one moment, in any pools. It calls freeze at most once, and not at all if one atomic
@@ -47,7 +54,7 @@ func (m *Manager) Capture(ctx context.Context, sources []CaptureSource, freeze F
 		g.cleanups = append(g.cleanups, discard)
 		m.awaitWrites(ctx, c)
 	}
-	if err = g.take(ctx, freeze); err == nil {
+	if err = m.complete(ctx, g.captures, g.take(ctx, freeze)); err == nil {
 		captured, err = g.open(ctx)
 	}
 	if err != nil {
@@ -57,7 +64,7 @@ func (m *Manager) Capture(ctx context.Context, sources []CaptureSource, freeze F
 	return captured, sync.OnceFunc(g.close), nil
 }
 
-// CreateSnapshots is CreateSnapshot for volumes at one moment, which it captures as Capture does. ids correspond to sources.
+// CreateSnapshots takes snapshots of volumes, which it captures as Capture does. ids correspond to sources, and are new.
 // The first snapshot is completed last, so after a crash all exist if that one does. After an error the caller deletes them.
 func (m *Manager) CreateSnapshots(ctx context.Context, sources []CaptureSource, ids []string, freeze Freezer) error {
 	g, err := m.openGroup(ctx, sources)
@@ -74,7 +81,28 @@ func (m *Manager) CreateSnapshots(ctx context.Context, sources []CaptureSource, 
 		m.temporary.Store(ids[n], nil) // no sweep takes it for the remains of a crash
 		defer m.temporary.Delete(ids[n])
 	}
-	return withReason(g.take(ctx, freeze))
+	return withReason(m.complete(ctx, g.captures, g.take(ctx, freeze)))
+}
+
+// CopyVolume is CloneVolume for a source that may be in use, which it captures as Capture does.
+func (m *Manager) CopyVolume(ctx context.Context, from CaptureSource, to Volume, freeze Freezer) error {
+	if err := cmp.Or(to.validate(), requireSameContent(from.Volume, to)); err != nil {
+		return err
+	}
+	g, err := m.openGroup(ctx, []CaptureSource{from})
+	if err != nil {
+		return err
+	}
+	defer g.close()
+	if !m.NeedsFreeze(from.Pool, from.Volume) {
+		freeze = nil
+	}
+	c := g.captures[0]
+	defer m.volumes.Lock(volumeLockKey(c.pool, to))() // out of order, but no holder of the source's lock waits for a new volume
+	return withReason(m.create(ctx, c.driver, c.pool, to, func(staging Volume) error {
+		c.to, c.durable = staging, true
+		return g.take(ctx, freeze)
+	}))
 }
 
 // A capture is a snapshot or a copy of a volume that is being taken. to has its staging name.
@@ -82,8 +110,13 @@ type capture struct {
 	driver   driver
 	pool     Pool
 	from, to Volume
-	// copy is nil unless the pool cannot snapshot the volume.
+	exclude  func(ctx context.Context) (admit func(), err error)
+	// inPlace is set if the volume itself is read, because no snapshot of it can be taken.
+	inPlace bool
+	// copy is nil unless a volume that is read in place is copied in passes.
 	copy *liveCopy
+	// size is the space in bytes that a copy will take in its pool; 0 if unknown.
+	size uint64
 	// durable says that the result must survive a power failure once it has its final name.
 	durable bool
 	// asOf is the delta.Options.AsOf of a snapshot.
@@ -92,14 +125,125 @@ type capture struct {
 
 func (c *capture) result() Volume { return c.to.withSuffix("") }
 
-// A groupSnapshotter is a Snapshotter that fixes the content of several volumes in one short step, and creates the usable
-// snapshots afterwards. DeleteVolume of capture.to removes the remains of both steps.
-type groupSnapshotter interface {
-	Capture(ctx context.Context, group []*capture) error
-	CompleteCapture(ctx context.Context, c *capture) error
+// isWritable reports whether the result is a volume with its own size and options, which only CreateVolume and CloneVolume apply.
+func (c *capture) isWritable() bool { return c.to.Kind == KindContainer || c.to.Kind == KindCustom }
+
+// plan decides whether a volume is captured by a snapshot, or read in place. The caller may have decided on the latter.
+func (m *Manager) plan(ctx context.Context, c *capture) error {
+	defer m.volumes.RLock(volumeLockKey(c.pool, c.from))()
+	if err := requireVolume(ctx, c.driver, c.pool, c.from); err != nil {
+		return err
+	}
+	d, ok := c.driver.(capturer)
+	if !ok || c.inPlace {
+		c.inPlace = true
+		return nil
+	}
+	possible, err := d.CanCapture(ctx, c)
+	c.inPlace = !possible
+	return err
 }
 
-// A captureGroup is one call of Capture or CreateSnapshots.
+// fix fixes the content of volumes under one freeze: lastPass reads those that are read in place, and the others get snapshots.
+// After an error the caller deletes the remains.
+func (m *Manager) fix(ctx context.Context, captures []*capture, freeze Freezer, lastPass func() error) error {
+	snapshots := slices.DeleteFunc(slices.Clone(captures), func(c *capture) bool { return c.inPlace })
+	if freeze != nil {
+		if err := m.flushSources(ctx, captures); err != nil {
+			return err
+		}
+		thaw, err := freeze(ctx)
+		if err != nil {
+			return err
+		}
+		defer thaw()
+	}
+	if err := lastPass(); err != nil {
+		return err
+	}
+	return m.takeSnapshots(ctx, snapshots)
+}
+
+// flushSources writes out the dirty data for which the snapshots would otherwise wait during the freeze.
+func (m *Manager) flushSources(ctx context.Context, captures []*capture) error {
+	for _, c := range captures {
+		// A volume that is not frozen gains nothing, and would wait for the other volumes of a btrfs pool.
+		if c.inPlace || c.from.isBlock() || len(captures) == 1 && !m.NeedsFreeze(c.pool, c.from) {
+			continue
+		}
+		path, err := m.openContent(ctx, c.driver, c.pool, c.from)
+		if err != nil {
+			return err
+		}
+		if err := durable.SyncFS(path); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (m *Manager) takeSnapshots(ctx context.Context, captures []*capture) error {
+	var keys []string
+	groups := map[capturer][]*capture{}
+	for _, c := range captures {
+		keys = append(keys, volumeLockKey(c.pool, c.from), volumeLockKey(c.pool, c.result()))
+		d := c.driver.(capturer)
+		groups[d] = append(groups[d], c)
+	}
+	slices.Sort(keys)
+	for _, key := range slices.Compact(keys) {
+		defer m.volumes.Lock(key)()
+	}
+	for d, group := range groups {
+		if err := d.Capture(ctx, group); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// captureEach is capturer.Capture for a driver that takes one snapshot at a time.
+func captureEach(ctx context.Context, group []*capture, snapshot func(ctx context.Context, p Pool, from, to Volume) error) error {
+	for _, c := range group {
+		if err := snapshot(ctx, c.pool, c.from, c.to); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// complete gives the results of captures their final names, the first one last. If that fails, or if failure is not nil, it deletes
+// the remains instead.
+func (m *Manager) complete(ctx context.Context, captures []*capture, failure error) error {
+	for _, c := range slices.Backward(captures) {
+		if failure == nil {
+			failure = m.completeCapture(ctx, c)
+		}
+	}
+	if failure == nil {
+		return nil
+	}
+	for _, c := range captures {
+		failure = withCleanupError(failure, m.deleteVolume(context.WithoutCancel(ctx), c.driver, c.pool, c.to))
+	}
+	return failure
+}
+
+func (m *Manager) completeCapture(ctx context.Context, c *capture) error {
+	defer m.volumes.Lock(volumeLockKey(c.pool, c.result()))()
+	if !c.inPlace {
+		if err := c.driver.(capturer).CompleteCapture(ctx, c); err != nil {
+			return err
+		}
+	}
+	err := c.driver.RenameVolume(ctx, c.pool, c.to, c.result())
+	if !c.durable {
+		return err
+	}
+	return syncAfter(ctx, c.driver, c.pool, err)
+}
+
+// A captureGroup is one call of Capture, CreateSnapshots or CopyVolume.
 type captureGroup struct {
 	*Manager
 	captures []*capture
@@ -123,7 +267,7 @@ func (m *Manager) openGroup(ctx context.Context, sources []CaptureSource) (*capt
 			g.close()
 			return nil, withReason(err)
 		}
-		g.captures = append(g.captures, &capture{driver: d, pool: source.Pool, from: source.Volume})
+		g.captures = append(g.captures, &capture{driver: d, pool: source.Pool, from: source.Volume, exclude: source.Exclude})
 	}
 	return g, nil
 }
@@ -134,10 +278,14 @@ func (g *captureGroup) close() {
 	}
 }
 
-// take creates the volumes of all captures.
+// take creates the volumes of all captures under their staging names.
 func (g *captureGroup) take(ctx context.Context, freeze Freezer) error {
+	defer g.closeCopies() // an open file would keep a volume from being renamed or deleted
 	for _, c := range g.captures {
 		if err := g.plan(ctx, c); err != nil {
+			return err
+		}
+		if err := g.planCopy(ctx, c, freeze == nil); err != nil {
 			return err
 		}
 	}
@@ -145,72 +293,26 @@ func (g *captureGroup) take(ctx context.Context, freeze Freezer) error {
 		return err
 	}
 	if g.isAtomic() {
-		return g.takeSnapshots(ctx, g.captures, func() {})
+		freeze = nil
 	}
-	if err := g.prepareFreeze(ctx); err != nil {
+	if freeze != nil {
+		if err := g.precopy(ctx); err != nil {
+			return err
+		}
+	}
+	if err := g.fix(ctx, g.captures, freeze, func() error { return g.finishCopies(ctx) }); err != nil {
 		return err
 	}
-	resume, err := freeze(ctx)
-	if err != nil {
-		return err
-	}
-	thaw := sync.OnceFunc(resume)
-	defer thaw()
-	if err := g.updateCopies(ctx); err != nil {
-		return err
-	}
-	return g.takeSnapshots(ctx, g.captures, thaw)
-}
-
-// plan decides whether a volume is captured by a snapshot or by a copy.
-func (g *captureGroup) plan(ctx context.Context, c *capture) (err error) {
-	defer g.volumes.Lock(volumeLockKey(c.pool, c.from))()
-	if err := requireVolume(ctx, c.driver, c.pool, c.from); err != nil {
-		return err
-	}
-	_, hasSnapshots := c.driver.(Snapshotter)
-	if lvm, ok := c.driver.(*lvmDriver); ok && c.durable {
-		hasSnapshots, err = lvm.canSnapshotThin(ctx, c.pool, c.from)
-	} else if ok {
-		hasSnapshots, err = lvm.canSendFromSnapshot(ctx, c.pool, c.from)
-	}
-	if err != nil || hasSnapshots {
-		return err
-	}
-	return g.planCopy(ctx, c)
+	return g.syncCopies()
 }
 
 // isAtomic reports whether a single step of a driver captures all volumes.
 func (g *captureGroup) isAtomic() bool {
-	first := g.captures[0]
-	switch d := first.driver.(type) {
-	case *zfsDriver:
-		return !slices.ContainsFunc(g.captures, func(c *capture) bool { return c.driver != d || d.zpool(c.pool) != d.zpool(first.pool) })
-	case *btrfsDriver:
-		return len(g.captures) == 1 && !g.NeedsFreeze(first.pool, first.from)
+	first := g.captures[0].driver
+	if slices.ContainsFunc(g.captures, func(c *capture) bool { return c.inPlace || c.driver != first }) {
+		return false
 	}
-	return len(g.captures) == 1 && first.copy == nil
-}
-
-// prepareFreeze does the work that would otherwise prolong the freeze: it copies the bulk of the volumes without snapshots, and
-// writes out the dirty data of the others.
-func (g *captureGroup) prepareFreeze(ctx context.Context) error {
-	if err := g.precopy(ctx); err != nil {
-		return err
-	}
-	for _, c := range g.captures {
-		if c.copy != nil || c.from.isBlock() {
-			continue
-		}
-		path, err := g.openContent(ctx, c.driver, c.pool, c.from)
-		if err == nil {
-			err = durable.SyncFS(path)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+	return first.(capturer).IsAtomic(g.captures)
 }
 
 // open mounts the results.
@@ -218,7 +320,7 @@ func (g *captureGroup) open(ctx context.Context) ([]Captured, error) {
 	captured := make([]Captured, len(g.captures))
 	for n, c := range g.captures {
 		path, err := contentPath(ctx, c.driver, c.pool, c.result())
-		if _, isBtrfs := c.driver.(*btrfsDriver); err == nil && isBtrfs && !c.from.isBlock() {
+		if err == nil && c.driver.Features(c.pool).Subvolumes && !c.from.isBlock() {
 			captured[n].Subvolumes, err = listSubvolumes(path, "")
 		}
 		if err != nil {
@@ -227,73 +329,4 @@ func (g *captureGroup) open(ctx context.Context) ([]Captured, error) {
 		captured[n].Path, captured[n].History = path, g.history(ctx, c, path)
 	}
 	return captured, nil
-}
-
-// takeSnapshots completes captures, the first one last. It calls thaw as soon as their content is fixed.
-func (m *Manager) takeSnapshots(ctx context.Context, captures []*capture, thaw func()) error {
-	err := m.fixContent(ctx, captures)
-	thaw()
-	for _, c := range slices.Backward(captures) {
-		if err == nil {
-			err = m.completeCapture(ctx, c)
-		}
-	}
-	if err != nil {
-		for _, c := range captures {
-			err = withCleanupError(err, m.deleteVolume(context.WithoutCancel(ctx), c.driver, c.pool, c.to))
-		}
-	}
-	return err
-}
-
-// fixContent is the part of taking snapshots that needs the freeze.
-func (m *Manager) fixContent(ctx context.Context, captures []*capture) (err error) {
-	var keys []string
-	for _, c := range captures {
-		keys = append(keys, volumeLockKey(c.pool, c.from), volumeLockKey(c.pool, c.result()))
-	}
-	slices.Sort(keys)
-	for _, key := range slices.Compact(keys) {
-		defer m.volumes.Lock(key)()
-	}
-	groups := map[groupSnapshotter][]*capture{}
-	for _, c := range captures {
-		if c.copy != nil {
-			continue
-		}
-		switch d := c.driver.(type) {
-		case groupSnapshotter:
-			groups[d] = append(groups[d], c)
-		case Snapshotter:
-			err = d.Snapshot(ctx, c.pool, c.from, c.to)
-		case *lvmDriver:
-			err = d.snapshotThin(ctx, c.pool, c.from, c.to)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	for d, group := range groups {
-		if err := d.Capture(ctx, group); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// completeCapture makes the result of fixContent a usable volume with its final name.
-func (m *Manager) completeCapture(ctx context.Context, c *capture) (err error) {
-	defer m.volumes.Lock(volumeLockKey(c.pool, c.result()))()
-	if d, ok := c.driver.(groupSnapshotter); ok {
-		err = d.CompleteCapture(ctx, c)
-	} else if c.copy != nil && c.durable {
-		err = flushVolume(c.copy.target)
-	}
-	if err == nil {
-		err = c.driver.RenameVolume(ctx, c.pool, c.to, c.result())
-	}
-	if !c.durable {
-		return err
-	}
-	return syncAfter(ctx, c.driver, c.pool, err)
 }

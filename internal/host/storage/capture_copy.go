@@ -3,52 +3,68 @@ package storage
 import (
 	"context"
 	"io/fs"
+	"math"
 	"os"
-	"path/filepath"
 	"syscall"
 	"time"
 
 	"incusd/api"
+	"incusd/internal/durable"
 	"incusd/internal/durable/reserve"
+	"incusd/internal/host/storage/delta"
+	"incusd/internal/wait"
+)
+
+const (
+	// longCopyPass is longPass for a local copy.
+	longCopyPass = time.Second
+	// fewChanges is the work in bytes that is left to the freeze without another pass.
+	fewChanges = 8 << 20
 )
 
 // A liveCopy captures a volume that its pool cannot snapshot. It copies the files while they are in use, and then applies their
-// changes. Unlike cp, the file delta cannot be redirected by a running container.
+// changes. Unlike cp, it cannot be redirected by a running container.
 type liveCopy struct {
-	mirror
-	// source and target are directories, or block devices.
-	source, target string
-	// size is the space that the copy takes in its pool, in bytes.
-	size uint64
+	// update is one pass; see delta.Mirror.Update.
+	update func(ctx context.Context, target string, last bool) (postponed int64, err error)
+	// close may be nil.
+	close func()
+	// target is the directory of the copy; "" before the first pass.
+	target    string
+	writeback *durable.Writeback
 }
 
-// planCopy chooses the size of a copy. The caller holds the lock of the source.
-func (g *captureGroup) planCopy(ctx context.Context, c *capture) error {
-	source, err := contentPath(ctx, c.driver, c.pool, c.from)
+// planCopy chooses how a volume that is read in place is copied: in passes, or else by the driver's CloneVolume during the freeze.
+// idle says that no container uses the volume.
+func (g *captureGroup) planCopy(ctx context.Context, c *capture, idle bool) error {
+	if !c.inPlace {
+		c.inPlace = c.isWritable()
+		return nil
+	}
+	if idle && c.durable && g.excludeWriters(ctx, c) {
+		return nil
+	}
+	source, err := g.openContent(ctx, c.driver, c.pool, c.from)
 	if err != nil {
 		return err
 	}
-	lvm, isLVM := c.driver.(*lvmDriver)
-	c.copy = &liveCopy{mirror: mirror{host: g.host, block: c.from.isBlock(), live: true, flat: !isLVM}, source: source}
-	g.cleanups = append(g.cleanups, c.copy.close)
-	switch {
-	case c.from.isBlock():
-		var size int64
-		size, err = imageSize(source)
-		c.to = c.to.withSize(uint64(size))
-	case isLVM:
-		c.to, err = lvm.sizedForCopy(ctx, c.pool, c.from, source, c.to)
-	}
-	switch {
-	case err != nil:
-	case isLVM && (lvm.thinPool(c.pool) == "" || c.from.isBlock()):
-		c.copy.size, err = c.to.capacity(c.pool)
-	case c.from.isBlock():
-		c.copy.size, err = diskUsage(ctx, filepath.Dir(source))
-	default:
-		c.copy.size, err = diskUsage(ctx, source)
+	d := c.driver.(copier)
+	if c.size, err = d.PlanCopy(ctx, c, source); err == nil && !c.from.isBlock() { // no container can attach a block volume
+		c.copy = d.NewCopy(source)
 	}
 	return err
+}
+
+// excludeWriters reports whether CloneVolume is safe for a volume whose containers are stopped or frozen, until the group is closed.
+func (g *captureGroup) excludeWriters(ctx context.Context, c *capture) bool {
+	if c.exclude == nil || !c.driver.Features(c.pool).PlainDirectories {
+		return true
+	}
+	admit, err := c.exclude(ctx)
+	if err == nil {
+		g.cleanups = append(g.cleanups, admit)
+	}
+	return err == nil
 }
 
 // diskUsage estimates the bytes that the files in a directory take. The tree may change meanwhile.
@@ -75,9 +91,7 @@ func diskUsage(ctx context.Context, dir string) (bytes uint64, err error) {
 func (g *captureGroup) checkSpace(ctx context.Context) error {
 	needed := map[string]uint64{} // by pool
 	for _, c := range g.captures {
-		if c.copy != nil {
-			needed[c.pool.Name] += c.copy.size
-		}
+		needed[c.pool.Name] += c.size
 		err := g.guarded(ctx, c.pool, func(ctx context.Context) error { return g.checkRoom(ctx, c, needed[c.pool.Name]) })
 		if err != nil {
 			return err
@@ -102,50 +116,103 @@ func (g *captureGroup) checkRoom(ctx context.Context, c *capture, needed uint64)
 	return reserve.FromContext(ctx).Check(int64(needed))
 }
 
-// precopy creates the copies. As in a round, passes are repeated while they are long, because the changes during a pass prolong
-// the freeze.
+// precopy copies the bulk of the files before the freeze. The changes during a pass and the files that it has postponed prolong the
+// freeze, so passes are repeated while they are long or postpone much, and that amount shrinks.
 func (g *captureGroup) precopy(ctx context.Context) error {
-	begun := time.Now()
+	previous := int64(math.MaxInt64)
+	for pass := 1; ; pass++ {
+		begun, postponed := time.Now(), int64(0)
+		for _, c := range g.captures {
+			bytes, err := g.copyPass(ctx, c, false)
+			if err != nil {
+				return err
+			}
+			postponed += bytes
+		}
+		isShort := postponed < fewChanges && time.Since(begun) < longCopyPass
+		if isShort || postponed >= fewChanges && postponed > previous/2 || pass == maxPasses {
+			return nil
+		}
+		previous = postponed
+		wait.Sleep(ctx, delta.StampMargin-time.Since(begun)) // until the postponed files are old enough
+	}
+}
+
+// copyPass creates or updates the copy of a volume that is copied in passes. If the copier refuses the tree, it leaves the volume
+// to CloneVolume, which is more tolerant.
+func (g *captureGroup) copyPass(ctx context.Context, c *capture, last bool) (postponed int64, err error) {
+	if c.copy == nil {
+		return 0, nil
+	}
+	update := func(ctx context.Context, target string) (err error) {
+		postponed, err = c.copy.update(ctx, target, last)
+		return err
+	}
+	err = g.guarded(ctx, c.pool, func(ctx context.Context) (err error) {
+		if c.copy.target != "" {
+			return update(ctx, c.copy.target)
+		}
+		if err := c.driver.CreateVolume(ctx, c.pool, c.to, update); err != nil || last {
+			return err
+		}
+		if c.copy.target, err = c.driver.MountVolume(ctx, c.pool, c.to); err == nil {
+			c.copy.writeback, err = durable.WatchWriteback(c.copy.target)
+		}
+		return err
+	})
+	if !delta.IsRefused(err) || !g.excludeWriters(ctx, c) {
+		return postponed, err
+	}
+	c.closeCopy()
+	return 0, g.deleteVolume(ctx, c.driver, c.pool, c.to)
+}
+
+// finishCopies is the last pass over the volumes that are read in place.
+func (g *captureGroup) finishCopies(ctx context.Context) error {
 	for _, c := range g.captures {
-		if c.copy == nil {
+		if _, err := g.copyPass(ctx, c, true); err != nil {
+			return err
+		}
+		if !c.inPlace || c.copy != nil {
 			continue
 		}
 		err := g.guarded(ctx, c.pool, func(ctx context.Context) error {
-			return c.driver.CreateVolume(ctx, c.pool, c.to, func(ctx context.Context, target string) error {
-				return c.copy.update(ctx, c.copy.source, target)
-			})
+			defer g.volumes.RLock(volumeLockKey(c.pool, c.from))()
+			return cloneVolume(ctx, c.driver, c.pool, c.from, c.to)
 		})
-		if err == nil {
-			c.copy.target, err = contentPath(ctx, c.driver, c.pool, c.to)
-		}
 		if err != nil {
-			return err
-		}
-	}
-	for pass := 1; pass < maxPasses && time.Since(begun) > longCopyPass; pass++ {
-		begun = time.Now()
-		if err := g.updateCopies(ctx); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// longCopyPass is longPass for a local copy. It is also the age from which a pass trusts a change time.
-const longCopyPass = time.Second
-
-// updateCopies applies the changes since the previous pass. A block volume has none, because no container can attach it.
-func (g *captureGroup) updateCopies(ctx context.Context) error {
+// syncCopies writes out the passes after the first, which CreateVolume has synced.
+func (g *captureGroup) syncCopies() error {
 	for _, c := range g.captures {
-		if c.copy == nil || c.from.isBlock() {
+		if c.copy == nil || c.copy.writeback == nil || !c.durable {
 			continue
 		}
-		err := g.guarded(ctx, c.pool, func(ctx context.Context) error {
-			return c.copy.update(ctx, c.copy.source, c.copy.target)
-		})
-		if err != nil {
+		if err := c.copy.writeback.Sync(); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func (g *captureGroup) closeCopies() {
+	for _, c := range g.captures {
+		c.closeCopy()
+	}
+}
+
+func (c *capture) closeCopy() {
+	if c.copy == nil {
+		return
+	}
+	c.copy.writeback.Close()
+	if c.copy.close != nil {
+		c.copy.close()
+	}
+	c.copy = nil
 }

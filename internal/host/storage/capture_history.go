@@ -38,7 +38,7 @@ func (m *Manager) awaitWrites(ctx context.Context, c *capture) {
 
 // history returns the Captured.History of a capture that is mounted at dir.
 func (m *Manager) history(ctx context.Context, c *capture, dir string) string {
-	if c.copy != nil || c.from.isBlock() {
+	if c.inPlace || c.from.isBlock() {
 		return "copy" // all its change times are new
 	}
 	// A restore or a move may bring back the files of a snapshot that lacked some data, but gives the volume another identity.

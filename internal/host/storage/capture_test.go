@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -23,7 +24,9 @@ type capturedGroup struct {
 
 func newCapturedGroup(t *testing.T, m *Manager, p Pool) *capturedGroup {
 	data := Volume{ID: "v1", Project: "default", Name: "data", Config: map[string]string{"size": "32MiB"}}
-	g := &capturedGroup{t: t, sources: []CaptureSource{{p, ContainerVolume("1")}, {p, data}, {otherDirPool(t, m), data}}}
+	g := &capturedGroup{t: t, sources: []CaptureSource{
+		{Pool: p, Volume: ContainerVolume("1")}, {Pool: p, Volume: data}, {Pool: otherDirPool(t, m), Volume: data},
+	}}
 	for _, source := range g.sources {
 		must(t, m.CreateVolume(t.Context(), source.Pool, source.Volume, richTree))
 		dir, err := m.MountVolume(t.Context(), source.Pool, source.Volume)
@@ -151,7 +154,7 @@ func TestConformanceCaptureOfABlockVolume(t *testing.T) {
 		v := Volume{ID: "b", Project: "default", Name: "b", ContentType: api.VolumeBlock}
 		image := slices.Repeat([]byte("image..."), 1<<19)
 		must(t, m.CreateBlockVolume(t.Context(), p, v, int64(len(image)), bytes.NewReader(image)))
-		captured, release, err := m.Capture(t.Context(), []CaptureSource{{p, v}}, func(context.Context) (func(), error) { return func() {}, nil })
+		captured, release, err := m.Capture(t.Context(), []CaptureSource{{Pool: p, Volume: v}}, func(context.Context) (func(), error) { return func() {}, nil })
 		must(t, err)
 		defer release()
 		must(t, m.DeleteVolume(t.Context(), p, v))
@@ -186,7 +189,7 @@ func TestCaptureIsRefusedWithoutRoomForItsCopy(t *testing.T) {
 		p, v := createPool(t, m, Pool{ID: "small", Name: "small", Driver: "dir", Config: map[string]string{"source": disk}}), ContainerVolume("1")
 		must(t, m.CreateVolume(t.Context(), p, v, nil))
 		must(t, writeRandom(filepath.Join(mountPath(t, m, p, v), "big"), 20))
-		_, _, err := m.Capture(t.Context(), []CaptureSource{{p, v}}, nil)
+		_, _, err := m.Capture(t.Context(), []CaptureSource{{Pool: p, Volume: v}}, nil)
 		requireError(t, err, api.DiskFull, "needs 21 MiB")
 	})
 }
@@ -202,7 +205,7 @@ func TestCapturedSubvolumesCanBeCreatedAgain(t *testing.T) {
 		}
 		must(t, create(nested[2], nested[1], nested[0]))
 		frozen := false
-		captured, release, err := m.Capture(ctx, []CaptureSource{{p, v}}, func(context.Context) (func(), error) {
+		captured, release, err := m.Capture(ctx, []CaptureSource{{Pool: p, Volume: v}}, func(context.Context) (func(), error) {
 			frozen = true
 			return func() {}, nil
 		})
@@ -211,5 +214,85 @@ func TestCapturedSubvolumesCanBeCreatedAgain(t *testing.T) {
 		if !frozen || !slices.Equal(captured[0].Subvolumes, nested) {
 			t.Errorf("frozen: %t, subvolumes: %q", frozen, captured[0].Subvolumes)
 		}
+	})
+}
+
+func TestConformanceCopyHasTheContentOfTheFreeze(t *testing.T) {
+	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
+		g := newCapturedGroup(t, m, p)
+		for _, source := range g.sources[:2] {
+			g.write("before")
+			want, to := "before", source.Volume
+			if m.NeedsFreeze(p, source.Volume) {
+				want = "frozen"
+			}
+			to.ID, to.Name = "copy", "copy"
+			err := m.CopyVolume(t.Context(), source, to, func(context.Context) (func(), error) { return nil, errInjected })
+			if want == "frozen" && !errors.Is(err, errInjected) {
+				t.Errorf("after a failed freeze: %v", err)
+			}
+			must(t, m.DeleteVolume(t.Context(), p, to))
+			for _, freeze := range []Freezer{g.freeze, nil} {
+				must(t, m.CopyVolume(t.Context(), source, to, freeze))
+				dir, err := m.MountVolume(t.Context(), p, to)
+				must(t, err)
+				requireVersionIn(t, dir, want)
+				must(t, m.DeleteVolume(t.Context(), p, to))
+				want = "idle"
+				g.write(want)
+			}
+		}
+		g.deleteSources(m)
+		requireEmptyPool(t, m, p)
+	})
+}
+
+func TestConformanceSnapshotEqualsItsVolumeWhetherIdleOrInUse(t *testing.T) {
+	withRealPools(t, func(t *testing.T, m *Manager, p Pool) {
+		v := ContainerVolume("1")
+		must(t, m.CreateVolume(t.Context(), p, v, richTree))
+		busy := func(context.Context) (func(), error) { return nil, errInjected }
+		for id, c := range map[string]struct{ freeze, exclude Freezer }{"idle": {}, "running": {freeze: noFreeze}, "session": {exclude: busy}} {
+			must(t, m.CreateSnapshots(t.Context(), []CaptureSource{{Pool: p, Volume: v, Exclude: c.exclude}}, []string{id}, c.freeze))
+			requireContent(t, m, p, v.Snapshot(id), describe(t, m, p, v))
+			must(t, m.DeleteVolume(t.Context(), p, v.Snapshot(id)))
+		}
+	})
+}
+
+// The file is too young for the first pass.
+func TestSnapshotOnDirCopiesNewFilesBeforeTheFreeze(t *testing.T) {
+	withPools(t, []string{"dir"}, func(t *testing.T, m *Manager, p Pool) {
+		v := ContainerVolume("1")
+		must(t, m.CreateVolume(t.Context(), p, v, nil))
+		must(t, writeRandom(mountPath(t, m, p, v)+"/big", 2*fewChanges/mebibyte))
+		var atFreeze, atEnd unix.Stat_t
+		root := m.features(p).Root
+		must(t, m.CreateSnapshots(t.Context(), []CaptureSource{{Pool: p, Volume: v}}, []string{"s"}, func(context.Context) (func(), error) {
+			return func() {}, unix.Stat(v.Snapshot("s").staging().pathIn(root)+"/big", &atFreeze)
+		}))
+		must(t, unix.Stat(v.Snapshot("s").pathIn(root)+"/big", &atEnd))
+		if atEnd.Ctim != atFreeze.Ctim {
+			t.Error("the file was copied again during the freeze")
+		}
+	})
+}
+
+func TestTreeThatIsTooDeepForPassesIsClonedIfNothingCanRedirectThat(t *testing.T) {
+	withPools(t, []string{"dir"}, func(t *testing.T, m *Manager, p Pool) {
+		source, deep := CaptureSource{Pool: p, Volume: ContainerVolume("1")}, strings.Repeat("/d", 1100)
+		must(t, m.CreateVolume(t.Context(), p, source.Volume, nil))
+		must(t, os.MkdirAll(mountPath(t, m, p, source.Volume)+deep, 0o700))
+		must(t, m.CreateSnapshots(t.Context(), []CaptureSource{source}, []string{"s"}, noFreeze))
+		_, err := os.Stat(SnapshotVolume("s").pathIn(m.features(p).Root) + deep)
+		must(t, err)
+
+		source.Exclude = func(context.Context) (func(), error) { return nil, errInjected }
+		if err := m.CreateSnapshots(t.Context(), []CaptureSource{source}, []string{"t"}, noFreeze); !errorContains(err, "too deeply") {
+			t.Errorf("beside a file session: %v", err)
+		}
+		must(t, m.DeleteVolume(t.Context(), p, SnapshotVolume("s")))
+		must(t, m.DeleteVolume(t.Context(), p, source.Volume))
+		requireEmptyPool(t, m, p)
 	})
 }

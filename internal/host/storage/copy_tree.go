@@ -14,7 +14,7 @@ import (
 
 // copyTree copies the files of a directory into an empty one. It does not sync.
 func copyTree(ctx context.Context, source, target string) error {
-	return pipeDelta(ctx, delta.Diff, delta.Patch, source, target, delta.Options{}, false)
+	return pipeDelta(ctx, delta.Diff, delta.Patch, source, target, delta.Options{})
 }
 
 // A mirror gives one directory or block device the content of several others in turn, and writes only what differs.
@@ -23,9 +23,7 @@ type mirror struct {
 	host
 	block bool
 	// live says that all sources are one directory at different times, so that files with an old change time can be skipped.
-	live bool
-	// flat is delta.Limits.Flat.
-	flat  bool
+	live  bool
 	index *os.File // of the target; nil at first
 }
 
@@ -49,7 +47,7 @@ func (m *mirror) update(ctx context.Context, source, target string) error {
 	guard := reserve.FromContext(ctx)
 	guard.SetTarget(target)
 	defer guard.SetTarget("")
-	err = pipeDelta(ctx, diff, patch, source, target, options, m.flat)
+	err = pipeDelta(ctx, diff, patch, source, target, options)
 	m.close()
 	m.index = next
 	return err
@@ -67,7 +65,7 @@ type (
 )
 
 // pipeDelta applies the delta of source to target while it is computed.
-func pipeDelta(ctx context.Context, diff diffFunc, patch patchFunc, source, target string, options delta.Options, flat bool) error {
+func pipeDelta(ctx context.Context, diff diffFunc, patch patchFunc, source, target string, options delta.Options) error {
 	r, w := io.Pipe()
 	options.Delta = w
 	diffed := make(chan error)
@@ -76,7 +74,7 @@ func pipeDelta(ctx context.Context, diff diffFunc, patch patchFunc, source, targ
 		w.CloseWithError(err)
 		diffed <- err
 	}()
-	err := patch(ctx, target, r, delta.Limits{Devices: true, Flat: flat, Spend: reserve.FromContext(ctx).Spend})
+	err := patch(ctx, target, r, delta.Limits{Devices: true, Spend: reserve.FromContext(ctx).Spend})
 	r.Close()
 	if diffErr := <-diffed; diffErr != nil && (err == nil || !errors.Is(diffErr, io.ErrClosedPipe)) {
 		return diffErr

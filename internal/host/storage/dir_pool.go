@@ -18,7 +18,9 @@ func newDirDriver(h host) *dirDriver { return &dirDriver{directoryVolumes{h, h.d
 
 func (d *dirDriver) Available(context.Context) (string, error) { return "1", nil }
 
-func (d *dirDriver) Features(Pool) Features { return Features{CachesImages: true} }
+func (d *dirDriver) Features(p Pool) Features {
+	return Features{CachesImages: true, Root: d.root(p), SharesFilesystem: true, PlainDirectories: true}
+}
 
 // dirRoot returns the pool's directory.
 func (h host) dirRoot(p Pool) string {

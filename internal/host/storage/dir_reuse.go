@@ -14,8 +14,8 @@ import (
 
 // ReusesFiles reports whether CloneVolume honors Volume.Supersedes in a pool.
 func (m *Manager) ReusesFiles(p Pool) bool {
-	d, ok := m.drivers[p.Driver].(*dirDriver)
-	return ok && lacksReflinks(d.root(p)) // a reflink costs less than a comparison
+	features := m.features(p)
+	return features.PlainDirectories && lacksReflinks(features.Root) // a reflink costs less than a comparison
 }
 
 // lacksReflinks reports whether a directory is on a file system that is known to have no reflinks.
@@ -29,11 +29,10 @@ func lacksReflinks(dir string) bool {
 // volume. The content is unchanged after a failure or a crash.
 func (m *Manager) Unshare(ctx context.Context, p Pool, v Volume) error {
 	return m.withVolume(ctx, p, v, func(d driver) error {
-		dir, ok := d.(*dirDriver)
-		if !ok {
+		if !d.Features(p).PlainDirectories {
 			return nil
 		}
-		root, staging := dir.root(p), v.staging()
+		root, staging := d.Features(p).Root, v.staging()
 		shared := linkedFromOutside(ctx, v.pathIn(root))
 		if len(shared) == 0 {
 			return ctx.Err()

@@ -4,7 +4,10 @@ import (
 	"context"
 	"os"
 
+	"golang.org/x/sys/unix"
+
 	"incusd/internal/durable"
+	"incusd/internal/durable/reserve"
 	"incusd/internal/host/storage/delta"
 )
 
@@ -39,8 +42,24 @@ func (d *dirDriver) CloneVolume(ctx context.Context, p Pool, from, to Volume) er
 	})
 }
 
-// linkVolume is CloneVolume with hard links, for a volume whose files are replaced rather than modified. It does not sync.
-func (d *dirDriver) linkVolume(ctx context.Context, p Pool, from, to Volume) error {
+// PlanCopy counts on reflinks where the file system may have them.
+func (d *dirDriver) PlanCopy(ctx context.Context, c *capture, _ string) (uint64, error) {
+	var s unix.Statfs_t
+	if unix.Statfs(d.root(c.pool), &s) == nil && (s.Type == unix.XFS_SUPER_MAGIC || uint32(s.Type) == unix.BTRFS_SUPER_MAGIC) {
+		return 0, nil
+	}
+	return diskUsage(ctx, c.from.pathIn(d.root(c.pool)))
+}
+
+func (d *dirDriver) NewCopy(source string) *liveCopy {
+	var files delta.Mirror
+	return &liveCopy{update: func(ctx context.Context, target string, last bool) (int64, error) {
+		return files.Update(ctx, source, target, last, reserve.FromContext(ctx).Spend)
+	}}
+}
+
+// LinkVolume does not sync.
+func (d *dirDriver) LinkVolume(ctx context.Context, p Pool, from, to Volume) error {
 	if err := createParentDir(d.root(p), to); err != nil {
 		return err
 	}

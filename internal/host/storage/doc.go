@@ -8,14 +8,15 @@
 // A snapshot is a read-only volume that is named by an ID and does not depend on its source. Renaming, restoring or
 // deleting a volume therefore never affects a snapshot; the caller records which volume each belongs to.
 //
-//   - [Manager.CloneVolume] takes one, [Manager.DeleteVolume] deletes it, and [Manager.Snapshots] lists them.
+//   - [Manager.CreateSnapshots] takes them, [Manager.DeleteVolume] deletes one, and [Manager.Snapshots] lists them.
 //   - [Manager.ReadVolume] reads one.
 //   - [Manager.CloneVolume] turns one into a new volume, which is how a container is restored.
 //     [Manager.RestoreVolume] restores a custom volume in place.
 //   - [Manager.CreateVolume] and [Manager.CreateBlockVolume] import one.
 //   - [Manager.SendNative] and [Manager.ReceiveNative] handle a volume with its snapshots in an optimized archive.
 //
-// [Manager.Capture] fixes the content of several volumes at one moment for a reader, and [Manager.CreateSnapshots] as snapshots.
+// Volumes that may be in use are captured in one way, which capture.go has: by [Manager.Capture] for a reader, by
+// [Manager.CreateSnapshots] as snapshots, by [Manager.CopyVolume] as a new volume, and by [Manager.Send] for a transfer.
 //
 // [Manager.Send] and [Manager.Receive] transfer volumes with their snapshots between any two pools, incrementally. Repeated rounds
 // leave checkpoints, which [Manager.ActivateCheckpoint] turns into volumes and [Manager.DeleteCheckpoints] deletes. Package link

@@ -7,14 +7,21 @@ import (
 	"incusd/api"
 )
 
-// A driver implements one type of pool. It may also be a Snapshotter, a NativeStreamer, a DeltaStreamer or a
-// Configurer.
+// A driver implements one type of pool. It is a capturer, a copier or both. It may also implement the other interfaces in this
+// file, NativeStreamer and DeltaStreamer. The Manager knows a driver only by those and by its Features.
 type driver interface {
 	PoolDriver
 	VolumeDriver
 	Resizer
 	RecordStore
 	Identifier
+}
+
+// driverNames lists the supported drivers, in the order in which they are offered.
+var driverNames = []string{"btrfs", "dir", "lvm", "zfs"}
+
+func newDrivers(h host) map[string]driver {
+	return map[string]driver{"btrfs": newBtrfsDriver(h), "dir": newDirDriver(h), "lvm": &lvmDriver{h}, "zfs": &zfsDriver{h}}
 }
 
 // A PoolDriver manages the pools of one type. The Manager serializes the calls for a pool, except those of Features,
@@ -53,6 +60,30 @@ type Features struct {
 	// TearsWrites is set if a snapshot can have the change time of a write in progress without all its data. A thin snapshot
 	// waits for writes, and ZFS stores each part of a write together with a new change time.
 	TearsWrites bool
+	// BuffersMappings is set if the stores through a mapping reach a snapshot only after the driver has flushed them.
+	BuffersMappings bool
+
+	// Root is the directory of a pool that is one file system, and "" if each volume has its own.
+	Root string
+	// SharesFilesystem is set if Root is on a file system of the host, and not on one that belongs to the pool.
+	SharesFilesystem bool
+	// PlainDirectories is set if volumes are ordinary directories below Root, which CloneVolume may copy by their paths. Such a
+	// pool has no device or loop file.
+	PlainDirectories bool
+	// Subvolumes is set if volumes are btrfs subvolumes below Root, which can have nested ones.
+	Subvolumes bool
+	// Preallocates is set if volumes take all their space when they are created.
+	Preallocates bool
+	// ErasesSource is set if DeletePool erases a block device without mounting it.
+	ErasesSource bool
+	// NeverDropsWrites is set if a failing disk suspends the pool, so that no writeback error needs watching.
+	NeverDropsWrites bool
+	// BlockStreams is set if a native stream has the blocks of a file system, and not operations on files.
+	BlockStreams bool
+	// NameKey is the key with the name of the pool's volume group or dataset; "" if a pool has only a path.
+	NameKey string
+	// Records is the volume that RecordDir mounts; nil if the records are in a directory below Root.
+	Records *Volume
 }
 
 // A VolumeDriver manages volumes of every kind in a pool that is present. Calls may be concurrent, but a volume is
@@ -103,6 +134,52 @@ type Snapshotter interface {
 	// Snapshot creates the volume snapshot with the current files of source, without copying their data. The
 	// VolumeDriver mounts and deletes it.
 	Snapshot(ctx context.Context, p Pool, source, snapshot Volume) error
+}
+
+// A capturer is a driver that can fix the content of volumes in one short step, and create usable snapshots afterwards.
+// DeleteVolume of capture.to removes the remains of both steps.
+type capturer interface {
+	// CanCapture reports whether that is possible for a volume.
+	CanCapture(ctx context.Context, c *capture) (bool, error)
+	// IsAtomic reports whether Capture is crash-consistent without a freeze.
+	IsAtomic(group []*capture) bool
+	Capture(ctx context.Context, group []*capture) error
+	CompleteCapture(ctx context.Context, c *capture) error
+}
+
+// A copier is a driver that copies the volumes that it cannot capture. source is the contentPath of a volume.
+type copier interface {
+	// PlanCopy may size c.to. It returns the bytes that the copy will take in the pool.
+	PlanCopy(ctx context.Context, c *capture, source string) (size uint64, err error)
+	NewCopy(source string) *liveCopy
+}
+
+// A linker is a driver that can clone a volume with hard links, for a volume whose files are replaced rather than modified.
+type linker interface {
+	LinkVolume(ctx context.Context, p Pool, from, to Volume) error
+}
+
+// A flusher is a driver for which syncfs does not allocate the space of what has been written to target.
+type flusher interface {
+	Flush(ctx context.Context, p Pool, target string) error
+}
+
+// A maintainer is a driver with periodic work; see Manager.Maintain.
+type maintainer interface {
+	Maintain(ctx context.Context, m *Manager, p Pool)
+}
+
+// A deviceProber is a driver whose probes write to a block device, and not to a file among the records.
+type deviceProber interface {
+	// CreateProbeDevice creates the device unless it exists, and returns its path.
+	CreateProbeDevice(ctx context.Context, p Pool) (path string, err error)
+}
+
+// A diskManager is a driver that hides its disks from the kernel's tree of block devices.
+type diskManager interface {
+	// DiskState reports whether the pool's disks are in use and, if they have stopped all I/O, describes that. It does not block.
+	DiskState(kernel kernelFiles, p Pool) (active bool, stopped string)
+	AddDisks(ctx context.Context, p Pool, stack *diskStack)
 }
 
 // A Configurer is a driver whose volumes have changeable options besides their size.

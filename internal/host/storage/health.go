@@ -168,11 +168,11 @@ func (r *prober) run(ctx context.Context, p Pool) Health {
 	}
 	t := &r.target
 	r.findStack(ctx, p)
-	if health, stopped := r.judgeZpool(ctx, p); stopped {
+	if health, stopped := r.judgeDisks(ctx, p); stopped {
 		return health
 	}
 	r.block(p, Health{})
-	btrfs := readBtrfsDevices(r.m.rootOf(p))
+	btrfs := readBtrfsDevices(r.m.features(p).Root)
 	err := t.locate(ctx, r.m, p)
 	if err == nil {
 		r.findStack(ctx, p)
@@ -191,7 +191,7 @@ func (r *prober) run(ctx context.Context, p Pool) Health {
 	case durable.IsFull(err):
 		r.findShortage(ctx)
 		return Health{Full, fmt.Sprintf("is full: %v", err), "free space in the pool or on its disk, or enlarge it"}
-	case errors.Is(err, syscall.EROFS) && readBtrfsDevices(r.m.rootOf(p)).isExhausted(t.recordedBtrfsErrors()):
+	case errors.Is(err, syscall.EROFS) && readBtrfsDevices(r.m.features(p).Root).isExhausted(t.recordedBtrfsErrors()):
 		return Health{Exhausted, "has turned read-only, because its btrfs has no space left for metadata", exhaustedRemedy}
 	case isDiskError(err):
 		return r.judgeFailure(ctx, fmt.Sprintf("a test write has failed: %v", err))
@@ -206,7 +206,7 @@ func (r *prober) run(ctx context.Context, p Pool) Health {
 // judgePending classifies a write that has not finished. A file system may be frozen or busy, and a thin pool may be waiting
 // for space, so the duration proves nothing. Only the state of a zpool or of a disk does.
 func (r *prober) judgePending(ctx context.Context, p Pool, w *probeWrite) Health {
-	if health, stopped := r.judgeZpool(ctx, p); stopped {
+	if health, stopped := r.judgeDisks(ctx, p); stopped {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.latest = health
@@ -226,17 +226,17 @@ func (r *prober) judgePending(ctx context.Context, p Pool, w *probeWrite) Health
 	}
 }
 
-// judgeZpool reports whether the pool is in a zpool that has stopped all I/O.
-func (r *prober) judgeZpool(ctx context.Context, p Pool) (health Health, stopped bool) {
-	d, isZFS := r.m.drivers[p.Driver].(*zfsDriver)
-	if !isZFS {
+// judgeDisks reports whether the driver has stopped all I/O to the pool's disks.
+func (r *prober) judgeDisks(ctx context.Context, p Pool) (health Health, stopped bool) {
+	d, ok := r.m.drivers[p.Driver].(diskManager)
+	if !ok {
 		return Health{}, false
 	}
-	state := r.m.kernel.zpoolState(d.zpool(p))
-	if !slices.Contains([]string{"SUSPENDED", "FAULTED", "UNAVAIL"}, state) {
+	_, symptom := d.DiskState(r.m.kernel, p)
+	if symptom == "" {
 		return Health{}, false
 	}
-	return r.block(p, r.judgeFailure(ctx, fmt.Sprintf("the zpool '%s' is %s", d.zpool(p), state))), true
+	return r.block(p, r.judgeFailure(ctx, symptom)), true
 }
 
 // judgeFailure classifies a symptom that both a failed disk and a full layer below the pool can cause.

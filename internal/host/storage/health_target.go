@@ -5,13 +5,10 @@ import (
 	"crypto/rand"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
 	"syscall"
 	"time"
 
@@ -26,14 +23,6 @@ const (
 	// stackAge is how long the devices below a pool are cached. An administrator may replace the disks of a mounted pool.
 	stackAge = 10 * time.Minute
 )
-
-// lvmProbeVolume returns the logical volume that the probe overwrites. It has no file system, which would stay read-only after
-// the thin pool has been full. Overwriting its one block allocates nothing, and so changes no metadata.
-func lvmProbeVolume() Volume {
-	v := lvmRecordVolume("records-probe")
-	v.Config = map[string]string{"size": "4MiB"}
-	return v
-}
 
 // A probeTarget is the file or logical volume that the probes of a pool overwrite.
 type probeTarget struct {
@@ -59,17 +48,6 @@ func (t *probeTarget) closeDevice() {
 		_ = t.device.Close() // each write has been synced, or has failed
 		t.device = nil
 	}
-}
-
-// rootOf returns the directory of a pool that is one file system, and otherwise "".
-func (m *Manager) rootOf(p Pool) string {
-	switch d := m.drivers[p.Driver].(type) {
-	case *dirDriver:
-		return d.root(p)
-	case *btrfsDriver:
-		return d.root(p)
-	}
-	return ""
 }
 
 // locate finds or creates the target. It fails with api.Unavailable if the pool is not mounted. It runs no tools while the pool
@@ -98,9 +76,9 @@ func (t *probeTarget) locate(ctx context.Context, m *Manager, p Pool) error {
 
 // find reports whether the target is ready for a write.
 func (t *probeTarget) find(ctx context.Context, m *Manager, d driver, p Pool) (found bool, err error) {
-	dir := recordVolume.pathIn(m.host.mountpoint(p))
-	switch d.(type) {
-	case *lvmDriver:
+	dir := ""
+	switch _, isDevice := d.(deviceProber); {
+	case isDevice:
 		if t.device != nil || t.path == "" {
 			return t.device != nil, nil
 		}
@@ -109,7 +87,8 @@ func (t *probeTarget) find(ctx context.Context, m *Manager, d driver, p Pool) (f
 			return false, nil
 		}
 		return err == nil, err
-	case *zfsDriver:
+	case d.Features(p).Records != nil:
+		dir = d.Features(p).Records.pathIn(m.host.mountpoint(p))
 		_, found, err = mountedAt(dir)
 	default:
 		if err := d.CheckPresent(ctx, p); err != nil {
@@ -126,8 +105,8 @@ func (t *probeTarget) find(ctx context.Context, m *Manager, d driver, p Pool) (f
 
 // create creates the target in a pool that is present, unless it exists.
 func (t *probeTarget) create(ctx context.Context, m *Manager, d driver, p Pool) error {
-	lvm, isLVM := d.(*lvmDriver)
-	if !isLVM {
+	prober, isDevice := d.(deviceProber)
+	if !isDevice {
 		defer m.records.Lock(p.Name)()
 		dir, err := d.RecordDir(ctx, p, true)
 		if err == nil {
@@ -135,22 +114,14 @@ func (t *probeTarget) create(ctx context.Context, m *Manager, d driver, p Pool) 
 		}
 		return err
 	}
-	v := lvmProbeVolume()
-	all, err := lvm.logicalVolumes(ctx, p)
-	switch tags, found := all[logicalName(v)]; {
-	case err != nil:
-	case !found:
-		err = lvm.createLogical(ctx, p, v)
-	case !slices.Contains(tags, lvm.tag(p)):
-		err = fmt.Errorf("the logical volume '%s' lacks the pool's tag", lvm.logical(p, v))
-	}
+	path, err := prober.CreateProbeDevice(ctx, p)
 	if err != nil {
 		return err
 	}
-	t.path = lvm.device(p, v)
+	t.path = path
 	t.device, err = os.OpenFile(t.path, os.O_WRONLY, 0)
 	if errors.Is(err, fs.ErrNotExist) {
-		return api.Errorf(api.Unavailable, "The volume group '%s' is not active", lvm.group(p))
+		return api.Errorf(api.Unavailable, "The volume group '%s' is not active", p.backingName(d.Features(p).NameKey))
 	}
 	return err
 }
@@ -226,13 +197,13 @@ func (t *probeTarget) recordedBtrfsErrors() uint64 {
 // stack finds the devices below a mounted pool, unless the last result is still valid.
 func (t *probeTarget) stack(ctx context.Context, m *Manager, p Pool) (stack diskStack, changed bool) {
 	path := t.path
-	if root := m.rootOf(p); root != "" {
+	if root := m.features(p).Root; root != "" {
 		path = filepath.Join(root, markerFile) // which the mount point of a missing disk lacks
 	}
-	zfs, isZFS := m.drivers[p.Driver].(*zfsDriver)
+	disks, hidesDisks := m.drivers[p.Driver].(diskManager)
 	var device uint64
-	if isZFS {
-		if m.kernel.zpoolState(zfs.zpool(p)) == "" {
+	if hidesDisks {
+		if active, _ := disks.DiskState(m.kernel, p); !active {
 			return stack, false
 		}
 	} else if info, err := os.Stat(path); err != nil {
@@ -246,19 +217,12 @@ func (t *probeTarget) stack(ctx context.Context, m *Manager, p Pool) (stack disk
 	t.stackOf, t.stackAt = device, time.Now()
 	stack.kernel = m.kernel
 	switch {
-	case !isZFS:
+	case !hidesDisks:
 		stack.addPath(path)
 	case m.host.isLoop(p):
 		stack.addLoopFile(m.host.loopFile(p))
 	default:
-		out, _ := zfs.run(ctx, "zpool", "list", "-H", "-P", "-v", "-o", "name", zfs.zpool(p)) // without devices, only its state counts
-		for _, vdev := range strings.Fields(out) {
-			if isBlockDevice(vdev) && filepath.IsAbs(vdev) {
-				stack.addPath(vdev)
-			} else if filepath.IsAbs(vdev) {
-				stack.addLoopFile(vdev)
-			}
-		}
+		disks.AddDisks(ctx, p, &stack)
 	}
 	return stack, true
 }

@@ -53,13 +53,10 @@ func (m *Manager) OpenPool(ctx context.Context, p Pool, accept func(Pool) error)
 	return p, func() {
 		ctx := context.WithoutCancel(ctx)
 		var err error
-		switch {
-		case !wasPresent:
+		if !wasPresent {
 			err = m.ReleasePool(ctx, p)
-		case p.Driver == "lvm": // containers may be running, so the pool itself stays
-			err = m.host.unmountVolumes(ctx, p, lvmRecordVolume("records"))
-		case p.Driver == "zfs":
-			err = m.host.unmountVolumes(ctx, p, recordVolume)
+		} else if records := m.features(p).Records; records != nil { // containers may be running, so the pool itself stays
+			err = m.host.unmountVolumes(ctx, p, *records)
 		}
 		if err != nil {
 			m.cfg.Log.Warn("releasing a scanned storage pool failed", "pool", p.Name, "err", err)
@@ -82,9 +79,9 @@ func (m *Manager) PoolOwner(ctx context.Context, p Pool) (owner string) {
 
 // identify is IdentifyPool for any source. The name of a volume group or zpool stands for the pool's loop file if that exists.
 func (m *Manager) identify(ctx context.Context, d driver, p Pool) (key string, err error) {
-	nameKey := map[string]string{"lvm": "lvm.vg_name", "zfs": "zfs.pool_name"}[p.Driver]
+	nameKey := d.Features(p).NameKey
 	source := p.Config["source"]
-	if p.Driver != "dir" && (m.host.isLoop(p) || nameKey != "" && !strings.Contains(source, "/")) {
+	if !d.Features(p).PlainDirectories && (m.host.isLoop(p) || nameKey != "" && !strings.Contains(source, "/")) {
 		key = m.host.loopKey(p)
 	}
 	switch {

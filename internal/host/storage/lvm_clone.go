@@ -51,6 +51,45 @@ func (d *lvmDriver) snapshotThin(ctx context.Context, p Pool, from, to Volume) e
 	return err
 }
 
+func (d *lvmDriver) CanCapture(ctx context.Context, c *capture) (bool, error) {
+	if c.durable {
+		return d.canSnapshotThin(ctx, c.pool, c.from)
+	}
+	return d.canSendFromSnapshot(ctx, c.pool, c.from)
+}
+
+func (d *lvmDriver) IsAtomic(group []*capture) bool { return len(group) == 1 }
+
+func (d *lvmDriver) Capture(ctx context.Context, group []*capture) error {
+	return captureEach(ctx, group, d.snapshotThin)
+}
+
+func (d *lvmDriver) CompleteCapture(context.Context, *capture) error { return nil }
+
+func (d *lvmDriver) PlanCopy(ctx context.Context, c *capture, source string) (size uint64, err error) {
+	if c.from.isBlock() {
+		size, _, err = d.logicalSize(ctx, c.pool, c.from)
+		return size, err
+	}
+	if !c.isWritable() {
+		if c.to, err = d.sizedForCopy(ctx, c.pool, c.from, source, c.to); err != nil {
+			return 0, err
+		}
+	}
+	if d.thinPool(c.pool) == "" {
+		return c.to.capacity(c.pool)
+	}
+	return diskUsage(ctx, source)
+}
+
+// NewCopy uses the file delta, which also recreates the subvolumes of a btrfs.
+func (d *lvmDriver) NewCopy(source string) *liveCopy {
+	files := &mirror{host: d.host, live: true}
+	return &liveCopy{close: files.close, update: func(ctx context.Context, target string, _ bool) (int64, error) {
+		return 0, files.update(ctx, source, target)
+	}}
+}
+
 // canSnapshotThin reports whether a volume can have a thin snapshot that is mountable beside it.
 func (d *lvmDriver) canSnapshotThin(ctx context.Context, p Pool, v Volume) (bool, error) {
 	if d.thinPool(p) == "" || v.isBlock() {

@@ -44,7 +44,8 @@ func (d *lvmDriver) Available(ctx context.Context) (string, error) {
 
 // Features caches no images without a thin pool, where each would reserve its full size and clones would be copies.
 func (d *lvmDriver) Features(p Pool) Features {
-	return Features{CachesImages: d.thinPool(p) != "", LimitsSize: true}
+	thin := d.thinPool(p) != ""
+	return Features{CachesImages: thin, Preallocates: !thin, LimitsSize: true, NameKey: "lvm.vg_name", Records: new(lvmRecordVolume("records"))}
 }
 
 // group returns the name of the volume group.

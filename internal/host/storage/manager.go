@@ -72,12 +72,15 @@ func newManager(cfg Config, run runner) *Manager {
 	}
 	h := host{cfg.Dir, run}
 	keeper := &reserve.Keeper{Database: cfg.DatabaseDir}
-	return &Manager{cfg: cfg, host: h, kernel: "/", faultMargin: defaultFaultMargin, reserve: keeper, drivers: map[string]driver{
-		"dir":   newDirDriver(h),
-		"btrfs": newBtrfsDriver(h),
-		"lvm":   &lvmDriver{h},
-		"zfs":   &zfsDriver{h},
-	}}
+	return &Manager{cfg: cfg, host: h, kernel: "/", faultMargin: defaultFaultMargin, reserve: keeper, drivers: newDrivers(h)}
+}
+
+// features returns the Features of a pool; none for an unknown driver.
+func (m *Manager) features(p Pool) Features {
+	if d, ok := m.drivers[p.Driver]; ok {
+		return d.Features(p)
+	}
+	return Features{}
 }
 
 // driver returns the driver of a pool if this host can use it. Success is cached, because probing runs tools.

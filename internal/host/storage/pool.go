@@ -52,7 +52,7 @@ func (p Pool) isNamed() bool {
 // NamedDisk returns the block device, volume group or dataset that the user gave as the source; "" for a directory or a loop file.
 func (p Pool) NamedDisk() string {
 	source := p.requestedSource()
-	if source == "" || p.Driver == "dir" {
+	if _, hasDisks := PoolKeys(p.Driver).Find(loopSize.Name); source == "" || !hasDisks {
 		return ""
 	}
 	if p.isNamed() || strings.HasPrefix(resolve(source), "/dev/") {
@@ -146,7 +146,7 @@ func (m *Manager) MountPool(ctx context.Context, p Pool) error {
 // files, which survive when a member loses nothing but its database.
 func (m *Manager) FindPool(ctx context.Context, p Pool) (config map[string]string, found bool, err error) {
 	config = collect.Merge(p.Config, nil)
-	if config["source"] == "" && p.Driver == "dir" {
+	if config["source"] == "" && m.features(p).PlainDirectories {
 		config["source"] = m.host.mountpoint(p)
 	}
 	p.Config = config
@@ -159,7 +159,7 @@ func (m *Manager) FindPool(ctx context.Context, p Pool) (config map[string]strin
 			return err
 		}
 		source := config["source"]
-		if p.isNamed() || !m.host.inStateDir(source) || p.Driver == "dir" && m.host.isMountpoint(source, p) {
+		if p.isNamed() || !m.host.inStateDir(source) || d.Features(p).PlainDirectories && m.host.isMountpoint(source, p) {
 			found, err = d.FindPool(ctx, p)
 		}
 		return err
@@ -282,7 +282,7 @@ func (m *Manager) mountForDeletion(ctx context.Context, d driver, p Pool) (prese
 	if m.host.isLoop(p) {
 		source = m.host.loopFile(p)
 		erased, err = m.host.ownsLoop(p)
-	} else if p.Driver == "btrfs" {
+	} else if d.Features(p).ErasesSource {
 		erased, err = d.FindPool(ctx, p)
 	}
 	if err != nil || !erased {

@@ -17,17 +17,8 @@ func (m *Manager) AtomicSnapshots(p Pool) bool {
 // crash-consistent. That is so without AtomicSnapshots, and for a btrfs volume with nested subvolumes, which are captured one
 // after the other.
 func (m *Manager) NeedsFreeze(p Pool, v Volume) bool {
-	btrfs, ok := m.drivers[p.Driver].(*btrfsDriver)
-	if !ok {
-		return !m.AtomicSnapshots(p)
-	}
-	subvolume, err := openDir(v.pathIn(btrfs.root(p)))
-	if err != nil {
-		return true // a needless freeze is harmless, and the operation reports the error
-	}
-	defer subvolume.Close()
-	nested, err := listNested(subvolume)
-	return err != nil || len(nested) > 0
+	d, ok := m.drivers[p.Driver].(capturer)
+	return !ok || !m.AtomicSnapshots(p) || !d.IsAtomic([]*capture{{pool: p, from: v}})
 }
 
 // Snapshots returns the sorted IDs of the complete snapshots in a pool.

@@ -22,10 +22,10 @@ func (m *Manager) CheckSpace(ctx context.Context, p Pool) error {
 		}
 		space, inodes := resources.Space, resources.Inodes
 		free := space.Total - min(space.Used, space.Total)
-		if root := m.rootOf(p); root != "" { // a file system may keep blocks back
+		if root := m.features(p).Root; root != "" { // a file system may keep blocks back
 			free, err = freeSpace(root)
 		}
-		if lvm, ok := d.(*lvmDriver); ok && lvm.thinPool(p) == "" { // the volumes have their extents already
+		if d.Features(p).Preallocates {
 			return nil
 		}
 		needed := min(startSpace, space.Total/20)

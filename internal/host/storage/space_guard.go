@@ -14,41 +14,22 @@ func (m *Manager) Guard(ctx context.Context, p Pool) *reserve.Guard {
 		return nil
 	}
 	var to reserve.Destination
-	root := "" // of a pool that is one file system
-	switch d := m.drivers[p.Driver].(type) {
-	case *dirDriver:
-		root, to.Dir = d.root(p), d.root(p)
-	case *btrfsDriver:
-		root = d.root(p)
-		if d.isSubvolume(p) {
-			to.Dir = root
-		}
-	}
-	if p.Driver != "dir" && m.host.isLoop(p) {
+	features := m.features(p)
+	if features.SharesFilesystem {
+		to.Dir = features.Root
+	} else if m.host.isLoop(p) {
 		to.LoopFile = m.host.loopFile(p)
 	}
 	to.Flush = func(target string) error {
-		if d, ok := m.drivers[p.Driver].(*zfsDriver); ok {
-			return flushZpool(ctx, d, p, target)
+		if d, ok := m.drivers[p.Driver].(flusher); ok {
+			return d.Flush(ctx, p, target)
 		}
-		if root != "" {
-			return durable.SyncFS(root)
+		if features.Root != "" {
+			return durable.SyncFS(features.Root)
 		}
 		return flushVolume(target)
 	}
 	return m.reserve.Guard(to)
-}
-
-// flushZpool commits what has been written to a zpool; syncfs would only write it to the intent log. If target is a zvol, ZFS
-// has not yet seen the data in its page cache.
-func flushZpool(ctx context.Context, d *zfsDriver, p Pool, target string) error {
-	if info, err := os.Stat(target); err == nil && !info.IsDir() {
-		if err := durable.Sync(target); err != nil {
-			return err
-		}
-	}
-	_, err := d.run(ctx, "zpool", "sync", d.zpool(p))
-	return err
 }
 
 // flushVolume flushes a mounted volume or a block device, unless path is "".

@@ -35,7 +35,7 @@ type Deferrer func(purge func())
 // takes time for each cached file, and is independent of other volumes.
 func (m *Manager) newDeferredTemporary(ctx context.Context, d driver, p Pool, v Volume, later Deferrer) (Volume, func()) {
 	temporary, discard := m.newTemporary(ctx, d, p, v)
-	if _, isBtrfs := d.(*btrfsDriver); !isBtrfs || later == nil {
+	if !d.Features(p).Subvolumes || later == nil {
 		return temporary, discard
 	}
 	return temporary, func() {
@@ -88,11 +88,11 @@ func (m *Manager) deleteTemporary(ctx context.Context, d driver, p Pool, id stri
 func (m *Manager) DiscardVolume(ctx context.Context, p Pool, v Volume) (purge func(), err error) {
 	purge = func() {}
 	err = m.withVolume(ctx, p, v, func(d driver) error {
-		dir, ok := d.(*dirDriver)
-		if !ok {
+		features := d.Features(p)
+		if !features.PlainDirectories {
 			return nil
 		}
-		if err := cmp.Or(m.checkUnread(p, v), checkNoMounts(v.pathIn(dir.root(p)))); err != nil {
+		if err := cmp.Or(m.checkUnread(p, v), checkNoMounts(v.pathIn(features.Root))); err != nil {
 			return err
 		}
 		temporary, discard := m.newTemporary(ctx, d, p, v)

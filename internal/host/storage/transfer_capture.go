@@ -1,77 +1,58 @@
 package storage
 
 import (
+	"cmp"
 	"context"
-	"sync"
 	"time"
-
-	"incusd/internal/durable"
-	"incusd/internal/host/storage/delta"
 )
 
 // planCapture decides whether a source is sent from a snapshot or read in place.
 func (s *sender) planCapture(ctx context.Context, o *outgoing) error {
 	if o.Volume.Kind == KindSnapshot {
+		o.captured = &o.Volume
 		return nil
 	}
-	unlock := s.volumes.Lock(volumeLockKey(o.Pool, o.Volume))
-	defer unlock()
-	if err := requireVolume(ctx, o.driver, o.Pool, o.Volume); err != nil {
-		return err
-	}
-	_, atomic := o.driver.(Snapshotter)
-	o.inPlace = !atomic
-	lvm, isLVM := o.driver.(*lvmDriver)
-	if !isLVM || s.Freeze == nil { // a thin snapshot serves only to shorten the freeze
-		return nil
-	}
-	possible, err := lvm.canSendFromSnapshot(ctx, o.Pool, o.Volume)
-	o.inPlace = !possible
-	return err
+	o.inPlace = s.Freeze == nil && !s.AtomicSnapshots(o.Pool) // a thin snapshot serves only to shorten the freeze
+	return s.plan(ctx, &o.capture)
 }
 
-// capture fixes the state of all sources under one freeze.
-func (s *sender) capture(ctx context.Context) error {
-	if err := s.each(s.chooseAsOf)(ctx); err != nil {
-		return err
-	}
-	thaw := func() {}
-	if s.Freeze != nil {
-		if err := s.each(s.flushSource)(ctx); err != nil {
-			return err
-		}
-		resume, err := s.Freeze(ctx)
-		if err != nil {
-			return err
-		}
-		thaw = sync.OnceFunc(resume)
-	}
+// captureAll fixes the state of all sources under one freeze.
+func (s *sender) captureAll(ctx context.Context) error {
 	defer s.release()
-	limit := &freezeLimit{thaw: thaw}
-	defer limit.stop()
-	var live []*capture // of the sources that need a snapshot
+	var all, snapshots []*capture
 	for _, o := range s.sources {
-		s.name = o.Name
-		switch {
-		case o.inPlace:
-			if err := s.lastPass(ctx, o, limit); err != nil {
-				return err
-			}
-		case o.Volume.Kind == KindSnapshot:
-			o.captured = &o.Volume
-		default:
-			o.captured = new(s.nameCapture(ctx, o))
-			live = append(live, &capture{driver: o.driver, pool: o.Pool, from: o.Volume, to: o.captured.staging()})
+		if o.captured != nil {
+			continue
+		}
+		all = append(all, &o.capture)
+		if o.inPlace {
+			continue
+		}
+		o.captured = new(s.nameCapture(ctx, o))
+		o.to = o.captured.staging()
+		snapshots = append(snapshots, &o.capture)
+		if s.reliesOnChangeTimes(o) {
+			s.awaitWrites(ctx, &o.capture)
 		}
 	}
-	if err := s.takeSnapshots(ctx, live, limit.stop); err != nil {
-		return err
-	}
-	return limit.err()
+	limit := new(freezeLimit)
+	lastPass := s.each(func(ctx context.Context, o *outgoing) error { return s.lastPass(ctx, o, limit) })
+	err := s.fix(ctx, all, limit.wrap(s.Freeze), func() error { return lastPass(ctx) })
+	return s.complete(ctx, snapshots, cmp.Or(err, limit.err()))
+}
+
+// reliesOnChangeTimes reports whether the next round may skip the files whose change times are those in this round's snapshot.
+func (s *sender) reliesOnChangeTimes(o *outgoing) bool {
+	// Streams need no change times. The flush of buffered mappings is not trusted here, because a move, unlike a series of
+	// backups, has no later chance to read a file again.
+	return s.Checkpoint && o.Native != o.Pool.Driver && !o.driver.Features(o.Pool).BuffersMappings
 }
 
 // lastPass captures a volume that is read in place.
 func (s *sender) lastPass(ctx context.Context, o *outgoing, limit *freezeLimit) (err error) {
+	if !o.inPlace {
+		return nil
+	}
 	if s.spools() {
 		o.verifyPass, err = s.recordVerification(ctx, o, func() error { return s.spoolLastPass(ctx, o, limit) })
 		return err
@@ -81,34 +62,6 @@ func (s *sender) lastPass(ctx context.Context, o *outgoing, limit *freezeLimit) 
 		return err
 	}
 	return verify(ctx)
-}
-
-// chooseAsOf sets the delta.Options.AsOf of a snapshot that is about to be taken, if the next round can rely on its change times.
-func (s *sender) chooseAsOf(ctx context.Context, o *outgoing) error {
-	if !s.Checkpoint || o.inPlace || o.Block || o.Volume.Kind == KindSnapshot {
-		return nil
-	}
-	switch o.driver.(type) {
-	case *lvmDriver: // a thin snapshot freezes the file system, which waits for writes
-		o.asOf = time.Now()
-	case *btrfsDriver: // a snapshot can have a part of a write
-		if o.Native != o.Pool.Driver { // streams need no change times
-			o.asOf = time.Now()
-			return s.read(ctx, o, o.Volume, func(dir string) error { return delta.AwaitWrites(ctx, dir) })
-		}
-	case *zfsDriver: // data from a mapping reach ZFS later than their change time
-	}
-	return nil
-}
-
-// flushSource writes out the dirty data of a source, for which its snapshot would otherwise wait during the freeze. A single
-// volume with atomic snapshots is rarely frozen, and flushing it would also wait for the other volumes of a btrfs pool.
-func (s *sender) flushSource(ctx context.Context, o *outgoing) error {
-	_, atomic := o.driver.(Snapshotter)
-	if atomic && len(s.sources) == 1 || o.inPlace || o.Block {
-		return nil
-	}
-	return s.read(ctx, o, o.Volume, durable.SyncFS)
 }
 
 // nameCapture returns the volume that will hold the captured state of a source. In a chain on an atomic pool that is a

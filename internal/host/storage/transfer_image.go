@@ -39,11 +39,11 @@ type imageDigest struct {
 
 // imagePath returns the directory of the image from which a volume was created, if a btrfs pool has that.
 func imagePath(d driver, p Pool, v Volume) (path string, found bool) {
-	btrfs, ok := d.(*btrfsDriver)
-	if !ok || ImageVolume(v.Image).validate() != nil {
+	features := d.Features(p)
+	if !features.Subvolumes || ImageVolume(v.Image).validate() != nil {
 		return "", false
 	}
-	path = ImageVolume(v.Image).pathIn(btrfs.root(p))
+	path = ImageVolume(v.Image).pathIn(features.Root)
 	return path, isSubvolumeRoot(path)
 }
 
@@ -56,14 +56,15 @@ func sameOrigin(a, b string) bool {
 }
 
 // newImageBase captures an image. A failure is only logged, because the transfer works without the image.
-func (m *Manager) newImageBase(ctx context.Context, d *btrfsDriver, p Pool, image Volume) *imageBase {
+func (m *Manager) newImageBase(ctx context.Context, d driver, p Pool, image Volume) *imageBase {
 	b := &imageBase{}
 	b.Volume, b.discard = m.newTemporary(ctx, d, p, image)
-	key, path := volumeLockKey(p, image), b.pathIn(d.root(p))
+	root := d.Features(p).Root
+	key, path := volumeLockKey(p, image), b.pathIn(root)
 	unlock := m.volumes.RLock(key)
 	err := requireVolume(ctx, d, p, image)
 	if err == nil {
-		err = snapshotTree(image.pathIn(d.root(p)), path, true)
+		err = snapshotTree(image.pathIn(root), path, true)
 	}
 	unlock()
 	if err == nil {
@@ -99,8 +100,8 @@ func (s *sender) sendFromImage(ctx context.Context, o *outgoing, v Volume, state
 	if !o.offer.Image || !found {
 		return errNotNative
 	}
-	d := o.driver.(*btrfsDriver)
-	if !sameOrigin(path, v.pathIn(d.root(o.Pool))) {
+	d := o.driver
+	if !sameOrigin(path, v.pathIn(d.Features(o.Pool).Root)) {
 		return errNotNative
 	}
 	if err := s.conn.Send(request{Op: opImage, Target: o.position}); err != nil { // both ends compute their digests at once
@@ -115,5 +116,5 @@ func (s *sender) sendFromImage(ctx context.Context, o *outgoing, v Volume, state
 	if image.digest == "" || image.digest != remote.Lineage {
 		return errNotNative
 	}
-	return s.sendStream(ctx, o, d, sendBase{stateRef: stateRef{Image: true}, local: &image.Volume}, v, state)
+	return s.sendStream(ctx, o, d.(DeltaStreamer), sendBase{stateRef: stateRef{Image: true}, local: &image.Volume}, v, state)
 }

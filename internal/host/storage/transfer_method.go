@@ -30,7 +30,7 @@ func (s *sender) sendState(ctx context.Context, o *outgoing, v Volume, state sta
 
 // recordLongPath makes later transfers of a source use file deltas if its stream has failed on a path beyond PATH_MAX.
 func (s *sender) recordLongPath(o *outgoing, err error) error {
-	if err == nil || o.Pool.Driver != "btrfs" || !strings.Contains(err.Error(), "send ioctl failed with -36") { // ENAMETOOLONG
+	if err == nil || !o.driver.Features(o.Pool).Subvolumes || !strings.Contains(err.Error(), "send ioctl failed with -36") { // ENAMETOOLONG
 		return err
 	}
 	s.longPaths.Store(volumeLockKey(o.Pool, o.Volume), nil)

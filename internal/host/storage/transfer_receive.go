@@ -224,7 +224,7 @@ func (r *receiver) handle(ctx context.Context, t *incoming, req request) (answer
 		answer.Lineage, err = streamer.Lineage(ctx, t.Pool, *base)
 		return answer, err
 	case req.Op == opImage && t.offer.Image && t.image == nil:
-		t.image = r.newImageBase(ctx, t.driver.(*btrfsDriver), t.Pool, ImageVolume(t.Volume.Image))
+		t.image = r.newImageBase(ctx, t.driver, t.Pool, ImageVolume(t.Volume.Image))
 		return response{Lineage: t.image.digest}, nil
 	case req.Op == opIndex && base != nil:
 		return answer, r.sendIndex(ctx, t, *base)
@@ -272,11 +272,11 @@ func (r *receiver) beginPatches(ctx context.Context, t *incoming, req request, b
 // watch starts to collect the writeback errors of the temporary volume, for adopt.
 func (t *incoming) watch(ctx context.Context) (err error) {
 	w := t.work
-	switch d := t.driver.(type) {
-	case *zfsDriver:
-		return nil // ZFS never drops a write: it suspends the pool, and Adopt then waits
-	case *btrfsDriver:
-		if w.writeback, err = durable.WatchWriteback(d.root(t.Pool)); err == nil {
+	switch features := t.driver.Features(t.Pool); {
+	case features.NeverDropsWrites:
+		return nil // Adopt waits for a suspended pool
+	case features.Subvolumes:
+		if w.writeback, err = durable.WatchWriteback(features.Root); err == nil {
 			w.limits.Opened = w.writeback.Track
 		}
 		return err
@@ -347,7 +347,7 @@ func (r *receiver) start(ctx context.Context, t *incoming, state stateRef) (ok b
 		left -= n
 		return t.guard.Spend(n)
 	}}}
-	_, t.work.limits.Flat = t.driver.(*dirDriver) // its copies would lose a subvolume, and its hard links cannot leave one
+	t.work.limits.Flat = t.driver.Features(t.Pool).PlainDirectories // copies would lose a subvolume, and hard links cannot leave one
 	t.work.Volume, t.work.discard = r.newDeferredTemporary(ctx, t.driver, t.Pool, t.Volume, r.Defer)
 	return true
 }
@@ -398,15 +398,15 @@ func (r *receiver) createWork(ctx context.Context, t *incoming, req request, bas
 		return err
 	}
 	snapshotter, atomic := d.(Snapshotter)
-	dir, isDir := d.(*dirDriver)
+	links, canLink := d.(linker)
 	switch fromCheckpoint := req.Base.Checkpoint != ""; {
 	case atomic:
 		err = snapshotter.Snapshot(ctx, p, *base, w.Volume)
 	case fromCheckpoint && r.Disposable && req.State.Snapshot == "" && !grows:
 		t.offer.Checkpoints = nil
 		err = r.consumeCheckpoint(ctx, d, p, t.Chain, req.Base.Checkpoint, w.Volume)
-	case fromCheckpoint && req.State.Checkpoint != "" && isDir && !t.offer.Block:
-		err = dir.linkVolume(ctx, p, *base, w.Volume)
+	case fromCheckpoint && req.State.Checkpoint != "" && canLink && !t.offer.Block:
+		err = links.LinkVolume(ctx, p, *base, w.Volume)
 	default:
 		err = d.CloneVolume(ctx, p, *base, w.Volume)
 	}

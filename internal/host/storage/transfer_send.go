@@ -63,15 +63,12 @@ type sender struct {
 type outgoing struct {
 	Source
 	offer
+	capture
 	position int
-	driver   driver
 	// base is the latest state that the receiver has, including an uncommitted one.
 	base sendBase
-	// inPlace is set if the volume is read while it may change, because no snapshot of it can be taken.
-	inPlace bool
-	// captured is the state to send, unless the volume is read in place. asOf is its delta.Options.AsOf.
+	// captured is the state to send, unless the volume is read in place.
 	captured *Volume
-	asOf     time.Time
 	// spool has the last pass over a volume that is read in place, until that is sent. verifyPass is called afterwards.
 	spool      *spool
 	verifyPass func(context.Context) error
@@ -185,7 +182,8 @@ func (s *sender) negotiate(ctx context.Context) error {
 	}
 	s.round.Verified = true
 	for n, source := range s.Sources {
-		o := &outgoing{Source: source, offer: h.Targets[n], position: n, driver: s.drivers[source.Pool.Driver]}
+		o := &outgoing{Source: source, offer: h.Targets[n], position: n}
+		o.capture = capture{driver: s.drivers[source.Pool.Driver], pool: source.Pool, from: source.Volume}
 		s.sources = append(s.sources, o)
 		if o.Block != o.Volume.isBlock() {
 			return api.Errorf(api.ConfigInvalid, "%s cannot be copied between a block volume and a file system volume", o.Name)
@@ -276,10 +274,10 @@ func (s *sender) sendAll(ctx context.Context) error {
 	if err := s.each(s.planCapture)(ctx); err != nil {
 		return err
 	}
-	steps := []func(context.Context) error{s.capture, s.each(s.sendSnapshots)}
+	steps := []func(context.Context) error{s.captureAll, s.each(s.sendSnapshots)}
 	s.round.InPlace = slices.ContainsFunc(s.sources, func(o *outgoing) bool { return o.inPlace })
 	if s.round.InPlace {
-		steps = []func(context.Context) error{s.each(s.sendSnapshots), s.precopyAll, s.capture, s.each(s.sendSpooled)}
+		steps = []func(context.Context) error{s.each(s.sendSnapshots), s.precopyAll, s.captureAll, s.each(s.sendSpooled)}
 	}
 	for _, step := range append(steps, s.each(s.sendCaptured), s.each(s.commitResult)) {
 		if err := step(ctx); err != nil {

@@ -1,9 +1,11 @@
 package storage
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"os"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -108,10 +110,7 @@ type spool struct {
 // spoolDir returns the directory for the spool of a source. The pool's own disk is sized and trusted for the volume's data, but
 // an LVM pool has no directory.
 func (s *sender) spoolDir(o *outgoing) string {
-	if d, ok := o.driver.(*dirDriver); ok {
-		return d.root(o.Pool)
-	}
-	return s.cfg.Dir
+	return cmp.Or(s.features(o.Pool).Root, s.cfg.Dir)
 }
 
 func (s *sender) newSpool(o *outgoing) (*spool, error) {
@@ -155,6 +154,18 @@ type freezeLimit struct {
 	timer *time.Timer
 	// exceeded gets the error of start before the early thaw.
 	exceeded atomic.Pointer[api.Error]
+}
+
+// wrap returns a Freezer whose freeze the limit can end; nil for nil.
+func (l *freezeLimit) wrap(freeze Freezer) Freezer {
+	if freeze == nil {
+		return nil
+	}
+	return func(ctx context.Context) (func(), error) {
+		thaw, err := freeze(ctx)
+		l.thaw = sync.OnceFunc(thaw)
+		return l.stop, err
+	}
 }
 
 // start begins the countdown, unless it is running.

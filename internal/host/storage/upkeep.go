@@ -2,11 +2,8 @@ package storage
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -110,75 +107,8 @@ func (m *Manager) Maintain(ctx context.Context, pools func() []Pool) {
 func (m *Manager) maintainDue(ctx context.Context, pools []Pool) {
 	m.upkeep.forgetOthers(pools)
 	for _, p := range pools {
-		if d, isBtrfs := m.drivers[p.Driver].(*btrfsDriver); isBtrfs {
-			m.maintainBtrfs(ctx, d, p)
+		if d, ok := m.drivers[p.Driver].(maintainer); ok {
+			d.Maintain(ctx, m, p)
 		}
-		d, isZFS := m.drivers[p.Driver].(*zfsDriver)
-		if !isZFS || !m.upkeep.begin(p) {
-			continue
-		}
-		var problems []Problem
-		err := m.usePool(ctx, p, func(driver) (err error) {
-			problems, err = m.examine(ctx, d, p)
-			return err
-		})
-		// An unavailable pool has its own warning.
-		m.upkeep.finish(p, problems, err != nil)
-	}
-}
-
-func (m *Manager) maintainBtrfs(ctx context.Context, d *btrfsDriver, p Pool) {
-	var err error
-	_ = m.usePool(ctx, p, func(driver) error { // an unavailable pool has its own warning
-		err = m.maintainQuotas(ctx, d, p)
-		return nil
-	})
-	if err != nil && m.upkeep.begin(p) { // which limits the rate of the messages
-		m.cfg.Log.Warn("applying quotas to nested subvolumes failed; retrying", "pool", p.Name, "err", err)
-		m.upkeep.finish(p, nil, false)
-	}
-}
-
-// examine sweeps a pool and returns its problems. It fails if it should be repeated soon.
-func (m *Manager) examine(ctx context.Context, d *zfsDriver, p Pool) (problems []Problem, err error) {
-	uncloned, sweepErr := d.Sweep(ctx, p)
-	if sweepErr != nil {
-		first, _, _ := strings.Cut(sweepErr.Error(), "\n")
-		problems = append(problems, Problem{
-			Kind: CleanupFailed, PoolID: p.ID,
-			Cause:  fmt.Sprintf("deleted volumes still take space in the storage pool %q: %s", p.Name, first),
-			Remedy: "release any hold (zfs holds, zfs release); the deletion is retried every minute",
-		})
-	}
-	for _, snapshot := range uncloned {
-		m.sweepCapture(ctx, d, p, snapshot)
-	}
-	version, err := d.unsafeEncryption(ctx, p)
-	if version != "" {
-		problems = append(problems, Problem{
-			Kind: UnsafeEncryption, PoolID: p.ID,
-			Cause: fmt.Sprintf("the storage pool %q is encrypted, and with the ZFS module %s copies, moves and replication "+
-				"can corrupt its snapshots", p.Name, version),
-			Remedy: "upgrade to ZFS 2.2.8, 2.3.3 or later and reboot, unless your distribution has backported the fix of OpenZFS issue 12014",
-		})
-	}
-	return problems, errors.Join(sweepErr, err)
-}
-
-// sweepCapture destroys a ZFS snapshot without clones if a crash has left it of a checkpoint or a temporary volume. No later
-// request names those.
-func (m *Manager) sweepCapture(ctx context.Context, d *zfsDriver, p Pool, snapshot string) {
-	_, id, _ := strings.Cut(snapshot, copySnapshot(SnapshotVolume("")))
-	_, inUse := m.temporary.Load(id)
-	var err error
-	switch checkpoint := SnapshotVolume(id); {
-	case inUse:
-	case checkpoint.Chain() != "":
-		err = m.sweepVolume(ctx, d, p, checkpoint.staging())
-	case strings.HasPrefix(id, temporaryPrefix):
-		err = m.deleteVolume(ctx, d, p, Volume{Kind: kindTemporary, ID: id})
-	}
-	if err != nil {
-		m.cfg.Log.Warn("destroying an unused ZFS snapshot failed", "pool", p.Name, "snapshot", snapshot, "err", err)
 	}
 }

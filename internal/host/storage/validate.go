@@ -10,9 +10,6 @@ import (
 	"incusd/internal/config/keys"
 )
 
-// driverNames lists the supported drivers, in the order in which they are offered.
-var driverNames = []string{"btrfs", "dir", "lvm", "zfs"}
-
 // remoteDrivers lists the drivers of Incus that are not supported.
 var remoteDrivers = []string{"ceph", "cephfs", "cephobject", "linstor", "lvmcluster", "truenas"}
 

@@ -197,7 +197,7 @@ func (s *sender) compare(
 	baseline := o.verified.baseline
 	options.Known = o.verified.knownOf(state)
 	options.NoDevices = o.NoDevices
-	options.Streamed = baseline != stateRef{} && o.Pool.Driver == "zfs" && o.Native == "zfs"
+	options.Streamed = baseline != stateRef{} && o.Native == o.Pool.Driver && o.driver.Features(o.Pool).BlockStreams
 	if o.Volume.Kind == KindContainer || o.Volume.Image != "" {
 		options.TimedDirectory = "rootfs" // the other files may come from the receiver's copy of the image
 	}
@@ -238,14 +238,14 @@ func (o *outgoing) localVolume(state stateRef) Volume {
 
 // baselinePath returns compare.Tree.Baseline for a snapshot, which need not exist any more.
 func baselinePath(d driver, p Pool, v Volume) string {
-	btrfs, ok := d.(*btrfsDriver)
+	features := d.Features(p)
 	switch {
-	case !ok:
+	case !features.Subvolumes:
 		return ""
 	case v.isBlock():
-		return blockFile(btrfs.root(p), v)
+		return blockFile(features.Root, v)
 	}
-	return v.pathIn(btrfs.root(p))
+	return v.pathIn(features.Root)
 }
 
 func (s *sender) explainComparison(err error) error {

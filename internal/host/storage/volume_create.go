@@ -79,9 +79,9 @@ func requireSameContent(from, to Volume) error {
 // driver can. The copy has the size and options of to. CloneVolume fails with api.NotFound if the source is missing.
 //
 // Unless the pool has AtomicSnapshots, containers that use the source must be stopped or frozen: the files are copied one
-// by one, and a running process could redirect the copy out of the volume. See also NeedsFreeze.
+// by one, and a running process could redirect the copy out of the volume. CopyVolume has no such condition.
 //
-// To take a snapshot, clone a volume to from.Snapshot(id), with an ID that has never named another snapshot. The snapshot is
+// A clone to from.Snapshot(id), with an ID that has never named another snapshot, is a snapshot. The snapshot is
 // independent of its source, and lasts until DeleteVolume deletes it. It is a copy on dir pools, with reflinks where the
 // file system has them, and on thick LVM. On the others it shares its data with the source.
 func (m *Manager) CloneVolume(ctx context.Context, p Pool, from, to Volume) error {

@@ -81,6 +81,12 @@ func (d *zfsDriver) Snapshot(ctx context.Context, p Pool, source, snapshot Volum
 	return d.fromSnapshot(ctx, p, source, snapshot, d.clone)
 }
 
+func (d *zfsDriver) CanCapture(context.Context, *capture) (bool, error) { return true, nil }
+
+func (d *zfsDriver) IsAtomic(group []*capture) bool {
+	return !slices.ContainsFunc(group, func(c *capture) bool { return d.zpool(c.pool) != d.zpool(group[0].pool) })
+}
+
 // Capture takes the ZFS snapshots of a zpool with one command, which is atomic and waits for one transaction group.
 func (d *zfsDriver) Capture(ctx context.Context, group []*capture) error {
 	snapshots := map[string][]string{} // by zpool

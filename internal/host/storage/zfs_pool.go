@@ -45,7 +45,12 @@ func moduleVersion(output string) string {
 	return strings.TrimSpace(output)
 }
 
-func (d *zfsDriver) Features(Pool) Features { return Features{CachesImages: true, LimitsSize: true} }
+func (d *zfsDriver) Features(Pool) Features {
+	return Features{
+		CachesImages: true, LimitsSize: true, BuffersMappings: true, NeverDropsWrites: true, BlockStreams: true,
+		NameKey: "zfs.pool_name", Records: new(recordVolume),
+	}
+}
 
 // dataset returns the name of the pool's dataset, the ancestor of all its volumes.
 func (d *zfsDriver) dataset(p Pool) string {

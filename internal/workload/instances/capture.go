@@ -51,7 +51,7 @@ func (s *Service) Capture(ctx context.Context, id string, include func(*state.En
 		return nil, err
 	}
 	defer g.close()
-	captured, release, err := s.cfg.Volumes.Capture(ctx, g.sources, g.freeze)
+	captured, release, err := s.cfg.Volumes.Capture(ctx, g.sources, g.freezer())
 	if err != nil {
 		return nil, err
 	}
@@ -73,6 +73,9 @@ func (h *host) checkComplete(view *state.View, i *state.Instance) error {
 	return nil
 }
 
+// noVolumes selects none of the attached volumes.
+func noVolumes(*state.Entity) bool { return false }
+
 // A volumeGroup is the root volume of a locked instance with custom volumes that cannot be renamed, replaced or deleted.
 type volumeGroup struct {
 	instance *readLock
@@ -92,7 +95,8 @@ func (l *readLock) openGroup(
 	if err != nil {
 		return nil, err
 	}
-	g := &volumeGroup{instance: l, purpose: purpose, sources: []storage.CaptureSource{{Pool: root.pool, Volume: root.volume}}}
+	exclude := func(ctx context.Context) (func(), error) { return l.r.keepOutSessions(ctx, i.ID) }
+	g := &volumeGroup{instance: l, purpose: purpose, sources: []storage.CaptureSource{{Pool: root.pool, Volume: root.volume, Exclude: exclude}}}
 	for _, attached := range view.ReplicaVolumesOf(i)[1:] {
 		row, _ := view.Entity(attached.Parent)
 		if include != nil && !include(row) {
@@ -132,7 +136,16 @@ func (g *volumeGroup) close() {
 	}
 }
 
-// freeze is the storage.Freezer of the group. It freezes the instance and all other users of its custom volumes.
+// freezer returns the storage.Freezer of the group. The lock keeps a stopped container from starting.
+func (g *volumeGroup) freezer() storage.Freezer {
+	r := g.instance.r
+	if status, err := r.status(r.id); err == nil && status == api.Stopped && len(g.volumes) == 0 {
+		return nil
+	}
+	return g.freeze
+}
+
+// freeze freezes the instance and all other users of its custom volumes.
 func (g *volumeGroup) freeze(ctx context.Context) (thaw func(), err error) {
 	q := &quiescence{runners: g.instance.r.set, own: g.instance, brief: true}
 	if err := q.begin(ctx, g.volumes, g.purpose); err != nil {

@@ -70,9 +70,9 @@ type Volumes interface {
 	ReadVolume(ctx context.Context, p storage.Pool, v storage.Volume, release func(), read func(path string) error) error
 	Capture(ctx context.Context, sources []storage.CaptureSource, freeze storage.Freezer) ([]storage.Captured, func(), error)
 	CreateSnapshots(ctx context.Context, sources []storage.CaptureSource, ids []string, freeze storage.Freezer) error
+	CopyVolume(ctx context.Context, from storage.CaptureSource, to storage.Volume, freeze storage.Freezer) error
 	SwapVolume(ctx context.Context, p storage.Pool, v storage.Volume, spareName string) error
 	DeleteSpare(ctx context.Context, p storage.Pool, v storage.Volume, spareName string) error
-	AtomicSnapshots(p storage.Pool) bool
 	NeedsFreeze(p storage.Pool, v storage.Volume) bool
 	ReusesFiles(p storage.Pool) bool
 	Send(ctx context.Context, conn io.ReadWriteCloser, out storage.Outgoing) (storage.Round, error)

@@ -121,8 +121,7 @@ func (c *copySource) send(ctx context.Context, conn io.ReadWriteCloser, withSnap
 	}
 	if status != api.Stopped {
 		out.Freeze = func(ctx context.Context) (thaw func(), err error) {
-			_, err = c.lock.quiesce(ctx, source.Pool, source.Volume, false)
-			return c.lock.thaw, err
+			return c.lock.thaw, c.lock.quiesce(ctx, source.Pool, source.Volume)
 		}
 	}
 	_, err = c.cfg.Volumes.Send(ctx, conn, out)
@@ -164,14 +163,7 @@ func (c *copySource) transfer(ctx context.Context, target storage.Target, progre
 	if err != nil {
 		return round, err
 	}
-	clones := source.Pool.Name == target.Pool.Name
-	if clones && c.lock != nil {
-		clones, err = c.lock.quiesce(ctx, source.Pool, source.Volume, c.allowInconsistent) // a clone follows symbolic links that change meanwhile
-	}
-	switch {
-	case err != nil:
-		return round, err
-	case clones:
+	if source.Pool.Name == target.Pool.Name {
 		return c.clone(ctx, source, target)
 	}
 	err = migration.Local(ctx, func(ctx context.Context, conn io.ReadWriteCloser) error { return c.send(ctx, conn, true, nil) }, receive)
@@ -197,12 +189,12 @@ func (c *copySource) pull(ctx context.Context, target storage.Target, progress f
 	return receive(ctx, conn)
 }
 
-// clone copies a quiesced source within its pool. The root volume comes first, because that releases the instance.
+// clone copies a source within its pool. The root volume comes first, because that releases the instance.
 func (c *copySource) clone(ctx context.Context, source storage.Source, target storage.Target) (round storage.Round, err error) {
 	if c.snapshot != "" {
 		return round, c.cfg.Volumes.CloneVolume(ctx, target.Pool, source.Volume, target.Volume)
 	}
-	err = c.cloneRoot(ctx, c.row.ID, rootVolume{pool: source.Pool, volume: source.Volume}, target.Volume)
+	err = c.copyRoot(ctx, target.Volume)
 	c.release()
 	for from, to := range target.Snapshots {
 		if err != nil {
@@ -216,6 +208,20 @@ func (c *copySource) clone(ctx context.Context, source storage.Source, target st
 	return round, err
 }
 
+func (c *copySource) copyRoot(ctx context.Context, to storage.Volume) error {
+	g, err := c.lock.openGroup(ctx, c.view, c.row, noVolumes, opCopy)
+	if err != nil {
+		return err
+	}
+	defer g.close()
+	root, freeze := g.sources[0], g.freezer()
+	if c.allowInconsistent && freeze != nil {
+		freeze = nil
+		root.Exclude = func(context.Context) (func(), error) { return nil, errRunning(c.row) }
+	}
+	return c.cfg.Volumes.CopyVolume(ctx, root, to, freeze)
+}
+
 // SendLegacy streams the root volume of an instance of this member to a member that does not know Serve.
 func (s *Service) SendLegacy(ctx context.Context, id string, allowInconsistent bool, to io.Writer) error {
 	from, err := s.openOwnSource(ctx, id, "", allowInconsistent)
@@ -224,8 +230,8 @@ func (s *Service) SendLegacy(ctx context.Context, id string, allowInconsistent b
 	}
 	defer from.close()
 	source, err := from.source()
-	if err == nil {
-		_, err = from.lock.quiesce(ctx, source.Pool, source.Volume, allowInconsistent)
+	if err == nil && !allowInconsistent {
+		err = from.lock.quiesce(ctx, source.Pool, source.Volume)
 	}
 	if err != nil {
 		return err

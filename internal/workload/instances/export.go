@@ -23,8 +23,7 @@ type Export struct {
 
 // Quiesce freezes the container until Release if a consistent snapshot of its root volume needs that.
 func (e *Export) Quiesce(ctx context.Context) (release func(), err error) {
-	_, err = e.lock.quiesce(ctx, e.Pool, e.Volume, false)
-	return e.Release, err
+	return e.Release, e.lock.quiesce(ctx, e.Pool, e.Volume)
 }
 
 // OpenExport takes an instance's read lock, and pins its snapshots. It is linearizable.

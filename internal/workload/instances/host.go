@@ -39,7 +39,7 @@ type host struct {
 	// enough: they lag behind an update, and run ahead of a profile change.
 	mounted lock.Map[[]string]
 	// sessions keeps the SFTP sessions that run outside a container, and that freezing it therefore does not pause, apart from
-	// clones of its root volume. A pool without atomic snapshots clones by path, so such a session could redirect it to files of
+	// clones of its root volume. A dir pool may clone by path, so such a session could redirect it to files of
 	// the host. A session holds lock.Write, and a clone lock.Quiesce.
 	sessions lock.Table
 	// entries orders the starts of commands in a container, which share its lock, and the freezes for copies. The key is the

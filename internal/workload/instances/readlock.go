@@ -86,20 +86,12 @@ func (s *runnerSet) readLockAfter(ctx context.Context, id string, brief bool, wa
 	return &readLock{r: r, op: holder}, nil
 }
 
-// quiesce freezes a running container if its root volume cannot be captured atomically, unless the copy may be inconsistent.
-// It reports whether the volume can be cloned, which is safe only from a snapshot or while nothing changes it.
-func (l *readLock) quiesce(ctx context.Context, pool storage.Pool, root storage.Volume, allowInconsistent bool) (clonable bool, err error) {
-	status, err := l.r.status(l.r.id)
-	if err != nil || status == api.Stopped || !l.r.cfg.Volumes.NeedsFreeze(pool, root) {
-		return true, err
+// quiesce freezes a running container if its root volume cannot be captured atomically.
+func (l *readLock) quiesce(ctx context.Context, pool storage.Pool, root storage.Volume) error {
+	if !l.r.cfg.Volumes.NeedsFreeze(pool, root) {
+		return nil
 	}
-	if allowInconsistent && status != api.Frozen {
-		return l.r.cfg.Volumes.AtomicSnapshots(pool), nil
-	}
-	if err := l.freeze(ctx); err != nil || status == api.Frozen {
-		return true, err
-	}
-	return true, l.r.cfg.Failpoint.At(PointFrozenForCopy)
+	return l.freezeActive(ctx)
 }
 
 // freeze freezes the container until every copy that needs that has ended. One that a user has frozen is left as it is.

@@ -78,21 +78,10 @@ func (s Snapshots) create(ctx, waiting context.Context, id string, req snapshots
 	return name, err
 }
 
-// snapshot takes a snapshot. A running container is frozen meanwhile, unless its volume is captured atomically.
+// snapshot takes a snapshot of the root volume alone.
 func (r *runner) snapshot(ctx context.Context, view *state.View, i *state.Instance, req snapshots.Request) (string, error) {
-	root, err := r.rootVolume(view, i)
-	if err != nil {
-		return "", err
-	}
-	parent, _ := view.SnapshotParent(i.ID)
-	return r.cfg.Snapshots.Create(ctx, parent, req, func(id string) error {
-		reader := readLock{r: r, op: r.op}
-		defer reader.thaw()
-		if _, err := reader.quiesce(ctx, root.pool, root.volume, false); err != nil {
-			return err
-		}
-		return r.cloneRoot(ctx, i.ID, root, root.volume.Snapshot(id))
-	})
+	reader := readLock{r: r, op: r.op}
+	return reader.snapshotGroup(ctx, view, i, noVolumes, req)
 }
 
 // snapshotBeforeStart takes the snapshot that the schedule @startup asks for.

@@ -47,7 +47,7 @@ func (l *readLock) snapshotGroup(
 	parent, _ := view.SnapshotParent(i.ID)
 	return l.r.cfg.Snapshots.Create(ctx, parent, req, func(id string) error {
 		ids[0] = id
-		return l.r.cfg.Volumes.CreateSnapshots(ctx, g.sources, ids, g.freeze)
+		return l.r.cfg.Volumes.CreateSnapshots(ctx, g.sources, ids, g.freezer())
 	})
 }
 

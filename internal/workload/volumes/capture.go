@@ -15,10 +15,18 @@ func (s *Service) Capture(ctx context.Context, id string) (c storage.Captured, r
 		return c, nil, nil, err
 	}
 	defer h.Close()
-	freeze := func(ctx context.Context) (func(), error) { return s.cfg.Instances.QuiesceVolume(ctx, h.Row, h.purpose) }
-	captured, release, err := s.cfg.Storage.Capture(ctx, []storage.CaptureSource{{Pool: h.Pool, Volume: h.Volume}}, freeze)
+	captured, release, err := s.cfg.Storage.Capture(ctx, []storage.CaptureSource{h.source()}, h.freeze)
 	if err != nil {
 		return c, nil, nil, err
 	}
 	return captured[0], h.Row, release, nil
+}
+
+func (h *Handle) source() storage.CaptureSource {
+	return storage.CaptureSource{Pool: h.Pool, Volume: h.Volume}
+}
+
+// freeze is the storage.Freezer of the volume. It freezes the volume's containers, and keeps out all other writers.
+func (h *Handle) freeze(ctx context.Context) (thaw func(), err error) {
+	return h.service.cfg.Instances.QuiesceVolume(ctx, h.Row, h.purpose)
 }

@@ -26,6 +26,8 @@ type Storage interface {
 	MountVolume(ctx context.Context, p storage.Pool, v storage.Volume) (path string, err error)
 	CloneVolume(ctx context.Context, p storage.Pool, from, to storage.Volume) error
 	Capture(ctx context.Context, sources []storage.CaptureSource, freeze storage.Freezer) ([]storage.Captured, func(), error)
+	CreateSnapshots(ctx context.Context, sources []storage.CaptureSource, ids []string, freeze storage.Freezer) error
+	CopyVolume(ctx context.Context, from storage.CaptureSource, to storage.Volume, freeze storage.Freezer) error
 	Send(ctx context.Context, conn io.ReadWriteCloser, out storage.Outgoing) (storage.Round, error)
 	Receive(ctx context.Context, conn io.ReadWriteCloser, in storage.Incoming) (storage.Round, error)
 	RestoreVolume(ctx context.Context, p storage.Pool, v storage.Volume, snapshotID string) error
@@ -115,11 +117,10 @@ func (h *Handle) Close() {
 // Quiesce makes the volume itself safe to read until release is called, which may be done more than once. Unless the volume
 // is captured atomically, it freezes the volume's containers and keeps out all other writers.
 func (h *Handle) Quiesce(ctx context.Context) (release func(), err error) {
-	cfg := h.service.cfg
-	if !cfg.Storage.NeedsFreeze(h.Pool, h.Volume) {
+	if !h.service.cfg.Storage.NeedsFreeze(h.Pool, h.Volume) {
 		return func() {}, nil
 	}
-	return cfg.Instances.QuiesceVolume(ctx, h.Row, h.purpose)
+	return h.freeze(ctx)
 }
 
 func (h *Handle) parent() state.SnapshotParent {

@@ -5,6 +5,7 @@ import (
 	"maps"
 
 	"incusd/api"
+	"incusd/internal/host/storage"
 	"incusd/internal/lock"
 	"incusd/internal/state"
 	"incusd/internal/workload/snapshots"
@@ -48,12 +49,7 @@ func (s *Service) CreateSnapshot(ctx context.Context, id string, req snapshots.R
 	}
 	defer h.Close()
 	return s.cfg.Snapshots.Create(ctx, h.parent(), req, func(id string) error {
-		release, err := h.Quiesce(ctx)
-		if err != nil {
-			return err
-		}
-		defer release()
-		return s.cfg.Storage.CloneVolume(ctx, h.Pool, h.Volume, h.Volume.Snapshot(id))
+		return s.cfg.Storage.CreateSnapshots(ctx, []storage.CaptureSource{h.source()}, []string{id}, h.freeze)
 	})
 }
 

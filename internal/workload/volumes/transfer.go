@@ -126,11 +126,7 @@ func (h *Handle) clone(ctx context.Context, from storage.Volume, target storage.
 		}
 	}
 	if from.Kind != storage.KindSnapshot {
-		release, err := h.Quiesce(ctx)
-		if err != nil {
-			return round, err
-		}
-		defer release()
+		return round, pools.CopyVolume(ctx, h.source(), target.Volume, h.freeze)
 	}
 	return round, pools.CloneVolume(ctx, h.Pool, from, target.Volume)
 }

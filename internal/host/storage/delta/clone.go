@@ -42,6 +42,10 @@ func Clone(ctx context.Context, source, target, donor string) error {
 	if err := os.Mkdir(target, 0o700); err != nil {
 		return err
 	}
+	return clone(ctx, source, target, donor, nil)
+}
+
+func clone(ctx context.Context, source, target, donor string, live *pass) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	d, err := dirSet{from: unix.AT_FDCWD, to: unix.AT_FDCWD, donor: unix.AT_FDCWD}.open(source, target, donor)
@@ -49,7 +53,7 @@ func Clone(ctx context.Context, source, target, donor string) error {
 		return &os.PathError{Op: "copy", Path: source, Err: err}
 	}
 	defer d.close()
-	c := &cloner{ctx: ctx, fail: fail, root: d.to, links: map[inode]string{}}
+	c := &cloner{ctx: ctx, fail: fail, root: d.to, live: live, links: map[inode]string{}}
 	c.idle = make(chan []byte, cloneWorkers-1)
 	for range cap(c.idle) {
 		c.idle <- nil
@@ -61,6 +65,8 @@ type cloner struct {
 	ctx  context.Context
 	fail context.CancelCauseFunc
 	root int // of the target
+	// live is nil unless this is a pass of a Mirror.
+	live *pass
 	// idle has the buffer of each goroutine that may be started; nil until its first use.
 	idle chan []byte
 
@@ -116,6 +122,9 @@ func (c *cloner) directory(d dirSet, buffer []byte) error {
 	if err != nil {
 		return err
 	}
+	if err := c.live.removeOthers(d, names, buffer); err != nil {
+		return err
+	}
 	var helpers sync.WaitGroup
 	for ; len(names) > cloneBatch; names = names[cloneBatch:] {
 		batch := names[:cloneBatch]
@@ -162,14 +171,21 @@ func readNames(dir int, buffer []byte) (names []string, err error) {
 // descends into a subdirectory, which bounds the open files of a goroutine.
 func (c *cloner) entries(d dirSet, names []string, buffer []byte) {
 	var files []*pendingFile
-	var others []string
+	others := map[string]*unix.Stat_t{}
 	for _, name := range names {
 		c.step(d, name, func() error {
-			if !isPlainFile(d.from, name) {
-				others = append(others, name)
+			var s unix.Stat_t
+			if err := unix.Fstatat(d.from, name, &s, unix.AT_SYMLINK_NOFOLLOW); err != nil || c.live.postpones(&s) {
+				return err
+			}
+			if !isType(s.Mode, unix.S_IFREG) || s.Nlink != 1 {
+				others[name] = new(s)
 				return nil
 			}
-			f, err := d.prepareFile(name, buffer)
+			if kept, err := c.live.keepOrRemove(d, name, &s); kept || err != nil {
+				return err
+			}
+			f, err := c.prepareFile(d, name, buffer)
 			if err == nil {
 				files = append(files, f)
 			}
@@ -180,8 +196,8 @@ func (c *cloner) entries(d dirSet, names []string, buffer []byte) {
 		c.step(d, f.name, func() error { return c.file(d, f, buffer) })
 		f.close()
 	}
-	for _, name := range others {
-		c.step(d, name, func() error { return c.entry(d, name, buffer) })
+	for name, s := range others {
+		c.step(d, name, func() error { return c.entry(d, name, s, buffer) })
 	}
 }
 
@@ -190,35 +206,33 @@ func (c *cloner) step(d dirSet, name string, work func() error) {
 	if c.ctx.Err() != nil {
 		return
 	}
-	if err := work(); err != nil {
+	err := work()
+	if c.live != nil && (err == unix.ENOENT || err == unix.ENOTDIR || err == unix.ELOOP) { // deleted or replaced meanwhile
+		err = removeAll(d.to, name)
+	}
+	if err != nil {
 		c.fail(&os.PathError{Op: "copy", Path: path.Join(d.at, name), Err: err})
 	}
 }
 
-// isPlainFile reports whether an entry of a directory is a regular file without another name.
-func isPlainFile(dir int, name string) bool {
-	var s unix.Stat_t
-	return unix.Fstatat(dir, name, &s, unix.AT_SYMLINK_NOFOLLOW) == nil && isType(s.Mode, unix.S_IFREG) && s.Nlink == 1
-}
-
-func (c *cloner) entry(d dirSet, name string, buffer []byte) error {
-	var s unix.Stat_t
-	if err := unix.Fstatat(d.from, name, &s, unix.AT_SYMLINK_NOFOLLOW); err != nil {
-		return err
-	}
+// entry copies an entry of a directory with the status s.
+func (c *cloner) entry(d dirSet, name string, s *unix.Stat_t, buffer []byte) error {
 	if isType(s.Mode, unix.S_IFDIR) {
 		return c.subdirectory(d, name, buffer)
 	}
 	if s.Nlink <= 1 {
-		return c.inode(d, name, &s, buffer)
+		return c.inode(d, name, s, buffer)
 	}
 	c.mu.Lock() // until the first name exists
 	defer c.mu.Unlock()
 	key := inode{uint64(s.Dev), s.Ino}
 	if first, ok := c.links[key]; ok {
+		if err := c.live.replaceLink(d, name, first, s); err != nil {
+			return err
+		}
 		return (&patcher{root: c.root}).link(d.to, name, first)
 	}
-	if err := c.inode(d, name, &s, buffer); err != nil {
+	if err := c.inode(d, name, s, buffer); err != nil {
 		return err
 	}
 	c.links[key] = path.Join(d.at, name)
@@ -227,8 +241,11 @@ func (c *cloner) entry(d dirSet, name string, buffer []byte) error {
 
 // inode copies an entry with the status s that is no directory.
 func (c *cloner) inode(d dirSet, name string, s *unix.Stat_t, buffer []byte) error {
+	if kept, err := c.live.keepOrRemove(d, name, s); kept || err != nil {
+		return err
+	}
 	if isType(s.Mode, unix.S_IFREG) {
-		f, err := d.prepareFile(name, buffer)
+		f, err := c.prepareFile(d, name, buffer)
 		if err != nil {
 			return err
 		}
@@ -242,11 +259,18 @@ func (c *cloner) inode(d dirSet, name string, s *unix.Stat_t, buffer []byte) err
 	if err := (&patcher{Limits: Limits{Devices: true}, buffer: buffer}).special(d.to, name, m); err != nil {
 		return err
 	}
+	c.live.record(path.Join(d.at, name), s)
 	return copyTimes(d.to, name, s)
 }
 
 func (c *cloner) subdirectory(d dirSet, name string, buffer []byte) error {
-	if err := unix.Mkdirat(d.to, name, 0o700); err != nil {
+	err := unix.Mkdirat(d.to, name, 0o700)
+	if err == unix.EEXIST { // an earlier pass has left a directory, which stays, or another entry
+		if err = unix.Unlinkat(d.to, name, 0); err == nil {
+			return c.subdirectory(d, name, buffer)
+		}
+	}
+	if err != nil && err != unix.EISDIR {
 		return err
 	}
 	sub, err := d.open(name, name, name)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"path"
 
 	"golang.org/x/sys/unix"
 
@@ -18,6 +19,8 @@ type regularFile struct {
 	fd     int
 	status unix.Stat_t
 	metadata
+	// settled says that any later change of the file will alter the stamp of status.
+	settled bool
 }
 
 // openRegularFile opens an entry that has just been found to be a regular file. If it has been replaced all the same, the call fails
@@ -60,8 +63,12 @@ type pendingFile struct {
 }
 
 // prepareFile opens a regular file of the source and its counterpart in the donor, and starts to read both.
-func (d dirSet) prepareFile(name string, buffer []byte) (*pendingFile, error) {
-	from, err := openRegularFile(d.from, name, buffer)
+func (c *cloner) prepareFile(d dirSet, name string, buffer []byte) (*pendingFile, error) {
+	open := openRegularFile
+	if c.live != nil {
+		open = c.live.openFile
+	}
+	from, err := open(d.from, name, buffer)
 	if err != nil {
 		return nil, err
 	}
@@ -102,6 +109,9 @@ func (c *cloner) file(d dirSet, f *pendingFile, buffer []byte) error {
 	if err := errors.Join(err, unix.Close(to)); err != nil {
 		return err
 	}
+	if from.settled {
+		c.live.record(path.Join(d.at, name), &from.status)
+	}
 	return copyTimes(d.to, name, &from.status)
 }
 
@@ -126,11 +136,20 @@ func (c *cloner) content(from, to int, s *unix.Stat_t, buffer []byte) (err error
 
 // copyRange copies bytes to the same offset of another file.
 func (c *cloner) copyRange(from, to int, at, end int64, buffer []byte) error {
-	for at < end && c.ctx.Err() == nil {
+	for charged := at; at < end && c.ctx.Err() == nil; {
+		if at == charged {
+			charged = min(end, at+copyStep)
+			if err := c.live.charge(max(charged-at, pageSize)); err != nil {
+				return err
+			}
+		}
 		in, out := at, at
-		n, err := unix.CopyFileRange(from, &in, to, &out, int(min(end-at, copyStep)), 0)
+		n, err := unix.CopyFileRange(from, &in, to, &out, int(charged-at), 0)
 		if err != nil || n == 0 { // if the file system only lacks the call, this succeeds
-			n, err = copyBuffered(from, to, at, buffer[:min(end-at, int64(len(buffer)))])
+			n, err = copyBuffered(from, to, at, buffer[:min(charged-at, int64(len(buffer)))])
+		}
+		if err == io.ErrUnexpectedEOF && c.live != nil { // the file has shrunk meanwhile
+			return nil
 		}
 		if err != nil {
 			return err

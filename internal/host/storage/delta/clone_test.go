@@ -199,11 +199,12 @@ func TestFileOfTheDonorThatChangesBeforeItsTurnIsCopied(t *testing.T) {
 			must(t, err)
 			defer d.close()
 			buffer := make([]byte, runSize)
-			f, err := d.prepareFile("file", buffer)
+			c := &cloner{ctx: t.Context()}
+			f, err := c.prepareFile(d, "file", buffer)
 			must(t, err)
 			defer f.close()
 			change(t, filepath.Join(donor, "file"))
-			must(t, (&cloner{ctx: t.Context()}).file(d, f, buffer))
+			must(t, c.file(d, f, buffer))
 			var s unix.Stat_t
 			must(t, unix.Stat(filepath.Join(target, "file"), &s))
 			if got, err := os.ReadFile(filepath.Join(target, "file")); string(got) != "then" || s.Nlink != 1 {

@@ -131,7 +131,7 @@ func TestStoreThroughAMappingIsNoticed(t *testing.T) {
 	defer unix.Munmap(mapped)
 	mapped[0] = 1
 	_, index := diff(t, dir, nil, time.Now().Add(time.Hour))
-	for start := time.Now(); time.Since(start) < 20*time.Millisecond; { // stands for stampMargin
+	for start := time.Now(); time.Since(start) < 20*time.Millisecond; { // stands for StampMargin
 		if unchanged, err := Unchanged(t.Context(), dir, bytes.NewReader(index)); !unchanged {
 			t.Fatal("the stamp was not recorded:", err)
 		}

@@ -69,7 +69,10 @@ type firstName struct {
 func newDiffer(ctx context.Context, o Options) *differ {
 	d := &differ{
 		ctx: ctx, base: &decoder{}, delta: newEncoder(cmp.Or(o.Delta, io.Discard)), index: newEncoder(cmp.Or(o.Index, io.Discard)),
-		indexes: o.Index != nil, asOf: o.AsOf, buffer: make([]byte, runSize), links: map[inode]*firstName{},
+		indexes: o.Index != nil, buffer: make([]byte, runSize), links: map[inode]*firstName{},
+	}
+	if d.indexes {
+		d.asOf = o.AsOf
 	}
 	if o.Base != nil {
 		d.base = newDecoder(o.Base)
@@ -356,7 +359,7 @@ func (d *differ) special(dir int, name, at string, s *unix.Stat_t, old entry) (c
 		return false, err
 	}
 	encoded := d.encode(m, at)
-	now := entry{tagSpecial, name, digestOf(encoded), d.settledStamp(s)}
+	now := entry{tagSpecial, name, digestOf(encoded), settledStamp(s, d.asOf)}
 	d.index.entry(now)
 	d.discard(old)
 	changed = old.tag != now.tag || old.digest != now.digest
@@ -374,7 +377,7 @@ func (d *differ) file(dir int, name, at string, s *unix.Stat_t, old entry) (chan
 		return false, err
 	}
 	defer unix.Close(fd)
-	settled, err := d.settleFile(fd, s)
+	settled, err := settleFile(fd, s, d.asOf)
 	if err != nil {
 		return false, err
 	}

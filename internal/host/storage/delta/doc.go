@@ -8,7 +8,8 @@
 // forge. Any other file is compared block by block at equal offsets, so a renamed file, or the part of a file after an
 // insertion, is sent again.
 //
-// [Clone] copies an unchanging tree within one file system, and takes the equal files from another tree.
+// [Clone] copies an unchanging tree within one file system, and takes the equal files from another tree. A [Mirror] is the
+// same copier for a tree that is in use.
 //
 // # Why not rsync
 //

@@ -23,8 +23,8 @@ type stamp struct {
 }
 
 const (
-	// stampMargin exceeds the granularity of change times, within which a second change would go unnoticed.
-	stampMargin = time.Second
+	// StampMargin exceeds the granularity of change times, within which a second change would go unnoticed.
+	StampMargin = time.Second
 	// longestWrite exceeds the duration of any one system call that writes.
 	longestWrite = 24 * time.Hour
 	// writeTimeout bounds the wait for one write, which a program can stall for as long as it likes.
@@ -41,17 +41,17 @@ func stampOf(s *unix.Stat_t) stamp {
 	return stamp{s.Ino, binary.LittleEndian.Uint64(version[:])}
 }
 
-// settledStamp returns the stamp of an inode if any change that begins later will alter it.
-func (d *differ) settledStamp(s *unix.Stat_t) stamp {
-	if !d.indexes || !time.Unix(s.Ctim.Unix()).Add(stampMargin).Before(d.asOf) {
+// settledStamp returns the stamp of an inode if any change that begins after asOf will alter it.
+func settledStamp(s *unix.Stat_t, asOf time.Time) stamp {
+	if !time.Unix(s.Ctim.Unix()).Add(StampMargin).Before(asOf) {
 		return stamp{}
 	}
 	return stampOf(s)
 }
 
 // settleFile is settledStamp for an open regular file that is about to be read. It updates s, the file's status.
-func (d *differ) settleFile(fd int, s *unix.Stat_t) (stamp, error) {
-	if d.settledStamp(s) == (stamp{}) || awaitWrite(fd, s) != nil {
+func settleFile(fd int, s *unix.Stat_t, asOf time.Time) (stamp, error) {
+	if settledStamp(s, asOf) == (stamp{}) || awaitWrite(fd, s) != nil {
 		return stamp{}, nil
 	}
 	if err := unix.Fstat(fd, s); err != nil {
@@ -60,7 +60,7 @@ func (d *differ) settleFile(fd int, s *unix.Stat_t) (stamp, error) {
 	if unix.SyncFileRange(fd, 0, 0, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT) != nil {
 		return stamp{}, nil
 	}
-	return d.settledStamp(s), nil
+	return settledStamp(s, asOf), nil
 }
 
 // awaitWrite returns when a write that is in progress to an open file with the status s has ended. A write holds the lock of the

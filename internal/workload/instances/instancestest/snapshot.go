@@ -11,9 +11,26 @@ import (
 	"incusd/internal/host/storage"
 )
 
+func begin(ctx context.Context, freeze storage.Freezer) (thaw func(), err error) {
+	if freeze == nil {
+		return func() {}, nil
+	}
+	return freeze(ctx)
+}
+
+// CopyVolume clones a volume during a freeze.
+func (m *Host) CopyVolume(ctx context.Context, from storage.CaptureSource, to storage.Volume, freeze storage.Freezer) error {
+	thaw, err := begin(ctx, freeze)
+	if err != nil {
+		return err
+	}
+	defer thaw()
+	return m.CloneVolume(ctx, from.Pool, from.Volume, to)
+}
+
 // CreateSnapshots clones volumes during a freeze.
 func (m *Host) CreateSnapshots(ctx context.Context, sources []storage.CaptureSource, ids []string, freeze storage.Freezer) error {
-	thaw, err := freeze(ctx)
+	thaw, err := begin(ctx, freeze)
 	if err != nil {
 		return err
 	}
@@ -32,7 +49,7 @@ const ContentFile = "content"
 // Capture returns a new directory for each volume, with its Content in ContentFile and a copy of its files, if it has any. It
 // calls the hook of FailOn with "capture" during the freeze.
 func (m *Host) Capture(ctx context.Context, sources []storage.CaptureSource, freeze storage.Freezer) ([]storage.Captured, func(), error) {
-	thaw, err := freeze(ctx)
+	thaw, err := begin(ctx, freeze)
 	if err != nil {
 		return nil, nil, err
 	}
