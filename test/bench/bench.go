@@ -81,8 +81,8 @@ func (s step) announceAndRun(ctx context.Context) error {
 	return nil
 }
 
-const groupNames = "quick, cluster, writes, network, acls, containers, applications, health, backups, offsite, moves, replicas, " +
-	"failover, web, large or together"
+const groupNames = "quick, cluster, writes, network, acls, containers, applications, health, backups, freezes, offsite, moves, " +
+	"replicas, failover, web, large or together"
 
 // steps returns the steps in order. Those from "cluster of three" to "restart after load" share their clusters. Methods
 // of b.ours have no peer.
@@ -113,6 +113,7 @@ func (b *bench) steps() []step {
 		{"web interface", b.ours.webInterface, []string{"web"}},
 		{"application containers", b.applications, []string{"applications"}},
 		{"snapshots and exports", b.backups, []string{"backups"}},
+		{"freezes of snapshots", b.freezes, []string{"freezes"}},
 		{"backups to a repository", b.offsite, []string{"offsite"}},
 		{"moves", b.moves, []string{"moves"}},
 		{"replicas", b.replicas, []string{"replicas"}},
