@@ -112,7 +112,23 @@ type OffsiteBackup struct {
 	Added int64 `json:"added" yaml:"added"`
 	// Foreign is true if another cluster has written the backup.
 	Foreign bool `json:"foreign,omitempty" yaml:"foreign,omitempty"`
+	// Defect says why the backup is restored only if its ID is given, and does not count for the retention. It is empty for most.
+	Defect string `json:"defect,omitempty" yaml:"defect,omitempty"`
+	// DefaultFor has the IDs of the subjects for which this is the repository's latest backup without a defect: the backup's own
+	// subject, or its Volumes. A restore takes that backup unless the user names another. Only lists have the field.
+	DefaultFor []string `json:"default_for,omitempty" yaml:"default_for,omitempty"`
 }
+
+// Defects of an OffsiteBackup. Each completes the sentence "The backup is ...".
+const (
+	// BackupTruncated marks a backup from which restic has removed data, as "restic repair snapshots" does.
+	BackupTruncated = "truncated"
+	BackupInFuture  = "dated in the future"
+	// BackupTooLarge marks a backup whose trial restore has exceeded the size that its volume still has.
+	BackupTooLarge = "too large for its volume"
+	// BackupDiverged marks a backup of another cluster with the same instances, such as the old cluster after a rebuild.
+	BackupDiverged = "from a diverged cluster"
+)
 
 // OffsiteBackupsPost is the body of POST /1.0/backup-repositories/NAME/backups.
 type OffsiteBackupsPost struct {
@@ -162,9 +178,12 @@ type BackupStatus struct {
 	Excluded   bool   `json:"excluded" yaml:"excluded"`
 	// VolumeIDs are the attached custom volumes that a backup of an instance includes.
 	VolumeIDs []string `json:"volume_ids,omitempty" yaml:"volume_ids,omitempty"`
-	// LastBackupAt is when the latest successful backup in Repository was taken.
+	// Unprotected is true if there is a repository, and the subject is neither excluded nor backed up by a schedule: its own, or
+	// that of an instance which includes it.
+	Unprotected bool `json:"unprotected,omitempty" yaml:"unprotected,omitempty"`
+	// LastBackupAt is when the latest successful backup was taken: in Repository if that is set, and otherwise in any repository.
 	LastBackupAt time.Time `json:"last_backup_at,omitzero" yaml:"last_backup_at,omitempty"`
-	// Problem says why the backups fail or are overdue; it is empty if they are not.
+	// Problem says why the backups fail, are overdue or cannot be restored; it is empty if all is well.
 	Problem string `json:"problem,omitempty" yaml:"problem,omitempty"`
 	// LacksData is true for a record whose data were lost with their server.
 	LacksData bool `json:"lacks_data,omitempty" yaml:"lacks_data,omitempty"`

@@ -119,7 +119,10 @@ func (c *Client) OffsiteBackupFiles(ctx context.Context, at BackupPath) ([]api.B
 
 // ReadOffsiteBackupFile calls read with the content of a regular file in a backup. A truncated response fails the reader.
 func (c *Client) ReadOffsiteBackupFile(ctx context.Context, at BackupPath, read func(http.Header, io.Reader) error) error {
-	return c.download(ctx, c.backupPath(at, "content"), func(resp *http.Response) error { return read(resp.Header, resp.Body) })
+	return c.download(ctx, c.backupPath(at, "content"), func(resp *http.Response) error {
+		c.reportWarnings(resp)
+		return read(resp.Header, resp.Body)
+	})
 }
 
 // BackupStatuses says how the instances and custom volumes of the client's project, or of all projects, are backed up.
@@ -138,5 +141,8 @@ func (c *Client) ReadClusterBackup(
 	if err != nil {
 		return err
 	}
-	return c.receive(ctx, req, func(resp *http.Response) error { return read(resp.Header.Get(api.RepositoryIDHeader), resp.Body) })
+	return c.receive(ctx, req, func(resp *http.Response) error {
+		c.reportWarnings(resp)
+		return read(resp.Header.Get(api.RepositoryIDHeader), resp.Body)
+	})
 }

@@ -8801,7 +8801,7 @@ components:
           description: '`lacks_data` is true for a record whose data were lost with their server.'
           type: boolean
         last_backup_at:
-          description: '`last_backup_at` is when the latest successful backup in `repository` was taken.'
+          description: '`last_backup_at` is when the latest successful backup was taken: in `repository` if that is set, and otherwise in any repository.'
           type: string
           format: date-time
         location:
@@ -8812,7 +8812,7 @@ components:
           description: '`pool` is empty for an instance.'
           type: string
         problem:
-          description: '`problem` says why the backups fail or are overdue; it is empty if they are not.'
+          description: '`problem` says why the backups fail, are overdue or cannot be restored; it is empty if all is well.'
           type: string
         project:
           type: string
@@ -8826,6 +8826,9 @@ components:
           type: string
         type:
           type: string
+        unprotected:
+          description: '`unprotected` is true if there is a repository, and the subject is neither excluded nor backed up by a schedule: its own, or that of an instance which includes it.'
+          type: boolean
         volume_ids:
           description: '`volume_ids` are the attached custom volumes that a backup of an instance includes.'
           type: array
@@ -9639,7 +9642,7 @@ components:
           description: '`cause` is one sentence. `next_step` is the recommended command or action.'
           type: string
         code:
-          description: '`code` is stable; docs/how-to/troubleshooting.md lists them.'
+          description: '`code` is stable; docs/reference/findings.md lists them.'
           type: string
         members:
           description: '`members` are the names of the affected members. It is empty if the whole cluster is affected.'
@@ -11467,6 +11470,15 @@ components:
         created_at:
           type: string
           format: date-time
+        default_for:
+          description: '`default_for` has the IDs of the subjects for which this is the repository''s latest backup without a defect: the backup''s own subject, or its `volumes`. A restore takes that backup unless the user names another. Only lists have the field.'
+          type: array
+          nullable: true
+          items:
+            type: string
+        defect:
+          description: '`defect` says why the backup is restored only if its `id` is given, and does not count for the retention. It is empty for most.'
+          type: string
         foreign:
           description: '`foreign` is true if another cluster has written the backup.'
           type: boolean

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"net/http"
 	"path"
@@ -221,8 +222,12 @@ func refine(e *api.AuditEntry, view *raftstore.View, route *Route, c *call, body
 		e.Detail = body.Action
 	case pathOffsiteBackups:
 		e.Detail = strings.Join(collect.Map(c.query["id"], func(id string) string { return id[:min(len(id), 8)] }), " ")
-	case pathOffsiteBackup + "/restore":
-		e.Detail = body.Name
+		p, found := view.SnapshotParent(peekBody[api.OffsiteBackupsPost](c).SubjectID)
+		if route.Method == http.MethodPost && found && c.caller.mayUse(p.Project) == nil {
+			e.Action, e.Object, e.Project, e.Detail = "backup", p.AuditObject(), p.Project, c.name("name")
+		}
+	case pathOffsiteBackup + "/restore": // the handler sets the object, once it has read the backup
+		e.Detail = fmt.Sprintf("%s %.8s", c.name("name"), c.name("backup"))
 	case "/1.0/instances/{name}/files", pathVolume + "/files", pathOffsiteBackup + "/files", pathOffsiteBackup + "/content":
 		e.Detail = c.param("path")
 	case pathVolume:

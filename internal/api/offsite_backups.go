@@ -75,7 +75,6 @@ func (s *Server) offsiteBackupsPost(c *call, view *raftstore.View, r *state.Back
 		return reply{}, err
 	}
 	parent := backupParent{p}
-	c.caller.record.Made(strings.TrimPrefix(r.URL(), "/1.0/") + "/backups/" + p.Name)
 	resources := map[string][]string{parent.pick("instances", "storage_volumes"): {parent.url("")}}
 	return s.runOffsite(c, p.Project, "Backing up to a repository", resources, task, func() map[string]any {
 		s.emitEvent(c, p.Project, parent.event(parent.url(""), "uploaded", map[string]any{"repository": r.Name, "id": taken.ID}))
@@ -155,6 +154,8 @@ func (s *Server) offsiteRestorePost(c *call, view *raftstore.View, project strin
 	if err != nil {
 		return reply{}, err
 	}
+	object, _, _ := strings.Cut(strings.TrimPrefix(url, "/1.0/"), "?")
+	c.caller.record.Made(object)
 	kind := "storage_volumes"
 	if strings.HasPrefix(url, "/1.0/instances/") {
 		kind = "instances"
@@ -201,12 +202,9 @@ func (s *Server) placeRestore(
 // backupStatusGet says how the instances and custom volumes are backed up: GET /1.0/backup-status.
 func (s *Server) backupStatusGet(c *call, view *raftstore.View, scope projectScope) (reply, error) {
 	volumes := view.Owner(scope.name, state.ProjectFeatureVolumes)
-	statuses := []api.BackupStatus{}
-	for _, p := range offsite.Subjects(view.View) {
+	subjects := collect.Filter(offsite.Subjects(view.View), func(p state.SnapshotParent) bool {
 		isListed := scope.all || p.Instance != nil && p.Project == scope.name || p.Volume != nil && p.Project == volumes
-		if isListed && c.caller.mayUse(p.Project) == nil {
-			statuses = append(statuses, s.cfg.Offsite.Status(view.View, p, c.caller.kind == RestrictedClient))
-		}
-	}
-	return ok(view, statuses), nil
+		return isListed && c.caller.mayUse(p.Project) == nil
+	})
+	return ok(view, s.cfg.Offsite.Statuses(view.View, subjects, c.caller.kind == RestrictedClient)), nil
 }

@@ -25,7 +25,9 @@ type BackupRepository struct {
 	// Paused forbids writing to the repository. RestoredFrom is the time of the cluster backup whose restore has set it.
 	Paused       bool      `json:"paused,omitempty"`
 	RestoredFrom time.Time `json:"restored_from,omitzero"`
-	KitConfirmed bool      `json:"kit_confirmed,omitempty"`
+	// Superseded says that it is paused because a cluster that was rebuilt or recovered from this one writes to it.
+	Superseded   bool `json:"superseded,omitempty"`
+	KitConfirmed bool `json:"kit_confirmed,omitempty"`
 	// Cluster is the outcome of the backups of the cluster state.
 	Cluster     BackupOutcome     `json:"cluster,omitzero"`
 	Window      BackupWindow      `json:"window,omitzero"`
@@ -144,6 +146,12 @@ type BackupRepositoryUpdate struct {
 	Connection *api.BackupConnection `json:"connection,omitempty"`
 	ConfirmKit bool                  `json:"confirm_kit,omitempty"`
 	Paused     *bool                 `json:"paused,omitempty"`
+	// Superseded is the reason of a pause; see BackupRepository.
+	Superseded bool `json:"superseded,omitempty"`
+}
+
+func (b *BackupRepositoryUpdate) requires() Feature {
+	return requiredIf(b.Superseded, FeatureBackupOutcomes)
 }
 
 // A BackupRepositoryRef identifies a repository, so that a command does not affect a later one of the same name.
@@ -191,6 +199,7 @@ func applyBackupRepositoryUpdate(tx *transaction, b *BackupRepositoryUpdate) (an
 	if b.Paused != nil && *b.Paused != r.Paused {
 		r.Paused = *b.Paused
 		r.RestoredFrom = time.Time{}
+		r.Superseded = b.Superseded
 	}
 	backupRepositoryTable.put(tx, r)
 	tx.emit("backup-repository-updated", r.URL(), nil)
@@ -208,6 +217,11 @@ func applyBackupRepositoryDelete(tx *transaction, b *BackupRepositoryRef) (any, 
 		return nil, api.Errorf(api.InUse, "The backup repository %q is used by the %s in project %q", r.Name, user, user.Project).
 			WithHint("unset %s there or in its profile; incus backup status --all-projects lists all users", api.BackupsRepository)
 	}
+	for _, status := range statuses {
+		if _, ok := status.Others[r.Name]; ok {
+			tx.storeBackupStatus(status.with(r.Name, BackupOutcome{}))
+		}
+	}
 	backupRepositoryTable.drop(tx, r)
 	tx.emit("backup-repository-deleted", r.URL(), nil)
 	return nil, nil
@@ -219,6 +233,7 @@ func (tx *transaction) pauseBackupRepositories(backupTime time.Time) {
 	for _, old := range tx.view().BackupRepositories() {
 		r := *old
 		r.Paused, r.RestoredFrom = true, backupTime
+		r.Superseded = false
 		r.Window = BackupWindow{}
 		backupRepositoryTable.put(tx, &r)
 	}

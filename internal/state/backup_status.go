@@ -1,12 +1,14 @@
 package state
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // Types of warnings about backups. One member raises and resolves them for the whole cluster.
@@ -26,6 +28,8 @@ type BackupOutcome struct {
 	Failure string `json:"failure,omitempty"`
 	// IsPublic says that restricted clients may read Failure.
 	IsPublic bool `json:"public,omitempty"`
+	// Defect says what is wrong with a later backup than Snapshot, such as that the repository has lost it. Anyone may read it.
+	Defect string `json:"defect,omitempty"`
 }
 
 // after returns the outcome after an attempt. A failure does not erase the latest success.
@@ -37,15 +41,60 @@ func (o BackupOutcome) after(attempt BackupOutcome) BackupOutcome {
 	return o
 }
 
+// withLatest returns the outcome with the backup and the defect of another one. The failure of the latest attempt stays.
+func (o BackupOutcome) withLatest(latest BackupOutcome) BackupOutcome {
+	o.Snapshot, o.Time, o.Bytes, o.Defect = latest.Snapshot, latest.Time, latest.Bytes, TruncateReason(latest.Defect)
+	return o
+}
+
 // A BackupStatus is the progress of the backups of an instance or custom volume, its subject. Apply maintains the row while the
-// subject has backups.repository or backups.schedule, so a run that is due during downtime is known.
+// subject has backups.repository or backups.schedule, so a run that is due during downtime is known, and while it has Others.
 type BackupStatus struct {
 	Subject    string `json:"subject"`
 	Repository string `json:"repository,omitempty"`
 	Schedule   string `json:"schedule,omitempty"`
 	// LastRun is the time of the latest successful backup or, if that is later, when the schedule came into force.
 	LastRun time.Time `json:"last_run"`
+	// BackupOutcome is that in Repository. Others has those in the other repositories by name, without failures.
 	BackupOutcome
+	Others map[string]BackupOutcome `json:"others,omitempty"`
+}
+
+// In returns the outcome in a repository. s may be nil.
+func (s *BackupStatus) In(repository string) BackupOutcome {
+	switch {
+	case s == nil:
+		return BackupOutcome{}
+	case repository == s.Repository:
+		return s.BackupOutcome
+	}
+	return s.Others[repository]
+}
+
+// LastBackup returns the time of the latest backup in Repository or, if that is not set, in any repository.
+func (s *BackupStatus) LastBackup() time.Time {
+	latest := s.Time
+	for _, repository := range slices.Sorted(maps.Keys(s.Others)) {
+		if taken := s.Others[repository].Time; s.Repository == "" && taken.After(latest) {
+			latest = taken
+		}
+	}
+	return latest
+}
+
+// with returns a copy of s with the outcome in one repository replaced.
+func (s *BackupStatus) with(repository string, o BackupOutcome) *BackupStatus {
+	next := *s
+	if repository == s.Repository {
+		next.BackupOutcome = o
+		return &next
+	}
+	next.Others = maps.Clone(s.Others)
+	delete(next.Others, repository)
+	if o.Snapshot+o.Defect != "" {
+		collect.Put(&next.Others, repository, BackupOutcome{}.withLatest(o))
+	}
+	return &next
 }
 
 var backupStatusTable = &table[BackupStatus]{
@@ -73,19 +122,43 @@ func (tx *transaction) followBackups(id string, p SnapshotParent) {
 	if !tx.has(FeatureOffsiteBackups) {
 		return
 	}
-	next := BackupStatus{Subject: id, Repository: p.Config[api.BackupsRepository], Schedule: p.Config[api.BackupsSchedule], LastRun: tx.now}
-	old, exists := backupStatusTable.get(tx.Txn, primary, id)
-	switch {
-	case next.Repository+next.Schedule == "" || ExcludesBackups(p.Config):
-		if exists {
-			backupStatusTable.drop(tx, old)
-		}
-	case !exists || old.Repository != next.Repository:
-		backupStatusTable.put(tx, &next)
-	case old.Schedule != next.Schedule:
-		next.BackupOutcome = old.BackupOutcome
-		backupStatusTable.put(tx, &next)
+	next := &BackupStatus{Subject: id, LastRun: tx.now}
+	if !ExcludesBackups(p.Config) {
+		next.Repository, next.Schedule = p.Config[api.BackupsRepository], p.Config[api.BackupsSchedule]
 	}
+	switch old, exists := backupStatusTable.get(tx.Txn, primary, id); {
+	case !exists, p.ID == "":
+	case old.Repository == next.Repository && old.Schedule == next.Schedule:
+		return
+	case old.Repository == next.Repository:
+		next.BackupOutcome, next.Others = old.BackupOutcome, old.Others
+	case tx.has(FeatureBackupOutcomes):
+		for _, r := range tx.view().BackupRepositories() {
+			next = next.with(r.Name, old.In(r.Name))
+		}
+	}
+	tx.storeBackupStatus(next)
+}
+
+// storeBackupStatus puts a row, or drops it if it says nothing.
+func (tx *transaction) storeBackupStatus(s *BackupStatus) {
+	if s.Repository+s.Schedule != "" || len(s.Others) > 0 {
+		backupStatusTable.put(tx, s)
+	} else if old, exists := backupStatusTable.get(tx.Txn, primary, s.Subject); exists {
+		backupStatusTable.drop(tx, old)
+	}
+}
+
+// setLatestBackup records the latest backup of an existing subject in a repository. It does not affect the subject's schedule.
+func (tx *transaction) setLatestBackup(subject, repository string, latest BackupOutcome) {
+	if _, exists := snapshotParent(tx.Txn, subject); !exists {
+		return
+	}
+	status, ok := backupStatusTable.get(tx.Txn, primary, subject)
+	if !ok {
+		status = &BackupStatus{Subject: subject, LastRun: tx.now}
+	}
+	tx.storeBackupStatus(status.with(repository, status.In(repository).withLatest(latest)))
 }
 
 // CheckBackupKeys rejects a change of the keys of backups while a member would ignore them. Unless the object is new, it also
@@ -119,23 +192,33 @@ func (v *View) ProjectBackupTag(name string) string {
 }
 
 const (
-	KindBackupRecord = "backup.record"
-	KindBackupTag    = "backup.tag"
+	KindBackupRecord  = "backup.record"
+	KindBackupCorrect = "backup.correct"
+	KindBackupTag     = "backup.tag"
 )
 
 var backupStatusCommands = []command{
 	declare(KindBackupRecord, FeatureOffsiteBackups, applyBackupRecord, requireAdmin),
+	declare(KindBackupCorrect, FeatureBackupOutcomes, applyBackupCorrect, requireAdmin),
 	declare(KindBackupTag, FeatureOffsiteBackups, applyBackupTag, requireAdmin),
 }
 
 // BackupRecord is the body of "backup.record": an attempt at a backup has ended. It has no effect if Member no longer has the
-// subject, or if the subject has another repository.
+// subject. If the subject has another repository or none, only a success is recorded, and only with FeatureBackupOutcomes.
 type BackupRecord struct {
 	BackupRepositoryRef
 	// Subject is empty for the cluster state.
 	Subject string        `json:"subject,omitempty"`
 	Member  string        `json:"member"`
 	Attempt BackupOutcome `json:"attempt"`
+	// Volumes has the IDs of the custom volumes that the backup of an instance includes.
+	Volumes []string `json:"volumes,omitempty"`
+	// Scheduled is set for a backup that no request has begun, and that therefore has no entry in the audit log yet.
+	Scheduled bool `json:"scheduled,omitempty"`
+}
+
+func (b *BackupRecord) requires() Feature {
+	return requiredIf(len(b.Volumes) > 0 || b.Scheduled, FeatureBackupOutcomes)
 }
 
 func applyBackupRecord(tx *transaction, b *BackupRecord) (any, error) {
@@ -149,16 +232,81 @@ func applyBackupRecord(tx *transaction, b *BackupRecord) (any, error) {
 		return nil, nil
 	}
 	p, _ := snapshotParent(tx.Txn, b.Subject)
-	old, ok := backupStatusTable.get(tx.Txn, primary, b.Subject)
-	if !ok || old.Repository != r.Name || p.MemberID != b.Member {
+	if p.MemberID != b.Member {
 		return nil, nil
 	}
-	next := *old
-	next.BackupOutcome = old.after(b.Attempt)
-	if b.Attempt.Failure == "" {
-		next.LastRun = b.Attempt.Time
+	if old, ok := backupStatusTable.get(tx.Txn, primary, b.Subject); ok && old.Repository == r.Name {
+		next := *old
+		next.BackupOutcome = old.after(b.Attempt)
+		if b.Attempt.Failure == "" {
+			next.LastRun = b.Attempt.Time
+		}
+		backupStatusTable.put(tx, &next)
 	}
-	backupStatusTable.put(tx, &next)
+	if b.Attempt.Failure != "" || !tx.has(FeatureBackupOutcomes) {
+		return nil, nil
+	}
+	for _, subject := range append([]string{b.Subject}, b.Volumes...) {
+		tx.setLatestBackup(subject, r.Name, b.Attempt)
+	}
+	if b.Scheduled {
+		tx.auditScheduledBackup(p, r.Name, b.Attempt.Snapshot)
+	}
+	return nil, nil
+}
+
+// auditScheduledBackup replaces the entry of a subject's previous scheduled backup. If every backup kept its entry, a frequent
+// schedule, which a tenant can set too, would evict those of the administrators.
+func (tx *transaction) auditScheduledBackup(p SnapshotParent, repository, snapshot string) {
+	member := tx.view().MemberName(p.MemberID)
+	e := api.AuditEntry{
+		ID: "backup-" + p.ID, User: member, Protocol: "cluster", Member: member, Action: "backup", Object: p.AuditObject(),
+		Project: p.Project, Detail: fmt.Sprintf("%s %.8s", repository, snapshot), Result: api.AuditSuccess,
+	}
+	if page, old, _ := audited(&tx.logs, &e); old != nil {
+		mainAudit.remove(tx, page, func(other *api.AuditEntry) bool { return other == old })
+	}
+	tx.audit(e)
+}
+
+// AuditObject returns the name of an instance or custom volume in the audit log.
+func (p SnapshotParent) AuditObject() string {
+	if p.Volume != nil {
+		return "storage-pools/" + p.Pool + "/volumes/custom/" + p.Name
+	}
+	return "instances/" + p.Name
+}
+
+// BackupCorrect is the body of "backup.correct". It makes the recorded outcomes match what a repository contains.
+type BackupCorrect struct {
+	BackupRepositoryRef
+	Corrections []BackupCorrection `json:"corrections"`
+}
+
+// A BackupCorrection replaces the latest backup and the defect of one subject.
+type BackupCorrection struct {
+	// Subject is empty for the cluster state.
+	Subject string `json:"subject,omitempty"`
+	// Expect is the recorded snapshot. The correction has no effect if another backup has been recorded since.
+	Expect string        `json:"expect,omitempty"`
+	Latest BackupOutcome `json:"latest"`
+}
+
+func applyBackupCorrect(tx *transaction, b *BackupCorrect) (any, error) {
+	r, err := tx.editBackupRepository(b.BackupRepositoryRef)
+	if err != nil {
+		return nil, err
+	}
+	for _, c := range b.Corrections {
+		status, _ := backupStatusTable.get(tx.Txn, primary, c.Subject)
+		switch {
+		case c.Subject == "" && r.Cluster.Snapshot == c.Expect:
+			r.Cluster = r.Cluster.withLatest(c.Latest)
+		case c.Subject != "" && status.In(r.Name).Snapshot == c.Expect:
+			tx.setLatestBackup(c.Subject, r.Name, c.Latest)
+		}
+	}
+	backupRepositoryTable.put(tx, r)
 	return nil, nil
 }
 

@@ -33,6 +33,27 @@ type BackupMaintenance struct {
 	// Damage is what a check has found. It suspends the retention until a check of all data has passed.
 	Damage          string    `json:"damage,omitempty"`
 	RestoreTestedAt time.Time `json:"restore_tested_at,omitzero"`
+	// Misfits has the latest MaxBackupMisfits findings of trial restores, oldest first.
+	Misfits []BackupMisfit `json:"misfits,omitempty"`
+}
+
+// MaxBackupMisfits bounds BackupMaintenance.Misfits.
+const MaxBackupMisfits = 256
+
+// A BackupMisfit says that the files of an instance's root disk or of a custom volume in a backup exceed the size of that volume.
+type BackupMisfit struct {
+	Snapshot string `json:"snapshot"`
+	Subject  string `json:"subject"`
+	// Size is the SnapshotParent.Size with which the trial has failed. The misfit applies only while the subject is not larger.
+	Size int64 `json:"size"`
+	// Resolved is set once a later backup of the subject has passed a trial.
+	Resolved bool `json:"resolved,omitempty"`
+}
+
+// Applies reports whether the backup would still not fit.
+func (m BackupMisfit) Applies(v *View) bool {
+	p, exists := v.SnapshotParent(m.Subject)
+	return !exists || p.Size == m.Size || p.Size > 0 && p.Size < m.Size
 }
 
 // KindBackupWindow opens, renews or closes a window.
@@ -47,6 +68,10 @@ type BackupWindowChange struct {
 	Close  bool   `json:"close,omitempty"`
 	// Maintenance, if set, replaces the repository's.
 	Maintenance *BackupMaintenance `json:"maintenance,omitempty"`
+}
+
+func (b *BackupWindowChange) requires() Feature {
+	return requiredIf(b.Maintenance != nil && len(b.Maintenance.Misfits) > 0, FeatureBackupOutcomes)
 }
 
 func applyBackupWindow(tx *transaction, b *BackupWindowChange) (any, error) {
@@ -65,6 +90,7 @@ func applyBackupWindow(tx *transaction, b *BackupWindowChange) (any, error) {
 		r.Maintenance = *b.Maintenance
 		r.Maintenance.Failure = TruncateReason(r.Maintenance.Failure)
 		r.Maintenance.Damage = TruncateReason(r.Maintenance.Damage)
+		r.Maintenance.Misfits = r.Maintenance.Misfits[max(len(r.Maintenance.Misfits)-MaxBackupMisfits, 0):]
 	}
 	backupRepositoryTable.put(tx, r)
 	return nil, nil

@@ -242,10 +242,11 @@ func samples() []sample {
 			Name: "local", ID: "e2", Driver: "dir", Config: options, MemberID: "id1", MemberConfig: options, Mark: "id0", DropKeys: []string{"zfs.blocksize"},
 		}},
 		{KindBackupRepositoryCreate, 1, BackupRepositoryCreate{ID: "r1", Name: "offsite", Description: "S3", Config: options, Connection: api.BackupConnection{URL: "/srv/backups", Password: "secret", Environment: options}}},
-		{KindBackupRepositoryUpdate, 1, BackupRepositoryUpdate{BackupRepositoryRef: BackupRepositoryRef{"offsite", "r1"}, Settings: &api.BackupRepositoryPut{Description: "S3"}, Expect: "hash", Connection: &api.BackupConnection{URL: "/srv/backups"}, ConfirmKit: true, Paused: new(true)}},
+		{KindBackupRepositoryUpdate, 1, BackupRepositoryUpdate{BackupRepositoryRef: BackupRepositoryRef{"offsite", "r1"}, Settings: &api.BackupRepositoryPut{Description: "S3"}, Expect: "hash", Connection: &api.BackupConnection{URL: "/srv/backups"}, ConfirmKit: true, Paused: new(true), Superseded: true}},
 		{KindBackupRepositoryDelete, 1, BackupRepositoryRef{"offsite", "r1"}},
-		{KindBackupWindow, 1, BackupWindowChange{BackupRepositoryRef: BackupRepositoryRef{"offsite", "r1"}, Member: "id1", Close: true, Maintenance: &BackupMaintenance{Checks: 1, Damage: "pack 1"}}},
-		{KindBackupRecord, 1, BackupRecord{BackupRepositoryRef: BackupRepositoryRef{"offsite", "r1"}, Subject: "i1", Member: "id1", Attempt: BackupOutcome{Snapshot: "s1", Time: start, Bytes: 1, IsPublic: true}}},
+		{KindBackupWindow, 1, BackupWindowChange{BackupRepositoryRef: BackupRepositoryRef{"offsite", "r1"}, Member: "id1", Close: true, Maintenance: &BackupMaintenance{Checks: 1, Damage: "pack 1", Misfits: []BackupMisfit{{"s1", "i1", 1, true}}}}},
+		{KindBackupRecord, 1, BackupRecord{BackupRepositoryRef: BackupRepositoryRef{"offsite", "r1"}, Subject: "i1", Member: "id1", Attempt: BackupOutcome{Snapshot: "s1", Time: start, Bytes: 1, IsPublic: true, Defect: "missing"}, Volumes: []string{"v1"}, Scheduled: true}},
+		{KindBackupCorrect, 1, BackupCorrect{BackupRepositoryRef{"offsite", "r1"}, []BackupCorrection{{Subject: "i1", Expect: "s2", Latest: BackupOutcome{Snapshot: "s1", Time: start, Bytes: 1, IsPublic: true, Defect: "missing"}}}}},
 		{KindBackupTag, 1, BackupTag{Project: "red", Tag: "t1"}},
 		{KindDataClaim, 1, DataClaim{ID: "i1", MemberID: "id1", Root: "r2"}},
 		{KindDataRefill, 1, DataRefill{ID: "i1", Generation: 2, Root: "r2", Empty: true}},
@@ -270,7 +271,8 @@ var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate:
 	KindLeaseChange:    "-timeout",
 	KindInstanceCreate: "-addresses", KindSnapshotCreate: "-volumes", KindSnapshotAdd: "-parts", KindInstanceRestore: "-volumes",
 	KindInstanceSettle: "-application", KindInstanceRebuild: "-application", KindOverlayReport: "-translated",
-	KindReplicaReport: "-memory", KindReplicaPromote: "-pool", KindClusterRestore: "-time"}
+	KindReplicaReport: "-memory", KindReplicaPromote: "-pool", KindClusterRestore: "-time",
+	KindBackupRepositoryUpdate: "-superseded", KindBackupRecord: "-volumes", KindBackupWindow: "-misfits"}
 
 func sampleCommand(t testing.TB, s sample) Command {
 	t.Helper()

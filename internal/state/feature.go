@@ -91,7 +91,8 @@ const (
 
 // Features of command version 5. It is unreleased, so new features belong here.
 const (
-	FeatureNameCase Feature = 5 // a new member name may not differ from another one only in case
+	FeatureBackupOutcomes Feature = 5 // every backup is recorded and compared with its repository; a rebuilt cluster marks its own
+	FeatureNameCase       Feature = 5 // a new member name may not differ from another one only in case
 )
 
 // Has reports whether every member supports a feature.

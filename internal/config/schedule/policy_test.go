@@ -88,6 +88,16 @@ func TestInvalidSchedules(t *testing.T) {
 	}
 }
 
+func TestExpressionThatMatchesNoDateIsNamed(t *testing.T) {
+	for text, want := range map[string]string{
+		"0 0 31 2 *": "0 0 31 2 *", "@daily, 0 0 31 4,6 *": "0 0 31 4,6 *", "0 0 29 2 *": "", "0 0 * 2 1#5": "", "0 0 31 2 1": "", "@never": "",
+	} {
+		if s, err := ParseSchedule(text, "id"); err != nil || s.Impossible != want {
+			t.Errorf("%q has the impossible expression %q: %v", text, s.Impossible, err)
+		}
+	}
+}
+
 func TestName(t *testing.T) {
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	for pattern, want := range map[string]string{

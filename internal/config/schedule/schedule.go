@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"cmp"
 	"fmt"
 	"hash/fnv"
 	"regexp"
@@ -43,7 +44,9 @@ var (
 type Schedule struct {
 	// Startup asks for a snapshot before each start of an instance.
 	Startup bool
-	lines   []line
+	// Impossible is the first expression that matches no date, such as one for 31 February.
+	Impossible string
+	lines      []line
 }
 
 type line struct {
@@ -80,8 +83,24 @@ func ParseSchedule(text, parent string) (s Schedule, err error) {
 		if l.Schedule != nil {
 			s.lines = append(s.lines, l)
 		}
+		if !l.matchesAnyDate() {
+			s.Impossible = cmp.Or(s.Impossible, part)
+		}
 	}
 	return s, nil
+}
+
+// Runs reports whether the schedule is ever due.
+func (s Schedule) Runs() bool { return slices.ContainsFunc(s.lines, line.matchesAnyDate) }
+
+// matchesAnyDate searches one whole cycle of the weekdays and leap years.
+func (l line) matchesAnyDate() bool {
+	for year := 2000; year < 2028 && l.Schedule != nil; year += 7 {
+		if !l.Next(time.Date(year, 1, 1, 0, 0, 0, 0, time.UTC)).IsZero() {
+			return true
+		}
+	}
+	return false
 }
 
 // parseLine returns the zero line for an expression with a field that matches nothing.

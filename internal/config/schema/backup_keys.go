@@ -2,17 +2,21 @@ package schema
 
 import (
 	"errors"
+	"fmt"
 
 	"incusd/api"
 	"incusd/internal/config/keys"
 	"incusd/internal/config/schedule"
 )
 
-// BackupSchedule accepts the schedules of snapshots, except @startup.
+// BackupSchedule accepts the schedules of snapshots, except @startup, and except an expression that would never run and so never be overdue.
 var BackupSchedule = keys.Checked("cron expressions and aliases", func(value string) error {
 	parsed, err := schedule.ParseSchedule(value, "")
 	if parsed.Startup {
 		return errors.New("@startup applies only to snapshots")
+	}
+	if parsed.Impossible != "" {
+		return fmt.Errorf("%q matches no date; for no schedule, use @never", parsed.Impossible)
 	}
 	return err
 })

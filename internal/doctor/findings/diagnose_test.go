@@ -770,6 +770,13 @@ var cases = []struct {
 		[]string{"warning backup_repository", "warning backup_failing"}, []string{"web: failed", "offsite: paused", "incus backup create"},
 	},
 	{
+		"a volume without a backup schedule", 3,
+		func(e *Evidence) {
+			e.Unscheduled = []api.RecordWithoutData{{Type: api.VolumeCustom, Project: "shop", Pool: "local", Name: "data"}}
+		},
+		[]string{"warning backup_unscheduled"}, []string{"volume local/data in project shop", "backups.exclude=true"},
+	},
+	{
 		"a stale replica and a diverged copy", 3,
 		func(e *Evidence) {
 			e.Members[1].Replicas, e.Members[2].Diverged = []string{"db: stale"}, []string{"db: diverged"}

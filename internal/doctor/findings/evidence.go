@@ -27,6 +27,8 @@ type Evidence struct {
 	WithoutData []api.RecordWithoutData
 	// Backups and BackupRepositories have the messages of the open warnings about them.
 	Backups, BackupRepositories []string
+	// Unscheduled has the instances and volumes that are neither backed up by a schedule nor excluded, once there is a repository.
+	Unscheduled []api.RecordWithoutData
 	// Overlays has the overlay networks, by name.
 	Overlays map[string]Overlay
 }

@@ -9,7 +9,7 @@ import (
 	"incusd/api"
 )
 
-// maxRecords bounds the records without data that one finding names.
+// maxRecords bounds the instances and volumes that one finding names.
 const maxRecords = 50
 
 // NoDataFindings returns the findings about records without data, which also apply to a standalone server.
@@ -34,6 +34,13 @@ func (d *diagnosis) recordsWithoutData(members []string, owner string, records [
 	if len(records) == 0 {
 		return
 	}
+	d.add(api.SeverityWarning, NoData, members, fmt.Sprintf("These records%s have no data: %s", owner, listRecords(records)),
+		"unless their disk returns, restore them with `incus backup restore --missing`, or from exports with `incus storage volume import` "+
+			"and `incus import`; or delete them. See docs/how-to/cluster-backup.md")
+}
+
+// listRecords names at most maxRecords instances and volumes.
+func listRecords(records []api.RecordWithoutData) string {
 	var names []string
 	for _, r := range records[:min(len(records), maxRecords)] {
 		names = append(names, r.String())
@@ -41,7 +48,5 @@ func (d *diagnosis) recordsWithoutData(members []string, owner string, records [
 	if more := len(records) - len(names); more > 0 {
 		names = append(names, fmt.Sprintf("and %d more", more))
 	}
-	d.add(api.SeverityWarning, NoData, members, fmt.Sprintf("These records%s have no data: %s", owner, strings.Join(names, ", ")),
-		"unless their disk returns, restore them with `incus backup restore --missing`, or from exports with `incus storage volume import` "+
-			"and `incus import`; or delete them. See docs/how-to/cluster-backup.md")
+	return strings.Join(names, ", ")
 }

@@ -8,8 +8,8 @@ import (
 	"incusd/internal/workload/offsite"
 )
 
-// addBackups adds the instances and volumes of the whole cluster that have backup keys. Every member reports them, so they
-// outlive a failed owner.
+// addBackups adds the instances and volumes of the whole cluster that have backup keys or backups. Every member reports them,
+// so they outlive a failed owner.
 func (s *samples) addBackups(view *state.View, shows func(project string) bool, now time.Time) {
 	for _, status := range view.BackupStatuses() {
 		p, ok := view.SnapshotParent(status.Subject)
@@ -21,9 +21,9 @@ func (s *samples) addBackups(view *state.View, shows func(project string) bool, 
 			kind, subject, member = api.BackupOfVolume, p.Pool+"/"+p.Name, view.MemberName(p.MemberID)
 		}
 		labels := []string{"project", p.Project, "type", kind, "subject", subject, "member", member}
-		if !status.Time.IsZero() {
+		if last := status.LastBackup(); !last.IsZero() {
 			s.gauge("incus_backup_last_success_timestamp_seconds", "Time of the latest successful backup of an instance or volume.",
-				float64(status.Time.Unix()), labels...)
+				float64(last.Unix()), labels...)
 		}
 		s.gauge("incus_backup_failing", "1 if the backups of an instance or volume fail or are overdue.",
 			one(offsite.SubjectProblem(view, status, now) != ""), labels...)

@@ -122,9 +122,8 @@ func listenSSH(t *testing.T, serve func(ssh.Channel)) string {
 // roundTrip uses every kind of request to a repository.
 func (f *fixture) roundTrip() {
 	t, ctx, source, target := f.t, f.t.Context(), dirWith(f.t, 100_000), f.t.TempDir()
-	f.save(small("web"))
-	s := f.save(tree(source))
-	must(t, f.Retain(ctx, f.repo, restic.Filter{Hosts: []string{"web"}}, restic.Keep{Last: 1}))
+	first, s := f.save(small("web")), f.save(tree(source))
+	must(t, f.Forget(ctx, f.repo, []string{first.ID}))
 	must(t, f.Prune(ctx, f.repo))
 	must(t, f.Check(ctx, f.repo, 1, 1, nil))
 	expectSnapshots(t, f, f.repo, restic.Filter{}, s)
@@ -196,7 +195,7 @@ func TestAppendOnlyRepositoryTakesBackupsAndRefusesDeletions(t *testing.T) {
 	f := newFixture(t)
 	f.serveREST("--append-only")
 	first, second := f.save(small("web")), f.save(small("web"))
-	refusedWith(t, f.Retain(t.Context(), f.repo, restic.Filter{Hosts: []string{"web"}}, restic.Keep{Last: 1}), "refuses access")
+	refusedWith(t, f.Forget(t.Context(), f.repo, []string{first.ID}), "refuses access")
 	expectSnapshots(t, f, f.repo, restic.Filter{}, first, second)
 	must(t, f.Check(t.Context(), f.repo, 0, 0, nil))
 }
@@ -211,6 +210,40 @@ func TestSFTPRepository(t *testing.T) {
 		}
 	}) + "/" + f.dir
 	f.roundTrip()
+}
+
+func TestSFTPRepositoryIsOpenedWithTheFilesThatABackupSees(t *testing.T) {
+	f := newFixture(t)
+	f.repo.URL = "sftp://user@" + listenSSH(t, func(channel ssh.Channel) {
+		defer channel.Close()
+		if server, err := sftp.NewServer(channel); err == nil {
+			server.Serve()
+		}
+	}) + "/" + f.dir
+	config := t.TempDir() + "/config"
+	write(t, config, "")
+	f.SetSSHOptions(append([]string{"-F" + config}, sshOptions[1:]...)...)
+	_, err := f.Snapshots(t.Context(), f.repo, restic.Filter{})
+	must(t, err)
+	_, err = f.Open(t.Context(), f.repo)
+	refusedWith(t, err, "cannot be reached with ssh")
+}
+
+func TestRepositoryIsReachedThroughItsProxy(t *testing.T) {
+	f := newFixture(t)
+	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: f.serveREST()})
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !r.URL.IsAbs() {
+			http.Error(w, "not a request for a proxy", http.StatusForbidden)
+			return
+		}
+		forward.ServeHTTP(w, r)
+	}))
+	defer proxy.Close()
+	// Go uses no proxy for a loopback address. Without the proxy, this address leads to the same server, which then refuses.
+	f.repo.URL = fmt.Sprintf("rest:http://user:%s@0.0.0.0:%d/repo", serverSecret, proxy.Listener.Addr().(*net.TCPAddr).Port)
+	f.repo.Env = map[string]string{"HTTP_PROXY": proxy.URL}
+	f.save(small("web"))
 }
 
 func TestS3Repository(t *testing.T) {

@@ -17,9 +17,6 @@ import (
 	"incusd/api"
 )
 
-// filesTag begins the tag with the number of regular files in a complete snapshot.
-const filesTag = "incusd-files="
-
 // errParent ends an attempt whose parent is gone or damaged.
 var errParent = errors.New("unusable parent snapshot")
 
@@ -40,11 +37,11 @@ func (c *Client) Backup(ctx context.Context, r Repository, b Backup) (Snapshot, 
 		return Snapshot{}, err
 	}
 	// Reading it back gives the time, and proves that Snapshots will list it.
-	saved, _, err := c.snapshots(ctx, r, id)
+	saved, err := c.snapshots(ctx, r, id)
 	if err != nil {
 		return Snapshot{}, err
 	}
-	if len(saved) != 1 {
+	if len(saved) != 1 || saved[0].Incomplete {
 		return Snapshot{}, unreadable(r, "the files have changed during the backup")
 	}
 	return saved[0], nil
@@ -80,7 +77,8 @@ func (b Backup) names() []string {
 
 func checkTags(tags []string) error {
 	for _, tag := range tags {
-		if tag == "" || strings.Contains(tag, ",") || strings.TrimSpace(tag) != tag || !isPlain(tag) || strings.HasPrefix(tag, filesTag) {
+		isReserved := strings.HasPrefix(tag, filesTag) || strings.HasPrefix(tag, symlinksTag)
+		if tag == "" || strings.Contains(tag, ",") || strings.TrimSpace(tag) != tag || !isPlain(tag) || isReserved {
 			return api.Errorf(api.BadRequest, "Invalid tag %.200q of a backup", tag).
 				WithHint("use no commas or control characters, and no white space at its ends")
 		}
@@ -94,11 +92,14 @@ func unreadable(r Repository, cause string) error {
 }
 
 func (c *Client) saveTrees(ctx context.Context, r Repository, b Backup) (id string, err error) {
-	files := len(b.Files)
+	source := inventory{files: int64(len(b.Files))}
 	for name, dir := range b.Trees {
 		err := walk(ctx, dir, sourceDir+"/"+name, func(_ int, entry fs.DirEntry) error {
-			if entry.Type().IsRegular() {
-				files++
+			switch entry.Type() {
+			case 0:
+				source.files++
+			case fs.ModeSymlink:
+				source.symlinks++
 			}
 			return nil
 		})
@@ -108,13 +109,13 @@ func (c *Client) saveTrees(ctx context.Context, r Repository, b Backup) (id stri
 	}
 	targets := append([]string{"--"}, b.names()...)
 	if b.Parent != "" {
-		id, err = c.save(ctx, r, b, files, command{source: &b, args: append([]string{"--parent=" + b.Parent}, targets...)})
+		id, err = c.save(ctx, r, b, source, command{source: &b, args: append([]string{"--parent=" + b.Parent}, targets...)})
 		if !errors.Is(err, errParent) {
 			return id, err
 		}
 		b.Parent = ""
 	}
-	return c.save(ctx, r, b, files, command{source: &b, args: append([]string{"--force"}, targets...)})
+	return c.save(ctx, r, b, source, command{source: &b, args: append([]string{"--force"}, targets...)})
 }
 
 // saveStream passes the stream through a command that succeeds only after a confirmation. restic would take the end of its
@@ -144,7 +145,7 @@ func (c *Client) saveStream(ctx context.Context, r Repository, b Backup) (string
 		_, _ = confirm.WriteString("\n") // without it, restic fails
 	}()
 	b.Parent = "" // a stream is always read in full
-	id, err := c.save(ctx, r, b, 1, command{descriptors: []*os.File{data, confirmation}, args: []string{
+	id, err := c.save(ctx, r, b, inventory{files: 1}, command{descriptors: []*os.File{data, confirmation}, args: []string{
 		"--force", "--stdin-filename=" + b.StreamName, "--stdin-from-command", "--", "sh", "-c", "cat <&4 && read -r line <&5",
 	}})
 	select {
@@ -156,8 +157,8 @@ func (c *Client) saveStream(ctx context.Context, r Repository, b Backup) (string
 }
 
 // save completes and runs a backup command. It stops restic at the first error, which usually prevents the snapshot.
-func (c *Client) save(ctx context.Context, r Repository, b Backup, files int, cmd command) (id string, err error) {
-	tags := strings.Join(append(slices.Clone(b.Tags), fmt.Sprint(filesTag, files)), ",")
+func (c *Client) save(ctx context.Context, r Repository, b Backup, source inventory, cmd command) (id string, err error) {
+	tags := strings.Join(append(slices.Clone(b.Tags), fmt.Sprint(filesTag, source.files), fmt.Sprint(symlinksTag, source.symlinks)), ",")
 	cmd.kind = upload
 	cmd.args = append([]string{"backup", "--json", "--host=" + b.Host, "--tag=" + tags}, cmd.args...)
 	cmd.onLine = func(line []byte) error {

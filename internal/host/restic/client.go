@@ -8,7 +8,7 @@
 // locks, and wait for live ones.
 //
 // restic saves a snapshot even if it could not read some files, and an append-only repository cannot delete it. Each snapshot
-// therefore has a tag with the number of files that it must contain, and one that has fewer is neither listed nor retained.
+// therefore has a tag with the number of files that it must contain, and one that has fewer is listed only on request.
 //
 // The cache has no fixed size. It holds a repository's metadata, and is deleted before its disk is down to the database's reserve.
 //

@@ -64,7 +64,9 @@ func (p *process) confine() (seen paths, leave func(), err error) {
 	case err != nil:
 		return seen, leave, os.NewSyscallError("unshare", err)
 	}
-	if err := unix.Sethostname(lockHostname()); err != nil || p.source == nil && p.target == "" {
+	// ssh may find its key on the host, and not in the root directory of a backup. The proof of access must then fail too.
+	testsSSH := p.kind == probe && isSFTP(p.repository)
+	if err := unix.Sethostname(lockHostname()); err != nil || p.source == nil && p.target == "" && !testsSSH {
 		return seen, leave, err
 	}
 	if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
@@ -158,9 +160,10 @@ func (p *process) changeRoot(host paths) (paths, error) {
 		seen.repository = "/repository"
 		binds = append(binds, bind{source: host.repository, target: seen.repository, optional: true})
 	}
-	if p.source == nil {
+	if p.target != "" {
 		binds = append(binds, bind{source: host.target, target: seen.target, recursive: true, attributes: sealed})
-	} else {
+	}
+	if p.source != nil {
 		for name, dir := range p.source.Trees {
 			binds = append(binds, bind{source: dir, target: filepath.Join(seen.work, name), recursive: true, attributes: readOnly})
 		}

@@ -29,7 +29,7 @@ type engine interface {
 	List(context.Context, restic.Repository, string, string) (restic.Node, []restic.Node, error)
 	Dump(context.Context, restic.Repository, string, string, io.Writer) error
 	Forget(context.Context, restic.Repository, []string) error
-	Retain(context.Context, restic.Repository, restic.Filter, restic.Keep) error
+	IsTruncated(context.Context, restic.Repository, restic.Snapshot) (bool, error)
 	Prune(context.Context, restic.Repository) error
 	Check(context.Context, restic.Repository, int, int, restic.Progress) error
 }
@@ -99,6 +99,10 @@ func checkTrees(t *testing.T, e engine, r restic.Repository) {
 		t.Errorf("saved %+v, with the progress %d", s, progress)
 	}
 
+	if truncated, err := e.IsTruncated(ctx, r, s); truncated || err != nil {
+		t.Errorf("a new snapshot is truncated: %v", err)
+	}
+
 	for name, want := range map[string]string{
 		"": "dir index.json root volumes", "root": "dir etc link", "root/etc/": "dir -[a] *:b hosts", "root/link": "symlink",
 		"root/etc/-[a] *:b": "file",
@@ -165,10 +169,8 @@ func checkRetention(t *testing.T, e engine, r restic.Repository) {
 	foreign, a1, b1, c1 := save("a", "x"), save("a", "x", "y"), save("b", "x", "y"), save("c", "x", "y")
 	a2, b2, c2 := save("a", "x", "y"), save("b", "x", "y"), save("c", "x", "y")
 	filter := restic.Filter{Hosts: []string{"a", "b"}, Tags: []string{"x", "y"}}
-	must(t, e.Retain(ctx, r, filter, restic.Keep{}))
-	must(t, e.Retain(ctx, r, restic.Filter{Tags: filter.Tags}, restic.Keep{Last: 1}))
 	expectSnapshots(t, e, r, filter, a1, b1, a2, b2)
-	must(t, e.Retain(ctx, r, filter, restic.Keep{Last: 1}))
+	must(t, e.Forget(ctx, r, restic.Keep{Last: 1}.Expired([]restic.Snapshot{a1, b1, a2, b2}, time.Now())))
 	expectSnapshots(t, e, r, restic.Filter{}, foreign, c1, a2, b2, c2)
 	must(t, e.Forget(ctx, r, []string{c1.ID, unknownID}))
 	expectSnapshots(t, e, r, restic.Filter{Hosts: []string{"c"}}, c2)

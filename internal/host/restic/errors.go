@@ -24,7 +24,8 @@ var (
 	isDenied  = regexp.MustCompile(`(?i)\(40[13]\)|access denied|permission denied|signature we calculated|access key id`)
 	isMissing = regexp.MustCompile(`no such file or directory|does not exist`)
 	isDamaged = regexp.MustCompile(`repository contains errors|(is|be) damaged|invalid data returned|ciphertext verification failed|` +
-		`not found in (the )?repository|config file has zero size`)
+		`not found in (the )?repository|config file has zero size|packs from index missing|index is not complete|` +
+		`pack size does not match`)
 	isInitialized = regexp.MustCompile(`config file already exists|already initialized|already contains (keys|snapshots)`)
 	userInfo      = regexp.MustCompile(`(https?://)[^/\s]*@`)
 )
@@ -51,6 +52,10 @@ func classify(r Repository, cause string) error {
 		return api.Errorf(reason, "The repository %s %s: %s", RedactURL(r.URL), what, clean(r, cause))
 	}
 	switch {
+	case isSFTP(r) && strings.Contains(cause, "unable to start the sftp session"):
+		return describe(api.Unavailable, "cannot be reached with ssh").
+			WithHint("root must be able to log in without a prompt on every member; its key, known_hosts and SSH configuration must be " +
+				"under /root or /etc, because restic does not see the other directories of the host")
 	case strings.Contains(cause, "bucket does not exist"):
 		return exitError(r, 10, cause)
 	case isInitialized.MatchString(cause):
@@ -69,7 +74,7 @@ func classify(r Repository, cause string) error {
 
 func damaged(r Repository, cause string) *api.Error {
 	return api.Errorf(api.SourceUnreadable, "The repository %s is damaged: %s", RedactURL(r.URL), clean(r, cause)).WithDetail(ErrDamaged).
-		WithHint("run restic check --read-data on it, and follow the instructions that it prints")
+		WithHint(`see "Repair a damaged repository" in docs/how-to/backups.md`)
 }
 
 func noProgress(r Repository, timeout time.Duration) error {
@@ -88,6 +93,12 @@ func clean(r Repository, text string) string {
 	if u, err := url.Parse(strings.TrimPrefix(r.URL, "rest:")); err == nil {
 		password, _ := u.User.Password()
 		secrets = append(secrets, password)
+	}
+	for _, name := range proxyVariables {
+		if u, err := url.Parse(r.Env[name]); err == nil {
+			password, _ := u.User.Password()
+			secrets = append(secrets, password)
+		}
 	}
 	text = userInfo.ReplaceAllString(text, "$1")
 	for _, secret := range secrets {

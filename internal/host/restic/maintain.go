@@ -41,20 +41,6 @@ func (c *Client) delete(ctx context.Context, r Repository, cmd command) error {
 	return c.runLocked(ctx, r, cmd)
 }
 
-// Retain applies a policy to the matching snapshots of each of the filter's hosts, and forgets their incomplete snapshots. It
-// does nothing for a filter without hosts, so that an empty list of instances cannot select all of them. It changes nothing if the
-// file of any snapshot is damaged, and takes no lock if there is nothing to forget.
-func (c *Client) Retain(ctx context.Context, r Repository, f Filter, keep Keep) error {
-	if keep == (Keep{}) || len(f.Hosts) == 0 {
-		return nil
-	}
-	complete, incomplete, err := c.filtered(ctx, r, f)
-	if err != nil {
-		return err
-	}
-	return c.Forget(ctx, r, append(keep.Expired(complete, time.Now()), incomplete...))
-}
-
 // Expired returns the sorted IDs of the snapshots, given oldest first, that the policy does not keep. Each host's snapshots are
 // one group. restic's own forget is not used, because it would count incomplete snapshots too.
 //

@@ -45,8 +45,8 @@ func FuzzOutput(f *testing.F) {
 		}
 		var stored []storedSnapshot
 		if json.Unmarshal([]byte(text), &stored) == nil {
-			if complete, incomplete := convertSnapshots(stored); len(complete)+len(incomplete) != len(stored) {
-				t.Errorf("converted %d snapshots to %v and %v", len(stored), complete, incomplete)
+			if converted := convertSnapshots(stored); len(converted) != len(stored) {
+				t.Errorf("converted %d snapshots to %v", len(stored), converted)
 			}
 		}
 		if version := parseVersion([]byte(text)); version != "" && len(versionNumbers(version)) != 3 {
@@ -85,6 +85,9 @@ func TestRepositoryIsValidatedWithoutShowingSecrets(t *testing.T) {
 		{"", nil, false}, {"/", nil, false}, {"relative", nil, false}, {"rclone:a:", nil, false}, {"/a\n", nil, false},
 		{"sftp:-oOption=a:/a", nil, false}, {"sftp://u:hidden@h//a", nil, false}, {"rest:https://u:hidden/x@h/", nil, false},
 		{"s3:https://h/bucket", nil, false}, {"s3:https://a:hidden@h/bucket", keys, false}, {"/mnt/backup", keys, false},
+		{"rest:https://h/", map[string]string{"HTTPS_PROXY": "http://u:hidden@proxy:3128"}, true},
+		{"rest:https://h/", map[string]string{"HTTP_PROXY": "http://proxy:3128"}, false},
+		{"rest:https://h/", map[string]string{"HTTPS_PROXY": "u:hidden proxy"}, false},
 		{"rest:https://h/", map[string]string{"RESTIC_PASSWORD_COMMAND": "hidden"}, false},
 	} {
 		err := CheckRepository(Repository{URL: c.url, Password: "p", Env: c.env})
@@ -136,8 +139,10 @@ func TestSnapshotThatAnAdministratorHasEditedStaysComplete(t *testing.T) {
 	if err := json.Unmarshal([]byte(listing), &stored); err != nil {
 		t.Fatal(err)
 	}
-	if _, incomplete := convertSnapshots(stored); !slices.Equal(incomplete, []string{"partial"}) {
-		t.Errorf("the retention would delete %q", incomplete)
+	for _, s := range convertSnapshots(stored) {
+		if s.Incomplete != (s.ID == "partial") {
+			t.Errorf("the snapshot %q is incomplete: %t", s.ID, s.Incomplete)
+		}
 	}
 }
 

@@ -18,16 +18,11 @@ import (
 // maxChildren is the largest number of entries that List returns.
 const maxChildren = 250_000
 
-// Snapshots returns the complete snapshots that match a filter, oldest first. If some snapshot's file is damaged, it returns the
-// others together with ErrDamaged.
+// Snapshots returns the snapshots that match a filter, oldest first. If some snapshot's file is damaged, it returns the others
+// together with ErrDamaged.
 func (c *Client) Snapshots(ctx context.Context, r Repository, f Filter) ([]Snapshot, error) {
-	complete, _, err := c.filtered(ctx, r, f)
-	return complete, err
-}
-
-func (c *Client) filtered(ctx context.Context, r Repository, f Filter) (complete []Snapshot, incomplete []string, err error) {
 	if err := checkTags(f.Tags); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	var args []string
 	for _, host := range f.Hosts {
@@ -36,15 +31,16 @@ func (c *Client) filtered(ctx context.Context, r Repository, f Filter) (complete
 	if len(f.Tags) > 0 {
 		args = append(args, "--tag="+strings.Join(f.Tags, ","))
 	}
-	return c.snapshots(ctx, r, args...)
+	found, err := c.snapshots(ctx, r, args...)
+	return slices.DeleteFunc(found, func(s Snapshot) bool { return s.Incomplete && !f.WithIncomplete }), err
 }
 
 // A storedSnapshot is a snapshot as restic prints it.
 type storedSnapshot struct {
-	ID, Hostname string
-	Time         time.Time
-	Tags         []string
-	Summary      struct {
+	ID, Hostname, Original string
+	Time                   time.Time
+	Tags                   []string
+	Summary                struct {
 		// Start is zero if a restic before 0.17 has copied or tagged the snapshot, which drops the summary.
 		Start time.Time `json:"backup_start"`
 		// These count the files of the backup. "restic rewrite" keeps them, while it recomputes total_files_processed.
@@ -52,12 +48,16 @@ type storedSnapshot struct {
 		Changed    int64 `json:"files_changed"`
 		Unmodified int64 `json:"files_unmodified"`
 
+		NewDirs        int64 `json:"dirs_new"`
+		ChangedDirs    int64 `json:"dirs_changed"`
+		UnmodifiedDirs int64 `json:"dirs_unmodified"`
+
 		Bytes int64 `json:"total_bytes_processed"`
 		Added int64 `json:"data_added_packed"`
 	}
 }
 
-func (c *Client) snapshots(ctx context.Context, r Repository, args ...string) (complete []Snapshot, incomplete []string, err error) {
+func (c *Client) snapshots(ctx context.Context, r Repository, args ...string) ([]Snapshot, error) {
 	var stored []storedSnapshot
 	var skipped error
 	cmd := command{kind: lookup, args: append([]string{"snapshots", "--json", "--no-lock"}, args...)}
@@ -66,10 +66,9 @@ func (c *Client) snapshots(ctx context.Context, r Repository, args ...string) (c
 		return nil
 	}
 	if err := c.query(ctx, r, cmd, &stored); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	complete, incomplete = convertSnapshots(stored)
-	return complete, incomplete, skipped
+	return convertSnapshots(stored), skipped
 }
 
 // skippedSnapshot returns the error for a warning about snapshots that restic cannot read, after which it still succeeds. A
@@ -85,20 +84,25 @@ func skippedSnapshot(r Repository, message string) error {
 	return nil
 }
 
-func convertSnapshots(stored []storedSnapshot) (complete []Snapshot, incomplete []string) {
+func convertSnapshots(stored []storedSnapshot) (snapshots []Snapshot) {
 	for _, s := range stored {
-		if i := slices.IndexFunc(s.Tags, func(tag string) bool { return strings.HasPrefix(tag, filesTag) }); i >= 0 {
-			files := s.Summary.New + s.Summary.Changed + s.Summary.Unmodified
-			if !s.Summary.Start.IsZero() && s.Tags[i] != filesTag+strconv.FormatInt(files, 10) {
-				incomplete = append(incomplete, s.ID)
-				continue
+		summary := s.Summary
+		out := Snapshot{ID: s.ID, Time: s.Time.UTC(), Host: s.Hostname, Bytes: summary.Bytes, Added: summary.Added, Original: s.Original}
+		out.saved = inventory{dirs: summary.NewDirs + summary.ChangedDirs + summary.UnmodifiedDirs, bytes: summary.Bytes}
+		for _, tag := range s.Tags {
+			if files, ok := strings.CutPrefix(tag, filesTag); ok {
+				out.saved.files, _ = strconv.ParseInt(files, 10, 64)
+				out.Incomplete = !summary.Start.IsZero() && out.saved.files != summary.New+summary.Changed+summary.Unmodified
+			} else if links, ok := strings.CutPrefix(tag, symlinksTag); ok {
+				out.saved.symlinks, _ = strconv.ParseInt(links, 10, 64)
+			} else {
+				out.Tags = append(out.Tags, tag)
 			}
-			s.Tags = slices.Delete(s.Tags, i, i+1)
 		}
-		complete = append(complete, Snapshot{s.ID, s.Time.UTC(), s.Hostname, s.Tags, s.Summary.Bytes, s.Summary.Added})
+		snapshots = append(snapshots, out)
 	}
-	slices.SortFunc(complete, func(a, b Snapshot) int { return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.ID, b.ID)) })
-	return complete, incomplete
+	slices.SortFunc(snapshots, func(a, b Snapshot) int { return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.ID, b.ID)) })
+	return snapshots
 }
 
 // A storedNode is an entry of a tree as restic prints it.

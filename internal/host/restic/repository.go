@@ -28,11 +28,17 @@ func (r Repository) LogValue() slog.Value { return slog.StringValue(RedactURL(r.
 // maxValue is the length of the longest URL, password or variable, in bytes.
 const maxValue = 4096
 
-// variables has the permitted names of Repository.Env by backend. None of them names a program, a file or another server.
+// proxyVariables name the proxy of one repository. restic does not get the daemon's proxy: that is for images from the internet, and
+// may not reach a storage server in the local network.
+var proxyVariables = []string{"HTTPS_PROXY", "HTTP_PROXY"}
+
+// variables has the permitted names of Repository.Env by backend. None of them names a program or a file.
 var variables = map[string][]string{
-	"rest": {"RESTIC_REST_PASSWORD", "RESTIC_REST_USERNAME"},
-	"s3":   {"AWS_ACCESS_KEY_ID", "AWS_DEFAULT_REGION", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"},
+	"rest": append([]string{"RESTIC_REST_PASSWORD", "RESTIC_REST_USERNAME"}, proxyVariables...),
+	"s3":   append([]string{"AWS_ACCESS_KEY_ID", "AWS_DEFAULT_REGION", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"}, proxyVariables...),
 }
+
+func isSFTP(r Repository) bool { return strings.HasPrefix(r.URL, "sftp:") }
 
 // sftpURL matches the two forms after "sftp:", and captures the user, the host and the port of each. They become arguments of ssh,
 // so none may look like an option.
@@ -61,7 +67,15 @@ func CheckRepository(r Repository) error {
 				WithHint("use only %s", strings.Join(variables[backend], ", "))
 		case !isPlain(r.Env[name]):
 			return api.Errorf(api.BadRequest, "Invalid value of %s", name).WithHint("use one line of at most %d bytes", maxValue)
+		case slices.Contains(proxyVariables, name) && parseHTTP(r.Env[name]) == nil: // restic would ignore it
+			return api.Errorf(api.BadRequest, "Invalid value of %s", name).WithHint("use http://HOST:PORT or http://USER:PASSWORD@HOST:PORT")
 		}
+	}
+	isPlainHTTP := strings.HasPrefix(r.URL, backend+":http://")
+	if isPlainHTTP && r.Env["HTTPS_PROXY"] != "" && r.Env["HTTP_PROXY"] == "" ||
+		!isPlainHTTP && r.Env["HTTP_PROXY"] != "" && r.Env["HTTPS_PROXY"] == "" {
+		return api.Errorf(api.BadRequest, "The proxy variable does not apply to the repository's URL").
+			WithHint("set HTTPS_PROXY for an https URL, and HTTP_PROXY for an http URL")
 	}
 	// Without keys, restic would search for credentials, finally at the metadata service of a cloud.
 	if backend == "s3" && (r.Env["AWS_ACCESS_KEY_ID"] == "" || r.Env["AWS_SECRET_ACCESS_KEY"] == "") {

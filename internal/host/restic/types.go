@@ -15,7 +15,7 @@ func (p Progress) report(done, total int64) {
 	}
 }
 
-// A Snapshot is one complete backup in a repository.
+// A Snapshot is one backup in a repository.
 type Snapshot struct {
 	ID   string    // 64 hexadecimal digits
 	Time time.Time // when the backup began
@@ -23,10 +23,21 @@ type Snapshot struct {
 	Tags []string
 	// Bytes is the total length of the files. Added is what the backup has added to the repository, after compression.
 	Bytes, Added int64
+	// Original is the ID of the snapshot from which restic's commands copy, tag, rewrite or repair have derived this one. It is
+	// empty for a snapshot that is as it was saved. See Client.IsTruncated.
+	Original string
+	// Incomplete marks what remains of a failed backup. See Filter.
+	Incomplete bool
+	// saved is what the backup has stored. A number that is not known is 0.
+	saved inventory
 }
 
 // A Filter selects the snapshots that have all of its Tags, and any of its Hosts. Without Hosts, any host matches.
-type Filter struct{ Hosts, Tags []string }
+type Filter struct {
+	Hosts, Tags []string
+	// WithIncomplete also selects the incomplete snapshots, which are good for nothing but Forget.
+	WithIncomplete bool
+}
 
 // A Backup describes a new snapshot. All paths are relative to the top of the snapshot.
 type Backup struct {

@@ -49,7 +49,7 @@ func (s *Service) PrepareBackup(
 		support.Warn(ctx, omittedDisks(view, p.Instance))
 	}
 	return func(ctx context.Context, progress Progress) error {
-		snapshot, err := s.backUp(ctx, r.Ref(), p.ID, progress)
+		snapshot, err := s.backUp(ctx, state.BackupRecord{BackupRepositoryRef: r.Ref(), Subject: p.ID}, progress)
 		if err != nil {
 			return err
 		}
@@ -91,38 +91,43 @@ func omittedDisks(view *state.View, i *state.Instance) (warnings []string) {
 // errRunning is the error of backUp while another backup of the subject is in progress.
 var errRunning = api.Errorf(api.InUse, "A backup of it is already in progress").WithHint("wait for its end; see incus backup status")
 
-// backUp takes a backup of a subject of this member, and records the outcome unless ctx has ended.
-func (s *Service) backUp(ctx context.Context, ref state.BackupRepositoryRef, id string, progress Progress) (restic.Snapshot, error) {
-	unlock, ok := s.locks.TryLock(id)
+// backUp takes a backup of the subject of a record, which must be on this member. It completes and proposes the record unless ctx has
+// ended.
+func (s *Service) backUp(ctx context.Context, body state.BackupRecord, progress Progress) (restic.Snapshot, error) {
+	unlock, ok := s.locks.TryLock(body.Subject)
 	if !ok {
 		return restic.Snapshot{}, errRunning
 	}
 	defer unlock()
-	snapshot, taken, err := s.take(ctx, ref, id, progress)
+	snapshot, taken, err := s.take(ctx, body.BackupRepositoryRef, body.Subject, progress)
 	if err == nil {
 		if err := s.cfg.Failpoint.At(PointUploaded); err != nil {
 			return snapshot, err
 		}
 	}
-	s.record(ctx, ref, id, snapshot, taken, err)
+	s.record(ctx, body, snapshot, taken, err)
 	return snapshot, err
 }
 
 // record proposes the outcome of a backup. If that fails, the schedule repeats the backup.
-func (s *Service) record(
-	ctx context.Context, ref state.BackupRepositoryRef, id string, snapshot restic.Snapshot, taken time.Time, failure error,
-) {
-	attempt := state.BackupOutcome{Snapshot: snapshot.ID, Time: taken.UTC(), Bytes: snapshot.Bytes}
-	if failure != nil {
-		attempt = state.BackupOutcome{Failure: state.TruncateReason(failure.Error()), IsPublic: isPublic(failure)}
-	}
+func (s *Service) record(ctx context.Context, body state.BackupRecord, snapshot restic.Snapshot, taken time.Time, failure error) {
 	if ctx.Err() != nil {
 		return
 	}
+	body.Member = s.cfg.Store.ID()
+	body.Attempt = state.BackupOutcome{Snapshot: snapshot.ID, Time: taken.UTC(), Bytes: snapshot.Bytes}
+	if failure != nil {
+		body.Attempt = state.BackupOutcome{Failure: state.TruncateReason(failure.Error()), IsPublic: isPublic(failure)}
+	}
+	if s.cfg.Store.Local().Has(state.FeatureBackupOutcomes) {
+		b, _ := parseSnapshot(snapshot)
+		body.Volumes = b.contents()[1:]
+	} else {
+		body.Scheduled = false
+	}
 	defer s.wake.Notify()
-	body := state.BackupRecord{BackupRepositoryRef: ref, Subject: id, Member: s.cfg.Store.ID(), Attempt: attempt}
 	if err := s.cfg.ProposeWithin(ctx, storeTimeout, state.KindBackupRecord, body, nil); err != nil {
-		s.cfg.Log.Warn("cannot record the outcome of a backup", "repository", ref.Name, "subject", id, "err", err)
+		s.cfg.Log.Warn("cannot record the outcome of a backup", "repository", body.Name, "subject", body.Subject, "err", err)
 	}
 }
 
@@ -270,7 +275,11 @@ func (s *Service) upload(
 	if err != nil {
 		return restic.Snapshot{}, err
 	}
-	b := restic.Backup{Host: id, Tags: from.tags(view, from.project), Progress: progress.of("uploading")}
+	tags, err := s.historyTags(ctx, r, false)
+	if err != nil {
+		return restic.Snapshot{}, err
+	}
+	b := restic.Backup{Host: id, Tags: append(tags, from.tags(view, from.project)...), Progress: progress.of("uploading")}
 	if slices.Contains(b.Tags, tagBlock) {
 		b.StreamName = blockFile
 		return s.uploadStream(ctx, r, b, func(_ context.Context, w io.Writer) error {

@@ -3,6 +3,7 @@ package offsite
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/url"
@@ -11,7 +12,9 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/config/schema"
+	"incusd/internal/config/support"
 	"incusd/internal/host/restic"
 	"incusd/internal/state"
 )
@@ -25,19 +28,27 @@ func (s *Service) BackUpCluster(ctx context.Context, ref state.BackupRepositoryR
 	if err != nil {
 		return err
 	}
-	origin := s.cfg.Store.Local().Cluster().BackupOrigin
-	b := restic.Backup{Host: origin, Tags: clusterTags(origin), StreamName: stateFile, Progress: progress.of("uploading")}
-	taken := s.cfg.Now()
-	snapshot, err := s.uploadStream(ctx, r, b, s.cfg.WriteState)
-	s.record(ctx, ref, "", snapshot, taken, err)
-	if err == nil {
-		s.ping(ctx, r)
+	if err := s.uploadState(ctx, r, false, progress); err != nil {
+		return err
 	}
-	return err
+	s.ping(ctx, r)
+	return nil
 }
 
-func clusterTags(origin string) []string {
-	return []string{tag(tagOrigin, origin), tag(tagType, api.BackupOfCluster)}
+// uploadState backs up the cluster state, and records the outcome. For takeOver, see historyTags.
+func (s *Service) uploadState(ctx context.Context, r *state.BackupRepository, takeOver bool, progress Progress) error {
+	var snapshot restic.Snapshot
+	taken := s.cfg.Now()
+	tags, err := s.historyTags(ctx, r, takeOver)
+	if err == nil {
+		b := restic.Backup{
+			Host: s.cfg.Store.Local().Cluster().BackupOrigin, Tags: append(tags, tag(tagType, api.BackupOfCluster)),
+			StreamName: stateFile, Progress: progress.of("uploading"),
+		}
+		snapshot, err = s.uploadStream(ctx, r, b, s.cfg.WriteState)
+	}
+	s.record(ctx, state.BackupRecord{BackupRepositoryRef: r.Ref()}, snapshot, taken, err)
+	return err
 }
 
 // ping tells a monitor outside the cluster that all is well, if it is. The monitor raises the alarm when the requests stay away.
@@ -45,7 +56,7 @@ func (s *Service) ping(ctx context.Context, r *state.BackupRepository) {
 	address := r.Config[schema.RepositoryPingURL]
 	view := s.cfg.Store.Local().View
 	fails := func(status *state.BackupStatus) bool {
-		return status.Repository == r.Name && SubjectProblem(view, status, s.cfg.Now()) != ""
+		return (status.Repository == r.Name || status.In(r.Name).Defect != "") && SubjectProblem(view, status, s.cfg.Now()) != ""
 	}
 	if address == "" || r.Maintenance.Damage+r.Maintenance.Failure != "" || slices.ContainsFunc(view.BackupStatuses(), fails) {
 		return
@@ -84,32 +95,39 @@ func (s *Service) OpenClusterBackup(
 	if err != nil {
 		return "", nil, err
 	}
-	snapshots, err := s.readableSnapshots(ctx, connect(post.Connection), restic.Filter{Tags: []string{tag(tagType, api.BackupOfCluster)}})
+	snapshots, err := s.readableSnapshots(ctx, connect(post.Connection), restic.Filter{})
 	if err != nil {
 		return "", nil, err
 	}
-	b, err := chooseClusterBackup(snapshots, post.ID)
+	all := describeAll(s.cfg.Store.Local().View, &state.BackupRepository{Connection: post.Connection}, snapshots, s.cfg.Now())
+	states := collect.Filter(all, func(b *Backup) bool { return b.Type == api.BackupOfCluster && strings.HasPrefix(b.ID, post.ID) })
+	if err := s.markDefaults(ctx, states, time.Now()); err != nil {
+		return "", nil, err
+	}
+	b, err := chooseClusterBackup(states, post.ID)
 	if err != nil {
 		return "", nil, err
 	}
-	b.repository = &state.BackupRepository{Connection: post.Connection}
+	warnOfDefect(ctx, b)
+	if later := states[len(states)-1]; later.Defect != "" && later != b {
+		support.Warn(ctx, []string{fmt.Sprintf("the later backup %.8s of the cluster state is %s, and is not used", later.ID, later.Defect)})
+	}
 	return repositoryID, s.dump(b, stateFile), nil
 }
 
-// chooseClusterBackup returns the backup whose ID begins with prefix, or else the latest one if all are of one cluster.
-func chooseClusterBackup(snapshots []restic.Snapshot, prefix string) (*Backup, error) {
-	var latest []*Backup // of each cluster, or all that match a prefix
-	for _, snapshot := range slices.Backward(snapshots) {
-		b, ok := parseSnapshot(snapshot)
-		isSuperseded := prefix == "" && slices.ContainsFunc(latest, func(later *Backup) bool { return later.origin == b.origin })
-		if ok && strings.HasPrefix(b.ID, prefix) && !isSuperseded {
-			latest = append(latest, b)
-		}
-	}
+// chooseClusterBackup returns the only one of the backups that match a prefix, or without a prefix the default if all are of one cluster.
+func chooseClusterBackup(states []*Backup, prefix string) (*Backup, error) {
+	latest := collect.Filter(states, func(b *Backup) bool { return prefix != "" || len(b.DefaultFor) > 0 })
+	slices.Reverse(latest)
 	const listCommand = "restic snapshots --tag type=cluster"
 	switch {
 	case len(latest) == 1:
 		return latest[0], nil
+	case len(latest) == 0 && len(states) > 0:
+		b := states[len(states)-1]
+		return nil, api.Errorf(api.Conflict, "Every backup of the cluster's state has a defect; the latest, from %s, is %s",
+			b.CreatedAt.UTC().Format(time.RFC3339), b.Defect).
+			WithHint("check the clock of this server; to use that backup anyway, add --backup %.8s", b.ID)
 	case len(latest) == 0 && prefix == "":
 		return nil, api.Errorf(api.NotFound, "The repository has no backup of a cluster's state").
 			WithHint("set up a new server, add the repository with its kit, and restore the instances from it")

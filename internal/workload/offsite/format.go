@@ -2,6 +2,7 @@ package offsite
 
 import (
 	"archive/tar"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -9,7 +10,9 @@ import (
 	"net/url"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"incusd/api"
 	"incusd/internal/host/restic"
@@ -171,7 +174,14 @@ func (s *Service) loadIndex(ctx context.Context, b *Backup) (x *index, err error
 
 // The tags of a snapshot have the form KEY=VALUE, with an escaped value. Its host is the ID of its subject.
 const (
-	tagOrigin     = "cluster"
+	// tagWriter has the writer of an epoch. Release 0.4.0 deletes only backups that have its origin there.
+	tagWriter = "cluster"
+	// tagOrigin, tagEpoch and tagAncestor are omitted in the epoch 0. tagAncestor has WRITER/UNIX-TIME.
+	tagOrigin   = "origin"
+	tagEpoch    = "epoch"
+	tagAncestor = "after"
+	tagSerial   = "serial"
+
 	tagType       = "type"
 	tagProject    = "project"
 	tagProjectTag = "project-id"
@@ -190,11 +200,21 @@ func tag(key string, values ...string) string {
 	return key + "=" + strings.Join(escaped, "/")
 }
 
-// tags returns the tags of the backup that an index describes.
-func (x *index) tags(view *state.View, project string) []string {
-	tags := []string{
-		tag(tagOrigin, view.Cluster().BackupOrigin), tag(tagProject, project), tag(tagProjectTag, view.ProjectBackupTag(project)),
+// tags returns the tags of the backups of an epoch.
+func (e epoch) tags(origin string) []string {
+	tags := []string{tag(tagWriter, e.writer)}
+	if e.number > 0 {
+		tags = append(tags, tag(tagOrigin, origin), tag(tagEpoch, strconv.Itoa(e.number)))
 	}
+	for _, a := range e.ancestors {
+		tags = append(tags, tag(tagAncestor, a.writer, strconv.FormatInt(a.until.Unix(), 10)))
+	}
+	return tags
+}
+
+// tags returns the tags that describe the content of a backup.
+func (x *index) tags(view *state.View, project string) []string {
+	tags := []string{tag(tagProject, project), tag(tagProjectTag, view.ProjectBackupTag(project))}
 	if x.Instance != nil {
 		tags = append(tags, tag(tagType, api.BackupOfInstance), tag(tagName, x.Instance.Name))
 		for _, v := range x.Volumes {
@@ -216,14 +236,30 @@ type Backup struct {
 	repository         *state.BackupRepository
 	origin, projectTag string
 	isBlock            bool
+	snapshot           restic.Snapshot
+	epoch              epoch
+	// serial orders the backups of a repository; see nextSerial.
+	serial int64
+}
+
+// parseSnapshots leaves out the snapshots of other programs.
+func parseSnapshots(snapshots []restic.Snapshot) (backups []*Backup) {
+	for _, snapshot := range snapshots {
+		if b, ok := parseSnapshot(snapshot); ok {
+			backups = append(backups, b)
+		}
+	}
+	return backups
 }
 
 // parseSnapshot returns false for a snapshot of another program.
 func parseSnapshot(snapshot restic.Snapshot) (*Backup, bool) {
-	b := &Backup{isBlock: slices.Contains(snapshot.Tags, tagBlock)}
+	b := &Backup{snapshot: snapshot, isBlock: slices.Contains(snapshot.Tags, tagBlock)}
 	b.ID, b.SubjectID, b.CreatedAt, b.Size, b.Added = snapshot.ID, snapshot.Host, snapshot.Time, snapshot.Bytes, snapshot.Added
+	b.serial = snapshot.Time.Unix() // release 0.4.0 writes none
 	fields := map[string]*string{
-		tagOrigin: &b.origin, tagType: &b.Type, tagProject: &b.Project, tagProjectTag: &b.projectTag, tagName: &b.Name, tagPool: &b.Pool,
+		tagWriter: &b.epoch.writer, tagOrigin: &b.origin, tagType: &b.Type, tagProject: &b.Project, tagProjectTag: &b.projectTag,
+		tagName: &b.Name, tagPool: &b.Pool,
 	}
 	for _, text := range snapshot.Tags {
 		key, value, _ := strings.Cut(text, "=")
@@ -231,11 +267,20 @@ func parseSnapshot(snapshot restic.Snapshot) (*Backup, bool) {
 		for n := range values {
 			values[n], _ = url.QueryUnescape(values[n])
 		}
-		if field := fields[key]; field != nil {
-			*field = values[0]
-		} else if key == tagVolume && len(values) == 3 {
+		number, _ := strconv.ParseUint(values[len(values)-1], 10, 48) // adding to it cannot overflow
+		switch {
+		case fields[key] != nil:
+			*fields[key] = values[0]
+		case key == tagVolume && len(values) == 3:
 			b.Volumes = append(b.Volumes, api.BackupSubject{SubjectID: values[0], Pool: values[1], Name: values[2]})
+		case key == tagSerial:
+			b.serial = int64(number)
+		case key == tagEpoch:
+			b.epoch.number = int(number)
+		case key == tagAncestor && len(values) == 2:
+			b.epoch.ancestors = append(b.epoch.ancestors, ancestor{values[0], time.Unix(int64(number), 0)})
 		}
 	}
-	return b, b.origin != "" && slices.Contains([]string{api.BackupOfInstance, api.BackupOfVolume, api.BackupOfCluster}, b.Type)
+	b.origin = cmp.Or(b.origin, b.epoch.writer)
+	return b, b.epoch.writer != "" && slices.Contains([]string{api.BackupOfInstance, api.BackupOfVolume, api.BackupOfCluster}, b.Type)
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -59,7 +60,7 @@ func FuzzIndexLocatesFilesOnlyInItsTrees(f *testing.F) {
 func FuzzTagsKeepTheirValues(f *testing.F) {
 	f.Add("a,b c/d=e")
 	f.Fuzz(func(t *testing.T, name string) {
-		tags := []string{tag(tagOrigin, "o"), tag(tagType, api.BackupOfInstance), tag(tagName, name), tag(tagVolume, "id", name, name)}
+		tags := []string{tag(tagWriter, "o"), tag(tagType, api.BackupOfInstance), tag(tagName, name), tag(tagVolume, "id", name, name)}
 		b, ok := parseSnapshot(restic.Snapshot{Tags: tags})
 		if !ok || b.Name != name || b.Volumes[0].Name != name || strings.ContainsAny(strings.Join(tags, ""), ", \n") {
 			t.Fatalf("%q: got %+v", tags, b)
@@ -69,7 +70,8 @@ func FuzzTagsKeepTheirValues(f *testing.F) {
 
 func TestClusterBackupIsChosenOnlyIfThatIsUnambiguous(t *testing.T) {
 	of := func(id, origin string) restic.Snapshot {
-		return restic.Snapshot{ID: id + strings.Repeat("0", 62), Time: time.Now(), Tags: clusterTags(origin)}
+		tags := []string{tag(tagWriter, origin), tag(tagType, api.BackupOfCluster)}
+		return restic.Snapshot{ID: id + strings.Repeat("0", 62), Time: time.Now(), Host: origin, Tags: tags}
 	}
 	one := []restic.Snapshot{of("a1", "prod"), of("a2", "prod"), {ID: "ff", Tags: []string{"type=cluster"}}}
 	two := append([]restic.Snapshot{of("b1", "test")}, one...)
@@ -77,7 +79,11 @@ func TestClusterBackupIsChosenOnlyIfThatIsUnambiguous(t *testing.T) {
 		snapshots    []restic.Snapshot
 		prefix, want string
 	}{{one, "", "a2"}, {one, "a1", "a1"}, {one, "a", ""}, {one, "ff", ""}, {nil, "", ""}, {two, "", ""}, {two, "b", "b1"}} {
-		b, err := chooseClusterBackup(c.snapshots, c.prefix)
+		states := slices.DeleteFunc(parseSnapshots(c.snapshots), func(b *Backup) bool { return !strings.HasPrefix(b.ID, c.prefix) })
+		if err := new(Service).markDefaults(t.Context(), states, time.Time{}); err != nil {
+			t.Fatal(err)
+		}
+		b, err := chooseClusterBackup(states, c.prefix)
 		if (err != nil) != (c.want == "") || err == nil && !strings.HasPrefix(b.ID, c.want) {
 			t.Errorf("%q of %d: got %+v, %v", c.prefix, len(c.snapshots), b, err)
 		}

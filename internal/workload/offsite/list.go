@@ -4,8 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"strconv"
 	"sync/atomic"
+	"time"
 
 	"incusd/api"
 	"incusd/internal/collect"
@@ -58,18 +61,24 @@ func (r *readers) acquire(ctx context.Context, c Caller) (release func(), err er
 }
 
 // List returns the backups that a caller may see, oldest first: those of the request's project, or of all projects. An administrator
-// also gets those of the cluster state, and those from before a subject's move into the project.
+// also gets those of the cluster state, and those from before a subject's move into the project. The default of each subject is
+// chosen among these.
 func (s *Service) List(ctx context.Context, view *state.View, r *state.BackupRepository, c Caller, allProjects bool) ([]*Backup, error) {
 	if !allProjects {
 		if err := c.permit(view, c.Project); err != nil {
 			return nil, err
 		}
 	}
-	snapshots, err := s.snapshots(ctx, r, c)
+	release, err := s.readers.acquire(ctx, c)
 	if err != nil {
 		return nil, err
 	}
-	return collect.Filter(visible(view, r, c, snapshots), func(b *Backup) bool {
+	defer release()
+	snapshots, err := s.snapshots(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	backups := collect.Filter(s.visible(view, r, c, snapshots), func(b *Backup) bool {
 		project := c.Project
 		if b.Type == api.BackupOfVolume {
 			project = view.Owner(project, state.ProjectFeatureVolumes)
@@ -79,15 +88,11 @@ func (s *Service) List(ctx context.Context, view *state.View, r *state.BackupRep
 		}
 		subject, exists := view.SnapshotParent(b.SubjectID)
 		return exists && subject.Project == project
-	}), nil
+	})
+	return backups, s.markDefaults(ctx, backups, time.Now().Add(measureTime))
 }
 
-func (s *Service) snapshots(ctx context.Context, r *state.BackupRepository, c Caller) ([]restic.Snapshot, error) {
-	release, err := s.readers.acquire(ctx, c)
-	if err != nil {
-		return nil, err
-	}
-	defer release()
+func (s *Service) snapshots(ctx context.Context, r *state.BackupRepository) ([]restic.Snapshot, error) {
 	snapshots, err := s.readableSnapshots(ctx, open(r), restic.Filter{})
 	if err == nil {
 		s.listings.Set(r.ID, snapshots)
@@ -108,46 +113,57 @@ func (s *Service) readableSnapshots(ctx context.Context, r restic.Repository, f 
 
 // visible returns the backups that a caller may see, with the current names of their projects. A restricted client sees only those
 // that this cluster has written for its projects: a project's name can be reused, but its tag cannot.
-func visible(view *state.View, r *state.BackupRepository, c Caller, snapshots []restic.Snapshot) (backups []*Backup) {
+func (s *Service) visible(view *state.View, r *state.BackupRepository, c Caller, snapshots []restic.Snapshot) (backups []*Backup) {
 	projects := map[string]string{} // by tag
 	for _, p := range view.Projects() {
 		projects[view.ProjectBackupTag(p.Name)] = p.Name
 	}
 	delete(projects, "")
-	for _, snapshot := range snapshots {
-		b, ok := parseSnapshot(snapshot)
-		b.repository, b.Repository = r, r.Name
-		b.Foreign = b.origin != view.Cluster().BackupOrigin
+	for _, b := range describeAll(view, r, snapshots, s.cfg.Now()) {
 		project, isCurrent := projects[b.projectTag]
 		isCurrent = isCurrent && !b.Foreign
 		if isCurrent {
 			b.Project = project
 		}
-		if ok && (!c.Restricted || isCurrent && c.permit(view, project) == nil) {
+		if !c.Restricted || isCurrent && c.permit(view, project) == nil {
 			backups = append(backups, b)
 		}
 	}
 	return backups
 }
 
-// Find returns the backup with a complete ID. It fails with api.NotFound also if the caller may not see the backup.
+// Find returns the backup with a complete ID, and adds a warning to ctx if it has a defect. It fails with api.NotFound also if the
+// caller may not see the backup.
 func (s *Service) Find(ctx context.Context, view *state.View, r *state.BackupRepository, c Caller, id string) (*Backup, error) {
 	if err := c.permit(view, c.Project); err != nil {
 		return nil, err
 	}
-	hasID := func(snapshot restic.Snapshot) bool { return snapshot.ID == id }
-	found := collect.Filter(s.listings.Get(r.ID), hasID)
-	if len(found) == 0 {
-		all, err := s.snapshots(ctx, r, c)
-		if err != nil {
+	release, err := s.readers.acquire(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	snapshots := s.listings.Get(r.ID)
+	if !slices.ContainsFunc(snapshots, func(snapshot restic.Snapshot) bool { return snapshot.ID == id }) {
+		if snapshots, err = s.snapshots(ctx, r); err != nil {
 			return nil, err
 		}
-		found = collect.Filter(all, hasID)
 	}
-	if backups := visible(view, r, c, found); len(backups) > 0 {
-		return backups[0], nil
+	b, ok := collect.Find(s.visible(view, r, c, snapshots), func(b *Backup) bool { return b.ID == id })
+	if !ok {
+		return nil, errNoBackup(r, id)
 	}
-	return nil, errNoBackup(r, id)
+	if err := s.markIfTruncated(ctx, b); err != nil {
+		return nil, err
+	}
+	warnOfDefect(ctx, b)
+	return b, nil
+}
+
+func warnOfDefect(ctx context.Context, b *Backup) {
+	if b.Defect != "" {
+		support.Warn(ctx, []string{fmt.Sprintf("the backup %.8s is %s", b.ID, b.Defect)})
+	}
 }
 
 func errNoBackup(r *state.BackupRepository, id string) error {

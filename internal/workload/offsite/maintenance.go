@@ -4,14 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"strconv"
 	"sync"
 	"time"
 
 	"incusd/api"
 	"incusd/internal/collect"
-	"incusd/internal/config/schedule"
 	"incusd/internal/config/schema"
 	"incusd/internal/host/restic"
 	"incusd/internal/peer"
@@ -30,6 +28,8 @@ type window struct {
 	progress   Progress
 	// result is recorded when the window closes.
 	result state.BackupMaintenance
+	// isChecked says that the repository has passed a check in this window.
+	isChecked bool
 }
 
 // inOneWindow runs work while backups wait for the repository. The window is renewed meanwhile. Its only caller is inWindow.
@@ -79,6 +79,8 @@ func (s *Service) maintain(ctx context.Context, ref state.BackupRepositoryRef, p
 		}
 		if err == nil && checkDeletable(w.repository) == nil {
 			err = w.prune(ctx)
+		} else if err == nil {
+			_, err = w.inspect(ctx, nil)
 		}
 		switch {
 		case ctx.Err() != nil:
@@ -108,18 +110,46 @@ func (w *window) checkNextPart(ctx context.Context) error {
 
 // check reads one of several parts of the data, or only the structure if parts is 0. Only a check of all data clears earlier damage.
 func (w *window) check(ctx context.Context, part, parts int) error {
-	err := w.cfg.Restic.Check(ctx, open(w.repository), part, parts, w.progress.of("checking"))
-	if errors.Is(err, restic.ErrDamaged) {
-		w.result.Damage = err.Error()
+	if err := w.cfg.Restic.Check(ctx, open(w.repository), part, parts, w.progress.of("checking")); err != nil {
+		return w.failure(err)
 	}
-	if err != nil {
-		return repositoryError(err)
-	}
+	w.isChecked = true
 	w.result.CheckedAt = w.cfg.Now().UTC()
 	if parts == 1 {
 		w.result.Damage = ""
 	}
 	return nil
+}
+
+// checkStructure finds missing packs and trees, unless a check in this window has done so. It reads no file data, and is not recorded
+// as a check.
+func (w *window) checkStructure(ctx context.Context) error {
+	if w.isChecked {
+		return nil
+	}
+	err := w.cfg.Restic.Check(ctx, open(w.repository), 0, 0, w.progress.of("checking"))
+	w.isChecked = err == nil
+	return w.failure(err)
+}
+
+// forget deletes backups after a check: in a damaged repository, an old backup may be the only one that can be restored.
+func (w *window) forget(ctx context.Context, ids []string) error {
+	if len(ids) == 0 {
+		return nil
+	}
+	if err := w.checkStructure(ctx); err != nil {
+		return err
+	}
+	_, r, err := w.findWritable(ctx, w.repository.Ref()) // the check may have taken long
+	if err != nil {
+		return err
+	}
+	if err := checkDeletable(r); err != nil {
+		return err
+	}
+	w.progress("deleting backups")
+	defer w.listings.Delete(r.ID)
+	return w.failure(w.cfg.Restic.Forget(ctx, open(r), ids))
 }
 
 // checkDeletable refuses to delete anything from an append-only or damaged repository.
@@ -130,7 +160,7 @@ func checkDeletable(r *state.BackupRepository) error {
 	}
 	if r.Maintenance.Damage != "" {
 		return api.Errorf(api.Conflict, "The backup repository %q is damaged", r.Name).
-			WithHint("repair it with restic, and then run: incus backup verify %s", r.Name)
+			WithHint("repair it as docs/how-to/backups.md describes, and then run: incus backup verify %s", r.Name)
 	}
 	return r.CheckWritable()
 }
@@ -138,66 +168,38 @@ func checkDeletable(r *state.BackupRepository) error {
 // PreparePrune returns the task that deletes the expired backups, and frees their space.
 func (s *Service) PreparePrune(r *state.BackupRepository) (Task, error) {
 	return func(ctx context.Context, progress Progress) error {
-		return s.inWindow(ctx, r.Ref(), progress, func(w *window) error { return w.prune(ctx) })
+		return s.inWindow(ctx, r.Ref(), progress, func(w *window) error {
+			if err := w.checkStructure(ctx); err != nil {
+				return err
+			}
+			return w.prune(ctx)
+		})
 	}, checkDeletable(r)
 }
 
 func (w *window) prune(ctx context.Context) error {
-	view, r, err := w.findWritable(ctx, w.repository.Ref()) // the check may have taken hours
+	in, err := w.inspect(ctx, nil)
+	if err != nil {
+		return err
+	}
+	r, err := in.view.BackupRepository(w.repository.Name) // the check may have taken hours
 	if err != nil {
 		return err
 	}
 	if err := checkDeletable(r); err != nil {
 		return err
 	}
-	if !w.cfg.ClockAgrees(ctx) || !peer.HostClocksWithin(ctx, view, w.cfg.Store.ID(), w.cfg.Peer, w.cfg.Now, maxLockSkew) {
+	if !w.cfg.ClockAgrees(ctx) || !peer.HostClocksWithin(ctx, in.view, w.cfg.Store.ID(), w.cfg.Peer, w.cfg.Now, maxLockSkew) {
 		return api.Errorf(api.Conflict, "No backups expire while the clocks of the members disagree").WithHint("see incus cluster doctor")
 	}
-	w.progress("deleting expired backups")
-	for _, p := range policies(view, r) {
-		if err := w.cfg.Restic.Retain(ctx, open(r), p.filter, restic.Keep(p.keep)); err != nil {
-			return repositoryError(err)
-		}
+	if err := w.forget(ctx, in.expired(r, w.cfg.Now())); err != nil {
+		return err
 	}
-	w.listings.Delete(r.ID)
 	if err := w.cfg.Failpoint.At(PointRetained); err != nil {
 		return err
 	}
 	w.progress("freeing space")
-	return repositoryError(w.cfg.Restic.Prune(ctx, open(r)))
-}
-
-// A policy is one retention rule with the backups to which it applies. Each host in the filter has its own history.
-type policy struct {
-	filter restic.Filter
-	keep   schedule.Keep
-}
-
-// policies returns the retention of the cluster state, and of the subjects that have one and use no other repository. It applies only to
-// the backups that this cluster has taken in a subject's current project.
-func policies(view *state.View, r *state.BackupRepository) []policy {
-	origin := view.Cluster().BackupOrigin
-	keep, _ := schedule.ParseKeep(setting(r, schema.RepositoryClusterKeep))
-	all := []policy{{restic.Filter{Hosts: []string{origin}, Tags: clusterTags(origin)}, keep}}
-	minimum, _ := schedule.ParseKeep(setting(r, schema.RepositoryTenantKeep))
-	for _, p := range Subjects(view) {
-		keep, _ := schedule.ParseKeep(p.Config[api.BackupsKeep])
-		if view.IsRestricted(p.Project) { // a tenant, or an intruder with its certificate, must not erase its history
-			keep = keep.Union(minimum)
-		}
-		projectTag := view.ProjectBackupTag(p.Project)
-		if keep == (schedule.Keep{}) || projectTag == "" || cmp.Or(p.Config[api.BackupsRepository], r.Name) != r.Name {
-			continue
-		}
-		tags := []string{tag(tagOrigin, origin), tag(tagProjectTag, projectTag)}
-		n := slices.IndexFunc(all, func(other policy) bool { return other.keep == keep && slices.Equal(other.filter.Tags, tags) })
-		if n < 0 {
-			n = len(all)
-			all = append(all, policy{restic.Filter{Tags: tags}, keep})
-		}
-		all[n].filter.Hosts = append(all[n].filter.Hosts, p.ID)
-	}
-	return all
+	return w.failure(w.cfg.Restic.Prune(ctx, open(r)))
 }
 
 // PrepareDelete returns the task that deletes backups of this cluster. The next prune frees their space.
@@ -223,10 +225,15 @@ func (s *Service) PrepareDelete(ctx context.Context, view *state.View, r *state.
 		}
 	}
 	return func(ctx context.Context, progress Progress) error {
-		return s.inWindow(ctx, r.Ref(), progress, func(*window) error {
-			progress("deleting")
-			defer s.listings.Delete(r.ID)
-			return repositoryError(s.cfg.Restic.Forget(ctx, open(r), ids))
+		return s.inWindow(ctx, r.Ref(), progress, func(w *window) error {
+			if _, err := w.inspect(ctx, nil); err != nil { // a superseded cluster shares its earlier backups with its successor
+				return err
+			}
+			if err := w.forget(ctx, ids); err != nil {
+				return err
+			}
+			_, err := w.inspect(ctx, ids)
+			return err
 		})
 	}, nil
 }

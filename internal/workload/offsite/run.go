@@ -74,7 +74,10 @@ type retry struct {
 func (s *Service) isBackupDue(view *state.View, id string) bool {
 	status, ok := view.BackupStatus(id)
 	p, _ := view.SnapshotParent(id)
-	if !ok || p.MemberID != s.cfg.Store.ID() || !isDue(status.Schedule, id, status.LastRun, s.cfg.Now()) {
+	if !ok || p.MemberID != s.cfg.Store.ID() {
+		return false
+	}
+	if !isDue(status.Schedule, id, status.LastRun, s.cfg.Now()) && (status.Defect == "" || !isScheduled(status)) {
 		return false
 	}
 	r, err := view.BackupRepository(status.Repository)
@@ -111,7 +114,7 @@ func (s *Service) backUpAll(ctx context.Context, subjects []*state.BackupStatus)
 		if missing != nil || !s.isBackupDue(view, p.ID) {
 			continue
 		}
-		_, failure := s.backUp(ctx, r.Ref(), p.ID, ignoreProgress)
+		_, failure := s.backUp(ctx, state.BackupRecord{BackupRepositoryRef: r.Ref(), Subject: p.ID, Scheduled: true}, ignoreProgress)
 		if now, ok := s.cfg.Store.Local().BackupStatus(p.ID); failure == nil && (!ok || now.LastRun.After(status.LastRun)) {
 			s.retries.Delete(p.ID)
 			continue
@@ -156,13 +159,13 @@ func (s *Service) coordinate(
 // isStateDue reports whether a repository needs a backup of the cluster state.
 func isStateDue(view *state.View, r *state.BackupRepository, now time.Time) bool {
 	age := now.Sub(r.Cluster.Time).Abs() // a wrong clock may have written a time in the future
-	if age >= stateInterval || r.Cluster.Failure != "" {
+	if age >= stateInterval || r.Cluster.Failure+r.Cluster.Defect != "" {
 		return true
 	}
 	var latest time.Time
 	for _, status := range view.BackupStatuses() {
-		if status.Repository == r.Name && status.Time.After(latest) {
-			latest = status.Time
+		if taken := status.In(r.Name).Time; taken.After(latest) {
+			latest = taken
 		}
 	}
 	return latest.After(r.Cluster.Time) && age >= minStateInterval && (now.Sub(latest) >= batchPause || age >= maxBatch)

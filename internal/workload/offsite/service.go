@@ -43,7 +43,7 @@ type Restic interface {
 	List(ctx context.Context, r restic.Repository, id, path string) (self restic.Node, children []restic.Node, err error)
 	Dump(ctx context.Context, r restic.Repository, id, path string, w io.Writer) error
 	Forget(ctx context.Context, r restic.Repository, ids []string) error
-	Retain(ctx context.Context, r restic.Repository, f restic.Filter, keep restic.Keep) error
+	IsTruncated(ctx context.Context, r restic.Repository, s restic.Snapshot) (bool, error)
 	Prune(ctx context.Context, r restic.Repository) error
 	Check(ctx context.Context, r restic.Repository, part, of int, progress restic.Progress) error
 }
@@ -85,6 +85,8 @@ type Service struct {
 	fills readers
 	// listings has the latest list of each repository, by its ID. A backup never changes, so the list serves to look one up.
 	listings lock.Map[[]restic.Snapshot]
+	// measured says by a backup's ID whether it is truncated, and has nil for one that has not been examined.
+	measured lock.Map[*bool]
 	// retries has the backoff of each subject whose latest scheduled backup has failed.
 	retries lock.Map[retry]
 	parents parents

@@ -2,9 +2,12 @@ package offsite
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/config/schedule"
 	"incusd/internal/config/schema"
 	"incusd/internal/state"
@@ -33,7 +36,52 @@ func Subjects(view *state.View) (subjects []state.SnapshotParent) {
 	return subjects
 }
 
-// Status says how a subject is backed up. A restricted client does not see a failure that may name the repository or a host path.
+// includedVolumes returns the IDs of the custom volumes that a backup of an instance includes.
+func includedVolumes(view *state.View, i *state.Instance) (ids []string) {
+	for _, attached := range view.ReplicaVolumesOf(i)[1:] {
+		if row, ok := view.Entity(attached.Parent); ok && isIncluded(row) {
+			ids = append(ids, row.ID)
+		}
+	}
+	return ids
+}
+
+// isScheduled reports whether a subject has a repository, and a schedule that ever runs. status may be nil.
+func isScheduled(status *state.BackupStatus) bool {
+	if status == nil || status.Repository == "" {
+		return false
+	}
+	parsed, _ := schedule.ParseSchedule(status.Schedule, status.Subject)
+	return parsed.Runs()
+}
+
+// Unprotected returns the subjects that are not excluded, and that no schedule backs up. There are none without a repository.
+func Unprotected(view *state.View) []state.SnapshotParent {
+	if len(view.BackupRepositories()) == 0 {
+		return nil
+	}
+	covered := map[string]bool{}
+	for _, status := range collect.Filter(view.BackupStatuses(), isScheduled) {
+		covered[status.Subject] = true
+		if i, ok := view.Instance(status.Subject); ok {
+			maps.Copy(covered, collect.Set(includedVolumes(view, i)))
+		}
+	}
+	return collect.Filter(Subjects(view), func(p state.SnapshotParent) bool { return !covered[p.ID] && !state.ExcludesBackups(p.Config) })
+}
+
+// Statuses says how some subjects are backed up. A restricted client does not see a failure that may name the repository or a host path.
+func (s *Service) Statuses(view *state.View, subjects []state.SnapshotParent, restricted bool) []api.BackupStatus {
+	unprotected := collect.Set(collect.Map(Unprotected(view), func(p state.SnapshotParent) string { return p.ID }))
+	statuses := make([]api.BackupStatus, len(subjects))
+	for n, p := range subjects {
+		statuses[n] = s.Status(view, p, restricted)
+		statuses[n].Unprotected = unprotected[p.ID]
+	}
+	return statuses
+}
+
+// Status is Statuses for one subject, without the field Unprotected.
 func (s *Service) Status(view *state.View, p state.SnapshotParent, restricted bool) api.BackupStatus {
 	out := api.BackupStatus{
 		Type: api.BackupOfInstance, Project: p.Project, BackupSubject: api.BackupSubject{SubjectID: p.ID, Name: p.Name}, Location: "none",
@@ -46,18 +94,14 @@ func (s *Service) Status(view *state.View, p state.SnapshotParent, restricted bo
 	if p.Volume != nil {
 		out.Type, out.Pool = api.BackupOfVolume, p.Pool
 	} else {
-		for _, attached := range view.ReplicaVolumesOf(p.Instance)[1:] {
-			if row, ok := view.Entity(attached.Parent); ok && isIncluded(row) {
-				out.VolumeIDs = append(out.VolumeIDs, row.ID)
-			}
-		}
+		out.VolumeIDs = includedVolumes(view, p.Instance)
 	}
 	if status, ok := view.BackupStatus(p.ID); ok {
 		shown := *status
 		if restricted && shown.Failure != "" && !shown.IsPublic {
 			shown.Failure = "an administrator can see the cause"
 		}
-		out.LastBackupAt, out.Problem = status.Time, SubjectProblem(view, &shown, s.cfg.Now())
+		out.LastBackupAt, out.Problem = status.LastBackup(), SubjectProblem(view, &shown, s.cfg.Now())
 	}
 	return out
 }
@@ -73,11 +117,33 @@ func isOverdue(text, id string, last, now time.Time) bool {
 	return last.Before(deadline) && isDue(text, id, last, deadline)
 }
 
-// SubjectProblem says why the backups of a subject fail or are overdue; "" if they do not. A paused repository has its own warning.
+// SubjectProblem says why the backups of a subject fail, are overdue or cannot be restored; "" if all is well. A paused repository has
+// its own warning.
 func SubjectProblem(view *state.View, status *state.BackupStatus, now time.Time) string {
 	p, _ := view.SnapshotParent(status.Subject)
+	if problem := scheduleProblem(view, p, status, now); problem != "" || state.ExcludesBackups(p.Config) {
+		return problem
+	}
+	for _, r := range view.BackupRepositories() {
+		for _, m := range slices.Backward(r.Maintenance.Misfits) {
+			if m.Subject == p.ID && !m.Resolved && m.Applies(view) {
+				return fmt.Sprintf("the backup %.8s in %q is %s, and later ones may be too; raise the size of the volume or root disk",
+					m.Snapshot, r.Name, api.BackupTooLarge)
+			}
+		}
+		if defect := status.In(r.Name).Defect; defect != "" && !r.Paused {
+			return fmt.Sprintf("a new backup in %q is due: %s", r.Name, defect)
+		}
+	}
+	return ""
+}
+
+// scheduleProblem says why the backups to a subject's own repository fail or are overdue.
+func scheduleProblem(view *state.View, p state.SnapshotParent, status *state.BackupStatus, now time.Time) string {
 	r, missing := view.BackupRepository(status.Repository)
 	switch {
+	case status.Repository+status.Schedule == "":
+		return ""
 	case status.Repository == "":
 		return fmt.Sprintf("%s is set, but %s is not", api.BackupsSchedule, api.BackupsRepository)
 	case missing != nil:
@@ -106,9 +172,12 @@ func RepositoryProblems(r *state.BackupRepository, now time.Time) []string {
 	}
 	m := r.Maintenance
 	add(m.Damage != "", "a check has found damage; after a repair, run incus backup verify %s: %s", r.Name, m.Damage)
-	add(r.Paused, "it is paused, so nothing is backed up; resume with: incus backup repo resume %s", r.Name)
+	add(r.Superseded, "it is paused, because a cluster that was rebuilt or recovered from this one uses it; shut this cluster down, "+
+		"or shut the other one down and run: incus backup repo resume %s", r.Name)
+	add(r.Paused && !r.Superseded, "it is paused, so nothing is backed up; resume with: incus backup repo resume %s", r.Name)
 	if !r.Paused {
 		add(r.Cluster.Failure != "", "the latest backup of the cluster state has failed: %s", r.Cluster.Failure)
+		add(r.Cluster.Defect != "", "a new backup of the cluster state is due: %s", r.Cluster.Defect)
 		add(m.Failure != "", "the latest maintenance has failed: %s", m.Failure)
 		add(m.Failure == "" && isOverdue(setting(r, schema.RepositoryMaintenance), r.ID, m.LastRun, now.Add(-24*time.Hour)),
 			"its maintenance is overdue")

@@ -64,6 +64,38 @@ func (f *Fake) DamageSnapshot(url, id string) {
 	repo.damaged, repo.unreadable = true, true
 }
 
+// Truncate does what "restic repair snapshots --forget" does to a snapshot that has lost the data of a file. It returns the new ID.
+func (f *Fake) Truncate(url, id, name string) string {
+	return f.derive(url, id, func(s *snapshot) {
+		e := s.tree[name]
+		e.content = nil
+		s.tree = maps.Clone(s.tree)
+		s.tree.add(name, e)
+	})
+}
+
+// Redate does what "restic rewrite --forget --new-time" does. It returns the new ID.
+func (f *Fake) Redate(url, id string, to time.Time) string {
+	return f.derive(url, id, func(s *snapshot) { s.Time = to })
+}
+
+// derive replaces a snapshot by a changed one with another ID.
+func (f *Fake) derive(url, id string, change func(*snapshot)) string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	repo := f.repositories[restic.RedactURL(url)]
+	s := &repo.snapshots[slices.IndexFunc(repo.snapshots, func(s snapshot) bool { return s.ID == id })]
+	derived := f.newID()
+	s.ID, s.Original = derived, id
+	change(s)
+	repo.sort()
+	return derived
+}
+
+func (repo *repository) sort() {
+	slices.SortStableFunc(repo.snapshots, func(a, b snapshot) int { return a.Time.Compare(b.Time) })
+}
+
 // Remove deletes a repository, as if its disk were no longer mounted.
 func (f *Fake) Remove(url string) {
 	f.mu.Lock()
@@ -171,7 +203,7 @@ func (f *Fake) Backup(ctx context.Context, r restic.Repository, b restic.Backup)
 	defer f.mu.Unlock()
 	s.ID = f.newID()
 	repo.snapshots = append(repo.snapshots, s)
-	slices.SortStableFunc(repo.snapshots, func(a, b snapshot) int { return a.Time.Compare(b.Time) })
+	repo.sort()
 	return s.Snapshot, nil
 }
 
@@ -266,15 +298,14 @@ func (repo *repository) forget(ids []string) {
 	repo.snapshots = slices.DeleteFunc(repo.snapshots, func(s snapshot) bool { return slices.Contains(ids, s.ID) })
 }
 
-// Retain is restic.Client.Retain.
-func (f *Fake) Retain(ctx context.Context, r restic.Repository, filter restic.Filter, keep restic.Keep) error {
-	if keep == (restic.Keep{}) || len(filter.Hosts) == 0 {
-		return nil
+// IsTruncated is restic.Client.IsTruncated. See Truncate.
+func (f *Fake) IsTruncated(ctx context.Context, r restic.Repository, s restic.Snapshot) (bool, error) {
+	t, err := f.find(ctx, "IsTruncated", r, s.ID, ".")
+	var size int64
+	for _, e := range t {
+		size += e.Size
 	}
-	return f.with(ctx, "Retain", r, func(repo *repository) error {
-		repo.forget(keep.Expired(repo.matching(filter), time.Now()))
-		return nil
-	})
+	return err == nil && size < s.Bytes, err
 }
 
 // Prune is restic.Client.Prune.

@@ -73,7 +73,7 @@ func warnOfOldState(ctx context.Context, a *cli.App, c *client.Client, repositor
 		a.Warnf("cannot list the backups: %v", err)
 	}
 	for _, b := range slices.Backward(backups) {
-		if b.Type != api.BackupOfCluster && !b.Foreign && b.CreatedAt.Sub(stateTime) > maxStateLag {
+		if b.Type != api.BackupOfCluster && !b.Foreign && b.Defect == "" && b.CreatedAt.Sub(stateTime) > maxStateLag {
 			a.Warnf("the cluster state is from %s, but instances or volumes were backed up until %s; "+
 				"changes of their configuration in between are not restored", a.FormatTime(stateTime), a.FormatTime(b.CreatedAt))
 			return

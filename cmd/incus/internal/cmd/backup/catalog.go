@@ -6,9 +6,11 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"incusd/api"
 	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
 )
 
 // A catalog has the backups in some repositories, and the instances and volumes that exist.
@@ -154,10 +156,12 @@ func (cat *catalog) history(wanted api.BackupSubject) (versions []version) {
 	return versions
 }
 
-// choose returns the version in the backup whose ID begins with prefix. Without a prefix it returns the newest version of existing,
-// which may be nil; else the newest one that this cluster has written; else the newest one.
+// isDefault reports whether the server has chosen the version as the default of its subject in its repository.
+func (v version) isDefault() bool { return slices.Contains(v.backup.DefaultFor, v.subject.SubjectID) }
+
+// choose returns the version in the backup whose ID begins with prefix. Without a prefix it returns the default version of existing,
+// which may be nil; else that of the subject with this cluster's newest backup; else that of the subject with the newest backup.
 func choose(history []version, wanted api.BackupSubject, existing *api.BackupStatus, prefix string) (version, error) {
-	isOwn := func(v version) bool { return existing != nil && v.subject.SubjectID == existing.SubjectID }
 	history = filter(history, func(v version) bool { return strings.HasPrefix(v.backup.ID, prefix) })
 	switch {
 	case len(history) == 0 && prefix == "":
@@ -168,12 +172,44 @@ func choose(history []version, wanted api.BackupSubject, existing *api.BackupSta
 	case prefix != "" && history[0].backup.ID != history[len(history)-1].backup.ID:
 		return version{}, errAmbiguousID(prefix)
 	}
-	for _, prefer := range []func(version) bool{isOwn, func(v version) bool { return !v.backup.Foreign }} {
-		if preferred := filter(history, prefer); len(preferred) > 0 {
-			return preferred[len(preferred)-1], nil
+	history = prefer(history, func(v version) bool { return existing != nil && v.subject.SubjectID == existing.SubjectID })
+	history = prefer(history, func(v version) bool { return !v.backup.Foreign })
+	dated := prefer(history, func(v version) bool { return v.backup.Defect != api.BackupInFuture })
+	subjectID := dated[len(dated)-1].subject.SubjectID
+	history = filter(history, func(v version) bool { return v.subject.SubjectID == subjectID })
+	history = prefer(history, version.isDefault) // a server of release 0.4.0 marks neither defaults nor defects
+	latest := history[len(history)-1]
+	if prefix == "" && latest.backup.Defect != "" {
+		return version{}, api.Errorf(api.Conflict, "The %s has no usable backup; the latest one is %s",
+			describe("", wanted), printable(latest.backup.Defect)).
+			WithHint("to use it anyway, give its ID, %s; see incus backup list", shortID(latest.backup))
+	}
+	return latest, nil
+}
+
+// prefer returns the versions that meet a condition, or all if none does.
+func prefer(versions []version, isPreferred func(version) bool) []version {
+	if preferred := filter(versions, isPreferred); len(preferred) > 0 {
+		return preferred
+	}
+	return versions
+}
+
+// warnOfLater warns if the default version of a subject is not its latest one.
+func (cat *catalog) warnOfLater(a *cli.App, chosen version) {
+	for _, b := range slices.Backward(cat.backups) {
+		hasSubject := slices.ContainsFunc(contents(b), func(s api.BackupSubject) bool { return s.SubjectID == chosen.subject.SubjectID })
+		if hasSubject && b.Defect != "" && b.CreatedAt.After(chosen.backup.CreatedAt) {
+			a.Warnf("the later %s is %s, and is not used", describeBackup(a, b), printable(b.Defect))
+			return
 		}
 	}
-	return history[len(history)-1], nil
+	status := statusOf(cat.statuses, chosen.subject)
+	if status.LastBackupAt.Sub(chosen.backup.CreatedAt) > time.Second {
+		a.Warnf("the later backup of %s was not found; see incus backup verify", a.FormatTime(status.LastBackupAt))
+	} else if status.Problem != "" {
+		a.Warnf("%s", printable(status.Problem))
+	}
 }
 
 func errAmbiguousID(prefix string) error {

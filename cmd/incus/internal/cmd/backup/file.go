@@ -24,7 +24,7 @@ import (
 )
 
 const fileHelp = "The path is as the container sees it, so it may lead into an attached volume. Symbolic links are not\n" +
-	"followed. Without @<ID>, the latest backup is used."
+	"followed. Without @<ID>, the latest backup without a defect is used."
 
 func fileCommand(a *cli.App) *cobra.Command {
 	return cli.NewGroup("file", "Read single files of backups", fileListCommand(a), filePullCommand(a))
@@ -78,6 +78,7 @@ func (f *fileFlags) find(ctx context.Context, a *cli.App, arg string) (backupPat
 		return backupPath{}, err
 	}
 	if id == "" {
+		cat.warnOfLater(a, from)
 		a.Noticef("Reading %s", describeBackup(a, from.backup))
 	}
 	at := client.BackupPath{Repository: from.backup.Repository, ID: from.backup.ID, VolumeID: from.volumeID(), Path: file}

@@ -31,7 +31,10 @@ func backupColumns(a *cli.App, f table.Format) []listing.Column[api.OffsiteBacku
 		{Key: 'i', Title: "ID", Cell: shortID},
 		{Key: 'n', Title: "NAME", Cell: func(b api.OffsiteBackup) string { return label(b.BackupSubject) }},
 		{Key: 't', Title: "TYPE", Cell: func(b api.OffsiteBackup) string {
-			if b.Foreign {
+			switch {
+			case b.Defect != "":
+				return b.Type + " (" + printable(b.Defect) + ")"
+			case b.Foreign:
 				return b.Type + " (foreign)"
 			}
 			return b.Type
@@ -53,7 +56,8 @@ func listCommand(a *cli.App) *cobra.Command {
 		Use: "list [<remote>:][<instance>]", Aliases: []string{"ls"}, Short: "List backups",
 		Long: "List backups, oldest first, also those of deleted instances and volumes.\n\n" +
 			"A name selects the backups of its current bearer, also under former names, and all that carry the name.\n" +
-			"A foreign backup was written by another cluster.\n\n" + listing.ColumnHelp(backupColumns(a, table.Format{})),
+			"A foreign backup was written by another cluster. The type also shows a defect, such as \"truncated\";\n" +
+			"such a backup is restored only by its ID.\n\n" + listing.ColumnHelp(backupColumns(a, table.Format{})),
 		Example: "  incus backup list\n  incus backup list web\n  incus backup list --volume local/data",
 		Args:    cli.ArgsRange(0, 1),
 	}
@@ -101,20 +105,23 @@ func backupsOf(versions []version) []api.OffsiteBackup {
 	return slices.CompactFunc(backups, func(a, b api.OffsiteBackup) bool { return a.ID == b.ID })
 }
 
-// reportUnscheduled names the instances that are neither backed up by a schedule nor excluded.
+// reportUnscheduled names the instances and volumes that are neither backed up by a schedule nor excluded.
 func reportUnscheduled(a *cli.App, statuses []api.BackupStatus) {
 	const maxNames = 20
-	var names []string
-	for _, s := range statuses {
-		if s.Type == api.BackupOfInstance && s.Schedule == "" && !s.Excluded {
-			names = append(names, strings.TrimPrefix(describe(s.Project, s.BackupSubject), "instance "))
+	for _, kind := range [][2]string{{api.BackupOfInstance, "Instances"}, {api.BackupOfVolume, "Volumes"}} {
+		var names []string
+		for _, s := range statuses {
+			// A server of release 0.4.0 does not set Unprotected.
+			if s.Type == kind[0] && (s.Unprotected || s.Type == api.BackupOfInstance && s.Schedule == "" && !s.Excluded) {
+				names = append(names, strings.TrimPrefix(describe(s.Project, s.BackupSubject), s.Type+" "))
+			}
 		}
-	}
-	if len(names) > maxNames {
-		names = append(names[:maxNames], fmt.Sprintf("and %d more", len(names)-maxNames))
-	}
-	if len(names) > 0 {
-		a.Noticef("Instances without %s: %s", api.BackupsSchedule, strings.Join(names, ", "))
+		if len(names) > maxNames {
+			names = append(names[:maxNames], fmt.Sprintf("and %d more", len(names)-maxNames))
+		}
+		if len(names) > 0 {
+			a.Noticef("%s without %s: %s", kind[1], api.BackupsSchedule, strings.Join(names, ", "))
+		}
 	}
 }
 
@@ -136,12 +143,13 @@ func statusCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "status [<remote>:]", Short: "Show how instances and volumes are backed up",
 		Long: "Show how instances and volumes are backed up.\n\n" +
-			"The last backup is the latest one in backups.repository. The command does not access any repository.\n\n" +
+			"The last backup is the latest one in backups.repository or, without that key, in any repository.\n" +
+			"The command does not access the repositories; incus backup verify does.\n\n" +
 			listing.ColumnHelp(columns),
 		Example: "  incus backup status --all-projects", Args: cli.ArgsRange(0, 1), ValidArgsFunction: a.CompleteRemotes(),
 		RunE: listing.RunAll(a, &flags, columns, func(ctx context.Context, c *client.Client) ([]api.BackupStatus, error) {
 			statuses, err := c.BackupStatuses(ctx, flags.AllProjects)
-			for _, s := range filter(statuses, func(s api.BackupStatus) bool { return !s.Excluded }) {
+			for _, s := range filter(statuses, func(s api.BackupStatus) bool { return !s.Excluded && !s.Unprotected }) {
 				for _, id := range s.VolumeIDs {
 					includedIn[id] = append(includedIn[id], s.Name)
 				}
@@ -154,7 +162,7 @@ func statusCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// statusMessage returns what matters most about a subject. includedIn names the instances whose backups include it.
+// statusMessage returns what matters most about a subject. includedIn names the scheduled instances whose backups include it.
 func statusMessage(s api.BackupStatus, includedIn []string) string {
 	switch {
 	case s.LacksData:
@@ -163,6 +171,8 @@ func statusMessage(s api.BackupStatus, includedIn []string) string {
 		return printable(s.Problem)
 	case s.Excluded:
 		return "excluded"
+	case s.Unprotected:
+		return "no schedule"
 	case len(includedIn) > 0:
 		return "part of the backups of " + strings.Join(includedIn, ", ")
 	}

@@ -34,11 +34,12 @@ func verifyCommand(a *cli.App) *cobra.Command {
 			}
 			return a.ReportSuccess(runOn(ctx, a, c, name, post, "Verifying "+name), done, name)
 		})
-	cmd.Long = cmd.Short + ".\n\nBackups wait meanwhile. With --restore, the latest backup of each existing instance and volume is then\n" +
-		"restored into a temporary volume, and compared with the repository."
+	cmd.Long = cmd.Short + ".\n\nBackups wait meanwhile. The command also fails if the latest backup of an existing instance or volume is\n" +
+		"missing, truncated or dated in the future. With --restore, each of those backups is then restored into a\n" +
+		"temporary volume of the real size, and compared with the repository."
 	cmd.Example = "  incus backup verify offsite\n  incus backup verify offsite --restore --storage local"
 	cmd.Flags().BoolVar(&post.Restore, "restore", false, "Also try to restore the latest backups")
-	cmd.Flags().StringVarP(&post.Pool, "storage", "s", "", "Storage `POOL` for the temporary volumes")
+	cmd.Flags().StringVarP(&post.Pool, "storage", "s", "", "Storage `POOL` for all temporary volumes; the sizes of other pools' volumes are not tested")
 	return cmd
 }
 
@@ -49,7 +50,8 @@ func pruneCommand(a *cli.App) *cobra.Command {
 			err := runOn(ctx, a, c, name, api.BackupRepositoryStatePost{Action: api.RepositoryPrune}, "Pruning "+name)
 			return a.ReportSuccess(err, "Backup repository %s pruned", name)
 		})
-	cmd.Long = cmd.Short + ".\n\nThe command applies backups.keep and cluster.keep now, as the scheduled maintenance does."
+	cmd.Long = cmd.Short + ".\n\nThe command checks the structure of the repository, and then applies backups.keep and cluster.keep,\n" +
+		"as the scheduled maintenance does."
 	cmd.Example = "  incus backup prune offsite"
 	return cmd
 }

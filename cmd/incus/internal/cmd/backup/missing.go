@@ -68,7 +68,7 @@ func planMissing(cat *catalog) (steps []step) {
 	}
 	seen := map[string]bool{}
 	for _, b := range slices.Backward(cat.backups) {
-		if b.Type == api.BackupOfCluster || b.Foreign {
+		if b.Type == api.BackupOfCluster || b.Foreign || b.Defect != "" {
 			continue
 		}
 		stateTime := restoredFrom[b.Repository]

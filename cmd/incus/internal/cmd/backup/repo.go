@@ -49,7 +49,8 @@ func repoCommand(a *cli.App) *cobra.Command {
 		stateCommand(r, api.RepositoryPause, "Stop writing to a backup repository",
 			"No backup is taken, verified or deleted until it is resumed. Restores still work.", "Backup repository %s paused"),
 		stateCommand(r, api.RepositoryResume, "Resume writing to a backup repository",
-			"A restored cluster pauses its repositories. Do not resume them in a drill, while the original cluster runs.",
+			"A restored cluster pauses its repositories. Resuming takes a repository over: the original cluster then\n"+
+				"stops writing to it. Do not resume in a drill.",
 			"Backup repository %s resumed"))
 	cmd.Aliases = []string{"repository"}
 	return cmd

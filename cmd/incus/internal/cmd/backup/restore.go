@@ -88,7 +88,10 @@ func (f *restoreFlags) restoreNamed(ctx context.Context, a *cli.App, c *client.C
 	if err != nil {
 		return err
 	}
-	if latest := history[len(history)-1]; id == "" && !latest.backup.Foreign && latest.backup.ID != from.backup.ID {
+	if id == "" {
+		cat.warnOfLater(a, from)
+	}
+	if latest := history[len(history)-1]; id == "" && !latest.backup.Foreign && latest.subject.SubjectID != from.subject.SubjectID {
 		a.Warnf("the later %s is of another %s; to restore that one, add its ID", describeBackup(a, latest.backup), describe("", wanted))
 	}
 	post := from.request(cmp.Or(f.as, wanted.Name))

@@ -116,6 +116,27 @@ func TestNameMeansItsCurrentBearerFirst(t *testing.T) {
 	}
 }
 
+func TestNameMeansTheServersDefaultAndNeverANamesakeInPlaceOfADefect(t *testing.T) {
+	cat := &catalog{
+		statuses: []api.BackupStatus{record("a:web", false)},
+		backups:  []api.OffsiteBackup{taken(1, "b:web"), taken(2, "a:web"), taken(3, "a:web"), taken(4, "a:web")},
+	}
+	web := api.BackupSubject{Name: "web"}
+	cat.backups[0].DefaultFor, cat.backups[1].DefaultFor = []string{"b"}, []string{"a"}
+	cat.backups[3].Defect = api.BackupTruncated
+	for prefix, want := range map[string]string{"": "02", "04": "04"} {
+		if got, err := choose(cat.history(web), web, &cat.statuses[0], prefix); got.backup.ID != want {
+			t.Errorf("%q means %q: %v", prefix, got.backup.ID, err)
+		}
+	}
+	cat.backups = slices.Delete(cat.backups, 1, 3)
+	for _, existing := range []*api.BackupStatus{&cat.statuses[0], nil} {
+		if got, err := choose(cat.history(web), web, existing, ""); !errors.Is(err, api.Conflict) {
+			t.Errorf("the name means %q: %v", got.backup.ID, err)
+		}
+	}
+}
+
 func TestAllCoversTheVolumeOfAnExcludedInstance(t *testing.T) {
 	all := subjectsOfAll([]api.BackupStatus{
 		{BackupSubject: subject("a:a"), VolumeIDs: []string{"v"}}, {BackupSubject: subject("b:b"), VolumeIDs: []string{"w"}, Excluded: true},

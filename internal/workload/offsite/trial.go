@@ -1,0 +1,189 @@
+package offsite
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"incusd/api"
+	"incusd/internal/collect"
+	"incusd/internal/host/storage"
+	"incusd/internal/state"
+	"incusd/internal/workload/backups"
+	"incusd/internal/workload/entities"
+)
+
+// A trial restores the latest backup of each existing subject into temporary volumes on this member.
+type trial struct {
+	*Service
+	view *state.View
+	// pool, if set, has all temporary volumes. Otherwise each is in the pool of its subject.
+	pool     string
+	progress Progress
+	// fitting has the backup with which each subject has passed, and misfits the backups that are too large.
+	fitting map[string]string
+	misfits []state.BackupMisfit
+}
+
+// run tries the backups of an inspection, and records the result. It only reads meanwhile, so backups need not wait.
+func (t *trial) run(ctx context.Context, r *state.BackupRepository, in *inspection) error {
+	t.fitting = map[string]string{}
+	tried := map[string]bool{}
+	for _, b := range slices.Backward(in.backups) {
+		subjects := collect.Filter(b.contents(), func(id string) bool {
+			_, exists := t.view.SnapshotParent(id)
+			return exists && !tried[id]
+		})
+		if len(subjects) == 0 || b.Defect != "" && b.Defect != api.BackupTooLarge {
+			continue
+		}
+		maps.Copy(tried, collect.Set(subjects))
+		if err := t.tryBackup(ctx, b, subjects); err != nil {
+			return fmt.Errorf("Trial restore of backup %.8s of %q: %w", b.ID, b.Name, err) //nolint // shown to the user
+		}
+	}
+	if len(tried)+len(in.defects) == 0 {
+		return api.Errorf(api.NotFound, "The repository has no backup of an existing instance or volume to restore").
+			WithHint("create one first: incus backup create --all")
+	}
+	if len(t.misfits) > 0 && !t.view.Has(state.FeatureBackupOutcomes) {
+		p, _ := t.view.SnapshotParent(t.misfits[0].Subject)
+		return api.Errorf(api.Conflict, "The backup %.8s of the %s is %s", t.misfits[0].Snapshot, p, api.BackupTooLarge).
+			WithHint("raise its size, and verify again")
+	}
+	return t.inWindow(ctx, r.Ref(), t.progress, func(w *window) error {
+		w.result.Misfits = t.update(w.result.Misfits)
+		in, err := w.inspect(ctx, nil)
+		if err != nil {
+			return err
+		}
+		// A backup that was taken during the trial has not been tried, and does not undo its finding.
+		if len(in.defects) == 0 && len(t.misfits) > 0 {
+			in.defects = []string{fmt.Sprintf("the backup %.8s is %s", t.misfits[0].Snapshot, api.BackupTooLarge)}
+		}
+		if len(in.defects) == 0 {
+			w.result.RestoreTestedAt = t.cfg.Now().UTC()
+		}
+		return in.defectsError(r)
+	})
+}
+
+// update returns the recorded misfits with the findings of the trial.
+func (t *trial) update(recorded []state.BackupMisfit) (misfits []state.BackupMisfit) {
+	for _, m := range recorded {
+		isRepeated := slices.ContainsFunc(t.misfits, func(found state.BackupMisfit) bool {
+			return found.Snapshot == m.Snapshot && found.Subject == m.Subject
+		})
+		if isRepeated || t.fitting[m.Subject] == m.Snapshot {
+			continue
+		}
+		m.Resolved = m.Resolved || t.fitting[m.Subject] != ""
+		misfits = append(misfits, m)
+	}
+	return append(misfits, t.misfits...)
+}
+
+// tryBackup restores some of the subjects in a backup.
+func (t *trial) tryBackup(ctx context.Context, b *Backup, subjects []string) error {
+	x, err := t.loadIndex(ctx, b)
+	if err != nil {
+		return err
+	}
+	if b.isBlock { // restic verifies the hash of everything that it dumps
+		return t.dump(b, blockFile)(ctx, io.Discard)
+	}
+	from := &restore{Service: t.Service, backup: b, index: x, progress: t.progress, verify: true}
+	for _, id := range subjects {
+		create := from.tree(b.Name, rootTree, x.Subvolumes)
+		if x.Instance == nil || id != b.SubjectID {
+			volume, err := x.volume(id)
+			if err != nil {
+				return err
+			}
+			create = from.volume(volume)
+		}
+		p, _ := t.view.SnapshotParent(id)
+		if err := t.tryVolume(ctx, b, p, create); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// tryVolume restores the root disk or custom volume p with its current size and options. Its files can need more space than they had
+// when they were backed up, because a backup does not keep reflinks. Another pool says nothing about that, and gets a generous size.
+func (t *trial) tryVolume(ctx context.Context, b *Backup, p state.SnapshotParent, create storage.Creator) error {
+	const mebibyte = 1 << 20
+	pool := cmp.Or(t.pool, p.Pool)
+	options := t.optionsOf(p, pool)
+	if pool != p.Pool {
+		delete(options, "size")
+		if on, ok := t.view.Pool(pool); ok && (on.Type == "lvm" || on.Config["volume.size"] != "") { // the default size may be too small
+			collect.Put(&options, "size", strconv.FormatInt(b.Size/mebibyte*3/2+512, 10)+"MiB")
+		}
+		return t.inTemporaryVolume(ctx, pool, options, create)
+	}
+	switch err := t.inTemporaryVolume(ctx, pool, options, create); {
+	case errors.Is(err, storage.ErrSizeExceeded):
+		t.misfits = append(t.misfits, state.BackupMisfit{Snapshot: b.ID, Subject: p.ID, Size: p.Size})
+	case err != nil:
+		return err
+	default:
+		t.fitting[p.ID] = b.ID
+	}
+	return nil
+}
+
+// optionsOf returns the options that decide how much fits into the root disk or custom volume p, as far as a pool supports them.
+func (t *trial) optionsOf(p state.SnapshotParent, pool string) map[string]string {
+	options := maps.Clone(p.Config)
+	if p.Instance != nil {
+		_, devices := t.view.Expand(p.Instance)
+		_, root := state.RootDisk(devices)
+		options = map[string]string{}
+		for key, value := range root {
+			options[strings.TrimPrefix(key, "initial.")] = value
+		}
+	}
+	maps.DeleteFunc(options, func(key, _ string) bool {
+		group, _, _ := strings.Cut(key, ".")
+		return key != "size" && !slices.Contains([]string{"block", "btrfs", "lvm", "zfs"}, group)
+	})
+	valid, _ := backups.VolumeOptions(t.view.PoolDriver(pool), api.VolumeFilesystem, options)
+	return valid
+}
+
+// inTemporaryVolume lets create fill a volume, and then fails that volume's creation. The volume is therefore deleted like any
+// incomplete one, also after a crash.
+func (s *Service) inTemporaryVolume(ctx context.Context, pool string, options map[string]string, create storage.Creator) error {
+	view, err := s.cfg.ReadWithin(ctx, storeTimeout)
+	if err != nil {
+		return err
+	}
+	post := api.StorageVolumesPost{Name: "backup-verify-" + uuid.NewString()[:8], Type: api.VolumeCustom, ContentType: api.VolumeFilesystem}
+	post.Config = state.WithoutEmpty(options)
+	at := entities.VolumeAt{Pool: pool, Project: api.DefaultProject, Name: post.Name}
+	fill, err := s.cfg.Entities.PrepareFill(ctx, view, at, post, time.Time{}, nil)
+	if err != nil {
+		return err
+	}
+	restored := false
+	err = fill(ctx, func(ctx context.Context, p storage.Pool, v storage.Volume) error {
+		err := create(ctx, p, v)
+		restored = err == nil
+		return cmp.Or(err, errors.New("the trial restore has ended"))
+	})
+	if restored {
+		return nil
+	}
+	return err
+}
