@@ -112,6 +112,9 @@ func FindMember(ctx context.Context, dial DialFunc, token *api.ClusterMemberJoin
 // another server has answered.
 func nameProblem(ctx context.Context, dial DialFunc, address string, err error) string {
 	if unknown, ok := errors.AsType[*net.DNSError](err); ok {
+		if unknown.IsTimeout {
+			return fmt.Sprintf("%q cannot be resolved in time: no name server has answered", unknown.Name)
+		}
 		return fmt.Sprintf("%q cannot be resolved", unknown.Name)
 	}
 	host, _, _ := net.SplitHostPort(address)

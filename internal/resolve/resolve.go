@@ -32,8 +32,7 @@ const slowServer = "a name server did not answer"
 // HintFor returns the next step for a message that contains a text of Explain.
 func HintFor(message string) string {
 	if strings.Contains(message, slowServer) {
-		return "on the host that looked the name up, repair the name servers in /etc/resolv.conf or remove the dead ones " +
-			"(each delays a lookup by 5 seconds), or add the name to /etc/hosts; then retry"
+		return "on the host that looked the name up, repair the name servers in /etc/resolv.conf, or add the name to /etc/hosts; then retry"
 	}
 	return Hint
 }
@@ -43,11 +42,6 @@ const explainTimeout = time.Second
 
 // Func returns the addresses of a host name.
 type Func func(ctx context.Context, host string) ([]netip.Addr, error)
-
-// System is the Func of the host's resolver.
-func System(ctx context.Context, host string) ([]netip.Addr, error) {
-	return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
-}
 
 // Name returns the host name in host:port. It returns "" for an IP address, and for localhost, which is meant to be a
 // loopback address everywhere.

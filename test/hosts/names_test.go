@@ -109,6 +109,17 @@ func TestMembersWithNamesNeedNoNameServer(t *testing.T) {
 	}
 }
 
+func TestJoinAndRemoteGetPastADeadFirstNameServer(t *testing.T) {
+	c := newNamedCluster(t)
+	c.setDNS(answerQueries, map[string]string{"node4.lab": "192.0.2.104", "cluster.lab": "192.0.2.101"})
+	c.etcHosts["node4"] = ""
+	joiner := c.host("node4", "192.0.2.104")
+	c.first.set(dropQueries, nil)
+	joiner.sh(joinScript(c.hosts[0].token("node4"), "node4.lab", ""), "")
+	token := c.hosts[0].incus("config", "trust", "add", "laptop", "--quiet")
+	joiner.incus("remote", "add", "prod", "cluster.lab", "--accept-certificate", "--token", strings.TrimSpace(token))
+}
+
 // A join connects the new member to the leader and a few others, but most followers never need each other.
 func TestFollowersReachEachOtherBeforeTheyNeedTo(t *testing.T) {
 	c := newNamedCluster(t)
