@@ -80,6 +80,7 @@ func TestSecondLeaderOfATermLeavesNoTwoTruths(t *testing.T) {
 			c := newCluster(t, 3)
 			one, two, three := c.nodes[0], c.nodes[1], c.nodes[2]
 			must(t, c.set(one, "user.a", "1"))
+			c.get(two, "user.a") // a copy without this entry would cause a second rollback
 			two.close()
 			night := filepath.Join(t.TempDir(), "night")
 			must(t, os.CopyFS(night, os.DirFS(two.dir)))
