@@ -11,69 +11,87 @@ import (
 // A large message fills the queue of a narrow link, and the heartbeats behind it arrive late or are lost. If the leader needs that
 // peer for its quorum, its lease would expire before the message has arrived, in every term. So the peer's acknowledgements of
 // that message renew the lease in place of the late answer. Neither commits nor reads rely on the lease.
+//
+// Answers are also late on a long link. Raft sends a heartbeat only after the previous answer and a pause, which together can
+// outlast the lease and the follower's timeout. So the heartbeats to a distant voter overlap.
 
 const (
+	// maxPendingHeartbeats limits the overlap. Each heartbeat needs a connection of its own.
+	maxPendingHeartbeats = 3
 	// congestingBytes is how many unacknowledged bytes make a message large.
 	congestingBytes = 4 << 10
 	// ackSilenceFactor is for how many election timeouts an acknowledgement counts. TCP waits that long after repeated losses.
 	ackSilenceFactor = 3
 )
 
-// A pendingHeartbeat is a heartbeat whose answer Raft may not have waited for. Its fields are set before done is closed.
-type pendingHeartbeat struct {
-	term uint64
-	done chan struct{}
+// pendingHeartbeats are the heartbeats to one peer whose answers Raft has not seen yet.
+type pendingHeartbeats struct {
+	term    uint64
+	count   int
+	answers chan heartbeatAnswer
+}
+
+type heartbeatAnswer struct {
 	resp raft.AppendEntriesResponse
 	err  error
 }
 
-// sendHeartbeat sends a heartbeat, or continues to wait for the previous one. It succeeds without an answer while a large message
-// to that peer makes progress.
+// sendHeartbeat sends a heartbeat, unless enough are pending, and returns the next answer. It succeeds without an answer while a
+// large message to that peer makes progress.
 func (t *transport) sendHeartbeat(id string, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	election := t.store.cfg.Timing.Election
 	t.mu.Lock()
 	c := t.contact(id)
-	pending := c.heartbeat
-	c.heartbeat = nil
-	exposed := !c.nonVoter && !c.transfer.IsZero()
+	pending := c.heartbeats
+	c.heartbeats = nil
+	congestible := !c.nonVoter && !c.transfer.IsZero()
+	distant := !c.nonVoter && c.roundTrip > election/2
 	t.mu.Unlock()
-	if pending == nil || pending.term != args.Term {
-		if !exposed {
+	if pending == nil || pending.term != args.Term || pending.count == 0 {
+		if !congestible && !distant {
 			return t.exchange(id, args, resp)
 		}
-		pending = t.startHeartbeat(id, *args)
+		pending = &pendingHeartbeats{term: args.Term, answers: make(chan heartbeatAnswer, maxPendingHeartbeats)}
 	}
+	defer func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		c.heartbeats = pending
+	}()
 	for {
+		if pending.count == 0 || distant && pending.count < maxPendingHeartbeats {
+			t.startHeartbeat(id, *args, pending)
+		}
 		select {
-		case <-pending.done:
-			*resp = pending.resp
-			if pending.err != nil && t.store.isReceiving(id) {
+		case answer := <-pending.answers:
+			pending.count--
+			*resp = answer.resp
+			if answer.err != nil && t.store.isReceiving(id) {
 				return nil
 			}
-			return pending.err
-		case <-time.After(t.store.cfg.Timing.Election / 4):
+			return answer.err
+		case <-time.After(election / 4):
 		case <-t.store.closed:
 			return errStopped
 		}
 		if t.store.isReceiving(id) {
-			t.mu.Lock()
-			c.heartbeat = pending
-			t.mu.Unlock()
 			*resp = raft.AppendEntriesResponse{}
 			return nil
 		}
 	}
 }
 
-func (t *transport) startHeartbeat(id string, args raft.AppendEntriesRequest) *pendingHeartbeat {
-	pending := &pendingHeartbeat{term: args.Term, done: make(chan struct{})}
+func (t *transport) startHeartbeat(id string, args raft.AppendEntriesRequest, pending *pendingHeartbeats) {
+	pending.count++
 	t.store.spawn(func() { // if the store is closing, the caller sees that
-		defer close(pending.done)
-		pending.err = t.exchange(id, &args, &pending.resp)
+		var answer heartbeatAnswer
+		answer.err = t.exchange(id, &args, &answer.resp)
+		pending.answers <- answer
 	})
-	return pending
 }
 
-// isReceiving reports whether a large message to a peer is in flight, and its host has lately acknowledged a part of it.
+// isReceiving reports whether a large message to a peer is in flight, and its host has lately sent an acknowledgement. That
+// may be a duplicate, but progressConn ends a message that stands still.
 func (s *Store) isReceiving(peer string) bool {
 	return slices.ContainsFunc(s.conns.all(), func(conn *trackedConn) bool {
 		return conn.peer == peer && unsent(conn) >= congestingBytes && ackedWithin(conn, ackSilenceFactor*s.cfg.Timing.Election)

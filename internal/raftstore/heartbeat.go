@@ -43,6 +43,7 @@ func (t *transport) hastenRetry(id string) {
 	defer t.mu.Unlock()
 	if c := t.contact(id); !c.nonVoter {
 		c.sent = time.Time{}
+		c.roundTrip = 0
 	}
 }
 

@@ -117,6 +117,37 @@ func TestSlowDisksCauseNoElectionsAndAllowFailover(t *testing.T) {
 	}
 }
 
+// One round trip and Raft's pause between two heartbeats add up to more than the election timeout.
+func TestLeadershipLastsAtARoundTripOf300ms(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var losses atomic.Int32
+		c := newCluster(t, 0)
+		for range 3 {
+			c.addWith(func(n *node) {
+				n.log = slog.New(logHook(func(message string) {
+					if message == "raft: entering candidate state" {
+						losses.Add(1)
+					}
+				}))
+			})
+		}
+		for _, oneWay := range []time.Duration{100 * time.Millisecond, 150 * time.Millisecond} {
+			for _, from := range c.nodes {
+				for _, to := range c.nodes {
+					c.net.Delay(from.host, to.host, oneWay)
+				}
+			}
+			<-time.After(5 * time.Second)
+		}
+		losses.Store(0)
+		<-time.After(3 * time.Minute)
+		if n := losses.Load(); n > 0 {
+			t.Fatalf("members have lost their leader %d times", n)
+		}
+		must(t, c.set(c.follower(), "user.x", "1"))
+	})
+}
+
 // A change of the voters is written by Raft's main goroutine. While that write hangs, Raft cannot step down.
 func TestLeaderWhoseDiskHangsLearnsOfItsSuccessor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

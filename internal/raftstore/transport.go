@@ -44,14 +44,16 @@ type transport struct {
 
 // peerContact is what the transport has seen of one peer.
 type peerContact struct {
-	last      time.Time         // of the last answer; zero if there was none
-	match     uint64            // the highest index known to be in its log
-	back      chan struct{}     // closed at the next answer; nil if nothing waits for it
-	gone      bool              // not in Raft's configuration any more
-	nonVoter  bool              // it has a longer heartbeat timeout; see watchVote
-	sent      time.Time         // when the last heartbeat was sent
-	transfer  time.Time         // when the call with entries or a snapshot that is in flight began; zero if there is none
-	heartbeat *pendingHeartbeat // the one that is still unanswered; see sendHeartbeat
+	last      time.Time     // of the last answer; zero if there was none
+	match     uint64        // the highest index known to be in its log
+	back      chan struct{} // closed at the next answer; nil if nothing waits for it
+	gone      bool          // not in Raft's configuration any more
+	nonVoter  bool          // it has a longer heartbeat timeout; see watchVote
+	sent      time.Time     // when the last heartbeat was sent
+	transfer  time.Time     // when the call with entries or a snapshot that is in flight began; zero if there is none
+	roundTrip time.Duration // of the last heartbeat; 0 if that has failed
+	// heartbeats is nil while sendHeartbeat uses it.
+	heartbeats *pendingHeartbeats
 	// answers has the times that the peer took to answer heartbeats in this term; nil before its first answer.
 	answers *recentTimes
 }
@@ -67,8 +69,8 @@ func newTransport(s *Store) *transport {
 	}
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream:          t.streams,
-		MaxPool:         3,
-		MaxRPCsInFlight: 1, // no pipelining: it gains nothing here, and every answer is seen
+		MaxPool:         maxPendingHeartbeats + 1, // and one for entries
+		MaxRPCsInFlight: 1,                        // no pipelining: it gains nothing here, and every answer is seen
 		Timeout:         s.cfg.Timing.Call,
 		Logger:          newRaftLog(s.cfg.Logger),
 	})
@@ -291,6 +293,7 @@ func (t *transport) timed(id string, at time.Time, took time.Duration) {
 		c.answers = &recentTimes{}
 	}
 	answers := c.answers
+	c.roundTrip = took
 	t.mu.Unlock()
 	answers.add(at, took)
 	t.store.roundTrips.add(id, "heartbeat", took)

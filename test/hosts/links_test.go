@@ -133,7 +133,7 @@ func TestJoinRecognizesThatOnlyTheLeadersLargePacketsAreDropped(t *testing.T) {
 func TestDoctorFindsNoErrorOnSlowLinks(t *testing.T) {
 	servers.Need(t, "dnsmasq", "nft")
 	for roundTrip, env := range map[time.Duration][]string{
-		300 * time.Millisecond: {"INCUS_ELECTION_TIMEOUT=1000"}, // the default leaves too little of the lease on a busy host
+		300 * time.Millisecond: nil,
 		600 * time.Millisecond: {"INCUS_ELECTION_TIMEOUT=2000"},
 	} {
 		t.Run(roundTrip.String(), func(t *testing.T) {
