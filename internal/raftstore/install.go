@@ -24,20 +24,22 @@ func (s *Store) admitSnapshot(rpc *raft.RPC, req *raft.InstallSnapshotRequest) b
 		s.conns.closeIf(func(peer string) bool { return peer == string(req.ID) })
 	}}
 	if req.LastLogTerm > req.Term {
-		return discardSnapshot(rpc, nil, errLaterTerm)
+		return s.discardSnapshot(*rpc, nil, errLaterTerm)
 	}
 	// Raft answers a heartbeat only after it has finished the previous call, which may have extended the log.
 	err := s.transport.inject(s.ctx, CommitNotice{Leader: string(req.ID), Term: req.Term})
 	if err != nil || req.Term != s.raft.CurrentTerm() || !s.hasEntryOf(req) {
 		return true
 	}
-	return discardSnapshot(rpc, &raft.InstallSnapshotResponse{RPCHeader: rpcHeader(s.cfg.ID), Term: req.Term, Success: true}, nil)
+	return s.discardSnapshot(*rpc, &raft.InstallSnapshotResponse{RPCHeader: rpcHeader(s.cfg.ID), Term: req.Term, Success: true}, nil)
 }
 
 // discardSnapshot answers rpc in Raft's place, and returns false. The next call on the connection follows the snapshot's bytes.
-func discardSnapshot(rpc *raft.RPC, response any, refusal error) bool {
-	_, err := io.Copy(io.Discard, rpc.Reader)
-	rpc.Respond(response, errors.Join(refusal, err))
+func (s *Store) discardSnapshot(rpc raft.RPC, response any, refusal error) bool {
+	s.spawn(func() { // heartbeats and votes must not wait for a narrow link
+		_, err := io.Copy(io.Discard, rpc.Reader)
+		rpc.Respond(response, errors.Join(refusal, err))
+	})
 	return false
 }
 

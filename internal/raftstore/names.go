@@ -56,7 +56,11 @@ func (s *Store) namedPeers() (peers []Peer) {
 func (s *Store) contactNew(peers, before []Peer) {
 	for _, p := range peers {
 		if !slices.Contains(before, p) {
-			s.spawn(func() { _, _ = s.Probe(s.ctx, p.ID) }) // after a failure followNames retries
+			s.spawn(func() {
+				if conn, err := s.dial(s.ctx, p.ID, purposeCall); err == nil { // after a failure followNames retries
+					conn.Close()
+				}
+			})
 		}
 	}
 }
