@@ -47,6 +47,8 @@ type CommitNotice struct {
 	Silent map[string]time.Duration
 	// RoundTrip is the leader's Store.RoundTrip. The reply to a proposal lacks it, as do the notices of older builds.
 	RoundTrip time.Duration
+	// DiskFull says that the leader's disk is full. Only the reply to a read has it.
+	DiskFull bool
 }
 
 // ReadIndexReply gives the index that a local database must have applied before it answers a read.

@@ -232,6 +232,9 @@ func (s *Store) noQuorum(why string) error {
 		why = q.describe(view)
 	}
 	err := api.Errorf(api.NoQuorum, "No quorum: %s", why)
+	if s.UnknownCaller() != "" {
+		return err.WithHint("this member may have been offline while the others were replaced; incus cluster doctor names the next step")
+	}
 	if ok && len(q.Missing) == 0 {
 		return err.WithHint("try again in a few seconds; if that recurs, incus cluster doctor finds overloaded members and broken links")
 	}
@@ -347,6 +350,9 @@ func (s *Store) confirm(ctx context.Context) (CommitNotice, error) {
 	if reply.Refused != "" {
 		return CommitNotice{}, errors.New(reply.Refused)
 	}
+	if reply.Commit.DiskFull {
+		s.outcomes.doubt()
+	}
 	s.follow(ctx, reply.Commit)
 	return reply.Commit, nil
 }
@@ -378,6 +384,7 @@ func (s *Store) leaderReadIndex(ctx context.Context) (CommitNotice, error) {
 	// that this member's disk is still writing are visible nowhere, and must not be announced; see aheadLog.
 	index := min(s.raft.CommitIndex(), s.ahead.safe())
 	notice := CommitNotice{Leader: s.cfg.ID, Term: term, Index: index, EntryTerm: term, Silent: s.silent(), RoundTrip: s.RoundTrip()}
+	notice.DiskFull = s.reserve.full()
 	if err := s.confirmTerm(ctx, term); err != nil {
 		return CommitNotice{}, err
 	}

@@ -122,6 +122,26 @@ func TestFullDiskRefusesOrdinaryChangesAndAdmitsDeletionsIndefinitely(t *testing
 	c.await("the disk is no longer reported full", func() bool { return !n.store.Health().DiskFull })
 }
 
+func TestFollowerProbesWhileTheLeadersDiskIsFull(t *testing.T) {
+	disk := newSmallDisk(t)
+	c := newCluster(t, 0)
+	leader, follower := c.addWith(disk.hold), c.add()
+	must(t, c.set(follower, "user.x", "1"))
+	if !leader.store.IsLeader() {
+		_, err := follower.store.TransferLeadership(c.ctx(), leader.id)
+		must(t, err)
+	}
+	disk.fillUnder(leader)
+	for i, err := 0, error(nil); !errors.Is(err, api.DiskFull); i++ {
+		err = c.set(leader, "user.x", fmt.Sprint(i, strings.Repeat("x", 2000)))
+	}
+	// A probe is small, and may still fit. The follower must at least try one, instead of relying on its recent change.
+	before := leader.store.Applied()
+	if err := follower.store.Writable(c.ctx()); err == nil && leader.store.Applied() == before {
+		t.Error("the follower is writable without a probe")
+	}
+}
+
 func TestFollowerWithFullDiskKeepsUpAndThenLags(t *testing.T) {
 	disk := newSmallDisk(t)
 	c := newCluster(t, 2)

@@ -92,7 +92,7 @@ func (w *writeOutcomes) unconfirmedFor(p *writeProbe) time.Duration {
 	return time.Since(p.began)
 }
 
-// doubt records that a proposal has found no leader, or got no answer.
+// doubt records that a proposal has found no leader or got no answer, or that the leader may refuse the next one.
 func (w *writeOutcomes) doubt() { w.observe("", false) }
 
 // ProbeWrite commits an entry without effect through this member, and waits until it is applied here. It blocks for five
@@ -150,7 +150,7 @@ func (s *Store) probeIfDue(members int) *writeProbe {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	proven := time.Since(s.fsm.lastApply()) < writeProofAge && time.Since(w.succeeded) < writeProofAge*time.Duration(members)
-	if proven && !w.doubted {
+	if proven && !w.doubted && !s.reserve.full() {
 		return nil
 	}
 	if p := w.probe; p != nil && wait.IsClosed(p.done) && time.Since(p.ended) < writeProbePause {
