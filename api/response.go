@@ -22,6 +22,10 @@ const HeaderOutcast = "X-Incus-Outcast"
 // be outdated. Incus does not have it.
 const MembersHeader = "X-Incus-Members"
 
+// StandInHeader in a request says, whatever its value, that the client has chosen this member in place of the one that its user
+// has named. The member then refuses to change its own settings, unless the request has a target. Incus does not have it.
+const StandInHeader = "X-Incus-Stand-In"
+
 // A Response is the envelope of every JSON answer. It always has all seven keys.
 type Response struct {
 	Type       string          `json:"type" yaml:"type"`

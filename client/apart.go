@@ -5,8 +5,8 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptrace"
+	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 
 	"incusd/api"
@@ -20,6 +20,8 @@ type remoteTransport struct {
 	dialer *remoteDialer
 	// hasMembers is set once Remote.Members was called.
 	hasMembers atomic.Bool
+	// bypassed is the first address whose member was left for lack of a quorum; nil if there is none.
+	bypassed atomic.Pointer[string]
 }
 
 // An apartServer is a server that was skipped for one request.
@@ -33,9 +35,7 @@ func (t *remoteTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	var refused *http.Response // the first refusal that may really be about this client
 	body := req.Body
 	for {
-		attempt, address := traced(req)
-		attempt.Body = body
-		resp, err := t.send(t.Transport, attempt)
+		resp, address, err := t.send(t.Transport, req, body)
 		if err != nil && refused != nil {
 			return refused, nil
 		}
@@ -45,37 +45,56 @@ func (t *remoteTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 		why, sure := apart(resp)
 		if why == nil {
 			t.dialer.tell(skipped)
-			return t.retryWithQuorum(req, resp, address())
+			return t.retryWithQuorum(req, resp, address)
 		}
 		if !sure && refused == nil {
 			refused = resp
 		}
-		if body, err = again(req); err != nil || !t.dialer.leaveOut(address(), why) {
+		if body, err = again(req); err != nil || !t.dialer.leaveOut(address, why) {
 			if refused != nil {
 				return refused, nil
 			}
 			return resp, nil
 		}
-		skipped = append(skipped, apartServer{address(), why})
+		skipped = append(skipped, apartServer{address, why})
 		t.CloseIdleConnections()
 	}
 }
 
-// send makes one attempt. It also asks for the members' addresses, until a server has sent them.
-func (t *remoteTransport) send(via http.RoundTripper, req *http.Request) (*http.Response, error) {
-	if t.dialer.Members == nil || t.hasMembers.Load() {
-		return via.RoundTrip(req)
+// send makes one attempt with a request body, and returns the address to which it has gone. It also asks for the members'
+// addresses, until a server has sent them.
+func (t *remoteTransport) send(via http.RoundTripper, req *http.Request, body io.ReadCloser) (*http.Response, string, error) {
+	var attempt *http.Request
+	var address string
+	// net/http calls GotConn in this goroutine, before it writes the request.
+	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
+		if conn, ours := info.Conn.(*remoteConn); ours {
+			address = conn.address
+		}
+		if t.isStandIn(address) && attempt.Header.Get(api.StandInHeader) == "" {
+			attempt.Header.Set(api.StandInHeader, "1")
+		}
+	}}
+	attempt = req.Clone(httptrace.WithClientTrace(req.Context(), trace))
+	attempt.Body = body
+	wantsMembers := t.dialer.Members != nil && !t.hasMembers.Load()
+	if wantsMembers {
+		attempt.Header.Set(api.MembersHeader, "1")
 	}
-	req = req.Clone(req.Context())
-	req.Header.Set(api.MembersHeader, "1")
-	resp, err := via.RoundTrip(req)
+	resp, err := via.RoundTrip(attempt)
 	if err != nil {
-		return nil, err
+		return nil, address, err
 	}
-	if list := resp.Header.Get(api.MembersHeader); list != "" && t.hasMembers.CompareAndSwap(false, true) {
+	if list := resp.Header.Get(api.MembersHeader); wantsMembers && list != "" && t.hasMembers.CompareAndSwap(false, true) {
 		t.dialer.Members(strings.Split(list, ","))
 	}
-	return resp, nil
+	return resp, address, nil
+}
+
+// isStandIn reports whether the member at address answers in place of the one that the user has named.
+func (t *remoteTransport) isStandIn(address string) bool {
+	bypassed := t.bypassed.Load()
+	return slices.Contains(t.dialer.StandIns, address) || bypassed != nil && *bypassed != address
 }
 
 // again returns the body of req, to be sent once more. It fails if the body can be sent only once.
@@ -87,25 +106,6 @@ func again(req *http.Request) (io.ReadCloser, error) {
 		return nil, http.ErrBodyReadAfterClose
 	}
 	return req.GetBody()
-}
-
-// traced returns req, and a function that returns the address to which it was sent.
-func traced(req *http.Request) (*http.Request, func() string) {
-	var mu sync.Mutex
-	var conn net.Conn
-	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
-		mu.Lock()
-		defer mu.Unlock()
-		conn = info.Conn
-	}}
-	return req.WithContext(httptrace.WithClientTrace(req.Context(), trace)), func() string {
-		mu.Lock()
-		defer mu.Unlock()
-		if c, ours := conn.(*remoteConn); ours {
-			return c.address
-		}
-		return ""
-	}
 }
 
 // A remoteConn knows to which of the remote's addresses it leads.

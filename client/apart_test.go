@@ -120,6 +120,7 @@ func quorumServer(t *testing.T, pair tls.Certificate, reason api.Reason) (*clien
 		if reason == api.NoQuorum {
 			w.Header().Set("X-Incus-Stale", string(reason))
 		}
+		w.Header().Set(api.MembersHeader, address)
 		clienttest.Sync(w, api.Cluster{Enabled: true})
 	})
 	for _, route := range []string{"PATCH /1.0", "PUT /1.0/cluster", "PUT /internal/cluster/address"} {

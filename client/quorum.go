@@ -36,9 +36,8 @@ func (t *remoteTransport) retryWithQuorum(req *http.Request, resp *http.Response
 	if next == "" {
 		return resp, nil
 	}
-	attempt := req.Clone(req.Context())
-	attempt.Body = body
-	second, err := t.send(t.dialer.only(next).unpooled(), attempt)
+	t.bypassed.CompareAndSwap(nil, &address)
+	second, _, err := t.send(t.dialer.only(next).unpooled(), req, body)
 	if _, unsent := errors.AsType[*unreachedError](err); unsent {
 		return resp, nil
 	}
@@ -84,12 +83,14 @@ func (d *remoteDialer) findQuorum(ctx context.Context, skip string) string {
 	return ""
 }
 
-// hasQuorum reports whether the server at address is a member of a cluster, and answers with current data.
+// hasQuorum reports whether the server at address is a member of a cluster, and answers with current data. A release
+// that does not list the members would ignore api.StandInHeader too, so it does not count.
 func (d *remoteDialer) hasQuorum(ctx context.Context, address string) bool {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+d.Addresses[0]+"/1.0/cluster", nil)
 	if err != nil {
 		return false
 	}
+	req.Header.Set(api.MembersHeader, "1")
 	probe := d.only(address)
 	probe.Connected, probe.Moved = nil, nil // the server is not in use yet
 	resp, err := probe.unpooled().RoundTrip(req)
@@ -97,11 +98,7 @@ func (d *remoteDialer) hasQuorum(ctx context.Context, address string) bool {
 		return false
 	}
 	defer resp.Body.Close()
-	var body struct {
-		Metadata api.Cluster `json:"metadata"`
-	}
-	isCurrent := resp.StatusCode == http.StatusOK && resp.Header.Get(staleHeader) == ""
-	return isCurrent && json.NewDecoder(resp.Body).Decode(&body) == nil && body.Metadata.Enabled
+	return resp.StatusCode == http.StatusOK && resp.Header.Get(staleHeader) == "" && resp.Header.Get(api.MembersHeader) != ""
 }
 
 // only returns a dialer for one of the remote's addresses.

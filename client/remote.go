@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/url"
 	"strings"
 	"sync"
@@ -28,6 +29,9 @@ type Remote struct {
 	Name string
 	// Addresses are host:port. Each new connection tries them one after the other. There must be at least one.
 	Addresses []string
+	// StandIns are those of Addresses that the user has not named. Their members refuse to change their own settings; see
+	// api.StandInHeader.
+	StandIns []string
 	// Pinned is the certificate that the server shows, or an earlier one that has endorsed it. Nil means that an
 	// authority must have signed the server's certificate.
 	Pinned *x509.Certificate
@@ -112,10 +116,17 @@ func (d *remoteDialer) connect(ctx context.Context, network, _ string) (net.Conn
 	return nil, failed
 }
 
-// try connects to one address, within connectLimit.
+// try connects to one address, within connectLimit. The lookup of a host name does not count, because the resolver waits as long
+// for a dead name server before it asks the next. The timeouts of the resolver and the dialer limit the lookup.
 func (d *remoteDialer) try(ctx context.Context, network, address string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, connectLimit, &silentError{connectLimit})
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	limit := time.AfterFunc(connectLimit, func() { cancel(&silentError{connectLimit}) })
+	defer limit.Stop()
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		DNSStart: func(httptrace.DNSStartInfo) { limit.Stop() },
+		DNSDone:  func(httptrace.DNSDoneInfo) { limit.Reset(connectLimit) },
+	})
 	conn, err := d.dial(ctx, network, address)
 	if err != nil {
 		return nil, causeOf(ctx, err)

@@ -226,6 +226,9 @@ func (s *Server) configure(c *call, set map[string]string, replace bool) (reply,
 	if err := await(c.Context(), s.cfg.Daemon.Ready(), "Daemon not ready yet"); err != nil {
 		return reply{}, err
 	}
+	if err := s.checkStandIn(c, set, replace); err != nil {
+		return reply{}, err
+	}
 	// The replicated store does not authorize changes of this server's own keys.
 	if own, _ := config.Split(set); replace || len(own) > 0 {
 		if err := s.confirm(c); err != nil {

@@ -20,6 +20,8 @@ func TestMemberAndRemoteSurviveARenewalOfAllOtherHosts(t *testing.T) {
 		incus storage create local dir; incus image import --alias tiny `+servers.TinyImage(t), "")
 	laptop.incus("remote", "add", "prod", old.sh("incus config trust add -q laptop", ""))
 	away.joinLab(old)
+	laptop.incus("remote", "add", "second", away.address, "--accept-certificate")
+	laptop.incus("list", "second:")
 	t.Cleanup(func() {
 		if away.daemon == nil {
 			away.spawn()
@@ -31,13 +33,16 @@ func TestMemberAndRemoteSurviveARenewalOfAllOtherHosts(t *testing.T) {
 
 	fresh := l.host("fresh", "192.0.2.103")
 	fresh.joinLab(old)
-	laptop.incus("list", "prod:")
+	laptop.sh("incus list prod:; incus list second:", "")
 	fresh.await("incus cluster remove old && echo removed", "removed$")
 	old.stop()
 	laptop.sh("incus list prod: -f csv -c n; incus remote list -f csv -c nu", "(?m)^web$[^!]*^prod,https://192.0.2.103:8443 https://192.0.2.102:8443$")
-	fresh.sh("incus cluster rotate-key --yes", "")
 
 	away.spawn() // without a quorum it does not become ready
+	away.await("incus profile create p", "offline while the others were replaced")
+	laptop.sh("incus profile create second:p", `^Profile p created\nWarning: 192.0.2.102:8443 was skipped: No quorum[^\n]*$`)
+	laptop.sh("! incus config set second: core.bgp_routerid=10.0.0.2", `concerns a single member, and "fresh" has answered`)
+	fresh.sh("incus cluster rotate-key --yes", "")
 	away.await("incus cluster doctor", `member_stranded: .*192.0.2.103.*\n.*incus cluster replace away`)
 	fresh.await("incus cluster doctor", `member_refuses: .*\n.*incus cluster replace away`)
 	fresh.await("incus cluster list -f csv -c ns", "away,OFFLINE")

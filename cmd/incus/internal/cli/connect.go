@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -169,8 +170,11 @@ func (a *App) ConnectSocket(addr string) *client.Client {
 // TLSRemote returns the TLS settings for conn. pinned is nil if the server certificate is signed by a CA.
 func (a *App) TLSRemote(conn *Connection, pinned *x509.Certificate, own *conf.ClientCert) (client.Remote, error) {
 	remote := client.Remote{
-		Name: conn.Name, Pinned: pinned, Connected: conn.recordPeer, Moved: conn.recordEndorsed, LeftOut: a.warnSkippedAddress,
-		Members: conn.recordMembers,
+		Name: conn.Name, Pinned: pinned, Connected: conn.recordPeer, Moved: conn.recordEndorsed, Members: conn.recordMembers,
+		LeftOut: func(address string, cause error) {
+			conn.skipped.Store(true)
+			a.Warnf("%s was skipped: %v", address, cause)
+		},
 	}
 	for _, addr := range conn.Remote.OrderedAddrs() {
 		address, err := hostPort(addr)
@@ -178,16 +182,14 @@ func (a *App) TLSRemote(conn *Connection, pinned *x509.Certificate, own *conf.Cl
 			return remote, err
 		}
 		remote.Addresses = append(remote.Addresses, address)
+		if !slices.Contains(conn.Remote.Addrs, addr) {
+			remote.StandIns = append(remote.StandIns, address)
+		}
 	}
 	if own != nil {
 		remote.Own, remote.Roots = &own.TLS, own.Roots
 	}
 	return remote, nil
-}
-
-// warnSkippedAddress warns that an address of a remote was skipped.
-func (a *App) warnSkippedAddress(address string, cause error) {
-	a.Warnf("%s was skipped: %v", address, cause)
 }
 
 // ClientCert returns the client certificate for the named remote.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"incusd/api"
@@ -20,6 +21,9 @@ type Connection struct {
 	Remote conf.Remote
 	// TLS holds the TLS settings. It is zero for a Unix socket.
 	TLS client.Remote
+
+	// skipped is set once the user was told why a server that answers was not used.
+	skipped atomic.Bool
 
 	mu sync.Mutex
 	// address and cert identify the peer of the latest connection. Both are zero for a Unix socket.
@@ -72,7 +76,9 @@ func (a *App) saveConnection() {
 	conn := a.Conn
 	addr := conn.fallbackAddress()
 	if configured := conn.bypassedAddress(addr); configured != "" {
-		a.Warnf("remote %q did not answer at %s, so the member at %s was used", conn.Name, configured, addr)
+		if !conn.skipped.Load() {
+			a.Warnf("remote %q did not answer at %s, so the member at %s was used", conn.Name, configured, addr)
+		}
 		addr = "" // the next command tries the user's choice first again: some keys belong to one member
 	}
 	next, endorsed := conn.newCertificate()
