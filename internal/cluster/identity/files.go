@@ -59,7 +59,9 @@ func (k *Keys) install(next *trust.KeyPair) error {
 		return err
 	}
 	k.server.Store(next)
-	k.removeNext()
+	if pending := k.loadNext(); pending == nil || pending.Fingerprint() == next.Fingerprint() {
+		k.removeNext() // another pair stays: the member's row may name it, and a rejoin may fail
+	}
 	k.cfg.Log.Info("installed a new server certificate", "fingerprint", next.Fingerprint())
 	return nil
 }

@@ -35,6 +35,9 @@ func (r *Renewer) installForRejoin(ctx context.Context) error {
 	return r.runStep(ctx, stepInstall, next)
 }
 
+// HasTriedRejoin reports whether a failed rejoin has left its key pair, which Regenerate installs again.
+func (k *Keys) HasTriedRejoin() bool { return k.loadOptional(rejoinPair) != nil }
+
 // Rejoining reports whether SettleRejoin has anything to do.
 func (k *Keys) Rejoining() bool { return k.loadOptional(formerPair) != nil }
 
@@ -51,6 +54,7 @@ func (r *Renewer) SettleRejoin(ctx context.Context) error {
 			return err
 		}
 	} else {
+		r.keys.removeNext()
 		r.keys.remove(rejoinPair)
 	}
 	r.keys.remove(formerPair)

@@ -62,6 +62,12 @@ func (l *Lifecycle) join(ctx context.Context, req api.ClusterPut, requestor *api
 	}
 	defer l.cfg.Builder.JoinEnded()
 	l.settleKey() // a crash may have interrupted an earlier attempt
+	if clustered && l.cfg.Keys.HasTriedRejoin() {
+		// That attempt may still hold the token, the name and the address, and the cluster knows it only by its key.
+		if err := l.cfg.RegenerateKey(ctx); err != nil {
+			l.log.Warn("cannot reinstall the key of an earlier rejoin", "err", err)
+		}
+	}
 	err = l.joiner.Join(ctx, req, requestor, progress)
 	l.settleKey()
 	if clustered && (errors.Is(err, api.TokenUsed) || errors.Is(err, api.TokenUnknown) || errors.Is(err, api.TokenExpired) || errors.Is(err, api.TokenRevoked)) {

@@ -16,6 +16,7 @@ import (
 	"incusd/internal/cluster/join"
 	"incusd/internal/clustertest"
 	"incusd/internal/clustertest/fixture"
+	"incusd/internal/state"
 	"incusd/internal/trust"
 )
 
@@ -85,6 +86,39 @@ func TestMemberWhoseRejoinHasFailedReturnsByItself(t *testing.T) {
 				if fixture.MustLoadKeyPair(t, m2).Fingerprint() != key {
 					t.Error("it has another key")
 				}
+			})
+		})
+	}
+}
+
+// The failed attempt cannot tell the cluster, so it still holds the token, and later the name and the address too.
+func TestInterruptedRejoinIsRepeatedWithItsToken(t *testing.T) {
+	for _, point := range []string{join.PointClaimed, join.PointAdmitted} {
+		t.Run(point, func(t *testing.T) {
+			t.Parallel()
+			fixture.Virtual(t, func(t *testing.T) {
+				trap := fixture.NewTrap(point)
+				trap.Armed.Store(false)
+				c, m1, m2, m3 := withInstanceOnM2(t, fixture.TrapOn("m2", trap))
+				m2.Kill()
+				fixture.RequireOffline(t, c, m1, m2)
+				fresh := replaceOthers(t, c, m1, m3)
+				m2.MustStart()
+				token := fixture.ReplacementToken(fresh[0], "m2")
+				trap.Armed.Store(true)
+				go m2.Join(c.Context(), token)
+				<-trap.Caught
+				c.Net.Isolate("m2", fresh[0].Host, fresh[1].Host, fresh[2].Host)
+				fixture.KillHeld(c, m2, trap.Release)
+				c.Net.Heal()
+				trap.Armed.Store(false)
+				m2.MustStart()
+				isHeld := func(k *state.Token) bool { return k.Name == "m2" && k.Ended == "" && k.ClaimedBy != "" }
+				if !slices.ContainsFunc(fresh[0].View().Tokens(), isHeld) {
+					t.Fatal("the interrupted attempt has released the token")
+				}
+				fixture.Must(t, m2.Join(c.Context(), token))
+				requireReturned(c, fresh[0], m2)
 			})
 		})
 	}
