@@ -84,8 +84,9 @@ type JoinReport struct {
 	Witness bool `json:"witness,omitempty"`
 	// Offline is the ID of the member to replace if it is merely offline, and would resume its place by reconnecting.
 	Offline string `json:"offline,omitempty"`
-	// FormerMembers are the IDs of the members that the cluster has had, also before a restore. A server that knows one of
-	// them has belonged to this cluster. They are sent only for a replacement token, and an older member omits them.
+	// FormerMembers are the IDs of the members that the cluster has had, also before a restore, and of the one to replace. A
+	// server that knows one of them has belonged to this cluster. They are sent only for a replacement token, and an older
+	// member omits them.
 	FormerMembers []string `json:"former_members,omitempty"`
 }
 

@@ -75,14 +75,28 @@ func (s *Admissions) Preflight(ctx context.Context, caller, source string, req J
 		}
 	}
 	if report.Replacement {
-		for _, r := range view.Tombstones() {
-			report.FormerMembers = append(report.FormerMembers, r.ID)
-		}
+		report.FormerMembers = formerMembers(view, a.replaces())
 	}
 	if a.token != nil && a.token.Witness {
 		report.Witness, report.MemberConfig, report.Entities = true, []api.ClusterMemberConfigKey{}, []api.JoinEntity{}
 	}
 	return report, nil
+}
+
+// maxReportedRetired limits the retired IDs in a JoinReport.
+const maxReportedRetired = 500
+
+// formerMembers returns JoinReport.FormerMembers. replaced is the member that the token replaces, or "".
+func formerMembers(view *raftstore.View, replaced string) []string {
+	ids := view.RetiredIDs(maxReportedRetired)
+	for _, r := range view.Tombstones() {
+		ids = append(ids, r.ID)
+	}
+	if replaced != "" {
+		ids = append(ids, replaced)
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
 }
 
 // An applicant is a server that asks to join, and the problems that were found with it.

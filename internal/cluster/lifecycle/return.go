@@ -56,16 +56,17 @@ func (l *Lifecycle) vetJoin(report *api.JoinReport, presented *x509.Certificate)
 		"or bootstrap a cluster on this server: incus cluster enable NAME")
 }
 
-// sharesHistory reports whether the cluster of report is this server's cluster, or was restored or rebuilt from it. A restore
-// changes the cluster's ID, and names prove nothing: many clusters have a "node2" and a pool "local".
+// sharesHistory reports whether the cluster of report is this server's cluster, or was restored or rebuilt from it. The
+// cluster's ID is weak evidence: a restore changes it, and clusters that were bootstrapped from one disk image share it. Names
+// prove nothing: many clusters have a "node2" and a pool "local".
 func (l *Lifecycle) sharesHistory(report *api.JoinReport, presented *x509.Certificate) bool {
 	view := l.current.Local()
 	isKnown := func(id string) bool { return id == l.current.ID() || view.MemberName(id) != "" }
-	if report.ClusterID == view.Cluster().ID || slices.ContainsFunc(report.FormerMembers, isKnown) || l.sharesEntity(report) {
+	hasOnlyID := len(report.FormerMembers) == 0 // as from an older member
+	if hasOnlyID && report.ClusterID == view.Cluster().ID || slices.ContainsFunc(report.FormerMembers, isKnown) || l.sharesEntity(report) {
 		return true
 	}
-	// An older member lists no former members, and the member that was restored is not among them. A restore keeps the
-	// certificate, but a supplied one may serve several clusters.
+	// A restore or recovery keeps the certificate, but a supplied one may serve several clusters.
 	own, err := trust.ParseCertificate(view.Cluster().Certificate)
 	return err == nil && !view.Cluster().Supplied && own.Equal(presented)
 }

@@ -2,6 +2,7 @@ package recovery_test
 
 import (
 	"testing"
+	"time"
 
 	"incusd/api"
 	"incusd/internal/clustertest"
@@ -39,8 +40,29 @@ func TestReplacementTokenOfAnotherClusterIsRefused(t *testing.T) {
 	}
 }
 
-// The restored cluster has another ID, and no pool that could identify the server. That leaves the server's member ID if it
-// is in the backup, and otherwise the certificate.
+// Such clusters have the same ID, and so have their first members.
+func TestMemberRefusesTheTokenOfAClusterFromTheSameDiskImage(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := clustertest.New(t, 0)
+		image := c.AddServer()
+		image.Stop()
+		ours, theirs := c.AddServer(clustertest.CopyOf(image, "")), c.AddServer(clustertest.CopyOf(image, ""))
+		ours.MustBootstrap()
+		theirs.MustBootstrap()
+		member, namesake := c.AddServer(), c.AddServer()
+		fixture.Must(t, member.Join(c.Context(), ours.MustToken("second")))
+		fixture.Must(t, namesake.Join(c.Context(), theirs.MustToken("second")))
+		namesake.Kill()
+		fixture.Must(t, fixture.RemoveMember(c.Context(), theirs, "second", true))
+		ours.Kill()
+		time.Sleep(10 * time.Second)
+		err := member.Join(c.Context(), fixture.ReplacementToken(theirs, "second"))
+		fixture.RequireMentions(t, err, "belongs to another cluster")
+	})
+}
+
+// The restored cluster has another ID and certificate, and no pool that could identify the server. That leaves the server's
+// member ID if it is in the backup, and otherwise that of the restored member.
 func TestServerWithoutPoolsReturnsToARestoredCluster(t *testing.T) {
 	for name, inBackup := range map[string]bool{"in the backup": true, "joined after the backup": false} {
 		t.Run(name, func(t *testing.T) {
@@ -59,9 +81,7 @@ func TestServerWithoutPoolsReturnsToARestoredCluster(t *testing.T) {
 				m1.Kill()
 				m2.Kill()
 				fixture.Must(t, restored.Restore(c.Context(), backup, "m1", restored.Address()))
-				if inBackup {
-					fixture.Must(t, restored.Do(c.Context(), "POST", "/internal/cluster/rotate-key", nil, nil))
-				}
+				fixture.Must(t, restored.Do(c.Context(), "POST", "/internal/cluster/rotate-key", nil, nil))
 				m2.MustStart()
 				fixture.Must(t, m2.Join(c.Context(), fixture.ReplacementToken(restored, "m2")))
 			})
