@@ -65,7 +65,7 @@ func TestProgramsOfTheGoCommandKnowTheirRelease(t *testing.T) {
 	_, sh := clone(t)
 	release, commit := sh("cat buildinfo/VERSION"), sh("git rev-parse HEAD | cut -c-7")
 	for _, step := range []struct{ build, want string }{
-		{`GOBIN="$PWD/bin" go install ./cmd/...`, release + "+g" + commit},
+		{`GOBIN="$PWD/bin" go install -buildvcs=auto ./cmd/...`, release + "+g" + commit}, // the default, unless GOFLAGS changes it
 		{"rm -rf .git bin; go build -o bin/ ./cmd/...", release},
 	} {
 		sh(step.build)
