@@ -149,11 +149,18 @@ func TestBackupThatExceedsItsVolumeIsUsableOnlyOnceThatIsLarger(t *testing.T) {
 		requireReason(t, c.tryRestores(), api.Conflict, api.BackupTooLarge)
 		c.must(c.act(api.RepositoryPrune))
 		c.requireDefault(good.SubjectID, good)
+		untried := c.backUp("data")
+		c.must(c.act(api.RepositoryPrune))
 		c.awaitWarning(state.WarnBackup, true)
+		if !c.isListed(good) {
+			t.Fatal("a backup that may not fit either has displaced the last one that does")
+		}
 
 		failRestores(nil)
 		c.set(volume, api.ConfigMap{"size": "2MiB"})
+		c.must(c.Restic.Forget(c.Context(), direct, []string{untried.ID}))
 		c.requireDefault(large.SubjectID, large)
+		c.backUp("data")
 		c.must(c.tryRestores())
 		c.awaitWarning(state.WarnBackup, false)
 	})

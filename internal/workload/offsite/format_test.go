@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"os"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -64,6 +65,18 @@ func FuzzTagsKeepTheirValues(f *testing.F) {
 		b, ok := parseSnapshot(restic.Snapshot{Tags: tags})
 		if !ok || b.Name != name || b.Volumes[0].Name != name || strings.ContainsAny(strings.Join(tags, ""), ", \n") {
 			t.Fatalf("%q: got %+v", tags, b)
+		}
+	})
+}
+
+func FuzzEpochOfAnyTagsIsWrittenAsItWasRead(f *testing.F) {
+	f.Add("cluster=b,origin=a,epoch=2,after=a/1767312000,serial=1767312001")
+	f.Add("cluster=a%2F,epoch=-1,after=/,serial=99999999999999999999")
+	f.Fuzz(func(t *testing.T, tags string) {
+		b, _ := parseSnapshot(restic.Snapshot{Tags: strings.Split(tags, ",")})
+		again, _ := parseSnapshot(restic.Snapshot{Tags: b.epoch.tags(b.origin)})
+		if !reflect.DeepEqual(again.epoch, b.epoch) || b.epoch.number < 0 || nextSerial([]*Backup{b}, time.Unix(0, 0)) <= b.serial {
+			t.Fatalf("read %+v with the serial %d, and then %+v", b.epoch, b.serial, again.epoch)
 		}
 	})
 }

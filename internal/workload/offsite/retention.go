@@ -13,12 +13,14 @@ import (
 )
 
 // expired returns the IDs of the backups that the retention deletes. A backup with a defect neither counts nor expires. The default
-// backup of an existing subject stays too: that of an instance may be the last one with a volume that was detached afterwards.
+// backup of an existing subject stays too: that of an instance may be the last one with a volume that was detached afterwards. While a
+// subject's backups may be too large for its volume, none of them expires, because only the earlier ones may fit.
 func (in *inspection) expired(r *state.BackupRepository, now time.Time) (ids []string) {
 	groups := map[restic.Keep][]restic.Snapshot{}
 	isNeeded := map[string]bool{}
+	mayNotFit := func(id string) bool { return openMisfit(in.view, r, id) != nil }
 	for _, b := range in.backups {
-		if b.Defect == "" {
+		if b.Defect == "" && !slices.ContainsFunc(b.contents(), mayNotFit) {
 			keep := retentionOf(in.view, r, b)
 			groups[keep] = append(groups[keep], b.snapshot)
 		}

@@ -125,17 +125,27 @@ func SubjectProblem(view *state.View, status *state.BackupStatus, now time.Time)
 		return problem
 	}
 	for _, r := range view.BackupRepositories() {
-		for _, m := range slices.Backward(r.Maintenance.Misfits) {
-			if m.Subject == p.ID && !m.Resolved && m.Applies(view) {
-				return fmt.Sprintf("the backup %.8s in %q is %s, and later ones may be too; raise the size of the volume or root disk",
-					m.Snapshot, r.Name, api.BackupTooLarge)
-			}
+		if m := openMisfit(view, r, p.ID); m != nil {
+			return fmt.Sprintf("the backup %.8s in %q is %s, and later ones may be too; raise the size of the volume or root disk",
+				m.Snapshot, r.Name, api.BackupTooLarge)
 		}
 		if defect := status.In(r.Name).Defect; defect != "" && !r.Paused {
 			return fmt.Sprintf("a new backup in %q is due: %s", r.Name, defect)
 		}
 	}
 	return ""
+}
+
+// openMisfit returns the latest misfit of an existing subject that neither a larger size nor a later trial has ended; nil if there is none.
+func openMisfit(view *state.View, r *state.BackupRepository, subject string) *state.BackupMisfit {
+	for _, m := range slices.Backward(r.Maintenance.Misfits) {
+		if m.Subject == subject && !m.Resolved && m.Applies(view) {
+			if _, exists := view.SnapshotParent(subject); exists {
+				return &m
+			}
+		}
+	}
+	return nil
 }
 
 // scheduleProblem says why the backups to a subject's own repository fail or are overdue.

@@ -206,7 +206,8 @@ func (cat *catalog) warnOfLater(a *cli.App, chosen version) {
 	}
 	status := statusOf(cat.statuses, chosen.subject)
 	if status.LastBackupAt.Sub(chosen.backup.CreatedAt) > time.Second {
-		a.Warnf("the later backup of %s was not found; see incus backup verify", a.FormatTime(status.LastBackupAt))
+		a.Warnf("the cluster has recorded a later backup, of %s, which is in another repository or is missing",
+			a.FormatTime(status.LastBackupAt))
 	} else if status.Problem != "" {
 		a.Warnf("%s", printable(status.Problem))
 	}

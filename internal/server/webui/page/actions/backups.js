@@ -105,10 +105,11 @@ const restoreStep = (c, backup, request, ...flags) => ({
  * restoration says what a restore does. It replaces only those volumes of the backup that the container attaches now.
  * @type {(c: Container, status: BackupStatus, backup: Backup) => import("../core/html.js").Content}
  */
-function restoration(c, status, { created_at, volumes = [] }) {
+function restoration(c, status, { created_at, defect, volumes = [] }) {
   const replaced = volumes.filter((v) => status.volume_ids?.includes(v.subject_id) || attachedVolumes(c).includes(`${v.pool}/${v.name}`));
   const detached = volumeNames({ volumes: volumes.filter((v) => !replaced.includes(v)) });
   return [
+    defect && html`<p class="bad">This backup is ${defect}.</p>`,
     replacement(c, { created_at, volumes: replaced }),
     detached && html`<p>These volumes are attached again, and keep their present data unless they were deleted: ${detached}.</p>`,
   ];

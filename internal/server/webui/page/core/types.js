@@ -34,7 +34,7 @@
  * @typedef {{id: string, instance: string, project: string, location: string, available: boolean, diverged_at: string}} DivergedCopy
  * @typedef {{name: string, paused: boolean}} Repository
  * @typedef {{id: string, repository: string, type: string, subject_id: string, name: string, created_at: string, size: number,
- *   added: number, foreign?: boolean, volumes?: {subject_id: string, pool: string, name: string}[]}} Backup
+ *   added: number, foreign?: boolean, defect?: string, volumes?: {subject_id: string, pool: string, name: string}[]}} Backup
  * @typedef {{type: string, project: string, subject_id: string, name: string, repository: string, schedule: string,
  *   pool?: string, location: string, excluded: boolean, volume_ids?: string[], last_backup_at?: string, problem?: string}} BackupStatus
  * @typedef {{id: string, time: string, user: string, action: string, object: string, project?: string, detail?: string, keys?: string[],

@@ -9,7 +9,7 @@ import { html } from "../../core/html.js";
 import { useResource } from "../../core/resource.js";
 import * as sources from "../../core/sources.js";
 import { actionButton } from "../../widgets/action.js";
-import { card, facts, loaded, note, notice, toolbar } from "../../widgets/parts.js";
+import { badge, card, facts, loaded, note, notice, toolbar } from "../../widgets/parts.js";
 import { table } from "../../widgets/table.js";
 
 /** @import {Backup, BackupStatus, Container} from "../../core/types.js" */
@@ -33,7 +33,11 @@ function History({ container: c, status, repository }) {
       pageSize: 15,
       empty: "The repository has no backup of this container.",
       columns: [
-        { name: "Taken", value: (b) => Date.parse(b.created_at), cell: (b) => date(b.created_at) },
+        {
+          name: "Taken",
+          value: (b) => Date.parse(b.created_at),
+          cell: (b) => [date(b.created_at), " ", b.defect && badge(b.defect, "bad")],
+        },
         { name: "ID", cell: (b) => html`<code>${shortID(b)}</code>` },
         { name: "Volumes", kind: "text", value: volumeNames },
         { name: "Size", kind: "number", value: (b) => b.size, cell: (b) => bytes(b.size) },
@@ -48,7 +52,7 @@ function History({ container: c, status, repository }) {
 export function Backups({ item }) {
   const { container: c, backup: status } = item;
   const plan = facts({
-    "Latest backup": status?.repository && ago(status.last_backup_at),
+    "Latest backup": (status?.repository || status?.last_backup_at) && ago(status.last_backup_at),
     Schedule: status?.excluded ? "excluded by backups.exclude" : status?.schedule || "none",
     Repository: status?.repository,
     Keep: setting(c, "backups.keep") || "all",

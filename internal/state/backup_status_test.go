@@ -1,0 +1,48 @@
+package state
+
+import (
+	"errors"
+	"testing"
+
+	"incusd/api"
+)
+
+func TestManualBackupIsRecordedFromTheUpgradeOn(t *testing.T) {
+	w := withInstance(clusterAtVersion(t, 4))
+	w.must(KindBackupRepositoryCreate, BackupRepositoryCreate{ID: "r1", Name: "offsite"})
+	ref := BackupRepositoryRef{"offsite", "r1"}
+	record := func(snapshot string) {
+		w.must(KindBackupRecord, BackupRecord{BackupRepositoryRef: ref, Subject: "i1", Member: "id1", Attempt: BackupOutcome{Snapshot: snapshot}})
+	}
+	correction := func(expect, snapshot string) BackupCorrect {
+		return BackupCorrect{ref, []BackupCorrection{{Subject: "i1", Expect: expect, Latest: BackupOutcome{Snapshot: snapshot}}}}
+	}
+	requireLatest := func(want string) {
+		t.Helper()
+		if status, _ := w.s.View().BackupStatus("i1"); status.In("offsite").Snapshot != want || (status == nil) != (want == "") {
+			t.Fatalf("the status is %+v, want the backup %q", status, want)
+		}
+	}
+	record("old")
+	requireLatest("")
+	for _, s := range []sample{
+		{KindBackupCorrect, 1, correction("", "old")},
+		{KindBackupRecord, 1, BackupRecord{Scheduled: true}},
+		{KindBackupRecord, 1, BackupRecord{Volumes: []string{"v1"}}},
+		{KindBackupRepositoryUpdate, 1, BackupRepositoryUpdate{Superseded: true}},
+		{KindBackupWindow, 1, BackupWindowChange{Maintenance: &BackupMaintenance{Misfits: []BackupMisfit{{}}}}},
+	} {
+		if err := Check(new(sampleCommand(t, s)), w.s.View()); !errors.Is(err, api.UpgradeUnfinished) {
+			t.Errorf("%+v beside an older member: %v", s.body, err)
+		}
+	}
+
+	w.must(KindClusterUpgrade, ClusterUpgrade{Version: CommandVersion, Members: []string{"id1"}})
+	w.must(KindBackupCorrect, correction("", "old"))
+	requireLatest("old")
+	record("new")
+	w.must(KindBackupCorrect, correction("old", "")) // from a list that is older than the new backup
+	requireLatest("new")
+	w.must(KindBackupCorrect, correction("new", ""))
+	requireLatest("")
+}
