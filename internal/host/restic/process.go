@@ -250,6 +250,9 @@ func (p *process) checkSpace() error {
 func (p *process) supervise(ctx context.Context, exited <-chan struct{}) error {
 	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
+	if p.guard != nil { // a restore writes one blob to many files at the speed of memory
+		ticker.Reset(pollInterval / 4)
+	}
 	var lastRead, lastWritten int64
 	var lastCPU time.Duration
 	started := time.Now()
