@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"incusd/api"
 	"incusd/internal/collect"
@@ -22,6 +23,10 @@ type Verification struct {
 	// Existing also compares the snapshots that the receiver already has. Without it, a round that adds snapshots to those is not
 	// verified, because that would read whole volumes for the sake of small increments.
 	Existing bool
+	// Increments verifies such a round all the same: the snapshots that it adds, and the volume.
+	Increments bool
+	// SnapshotsOnly leaves out the volume itself, which is in use and not frozen.
+	SnapshotsOnly bool
 	// Repair sends such a snapshot again if it differs. After a volume has differed, the next round sends it without building on
 	// any checkpoint.
 	Repair bool
@@ -35,10 +40,17 @@ type Verification struct {
 // A verifiedSource is what a Verification knows about the copies of one Source.
 type verifiedSource struct {
 	known compare.Known
+	// stored replaces known for the snapshots that a round has not taken itself, if it sends file deltas. Nothing says how close to a
+	// write they were taken, so the volume must not inherit from them.
+	stored compare.Known
 	// scrubbed, if set, replaces known for the volume itself. It says nothing about the copies of snapshots.
 	scrubbed *compare.Known
 	// snapshots says for the ID of each compared snapshot whether it was equal.
 	snapshots map[string]bool
+	// complete says that the volume itself was equal in a round that has ended in it, and not in a checkpoint.
+	complete bool
+	// begun is a time before the current round has captured the volume.
+	begun time.Time
 	// baseline is the latest snapshot or checkpoint that was equal.
 	baseline stateRef
 	// damaged says that the receiver's checkpoints are not to be trusted.
@@ -61,6 +73,16 @@ func (v *Verification) of(s Source) *verifiedSource {
 	return v.sources[key]
 }
 
+// WasEqual reports whether the copy of a volume has been found equal to it or, unless snapshot is empty, that of its snapshot with that
+// ID. A checkpoint does not count.
+func (v *Verification) WasEqual(p Pool, volume Volume, snapshot string) bool {
+	verified := v.of(Source{Pool: p, Volume: volume})
+	if snapshot != "" {
+		return verified.snapshots[snapshot]
+	}
+	return verified.complete
+}
+
 // Repairable reports whether another round may repair the differences: no volume has differed although it was sent in full.
 func (v *Verification) Repairable() bool { return !v.recurring }
 
@@ -81,11 +103,13 @@ func (v *Verification) record(difference *api.Error) {
 // planVerification decides whether a round verifies a source.
 func (s *sender) planVerification(o *outgoing) {
 	incremental := len(o.Present) > 0 && len(o.Wanted) > 0
-	if s.Verify == nil || !o.Compares || incremental && !s.Verify.Existing {
+	if s.Verify == nil || !o.Compares || incremental && !s.Verify.Existing && !s.Verify.Increments {
 		s.round.Verified = false
 		return
 	}
 	o.verified = s.Verify.of(o.Source)
+	o.verified.begun = compare.Now()
+	s.round.Verified = s.round.Verified && !s.Verify.SnapshotsOnly
 	if o.verified.damaged && s.Verify.Repair {
 		o.Checkpoints = nil
 	}
@@ -101,8 +125,12 @@ func (s *sender) hasSnapshot(ctx context.Context, o *outgoing, snapshot NamedSna
 	if !compared {
 		unpin, found, err := s.hold(ctx, o, v)
 		defer unpin()
-		if err != nil || !found {
+		if err != nil {
 			return true, err
+		}
+		if !found { // the receiver's copy is all that is left of it
+			o.verified.snapshots[snapshot.ID] = true
+			return true, nil
 		}
 		err = s.verify(ctx, o, v, state)
 		if err != nil && !(s.Verify.Repair && errors.Is(err, api.CopyDiffers)) {
@@ -119,7 +147,7 @@ func (s *sender) hasSnapshot(ctx context.Context, o *outgoing, snapshot NamedSna
 
 // verify compares a volume or snapshot with a state of the receiver, which may be the uncommitted one. Nothing may change either.
 func (s *sender) verify(ctx context.Context, o *outgoing, v Volume, state stateRef) error {
-	if o.verified == nil {
+	if o.verified == nil || s.Verify.SnapshotsOnly && state.Snapshot == "" {
 		return nil
 	}
 	_, atomic := o.driver.(Snapshotter)
@@ -151,7 +179,7 @@ func (s *sender) prepareVerification(ctx context.Context, o *outgoing) error {
 // planInPlaceVerification is called before the last pass over a volume that is read in place, and its result after that pass.
 func (s *sender) planInPlaceVerification(o *outgoing) (verify func(context.Context) error) {
 	switch {
-	case o.verified == nil || s.Idle:
+	case o.verified == nil || s.Idle || s.Verify.SnapshotsOnly:
 		return func(ctx context.Context) error { return s.verify(ctx, o, o.Volume, s.result()) }
 	case s.Checkpoint && s.Freeze == nil: // the container runs, and a later round corrects this one
 		s.round.Verified = false
@@ -195,7 +223,7 @@ func (s *sender) compare(
 	ctx context.Context, o *outgoing, v Volume, state stateRef, options compare.Options,
 ) (result compare.Result, err error) {
 	baseline := o.verified.baseline
-	options.Known = o.verified.knownOf(state)
+	o.chooseKnowledge(&options, v, state)
 	options.NoDevices = o.NoDevices
 	options.Streamed = baseline != stateRef{} && o.Native == o.Pool.Driver && o.driver.Features(o.Pool).BlockStreams
 	if o.Volume.Kind == KindContainer || o.Volume.Image != "" {
@@ -226,6 +254,22 @@ func (s *sender) compare(
 	}
 	s.round.Compared += result.Read
 	return result, err
+}
+
+// chooseKnowledge sets the options that decide which files a comparison of v skips, and which a later one may skip. A file delta skips
+// files by the same evidence, their change times. The comparison must trust that no further, or it would repeat the delta's mistakes.
+func (o *outgoing) chooseKnowledge(options *compare.Options, v Volume, state stateRef) {
+	options.Known = o.verified.knownOf(state)
+	sendsFiles := o.Native != o.Pool.Driver
+	switch {
+	case o.captured != nil && v.path() == o.captured.path():
+		options.AsOf = o.verified.begun
+		options.Unstable = sendsFiles && o.asOf.IsZero() // the next delta reads every file, too
+	case v.Kind != KindSnapshot:
+		options.Unstable = !options.Live // only a live comparison ends the writes to a file before it reads that
+	case sendsFiles:
+		options.Known = &o.verified.stored
+	}
 }
 
 // localVolume returns the sender's snapshot of a snapshot or a checkpoint.
@@ -267,6 +311,9 @@ func (s *sender) recordComparison(o *outgoing, state stateRef, result compare.Re
 	equal, verified := len(result.Differences) == 0, o.verified
 	if state.Snapshot != "" {
 		verified.snapshots[state.Snapshot] = equal
+	}
+	if state == (stateRef{}) {
+		verified.complete = equal
 	}
 	if equal {
 		verified.baseline = state

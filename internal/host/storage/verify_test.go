@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -117,6 +118,68 @@ func TestConformanceVerifiedMoveFindsAPlantedFault(t *testing.T) {
 	})
 }
 
+func TestMoveBetweenClustersVerifiesTheSnapshotsAndThenItsRefresh(t *testing.T) {
+	withPools(t, []string{"btrfs", "dir"}, func(t *testing.T, m *Manager, a Pool) {
+		ctx, v := t.Context(), ContainerVolume("1")
+		b := createPool(t, m, Pool{ID: "d", Name: "d", Driver: "dir"})
+		sourceTree(t, m, a, v)
+		must(t, m.CloneVolume(ctx, a, v, v.Snapshot("s1")))
+		out := Outgoing{Sources: []Source{{Pool: a, Volume: v, Name: "c", Snapshots: []NamedSnapshot{{"one", "s1"}}}}}
+		in := Incoming{Untrusted: true, Targets: []Target{{Pool: b, Volume: v, Snapshots: map[string]string{"s1": "t1"}}}}
+		// send plants a fault before the nth comparison, and returns the number of comparisons.
+		send := func(verify Verification, n int) (count int, err error) {
+			out.Verify = &verify
+			_, err = sendHooked(ctx, m, out, in, opCompare, func() {
+				count++
+				if count == n {
+					plantedFaults[flippedByte](t, uncommittedRootfs(t, m, b))
+				}
+			})
+			return count, err
+		}
+		_, err := send(Verification{SnapshotsOnly: true}, 1)
+		requireError(t, err, api.CopyDiffers, "c/one differs")
+		if count, err := send(Verification{SnapshotsOnly: true}, 0); count != 1 || err != nil {
+			t.Fatalf("the copy of a volume in use has made %d comparisons: %v", count, err)
+		}
+
+		must(t, m.CloneVolume(ctx, a, v, v.Snapshot("s2")))
+		out.Idle, out.Sources[0].Snapshots = true, append(out.Sources[0].Snapshots, NamedSnapshot{"two", "s2"})
+		in.Targets[0].Volume, in.Targets[0].Seed, in.Targets[0].Snapshots["s2"] = ContainerVolume("2"), &v, "t2"
+		_, err = send(Verification{Increments: true}, 2)
+		requireError(t, err, api.CopyDiffers, "The copy of c differs")
+		must(t, deleteAll(m, b))
+	})
+}
+
+func TestComparisonOfAVolumeRereadsWhatItsFileDeltaRereads(t *testing.T) {
+	live, captured := ContainerVolume("1"), SnapshotVolume("captured")
+	for name, c := range map[string]struct {
+		v                     Volume
+		native                string
+		asOf                  time.Time
+		isLive, teachesVolume bool
+	}{
+		"a live comparison":                        {v: live, isLive: true, teachesVolume: true},
+		"a frozen volume":                          {v: live},
+		"a capture that has awaited the writes":    {v: captured, asOf: time.Now(), teachesVolume: true},
+		"a capture whose times are not trusted":    {v: captured},
+		"a user's snapshot":                        {v: SnapshotVolume("s1")},
+		"a capture for a stream, which reads none": {v: captured, native: "btrfs", teachesVolume: true},
+	} {
+		o := &outgoing{captured: &captured, verified: &verifiedSource{begun: time.Now()}}
+		o.Pool.Driver, o.Native, o.asOf = "btrfs", c.native, c.asOf
+		options := compare.Options{Live: c.isLive}
+		o.chooseKnowledge(&options, c.v, stateRef{})
+		if teaches := options.Known == &o.verified.known && !options.Unstable; teaches != c.teachesVolume {
+			t.Errorf("%s lets a later comparison of the volume skip files: %v", name, teaches)
+		}
+		if isCaptured := c.v.ID == captured.ID; isCaptured != options.AsOf.Equal(o.verified.begun) {
+			t.Errorf("%s is compared as of %v", name, options.AsOf)
+		}
+	}
+}
+
 func scrub(ctx context.Context, m *Manager, source Source, target Target, verify *Verification, hook func()) (complete bool, err error) {
 	a, b := net.Pipe()
 	received := make(chan error)
@@ -193,6 +256,7 @@ func TestConformanceScrubFindsAndRepairsAPlantedFault(t *testing.T) {
 func verifyPlantedReplica(t *testing.T, m *Manager, a, b Pool, v Volume, want string) {
 	ctx := t.Context()
 	sourceTree(t, m, a, v)
+	written := compare.Now()
 	must(t, m.CloneVolume(ctx, a, v, v.Snapshot("s1")))
 	out := Outgoing{Checkpoint: true, Sources: []Source{{Pool: a, Volume: v, Name: "c", Chain: "chain", Snapshots: []NamedSnapshot{{"one", "s1"}}}}}
 	out.Freeze = func(context.Context) (func(), error) { return func() {}, nil }
@@ -201,6 +265,10 @@ func verifyPlantedReplica(t *testing.T, m *Manager, a, b Pool, v Volume, want st
 	setVersion(t, m, a, v, "2")
 
 	requireError(t, verifyChain(t, m, out, in), api.CopyDiffers, want)
+	// The round after a scrub of a volume in use reads the files of the last second again.
+	for ticks := time.Tick(20 * time.Millisecond); !m.AtomicSnapshots(a) && compare.Now().Sub(written) < 1100*time.Millisecond; {
+		<-ticks
+	}
 	must(t, verifyChain(t, m, out, in))
 	requireContent(t, m, b, SnapshotVolume("s1"), describe(t, m, a, SnapshotVolume("s1")))
 	round, err := sendPlainly(ctx, m, out, in)

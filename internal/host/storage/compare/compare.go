@@ -12,6 +12,9 @@ const (
 	largeFile = 4 << 20
 	// streamedFile is that size for Options.Streamed.
 	streamedFile = 64 << 20
+	// captureMargin is how long before its capture an entry of the source must have changed to become known. A snapshot can have a
+	// file's new change time with its old content. The transfer of files has the same margin.
+	captureMargin = time.Second
 )
 
 // A Tree is one end of a comparison.
@@ -34,6 +37,11 @@ type Tree struct {
 type Options struct {
 	// Known is read and extended. It is required.
 	Known *Known
+	// AsOf is a result of Now from before the source was captured, if that is a snapshot. Only the entries that had changed well before
+	// then become known. The default is the start of a Live comparison, and otherwise the latest change time in the source.
+	AsOf time.Time
+	// Unstable says that the content of a file may change although its change time does not. No entry becomes known.
+	Unstable bool
 	// Live says that the source is in use, so that differences are expected. The comparison reports none, and only extends Known.
 	Live bool
 	// ChangesFrom, if set, is a result of NextTick from before the transfer read the source. What has changed since may differ.
@@ -73,12 +81,24 @@ func (k *Known) has(source, copy *entry) bool {
 	return k.hasSource(source) && (k.AnyCopy || k.stamps[source.key].copy == copy.Stamp)
 }
 
-func (k *Known) add(source, copy *entry) {
+// An equalEntry has been found equal, and may become known.
+type equalEntry struct {
+	key    uint64
+	stamps stampPair
+	// changed is the change time in the source.
+	changed timestamp
+}
+
+// add remembers the entries that had changed well before asOf.
+func (k *Known) add(entries []equalEntry, asOf time.Time) {
 	if k.stamps == nil {
 		k.stamps = map[uint64]stampPair{}
 	}
-	if source.Settled && (copy.Settled || k.AnyCopy) {
-		k.stamps[source.key] = stampPair{source.Stamp, copy.Stamp}
+	limit := timestampOf(asOf.Add(-captureMargin))
+	for _, e := range entries {
+		if e.changed.isBefore(limit) {
+			k.stamps[e.key] = e.stamps
+		}
 	}
 }
 

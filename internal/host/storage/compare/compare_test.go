@@ -38,8 +38,15 @@ func newConn(stream io.ReadWriter) Conn {
 	return jsonConn{json.NewEncoder(stream), json.NewDecoder(stream)}
 }
 
+// compareTrees is compareAsOf for a source that counts as captured long after its last change.
 func compareTrees(t *testing.T, source, copy Tree, options Options) Result {
 	t.Helper()
+	return compareAsOf(t, source, copy, options, Now().Add(time.Hour))
+}
+
+func compareAsOf(t *testing.T, source, copy Tree, options Options, asOf time.Time) Result {
+	t.Helper()
+	options.AsOf = asOf
 	if options.Known == nil {
 		options.Known = new(Known)
 	}
@@ -105,7 +112,7 @@ func overwrite(path string, at int64, data []byte) error {
 }
 
 // awaitSettled waits until a change at this moment has a settled stamp. It reads the exact clock, because since Linux 6.13 a change
-// time can be ahead of kernelTime.
+// time can be ahead of Now.
 func awaitSettled() {
 	changed := unix.NsecToTimespec(time.Now().UnixNano() | 1)
 	for ticks := time.Tick(5 * time.Millisecond); !isSettled(changed); {
@@ -207,6 +214,38 @@ func TestOnlyWhatHasChangedIsReadAgain(t *testing.T) {
 	requireDifferences(t, result, "/a.b/one has other content")
 	if result.Read != 1 {
 		t.Errorf("the second comparison: %+v", result)
+	}
+}
+
+// The source of the first comparison may be a snapshot with a file's new times and its old content.
+func TestFileThatHasChangedNearTheCaptureIsReadAgain(t *testing.T) {
+	const size = readSize + 5001
+	source, copy := twoTrees(t)
+	var old unix.Stat_t
+	must(t, unix.Lstat(filepath.Join(source.Path, "a/b/data"), &old))
+	written := time.Unix(old.Ctim.Unix())
+	awaitSettled()
+	rereads := func(options Options, asOf time.Time) bool {
+		options.Known = new(Known)
+		compareAsOf(t, source, copy, options, asOf)
+		return compareTrees(t, source, copy, Options{Known: options.Known}).Read >= size-1
+	}
+	if !rereads(Options{}, written.Add(captureMargin)) {
+		t.Error("a file that was written within the margin has become known")
+	}
+	if !rereads(Options{Unstable: true}, written.Add(time.Hour)) {
+		t.Error("a file of an unstable source has become known")
+	}
+	for ticks := time.Tick(20 * time.Millisecond); Now().Sub(written) <= captureMargin+20*time.Millisecond; {
+		<-ticks
+	}
+	if !rereads(Options{}, time.Time{}) {
+		t.Error("the last files that a snapshot of unknown age has got have become known")
+	}
+	must(t, os.Chmod(filepath.Join(source.Path, "z"), 0o700))
+	awaitSettled()
+	if rereads(Options{}, time.Time{}) || rereads(Options{Live: true}, time.Time{}) {
+		t.Error("a file that was written well before the capture is read again")
 	}
 }
 

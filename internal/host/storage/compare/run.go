@@ -1,6 +1,7 @@
 package compare
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -20,6 +21,9 @@ type runner struct {
 	inspector *inspector
 	baseline  opener
 	result    Result
+	// equal has the entries that may become known, and latest the latest change time of all entries that is not in the future.
+	equal  []equalEntry
+	latest time.Time
 
 	// queue has the entries of the source that are listed and not compared yet.
 	queue []*entry
@@ -47,6 +51,9 @@ func Run(ctx context.Context, conn Conn, source Tree, options Options) (Result, 
 		Options: options, conn: conn, source: source,
 		walker: newWalker(source), inspector: newInspector(source, prepare), baseline: opener{top: source.Baseline},
 	}
+	if options.Live && options.AsOf.IsZero() {
+		r.AsOf = Now()
+	}
 	if options.Recording != nil {
 		r.queue = options.Recording.entries
 	}
@@ -59,6 +66,7 @@ func Run(ctx context.Context, conn Conn, source Tree, options Options) (Result, 
 			return Result{}, err
 		}
 	}
+	r.Known.add(r.equal, cmp.Or(r.AsOf, r.latest))
 	return r.result, conn.Send(request{Op: opEnd})
 }
 
@@ -78,7 +86,7 @@ func (r *runner) hasChanged(e *entry) bool {
 	if e == nil || r.ChangesFrom.IsZero() {
 		return false
 	}
-	return !e.changed.Before(r.ChangesFrom) && e.changed.Before(kernelTime().Add(time.Second))
+	return !e.changed.Before(r.ChangesFrom) && e.changed.Before(Now().Add(time.Second))
 }
 
 // compareBatch compares the next listing of the copy, and reports whether another may follow.
@@ -125,6 +133,9 @@ func (r *runner) fillQueue() error {
 			return err
 		}
 		r.queue = append(r.queue, e)
+		if e.changed.After(r.latest) && !e.changed.After(Now()) {
+			r.latest = e.changed
+		}
 	}
 	return nil
 }
@@ -307,7 +318,7 @@ func (r *runner) compareFindings(ctx context.Context, pairs []pair) error {
 		}
 		switch copy := answer.Findings[n]; {
 		case source.changed:
-			p.source.changed = kernelTime()
+			p.source.changed = Now()
 			r.differ(p.source, "was changed in the source")
 		case source.err != nil:
 			return &os.PathError{Op: "read", Path: fmt.Sprintf("%.200q", p.source.path()), Err: source.err}
@@ -317,8 +328,8 @@ func (r *runner) compareFindings(ctx context.Context, pairs []pair) error {
 			r.differ(p.source, "has other content")
 		case copy.Attributes != source.Attributes:
 			r.differ(p.source, "has other extended attributes")
-		default:
-			r.Known.add(p.source, p.copy)
+		case !r.Unstable && p.source.Settled && (p.copy.Settled || r.Known.AnyCopy):
+			r.equal = append(r.equal, equalEntry{p.source.key, stampPair{p.source.Stamp, p.copy.Stamp}, timestampOf(p.source.changed)})
 		}
 	}
 	return nil

@@ -49,6 +49,8 @@ type status struct {
 // A timestamp has the same size on every architecture.
 type timestamp struct{ Seconds, Nanoseconds int64 }
 
+func timestampOf(t time.Time) timestamp { return timestamp{t.Unix(), int64(t.Nanosecond())} }
+
 func (t timestamp) isBefore(other timestamp) bool {
 	return t.Seconds < other.Seconds || t.Seconds == other.Seconds && t.Nanoseconds < other.Nanoseconds
 }
@@ -97,11 +99,11 @@ func isSettled(changed unix.Timespec) bool {
 	if changed.Nsec == 0 {
 		margin = 2 * time.Second
 	}
-	return kernelTime().Sub(time.Unix(changed.Unix())) > margin
+	return Now().Sub(time.Unix(changed.Unix())) > margin
 }
 
-// kernelTime reads the clock that sets change times.
-func kernelTime() time.Time {
+// Now reads the clock that sets change times.
+func Now() time.Time {
 	var now unix.Timespec
 	_ = unix.ClockGettime(unix.CLOCK_REALTIME_COARSE, &now) // it fails only for an unknown clock
 	return time.Unix(now.Unix())
@@ -112,12 +114,12 @@ func NextTick() time.Time {
 	var exact unix.Timespec
 	_ = unix.ClockGettime(unix.CLOCK_REALTIME, &exact)
 	for range 100 { // the clock may be set back
-		if kernelTime().After(time.Unix(exact.Unix())) {
+		if Now().After(time.Unix(exact.Unix())) {
 			break
 		}
 		_ = unix.Nanosleep(&unix.Timespec{Nsec: int64(time.Millisecond)}, nil)
 	}
-	return kernelTime()
+	return Now()
 }
 
 // A walker lists a tree: each directory before its entries, and those by name.
@@ -168,7 +170,7 @@ func (w *walker) next() (*entry, error) {
 		}
 		switch err := w.describe(int(dir.file.Fd()), e.name, e); {
 		case hasDisappeared(err):
-			dir.entry.changed = kernelTime()
+			dir.entry.changed = Now()
 		case err != nil:
 			return nil, &os.PathError{Op: "list", Path: fmt.Sprintf("%.200q", e.path()), Err: err}
 		case !w.isEmptyLostAndFound(e):
