@@ -27,6 +27,7 @@ import (
 	"incusd/client"
 	"incusd/internal/daemon"
 	"incusd/internal/host/restic/restictest"
+	"incusd/internal/host/storage"
 	"incusd/internal/localstore"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
@@ -74,6 +75,8 @@ type Server struct {
 	Containers *instancestest.Host
 	// Guard is its failover guard.
 	Guard *Guard
+	// BeforeSend, if set, may inspect or change each round that the server sends from its real pools.
+	BeforeSend atomic.Pointer[func(*storage.Outgoing)]
 	// exists ends with the test, after the daemon has stopped.
 	exists context.Context
 

@@ -2,6 +2,7 @@ package clustertest
 
 import (
 	"context"
+	"io"
 	"maps"
 	"net/netip"
 
@@ -36,9 +37,22 @@ func (s *Server) host(cfg daemon.Config) *daemon.Host {
 	}
 	if s.realPools {
 		pools := daemon.NewStorage(cfg.Paths, cfg.Logger)
-		host.Pools, host.Volumes = pools, pools
+		host.Pools, host.Volumes = pools, faultyPools{pools, s}
 	}
 	return host
+}
+
+// faultyPools are real pools whose transfers pass through Server.BeforeSend.
+type faultyPools struct {
+	*storage.Manager
+	server *Server
+}
+
+func (p faultyPools) Send(ctx context.Context, conn io.ReadWriteCloser, out storage.Outgoing) (storage.Round, error) {
+	if edit := p.server.BeforeSend.Load(); edit != nil {
+		(*edit)(&out)
+	}
+	return p.Manager.Send(ctx, conn, out)
 }
 
 // RecordKeys returns the keys of a pool's recovery records.

@@ -14,6 +14,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest/fixture"
+	"incusd/internal/host/storage"
 	"incusd/internal/state"
 	"incusd/internal/workload/moves"
 )
@@ -71,6 +72,23 @@ func TestFailedOrCancelledMoveLeavesTheContainerRunningOnItsSource(t *testing.T)
 			}
 			c.RequireRunsOn("m2")
 		}
+	})
+}
+
+func TestMoveThatOmitsASnapshotKeepsItsSource(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := fixture.NewMoveCluster(t)
+		m2 := c.Servers()[1]
+		for n, want := range []string{`snapshot "before" of the instance "c1"`, `snapshot "snap0" of the volume "data"`} {
+			m2.BeforeSend.Store(new(func(out *storage.Outgoing) { out.Sources[n].Snapshots = nil }))
+			err := c.Move(m2, "m3", api.InstancePost{})
+			fixture.Must(t, fixture.CheckReason(err, api.CopyDiffers))
+			fixture.RequireMentions(t, err, want)
+			c.RequireRunsOn("m2")
+		}
+		m2.BeforeSend.Store(new(func(out *storage.Outgoing) { out.Verify = new(storage.Verification) }))
+		fixture.RequireMentions(t, c.Move(m2, "m3", api.InstancePost{}), `The instance "c1" belongs to the move`)
+		c.RequireRunsOn("m2")
 	})
 }
 

@@ -98,8 +98,10 @@ func (s *Service) send(ctx context.Context, m *state.Move, r round, verify *stor
 			return 0, err
 		}
 	}
-	if len(out.Sources) == 0 {
+	if len(out.Sources) == 0 && r.Precopy {
 		return 0, nil
+	} else if len(out.Sources) == 0 {
+		return 0, s.checkComplete(m, verify)
 	}
 	var result storage.Round
 	send := func(ctx context.Context, conn io.ReadWriteCloser) (err error) {
@@ -125,10 +127,14 @@ func (s *Service) send(ctx context.Context, m *state.Move, r round, verify *stor
 			return 0, api.Errorf(api.NotFound, "The data of the snapshot %q is missing", snap.Name).WithHint("delete that snapshot, and repeat the move")
 		}
 	}
-	if !r.Precopy && !result.Verified {
+	switch {
+	case r.Precopy:
+	case result.Verified:
+		err = s.checkComplete(m, verify)
+	default:
 		s.cfg.Log.Warn("a move is not verified, because its target runs an older version", "id", m.ID, "member", view.MemberName(m.Target))
 	}
-	return max(result.Bytes, result.Compared), nil
+	return max(result.Bytes, result.Compared), err
 }
 
 // clone copies a volume within its pool, and verifies the copy.
