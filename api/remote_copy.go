@@ -44,4 +44,7 @@ type RemoteCopyPost struct {
 	VolumeOnly   bool `json:"volume_only,omitempty" yaml:"volume_only,omitempty"`
 	// AllowInconsistent copies a running container without freezing it.
 	AllowInconsistent bool `json:"allow_inconsistent,omitempty" yaml:"allow_inconsistent,omitempty"`
+	// Verify is for an instance that is deleted after the copy. It compares all that is sent, even in a refresh that adds snapshots;
+	// with AllowInconsistent, the snapshots. It needs the extension migration_verify, which Incus does not have.
+	Verify bool `json:"verify,omitempty" yaml:"verify,omitempty"`
 }

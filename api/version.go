@@ -90,6 +90,9 @@ var extensions = [][]string{
 	{ // A refresh checks the settings of its request, and grows the root disk. Incus does neither.
 		"instance_refresh_check",
 	},
+	{ // RemoteCopyPost.Verify, which Incus does not have.
+		"migration_verify",
+	},
 	{ // Application containers. Incus does not have the last two.
 		"instance_oci", "instance_oci_entrypoint", "oci_network_config", "instance_last_exit", "console_log_follow",
 	},

@@ -30,6 +30,8 @@ type RemoteCopy struct {
 	// Address, if not empty, is tried before those that the listening side reports: the source in pull mode, the target in
 	// push mode.
 	Address string
+	// Verify sets api.RemoteCopyPost.Verify for an instance.
+	Verify bool
 	// Progress, if not nil, is called with every observed state of the target's operation.
 	Progress func(*api.Operation)
 }
@@ -38,7 +40,7 @@ type RemoteCopy struct {
 func (r RemoteCopy) Instance(ctx context.Context, name string, post api.InstancesPost) error {
 	parent, snapshot, isSnapshot := strings.Cut(name, "/")
 	path := []string{"instances", parent}
-	send := api.RemoteCopyPost{InstanceOnly: post.Source.InstanceOnly, AllowInconsistent: post.Source.AllowInconsistent}
+	send := api.RemoteCopyPost{InstanceOnly: post.Source.InstanceOnly, AllowInconsistent: post.Source.AllowInconsistent, Verify: r.Verify}
 	if isSnapshot {
 		path, send.Name = append(path, "snapshots", snapshot), post.Name
 	}

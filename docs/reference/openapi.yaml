@@ -11889,6 +11889,9 @@ components:
           nullable: true
           allOf:
             - $ref: '#/components/schemas/RemoteOperation'
+        verify:
+          description: '`verify` is for an instance that is deleted after the copy. It compares all that is sent, even in a refresh that adds snapshots; with `allow_inconsistent`, the snapshots. It needs the extension migration_verify, which Incus does not have.'
+          type: boolean
         volume_only:
           type: boolean
     RemoteOperation:

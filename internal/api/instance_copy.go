@@ -100,7 +100,7 @@ func (s *Server) copySource(c *call, view *raftstore.View, project string, post 
 // instanceSend is the sending end of a copy to another member: POST /internal/instances/copy/ID.
 func (s *Server) instanceSend(c *call, req migration.CopyRequest) (reply, error) {
 	return s.transferReply(c, func(ctx context.Context, conn io.ReadWriteCloser) error {
-		return s.cfg.Instances.Serve(ctx, conn, c.name("id"), req.Snapshot, true, req.AllowInconsistent, nil)
+		return s.cfg.Instances.Serve(ctx, conn, c.name("id"), req, true, nil)
 	}), nil
 }
 

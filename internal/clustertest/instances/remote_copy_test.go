@@ -20,6 +20,7 @@ import (
 	"incusd/client"
 	"incusd/internal/clustertest"
 	"incusd/internal/clustertest/fixture"
+	"incusd/internal/host/storage"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances"
 )
@@ -155,6 +156,38 @@ func cancelRunning(s *clustertest.Server) {
 	if err != nil || len(ops["running"]) == 0 {
 		s.C.T.Fatalf("cancel %v: %v", ops, err)
 	}
+}
+
+func TestCopyThatPrecedesADeletionIsVerifiedInEveryPart(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := fixture.NewMoveCluster(t)
+		source := c.Servers()[1]
+		_, target := addRemote(t, c.Cluster, clustertest.WithRealPools)
+		root := fixture.InstanceRow(source, "c1").Root()
+		post := fixture.EmptyInstance("c1")
+		post.Architecture, post.Start = fixture.InstanceRow(source, "c1").Architecture, false
+		// send returns whether the root volume and the newest snapshot were compared.
+		send := func(options api.InstanceSource) (volume, snapshot bool) {
+			var sent storage.Outgoing
+			source.BeforeSend.Store(new(func(out *storage.Outgoing) { sent = *out }))
+			post.Source = options
+			r := client.RemoteCopy{Source: clientOf(source), Target: clientOf(target).WithTarget(target.Host), Verify: true}
+			fixture.Must(t, r.Instance(t.Context(), "c1", post))
+			from := sent.Sources[0]
+			wasEqual := func(id string) bool {
+				return sent.Verify != nil && sent.Verify.WasEqual(from.Pool, storage.ContainerVolume(root), id)
+			}
+			return wasEqual(""), wasEqual(from.Snapshots[len(from.Snapshots)-1].ID)
+		}
+		if volume, snapshot := send(api.InstanceSource{AllowInconsistent: true}); volume || !snapshot {
+			t.Errorf("the copy of the running container has compared the volume: %v, the snapshot: %v", volume, snapshot)
+		}
+		fixture.Must(t, source.Run(c.Context(), "POST", "/1.0/instances/c1/snapshots", api.InstanceSnapshotsPost{Name: "between"}))
+		fixture.Must(t, source.Run(c.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "stop"}))
+		if volume, snapshot := send(api.InstanceSource{Refresh: true}); !volume || !snapshot {
+			t.Errorf("the refresh has compared the volume: %v, the snapshot: %v", volume, snapshot)
+		}
+	})
 }
 
 func TestSecretsOfACopyAreHiddenSingleUseAndExpire(t *testing.T) {

@@ -24,6 +24,8 @@ type copySource struct {
 	lock              *readLock
 	unpin             func()
 	allowInconsistent bool
+	// verifiesAll is migration.CopyRequest.Verify.
+	verifiesAll bool
 }
 
 // openSource returns the source of a copy. It pins its snapshots, and takes its read lock if this member is to read its root
@@ -74,21 +76,22 @@ func (c *copySource) close() {
 	c.unpin()
 }
 
-// Serve is the sending end of a copy of an instance of this member or, unless snapshot is empty, of its snapshot with that ID.
+// Serve is the sending end of a copy of an instance of this member or of its snapshot.
 // It closes conn, and reports errors on it too. progress may be nil.
-func (s *Service) Serve(ctx context.Context, conn io.ReadWriteCloser, id, snapshot string, withSnapshots, allowInconsistent bool, progress func(string)) (err error) {
+func (s *Service) Serve(ctx context.Context, conn io.ReadWriteCloser, id string, req migration.CopyRequest, withSnapshots bool, progress func(string)) (err error) {
 	ctx, end, err := s.Preemptible(ctx, id)
 	if err != nil {
 		storage.Refuse(conn, err)
 		return err
 	}
 	defer func() { err = end(err) }()
-	from, err := s.openOwnSource(ctx, id, snapshot, allowInconsistent)
+	from, err := s.openOwnSource(ctx, id, req.Snapshot, req.AllowInconsistent)
 	if err != nil {
 		storage.Refuse(conn, err)
 		return err
 	}
 	defer from.close()
+	from.verifiesAll = req.Verify
 	return from.send(ctx, conn, withSnapshots, progress)
 }
 
@@ -108,8 +111,8 @@ func (c *copySource) send(ctx context.Context, conn io.ReadWriteCloser, withSnap
 		source.Snapshots = snapshots.Offer(c.view, c.row.ID)
 	}
 	out := storage.Outgoing{Sources: []storage.Source{source}, Release: c.release, Progress: progress}
-	if !c.allowInconsistent {
-		out.Verify = new(storage.Verification)
+	if !c.allowInconsistent || c.verifiesAll {
+		out.Verify = &storage.Verification{Increments: c.verifiesAll, SnapshotsOnly: c.allowInconsistent}
 	}
 	status := api.Stopped
 	if err == nil && c.lock != nil && !c.allowInconsistent {
@@ -119,6 +122,7 @@ func (c *copySource) send(ctx context.Context, conn io.ReadWriteCloser, withSnap
 		storage.Refuse(conn, err)
 		return err
 	}
+	out.Idle = c.verifiesAll && !c.allowInconsistent && status == api.Stopped // a later change would be lost, so none is excused
 	if status != api.Stopped {
 		out.Freeze = func(ctx context.Context) (thaw func(), err error) {
 			return c.lock.thaw, c.lock.quiesce(ctx, source.Pool, source.Volume)

@@ -31,6 +31,8 @@ type CopyRequest struct {
 	Snapshot string `json:"snapshot,omitempty"`
 	// AllowInconsistent lets a container run while its root volume is read.
 	AllowInconsistent bool `json:"allow_inconsistent,omitempty"`
+	// Verify is api.RemoteCopyPost.Verify. No member asks another one for it.
+	Verify bool `json:"-"`
 }
 
 // An End is the sending or the receiving end of a round. It closes conn.

@@ -6,6 +6,7 @@ import (
 	"incusd/api"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances"
+	"incusd/internal/workload/migration"
 	"incusd/internal/workload/volumes"
 )
 
@@ -32,7 +33,8 @@ func (s *Service) PrepareSendInstance(view *state.View, i *state.Instance, snap 
 		if err := session.send(message{Offer: offerInstance(view.View, row, snap, withSnapshots)}); err != nil {
 			return err
 		}
-		return s.cfg.Instances.Serve(ctx, session.data, i.ID, idOf(snap), withSnapshots, post.AllowInconsistent, session.progress)
+		req := migration.CopyRequest{Snapshot: idOf(snap), AllowInconsistent: post.AllowInconsistent, Verify: post.Verify}
+		return s.cfg.Instances.Serve(ctx, session.data, i.ID, req, withSnapshots, session.progress)
 	}}, nil
 }
 

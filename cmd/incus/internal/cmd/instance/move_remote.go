@@ -64,8 +64,11 @@ func moveToRemote(ctx context.Context, a *cli.App, source, destination string, f
 	}
 	m.keepIdentity()
 	isRunning := instanceops.IsActive(m.source.StatusCode)
+	m.verify, m.post.Source.AllowInconsistent = true, isRunning
 	if isRunning { // a refresh follows, which delete protection would prevent
-		m.post.Source.AllowInconsistent = true
+		if err := m.warnUnverified(ctx); err != nil {
+			return err
+		}
 		m.protection, m.post.Config[protectionKey] = m.post.Config[protectionKey], "false"
 	}
 	if err := m.transfer(ctx); err != nil {
@@ -76,6 +79,9 @@ func moveToRemote(ctx context.Context, a *cli.App, source, destination string, f
 		if copied, err = m.switchOver(ctx); err != nil {
 			return m.rollBack(ctx, err)
 		}
+	}
+	if err := m.checkSnapshotsArrived(ctx, copied); err != nil {
+		return fmt.Errorf("The instance is on the target, but %s was not deleted: %w", source, err)
 	}
 	instanceops.AttachmentsOf(a, source, &m.source.Instance).WarnNotCopied(destination, f.project)
 	if err := m.deleteSource(ctx, copied); err != nil {
@@ -100,6 +106,16 @@ func (m *remoteMove) checkSource(ctx context.Context, stateless bool) error {
 		return checkRestartable(&full.Instance)
 	}
 	return nil
+}
+
+// warnUnverified warns of a source that cannot verify every part of a running instance's move.
+func (m *remoteMove) warnUnverified(ctx context.Context) error {
+	server, _, err := m.Source.Server(ctx)
+	if err == nil && !slices.Contains(server.APIExtensions, "migration_verify") {
+		m.app.Warnf("the source runs an earlier release, which may not verify the copy of a running instance; to avoid that, upgrade it, " +
+			"or stop the instance before its move")
+	}
+	return err
 }
 
 // checkRestartable rejects a running instance that would start on neither side, or on outdated copies of its volumes.
@@ -141,7 +157,7 @@ func (m *remoteMove) switchOver(ctx context.Context) (*api.InstanceFull, error) 
 	if err != nil {
 		return nil, err
 	}
-	m.post.Source.Refresh = true
+	m.post.Source.Refresh, m.post.Source.AllowInconsistent = true, false
 	if err := m.transfer(ctx); err != nil {
 		return nil, err
 	}
@@ -217,6 +233,38 @@ func (m *remoteMove) restartSource(ctx context.Context) error {
 		err = instanceops.SetEphemeral(ctx, m.app, m.Source, m.name, true)
 	}
 	return err
+}
+
+// checkSnapshotsArrived compares the target's own list of snapshots with those of the source as it was copied.
+func (m *remoteMove) checkSnapshotsArrived(ctx context.Context, copied *api.InstanceFull) error {
+	if m.post.Source.InstanceOnly || len(copied.Snapshots) == 0 {
+		return nil
+	}
+	arrived, err := m.target.InstanceFull(ctx, m.post.Name)
+	if err != nil {
+		return err
+	}
+	now, err := m.Source.InstanceFull(ctx, m.name)
+	if err != nil {
+		return err
+	}
+	if name := lostSnapshot(copied, now, arrived); name != "" {
+		return api.Errorf(api.CopyDiffers, "the copy lacks the snapshot %q", name).WithHint("compare the two instances, and delete one of them")
+	}
+	return nil
+}
+
+// lostSnapshot returns the name of a snapshot that the source had when it was copied, has now, and that has not arrived; "" if there is
+// none. The target may have deleted one that has expired.
+func lostSnapshot(copied, now, arrived *api.InstanceFull) string {
+	for _, s := range copied.Snapshots {
+		isSame := func(other api.InstanceSnapshot) bool { return other.Name == s.Name }
+		hasExpired := s.ExpiresAt.Unix() > 0 && s.ExpiresAt.Before(time.Now())
+		if slices.ContainsFunc(now.Snapshots, isSame) && !slices.ContainsFunc(arrived.Snapshots, isSame) && !hasExpired {
+			return s.Name
+		}
+	}
+	return ""
 }
 
 // deleteSource deletes the source, unless it has run or changed since it was copied.

@@ -29,3 +29,17 @@ func TestSourceOfARemoteMoveIsKeptIfItHasChanged(t *testing.T) {
 		}
 	}
 }
+
+func TestSourceOfARemoteMoveIsKeptIfASnapshotHasNotArrived(t *testing.T) {
+	with := func(snapshots ...api.InstanceSnapshot) *api.InstanceFull {
+		return &api.InstanceFull{Snapshots: snapshots}
+	}
+	kept, expired := api.InstanceSnapshot{Name: "kept"}, api.InstanceSnapshot{Name: "expired"}
+	expired.ExpiresAt = time.Unix(1, 0)
+	if got := lostSnapshot(with(expired, kept), with(expired, kept), with()); got != "kept" {
+		t.Errorf("an empty copy lacks %q", got)
+	}
+	if got := lostSnapshot(with(kept), with(kept), with(kept)) + lostSnapshot(with(kept), with(), with()); got != "" {
+		t.Errorf("a snapshot that has arrived, or was deleted, counts as lost: %q", got)
+	}
+}

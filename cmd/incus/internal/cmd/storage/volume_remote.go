@@ -3,9 +3,11 @@ package storage
 import (
 	"context"
 	"fmt"
+	"path"
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 
 	"incusd/api"
 	"incusd/client"
@@ -63,6 +65,9 @@ func moveVolumeToRemote(ctx context.Context, a *cli.App, from, volume, to, name 
 	if err := r.transfer(ctx); err != nil {
 		return err
 	}
+	if err := r.checkSnapshotsArrived(ctx); err != nil {
+		return fmt.Errorf("The volume is on the target, but %s/%s was not deleted: %w", from, volume, err)
+	}
 	if err := r.deleteSource(ctx, copied); err != nil {
 		return fmt.Errorf("The volume is complete on the target, but %s/%s was not deleted: %w", from, volume, err)
 	}
@@ -98,6 +103,31 @@ func (r remoteVolumeCopy) checkMovable(ctx context.Context) (now movedState, err
 	now.put = volume.StorageVolumePut
 	now.snapshots, err = r.Source.StorageVolumeSnapshots(ctx, pool, name)
 	return now, err
+}
+
+// checkSnapshotsArrived compares the target's own list of snapshots with that of the source. The target may have deleted one that has
+// expired.
+func (r remoteVolumeCopy) checkSnapshotsArrived(ctx context.Context) error {
+	if r.source.VolumeOnly {
+		return nil
+	}
+	arrived, err := r.Target.StorageVolumeSnapshots(ctx, r.pool, r.post.Name)
+	if err != nil {
+		return err
+	}
+	originals, err := r.Source.StorageVolumeSnapshots(ctx, r.source.Pool, r.source.Name)
+	if err != nil {
+		return err
+	}
+	for _, s := range originals {
+		name := path.Base(s.Name) // it may begin with that of the volume
+		isCopy := func(other api.StorageVolumeSnapshot) bool { return path.Base(other.Name) == name }
+		hasExpired := s.ExpiresAt != nil && s.ExpiresAt.Unix() > 0 && s.ExpiresAt.Before(time.Now())
+		if !slices.ContainsFunc(arrived, isCopy) && !hasExpired {
+			return api.Errorf(api.CopyDiffers, "the copy lacks the snapshot %q", name).WithHint("compare the two volumes, and delete one of them")
+		}
+	}
+	return nil
 }
 
 // deleteSource deletes the source, unless it has changed since it was copied.
