@@ -2,9 +2,9 @@ package offsite_test
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
@@ -21,6 +21,19 @@ import (
 // tenantFile returns the path of a file in the volume of addTenant.
 func (c *cluster) tenantFile(project string) string {
 	return filepath.Join(c.owner.Dir(), "storage-pools/local/custom", project+"_tenant-data", "file")
+}
+
+// deleteTenantsInstance lets the project have a disk limit, which a dir pool refuses for a root disk.
+func (c *cluster) deleteTenantsInstance(project string) {
+	c.t.Helper()
+	c.must(c.first.Run(c.Context(), "PUT", "/1.0/instances/web/state?project="+project, api.InstanceStatePut{Action: "stop", Force: true}))
+	c.must(c.first.Run(c.Context(), "DELETE", "/1.0/instances/web?project="+project, nil))
+}
+
+func randomData(size int) []byte {
+	data := make([]byte, size)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(data)
+	return data
 }
 
 func (c *cluster) plantSparse(path string, length int64) {
@@ -128,21 +141,37 @@ func TestAdministratorsSparseFileIsBackedUpWhileTheMaintenanceWaitsWithoutItsWin
 	})
 }
 
+func TestTrialRestoreOfATenantsFilesIsLimitedInAnyPool(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		fixture.MustCreatePool(t, c.first, "scratch")
+		red := c.addTenant("red", api.ConfigMap{"restricted.backups": "allow"})
+		c.deleteTenantsInstance("red")
+		c.must(os.WriteFile(c.tenantFile("red"), randomData(5<<20), 0o600))
+		c.set(fixture.CustomVolumes+"/tenant-data?project=red", api.ConfigMap{"size": "1MiB"})
+		c.set("/1.0/projects/red", api.ConfigMap{"limits.disk": "10MiB"})
+		c.must(c.tryBackUp(red, "tenant-data"))
+		try := func(pool string) error {
+			post := api.BackupRepositoryStatePost{Action: api.RepositoryVerify, Restore: true, Pool: pool}
+			return c.await(c.api)(c.api.RunOnBackupRepository(c.Context(), "offsite", post))
+		}
+		requireReason(t, try("scratch"), api.ProjectLimit, "volume tenant-data")
+		fixture.RequireMentions(t, try(""), api.BackupTooLarge)
+	})
+}
+
 func TestRestoreOfAVolumeStopsAtTheSizeThatTheProjectCounts(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		red := c.addTenant("red", api.ConfigMap{"restricted.backups": "allow"})
-		data := make([]byte, 3<<20)
-		rand.Read(data)
-		c.must(os.WriteFile(c.tenantFile("red"), data, 0o600))
+		c.must(os.WriteFile(c.tenantFile("red"), randomData(5<<20), 0o600))
 		c.must(c.tryBackUp(red, "web"))
 		b := c.backups(red, "web")[0]
 		restore := func(post api.OffsiteRestorePost) error {
 			post.VolumeID = b.Volumes[0].SubjectID
 			return c.await(red)(red.RestoreOffsiteBackup(c.Context(), "offsite", b.ID, post))
 		}
-		c.must(c.first.Run(c.Context(), "PUT", "/1.0/instances/web/state?project=red", api.InstanceStatePut{Action: "stop", Force: true}))
-		c.must(c.first.Run(c.Context(), "DELETE", "/1.0/instances/web?project=red", nil))
+		c.deleteTenantsInstance("red")
 		c.set(fixture.CustomVolumes+"/tenant-data?project=red", api.ConfigMap{"size": "1MiB"})
 		c.must(restore(api.OffsiteRestorePost{Replace: true})) // a dir pool ignores the size
 
@@ -157,6 +186,6 @@ func TestRestoreOfAVolumeStopsAtTheSizeThatTheProjectCounts(t *testing.T) {
 				t.Errorf("the hint is %q, want %q", got, hint)
 			}
 		}
-		c.must(restore(api.OffsiteRestorePost{Name: "copy", Copy: true, Config: api.ConfigMap{"size": "4MiB"}}))
+		c.must(restore(api.OffsiteRestorePost{Name: "copy", Copy: true, Config: api.ConfigMap{"size": "6MiB"}}))
 	})
 }

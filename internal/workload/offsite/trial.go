@@ -122,15 +122,15 @@ func (t *trial) tryBackup(ctx context.Context, b *Backup, subjects []string) err
 // tryVolume restores the root disk or custom volume p with its current size and options. Its files can need more space than they had
 // when they were backed up, because a backup does not keep reflinks. Another pool says nothing about that, and gets a generous size.
 func (t *trial) tryVolume(ctx context.Context, b *Backup, p state.SnapshotParent, create storage.Creator) error {
-	const mebibyte = 1 << 20
 	pool := cmp.Or(t.pool, p.Pool)
 	options := t.optionsOf(p, pool)
 	if pool != p.Pool {
-		delete(options, "size")
-		if on, ok := t.view.Pool(pool); ok && (on.Type == "lvm" || on.Config["volume.size"] != "") { // the default size may be too small
-			collect.Put(&options, "size", strconv.FormatInt(b.Size/mebibyte*3/2+512, 10)+"MiB")
+		collect.Put(&options, "size", t.sizeInOtherPool(b, p, pool))
+		err := t.inTemporaryVolume(ctx, pool, options, create)
+		if errors.Is(err, storage.ErrSizeExceeded) {
+			return api.AsError(err).WithHint("omit --storage, to try it in its own pool")
 		}
-		return t.inTemporaryVolume(ctx, pool, options, create)
+		return err
 	}
 	switch err := t.inTemporaryVolume(ctx, pool, options, create); {
 	case errors.Is(err, storage.ErrSizeExceeded):
@@ -141,6 +141,26 @@ func (t *trial) tryVolume(ctx context.Context, b *Backup, p state.SnapshotParent
 		t.fitting[p.ID] = b.ID
 	}
 	return nil
+}
+
+// sizeInOtherPool returns the size for the trial restore of p in a pool that is not its own; "" for none. Under a project's disk limit
+// it is in proportion to the size of p, so that a tenant's files cannot fill that pool.
+func (t *trial) sizeInOtherPool(b *Backup, p state.SnapshotParent, pool string) string {
+	const mebibyte, overhead = 1 << 20, 512 // in MiB, for a file system of its own
+	on, ok := t.view.Pool(pool)
+	hasOwnSize := ok && (on.Type == "lvm" || on.Config["volume.size"] != "") // the default size may be too small
+	isLimited := p.Size > 0 && t.view.LimitsDisk(p.Project, p.Pool)
+	size := b.Size / mebibyte * 3 / 2
+	if isLimited {
+		size = inflationFactor * ((p.Size-1)/mebibyte + 1)
+	}
+	switch {
+	case hasOwnSize && (on.Type == "lvm" || !isLimited):
+		size += overhead
+	case !isLimited:
+		return ""
+	}
+	return strconv.FormatInt(size, 10) + "MiB"
 }
 
 // optionsOf returns the options that decide how much fits into the root disk or custom volume p, as far as a pool supports them.
