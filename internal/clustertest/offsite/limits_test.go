@@ -189,3 +189,52 @@ func TestRestoreOfAVolumeStopsAtTheSizeThatTheProjectCounts(t *testing.T) {
 		c.must(restore(api.OffsiteRestorePost{Name: "copy", Copy: true, Config: api.ConfigMap{"size": "6MiB"}}))
 	})
 }
+
+func TestTenantRestoresTwoVolumesAtOnce(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		red := c.addTenant("red", api.ConfigMap{"restricted.backups": "allow"})
+		c.must(c.tryBackUp(red, "web"))
+		b := c.backups(red, "web")[0]
+		var begun atomic.Int32
+		release := make(chan struct{})
+		c.Restic.SetHook(func(_ context.Context, method string, _ restic.Repository) error {
+			if method == "Restore" {
+				begun.Add(1)
+				<-release
+			}
+			return nil
+		})
+		var operations []*api.Operation
+		for n := range 5 {
+			post := api.OffsiteRestorePost{VolumeID: b.Volumes[0].SubjectID, Name: fmt.Sprint("copy", n), Copy: true}
+			op, err := red.RestoreOffsiteBackup(c.Context(), "offsite", b.ID, post)
+			c.must(err)
+			operations = append(operations, op)
+		}
+		time.Sleep(5 * time.Second)
+		if begun.Load() != 2 {
+			t.Errorf("%d restores write at once", begun.Load())
+		}
+		close(release)
+		for _, op := range operations {
+			c.must(c.await(red)(op, nil))
+		}
+	})
+}
+
+func TestOverdueMaintenanceKeepsItsWindowWhileItWaits(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		c.startEndlessBackup(c.api)
+		c.skip(8 * 24 * time.Hour)
+		for range 12 {
+			r, err := c.first.View().BackupRepository("offsite")
+			c.must(err)
+			if !r.Window.IsOpen(c.now()) {
+				t.Fatal("new backups can keep the repository from ever being maintained")
+			}
+			time.Sleep(10 * time.Second)
+		}
+	})
+}
