@@ -47,6 +47,9 @@ func (t *transport) sendHeartbeat(id string, args *raft.AppendEntriesRequest, re
 	congestible := !c.nonVoter && !c.transfer.IsZero()
 	distant := !c.nonVoter && c.roundTrip > election/2
 	t.mu.Unlock()
+	for ; pending != nil && !distant && len(pending.answers) > 0; pending.count-- {
+		<-pending.answers // it would take the place of a heartbeat that the peer is waiting for
+	}
 	if pending == nil || pending.term != args.Term || pending.count == 0 {
 		if !congestible && !distant {
 			return t.exchange(id, args, resp)

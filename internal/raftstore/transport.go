@@ -69,8 +69,8 @@ func newTransport(s *Store) *transport {
 	}
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream:          t.streams,
-		MaxPool:         maxPendingHeartbeats + 1, // and one for entries
-		MaxRPCsInFlight: 1,                        // no pipelining: it gains nothing here, and every answer is seen
+		MaxPool:         3,
+		MaxRPCsInFlight: 1, // no pipelining: it gains nothing here, and every answer is seen
 		Timeout:         s.cfg.Timing.Call,
 		Logger:          newRaftLog(s.cfg.Logger),
 	})

@@ -150,7 +150,8 @@ func (s *Store) probeIfDue(members int) *writeProbe {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	proven := time.Since(s.fsm.lastApply()) < writeProofAge && time.Since(w.succeeded) < writeProofAge*time.Duration(members)
-	if proven && !w.doubted && !s.reserve.full() {
+	mayRefuse := s.reserve.full() && s.IsLeader()
+	if proven && !w.doubted && !mayRefuse {
 		return nil
 	}
 	if p := w.probe; p != nil && wait.IsClosed(p.done) && time.Since(p.ended) < writeProbePause {
