@@ -19,8 +19,8 @@ func (r *Renewer) installForRejoin(ctx context.Context) error {
 		file, _ := r.keys.files(suppliedPair)
 		r.env.Log.Warn("the rejoin replaces the supplied server certificate; keeping a copy", "file", file)
 	}
-	next := r.keys.loadOptional(rejoinPair) // the token may still be bound to the key of an earlier attempt
-	if next == nil {
+	next := r.keys.loadOptional(rejoinPair)                         // the token may still be bound to the key of an earlier attempt
+	if next == nil || next.Fingerprint() == current.Fingerprint() { // the cluster has refused that one too
 		var err error
 		if next, err = r.keys.Generate(); err != nil {
 			return err
@@ -29,8 +29,10 @@ func (r *Renewer) installForRejoin(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := current.Save(r.keys.files(formerPair)); err != nil {
-		return err
+	if !r.keys.Rejoining() { // otherwise current is already the key of an attempt
+		if err := current.Save(r.keys.files(formerPair)); err != nil {
+			return err
+		}
 	}
 	return r.runStep(ctx, stepInstall, next)
 }
