@@ -34,6 +34,9 @@ func (s *Server) clusterGet(c *call, view *raftstore.View) (reply, error) {
 // clusterPut bootstraps a cluster, joins one or leaves one: PUT /1.0/cluster. Mistakes that can be seen in advance
 // are refused at once; the rest runs as an operation.
 func (s *Server) clusterPut(c *call, req api.ClusterPut) (reply, error) {
+	if c.isStandIn() { // this route ignores target=
+		return reply{}, s.errStandIn().WithHint("run the command on the member's host")
+	}
 	if !req.Enabled {
 		return s.leave(c, &req)
 	}

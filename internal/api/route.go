@@ -123,7 +123,7 @@ func routeTable() []Route {
 		{"PATCH", "/1.0", administrators, thisMember, withBody((*Server).serverPatch)},
 
 		{"GET", "/1.0/cluster", trusted | Joiner, anyMember, withView((*Server).clusterGet)},
-		{"PUT", "/1.0/cluster", administrators, provisioning, ofNamedMember(confirmed(withBody((*Server).clusterPut)))},
+		{"PUT", "/1.0/cluster", administrators, provisioning, confirmed(withBody((*Server).clusterPut))},
 		{"PUT", "/1.0/cluster/certificate", administrators, anyMember, withBody((*Server).clusterCertificatePut)},
 		{"GET", "/1.0/cluster/members", trusted, anyMember, (*Server).membersGet},
 		{"POST", "/1.0/cluster/members", administrators, anyMember, withBody((*Server).membersPost)},

@@ -41,7 +41,10 @@ func TestMemberAndRemoteSurviveARenewalOfAllOtherHosts(t *testing.T) {
 	away.spawn() // without a quorum it does not become ready
 	away.await("incus profile create p", "offline while the others were replaced")
 	laptop.sh("incus profile create second:p", `^Profile p created\nWarning: 192.0.2.102:8443 was skipped: No quorum[^\n]*$`)
-	laptop.sh("! incus config set second: core.bgp_routerid=10.0.0.2", `concerns a single member, and "fresh" has answered`)
+	laptop.incus("remote", "set-urls", "second", away.address, fresh.address)
+	for range 2 { // the first refusal must not make fresh the remote's own member
+		laptop.sh("! incus config set second: core.bgp_routerid=10.0.0.2", `concerns a single member, and "fresh" has answered`)
+	}
 	fresh.sh("incus cluster rotate-key --yes", "")
 	away.await("incus cluster doctor", `member_stranded: .*192.0.2.103.*\n.*incus cluster replace away`)
 	fresh.await("incus cluster doctor", `member_refuses: .*\n.*incus cluster replace away`)

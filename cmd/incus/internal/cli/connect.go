@@ -173,6 +173,9 @@ func (a *App) TLSRemote(conn *Connection, pinned *x509.Certificate, own *conf.Cl
 		Name: conn.Name, Pinned: pinned, Connected: conn.recordPeer, Moved: conn.recordEndorsed, Members: conn.recordMembers,
 		LeftOut: func(address string, cause error) {
 			conn.skipped.Store(true)
+			if errors.Is(cause, api.NoQuorum) {
+				conn.lackedQuorum.Store(true)
+			}
 			a.Warnf("%s was skipped: %v", address, cause)
 		},
 	}
