@@ -63,6 +63,8 @@ type JoinReport struct {
 	// ClusterID is the ID of the cluster. Version is the version of the member that answers.
 	ClusterID string `json:"cluster_id"`
 	Version   string `json:"version"`
+	// BootstrapID identifies the bootstrap of the cluster; "" if that was before release 0.5.0.
+	BootstrapID string `json:"bootstrap_id,omitempty"`
 	// Time is the wall clock of the member that answers.
 	Time time.Time `json:"time"`
 	// MemberConfig lists the member-specific keys that the server must give; never null.
@@ -84,9 +86,8 @@ type JoinReport struct {
 	Witness bool `json:"witness,omitempty"`
 	// Offline is the ID of the member to replace if it is merely offline, and would resume its place by reconnecting.
 	Offline string `json:"offline,omitempty"`
-	// FormerMembers are the IDs of the members that the cluster has had, also before a restore, and of the one to replace. A
-	// server that knows one of them has belonged to this cluster. They are sent only for a replacement token, and an older
-	// member omits them.
+	// FormerMembers are the IDs of the members that the cluster has had, also before a restore. A server that knows one of
+	// them has belonged to this cluster. They are sent only for a replacement token, and an older member omits them.
 	FormerMembers []string `json:"former_members,omitempty"`
 }
 

@@ -57,6 +57,7 @@ func (s *Admissions) Preflight(ctx context.Context, caller, source string, req J
 	report := &JoinReport{
 		Name:         a.name,
 		ClusterID:    view.Cluster().ID,
+		BootstrapID:  view.Cluster().BootstrapID,
 		Version:      api.Version,
 		Time:         s.env.Now().UTC(),
 		MemberConfig: s.inventory.MemberConfig(view, s.env.Store.ID()),
@@ -75,28 +76,14 @@ func (s *Admissions) Preflight(ctx context.Context, caller, source string, req J
 		}
 	}
 	if report.Replacement {
-		report.FormerMembers = formerMembers(view, a.replaces())
+		for _, r := range view.Tombstones() {
+			report.FormerMembers = append(report.FormerMembers, r.ID)
+		}
 	}
 	if a.token != nil && a.token.Witness {
 		report.Witness, report.MemberConfig, report.Entities = true, []api.ClusterMemberConfigKey{}, []api.JoinEntity{}
 	}
 	return report, nil
-}
-
-// maxReportedRetired limits the retired IDs in a JoinReport.
-const maxReportedRetired = 500
-
-// formerMembers returns JoinReport.FormerMembers. replaced is the member that the token replaces, or "".
-func formerMembers(view *raftstore.View, replaced string) []string {
-	ids := view.RetiredIDs(maxReportedRetired)
-	for _, r := range view.Tombstones() {
-		ids = append(ids, r.ID)
-	}
-	if replaced != "" {
-		ids = append(ids, replaced)
-	}
-	slices.Sort(ids)
-	return slices.Compact(ids)
 }
 
 // An applicant is a server that asks to join, and the problems that were found with it.

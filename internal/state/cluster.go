@@ -19,6 +19,9 @@ type Cluster struct {
 	Incarnation int    `json:"incarnation"`
 	// Enabled is false for a standalone server, which is a cluster of one without a name.
 	Enabled bool `json:"enabled"`
+	// BootstrapID differs even between clusters whose first members came from one disk image, which share ID and that member's
+	// ID. It survives a restore. It is empty if the cluster was bootstrapped before command version 5.
+	BootstrapID string `json:"bootstrap_id,omitempty"`
 	// Certificate and Key are the PEM of the cluster's key pair; empty while standalone.
 	Certificate string `json:"certificate,omitempty"`
 	Key         string `json:"key,omitempty"`
@@ -141,6 +144,9 @@ func applyClusterEnable(tx *transaction, b *ClusterEnable) (any, error) {
 	m.Name, m.Address = b.Name, b.Address
 	memberTable.put(tx, m)
 	c.Enabled, c.Certificate, c.Key = true, b.Certificate, b.Key
+	if tx.has(FeatureBootstrapID) {
+		c.BootstrapID = hashOf(b.Certificate, tx.now)
+	}
 	clusterTable.put(tx, &c)
 	tx.emit("cluster-enabled", source("/1.0/cluster", m.Name), nil)
 	return nil, nil

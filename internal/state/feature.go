@@ -92,6 +92,7 @@ const (
 // Features of command version 5. It is unreleased, so new features belong here.
 const (
 	FeatureBackupOutcomes Feature = 5 // every backup is recorded and compared with its repository; a rebuilt cluster marks its own
+	FeatureBootstrapID    Feature = 5 // Cluster.BootstrapID
 	FeatureNameCase       Feature = 5 // a new member name may not differ from another one only in case
 )
 

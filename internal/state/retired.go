@@ -34,15 +34,6 @@ func (tx *transaction) retire(id string) {
 	}
 }
 
-// RetiredIDs returns the latest n IDs of servers that are no longer members, or never became one.
-func (v *View) RetiredIDs(n int) (ids []string) {
-	all := retiredTable.list(v.txn, primary)
-	for _, r := range all[max(len(all)-n, 0):] {
-		ids = append(ids, r.ID)
-	}
-	return ids
-}
-
 // idUsed reports whether a member has or had that ID.
 func (tx *readTx) idUsed(id string) bool {
 	if _, ok := memberTable.get(tx.Txn, primary, id); ok {

@@ -56,19 +56,27 @@ func (l *Lifecycle) vetJoin(report *api.JoinReport, presented *x509.Certificate)
 		"or bootstrap a cluster on this server: incus cluster enable NAME")
 }
 
-// sharesHistory reports whether the cluster of report is this server's cluster, or was restored or rebuilt from it. The
-// cluster's ID is weak evidence: a restore changes it, and clusters that were bootstrapped from one disk image share it. Names
-// prove nothing: many clusters have a "node2" and a pool "local".
+// sharesHistory reports whether the cluster of report is this server's cluster, or was restored or rebuilt from it. A cluster
+// that was rebuilt from its pools has nothing else in common with its predecessor.
 func (l *Lifecycle) sharesHistory(report *api.JoinReport, presented *x509.Certificate) bool {
 	view := l.current.Local()
 	isKnown := func(id string) bool { return id == l.current.ID() || view.MemberName(id) != "" }
-	hasOnlyID := len(report.FormerMembers) == 0 // as from an older member
-	if hasOnlyID && report.ClusterID == view.Cluster().ID || slices.ContainsFunc(report.FormerMembers, isKnown) || l.sharesEntity(report) {
+	return continues(report, presented, view.Cluster(), isKnown) || l.sharesEntity(report)
+}
+
+// continues reports whether the cluster of report is own, or was restored from it. isKnown recognizes the member IDs of own. A
+// restore changes the cluster's ID, and names prove nothing: many clusters have a "node2".
+func continues(report *api.JoinReport, presented *x509.Certificate, own state.Cluster, isKnown func(id string) bool) bool {
+	if own.BootstrapID != "" && report.BootstrapID != "" {
+		return own.BootstrapID == report.BootstrapID
+	}
+	if report.ClusterID == own.ID || slices.ContainsFunc(report.FormerMembers, isKnown) {
 		return true
 	}
-	// A restore or recovery keeps the certificate, but a supplied one may serve several clusters.
-	own, err := trust.ParseCertificate(view.Cluster().Certificate)
-	return err == nil && !view.Cluster().Supplied && own.Equal(presented)
+	// An older member lists no former members, and the member that was restored is not among them. A restore keeps the
+	// certificate, but a supplied one may serve several clusters.
+	cert, err := trust.ParseCertificate(own.Certificate)
+	return err == nil && !own.Supplied && cert.Equal(presented)
 }
 
 // sharesEntity reports whether this server uses a pool or network of the cluster of report.

@@ -58,11 +58,14 @@ func TestMemberRefusesTheTokenOfAClusterFromTheSameDiskImage(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		err := member.Join(c.Context(), fixture.ReplacementToken(theirs, "second"))
 		fixture.RequireMentions(t, err, "belongs to another cluster")
+
+		restored := fixture.RestoreWithout(c, theirs) // its former members include the first one
+		err = member.Join(c.Context(), fixture.ReplacementToken(restored, "second"))
+		fixture.RequireMentions(t, err, "belongs to another cluster")
 	})
 }
 
-// The restored cluster has another ID and certificate, and no pool that could identify the server. That leaves the server's
-// member ID if it is in the backup, and otherwise that of the restored member.
+// The restored cluster has another ID and certificate, and no pool that could identify the server.
 func TestServerWithoutPoolsReturnsToARestoredCluster(t *testing.T) {
 	for name, inBackup := range map[string]bool{"in the backup": true, "joined after the backup": false} {
 		t.Run(name, func(t *testing.T) {
