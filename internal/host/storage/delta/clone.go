@@ -114,20 +114,14 @@ func (c *cloner) directory(d dirSet, buffer []byte) error {
 	if err := unix.Fstat(d.from, &s); err != nil {
 		return err
 	}
-	m, err := node{fd: d.from}.read(&s, buffer)
-	if err != nil {
-		return err
-	}
 	names, err := readNames(d.from, buffer)
 	if err != nil {
 		return err
 	}
-	if err := c.live.removeOthers(d, names, buffer); err != nil {
-		return err
-	}
 	var helpers sync.WaitGroup
-	for ; len(names) > cloneBatch; names = names[cloneBatch:] {
-		batch := names[:cloneBatch]
+	rest := names
+	for ; len(rest) > cloneBatch; rest = rest[cloneBatch:] {
+		batch := rest[:cloneBatch]
 		select {
 		case own := <-c.idle:
 			own = slices.Grow(own[:0], runSize)[:runSize]
@@ -139,15 +133,30 @@ func (c *cloner) directory(d dirSet, buffer []byte) error {
 			c.entries(d, batch, buffer)
 		}
 	}
-	c.entries(d, names, buffer)
+	c.entries(d, rest, buffer)
 	helpers.Wait()
 	if err := context.Cause(c.ctx); err != nil {
 		return err
 	}
-	if err := (node{fd: d.to}).write(m, buffer); err != nil {
+	if !c.live.has(d.at, &s) { // otherwise its names and its metadata are those of the previous pass
+		if err := c.finishDirectory(d, &s, names, buffer); err != nil {
+			return err
+		}
+	}
+	c.live.record(d.at, &s)
+	return copyTimes(d.to, ".", &s)
+}
+
+// finishDirectory comes after the entries, which would inherit the default ACL.
+func (c *cloner) finishDirectory(d dirSet, s *unix.Stat_t, names []string, buffer []byte) error {
+	if err := c.live.removeOthers(d, names, buffer); err != nil {
 		return err
 	}
-	return copyTimes(d.to, ".", &s)
+	m, err := node{fd: d.from}.read(s, buffer)
+	if err != nil {
+		return err
+	}
+	return node{fd: d.to}.write(m, buffer)
 }
 
 // copyTimes gives an entry of a directory the access and modification time in s.
@@ -171,7 +180,7 @@ func readNames(dir int, buffer []byte) (names []string, err error) {
 // descends into a subdirectory, which bounds the open files of a goroutine.
 func (c *cloner) entries(d dirSet, names []string, buffer []byte) {
 	var files []*pendingFile
-	others := map[string]*unix.Stat_t{}
+	var others []func() // in the order of the directory, in which an earlier copy has written them
 	for _, name := range names {
 		c.step(d, name, func() error {
 			var s unix.Stat_t
@@ -179,7 +188,7 @@ func (c *cloner) entries(d dirSet, names []string, buffer []byte) {
 				return err
 			}
 			if !isType(s.Mode, unix.S_IFREG) || s.Nlink != 1 {
-				others[name] = new(s)
+				others = append(others, func() { c.step(d, name, func() error { return c.entry(d, name, &s, buffer) }) })
 				return nil
 			}
 			if kept, err := c.live.keepOrRemove(d, name, &s); kept || err != nil {
@@ -196,8 +205,8 @@ func (c *cloner) entries(d dirSet, names []string, buffer []byte) {
 		c.step(d, f.name, func() error { return c.file(d, f, buffer) })
 		f.close()
 	}
-	for name, s := range others {
-		c.step(d, name, func() error { return c.entry(d, name, s, buffer) })
+	for _, copyOther := range others {
+		copyOther()
 	}
 }
 

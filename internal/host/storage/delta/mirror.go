@@ -83,9 +83,12 @@ func (p *pass) postpones(s *unix.Stat_t) bool {
 	return true
 }
 
-// record tells the next pass that the target has an entry in the version with the status s.
+// has reports whether the previous pass has recorded an entry in the version with the status s.
+func (p *pass) has(at string, s *unix.Stat_t) bool { return p != nil && p.copied[p.key(at, s)] }
+
+// record tells the next pass that the target has an entry in the version with the status s, unless that is too recent.
 func (p *pass) record(at string, s *unix.Stat_t) {
-	if p == nil || p.asOf.IsZero() {
+	if p == nil || settledStamp(s, p.asOf) == (stamp{}) {
 		return
 	}
 	key := p.key(at, s)
@@ -100,7 +103,7 @@ func (p *pass) keepOrRemove(d dirSet, name string, s *unix.Stat_t) (kept bool, e
 		return false, nil
 	}
 	at := path.Join(d.at, name)
-	if !p.copied[p.key(at, s)] {
+	if !p.has(at, s) {
 		return false, removeAll(d.to, name)
 	}
 	p.record(at, s)

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"strconv"
 	"sync"
 	"testing"
 	"time"
@@ -32,6 +33,9 @@ func TestMirrorEqualsItsSourceWhateverHasChangedBetweenAndDuringItsPasses(t *tes
 	r, pairs := rand.New(rand.NewPCG(3, 4)), make([]pair, 20)
 	for n := range pairs {
 		pairs[n].source, pairs[n].target = t.TempDir(), t.TempDir()
+		for file := range 2 * cloneBatch {
+			must(t, os.WriteFile(filepath.Join(pairs[n].source, strconv.Itoa(file)), nil, 0o644))
+		}
 		for range 80 {
 			mutate(r, pairs[n].source)
 		}
