@@ -38,7 +38,8 @@ type repository struct {
 
 type snapshot struct {
 	restic.Snapshot
-	tree tree
+	tree   tree
+	parent string
 }
 
 // SetHook replaces the hook. nil removes it.
@@ -94,6 +95,14 @@ func (f *Fake) derive(url, id string, change func(*snapshot)) string {
 
 func (repo *repository) sort() {
 	slices.SortStableFunc(repo.snapshots, func(a, b snapshot) int { return a.Time.Compare(b.Time) })
+}
+
+// Parent returns the Backup.Parent with which an existing snapshot was taken.
+func (f *Fake) Parent(url, id string) string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	all := f.repositories[restic.RedactURL(url)].snapshots
+	return all[slices.IndexFunc(all, func(s snapshot) bool { return s.ID == id })].parent
 }
 
 // Remove deletes a repository, as if its disk were no longer mounted.
@@ -177,7 +186,7 @@ func (f *Fake) id(ctx context.Context, method string, r restic.Repository) (id s
 
 // Backup is restic.Client.Backup. It keeps directories, files and symbolic links, with their modes, owners and times.
 func (f *Fake) Backup(ctx context.Context, r restic.Repository, b restic.Backup) (restic.Snapshot, error) {
-	s := snapshot{Snapshot: restic.Snapshot{Time: time.Now().UTC(), Host: b.Host, Tags: slices.Clone(b.Tags)}}
+	s := snapshot{Snapshot: restic.Snapshot{Time: time.Now().UTC(), Host: b.Host, Tags: slices.Clone(b.Tags)}, parent: b.Parent}
 	if err := b.Validate(); err != nil {
 		return restic.Snapshot{}, err
 	}
