@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"slices"
 	"strings"
+	"time"
 
 	"incusd/api"
 )
@@ -238,6 +239,19 @@ func (l *logs) lastAudit() (last uint64) {
 		})
 	}
 	return last
+}
+
+// AuditCompleteSince returns the time from which on the audit log has lost no entry to eviction; false if there is no such time,
+// because the entries of restricted clients are not evicted in order.
+func (v *View) AuditCompleteSince() (time.Time, bool) {
+	mayHaveEvicted := func(p *auditPart) bool { return *p.size(&v.counts) > p.limit/2 }
+	switch {
+	case !v.Has(FeatureAudit), mayHaveEvicted(restrictedAudit):
+		return time.Time{}, false
+	case mayHaveEvicted(mainAudit):
+		return v.logs.audit[mainAudit.index].at(0).Entries[0].Time, true
+	}
+	return time.Time{}, true
 }
 
 // AuditAfter returns the entries of the audit log with a higher number, the oldest first. It does not read the others.

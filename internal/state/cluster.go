@@ -35,6 +35,8 @@ type Cluster struct {
 	RotateKey bool `json:"rotate_key,omitempty"`
 	// Restored is true if the cluster was restored from a backup. Command version 3 introduced it.
 	Restored bool `json:"restored,omitempty"`
+	// Gap is that of the latest restore. Command version 5 introduced it.
+	Gap Gap `json:"gap,omitzero"`
 	// BackupOrigin marks this cluster's backups in a repository. Unlike ID, it survives a restore. Command version 4 introduced it.
 	BackupOrigin string `json:"backup_origin,omitempty"`
 	// LeaseSeq is the sequence number of the leases of instances without a replication. Command version 3 introduced it.

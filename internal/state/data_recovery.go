@@ -70,6 +70,7 @@ func applyInstanceRecover(tx *transaction, b *InstanceRecover) (any, error) {
 		return nil, err
 	}
 	instanceTable.put(tx, i)
+	tx.settleLoss(i.ID)
 	if exists {
 		tx.emitInstance(i, "updated", map[string]any{"recovered": true})
 	} else {
@@ -137,6 +138,7 @@ func applyEntityRecover(tx *transaction, b *EntityRecover) (any, error) {
 		e, err = tx.recoveredPool(e, b)
 	case EntityVolume:
 		err = tx.recoveredVolume(e, b)
+		tx.settleLoss(e.ID)
 	default:
 		err = badRequest("Only storage pools and volumes can be recovered")
 	}

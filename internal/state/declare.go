@@ -20,7 +20,7 @@ var commands = byKind(
 	replicationReadinessCommands, replicationRoundCommands, replicationUndoCommands, replicationVerifyCommands,
 	rotationCommands, snapshotCommands, tokenCommands, upgradeCommands, warningCommands,
 	isolationCommands, objectCommands(), instanceImageUpdateCommands,
-	missingDataCommands, volumeReplaceCommands, poolRedefineCommands,
+	missingDataCommands, volumeReplaceCommands, poolRedefineCommands, lineageCommands, lossCommands,
 	backupRepositoryCommands, backupStatusCommands, backupWindowCommands,
 )
 

@@ -208,8 +208,11 @@ func (tx *transaction) endDiverged(id, phase string) (*DivergedCopy, error) {
 			WithHint("repair the pool, or discard the copy; see incus cluster doctor")
 	case d.Phase == DivergedPending:
 		name := view.MemberName(d.Member)
-		return nil, api.Errorf(api.Unavailable, "Member %q has not returned with the diverged copy yet", name).
-			WithHint("try again when it is online; if it is gone for good: incus cluster remove %s --force", name)
+		refusal := api.Errorf(api.Unavailable, "Member %q has not returned with the diverged copy yet", name)
+		if m, ok := view.MemberByName(name); ok && !m.unavailable() && tx.has(FeatureLostData) {
+			return nil, refusal.WithHint("it is online, and has yet to report the copy; try again in a moment")
+		}
+		return nil, refusal.WithHint("try again when it is online; if it is gone for good: incus cluster remove %s --force", name)
 	}
 	next := *d
 	next.Phase = phase

@@ -68,6 +68,9 @@ func applyEntityUpdate(tx *transaction, b *EntityUpdate) (any, error) {
 	if !e.Created && (global || b.Description != e.Description) {
 		return nil, badRequest("Cannot update %s global config when not in created state", e.kindName())
 	}
+	if tx.has(FeatureLostData) && e.Kind == EntityVolume && tx.view().LacksData(e.ID) {
+		return tx.updateRecord(e, b)
+	}
 	if err := tx.checkChange(e, global); err != nil {
 		return nil, err
 	}

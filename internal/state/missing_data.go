@@ -278,6 +278,21 @@ func (tx *transaction) emptyVolume(id string) (any, error) {
 	return e.Result(), nil
 }
 
+// updateRecord is "entity.update" for a custom volume without data, whose backup may need a larger size. No member has anything to
+// change, so the revision stays. The result is an EntityResult.
+func (tx *transaction) updateRecord(old *Entity, b *EntityUpdate) (any, error) {
+	e := old.Clone()
+	e.Description, e.Config = b.Description, WithoutEmpty(b.Config)
+	if err := tx.permitVolume(old, e); err != nil {
+		return nil, err
+	}
+	if err := tx.putEntity(e); err != nil {
+		return nil, err
+	}
+	tx.emitEntity(e, "updated", nil)
+	return tx.entityResult(e), nil
+}
+
 // checkRefillable rejects a record that has data, or whose replica the next round would overwrite with the refilled data.
 func (tx *readTx) checkRefillable(p SnapshotParent) error {
 	switch {

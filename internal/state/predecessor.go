@@ -206,10 +206,31 @@ func (tx *transaction) removeAwaited(r *Removed, force bool) error {
 
 // stopAwaiting deletes the remaining rows of an awaited member. The tombstone stays.
 func (tx *transaction) stopAwaiting(r *Removed) {
+	next := *r
+	next.Awaited = nil
+	next.Accounted = tx.recordLosses(r.ID, r.Name)
 	tx.dropInstances(r.ID)
 	tx.leaveEntities(r.ID)
 	tx.dropRelated(toMember, ruleInherit, r.ID)
-	next := *r
-	next.Awaited = nil
 	removedTable.put(tx, &next)
+}
+
+// followAwaited ends every command. It stops awaiting a member that has no instance or volume left, and whose name another member
+// has. No request can remove such a member, because its name means the other one.
+func (tx *transaction) followAwaited() {
+	mayHaveChanged := len(tx.parents) > 0 || tx.topics&topicMembers != 0
+	if !mayHaveChanged || !tx.has(FeatureLostData) || !clusterOf(tx.Txn).Restored {
+		return
+	}
+	view := tx.view()
+	for _, r := range view.AwaitedMembers() {
+		namesake, ok := view.MemberByName(r.Name)
+		if !ok || hasData(tx.Txn, r.ID) {
+			continue
+		}
+		if !namesake.Witness {
+			tx.takeOverForwards(r.ID, namesake.ID, nil)
+		}
+		tx.stopAwaiting(r)
+	}
 }

@@ -338,6 +338,7 @@ func applyProjectRename(tx *transaction, b *ProjectRename) (any, error) {
 	projectTable.put(tx, &next)
 	tx.moveProfiles(b.Name, b.NewName)
 	tx.moveGrants(b.Name, b.NewName)
+	tx.moveLosses(b.Name, b.NewName)
 	tx.emitProject(&next, "renamed", map[string]any{"old_name": b.Name})
 	return nil, nil
 }
@@ -356,6 +357,7 @@ func applyProjectDelete(tx *transaction, b *ProjectDelete) (any, error) {
 	tx.dropProfiles(b.Name)
 	projectTable.drop(tx, p)
 	tx.moveGrants(b.Name, "")
+	tx.moveLosses(b.Name, "")
 	tx.emitProject(p, "deleted", nil)
 	return nil, nil
 }

@@ -35,6 +35,8 @@ type Removed struct {
 	// Awaited is set if a restore dropped the member, until it returns or is removed. Its instances and volumes keep
 	// their rows meanwhile.
 	Awaited *MemberSettings `json:"awaited,omitempty"`
+	// Accounted says that each instance and volume that was dropped with the member has a Loss. Command version 5 introduced it.
+	Accounted bool `json:"accounted,omitempty"`
 }
 
 // A Removal describes the removal of a member while it is in progress.
@@ -281,6 +283,7 @@ func (tx *transaction) removeMember(m *Member) *Removed {
 	}
 	tx.endMovesOf(m.ID)
 	tx.promoteReplicasOf(m)
+	r.Accounted = tx.recordLosses(m.ID, m.Name)
 	tx.dropMember(m, "")
 	tx.dropInstances(m.ID)
 	if tx.has(FeatureForgetOrigin) && m.IsHandingOver() {

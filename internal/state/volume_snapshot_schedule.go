@@ -50,6 +50,7 @@ func (tx *transaction) followParents() {
 			}
 		}
 		tx.followBackups(id, p)
+		tx.followLineage(id, p)
 		switch row, ok := scheduleTable.get(tx.Txn, primary, id); {
 		case p.schedule() == "" && ok:
 			scheduleTable.drop(tx, row)

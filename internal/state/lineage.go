@@ -1,0 +1,106 @@
+package state
+
+import (
+	"slices"
+
+	"incusd/api"
+	"incusd/internal/collect"
+)
+
+// maxOrigins bounds the origins of one instance or custom volume. The oldest are forgotten first.
+const maxOrigins = 8
+
+// A Lineage says which instances or custom volumes a restored one continues. A restore gives what it creates a new ID, because a
+// server that returns may still have data under the former ID. The backups of an origin count as those of the subject.
+type Lineage struct {
+	Subject string `json:"subject"`
+	// Origins has subject IDs, the latest first.
+	Origins []string `json:"origins"`
+}
+
+var lineageTable = &table[Lineage]{
+	name:  "lineage",
+	topic: topicOther,
+	indexes: []index[Lineage]{
+		{name: primary, key: func(l *Lineage) string { return l.Subject }},
+		{name: "origin", keys: func(l *Lineage) []string { return l.Origins }},
+	},
+}
+
+// Origins returns the IDs of the instances or custom volumes that the subject was restored from.
+func (v *View) Origins(subject string) []string {
+	if l, ok := lineageTable.get(v.txn, primary, subject); ok {
+		return l.Origins
+	}
+	return nil
+}
+
+// FindByOrigin returns the instance or custom volume of a project that has an ID, or else the one that was restored from that ID.
+// It may be incomplete, but is not being deleted.
+func (v *View) FindByOrigin(project, id string) (SnapshotParent, bool) {
+	restored := collect.Map(lineageTable.list(v.txn, "origin", id), func(l *Lineage) string { return l.Subject })
+	for _, candidate := range append([]string{id}, restored...) {
+		if p, ok := v.SnapshotParent(candidate); ok && p.Project == project && !p.isDeleting() {
+			return p, true
+		}
+	}
+	return SnapshotParent{}, false
+}
+
+func (p SnapshotParent) isDeleting() bool {
+	return p.Instance != nil && p.Instance.Phase == InstanceDeleting || p.Volume != nil && p.Volume.Deleting
+}
+
+const KindLineageAdd = "lineage.add"
+
+var lineageCommands = []command{
+	declare(KindLineageAdd, FeatureLostData, applyLineageAdd,
+		requireProject(func(tx *readTx, b *LineageAdd) string { return tx.projectOfParent(b.Subject) })),
+}
+
+// LineageAdd is the body of "lineage.add": Subject is restored from a backup of Origin. It is rejected with Conflict if the project
+// has Origin, or another subject that was restored from it. So only one of two concurrent restores succeeds.
+type LineageAdd struct {
+	Subject string `json:"subject"`
+	Origin  string `json:"origin"`
+}
+
+func applyLineageAdd(tx *transaction, b *LineageAdd) (any, error) {
+	if err := checkKey("subject ID", b.Origin); err != nil {
+		return nil, err
+	}
+	view := tx.view()
+	p, ok := view.SnapshotParent(b.Subject)
+	if !ok {
+		return nil, api.Errorf(api.NotFound, "The instance or volume no longer exists")
+	}
+	if other, ok := view.FindByOrigin(p.Project, b.Origin); ok && other.ID != p.ID {
+		return nil, api.Errorf(api.Conflict, "The backup has been restored meanwhile, as the %s", other).
+			WithHint("for a second one, restore a copy with --as NAME")
+	}
+	origins := []string{b.Origin}
+	if l, ok := view.Loss(b.Origin); ok && l.Project == p.Project {
+		origins = collect.Union(origins, l.ids()...)
+	}
+	origins = collect.Union(origins, view.Origins(p.ID)...)
+	lineageTable.put(tx, &Lineage{Subject: p.ID, Origins: slices.Clip(origins[:min(len(origins), maxOrigins)])})
+	tx.followLineage(p.ID, p)
+	return nil, nil
+}
+
+// followLineage updates the rows that depend on an instance or volume that a command has changed. p is the zero value if it is gone.
+// A complete subject ends the loss of its origins, which therefore stay deleted if the subject is deleted later.
+func (tx *transaction) followLineage(id string, p SnapshotParent) {
+	l, ok := lineageTable.get(tx.Txn, primary, id)
+	switch {
+	case !ok:
+	case p.ID == "":
+		lineageTable.drop(tx, l)
+	case p.Ready:
+		for _, origin := range l.Origins {
+			if loss, isLost := tx.view().Loss(origin); !isLost || loss.Project == p.Project {
+				tx.settleLoss(origin)
+			}
+		}
+	}
+}
