@@ -144,6 +144,11 @@ type OffsiteRestorePost struct {
 	VolumeID string `json:"volume_id,omitempty"`
 	// Replace permits replacing the data of an existing instance or volume. A record without data is filled without it.
 	Replace bool `json:"replace,omitempty"`
+	// Overwrite is the subject ID of the existing instance or volume, if the backup is of another one. Without it, a restore writes
+	// only to the subject of the backup, or to what was restored from that.
+	Overwrite string `json:"overwrite,omitempty"`
+	// SkipVolumes has the subject IDs of those Volumes of an instance's backup that are neither restored nor attached.
+	SkipVolumes []string `json:"skip_volumes,omitempty"`
 	// DiskOnly keeps the configuration of an instance that is replaced.
 	DiskOnly bool `json:"disk_only,omitempty"`
 	// Copy creates a stopped instance with new addresses, and with copies of its volumes, beside the original.
@@ -172,6 +177,8 @@ type BackupStatus struct {
 	Project       string `json:"project" yaml:"project"`
 	BackupSubject `yaml:",inline"`
 	Location      string `json:"location" yaml:"location"`
+	// Origins has the subject IDs of the instances or volumes that it was restored from. Their backups count as its own.
+	Origins []string `json:"origins,omitempty" yaml:"origins,omitempty"`
 	// Repository, Schedule and Excluded are the values of its configuration keys.
 	Repository string `json:"repository" yaml:"repository"`
 	Schedule   string `json:"schedule" yaml:"schedule"`

@@ -105,6 +105,9 @@ var extensions = [][]string{
 	{ // Health checks, which Incus does not have.
 		"instance_healthcheck",
 	},
+	{ // The plan for missing instances and volumes, and restores that match by identity. Incus has no backup repositories.
+		"backup_missing",
+	},
 	{ // Logging targets of the type webhook.
 		"server_logging_webhook",
 	},

@@ -148,6 +148,68 @@ paths:
                         type: object
         default:
           $ref: '#/components/responses/Error'
+  /1.0/backup-missing:
+    get:
+      operationId: backup_missing_get
+      tags: [backup-missing]
+      summary: Plan the restore of the instances and custom volumes that the cluster lacks
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: all-projects
+          in: query
+          description: Include all projects. Cannot be combined with `project`.
+          schema: {type: boolean}
+        - name: repository
+          in: query
+          description: Use only this backup repository.
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Member for everything that has none.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        $ref: '#/components/schemas/MissingPlan'
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/backup-missing/{id}:
+    delete:
+      operationId: backup_missing_id_delete
+      tags: [backup-missing]
+      summary: Give up a lost instance or custom volume
+      description: 'Access: unrestricted clients.'
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: object
+        default:
+          $ref: '#/components/responses/Error'
   /1.0/backup-repositories:
     get:
       operationId: backup_repositories_get
@@ -8808,6 +8870,12 @@ components:
           type: string
         name:
           type: string
+        origins:
+          description: '`origins` has the subject IDs of the instances or volumes that it was restored from. Their backups count as its own.'
+          type: array
+          nullable: true
+          items:
+            type: string
         pool:
           description: '`pool` is empty for an instance.'
           type: string
@@ -11014,6 +11082,79 @@ components:
           nullable: true
           items:
             type: string
+    MissingItem:
+      description: A MissingItem is an instance or a custom volume that a cluster lacks. It has either a `restore` or a `problem`.
+      type: object
+      required: [project, subject_id, name, cause]
+      properties:
+        cause:
+          description: '`cause` is no-data, lost, newer, uncertain, unavailable or undecided.'
+          type: string
+        hint:
+          type: string
+        location:
+          description: '`location` is the name of the member that has or had it; empty if that is unknown.'
+          type: string
+        name:
+          type: string
+        pool:
+          description: '`pool` is empty for an instance.'
+          type: string
+        problem:
+          description: '`problem` is a sentence that says why it cannot be restored now, and `hint` the next step.'
+          type: string
+        project:
+          type: string
+        restore:
+          type: object
+          nullable: true
+          allOf:
+            - $ref: '#/components/schemas/MissingRestore'
+        subject_id:
+          description: '`subject_id` stays the same when the instance or volume is renamed or moved.'
+          type: string
+    MissingPlan:
+      description: 'A MissingPlan says what a cluster lacks, and how to restore that: GET /1.0/backup-missing.'
+      type: object
+      required: [items]
+      properties:
+        foreign:
+          description: '`foreign` counts the instances and volumes of other clusters that have backups, and have not been restored here.'
+          type: integer
+          format: int64
+        items:
+          description: '`items` are in the order in which to restore them. Those with a problem come last.'
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/MissingItem'
+        unreadable:
+          description: '`unreadable` has the error of each repository that could not be listed, by name. Further items may then be missing.'
+          type: object
+          nullable: true
+          additionalProperties:
+            type: string
+    MissingRestore:
+      description: A MissingRestore is the request that restores a MissingItem, in the item's project.
+      type: object
+      required: [backup, post]
+      properties:
+        backup:
+          $ref: '#/components/schemas/OffsiteBackup'
+        needs:
+          description: '`needs` has the subject IDs of earlier items. If the restore of one has failed, this request must not be sent.'
+          type: array
+          nullable: true
+          items:
+            type: string
+        post:
+          $ref: '#/components/schemas/OffsiteRestorePost'
+        target:
+          description: '`target` is the member to restore on; empty if the server chooses it.'
+          type: string
+        warning:
+          description: '`warning` says how the result differs from what was lost, or from the backup.'
+          type: string
     Network:
       description: Network is a managed network of the cluster, its state on one member, or an unmanaged host interface.
       type: object
@@ -11539,12 +11680,21 @@ components:
         name:
           description: '`name` is that of the instance or volume to restore; empty for the one in the backup.'
           type: string
+        overwrite:
+          description: '`overwrite` is the subject ID of the existing instance or volume, if the backup is of another one. Without it, a restore writes only to the subject of the backup, or to what was restored from that.'
+          type: string
         pool:
           description: '`pool`, `config` and `devices` override those of a new instance or volume.'
           type: string
         replace:
           description: '`replace` permits replacing the data of an existing instance or volume. A record without data is filled without it.'
           type: boolean
+        skip_volumes:
+          description: '`skip_volumes` has the subject IDs of those Volumes of an instance''s backup that are neither restored nor attached.'
+          type: array
+          nullable: true
+          items:
+            type: string
         volume_id:
           description: '`volume_id` selects one of the Volumes of an instance''s backup, in place of the instance.'
           type: string

@@ -35,6 +35,8 @@ func offsiteRoutes() []Route {
 		{"GET", pathOffsiteBackup + "/files", trusted, longRunning, confirmed(delegated(onOffsiteBackup((*Server).offsiteFilesGet)))},
 		{"GET", pathOffsiteBackup + "/content", trusted, longRunning, confirmed(delegated(onOffsiteBackup((*Server).offsiteContentGet)))},
 		{"POST", pathOffsiteBackup + "/restore", trusted, longRunning, confirmed(inOneProject((*Server).offsiteRestorePost))},
+		{"GET", "/1.0/backup-missing", trusted, longRunning, confirmed(delegated(inScope((*Server).backupMissingGet)))},
+		{"DELETE", "/1.0/backup-missing/{id}", administrators, anyMember, (*Server).backupMissingDelete},
 		{"GET", "/1.0/backup-status", trusted, anyMember, inScope((*Server).backupStatusGet)},
 		{"POST", "/internal/cluster/offsite-backup", local, longRunning, withBody((*Server).clusterBackupPost)},
 		serve(offsite.OpenEndpoint, longRunning, (*Server).repositoryOpen),

@@ -135,6 +135,8 @@ var mayCall = map[string]Callers{
 	"GET /1.0/backup-repositories/{name}/backups/{backup}/files":    trusted,
 	"GET /1.0/backup-repositories/{name}/backups/{backup}/content":  trusted,
 	"POST /1.0/backup-repositories/{name}/backups/{backup}/restore": trusted,
+	"GET /1.0/backup-missing":                                       trusted,
+	"DELETE /1.0/backup-missing/{id}":                               administrators,
 	"GET /1.0/backup-status":                                        trusted,
 	"POST /internal/cluster/offsite-backup":                         UnixSocket,
 	"POST /internal/backup-repositories/open":                       Member,

@@ -46,6 +46,7 @@ func uses(t *testing.T) map[string]useOf {
 		"POST /1.0/backup-repositories":                                 {"/1.0/backup-repositories", `{"name":"new","connection":{"url":"/new","password":"p"}}`, false},
 		"PUT /1.0/backup-repositories/{name}":                           {"/1.0/backup-repositories/r", `{"description":"d"}`, false},
 		"PATCH /1.0/backup-repositories/{name}":                         {"/1.0/backup-repositories/r", `{"description":"d"}`, false},
+		"DELETE /1.0/backup-missing/{id}":                               {"/1.0/backup-missing/i1", ``, false},
 		"DELETE /1.0/backup-repositories/{name}":                        {"/1.0/backup-repositories/r", ``, false},
 		"PUT /1.0/backup-repositories/{name}/connection":                {"/1.0/backup-repositories/r/connection", `{}`, false},
 		"POST /1.0/backup-repositories/{name}/state":                    {"/1.0/backup-repositories/r/state", `{"action":"pause"}`, false},
@@ -240,9 +241,11 @@ func (b *bed) withRepository() string {
 		Instances: cfg.Instances, Volumes: cfg.Volumes, Refills: refill.New(refill.Config{Env: controller.Env{Store: b.store}}),
 	})
 	b.send("POST", "/1.0/backup-repositories", `{"name":"r","connection":{"url":"/backups","password":"p"}}`, 201)
+	id := b.store.view().Volumes("local", "default", "v")[0].ID
+	index := `{"version":1,"volumes":[{"id":"` + id + `","pool":"local","name":"v","content_type":"filesystem"}]}`
 	snapshot, err := fake.Backup(b.ctx, repository, restic.Backup{
-		Host: "gone", Tags: []string{"cluster=" + b.store.view().Cluster().BackupOrigin, "type=volume", "name=v", "pool=local"},
-		Files: map[string][]byte{"index.json": []byte(`{"version":1,"volumes":[{"id":"gone","pool":"local","name":"v","content_type":"filesystem"}]}`)},
+		Host: id, Tags: []string{"cluster=" + b.store.view().Cluster().BackupOrigin, "type=volume", "name=v", "pool=local"},
+		Files: map[string][]byte{"index.json": []byte(index)},
 	})
 	if err != nil {
 		b.t.Fatal(err)

@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"errors"
 	"io"
 	"net/http"
 	"strconv"
@@ -50,6 +51,7 @@ func (s *Server) offsiteBackupsGet(c *call, view *raftstore.View, r *state.Backu
 	if err != nil {
 		return reply{}, err
 	}
+	offsite.WarnOfLosses(c.Context(), view.View, c.offsiteCaller(), scope.all)
 	shown := collect.Map(backups, func(b *offsite.Backup) api.OffsiteBackup { return b.OffsiteBackup })
 	return listedItems(c, view, shown, offsiteBackupURL)
 }
@@ -173,7 +175,9 @@ func (s *Server) placeRestore(
 	// A witness cannot read the backup, and knows only the request.
 	if self, ok := s.self(view); c.param("target") != "" || ok && self.Witness {
 		if i, ok := view.InstanceNamed(project, post.Name); ok && c.param("target") == "" && post.VolumeID == "" {
-			if m, err := s.remoteMember(c, view, i.MemberID); m != nil || err != nil {
+			if m, err := s.remoteMember(c, view, i.MemberID); errors.Is(err, api.MemberOffline) {
+				return nil, nil, offsite.ErrOffline(view.MemberName(i.MemberID))
+			} else if m != nil || err != nil {
 				return m, nil, err
 			}
 		}
@@ -186,10 +190,13 @@ func (s *Server) placeRestore(
 		return nil, nil, err
 	}
 	var m *state.Member
-	switch home := offsite.Home(view.View, b, project, s.cfg.Store.ID(), post); {
+	home := offsite.Home(view.View, b, project, post)
+	switch owner, _ := view.Member(home); {
 	case home == "":
 		m, err = s.place(c, view, choose)
 	case home == s.cfg.Store.ID():
+	case owner.Offline:
+		err = offsite.ErrOffline(owner.Name)
 	case c.caller.forwarded || c.param("target") != "":
 		err = api.Errorf(api.Conflict, "The instance or its volumes are on the member %q", view.MemberName(home)).
 			WithHint("restore with --target %s, or restore a copy with --as NAME", view.MemberName(home))
@@ -197,6 +204,19 @@ func (s *Server) placeRestore(
 		m, err = s.remoteMember(c, view, home)
 	}
 	return m, b, err
+}
+
+// backupMissingGet plans the restore of everything that the cluster lacks: GET /1.0/backup-missing?repository=&target=.
+func (s *Server) backupMissingGet(c *call, view *raftstore.View, scope projectScope) (reply, error) {
+	plan, err := s.cfg.Offsite.PlanMissing(c.Context(), view, c.offsiteCaller(), offsite.MissingRequest{
+		AllProjects: scope.all, Repository: c.param("repository"), Target: s.on(c, view),
+	})
+	return ok(view, plan), err
+}
+
+// backupMissingDelete gives up a lost instance or volume: DELETE /1.0/backup-missing/ID.
+func (s *Server) backupMissingDelete(c *call) (reply, error) {
+	return empty, s.cfg.Offsite.Dismiss(c.Context(), c.name("id"), c.caller.requestor())
 }
 
 // backupStatusGet says how the instances and custom volumes are backed up: GET /1.0/backup-status.

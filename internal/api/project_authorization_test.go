@@ -29,6 +29,7 @@ var ofProjects = map[string]string{
 	"DELETE /1.0/network-address-sets/{name}": "change",
 
 	"GET /1.0/backup-repositories/{name}/backups":                   "list",
+	"GET /1.0/backup-missing":                                       "list",
 	"GET /1.0/backup-status":                                        "list",
 	"POST /1.0/backup-repositories/{name}/backups":                  "own",
 	"GET /1.0/backup-repositories/{name}/backups/{backup}":          "view",

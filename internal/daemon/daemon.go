@@ -380,7 +380,8 @@ func (d *Daemon) buildServices() error {
 	d.buildCluster()
 	d.offsite = offsite.New(offsite.Config{
 		Env: d.env, Restic: d.host.Restic, Storage: d.host.Volumes, Instances: d.instances, Volumes: d.volumes, Entities: d.entities,
-		Refills: d.refills, Peer: d.peers.To, WriteState: d.lifecycle.Backup, ClockAgrees: d.clockAgrees, Dial: d.cfg.Dial,
+		Placement: d.placement,
+		Refills:   d.refills, Peer: d.peers.To, WriteState: d.lifecycle.Backup, ClockAgrees: d.clockAgrees, Dial: d.cfg.Dial,
 	})
 	facts.Firewall = network.Firewall()
 	if d.host.LXCVersion != "" {

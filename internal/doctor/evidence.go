@@ -72,8 +72,10 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 	}
 	for _, r := range view.AwaitedMembers() {
 		data := view.DataOf(r.ID)
+		_, isReused := view.MemberByName(r.Name)
 		e.Awaited = append(e.Awaited, findings.Awaited{
 			Name: r.Name, Instances: len(data.Instances), Volumes: len(data.Volumes), Forwards: view.ForwardsOn(r.ID),
+			NameReused: isReused,
 		})
 	}
 	for _, p := range view.RecordsWithoutData() {

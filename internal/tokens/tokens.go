@@ -68,7 +68,12 @@ func (s *Service) IssueWitness(ctx context.Context, name string, requestor *api.
 // that no member can have had, with MemberOnline while the member takes part in the cluster, and with UpgradeUnfinished
 // for a former member while a member runs an older version.
 func (s *Service) IssueReplacement(ctx context.Context, name string, requestor *api.EventRequestor) (*state.Token, error) {
-	return s.issue(ctx, name, successor, requestor)
+	t, err := s.issue(ctx, name, successor, requestor)
+	if errors.Is(err, api.MemberOnline) { // the user may have followed a hint about a former member of that name
+		return nil, api.AsError(err).WithHint("to replace that server, stop it and wait until incus cluster list shows it as offline; " +
+			"any other server has to join under another name")
+	}
+	return t, err
 }
 
 // A place records in a token which member its server replaces, or returns why the token's name is not available.

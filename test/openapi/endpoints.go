@@ -361,7 +361,11 @@ func offsiteEndpoints() map[string]endpoint {
 			raw(http.StatusOK, binaryType, "The content of the file.")),
 		"POST " + backup + "/restore": describe("Restore an instance or a custom volume from a repository",
 			project, target, accepts[api.OffsiteRestorePost](), async),
-		"GET /1.0/backup-status": describe("List how the instances and custom volumes are backed up", project, allProjects, returns[[]api.BackupStatus]()),
+		"GET /1.0/backup-missing": describe("Plan the restore of the instances and custom volumes that the cluster lacks",
+			project, allProjects, query("repository", "string", "Use only this backup repository."),
+			query("target", "string", "Member for everything that has none."), returns[api.MissingPlan]()),
+		"DELETE /1.0/backup-missing/{id}": describe("Give up a lost instance or custom volume", done),
+		"GET /1.0/backup-status":          describe("List how the instances and custom volumes are backed up", project, allProjects, returns[[]api.BackupStatus]()),
 		"POST /internal/cluster/offsite-backup": describe("Download a backup of a cluster database from a repository",
 			accepts[api.ClusterBackupPost](), raw(http.StatusOK, binaryType, "The backup.")),
 	}

@@ -44,6 +44,8 @@ type Overlay struct {
 type Awaited struct {
 	Name               string
 	Instances, Volumes int
+	// NameReused says that a current member has its name, so a command with that name would affect the wrong server.
+	NameReused bool
 	// Forwards describes its network forwards, which no member has.
 	Forwards []string
 }

@@ -115,6 +115,10 @@ func rejoinStep(name string) string {
 // awaited reports the members that a restore has dropped.
 func (d *diagnosis) awaited() {
 	for _, m := range d.Awaited {
+		if m.NameReused {
+			d.superseded(m)
+			continue
+		}
 		severity, cause := api.SeverityNotice, m.Name+" has not returned since the restore"
 		if m.Instances+m.Volumes > 0 {
 			severity = api.SeverityWarning
@@ -125,9 +129,21 @@ func (d *diagnosis) awaited() {
 			cause += "; these forwards have no effect until it returns, or they are created on another member: " + strings.Join(m.Forwards, ", ")
 		}
 		d.add(severity, NotReturned, []string{m.Name}, cause,
-			fmt.Sprintf("%s. If the server and its disks are lost, restore what you need of its data, and then drop the remaining records: "+
-				"incus cluster remove --force %s", rejoinStep(m.Name), m.Name))
+			fmt.Sprintf("%s. If the server and its disks are lost, run \"incus backup restore --missing\" or import its data, and then "+
+				"drop the remaining records: incus cluster remove --force %s", rejoinStep(m.Name), m.Name))
 	}
+}
+
+// superseded reports an awaited member whose name a current member has. The cluster forgets it with its last record.
+func (d *diagnosis) superseded(m Awaited) {
+	if m.Instances+m.Volumes == 0 {
+		return
+	}
+	d.add(api.SeverityWarning, NotReturned, nil,
+		fmt.Sprintf("The instances (%d) and volumes (%d) of the former %s are unavailable since the restore; "+
+			"the current %[3]s is another server", m.Instances, m.Volumes, m.Name),
+		`restore them with "incus backup restore --missing", or import them; or delete their records with "incus delete --forget" `+
+			`and "incus storage volume delete"`)
 }
 
 // noneInService reports that no member accepts new instances. It is no finding if the only member of a cluster is evacuated, because

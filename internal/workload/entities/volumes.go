@@ -150,6 +150,11 @@ func (s *Service) rename(ctx context.Context, row *state.Entity, name string, by
 	})
 }
 
+// DeleteVolumeRow is DeleteVolume for the volume of a row, which no other volume of its name can be mistaken for.
+func (s *Service) DeleteVolumeRow(ctx context.Context, row *state.Entity) error {
+	return s.remove(ctx, row, nil)
+}
+
 // DeleteVolume removes a custom volume.
 func (s *Service) DeleteVolume(ctx context.Context, at VolumeAt, by *api.EventRequestor) error {
 	_, row, _, err := s.volume(ctx, at)

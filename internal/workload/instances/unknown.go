@@ -69,7 +69,8 @@ func (h *host) checkReadable(ctx context.Context, view *state.View, i *state.Ins
 
 func errOwnerAbsent(view *state.View, i *state.Instance) error {
 	rejoin := "return that server to the cluster"
-	if name := view.MemberName(i.MemberID); name != "" {
+	name := view.MemberName(i.MemberID)
+	if _, isReused := view.MemberByName(name); name != "" && !isReused {
 		rejoin = state.ReturnHint(name)
 	}
 	return api.Errorf(api.NotOwner, "Instance %q is on a server that is not a cluster member, and may still be running there", i.Name).

@@ -148,6 +148,9 @@ func (r *runner) resize(ctx context.Context, view *state.View, before, next *sta
 	if from.volume.Config["size"] == to.volume.Config["size"] {
 		return undo, nil
 	}
+	if view.LacksData(before.ID) { // the refill creates the volume with the new size
+		return undo, nil
+	}
 	if from.volume.Config["size"] == "" { // it has the pool's default, or none
 		if _, total, err := r.cfg.Volumes.VolumeUsage(ctx, from.pool, from.volume); err == nil {
 			from.volume.Config["size"] = strconv.FormatInt(total, 10)

@@ -242,6 +242,7 @@ func (s *Service) captureInstance(ctx context.Context, id string) (*source, erro
 	from := &source{project: c.Row.Project, trees: map[string]string{rootTree: c.Root.Path}, history: c.Root.History, close: c.Close}
 	from.Instance, from.Profiles = backups.DescribeInstance(c.View, c.Row)
 	from.Running, from.Addresses, from.Subvolumes = c.Row.Running, c.View.OverlayAddresses(id), c.Root.Subvolumes
+	from.Disks = mountedVolumes(c.View, c.Row)
 	for _, captured := range c.Volumes {
 		v := describeVolume(captured.Row, captured.Subvolumes)
 		v.Shared = v.Project != c.Row.Project

@@ -16,6 +16,8 @@
 //   - The content of a backup is untrusted: a restore validates it like an imported archive. Its tags are written by the daemon, and
 //     decide who may see it.
 //   - A restore writes new volumes, and switches to them when they are complete.
+//   - A restore finds existing instances and volumes by their IDs and lineages. It neither attaches nor overwrites one that merely has
+//     the same name, unless the request names its ID.
 //
 // The package knows nothing of HTTP.
 package offsite

@@ -43,6 +43,8 @@ type index struct {
 	// Profiles tell an administrator what to recreate; no restore reads them.
 	Profiles  []api.Profile       `json:"profiles,omitempty"`
 	Addresses map[string][]string `json:"addresses,omitempty"`
+	// Disks has the ID of the custom volume that each disk device mounts, also if the backup leaves that volume out.
+	Disks map[string]string `json:"disks,omitempty"`
 	// Subvolumes has the nested btrfs subvolumes of the root volume.
 	Subvolumes []string      `json:"subvolumes,omitempty"`
 	Volumes    []indexVolume `json:"volumes,omitempty"`

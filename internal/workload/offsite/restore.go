@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
+	"slices"
 
 	"incusd/api"
 	"incusd/internal/collect"
@@ -38,42 +40,42 @@ func restoredVolume(b *Backup, post api.OffsiteRestorePost) (api.BackupSubject, 
 	return v, post.VolumeID != ""
 }
 
-// findVolume returns the existing volume that takes the place of one in a backup: that volume itself, or else one of its name in its
-// pool or in another pool. Of several members' volumes of that name, only that of member qualifies.
-func findVolume(view *state.View, project, member string, v api.BackupSubject, pool string) (*state.Entity, bool) {
-	project = view.Owner(project, state.ProjectFeatureVolumes)
-	if row, ok := view.Entity(v.SubjectID); ok && row.Kind == state.EntityVolume && row.Project == project && !row.Deleting {
-		return row, true
-	}
-	named := view.Volumes(cmp.Or(pool, v.Pool), project, v.Name)
-	return collect.Find(named, func(row *state.Entity) bool { return !row.Deleting && (len(named) == 1 || row.Home() == member) })
+// findVolume returns the existing volume that has the ID of one in a backup, or was restored from that one.
+func findVolume(view *state.View, project, id string) (*state.Entity, bool) {
+	p, _ := view.FindByOrigin(view.Owner(project, state.ProjectFeatureVolumes), id)
+	return p.Volume, p.Volume != nil
 }
 
 // existingVolume returns the volume that a request for one volume fills or replaces.
-func existingVolume(view *state.View, project, member string, v api.BackupSubject, post api.OffsiteRestorePost) (*state.Entity, bool) {
-	if post.Name != "" {
-		named := api.BackupSubject{Name: post.Name, Pool: v.Pool}
-		if row, ok := view.Entity(v.SubjectID); ok && row.Name == post.Name {
-			named.SubjectID = row.ID
-		}
-		v = named
+func existingVolume(view *state.View, project, id string, post api.OffsiteRestorePost) (*state.Entity, bool) {
+	if post.Copy {
+		return nil, false
 	}
-	return findVolume(view, project, member, v, post.Pool)
+	return findVolume(view, project, cmp.Or(post.Overwrite, id))
+}
+
+// mayWriteTo reports whether a request may fill or replace an instance.
+func mayWriteTo(view *state.View, i *state.Instance, b *Backup, post api.OffsiteRestorePost) bool {
+	if post.Overwrite != "" {
+		return i.ID == post.Overwrite
+	}
+	return i.ID == b.SubjectID || slices.Contains(view.Origins(i.ID), b.SubjectID)
 }
 
 // Home returns the ID of the member on which a restore has to run, because that has the instance or its volumes; "" if any will do.
-// member is the one that would run it otherwise.
-func Home(view *state.View, b *Backup, project, member string, post api.OffsiteRestorePost) string {
+func Home(view *state.View, b *Backup, project string, post api.OffsiteRestorePost) string {
 	var homes []string
 	if v, isVolume := restoredVolume(b, post); isVolume {
-		if row, ok := existingVolume(view, project, member, v, post); ok {
+		if row, ok := existingVolume(view, project, v.SubjectID, post); ok {
 			homes = append(homes, row.Home())
 		}
 	} else if i, ok := view.InstanceNamed(project, cmp.Or(post.Name, b.Name)); ok {
-		homes = append(homes, i.MemberID)
+		if mayWriteTo(view, i, b, post) && !post.Copy { // any member refuses the other requests
+			homes = append(homes, i.MemberID)
+		}
 	} else if !post.Copy {
 		for _, v := range b.Volumes {
-			if row, ok := findVolume(view, project, member, v, post.Pool); ok {
+			if row, ok := findVolume(view, project, v.SubjectID); ok && !slices.Contains(post.SkipVolumes, v.SubjectID) {
 				homes = append(homes, row.Home())
 			}
 		}
@@ -83,6 +85,17 @@ func Home(view *state.View, b *Backup, project, member string, post api.OffsiteR
 		return exists
 	})
 	return home
+}
+
+// ErrOffline returns the error for the restore of an instance or volume that is on an offline member.
+func ErrOffline(member string) error {
+	return api.Errorf(api.MemberOffline, "The instance or its volumes are on the offline member %q", member).
+		WithDetail(api.NotForwarded).WithHint("%s. A copy can be restored now, with --as NAME", offlineHint(member))
+}
+
+func offlineHint(member string) string {
+	return fmt.Sprintf(`start that member. If its server and disks are lost, run "incus cluster remove %s --force", `+
+		`and then "incus backup restore --missing"`, member)
 }
 
 // PrepareRestore validates a restore on this member, and adds its warnings to ctx. It returns the URL of the instance or volume.
@@ -118,7 +131,7 @@ func (s *Service) PrepareRestore(ctx context.Context, b *Backup, c Caller, post 
 
 func checkOptions(post api.OffsiteRestorePost) error {
 	switch {
-	case post.Copy && (post.Name == "" || post.Replace):
+	case post.Copy && (post.Name == "" || post.Replace || post.Overwrite != ""):
 		return api.Errorf(api.BadRequest, "A copy needs a new name, and replaces nothing").WithHint("use --as NAME")
 	case post.DiskOnly && !post.Replace:
 		return api.Errorf(api.BadRequest, "Only an instance that is replaced can keep its configuration").WithHint("omit --diskonly")
@@ -139,6 +152,39 @@ func (r *restore) refuseOverrides(name, pool string) error {
 func errExists(p state.SnapshotParent) error {
 	return api.Errorf(api.Conflict, "The %s exists, and has data", p).
 		WithHint("confirm that the backup replaces them, or restore a copy with --as NAME")
+}
+
+// errNamesake is the error for an instance or volume that has the requested name, but is not the subject of the backup.
+func errNamesake(p state.SnapshotParent) error {
+	return api.Errorf(api.Conflict, "The backup is not of the existing %s, but of another one", p).
+		WithHint("restore a copy with --as NAME, or rename the existing one; to replace its data nevertheless, add --overwrite")
+}
+
+func errOverwrittenIsGone() error {
+	return api.Errorf(api.NotFound, "The instance or volume to overwrite does not exist under that name").WithHint("omit --overwrite")
+}
+
+// recordOrigin records that a subject continues one of the backup. It fails if another restore has got ahead of this one. Until all
+// members are upgraded it records nothing, and a later restore does not recognize the subject.
+func (r *restore) recordOrigin(ctx context.Context, subject, origin string) error {
+	if r.post.Copy || !r.cfg.Store.Local().Has(state.FeatureLostData) {
+		return nil
+	}
+	return r.cfg.ProposeWithin(ctx, storeTimeout, state.KindLineageAdd, state.LineageAdd{Subject: subject, Origin: origin}, nil)
+}
+
+// recordOverwrite returns the step that follows the overwriting of a subject with the backup of another one. If that other one still
+// exists, it keeps its backups to itself.
+func (r *restore) recordOverwrite(subject, origin string) step {
+	return func(ctx context.Context) error {
+		if r.post.Overwrite == "" || subject == origin {
+			return nil
+		}
+		if err := r.recordOrigin(ctx, subject, origin); err != nil && !errors.Is(err, api.Conflict) {
+			r.cfg.Log.Warn("cannot record the origin of restored data", "subject", subject, "err", err)
+		}
+		return nil
+	}
 }
 
 // tree returns the function that creates a volume from a directory of the backup. name is for the progress.

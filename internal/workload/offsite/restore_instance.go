@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"path"
-	"slices"
 	"strings"
 
 	"incusd/api"
@@ -25,13 +23,21 @@ import (
 // An instanceRestore is the plan for an instance and its volumes.
 type instanceRestore struct {
 	*restore
-	// archive has the settings of the backup, whose devices name the volumes as they will be.
+	// existing is nil for a new instance.
+	existing *state.Instance
+	// keepsSettings says that the devices of the backup are not used, because the existing instance keeps its own.
+	keepsSettings bool
+	// archive has the settings of the backup. Its disk devices name the volumes as they were; see bind.
 	archive adapt.Archive
-	// first has the steps that create or fill volumes before the instance gets its data, and created the new volumes.
-	first   []step
-	created []entities.VolumeAt
-	// pending has the devices whose volumes do not exist before those steps.
-	pending []string
+	// disks has, by device name, the volume that each disk device is to mount.
+	disks map[string]*mountedVolume
+	// lacksDisk says that a disk was removed because its volume is gone, so the instance is not started.
+	lacksDisk bool
+	// first has the steps that create or fill volumes before the instance gets its data, and last those that follow.
+	first, last []step
+	// planned has the new volumes, and created the IDs of those that a failure deletes again.
+	planned []entities.VolumeAt
+	created []string
 	// replaced has the existing volumes that are switched together with the root volume.
 	replaced map[string]storage.Creator
 }
@@ -44,32 +50,32 @@ func (r *restore) planInstance(ctx context.Context, view *raftstore.View) (strin
 	if err := r.checkInstance(view.View, existing); err != nil {
 		return "", nil, err
 	}
-	plan := &instanceRestore{restore: r, archive: r.newArchive(name), replaced: map[string]storage.Creator{}}
-	for n := range r.index.Volumes {
-		if err := plan.addVolume(ctx, view, &r.index.Volumes[n], existing); err != nil {
-			return "", nil, err
-		}
+	plan := &instanceRestore{
+		restore: r, existing: existing, keepsSettings: exists && (r.post.DiskOnly || view.LacksData(existing.ID)),
+		archive: r.newArchive(name), disks: map[string]*mountedVolume{}, replaced: map[string]storage.Creator{},
+	}
+	if err := plan.addDisks(ctx, view); err != nil {
+		return "", nil, err
 	}
 	if !exists {
 		run, err := plan.create(ctx, view)
 		return url, run, err
 	}
+	write := plan.refill
 	if !view.LacksData(existing.ID) {
-		run, err := plan.replace(view.View, existing)
-		return url, run, err
+		write = plan.replace
 	}
-	if _, _, err := r.cfg.Instances.DraftRefill(view.View, existing, adapt.Archive{Instance: plan.archive.Instance}); err != nil {
-		return "", nil, err
-	}
-	return url, runAll(append(plan.first, func(ctx context.Context) error {
-		return r.cfg.Instances.Refill(ctx, existing.ID, plan.root(), r.caller.Requestor)
-	})), nil
+	run, err := write(view.View)
+	return url, runAll(append([]step{run, r.recordOverwrite(existing.ID, r.backup.SubjectID)}, plan.last...)), err
 }
 
 // checkInstance refuses a request that does not fit the instance of the requested name, which is nil if there is none.
 func (r *restore) checkInstance(view *state.View, existing *state.Instance) error {
 	if existing == nil {
-		if original, ok := view.Instance(r.backup.SubjectID); ok && !r.post.Copy && original.Project == r.caller.Project {
+		if r.post.Overwrite != "" {
+			return errOverwrittenIsGone()
+		}
+		if original, ok := view.FindByOrigin(r.caller.Project, r.backup.SubjectID); ok && !r.post.Copy {
 			return api.Errorf(api.Conflict, "The instance of this backup exists under the name %q", original.Name).
 				WithHint("restore it under that name, or restore a copy with --as NAME")
 		}
@@ -79,6 +85,10 @@ func (r *restore) checkInstance(view *state.View, existing *state.Instance) erro
 	switch {
 	case r.post.Copy:
 		return api.Errorf(api.Conflict, "The %s already exists", p).WithHint("choose another name for the copy")
+	case existing.Phase == state.InstanceCreating:
+		return api.Errorf(api.Conflict, "The %s is being created", p).WithHint("see incus operation list")
+	case !mayWriteTo(view, existing, r.backup, r.post):
+		return errNamesake(p)
 	case !r.post.Replace && !view.LacksData(p.ID):
 		return errExists(p)
 	}
@@ -110,102 +120,38 @@ func (r *restore) newArchive(name string) adapt.Archive {
 	return a
 }
 
-// addVolume plans what happens to a volume of the backup. An existing volume that has data is replaced only with an instance that
-// attaches it now: a detached one may have been set aside, or given to another instance. existing is nil for a new instance.
-func (r *instanceRestore) addVolume(ctx context.Context, view *raftstore.View, from *indexVolume, existing *state.Instance) error {
-	if !r.caller.mayAccess(from) {
-		support.Warn(ctx, []string{fmt.Sprintf("the volume %+q belongs to the default project, and is not restored", from.Name)})
-		return nil
-	}
-	at := entities.VolumeAt{Pool: from.Pool, Project: r.caller.Project, Name: from.Name}
-	if existing == nil {
-		at.Pool = cmp.Or(r.post.Pool, from.Pool)
-	}
-	if r.post.Copy {
-		at.Name = r.archive.Instance.Name + "-" + from.Name
-	}
-	row, exists := findVolume(view.View, at.Project, r.cfg.Store.ID(), from.subject(), at.Pool)
-	if !exists || r.post.Copy {
-		create, err := r.planNewVolume(ctx, view, from, at, nil)
-		r.first = append(r.first, func(ctx context.Context) error {
-			err := create(ctx)
-			if err == nil {
-				r.created = append(r.created, at)
-			}
+// root returns the function that creates the root volume. It fails if the devices no longer name the volumes that they named in
+// bound, because the instance would mount whichever volumes have those names by now.
+func (r *instanceRestore) root(bound *state.View) storage.Creator {
+	return func(ctx context.Context, p storage.Pool, v storage.Volume) error {
+		if err := r.tree(r.archive.Instance.Name, rootTree, r.index.Subvolumes)(ctx, p, v); err != nil {
 			return err
-		})
-		r.pending = append(r.pending, r.attach(from, at.Pool, at.Name)...)
-		return err
-	}
-	devices := r.attach(from, row.Pool, row.Name)
-	replacesInstance := existing != nil && !view.LacksData(existing.ID)
-	switch {
-	case view.LacksData(row.ID):
-		r.first = append(r.first, r.refillVolume(from, row))
-		r.pending = append(r.pending, devices...)
-	case replacesInstance && attaches(view.View, existing, row):
-		r.replaced[row.ID] = r.volume(from)
-	default:
-		const format = "the volume %+q exists, and keeps its content; to replace that: incus backup restore --volume %s/%s"
-		if existing == nil || replacesInstance {
-			support.Warn(ctx, []string{fmt.Sprintf(format, row.Name, row.Pool, row.Name)})
 		}
-		return nil
-	}
-	return r.checkTarget(view.View, from, row)
-}
-
-func attaches(view *state.View, i *state.Instance, volume *state.Entity) bool {
-	return slices.ContainsFunc(view.ReplicaVolumesOf(i), func(v state.ReplicaVolume) bool { return v.Parent == volume.ID })
-}
-
-// attach makes the devices that mounted a volume of the backup mount the volume with a pool and a name, and returns their names.
-func (r *instanceRestore) attach(from *indexVolume, pool, name string) (devices []string) {
-	for key, device := range r.index.Instance.ExpandedDevices {
-		subdirectory, ok := from.isMountedBy(device)
-		if !ok {
-			continue
+		now, err := r.cfg.ReadWithin(ctx, storeTimeout)
+		if err != nil {
+			return err
 		}
-		devices = append(devices, key)
-		if pool != from.Pool || name != from.Name {
-			source := path.Join(name, subdirectory)
-			r.archive.Instance.Devices[key] = collect.Merge(device, map[string]string{"pool": pool, "source": source})
-		}
+		return r.checkBound(bound, now.View)
 	}
-	return devices
 }
 
-func (r *instanceRestore) root() storage.Creator {
-	return r.tree(r.archive.Instance.Name, rootTree, r.index.Subvolumes)
-}
-
-// withoutPending returns the archive without the devices whose volumes do not exist yet, so that the rest can be validated first.
-func (r *instanceRestore) withoutPending() adapt.Archive {
-	a := r.archive
-	a.Instance.Devices, a.Devices = maps.Clone(a.Instance.Devices), maps.Clone(a.Devices)
-	for _, name := range r.pending {
-		a.Instance.Devices[name] = api.ConfigMap{"type": "none"}
-		delete(a.Devices, name)
-	}
-	return a
-}
-
-// create plans a new instance. It is started if it ran and is no copy.
+// create plans a new instance. It is started if it ran, has all its disks, and is no copy.
 func (r *instanceRestore) create(ctx context.Context, view *raftstore.View) (step, error) {
-	if r.post.Copy {
-		support.Warn(ctx, r.detachOriginals())
+	ran := r.index.Running
+	if loss, ok := view.Loss(r.backup.SubjectID); ok && loss.Instance != nil {
+		ran = loss.Instance.Running
 	}
-	draft := func(ctx context.Context, view *raftstore.View, a adapt.Archive) (*instances.Import, error) {
-		plan, err := r.cfg.Instances.DraftImport(ctx, view, r.caller.Project, a)
+	draft := func(ctx context.Context, view *raftstore.View) (*instances.Import, error) {
+		plan, err := r.cfg.Instances.DraftImport(ctx, view, r.caller.Project, r.bind(view.View))
 		if err != nil || r.post.Copy {
 			return plan, err
 		}
 		var lost []string
 		plan.Addresses, lost = view.PlanAddresses(plan.Row, r.index.Addresses)
-		plan.Warnings, plan.Start = append(plan.Warnings, lost...), r.index.Running
+		plan.Warnings, plan.Start = append(plan.Warnings, lost...), ran && !r.lacksDisk
 		return plan, nil
 	}
-	plan, err := draft(ctx, view, r.withoutPending())
+	plan, err := draft(ctx, view)
 	if err != nil {
 		return nil, err
 	}
@@ -213,42 +159,44 @@ func (r *instanceRestore) create(ctx context.Context, view *raftstore.View) (ste
 	support.Warn(ctx, schema.InstanceWarnings(api.ProfilePut{}, settings, view.NetworkTypes(r.caller.Project), view.PoolDriver))
 	support.Warn(ctx, plan.Warnings)
 	return r.afterVolumes(func(ctx context.Context, view *raftstore.View) error {
-		plan, err := draft(ctx, view, r.archive)
+		plan, err := draft(ctx, view)
 		if err != nil {
 			return err
 		}
-		return r.cfg.Instances.Import(ctx, plan, r.caller.Requestor, func() error { return r.root()(ctx, plan.Pool, plan.Volume) })
+		return r.cfg.Instances.Import(ctx, plan, r.caller.Requestor, func() error {
+			if err := r.recordOrigin(ctx, plan.Row.ID, r.backup.SubjectID); err != nil {
+				return err
+			}
+			return r.root(view.View)(ctx, plan.Pool, plan.Volume)
+		})
 	}), nil
 }
 
-// detachOriginals removes from a copy the writable volumes that are not in the backup, so that it cannot change its original's data.
-func (r *instanceRestore) detachOriginals() (warnings []string) {
-	copied := collect.Set(r.pending)
-	for name, device := range r.index.Instance.ExpandedDevices {
-		readOnly, _ := api.ParseBool(device["readonly"])
-		if state.IsVolumeDevice(device) && !copied[name] && !readOnly && r.archive.Devices[name] == nil {
-			r.archive.Instance.Devices[name] = api.ConfigMap{"type": "none"}
-			warnings = append(warnings, fmt.Sprintf("the copy lacks the disk %+.80q, whose volume is not restored with it", name))
-		}
+// refill plans the filling of a record without data.
+func (r *instanceRestore) refill(view *state.View) (step, error) {
+	if _, _, err := r.cfg.Instances.DraftRefill(view, r.existing, adapt.Archive{Instance: r.archive.Instance}); err != nil {
+		return nil, err
 	}
-	return warnings
+	return runAll(append(r.first, func(ctx context.Context) error {
+		return r.cfg.Instances.Refill(ctx, r.existing.ID, r.root(view), r.caller.Requestor)
+	})), nil
 }
 
 // replace plans the replacement of an instance's data and, unless the request says otherwise, of its settings.
-func (r *instanceRestore) replace(view *state.View, i *state.Instance) (step, error) {
-	if _, err := r.settings(view, i, r.withoutPending()); err != nil {
+func (r *instanceRestore) replace(view *state.View) (step, error) {
+	if _, err := r.settings(view, r.existing, r.bind(view)); err != nil {
 		return nil, err
 	}
 	return r.afterVolumes(func(ctx context.Context, view *raftstore.View) error {
-		settings, err := r.settings(view.View, i, r.archive)
+		settings, err := r.settings(view.View, r.existing, r.bind(view.View))
 		if err != nil {
 			return err
 		}
 		source := fmt.Sprintf("backup %.8s", r.backup.ID)
 		replacement := instances.Replacement{
-			Source: source, Settings: settings, DiskOnly: r.post.DiskOnly, Root: r.root(), Volumes: r.replaced,
+			Source: source, Settings: settings, DiskOnly: r.post.DiskOnly, Root: r.root(view.View), Volumes: r.replaced,
 		}
-		return r.cfg.Instances.Replace(ctx, i.ID, replacement, r.caller.Requestor)
+		return r.cfg.Instances.Replace(ctx, r.existing.ID, replacement, r.caller.Requestor)
 	}), nil
 }
 
@@ -277,6 +225,9 @@ func (r *instanceRestore) afterVolumes(last func(context.Context, *raftstore.Vie
 		if err != nil {
 			return err
 		}
+		if err := r.checkBound(view.View, view.View); err != nil {
+			return err
+		}
 		return last(ctx, view)
 	}))
 	return func(ctx context.Context) error {
@@ -286,12 +237,13 @@ func (r *instanceRestore) afterVolumes(last func(context.Context, *raftstore.Vie
 		}
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
 		defer cancel()
-		for _, at := range r.created {
-			if view := r.cfg.Store.Local(); view.Cluster().Enabled {
-				at.Target = view.MemberName(r.cfg.Store.ID())
+		for _, id := range r.created {
+			row, ok := r.cfg.Store.Local().Entity(id)
+			if !ok {
+				continue
 			}
-			if err := r.cfg.Entities.DeleteVolume(ctx, at, nil); err != nil && !errors.Is(err, api.InUse) {
-				r.cfg.Log.Warn("cannot delete a volume of a failed restore", "volume", at.Name, "project", at.Project, "err", err)
+			if err := r.cfg.Entities.DeleteVolumeRow(ctx, row); err != nil && !errors.Is(err, api.InUse) {
+				r.cfg.Log.Warn("cannot delete a volume of a failed restore", "volume", row.Name, "project", row.Project, "err", err)
 			}
 		}
 		return err

@@ -20,6 +20,7 @@ import (
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
 	"incusd/internal/workload/instances"
+	"incusd/internal/workload/placement"
 	"incusd/internal/workload/refill"
 	"incusd/internal/workload/volumes"
 )
@@ -63,6 +64,7 @@ type Config struct {
 	Volumes   *volumes.Service
 	Entities  *entities.Service
 	Refills   *refill.Service
+	Placement *placement.Service
 	Peer      peer.Transports
 	// WriteState writes a backup of the cluster state.
 	WriteState func(ctx context.Context, w io.Writer) error

@@ -69,10 +69,20 @@ func (r *restore) sizeHint(view *state.View, v storage.Volume) string {
 		row, exists = collect.Find(view.ReplacedVolumes(), func(row *state.Entity) bool { return row.Replacement.Spare == v.ID })
 	}
 	if exists && !row.Filling {
-		return fmt.Sprintf("run incus storage volume set %s %s size=SIZE, and repeat the command", row.Pool, row.Name)
+		flags := api.ProjectFlag(row.Project)
+		if len(view.Volumes(row.Pool, row.Project, row.Name)) > 1 {
+			flags += " --target " + view.MemberName(row.Home())
+		}
+		return fmt.Sprintf("run incus storage volume set %s %s size=SIZE%s, and repeat the command", row.Pool, row.Name, flags)
 	}
-	if _, isAlone := restoredVolume(r.backup, r.post); isAlone {
+	if from, isAlone := restoredVolume(r.backup, r.post); isAlone && r.post.Copy {
 		return "repeat the command with -c size=SIZE"
+	} else if isAlone { // the command may have been --missing, which takes no overrides
+		return fmt.Sprintf("run incus backup restore %s %.8s -c size=SIZE", argumentOf(r.caller.Project, from), r.backup.ID)
+	}
+	if !r.post.Copy { // the instance then finds the volume by its lineage
+		return fmt.Sprintf("first restore the volume with incus backup restore --volume POOL/VOLUME %.8s -c size=SIZE%s, "+
+			"and then repeat the command", r.backup.ID, api.ProjectFlag(r.caller.Project))
 	}
 	return "restore the volume by itself: incus backup restore --volume POOL/VOLUME --as NAME -c size=SIZE"
 }
@@ -84,14 +94,14 @@ func (r *restore) rootSizeHint(view *state.View) string {
 	}
 	_, devices := view.Expand(i)
 	device, _ := state.RootDisk(devices)
+	if i.Phase == state.InstanceCreating && !r.post.Copy { // the command may have been --missing, which takes no overrides
+		name := argumentOf(i.Project, r.backup.BackupSubject)
+		return fmt.Sprintf("run incus backup restore %s %.8s -d %s,size=SIZE", name, r.backup.ID, device)
+	}
 	if i.Phase == state.InstanceCreating {
 		return fmt.Sprintf("repeat the command with -d %s,size=SIZE", device)
 	}
-	verb := "set"
-	if i.Devices[device] == nil {
-		verb = "override"
-	}
-	hint := fmt.Sprintf("run incus config device %s %s %s size=SIZE, and repeat the command", verb, i.Name, device)
+	hint := fmt.Sprintf("run %s size=SIZE%s, and repeat the command", i.DeviceEditCommand(device), api.ProjectFlag(i.Project))
 	if !view.LacksData(i.ID) && !r.post.DiskOnly {
 		hint += " with --diskonly"
 	}

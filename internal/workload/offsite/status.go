@@ -91,6 +91,7 @@ func (s *Service) Status(view *state.View, p state.SnapshotParent, restricted bo
 	if name := view.MemberName(p.MemberID); name != "" && view.Cluster().Enabled {
 		out.Location = name
 	}
+	out.Origins = view.Origins(p.ID)
 	if p.Volume != nil {
 		out.Type, out.Pool = api.BackupOfVolume, p.Pool
 	} else {

@@ -34,6 +34,10 @@ type Request struct {
 	Strict bool
 	// Holder is the ID of the member that has a replica of the instance, and with it the data; "" for none.
 	Holder string
+	// Former is the ID of the member that has the name of a restored instance's former member; "" for none.
+	Former string `json:"-"`
+	// Avoid has the IDs of the members that lose a tie, because a restored volume would have to be renamed there.
+	Avoid []string `json:"-"`
 	// Prefer is the ID of the member that wins a tie. Seed breaks the other ties.
 	Prefer, Seed string
 }
@@ -105,8 +109,8 @@ func (d Decision) MayChange() bool {
 }
 
 // Choose selects the member for an instance. Among those that may host it, it prefers, in this order: a member that has
-// the instance's devices, memory and pool space; the fewest instances of the placement group on the member, then in its
-// failure domain; the holder of its replica; enough headroom; the fewest instances.
+// the instance's devices, memory and pool space; the former member of a restored instance; the fewest instances of the
+// placement group on the member, then in its failure domain; the holder of its replica; enough headroom; the fewest instances.
 func Choose(req Request, candidates []Candidate) Decision {
 	var d Decision
 	var left []*Candidate
@@ -268,6 +272,10 @@ func (req *Request) preferences(all []Candidate) []preference {
 	return []preference{
 		avoid(req.lack, "has the devices, memory and pool space"),
 		{
+			score: func(c *Candidate) int { return map[bool]int{false: 1}[c.ID == req.Former] },
+			won:   func(*Candidate) string { return "has the name of its former member" },
+		},
+		{
 			score: func(c *Candidate) int { return c.Peers },
 			won: func(c *Candidate) string {
 				return fmt.Sprintf("fewest instances of placement group %q (%d)", req.Group, c.Peers)
@@ -294,6 +302,10 @@ func (req *Request) preferences(all []Candidate) []preference {
 		{
 			score: func(c *Candidate) int { return c.Instances },
 			won:   func(c *Candidate) string { return fmt.Sprintf("fewest instances (%d)", c.Instances) },
+		},
+		{
+			score: func(c *Candidate) int { return map[bool]int{true: 1}[slices.Contains(req.Avoid, c.ID)] },
+			won:   func(*Candidate) string { return "has no volume of the same name" },
 		},
 	}
 }

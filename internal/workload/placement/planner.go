@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"time"
@@ -94,11 +95,8 @@ func (p *Planner) Reset(leaving ...*state.Instance) {
 // Place chooses the target of a move. The same state gives the same decision. It blocks while it asks members for their
 // capacity, and fails if the project may not use the group.
 func (p *Planner) Place(ctx context.Context, move Move) (Decision, error) {
-	view, i, group := p.ledger.view, move.Instance, move.Group
-	if _, exists := view.Group(i.Config[state.ClusterGroupKey]); exists && group == "" {
-		group = i.Config[state.ClusterGroupKey]
-	}
-	req, err := describe(view, i, group)
+	view, i := p.ledger.view, move.Instance
+	req, err := describe(view, i, cmp.Or(move.Group, recordedGroup(view, i)))
 	if err != nil {
 		return Decision{}, err
 	}

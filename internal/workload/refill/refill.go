@@ -168,6 +168,7 @@ func (s *Service) rename(ctx context.Context, pool storage.Pool, staged storage.
 		changed := api.Errorf(api.Conflict, "The %s was deleted or created meanwhile", p)
 		return cmp.Or(s.cfg.Storage.DeleteVolume(ctx, pool, staged), error(changed))
 	}
+	p, _ = view.SnapshotParent(p.ID) // its size may have changed
 	if err := s.cfg.Storage.UpdateVolume(ctx, pool, staged, volumeOf(p)); err != nil {
 		return err
 	}

@@ -51,19 +51,60 @@ func TestRetryAfterALostReplySendsTheSamePassword(t *testing.T) {
 	}
 }
 
-func TestMissingWaitsUntilTheServerHasExaminedItsPools(t *testing.T) {
+// withPlans returns a server of this release, which answers with each plan once, and then repeats the last one.
+func withPlans(t *testing.T, plans ...api.MissingPlan) *clitest.Shell {
 	s := withBackup(t)
+	s.Reply("GET /1.0", map[string]any{"api_extensions": api.Extensions()})
 	var requests atomic.Int32
-	s.Handle("GET /1.0/backup-status", func(w http.ResponseWriter, _ *http.Request) {
-		isFirst := requests.Add(1) <= 1
-		status := api.BackupStatus{BackupSubject: api.BackupSubject{SubjectID: "d", Name: "db"}, DataUnknown: isFirst, LacksData: !isFirst}
+	s.Handle("GET /1.0/backup-missing", func(w http.ResponseWriter, _ *http.Request) {
+		plan := plans[min(int(requests.Add(1)), len(plans))-1]
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(map[string]any{"type": "sync", "status_code": 200, "metadata": []api.BackupStatus{status}})
+		_ = json.NewEncoder(w).Encode(map[string]any{"type": "sync", "status_code": 200, "metadata": plan})
 	})
-	s.Reply("GET "+backups, []api.OffsiteBackup{})
-	if s.Run("", "backup", "restore", "--missing") || !strings.Contains(s.Stderr.String(), "no data and no backup") {
-		t.Errorf("%s%s", &s.Stdout, &s.Stderr)
+	return s
+}
+
+func requireFailure(t *testing.T, s *clitest.Shell, want string, args ...string) {
+	t.Helper()
+	if s.Run("", args...) || !strings.Contains(s.Stderr.String(), want) || strings.Contains(s.Stdout.String(), "is missing") {
+		t.Errorf("%v, want a failure with %q:\n%s%s", args, want, &s.Stdout, &s.Stderr)
 	}
+}
+
+func TestMissingWaitsUntilTheServerHasExaminedItsPools(t *testing.T) {
+	s := withPlans(t,
+		api.MissingPlan{Items: []api.MissingItem{{Cause: api.MissingUndecided, Problem: "undecided"}}},
+		api.MissingPlan{Items: []api.MissingItem{{Cause: api.MissingNoData, Problem: "no data and no backup"}}})
+	requireFailure(t, s, "no data and no backup", "backup", "restore", "--missing")
+}
+
+func TestMissingClaimsNothingThatItDoesNotKnow(t *testing.T) {
+	s := withPlans(t, api.MissingPlan{Foreign: 3})
+	s.Reply("GET /1.0/backup-status", []api.BackupStatus{})
+	requireFailure(t, s, "incus admin cluster restore --kit", "backup", "restore", "--missing")
+
+	s = withPlans(t, api.MissingPlan{Unreadable: map[string]string{"second": "unreachable"}})
+	requireFailure(t, s, `Cannot list the backups in "second"`, "backup", "restore", "--missing")
+}
+
+func TestInstanceIsNotRestoredAfterItsVolumeHasFailed(t *testing.T) {
+	step := func(id string, needs ...string) api.MissingItem {
+		restore := &api.MissingRestore{Backup: api.OffsiteBackup{ID: id, Repository: "offsite"}, Needs: needs}
+		return api.MissingItem{Project: "default", BackupSubject: api.BackupSubject{SubjectID: id, Name: id}, Restore: restore}
+	}
+	s := withPlans(t, api.MissingPlan{Items: []api.MissingItem{step("data"), step("web", "data")}})
+	s.Handle("POST "+backups+"/data/restore", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadRequest) })
+	requireFailure(t, s, "Restore of instance web: One of its volumes was not restored", "backup", "restore", "--missing")
+}
+
+func TestOldServerIsNotAskedForWhatItGetsWrong(t *testing.T) {
+	s := withBackup(t)
+	s.Reply("GET /1.0", api.Server{})
+	s.Reply("GET /1.0/backup-status", []api.BackupStatus{{BackupSubject: api.BackupSubject{SubjectID: "other", Pool: "local", Name: "data"}}})
+	requireFailure(t, s, "upgrade it to 0.5.0", "backup", "restore", "--missing")
+	requireFailure(t, s, "would mistake the existing volume local/data", "backup", "restore", "web")
+	requireFailure(t, s, "add --overwrite", "backup", "restore", "--volume", "local/data")
+	s.WantNoWrites(t)
 }
 
 func TestRestoreAsksOnATerminal(t *testing.T) {

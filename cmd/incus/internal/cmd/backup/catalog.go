@@ -144,7 +144,9 @@ func (v version) request(name string) api.OffsiteRestorePost {
 func (cat *catalog) history(wanted api.BackupSubject) (versions []version) {
 	current := map[string]bool{}
 	for _, status := range namesakes(cat.statuses, wanted) {
-		current[status.SubjectID] = true
+		for _, id := range append([]string{status.SubjectID}, status.Origins...) {
+			current[id] = true
+		}
 	}
 	for _, b := range cat.backups {
 		for _, subject := range contents(b) {
@@ -172,7 +174,7 @@ func choose(history []version, wanted api.BackupSubject, existing *api.BackupSta
 	case prefix != "" && history[0].backup.ID != history[len(history)-1].backup.ID:
 		return version{}, errAmbiguousID(prefix)
 	}
-	history = prefer(history, func(v version) bool { return existing != nil && v.subject.SubjectID == existing.SubjectID })
+	history = prefer(history, func(v version) bool { return existing != nil && isOwn(*existing, v.subject) })
 	history = prefer(history, func(v version) bool { return !v.backup.Foreign })
 	dated := prefer(history, func(v version) bool { return v.backup.Defect != api.BackupInFuture })
 	subjectID := dated[len(dated)-1].subject.SubjectID

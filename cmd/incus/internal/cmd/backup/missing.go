@@ -1,269 +1,253 @@
 package backup
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/spf13/cobra"
 
 	"incusd/api"
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
 )
 
-// A step restores one instance or volume that a restored cluster lacks.
-type step struct {
-	version
-	project string
-	// isNew is true if the cluster has no record of the subject.
-	isNew bool
-	// predecessor is the ID of a record without data that has the name of a new subject. The user has to choose between the two.
-	predecessor string
-	// isAfterState is true if the backup is later than the cluster state, whose settings a record keeps.
-	isAfterState bool
-}
-
-// The phases of "incus backup restore --missing". An instance starts as soon as it has data, so its volumes come first.
-const (
-	fillVolume = iota
-	fillInstance
-	createVolume
-	createInstance
-	// An instance creates the volumes in its backup on its own member. This phase is for those that remain.
-	createIncludedVolume
-)
-
-func (s step) phase() int {
-	isVolume := s.subject.Pool != ""
-	switch {
-	case !s.isNew && isVolume:
-		return fillVolume
-	case !s.isNew:
-		return fillInstance
-	case s.isIncluded():
-		return createIncludedVolume
-	case isVolume:
-		return createVolume
-	}
-	return createInstance
-}
-
-// planMissing returns the steps in their order. Each subject comes from the newest backup that contains it. A subject without a record
-// is restored only if that backup is later than the cluster state; otherwise it was deleted on purpose.
-func planMissing(cat *catalog) (steps []step) {
-	type fullName struct{ project, pool, name string }
-	records, emptyRecords := map[string]api.BackupStatus{}, map[fullName]string{}
-	for _, s := range cat.statuses {
-		records[s.SubjectID] = s
-		if s.LacksData {
-			emptyRecords[fullName{s.Project, s.Pool, s.Name}] = s.SubjectID
-		}
-	}
-	restoredFrom := map[string]time.Time{}
-	for _, r := range cat.repositories {
-		restoredFrom[r.Name] = r.RestoredFrom
-	}
-	seen := map[string]bool{}
-	for _, b := range slices.Backward(cat.backups) {
-		if b.Type == api.BackupOfCluster || b.Foreign || b.Defect != "" {
-			continue
-		}
-		stateTime := restoredFrom[b.Repository]
-		isAfterState := !stateTime.IsZero() && b.CreatedAt.After(stateTime)
-		for _, subject := range contents(b) {
-			record, hasRecord := records[subject.SubjectID]
-			switch {
-			case seen[subject.SubjectID]:
-			case record.LacksData && cat.unreadable[record.Repository] == nil: // its own repository may have a newer backup
-				steps = append(steps, step{version: version{b, subject}, project: record.Project, isAfterState: isAfterState})
-			case !hasRecord && isAfterState:
-				predecessor := emptyRecords[fullName{b.Project, subject.Pool, subject.Name}]
-				steps = append(steps, step{version: version{b, subject}, project: b.Project, isNew: true, predecessor: predecessor})
-				seen[predecessor] = true // its older backups are not used
-			}
-			seen[subject.SubjectID] = true
-		}
-	}
-	slices.SortStableFunc(steps, func(a, b step) int { return cmp.Compare(a.phase(), b.phase()) })
-	return steps
-}
-
-// A rebuild executes the steps of planMissing.
-type rebuild struct {
-	app    *cli.App
-	client *client.Client
-	// target is the member for what has none. members has the names of all members if target is set.
-	target  string
-	members []string
-}
-
-func restoreMissing(ctx context.Context, a *cli.App, c *client.Client, repository, target string, allProjects bool) error {
-	r := rebuild{app: a, client: c, target: target}
-	if err := r.checkTarget(ctx); err != nil {
-		return err
-	}
-	if err := r.awaitSurvey(ctx, allProjects); err != nil {
-		return err
-	}
-	cat, err := readPartialCatalog(ctx, c, repository, allProjects)
-	if err != nil {
-		return err
-	}
-	failed, contested := map[string]bool{}, map[string]bool{} // by subject ID
-	for _, s := range planMissing(cat) {
-		if s.predecessor != "" {
-			if !contested[s.predecessor] {
-				a.PrintError(s.explainRecreation(a))
-			}
-			failed[s.predecessor], contested[s.predecessor] = true, true
-		} else if err := r.run(ctx, s); err != nil && ctx.Err() != nil {
-			return err
-		} else if err != nil {
-			failed[s.subject.SubjectID] = true
-			a.PrintError(fmt.Errorf("Restore of %s: %w", describe(s.project, s.subject), err))
-		}
-	}
-	statuses, err := c.BackupStatuses(ctx, allProjects)
-	if err != nil {
-		return err
-	}
-	for _, s := range statuses {
-		isMissing := s.LacksData || s.DataUnknown || contested[s.SubjectID]
-		if isMissing && !failed[s.SubjectID] {
-			a.PrintError(cat.explainMissing(s))
-		}
-		failed[s.SubjectID] = isMissing
-	}
-	return r.conclude(cat, failed)
-}
-
 // surveyTimeout limits the wait for a restored server that is still setting up its pools.
 const surveyTimeout = 2 * time.Minute
 
-// awaitSurvey waits until the server knows which of its records lack data, or for surveyTimeout.
-func (r *rebuild) awaitSurvey(ctx context.Context, allProjects bool) error {
-	notify := sync.OnceFunc(func() { r.app.Noticef("Waiting for the server to set up and examine its storage pools") })
-	for deadline := time.Now().Add(surveyTimeout); time.Now().Before(deadline); {
-		statuses, err := r.client.BackupStatuses(ctx, allProjects)
-		if err != nil || !slices.ContainsFunc(statuses, func(s api.BackupStatus) bool { return s.DataUnknown }) {
-			return err
-		}
-		notify()
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(time.Second):
-		}
-	}
-	return nil
+// A rebuild executes the server's plan for the instances and volumes that the cluster lacks.
+type rebuild struct {
+	app    *cli.App
+	client *client.Client
+	// repository is empty for all. target is the member for what has none; empty to let the server choose.
+	repository, target string
+	allProjects        bool
+	// failed has the subject IDs of the items whose failure has been reported.
+	failed map[string]bool
 }
 
-func (r *rebuild) checkTarget(ctx context.Context) error {
-	if r.target == "" {
-		return nil
+// restoresByIdentity reports whether the server is of release 0.5.0 or later.
+func restoresByIdentity(ctx context.Context, c *client.Client) (bool, error) {
+	server, _, err := c.Server(ctx)
+	return err == nil && slices.Contains(server.APIExtensions, "backup_missing"), err
+}
+
+// begin refuses a server that cannot plan.
+func (r *rebuild) begin(ctx context.Context) error {
+	canPlan, err := restoresByIdentity(ctx, r.client)
+	if err == nil && !canPlan {
+		return api.Errorf(api.NotImplemented, "The server is too old to tell which instances and volumes are missing").
+			WithHint("upgrade it to 0.5.0, or use the incus command that came with it; incus backup restore NAME works with both")
 	}
-	_, err := cli.WithTarget(ctx, r.client, r.target)
 	if err == nil {
-		r.members, err = cli.MemberNames(ctx, r.client, nil)
-	}
-	if err == nil && !slices.Contains(r.members, r.target) {
-		err = api.Errorf(api.NotFound, "Cluster member %q not found", r.target).WithHint("see incus cluster list")
+		_, err = cli.WithTarget(ctx, r.client, r.target)
 	}
 	return err
 }
 
-// run executes a step unless it has become needless. It reads the records again, because an earlier step may have filled, created or
-// renamed a volume, or taken a record over.
-func (r *rebuild) run(ctx context.Context, s step) error {
-	c := r.client.WithProject(s.project)
-	statuses, err := c.BackupStatuses(ctx, false)
-	if s.isNew && errors.Is(err, api.NotFound) {
-		return api.Errorf(api.NotFound, "Its project is newer than the backup of the cluster state").
-			WithHint("run incus project create %s, set up its profiles, and repeat this command", s.project)
+func (r *rebuild) readPlan(ctx context.Context) (*api.MissingPlan, error) {
+	return r.client.WithTarget(r.target).MissingPlan(ctx, r.repository, r.allProjects)
+}
+
+// awaitPlan reads the plan once the server knows which of its records lack data, or after surveyTimeout.
+func (r *rebuild) awaitPlan(ctx context.Context) (*api.MissingPlan, error) {
+	notify := sync.OnceFunc(func() { r.app.Noticef("Waiting for the server to set up and examine its storage pools") })
+	deadline := time.Now().Add(surveyTimeout)
+	for {
+		plan, err := r.readPlan(ctx)
+		isUndecided := func(item api.MissingItem) bool { return item.Cause == api.MissingUndecided }
+		if err != nil || !slices.ContainsFunc(plan.Items, isUndecided) || time.Now().After(deadline) {
+			return plan, err
+		}
+		notify()
+		select {
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-time.After(time.Second):
+		}
 	}
+}
+
+// run restores all that it can, or with dryRun says what it would restore. It fails if anything is missing afterwards.
+func (r *rebuild) run(ctx context.Context, dryRun bool) error {
+	if err := r.begin(ctx); err != nil {
+		return err
+	}
+	plan, err := r.awaitPlan(ctx)
 	if err != nil {
 		return err
 	}
-	record := statusOf(statuses, s.subject)
-	if s.isNew && len(namesakes(statuses, s.subject)) > 0 || !s.isNew && !record.LacksData {
-		return nil
+	steps := filter(plan.Items, func(item api.MissingItem) bool { return item.Restore != nil })
+	r.failed = map[string]bool{}
+	for _, item := range steps {
+		if dryRun {
+			r.app.Infof("Would restore %s from %s", describeStep(item, item.Name), describeBackup(r.app, item.Restore.Backup))
+		} else if err := r.restore(ctx, item); err != nil && ctx.Err() != nil {
+			return err
+		} else if err != nil {
+			r.failed[item.SubjectID] = true
+			r.app.PrintError(fmt.Errorf("Restore of %s: %w", describe(item.Project, item.BackupSubject), err))
+		}
 	}
-	if !slices.Contains(r.members, record.Location) {
-		c = c.WithTarget(r.target)
+	if len(steps) > 0 && !dryRun { // the conclusion rests on the server's state, and not on the replies
+		if plan, err = r.readPlan(ctx); err != nil {
+			return err
+		}
 	}
-	name := describe(s.project, record.BackupSubject)
-	if err := restore(ctx, r.app, c, s.backup, s.request(record.Name), name); err != nil {
+	r.printProblems(plan.Items)
+	return r.conclude(ctx, plan, dryRun)
+}
+
+// describeStep names an item under a name, with its new member.
+func describeStep(item api.MissingItem, name string) string {
+	text := describe(item.Project, api.BackupSubject{Pool: item.Pool, Name: name})
+	if item.Restore.Target != "" {
+		text += " on " + item.Restore.Target
+	}
+	return text
+}
+
+func (r *rebuild) restore(ctx context.Context, item api.MissingItem) error {
+	step := item.Restore
+	if slices.ContainsFunc(step.Needs, func(id string) bool { return r.failed[id] }) {
+		return api.Errorf(api.Conflict, "One of its volumes was not restored")
+	}
+	c := r.client.WithProject(item.Project).WithTarget(step.Target)
+	err := restore(ctx, r.app, c, step.Backup, step.Post, func(name string) string { return describeStep(item, name) })
+	if err == nil && step.Warning != "" {
+		r.app.Warnf("%s", printable(step.Warning))
+	}
+	return err
+}
+
+// printProblems prints a hint that several items share only after the last of them.
+func (r *rebuild) printProblems(items []api.MissingItem) {
+	items = filter(items, func(item api.MissingItem) bool { return item.Problem != "" && !r.failed[item.SubjectID] })
+	for n, item := range items {
+		err := &api.Error{Reason: api.NotFound, Message: printable(item.Problem)}
+		if n+1 == len(items) || items[n+1].Hint != item.Hint {
+			err.Hint = printable(item.Hint)
+		}
+		r.app.PrintError(err)
+	}
+}
+
+// conclude reports the outcome.
+func (r *rebuild) conclude(ctx context.Context, plan *api.MissingPlan, dryRun bool) error {
+	repositories, err := findRepositories(ctx, r.client, r.repository)
+	if err != nil {
 		return err
 	}
-	if s.isAfterState && s.subject.Pool == "" {
-		r.app.Warnf(`the %s has the settings and disks of the cluster state, which is older than its backup; `+
-			`to get those of the backup, run "incus backup restore %s%s"`, name, record.Name, api.ProjectFlag(s.project))
+	for _, name := range slices.Sorted(maps.Keys(plan.Unreadable)) {
+		r.app.PrintError(api.Errorf(api.RepositoryFailed, "Cannot list the backups in %q: %s", name, plan.Unreadable[name]).
+			WithHint("use another repository with --repo NAME"))
 	}
-	return nil
-}
-
-// explainRecreation returns the error for a step with a predecessor.
-func (s step) explainRecreation(a *cli.App) error {
-	name := label(s.subject) + api.ProjectFlag(s.project)
-	err := api.Errorf(api.Conflict, "The %s is not restored: after the backup of the cluster state, another one took its name, "+
-		"whose data are in the %s", describe(s.project, s.subject), describeBackup(a, s.backup))
-	if s.subject.Pool != "" {
-		return err.WithHint(`to get those data, run "incus backup restore --volume %s %s"; for the earlier volume, omit the ID`,
-			name, shortID(s.backup))
-	}
-	return err.WithHint(`to get the newer instance, run "incus delete %s", which deletes no backup, and repeat this command; `+
-		`for the earlier one, run "incus backup restore %[1]s"`, name)
-}
-
-// explainMissing returns the error for a record without data that had no step.
-func (cat *catalog) explainMissing(s api.BackupStatus) error {
-	name := describe(s.Project, s.BackupSubject)
-	if s.DataUnknown || statusOf(cat.statuses, s.BackupSubject).DataUnknown {
-		return api.Errorf(api.Unavailable, "The %s is not restored, because the server had not yet looked for its data", name).
-			WithHint("incus storage list shows whether its pool is ready")
-	}
-	if cat.unreadable[s.Repository] != nil {
-		return api.Errorf(api.RepositoryFailed, "The %s is not restored, because its repository %q cannot be read", name, s.Repository).
-			WithHint("to use the backups in another repository, add --repo NAME")
-	}
-	err := api.Errorf(api.NotFound, "The %s has no data and no backup", name)
-	if slices.ContainsFunc(cat.history(s.BackupSubject), func(v version) bool { return v.backup.Project == s.Project }) {
-		return err.WithHint("another one of that name has backups; incus backup restore fills the record from them if you name it")
-	}
-	if s.Pool != "" {
-		return err.WithHint("import an export of it, delete it, or leave it empty with: incus storage volume create %s %s%s",
-			s.Pool, s.Name, api.ProjectFlag(s.Project))
-	}
-	return err.WithHint("import an export of it, or delete it")
-}
-
-// conclude reports the outcome. failed says by subject ID what is still missing.
-func (r *rebuild) conclude(cat *catalog, failed map[string]bool) error {
-	missing := 0
-	for _, isMissing := range failed {
-		if isMissing {
-			missing++
-		}
-	}
-	err := cat.checkComplete()
-	if missing > 0 {
-		if err != nil {
-			r.app.PrintError(err)
-		}
-		err = api.Errorf(api.NotFound, "Instances and volumes that are still missing: %d", missing).
+	switch {
+	case len(plan.Items) > 0 && dryRun:
+		err = api.Errorf(api.NotFound, "Instances and volumes that are missing: %d", len(plan.Items)).WithHint("nothing was changed")
+	case len(plan.Items) > 0:
+		err = api.Errorf(api.NotFound, "Instances and volumes that are still missing: %d", len(plan.Items)).
 			WithHint("fix the causes above, and repeat the command")
-	}
-	if err == nil {
+	case len(plan.Unreadable) > 0:
+		err = api.Errorf(api.RepositoryFailed, "Whether anything is missing is unknown while a repository cannot be read")
+	case plan.Foreign > 0:
+		err = r.reportForeign(ctx, plan.Foreign)
+	case !r.allProjects:
+		r.app.Infof("No instance or volume of the project %s is missing.", r.client.InProject())
+	default:
 		r.app.Infof("No instance or volume is missing.")
 	}
-	for _, repository := range cat.repositories {
+	for _, repository := range repositories {
 		if repository.Paused {
 			r.app.Infof("Nothing is backed up to %s while it is paused. When all is restored, and unless this is a drill: "+
 				"incus backup repo resume %[1]s", repository.Name)
 		}
 	}
 	return err
+}
+
+// reportForeign concludes if only another cluster's instances and volumes are absent. That is normal in a shared repository, but an
+// empty server was probably meant to become that cluster.
+func (r *rebuild) reportForeign(ctx context.Context, count int) error {
+	statuses, err := r.client.BackupStatuses(ctx, true)
+	if err != nil {
+		return err
+	}
+	if len(statuses) == 0 {
+		return api.Errorf(api.NotFound, "Nothing was restored: the backups are of another cluster (%d instances and volumes)", count).
+			WithHint(`to rebuild that cluster on this server, first run "incus admin cluster restore --kit FILE"; ` +
+				`for single instances, see incus backup list, and restore them by name`)
+	}
+	r.app.Infof("This cluster lacks nothing of its own. Instances and volumes of other clusters, which are restored only by name: %d", count)
+	return nil
+}
+
+func dismissCommand(a *cli.App) *cobra.Command {
+	var s selection
+	var all bool
+	cmd := &cobra.Command{
+		Use: "dismiss [<remote>:][<instance>]", Short: "Give up a lost instance or volume",
+		Long: "Give up a lost instance or volume.\n\n" +
+			"\"incus backup restore --missing\" then neither restores nor reports it. Its backups stay, and can still be\n" +
+			"restored by name. A record without data is given up by deleting it.",
+		Example: "  incus backup dismiss scratch\n  incus backup dismiss --volume local/cache\n  incus backup dismiss --all",
+		Args:    cli.ArgsRange(0, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, name, err := a.Connect(cli.Arg(args, 0))
+			switch {
+			case err != nil:
+				return err
+			case all == (name != ""), all && s.isVolume:
+				return usageError(cmd, "Name either an instance, a volume with --volume, or --all")
+			}
+			r := rebuild{app: a, client: c, repository: s.repository, allProjects: all && coversAllProjects(cmd)}
+			if all {
+				return r.dismiss(cmd.Context(), nil)
+			}
+			wanted, err := s.parse(name)
+			if err != nil {
+				return err
+			}
+			return r.dismiss(cmd.Context(), &wanted)
+		},
+	}
+	s.register(a, cmd)
+	cmd.Flags().BoolVar(&all, "all", false, "Give up all that cannot be restored, in all projects or in --project")
+	return cmd
+}
+
+// dismiss gives up the items with the name of wanted or, if that is nil, all that cannot be restored. It leaves records alone.
+func (r *rebuild) dismiss(ctx context.Context, wanted *api.BackupSubject) error {
+	if err := r.begin(ctx); err != nil {
+		return err
+	}
+	plan, err := r.readPlan(ctx)
+	if err != nil {
+		return err
+	}
+	if len(plan.Unreadable) > 0 {
+		return api.Errorf(api.RepositoryFailed, "Nothing is dismissed while a repository cannot be read").
+			WithHint("see incus backup repo list, or choose one with --repo NAME")
+	}
+	items := filter(plan.Items, func(item api.MissingItem) bool {
+		return !item.HasRecord() && (wanted == nil || sameName(item.BackupSubject, *wanted))
+	})
+	// Of several with one name, a restorable one is probably not meant.
+	if unrestorable := filter(items, func(item api.MissingItem) bool { return item.Restore == nil }); wanted == nil || len(unrestorable) > 0 {
+		items = unrestorable
+	}
+	if len(items) == 0 {
+		return api.Errorf(api.NotFound, "There is no such lost instance or volume").
+			WithHint("see incus backup restore --missing --dry-run; a record without data is given up by deleting it")
+	}
+	for _, item := range items {
+		if err := r.client.DismissMissing(ctx, item.SubjectID); err != nil {
+			return err
+		}
+		r.app.Infof("Dismissed %s", describe(item.Project, item.BackupSubject))
+	}
+	return nil
 }

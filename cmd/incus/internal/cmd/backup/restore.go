@@ -4,6 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/url"
+	"path"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -15,9 +18,10 @@ import (
 
 type restoreFlags struct {
 	selection
-	as, target, pool       string
-	config, devices        []string
-	diskOnly, yes, missing bool
+	as, target, pool         string
+	config, devices          []string
+	diskOnly, yes, overwrite bool
+	missing, dryRun          bool
 }
 
 func restoreCommand(a *cli.App) *cobra.Command {
@@ -28,8 +32,10 @@ func restoreCommand(a *cli.App) *cobra.Command {
 			"An existing instance gets the configuration, the root disk and the volumes of the backup; on a terminal,\n" +
 			"the command asks first. A deleted instance is created again, and started if it ran. --as creates a\n" +
 			"stopped copy with new addresses and its own volumes.\n\n" +
-			"After \"incus admin cluster restore\", --missing restores all instances and volumes that have no data, and\n" +
-			"those that are newer than the cluster state, in all projects or in --project. It can be repeated.",
+			"An instance or volume that only has the same name as the one in the backup is left alone, unless you add\n" +
+			"--overwrite. A restored volume whose name is taken gets a suffix.\n\n" +
+			"After \"incus cluster remove --force\" or \"incus admin cluster restore\", --missing restores all instances and\n" +
+			"volumes that were lost, in all projects or in --project, and spreads them over the members. It can be repeated.",
 		Example: "  incus backup restore web\n  incus backup restore web 4f2a9c1e --as web2\n  incus backup restore --volume local/data\n" +
 			"  incus backup restore --missing",
 		Args: cli.ArgsRange(0, 2),
@@ -40,15 +46,20 @@ func restoreCommand(a *cli.App) *cobra.Command {
 				return err
 			case f.missing == (name != ""), f.missing && len(args) > 1:
 				return usageError(cmd, "Name either an instance, a volume with --volume, or --missing")
+			case f.dryRun && !f.missing:
+				return usageError(cmd, "--dry-run needs --missing")
+			case f.overwrite && f.as != "":
+				return usageError(cmd, "--overwrite cannot be used with --as")
 			case !f.missing:
 				return f.restoreNamed(cmd.Context(), a, c, name, cli.Arg(args, 1))
 			}
-			for _, flag := range []string{"as", "config", "device", "diskonly", "storage", "volume"} {
+			for _, flag := range []string{"as", "config", "device", "diskonly", "overwrite", "storage", "volume"} {
 				if cmd.Flags().Changed(flag) {
 					return usageError(cmd, "--"+flag+" cannot be used with --missing")
 				}
 			}
-			return restoreMissing(cmd.Context(), a, c, f.repository, f.target, coversAllProjects(cmd))
+			r := rebuild{app: a, client: c, repository: f.repository, target: f.target, allProjects: coversAllProjects(cmd)}
+			return r.run(cmd.Context(), f.dryRun)
 		},
 	}
 	f.register(a, cmd)
@@ -59,7 +70,9 @@ func restoreCommand(a *cli.App) *cobra.Command {
 	flags.StringArrayVarP(&f.devices, "device", "d", nil, "Override a device option of a new instance, as `DEVICE,KEY=VALUE` (repeatable)")
 	flags.BoolVar(&f.diskOnly, "diskonly", false, "Keep the configuration of the existing instance")
 	flags.BoolVarP(&f.yes, "yes", "y", false, "Do not prompt for confirmation")
-	flags.BoolVar(&f.missing, "missing", false, "Restore everything that a restored cluster lacks")
+	flags.BoolVar(&f.missing, "missing", false, "Restore everything that the cluster has lost")
+	flags.BoolVar(&f.dryRun, "dry-run", false, "With --missing, only say what would be restored, and where")
+	flags.BoolVar(&f.overwrite, "overwrite", false, "Replace the existing instance or volume even if the backup is of another one")
 	a.AddTargetFlag(cmd, &f.target)
 	cmd.Flag("target").Usage = "Restore on `MEMBER`; with --missing, only what has no member"
 	return cmd
@@ -91,42 +104,86 @@ func (f *restoreFlags) restoreNamed(ctx context.Context, a *cli.App, c *client.C
 	if id == "" {
 		cat.warnOfLater(a, from)
 	}
-	if latest := history[len(history)-1]; id == "" && !latest.backup.Foreign && latest.subject.SubjectID != from.subject.SubjectID {
+	latest := history[len(history)-1]
+	isSame := latest.subject.SubjectID == from.subject.SubjectID || existing != nil && isOwn(*existing, latest.subject)
+	if id == "" && !latest.backup.Foreign && !isSame {
 		a.Warnf("the later %s is of another %s; to restore that one, add its ID", describeBackup(a, latest.backup), describe("", wanted))
 	}
 	post := from.request(cmp.Or(f.as, wanted.Name))
 	post.Copy, post.DiskOnly, post.Pool, post.Config, post.Devices = f.as != "", f.diskOnly, f.pool, config, devices
+	if existing != nil && !post.Copy && !isOwn(*existing, from.subject) {
+		switch {
+		case f.overwrite:
+			post.Overwrite = existing.SubjectID
+		case f.isVolume && f.target != "" && f.target != existing.Location: // each member can have a volume of that name
+			existing = nil
+		default:
+			return errNamesake(a, *existing, from)
+		}
+	}
+	if err := checkOldServer(ctx, c, cat.statuses, from, post); err != nil {
+		return err
+	}
 	post.Replace = existing != nil && !existing.LacksData && !post.Copy
 	if post.Pool == "" && wanted.Pool != from.subject.Pool { // the volume has moved to another pool since
 		post.Pool = wanted.Pool
 	}
 	if post.Replace {
-		if err := f.confirmReplacement(ctx, a, cat.statuses, *existing, from, id != ""); err != nil {
+		if err := f.confirmReplacement(ctx, a, cat.statuses, *existing, from); err != nil {
 			return err
 		}
 	}
 	if c, err = cli.WithTarget(ctx, c, f.target); err != nil {
 		return err
 	}
-	restored := api.BackupSubject{Name: post.Name}
+	var pool string
 	if f.isVolume {
-		restored.Pool = cmp.Or(f.pool, wanted.Pool)
+		pool = cmp.Or(f.pool, wanted.Pool)
 	}
-	return restore(ctx, a, c, from.backup, post, describe("", restored))
+	return restore(ctx, a, c, from.backup, post, func(name string) string { return describe("", api.BackupSubject{Pool: pool, Name: name}) })
+}
+
+// isOwn reports whether a subject in a backup is an existing instance or volume, or one that this was restored from.
+func isOwn(existing api.BackupStatus, s api.BackupSubject) bool {
+	return existing.SubjectID == s.SubjectID || slices.Contains(existing.Origins, s.SubjectID)
+}
+
+func errNamesake(a *cli.App, existing api.BackupStatus, from version) error {
+	owner := "another one that had that name"
+	if from.backup.Foreign {
+		owner = "one of another cluster"
+	}
+	return api.Errorf(api.Conflict, "The %s is not of the existing %s, but of %s",
+		describeBackup(a, from.backup), describe(existing.Project, existing.BackupSubject), owner).
+		WithHint("restore a copy with --as NAME, or what a removed member had with --missing; " +
+			"to replace the data of the existing one nevertheless, add --overwrite")
+}
+
+// checkOldServer refuses to restore an instance if a server of release 0.4.0 would attach, or overwrite, another volume that has the
+// name of one in the backup.
+func checkOldServer(ctx context.Context, c *client.Client, statuses []api.BackupStatus, from version, post api.OffsiteRestorePost) error {
+	if post.Copy || post.Overwrite != "" || from.isIncluded() {
+		return nil
+	}
+	for _, v := range from.backup.Volumes {
+		exists := slices.ContainsFunc(statuses, func(s api.BackupStatus) bool { return isOwn(s, v) })
+		if exists || len(namesakes(statuses, v)) == 0 {
+			continue
+		}
+		if isSafe, err := restoresByIdentity(ctx, c); err != nil || isSafe {
+			return err
+		}
+		return api.Errorf(api.NotImplemented, "The server would mistake the existing %s for the one in the backup", describe("", v)).
+			WithHint("upgrade it to 0.5.0, rename that volume, or restore a copy with --as NAME")
+	}
+	return nil
 }
 
 // confirmReplacement asks only on a terminal, so that scripts can restore a backup as they restore a snapshot.
 func (f *restoreFlags) confirmReplacement(
-	ctx context.Context, a *cli.App, statuses []api.BackupStatus, existing api.BackupStatus, from version, isChosen bool,
+	ctx context.Context, a *cli.App, statuses []api.BackupStatus, existing api.BackupStatus, from version,
 ) error {
 	what := "the " + describe(existing.Project, existing.BackupSubject)
-	if from.backup.Foreign && !isChosen {
-		return api.Errorf(api.Conflict, "Only another cluster has backups under the name of %s", what).
-			WithHint("to replace its data by the latest one, add the ID %s; or restore a copy with --as NAME", shortID(from.backup))
-	}
-	if from.subject.SubjectID != existing.SubjectID {
-		a.Warnf("the %s is not of %s, but of another one that had that name", describeBackup(a, from.backup), what)
-	}
 	if !f.isVolume && len(from.backup.Volumes) > 0 {
 		currentLabel := func(v api.BackupSubject) string { return label(statusOf(statuses, v).BackupSubject) }
 		what += " and its volumes " + strings.Join(cli.NamesOf(from.backup.Volumes, currentLabel), ", ")
@@ -136,13 +193,22 @@ func (f *restoreFlags) confirmReplacement(
 	return a.ConfirmUnless(ctx, f.yes || !a.StdinIsTerminal, question)
 }
 
-// restore sends a request, and waits for its end. name describes what is restored.
-func restore(ctx context.Context, a *cli.App, c *client.Client, b api.OffsiteBackup, post api.OffsiteRestorePost, name string) error {
+// restore sends a request, and waits for its end. describeAs describes what is restored under a name.
+func restore(
+	ctx context.Context, a *cli.App, c *client.Client, b api.OffsiteBackup, post api.OffsiteRestorePost, describeAs func(name string) string,
+) error {
 	op, err := c.RestoreOffsiteBackup(ctx, b.Repository, b.ID, post)
-	if err == nil {
-		_, err = a.WaitOrCancel(ctx, c, op, "Restoring "+name)
+	if err != nil {
+		return err
 	}
-	return a.ReportSuccess(err, "Restored %s from %s", name, describeBackup(a, b))
+	name := post.Name
+	for _, resource := range op.Resources["storage_volumes"] { // the server renames a volume whose name is taken
+		if parsed, err := url.Parse(resource); err == nil {
+			name = path.Base(parsed.Path)
+		}
+	}
+	_, err = a.WaitOrCancel(ctx, c, op, "Restoring "+describeAs(name))
+	return a.ReportSuccess(err, "Restored %s from %s", describeAs(name), describeBackup(a, b))
 }
 
 func parseDevices(overrides []string) (map[string]api.ConfigMap, error) {

@@ -40,55 +40,6 @@ func record(of string, lacksData bool) api.BackupStatus {
 	return api.BackupStatus{BackupSubject: subject(of), LacksData: lacksData, Repository: "offsite"}
 }
 
-func wantPlan(t *testing.T, cat *catalog, want ...string) {
-	t.Helper()
-	var got []string
-	for _, s := range planMissing(cat) {
-		got = append(got, s.subject.SubjectID+"@"+s.backup.ID)
-	}
-	if !slices.Equal(got, want) {
-		t.Errorf("steps %q, want %q", got, want)
-	}
-}
-
-func TestMissingComesFromTheNewestBackups(t *testing.T) {
-	cat := &catalog{
-		repositories: []api.BackupRepository{{Name: "offsite", RestoredFrom: hour(10)}},
-		statuses: []api.BackupStatus{
-			record("db:db", true), record("data:p/data", true), record("logs:p/logs", true), record("whole:whole", false),
-			record("unsaved:unsaved", true),
-		},
-		backups: []api.OffsiteBackup{
-			taken(1, "deleted:deleted"), taken(2, "logs:p/logs"), taken(3, "db:former-name", "data:p/data", "logs:p/logs"),
-			taken(4, "data:p/data"), taken(11, "whole:whole"), taken(12, "late:late", "its:p/its"), taken(13, "late:late", "its:p/its"),
-			taken(14, "alone:p/alone"), foreign(taken(15, "other:other")), foreign(taken(16, "db:db")),
-			{Type: api.BackupOfCluster, Repository: "offsite", CreatedAt: hour(17)},
-		},
-	}
-	wantPlan(t, cat, "data@04", "logs@03", "db@03", "alone@14", "late@13", "its@13")
-
-	cat.repositories[0].RestoredFrom = time.Time{} // resumed: a backup without a record is that of a deleted instance
-	wantPlan(t, cat, "data@04", "logs@03", "db@03")
-
-	cat.statuses[0].Repository = "broken"
-	cat.unreadable = map[string]error{"broken": errors.New("unreachable")}
-	wantPlan(t, cat, "data@04", "logs@03")
-}
-
-func TestRecordWhoseNameWasReusedIsNotFilledWithOldData(t *testing.T) {
-	cat := &catalog{
-		repositories: []api.BackupRepository{{Name: "offsite", RestoredFrom: hour(10)}},
-		statuses:     []api.BackupStatus{record("web1:web", true), record("data1:p/data", true), record("db2:db", true)},
-		backups: []api.OffsiteBackup{
-			taken(1, "web1:web", "data1:p/data"), taken(2, "db1:db"), taken(3, "db2:db"), taken(11, "web2:web", "data2:p/data"),
-		},
-	}
-	wantPlan(t, cat, "db2@03", "web2@11", "data2@11")
-	if steps := planMissing(cat); steps[1].predecessor != "web1" || steps[2].predecessor != "data1" {
-		t.Errorf("%+v", steps)
-	}
-}
-
 func TestNameMeansItsCurrentBearerFirst(t *testing.T) {
 	cat := &catalog{
 		statuses: []api.BackupStatus{record("a:web", false), record("b:retired", false)},

@@ -63,9 +63,9 @@ func removeCommand(a *cli.App) *cobra.Command {
 					return err
 				}
 			}
+			data := new(api.MemberData)
 			if force {
-				data, err := clusterops.DataOf(ctx, c, name)
-				if err != nil {
+				if data, err = clusterops.DataOf(ctx, c, name); err != nil {
 					return err
 				}
 				clusterops.PrintData(a, "Removing "+name+" deletes the records of", data)
@@ -80,6 +80,9 @@ func removeCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			a.Infof("Member %s removed", name)
+			if data.Describe() != "" {
+				suggestRestore(ctx, a, c)
+			}
 			if rotate {
 				reportRotatedKey(ctx, a, c)
 			}
@@ -91,6 +94,13 @@ func removeCommand(a *cli.App) *cobra.Command {
 	cmd.Flags().BoolVar(&rotate, "rotate-key", false, "Rotate the cluster key after the removal")
 	cmd.Flags().BoolVar(&yes, "yes", false, "Do not prompt for confirmation")
 	return cmd
+}
+
+// suggestRestore names the next step after a forced removal, if the cluster has backups.
+func suggestRestore(ctx context.Context, a *cli.App, c *client.Client) {
+	if repositories, err := c.BackupRepositories(ctx); err == nil && len(repositories) > 0 {
+		a.Infof("To restore its instances and volumes from their backups: incus backup restore --missing")
+	}
 }
 
 // emptyMember moves the instances and custom volumes of a member to other members.
