@@ -2,7 +2,31 @@
 
 package vm
 
-import "testing"
+import (
+	"fmt"
+	"testing"
+
+	"incusd/test/seeds"
+	"incusd/test/servers"
+)
+
+// TestRandomBackupHistory is the short form of the test of that name in test/hosts: one server, whose instances move between a ZFS
+// pool and a thin LVM pool. Periodic writeback is off, so a store through a mapping reaches the disk only if a backup sees to that.
+func TestRandomBackupHistory(t *testing.T) {
+	for _, seed := range seeds.FromEnv(t, "BACKUP_SEEDS", "1") {
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			g := newServer(t, "zfs")
+			servers.Must(t, "", nil, "cp", servers.MapWriteImage(t), shared("mapwrite.tar"))
+			g.sh(`incus image delete tiny; incus image import /share/mapwrite.tar --alias tiny
+				incus storage create thin lvm size=2GiB volume.size=64MiB
+				dir=$(mktemp -d -p /srv); incus backup repo add offsite $dir/repository --kit $dir/kit.txt`)
+			interval := g.sh("sysctl -n vm.dirty_writeback_centisecs; sysctl -q vm.dirty_writeback_centisecs=0")
+			defer g.sh("sysctl -q vm.dirty_writeback_centisecs=" + interval)
+			history := servers.BackupHistory{T: t, Shell: g.sh, Pools: []string{"default", "thin"}}
+			history.Run(seed, 1)
+		})
+	}
+}
 
 // TestOffsiteBackups uses Debian's restic and a repository in a directory. The pool "default" is ZFS, and "thin" is LVM.
 func TestOffsiteBackups(t *testing.T) {
