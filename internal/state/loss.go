@@ -32,6 +32,8 @@ type Loss struct {
 	MemberName string `json:"member_name,omitempty"`
 	// Repository is the value of backups.repository.
 	Repository string `json:"repository,omitempty"`
+	// LastBackup is the recorded time of its latest backup, by which a restore notices that this backup has disappeared.
+	LastBackup time.Time `json:"last_backup,omitzero"`
 	// Instance is nil for a volume.
 	Instance *LostInstance `json:"instance,omitempty"`
 }
@@ -87,10 +89,14 @@ func (tx *transaction) recordLosses(member, name string) bool {
 	}
 	add := func(id string, instance *LostInstance) {
 		p, _ := snapshotParent(tx.Txn, id)
-		tx.addLoss(&Loss{
+		loss := &Loss{
 			ID: id, Origins: tx.view().Origins(id), Project: p.Project, Pool: p.Pool, Name: p.Name, MemberName: name,
 			Repository: p.Config[api.BackupsRepository], Instance: instance,
-		})
+		}
+		if status, ok := tx.view().BackupStatus(id); ok {
+			loss.LastBackup = status.LastBackup()
+		}
+		tx.addLoss(loss)
 	}
 	for _, e := range entitiesOf(tx.Txn, EntityVolume) {
 		if e.Home() == member && !e.Deleting && !e.Filling {

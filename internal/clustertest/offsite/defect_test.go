@@ -328,3 +328,21 @@ func TestTruncatedBackupIsRestoredByItsIDWithAWarning(t *testing.T) {
 		}
 	})
 }
+
+func TestPlanForALostMemberWarnsOfAMissingBackup(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		fixture.AwaitRoles(c.Cluster, fixture.Voters("m1", "m2", "m3"))
+		good := c.backUp("web")
+		time.Sleep(time.Minute)
+		c.must(c.Restic.Forget(c.Context(), direct, []string{c.backUp("web").ID}))
+		c.owner.PowerCut()
+		fixture.RequireOffline(t, c.Cluster, c.first, c.owner)
+		c.must(fixture.RemoveMember(c.Context(), c.first, "m3", true))
+		for _, item := range c.requireMissing(c.api.WithTarget("m1"), "data>m1 web>m1").Items {
+			if r := item.Restore; r.Backup.ID != good.ID || !strings.Contains(r.Warning, "is missing") {
+				t.Errorf("the plan has %+v with the restore %+v", item, r)
+			}
+		}
+	})
+}

@@ -141,7 +141,7 @@ func (s *Service) addRecords(ctx context.Context, view *raftstore.View, inv *inv
 		status := s.Status(view.View, p, true)
 		x := &subject{
 			MissingItem: api.MissingItem{Project: p.Project, BackupSubject: status.BackupSubject, Location: view.MemberName(p.MemberID)},
-			origins:     status.Origins, repository: status.Repository, pool: p.Pool, instance: p.Instance,
+			origins:     status.Origins, repository: status.Repository, pool: p.Pool, instance: p.Instance, lastBackup: status.LastBackupAt,
 		}
 		if p.Instance != nil {
 			x.volumes = slices.Sorted(maps.Values(mountedVolumes(view.View, p.Instance)))
@@ -181,7 +181,7 @@ func addLosses(view *state.View, inv *inventory) {
 		}
 		x := &subject{
 			MissingItem: api.MissingItem{Project: l.Project, Cause: api.MissingLost, Location: l.MemberName},
-			origins:     l.Origins, repository: l.Repository, pool: l.Pool,
+			origins:     l.Origins, repository: l.Repository, pool: l.Pool, lastBackup: l.LastBackup,
 		}
 		x.BackupSubject = api.BackupSubject{SubjectID: l.ID, Name: l.Name, Pool: l.Pool}
 		if i := l.Instance; i != nil {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"incusd/api"
 	"incusd/internal/collect"
@@ -54,6 +55,8 @@ type subject struct {
 	// instance that is known only from its backups.
 	instance *state.Instance
 	volumes  []string
+	// lastBackup is the time of the latest backup that the cluster has recorded.
+	lastBackup time.Time
 	// versions has its backups, the oldest first.
 	versions []version
 }
@@ -330,6 +333,9 @@ func (p *missingPlanner) planRestore(x *subject, from version) {
 	var warnings []string
 	if later := x.latest().backup; later != from.backup && later.Defect != "" {
 		warnings = append(warnings, fmt.Sprintf("the later backup %.8s of the %s is %s, and is not used", later.ID, x, later.Defect))
+	} else if x.lastBackup.Sub(from.backup.CreatedAt) > time.Second {
+		const format = "the cluster has recorded a later backup of the %s, from %s, which is in another repository or is missing"
+		warnings = append(warnings, fmt.Sprintf(format, x, x.lastBackup.Format(time.RFC3339)))
 	}
 	if !x.isVolume() {
 		warnings = append(warnings, p.planDisks(x, from.backup)...)
