@@ -6,7 +6,6 @@ import (
 	"errors"
 	"net"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -173,9 +172,6 @@ func (a *App) TLSRemote(conn *Connection, pinned *x509.Certificate, own *conf.Cl
 		Name: conn.Name, Pinned: pinned, Connected: conn.recordPeer, Moved: conn.recordEndorsed, Members: conn.recordMembers,
 		LeftOut: func(address string, cause error) {
 			conn.skipped.Store(true)
-			if errors.Is(cause, api.NoQuorum) {
-				conn.lackedQuorum.Store(true)
-			}
 			a.Warnf("%s was skipped: %v", address, cause)
 		},
 	}
@@ -185,7 +181,7 @@ func (a *App) TLSRemote(conn *Connection, pinned *x509.Certificate, own *conf.Cl
 			return remote, err
 		}
 		remote.Addresses = append(remote.Addresses, address)
-		if !slices.Contains(conn.Remote.Addrs, addr) {
+		if isStandIn(conn.Remote, addr) {
 			remote.StandIns = append(remote.StandIns, address)
 		}
 	}

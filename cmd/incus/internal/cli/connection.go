@@ -24,8 +24,6 @@ type Connection struct {
 
 	// skipped is set once the user was told why a server that answers was not used.
 	skipped atomic.Bool
-	// lackedQuorum is set if such a server is still a member.
-	lackedQuorum atomic.Bool
 
 	mu sync.Mutex
 	// address and cert identify the peer of the latest connection. Both are zero for a Unix socket.
@@ -82,9 +80,6 @@ func (a *App) saveConnection() {
 			a.Warnf("remote %q did not answer at %s, so the member at %s was used", conn.Name, configured, addr)
 		}
 		addr = "" // the next command tries the user's choice first again: some keys belong to one member
-	}
-	if conn.lackedQuorum.Load() {
-		addr = "" // for the same reason
 	}
 	next, endorsed := conn.newCertificate()
 	if addr == "" && next == nil {

@@ -53,6 +53,14 @@ func (u *Connection) bypassedAddress(addr string) string {
 	return ""
 }
 
+// isStandIn reports whether addr leads to another member than the remote's own, which is the first one that the user has
+// configured. A trust token names all members, beginning with the one that has issued it.
+func isStandIn(r conf.Remote, addr string) bool {
+	isMember := func(addr string) bool { return slices.Contains(r.Learned.Members, addr) }
+	own := slices.IndexFunc(r.Addrs, isMember)
+	return isMember(addr) && (own < 0 || addr != r.Addrs[own])
+}
+
 // followMembers returns the addresses of r with those of new members appended, and without those of former members, except
 // the address in use. All other addresses are the user's choice, and keep their place. A remote that has only such addresses,
 // as that of a load balancer, learns nothing.
