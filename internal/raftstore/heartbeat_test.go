@@ -144,7 +144,24 @@ func TestLeadershipLastsAtARoundTripOf300ms(t *testing.T) {
 		if n := losses.Load(); n > 0 {
 			t.Fatalf("members have lost their leader %d times", n)
 		}
-		must(t, c.set(c.follower(), "user.x", "1"))
+
+		follower, written := c.follower(), make(chan struct{})
+		go func() {
+			defer close(written)
+			for i := range 20 {
+				if err := c.set(follower, "user.x", fmt.Sprint(i)); err != nil {
+					t.Error(err)
+				}
+				c.get(follower, "user.x")
+			}
+		}()
+		for range 10 {
+			if view, err := follower.store.ReadOrStale(c.ctx()); err != nil || view.Stale != nil {
+				t.Errorf("a description beside changes is stale, or fails: %v", err)
+			}
+			<-time.After(100 * time.Millisecond)
+		}
+		<-written
 	})
 }
 

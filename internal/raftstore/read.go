@@ -100,12 +100,13 @@ func (s *Store) Basis(ctx context.Context) (*View, error) {
 }
 
 // ReadOrStale is like Read, but for descriptions, which must be available at any time. If Read does not succeed within
-// Timing.StaleAfter, ReadOrStale returns the local database, with Stale set. The caller must not act on that view.
+// Timing.StaleAfter, or longer on a slow network, ReadOrStale returns the local database, with Stale set. The caller must not
+// act on that view.
 func (s *Store) ReadOrStale(ctx context.Context) (*View, error) {
 	if s.isLeaderless() {
 		return s.staleView(s.isBehind()), nil
 	}
-	short, cancel := context.WithTimeout(ctx, s.cfg.Timing.StaleAfter)
+	short, cancel := context.WithTimeout(ctx, Timeout{Least: s.cfg.Timing.StaleAfter, RoundTrips: readRoundTrips}.At(s.RoundTrip()))
 	defer cancel()
 	v, err := s.Read(short)
 	if err == nil {
@@ -205,7 +206,11 @@ func (s *Store) staleView(behind bool) *View {
 		v.Stale.Reason = api.MemberBehind
 		v.Stale.Outdated = s.errBehind()
 	default:
-		_, v.Stale.Since = s.leaderLost()
+		lost, since := s.leaderLost()
+		if !lost { // the leader has only just failed to answer
+			since = time.Now()
+		}
+		v.Stale.Since = since
 		v.Stale.Silent = s.reachability.get()
 		if q, ok := s.lostQuorum(); ok {
 			v.Stale.Quorum = &q

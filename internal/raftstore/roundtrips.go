@@ -13,6 +13,9 @@ const (
 	roundTripAge = 10 * time.Second
 	// maxRoundTrip limits the timeouts that follow the round trips.
 	maxRoundTrip = time.Second
+	// readRoundTrips is how many round trips a linearizable read may take on a follower: two for the round that it has just
+	// missed, two for its own, and the rest for the entries that it must apply.
+	readRoundTrips = 8
 )
 
 // roundTrips has the latest round trips between members. A member that does not answer has none, so it extends no timeout.

@@ -29,7 +29,7 @@ const (
 func writeProbeTimeout() Timeout { return Timeout{Least: 5 * time.Second, RoundTrips: 12} }
 
 // writableTimeout is how long Writable blocks.
-func writableTimeout() Timeout { return Timeout{Least: time.Second, RoundTrips: 8} }
+func writableTimeout() Timeout { return Timeout{Least: time.Second, RoundTrips: readRoundTrips} }
 
 // writeOutcomes has what this member knows about its recent proposals.
 type writeOutcomes struct {
