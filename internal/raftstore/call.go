@@ -224,6 +224,9 @@ func (s *Store) call(ctx context.Context, id, method string, args, reply any) er
 	case <-call.Done:
 		err = call.Error
 	case <-ctx.Done():
+		if method == "Propose" {
+			cl.withdraw(c)
+		}
 		return ctx.Err() // if the connection is dead, the next call finds that out
 	case <-s.closed:
 		return errStopped
@@ -243,6 +246,7 @@ func (s *Store) callDedicated(ctx context.Context, id, method string, args, repl
 	if err != nil {
 		return fmt.Errorf("%w: %w", errUnreached, err)
 	}
+	discardAtClose(conn)
 	c := rpc.NewClient(&boundedConn{s.track(conn, id), s.cfg.Timing.Call})
 	defer c.Close()
 	// Client.Go would block until everything is written, so the call runs in a goroutine.
@@ -315,6 +319,7 @@ func (cl *client) dial(s *Store, id string) {
 	cl.mu.Lock()
 	defer cl.mu.Unlock()
 	if err == nil {
+		discardAtClose(conn)
 		cl.conn = &monitoredConn{Conn: &boundedConn{s.track(conn, id), s.cfg.Timing.Call}}
 		cl.rpc = rpc.NewClient(cl.conn)
 	} else {
@@ -323,6 +328,17 @@ func (cl *client) dial(s *Store, id string) {
 	cl.err = err
 	close(cl.opening)
 	cl.opening = nil
+}
+
+// withdraw closes a connection whose socket may still hold an abandoned proposal. TCP would deliver that when the link works
+// again, possibly after a later change of the same client, which it would overwrite.
+func (cl *client) withdraw(c *rpc.Client) {
+	cl.mu.Lock()
+	holds := cl.rpc == c && unsent(cl.conn) > 0
+	cl.mu.Unlock()
+	if holds {
+		cl.drop(c)
+	}
 }
 
 // drop forgets a connection that failed, so that the next call creates a new one.

@@ -140,10 +140,21 @@ func unsent(conn net.Conn) (bytes int) {
 	return max(bytes, 0)
 }
 
+// discardAtClose makes the system discard the unsent bytes of a connection when it is closed, also by the end of the process.
+func discardAtClose(conn net.Conn) {
+	withSocket(conn, func(fd int) {
+		_ = unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}) // every socket has the option
+	})
+}
+
 // withSocket calls f with the socket beneath a connection, if there is one and it is open.
 func withSocket(conn net.Conn, f func(fd int)) {
 	for {
 		switch c := conn.(type) {
+		case *monitoredConn:
+			conn = c.Conn
+		case *boundedConn:
+			conn = c.Conn
 		case *trackedConn:
 			conn = c.Conn
 		case *stream:

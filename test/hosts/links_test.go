@@ -75,6 +75,20 @@ func TestDoctorRecognizesALinkThatDropsLargePackets(t *testing.T) {
 	}
 }
 
+func TestAbandonedChangeDoesNotOverwriteALaterOne(t *testing.T) {
+	servers.Need(t, "ss")
+	hosts, wires := wiredLab(t, 1500, 3, sharedCPUs)
+	follower := hosts[2]
+	hosts[0].await("incus admin cluster transfer-leader node1; incus cluster list -f csv -c nr", "node1,.*database-leader")
+	follower.incus("config", "set", "user.x=first")
+	wires[2].maxOut.Store(1400)
+	follower.sh(`! incus config set user.x=abandoned user.pad="$(head -c 4000 /dev/zero | tr '\0' x)"`, "Outcome unknown")
+	wires[2].maxOut.Store(0)
+	hosts[0].incus("config", "set", "user.x=last")
+	follower.await("ss -Htn | awk '$3 > 4000' | wc -l", "^0$") // no socket holds the change any more
+	follower.await("incus config set user.y=1 && incus config get user.x", "^last$")
+}
+
 func TestDoctorStillCallsAStoppedProcessHung(t *testing.T) {
 	hosts, _ := wiredLab(t, 1500, 3)
 	process := hosts[2].daemon.Process
