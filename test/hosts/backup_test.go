@@ -177,6 +177,6 @@ func TestBackupsOfOneServer(t *testing.T) {
 		h.start()
 	}))
 
-	h.sh("incus backup repo set offsite limits.upload=; incus backup create web >/dev/null; "+problem, "^web,$")
+	h.sh("incus backup repo set offsite limits.upload=; incus backup create web >/dev/null; "+problem, "^web,no schedule$")
 	h.sh("incus backup list web -f csv -c n 2>/dev/null; incus backup verify offsite", "^web\nweb\n.*is intact")
 }
