@@ -79,10 +79,6 @@ func describeVolume(row *state.Entity, subvolumes []string) indexVolume {
 
 func (v *indexVolume) tree() string { return path.Join("volumes", v.Pool, v.Name) }
 
-func (v *indexVolume) subject() api.BackupSubject {
-	return api.BackupSubject{SubjectID: v.ID, Name: v.Name, Pool: v.Pool}
-}
-
 // isMountedBy reports whether a device of the backup's instance mounts the volume, and which of its directories.
 func (v *indexVolume) isMountedBy(device map[string]string) (subdirectory string, ok bool) {
 	name, subdirectory := state.SplitVolume(device["source"])
