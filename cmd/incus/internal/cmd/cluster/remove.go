@@ -69,6 +69,9 @@ func removeCommand(a *cli.App) *cobra.Command {
 					return err
 				}
 				clusterops.PrintData(a, "Removing "+name+" deletes the records of", data)
+				if len(data.Instances) > 0 {
+					printPromotions(ctx, a, c, name)
+				}
 			}
 			if force && !yes {
 				if err := a.Confirm(ctx, fmt.Sprintf(forceWarning, name), "User aborted delete operation"); err != nil {
@@ -94,6 +97,18 @@ func removeCommand(a *cli.App) *cobra.Command {
 	cmd.Flags().BoolVar(&rotate, "rotate-key", false, "Rotate the cluster key after the removal")
 	cmd.Flags().BoolVar(&yes, "yes", false, "Do not prompt for confirmation")
 	return cmd
+}
+
+// printPromotions names the instances of a member that a forced removal keeps. An older server has no replicas to list.
+func printPromotions(ctx context.Context, a *cli.App, c *client.Client, member string) {
+	replicas, _ := c.Replicas(ctx, true)
+	heading := "Except for these instances and their attached volumes, which are promoted from their replicas:\n"
+	for _, r := range replicas {
+		if r.Owner == member && r.Round > 0 {
+			fmt.Fprintf(a.Stderr, "%s  instance %s (on %s)\n", heading, api.DataItem{Project: r.Project, Name: r.Instance}, r.Holder)
+			heading = ""
+		}
+	}
 }
 
 // suggestRestore names the next step after a forced removal, if the cluster has backups.

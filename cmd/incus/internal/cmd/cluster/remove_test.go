@@ -60,6 +60,21 @@ func TestForcedRemovalRequiresALiteralYes(t *testing.T) {
 	}
 }
 
+func TestForcedRemovalNamesTheInstancesThatItPromotes(t *testing.T) {
+	s := clitest.NewShell(t)
+	s.Reply("DELETE /1.0/cluster/members/node2", nil)
+	s.Reply("GET /internal/cluster/data", api.MemberData{Instances: []api.DataItem{{Name: "copied"}, {Name: "new"}}})
+	s.Reply("GET /1.0/replicas", []api.Replica{
+		{Instance: "copied", Owner: "node2", Holder: "node1", Round: 3},
+		{Instance: "new", Owner: "node2", Holder: "node1"},
+		{Instance: "elsewhere", Owner: "node1", Holder: "node2", Round: 1},
+	})
+	s.Run("", "cluster", "remove", "node2", "--force", "--yes")
+	if got := s.Stderr.String(); !strings.HasSuffix(got, "promoted from their replicas:\n  instance copied (on node1)\n") {
+		t.Errorf("prints %q", got)
+	}
+}
+
 func TestClusterRemoveShowsProgressOnATerminal(t *testing.T) {
 	s := clitest.Clustered(t)
 	s.System.StderrIsTerminal = true
