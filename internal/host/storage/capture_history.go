@@ -21,6 +21,11 @@ import (
 // busy disk, without a lock on which a snapshot could wait.
 const defaultFaultMargin = 10 * time.Second
 
+// defaultWritebackMargin replaces defaultFaultMargin on a pool with Features.BuffersMappings. Early releases of OpenZFS 2.2 skip a
+// mapped page in a flush while the pool is busy, and report no error. That page reaches the snapshots only with the kernel's periodic
+// writeback, which by default tries it about every 30 seconds.
+const defaultWritebackMargin = 10 * time.Minute
+
 // awaitWrites sets c.asOf for a snapshot that is about to be taken. After a failure, no change time of the snapshot is trusted.
 func (m *Manager) awaitWrites(ctx context.Context, c *capture) {
 	if c.from.isBlock() {
@@ -47,7 +52,11 @@ func (m *Manager) history(ctx context.Context, c *capture, dir string) string {
 	if err != nil || c.asOf.IsZero() || unix.Statfs(source, &filesystem) != nil {
 		return rand.Text()
 	}
-	if err := delta.Restamp(ctx, dir, c.asOf.Add(-m.faultMargin)); err != nil { // a file may be immutable, or the pool full
+	margin := m.faultMargin
+	if c.driver.Features(c.pool).BuffersMappings {
+		margin = m.writebackMargin
+	}
+	if err := delta.Restamp(ctx, dir, c.asOf.Add(-margin)); err != nil { // a file may be immutable, or the pool full
 		m.cfg.Log.Info("cannot mark the recently changed files of a capture; backups read all files",
 			"pool", c.pool.Name, "volume", c.from.Key(), "err", err)
 		return rand.Text()

@@ -16,9 +16,9 @@ import (
 	"incusd/internal/host/restic"
 )
 
-// outwaitMargin shortens the margin of a Manager, and returns when the change times so far are no longer in doubt.
+// outwaitMargin shortens the margins of a Manager, and returns when the change times so far are no longer in doubt.
 func outwaitMargin(m *Manager) {
-	m.faultMargin = 100 * time.Millisecond
+	m.faultMargin, m.writebackMargin = 100*time.Millisecond, 100*time.Millisecond
 	time.Sleep(m.faultMargin) // change times follow the real clock
 }
 
@@ -121,7 +121,7 @@ func TestConformanceNoCaptureHidesAStoreFromTheNext(t *testing.T) {
 		outwaitMargin(m)
 		requireFiles(t, reader.backUp(t, m, p, v), dir)
 
-		m.faultMargin = defaultFaultMargin
+		m.faultMargin, m.writebackMargin = defaultFaultMargin, defaultWritebackMargin
 		storeDuring(pages, func() { reader.backUp(t, m, p, v) })
 		outwaitMargin(m)
 		requireFiles(t, reader.backUp(t, m, p, v), dir)
@@ -147,6 +147,34 @@ func TestCaptureWaitsForAWriteThatBeganLongAgo(t *testing.T) {
 		must(t, m.DeleteVolume(t.Context(), p, v))
 		must(t, m.CloneVolume(t.Context(), p, v.Snapshot("torn"), v))
 		requireFiles(t, reader.backUp(t, m, p, v), dir)
+	})
+}
+
+// A bufferingDriver is btrfs with the mappings of ZFS, whose fake does not keep change times.
+type bufferingDriver struct{ *btrfsDriver }
+
+func (d bufferingDriver) Features(p Pool) Features {
+	features := d.btrfsDriver.Features(p)
+	features.BuffersMappings = true
+	return features
+}
+
+func TestFileStaysInDoubtUntilTheWritebackOfBufferedMappings(t *testing.T) {
+	withPools(t, []string{"btrfs"}, func(t *testing.T, m *Manager, p Pool) {
+		v, reader, btrfs := ContainerVolume("1"), skippingReader{}, m.drivers["btrfs"].(*btrfsDriver)
+		must(t, m.CreateVolume(t.Context(), p, v, nil))
+		must(t, os.WriteFile(mountPath(t, m, p, v)+"/rootfs/file", nil, 0o600))
+		m.drivers["btrfs"] = bufferingDriver{btrfs}
+		defer func() { m.drivers["btrfs"] = btrfs }()
+		outwaitMargin(m)
+		m.writebackMargin = defaultWritebackMargin
+		reader.backUp(t, m, p, v)
+		outwaitMargin(m)
+		reader.backUp(t, m, p, v)
+		reader.backUp(t, m, p, v)
+		if len(reader) != 2 {
+			t.Errorf("%d of three backups have read the file, want the first two", len(reader))
+		}
 	})
 }
 

@@ -51,7 +51,8 @@ type Manager struct {
 	mountErrors sync.Map // the error of the last MountPool, by Pool.key
 	probers     sync.Map // a *prober by Pool.key
 	kernel      kernelFiles
-	faultMargin time.Duration // defaultFaultMargin, except in tests
+	// faultMargin and writebackMargin are defaultFaultMargin and defaultWritebackMargin, except in tests.
+	faultMargin, writebackMargin time.Duration
 
 	imageDigests imageDigests
 	upkeep       upkeep
@@ -72,7 +73,10 @@ func newManager(cfg Config, run runner) *Manager {
 	}
 	h := host{cfg.Dir, run}
 	keeper := &reserve.Keeper{Database: cfg.DatabaseDir}
-	return &Manager{cfg: cfg, host: h, kernel: "/", faultMargin: defaultFaultMargin, reserve: keeper, drivers: newDrivers(h)}
+	return &Manager{
+		cfg: cfg, host: h, kernel: "/", reserve: keeper, drivers: newDrivers(h),
+		faultMargin: defaultFaultMargin, writebackMargin: defaultWritebackMargin,
+	}
 }
 
 // features returns the Features of a pool; none for an unknown driver.
