@@ -2,6 +2,7 @@ package storage
 
 import (
 	"context"
+	"errors"
 	"io/fs"
 	"math"
 	"os"
@@ -44,6 +45,11 @@ func (g *captureGroup) planCopy(ctx context.Context, c *capture, idle bool) erro
 	if idle && c.durable && g.excludeWriters(ctx, c) {
 		return nil
 	}
+	return g.beginCopy(ctx, c)
+}
+
+// beginCopy sizes the copy of a volume for its current files, and prepares the first pass.
+func (g *captureGroup) beginCopy(ctx context.Context, c *capture) error {
 	source, err := g.openContent(ctx, c.driver, c.pool, c.from)
 	if err != nil {
 		return err
@@ -139,11 +145,12 @@ func (g *captureGroup) precopy(ctx context.Context) error {
 }
 
 // copyPass creates or updates the copy of a volume that is copied in passes. If the copier refuses the tree, it leaves the volume
-// to CloneVolume, which is more tolerant.
+// to CloneVolume, which is more tolerant. If the passes run out of space, it leaves the volume to restartCopy.
 func (g *captureGroup) copyPass(ctx context.Context, c *capture, last bool) (postponed int64, err error) {
 	if c.copy == nil {
 		return 0, nil
 	}
+	isOnlyPass := last && c.copy.target == ""
 	update := func(ctx context.Context, target string) (err error) {
 		postponed, err = c.copy.update(ctx, target, last)
 		return err
@@ -160,11 +167,29 @@ func (g *captureGroup) copyPass(ctx context.Context, c *capture, last bool) (pos
 		}
 		return err
 	})
-	if !delta.IsRefused(err) || !g.excludeWriters(ctx, c) {
+	switch {
+	case !isOnlyPass && (durable.IsFull(err) || errors.Is(err, api.DiskFull)):
+		c.overflowed = true
+	case !delta.IsRefused(err) || !g.excludeWriters(ctx, c):
 		return postponed, err
 	}
 	c.closeCopy()
 	return 0, g.deleteVolume(ctx, c.driver, c.pool, c.to)
+}
+
+// restartCopy copies a frozen volume in a single pass, after its passes have run out of space. They can need more than the files do:
+// a moved directory may be copied before its old copy is deleted, and the volume may outgrow the size that its copy was given.
+//
+// CloneVolume would not do, because it does not keep the reserve of a dir pool, and is unsafe beside a file session.
+func (g *captureGroup) restartCopy(ctx context.Context, c *capture) error {
+	if err := g.beginCopy(ctx, c); err != nil {
+		return err
+	}
+	if err := g.guarded(ctx, c.pool, func(ctx context.Context) error { return g.checkRoom(ctx, c, c.size) }); err != nil {
+		return err
+	}
+	_, err := g.copyPass(ctx, c, true)
+	return err
 }
 
 // finishCopies is the last pass over the volumes that are read in place.
@@ -172,6 +197,13 @@ func (g *captureGroup) finishCopies(ctx context.Context) error {
 	for _, c := range g.captures {
 		if _, err := g.copyPass(ctx, c, true); err != nil {
 			return err
+		}
+	}
+	for _, c := range g.captures { // the other copies have released the space of their outdated files
+		if c.overflowed {
+			if err := g.restartCopy(ctx, c); err != nil {
+				return err
+			}
 		}
 		if !c.inPlace || c.copy != nil {
 			continue

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/internal/durable"
 )
 
 // A capturedGroup is a root volume and a custom volume in the pool of a test, and a custom volume in a dir pool.
@@ -294,5 +295,74 @@ func TestTreeThatIsTooDeepForPassesIsClonedIfNothingCanRedirectThat(t *testing.T
 		must(t, m.DeleteVolume(t.Context(), p, SnapshotVolume("s")))
 		must(t, m.DeleteVolume(t.Context(), p, source.Volume))
 		requireEmptyPool(t, m, p)
+	})
+}
+
+// moveDuringTheFreeze returns a Freezer that moves the file "big" to the other one of the directories a and b.
+func moveDuringTheFreeze(dir string) Freezer {
+	return func(context.Context) (func(), error) {
+		err := os.Rename(dir+"/a/big", dir+"/b/big")
+		if errors.Is(err, os.ErrNotExist) {
+			err = os.Rename(dir+"/b/big", dir+"/a/big")
+		}
+		return func() {}, err
+	}
+}
+
+func TestConformanceCopyNeedsRoomForAMovedFileOnlyOnce(t *testing.T) {
+	pools := []string{"dir"}
+	if *realDrivers {
+		pools = append(pools, "lvm-thick")
+	}
+	withPools(t, pools, func(t *testing.T, m *Manager, p Pool) {
+		if p.Driver == "dir" { // with room for the file and one copy
+			disk := mountExt4(t, filepath.Join(t.TempDir(), "disk"), 96*mebibyte)
+			p = createPool(t, m, Pool{ID: "small", Name: "small", Driver: "dir", Config: map[string]string{"source": disk}})
+		}
+		busy := func(context.Context) (func(), error) { return nil, errInjected }
+		source := CaptureSource{Pool: p, Volume: ContainerVolume("1"), Exclude: busy}
+		must(t, m.CreateVolume(t.Context(), p, source.Volume, nil))
+		dir := mountPath(t, m, p, source.Volume)
+		must(t, errors.Join(os.Mkdir(dir+"/a", 0o755), os.Mkdir(dir+"/b", 0o755), writeRandom(dir+"/a/big", 33)))
+		for range 2 { // in one of the directions, the new name comes first
+			must(t, m.CreateSnapshots(t.Context(), []CaptureSource{source}, []string{"s"}, moveDuringTheFreeze(dir)))
+			requireContent(t, m, p, SnapshotVolume("s"), describe(t, m, p, source.Volume))
+			must(t, m.DeleteVolume(t.Context(), p, SnapshotVolume("s")))
+		}
+		if p.Driver != "dir" {
+			return
+		}
+
+		err := m.CreateSnapshots(t.Context(), []CaptureSource{source}, []string{"s"}, func(context.Context) (func(), error) {
+			space, err := durable.SpaceOf(dir)
+			return func() {}, errors.Join(err, writeRandom(dir+"/more", space.Free/mebibyte-1))
+		})
+		requireError(t, err, api.DiskFull, "a copy of")
+		must(t, m.DeleteVolume(t.Context(), p, source.Volume))
+		requireEmptyPool(t, m, p)
+	})
+}
+
+// A tightLVM is thin LVM that copies its volumes as thick LVM does, but with less room to spare.
+type tightLVM struct{ *lvmDriver }
+
+func (tightLVM) CanCapture(context.Context, *capture) (bool, error) { return false, nil }
+
+func (tightLVM) PlanCopy(ctx context.Context, c *capture, source string) (uint64, error) {
+	used, err := diskUsage(ctx, source)
+	c.to = c.to.withSize(used/mebibyte*mebibyte + 16*mebibyte)
+	return used, err
+}
+
+func TestVolumeMayOutgrowTheSizeThatItsCopyWasGiven(t *testing.T) {
+	withPools(t, []string{"lvm"}, func(t *testing.T, m *Manager, p Pool) {
+		v, lvm := ContainerVolume("1"), m.drivers["lvm"].(*lvmDriver)
+		must(t, m.CreateVolume(t.Context(), p, v, nil))
+		dir := mountPath(t, m, p, v)
+		m.drivers["lvm"] = tightLVM{lvm}
+		defer func() { m.drivers["lvm"] = lvm }()
+		grow := func(context.Context) (func(), error) { return func() {}, writeRandom(dir+"/big", 20) }
+		must(t, m.CreateSnapshots(t.Context(), []CaptureSource{{Pool: p, Volume: v}}, []string{"s"}, grow))
+		requireContent(t, m, p, v.Snapshot("s"), describe(t, m, p, v))
 	})
 }
