@@ -118,6 +118,12 @@ func (c *cloner) directory(d dirSet, buffer []byte) error {
 	if err != nil {
 		return err
 	}
+	isUnchanged := c.live.has(d.at, &s) // its names and its metadata are those of the previous pass
+	if !isUnchanged {
+		if err := c.live.removeOthers(d, names, buffer); err != nil { // first, or a renamed entry would take its space twice
+			return err
+		}
+	}
 	var helpers sync.WaitGroup
 	rest := names
 	for ; len(rest) > cloneBatch; rest = rest[cloneBatch:] {
@@ -138,8 +144,8 @@ func (c *cloner) directory(d dirSet, buffer []byte) error {
 	if err := context.Cause(c.ctx); err != nil {
 		return err
 	}
-	if !c.live.has(d.at, &s) { // otherwise its names and its metadata are those of the previous pass
-		if err := c.finishDirectory(d, &s, names, buffer); err != nil {
+	if !isUnchanged {
+		if err := finishDirectory(d, &s, buffer); err != nil {
 			return err
 		}
 	}
@@ -147,11 +153,8 @@ func (c *cloner) directory(d dirSet, buffer []byte) error {
 	return copyTimes(d.to, ".", &s)
 }
 
-// finishDirectory comes after the entries, which would inherit the default ACL.
-func (c *cloner) finishDirectory(d dirSet, s *unix.Stat_t, names []string, buffer []byte) error {
-	if err := c.live.removeOthers(d, names, buffer); err != nil {
-		return err
-	}
+// finishDirectory copies the metadata of a directory. It comes after the entries, which would inherit the default ACL.
+func finishDirectory(d dirSet, s *unix.Stat_t, buffer []byte) error {
 	m, err := node{fd: d.from}.read(s, buffer)
 	if err != nil {
 		return err

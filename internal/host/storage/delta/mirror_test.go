@@ -104,3 +104,22 @@ func TestLastPassOfAMirrorCopiesOnlyTheChanges(t *testing.T) {
 		t.Errorf("the last pass has copied %d bytes", copied)
 	}
 }
+
+func TestMirrorDeletesARenamedDirectoryBeforeItCopiesItAgain(t *testing.T) {
+	t.Parallel()
+	var m Mirror
+	source, target := t.TempDir(), t.TempDir()
+	must(t, errors.Join(os.Mkdir(source+"/old", 0o755), os.WriteFile(source+"/old/file", []byte("data"), 0o644)))
+	update(t, &m, source, target, true)
+	must(t, os.Rename(source+"/old", source+"/new"))
+	_, err := m.Update(t.Context(), source, target, true, func(int64) error {
+		if _, err := os.Stat(target + "/old"); err == nil {
+			return unix.ENOSPC
+		}
+		return nil
+	})
+	must(t, err)
+	if got, want := describe(t, target), describe(t, source); got != want {
+		t.Errorf("the mirror has\n%swant\n%s", got, want)
+	}
+}
