@@ -194,8 +194,8 @@ func (c *cloner) entries(d dirSet, names []string, buffer []byte) {
 				others = append(others, func() { c.step(d, name, func() error { return c.entry(d, name, &s, buffer) }) })
 				return nil
 			}
-			if kept, err := c.live.keepOrRemove(d, name, &s); kept || err != nil {
-				return err
+			if c.live.keep(d, name, &s) {
+				return nil
 			}
 			f, err := c.prepareFile(d, name, buffer)
 			if err == nil {
@@ -253,8 +253,8 @@ func (c *cloner) entry(d dirSet, name string, s *unix.Stat_t, buffer []byte) err
 
 // inode copies an entry with the status s that is no directory.
 func (c *cloner) inode(d dirSet, name string, s *unix.Stat_t, buffer []byte) error {
-	if kept, err := c.live.keepOrRemove(d, name, s); kept || err != nil {
-		return err
+	if c.live.keep(d, name, s) {
+		return nil
 	}
 	if isType(s.Mode, unix.S_IFREG) {
 		f, err := c.prepareFile(d, name, buffer)
@@ -266,6 +266,9 @@ func (c *cloner) inode(d dirSet, name string, s *unix.Stat_t, buffer []byte) err
 	}
 	m, err := node{d.from, name}.read(s, buffer)
 	if err != nil {
+		return err
+	}
+	if err := c.live.remove(d, name); err != nil {
 		return err
 	}
 	if err := (&patcher{Limits: Limits{Devices: true}, buffer: buffer}).special(d.to, name, m); err != nil {

@@ -98,11 +98,15 @@ func (c *cloner) file(d dirSet, f *pendingFile, buffer []byte) error {
 	if mayShare && unix.Linkat(d.donor, name, d.to, name, 0) == nil {
 		return nil
 	}
-	to, err := create(d.to, name)
+	to, isDraft, err := c.openTarget(d, name, &from.status)
 	if err != nil {
 		return err
 	}
-	err = c.content(from.fd, to, &from.status, buffer)
+	if isDraft {
+		err = c.revise(from.fd, to, &from.status, buffer)
+	} else {
+		err = c.content(from.fd, to, &from.status, buffer)
+	}
 	if err == nil {
 		err = node{fd: to}.write(from.metadata, buffer)
 	}
@@ -113,6 +117,18 @@ func (c *cloner) file(d dirSet, f *pendingFile, buffer []byte) error {
 		c.live.record(path.Join(d.at, name), &from.status)
 	}
 	return copyTimes(d.to, name, &from.status)
+}
+
+// openTarget opens the draft of a file with the status s, or else creates an empty file.
+func (c *cloner) openTarget(d dirSet, name string, s *unix.Stat_t) (fd int, isDraft bool, err error) {
+	if fd, ok := c.live.openDraft(d, name, s); ok {
+		return fd, true, nil
+	}
+	if err := c.live.remove(d, name); err != nil {
+		return -1, false, err
+	}
+	fd, err = create(d.to, name)
+	return fd, false, err
 }
 
 func isSparse(s *unix.Stat_t) bool { return s.Blocks*512 < s.Size }

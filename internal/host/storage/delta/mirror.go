@@ -26,8 +26,8 @@ type Mirror struct {
 
 // Update makes an existing directory, which nothing else modifies, equal to the source. It does not sync. spend is Limits.Spend.
 //
-// Unless it is the last pass, it omits the files that have changed within StampMargin, because the next pass would have to copy
-// them again. postponed estimates the work for those, in bytes.
+// Unless it is the last pass, it omits the small files that have changed within StampMargin, because the next pass would have to
+// copy them again, and leaves drafts of the large ones. postponed estimates the remaining work for both, in bytes.
 func (m *Mirror) Update(ctx context.Context, source, target string, last bool, spend func(int64) error) (postponed int64, err error) {
 	if m.copied == nil {
 		m.seed = maphash.MakeSeed()
@@ -72,7 +72,7 @@ func (p *pass) key(at string, s *unix.Stat_t) uint64 {
 	return maphash.Comparable(p.seed, version{at, uint64(s.Dev), stampOf(s)})
 }
 
-// postpones reports whether an entry with the status s is left to a later pass.
+// postpones reports whether an entry with the status s is left to a later pass. It also counts a file that gets only a draft.
 func (p *pass) postpones(s *unix.Stat_t) bool {
 	if p == nil || p.asOf.IsZero() || isType(s.Mode, unix.S_IFDIR) || settledStamp(s, p.asOf) != (stamp{}) {
 		return false
@@ -80,7 +80,7 @@ func (p *pass) postpones(s *unix.Stat_t) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.postponed += entryWork + s.Blocks*512
-	return true
+	return !deservesDraft(s)
 }
 
 // has reports whether the previous pass has recorded an entry in the version with the status s.
@@ -97,17 +97,25 @@ func (p *pass) record(at string, s *unix.Stat_t) {
 	p.next[key] = true
 }
 
-// keepOrRemove reports whether the target has an entry with the status s. Otherwise it removes whatever has that name.
-func (p *pass) keepOrRemove(d dirSet, name string, s *unix.Stat_t) (kept bool, err error) {
+// keep reports whether the target has an entry with the status s, and records that for the next pass.
+func (p *pass) keep(d dirSet, name string, s *unix.Stat_t) bool {
 	if p == nil {
-		return false, nil
+		return false
 	}
 	at := path.Join(d.at, name)
 	if !p.has(at, s) {
-		return false, removeAll(d.to, name)
+		return false
 	}
 	p.record(at, s)
-	return true, nil
+	return true
+}
+
+// remove removes whatever an earlier pass has left under a name.
+func (p *pass) remove(d dirSet, name string) error {
+	if p == nil {
+		return nil
+	}
+	return removeAll(d.to, name)
 }
 
 // replaceLink prepares the target for another name of the entry at the path first.

@@ -1,6 +1,7 @@
 package delta
 
 import (
+	"bytes"
 	"errors"
 	"math/rand/v2"
 	"os"
@@ -70,7 +71,7 @@ func TestLastPassOfAMirrorCopiesOnlyTheChanges(t *testing.T) {
 		t.Skip("the file system has no usable change times")
 	}
 	at := func(name string) string { return filepath.Join(source, name) }
-	const size = 1 << 20
+	const size = minDraftSize / 2
 	must(t, errors.Join(os.Mkdir(at("a"), 0o755), os.Mkdir(at("b"), 0o755)))
 	for n, name := range []string{"idle", "idle2", "idle3", "mapped", "a/file", "b/file"} {
 		must(t, os.WriteFile(at(name), append(make([]byte, size-1), byte(n)), 0o644))
@@ -121,5 +122,64 @@ func TestMirrorDeletesARenamedDirectoryBeforeItCopiesItAgain(t *testing.T) {
 	must(t, err)
 	if got, want := describe(t, target), describe(t, source); got != want {
 		t.Errorf("the mirror has\n%swant\n%s", got, want)
+	}
+}
+
+func TestLastPassOfAMirrorWritesOnlyTheChangedBlocksOfABusyFile(t *testing.T) {
+	t.Parallel()
+	source, target := t.TempDir(), t.TempDir()
+	if !tracksMappedWrites(source) {
+		t.Skip("the file system has no usable change times")
+	}
+	const size = 8 * minDraftSize
+	file, err := os.Create(source + "/database")
+	must(t, err)
+	defer file.Close()
+	_, err = file.Write(bytes.Repeat([]byte{1}, size))
+	must(t, err)
+	mapping, err := unix.Mmap(int(file.Fd()), 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	must(t, err)
+	defer func() { must(t, unix.Munmap(mapping)) }()
+	mapping[size/2] = 2
+
+	var m Mirror
+	update(t, &m, source, target, false)
+	mapping[size/2] = 3 // the page is dirty, so the change time stays
+	var written int64
+	_, err = m.Update(t.Context(), source, target, true, func(n int64) error {
+		written += n
+		return nil
+	})
+	must(t, err)
+	if got, want := describe(t, target), describe(t, source); got != want {
+		t.Errorf("the mirror has\n%swant\n%s", got, want)
+	}
+	if written > blockSize {
+		t.Errorf("the last pass has written %d bytes", written)
+	}
+}
+
+func TestDraftsFollowRandomChanges(t *testing.T) {
+	t.Parallel()
+	var m Mirror
+	r, source, target := rand.New(rand.NewPCG(5, 6)), t.TempDir(), t.TempDir()
+	for round := range 150 {
+		// mutate changes the beginning of a file, and this makes it large.
+		if file, err := os.OpenFile(filepath.Join(source, string(rune('a'+r.IntN(3)))), os.O_WRONLY|os.O_CREATE|unix.O_NOFOLLOW, 0o644); err == nil {
+			at := int64(r.IntN(2) * r.IntN(minDraftSize))
+			_, err = file.WriteAt(bytes.Repeat([]byte{byte(round)}, minDraftSize), at)
+			must(t, errors.Join(err, file.Truncate(at+minDraftSize+int64(r.IntN(2)*r.IntN(minDraftSize))), file.Close()))
+		}
+		for range r.IntN(6) {
+			mutate(r, source)
+		}
+		last := round%2 == 1
+		update(t, &m, source, target, last)
+		if !last {
+			continue
+		}
+		if got, want := describe(t, target), describe(t, source); got != want {
+			t.Fatalf("in round %d the mirror has\n%swant\n%s", round, got, want)
+		}
 	}
 }
