@@ -141,7 +141,7 @@ func TestAdministratorsSparseFileIsBackedUpWhileTheMaintenanceWaitsWithoutItsWin
 	})
 }
 
-func TestTrialRestoreOfATenantsFilesIsLimitedInAnyPool(t *testing.T) {
+func TestOutgrownVolumeOnDirIsLimitedOnlyForItsTenantAndInAnotherPool(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		fixture.MustCreatePool(t, c.first, "scratch")
@@ -156,7 +156,15 @@ func TestTrialRestoreOfATenantsFilesIsLimitedInAnyPool(t *testing.T) {
 			return c.await(c.api)(c.api.RunOnBackupRepository(c.Context(), "offsite", post))
 		}
 		requireReason(t, try("scratch"), api.ProjectLimit, "volume tenant-data")
-		fixture.RequireMentions(t, try(""), api.BackupTooLarge)
+		c.must(try("")) // its own pool ignores the size
+
+		id, post := c.backups(red, "tenant-data")[0].ID, api.OffsiteRestorePost{Replace: true}
+		requireReason(t, c.await(red)(red.RestoreOffsiteBackup(c.Context(), "offsite", id, post)), api.ProjectLimit, "1MiB")
+		c.must(os.Remove(c.tenantFile("red")))
+		c.must(c.first.Run(c.Context(), "POST", "/1.0/backup-repositories/offsite/backups/"+id+"/restore?project=red", post))
+		if info, err := os.Stat(c.tenantFile("red")); err != nil || info.Size() != 5<<20 {
+			t.Errorf("after the administrator's restore: %v, %v", info, err)
+		}
 	})
 }
 

@@ -26,6 +26,8 @@ type restore struct {
 	progress Progress
 	// verify reads the restored files again.
 	verify bool
+	// limitsTrial is set if a trial restore puts a volume that is under a project's disk limit into a pool other than its own.
+	limitsTrial bool
 }
 
 // A step is a validated part of a restore.

@@ -29,7 +29,10 @@ func (r *restore) withinSize(name string, create storage.Creator) storage.Creato
 		v.FillLimit = storage.LimitLikePool
 		if r.countsTowardsProject(view, p, v) {
 			reason = api.ProjectLimit
-			v.FillLimit = storage.LimitAlways
+			// A volume may have outgrown a size that its pool ignores. An administrator must still be able to restore it.
+			if r.caller.Restricted || r.verify {
+				v.FillLimit = storage.LimitAlways
+			}
 		}
 		err := create(ctx, p, v)
 		if !errors.Is(err, storage.ErrSizeExceeded) {
@@ -49,9 +52,8 @@ func (r *restore) withinSize(name string, create storage.Creator) storage.Creato
 
 // countsTowardsProject reports whether a project's disk limit depends on the size of a restored volume.
 func (r *restore) countsTowardsProject(view *state.View, p storage.Pool, v storage.Volume) bool {
-	if r.verify { // the temporary volume of a trial restore stands for one of the backup's subject
-		subject, _ := view.SnapshotParent(r.backup.SubjectID)
-		return view.LimitsDisk(subject.Project, subject.Pool)
+	if r.verify {
+		return r.limitsTrial
 	}
 	return view.LimitsDisk(cmp.Or(v.Project, r.caller.Project), p.Name)
 }

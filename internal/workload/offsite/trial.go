@@ -112,6 +112,7 @@ func (t *trial) tryBackup(ctx context.Context, b *Backup, subjects []string) err
 			create = from.volume(volume)
 		}
 		p, _ := t.view.SnapshotParent(id)
+		from.limitsTrial = cmp.Or(t.pool, p.Pool) != p.Pool && t.view.LimitsDisk(p.Project, p.Pool)
 		if err := t.tryVolume(ctx, b, p, create); err != nil {
 			return err
 		}
