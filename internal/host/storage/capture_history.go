@@ -46,7 +46,9 @@ func (m *Manager) history(ctx context.Context, c *capture, dir string) string {
 	if c.inPlace || c.from.isBlock() {
 		return "copy" // all its change times are new
 	}
-	// A restore or a move may bring back the files of a snapshot that lacked some data, but gives the volume another identity.
+	// A restore or a move may bring back the files of a snapshot that lacked some data. On btrfs and ZFS, it gives the volume
+	// another file system ID. A thin snapshot may have the ID of its origin, as ext4 derives that from the UUID, but it lacks no
+	// data: the device mapper freezes the file system, which completes all writes and write-protects all mapped pages.
 	var filesystem unix.Statfs_t
 	source, err := m.openContent(ctx, c.driver, c.pool, c.from)
 	if err != nil || c.asOf.IsZero() || unix.Statfs(source, &filesystem) != nil {

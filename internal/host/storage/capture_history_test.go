@@ -150,6 +150,30 @@ func TestCaptureWaitsForAWriteThatBeganLongAgo(t *testing.T) {
 	})
 }
 
+// On thin LVM, the restored volume has the file system ID of the one that it replaces.
+func TestConformanceCaptureOfARestoredVolumeHasTheFilesOfTheSnapshot(t *testing.T) {
+	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
+		v, reader := Volume{ID: "v", Project: "default", Name: "v"}, skippingReader{}
+		must(t, m.CreateVolume(t.Context(), p, v, emptyRootfs))
+		dir, err := m.MountVolume(t.Context(), p, v)
+		must(t, err)
+		t.Run("store", func(t *testing.T) { // its end unmaps the page
+			page := mapFiles(t, dir, 1)[0]
+			page[0] = 1
+			outwaitMargin(m)
+			must(t, m.CreateSnapshots(t.Context(), []CaptureSource{{Pool: p, Volume: v}}, []string{"s"}, noFreeze))
+			page[0] = 2
+		})
+		outwaitMargin(m)
+		reader.backUp(t, m, p, v)
+		must(t, m.DeleteVolume(t.Context(), p, v))
+		must(t, m.CloneVolume(t.Context(), p, v.Snapshot("s"), v))
+		if got := reader.backUp(t, m, p, v)["0"]; len(got) == 0 || got[0] != 1 {
+			t.Errorf("the backup of the restored file begins with %.1x", got)
+		}
+	})
+}
+
 // A bufferingDriver is btrfs with the mappings of ZFS, whose fake does not keep change times.
 type bufferingDriver struct{ *btrfsDriver }
 
