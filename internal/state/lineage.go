@@ -1,7 +1,9 @@
 package state
 
 import (
+	"maps"
 	"slices"
+	"time"
 
 	"incusd/api"
 	"incusd/internal/collect"
@@ -11,11 +13,14 @@ import (
 const maxOrigins = 8
 
 // A Lineage says which instances or custom volumes a restored one continues. A restore gives what it creates a new ID, because a
-// server that returns may still have data under the former ID. The backups of an origin count as those of the subject.
+// server that returns may still have data under the former ID. The backups of an origin until the restore count as those of the subject.
 type Lineage struct {
 	Subject string `json:"subject"`
 	// Origins has subject IDs, the latest first.
 	Origins []string `json:"origins"`
+	// RestoredAt has, by origin, when its data were restored. The origin may have lived on in another cluster or project, so its later
+	// backups have other data than the subject. An origin that was lost before the restore may have no entry.
+	RestoredAt map[string]time.Time `json:"restored_at,omitempty"`
 }
 
 var lineageTable = &table[Lineage]{
@@ -31,6 +36,14 @@ var lineageTable = &table[Lineage]{
 func (v *View) Origins(subject string) []string {
 	if l, ok := lineageTable.get(v.txn, primary, subject); ok {
 		return l.Origins
+	}
+	return nil
+}
+
+// RestoredAt returns Lineage.RestoredAt of a subject.
+func (v *View) RestoredAt(subject string) map[string]time.Time {
+	if l, ok := lineageTable.get(v.txn, primary, subject); ok {
+		return l.RestoredAt
 	}
 	return nil
 }
@@ -63,6 +76,8 @@ var lineageCommands = []command{
 type LineageAdd struct {
 	Subject string `json:"subject"`
 	Origin  string `json:"origin"`
+	// BackupTime is the date of that backup. It stands for the time of the restore if the proposer's clock is behind it.
+	BackupTime time.Time `json:"backup_time,omitzero"`
 }
 
 func applyLineageAdd(tx *transaction, b *LineageAdd) (any, error) {
@@ -79,11 +94,17 @@ func applyLineageAdd(tx *transaction, b *LineageAdd) (any, error) {
 			WithHint("for a second one, restore a copy with --as NAME")
 	}
 	origins := []string{b.Origin}
+	restoredAt := map[string]time.Time{}
+	maps.Copy(restoredAt, view.RestoredAt(p.ID))
 	if l, ok := view.Loss(b.Origin); ok && l.Project == p.Project {
 		origins = collect.Union(origins, l.ids()...)
+		maps.Copy(restoredAt, l.RestoredAt)
 	}
+	restoredAt[b.Origin] = slices.MaxFunc([]time.Time{tx.now, b.BackupTime}, time.Time.Compare)
 	origins = collect.Union(origins, view.Origins(p.ID)...)
-	lineageTable.put(tx, &Lineage{Subject: p.ID, Origins: slices.Clip(origins[:min(len(origins), maxOrigins)])})
+	origins = slices.Clip(origins[:min(len(origins), maxOrigins)])
+	maps.DeleteFunc(restoredAt, func(id string, _ time.Time) bool { return !slices.Contains(origins, id) })
+	lineageTable.put(tx, &Lineage{Subject: p.ID, Origins: origins, RestoredAt: restoredAt})
 	tx.followLineage(p.ID, p)
 	return nil, nil
 }

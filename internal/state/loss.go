@@ -18,9 +18,10 @@ const MaxLosses = MaxInstances + MaxVolumes
 type Loss struct {
 	// Seq orders the losses, from 1.
 	Seq uint64 `json:"seq"`
-	// ID is the subject's, and Origins are those of its Lineage.
-	ID      string   `json:"id"`
-	Origins []string `json:"origins,omitempty"`
+	// ID is the subject's, and Origins and RestoredAt are those of its Lineage.
+	ID         string               `json:"id"`
+	Origins    []string             `json:"origins,omitempty"`
+	RestoredAt map[string]time.Time `json:"restored_at,omitempty"`
 	// Settled says that the subject was restored, recovered or dismissed. The fields below are then empty. The row stays, because a
 	// loss can also be inferred from the time of a backup; see Cluster.Gap and Removed.Accounted.
 	Settled bool   `json:"settled,omitempty"`
@@ -91,7 +92,7 @@ func (tx *transaction) recordLosses(member, name string) bool {
 		p, _ := snapshotParent(tx.Txn, id)
 		loss := &Loss{
 			ID: id, Origins: tx.view().Origins(id), Project: p.Project, Pool: p.Pool, Name: p.Name, MemberName: name,
-			Repository: p.Config[api.BackupsRepository], Instance: instance,
+			Repository: p.Config[api.BackupsRepository], Instance: instance, RestoredAt: tx.view().RestoredAt(id),
 		}
 		if status, ok := tx.view().BackupStatus(id); ok {
 			loss.LastBackup = status.LastBackup()

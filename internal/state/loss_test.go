@@ -33,7 +33,8 @@ func TestLossLastsUntilItsRestoreIsCompleteAndSurvivesAnotherLoss(t *testing.T) 
 
 	w.must(KindInstanceCreate, onBridge(5, "idR"))
 	w.must(KindInstanceCreate, onBridge(6, "idR"))
-	w.must(KindLineageAdd, LineageAdd{Subject: "i5", Origin: "i4"})
+	aheadOfTheClock := start.AddDate(1, 0, 0)
+	w.must(KindLineageAdd, LineageAdd{Subject: "i5", Origin: "i4", BackupTime: aheadOfTheClock})
 	w.refused(api.Conflict, KindLineageAdd, LineageAdd{Subject: "i6", Origin: "i4"})
 	w.refused(api.Conflict, KindLineageAdd, LineageAdd{Subject: "i6", Origin: "i1"})
 	w.requireLost("v-id2@node2 i2@node2 i3@node2 i4@node2")
@@ -55,7 +56,7 @@ func TestLossLastsUntilItsRestoreIsCompleteAndSurvivesAnotherLoss(t *testing.T) 
 	again.ClusterID, again.Member.ID, again.Member.Fingerprint = "c3", "idS", "fpS"
 	w.must(KindClusterRestore, again)
 	w.remove("idR", true)
-	if l, ok := w.s.View().Loss("i4"); !ok || l.ID != "i5" || w.s.View().Origins("i5") != nil {
+	if l, ok := w.s.View().Loss("i4"); !ok || l.ID != "i5" || !l.RestoredAt["i4"].Equal(aheadOfTheClock) || w.s.View().Origins("i5") != nil {
 		t.Errorf("the loss of the restored instance is %+v", l)
 	}
 }

@@ -142,6 +142,7 @@ func (s *Service) addRecords(ctx context.Context, view *raftstore.View, inv *inv
 		x := &subject{
 			MissingItem: api.MissingItem{Project: p.Project, BackupSubject: status.BackupSubject, Location: view.MemberName(p.MemberID)},
 			origins:     status.Origins, repository: status.Repository, pool: p.Pool, instance: p.Instance, lastBackup: status.LastBackupAt,
+			restoredAt: view.RestoredAt(p.ID),
 		}
 		if p.Instance != nil {
 			x.volumes = slices.Sorted(maps.Values(mountedVolumes(view.View, p.Instance)))
@@ -181,7 +182,7 @@ func addLosses(view *state.View, inv *inventory) {
 		}
 		x := &subject{
 			MissingItem: api.MissingItem{Project: l.Project, Cause: api.MissingLost, Location: l.MemberName},
-			origins:     l.Origins, repository: l.Repository, pool: l.Pool, lastBackup: l.LastBackup,
+			origins:     l.Origins, repository: l.Repository, pool: l.Pool, lastBackup: l.LastBackup, restoredAt: l.RestoredAt,
 		}
 		x.BackupSubject = api.BackupSubject{SubjectID: l.ID, Name: l.Name, Pool: l.Pool}
 		if i := l.Instance; i != nil {

@@ -46,7 +46,9 @@ type knownBackup struct {
 // A subject is an instance or a custom volume that the cluster has, or should have. Its Cause is empty if it is not missing.
 type subject struct {
 	api.MissingItem
-	origins []string
+	// origins and restoredAt are those of its state.Lineage.
+	origins    []string
+	restoredAt map[string]time.Time
 	// member is the ID of the current member that has its row; "" if there is none.
 	member string
 	// repository is the value of backups.repository, and pool that of the volume or the root disk.
@@ -80,14 +82,30 @@ func (x *subject) refuse(hint, predicate string, args ...any) {
 
 func (x *subject) latest() version { return x.versions[len(x.versions)-1] }
 
-// defaultVersion returns the latest among the defaults that the repositories have for the subject and for its origins.
+// defaultVersion returns the latest among the defaults that the repositories have for the subject, or else for its nearest origin.
+// If the default of an origin is later than the restore, the origin's latest version without a defect takes its place.
 func (x *subject) defaultVersion() (version, bool) {
-	for _, v := range slices.Backward(x.versions) {
-		if slices.Contains(v.backup.DefaultFor, v.subject.SubjectID) {
-			return v, true
+	if len(x.versions) == 0 {
+		return version{}, false
+	}
+	ownID := cmp.Or(x.SubjectID, x.latest().subject.SubjectID) // a subject that is known only from its backups has no ID at first
+	for _, id := range append([]string{ownID}, x.origins...) {
+		usable := collect.Filter(x.versions, func(v version) bool { return v.subject.SubjectID == id && v.backup.Defect == "" })
+		defaults := collect.Filter(usable, func(v version) bool { return slices.Contains(v.backup.DefaultFor, id) })
+		if len(defaults) > 0 {
+			return defaults[len(defaults)-1], true
+		}
+		if len(usable) > 0 {
+			return usable[len(usable)-1], true
 		}
 	}
 	return version{}, false
+}
+
+// wasRestoredBefore reports whether a backup of one of the subject's origins is later than the restore of that origin.
+func (x *subject) wasRestoredBefore(b *knownBackup, origin string) bool {
+	restoredAt, ok := x.restoredAt[origin]
+	return ok && b.CreatedAt.After(restoredAt)
 }
 
 // A fullName is unique among instances. Several members may have volumes with one.
@@ -164,6 +182,8 @@ func (p *missingPlanner) assignBackups() (unknown []*subject, foreign int) {
 				continue
 			case !isKnown && b.Foreign:
 				foreignIDs[s.SubjectID] = true
+				continue
+			case isKnown && x.wasRestoredBefore(b, s.SubjectID):
 				continue
 			case !isKnown:
 				x = new(subject)

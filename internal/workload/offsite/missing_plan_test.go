@@ -55,6 +55,12 @@ func (x *subject) restoredFrom(ids ...string) *subject {
 	return x
 }
 
+// at sets the hour of the restore of the subject's first origin.
+func (x *subject) at(hour int) *subject {
+	x.restoredAt = map[string]time.Time{x.origins[0]: atHour(hour)}
+	return x
+}
+
 // placeOn returns the placement on the members m1 to m3, each of which has room for 25 bytes.
 func placeOn() placeFunc {
 	var all []placement.Candidate
@@ -110,6 +116,14 @@ func TestPlanOfMissingSubjects(t *testing.T) {
 			settled:  map[string]bool{"w1": true, "d1": true},
 			backups:  []knownBackup{takenAt(1, "w1:wiki", "d1:p/data")},
 		}, want: []string{"d2@1>m3", "w2@1>m3 +d2"}},
+		{name: "its own backup precedes a later one of its origin", inv: inventory{
+			subjects: []*subject{known(lost, "s:web", "m2").restoredFrom("o")},
+			backups:  []knownBackup{takenAt(1, "o:web"), takenAt(3, "s:web"), takenAt(4, "o:web")},
+		}, want: []string{"s@3>m2"}},
+		{name: "an origin that lives on counts only until the restore", inv: inventory{
+			subjects: []*subject{known(lost, "s:web", "m2").restoredFrom("o").at(2)},
+			backups:  []knownBackup{takenAt(1, "o:web").with(func(b *knownBackup) { b.DefaultFor = []string{} }), takenAt(4, "o:web")},
+		}, want: []string{"s@1>m2"}},
 		{name: "a volume that was deleted or detached before the loss", inv: inventory{
 			subjects: []*subject{known(lost, "wiki:wiki", "m2"), known("", "kept:p/kept", "m1")},
 			backups:  []knownBackup{takenAt(1, "wiki:wiki", "deleted:p/deleted", "kept:p/kept")},
@@ -182,7 +196,7 @@ func TestPlanOfMissingSubjects(t *testing.T) {
 			inv.isUpgraded, inv.members, inv.defaultPools = true, []string{"m1", "m2", "m3"}, map[string]string{"default": "p"}
 			inv.volumeProject, inv.covers = func(project string) string { return project }, func(string, bool) bool { return true }
 			for n := range inv.backups { // the plan takes the latest of the defaults
-				if b := &inv.backups[n]; b.Defect == "" {
+				if b := &inv.backups[n]; b.Defect == "" && b.DefaultFor == nil {
 					b.DefaultFor = append(collect.Map(b.Volumes, func(v api.BackupSubject) string { return v.SubjectID }), b.SubjectID)
 				}
 			}

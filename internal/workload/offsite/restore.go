@@ -172,7 +172,8 @@ func (r *restore) recordOrigin(ctx context.Context, subject, origin string) erro
 	if r.post.Copy || !r.cfg.Store.Local().Has(state.FeatureLostData) {
 		return nil
 	}
-	return r.cfg.ProposeWithin(ctx, storeTimeout, state.KindLineageAdd, state.LineageAdd{Subject: subject, Origin: origin}, nil)
+	body := state.LineageAdd{Subject: subject, Origin: origin, BackupTime: r.backup.CreatedAt}
+	return r.cfg.ProposeWithin(ctx, storeTimeout, state.KindLineageAdd, body, nil)
 }
 
 // recordOverwrite returns the step that follows the overwriting of a subject with the backup of another one. If that other one still

@@ -176,6 +176,7 @@ func choose(history []version, wanted api.BackupSubject, existing *api.BackupSta
 	}
 	history = prefer(history, func(v version) bool { return existing != nil && isOwn(*existing, v.subject) })
 	history = prefer(history, func(v version) bool { return !v.backup.Foreign })
+	history = prefer(history, func(v version) bool { return existing != nil && existing.SubjectID == v.subject.SubjectID })
 	dated := prefer(history, func(v version) bool { return v.backup.Defect != api.BackupInFuture })
 	subjectID := dated[len(dated)-1].subject.SubjectID
 	history = filter(history, func(v version) bool { return v.subject.SubjectID == subjectID })

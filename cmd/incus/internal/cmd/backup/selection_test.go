@@ -88,6 +88,15 @@ func TestNameMeansTheServersDefaultAndNeverANamesakeInPlaceOfADefect(t *testing.
 	}
 }
 
+func TestOwnBackupPrecedesALaterOneOfTheOrigin(t *testing.T) {
+	existing, web := record("s:web", false), api.BackupSubject{Name: "web"}
+	existing.Origins = []string{"o"}
+	cat := &catalog{statuses: []api.BackupStatus{existing}, backups: []api.OffsiteBackup{taken(1, "s:web"), taken(2, "o:web")}}
+	if got, err := choose(cat.history(web), web, &existing, ""); got.backup.ID != "01" {
+		t.Errorf("the name means %q: %v", got.backup.ID, err)
+	}
+}
+
 func TestAllCoversTheVolumeOfAnExcludedInstance(t *testing.T) {
 	all := subjectsOfAll([]api.BackupStatus{
 		{BackupSubject: subject("a:a"), VolumeIDs: []string{"v"}}, {BackupSubject: subject("b:b"), VolumeIDs: []string{"w"}, Excluded: true},
