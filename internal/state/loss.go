@@ -22,8 +22,9 @@ type Loss struct {
 	ID         string               `json:"id"`
 	Origins    []string             `json:"origins,omitempty"`
 	RestoredAt map[string]time.Time `json:"restored_at,omitempty"`
-	// Settled says that the subject was restored, recovered or dismissed. The fields below are then empty. The row stays, because a
-	// loss can also be inferred from the time of a backup; see Cluster.Gap and Removed.Accounted.
+	// Settled says that the subject was restored, recovered or dismissed, or is in a restored cluster state. The fields below are then
+	// empty. The row stays, because a loss can also be inferred from the time of a backup; see Cluster.Gap and Removed.Accounted.
+	// The ID of a settled row can also be the BackupTag of a deleted project.
 	Settled bool   `json:"settled,omitempty"`
 	Project string `json:"project,omitempty"`
 	// Pool is that of the volume, or of the instance's root disk.
@@ -161,6 +162,28 @@ func (tx *transaction) settleLoss(id string) {
 		if !l.Settled {
 			lossTable.put(tx, &Loss{Seq: l.Seq, ID: l.ID, Origins: l.Origins, Settled: true})
 		}
+	}
+}
+
+// settleRestored records that a restored state has its complete instances and custom volumes. Once such a subject is deleted, its
+// backups in the Gap would otherwise show a subject that is newer than the state. A later loss replaces the settled row.
+func (tx *transaction) settleRestored() {
+	for _, e := range entitiesOf(tx.Txn, EntityVolume) {
+		if !e.Filling {
+			tx.addLoss(&Loss{ID: e.ID, Settled: true})
+		}
+	}
+	for _, i := range instanceTable.list(tx.Txn, primary) {
+		if i.Phase != InstanceCreating {
+			tx.addLoss(&Loss{ID: i.ID, Settled: true})
+		}
+	}
+}
+
+// settleProject records that the backups which a deleted project has in the Gap show nothing that is missing.
+func (tx *transaction) settleProject(p *Project) {
+	if p.BackupTag != "" && !clusterOf(tx.Txn).Gap.To.IsZero() {
+		tx.settleLoss(p.BackupTag)
 	}
 }
 

@@ -129,3 +129,16 @@ func TestVolumeWithoutDataCanBeResized(t *testing.T) {
 		}
 	}
 }
+
+func TestProjectThatIsDeletedAfterARestoreIsSettled(t *testing.T) {
+	w := newCluster(t)
+	w.must(KindProjectCreate, ProjectCreate{Project: Project{Name: "red"}})
+	w.must(KindBackupTag, BackupTag{Project: "red", Tag: "tag"})
+	body := restoreBody("node1")
+	body.BackupTime = start
+	w.must(KindClusterRestore, body)
+	w.must(KindProjectDelete, ProjectDelete{Name: "red"})
+	if all := w.s.View().Losses(); len(all) != 1 || all[0].ID != "tag" || !all[0].Settled {
+		t.Errorf("the losses are %+v", all)
+	}
+}

@@ -358,6 +358,7 @@ func applyProjectDelete(tx *transaction, b *ProjectDelete) (any, error) {
 	projectTable.drop(tx, p)
 	tx.moveGrants(b.Name, "")
 	tx.moveLosses(b.Name, "")
+	tx.settleProject(p)
 	tx.emitProject(p, "deleted", nil)
 	return nil, nil
 }

@@ -303,6 +303,7 @@ func applyClusterRestore(tx *transaction, b *ClusterRestore) (any, error) {
 	c.Restored = m.Has(FeatureAwaitedMembers)
 	if m.Has(FeatureLostData) && !b.BackupTime.IsZero() {
 		c.Gap = Gap{From: b.BackupTime, To: tx.now}
+		tx.settleRestored()
 	}
 	for _, r := range recoveryTable.list(tx.Txn, primary) {
 		recoveryTable.drop(tx, r)

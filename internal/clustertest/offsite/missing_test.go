@@ -139,3 +139,23 @@ func TestRebuildSpreadsTheInstancesAndNamesNoLiveMemberForRemoval(t *testing.T) 
 		c.requireMissing(c.api, "")
 	})
 }
+
+func TestDeletionAfterARebuildIsNotUndone(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		c.backUp("web")
+		stored, err := c.first.Backup(c.Context())
+		c.must(err)
+		c.backUp("web") // it is later than the state
+		c.first.Kill()
+		c.skip(0)
+		c.use(c.AddServer(clustertest.WithRealPools, clustertest.WithClock(c.now)))
+		c.must(c.first.Restore(c.Context(), stored, "m1", c.first.Address(), "local=dir"))
+		c.must(c.restore(c.backups(c.api, "web")[1], api.OffsiteRestorePost{}))
+		c.deleteInstance("web")
+		c.deleteVolume("data")
+		c.requireMissing(c.api, "")
+		c.resume()
+		c.requireMissing(c.api, "")
+	})
+}

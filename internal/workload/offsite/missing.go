@@ -111,8 +111,11 @@ func (s *Service) addBackups(ctx context.Context, view *state.View, inv *invento
 		}
 		for _, b := range backups {
 			if b.Type != api.BackupOfCluster {
-				hasProject := b.projectTag == view.ProjectBackupTag(b.Project)
-				inv.backups = append(inv.backups, knownBackup{b.OffsiteBackup, isAfterState(view, b), hasProject})
+				tag := view.ProjectBackupTag(b.Project)
+				inv.backups = append(inv.backups, knownBackup{
+					OffsiteBackup: b.OffsiteBackup, isAfterState: isAfterState(view, b), projectTag: b.projectTag,
+					hasProject: tag == b.projectTag, hasOtherProject: tag != b.projectTag && tag != "",
+				})
 			}
 		}
 	}

@@ -16,7 +16,8 @@ import (
 type inventory struct {
 	// subjects has the instances and volumes of all projects that have a row or a recorded loss.
 	subjects []*subject
-	// settled has the IDs of the subjects that were restored, recovered or dismissed.
+	// settled has the IDs of the subjects that were restored, recovered, dismissed or in the restored state, and the tags of
+	// the projects that were deleted after that restore.
 	settled map[string]bool
 	// backups has those of instances and volumes, the oldest first.
 	backups []knownBackup
@@ -41,6 +42,10 @@ type knownBackup struct {
 	isAfterState bool
 	// hasProject says that its project exists, and is not merely one of that name.
 	hasProject bool
+	// hasOtherProject says that the project of that name is known to be another one. A project without a tag may be either: it gets
+	// its tag with its first backup, which may be later than the state.
+	hasOtherProject bool
+	projectTag      string
 }
 
 // A subject is an instance or a custom volume that the cluster has, or should have. Its Cause is empty if it is not missing.
@@ -207,7 +212,7 @@ func (p *missingPlanner) judgeUnknown(unknown []*subject) {
 		}
 	}
 	for _, x := range unknown {
-		if last := x.evidence().backup; last.isAfterState {
+		if last := x.evidence().backup; last.isAfterState && !p.settled[last.projectTag] {
 			x.Cause = api.MissingNewer
 		} else if last.hasProject {
 			hasNamesake := len(p.byName[x.fullName()]) > 0 || namesakes[x.fullName()] > 1
@@ -320,6 +325,10 @@ func (p *missingPlanner) chooseBackup(x *subject) {
 	case !hasProject:
 		x.refuse(fmt.Sprintf("run incus project create %s, set up its profiles, and repeat this command", x.Project),
 			"is not restored, because its project is newer than the backup of the cluster state")
+	case x.Cause == api.MissingNewer && from.backup.hasOtherProject:
+		x.refuse(fmt.Sprintf(`if it belongs there, run "incus backup restore %s %.8s"; otherwise %s`,
+			argumentOf(x.Project, x.BackupSubject), from.backup.ID, dismissHint(x)),
+			"is not restored, because its backup is of another project that had that name")
 	case !p.isUpgraded:
 		x.refuse("upgrade all members, and repeat the command; or restore it by name",
 			"is not restored, because a member of an earlier release could mistake another volume for one of the backup")

@@ -177,6 +177,13 @@ func TestPlanOfMissingSubjects(t *testing.T) {
 		{name: "a project that is newer than the state", inv: inventory{
 			backups: []knownBackup{takenAt(11, "a:a").with(func(b *knownBackup) { b.Project = "new" })},
 		}, want: []string{"a!its project is newer"}},
+		{name: "a project that only has the name, and one that was deleted", inv: inventory{
+			settled: map[string]bool{"deleted": true},
+			backups: []knownBackup{
+				takenAt(11, "a:a").with(func(b *knownBackup) { b.hasProject, b.hasOtherProject = false, true }),
+				takenAt(12, "b:b").with(func(b *knownBackup) { b.hasProject, b.projectTag = false, "deleted" }),
+			},
+		}, want: []string{"a!another project that had that name"}},
 		{name: "an old removal is judged by the audit log", inv: inventory{
 			subjects: []*subject{known("", "d1:p/data", "m1")},
 			history:  history{removals: oldRemoval, isComplete: true, departures: departure(5, "delete", "instances/old")},
