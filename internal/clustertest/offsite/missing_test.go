@@ -159,3 +159,31 @@ func TestDeletionAfterARebuildIsNotUndone(t *testing.T) {
 		c.requireMissing(c.api, "")
 	})
 }
+
+func TestDetachedVolumeKeepsItsLastBackupThroughItsLossAndRestore(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		fixture.AwaitRoles(c.Cluster, fixture.Voters("m1", "m2", "m3"))
+		c.set("/1.0/instances/web", api.ConfigMap{api.BackupsKeep: "last=1"})
+		last := c.backUp("web")
+		c.detach()
+		c.must(c.first.Run(c.Context(), "PUT", "/1.0/instances/web/state", api.InstanceStatePut{Action: "stop", Force: true}))
+		c.must(c.first.Run(c.Context(), "POST", "/1.0/instances/web?target=m1", map[string]any{"migration": true}))
+		c.backUp("web")
+		c.owner.PowerCut()
+		fixture.RequireOffline(t, c.Cluster, c.first, c.owner)
+		c.must(fixture.RemoveMember(c.Context(), c.first, "m3", true))
+
+		c.must(c.act(api.RepositoryPrune))
+		c.execute(c.requireMissing(c.api.WithTarget("m1"), "data>m1"))
+		c.must(c.act(api.RepositoryPrune))
+		if !c.isListed(last) {
+			t.Fatal("the only backup of the restored volume has expired")
+		}
+		c.backUp("data")
+		c.must(c.act(api.RepositoryPrune))
+		if c.isListed(last) {
+			t.Error("the backup stays although the volume has a later one")
+		}
+	})
+}

@@ -2,10 +2,12 @@ package offsite
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/config/schedule"
 	"incusd/internal/config/schema"
 	"incusd/internal/host/restic"
@@ -13,11 +15,12 @@ import (
 )
 
 // expired returns the IDs of the backups that the retention deletes. A backup with a defect neither counts nor expires. The default
-// backup of an existing subject stays too: that of an instance may be the last one with a volume that was detached afterwards. While a
-// subject's backups may be too large for its volume, none of them expires, because only the earlier ones may fit.
+// backup of an existing or lost subject stays too: that of an instance may be the last one with a volume that was detached afterwards.
+// While a subject's backups may be too large for its volume, none of them expires, because only the earlier ones may fit.
 func (in *inspection) expired(r *state.BackupRepository, now time.Time) (ids []string) {
 	groups := map[restic.Keep][]restic.Snapshot{}
 	isNeeded := map[string]bool{}
+	awaited := in.awaitedSubjects()
 	mayNotFit := func(id string) bool { return openMisfit(in.view, r, id) != nil }
 	for _, b := range in.backups {
 		if b.Defect == "" && !slices.ContainsFunc(b.contents(), mayNotFit) {
@@ -26,7 +29,7 @@ func (in *inspection) expired(r *state.BackupRepository, now time.Time) (ids []s
 		}
 		isNeeded[b.ID] = slices.ContainsFunc(b.DefaultFor, func(id string) bool {
 			_, exists := in.view.SnapshotParent(id)
-			return exists
+			return exists || awaited[id]
 		})
 	}
 	for keep, snapshots := range groups {
@@ -38,6 +41,30 @@ func (in *inspection) expired(r *state.BackupRepository, now time.Time) (ids []s
 		}
 	}
 	return slices.DeleteFunc(ids, func(id string) bool { return isNeeded[id] })
+}
+
+// awaitedSubjects returns the IDs without a row whose default backups a restore may need: those of the lost subjects, and the origins
+// of each existing or lost subject that has no default of its own.
+func (in *inspection) awaitedSubjects() map[string]bool {
+	hasDefault, awaited := map[string]bool{}, map[string]bool{}
+	for _, b := range in.backups {
+		maps.Copy(hasDefault, collect.Set(b.DefaultFor))
+	}
+	addOrigins := func(id string, origins []string) {
+		if !hasDefault[id] {
+			maps.Copy(awaited, collect.Set(origins))
+		}
+	}
+	for _, p := range Subjects(in.view) {
+		addOrigins(p.ID, in.view.Origins(p.ID))
+	}
+	for _, l := range in.view.Losses() {
+		if !l.Settled {
+			awaited[l.ID] = true
+			addOrigins(l.ID, l.Origins)
+		}
+	}
+	return awaited
 }
 
 // retentionOf returns the policy for a backup of this cluster. That of a subject applies only to the backups that were taken in its
