@@ -215,3 +215,17 @@ func TestRecoveredClusterTakesTheRepositoryOverByItself(t *testing.T) {
 		})
 	})
 }
+
+func TestTakeoverWithAClockThatIsBehindKeepsTheLatestBackups(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		const behind = 5 * time.Hour
+		c := newCluster(t, 1)
+		latest := c.backUp("web")
+		c.must(c.act(api.RepositoryBackUpCluster))
+		c.rebuildFromKit(latest.SubjectID)
+		c.skip(-behind)
+		c.resume()
+		c.skip(behind)
+		c.requireDefault(latest.SubjectID, latest)
+	})
+}

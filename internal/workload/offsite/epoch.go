@@ -27,10 +27,22 @@ type epoch struct {
 	ancestors []ancestor
 }
 
-// An ancestor is a cluster whose backups belong to the history of a later one, if they are not later than the takeover.
+// An ancestor is a cluster whose backups belong to the history of a later one, if they precede the takeover.
 type ancestor struct {
 	writer string
+	// serial is that of the takeover. until is its time, which decides only for backups without a serial: a clock may be wrong.
+	serial int64
 	until  time.Time
+}
+
+func (a ancestor) includes(b *Backup) bool {
+	if b.epoch.writer != a.writer {
+		return false
+	}
+	if b.hasSerial {
+		return b.serial < a.serial
+	}
+	return !b.CreatedAt.After(a.until)
 }
 
 // maxAncestors bounds the tags of a backup. The backups of earlier ancestors count as diverged.
@@ -42,9 +54,7 @@ func (e epoch) compare(other epoch) int {
 
 // includes reports whether a backup of the same origin belongs to the epoch's history.
 func (e epoch) includes(b *Backup) bool {
-	return b.epoch.writer == e.writer || slices.ContainsFunc(e.ancestors, func(a ancestor) bool {
-		return a.writer == b.epoch.writer && !b.CreatedAt.After(a.until)
-	})
+	return b.epoch.writer == e.writer || slices.ContainsFunc(e.ancestors, func(a ancestor) bool { return a.includes(b) })
 }
 
 // writersOf returns the IDs under which a cluster has written, the current one last. A rebuilt cluster has a new ID and no recoveries.
@@ -104,7 +114,8 @@ func nextEpoch(view *state.View, backups []*Backup, now time.Time) epoch {
 			until = b.CreatedAt
 		}
 	}
-	all := append(slices.Clone(own.ancestors), ancestor{own.writer, until.Truncate(time.Second).Add(time.Second)})
+	previous := ancestor{writer: own.writer, serial: nextSerial(backups, now), until: until.Truncate(time.Second).Add(time.Second)}
+	all := append(slices.Clone(own.ancestors), previous)
 	next.ancestors = all[max(len(all)-maxAncestors, 0):]
 	return next
 }

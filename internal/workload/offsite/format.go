@@ -174,7 +174,7 @@ func (s *Service) loadIndex(ctx context.Context, b *Backup) (x *index, err error
 const (
 	// tagWriter has the writer of an epoch. Release 0.4.0 deletes only backups that have its origin there.
 	tagWriter = "cluster"
-	// tagOrigin, tagEpoch and tagAncestor are omitted in the epoch 0. tagAncestor has WRITER/UNIX-TIME.
+	// tagOrigin, tagEpoch and tagAncestor are omitted in the epoch 0. tagAncestor has WRITER/UNIX-TIME/SERIAL.
 	tagOrigin   = "origin"
 	tagEpoch    = "epoch"
 	tagAncestor = "after"
@@ -205,7 +205,7 @@ func (e epoch) tags(origin string) []string {
 		tags = append(tags, tag(tagOrigin, origin), tag(tagEpoch, strconv.Itoa(e.number)))
 	}
 	for _, a := range e.ancestors {
-		tags = append(tags, tag(tagAncestor, a.writer, strconv.FormatInt(a.until.Unix(), 10)))
+		tags = append(tags, tag(tagAncestor, a.writer, strconv.FormatInt(a.until.Unix(), 10), strconv.FormatInt(a.serial, 10)))
 	}
 	return tags
 }
@@ -236,8 +236,9 @@ type Backup struct {
 	isBlock            bool
 	snapshot           restic.Snapshot
 	epoch              epoch
-	// serial orders the backups of a repository; see nextSerial.
-	serial int64
+	// serial orders the backups of a repository; see nextSerial. Without hasSerial it is the date, because release 0.4.0 writes none.
+	serial    int64
+	hasSerial bool
 }
 
 // parseSnapshots leaves out the snapshots of other programs.
@@ -254,7 +255,7 @@ func parseSnapshots(snapshots []restic.Snapshot) (backups []*Backup) {
 func parseSnapshot(snapshot restic.Snapshot) (*Backup, bool) {
 	b := &Backup{snapshot: snapshot, isBlock: slices.Contains(snapshot.Tags, tagBlock)}
 	b.ID, b.SubjectID, b.CreatedAt, b.Size, b.Added = snapshot.ID, snapshot.Host, snapshot.Time, snapshot.Bytes, snapshot.Added
-	b.serial = snapshot.Time.Unix() // release 0.4.0 writes none
+	b.serial = snapshot.Time.Unix()
 	fields := map[string]*string{
 		tagWriter: &b.epoch.writer, tagOrigin: &b.origin, tagType: &b.Type, tagProject: &b.Project, tagProjectTag: &b.projectTag,
 		tagName: &b.Name, tagPool: &b.Pool,
@@ -272,11 +273,12 @@ func parseSnapshot(snapshot restic.Snapshot) (*Backup, bool) {
 		case key == tagVolume && len(values) == 3:
 			b.Volumes = append(b.Volumes, api.BackupSubject{SubjectID: values[0], Pool: values[1], Name: values[2]})
 		case key == tagSerial:
-			b.serial = int64(number)
+			b.serial, b.hasSerial = int64(number), true
 		case key == tagEpoch:
 			b.epoch.number = int(number)
-		case key == tagAncestor && len(values) == 2:
-			b.epoch.ancestors = append(b.epoch.ancestors, ancestor{values[0], time.Unix(int64(number), 0)})
+		case key == tagAncestor && len(values) == 3:
+			until, _ := strconv.ParseUint(values[1], 10, 48)
+			b.epoch.ancestors = append(b.epoch.ancestors, ancestor{writer: values[0], serial: int64(number), until: time.Unix(int64(until), 0)})
 		}
 	}
 	b.origin = cmp.Or(b.origin, b.epoch.writer)

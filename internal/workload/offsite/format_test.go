@@ -70,8 +70,8 @@ func FuzzTagsKeepTheirValues(f *testing.F) {
 }
 
 func FuzzEpochOfAnyTagsIsWrittenAsItWasRead(f *testing.F) {
-	f.Add("cluster=b,origin=a,epoch=2,after=a/1767312000,serial=1767312001")
-	f.Add("cluster=a%2F,epoch=-1,after=/,serial=99999999999999999999")
+	f.Add("cluster=b,origin=a,epoch=2,after=a/1767312000/1767312001,serial=1767312001")
+	f.Add("cluster=a%2F,epoch=-1,after=//,serial=99999999999999999999")
 	f.Fuzz(func(t *testing.T, tags string) {
 		b, _ := parseSnapshot(restic.Snapshot{Tags: strings.Split(tags, ",")})
 		again, _ := parseSnapshot(restic.Snapshot{Tags: b.epoch.tags(b.origin)})
