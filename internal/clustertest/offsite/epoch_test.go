@@ -213,6 +213,12 @@ func TestRecoveredClusterTakesTheRepositoryOverByItself(t *testing.T) {
 			}
 			return err
 		})
+
+		c.resume() // the administrator chooses the majority
+		others[1].Kill()
+		c.exchange(c.owner)
+		requireReason(t, c.tryBackUp(c.api, "web"), api.Conflict, "rebuilt or recovered")
+		c.requireDefault(first.SubjectID, second)
 	})
 }
 

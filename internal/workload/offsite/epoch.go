@@ -75,11 +75,16 @@ func latestEpoch(backups []*Backup, origin string) epoch {
 }
 
 // ownEpoch returns the epoch whose history is that of a cluster with the given writers. A cluster that has not written yet, such as a
-// rebuilt one before it is resumed, has the history of the latest epoch.
+// rebuilt one before it is resumed, has the history of the latest epoch. Of the writers, only the last one with backups counts: the
+// cluster that it was recovered from may still exist, and may have begun later epochs under an earlier ID.
 func ownEpoch(backups []*Backup, origin string, writers []string) epoch {
-	own := collect.Filter(backups, func(b *Backup) bool { return b.origin == origin && slices.Contains(writers, b.epoch.writer) })
-	if len(own) > 0 || slices.Contains(writers, origin) {
-		return latestEpoch(own, origin)
+	for _, writer := range slices.Backward(writers) {
+		if own := collect.Filter(backups, func(b *Backup) bool { return b.origin == origin && b.epoch.writer == writer }); len(own) > 0 {
+			return latestEpoch(own, origin)
+		}
+	}
+	if slices.Contains(writers, origin) {
+		return epoch{writer: origin}
 	}
 	latest := latestEpoch(backups, origin)
 	for n, a := range slices.Backward(latest.ancestors) {
@@ -92,8 +97,10 @@ func ownEpoch(backups []*Backup, origin string, writers []string) epoch {
 
 // isSuperseded reports whether another cluster has taken the repository over.
 func isSuperseded(view *state.View, backups []*Backup) bool {
-	latest := latestEpoch(backups, view.Cluster().BackupOrigin)
-	return latest.number > 0 && !slices.Contains(writersOf(view), latest.writer)
+	origin, writers := view.Cluster().BackupOrigin, writersOf(view)
+	latest := latestEpoch(backups, origin)
+	isOwn := slices.Contains(writers, latest.writer) && ownEpoch(backups, origin, writers).writer == latest.writer
+	return latest.number > 0 && !isOwn
 }
 
 // nextEpoch returns the epoch of this cluster's next backup. That is a new one unless the cluster has the latest epoch.
