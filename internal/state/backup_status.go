@@ -256,15 +256,17 @@ func applyBackupRecord(tx *transaction, b *BackupRecord) (any, error) {
 }
 
 // auditScheduledBackup replaces the entry of a subject's previous scheduled backup. If every backup kept its entry, a frequent
-// schedule, which a tenant can set too, would evict those of the administrators.
+// schedule, which a tenant can set too, would evict those of the administrators. An entry outlives its subject, so those of a
+// restricted project count towards the limit of the restricted clients.
 func (tx *transaction) auditScheduledBackup(p SnapshotParent, repository, snapshot string) {
 	member := tx.view().MemberName(p.MemberID)
 	e := api.AuditEntry{
 		ID: "backup-" + p.ID, User: member, Protocol: "cluster", Member: member, Action: "backup", Object: p.AuditObject(),
 		Project: p.Project, Detail: fmt.Sprintf("%s %.8s", repository, snapshot), Result: api.AuditSuccess,
+		Restricted: tx.view().IsRestricted(p.Project),
 	}
 	if page, old, _ := audited(&tx.logs, &e); old != nil {
-		mainAudit.remove(tx, page, func(other *api.AuditEntry) bool { return other == old })
+		auditPartOf(old).remove(tx, page, func(other *api.AuditEntry) bool { return other == old })
 	}
 	tx.audit(e)
 }

@@ -46,3 +46,22 @@ func TestManualBackupIsRecordedFromTheUpgradeOn(t *testing.T) {
 	w.must(KindBackupCorrect, correction("new", ""))
 	requireLatest("")
 }
+
+func TestScheduledBackupsOfATenantEvictNoEntryOfAnAdministrator(t *testing.T) {
+	w := newCluster(t)
+	w.must(KindProjectCreate, ProjectCreate{Project: Project{Name: "red", Config: map[string]string{"restricted": "true", ProjectFeatureProfiles: "true"}}})
+	_, err := w.s.View().simulate(func(tx *transaction) error {
+		for _, p := range []SnapshotParent{{ID: "a", Project: "red"}, {ID: "a", Project: "red"}, {ID: "b", Project: "default"}} {
+			tx.auditScheduledBackup(p, "offsite", "snapshot")
+		}
+		for part, want := range map[*auditPart]string{restrictedAudit: "red", mainAudit: "default"} {
+			if page := tx.logs.audit[part.index].newest; page == nil || len(page.Entries) != 1 || page.Entries[0].Project != want {
+				t.Errorf("the table %s has %+v", part.name, page)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
