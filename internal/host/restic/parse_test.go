@@ -146,6 +146,13 @@ func TestSnapshotThatAnAdministratorHasEditedStaysComplete(t *testing.T) {
 	}
 }
 
+func TestEditedSnapshotWithoutASummaryCountsAsTruncated(t *testing.T) {
+	repaired := convertSnapshots([]storedSnapshot{{ID: "repaired by restic 0.16", Original: "saved", Tags: []string{"incusd-files=3"}}})
+	if got, err := new(Client).IsTruncated(t.Context(), Repository{}, repaired[0]); !got || err != nil {
+		t.Errorf("the snapshot is truncated: %t, %v", got, err)
+	}
+}
+
 func TestRetryThatIsSlowButAdvancesIsNotOverdue(t *testing.T) {
 	o := newOutput(Repository{}, command{kind: upload})
 	o.retries["Save"] = retry{first: time.Now().Add(-time.Hour), last: time.Now().Add(-time.Hour)}

@@ -41,7 +41,7 @@ type storedSnapshot struct {
 	Time                   time.Time
 	Tags                   []string
 	Summary                struct {
-		// Start is zero if a restic before 0.17 has copied or tagged the snapshot, which drops the summary.
+		// Start is zero if a restic before 0.17 has copied, tagged or repaired the snapshot, which drops the summary.
 		Start time.Time `json:"backup_start"`
 		// These count the files of the backup. "restic rewrite" keeps them, while it recomputes total_files_processed.
 		New        int64 `json:"files_new"`
@@ -89,6 +89,7 @@ func convertSnapshots(stored []storedSnapshot) (snapshots []Snapshot) {
 		summary := s.Summary
 		out := Snapshot{ID: s.ID, Time: s.Time.UTC(), Host: s.Hostname, Bytes: summary.Bytes, Added: summary.Added, Original: s.Original}
 		out.saved = inventory{dirs: summary.NewDirs + summary.ChangedDirs + summary.UnmodifiedDirs, bytes: summary.Bytes}
+		out.lacksSummary = summary.Start.IsZero()
 		for _, tag := range s.Tags {
 			if files, ok := strings.CutPrefix(tag, filesTag); ok {
 				out.saved.files, _ = strconv.ParseInt(files, 10, 64)

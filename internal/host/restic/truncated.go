@@ -18,9 +18,13 @@ type inventory struct{ files, symlinks, dirs, bytes int64 }
 // IsTruncated reports whether a snapshot has less content than its backup has stored. "restic repair snapshots" cuts the lost parts
 // out of files and empties the lost directories, but keeps the summary. With --forget, its result differs from that of a harmless
 // "restic copy" or "restic tag" only in the tree, so IsTruncated lists the whole tree of any snapshot that has an Original.
+// Without the summary, a file that was cut short cannot be recognized, so such a snapshot counts as truncated.
 func (c *Client) IsTruncated(ctx context.Context, r Repository, s Snapshot) (bool, error) {
 	if s.Original == "" {
 		return false, nil
+	}
+	if s.lacksSummary {
+		return true, nil
 	}
 	if !isID(s.ID) {
 		return false, noSnapshot(s.ID)

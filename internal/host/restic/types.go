@@ -30,6 +30,8 @@ type Snapshot struct {
 	Incomplete bool
 	// saved is what the backup has stored. A number that is not known is 0.
 	saved inventory
+	// lacksSummary says that a restic before 0.17 has written the snapshot, and has dropped the length of its files.
+	lacksSummary bool
 }
 
 // A Filter selects the snapshots that have all of its Tags, and any of its Hosts. Without Hosts, any host matches.
