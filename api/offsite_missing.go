@@ -35,6 +35,8 @@ type MissingItem struct {
 	// Location is the name of the member that has or had it; empty if that is unknown.
 	Location string          `json:"location,omitempty" yaml:"location,omitempty"`
 	Restore  *MissingRestore `json:"restore,omitempty" yaml:"restore,omitempty"`
+	// NoBackup is true if no listed repository has a backup of it.
+	NoBackup bool `json:"no_backup,omitempty" yaml:"no_backup,omitempty"`
 	// Problem is a sentence that says why it cannot be restored now, and Hint the next step.
 	Problem string `json:"problem,omitempty" yaml:"problem,omitempty"`
 	Hint    string `json:"hint,omitempty" yaml:"hint,omitempty"`

@@ -11097,6 +11097,9 @@ components:
           type: string
         name:
           type: string
+        no_backup:
+          description: '`no_backup` is true if no listed repository has a backup of it.'
+          type: boolean
         pool:
           description: '`pool` is empty for an instance.'
           type: string

@@ -142,6 +142,7 @@ func planMissing(inv *inventory, place placeFunc) *api.MissingPlan {
 	// An instance starts as soon as it has data, so the volumes come first. Records keep their names, so they precede the others.
 	slices.SortStableFunc(missing, func(a, b *subject) int { return cmp.Compare(a.phase(), b.phase()) })
 	for _, x := range missing {
+		x.NoBackup = len(x.versions) == 0
 		p.chooseBackup(x)
 	}
 	p.placeGroups(missing, place)

@@ -231,6 +231,9 @@ func describeItem(item api.MissingItem) string {
 }
 
 func matchesItem(item api.MissingItem, want string) bool {
+	if item.NoBackup != strings.Contains(want, "no backup") {
+		return false
+	}
 	if id, problem, ok := strings.Cut(want, "!"); ok {
 		return item.SubjectID == id && item.Restore == nil && strings.Contains(item.Problem, problem) && item.Hint != ""
 	}

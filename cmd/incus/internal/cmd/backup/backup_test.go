@@ -97,6 +97,24 @@ func TestInstanceIsNotRestoredAfterItsVolumeHasFailed(t *testing.T) {
 	requireFailure(t, s, "Restore of instance web: One of its volumes was not restored", "backup", "restore", "--missing")
 }
 
+func TestDismissAllSparesWhatHasABackup(t *testing.T) {
+	item := func(id, cause string, noBackup bool) api.MissingItem {
+		return api.MissingItem{BackupSubject: api.BackupSubject{SubjectID: id, Name: id}, Cause: cause, NoBackup: noBackup, Problem: "any"}
+	}
+	s := withPlans(t, api.MissingPlan{Items: []api.MissingItem{
+		item("saved", api.MissingLost, false), item("record", api.MissingNoData, true),
+		item("unsaved", api.MissingLost, true), item("doubtful", api.MissingUncertain, false),
+	}})
+	for _, id := range []string{"saved", "record", "unsaved", "doubtful"} {
+		s.Reply("DELETE /1.0/backup-missing/"+id, map[string]any{})
+	}
+	requireFailure(t, s, "--all cannot be used with --repo", "backup", "dismiss", "--all", "--repo", "offsite")
+	s.WantNoWrites(t)
+	if !s.Run("", "backup", "dismiss", "--all") || s.Stdout.String() != "Dismissed instance unsaved\nDismissed instance doubtful\n" {
+		t.Errorf("%s%s", &s.Stdout, &s.Stderr)
+	}
+}
+
 func TestOldServerIsNotAskedForWhatItGetsWrong(t *testing.T) {
 	s := withBackup(t)
 	s.Reply("GET /1.0", api.Server{})

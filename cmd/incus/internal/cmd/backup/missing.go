@@ -202,6 +202,8 @@ func dismissCommand(a *cli.App) *cobra.Command {
 				return err
 			case all == (name != ""), all && s.isVolume:
 				return usageError(cmd, "Name either an instance, a volume with --volume, or --all")
+			case all && s.repository != "": // the other repositories may have backups
+				return usageError(cmd, "--all cannot be used with --repo")
 			}
 			r := rebuild{app: a, client: c, repository: s.repository, allProjects: all && coversAllProjects(cmd)}
 			if all {
@@ -215,11 +217,12 @@ func dismissCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	s.register(a, cmd)
-	cmd.Flags().BoolVar(&all, "all", false, "Give up all that cannot be restored, in all projects or in --project")
+	cmd.Flags().BoolVar(&all, "all", false, "Give up all that are uncertain or have no backup, in all projects or in --project")
 	return cmd
 }
 
-// dismiss gives up the items with the name of wanted or, if that is nil, all that cannot be restored. It leaves records alone.
+// dismiss gives up the items with the name of wanted or, if that is nil, all that are uncertain or have no backup. It leaves records
+// alone.
 func (r *rebuild) dismiss(ctx context.Context, wanted *api.BackupSubject) error {
 	if err := r.begin(ctx); err != nil {
 		return err
@@ -230,18 +233,22 @@ func (r *rebuild) dismiss(ctx context.Context, wanted *api.BackupSubject) error 
 	}
 	if len(plan.Unreadable) > 0 {
 		return api.Errorf(api.RepositoryFailed, "Nothing is dismissed while a repository cannot be read").
-			WithHint("see incus backup repo list, or choose one with --repo NAME")
+			WithHint("see incus backup repo list; to dismiss one by its name nevertheless, choose a repository with --repo NAME")
 	}
 	items := filter(plan.Items, func(item api.MissingItem) bool {
-		return !item.HasRecord() && (wanted == nil || sameName(item.BackupSubject, *wanted))
+		if wanted == nil { // the other problems can be fixed
+			return !item.HasRecord() && (item.NoBackup || item.Cause == api.MissingUncertain)
+		}
+		return !item.HasRecord() && sameName(item.BackupSubject, *wanted)
 	})
 	// Of several with one name, a restorable one is probably not meant.
-	if unrestorable := filter(items, func(item api.MissingItem) bool { return item.Restore == nil }); wanted == nil || len(unrestorable) > 0 {
+	if unrestorable := filter(items, func(item api.MissingItem) bool { return item.Restore == nil }); len(unrestorable) > 0 {
 		items = unrestorable
 	}
 	if len(items) == 0 {
 		return api.Errorf(api.NotFound, "There is no such lost instance or volume").
-			WithHint("see incus backup restore --missing --dry-run; a record without data is given up by deleting it")
+			WithHint("see incus backup restore --missing --dry-run; one that has a backup is dismissed only by its name, " +
+				"and a record without data is given up by deleting it")
 	}
 	for _, item := range items {
 		if err := r.client.DismissMissing(ctx, item.SubjectID); err != nil {
