@@ -125,6 +125,18 @@ func TestOldServerIsNotAskedForWhatItGetsWrong(t *testing.T) {
 	s.WantNoWrites(t)
 }
 
+func TestForeignBackupReplacesAnInstanceOnlyByItsID(t *testing.T) {
+	s := withBackup(t)
+	s.Reply("GET /1.0/backup-status", []api.BackupStatus{{BackupSubject: api.BackupSubject{SubjectID: "s", Name: "web"}, Origins: []string{"o"}}})
+	s.Reply("GET "+backups, []api.OffsiteBackup{
+		{ID: "abc", Repository: "offsite", BackupSubject: api.BackupSubject{SubjectID: "o", Name: "web"}, Foreign: true},
+	})
+	requireFailure(t, s, "add the ID abc", "backup", "restore", "web")
+	s.System.StdinIsTerminal = true
+	s.MustFail(t, "Error: User aborted operation\n", "no\n", "backup", "restore", "web", "abc")
+	s.WantNoWrites(t)
+}
+
 func TestRestoreAsksOnATerminal(t *testing.T) {
 	s := withBackup(t)
 	s.Reply("GET /1.0/backup-status", []api.BackupStatus{

@@ -128,6 +128,11 @@ func (f *restoreFlags) restoreNamed(ctx context.Context, a *cli.App, c *client.C
 	if post.Pool == "" && wanted.Pool != from.subject.Pool { // the volume has moved to another pool since
 		post.Pool = wanted.Pool
 	}
+	if post.Replace && from.backup.Foreign && id == "" { // that cluster may still run its own instance or volume
+		return api.Errorf(api.Conflict, "Only another cluster has backups under the name of the %s",
+			describe(existing.Project, existing.BackupSubject)).
+			WithHint("to replace its data by the latest one, add the ID %s; or restore a copy with --as NAME", shortID(from.backup))
+	}
 	if post.Replace {
 		if err := f.confirmReplacement(ctx, a, cat.statuses, *existing, from); err != nil {
 			return err
