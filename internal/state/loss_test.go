@@ -118,11 +118,14 @@ func TestAwaitedMemberIsForgottenWithItsLastRecordIfItsNameIsReused(t *testing.T
 	w.requireForwards("192.0.2.1@idR 192.0.2.2@idR")
 }
 
-func TestVolumeWithoutDataCanBeResized(t *testing.T) {
+func TestVolumeWithoutDataCanOnlyGrow(t *testing.T) {
 	w := restoredWithVolumes(t)
 	w.reportData(DataFinding{ID: "v-id1", Missing: true})
 	for _, id := range []string{"v-id1", "v-id2"} { // one is marked, and the other's member has not returned
 		before, _ := w.s.View().Entity(id)
+		for _, config := range []map[string]string{{"size": "1MiB"}, {"size": "1GiB", "block.filesystem": "xfs"}} {
+			w.refused(api.Conflict, KindEntityUpdate, EntityUpdate{ID: id, Expect: before.Hash(), Config: config})
+		}
 		w.must(KindEntityUpdate, EntityUpdate{ID: id, Expect: before.Hash(), Config: map[string]string{"size": "1GiB"}})
 		if e, _ := w.s.View().Entity(id); e.Config["size"] != "1GiB" || e.Revision != before.Revision || !w.s.View().LacksData(id) {
 			t.Errorf("the volume is %+v", e)

@@ -3,11 +3,13 @@ package state
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // The row of an instance or a custom volume can outlive its data, usually by a restore onto new disks. Such a row is a record
@@ -279,10 +281,15 @@ func (tx *transaction) emptyVolume(id string) (any, error) {
 }
 
 // updateRecord is "entity.update" for a custom volume without data, whose backup may need a larger size. No member has anything to
-// change, so the revision stays. The result is an EntityResult.
+// change, so the revision stays. No member can check or apply any other change of the configuration, which is therefore rejected. The
+// result is an EntityResult.
 func (tx *transaction) updateRecord(old *Entity, b *EntityUpdate) (any, error) {
 	e := old.Clone()
 	e.Description, e.Config = b.Description, WithoutEmpty(b.Config)
+	if !atMostRaisesSize(old.Config, e.Config) {
+		return nil, api.Errorf(api.Conflict, "The volume %q has no data, so its configuration can change only to a larger size", e.Name).
+			WithHint("restore it first: incus backup restore --missing")
+	}
 	if err := tx.permitVolume(old, e); err != nil {
 		return nil, err
 	}
@@ -291,6 +298,19 @@ func (tx *transaction) updateRecord(old *Entity, b *EntityUpdate) (any, error) {
 	}
 	tx.emitEntity(e, "updated", nil)
 	return tx.entityResult(e), nil
+}
+
+// atMostRaisesSize reports whether two configurations of a volume are equal, except that the later one may have a larger size or none.
+func atMostRaisesSize(before, after map[string]string) bool {
+	oldSize, hadSize := parseSize(before["size"])
+	newSize, hasSize := parseSize(after["size"])
+	if hasSize && (!hadSize || newSize < oldSize) {
+		return false
+	}
+	otherKeys := func(config map[string]string) map[string]string {
+		return WithoutEmpty(collect.Merge(config, map[string]string{"size": ""}))
+	}
+	return maps.Equal(otherKeys(before), otherKeys(after))
 }
 
 // checkRefillable rejects a record that has data, or whose replica the next round would overwrite with the refilled data.

@@ -14,6 +14,7 @@ func restoredWithVolumes(t *testing.T) *world {
 	for _, member := range []string{"id1", "id2"} {
 		w.must(KindEntityCreate, EntityCreate{
 			ID: "v-" + member, Kind: EntityVolume, Project: "default", Pool: "local", Name: "data", Type: "filesystem", MemberID: member,
+			Config: map[string]string{"size": "100MiB"},
 		})
 		w.made("v-"+member, member, 1)
 	}

@@ -95,6 +95,8 @@ func TestRebuildSpreadsTheInstancesAndNamesNoLiveMemberForRemoval(t *testing.T) 
 		c.owner = c.first
 		c.launch("default", "shop", "stock")
 		c.backUp("shop")
+		c.set(fixture.CustomVolumes+"/stock", api.ConfigMap{"size": "100MiB"})
+		c.set(fixture.CustomVolumes+"/data", api.ConfigMap{"size": "100MiB"})
 		stored, err := c.first.Backup(c.Context())
 		c.must(err)
 		c.launch("default", "late", "recent")
