@@ -57,7 +57,8 @@ func TestConformanceMoveToTheHolderRunsBesideReplication(t *testing.T) {
 		round, err := sendPlainly(ctx, m, out, in)
 		requireSmall(t, round, err)
 		comparesExtents := a.Driver == "btrfs" && b.Driver == "btrfs"
-		if !round.Verified || comparesExtents && round.Compared > 256<<10 {
+		// The small files, of 2 MiB together, are read again if they are younger than the margin of a capture.
+		if !round.Verified || comparesExtents && round.Compared > 2<<20+256<<10 {
 			t.Errorf("the last round: %+v", round)
 		}
 		requireContent(t, m, b, v, describe(t, m, a, v))
