@@ -114,6 +114,9 @@ func (s *Server) proxy(c *call, m *state.Member) *httputil.ReverseProxy {
 			var refusal *api.Error
 			if !errors.As(err, &refusal) {
 				refusal = api.AsError(unreachable(m, err))
+				if r.Method != http.MethodGet && r.Method != http.MethodHead {
+					refusal = refusal.WithHint("%s; it may have received the request, so check the result before you retry", refusal.NextStep())
+				}
 			}
 			c.caller.record.End(api.OutcomeUnknown)
 			s.fail(w, r, refusal)

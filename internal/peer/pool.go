@@ -99,7 +99,7 @@ func (p *Pool) Pinned(name string, known ...string) *Transport {
 func (p *Pool) newTransport(names *resolve.Cache, name string, known ...string) *Transport {
 	pin := trust.Pin{Known: known, Own: p.cfg.Own, Now: p.cfg.Now, ServerName: name}
 	calls := &http.Transport{
-		DialTLSContext:        p.dialTLS(names, pin, "h2", "http/1.1"),
+		DialTLSContext:        dialTLS(p.dialForCalls, names, pin, "h2", "http/1.1"),
 		ResponseHeaderTimeout: time.Minute,
 		IdleConnTimeout:       20 * time.Second,
 		MaxIdleConnsPerHost:   4,
@@ -110,18 +110,28 @@ func (p *Pool) newTransport(names *resolve.Cache, name string, known ...string) 
 	upgrades := calls.Clone()
 	upgrades.ForceAttemptHTTP2, upgrades.Protocols = false, new(http.Protocols)
 	upgrades.Protocols.SetHTTP1(true)
-	upgrades.DialTLSContext = p.dialTLS(names, pin, "http/1.1")
+	upgrades.DialTLSContext = dialTLS(p.cfg.Dial, names, pin, "http/1.1")
 	return &Transport{calls: calls, upgrades: upgrades}
+}
+
+// dialForCalls opens a connection whose unsent bytes are discarded when it is closed. TCP would otherwise deliver a request that
+// has failed once the link works again, possibly after the user has made later changes. A stream must not lose its end like that.
+func (p *Pool) dialForCalls(ctx context.Context, network, address string) (net.Conn, error) {
+	conn, err := p.cfg.Dial(ctx, network, address)
+	if tcp, ok := conn.(*net.TCPConn); ok {
+		_ = tcp.SetLinger(0) // fails only if the connection is closed
+	}
+	return conn, err
 }
 
 // dialTLS returns the function that opens the connections of a transport. The handshake is part of it, because only that
 // tells which of a name's addresses leads to the server.
-func (p *Pool) dialTLS(names *resolve.Cache, pin trust.Pin, protocols ...string) resolve.DialFunc {
+func dialTLS(dial resolve.DialFunc, names *resolve.Cache, pin trust.Pin, protocols ...string) resolve.DialFunc {
 	config := pin.TLS()
 	config.NextProtos = protocols
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		return resolve.Connect(ctx, names, address, func(ctx context.Context, address string) (net.Conn, error) {
-			raw, err := p.cfg.Dial(ctx, network, address)
+			raw, err := dial(ctx, network, address)
 			if err != nil {
 				return nil, err
 			}

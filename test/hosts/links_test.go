@@ -89,6 +89,20 @@ func TestAbandonedChangeDoesNotOverwriteALaterOne(t *testing.T) {
 	follower.await("incus config set user.y=1 && incus config get user.x", "^last$")
 }
 
+func TestAbandonedForwardedRequestDoesNotOverwriteALaterChange(t *testing.T) {
+	servers.Need(t, "ss")
+	hosts, wires := wiredLab(t, 1500, 3, sharedCPUs)
+	const patch = `incus query -X PATCH '/1.0?target=node2' -d '{"config": {"user.x": "%s"}}'`
+	hosts[0].await("incus admin cluster transfer-leader node1; incus cluster list -f csv -c nr", "node1,.*database-leader")
+	hosts[2].sh(fmt.Sprintf(patch, "first"), "") // opens the connection
+	wires[2].maxOut.Store(1)
+	hosts[2].sh("! "+fmt.Sprintf(patch, "abandoned"), "check the result before you retry")
+	hosts[0].incus("config", "set", "user.x=last")
+	wires[2].maxOut.Store(0)
+	hosts[2].await("ss -Htn state fin-wait-1 | wc -l", "^0$") // no closed socket holds the request any more
+	hosts[1].await("incus config set user.y=1 && incus config get user.x", "^last$")
+}
+
 func TestDoctorStillCallsAStoppedProcessHung(t *testing.T) {
 	hosts, _ := wiredLab(t, 1500, 3)
 	process := hosts[2].daemon.Process
