@@ -61,7 +61,11 @@ func (l *Lifecycle) vetJoin(report *api.JoinReport, presented *x509.Certificate)
 func (l *Lifecycle) sharesHistory(report *api.JoinReport, presented *x509.Certificate) bool {
 	view := l.current.Local()
 	isKnown := func(id string) bool { return id == l.current.ID() || view.MemberName(id) != "" }
-	return continues(report, presented, view.Cluster(), isKnown) || l.sharesEntity(report)
+	if continues(report, presented, view.Cluster(), isKnown) {
+		return true
+	}
+	isClone := report.ClusterID == view.Cluster().ID // the disk image that both came from may have had pools
+	return !isClone && l.sharesEntity(report)
 }
 
 // continues reports whether the cluster of report is own, or was restored from it. isKnown recognizes the member IDs of own. A

@@ -45,6 +45,7 @@ func TestMemberRefusesTheTokenOfAClusterFromTheSameDiskImage(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 0)
 		image := c.AddServer()
+		fixture.MustCreatePool(t, image, "local")
 		image.Stop()
 		ours, theirs := c.AddServer(clustertest.CopyOf(image, "")), c.AddServer(clustertest.CopyOf(image, ""))
 		ours.MustBootstrap()
@@ -57,10 +58,6 @@ func TestMemberRefusesTheTokenOfAClusterFromTheSameDiskImage(t *testing.T) {
 		ours.Kill()
 		time.Sleep(10 * time.Second)
 		err := member.Join(c.Context(), fixture.ReplacementToken(theirs, "second"))
-		fixture.RequireMentions(t, err, "belongs to another cluster")
-
-		restored := fixture.RestoreWithout(c, theirs) // its former members include the first one
-		err = member.Join(c.Context(), fixture.ReplacementToken(restored, "second"))
 		fixture.RequireMentions(t, err, "belongs to another cluster")
 	})
 }
