@@ -14,6 +14,12 @@ const (
 // does not take the console.
 const ConsoleTypeLog = "log"
 
+// InstanceSignalPost sends a signal to the program of an application container, or to the init of a system container.
+type InstanceSignalPost struct {
+	// Signal is a name, such as HUP or SIGHUP, or a number.
+	Signal string `json:"signal" yaml:"signal"`
+}
+
 // InstanceExit says how the application of a container has exited.
 type InstanceExit struct {
 	// Code is 128 plus the signal's number if the application was killed.

@@ -59,6 +59,8 @@ type InstancesPost struct {
 	Type         string         `json:"type" yaml:"type"`
 	// Start starts the instance after it is created.
 	Start bool `json:"start" yaml:"start"`
+	// Terminal sets oci.terminal if the source is the image of an application, unless Config has that key.
+	Terminal bool `json:"terminal,omitempty" yaml:"terminal,omitempty"`
 }
 
 // InstanceSource is the source of a new instance.
@@ -223,6 +225,8 @@ type InstanceConsolePost struct {
 	Type string `json:"type" yaml:"type"`
 	// Force takes the console over from another client.
 	Force bool `json:"force" yaml:"force"`
+	// Tail is the number of earlier lines with which the type log begins. Without it, there is no limit.
+	Tail *int `json:"tail,omitempty" yaml:"tail,omitempty"`
 }
 
 // InstanceExecControl is a client's message on the control WebSocket of a command.

@@ -96,6 +96,9 @@ var extensions = [][]string{
 	{ // Application containers. Incus does not have the last two.
 		"instance_oci", "instance_oci_entrypoint", "oci_network_config", "instance_last_exit", "console_log_follow",
 	},
+	{ // Signals, the end of the console log, and InstancesPost.Terminal, which Incus does not have.
+		"instance_signal", "console_log_tail", "instance_oci_terminal",
+	},
 	{ // Replicas, which Incus does not have.
 		"instance_replication",
 	},

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"net/url"
+	"strconv"
 
 	"incusd/api"
 )
@@ -56,6 +57,16 @@ func (c *Client) InstanceLog(ctx context.Context, name, file string) ([]byte, er
 // InstanceConsoleLog reads what an instance has written to its console.
 func (c *Client) InstanceConsoleLog(ctx context.Context, name string) ([]byte, error) {
 	return c.text(ctx, c.path(nil, "instances", name, "console"))
+}
+
+// InstanceConsoleLogTail reads the last lines of the InstanceConsoleLog. A server without the extension console_log_tail sends all.
+func (c *Client) InstanceConsoleLogTail(ctx context.Context, name string, lines int) ([]byte, error) {
+	return c.text(ctx, c.path(url.Values{"tail": {strconv.Itoa(lines)}}, "instances", name, "console"))
+}
+
+// SignalInstance sends a signal to the program of an application container, or to the init of a system container.
+func (c *Client) SignalInstance(ctx context.Context, name string, post api.InstanceSignalPost) error {
+	return c.send(ctx, http.MethodPost, post, "", "instances", name, "signal")
 }
 
 // text reads a text that the server sends without an envelope.

@@ -2912,6 +2912,10 @@ paths:
           in: query
           description: Project name. The default is `default`.
           schema: {type: string}
+        - name: tail
+          in: query
+          description: Return only this many lines from the end. A negative number means all.
+          schema: {type: integer}
       responses:
         "200":
           description: The content of the file.
@@ -3735,6 +3739,41 @@ paths:
       responses:
         "101":
           description: The connection speaks SFTP.
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/instances/{name}/signal:
+    post:
+      operationId: instances_name_signal_post
+      tags: [instances]
+      summary: Send a signal to an instance's program or init
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/InstanceSignalPost'
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: object
         default:
           $ref: '#/components/responses/Error'
   /1.0/instances/{name}/snapshots:
@@ -10125,6 +10164,11 @@ components:
         height:
           type: integer
           format: int64
+        tail:
+          description: '`tail` is the number of earlier lines with which the type log begins. Without it, there is no limit.'
+          type: integer
+          format: int64
+          nullable: true
         type:
           description: '`type` is console, which is the default, or ConsoleTypeLog.'
           type: string
@@ -10396,6 +10440,13 @@ components:
           description: '`next_at` is when the pending restart is due; zero if there is none.'
           type: string
           format: date-time
+    InstanceSignalPost:
+      description: InstanceSignalPost sends a signal to the program of an application container, or to the init of a system container.
+      type: object
+      properties:
+        signal:
+          description: '`signal` is a name, such as HUP or SIGHUP, or a number.'
+          type: string
     InstanceSnapshot:
       description: 'InstanceSnapshot is an instance''s root disk and configuration at one moment: GET /1.0/instances/NAME/snapshots/SNAPSHOT.'
       type: object
@@ -10795,6 +10846,9 @@ components:
           type: boolean
         stateful:
           description: '`stateful` is always false: the state of a running container is not saved.'
+          type: boolean
+        terminal:
+          description: '`terminal` sets oci.terminal if the source is the image of an application, unless `config` has that key.'
           type: boolean
         type:
           type: string

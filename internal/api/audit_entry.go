@@ -32,6 +32,7 @@ var actions = map[string]string{
 	"DELETE /1.0/instances/{name}/record":               "forget",
 	"POST /1.0/instances/{name}/exec":                   "exec",
 	"POST /1.0/instances/{name}/console":                "console",
+	"POST /1.0/instances/{name}/signal":                 "signal",
 	"GET /1.0/instances/{name}/sftp":                    "access-files",
 	"POST /1.0/instances/{name}/files":                  "write-file",
 	"DELETE /1.0/instances/{name}/files":                "delete-file",

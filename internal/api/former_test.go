@@ -130,6 +130,7 @@ func uses(t *testing.T) map[string]useOf {
 		"POST /1.0/instances/{name}/exec":                          {"/1.0/instances/c2/exec", `{"command":["ls"]}`, false},
 		"POST /1.0/instances/{name}/console":                       {"/1.0/instances/c2/console", `{}`, false},
 		"DELETE /1.0/instances/{name}/console":                     {"/1.0/instances/c2/console", "", false},
+		"POST /1.0/instances/{name}/signal":                        {"/1.0/instances/c2/signal", `{"signal":"HUP"}`, false},
 		"DELETE /1.0/instances/{name}/logs/exec-output/{file}":     {"/1.0/instances/c2/logs/exec-output/exec_1.stdout", "", false},
 		"PUT /1.0/instances/{name}/metadata":                       {"/1.0/instances/c2/metadata", `{}`, false},
 		"PATCH /1.0/instances/{name}/metadata":                     {"/1.0/instances/c2/metadata", `{}`, false},

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"maps"
+	"strconv"
 	"sync"
 	"syscall"
 
@@ -13,6 +14,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/host/runtime"
+	"incusd/internal/host/runtime/consolelog"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/operations"
 	"incusd/internal/state"
@@ -76,7 +78,7 @@ func (s *Server) consolePost(c *call, _ *raftstore.View, i *state.Instance, post
 	switch cmp.Or(post.Type, "console") {
 	case "console":
 	case api.ConsoleTypeLog:
-		return s.consoleFollow(c, i)
+		return s.consoleFollow(c, i, post.Tail)
 	case "vga":
 		return reply{}, api.Errorf(api.BadRequest, "VGA console is only supported by virtual machines")
 	default:
@@ -115,8 +117,12 @@ func (s *Server) consolePost(c *call, _ *raftstore.View, i *state.Instance, post
 }
 
 // consoleFollow streams the console log to any number of clients.
-func (s *Server) consoleFollow(c *call, i *state.Instance) (reply, error) {
-	log, err := s.cfg.Instances.Logs.FollowConsoleLog(i)
+func (s *Server) consoleFollow(c *call, i *state.Instance, tail *int) (reply, error) {
+	lines := -1
+	if tail != nil {
+		lines = *tail
+	}
+	log, err := s.cfg.Instances.Logs.FollowConsoleLog(i, lines)
 	if err != nil {
 		return reply{}, err
 	}
@@ -191,12 +197,17 @@ func (u *consoleControl) Kill()                     { close(u.gone) }
 
 // consoleGet returns the console log of an instance: GET /1.0/instances/NAME/console.
 func (s *Server) consoleGet(c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
+	tail := cmp.Or(c.query.Get("tail"), "-1")
+	lines, err := strconv.Atoi(tail)
+	if err != nil {
+		return reply{}, api.Errorf(api.BadRequest, "Invalid tail %q", tail).WithHint("use a number of lines")
+	}
 	text, err := s.cfg.Instances.Logs.ConsoleLog(i)
 	if err != nil {
 		return reply{}, err
 	}
 	s.emitInstanceEvent(c, i, "console-retrieved", nil)
-	return s.textAttachment(c, "console.log", inMemory(text)), nil
+	return s.textAttachment(c, "console.log", inMemory(consolelog.Tail(text, lines))), nil
 }
 
 // consoleDelete clears the console log: DELETE /1.0/instances/NAME/console.

@@ -223,6 +223,11 @@ func (s *Server) instanceStatePut(c *call, view *raftstore.View, i *state.Instan
 	return s.runTask(stateActions[put.Action], task, i)
 }
 
+// instanceSignalPost signals the program or the init of an instance: POST /1.0/instances/NAME/signal.
+func (s *Server) instanceSignalPost(c *call, _ *raftstore.View, i *state.Instance, post api.InstanceSignalPost) (reply, error) {
+	return empty, s.cfg.Instances.Exec.Signal(c.Context(), i, post.Signal)
+}
+
 // setState changes the state of an instance of this member, and waits for the result.
 func (s *Server) setState(ctx context.Context, view *raftstore.View, i *state.Instance, put api.InstanceStatePut, by *api.EventRequestor) error {
 	task, err := s.cfg.Instances.PrepareSetState(view.View, i, put, by)

@@ -81,6 +81,7 @@ var ofProjects = map[string]string{
 	"GET /1.0/instances/{name}/console":    "view",
 	"POST /1.0/instances/{name}/console":   "own",
 	"DELETE /1.0/instances/{name}/console": "own",
+	"POST /1.0/instances/{name}/signal":    "own",
 	"GET /1.0/instances/{name}/sftp":       "view",
 	"GET /1.0/instances/{name}/files":      "view",
 	"POST /1.0/instances/{name}/files":     "own",

@@ -93,6 +93,7 @@ const (
 const (
 	FeatureBackupOutcomes Feature = 5 // every backup is recorded and compared with its repository; a rebuilt cluster marks its own
 	FeatureBootstrapID    Feature = 5 // Cluster.BootstrapID
+	FeatureDockerDefaults Feature = 5 // a new application container gets oci.defaults, which an older owner would ignore
 	FeatureLostData       Feature = 5 // losses and lineages are recorded, and a record without data can be resized
 	FeatureNameCase       Feature = 5 // a new member name may not differ from another one only in case
 )

@@ -53,7 +53,8 @@ func TestApplicationContainers(t *testing.T) {
 		}
 		one.incus("delete", "failing")
 	}
-	one.sh(`incus launch app job -c security.privileged=true -c oci.entrypoint="sh -c 'trap \"\" HUP; sleep 1000 & echo done; exit 7'"`+on, "")
+	one.sh(`incus launch app job -c security.privileged=true -c oci.init=true \
+		-c oci.entrypoint="sh -c 'trap \"\" HUP; sleep 1000 & echo done; exit 7'"`+on, "")
 	one.await("incus query /1.0/instances/job/state; incus console job --show-log", `(?s)"code": 7.*"Stopped".*done`)
 	events := one.command(t.Context(), "sh", "-c", `exec incus monitor --type lifecycle -f json >"$INCUS_DIR/events"`)
 	one.must(one.launch(events))
@@ -66,7 +67,7 @@ func TestApplicationContainers(t *testing.T) {
 	one.sh("incus config set job oci.entrypoint=/sbin/init oci.uid=0; incus start job; incus exec job -- cat /proc/1/comm", "init")
 
 	t.Log("PID 1 gets the stop signal once")
-	one.sh("incus launch app slow -c oci.entrypoint=/init"+on, "")
+	one.sh("incus launch app slow -c oci.defaults=legacy -c oci.entrypoint=/init"+on, "")
 	one.await("incus console slow --show-log", "ready")
 	one.refused("", "stop", "slow", "--timeout", "3")
 	one.sh("incus console slow --show-log | grep -c asked; incus delete -f slow", "^1$")

@@ -44,8 +44,9 @@ var allowed = map[string][]string{
 	// It checks the transfers, so it must share no code with them.
 	"internal/host/storage/compare": {},
 	// They run before the other packages are initialized.
-	"cmd/incusd/internal/early":    {"internal/host/runtime/inside"},
-	"internal/host/runtime/inside": {"internal/collect"},
+	"cmd/incusd/internal/early":        {"internal/host/runtime/consolelog", "internal/host/runtime/inside"},
+	"internal/host/runtime/consolelog": {},
+	"internal/host/runtime/inside":     {"internal/collect"},
 	// What a fingerprint leads to is the same question on both sides.
 	"endorsement": {},
 	"pathmtu":     {},
@@ -176,7 +177,7 @@ var libraries = map[string][]string{
 	"github.com/netresearch/go-cron":      {"internal/config/schedule"},
 	"pgregory.net/rapid":                  {"test/property"},
 	"github.com/pires/go-proxyproto":      {"internal/host/proxy/relay", "internal/server/listen"},
-	"github.com/pkg/sftp":                 {"client/clienttest", cli + "cmd/file", "internal/api", "internal/workload/instances/instancestest", "internal/host/runtime"},
+	"github.com/pkg/sftp":                 {"client/clienttest", cli + "cmd/file", cli + "cmd/instance", "internal/api", "internal/workload/instances/instancestest", "internal/host/runtime"},
 	"github.com/prometheus/client_golang": {"internal/doctor/metrics"},
 	"github.com/prometheus/common":        {"internal/doctor/metrics"},
 	"github.com/prometheus/procfs":        {"internal/host/hardware"},
@@ -200,7 +201,7 @@ var libraries = map[string][]string{
 	"go.yaml.in/yaml/v3":             {"api", "yamltext", cli + "conf", cli + "document", "test/openapi"},
 	"golang.org/x/crypto":            {"internal/trust", cli + "cmd/file", "test/registry"},
 	"golang.org/x/sync":              {"internal/api", "internal/workload/catalog", "internal/workload/instances"},
-	"golang.org/x/sys":               {"hostaddr", "pathmtu", "internal/server/listen", "internal/host/fence", "internal/host/linkcache", "internal/host/pidfd", "internal/workload/guard", "internal/host/proxy", "internal/host/proxy/relay", "internal/host/firewall", "internal/workload/forwards", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/host/archive", "internal/host/restic", "internal/durable", "internal/workload/images", "internal/workload/instances/spec", "internal/host/network", "internal/raftstore", "internal/host/hardware", "internal/host/runtime", "internal/host/runtime/inside", "internal/host/storage", "internal/host/storage/compare", "internal/host/storage/delta", "test/bench", "test/ownnet", "test/powerloss"},
+	"golang.org/x/sys":               {"hostaddr", "pathmtu", "internal/server/listen", "internal/host/fence", "internal/host/linkcache", "internal/host/pidfd", "internal/workload/guard", "internal/host/proxy", "internal/host/proxy/relay", "internal/host/firewall", "internal/workload/forwards", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/host/archive", "internal/host/restic", "internal/durable", "internal/workload/images", "internal/workload/instances/spec", "internal/host/network", "internal/raftstore", "internal/host/hardware", "internal/host/runtime", "internal/host/runtime/consolelog", "internal/host/runtime/inside", "internal/host/storage", "internal/host/storage/compare", "internal/host/storage/delta", "test/bench", "test/ownnet", "test/powerloss"},
 	"golang.org/x/term":              {cli + "cli", "cmd/incusd"},
 	"golang.org/x/time":              {"internal/host/proxy/relay", cli + "session", "internal/api"},
 }

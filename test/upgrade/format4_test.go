@@ -62,13 +62,15 @@ func upgradeApplications(t *testing.T, released string) {
 	upgradedBackups := s.backUp("upgraded")
 	s.incus("backup restore --yes web1 " + releasedBackups["web1"])
 	s.expect("exec web1 -- cat /data", "released")
-	s.track("web1") // the restore has restarted it
+	s.track("web1")                                   // the restore has restarted it
+	s.expect("exec web1 -- test -c /proc/2/fd/1", "") // the program still has its terminal, below the minimal init
 	s.check()
 
 	// The downgrade loses the later configuration, but no container and no file.
 	s.incus("profile create later")
 	first.Launch("app", "later", "--target", "m3")
 	s.track("later")
+	s.expect("exec later -- test -p /proc/1/fd/1", "")
 	guide.run(released, s.requireFiltered)
 	for _, m := range members {
 		servers.Await(t, `^4$`, func() string { return storeFormat(m) })

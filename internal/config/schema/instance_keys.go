@@ -80,11 +80,18 @@ var workingInstanceKeys = keys.Table{
 	// A system container may have stored any value of these keys, so package application checks them.
 	keys.New("oci.cwd", keys.String.As("absolute path"), "(the image's)",
 		"Working directory of an [application container](../how-to/applications.md)"),
+	keys.New("oci.defaults", keys.String.As("`docker` or `legacy`"), "legacy",
+		"[Behavior](applications.md#terminal-and-pid-1) of an application container; a new one gets `docker`"),
 	keys.New("oci.dns.domain", keys.String.As("domain name"), "", "Local domain in an application container's `/etc/resolv.conf`"),
 	keys.New("oci.dns.nameservers", keys.String.As("list of IP addresses"), "(the network's)", "Name servers of an application container"),
 	keys.New("oci.dns.search", keys.String.As("list of domain names"), "(the network's)", "Search domains of an application container"),
 	keys.New("oci.entrypoint", keys.String.As("command, quoted as in a shell"), "(the image's)", "Command of an application container"),
 	keys.New("oci.gid", keys.String.As("numeric ID"), "(the image's)", "Group of an application container's command"),
+	keys.New("oci.hosts", keys.String.As("list of NAME=ADDRESS"), "", "Additional entries in an application container's `/etc/hosts`"),
+	keys.New("oci.init", keys.String.As("`true` or `false`"), "(by `oci.defaults`)",
+		"Whether a minimal init is PID 1 of an application container"),
+	keys.New("oci.terminal", keys.String.As("`true` or `false`"), "(by `oci.defaults`)",
+		"Whether an application container's command has a terminal"),
 	keys.New("oci.uid", keys.String.As("numeric ID"), "(the image's)", "User of an application container's command"),
 
 	keys.New("placement.group", name, "", "Spreads the project's instances with this value over members and failure domains"),

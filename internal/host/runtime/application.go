@@ -12,13 +12,14 @@ import (
 	"path"
 	"slices"
 	"strconv"
-	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
 	"incusd/internal/collect"
+	"incusd/internal/host/runtime/consolelog"
 	"incusd/internal/host/runtime/inside"
 	"incusd/internal/wait"
 )
@@ -26,8 +27,8 @@ import (
 // An application container is started in two steps. LXC runs this program in it, as inside.StartApplication, which reports to the
 // daemon and waits. The daemon configures the network, and sends the command, which then replaces the program.
 //
-// PID 1 is LXC's minimal init, which reaps orphans. It kills all processes one second after a SIGTERM, so the stop signal goes
-// to the application itself. It also waits for the application's orphans, so Wait ends those.
+// PID 1 is the application or LXC's minimal init, which reaps orphans. That init kills all processes one second after a SIGTERM,
+// so the stop signal goes to the application itself. It also waits for the application's orphans, so Wait ends those.
 
 const (
 	// minimalInitPath is where LXC's minimal init is installed.
@@ -37,6 +38,8 @@ const (
 	// orphanInterval is the time between the requests to end the processes that an application has left.
 	orphanInterval = 100 * time.Millisecond
 )
+
+var errExitedEarly = errors.New("the container exited before its application was started; see its console log and its limits")
 
 // An Application is the process that a container runs in place of /sbin/init.
 type Application struct {
@@ -54,6 +57,10 @@ type Application struct {
 	StopSignal string
 	// Tmpfs has the directories that are empty at each start.
 	Tmpfs []string
+	// NoTerminal connects the standard streams to pipes in place of the console. NoInit makes the application PID 1.
+	// DockerDefaults selects Docker's behavior for stops, the name files, and the directory of commands. All three are false in
+	// the record of a container that release 0.4.0 has started.
+	NoTerminal, NoInit, DockerDefaults bool
 	// Network is the initial configuration; see SetNetwork.
 	Network Network `json:"-"`
 }
@@ -71,11 +78,6 @@ func (a *Application) home() string {
 	return cmp.Or(a.Home, "/")
 }
 
-// stopSignal returns 0 if the signal is not set or not valid.
-func (a *Application) stopSignal() unix.Signal {
-	return cmp.Or(parseSignal(a.StopSignal), parseSignal("SIG"+a.StopSignal))
-}
-
 // application makes LXC run inside.StartApplication.
 func (c *config) application(s Spec) error {
 	switch a := s.Application; {
@@ -83,13 +85,16 @@ func (c *config) application(s Spec) error {
 		return nil
 	case len(a.Args) == 0:
 		return api.Errorf(api.BadRequest, "The image has no entry point").WithHint("set oci.entrypoint to the command to run")
-	case a.StopSignal != "" && a.stopSignal() == 0:
+	case a.StopSignal != "" && ParseSignal(a.StopSignal) == 0:
 		return api.Errorf(api.BadRequest, "The image has the unknown stop signal %q", a.StopSignal)
 	case rawValue(s.Raw, "init.cmd") != "":
 		return api.Errorf(api.BadRequest, "An application container cannot have lxc.init.cmd").WithHint("set oci.entrypoint instead")
+	case a.NoTerminal && !s.hasLogger():
+		return api.Errorf(api.BadRequest, "LXC does not write the log of an application container without a terminal").
+			WithHint("remove lxc.console.* from raw.lxc, or set oci.terminal=true")
 	}
 	command := selfPath + " " + inside.ApplicationCommand
-	if !s.Application.isInit() {
+	if !s.Application.NoInit && !s.Application.isInit() {
 		command = fmt.Sprintf("/proc/self/fd/%d --name application --quiet -- %s", inside.InitFD, command)
 	}
 	c.set("init.cmd", command)
@@ -114,28 +119,66 @@ func (r *Runtime) applicationMounts(s Spec) ([]Mount, error) {
 // A starter is the daemon's side of inside.StartApplication. It is nil for a system container.
 type starter struct {
 	socket *net.UnixConn
-	// inherited has this program, the socket and the minimal init, until LXC has them.
+	// inherited has the files from inside.ProgramFD on, until LXC has them.
 	inherited []*os.File
+	// output is the read end of the container's output, until a logger has it.
+	output *os.File
+	logDir string
 }
 
-func (r *Runtime) newStarter(s Spec) (*starter, error) {
+func (r *Runtime) newStarter(s Spec, mounts []stagedMount) (*starter, error) {
 	if s.Application == nil {
 		return nil, nil
 	}
-	init, err := r.minimalInit.open(true)
-	if err != nil {
-		return nil, api.Errorf(api.DriverUnavailable, "Application containers require %s: %v", minimalInitPath, err).
-			WithHint("install the liblxc-common package")
-	}
 	self, err := r.self.open(s.Privileged)
 	if err != nil {
-		return nil, errors.Join(err, init.Close())
+		return nil, err
 	}
 	ours, theirs, err := socketPair()
 	if err != nil {
-		return nil, errors.Join(err, init.Close(), self.Close())
+		return nil, errors.Join(err, self.Close())
 	}
-	return &starter{socket: ours, inherited: []*os.File{self, theirs, init}}, nil
+	t := &starter{socket: ours, inherited: []*os.File{self, theirs}, logDir: r.path(s.Name)}
+	if err := t.openFiles(r, s, mounts); err != nil {
+		t.close()
+		return nil, err
+	}
+	return t, nil
+}
+
+// openFiles adds the inherited files from inside.InitFD on.
+func (t *starter) openFiles(r *Runtime, s Spec, mounts []stagedMount) error {
+	init, err := r.minimalInit.open(true)
+	if err != nil {
+		return api.Errorf(api.DriverUnavailable, "Application containers require %s: %v", minimalInitPath, err).
+			WithHint("install the liblxc-common package")
+	}
+	t.inherited = append(t.inherited, init)
+	if _, err := t.addPipe(s); err != nil { // the input
+		return err
+	}
+	output, err := t.addPipe(s)
+	if err != nil {
+		return err
+	}
+	if t.output, err = reopen(output, unix.O_RDONLY); err != nil {
+		return err
+	}
+	copies, err := r.createNameCopies(s, mounts)
+	t.inherited = append(t.inherited, copies...)
+	return errors.Join(err, consolelog.Append(t.logDir, nil)) // a running container has a log, even if it is silent
+}
+
+// addPipe adds both ends of a blocking pipe to the inherited files, and returns the read end. The pipe belongs to the application's
+// user, who can then open /dev/stdout and /proc/1/fd/1.
+func (t *starter) addPipe(s Spec) (int, error) {
+	var ends [2]int
+	if err := unix.Pipe2(ends[:], unix.O_CLOEXEC); err != nil {
+		return -1, err
+	}
+	t.inherited = append(t.inherited, os.NewFile(uintptr(ends[0]), "pipe"), os.NewFile(uintptr(ends[1]), "pipe"))
+	uid, gid := s.hostIDs(s.Application.UID, s.Application.GID)
+	return ends[0], unix.Fchown(ends[0], uid, gid)
 }
 
 func (t *starter) files() []*os.File {
@@ -156,6 +199,10 @@ func (t *starter) close() {
 	if t != nil {
 		t.closeInherited()
 		t.socket.Close()
+		if t.output != nil { // it may have the cause of a failed start
+			consolelog.Drain(t.logDir, int(t.output.Fd()))
+			t.output.Close()
+		}
 	}
 }
 
@@ -167,7 +214,7 @@ func (r *Runtime) runApplication(ctx context.Context, s Spec, t *starter) error 
 	if err := r.setNetwork(ctx, s.Name, s.Application.Network); err != nil {
 		return err
 	}
-	r.awaitLeases(ctx, s.Name)
+	r.awaitLeases(ctx, s)
 	pid, result, err := t.receiveReport()
 	if err != nil {
 		return cmp.Or(ctx.Err(), err)
@@ -177,6 +224,11 @@ func (r *Runtime) runApplication(ctx context.Context, s Spec, t *starter) error 
 	if err := replace(r.path(s.Name, applicationFile), strconv.Itoa(pid)); err != nil {
 		return err
 	}
+	if s.hasLogger() {
+		if err := r.handOverOutput(s.Name, t); err != nil {
+			return fmt.Errorf("start the console logger: %w", err)
+		}
+	}
 	if err := json.NewEncoder(t.socket).Encode(s.applicationStart()); err != nil {
 		return cmp.Or(ctx.Err(), err)
 	}
@@ -185,6 +237,26 @@ func (r *Runtime) runApplication(ctx context.Context, s Spec, t *starter) error 
 		return api.Errorf(api.BadRequest, "%s", failure).WithHint("see oci.entrypoint, oci.cwd, oci.uid and oci.gid in incus config show")
 	}
 	return err
+}
+
+// handOverOutput starts the first logger of a run.
+func (r *Runtime) handOverOutput(name string, t *starter) error {
+	m, err := r.monitor(name)
+	if m == nil {
+		return cmp.Or(err, errExitedEarly)
+	}
+	defer m.Close()
+	init, err := m.init()
+	if init == nil {
+		return cmp.Or(err, errExitedEarly)
+	}
+	defer init.Close()
+	if err := r.startLogger(name, m, init); err != nil {
+		return err
+	}
+	t.output.Close()
+	t.output = nil
+	return nil
 }
 
 // receiveReport returns the host PID of inside.StartApplication, and the pipe to which it writes the cause of a failure.
@@ -202,7 +274,7 @@ func (t *starter) receiveReport() (pid int, result *os.File, err error) {
 		}
 	}
 	if err != nil || result == nil {
-		return 0, nil, errors.New("the container exited before its application was started; see its console log and its limits")
+		return 0, nil, errExitedEarly
 	}
 	return pid, result, nil
 }
@@ -211,12 +283,15 @@ func (t *starter) receiveReport() (pid int, result *os.File, err error) {
 func (s Spec) applicationStart() inside.Application {
 	a := s.Application
 	environment := map[string]string{"HOME": a.home(), "HOSTNAME": s.Hostname}
+	if a.DockerDefaults && !a.NoTerminal {
+		environment["TERM"] = "xterm"
+	}
 	environment = collect.Merge(collect.Merge(environment, a.Environment), s.Environment)
 	start := inside.Application{
 		Command: inside.Command{
 			Args: a.Args, Environment: environment, User: a.UID, Group: a.GID, Groups: a.Groups, Dir: path.Join("/", a.Dir),
 		},
-		Sysctls: map[string]string{},
+		Sysctls: map[string]string{}, Pipes: a.NoTerminal, TakeTerminal: !a.NoTerminal && !a.isInit(),
 	}
 	// Images expect that any user can bind any port, and can ping. With the type none, the network namespace is the host's.
 	for name, value := range map[string]string{"net.ipv4.ip_unprivileged_port_start": "0", "net.ipv4.ping_group_range": "0 65535"} {
@@ -235,40 +310,36 @@ func (r *Runtime) application(name string, init *process) (app *process, hasInit
 	if err != nil || pid == init.pid {
 		return nil, false
 	}
-	app, err = openProcess(pid)
-	if app == nil {
-		return nil, err == nil
-	}
-	status, err := app.readFile("status")
-	if !strings.Contains(string(status), fmt.Sprintf("\nPPid:\t%d\n", init.pid)) { // the ID may be another process's by now
-		app.Close()
-		return nil, err == nil
-	}
-	return app, true
+	app, err = init.openChild(pid)
+	return app, err == nil
 }
 
-// endOrphans makes a container exit when its application does, until stop is called.
-func (r *Runtime) endOrphans(ctx context.Context, name string, init *process) (stop func()) {
-	app, hasInit := r.application(name, init)
-	if !hasInit {
-		return func() {}
-	}
+// supervise does what a running application container needs from the daemon, until stop is called.
+func (r *Runtime) supervise(ctx context.Context, name string, monitor, init *process) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		if app != nil {
-			defer app.Close()
-			if app.Wait(ctx) != nil {
-				return
-			}
-		}
-		for wait.Sleep(ctx, orphanInterval) { // the init loses a signal that coincides with another
-			_ = init.Signal(unix.SIGTERM)
-		}
-	}()
+	var tasks sync.WaitGroup
+	tasks.Go(func() { r.endOrphans(ctx, name, init) })
+	tasks.Go(func() { r.superviseLogger(ctx, name, monitor, init) })
+	tasks.Go(func() { r.finishTermination(ctx, name, init) })
 	return func() {
 		cancel()
-		<-done
+		tasks.Wait()
+	}
+}
+
+// endOrphans makes a container with the minimal init exit when its application does. It blocks until ctx ends.
+func (r *Runtime) endOrphans(ctx context.Context, name string, init *process) {
+	app, hasInit := r.application(name, init)
+	if !hasInit {
+		return
+	}
+	if app != nil {
+		defer app.Close()
+		if app.Wait(ctx) != nil {
+			return
+		}
+	}
+	for wait.Sleep(ctx, orphanInterval) { // the init loses a signal that coincides with another
+		_ = init.Signal(unix.SIGTERM)
 	}
 }

@@ -35,6 +35,8 @@ const (
 	dhcpRetry = 5 * time.Second
 	// initPIDFD is the file descriptor by which a DHCP client learns of the container's exit.
 	initPIDFD = 3
+	// copiesVariable is set if the nameCopies follow initPIDFD.
+	copiesVariable = "NAME_COPIES"
 )
 
 // A dhcpClient is the process that obtains the IPv4 configuration of one interface of an application container. It runs on the
@@ -71,7 +73,7 @@ func (c dhcpClient) find() (*process, error) {
 }
 
 // start starts the client unless it runs. The calling thread is in the container's network namespace.
-func (c dhcpClient) start(init *process) error {
+func (c dhcpClient) start(init *process, copies nameCopies) error {
 	if p, err := c.find(); err != nil {
 		return err
 	} else if p != nil {
@@ -90,6 +92,10 @@ func (c dhcpClient) start(init *process) error {
 	cmd := &exec.Cmd{
 		Path: "/proc/self/exe", Args: c.args(), Env: []string{"GOMAXPROCS=1"}, Dir: "/", ExtraFiles: []*os.File{handle},
 		SysProcAttr: &syscall.SysProcAttr{Setsid: true},
+	}
+	if len(copies) > 0 {
+		cmd.ExtraFiles = append(cmd.ExtraFiles, copies...)
+		cmd.Env = append(cmd.Env, copiesVariable+"=1")
 	}
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start the DHCP client: %w", err)
@@ -120,20 +126,23 @@ func (c dhcpClient) stop() error {
 }
 
 // awaitLeases waits until a starting container has its DHCP leases, or for leaseTimeout. The clients keep trying after that.
-func (r *Runtime) awaitLeases(ctx context.Context, name string) {
+func (r *Runtime) awaitLeases(ctx context.Context, s Spec) {
 	ctx, cancel := context.WithTimeout(ctx, leaseTimeout)
 	defer cancel()
-	dir := r.path(name, networkDir)
+	dir := r.path(s.Name, networkDir)
 	applied, _ := readNetwork(dir) // it has just been written
 	for index, addressing := range applied.Links {
 		for addressing.DHCP && len(dhcpClient{dir, index}.lease().Addresses) == 0 {
 			if !wait.Sleep(ctx, pollInterval) {
-				r.log.Warn("starting an application without a DHCP lease", "container", name)
+				r.log.Warn("starting an application without a DHCP lease", "container", s.Name)
 				return
 			}
 		}
 	}
-	_ = writeNameFiles(dir) // a client does so only after it has recorded its lease
+	if copies, err := r.openNameCopies(s); err == nil {
+		defer copies.close()
+		_ = writeNameFiles(dir, copies) // a client does so only after it has recorded its lease
+	}
 }
 
 // RunDHCPClient is the main function of a DHCP client, with the arguments after DHCPCommand. It returns the exit code.
@@ -155,12 +164,18 @@ func RunDHCPClient(dir, index string) int {
 			}
 		}
 	}()
-	dhcpClient{"/", number}.run(ctx)
+	var copies nameCopies
+	if os.Getenv(copiesVariable) != "" {
+		for i, name := range nameFiles {
+			copies = append(copies, os.NewFile(uintptr(initPIDFD+1+i), name))
+		}
+	}
+	dhcpClient{"/", number}.run(ctx, copies)
 	return 0
 }
 
 // run keeps a lease until ctx ends or the interface is gone. Without a renewal, the kernel removes the address in time.
-func (c dhcpClient) run(ctx context.Context) {
+func (c dhcpClient) run(ctx context.Context, copies nameCopies) {
 	var lease *nclient4.Lease
 	for pause := time.Duration(0); wait.Sleep(ctx, pause); {
 		link, err := netlink.LinkByIndex(c.index)
@@ -171,7 +186,7 @@ func (c dhcpClient) run(ctx context.Context) {
 			lease, err = c.exchange(ctx, link, lease)
 		}
 		pause = dhcpRetry
-		if err == nil && c.configure(link, lease.ACK) == nil {
+		if err == nil && c.configure(link, lease.ACK, copies) == nil {
 			half := leaseTime(lease.ACK) / 2
 			pause = max(min(lease.ACK.IPAddressRenewalTime(half), half), time.Second)
 		}
@@ -207,7 +222,7 @@ func (c dhcpClient) exchange(ctx context.Context, link netlink.Link, lease *ncli
 }
 
 // configure applies and records the configuration that a server has acknowledged.
-func (c dhcpClient) configure(link netlink.Link, ack *dhcpv4.DHCPv4) error {
+func (c dhcpClient) configure(link netlink.Link, ack *dhcpv4.DHCPv4, copies nameCopies) error {
 	applied, err := readNetwork(c.dir)
 	if err != nil {
 		return err
@@ -220,7 +235,7 @@ func (c dhcpClient) configure(link netlink.Link, ack *dhcpv4.DHCPv4) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(rewrite(c.file("lease"), string(text)), writeNameFiles(c.dir))
+	return errors.Join(rewrite(c.file("lease"), string(text)), writeNameFiles(c.dir, copies))
 }
 
 func leaseTime(ack *dhcpv4.DHCPv4) time.Duration {

@@ -18,7 +18,7 @@ import (
 var nameFiles = []string{"hostname", "hosts", "resolv.conf"}
 
 // nameFileMounts creates the name files of a container that is about to start. They are read-only, because they are on the
-// daemon's disk, outside the container's quota.
+// daemon's disk, outside the container's quota; see nameCopies for the alternative.
 func (r *Runtime) nameFileMounts(s Spec) ([]Mount, error) {
 	dir := r.path(s.Name, networkDir)
 	if err := errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o700)); err != nil {
@@ -34,14 +34,18 @@ func (r *Runtime) nameFileMounts(s Spec) ([]Mount, error) {
 		if _, _, err := newFileView(s.Root).resolve("/etc/" + name); err != nil { // a dangling link
 			_ = root.Remove("etc/" + name) // staging reports a problem that remains
 		}
-		mounts = append(mounts, Mount{Source: filepath.Join(dir, name), Target: "/etc/" + name, ReadOnly: true})
+		m := Mount{Source: filepath.Join(dir, name), Target: "/etc/" + name, ReadOnly: true}
+		if s.Application.DockerDefaults {
+			m = Mount{Target: m.Target, Memory: &MemoryDisk{Size: nameCopySize, Mode: 0o755, File: true}, Flags: unix.MOUNT_ATTR_NOSUID}
+		}
+		mounts = append(mounts, m)
 	}
-	return mounts, appliedNetwork{Hostname: s.Hostname}.save(dir)
+	return mounts, appliedNetwork{Hostname: s.Hostname}.save(dir, nil)
 }
 
 // writeNameFiles generates the name files from the applied network and the DHCP leases. They are mounted, so it writes them in
 // place. A lock on the directory orders the daemon and the DHCP clients.
-func writeNameFiles(dir string) error {
+func writeNameFiles(dir string, copies nameCopies) error {
 	lock, err := os.Open(dir)
 	if err != nil {
 		return err
@@ -59,9 +63,11 @@ func writeNameFiles(dir string) error {
 		links = append(links, dhcpClient{dir, index}.lease(), n.Links[index])
 	}
 	for name, text := range map[string]string{"hostname": n.Hostname + "\n", "hosts": n.hosts(links), "resolv.conf": n.resolvConf(links)} {
+		old, _ := os.ReadFile(filepath.Join(dir, name))
 		if err := rewrite(filepath.Join(dir, name), text); err != nil {
 			return err
 		}
+		copies.update(name, old, []byte(text))
 	}
 	return nil
 }
@@ -84,6 +90,9 @@ func (n appliedNetwork) hosts(links []Addressing) string {
 	}
 	if own.Len() == 0 {
 		fmt.Fprintf(&own, "127.0.1.1\t%s\n", n.Hostname)
+	}
+	for _, host := range n.Hosts {
+		fmt.Fprintf(&own, "%s\t%s\n", host.Address, host.Name)
 	}
 	return "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n" + own.String()
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"incusd/internal/config/application"
 	"incusd/internal/durable"
 )
 
@@ -33,6 +34,8 @@ type Network struct {
 	// Nameservers, Search and Domain, where set, replace what the NICs provide.
 	Nameservers, Search []string
 	Domain              string
+	// Hosts are additional entries of /etc/hosts.
+	Hosts []application.Host `json:",omitempty"`
 }
 
 // Addressing is the IP configuration of one interface.
@@ -73,7 +76,7 @@ func readNetwork(dir string) (applied appliedNetwork, err error) {
 }
 
 // save records the configuration, and rewrites the name files.
-func (n appliedNetwork) save(dir string) error {
+func (n appliedNetwork) save(dir string, copies nameCopies) error {
 	file := filepath.Join(dir, networkFile)
 	text, err := json.Marshal(n)
 	if err == nil {
@@ -85,7 +88,7 @@ func (n appliedNetwork) save(dir string) error {
 	if err != nil {
 		return err
 	}
-	return writeNameFiles(dir)
+	return writeNameFiles(dir, copies)
 }
 
 // SetNetwork gives a running application container an IP configuration, after Change has given it the interfaces. It keeps
@@ -118,12 +121,17 @@ func (r *Runtime) setNetwork(ctx context.Context, name string, n Network) error 
 		}
 		next.Links[index] = addressing
 	}
+	copies, err := r.openNameCopies(now.Spec)
+	if err != nil && !init.Exited() {
+		return fmt.Errorf("open the container's name files: %w", err)
+	}
+	defer copies.close()
 	// Netlink does not hang, and the thread must not outlast init's handle.
 	err = onOwnThread(context.WithoutCancel(ctx), func() error {
 		if err := init.enterNetwork(); err != nil {
 			return err
 		}
-		return next.apply(dir, old, init)
+		return next.apply(dir, old, init, copies)
 	})
 	if err != nil && !init.Exited() {
 		return fmt.Errorf("configure the container's addresses: %w", err)
@@ -137,7 +145,7 @@ func (p *process) enterNetwork() error {
 }
 
 // apply changes the network namespace of the calling thread from old to n. It can be repeated after a failure.
-func (n appliedNetwork) apply(dir string, old appliedNetwork, init *process) error {
+func (n appliedNetwork) apply(dir string, old appliedNetwork, init *process, copies nameCopies) error {
 	for index := range old.Links {
 		if next := n.Links[index]; !next.DHCP || next.NoGateway != old.Links[index].NoGateway {
 			if err := (dhcpClient{dir, index}).stop(); err != nil {
@@ -152,12 +160,12 @@ func (n appliedNetwork) apply(dir string, old appliedNetwork, init *process) err
 		}
 	}
 	n.Partial = problems != nil
-	if err := errors.Join(problems, n.save(dir)); err != nil {
+	if err := errors.Join(problems, n.save(dir, copies)); err != nil {
 		return err
 	}
 	for index, addressing := range n.Links {
 		if addressing.DHCP {
-			if err := (dhcpClient{dir, index}).start(init); err != nil {
+			if err := (dhcpClient{dir, index}).start(init, copies); err != nil {
 				return err
 			}
 		}

@@ -12,17 +12,18 @@ import (
 	"sync"
 	"time"
 
+	"incusd/internal/host/runtime/consolelog"
+	"incusd/internal/host/runtime/inside"
 	"incusd/internal/wait"
 
 	"golang.org/x/sys/unix"
 )
 
-const (
-	// consolePollInterval is the maximum delay before console output is read.
-	consolePollInterval = 10 * time.Millisecond
-	// consoleLog is the file to which LXC writes the console output. It is rotated at 1 MB.
-	consoleLog, rotatedConsoleLog = "console.log", "console.log.1"
-)
+// consolePollInterval is the maximum delay before console output is read.
+const consolePollInterval = 10 * time.Millisecond
+
+// maxPendingEcho bounds the echo, in bytes, for a client that types without reading.
+const maxPendingEcho = 1 << 20
 
 // Terminal is an interactive terminal.
 type Terminal interface {
@@ -35,17 +36,21 @@ type Terminal interface {
 // from now on, and io.EOF when the container has exited.
 //
 // It is not an LXC console client. LXC's monitor blocks until such a client reads, even if the client was killed, and
-// that blocks every other LXC command. So a Console reads the monitor's console log, which may skip output that is not
+// that blocks every other LXC command. So a Console reads the console log, which may skip output that is not
 // read in time, and writes directly to the terminal. It leaves nothing behind if this process is killed.
 type Console struct {
-	terminal *os.File
-	monitor  *process
-	path     string // of the log
-	closed   chan struct{}
-	end      sync.Once
+	// terminal is the input pipe of an application without a terminal, and only then is there an editor.
+	terminal     *os.File
+	editor       *lineEditor
+	monitor      *process
+	logger       logger
+	closed       chan struct{}
+	flushed, end sync.Once
 
 	mu  sync.Mutex
-	log *os.File
+	log *consolelog.Follower
+	// pending is read before the log.
+	pending bytes.Buffer
 }
 
 // Console opens the console of a running container. Any number may be open at the same time.
@@ -57,23 +62,33 @@ func (r *Runtime) Console(name string) (Terminal, error) {
 	if m == nil {
 		return nil, fmt.Errorf("container %s is not running", name)
 	}
-	c := &Console{monitor: m, path: r.path(name, consoleLog), closed: make(chan struct{})}
-	if err := c.open(); err != nil {
+	c, err := r.follow(name, m, 0)
+	if err != nil {
+		return nil, err
+	}
+	if now, _ := r.readRunning(name); now.Spec.Application != nil && now.Spec.Application.NoTerminal {
+		c.editor = &lineEditor{}
+		c.terminal, err = m.openPipe(inside.InputFD, unix.O_WRONLY)
+	} else {
+		c.terminal, err = m.console()
+	}
+	if err != nil {
 		c.Close()
 		return nil, fmt.Errorf("open the console of container %s: %w", name, err)
 	}
 	return c, nil
 }
 
-func (c *Console) open() (err error) {
-	if c.terminal, err = c.monitor.console(); err != nil {
-		return err
+// follow returns a Console without input, whose output begins with the last lines of the log. It takes over the monitor's handle.
+func (r *Runtime) follow(name string, monitor *process, lines int) (*Console, error) {
+	text, log, err := consolelog.Follow(r.path(name))
+	if err != nil {
+		monitor.Close()
+		return nil, fmt.Errorf("read the console log of container %s: %w", name, err)
 	}
-	if c.log, err = os.Open(c.path); err != nil {
-		return err
-	}
-	_, err = c.log.Seek(0, io.SeekEnd)
-	return err
+	c := &Console{monitor: monitor, logger: r.openLogger(name), log: log, closed: make(chan struct{})}
+	c.pending.Write(consolelog.Tail(text, lines))
+	return c, nil
 }
 
 // console returns the monitor p's end of the container's console, which is a terminal of the container's own.
@@ -133,7 +148,10 @@ func (p *process) copyOf(theirs int) (fd int, err error) {
 // Read returns console output.
 func (c *Console) Read(b []byte) (int, error) {
 	for {
-		hasEnded := c.monitor.Exited() // what it wrote before is there
+		hasEnded := c.monitor.Exited()
+		if hasEnded {
+			c.flushed.Do(c.logger.flush)
+		}
 		if n, err := c.readLog(b); n > 0 || err != nil {
 			return n, err
 		}
@@ -151,48 +169,37 @@ func (c *Console) Read(b []byte) (int, error) {
 func (c *Console) readLog(b []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for {
-		n, err := c.log.Read(b)
-		if n > 0 || !errors.Is(err, io.EOF) {
+	if wait.IsClosed(c.closed) {
+		return 0, os.ErrClosed
+	}
+	if c.pending.Len() == 0 {
+		n, err := c.log.Poll(b)
+		if n == 0 || c.editor == nil {
 			return n, err
 		}
-		next, err := c.nextLog()
-		if next == nil || err != nil {
-			return 0, err
-		}
-		if n, _ := c.log.Read(b); n > 0 { // it came just before the end of this log
-			next.Close()
-			return n, nil
-		}
-		c.log.Close()
-		c.log = next
+		c.pending.Write(bytes.ReplaceAll(b[:n], []byte("\n"), []byte("\r\n")))
 	}
-}
-
-// nextLog opens the new log after a rotation; nil if there was none. A cleared log is read from its beginning.
-func (c *Console) nextLog() (*os.File, error) {
-	mine, err := c.log.Stat()
-	if err != nil {
-		return nil, err
-	}
-	now, err := os.Stat(c.path)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return nil, nil // LXC makes it in a moment
-	case err != nil:
-		return nil, err
-	case !os.SameFile(mine, now):
-		return os.Open(c.path)
-	}
-	if at, err := c.log.Seek(0, io.SeekCurrent); err != nil || at <= now.Size() {
-		return nil, err
-	}
-	_, err = c.log.Seek(0, io.SeekStart)
-	return nil, err
+	return c.pending.Read(b)
 }
 
 // Write sends b as input. It blocks while the input buffer is full, until the container exits.
 func (c *Console) Write(b []byte) (int, error) {
+	if c.editor == nil {
+		return c.send(b)
+	}
+	c.mu.Lock()
+	input, echo := c.editor.edit(b)
+	if c.pending.Len() < maxPendingEcho {
+		c.pending.Write(echo)
+	}
+	c.mu.Unlock()
+	if _, err := c.terminal.Write(input); err != nil { // Close interrupts it
+		return 0, err
+	}
+	return len(b), nil
+}
+
+func (c *Console) send(b []byte) (int, error) {
 	for n := range b {
 		if err := c.waitWritable(); err != nil {
 			return n, err
@@ -226,7 +233,12 @@ func (c *Console) waitWritable() error {
 }
 
 // Resize changes the size of the terminal, in characters.
-func (c *Console) Resize(width, height int) error { return resize(c.terminal, width, height) }
+func (c *Console) Resize(width, height int) error {
+	if c.editor != nil {
+		return nil
+	}
+	return resize(c.terminal, width, height)
+}
 
 // Close detaches from the console without signaling its processes.
 func (c *Console) Close() error {
@@ -235,49 +247,46 @@ func (c *Console) Close() error {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.log.Close()
+		c.logger.close()
 		c.terminal.Close()
 		c.monitor.Close()
 	})
 	return nil
 }
 
-// FollowConsoleLog returns the ConsoleLog, and then the new output until the container exits.
-func (r *Runtime) FollowConsoleLog(name string) (io.ReadCloser, error) {
+// FollowConsoleLog returns the last lines of the ConsoleLog, or all if lines is negative, and then the new output until the
+// container exits.
+func (r *Runtime) FollowConsoleLog(name string, lines int) (io.ReadCloser, error) {
 	m, err := r.monitor(name)
 	if err != nil {
 		return nil, err
 	}
 	if m == nil {
 		text, err := r.ConsoleLog(name)
-		return io.NopCloser(bytes.NewReader(text)), err
+		return io.NopCloser(bytes.NewReader(consolelog.Tail(text, lines))), err
 	}
-	c := &Console{monitor: m, path: r.path(name, consoleLog), closed: make(chan struct{})}
-	c.log, err = os.Open(r.path(name, rotatedConsoleLog)) // Read goes on with the current log
-	if errors.Is(err, fs.ErrNotExist) {
-		c.log, err = os.Open(c.path)
-	}
+	c, err := r.follow(name, m, lines)
 	if err != nil {
-		return nil, errors.Join(err, c.Close())
+		return nil, err
 	}
 	return c, nil
 }
 
 // ConsoleLog returns the newest 2 MB of a container's console output: since its last start, or of all runs of an Application.
 func (r *Runtime) ConsoleLog(name string) ([]byte, error) {
-	var all []byte
-	for _, file := range []string{rotatedConsoleLog, consoleLog} {
-		b, err := os.ReadFile(r.path(name, file))
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return nil, err
-		}
-		all = append(all, b...)
+	if err := r.flushLog(name); err != nil {
+		return nil, err
 	}
-	return all, nil
+	text, log, err := consolelog.Follow(r.path(name))
+	if err == nil {
+		log.Close()
+	}
+	return text, err
 }
 
 // ClearConsoleLog clears the console log. It fails with fs.ErrNotExist if there is no log.
 func (r *Runtime) ClearConsoleLog(name string) error {
-	if err := os.Remove(r.path(name, rotatedConsoleLog)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(r.path(name, consolelog.Rotated)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	m, err := r.monitor(name)
@@ -285,8 +294,8 @@ func (r *Runtime) ClearConsoleLog(name string) error {
 		return err
 	}
 	if m == nil {
-		return os.Remove(r.path(name, consoleLog))
+		return os.Remove(r.path(name, consolelog.Current))
 	}
 	defer m.Close()
-	return os.Truncate(r.path(name, consoleLog), 0) // LXC has it open
+	return os.Truncate(r.path(name, consolelog.Current), 0) // LXC has it open
 }

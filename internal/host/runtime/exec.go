@@ -1,6 +1,7 @@
 package runtime
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -129,6 +130,10 @@ func (c Command) within(s Spec) Command {
 	case s.Application != nil:
 		if c.User == s.Application.UID {
 			c.Defaults = collect.Merge(c.Defaults, map[string]string{"HOME": s.Application.home()})
+		}
+		if s.Application.DockerDefaults {
+			c.Dir = cmp.Or(c.Dir, s.applicationStart().Dir)
+			c.Defaults = collect.Merge(c.Defaults, map[string]string{"HOSTNAME": s.Hostname})
 		}
 		c.Defaults = collect.Merge(c.Defaults, s.Application.Environment)
 	}

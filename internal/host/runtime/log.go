@@ -1,6 +1,7 @@
 package runtime
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"os"
@@ -37,7 +38,7 @@ func (r *Runtime) LastExit(name string) (exit Exit, ok bool) {
 		exit.Code, _ = strconv.Atoi(string(m[3]))
 	} else if m != nil && string(m[2]) != "1" && string(m[2]) != "2" { // see loggedEnd
 		signal, _ := strconv.Atoi(string(m[2]))
-		exit.Code = 128 + signal
+		exit.Code = 128 + cmp.Or(int(r.terminatedBy(name)), signal)
 	}
 	exit.At = info.ModTime().UTC()
 	return exit, true

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
@@ -48,6 +49,34 @@ func (p *process) readFile(file string) ([]byte, error) {
 func (p *process) read(file string) []byte {
 	b, _ := p.readFile(file)
 	return b
+}
+
+// childIDs returns the PIDs of the children of all threads.
+func (p *process) childIDs() (pids []int) {
+	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", p.pid))
+	for _, list := range lists {
+		text, _ := os.ReadFile(list) // the thread may have exited
+		for field := range strings.FieldsSeq(string(text)) {
+			if pid, err := strconv.Atoi(field); err == nil {
+				pids = append(pids, pid)
+			}
+		}
+	}
+	return pids
+}
+
+// openChild returns nil unless pid is a running child of p. The ID may be another process's by now.
+func (p *process) openChild(pid int) (*process, error) {
+	child, err := openProcess(pid)
+	if child == nil {
+		return nil, err
+	}
+	status, err := child.readFile("status")
+	if !strings.Contains(string(status), fmt.Sprintf("\nPPid:\t%d\n", p.pid)) || p.Exited() {
+		child.Close()
+		return nil, err
+	}
+	return child, nil
 }
 
 // startedAt is exact to a second, and always the same for a process.

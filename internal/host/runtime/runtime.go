@@ -31,6 +31,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/durable"
+	"incusd/internal/host/runtime/consolelog"
 	"incusd/internal/host/runtime/inside"
 	"incusd/internal/lock"
 	"incusd/internal/wait"
@@ -51,6 +52,7 @@ type Runtime struct {
 	dir         string
 	log         *slog.Logger
 	locks       lock.Mutex // serializes starts, changes and removals, by container name
+	loggers     lock.Mutex // serializes the starts of loggers, likewise
 	self        program
 	minimalInit program
 	cpuBalancer cpuBalancer
@@ -182,7 +184,7 @@ func (r *Runtime) Start(ctx context.Context, s Spec) error {
 		return err
 	}
 	if s.Application == nil { // an application's log has the cause of its last exit
-		if err := r.removeFiles(s.Name, consoleLog, rotatedConsoleLog); err != nil {
+		if err := r.removeFiles(s.Name, consolelog.Current, consolelog.Rotated); err != nil {
 			return err
 		}
 	}
@@ -203,11 +205,11 @@ func (r *Runtime) Start(ctx context.Context, s Spec) error {
 			r.cleanUp(s.Name, run)
 		}
 	}()
-	now, cpus, err := r.prepare(ctx, s)
+	now, cpus, mounts, err := r.prepare(ctx, s)
 	if err != nil {
 		return err
 	}
-	starter, err := r.newStarter(s)
+	starter, err := r.newStarter(s, mounts)
 	if err != nil {
 		return err
 	}
@@ -241,32 +243,32 @@ func (r *Runtime) Start(ctx context.Context, s Spec) error {
 	return errors.Join(err, r.Kill(after, s.Name))
 }
 
-// prepare stages a container's mounts and writes its configuration. It returns the live configuration and the assigned
-// CPUs.
-func (r *Runtime) prepare(ctx context.Context, s Spec) (now running, cpus string, err error) {
+// prepare stages a container's mounts and writes its configuration. It returns the live configuration, the assigned
+// CPUs and the mounts.
+func (r *Runtime) prepare(ctx context.Context, s Spec) (now running, cpus string, mounts []stagedMount, err error) {
 	cgroups, err := readHierarchies()
 	if err != nil {
-		return now, "", err
+		return now, "", nil, err
 	}
 	if err := s.Modules.load(ctx); err != nil {
-		return now, "", err
+		return now, "", nil, err
 	}
 	s.Mounts = sortByTarget(withDefaultDevices(s.Mounts))
 	shown, err := r.shown(s)
 	if err != nil {
-		return now, "", err
+		return now, "", nil, err
 	}
 	override, err := r.confinePrivileged(&s)
 	if err != nil {
-		return now, "", err
+		return now, "", nil, err
 	}
 	provided, err := r.applicationMounts(s)
 	if err != nil {
-		return now, "", err
+		return now, "", nil, err
 	}
-	mounts, err := r.stage(s, slices.Concat(override, s.Mounts, shown, provided))
+	mounts, err = r.stage(s, slices.Concat(override, s.Mounts, shown, provided))
 	if err != nil {
-		return now, "", err
+		return now, "", nil, err
 	}
 	now.Spec, now.Places, now.MountIDs = s, map[string]string{}, map[string]uint64{}
 	for _, m := range s.Mounts {
@@ -279,15 +281,15 @@ func (r *Runtime) prepare(ctx context.Context, s Spec) (now running, cpus string
 		}
 	}
 	if cpus, err = r.share(s.Name, s.Limits); err != nil {
-		return now, "", err
+		return now, "", nil, err
 	}
 	s.Limits.CPUs = cpus
 	text, err := s.config(r.path(s.Name), cgroups, mounts)
 	if err != nil {
-		return now, "", err
+		return now, "", nil, err
 	}
 	err = errors.Join(replace(r.path(s.Name, "seccomp"), s.Syscalls.profile()), replace(r.path(s.Name, "config"), text), now.save(r))
-	return now, cpus, err
+	return now, cpus, mounts, err
 }
 
 // launch runs lxc-start, and returns the cause if the container is not running afterwards. Its init gets the inherited files.
@@ -360,7 +362,11 @@ func (r *Runtime) clear(ctx context.Context, name string) error {
 	if err := errors.Join(unstage(r.stagingDir(name)), os.RemoveAll(r.path(name, "devices"))); err != nil {
 		return err
 	}
-	if err := r.removeFiles(name, "lxc.log", "monitor.pid", applicationFile, restartFile, suspendedFile, suspendedFrozenFile); err != nil {
+	if err := r.flushLog(name); err != nil {
+		return err
+	}
+	ofRun := []string{"lxc.log", "monitor.pid", applicationFile, loggerFile, terminatedFile, restartFile, suspendedFile, suspendedFrozenFile}
+	if err := r.removeFiles(name, ofRun...); err != nil {
 		return err
 	}
 	cgroups, err := readHierarchies()
@@ -473,7 +479,7 @@ func (r *Runtime) Wait(ctx context.Context, name string) (End, error) {
 	}
 	if init != nil {
 		defer init.Close()
-		defer r.endOrphans(ctx, name, init)()
+		defer r.supervise(ctx, name, m, init)()
 	}
 	if err := r.waitAndCleanUp(ctx, name, m, init); err != nil {
 		return End{}, err
@@ -489,6 +495,7 @@ func (r *Runtime) waitAndCleanUp(ctx context.Context, name string, monitor, init
 		return err
 	}
 	if init != nil {
+		_ = init.Signal(unix.SIGKILL) // an application loses its parent-death signal when it changes its user
 		if err := init.Wait(ctx); err != nil {
 			return err
 		}
@@ -500,23 +507,20 @@ func (r *Runtime) waitAndCleanUp(ctx context.Context, name string, monitor, init
 // Stop signals the container's init to halt, and waits for the container to exit. A frozen one is thawed. Init may not
 // handle the signal yet, so it is repeated every second until ctx ends. Stop succeeds if the container is not running.
 //
-// An Application gets its signal only once, because many take a second one as a request to exit at once. If it is PID 1, the
-// signal is repeated until it has a handler.
+// An Application gets its signal only once; see shutdown.
 func (r *Runtime) Stop(ctx context.Context, name string) error {
-	signaled := false
+	stop := shutdown{runtime: r, name: name}
 	for {
 		init, err := r.init(name)
 		if err == nil && init != nil { // else LXC may still clean up behind it
-			err = thaw(init)
-			if !signaled {
-				var haltErr error
-				signaled, haltErr = r.halt(name, init)
-				err = errors.Join(err, haltErr)
-			}
+			err = errors.Join(thaw(init), stop.step(ctx, init))
 			init.Close()
 		}
 		if err != nil {
 			return fmt.Errorf("signal the container to shut down: %w", err)
+		}
+		if stop.terminated { // which may have taken all the time that ctx had
+			return r.awaitTermination(ctx, name)
 		}
 		pause, cancel := context.WithTimeout(ctx, haltInterval)
 		_, err = r.Wait(pause, name)

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/host/runtime/consolelog"
+	"incusd/internal/host/runtime/inside"
 )
 
 // Spec is the desired configuration of a container. It takes effect at the next start.
@@ -77,6 +79,8 @@ type MemoryDisk struct {
 	// UID and GID own its root, as they are inside. Its mode is Mode.
 	UID, GID uint32
 	Mode     uint32
+	// File mounts an empty file of the tmpfs in place of its root. Only a start can do that.
+	File bool `json:",omitempty"`
 }
 
 // config returns the container's LXC configuration. dir holds its seccomp policy and logs.
@@ -106,9 +110,13 @@ func (s Spec) config(dir string, h hierarchies, mounts []stagedMount) (string, e
 	}
 	// systemd knows more signals, and Stop chooses.
 	c.set("signal.halt", "SIGPWR")
-	c.set("console.logfile", filepath.Join(dir, "console.log"))
-	c.set("console.size", "1MB")
-	c.set("console.rotate", "1")
+	if s.hasLogger() {
+		c.set("console.logfile", fmt.Sprint("/proc/self/fd/", inside.OutputFD))
+	} else {
+		c.set("console.logfile", filepath.Join(dir, consolelog.Current))
+		c.set("console.size", "1MB")
+		c.set("console.rotate", "1")
+	}
 	c.set("hook.version", "1")
 	c.set("hook.post-stop", stopHook)
 	if s.Privileged {

@@ -102,7 +102,24 @@ func (m *stagedMount) mount(r *Runtime, s Spec, userns int) error {
 	if err != nil {
 		return err
 	}
-	return unix.MoveMount(tree, "", unix.AT_FDCWD, m.path, unix.MOVE_MOUNT_F_EMPTY_PATH)
+	if err := unix.MoveMount(tree, "", unix.AT_FDCWD, m.path, unix.MOVE_MOUNT_F_EMPTY_PATH); err != nil {
+		return err
+	}
+	if m.Memory != nil && m.Memory.File {
+		return m.narrowToFile(s)
+	}
+	return nil
+}
+
+// narrowToFile creates a file in a staged tmpfs, and makes it the source of the mount.
+func (m *stagedMount) narrowToFile(s Spec) error {
+	m.path = filepath.Join(m.path, "file")
+	m.isDir = false
+	if err := rewrite(m.path, ""); err != nil {
+		return err
+	}
+	uid, gid := s.hostIDs(m.Memory.UID, m.Memory.GID)
+	return os.Chown(m.path, uid, gid)
 }
 
 // unstage unmounts the entries of a staging directory and removes it. The container keeps its mounts.

@@ -61,6 +61,7 @@ func (h *host) settleType(ctx context.Context, i *state.Instance, settle *state.
 		settle.Config, settle.Application = keys, image != nil
 	}
 	if image == nil {
+		delete(settle.Config, application.TerminalKey) // a system container always has its console
 		return nil
 	}
 	return validate.ForType(view, &state.Instance{Project: i.Project}, next)

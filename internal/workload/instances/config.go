@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"syscall"
 
 	"incusd/internal/peer"
 
@@ -35,6 +36,8 @@ type Runtime interface {
 	Check() error
 	Start(ctx context.Context, s runtime.Spec) error
 	Stop(ctx context.Context, name string) error
+	DescribeStop(name string) string
+	Signal(name string, signal syscall.Signal) error
 	Kill(ctx context.Context, name string) error
 	Change(ctx context.Context, s runtime.Spec, must func(device string) bool, missing runtime.Missing, plugs runtime.Plugs) error
 	SetNetwork(ctx context.Context, name string, n runtime.Network) error
@@ -55,7 +58,7 @@ type Runtime interface {
 	Files(ctx context.Context, s runtime.Spec) (io.ReadWriteCloser, error)
 	Console(name string) (runtime.Terminal, error)
 	ConsoleLog(name string) ([]byte, error)
-	FollowConsoleLog(name string) (io.ReadCloser, error)
+	FollowConsoleLog(name string, lines int) (io.ReadCloser, error)
 	ClearConsoleLog(name string) error
 	Log(name string) ([]byte, error)
 }

@@ -7,6 +7,8 @@ import (
 	"fmt"
 
 	"incusd/api"
+	"incusd/internal/collect"
+	"incusd/internal/config/application"
 	"incusd/internal/host/storage"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -40,7 +42,11 @@ func (s *Service) PrepareCreate(ctx context.Context, view *raftstore.View, proje
 				return err
 			}
 		}
-		return s.create(ctx, state.InstanceCreate{Instance: *i}, post.Start, by, func(i *state.Instance) error {
+		settle := s.newSettle(i, post.Start)
+		if post.Terminal && i.Config[application.TerminalKey] == "" && view.Has(state.FeatureDockerDefaults) {
+			settle.Config = collect.Merge(settle.Config, map[string]string{application.TerminalKey: "true"})
+		}
+		return s.createWith(ctx, state.InstanceCreate{Instance: *i}, settle, post.Start, by, func(i *state.Instance) error {
 			if err := s.unpackImage(ctx, i, progress); err != nil {
 				return err
 			}
@@ -54,14 +60,25 @@ type populateFunc func(i *state.Instance) error
 
 // create creates an instance from its draft, and starts it if asked to.
 func (s *Service) create(ctx context.Context, record state.InstanceCreate, start bool, by *api.EventRequestor, populate populateFunc) error {
-	i := &record.Instance
+	return s.createWith(ctx, record, s.newSettle(&record.Instance, start), start, by, populate)
+}
+
+// newSettle returns the last command of a creation, which settleType completes.
+func (s *Service) newSettle(i *state.Instance, start bool) state.InstanceSettle {
 	settle := state.InstanceSettle{ID: i.ID}
 	if view := s.cfg.Store.Local(); start && view.Has(state.FeatureInstanceRecords) {
 		if config, _ := view.Expand(i); spec.CheckStartable(config) == nil { // what recordStart would propose
 			settle.Start, settle.Config = true, map[string]string{"volatile.idmap.current": i.Config["volatile.idmap.next"]}
 		}
 	}
-	return s.runners.do(ctx, i.ID, opCreate, func(r *runner) error {
+	return settle
+}
+
+// createWith is create for a caller that has added keys to the result of newSettle.
+func (s *Service) createWith(
+	ctx context.Context, record state.InstanceCreate, settle state.InstanceSettle, start bool, by *api.EventRequestor, populate populateFunc,
+) error {
+	return s.runners.do(ctx, settle.ID, opCreate, func(r *runner) error {
 		if err := r.create(ctx, record, settle, by, populate); err != nil || !start {
 			return err
 		}

@@ -60,6 +60,23 @@ func (e Exec) Start(ctx context.Context, i *state.Instance, c runtime.Command) (
 	return e.cfg.Runtime.Exec(ctx, i.ID, c)
 }
 
+// Signal sends a signal, by its name or number, to the program or the init of an instance. It waits as Start does.
+func (e Exec) Signal(ctx context.Context, i *state.Instance, name string) error {
+	signal := runtime.ParseSignal(name)
+	if signal == 0 {
+		return api.Errorf(api.BadRequest, "Unknown signal %q", name).WithHint("use a name such as HUP or SIGUSR1, or a number from 1 to 64")
+	}
+	now, done, err := e.awaitThaw(ctx, i)
+	if err != nil {
+		return err
+	}
+	defer done()
+	if err := requireRunning(i, now); err != nil {
+		return err
+	}
+	return e.cfg.Runtime.Signal(i.ID, signal)
+}
+
 // checkRunning refuses an instance that is stopped or paused.
 func (e Exec) checkRunning(i *state.Instance) error {
 	now, err := e.cfg.Runtime.State(i.ID)

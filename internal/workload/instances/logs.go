@@ -94,9 +94,10 @@ func (l Logs) withRecorded(ctx context.Context, i *state.Instance, name string, 
 	return err
 }
 
-// FollowConsoleLog returns the ConsoleLog, and then the new output until the container exits.
-func (l Logs) FollowConsoleLog(i *state.Instance) (io.ReadCloser, error) {
-	return l.cfg.Runtime.FollowConsoleLog(i.ID)
+// FollowConsoleLog returns the last lines of the ConsoleLog, or all if lines is negative, and then the new output until the
+// container exits.
+func (l Logs) FollowConsoleLog(i *state.Instance, lines int) (io.ReadCloser, error) {
+	return l.cfg.Runtime.FollowConsoleLog(i.ID, lines)
 }
 
 // ConsoleLog returns an instance's console output since its last start; that of an application container includes earlier runs.

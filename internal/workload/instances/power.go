@@ -61,14 +61,17 @@ func (s *Service) PrepareSetState(view *state.View, i *state.Instance, put api.I
 		case opStop:
 			return s.stop(ctx, i.ID, timeout, by)
 		case opRestart:
-			return s.runners.do(ctx, i.ID, opRestart, func(r *runner) error { return r.handleRestart(ctx, timeout, by) })
+			return s.runners.doShutdown(ctx, i.ID, opRestart, timeout, func(r *runner) error { return r.handleRestart(ctx, timeout, by) })
 		}
 		return s.runners.do(ctx, i.ID, put.Action, func(r *runner) error {
 			r.op.unleased = put.Force && isLocal(by)
 			return r.setFrozen(ctx, put.Action == opFreeze, by)
 		})
 	}
-	return func(ctx context.Context, _ Progress) error {
+	return func(ctx context.Context, progress Progress) error {
+		if timeout != 0 && (put.Action == opStop || put.Action == opRestart) {
+			return s.attendShutdown(ctx, i, put.Action, timeout, progress, run)
+		}
 		if timeout == 0 && (put.Action == opStop || put.Action == opRestart) && s.checkStopped(i.ID, errRunning(i)) != nil {
 			return s.preempting(ctx, i.ID, func() error { return run(ctx) })
 		}
@@ -92,7 +95,7 @@ func (s *Service) start(ctx context.Context, id string, force bool, by *api.Even
 func (s *Service) stop(ctx context.Context, id string, timeout time.Duration, by *api.EventRequestor) error {
 	stop := func(r *runner) error { return r.handleStop(ctx, timeout, by) }
 	if timeout != 0 {
-		return s.runners.do(ctx, id, opStop, stop)
+		return s.runners.doShutdown(ctx, id, opStop, timeout, stop)
 	}
 	shared := false
 	waitFor := func(holder *operation) bool {

@@ -3,7 +3,6 @@ package instances
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"time"
 
@@ -117,7 +116,7 @@ func (r *runner) stop(ctx context.Context, status api.StatusCode, timeout time.D
 		err = r.kill(ctx, r.id)
 	}
 	if err != nil {
-		return "", fmt.Errorf("Failed shutting down instance, status is %q: %w", status, err) //nolint // text of the protocol
+		return "", errShutdown(status, err)
 	}
 	r.unplug(ctx)
 	return event, nil
@@ -130,7 +129,11 @@ func (h *host) shutDown(ctx context.Context, op *operation, id string, timeout t
 	defer context.AfterFunc(op.forced, cancel)()
 	op.halting.Store(true)
 	defer op.halting.Store(false)
-	return h.cfg.Runtime.Stop(ctx, id)
+	err := h.cfg.Runtime.Stop(ctx, id)
+	if errors.Is(err, context.DeadlineExceeded) {
+		return errStillRunning
+	}
+	return err
 }
 
 // finishStop records that an instance has stopped, and deletes it if it is ephemeral. Offline, the deletion is deferred.

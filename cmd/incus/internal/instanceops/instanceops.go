@@ -53,8 +53,14 @@ func SetState(ctx context.Context, a *cli.App, c *client.Client, name string, pu
 		return err
 	}
 	// Only an operation that has started leaves a log; an immediate failure is explained by its message.
-	started := false
-	_, err = c.Wait(ctx, op, func(op *api.Operation) { started = started || !op.StatusCode.IsFinal() })
+	started, explained := false, false
+	_, err = c.Wait(ctx, op, func(op *api.Operation) {
+		started = started || !op.StatusCode.IsFinal()
+		if text, ok := op.Metadata["stop_progress"].(string); ok && !explained && !op.StatusCode.IsFinal() {
+			explained = true
+			a.Noticef("%s", text)
+		}
+	})
 	switch {
 	case errors.Is(err, context.Canceled):
 		return cli.InterruptedError(op)

@@ -4,9 +4,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"os/signal"
 	"runtime"
 	"strings"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -17,6 +19,12 @@ const ApplicationCommand = "start-application"
 const (
 	// InitFD is the minimal init. It follows ProgramFD and socketFD.
 	InitFD = 5
+	// InputFD is the read end of the pipe for the application's input, and OutputFD the write end of that for its output. The other
+	// ends lie between them. LXC's monitor keeps all inherited files, so neither pipe ends while the container runs.
+	InputFD, OutputFD = 6, 9
+	// NameFilesFD is the first of the remaining files, which only the monitor needs.
+	NameFilesFD = 10
+	lastFD      = NameFilesFD + 2
 	// InheritVariable tells LXC the highest file descriptor to pass on to init. For systemd, which defines it, it is a count.
 	InheritVariable = "LISTEN_FDS"
 )
@@ -26,13 +34,15 @@ type Application struct {
 	Command
 	// Sysctls are set where the container may do so.
 	Sysctls map[string]string
+	// Pipes replaces the console with InputFD and OutputFD. TakeTerminal makes the console the controlling terminal.
+	Pipes, TakeTerminal bool
 }
 
 // StartApplication runs in a container, and replaces itself with the application. It returns an exit code only if that
 // fails, or if the daemon has exited meanwhile.
 func StartApplication() int {
 	runtime.LockOSThread() // the parent-death signal belongs to the thread that executes the application
-	for _, fd := range []int{ProgramFD, socketFD, InitFD} {
+	for fd := ProgramFD; fd <= lastFD; fd++ {
 		unix.CloseOnExec(fd)
 	}
 	// LXC's monitor has a copy of the socket, so only the end of a new pipe tells the daemon that execve has succeeded.
@@ -61,6 +71,9 @@ func (s Application) run() (code int, cause string) {
 	}
 	_ = os.Unsetenv(InheritVariable)
 	_ = unix.Fchown(1, int(s.User), -1) // so that the application can open /dev/stdout
+	if err := s.connectStreams(); err != nil {
+		return 1, fmt.Sprintf("Cannot connect the standard streams: %v", err)
+	}
 	unix.Umask(0o022)
 	_ = os.MkdirAll(s.Dir, 0o755) // Chdir reports the problem
 	err := s.setGroups()
@@ -84,4 +97,35 @@ func (s Application) run() (code int, cause string) {
 		return code, fmt.Sprintf("The entry point %q, or its interpreter, does not exist in the container", s.Args[0])
 	}
 	return code, fmt.Sprintf("The entry point %q cannot be executed by user %d", s.Args[0], s.User)
+}
+
+// connectStreams sets up the standard streams, which LXC has connected to the console.
+func (s Application) connectStreams() error {
+	if s.TakeTerminal {
+		_ = unix.IoctlSetInt(0, unix.TIOCSCTTY, 0) // the minimal init has done so for its child
+	}
+	if !s.Pipes {
+		return nil
+	}
+	leaveTerminal()
+	for stream, pipe := range []int{InputFD, OutputFD, OutputFD} {
+		if err := unix.Dup3(pipe, stream, 0); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// leaveTerminal gives up the controlling terminal, if there is one. The kernel answers with a SIGHUP, which must not reach the
+// application.
+func leaveTerminal() {
+	hangup := make(chan os.Signal, 1)
+	signal.Notify(hangup, unix.SIGHUP)
+	if unix.IoctlSetInt(0, unix.TIOCNOTTY, 0) != nil {
+		return
+	}
+	select {
+	case <-hangup:
+	case <-time.After(time.Second):
+	}
 }

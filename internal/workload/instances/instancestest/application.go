@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"syscall"
 	"time"
 
 	"incusd/api"
 	"incusd/internal/host/network"
 	"incusd/internal/host/runtime"
+	"incusd/internal/host/runtime/consolelog"
 )
 
 // SetNetwork records the IP configuration in the Spec of an application container.
@@ -39,10 +41,16 @@ func (m *Host) LastExit(name string) (exit runtime.Exit, ok bool) {
 }
 
 // FollowConsoleLog returns only the log so far.
-func (m *Host) FollowConsoleLog(name string) (io.ReadCloser, error) {
+func (m *Host) FollowConsoleLog(name string, lines int) (io.ReadCloser, error) {
 	text, err := m.ConsoleLog(name)
-	return io.NopCloser(bytes.NewReader(text)), err
+	return io.NopCloser(bytes.NewReader(consolelog.Tail(text, lines))), err
 }
+
+// DescribeStop has the same answer for every container.
+func (*Host) DescribeStop(string) string { return `"init" has not exited after SIGPWR` }
+
+// Signal does nothing, because the containers have no processes.
+func (*Host) Signal(string, syscall.Signal) error { return nil }
 
 // PluggedHost returns the entry that Plug has recorded.
 func (m *Host) PluggedHost(container, device string) (h network.Host, ok bool, err error) {

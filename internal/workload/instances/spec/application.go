@@ -1,6 +1,7 @@
 package spec
 
 import (
+	"cmp"
 	"maps"
 	"path"
 	"slices"
@@ -18,9 +19,15 @@ func Application(image application.Config, config map[string]string) (*runtime.A
 	if err != nil {
 		return nil, api.Errorf(api.ConfigInvalid, "%v", err).WithHint("correct the value, or unset the key to use the image's")
 	}
+	mode, modeErr := application.ModeOf(c.Args, config)
+	_, hostsErr := application.ParseHosts(config[application.HostsKey])
+	if err := cmp.Or(modeErr, hostsErr); err != nil {
+		return nil, api.Errorf(api.ConfigInvalid, "%v", err).WithHint("correct the value, or unset the key")
+	}
 	return &runtime.Application{
 		Args: c.Args, Environment: c.Environment(), Dir: c.Cwd, UID: c.User.UID, GID: c.User.GID, Groups: c.User.Groups,
 		Home: c.Home, StopSignal: c.StopSignal, Tmpfs: c.Tmpfs,
+		NoTerminal: !mode.Terminal, NoInit: !mode.Init, DockerDefaults: mode.Docker,
 	}, nil
 }
 
@@ -43,6 +50,7 @@ func ApplicationKeys(view *state.View, i *state.Instance, old, next *application
 		}
 	}
 	if next == nil {
+		changes[application.DefaultsKey] = ""
 		return changes
 	}
 	config, _ := view.Expand(kept)
@@ -50,6 +58,10 @@ func ApplicationKeys(view *state.View, i *state.Instance, old, next *application
 		if config[key] == "" {
 			changes[key] = value
 		}
+	}
+	becomesApplication := old == nil && !i.IsApplication()
+	if becomesApplication && config[application.DefaultsKey] == "" && view.Has(state.FeatureDockerDefaults) {
+		changes[application.DefaultsKey] = application.DockerDefaults
 	}
 	maps.Copy(changes, ApplicationMarks(next))
 	return changes

@@ -65,6 +65,7 @@ func ApplicationNetwork(view *state.View, i *state.Instance, plugged map[string]
 		NICs: map[string]runtime.Addressing{}, Domain: config[application.DomainKey],
 		Nameservers: application.List(config[application.NameserversKey]), Search: application.List(config[application.SearchKey]),
 	}
+	n.Hosts, _ = application.ParseHosts(config[application.HostsKey]) // Application refuses an invalid value
 	for name, host := range plugged {
 		var bridge map[string]string
 		if row := view.BridgeOf(i.Project, devices[name]); row != nil {

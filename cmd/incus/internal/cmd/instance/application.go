@@ -52,8 +52,8 @@ func warnAboutApplication(a *cli.App, arg string, i *api.Instance) {
 func quoteWord(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
 
 // followConsoleLog prints the console log of an instance, and then its new output until the instance stops.
-func followConsoleLog(ctx context.Context, a *cli.App, c *client.Client, name string) error {
-	console, err := c.Console(ctx, name, api.InstanceConsolePost{Type: api.ConsoleTypeLog})
+func followConsoleLog(ctx context.Context, a *cli.App, c *client.Client, name string, tail *int) error {
+	console, err := c.Console(ctx, name, api.InstanceConsolePost{Type: api.ConsoleTypeLog, Tail: tail})
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -24,21 +26,25 @@ const consoleType = "console"
 
 func consoleCommand(a *cli.App) *cobra.Command {
 	var force, log, follow bool
-	var kind string
+	var kind, tail string
 	cmd := &cobra.Command{
 		Use: "console [<remote>:]<instance>", Short: "Attach to the console of an instance", SuggestFor: []string{"logs"},
 		Long: "Attach to the console of an instance, or show its log.\n\n" +
 			"The console shows boot messages and usually a login prompt; press Enter to display it. For a shell\n" +
 			"without a password, use \"incus shell\".",
-		Example:           "  incus console web1\n  incus console web1 --show-log --follow",
+		Example:           "  incus console web1\n  incus console web1 --show-log --tail 20 --follow",
 		Args:              cli.ArgsRange(1, 1),
 		ValidArgsFunction: a.CompleteInstances(0),
 		RunE: a.OnInstance(func(ctx context.Context, c *client.Client, name string, _ []string) error {
 			switch {
 			case follow && !log:
 				return api.Errorf(api.BadRequest, "--follow requires --show-log")
+			case tail != "" && !log:
+				return api.Errorf(api.BadRequest, "--tail requires --show-log")
+			case tail != "" && tail != "all":
+				return tailConsoleLog(ctx, a, c, name, tail, follow)
 			case follow:
-				return followConsoleLog(ctx, a, c, name)
+				return followConsoleLog(ctx, a, c, name, nil)
 			case !log:
 				return attachConsole(ctx, a, c, name, api.InstanceConsolePost{Type: kind, Force: force}, false)
 			}
@@ -49,6 +55,7 @@ func consoleCommand(a *cli.App) *cobra.Command {
 	cmd.Flags().BoolVar(&log, "show-log", false,
 		"Show the console output since the instance started; for an application, also of earlier runs")
 	cmd.Flags().BoolVar(&follow, "follow", false, "With --show-log, keep printing new output until the instance stops")
+	cmd.Flags().StringVar(&tail, "tail", "", "With --show-log, begin with the last `LINES` lines")
 	cmd.Flags().StringVarP(&kind, "type", "t", consoleType, "Console `TYPE`; containers support only console")
 	return cmd
 }
@@ -60,6 +67,32 @@ func showConsoleLog(ctx context.Context, a *cli.App, c *client.Client, name stri
 	}
 	return err
 }
+
+// tailConsoleLog prints the last lines of the console log and, with follow, the new output.
+func tailConsoleLog(ctx context.Context, a *cli.App, c *client.Client, name, tail string, follow bool) error {
+	lines, err := strconv.Atoi(tail)
+	if err != nil || lines < 0 {
+		return api.Errorf(api.BadRequest, "Invalid value %q for --tail", tail).WithHint("use a number of lines, or all")
+	}
+	server, _, err := c.Server(ctx)
+	if err != nil {
+		return err
+	}
+	if !slices.Contains(server.APIExtensions, "console_log_tail") {
+		return api.Errorf(api.NotImplemented, "The server is too old for --tail").WithHint("omit the flag, or upgrade the server")
+	}
+	if follow {
+		return followConsoleLog(ctx, a, c, name, &lines)
+	}
+	text, err := c.InstanceConsoleLogTail(ctx, name, lines)
+	if err == nil {
+		_, err = plainWriter{a}.Write(text)
+	}
+	return err
+}
+
+// lineEnds matches the ends of lines. An application without a terminal omits the CR, which a terminal in raw mode needs.
+var lineEnds = regexp.MustCompile(`\r?\n`)
 
 var terminalControls = regexp.MustCompile(`\x1b\[[0-?]*[ -/]*[@-~]|\r`)
 
@@ -108,7 +141,7 @@ func attachConsole(ctx context.Context, a *cli.App, c *client.Client, name strin
 		if err != nil {
 			return err
 		}
-		if _, err := a.VerbatimStdout().Write(text); err != nil {
+		if _, err := a.VerbatimStdout().Write(lineEnds.ReplaceAll(text, []byte("\r\n"))); err != nil {
 			return err
 		}
 	}

@@ -123,6 +123,7 @@ func newInstance(ctx context.Context, a *cli.App, imageRef, arg, progressVerb st
 		a.Infof("%s %s", progressVerb, name)
 	}
 	post := api.InstancesPost{InstancePut: put, Name: name, Type: api.InstanceContainer, InstanceType: flags.instanceType, Start: start}
+	post.Terminal = flags.console != ""
 	if flags.vm {
 		post.Type = "virtual-machine"
 	}

@@ -19,7 +19,7 @@ type execFlags struct {
 	mode                        string
 	interactive, noninteractive bool
 	noStdin                     bool
-	user, group                 uint32
+	user, group                 string
 	dir                         string
 }
 
@@ -37,8 +37,8 @@ func (f *execFlags) register(cmd *cobra.Command) {
 	flags.BoolVarP(&f.interactive, "force-interactive", "t", false, "Force pseudo-terminal allocation")
 	flags.BoolVarP(&f.noninteractive, "force-noninteractive", "T", false, "Disable pseudo-terminal allocation")
 	flags.BoolVarP(&f.noStdin, "disable-stdin", "n", false, "Do not forward stdin to the command")
-	flags.Uint32Var(&f.user, "user", 0, "Run the command as the user `ID`")
-	flags.Uint32Var(&f.group, "group", 0, "Run the command as the group `ID`")
+	flags.StringVar(&f.user, "user", "", "Run the command as `USER`: an ID, or a name, which also selects its group and home")
+	flags.StringVar(&f.group, "group", "", "Run the command as `GROUP`: an ID or a name")
 	flags.StringVar(&f.dir, "cwd", "", "Run the command in `DIRECTORY`")
 	cli.MustCompleteFlag(cmd, "mode", cobra.FixedCompletions([]string{modeAuto, modeInteractive, modeNonInteractive}, cli.NoFiles))
 }
@@ -124,7 +124,10 @@ func runExec(ctx context.Context, a *cli.App, arg string, command []string, flag
 		return err
 	}
 	post := api.InstanceExecPost{
-		Command: command, Interactive: isTerminal, Environment: environment, User: flags.user, Group: flags.group, Cwd: flags.dir,
+		Command: command, Interactive: isTerminal, Environment: environment, Cwd: flags.dir,
+	}
+	if err := setExecUser(ctx, c, name, flags, &post); err != nil {
+		return err
 	}
 	if isTerminal {
 		post.Width, post.Height = a.TerminalSize()

@@ -23,6 +23,7 @@ func NewCommands(a *cli.App) []*cobra.Command {
 		rebuildCommand(a),
 		renameCommand(a),
 		shellCommand(a),
+		signalCommand(a),
 		snapshotCommand(a),
 		topCommand(a),
 		updateCommand(a),
