@@ -142,7 +142,7 @@ failures: build ## let one and two members fail at every step, in clusters of ev
 test-failover: build ## fail real containers over after deaths, partitions and hangs; needs root, and several minutes
 	INCUS_BIN_DIR="$(CURDIR)/bin" FAILOVER_ALL=1 $(GO) test ./test/hosts -run 'TestFailoverScenarios|TestKernelFences|TestServiceAnswersWithin' -count=1 -v -parallel 8 -timeout 30m
 
-test-oci: test-tools build ## run nginx and PostgreSQL images from Debian's docker-registry, with a failover and a backup; needs root
+test-oci: test-tools build ## run look-alikes of popular images from Debian's docker-registry, with a failover and a backup; needs root
 	scripts/test-oci-images
 	INCUS_BIN_DIR="$(CURDIR)/bin" OCI_ALL=1 $(GO) test ./test/hosts -run TestOCI -count=1 -v -timeout 30m
 

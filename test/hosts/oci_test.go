@@ -134,6 +134,30 @@ func TestOCIUpdateAsksTheRegistryWithinTheRulesOfTheProject(t *testing.T) {
 	h.sh(describe, "^3 /root\nupdate0\nupdate1$")
 }
 
+func TestOCILookAlikesOfPopularImages(t *testing.T) {
+	needDebianImages(t)
+	for _, like := range registry.LookAlikes(t) {
+		t.Run(like.Name, func(t *testing.T) {
+			l := newOCILab(t)
+			l.Push(t, like.Name+":latest", like.Image)
+			h := l.firstMember("server1")
+			t.Cleanup(func() {
+				if log, _ := h.try("incus console c --show-log --tail 30; incus delete --force c"); t.Failed() {
+					t.Log(log)
+				}
+			})
+			h.long("incus launch -q reg:" + like.Name + " c")
+			for _, step := range like.Steps {
+				if step.Repeat {
+					h.await(step.Script, step.Want)
+				} else {
+					h.sh(step.Script, step.Want)
+				}
+			}
+		})
+	}
+}
+
 func TestOCINginxRunsWithBothClients(t *testing.T) {
 	needDebianImages(t)
 	l := newOCILab(t)

@@ -109,6 +109,10 @@ func TestApplicationContainers(t *testing.T) {
 		g.await(denials, "/tmp/secret") // so the other subtests would see a denial
 		g.says("incus stop c; incus info c", "Last Exit: code 143")
 	})
+	g.runApplication("legacy", "reg:app:1 c -c oci.defaults=legacy"+checks, func(g *guest) {
+		g.says("incus wait c healthy --timeout 120; "+page, "^one$")
+		g.says("incus stop c; incus info c", "Last Exit: code 143")
+	})
 	g.runApplication("nginx", "reg:nginx:1 c", func(g *guest) {
 		g.await(page, "Welcome to nginx")
 		g.says("incus exec c -- sh -c 'stat -c %U /proc/$(cat /tmp/nginx.pid)'", "^www-data$")
@@ -128,5 +132,47 @@ func TestApplicationContainers(t *testing.T) {
 		g.says("incus stop c --timeout 300; incus console c --show-log; incus info c", "(?s)fast shutdown.*Last Exit: code 0")
 		g.sh("incus delete c; systemctl stop registry; incus launch reg:postgresql:1 c -p default -p db; incus wait c healthy --timeout 300")
 		g.says(query("SELECT id FROM orders"), "^42$")
+	})
+}
+
+func TestLookAlikesOfPopularImages(t *testing.T) {
+	servers.Must(t, sources, nil, "scripts/test-oci-images")
+	g := newServer(t, "zfs")
+	all, images := registry.LookAlikes(t), map[string]registry.Image{}
+	for _, like := range all {
+		images[like.Name+":latest"] = like.Image
+	}
+	g.serveRegistry(images)
+	for _, like := range all {
+		g.runApplication(like.Name, "reg:"+like.Name+" c", func(g *guest) {
+			for _, step := range like.Steps {
+				if step.Repeat {
+					g.await(step.Script, step.Want)
+				} else {
+					g.says(step.Script, step.Want)
+				}
+			}
+		})
+	}
+}
+
+func TestApplicationMovesAndFailsOver(t *testing.T) {
+	one, two := newPair(t, "zfs", "true")
+	addWitness(one, two)
+	const program = `test ! -t 1; echo 192.0.2.9 extra >>/etc/hosts; echo -n $$ >>/starts; echo starts=$(cat /starts) >/dev/stdout
+		exec sleep 100000`
+	one.serveRegistry(map[string]registry.Image{"app:1": registry.Busybox(t, registry.Config{Cmd: []string{"sh", "-ec", program}})})
+	const lastLine = "incus console c --show-log --tail 1"
+	one.runApplication("move and power cut", "reg:app:1 c --target server1", func(g *guest) {
+		two := two.on(g)
+		g.await(lastLine, "^starts=1$")
+		g.sh("systemctl stop registry; incus move c --stateless --refresh --target server2")
+		g.await(lastLine, "^starts=11$")
+		two.says(denials, "^$")
+		g.sh("incus config set c replication.interval=1m replication.failover=auto")
+		g.await("incus replica list -f csv -c ohf", "^server2,server1,PROTECTED$")
+		two.control("cut")
+		defer two.control("up")
+		g.await(lastLine, "^starts=111$")
 	})
 }

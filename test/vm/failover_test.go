@@ -31,17 +31,22 @@ table ip partition {
 }
 EOF`
 
-// TestFailover protects the container db on ZFS, and the container thin and its custom volume on thin LVM. Their owner is
-// server2; server1 has their replicas, and a witness as a second daemon.
-func TestFailover(t *testing.T) {
-	one, two := newPair(t, "zfs", "incus storage create thin lvm size=2GiB volume.size=64MiB")
+// addWitness gives a pair the third vote that a failover needs, as a second daemon on the guest one.
+func addWitness(one, two *guest) {
 	const witness, emulated = "INCUS_DIR=/srv/witness", "INCUS_ELECTION_TIMEOUT=2000"
 	for _, g := range []*guest{two, one} {
 		g.sh("echo " + emulated + " >/etc/default/incusd; systemctl restart incus; incus admin waitready")
 	}
 	one.sh("systemd-run --collect --unit witness --service-type notify -E " + witness + " -E " + emulated + " incusd")
-	t.Cleanup(func() { one.sh("systemctl stop witness") })
+	one.t.Cleanup(func() { one.sh("systemctl stop witness") })
 	one.sh("export " + witness + "; " + joinScript("192.0.2.101:8444", one.sh("incus cluster add -q tiebreaker --witness")))
+}
+
+// TestFailover protects the container db on ZFS, and the container thin and its custom volume on thin LVM. Their owner is
+// server2; server1 has their replicas, and a witness as a second daemon.
+func TestFailover(t *testing.T) {
+	one, two := newPair(t, "zfs", "incus storage create thin lvm size=2GiB volume.size=64MiB")
+	addWitness(one, two)
 	one.sh(observer)
 	one.sh(`incus launch tiny plain --target server2; incus create tiny db --target server2 -c boot.host_shutdown_timeout=5
 		(incus file pull db/etc/inittab -; echo '::respawn:/bin/busybox ping 192.0.2.101') >inittab; incus file push inittab db/etc/
