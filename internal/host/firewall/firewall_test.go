@@ -89,3 +89,12 @@ func TestTunnelAndPublishedPortsHaveTheirOwnRemedies(t *testing.T) {
 		}
 	}
 }
+
+func TestTableOfTheACLsIsNoHostFirewall(t *testing.T) {
+	for name, blocks := range map[string]bool{"incus_acl_5209": false, "incus_by_admin": true} {
+		dropping := &table{family: "inet", name: name, bases: []baseChain{{name: "forward", hook: "forward", policyDrop: true}}}
+		if got := causes([]*table{dropping}); (got != "") != blocks {
+			t.Errorf("the table %s gives %q", name, got)
+		}
+	}
+}

@@ -3,6 +3,7 @@ package firewall
 import (
 	"cmp"
 	"slices"
+	"strings"
 )
 
 // A table is a table of nftables or iptables.
@@ -50,7 +51,12 @@ func (r rule) test(p packet) truth {
 var families = map[string]string{"ip": ipv4, "ip6": ipv6}
 
 // own reports whether the daemon manages the table. Its drops are intended.
-func (t *table) own() bool { return t.family == "inet" && t.name == "incus" }
+func (t *table) own() bool {
+	return t.hasBridgeRules() || t.family == "inet" && strings.HasPrefix(t.name, "incus_acl_")
+}
+
+// hasBridgeRules reports whether this is the daemon's table for NAT and forwarding.
+func (t *table) hasBridgeRules() bool { return t.family == "inet" && t.name == "incus" }
 
 // A dropSite is where a packet is certain to be dropped.
 type dropSite struct {
@@ -126,7 +132,7 @@ func (t *table) evaluate(chain string, p packet, known map[string]outcome) (resu
 
 // translated reports whether the daemon's table has a source NAT rule for the packet.
 func translated(tables []*table, p packet) bool {
-	i := slices.IndexFunc(tables, (*table).own)
+	i := slices.IndexFunc(tables, (*table).hasBridgeRules)
 	if i < 0 {
 		return false
 	}
