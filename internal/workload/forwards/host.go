@@ -18,6 +18,7 @@ type Host interface {
 
 	Addresses() (map[netip.Addr]bool, error)
 	AddAddress(a, own netip.Addr) (link string, err error)
+	Deprecate(floating []netip.Addr) error
 	RemoveAddress(a netip.Addr) error
 	Announce(addresses []netip.Addr) error
 	NeighborAt(ctx context.Context, a netip.Addr) net.HardwareAddr

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"net"
 	"net/netip"
 	"os"
@@ -18,8 +19,9 @@ import (
 	"incusd/internal/host/network"
 )
 
-// forever is the infinite lifetime of an address, 0xffffffff, as an int of any size.
-const forever = -1
+// forever is the infinite lifetime of an address, or 68 years where an int has 32 bits. Package netlink omits both lifetimes
+// unless one is positive.
+const forever = min(math.MaxUint32, math.MaxInt)
 
 var errNoRoute = errors.New("the host has no route to it")
 
@@ -91,6 +93,29 @@ func (Kernel) AddAddress(a, own netip.Addr) (name string, err error) {
 		return "", errNoRoute
 	}
 	return link.Attrs().Name, netlink.AddrReplace(link, hostAddress(a))
+}
+
+// Deprecate keeps the host from selecting floating IPv6 addresses as a source. Releases up to 0.4.0 added them as preferred ones.
+func (Kernel) Deprecate(floating []netip.Addr) error {
+	if !slices.ContainsFunc(floating, netip.Addr.Is6) {
+		return nil
+	}
+	all, err := netlink.AddrList(nil, netlink.FAMILY_V6)
+	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) { // the next refresh finds the others
+		return fmt.Errorf("list the host's addresses: %w", err)
+	}
+	for _, found := range all {
+		a, _ := netip.AddrFromSlice(found.IP)
+		if ones, bits := found.Mask.Size(); found.PreferedLft == 0 || ones != bits || !slices.Contains(floating, a) {
+			continue
+		}
+		address := hostAddress(a)
+		address.LinkIndex = found.LinkIndex
+		if err := netlink.AddrReplace(nil, address); err != nil {
+			return fmt.Errorf("deprecate the floating address %s: %w", a, err)
+		}
+	}
+	return nil
 }
 
 // RemoveAddress removes a floating address, if the host has it.

@@ -225,6 +225,7 @@ func (r *Reconciler) apply(ctx context.Context, view *raftstore.View, p plan, cu
 		left.Floating = append(left.Floating, a)
 	}
 	r.announce(due)
+	problems = errors.Join(problems, r.host.Deprecate(due))
 	if !current {
 		return problems
 	}

@@ -2,6 +2,7 @@ package guard
 
 import (
 	"errors"
+	"math"
 	"net/netip"
 	"time"
 
@@ -53,7 +54,7 @@ func (k kernel) SetLifetime(a netip.Addr, lifetime time.Duration, restore bool) 
 	if !present && !(seen && restore) {
 		return nil
 	}
-	const forever = -1
+	const forever = min(math.MaxUint32, math.MaxInt) // package netlink omits both lifetimes unless one is positive
 	next := netlink.Addr{IPNet: last.IPNet, LinkIndex: last.LinkIndex, ValidLft: forever}
 	if lifetime > 0 {
 		next.ValidLft = int(lifetime / time.Second)

@@ -50,6 +50,9 @@ func (h *Host) AddAddress(a, _ netip.Addr) (link string, err error) {
 	return "eth0", nil
 }
 
+// Deprecate does nothing.
+func (*Host) Deprecate([]netip.Addr) error { return nil }
+
 // RemoveAddress undoes AddAddress.
 func (h *Host) RemoveAddress(a netip.Addr) error {
 	h.addresses.Delete(a)
