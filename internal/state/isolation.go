@@ -30,7 +30,7 @@ func (v *View) CheckIsolationKeys(config map[string]string) error {
 }
 
 // HostAddresses is the row with the IP addresses of a member's host, which the other members close to isolated networks. It is
-// also the body of "host.addresses", which replaces the row. Members report only while a network is isolated.
+// also the body of "host.addresses", which replaces the row. While no network is isolated, members add only public addresses.
 type HostAddresses struct {
 	MemberID  string   `json:"member_id"`
 	Addresses []string `json:"addresses"`

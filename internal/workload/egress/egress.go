@@ -12,9 +12,9 @@ import (
 	"incusd/internal/state"
 )
 
-// Allowed reports whether an address is public, and belongs neither to this host nor to a member.
+// Allowed reports whether an address is public, and belongs neither to a member nor to a managed bridge.
 func Allowed(view *state.View, address netip.Addr) bool {
-	return isPublic(address) && !isOurs(view, address.Unmap())
+	return IsPublic(address) && !isOurs(view, address.Unmap().WithZone(""))
 }
 
 // notPublic holds the networks that are not globally reachable or that translate to such a one, beyond those that netip
@@ -26,8 +26,8 @@ func prefixes(list string) []netip.Prefix {
 	return collect.Map(strings.Fields(list), netip.MustParsePrefix)
 }
 
-// isPublic reports whether an address is globally reachable.
-func isPublic(address netip.Addr) bool {
+// IsPublic reports whether an address is globally reachable.
+func IsPublic(address netip.Addr) bool {
 	address = address.Unmap().WithZone("")
 	if !address.IsGlobalUnicast() || address.IsPrivate() {
 		return false
@@ -35,11 +35,22 @@ func isPublic(address netip.Addr) bool {
 	return !slices.ContainsFunc(notPublic, func(network netip.Prefix) bool { return network.Contains(address) })
 }
 
-// isOurs reports whether an address is that of a member.
+// isOurs reports whether an address is that of a member, or on a managed bridge. Members have addresses there too, and
+// isolation does not protect a container from its hosts.
 func isOurs(view *state.View, address netip.Addr) bool {
 	for _, m := range view.Members() {
 		if at, err := netip.ParseAddrPort(m.Address); err == nil && at.Addr().Unmap() == address {
 			return true
+		}
+		if slices.Contains(view.HostAddresses(m.ID), address.String()) {
+			return true
+		}
+	}
+	for _, e := range view.Entities(state.EntityNetwork) {
+		for _, key := range []string{"ipv4.address", "ipv6.address"} {
+			if subnet, err := netip.ParsePrefix(e.Config[key]); err == nil && subnet.Contains(address) {
+				return true
+			}
 		}
 	}
 	interfaces, err := net.InterfaceAddrs()

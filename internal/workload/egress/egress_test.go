@@ -13,7 +13,7 @@ func TestOnlyAddressesThatEverybodyReachesArePublic(t *testing.T) {
 		"224.0.0.1": false, "ff02::1": false, "255.255.255.255": false, "240.0.0.1": false, "198.18.0.1": false, "192.0.2.1": false,
 		"::ffff:127.0.0.1": false, "::127.0.0.1": false, "64:ff9b::a00:1": false, "2002:a00:1::": false, "fec0::1": false, "2001:db8::1": false,
 	} {
-		if got := isPublic(netip.MustParseAddr(text)); got != want {
+		if got := IsPublic(netip.MustParseAddr(text)); got != want {
 			t.Errorf("%s: %v", text, got)
 		}
 	}

@@ -3,6 +3,8 @@
 // After outbound NAT, a container's packet has its host's address, so only the sending host can drop it. That host must know
 // the addresses of all members, and each member reports its own. The rules for this host and for other networks need no
 // cluster state; package network installs them with the bridge.
+//
+// Public addresses are reported even if no network is isolated, because package egress needs them.
 package isolation
 
 import (
@@ -15,6 +17,7 @@ import (
 	"incusd/internal/controller"
 	"incusd/internal/host/network"
 	"incusd/internal/state"
+	"incusd/internal/workload/egress"
 )
 
 const (
@@ -34,10 +37,10 @@ type Config struct {
 
 // Run maintains the rules, and reports this host's addresses, until ctx ends. The rules stay afterwards.
 func Run(ctx context.Context, cfg Config) {
-	r := reconciler{Config: cfg, mayExist: true}
+	r := reconciler{Config: cfg, mayExist: true, reports: controller.Period{Length: reportInterval}}
 	loop := controller.Loop{
 		Watch: controller.Entities, Retry: retryInterval, MaxRetry: reportInterval,
-		Failure: "cannot close the other members to isolated networks; retrying",
+		Failure: "cannot close the members' addresses to tenants; retrying",
 	}
 	loop.Run(ctx, cfg.Env, r.pass)
 }
@@ -46,6 +49,8 @@ type reconciler struct {
 	Config
 	// mayExist is false once the chain is known to be absent.
 	mayExist bool
+	// reports spaces the reports while no network is isolated.
+	reports controller.Period
 }
 
 func (r *reconciler) pass(ctx context.Context, pass *controller.Pass) error {
@@ -57,13 +62,22 @@ func (r *reconciler) pass(ctx context.Context, pass *controller.Pass) error {
 		pass.RepeatIn(reportInterval)
 		return errors.Join(r.SetChain(ctx, chain), r.report(ctx, pass.View.View))
 	}
+	err := r.removeChain(ctx, chain)
+	if r.reports.Begin() {
+		err = errors.Join(err, r.report(ctx, pass.View.View))
+	}
+	pass.RepeatAt(r.reports.End())
+	return err
+}
+
+// removeChain applies a chain without rules, once it is certain that no network is isolated.
+func (r *reconciler) removeChain(ctx context.Context, chain network.Chain) error {
 	if !r.mayExist {
 		return nil
 	}
 	// After a restart, the local view may be older than the rules that the previous daemon has left.
 	view, err := r.Env.ReadWithin(ctx, storeTimeout)
 	if err != nil || len(isolatedBridges(view.View)) > 0 {
-		pass.RepeatIn(reportInterval)
 		return nil
 	}
 	err = r.SetChain(ctx, chain)
@@ -73,7 +87,7 @@ func (r *reconciler) pass(ctx context.Context, pass *controller.Pass) error {
 
 // report proposes this host's addresses if they have changed.
 func (r *reconciler) report(ctx context.Context, view *state.View) error {
-	if !view.Cluster().Enabled {
+	if !view.Cluster().Enabled || !view.Has(state.FeatureIsolation) {
 		return nil
 	}
 	addresses, err := r.Addresses()
@@ -81,11 +95,16 @@ func (r *reconciler) report(ctx context.Context, view *state.View) error {
 		return err
 	}
 	body := state.HostAddresses{MemberID: r.Env.Store.ID()}
+	isolates := len(isolatedBridges(view)) > 0
+	known := view.HostAddresses(body.MemberID)
 	for _, a := range addresses {
-		body.Addresses = append(body.Addresses, a.String())
+		// A known address stays, because the local view may be too old to show an isolated network.
+		if isolates || egress.IsPublic(a) || slices.Contains(known, a.String()) {
+			body.Addresses = append(body.Addresses, a.String())
+		}
 	}
 	slices.Sort(body.Addresses)
-	if slices.Equal(body.Addresses, view.HostAddresses(body.MemberID)) {
+	if slices.Equal(body.Addresses, known) {
 		return nil
 	}
 	return r.Env.ProposeWithin(ctx, storeTimeout, state.KindHostAddresses, body, nil)
