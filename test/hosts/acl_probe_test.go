@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/netip"
 	"runtime"
@@ -104,6 +105,11 @@ func (p *prober) send(q probe) string {
 	})
 	if err == nil {
 		defer conn.Close()
+	}
+	if err == nil && q.protocol == "tcp" && q.want == passes { // the segments after the handshake must pass too
+		_ = conn.SetDeadline(time.Now().Add(probeWait))
+		_ = conn.(*net.TCPConn).CloseWrite()
+		_, err = io.ReadAll(conn)
 	}
 	if err == nil && q.protocol == "udp" {
 		token := rand.Text()

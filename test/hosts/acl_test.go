@@ -253,6 +253,15 @@ func TestACLsHoldInACluster(t *testing.T) {
 	l.third.sh("incus config device set db eth0 security.acls=db; incus exec db -- busybox killall ping", "")
 	l.probes.require("with the ACL", l.matrix())
 
+	// The flush comes early, because afterwards conntrack must see the handshake on every path.
+	for _, h := range l.hosts() {
+		h.sh("nft flush ruleset", "")
+	}
+	for _, h := range l.hosts() {
+		h.await("nft list ruleset", "(?s)incus_acl.*pstrt.br2|pstrt.br2.*incus_acl")
+	}
+	l.probes.require("after a flush", l.matrix())
+
 	l.requirePublishedPortsAreFiltered()
 	l.requireChangesApplyAtOnce()
 	l.requireIsolationOverridesRules()
@@ -262,14 +271,6 @@ func TestACLsHoldInACluster(t *testing.T) {
 	l.third.sh("incus network acl show-log db", `(?m)^\{"time":"20[^"]*","proto":"tcp","src":"10.9.0.12","dst":"10.9.0.10",`+
 		`"src_port":"\d+","dst_port":"82","action":"drop","direction":"ingress","instance":"db","project":"default"\}$`)
 	l.third.sh("incus query /1.0/metrics --raw || true", `(?m)^incus_conntrack_entries [1-9]`)
-
-	for _, h := range l.hosts() {
-		h.sh("nft flush ruleset", "")
-	}
-	for _, h := range l.hosts() {
-		h.await("nft list ruleset", "(?s)incus_acl.*pstrt.br2|pstrt.br2.*incus_acl")
-	}
-	l.probes.require("after a flush", l.matrix())
 
 	l.requireDoctorFindsForwardPolicy()
 

@@ -14,6 +14,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // ACLs is the desired state of the network ACLs on this host; see DESIGN.md. The Manager keeps its maps and slices, so the
@@ -83,6 +84,8 @@ type aclState struct {
 	nics map[string]NIC
 	// installed is the last ruleset that the kernel has accepted; nil if its rules are unknown.
 	installed *aclRuleset
+	// strict has the filtered bridges whose rules may have been missing at some time. Their policies adopt no open TCP connection.
+	strict []string
 	// err is the result of the last installation.
 	err error
 	// disconnected has the host ends that are down because their rules could not be installed.
@@ -185,10 +188,13 @@ func (m *Manager) applyACLs(ctx context.Context) {
 	}
 }
 
-// installACLs applies the difference to the installed rules or, if that is unknown or fails, replaces them all.
+// installACLs applies the difference to the installed rules or, if that is unknown or fails, replaces them all. A replacement
+// ends the connections that the rules forbid.
 func (m *Manager) installACLs(ctx context.Context) error {
 	a := &m.acls
-	next := renderACLs(m.aclTable(), a.desired, a.nics)
+	filtered := a.desired.filtered(a.nics)
+	a.strict = collect.Filter(a.strict, func(name string) bool { return slices.Contains(filtered, name) })
+	next := renderACLs(m.aclTable(), a.desired, a.nics, a.strict...)
 	if len(next.bridges) == 0 && !m.hasACLTable() {
 		a.installed = next
 		return nil
@@ -203,9 +209,13 @@ func (m *Manager) installACLs(ctx context.Context) error {
 	}
 	if a.installed == nil || a.err != nil || len(next.bridges) == 0 || m.runScript(ctx, next.scriptFrom(a.installed)) != nil {
 		maps.DeleteFunc(a.nics, func(hostName string, _ NIC) bool { return isGone(hostName) })
-		next = renderACLs(m.aclTable(), a.desired, a.nics)
+		a.strict = filtered // a flush may be the reason for the replacement
+		next = renderACLs(m.aclTable(), a.desired, a.nics, a.strict...)
 		if err := m.runScript(ctx, next.scriptFrom(nil)); err != nil {
 			return fmt.Errorf("install the rules of network ACLs: %w", err)
+		}
+		if err := next.dropForbiddenFlows(); err != nil {
+			m.cfg.Log.Warn("cannot end all connections that network ACLs forbid", "err", err)
 		}
 	}
 	a.installed = next

@@ -25,10 +25,10 @@ var linkRules = []string{
 }
 
 // renderACLs returns the rules for the desired state and the plugged NICs. They are empty unless a bridge is filtered.
-func renderACLs(table string, desired *ACLs, nics map[string]NIC) *aclRuleset {
+func renderACLs(table string, desired *ACLs, nics map[string]NIC, strict ...string) *aclRuleset {
 	r := &aclRuleset{
 		inet: "inet " + table, netdev: "netdev " + table, group: logGroup(table), chains: map[chainID]chain{}, sets: map[chainID]nftSet{},
-		desired: desired, bridges: desired.filtered(nics), ports: desired.ports(nics), unresolved: map[string]bool{},
+		desired: desired, bridges: desired.filtered(nics), ports: desired.ports(nics), unresolved: map[string]bool{}, strict: strict,
 	}
 	if len(r.bridges) == 0 {
 		return r

@@ -14,6 +14,8 @@ import (
 // actions are in the order of evaluation.
 var actions = []string{aclrule.Drop, aclrule.Reject, aclrule.Allow}
 
+var protocolNumbers = map[string]uint8{aclrule.ICMP4: 1, aclrule.TCP: 6, aclrule.UDP: 17, aclrule.ICMP6: 58}
+
 // logLimit bounds the packets that one rule or default logs.
 const logLimit = "limit rate 10/second burst 50 packets"
 
@@ -45,6 +47,9 @@ func (r *aclRuleset) policyChain(table, bridge string, p Policy, direction aclru
 		}
 	}
 	var rules []string
+	if table == r.inet && slices.Contains(r.strict, bridge) {
+		rules = append(rules, resetUnknownTCP)
+	}
 	for _, action := range actions {
 		for _, acl := range p.ACLs {
 			rules = append(rules, "jump "+scope.chainOf(acl, action))
@@ -58,6 +63,14 @@ func (s aclScope) chainOf(acl, action string) string {
 	return fmt.Sprintf("%s.%s.%s.%s", s.direction, identifier(s.bridge), identifier(acl), action)
 }
 
+// of returns the rules of one direction.
+func (a ACL) of(direction aclrule.Direction) []api.NetworkACLRule {
+	if direction == aclrule.Egress {
+		return a.Egress
+	}
+	return a.Ingress
+}
+
 // addACL adds the chains of an ACL, one for each action, unless they exist.
 func (r *aclRuleset) addACL(scope aclScope, name string) error {
 	if _, exists := r.chains[chainID{scope.table, scope.chainOf(name, aclrule.Allow)}]; exists {
@@ -67,12 +80,8 @@ func (r *aclRuleset) addACL(scope aclScope, name string) error {
 	if !ok || aclrule.ValidateName(name) != nil {
 		return errors.New("it does not exist")
 	}
-	texts := acl.Ingress
-	if scope.direction == aclrule.Egress {
-		texts = acl.Egress
-	}
 	rules := map[string][]string{}
-	for _, text := range texts {
+	for _, text := range acl.of(scope.direction) {
 		rule, err := aclrule.Parse(scope.direction, text)
 		if err != nil {
 			return err
@@ -143,8 +152,7 @@ func protocolMatch(rule aclrule.Rule) string {
 		return ""
 	}
 	header := cmp.Or(map[string]string{aclrule.ICMP4: "icmp", aclrule.ICMP6: "icmpv6"}[rule.Protocol], rule.Protocol)
-	number := map[string]int{aclrule.ICMP4: 1, aclrule.TCP: 6, aclrule.UDP: 17, aclrule.ICMP6: 58}[rule.Protocol]
-	match := fmt.Sprintf("meta l4proto %d ", number)
+	match := fmt.Sprintf("meta l4proto %d ", protocolNumbers[rule.Protocol])
 	if len(rule.SourcePorts) > 0 {
 		match += fmt.Sprintf("%s sport %s ", header, portSet(rule.SourcePorts))
 	}

@@ -24,6 +24,8 @@ type aclRuleset struct {
 	desired *ACLs
 	bridges []string
 	ports   aclPorts
+	// strict is aclState.strict.
+	strict []string
 	// unresolved has the reasons for which policies drop everything.
 	unresolved map[string]bool
 }

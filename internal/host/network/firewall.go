@@ -22,6 +22,10 @@ const tablePrefix = "incus"
 // port itself, which the rules that name the bridge do not match.
 const dropReservedMACs = "ether daddr & ff:ff:ff:ff:ff:f0 == 01:80:c2:00:00:00 drop"
 
+// resetUnknownTCP ends a TCP connection whose handshake conntrack has not seen. Conntrack would otherwise adopt it, and take
+// whichever end sends first for the client.
+const resetUnknownTCP = "ct state new tcp flags & syn == 0 reject with tcp reset"
+
 // Firewall names the program that does NAT: "nftables", or "none" if it is not installed.
 func Firewall() string {
 	if _, err := exec.LookPath("nft"); err != nil {

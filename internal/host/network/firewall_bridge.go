@@ -10,7 +10,7 @@ import (
 // bridgeTable is the nftables table with the chains of all bridges.
 const bridgeTable = "inet " + tablePrefix
 
-// bridgeChains returns the NAT, forwarding and input chains of a bridge. A chain without rules must not exist.
+// bridgeChains returns the NAT, forwarding, input and output chains of a bridge. A chain without rules must not exist.
 func bridgeChains(n Network) []chain {
 	empty := func(prefix, hook string) chain {
 		return chain{chainID: chainID{bridgeTable, prefix + identifier(n.Name)}, hook: hook, link: n.Name, networkID: n.ID}
@@ -39,7 +39,9 @@ func bridgeChains(n Network) []chain {
 	forward.rules = append(forward.rules, isolationForwardRules(n)...)
 	input := empty("in.", "type filter hook input priority 0")
 	input.rules = isolationInputRules(n)
-	return []chain{nat, forward, input}
+	output := empty("out.", "type filter hook output priority 0")
+	output.rules = isolationOutputRules(n)
+	return []chain{nat, forward, input, output}
 }
 
 // setBridgeRules reconciles the nftables chains of a network.

@@ -79,20 +79,26 @@ func isolationInputRules(n Network) []string {
 	return slices.Concat(rules, []string{fmt.Sprintf("iifname != { %s } accept", RoutedLinks(n.Name))}, services, []string{"drop"})
 }
 
+// isolationOutputRules end the connections to this host that a container has opened while the rules were missing. If the host sent
+// the next segment, the container's packets would pass as replies.
+func isolationOutputRules(n Network) []string {
+	if n.Config[isolatedKey] != "true" {
+		return nil
+	}
+	return []string{fmt.Sprintf("oifname { %s } %s", RoutedLinks(n.Name), resetUnknownTCP)}
+}
+
 // HostAddresses returns the addresses at which other hosts may reach this one: all global ones outside the managed networks.
 func HostAddresses() ([]netip.Addr, error) {
-	links, err := retryDump(netlink.LinkList)
-	if err != nil {
-		return nil, err
-	}
-	managed := map[int]bool{}
-	for _, link := range links {
-		managed[link.Attrs().Index] = link.Attrs().Group == managedGroup
-	}
 	all, err := retryDump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
 	var addresses []netip.Addr
 	for _, a := range all {
-		if address := toAddr(a.IP); address.IsGlobalUnicast() && !managed[a.LinkIndex] {
+		address := toAddr(a.IP)
+		if !address.IsGlobalUnicast() {
+			continue
+		}
+		// Listing all interfaces would take time for each container.
+		if link, err := netlink.LinkByIndex(a.LinkIndex); err != nil || link.Attrs().Group != managedGroup {
 			addresses = append(addresses, address)
 		}
 	}
