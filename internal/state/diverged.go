@@ -257,7 +257,7 @@ func applyDivergedRecover(tx *transaction, b *DivergedRecover) (any, error) {
 			return nil, err
 		}
 	}
-	if _, err := applyInstanceCreate(tx, &InstanceCreate{Instance: *i}); err != nil {
+	if _, err := applyInstanceCreate(tx, &InstanceCreate{Instance: *i, Attached: tx.foreignNetworksOf(d.Former)}); err != nil {
 		return nil, err
 	}
 	i.Phase, i.CreatedAt = InstanceCreated, tx.now

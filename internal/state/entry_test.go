@@ -181,7 +181,9 @@ func samples() []sample {
 			Address: "192.0.2.9", Restricted: true, Member: "node1", Target: "node2", Action: "rename", Object: "profiles/a", Project: "web", Detail: "b",
 			Keys: []string{"user.a"}, MoreKeys: 2, Result: api.AuditFailure, Reason: "conflict"}}}},
 		{KindWarningDelete, 1, WarningDelete{UUID: "w1"}},
-		{KindInstanceCreate, 1, InstanceCreate{Instance: instance, Addresses: map[string][]string{"eth0": {"10.0.0.2"}}}},
+		{KindInstanceCreate, 1, InstanceCreate{
+			Instance: instance, Addresses: map[string][]string{"eth0": {"10.0.0.2"}}, Attached: []string{"br0"},
+		}},
 		{KindInstanceUpdate, 1, InstanceUpdate{ID: "i1", Generation: 2, Expect: "hash", Description: "text", Architecture: "x86_64", Ephemeral: true, Profiles: []string{"default"},
 			Config: options, Devices: map[string]map[string]string{"root": {"type": "disk", "path": "/"}}}},
 		{KindInstanceRename, 1, InstanceRename{ID: "i1", Generation: 2, Name: "c2"}},
@@ -271,7 +273,7 @@ var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate:
 	KindMemberMaintenance: "-mode", KindEntityCreate: "-all", KindEntityUpdate: "-leases", KindImageUpdate: "-projects", KindImageCreate: "-projects", KindImageDelete: "-unused",
 	KindInstanceUpdate: "-generation", KindInstanceRename: "-generation", KindInstancePower: "-supersede", KindInstanceDelete: "-failure",
 	KindLeaseChange:    "-timeout",
-	KindInstanceCreate: "-addresses", KindSnapshotCreate: "-volumes", KindSnapshotAdd: "-parts", KindInstanceRestore: "-volumes",
+	KindInstanceCreate: "-attached", KindSnapshotCreate: "-volumes", KindSnapshotAdd: "-parts", KindInstanceRestore: "-volumes",
 	KindInstanceSettle: "-application", KindInstanceRebuild: "-application", KindOverlayReport: "-translated",
 	KindReplicaReport: "-memory", KindReplicaPromote: "-pool", KindClusterRestore: "-time",
 	KindBackupRepositoryUpdate: "-superseded", KindBackupRecord: "-volumes", KindBackupWindow: "-misfits", KindLineageAdd: "-time"}

@@ -91,11 +91,12 @@ const (
 
 // Features of command version 5. It is unreleased, so new features belong here.
 const (
-	FeatureBackupOutcomes Feature = 5 // every backup is recorded and compared with its repository; a rebuilt cluster marks its own
-	FeatureBootstrapID    Feature = 5 // Cluster.BootstrapID
-	FeatureDockerDefaults Feature = 5 // a new application container gets oci.defaults, which an older owner would ignore
-	FeatureLostData       Feature = 5 // losses and lineages are recorded, and a record without data can be resized
-	FeatureNameCase       Feature = 5 // a new member name may not differ from another one only in case
+	FeatureBackupOutcomes  Feature = 5 // every backup is recorded and compared with its repository; a rebuilt cluster marks its own
+	FeatureBootstrapID     Feature = 5 // Cluster.BootstrapID
+	FeatureDockerDefaults  Feature = 5 // a new application container gets oci.defaults, which an older owner would ignore
+	FeatureForeignNetworks Feature = 5 // a restricted project cannot attach to the isolated networks of other projects
+	FeatureLostData        Feature = 5 // losses and lineages are recorded, and a record without data can be resized
+	FeatureNameCase        Feature = 5 // a new member name may not differ from another one only in case
 )
 
 // Has reports whether every member supports a feature.

@@ -39,10 +39,12 @@ type InstanceCreate struct {
 	// Addresses has the overlay addresses that the NICs of an imported instance keep, by device; see View.PlanAddresses.
 	// The command is rejected if one is in use. Command version 4 introduced it.
 	Addresses map[string][]string `json:"addresses,omitempty"`
+	// Attached has the View.ForeignNetworks of the instance that this one is restored from. Command version 5 introduced it.
+	Attached []string `json:"attached,omitempty"`
 }
 
 func (b *InstanceCreate) requires() Feature {
-	return requiredIf(len(b.Addresses) > 0, FeatureImportIdentity)
+	return max(requiredIf(len(b.Addresses) > 0, FeatureImportIdentity), requiredIf(len(b.Attached) > 0, FeatureForeignNetworks))
 }
 
 func applyInstanceCreate(tx *transaction, b *InstanceCreate) (any, error) {
@@ -73,6 +75,9 @@ func applyInstanceCreate(tx *transaction, b *InstanceCreate) (any, error) {
 		return nil, err
 	}
 	if err := tx.checkInstance(nil, i); err != nil {
+		return nil, err
+	}
+	if err := tx.permitAttachments(i.Project, b.Attached, tx.foreignNetworksOf(i)); err != nil {
 		return nil, err
 	}
 	instanceTable.put(tx, i)
@@ -168,7 +173,10 @@ func (tx *readTx) updatedInstance(old *Instance, b *InstanceUpdate) (*Instance, 
 	next := old.Clone()
 	next.Description, next.Architecture, next.Ephemeral, next.Profiles = b.Description, b.Architecture, b.Ephemeral, b.Profiles
 	next.Config, next.Devices = b.Config, b.Devices
-	return next, tx.checkInstance(old, next)
+	if err := tx.checkInstance(old, next); err != nil {
+		return next, err
+	}
+	return next, tx.permitAttachments(next.Project, tx.foreignNetworksOf(old), tx.foreignNetworksOf(next))
 }
 
 // createdInstance returns an instance in the phase InstanceCreated.

@@ -176,10 +176,15 @@ func (tx *readTx) permitProfile(old, next *Profile) error {
 		return nil
 	}
 	var had []*Profile
+	var attached []string
 	if old != nil {
 		had = []*Profile{old}
+		attached = tx.foreignNetworks(p.Name, old.Devices)
 	}
-	return tx.permit(p, inventory{profiles: had}, p, inventory{profiles: []*Profile{next}})
+	if err := tx.permit(p, inventory{profiles: had}, p, inventory{profiles: []*Profile{next}}); err != nil {
+		return err
+	}
+	return tx.permitAttachments(p.Name, attached, tx.foreignNetworks(p.Name, next.Devices))
 }
 
 // permitRules checks a project's existing resources against new rules.

@@ -120,6 +120,9 @@ func (tx *transaction) relocateInstance(m *Move) error {
 	if err := cmp.Or(tx.checkInstance(accounted, next), tx.checkVolumes(nil, next)); err != nil {
 		return err
 	}
+	if err := tx.permitAttachments(next.Project, tx.foreignNetworksOf(accounted), tx.foreignNetworksOf(next)); err != nil {
+		return err
+	}
 	if pool := RootPool(expanded(tx.Txn, next).Devices); pool != root.To.Pool {
 		return api.Errorf(api.Conflict, "A profile has changed the pool of the root disk to %q during the move", pool).
 			WithHint("repeat the move")

@@ -31,6 +31,9 @@ func (v *View) PermitInstance(old, next *Instance) error {
 	if err := tx.permitInstance(old, next); err != nil || old == nil {
 		return rewordError(err)
 	}
+	if err := tx.permitAttachments(next.Project, tx.foreignNetworksOf(old), tx.foreignNetworksOf(next)); err != nil {
+		return err
+	}
 	tx.before = v.txn
 	return tx.checkLeasesOf(next) // a hot-plugged NIC gets its lease before the command
 }
@@ -183,7 +186,16 @@ func (tx *transaction) permitInstances(project string, before []*expandedInstanc
 	}
 	had.others = tx.usageWithout(project, has.instances...)
 	has.others = had.others
-	return tx.permit(p, had, p, has)
+	if err := tx.permit(p, had, p, has); err != nil {
+		return err
+	}
+	for n, next := range has.instances {
+		attached := tx.foreignNetworks(project, before[n].Devices)
+		if err := tx.permitAttachments(project, attached, tx.foreignNetworks(project, next.Devices)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // checkRootUnchanged rejects a profile change that would move an instance's root disk to another pool, or account less

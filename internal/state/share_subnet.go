@@ -159,7 +159,8 @@ func (tx *readTx) checkLeaseShare(bridge *Entity, p *Project, changed *Instance)
 // ones, and has no instances of other projects.
 func (tx *readTx) isDedicated(network *Entity, p *Project) bool {
 	mayJoin := func(other *Project) bool {
-		return other.Name != p.Name && other.restricted() && other.allowsNetwork(network.Name, true)
+		return other.Name != p.Name && other.restricted() && other.allowsNetwork(network.Name, true) &&
+			!(tx.has(FeatureForeignNetworks) && tx.isForeign(network, other))
 	}
 	if p.Config[restrictedNetworks] == "" || slices.ContainsFunc(projectTable.list(tx.Txn, primary), mayJoin) {
 		return false

@@ -33,6 +33,8 @@ type Import struct {
 	Start bool
 	// Addresses may be set to the overlay addresses that the instance keeps; see state.InstanceCreate.
 	Addresses map[string][]string
+	// Attached may be set to the networks of other projects on which the instance stays; see state.InstanceCreate.
+	Attached []string
 }
 
 // DraftImport validates the instance in an archive like a new instance on this member. It changes nothing. Its error
@@ -164,7 +166,8 @@ func checkRestorable(view *state.View, i *state.Instance, snap *state.Snapshot) 
 // Import records a drafted instance with its snapshots, and lets fill write their volumes. If that fails or is interrupted,
 // nothing is left.
 func (s *Service) Import(ctx context.Context, plan *Import, by *api.EventRequestor, fill func() error) error {
-	return s.create(ctx, state.InstanceCreate{Instance: *plan.Row, Addresses: plan.Addresses}, plan.Start, by, func(i *state.Instance) error {
+	body := state.InstanceCreate{Instance: *plan.Row, Addresses: plan.Addresses, Attached: plan.Attached}
+	return s.create(ctx, body, plan.Start, by, func(i *state.Instance) error {
 		if err := s.cfg.Snapshots.AddInitial(ctx, i.ID, plan.Snapshots, nil); err != nil {
 			return err
 		}

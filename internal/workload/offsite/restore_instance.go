@@ -146,6 +146,7 @@ func (r *instanceRestore) create(ctx context.Context, view *raftstore.View) (ste
 		if err != nil || r.post.Copy {
 			return plan, err
 		}
+		plan.Attached = r.keptNetworks(view.View)
 		var lost []string
 		plan.Addresses, lost = view.PlanAddresses(plan.Row, r.index.Addresses)
 		plan.Warnings, plan.Start = append(plan.Warnings, lost...), ran && !r.lacksDisk
@@ -170,6 +171,20 @@ func (r *instanceRestore) create(ctx context.Context, view *raftstore.View) (ste
 			return r.root(view.View)(ctx, plan.Pool, plan.Volume)
 		})
 	}), nil
+}
+
+// keptNetworks returns the isolated networks of other projects on which the restored instance stays. A tenant cannot use the backup
+// of a deleted instance to return to a network that its project has left.
+func (r *instanceRestore) keptNetworks(view *state.View) []string {
+	project := r.caller.Project
+	if !view.Has(state.FeatureForeignNetworks) || r.backup.Project != project {
+		return nil
+	}
+	networks := view.ForeignNetworks(project, state.RowDevices(r.index.Instance.ExpandedDevices))
+	if _, isLost := view.Loss(r.backup.SubjectID); isLost || !r.caller.Restricted {
+		return networks
+	}
+	return collect.Filter(networks, func(name string) bool { return len(view.ForeignAttachments(project)[name]) > 0 })
 }
 
 // refill plans the filling of a record without data.
