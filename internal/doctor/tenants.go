@@ -13,7 +13,7 @@ func tenantsOf(view *state.View) (tenants []findings.Tenant) {
 		if !view.IsRestricted(p.Name) || view.ProjectUse(p.Name, "instances") == 0 {
 			continue
 		}
-		t := findings.Tenant{Project: p.Name}
+		t := findings.Tenant{Project: p.Name, Foreign: view.ForeignAttachments(p.Name)}
 		isFiltered := view.FiltersAddresses(p.Name)
 		if p.Config["restricted.devices.proxy"] == "allow" {
 			t.Bypass = "restricted.devices.proxy"
@@ -22,7 +22,7 @@ func tenantsOf(view *state.View) (tenants []findings.Tenant) {
 		}
 		for _, e := range networks {
 			isUsable := !e.Deleting && view.ShowsNetwork(p.Name, e.Name, true) && (e.Type == "bridge" || !isFiltered)
-			if !isUsable {
+			if !isUsable || view.RefusesNewNICs(e, p) {
 				continue
 			}
 			policy, _ := view.ACLPolicyOf(e.Project, map[string]string{"type": "nic", "network": e.Name}) // after an error, it drops all

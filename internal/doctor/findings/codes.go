@@ -59,6 +59,7 @@ const (
 	NotificationsDropped Code = "notifications_dropped"
 
 	ProjectsConnected Code = "projects_connected"
+	ForeignNetwork    Code = "foreign_network"
 
 	RouteCaptured Code = "route_captured"
 	SubnetOverlap Code = "subnet_overlap"
@@ -74,6 +75,7 @@ const (
 	AppArmorParserMissing Code = "apparmor_parser_missing"
 	FirewallBlocks        Code = "firewall_blocks"
 	ACLUnenforced         Code = "acl_unenforced"
+	RulesetFlush          Code = "ruleset_flush"
 	NotListening          Code = "not_listening"
 	PoolCleanup           Code = "pool_cleanup"
 	PoolDegraded          Code = "pool_degraded"
@@ -93,7 +95,7 @@ func Codes() []Code {
 		RemovalStuck, MaintenanceLong, NoneInService, EntityErrored, EntityPending, NoData, UnknownData,
 		ReplicaDegraded, DivergedCopy, Unprotected, ForwardDead, RouteCaptured, SubnetOverlap, TunnelBlocked, TunnelMTU, TunnelUnchecked,
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, ACLUnenforced, HostUnchecked,
-		NotListening, PoolFailed, PoolDegraded, PoolCleanup, ZFSEncryption, ResticUnavailable, ProjectsConnected,
-		BackupFailing, BackupRepository, BackupUnscheduled, InstanceUnhealthy, NotificationsDropped, AddressTemporary,
+		NotListening, PoolFailed, PoolDegraded, PoolCleanup, ZFSEncryption, ResticUnavailable, ProjectsConnected, ForeignNetwork,
+		BackupFailing, BackupRepository, BackupUnscheduled, InstanceUnhealthy, NotificationsDropped, AddressTemporary, RulesetFlush,
 	}
 }

@@ -796,6 +796,13 @@ var cases = []struct {
 		[]string{"warning forward_dead m2"}, []string{"incus network forward edit br0 192.0.2.50"},
 	},
 	{
+		"a tenant on the isolated network of another", 3,
+		func(e *Evidence) {
+			e.Tenants = []Tenant{{Project: "red", Foreign: map[string][]string{"bluenet": {"instance web"}}}}
+		},
+		[]string{"warning foreign_network"}, []string{"bluenet", "instance web"},
+	},
+	{
 		"tenants on one network", 3,
 		func(e *Evidence) {
 			shared := []TenantNetwork{{Name: "br0"}}
@@ -821,7 +828,7 @@ var cases = []struct {
 			m := &e.Members[1]
 			m.HasInstances, m.HasPrivileged, m.Report.Host = true, true, &api.MemberHost{}
 			for _, code := range []Code{LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks,
-				PoolCleanup, PoolDegraded, ZFSEncryption, NotListening, ACLUnenforced, ResticUnavailable} {
+				PoolCleanup, PoolDegraded, ZFSEncryption, NotListening, ACLUnenforced, ResticUnavailable, RulesetFlush} {
 				problem := api.HostProblem{Severity: api.SeverityError, Code: string(code), Cause: "a check fails", Remedy: "repair the host"}
 				m.Report.Host.Problems = append(m.Report.Host.Problems, problem)
 			}
@@ -830,7 +837,8 @@ var cases = []struct {
 		[]string{
 			"error lxc_unavailable m2", "error id_range m2", "error cgroup_missing m2", "error apparmor_disabled m2", "error apparmor_parser_missing m2",
 			"error firewall_blocks m2", "error pool_cleanup m2", "error pool_degraded m2", "error zfs_encryption m2",
-			"error not_listening m2", "error acl_unenforced m2", "error restic_unavailable m2", "notice host_unchecked m3",
+			"error not_listening m2", "error acl_unenforced m2", "error restic_unavailable m2", "error ruleset_flush m2",
+			"notice host_unchecked m3",
 		}, []string{"On m2, a check fails", "repair the host"},
 	},
 	{

@@ -16,6 +16,8 @@ type Tenant struct {
 	Networks []TenantNetwork
 	// Bypass is a key of the project whose value "allow" lets it get around the isolation of networks; empty if there is none.
 	Bypass string
+	// Foreign has, by network, the instances and profiles that are attached to an isolated network of other projects.
+	Foreign map[string][]string
 }
 
 // A TenantNetwork is a managed network.
@@ -34,8 +36,26 @@ func TenantFindings(e Evidence) []api.Finding {
 	return d.findings
 }
 
-// tenants reports the restricted projects that can reach each other. These are notices, because that may be intended.
 func (d *diagnosis) tenants() {
+	d.foreignNetworks()
+	d.connectedTenants()
+}
+
+// foreignNetworks reports the attachments that would be refused if they were new.
+func (d *diagnosis) foreignNetworks() {
+	for _, t := range d.Tenants {
+		for _, name := range slices.Sorted(maps.Keys(t.Foreign)) {
+			d.add(api.SeverityWarning, ForeignNetwork, nil,
+				fmt.Sprintf("The restricted project %s is attached to the isolated network %s, which belongs to other projects: %s",
+					t.Project, name, firstNames(slices.Sorted(slices.Values(t.Foreign[name])))),
+				fmt.Sprintf("move those NICs to another network or, to share %s, list it in restricted.networks.access of %s",
+					name, t.Project))
+		}
+	}
+}
+
+// connectedTenants reports the restricted projects that can reach each other. These are notices, because that may be intended.
+func (d *diagnosis) connectedTenants() {
 	if len(d.Tenants) < 2 {
 		return
 	}

@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 
 	"incusd/api"
@@ -52,6 +53,9 @@ func (c *Checker) Check(ctx context.Context, view *state.View, member string) []
 		problems = append(problems, checkAppArmor(root)...)
 	}
 	problems = append(problems, checkACLs(c.acls)...)
+	if len(c.acls.FilteredBridges()) > 0 || slices.ContainsFunc(view.Entities(state.EntityNetwork), (*state.Entity).IsIsolated) {
+		problems = append(problems, checkFlush(root)...)
+	}
 	problems = append(problems, c.checkRestic(ctx, len(view.BackupRepositories()) > 0)...)
 	return append(problems, c.checkBridges(ctx, view, member)...)
 }

@@ -103,3 +103,23 @@ func TestResticIsCheckedOnlyIfItIsNeeded(t *testing.T) {
 	install("0.17.1 compiled with go1.23")
 	check(true, "[]")
 }
+
+func FuzzFlushOfTheRulesetIsReported(f *testing.F) {
+	known := map[string]int{
+		"#!/usr/sbin/nft -f\n\nflush ruleset\n\ntable inet filter {}": 1, "define a = 1; flush  ruleset inet # all": 1,
+		"# flush ruleset": 0, "# a; flush ruleset": 0, "flush ruleset ip6": 0, "flush table inet filter": 0,
+	}
+	for text := range known {
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		root := fstest.MapFS{"etc/nftables.conf": {Data: []byte(text)}}
+		for _, severity := range []string{"notice", "warning"} {
+			got := checkFlush(root)
+			if want, ok := known[text]; ok && len(got) != want || len(got) > 0 && got[0].Severity != severity {
+				t.Errorf("%q gives %+v", text, got)
+			}
+			root["etc/systemd/system/sysinit.target.wants/nftables.service"] = &fstest.MapFile{}
+		}
+	})
+}
