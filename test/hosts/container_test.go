@@ -126,7 +126,8 @@ func TestContainerIsFoundByItsNameUntilItIsDeleted(t *testing.T) {
 func (h *host) initOf(container string) int {
 	h.t.Helper()
 	var state struct{ PID int }
-	h.must(json.Unmarshal([]byte(h.incus("query", "/1.0/instances/"+container+"/state")), &state))
+	project := strings.TrimSpace(h.incus("project", "get-current"))
+	h.must(json.Unmarshal([]byte(h.incus("query", "/1.0/instances/"+container+"/state?project="+project)), &state))
 	if state.PID <= 1 {
 		h.t.Fatalf("%s does not run", container)
 	}

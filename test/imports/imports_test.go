@@ -64,7 +64,7 @@ var allowed = map[string][]string{
 		"cli", "listing",
 	), "cmd/internal/help"),
 
-	// Command groups. One imports another only to mount it as a subcommand, except that cmd/instance resolves images with cmd/image.
+	// Command groups. One imports another only to mount it as a subcommand, or to resolve or copy images with cmd/image.
 	cli + "cmd/admin":       withClient("cli", "clusterops", "cmd/admininit", "kit", "listing", "prompt"),
 	cli + "cmd/admininit":   withClient("cli", "dialogue", "preseed"),
 	cli + "cmd/alias":       withClient("cli", "conf", "listing"),
@@ -81,7 +81,7 @@ var allowed = map[string][]string{
 	cli + "cmd/network":     withClient("cli", "device", "listing", "resource"),
 	cli + "cmd/operation":   withClient("cli", "listing", "table"),
 	cli + "cmd/profile":     withClient("cli", "device", "instanceops", "listing", "resource"),
-	cli + "cmd/project":     withClient("cli", "conf", "listing", "resource", "table"),
+	cli + "cmd/project":     withClient("cli", "cmd/image", "conf", "listing", "resource", "table"),
 	cli + "cmd/query":       withClient("cli"),
 	cli + "cmd/remote":      withClient("cli", "conf", "gate", "listing", "prompt", "table"),
 	cli + "cmd/storage":     withClient("backupfile", "cli", "cmd/file", "device", "listing", "resource", "table"),

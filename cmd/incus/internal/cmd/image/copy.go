@@ -65,6 +65,11 @@ func (f *copyFlags) validate() error {
 	return nil
 }
 
+// CopyToProject copies the image [<remote>:]<image> into a project of a remote, and gives it an alias there.
+func CopyToProject(ctx context.Context, a *cli.App, source, remote, project, alias string) error {
+	return copyImage(ctx, a, source, remote+":", copyFlags{aliases: []string{alias}, mode: "pull", targetProject: project})
+}
+
 func copyImage(ctx context.Context, a *cli.App, source, target string, f copyFlags) error {
 	to, rest, err := a.Connect(target)
 	if err != nil {

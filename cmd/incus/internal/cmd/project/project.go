@@ -39,7 +39,7 @@ func projectType(a *cli.App) *resource.Type[api.Project, api.ProjectPut] {
 
 // NewCommand returns "incus project".
 func NewCommand(a *cli.App) *cobra.Command {
-	cmds := append([]*cobra.Command{createCommand(a), listCommand(a), infoCommand(a),
+	cmds := append([]*cobra.Command{createCommand(a), createTeamCommand(a), listCommand(a), infoCommand(a),
 		switchCommand(a), currentCommand(a)}, commonCommands(a)...)
 	return cli.NewGroup("project", "Manage projects", cmds...)
 }

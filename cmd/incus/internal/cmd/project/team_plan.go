@@ -1,0 +1,186 @@
+package project
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"incusd/api"
+	"incusd/cmd/incus/internal/cli"
+)
+
+// maxNetworkName is the longest name of a network interface.
+const maxNetworkName = 15
+
+// plan checks the request, and decides the settings of all objects. It changes nothing.
+func (t *team) plan(ctx context.Context) error {
+	if err := t.checkNames(ctx); err != nil {
+		return err
+	}
+	server, _, err := t.admin.Server(ctx)
+	if err != nil {
+		return err
+	}
+	clustered := server.Environment.ServerClustered
+	if !clustered && server.Config["core.https_address"] == "" {
+		return api.Errorf(api.NoAddress, "The server isn't listening on the network, so a team could not connect").
+			WithHint("run: incus config set core.https_address=:8443")
+	}
+	driver, err := t.choosePool(ctx)
+	if err != nil {
+		return err
+	}
+	if err := t.planProject(driver); err != nil {
+		return err
+	}
+	subnets, err := memberSubnets(ctx, t.admin, clustered)
+	if err != nil {
+		return err
+	}
+	t.acl = teamACL(t.name, subnets)
+	t.networkConfig = api.ConfigMap{"security.isolated": "true", "security.acls": t.network}
+	if clustered {
+		t.networkConfig["bridge.mode"] = "overlay"
+	}
+	return nil
+}
+
+func (t *team) checkNames(ctx context.Context) error {
+	if err := api.ValidateName(t.name); err != nil {
+		return err
+	}
+	if len(t.network) > maxNetworkName {
+		return api.Errorf(api.NameInvalid, "The network name %q is longer than %d characters", t.network, maxNetworkName).
+			WithHint("choose a shorter one with --network")
+	}
+	_, _, projectErr := t.admin.Project(ctx, t.name)
+	_, _, networkErr := t.admin.Network(ctx, t.network)
+	_, _, aclErr := t.admin.NetworkACLs().Get(ctx, t.network)
+	switch {
+	case projectErr == nil:
+		return api.Errorf(api.Conflict, "Project %q already exists", t.name).
+			WithHint("choose another name; for a further token, run: incus config trust add NAME --restricted --projects %s", t.name)
+	case networkErr == nil || aclErr == nil:
+		return api.Errorf(api.Conflict, "A network or network ACL named %q already exists", t.network).
+			WithHint("choose another name with --network, or delete the network and the ACL if a former team has left them")
+	}
+	for _, err := range []error{projectErr, networkErr, aclErr} {
+		if !errors.Is(err, api.NotFound) {
+			return err
+		}
+	}
+	return nil
+}
+
+// choosePool defaults to the pool of the default profile, or else to the only pool.
+func (t *team) choosePool(ctx context.Context) (driver string, err error) {
+	pools, err := t.admin.StoragePools(ctx)
+	if err != nil {
+		return "", err
+	}
+	profile, _, err := t.admin.Profile(ctx, api.DefaultProfile)
+	if err != nil {
+		return "", err
+	}
+	for _, device := range profile.Devices {
+		if t.pool == "" && device["type"] == "disk" && device["path"] == "/" {
+			t.pool = device["pool"]
+		}
+	}
+	if t.pool == "" && len(pools) == 1 {
+		t.pool = pools[0].Name
+	}
+	const hint = "choose a pool of incus storage list with --storage"
+	n := slices.IndexFunc(pools, func(p api.StoragePool) bool { return p.Name == t.pool })
+	switch {
+	case t.pool == "":
+		return "", api.Errorf(api.BadRequest, "The default profile names no storage pool").WithHint(hint)
+	case n < 0:
+		return "", api.Errorf(api.NotFound, "Storage pool %q not found", t.pool).WithHint(hint)
+	}
+	return pools[n].Driver, nil
+}
+
+// planProject decides the keys of the project, and a profile that fits into its limits.
+func (t *team) planProject(driver string) error {
+	overrides, err := cli.ParseKeyValues(t.pairs)
+	if err != nil {
+		return err
+	}
+	fixed := api.ConfigMap{
+		"restricted": "true", "restricted.networks.access": t.network, "restricted.networks.filtering": "true",
+		"features.profiles": "true", "features.images": "true", "features.storage.volumes": "true",
+	}
+	for _, key := range slices.Sorted(maps.Keys(fixed)) {
+		if value, ok := overrides[key]; ok && value != fixed[key] {
+			return api.Errorf(api.BadRequest, "A team needs %s=%s", key, fixed[key]).
+				WithHint("omit that key, or use incus project create")
+		}
+	}
+	t.config = api.ConfigMap{
+		"limits.cpu": "8", "limits.memory": "8GiB", "limits.disk": "100GiB", "limits.processes": "16000",
+		"restricted.snapshots": "allow", "restricted.storage-pools.access": t.pool,
+	}
+	maps.Copy(t.config, overrides)
+	maps.Copy(t.config, fixed)
+	maps.DeleteFunc(t.config, func(_, value string) bool { return value == "" })
+	t.profile = api.ProfilePut{
+		Description: "Default profile of team " + t.name,
+		Config: api.ConfigMap{
+			"limits.cpu":       "1",
+			"limits.memory":    formatMiB(t.share("limits.memory", 1<<30)),
+			"limits.processes": strconv.FormatInt(t.share("limits.processes", 2000), 10),
+		},
+		Devices: map[string]api.ConfigMap{
+			"root": {"type": "disk", "path": "/", "pool": t.pool, "size": formatMiB(t.share("limits.disk", 10<<30))},
+			"eth0": {"type": "nic", "name": "eth0", "network": t.network},
+		},
+	}
+	if driver == "dir" {
+		return t.omitDiskLimit(overrides)
+	}
+	return nil
+}
+
+// omitDiskLimit adapts the plan to a pool that cannot limit sizes. Under a disk limit, the server refuses every container there.
+func (t *team) omitDiskLimit(overrides map[string]string) error {
+	if overrides["limits.disk"]+overrides["limits.disk.pool."+t.pool] != "" {
+		return api.Errorf(api.BadRequest, "The dir pool %q cannot enforce a disk limit", t.pool).
+			WithHint("choose a btrfs, lvm or zfs pool with --storage, or omit the limit")
+	}
+	t.app.Warnf("the team gets no disk limit, and can fill the dir pool %s; a btrfs, lvm or zfs pool would enforce one", t.pool)
+	delete(t.config, "limits.disk")
+	delete(t.profile.Devices["root"], "size")
+	return nil
+}
+
+// share returns the amount of a resource for one container: the usual one, but at most a quarter of the project's limit.
+func (t *team) share(key string, usual int64) int64 {
+	limit, err := api.ParseSize(t.config[key])
+	if err != nil || limit == 0 { // the server reports an invalid value
+		return usual
+	}
+	return min(usual, max(1, limit/4))
+}
+
+// formatMiB formats a size in whole GiB if that is exact, and otherwise in whole MiB.
+func formatMiB(size int64) string {
+	if size%(1<<30) == 0 {
+		return fmt.Sprintf("%dGiB", size>>30)
+	}
+	return fmt.Sprintf("%dMiB", max(1, size>>20))
+}
+
+// formatLimits returns the keys limits.*, each after a comma.
+func formatLimits(config api.ConfigMap) (text string) {
+	for _, key := range slices.Sorted(maps.Keys(config)) {
+		if strings.HasPrefix(key, "limits.") {
+			text += ", " + key + "=" + config[key]
+		}
+	}
+	return text
+}

@@ -1,0 +1,166 @@
+package hosts
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netns"
+
+	"incusd/test/servers"
+)
+
+// The machine of the client is also the members' router, a server on their LAN, and the internet.
+func TestManualProjects(t *testing.T) {
+	servers.Need(t, "mkfs.btrfs")
+	m := newManual(t, "docs/how-to/projects.md").cluster(2).image()
+	one, two, outside := m.on("server1"), m.on("server2"), m.on("client")
+	one.sh("for n in 1 2; do incus storage create fast btrfs size=1GiB --target server$n; done; incus storage create fast btrfs", "")
+	outside.sh(`for a in 198.51.100.1 203.0.113.1 192.168.7.1 2001:db8:1::1 fd07::1; do ip address add $a dev lo; done`, "")
+	for n, h := range []*host{one, two} {
+		h.sh(fmt.Sprintf(`ip address add 2001:db8::10%d/64 dev eth0 nodad
+			ip route add default via 192.0.2.1; ip route add default via 2001:db8::1`, n+1), "")
+	}
+	two.sh("ip address add 203.0.113.2/24 dev eth0", "")
+	m.before["Connect as the team"] = func() { one.incus("network", "set", "shopnet", "ipv4.address=10.9.0.1/24") } // for addressOf
+	var enter string
+	m.before["incus network acl rule add"] = func() {
+		one.sh("incus project switch shop; incus launch debian/13 near --target server1; incus launch debian/13 far --target server2", "")
+		enter = one.serveWeb("near").enter
+		one.await(enter+fetch(one.serveWeb("far").address), "^far ")
+		for _, internet := range []string{"198.51.100.1", "[2001:db8:1::1]"} {
+			one.await(enter+fetch(internet), "^outside ")
+		}
+		for _, lan := range []string{"192.0.2.1", "203.0.113.1", "192.168.7.1", "[2001:db8::1]", "[fd07::1]"} {
+			one.sh(fetch(lan), "^outside ")
+			one.sh("! "+enter+fetch(lan), "refused")
+		}
+		one.sh("incus network forward port add shopnet 192.0.2.50 tcp 80 near --create", "")
+		outside.await(fetch("192.0.2.50"), "^near ")
+		near := &site{}
+		var err error
+		near.ns, err = netns.GetFromPid(one.initOf("near"))
+		m.must(err)
+		defer near.ns.Close()
+		one.requireConnectionsSurviveARestart(map[string]*site{
+			"192.0.2.50": {ns: outside.ns}, "198.51.100.1": near, "[2001:db8:1::1]": near, one.addressOf("far"): near,
+		})
+		one.sh("incus network forward delete shopnet 192.0.2.50; incus project switch default", "")
+	}
+	m.before["Separate the traffic"] = func() {
+		one.sh(enter+fetch("192.0.2.1"), "^outside ")
+		one.sh("incus delete --force near far --project shop; incus project create blog -c restricted=true", "")
+		one.sh("! incus create --empty x -s local -n shopnet --project blog", "belongs to other projects")
+	}
+	m.run()
+}
+
+// requireConnectionsSurviveARestart connects sites to web servers, by their addresses, and sends the requests after the next daemon
+// has replaced the rules of the ACLs.
+func (h *host) requireConnectionsSurviveARestart(clients map[string]*site) {
+	h.kill()
+	var conns []net.Conn
+	for address, from := range clients {
+		h.must(from.do(func() error {
+			conn, err := net.DialTimeout("tcp", address+":80", waitTimeout)
+			conns = append(conns, conn)
+			return err
+		}))
+	}
+	h.start()
+	// A change returns when the rules are installed.
+	h.sh("incus network acl rule add shopnet egress action=drop protocol=tcp destination_port=25 --project default", "")
+	for _, conn := range conns {
+		h.must(conn.SetDeadline(time.Now().Add(waitTimeout)))
+		fmt.Fprint(conn, "GET /cgi-bin/peer HTTP/1.0\r\n\r\n")
+		if response, err := io.ReadAll(conn); len(response) == 0 {
+			h.t.Errorf("the connection to %s has ended: %v", conn.RemoteAddr(), err)
+		}
+		conn.Close()
+	}
+}
+
+func TestTeamIsCreatedCompletelyOrNotAtAll(t *testing.T) {
+	h := newManual(t, "").on("server1")
+	h.sh("! incus project create-team shop --image none", "core.https_address")
+	h.sh("incus config set core.https_address=192.0.2.101:8443; ! incus project create-team shop --image none", "--storage")
+	h.sh("incus storage create local dir; incus network acl create taken", "")
+	const objects = "incus project list -f csv; incus network list -f csv; incus network acl list -f csv; incus config trust list-tokens"
+	before := h.sh(objects, "")
+	for arguments, message := range map[string]string{
+		"default":                    "already exists",
+		"a-very-long-name":           "--network",
+		"shop --network taken":       "already exists",
+		"shop --network a/b":         "Error",
+		"shop -c limits.disk=1GiB":   "cannot enforce",
+		"shop -s missing":            "not found",
+		"shop -c restricted=false":   "needs restricted=true",
+		"shop -c limits.memory=much": "limits.memory",
+		"shop --image missing":       "(?s)network acl shopnet deleted.*--image none",
+	} {
+		h.sh("! incus project create-team --image none "+arguments+" 2>&1", message)
+		if after := h.sh(objects, ""); after != before {
+			t.Fatalf("%s leaves:\n%s", arguments, after)
+		}
+	}
+	h.sh("incus project create-team shop --image none -c limits.memory=512MiB 2>&1",
+		"(?s)no disk limit.*isolated bridge.*limits.memory=128MiB")
+	h.sh("incus create --empty web --project shop", "")
+
+	// The doctor reports a project that has lost its access.
+	h.sh(`incus project create-team blog --image none --quiet 2>/dev/null`, `^eyJ\S+$`)
+	h.sh("incus project unset shop restricted.networks.access; incus project set blog restricted.networks.access=blognet,shopnet", "")
+	h.sh("incus cluster doctor 2>&1 || true", "foreign_network.*shopnet.*instance web, profile default")
+}
+
+func TestFloatingAddressIsNoSourceAndAnACLIsNoHostFirewall(t *testing.T) {
+	one, two := twoMembers(t)
+	outside := one.outside()
+	two.sh("ip address add 2001:db8::102/64 dev eth0 nodad", "")
+	one.sh(`incus network create blue bridge.mode=overlay ipv4.address=none ipv6.address=fd43::1/64
+		incus network acl create web; incus network acl rule add web ingress action=allow protocol=tcp destination_port=80
+		incus network set blue security.acls=web; incus launch tiny web -n blue --target server2
+		incus network forward port add blue 2001:db8::50 tcp 80 web --create
+		incus network forward port add blue 2001:db8::50 tcp 8080 web`, "")
+	const floating = "ip -o address show to 2001:db8::50"
+	two.await(floating, "deprecated.*valid_lft forever")
+	two.await(fetch("[2001:db8::1]"), outside.name+` .*:102\b`)
+	two.sh("! incus cluster doctor -f json | grep firewall_blocks", "")
+
+	two.stop()
+	two.sh("ip address change 2001:db8::50/128 dev eth0 nodad noprefixroute preferred_lft forever", "") // as release 0.4.0 leaves it
+	two.sh(fetch("[2001:db8::1]"), `:50\b`)
+	two.start()
+	two.await(floating, "deprecated")
+}
+
+// The daemon takes 3fff::/20, which is reserved for documentation, for public.
+func TestDaemonDoesNotConnectToAnotherMemberForATenant(t *testing.T) {
+	m := newManual(t, "")
+	one, two, tenant := m.on("server1"), m.on("server2"), m.on("client")
+	one.sh("ip address add 3fff::101/64 dev eth0 nodad", "")
+	two.sh("ip address add 3fff::102/64 dev eth0 nodad", "")
+	tenant.sh("ip address add 3fff::1/64 dev hub nodad", "")
+	m.cluster(2)
+	token := one.sh("incus project create red -c restricted=true >/dev/null; incus config trust add red --restricted --projects red -q", "")
+	tenant.sh("incus remote add prod "+token, "")
+	connects := func(h *host, address string) bool {
+		h.sh(`nft 'add table inet count; delete table inet count
+			table inet count { chain input { type filter hook input priority 0; tcp dport 5001 counter; }; }'`, "")
+		tenant.sh(fmt.Sprintf(`incus remote add m 'https://[%s]:5001' --protocol oci
+			incus image copy m:internal prod: 2>&1 || true; incus remote remove m`, address), "cannot be reached")
+		return !strings.Contains(h.sh("nft list table inet count", ""), "packets 0 ")
+	}
+	if !connects(tenant, "3fff::1") {
+		t.Error("the daemon does not connect to a public address")
+	}
+	one.eventually("server2 has reported its address", func() error {
+		if connects(two, "3fff::102") {
+			return fmt.Errorf("%s connects to %s", one.name, two.name)
+		}
+		return nil
+	})
+}
