@@ -10,6 +10,16 @@ const (
 	ApplicationVolumesKey = "image.oci.volumes"
 )
 
+// Keys that a client sets on an application container. Incus does not have them.
+const (
+	// ApplicationCommandKey replaces the CMD of the image, and keeps its ENTRYPOINT. It is quoted as in a shell.
+	ApplicationCommandKey = "oci.command"
+	// ApplicationEmptyVariablesKey lists variables whose value is the empty string, which would unset a key environment.*.
+	ApplicationEmptyVariablesKey = "oci.empty_variables"
+	// ApplicationDisposableKey lists the paths on the root disk whose changes an update may drop.
+	ApplicationDisposableKey = "oci.disposable"
+)
+
 // ConsoleTypeLog is the InstanceConsolePost.Type that streams the console log until the instance stops. It takes no input, and
 // does not take the console.
 const ConsoleTypeLog = "log"

@@ -5,7 +5,7 @@ package api
 type InstanceUpdatePost struct {
 	// Source is the new image. The default is the name from which the present image was downloaded.
 	Source *InstanceSource `json:"source,omitempty" yaml:"source,omitempty"`
-	// Discard permits the update although a VOLUME on the root disk has data.
+	// Discard permits the update although it leaves data behind on the root disk.
 	Discard bool `json:"discard,omitempty" yaml:"discard,omitempty"`
 	// Timeout is the time in which the new version must become healthy, in seconds; 0 means 600.
 	Timeout int `json:"timeout,omitempty" yaml:"timeout,omitempty"`
@@ -19,11 +19,13 @@ type InstanceUpdateResult struct {
 	Tested bool `json:"tested" yaml:"tested"`
 	// Snapshot is the name of the snapshot with the former version.
 	Snapshot string `json:"snapshot" yaml:"snapshot"`
+	// Dropped names the changed paths of the former root disk that the new one lacks, as text for the user.
+	Dropped string `json:"dropped,omitempty" yaml:"dropped,omitempty"`
 }
 
 // Metadata returns the result as the metadata of an operation.
 func (r InstanceUpdateResult) Metadata() map[string]any {
-	return map[string]any{"updated": r.Updated, "tested": r.Tested, "snapshot": r.Snapshot}
+	return map[string]any{"updated": r.Updated, "tested": r.Tested, "snapshot": r.Snapshot, "dropped": r.Dropped}
 }
 
 // UpdateResultOf returns the result in the metadata of an update's operation.
@@ -31,5 +33,6 @@ func UpdateResultOf(op *Operation) (r InstanceUpdateResult) {
 	r.Updated, _ = op.Metadata["updated"].(bool)
 	r.Tested, _ = op.Metadata["tested"].(bool)
 	r.Snapshot, _ = op.Metadata["snapshot"].(string)
+	r.Dropped, _ = op.Metadata["dropped"].(string)
 	return r
 }

@@ -105,6 +105,9 @@ var extensions = [][]string{
 	{ // Updates of application containers, which Incus does not have.
 		"instance_image_update",
 	},
+	{ // The keys oci.command, oci.empty_variables and oci.disposable, which Incus does not have.
+		"instance_oci_command",
+	},
 	{ // Health checks, which Incus does not have.
 		"instance_healthcheck",
 	},

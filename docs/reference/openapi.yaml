@@ -10789,7 +10789,7 @@ components:
       type: object
       properties:
         discard:
-          description: '`discard` permits the update although a VOLUME on the root disk has data.'
+          description: '`discard` permits the update although it leaves data behind on the root disk.'
           type: boolean
         source:
           description: '`source` is the new image. The default is the name from which the present image was downloaded.'

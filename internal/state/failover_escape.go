@@ -35,7 +35,8 @@ func (v *View) findEscape(project string, config map[string]string, devices map[
 		switch d := devices[name]; d["type"] {
 		case "none":
 		case "disk":
-			if d["pool"] == "" {
+			isTmpfs := d["source"] == "tmpfs:" && v.Has(FeatureTmpfsFailover)
+			if d["pool"] == "" && !isTmpfs {
 				return fmt.Sprintf("disk %q is a path on the host, which is neither replicated nor fenced", name)
 			}
 		case "nic":

@@ -97,6 +97,8 @@ const (
 	FeatureForeignNetworks Feature = 5 // a restricted project cannot attach to the isolated networks of other projects
 	FeatureLostData        Feature = 5 // losses and lineages are recorded, and a record without data can be resized
 	FeatureNameCase        Feature = 5 // a new member name may not differ from another one only in case
+	FeatureProgramKeys     Feature = 5 // oci.command, empty and multi-line variables, and a health check as a list
+	FeatureTmpfsFailover   Feature = 5 // a tmpfs disk does not rule out automatic failover
 )
 
 // Has reports whether every member supports a feature.

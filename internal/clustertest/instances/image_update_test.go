@@ -59,7 +59,7 @@ func newUpdateCluster(t *testing.T, size int) *updateCluster {
 }
 
 func (c *updateCluster) update(version string) error {
-	return c.Run("POST", "/c1/update", api.InstanceUpdatePost{Source: &api.InstanceSource{Type: "image", Alias: version}})
+	return c.Run("POST", "/c1/update", api.InstanceUpdatePost{Source: &api.InstanceSource{Type: "image", Alias: version}, Timeout: 20})
 }
 
 // updateUntil begins an update, and returns when that is held at a failpoint.
@@ -159,7 +159,7 @@ func TestUpdateAndOtherRequests(t *testing.T) {
 			t.Fatal("a refused or needless update has taken a snapshot")
 		}
 
-		fixture.RequireMentions(t, c.update("broken"), "rolled back", "unhealthy: connection refused", "(volume snapshots: own/update0)")
+		fixture.RequireMentions(t, c.update("broken"), "rolled back", "(--timeout): connection refused", "(volume snapshots: own/update0)")
 		c.require("v1", true)
 
 		c.Set(api.ConfigMap{"healthcheck.start_period": "1h"})
@@ -185,6 +185,36 @@ func TestUpdateAndOtherRequests(t *testing.T) {
 
 		fixture.Must(t, c.update("v2"))
 		c.require("v2", false)
+	})
+}
+
+func TestSlowMigrationGetsTheWholeTimeout(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newUpdateCluster(t, 1)
+		c.Set(api.ConfigMap{"healthcheck.action": "restart"})
+		time.AfterFunc(15*time.Second, func() { c.Owner.Containers.SetListening(c.id, true) }) // three probes take three seconds
+		fixture.Must(t, c.update("broken"))
+		c.require("broken", true)
+
+		c.Owner.Containers.SetListening(c.id, false) // after the trial, failures count again
+		awaitOpenWarnings(c.Cluster, c.Owner, state.WarnUnhealthy, 1)
+	})
+}
+
+func TestUpdateNoticesDataThatAreSavedAtTheExit(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newUpdateCluster(t, 1)
+		onPower := c.Owner.Containers.OnPower
+		c.Owner.Containers.OnPower = func(spec runtime.Spec, running bool) {
+			if !running {
+				_ = os.WriteFile(filepath.Join(spec.Root, "dump.rdb"), nil, 0o644) // without the file, the update succeeds
+			}
+			onPower(spec, running)
+		}
+		fixture.RequireMentions(t, c.update("v2"), `"dump.rdb" looks like a database`)
+		c.require("v1", true)
+		c.Set(api.ConfigMap{api.ApplicationDisposableKey: "/dump.rdb"})
+		fixture.Must(t, c.update("v2"))
 	})
 }
 

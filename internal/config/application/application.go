@@ -25,6 +25,7 @@ const (
 	volumesAnnotation     = "incusd.volumes"
 	healthcheckAnnotation = "incusd.healthcheck"
 	homeAnnotation        = "incusd.home"
+	commandAnnotation     = "incusd.commandIndex"
 )
 
 // A Config says how the application of an image is run.
@@ -38,6 +39,8 @@ type Config struct {
 	Volumes     []string // the directories that the image declares as VOLUME
 	Tmpfs       []string // the directories that are empty at each start
 	Healthcheck *Healthcheck
+	// CommandIndex is where the command begins in Args. It is nil in the images of Incus and of release 0.4.0.
+	CommandIndex *int
 }
 
 // A User has the IDs of the application's process inside the container.
@@ -120,6 +123,9 @@ func (c Config) Marshal() ([]byte, error) {
 			return nil, err
 		}
 	}
+	if c.CommandIndex != nil {
+		d.Annotations[commandAnnotation] = fmt.Sprint(*c.CommandIndex)
+	}
 	return json.MarshalIndent(d, "", "\t")
 }
 
@@ -150,6 +156,9 @@ func Parse(data []byte) (Config, error) {
 		return Config{}, err
 	}
 	if err := d.annotation(healthcheckAnnotation, &c.Healthcheck); err != nil {
+		return Config{}, err
+	}
+	if err := d.annotation(commandAnnotation, &c.CommandIndex); err != nil {
 		return Config{}, err
 	}
 	for _, m := range d.Mounts {

@@ -85,7 +85,8 @@ func TestKeysOverrideTheImage(t *testing.T) {
 		t.Errorf("the image's own keys give %+v, %v", got, err)
 	}
 	got, err := image.Override(map[string]string{EntrypointKey: "b 'c d'", UIDKey: "0", CwdKey: "/srv"})
-	if want := (Config{Args: []string{"b", "c d"}, Cwd: "/srv", User: User{GID: 5}}); err != nil || !reflect.DeepEqual(got, want) {
+	want := Config{Args: []string{"b", "c d"}, CommandIndex: new(2), Cwd: "/srv", User: User{GID: 5}}
+	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v; want %+v", got, err, want)
 	}
 	for key, value := range map[string]string{EntrypointKey: `"`, CwdKey: "srv", UIDKey: "root", GIDKey: "-1", NameserversKey: "a", DomainKey: "a\nb"} {

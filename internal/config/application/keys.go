@@ -1,12 +1,15 @@
 package application
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"path"
 	"slices"
 	"strconv"
 	"strings"
+
+	"incusd/api"
 )
 
 // The keys of an instance that override its Config.
@@ -48,7 +51,10 @@ func (c Config) Sets(key, value string) bool {
 // Override returns the configuration with the keys of an instance applied. It fails if any oci.* key is invalid.
 func (c Config) Override(config map[string]string) (Config, error) {
 	uid := c.User.UID
-	for _, key := range []string{EntrypointKey, CwdKey, UIDKey, GIDKey, NameserversKey, SearchKey, DomainKey} {
+	for _, key := range []string{
+		EntrypointKey, CwdKey, UIDKey, GIDKey, NameserversKey, SearchKey, DomainKey,
+		api.ApplicationCommandKey, api.ApplicationEmptyVariablesKey, api.ApplicationDisposableKey,
+	} {
 		if config[key] == "" {
 			continue
 		}
@@ -65,7 +71,22 @@ func (c Config) Override(config map[string]string) (Config, error) {
 func (c *Config) set(key, value string) (err error) {
 	switch key {
 	case EntrypointKey:
-		c.Args, err = SplitWords(value)
+		err = c.setEntrypoint(value)
+	case api.ApplicationCommandKey:
+		err = c.setCommand(value)
+	case api.ApplicationEmptyVariablesKey:
+		for _, name := range List(value) {
+			if strings.ContainsAny(name, "=\x00") {
+				return errors.New("expected only the names of variables")
+			}
+			c.Env = append(slices.Clip(c.Env), name+"=")
+		}
+	case api.ApplicationDisposableKey:
+		for _, name := range api.ParseList(value) {
+			if !path.IsAbs(name) {
+				return fmt.Errorf("%q is not an absolute path", name)
+			}
+		}
 	case CwdKey:
 		c.Cwd = value
 		if !path.IsAbs(value) {
@@ -86,6 +107,25 @@ func (c *Config) set(key, value string) (err error) {
 			err = fmt.Errorf("%q is not a domain name", value)
 		}
 	}
+	return err
+}
+
+// setEntrypoint replaces all arguments. The value that an instance has copied from its image keeps the image's command apart.
+func (c *Config) setEntrypoint(value string) error {
+	args, err := SplitWords(value)
+	if !slices.Equal(args, c.Args) {
+		c.Args, c.CommandIndex = args, new(len(args))
+	}
+	return err
+}
+
+// setCommand replaces the arguments that follow the entry point.
+func (c *Config) setCommand(value string) error {
+	if c.CommandIndex == nil {
+		return errors.New("the image does not record where its ENTRYPOINT ends; put the whole command into " + EntrypointKey)
+	}
+	command, err := SplitWords(value)
+	c.Args = slices.Concat(c.Args[:*c.CommandIndex], command)
 	return err
 }
 

@@ -19,6 +19,8 @@ func (c Config) Validate() error {
 	switch {
 	case len(JoinWords(c.Args)) > maxArgsSize:
 		return fmt.Errorf("the entry point in %s is longer than %d bytes", File, maxArgsSize)
+	case c.CommandIndex != nil && (*c.CommandIndex < 0 || *c.CommandIndex > len(c.Args)):
+		return fmt.Errorf("the annotation %s of %s is outside the arguments", commandAnnotation, File)
 	case len(c.Volumes)+len(c.Tmpfs) > maxPaths:
 		return fmt.Errorf("%s has more than %d volumes and tmpfs mounts", File, maxPaths)
 	case slices.ContainsFunc(paths, func(p string) bool { return len(p) > maxPathSize }):

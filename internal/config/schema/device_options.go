@@ -75,7 +75,8 @@ var (
 var diskOptions = keys.Table{
 	keys.New("attached", keys.Bool, "true", "Whether the disk is mounted in the container").WithGap(trueOnRoot),
 	keys.New("initial.gid", keys.String.As("group ID"), "0", "Group of a tmpfs disk's root directory").WithGap(onlyTmpfs),
-	keys.New("initial.mode", keys.String.As("octal mode"), "0755", "Mode of a tmpfs disk's root directory").WithGap(onlyTmpfs),
+	keys.New("initial.mode", keys.String.As("octal mode"), "0755",
+		"Mode of a tmpfs disk's root directory; in an application container, the default is 1777").WithGap(onlyTmpfs),
 	keys.New("initial.uid", keys.String.As("user ID"), "0", "Owner of a tmpfs disk's root directory").WithGap(onlyTmpfs),
 	keys.New("limits.max", throughput, "(unlimited)",
 		"Read and write limit; `limits.read` and `limits.write` override it").WithGap(notOnZFS),

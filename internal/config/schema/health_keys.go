@@ -23,7 +23,8 @@ const (
 
 var healthKeys = keys.Table{
 	keys.New(api.HealthcheckAction, keys.OneOf("none", "restart"), "none", "What to do with an [unhealthy](../how-to/health.md) container"),
-	keys.New(api.HealthcheckCommand, keys.String, "(the image's)", "Shell command that exits with 0 in a healthy container"),
+	keys.New(api.HealthcheckCommand, keys.String, "(the image's)",
+		"Command that exits with 0 in a healthy container: a shell command, or a JSON list of arguments"),
 	keys.New(api.HealthcheckEnabled, keys.Bool, "true", "Whether to run the health check; `false` also switches off that of the image"),
 	keys.New(api.HealthcheckHTTP, keys.Checked("URL, such as `http://localhost:8080/health`", func(value string) error {
 		_, err := ParseHealthURL(value)

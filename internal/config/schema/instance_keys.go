@@ -51,7 +51,8 @@ var workingInstanceKeys = keys.Table{
 	keys.New("cluster.evacuate", evacuation, "auto",
 		"Action when the member is [evacuated](../how-to/maintenance.md); "+
 			"`auto` moves the container unless a device depends on its host").WithGap(noSavedState),
-	keys.New("environment.*", oneLine, "", "Environment variable for init and for `incus exec`"),
+	keys.New("environment.*", variableValue, "",
+		"Environment variable for init and for `incus exec`. Only an application container's own keys may have line breaks"),
 
 	keys.New("limits.cpu", cpus, "(all CPUs)", "CPUs that the container may use; `2-2` pins it to one").WithGap(noTopology),
 	keys.New("limits.cpu.allowance", allowance, "100%", "CPU time: a share under contention, or a hard limit per period"),
@@ -78,13 +79,19 @@ var workingInstanceKeys = keys.Table{
 	keys.New("linux.sysctl.*", keys.String, "", "Sysctl in the container, such as `linux.sysctl.net.ipv4.ip_forward`"),
 
 	// A system container may have stored any value of these keys, so package application checks them.
+	keys.New("oci.command", keys.String.As("arguments, quoted as in a shell"), "(the image's)",
+		"Replaces the `CMD` of an application container's image, and keeps its `ENTRYPOINT`"),
 	keys.New("oci.cwd", keys.String.As("absolute path"), "(the image's)",
 		"Working directory of an [application container](../how-to/applications.md)"),
 	keys.New("oci.defaults", keys.String.As("`docker` or `legacy`"), "legacy",
 		"[Behavior](applications.md#terminal-and-pid-1) of an application container; a new one gets `docker`"),
+	keys.New("oci.disposable", keys.String.As("list of absolute paths"), "",
+		"Files and directories on the root disk whose changes `incus update` may drop"),
 	keys.New("oci.dns.domain", keys.String.As("domain name"), "", "Local domain in an application container's `/etc/resolv.conf`"),
 	keys.New("oci.dns.nameservers", keys.String.As("list of IP addresses"), "(the network's)", "Name servers of an application container"),
 	keys.New("oci.dns.search", keys.String.As("list of domain names"), "(the network's)", "Search domains of an application container"),
+	keys.New("oci.empty_variables", keys.String.As("list of names"), "",
+		"Variables of an application container that are the empty string, unless `environment.*` sets them"),
 	keys.New("oci.entrypoint", keys.String.As("command, quoted as in a shell"), "(the image's)", "Command of an application container"),
 	keys.New("oci.gid", keys.String.As("numeric ID"), "(the image's)", "Group of an application container's command"),
 	keys.New("oci.hosts", keys.String.As("list of NAME=ADDRESS"), "", "Additional entries in an application container's `/etc/hosts`"),

@@ -88,7 +88,7 @@ func TestInstanceKeys(t *testing.T) {
 		"limits.processes=0": `Invalid value for an integer "0"`, "limits.processes=50": "",
 		"limits.kernel.nofile=1024:unlimited": "", "limits.kernel.nofile=many": "SOFT:HARD",
 		"boot.autostart=maybe": `"maybe" isn't a valid value`, "boot.autostart=last-state": "", "boot.autostart=On": "",
-		"environment.A=b": "", "environment.A=b\nc": "cannot contain line breaks",
+		"environment.A=b": "", "environment.A=b\nc": "", "environment.A=\x00": "cannot contain NUL",
 		"raw.lxc=lxc.hook.start = /x\n# note": "", "raw.lxc=nonsense": "Invalid raw.lxc line: nonsense", "raw.lxc=lxc.log.file=/x": "not allowed",
 		"raw.lxc=lxc.net.0.veth.pair=a\nlxc.net.10.ipv6.gateway=auto\nlxc.net.1=\nlxc.net=": "", "raw.lxc=lxc.net.0.nokey=1": "Unknown LXC configuration key",
 		"raw.idmap=both 1000 0\nuid 5-9 5-9": "", "raw.idmap=all 1 1": "Failed to get ID map: Invalid ID map line: all 1 1", "raw.idmap=uid 1-9 1": "of different sizes",

@@ -75,13 +75,6 @@ var uplinkSubnet = keys.Checked("", func(value string) error {
 	return nil
 })
 
-var oneLine = keys.Checked("one line", func(value string) error {
-	if strings.ContainsAny(value, "\n\r\x00") {
-		return errors.New("Environment variables cannot contain line breaks")
-	}
-	return nil
-})
-
 var encoded = keys.Checked("base64", func(value string) error {
 	if _, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(value, "=\r\n")); err != nil {
 		return errors.New("Invalid value: not valid base64")

@@ -61,11 +61,22 @@ func (s step) inverse() step {
 	return step{part: s.part, adds: !s.adds}
 }
 
+// essence returns a part without the settings whose change does not replace it.
+func essence(p part) part {
+	m, ok := p.(Mount)
+	if !ok || m.Memory == nil {
+		return p
+	}
+	m.Memory = new(*m.Memory)
+	m.Memory.Public = false
+	return m
+}
+
 // steps returns the steps from a container's current parts to the desired ones.
 func steps(current, desired []part) []step {
 	missing := func(from []part) func(part) bool {
 		return func(p part) bool {
-			return !slices.ContainsFunc(from, func(other part) bool { return reflect.DeepEqual(p, other) })
+			return !slices.ContainsFunc(from, func(other part) bool { return reflect.DeepEqual(essence(p), essence(other)) })
 		}
 	}
 	var all []step

@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -27,13 +28,23 @@ const FilesCommand = "serve-files"
 // than the usual 32 KiB.
 const filePacket = 128 << 10
 
+// PushedAttribute is the extended attribute of the files that a client has written in an application container. It tells them
+// from the program's own, and follows them through snapshots, moves and backups.
+const PushedAttribute = "user.incus.pushed"
+
+// markArgument makes the SFTP server set PushedAttribute.
+const markArgument = "--mark"
+
 // Files opens an SFTP version 3 session on a container's files. ctx bounds only the start.
 //
 // The server runs inside the container, so that no path or link can escape it. If the container is stopped, the server
 // has the container's root file system and ID map and no privileges on the host, and it is stopped when the container
-// starts. Only Name, Root, Privileged and IDs of s are used.
+// starts. Only Name, Root, Privileged and IDs of s are used. If s has an Application, written files get PushedAttribute.
 func (r *Runtime) Files(ctx context.Context, s Spec) (io.ReadWriteCloser, error) {
 	c := Command{Args: []string{"sftp"}, Dir: "/", Files: true}
+	if s.Application != nil {
+		c.Args = append(c.Args, markArgument)
+	}
 	init, err := r.init(s.Name)
 	if err == nil && init == nil { // it may be starting: then it is not entered as a stopped one
 		var unlock func()
@@ -194,19 +205,22 @@ func (s Spec) sendRoot(socket *net.UnixConn, pid int) error {
 
 // ServeFiles runs in a container. It serves all files that this process sees, and returns its exit code when the client disconnects.
 func ServeFiles() int {
-	if _, ok := inside.Receive(); !ok {
+	c, ok := inside.Receive()
+	if !ok {
 		return 1
 	}
 	unix.Umask(0o022)
-	if err := serveSFTP(os.Stdin, os.Stdout); err != nil && !errors.Is(err, io.EOF) {
+	layer := newSyncLayer(os.Stdin, os.Stdout)
+	layer.marks = slices.Contains(c.Args, markArgument)
+	if err := serveSFTP(layer); err != nil && !errors.Is(err, io.EOF) {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
 	return 0
 }
 
-func serveSFTP(in io.Reader, out io.WriteCloser) error {
-	server, err := sftp.NewServer(newSyncLayer(in, out), sftp.WithMaxTxPacket(filePacket))
+func serveSFTP(layer *syncLayer) error {
+	server, err := sftp.NewServer(layer, sftp.WithMaxTxPacket(filePacket))
 	if err != nil {
 		return err
 	}

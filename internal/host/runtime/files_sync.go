@@ -44,6 +44,8 @@ type syncLayer struct {
 	out      io.WriteCloser
 	unread   []byte // of the current request
 	response []byte // the start of the next one
+	// marks says that files get PushedAttribute when they are opened for writing.
+	marks bool
 
 	mu sync.Mutex
 	// pending has the requests whose responses matter, by ID.
@@ -159,6 +161,9 @@ func (l *syncLayer) complete(packet []byte) []byte {
 	switch {
 	case request.kind == sftpOpen && kind == sftpHandle:
 		l.watch(fields.text(), request.subject)
+		if l.marks {
+			_ = syscall.Setxattr(request.subject, PushedAttribute, []byte("1"), 0) // a tmpfs or /proc may have no attributes
+		}
 	case request.kind == sftpClose && l.files[request.subject] != nil:
 		l.files[request.subject].Close()
 		delete(l.files, request.subject)

@@ -37,7 +37,7 @@ func TestSFTPSyncReportsFailedWriteback(t *testing.T) {
 			dir := failingFileSystem(t)
 			ours, theirs := net.Pipe()
 			served := make(chan error)
-			go func() { served <- serveSFTP(theirs, theirs) }()
+			go func() { served <- serveSFTP(newSyncLayer(theirs, theirs)) }()
 			c, err := sftp.NewClientPipe(ours, ours)
 			must(t, err)
 			defer func() { c.Close(); <-served }()

@@ -74,6 +74,9 @@ func (m Mount) clone() (int, error) {
 
 // open returns a new tmpfs that is owned by a user of the container.
 func (m MemoryDisk) open(s Spec) (int, error) {
+	if m.Public {
+		m.Mode = 0o1777
+	}
 	uid, gid := s.hostIDs(m.UID, m.GID)
 	options := map[string]string{"uid": fmt.Sprint(uid), "gid": fmt.Sprint(gid), "mode": fmt.Sprintf("%o", m.Mode)}
 	if m.Size != 0 {

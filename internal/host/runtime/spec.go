@@ -81,6 +81,9 @@ type MemoryDisk struct {
 	Mode     uint32
 	// File mounts an empty file of the tmpfs in place of its root. Only a start can do that.
 	File bool `json:",omitempty"`
+	// Public replaces Mode with 1777 when the disk is mounted. A change of it alone does not replace a mounted disk, so that
+	// a container that release 0.4.0 has started keeps the files.
+	Public bool `json:",omitempty"`
 }
 
 // config returns the container's LXC configuration. dir holds its seccomp policy and logs.
@@ -160,6 +163,9 @@ func (s Spec) config(dir string, h hierarchies, mounts []stagedMount) (string, e
 	for _, key := range slices.Sorted(maps.Keys(s.Environment)) {
 		if key == "" || strings.ContainsAny(key, "= \t") {
 			return "", fmt.Errorf("%q is not a valid environment variable name", key)
+		}
+		if s.Application != nil && strings.ContainsAny(s.Environment[key], "\r\n") {
+			continue // LXC cannot express it, and applicationStart passes all variables anyway
 		}
 		c.set("environment", `"`+key+"="+s.Environment[key]+`"`) // LXC removes one pair of quotes, and blanks outside it
 	}

@@ -126,6 +126,12 @@ func checkProfile(ctx context.Context, view *raftstore.View, project string, bef
 	if err := cmp.Or(view.CheckPlacementGroup(after.Config), view.CheckHealthKeys(before.Config, after.Config)); err != nil {
 		return err
 	}
+	if err := schema.CheckOneLineVariables(before.Config, after.Config); err != nil {
+		return err
+	}
+	if err := view.CheckProgramKeys(before.Config, after.Config); err != nil {
+		return err
+	}
 	if err := cmp.Or(view.CheckReplicationKeys(after.Config), view.CheckBackupKeys(before.Config, after.Config, false)); err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package health
 
 import (
 	"cmp"
+	"encoding/json"
 	"reflect"
 	"strconv"
 	"time"
@@ -41,7 +42,7 @@ func Resolve(config map[string]string, image *application.Healthcheck) Check {
 	image = cmp.Or(image, &application.Healthcheck{})
 	c := Check{HTTP: config[api.HealthcheckHTTP], TCP: config[api.HealthcheckTCP], Restart: Restarts(config)}
 	if script := config[api.HealthcheckCommand]; script != "" {
-		c.Command = shell(script)
+		c.Command = configuredCommand(script)
 	}
 	if !c.Exists() {
 		c.Command = imageCommand(image.Test)
@@ -61,6 +62,18 @@ func Resolve(config map[string]string, image *application.Healthcheck) Check {
 func Restarts(config map[string]string) bool { return config[api.HealthcheckAction] == "restart" }
 
 func shell(script string) []string { return []string{"/bin/sh", "-c", script} }
+
+// configuredCommand returns the arguments for healthcheck.command: a JSON list, as in a Dockerfile or in Compose, or a script.
+func configuredCommand(value string) []string {
+	var list []string
+	if json.Unmarshal([]byte(value), &list) != nil || len(list) == 0 {
+		return shell(value)
+	}
+	if args := imageCommand(list); args != nil {
+		return args
+	}
+	return list
+}
 
 // imageCommand returns the arguments of an image's test; nil for NONE, and for an unknown form.
 func imageCommand(test []string) []string {

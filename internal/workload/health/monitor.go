@@ -63,6 +63,8 @@ type container struct {
 	// problem is the failure that has made the container unhealthy. Unlike the verdict, it lasts through restarts until a probe passes.
 	problem string
 	backoff backoff
+	// onTrial says that failed probes do not end the status "starting"; see BeginTrial.
+	onTrial bool
 	// changed is closed and replaced when the check or the status changes.
 	changed chan struct{}
 }
@@ -114,6 +116,19 @@ func (m *Monitor) Follow(run context.Context, id string, check Check) {
 	ctx, cancel := context.WithCancel(run)
 	c.stopProbes = cancel
 	m.cfg.Spawn(func(context.Context) { m.runProbes(ctx, id, check) })
+}
+
+// BeginTrial keeps a container "starting" until a probe passes or end is called, because the caller has a timeout of its own.
+func (m *Monitor) BeginTrial(id string) (end func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	c := m.get(id)
+	c.onTrial = true
+	return func() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		c.onTrial = false
+	}
 }
 
 // Forget drops an instance that is not meant to run here any more, with its pending restart.
@@ -185,6 +200,9 @@ func (m *Monitor) record(ctx context.Context, id, failure string, paused bool, d
 	}
 	c, now := m.byID[id], time.Now()
 	before := c.verdict.Status
+	if c.onTrial {
+		c.verdict.countsFrom = now.Add(c.check.Interval)
+	}
 	if paused {
 		c.verdict = c.verdict.afterPause(delay)
 	} else {

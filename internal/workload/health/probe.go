@@ -8,9 +8,11 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"unicode"
 
+	"incusd/internal/config/application"
 	"incusd/internal/config/schema"
 )
 
@@ -19,6 +21,10 @@ const (
 	maxFailure = 400
 	// maxHeaders bounds the headers of an HTTP response, in bytes. Its body is not read.
 	maxHeaders = 64 << 10
+	// codeNotFound is the exit code for a program that does not exist.
+	codeNotFound = 127
+	// shellSyntax has the characters that only a shell can interpret.
+	shellSyntax = "|&;<>()$`*\n"
 )
 
 // probe runs the tests of a check in a container, and returns the first failure.
@@ -94,8 +100,17 @@ func probeHTTP(ctx context.Context, containers Containers, id, url string) error
 	return nil
 }
 
+// probeCommand runs a command. In a container without a shell, it runs a script that consists of plain words directly.
 func probeCommand(ctx context.Context, containers Containers, id string, args []string) error {
 	code, output, err := containers.Run(ctx, id, args)
+	script := args[len(args)-1]
+	if code == codeNotFound && output == "" && slices.Equal(args, shell(script)) { // a shell would have named the missing program
+		words, _ := application.SplitWords(script)
+		if len(words) == 0 || strings.ContainsAny(script, shellSyntax) {
+			return fmt.Errorf(`the command exited with code %d; without /bin/sh, write it as a list: ["PROGRAM", "ARGUMENT"]`, code)
+		}
+		code, output, err = containers.Run(ctx, id, words)
+	}
 	if err != nil || code == 0 {
 		return err
 	}

@@ -39,6 +39,8 @@ type manifest struct {
 	registrySource
 	client *oci.Client
 	digest string
+	// legacy is oci.Image.Legacy.
+	legacy bool
 }
 
 // checkApplications refuses OCI images while a member would run them as system containers.
@@ -170,7 +172,13 @@ func (s *Service) pullAgain(
 	if err != nil {
 		return nil, err
 	}
-	u, err := s.convert(ctx, &manifest{registrySource: from, client: c, digest: i.Properties[oci.DigestProperty]}, oci.MaxSize, progress)
+	m := &manifest{registrySource: from, client: c, digest: i.Properties[oci.DigestProperty]}
+	u, err := s.convert(ctx, m, oci.MaxSize, progress)
+	if err == nil && u.Fingerprint != i.Fingerprint { // release 0.4.0 may have converted it
+		u.Discard()
+		m.legacy = true
+		u, err = s.convert(ctx, m, oci.MaxSize, progress)
+	}
 	if err == nil && u.Fingerprint != i.Fingerprint {
 		u.Discard()
 		return nil, &damagedError{i.Fingerprint, u.Fingerprint}
@@ -186,6 +194,7 @@ func (s *Service) convert(ctx context.Context, m *manifest, limit int64, progres
 	if err != nil {
 		return nil, err
 	}
+	image.Legacy = m.legacy
 	var size int64
 	for _, l := range image.Layers {
 		size += l.Size

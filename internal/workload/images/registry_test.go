@@ -157,6 +157,7 @@ func TestConfigurationBecomesConfigJSON(t *testing.T) {
 		digest := r.Push(t, name, c.image)
 		row := m.mustResolve("default", inRegistry(r, name))
 		got, err := application.Parse([]byte(m.mustUnpack(row)[application.File]))
+		c.want.CommandIndex = new(len(c.want.Args) - 1) // each command is one word
 		if diff := cmp.Diff(c.want, got); diff != "" || err != nil {
 			t.Error(diff, err)
 		}
@@ -218,6 +219,33 @@ func TestLostFilesAreConvertedAgainToTheSameFingerprint(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+func TestLostFilesOfAnEarlierReleaseKeepTheirFingerprint(t *testing.T) {
+	m, r := withRegistry(t)
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	r.Push(t, "app:1", version(t, "1"))
+	row := *m.mustResolve("default", inRegistry(r, "app:1"))
+	from, client, err := m.sourceOf(m.cfg.Store.Local(), &row)
+	check(err)
+	offered, err := m.registered(t.Context(), client, from.registry)
+	check(err)
+	offered.manifest.legacy = true
+	earlier, err := m.convert(t.Context(), offered.manifest, oci.MaxSize, func(string) {})
+	check(err)
+	defer earlier.Discard()
+	if earlier.Fingerprint == row.Fingerprint {
+		t.Fatal("both conversions give the same files")
+	}
+	row.Fingerprint = earlier.Fingerprint
+	again, err := m.pullAgain(t.Context(), client, from.registry, &row, func(string) {})
+	check(err)
+	again.Discard()
 }
 
 func TestPlatformIsChosenFromAnIndex(t *testing.T) {

@@ -67,11 +67,11 @@ func (h *host) settleType(ctx context.Context, i *state.Instance, settle *state.
 	return validate.ForType(view, &state.Instance{Project: i.Project}, next)
 }
 
-// checkNewNICs refuses an instance that is new from the image of a system container if its own NICs have the options of an
+// checkNewSettings refuses an instance that is new from the image of a system container if its own settings are those of an
 // application. A copy or an import only gets a warning, because it must keep whatever its source has.
-func (h *host) checkNewNICs(ctx context.Context, i *state.Instance) error {
+func (h *host) checkNewSettings(ctx context.Context, i *state.Instance) error {
 	view := h.cfg.Store.Local().View
-	refusal := validate.SystemNICs(view, &state.Instance{Project: i.Project, Profiles: i.Profiles}, i)
+	refusal := validate.SystemSettings(view, &state.Instance{Project: i.Project, Profiles: i.Profiles}, i)
 	if refusal == nil {
 		return nil
 	}

@@ -50,7 +50,7 @@ func (s *Service) PrepareCreate(ctx context.Context, view *raftstore.View, proje
 			if err := s.unpackImage(ctx, i, progress); err != nil {
 				return err
 			}
-			return s.checkNewNICs(ctx, i)
+			return s.checkNewSettings(ctx, i)
 		})
 	}, nil
 }

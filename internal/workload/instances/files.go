@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"incusd/api"
+	"incusd/internal/host/runtime"
 	"incusd/internal/lock"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances/spec"
@@ -39,7 +40,11 @@ func (f Files) Open(ctx context.Context, i *state.Instance) (io.ReadWriteCloser,
 		return nil, api.Errorf(api.Conflict, "The root volume of instance %q was replaced meanwhile", i.Name).WithHint("try again")
 	}
 	config, _ := view.Expand(i)
-	session, err := f.cfg.Runtime.Files(ctx, spec.Base(config, i, rootDir))
+	base := spec.Base(config, i, rootDir)
+	if i.IsApplication() {
+		base.Application = &runtime.Application{} // so that an update can recognize the pushed files
+	}
+	session, err := f.cfg.Runtime.Files(ctx, base)
 	if after, _ := f.cfg.Runtime.State(i.ID); err != nil || before.PID != 0 && after.PID == before.PID { // it runs inside the container
 		leave()
 		return session, err

@@ -13,6 +13,7 @@ import (
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/workload/images"
+	"incusd/internal/workload/instances/rootdiff"
 	"incusd/internal/workload/instances/spec"
 	"incusd/internal/workload/snapshots"
 )
@@ -89,8 +90,9 @@ type imageUpdate struct {
 	by      *api.EventRequestor
 	report  func(text string)
 
-	// data is empty with discard.
-	data rootData
+	// diff is nil with discard. volumes are the VOLUMEs of the former and the new image.
+	diff    *rootdiff.Diff
+	volumes []string
 	// halted says that the update has stopped the former version.
 	halted bool
 	// rollback is nil unless the update has been rolled back.

@@ -1,67 +1,34 @@
 package instances
 
 import (
-	"archive/tar"
 	"context"
-	"errors"
+	"fmt"
 	"maps"
 	"path"
-	"path/filepath"
 	"slices"
 	"strings"
 
 	"incusd/api"
 	"incusd/internal/collect"
-	"incusd/internal/host/archive"
+	"incusd/internal/config/application"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances/rootdiff"
+	"incusd/internal/workload/instances/spec"
 )
 
-// rootData finds the data that an application keeps on its root disk, where an update would erase them.
-type rootData struct {
-	// dirs are the VOLUMEs of the former and the new image, and mounts the paths of the other disks.
-	dirs, mounts []string
-	// pristine has the files in dirs that the former or the new image has.
-	pristine map[fileStamp]bool
-}
-
-// A fileStamp identifies a version of a file without reading it.
-type fileStamp struct {
-	path, link     string
-	size, modified int64
-}
-
-func (d *rootData) isMounted(name string) bool {
-	return slices.ContainsFunc(d.mounts, func(point string) bool { return isWithin(name, point) })
-}
-
-// walk visits the files and links of a root volume that are in a VOLUME, and that no disk hides.
-func (d *rootData) walk(ctx context.Context, rootDir string, visit func(fileStamp) error) error {
-	for _, dir := range d.dirs {
-		if d.isMounted(dir) {
-			continue
-		}
-		err := archive.Walk(ctx, filepath.Join(rootDir, "rootfs"), dir, func(head *tar.Header) error {
-			file := fileStamp{path: path.Join(dir, head.Name), link: head.Linkname}
-			if head.Typeflag == tar.TypeReg {
-				file.size, file.modified = head.Size, head.ModTime.UnixNano()
-			} else if file.link == "" {
-				return nil
-			}
-			if d.isMounted(file.path) {
-				return nil
-			}
-			return visit(file)
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
+// maxNamedPaths bounds the paths in a message.
+const maxNamedPaths = 10
 
 // createRoot creates the new root volume, that of next, and refuses the update if the new version would lack the data of i.
 func (u *imageUpdate) createRoot(ctx context.Context, view *state.View, i, next *state.Instance) error {
-	if err := u.unpack(ctx, next); err != nil || u.discard {
+	if u.discard {
+		return u.unpack(ctx, next)
+	}
+	u.diff = rootdiff.New()
+	if err := u.readFormerImage(ctx, view, i); err != nil {
+		return err
+	}
+	if err := u.unpack(ctx, next); err != nil {
 		return err
 	}
 	former, err := u.volumeDirs(ctx, view, i)
@@ -72,49 +39,42 @@ func (u *imageUpdate) createRoot(ctx context.Context, view *state.View, i, next 
 	if err != nil {
 		return err
 	}
-	_, devices := view.Expand(i)
-	u.data = rootData{dirs: slices.Concat(former, future), pristine: map[fileStamp]bool{}}
-	slices.Sort(u.data.dirs)
-	u.data.dirs = slices.Compact(u.data.dirs)
-	for _, device := range devices {
-		if point := mountPoint(device); point != "" && !isOff(device["required"]) { // without it, the program writes to the root disk
-			u.data.mounts = append(u.data.mounts, point)
-		}
-	}
-	if err := u.recordPristine(ctx, view, next); err != nil {
+	u.volumes = slices.Concat(former, future)
+	nextDir, err := u.mountRoot(ctx, view, next)
+	if err != nil {
 		return err
 	}
-	if err := u.checkDataAgainstImage(ctx, view, i, next); err != nil {
-		return err
-	}
-	return checkMovedVolume(i, devices, former, future)
-}
-
-// checkDataAgainstImage is checkData, which also accepts the files of the present image unless that has been deleted. If the new
-// image does not explain all files, the present one is unpacked for a time in the place of the new root volume.
-func (u *imageUpdate) checkDataAgainstImage(ctx context.Context, view *state.View, i, next *state.Instance) error {
-	err := u.checkData(ctx, view, i)
-	if _, ok := view.Image(view.Owner(i.Project, state.ProjectFeatureImages), i.Image); !ok || !errors.Is(err, api.Conflict) {
-		return err
-	}
-	replaceRoot := func(row *state.Instance) error {
-		if err := u.deleteVolumes(ctx, view, i, u.root); err != nil {
-			return err
-		}
-		return u.unpack(ctx, row)
-	}
-	original := i.Clone()
-	original.RootID = u.root
-	if err := replaceRoot(original); err != nil {
-		return err
-	}
-	if err := u.recordPristine(ctx, view, original); err != nil {
+	u.report("Comparing the root disk with its image")
+	if err := u.diff.AddNextImage(ctx, nextDir); err != nil {
 		return err
 	}
 	if err := u.checkData(ctx, view, i); err != nil {
 		return err
 	}
-	return replaceRoot(next)
+	_, devices := view.Expand(i)
+	return checkMovedVolume(i, devices, former, future)
+}
+
+// readFormerImage unpacks the present image for a time in the place of the new root volume. The comparison does without an image
+// that has been deleted, or whose files are on an offline member.
+func (u *imageUpdate) readFormerImage(ctx context.Context, view *state.View, i *state.Instance) error {
+	if _, ok := view.Image(view.Owner(i.Project, state.ProjectFeatureImages), i.Image); !ok {
+		return nil
+	}
+	original := i.Clone()
+	original.RootID = u.root
+	if err := u.unpack(ctx, original); err != nil {
+		u.cfg.Log.Warn("cannot unpack an instance's former image; comparing by time", "instance", i.Name, "project", i.Project, "err", err)
+		return u.deleteVolumes(ctx, view, i, u.root)
+	}
+	dir, err := u.mountRoot(ctx, view, original)
+	if err != nil {
+		return err
+	}
+	if err := u.diff.AddFormerImage(ctx, dir); err != nil {
+		return err
+	}
+	return u.deleteVolumes(ctx, view, i, u.root)
 }
 
 // unpack creates the root volume of a row from its image.
@@ -131,36 +91,59 @@ func (u *imageUpdate) volumeDirs(ctx context.Context, view *state.View, i *state
 	return collect.Map(app.Volumes, func(dir string) string { return path.Join("/", dir) }), nil
 }
 
-// recordPristine records the files of a root volume that has just been unpacked.
-func (u *imageUpdate) recordPristine(ctx context.Context, view *state.View, i *state.Instance) error {
+// checkData fails with api.Conflict if changes on the instance's root disk look like data. It puts the others into the result.
+func (u *imageUpdate) checkData(ctx context.Context, view *state.View, i *state.Instance) error {
+	if u.discard {
+		return nil
+	}
 	rootDir, err := u.mountRoot(ctx, view, i)
 	if err != nil {
 		return err
 	}
-	return u.data.walk(ctx, rootDir, func(file fileStamp) error {
-		u.data.pristine[file] = true
-		return nil
-	})
+	config, devices := view.Expand(i)
+	c := rootdiff.Container{Volumes: u.volumes, Ignored: api.ParseList(config[api.ApplicationDisposableKey]), Started: i.LastUsedAt}
+	for _, device := range devices {
+		if point := mountPoint(device); point != "" && !spec.IsOptional(device) { // without it, the program writes to the root disk
+			readOnly, _ := api.ParseBool(device["readonly"])
+			c.Ignored = append(c.Ignored, point)
+			c.HasDataDisk = c.HasDataDisk || !readOnly && device["source"] != "tmpfs:"
+		}
+	}
+	data, others, err := u.diff.Compare(ctx, rootDir, c)
+	if err != nil {
+		return fmt.Errorf("compare the root disk with its image: %w", err)
+	}
+	if len(data) > 0 {
+		return errDataLoss(i, data)
+	}
+	u.result.Dropped = listChanges(others, func(c rootdiff.Change) string { return fmt.Sprintf("%.200q", c.Path) })
+	return nil
 }
 
-// checkData fails with api.Conflict if a VOLUME on the instance's root disk has a file that is not pristine.
-func (u *imageUpdate) checkData(ctx context.Context, view *state.View, i *state.Instance) error {
-	rootDir, err := u.mountRoot(ctx, view, i)
-	if err != nil {
-		return err
-	}
-	err = u.data.walk(ctx, rootDir, func(file fileStamp) error {
-		if u.data.pristine[file] {
-			return nil
+// errDataLoss names the data that an update would erase, and the command that keeps them.
+func errDataLoss(i *state.Instance, data []rootdiff.Change) error {
+	var movable, steps []string
+	for _, c := range data[:min(len(data), maxNamedPaths)] {
+		if c.Movable {
+			movable = append(movable, c.Path)
+		} else {
+			steps = append(steps, fmt.Sprintf("a volume at %.200q would hide the new program, so configure another data directory", c.Path))
 		}
-		return api.Errorf(api.Conflict, "The update would erase data in a VOLUME on the root disk, such as %.200q", file.path).
-			WithHint("stop the instance, attach an empty volume at that VOLUME, and start it, which copies the data; "+
-				"or drop them: incus update %s --discard", commandTarget(i))
-	})
-	if refusal, ok := errors.AsType[*api.Error](err); ok { // the walk has worded it as a read error
-		return refusal
 	}
-	return err
+	if len(movable) > 0 {
+		steps = append(steps, fmt.Sprintf("to move them into volumes: incus persist %s %s", commandTarget(i), application.JoinWords(movable)))
+	}
+	steps = append(steps, "to drop them: add --discard, or list their paths in "+api.ApplicationDisposableKey)
+	list := listChanges(data, func(c rootdiff.Change) string { return fmt.Sprintf("%.200q (%s)", c.Path, c.Reason) })
+	return api.Errorf(api.Conflict, "The update would erase data on the root disk: %s", list).WithHint("%s", strings.Join(steps, "\n  "))
+}
+
+func listChanges(changes []rootdiff.Change, describe func(rootdiff.Change) string) string {
+	text := strings.Join(collect.Map(changes[:min(len(changes), maxNamedPaths)], describe), ", ")
+	if len(changes) > maxNamedPaths {
+		text += " and others"
+	}
+	return text
 }
 
 // checkMovedVolume fails with api.Conflict if the new image has replaced a VOLUME that is on a disk by one at which no disk is
@@ -174,7 +157,7 @@ func checkMovedVolume(i *state.Instance, devices map[string]map[string]string, f
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
 		point := mountPoint(devices[name])
 		dropped := slices.IndexFunc(former, func(dir string) bool {
-			return !slices.Contains(future, dir) && (isWithin(dir, point) || isWithin(point, dir))
+			return !slices.Contains(future, dir) && (rootdiff.IsWithin(dir, point) || rootdiff.IsWithin(point, dir))
 		})
 		if point == "" || dropped < 0 {
 			continue
@@ -200,6 +183,3 @@ func isOff(option string) bool {
 	on, isSet := api.ParseBool(option)
 	return isSet && !on
 }
-
-// isWithin reports whether the clean path name is dir, or is beneath it.
-func isWithin(name, dir string) bool { return strings.HasPrefix(name+"/", dir+"/") }

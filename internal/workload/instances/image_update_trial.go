@@ -107,11 +107,12 @@ func (u *imageUpdate) observeFormer(ctx context.Context, i *state.Instance) stri
 // runTrial starts the new version, and returns why it does not work; nothing if it does.
 func (u *imageUpdate) runTrial(ctx context.Context, view *state.View, i *state.Instance) (failure string) {
 	u.report("Starting the new version")
+	defer u.health.BeginTrial(u.id)() // a migration of its data may take longer than the check allows for a start
 	err := u.start(u.ctx, view, i, "restarted", nil)
 	if err != nil {
 		return "the new version did not start: " + api.AsError(err).Message
 	}
-	u.report("Waiting for the new version to become healthy")
+	u.report(fmt.Sprintf("Waiting up to %v for the new version to become healthy", u.timeout))
 	waiting, cancel := context.WithTimeout(ctx, u.timeout)
 	defer cancel()
 	outcome, err := u.health.Await(waiting, u.id, trialSettleTime)
@@ -119,7 +120,11 @@ func (u *imageUpdate) runTrial(ctx context.Context, view *state.View, i *state.I
 	case u.op.forced.Err() != nil || u.shuttingDown.Load():
 		return "the instance was stopped"
 	case errors.Is(err, context.DeadlineExceeded):
-		return fmt.Sprintf("the new version was not healthy after %v", u.timeout)
+		failure = fmt.Sprintf("the new version was not healthy after %v (--timeout)", u.timeout)
+		if last := u.health.Report(u.id).Health; last != nil && last.Failure != "" {
+			failure += ": " + last.Failure
+		}
+		return failure
 	case err != nil:
 		return "it was canceled"
 	case outcome == health.Unhealthy:

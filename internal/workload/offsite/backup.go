@@ -78,7 +78,7 @@ func omittedDisks(view *state.View, i *state.Instance) (warnings []string) {
 	_, devices := view.Expand(i)
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
 		device := devices[name]
-		if device["type"] == "disk" && device["pool"] == "" {
+		if device["type"] == "disk" && device["pool"] == "" && device["source"] != "tmpfs:" {
 			warnings = append(warnings, fmt.Sprintf("the disk %+q of %+q is a host path, which is not in the backup", name, i.Name))
 		} else if v, err := view.VolumeFor(i, device); state.IsVolumeDevice(device) && err == nil && !isIncluded(v) {
 			const format = "the volume %+q of %+q has %s, and is not in the backup"

@@ -99,6 +99,9 @@ func (i *Image) application(root *RootFS) ([]byte, error) {
 		Home:       cmp.Or(account.Home, "/"),
 		StopSignal: from.StopSignal,
 	}
+	if !i.Legacy {
+		c.CommandIndex = new(len(from.Entrypoint))
+	}
 	if len(c.Args) == 0 {
 		c.Args = []string{"sh"}
 	}

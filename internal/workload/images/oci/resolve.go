@@ -126,6 +126,8 @@ type Image struct {
 	digest       string
 	architecture string
 	config       v1.ConfigFile
+	// Legacy selects the config.json of release 0.4.0, to reproduce the fingerprint of an image of that release.
+	Legacy bool
 }
 
 // A Layer is a tar archive with changes to the root file system.

@@ -44,6 +44,9 @@ func addDevice(view *state.View, spec *runtime.Spec, i *state.Instance, name str
 		if err := view.PermitShift(i.Project, device); err != nil {
 			return err
 		}
+		if m.Memory != nil {
+			m.Memory.Public = i.IsApplication() && device["initial.mode"] == "" // as in Docker
+		}
 		m.Within = view.DiskBaseDir(i.Project, m.Source)
 		spec.Mounts = append(spec.Mounts, m)
 		return CheckSource(view, i, name, device)

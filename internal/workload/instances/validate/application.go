@@ -18,7 +18,7 @@ import (
 // container may have any oci.* keys, as in earlier versions.
 func ForType(view *state.View, before, after *state.Instance) error {
 	if !after.IsApplication() {
-		return SystemNICs(view, before, after)
+		return SystemSettings(view, before, after)
 	}
 	old, had := view.Expand(before)
 	config, has := view.Expand(after)
@@ -28,12 +28,13 @@ func ForType(view *state.View, before, after *state.Instance) error {
 		}
 	}
 	maps.DeleteFunc(config, func(key, value string) bool { return old[key] == value })
-	_, err := spec.Application(application.Config{}, config)
+	_, err := spec.Application(application.Config{CommandIndex: new(0)}, config)
 	return err
 }
 
-// SystemNICs refuses the changed NIC options that a system container does not support, unless release 0.3.0 has accepted them.
-func SystemNICs(view *state.View, before, after *state.Instance) error {
+// SystemSettings refuses the changed variables and NIC options that a system container does not support, unless release 0.3.0 has
+// accepted them.
+func SystemSettings(view *state.View, before, after *state.Instance) error {
 	_, had := view.Expand(before)
 	_, has := view.Expand(after)
 	for _, name := range slices.Sorted(maps.Keys(has)) {
@@ -43,7 +44,7 @@ func SystemNICs(view *state.View, before, after *state.Instance) error {
 			}
 		}
 	}
-	return nil
+	return schema.CheckOneLineVariables(before.Config, after.Config)
 }
 
 // wasAccepted reports whether release 0.3.0 stored one of the schema.ApplicationOptions: a gateway on any bridge, and the filtered

@@ -208,6 +208,7 @@ export const update = (c) => ({
       const { metadata } = await task.request("POST", containerURL(c, "/update"), { source });
       if (!metadata?.updated) task.note(`${c.name} is up to date.`);
       else if (!metadata.tested) task.note("The new version was not tested, because the container is stopped.");
+      if (metadata?.dropped) task.note(`These changes looked generated, and were not carried over: ${metadata.dropped}`);
     }
     return [guarded(c, { command: preamble + incus(c.project, "update", c.name, argument), run })];
   },
