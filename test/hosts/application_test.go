@@ -31,7 +31,7 @@ func TestApplicationContainers(t *testing.T) {
 	on := " --target " + one.name + " "
 
 	t.Log("process, volume and logs")
-	one.sh("incus launch app web -n plain -c environment.GREETING=hi"+on+"2>&1", `(?s)keeps data in "/data".*volume attach local web-data1 web web-data1 '/data'`)
+	one.sh("incus launch app web -n plain -c environment.GREETING=hi"+on+"2>&1", `(?s)keeps data in "/data".*incus persist web /data`)
 	one.await("incus console web --show-log", `1000 100 7 /data hi kept web 2`)
 	one.sh("incus list web -f csv -c t; incus exec web -- sh -c 'echo $GREETING $KEPT; stat -c %a /dev/shm'", `CONTAINER \(APP\)\nhi kept\n1777`)
 	one.sh("for user in 0 1000; do incus exec web --user $user -- sh -c 'echo $HOME'; done", "^/root\n/srv$")

@@ -65,6 +65,7 @@ var allowed = map[string][]string{
 	), "cmd/internal/help"),
 
 	// Command groups. One imports another only to mount it as a subcommand, or to resolve or copy images with cmd/image.
+	// cmd/instance also copies files with cmd/file.
 	cli + "cmd/admin":       withClient("cli", "clusterops", "cmd/admininit", "kit", "listing", "prompt"),
 	cli + "cmd/admininit":   withClient("cli", "dialogue", "preseed"),
 	cli + "cmd/alias":       withClient("cli", "conf", "listing"),
@@ -76,7 +77,7 @@ var allowed = map[string][]string{
 	cli + "cmd/file":        withClient("cli"),
 	cli + "cmd/image":       append(withClient("cli", "conf", "instanceops", "listing", "pack", "table"), "yamltext", "simplestreams" /* an image server is the same for both sides */),
 	cli + "cmd/info":        withClient("cli", "table"),
-	cli + "cmd/instance":    withClient("backupfile", "cli", "cmd/image", "conf", "device", "instanceops", "listing", "prompt", "table"),
+	cli + "cmd/instance":    withClient("backupfile", "cli", "cmd/file", "cmd/image", "conf", "device", "instanceops", "listing", "prompt", "table"),
 	cli + "cmd/monitor":     withClient("cli", "table"),
 	cli + "cmd/network":     withClient("cli", "device", "listing", "resource"),
 	cli + "cmd/operation":   withClient("cli", "listing", "table"),

@@ -115,11 +115,11 @@ func (at *Attachments) warn(v Volume, text string, args ...string) {
 	if at.app.Project != "" {
 		args = append(args, "--project", at.app.Project)
 	}
-	at.app.Warnf("the attached volume %q %s: incus storage volume %s", v.Name, text, shellWords(args...))
+	at.app.Warnf("the attached volume %q %s: incus storage volume %s", v.Name, text, ShellWords(args...))
 }
 
-// shellWords joins arguments, quoted for a shell.
-func shellWords(args ...string) string {
+// ShellWords joins arguments, quoted for a shell.
+func ShellWords(args ...string) string {
 	var words []string
 	for _, arg := range args {
 		if !plainWord.MatchString(arg) {

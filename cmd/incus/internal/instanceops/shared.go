@@ -123,14 +123,14 @@ func (at *Attachments) separation(i *api.Instance, v Volume, disks []string) []s
 	if at.member != "" {
 		args = append(args, "--target", at.member, "--destination-target", at.member)
 	}
-	commands := []string{"incus storage volume copy " + shellWords(args...) + api.ProjectFlag(i.Project)}
+	commands := []string{"incus storage volume copy " + ShellWords(args...) + api.ProjectFlag(i.Project)}
 	for _, disk := range disks {
 		verb := "set"
 		if i.Devices[disk] == nil { // it comes from a profile
 			verb = "override"
 		}
 		source := "source=" + own + strings.TrimPrefix(i.ExpandedDevices[disk]["source"], v.Name)
-		commands = append(commands, "incus config device "+shellWords(verb, at.remote+i.Name, disk, source)+api.ProjectFlag(i.Project))
+		commands = append(commands, "incus config device "+ShellWords(verb, at.remote+i.Name, disk, source)+api.ProjectFlag(i.Project))
 	}
 	return commands
 }

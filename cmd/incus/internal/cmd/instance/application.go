@@ -2,7 +2,6 @@ package instance
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"maps"
 	"path"
@@ -12,6 +11,7 @@ import (
 	"incusd/api"
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/instanceops"
 )
 
 // warnAboutApplication warns of the image's volumes that are on the root disk, and of oci.* keys on a system container. arg is the
@@ -22,34 +22,28 @@ func warnAboutApplication(a *cli.App, arg string, i *api.Instance) {
 			a.Noticef("Warning: %q has no effect: %s is not an application container", key, i.Name)
 		}
 	}
-	var pool string
-	var mounted []string
-	for _, device := range i.ExpandedDevices {
-		if device["type"] == "disk" && device["path"] == "/" {
-			pool = device["pool"]
-		} else if device["type"] == "disk" {
-			mounted = append(mounted, path.Join("/", device["path"])+"/")
-		}
-	}
 	remote := arg[:strings.IndexByte(arg, ':')+1]
-	flags := api.ProjectFlag(i.Project)
-	if i.Location != "" && i.Location != "none" { // the volume must be on the instance's member
-		flags += " --target " + i.Location
-	}
-	for n, dir := range api.ParseList(i.Config[api.ApplicationVolumesKey]) {
-		if slices.ContainsFunc(mounted, func(point string) bool { return strings.HasPrefix(dir+"/", point) }) {
-			continue
+	for _, dir := range api.ParseList(i.Config[api.ApplicationVolumesKey]) {
+		if diskAt(i, dir) == "" {
+			a.Noticef("Warning: The image keeps data in %q, which is on the root disk: a rebuild erases it.\n"+
+				"Hint: move it into a volume: incus persist %s%s", dir, instanceops.ShellWords(remote+i.Name, dir), api.ProjectFlag(i.Project))
 		}
-		volume := fmt.Sprintf("%s-data%d", i.Name, n+1)
-		a.Noticef("Warning: The image keeps data in %q, which is on the root disk: a rebuild erases it.\n"+
-			"Hint: stop the instance, and attach a volume, which gets the files at the next start:\n"+
-			"  incus storage volume create %s %s%s\n  incus storage volume attach %[2]s %[3]s %[5]s %[3]s %[6]s%[7]s",
-			dir, remote+pool, volume, flags, i.Name, quoteWord(dir), api.ProjectFlag(i.Project))
 	}
 }
 
-// quoteWord quotes a text of the image for a command that the user may paste into a shell.
-func quoteWord(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
+// diskAt returns a disk other than the root disk that covers a path; nothing if there is none.
+func diskAt(i *api.Instance, name string) string {
+	for _, disk := range slices.Sorted(maps.Keys(i.ExpandedDevices)) {
+		device := i.ExpandedDevices[disk]
+		if point := path.Join("/", device["path"]); device["type"] == "disk" && point != "/" && isWithin(path.Clean(name), point) {
+			return disk
+		}
+	}
+	return ""
+}
+
+// isWithin reports whether the clean path name is dir, or is beneath it.
+func isWithin(name, dir string) bool { return strings.HasPrefix(name+"/", dir+"/") }
 
 // followConsoleLog prints the console log of an instance, and then its new output until the instance stops.
 func followConsoleLog(ctx context.Context, a *cli.App, c *client.Client, name string, tail *int) error {

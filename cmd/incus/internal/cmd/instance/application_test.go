@@ -27,8 +27,7 @@ func TestLaunchAndUpdateWarnOfAVOLUMEOnTheRootDisk(t *testing.T) {
 	updated.Metadata = api.InstanceUpdateResult{Updated: true}.Metadata()
 	s.ReplyAsync("POST /1.0/instances/c1/update", updated)
 	for _, command := range []string{"launch bb local:c1", "update local:c1"} {
-		requireNotice(t, s, command, "create local:fast c1-data1 --target m2\n"+
-			"  incus storage volume attach local:fast c1-data1 c1 c1-data1 '/data'\n")
+		requireNotice(t, s, command, "incus persist local:c1 /data\n")
 	}
 }
 
@@ -109,15 +108,30 @@ func TestUnhealthyInstanceInTheListAndInATimeout(t *testing.T) {
 	s.MustFail(t, want+"\nHint: check its state: incus info db\n", "", "wait", "db", "healthy", "--timeout", "1")
 }
 
-func TestLaunchExplainsMistakesWithVariables(t *testing.T) {
+func TestLaunchExplainsMistakesWithFlags(t *testing.T) {
 	s := clitest.WithCreatableInstance(t)
+	s.Reply("GET /1.0/profiles/default", api.Profile{})
 	dir := t.TempDir()
 	clitest.WriteFiles(t, dir, map[string]string{"app.env": "A=b\nC\n"})
-	for flag, want := range map[string]string{"-e A=b": "-c environment.NAME=VALUE", "--environment-file " + dir + "/app.env": `app.env": line 2`} {
+	for flag, want := range map[string]string{
+		"-e A=b": "-c environment.NAME=VALUE", "--environment-file " + dir + "/app.env": `app.env": line 2`,
+		"-p 80:80": "use --publish", "-v data:/data": "use --volume", "--publish 80": "Invalid port", "--volume ./a:/a": "use --file",
+		"--volume a:/": "Invalid volume", "--file a": "Invalid file", "--file /missing:/a": "no such file",
+	} {
 		s.Run("", strings.Fields("launch bb c1 "+flag)...)
 		if s.ExitCode == 0 || !strings.Contains(s.Stderr.String(), want) {
 			t.Errorf("%s: exit code %d and stderr %q", flag, s.ExitCode, &s.Stderr)
 		}
 	}
 	s.WantNoWrites(t)
+}
+
+func TestLaunchSaysWhatAnOlderServerWouldIgnore(t *testing.T) {
+	s := clitest.WithCreatableInstance(t)
+	s.Run("", "launch", "bb", "c1", "--", "serve")
+	if s.ExitCode == 0 || !strings.Contains(s.Stderr.String(), "cannot replace the command") {
+		t.Errorf("exit code %d and stderr %q", s.ExitCode, &s.Stderr)
+	}
+	s.WantNoWrites(t)
+	requireNotice(t, s, "launch bb c1 -c environment.OPT=", "these are not set: OPT")
 }

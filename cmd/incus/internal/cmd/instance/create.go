@@ -21,6 +21,7 @@ import (
 // createFlags are the flags of "incus create" and "incus launch".
 type createFlags struct {
 	config, devices, profiles         []string
+	volumes, files, ports, command    []string
 	environmentFile                   string
 	network, pool                     string
 	instanceType, target, description string
@@ -36,6 +37,9 @@ func (f *createFlags) register(a *cli.App, cmd *cobra.Command) {
 	flags.StringArrayVarP(&f.profiles, "profile", "p", nil, "Apply `PROFILE` (repeatable)")
 	flags.BoolVar(&f.noProfiles, "no-profiles", false, "Apply no profiles")
 	flags.StringVar(&f.environmentFile, "environment-file", "", "Read environment variables from `FILE`, one KEY=VALUE per line")
+	flags.StringArrayVar(&f.volumes, "volume", nil, "Attach a volume as `[POOL/]VOLUME:PATH[:ro]`, and create it if necessary (repeatable)")
+	flags.StringArrayVar(&f.files, "file", nil, "Copy a local file or directory into a volume, and mount it as `SOURCE:PATH` (repeatable)")
+	flags.StringArrayVar(&f.ports, "publish", nil, "Publish a port on the member as `[ADDRESS:]PORT:TARGET[/udp]` (repeatable)")
 	flags.StringVarP(&f.network, "network", "n", "", "Attach the instance to `NETWORK`")
 	flags.StringVarP(&f.pool, "storage", "s", "", "Create the instance in the storage `POOL`")
 	flags.StringVarP(&f.instanceType, "type", "t", "", "Instance `TYPE`, such as c2-m4 for 2 CPUs and 4 GiB of memory")
@@ -52,6 +56,7 @@ func (f *createFlags) register(a *cli.App, cmd *cobra.Command) {
 
 const createHelp = "\n\nThe image is an alias or fingerprint on the server, or on an image server, as in images:debian/13.\n" +
 	"If the instance name is omitted, the server generates one.\n" +
+	"Arguments after -- replace the CMD of an OCI image, and keep its ENTRYPOINT.\n" +
 	"If stdin is not a terminal, the configuration, devices and profiles are read from it as YAML."
 
 func createCommand(a *cli.App) *cobra.Command {
@@ -67,10 +72,18 @@ func launchCommand(a *cli.App) *cobra.Command {
 func newInstanceCommand(a *cli.App, verb, short, progressVerb string, start bool) *cobra.Command {
 	var flags createFlags
 	cmd := &cobra.Command{
-		Use: verb + " ([<remote>:]<image> | --empty) [[<remote>:]<name>]", Short: short, Long: short + "." + createHelp,
+		Use: verb + " ([<remote>:]<image> | --empty) [[<remote>:]<name>] [-- <argument>...]", Short: short, Long: short + "." + createHelp,
 		Example: "  incus " + verb + " images:debian/13 web1\n  incus " + verb + " debian/13 web1 -c limits.memory=1GiB -d root,size=10GiB\n" +
-			"  incus " + verb + " debian/13 web1 < web.yaml",
+			"  incus " + verb + " debian/13 web1 < web.yaml\n" +
+			"  incus " + verb + " docker:redis:8 cache --volume cache-data:/data -- --appendonly yes",
 		Args: func(cmd *cobra.Command, args []string) error {
+			args, _ = cutCommand(cmd, args)
+			if slices.ContainsFunc(flags.profiles, publishSyntax.MatchString) {
+				return api.Errorf(api.BadRequest, "The flag -p means --profile").WithHint("to publish a port, use --publish")
+			}
+			if cmd.Flags().Changed("verbose") && slices.ContainsFunc(args, volumeSyntax.MatchString) {
+				return api.Errorf(api.BadRequest, "The flag -v means --verbose, and takes no value").WithHint("to attach a volume, use --volume")
+			}
 			if flags.ephemeral && slices.ContainsFunc(args, func(arg string) bool { return strings.Contains(arg, "=") }) {
 				return api.Errorf(api.BadRequest, "The flag -e means --ephemeral, and takes no value").
 					WithHint("to set a variable: -c environment.NAME=VALUE")
@@ -78,6 +91,7 @@ func newInstanceCommand(a *cli.App, verb, short, progressVerb string, start bool
 			return cli.ArgsRange(0, 2)(cmd, args)
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
+			args, flags.command = cutCommand(cmd, args)
 			imageRef := ""
 			if !flags.empty {
 				if len(args) == 0 {
@@ -102,6 +116,14 @@ func newInstanceCommand(a *cli.App, verb, short, progressVerb string, start bool
 	return cmd
 }
 
+// cutCommand separates the arguments that follow "--". Before the image, "--" merely ends the flags.
+func cutCommand(cmd *cobra.Command, args []string) (own, command []string) {
+	if dash := cmd.ArgsLenAtDash(); dash > 0 {
+		return args[:dash], args[dash:]
+	}
+	return args, nil
+}
+
 // newInstance creates an instance. imageRef is empty for an empty instance, and arg holds the optional remote and name.
 func newInstance(ctx context.Context, a *cli.App, imageRef, arg, progressVerb string, start bool, flags createFlags) error {
 	c, name, err := a.Connect(arg)
@@ -122,7 +144,7 @@ func newInstance(ctx context.Context, a *cli.App, imageRef, arg, progressVerb st
 	} else {
 		a.Infof("%s %s", progressVerb, name)
 	}
-	post := api.InstancesPost{InstancePut: put, Name: name, Type: api.InstanceContainer, InstanceType: flags.instanceType, Start: start}
+	post := api.InstancesPost{InstancePut: put, Name: name, Type: api.InstanceContainer, InstanceType: flags.instanceType}
 	post.Terminal = flags.console != ""
 	if flags.vm {
 		post.Type = "virtual-machine"
@@ -130,6 +152,11 @@ func newInstance(ctx context.Context, a *cli.App, imageRef, arg, progressVerb st
 	if err := applyCreateFlags(ctx, a, c, &post.InstancePut, flags); err != nil {
 		return err
 	}
+	later, err := applyDeviceFlags(ctx, c, &post, flags)
+	if err != nil {
+		return err
+	}
+	post.Start = start && later.isEmpty()
 	sources, err := image.InstanceSources(ctx, a, c, arg, imageRef, post.Type)
 	if err != nil {
 		return err
@@ -148,6 +175,11 @@ func newInstance(ctx context.Context, a *cli.App, imageRef, arg, progressVerb st
 	if name == "" {
 		name = client.InstanceOf(op)
 		fmt.Fprintf(a.Stdout, "Instance name is: %s\n", name) // even with --quiet: the name is generated
+	}
+	if !later.isEmpty() {
+		if err := later.complete(ctx, a, c, name, start); err != nil {
+			return err
+		}
 	}
 	instance, _, err := c.Instance(ctx, name)
 	if err == nil {
@@ -210,6 +242,9 @@ func applyCreateFlags(ctx context.Context, a *cli.App, c *client.Client, put *ap
 		return err
 	}
 	maps.Copy(put.Config, values)
+	if err := applyProgramFlags(ctx, a, c, put.Config, flags.command); err != nil {
+		return err
+	}
 	put.Ephemeral = put.Ephemeral || flags.ephemeral
 	if flags.description != "" {
 		put.Description = flags.description
@@ -253,6 +288,9 @@ func overrideDevices(ctx context.Context, c *client.Client, put *api.InstancePut
 				if inherited, err = profileDevices(ctx, c, put.Profiles); err != nil {
 					return err
 				}
+			}
+			if inherited[name] == nil && key == "type" && value != "none" { // a new device, whose other options follow
+				inherited[name] = api.ConfigMap{}
 			}
 			if inherited[name] == nil {
 				return fmt.Errorf("Cannot override config for device %q: Device not found in profile devices", name)

@@ -21,7 +21,7 @@ func newInstance(changes ...string) string {
 
 func TestCreateRequestReflectsTheFlags(t *testing.T) {
 	variables := filepath.Join(t.TempDir(), "variables")
-	if err := os.WriteFile(variables, []byte("# comment\r\nexport A=\"b c\"\r\n\r\nD=\r\n"), 0o600); err != nil {
+	if err := os.WriteFile(variables, []byte("# comment\r\nexport A=\"b c\"\r\n\r\nD=e\r\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	none := []string{`"config":{}`, `"config":{}`}
@@ -42,7 +42,7 @@ func TestCreateRequestReflectsTheFlags(t *testing.T) {
 			[]string{`"config":{}`, `"config":{"user.a":"1","user.b":"2"}`, `"profiles":null`, `"profiles":["web","db"]`,
 				`"description":""`, `"description":"new"`}},
 		{"create bb c1 --environment-file " + variables, "", "Creating c1\n",
-			[]string{`"config":{}`, `"config":{"environment.A":"b c","environment.D":""}`}},
+			[]string{`"config":{}`, `"config":{"environment.A":"b c","environment.D":"e"}`}},
 		{"create bb c1 -n incusbr0 -s fast -d root,size=1GiB", "", "Creating c1\n",
 			[]string{`"devices":{}`, `"devices":{"eth0":{"name":"eth0","network":"incusbr0","type":"nic"},"root":{"path":"/","pool":"fast","size":"1GiB","type":"disk"}}`}},
 		{"create bb c1 -d root,size=1GiB -d root,user.x=1", "", "Creating c1\n",

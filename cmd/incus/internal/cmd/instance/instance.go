@@ -20,6 +20,7 @@ func NewCommands(a *cli.App) []*cobra.Command {
 		launchCommand(a),
 		listCommand(a),
 		moveCommand(a),
+		persistCommand(a),
 		rebuildCommand(a),
 		renameCommand(a),
 		shellCommand(a),

@@ -17,14 +17,15 @@ func updateCommand(a *cli.App) *cobra.Command {
 		Long: "Update an application container to a new image.\n\n" +
 			"The image is pulled while the container runs; the default is the name from which its present image came.\n" +
 			"The container is then stopped, snapshotted, and started with a new root disk. If the new version exits or\n" +
-			"does not become healthy, the former root disk is started again. Attached volumes are never rolled back.",
-		Example: "  incus update web\n  incus update db docker:postgres:17.2 --timeout 1800",
+			"does not become healthy, the former root disk is started again. Attached volumes are never rolled back.\n\n" +
+			"The update is refused if the root disk has pushed files or the application's data; see incus persist.",
+		Example: "  incus update web\n  incus update db docker:postgres:18.1 --timeout 1800",
 		Args:    cli.ArgsRange(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runUpdate(cmd.Context(), a, args, post)
 		},
 	}
-	cmd.Flags().BoolVar(&post.Discard, "discard", false, "Update even if that erases the data of a VOLUME, or leaves them unused")
+	cmd.Flags().BoolVar(&post.Discard, "discard", false, "Update even if that erases data on the root disk, or leaves a volume unused")
 	cmd.Flags().IntVar(&post.Timeout, "timeout", 600, "Seconds in which the new version must become healthy")
 	return cmd
 }
@@ -53,7 +54,8 @@ func runUpdate(ctx context.Context, a *cli.App, args []string, post api.Instance
 	if err != nil {
 		return err
 	}
-	switch result := api.UpdateResultOf(op); {
+	result := api.UpdateResultOf(op)
+	switch {
 	case !result.Updated:
 		a.Noticef("%s is up to date", name)
 		return nil
@@ -61,6 +63,9 @@ func runUpdate(ctx context.Context, a *cli.App, args []string, post api.Instance
 		a.Noticef("%s was updated; the snapshot %s has the former version", name, result.Snapshot)
 	default:
 		a.Noticef("%s was updated, but not tested, because it is stopped; the snapshot %s has the former version", name, result.Snapshot)
+	}
+	if result.Dropped != "" {
+		a.Noticef("These changes looked generated, and were not carried over: %s", result.Dropped)
 	}
 	if i, _, err := c.Instance(ctx, name); err == nil { // the new image may keep its data in another directory
 		warnAboutApplication(a, args[0], i)

@@ -1,0 +1,108 @@
+package file
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+
+	"github.com/pkg/sftp"
+
+	"incusd/client"
+)
+
+// A Session gives other commands access to the files of an instance or a custom volume.
+type Session struct{ files *sftp.Client }
+
+// OpenInstance opens the files of an instance.
+func OpenInstance(ctx context.Context, c *client.Client, name string) (Session, error) {
+	return newSession(c.Files(ctx, name))
+}
+
+// OpenVolume opens the files of a custom volume.
+func OpenVolume(ctx context.Context, c *client.Client, pool, name string) (Session, error) {
+	return newSession(c.StorageVolumeFiles(ctx, pool, name))
+}
+
+func newSession(conn io.ReadWriteCloser, err error) (Session, error) {
+	if err != nil {
+		return Session{}, err
+	}
+	files, err := sftp.NewClientPipe(conn, conn)
+	if err != nil {
+		conn.Close()
+	}
+	return Session{files}, err
+}
+
+// Close ends the session. All writes have been synced before.
+func (s Session) Close() { s.files.Close() }
+
+// Stat describes a file, and follows symbolic links.
+func (s Session) Stat(name string) (os.FileInfo, error) { return statRemote(s.files, name, true) }
+
+// Provide copies a local file or directory to target. The copies belong to root, and every user can read them.
+func (s Session) Provide(source, target string) error {
+	source, err := filepath.EvalSymlinks(source)
+	if err != nil {
+		return err
+	}
+	return filepath.WalkDir(source, func(name string, entry fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		relative, _ := filepath.Rel(source, name) // name is beneath source
+		if entry.IsDir() {
+			return mkdirAll(s.files, path.Join(target, relative), keepAttrs)
+		}
+		return s.provideFile(name, path.Join(target, relative))
+	})
+}
+
+func (s Session) provideFile(source, target string) error {
+	info, err := os.Stat(source)
+	if err != nil {
+		return err
+	}
+	if !info.Mode().IsRegular() {
+		return unsupportedTypeError(source)
+	}
+	from, err := os.Open(source)
+	if err != nil {
+		return err
+	}
+	defer from.Close()
+	o := attrs{mode: 0o644}
+	if info.Mode()&0o100 != 0 {
+		o.mode = 0o755
+	}
+	return s.write(target, from, o)
+}
+
+// CopyFrom copies a regular file of another session to the same path, with its owner and mode.
+func (s Session) CopyFrom(other Session, name string) error {
+	from, err := other.files.Open(name)
+	if err != nil {
+		return withPath(name, err)
+	}
+	defer from.Close()
+	info, err := from.Stat()
+	if err != nil {
+		return withPath(name, err)
+	}
+	stat, ok := info.Sys().(*sftp.FileStat)
+	if !ok {
+		return fmt.Errorf("the owner of %s is unknown", name)
+	}
+	return s.write(name, from, attrs{int(stat.UID), int(stat.GID), int(info.Mode().Perm())})
+}
+
+func (s Session) write(name string, from io.Reader, o attrs) error {
+	if err := mkdirAll(s.files, path.Dir(name), keepAttrs); err != nil {
+		return err
+	}
+	return writeFile(s.files, name, from, o)
+}

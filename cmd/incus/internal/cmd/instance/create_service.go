@@ -1,0 +1,201 @@
+package instance
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net/netip"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/instanceops"
+)
+
+// This file translates the parts of "incus launch" that follow "docker run" into keys and devices.
+
+var (
+	// volumeSyntax captures a host path, or a pool and a volume; the mount point; and the access.
+	volumeSyntax = regexp.MustCompile(`^(?:(/[^:]*)|(?:([^:/.~][^:/]*)/)?([^:/.~][^:/]*)):(/[^:]*)(?::(ro|rw))?$`)
+	// publishSyntax captures the address, the member's ports, the container's ports and the protocol.
+	publishSyntax = regexp.MustCompile(`^(?:([\d.]+|\[[^\]]+\]):)?(\d+(?:-\d+)?):(\d+(?:-\d+)?)(?:/(tcp|udp))?$`)
+)
+
+// parseVolume returns the disk for a value of --volume. That of a volume may lack its pool.
+func parseVolume(text string) (api.ConfigMap, error) {
+	match := volumeSyntax.FindStringSubmatch(text)
+	if match == nil || path.Clean(match[4]) == "/" {
+		return nil, api.Errorf(api.BadRequest, "Invalid volume %q", text).
+			WithHint("use [POOL/]VOLUME:/PATH[:ro], or /HOST-PATH:/PATH[:ro]; to copy local files, use --file")
+	}
+	disk := api.ConfigMap{"type": "disk", "path": path.Clean(match[4])}
+	if match[1] != "" {
+		disk["source"], disk["shift"] = match[1], "true" // otherwise its files would belong to nobody
+	} else {
+		disk["pool"], disk["source"] = match[2], match[3]
+	}
+	if match[5] == "ro" {
+		disk["readonly"] = "true"
+	}
+	return disk, nil
+}
+
+// parsePublish returns the proxy device for a value of --publish, and a name for it. The device uses NAT: behind a relay every
+// client would come from localhost, which some programs trust without a password.
+func parsePublish(text string) (name string, proxy api.ConfigMap, err error) {
+	invalid := api.Errorf(api.BadRequest, "Invalid port %q", text).WithHint("use [ADDRESS:]PORT:CONTAINER-PORT[/udp], such as 8080:80")
+	match := publishSyntax.FindStringSubmatch(text)
+	if match == nil {
+		return "", nil, invalid
+	}
+	address, protocol, target := cmp.Or(match[1], "0.0.0.0"), cmp.Or(match[4], "tcp"), "0.0.0.0"
+	ip, err := netip.ParseAddr(strings.Trim(address, "[]"))
+	if err != nil {
+		return "", nil, invalid
+	}
+	if ip.Is6() {
+		target = "[::]"
+	}
+	return protocol + "-" + match[2], api.ConfigMap{
+		"type": "proxy", "nat": "true", "listen": protocol + ":" + address + ":" + match[2], "connect": protocol + ":" + target + ":" + match[3],
+	}, nil
+}
+
+// A providedFile is a value of --file.
+type providedFile struct{ source, target string }
+
+func parseFile(text string) (providedFile, error) {
+	source, target, _ := strings.Cut(strings.TrimSuffix(text, ":ro"), ":")
+	if source == "" || !path.IsAbs(target) || strings.Contains(target, ":") || path.Clean(target) == "/" {
+		return providedFile{}, api.Errorf(api.BadRequest, "Invalid file %q", text).
+			WithHint("use LOCAL-PATH:/PATH, such as app.conf:/etc/app.conf")
+	}
+	info, err := os.Stat(source)
+	if err != nil {
+		return providedFile{}, fmt.Errorf("--file: %w", err)
+	}
+	if !info.IsDir() && strings.HasSuffix(target, "/") {
+		target += info.Name()
+	}
+	return providedFile{source, path.Clean(target)}, nil
+}
+
+// applyProgramFlags sets the command, and the variables that are empty, which as keys would merely be unset.
+func applyProgramFlags(ctx context.Context, a *cli.App, c *client.Client, config api.ConfigMap, command []string) error {
+	var empty []string
+	for _, key := range slices.Sorted(maps.Keys(config)) {
+		if name, ok := strings.CutPrefix(key, "environment."); ok && config[key] == "" {
+			empty = append(empty, name)
+		}
+	}
+	if len(empty)+len(command) == 0 {
+		return nil
+	}
+	server, _, err := c.Server(ctx)
+	if err != nil {
+		return err
+	}
+	if !slices.Contains(server.APIExtensions, "instance_oci_command") {
+		if len(command) > 0 {
+			return api.Errorf(api.NotImplemented, "The server cannot replace the command of an image").
+				WithHint("upgrade it, or set the entry point together with its arguments: -c oci.entrypoint=COMMAND")
+		}
+		a.Warnf("the server does not support empty variables, so these are not set: %s", strings.Join(empty, ", "))
+		return nil
+	}
+	if len(command) > 0 {
+		config[api.ApplicationCommandKey] = instanceops.ShellWords(command...)
+	}
+	if len(empty) > 0 {
+		config[api.ApplicationEmptyVariablesKey] = strings.Join(append(api.ParseList(config[api.ApplicationEmptyVariablesKey]), empty...), ",")
+	}
+	return nil
+}
+
+// applyDeviceFlags adds the devices of --publish and --volume to a request. It returns what has to wait for the instance.
+//
+// An existing volume is part of the request, so the server places the instance on its member.
+func applyDeviceFlags(ctx context.Context, c *client.Client, post *api.InstancesPost, flags createFlags) (later lateDisks, err error) {
+	if len(flags.ports)+len(flags.volumes)+len(flags.files) == 0 {
+		return later, nil
+	}
+	expanded, err := profileDevices(ctx, c, post.Profiles)
+	if err != nil {
+		return later, err
+	}
+	maps.Copy(expanded, post.Devices)
+	for _, text := range flags.ports {
+		name, proxy, err := parsePublish(text)
+		if err != nil {
+			return later, err
+		}
+		addDevice(post.Devices, expanded, name, proxy)
+	}
+	for _, text := range flags.files {
+		f, err := parseFile(text)
+		if err != nil {
+			return later, err
+		}
+		later.files = append(later.files, f)
+	}
+	for _, text := range flags.volumes {
+		disk, err := parseVolume(text)
+		if err != nil {
+			return later, err
+		}
+		exists := true
+		if pool, isVolume := disk["pool"]; isVolume {
+			disk["pool"] = cmp.Or(pool, rootPool(expanded))
+			volumes, err := volumesByName(ctx, c, disk["pool"])
+			if err != nil {
+				return later, err
+			}
+			_, exists = volumes[disk["source"]]
+		}
+		if exists {
+			addDevice(post.Devices, expanded, path.Base(disk["source"]), disk)
+		} else {
+			later.disks = append(later.disks, disk)
+		}
+	}
+	return later, nil
+}
+
+// lateDisks are the disks whose volumes are created after the instance, when its member is known.
+type lateDisks struct {
+	disks []api.ConfigMap
+	files []providedFile
+}
+
+func (l lateDisks) isEmpty() bool { return len(l.disks)+len(l.files) == 0 }
+
+// complete gives a new instance its disks, and starts it if asked to. It deletes an instance that would lack a disk.
+func (l lateDisks) complete(ctx context.Context, a *cli.App, c *client.Client, name string, start bool) error {
+	err := addVolumes(ctx, a, c, name, func(v *newVolumes) error {
+		for _, disk := range l.disks {
+			if err := v.addDisk(ctx, disk); err != nil {
+				return err
+			}
+		}
+		return v.provide(ctx, l.files)
+	})
+	if err != nil {
+		ctx, cancel := cleanupContext(ctx)
+		defer cancel()
+		op, refusal := c.DeleteInstance(ctx, name)
+		if left := a.Await(ctx, c, op, refusal); left != nil {
+			a.Warnf("%s lacks its volumes, and could not be deleted: %v", name, left)
+		}
+		return err
+	}
+	if !start {
+		return nil
+	}
+	return instanceops.SetState(ctx, a, c, name, api.InstanceStatePut{Action: "start"})
+}

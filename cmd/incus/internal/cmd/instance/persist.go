@@ -1,0 +1,149 @@
+package instance
+
+import (
+	"context"
+	"errors"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/cmd/file"
+	"incusd/cmd/incus/internal/instanceops"
+)
+
+// persistStartTimeout bounds the wait for the start, which copies the directories.
+const persistStartTimeout = time.Hour
+
+func persistCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use: "persist [<remote>:]<instance> <path>...", Short: "Move directories of an application container into volumes",
+		Long: "Move directories of an application container into volumes, so that updates keep them.\n\n" +
+			"Each directory gets a new volume in the pool of the root disk. Single files share one volume.\n" +
+			"A running container is stopped during the copy. A stopped one copies its directories at its next\n" +
+			"start or update.",
+		Example:           "  incus persist grafana /var/lib/grafana",
+		Args:              cli.ArgsRange(2, -1),
+		ValidArgsFunction: a.CompleteInstances(0),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, name, err := a.ConnectInstance(args[0])
+			if err != nil {
+				return err
+			}
+			return persist(cmd.Context(), a, c, name, args[1:])
+		},
+	}
+}
+
+// persist leaves the originals on the root disk, hidden by the new disks, so no failure loses a file.
+func persist(ctx context.Context, a *cli.App, c *client.Client, name string, paths []string) error {
+	i, _, err := c.Instance(ctx, name)
+	if err != nil {
+		return err
+	}
+	if err := checkPersistable(i, paths); err != nil {
+		return err
+	}
+	dirs, files, err := splitByType(ctx, c, i, paths)
+	if err != nil {
+		return err
+	}
+	stopped := false
+	err = addVolumes(ctx, a, c, name, func(v *newVolumes) error {
+		for _, dir := range dirs {
+			if err := v.addDisk(ctx, v.disk(v.unusedName(path.Base(dir)), dir)); err != nil {
+				return err
+			}
+		}
+		if instanceops.IsActive(i.StatusCode) {
+			if err := instanceops.SetState(ctx, a, c, name, api.InstanceStatePut{Action: "stop"}); err != nil {
+				return err
+			}
+			stopped = true
+		}
+		return copyFiles(ctx, c, v, files)
+	})
+	if !stopped {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), persistStartTimeout) // also after an interrupt
+	defer cancel()
+	return errors.Join(err, instanceops.SetState(ctx, a, c, name, api.InstanceStatePut{Action: "start"}))
+}
+
+func checkPersistable(i *api.Instance, paths []string) error {
+	switch {
+	case !api.IsApplication(i.Config):
+		return api.Errorf(api.BadRequest, "Instance %q is a system container, which keeps its root disk", i.Name).
+			WithHint("to add a volume, see incus storage volume attach")
+	case i.Ephemeral && instanceops.IsActive(i.StatusCode):
+		return api.Errorf(api.BadRequest, "Instance %q is ephemeral, so the stop would delete it", i.Name).
+			WithHint("set ephemeral to false with incus config edit")
+	}
+	for _, name := range paths {
+		top, _, _ := strings.Cut(path.Join("/", name)[1:], "/")
+		if !path.IsAbs(name) || slices.Contains([]string{"", "dev", "proc", "sys"}, top) {
+			return api.Errorf(api.BadRequest, "Invalid path %q", name).WithHint("use an absolute path on the root disk, such as /var/lib/app")
+		}
+		if disk := diskAt(i, name); disk != "" {
+			return api.Errorf(api.BadRequest, "%q is already on the disk %q", name, disk).WithHint("see incus config device show %s", i.Name)
+		}
+	}
+	return nil
+}
+
+// splitByType returns the directories and the regular files among paths, except those within one of the directories.
+func splitByType(ctx context.Context, c *client.Client, i *api.Instance, paths []string) (dirs, files []string, err error) {
+	root, err := file.OpenInstance(ctx, c, i.Name)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer root.Close()
+	for _, name := range slices.Sorted(slices.Values(paths)) {
+		name = path.Clean(name)
+		info, err := root.Stat(name)
+		switch {
+		case slices.ContainsFunc(slices.Concat(dirs, files), func(other string) bool { return isWithin(name, other) }):
+		case slices.Contains(api.ParseList(i.Config[api.ApplicationVolumesKey]), name): // it need not exist yet
+			dirs = append(dirs, name)
+		case err != nil:
+			return nil, nil, err
+		case info.IsDir():
+			dirs = append(dirs, name)
+		case info.Mode().IsRegular():
+			files = append(files, name)
+		default:
+			return nil, nil, api.Errorf(api.BadRequest, "%q is neither a directory nor a regular file", name).WithHint("name its directory")
+		}
+	}
+	return dirs, files, nil
+}
+
+// copyFiles copies files of the root disk into the volume for single files, and adds a disk for each.
+func copyFiles(ctx context.Context, c *client.Client, v *newVolumes, names []string) error {
+	if len(names) == 0 {
+		return nil
+	}
+	root, err := file.OpenInstance(ctx, c, v.instance.Name)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	volume, files, err := v.openFiles(ctx)
+	if err != nil {
+		return err
+	}
+	defer files.Close()
+	for _, name := range names {
+		if err := files.CopyFrom(root, name); err != nil {
+			return err
+		}
+		v.disks = append(v.disks, v.disk(volume+name, name))
+	}
+	return nil
+}

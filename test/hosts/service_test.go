@@ -1,0 +1,210 @@
+package hosts
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"incusd/internal/config/application"
+	"incusd/internal/host/fence"
+	"incusd/test/registry"
+	"incusd/test/servers"
+)
+
+// importService imports a BusyBox image whose entry script runs setup, and then serves the directory /www on a port. Its page is
+// the output of the script page. The image's CMD is "default".
+func (h *host) importService(alias, port, setup, page string, volumes ...string) {
+	h.t.Helper()
+	entry := setup + "\ntrap 'exit 0' TERM; httpd -f -h /www -p " + port + " & wait"
+	metadata, rootfs := servers.ApplicationImage(h.t, application.Config{
+		Args: []string{"sh", "-ec", entry, alias, "default"}, CommandIndex: new(4), Env: []string{"OPT=image"}, Volumes: volumes,
+	}, `for program in grep httpd mkdir rm stat wget; do ln -sf busybox rootfs/bin/$program; done
+mkdir -p rootfs/www/cgi-bin rootfs/etc/conf.d; echo image >rootfs/etc/conf.d/default.conf
+cat >rootfs/www/cgi-bin/index.cgi <<'END'
+#!/bin/sh -e
+printf 'Content-Type: text/plain\r\n\r\n'
+`+page+"\nEND\nchmod +x rootfs/www/cgi-bin/index.cgi")
+	h.incus("image", "import", metadata, rootfs, "--alias", alias)
+}
+
+// failsWith runs a script that must fail with an output that matches a pattern.
+func (h *host) failsWith(script, pattern string) string {
+	h.t.Helper()
+	return h.sh("if "+script+" 2>&1; then exit 1; fi", pattern)
+}
+
+// service is importService for an image that a page names.
+func (m *manual) service(name, port, setup, page string, volumes ...string) {
+	servers.NeedContainers(m.t)
+	m.containers = true
+	m.replace[name] = strings.ReplaceAll(name, ":", "-")
+	m.on("server1").importService(m.replace[name], port, setup, page, volumes...)
+}
+
+func TestManualApplications(t *testing.T) {
+	servers.Need(t, "mkfs.btrfs")
+	m := newManual(t, "docs/how-to/applications.md").cluster(1).bridge()
+	m.on("server1").sh("incus storage create fast btrfs size=1GiB; incus profile device set default root pool=fast", "")
+	m.replace["edit local"] = "edit fast"
+	const files = "grep -q given /etc/shop.conf; "
+	m.service("work:shop:1.0", "8080", files+"echo shop 1.0 listening on port 8080", "echo shop 1.0", "/data")
+	m.service("work:shop:1.1", "8080", files+`grep -q given /etc/license.key; test "$*" = "serve --workers 4"
+		mkdir -p /var/lib/orders; echo row >>/var/lib/orders/orders.db`, "", "/data")
+	m.service("work:shop:2.0", "8080", "exit 1", "", "/data")
+	for _, name := range []string{"shop.conf", "license.key"} {
+		m.must(os.WriteFile(filepath.Join(m.work, name), []byte("given"), 0o600))
+	}
+	m.run()
+}
+
+func TestManualDocker(t *testing.T) {
+	m := newManual(t, "docs/how-to/docker.md")
+	if err := fence.Check(); err != nil {
+		t.Skipf("the kernel cannot load the fence: %v", err)
+	}
+	servers.Need(t, "restic")
+	m.cluster(3)
+	// Like PostgreSQL 18, the database refuses a volume at its former path. A page needs all three services, and their files.
+	m.service("docker:postgres:18", "5432", `test "$*" = "postgres -c max_connections=200"; test ! -e /var/lib/postgresql/data`,
+		"cat $POSTGRES_PASSWORD_FILE", "/var/lib/postgresql")
+	for _, version := range []string{"1.0", "1.1"} {
+		page := "wget -qO- http://$DB_HOST:5432/ | grep -qf /run/secrets/db-password; echo shop " + version
+		m.service("work:shop:"+version, "8080", "", page, "/data")
+	}
+	m.service("docker:nginx:1", "80", "", "wget -qO- $(grep -o 'http://[^;]*' /etc/nginx/conf.d/default.conf)/")
+	m.must(os.WriteFile(filepath.Join(m.work, "db-password"), []byte("secret\n"), 0o600))
+
+	commands := 0
+	for _, s := range m.steps() {
+		if s.heading == "Build a stack" && s.command != "" {
+			commands++
+		}
+	}
+	if commands != 7 {
+		t.Errorf("the stack takes %d commands, and the page says seven", commands)
+	}
+	m.before["incus list"] = func() { requireStackSurvives(m) }
+	m.run()
+}
+
+// requireStackSurvives fails the database over, and then restores it from a backup.
+func requireStackSurvives(m *manual) {
+	h, client := m.on("server1"), m.on("client")
+	works := func() {
+		m.t.Helper()
+		client.await("curl -s http://192.0.2.50/", "^shop 1.1$")
+		h.await("incus exec db -- cat /var/lib/postgresql/rows", "^first$")
+	}
+	h.sh(`incus config device add db shm disk source=tmpfs: path=/dev/shm size=16MiB
+		incus exec db -- sh -c 'echo first >/var/lib/postgresql/rows'`, "")
+	h.await("incus replica sync db && incus replica sync shop && incus replica list -f csv | grep -c ,PROTECTED", "3$")
+	owner := m.on(h.sh("incus list ^db$ -f csv -c L", ""))
+	if owner == h {
+		h = m.on("server2")
+	}
+	m.powerOff(owner)
+	h.await("incus list -f csv -c sL | grep -v "+owner.name+" | grep -c RUNNING", "^3$")
+	works()
+	m.powerOn(owner)
+
+	h.incus(client.serveREST().addCommand(m.work + "/kit.txt")...)
+	h.long(`incus config set db backups.repository=offsite; incus backup create db; incus delete --force db
+		incus storage volume delete local db-data; incus storage volume delete local db-files; incus backup restore db`)
+	works()
+}
+
+func TestLaunchRunsAServiceInOneCommand(t *testing.T) {
+	one, two := twoMembers(t)
+	one.importService("app", "80", `echo "[$*] [${OPT-unset}] [$KEY]"`, "cat /data/page /etc/site/a/b")
+	in := "cd " + t.TempDir() + "; "
+	one.sh(in+`printf 'OPT=\nKEY="one\ntwo"\n' >env; umask 077; mkdir -p site/a bad; echo nested >site/a/b; mkfifo bad/pipe`, "")
+
+	t.Log("volumes, files, ports, arguments and variables")
+	one.sh(in+`incus launch app web -n br0 --target server2 --volume data:/data --file site:/etc/site --publish 8080:80 \
+		--publish 127.0.0.1:8081:80 --environment-file env -d shm,type=disk -d shm,source=tmpfs: -d shm,path=/dev/shm -- -x "it's"
+		incus exec web -- sh -c 'echo kept >/data/page'`, "")
+	one.await("incus console web --show-log", `\[-x it's\] \[\] \[one\s+two\]`)
+	one.sh(`incus exec web --user 33 -- sh -c 'stat -c %a /dev/shm; cat /etc/site/a/b; echo "[${OPT-unset}]"'`, `^1777\nnested\n\[\]$`)
+	one.await("timeout 5 busybox wget -qO- http://192.0.2.102:8080/", "^kept\nnested$")
+	two.await("timeout 5 busybox wget -qO- http://127.0.0.1:8081/", "^kept\nnested$")
+
+	t.Log("health checks without a shell")
+	one.sh("incus config set web healthcheck.interval=1s; incus exec web -- rm /bin/sh", "")
+	for _, command := range []string{"/bin/cat /data/page", `["CMD", "cat", "/data/page"]`, `["cat", "/data/page"]`} {
+		one.incus("config", "set", "web", "healthcheck.command=cat /data/page || exit 1")
+		one.await("incus info web", "without /bin/sh, write it as a list")
+		one.incus("config", "set", "web", "healthcheck.command="+command)
+		one.await("incus list web -f csv -c H", "^HEALTHY$")
+	}
+
+	t.Log("an existing volume decides the member, and a failure leaves nothing")
+	one.sh(in+`incus launch -q app second --volume local/data:/data:ro --volume "$PWD/site:/site"
+		incus list second -f csv -c L; incus exec second -- cat /data/page /site/a/b`, "server2\nkept\nnested$")
+	one.failsWith("incus launch app failed --target server1 --volume data:/data", "must be on the instance's member")
+	one.failsWith(in+"incus launch app failed --volume new:/data --file bad:/bad", "isn't a supported file type")
+	one.failsWith("incus launch app failed --volume new:/data --volume other:/data", "same path")
+	one.failsWith("incus launch app failed --publish 99999:80", "99999")
+	one.failsWith(in+"incus launch tiny failed --environment-file env", "cannot contain line breaks")
+	one.failsWith("incus profile set default 'environment.A=a\nb'", "cannot contain line breaks")
+	one.sh("incus list -f csv -c n; incus storage volume list local type=custom -f csv -c n", "^second\nweb\ndata\nweb-files$")
+}
+
+func TestUpdateLeavesNoDataBehind(t *testing.T) {
+	one, _ := twoMembers(t)
+	const setup = `echo $0 >/etc/generated.conf; mkdir -p /var/cache /var/lib/app; echo $0 >/var/cache/page
+		test $1 = default || echo $0 >>/var/lib/app/rows`
+	for _, version := range []string{"v1", "v2"} {
+		one.importService(version, "80", setup, "")
+	}
+	const launch = "incus launch -c healthcheck.tcp=80 --target server2 v1 "
+	followHint := func(name, want string) {
+		t.Helper()
+		one.incus("wait", name, "healthy")
+		pid := one.sh("incus list -f csv -c p "+name, "")
+		said := one.failsWith("incus update "+name+" v2", want)
+		one.sh("incus list -f csv -c p "+name, "^"+pid+"$")
+		one.sh(regexp.MustCompile("incus persist .*").FindString(said)+"; incus wait "+name+" healthy", "")
+		one.sh("incus update "+name+" v2 2>&1", `was updated.*\n.*not carried over: "/etc/generated.conf"$`)
+	}
+
+	t.Log("state without a VOLUME")
+	one.sh(launch+"dashboard -- stateful", "")
+	followHint("dashboard", `disk: "/var/lib/app" \("rows" looks like the application's state\)\n`)
+	one.sh("incus exec dashboard -- cat /var/lib/app/rows", "^v1\nv1\nv2$")
+	for path, want := range map[string]string{"/var/lib/app/rows": "already on the disk", "/missing": "/missing", "/": "Invalid path"} {
+		one.failsWith("incus persist dashboard "+path, want)
+	}
+
+	t.Log("pushed files, after a move and an import, and without the former image")
+	one.sh(launch+`proxy; echo running | incus file push - proxy/etc/conf.d/default.conf; incus stop --force proxy
+		echo stopped | incus file push - proxy/etc/token --uid 33 --mode 0400; incus move proxy --target server1
+		incus export proxy "$INCUS_DIR/proxy.tgz"; incus delete proxy; incus import "$INCUS_DIR/proxy.tgz"
+		incus start proxy; incus image delete v1`, "")
+	followHint("proxy", `disk: "/etc/conf.d" \("default.conf" was pushed\), "/etc/token" \("token" was pushed\)\n`)
+	one.sh("incus exec proxy -- sh -c 'cat /etc/conf.d/default.conf /etc/token; stat -c %u:%a /etc/token'", "^running\nstopped\n33:400$")
+}
+
+func TestOCIServicesAreLaunchedAndUpdatedWithOneCommandEach(t *testing.T) {
+	needDebianImages(t)
+	l := newOCILab(t)
+	for name, image := range map[string]registry.Image{
+		"postgresql": registry.PostgreSQL(t, registry.Minimal), "nginx": registry.Nginx(t, registry.Minimal),
+	} {
+		l.Push(t, name+":1", image)
+		l.Push(t, name+":2", image.With(registry.Files(t, registry.File{Name: "version", Body: "2"})))
+	}
+	h := l.firstMember("server1")
+	t.Cleanup(func() { _, _ = h.try("incus delete --force db web") })
+	const query = `incus exec db -- sh -c '/usr/lib/postgresql/*/bin/psql -U postgres -h 127.0.0.1 -Atc "$0"' `
+	h.long(`incus launch reg:postgresql:1 db --volume data:` + registry.PostgreSQLData + ` -c healthcheck.tcp=5432 \
+			-d shm,type=disk -d shm,source=tmpfs: -d shm,path=/dev/shm -- postgres -c max_connections=42
+		echo mine >"$INCUS_DIR/page"
+		incus launch reg:nginx:1 web --file "$INCUS_DIR/page:/var/www/html/page" --publish 8080:80 -c healthcheck.tcp=80
+		incus wait db healthy`)
+	h.await(query+`"CREATE TABLE orders AS SELECT 'first' AS name"`, "^SELECT 1$")
+	h.long("incus update db reg:postgresql:2; incus update web reg:nginx:2")
+	h.await(query+`"SELECT name, current_setting('max_connections') FROM orders"`, `^first\|42$`)
+	l.client.await("timeout 5 busybox wget -qO- http://192.0.2.101:8080/page", "^mine$")
+}
