@@ -36,7 +36,7 @@ func (d *diagnosis) recordsWithoutData(members []string, owner string, records [
 	}
 	d.add(api.SeverityWarning, NoData, members, fmt.Sprintf("These records%s have no data: %s", owner, listRecords(records)),
 		"unless their disk returns, restore them with `incus backup restore --missing`, or from exports with `incus storage volume import` "+
-			"and `incus import`; or delete them. See docs/how-to/cluster-backup.md")
+			"and `incus import`; or delete them. See docs/reference/restores.md, \"Records without data\"")
 }
 
 // listRecords names at most maxRecords instances and volumes.
