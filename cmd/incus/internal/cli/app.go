@@ -53,6 +53,9 @@ type App struct {
 	stale     *client.Stale   // the first response marked as stale, or nil
 	staleOnce sync.Once
 	warned    sync.Map // warnings already printed by warnUnsupported
+
+	statusMu sync.Mutex
+	status   string // the text of the status line on the terminal, or ""
 }
 
 // New returns the state for one invocation. It does not modify sys.

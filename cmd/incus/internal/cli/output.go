@@ -34,15 +34,18 @@ func (a *App) PrintYAML(object any, err error) error {
 	return table.WriteYAML(a.Stdout, object)
 }
 
-// Warnf prints a warning to stderr.
+// Warnf prints a warning to stderr, in place of the status line if there is one.
 func (a *App) Warnf(format string, args ...any) {
+	a.statusMu.Lock()
+	defer a.statusMu.Unlock()
+	a.setStatus("")
 	fmt.Fprintf(a.Stderr, "Warning: "+format+"\n", args...)
 }
 
 // warnUnsupported prints a server warning, at most once per command.
 func (a *App) warnUnsupported(text string) {
 	if _, repeated := a.warned.LoadOrStore(text, true); !repeated {
-		fmt.Fprintln(a.Stderr, "Warning:", text)
+		a.Warnf("%s", text)
 	}
 }
 

@@ -100,6 +100,16 @@ func (a *App) StatusLine() func(string) {
 			return
 		}
 		shown = text
+		a.statusMu.Lock()
+		defer a.statusMu.Unlock()
+		a.setStatus(text)
+	}
+}
+
+// setStatus overwrites the status line. The caller holds statusMu.
+func (a *App) setStatus(text string) {
+	if text != a.status {
+		a.status = text
 		fmt.Fprintf(a.stderr, "\r\x1b[K%s", table.Printable(text))
 	}
 }
