@@ -51,3 +51,34 @@ func TestManualFailover(t *testing.T) {
 	}
 	m.run()
 }
+
+func TestManualReplicas(t *testing.T) {
+	m := newManual(t, "docs/how-to/replicas.md").cluster(3).image()
+	first := m.on("server1")
+	m.before["Create a replica"] = func() {
+		// The failure domains make server3 the holder, as on the page.
+		first.sh(`incus config set cluster.offline_threshold=11
+			incus cluster set server1 -p failure_domain=a; incus cluster set server2 -p failure_domain=a
+			incus cluster set server3 -p failure_domain=b; incus launch debian/13 db --target server2`, "")
+	}
+	m.before["Promote"] = func() {
+		first.incus("replica", "sync", "db")
+		m.powerOff(m.on("server3"))
+		first.await("incus cluster list server3 -f csv -c s", "^OFFLINE$")
+	}
+	m.before["Diverged copies"] = func() { m.powerOn(m.on("server3")) }
+	m.run()
+}
+
+func TestManualExport(t *testing.T) {
+	m := newManual(t, "docs/how-to/export.md").cluster(2).bridge().image()
+	m.on("server1").sh(`incus create debian/13 web1 --target server1
+		incus storage volume create local data --target server1; incus storage volume attach local data web1 /srv`, "")
+	m.run()
+}
+
+func TestManualImages(t *testing.T) {
+	m := newManual(t, "docs/how-to/images.md").cluster(1).bridge().image()
+	m.before["Publish a container"] = func() { m.on("server1").incus("launch", "debian/13", "web1") }
+	m.run()
+}
