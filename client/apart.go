@@ -81,7 +81,7 @@ func (t *remoteTransport) send(via http.RoundTripper, req *http.Request, body io
 	if wantsMembers {
 		attempt.Header.Set(api.MembersHeader, "1")
 	}
-	resp, err := via.RoundTrip(attempt)
+	resp, err := sendOrDiscard(via, attempt)
 	if err != nil {
 		return nil, address, err
 	}

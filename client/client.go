@@ -89,13 +89,13 @@ func Unix(path string, opts Options) *Client {
 func HTTPS(address string, config *tls.Config, opts Options) *Client {
 	address = CanonicalAddress(address)
 	c := newClient(url.URL{Scheme: "https", Host: address}, address, opts)
-	c.http.Transport = &http.Transport{
+	c.http.Transport = discardingTransport{&http.Transport{
 		DialContext:         opts.dialer(),
 		TLSClientConfig:     config,
 		TLSHandshakeTimeout: dialTimeout,
 		IdleConnTimeout:     idleTimeout,
 		MaxIdleConnsPerHost: maxIdle,
-	}
+	}}
 	return c
 }
 

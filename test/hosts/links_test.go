@@ -103,6 +103,31 @@ func TestAbandonedForwardedRequestDoesNotOverwriteALaterChange(t *testing.T) {
 	hosts[1].await("incus config set user.y=1 && incus config get user.x", "^last$")
 }
 
+func TestInterruptedCommandDoesNotOverwriteALaterChange(t *testing.T) {
+	servers.Need(t, "ss")
+	t.Parallel()
+	l := newLab(t)
+	server, laptop := l.host("server", "192.0.2.101"), l.host("laptop", "192.0.2.200")
+	laptop.stop()
+	link := laptop.rewire(9000)
+	server.rewire(9000)
+	server.incus("config", "set", "core.https_address="+server.address)
+	laptop.incus("remote", "add", "prod", server.sh("incus config trust add -q laptop", ""))
+	link.maxOut.Store(3000) // the handshake passes
+	command := laptop.command(t.Context(), "incus", "config", "set", "prod:", "user.x=abandoned", "user.pad="+strings.Repeat("x", 20000))
+	l.must(laptop.launch(command))
+	const holdingSockets = "ss -Htn | awk '$3 > 4000' | wc -l"
+	laptop.await(holdingSockets, "^1$")
+	l.must(command.Process.Signal(os.Interrupt))
+	if command.Wait() == nil {
+		t.Fatal("the interrupted command has succeeded")
+	}
+	laptop.sh(holdingSockets, "^0$")
+	server.incus("config", "set", "user.x=last")
+	link.maxOut.Store(0)
+	laptop.sh("incus config get prod: user.x", "^last$")
+}
+
 func TestDoctorStillCallsAStoppedProcessHung(t *testing.T) {
 	hosts, _ := wiredLab(t, 1500, 3)
 	process := hosts[2].daemon.Process
