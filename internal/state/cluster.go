@@ -20,7 +20,8 @@ type Cluster struct {
 	// Enabled is false for a standalone server, which is a cluster of one without a name.
 	Enabled bool `json:"enabled"`
 	// BootstrapID differs even between clusters whose first members came from one disk image, which share ID and that member's
-	// ID. It survives a restore. It is empty if the cluster was bootstrapped before command version 5.
+	// ID. It survives a restore and, once a second member has joined, a repeated bootstrap. It is empty if the cluster was
+	// bootstrapped before command version 5.
 	BootstrapID string `json:"bootstrap_id,omitempty"`
 	// Certificate and Key are the PEM of the cluster's key pair; empty while standalone.
 	Certificate string `json:"certificate,omitempty"`
@@ -146,7 +147,8 @@ func applyClusterEnable(tx *transaction, b *ClusterEnable) (any, error) {
 	m.Name, m.Address = b.Name, b.Address
 	memberTable.put(tx, m)
 	c.Enabled, c.Certificate, c.Key = true, b.Certificate, b.Key
-	if tx.has(FeatureBootstrapID) {
+	hadOthers := c.NextNumber > 2 // before clustering was disabled; they may still rejoin with their data
+	if tx.has(FeatureBootstrapID) && !hadOthers {
 		c.BootstrapID = hashOf(b.Certificate, tx.now)
 	}
 	clusterTable.put(tx, &c)

@@ -62,6 +62,22 @@ func TestMemberRefusesTheTokenOfAClusterFromTheSameDiskImage(t *testing.T) {
 	})
 }
 
+func TestServerReturnsAfterTheLastMemberHasDisabledAndEnabledClustering(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := fixture.NewClusterWithPool(t, 2, fixture.Unprepared)
+		m1, m2 := c.Servers()[0], c.Servers()[1]
+		fixture.LaunchOn(m2, "c1")
+		m2.Kill()
+		fixture.Must(t, fixture.RemoveMember(c.Context(), m1, "m2", true))
+		fixture.Must(t, m1.Do(c.Context(), "PUT", "/1.0/cluster", api.ClusterPut{}, nil))
+		fixture.RequireStandalone(t, c, m1)
+		m1.MustBootstrap()
+		m2.MustStart()
+		forbidLosses(m2)
+		fixture.Must(t, m2.Join(c.Context(), fixture.ReplacementToken(m1, "m2")))
+	})
+}
+
 // The restored cluster has another ID and certificate, and no pool that could identify the server.
 func TestServerWithoutPoolsReturnsToARestoredCluster(t *testing.T) {
 	for name, inBackup := range map[string]bool{"in the backup": true, "joined after the backup": false} {
