@@ -3,6 +3,7 @@ package offsite
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -308,15 +309,16 @@ func dismissHint(x *subject) string {
 func (p *missingPlanner) chooseBackup(x *subject) {
 	from, hasDefault := x.defaultVersion()
 	_, hasProject := p.defaultPools[x.Project]
+	unreadable := p.unreadableFor(x)
 	switch {
 	case x.Problem != "":
 	case x.Cause == api.MissingUncertain:
 		x.refuse(fmt.Sprintf(`if it was lost, run "incus backup restore %s %.8s"; otherwise %s, or dismiss all with --all`,
 			argumentOf(x.Project, x.BackupSubject), x.evidence().backup.ID, dismissHint(x)),
 			"was either deleted, or lost when an earlier release removed the member %s", x.Location)
-	case p.unreadable[x.repository] != "": // its own repository may have a later backup
+	case unreadable != "":
 		x.refuse("to use the backups in another repository, add --repo NAME",
-			"is not restored, because its repository %q cannot be read", x.repository)
+			"is not restored, because the repository %q, which may have its latest backup, cannot be read", unreadable)
 	case len(x.versions) == 0:
 		refuseUnsaved(x)
 	case !hasDefault:
@@ -336,6 +338,18 @@ func (p *missingPlanner) chooseBackup(x *subject) {
 	default:
 		p.planRestore(x, from)
 	}
+}
+
+// unreadableFor returns the name of an unreadable repository that may have the latest backup of a subject; "" if there is none. The
+// backups of a volume also go to the repositories of its instances. Without any such setting, a backup may be in any repository.
+func (p *missingPlanner) unreadableFor(x *subject) string {
+	repositories := collect.Map(append([]*subject{x}, p.users[x]...), func(s *subject) string { return s.repository })
+	repositories = collect.Filter(repositories, func(name string) bool { return name != "" })
+	if len(repositories) == 0 {
+		repositories = slices.Sorted(maps.Keys(p.unreadable))
+	}
+	name, _ := collect.Find(repositories, func(name string) bool { return p.unreadable[name] != "" })
+	return name
 }
 
 func refuseUnsaved(x *subject) {

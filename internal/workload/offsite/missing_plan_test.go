@@ -55,6 +55,12 @@ func (x *subject) restoredFrom(ids ...string) *subject {
 	return x
 }
 
+// in sets the subject's backups.repository.
+func (x *subject) in(repository string) *subject {
+	x.repository = repository
+	return x
+}
+
 // at sets the hour of the restore of the subject's first origin.
 func (x *subject) at(hour int) *subject {
 	x.restoredAt = map[string]time.Time{x.origins[0]: atHour(hour)}
@@ -174,6 +180,14 @@ func TestPlanOfMissingSubjects(t *testing.T) {
 			subjects: []*subject{known(lost, "a:a", "m2")}, unreadable: map[string]string{"offsite": "unreachable"},
 			backups: []knownBackup{takenAt(1, "a:a")},
 		}, want: []string{"a!cannot be read"}},
+		{name: "a volume waits for the repository of its instance, or else for all", inv: inventory{
+			subjects: []*subject{
+				known(lost, "a:a", "m2", "v").in("down"), known(lost, "v:p/v", "m2").in(""), known(lost, "detached:p/detached", "m2").in(""),
+				known(lost, "b:b", "m2", "w"), known(lost, "w:p/w", "m2").in(""),
+			},
+			unreadable: map[string]string{"down": "unreachable"},
+			backups:    []knownBackup{takenAt(1, "a:a", "v:p/v", "detached:p/detached"), takenAt(2, "b:b", "w:p/w")},
+		}, want: []string{"w@2>m2", "b@2>m2 +w", "v!cannot be read", "detached!cannot be read", "a!cannot be read"}},
 		{name: "a project that is newer than the state", inv: inventory{
 			backups: []knownBackup{takenAt(11, "a:a").with(func(b *knownBackup) { b.Project = "new" })},
 		}, want: []string{"a!its project is newer"}},
