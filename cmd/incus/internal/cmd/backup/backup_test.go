@@ -137,6 +137,16 @@ func TestForeignBackupReplacesAnInstanceOnlyByItsID(t *testing.T) {
 	s.WantNoWrites(t)
 }
 
+func TestRestoreFromTheOriginWarnsOfAMissingLaterBackup(t *testing.T) {
+	s := withBackup(t)
+	s.Reply("GET /1.0/backup-status", []api.BackupStatus{{
+		BackupSubject: api.BackupSubject{SubjectID: "restored", Name: "web"}, Origins: []string{"w"},
+		LastBackupAt: time.Date(2026, 2, 1, 0, 0, 0, 0, time.UTC),
+	}})
+	s.System.StdinIsTerminal = true
+	requireFailure(t, s, "has recorded a later backup", "backup", "restore", "web")
+}
+
 func TestRestoreAsksOnATerminal(t *testing.T) {
 	s := withBackup(t)
 	s.Reply("GET /1.0/backup-status", []api.BackupStatus{

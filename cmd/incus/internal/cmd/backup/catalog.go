@@ -82,9 +82,12 @@ func (cat *catalog) checkComplete() error {
 	return api.Errorf(cause.Reason, "Cannot list the backups in %q: %v", name, cause).WithHint("use another repository with --repo NAME")
 }
 
-// statusOf returns the status of a subject, which is empty if the subject does not exist.
+// statusOf returns the status of a subject, or else of the one that was restored from it. The status is empty if neither exists.
 func statusOf(statuses []api.BackupStatus, subject api.BackupSubject) api.BackupStatus {
 	if n := slices.IndexFunc(statuses, func(s api.BackupStatus) bool { return s.SubjectID == subject.SubjectID }); n >= 0 {
+		return statuses[n]
+	}
+	if n := slices.IndexFunc(statuses, func(s api.BackupStatus) bool { return isOwn(s, subject) }); n >= 0 {
 		return statuses[n]
 	}
 	return api.BackupStatus{BackupSubject: subject}

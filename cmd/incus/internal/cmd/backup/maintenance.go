@@ -112,21 +112,23 @@ func (cat *catalog) withIDs(prefixes []string) ([]api.OffsiteBackup, error) {
 }
 
 // deletableOf returns the history of a name, without the backups that belong to something else: to another cluster, to an instance
-// that includes the volume, or to a subject that has another name now.
+// that includes the volume, or to a subject that has another name now. It refuses a name that an existing volume shares with another.
 func (cat *catalog) deletableOf(s selection, name string) ([]api.OffsiteBackup, error) {
 	wanted, err := s.parse(name)
 	if err != nil {
 		return nil, err
 	}
-	renamed := map[string]bool{}
-	for _, status := range cat.statuses {
-		renamed[status.SubjectID] = !sameName(status.BackupSubject, wanted)
-	}
+	ownerOf := func(v version) api.BackupSubject { return statusOf(cat.statuses, v.subject).BackupSubject }
 	own := filter(cat.history(wanted), func(v version) bool {
-		return !v.backup.Foreign && !v.isIncluded() && !renamed[v.subject.SubjectID]
+		return !v.backup.Foreign && !v.isIncluded() && sameName(ownerOf(v), wanted)
 	})
 	if len(own) == 0 {
 		return nil, api.Errorf(api.NotFound, "The %s has no backups of its own", describe("", wanted)).WithHint("see incus backup list")
+	}
+	hasSeveralOwners := slices.ContainsFunc(own, func(v version) bool { return ownerOf(v).SubjectID != ownerOf(own[0]).SubjectID })
+	if s.isVolume && hasSeveralOwners && len(namesakes(cat.statuses, wanted)) > 0 { // each member can have a volume of that name
+		return nil, api.Errorf(api.Conflict, "Several volumes have backups under the name %s", label(wanted)).
+			WithHint("delete the backups by their IDs; with --format yaml, incus backup list and incus backup status show each subject_id")
 	}
 	return backupsOf(own), nil
 }

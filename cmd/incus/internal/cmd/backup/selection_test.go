@@ -97,6 +97,24 @@ func TestOwnBackupPrecedesALaterOneOfTheOrigin(t *testing.T) {
 	}
 }
 
+func TestDeletionByNameSparesTheBackupsOfAnotherVolume(t *testing.T) {
+	cat := &catalog{backups: []api.OffsiteBackup{taken(1, "a:p/data"), taken(2, "b:p/data")}}
+	first, restored := record("a:p/data", false), record("c:p/data-m2", false)
+	restored.Origins = []string{"b"}
+	for _, statuses := range [][]api.BackupStatus{{first, record("b:p/data", false)}, {first}} {
+		cat.statuses = statuses
+		if got, err := cat.deletableOf(selection{isVolume: true}, "p/data"); !errors.Is(err, api.Conflict) {
+			t.Errorf("with %d volumes: %+v, %v", len(statuses), got, err)
+		}
+	}
+	cat.statuses = []api.BackupStatus{first, restored}
+	for name, want := range map[string]string{"p/data": "01", "p/data-m2": "02"} {
+		if got, err := cat.deletableOf(selection{isVolume: true}, name); len(got) != 1 || got[0].ID != want {
+			t.Errorf("%s: %+v, %v", name, got, err)
+		}
+	}
+}
+
 func TestAllCoversTheVolumeOfAnExcludedInstance(t *testing.T) {
 	all := subjectsOfAll([]api.BackupStatus{
 		{BackupSubject: subject("a:a"), VolumeIDs: []string{"v"}}, {BackupSubject: subject("b:b"), VolumeIDs: []string{"w"}, Excluded: true},
