@@ -346,3 +346,23 @@ func TestPlanForALostMemberWarnsOfAMissingBackup(t *testing.T) {
 		}
 	})
 }
+
+func TestVerificationCoversTheBackupThatARestoredSubjectInherits(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		b := c.backUp("web")
+		recreate := func() {
+			c.deleteInstance("web")
+			c.deleteVolume("data")
+			c.must(c.restore(b, api.OffsiteRestorePost{}))
+		}
+		recreate()
+		c.must(c.tryRestores()) // it fails if it has nothing to try
+
+		recreate() // so that no inspection has seen the subjects
+		c.must(c.Restic.Forget(c.Context(), direct, []string{b.ID}))
+		requireReason(t, c.act(api.RepositoryVerify), api.Conflict, `"web"`, `"data"`, "is missing")
+		c.backUp("web")
+		c.must(c.tryRestores())
+	})
+}

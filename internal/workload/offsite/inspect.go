@@ -89,6 +89,19 @@ func (in *inspection) histories() map[string][]*Backup {
 	return histories
 }
 
+// historyOf returns the backups that count for an existing subject: those of its origins until their restore, and then its own.
+func (in *inspection) historyOf(subject string, histories map[string][]*Backup) (history []*Backup) {
+	for _, origin := range slices.Backward(in.view.Origins(subject)) {
+		restoredAt, isBounded := in.view.RestoredAt(subject)[origin]
+		for _, b := range histories[origin] {
+			if !isBounded || !b.CreatedAt.After(restoredAt) {
+				history = append(history, b)
+			}
+		}
+	}
+	return append(history, histories[subject]...)
+}
+
 // compare sets in.defects, and returns the corrections of the outcomes of all existing subjects and of the cluster state.
 func (in *inspection) compare(r *state.BackupRepository, deleted []string) (corrections []state.BackupCorrection) {
 	histories := in.histories()
@@ -105,7 +118,7 @@ func (in *inspection) compare(r *state.BackupRepository, deleted []string) (corr
 	for _, p := range Subjects(in.view) {
 		status, _ := in.view.BackupStatus(p.ID)
 		recorded := status.In(r.Name)
-		actual := actualOutcome(recorded, histories[p.ID], deleted, isScheduled(status) && status.Repository == r.Name)
+		actual := actualOutcome(recorded, in.historyOf(p.ID, histories), deleted, isScheduled(status) && status.Repository == r.Name)
 		correct(p.ID, recorded, actual)
 		if actual.Defect != "" && !state.ExcludesBackups(p.Config) {
 			in.defects = append(in.defects, fmt.Sprintf("the %s in project %q: %s", p, p.Project, actual.Defect))

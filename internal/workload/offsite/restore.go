@@ -200,7 +200,25 @@ func (r *restore) recordOrigin(ctx context.Context, subject, origin string) erro
 		return nil
 	}
 	body := state.LineageAdd{Subject: subject, Origin: origin, BackupTime: r.backup.CreatedAt}
-	return r.cfg.ProposeWithin(ctx, storeTimeout, state.KindLineageAdd, body, nil)
+	if err := r.cfg.ProposeWithin(ctx, storeTimeout, state.KindLineageAdd, body, nil); err != nil {
+		return err
+	}
+	r.recordInherited(ctx, subject)
+	return nil
+}
+
+// recordInherited records the restored backup as the latest one of a subject that has none, so that an inspection notices if the
+// backup disappears. If that fails, the next inspection records it.
+func (r *restore) recordInherited(ctx context.Context, subject string) {
+	b := r.backup
+	if b.Foreign || b.Defect != "" {
+		return
+	}
+	correction := state.BackupCorrection{Subject: subject, Latest: state.BackupOutcome{Snapshot: b.ID, Time: b.CreatedAt, Bytes: b.Size}}
+	body := state.BackupCorrect{BackupRepositoryRef: b.repository.Ref(), Corrections: []state.BackupCorrection{correction}}
+	if err := r.cfg.ProposeWithin(ctx, storeTimeout, state.KindBackupCorrect, body, nil); err != nil {
+		r.cfg.Log.Warn("cannot record the backup of restored data", "subject", subject, "err", err)
+	}
 }
 
 // recordOverwrite returns the step that follows the overwriting of a subject with the backup of another one. If that other one still

@@ -37,17 +37,12 @@ type trial struct {
 // run tries the backups of an inspection, and records the result. It only reads meanwhile, so backups need not wait.
 func (t *trial) run(ctx context.Context, r *state.BackupRepository, in *inspection) error {
 	t.fitting = map[string]string{}
-	tried := map[string]bool{}
+	tried := in.subjectsToTry()
 	for _, b := range slices.Backward(in.backups) {
-		subjects := collect.Filter(b.contents(), func(id string) bool {
-			_, exists := t.view.SnapshotParent(id)
-			return exists && !tried[id]
-		})
-		if len(subjects) == 0 || b.Defect != "" && b.Defect != api.BackupTooLarge {
+		if len(tried[b]) == 0 {
 			continue
 		}
-		maps.Copy(tried, collect.Set(subjects))
-		if err := t.tryBackup(ctx, b, subjects); err != nil {
+		if err := t.tryBackup(ctx, b, tried[b]); err != nil {
 			return fmt.Errorf("Trial restore of backup %.8s of %q: %w", b.ID, b.Name, err) //nolint // shown to the user
 		}
 	}
@@ -77,6 +72,20 @@ func (t *trial) run(ctx context.Context, r *state.BackupRepository, in *inspecti
 	})
 }
 
+// subjectsToTry groups the existing subjects by their latest backup that has no defect, or was too large.
+func (in *inspection) subjectsToTry() map[*Backup][]state.SnapshotParent {
+	histories, subjects := in.histories(), map[*Backup][]state.SnapshotParent{}
+	for _, p := range Subjects(in.view) {
+		for _, b := range slices.Backward(in.historyOf(p.ID, histories)) {
+			if b.Defect == "" || b.Defect == api.BackupTooLarge {
+				subjects[b] = append(subjects[b], p)
+				break
+			}
+		}
+	}
+	return subjects
+}
+
 // update returns the recorded misfits with the findings of the trial.
 func (t *trial) update(recorded []state.BackupMisfit) (misfits []state.BackupMisfit) {
 	for _, m := range recorded {
@@ -92,8 +101,8 @@ func (t *trial) update(recorded []state.BackupMisfit) (misfits []state.BackupMis
 	return append(misfits, t.misfits...)
 }
 
-// tryBackup restores some of the subjects in a backup.
-func (t *trial) tryBackup(ctx context.Context, b *Backup, subjects []string) error {
+// tryBackup restores some subjects from a backup, which has each under its own ID or that of an origin.
+func (t *trial) tryBackup(ctx context.Context, b *Backup, subjects []state.SnapshotParent) error {
 	x, err := t.loadIndex(ctx, b)
 	if err != nil {
 		return err
@@ -102,7 +111,9 @@ func (t *trial) tryBackup(ctx context.Context, b *Backup, subjects []string) err
 		return t.dump(b, blockFile)(ctx, io.Discard)
 	}
 	from := &restore{Service: t.Service, backup: b, index: x, progress: t.progress, verify: true}
-	for _, id := range subjects {
+	isInBackup := func(id string) bool { return slices.Contains(b.contents(), id) }
+	for _, p := range subjects {
+		id, _ := collect.Find(append([]string{p.ID}, t.view.Origins(p.ID)...), isInBackup)
 		create := from.tree(b.Name, rootTree, x.Subvolumes)
 		if x.Instance == nil || id != b.SubjectID {
 			volume, err := x.volume(id)
@@ -111,7 +122,6 @@ func (t *trial) tryBackup(ctx context.Context, b *Backup, subjects []string) err
 			}
 			create = from.volume(volume)
 		}
-		p, _ := t.view.SnapshotParent(id)
 		from.limitsTrial = cmp.Or(t.pool, p.Pool) != p.Pool && t.view.LimitsDisk(p.Project, p.Pool)
 		if err := t.tryVolume(ctx, b, p, create); err != nil {
 			return err
