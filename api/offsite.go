@@ -112,6 +112,9 @@ type OffsiteBackup struct {
 	Added int64 `json:"added" yaml:"added"`
 	// Foreign is true if another cluster has written the backup.
 	Foreign bool `json:"foreign,omitempty" yaml:"foreign,omitempty"`
+	// Predecessor is true if the backup is from a cluster that this one was rebuilt or recovered from. Among the defaults of several
+	// repositories, such a backup yields to one of this cluster, whatever their dates.
+	Predecessor bool `json:"predecessor,omitempty" yaml:"predecessor,omitempty"`
 	// Defect says why the backup is restored only if its ID is given, and does not count for the retention. It is empty for most.
 	Defect string `json:"defect,omitempty" yaml:"defect,omitempty"`
 	// DefaultFor has the IDs of the subjects for which this is the repository's latest backup without a defect: the backup's own

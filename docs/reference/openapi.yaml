@@ -11687,6 +11687,9 @@ components:
         pool:
           description: '`pool` is empty for an instance.'
           type: string
+        predecessor:
+          description: '`predecessor` is true if the backup is from a cluster that this one was rebuilt or recovered from. Among the defaults of several repositories, such a backup yields to one of this cluster, whatever their dates.'
+          type: boolean
         project:
           type: string
         repository:

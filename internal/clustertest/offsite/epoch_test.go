@@ -68,6 +68,9 @@ func TestOldClusterThatReturnsPausesTheRepository(t *testing.T) {
 				old := c.rebuildFromKit(first.SubjectID)
 				c.resume()
 				latest := c.backUp("web")
+				if all := c.backups(c.api, "web"); first.Predecessor || !all[0].Predecessor || all[1].Predecessor {
+					t.Errorf("the old cluster lists %+v, and the rebuilt one %+v", first, all)
+				}
 
 				rebuilt := c.exchange(old)
 				requireReason(t, write(c), api.Conflict, "rebuilt or recovered")

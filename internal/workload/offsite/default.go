@@ -39,8 +39,8 @@ func inOrderTaken(backups []*Backup) []*Backup {
 // describeAll returns the backups among all snapshots of a repository, with the defects that need no further read.
 func describeAll(view *state.View, r *state.BackupRepository, snapshots []restic.Snapshot, now time.Time) []*Backup {
 	backups := parseSnapshots(snapshots)
-	origin := view.Cluster().BackupOrigin
-	epochs := map[string]epoch{origin: ownEpoch(backups, origin, writersOf(view))}
+	origin, writers := view.Cluster().BackupOrigin, writersOf(view)
+	epochs := map[string]epoch{origin: ownEpoch(backups, origin, writers)}
 	tooLarge := map[string]bool{}
 	for _, m := range r.Maintenance.Misfits {
 		tooLarge[m.Snapshot] = tooLarge[m.Snapshot] || m.Applies(view)
@@ -59,6 +59,7 @@ func describeAll(view *state.View, r *state.BackupRepository, snapshots []restic
 		}
 		b.repository, b.Repository = r, r.Name
 		b.Foreign = b.origin != origin || b.Defect == api.BackupDiverged
+		b.Predecessor = !b.Foreign && b.epoch.writer != writers[len(writers)-1]
 	}
 	return backups
 }

@@ -126,6 +126,12 @@ func TestPlanOfMissingSubjects(t *testing.T) {
 			subjects: []*subject{known(lost, "s:web", "m2").restoredFrom("o")},
 			backups:  []knownBackup{takenAt(1, "o:web"), takenAt(3, "s:web"), takenAt(4, "o:web")},
 		}, want: []string{"s@3>m2"}},
+		{name: "its own backup precedes a later one of the old cluster in another repository", inv: inventory{
+			subjects: []*subject{known(lost, "w:web", "m2")},
+			backups: []knownBackup{
+				takenAt(1, "w:web"), takenAt(2, "w:web").with(func(b *knownBackup) { b.Repository, b.Predecessor = "onsite", true }),
+			},
+		}, want: []string{"w@1>m2"}},
 		{name: "an origin that lives on counts only until the restore", inv: inventory{
 			subjects: []*subject{known(lost, "s:web", "m2").restoredFrom("o").at(2)},
 			backups:  []knownBackup{takenAt(1, "o:web").with(func(b *knownBackup) { b.DefaultFor = []string{} }), takenAt(4, "o:web")},

@@ -184,6 +184,8 @@ func choose(history []version, wanted api.BackupSubject, existing *api.BackupSta
 	subjectID := dated[len(dated)-1].subject.SubjectID
 	history = filter(history, func(v version) bool { return v.subject.SubjectID == subjectID })
 	history = prefer(history, version.isDefault) // a server of release 0.4.0 marks neither defaults nor defects
+	// An old cluster that has returned still writes to a repository that this cluster has not taken over.
+	history = prefer(history, func(v version) bool { return !v.backup.Predecessor })
 	latest := history[len(history)-1]
 	if prefix == "" && latest.backup.Defect != "" {
 		return version{}, api.Errorf(api.Conflict, "The %s has no usable backup; the latest one is %s",
