@@ -1,11 +1,14 @@
 package hosts
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
+	"incusd/test/liveness"
 	"incusd/test/seeds"
 	"incusd/test/servers"
 )
@@ -50,4 +53,13 @@ func runBackupHistory(t *testing.T, seed uint64) {
 		},
 	}
 	history.Run(seed, 1)
+
+	writers := make(map[string]liveness.Writer)
+	for _, h := range members {
+		writers[h.name] = func(_ context.Context, key, value string) error {
+			_, _, err := h.exec("", "incus", "config", "set", key+"="+value)
+			return err
+		}
+	}
+	l.must(liveness.Check(t.Context(), time.Now(), writers))
 }
