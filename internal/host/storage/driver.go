@@ -24,6 +24,12 @@ func newDrivers(h host) map[string]driver {
 	return map[string]driver{"btrfs": newBtrfsDriver(h), "dir": newDirDriver(h), "lvm": &lvmDriver{h}, "zfs": &zfsDriver{h}}
 }
 
+// FormatsVolumes reports whether the pools of a driver have Features.FormatsVolumes.
+func FormatsVolumes(driver string) bool {
+	d, ok := newDrivers(host{})[driver]
+	return ok && d.Features(Pool{Driver: driver}).FormatsVolumes
+}
+
 // A PoolDriver manages the pools of one type. The Manager serializes the calls for a pool, except those of Features,
 // CheckPresent, PoolResources and Sync.
 type PoolDriver interface {
@@ -57,6 +63,8 @@ type Features struct {
 	CachesImages bool
 	// LimitsSize is set if a file system volume cannot outgrow its size.
 	LimitsSize bool
+	// FormatsVolumes is set if each volume is a device with a file system of its own, and so always has a size.
+	FormatsVolumes bool
 	// TearsWrites is set if a snapshot can have the change time of a write in progress without all its data. A thin snapshot
 	// waits for writes, and ZFS stores each part of a write together with a new change time.
 	TearsWrites bool

@@ -45,7 +45,10 @@ func (d *lvmDriver) Available(ctx context.Context) (string, error) {
 // Features caches no images without a thin pool, where each would reserve its full size and clones would be copies.
 func (d *lvmDriver) Features(p Pool) Features {
 	thin := d.thinPool(p) != ""
-	return Features{CachesImages: thin, Preallocates: !thin, LimitsSize: true, NameKey: "lvm.vg_name", Records: new(lvmRecordVolume("records"))}
+	return Features{
+		CachesImages: thin, Preallocates: !thin, LimitsSize: true, FormatsVolumes: true,
+		NameKey: "lvm.vg_name", Records: new(lvmRecordVolume("records")),
+	}
 }
 
 // group returns the name of the volume group.

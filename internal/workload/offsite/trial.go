@@ -159,14 +159,15 @@ func (t *trial) tryVolume(ctx context.Context, b *Backup, p state.SnapshotParent
 func (t *trial) sizeInOtherPool(b *Backup, p state.SnapshotParent, pool string) string {
 	const mebibyte, overhead = 1 << 20, 512 // in MiB, for a file system of its own
 	on, ok := t.view.Pool(pool)
-	hasOwnSize := ok && (on.Type == "lvm" || on.Config["volume.size"] != "") // the default size may be too small
+	isFormatted := ok && storage.FormatsVolumes(on.Type)
+	hasDefaultSize := ok && on.Config["volume.size"] != "" // the default size may be too small
 	isLimited := p.Size > 0 && t.view.LimitsDisk(p.Project, p.Pool)
 	size := b.Size / mebibyte * 3 / 2
 	if isLimited {
 		size = inflationFactor * ((p.Size-1)/mebibyte + 1)
 	}
 	switch {
-	case hasOwnSize && (on.Type == "lvm" || !isLimited):
+	case isFormatted || hasDefaultSize && !isLimited:
 		size += overhead
 	case !isLimited:
 		return ""
