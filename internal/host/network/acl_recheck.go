@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/config/aclrule"
 )
 
@@ -73,14 +74,28 @@ func (f *forbiddenFlows) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 		slices.ContainsFunc(f.portsAt(c.to.Addr()), func(p aclPort) bool { return !f.admits(p, aclrule.Ingress, c) })
 }
 
-// portsAt returns the NICs that have the longest prefix with an address.
+// portsAt returns the NICs that have the longest prefix with an address. As in addDispatch, a NIC's route counts only on its bridge:
+// the host may have a more specific one, as for its LAN.
 func (f *forbiddenFlows) portsAt(a netip.Addr) []aclPort {
+	isOnBridge := func(p aclPort) bool {
+		return a.IsLinkLocalUnicast() || inAny(f.ruleset.desired.Networks[p.bridge].subnets(), a) || isRoutedTo(p.bridge, a)
+	}
 	for _, length := range slices.Backward(f.lengths) {
 		if prefix, err := a.Prefix(length); err == nil && f.owners[prefix] != nil {
-			return f.owners[prefix]
+			return collect.Filter(f.owners[prefix], isOnBridge)
 		}
 	}
 	return nil
+}
+
+// isRoutedTo reports whether the host sends the packets for an address to a bridge.
+func isRoutedTo(bridge string, a netip.Addr) bool {
+	link, err := find(bridge)
+	if err != nil || link == nil {
+		return false
+	}
+	routes, _ := netlink.RouteGet(a.AsSlice()) // none if the address is unreachable
+	return len(routes) > 0 && routes[0].LinkIndex == link.Attrs().Index
 }
 
 func (f *forbiddenFlows) admits(p aclPort, direction aclrule.Direction, c connection) bool {

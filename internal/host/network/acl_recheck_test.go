@@ -3,6 +3,7 @@ package network
 import (
 	"fmt"
 	"net"
+	"net/netip"
 	"testing"
 	"time"
 )
@@ -129,4 +130,21 @@ func TestConnectionToTheHostEndsWhenIsolationIsRestored(t *testing.T) {
 	s := web.connect(listener)
 	must(t, l.restoreRules(t.Context()))
 	s.require(t, false)
+}
+
+func TestRouteOfANICDoesNotJudgeTheConnectionsOfAMoreSpecificLAN(t *testing.T) {
+	l := newACLLab(t)
+	l.plug("vpn", 1, Settings{})
+	shell(t, "ip route add 10.99.0.0/16 dev "+l.bridge.Name+"; ip route add 10.99.1.0/24 dev lo")
+	t.Cleanup(func() { shell(t, "ip route delete 10.99.1.0/24 dev lo") })
+	flows := &forbiddenFlows{
+		ruleset: &aclRuleset{desired: &ACLs{}},
+		owners:  map[netip.Prefix][]aclPort{netip.MustParsePrefix("10.99.0.0/16"): {{bridge: l.bridge.Name}}},
+		lengths: []int{16},
+	}
+	for address, want := range map[string]int{"10.99.1.5": 0, "10.99.2.5": 1} {
+		if got := len(flows.portsAt(netip.MustParseAddr(address))); got != want {
+			t.Errorf("%d NICs judge %s, want %d", got, address, want)
+		}
+	}
 }
