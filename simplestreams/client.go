@@ -48,7 +48,7 @@ func NewClient(certificate string, guard Guard) (*http.Client, error) {
 	}
 	t := &http.Transport{
 		DialContext: guard.dial, TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12},
-		TLSHandshakeTimeout: 10 * time.Second, DisableKeepAlives: true,
+		TLSHandshakeTimeout: 10 * time.Second, DisableKeepAlives: true, MaxResponseHeaderBytes: 256 << 10,
 	}
 	if certificate != "" {
 		var err error

@@ -2,7 +2,6 @@ package simplestreams
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -12,6 +11,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/bounded"
 )
 
 // A File is a file of an image.
@@ -45,6 +45,27 @@ func (i *Image) Size() int64 {
 	return n
 }
 
+// entryMemory is about what a string takes as an entry of a map or slice, beside its bytes.
+const entryMemory = 96
+
+// Memory estimates the bytes that images take in memory.
+func Memory(images ...*Image) int64 {
+	n := 0
+	for _, i := range images {
+		n += 4*entryMemory + len(i.Fingerprint)
+		for key, value := range i.Properties {
+			n += entryMemory + len(key) + len(value)
+		}
+		for _, f := range i.Files {
+			n += entryMemory + len(f.Path) + len(f.SHA256)
+		}
+		for _, alias := range i.Aliases {
+			n += entryMemory + len(alias)
+		}
+	}
+	return int64(n)
+}
+
 type index struct {
 	Index map[string]struct {
 		DataType string   `json:"datatype"`
@@ -56,7 +77,7 @@ type index struct {
 // lists returns the paths of the lists of images that an index names.
 func lists(data []byte) ([]string, error) {
 	var file index
-	if err := json.Unmarshal(data, &file); err != nil {
+	if err := bounded.Unmarshal(data, &file, MaxListMemory); err != nil {
 		return nil, fmt.Errorf("parse the index: %w", err)
 	}
 	var paths []string
@@ -102,21 +123,32 @@ type item struct {
 type candidate struct {
 	*Image
 	serial, kind string
-	names        []string
+	aliases      string // separated by commas
 }
 
 // Parse returns the images of containers in lists of products. Images that it does not understand are left out.
 func Parse(files ...[]byte) ([]*Image, error) {
 	var all []candidate
+	var memory int64
 	for _, data := range files {
 		var file struct {
 			Products map[string]product `json:"products"`
 		}
-		if err := json.Unmarshal(data, &file); err != nil {
+		if err := bounded.Unmarshal(data, &file, MaxListMemory); err != nil {
 			return nil, fmt.Errorf("parse the image list: %w", err)
 		}
 		for _, key := range slices.Sorted(maps.Keys(file.Products)) {
-			all = append(all, file.Products[key].images()...)
+			for c := range file.Products[key].images {
+				// Each version repeats the texts of its product, so the images can be much larger than the list.
+				memory += Memory(c.Image) + int64(len(c.aliases)) + entryMemory*int64(strings.Count(c.aliases, ","))
+				if memory > MaxImagesMemory {
+					return nil, fmt.Errorf("its images take more than %d MiB of memory", MaxImagesMemory>>20)
+				}
+				if c.isValid() {
+					maps.DeleteFunc(c.Properties, func(_, value string) bool { return value == "" })
+					all = append(all, c)
+				}
+			}
 		}
 	}
 	slices.SortStableFunc(all, func(a, b candidate) int {
@@ -127,10 +159,11 @@ func Parse(files ...[]byte) ([]*Image, error) {
 	taken := map[string]bool{}
 	out := make([]*Image, 0, len(all))
 	for _, c := range all {
-		for _, name := range c.names {
-			if of := name + " " + c.Listed; !taken[of] {
+		for name := range strings.SplitSeq(c.aliases, ",") {
+			name = strings.TrimSpace(name)
+			if of := name + " " + c.Listed; name != "" && !taken[of] {
 				taken[of] = true
-				c.Aliases = append(c.Aliases, name)
+				c.Aliases = append(c.Aliases, strings.Clone(name))
 			}
 		}
 		out = append(out, c.Image)
@@ -138,19 +171,11 @@ func Parse(files ...[]byte) ([]*Image, error) {
 	return out, nil
 }
 
-func (p product) images() []candidate {
+func (p product) images(yield func(candidate) bool) {
 	arch, ok := api.Architecture(p.Arch)
 	if !ok {
-		return nil
+		return
 	}
-	var names []string
-	for name := range strings.SplitSeq(p.Aliases, ",") {
-		name = strings.TrimSpace(name)
-		if name != "" {
-			names = append(names, name)
-		}
-	}
-	var out []candidate
 	for serial, v := range p.Versions {
 		created, err := time.Parse("20060102", serial[:min(8, len(serial))])
 		if err != nil {
@@ -166,18 +191,22 @@ func (p product) images() []candidate {
 				i.Fingerprint = v.fingerprint(kind)
 			}
 			i.Properties = p.properties(serial, v.Label, kind)
-			if !isHash(i.Fingerprint) || slices.ContainsFunc(files, func(f File) bool { return !isHash(f.SHA256) || f.Path == "" }) {
-				continue
+			if !yield(candidate{Image: i, serial: serial, kind: kind, aliases: p.Aliases}) {
+				return
 			}
-			out = append(out, candidate{Image: i, serial: serial, kind: kind, names: names})
 		}
 	}
-	return out
+}
+
+func (c candidate) isValid() bool {
+	return isHash(c.Fingerprint) && !slices.ContainsFunc(c.Files, func(f File) bool { return !isHash(f.SHA256) || f.Path == "" })
 }
 
 // files returns the files of each image of a version, by the type of the root file system.
 func (v version) files() map[string][]File {
 	out := map[string][]File{}
+	meta, hasMetadata := v.metadata()
+	metadata := File{cleanPath(meta.Path), meta.SHA256, meta.Size}
 	for _, i := range v.Items {
 		file := File{cleanPath(i.Path), i.SHA256, i.Size}
 		switch i.Type {
@@ -186,8 +215,8 @@ func (v version) files() map[string][]File {
 				out["tar.gz"] = []File{file}
 			}
 		case "squashfs", "root.tar.xz":
-			if meta, ok := v.metadata(); ok {
-				out[i.Type] = []File{{cleanPath(meta.Path), meta.SHA256, meta.Size}, file}
+			if hasMetadata {
+				out[i.Type] = []File{metadata, file}
 			}
 		}
 	}
@@ -225,7 +254,6 @@ func (p product) properties(serial, label, kind string) map[string]string {
 	for key, value := range p.Requirements {
 		out["requirements."+key] = fmt.Sprint(value)
 	}
-	maps.DeleteFunc(out, func(_, value string) bool { return value == "" })
 	return out
 }
 

@@ -14,8 +14,15 @@ import (
 	"incusd/api"
 )
 
-// maxList limits an index or a list, in bytes. That of the public server has some MiB.
-const maxList = 128 << 20
+// Limits of one server, in bytes. The list of the public server has some MiB.
+const (
+	// MaxLists limits its index, and its lists together.
+	MaxLists = 32 << 20
+	// MaxListMemory limits the memory for decoding one of these files.
+	MaxListMemory = 128 << 20
+	// MaxImagesMemory limits the Memory of its images.
+	MaxImagesMemory = 48 << 20
+)
 
 // A Server is an image server.
 type Server struct {
@@ -36,7 +43,7 @@ func New(server string, client *http.Client, agent string) (*Server, error) {
 
 // Images returns the images that the server lists.
 func (s *Server) Images(ctx context.Context) ([]*Image, error) {
-	data, err := s.read(ctx, "streams/v1/index.json")
+	data, err := s.read(ctx, "streams/v1/index.json", MaxLists)
 	if err != nil {
 		return nil, err
 	}
@@ -48,11 +55,13 @@ func (s *Server) Images(ctx context.Context) ([]*Image, error) {
 		return nil, s.failed(errors.New("its index contains no image list"))
 	}
 	var files [][]byte
+	room := MaxLists
 	for _, path := range paths {
-		if data, err = s.read(ctx, path); err != nil {
+		if data, err = s.read(ctx, path, room); err != nil {
 			return nil, err
 		}
 		files = append(files, data)
+		room -= max(len(data), 64<<10) // which also bounds the number of requests
 	}
 	images, err := Parse(files...)
 	if err != nil {
@@ -75,7 +84,7 @@ func (s *Server) failed(err error) error {
 	return failure.WithHint("check the address of the image server, or try again later")
 }
 
-func (s *Server) read(ctx context.Context, path string) ([]byte, error) {
+func (s *Server) read(ctx context.Context, path string, room int) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
 	body, err := s.open(ctx, path)
@@ -83,9 +92,9 @@ func (s *Server) read(ctx context.Context, path string) ([]byte, error) {
 		return nil, err
 	}
 	defer body.Close()
-	data, err := io.ReadAll(io.LimitReader(body, maxList+1))
-	if err == nil && len(data) > maxList {
-		err = fmt.Errorf("%s is larger than %d bytes", path, maxList)
+	data, err := io.ReadAll(io.LimitReader(body, int64(room)+1))
+	if err == nil && len(data) > room {
+		err = fmt.Errorf("its lists are larger than %d MiB", MaxLists>>20)
 	}
 	if err != nil {
 		return nil, s.failed(err)

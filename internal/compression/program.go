@@ -1,7 +1,6 @@
 package compression
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -44,15 +43,11 @@ func (p Program) Output(ctx context.Context, stdin io.Reader, args ...string) (i
 	return o, nil
 }
 
-func (p Program) filter(args ...string) func(context.Context, io.Reader) (io.ReadCloser, error) {
-	return func(ctx context.Context, r io.Reader) (io.ReadCloser, error) { return p.Output(ctx, r, args...) }
-}
-
 type output struct {
 	cmd    *exec.Cmd
 	cancel context.CancelFunc
 	stdout io.Reader
-	stderr bytes.Buffer
+	stderr Messages
 	// end is what Read returns after the program has exited.
 	end error
 }
@@ -107,3 +102,13 @@ func (in input) Close() error {
 	in.PipeWriter.Close()
 	return <-in.exited
 }
+
+// Messages keeps the first MiB of a program's error output, whose length an archive may control.
+type Messages struct{ text []byte }
+
+func (m *Messages) Write(p []byte) (int, error) {
+	m.text = append(m.text, p[:min(len(p), 1<<20-len(m.text))]...)
+	return len(p), nil
+}
+
+func (m *Messages) String() string { return string(m.text) }

@@ -54,7 +54,8 @@ var allowed = map[string][]string{
 	"yamltext":      {},
 	"hostaddr":      {},
 	"buildinfo":     {},
-	"simplestreams": {"api"},
+	"bounded":       {},
+	"simplestreams": {"api", "bounded"},
 
 	// The command line's side: it knows the daemon by the wire only.
 	"cmd/incus": inCLI("cmd/root", "cli"),
@@ -135,6 +136,7 @@ var allowed = map[string][]string{
 	"test/loopback":              {},
 	"test/liveness":              {"internal/wait"},
 	"test/memory":                {},
+	"test/overload":              {},
 	"test/ownnet":                {},
 	"test/webdriver":             {},
 	"test/openapi":               {"api"},
@@ -201,7 +203,7 @@ var libraries = map[string][]string{
 	"go.etcd.io/bbolt":               {"internal/localstore", "internal/raftstore"},
 	"go.yaml.in/yaml/v3":             {"api", "yamltext", cli + "conf", cli + "document", "test/openapi"},
 	"golang.org/x/crypto":            {"internal/trust", cli + "cmd/file", "test/registry"},
-	"golang.org/x/sync":              {"internal/api", "internal/workload/catalog", "internal/workload/instances"},
+	"golang.org/x/sync":              {"internal/allowance", "internal/api", "internal/workload/catalog", "internal/workload/instances"},
 	"golang.org/x/sys":               {"hostaddr", "pathmtu", "internal/server/listen", "internal/host/fence", "internal/host/linkcache", "internal/host/pidfd", "internal/workload/guard", "internal/host/proxy", "internal/host/proxy/relay", "internal/host/firewall", "internal/workload/forwards", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/host/archive", "internal/host/restic", "internal/durable", "internal/workload/images", "internal/workload/instances/spec", "internal/host/network", "internal/raftstore", "internal/host/hardware", "internal/host/runtime", "internal/host/runtime/consolelog", "internal/host/runtime/inside", "internal/host/storage", "internal/host/storage/compare", "internal/host/storage/delta", "test/bench", "test/ownnet", "test/powerloss"},
 	"golang.org/x/term":              {cli + "cli", "cmd/incusd"},
 	"golang.org/x/time":              {"internal/host/proxy/relay", cli + "session", "internal/api"},

@@ -25,11 +25,11 @@ var layers = [][]string{
 	{"config"},
 	{"resolve"},
 	{"compression", "durable", "failpoint", "lock", "wait"},
-	{"collect"},
+	{"allowance", "collect"},
 }
 
 // sharedWithClient are the packages outside internal that the daemon may import.
-var sharedWithClient = []string{"api", "buildinfo", "endorsement", "hostaddr", "pathmtu", "simplestreams", "yamltext"}
+var sharedWithClient = []string{"api", "bounded", "buildinfo", "endorsement", "hostaddr", "pathmtu", "simplestreams", "yamltext"}
 
 // exceptions are the imports that the layers would forbid.
 var exceptions = map[string][]string{

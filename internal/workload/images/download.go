@@ -40,6 +40,31 @@ type remoteFile struct {
 	label       string
 	// mayBeForm is true if the server may answer with a form that has two files. Then the download fails with a formError.
 	mayBeForm bool
+	// owner is the prefix of the incomplete file's name, if that file belongs to one project.
+	owner string
+}
+
+func (f remoteFile) partialName() string { return f.owner + f.sha256 }
+
+// claimPartial makes files those of a project, and removes the project's other incomplete downloads, each of which may be as large as
+// its quota. No other download of the project may be running.
+func (s *Service) claimPartial(project string, files []remoteFile) error {
+	owner := fmt.Sprintf("%.8x-", sha256.Sum256([]byte(project)))
+	wanted := map[string]bool{}
+	for n := range files {
+		files[n].owner = owner
+		wanted[files[n].partialName()] = true
+	}
+	entries, err := os.ReadDir(filepath.Join(s.cfg.Dir, partial))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), owner) && !wanted[e.Name()] {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(s.cfg.Dir, partial, e.Name())))
+		}
+	}
+	return err
 }
 
 // errStale reports that a server's index lists a file that it does not have.
@@ -52,7 +77,7 @@ func (s *Service) download(ctx context.Context, client *http.Client, file remote
 	if err := os.MkdirAll(filepath.Join(s.cfg.Dir, partial), 0o700); err != nil {
 		return "", err
 	}
-	at := filepath.Join(s.cfg.Dir, partial, file.sha256)
+	at := filepath.Join(s.cfg.Dir, partial, file.partialName())
 	return at, s.downloadTo(ctx, client, at, file, limit, progress)
 }
 
@@ -221,6 +246,9 @@ func copyLimited(dir string, out io.Writer, body io.Reader, limit int64) (n int6
 		step := max(reserve/16, 64<<10)
 		if room < reserve+step {
 			return n, fmt.Errorf("%d bytes are reserved for the database: %w", reserve, syscall.ENOSPC)
+		}
+		if left := max(limit-n, 0); left < step {
+			step = left + 1
 		}
 		part, err := io.CopyN(out, body, step)
 		n += part

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/bounded"
 	"incusd/internal/state"
 )
 
@@ -88,10 +89,12 @@ func (s *Service) queryIncus(ctx context.Context, client *http.Client, at *url.U
 	if answer.StatusCode == http.StatusNotFound {
 		return api.Errorf(api.NotFound, "not found")
 	}
-	if err = json.Unmarshal(data, &envelope); err == nil && answer.StatusCode == http.StatusOK {
-		err = json.Unmarshal(envelope.Metadata, object)
+	if err = bounded.Unmarshal(data, &envelope, bounded.Small); err == nil && answer.StatusCode == http.StatusOK {
+		err = bounded.Unmarshal(envelope.Metadata, object, bounded.Small)
 	}
 	switch {
+	case errors.As(err, new(*bounded.LimitError)):
+		return broken(place, err)
 	case err != nil:
 		return broken(place, errors.New("not an Incus server"))
 	case answer.StatusCode != http.StatusOK:

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/wait"
+	"incusd/internal/workload/images/oci"
 	"incusd/yamltext"
 )
 
@@ -76,13 +78,17 @@ func readMetadata(ctx context.Context, file io.Reader, unified bool) (*Metadata,
 	}
 	defer in.Close()
 	var found *Metadata
-	hasRoot := !unified
-	for t := tar.NewReader(in); found == nil || !hasRoot; {
+	hasRoot, isArchive := !unified, false
+	for t := tar.NewReader(wait.Reader(ctx, in)); found == nil || !hasRoot; {
 		head, err := t.Next()
 		switch {
+		case errors.Is(err, io.EOF) && found == nil && isArchive:
+			return nil, archiveError{api.Errorf(api.BadRequest, "The file is a Docker or OCI archive, which can only be uploaded").
+				WithHint("download it, and run incus image import FILE")}
 		case errors.Is(err, io.EOF) && found == nil:
 			return nil, api.Errorf(api.BadRequest, "Metadata tarball is missing metadata.yaml").
-				WithHint("the first file of an image must be a tar archive with metadata.yaml at its top level")
+				WithHint("the first file of an image must be a tar archive with metadata.yaml at its top level, " +
+					"or come from docker save, not from docker export")
 		case errors.Is(err, io.EOF):
 			return nil, api.Errorf(api.BadRequest, "The image has no root file system").
 				WithHint("a unified image needs a rootfs directory beside metadata.yaml; for a split image, specify both files")
@@ -94,6 +100,9 @@ func readMetadata(ctx context.Context, file io.Reader, unified bool) (*Metadata,
 		name, _ := inside(head.Name)
 		if name == rootfs || strings.HasPrefix(name, rootfs+"/") {
 			hasRoot = true
+		}
+		if unified && oci.IsArchiveIndex(name) {
+			isArchive = true
 		}
 		if name != metadataFile || head.Typeflag != tar.TypeReg {
 			continue

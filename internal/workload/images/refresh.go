@@ -42,19 +42,23 @@ func (s *Service) refresh(ctx context.Context, view *raftstore.View, old *state.
 	if err != nil {
 		return false, err
 	}
+	if !fresh {
+		from.payer = "" // automatic updates run one at a time, and must not wait for the transfers of one project
+	}
+	ctx = s.chargedTo(ctx, from.payer)
 	found, err := s.offerOf(ctx, client, from, fresh)
 	if err != nil || found.is(old) {
 		return false, err
 	}
+	if from.PublicOnly {
+		found.server = from.Server
+	}
 	defer s.audience.Add(found.key(), progress)()
-	unlock, err := s.locks.LockContext(ctx, "download "+found.key())
+	view, end, err := s.beginDownload(ctx, from.payer, old.Project, found, progress)
 	if err != nil {
 		return false, err
 	}
-	defer unlock()
-	if view, err = s.cfg.Store.Read(ctx); err != nil {
-		return false, err
-	}
+	defer end()
 	replace := func(next *state.Image) error {
 		body := state.ImageReplace{Project: old.Project, Fingerprint: old.Fingerprint, Image: *next, MemberID: s.cfg.Store.ID()}
 		return s.cfg.Propose(ctx, state.KindImageReplace, body, by)

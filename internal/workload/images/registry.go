@@ -24,6 +24,9 @@ import (
 // itself counts the compressed image.
 const ExpansionFactor = 10
 
+// expanded returns the limit of the decompressed layers under a remaining quota.
+func expanded(quota int64) int64 { return min(ExpansionFactor*min(quota, oci.MaxSize), oci.MaxSize) }
+
 // A registrySource is the part of a Source that only an OCI registry has. It is never stored.
 type registrySource struct {
 	ref   oci.Reference
@@ -52,12 +55,13 @@ func checkApplications(view *raftstore.View) error {
 		WithHint("upgrade the members that incus cluster doctor reports, then try again")
 }
 
-// prepare completes the source of an image in a registry, and returns other sources unchanged. It removes the credentials from
-// the URL, so that the source can be stored and logged. Without any, it takes those of the project.
+// prepare completes the source of an image in a registry, and only sets the payer of other sources. It removes the credentials
+// from the URL, so that the source can be stored and logged. Without any, it takes those of the project.
 //
 // The client chooses the certificate of a source, and must not learn the project's password. So a source with a certificate gets
 // that password only if the project has the same certificate.
 func prepare(view *raftstore.View, project string, from Source, architectures []string) (Source, error) {
+	from.payer = project
 	if from.Protocol != protocolOCI {
 		return from, nil
 	}
@@ -111,7 +115,8 @@ func (s *Service) checkUpdatable(ctx context.Context, view *raftstore.View, proj
 	}
 	client, err := s.httpClient(view, project, update)
 	if err == nil {
-		_, err = s.registered(ctx, client, update.registry)
+		update.payer = from.payer
+		_, err = s.offerOf(ctx, client, update, true)
 	}
 	if err != nil {
 		return api.Errorf(api.AsError(err).Reason, "The image cannot be updated automatically: %v", err).
@@ -207,7 +212,7 @@ func (s *Service) convert(ctx context.Context, m *manifest, limit int64, progres
 		return nil, err
 	}
 	defer scratch.Discard()
-	root, err := oci.NewRootFS(filepath.Join(scratch.dir, rootfs), ExpansionFactor*min(limit, oci.MaxSize), keepReserve(scratch.dir))
+	root, err := oci.NewRootFS(filepath.Join(scratch.dir, rootfs), expanded(limit), keepReserve(scratch.dir))
 	if err != nil {
 		return nil, err
 	}
@@ -224,7 +229,7 @@ func (s *Service) convert(ctx context.Context, m *manifest, limit int64, progres
 func (s *Service) applyLayer(
 	ctx context.Context, c *oci.Client, root *oci.RootFS, l oci.Layer, at, label string, progress func(string),
 ) error {
-	file := remoteFile{url: l.URL, sha256: l.SHA256, size: l.Size, label: "Retrieving " + label}
+	file := remoteFile{url: l.Location, sha256: l.SHA256, size: l.Size, label: "Retrieving " + label}
 	if err := s.downloadTo(ctx, c.HTTP, at, file, oci.MaxSize, progress); err != nil {
 		return err
 	}

@@ -127,6 +127,18 @@ func TestLayersAreAppliedInOrder(t *testing.T) {
 	}
 }
 
+func TestMetadataOfAufsServesOnlyItsHardLinks(t *testing.T) {
+	m, r := withRegistry(t)
+	r.Push(t, "app:latest", version(t, "one").With(registry.Files(t,
+		registry.File{Name: ".wh..wh.aufs"}, registry.Dir(".wh..wh.orph/"), registry.Dir("./.wh..wh.plnk/"),
+		registry.File{Name: ".wh..wh.plnk/12.34", Body: "linked"}, registry.HardLink("program", ".wh..wh.plnk/12.34"))))
+	files := m.mustUnpack(m.mustResolve("default", inRegistry(r, "app")))
+	maps.DeleteFunc(files, func(name, _ string) bool { return !strings.HasPrefix(name, "rootfs/") })
+	if diff := cmp.Diff(map[string]string{"rootfs/version": "one", "rootfs/program": "linked"}, files); diff != "" {
+		t.Error(diff)
+	}
+}
+
 func TestConfigurationBecomesConfigJSON(t *testing.T) {
 	m, r := withRegistry(t)
 	accounts := registry.Files(t, registry.Symlink("etc/passwd", "/usr/passwd"),
@@ -512,7 +524,11 @@ func TestBadAnswersOfARegistryAreRefused(t *testing.T) {
 		{"app:1", "/manifests/", send(strings.Repeat(" ", oci.MaxManifest+1)), "larger than 4 MiB"},
 		{"app:1", "/manifests/", redirect(""), "too many redirects"},
 		{"app:1", "/blobs/", redirect(plain.URL), "only HTTPS"},
-		{"app:1", "/token", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTooManyRequests) }, "429 Too Many Requests"},
+		{"app:1", "/token", func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Retry-After", "3600")
+			w.WriteHeader(http.StatusTooManyRequests)
+		}, "429 Too Many Requests"},
+		{"app:1", "/manifests/", send(`{"manifests":[` + strings.Repeat("{},", 100_000) + `{}]}`), "MiB of memory"},
 	} {
 		r.SetTamper(func(w http.ResponseWriter, r *http.Request, _ []byte) bool {
 			matches := strings.Contains(r.URL.Path, c.path)

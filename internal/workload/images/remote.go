@@ -38,6 +38,8 @@ type Source struct {
 	Project, Secret string
 
 	registry registrySource // set by prepare
+	// payer is the project whose allowances the download uses. It is empty for automatic updates.
+	payer string
 }
 
 // FromURL names the image that a web server offers at a URL.
@@ -54,6 +56,9 @@ type offer struct {
 	files []remoteFile
 	// manifest is set instead of all other fields if the server is an OCI registry.
 	manifest *manifest
+	// server is set for a restricted client. Its server could otherwise offer the fingerprint of a popular image, and send it so slowly
+	// that the downloads of other projects wait.
+	server string
 }
 
 // key identifies the offered image among the running downloads.
@@ -61,7 +66,7 @@ func (o *offer) key() string {
 	if o.manifest != nil {
 		return o.manifest.ref.String() + " " + o.manifest.digest
 	}
-	return o.fingerprint
+	return o.fingerprint + o.server
 }
 
 // is reports whether a row is that of the offered image.
@@ -79,9 +84,15 @@ func (o *offer) in(view *raftstore.View, project string) (*state.Image, bool) {
 
 // offerOf finds an image on its server. Unless fresh is set, the server's list may be an hour old.
 func (s *Service) offerOf(ctx context.Context, client *http.Client, from Source, fresh bool) (*offer, error) {
-	switch from.Protocol {
-	case protocolStreams:
+	if from.Protocol == protocolStreams {
 		return s.streamed(ctx, client, from, fresh)
+	}
+	release, err := s.allowances.lookups.Take(ctx, from.payer, 1, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	switch from.Protocol {
 	case protocolDirect:
 		return s.linked(ctx, client, from)
 	case protocolIncus, "", "lxd":
@@ -104,6 +115,7 @@ func (s *Service) Download(ctx context.Context, from Source, w Wanted, by *api.E
 	if from, err = prepare(view, w.Project, from, s.cfg.Architectures); err != nil {
 		return nil, err
 	}
+	ctx = s.chargedTo(ctx, from.payer)
 	from.PublicOnly = view.IsLimited(by)
 	client, err := s.httpClient(view, w.Project, from)
 	if err != nil {
@@ -142,6 +154,9 @@ func (s *Service) downloadFrom(ctx context.Context, client *http.Client, from So
 		}
 		return nil, err
 	}
+	if from.PublicOnly {
+		found.server = from.Server
+	}
 	if w.AutoUpdate {
 		if err := s.checkUpdatable(ctx, s.cfg.Store.Local(), w.Project, from); err != nil {
 			return nil, err
@@ -149,15 +164,11 @@ func (s *Service) downloadFrom(ctx context.Context, client *http.Client, from So
 	}
 	// Concurrent callers wait, receive the progress, and then find the image.
 	defer s.audience.Add(found.key(), progress)()
-	unlock, err := s.locks.LockContext(ctx, "download "+found.key())
+	view, end, err := s.beginDownload(ctx, from.payer, w.Project, found, progress)
 	if err != nil {
 		return nil, err
 	}
-	defer unlock()
-	view, err := s.cfg.Store.Read(ctx)
-	if err != nil {
-		return nil, err
-	}
+	defer end()
 	row, ok := found.in(view, w.Project)
 	if ok && !lacksFiles(view, row) {
 		return row, s.claim(ctx, row, w, by)
@@ -190,6 +201,48 @@ func (s *Service) downloadFrom(ctx context.Context, client *http.Client, from So
 		err = api.Errorf(api.NotFound, "Image not found").WithHint("it was deleted meanwhile")
 	}
 	return row, err
+}
+
+// beginDownload blocks until the payer may download an image into a project, or the project has that image. It returns the state
+// at that time.
+//
+// A payer's requests for one image take one place together. The lock that all payers share comes last, so that none holds it while
+// it waits for its own allowance.
+func (s *Service) beginDownload(
+	ctx context.Context, payer, project string, found *offer, progress func(string),
+) (view *raftstore.View, end func(), err error) {
+	unlockOwn, err := s.locks.LockContext(ctx, "request "+payer+" "+found.key())
+	if err != nil {
+		return nil, nil, err
+	}
+	if view, err = s.cfg.Store.Read(ctx); err != nil {
+		unlockOwn()
+		return nil, nil, err
+	}
+	if row, ok := found.in(view, project); ok && !lacksFiles(view, row) {
+		return view, unlockOwn, nil
+	}
+	release, err := s.admit(ctx, payer, progress)
+	if err != nil {
+		unlockOwn()
+		return nil, nil, err
+	}
+	unlock, err := s.locks.LockContext(ctx, "download "+found.key())
+	if err != nil {
+		release()
+		unlockOwn()
+		return nil, nil, err
+	}
+	end = func() {
+		unlock()
+		release()
+		unlockOwn()
+	}
+	if view, err = s.cfg.Store.Read(ctx); err != nil {
+		end()
+		return nil, nil, err
+	}
+	return view, end, nil
 }
 
 // wanted merges the request's options with the server's description of the image.
@@ -290,6 +343,11 @@ func (s *Service) filesOf(ctx context.Context, view *raftstore.View, client *htt
 		}
 		s.cfg.Log.Warn("no member can provide the image; downloading it again", "fingerprint", found.fingerprint, "err", err)
 	}
+	if isConfined(view, from.payer) {
+		if err := s.claimPartial(from.payer, found.files); err != nil {
+			return nil, err
+		}
+	}
 	return s.downloadFiles(ctx, client, found, limit, tell)
 }
 
@@ -387,7 +445,7 @@ func mayShare(view *raftstore.View, from Source, fingerprint string) bool {
 }
 
 func (s *Service) downloadInto(ctx context.Context, client *http.Client, u *Upload, name string, file remoteFile, limit int64, progress func(string)) error {
-	unlock, err := s.locks.LockContext(ctx, "file "+file.sha256) // other images may have the same file
+	unlock, err := s.locks.LockContext(ctx, "file "+file.partialName()) // other images may have the same file
 	if err != nil {
 		return err
 	}

@@ -46,6 +46,8 @@ type Service struct {
 	// locks has a lock per fingerprint: shared to read the files, exclusive to add or remove them.
 	locks lock.Mutex
 	lists lists
+	// allowances bounds the concurrent work of each project.
+	allowances allowances
 	// manifests resolves the names of images in OCI registries.
 	manifests oci.Resolver
 	// audience broadcasts download progress.
@@ -70,6 +72,7 @@ type Service struct {
 func New(cfg Config) *Service {
 	return &Service{
 		cfg: cfg, changed: controller.NewSignal(), ownKey: newKey(), ledger: ledger{path: filepath.Join(cfg.DatabaseDir, "images.json")},
+		allowances: newAllowances(),
 	}
 }
 
@@ -98,6 +101,11 @@ type Wanted struct {
 // their replicas. On failure, the upload is removed.
 func (s *Service) Add(ctx context.Context, u *Upload, w Wanted, by *api.EventRequestor) error {
 	defer u.Discard()
+	return s.commit(ctx, u, w, by)
+}
+
+// commit is Add, but keeps the upload after a failure.
+func (s *Service) commit(ctx context.Context, u *Upload, w Wanted, by *api.EventRequestor) error {
 	if w.Fingerprint != "" && w.Fingerprint != u.Fingerprint {
 		return api.Errorf(api.BadRequest, "fingerprints don't match, got %s expected %s", u.Fingerprint, w.Fingerprint)
 	}
@@ -202,6 +210,7 @@ func (u *Upload) metadata(ctx context.Context) (*Metadata, error) {
 // Unpack fails, the directory has an unusable part of the image. It fails with api.ProjectLimit as soon as the image takes
 // more than limit bytes, unless that is 0.
 func (s *Service) Unpack(ctx context.Context, fingerprint, into string, limit int64, progress func(string)) error {
+	ctx = s.chargedTo(ctx, payerOf(s.cfg.Store.Local(), fingerprint))
 	f, unlock, err := s.use(ctx, fingerprint, progress)
 	if err != nil {
 		return err

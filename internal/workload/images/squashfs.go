@@ -16,14 +16,28 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/allowance"
+	"incusd/internal/compression"
 	"incusd/internal/config/application"
 	"incusd/internal/host/archive"
 )
 
+// squashMemory is about what unsquashfs takes with the options of withSmallQueues, in bytes. Its default is 512 MiB.
+const squashMemory = 64 << 20
+
+func withSmallQueues(args ...string) []string {
+	return append([]string{"-da", "24", "-fr", "24"}, args...)
+}
+
 // squashedMetadata reads metadata.yaml of an image that is a single squashfs. The disk of the daemon gets nothing of it: a
 // small image can have a file that would fill the disk.
 func squashedMetadata(ctx context.Context, file string) (*Metadata, error) {
-	in, err := unsquashfs.Output(ctx, nil, "-cat", file, metadataFile)
+	release, err := allowance.TakeMemory(ctx, squashMemory)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	in, err := unsquashfs.Output(ctx, nil, withSmallQueues("-cat", file, metadataFile)...)
 	if err != nil {
 		return nil, err
 	}
@@ -120,10 +134,15 @@ func unsquash(ctx context.Context, file, into string, b *budget, parts ...string
 	if err := unsquashfs.Check(); err != nil {
 		return err
 	}
-	args := append([]string{"-no-progress", "-info", "-force", "-xattrs", "-dest", into, file}, parts...)
+	release, err := allowance.TakeMemory(ctx, squashMemory)
+	if err != nil {
+		return err
+	}
+	defer release()
+	args := append(withSmallQueues("-no-progress", "-info", "-force", "-xattrs", "-dest", into, file), parts...)
 	cmd := exec.CommandContext(ctx, "unsquashfs", args...)
 	cmd.Env = append(os.Environ(), "LC_ALL=C")
-	var said bytes.Buffer
+	var said compression.Messages
 	cmd.Stderr = &said
 	names, err := cmd.StdoutPipe()
 	if err == nil {

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"incusd/internal/lock"
 	"incusd/internal/state"
 	"incusd/simplestreams"
 )
@@ -14,7 +15,7 @@ import (
 const (
 	// indexTTL is how long the index of an image server is cached.
 	indexTTL = time.Hour
-	// maxLists is how many lists are kept in memory.
+	// maxLists is how many lists are kept in memory. Together they take no more than one may.
 	maxLists = 8
 )
 
@@ -22,6 +23,8 @@ const (
 type lists struct {
 	mu sync.Mutex
 	of map[state.ImageSource]list // by server and certificate
+	// fetches has the last request of each project.
+	fetches lock.Map[*listFetch]
 }
 
 type list struct {
@@ -43,7 +46,12 @@ func (l *lists) get(from Source) (list, bool) {
 func (l *lists) put(from Source, new list) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.of == nil || len(l.of) >= maxLists {
+	delete(l.of, listKey(from))
+	memory := simplestreams.Memory(new.images...)
+	for _, other := range l.of {
+		memory += simplestreams.Memory(other.images...)
+	}
+	if l.of == nil || len(l.of) >= maxLists || memory > simplestreams.MaxImagesMemory {
 		l.of = map[state.ImageSource]list{}
 	}
 	l.of[listKey(from)] = new
@@ -67,16 +75,42 @@ func (s *Service) listOf(ctx context.Context, client *http.Client, from Source, 
 	if err != nil {
 		return nil, err
 	}
-	images, err := server.Images(ctx)
+	images, err := s.fetchList(ctx, server, from)
+	if err != nil && ok && !fresh && ctx.Err() == nil {
+		s.cfg.Log.Warn("image server is unreachable; using the cached index", "server", from.Server, "err", err)
+		return known.images, nil
+	}
+	return images, err
+}
+
+// A listFetch is the outcome of a request for the images of a server.
+type listFetch struct {
+	source state.ImageSource
+	err    error
+}
+
+// fetchList asks a server for its images. A project asks one server at a time. Its requests for the same server that have waited
+// meanwhile share the outcome, so that they do not time out one after the other.
+func (s *Service) fetchList(ctx context.Context, server *simplestreams.Server, from Source) ([]*simplestreams.Image, error) {
+	before := s.lists.fetches.Get(from.payer)
+	release, err := s.allowances.indexes.Take(ctx, from.payer, 1, nil)
 	if err != nil {
-		if ok && !fresh && ctx.Err() == nil {
-			s.cfg.Log.Warn("image server is unreachable; using the cached index", "server", from.Server, "err", err)
-			return known.images, nil
-		}
 		return nil, err
 	}
-	s.lists.put(from, list{images, s.cfg.Now()})
-	return images, nil
+	defer release()
+	if last := s.lists.fetches.Get(from.payer); last != before && last.source == listKey(from) {
+		if known, ok := s.lists.get(from); ok || last.err != nil {
+			return known.images, last.err
+		}
+	}
+	images, err := server.Images(ctx)
+	if err == nil {
+		s.lists.put(from, list{images, s.cfg.Now()})
+	}
+	if ctx.Err() == nil {
+		s.lists.fetches.Set(from.payer, &listFetch{listKey(from), err})
+	}
+	return images, err
 }
 
 // streamed finds an image on a server that speaks simplestreams.

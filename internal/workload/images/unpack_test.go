@@ -265,7 +265,7 @@ func TestWholeImageMayBeASquashfs(t *testing.T) {
 
 func TestMetadataOfASquashfsDoNotFillTheDisk(t *testing.T) {
 	bin := t.TempDir()
-	script := "#!/bin/sh\n[ \"$1\" != -cat ] || exec yes\n" // there is no end of metadata.yaml
+	script := "#!/bin/sh\ncase \"$*\" in *-cat*) exec yes; esac\n" // there is no end of metadata.yaml
 	if err := os.WriteFile(filepath.Join(bin, "unsquashfs"), []byte(script), 0o755); err != nil {
 		t.Fatal(err)
 	}

@@ -21,6 +21,8 @@ import (
 const (
 	// MaxManifest limits an index, a manifest and an image's configuration, in bytes.
 	MaxManifest = 4 << 20
+	// MaxManifestMemory limits the memory for decoding each of them, in bytes.
+	MaxManifestMemory = 16 << 20
 	// queryTimeout limits the login, and each request except for those for layers.
 	queryTimeout = time.Minute
 	maxRedirects = 5
@@ -53,7 +55,7 @@ func Connect(ctx context.Context, base http.RoundTripper, ref Reference, login C
 	limited, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	scopes := []string{ref.repository.Scope(transport.PullScope)}
-	authorized, err := transport.NewWithContext(limited, ref.repository.Registry, auth, httpsOnly{base}, scopes)
+	authorized, err := transport.NewWithContext(limited, ref.repository.Registry, auth, retrying{httpsOnly{base}, c}, scopes)
 	if err != nil {
 		return nil, c.explain(ctx, err)
 	}
@@ -115,8 +117,7 @@ func (c *Client) document(ctx context.Context, kind, identifier string) ([]byte,
 func digestOf(data []byte) string { return fmt.Sprintf("sha256:%x", sha256.Sum256(data)) }
 
 func (c *Client) invalid(format string, args ...any) error {
-	return api.Errorf(api.BadRequest, "Invalid image %s: %s", c.ref, fmt.Sprintf(format, args...)).
-		WithHint("use another image, or build and push it again")
+	return invalid(c.ref.String(), format, args...)
 }
 
 // explain turns the error of a request into one for the user. It omits response bodies and URLs, which may have tokens.
@@ -135,7 +136,7 @@ func (c *Client) explain(ctx context.Context, err error) error {
 		"save a self-signed one as ~/.config/incus/servercerts/REMOTE.crt"
 	if refusal, ok := errors.AsType[*transport.Error](err); ok {
 		cause = fmt.Sprintf("%d %s", refusal.StatusCode, http.StatusText(refusal.StatusCode))
-		hint = "the registry may be down or limit the rate of pulls; try again later"
+		hint = "the registry may be down; try again later"
 		switch refusal.StatusCode {
 		case http.StatusNotFound:
 			return api.Errorf(api.NotFound, "Image %s not found", c.ref).WithHint("check its name and tag")

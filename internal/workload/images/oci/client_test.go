@@ -1,10 +1,16 @@
 package oci
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
+
+	"incusd/api"
 )
 
 // An inProcess transport passes requests to a handler, without a connection.
@@ -38,5 +44,45 @@ func TestIdentityTokenIsExchangedAsARefreshToken(t *testing.T) {
 	}
 	if err != nil {
 		t.Error(err)
+	}
+}
+
+func TestOverloadedRegistryIsAskedAgain(t *testing.T) {
+	for _, c := range []struct {
+		path             string
+		status, failures int
+		retryAfter       string
+		took             time.Duration
+		hint             string // empty for a success
+	}{
+		{"/v2/app/manifests/latest", 429, 1, "5", 5 * time.Second, ""},
+		{"/v2/app/manifests/latest", 429, 1, "Sat, 01 Jan 2000 00:00:09 GMT", 9 * time.Second, ""},
+		{"/v2/app/blobs/config", 503, 2, "", 3 * time.Second, ""},
+		{"/v2/", 502, 1, "", time.Second, ""},
+		{"/v2/", 429, 9, "3600", 0, "try again in 1h0m0s; credentials usually raise the limit"},
+		{"/v2/app/manifests/latest", 429, 9, "20", 20 * time.Second, "try again in 20s"},
+		{"/v2/app/blobs/config", 503, 9, "", 7 * time.Second, "may be down"},
+		{"/v2/app/manifests/latest", 404, 1, "", 0, "check its name"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			registry := inProcess(func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path == c.path && c.failures > 0 {
+					c.failures--
+					w.Header().Set("Retry-After", c.retryAfter)
+					w.WriteHeader(c.status)
+				}
+			})
+			began := time.Now()
+			ref, login, _ := ParseReference("https://r.example", "app")
+			client, err := Connect(t.Context(), registry, ref, login)
+			if err == nil {
+				_, manifestErr := client.document(t.Context(), "manifests", "latest")
+				_, configErr := client.document(t.Context(), "blobs", "config")
+				err = cmp.Or(manifestErr, configErr)
+			}
+			if time.Since(began) != c.took || (err == nil) != (c.hint == "") || err != nil && !strings.Contains(api.AsError(err).Hint, c.hint) {
+				t.Errorf("%+v: %#v after %s", c, err, time.Since(began))
+			}
+		})
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"maps"
 	"path"
@@ -16,6 +17,7 @@ import (
 	"github.com/moby/sys/user"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/compression"
 	"incusd/internal/config/application"
 	"incusd/internal/host/archive"
@@ -27,9 +29,12 @@ const (
 	// TypeProperty has the value Type.
 	TypeProperty = "type"
 	Type         = "oci"
-	// DigestProperty has the digest of the manifest for the image's platform.
+	// DigestProperty has the digest of the manifest for the image's platform. Only an image from a registry has it.
 	DigestProperty = "oci.digest"
 )
+
+// MaxAccounts limits the lines and commas of /etc/passwd and of /etc/group, for each of which their parser allocates memory.
+const MaxAccounts = 100_000
 
 const (
 	defaultPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -42,15 +47,12 @@ const (
 func (i *Image) WriteMetadata(root *RootFS, to io.Writer) error {
 	config, err := i.application(root)
 	if err != nil {
-		return api.Errorf(api.BadRequest, "Invalid image %s: %.300v", i.ref, err).WithHint("correct its configuration, and push it again")
+		return api.Errorf(api.BadRequest, "Invalid image %s: %.300v", i.name, err).WithHint("correct its configuration, and build it again")
 	}
 	metadata, err := yamltext.Marshal(api.ImageMetadata{
 		Architecture: i.architecture,
 		CreationDate: i.creationDate(),
-		Properties: map[string]string{
-			TypeProperty: Type, DigestProperty: i.digest, "id": i.ref.Name, "architecture": i.architecture,
-			"description": i.ref.String() + " (OCI)",
-		},
+		Properties:   collect.Merge(i.properties, map[string]string{TypeProperty: Type, "architecture": i.architecture}),
 	})
 	if err != nil {
 		return err
@@ -148,6 +150,11 @@ func (r *RootFS) lookupUser(spec string) (*user.ExecUser, error) {
 	groups, err := r.readFile("/etc/group")
 	if err != nil {
 		return nil, err
+	}
+	for _, file := range [][]byte{users, groups} {
+		if bytes.Count(file, []byte("\n"))+bytes.Count(file, []byte(",")) > MaxAccounts {
+			return nil, fmt.Errorf("/etc/passwd or /etc/group has more than %d lines and commas", MaxAccounts)
+		}
 	}
 	return user.GetExecUser(spec, nil, bytes.NewReader(users), bytes.NewReader(groups))
 }

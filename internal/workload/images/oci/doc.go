@@ -1,4 +1,4 @@
-// Package oci resolves the names of images in OCI registries, and converts such images into split images.
+// Package oci resolves the names of images in OCI registries, reads image archives, and converts their images into split images.
 //
 // Invariants:
 //

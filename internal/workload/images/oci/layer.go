@@ -35,6 +35,11 @@ const (
 	pathUnit   = 128
 	// whiteout is the prefix of an entry that deletes a file of the lower layers.
 	whiteout = ".wh."
+	// aufsPrefix begins the names of aufs's own directories, which old versions of Docker have left at the top of layers. Hard links
+	// may refer to their files, so these are in aufsStaging until the layer is complete.
+	aufsPrefix  = "/.wh..wh."
+	aufsStaging = "/.aufs-metadata"
+	opaqueRoot  = aufsPrefix + ".opq"
 )
 
 // A RootFS is a directory to which the layers of an image are applied. It is not safe for concurrent use.
@@ -45,8 +50,8 @@ type RootFS struct {
 	// written is the size of the entries so far, and read that of the tar streams. They differ by holes and by headers.
 	written, read int64
 	entries       int
-	// times has the modification time that the layers give each directory, by its path on the host.
-	times map[string]time.Time
+	// times has the modification time that the layers give each directory, by the pathKey of its path on the host.
+	times map[[16]byte]time.Time
 	// whiteouts has those of the current layer. Repeating one changes nothing, but umoci would walk its directory again.
 	whiteouts map[string]bool
 }
@@ -54,7 +59,7 @@ type RootFS struct {
 // NewRootFS creates the directory of a root file system. Only root may have access to its parent, since layers have setuid files.
 // The layers may take limit bytes, at most MaxSize. reserve is called before n bytes are written, and may refuse them.
 func NewRootFS(dir string, limit int64, reserve func(n int64) error) (*RootFS, error) {
-	r := &RootFS{dir: filepath.Clean(dir), limit: min(limit, MaxSize), reserve: reserve, times: map[string]time.Time{}}
+	r := &RootFS{dir: filepath.Clean(dir), limit: min(limit, MaxSize), reserve: reserve, times: map[[16]byte]time.Time{}}
 	if err := os.Mkdir(r.dir, 0o700); err != nil {
 		return nil, err
 	}
@@ -78,7 +83,7 @@ func (r *RootFS) Apply(ctx context.Context, l Layer, blob io.Reader) error {
 		err = errors.New("it is truncated")
 	}
 	return api.Errorf(api.BadRequest, "Cannot unpack the layer sha256:%.12s: %.500v", l.SHA256, err).
-		WithHint("the image is corrupt or malicious; use another one, or build and push it again")
+		WithHint("the image is corrupt or malicious; use another one, or build it again")
 }
 
 func (r *RootFS) apply(ctx context.Context, l Layer, blob io.Reader) error {
@@ -109,7 +114,16 @@ func (r *RootFS) apply(ctx context.Context, l Layer, blob io.Reader) error {
 	if got := fmt.Sprintf("sha256:%x", sum.Sum(nil)); got != l.diffID {
 		return fmt.Errorf("its content has the digest %s instead of %s", got, l.diffID)
 	}
-	return nil
+	return os.RemoveAll(filepath.Join(r.dir, aufsStaging))
+}
+
+// stagedName returns the clean, absolute path at which an entry is created.
+func stagedName(name string) string {
+	name = path.Clean("/" + name)
+	if rest, ok := strings.CutPrefix(name, aufsPrefix); ok && name != opaqueRoot {
+		return aufsStaging + "/aufs." + rest
+	}
+	return name
 }
 
 // decompress reads the formats that layers may have: gzip, zstd and none.
@@ -130,16 +144,17 @@ type boundedStream struct {
 
 func (s boundedStream) Read(p []byte) (int, error) {
 	if s.root.read > s.root.limit {
-		return 0, s.root.exceeded()
+		return 0, ExpansionError(s.root.limit)
 	}
 	n, err := s.Reader.Read(p)
 	s.root.read += int64(n)
 	return n, err
 }
 
-func (r *RootFS) exceeded() error {
-	if r.limit < MaxSize {
-		return api.Errorf(api.ProjectLimit, "The layers of the image expand to more than the %d bytes that the disk quota allows", r.limit)
+// ExpansionError returns the error for layers that expand to more than limit bytes.
+func ExpansionError(limit int64) error {
+	if limit < MaxSize {
+		return api.Errorf(api.ProjectLimit, "The layers of the image expand to more than the %d bytes that the disk quota allows", limit)
 	}
 	return api.Errorf(api.TooLarge, "The layers of the image expand to more than %d GiB", MaxSize>>30).WithHint("use a smaller image")
 }
@@ -151,7 +166,7 @@ func (r *RootFS) spend(name string, size int64) error {
 		return api.Errorf(api.TooLarge, "The layers of the image have more than %d entries", MaxEntries).WithHint("use a smaller image")
 	}
 	if size > r.limit-r.written-archive.EntryCost {
-		return r.exceeded()
+		return ExpansionError(r.limit)
 	}
 	r.written += archive.EntryCost + size
 	return r.reserve(archive.EntryCost + size)
@@ -171,7 +186,10 @@ func (r *RootFS) add(extractor *layer.TarExtractor, head *tar.Header, content io
 	if escapes(head) {
 		return fmt.Errorf("the entry %.200q leads outside its root", head.Name)
 	}
-	name := path.Clean("/" + head.Name)
+	name := stagedName(head.Name)
+	if head.Typeflag == tar.TypeLink {
+		head.Linkname = stagedName(head.Linkname)
+	}
 	parent, err := r.resolve(path.Dir(name))
 	if err != nil {
 		return entryError(name, err)
@@ -232,7 +250,7 @@ func (r *RootFS) extract(extractor *layer.TarExtractor, head *tar.Header, conten
 	case tar.TypeGNUSparse:
 		head.Typeflag = tar.TypeReg
 	case tar.TypeDir:
-		r.times[filepath.Join(r.dir, head.Name)] = head.ModTime
+		r.times[pathKey(filepath.Join(r.dir, head.Name))] = head.ModTime
 	}
 	// umoci ignores these attributes of the builder's host too, but logs a line for each file.
 	//lint:ignore SA1019 umoci reads this field
@@ -256,13 +274,20 @@ func entryError(name string, err error) error {
 	return fmt.Errorf("entry %.200q: %w", name, err)
 }
 
+// pathKey stands for a path in a map, and takes less memory.
+func pathKey(name string) [16]byte {
+	sum := sha256.Sum256([]byte(name))
+	return [16]byte(sum[:])
+}
+
 // restoreTimes gives the directories the times of their entries, which deleting a file may have changed.
 func (r *RootFS) restoreTimes() error {
 	return filepath.WalkDir(r.dir, func(at string, entry fs.DirEntry, err error) error {
 		if err != nil || !entry.IsDir() {
 			return err
 		}
-		return os.Chtimes(at, r.times[at], r.times[at])
+		modified := r.times[pathKey(at)]
+		return os.Chtimes(at, modified, modified)
 	})
 }
 

@@ -1,11 +1,17 @@
 package oci
 
 import (
+	"bytes"
 	"fmt"
+	"io"
+	"slices"
 	"strings"
 	"testing"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
+
+	"incusd/api"
+	"incusd/test/registry"
 )
 
 var someDigest = "sha256:" + strings.Repeat("a", 64)
@@ -78,6 +84,46 @@ func FuzzParseReference(f *testing.F) {
 		again, login, err := ParseReference(ref.Server, ref.Name)
 		if err != nil || again != ref || login != (Credentials{}) {
 			t.Errorf("the stored form %s gives %+v, %+v, %v", ref, again, login, err)
+		}
+	})
+}
+
+func TestEntryWithoutAPlatformIsTheLastChoice(t *testing.T) {
+	for architecture, want := range map[string]string{"x86_64": "sha256:stated", "aarch64": "sha256:any"} {
+		got, err := new(Client).choose([]v1.Descriptor{
+			{Digest: v1.Hash{Algorithm: "sha256", Hex: "any"}},
+			{Digest: v1.Hash{Algorithm: "sha256", Hex: "stated"}, Platform: &v1.Platform{OS: "linux", Architecture: "amd64"}},
+		}, []string{architecture})
+		if got != want {
+			t.Errorf("%s: %s, %v", architecture, got, err)
+		}
+	}
+}
+
+// The documents are separate inputs, and have no digests as names, since a mutation would not get past the checksums.
+func FuzzImageOfAnArchiveHasItsLayers(f *testing.F) {
+	config := `{"os":"linux","architecture":"amd64","rootfs":{"diff_ids":["` + someDigest + `"]}}`
+	f.Add(`[{"Config":"blobs","RepoTags":["a:1"],"Layers":["link"]}]`, `{}`, config, []byte{})
+	f.Add(`[]`, `{"config":{"mediaType":"application/vnd.oci.image.config.v1+json"},"layers":[{}],"manifests":[{}]}`, config, []byte{})
+	f.Add("", "", "", registry.Tar(f, registry.DockerArchive(f, "a:1", registry.Image{Architecture: "amd64"})...))
+	f.Fuzz(func(t *testing.T, manifest, index, config string, prefix []byte) {
+		data := slices.Concat(prefix, registry.Tar(t, registry.File{Name: dockerManifest, Body: manifest},
+			registry.File{Name: ociIndex, Body: index}, registry.File{Name: "blobs", Body: config}, registry.Symlink("link", "blobs")))
+		a, err := OpenArchive(t.Context(), bytes.NewReader(data), int64(len(data)))
+		if err != nil {
+			return
+		}
+		image, err := a.Image([]string{"x86_64", "i686"})
+		if err != nil {
+			if api.AsError(err).Reason == api.Internal {
+				t.Error(err)
+			}
+			return
+		}
+		for _, l := range image.Layers {
+			if _, err := io.Copy(io.Discard, a.Layer(l)); err != nil {
+				t.Error(err)
+			}
 		}
 	})
 }

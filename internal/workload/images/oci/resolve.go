@@ -2,7 +2,6 @@ package oci
 
 import (
 	"context"
-	"encoding/json"
 	"net/http"
 	"regexp"
 	"slices"
@@ -10,9 +9,9 @@ import (
 	"sync"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
-	"github.com/google/go-containerregistry/pkg/v1/types"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 const (
@@ -50,8 +49,8 @@ func (r *Resolver) Resolve(ctx context.Context, c *Client, architectures []strin
 	}
 	key.digest = digestOf(body)
 	var index v1.IndexManifest
-	if err := json.Unmarshal(body, &index); err != nil {
-		return "", c.invalid("its manifest cannot be read: %.200v", err)
+	if err := decode(c.ref.String(), "manifest", body, &index); err != nil {
+		return "", err
 	}
 	digest := key.digest
 	if index.Manifests != nil {
@@ -79,11 +78,12 @@ func (r *Resolver) remember(key choice, digest string) {
 }
 
 // choose returns the digest of the best manifest of an index. Among the variants of an architecture, it takes the lowest, which
-// every CPU runs.
+// every CPU runs. The platform of an entry is optional: one without it is the last choice, and its configuration decides.
 func (c *Client) choose(manifests []v1.Descriptor, architectures []string) (string, error) {
-	manifests = slices.DeleteFunc(manifests, func(m v1.Descriptor) bool {
-		return m.Platform == nil || m.Platform.OS == "unknown" // such as an attestation
-	})
+	manifests = slices.DeleteFunc(manifests, isAttestation)
+	lacksPlatform := func(m v1.Descriptor) bool { return m.Platform == nil }
+	fallback, hasFallback := collect.Find(manifests, func(m v1.Descriptor) bool { return lacksPlatform(m) && m.ArtifactType == "" })
+	manifests = slices.DeleteFunc(manifests, lacksPlatform)
 	slices.SortStableFunc(manifests, func(a, b v1.Descriptor) int { return strings.Compare(a.Platform.Variant, b.Platform.Variant) })
 	for _, wanted := range architectures {
 		for _, m := range manifests {
@@ -92,11 +92,14 @@ func (c *Client) choose(manifests []v1.Descriptor, architectures []string) (stri
 			}
 		}
 	}
+	if hasFallback {
+		return fallback.Digest.String(), nil
+	}
 	var platforms []string
 	for _, m := range manifests {
 		platforms = append(platforms, m.Platform.String())
 	}
-	return "", c.wrongPlatform(platforms, architectures)
+	return "", wrongPlatform(c.ref.String(), platforms, architectures)
 }
 
 // architectureOf returns the kernel's name for the architecture of a platform, or "" if Linux cannot run it.
@@ -111,35 +114,6 @@ func architectureOf(p v1.Platform) string {
 	return name
 }
 
-func (c *Client) wrongPlatform(platforms, architectures []string) error {
-	return api.Errorf(api.BadRequest, "The image %s is not available for %s; its platforms are %.500q",
-		c.ref, strings.Join(architectures, " or "), strings.Join(platforms, ", ")).
-		WithHint("use another image, or a member with one of these architectures")
-}
-
-// An Image is the manifest and the configuration of an image for one platform.
-type Image struct {
-	// Layers are in the order in which they apply.
-	Layers []Layer
-
-	ref          Reference
-	digest       string
-	architecture string
-	config       v1.ConfigFile
-	// Legacy selects the config.json of release 0.4.0, to reproduce the fingerprint of an image of that release.
-	Legacy bool
-}
-
-// A Layer is a tar archive with changes to the root file system.
-type Layer struct {
-	URL string
-	// SHA256, in hex, and Size, in bytes, are those of the file at URL, which may be compressed.
-	SHA256 string
-	Size   int64
-
-	diffID string // the digest of the decompressed file
-}
-
 // Image fetches the manifest with a digest, and its configuration. The image must be for one of the architectures.
 func (c *Client) Image(ctx context.Context, digest string, architectures []string) (*Image, error) {
 	if !digestPattern.MatchString(digest) {
@@ -150,44 +124,41 @@ func (c *Client) Image(ctx context.Context, digest string, architectures []strin
 		return nil, err
 	}
 	var manifest v1.Manifest
-	switch err := json.Unmarshal(body, &manifest); {
+	switch err := decode(c.ref.String(), "manifest", body, &manifest); {
 	case err != nil:
-		return nil, c.invalid("its manifest cannot be read: %.200v", err)
-	case manifest.Config.MediaType != types.OCIConfigJSON && manifest.Config.MediaType != types.DockerConfigJSON:
+		return nil, err
+	case !isImageConfig(manifest.Config):
 		return nil, c.invalid("it is not a container image of schema 2; its configuration has the type %.100q", manifest.Config.MediaType)
 	case manifest.Config.Digest.Algorithm != "sha256":
 		return nil, c.invalid("its configuration has no SHA-256 digest")
-	case len(manifest.Layers) > MaxLayers:
-		return nil, api.Errorf(api.TooLarge, "The image %s has %d layers, the limit is %d", c.ref, len(manifest.Layers), MaxLayers)
 	}
 	if body, err = c.document(ctx, "blobs", manifest.Config.Digest.String()); err != nil {
 		return nil, err
 	}
-	image := &Image{ref: c.ref, digest: digest}
-	if err := json.Unmarshal(body, &image.config); err != nil {
-		return nil, c.invalid("its configuration cannot be read: %.200v", err)
+	image, err := newImage(c.ref.String(), body)
+	if err != nil {
+		return nil, err
 	}
-	platform := v1.Platform{OS: image.config.OS, Architecture: image.config.Architecture, Variant: image.config.Variant}
-	image.architecture = architectureOf(platform)
 	if !slices.Contains(architectures, image.architecture) {
-		return nil, c.wrongPlatform([]string{platform.String()}, architectures)
+		return nil, wrongPlatform(image.name, []string{image.platform().String()}, architectures)
 	}
+	if err := image.checkLayers(len(manifest.Layers)); err != nil {
+		return nil, err
+	}
+	image.properties = map[string]string{DigestProperty: digest, "id": c.ref.Name, "description": image.name + " (OCI)"}
 	image.Layers, err = c.layers(manifest.Layers, image.config.RootFS.DiffIDs)
 	return image, err
 }
 
 // layers ignores the URLs that a manifest may give for a layer, so that only the registry decides where requests go.
 func (c *Client) layers(blobs []v1.Descriptor, diffIDs []v1.Hash) ([]Layer, error) {
-	if len(blobs) != len(diffIDs) {
-		return nil, c.invalid("its manifest has %d layers, and its configuration %d", len(blobs), len(diffIDs))
-	}
 	layers := make([]Layer, len(blobs))
 	for n, blob := range blobs {
 		if blob.Digest.Algorithm != "sha256" || blob.Size <= 0 || blob.Size > MaxSize {
 			return nil, c.invalid("layer %d needs a SHA-256 digest, and a size of at most %d GiB", n+1, MaxSize>>30)
 		}
 		url := c.ref.url("blobs", blob.Digest.String())
-		layers[n] = Layer{URL: url, SHA256: blob.Digest.Hex, Size: blob.Size, diffID: diffIDs[n].String()}
+		layers[n] = Layer{Location: url, SHA256: blob.Digest.Hex, Size: blob.Size, diffID: diffIDs[n].String()}
 	}
 	return layers, nil
 }

@@ -1,0 +1,65 @@
+package images
+
+import (
+	"context"
+	"slices"
+
+	"incusd/internal/allowance"
+	"incusd/internal/collect"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+)
+
+// The allowances of a project on each member.
+const (
+	// MaxTransfers limits its concurrent downloads and imports.
+	MaxTransfers = 4
+	// MaxLookups limits its concurrent requests for the description of an image.
+	MaxLookups = 8
+	// UnpackMemory limits its decompressors together, in bytes.
+	UnpackMemory = 192 << 20
+)
+
+// allowances has a Pool for each kind of work. A transfer may wait for the others, but not the reverse. The holders of memory
+// read local files, so they never wait for a client or an image server.
+type allowances struct{ transfers, lookups, indexes, memory *allowance.Pool }
+
+func newAllowances() allowances {
+	return allowances{
+		transfers: allowance.NewPool(MaxTransfers, "image downloads and imports of the project"),
+		lookups:   allowance.NewPool(MaxLookups, "image lookups of the project"),
+		indexes:   allowance.NewPool(1, "downloads of image lists of the project"),
+		memory:    allowance.NewPool(UnpackMemory, "image extractions of the project"),
+	}
+}
+
+// admit blocks until a project may begin a download or an import. A transfer may use all of the remaining disk quota, so a project
+// with a quota runs one at a time, and so does a restricted one. The caller must read the quota afterwards.
+func (s *Service) admit(ctx context.Context, project string, progress func(string)) (release func(), err error) {
+	places := int64(1)
+	if isConfined(s.cfg.Store.Local(), project) {
+		places = MaxTransfers
+	}
+	return s.allowances.transfers.Take(ctx, project, places, progress)
+}
+
+// isConfined reports whether a project is restricted, or its images are under a disk quota.
+func isConfined(view *raftstore.View, project string) bool {
+	owner, ok := view.Project(view.Owner(project, state.ProjectFeatureImages))
+	return view.IsRestricted(project) || ok && owner.Config["limits.disk"] != ""
+}
+
+// chargedTo returns a context whose decompressors take their memory from the allowance of a project.
+func (s *Service) chargedTo(ctx context.Context, project string) context.Context {
+	return allowance.WithMemory(ctx, s.allowances.memory, project)
+}
+
+// payerOf returns the project whose allowance unpacks an image: the one that has had it for the longest time. So a project cannot
+// move the launches of another into its own queue by copying that project's image.
+func payerOf(view *raftstore.View, fingerprint string) string {
+	rows := collect.Filter(view.Images(), func(i *state.Image) bool { return i.Fingerprint == fingerprint })
+	if len(rows) == 0 {
+		return ""
+	}
+	return slices.MinFunc(rows, func(a, b *state.Image) int { return a.UploadedAt.Compare(b.UploadedAt) }).Project
+}
