@@ -13,7 +13,7 @@ import (
 const MaxSize = 8 << 20
 
 const (
-	// MaxEntries bounds the memory of the parser, which needs about 200 bytes per node. An entry has up to four nodes.
+	// MaxEntries bounds the memory of the parser, which needs about 200 bytes per node. An entry has about two nodes.
 	MaxEntries = 300_000
 	// MaxDepth bounds the nesting of values, also through aliases.
 	MaxDepth = 500
@@ -40,6 +40,8 @@ func CheckSize(text []byte) error {
 	for _, indicator := range []string{"\n", "\r", ",", "[", "{", "- ", "? ", "-\t", "?\t", "\u0085", "\u2028", "\u2029"} {
 		entries += bytes.Count(text, []byte(indicator))
 	}
+	// In a flow sequence, a pair is a mapping of its own: [a: 1, b: 2].
+	entries += min(bytes.Count(text, []byte(",")), bytes.Count(text, []byte(":"))+bytes.Count(text, []byte("?")))
 	if entries > MaxEntries {
 		return fmt.Errorf("the text has more than %d lines and list entries", MaxEntries)
 	}

@@ -15,9 +15,18 @@ import (
 // maxMessage bounds an error message of the library, in characters. Some quote a whole value.
 const maxMessage = 200
 
+// largeText admits one large text at a time to Unmarshal, so that concurrent requests do not multiply the memory of its nodes. The
+// holder waits for nothing but the CPU.
+var largeText sync.Mutex
+
 // Unmarshal decodes the first document of a text into the value that into points to. It ignores unknown fields. A text without
 // a document changes nothing.
 func Unmarshal(text []byte, into any) error {
+	const large = 16 << 10
+	if len(text) > large || bytes.Contains(text, []byte("*")) { // aliases make a short text large
+		largeText.Lock()
+		defer largeText.Unlock()
+	}
 	document, err := Parse(text)
 	if err != nil || document.IsZero() {
 		return err
@@ -62,7 +71,7 @@ func parseEach(text []byte, each func(*yaml.Node) bool) error {
 	parser, aliases := yaml.NewDecoder(bytes.NewReader(text)), newExpansion(text)
 	for {
 		document := new(yaml.Node)
-		switch err := parseNext(parser, document, len(text)); {
+		switch err := decodeWith(parser.Decode, document); {
 		case errors.Is(err, io.EOF):
 			return nil
 		case err != nil:
@@ -72,20 +81,6 @@ func parseEach(text []byte, each func(*yaml.Node) bool) error {
 			return err
 		}
 	}
-}
-
-// largeParse admits one parse of a large text at a time, so that concurrent requests do not multiply its memory. The holder
-// waits for nothing but the CPU.
-var largeParse sync.Mutex
-
-// parseNext parses the next document of a text of size bytes.
-func parseNext(parser *yaml.Decoder, document *yaml.Node, size int) error {
-	const large = 16 << 10
-	if size > large {
-		largeParse.Lock()
-		defer largeParse.Unlock()
-	}
-	return decodeWith(parser.Decode, document)
 }
 
 // Decode decodes a node that Parse or Documents has returned, or a part of one.

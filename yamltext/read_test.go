@@ -118,6 +118,7 @@ func TestCostIsProportionalToTheText(t *testing.T) {
 		"long unknown anchor":    {"*" + long, "unknown anchor"},
 		"long mapping as key":    {"? {a: " + long + "x}", "invalid map key"},
 		"too many entries":       {"[" + strings.Repeat("a,", MaxEntries) + "]", "more than 300000 lines"},
+		"pairs in a list":        {"[" + strings.Repeat("a: b,", MaxEntries/2) + "]", "more than 300000 lines"},
 		"entries in UTF-16":      {inUTF16(strings.Repeat("- a\n", MaxEntries/2+1)), "more than 300000 lines"},
 		"too long":               {strings.Repeat("a", MaxSize+1), "more than 8 MiB"},
 	} {

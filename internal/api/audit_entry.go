@@ -1,9 +1,7 @@
 package api
 
 import (
-	"bytes"
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"net/http"
@@ -12,6 +10,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/bounded"
 	"incusd/internal/collect"
 	"incusd/internal/raftstore"
 	"incusd/internal/workload/entities"
@@ -116,7 +115,7 @@ func (u *unread) UnmarshalJSON(data []byte) error {
 
 func outlineOf(c *call) (o outline) {
 	if body, ok := c.Body.(*heldBody); ok {
-		_ = json.NewDecoder(bytes.NewReader(body.all)).Decode(&o) // the handler refuses what cannot be read
+		_ = unmarshal(bounded.First(body.all), &o) // the handler refuses what cannot be read
 	}
 	return o
 }

@@ -58,7 +58,7 @@ func (s *Server) forwardImport(c *call, view *raftstore.View, m *state.Member) (
 	if !view.Has(state.FeatureBackups) {
 		return reply{}, api.Errorf(api.UpgradeUnfinished, "An archive can be forwarded to the member %q only when all members are upgraded", m.Name)
 	}
-	return s.forwardLongRunning(c, m), nil
+	return s.forwardQueued(c, m), nil
 }
 
 // importOverrides reads the headers of an import. Their items are separated by spaces.
@@ -132,7 +132,7 @@ type importPreparer func(im *backups.Import, name string) (map[string][]string, 
 // operation has failed. owner is the project that gets the new object, and list the audit log's name for its list.
 func (s *Server) runImport(c *call, view *raftstore.View, project, owner, description, list string, prepare importPreparer) (reply, error) {
 	// The operation outlives the request, but not a shutdown or the client's permissions while it reads the body.
-	ctx, cancel := context.WithCancel(context.WithoutCancel(c.Context()))
+	ctx, cancel := context.WithCancel(context.WithoutCancel(c.uploadContext()))
 	request, stop := s.untilClosed(ctx)
 	defer stop()
 	request, distrust := s.whileTrusted(request, &c.caller)
@@ -141,7 +141,7 @@ func (s *Server) runImport(c *call, view *raftstore.View, project, owner, descri
 	defer context.AfterFunc(request, body.interrupt)()
 
 	opened := context.AfterFunc(request, cancel) // expanding the holes of a spooled archive reads no body
-	im, err := s.cfg.Backups.OpenImport(ctx, view, owner, body)
+	im, err := s.cfg.Backups.OpenImport(ctx, view, project, owner, body)
 	opened()
 	if err != nil {
 		cancel()

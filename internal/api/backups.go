@@ -30,7 +30,7 @@ func backupRoutes(parent string, on func(forwarder, backupHandler) handler) []Ro
 	forward, stream := (*Server).forward, (*Server).forwardLongRunning
 	return []Route{
 		{"GET", list, trusted, anyMember, on(forward, (*Server).backupsGet)},
-		{"POST", list, trusted, longRunning, confirmed(on(stream, (*Server).backupsPost))},
+		{"POST", list, trusted, longRunning, confirmed(on((*Server).forwardQueued, (*Server).backupsPost))},
 		{"GET", one, trusted, anyMember, on(forward, (*Server).storedBackupGet)},
 		{"POST", one, trusted, anyMember, confirmed(on(forward, andBody((*Server).storedBackupPost)))},
 		{"DELETE", one, trusted, anyMember, confirmed(on(forward, (*Server).storedBackupDelete))},

@@ -56,12 +56,16 @@ func (s *Server) readBody(w http.ResponseWriter, r *http.Request, who *caller) e
 	if r.ContentLength > limit {
 		return tooLargeBody(limit)
 	}
-	held := &heldBody{release: func() {}}
+	held := &heldBody{}
 	var body io.Reader = &steadyBody{from: r.Body, left: bodyStep, more: s.moreBody(w, r, held)}
 	if who.kind&trusted == 0 {
 		counted := s.limits.bodies.reader(r.Body, listen.Source(who.address))
 		defer counted.release() // the part that is kept after this is small
 		body = counted
+	} else {
+		// Small bodies do not count, so that large ones cannot keep them out.
+		held.counted = s.limits.trustedBodies.reader(body, listen.Source(who.address))
+		body = io.MultiReader(io.LimitReader(body, maxUntrustedBody), held.counted)
 	}
 	data, err := io.ReadAll(http.MaxBytesReader(w, io.NopCloser(body), limit))
 	held.Reader, held.all = bytes.NewReader(data), data
@@ -115,9 +119,11 @@ func (s *steadyStream) detach() {
 	s.control = nil
 }
 
+const smallerRequestHint = "send a smaller request, for example a PATCH with only the changed keys; " +
+	"docs/reference/limits.md lists the limits"
+
 func tooLargeBody(limit int64) error {
-	return api.Errorf(api.TooLarge, "Request body is larger than %d bytes", limit).
-		WithHint("send a smaller request, for example a PATCH with only the changed keys; docs/reference/limits.md lists the limits")
+	return api.Errorf(api.TooLarge, "Request body is larger than %d bytes", limit).WithHint(smallerRequestHint)
 }
 
 // moreBody returns a function that lets a large body continue. The function waits until it is the body's turn, and
@@ -133,7 +139,7 @@ func (s *Server) moreBody(w http.ResponseWriter, r *http.Request, held *heldBody
 			if !entered {
 				return errTooManyBodies
 			}
-			held.release = func() { s.limits.largeBodies.leave(source) }
+			held.leave = func() { s.limits.largeBodies.leave(source) }
 		}
 		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(s.bodyTime))
 		return nil
@@ -163,8 +169,19 @@ func (b *steadyBody) Read(p []byte) (int, error) {
 type heldBody struct {
 	*bytes.Reader
 	all []byte
-	// release must be called when the request has been answered.
-	release func()
+	// leave frees the place of a large body, and counted has the bytes of a trusted caller. Both may be nil.
+	leave   func()
+	counted *countedBody
+}
+
+// release must be called when the request has been answered.
+func (b *heldBody) release() {
+	if b.leave != nil {
+		b.leave()
+	}
+	if b.counted != nil {
+		b.counted.release()
+	}
 }
 
 func (*heldBody) Close() error { return nil }
@@ -174,6 +191,12 @@ func (*heldBody) Close() error { return nil }
 const (
 	sourceBodies = 8 << 20
 	allBodies    = 64 << 20
+)
+
+// The same for trusted callers, whose bodies count until they are answered.
+const (
+	sourceTrustedBodies = 64 << 20
+	allTrustedBodies    = 128 << 20
 )
 
 var errTooManyBodies = errors.New("concurrent request bodies exceed the memory limit")
@@ -188,8 +211,8 @@ type bodies struct {
 	source map[string]int
 }
 
-func newBodies() *bodies {
-	return &bodies{perSource: sourceBodies, maxTotal: allBodies, source: make(map[string]int)}
+func newBodies(perSource, maxTotal int) *bodies {
+	return &bodies{perSource: perSource, maxTotal: maxTotal, source: make(map[string]int)}
 }
 
 func (b *bodies) reader(r io.Reader, source string) *countedBody {
@@ -218,7 +241,7 @@ type countedBody struct {
 func (c *countedBody) Read(p []byte) (int, error) {
 	n, err := c.r.Read(p)
 	c.n += n
-	if !c.of.add(c.source, n) {
+	if n > 0 && !c.of.add(c.source, n) {
 		return 0, errTooManyBodies
 	}
 	return n, err

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/bounded"
 	"incusd/internal/raftstore"
 )
 
@@ -53,7 +54,7 @@ func patched(value any, changes map[string]any) (map[string]any, error) {
 		return nil, err
 	}
 	var fields map[string]any
-	if err := json.Unmarshal(data, &fields); err != nil {
+	if err := bounded.Unmarshal(data, &fields, bounded.Large); err != nil {
 		return nil, err
 	}
 	for key, change := range changes {

@@ -85,12 +85,16 @@ func (s *Server) forward(c *call, m *state.Member) reply {
 // forwardLongRunning is forward for an answer that may take as long as the caller wants to wait. It ends when this
 // server closes or does not trust the caller any more.
 func (s *Server) forwardLongRunning(c *call, m *state.Member) reply {
-	return s.streamReply(c, func(w http.ResponseWriter, r *http.Request) { s.proxy(c, m).ServeHTTP(w, r) })
+	return s.streamReply(c, func(w http.ResponseWriter, r *http.Request) {
+		r.Body, r.ContentLength = c.Body, c.ContentLength // a handler may have read and replaced it
+		s.proxy(c, m).ServeHTTP(w, r)
+	})
 }
 
-// forwardBody is forwardLongRunning for a handler that has begun to read the body, and has put it back into c.Body.
-func (s *Server) forwardBody(c *call, m *state.Member) reply {
+// forwardQueued is forwardLongRunning for an import or export, which may wait for the allowance of its project.
+func (s *Server) forwardQueued(c *call, m *state.Member) reply {
 	return s.streamReply(c, func(w http.ResponseWriter, r *http.Request) {
+		r = r.WithContext(peer.Queued(r.Context()))
 		r.Body, r.ContentLength = c.Body, c.ContentLength
 		s.proxy(c, m).ServeHTTP(w, r)
 	})

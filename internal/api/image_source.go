@@ -1,7 +1,6 @@
 package api
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -20,13 +19,24 @@ const maxImageRequest = 1 << 20
 
 // imageFrom begins to create an image from what the JSON in the body names.
 func (s *Server) imageFrom(c *call, view *raftstore.View, project string, body io.Reader) (reply, error) {
-	data, err := io.ReadAll(io.LimitReader(body, maxImageRequest))
-	c.Body = io.NopCloser(io.MultiReader(bytes.NewReader(data), errReader{err}))
+	data, err := io.ReadAll(io.LimitReader(body, maxImageRequest+1))
+	if err != nil {
+		return reply{}, api.Errorf(api.BadRequest, "Request body: %v", err)
+	}
+	if len(data) > maxImageRequest {
+		return reply{}, tooLargeBody(maxImageRequest)
+	}
+	release, err := s.admitBody(c, data)
+	if err != nil {
+		return reply{}, err
+	}
+	defer release()
+	c.setBody(data)
 	post, err := decode[api.ImagesPost](c)
 	if err != nil {
 		return reply{}, err
 	}
-	c.Body = io.NopCloser(bytes.NewReader(data)) // for another member
+	c.setBody(data) // for another member
 	source := post.Source
 	var from images.Source
 	isInstance := source.Type == "instance" || source.Type == "container" || source.Type == "snapshot"

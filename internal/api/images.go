@@ -100,18 +100,21 @@ func (s *Server) imagesPost(c *call, view *raftstore.View, project string) (repl
 	}
 	if m, err := s.delegate(c); m != nil || err != nil {
 		c.Body = io.NopCloser(body)
-		return s.forwardBody(c, m), err
+		return s.forwardQueued(c, m), err
 	}
-	upload, err := s.cfg.Images.Receive(c.Context(), c.Header.Get("Content-Type"), body, view.ImageQuotaLeft(wanted.Project))
+	ctx, stop := s.untilClosed(c.uploadContext())
+	defer stop()
+	im, err := s.cfg.Images.ReceiveImport(ctx, project, c.Header.Get("Content-Type"), body)
 	if err != nil {
 		return reply{}, err
 	}
 	op, err := s.cfg.Operations.RunIn(project, "Downloading image", nil, false, func(ctx context.Context, op *operations.Op) error {
-		op.SetMetadata(map[string]any{"fingerprint": upload.Fingerprint, "size": strconv.FormatInt(upload.Size, 10)})
-		return s.cfg.Images.Add(ctx, upload, wanted, c.caller.requestor())
+		err := im.Run(ctx, wanted, c.caller.requestor(), func(text string) { op.SetMetadata(map[string]any{"download_progress": text}) })
+		op.SetMetadata(map[string]any{"fingerprint": im.Upload.Fingerprint, "size": strconv.FormatInt(im.Upload.Size, 10)})
+		return err
 	})
 	if err != nil {
-		upload.Discard()
+		im.Discard()
 		return reply{}, err
 	}
 	return accepted(op.API()), nil

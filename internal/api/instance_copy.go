@@ -1,7 +1,6 @@
 package api
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"io"
@@ -18,15 +17,9 @@ import (
 
 // peek decodes the body of a request, and reports whether that has succeeded. The body can be read again afterwards.
 func peek[T any](c *call) (body T, ok bool) {
-	data, err := io.ReadAll(c.Body)
-	c.Body = io.NopCloser(io.MultiReader(bytes.NewReader(data), errReader{err}))
-	return body, err == nil && unmarshal(data, &body) == nil
+	body, err := rereadBody[T](c)
+	return body, err == nil
 }
-
-// errReader ends a buffered body with its original read error, if any.
-type errReader struct{ err error }
-
-func (f errReader) Read([]byte) (int, error) { return 0, cmp.Or(f.err, io.EOF) }
 
 // instanceCopy copies an instance. The member that placement chooses handles the request.
 func (s *Server) instanceCopy(c *call, view *raftstore.View, project string, post api.InstancesPost) (reply, error) {

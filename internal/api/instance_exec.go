@@ -3,7 +3,6 @@ package api
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"io"
 	"maps"
 	"strconv"
@@ -12,6 +11,7 @@ import (
 	"github.com/coder/websocket"
 
 	"incusd/api"
+	"incusd/bounded"
 	"incusd/internal/host/runtime"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/operations"
@@ -227,7 +227,7 @@ func handleControl(ctx context.Context, control *socket, p controlTarget) {
 			return
 		}
 		var message api.InstanceExecControl
-		if json.Unmarshal(data, &message) != nil {
+		if bounded.Unmarshal(data, &message, bounded.Small) != nil {
 			continue
 		}
 		switch message.Command {

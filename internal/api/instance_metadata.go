@@ -1,8 +1,6 @@
 package api
 
 import (
-	"io"
-
 	"incusd/api"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -61,7 +59,7 @@ func (s *Server) templatePost(c *call, _ *raftstore.View, i *state.Instance) (re
 	if err != nil {
 		return reply{}, err
 	}
-	text, err := io.ReadAll(c.Body)
+	text, err := c.bodyBytes()
 	if err != nil {
 		return reply{}, err
 	}

@@ -6,37 +6,38 @@ import (
 	"golang.org/x/time/rate"
 
 	"incusd/api"
+	"incusd/internal/allowance"
 	"incusd/internal/server/listen"
 	"incusd/internal/tokens"
 )
 
-// An allowance limits how often something may happen: rate is how often per second, and burst how often at once after
+// A frequency limits how often something may happen: rate is how often per second, and burst how often at once after
 // a rest.
-type allowance struct {
+type frequency struct {
 	rate  rate.Limit
 	burst int
 }
 
-func (a allowance) limiter() *rate.Limiter { return rate.NewLimiter(a.rate, a.burst) }
+func (f frequency) limiter() *rate.Limiter { return rate.NewLimiter(f.rate, f.burst) }
 
 // Limits for callers who are not trusted, or not yet. Each has its own share, so that one caller cannot use up the
 // share of another. All untrusted clients together have a limit, too.
 var (
 	// Lookups of unknown certificates, for which this member asks the leader.
-	allLookups    = allowance{50, 100}
-	sourceLookups = allowance{10, 20}
+	allLookups    = frequency{50, 100}
+	sourceLookups = frequency{10, 20}
 	// If a key was trusted on another member a moment ago, the first lookup finds it. If it was not, the next lookup
 	// is possible soon.
-	keyLookups = allowance{1, 5}
+	keyLookups = frequency{1, 5}
 	// Attempts to use a text that may be a token. Each makes the leader answer a read.
-	allAttempts    = allowance{100, 500}
-	sourceAttempts = allowance{10, 50}
+	allAttempts    = frequency{100, 500}
+	sourceAttempts = frequency{10, 50}
 	// Bearer tokens with a false signature. Each costs the check of a signature.
 	sourceForgeries = sourceAttempts
 	// Attempts with the secret of a live token: some write to the log.
-	tokenAttempts = allowance{10, 50}
+	tokenAttempts = frequency{10, 50}
 	// Admissions and aborts of joins by one key. Each writes to the log.
-	joinSteps = allowance{1, 20}
+	joinSteps = frequency{1, 20}
 )
 
 // limits has the limits of one server.
@@ -45,7 +46,8 @@ type limits struct {
 	lookupsOfKey, lookupsOfSource  *shares
 	attemptsOfSource, usesOfTokens *shares
 	forgeries, joinSteps           *shares
-	bodies                         *bodies
+	bodies, trustedBodies          *bodies
+	bodyMemory, clientMemory       *allowance.Pool
 	largeBodies, answers           *concurrencyLimiter
 }
 
@@ -54,8 +56,11 @@ func newLimits() *limits {
 		lookups: allLookups.limiter(), lookupsOfKey: newShares(keyLookups), lookupsOfSource: newShares(sourceLookups),
 		attempts: allAttempts.limiter(), attemptsOfSource: newShares(sourceAttempts), usesOfTokens: newShares(tokenAttempts),
 		forgeries: newShares(sourceForgeries),
-		joinSteps: newShares(joinSteps), bodies: newBodies(),
-		largeBodies: newConcurrencyLimiter(sourceLargeBodies, allLargeBodies), answers: newConcurrencyLimiter(sourceAnswers, allAnswers),
+		joinSteps: newShares(joinSteps), bodies: newBodies(sourceBodies, allBodies),
+		trustedBodies: newBodies(sourceTrustedBodies, allTrustedBodies),
+		bodyMemory:    allowance.NewPool(AllBodyMemory, "large requests"),
+		clientMemory:  allowance.NewPool(MaxBodyMemory/2, "large requests of this client"),
+		largeBodies:   newConcurrencyLimiter(sourceLargeBodies, allLargeBodies), answers: newConcurrencyLimiter(sourceAnswers, allAnswers),
 	}
 }
 
@@ -113,16 +118,16 @@ func (s *Server) stepOf(c *call) error {
 // maxShares is how many keys one shares object remembers.
 const maxShares = 1024
 
-// shares gives each key an allowance of its own. It remembers the keys that were used last. A key that was forgotten
-// has its whole allowance again.
+// shares gives each key an frequency of its own. It remembers the keys that were used last. A key that was forgotten
+// has its whole frequency again.
 type shares struct {
-	each allowance
+	each frequency
 	mu   sync.Mutex
 	// young has the keys that were used since old was last replaced. old has the keys that were used before that.
 	young, old map[string]*rate.Limiter
 }
 
-func newShares(each allowance) *shares {
+func newShares(each frequency) *shares {
 	return &shares{each: each, young: make(map[string]*rate.Limiter)}
 }
 

@@ -114,7 +114,7 @@ func TestStepsOfOneJoinAreCounted(t *testing.T) {
 
 func TestSharesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newShares(allowance{1, 1})
+		s := newShares(frequency{1, 1})
 		if !s.allow("a") || s.allow("a") {
 			t.Error("not one")
 		}

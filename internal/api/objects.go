@@ -1,10 +1,10 @@
 package api
 
 import (
-	"encoding/json"
 	"slices"
 
 	"incusd/api"
+	"incusd/bounded"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
@@ -96,10 +96,10 @@ type namedPut[P any] struct {
 }
 
 func (n *namedPut[P]) UnmarshalJSON(data []byte) error {
-	if err := json.Unmarshal(data, &n.objectName); err != nil {
+	if err := bounded.Unmarshal(data, &n.objectName, bounded.Large); err != nil {
 		return err
 	}
-	return json.Unmarshal(data, &n.put)
+	return bounded.Unmarshal(data, &n.put, bounded.Large)
 }
 
 func (h objectHandlers[T, O, P]) created(project, name string) reply {

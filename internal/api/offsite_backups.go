@@ -152,7 +152,7 @@ func (s *Server) offsiteRestorePost(c *call, view *raftstore.View, project strin
 		}
 	}
 	if m != nil || err != nil {
-		return s.forwardBody(c, m), err
+		return s.forwardLongRunning(c, m), err
 	}
 	if post, err = decode[api.OffsiteRestorePost](c); err != nil {
 		return reply{}, err

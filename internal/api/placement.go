@@ -1,15 +1,12 @@
 package api
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
-	"io"
 	"maps"
 
-	"incusd/internal/peer"
-
 	"incusd/api"
+	"incusd/internal/peer"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/workload/images"
@@ -65,7 +62,7 @@ func setBodyName(c *call, name string) error {
 	}
 	post.Name = name
 	data, err := json.Marshal(post)
-	c.Body, c.ContentLength = io.NopCloser(bytes.NewReader(data)), int64(len(data))
+	c.setBody(data)
 	return err
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/gorilla/mux"
 
 	"incusd/api"
+	"incusd/bounded"
 )
 
 // A call is one request, with its caller and the names in its path.
@@ -61,26 +62,41 @@ func (c *call) recursive() bool {
 // first value, as Incus does. An error names the place in the body.
 func decode[T any](c *call) (T, error) {
 	var value T
-	data, err := io.ReadAll(c.Body)
+	data, err := c.bodyBytes()
 	if err != nil {
 		return value, api.Errorf(api.BadRequest, "Request body: %v", err)
 	}
 	if len(bytes.TrimSpace(data)) == 0 {
 		return value, api.Errorf(api.BadRequest, "Request body is empty; expected a JSON object")
 	}
-	if !json.Valid(data) {
-		var first json.RawMessage
-		if decoder := json.NewDecoder(bytes.NewReader(data)); decoder.Decode(&first) == nil {
-			data = data[:decoder.InputOffset()]
-		}
-	}
-	err = unmarshal(data, &value)
+	err = unmarshal(bounded.First(data), &value)
 	return value, err
+}
+
+// bodyBytes consumes the body. It fails for a stream, which has no limit.
+func (c *call) bodyBytes() ([]byte, error) {
+	switch body := c.Body.(type) {
+	case *heldBody:
+		body.Reset(nil)
+		return body.all, nil
+	case *steadyStream:
+		return nil, errors.New("the route has not admitted it")
+	}
+	return io.ReadAll(c.Body)
+}
+
+// setBody replaces the body by one that is in memory.
+func (c *call) setBody(data []byte) {
+	c.Request = new(*c.Request) // the endpoint releases the body of the original
+	c.Body, c.ContentLength = &heldBody{Reader: bytes.NewReader(data), all: data}, int64(len(data))
 }
 
 // unmarshal reads JSON into value. Fields that data does not have stay as they are.
 func unmarshal(data []byte, value any) error {
-	if err := json.Unmarshal(data, value); err != nil {
+	switch err := bounded.Unmarshal(data, value, bounded.Large); {
+	case errors.As(err, new(*bounded.LimitError)):
+		return tooCostlyBody(err)
+	case err != nil:
 		return api.Errorf(api.BadRequest, "Invalid JSON in request body%s: %v", position(data, err), err)
 	}
 	return nil

@@ -230,6 +230,13 @@ func (e *endpoint) answer(w http.ResponseWriter, r *http.Request) (reply, error)
 		return reply{}, err
 	}
 	c := newCall(route, r, who)
+	if body, ok := r.Body.(*heldBody); ok {
+		release, err := s.admitBody(c, body.all)
+		if err != nil {
+			return reply{}, err
+		}
+		defer release()
+	}
 	return s.recorded(route, c, func() (reply, error) { return s.execute(route, c) })
 }
 

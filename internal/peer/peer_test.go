@@ -12,6 +12,7 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -183,3 +184,32 @@ func TestStreamsGoThroughAMember(t *testing.T) {
 type endless struct{}
 
 func (endless) Read(p []byte) (int, error) { return len(p), nil }
+
+func TestQueuedRequestsShareNoConnection(t *testing.T) {
+	const requests = 8
+	var arrived, answered sync.WaitGroup
+	var connections sync.Map
+	arrived.Add(requests)
+	s := serve(t, func(_ http.ResponseWriter, r *http.Request) {
+		if _, isShared := connections.LoadOrStore(r.RemoteAddr, true); isShared || r.ProtoMajor != 2 {
+			t.Errorf("a request has used %s from %s", r.Proto, r.RemoteAddr)
+		}
+		arrived.Done()
+		arrived.Wait()
+	})
+	transport := newPool(t).Pinned("two", s.row.Fingerprint)
+	defer transport.CloseIdleConnections()
+	for range requests {
+		answered.Go(func() {
+			r, _ := http.NewRequestWithContext(Queued(t.Context()), http.MethodPost, s.URL, io.MultiReader(strings.NewReader("archive")))
+			response, err := transport.RoundTrip(r)
+			if err != nil {
+				t.Error(err)
+				arrived.Done()
+				return
+			}
+			response.Body.Close()
+		})
+	}
+	answered.Wait()
+}

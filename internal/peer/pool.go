@@ -111,7 +111,9 @@ func (p *Pool) newTransport(names *resolve.Cache, name string, known ...string) 
 	upgrades.ForceAttemptHTTP2, upgrades.Protocols = false, new(http.Protocols)
 	upgrades.Protocols.SetHTTP1(true)
 	upgrades.DialTLSContext = dialTLS(p.cfg.Dial, names, pin, "http/1.1")
-	return &Transport{calls: calls, upgrades: upgrades}
+	queued := calls.Clone()
+	queued.DisableKeepAlives, queued.ResponseHeaderTimeout = true, 0
+	return &Transport{calls: calls, upgrades: upgrades, queued: queued}
 }
 
 // dialForCalls opens a connection whose unsent bytes are discarded when it is closed. TCP would otherwise deliver a request that
@@ -160,12 +162,23 @@ type Transport struct {
 	calls *http.Transport
 	// upgrades is for requests that turn their connection into a stream, such as a websocket. HTTP/2 does not allow that.
 	upgrades *http.Transport
+	// queued is for the requests of Queued.
+	queued *http.Transport
 }
+
+type queuedKey struct{}
+
+// Queued returns the context for a request that may wait in a queue of the other server, which limits that wait. The request gets a
+// connection of its own, because its unread body would fill the flow-control window that all requests of a connection share.
+func Queued(ctx context.Context) context.Context { return context.WithValue(ctx, queuedKey{}, true) }
 
 // RoundTrip makes one request.
 func (w *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Header.Get("Upgrade") != "" {
 		return w.upgrades.RoundTrip(r)
+	}
+	if r.Context().Value(queuedKey{}) != nil {
+		return w.queued.RoundTrip(r)
 	}
 	return w.calls.RoundTrip(r)
 }
@@ -174,6 +187,7 @@ func (w *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 func (w *Transport) CloseIdleConnections() {
 	w.calls.CloseIdleConnections()
 	w.upgrades.CloseIdleConnections()
+	w.queued.CloseIdleConnections()
 }
 
 // Probe connects to a server without trusting it, and returns the fingerprint of its certificate. It calls connected

@@ -9,6 +9,9 @@ import (
 	"testing"
 
 	"incusd/api"
+	"incusd/bounded"
+	"incusd/internal/allowance"
+	daemonapi "incusd/internal/api"
 	"incusd/internal/config"
 	"incusd/internal/config/application"
 	"incusd/internal/host/archive"
@@ -16,8 +19,11 @@ import (
 	"incusd/internal/server/operations"
 	"incusd/internal/server/webhook"
 	"incusd/internal/state"
+	"incusd/internal/workload/backups"
 	"incusd/internal/workload/images"
 	"incusd/internal/workload/images/oci"
+	"incusd/internal/workload/remotecopy"
+	"incusd/simplestreams"
 	"incusd/yamltext"
 )
 
@@ -78,6 +84,25 @@ var limits = map[string]string{
 	"Decompressed layers together":             fmt.Sprintf("%d GiB", oci.MaxSize>>30),
 	"The same under a project's `limits.disk`": number(images.ExpansionFactor) + " times the remaining quota",
 	"Entries of all layers; a path counts once more for every 128 bytes": number(oci.MaxEntries),
+
+	"Memory for all bodies that a member is handling":                                    size(daemonapi.AllBodyMemory),
+	"Memory for a request body":                                                          size(daemonapi.MaxBodyMemory),
+	"Memory for an OCI index, manifest or configuration":                                 size(oci.MaxManifestMemory),
+	"Size of the lists of a simplestreams server together":                               size(simplestreams.MaxLists),
+	"Memory for one such list":                                                           size(simplestreams.MaxListMemory),
+	"Memory for the images in these lists":                                               size(simplestreams.MaxImagesMemory),
+	"Memory for a backup's index, or a record in a pool":                                 size(bounded.Large),
+	"Entries of a Docker or OCI archive":                                                 number(oci.MaxArchiveEntries),
+	"Lines and commas of `/etc/passwd` or `/etc/group`":                                  number(oci.MaxAccounts),
+	"Image downloads and imports; one if the project is restricted or has `limits.disk`": number(images.MaxTransfers),
+	"Lookups in registries and on other Incus servers":                                   number(images.MaxLookups),
+	"Memory for decompressing images":                                                    size(images.UnpackMemory),
+	"Imports of instances and volumes":                                                   number(backups.MaxImports),
+	"Memory for decompressing them":                                                      size(backups.ImportMemory),
+	"Memory for compressing exports and stored backups":                                  size(backups.ExportMemory),
+	"Copies between clusters in each direction, if the project is restricted":            number(remotecopy.MaxCopies),
+	"Waiting uploads":        number(daemonapi.MaxWaitingRequests),
+	"Other waiting requests": number(allowance.MaxWaiters),
 
 	"Size of the text": size(yamltext.MaxSize),
 	"Lines, list entries, commas and opening brackets together": number(yamltext.MaxEntries),

@@ -16,6 +16,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/bounded"
 	"incusd/internal/collect"
 	"incusd/internal/state"
 )
@@ -85,7 +86,7 @@ func ReadBackup(r io.Reader) (Header, *state.Store, error) {
 
 func readHeader(in *bufio.Reader) (h Header, err error) {
 	line, err := in.ReadSlice('\n')
-	if err != nil || json.Unmarshal(line, &h) != nil || h.Magic != backupMagic || h.Format < 1 {
+	if err != nil || bounded.Unmarshal(line, &h, bounded.Small) != nil || h.Magic != backupMagic || h.Format < 1 {
 		return h, api.Errorf(api.StoreDamaged, "The backup is damaged: the header is missing").
 			WithHint("use another backup; if the file is a recovery kit, name it with --kit")
 	}

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"incusd/bounded"
 )
 
 // File is the name of the file in an image's metadata and in a root volume.
@@ -141,7 +143,7 @@ func Parse(data []byte) (Config, error) {
 		return Config{}, fmt.Errorf("%s is larger than %d bytes", File, MaxSize)
 	}
 	var d document
-	if err := json.Unmarshal(data, &d); err != nil {
+	if err := bounded.Unmarshal(data, &d, bounded.Small); err != nil {
 		return Config{}, fmt.Errorf("parse %s: %w", File, err)
 	}
 	c := Config{
@@ -174,7 +176,7 @@ func (d *document) annotation(name string, value any) error {
 	if !ok {
 		return nil
 	}
-	if err := json.Unmarshal([]byte(text), value); err != nil {
+	if err := bounded.Unmarshal([]byte(text), value, bounded.Small); err != nil {
 		return fmt.Errorf("parse the annotation %s of %s: %w", name, File, err)
 	}
 	return nil

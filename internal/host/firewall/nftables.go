@@ -1,10 +1,11 @@
 package firewall
 
 import (
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
+
+	"incusd/bounded"
 )
 
 // maxSetSize bounds the memory and time that block lists take. A match against a larger set is not understood.
@@ -26,7 +27,7 @@ func parseNftables(data []byte) ([]*table, error) {
 	var ruleset struct {
 		Nftables []struct{ Table, Chain, Set, Map, Rule *nftObject }
 	}
-	if err := json.Unmarshal(data, &ruleset); err != nil {
+	if err := bounded.Unmarshal(data, &ruleset, bounded.Listing); err != nil {
 		return nil, fmt.Errorf("parse the nftables ruleset: %w", err)
 	}
 	var tables []*table

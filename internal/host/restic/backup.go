@@ -3,7 +3,6 @@ package restic
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -15,6 +14,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/bounded"
 )
 
 // errParent ends an attempt whose parent is gone or damaged.
@@ -168,7 +168,7 @@ func (c *Client) save(ctx context.Context, r Repository, b Backup, source invent
 			Processed int64  `json:"total_bytes_processed"`
 			ID        string `json:"snapshot_id"`
 		}
-		if json.Unmarshal(line, &status) == nil {
+		if bounded.Unmarshal(line, &status, bounded.Small) == nil {
 			id = cmp.Or(status.ID, id)
 			b.Progress.report(max(status.Done, status.Processed), max(status.Total, status.Processed))
 		}

@@ -18,7 +18,6 @@ package restic
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -29,6 +28,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/bounded"
 )
 
 // MinVersion is the first release of restic with distinct exit codes for a missing repository, a lock and a wrong password.
@@ -142,7 +142,7 @@ func (c *Client) query(ctx context.Context, r Repository, cmd command, result an
 	if err := c.run(ctx, r, cmd); err != nil {
 		return err
 	}
-	if err := json.Unmarshal(out, result); err != nil {
+	if err := bounded.Unmarshal(out, result, bounded.Listing); err != nil {
 		return unexpectedOutput(err)
 	}
 	return nil

@@ -3,7 +3,6 @@ package restic
 import (
 	"bytes"
 	"cmp"
-	"encoding/json"
 	"io"
 	"os"
 	"regexp"
@@ -13,6 +12,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/bounded"
 )
 
 // Limits of what is kept of restic's output.
@@ -209,7 +209,7 @@ func parseMessage(line []byte) string {
 		Message, Item string
 		Error         struct{ Message string }
 	}
-	if json.Unmarshal(line, &m) != nil {
+	if bounded.Unmarshal(line, &m, bounded.Small) != nil {
 		return string(line)
 	}
 	if m.Type != "error" {

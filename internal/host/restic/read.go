@@ -3,7 +3,6 @@ package restic
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"io"
 	"io/fs"
 	"path"
@@ -13,6 +12,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/bounded"
 )
 
 // maxChildren is the largest number of entries that List returns.
@@ -168,7 +168,7 @@ func (c *Client) list(ctx context.Context, r Repository, id, name string, withCh
 	cmd := command{kind: lookup, args: []string{"ls", "--json", "--no-lock", id, name}, onWarning: readWarning(id, name)}
 	cmd.onLine = func(line []byte) error {
 		var n storedNode
-		if err := json.Unmarshal(line, &n); err != nil {
+		if err := bounded.Unmarshal(line, &n, bounded.Small); err != nil {
 			return unexpectedOutput(err)
 		}
 		node := Node{n.Name, n.Type, n.Size, n.Mode, n.UID, n.GID, n.Mtime.UTC()}

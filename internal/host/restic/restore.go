@@ -3,7 +3,6 @@ package restic
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -17,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/bounded"
 	"incusd/internal/durable/reserve"
 )
 
@@ -48,7 +48,7 @@ func (c *Client) Restore(ctx context.Context, r Repository, to Restore) error {
 			Done  int64 `json:"bytes_restored"`
 			Total int64 `json:"total_bytes"`
 		}
-		if json.Unmarshal(line, &status) == nil {
+		if bounded.Unmarshal(line, &status, bounded.Small) == nil {
 			to.Progress.report(status.Done, status.Total)
 		}
 		return nil

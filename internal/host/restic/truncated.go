@@ -2,7 +2,8 @@ package restic
 
 import (
 	"context"
-	"encoding/json"
+
+	"incusd/bounded"
 )
 
 // The tags with the numbers of regular files and of symbolic links that a backup has found in its source. restic's own summary
@@ -33,7 +34,7 @@ func (c *Client) IsTruncated(ctx context.Context, r Repository, s Snapshot) (boo
 	cmd := command{kind: bulk, args: []string{"ls", "--json", "--no-lock", s.ID}, onWarning: readWarning(s.ID, "/")}
 	cmd.onLine = func(line []byte) error {
 		var n storedNode
-		if err := json.Unmarshal(line, &n); err != nil {
+		if err := bounded.Unmarshal(line, &n, bounded.Small); err != nil {
 			return unexpectedOutput(err)
 		}
 		switch n.Type {

@@ -16,11 +16,12 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
+	"incusd/bounded"
 	"incusd/internal/collect"
 	"incusd/internal/host/runtime/inside"
 	"incusd/internal/wait"
-
-	"golang.org/x/sys/unix"
 )
 
 const (
@@ -247,7 +248,7 @@ func (p *Process) begin(ctx context.Context, socket *net.UnixConn, c Command) er
 		}
 	}
 	var failure inside.Reply
-	if err := json.Unmarshal(reply[:n], &failure); err != nil {
+	if err := bounded.Unmarshal(reply[:n], &failure, bounded.Small); err != nil {
 		return err
 	}
 	if failure.Error != "" {

@@ -2,11 +2,12 @@ package filter
 
 import (
 	"cmp"
-	"encoding/json"
 	"reflect"
 	"slices"
 	"strconv"
 	"strings"
+
+	"incusd/bounded"
 )
 
 // Match reports whether obj satisfies the filter. obj is a struct of the protocol or a pointer to one. Match fails with
@@ -146,7 +147,7 @@ func (c *clause) matchSlice(v reflect.Value) (bool, error) {
 		return false, err
 	}
 	var want []string
-	if json.Unmarshal([]byte(c.value), &want) != nil {
+	if bounded.Unmarshal([]byte(c.value), &want, bounded.Small) != nil {
 		return c.matchOneOf(v)
 	}
 	same := v.Len() == len(want)

@@ -46,7 +46,7 @@ func (c *Creation) Run(ctx context.Context, progress func(string)) error {
 
 func (c *Creation) run(ctx context.Context, progress func(string)) error {
 	// The source is closed after the commit, so that a deletion of the parent finds the backup.
-	return c.export.withSource(ctx, func(ctx context.Context, from *source) error {
+	return c.export.withSource(ctx, progress, func(ctx context.Context, from *source) error {
 		store := c.export.service.cfg.Stored
 		c.OptimizedStorage = from.index.Optimized
 		if err := store.write(ctx, c.Stored, progress, func(w io.Writer) error { return c.export.write(ctx, from, w) }); err != nil {

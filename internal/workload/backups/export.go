@@ -31,6 +31,7 @@ type Request struct {
 // An Export is a validated Request.
 type Export struct {
 	service   *Service
+	project   string
 	parent    state.SnapshotParent
 	request   Request
 	algorithm compression.Algorithm
@@ -54,13 +55,13 @@ func (s *Service) PrepareExport(view *raftstore.View, project string, parent sta
 		name = cmp.Or(name, p.Config[compressionKey])
 	}
 	algorithm, err := compression.Parse(cmp.Or(name, config.Get(view.ConfigOf(compressionKey), compressionKey)))
-	return &Export{s, parent, req, algorithm, requireUpgraded(view)}, err
+	return &Export{s, project, parent, req, algorithm, requireUpgraded(view)}, err
 }
 
 // Stream writes the archive to the writer that connect returns, whose writes must fail if its context ends before disconnect is
 // called. Nothing is written before the instance or volume is locked.
 func (e *Export) Stream(ctx context.Context, connect func(context.Context) (to io.Writer, disconnect func())) error {
-	return e.withSource(ctx, func(ctx context.Context, from *source) error {
+	return e.withSource(ctx, nil, func(ctx context.Context, from *source) error {
 		to, disconnect := connect(ctx)
 		defer disconnect()
 		return e.write(ctx, from, to)
@@ -68,7 +69,13 @@ func (e *Export) Stream(ctx context.Context, connect func(context.Context) (to i
 }
 
 // withSource calls read while the instance or volume is locked. A forced stop or deletion of an instance cancels its context.
-func (e *Export) withSource(ctx context.Context, read func(context.Context, *source) error) (err error) {
+// Before it takes the lock, it waits for the project's other exports, and tells progress so unless that is nil.
+func (e *Export) withSource(ctx context.Context, progress func(string), read func(context.Context, *source) error) (err error) {
+	release, err := e.service.exportMemory.Take(ctx, e.project, e.algorithm.Memory(), progress)
+	if err != nil {
+		return err
+	}
+	defer release()
 	if e.parent.Volume == nil {
 		var end func(error) error
 		if ctx, end, err = e.service.cfg.Instances.Preemptible(ctx, e.parent.ID); err != nil {

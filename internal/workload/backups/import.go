@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/allowance"
 	"incusd/internal/config/schema"
 	"incusd/internal/config/support"
 	"incusd/internal/host/storage"
@@ -25,31 +26,39 @@ type Import struct {
 	reader  *format.Reader
 	meter   *meter
 	spool   *spoolDisk
+	release func()
 }
 
-// OpenImport reads the settings of an archive, which may require reading all of it. project is the one whose limits apply.
-// ctx must last as long as the import.
-func (s *Service) OpenImport(ctx context.Context, view *raftstore.View, project string, from io.Reader) (*Import, error) {
+// OpenImport reads the settings of an archive, which may require reading all of it. It first waits for the other imports of
+// project, which is that of the request. owner is the project whose disk limits apply. ctx must last as long as the import.
+func (s *Service) OpenImport(ctx context.Context, view *raftstore.View, project, owner string, from io.Reader) (*Import, error) {
 	if err := s.checkStorage(); err != nil {
 		return nil, err
 	}
+	release, err := s.imports.Take(ctx, project, 1, nil)
+	if err != nil {
+		return nil, err
+	}
+	ctx = allowance.WithMemory(ctx, s.importMemory, project)
 	m := &meter{}
-	spool := &spoolDisk{ctx: ctx, service: s, project: project, restricted: view.IsRestricted(project), room: view.DiskRoom(project)}
+	spool := &spoolDisk{ctx: ctx, service: s, project: owner, restricted: view.IsRestricted(owner), room: view.DiskRoom(owner)}
 	reader, err := format.Open(ctx, from, spool, func(n int) error {
 		m.add(n)
 		return nil
 	})
 	if err != nil {
 		spool.release()
+		release()
 		return nil, err
 	}
-	return &Import{s, reader, m, spool}, nil
+	return &Import{s, reader, m, spool, release}, nil
 }
 
 // Close waits for a pending read of the archive, and ends the import.
 func (im *Import) Close() {
 	im.reader.Close()
 	im.spool.release()
+	im.release()
 }
 
 // Name returns the name of the instance or volume in the archive.

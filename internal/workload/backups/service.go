@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/allowance"
 	"incusd/internal/host/storage"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -52,15 +53,31 @@ type Config struct {
 	Now     func() time.Time
 }
 
+// The allowances of a project on each member. Imports and exports have separate ones, because a client may pipe one into the other.
+const (
+	// MaxImports limits its concurrent imports, each of which keeps the settings of its archive in memory.
+	MaxImports = 4
+	// ImportMemory limits their decompressors together, and ExportMemory the compressors of its exports and stored backups, in bytes.
+	ImportMemory = 128 << 20
+	ExportMemory = 192 << 20
+)
+
 // A Service exports and imports.
 type Service struct {
 	cfg    Config
 	spools spoolUsage
+
+	imports, importMemory, exportMemory *allowance.Pool
 }
 
 // New returns a Service.
 func New(cfg Config) *Service {
-	return &Service{cfg: cfg, spools: spoolUsage{bytes: map[string]int64{}}}
+	return &Service{
+		cfg: cfg, spools: spoolUsage{bytes: map[string]int64{}},
+		imports:      allowance.NewPool(MaxImports, "imports of the project"),
+		importMemory: allowance.NewPool(ImportMemory, "imports of the project"),
+		exportMemory: allowance.NewPool(ExportMemory, "exports of the project"),
+	}
 }
 
 // A Task is the asynchronous part of a request. progress receives texts such as "12.30MB (4.10MB/s)".

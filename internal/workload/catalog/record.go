@@ -7,6 +7,7 @@ import (
 	"maps"
 	"time"
 
+	"incusd/bounded"
 	"incusd/internal/collect"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
@@ -90,7 +91,7 @@ func decodeRecord(key string, data []byte) (*record, error) {
 		return nil, errors.New("it has no record")
 	}
 	var r record
-	err := json.Unmarshal(data, &r)
+	err := bounded.Unmarshal(data, &r, bounded.Large)
 	v, isVolume := storage.ParseKey(key)
 	isRoot := isVolume && v.Kind == storage.KindContainer
 	isSnapshot := isVolume && v.Kind == storage.KindSnapshot

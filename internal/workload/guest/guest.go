@@ -12,6 +12,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"maps"
 	"net"
@@ -24,6 +25,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/bounded"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/listen"
 	"incusd/internal/state"
@@ -247,7 +249,11 @@ func (s *Server) patch(w http.ResponseWriter, r *http.Request, i caller) {
 	var body struct {
 		State string `json:"state"`
 	}
-	if err := json.NewDecoder(r.Body).Decode(&body); err != nil {
+	data, err := io.ReadAll(r.Body)
+	if err == nil {
+		err = bounded.Unmarshal(bounded.First(data), &body, bounded.Small)
+	}
+	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}

@@ -4,7 +4,6 @@ import (
 	"archive/tar"
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"net/url"
@@ -15,6 +14,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/bounded"
 	"incusd/internal/host/restic"
 	"incusd/internal/state"
 )
@@ -92,7 +92,7 @@ func decodeIndex(r io.Reader, backupType string) (*index, error) {
 		return nil, err
 	}
 	x := new(index)
-	err = json.Unmarshal(data, x)
+	err = bounded.Unmarshal(data, x, bounded.Large)
 	if x.Version > indexVersion {
 		return nil, api.Errorf(api.NotImplemented, "The backup has the format version %d, which a later release has written", x.Version).
 			WithHint("upgrade this server, or restore the files with restic")

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/bounded"
 )
 
 // version is that of the dialogue, including the transfer on the data socket.
@@ -54,7 +55,7 @@ func appendField(to []byte, tag string, value []byte) []byte {
 func parseGreeting(message []byte) (g greeting, ok bool) {
 	_, rest := cutField(message, failureTags)
 	payload, rest := cutField(rest, payloadTag)
-	ok = len(rest) == 0 && json.Unmarshal(payload, &g) == nil && len(g.Versions) > 0
+	ok = len(rest) == 0 && bounded.Unmarshal(payload, &g, bounded.Small) == nil && len(g.Versions) > 0
 	return g, ok
 }
 

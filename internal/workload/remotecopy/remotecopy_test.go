@@ -6,11 +6,17 @@ import (
 	"errors"
 	"net"
 	"net/url"
+	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/coder/websocket"
+
 	"incusd/api"
+	"incusd/internal/collect"
+	"incusd/internal/wait"
 )
 
 const someID = "6c1d2f3e-0000-4000-8000-000000000001"
@@ -98,6 +104,24 @@ func FuzzControlMessages(f *testing.F) {
 		}
 		if err != nil && strings.Contains(err.Error(), "\x1b") {
 			t.Errorf("%q", err)
+		}
+	})
+}
+
+func TestCopyBeyondTheAllowanceOfItsProjectDoesNotConnect(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		copies := New(Config{}).copies
+		silent := Link{Open: func(ctx context.Context, _ string) (*websocket.Conn, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}}
+		projects := append(slices.Repeat([]string{"red"}, MaxCopies+1), "blue")
+		results := wait.All(projects, func(project string) error {
+			return Task{role: roleTarget, copies: copies, project: project}.Run(t.Context(), silent, nil)
+		})
+		refused := collect.Filter(results, func(err error) bool { return errors.Is(err, api.TooMany) })
+		if len(refused) != 1 || !errors.Is(results[MaxCopies+1], api.Timeout) {
+			t.Error(results)
 		}
 	})
 }

@@ -19,6 +19,7 @@ import (
 	"net"
 
 	"incusd/api"
+	"incusd/internal/allowance"
 	"incusd/internal/controller"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
@@ -45,10 +46,28 @@ type Config struct {
 }
 
 // A Service prepares this member's side of copies between clusters. Its Prepare methods refuse at once what they can.
-type Service struct{ cfg Config }
+type Service struct {
+	cfg    Config
+	copies *allowance.Pool
+}
 
 // New returns a Service.
-func New(cfg Config) *Service { return &Service{cfg} }
+func New(cfg Config) *Service {
+	return &Service{cfg: cfg, copies: allowance.NewPool(MaxCopies, "copies between clusters of the project")}
+}
+
+// MaxCopies limits the copies that a restricted project sends from a member, and separately those that it receives. The peer may be
+// the client's own program, and decides how much of the memory for messages a copy takes.
+const MaxCopies = 2
+
+// task returns one side of a copy for a project.
+func (s *Service) task(view *state.View, project, role, kind string, work func(context.Context, *session) error) Task {
+	t := Task{role: role, kind: kind, work: work, project: project}
+	if view.IsRestricted(project) {
+		t.copies = s.copies
+	}
+	return t
+}
 
 func requireUpgraded(view *state.View) error {
 	if !view.Has(state.FeatureBackups) {

@@ -15,6 +15,8 @@ import (
 	"github.com/coder/websocket"
 
 	"incusd/api"
+	"incusd/bounded"
+	"incusd/internal/allowance"
 	"incusd/internal/wait"
 )
 
@@ -57,11 +59,22 @@ type Link struct {
 type Task struct {
 	role, kind string
 	work       func(ctx context.Context, s *session) error
+	// copies has the allowance of project. It is nil if that has no limit.
+	copies  *allowance.Pool
+	project string
 }
 
 // Run carries out the dialogue, and blocks until both sides have finished, or one has failed. It returns nil only if the
 // copy is on the target's disk, and the peer has released its locks or is unresponsive.
 func (t Task) Run(ctx context.Context, link Link, progress func(string)) error {
+	if t.copies != nil {
+		queue := allowance.Queue{Length: allowance.MaxWaiters, Timeout: connectTimeout / 2} // the peer is waiting too
+		release, err := t.copies.Take(allowance.WithQueue(ctx, queue), t.role+" "+t.project, 1, progress)
+		if err != nil {
+			return err
+		}
+		defer release()
+	}
 	s := &session{
 		own: greeting{Versions: []int{version}, Role: t.role, Kind: t.kind}, link: link, progress: progress,
 		greeted: make(chan struct{}), committed: make(chan struct{}), closed: make(chan struct{}), offers: make(chan *offer, 1),
@@ -250,7 +263,7 @@ func (s *session) handleGreeting(data []byte) error {
 
 func (s *session) handleMessage(data []byte) error {
 	var m message
-	switch err := json.Unmarshal(data, &m); {
+	switch err := bounded.Unmarshal(data, &m, 16*maxMessage); {
 	case err != nil:
 		return s.errInvalid("%.200v", err)
 	case m.Error != nil:

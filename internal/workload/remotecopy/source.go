@@ -20,7 +20,7 @@ func (s *Service) PrepareSendInstance(view *state.View, i *state.Instance, snap 
 			WithHint("with --stateless, the files of the running container are copied")
 	}
 	withSnapshots := snap == nil && !post.InstanceOnly
-	return Task{roleSource, api.InstanceContainer, func(ctx context.Context, session *session) error {
+	return s.task(view, i.Project, roleSource, api.InstanceContainer, func(ctx context.Context, session *session) error {
 		defer s.cfg.Snapshots.Pin(i.ID)()
 		view, err := s.cfg.Store.Read(ctx)
 		if err != nil {
@@ -35,7 +35,7 @@ func (s *Service) PrepareSendInstance(view *state.View, i *state.Instance, snap 
 		}
 		req := migration.CopyRequest{Snapshot: idOf(snap), AllowInconsistent: post.AllowInconsistent, Verify: post.Verify}
 		return s.cfg.Instances.Serve(ctx, session.data, i.ID, req, withSnapshots, session.progress)
-	}}, nil
+	}), nil
 }
 
 // offerInstance omits the settings of the profiles, since the target applies its own.
@@ -64,7 +64,7 @@ func (s *Service) PrepareSendVolume(view *state.View, row *state.Entity, snap *s
 		return Task{}, err
 	}
 	withSnapshots := snap == nil && !post.VolumeOnly
-	return Task{roleSource, api.VolumeCustom, func(ctx context.Context, session *session) error {
+	return s.task(view, row.Project, roleSource, api.VolumeCustom, func(ctx context.Context, session *session) error {
 		defer s.cfg.Snapshots.Pin(row.ID)()
 		view, err := s.cfg.Store.Read(ctx)
 		if err != nil {
@@ -81,7 +81,7 @@ func (s *Service) PrepareSendVolume(view *state.View, row *state.Entity, snap *s
 			return err
 		}
 		return s.cfg.Volumes.Serve(ctx, session.data, row.ID, idOf(snap), withSnapshots, session.progress)
-	}}, nil
+	}), nil
 }
 
 func idOf(snap *state.Snapshot) string {

@@ -27,14 +27,14 @@ func (s *Service) PrepareReceiveInstance(ctx context.Context, view *raftstore.Vi
 	}
 	r := instanceReceiver{s, project, existing, post, by}
 	if existing != nil {
-		return Task{roleTarget, api.InstanceContainer, r.refresh}, s.cfg.Instances.CheckRefresh(existing)
+		return s.task(view.View, project, roleTarget, api.InstanceContainer, r.refresh), s.cfg.Instances.CheckRefresh(existing)
 	}
 	plan, err := r.draft(ctx, view, &offer{Instance: &api.Instance{InstancePut: post.InstancePut}})
 	if err != nil {
 		return Task{}, err
 	}
 	support.Warn(ctx, plan.Warnings)
-	return Task{roleTarget, api.InstanceContainer, r.create}, nil
+	return s.task(view.View, project, roleTarget, api.InstanceContainer, r.create), nil
 }
 
 func checkPost(post api.InstancesPost, existing *state.Instance) error {

@@ -23,13 +23,13 @@ func (s *Service) PrepareReceiveVolume(ctx context.Context, view *raftstore.View
 	}
 	if existing != nil {
 		r.contentType = existing.Type
-		return Task{roleTarget, api.VolumeCustom, r.refresh}, s.cfg.Volumes.CheckIdle(view.View, existing, "refresh")
+		return s.task(view.View, at.Project, roleTarget, api.VolumeCustom, r.refresh), s.cfg.Volumes.CheckIdle(view.View, existing, "refresh")
 	}
 	post.ContentType = r.contentType
 	post.Config = storage.PortableConfig(r.driver, r.contentType, state.WithoutVolatile(post.Config))
 	var err error
 	r.fill, err = s.cfg.Entities.PrepareFill(ctx, view, at, post, time.Time{}, by)
-	return Task{roleTarget, api.VolumeCustom, r.create}, err
+	return s.task(view.View, at.Project, roleTarget, api.VolumeCustom, r.create), err
 }
 
 // A volumeReceiver is the target of a custom volume.

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/bounded"
 )
 
 const (
@@ -203,7 +204,7 @@ func (c *Conn) readFrame() (frame, error) {
 		return f, nil
 	}
 	var failure api.Error
-	if json.Unmarshal(f.payload, &failure) != nil || failure.Reason == "" {
+	if bounded.Unmarshal(f.payload, &failure, bounded.Large) != nil || failure.Reason == "" {
 		return f, ErrProtocol
 	}
 	if filter, ok := c.stream.(Filter); ok {
@@ -278,7 +279,7 @@ func (c *Conn) Send(message any) error {
 // Receive decodes the next message. It blocks while the peer sends heartbeats.
 func (c *Conn) Receive(message any) error {
 	f, err := c.next()
-	if err == nil && (f.kind != frameMessage || json.Unmarshal(f.payload, message) != nil) {
+	if err == nil && (f.kind != frameMessage || bounded.Unmarshal(f.payload, message, bounded.Large) != nil) {
 		return ErrProtocol
 	}
 	return err

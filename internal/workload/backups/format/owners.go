@@ -2,11 +2,11 @@ package format
 
 import (
 	"archive/tar"
-	"encoding/json"
 	"math"
 	"strings"
 
 	"incusd/api"
+	"incusd/bounded"
 	"incusd/internal/host/archive"
 )
 
@@ -35,7 +35,7 @@ func (x *Index) IDMap(s State) (archive.IDMap, error) {
 		text = c.VolumeSnapshots[s].Config[volumeIDMapKey]
 	}
 	var ids archive.IDMap
-	valid := text == "" || json.Unmarshal([]byte(text), &ids) == nil && len(ids) <= maxRanges
+	valid := text == "" || bounded.Unmarshal([]byte(text), &ids, bounded.Small) == nil && len(ids) <= maxRanges
 	for _, r := range ids {
 		valid = valid && min(r.Hostid, r.Nsid, r.Maprange) >= 0 && r.Maprange <= math.MaxUint32-max(r.Hostid, r.Nsid)
 	}

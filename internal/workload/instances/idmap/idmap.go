@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/bounded"
 	"incusd/internal/collect"
 	"incusd/internal/host/runtime"
 	"incusd/internal/state"
@@ -71,7 +72,7 @@ func Encode(all runtime.IDs) string {
 
 func decode(text string) runtime.IDs {
 	var saved []storedRange
-	_ = json.Unmarshal([]byte(text), &saved) // an unset key is an empty map
+	_ = bounded.Unmarshal([]byte(text), &saved, bounded.Small) // an unset key is an empty map
 	var all runtime.IDs
 	for _, r := range saved {
 		all = append(all, runtime.IDRange{Users: r.Isuid, Groups: r.Isgid, Inside: r.Nsid, Outside: r.Hostid, Size: r.Maprange})

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/bounded"
 	"incusd/internal/host/network"
 	"incusd/internal/host/runtime"
 	"incusd/internal/state"
@@ -19,7 +20,7 @@ func RuntimeNIC(i *state.Instance, device map[string]string, n network.NIC) (run
 
 // DecodeNIC decodes the network.NIC that RuntimeNIC has encoded.
 func DecodeNIC(encoded string) (n network.NIC, err error) {
-	err = json.Unmarshal([]byte(encoded), &n)
+	err = bounded.Unmarshal([]byte(encoded), &n, bounded.Small)
 	return n, err
 }
 

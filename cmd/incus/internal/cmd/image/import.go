@@ -34,9 +34,11 @@ func importCommand(a *cli.App) *cobra.Command {
 		Long: "Import an image from files, a directory or a URL.\n\n" +
 			"A unified image is one tarball with metadata.yaml and a rootfs directory. A split image is a\n" +
 			"metadata tarball and a separate root file system. Use - to read a file from stdin. A directory must\n" +
-			"have the layout of a unified image. A URL must begin with https:// and is downloaded by the server.",
+			"have the layout of a unified image. A URL must begin with https:// and is downloaded by the server.\n\n" +
+			"A file may also be the output of docker save or an OCI archive, with one image. The server converts it\n" +
+			"into the image of an application container.",
 		Example: "  incus image import debian.tar.xz --alias debian/13\n  incus image import incus.tar.xz rootfs.squashfs os=Debian\n" +
-			"  incus image import https://example.com/debian local:",
+			"  incus image import https://example.com/debian local:\n  docker save shop:1.0 | incus image import - --alias shop",
 		Args: cli.ArgsRange(1, -1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			src, err := parseImportArgs(args)

@@ -5,6 +5,9 @@ import (
 	"context"
 	"encoding/pem"
 	"errors"
+	"fmt"
+	"regexp"
+	"slices"
 	"strings"
 
 	"incusd/api"
@@ -95,6 +98,9 @@ func InstanceSources(ctx context.Context, a *cli.App, c *client.Client, arg, ima
 		return []api.InstanceSource{{Type: "none"}}, nil
 	}
 	remote, name, err := a.ParseRemote(image)
+	if hint := registryHint(a, image); hint != "" && errors.Is(err, api.NotFound) {
+		return nil, api.AsError(err).WithHint("%s", hint)
+	}
 	if unknown, ok := errors.AsType[*api.Error](err); ok && errors.Is(err, api.NotFound) && strings.Count(image, ":") == 1 {
 		return nil, unknown.WithHint("%s; an image with a tag needs its remote, as in docker:postgres:17", unknown.Hint)
 	}
@@ -112,14 +118,32 @@ func InstanceSources(ctx context.Context, a *cli.App, c *client.Client, arg, ima
 	found, _, err := c.Image(ctx, name)
 	switch {
 	case errors.Is(err, api.NotFound):
-		return nil, api.Errorf(api.NotFound, "Image %q not found", name).
-			WithHint("see incus image list; a public image needs the prefix of its remote, as in images:debian/13 or docker:nginx")
+		const hint = "see incus image list; a public image needs the prefix of its remote, as in images:debian/13 or docker:nginx"
+		return nil, api.Errorf(api.NotFound, "Image %q not found", name).WithHint("%s", cmp.Or(registryHint(a, name), hint))
 	case err != nil:
 		return nil, err
 	case kind != found.Type && found.Type == api.InstanceContainer:
 		return nil, errors.New("Asked for a VM but image is of type container")
 	}
 	return []api.InstanceSource{{Type: "image", Fingerprint: found.Fingerprint}}, nil
+}
+
+// registryName matches Docker's HOST/NAME, in which a host has a dot or a port, or is localhost.
+var registryName = regexp.MustCompile(`^((?:[\w-]+(?:\.[\w-]+)+|localhost)(?::\d+)?|[\w-]+:\d+)/(.+)$`)
+
+// registryHint says how to write the name of an image that begins with the host of a registry. It returns "" for other names.
+func registryHint(a *cli.App, image string) string {
+	match := registryName.FindStringSubmatch(image)
+	if match == nil {
+		return ""
+	}
+	server, name := "https://"+match[1], match[2]
+	for _, remote := range a.Config().Names() {
+		if r, _ := a.Config().Remote(remote); r.Protocol == conf.ProtocolOCI && slices.Contains(r.Addrs, server) {
+			return fmt.Sprintf("that registry is the remote %q, so use %s:%s", remote, remote, name)
+		}
+	}
+	return fmt.Sprintf("for an image in a registry, run incus remote add NAME %s --protocol oci, and use NAME:%s", server, name)
 }
 
 // remoteInstanceSources is InstanceSources for an image on another remote. A private image is accessed with a secret.

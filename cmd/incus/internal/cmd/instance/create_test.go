@@ -79,7 +79,11 @@ func TestCreateWarnsOfAMissingNetwork(t *testing.T) {
 
 func TestFailedCreateReportsTheCause(t *testing.T) {
 	for args, want := range map[string]string{
-		"create nope c1":                    "Error: Image \"nope\" not found\nHint: see incus image list; a public image needs the prefix of its remote, as in images:debian/13 or docker:nginx\n",
+		"create nope c1": "Error: Image \"nope\" not found\nHint: see incus image list; a public image needs the prefix of its remote, as in images:debian/13 or docker:nginx\n",
+		"create r.example:5000/a/b:1 c1": "Error: The remote \"r.example\" doesn't exist\nHint: for an image in a registry, " +
+			"run incus remote add NAME https://r.example:5000 --protocol oci, and use NAME:a/b:1\n",
+		"create docker.io/a/b:1 c1": "Error: Image \"docker.io/a/b:1\" not found\n" +
+			"Hint: that registry is the remote \"docker\", so use docker:a/b:1\n",
 		"create bb c1 -n nope":              "Error: Failed loading network \"nope\": Network not found\n",
 		"create bb c1 -s nope":              "Error: Failed loading storage pool \"nope\": Storage pool not found\n",
 		"create bb c1 -d data,size=1GiB":    "Error: Cannot override config for device \"data\": Device not found in profile devices\n",

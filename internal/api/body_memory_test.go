@@ -1,0 +1,60 @@
+package api
+
+import (
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"incusd/api"
+)
+
+func TestEveryRouteRefusesACostlyBody(t *testing.T) {
+	// These routes pass their body on to a file, or to a reader that has its own limits.
+	streams := []string{"POST " + pathVolume + "/files", "POST /1.0/instances/{name}/files", "PUT /internal/cluster/restore"}
+	b := newCluster(t, "node1")
+	body := `{"ingress":[` + strings.Repeat("{},", 70_000) + `{}]}`
+	variable := regexp.MustCompile(`\{.*?\}`)
+	for _, route := range Routes() {
+		if route.Who&UnixSocket == 0 || slices.Contains(streams, route.String()) {
+			continue
+		}
+		w := b.do(request{method: route.Method, path: variable.ReplaceAllString(route.Path, "x"), body: body})
+		if w.Code != http.StatusRequestEntityTooLarge || !strings.Contains(w.Body.String(), "MiB of memory") {
+			t.Errorf("%s: %d %.200s", route.String(), w.Code, w.Body)
+		}
+	}
+	if n := b.server.limits.trustedBodies.all; n != 0 {
+		t.Errorf("%d bytes are still counted", n)
+	}
+}
+
+func TestUntrustedClientGetsLittleMemory(t *testing.T) {
+	body := `{"projects":[` + strings.Repeat("0,", 10_000) + `0]}`
+	w := newCluster(t, "node1").do(request{method: "POST", path: "/1.0/certificates", body: body, untrusted: true})
+	if w.Code != http.StatusRequestEntityTooLarge {
+		t.Errorf("%d %s", w.Code, w.Body)
+	}
+}
+
+func TestOnlyLargeBodiesWaitForMemory(t *testing.T) {
+	b := newCluster(t, "node1")
+	b.server.bodyTime = 10 * time.Millisecond
+	release, err := b.server.limits.bodyMemory.Take(t.Context(), "", AllBodyMemory, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	patch := func(size, want int) {
+		t.Helper()
+		body := api.ProfilePut{Description: strings.Repeat("x", size)}
+		if w := b.do(request{method: "PATCH", path: "/1.0/profiles/default", body: body}); w.Code != want {
+			t.Errorf("%d bytes: %d %s", size, w.Code, w.Body)
+		}
+	}
+	patch(1000, http.StatusOK)
+	patch(60_000, http.StatusTooManyRequests)
+	release()
+	patch(60_000, http.StatusOK)
+}
