@@ -30,7 +30,7 @@ GOBUILD = CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -ldflags "-s -w -X
 STATIC  = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) -trimpath"
 
 .DEFAULT_GOAL := help
-.PHONY: help help-all build install uninstall package check test test-long test-tools test-vm lint apidiff deadcode fuzz histories liveness random chaos failures test-failover test-oci test-saturation bench demo demo-stop docs clean
+.PHONY: help help-all build install uninstall package check test test-long test-tools test-vm lint apidiff deadcode fuzz histories liveness random chaos failures test-failover test-oci test-overload test-saturation bench demo demo-stop docs clean
 
 # Prints the targets whose names match a regular expression, with their descriptions.
 describe = awk -F ':.*\#\# ' '/^($(1)):.*\#\# /{printf "  make %-15s %s\n", $$1, $$2}' Makefile
@@ -145,6 +145,9 @@ test-failover: build ## fail real containers over after deaths, partitions and h
 test-oci: test-tools build ## run look-alikes of popular images from Debian's docker-registry, with a failover and a backup; needs root
 	scripts/test-oci-images
 	INCUS_BIN_DIR="$(CURDIR)/bin" OCI_ALL=1 $(GO) test ./test/hosts -run TestOCI -count=1 -v -timeout 30m
+
+test-overload: build ## send every route its most expensive bodies, and check the daemon's memory; ROUTES=REGEXP selects routes
+	INCUS_BIN_DIR="$(CURDIR)/bin" OVERLOAD_ROUTES="$(or $(ROUTES),.)" $(GO) test ./test/overload -count=1 -v -timeout 2h
 
 test-saturation: build ## check that saturated CPUs cause no failover at the shortest timeout, for SATURATION (20m); needs root
 	INCUS_BIN_DIR="$(CURDIR)/bin" FAILOVER_SATURATION="$(SATURATION)" $(GO) test ./test/hosts -run TestSaturatedCPUs -count=1 -v -timeout 24h
