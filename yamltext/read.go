@@ -16,16 +16,20 @@ import (
 const maxMessage = 200
 
 // largeText admits one large text at a time to Unmarshal, so that concurrent requests do not multiply the memory of its nodes. The
-// holder waits for nothing but the CPU.
-var largeText sync.Mutex
+// holder waits for nothing but the CPU. aliasedText does the same for short texts that aliases may expand.
+var largeText, aliasedText sync.Mutex
 
 // Unmarshal decodes the first document of a text into the value that into points to. It ignores unknown fields. A text without
 // a document changes nothing.
 func Unmarshal(text []byte, into any) error {
 	const large = 16 << 10
-	if len(text) > large || bytes.Contains(text, []byte("*")) { // aliases make a short text large
+	switch {
+	case len(text) > large:
 		largeText.Lock()
 		defer largeText.Unlock()
+	case bytes.Contains(text, []byte("*")):
+		aliasedText.Lock()
+		defer aliasedText.Unlock()
 	}
 	document, err := Parse(text)
 	if err != nil || document.IsZero() {
