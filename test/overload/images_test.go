@@ -91,8 +91,10 @@ func TestUploadedArchivesAreBounded(t *testing.T) {
 		{"window of a volume", volumes, window, "index.yaml"},
 		{"manifest.json", "/1.0/images", with("manifest.json", repeated("[@]", "{},", oci.MaxManifest/3-1)), refusal},
 		{"metadata.yaml", "/1.0/images", with("metadata.yaml", repeated("a: [@]", "a: ,", entries/2)), `"Failure"`},
-		{"snapshots", "/1.0/instances", with(index, repeated("config: {snapshots: [@]}", "name: "+strings.Repeat("a", 45)+",", entries/2)), "archive"},
-		{"keys", "/1.0/instances", with(index, repeated("config:\n container:\n  config:\n@", "   k#: aaaaaaaaaaaaaa\n", entries)), "archive"},
+		{"snapshots", "/1.0/instances", with(index, repeated("config: {snapshots: [@]}", "name: "+strings.Repeat("a", 45)+",", entries/2)),
+			"missing required information"},
+		{"keys", "/1.0/instances", with(index, repeated("config:\n container:\n  config:\n@", "   k#: aaaaaaaaaaaaaa\n", entries)),
+			`"bad_request"`},
 	} {
 		responses := d.volley(c.name, func(int) string { return d.send(http.MethodPost, c.path, "application/octet-stream", c.archive) })
 		d.require(c.name, responses, c.want)
