@@ -94,7 +94,7 @@ func TestUploadedArchivesAreBounded(t *testing.T) {
 		{"snapshots", "/1.0/instances", with(index, repeated("config: {snapshots: [@]}", "name: "+strings.Repeat("a", 45)+",", entries/2)),
 			"missing required information"},
 		{"keys", "/1.0/instances", with(index, repeated("config:\n container:\n  config:\n@", "   k#: aaaaaaaaaaaaaa\n", entries)),
-			`"bad_request"`},
+			"keys, the limit is"},
 	} {
 		responses := d.volley(c.name, func(int) string { return d.send(http.MethodPost, c.path, "application/octet-stream", c.archive) })
 		d.require(c.name, responses, c.want)

@@ -51,7 +51,35 @@ func (s *Service) OpenImport(ctx context.Context, view *raftstore.View, project,
 		release()
 		return nil, err
 	}
-	return &Import{s, reader, m, spool, release}, nil
+	im := &Import{s, reader, m, spool, release}
+	if err := checkKeyCount(&reader.Index.Config); err != nil {
+		im.Close()
+		return nil, err
+	}
+	return im, nil
+}
+
+// checkKeyCount refuses far too many keys before their validation, which copies them and describes each invalid one. An import drops
+// some keys, so the exact limit applies later.
+func checkKeyCount(c *format.Config) error {
+	n := 0
+	if c.Container != nil {
+		n = len(c.Container.Config)
+	}
+	if c.Volume != nil {
+		n = max(n, len(c.Volume.Config))
+	}
+	for _, snap := range c.Snapshots {
+		n = max(n, len(snap.Config))
+	}
+	for _, snap := range c.VolumeSnapshots {
+		n = max(n, len(snap.Config))
+	}
+	if n > 2*state.MaxConfigKeys {
+		return api.Errorf(api.TooLarge, "The archive has a configuration with %d keys, the limit is %d", n, state.MaxConfigKeys).
+			WithHint("remove keys, and export it again")
+	}
+	return nil
 }
 
 // Close waits for a pending read of the archive, and ends the import.
