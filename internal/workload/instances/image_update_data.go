@@ -4,13 +4,16 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"os"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 
 	"incusd/api"
 	"incusd/internal/collect"
 	"incusd/internal/config/application"
+	"incusd/internal/host/archive"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances/rootdiff"
 	"incusd/internal/workload/instances/spec"
@@ -104,9 +107,8 @@ func (u *imageUpdate) checkData(ctx context.Context, view *state.View, i *state.
 	c := rootdiff.Container{Volumes: u.volumes, Ignored: api.ParseList(config[api.ApplicationDisposableKey]), Started: i.LastUsedAt}
 	for _, device := range devices {
 		if point := mountPoint(device); point != "" && !spec.IsOptional(device) { // without it, the program writes to the root disk
-			readOnly, _ := api.ParseBool(device["readonly"])
 			c.Ignored = append(c.Ignored, point)
-			c.HasDataDisk = c.HasDataDisk || !readOnly && device["source"] != "tmpfs:"
+			c.HasDataDisk = c.HasDataDisk || isDataDisk(device, rootDir)
 		}
 	}
 	data, others, err := u.diff.Compare(ctx, rootDir, c)
@@ -118,6 +120,19 @@ func (u *imageUpdate) checkData(ctx context.Context, view *state.View, i *state.
 	}
 	u.result.Dropped = listChanges(others, func(c rootdiff.Change) string { return fmt.Sprintf("%.200q", c.Path) })
 	return nil
+}
+
+// isDataDisk reports whether a disk is a writable, persistent directory. A single file is no place for an application's state.
+func isDataDisk(device map[string]string, rootDir string) bool {
+	if readOnly, _ := api.ParseBool(device["readonly"]); readOnly || device["source"] == "tmpfs:" {
+		return false
+	}
+	if _, subpath := state.SplitVolume(device["source"]); state.IsVolumeDevice(device) && subpath == "" {
+		return true
+	}
+	rootfs := filepath.Join(rootDir, "rootfs")
+	info, err := os.Lstat(filepath.Join(rootfs, archive.Resolve(rootfs, mountPoint(device)))) // it has the type of the source
+	return err == nil && info.IsDir()
 }
 
 // errDataLoss names the data that an update would erase, and the command that keeps them.
