@@ -26,6 +26,8 @@ type updateCluster struct {
 	trap atomic.Pointer[fixture.Trap]
 	// started is the program of the last start.
 	started atomic.Value
+	// seedTime is the time.Duration that the copy into an empty volume takes.
+	seedTime atomic.Int64
 }
 
 func newUpdateCluster(t *testing.T, size int) *updateCluster {
@@ -33,7 +35,7 @@ func newUpdateCluster(t *testing.T, size int) *updateCluster {
 	c.trap.Store(fixture.NewTrap(""))
 	c.Cluster = fixture.NewCluster(t, size, func(string) []func(*clustertest.Server) {
 		return []func(*clustertest.Server){
-			clustertest.WithRealPools, clustertest.OnFailpoint(func(point string) error { return c.trap.Load().Failpoint(point) }),
+			clustertest.WithRealPools, clustertest.OnFailpoint(c.failpoint),
 		}
 	})
 	c.Owner = c.Servers()[size-1]
@@ -56,6 +58,13 @@ func newUpdateCluster(t *testing.T, size int) *updateCluster {
 	c.MustRun("POST", "?target="+c.Owner.Host, post)
 	c.id = fixture.InstanceRow(c.Owner, "c1").ID
 	return c
+}
+
+func (c *updateCluster) failpoint(point string) error {
+	if point == instances.PointSeeding {
+		time.Sleep(time.Duration(c.seedTime.Load()))
+	}
+	return c.trap.Load().Failpoint(point)
 }
 
 func (c *updateCluster) update(version string) error {
@@ -134,6 +143,27 @@ func TestBrokenUpdateIsRolledBackAcrossCrashes(t *testing.T) {
 		crash("v2", instances.PointUpdateSettled)
 		c.require("v2", true)
 		awaitOpenWarnings(c.Cluster, c.Owner, state.WarnUpdate, 0)
+	})
+}
+
+func TestStartOutlastsASlowCopyIntoAVolume(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newUpdateCluster(t, 1)
+		c.MustRun("PUT", "/c1/state", api.InstanceStatePut{Action: "stop", Force: true})
+		pool := filepath.Join(c.Owner.Dir(), "storage-pools/local")
+		roots, _ := filepath.Glob(pool + "/containers/*/rootfs")
+		fixture.Must(t, os.MkdirAll(roots[0]+"/data/rows", 0o755))
+		fixture.Must(t, c.Owner.Run(c.Context(), "POST", "/1.0/storage-pools/local/volumes/custom", map[string]string{"name": "data"}))
+		disk := map[string]api.ConfigMap{"rows": {"type": "disk", "pool": "local", "source": "data", "path": "/data"}}
+		fixture.Must(t, c.Owner.Do(c.Context(), "PATCH", "/1.0/instances/c1", map[string]any{"devices": disk}, nil))
+		const seedTime = 3 * time.Minute
+		c.seedTime.Store(int64(seedTime))
+		fixture.Must(t, c.Owner.Do(c.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "start"}, nil))
+		time.Sleep(seedTime)
+		c.require("v1", true)
+		if copies, _ := filepath.Glob(pool + "/custom/*/rows"); len(copies) != 1 {
+			t.Errorf("the copies are %v", copies)
+		}
 	})
 }
 

@@ -190,14 +190,14 @@ func (h *host) seedVolumes(ctx context.Context, view *state.View, i *state.Insta
 		if unmapped, _ := api.ParseBool(row.Config["security.unmapped"]); readOnly || unmapped {
 			continue
 		}
-		if err := h.seedVolume(ctx, view, i, row, device["path"]); err != nil {
-			return errStartValidation(name, fmt.Errorf("copy %s into the empty volume %q: %w", device["path"], row.Name, err))
+		if err := h.seedVolume(ctx, view, i, row, name, device["path"]); err != nil {
+			return errStartValidation(name, err)
 		}
 	}
 	return nil
 }
 
-func (h *host) seedVolume(ctx context.Context, view *state.View, i *state.Instance, row *state.Entity, dir string) error {
+func (h *host) seedVolume(ctx context.Context, view *state.View, i *state.Instance, row *state.Entity, device, dir string) error {
 	unlock, err := h.cfg.VolumeLocks.Lock(ctx, row.ID, lock.Request{Mode: lock.Shared, Purpose: "attach"})
 	if err != nil {
 		return err
@@ -228,5 +228,13 @@ func (h *host) seedVolume(ctx context.Context, view *state.View, i *state.Instan
 		return err
 	}
 	hasOwner := row.Config["initial.uid"]+row.Config["initial.gid"]+row.Config["initial.mode"] != ""
-	return archive.Seed(ctx, filepath.Join(rootDir, "rootfs"), dir, volume, !hasOwner)
+	if err := h.cfg.Failpoint.At(PointSeeding); err != nil {
+		return err
+	}
+	if err := archive.Seed(ctx, filepath.Join(rootDir, "rootfs"), dir, volume, !hasOwner); err != nil {
+		return api.AsError(fmt.Errorf("copy %s into the empty volume %q: %w", dir, row.Name, err)).
+			WithHint("the files are still on the root disk; free space if it is short, and try again\n"+
+				"  to run without the volume: incus config device remove %s %s", commandTarget(i), device)
+	}
+	return nil
 }

@@ -174,6 +174,8 @@ const (
 	PointRebuilt         = "instance.rebuilt"          // the new volume is in use, and the old one still exists
 	PointRootDeleted     = "instance.root-deleted"     // the unused root volume is gone, and that is not recorded yet
 
+	PointSeeding = "instance.seeding" // an empty volume is about to get the files that it hides
+
 	PointUpdateSaved   = "instance.update-saved"   // the container is stopped, and has its snapshot
 	PointUpdateTried   = "instance.update-tried"   // the new version has worked or failed, and that is not recorded yet
 	PointUpdateStopped = "instance.update-stopped" // the failed version is stopped

@@ -15,6 +15,8 @@ import (
 const (
 	// operationTimeout bounds a start, a configuration change and each step of a reconciliation.
 	operationTimeout = 2 * time.Minute
+	// seedTimeout bounds the copy into an application's empty volumes before a start.
+	seedTimeout = 24 * time.Hour
 	// cleanupTimeout bounds a kill, and the cleanup after an operation whose context may have ended.
 	cleanupTimeout = time.Minute
 	// retryInterval is the delay before a failed reconciliation is repeated.

@@ -92,6 +92,9 @@ func (r *runner) startAdmitted(ctx context.Context, view *state.View, i *state.I
 	if err != nil {
 		return err
 	}
+	if err := r.seedBeforeStart(ctx, view, i); err != nil {
+		return errors.Join(err, r.rollBackStart(ctx, i))
+	}
 	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
 	defer cancel()
 	next, err := r.recordStart(ctx, view, i, by)
@@ -135,6 +138,20 @@ func (r *runner) prepareStart(ctx context.Context, view *state.View, i *state.In
 	}
 	r.snapshotBeforeStart(ctx, view, i)
 	return view, i, nil
+}
+
+// seedBeforeStart fills the empty volumes of an application container. The copy may take far longer than operationTimeout.
+func (r *runner) seedBeforeStart(ctx context.Context, view *state.View, i *state.Instance) error {
+	if !i.IsApplication() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, seedTimeout)
+	defer cancel()
+	defer context.AfterFunc(r.op.forced, cancel)()
+	if err := r.seedVolumes(ctx, view, i); err != nil {
+		return err
+	}
+	return r.checkMayRun(view, i) // the member may have begun to shut down, or lost its lease
 }
 
 func (r *runner) checkMayRun(view *state.View, i *state.Instance) error {
@@ -200,9 +217,6 @@ func (r *runner) rollBackStart(ctx context.Context, before *state.Instance) erro
 // launch mounts the volumes, applies the templates, plugs the NICs and starts the container. It returns the volatile keys
 // with the host-side interface names.
 func (r *runner) launch(ctx context.Context, view *state.View, i *state.Instance) (hostNames map[string]string, err error) {
-	if err := r.seedVolumes(ctx, view, i); err != nil {
-		return nil, err
-	}
 	attach := &attachment{host: r.host, instance: r.id}
 	defer func() { attach.end(err == nil) }()
 	container, rootDir, err := r.buildSpec(ctx, view, i, attach, errStartValidation)
