@@ -177,6 +177,18 @@ func TestUpdateLeavesNoDataBehind(t *testing.T) {
 		one.failsWith("incus persist dashboard "+path, want)
 	}
 
+	t.Log("symbolic links, and a directory of programs")
+	one.sh("incus exec dashboard -- sh -c 'busybox ln -s /var/lib /state; busybox ln -s ../state/app /etc/app'", "")
+	one.failsWith("incus persist dashboard /etc/app", "already on the disk .* symbolic link")
+	one.incus("stop", "dashboard")
+	one.failsWith("incus persist dashboard /state/app/rows", "already on the disk .* symbolic link")
+	one.sh("incus persist dashboard /bin 2>&1", `"/bin" may contain the program`)
+
+	t.Log("a single file is no disk for data")
+	one.sh(launch+`notes; incus wait notes healthy; incus persist notes /etc/conf.d/default.conf
+		incus exec notes -- sh -c 'mkdir /notes; echo x >/notes/first'`, "")
+	one.failsWith("incus update notes v2", `erase data on the root disk: "/notes"`)
+
 	t.Log("pushed files, after a move and an import, and without the former image")
 	one.sh(launch+`proxy; echo running | incus file push - proxy/etc/conf.d/default.conf; incus stop --force proxy
 		echo stopped | incus file push - proxy/etc/token --uid 33 --mode 0400; incus move proxy --target server1

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"strings"
 
 	"github.com/pkg/sftp"
 
@@ -43,6 +44,38 @@ func (s Session) Close() { s.files.Close() }
 
 // Stat describes a file, and follows symbolic links.
 func (s Session) Stat(name string) (os.FileInfo, error) { return statRemote(s.files, name, true) }
+
+// Resolve returns an absolute path without its symbolic links. The file need not exist.
+func (s Session) Resolve(name string) (string, error) {
+	const maxLinks = 40 // as in Linux
+	resolved, rest := "/", name
+	for links := 0; rest != ""; {
+		var element string
+		element, rest, _ = strings.Cut(rest, "/")
+		next := path.Join(resolved, element)
+		info, err := s.files.Lstat(next)
+		if err != nil && !os.IsNotExist(err) {
+			return "", withPath(next, err)
+		}
+		if err != nil || info.Mode()&fs.ModeSymlink == 0 {
+			resolved = next
+			continue
+		}
+		links++
+		if links > maxLinks {
+			return "", fmt.Errorf("%s: too many levels of symbolic links", name)
+		}
+		target, err := s.files.ReadLink(next)
+		if err != nil {
+			return "", withPath(next, err)
+		}
+		if path.IsAbs(target) {
+			resolved = "/"
+		}
+		rest = target + "/" + rest
+	}
+	return resolved, nil
+}
 
 // Provide copies a local file or directory to target. The copies belong to root, and every user can read them.
 func (s Session) Provide(source, target string) error {

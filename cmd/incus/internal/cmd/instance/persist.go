@@ -3,6 +3,7 @@ package instance
 import (
 	"context"
 	"errors"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -53,6 +54,12 @@ func persist(ctx context.Context, a *cli.App, c *client.Client, name string, pat
 	if err != nil {
 		return err
 	}
+	for _, dir := range dirs {
+		if mayHoldProgram(i, dir) {
+			a.Warnf("%q may contain the program. The volume hides that directory of later images, so updates will not replace "+
+				"its files. To undo this, remove the disk with incus config device remove, and persist only the data", dir)
+		}
+	}
 	stopped := false
 	err = addVolumes(ctx, a, c, name, func(v *newVolumes) error {
 		for _, dir := range dirs {
@@ -97,6 +104,48 @@ func checkPersistable(i *api.Instance, paths []string) error {
 	return nil
 }
 
+// checkLinks refuses a path that is on another disk by way of a symbolic link. A new volume would hide the files of that disk.
+func checkLinks(root file.Session, i *api.Instance, name string) error {
+	target, err := root.Resolve(name)
+	if err != nil {
+		return err
+	}
+	for _, disk := range slices.Sorted(maps.Keys(i.ExpandedDevices)) {
+		device := i.ExpandedDevices[disk]
+		if device["type"] != "disk" {
+			continue
+		}
+		point, err := root.Resolve(device["path"])
+		if err != nil {
+			return err
+		}
+		if point != "/" && isWithin(target, point) {
+			return api.Errorf(api.BadRequest, "%q is already on the disk %q, through a symbolic link", name, disk).
+				WithHint("see incus config device show %s", i.Name)
+		}
+	}
+	return checkPersistable(i, []string{target})
+}
+
+// mayHoldProgram reports whether a directory that is no VOLUME contains a system directory for programs, the working directory,
+// or a path of the entry point.
+func mayHoldProgram(i *api.Instance, dir string) bool {
+	if slices.Contains(api.ParseList(i.Config[api.ApplicationVolumesKey]), dir) {
+		return false
+	}
+	cwd := path.Join("/", i.ExpandedConfig["oci.cwd"])
+	places := []string{cwd, "/app", "/bin", "/lib", "/opt", "/sbin", "/usr/bin", "/usr/lib", "/usr/sbin", "/usr/local/bin", "/usr/local/lib"}
+	words := strings.Fields(i.ExpandedConfig["oci.entrypoint"])
+	for _, word := range words[:min(len(words), 3)] { // as in "java -jar FILE"; later arguments often name the data
+		word = strings.Trim(word, `"'`)
+		if !path.IsAbs(word) {
+			word = path.Join(cwd, word)
+		}
+		places = append(places, path.Dir(word))
+	}
+	return slices.ContainsFunc(places, func(place string) bool { return isWithin(place, dir) })
+}
+
 // splitByType returns the directories and the regular files among paths, except those within one of the directories.
 func splitByType(ctx context.Context, c *client.Client, i *api.Instance, paths []string) (dirs, files []string, err error) {
 	root, err := file.OpenInstance(ctx, c, i.Name)
@@ -106,6 +155,9 @@ func splitByType(ctx context.Context, c *client.Client, i *api.Instance, paths [
 	defer root.Close()
 	for _, name := range slices.Sorted(slices.Values(paths)) {
 		name = path.Clean(name)
+		if err := checkLinks(root, i, name); err != nil {
+			return nil, nil, err
+		}
 		info, err := root.Stat(name)
 		switch {
 		case slices.ContainsFunc(slices.Concat(dirs, files), func(other string) bool { return isWithin(name, other) }):
