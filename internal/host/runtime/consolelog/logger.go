@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -36,13 +37,16 @@ func Main(dir string) int {
 	}
 	chunk := make([]byte, chunkSize)
 	fds := []unix.PollFd{{Fd: monitorFD, Events: unix.POLLIN}, {Fd: outputFD, Events: unix.POLLIN}}
+	var pace pacer
 	for fds[0].Revents == 0 {
 		if _, err := unix.Poll(fds, -1); err != nil && !errors.Is(err, unix.EINTR) {
 			return 1
 		}
-		if copyChunk(dir, outputFD, chunk) == 0 { // the pipe has no writer left
+		n := copyChunk(dir, outputFD, chunk)
+		if n == 0 { // the pipe has no writer left
 			fds = fds[:1]
 		}
+		time.Sleep(pace.delay(time.Now(), n))
 	}
 	_ = unix.PidfdSendSignal(initFD, unix.SIGKILL, nil, 0) // normally it has exited first
 	Drain(dir, outputFD)
