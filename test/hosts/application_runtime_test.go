@@ -117,8 +117,9 @@ func TestApplicationKeysSelectTerminalAndInit(t *testing.T) {
 
 func TestApplicationStopsWithOrWithoutAHandler(t *testing.T) {
 	h := withApplications(t)
-	launch := func(name, script string) {
-		h.incus("launch", "app", name, "-c", "oci.entrypoint="+application.JoinWords([]string{"sh", "-c", script}))
+	launch := func(name, script string, flags ...string) {
+		entrypoint := "oci.entrypoint=" + application.JoinWords([]string{"sh", "-c", script})
+		h.incus(append([]string{"launch", "app", name, "-c", entrypoint}, flags...)...)
 		h.awaitLastLine(name, "(ready|pid=.*)")
 	}
 	const loop = "; echo ready; while :; do sleep 0.2; done"
@@ -141,10 +142,19 @@ func TestApplicationStopsWithOrWithoutAHandler(t *testing.T) {
 	first.interrupt()
 	h.sh("! incus stop -q stubborn --timeout 1", "keeps running; to kill it: incus stop --force stubborn")
 
-	t.Log("an ignored signal, and a handler that removes itself")
+	t.Log("a server below a shell outlasts the timeout")
+	launch("late", `sh -c 'trap "echo asked" TERM`+loop+"'; echo next command")
+	h.sh("! incus stop -q late --timeout 1", "keeps running")
+	h.await("incus exec late -- cat /proc/1/status", `State:\sS`)
+	h.incus("stop", "--force", "late")
+
+	t.Log("an ignored signal, handlers that remove themselves, and slow servers")
 	launch("deaf", "trap '' TERM"+loop)
 	launch("node", "trap 'trap - TERM; kill $$' TERM"+loop)
-	h.incus("stop", "deaf", "node")
+	launch("slow", `sh -c 'trap "sleep 12; echo saved; exit" TERM`+loop+"'; echo next command")
+	launch("once", "trap 'trap - TERM; sleep 12; echo saved; exit' TERM"+loop, "-c", "oci.init=true")
+	h.incus("stop", "deaf", "node", "slow", "once")
+	h.sh("for name in slow once; do incus console $name --show-log --tail 1; done", "^saved\nsaved$")
 	h.sh("incus list stubborn -f csv -c s; incus console stubborn --show-log | grep -c asked; incus stop -f stubborn", "^RUNNING\n1$")
 }
 

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// stopGrace is how long processes may delay the stop of a program that has no handler for its signal. Docker allows any
-	// program that long.
+	// stopGrace is how long a program may ignore its signal, or run as PID 1 after it has removed its handler. Docker allows
+	// any program that long.
 	stopGrace = 10 * time.Second
 	// terminatedFile, in a container's directory, has the number of the signal for which terminate ends the container.
 	terminatedFile = "terminated"
@@ -69,6 +69,8 @@ func (s *shutdown) stopProgram(ctx context.Context, init, program *process, sign
 	switch now := program.disposition(signal); {
 	case program.Exited():
 		return nil
+	case s.hadHandler && program != init: // a signal that it had raised again would have ended it, so it is still shutting down
+		return nil
 	case now == defaultAction: // also that of Node.js, whose handler removes itself and raises the signal again
 	case isFirst, now == handled && !s.hadHandler:
 		s.signaled = time.Now()
@@ -81,14 +83,20 @@ func (s *shutdown) stopProgram(ctx context.Context, init, program *process, sign
 }
 
 // terminate takes the place of a signal's default action, which the kernel denies to PID 1. The program may be a shell with a
-// server below it, so its descendants with a handler first get the signal, and stopGrace to exit.
+// server below it, so its descendants with a handler first get the signal. If they outlast ctx, the container keeps running.
 func (s *shutdown) terminate(ctx context.Context, init, program *process, signal unix.Signal) error {
-	_ = replace(s.runtime.path(s.name, terminatedFile), strconv.Itoa(int(signal))) // a full disk must not prevent a stop
-	ctx, cancel := context.WithTimeout(ctx, stopGrace)
-	defer cancel()
-	for _, server := range program.signalHandlers(ctx, signal) {
-		_ = server.Wait(ctx)
-		server.Close()
+	marker := s.runtime.path(s.name, terminatedFile)
+	_ = replace(marker, strconv.Itoa(int(signal))) // a full disk must not prevent a stop
+	var tree processTree
+	defer tree.close()
+	tree.suspend(ctx, program, signal)
+	for _, server := range tree.servers {
+		_ = server.Signal(signal)
+	}
+	if err := tree.awaitServers(ctx); err != nil {
+		_ = os.Remove(marker)
+		tree.resume()
+		return err
 	}
 	s.terminated = true
 	return errors.Join(init.Signal(unix.SIGKILL), thaw(init))
@@ -102,28 +110,58 @@ func (r *Runtime) awaitTermination(ctx context.Context, name string) error {
 	return err
 }
 
-// signalHandlers signals and returns the nearest descendants of p that have a handler. It suspends their ancestors, so that no
-// script goes on with its next command. Other processes keep running, because they may carry a server's output.
-func (p *process) signalHandlers(ctx context.Context, signal unix.Signal) (signaled []*process) {
+// A processTree has the processes of a program without a handler for its stop signal.
+type processTree struct {
+	// servers are the program's nearest descendants that have a handler.
+	servers   []*process
+	suspended []*process
+	opened    []*process
+}
+
+// suspend finds the servers below p. It suspends their ancestors, so that no script goes on with its next command. Other
+// processes keep running, because they may carry a server's output.
+func (t *processTree) suspend(ctx context.Context, p *process, signal unix.Signal) {
 	children := p.childIDs()
 	if len(children) > 0 {
 		_ = p.Signal(unix.SIGSTOP)
+		t.suspended = append(t.suspended, p)
 	}
 	for _, pid := range children {
+		if ctx.Err() != nil {
+			return
+		}
 		child, _ := p.openChild(pid)
-		switch {
-		case child == nil:
-		case ctx.Err() != nil:
-			child.Close()
-		case child.disposition(signal) == handled:
-			_ = child.Signal(signal)
-			signaled = append(signaled, child)
-		default:
-			signaled = append(signaled, child.signalHandlers(ctx, signal)...)
-			child.Close()
+		if child == nil {
+			continue
+		}
+		t.opened = append(t.opened, child)
+		if child.disposition(signal) == handled {
+			t.servers = append(t.servers, child)
+		} else {
+			t.suspend(ctx, child, signal)
 		}
 	}
-	return signaled
+}
+
+func (t *processTree) awaitServers(ctx context.Context) error {
+	for _, server := range t.servers {
+		if err := server.Wait(ctx); err != nil {
+			return err
+		}
+	}
+	return ctx.Err() // suspend may have missed a server
+}
+
+func (t *processTree) resume() {
+	for _, p := range t.suspended {
+		_ = p.Signal(unix.SIGCONT)
+	}
+}
+
+func (t *processTree) close() {
+	for _, p := range t.opened {
+		p.Close()
+	}
 }
 
 // terminatedBy returns the signal for which terminate was called in a container's last run, or 0.
@@ -132,9 +170,25 @@ func (r *Runtime) terminatedBy(name string) unix.Signal {
 	return parseSignal(string(text))
 }
 
-// finishTermination kills a container whose program an earlier daemon has left suspended in terminate.
+// finishTermination kills a container whose program an earlier daemon has left suspended in terminate, once its servers
+// have exited.
 func (r *Runtime) finishTermination(ctx context.Context, name string, init *process) {
-	if r.terminatedBy(name) != 0 && wait.Sleep(ctx, stopGrace) {
+	if r.terminatedBy(name) == 0 || !wait.Sleep(ctx, stopGrace) {
+		return
+	}
+	signal := r.terminatedBy(name)
+	if signal == 0 { // a stop has timed out, and resumed the program
+		return
+	}
+	program := init
+	if app, _ := r.application(name, init); app != nil {
+		defer app.Close()
+		program = app
+	}
+	var tree processTree
+	defer tree.close()
+	tree.suspend(ctx, program, signal)
+	if tree.awaitServers(ctx) == nil && r.terminatedBy(name) != 0 {
 		_ = init.Signal(unix.SIGKILL)
 	}
 }
