@@ -1,6 +1,7 @@
 package images
 
 import (
+	"archive/tar"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -14,6 +15,7 @@ import (
 	"syscall"
 
 	"incusd/api"
+	"incusd/internal/config/application"
 	"incusd/internal/config/schema"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -137,13 +139,14 @@ func (m *manifest) isSourceOf(i *state.Image) bool {
 func (s *Service) pull(
 	ctx context.Context, view *raftstore.View, m *manifest, certificate string, limit int64, progress func(string),
 ) (*Upload, error) {
+	m.legacy = !view.Has(state.FeatureProgramKeys) // a member of 0.4.0 must get the same fingerprint in pullAgain
 	all := view.Images()
 	isReusable := func(i *state.Image) bool { return m.isSourceOf(i) && i.Source.Certificate == certificate }
 	if n := slices.IndexFunc(all, isReusable); n >= 0 {
 		if all[n].Size > limit {
 			return nil, tooLarge(limit)
 		}
-		u, err := s.reuse(ctx, all[n].Fingerprint, m.digest, progress)
+		u, err := s.reuse(ctx, all[n].Fingerprint, m, progress)
 		if err == nil {
 			return u, nil
 		}
@@ -152,8 +155,8 @@ func (s *Service) pull(
 	return s.convert(ctx, m, limit, progress)
 }
 
-// reuse returns the files of an image, if their own metadata have the digest.
-func (s *Service) reuse(ctx context.Context, fingerprint, digest string, progress func(string)) (*Upload, error) {
+// reuse returns the files of an image, if their own metadata have the manifest's digest and are not outdated.
+func (s *Service) reuse(ctx context.Context, fingerprint string, m *manifest, progress func(string)) (*Upload, error) {
 	f, unlock, err := s.use(ctx, fingerprint, progress)
 	if err != nil {
 		return nil, err
@@ -163,10 +166,33 @@ func (s *Service) reuse(ctx context.Context, fingerprint, digest string, progres
 	if err != nil {
 		return nil, err
 	}
-	if meta.Properties[oci.DigestProperty] != digest {
+	if meta.Properties[oci.DigestProperty] != m.digest {
 		return nil, fmt.Errorf("its property %s was edited", oci.DigestProperty)
 	}
+	if !m.legacy && !hasCommandIndex(f.metadata) {
+		return nil, errors.New("it was converted for release 0.4.0")
+	}
 	return s.copyOf(f, fingerprint)
+}
+
+// hasCommandIndex reports whether the first file of a converted image records where its ENTRYPOINT ends.
+func hasCommandIndex(metadata io.ReaderAt) bool {
+	archive := tar.NewReader(io.NewSectionReader(metadata, 0, oci.MaxSize))
+	for {
+		head, err := archive.Next()
+		if err != nil {
+			return false
+		}
+		if head.Name != application.File {
+			continue
+		}
+		data, err := readSmall(archive, head.Name)
+		if err != nil {
+			return false
+		}
+		config, err := application.Parse(data)
+		return err == nil && config.CommandIndex != nil
+	}
 }
 
 // pullAgain converts the manifest of an image again, after its files were lost.

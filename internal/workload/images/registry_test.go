@@ -675,6 +675,28 @@ func TestPullUsesTheProxy(t *testing.T) {
 	}
 }
 
+func TestImageOfAMixedClusterIsNotReusedAfterTheUpgrade(t *testing.T) {
+	upgraded, r := withRegistry(t)
+	c := &cluster{t: t, tables: state.New()}
+	c.must(state.KindClusterInit, state.ClusterInit{ClusterID: "c1", Member: state.Member{
+		ID: "id1", Certificate: "cert", Fingerprint: "fp1", Architecture: "x86_64", CommandVersion: 4}})
+	r.Push(t, "app:1", version(t, "1"))
+	for m, want := range map[*member]bool{puller(c): false, upgraded: true} {
+		row := m.mustResolve("default", inRegistry(r, "app:1"))
+		config, err := application.Parse([]byte(m.mustUnpack(row)[application.File]))
+		if err != nil || (config.CommandIndex != nil) != want {
+			t.Errorf("upgraded=%t: the image has %+v: %v", want, config, err)
+		}
+		u, err := m.reuse(t.Context(), row.Fingerprint, &manifest{digest: row.Properties[oci.DigestProperty]}, func(string) {})
+		if err == nil {
+			u.Discard()
+		}
+		if (err == nil) != want {
+			t.Errorf("upgraded=%t: reuse: %v", want, err)
+		}
+	}
+}
+
 func TestOCIImagesWaitForTheUpgrade(t *testing.T) {
 	c := &cluster{t: t, tables: state.New()}
 	c.must(state.KindClusterInit, state.ClusterInit{ClusterID: "c1", Member: state.Member{
