@@ -115,6 +115,25 @@ func TestDismissAllSparesWhatHasABackup(t *testing.T) {
 	}
 }
 
+func TestDeletionByNameSparesTheBackupsOfWhatIsLost(t *testing.T) {
+	lost := func(id, name string) api.MissingItem {
+		return api.MissingItem{BackupSubject: api.BackupSubject{SubjectID: id, Name: name}, Cause: api.MissingLost}
+	}
+	included := lost("d", "data")
+	included.Pool, included.Restore = "local", &api.MissingRestore{Backup: api.OffsiteBackup{ID: "abc"}}
+	for _, item := range []api.MissingItem{lost("w", "renamed"), lost("restored", "web"), included} {
+		s := withPlans(t, api.MissingPlan{Items: []api.MissingItem{item}})
+		s.Reply("GET /1.0/backup-status", []api.BackupStatus{{BackupSubject: api.BackupSubject{SubjectID: "new", Name: "web"}}})
+		requireFailure(t, s, item.Name+" has backups under that name", "backup", "delete", "web", "--all", "--yes")
+		s.WantNoWrites(t)
+	}
+
+	unsaved, offline := lost("unsaved", "web"), lost("w", "web")
+	unsaved.NoBackup, offline.Cause = true, api.MissingUnavailable
+	s := withPlans(t, api.MissingPlan{Items: []api.MissingItem{lost("other", "db"), unsaved, offline}})
+	s.MustFail(t, "Error: User aborted operation\n", "no\n", "backup", "delete", "web", "--all")
+}
+
 func TestOldServerIsNotAskedForWhatItGetsWrong(t *testing.T) {
 	s := withBackup(t)
 	s.Reply("GET /1.0", api.Server{})

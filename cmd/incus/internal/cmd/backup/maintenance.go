@@ -83,6 +83,11 @@ func deleteCommand(a *cli.App) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if all {
+			if err := checkNotLost(ctx, c, s.repository, backups); err != nil {
+				return err
+			}
+		}
 		if err := a.ConfirmUnless(ctx, yes, deleteQuestion(a, backups)); err != nil {
 			return err
 		}
@@ -131,6 +136,30 @@ func (cat *catalog) deletableOf(s selection, name string) ([]api.OffsiteBackup, 
 			WithHint("delete the backups by their IDs; with --format yaml, incus backup list and incus backup status show each subject_id")
 	}
 	return backupsOf(own), nil
+}
+
+// checkNotLost refuses to delete by name the backups of a lost instance or volume. They are its only copy, and the user may mean
+// another one that has, or had, the same name.
+func checkNotLost(ctx context.Context, c *client.Client, repository string, backups []api.OffsiteBackup) error {
+	if canPlan, err := restoresByIdentity(ctx, c); err != nil || !canPlan {
+		return err
+	}
+	plan, err := c.MissingPlan(ctx, repository, false)
+	if err != nil {
+		return err
+	}
+	for _, item := range plan.Items {
+		mayBeOfItem := func(b api.OffsiteBackup) bool { // the backups of the item's origin have another subject ID
+			isPlanned := item.Restore != nil && item.Restore.Backup.ID == b.ID
+			return isPlanned || b.SubjectID == item.SubjectID || sameName(b.BackupSubject, item.BackupSubject)
+		}
+		if !item.HasRecord() && !item.NoBackup && slices.ContainsFunc(backups, mayBeOfItem) {
+			return api.Errorf(api.Conflict, "The lost %s has backups under that name", describe(item.Project, item.BackupSubject)).
+				WithHint("delete the other backups by their IDs, or give it up with incus backup dismiss; " +
+					"see incus backup restore --missing --dry-run")
+		}
+	}
+	return nil
 }
 
 func deleteQuestion(a *cli.App, backups []api.OffsiteBackup) string {
