@@ -111,9 +111,7 @@ func (p *Pool) newTransport(names *resolve.Cache, name string, known ...string) 
 	upgrades.ForceAttemptHTTP2, upgrades.Protocols = false, new(http.Protocols)
 	upgrades.Protocols.SetHTTP1(true)
 	upgrades.DialTLSContext = dialTLS(p.cfg.Dial, names, pin, "http/1.1")
-	queued := calls.Clone()
-	queued.DisableKeepAlives, queued.ResponseHeaderTimeout = true, 0
-	return &Transport{calls: calls, upgrades: upgrades, queued: queued}
+	return &Transport{calls: calls, upgrades: upgrades}
 }
 
 // dialForCalls opens a connection whose unsent bytes are discarded when it is closed. TCP would otherwise deliver a request that
@@ -162,8 +160,6 @@ type Transport struct {
 	calls *http.Transport
 	// upgrades is for requests that turn their connection into a stream, such as a websocket. HTTP/2 does not allow that.
 	upgrades *http.Transport
-	// queued is for the requests of Queued.
-	queued *http.Transport
 }
 
 type queuedKey struct{}
@@ -178,7 +174,11 @@ func (w *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		return w.upgrades.RoundTrip(r)
 	}
 	if r.Context().Value(queuedKey{}) != nil {
-		return w.queued.RoundTrip(r)
+		// In a shared transport, concurrent requests race for a new HTTP/2 connection, and the losers cannot resend their bodies.
+		own := w.calls.Clone()
+		own.DisableKeepAlives = true
+		own.ResponseHeaderTimeout = 0
+		return own.RoundTrip(r)
 	}
 	return w.calls.RoundTrip(r)
 }
@@ -187,7 +187,6 @@ func (w *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 func (w *Transport) CloseIdleConnections() {
 	w.calls.CloseIdleConnections()
 	w.upgrades.CloseIdleConnections()
-	w.queued.CloseIdleConnections()
 }
 
 // Probe connects to a server without trusting it, and returns the fingerprint of its certificate. It calls connected
