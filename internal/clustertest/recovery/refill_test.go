@@ -361,7 +361,9 @@ func TestMarkEndsWhenTheDataAppear(t *testing.T) {
 			t.Errorf("an import over existing data: %v", err)
 		}
 		c.Eventually("c1 runs", func() error { return fixture.CheckRunning(s, "c1") })
-		fixture.Must(t, s.Run(c.Context(), "POST", fixture.CustomVolumes+"/data/snapshots", api.StorageVolumeSnapshotsPost{}))
+		c.Eventually("the member has adopted the volume", func() error { // it does so after the mark has ended
+			return s.Run(c.Context(), "POST", fixture.CustomVolumes+"/data/snapshots", api.StorageVolumeSnapshotsPost{})
+		})
 		awaitPoolContent(s, 1, 1, 3)
 	})
 }
