@@ -1,12 +1,11 @@
 package upgrade
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"testing"
-
-	"incusd/test/servers"
 )
 
 // The commits of the releases, whose clusters must open in every later version. A clone may have no tags.
@@ -17,25 +16,58 @@ const (
 	release040 = "cff31921f4feb9eb6bfaca46ec64153f2d85487a" // store format 4
 )
 
-// buildReleased returns a directory with the programs of the released commit. It skips the test where the
-// commit is missing, as in a shallow clone or in sources without git.
+// sourceTree is the top directory of the repository.
+const sourceTree = "../.."
+
+// hasCommit is false in a shallow clone, and in sources without git.
+func hasCommit(commit string) bool {
+	return exec.Command("git", "-C", sourceTree, "cat-file", "-e", commit+"^{commit}").Run() == nil
+}
+
+// downloadModules fills the module cache for buildReleased, which runs in a network namespace without a route to the module proxy.
+func downloadModules() error {
+	for _, released := range []string{release010, release020, release030, release040} {
+		if !hasCommit(released) {
+			continue
+		}
+		if err := runGo(released, "list", "-deps", "-buildvcs=false", "./cmd/incusd", "./cmd/incus"); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// buildReleased returns a directory with the programs of the released commit. It skips the test where the commit is missing.
 func buildReleased(t *testing.T, released string) string {
 	t.Helper()
-	root, err := filepath.Abs("../..")
+	if !hasCommit(released) {
+		t.Skipf("the commit %s is not in these sources", released)
+	}
+	dir := t.TempDir()
+	err := runGo(released, "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o", dir+"/", "./cmd/incusd", "./cmd/incus")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := exec.Command("git", "-C", root, "cat-file", "-e", released+"^{commit}").Run(); err != nil {
-		t.Skipf("the commit %s is not in these sources: %v", released, err)
-	}
-	dir := t.TempDir()
-	source, archive := filepath.Join(dir, "source"), filepath.Join(dir, "source.tar")
-	if err := os.Mkdir(source, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	servers.Must(t, root, nil, "git", "archive", "--format=tar", "--output="+archive, released)
-	servers.Must(t, source, nil, "tar", "-xf", archive)
-	servers.Must(t, source, []string{"CGO_ENABLED=0"},
-		"go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o", dir+"/", "./cmd/incusd", "./cmd/incus")
 	return dir
+}
+
+// runGo runs the go command in a temporary copy of the sources of a commit.
+func runGo(commit string, args ...string) error {
+	source, err := os.MkdirTemp("", "incus-release")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(source)
+	archive := filepath.Join(source, "source.tar")
+	for _, cmd := range []*exec.Cmd{
+		exec.Command("git", "-C", sourceTree, "archive", "--format=tar", "--output="+archive, commit),
+		exec.Command("tar", "-C", source, "-xf", archive),
+		exec.Command("go", append([]string{"-C", source}, args...)...),
+	} {
+		cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
+		if output, err := cmd.CombinedOutput(); err != nil {
+			return fmt.Errorf("%s: %w\n%s", cmd, err, output)
+		}
+	}
+	return nil
 }

@@ -16,6 +16,12 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	if !ownnet.Inside() {
+		if err := downloadModules(); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+	}
 	if code, ran := ownnet.Again(); ran {
 		os.Exit(code)
 	}
