@@ -41,7 +41,7 @@ func TestTenantsBackupsHarmNoOtherProject(t *testing.T) {
 		return sectors / 2048
 	}
 	for options, hint := range map[string]string{
-		"":                           "incus config device override s root size=SIZE, and repeat the command with --diskonly",
+		"":                           "incus config device override s root size=SIZE --project red, and repeat the command with --diskonly",
 		"--as s2 -d root,size=5MiB":  "-d root,size=SIZE",
 		"--as s2 -d root,size=30MiB": "-d root,size=SIZE",
 	} {
