@@ -118,7 +118,7 @@ type processTree struct {
 	opened    []*process
 }
 
-// suspend finds the servers below p. It suspends their ancestors, so that no script goes on with its next command. Other
+// suspend finds the servers below p. It suspends their ancestors, so that no script continues with its next command. Other
 // processes keep running, because they may carry a server's output.
 func (t *processTree) suspend(ctx context.Context, p *process, signal unix.Signal) {
 	children := p.childIDs()

@@ -115,7 +115,7 @@ type capture struct {
 	inPlace bool
 	// copy is nil unless a volume that is read in place is copied in passes.
 	copy *liveCopy
-	// overflowed is set if the passes have run out of space, so that the volume is copied anew during the freeze.
+	// overflowed is set if the passes have run out of space, so that the volume is copied again during the freeze.
 	overflowed bool
 	// size is the space in bytes that a copy will take in its pool; 0 if unknown.
 	size uint64
