@@ -66,6 +66,16 @@ func OCIArchive(t testing.TB, tag string, images ...Image) []File {
 	return append(files, platforms.file(platforms.path()), newDocument(t, "", index).file("./index.json"))
 }
 
+// WithoutBlobs removes the configuration and the layers of an image from an OCI layout. The image's manifest stays.
+func WithoutBlobs(t testing.TB, files []File, image Image) []File {
+	t.Helper()
+	_, blobs := image.documents(t)
+	for _, blob := range blobs {
+		files = slices.DeleteFunc(files, func(f File) bool { return f.Name == blob.path() })
+	}
+	return files
+}
+
 // DockerArchive returns the files of docker save since version 25: an OCIArchive, and a manifest.json with the first image.
 func DockerArchive(t testing.TB, tag string, images ...Image) []File {
 	t.Helper()

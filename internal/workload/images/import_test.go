@@ -40,6 +40,7 @@ func TestEachKindOfArchiveBecomesTheSameImage(t *testing.T) {
 		"legacy": legacy, "gzip": gzipped(legacy), "zstd": registry.Zstd(t, legacy).Blob,
 		"docker":    registry.Tar(t, registry.DockerArchive(t, tag, image)...),
 		"platforms": registry.Tar(t, registry.DockerArchive(t, tag, foreign(t), image)...),
+		"partial":   registry.Tar(t, registry.WithoutBlobs(t, registry.DockerArchive(t, tag, foreign(t), image), foreign(t))...),
 		"oci":       registry.Tar(t, registry.OCIArchive(t, tag, image, foreign(t), image)...),
 	} {
 		m.addProject(project)

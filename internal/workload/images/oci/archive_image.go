@@ -41,6 +41,8 @@ type selection struct {
 	rival string
 	// unsuitable has the platforms of the images that do not suit.
 	unsuitable []string
+	// missingConfig is the path of a configuration that a manifest names, but the archive lacks; empty if there is none.
+	missingConfig string
 }
 
 // Image returns the archive's image for the first possible architecture. It fails if there are several such images.
@@ -58,6 +60,8 @@ func (a *Archive) Image(architectures []string) (*Image, error) {
 		}
 	}
 	switch {
+	case s.best == nil && len(s.unsuitable) == 0 && s.missingConfig != "":
+		return nil, damagedArchive("it lacks the file %.200q", s.missingConfig)
 	case s.best == nil && len(s.unsuitable) == 0:
 		return nil, damagedArchive("it has no container image")
 	case s.best == nil:
@@ -120,6 +124,11 @@ func blobPath(blob v1.Descriptor) string {
 
 // add considers one image. Among the variants of an architecture, the lowest is the best, as in a registry.
 func (s *selection) add(saved savedImage) error {
+	// For a platform whose layers it has not pulled, containerd may export only the manifest, and may list it in manifest.json.
+	if s.archive.open(saved.Config) == nil {
+		s.missingConfig = saved.Config
+		return nil
+	}
 	config, err := s.archive.document(saved.Config)
 	if err != nil {
 		return err
