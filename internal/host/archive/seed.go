@@ -36,9 +36,9 @@ func hasEntry(dir *os.File, name string) bool {
 	return unix.Fstatat(int(dir.Fd()), name, new(unix.Stat_t), unix.AT_SYMLINK_NOFOLLOW) == nil
 }
 
-// Seed gives a volume that NeedsSeed the content of a directory in a root file system and, with owner, its owner and mode. It does
-// nothing if there is no such directory. After a failure or a crash, the next call completes the work. Nothing else may write to
-// the volume meanwhile.
+// Seed gives a volume that NeedsSeed the content of a directory in a root file system and, with owner, its owner and mode. If there
+// is no such directory, the default mode becomes 0755. After a failure or a crash, the next call completes the work. Nothing else
+// may write to the volume meanwhile.
 func Seed(ctx context.Context, rootfs, dir, volume string, owner bool) error {
 	if needed, err := NeedsSeed(volume); err != nil || !needed {
 		return err
@@ -58,8 +58,11 @@ func Seed(ctx context.Context, rootfs, dir, volume string, owner bool) error {
 			return err
 		}
 		source, err := openInRoot(rootfs, dir)
-		if source == nil {
+		if err != nil {
 			return err
+		}
+		if source == nil {
+			return seedEmpty(top, owner)
 		}
 		defer source.Close()
 		if err := copyTo(ctx, source, volume); err != nil {
@@ -75,8 +78,28 @@ func Seed(ctx context.Context, rootfs, dir, volume string, owner bool) error {
 	if err := errors.Join(top.Sync(), moveUp(top, owner)); err != nil {
 		return err
 	}
-	_ = unix.Unlinkat(int(top.Fd()), "lost+found", unix.AT_REMOVEDIR) // databases refuse a directory that is not empty
+	removeLostAndFound(top)
 	return errors.Join(root.RemoveAll(seedComplete), top.Sync())
+}
+
+// seedEmpty prepares a volume whose mount point the image lacks. A new volume has the mode 0711, so only root could list it.
+func seedEmpty(top *os.File, setMode bool) error {
+	info, err := top.Stat()
+	if err != nil {
+		return err
+	}
+	if setMode && info.Mode().Perm() == 0o711 {
+		if err := top.Chmod(0o755); err != nil {
+			return err
+		}
+	}
+	removeLostAndFound(top)
+	return top.Sync()
+}
+
+// removeLostAndFound removes an empty lost+found, because databases refuse a directory that is not empty.
+func removeLostAndFound(top *os.File) {
+	_ = unix.Unlinkat(int(top.Fd()), "lost+found", unix.AT_REMOVEDIR)
 }
 
 // openInRoot opens a directory as a container with that root would. It returns nil if there is none.

@@ -18,7 +18,7 @@ func TestSeedFillsOnlyAnEmptyVolumeAndResumes(t *testing.T) {
 		"mkdir .incus-seed.partial; touch .incus-seed.partial/half": seeded,
 		"cp -a ../rootfs/srv/data .incus-seed; mv .incus-seed/a .":  seeded,
 		"touch own":         "drwx--x--x own",
-		"rm ../rootfs/data": "drwx--x--x",
+		"rm ../rootfs/data": "drwxr-xr-x",
 	} {
 		dir := t.TempDir()
 		cmd := exec.Command("sh", "-ec", image+before)

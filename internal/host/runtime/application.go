@@ -57,6 +57,8 @@ type Application struct {
 	StopSignal string
 	// Tmpfs has the directories that are empty at each start.
 	Tmpfs []string
+	// Volumes has the image's VOLUMEs. Its layers may lack these directories, so DockerDefaults creates them.
+	Volumes []string `json:",omitempty"`
 	// NoTerminal connects the standard streams to pipes in place of the console. NoInit makes the application PID 1.
 	// DockerDefaults selects Docker's behavior for stops, the name files, and the directory of commands. All three are false in
 	// the record of a container that release 0.4.0 has started.
@@ -292,6 +294,10 @@ func (s Spec) applicationStart() inside.Application {
 			Args: a.Args, Environment: environment, User: a.UID, Group: a.GID, Groups: a.Groups, Dir: path.Join("/", a.Dir),
 		},
 		Sysctls: map[string]string{}, Pipes: a.NoTerminal, TakeTerminal: !a.NoTerminal && !a.isInit(),
+	}
+	if a.DockerDefaults {
+		start.Groups = collect.Union([]uint32{a.GID}, a.Groups...) // so that a setgid program keeps the primary group
+		start.Directories, start.LinkMtab = a.Volumes, true
 	}
 	// Images expect that any user can bind any port, and can ping. With the type none, the network namespace is the host's.
 	for name, value := range map[string]string{"net.ipv4.ip_unprivileged_port_start": "0", "net.ipv4.ping_group_range": "0 65535"} {

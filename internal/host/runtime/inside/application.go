@@ -36,6 +36,9 @@ type Application struct {
 	Sysctls map[string]string
 	// Pipes replaces the console with InputFD and OutputFD. TakeTerminal makes the console the controlling terminal.
 	Pipes, TakeTerminal bool
+	// Directories are created if they are missing. LinkMtab does the same for /etc/mtab, as a link to /proc/mounts.
+	Directories []string
+	LinkMtab    bool
 }
 
 // StartApplication runs in a container, and replaces itself with the application. It returns an exit code only if that
@@ -75,7 +78,8 @@ func (s Application) run() (code int, cause string) {
 		return 1, fmt.Sprintf("Cannot connect the standard streams: %v", err)
 	}
 	unix.Umask(0o022)
-	_ = os.MkdirAll(s.Dir, 0o755) // Chdir reports the problem
+	s.createMissingFiles()
+	dirErr := unix.Chdir(s.Dir) // as root, because the working directory may be the private home of another user
 	err := s.setGroups()
 	if err == nil {
 		err = syscall.Setgid(int(s.Group))
@@ -86,8 +90,11 @@ func (s Application) run() (code int, cause string) {
 	if err != nil {
 		return 1, fmt.Sprintf("The container's ID map lacks user %d, group %d or one of the groups %v: %v", s.User, s.Group, s.Groups, err)
 	}
-	if err := unix.Chdir(s.Dir); err != nil {
-		return 1, fmt.Sprintf("Cannot enter the working directory %q: %v", s.Dir, err)
+	if dirErr != nil { // a file system such as NFS may admit the user, but not root
+		dirErr = unix.Chdir(s.Dir)
+	}
+	if dirErr != nil {
+		return 1, fmt.Sprintf("Cannot enter the working directory %q: %v", s.Dir, dirErr)
 	}
 	if os.Getpid() == 1 { // the container must not outlive its monitor
 		_ = unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(unix.SIGKILL), 0, 0, 0)
@@ -97,6 +104,18 @@ func (s Application) run() (code int, cause string) {
 		return code, fmt.Sprintf("The entry point %q, or its interpreter, does not exist in the container", s.Args[0])
 	}
 	return code, fmt.Sprintf("The entry point %q cannot be executed by user %d", s.Args[0], s.User)
+}
+
+// createMissingFiles creates the files that images expect from the runtime. It ignores failures: a path may be on a read-only or
+// full disk, and the application may not need it.
+func (s Application) createMissingFiles() {
+	_ = os.MkdirAll(s.Dir, 0o755)
+	for _, dir := range s.Directories {
+		_ = os.MkdirAll(dir, 0o755)
+	}
+	if s.LinkMtab {
+		_ = os.Symlink("/proc/mounts", "/etc/mtab")
+	}
 }
 
 // connectStreams sets up the standard streams, which LXC has connected to the console.

@@ -26,7 +26,7 @@ func Application(image application.Config, config map[string]string) (*runtime.A
 	}
 	return &runtime.Application{
 		Args: c.Args, Environment: c.Environment(), Dir: c.Cwd, UID: c.User.UID, GID: c.User.GID, Groups: c.User.Groups,
-		Home: c.Home, StopSignal: c.StopSignal, Tmpfs: c.Tmpfs,
+		Home: c.Home, StopSignal: c.StopSignal, Tmpfs: c.Tmpfs, Volumes: c.Volumes,
 		NoTerminal: !mode.Terminal, NoInit: !mode.Init, DockerDefaults: mode.Docker,
 	}, nil
 }
