@@ -146,7 +146,7 @@ func TestOCILookAlikesOfPopularImages(t *testing.T) {
 					t.Log(log)
 				}
 			})
-			h.long("incus launch -q reg:" + like.Name + " c")
+			h.long("incus launch -q reg:" + like.Name + " c " + like.Flags)
 			for _, step := range like.Steps {
 				if step.Repeat {
 					h.await(step.Script, step.Want)

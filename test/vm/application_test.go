@@ -144,7 +144,7 @@ func TestLookAlikesOfPopularImages(t *testing.T) {
 	}
 	g.serveRegistry(images)
 	for _, like := range all {
-		g.runApplication(like.Name, "reg:"+like.Name+" c", func(g *guest) {
+		g.runApplication(like.Name, "reg:"+like.Name+" c "+like.Flags, func(g *guest) {
 			for _, step := range like.Steps {
 				if step.Repeat {
 					g.await(step.Script, step.Want)
