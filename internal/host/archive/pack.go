@@ -74,7 +74,7 @@ type packer struct {
 
 func (p *packer) sender() *sender {
 	p.buffer = make([]byte, pieceLength)
-	return &sender{ctx: p.ctx, put: func(i item) error { return p.header(i.Head) }, file: p.file, links: map[inode]string{}}
+	return &sender{ctx: p.ctx, put: func(i item) error { return p.header(i.Head) }, file: p.file, links: map[inode]CompactPath{}}
 }
 
 func (p *packer) header(head *tar.Header) error {

@@ -55,14 +55,15 @@ type sender struct {
 	file   func(*os.File, *tar.Header) error
 	buffer []byte
 	// links has the first name of each file that has several.
-	links map[inode]string
+	links map[inode]CompactPath
 	// omit has the top-level entries that are skipped.
 	omit []string
 }
 
 func newSender(ctx context.Context, to io.Writer) *sender {
 	stream := gob.NewEncoder(to)
-	s := &sender{ctx: ctx, put: func(i item) error { return stream.Encode(i) }, buffer: make([]byte, pieceLength), links: map[inode]string{}}
+	s := &sender{ctx: ctx, put: func(i item) error { return stream.Encode(i) }, links: map[inode]CompactPath{}}
+	s.buffer = make([]byte, pieceLength)
 	s.file = s.content
 	return s
 }
@@ -204,10 +205,10 @@ func (s *sender) entry(dir *os.File, name, at string) error {
 	}
 	if head.Typeflag != tar.TypeDir && info.Nlink > 1 {
 		id := inode{info.Dev, info.Ino}
-		if first := s.links[id]; first != "" {
-			head.Typeflag, head.Linkname, head.Size = tar.TypeLink, first, 0
+		if first, ok := s.links[id]; ok {
+			head.Typeflag, head.Linkname, head.Size = tar.TypeLink, first.String(), 0
 		} else {
-			s.links[id] = at
+			s.links[id] = Compact(at)
 		}
 	}
 	if head.Typeflag != tar.TypeLink {

@@ -36,7 +36,7 @@ type Tree struct {
 	// sparse is the total length of the sparse files so far.
 	sparse int64
 	// readOnly has the paths of the subvolumes that Finish makes read-only.
-	readOnly []string
+	readOnly []CompactPath
 	buffer   []byte
 }
 
@@ -261,7 +261,7 @@ func (t *Tree) mkdir(base, name string, head *tar.Header) (*tar.Header, error) {
 		err = CreateSubvolume(dir, base)
 	}
 	if err == nil && mark == SubvolumeReadOnly {
-		t.readOnly = append(t.readOnly, strings.Clone(name))
+		t.readOnly = append(t.readOnly, Compact(name))
 	}
 	return &rest, err
 }
@@ -359,7 +359,7 @@ func (t *Tree) Finish() error {
 		return err
 	}
 	for _, at := range t.readOnly {
-		subvolume, err := t.open(at)
+		subvolume, err := t.open(at.String())
 		if err != nil {
 			return err
 		}

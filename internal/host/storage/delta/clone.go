@@ -9,6 +9,8 @@ import (
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"incusd/internal/host/archive"
 )
 
 const (
@@ -53,7 +55,7 @@ func clone(ctx context.Context, source, target, donor string, live *pass) error 
 		return &os.PathError{Op: "copy", Path: source, Err: err}
 	}
 	defer d.close()
-	c := &cloner{ctx: ctx, fail: fail, root: d.to, live: live, links: map[inode]string{}}
+	c := &cloner{ctx: ctx, fail: fail, root: d.to, live: live, links: map[inode]archive.CompactPath{}}
 	c.idle = make(chan []byte, cloneWorkers-1)
 	for range cap(c.idle) {
 		c.idle <- nil
@@ -72,7 +74,7 @@ type cloner struct {
 
 	mu sync.Mutex
 	// links has the path of the copy of each inode with several names.
-	links map[inode]string
+	links map[inode]archive.CompactPath
 }
 
 // A dirSet has the open directories at one path of the source, the target and the donor.
@@ -239,15 +241,15 @@ func (c *cloner) entry(d dirSet, name string, s *unix.Stat_t, buffer []byte) err
 	defer c.mu.Unlock()
 	key := inode{uint64(s.Dev), s.Ino}
 	if first, ok := c.links[key]; ok {
-		if err := c.live.replaceLink(d, name, first, s); err != nil {
+		if err := c.live.replaceLink(d, name, first.String(), s); err != nil {
 			return err
 		}
-		return (&patcher{root: c.root}).link(d.to, name, first)
+		return (&patcher{root: c.root}).link(d.to, name, first.String())
 	}
 	if err := c.inode(d, name, s, buffer); err != nil {
 		return err
 	}
-	c.links[key] = path.Join(d.at, name)
+	c.links[key] = archive.Compact(path.Join(d.at, name))
 	return nil
 }
 

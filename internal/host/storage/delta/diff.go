@@ -62,7 +62,7 @@ type inode struct{ device, number uint64 }
 
 // A firstName is the path under which an inode with several names is sent.
 type firstName struct {
-	path    string
+	path    archive.CompactPath
 	changed bool
 }
 
@@ -314,12 +314,12 @@ func (d *differ) nonDirectory(dir int, name, at string, s *unix.Stat_t, old entr
 		return d.visit(dir, name, s)
 	}
 	if first := d.links[inode{uint64(s.Dev), s.Ino}]; first != nil && s.Nlink > 1 {
-		now := entry{tag: tagLink, name: name, digest: digestOf([]byte(first.path))}
+		now := entry{tag: tagLink, name: name, digest: digestOf([]byte(first.path.String()))}
 		d.index.entry(now)
 		d.discard(old)
 		if now != old || first.changed {
 			d.leaf(tagLink, name)
-			d.delta.text(first.path)
+			d.delta.text(first.path.String())
 		}
 		return nil
 	}
@@ -335,7 +335,7 @@ func (d *differ) nonDirectory(dir int, name, at string, s *unix.Stat_t, old entr
 		changed, err = d.special(dir, name, at, s, old)
 	}
 	if err == nil && s.Nlink > 1 {
-		d.links[inode{uint64(s.Dev), s.Ino}] = &firstName{at, changed}
+		d.links[inode{uint64(s.Dev), s.Ino}] = &firstName{archive.Compact(at), changed}
 	}
 	return err
 }
