@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
@@ -29,8 +28,7 @@ import (
 const (
 	// MaxSize limits the decompressed layers of an image together, in bytes.
 	MaxSize int64 = 64 << 30
-	// MaxEntries limits the entries of all layers together. Their paths stay in memory, so a long one counts once for each
-	// pathUnit bytes.
+	// MaxEntries limits the entries of all layers together. A long path counts once for each pathUnit bytes.
 	MaxEntries = 1_000_000
 	pathUnit   = 128
 	// whiteout is the prefix of an entry that deletes a file of the lower layers.
@@ -50,10 +48,13 @@ type RootFS struct {
 	// written is the size of the entries so far, and read that of the tar streams. They differ by holes and by headers.
 	written, read int64
 	entries       int
-	// times has the modification time that the layers give each directory, by the pathKey of its path on the host.
+	// times has the modification time that the layers give each directory, by the pathKey of its resolved path.
 	times map[[16]byte]time.Time
-	// whiteouts has those of the current layer. Repeating one changes nothing, but umoci would walk its directory again.
-	whiteouts map[string]bool
+	// inLayer has the entries of the current layer, and the directories of its files, by the same key.
+	inLayer map[[16]byte]bool
+	// extractor has created the last of the extracted entries.
+	extractor *layer.TarExtractor
+	extracted int
 }
 
 // NewRootFS creates the directory of a root file system. Only root may have access to its parent, since layers have setuid files.
@@ -63,7 +64,7 @@ func NewRootFS(dir string, limit int64, reserve func(n int64) error) (*RootFS, e
 	if err := os.Mkdir(r.dir, 0o700); err != nil {
 		return nil, err
 	}
-	return r, r.extract(layer.NewTarExtractor(nil), impliedDirectory("."), nil)
+	return r, r.extract(impliedDirectory("/"), nil)
 }
 
 // impliedDirectory returns the header of a directory that has no entry in the layer.
@@ -92,10 +93,10 @@ func (r *RootFS) apply(ctx context.Context, l Layer, blob io.Reader) error {
 		return err
 	}
 	defer decompressed.Close()
-	r.whiteouts = map[string]bool{}
+	r.inLayer = map[[16]byte]bool{}
 	sum := sha256.New()
 	stream := io.TeeReader(boundedStream{wait.Reader(ctx, decompressed), r}, sum)
-	entries, extractor := tar.NewReader(stream), layer.NewTarExtractor(nil)
+	entries := tar.NewReader(stream)
 	for {
 		head, err := entries.Next()
 		if errors.Is(err, io.EOF) {
@@ -104,7 +105,7 @@ func (r *RootFS) apply(ctx context.Context, l Layer, blob io.Reader) error {
 		if err != nil {
 			return err
 		}
-		if err := r.add(extractor, head, wait.Reader(ctx, entries)); err != nil {
+		if err := r.add(head, wait.Reader(ctx, entries)); err != nil {
 			return err
 		}
 	}
@@ -172,8 +173,8 @@ func (r *RootFS) spend(name string, size int64) error {
 	return r.reserve(archive.EntryCost + size)
 }
 
-// escapes reports whether an entry names something outside the root. umoci would move such a file into the root, but would
-// apply a whiteout of ".." to the root's parent.
+// escapes reports whether an entry names something outside the root. umoci would move such a file into the root, and a
+// whiteout of ".." would delete a parent.
 func escapes(head *tar.Header) bool {
 	climbs := func(name string) bool { return slices.Contains(strings.Split(name, "/"), "..") }
 	deleted, isWhiteout := strings.CutPrefix(path.Base(path.Clean(head.Name)), whiteout)
@@ -182,7 +183,7 @@ func escapes(head *tar.Header) bool {
 }
 
 // add applies one entry of a layer. Symbolic links in its path are resolved within the root, as in the container.
-func (r *RootFS) add(extractor *layer.TarExtractor, head *tar.Header, content io.Reader) error {
+func (r *RootFS) add(head *tar.Header, content io.Reader) error {
 	if escapes(head) {
 		return fmt.Errorf("the entry %.200q leads outside its root", head.Name)
 	}
@@ -205,15 +206,16 @@ func (r *RootFS) add(extractor *layer.TarExtractor, head *tar.Header, content io
 	if head.Name == "/" && head.Typeflag == tar.TypeDir {
 		return nil // as in containerd: the mode of a build directory, such as 0700, would lock out all users but root
 	}
-	if r.whiteouts[head.Name] {
-		return nil
-	}
 	if strings.HasPrefix(path.Base(name), whiteout) {
-		r.whiteouts[head.Name] = true
-	} else if err := r.createParents(extractor, parent); err != nil {
+		return entryError(head.Name, r.applyWhiteout(head.Name))
+	}
+	if err := r.createParents(parent); err != nil {
 		return err
 	}
-	return r.extract(extractor, head, content)
+	for at := head.Name; !r.inLayer[pathKey(at)]; at = path.Dir(at) {
+		r.inLayer[pathKey(at)] = true
+	}
+	return r.extract(head, content)
 }
 
 // resolve returns a path of the image without symbolic links. It begins with a slash.
@@ -224,24 +226,24 @@ func (r *RootFS) resolve(name string) (string, error) {
 
 // createParents creates the missing directories of a resolved path. umoci would give them the current time, and a mode that
 // depends on the umask.
-func (r *RootFS) createParents(extractor *layer.TarExtractor, dir string) error {
+func (r *RootFS) createParents(dir string) error {
 	if info, err := os.Lstat(filepath.Join(r.dir, dir)); err == nil && info.IsDir() || dir == "/" {
 		return nil
 	}
 	if strings.HasPrefix(path.Base(dir), whiteout) || strings.Count(dir, "/") >= archive.MaxDepth {
 		return fmt.Errorf("the directory %.200q is a whiteout, or is nested too deeply", dir)
 	}
-	if err := r.createParents(extractor, path.Dir(dir)); err != nil {
+	if err := r.createParents(path.Dir(dir)); err != nil {
 		return err
 	}
 	if err := r.spend(dir, 0); err != nil {
 		return err
 	}
-	return r.extract(extractor, impliedDirectory(dir), nil)
+	return r.extract(impliedDirectory(dir), nil)
 }
 
 // extract passes an entry with a resolved path to umoci.
-func (r *RootFS) extract(extractor *layer.TarExtractor, head *tar.Header, content io.Reader) error {
+func (r *RootFS) extract(head *tar.Header, content io.Reader) error {
 	head.Mode &= 0o7777
 	if head.ModTime.IsZero() {
 		head.ModTime = time.Unix(0, 0)
@@ -250,14 +252,18 @@ func (r *RootFS) extract(extractor *layer.TarExtractor, head *tar.Header, conten
 	case tar.TypeGNUSparse:
 		head.Typeflag = tar.TypeReg
 	case tar.TypeDir:
-		r.times[pathKey(filepath.Join(r.dir, head.Name))] = head.ModTime
+		r.times[pathKey(head.Name)] = head.ModTime
 	}
 	// umoci ignores these attributes of the builder's host too, but logs a line for each file.
 	//lint:ignore SA1019 umoci reads this field
 	attributes := head.Xattrs
 	delete(attributes, "security.selinux")
 	delete(attributes, "system.nfs4_acl")
-	return entryError(head.Name, extractor.UnpackEntry(r.dir, head, content))
+	if r.extracted%1000 == 0 { // an extractor keeps the path of each entry
+		r.extractor = layer.NewTarExtractor(nil)
+	}
+	r.extracted++
+	return entryError(head.Name, r.extractor.UnpackEntry(r.dir, head, content))
 }
 
 // entryError names the entry instead of the paths of the host.
@@ -282,12 +288,12 @@ func pathKey(name string) [16]byte {
 
 // restoreTimes gives the directories the times of their entries, which deleting a file may have changed.
 func (r *RootFS) restoreTimes() error {
-	return filepath.WalkDir(r.dir, func(at string, entry fs.DirEntry, err error) error {
-		if err != nil || !entry.IsDir() {
-			return err
+	return r.walk("/", true, func(name string, isDir bool) (bool, error) {
+		if !isDir {
+			return false, nil
 		}
-		modified := r.times[pathKey(at)]
-		return os.Chtimes(at, modified, modified)
+		modified := r.times[pathKey(name)]
+		return true, os.Chtimes(filepath.Join(r.dir, name), modified, modified)
 	})
 }
 
