@@ -54,12 +54,17 @@ func (s *Service) chargedTo(ctx context.Context, project string) context.Context
 	return allowance.WithMemory(ctx, s.allowances.memory, project)
 }
 
-// payerOf returns the project whose allowance unpacks an image: the one that has had it for the longest time. So a project cannot
-// move the launches of another into its own queue by copying that project's image.
+// payerOf returns the owner of the allowance that unpacks an image: the project that has had it for the longest time. So a project
+// cannot move the launches of another into its own queue by copying that project's image. Images that other projects have too use a
+// second allowance, so that those projects do not wait for the first one's own images.
 func payerOf(view *raftstore.View, fingerprint string) string {
 	rows := collect.Filter(view.Images(), func(i *state.Image) bool { return i.Fingerprint == fingerprint })
 	if len(rows) == 0 {
 		return ""
 	}
-	return slices.MinFunc(rows, func(a, b *state.Image) int { return a.UploadedAt.Compare(b.UploadedAt) }).Project
+	first := slices.MinFunc(rows, func(a, b *state.Image) int { return a.UploadedAt.Compare(b.UploadedAt) }).Project
+	if len(rows) > 1 {
+		return first + "/shared"
+	}
+	return first
 }

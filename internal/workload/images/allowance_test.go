@@ -91,3 +91,21 @@ func TestProjectWithAQuotaKeepsOneIncompleteDownload(t *testing.T) {
 		}
 	})
 }
+
+func TestSharedImageDoesNotWaitForTheExtractionsOfItsFirstProject(t *testing.T) {
+	m, r := withRegistry(t)
+	m.addProject("red")
+	m.addProject("blue")
+	r.Push(t, "app:latest", version(t, "app"))
+	row := m.mustResolve("red", inRegistry(r, "app"))
+	m.mustResolve("blue", inRegistry(r, "app"))
+	for _, project := range []string{"red", "blue"} {
+		if _, err := m.allowances.memory.Take(t.Context(), project, UnpackMemory, nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	impatient := allowance.WithQueue(t.Context(), allowance.Queue{})
+	if err := m.Unpack(impatient, row.Fingerprint, t.TempDir(), 0, func(string) {}); err != nil {
+		t.Error(err)
+	}
+}

@@ -61,8 +61,12 @@ func ReadTemplate(folder *os.Root, name string) ([]byte, error) {
 	if err := checkTemplate(name); err != nil {
 		return nil, err
 	}
-	text, err := folder.ReadFile(path.Join(templates, name))
-	return text, noTemplate(name, err)
+	file, err := folder.Open(path.Join(templates, name))
+	if err != nil {
+		return nil, noTemplate(name, err)
+	}
+	defer file.Close()
+	return readSmall(file, name) // an optimized archive or another cluster may have brought a file of any size
 }
 
 func noTemplate(name string, err error) error {

@@ -1,12 +1,15 @@
 package images
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"incusd/api"
 )
 
 func TestMain(m *testing.M) {
@@ -157,5 +160,19 @@ func TestFilesOfTemplatesStayInTheRootFileSystem(t *testing.T) {
 	}
 	if err := ApplyTemplates(t.Context(), dir, []string{"start"}, TemplateData{}); err != nil || contentOf(t, dir, "etc/x") != "x" {
 		t.Errorf("through a link: %v", err)
+	}
+}
+
+func TestOversizedTemplateIsNotRead(t *testing.T) {
+	dir, err := os.OpenRoot(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer dir.Close()
+	if err := errors.Join(WriteTemplate(dir, "a", nil), os.Truncate(filepath.Join(dir.Name(), templates, "a"), maxMetadata+1)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := ReadTemplate(dir, "a"); !errors.Is(err, api.TooLarge) {
+		t.Errorf("the error is %v", err)
 	}
 }
