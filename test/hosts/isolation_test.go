@@ -17,6 +17,7 @@ func TestIsolatedNetworksAndMandatoryFiltersSeparateTenants(t *testing.T) {
 		h.must(h.launch(server))
 		t.Cleanup(func() { _ = server.Wait() }) // killed with the test's context
 		h.sh("ip route add default via 192.0.2.1", "")
+		h.sh("cd /proc/sys/net; test ! -d bridge || echo 1 | tee bridge/bridge-nf-call-ip*tables", "") // as Docker sets it
 	}
 	two.sh("ip address add 192.0.2.202/24 dev eth0", "")
 	one.incus("network", "set", "br0", highLeases)
@@ -30,6 +31,7 @@ func TestIsolatedNetworksAndMandatoryFiltersSeparateTenants(t *testing.T) {
 	one.await(red.enter+"ip -6 route", "default")
 	one.sh("incus network forward port add blue 192.0.2.50 tcp 80 blue --create", "")
 	one.sh("incus network forward port add blue 192.0.2.50 tcp 81 10.9.0.129 80", "")
+	one.sh("incus network forward port add blue 192.0.2.101 tcp 8080 blue 80 --create", "")
 	two.sh("incus network forward port add blue 192.0.2.202 tcp 8080 blue 80 --create", "")
 
 	// Each probe passes before the isolation, and fails after it.
@@ -85,6 +87,9 @@ func TestIsolatedNetworksAndMandatoryFiltersSeparateTenants(t *testing.T) {
 		one.await(red.enter+fetch(published), "^blue ")
 		outside.sh(fetch(published), seen("blue", "192.0.2.1"))
 	}
+	outside.await(fetch("192.0.2.101:8080"), "^blue ") // through the tunnel
+	one.sh(red.enter+fetch("192.0.2.101:8080"), "^blue ")
+	two.sh(blue.enter+fetch("192.0.2.101:8080"), "^blue ")
 	one.sh(fetch(blue.address), "^blue ")
 	one.sh("incus launch tiny late -n br0 --target server1", "")
 	one.addressOf("late")

@@ -148,3 +148,26 @@ func TestRouteOfANICDoesNotJudgeTheConnectionsOfAMoreSpecificLAN(t *testing.T) {
 		}
 	}
 }
+
+func TestForgedRequestOfTheHostDoesNotOpenItToAnIsolatedNetwork(t *testing.T) {
+	l := newACLLab(t)
+	must(t, sysctl("net/bridge/bridge-nf-call-iptables", "1")) // as Docker sets it
+	forger, web := l.plug("forger", 1, Settings{}), l.plug("web", 2, Settings{})
+	l.bridge.Config[isolatedKey] = "true"
+	must(t, l.setBridgeRules(t.Context(), l.bridge))
+	service, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.ParseIP("10.77.0.1"), Port: 161})
+	must(t, err)
+	defer service.Close()
+	forger.shell("ip link set eth0 arp off; ip address add 10.77.0.1/32 dev lo")
+	forger.shell("ip neighbor replace " + web.address + " dev eth0 lladdr " + web.nic.HWAddr)
+	client := web.listen(web.address, 0)
+	passes := func(from, to *net.UDPConn, should bool) bool {
+		return arrives(t, to, should, func() { _, _ = from.WriteTo([]byte("x"), to.LocalAddr()) })
+	}
+	if !passes(forger.listen("10.77.0.1", 161), client, true) || passes(client, service, false) {
+		t.Error("the reply to a forged request reaches the host, or that request was lost")
+	}
+	if !passes(service, client, true) || !passes(client, service, true) {
+		t.Error("the host's own request gets no reply")
+	}
+}

@@ -10,7 +10,7 @@ import (
 // bridgeTable is the nftables table with the chains of all bridges.
 const bridgeTable = "inet " + tablePrefix
 
-// bridgeChains returns the NAT, forwarding, input and output chains of a bridge. A chain without rules must not exist.
+// bridgeChains returns the chains of a bridge. A chain without rules must not exist.
 func bridgeChains(n Network) []chain {
 	empty := func(prefix, hook string) chain {
 		return chain{chainID: chainID{bridgeTable, prefix + identifier(n.Name)}, hook: hook, link: n.Name, networkID: n.ID}
@@ -41,7 +41,9 @@ func bridgeChains(n Network) []chain {
 	input.rules = isolationInputRules(n)
 	output := empty("out.", "type filter hook output priority 0")
 	output.rules = isolationOutputRules(n)
-	return []chain{nat, forward, input, output}
+	raw := empty("raw.", "type filter hook prerouting priority -300")
+	raw.rules = isolationRawRules(n)
+	return []chain{nat, forward, input, output, raw}
 }
 
 // setBridgeRules reconciles the nftables chains of a network.

@@ -88,6 +88,15 @@ func isolationOutputRules(n Network) []string {
 	return []string{fmt.Sprintf("oifname { %s } %s", RoutedLinks(n.Name), resetUnknownTCP)}
 }
 
+// isolationRawRules keep a container from forging a request of this host to a neighbor. With br_netfilter, conntrack would record
+// that request, and the neighbor's packets to the host would pass as replies. The host's real requests are tracked when it sends them.
+func isolationRawRules(n Network) []string {
+	if n.Config[isolatedKey] != "true" || n.Config["security.acls"] != "" { // with an ACL, no NIC can forge its source
+		return nil
+	}
+	return []string{fmt.Sprintf("iifname %q fib saddr type local notrack", n.Name)}
+}
+
 // HostAddresses returns the addresses at which other hosts may reach this one: all global ones outside the managed networks.
 func HostAddresses() ([]netip.Addr, error) {
 	all, err := retryDump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
