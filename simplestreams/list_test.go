@@ -122,3 +122,16 @@ func FuzzParse(f *testing.F) {
 		_, _ = lists(data)
 	})
 }
+
+// Without white space, the list of the Linux Containers image server had 1.7 MB.
+func TestListFiveTimesAsLargeAsThePublicOneIsRead(t *testing.T) {
+	var products []string
+	for size := 0; size < 5*1_700_000; size += len(products[0]) {
+		variant := fmt.Sprint(len(products))
+		products = append(products, product1("amd64", variant, "tiny/1/"+variant+",tiny/one/"+variant,
+			build("20260101_01:02", "a", "b"), build("20260102_01:02", "c", "d"), build("20260103_01:02", "e", "f")))
+	}
+	if images := parse(t, products...); len(images) != 6*len(products) {
+		t.Errorf("%d products have %d images", len(products), len(images))
+	}
+}
