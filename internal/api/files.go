@@ -68,20 +68,21 @@ func volumeFiles(handle fileHandler) handler {
 
 // openFile opens an SFTP session, and returns it with the requested path. The caller must close it. It
 // is closed earlier if ctx ends.
-func (s *Server) openFile(ctx context.Context, c *call, tree fileTree) (files *sftp.Client, filePath string, done func(), err error) {
+func (s *Server) openFile(ctx context.Context, c *call, tree fileTree) (files fileSession, filePath string, done func(), err error) {
 	filePath = c.param("path")
 	if filePath == "" {
-		return nil, "", nil, api.Errorf(api.BadRequest, "Missing path argument")
+		return files, "", nil, api.Errorf(api.BadRequest, "Missing path argument")
 	}
 	conn, err := tree.open(ctx)
 	if err != nil {
-		return nil, "", nil, err
+		return files, "", nil, err
 	}
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	done = func() { stop(); conn.Close() }
-	if files, err = sftp.NewClientPipe(conn, conn); err != nil {
+	files.replies = &limitedReplies{Reader: conn}
+	if files.Client, err = sftp.NewClientPipe(files.replies, conn); err != nil {
 		done()
-		return nil, "", nil, fmt.Errorf("open the files of %s: %w", tree.name, err)
+		return files, "", nil, fmt.Errorf("open the files of %s: %w", tree.name, err)
 	}
 	return files, path.Clean("/" + filePath), done, nil
 }
@@ -139,15 +140,15 @@ func (s *Server) fileGet(c *call, tree fileTree) (rep reply, err error) {
 	var content io.ReadSeeker
 	switch fileType(info.Mode()) {
 	case typeDirectory:
-		entries, err := files.ReadDir(filePath)
-		names := make([]string, len(entries))
-		for n, entry := range entries {
-			names[n] = entry.Name()
-		}
+		release, err := s.awaitPlace(c.Context(), s.limits.listings, cmp.Or(c.param("project"), defaultName), nil)
 		if err != nil {
-			return reply{}, notFound(err)
+			return reply{}, err
 		}
-		slices.Sort(names)
+		defer release()
+		names, err := files.list(c.Context(), filePath, MaxListing)
+		if err != nil {
+			return reply{}, err
+		}
 		tree.emitEvent("file-retrieved", map[string]any{"path": filePath})
 		return reply{metadata: names, header: header}, nil
 	case typeSymlink:
@@ -237,7 +238,7 @@ func (s *Server) filePost(c *call, tree fileTree) (reply, error) {
 	return empty, notFound(err)
 }
 
-func (f newFile) write(files *sftp.Client, filePath string, body io.Reader) error {
+func (f newFile) write(files fileSession, filePath string, body io.Reader) error {
 	there, err := files.Stat(filePath)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -266,14 +267,14 @@ func (f newFile) write(files *sftp.Client, filePath string, body io.Reader) erro
 }
 
 // setAttributes sets the owner and mode of a new file. The mode is defaultMode unless the client has specified one.
-func (f newFile) setAttributes(files *sftp.Client, filePath string, defaultMode fs.FileMode) error {
+func (f newFile) setAttributes(files fileSession, filePath string, defaultMode fs.FileMode) error {
 	if f.mode >= 0 {
 		defaultMode = fs.FileMode(f.mode) & fs.ModePerm
 	}
 	return errors.Join(files.Chown(filePath, f.uid, f.gid), files.Chmod(filePath, defaultMode))
 }
 
-func (f newFile) fill(files *sftp.Client, filePath string, body io.Reader, isNew bool) error {
+func (f newFile) fill(files fileSession, filePath string, body io.Reader, isNew bool) error {
 	flags := os.O_WRONLY | os.O_CREATE | os.O_TRUNC
 	if f.append {
 		flags = os.O_WRONLY

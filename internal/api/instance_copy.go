@@ -38,6 +38,9 @@ func (s *Server) instanceCopy(c *call, view *raftstore.View, project string, pos
 	post.Name = launch.Instance.Name
 	warnAboutInstance(c, view, project, instances.Show(view.View, from, nil).InstancePut, post.InstancePut)
 	name, task, err := s.cfg.Instances.PrepareCopy(c.Context(), view, from, snap, project, post, c.caller.requestor())
+	if err == nil {
+		task = s.queuedCopy(project, task)
+	}
 	task = s.releasing(c, launch, task)
 	if err != nil {
 		return reply{}, err
@@ -54,7 +57,7 @@ func (s *Server) instanceRefresh(c *call, view *raftstore.View, from, i *state.I
 	if err != nil {
 		return reply{}, err
 	}
-	return s.runTransfer(c, "Creating instance", task, i, from)
+	return s.runTransfer(c, "Creating instance", s.queuedCopy(i.Project, task), i, from)
 }
 
 // copySource returns the source instance of a copy into a project. For a snapshot, the instance has that one's settings.

@@ -48,6 +48,7 @@ type limits struct {
 	forgeries, joinSteps           *shares
 	bodies, trustedBodies          *bodies
 	bodyMemory, clientMemory       *allowance.Pool
+	copies, listings               *allowance.Pool
 	largeBodies, answers           *concurrencyLimiter
 }
 
@@ -60,6 +61,8 @@ func newLimits() *limits {
 		trustedBodies: newBodies(sourceTrustedBodies, allTrustedBodies),
 		bodyMemory:    allowance.NewPool(AllBodyMemory, "large requests"),
 		clientMemory:  allowance.NewPool(MaxBodyMemory/2, "large requests of this client"),
+		copies:        allowance.NewPool(MaxCopies, "copies of the project"),
+		listings:      allowance.NewPool(MaxListings, "directory listings of the project"),
 		largeBodies:   newConcurrencyLimiter(sourceLargeBodies, allLargeBodies), answers: newConcurrencyLimiter(sourceAnswers, allAnswers),
 	}
 }

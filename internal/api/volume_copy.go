@@ -70,7 +70,14 @@ func (s *Server) volumeCopy(c *call, view *raftstore.View, at entities.VolumeAt,
 	if err != nil {
 		return reply{}, err
 	}
-	return s.runVolumeTransfer(c, "Copying storage volume", at, task)
+	return s.runVolumeTransfer(c, "Copying storage volume", at, func(ctx context.Context, progress func(string)) error {
+		release, err := s.awaitPlace(ctx, s.limits.copies, at.Project, progress)
+		if err != nil {
+			return err
+		}
+		defer release()
+		return task(ctx, progress)
+	})
 }
 
 // runVolumeTransfer responds with an operation that copies or moves a volume, and that the caller may cancel.

@@ -101,6 +101,8 @@ var limits = map[string]string{
 	"Memory for decompressing them":                                                      size(backups.ImportMemory),
 	"Memory for compressing exports and stored backups":                                  size(backups.ExportMemory),
 	"Copies between clusters in each direction, if the project is restricted":            number(remotecopy.MaxCopies),
+	"Copies and refreshes within the cluster, if the project is restricted":              number(daemonapi.MaxCopies),
+	"Directory listings of the files API, if the project is restricted":                  number(daemonapi.MaxListings),
 	"Waiting uploads":        number(daemonapi.MaxWaitingRequests),
 	"Other waiting requests": number(allowance.MaxWaiters),
 

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -209,4 +211,41 @@ func TestRefreshIsAtomicAcrossCrashes(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestCopiesOfARestrictedProjectWaitForEachOther(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		var running atomic.Int64
+		resume := make(chan struct{})
+		hold := clustertest.OnFailpoint(func(point string) error {
+			if point == instances.PointFrozenForCopy {
+				running.Add(1)
+				<-resume
+			}
+			return nil
+		})
+		c := fixture.NewClusterWithPool(t, 1, func(string) []func(*clustertest.Server) { return []func(*clustertest.Server){hold} })
+		m1 := c.Servers()[0]
+		restrict := api.ProjectPut{Config: api.ConfigMap{"restricted": "true", "restricted.devices.nic": "allow"}}
+		if err := m1.Do(c.Context(), "PATCH", "/1.0/projects/default", restrict, nil); err != nil {
+			t.Fatal(err)
+		}
+		if err := m1.Run(c.Context(), "POST", "/1.0/instances", fixture.EmptyInstance("c1")); err != nil {
+			t.Fatal(err)
+		}
+		var copies sync.WaitGroup
+		for n := range 6 {
+			copies.Go(func() {
+				if err := m1.Run(c.Context(), "POST", "/1.0/instances", copyOf(fmt.Sprint("copy", n))); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		time.Sleep(5 * time.Second) // in virtual time
+		if running.Load() != 4 {
+			t.Errorf("%d copies are running", running.Load())
+		}
+		close(resume)
+		copies.Wait()
+	})
 }

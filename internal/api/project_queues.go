@@ -1,0 +1,31 @@
+package api
+
+import (
+	"context"
+
+	"incusd/internal/allowance"
+	"incusd/internal/workload/instances"
+)
+
+// MaxCopies limits the copies and refreshes within the cluster that a member creates for a restricted project at a time.
+const MaxCopies = 4
+
+// awaitPlace blocks until a project has a free place in a pool. Only a restricted project has to wait.
+func (s *Server) awaitPlace(ctx context.Context, pool *allowance.Pool, project string, progress func(string)) (release func(), err error) {
+	if !s.cfg.Store.Local().IsRestricted(project) {
+		return func() {}, nil
+	}
+	return pool.Take(ctx, project, 1, progress)
+}
+
+// queuedCopy returns a task that waits for the other copies of a project, before it locks or freezes its source.
+func (s *Server) queuedCopy(project string, task instances.Task) instances.Task {
+	return func(ctx context.Context, progress instances.Progress) error {
+		release, err := s.awaitPlace(ctx, s.limits.copies, project, func(text string) { progress("fs_progress", text) })
+		if err != nil {
+			return err
+		}
+		defer release()
+		return task(ctx, progress)
+	}
+}
