@@ -6,10 +6,9 @@ import (
 	"os"
 
 	"golang.org/x/sys/unix"
-)
 
-// zfsMagic is the file system type that statfs reports for ZFS.
-const zfsMagic = 0x2fc12fc1
+	"incusd/internal/fsmagic"
+)
 
 // Space describes a file system at one moment.
 type Space struct {
@@ -39,7 +38,7 @@ func SpaceOf(path string) (Space, error) {
 	}
 	return Space{
 		Total: int64(s.Blocks) * int64(s.Bsize), Free: int64(s.Bavail) * int64(s.Bsize), NoInodes: inodes == 0, FreeInodes: inodes,
-		CopyOnWrite: kind == unix.BTRFS_SUPER_MAGIC || kind == unix.BCACHEFS_SUPER_MAGIC || kind == zfsMagic,
+		CopyOnWrite: kind == unix.BTRFS_SUPER_MAGIC || kind == unix.BCACHEFS_SUPER_MAGIC || kind == fsmagic.ZFS,
 	}, nil
 }
 

@@ -41,8 +41,9 @@ func withClient(names ...string) []string { return append(inCLI(names...), "clie
 // allowed says which packages of the project a package may import, tests aside. Of the daemon's packages, only those that need
 // a stricter rule than that of the layers have a row.
 var allowed = map[string][]string{
-	// It checks the transfers, so it must share no code with them.
-	"internal/host/storage/compare": {},
+	// It checks the transfers, so it must share no code with them. fsmagic has only constants.
+	"internal/host/storage/compare": {"internal/fsmagic"},
+	"internal/fsmagic":              {},
 	// They run before the other packages are initialized.
 	"cmd/incusd/internal/early":        {"internal/host/runtime/consolelog", "internal/host/runtime/inside"},
 	"internal/host/runtime/consolelog": {},

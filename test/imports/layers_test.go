@@ -25,7 +25,7 @@ var layers = [][]string{
 	{"config"},
 	{"resolve"},
 	{"compression", "durable", "failpoint", "lock", "wait"},
-	{"allowance", "collect"},
+	{"allowance", "collect", "fsmagic"},
 }
 
 // sharedWithClient are the packages outside internal that the daemon may import.

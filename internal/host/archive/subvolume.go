@@ -5,6 +5,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"incusd/internal/fsmagic"
 )
 
 // SubvolumeAttribute is the extended attribute that stands for a nested btrfs subvolume in a tar, in a stream, and on file
@@ -76,7 +78,6 @@ func SetSubvolumeReadOnly(fd int, readOnly bool) error {
 // IsZFSControl reports whether an entry of the open top directory of a volume is the one in which ZFS shows its snapshots. It is
 // listed if the dataset has snapdir=visible.
 func IsZFSControl(top int, name string) bool {
-	const zfsMagic = 0x2fc12fc1
 	var s unix.Statfs_t
-	return name == ".zfs" && unix.Fstatfs(top, &s) == nil && uint32(s.Type) == zfsMagic
+	return name == ".zfs" && unix.Fstatfs(top, &s) == nil && uint32(s.Type) == fsmagic.ZFS
 }

@@ -10,6 +10,6 @@
 // A comparison of a later state of the two trees therefore reads only what has changed on either end. Every difference comes from
 // a fresh read, so outdated knowledge never causes a false alarm.
 //
-// The package exists to find the mistakes of the code that transfers data. It must share no code with that, and imports no
-// other package of this project. It follows no symbolic link below the top, and the other end may be hostile.
+// The package exists to find the mistakes of the code that transfers data. It must share no code with that, and imports only
+// the constants of fsmagic from this project. It follows no symbolic link below the top, and the other end may be hostile.
 package compare

@@ -12,13 +12,12 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 	"golang.org/x/sys/unix"
+
+	"incusd/internal/fsmagic"
 )
 
-const (
-	// maxDepth bounds the levels of directories, each of which takes a file descriptor.
-	maxDepth = 20000
-	zfsMagic = 0x2fc12fc1
-)
+// maxDepth bounds the levels of directories, each of which takes a file descriptor.
+const maxDepth = 20000
 
 // Inode numbers that btrfs reserves.
 const (
@@ -165,7 +164,7 @@ func (w *walker) next() (*entry, error) {
 		e.Depth = dir.entry.Depth + 1
 		e.key = hashNumbers(dir.entry.key, xxhash.Sum64String(e.name))
 		dir.names = dir.names[1:]
-		if e.Depth == 1 && e.name == ".zfs" && isOn(int(dir.file.Fd()), zfsMagic) { // the snapshots, with snapdir=visible
+		if e.Depth == 1 && e.name == ".zfs" && isOn(int(dir.file.Fd()), fsmagic.ZFS) { // the snapshots, with snapdir=visible
 			continue
 		}
 		switch err := w.describe(int(dir.file.Fd()), e.name, e); {

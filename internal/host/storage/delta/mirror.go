@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/internal/collect"
+	"incusd/internal/fsmagic"
 	"incusd/internal/host/archive"
 )
 
@@ -47,12 +48,11 @@ func (m *Mirror) Update(ctx context.Context, source, target string, last bool, s
 // tracksMappedWrites reports whether settleFile works in a directory. tmpfs never cleans a page, and overlayfs does not pass the
 // request on, so a store through a mapping may leave the change time alone. Early releases of OpenZFS 2.2 can skip a mapped page.
 func tracksMappedWrites(dir string) bool {
-	const zfsMagic = 0x2fc12fc1
 	var s unix.Statfs_t
 	if unix.Statfs(dir, &s) != nil {
 		return false
 	}
-	return s.Type != unix.TMPFS_MAGIC && s.Type != unix.OVERLAYFS_SUPER_MAGIC && s.Type != zfsMagic
+	return s.Type != unix.TMPFS_MAGIC && s.Type != unix.OVERLAYFS_SUPER_MAGIC && s.Type != fsmagic.ZFS
 }
 
 // A pass is one call of Update. The methods of a nil pass have no effect.
