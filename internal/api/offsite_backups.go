@@ -203,8 +203,7 @@ func (s *Server) placeRestore(
 	case owner.Offline:
 		err = offsite.ErrOffline(owner.Name)
 	case c.caller.forwarded || c.param("target") != "":
-		err = api.Errorf(api.Conflict, "The instance or its volumes are on the member %q", view.MemberName(home)).
-			WithHint("restore with --target %s, or restore a copy with --as NAME", view.MemberName(home))
+		err = offsite.ErrElsewhere(b, post, owner.Name, c.param("target") != "")
 	default:
 		m, err = s.remoteMember(c, view, home)
 	}

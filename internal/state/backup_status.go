@@ -307,6 +307,7 @@ func applyBackupCorrect(tx *transaction, b *BackupCorrect) (any, error) {
 		case c.Subject != "" && status.In(r.Name).Snapshot == c.Expect:
 			tx.setLatestBackup(c.Subject, r.Name, c.Latest)
 		}
+		tx.correctLostBackup(r, c)
 	}
 	backupRepositoryTable.put(tx, r)
 	return nil, nil

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -36,6 +37,8 @@ type Loss struct {
 	Repository string `json:"repository,omitempty"`
 	// LastBackup is the recorded time of its latest backup, by which a restore notices that this backup has disappeared.
 	LastBackup time.Time `json:"last_backup,omitzero"`
+	// Backups has its latest backup by the ID of the repository, for verifications.
+	Backups map[string]BackupOutcome `json:"backups,omitempty"`
 	// Instance is nil for a volume.
 	Instance *LostInstance `json:"instance,omitempty"`
 }
@@ -97,6 +100,11 @@ func (tx *transaction) recordLosses(member, name string) bool {
 		}
 		if status, ok := tx.view().BackupStatus(id); ok {
 			loss.LastBackup = status.LastBackup()
+			for _, r := range tx.view().BackupRepositories() {
+				if latest := status.In(r.Name); latest.Snapshot+latest.Defect != "" {
+					collect.Put(&loss.Backups, r.ID, BackupOutcome{}.withLatest(latest))
+				}
+			}
 		}
 		tx.addLoss(loss)
 	}
@@ -197,6 +205,35 @@ func (tx *transaction) moveLosses(from, to string) {
 		next := *l
 		next.Project = to
 		lossTable.put(tx, &next)
+	}
+}
+
+// renameForLosses renames a profile in the lost instances that had it.
+func (tx *transaction) renameForLosses(p *Profile, name string) {
+	for _, l := range lossTable.list(tx.Txn, primary) {
+		if l.Instance == nil || ownerOf(tx.Txn, l.Project, ProjectFeatureProfiles) != p.Project {
+			continue
+		}
+		if n := slices.Index(l.Instance.Profiles, p.Name); n >= 0 {
+			profiles := slices.Clone(l.Instance.Profiles)
+			profiles[n] = name
+			next, instance := *l, *l.Instance
+			instance.Profiles = collect.Union(nil, profiles...) // the list may have a deleted profile of the new name
+			next.Instance = &instance
+			lossTable.put(tx, &next)
+		}
+	}
+}
+
+// correctLostBackup applies a correction if its subject is lost.
+func (tx *transaction) correctLostBackup(r *BackupRepository, c BackupCorrection) {
+	for _, l := range lossTable.list(tx.Txn, "subject", c.Subject) {
+		if l.ID == c.Subject && !l.Settled && l.Backups[r.ID].Snapshot == c.Expect {
+			next := *l
+			next.Backups = maps.Clone(l.Backups)
+			collect.Put(&next.Backups, r.ID, BackupOutcome{}.withLatest(c.Latest))
+			lossTable.put(tx, &next)
+		}
 	}
 }
 

@@ -266,6 +266,7 @@ func applyProfileRename(tx *transaction, b *ProfileRename) (any, error) {
 		instanceTable.put(tx, i)
 	}
 	tx.renameForSnapshots(p, b.NewName)
+	tx.renameForLosses(p, b.NewName)
 	tx.renameForImages(p, b.NewName)
 	tx.replaceInProjectProfiles(p, b.NewName)
 	tx.emitProfile(&next, "renamed", map[string]any{"old_name": b.Name})

@@ -1,6 +1,7 @@
 package offsite_test
 
 import (
+	"strings"
 	"testing"
 
 	"incusd/api"
@@ -141,5 +142,62 @@ func TestOldMemberGetsNoRestoreThatMeetsANamesake(t *testing.T) {
 		requireReason(t, check(api.OffsiteRestorePost{Name: "shop", Replace: true}), api.Conflict, "another one")
 		c.must(check(api.OffsiteRestorePost{VolumeID: volume, Replace: true, Overwrite: c.status(c.api, "data").SubjectID}))
 		c.must(check(api.OffsiteRestorePost{Name: "copy", Copy: true}))
+	})
+}
+
+func TestNoHintLeadsFromADeletedVolumeToItsNamesake(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newCluster(t, 2)
+		deleted := c.backUp("data")
+		c.deleteInstance("web")
+		c.deleteVolume("data")
+		c.owner = c.first
+		c.launch("default", "shop", "data")
+		namesake := c.backUp("data")
+		c.write("shop", "data", "shop")
+
+		c.api = c.api.WithTarget("m2")
+		err := c.restore(namesake, api.OffsiteRestorePost{Replace: true})
+		requireReason(t, err, api.Conflict, `"m1"`)
+		if hint := api.AsError(err).Hint; strings.Contains(hint, "--target m1") {
+			t.Errorf("the hint is %q", hint)
+		}
+		c.must(c.restore(deleted, api.OffsiteRestorePost{}))
+		c.requireContent("shop", "data", "shop shop")
+	})
+}
+
+func TestInheritedBackupFollowsAnInstanceIntoAnotherProject(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		for _, name := range []string{"blue", "green"} {
+			c.must(c.first.Do(c.Context(), "POST", "/1.0/projects", api.ProjectsPost{Name: name}, nil))
+		}
+		c.detach()
+		b := c.backUp("web")
+		restoreIn := func(project string, replace bool) {
+			t.Helper()
+			by := c.api.WithProject(project).WithTarget("m3")
+			c.must(c.await(by)(by.RestoreOffsiteBackup(c.Context(), "offsite", b.ID, api.OffsiteRestorePost{Replace: replace})))
+		}
+		requireListed := func(project string, want int) {
+			t.Helper()
+			if got := c.backups(c.api.WithProject(project), "web"); len(got) != want {
+				t.Fatalf("project %s lists %+v, want %d backups", project, got, want)
+			}
+		}
+		restoreIn("green", false)
+		c.backUp("web")
+		requireListed("green", 1) // the origin's later backup has other data
+
+		c.deleteInstance("web")
+		restoreIn("default", false)
+		requireListed("blue", 0)
+		c.moveWeb("project", "blue")
+		requireListed("blue", 2)
+		restoreIn("blue", true)
+		c.cutOwnersPower()
+		c.removeOwner()
+		requireListed("blue", 2)
 	})
 }

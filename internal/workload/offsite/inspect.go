@@ -21,8 +21,44 @@ type inspection struct {
 	view *state.View
 	// backups has those of this cluster's history in the order in which they were taken. incomplete has the remains of failed ones.
 	backups, incomplete []*Backup
-	// defects has a sentence for each subject whose latest backup is missing or has a defect.
+	// defects has a sentence for each existing subject whose latest backup is missing or has a defect.
 	defects []string
+	// lostDefects has those of the lost subjects, which no new backup can fix.
+	lostDefects []string
+}
+
+// An inspected is an existing or lost subject. A lost one has only the ID, Project, Pool and Name of a SnapshotParent.
+type inspected struct {
+	state.SnapshotParent
+	// origins and restoredAt are those of its state.Lineage.
+	origins    []string
+	restoredAt map[string]time.Time
+	// loss is nil for an existing subject.
+	loss *state.Loss
+}
+
+func (p inspected) String() string {
+	switch {
+	case p.loss == nil:
+		return fmt.Sprintf("%s in project %q", p.SnapshotParent, p.Project)
+	case p.loss.Instance == nil:
+		return fmt.Sprintf("lost volume %q in project %q", p.Name, p.Project)
+	}
+	return fmt.Sprintf("lost instance %q in project %q", p.Name, p.Project)
+}
+
+// subjects returns the instances and volumes whose backups a restore may need.
+func (in *inspection) subjects() (all []inspected) {
+	for _, p := range Subjects(in.view) {
+		all = append(all, inspected{SnapshotParent: p, origins: in.view.Origins(p.ID), restoredAt: in.view.RestoredAt(p.ID)})
+	}
+	for _, l := range in.view.Losses() {
+		if !l.Settled {
+			p := state.SnapshotParent{ID: l.ID, Project: l.Project, Pool: l.Pool, Name: l.Name}
+			all = append(all, inspected{SnapshotParent: p, origins: l.Origins, restoredAt: l.RestoredAt, loss: l})
+		}
+	}
+	return all
 }
 
 // inspect lists the repository, and corrects the recorded outcomes. deleted has the backups that a request has just deleted.
@@ -89,20 +125,25 @@ func (in *inspection) histories() map[string][]*Backup {
 	return histories
 }
 
-// historyOf returns the backups that count for an existing subject: those of its origins until their restore, and then its own.
-func (in *inspection) historyOf(subject string, histories map[string][]*Backup) (history []*Backup) {
-	for _, origin := range slices.Backward(in.view.Origins(subject)) {
-		restoredAt, isBounded := in.view.RestoredAt(subject)[origin]
+// history returns the backups that count for a subject: those of its origins until their restore, and then its own.
+func (p inspected) history(histories map[string][]*Backup) (history []*Backup) {
+	for _, origin := range slices.Backward(p.origins) {
 		for _, b := range histories[origin] {
-			if !isBounded || !b.CreatedAt.After(restoredAt) {
+			if !isAfterRestore(b, origin, p.restoredAt) {
 				history = append(history, b)
 			}
 		}
 	}
-	return append(history, histories[subject]...)
+	return append(history, histories[p.ID]...)
 }
 
-// compare sets in.defects, and returns the corrections of the outcomes of all existing subjects and of the cluster state.
+// isAfterRestore reports whether a backup of an origin is later than the restore of that origin; see state.Lineage.
+func isAfterRestore(b *Backup, origin string, restoredAt map[string]time.Time) bool {
+	at, isBounded := restoredAt[origin]
+	return isBounded && b.CreatedAt.After(at)
+}
+
+// compare sets the defects, and returns the corrections of the outcomes of all subjects and of the cluster state.
 func (in *inspection) compare(r *state.BackupRepository, deleted []string) (corrections []state.BackupCorrection) {
 	histories := in.histories()
 	correct := func(subject string, recorded, actual state.BackupOutcome) {
@@ -115,13 +156,20 @@ func (in *inspection) compare(r *state.BackupRepository, deleted []string) (corr
 	if actual.Defect != "" {
 		in.defects = append(in.defects, "the cluster state: "+actual.Defect)
 	}
-	for _, p := range Subjects(in.view) {
+	for _, p := range in.subjects() {
 		status, _ := in.view.BackupStatus(p.ID)
 		recorded := status.In(r.Name)
-		actual := actualOutcome(recorded, in.historyOf(p.ID, histories), deleted, isScheduled(status) && status.Repository == r.Name)
+		if p.loss != nil {
+			recorded = p.loss.Backups[r.ID]
+		}
+		actual := actualOutcome(recorded, p.history(histories), deleted, isScheduled(status) && status.Repository == r.Name)
 		correct(p.ID, recorded, actual)
-		if actual.Defect != "" && !state.ExcludesBackups(p.Config) {
-			in.defects = append(in.defects, fmt.Sprintf("the %s in project %q: %s", p, p.Project, actual.Defect))
+		switch {
+		case actual.Defect == "", state.ExcludesBackups(p.Config):
+		case p.loss != nil:
+			in.lostDefects = append(in.lostDefects, fmt.Sprintf("the %s: %s", p, actual.Defect))
+		default:
+			in.defects = append(in.defects, fmt.Sprintf("the %s: %s", p, actual.Defect))
 		}
 	}
 	return corrections

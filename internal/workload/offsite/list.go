@@ -61,8 +61,8 @@ func (r *readers) acquire(ctx context.Context, c Caller) (release func(), err er
 }
 
 // List returns the backups that a caller may see, oldest first: those of the request's project, or of all projects. An administrator
-// also gets those of the cluster state, and those from before a subject's move into the project. The default of each subject is
-// chosen among these.
+// also gets those of the cluster state, and those that a subject has brought from another project. The default of each subject
+// is chosen among these.
 func (s *Service) List(ctx context.Context, view *state.View, r *state.BackupRepository, c Caller, allProjects bool) ([]*Backup, error) {
 	if !allProjects {
 		if err := c.permit(view, c.Project); err != nil {
@@ -83,13 +83,18 @@ func (s *Service) List(ctx context.Context, view *state.View, r *state.BackupRep
 		if b.Type == api.BackupOfVolume {
 			project = view.Owner(project, state.ProjectFeatureVolumes)
 		}
-		if allProjects || b.Project == project || b.Type == api.BackupOfCluster {
-			return true
-		}
-		subject, exists := view.SnapshotParent(b.SubjectID)
-		return exists && subject.Project == project
+		return allProjects || b.Project == project || b.Type == api.BackupOfCluster || isOfSubjectIn(view, project, b)
 	})
 	return backups, s.markDefaults(ctx, backups, time.Now().Add(measureTime))
+}
+
+// isOfSubjectIn reports whether a backup counts for an existing or lost subject of a project, as its own or as that of an origin.
+func isOfSubjectIn(view *state.View, project string, b *Backup) bool {
+	if p, exists := view.FindByOrigin(project, b.SubjectID); exists {
+		return !isAfterRestore(b, b.SubjectID, view.RestoredAt(p.ID))
+	}
+	l, isLost := view.Loss(b.SubjectID)
+	return isLost && l.Project == project && !isAfterRestore(b, b.SubjectID, l.RestoredAt)
 }
 
 func (s *Service) snapshots(ctx context.Context, r *state.BackupRepository) ([]restic.Snapshot, error) {

@@ -116,6 +116,17 @@ func CheckOldMember(view *state.View, b *Backup, project string, post api.Offsit
 	return nil
 }
 
+// ErrElsewhere returns the error for a restore on another member than its Home. The user may mean a deleted volume of the same name
+// on the requested member, so the hint for a volume must not lead to the replacement of the existing one.
+func ErrElsewhere(b *Backup, post api.OffsiteRestorePost, home string, hasTarget bool) error {
+	if v, isVolume := restoredVolume(b, post); isVolume && hasTarget {
+		return api.Errorf(api.Conflict, "The restore would write to the existing volume %q on the member %q", cmp.Or(post.Name, v.Name), home).
+			WithHint("restore a copy with --as NAME; for a deleted volume of that name, give the ID of its backup; see incus backup list")
+	}
+	return api.Errorf(api.Conflict, "The instance or its volumes are on the member %q", home).
+		WithHint("restore with --target %s, or restore a copy with --as NAME", home)
+}
+
 // ErrOffline returns the error for the restore of an instance or volume that is on an offline member.
 func ErrOffline(member string) error {
 	return api.Errorf(api.MemberOffline, "The instance or its volumes are on the offline member %q", member).

@@ -164,7 +164,7 @@ func (r *instanceRestore) checkHere(view *state.View, row *state.Entity) error {
 func (r *instanceRestore) addNewVolume(ctx context.Context, view *raftstore.View, from *indexVolume) (*mountedVolume, error) {
 	at := entities.VolumeAt{Pool: from.Pool, Project: r.caller.Project, Name: from.Name}
 	if r.existing == nil {
-		at.Pool = cmp.Or(r.post.Pool, from.Pool)
+		at.Pool = cmp.Or(r.post.Pool, r.lastPool(ctx, view.View, from.ID, from.Pool))
 	}
 	if r.post.Copy {
 		at.Name = r.archive.Instance.Name + "-" + from.Name

@@ -58,6 +58,7 @@ func (r *restore) planInstance(ctx context.Context, view *raftstore.View) (strin
 		return "", nil, err
 	}
 	if !exists {
+		plan.followLoss(ctx, view.View)
 		run, err := plan.create(ctx, view)
 		return url, run, err
 	}

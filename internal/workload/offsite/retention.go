@@ -50,18 +50,12 @@ func (in *inspection) awaitedSubjects() map[string]bool {
 	for _, b := range in.backups {
 		maps.Copy(hasDefault, collect.Set(b.DefaultFor))
 	}
-	addOrigins := func(id string, origins []string) {
-		if !hasDefault[id] {
-			maps.Copy(awaited, collect.Set(origins))
+	for _, p := range in.subjects() {
+		if p.loss != nil {
+			awaited[p.ID] = true
 		}
-	}
-	for _, p := range Subjects(in.view) {
-		addOrigins(p.ID, in.view.Origins(p.ID))
-	}
-	for _, l := range in.view.Losses() {
-		if !l.Settled {
-			awaited[l.ID] = true
-			addOrigins(l.ID, l.Origins)
+		if !hasDefault[p.ID] {
+			maps.Copy(awaited, collect.Set(p.origins))
 		}
 	}
 	return awaited

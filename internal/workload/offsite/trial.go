@@ -22,7 +22,7 @@ import (
 	"incusd/internal/workload/entities"
 )
 
-// A trial restores the latest backup of each existing subject into temporary volumes on this member.
+// A trial restores the latest backup of each existing or lost subject into temporary volumes on this member.
 type trial struct {
 	*Service
 	view *state.View
@@ -32,6 +32,9 @@ type trial struct {
 	// fitting has the backup with which each subject has passed, and misfits the backups that are too large.
 	fitting map[string]string
 	misfits []state.BackupMisfit
+	// lostMisfits describes the backups of lost subjects that are too large. They are not recorded, and stay the default: a lost subject
+	// has no size to raise, and its restore takes a larger one.
+	lostMisfits []string
 }
 
 // run tries the backups of an inspection, and records the result. It only reads meanwhile, so backups need not wait.
@@ -46,8 +49,8 @@ func (t *trial) run(ctx context.Context, r *state.BackupRepository, in *inspecti
 			return fmt.Errorf("Trial restore of backup %.8s of %q: %w", b.ID, b.Name, err) //nolint // shown to the user
 		}
 	}
-	if len(tried)+len(in.defects) == 0 {
-		return api.Errorf(api.NotFound, "The repository has no backup of an existing instance or volume to restore").
+	if len(tried)+len(in.defects)+len(in.lostDefects) == 0 {
+		return api.Errorf(api.NotFound, "The repository has no backup of an existing or lost instance or volume to restore").
 			WithHint("create one first: incus backup create --all")
 	}
 	if len(t.misfits) > 0 && !t.view.Has(state.FeatureBackupOutcomes) {
@@ -65,18 +68,19 @@ func (t *trial) run(ctx context.Context, r *state.BackupRepository, in *inspecti
 		if len(in.defects) == 0 && len(t.misfits) > 0 {
 			in.defects = []string{fmt.Sprintf("the backup %.8s is %s", t.misfits[0].Snapshot, api.BackupTooLarge)}
 		}
-		if len(in.defects) == 0 {
+		in.lostDefects = collect.Union(in.lostDefects, t.lostMisfits...)
+		if len(in.defects)+len(in.lostDefects) == 0 {
 			w.result.RestoreTestedAt = t.cfg.Now().UTC()
 		}
 		return in.defectsError(r)
 	})
 }
 
-// subjectsToTry groups the existing subjects by their latest backup that has no defect, or was too large.
-func (in *inspection) subjectsToTry() map[*Backup][]state.SnapshotParent {
-	histories, subjects := in.histories(), map[*Backup][]state.SnapshotParent{}
-	for _, p := range Subjects(in.view) {
-		for _, b := range slices.Backward(in.historyOf(p.ID, histories)) {
+// subjectsToTry groups the subjects by their latest backup that has no defect, or was too large.
+func (in *inspection) subjectsToTry() map[*Backup][]inspected {
+	histories, subjects := in.histories(), map[*Backup][]inspected{}
+	for _, p := range in.subjects() {
+		for _, b := range slices.Backward(p.history(histories)) {
 			if b.Defect == "" || b.Defect == api.BackupTooLarge {
 				subjects[b] = append(subjects[b], p)
 				break
@@ -102,7 +106,7 @@ func (t *trial) update(recorded []state.BackupMisfit) (misfits []state.BackupMis
 }
 
 // tryBackup restores some subjects from a backup, which has each under its own ID or that of an origin.
-func (t *trial) tryBackup(ctx context.Context, b *Backup, subjects []state.SnapshotParent) error {
+func (t *trial) tryBackup(ctx context.Context, b *Backup, subjects []inspected) error {
 	x, err := t.loadIndex(ctx, b)
 	if err != nil {
 		return err
@@ -113,7 +117,7 @@ func (t *trial) tryBackup(ctx context.Context, b *Backup, subjects []state.Snaps
 	from := &restore{Service: t.Service, backup: b, index: x, progress: t.progress, verify: true}
 	isInBackup := func(id string) bool { return slices.Contains(b.contents(), id) }
 	for _, p := range subjects {
-		id, _ := collect.Find(append([]string{p.ID}, t.view.Origins(p.ID)...), isInBackup)
+		id, _ := collect.Find(append([]string{p.ID}, p.origins...), isInBackup)
 		create := from.tree(b.Name, rootTree, x.Subvolumes)
 		if x.Instance == nil || id != b.SubjectID {
 			volume, err := x.volume(id)
@@ -122,21 +126,29 @@ func (t *trial) tryBackup(ctx context.Context, b *Backup, subjects []state.Snaps
 			}
 			create = from.volume(volume)
 		}
+		options := t.optionsOf(p, x, id)
+		if p.loss != nil {
+			p.Size, _ = api.ParseSize(options["size"])
+		}
 		from.limitsTrial = cmp.Or(t.pool, p.Pool) != p.Pool && t.view.LimitsDisk(p.Project, p.Pool)
-		if err := t.tryVolume(ctx, b, p, create); err != nil {
+		if err := t.tryVolume(ctx, b, p, options, create); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// tryVolume restores the root disk or custom volume p with its current size and options. Its files can need more space than they had
+// tryVolume restores the root disk or custom volume p with its size and other options. Its files can need more space than they had
 // when they were backed up, because a backup does not keep reflinks. Another pool says nothing about that, and gets a generous size.
-func (t *trial) tryVolume(ctx context.Context, b *Backup, p state.SnapshotParent, create storage.Creator) error {
+func (t *trial) tryVolume(ctx context.Context, b *Backup, p inspected, options map[string]string, create storage.Creator) error {
 	pool := cmp.Or(t.pool, p.Pool)
-	options := t.optionsOf(p, pool)
+	driver := t.view.PoolDriver(pool)
+	if driver == "" {
+		return api.Errorf(api.NotFound, "The storage pool %q of the %s was not found", pool, p).WithHint("choose another with --storage POOL")
+	}
+	options, _ = backups.VolumeOptions(driver, api.VolumeFilesystem, options)
 	if pool != p.Pool {
-		collect.Put(&options, "size", t.sizeInOtherPool(b, p, pool))
+		collect.Put(&options, "size", t.sizeInOtherPool(b, p.SnapshotParent, pool))
 		err := t.inTemporaryVolume(ctx, pool, options, create)
 		if errors.Is(err, storage.ErrSizeExceeded) {
 			return api.AsError(err).WithHint("omit --storage, to try it in its own pool")
@@ -144,6 +156,8 @@ func (t *trial) tryVolume(ctx context.Context, b *Backup, p state.SnapshotParent
 		return err
 	}
 	switch err := t.inTemporaryVolume(ctx, pool, options, create); {
+	case errors.Is(err, storage.ErrSizeExceeded) && p.loss != nil:
+		t.lostMisfits = append(t.lostMisfits, fmt.Sprintf("the %s: the backup %.8s is %s", p, b.ID, api.BackupTooLarge))
 	case errors.Is(err, storage.ErrSizeExceeded):
 		t.misfits = append(t.misfits, state.BackupMisfit{Snapshot: b.ID, Subject: p.ID, Size: p.Size})
 	case err != nil:
@@ -175,23 +189,30 @@ func (t *trial) sizeInOtherPool(b *Backup, p state.SnapshotParent, pool string) 
 	return strconv.FormatInt(size, 10) + "MiB"
 }
 
-// optionsOf returns the options that decide how much fits into the root disk or custom volume p, as far as a pool supports them.
-func (t *trial) optionsOf(p state.SnapshotParent, pool string) map[string]string {
-	options := maps.Clone(p.Config)
-	if p.Instance != nil {
+// optionsOf returns the options that decide how much fits into the root disk or custom volume p. A lost subject is restored with
+// those of its backup, whose index x has it under id.
+func (t *trial) optionsOf(p inspected, x *index, id string) map[string]string {
+	config := p.Config
+	switch {
+	case p.Instance != nil:
 		_, devices := t.view.Expand(p.Instance)
-		_, root := state.RootDisk(devices)
-		options = map[string]string{}
-		for key, value := range root {
-			options[strings.TrimPrefix(key, "initial.")] = value
-		}
+		_, config = state.RootDisk(devices)
+	case p.Volume != nil:
+	case p.loss.Instance != nil && x.Instance != nil:
+		_, config = state.RootDisk(state.RowDevices(x.Instance.ExpandedDevices))
+	default:
+		volume, _ := collect.Find(x.Volumes, func(v indexVolume) bool { return v.ID == id })
+		config = volume.Config
+	}
+	options := map[string]string{}
+	for key, value := range config {
+		options[strings.TrimPrefix(key, "initial.")] = value
 	}
 	maps.DeleteFunc(options, func(key, _ string) bool {
 		group, _, _ := strings.Cut(key, ".")
 		return key != "size" && !slices.Contains([]string{"block", "btrfs", "lvm", "zfs"}, group)
 	})
-	valid, _ := backups.VolumeOptions(t.view.PoolDriver(pool), api.VolumeFilesystem, options)
-	return valid
+	return options
 }
 
 // inTemporaryVolume lets create fill a volume, and then fails that volume's creation. The volume is therefore deleted like any

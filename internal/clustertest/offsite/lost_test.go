@@ -1,0 +1,121 @@
+package offsite_test
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"testing"
+
+	"incusd/api"
+	"incusd/internal/clustertest/fixture"
+	"incusd/internal/host/restic"
+	"incusd/internal/host/storage"
+)
+
+func (c *cluster) cutOwnersPower() {
+	c.t.Helper()
+	fixture.AwaitRoles(c.Cluster, fixture.Voters("m1", "m2", "m3"))
+	c.owner.PowerCut()
+	fixture.RequireOffline(c.t, c.Cluster, c.first, c.owner)
+}
+
+func (c *cluster) removeOwner() {
+	c.t.Helper()
+	c.must(fixture.RemoveMember(c.Context(), c.first, c.owner.Host, true))
+}
+
+// moveWeb stops the instance "web", and moves it to another "pool" or "project".
+func (c *cluster) moveWeb(kind, name string) {
+	c.t.Helper()
+	c.must(c.first.Run(c.Context(), "PUT", "/1.0/instances/web/state", api.InstanceStatePut{Action: "stop", Force: true}))
+	c.must(c.first.Run(c.Context(), "POST", "/1.0/instances/web", map[string]any{"migration": true, kind: name}))
+}
+
+func TestLostInstanceReturnsWithItsLastProfilesAndPool(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		post := func(path, name string) {
+			c.must(c.first.Do(c.Context(), "POST", path, map[string]any{"name": name}, nil))
+		}
+		fixture.MustCreatePool(t, c.first, "fast")
+		post("/1.0/profiles", "first")
+		c.must(c.first.Run(c.Context(), "PATCH", "/1.0/instances/web", map[string]any{"profiles": []string{"first"}}))
+		c.backUp("web")
+		post("/1.0/profiles/first", "second")
+		c.moveWeb("pool", "fast")
+		disks := map[string]api.ConfigMap{}
+		for _, name := range []string{"saved", "unsaved"} {
+			post(fixture.CustomVolumes+"?target=m3", name)
+			disks[name] = api.ConfigMap{"type": "disk", "pool": "local", "source": name, "path": "/" + name}
+		}
+		c.must(c.first.Do(c.Context(), "PATCH", "/1.0/profiles/second", map[string]any{"devices": disks}, nil))
+		c.backUp("saved")
+		post(fixture.CustomVolumes+"?target=m1", "unsaved")
+		c.cutOwnersPower()
+		c.removeOwner()
+		post("/1.0/profiles/second", "third")
+		post("/1.0/profiles", "second")
+
+		c.execute(c.requireMissing(c.api.WithTarget("m1"), "data>m1 saved>m1 web>m1 unsaved!lost"))
+		row := fixture.InstanceRow(c.first, "web")
+		if !slices.Equal(row.Profiles, []string{"third"}) || row.Devices["root"]["pool"] != "fast" || row.Devices["data"]["pool"] != "local" {
+			t.Errorf("the instance has the profiles %q and the devices %v", row.Profiles, row.Devices)
+		}
+		if row.Devices["saved"] != nil || row.Devices["unsaved"]["type"] != "none" {
+			t.Errorf("the instance must mount its own volume, and not the namesake of the other: %v", row.Devices)
+		}
+	})
+}
+
+func TestVerificationCoversWhatIsLost(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		c.set(fixture.CustomVolumes+"/data", api.ConfigMap{"size": "1MiB"})
+		first, second, third := c.backUp("web"), c.backUp("web"), c.backUp("web")
+		requireTrials := func(failure error) error {
+			t.Helper()
+			var restores atomic.Int32
+			c.Restic.SetHook(func(_ context.Context, method string, _ restic.Repository) error {
+				if method != "Restore" {
+					return nil
+				}
+				restores.Add(1)
+				return failure
+			})
+			err := c.tryRestores()
+			if restores.Load() != 2 {
+				t.Fatalf("%d trial restores, want those of the root disk and the volume: %v", restores.Load(), err)
+			}
+			return err
+		}
+		c.cutOwnersPower()
+		c.must(requireTrials(nil))
+		c.removeOwner()
+		c.must(requireTrials(nil))
+		tooLarge := api.Errorf(api.DiskFull, "the files do not fit").WithDetail(storage.ErrSizeExceeded)
+		requireReason(t, requireTrials(tooLarge), api.Conflict, `lost volume "data"`, api.BackupTooLarge, "--missing")
+		c.requireDefault(third.SubjectID, third)
+
+		c.must(c.await(c.api)(c.api.DeleteOffsiteBackups(c.Context(), "offsite", []string{third.ID})))
+		c.must(c.act(api.RepositoryVerify))
+		c.must(c.Restic.Forget(c.Context(), direct, []string{second.ID}))
+		for range 2 {
+			requireReason(t, c.act(api.RepositoryVerify), api.Conflict, `lost instance "web"`, `lost volume "data"`, "is missing")
+		}
+		c.Restic.Truncate(repositoryURL, first.ID, "root/rootfs/file")
+		requireReason(t, c.act(api.RepositoryVerify), api.Conflict, `lost instance "web"`, api.BackupTruncated)
+		c.must(c.api.DismissMissing(c.Context(), first.SubjectID))
+		c.must(c.api.DismissMissing(c.Context(), first.Volumes[0].SubjectID))
+		c.must(c.act(api.RepositoryVerify))
+	})
+}
+
+func TestVerificationNoticesABackupThatVanishedWithItsMember(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		c.must(c.Restic.Forget(c.Context(), direct, []string{c.backUp("data").ID}))
+		c.cutOwnersPower()
+		c.removeOwner()
+		requireReason(t, c.act(api.RepositoryVerify), api.Conflict, `lost volume "data"`, "is missing")
+	})
+}
