@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -123,7 +124,7 @@ func TestDeletionByNameSparesTheBackupsOfWhatIsLost(t *testing.T) {
 	included.Pool, included.Restore = "local", &api.MissingRestore{Backup: api.OffsiteBackup{ID: "abc"}}
 	for _, item := range []api.MissingItem{lost("w", "renamed"), lost("restored", "web"), included} {
 		s := withPlans(t, api.MissingPlan{Items: []api.MissingItem{item}})
-		s.Reply("GET /1.0/backup-status", []api.BackupStatus{{BackupSubject: api.BackupSubject{SubjectID: "new", Name: "web"}}})
+		s.Reply("GET /1.0/backup-status", []api.BackupStatus{})
 		requireFailure(t, s, item.Name+" has backups under that name", "backup", "delete", "web", "--all", "--yes")
 		s.WantNoWrites(t)
 	}
@@ -195,5 +196,73 @@ func TestTruncatedPullLeavesTheDestinationAlone(t *testing.T) {
 	entries, _ := os.ReadDir(dir)
 	if content, _ := os.ReadFile(filepath.Join(dir, "hosts")); len(entries) != 1 || string(content) != "old" {
 		t.Errorf("%v, %q", entries, content)
+	}
+}
+
+func TestTargetNeverMeansTheVolumeOfAnotherMember(t *testing.T) {
+	live := api.BackupSubject{SubjectID: "live", Pool: "local", Name: "data"}
+	deleted := api.BackupSubject{SubjectID: "deleted", Pool: "local", Name: "data"}
+	for _, test := range []struct {
+		args, backup string
+		replaces     bool
+	}{
+		{"--target m2", "aa", false}, {"--target m2 --overwrite", "aa", false}, {"bb --target m2", "bb", false},
+		{"--target m2 --as copy", "bb", false}, {"--target m1", "bb", true}, {"", "bb", true},
+	} {
+		t.Run(test.args, func(t *testing.T) {
+			s := withBackup(t)
+			s.Reply("GET /1.0", map[string]any{"environment": map[string]any{"server_clustered": true}})
+			s.Reply("GET /1.0/backup-status", []api.BackupStatus{{BackupSubject: live, Location: "m1"}})
+			s.Reply("GET "+backups, []api.OffsiteBackup{
+				{ID: "aa", Repository: "offsite", BackupSubject: deleted}, {ID: "bb", Repository: "offsite", BackupSubject: live},
+			})
+			for _, id := range []string{"aa", "bb"} {
+				s.Handle("POST "+backups+"/"+id+"/restore", http.NotFound) // only the request matters
+			}
+			s.Run("", strings.Fields("backup restore --volume local/data "+test.args)...)
+			var post api.OffsiteRestorePost
+			last := s.Requests()[len(s.Requests())-1]
+			err := json.Unmarshal([]byte(last.Body), &post)
+			if err != nil || !strings.Contains(last.Line, test.backup+"/restore") || post.Replace != test.replaces || post.Overwrite != "" {
+				t.Errorf("the request is %s %s: %v", last.Line, last.Body, err)
+			}
+		})
+	}
+}
+
+func TestDeletionByNameCoversOneInstance(t *testing.T) {
+	web := func(id string) api.BackupSubject { return api.BackupSubject{SubjectID: id, Name: "web"} }
+	existing := func(id string, origins ...string) []api.BackupStatus {
+		return []api.BackupStatus{{BackupSubject: web(id), Origins: origins}}
+	}
+	for name, test := range map[string]struct {
+		here, elsewhere []api.BackupStatus
+		listed, message string
+	}{
+		"recreated":          {existing("new"), nil, "bb", "are kept: 1"},
+		"restored":           {existing("new", "old"), nil, "aa bb", "aborted"},
+		"not backed up":      {existing("third"), nil, "", "no backups of its own"},
+		"both deleted":       {nil, nil, "", "Several instances"},
+		"moved away":         {nil, existing("old"), "bb", "aborted"},
+		"shared origin":      {existing("new", "old"), existing("third", "old"), "bb", "aborted"},
+		"restored elsewhere": {existing("new"), existing("third", "new"), "bb", "aborted"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := withPlans(t, api.MissingPlan{})
+			s.Reply("GET "+backups, []api.OffsiteBackup{{ID: "aa", BackupSubject: web("old")}, {ID: "bb", BackupSubject: web("new")}})
+			s.Handle("GET /1.0/backup-status", func(w http.ResponseWriter, r *http.Request) {
+				statuses := append([]api.BackupStatus{}, test.here...)
+				if r.URL.Query().Has("all-projects") {
+					statuses = append(statuses, test.elsewhere...)
+				}
+				w.Header().Set("Content-Type", "application/json")
+				_ = json.NewEncoder(w).Encode(map[string]any{"type": "sync", "status_code": 200, "metadata": statuses})
+			})
+			s.Run("no\n", "backup", "delete", "web", "--all")
+			listed := regexp.MustCompile("aa|bb").FindAllString(s.Stdout.String(), -1)
+			if strings.Join(listed, " ") != test.listed || !strings.Contains(s.Stderr.String(), test.message) {
+				t.Errorf("want the backups %q and %q:\n%s%s", test.listed, test.message, &s.Stdout, &s.Stderr)
+			}
+		})
 	}
 }

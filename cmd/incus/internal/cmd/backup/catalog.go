@@ -161,6 +161,27 @@ func (cat *catalog) history(wanted api.BackupSubject) (versions []version) {
 	return versions
 }
 
+// resolve returns the existing instance or volume that a name means on a member, or nil, and the versions to choose from. Each member
+// can have a volume of one name. If the member has none, the name means a deleted volume rather than that of another member, unless id
+// selects a backup. member and id may be empty.
+func (cat *catalog) resolve(wanted api.BackupSubject, member, id string) (*api.BackupStatus, []version, error) {
+	existing, err := findExisting(cat.statuses, wanted, member)
+	history := cat.history(wanted)
+	if err != nil || wanted.Pool == "" || member == "" || strings.HasPrefix(member, "@") {
+		return existing, history, err
+	}
+	isElsewhere := func(s api.BackupStatus) bool { // any member may take over a record without data
+		return s.Location != "" && s.Location != member && !s.LacksData
+	}
+	if existing != nil && isElsewhere(*existing) {
+		existing = nil
+	}
+	if id == "" {
+		history = prefer(history, func(v version) bool { return !isElsewhere(statusOf(cat.statuses, v.subject)) })
+	}
+	return existing, history, nil
+}
+
 // isDefault reports whether the server has chosen the version as the default of its subject in its repository.
 func (v version) isDefault() bool { return slices.Contains(v.backup.DefaultFor, v.subject.SubjectID) }
 

@@ -69,11 +69,11 @@ func (f *fileFlags) find(ctx context.Context, a *cli.App, arg string) (backupPat
 	if err != nil {
 		return backupPath{}, err
 	}
-	existing, err := findExisting(cat.statuses, wanted, f.member)
+	existing, history, err := cat.resolve(wanted, f.member, id)
 	if err != nil {
 		return backupPath{}, err
 	}
-	from, err := choose(cat.history(wanted), wanted, existing, id)
+	from, err := choose(history, wanted, existing, id)
 	if err != nil {
 		return backupPath{}, err
 	}

@@ -34,9 +34,9 @@ func verifyCommand(a *cli.App) *cobra.Command {
 			}
 			return a.ReportSuccess(runOn(ctx, a, c, name, post, "Verifying "+name), done, name)
 		})
-	cmd.Long = cmd.Short + ".\n\nBackups wait meanwhile. The command also fails if the latest backup of an existing instance or volume is\n" +
-		"missing, truncated or dated in the future. With --restore, each of those backups is then restored into a\n" +
-		"temporary volume of the real size, and compared with the repository."
+	cmd.Long = cmd.Short + ".\n\nBackups wait meanwhile. The command also fails if the latest backup of an existing or lost instance or\n" +
+		"volume is missing, truncated or dated in the future. With --restore, each of those backups is then restored\n" +
+		"into a temporary volume of the real size, and compared with the repository."
 	cmd.Example = "  incus backup verify offsite\n  incus backup verify offsite --restore --storage local"
 	cmd.Flags().BoolVar(&post.Restore, "restore", false, "Also try to restore the latest backups")
 	cmd.Flags().StringVarP(&post.Pool, "storage", "s", "", "Storage `POOL` for all temporary volumes; the sizes of other pools' volumes are not tested")
@@ -62,6 +62,7 @@ func deleteCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "delete [<remote>:]<ID>...", Aliases: []string{"rm"}, Short: "Delete backups",
 		Long: "Delete backups by their IDs or, with --all, all backups of the named instance or volume.\n\n" +
+			"A name means the existing instance or volume, or else the deleted one. Backups of others with that name stay.\n" +
 			"The command lists the backups, and asks for confirmation. The next prune frees their space.",
 		Example: "  incus backup delete 4f2a9c1e\n  incus backup delete web --all\n  incus backup delete --volume local/data --all",
 		Args:    cli.ArgsRange(1, -1),
@@ -76,17 +77,12 @@ func deleteCommand(a *cli.App) *cobra.Command {
 		}
 		var backups []api.OffsiteBackup
 		if all {
-			backups, err = cat.deletableOf(s, first)
+			backups, err = cat.selectForDeletion(ctx, a, c, s, first)
 		} else {
 			backups, err = cat.withIDs(append([]string{first}, more...))
 		}
 		if err != nil {
 			return err
-		}
-		if all {
-			if err := checkNotLost(ctx, c, s.repository, backups); err != nil {
-				return err
-			}
 		}
 		if err := a.ConfirmUnless(ctx, yes, deleteQuestion(a, backups)); err != nil {
 			return err
@@ -116,24 +112,55 @@ func (cat *catalog) withIDs(prefixes []string) ([]api.OffsiteBackup, error) {
 	return filter(cat.backups, func(b api.OffsiteBackup) bool { return chosen[b.ID] }), nil
 }
 
-// deletableOf returns the history of a name, without the backups that belong to something else: to another cluster, to an instance
-// that includes the volume, or to a subject that has another name now. It refuses a name that an existing volume shares with another.
-func (cat *catalog) deletableOf(s selection, name string) ([]api.OffsiteBackup, error) {
+// selectForDeletion returns the backups that --all deletes, and says if others with the name stay.
+func (cat *catalog) selectForDeletion(
+	ctx context.Context, a *cli.App, c *client.Client, s selection, name string,
+) ([]api.OffsiteBackup, error) {
 	wanted, err := s.parse(name)
 	if err != nil {
 		return nil, err
 	}
-	ownerOf := func(v version) api.BackupSubject { return statusOf(cat.statuses, v.subject).BackupSubject }
-	own := filter(cat.history(wanted), func(v version) bool {
-		return !v.backup.Foreign && !v.isIncluded() && sameName(ownerOf(v), wanted)
-	})
-	if len(own) == 0 {
-		return nil, api.Errorf(api.NotFound, "The %s has no backups of its own", describe("", wanted)).WithHint("see incus backup list")
+	everywhere, err := c.BackupStatuses(ctx, true)
+	if err != nil {
+		return nil, err
 	}
-	hasSeveralOwners := slices.ContainsFunc(own, func(v version) bool { return ownerOf(v).SubjectID != ownerOf(own[0]).SubjectID })
-	if s.isVolume && hasSeveralOwners && len(namesakes(cat.statuses, wanted)) > 0 { // each member can have a volume of that name
-		return nil, api.Errorf(api.Conflict, "Several volumes have backups under the name %s", label(wanted)).
-			WithHint("delete the backups by their IDs; with --format yaml, incus backup list and incus backup status show each subject_id")
+	backups, err := cat.deletableOf(wanted, everywhere)
+	if err != nil {
+		return nil, err
+	}
+	if err := checkNotLost(ctx, c, s.repository, backups); err != nil {
+		return nil, err
+	}
+	if kept := len(backupsOf(cat.history(wanted))) - len(backups); kept > 0 {
+		a.Noticef("Backups under that name that belong to another instance or volume are kept: %d", kept)
+	}
+	return backups, nil
+}
+
+// deletableOf returns the backups of the one subject that a name means: the existing one, or else the deleted one. It leaves out the
+// backups that belong to something else: to another cluster, to an instance that includes the volume, or to an existing subject with
+// another name or project. everywhere has the subjects of all projects.
+func (cat *catalog) deletableOf(wanted api.BackupSubject, everywhere []api.BackupStatus) ([]api.OffsiteBackup, error) {
+	bearers := namesakes(cat.statuses, wanted)
+	isBearer := func(id string) bool {
+		return slices.ContainsFunc(bearers, func(s api.BackupStatus) bool { return s.SubjectID == id })
+	}
+	ownerOf := func(v version) string { return statusOf(bearers, v.subject).SubjectID }
+	candidates := filter(cat.history(wanted), func(v version) bool {
+		isOfOther := slices.ContainsFunc(everywhere, func(s api.BackupStatus) bool { return isOwn(s, v.subject) && !isBearer(s.SubjectID) })
+		return !v.backup.Foreign && !v.isIncluded() && (isBearer(v.subject.SubjectID) || !isOfOther)
+	})
+	own := filter(candidates, func(v version) bool { return len(bearers) == 0 || isBearer(ownerOf(v)) })
+	hasSeveralOwners := slices.ContainsFunc(candidates, func(v version) bool { return ownerOf(v) != ownerOf(candidates[0]) })
+	const hint = "delete the backups by their IDs; with --format yaml, incus backup list and incus backup status show each subject_id"
+	switch {
+	case len(own) == 0:
+		return nil, api.Errorf(api.NotFound, "The %s has no backups of its own", describe("", wanted)).
+			WithHint("delete other backups by their IDs; see incus backup list")
+	case hasSeveralOwners && wanted.Pool != "": // each member can have a volume of that name
+		return nil, api.Errorf(api.Conflict, "Several volumes have backups under the name %s", label(wanted)).WithHint(hint)
+	case hasSeveralOwners && len(bearers) == 0:
+		return nil, api.Errorf(api.Conflict, "Several instances have backups under the name %s", label(wanted)).WithHint(hint)
 	}
 	return backupsOf(own), nil
 }
@@ -144,14 +171,14 @@ func checkNotLost(ctx context.Context, c *client.Client, repository string, back
 	if canPlan, err := restoresByIdentity(ctx, c); err != nil || !canPlan {
 		return err
 	}
-	plan, err := c.MissingPlan(ctx, repository, false)
+	plan, err := c.MissingPlan(ctx, repository, true)
 	if err != nil {
 		return err
 	}
 	for _, item := range plan.Items {
 		mayBeOfItem := func(b api.OffsiteBackup) bool { // the backups of the item's origin have another subject ID
 			isPlanned := item.Restore != nil && item.Restore.Backup.ID == b.ID
-			return isPlanned || b.SubjectID == item.SubjectID || sameName(b.BackupSubject, item.BackupSubject)
+			return isPlanned || b.SubjectID == item.SubjectID || b.Project == item.Project && sameName(b.BackupSubject, item.BackupSubject)
 		}
 		if !item.HasRecord() && !item.NoBackup && slices.ContainsFunc(backups, mayBeOfItem) {
 			return api.Errorf(api.Conflict, "The lost %s has backups under that name", describe(item.Project, item.BackupSubject)).

@@ -92,11 +92,14 @@ func (f *restoreFlags) restoreNamed(ctx context.Context, a *cli.App, c *client.C
 	if err != nil {
 		return err
 	}
-	existing, err := findExisting(cat.statuses, wanted, f.target)
+	member := f.target
+	if f.as != "" && len(namesakes(cat.statuses, wanted)) == 1 { // the target only places the copy
+		member = ""
+	}
+	existing, history, err := cat.resolve(wanted, member, id)
 	if err != nil {
 		return err
 	}
-	history := cat.history(wanted)
 	from, err := choose(history, wanted, existing, id)
 	if err != nil {
 		return err
@@ -189,6 +192,9 @@ func (f *restoreFlags) confirmReplacement(
 	ctx context.Context, a *cli.App, statuses []api.BackupStatus, existing api.BackupStatus, from version,
 ) error {
 	what := "the " + describe(existing.Project, existing.BackupSubject)
+	if f.isVolume && existing.Location != "none" {
+		what += " on " + existing.Location
+	}
 	if !f.isVolume && len(from.backup.Volumes) > 0 {
 		currentLabel := func(v api.BackupSubject) string { return label(statusOf(statuses, v).BackupSubject) }
 		what += " and its volumes " + strings.Join(cli.NamesOf(from.backup.Volumes, currentLabel), ", ")

@@ -59,10 +59,10 @@ func TestNameMeansItsCurrentBearerFirst(t *testing.T) {
 			t.Errorf("%+v: %q, %v", test, got.backup.ID, err)
 		}
 	}
-	if got, err := cat.deletableOf(selection{}, "web"); err != nil || len(got) != 2 || got[0].ID != "01" || got[1].ID != "03" {
+	if got, err := cat.deletableOf(web, cat.statuses); err != nil || len(got) != 1 || got[0].ID != "01" {
 		t.Errorf("delete web --all: %+v, %v", got, err)
 	}
-	if got, err := cat.deletableOf(selection{isVolume: true}, "p/web"); err == nil {
+	if got, err := cat.deletableOf(subject(":p/web"), cat.statuses); err == nil {
 		t.Errorf("deleting a volume's backups deletes an instance's: %+v", got)
 	}
 }
@@ -113,13 +113,13 @@ func TestDeletionByNameSparesTheBackupsOfAnotherVolume(t *testing.T) {
 	restored.Origins = []string{"b"}
 	for _, statuses := range [][]api.BackupStatus{{first, record("b:p/data", false)}, {first}} {
 		cat.statuses = statuses
-		if got, err := cat.deletableOf(selection{isVolume: true}, "p/data"); !errors.Is(err, api.Conflict) {
+		if got, err := cat.deletableOf(subject(":p/data"), statuses); !errors.Is(err, api.Conflict) {
 			t.Errorf("with %d volumes: %+v, %v", len(statuses), got, err)
 		}
 	}
 	cat.statuses = []api.BackupStatus{first, restored}
 	for name, want := range map[string]string{"p/data": "01", "p/data-m2": "02"} {
-		if got, err := cat.deletableOf(selection{isVolume: true}, name); len(got) != 1 || got[0].ID != want {
+		if got, err := cat.deletableOf(subject(":"+name), cat.statuses); len(got) != 1 || got[0].ID != want {
 			t.Errorf("%s: %+v, %v", name, got, err)
 		}
 	}
