@@ -136,6 +136,9 @@ func (c Command) within(s Spec) Command {
 			c.Dir = cmp.Or(c.Dir, s.applicationStart().Dir)
 			c.Defaults = collect.Merge(c.Defaults, map[string]string{"HOSTNAME": s.Hostname})
 		}
+		if s.Application.DockerDefaults && c.Terminal {
+			c.Defaults["TERM"] = "xterm"
+		}
 		c.Defaults = collect.Merge(c.Defaults, s.Application.Environment)
 	}
 	c.Environment = collect.Merge(c.Defaults, c.Environment)

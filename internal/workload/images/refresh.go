@@ -47,8 +47,12 @@ func (s *Service) refresh(ctx context.Context, view *raftstore.View, old *state.
 	}
 	ctx = s.chargedTo(ctx, from.payer)
 	found, err := s.offerOf(ctx, client, from, fresh)
-	if err != nil || found.is(old) {
+	if err != nil {
 		return false, err
+	}
+	found.reconvert = fresh && isOutdated(view, old) // an upgrade alone must not pull all images again
+	if found.is(old) {
+		return false, nil
 	}
 	if from.PublicOnly {
 		found.server = from.Server

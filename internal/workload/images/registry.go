@@ -1,7 +1,6 @@
 package images
 
 import (
-	"archive/tar"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -15,7 +14,6 @@ import (
 	"syscall"
 
 	"incusd/api"
-	"incusd/internal/config/application"
 	"incusd/internal/config/schema"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -141,7 +139,9 @@ func (s *Service) pull(
 ) (*Upload, error) {
 	m.legacy = !view.Has(state.FeatureProgramKeys) // a member of 0.4.0 must get the same fingerprint in pullAgain
 	all := view.Images()
-	isReusable := func(i *state.Image) bool { return m.isSourceOf(i) && i.Source.Certificate == certificate }
+	isReusable := func(i *state.Image) bool {
+		return m.isSourceOf(i) && i.Source.Certificate == certificate && !isOutdated(view, i)
+	}
 	if n := slices.IndexFunc(all, isReusable); n >= 0 {
 		if all[n].Size > limit {
 			return nil, tooLarge(limit)
@@ -169,30 +169,17 @@ func (s *Service) reuse(ctx context.Context, fingerprint string, m *manifest, pr
 	if meta.Properties[oci.DigestProperty] != m.digest {
 		return nil, fmt.Errorf("its property %s was edited", oci.DigestProperty)
 	}
-	if !m.legacy && !hasCommandIndex(f.metadata) {
+	if !m.legacy && meta.Properties[oci.FormatProperty] != oci.Format {
 		return nil, errors.New("it was converted for release 0.4.0")
 	}
 	return s.copyOf(f, fingerprint)
 }
 
-// hasCommandIndex reports whether the first file of a converted image records where its ENTRYPOINT ends.
-func hasCommandIndex(metadata io.ReaderAt) bool {
-	archive := tar.NewReader(io.NewSectionReader(metadata, 0, oci.MaxSize))
-	for {
-		head, err := archive.Next()
-		if err != nil {
-			return false
-		}
-		if head.Name != application.File {
-			continue
-		}
-		data, err := readSmall(archive, head.Name)
-		if err != nil {
-			return false
-		}
-		config, err := application.Parse(data)
-		return err == nil && config.CommandIndex != nil
-	}
+// isOutdated reports whether an image from a registry was converted for release 0.4.0, although no member needs that any longer.
+// Such an image does not record where its ENTRYPOINT ends.
+func isOutdated(view *raftstore.View, i *state.Image) bool {
+	return i.Source != nil && i.Source.Protocol == protocolOCI && view.Has(state.FeatureProgramKeys) &&
+		i.Properties[oci.FormatProperty] != oci.Format
 }
 
 // pullAgain converts the manifest of an image again, after its files were lost.
@@ -274,6 +261,9 @@ func (s *Service) applyLayer(
 func (s *Service) packConverted(
 	ctx context.Context, image *oci.Image, root *oci.RootFS, limit int64, progress func(string),
 ) (*Upload, error) {
+	if err := image.ReplaceStrayOwners(ctx, root); err != nil {
+		return nil, err
+	}
 	u, err := s.newUpload()
 	if err != nil {
 		return nil, err

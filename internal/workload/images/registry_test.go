@@ -148,12 +148,12 @@ func TestConfigurationBecomesConfigJSON(t *testing.T) {
 		image registry.Image
 		want  application.Config
 	}{
-		{version(t, "scratch"), application.Config{Args: []string{"sh"}, Env: []string{path, "TERM=xterm"}, Home: "/", Cwd: "/"}},
+		{version(t, "scratch"), application.Config{Args: []string{"sh"}, Env: []string{path}, Home: "/", Cwd: "/"}},
 		{registry.Image{Layers: []registry.Layer{accounts}, Config: registry.Config{
 			Entrypoint: []string{"/entry"}, Cmd: []string{"a\nb"}, Env: []string{"PATH=/opt"}, User: "app", WorkingDir: "/srv", StopSignal: "SIGQUIT",
 			Volumes: map[string]struct{}{"/logs/": {}, "/data": {}}, Healthcheck: &registry.Healthcheck{Test: []string{"CMD", "true"}, Retries: 2},
 		}}, application.Config{
-			Args: []string{"/entry", "a\nb"}, Env: []string{"PATH=/opt", "TERM=xterm"}, Home: "/home/app", Cwd: "/srv", StopSignal: "SIGQUIT",
+			Args: []string{"/entry", "a\nb"}, Env: []string{"PATH=/opt"}, Home: "/home/app", Cwd: "/srv", StopSignal: "SIGQUIT",
 			User: application.User{UID: 1000, GID: 100, Groups: []uint32{29}}, Volumes: []string{"/data", "/logs"},
 			Healthcheck: &application.Healthcheck{Test: []string{"CMD", "true"}, Retries: 2},
 		}},
@@ -161,7 +161,7 @@ func TestConfigurationBecomesConfigJSON(t *testing.T) {
 			Entrypoint: []string{""}, Cmd: []string{"app"}, Shell: []string{"bash", "-c"},
 			Healthcheck: &registry.Healthcheck{Test: []string{"CMD-SHELL", "true"}},
 		}), application.Config{
-			Args: []string{"app"}, Env: []string{path, "TERM=xterm"}, Home: "/", Cwd: "/",
+			Args: []string{"app"}, Env: []string{path}, Home: "/", Cwd: "/",
 			Healthcheck: &application.Healthcheck{Test: []string{"CMD", "bash", "-c", "true"}},
 		}},
 	} {
@@ -684,7 +684,7 @@ func TestImageOfAMixedClusterIsNotReusedAfterTheUpgrade(t *testing.T) {
 	for m, want := range map[*member]bool{puller(c): false, upgraded: true} {
 		row := m.mustResolve("default", inRegistry(r, "app:1"))
 		config, err := application.Parse([]byte(m.mustUnpack(row)[application.File]))
-		if err != nil || (config.CommandIndex != nil) != want {
+		if err != nil || (config.CommandIndex != nil) != want || (config.Environment()["TERM"] == "") != want {
 			t.Errorf("upgraded=%t: the image has %+v: %v", want, config, err)
 		}
 		u, err := m.reuse(t.Context(), row.Fingerprint, &manifest{digest: row.Properties[oci.DigestProperty]}, func(string) {})
@@ -694,6 +694,60 @@ func TestImageOfAMixedClusterIsNotReusedAfterTheUpgrade(t *testing.T) {
 		if (err == nil) != want {
 			t.Errorf("upgraded=%t: reuse: %v", want, err)
 		}
+	}
+}
+
+func TestCachedImageOfAnEarlierReleaseIsConvertedAgain(t *testing.T) {
+	_, r := withRegistry(t)
+	c := &cluster{t: t, tables: state.New()}
+	c.must(state.KindClusterInit, state.ClusterInit{ClusterID: "c1", Member: state.Member{
+		ID: "id1", Certificate: "cert", Fingerprint: "fp1", Architecture: "x86_64", CommandVersion: 4}})
+	m, old := puller(c), map[string]string{}
+	for _, name := range []string{"launched:1", "refreshed:1", "broken:1"} {
+		r.Push(t, name, version(t, name))
+		old[name] = m.mustResolve("default", inRegistry(r, name)).Fingerprint
+	}
+	c.must(state.KindClusterUpgrade, state.ClusterUpgrade{Version: state.CommandVersion, Members: []string{"id1"}})
+
+	for range 2 {
+		row := m.mustResolve("default", inRegistry(r, "launched:1"))
+		config, err := application.Parse([]byte(m.mustUnpack(row)[application.File]))
+		if err == nil {
+			_, err = config.Override(map[string]string{api.ApplicationCommandKey: "serve"})
+		}
+		if err != nil {
+			t.Error(err)
+		}
+	}
+	if refreshed, err := m.Refresh(t.Context(), "default", old["refreshed:1"], nil, func(string) {}); !refreshed || err != nil {
+		t.Errorf("refreshed: %t, %v", refreshed, err)
+	}
+	r.Push(t, "broken:1", registry.Scratch(t, registry.Config{User: "unknown"}))
+	if row := m.mustResolve("default", inRegistry(r, "broken:1")); row.Fingerprint != old["broken:1"] {
+		t.Error("a failed conversion does not fall back to the cached image")
+	}
+}
+
+func TestStrayOwnersOutsideTheIDMapBecomeNobody(t *testing.T) {
+	m, r := withRegistry(t)
+	const stray, user, account = 1516583083, 1000660000, 1000670000
+	const capability = "\x01\x00\x00\x02\x00\x04\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00"
+	r.Push(t, "app:1", registry.Image{Config: registry.Config{User: fmt.Sprint(user)}, Layers: []registry.Layer{registry.Files(t,
+		registry.File{Name: "etc/passwd", Body: fmt.Sprintf("app:x:%d:0::/:/bin/sh\n", account)},
+		registry.File{Name: "stray", Body: "x", UID: stray, GID: 7, Attributes: map[string]string{"security.capability": capability}},
+		registry.File{Name: "user", UID: user, GID: stray}, registry.File{Name: "account", UID: account})}})
+	into := t.TempDir()
+	if err := m.Unpack(t.Context(), m.mustResolve("default", inRegistry(r, "app:1")).Fingerprint, into, 0, func(string) {}); err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range map[string][2]uint32{"stray": {65534, 7}, "user": {user, 65534}, "account": {account, 0}} {
+		var info unix.Stat_t
+		if err := unix.Stat(into+"/rootfs/"+name, &info); err != nil || [2]uint32{info.Uid, info.Gid} != want {
+			t.Errorf("%s belongs to %d:%d, want %v: %v", name, info.Uid, info.Gid, want, err)
+		}
+	}
+	if _, err := unix.Getxattr(into+"/rootfs/stray", "security.capability", nil); err != nil {
+		t.Errorf("the capability is lost: %v", err)
 	}
 }
 

@@ -59,6 +59,8 @@ type offer struct {
 	// server is set for a restricted client. Its server could otherwise offer the fingerprint of a popular image, and send it so slowly
 	// that the downloads of other projects wait.
 	server string
+	// reconvert says that a conversion for release 0.4.0 does not count as the offered image.
+	reconvert bool
 }
 
 // key identifies the offered image among the running downloads.
@@ -72,7 +74,7 @@ func (o *offer) key() string {
 // is reports whether a row is that of the offered image.
 func (o *offer) is(i *state.Image) bool {
 	if o.manifest != nil {
-		return o.manifest.isSourceOf(i)
+		return o.manifest.isSourceOf(i) && (!o.reconvert || i.Properties[oci.FormatProperty] == oci.Format)
 	}
 	return i.Fingerprint == o.fingerprint
 }
@@ -125,6 +127,23 @@ func (s *Service) Download(ctx context.Context, from Source, w Wanted, by *api.E
 	if from.Protocol != protocolDirect && from.Secret == "" {
 		w.source = &from.ImageSource
 	}
+	row, err := s.findOrDownload(ctx, view, client, from, w, by, progress)
+	if err != nil || !w.Cached || !isOutdated(view, row) {
+		return row, err
+	}
+	w.reconvert = true
+	current, err := s.downloadFrom(ctx, client, from, w, true, by, progress)
+	if err != nil && ctx.Err() == nil { // most containers can do with the outdated image
+		s.cfg.Log.Warn("cannot convert an outdated image again; using the cached image", "fingerprint", row.Fingerprint, "err", err)
+		return row, nil
+	}
+	return current, err
+}
+
+// findOrDownload returns a cached image that is kept up to date, and otherwise the one that the server offers.
+func (s *Service) findOrDownload(
+	ctx context.Context, view *raftstore.View, client *http.Client, from Source, w Wanted, by *api.EventRequestor, progress func(string),
+) (*state.Image, error) {
 	if row := keptUpToDate(view, w); row != nil && from.permits(row) {
 		return row, nil
 	}
@@ -154,6 +173,7 @@ func (s *Service) downloadFrom(ctx context.Context, client *http.Client, from So
 		}
 		return nil, err
 	}
+	found.reconvert = w.reconvert
 	if from.PublicOnly {
 		found.server = from.Server
 	}

@@ -92,9 +92,10 @@ type Wanted struct {
 	// ProfilesOf is the project that asks, and whose profiles these are. It may share the images of another one.
 	ProfilesOf string
 	// Cached is true if the image is fetched for an instance.
-	Cached bool
-	source *state.ImageSource // where it was downloaded
-	latest bool               // no cached image replaces the answer of the server
+	Cached    bool
+	source    *state.ImageSource // where it was downloaded
+	latest    bool               // no cached image replaces the answer of the server
+	reconvert bool               // see offer.reconvert
 }
 
 // Add commits an upload as an image of a project. It blocks until the image is committed and the reachable members have

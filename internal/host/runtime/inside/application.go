@@ -88,7 +88,8 @@ func (s Application) run() (code int, cause string) {
 		err = syscall.Setuid(int(s.User))
 	}
 	if err != nil {
-		return 1, fmt.Sprintf("The container's ID map lacks user %d, group %d or one of the groups %v: %v", s.User, s.Group, s.Groups, err)
+		return 1, fmt.Sprintf("The container's ID map lacks user %d, group %d or one of the groups %v (%v); raw.idmap can add IDs",
+			s.User, s.Group, s.Groups, err)
 	}
 	if dirErr != nil { // a file system such as NFS may admit the user, but not root
 		dirErr = unix.Chdir(s.Dir)

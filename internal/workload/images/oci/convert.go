@@ -31,6 +31,9 @@ const (
 	Type         = "oci"
 	// DigestProperty has the digest of the manifest for the image's platform. Only an image from a registry has it.
 	DigestProperty = "oci.digest"
+	// FormatProperty has the value Format, unless the image was converted by or for release 0.4.0.
+	FormatProperty = "oci.format"
+	Format         = "2"
 )
 
 // MaxAccounts limits the lines and commas of /etc/passwd and of /etc/group, for each of which their parser allocates memory.
@@ -49,10 +52,14 @@ func (i *Image) WriteMetadata(root *RootFS, to io.Writer) error {
 	if err != nil {
 		return api.Errorf(api.BadRequest, "Invalid image %s: %.300v", i.name, err).WithHint("correct its configuration, and build it again")
 	}
+	properties := collect.Merge(i.properties, map[string]string{TypeProperty: Type, "architecture": i.architecture})
+	if !i.Legacy {
+		properties[FormatProperty] = Format
+	}
 	metadata, err := yamltext.Marshal(api.ImageMetadata{
 		Architecture: i.architecture,
 		CreationDate: i.creationDate(),
-		Properties:   collect.Merge(i.properties, map[string]string{TypeProperty: Type, "architecture": i.architecture}),
+		Properties:   properties,
 	})
 	if err != nil {
 		return err
@@ -95,13 +102,15 @@ func (i *Image) application(root *RootFS) ([]byte, error) {
 	}
 	c := application.Config{
 		Args:       slices.Concat(from.Entrypoint, from.Cmd),
-		Env:        withDefaults(from.Env, "PATH="+defaultPath, "TERM=xterm"),
+		Env:        withDefaults(from.Env, "PATH="+defaultPath),
 		Cwd:        path.Join("/", from.WorkingDir),
 		User:       application.User{UID: uint32(account.Uid), GID: uint32(account.Gid)},
 		Home:       cmp.Or(account.Home, "/"),
 		StopSignal: from.StopSignal,
 	}
-	if !i.Legacy {
+	if i.Legacy {
+		c.Env = withDefaults(c.Env, "TERM=xterm")
+	} else {
 		c.CommandIndex = new(len(from.Entrypoint))
 	}
 	if len(c.Args) == 0 {

@@ -16,7 +16,7 @@ import (
 type Image struct {
 	// Layers are in the order in which they apply.
 	Layers []Layer
-	// Legacy selects the config.json of release 0.4.0, to reproduce the fingerprint of an image of that release.
+	// Legacy selects the conversion of release 0.4.0, to reproduce the fingerprint of an image of that release.
 	Legacy bool
 
 	// name is for messages, and properties say where the image comes from.

@@ -55,6 +55,8 @@ type RootFS struct {
 	// extractor has created the last of the extracted entries.
 	extractor *layer.TarExtractor
 	extracted int
+	// hasUnmappedOwner says that an entry had an ID outside the default ID map.
+	hasUnmappedOwner bool
 }
 
 // NewRootFS creates the directory of a root file system. Only root may have access to its parent, since layers have setuid files.
@@ -245,6 +247,9 @@ func (r *RootFS) createParents(dir string) error {
 // extract passes an entry with a resolved path to umoci.
 func (r *RootFS) extract(head *tar.Header, content io.Reader) error {
 	head.Mode &= 0o7777
+	if max(uint32(head.Uid), uint32(head.Gid)) >= firstUnmappedID {
+		r.hasUnmappedOwner = true
+	}
 	if head.ModTime.IsZero() {
 		head.ModTime = time.Unix(0, 0)
 	}

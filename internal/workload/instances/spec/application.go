@@ -24,8 +24,12 @@ func Application(image application.Config, config map[string]string) (*runtime.A
 	if err := cmp.Or(modeErr, hostsErr); err != nil {
 		return nil, api.Errorf(api.ConfigInvalid, "%v", err).WithHint("correct the value, or unset the key")
 	}
+	environment := c.Environment()
+	if _, isSet := environment["TERM"]; !isSet && !mode.Docker && image.CommandIndex != nil {
+		environment["TERM"] = "xterm" // release 0.4.0 would have added it when it converted the image
+	}
 	return &runtime.Application{
-		Args: c.Args, Environment: c.Environment(), Dir: c.Cwd, UID: c.User.UID, GID: c.User.GID, Groups: c.User.Groups,
+		Args: c.Args, Environment: environment, Dir: c.Cwd, UID: c.User.UID, GID: c.User.GID, Groups: c.User.Groups,
 		Home: c.Home, StopSignal: c.StopSignal, Tmpfs: c.Tmpfs, Volumes: c.Volumes,
 		NoTerminal: !mode.Terminal, NoInit: !mode.Init, DockerDefaults: mode.Docker,
 	}, nil

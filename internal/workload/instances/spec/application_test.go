@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"incusd/internal/config/application"
 	"incusd/internal/host/network"
 )
 
@@ -39,6 +40,16 @@ func TestAddressingOfAnApplication(t *testing.T) {
 	} {
 		if got := fmt.Sprint(addressing(options(c.device), options(c.bridge), c.host)); got != c.want {
 			t.Errorf("NIC %q on %q:\n got %s\nwant %s", c.device, c.bridge, got, c.want)
+		}
+	}
+}
+
+func TestLegacyContainerKeepsTERMWithANewImage(t *testing.T) {
+	for _, tt := range []struct{ defaults, variable, want string }{{"", "A=b", "xterm"}, {"", "TERM=dumb", "dumb"}, {"docker", "A=b", ""}} {
+		image := application.Config{Args: []string{"app"}, Env: []string{tt.variable}, CommandIndex: new(0)}
+		app, err := Application(image, map[string]string{application.DefaultsKey: tt.defaults})
+		if err != nil || app.Environment["TERM"] != tt.want {
+			t.Errorf("%+v: %+v, %v", tt, app, err)
 		}
 	}
 }
