@@ -22,7 +22,8 @@ import (
 // maxNamedPaths bounds the paths in a message.
 const maxNamedPaths = 10
 
-// createRoot creates the new root volume, that of next, and refuses the update if the new version would lack the data of i.
+// createRoot creates the new root volume, that of next, and refuses the update if the new version would lack the data of i, or
+// its own program.
 func (u *imageUpdate) createRoot(ctx context.Context, view *state.View, i, next *state.Instance) error {
 	if u.discard {
 		return u.unpack(ctx, next)
@@ -55,7 +56,34 @@ func (u *imageUpdate) createRoot(ctx context.Context, view *state.View, i, next 
 		return err
 	}
 	_, devices := view.Expand(i)
-	return checkMovedVolume(i, devices, former, future)
+	if err := checkMovedVolume(i, devices, former, future); err != nil {
+		return err
+	}
+	return u.checkHiddenProgram(ctx, view, i, nextDir)
+}
+
+// checkHiddenProgram fails with api.Conflict if a disk would hide code that the new image changes. The former code on that disk
+// would run, and pass the trial.
+func (u *imageUpdate) checkHiddenProgram(ctx context.Context, view *state.View, i *state.Instance, nextDir string) error {
+	rootDir, err := u.mountRoot(ctx, view, i)
+	if err != nil {
+		return err
+	}
+	config, devices := view.Expand(i)
+	var points []string
+	for _, name := range slices.Sorted(maps.Keys(devices)) {
+		if point := mountPoint(devices[name]); point != "" && devices[name]["source"] != "tmpfs:" {
+			points = append(points, point)
+		}
+	}
+	hidden, err := rootdiff.FindHidden(ctx, rootDir, nextDir, points, api.ParseList(config[api.ApplicationDisposableKey]))
+	if hidden == nil || err != nil {
+		return err
+	}
+	return api.Errorf(api.Conflict, "The disk at %.200q would hide the new version of the program file %.200q",
+		hidden.MountPoint, hidden.File).
+		WithHint("attach only the directory with the data: incus config device set %s DEVICE source=VOLUME/SUBDIRECTORY path=PATH\n"+
+			"  to keep running the files on the disk: list %.200q in %s", commandTarget(i), hidden.MountPoint, api.ApplicationDisposableKey)
 }
 
 // readFormerImage unpacks the present image for a time in the place of the new root volume. The comparison does without an image

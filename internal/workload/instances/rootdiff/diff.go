@@ -1,7 +1,7 @@
 // Package rootdiff finds the files that an application container has changed on its root disk, and estimates which of them are
 // data that an update must not drop.
 //
-// It reads no file's content, so a container may run meanwhile. It ignores deleted files, and changed owners and modes.
+// A Diff reads no file's content, so a container may run meanwhile. It ignores deleted files, and changed owners and modes.
 package rootdiff
 
 import (

@@ -89,3 +89,22 @@ func TestChangesAreFoundWithAndWithoutTheFormerImage(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyChangedCodeBeneathADiskCountsAsHidden(t *testing.T) {
+	for _, tt := range []struct {
+		name, content string
+		hidden        bool
+	}{
+		{"/app/main.py", "content", false}, {"/app/main.py", "CONTENT", true}, {"/app/server-1.2", "\x7fELF", true},
+		{"/entry", "#!/bin/sh", true}, {"/srv/new.js", "", true}, {"/opt/main.py", "", false},
+		{"/app/index.html", "", false}, {"/app/settings.js", "", false}, {"/app/plugins/a.js", "", false},
+	} {
+		root, next := write(t, t.TempDir(), 1000, "/app/main.py"), write(t, t.TempDir(), 2000, tt.name)
+		must(t, os.WriteFile(filepath.Join(next, "rootfs", tt.name), []byte(tt.content), 0o644))
+		must(t, os.Symlink("/srv", filepath.Join(next, "rootfs/link")))
+		found, err := FindHidden(t.Context(), root, next, []string{"/app", "/entry", "/link"}, []string{"/app/plugins"})
+		if err != nil || (found != nil) != tt.hidden {
+			t.Errorf("%+v: %+v, %v", tt, found, err)
+		}
+	}
+}

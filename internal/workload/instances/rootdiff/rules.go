@@ -27,7 +27,9 @@ var (
 	systemPath        = regexp.MustCompile(`^/(bin|etc|lib|lib64|sbin|usr/(local/)?(bin|etc|include|lib|lib64|libexec|sbin|share))/`)
 	configurationPath = regexp.MustCompile(`(?i)^/etc/|/conf(\.d)?/|(conf|env|generated|settings)[^/]*$` +
 		`|\.(cfg|cnf|css|html|ini|js|php|properties|sh|toml|xml|ya?ml)$`)
-	sourcePath = regexp.MustCompile(`\.(dll|jar|[cm]?js|php|py|rb|so)$`)
+	sourcePath = regexp.MustCompile(`\.(beam|class|dll|[jw]ar|[cm]?js|php|py|rb|so|ts)$`)
+	// settingsScriptPath is configuration in a programming language, of which an image has only the default.
+	settingsScriptPath = regexp.MustCompile(`(?i)(conf|config|configuration|settings)(\.\w+)+$|/(conf|conf\.d|config)/[^/]+$`)
 )
 
 // A file is a regular file that differs from the image, outside any VOLUME.
