@@ -50,6 +50,11 @@ type operation struct {
 	// forced ends when a forced stop supersedes the operation, which then kills the container instead of waiting for it.
 	forced context.Context
 	force  context.CancelFunc
+	// expired ends with the timeout of a later request that shares the operation's shutdown.
+	expired context.Context
+	expire  context.CancelFunc
+	// expirable says that the operation has begun a shutdown that obeys expired.
+	expirable atomic.Bool
 	// starting and halting say that the operation is starting the container, or waiting for it to shut down.
 	starting, halting atomic.Bool
 	// departed says that a move has stopped the container, and expects another member to become the owner.
@@ -66,6 +71,7 @@ type operation struct {
 func newOperation(name string) *operation {
 	op := &operation{name: name, done: make(chan struct{})}
 	op.forced, op.force = context.WithCancel(context.Background())
+	op.expired, op.expire = context.WithCancel(context.Background())
 	return op
 }
 

@@ -10,6 +10,9 @@ import (
 	"incusd/internal/state"
 )
 
+// exitCodeKilled is the exit code after SIGKILL.
+const exitCodeKilled = "137"
+
 // handleStop stops an instance for a user. A timeout of 0 kills it.
 func (r *runner) handleStop(ctx context.Context, timeout time.Duration, by *api.EventRequestor) error {
 	view, i, err := r.load(ctx, by)
@@ -43,6 +46,9 @@ func (r *runner) handleStop(ctx context.Context, timeout time.Duration, by *api.
 	}
 	if err != nil {
 		return err
+	}
+	if r.exitKeys(i)[state.ExitCodeKey] == exitCodeKilled { // it has not shut down
+		event = "stopped"
 	}
 	return r.finishStop(ctx, view, i, event, by)
 }
@@ -109,7 +115,7 @@ func (r *runner) handleRestart(ctx context.Context, timeout time.Duration, by *a
 func (r *runner) stop(ctx context.Context, status api.StatusCode, timeout time.Duration) (event string, err error) {
 	event = "shutdown"
 	if timeout != 0 {
-		err = r.shutDown(ctx, r.op, r.id, timeout)
+		err = r.shutDownForRequests(ctx, timeout)
 	}
 	if timeout == 0 || r.op.forced.Err() != nil {
 		event = "stopped"

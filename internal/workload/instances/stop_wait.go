@@ -59,8 +59,21 @@ func errShutdown(status api.StatusCode, cause error) error {
 	return fmt.Errorf("Failed shutting down instance, status is %q: %w", status, cause) //nolint // text of the protocol
 }
 
-// doShutdown is do for a stop or a restart. A request that shares the shutdown of an earlier one keeps its own timeout, unless
-// that is 0.
+// shutDownForRequests is shutDown until the first timeout of the requests that share the operation.
+func (r *runner) shutDownForRequests(ctx context.Context, timeout time.Duration) error {
+	waiting, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(r.op.expired, cancel)()
+	r.op.expirable.Store(true)
+	err := r.shutDown(waiting, r.op, r.id, timeout)
+	if errors.Is(err, context.Canceled) && r.op.expired.Err() != nil {
+		return errStillRunning
+	}
+	return err
+}
+
+// doShutdown is do for a stop or a restart. A request shares the shutdown of an earlier one. If its timeout expires first, both
+// fail, so that the instance does not stay busy with a request whose client may be gone.
 func (s *runnerSet) doShutdown(ctx context.Context, id, name string, timeout time.Duration, f func(r *runner) error) error {
 	earlier := s.holder(id)
 	if earlier == nil || earlier.name != name || timeout == 0 {
@@ -69,7 +82,11 @@ func (s *runnerSet) doShutdown(ctx context.Context, id, name string, timeout tim
 	bounded, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	_ = earlier.wait(bounded)
-	if ctx.Err() == nil && earlier.halting.Load() {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	earlier.expire()
+	if earlier.halting.Load() && !earlier.expirable.Load() { // a shutdown of the host, which would kill the container at its timeout
 		return errShutdown(api.Running, errStillRunning)
 	}
 	return earlier.wait(ctx)
