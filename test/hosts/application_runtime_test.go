@@ -115,19 +115,23 @@ func TestApplicationKeysSelectTerminalAndInit(t *testing.T) {
 	h.awaitLastLine("new", likeDocker)
 }
 
+const readyLoop = "; echo ready; while :; do sleep 0.2; done"
+
+// launchScript runs a shell script as the program of a new container, and waits until it is ready.
+func (h *host) launchScript(name, script string, flags ...string) {
+	h.t.Helper()
+	entrypoint := "oci.entrypoint=" + application.JoinWords([]string{"sh", "-c", script})
+	h.incus(append([]string{"launch", "app", name, "-c", entrypoint}, flags...)...)
+	h.awaitLastLine(name, "(ready|pid=.*)")
+}
+
 func TestApplicationStopsWithOrWithoutAHandler(t *testing.T) {
 	h := withApplications(t)
-	launch := func(name, script string, flags ...string) {
-		entrypoint := "oci.entrypoint=" + application.JoinWords([]string{"sh", "-c", script})
-		h.incus(append([]string{"launch", "app", name, "-c", entrypoint}, flags...)...)
-		h.awaitLastLine(name, "(ready|pid=.*)")
-	}
-	const loop = "; echo ready; while :; do sleep 0.2; done"
 
 	t.Log("no handler, and a server below a shell")
-	launch("plain", "echo ready; exec sleep 1000")
+	h.launchScript("plain", "echo ready; exec sleep 1000")
 	h.sh("incus stop plain --timeout 9; incus info plain", "Last Exit: code 143")
-	launch("wrapped", "server; echo next command")
+	h.launchScript("wrapped", "server; echo next command")
 	h.sh("incus stop -q wrapped; incus console wrapped --show-log --tail 1", "^saved$")
 
 	t.Log("only a shell")
@@ -136,26 +140,54 @@ func TestApplicationStopsWithOrWithoutAHandler(t *testing.T) {
 	h.sh("incus stop shell --timeout 9; incus info shell", "Last Exit: code 129")
 
 	t.Log("a handler that does not exit")
-	launch("stubborn", "trap 'echo asked' TERM"+loop)
+	h.launchScript("stubborn", "trap 'echo asked' TERM"+readyLoop)
 	first := h.terminal("stop", "stubborn")
 	first.expect(`Waiting up to 600 s for stubborn: "sh" has not exited after SIGTERM`)
 	first.interrupt()
 	h.sh("! incus stop -q stubborn --timeout 1", "keeps running; to kill it: incus stop --force stubborn")
+	h.sh("incus pause stubborn && incus resume stubborn", "") // the first stop has ended too
 
 	t.Log("a server below a shell outlasts the timeout")
-	launch("late", `sh -c 'trap "echo asked" TERM`+loop+"'; echo next command")
+	h.launchScript("late", `sh -c 'trap "echo asked" TERM`+readyLoop+"'; echo next command")
 	h.sh("! incus stop -q late --timeout 1", "keeps running")
 	h.await("incus exec late -- cat /proc/1/status", `State:\sS`)
 	h.incus("stop", "--force", "late")
 
-	t.Log("an ignored signal, handlers that remove themselves, and slow servers")
-	launch("deaf", "trap '' TERM"+loop)
-	launch("node", "trap 'trap - TERM; kill $$' TERM"+loop)
-	launch("slow", `sh -c 'trap "sleep 12; echo saved; exit" TERM`+loop+"'; echo next command")
-	launch("once", "trap 'trap - TERM; sleep 12; echo saved; exit' TERM"+loop, "-c", "oci.init=true")
-	h.incus("stop", "deaf", "node", "slow", "once")
-	h.sh("for name in slow once; do incus console $name --show-log --tail 1; done", "^saved\nsaved$")
+	t.Log("a handler that raises the signal again")
+	h.launchScript("node", "trap 'trap - TERM; kill $$' TERM"+readyLoop)
+	h.sh("incus stop node --timeout 9; incus info node", "Last Exit: code 143")
+
 	h.sh("incus list stubborn -f csv -c s; incus console stubborn --show-log | grep -c asked; incus stop -f stubborn", "^RUNNING\n1$")
+}
+
+func TestApplicationThatIsShuttingDownIsNotKilled(t *testing.T) {
+	h := withApplications(t)
+	const once = `trap "trap - TERM; sleep 12; echo saved; exit" TERM` + readyLoop
+	h.launchScript("deaf", "trap '' TERM"+readyLoop)
+	h.launchScript("first", once)
+	h.launchScript("init", once, "-c", "oci.init=true")
+	h.launchScript("group", `(trap "" TERM; sleep 1000) & trap "trap - TERM; kill 0; sleep 12; echo saved; exit" TERM`+readyLoop)
+	h.launchScript("again", once)
+	h.launchScript("below", "sh -c '"+once+"'; sleep 1000")
+	h.sh("! incus stop -q again below --timeout 1", "deadline exceeded")
+	deaf := h.terminal("stop", "deaf")
+	h.incus("stop", "first", "init", "group", "again", "below")
+	h.sh("for name in first init group again below; do incus console $name --show-log --tail 1; done", "^(saved\n){4}saved$")
+	deaf.expect(`"sh" ignores SIGTERM`)
+	h.must(deaf.end())
+	h.sh("incus info deaf", "Last Exit: code 137")
+}
+
+func TestApplicationUpdateRefusesAHiddenProgram(t *testing.T) {
+	h := withApplications(t)
+	metadata, rootfs := servers.ApplicationImage(t, application.Config{Args: []string{"server"}},
+		runtimeFiles+"; echo '# version 3' >>rootfs/bin/server")
+	h.incus("image", "import", metadata, rootfs, "--alias", "app3")
+	h.incus("launch", "app", "c", "--volume", "programs:/bin")
+	h.sh("! incus update c app3", `The disk at "/bin" would hide the new version of the program file "/bin/server"`)
+	h.sh("incus list c -f csv -c sS", "^RUNNING,0$")
+	h.sh("incus stop -f c; incus update c app2", "was updated")
+	h.sh("incus config set c oci.disposable=/bin; incus update c app3", "was updated")
 }
 
 func TestApplicationLogSurvivesRotationsAndCrashes(t *testing.T) {
@@ -216,6 +248,7 @@ func TestApplicationHasItsDirectoryUsersAndHostFiles(t *testing.T) {
 	h.sh("incus exec c -- pwd; incus exec c --cwd /tmp -- pwd", "^/srv\n/tmp$")
 	h.sh(`for user in www-data www-data:audio '33 --group audio'; do incus exec c --user $user -- sh -c 'echo $(id -u; id -g) $HOME'; done`,
 		"^33 34 /var/www\n33 29 /var/www\n33 29 /$")
+	h.sh("! incus launch app unmapped -c oci.uid=1516583083", "lacks user 1516583083.*raw.idmap")
 	h.sh("! incus exec c --user nobody -- true", `"nobody" is not in /etc/passwd of c`)
 
 	t.Log("name files")

@@ -6,22 +6,26 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"incusd/internal/collect"
 	"incusd/internal/config/application"
 	"incusd/internal/wait"
 )
 
 const (
-	// stopGrace is how long a program may ignore its signal, or run as PID 1 after it has removed its handler. Docker allows
-	// any program that long.
+	// stopGrace is how long a program may ignore its signal. Docker allows any program that long.
 	stopGrace = 10 * time.Second
-	// terminatedFile, in a container's directory, has the number of the signal for which terminate ends the container.
+	// terminatedFile, in a container's directory, has the number of the signal that counts as the cause of the exit after terminate.
 	terminatedFile = "terminated"
+	// stoppingFile has the host PIDs of the processes whose handler has received the stop signal in this run. They may remove the
+	// handler while they shut down, and a later stop must not take them for processes that never had one.
+	stoppingFile = "stopping"
 )
 
 // A shutdown is the state of one Runtime.Stop.
@@ -30,7 +34,7 @@ type shutdown struct {
 	name    string
 	// signaled is when an application got its signal. It gets only one, because many take a second as a request to exit at once.
 	signaled time.Time
-	// hadHandler says that the application had a handler at that time.
+	// hadHandler says that the application had a handler at that time, or at an earlier stop.
 	hadHandler bool
 	// terminated says that terminate has killed the container.
 	terminated bool
@@ -50,7 +54,7 @@ func (s *shutdown) step(ctx context.Context, init *process) error {
 	switch app := now.Spec.Application; {
 	case app == nil:
 		return program.Signal(signal)
-	case app.DockerDefaults || app.NoInit:
+	case app.isTerminable():
 		return s.stopProgram(ctx, init, program, signal)
 	case !s.signaled.IsZero():
 		return nil
@@ -60,38 +64,78 @@ func (s *shutdown) step(ctx context.Context, init *process) error {
 	return program.Signal(signal)
 }
 
+// isTerminable reports whether a stop ends the application if its signal cannot. a may be nil.
+func (a *Application) isTerminable() bool { return a != nil && (a.DockerDefaults || a.NoInit) }
+
 // stopProgram signals an application, and terminates it if the signal cannot end it.
 func (s *shutdown) stopProgram(ctx context.Context, init, program *process, signal unix.Signal) error {
 	isFirst := s.signaled.IsZero()
-	if !isFirst && time.Since(s.signaled) < stopGrace {
+	if s.hadHandler || !isFirst && time.Since(s.signaled) < stopGrace {
 		return nil
 	}
 	switch now := program.disposition(signal); {
 	case program.Exited():
 		return nil
-	case s.hadHandler && program != init: // a signal that it had raised again would have ended it, so it is still shutting down
+	case now == handled:
+		return s.signalHandler(ctx, init, program, signal)
+	case s.runtime.stopping(s.name).has(program):
+		s.hadHandler = true
 		return nil
-	case now == defaultAction: // also that of Node.js, whose handler removes itself and raises the signal again
-	case isFirst, now == handled && !s.hadHandler:
+	case now == defaultAction:
+		return s.terminate(ctx, init, program, signal, signal)
+	case isFirst:
 		s.signaled = time.Now()
-		s.hadHandler = now == handled
 		return program.Signal(signal)
-	case s.hadHandler:
-		return nil
 	}
-	return s.terminate(ctx, init, program, signal)
+	s.runtime.log.Warn("application ignores its stop signal; killing it", "container", s.name, "signal", signalName(signal))
+	return s.terminate(ctx, init, program, signal, unix.SIGKILL)
+}
+
+// signalHandler signals a program that has a handler. From then on, only the program decides when it has finished.
+func (s *shutdown) signalHandler(ctx context.Context, init, program *process, signal unix.Signal) error {
+	s.signaled = time.Now()
+	s.hadHandler = true
+	s.runtime.recordStopping(s.name, program)
+	if program != init {
+		return program.Signal(signal)
+	}
+	raised, err := program.signalTraced(ctx, signal)
+	if !raised {
+		return err
+	}
+	return s.terminate(ctx, init, program, signal, signal)
+}
+
+// A pidList is the content of stoppingFile.
+type pidList []string
+
+func (l pidList) has(p *process) bool { return slices.Contains(l, strconv.Itoa(p.pid)) }
+
+func (r *Runtime) stopping(name string) pidList {
+	text, _ := os.ReadFile(r.path(name, stoppingFile))
+	return strings.Fields(string(text))
+}
+
+// recordStopping replaces the content of stoppingFile.
+func (r *Runtime) recordStopping(name string, processes ...*process) {
+	pids := collect.Map(processes, func(p *process) string { return strconv.Itoa(p.pid) })
+	_ = replace(r.path(name, stoppingFile), strings.Join(pids, " ")) // a full disk must not prevent a stop
 }
 
 // terminate takes the place of a signal's default action, which the kernel denies to PID 1. The program may be a shell with a
 // server below it, so its descendants with a handler first get the signal. If they outlast ctx, the container keeps running.
-func (s *shutdown) terminate(ctx context.Context, init, program *process, signal unix.Signal) error {
+// cause is the signal in the exit code.
+func (s *shutdown) terminate(ctx context.Context, init, program *process, signal, cause unix.Signal) error {
 	marker := s.runtime.path(s.name, terminatedFile)
-	_ = replace(marker, strconv.Itoa(int(signal))) // a full disk must not prevent a stop
-	var tree processTree
+	_ = replace(marker, strconv.Itoa(int(cause))) // a full disk must not prevent a stop
+	tree := processTree{stopping: s.runtime.stopping(s.name)}
 	defer tree.close()
 	tree.suspend(ctx, program, signal)
+	s.runtime.recordStopping(s.name, tree.servers...)
 	for _, server := range tree.servers {
-		_ = server.Signal(signal)
+		if server.disposition(signal) == handled { // otherwise the signal would interrupt its shutdown
+			_ = server.Signal(signal)
+		}
 	}
 	if err := tree.awaitServers(ctx); err != nil {
 		_ = os.Remove(marker)
@@ -112,7 +156,9 @@ func (r *Runtime) awaitTermination(ctx context.Context, name string) error {
 
 // A processTree has the processes of a program without a handler for its stop signal.
 type processTree struct {
-	// servers are the program's nearest descendants that have a handler.
+	// stopping are the processes that an earlier stop has signaled.
+	stopping pidList
+	// servers are the program's nearest descendants that have a handler, or are stopping.
 	servers   []*process
 	suspended []*process
 	opened    []*process
@@ -135,7 +181,7 @@ func (t *processTree) suspend(ctx context.Context, p *process, signal unix.Signa
 			continue
 		}
 		t.opened = append(t.opened, child)
-		if child.disposition(signal) == handled {
+		if t.stopping.has(child) || child.disposition(signal) == handled {
 			t.servers = append(t.servers, child)
 		} else {
 			t.suspend(ctx, child, signal)
@@ -164,7 +210,7 @@ func (t *processTree) close() {
 	}
 }
 
-// terminatedBy returns the signal for which terminate was called in a container's last run, or 0.
+// terminatedBy returns the cause with which terminate was called in a container's last run, or 0.
 func (r *Runtime) terminatedBy(name string) unix.Signal {
 	text, _ := os.ReadFile(r.path(name, terminatedFile))
 	return parseSignal(string(text))
@@ -176,8 +222,7 @@ func (r *Runtime) finishTermination(ctx context.Context, name string, init *proc
 	if r.terminatedBy(name) == 0 || !wait.Sleep(ctx, stopGrace) {
 		return
 	}
-	signal := r.terminatedBy(name)
-	if signal == 0 { // a stop has timed out, and resumed the program
+	if r.terminatedBy(name) == 0 { // a stop has timed out, and resumed the program
 		return
 	}
 	program := init
@@ -185,7 +230,9 @@ func (r *Runtime) finishTermination(ctx context.Context, name string, init *proc
 		defer app.Close()
 		program = app
 	}
-	var tree processTree
+	now, _ := r.readRunning(name)
+	signal := now.Spec.haltSignal(program)
+	tree := processTree{stopping: r.stopping(name)}
 	defer tree.close()
 	tree.suspend(ctx, program, signal)
 	if tree.awaitServers(ctx) == nil && r.terminatedBy(name) != 0 {
@@ -205,7 +252,11 @@ func (r *Runtime) DescribeStop(name string) string {
 		program = app
 	}
 	now, _ := r.readRunning(name)
-	return fmt.Sprintf("%q has not exited after %s", strings.TrimSpace(string(program.read("comm"))), signalName(now.Spec.haltSignal(program)))
+	command, signal := strings.TrimSpace(string(program.read("comm"))), now.Spec.haltSignal(program)
+	if now.Spec.Application.isTerminable() && len(r.stopping(name)) == 0 && program.disposition(signal) == ignored {
+		return fmt.Sprintf("%q ignores %s (a stop kills it after %.0f s)", command, signalName(signal), stopGrace.Seconds())
+	}
+	return fmt.Sprintf("%q has not exited after %s", command, signalName(signal))
 }
 
 // haltSignal returns the signal that asks a container's init or application to halt: that of lxc.signal.halt, if the user has set it.

@@ -365,7 +365,9 @@ func (r *Runtime) clear(ctx context.Context, name string) error {
 	if err := r.flushLog(name); err != nil {
 		return err
 	}
-	ofRun := []string{"lxc.log", "monitor.pid", applicationFile, loggerFile, terminatedFile, restartFile, suspendedFile, suspendedFrozenFile}
+	ofRun := []string{
+		"lxc.log", "monitor.pid", applicationFile, loggerFile, terminatedFile, stoppingFile, restartFile, suspendedFile, suspendedFrozenFile,
+	}
 	if err := r.removeFiles(name, ofRun...); err != nil {
 		return err
 	}

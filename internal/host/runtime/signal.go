@@ -63,12 +63,7 @@ func (p *process) disposition(signal unix.Signal) disposition {
 	for sample := 1; ; sample++ {
 		call := p.systemCall()
 		status := string(p.read("status"))
-		has := func(field string) bool {
-			_, rest, _ := strings.Cut(status, "\n"+field+":\t")
-			value, _, _ := strings.Cut(rest, "\n")
-			mask, _ := strconv.ParseUint(value, 16, 64)
-			return mask&(1<<(signal-1)) != 0
-		}
+		has := func(field string) bool { return maskHas(status, field, signal) }
 		sleeps := strings.Contains(status, "\nState:\tS") && call != "running" && call == p.systemCall()
 		switch {
 		case has("SigCgt"), call == strconv.Itoa(unix.SYS_RT_SIGTIMEDWAIT): // the call unblocks its signals, as those of tini
@@ -83,6 +78,14 @@ func (p *process) disposition(signal unix.Signal) disposition {
 			return defaultAction
 		}
 	}
+}
+
+// maskHas reports whether a signal mask in the text of /proc/PID/status includes a signal.
+func maskHas(status, field string, signal unix.Signal) bool {
+	_, rest, _ := strings.Cut(status, "\n"+field+":\t")
+	value, _, _ := strings.Cut(rest, "\n")
+	mask, _ := strconv.ParseUint(value, 16, 64)
+	return mask&(1<<(signal-1)) != 0
 }
 
 // systemCall returns the number of the system call in which the process waits, or "running".
