@@ -84,3 +84,11 @@ func TestFirstDropsOnlyWhatFollowsAValue(t *testing.T) {
 		}
 	}
 }
+
+func TestLongestString(t *testing.T) {
+	for text, want := range map[string]int{`[12345]`: 0, `{"abc":"d"}`: 3, `["a",     "b\"c"]`: 4, `"ab\`: 3, `"`: 0} {
+		if got := LongestString([]byte(text)); got != want {
+			t.Errorf("%s gives %d", text, got)
+		}
+	}
+}

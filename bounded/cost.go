@@ -74,6 +74,18 @@ func Cost(data []byte, into any) int64 {
 	return cost + int64(deepest)*frame
 }
 
+// LongestString returns the bytes between the quotes of the longest string or key in data. The text need not be valid.
+func LongestString(data []byte) (length int) {
+	for at := 0; at < len(data); at++ {
+		if data[at] == '"' {
+			end := min(endOfString(data, at), len(data))
+			length = max(length, end-at-1)
+			at = end
+		}
+	}
+	return length
+}
+
 // endOfString returns the offset of the quote that ends the string at start, or an offset beyond the text.
 func endOfString(data []byte, start int) int {
 	at := start + 1

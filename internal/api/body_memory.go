@@ -22,10 +22,11 @@ const (
 )
 
 // BodyMemory estimates the bytes that a handler needs for a JSON body. The handler decodes it, encodes it for a command or quotes it
-// in an error, and the store decodes it again.
+// in an error, and the store decodes it again. Validation parses one value at a time, and may split it into a list.
 func BodyMemory(data []byte) int64 {
 	const decodings, encodings = 3, 5
-	return decodings*bounded.Cost(data, nil) + encodings*escapedLength(data)
+	const parsedByte = 32 // a byte can become an element of a []string, and then a parsed element
+	return decodings*bounded.Cost(data, nil) + encodings*escapedLength(data) + parsedByte*int64(bounded.LongestString(data))
 }
 
 // escapedLength bounds the length of a text after encoding/json or %q has escaped it.

@@ -58,3 +58,22 @@ func TestOnlyLargeBodiesWaitForMemory(t *testing.T) {
 	release()
 	patch(60_000, http.StatusOK)
 }
+
+func TestLongValues(t *testing.T) {
+	b := newCluster(t, "node1")
+	for _, c := range []struct {
+		name, key string
+		bytes     int
+		want      string
+	}{
+		{"the longest value is stored", "user.list", 64 << 10, `"status":"Success"`},
+		{"a huge one is refused before it is parsed", "limits.cpu", 5 << 20, "MiB of memory"},
+		{"an error quotes only a part", "boot.autostart", 1 << 20, "…"},
+	} {
+		body := api.ProfilePut{Config: map[string]string{c.key: strings.Repeat("1,", c.bytes/2)}}
+		w := b.do(request{method: "PUT", path: "/1.0/profiles/default", body: body})
+		if !strings.Contains(w.Body.String(), c.want) || w.Body.Len() > maxErrorText {
+			t.Errorf("%s: %d bytes: %.300s", c.name, w.Body.Len(), w.Body)
+		}
+	}
+}

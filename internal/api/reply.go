@@ -125,13 +125,27 @@ func staleHeader(view *raftstore.View) string {
 // reason code and the next step.
 func errorBody(err error) ([]byte, error) {
 	refusal := refusalOf(err)
-	body := api.Response{Type: api.ErrorResponse, Code: refusal.Status(), Error: refusal.Message}
+	body := api.Response{Type: api.ErrorResponse, Code: refusal.Status(), Error: shortenError(refusal.Message)}
 	metadata := refusal.Metadata()
+	metadata.Hint = shortenError(metadata.Hint)
 	var many interface{ Problems() []api.Error }
 	if errors.As(err, &many) {
 		metadata.Problems = many.Problems()
 	}
 	return encode(body, metadata)
+}
+
+// maxErrorText limits the message and the hint of an error response, in bytes. They may quote the request, whose memory no longer
+// counts while the response is sent.
+const maxErrorText = 64 << 10
+
+// shortenError drops the middle of a long text, because the cause often follows the quoted input.
+func shortenError(text string) string {
+	if len(text) <= maxErrorText {
+		return text
+	}
+	const kept = 1 << 10
+	return strings.ToValidUTF8(text[:kept]+"…"+text[len(text)-kept:], "")
 }
 
 // writeError sends err as an error envelope.

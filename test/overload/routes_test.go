@@ -139,12 +139,14 @@ func TestLargestBodiesOfEachKindAreBounded(t *testing.T) {
 		{`{"config":{"limits.cpu":"@"}}`, "<"},
 		{`{"config":{"limits.cpu":"@"}}`, "1,"},
 		{`{"config":{"@":"a"}}`, "\xff"},
+		{`{"config":{"limits.cpu":"@1"}}`, ",,"},
 		{`{"config":{@}}`, `"unknown.#":"a",`},
+		{`{"config":{@}}`, `"user.#":"` + strings.Repeat("x", 10_000) + `",`},
 		{`{"devices":{@}}`, `"#":{"type":"none"},`},
 		{`{"devices":{"a":{"type":"proxy","connect":"tcp:127.0.0.1:1","listen":"tcp:127.0.0.1:@"}}}`, "1,"},
 	} {
 		body := s.largest(api.MaxBody)
-		d.volley(fmt.Sprintf("%q", s), func(int) string { return d.send(http.MethodPatch, "/1.0/profiles/"+existing, jsonType, body) })
+		d.volley(fmt.Sprintf("%.100q", s), func(int) string { return d.send(http.MethodPatch, "/1.0/profiles/"+existing, jsonType, body) })
 	}
 	responses := d.volley("a profile that is stored", func(n int) string {
 		body := repeated(`{"config":{@}}`, `"user.#":"`+strings.Repeat("x", 380+n)+`",`, 10_000)
