@@ -7,6 +7,8 @@ import (
 	"runtime"
 
 	"github.com/klauspost/compress/zstd"
+
+	"incusd/api"
 )
 
 // The memory of a decompressor, in bytes. Only the first window of a stream is known in advance, so there are a few classes, which
@@ -77,4 +79,19 @@ func (a Algorithm) Memory() int64 {
 		return 32 << 20
 	}
 	return 16 << 20
+}
+
+// Within returns the algorithm with as many of its threads as fit into some bytes of memory. It fails with api.ProjectLimit if one
+// thread needs more.
+func (a Algorithm) Within(memory int64) (Algorithm, error) {
+	for a.Memory() > memory {
+		threads := cmp.Or(a.threads, runtime.GOMAXPROCS(0))
+		if threads == 1 {
+			const text = "The compression \"%s -%d\" needs %d MiB of memory, the limit of a restricted project is %d MiB"
+			return a, api.Errorf(api.ProjectLimit, text, a.names[0], a.level, a.Memory()>>20, memory>>20).
+				WithHint("choose a lower level or zstd with --compression")
+		}
+		a.threads = threads - 1
+	}
+	return a, nil
 }

@@ -57,3 +57,17 @@ func FuzzHeadHasAClassOfMemory(f *testing.F) {
 		}
 	})
 }
+
+func TestCompressorGivesUpThreadsButNotItsLevel(t *testing.T) {
+	const limit = 192 << 20
+	for text, fits := range map[string]bool{"gzip -9": true, "zstd -19": true, "xz -7 -T0": true, "xz -8": false, "lzma -9": false} {
+		wanted, err := Parse(text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, err := wanted.Within(limit)
+		if errors.Is(err, api.ProjectLimit) == fits || fits && (got.Memory() > limit || got.level != wanted.level) {
+			t.Errorf("%s: level %d with %d bytes: %v", text, got.level, got.Memory(), err)
+		}
+	}
+}

@@ -3,6 +3,7 @@ package backups
 import (
 	"context"
 	"io"
+	"math"
 	"time"
 
 	"incusd/api"
@@ -45,11 +46,26 @@ func (c *Creation) Run(ctx context.Context, progress func(string)) error {
 }
 
 func (c *Creation) run(ctx context.Context, progress func(string)) error {
+	service, view, project := c.export.service, c.export.view, c.export.parent.Project
+	store := service.cfg.Stored
+	room := int64(math.MaxInt64)
+	if view.IsRestricted(project) {
+		release, err := service.storing.Take(ctx, project, 1, progress) // each backup may use all of the room
+		if err != nil {
+			return err
+		}
+		defer release()
+		if room, err = store.storedRoom(ctx, view, project); err != nil {
+			return err
+		}
+	}
 	// The source is closed after the commit, so that a deletion of the parent finds the backup.
 	return c.export.withSource(ctx, progress, func(ctx context.Context, from *source) error {
-		store := c.export.service.cfg.Stored
 		c.OptimizedStorage = from.index.Optimized
-		if err := store.write(ctx, c.Stored, progress, func(w io.Writer) error { return c.export.write(ctx, from, w) }); err != nil {
+		write := func(w io.Writer) error {
+			return c.export.write(ctx, from, &quotaWriter{to: w, project: project, room: room})
+		}
+		if err := store.write(ctx, c.Stored, progress, write); err != nil {
 			return err
 		}
 		return store.commit(c.Stored)

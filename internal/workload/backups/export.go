@@ -31,6 +31,7 @@ type Request struct {
 // An Export is a validated Request.
 type Export struct {
 	service   *Service
+	view      *state.View // at the time of the request
 	project   string
 	parent    state.SnapshotParent
 	request   Request
@@ -55,7 +56,10 @@ func (s *Service) PrepareExport(view *raftstore.View, project string, parent sta
 		name = cmp.Or(name, p.Config[compressionKey])
 	}
 	algorithm, err := compression.Parse(cmp.Or(name, config.Get(view.ConfigOf(compressionKey), compressionKey)))
-	return &Export{s, project, parent, req, algorithm, requireUpgraded(view)}, err
+	if err == nil && view.IsRestricted(project) {
+		algorithm, err = algorithm.Within(ExportMemory)
+	}
+	return &Export{s, view.View, project, parent, req, algorithm, requireUpgraded(view)}, err
 }
 
 // Stream writes the archive to the writer that connect returns, whose writes must fail if its context ends before disconnect is

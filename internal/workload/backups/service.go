@@ -67,7 +67,7 @@ type Service struct {
 	cfg    Config
 	spools spoolUsage
 
-	imports, importMemory, exportMemory *allowance.Pool
+	imports, importMemory, exportMemory, storing *allowance.Pool
 }
 
 // New returns a Service.
@@ -77,6 +77,7 @@ func New(cfg Config) *Service {
 		imports:      allowance.NewPool(MaxImports, "imports of the project"),
 		importMemory: allowance.NewPool(ImportMemory, "imports of the project"),
 		exportMemory: allowance.NewPool(ExportMemory, "exports of the project"),
+		storing:      allowance.NewPool(1, "backups of the project"),
 	}
 }
 

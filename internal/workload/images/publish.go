@@ -41,6 +41,11 @@ type Publication struct {
 // until the image is committed. On failure, nothing remains of the image. With api.Conflict, the fingerprint is that of
 // the identical existing image.
 func (s *Service) Publish(ctx context.Context, folder string, m api.ImageMetadata, p Publication, by *api.EventRequestor, progress func(string)) (fingerprint string, err error) {
+	release, err := s.admit(ctx, p.Project, progress)
+	if err != nil {
+		return "", err
+	}
+	defer release()
 	view, err := s.cfg.Store.Read(ctx)
 	if err != nil {
 		return "", err
@@ -79,6 +84,13 @@ func (s *Service) pack(ctx context.Context, view *raftstore.View, folder string,
 	if err != nil {
 		return nil, err
 	}
+	algorithm, err := compression.Parse(p.Compression)
+	if err == nil && view.IsRestricted(p.Project) {
+		algorithm, err = algorithm.Within(UnpackMemory)
+	}
+	if err != nil {
+		return nil, err
+	}
 	out, in := io.Pipe()
 	form, kind := multipart.NewWriter(in), ""
 	if p.Split {
@@ -86,7 +98,7 @@ func (s *Service) pack(ctx context.Context, view *raftstore.View, folder string,
 	}
 	packed := make(chan error, 1)
 	go func() {
-		f := &packing{ctx, folder, text, p.Compression, newMeter(estimateSize(ctx, folder), "Image pack: ", progress)}
+		f := &packing{ctx, folder, text, algorithm, newMeter(estimateSize(ctx, folder), "Image pack: ", progress)}
 		var err error
 		if p.Split {
 			err = f.split(form)
@@ -106,11 +118,11 @@ func (s *Service) pack(ctx context.Context, view *raftstore.View, folder string,
 
 // A packing is the directory of an instance that becomes an image.
 type packing struct {
-	ctx         context.Context
-	folder      string
-	metadata    []byte
-	compression string
-	watch       *meter
+	ctx       context.Context
+	folder    string
+	metadata  []byte
+	algorithm compression.Algorithm
+	watch     *meter
 }
 
 func (p *packing) unified(to io.Writer) error {
@@ -157,11 +169,7 @@ func (p *packing) withMetadata(to io.Writer, entries ...string) error {
 
 // tar writes a compressed tar that fill fills.
 func (p *packing) tar(to io.Writer, fill func(io.Writer) error) error {
-	algorithm, err := compression.Parse(p.compression)
-	if err != nil {
-		return err
-	}
-	compressed, err := algorithm.NewWriter(p.ctx, to)
+	compressed, err := p.algorithm.NewWriter(p.ctx, to)
 	if err != nil {
 		return err
 	}
