@@ -90,3 +90,7 @@ type NetworkAddressSet struct {
 	UsedBy                []string `json:"used_by" yaml:"used_by"`
 	Project               string   `json:"project" yaml:"project"`
 }
+
+// TeamInternetRule is the description of the egress rule with which incus project create-team allows the internet. The doctor checks
+// that a rule with this description omits the members' addresses.
+const TeamInternetRule = "The internet, without private addresses and the members' subnets"

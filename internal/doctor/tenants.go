@@ -13,7 +13,7 @@ func tenantsOf(view *state.View) (tenants []findings.Tenant) {
 		if !view.IsRestricted(p.Name) || view.ProjectUse(p.Name, "instances") == 0 {
 			continue
 		}
-		t := findings.Tenant{Project: p.Name, Foreign: view.ForeignAttachments(p.Name)}
+		t := findings.Tenant{Project: p.Name, Foreign: view.ForeignAttachments(p.Name), Exposed: map[string][]string{}}
 		isFiltered := view.FiltersAddresses(p.Name)
 		if p.Config["restricted.devices.proxy"] == "allow" {
 			t.Bypass = "restricted.devices.proxy"
@@ -26,6 +26,9 @@ func tenantsOf(view *state.View) (tenants []findings.Tenant) {
 				continue
 			}
 			policy, _ := view.ACLPolicyOf(e.Project, map[string]string{"type": "nic", "network": e.Name}) // after an error, it drops all
+			for _, acl := range policy.ACLs {
+				t.Exposed[acl.Name] = exposedAddresses(view, acl)
+			}
 			routed := !e.IsIsolated() && isRouted(e) && policy.AllowsEgress()
 			t.Networks = append(t.Networks, findings.TenantNetwork{Name: e.Name, Routed: routed, Filtered: policy.Filters()})
 		}

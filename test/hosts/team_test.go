@@ -52,6 +52,12 @@ func TestManualProjects(t *testing.T) {
 	}
 	m.before["Separate the traffic"] = func() {
 		one.sh(enter+fetch("192.0.2.1"), "^outside ")
+		two.sh("ip address add 2001:db8:1::2/64 dev eth0 nodad", "")
+		one.await("incus cluster doctor 2>&1 || true", "lan_exposed.*2001:db8:1::2")
+		one.sh("incus network acl rule add shopnet egress action=reject destination=2001:db8:1::/64", "")
+		one.sh("! incus cluster doctor 2>&1 | grep lan_exposed", "")
+		one.sh("incus project get shop limits.disk", "^512MiB$")
+		one.sh("incus project create-team big -s fast --image none -c limits.disk=1GiB 2>&1", "may use 1536MiB of the pool")
 		one.sh("incus delete --force near far --project shop; incus project create blog -c restricted=true", "")
 		one.sh("! incus create --empty x -s local -n shopnet --project blog", "belongs to other projects")
 	}
@@ -163,4 +169,18 @@ func TestDaemonDoesNotConnectToAnotherMemberForATenant(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+func TestStoredBackupsOfATenantShareItsDiskLimit(t *testing.T) {
+	servers.Need(t, "mkfs.btrfs")
+	h := newManual(t, "").on("server1")
+	h.sh(`incus storage create fast btrfs size=1GiB
+		incus project create red -c restricted=true -c restricted.backups=allow -c limits.disk=10MiB; incus project switch red
+		incus storage volume create fast v size=10MiB; head -c 4M /dev/urandom | incus storage volume file push - fast v/data`, "")
+	const backups = "/1.0/storage-pools/fast/volumes/custom/v/backups"
+	const create = "incus query --wait -X POST -d '{}' " + backups + "?project=red"
+	h.sh("(for n in 1 2 3 4 5; do "+create+" & done; wait) 2>&1", "has left for stored backups")
+	h.sh("incus query "+backups+"?project=red | grep -c backups/", "^2$")
+	h.sh("! incus storage volume export fast v - --compression 'xz -9'", "674 MiB")
+	h.sh("incus project switch default; incus project set red limits.disk=13MiB; "+create, "Success")
 }

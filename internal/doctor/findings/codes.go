@@ -60,6 +60,7 @@ const (
 
 	ProjectsConnected Code = "projects_connected"
 	ForeignNetwork    Code = "foreign_network"
+	LANExposed        Code = "lan_exposed"
 
 	RouteCaptured Code = "route_captured"
 	SubnetOverlap Code = "subnet_overlap"
@@ -95,7 +96,7 @@ func Codes() []Code {
 		RemovalStuck, MaintenanceLong, NoneInService, EntityErrored, EntityPending, NoData, UnknownData,
 		ReplicaDegraded, DivergedCopy, Unprotected, ForwardDead, RouteCaptured, SubnetOverlap, TunnelBlocked, TunnelMTU, TunnelUnchecked,
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, ACLUnenforced, HostUnchecked,
-		NotListening, PoolFailed, PoolDegraded, PoolCleanup, ZFSEncryption, ResticUnavailable, ProjectsConnected, ForeignNetwork,
+		NotListening, PoolFailed, PoolDegraded, PoolCleanup, ZFSEncryption, ResticUnavailable, ProjectsConnected, ForeignNetwork, LANExposed,
 		BackupFailing, BackupRepository, BackupUnscheduled, InstanceUnhealthy, NotificationsDropped, AddressTemporary, RulesetFlush,
 	}
 }

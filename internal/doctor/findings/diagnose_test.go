@@ -803,6 +803,13 @@ var cases = []struct {
 		[]string{"warning foreign_network"}, []string{"bluenet", "instance web"},
 	},
 	{
+		"a LAN that is newer than a team", 3,
+		func(e *Evidence) {
+			e.Tenants = []Tenant{{Project: "red", Exposed: map[string][]string{"rednet": {"2001:db8::4"}, "other": nil}}}
+		},
+		[]string{"warning lan_exposed"}, []string{"2001:db8::4", "acl rule add rednet"},
+	},
+	{
 		"tenants on one network", 3,
 		func(e *Evidence) {
 			shared := []TenantNetwork{{Name: "br0"}}

@@ -18,6 +18,8 @@ type Tenant struct {
 	Bypass string
 	// Foreign has, by network, the instances and profiles that are attached to an isolated network of other projects.
 	Foreign map[string][]string
+	// Exposed has, by ACL, the addresses of members that the ACL takes for the internet.
+	Exposed map[string][]string
 }
 
 // A TenantNetwork is a managed network.
@@ -38,7 +40,23 @@ func TenantFindings(e Evidence) []api.Finding {
 
 func (d *diagnosis) tenants() {
 	d.foreignNetworks()
+	d.exposedLANs()
 	d.connectedTenants()
+}
+
+// exposedLANs reports the subnets that members have gained since a team was created.
+func (d *diagnosis) exposedLANs() {
+	for _, t := range d.Tenants {
+		for _, acl := range slices.Sorted(maps.Keys(t.Exposed)) {
+			if len(t.Exposed[acl]) == 0 {
+				continue
+			}
+			d.add(api.SeverityWarning, LANExposed, nil,
+				fmt.Sprintf("The restricted project %s can reach the members' LAN at %s, which the ACL %s takes for the internet",
+					t.Project, firstNames(t.Exposed[acl]), acl),
+				fmt.Sprintf("run `incus network acl rule add %s egress action=reject destination=SUBNET` for each such subnet", acl))
+		}
+	}
 }
 
 // foreignNetworks reports the attachments that would be refused if they were new.

@@ -29,7 +29,7 @@ func teamACL(project string, lan []netip.Prefix) api.NetworkACLPut {
 		Ingress:     []api.NetworkACLRule{allow("", "Neighbors, hosts and published ports")},
 		Egress: []api.NetworkACLRule{
 			allow("@internal", "Neighbors"),
-			allow(strings.Join(internetWithout(lan), ","), "The internet, without private addresses and the members' subnets"),
+			allow(strings.Join(internetWithout(lan), ","), api.TeamInternetRule),
 		},
 	}
 }
@@ -72,30 +72,7 @@ func lastAddress(subnet netip.Prefix) netip.Addr {
 	return last
 }
 
-// memberSubnets returns the subnets of the interfaces of all members that can run containers. A LAN may have public addresses, and
-// with IPv6 it usually has.
-func memberSubnets(ctx context.Context, c *client.Client, clustered bool) (all []netip.Prefix, err error) {
-	if !clustered {
-		return hostSubnets(ctx, c)
-	}
-	members, err := c.Members(ctx, "")
-	if err != nil {
-		return nil, err
-	}
-	for _, m := range members {
-		if slices.Contains(m.Roles, api.RoleWitness) {
-			continue
-		}
-		subnets, err := hostSubnets(ctx, c.WithTarget(m.ServerName))
-		if err != nil {
-			return nil, api.Errorf(api.AsError(err).Reason, "Cannot read the subnets of member %q: %v", m.ServerName, err).
-				WithHint("the team's ACL must exclude them; try again when that member is online, or remove it")
-		}
-		all = append(all, subnets...)
-	}
-	return all, nil
-}
-
+// hostSubnets returns the subnets of a server's interfaces. A LAN may have public addresses, and with IPv6 it usually has.
 func hostSubnets(ctx context.Context, c *client.Client) (subnets []netip.Prefix, err error) {
 	networks, err := c.Networks(ctx, false)
 	if err != nil {

@@ -34,14 +34,17 @@ func (t *team) plan(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := t.planProject(driver); err != nil {
-		return err
-	}
-	subnets, err := memberSubnets(ctx, t.admin, clustered)
+	hosts, err := inspectHosts(ctx, t.admin, t.pool, clustered)
 	if err != nil {
 		return err
 	}
-	t.acl = teamACL(t.name, subnets)
+	if err := t.planProject(driver, hosts.poolSize); err != nil {
+		return err
+	}
+	if err := t.warnOfOverbooking(ctx, hosts.poolSize); err != nil {
+		return err
+	}
+	t.acl = teamACL(t.name, hosts.subnets)
 	t.networkConfig = api.ConfigMap{"security.isolated": "true", "security.acls": t.network}
 	if clustered {
 		t.networkConfig["bridge.mode"] = "overlay"
@@ -106,7 +109,7 @@ func (t *team) choosePool(ctx context.Context) (driver string, err error) {
 }
 
 // planProject decides the keys of the project, and a profile that fits into its limits.
-func (t *team) planProject(driver string) error {
+func (t *team) planProject(driver string, poolSize int64) error {
 	overrides, err := cli.ParseKeyValues(t.pairs)
 	if err != nil {
 		return err
@@ -122,7 +125,7 @@ func (t *team) planProject(driver string) error {
 		}
 	}
 	t.config = api.ConfigMap{
-		"limits.cpu": "8", "limits.memory": "8GiB", "limits.disk": "100GiB", "limits.processes": "16000",
+		"limits.cpu": "8", "limits.memory": "8GiB", "limits.disk": formatMiB(min(100<<30, poolSize/2)), "limits.processes": "16000",
 		"restricted.snapshots": "allow", "restricted.storage-pools.access": t.pool,
 	}
 	maps.Copy(t.config, overrides)
@@ -142,6 +145,29 @@ func (t *team) planProject(driver string) error {
 	}
 	if driver == "dir" {
 		return t.omitDiskLimit(overrides)
+	}
+	return nil
+}
+
+// warnOfOverbooking warns if the disk limits of the pool's teams exceed its size. All of their containers may be on one member.
+func (t *team) warnOfOverbooking(ctx context.Context, poolSize int64) error {
+	projects, err := t.admin.Projects(ctx)
+	if err != nil {
+		return err
+	}
+	limitOf := func(config api.ConfigMap) int64 {
+		limit, _ := api.ParseSize(config["limits.disk"]) // the server reports an invalid value
+		return limit
+	}
+	granted := limitOf(t.config)
+	for _, p := range projects {
+		if p.Config["restricted.storage-pools.access"] == t.pool {
+			granted += limitOf(p.Config)
+		}
+	}
+	if granted > poolSize {
+		t.app.Warnf("the teams may use %s of the pool %s together, which has only %s on one server; enlarge it, or lower limits.disk",
+			formatMiB(granted), t.pool, formatMiB(poolSize))
 	}
 	return nil
 }
