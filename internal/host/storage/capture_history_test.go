@@ -153,7 +153,7 @@ func TestCaptureWaitsForAWriteThatBeganLongAgo(t *testing.T) {
 // On thin LVM, the restored volume has the file system ID of the one that it replaces.
 func TestConformanceCaptureOfARestoredVolumeHasTheFilesOfTheSnapshot(t *testing.T) {
 	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
-		v, reader := Volume{ID: "v", Project: "default", Name: "v"}, skippingReader{}
+		v, reader := Volume{ID: "v", Project: "default", Name: "v"}.withSize(64<<20), skippingReader{}
 		must(t, m.CreateVolume(t.Context(), p, v, emptyRootfs))
 		dir, err := m.MountVolume(t.Context(), p, v)
 		must(t, err)
