@@ -83,16 +83,16 @@ func TestKeysOfAnApplicationFollowItsRootVolume(t *testing.T) {
 			t.Errorf("the last exit is %v", exit)
 		}
 		rebuild("v2")
-		require("c1", "true|two|/own|2|")
+		require("c1", "true|two|/own|2|1")
 		rebuild("tiny")
-		require("c1", "||/own||")
+		require("c1", "||/own||1")
 		rebuild("v1")
-		require("c1", "true|one 'a b'|/own|0|")
+		require("c1", "true|one 'a b'|/own|0|1")
 
 		copied := copyOf("c2")
 		copied.Start = true
 		c.MustRun("POST", "?target=m2", copied)
-		require("c2", "true|one 'a b'|/own|0|")
+		require("c2", "true|one 'a b'|/own|0|1")
 		app := cluster.Servers()[1].Containers.Spec(fixture.InstanceRow(c.Owner, "c2").ID).Application
 		if app == nil || fmt.Sprintf("%q %s %v", app.Args, app.Dir, app.Environment) != `["one" "a b"] /own map[V:1]` {
 			t.Errorf("the copy runs %+v", app)

@@ -38,7 +38,8 @@ func Application(image application.Config, config map[string]string) (*runtime.A
 // ApplicationKeys returns the keys that change when an instance gets a root volume with the configuration next in place of one
 // with old. Either is nil for a system container. An empty value unsets a key.
 //
-// A key that has the old image's value follows the image. Other values, also those of profiles, stay.
+// A key that has the old image's value follows the image, except for a variable that the user has set. Other values, also those of
+// profiles, stay.
 func ApplicationKeys(view *state.View, i *state.Instance, old, next *application.Config) map[string]string {
 	changes := map[string]string{}
 	if old == nil && next == nil && !i.IsApplication() {
@@ -47,7 +48,11 @@ func ApplicationKeys(view *state.View, i *state.Instance, old, next *application
 	changes[api.ApplicationKey], changes[api.ApplicationVolumesKey] = "", ""
 	changes[state.ExitCodeKey], changes[state.ExitTimeKey] = "", ""
 	kept := i.Clone()
+	variablesFollow := old != nil && hasCopiedVariables(i.Config, *old)
 	for key, value := range i.Config {
+		if strings.HasPrefix(key, "environment.") && !variablesFollow {
+			continue
+		}
 		if old != nil && old.Sets(key, value) {
 			changes[key] = ""
 			delete(kept.Config, key)
@@ -69,6 +74,21 @@ func ApplicationKeys(view *state.View, i *state.Instance, old, next *application
 	}
 	maps.Copy(changes, ApplicationMarks(next))
 	return changes
+}
+
+// hasCopiedVariables reports whether Incus has created a container, and has copied the variables of its image into its keys. This
+// daemon never does that. The sign is the keys for the variables that Incus gives every image, of which a user may have changed one.
+func hasCopiedVariables(config map[string]string, image application.Config) bool {
+	if image.CommandIndex != nil { // Incus has not converted the image
+		return false
+	}
+	copies := 0
+	for _, key := range []string{"environment.HOME", "environment.PATH", "environment.TERM"} {
+		if config[key] != "" && image.Sets(key, config[key]) {
+			copies++
+		}
+	}
+	return copies >= 2
 }
 
 // ApplicationMarks returns the keys that tell clients of an application container and its volumes.

@@ -53,3 +53,23 @@ func TestLegacyContainerKeepsTERMWithANewImage(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyContainersOfIncusHaveCopiedVariables(t *testing.T) {
+	for _, tt := range []struct {
+		keys         string
+		commandIndex *int
+		want         bool
+	}{
+		{"PATH HOME TERM DATA", nil, true}, {"HOME TERM DATA", nil, true},
+		{"DATA", nil, false}, {"TERM DATA", nil, false}, {"PATH HOME TERM DATA", new(0), false},
+	} {
+		config := map[string]string{}
+		for name := range strings.FieldsSeq(tt.keys) {
+			config["environment."+name] = "x"
+		}
+		image := application.Config{Env: []string{"PATH=x", "HOME=x", "TERM=x", "DATA=x"}, CommandIndex: tt.commandIndex}
+		if got := hasCopiedVariables(config, image); got != tt.want {
+			t.Errorf("%+v: %t", tt, got)
+		}
+	}
+}
