@@ -18,6 +18,7 @@ import (
 	"incusd/internal/host/runtime"
 	"incusd/internal/lock"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances/rootdiff"
 	"incusd/internal/workload/instances/spec"
 	"incusd/internal/workload/instances/validate"
 )
@@ -236,5 +237,6 @@ func (h *host) seedVolume(ctx context.Context, view *state.View, i *state.Instan
 			WithHint("the files are still on the root disk; free space if it is short, and try again\n"+
 				"  to run without the volume: incus config device remove %s %s", commandTarget(i), device)
 	}
+	rootdiff.MarkCopied(rootDir, dir, row.ID)
 	return nil
 }

@@ -95,6 +95,8 @@ type imageUpdate struct {
 	volumes []string
 	// halted says that the update has stopped the former version.
 	halted bool
+	// seeded says that the update has filled the empty volumes, as far as they can be filled.
+	seeded bool
 	// rollback is nil unless the update has been rolled back.
 	rollback *rollback
 	result   api.InstanceUpdateResult
@@ -219,10 +221,11 @@ func (u *imageUpdate) switchRoot(ctx context.Context, config map[string]string) 
 	if view, i, err = u.findOwned(ctx, u.id); err != nil {
 		return err
 	}
-	if err := u.checkData(ctx, view, i); err != nil { // a program may save its data only when it exits
+	if err := u.seedVolumes(ctx, view, i); err != nil { // the next start would fill them from the new root volume, without the data
 		return err
 	}
-	if err := u.seedVolumes(ctx, view, i); err != nil { // the next start would fill them from the new root volume, without the data
+	u.seeded = true
+	if err := u.checkData(ctx, view, i); err != nil { // a program may save its data only when it exits
 		return err
 	}
 	u.report("Taking a snapshot")

@@ -59,7 +59,26 @@ func (u *imageUpdate) createRoot(ctx context.Context, view *state.View, i, next 
 	if err := checkMovedVolume(i, devices, former, future); err != nil {
 		return err
 	}
-	return u.checkHiddenProgram(ctx, view, i, nextDir)
+	if err := u.checkHiddenProgram(ctx, view, i, nextDir); err != nil {
+		return err
+	}
+	return u.checkOutdatedCopy(ctx, view, i, nextDir)
+}
+
+// checkOutdatedCopy fails with api.Conflict if a volume would preserve the former image's version of a file.
+func (u *imageUpdate) checkOutdatedCopy(ctx context.Context, view *state.View, i *state.Instance, nextDir string) error {
+	rootDir, c, err := u.describeRoot(ctx, view, i)
+	if err != nil {
+		return err
+	}
+	outdated, err := rootdiff.FindOutdated(ctx, rootDir, nextDir, c)
+	if outdated == nil || err != nil {
+		return err
+	}
+	return api.Errorf(api.Conflict, "The disk at %.200q would hide the new version of %.200q behind a copy of the former one",
+		outdated.MountPoint, outdated.File).
+		WithHint("attach only your own files: incus config device set %s DEVICE source=VOLUME/SUBPATH path=PATH\n"+
+			"  to keep using the files on the disk: list %.200q in %s", commandTarget(i), outdated.MountPoint, api.ApplicationDisposableKey)
 }
 
 // checkHiddenProgram fails with api.Conflict if a disk would hide code that the new image changes. The former code on that disk
@@ -122,22 +141,41 @@ func (u *imageUpdate) volumeDirs(ctx context.Context, view *state.View, i *state
 	return collect.Map(app.Volumes, func(dir string) string { return path.Join("/", dir) }), nil
 }
 
+// describeRoot mounts the instance's root volume, and returns its directory and the facts for a comparison.
+func (u *imageUpdate) describeRoot(ctx context.Context, view *state.View, i *state.Instance) (string, rootdiff.Container, error) {
+	config, devices := view.Expand(i)
+	c := rootdiff.Container{Volumes: u.volumes, Ignored: api.ParseList(config[api.ApplicationDisposableKey]), Started: i.LastUsedAt}
+	rootDir, err := u.mountRoot(ctx, view, i)
+	if err != nil {
+		return "", c, err
+	}
+	for name, device := range devices {
+		if mountPoint(device) == "" || spec.IsOptional(device) { // without the disk, the program writes to the root disk
+			continue
+		}
+		source := u.diskSource(view, i, device)
+		isEmpty, err := source.needsSeed(ctx)
+		if err != nil {
+			return "", c, fmt.Errorf("read the disk %q: %w", name, err)
+		}
+		disk := rootdiff.Disk{Name: name, Path: mountPoint(device), AwaitsCopy: isEmpty && !u.seeded, Read: source.read}
+		if source.isWholeVolume() {
+			disk.VolumeID = source.volume.ID
+		}
+		c.Disks = append(c.Disks, disk)
+		c.HasDataDisk = c.HasDataDisk || isDataDisk(device, rootDir)
+	}
+	return rootDir, c, nil
+}
+
 // checkData fails with api.Conflict if changes on the instance's root disk look like data. It puts the others into the result.
 func (u *imageUpdate) checkData(ctx context.Context, view *state.View, i *state.Instance) error {
 	if u.discard {
 		return nil
 	}
-	rootDir, err := u.mountRoot(ctx, view, i)
+	rootDir, c, err := u.describeRoot(ctx, view, i)
 	if err != nil {
 		return err
-	}
-	config, devices := view.Expand(i)
-	c := rootdiff.Container{Volumes: u.volumes, Ignored: api.ParseList(config[api.ApplicationDisposableKey]), Started: i.LastUsedAt}
-	for _, device := range devices {
-		if point := mountPoint(device); point != "" && !spec.IsOptional(device) { // without it, the program writes to the root disk
-			c.Ignored = append(c.Ignored, point)
-			c.HasDataDisk = c.HasDataDisk || isDataDisk(device, rootDir)
-		}
 	}
 	data, others, err := u.diff.Compare(ctx, rootDir, c)
 	if err != nil {
@@ -146,7 +184,12 @@ func (u *imageUpdate) checkData(ctx context.Context, view *state.View, i *state.
 	if len(data) > 0 {
 		return errDataLoss(i, data)
 	}
-	u.result.Dropped = listChanges(others, func(c rootdiff.Change) string { return fmt.Sprintf("%.200q", c.Path) })
+	u.result.Dropped = listChanges(others, func(c rootdiff.Change) string {
+		if c.Covered {
+			return fmt.Sprintf("older files that the disk at %.200q hides", c.Path)
+		}
+		return fmt.Sprintf("%.200q", c.Path)
+	})
 	return nil
 }
 
@@ -167,9 +210,13 @@ func isDataDisk(device map[string]string, rootDir string) bool {
 func errDataLoss(i *state.Instance, data []rootdiff.Change) error {
 	var movable, steps []string
 	for _, c := range data[:min(len(data), maxNamedPaths)] {
-		if c.Movable {
+		switch {
+		case c.Movable:
 			movable = append(movable, c.Path)
-		} else {
+		case c.Covered:
+			steps = append(steps, fmt.Sprintf("to keep the hidden files: stop the instance, fetch %.200q with incus file pull -r, "+
+				"and copy them to the disk's source", c.Path))
+		default:
 			steps = append(steps, fmt.Sprintf("a volume at %.200q would hide the new program, so configure another data directory", c.Path))
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"io"
 	"os"
+	"path"
 	"path/filepath"
 	"syscall"
 
@@ -15,7 +16,7 @@ import (
 	"incusd/internal/wait"
 )
 
-// A Hidden is a program file of the next image that a disk would hide.
+// A Hidden is a file of the next image that a disk would hide.
 type Hidden struct {
 	File, MountPoint string
 }
@@ -43,6 +44,67 @@ func FindHidden(ctx context.Context, rootDir, nextDir string, mountPoints, ignor
 	return found, ctx.Err()
 }
 
+// FindOutdated returns the first file that the next image changes, while a volume has an unmodified copy of the former image's
+// version, such as a page of a static site; nil if there is none. It skips the places for state, where an image has only
+// initial content.
+func FindOutdated(ctx context.Context, rootDir, nextDir string, c Container) (found *Hidden, err error) {
+	c = c.resolved(nextDir)
+	for n, disk := range c.Disks {
+		if disk.VolumeID == "" {
+			continue
+		}
+		names, err := changedImageFiles(ctx, rootDir, nextDir, disk.Path, func(name string) bool {
+			f := file{name: name}
+			isState := enclosing(name, c.Volumes) != "" || stateDir(name) != "" || f.isDatabase() || f.isScratch()
+			return !isState && enclosing(name, c.Ignored) == "" && c.diskAt(name) == n
+		})
+		if err != nil {
+			return nil, err
+		}
+		err = disk.Read(ctx, func(root *os.Root, top string) {
+			for _, name := range names {
+				if disk.AwaitsCopy || hasCopy(ctx, rootDir, name, root, top+name[len(disk.Path):]) {
+					found = &Hidden{File: name, MountPoint: disk.Path}
+					return
+				}
+			}
+		})
+		if found != nil || err != nil {
+			return found, err
+		}
+	}
+	return nil, ctx.Err()
+}
+
+// changedImageFiles returns the files in dir that a root volume still has from its image, and that differ in the next one.
+func changedImageFiles(ctx context.Context, rootDir, nextDir, dir string, include func(name string) bool) (names []string, err error) {
+	unpacked, err := unpackTime(rootDir)
+	if err != nil {
+		return nil, err
+	}
+	next, err := os.OpenRoot(filepath.Join(nextDir, "rootfs"))
+	if err != nil {
+		return nil, err
+	}
+	defer next.Close()
+	err = archive.Walk(ctx, next.Name(), dir, func(head *tar.Header) error {
+		name := path.Join(dir, head.Name)
+		if head.Typeflag != tar.TypeReg || len(names) == maxChanges || !include(name) {
+			return nil
+		}
+		former, info := openRegular(rootDir, name)
+		if former == nil {
+			return nil
+		}
+		former.Close()
+		if info.ModTime().Before(unpacked) && !hasCopy(ctx, rootDir, name, next, "."+name) {
+			names = append(names, name)
+		}
+		return nil
+	})
+	return names, err
+}
+
 // isChangedProgram reports whether a file of the next root volume is code that the present one lacks.
 func isChangedProgram(ctx context.Context, rootDir, nextDir, name string) bool {
 	next, nextInfo := openRegular(nextDir, name)
@@ -54,13 +116,27 @@ func isChangedProgram(ctx context.Context, rootDir, nextDir, name string) bool {
 	if !isCode || IsWithin(name, "/etc") || settingsScriptPath.MatchString(name) {
 		return false
 	}
-	former, formerInfo := openRegular(rootDir, name)
-	if former == nil {
-		return true
+	return !hasContent(ctx, rootDir, name, next, nextInfo.Size())
+}
+
+// hasCopy reports whether the entry copyName of root has the content of a file of a root volume.
+func hasCopy(ctx context.Context, rootDir, name string, root *os.Root, copyName string) bool {
+	other, info := openRegularIn(root, copyName)
+	if other == nil {
+		return false
 	}
-	defer former.Close()
-	size := nextInfo.Size()
-	return formerInfo.Size() != size || !bytes.Equal(checksum(ctx, former, size), checksum(ctx, next, size))
+	defer other.Close()
+	return hasContent(ctx, rootDir, name, other, info.Size())
+}
+
+// hasContent reports whether a file of a root volume equals another file, which has the given size.
+func hasContent(ctx context.Context, rootDir, name string, other *os.File, size int64) bool {
+	f, info := openRegular(rootDir, name)
+	if f == nil {
+		return false
+	}
+	defer f.Close()
+	return info.Size() == size && bytes.Equal(checksum(ctx, f, size), checksum(ctx, other, size))
 }
 
 // openRegular opens a file of a root volume; nil unless it is a regular file within the root file system.
@@ -70,11 +146,15 @@ func openRegular(rootDir, name string) (*os.File, os.FileInfo) {
 		return nil, nil
 	}
 	defer root.Close()
-	info, err := root.Lstat("." + name)
+	return openRegularIn(root, "."+name)
+}
+
+func openRegularIn(root *os.Root, name string) (*os.File, os.FileInfo) {
+	info, err := root.Lstat(name)
 	if err != nil || !info.Mode().IsRegular() {
 		return nil, nil
 	}
-	f, err := root.OpenFile("."+name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	f, err := root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, nil
 	}

@@ -1,6 +1,7 @@
 package rootdiff
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -28,6 +29,9 @@ func TestRulesTellDataFromGeneratedFiles(t *testing.T) {
 		{want: "generated", hasDisk: true, names: "/config/caddy/autosave.json /app/revision"},
 		{want: "ignored", age: time.Hour, names: `/tmp/a.db /run/app/a /var/log/a /var/cache/nginx/a /root/.cache/a /root/.psql_history
 			/app/__pycache__/a /var/lib/apt/lists/a /usr/local/apache2/logs/httpd.pid /etc/ld.so.cache`},
+		{want: "data", hasDisk: true, names: "/var/lib/app/log/events.db /var/lib/app/0001.log /kafka/logs/a-0/00000000000000000000.log"},
+		{want: "generated", age: time.Hour, names: "/var/lib/app/server.log /data/logs/today /root/.cache/index.db"},
+		{want: "ignored", names: "/var/cache/man/index.db /var/lib/rpm/rpmdb.sqlite /var/log/wtmp.db /app/logs/20270102.log"},
 		{want: "ignored", pushed: true, names: "/tmp/dump.sql"},
 	} {
 		for name := range strings.FieldsSeq(tt.names) {
@@ -68,10 +72,8 @@ func TestChangesAreFoundWithAndWithoutTheFormerImage(t *testing.T) {
 	write(t, root, 2000, "../config.json")
 	write(t, root, 3000, "/etc/app/app.conf /app/app.db /app/data/a/b /app/data/c /mnt/real/hidden.db /volume/cache/a")
 	must(t, os.Symlink("/mnt/real", filepath.Join(root, "rootfs/link")))
-	for hasFormer, want := range map[bool]string{
-		true:  "[/app false /app/data true /restored true /volume true]",
-		false: "[/app false /app/data true /volume true]",
-	} {
+	const want = "[/app false /app/data true /restored true /volume true]"
+	for _, hasFormer := range []bool{true, false} {
 		d := New()
 		if hasFormer {
 			must(t, d.AddFormerImage(t.Context(), write(t, t.TempDir(), 1000, image)))
@@ -84,7 +86,7 @@ func TestChangesAreFoundWithAndWithoutTheFormerImage(t *testing.T) {
 		for _, change := range data {
 			got = append(got, change.Path, change.Movable)
 		}
-		if fmt.Sprint(got) != want || len(others) != 1 || others[0].Path != "/etc/app" {
+		if fmt.Sprint(got) != want || paths(others) != "/etc/app /link" {
 			t.Errorf("with the former image: %t; data %v, others %v", hasFormer, data, others)
 		}
 	}
@@ -104,6 +106,106 @@ func TestOnlyChangedCodeBeneathADiskCountsAsHidden(t *testing.T) {
 		must(t, os.Symlink("/srv", filepath.Join(next, "rootfs/link")))
 		found, err := FindHidden(t.Context(), root, next, []string{"/app", "/entry", "/link"}, []string{"/app/plugins"})
 		if err != nil || (found != nil) != tt.hidden {
+			t.Errorf("%+v: %+v, %v", tt, found, err)
+		}
+	}
+}
+
+func paths(changes []Change) string {
+	var all []string
+	for _, change := range changes {
+		all = append(all, change.Path)
+	}
+	return strings.Join(all, " ")
+}
+
+// unpack returns a root volume that was unpacked at the time 2000, and a Diff whose next image has the same names.
+func unpack(t *testing.T, image string) (string, *Diff) {
+	d := New()
+	must(t, d.AddNextImage(t.Context(), write(t, t.TempDir(), 4000, image)))
+	return write(t, write(t, t.TempDir(), 1000, image), 2000, "../config.json"), d
+}
+
+// requireChanges takes the paths of the data and of the other changes as "DATA|OTHERS".
+func requireChanges(t *testing.T, d *Diff, root string, c Container, want string) {
+	t.Helper()
+	data, others, err := d.Compare(t.Context(), root, c)
+	if got := paths(data) + "|" + paths(others); got != want || err != nil {
+		t.Errorf("the changes are %q, %v; want %q", got, err, want)
+	}
+}
+
+func TestSecondComparisonFindsDataAnywhere(t *testing.T) {
+	root, d := unpack(t, "/usr/src/app/main.py")
+	requireChanges(t, d, root, Container{}, "|")
+	write(t, root, 3000, "/usr/src/app/data/a /usr/lib/app/a.db")
+	requireChanges(t, d, root, Container{}, "/usr/lib/app /usr/src/app/data|")
+}
+
+func TestRestoredDataAreToldFromTheFilesOfADeletedImage(t *testing.T) {
+	root, d := unpack(t, "/app/main.py /app/data/words-2.txt /app/uploads/.gitignore /usr/share/search/README")
+	write(t, root, 1000, "/usr/lib/python3.11/test/data/a.db /app/node_modules/a/data/b /app/db/migration.py /app/main-1f.css /bin/old")
+	requireChanges(t, d, root, Container{}, "|")
+	write(t, root, 500, "/var/lib/app/a.db /app/uploads/a.png /usr/share/search/data/a /app/data/words-1.txt /notes/a")
+	requireChanges(t, d, root, Container{}, "/app/uploads /usr/share/search/data /var/lib/app|/app/data /notes")
+}
+
+func TestFewFilesAmongThoseOfTheImageAreMovedSingly(t *testing.T) {
+	root, d := unpack(t, "/www/index.html")
+	c := Container{Started: time.Unix(2000, 0)}
+	requireChanges(t, d, write(t, root, 3000, "/www/a.html /www/own/a.html"), c, "/www/a.html /www/own|")
+	requireChanges(t, d, write(t, root, 3000, "/www/b.css /www/c.css /www/d.css /www/e.css /www/f.css"), c, "/www|")
+}
+
+// withVolume returns a container with a volume at dir, whose files have the given time and content.
+func withVolume(t *testing.T, dir string, modified int64, content, names string) Container {
+	root, err := os.OpenRoot(t.TempDir())
+	must(t, err)
+	t.Cleanup(func() { root.Close() })
+	for name := range strings.FieldsSeq(names) {
+		must(t, root.WriteFile(name, []byte(content), 0o644))
+		must(t, root.Chtimes(name, time.Time{}, time.Unix(modified, 0)))
+	}
+	read := func(_ context.Context, visit func(*os.Root, string)) error {
+		visit(root, ".")
+		return nil
+	}
+	return Container{Disks: []Disk{{Path: dir, VolumeID: "one", Read: read}}}
+}
+
+func TestDataBeneathADiskNeedACopy(t *testing.T) {
+	root, d := unpack(t, "/data/default")
+	unrelated := withVolume(t, "/data", 3500, "other", "extra")
+	requireChanges(t, d, root, unrelated, "|")
+	write(t, root, 3000, "/data/a /data/b")
+	requireChanges(t, d, root, unrelated, "/data|")
+	requireChanges(t, d, root, withVolume(t, "/data", 2500, "older", "a b"), "/data|")
+	requireChanges(t, d, root, withVolume(t, "/data", 2500, "content", "a b"), "|")
+	requireChanges(t, d, root, withVolume(t, "/data", 3500, "newer", "a"), "|/data")
+
+	MarkCopied(root, "/data", "another")
+	requireChanges(t, d, root, unrelated, "/data|")
+	MarkCopied(root, "/data", "one")
+	requireChanges(t, d, root, unrelated, "|")
+	requireChanges(t, d, write(t, root, time.Now().Unix()+10, "/data/later"), unrelated, "/data|")
+}
+
+func TestOnlyAnUnmodifiedCopyOfAChangedFileIsOutdated(t *testing.T) {
+	for _, tt := range []struct {
+		dir, onDisk, inNext string
+		modified            int64
+		outdated            bool
+	}{
+		{"/www", "content", "new", 1000, true}, {"/etc/conf.d", "content", "new", 1000, true},
+		{"/www", "content", "content", 1000, false}, {"/www", "mine", "new", 1000, false},
+		{"/www", "content", "new", 3000, false}, {"/data", "content", "new", 1000, false},
+	} {
+		name := tt.dir + "/page"
+		root, _ := unpack(t, name)
+		next := write(t, t.TempDir(), 4000, name)
+		must(t, os.WriteFile(filepath.Join(next, "rootfs", name), []byte(tt.inNext), 0o644))
+		found, err := FindOutdated(t.Context(), write(t, root, tt.modified, name), next, withVolume(t, tt.dir, 1000, tt.onDisk, "page"))
+		if err != nil || (found != nil) != tt.outdated {
 			t.Errorf("%+v: %+v, %v", tt, found, err)
 		}
 	}

@@ -15,12 +15,17 @@ const beforeStart, afterStart = 15 * time.Second, time.Minute
 // Patterns of absolute paths.
 var (
 	temporaryPath = regexp.MustCompile(`^/(dev|tmp|var/tmp)/`)
-	scratchPath   = regexp.MustCompile(`(?i)^/(run|var/run|var/lock|lib/apk|usr/lib/sysimage|usr/share/(doc|man))/` +
+	// systemScratchPath has no data of an application, whatever the names of its files.
+	systemScratchPath = regexp.MustCompile(`^/(run|var/(cache|lock|log|run)|lib/apk|usr/lib/sysimage|usr/share/(doc|man))/` +
 		`|^/var/lib/(apache2|apk|apt|dnf|dpkg|logrotate|nginx|php|rpm|sudo|systemd|ucf)/` +
-		`|^/etc/(hostname|hosts|resolv\.conf)$` +
-		`|/(\.?caches?|logs?|te?mp|\w+_temp|__pycache__|\.npm)/` +
-		`|(\.(cache|lock|log|log\.\d+|pid|pyc|tmp)|/\.\w+_history|/\.(lesshst|viminfo|wget-hsts))$`)
-	databasePath = regexp.MustCompile(`(?i)(\.(aof|bolt|db|duckdb|ibd|ldb|mdb|rdb|sqlite3?|wt)|/acme\.json|/PG_VERSION)$`)
+		`|^/etc/(hostname|hosts|mtab|resolv\.conf)$`)
+	cachePath = regexp.MustCompile(`(?i)/(\.?caches?|te?mp|\w+_temp|__pycache__|\.npm)/` +
+		`|(\.(cache|lock|pid|pyc|tmp)|/\.\w+_history|/\.(lesshst|viminfo|wget-hsts))$`)
+	logPath = regexp.MustCompile(`(?i)/logs?/|\.log(\.\d+)?$`)
+	// databasePath includes the numbered segments of a write-ahead log, as in LevelDB and Kafka.
+	databasePath = regexp.MustCompile(`(?i)(\.(aof|bolt|db|duckdb|ibd|ldb|mdb|rdb|sqlite3?|wal|wt)|/acme\.json|/PG_VERSION|/00\d+\.log)$`)
+	// libraryPath is where package managers install files.
+	libraryPath = regexp.MustCompile(`/(node_modules|(site|dist)-packages|gems|vendor)/`)
 	// statePath captures a directory in which programs conventionally keep their state.
 	statePath = regexp.MustCompile(`^(/var/(?:db|lib|mail|opt|spool)/[^/]+|/config|` +
 		`(?:/[^/]+)*?/\.?(?:data|database|db|letsencrypt|state|storage|uploads))/`)
@@ -32,18 +37,30 @@ var (
 	settingsScriptPath = regexp.MustCompile(`(?i)(conf|config|configuration|settings)(\.\w+)+$|/(conf|conf\.d|config)/[^/]+$`)
 )
 
-// A file is a regular file that differs from the image, outside any VOLUME.
+// A file is a regular file or a link that differs from the images.
 type file struct {
 	name     string
 	size     int64
 	modified time.Time
 	// pushed says that a client has written the file, and inImage that an image has another version of it.
 	pushed, inImage bool
+	// isLink says that it is a symbolic link, or an additional name of a file.
+	isLink bool
 }
 
-// isScratch reports whether the file is a temporary file, a cache or a log.
+// isScratch reports whether the file is a temporary file, a cache or a log that an update need not mention.
 func (f file) isScratch() bool {
-	return temporaryPath.MatchString(f.name) || !f.pushed && scratchPath.MatchString(f.name)
+	switch {
+	case temporaryPath.MatchString(f.name):
+		return true
+	case f.pushed:
+		return false
+	case systemScratchPath.MatchString(f.name):
+		return true
+	case f.isDatabase():
+		return false
+	}
+	return cachePath.MatchString(f.name) || logPath.MatchString(f.name) && stateDir(f.name) == ""
 }
 
 func (f file) isDatabase() bool      { return databasePath.MatchString(f.name) }
@@ -57,8 +74,12 @@ func (f file) dataReason(c Container) string {
 	switch dir := stateDir(f.name); {
 	case f.pushed:
 		return "was pushed"
+	case f.isLink, cachePath.MatchString(f.name):
+		return ""
 	case f.isDatabase():
 		return "looks like a database"
+	case logPath.MatchString(f.name):
+		return ""
 	case dir == "/config" && c.HasDataDisk && atLastStart: // beside the data, such as Caddy's copy of its configuration
 		return ""
 	case dir == "/config", dir != "" && !(atLastStart && f.isConfiguration()):
