@@ -189,12 +189,29 @@ func TestUpdateLeavesNoDataBehind(t *testing.T) {
 		incus exec notes -- sh -c 'mkdir /notes; echo x >/notes/first'`, "")
 	one.failsWith("incus update notes v2", `erase data on the root disk: "/notes"`)
 
+	t.Log("files beneath a disk")
+	one.sh(`incus storage volume create local late --target server2; incus storage volume attach local late notes /notes
+		incus exec notes -- sh -c 'echo x >/notes/second'`, "")
+	one.failsWith("incus update notes v2", `"late" hides "/notes/first", and has no copy`)
+	one.incus("stop", "notes")
+	for _, path := range []string{"/etc/conf.d/default.conf", "/notes/third"} {
+		one.failsWith("echo x | incus file push - notes"+path, "not mounted while the instance is stopped; .* incus storage volume file")
+	}
+	one.sh(`incus file pull notes/notes/first - | incus storage volume file push - local late/first
+		incus storage volume create local empty --target server2; incus storage volume attach local empty notes /var/lib/app
+		echo early | incus file push - notes/var/lib/app/rows; mkdir "$INCUS_DIR/site"; echo x | incus file push -p - notes/site/a
+		incus config device add notes site disk source="$INCUS_DIR/site" path=/site readonly=true`, "")
+	one.failsWith("incus update notes v2", `disk: "/site" \(the disk "site" hides "/site/a", and has no copy\)\n`)
+	one.sh(`incus file pull notes/site/a "$INCUS_DIR/site/a"; incus update notes v2; incus start notes
+		incus exec notes -- cat /var/lib/app/rows`, "early$")
+	one.failsWith("echo x | incus file push - notes/site/a", "read-only disk site; change .* on the host")
+
 	t.Log("pushed files, after a move and an import, and without the former image")
 	one.sh(launch+`proxy; echo running | incus file push - proxy/etc/conf.d/default.conf; incus stop --force proxy
 		echo stopped | incus file push - proxy/etc/token --uid 33 --mode 0400; incus move proxy --target server1
 		incus export proxy "$INCUS_DIR/proxy.tgz"; incus delete proxy; incus import "$INCUS_DIR/proxy.tgz"
 		incus start proxy; incus image delete v1`, "")
-	followHint("proxy", `disk: "/etc/conf.d" \("default.conf" was pushed\), "/etc/token" \("token" was pushed\)\n`)
+	followHint("proxy", `disk: "/etc/conf.d/default.conf" \("default.conf" was pushed\), "/etc/token" \("token" was pushed\)\n`)
 	one.sh("incus exec proxy -- sh -c 'cat /etc/conf.d/default.conf /etc/token; stat -c %u:%a /etc/token'", "^running\nstopped\n33:400$")
 }
 

@@ -32,19 +32,17 @@ const filePacket = 128 << 10
 // from the program's own, and follows them through snapshots, moves and backups.
 const PushedAttribute = "user.incus.pushed"
 
-// markArgument makes the SFTP server set PushedAttribute.
+// markArgument makes the SFTP server set PushedAttribute. The guardArguments follow it.
 const markArgument = "--mark"
 
 // Files opens an SFTP version 3 session on a container's files. ctx bounds only the start.
 //
 // The server runs inside the container, so that no path or link can escape it. If the container is stopped, the server
 // has the container's root file system and ID map and no privileges on the host, and it is stopped when the container
-// starts. Only Name, Root, Privileged and IDs of s are used. If s has an Application, written files get PushedAttribute.
+// starts. Only Name, Root, Privileged and IDs of s are used. If s has an Application, written files get PushedAttribute,
+// and its WriteGuards apply.
 func (r *Runtime) Files(ctx context.Context, s Spec) (io.ReadWriteCloser, error) {
 	c := Command{Args: []string{"sftp"}, Dir: "/", Files: true}
-	if s.Application != nil {
-		c.Args = append(c.Args, markArgument)
-	}
 	init, err := r.init(s.Name)
 	if err == nil && init == nil { // it may be starting: then it is not entered as a stopped one
 		var unlock func()
@@ -55,6 +53,10 @@ func (r *Runtime) Files(ctx context.Context, s Spec) (io.ReadWriteCloser, error)
 	}
 	if err != nil {
 		return nil, err
+	}
+	if s.Application != nil {
+		c.Args = append(c.Args, markArgument)
+		c.Args = append(c.Args, guardArguments(s.Application.WriteGuards, init != nil)...)
 	}
 	var p *Process
 	if init != nil {
@@ -211,7 +213,10 @@ func ServeFiles() int {
 	}
 	unix.Umask(0o022)
 	layer := newSyncLayer(os.Stdin, os.Stdout)
-	layer.marks = slices.Contains(c.Args, markArgument)
+	if n := slices.Index(c.Args, markArgument); n >= 0 {
+		layer.marks = true
+		layer.guards = newPathGuards(c.Args[n+1:])
+	}
 	if err := serveSFTP(layer); err != nil && !errors.Is(err, io.EOF) {
 		fmt.Fprintln(os.Stderr, err)
 		return 1

@@ -20,6 +20,12 @@ const (
 	sftpVersion  = 2
 	sftpOpen     = 3
 	sftpClose    = 4
+	sftpSetstat  = 9
+	sftpRemove   = 13
+	sftpMkdir    = 14
+	sftpRmdir    = 15
+	sftpRename   = 18
+	sftpSymlink  = 20
 	sftpStatus   = 101
 	sftpHandle   = 102
 	sftpExtended = 200
@@ -45,7 +51,8 @@ type syncLayer struct {
 	unread   []byte // of the current request
 	response []byte // the start of the next one
 	// marks says that files get PushedAttribute when they are opened for writing.
-	marks bool
+	marks  bool
+	guards pathGuards
 
 	mu sync.Mutex
 	// pending has the requests whose responses matter, by ID.
@@ -60,6 +67,8 @@ type sftpRequest struct {
 	kind byte
 	// subject is the path of sftpOpen, and otherwise a handle.
 	subject string
+	// refusal is the error message for a request that a guard has withheld from the server.
+	refusal string
 }
 
 func newSyncLayer(in io.Reader, out io.WriteCloser) *syncLayer {
@@ -105,12 +114,26 @@ func (l *syncLayer) Read(p []byte) (int, error) {
 		if _, err := io.ReadFull(l.in, packet[4:]); err != nil {
 			return 0, err
 		}
-		l.observe(packet[4], packet[5:])
+		if refusal := l.guards.check(packet[4], packet[5:]); refusal != "" {
+			packet = l.refuse(packet[5:], refusal)
+		} else {
+			l.observe(packet[4], packet[5:])
+		}
 		l.unread = packet
 	}
 	n := copy(p, l.unread)
 	l.unread = l.unread[n:]
 	return n, nil
+}
+
+// refuse returns a substitute for a request. The server does not support it, and so responds in order without any effect.
+func (l *syncLayer) refuse(fields sftpFields, refusal string) []byte {
+	id := fields.number()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.pending[id] = sftpRequest{refusal: refusal}
+	body := appendSFTPText(binary.BigEndian.AppendUint32([]byte{sftpExtended}, id), "refused")
+	return appendSFTPText(nil, string(body))
 }
 
 // observe records a request if its response matters.
@@ -127,7 +150,7 @@ func (l *syncLayer) observe(kind byte, fields sftpFields) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.pending[id] = sftpRequest{kind, subject}
+	l.pending[id] = sftpRequest{kind: kind, subject: subject}
 }
 
 func (l *syncLayer) Write(p []byte) (int, error) {
@@ -159,6 +182,8 @@ func (l *syncLayer) complete(packet []byte) []byte {
 	delete(l.pending, id)
 	l.mu.Unlock()
 	switch {
+	case request.refusal != "" && kind == sftpStatus:
+		return withStatus(packet, sftpFailure, request.refusal)
 	case request.kind == sftpOpen && kind == sftpHandle:
 		l.watch(fields.text(), request.subject)
 		if l.marks {
@@ -168,15 +193,18 @@ func (l *syncLayer) complete(packet []byte) []byte {
 		l.files[request.subject].Close()
 		delete(l.files, request.subject)
 	case request.kind == sftpExtended && kind == sftpStatus:
-		code, message := uint32(sftpOK), ""
 		if err := l.sync(request.subject); err != nil {
-			code = sftpFailure
-			message = err.Error()
+			return withStatus(packet, sftpFailure, err.Error())
 		}
-		status := binary.BigEndian.AppendUint32(bytes.Clone(packet[:9]), code)
-		return appendSFTPText(appendSFTPText(status, message), "") // the latter is a language
+		return withStatus(packet, sftpOK, "")
 	}
 	return packet
+}
+
+// withStatus returns a status packet with another result.
+func withStatus(packet []byte, code uint32, message string) []byte {
+	status := binary.BigEndian.AppendUint32(bytes.Clone(packet[:9]), code)
+	return appendSFTPText(appendSFTPText(status, message), "") // the latter is a language
 }
 
 // watch opens a file and its file system before the client can write to it, so that no error is missed. It skips what cannot be

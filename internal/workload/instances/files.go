@@ -2,7 +2,9 @@ package instances
 
 import (
 	"context"
+	"fmt"
 	"io"
+	"time"
 
 	"incusd/api"
 	"incusd/internal/host/runtime"
@@ -23,6 +25,7 @@ func (f Files) Open(ctx context.Context, i *state.Instance) (io.ReadWriteCloser,
 	if err != nil {
 		return nil, err
 	}
+	guards := f.writeGuards(ctx, view, i)
 	before, entered, err := f.awaitThaw(ctx, i)
 	if err != nil {
 		return nil, err
@@ -42,7 +45,7 @@ func (f Files) Open(ctx context.Context, i *state.Instance) (io.ReadWriteCloser,
 	config, _ := view.Expand(i)
 	base := spec.Base(config, i, rootDir)
 	if i.IsApplication() {
-		base.Application = &runtime.Application{} // so that an update can recognize the pushed files
+		base.Application = &runtime.Application{WriteGuards: guards}
 	}
 	session, err := f.cfg.Runtime.Files(ctx, base)
 	if after, _ := f.cfg.Runtime.State(i.ID); err != nil || before.PID != 0 && after.PID == before.PID { // it runs inside the container
@@ -50,4 +53,50 @@ func (f Files) Open(ctx context.Context, i *state.Instance) (io.ReadWriteCloser,
 		return session, err
 	}
 	return countedSession{session, leave}, nil
+}
+
+// guardTimeout bounds the wait of writeGuards for busy volumes, which then count as filled.
+const guardTimeout = 10 * time.Second
+
+// writeGuards returns the guards for the disks of an application container. A session on a stopped container has only the root
+// disk, so the next start would hide a file at the path of another disk.
+func (f Files) writeGuards(ctx context.Context, view *state.View, i *state.Instance) (guards []runtime.WriteGuard) {
+	if !i.IsApplication() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, guardTimeout)
+	defer cancel()
+	status, _ := f.status(i.ID) // Open reports a failure
+	_, devices := view.Expand(i)
+	for name, device := range devices {
+		guard := runtime.WriteGuard{Path: mountPoint(device)}
+		if guard.Path == "" {
+			continue
+		}
+		if !spec.IsOptional(device) {
+			guard.Stopped, guard.Running = writeRefusals(name, device)
+		}
+		if !isActive(status) && guard.Running == "" {
+			if isEmpty, _ := f.diskSource(view, i, device).needsSeed(ctx); isEmpty { // the start copies the file into the volume
+				guard.Stopped = ""
+			}
+		}
+		guards = append(guards, guard)
+	}
+	return guards
+}
+
+// writeRefusals returns the messages of a disk's runtime.WriteGuard. They have no quotes, which SFTP clients would escape.
+func writeRefusals(name string, device map[string]string) (stopped, running string) {
+	hint := fmt.Sprintf("change %s on the host", device["source"])
+	if device["source"] == "tmpfs:" {
+		hint = "a tmpfs is empty at each start"
+	} else if state.IsVolumeDevice(device) {
+		hint = fmt.Sprintf("change %s in the pool %s with incus storage volume file", device["source"], device["pool"])
+	}
+	if readOnly, _ := api.ParseBool(device["readonly"]); readOnly {
+		running = fmt.Sprintf("The path is on the read-only disk %s; %s", name, hint)
+		return running, running
+	}
+	return fmt.Sprintf("The path is on the disk %s, which is not mounted while the instance is stopped; %s", name, hint), ""
 }
