@@ -79,7 +79,9 @@ type cover struct {
 	files  []file
 }
 
-func (c *comparison) addCovered(cover *cover, f file) {
+// addCovered adds a file to its cover if it looks like data. It works on a copy of the comparison.
+func (c comparison) addCovered(cover *cover, f file) {
+	c.HasDataDisk = false // the file was written before the disk was attached
 	switch {
 	case cover.AwaitsCopy, !f.modified.After(cover.copied), len(cover.files) == maxChanges:
 	case f.size == 0: // a link, or the mount point of a file
