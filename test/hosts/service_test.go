@@ -203,7 +203,7 @@ func TestUpdateLeavesNoDataBehind(t *testing.T) {
 		incus config device add notes site disk source="$INCUS_DIR/site" path=/site readonly=true`, "")
 	one.failsWith("incus update notes v2", `disk: "/site" \(the disk "site" hides "/site/a", and has no copy\)\n`)
 	one.sh(`incus file pull notes/site/a "$INCUS_DIR/site/a"; incus update notes v2; incus start notes
-		incus exec notes -- cat /var/lib/app/rows`, "early$")
+		incus exec notes -- cat /var/lib/app/rows`, "^early\n")
 	one.failsWith("echo x | incus file push - notes/site/a", "read-only disk site; change .* on the host")
 
 	t.Log("pushed files, after a move and an import, and without the former image")
