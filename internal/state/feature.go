@@ -99,6 +99,7 @@ const (
 	FeatureNameCase        Feature = 5 // a new member name may not differ from another one only in case
 	FeatureProgramKeys     Feature = 5 // oci.command, empty and multi-line variables, and a health check as a list
 	FeatureTmpfsFailover   Feature = 5 // a tmpfs disk does not rule out automatic failover
+	FeatureTenantTmpfs     Feature = 5 // a restricted project that may attach volumes may attach tmpfs disks
 )
 
 // Has reports whether every member supports a feature.

@@ -61,7 +61,11 @@ type violation struct {
 	err, ruleErr *api.Error
 	// since is the feature that introduced the rule, if it is newer than FeatureProjectRules.
 	since Feature
+	// until is the feature that abolished the rule; 0 for none.
+	until Feature
 }
+
+func (tx *readTx) hasAbolished(b violation) bool { return b.until != 0 && tx.has(b.until) }
 
 // permit rejects a change that introduces or worsens a violation. had and old are the project's inventory and rules
 // before the change; has and next are those after it. Either or both may change.
@@ -72,12 +76,14 @@ func (tx *readTx) permit(old *Project, had inventory, next *Project, has invento
 	}
 	before := map[string]int64{}
 	for _, b := range append(old.violations(had), tx.nicViolations(old, had)...) {
-		before[b.what] = b.over
+		if !tx.hasAbolished(b) {
+			before[b.what] = b.over
+		}
 	}
 	for _, b := range broken {
 		over, known := before[b.what]
 		switch {
-		case known && b.over <= over, !tx.has(b.since):
+		case known && b.over <= over, !tx.has(b.since), tx.hasAbolished(b):
 		case old != next:
 			return b.ruleErr
 		default:

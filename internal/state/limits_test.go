@@ -197,6 +197,8 @@ func TestRestrictedProfiles(t *testing.T) {
 		"volume":                      {device: words{"type": "disk", "path": "/x", "pool": "local", "source": "v"}},
 		"volume, no disks":            {rules: words{restrictedDisk: "block"}, device: words{"type": "disk", "path": "/x", "pool": "local", "source": "v"}, want: "Disk devices are forbidden"},
 		"path of the host":            {device: words{"type": "disk", "path": "/x", "source": "/"}, want: "Attaching disks not backed by a pool is forbidden"},
+		"tmpfs":                       {device: words{"type": "disk", "path": "/x", "source": "tmpfs:"}},
+		"tmpfs, no disks":             {rules: words{restrictedDisk: "block"}, device: words{"type": "disk", "path": "/x", "source": "tmpfs:"}, want: "Disk devices are forbidden"},
 		"path below an allowed one":   {rules: words{restrictedDisk: "allow", restrictedDisk + ".paths": "/srv/shop, /opt"}, device: words{"type": "disk", "path": "/x", "source": "/srv/shop/a"}},
 		"path beside an allowed one":  {rules: words{restrictedDisk: "allow", restrictedDisk + ".paths": "/srv/shop"}, device: words{"type": "disk", "path": "/x", "source": "/srv/shops"}, want: `Disk source path "/srv/shops" not allowed`},
 		"path out of an allowed one":  {rules: words{restrictedDisk: "allow", restrictedDisk + ".paths": "/srv/shop"}, device: words{"type": "disk", "path": "/x", "source": "/srv/shop/../../etc"}, want: "not allowed"},

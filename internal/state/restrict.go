@@ -154,7 +154,11 @@ func (p *Project) deviceViolations(kind string, profile *Profile) []violation {
 		device := profile.Devices[name]
 		if rule, why := p.deviceRestriction(device); rule != "" {
 			err := forbidden("Invalid device %q on %s %q of project %q: %s", name, kind, profile.Name, p.Name, why)
-			out = append(out, p.forbids(rule, strings.Join([]string{"device", profile.Name, name, exposedResource(device)}, "\x01"), err))
+			b := p.forbids(rule, strings.Join([]string{"device", profile.Name, name, exposedResource(device)}, "\x01"), err)
+			if p.allowsTmpfs(device) {
+				b.until = FeatureTenantTmpfs
+			}
+			out = append(out, b)
 		}
 		if hostName := device["host_name"]; hostName != "" && device["type"] == "nic" && p.Config[restrictedNIC] != allow {
 			err := forbidden("Invalid device %q on %s %q of project %q: Naming the host's interface with host_name is forbidden",
@@ -335,6 +339,11 @@ func (p *Project) diskRestriction(device map[string]string) (rule, why string) {
 		return restrictedDisk + ".paths", "Disk source path " + strconv.Quote(source) + " not allowed"
 	}
 	return "", ""
+}
+
+// allowsTmpfs reports whether a device is a tmpfs disk, and the project may have disks. A container's root can mount a tmpfs anyway.
+func (p *Project) allowsTmpfs(device map[string]string) bool {
+	return device["type"] == "disk" && device["source"] == "tmpfs:" && device["pool"] == "" && p.Config[restrictedDisk] != "block"
 }
 
 const (

@@ -67,7 +67,7 @@ var workingProjectKeys = keys.Table{
 	keys.New("restricted.containers.privilege", keys.OneOf("allow", "unprivileged", "isolated"), "unprivileged",
 		"Only `allow` permits `security.privileged`; `isolated` also requires `security.idmap.isolated`"),
 	keys.New("restricted.devices.disk", keys.OneOf("allow", "block", "managed"), "managed",
-		"Use of disks besides the root disk; `managed` permits only storage volumes"),
+		"Use of disks besides the root disk; `managed` permits only storage volumes and `tmpfs:`"),
 	keys.New("restricted.devices.disk.paths", keys.StrictList("list of absolute paths", absolutePath), "(all)",
 		"Host directories that disk sources must be in; with this key, disks cannot use `shift`"),
 	keys.New("restricted.devices.gpu", allowOrBlock, "block", "Use of `gpu` devices"),
