@@ -66,8 +66,8 @@ func Parse(options map[string]string) (d Device, err error) {
 // relay serves such a listener even in NAT mode.
 func (d Device) usesRules() bool { return d.NAT && !d.Listen.IP.IsLoopback() }
 
-// commonPort returns a host port that both devices listen on.
-func (d Device) commonPort(other Device) (port uint16, found bool) {
+// CommonPort returns a host port that both devices listen on.
+func (d Device) CommonPort(other Device) (port uint16, found bool) {
 	covers := func(d Device, ip netip.Addr) bool { // the wildcard of a relay covers both families
 		return d.Listen.IP == ip || d.Listen.IP.IsUnspecified() && (!d.NAT || d.Listen.IP.Is4() == ip.Is4())
 	}

@@ -89,7 +89,7 @@ func TestDevicesConflictOnlyOnACommonHostPort(t *testing.T) {
 	} {
 		a, b := device(t, "listen="+c.a), device(t, "listen="+c.b)
 		for _, pair := range [][2]Device{{a, b}, {b, a}} {
-			if port, found := pair[0].commonPort(pair[1]); port != c.want || found != (c.want != 0) {
+			if port, found := pair[0].CommonPort(pair[1]); port != c.want || found != (c.want != 0) {
 				t.Errorf("%s and %s: got %d, %t, want %d", c.a, c.b, port, found, c.want)
 			}
 		}

@@ -219,7 +219,7 @@ func (m *Manager) checkPorts(container, name string, devices map[string]Device) 
 		return nil
 	}
 	for other, p := range own {
-		if _, found := d.commonPort(p.Device); found && !reflect.DeepEqual(p.Device, devices[other]) {
+		if _, found := d.CommonPort(p.Device); found && !reflect.DeepEqual(p.Device, devices[other]) {
 			return nil // that device will stop first, and until then a probe would fail
 		}
 	}
@@ -236,10 +236,10 @@ func (m *Manager) checkPorts(container, name string, devices map[string]Device) 
 func (m *Manager) checkClaims(d Device, except string) error {
 	for _, proxies := range m.proxies {
 		for _, other := range proxies {
-			if port, found := d.commonPort(other.Device); found && other.container != except {
+			if port, found := d.CommonPort(other.Device); found && other.container != except {
 				return api.Errorf(api.BadRequest,
 					"Failed to listen on %s: address already in use by another proxy device", netip.AddrPortFrom(d.Listen.IP, port)).
-					WithHint("choose another address or port")
+					WithHint("choose another address or port or, in a cluster, another member with --target")
 			}
 		}
 	}

@@ -54,6 +54,8 @@ type Candidate struct {
 	Excluded string
 	// Lack says why a device of the instance would not work on the member, or that the member does not respond.
 	Lack string
+	// PortConflict says why a new instance could not publish a port on the member.
+	PortConflict string
 	// Instances counts the member's instances, and Peers those in the request's placement group.
 	Instances, Peers int
 	// Committed is the sum of the memory limits of its running instances.
@@ -109,8 +111,9 @@ func (d Decision) MayChange() bool {
 }
 
 // Choose selects the member for an instance. Among those that may host it, it prefers, in this order: a member that has
-// the instance's devices, memory and pool space; the former member of a restored instance; the fewest instances of the
-// placement group on the member, then in its failure domain; the holder of its replica; enough headroom; the fewest instances.
+// the instance's devices, memory and pool space; the former member of a restored instance; one that can publish its ports;
+// the fewest instances of the placement group on the member, then in its failure domain; the holder of its replica; enough
+// headroom; the fewest instances.
 func Choose(req Request, candidates []Candidate) Decision {
 	var d Decision
 	var left []*Candidate
@@ -275,6 +278,7 @@ func (req *Request) preferences(all []Candidate) []preference {
 			score: func(c *Candidate) int { return map[bool]int{false: 1}[c.ID == req.Former] },
 			won:   func(*Candidate) string { return "has the name of its former member" },
 		},
+		avoid(func(c *Candidate) string { return c.PortConflict }, "can publish the ports"),
 		{
 			score: func(c *Candidate) int { return c.Peers },
 			won: func(c *Candidate) string {

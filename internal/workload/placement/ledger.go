@@ -115,6 +115,7 @@ func (l *ledger) setting(i *state.Instance, key string) string {
 // candidates returns all members, with the load of the ledger and the results of a survey.
 func (l *ledger) candidates(req *Request, s *survey) []Candidate {
 	needed := dependencies(l.view, req)
+	published := publishedPorts(req.Devices)
 	var all []Candidate
 	for _, m := range l.view.Members() {
 		load := l.loads[m.ID]
@@ -124,6 +125,9 @@ func (l *ledger) candidates(req *Request, s *survey) []Candidate {
 		}
 		if c.Lack == "" && !req.Strict { // the volumes of an existing instance move with it
 			c.Lack = missingVolume(l.view, req, m.ID)
+		}
+		if len(published) > 0 && !req.Strict { // the target of a move checks the ports itself
+			c.PortConflict = cmp.Or(foreignAddress(l.view, published, m), takenPort(l.view, published, m))
 		}
 		s.complete(&c)
 		c.Capacity = load.subtractFrom(c.Capacity)
