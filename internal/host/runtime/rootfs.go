@@ -8,6 +8,8 @@ import (
 	"path"
 	"slices"
 	"strings"
+
+	"incusd/api"
 )
 
 // maxSymlinks is how many symbolic links a path may contain, as in the kernel.
@@ -125,4 +127,42 @@ func resolveMountPoints(rootfs string, mounts []stagedMount) error {
 		}
 	}
 	return errors.New("the paths of the container's disks have too many symbolic links")
+}
+
+// checkMountPoints refuses the devices that LXC could not bind, because its own errors name only paths of the host. The mounts have
+// been through resolveMountPoints.
+func checkMountPoints(rootfs string, mounts []stagedMount) error {
+	kinds := map[bool]string{true: "directory", false: "file"}
+	for n, m := range mounts {
+		top, _, _ := strings.Cut(m.point[1:], "/")
+		if m.Device == "" || slices.Contains([]string{"dev", "proc", "sys"}, top) { // LXC mounts those later
+			continue
+		}
+		parent := stagedMount{path: rootfs}
+		for _, earlier := range mounts[:n] {
+			if strings.HasPrefix(m.point, earlier.point+"/") {
+				parent = earlier
+			}
+		}
+		info, err := lstatWithin(parent.path, m.point[len(parent.point)+1:])
+		switch {
+		case err == nil && info.IsDir() != m.isDir:
+			return api.Errorf(api.BadRequest, "Device %q is a %s, but %q is a %s in the container",
+				m.Device, kinds[m.isDir], m.Target, kinds[info.IsDir()]).WithHint("mount it at the path of a %s, or at a new path", kinds[m.isDir])
+		case errors.Is(err, fs.ErrNotExist) && parent.ReadOnly:
+			return api.Errorf(api.BadRequest, "Device %q needs the mount point %q, which the read-only disk %q lacks",
+				m.Device, m.Target, parent.Device).WithHint("create that %s in the source of the read-only disk", kinds[m.isDir])
+		}
+	}
+	return nil
+}
+
+// lstatWithin describes a file without following a symbolic link out of dir.
+func lstatWithin(dir, name string) (fs.FileInfo, error) {
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return nil, err
+	}
+	defer root.Close()
+	return root.Lstat(name)
 }

@@ -77,8 +77,16 @@ func (r *Runtime) stage(s Spec, mounts []Mount) ([]stagedMount, error) {
 			return nil, fmt.Errorf("mount %s at %s: %w", m.Source, m.Target, err)
 		}
 	}
+	if err := resolveMountPoints(s.Root, staged); err != nil {
+		return nil, err
+	}
+	if s.Application != nil {
+		if err := checkMountPoints(s.Root, staged); err != nil {
+			return nil, err
+		}
+	}
 	uid, _ := s.hostIDs(0, 0)
-	return staged, errors.Join(resolveMountPoints(s.Root, staged), os.Chown(dir, uid, -1))
+	return staged, os.Chown(dir, uid, -1)
 }
 
 // mount mounts m at its path. userns is a process with the container's ID map, or 0 if the container has none.
