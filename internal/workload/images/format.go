@@ -43,6 +43,8 @@ func unpacked(ctx context.Context, file io.Reader) (io.ReadCloser, error) {
 	unsupported := api.Errorf(api.BadRequest, "Unsupported compression")
 	f, ok := compression.Detect(head)
 	switch {
+	case len(head) == 0:
+		return nil, api.Errorf(api.BadRequest, "The image file is empty").WithHint("check whether the command that wrote it has failed")
 	case compression.IsSquashfs(head):
 		return nil, unsupported.WithHint("a squashfs holds a unified image or a root file system; separate metadata must be a tar archive")
 	case !ok && bytes.HasPrefix(head, []byte("QFI")):

@@ -33,7 +33,7 @@ func TestImagesThatCannotBeUsedAreRefused(t *testing.T) {
 		body []byte
 		want string
 	}{
-		{"", nil, "Unsupported compression"},
+		{"", nil, "The image file is empty"},
 		{"", []byte("junk"), "Unsupported compression"},
 		{"", []byte("QFI\xfb"), "Unsupported compression"},
 		{"", tarOf(t, entry{name: "rootfs/x"}), "Metadata tarball is missing metadata.yaml"},
