@@ -148,6 +148,12 @@ func (c *Client) UpdateInstanceImage(ctx context.Context, name string, post api.
 	return c.begin(ctx, http.MethodPost, post, "", "instances", name, "update")
 }
 
+// SeedInstanceVolumes gives each empty volume of a stopped application container the files that its mount hides, as a start does.
+// It returns the operation that does it.
+func (c *Client) SeedInstanceVolumes(ctx context.Context, name string) (*api.Operation, error) {
+	return c.begin(ctx, http.MethodPost, nil, "", "instances", name, "seed")
+}
+
 // RebuildInstance gives a stopped instance a new root file system, and returns the operation that does it.
 func (c *Client) RebuildInstance(ctx context.Context, name string, source api.InstanceSource) (*api.Operation, error) {
 	return c.begin(ctx, http.MethodPost, api.InstanceRebuildPost{Source: source}, "", "instances", name, "rebuild")

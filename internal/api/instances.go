@@ -182,6 +182,15 @@ func (s *Server) instanceImageUpdate(c *call, view *raftstore.View, i *state.Ins
 	return c.begunByCaller(s.cfg.Operations.RunIn(i.Project, "Updating instance image", instanceResources([]*state.Instance{i}), true, run))
 }
 
+// instanceSeed fills the empty volumes of a stopped application container: POST /1.0/instances/NAME/seed.
+func (s *Server) instanceSeed(_ *call, _ *raftstore.View, i *state.Instance) (reply, error) {
+	task, err := s.cfg.Instances.PrepareSeed(i)
+	if err != nil {
+		return reply{}, err
+	}
+	return s.runTask("Seeding instance volumes", task, i)
+}
+
 // instanceForget drops an instance's record and leaves its root volume: DELETE /1.0/instances/NAME/record. Only an
 // administrator may, because the volume no longer counts towards any limit. It is not a parameter of instanceDelete,
 // since an older server would ignore that and delete the volume.

@@ -159,7 +159,11 @@ func TestStartOutlastsASlowCopyIntoAVolume(t *testing.T) {
 		const seedTime = 3 * time.Minute
 		c.seedTime.Store(int64(seedTime))
 		fixture.Must(t, c.Owner.Do(c.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "start"}, nil))
-		time.Sleep(seedTime)
+		time.Sleep(seedTime / 2)
+		if !fixture.InstanceRow(c.Owner, "c1").Running {
+			t.Error("the start is not recorded during the copy, so a crash would leave the container stopped")
+		}
+		time.Sleep(seedTime / 2)
 		c.require("v1", true)
 		if copies, _ := filepath.Glob(pool + "/custom/*/rows"); len(copies) != 1 {
 			t.Errorf("the copies are %v", copies)

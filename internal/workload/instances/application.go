@@ -171,6 +171,36 @@ func (h *host) changeNetwork(ctx context.Context, view *state.View, i *state.Ins
 	return nil
 }
 
+// PrepareSeed prepares to fill the empty volumes of a stopped application container, as its next start would.
+func (s *Service) PrepareSeed(i *state.Instance) (Task, error) {
+	if !i.IsApplication() {
+		return nil, api.Errorf(api.BadRequest, "Instance %q is a system container, whose volumes get no files from the root disk", i.Name)
+	}
+	return func(ctx context.Context, _ Progress) error {
+		return s.runners.do(ctx, i.ID, opSeed, func(r *runner) error { return r.handleSeed(ctx) })
+	}, nil
+}
+
+func (r *runner) handleSeed(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, seedTimeout)
+	defer cancel()
+	view, i, err := r.loadLinearizably(ctx)
+	if err != nil {
+		return err
+	}
+	if err := r.checkStopped(i.ID, errRunning(i)); err != nil {
+		return err
+	}
+	view, i, err = r.fixRoot(ctx, view, i)
+	if err != nil {
+		return err
+	}
+	if i.Operation().Kind == state.OperationUpdate { // a rollback may be about to replace the root volume
+		return state.ErrInstanceBusy(opImageUpdate)
+	}
+	return r.seedVolumes(ctx, view, i)
+}
+
 // seedVolumes gives each empty custom volume of a stopped application container the files that its mount would hide.
 func (h *host) seedVolumes(ctx context.Context, view *state.View, i *state.Instance) error {
 	if !i.IsApplication() {

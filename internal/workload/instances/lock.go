@@ -30,6 +30,7 @@ const (
 	opRestore  = "restore"
 	opMove     = "move"
 	opArrive   = "arrive"
+	opSeed     = "seed"
 
 	opImageUpdate = "image update"
 

@@ -92,15 +92,15 @@ func (r *runner) startAdmitted(ctx context.Context, view *state.View, i *state.I
 	if err != nil {
 		return err
 	}
+	next, err := r.recordStart(ctx, view, i, by) // first, so that the next daemon completes an interrupted copy
+	if err != nil {
+		return err
+	}
 	if err := r.seedBeforeStart(ctx, view, i); err != nil {
 		return errors.Join(err, r.rollBackStart(ctx, i))
 	}
 	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
 	defer cancel()
-	next, err := r.recordStart(ctx, view, i, by)
-	if err != nil {
-		return err
-	}
 	if view.HasIncompleteEndpoint(i.ID) { // recordStart has completed it if the conflict is over
 		view = r.withLocalRecords(r.cfg.Store.Local()).View
 	}
@@ -167,6 +167,8 @@ func (r *runner) checkMayRun(view *state.View, i *state.Instance) error {
 // recordStart sets the desired state to running, together with the volatile keys that the container will depend on. It
 // returns the changed row.
 func (r *runner) recordStart(ctx context.Context, view *state.View, i *state.Instance, by *api.EventRequestor) (*state.Instance, error) {
+	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
+	defer cancel()
 	next := i.Clone()
 	setConfig(next, missingIdentity(i))
 	if next.Config[state.ReadyKey] == "true" || r.op.name == opAutostart { // left by the previous run
