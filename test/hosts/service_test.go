@@ -148,7 +148,56 @@ func TestLaunchRunsAServiceInOneCommand(t *testing.T) {
 	one.failsWith("incus launch app failed --publish 99999:80", "99999")
 	one.failsWith(in+"incus launch tiny failed --environment-file env", "cannot contain line breaks")
 	one.failsWith("incus profile set default 'environment.A=a\nb'", "cannot contain line breaks")
+	one.failsWith("incus launch app failed -n br0 --publish 192.0.2.102:81:80 --target server1", "does not have that address")
 	one.sh("incus list -f csv -c n; incus storage volume list local type=custom -f csv -c n", "^second\nweb\ndata\nweb-files$")
+	one.incus("storage", "volume", "create", "local", "data", "--target", "server1")
+	one.failsWith("incus launch app failed --volume data:/data", `a volume "data": server1, server2`)
+
+	t.Log("published ports outweigh the load")
+	one.sh("incus launch app one -n br0 --publish 82:80 --target server1", "")
+	for name, port := range map[string]string{"address": "192.0.2.102:81:80", "port": "82:80"} {
+		one.sh("incus launch app "+name+" -n br0 --publish "+port+"; incus list -f csv -c L "+name, "server2$")
+	}
+
+	t.Log("mounts that cannot work, or that surprise")
+	for flags, want := range map[string]string{
+		"--file env:/etc/conf.d":                      `is a file, but "/etc/conf.d" is a directory`,
+		"--volume v1:/etc/conf.d/default.conf:ro":     `(?s)stays empty.*is a directory, but .* is a file`,
+		"--file site:/site --volume v2:/site/data -e": `(?s)outlasts the ephemeral.*needs the mount point "/site/data"`,
+	} {
+		one.failsWith(in+"incus launch app "+flags, want)
+	}
+}
+
+func TestVolumesOfAServiceInARestrictedProject(t *testing.T) {
+	servers.Need(t, "mkfs.btrfs")
+	h, _ := twoMembers(t)
+	h.importService("app", "80", `mkdir -p /srv/a; echo row >>/srv/a/rows; busybox ln -sfn /srv /link
+		trap 'echo >/dev/shm/stopping; until test -e /dev/shm/exit; do busybox sleep 0.1; done; exit' TERM
+		httpd -f -p 80 & echo >/dev/shm/ready; wait`, "")
+	h.sh(`for member in server1 server2; do incus storage create fast btrfs size=1GiB --target $member; done; incus storage create fast btrfs
+		incus project create team -c restricted=true -c features.images=false -c limits.disk=8GiB; incus project switch team
+		incus profile device add default root disk path=/ pool=fast size=2GiB`, "")
+	h.sh(`cd `+t.TempDir()+`; echo x >conf
+		incus launch app web --volume data:/data --file conf:/conf -d shm,type=disk -d shm,source=tmpfs: -d shm,path=/dev/shm`,
+		"data created with size=2GiB\n.*web-files created with size=1GiB")
+	const ready = "incus exec web -- cat /dev/shm/ready && echo ready"
+	h.await(ready, "ready$")
+
+	t.Log("an interrupt during the stop")
+	h.sh(`cd `+t.TempDir()+`; incus persist web /srv 2>said & client=$!
+		until incus exec web -- cat /dev/shm/stopping </dev/null; do sleep 0.1; done
+		kill $client; until grep -q 'start it again' said; do sleep 0.1; done
+		incus exec web -- sh -c 'echo >/dev/shm/exit' </dev/null || true
+		if wait $client; then exit 1; fi; incus list -f csv -c s`, "(?m)^RUNNING$")
+	h.await(ready, "ready$")
+
+	t.Log("a stopped container is copied at once, and the names of one directory share a volume")
+	h.sh("incus stop --force web; incus persist web /srv /link /link/a", "^Storage volume web-srv created with size=2GiB$")
+	h.sh("incus storage volume file pull fast web-srv/a/rows -", "^row\nrow$")
+	h.failsWith("incus persist web /srv", "incus start web --project team")
+	h.failsWith("incus persist web /etc", "choose a smaller --volume-size")
+	h.sh("incus persist web /etc --volume-size 100MiB 2>&1", "(?s)CA certificates.*size=100MiB")
 }
 
 func TestUpdateLeavesNoDataBehind(t *testing.T) {

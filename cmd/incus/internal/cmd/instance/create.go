@@ -22,7 +22,7 @@ import (
 type createFlags struct {
 	config, devices, profiles         []string
 	volumes, files, ports, command    []string
-	environmentFile                   string
+	environmentFile, volumeSize       string
 	network, pool                     string
 	instanceType, target, description string
 	console                           string
@@ -38,6 +38,7 @@ func (f *createFlags) register(a *cli.App, cmd *cobra.Command) {
 	flags.BoolVar(&f.noProfiles, "no-profiles", false, "Apply no profiles")
 	flags.StringVar(&f.environmentFile, "environment-file", "", "Read environment variables from `FILE`, one KEY=VALUE per line")
 	flags.StringArrayVar(&f.volumes, "volume", nil, "Attach a volume as `[POOL/]VOLUME:PATH[:ro]`, and create it if necessary (repeatable)")
+	addVolumeSizeFlag(cmd, &f.volumeSize)
 	flags.StringArrayVar(&f.files, "file", nil, "Copy a local file or directory into a volume, and mount it as `SOURCE:PATH` (repeatable)")
 	flags.StringArrayVar(&f.ports, "publish", nil, "Publish a port on the member as `[ADDRESS:]PORT:TARGET[/udp]` (repeatable)")
 	flags.StringVarP(&f.network, "network", "n", "", "Attach the instance to `NETWORK`")

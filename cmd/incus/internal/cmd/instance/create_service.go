@@ -3,6 +3,7 @@ package instance
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -67,6 +68,40 @@ func parsePublish(text string) (name string, proxy api.ConfigMap, err error) {
 	}, nil
 }
 
+// listenAddress returns the address of a device from parsePublish.
+func listenAddress(proxy api.ConfigMap) netip.Addr {
+	_, endpoint, _ := strings.Cut(proxy["listen"], ":")
+	ip, _ := netip.ParseAddr(strings.Trim(endpoint[:strings.LastIndexByte(endpoint, ':')], "[]"))
+	return ip.Unmap()
+}
+
+// checkAddress refuses to publish a port on an address that the instance's member lacks. The server accepts any, because one that
+// is only routed to the member works too.
+func checkAddress(ctx context.Context, a *cli.App, c *client.Client, i *api.Instance, ip netip.Addr) error {
+	member := memberOf(c, i)
+	networks, err := member.Networks(ctx, false)
+	if err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(networks, func(n api.Network) bool { return n.Type == "loopback" }) {
+		a.Warnf("the port works only if the instance's host has the address %s, which this project cannot check", ip)
+		return nil
+	}
+	for _, network := range networks {
+		state, err := member.NetworkState(ctx, network.Name)
+		if errors.Is(err, api.NotFound) { // a managed network need not have an interface
+			continue
+		} else if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(state.Addresses, func(own api.NetworkStateAddress) bool { return own.Address == ip.String() }) {
+			return nil
+		}
+	}
+	return api.Errorf(api.BadRequest, "Cannot publish a port on %s: the instance's host does not have that address", ip).
+		WithHint("omit the address, or choose its member with --target; for a routed address, add a proxy device with nat=true")
+}
+
 // A providedFile is a value of --file.
 type providedFile struct{ source, target string }
 
@@ -121,7 +156,7 @@ func applyProgramFlags(ctx context.Context, a *cli.App, c *client.Client, config
 // applyDeviceFlags adds the devices of --publish and --volume to a request. It returns what has to wait for the instance.
 //
 // An existing volume is part of the request, so the server places the instance on its member.
-func applyDeviceFlags(ctx context.Context, c *client.Client, post *api.InstancesPost, flags createFlags) (later lateDisks, err error) {
+func applyDeviceFlags(ctx context.Context, c *client.Client, post *api.InstancesPost, flags createFlags) (later lateSteps, err error) {
 	if len(flags.ports)+len(flags.volumes)+len(flags.files) == 0 {
 		return later, nil
 	}
@@ -130,12 +165,16 @@ func applyDeviceFlags(ctx context.Context, c *client.Client, post *api.Instances
 		return later, err
 	}
 	maps.Copy(expanded, post.Devices)
+	later.volumeSize = flags.volumeSize
 	for _, text := range flags.ports {
 		name, proxy, err := parsePublish(text)
 		if err != nil {
 			return later, err
 		}
 		addDevice(post.Devices, expanded, name, proxy)
+		if ip := listenAddress(proxy); !ip.IsUnspecified() && !ip.IsLoopback() {
+			later.addresses = append(later.addresses, ip)
+		}
 	}
 	for _, text := range flags.files {
 		f, err := parseFile(text)
@@ -151,9 +190,12 @@ func applyDeviceFlags(ctx context.Context, c *client.Client, post *api.Instances
 		}
 		exists := true
 		if pool, isVolume := disk["pool"]; isVolume {
-			disk["pool"] = cmp.Or(pool, rootPool(expanded))
+			disk["pool"] = cmp.Or(pool, rootDisk(expanded)["pool"])
 			volumes, err := volumesByName(ctx, c, disk["pool"])
 			if err != nil {
+				return later, err
+			}
+			if err := checkUnambiguous(volumes[disk["source"]], flags.target); err != nil {
 				return later, err
 			}
 			_, exists = volumes[disk["source"]]
@@ -167,30 +209,69 @@ func applyDeviceFlags(ctx context.Context, c *client.Client, post *api.Instances
 	return later, nil
 }
 
-// lateDisks are the disks whose volumes are created after the instance, when its member is known.
-type lateDisks struct {
-	disks []api.ConfigMap
-	files []providedFile
+// checkUnambiguous refuses volumes that share a name, unless the target is a member. Placement would choose the data by chance.
+func checkUnambiguous(volumes []api.StorageVolume, target string) error {
+	if len(volumes) < 2 || target != "" && !strings.HasPrefix(target, "@") {
+		return nil
+	}
+	var members []string
+	for _, volume := range volumes {
+		members = append(members, volume.Location)
+	}
+	slices.Sort(members)
+	return api.Errorf(api.Conflict, "Several members have a volume %q: %s", volumes[0].Name, strings.Join(members, ", ")).
+		WithHint("choose one with --target, or rename the other volumes")
 }
 
-func (l lateDisks) isEmpty() bool { return len(l.disks)+len(l.files) == 0 }
+// lateSteps are the parts of a launch that follow the creation of the instance, because they depend on its member.
+type lateSteps struct {
+	// disks and files need new volumes.
+	disks      []api.ConfigMap
+	files      []providedFile
+	volumeSize string
+	// addresses are those of published ports, which the member must have.
+	addresses []netip.Addr
+}
 
-// complete gives a new instance its disks, and starts it if asked to. It deletes an instance that would lack a disk.
-func (l lateDisks) complete(ctx context.Context, a *cli.App, c *client.Client, name string, start bool) error {
-	err := addVolumes(ctx, a, c, name, func(v *newVolumes) error {
+func (l lateSteps) isEmpty() bool { return len(l.disks)+len(l.files)+len(l.addresses) == 0 }
+
+func (l lateSteps) run(ctx context.Context, a *cli.App, c *client.Client, name string) error {
+	i, _, err := c.Instance(ctx, name)
+	if err != nil {
+		return err
+	}
+	for _, ip := range l.addresses {
+		if err := checkAddress(ctx, a, c, i, ip); err != nil {
+			return err
+		}
+	}
+	if len(l.disks)+len(l.files) == 0 {
+		return nil
+	}
+	if i.Ephemeral && len(l.files) > 0 {
+		a.Warnf("the volume with the copies of --file outlasts the ephemeral instance; delete it with incus storage volume delete")
+	}
+	return addVolumes(ctx, a, c, name, l.volumeSize, func(v *newVolumes) error {
 		for _, disk := range l.disks {
 			if err := v.addDisk(ctx, disk); err != nil {
 				return err
 			}
+			if disk["readonly"] != "" {
+				a.Warnf("the new volume %q is read-only, so it stays empty, and hides the image's files in %q", disk["source"], disk["path"])
+			}
 		}
 		return v.provide(ctx, l.files)
 	})
-	if err != nil {
+}
+
+// complete runs the steps for a new instance, and starts it if asked to. It deletes the instance if a step fails.
+func (l lateSteps) complete(ctx context.Context, a *cli.App, c *client.Client, name string, start bool) error {
+	if err := l.run(ctx, a, c, name); err != nil {
 		ctx, cancel := cleanupContext(ctx)
 		defer cancel()
 		op, refusal := c.DeleteInstance(ctx, name)
 		if left := a.Await(ctx, c, op, refusal); left != nil {
-			a.Warnf("%s lacks its volumes, and could not be deleted: %v", name, left)
+			a.Warnf("%s is incomplete, and could not be deleted: %v", name, left)
 		}
 		return err
 	}

@@ -19,6 +19,9 @@ func FuzzServiceFlags(f *testing.F) {
 		if _, proxy, err := parsePublish(text); err == nil && strings.HasSuffix(text, "/udp") != strings.HasPrefix(proxy["listen"], "udp:") {
 			t.Errorf("%q gives the proxy %v", text, proxy)
 		}
+		if _, proxy, err := parsePublish(text); err == nil && !listenAddress(proxy).IsValid() {
+			t.Errorf("%q gives a proxy without an address: %v", text, proxy)
+		}
 		if name := unusedName(text, map[string]bool{"disk": true}); name == "disk" || api.ValidateName(name) != nil {
 			t.Errorf("%q gives the name %q", text, name)
 		}

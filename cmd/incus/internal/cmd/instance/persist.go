@@ -1,6 +1,7 @@
 package instance
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -18,16 +19,16 @@ import (
 	"incusd/cmd/incus/internal/instanceops"
 )
 
-// persistStartTimeout bounds the wait for the start, which copies the directories.
-const persistStartTimeout = time.Hour
+// persistTimeout bounds the wait for the stop, and that for the start, which copies the directories.
+const persistTimeout = time.Hour
 
 func persistCommand(a *cli.App) *cobra.Command {
-	return &cobra.Command{
+	var size string
+	cmd := &cobra.Command{
 		Use: "persist [<remote>:]<instance> <path>...", Short: "Move directories of an application container into volumes",
 		Long: "Move directories of an application container into volumes, so that updates keep them.\n\n" +
 			"Each directory gets a new volume in the pool of the root disk. Single files share one volume.\n" +
-			"A running container is stopped during the copy. A stopped one copies its directories at its next\n" +
-			"start or update.",
+			"A running container is stopped during the copy.",
 		Example:           "  incus persist grafana /var/lib/grafana",
 		Args:              cli.ArgsRange(2, -1),
 		ValidArgsFunction: a.CompleteInstances(0),
@@ -36,13 +37,15 @@ func persistCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return persist(cmd.Context(), a, c, name, args[1:])
+			return persist(cmd.Context(), a, c, name, size, args[1:])
 		},
 	}
+	addVolumeSizeFlag(cmd, &size)
+	return cmd
 }
 
 // persist leaves the originals on the root disk, hidden by the new disks, so no failure loses a file.
-func persist(ctx context.Context, a *cli.App, c *client.Client, name string, paths []string) error {
+func persist(ctx context.Context, a *cli.App, c *client.Client, name, size string, paths []string) error {
 	i, _, err := c.Instance(ctx, name)
 	if err != nil {
 		return err
@@ -58,29 +61,68 @@ func persist(ctx context.Context, a *cli.App, c *client.Client, name string, pat
 		if mayHoldProgram(i, dir) {
 			a.Warnf("%q may contain the program. The volume hides that directory of later images, so updates will not replace "+
 				"its files. To undo this, remove the disk with incus config device remove, and persist only the data", dir)
+		} else if dir == "/etc" {
+			a.Warnf("the volume hides %q of later images, so updates will not replace its users, CA certificates or defaults", dir)
 		}
 	}
-	stopped := false
-	err = addVolumes(ctx, a, c, name, func(v *newVolumes) error {
+	stopRequested := false
+	err = addVolumes(ctx, a, c, name, size, func(v *newVolumes) error {
 		for _, dir := range dirs {
 			if err := v.addDisk(ctx, v.disk(v.unusedName(path.Base(dir)), dir)); err != nil {
 				return err
 			}
 		}
 		if instanceops.IsActive(i.StatusCode) {
-			if err := instanceops.SetState(ctx, a, c, name, api.InstanceStatePut{Action: "stop"}); err != nil {
+			stopRequested = true
+			if err := stopForCopy(ctx, a, c, name); err != nil {
 				return err
 			}
-			stopped = true
 		}
 		return copyFiles(ctx, c, v, files)
 	})
-	if !stopped {
+	if stopRequested {
+		return startAfterCopy(ctx, a, c, i, err)
+	}
+	if err != nil || len(dirs) == 0 {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), persistStartTimeout) // also after an interrupt
+	op, err := c.SeedInstanceVolumes(ctx, name)
+	if err = a.Await(ctx, c, op, err); err != nil {
+		a.Warnf("the volumes are attached, but the copy has not finished. Do not write to them before the next start, which completes it")
+	}
+	return err
+}
+
+// stopForCopy stops an instance. An interrupt takes effect only afterwards: the server would finish the stop in any case, and
+// accepts no start until then.
+func stopForCopy(ctx context.Context, a *cli.App, c *client.Client, name string) error {
+	defer context.AfterFunc(ctx, func() {
+		a.Noticef("Waiting for %s to stop, to start it again. A second interrupt leaves it stopped.", name)
+	})()
+	waiting, cancel := context.WithTimeout(context.WithoutCancel(ctx), persistTimeout)
 	defer cancel()
-	return errors.Join(err, instanceops.SetState(ctx, a, c, name, api.InstanceStatePut{Action: "start"}))
+	if err := instanceops.SetState(waiting, a, c, name, api.InstanceStatePut{Action: "stop"}); err != nil {
+		return err
+	}
+	return ctx.Err()
+}
+
+// startAfterCopy starts an instance again, also after an interrupt or a failure, which it adds to its result.
+func startAfterCopy(ctx context.Context, a *cli.App, c *client.Client, i *api.Instance, failure error) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), persistTimeout)
+	defer cancel()
+	if now, _, err := c.Instance(ctx, i.Name); err == nil && instanceops.IsActive(now.StatusCode) { // as after a failed stop
+		return failure
+	}
+	err := instanceops.SetState(ctx, a, c, i.Name, api.InstanceStatePut{Action: "start"})
+	if err != nil {
+		a.Warnf("%s may still be stopped; to start it: %s", i.Name, startCommandOf(i))
+	}
+	return errors.Join(failure, err)
+}
+
+func startCommandOf(i *api.Instance) string {
+	return "incus start " + i.Name + api.ProjectFlag(i.Project)
 }
 
 func checkPersistable(i *api.Instance, paths []string) error {
@@ -98,18 +140,18 @@ func checkPersistable(i *api.Instance, paths []string) error {
 			return api.Errorf(api.BadRequest, "Invalid path %q", name).WithHint("use an absolute path on the root disk, such as /var/lib/app")
 		}
 		if disk := diskAt(i, name); disk != "" {
-			return api.Errorf(api.BadRequest, "%q is already on the disk %q", name, disk).WithHint("see incus config device show %s", i.Name)
+			err := api.Errorf(api.BadRequest, "%q is already on the disk %q", name, disk)
+			if !instanceops.IsActive(i.StatusCode) {
+				return err.WithHint("the instance is stopped; a start completes an interrupted copy: %s", startCommandOf(i))
+			}
+			return err.WithHint("see incus config device show %s", i.Name)
 		}
 	}
 	return nil
 }
 
 // checkLinks refuses a path that is on another disk by way of a symbolic link. A new volume would hide the files of that disk.
-func checkLinks(root file.Session, i *api.Instance, name string) error {
-	target, err := root.Resolve(name)
-	if err != nil {
-		return err
-	}
+func checkLinks(root file.Session, i *api.Instance, name, target string) error {
 	for _, disk := range slices.Sorted(maps.Keys(i.ExpandedDevices)) {
 		device := i.ExpandedDevices[disk]
 		if device["type"] != "disk" {
@@ -153,14 +195,24 @@ func splitByType(ctx context.Context, c *client.Client, i *api.Instance, paths [
 		return nil, nil, err
 	}
 	defer root.Close()
-	for _, name := range slices.Sorted(slices.Values(paths)) {
+	names := map[string]string{} // by the path without symbolic links
+	for _, name := range paths {
 		name = path.Clean(name)
-		if err := checkLinks(root, i, name); err != nil {
+		target, err := root.Resolve(name)
+		if err != nil {
+			return nil, nil, err
+		}
+		names[target] = cmp.Or(names[target], name)
+	}
+	targets := slices.Sorted(maps.Keys(names))
+	for n, target := range targets {
+		name := names[target]
+		if err := checkLinks(root, i, name, target); err != nil {
 			return nil, nil, err
 		}
 		info, err := root.Stat(name)
 		switch {
-		case slices.ContainsFunc(slices.Concat(dirs, files), func(other string) bool { return isWithin(name, other) }):
+		case slices.ContainsFunc(targets[:n], func(other string) bool { return isWithin(target, other) }):
 		case slices.Contains(api.ParseList(i.Config[api.ApplicationVolumesKey]), name): // it need not exist yet
 			dirs = append(dirs, name)
 		case err != nil:

@@ -3,12 +3,15 @@ package instance
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"path"
 	"regexp"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/spf13/cobra"
 
 	"incusd/api"
 	"incusd/client"
@@ -24,22 +27,36 @@ type newVolumes struct {
 	instance *api.Instance
 	// pool is that of the root disk, and existing has its volumes on all members.
 	pool     string
-	existing map[string]api.StorageVolume
-	created  []instanceops.Volume
-	disks    []api.ConfigMap
+	existing map[string][]api.StorageVolume
+	// size is the value of --volume-size.
+	size    string
+	created []createdVolume
+	disks   []api.ConfigMap
+}
+
+// A createdVolume has the size "" if it has got the default of its pool.
+type createdVolume struct{ pool, name, size string }
+
+func addVolumeSizeFlag(cmd *cobra.Command, size *string) {
+	cmd.Flags().StringVar(size, "volume-size", "", "Limit each new volume to `SIZE`, such as 20GiB")
+}
+
+// memberOf returns a client that targets the member of an instance.
+func memberOf(c *client.Client, i *api.Instance) *client.Client {
+	if i.Location == "none" {
+		return c
+	}
+	return c.WithTarget(i.Location)
 }
 
 // addVolumes calls prepare, and then attaches all its disks in one change. After a failure, it deletes the volumes that it has
 // created. The server refuses that if the change has taken effect after all.
-func addVolumes(ctx context.Context, a *cli.App, c *client.Client, name string, prepare func(*newVolumes) error) error {
+func addVolumes(ctx context.Context, a *cli.App, c *client.Client, name, size string, prepare func(*newVolumes) error) error {
 	i, _, err := c.Instance(ctx, name)
 	if err != nil {
 		return err
 	}
-	v := &newVolumes{member: c, instance: i, pool: rootPool(i.ExpandedDevices)}
-	if i.Location != "none" {
-		v.member = c.WithTarget(i.Location)
-	}
+	v := &newVolumes{member: memberOf(c, i), instance: i, pool: rootDisk(i.ExpandedDevices)["pool"], size: size}
 	if v.existing, err = volumesByName(ctx, c, v.pool); err != nil {
 		return err
 	}
@@ -49,10 +66,15 @@ func addVolumes(ctx context.Context, a *cli.App, c *client.Client, name string, 
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
 	for _, volume := range v.created {
-		if err == nil {
-			a.Infof("Storage volume %s created", volume.Name)
-		} else if left := v.member.DeleteStorageVolume(ctx, volume.Pool, volume.Name); left != nil {
-			a.Warnf("the new volume %q could not be deleted: %v", volume.Name, left)
+		switch {
+		case err != nil:
+			if left := v.member.DeleteStorageVolume(ctx, volume.pool, volume.name); left != nil {
+				a.Warnf("the new volume %q could not be deleted: %v", volume.name, left)
+			}
+		case volume.size != "":
+			a.Infof("Storage volume %s created with size=%s", volume.name, volume.size)
+		default:
+			a.Infof("Storage volume %s created", volume.name)
 		}
 	}
 	return err
@@ -68,7 +90,7 @@ func (v *newVolumes) attach(ctx context.Context, a *cli.App, c *client.Client) e
 	if err != nil {
 		return err
 	}
-	if instanceops.IsActive(i.StatusCode) { // only a start fills an empty volume
+	if instanceops.IsActive(i.StatusCode) { // the volume would stay empty
 		return api.Errorf(api.Conflict, "Instance %q was started meanwhile", i.Name).WithHint("try again")
 	}
 	if i.Devices == nil {
@@ -77,22 +99,44 @@ func (v *newVolumes) attach(ctx context.Context, a *cli.App, c *client.Client) e
 	for _, disk := range v.disks {
 		addDevice(i.Devices, i.ExpandedDevices, path.Base(disk["source"]), disk)
 	}
+	ctx, cancel := cleanupContext(ctx) // a change that is still in progress would make the instance too busy to start or delete
+	defer cancel()
 	return instanceops.Put(ctx, a, c, i.Name, i.InstancePut, etag)
 }
 
 func (v *newVolumes) create(ctx context.Context, pool, name, description string) error {
-	volume := instanceops.Volume{Pool: pool, Name: name}
-	if slices.Contains(v.created, volume) {
+	if slices.ContainsFunc(v.created, func(c createdVolume) bool { return c.pool == pool && c.name == name }) {
 		return nil
 	}
 	post := api.StorageVolumesPost{Name: name, Type: api.VolumeCustom}
 	post.Description = description
-	if err := v.member.CreateStorageVolume(ctx, pool, post); err != nil {
+	if v.size != "" {
+		post.Config = api.ConfigMap{"size": v.size}
+	}
+	err := v.member.CreateStorageVolume(ctx, pool, post)
+	if errors.Is(err, api.ProjectLimit) && v.size == "" { // under a disk limit, every volume needs a size
+		post.Config = api.ConfigMap{"size": v.defaultSize(description)}
+		err = v.member.CreateStorageVolume(ctx, pool, post)
+	}
+	if errors.Is(err, api.ProjectLimit) {
+		return api.Errorf(api.ProjectLimit, "Cannot create the volume %q with size=%s: %v", name, post.Config["size"], err).
+			WithHint("choose a smaller --volume-size; incus project info %s shows what is used", v.instance.Project)
+	}
+	if err != nil {
 		return fmt.Errorf("create the volume %q: %w", name, err)
 	}
-	v.created = append(v.created, volume)
-	v.existing[name] = api.StorageVolume{}
+	v.created = append(v.created, createdVolume{pool, name, post.Config["size"]})
+	v.existing[name] = nil
 	return nil
+}
+
+// defaultSize returns the size of the root disk, which suffices for any of its directories. Single files get at most 1GiB.
+func (v *newVolumes) defaultSize(description string) string {
+	size := cmp.Or(rootDisk(v.instance.ExpandedDevices)["size"], "10GiB")
+	if bytes, _ := api.ParseSize(size); description == filesDescription && bytes > 1<<30 {
+		return "1GiB"
+	}
+	return size
 }
 
 // addDisk creates the volume of a disk.
@@ -112,9 +156,13 @@ const filesDescription = "Configuration files and secrets"
 // openFiles opens the volume for single files. Unless the instance has one, it creates one: a volume that a deleted instance has
 // left may have the only copy of a secret.
 func (v *newVolumes) openFiles(ctx context.Context) (name string, files file.Session, err error) {
+	isOwn := func(volume api.StorageVolume) bool {
+		isLocal := v.instance.Location == "none" || volume.Location == v.instance.Location
+		return isLocal && volume.Description == filesDescription && len(volume.UsedBy) == 1
+	}
 	for _, disk := range v.instance.Devices {
 		attached, _, _ := strings.Cut(disk["source"], "/")
-		if volume := v.existing[attached]; disk["pool"] == v.pool && volume.Description == filesDescription && len(volume.UsedBy) == 1 {
+		if disk["pool"] == v.pool && slices.ContainsFunc(v.existing[attached], isOwn) {
 			name = attached
 		}
 	}
@@ -153,8 +201,8 @@ func (v *newVolumes) disk(source, mountPoint string) api.ConfigMap {
 	return api.ConfigMap{"type": "disk", "pool": v.pool, "source": source, "path": mountPoint}
 }
 
-// volumesByName returns the custom volumes of a pool on all members.
-func volumesByName(ctx context.Context, c *client.Client, pool string) (map[string]api.StorageVolume, error) {
+// volumesByName returns the custom volumes of a pool on all members. A name is unique only on one member.
+func volumesByName(ctx context.Context, c *client.Client, pool string) (map[string][]api.StorageVolume, error) {
 	if pool == "" {
 		return nil, api.Errorf(api.BadRequest, "The instance has no root disk, whose pool its volumes could use").WithHint("add --storage POOL")
 	}
@@ -162,20 +210,11 @@ func volumesByName(ctx context.Context, c *client.Client, pool string) (map[stri
 	if err != nil {
 		return nil, fmt.Errorf("list the volumes of the pool %q: %w", pool, err)
 	}
-	byName := map[string]api.StorageVolume{}
+	byName := map[string][]api.StorageVolume{}
 	for _, volume := range volumes {
-		byName[volume.Name] = volume
+		byName[volume.Name] = append(byName[volume.Name], volume)
 	}
 	return byName, nil
-}
-
-func rootPool(devices map[string]api.ConfigMap) string {
-	for _, device := range devices {
-		if device["type"] == "disk" && device["path"] == "/" {
-			return device["pool"]
-		}
-	}
-	return ""
 }
 
 // addDevice adds a device to an instance's own and its expanded devices, under a name like base that replaces no other.
