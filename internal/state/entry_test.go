@@ -250,7 +250,7 @@ func samples() []sample {
 		{KindBackupRecord, 1, BackupRecord{BackupRepositoryRef: BackupRepositoryRef{"offsite", "r1"}, Subject: "i1", Member: "id1", Attempt: BackupOutcome{Snapshot: "s1", Time: start, Bytes: 1, IsPublic: true, Defect: "missing"}, Volumes: []string{"v1"}, Scheduled: true}},
 		{KindBackupCorrect, 1, BackupCorrect{BackupRepositoryRef{"offsite", "r1"}, []BackupCorrection{{Subject: "i1", Expect: "s2", Latest: BackupOutcome{Snapshot: "s1", Time: start, Bytes: 1, IsPublic: true, Defect: "missing"}}}}},
 		{KindBackupTag, 1, BackupTag{Project: "red", Tag: "t1"}},
-		{KindLineageAdd, 1, LineageAdd{Subject: "i2", Origin: "i1", BackupTime: start}},
+		{KindLineageAdd, 1, LineageAdd{Subject: "i2", Origin: "i1", BackupTime: start, Diverged: true}},
 		{KindLossDismiss, 1, LossDismiss{ID: "i1"}},
 		{KindDataClaim, 1, DataClaim{ID: "i1", MemberID: "id1", Root: "r2"}},
 		{KindDataRefill, 1, DataRefill{ID: "i1", Generation: 2, Root: "r2", Empty: true}},

@@ -78,6 +78,8 @@ type LineageAdd struct {
 	Origin  string `json:"origin"`
 	// BackupTime is the date of that backup. It stands for the time of the restore if the proposer's clock is behind it.
 	BackupTime time.Time `json:"backup_time,omitzero"`
+	// Diverged says that Origin has lived on in another project. Only its backups until BackupTime then count for Subject.
+	Diverged bool `json:"diverged,omitempty"`
 }
 
 func applyLineageAdd(tx *transaction, b *LineageAdd) (any, error) {
@@ -96,11 +98,14 @@ func applyLineageAdd(tx *transaction, b *LineageAdd) (any, error) {
 	origins := []string{b.Origin}
 	restoredAt := map[string]time.Time{}
 	maps.Copy(restoredAt, view.RestoredAt(p.ID))
-	if l, ok := view.Loss(b.Origin); ok && l.Project == p.Project {
+	if l, ok := view.LossFor(p.Project, b.Origin); ok && l.Project == p.Project {
 		origins = collect.Union(origins, l.ids()...)
 		maps.Copy(restoredAt, l.RestoredAt)
 	}
 	restoredAt[b.Origin] = slices.MaxFunc([]time.Time{tx.now, b.BackupTime}, time.Time.Compare)
+	if b.Diverged {
+		restoredAt[b.Origin] = b.BackupTime
+	}
 	origins = collect.Union(origins, view.Origins(p.ID)...)
 	origins = slices.Clip(origins[:min(len(origins), maxOrigins)])
 	maps.DeleteFunc(restoredAt, func(id string, _ time.Time) bool { return !slices.Contains(origins, id) })
@@ -119,8 +124,10 @@ func (tx *transaction) followLineage(id string, p SnapshotParent) {
 		lineageTable.drop(tx, l)
 	case p.Ready:
 		for _, origin := range l.Origins {
-			if loss, isLost := tx.view().Loss(origin); !isLost || loss.Project == p.Project {
+			if loss, isLost := tx.view().LossFor(p.Project, origin); !isLost {
 				tx.settleLoss(origin)
+			} else if loss.Project == p.Project {
+				tx.settleLoss(loss.ID)
 			}
 		}
 	}

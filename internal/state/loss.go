@@ -83,7 +83,22 @@ func (v *View) Losses() []*Loss { return lossTable.list(v.txn, primary) }
 
 // Loss returns the unsettled loss of the subject that has an ID, or was restored from it.
 func (v *View) Loss(id string) (*Loss, bool) {
-	return collect.Find(lossTable.list(v.txn, "subject", id), func(l *Loss) bool { return !l.Settled })
+	if l, ok := v.findLoss(id, func(l *Loss) bool { return l.ID == id }); ok {
+		return l, true
+	}
+	return v.findLoss(id, func(*Loss) bool { return true })
+}
+
+// LossFor is Loss, but prefers the loss in a project. Several projects may have restored the same subject.
+func (v *View) LossFor(project, id string) (*Loss, bool) {
+	if l, ok := v.findLoss(id, func(l *Loss) bool { return l.Project == project }); ok {
+		return l, true
+	}
+	return v.Loss(id)
+}
+
+func (v *View) findLoss(id string, matches func(*Loss) bool) (*Loss, bool) {
+	return collect.Find(lossTable.list(v.txn, "subject", id), func(l *Loss) bool { return !l.Settled && matches(l) })
 }
 
 // recordLosses records the complete instances and custom volumes of a member, whose rows the caller then drops. It returns the value
@@ -166,8 +181,9 @@ func (tx *transaction) settleLoss(id string) {
 	if len(known) == 0 {
 		tx.addLoss(&Loss{ID: id, Settled: true})
 	}
+	own, _ := tx.view().Loss(id)
 	for _, l := range known {
-		if !l.Settled {
+		if !l.Settled && l.Project == own.Project {
 			lossTable.put(tx, &Loss{Seq: l.Seq, ID: l.ID, Origins: l.Origins, Settled: true})
 		}
 	}

@@ -199,5 +199,33 @@ func TestInheritedBackupFollowsAnInstanceIntoAnotherProject(t *testing.T) {
 		c.cutOwnersPower()
 		c.removeOwner()
 		requireListed("blue", 2)
+		requireListed("green", 1)
+		by := c.api.WithProject("blue").WithTarget("m1")
+		c.must(c.await(by)(by.RestoreOffsiteBackup(c.Context(), "offsite", b.ID, api.OffsiteRestorePost{})))
+		requireListed("green", 1) // its instance is still lost
 	})
+}
+
+func TestRestoreInheritsNoBackupThatAnotherProjectHasMade(t *testing.T) {
+	for _, fate := range []string{"exists", "deleted"} {
+		t.Run(fate, func(t *testing.T) {
+			fixture.Virtual(t, func(t *testing.T) {
+				c := newCluster(t, 1)
+				c.must(c.first.Do(c.Context(), "POST", "/1.0/projects", api.ProjectsPost{Name: "blue"}, nil))
+				c.detach()
+				own, admin := c.backUp("web"), c.api
+				c.moveWeb("project", "blue")
+				c.api = admin.WithProject("blue")
+				c.backUp("web")
+				if fate == "deleted" {
+					c.must(c.first.Run(c.Context(), "DELETE", "/1.0/instances/web?project=blue", nil))
+				}
+				c.api = admin
+				c.must(c.restore(own, api.OffsiteRestorePost{}))
+				if got := c.backups(admin, "web"); len(got) != 1 || got[0].ID != own.ID {
+					t.Errorf("the restored instance has the backups %+v", got)
+				}
+			})
+		})
+	}
 }

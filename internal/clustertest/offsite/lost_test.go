@@ -119,3 +119,45 @@ func TestVerificationNoticesABackupThatVanishedWithItsMember(t *testing.T) {
 		requireReason(t, c.act(api.RepositoryVerify), api.Conflict, `lost volume "data"`, "is missing")
 	})
 }
+
+func TestRestoredInstanceMountsItsVolumeAfterItsProfileHasChanged(t *testing.T) {
+	disk := func(source string) map[string]api.ConfigMap {
+		return map[string]api.ConfigMap{"d": {"type": "disk", "pool": "local", "source": source, "path": "/d"}}
+	}
+	for name, test := range map[string]struct {
+		change     map[string]any
+		plan, want string // without a plan, the instance is restored by name
+	}{
+		"beside a namesake":    {map[string]any{"profiles": []string{"b"}}, "", "a"},
+		"another profile":      {map[string]any{"profiles": []string{"b"}}, "a>m1 b>m1 data>m1 web>m1", "b"},
+		"without that profile": {map[string]any{"profiles": []string{}, "devices": disk("a")}, "a>m1 b>m1 data>m1 web>m1", "a"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			fixture.Virtual(t, func(t *testing.T) {
+				c := newCluster(t, 3)
+				for _, name := range []string{"a", "b"} {
+					c.must(c.first.Do(c.Context(), "POST", fixture.CustomVolumes+"?target=m3", map[string]any{"name": name}, nil))
+					c.must(c.first.Do(c.Context(), "POST", "/1.0/profiles", map[string]any{"name": name, "devices": disk(name)}, nil))
+				}
+				c.must(c.first.Run(c.Context(), "PATCH", "/1.0/instances/web", map[string]any{"profiles": []string{"a"}}))
+				backup := c.backUp("web")
+				c.must(c.first.Run(c.Context(), "PATCH", "/1.0/instances/web", test.change))
+				c.backUp("b")
+				c.cutOwnersPower()
+				c.removeOwner()
+				c.api = c.api.WithTarget("m1")
+				if test.plan != "" {
+					c.execute(c.requireMissing(c.api, test.plan))
+				} else {
+					c.must(c.first.Do(c.Context(), "POST", fixture.CustomVolumes+"?target=m1", map[string]any{"name": "b"}, nil))
+					c.must(c.restore(backup, api.OffsiteRestorePost{}))
+				}
+				var restored api.Instance
+				c.must(c.first.Do(c.Context(), "GET", "/1.0/instances/web", nil, &restored))
+				if got := restored.ExpandedDevices["d"]; got["source"] != test.want {
+					t.Errorf("the disk is %v", got)
+				}
+			})
+		})
+	}
+}

@@ -93,7 +93,7 @@ func isOfSubjectIn(view *state.View, project string, b *Backup) bool {
 	if p, exists := view.FindByOrigin(project, b.SubjectID); exists {
 		return !isAfterRestore(b, b.SubjectID, view.RestoredAt(p.ID))
 	}
-	l, isLost := view.Loss(b.SubjectID)
+	l, isLost := view.LossFor(project, b.SubjectID)
 	return isLost && l.Project == project && !isAfterRestore(b, b.SubjectID, l.RestoredAt)
 }
 

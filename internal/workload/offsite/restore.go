@@ -211,6 +211,7 @@ func (r *restore) recordOrigin(ctx context.Context, subject, origin string) erro
 		return nil
 	}
 	body := state.LineageAdd{Subject: subject, Origin: origin, BackupTime: r.backup.CreatedAt}
+	body.Diverged = r.hasDiverged(ctx, r.cfg.Store.Local().View, origin)
 	if err := r.cfg.ProposeWithin(ctx, storeTimeout, state.KindLineageAdd, body, nil); err != nil {
 		return err
 	}

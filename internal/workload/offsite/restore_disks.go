@@ -172,7 +172,7 @@ func (r *instanceRestore) addNewVolume(ctx context.Context, view *raftstore.View
 	at = r.avoidNamesakes(ctx, view.View, from, at, r.planned)
 	r.planned = append(r.planned, at)
 	// A missing volume stays after a failure: once restored, its deletion would count as deliberate.
-	_, isLost := view.Loss(from.ID)
+	_, isLost := view.LossFor(r.caller.Project, from.ID)
 	stays := !r.post.Copy && (isLost || isAfterState(view.View, r.backup))
 	volume := new(mountedVolume)
 	create, err := r.planNewVolume(ctx, view, from, at, nil, func(id string) {
@@ -229,10 +229,12 @@ func (r *instanceRestore) wasMounted(view *state.View, named *state.Entity, id s
 }
 
 // bind returns the archive with the names that the volumes have in a view. It leaves out the devices whose volumes have no data yet,
-// so that the rest can be validated first.
+// so that the rest can be validated first. A disk that the profiles no longer provide with its volume becomes the instance's own.
 func (r *instanceRestore) bind(view *state.View) adapt.Archive {
 	a := r.archive
 	a.Instance.Devices, a.Devices = maps.Clone(a.Instance.Devices), maps.Clone(a.Devices)
+	draft := state.Instance{Project: r.caller.Project, Profiles: a.Instance.Profiles, Devices: state.RowDevices(a.Instance.Devices)}
+	_, current := view.Expand(&draft)
 	for name, volume := range r.disks {
 		device := r.index.Instance.ExpandedDevices[name]
 		source, subdirectory := state.SplitVolume(device["source"])
@@ -240,11 +242,15 @@ func (r *instanceRestore) bind(view *state.View) adapt.Archive {
 		case !ok:
 			a.Instance.Devices[name] = api.ConfigMap{"type": "none"}
 			delete(a.Devices, name)
-		case row.Pool != device["pool"] || row.Name != source:
+		case row.Pool != device["pool"] || row.Name != source || !haveSameSource(device, current[name]):
 			a.Instance.Devices[name] = collect.Merge(device, map[string]string{"pool": row.Pool, "source": path.Join(row.Name, subdirectory)})
 		}
 	}
 	return a
+}
+
+func haveSameSource(a, b map[string]string) bool {
+	return a["pool"] == b["pool"] && a["source"] == b["source"]
 }
 
 // checkBound fails unless the volumes of the disks are on this member, with the names that they had in the view bound.

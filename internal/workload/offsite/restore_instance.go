@@ -139,7 +139,7 @@ func (r *instanceRestore) root(bound *state.View) storage.Creator {
 // create plans a new instance. It is started if it ran, has all its disks, and is no copy.
 func (r *instanceRestore) create(ctx context.Context, view *raftstore.View) (step, error) {
 	ran := r.index.Running
-	if loss, ok := view.Loss(r.backup.SubjectID); ok && loss.Instance != nil {
+	if loss, ok := view.LossFor(r.caller.Project, r.backup.SubjectID); ok && loss.Instance != nil {
 		ran = loss.Instance.Running
 	}
 	draft := func(ctx context.Context, view *raftstore.View) (*instances.Import, error) {
@@ -182,7 +182,7 @@ func (r *instanceRestore) keptNetworks(view *state.View) []string {
 		return nil
 	}
 	networks := view.ForeignNetworks(project, state.RowDevices(r.index.Instance.ExpandedDevices))
-	if _, isLost := view.Loss(r.backup.SubjectID); isLost || !r.caller.Restricted {
+	if _, isLost := view.LossFor(r.caller.Project, r.backup.SubjectID); isLost || !r.caller.Restricted {
 		return networks
 	}
 	return collect.Filter(networks, func(name string) bool { return len(view.ForeignAttachments(project)[name]) > 0 })

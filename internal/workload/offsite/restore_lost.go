@@ -15,7 +15,7 @@ import (
 
 // lastPool returns the pool in which a subject of the backup was lost, or else the one that it has in the backup.
 func (r *restore) lastPool(ctx context.Context, view *state.View, id, inBackup string) string {
-	loss, isLost := view.Loss(id)
+	loss, isLost := view.LossFor(r.caller.Project, id)
 	if !isLost || r.post.Pool != "" || loss.Pool == inBackup || r.caller.permit(view, loss.Project) != nil {
 		return inBackup
 	}
@@ -28,7 +28,7 @@ func (r *restore) lastPool(ctx context.Context, view *state.View, id, inBackup s
 
 // followLoss gives a new instance the pool and the profiles with which the instance of the backup was lost, if it was.
 func (r *instanceRestore) followLoss(ctx context.Context, view *state.View) {
-	loss, isLost := view.Loss(r.backup.SubjectID)
+	loss, isLost := view.LossFor(r.caller.Project, r.backup.SubjectID)
 	if !isLost || loss.Instance == nil || loss.Project != r.caller.Project {
 		return
 	}
@@ -40,17 +40,19 @@ func (r *instanceRestore) followLoss(ctx context.Context, view *state.View) {
 	r.maskLaterDisks(ctx, view, loss)
 }
 
-// maskLaterDisks masks the writable disks that the profiles have added since the backup, unless they name a volume that the lost
-// instance had. A copy gets none of them.
+// maskLaterDisks masks the writable disks that the profiles have added or changed since the backup, unless they name a volume that
+// the lost instance had. A copy gets none of them.
 func (r *instanceRestore) maskLaterDisks(ctx context.Context, view *state.View, loss *state.Loss) {
 	_, devices := view.Expand(&state.Instance{Project: loss.Project, Profiles: loss.Instance.Profiles})
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
 		device := devices[name]
 		readOnly, _ := api.ParseBool(device["readonly"])
 		isOverridden := r.index.Instance.Devices[name] != nil || r.archive.Devices[name] != nil
-		if !state.IsVolumeDevice(device) || readOnly || isOverridden || state.IsVolumeDevice(r.index.Instance.ExpandedDevices[name]) {
+		isPlanned := r.disks[name] != nil || haveSameSource(device, r.index.Instance.ExpandedDevices[name])
+		if !state.IsVolumeDevice(device) || readOnly || isOverridden || isPlanned {
 			continue
 		}
+		delete(r.archive.Instance.Devices, name) // the mask for the volume that this disk had in the backup
 		source, _ := state.SplitVolume(device["source"])
 		named, exists := r.localVolume(view, entities.VolumeAt{Pool: device["pool"], Project: loss.Project, Name: source})
 		wasAttached := exists && slices.ContainsFunc(loss.Instance.Volumes, func(id string) bool {

@@ -100,7 +100,7 @@ func (r *restore) avoidNamesakes(
 	ctx context.Context, view *state.View, from *indexVolume, wanted entities.VolumeAt, planned []entities.VolumeAt,
 ) entities.VolumeAt {
 	suffix := "restored"
-	if loss, ok := view.Loss(from.ID); ok && loss.MemberName != view.MemberName(r.cfg.Store.ID()) {
+	if loss, ok := view.LossFor(r.caller.Project, from.ID); ok && loss.MemberName != view.MemberName(r.cfg.Store.ID()) {
 		suffix = loss.MemberName
 	}
 	at := wanted

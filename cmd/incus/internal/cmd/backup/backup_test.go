@@ -220,6 +220,9 @@ func TestTargetNeverMeansTheVolumeOfAnotherMember(t *testing.T) {
 				s.Handle("POST "+backups+"/"+id+"/restore", http.NotFound) // only the request matters
 			}
 			s.Run("", strings.Fields("backup restore --volume local/data "+test.args)...)
+			if strings.Contains(s.Stderr.String(), "does not choose") != strings.Contains(test.args, "--as") {
+				t.Errorf("only the copy needs a warning: %s", &s.Stderr)
+			}
 			var post api.OffsiteRestorePost
 			last := s.Requests()[len(s.Requests())-1]
 			err := json.Unmarshal([]byte(last.Body), &post)

@@ -112,6 +112,9 @@ func (f *restoreFlags) restoreNamed(ctx context.Context, a *cli.App, c *client.C
 	if id == "" && !latest.backup.Foreign && !isSame {
 		a.Warnf("the later %s is of another %s; to restore that one, add its ID", describeBackup(a, latest.backup), describe("", wanted))
 	}
+	if id == "" && isSame && f.isVolume && f.target != "" && (existing == nil || existing.Location != f.target) {
+		warnOfNamesake(a, history, from, existing)
+	}
 	post := from.request(cmp.Or(f.as, wanted.Name))
 	post.Copy, post.DiskOnly, post.Pool, post.Config, post.Devices = f.as != "", f.diskOnly, f.pool, config, devices
 	if existing != nil && !post.Copy && !isOwn(*existing, from.subject) {
@@ -236,4 +239,15 @@ func parseDevices(overrides []string) (map[string]api.ConfigMap, error) {
 		devices[name][key] = value
 	}
 	return devices, nil
+}
+
+// warnOfNamesake names the latest backup of another volume of the same name, which the user may have meant with --target.
+func warnOfNamesake(a *cli.App, history []version, from version, existing *api.BackupStatus) {
+	others := filter(history, func(v version) bool {
+		return v.subject.SubjectID != from.subject.SubjectID && (existing == nil || !isOwn(*existing, v.subject))
+	})
+	if len(others) > 0 {
+		a.Warnf("--target does not choose among the volumes of this name; the %s is of another one; to restore that one, add its ID",
+			describeBackup(a, others[len(others)-1].backup))
+	}
 }
