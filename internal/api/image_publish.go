@@ -34,7 +34,7 @@ func (s *Server) imagePublish(c *call, view *raftstore.View, project string, pos
 	wanted.Project, wanted.Filename = view.Owner(project, state.ProjectFeatureImages), post.Filename
 	p := images.Publication{Wanted: wanted, ExpiresAt: post.ExpiresAt, Compression: post.Compression, Split: post.Format == formatSplit}
 	about := map[string][]string{"instances": {i.URL()}}
-	return begun(s.cfg.Operations.RunIn(project, "Publishing instance", about, true, func(ctx context.Context, op *operations.Op) error {
+	return c.begunByCaller(s.cfg.Operations.RunIn(project, "Publishing instance", about, true, func(ctx context.Context, op *operations.Op) error {
 		show := func(text string) { op.SetMetadata(map[string]any{"create_image_from_container_pack_progress": text}) }
 		fingerprint, err := s.cfg.Instances.Publish(ctx, i.ID, snap, p, c.caller.requestor(), show)
 		if fingerprint != "" {

@@ -73,7 +73,7 @@ func (s *Server) imageFrom(c *call, view *raftstore.View, project string, body i
 
 // imageDownload begins to get an image from another server.
 func (s *Server) imageDownload(c *call, project string, from images.Source, wanted images.Wanted) (reply, error) {
-	return begun(s.cfg.Operations.RunIn(project, "Downloading image", nil, true, func(ctx context.Context, op *operations.Op) error {
+	return c.begunByCaller(s.cfg.Operations.RunIn(project, "Downloading image", nil, true, func(ctx context.Context, op *operations.Op) error {
 		row, err := s.cfg.Images.Download(ctx, from, wanted, c.caller.requestor(), func(text string) { op.SetMetadata(map[string]any{"download_progress": text}) })
 		if err == nil {
 			op.SetMetadata(map[string]any{"fingerprint": row.Fingerprint, "size": strconv.FormatInt(row.Size, 10)})
@@ -91,7 +91,7 @@ func (s *Server) imageRefresh(c *call, _ *raftstore.View, project string) (reply
 	if err != nil {
 		return reply{}, err
 	}
-	return begun(s.cfg.Operations.RunIn(project, "Refreshing image", nil, true, func(ctx context.Context, op *operations.Op) error {
+	return c.begunByCaller(s.cfg.Operations.RunIn(project, "Refreshing image", nil, true, func(ctx context.Context, op *operations.Op) error {
 		show := func(text string) { op.SetMetadata(map[string]any{"download_progress": text}) }
 		refreshed, err := s.cfg.Images.Refresh(ctx, project, row.Fingerprint, c.caller.requestor(), show)
 		if err == nil {

@@ -116,6 +116,9 @@ func TestTeamIsCreatedCompletelyOrNotAtAll(t *testing.T) {
 		"(?s)no disk limit.*isolated bridge.*limits.memory=128MiB")
 	h.sh("incus create --empty web --project shop", "")
 
+	h.sh("ip address add 203.0.113.2/24 dev eth0", "")
+	h.await("incus cluster doctor 2>&1 || true", "lan_exposed.*203.0.113.2")
+
 	// The doctor reports a project that has lost its access.
 	h.sh(`incus project create-team blog --image none --quiet 2>/dev/null`, `^eyJ\S+$`)
 	h.sh("incus project unset shop restricted.networks.access; incus project set blog restricted.networks.access=blognet,shopnet", "")

@@ -41,11 +41,6 @@ type Publication struct {
 // until the image is committed. On failure, nothing remains of the image. With api.Conflict, the fingerprint is that of
 // the identical existing image.
 func (s *Service) Publish(ctx context.Context, folder string, m api.ImageMetadata, p Publication, by *api.EventRequestor, progress func(string)) (fingerprint string, err error) {
-	release, err := s.admit(ctx, p.Project, progress)
-	if err != nil {
-		return "", err
-	}
-	defer release()
 	view, err := s.cfg.Store.Read(ctx)
 	if err != nil {
 		return "", err

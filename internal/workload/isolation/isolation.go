@@ -85,9 +85,10 @@ func (r *reconciler) removeChain(ctx context.Context, chain network.Chain) error
 	return err
 }
 
-// report proposes this host's addresses if they have changed.
+// report proposes this host's addresses if they have changed. On a standalone server, only the doctor needs them.
 func (r *reconciler) report(ctx context.Context, view *state.View) error {
-	if !view.Cluster().Enabled || !view.Has(state.FeatureIsolation) {
+	isolates := len(isolatedBridges(view)) > 0
+	if !view.Cluster().Enabled && !isolates || !view.Has(state.FeatureIsolation) {
 		return nil
 	}
 	addresses, err := r.Addresses()
@@ -95,7 +96,6 @@ func (r *reconciler) report(ctx context.Context, view *state.View) error {
 		return err
 	}
 	body := state.HostAddresses{MemberID: r.Env.Store.ID()}
-	isolates := len(isolatedBridges(view)) > 0
 	known := view.HostAddresses(body.MemberID)
 	for _, a := range addresses {
 		// A known address stays, because the local view may be too old to show an isolated network.

@@ -209,6 +209,9 @@ func (r *RootFS) add(head *tar.Header, content io.Reader) error {
 		return nil // as in containerd: the mode of a build directory, such as 0700, would lock out all users but root
 	}
 	if strings.HasPrefix(path.Base(name), whiteout) {
+		if parent != path.Dir(name) {
+			return nil // as on overlayfs, a whiteout below a symbolic link hides nothing at the link's target
+		}
 		return entryError(head.Name, r.applyWhiteout(head.Name))
 	}
 	if err := r.createParents(parent); err != nil {
