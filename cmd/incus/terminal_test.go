@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -15,6 +16,7 @@ import (
 
 	"incusd/api"
 	"incusd/client/clienttest"
+	"incusd/cmd/incus/internal/clitest"
 )
 
 // asProgram is the environment variable that makes the test binary run as incus, so that tests can give it a terminal
@@ -144,5 +146,26 @@ func TestProcessForwardsSignalsAndKeepsRunning(t *testing.T) {
 	_ = cmd.Wait() // the exit code is checked below
 	if code := cmd.ProcessState.ExitCode(); code != 143 {
 		t.Errorf("exit code %d", code)
+	}
+}
+
+func TestClusterListFitsThePseudoTerminal(t *testing.T) {
+	s := clitest.Clustered(t)
+	for _, width := range []int{80, 120} {
+		master, slave := openPTY(t)
+		cmd := program(t, s.Server, "cluster", "list")
+		cmd.Stdout = slave
+		if err := resize(master, uint16(width), 24); err != nil {
+			t.Fatal(err)
+		}
+		if err := cmd.Start(); err != nil {
+			t.Fatal(err)
+		}
+		slave.Close()
+		out, _ := io.ReadAll(master) // ends with EIO when the program exits
+		if err := cmd.Wait(); err != nil || !bytes.Contains(out, []byte("| node1 ")) {
+			t.Fatalf("%v:\n%s", err, out)
+		}
+		clitest.WantWidth(t, strings.ReplaceAll(string(out), "\r", ""), width)
 	}
 }

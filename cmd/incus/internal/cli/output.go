@@ -34,6 +34,15 @@ func (a *App) PrintYAML(object any, err error) error {
 	return table.WriteYAML(a.Stdout, object)
 }
 
+// TerminalWidth returns the width of the terminal on stdout. It returns 0 for a pipe, a file, or a terminal without a size.
+func (a *App) TerminalWidth() int {
+	if !a.StdoutIsTerminal {
+		return 0
+	}
+	width, _ := a.TerminalSize()
+	return width
+}
+
 // Warnf prints a warning to stderr, in place of the status line if there is one.
 func (a *App) Warnf(format string, args ...any) {
 	a.statusMu.Lock()

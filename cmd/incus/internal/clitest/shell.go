@@ -60,6 +60,12 @@ func NewShell(t *testing.T) *Shell {
 	return s
 }
 
+// UseTerminal makes stdout and stderr a terminal of that width.
+func (s *Shell) UseTerminal(width int) {
+	s.System.StdoutIsTerminal, s.System.StderrIsTerminal = true, true
+	s.System.TerminalSize = func() (int, int) { return width, 24 }
+}
+
 // Run executes one command line with stdin and returns whether it succeeded.
 func (s *Shell) Run(stdin string, args ...string) bool {
 	s.Stdout.Reset()
@@ -142,4 +148,14 @@ func (s *Shell) CreateClientCert(t *testing.T) {
 func (s *Shell) ConfigFile(name string) string {
 	data, _ := os.ReadFile(filepath.Join(s.Env["INCUS_CONF"], name))
 	return string(data)
+}
+
+// WantWidth checks that no line of an ASCII text is wider than a terminal.
+func WantWidth(t *testing.T, text string, width int) {
+	t.Helper()
+	for line := range strings.SplitSeq(text, "\n") {
+		if len(line) > width {
+			t.Fatalf("a line has %d columns, more than %d:\n%s", len(line), width, text)
+		}
+	}
 }

@@ -26,10 +26,20 @@ type Column[T any] struct {
 type Flags struct {
 	Format, Columns string
 	AllProjects     bool
+	// Optional has the letters of the default columns that a narrow terminal may hide, the least important first.
+	Optional string
+	// Command is the command that has the flags, if any. Register sets it.
+	Command *cobra.Command
+}
+
+// IsDefault reports whether the user has chosen neither a format nor columns. Only then may a list adapt to a terminal.
+func (l Flags) IsDefault() bool {
+	return l.Command == nil || !l.Command.Flags().Changed("format") && !l.Command.Flags().Changed("columns")
 }
 
 // Register adds --format and --columns to cmd. columns is the default selection.
 func (l *Flags) Register(cmd *cobra.Command, columns string) {
+	l.Command = cmd
 	flags := cmd.Flags()
 	flags.StringVarP(&l.Format, "format", "f", table.Table,
 		"Output `FORMAT` ("+strings.Join(table.Kinds(), "|")+"), optionally followed by \",noheader\" or \",header\"")
@@ -51,7 +61,7 @@ func ApplyDefaultFormat(cmd *cobra.Command, format string) error {
 	if _, err := table.Parse(format); err != nil {
 		return api.Errorf(api.ConfigInvalid, "defaults.list_format in config.yml: %v", err).WithHint("correct the file, or use --format")
 	}
-	return flag.Value.Set(format)
+	return cmd.Flags().Set("format", format) // counts as the user's choice in IsDefault
 }
 
 // RegisterAllProjects adds --all-projects to a list that has the project column 'e'.
@@ -106,6 +116,10 @@ func SelectColumns[T any](all []Column[T], letters string) ([]Column[T], error) 
 type Listing[T any] struct {
 	Format  table.Format
 	Columns []Column[T]
+	// Fit adapts the table to the width of the terminal, if stdout is one.
+	Fit bool
+	// Optional is Flags.Optional.
+	Optional string
 }
 
 // New validates the flags and selects the requested columns.
@@ -123,7 +137,7 @@ func NewFunc[T any](flags Flags, columns func(table.Format) []Column[T]) (*Listi
 	if err != nil {
 		return nil, err
 	}
-	return &Listing[T]{format, selected}, nil
+	return &Listing[T]{Format: format, Columns: selected, Fit: flags.IsDefault(), Optional: flags.Optional}, nil
 }
 
 // DropLocation removes the location from the default columns if the server is not clustered.
@@ -163,7 +177,22 @@ func (l *Listing[T]) PrintAs(a *cli.App, items []T, object any) error {
 			rows[i] = append(rows[i], c.Cell(item))
 		}
 	}
-	return table.Write(a.Stdout, l.Format, header, rows, object)
+	format := l.Format
+	if l.Fit {
+		format.Width = a.TerminalWidth()
+		format.Optional = l.optionalIndexes()
+	}
+	return table.Write(a.Stdout, format, header, rows, object)
+}
+
+// optionalIndexes returns the positions of the optional columns among the selected ones.
+func (l *Listing[T]) optionalIndexes() (indexes []int) {
+	for _, letter := range l.Optional {
+		if at := slices.IndexFunc(l.Columns, func(c Column[T]) bool { return c.Key == letter }); at >= 0 {
+			indexes = append(indexes, at)
+		}
+	}
+	return indexes
 }
 
 // Show prints the items that fetch returns. It checks the flags first, so that a mistake in them causes no request.

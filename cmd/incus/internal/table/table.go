@@ -2,7 +2,7 @@
 // the JSON or YAML of the objects themselves.
 //
 // Scripts rely on the layout, so each byte of it is fixed by the files in testdata. A cell may have several lines.
-// Rows are sorted so that node2 comes before node10.
+// Rows are sorted so that node2 comes before node10. Only a table for a terminal adapts its layout; see Format.Width.
 package table
 
 import (
@@ -39,6 +39,10 @@ type Format struct {
 	Raw bool
 	// Unsorted keeps the order of the rows.
 	Unsorted bool
+	// Width is the width of the terminal that a drawn table must fit. With 0, the layout is that of Incus.
+	Width int
+	// Optional has the indexes of the columns that may be hidden to fit Width, the least important first.
+	Optional []int
 	text     string
 }
 
@@ -86,10 +90,18 @@ func Write(w io.Writer, f Format, header []string, rows [][]string, objects any)
 		return WriteYAML(w, objects)
 	case CSV:
 		return writeCSV(w, f, header, rows)
-	default:
-		_, err := io.WriteString(w, renderTable(f, header, rows))
-		return err
 	}
+	for _, row := range rows {
+		for i, cell := range row {
+			row[i] = Printable(cell)
+		}
+	}
+	render := renderTable
+	if f.Kind == Table && f.Width > 0 {
+		render = renderFitted
+	}
+	_, err := io.WriteString(w, render(f, header, rows))
+	return err
 }
 
 // WriteYAML prints one object as YAML, with the usual indentation.
@@ -151,11 +163,6 @@ func Printable(text string) string {
 func renderTable(f Format, header []string, rows [][]string) string {
 	if !f.Header && len(rows) == 0 {
 		return ""
-	}
-	for _, row := range rows {
-		for i, cell := range row {
-			row[i] = Printable(cell)
-		}
 	}
 	s := styles[f.Kind]
 	widths := columnWidths(f, header, rows)

@@ -93,6 +93,7 @@ func listCommand(a *cli.App) *cobra.Command {
 	}
 	s.register(a, cmd)
 	flags.Register(cmd, "intdvsar")
+	flags.Optional = "avs"
 	flags.RegisterAllProjects(cmd)
 	return cmd
 }
@@ -158,6 +159,7 @@ func statusCommand(a *cli.App) *cobra.Command {
 		}),
 	}
 	flags.Register(cmd, "ntrsbm")
+	flags.Optional = "ts"
 	flags.RegisterAllProjects(cmd)
 	return cmd
 }

@@ -84,5 +84,6 @@ func repoListCommand(a *cli.App) *cobra.Command {
 		}),
 	}
 	flags.Register(cmd, "nubcp")
+	flags.Optional = "u"
 	return cmd
 }

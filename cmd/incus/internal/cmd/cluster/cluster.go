@@ -88,6 +88,7 @@ func listCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	flags.Register(cmd, "nurafdsm")
+	flags.Optional = "afdu"
 	cmd.Flags().Bool("all-projects", false, "Ignored: members do not belong to projects")
 	return cmd
 }

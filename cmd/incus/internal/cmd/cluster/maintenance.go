@@ -63,7 +63,7 @@ func (o *maintenanceOptions) command(a *cli.App, actionHelp string) *cobra.Comma
 			}
 			return clusterops.OnMember(a, func(ctx context.Context, c *client.Client, name string, _ []string) error {
 				if o.dryRun {
-					return o.printPlan(ctx, a, c, name)
+					return o.printPlan(cmd, a, c, name)
 				}
 				return o.run(ctx, a, c, name)
 			})(cmd, args)
@@ -104,9 +104,10 @@ func printRemarks(a *cli.App, ended *api.Operation) {
 	}
 }
 
-func (o *maintenanceOptions) printPlan(ctx context.Context, a *cli.App, c *client.Client, name string) error {
-	return listing.Show(a, listing.Flags{Format: o.format, Columns: "enatr"}, planColumns(), func() ([]api.ClusterEvacuationStep, error) {
-		steps, err := c.EvacuationPlan(ctx, name, o.mode)
+func (o *maintenanceOptions) printPlan(cmd *cobra.Command, a *cli.App, c *client.Client, name string) error {
+	flags := listing.Flags{Format: o.format, Columns: "enatr", Command: cmd}
+	return listing.Show(a, flags, planColumns(), func() ([]api.ClusterEvacuationStep, error) {
+		steps, err := c.EvacuationPlan(cmd.Context(), name, o.mode)
 		if errors.Is(err, api.NotFound) {
 			err = api.Errorf(api.NotImplemented, "The server cannot plan an evacuation; nothing was changed").
 				WithHint("upgrade it, or connect to an upgraded member")

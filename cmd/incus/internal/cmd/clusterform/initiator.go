@@ -545,7 +545,7 @@ func (h *initiator) showMembers(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	list, err := listing.NewFunc(listing.Flags{Format: table.Table, Columns: "nurafdsm"}, clusterops.MemberColumns)
+	list, err := listing.NewFunc(listing.Flags{Format: table.Table, Columns: "nurafdsm", Optional: "afdu"}, clusterops.MemberColumns)
 	if err != nil {
 		return err
 	}

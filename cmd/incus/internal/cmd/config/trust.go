@@ -250,6 +250,7 @@ func trustListCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	flags.Register(cmd, "ntdfe")
+	flags.Optional = "d"
 	return cmd
 }
 

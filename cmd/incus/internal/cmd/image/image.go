@@ -130,6 +130,7 @@ func listCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	flags.Register(cmd, "lfpdatsu")
+	flags.Optional = "tpua"
 	flags.RegisterAllProjects(cmd)
 	return cmd
 }

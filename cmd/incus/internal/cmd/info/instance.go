@@ -77,7 +77,8 @@ func writeSnapshots(a *cli.App, snapshots []api.InstanceSnapshot) error {
 		rows = append(rows, []string{s.Name, a.FormatTime(s.CreatedAt), a.FormatTime(s.ExpiresAt), cli.YesNo(s.Stateful)})
 	}
 	fmt.Fprint(a.Stdout, "\nSnapshots:\n")
-	return table.Write(a.Stdout, table.Format{Kind: table.Table, Header: true, Unsorted: true}, []string{"Name", "Taken at", "Expires at", "Stateful"}, rows, nil)
+	format := table.Format{Kind: table.Table, Header: true, Unsorted: true, Width: a.TerminalWidth()}
+	return table.Write(a.Stdout, format, []string{"Name", "Taken at", "Expires at", "Stateful"}, rows, nil)
 }
 
 func writeBackups(a *cli.App, backups []api.InstanceBackup) error {
@@ -90,7 +91,8 @@ func writeBackups(a *cli.App, backups []api.InstanceBackup) error {
 	}
 	fmt.Fprint(a.Stdout, "\nBackups:\n")
 	header := []string{"Name", "Taken at", "Expires at", "Instance Only", "Optimized Storage"}
-	return table.Write(a.Stdout, table.Format{Kind: table.Table, Header: true, Unsorted: true}, header, rows, nil)
+	format := table.Format{Kind: table.Table, Header: true, Unsorted: true, Width: a.TerminalWidth()}
+	return table.Write(a.Stdout, format, header, rows, nil)
 }
 
 // writeState writes the resource usage of an instance. Zero values are unknown and omitted.

@@ -330,6 +330,7 @@ func listCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	flags.Register(cmd, defaultColumns)
+	flags.Optional = "tS6"
 	flags.RegisterAllProjects(cmd)
 	cmd.Flags().BoolVar(&fast, "fast", false, "Show only columns that are fast to retrieve (-c "+fastColumns+")")
 	cmd.Flags().BoolVar(&allRemotes, "all-remotes", false, "List instances on all remotes")
@@ -392,7 +393,7 @@ func listInstances(ctx context.Context, a *cli.App, remotes []string, filter ins
 	for i := range all {
 		objects[i] = all[i].InstanceFull
 	}
-	list := listing.Listing[instance]{Format: format, Columns: columns}
+	list := listing.Listing[instance]{Format: format, Columns: columns, Fit: isDefault && flags.IsDefault(), Optional: flags.Optional}
 	return cmp.Or(list.PrintAs(a, all, objects), errors.Join(failed...))
 }
 

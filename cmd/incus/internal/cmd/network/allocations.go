@@ -34,6 +34,7 @@ func allocationsCommand(a *cli.App) *cobra.Command {
 		}),
 	}
 	flags.Register(cmd, "uatnm")
+	flags.Optional = "ntm"
 	cmd.Flags().BoolVar(&allProjects, "all-projects", false, "List entries from all projects")
 	cmd.Flags().StringVarP(&a.Project, "project", "p", a.Getenv("INCUS_PROJECT"), "List the allocations of the project `NAME`")
 	return cmd

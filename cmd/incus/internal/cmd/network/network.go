@@ -112,6 +112,7 @@ func listCommand(a *cli.App) *cobra.Command {
 		}),
 	}
 	flags.Register(cmd, "ntm46dus")
+	flags.Optional = "dm6"
 	flags.RegisterAllProjects(cmd)
 	a.AddTargetFlag(cmd, &target)
 	return cmd

@@ -62,6 +62,7 @@ func listCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	flags.Register(cmd, "itdscC")
+	flags.Optional = "ctCL"
 	cmd.Flags().BoolVar(&allProjects, "all-projects", false, "List operations from all projects")
 	return cmd
 }

@@ -230,6 +230,7 @@ func listCommand(a *cli.App) *cobra.Command {
 		}),
 	}
 	flags.Register(cmd, "nipvbwzdu")
+	flags.Optional = "bzd"
 	return cmd
 }
 

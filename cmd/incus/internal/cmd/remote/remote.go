@@ -137,6 +137,7 @@ func listCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	flags.Register(cmd, "nupaPsg")
+	flags.Optional = "gsaP"
 	return cmd
 }
 

@@ -240,6 +240,7 @@ func volumeListCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	flags.Register(cmd, "tndcuL")
+	flags.Optional = "cd"
 	flags.RegisterAllProjects(cmd)
 	a.AddTargetFlag(cmd, &target)
 	return cmd

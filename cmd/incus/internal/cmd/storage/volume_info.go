@@ -73,6 +73,7 @@ func printSnapshots(ctx context.Context, a *cli.App, c *client.Client, v api.Sto
 		rows = append(rows, []string{path.Base(snap.Name), snap.Description, formatExpiry(a, snap.ExpiresAt)})
 	}
 	format, _ := table.Parse(table.Table)
+	format.Width = a.TerminalWidth()
 	fmt.Fprintln(a.Stdout, "\nSnapshots:")
 	return table.Write(a.Stdout, format, []string{"Name", "Description", "Expires at"}, rows, nil)
 }
@@ -91,6 +92,7 @@ func printBackups(ctx context.Context, a *cli.App, c *client.Client, v api.Stora
 		rows = append(rows, []string{b.Name, a.FormatTime(b.CreatedAt), a.FormatTime(b.ExpiresAt), cli.YesNo(b.VolumeOnly), cli.YesNo(b.OptimizedStorage)})
 	}
 	format, _ := table.Parse(table.Table)
+	format.Width = a.TerminalWidth()
 	fmt.Fprintln(a.Stdout, "\nBackups:")
 	return table.Write(a.Stdout, format, []string{"Name", "Taken at", "Expires at", "Volume Only", "Optimized Storage"}, rows, nil)
 }

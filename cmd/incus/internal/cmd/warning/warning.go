@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -23,20 +22,6 @@ func NewCommand(a *cli.App) *cobra.Command {
 		listCommand(a), showCommand(a), acknowledgeCommand(a), deleteCommand(a))
 }
 
-func warningColumns(a *cli.App) []listing.Column[api.Warning] {
-	return []listing.Column[api.Warning]{
-		{Key: 'u', Title: "UUID", Cell: func(w api.Warning) string { return w.UUID }},
-		{Key: 't', Title: "TYPE", Cell: func(w api.Warning) string { return w.Type }},
-		{Key: 'S', Title: "STATE", Cell: func(w api.Warning) string { return strings.ToUpper(w.Status) }},
-		{Key: 's', Title: "SEVERITY", Cell: func(w api.Warning) string { return strings.ToUpper(w.Severity) }},
-		{Key: 'c', Title: "COUNT", Cell: func(w api.Warning) string { return strconv.Itoa(w.Count) }},
-		{Key: 'p', Title: "PROJECT", Cell: func(w api.Warning) string { return w.Project }},
-		{Key: 'L', Title: "LOCATION", Cell: func(w api.Warning) string { return w.Location }},
-		{Key: 'l', Title: "LAST SEEN", Cell: func(w api.Warning) string { return a.FormatTime(w.LastSeenAt) }},
-		{Key: 'f', Title: "FIRST SEEN", Cell: func(w api.Warning) string { return a.FormatTime(w.FirstSeenAt) }},
-	}
-}
-
 func listCommand(a *cli.App) *cobra.Command {
 	var flags listing.Flags
 	var all bool
@@ -44,7 +29,9 @@ func listCommand(a *cli.App) *cobra.Command {
 		Use:     "list [<remote>:]",
 		Aliases: []string{"ls"},
 		Short:   "List warnings",
-		Long: "List warnings.\n\nAcknowledged and resolved warnings are listed only with --all.\n\n" +
+		Long: "List warnings.\n\nAcknowledged and resolved warnings are listed only with --all.\n" +
+			"On a terminal, the default columns include the object and the message. The other commands accept the ID\n" +
+			"in place of the UUID.\n\n" +
 			listing.ColumnHelp(warningColumns(a)),
 		Example: "  incus warning list\n  incus warning list --all --format json",
 		Args:    cli.ArgsRange(0, 1),
@@ -52,6 +39,9 @@ func listCommand(a *cli.App) *cobra.Command {
 			c, err := a.ConnectOnly(args)
 			if err != nil {
 				return err
+			}
+			if a.TerminalWidth() > 0 && flags.IsDefault() {
+				flags.Columns = terminalColumns(all)
 			}
 			if flags.Columns, err = resolveColumns(cmd, c, flags.Columns); err != nil {
 				return err
@@ -63,6 +53,7 @@ func listCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	flags.Register(cmd, "utSscpLl")
+	flags.Optional = "cltLs"
 	cmd.Flags().BoolVarP(&all, "all", "a", false, "List all warnings")
 	return cmd
 }
@@ -89,8 +80,32 @@ func warningNames(ctx context.Context, c *client.Client, _ []string) ([]string, 
 	return cli.NamesOf(warnings, func(w api.Warning) string { return w.UUID }), err
 }
 
-// connectWarning parses "[remote:]UUID" and returns a client and the UUID.
-func connectWarning(a *cli.App) cli.Connector { return a.Required("warning UUID") }
+// connectWarning parses "[remote:]UUID" or "[remote:]ID", and returns a client and the UUID.
+func connectWarning(a *cli.App) cli.Connector {
+	return func(cmd *cobra.Command, arg string) (*client.Client, string, error) {
+		c, uuid, err := a.Required("warning UUID")(cmd, arg)
+		if err == nil && len(uuid) == idLength {
+			uuid, err = resolveID(cmd.Context(), a, c, uuid)
+		}
+		return c, uuid, err
+	}
+}
+
+// resolveID returns the UUID of the only warning with that ID.
+func resolveID(ctx context.Context, a *cli.App, c *client.Client, id string) (string, error) {
+	uuids, err := warningNames(ctx, c, nil)
+	if err != nil {
+		return "", err
+	}
+	uuids = slices.DeleteFunc(uuids, func(uuid string) bool { return !strings.HasPrefix(uuid, id) })
+	switch len(uuids) {
+	case 0:
+		return "", a.NotFoundf("Warning not found")
+	case 1:
+		return uuids[0], nil
+	}
+	return "", api.Errorf(api.BadRequest, "Several warnings have the ID %s", id).WithHint("use a UUID: %s", strings.Join(uuids, ", "))
+}
 
 func showCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{

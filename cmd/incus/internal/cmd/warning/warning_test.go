@@ -100,3 +100,57 @@ func TestWarningDelete(t *testing.T) {
 		t.Errorf("said %s", &s.Stderr)
 	}
 }
+
+func TestTerminalShowsWhatEachWarningIsAbout(t *testing.T) {
+	s := withWarnings(t, true)
+	unhealthy := func(uuid, name string) api.Warning {
+		return api.Warning{
+			WarningPut: api.WarningPut{Status: api.WarningNew}, UUID: uuid, Type: "Instance unhealthy", Severity: "moderate",
+			Location: "node2", EntityURL: "/1.0/instances/" + name, LastMessage: "The probe has failed: connection refused",
+		}
+	}
+	s.Reply("GET /1.0/warnings", []api.Warning{unhealthy("0a0a0a0a-1", "web1"), unhealthy("1b1b1b1b-1", "web2")})
+	piped := s.MustRun(t, "", "warning", "list")
+	for _, width := range []int{80, 120} {
+		s.UseTerminal(width)
+		got := s.MustRun(t, "", "warning", "list")
+		clitest.WantWidth(t, got, width)
+		for _, want := range []string{"| 0a0a0a0a |", "web1", "web2", "refused"} {
+			if !strings.Contains(got, want) {
+				t.Errorf("no %q in\n%s", want, got)
+			}
+		}
+		if got := s.MustRun(t, "", "warning", "list", "-f", "table"); got != piped {
+			t.Errorf("an explicit format differs from a pipe:\n%s", got)
+		}
+	}
+}
+
+func TestObjectsOfWarningsAreNamed(t *testing.T) {
+	s := withWarnings(t, true)
+	for _, test := range []struct{ url, project, want string }{
+		{"/1.0/instances/web", "default", "instance web"},
+		{"/1.0/storage-pools/local/volumes/custom/data?project=shop&target=a", "shop", "volume data (project shop)"},
+		{"/1.0/cluster/members/node2", "", "member node2"},
+		{"/1.0/certificates/0123456789abcdef", "", "certificate 0123456789ab"},
+		{"/1.0/others/x", "", "/1.0/others/x"},
+		{"", "", ""},
+		{"", "shop", "project shop"},
+	} {
+		s.Reply("GET /1.0/warnings", []api.Warning{{EntityURL: test.url, Project: test.project}})
+		if got := s.MustRun(t, "", "warning", "list", "-a", "-c", "o", "-f", "csv"); got != test.want+"\n" {
+			t.Errorf("%s: got %q", test.url, got)
+		}
+	}
+}
+
+func TestIDSelectsAWarningUnlessItIsAmbiguous(t *testing.T) {
+	s := withWarnings(t, true)
+	s.Reply("GET /1.0/warnings", []api.Warning{{UUID: "0a0a0a0a-1"}, {UUID: "1b1b1b1b-1"}, {UUID: "1b1b1b1b-2"}})
+	const ambiguous = "Error: Several warnings have the ID 1b1b1b1b\nHint: use a UUID: 1b1b1b1b-1, 1b1b1b1b-2\n"
+	s.MustFail(t, ambiguous, "", "warning", "rm", "1b1b1b1b")
+	s.MustFail(t, "Error: Warning not found\n", "", "warning", "rm", "2c2c2c2c")
+	s.WantNoWrites(t)
+	s.Reply("PUT /1.0/warnings/0a0a0a0a-1", struct{}{})
+	s.MustRun(t, "", "warning", "ack", "local:0a0a0a0a")
+}
