@@ -4217,7 +4217,7 @@ paths:
     get:
       operationId: metadata_configuration_get
       tags: [metadata]
-      summary: Describe the configuration keys of the server and of instances
+      summary: Describe the configuration keys of the server, instances and projects
       description: 'Access: trusted clients; a restricted client only within its projects.'
       responses:
         "200":

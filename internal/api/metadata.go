@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"incusd/internal/config"
+	"incusd/internal/config/keys"
 	"incusd/internal/config/schema"
 )
 
@@ -21,34 +22,30 @@ type configurationGroup struct {
 	Keys []map[string]configurationKey `json:"keys"`
 }
 
-// configurationGet describes the keys of the server, and names those of instances: GET /1.0/metadata/configuration.
-// Command lines use it to complete keys. It leaves out keys that this daemon refuses.
+// configurationGet describes the keys of the server, of instances and of projects: GET /1.0/metadata/configuration.
+// Command lines use it to complete keys and values. It leaves out keys that this daemon refuses.
 func (s *Server) configurationGet(*call) (reply, error) {
-	groups := map[string]*configurationGroup{}
-	for _, k := range config.Keys() {
+	configs := map[string]any{
+		"server":   groupKeys(config.Keys()),
+		"instance": groupKeys(schema.InstanceKeys()),
+		"project":  groupKeys(schema.ProjectKeys()),
+	}
+	return reply{metadata: map[string]any{"configs": configs}}, nil
+}
+
+// groupKeys describes the keys of a table, grouped by the first part of their names.
+func groupKeys(table keys.Table) map[string]configurationGroup {
+	groups := map[string]configurationGroup{}
+	for _, k := range table {
 		if k.Refused != "" {
 			continue
 		}
+		described := configurationKey{Default: k.Default, Long: k.Values, Scope: "global", Short: k.Doc, Type: k.Type.String()}
+		if k.Scope == keys.Local {
+			described.Scope = "local"
+		}
 		about, _, _ := strings.Cut(k.Name, ".")
-		if groups[about] == nil {
-			groups[about] = &configurationGroup{}
-		}
-		scope := "global"
-		if k.Scope == config.Local {
-			scope = "local"
-		}
-		groups[about].Keys = append(groups[about].Keys, map[string]configurationKey{
-			k.Name: {Default: k.Default, Long: k.Values, Scope: scope, Short: k.Doc, Type: k.Type.String()},
-		})
-	}
-	return reply{metadata: map[string]any{"configs": map[string]any{"server": groups, "instance": instanceKeyGroups()}}}, nil
-}
-
-func instanceKeyGroups() map[string]configurationGroup {
-	groups := map[string]configurationGroup{}
-	for _, name := range schema.InstanceKeys() {
-		about, _, _ := strings.Cut(name, ".")
-		groups[about] = configurationGroup{append(groups[about].Keys, map[string]configurationKey{name: {Scope: "global", Type: "string"}})}
+		groups[about] = configurationGroup{append(groups[about].Keys, map[string]configurationKey{k.Name: described})}
 	}
 	return groups
 }

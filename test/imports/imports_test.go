@@ -56,6 +56,7 @@ var allowed = map[string][]string{
 	"hostaddr":      {},
 	"buildinfo":     {},
 	"bounded":       {},
+	"spelling":      {},
 	"simplestreams": {"api", "bounded"},
 
 	// The command line's side: it knows the daemon by the wire only.
@@ -64,7 +65,7 @@ var allowed = map[string][]string{
 		"cmd/admin", "cmd/alias", "cmd/backup", "cmd/cluster", "cmd/config", "cmd/defaults", "cmd/file", "cmd/image", "cmd/info", "cmd/instance", "cmd/monitor",
 		"cmd/network", "cmd/operation", "cmd/profile", "cmd/project", "cmd/query", "cmd/remote", "cmd/replica", "cmd/storage", "cmd/version", "cmd/warning",
 		"cli", "listing",
-	), "cmd/internal/help"),
+	), "cmd/internal/help", "spelling"),
 
 	// Command groups. One imports another only to mount it as a subcommand, or to resolve or copy images with cmd/image.
 	// cmd/instance also copies files with cmd/file.
@@ -94,7 +95,7 @@ var allowed = map[string][]string{
 
 	// What the command groups share.
 	cli + "dialogue":    withClient("cli", "clusterops", "device", "preseed", "prompt", "table"),
-	cli + "preseed":     withClient("cli", "clusterops", "device", "document", "table"),
+	cli + "preseed":     append(withClient("cli", "clusterops", "device", "document", "table"), "spelling"),
 	cli + "device":      withClient("cli", "instanceops", "table"),
 	cli + "resource":    withClient("cli", "jsonfield", "listing", "table"),
 	cli + "clusterops":  withClient("cli", "listing", "table"),
@@ -109,7 +110,7 @@ var allowed = map[string][]string{
 	cli + "session":     {cli + "cpace", "api"},
 	cli + "cpace":       {},
 	cli + "conf":        {"yamltext", "api"},
-	cli + "document":    {"yamltext"},
+	cli + "document":    {"spelling", "yamltext"},
 	cli + "gate":        {},
 	cli + "pack":        {},
 	cli + "table":       {"yamltext"},

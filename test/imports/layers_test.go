@@ -29,7 +29,7 @@ var layers = [][]string{
 }
 
 // sharedWithClient are the packages outside internal that the daemon may import.
-var sharedWithClient = []string{"api", "bounded", "buildinfo", "endorsement", "hostaddr", "pathmtu", "simplestreams", "yamltext"}
+var sharedWithClient = []string{"api", "bounded", "buildinfo", "endorsement", "hostaddr", "pathmtu", "simplestreams", "spelling", "yamltext"}
 
 // exceptions are the imports that the layers would forbid.
 var exceptions = map[string][]string{

@@ -93,7 +93,7 @@ func serverEndpoints() map[string]endpoint {
 		"PUT /1.0":   describe("Replace the server's configuration", target, edits[api.ServerPut]()),
 		"PATCH /1.0": describe("Update keys of the server's configuration", target, edits[api.ServerPut]()),
 
-		"GET /1.0/metadata/configuration": describe("Describe the configuration keys of the server and of instances", returns[configurationMetadata]()),
+		"GET /1.0/metadata/configuration": describe("Describe the configuration keys of the server, instances and projects", returns[configurationMetadata]()),
 		"GET /1.0/resources":              describe("Get a member's hardware resources", target, returns[api.Resources]()),
 		"GET /1.0/metrics": describe("Get a member's metrics",
 			note("Needs a client or metrics certificate unless `core.metrics_authentication` is false."),

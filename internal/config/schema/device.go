@@ -19,7 +19,7 @@ func CheckDevices(before, after map[string]api.ConfigMap, typeOf func(network st
 			return api.Errorf(api.BadRequest, "Invalid device name %q: %v", name, err)
 		}
 		if err := checkDevice(before[name], after[name], typeOf); err != nil {
-			return api.Errorf(api.BadRequest, "Device validation failed for %q: %v", name, err)
+			return api.Errorf(api.BadRequest, "Device validation failed for %q: %v", name, err).WithHint("%s", valueHint(err, ""))
 		}
 		path := after[name]["path"]
 		switch other, taken := paths[path]; {

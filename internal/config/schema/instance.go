@@ -37,11 +37,11 @@ func checkKeys(before, after map[string]string) error {
 			return api.Errorf(api.ConfigInvalid, "Unknown configuration key: %s", key).
 				WithHint("this is a key of NICs and networks; use: incus config device override INSTANCE eth0 %s=VALUE", key)
 		case !ok:
-			return api.Errorf(api.ConfigInvalid, "Unknown configuration key: %s", key).WithHint("custom keys must start with user.")
+			return api.Errorf(api.ConfigInvalid, "Unknown configuration key: %s", key).WithHint("%s", unknownKeyHint(InstanceKeys(), key))
 		}
 		if _, err := k.Check(after[key], keys.ForInstance); err != nil {
 			return api.Errorf(api.ConfigInvalid, "Invalid value for configuration key %q: %v", key, err).
-				WithHint("correct the value, or set an empty value to unset the key")
+				WithHint("%s", valueHint(err, "correct the value, or set an empty value to unset the key"))
 		}
 	}
 	return CheckCredentials(before, after)
@@ -99,9 +99,6 @@ func CheckSnapshots(prefix string, before, after map[string]string) error {
 
 // InstanceKeys returns the sorted keys of instances and profiles that can take effect. A name that ends with ".*" stands for all
 // keys with that prefix.
-func InstanceKeys() (names []string) {
-	for _, k := range slices.Concat(workingInstanceKeys, BackupKeys, healthKeys).Sorted() {
-		names = append(names, k.Name)
-	}
-	return names
+func InstanceKeys() keys.Table {
+	return slices.Concat(workingInstanceKeys, BackupKeys, healthKeys).Sorted()
 }

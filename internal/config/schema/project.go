@@ -29,12 +29,15 @@ func CheckProject(before, after map[string]string) error {
 		k, ok := projectKeys.Find(key)
 		if !ok {
 			return api.Errorf(api.ConfigInvalid, "Invalid project configuration key %q", key).
-				WithHint("docs/reference/configuration.md lists the keys; custom keys must start with user.")
+				WithHint("%s", unknownKeyHint(ProjectKeys(), key))
 		}
 		if _, err := k.Check(after[key], keys.ForInstance); err != nil {
 			return api.Errorf(api.ConfigInvalid, "Invalid project configuration key %q value: %v", key, err).
-				WithHint("docs/reference/configuration.md lists the keys and their values")
+				WithHint("%s", valueHint(err, "docs/reference/configuration.md lists the keys and their values"))
 		}
 	}
 	return nil
 }
+
+// ProjectKeys returns the sorted keys of projects that can take effect.
+func ProjectKeys() keys.Table { return workingProjectKeys.Sorted() }

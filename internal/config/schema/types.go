@@ -35,7 +35,7 @@ var id = keys.Checked("integer ≥ 0", func(value string) error {
 })
 
 var size = keys.Checked("size", func(value string) error {
-	_, err := api.ParseSize(value)
+	_, err := parseSize(value)
 	return err
 })
 
@@ -160,7 +160,7 @@ var memory = keys.Checked("size, or share of the host's memory, such as `25%`", 
 		}
 		return nil
 	}
-	n, err := api.ParseSize(value)
+	n, err := parseSize(value)
 	if err == nil && n == 0 {
 		return errors.New("Memory limit can't be 0")
 	}

@@ -126,6 +126,9 @@ func checkProfile(ctx context.Context, view *raftstore.View, project string, bef
 	if err := cmp.Or(view.CheckPlacementGroup(after.Config), view.CheckHealthKeys(before.Config, after.Config)); err != nil {
 		return err
 	}
+	if err := schema.CheckMemoryLimit(before.Config, after.Config); err != nil {
+		return err
+	}
 	if err := schema.CheckOneLineVariables(before.Config, after.Config); err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"incusd/api"
+	"incusd/internal/config/schema"
 	"incusd/internal/host/storage"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -14,6 +15,9 @@ import (
 func (s *Service) PrepareCopy(ctx context.Context, view *raftstore.View, source *state.Instance, snap *state.Snapshot, project string, post api.InstancesPost, by *api.EventRequestor) (name string, task Task, err error) {
 	if post.Name == "" {
 		post.Name = RandomName(view.View, project)
+	}
+	if err := schema.CheckMemoryLimit(source.Config, post.Config); err != nil {
+		return "", nil, err
 	}
 	i, err := s.draftCopy(ctx, view, source, project, post)
 	withSnapshots := snap == nil && !post.Source.InstanceOnly && view.SnapshotCount(source.ID) > 0

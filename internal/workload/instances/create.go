@@ -9,6 +9,7 @@ import (
 	"incusd/api"
 	"incusd/internal/collect"
 	"incusd/internal/config/application"
+	"incusd/internal/config/schema"
 	"incusd/internal/host/storage"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -23,6 +24,9 @@ func (s *Service) PrepareCreate(ctx context.Context, view *raftstore.View, proje
 		post.Name = RandomName(view.View, project)
 	}
 	if err := validate.NewVolatile(view.View, project, post.Name, post.Config); err != nil {
+		return "", nil, err
+	}
+	if err := schema.CheckMemoryLimit(nil, post.Config); err != nil {
 		return "", nil, err
 	}
 	var draft *state.Instance

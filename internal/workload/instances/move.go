@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/config/schema"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances/validate"
 	"incusd/internal/workload/moves"
@@ -39,6 +40,9 @@ func CheckMove(view *state.View, i *state.Instance, req MoveRequest) error {
 	begin := draftMove(view, i, req)
 	next := begin.Instance.Apply(i)
 	if err := cmp.Or(checkMoveChanges(view, i, next, req), moves.CheckOnline(view, begin.Target)); err != nil {
+		return err
+	}
+	if err := schema.CheckMemoryLimit(i.Config, next.Config); err != nil {
 		return err
 	}
 	if m, ok := view.Member(begin.Target); ok && begin.Target != i.MemberID && !slices.Contains(api.RunnableArchitectures(m.Architecture), i.Architecture) {

@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"incusd/api"
+	"incusd/internal/config/schema"
 	"incusd/internal/host/runtime"
 	"incusd/internal/state"
 	"incusd/internal/workload/acls"
@@ -62,6 +63,9 @@ func (r *runner) update(ctx context.Context, edit Edit, by *api.EventRequestor) 
 	}
 	put, err := edit(Show(view, i, nil))
 	if err != nil {
+		return err
+	}
+	if err := schema.CheckMemoryLimit(i.Config, put.Config); err != nil {
 		return err
 	}
 	next, err := draftUpdate(view, i, put)

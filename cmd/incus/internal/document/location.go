@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"incusd/spelling"
 )
 
 // A location is the position of a value: under a key of its parent, or in a list there.
@@ -61,7 +63,7 @@ func (p *location) misplaced(key string, value *yaml.Node) string {
 	_, hasConfig := fields["config"]
 	_, hasDevices := fields["devices"]
 	_, topHasConfig := fieldsOf(p.root().t)["config"]
-	near := Nearest(printable(key), slices.Sorted(maps.Keys(fields)))
+	near := spelling.Nearest(printable(key), slices.Sorted(maps.Keys(fields)))
 	home := ""
 	switch {
 	case hasConfig && isConfigKey(key):

@@ -14,7 +14,7 @@ import (
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/device"
-	"incusd/cmd/incus/internal/document"
+	"incusd/spelling"
 )
 
 // A validator collects all problems that would prevent applying a preseed, before anything is changed. It fetches only
@@ -91,7 +91,7 @@ func (c *validator) locate(path ...any) { c.prefix = c.preseed.linePrefix(path..
 
 // checkSpelling adds a problem if value is unknown but resembles a known value, and reports whether it did.
 func (c *validator) checkSpelling(what, value string, known ...string) bool {
-	suggestion := document.Nearest(value, known)
+	suggestion := spelling.Nearest(value, known)
 	if value == "" || slices.Contains(known, value) || suggestion == "" {
 		return false
 	}

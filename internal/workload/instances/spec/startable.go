@@ -12,7 +12,15 @@ func CheckStartable(config map[string]string) error {
 	if isTrue(config["security.protection.start"]) {
 		return api.Errorf(api.BadRequest, "Instance has startup protection enabled")
 	}
-	return cmp.Or(rejectUnsupported(config), checkImageRequirements(config))
+	return cmp.Or(rejectUnsupported(config), checkImageRequirements(config), checkHardMemoryLimit(config))
+}
+
+// checkHardMemoryLimit refuses a stored limit that would kill LXC during the start, whose own error does not name the cause.
+func checkHardMemoryLimit(config map[string]string) error {
+	if config["limits.memory.enforce"] == "soft" {
+		return nil
+	}
+	return schema.CheckMemoryLimit(nil, config)
 }
 
 // rejectUnsupported refuses a container that would run without a protection that its configuration promises.
