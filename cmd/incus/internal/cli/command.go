@@ -2,7 +2,7 @@ package cli
 
 import (
 	"context"
-	"strings"
+	"fmt"
 
 	"github.com/spf13/cobra"
 
@@ -18,31 +18,26 @@ func NewGroup(use, short string, children ...*cobra.Command) *cobra.Command {
 		if len(args) == 0 {
 			return cmd.Help()
 		}
-		err := api.Errorf(api.BadRequest, "unknown command %q for %q", args[0], cmd.CommandPath())
-		cmd.SuggestionsMinimumDistance = 2
-		if suggestions := cmd.SuggestionsFor(args[0]); len(suggestions) > 0 {
-			return err.WithHint("did you mean %s? See %s --help", strings.Join(suggestions, " or "), cmd.CommandPath())
-		}
-		if paths := commandsNamed(cmd.Root(), args[0]); len(paths) > 0 && len(paths) <= maxSuggestions {
-			return err.WithHint("did you mean %s? See %s --help", strings.Join(paths, " or "), cmd.CommandPath())
-		}
-		return err.WithHint("see %s --help", cmd.CommandPath())
+		return &UnknownCommandError{Group: cmd, Words: args}
 	}
+	// An unknown subcommand is the cause of the unknown flags after it. Subcommands inherit this function.
+	cmd.SetFlagErrorFunc(func(failed *cobra.Command, err error) error {
+		if words := failed.Flags().Args(); failed == cmd && len(words) > 0 {
+			return &UnknownCommandError{Group: cmd, Words: words}
+		}
+		return err
+	})
 	return cmd
 }
 
-// maxSuggestions excludes names such as "list", which most groups have.
-const maxSuggestions = 2
+// An UnknownCommandError says that the first of Words is not a subcommand of Group.
+type UnknownCommandError struct {
+	Group *cobra.Command
+	Words []string
+}
 
-// commandsNamed returns the paths of the commands below parent that have a name.
-func commandsNamed(parent *cobra.Command, name string) (paths []string) {
-	for _, child := range parent.Commands() {
-		if child.Name() == name && !child.Hidden {
-			paths = append(paths, child.CommandPath())
-		}
-		paths = append(paths, commandsNamed(child, name)...)
-	}
-	return paths
+func (e *UnknownCommandError) Error() string {
+	return fmt.Sprintf("unknown command %q for %q", e.Words[0], e.Group.CommandPath())
 }
 
 // ArgsRange validates the number of arguments and adds the usage line to the error. A negative maxArgs means no limit.

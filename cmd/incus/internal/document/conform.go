@@ -189,6 +189,10 @@ func (f *checker) config(n *yaml.Node, t reflect.Type, p *location) {
 			value = value.Alias
 		}
 		here := p.child(key.Value)
+		if isTemplate(value) {
+			f.errorf(key, `%q has a template that YAML reads as a mapping: quote the value, as in "{{ ... }}"`, key.Value)
+			return
+		}
 		if home := p.beside(key.Value, value); home != "" {
 			f.errorf(key, "%q belongs %s", key.Value, home)
 			return
@@ -202,6 +206,12 @@ func (f *checker) config(n *yaml.Node, t reflect.Type, p *location) {
 			f.asText(value, key.Value)
 		}
 	})
+}
+
+// isTemplate reports whether a node was written as {{ ... }}, which is a mapping whose key is a mapping.
+func isTemplate(n *yaml.Node) bool {
+	keys := keysOf(n)
+	return len(keys) > 0 && keys[0].Kind == yaml.MappingNode && n.Style&yaml.FlowStyle != 0
 }
 
 // asText converts a number or date to its configuration string. As in Incus it is parsed as a number first, so 0644

@@ -203,6 +203,15 @@ func TestEmptyDocumentsAreDetected(t *testing.T) {
 	}
 }
 
+func TestUnquotedTemplateGetsTheAdviceToQuoteIt(t *testing.T) {
+	for _, value := range []string{"{{ creation_date }}", "{{ creation_date|date:'2006-01-02' }}", "{{ a }}-b", "{% if a %}b{% endif %}"} {
+		_, err := Decode[api.ProfilePut]([]byte("config:\n  snapshots.pattern: " + value + "\n"))
+		if err == nil || !strings.HasPrefix(err.Error(), "line 2") || !strings.Contains(err.Error(), ": quote ") {
+			t.Errorf("%s: got %v", value, err)
+		}
+	}
+}
+
 func FuzzDecode(f *testing.F) {
 	f.Add([]byte("config: {a: 1}\ncluster: {enabled: true, server_name: a}"))
 	f.Add([]byte("a: &a [*a]\nb: [::]:1\n\tc"))

@@ -33,7 +33,7 @@ func TestAliasesAreManagedAndUsed(t *testing.T) {
 	s.MustRun(t, "", "there")
 	s.MustRun(t, "", "alias", "remove", "there")
 	s.MustFail(t, "Error: Alias there doesn't exist\nHint: list the aliases: incus alias list\n", "", "alias", "remove", "there")
-	s.MustFail(t, "Error: unknown command \"there\" for \"incus\"\n", "", "there")
+	s.MustFail(t, "Error: unknown command \"there\" for \"incus\"\nHint: see incus --help\n", "", "there")
 
 	s.MustRun(t, "", "alias", "add", "leave", "/bin/sh -c @ARGS@")
 	if s.Run("", "leave", "echo $0; exit 7", "a"); s.ExitCode != 7 || s.Stdout.String() != "a\n" {

@@ -84,9 +84,10 @@ func getCommand(a *cli.App) *cobra.Command {
 func setCommand(a *cli.App) *cobra.Command {
 	var isProperty bool
 	cmd := &cobra.Command{
-		Use:     "set [<remote>:][<instance>] <key>=<value>...",
-		Short:   "Set configuration keys",
-		Long:    "Set configuration keys.\n\nAn empty value unsets the key. The value - is read from stdin.",
+		Use:   "set [<remote>:][<instance>] <key>=<value>...",
+		Short: "Set configuration keys",
+		Long: "Set configuration keys.\n\nAn empty value unsets the key. The value - is read from stdin.\n" +
+			"docs/reference/configuration.md lists the keys, and shell completion offers them.",
 		Example: "  incus config set core.https_address=192.0.2.101:8443\n  incus config set web1 limits.memory=1GiB",
 		Args:    cli.ArgsRange(1, -1), ValidArgsFunction: completeSettings(a),
 	}

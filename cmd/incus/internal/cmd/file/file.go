@@ -56,6 +56,9 @@ func (r *sftpSessions) resolve(ctx context.Context, arg string) (*sftp.Client, s
 	if !hasPath || instance == "" {
 		return nil, "", api.Errorf(api.BadRequest, "Invalid path %s", arg).WithHint("name %s and a path in it: %s/etc/hosts", r.tree.noun, r.tree.sample)
 	}
+	if name, hasColon := strings.CutSuffix(instance, ":"); hasColon && !r.tree.isRemote(name) { // the syntax of scp and docker cp
+		return nil, "", api.Errorf(api.BadRequest, "Invalid path %s", arg).WithHint("write the path without a colon: %s/%s", name, rest)
+	}
 	remotePath := path.Clean("/" + rest)
 	if (strings.HasSuffix(arg, "/") || meansContents(arg)) && remotePath != "/" {
 		remotePath += "/"

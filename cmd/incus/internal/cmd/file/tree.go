@@ -28,6 +28,11 @@ func (t *tree) examples(lines ...string) string {
 	return strings.ReplaceAll(prefix+strings.Join(lines, "\n"+prefix), "@", t.sample)
 }
 
+func (t *tree) isRemote(name string) bool {
+	_, known := t.app.Config().Remote(name)
+	return known
+}
+
 // NewCommand returns "incus file".
 func NewCommand(a *cli.App) *cobra.Command {
 	t := &tree{

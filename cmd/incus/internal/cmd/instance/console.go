@@ -28,7 +28,7 @@ func consoleCommand(a *cli.App) *cobra.Command {
 	var force, log, follow bool
 	var kind, tail string
 	cmd := &cobra.Command{
-		Use: "console [<remote>:]<instance>", Short: "Attach to the console of an instance", SuggestFor: []string{"logs"},
+		Use: "console [<remote>:]<instance>", Short: "Attach to the console of an instance",
 		Long: "Attach to the console of an instance, or show its log.\n\n" +
 			"The console shows boot messages and usually a login prompt; press Enter to display it. For a shell\n" +
 			"without a password, use \"incus shell\".",

@@ -2,8 +2,11 @@ package instance
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"os"
+	"path"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
@@ -146,6 +149,9 @@ func runExec(ctx context.Context, a *cli.App, arg string, command []string, flag
 	}
 	// From here on, signals are forwarded to the command and do not terminate this process.
 	code, err := streamProcess(context.WithoutCancel(ctx), a, process, stdin, signals, isTerminal)
+	if err != nil && code == exitNotFound {
+		err = api.AsError(err).WithHint("%s", notFoundHint(arg, command[0]))
+	}
 	if err != nil {
 		a.PrintError(err)
 	}
@@ -153,6 +159,21 @@ func runExec(ctx context.Context, a *cli.App, arg string, command []string, flag
 		return nil
 	}
 	return cli.ExitError{Code: code}
+}
+
+// exitNotFound is the exit code for a missing program. A shell also exits with it if its own last command was missing.
+const exitNotFound = 127
+
+// notFoundHint returns the next step after a program in an instance has ended with exitNotFound.
+func notFoundHint(instance, program string) string {
+	if strings.Contains(program, " ") {
+		return fmt.Sprintf("%q is taken as the name of one program; for a command line: incus exec %s -- sh -c '...'", program, instance)
+	}
+	hint := fmt.Sprintf("the instance lacks %q, or a command that it ran", program)
+	if name := path.Base(program); name == "bash" || name == "su" {
+		hint += fmt.Sprintf("; small images have only sh: incus exec %s -- sh", instance)
+	}
+	return hint
 }
 
 // streamProcess connects the streams of a process and forwards signals to it. It aborts if forwarding fails.

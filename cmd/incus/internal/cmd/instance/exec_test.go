@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"incusd/api"
 	"incusd/client/clienttest"
 	"incusd/cmd/incus/internal/clitest"
 )
@@ -118,4 +119,19 @@ func TestExecRequiresARunningInstance(t *testing.T) {
 	s.Refuse("POST /1.0/instances/c1/exec", 400, "Instance is not running", nil)
 	s.MustFail(t, "Error: Instance is not running\n", "", "exec", "c1", "--", "true")
 	s.MustFail(t, "Error: Missing instance name\nHint: see incus list\n", "", "shell", "local:")
+}
+
+func TestExecHintsAtTheNextStepOnATerminal(t *testing.T) {
+	s := clitest.NewShell(t)
+	s.UseTerminal(80)
+	for program, want := range map[string]string{"bash": "incus exec c1 -- sh\n", "vim": `lacks "vim"`, "ls -l": "sh -c"} {
+		s.ServeExec("c1", func(*clienttest.Command) (int, string) { return 127, "Command not found" })
+		s.Run("", "exec", "c1", "--", program)
+		if s.ExitCode != 127 || !strings.Contains(s.Stderr.String(), want) {
+			t.Errorf("%s: exit code %d, %s", program, s.ExitCode, &s.Stderr)
+		}
+	}
+	stopped := api.ErrorMetadata{Reason: api.BadRequest, Hint: "incus start c1"}
+	s.Refuse("POST /1.0/instances/c1/exec", 400, "Instance is not running", stopped)
+	s.MustFail(t, "Error: Instance is not running\nHint: incus start c1\n", "", "exec", "c1", "--", "true")
 }

@@ -9,7 +9,7 @@ import (
 
 func signalCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use: "signal [<remote>:]<instance> <signal>", Short: "Send a signal to the program of an instance", SuggestFor: []string{"kill"},
+		Use: "signal [<remote>:]<instance> <signal>", Short: "Send a signal to the program of an instance",
 		Long: "Send a signal to the program of an application container, or to the init of a system container.\n\n" +
 			"The signal is a name, with or without SIG, or a number. The image needs no shell.",
 		Example:           "  incus signal web1 HUP",

@@ -19,8 +19,11 @@ import (
 
 // NewCommand returns "incus replica".
 func NewCommand(a *cli.App) *cobra.Command {
-	return cli.NewGroup("replica", "Manage the replicas of instances",
+	cmd := cli.NewGroup("replica", "Manage the replicas of instances",
 		listCommand(a), showCommand(a), syncCommand(a), verifyCommand(a), promoteCommand(a), divergedCommand(a))
+	cmd.Long = cmd.Short + ".\n\nAn instance has a replica on another member while its key replication.interval is set."
+	cmd.Example = "  incus config set db replication.interval=1m\n  incus replica list\n  incus config set db replication.failover=auto"
+	return cmd
 }
 
 func age(r api.Replica) string {

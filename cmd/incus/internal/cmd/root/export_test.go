@@ -10,3 +10,11 @@ func UnsupportedCommands() map[string][]string {
 	}
 	return names
 }
+
+// SuggestedCommands returns the command lines of all equivalents.
+func SuggestedCommands() (lines []string) {
+	for _, e := range equivalents {
+		lines = append(lines, strings.Split(e.commands, " or ")...)
+	}
+	return lines
+}

@@ -2,11 +2,38 @@ package root
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"incusd/cmd/internal/help"
 )
+
+// sections are the headings of "incus --help", with their commands.
+var sections = []struct{ title, commands string }{
+	{"Run instances", "create delete launch list pause restart resume start stop"},
+	{"Work with an instance", "console exec file info shell signal top wait"},
+	{"Change instances", "config copy move persist rebuild rename update"},
+	{"Protect data", "backup export import replica snapshot"},
+	{"Manage resources", "image network profile project publish storage"},
+	{"Operate the cluster", "admin cluster monitor operation warning webui"},
+	{clientSection, "alias query remote version"},
+}
+
+// clientSection also has the commands that cobra adds.
+const clientSection = "Use the client"
+
+// groupCommands assigns the top-level commands to their sections.
+func groupCommands(root *cobra.Command) {
+	for _, section := range sections {
+		root.AddGroup(&cobra.Group{ID: section.title, Title: section.title + ":"})
+		for name := range strings.FieldsSeq(section.commands) {
+			findChild(root, name).GroupID = section.title
+		}
+	}
+	root.SetHelpCommandGroupID(clientSection)
+	root.SetCompletionCommandGroupID(clientSection)
+}
 
 // extendHelp adds --sub-commands, which makes help list subcommands recursively.
 func extendHelp(root *cobra.Command) {

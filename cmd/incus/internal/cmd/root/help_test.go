@@ -2,6 +2,7 @@ package root_test
 
 import (
 	"flag"
+	"strings"
 	"testing"
 
 	"incusd/cmd/incus/internal/cli"
@@ -19,4 +20,12 @@ func TestCommandReferenceIsCurrent(t *testing.T) {
 
 func TestExamplesAreValid(t *testing.T) {
 	helptest.CheckExamples(t, root.NewCommand(cli.New(clitest.NewShell(t).System)))
+}
+
+func TestHelpHasEveryCommandInASection(t *testing.T) {
+	got := clitest.NewShell(t).MustRun(t, "", "--help")
+	if !strings.Contains(got, "\nProtect data:\n  backup ") || strings.Contains(got, "Additional Commands") {
+		t.Errorf("add each top-level command to sections:\n%s", got)
+	}
+	clitest.WantWidth(t, got, 80)
 }

@@ -46,8 +46,7 @@ func Run(ctx context.Context, sys *cli.System, args []string) int {
 	case external:
 		err = alias.RunExternal(ctx, a, args)
 	default:
-		root.SetArgs(args)
-		err = root.ExecuteContext(ctx)
+		err = execute(ctx, root, args)
 	}
 	return a.Finish(ctx, err)
 }
@@ -98,6 +97,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 		return listing.ApplyDefaultFormat(cmd, a.Config().Preferences()["list_format"])
 	}
 	help.Version(root, api.Version)
+	groupCommands(root)
 	extendHelp(root)
 
 	flags := root.PersistentFlags()
