@@ -2,6 +2,8 @@ package cli
 
 import (
 	"context"
+	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -10,10 +12,11 @@ import (
 
 	"incusd/api"
 	"incusd/client"
+	"incusd/cmd/incus/internal/conf"
 )
 
-// completionTimeout bounds the requests of a shell completion.
-const completionTimeout = 2 * time.Second
+// CompletionTimeout bounds the requests of a shell completion.
+const CompletionTimeout = 2 * time.Second
 
 // A Completer returns completion candidates.
 type Completer func(context.Context, *client.Client) ([]string, error)
@@ -23,19 +26,67 @@ const AnyPosition = -1
 
 // Complete completes the argument at position with the candidates from list. Errors are discarded, because the shell
 // cannot display them. An argument with a remote prefix is completed from that remote; a flag value is completed from
-// the remote of the first argument.
+// the remote that flagRemote returns.
 func (a *App) Complete(position int, list Completer) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, toComplete string) ([]string, cobra.ShellCompDirective) {
 		switch {
-		case position == AnyPosition && len(args) > 0:
-			return a.Completions(cmd, args[0], toComplete, false, list), NoFiles
 		case position == AnyPosition:
-			return a.Completions(cmd, "", toComplete, false, list), NoFiles
+			return a.Completions(cmd, a.flagRemote(args), toComplete, false, list), NoFiles
 		case len(args) != position:
 			return nil, NoFiles
 		}
 		return a.Completions(cmd, toComplete, toComplete, true, list), NoFiles
 	}
+}
+
+// flagRemote returns the remote prefix to which the flags of a command refer: the last one in args that is not an image server.
+// It returns "" for the default remote.
+func (a *App) flagRemote(args []string) string {
+	for _, arg := range slices.Backward(args) {
+		name, _, found := strings.Cut(arg, ":")
+		if r, known := a.Config().Remote(name); found && known && !r.Public && r.Protocol == conf.ProtocolIncus {
+			return name + ":"
+		}
+	}
+	return ""
+}
+
+// CompleteCollection completes a flag value with the names in a collection of the API, such as "projects".
+func (a *App) CompleteCollection(collection string) cobra.CompletionFunc {
+	return a.Complete(AnyPosition, func(ctx context.Context, c *client.Client) ([]string, error) { return c.Names(ctx, collection) })
+}
+
+// CompleteInOrder completes the nth argument with the nth function, which sees it as the first argument. A nil function
+// completes local files.
+func CompleteInOrder(functions ...cobra.CompletionFunc) cobra.CompletionFunc {
+	return func(cmd *cobra.Command, args []string, toComplete string) ([]string, cobra.ShellCompDirective) {
+		switch {
+		case len(args) >= len(functions):
+			return nil, NoFiles
+		case functions[len(args)] == nil:
+			return nil, cobra.ShellCompDirectiveDefault
+		}
+		return functions[len(args)](cmd, nil, toComplete)
+	}
+}
+
+// plainWord matches the words that need no quotes in a shell.
+var plainWord = regexp.MustCompile(`^[\pL\pN_.,:/=@%+-]+$`)
+
+// Offer returns the words that start with toComplete. The shell adds no space after a remote, a directory or a key. Words that
+// need quotes are left out, because a container or an image server may have chosen them, and completion scripts evaluate words.
+func Offer(words []string, toComplete string) (found []string, directive cobra.ShellCompDirective) {
+	directive = NoFiles
+	for _, word := range words {
+		if !strings.HasPrefix(word, toComplete) || !plainWord.MatchString(word) {
+			continue
+		}
+		found = append(found, word)
+		if strings.ContainsAny(word[len(word)-1:], ":/=") {
+			directive |= cobra.ShellCompDirectiveNoSpace
+		}
+	}
+	return found, directive
 }
 
 // NoFiles is the completion directive that suppresses file names.
@@ -44,7 +95,7 @@ const NoFiles = cobra.ShellCompDirectiveNoFileComp
 // Completions returns the candidates from list that start with toComplete, querying the remote in remoteArg. If
 // prefixed is true, the candidates carry the remote prefix of toComplete, if any.
 func (a *App) Completions(cmd *cobra.Command, remoteArg, toComplete string, prefixed bool, list Completer) []string {
-	ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
+	ctx, cancel := context.WithTimeout(cmd.Context(), CompletionTimeout)
 	defer cancel()
 	c, _, err := a.Connect(remoteArg)
 	if err != nil {
@@ -71,15 +122,30 @@ func (a *App) Completions(cmd *cobra.Command, remoteArg, toComplete string, pref
 	return found
 }
 
-// A KeyLister returns the keys that can be set.
-type KeyLister func(*client.Client, context.Context) ([]string, error)
+// CompleteSettings is Completions for KEY=VALUE, with the keys of an entity of Client.ConfigurationChoices. It completes the key
+// and the "=" first, and then the values of a key that has a fixed set.
+func (a *App) CompleteSettings(cmd *cobra.Command, remoteArg, toComplete string, prefixed bool, entity string) ([]string, cobra.ShellCompDirective) {
+	list := func(ctx context.Context, c *client.Client) (words []string, err error) {
+		choices, err := c.ConfigurationChoices(ctx, entity)
+		for _, key := range slices.Sorted(maps.Keys(choices)) {
+			if !strings.Contains(toComplete, "=") {
+				words = append(words, key+"=")
+				continue
+			}
+			for _, value := range choices[key] {
+				words = append(words, key+"="+value)
+			}
+		}
+		return words, err
+	}
+	return Offer(a.Completions(cmd, remoteArg, toComplete, prefixed, list), toComplete)
+}
 
-// CompleteSettings is Completions for KEY=VALUE. It completes the key and the "=", after which the shell adds no space.
-func (a *App) CompleteSettings(cmd *cobra.Command, remoteArg, toComplete string, prefixed bool, list KeyLister) ([]string, cobra.ShellCompDirective) {
-	return a.Completions(cmd, remoteArg, toComplete, prefixed, func(ctx context.Context, c *client.Client) ([]string, error) {
-		keys, err := list(c, ctx)
-		return NamesOf(keys, func(key string) string { return key + "=" }), err
-	}), NoFiles | cobra.ShellCompDirectiveNoSpace
+// CompleteConfigFlag registers the completion of --config with the keys of an entity.
+func (a *App) CompleteConfigFlag(cmd *cobra.Command, entity string) {
+	MustCompleteFlag(cmd, "config", func(cmd *cobra.Command, args []string, toComplete string) ([]string, cobra.ShellCompDirective) {
+		return a.CompleteSettings(cmd, a.flagRemote(args), toComplete, false, entity)
+	})
 }
 
 // An ArgCompleter returns the candidates for the argument after args. The remote prefix is stripped from args[0].

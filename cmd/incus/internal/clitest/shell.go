@@ -159,3 +159,13 @@ func WantWidth(t *testing.T, text string, width int) {
 		}
 	}
 }
+
+// WantCompletions checks the words that a shell gets for the end of a command line, followed by cobra's directive: ":0" for local
+// files, ":4" for no files, and ":6" for neither files nor a space.
+func (s *Shell) WantCompletions(t *testing.T, line, want string) {
+	t.Helper()
+	s.Run("", strings.Split("__complete "+line, " ")...)
+	if got := strings.Join(strings.Fields(s.Stdout.String()), " "); got != want {
+		t.Errorf("completion of %q: got %q, want %q", line, got, want)
+	}
+}

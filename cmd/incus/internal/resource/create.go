@@ -76,6 +76,7 @@ func (r *Type[O, P]) CreateCommand(
 	}
 	if r.HasConfigFlag {
 		cmd.Flags().StringArrayVarP(&pairs, "config", "c", nil, "Set a configuration key as `KEY=VALUE` (repeatable)")
+		r.App.CompleteConfigFlag(cmd, r.KeysOf)
 	}
 	return cmd
 }

@@ -45,8 +45,8 @@ type Type[O, P any] struct {
 	HasConfigFlag bool
 	// Names completes the names of existing resources.
 	Names cli.ArgCompleter
-	// Keys completes the keys of the set command. It is nil if the server does not list them.
-	Keys cli.KeyLister
+	// KeysOf is the entity under which the server lists the keys, for completion. It is empty if the server does not list them.
+	KeysOf string
 	// MissingKeyFormat is the error format for an unset key; it takes the key and the resource name. If it is empty,
 	// get prints nothing, or an empty line with BlankIfUnset.
 	MissingKeyFormat string
@@ -196,10 +196,10 @@ func (r *Type[O, P]) SetCommand() *cobra.Command {
 	cmd.Example = r.Example("set", r.ExamplePair) + "\n" + r.Example("set", "-p description=\"Used in production\"")
 	r.addPropertyFlag(cmd, &isProperty, properties[P]())
 	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, toComplete string) ([]string, cobra.ShellCompDirective) {
-		if len(args) == 0 || r.Keys == nil || isProperty {
+		if len(args) == 0 || r.KeysOf == "" || isProperty {
 			return r.App.CompleteArgs(r.Names)(cmd, args, toComplete)
 		}
-		return r.App.CompleteSettings(cmd, args[0], toComplete, false, r.Keys)
+		return r.App.CompleteSettings(cmd, args[0], toComplete, false, r.KeysOf)
 	}
 	return cmd
 }

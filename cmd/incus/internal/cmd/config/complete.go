@@ -16,15 +16,12 @@ func completeSettings(a *cli.App) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, toComplete string) ([]string, cobra.ShellCompDirective) {
 		switch {
 		case len(args) > 0 && isInstanceArg(args[0]):
-			return a.CompleteSettings(cmd, args[0], toComplete, false, (*client.Client).InstanceConfigurationKeys)
+			return a.CompleteSettings(cmd, args[0], toComplete, false, "instance")
 		case len(args) > 0:
-			return a.CompleteSettings(cmd, args[0], toComplete, false, (*client.Client).ConfigurationKeys)
+			return a.CompleteSettings(cmd, args[0], toComplete, false, "server")
 		}
-		keys, directive := a.CompleteSettings(cmd, toComplete, toComplete, true, (*client.Client).ConfigurationKeys)
+		keys, directive := a.CompleteSettings(cmd, toComplete, toComplete, true, "server")
 		names, _ := a.CompleteInstances(0)(cmd, args, toComplete)
-		if len(keys) == 0 {
-			directive = cli.NoFiles // a space follows the name of an instance
-		}
 		return append(keys, names...), directive
 	}
 }

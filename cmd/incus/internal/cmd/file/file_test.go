@@ -317,3 +317,16 @@ func TestPushReadsPipesAndDevices(t *testing.T) {
 		t.Errorf("the copy of the device: %v, %v", info, err)
 	}
 }
+
+func TestPathsComplete(t *testing.T) {
+	s, _, remoteDir := withDirs(t)
+	s.Reply("GET /1.0/instances", []string{"/1.0/instances/c1"})
+	clitest.WriteFiles(t, remoteDir, map[string]string{"etc/hosts": "", "etc/h$HOME": ""})
+	dir := "c1" + remoteDir
+	s.WantCompletions(t, "file pull c", "c1/ :6")
+	s.WantCompletions(t, "file pull "+dir+"/e", dir+"/etc/ :6")
+	s.WantCompletions(t, "file edit "+dir+"/etc/h", dir+"/etc/hosts :4")
+	s.WantCompletions(t, "file pull c1/a ", ":0")
+	s.WantCompletions(t, "file push c", ":0")
+	s.WantCompletions(t, "file push a c", "c1/ :6")
+}

@@ -46,8 +46,14 @@ func NewCommand(a *cli.App) *cobra.Command {
 			return c.Files(ctx, name)
 		},
 	}
+	completed := func(cmd *cobra.Command, complete cobra.CompletionFunc) *cobra.Command {
+		cmd.ValidArgsFunction = complete
+		return cmd
+	}
+	onePath, pathThenLocal := cli.CompleteInOrder(t.completePath), cli.CompleteInOrder(t.completePath, nil)
 	return cli.NewGroup("file", "Manage files in instances",
-		createCommand(t), deleteCommand(t), editCommand(t), pullCommand(t), pushCommand(t), mountCommand(t))
+		completed(createCommand(t), onePath), completed(deleteCommand(t), t.completePath), completed(editCommand(t), onePath),
+		completed(pullCommand(t), pathThenLocal), completed(pushCommand(t), t.completePush), completed(mountCommand(t), pathThenLocal))
 }
 
 // NewVolumeCommand returns "incus storage volume file".

@@ -30,7 +30,7 @@ func copyCommand(a *cli.App) *cobra.Command {
 			"With --mode pull, the target downloads the image from the source. With --mode relay, the image\n" +
 			"passes through this client, for servers that cannot reach each other.",
 		Example: "  incus image copy images:debian/13 local: --alias debian\n  incus image copy lab:debian shop: --copy-aliases",
-		Args:    cli.ArgsRange(1, 2), ValidArgsFunction: a.CompleteArgs(imageNames),
+		Args:    cli.ArgsRange(1, 2), ValidArgsFunction: cli.CompleteInOrder(CompleteSource(a)),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := f.validate(); err != nil {
 				return err

@@ -166,7 +166,7 @@ func matchesWords(i api.Image, words []string) bool {
 func infoCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use: "info [<remote>:]<image>", Short: "Show information about an image", Example: "  incus image info debian/13\n  incus image info images:debian/13",
-		Args: cli.ArgsRange(1, 1), ValidArgsFunction: a.CompleteArgs(imageNames),
+		Args: cli.ArgsRange(1, 1), ValidArgsFunction: cli.CompleteInOrder(CompleteSource(a)),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			i, err := getImage(cmd.Context(), a, args[0])
 			if err == nil {
@@ -248,7 +248,7 @@ func describeImage(a *cli.App, i *api.Image) string {
 func showCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use: "show [<remote>:]<image>", Short: "Show the editable fields of an image as YAML",
-		Args: cli.ArgsRange(1, 1), ValidArgsFunction: a.CompleteArgs(imageNames),
+		Args: cli.ArgsRange(1, 1), ValidArgsFunction: cli.CompleteInOrder(CompleteSource(a)),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			i, err := getImage(cmd.Context(), a, args[0])
 			if err != nil {

@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -170,5 +171,26 @@ func TestImagesAreRefreshed(t *testing.T) {
 		if got := s.MustRun(t, "", "image", "refresh", "tiny"); got != want {
 			t.Errorf("it says %q, want %q", got, want)
 		}
+	}
+}
+
+func TestImagesComplete(t *testing.T) {
+	s := withImageServer(t)
+	s.Reply("GET /1.0/images/aliases", []map[string]string{{"name": "base"}})
+	s.Reply("GET /1.0/instances", []string{"/1.0/instances/web"})
+	s.Reply("GET /1.0/profiles", []string{"/1.0/profiles/large"})
+	native := map[string]string{"amd64": "tiny:tinybox/1 ", "arm64": "tiny:tinybox/1/cloud "}[runtime.GOARCH]
+	for line, want := range map[string]string{
+		"launch b":                "base :4",
+		"launch ti":               "tiny: :6",
+		"launch tiny:tinybox/":    native + ":4",
+		"launch base ":            ":4",
+		"launch tiny:tinybox -p ": "large :4",
+		"update ":                 "web :4",
+		"update web local:b":      "local:base :4",
+		"rebuild tiny:tinybox ":   "web :4",
+		"rebuild --empty ":        "web :4",
+	} {
+		s.WantCompletions(t, line, want)
 	}
 }

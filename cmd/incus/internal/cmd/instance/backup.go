@@ -73,6 +73,7 @@ func importCommand(a *cli.App) *cobra.Command {
 	flags.StringVarP(&o.Pool, "storage", "s", "", "Storage `POOL` for the root disk")
 	flags.StringArrayVarP(&o.Config, "config", "c", nil, "Override a configuration key, as `KEY=VALUE` (repeatable)")
 	flags.StringArrayVarP(&o.Devices, "device", "d", nil, "Override a device option, as `DEVICE,KEY=VALUE` (repeatable)")
+	a.CompleteConfigFlag(cmd, "instance")
 	a.AddTargetFlag(cmd, &target)
 	return cmd
 }

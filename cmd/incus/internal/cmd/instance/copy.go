@@ -55,6 +55,7 @@ func copyCommand(a *cli.App) *cobra.Command {
 	flags.BoolVar(&f.refresh, "refresh", false, "Update an existing copy")
 	flags.BoolVar(&f.excludeOlder, "refresh-exclude-older", false, "Skip snapshots older than the latest snapshot of the copy")
 	flags.StringVar(&f.mode, "mode", "pull", "Transfer `MODE`: pull, push or relay (applies only between clusters)")
+	a.CompleteConfigFlag(cmd, "instance")
 	cli.MustCompleteFlag(cmd, "target", a.CompleteMembers(cli.AnyPosition))
 	for flag, collection := range map[string]string{"profile": "profiles", "storage": "storage-pools", "target-project": "projects"} {
 		cli.MustCompleteFlag(cmd, flag, a.Complete(cli.AnyPosition, func(ctx context.Context, c *client.Client) ([]string, error) { return c.Names(ctx, collection) }))

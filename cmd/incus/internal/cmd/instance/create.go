@@ -50,9 +50,8 @@ func (f *createFlags) register(a *cli.App, cmd *cobra.Command) {
 	flags.BoolVarP(&f.ephemeral, "ephemeral", "e", false, "Delete the instance when it stops")
 	flags.BoolVar(&f.vm, "vm", false, "Create a virtual machine (not supported)")
 	cli.MustCompleteFlag(cmd, "target", a.CompleteMembers(cli.AnyPosition))
-	for flag, collection := range map[string]string{"profile": "profiles", "network": "networks", "storage": "storage-pools"} {
-		cli.MustCompleteFlag(cmd, flag, a.Complete(cli.AnyPosition, func(ctx context.Context, c *client.Client) ([]string, error) { return c.Names(ctx, collection) }))
-	}
+	cli.MustCompleteFlag(cmd, "network", a.CompleteCollection("networks"))
+	a.CompleteConfigFlag(cmd, "instance")
 }
 
 const createHelp = "\n\nThe image is an alias or fingerprint on the server, or on an image server, as in images:debian/13.\n" +
@@ -77,6 +76,7 @@ func newInstanceCommand(a *cli.App, verb, short, progressVerb string, start bool
 		Example: "  incus " + verb + " images:debian/13 web1\n  incus " + verb + " debian/13 web1 -c limits.memory=1GiB -d root,size=10GiB\n" +
 			"  incus " + verb + " debian/13 web1 < web.yaml\n" +
 			"  incus " + verb + " docker:redis:8 cache --volume cache-data:/data -- --appendonly yes",
+		ValidArgsFunction: cli.CompleteInOrder(image.CompleteSource(a)),
 		Args: func(cmd *cobra.Command, args []string) error {
 			args, _ = cutCommand(cmd, args)
 			if slices.ContainsFunc(flags.profiles, publishSyntax.MatchString) {

@@ -43,6 +43,7 @@ func moveCommand(a *cli.App) *cobra.Command {
 	flags.BoolVar(&f.refresh, "refresh", false, "With --stateless, copy a running instance before it is shut down, and start it on the target")
 	flags.BoolVar(&f.inconsistent, "allow-inconsistent", false, "Allow a running instance to modify its files during the copy (applies only between clusters)")
 	flags.StringVar(&f.mode, "mode", "pull", "Transfer `MODE`: pull, push or relay (applies only between clusters)")
+	a.CompleteConfigFlag(cmd, "instance")
 	cli.MustCompleteFlag(cmd, "target", a.CompleteMembers(cli.AnyPosition))
 	for flag, collection := range map[string]string{"profile": "profiles", "storage": "storage-pools", "target-project": "projects"} {
 		cli.MustCompleteFlag(cmd, flag, a.Complete(cli.AnyPosition, func(ctx context.Context, c *client.Client) ([]string, error) { return c.Names(ctx, collection) }))

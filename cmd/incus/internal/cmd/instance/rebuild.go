@@ -21,6 +21,12 @@ func rebuildCommand(a *cli.App) *cobra.Command {
 			"All files in the instance are lost. Its name, configuration, devices and volumes are kept.",
 		Example: "  incus rebuild images:debian/13 web1\n  incus rebuild --force debian/13 web1",
 		Args:    cli.ArgsRange(1, 2),
+		ValidArgsFunction: func(cmd *cobra.Command, args []string, toComplete string) ([]string, cobra.ShellCompDirective) {
+			if empty {
+				return a.CompleteInstances(0)(cmd, args, toComplete)
+			}
+			return cli.CompleteInOrder(image.CompleteSource(a), a.CompleteInstances(0))(cmd, args, toComplete)
+		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			imageRef := ""
 			if !empty {

@@ -19,8 +19,9 @@ func updateCommand(a *cli.App) *cobra.Command {
 			"The container is then stopped, snapshotted, and started with a new root disk. If the new version exits or\n" +
 			"does not become healthy, the former root disk is started again. Attached volumes are never rolled back.\n\n" +
 			"The update is refused if the root disk has pushed files or the application's data; see incus persist.",
-		Example: "  incus update web\n  incus update db docker:postgres:18.1 --timeout 1800",
-		Args:    cli.ArgsRange(1, 2),
+		Example:           "  incus update web\n  incus update db docker:postgres:18.1 --timeout 1800",
+		Args:              cli.ArgsRange(1, 2),
+		ValidArgsFunction: cli.CompleteInOrder(a.CompleteInstances(0), image.CompleteSource(a)),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runUpdate(cmd.Context(), a, args, post)
 		},

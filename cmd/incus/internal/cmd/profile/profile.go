@@ -30,7 +30,7 @@ func profileType(a *cli.App) *resource.Type[api.Profile, api.ProfilePut] {
 		Writable: func(p *api.Profile) *api.ProfilePut { return &p.ProfilePut },
 		Config:   func(p *api.ProfilePut) *api.ConfigMap { return &p.Config },
 		Names:    cli.ProfileNames,
-		Keys:     (*client.Client).InstanceConfigurationKeys,
+		KeysOf:   "instance",
 	}
 }
 

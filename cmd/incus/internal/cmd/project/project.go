@@ -34,6 +34,7 @@ func projectType(a *cli.App) *resource.Type[api.Project, api.ProjectPut] {
 		Writable: func(p *api.Project) *api.ProjectPut { return &p.ProjectPut },
 		Config:   func(p *api.ProjectPut) *api.ConfigMap { return &p.Config },
 		Names:    cli.ProjectNames,
+		KeysOf:   "project",
 	}
 }
 

@@ -69,6 +69,7 @@ func createTeamCommand(a *cli.App) *cobra.Command {
 	flags.StringVar(&t.network, "network", "", "`NAME` of the new network and its ACL (default: the project's name and \"net\")")
 	flags.StringVar(&t.image, "image", "images:debian/13", "Copy `IMAGE` into the project, or \"none\"")
 	flags.StringVar(&t.clientName, "client", "", "`NAME` of the client that the token admits (default: the project's name)")
+	a.CompleteConfigFlag(cmd, "project")
 	projectType(a).AddDescriptionFlag(cmd, &t.description)
 	return cmd
 }

@@ -104,5 +104,6 @@ func NewCommand(a *cli.App) *cobra.Command {
 	flags.BoolVar(&explain, "explain", false, "")
 	flags.Lookup("explain").Hidden = true
 	a.AddGlobalFlags(root)
+	completeCommonFlags(a, root)
 	return root
 }
