@@ -45,7 +45,7 @@ func TestConformanceFillIsStoppedAtTheSize(t *testing.T) {
 		requireEmptyPool(t, m, p)
 
 		unannounced := func(_ context.Context, dir string) error { return writeRandom(dir+"/file", 17) }
-		if err := m.CreateVolume(t.Context(), p, v, unannounced); !errors.Is(err, ErrSizeExceeded) && !archive.IsFull(err) {
+		if err := m.CreateVolume(t.Context(), p, v, unannounced); !errors.Is(err, ErrSizeExceeded) && !errors.Is(err, api.DiskFull) {
 			t.Errorf("data that were not announced: %v", err)
 		}
 
