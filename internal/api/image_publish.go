@@ -34,14 +34,15 @@ func (s *Server) imagePublish(c *call, view *raftstore.View, project string, pos
 	wanted.Project, wanted.Filename = view.Owner(project, state.ProjectFeatureImages), post.Filename
 	p := images.Publication{Wanted: wanted, ExpiresAt: post.ExpiresAt, Compression: post.Compression, Split: post.Format == formatSplit}
 	about := map[string][]string{"instances": {i.URL()}}
-	return c.begunByCaller(s.cfg.Operations.RunIn(project, "Publishing instance", about, true, func(ctx context.Context, op *operations.Op) error {
+	publish := func(ctx context.Context, op *operations.Op) error {
 		show := func(text string) { op.SetMetadata(map[string]any{"create_image_from_container_pack_progress": text}) }
 		fingerprint, err := s.cfg.Instances.Publish(ctx, i.ID, snap, p, c.caller.requestor(), show)
 		if fingerprint != "" {
 			op.SetMetadata(map[string]any{"fingerprint": fingerprint})
 		}
 		return err
-	}))
+	}
+	return c.begunByCaller(s.cfg.Operations.RunIn(project, "Publishing instance", about, true, publish))
 }
 
 // published returns the instance from which an image is wanted.

@@ -156,6 +156,10 @@ func TestDaemonDoesNotConnectToAnotherMemberForATenant(t *testing.T) {
 	m.cluster(2)
 	token := one.sh("incus project create red -c restricted=true >/dev/null; incus config trust add red --restricted --projects red -q", "")
 	tenant.sh("incus remote add prod "+token, "")
+	one.sh(`nft 'table inet stall { chain output { type filter hook output priority 0; tcp dport 5002 drop; }; }'`, "")
+	const pull = `{"source":{"type":"image","protocol":"oci","server":"https://[3fff::1]:5002","alias":"app"}}`
+	operation := tenant.sh(`incus query -X POST -d '`+pull+`' prod:/1.0/images?project=red | grep -oE -m1 '[0-9a-f-]{36}'`, "")
+	tenant.sh("incus operation delete prod:"+operation, "deleted") // a tenant may cancel its own pull
 	connects := func(h *host, address string) bool {
 		h.sh(`nft 'add table inet count; delete table inet count
 			table inet count { chain input { type filter hook input priority 0; tcp dport 5001 counter; }; }'`, "")

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"runtime"
 	"testing"
+
+	"incusd/test/registry"
 )
 
 func liveHeap() int {
@@ -48,5 +50,28 @@ func TestEntriesOfALayerTakeLittleMemory(t *testing.T) {
 	}
 	if got := (last - first) / entries; got <= 0 || got > bytesPerEntry {
 		t.Errorf("an entry takes %d bytes", got)
+	}
+}
+
+// Some builders replace a directory by a link, and add whiteouts for its former files.
+func TestWhiteoutDeletesNothingThroughALink(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("layers have files of root")
+	}
+	root, err := NewRootFS(filepath.Join(t.TempDir(), "root"), MaxSize, func(int64) error { return nil })
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, files := range [][]registry.File{
+		{{Name: "target/file"}, {Name: "link/file"}},
+		{registry.Symlink("link", "target"), {Name: "link/.wh.file"}, {Name: "link/.wh..wh..opq"}},
+	} {
+		blob := registry.Tar(t, files...)
+		if err := root.Apply(t.Context(), Layer{diffID: digestOf(blob)}, bytes.NewReader(blob)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := os.Stat(root.dir + "/target/file"); err != nil {
+		t.Error(err)
 	}
 }
