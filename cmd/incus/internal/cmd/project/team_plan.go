@@ -139,7 +139,7 @@ func (t *team) planProject(driver string, poolSize int64) error {
 			"limits.processes": strconv.FormatInt(t.share("limits.processes", 2000), 10),
 		},
 		Devices: map[string]api.ConfigMap{
-			"root": {"type": "disk", "path": "/", "pool": t.pool, "size": formatMiB(t.share("limits.disk", 10<<30))},
+			"root": {"type": "disk", "path": "/", "pool": t.pool, "size": formatMiB(t.rootSize())},
 			"eth0": {"type": "nic", "name": "eth0", "network": t.network},
 		},
 	}
@@ -191,6 +191,12 @@ func (t *team) share(key string, usual int64) int64 {
 		return usual
 	}
 	return min(usual, max(1, limit/4))
+}
+
+// rootSize returns the size of a root disk: an eighth of the limit, unless that is very small. While a container with one volume is
+// updated, its new root disk and the snapshots count too.
+func (t *team) rootSize() int64 {
+	return max(t.share("limits.disk", 1<<30), t.share("limits.disk", 20<<30)/2)
 }
 
 // formatMiB formats a size in whole GiB if that is exact, and otherwise in whole MiB.
