@@ -2,6 +2,8 @@ package runtime
 
 import (
 	"context"
+	"fmt"
+	"strings"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -65,5 +67,7 @@ func (p *process) expectsToDie(signal unix.Signal) bool {
 	}
 	var info unix.Siginfo
 	_, _, errno := unix.Syscall6(unix.SYS_PTRACE, unix.PTRACE_GETSIGINFO, uintptr(p.pid), 0, uintptr(unsafe.Pointer(&info)), 0, 0)
-	return errno == 0 && (info.Code == siTkill || len(p.childIDs()) == 0)
+	// The file has the last system call with its arguments, on those architectures that keep them until a signal is delivered.
+	killedItself := strings.HasPrefix(string(p.read("syscall")), fmt.Sprintf("%d 0x1 ", unix.SYS_KILL))
+	return errno == 0 && (info.Code == siTkill || killedItself)
 }
