@@ -246,14 +246,18 @@ func TestUpdateLeavesNoDataBehind(t *testing.T) {
 	for _, path := range []string{"/etc/conf.d/default.conf", "/notes/third"} {
 		one.failsWith("echo x | incus file push - notes"+path, "not mounted while the instance is stopped; .* incus storage volume file")
 	}
-	one.sh(`incus file pull notes/notes/first - | incus storage volume file push - local late/first
+	one.failsWith("incus file pull notes/notes/first -", "not mounted while the instance is stopped")
+	one.sh(`incus config device set notes late attached=false
+		incus file pull notes/notes/first - | incus storage volume file push - local late/first
+		incus config device unset notes late attached
 		incus storage volume create local empty --target server2; incus storage volume attach local empty notes /var/lib/app
 		echo early | incus file push - notes/var/lib/app/rows; mkdir "$INCUS_DIR/site"; echo x | incus file push -p - notes/site/a
 		incus config device add notes site disk source="$INCUS_DIR/site" path=/site readonly=true`, "")
 	one.failsWith("incus update notes v2", `disk: "/site" \(the disk "site" hides "/site/a", and has no copy\)\n`)
-	one.sh(`incus file pull notes/site/a "$INCUS_DIR/site/a"; incus update notes v2; incus start notes
+	one.sh(`incus config device set notes site attached=false; incus file pull notes/site/a "$INCUS_DIR/site/a"
+		incus config device unset notes site attached; incus update notes v2; incus start notes
 		incus exec notes -- cat /var/lib/app/rows`, "^early\n")
-	one.failsWith("echo x | incus file push - notes/site/a", "read-only disk site; change .* on the host")
+	one.failsWith("echo x | incus file push - notes/site/a", "read-only disk site; access .* on the host")
 
 	t.Log("pushed files, after a move and an import, and without the former image")
 	one.sh(launch+`proxy; echo running | incus file push - proxy/etc/conf.d/default.conf; incus stop --force proxy

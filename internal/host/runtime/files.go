@@ -35,6 +35,9 @@ const PushedAttribute = "user.incus.pushed"
 // markArgument makes the SFTP server set PushedAttribute. The guardArguments follow it.
 const markArgument = "--mark"
 
+// stoppedArgument precedes markArgument if the container is stopped.
+const stoppedArgument = "--stopped"
+
 // Files opens an SFTP version 3 session on a container's files. ctx bounds only the start.
 //
 // The server runs inside the container, so that no path or link can escape it. If the container is stopped, the server
@@ -55,6 +58,9 @@ func (r *Runtime) Files(ctx context.Context, s Spec) (io.ReadWriteCloser, error)
 		return nil, err
 	}
 	if s.Application != nil {
+		if init == nil {
+			c.Args = append(c.Args, stoppedArgument)
+		}
 		c.Args = append(c.Args, markArgument)
 		c.Args = append(c.Args, guardArguments(s.Application.WriteGuards, init != nil)...)
 	}
@@ -215,6 +221,7 @@ func ServeFiles() int {
 	layer := newSyncLayer(os.Stdin, os.Stdout)
 	if n := slices.Index(c.Args, markArgument); n >= 0 {
 		layer.marks = true
+		layer.stopped = slices.Contains(c.Args[:n], stoppedArgument)
 		layer.guards = newPathGuards(c.Args[n+1:])
 	}
 	if err := serveSFTP(layer); err != nil && !errors.Is(err, io.EOF) {

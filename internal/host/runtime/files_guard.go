@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A WriteGuard makes an SFTP session refuse changes at and beneath a path. The innermost guard decides. Guards prevent mistakes,
-// and are no security boundary.
+// A WriteGuard makes an SFTP session refuse changes at and beneath a path. In a stopped container it also refuses to read the files
+// there, which are outdated. The innermost guard decides. Guards prevent mistakes, and are no security boundary.
 type WriteGuard struct {
 	Path string
 	// Stopped and Running are the error messages for these states of the container. An empty one permits changes.
@@ -38,8 +38,8 @@ func newPathGuards(args []string) pathGuards {
 	return guards
 }
 
-// check returns the error message for a request that would change a guarded path; nothing for any other.
-func (g pathGuards) check(kind byte, fields sftpFields) string {
+// check returns the error message for a request that the guards refuse; nothing for any other.
+func (g pathGuards) check(kind byte, fields sftpFields, stopped bool) string {
 	if len(g) == 0 {
 		return ""
 	}
@@ -49,7 +49,7 @@ func (g pathGuards) check(kind byte, fields sftpFields) string {
 	}
 	switch kind {
 	case sftpOpen:
-		if name := fields.text(); fields.number()&sftpOpenWrite != 0 {
+		if name := fields.text(); fields.number()&sftpOpenWrite != 0 || stopped {
 			return g.messageAt(resolveLinks(name))
 		}
 	case sftpSetstat:

@@ -50,7 +50,7 @@ func FuzzGuardsRefuseOnlyRequestsWithTheirPath(f *testing.F) {
 	f.Add(byte(sftpRename), []byte("\x00\x00\x00\x01\xff\xff\xff\xff../a"))
 	f.Fuzz(func(t *testing.T, kind byte, fields []byte) {
 		guards := pathGuards{"/guarded": "refused"}
-		if guards.check(kind, fields) != "" && !strings.Contains(string(fields), "guarded") {
+		if guards.check(kind, fields, true) != "" && !strings.Contains(string(fields), "guarded") {
 			t.Errorf("request %d, %q is refused", kind, fields)
 		}
 	})

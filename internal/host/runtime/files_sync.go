@@ -53,6 +53,8 @@ type syncLayer struct {
 	// marks says that files get PushedAttribute when they are opened for writing.
 	marks  bool
 	guards pathGuards
+	// stopped says that only the root disk is mounted.
+	stopped bool
 
 	mu sync.Mutex
 	// pending has the requests whose responses matter, by ID.
@@ -114,7 +116,7 @@ func (l *syncLayer) Read(p []byte) (int, error) {
 		if _, err := io.ReadFull(l.in, packet[4:]); err != nil {
 			return 0, err
 		}
-		if refusal := l.guards.check(packet[4], packet[5:]); refusal != "" {
+		if refusal := l.guards.check(packet[4], packet[5:], l.stopped); refusal != "" {
 			packet = l.refuse(packet[5:], refusal)
 		} else {
 			l.observe(packet[4], packet[5:])

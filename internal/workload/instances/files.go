@@ -88,11 +88,11 @@ func (f Files) writeGuards(ctx context.Context, view *state.View, i *state.Insta
 
 // writeRefusals returns the messages of a disk's runtime.WriteGuard. They have no quotes, which SFTP clients would escape.
 func writeRefusals(name string, device map[string]string) (stopped, running string) {
-	hint := fmt.Sprintf("change %s on the host", device["source"])
+	hint := fmt.Sprintf("access %s on the host", device["source"])
 	if device["source"] == "tmpfs:" {
 		hint = "a tmpfs is empty at each start"
 	} else if state.IsVolumeDevice(device) {
-		hint = fmt.Sprintf("change %s in the pool %s with incus storage volume file", device["source"], device["pool"])
+		hint = fmt.Sprintf("access %s in the pool %s with incus storage volume file", device["source"], device["pool"])
 	}
 	if readOnly, _ := api.ParseBool(device["readonly"]); readOnly {
 		running = fmt.Sprintf("The path is on the read-only disk %s; %s", name, hint)

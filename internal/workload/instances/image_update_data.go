@@ -25,9 +25,6 @@ const maxNamedPaths = 10
 // createRoot creates the new root volume, that of next, and refuses the update if the new version would lack the data of i, or
 // its own program.
 func (u *imageUpdate) createRoot(ctx context.Context, view *state.View, i, next *state.Instance) error {
-	if u.discard {
-		return u.unpack(ctx, next)
-	}
 	u.diff = rootdiff.New()
 	if err := u.readFormerImage(ctx, view, i); err != nil {
 		return err
@@ -48,6 +45,12 @@ func (u *imageUpdate) createRoot(ctx context.Context, view *state.View, i, next 
 	if err != nil {
 		return err
 	}
+	if err := u.checkHiddenProgram(ctx, view, i, nextDir); err != nil {
+		return err
+	}
+	if err := u.checkOutdatedCopy(ctx, view, i, nextDir); err != nil || u.discard {
+		return err
+	}
 	u.report("Comparing the root disk with its image")
 	if err := u.diff.AddNextImage(ctx, nextDir); err != nil {
 		return err
@@ -56,13 +59,7 @@ func (u *imageUpdate) createRoot(ctx context.Context, view *state.View, i, next 
 		return err
 	}
 	_, devices := view.Expand(i)
-	if err := checkMovedVolume(i, devices, former, future); err != nil {
-		return err
-	}
-	if err := u.checkHiddenProgram(ctx, view, i, nextDir); err != nil {
-		return err
-	}
-	return u.checkOutdatedCopy(ctx, view, i, nextDir)
+	return checkMovedVolume(i, devices, former, future)
 }
 
 // checkOutdatedCopy fails with api.Conflict if a volume would preserve the former image's version of a file.
@@ -108,7 +105,7 @@ func (u *imageUpdate) checkHiddenProgram(ctx context.Context, view *state.View, 
 // readFormerImage unpacks the present image for a time in the place of the new root volume. The comparison does without an image
 // that has been deleted, or whose files are on an offline member.
 func (u *imageUpdate) readFormerImage(ctx context.Context, view *state.View, i *state.Instance) error {
-	if _, ok := view.Image(view.Owner(i.Project, state.ProjectFeatureImages), i.Image); !ok {
+	if _, ok := view.Image(view.Owner(i.Project, state.ProjectFeatureImages), i.Image); !ok || u.discard {
 		return nil
 	}
 	original := i.Clone()
@@ -214,8 +211,8 @@ func errDataLoss(i *state.Instance, data []rootdiff.Change) error {
 		case c.Movable:
 			movable = append(movable, c.Path)
 		case c.Covered:
-			steps = append(steps, fmt.Sprintf("to keep the hidden files: stop the instance, fetch %.200q with incus file pull -r, "+
-				"and copy them to the disk's source", c.Path))
+			steps = append(steps, fmt.Sprintf("to keep the hidden files: stop the instance, set attached=false on the disk, "+
+				"fetch %.200q with incus file pull -r, copy them to the disk's source, and attach it again", c.Path))
 		default:
 			steps = append(steps, fmt.Sprintf("a volume at %.200q would hide the new program, so configure another data directory", c.Path))
 		}

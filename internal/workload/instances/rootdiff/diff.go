@@ -218,8 +218,12 @@ func (c *comparison) mayBeOfFormerImage(f file) bool {
 // rsync do. The next image stands in for the former one, which had similar files in the same places.
 func (c *comparison) changeOfOldFile(f file) Change {
 	reason, dir := f.dataReason(c.Container), stateDir(f.name)
+	// Outside the program's directories, "vendor" or "*.ts" may as well be names of data.
+	isInProgram := c.programDirs[path.Dir(dir)] && path.Dir(dir) != "/" && path.Dir(dir) != "/var/lib"
+	isApart := dir != "" && !isInProgram && !libraryPath.MatchString(dir+"/")
+	isCode := !isApart && (libraryPath.MatchString(f.name) || sourcePath.MatchString(f.name))
 	switch {
-	case reason == "", libraryPath.MatchString(f.name), sourcePath.MatchString(f.name), f.inImage && !f.isDatabase():
+	case reason == "", isCode, f.inImage && !f.isDatabase():
 		return Change{}
 	case systemPath.MatchString(f.name) && !IsWithin(f.name, "/etc") && (dir == "" || !c.contentDirs[path.Dir(dir)]):
 		return Change{} // of a package that the next image lacks, or has at another path
