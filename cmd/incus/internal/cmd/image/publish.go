@@ -165,10 +165,13 @@ func whileStopped(ctx context.Context, a *cli.App, c *client.Client, i *api.Inst
 		}
 		return instanceops.SetEphemeral(ctx, a, c, i.Name, ephemeral)
 	}
-	if err := setEphemeral(ctx, false); err != nil {
+	// The server would complete an interrupted stop, so the command needs its result.
+	stopping, cancelStop := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+	defer cancelStop()
+	if err := setEphemeral(stopping, false); err != nil {
 		return err
 	}
-	err := instanceops.SetState(ctx, a, c, i.Name, api.InstanceStatePut{Action: "stop", Timeout: new(-1), Force: true})
+	err := instanceops.SetState(stopping, a, c, i.Name, api.InstanceStatePut{Action: "stop", Timeout: new(-1), Force: true})
 	stopped := err == nil
 	if stopped {
 		err = do()
