@@ -102,10 +102,11 @@ func applyLineageAdd(tx *transaction, b *LineageAdd) (any, error) {
 		origins = collect.Union(origins, l.ids()...)
 		maps.Copy(restoredAt, l.RestoredAt)
 	}
-	restoredAt[b.Origin] = slices.MaxFunc([]time.Time{tx.now, b.BackupTime}, time.Time.Compare)
-	if b.Diverged {
-		restoredAt[b.Origin] = b.BackupTime
+	cutoff, isInherited := restoredAt[b.Origin]
+	if !isInherited && !b.Diverged {
+		cutoff = tx.now
 	}
+	restoredAt[b.Origin] = slices.MaxFunc([]time.Time{cutoff, b.BackupTime}, time.Time.Compare)
 	origins = collect.Union(origins, view.Origins(p.ID)...)
 	origins = slices.Clip(origins[:min(len(origins), maxOrigins)])
 	maps.DeleteFunc(restoredAt, func(id string, _ time.Time) bool { return !slices.Contains(origins, id) })

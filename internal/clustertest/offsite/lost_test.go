@@ -161,3 +161,52 @@ func TestRestoredInstanceMountsItsVolumeAfterItsProfileHasChanged(t *testing.T) 
 		})
 	}
 }
+
+func TestTwoProjectsWithOneOriginKeepTheirBackupsThroughALoss(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		c.must(c.first.Do(c.Context(), "POST", "/1.0/projects", api.ProjectsPost{Name: "blue"}, nil))
+		c.detach()
+		c.deleteVolume("data")
+		want, admin := map[string]api.OffsiteBackup{"default": c.backUp("web")}, c.api
+		c.moveWeb("project", "blue")
+		c.api = admin.WithProject("blue")
+		want["blue"] = c.backUp("web")
+		c.api = admin.WithTarget("m3")
+		c.must(c.restore(want["default"], api.OffsiteRestorePost{}))
+		c.cutOwnersPower()
+		c.removeOwner()
+		plan := c.requireMissing(admin.WithTarget("m2"), "web>m2 web>m2")
+		for _, item := range plan.Items {
+			if item.Restore.Backup.ID != want[item.Project].ID {
+				t.Errorf("project %s would get %+v", item.Project, item.Restore.Backup)
+			}
+		}
+		c.execute(plan)
+		if got := c.backups(admin, "web"); len(got) != 1 { // the next loss chooses among these
+			t.Errorf("the instance has the backups %+v", got)
+		}
+	})
+}
+
+func TestCopyDoesNotMountItsOriginalsVolumeThroughAProfile(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		c.must(c.first.Do(c.Context(), "POST", "/1.0/profiles", map[string]any{"name": "p"}, nil))
+		c.must(c.first.Run(c.Context(), "PATCH", "/1.0/instances/web", map[string]any{"profiles": []string{"p"}}))
+		b := c.backUp("web")
+		c.detach()
+		disks := map[string]api.ConfigMap{}
+		for name, path := range map[string]string{"same": "/var/data", "other": "/srv"} {
+			disks[name] = api.ConfigMap{"type": "disk", "pool": "local", "source": "data", "path": path}
+		}
+		c.must(c.first.Do(c.Context(), "PATCH", "/1.0/profiles/p", map[string]any{"devices": disks}, nil))
+		c.must(c.restore(b, api.OffsiteRestorePost{Name: "copy", Copy: true}))
+		c.must(c.restore(b, api.OffsiteRestorePost{Replace: true}))
+		for name, want := range map[string]string{"copy": "none", "web": ""} {
+			if got := fixture.InstanceRow(c.first, name).Devices; got["same"]["type"] != "none" || got["other"]["type"] != want {
+				t.Errorf("%s has the devices %v", name, got)
+			}
+		}
+	})
+}

@@ -126,8 +126,8 @@ func (x *subject) fullName() fullName { return fullName{x.Project, x.Pool, x.Nam
 // A missingPlanner has the state of planMissing.
 type missingPlanner struct {
 	*inventory
-	// byID finds a subject by its ID, and by those of its origins.
-	byID   map[string]*subject
+	// byID finds a subject by its ID, and by those of its origins. Each project may have one for an ID.
+	byID   map[string][]*subject
 	byName map[fullName][]*subject
 	// users has the instances that mount each volume: now, at their loss, or else in their latest backup.
 	users map[*subject][]*subject
@@ -136,7 +136,9 @@ type missingPlanner struct {
 // planMissing decides which subjects are missing, from which backups they are restored, in which order, and on which members. It has
 // no effect but on inv and through place.
 func planMissing(inv *inventory, place placeFunc) *api.MissingPlan {
-	p := &missingPlanner{inventory: inv, byID: map[string]*subject{}, byName: map[fullName][]*subject{}, users: map[*subject][]*subject{}}
+	p := &missingPlanner{
+		inventory: inv, byID: map[string][]*subject{}, byName: map[fullName][]*subject{}, users: map[*subject][]*subject{},
+	}
 	p.indexSubjects()
 	unknown, foreign := p.assignBackups()
 	p.judgeUnknown(unknown)
@@ -169,13 +171,17 @@ func (x *subject) phase() int {
 }
 
 func (p *missingPlanner) indexSubjects() {
+	put := func(id string, x *subject) {
+		others := slices.DeleteFunc(p.byID[id], func(other *subject) bool { return other.Project == x.Project })
+		p.byID[id] = append(others, x)
+	}
 	for _, x := range p.subjects {
 		for _, id := range x.origins {
-			p.byID[id] = x
+			put(id, x)
 		}
 	}
 	for _, x := range p.subjects { // an origin that exists again keeps its backups
-		p.byID[x.SubjectID] = x
+		put(x.SubjectID, x)
 		p.byName[x.fullName()] = append(p.byName[x.fullName()], x)
 	}
 }
@@ -187,20 +193,23 @@ func (p *missingPlanner) assignBackups() (unknown []*subject, foreign int) {
 	for n := range p.backups {
 		b := &p.backups[n]
 		for _, s := range append([]api.BackupSubject{b.BackupSubject}, b.Volumes...) {
-			x, isKnown := p.byID[s.SubjectID]
+			_, isKnown := p.byID[s.SubjectID]
 			switch {
 			case !isKnown && p.settled[s.SubjectID]:
 				continue
 			case !isKnown && b.Foreign:
 				foreignIDs[s.SubjectID] = true
 				continue
-			case isKnown && x.wasRestoredBefore(b, s.SubjectID):
-				continue
 			case !isKnown:
-				x = new(subject)
-				p.byID[s.SubjectID], unknown = x, append(unknown, x)
+				x := new(subject)
+				p.byID[s.SubjectID] = []*subject{x}
+				unknown = append(unknown, x)
 			}
-			x.versions = append(x.versions, version{b, s})
+			for _, x := range p.byID[s.SubjectID] {
+				if !x.wasRestoredBefore(b, s.SubjectID) {
+					x.versions = append(x.versions, version{b, s})
+				}
+			}
 		}
 	}
 	return unknown, len(foreignIDs)
@@ -250,6 +259,16 @@ func (x *subject) evidence() version {
 	return x.latest()
 }
 
+// volumeFor returns the volume that an ID means for an instance, preferably in its project; nil if there is none.
+func (p *missingPlanner) volumeFor(x *subject, id string) (found *subject) {
+	for _, found = range p.byID[id] {
+		if found.Project == p.volumeProject(x.Project) {
+			break
+		}
+	}
+	return found
+}
+
 // mounted returns the volumes of an instance that exist or are missing.
 func (p *missingPlanner) mounted(x *subject) (volumes []*subject) {
 	ids := x.volumes
@@ -257,7 +276,7 @@ func (p *missingPlanner) mounted(x *subject) (volumes []*subject) {
 		ids = collect.Map(x.evidence().backup.Volumes, func(v api.BackupSubject) string { return v.SubjectID })
 	}
 	for _, id := range ids {
-		if v, ok := p.byID[id]; ok && (v.Cause != "" || v.member != "") {
+		if v := p.volumeFor(x, id); v != nil && (v.Cause != "" || v.member != "") {
 			volumes = collect.Union(volumes, v)
 		}
 	}
@@ -396,7 +415,7 @@ func (p *missingPlanner) planRestore(x *subject, from version) {
 func (p *missingPlanner) planDisks(x *subject, b *knownBackup) (warnings []string) {
 	r, unattached := x.Restore, p.mounted(x)
 	for _, included := range b.Volumes {
-		v := p.byID[included.SubjectID]
+		v := p.volumeFor(x, included.SubjectID)
 		switch {
 		case x.HasRecord(): // it keeps its disks, and waits for their data
 			r.Post.SkipVolumes = append(r.Post.SkipVolumes, included.SubjectID)

@@ -228,6 +228,31 @@ func (r *instanceRestore) wasMounted(view *state.View, named *state.Entity, id s
 	return id == "" && isSameMember && !r.backup.Foreign && !named.CreatedAt.After(r.backup.CreatedAt)
 }
 
+// maskConflictingDisks masks the disks of today's profiles that would hide a restored volume, or through which a copy could change
+// the data of its original.
+func (r *instanceRestore) maskConflictingDisks(ctx context.Context, view *state.View) {
+	restoredPaths := map[string]bool{}
+	for name := range r.disks {
+		restoredPaths[path.Join("/", r.index.Instance.ExpandedDevices[name]["path"])] = true
+	}
+	_, devices := view.Expand(&state.Instance{Project: r.caller.Project, Profiles: r.archive.Instance.Profiles})
+	for _, name := range slices.Sorted(maps.Keys(devices)) {
+		device := devices[name]
+		if device["type"] != "disk" || r.disks[name] != nil || r.archive.Instance.Devices[name] != nil || r.archive.Devices[name] != nil {
+			continue
+		}
+		readOnly, _ := api.ParseBool(device["readonly"])
+		switch point := path.Join("/", device["path"]); {
+		case point != "/" && restoredPaths[point]:
+			r.mount(name, nil)
+			warn(ctx, "the disk %+.80q of the profiles is masked, because the backup has another one at %+.80q", name, point)
+		case r.post.Copy && state.IsVolumeDevice(device) && !readOnly:
+			r.mount(name, nil)
+			warn(ctx, "the copy lacks the disk %+.80q, whose volume is not restored with it", name)
+		}
+	}
+}
+
 // bind returns the archive with the names that the volumes have in a view. It leaves out the devices whose volumes have no data yet,
 // so that the rest can be validated first. A disk that the profiles no longer provide with its volume becomes the instance's own.
 func (r *instanceRestore) bind(view *state.View) adapt.Archive {

@@ -59,6 +59,9 @@ func (r *restore) planInstance(ctx context.Context, view *raftstore.View) (strin
 	}
 	if !exists {
 		plan.followLoss(ctx, view.View)
+	}
+	plan.maskConflictingDisks(ctx, view.View)
+	if !exists {
 		run, err := plan.create(ctx, view)
 		return url, run, err
 	}

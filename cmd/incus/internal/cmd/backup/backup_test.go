@@ -242,13 +242,14 @@ func TestDeletionByNameCoversOneInstance(t *testing.T) {
 		here, elsewhere []api.BackupStatus
 		listed, message string
 	}{
-		"recreated":          {existing("new"), nil, "bb", "are kept: 1"},
-		"restored":           {existing("new", "old"), nil, "aa bb", "aborted"},
-		"not backed up":      {existing("third"), nil, "", "no backups of its own"},
-		"both deleted":       {nil, nil, "", "Several instances"},
-		"moved away":         {nil, existing("old"), "bb", "aborted"},
-		"shared origin":      {existing("new", "old"), existing("third", "old"), "bb", "aborted"},
-		"restored elsewhere": {existing("new"), existing("third", "new"), "bb", "aborted"},
+		"recreated":            {existing("new"), nil, "bb", "are kept: 1"},
+		"restored":             {existing("new", "old"), nil, "aa bb", "aborted"},
+		"not backed up":        {existing("third"), nil, "", "no backups of its own"},
+		"both deleted":         {nil, nil, "", "Several instances"},
+		"moved away":           {nil, existing("old"), "bb", "aborted"},
+		"shared origin":        {existing("new", "old"), existing("third", "old"), "bb", "aborted"},
+		"from another project": {[]api.BackupStatus{{BackupSubject: web("new"), Project: "b"}}, existing("third", "new"), "", "of its own"},
+		"restored elsewhere":   {existing("new"), existing("third", "new"), "bb", "aborted"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := withPlans(t, api.MissingPlan{})

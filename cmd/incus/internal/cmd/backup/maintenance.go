@@ -148,7 +148,10 @@ func (cat *catalog) deletableOf(wanted api.BackupSubject, everywhere []api.Backu
 	ownerOf := func(v version) string { return statusOf(bearers, v.subject).SubjectID }
 	candidates := filter(cat.history(wanted), func(v version) bool {
 		isOfOther := slices.ContainsFunc(everywhere, func(s api.BackupStatus) bool { return isOwn(s, v.subject) && !isBearer(s.SubjectID) })
-		return !v.backup.Foreign && !v.isIncluded() && (isBearer(v.subject.SubjectID) || !isOfOther)
+		isOfFormerProject := slices.ContainsFunc(everywhere, func(s api.BackupStatus) bool { // which has restored it since
+			return isOwn(s, v.subject) && s.Project == v.backup.Project && s.Project != statusOf(bearers, v.subject).Project
+		})
+		return !v.backup.Foreign && !v.isIncluded() && !isOfFormerProject && (isBearer(v.subject.SubjectID) || !isOfOther)
 	})
 	own := filter(candidates, func(v version) bool { return len(bearers) == 0 || isBearer(ownerOf(v)) })
 	hasSeveralOwners := slices.ContainsFunc(candidates, func(v version) bool { return ownerOf(v) != ownerOf(candidates[0]) })
