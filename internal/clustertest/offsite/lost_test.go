@@ -189,6 +189,25 @@ func TestTwoProjectsWithOneOriginKeepTheirBackupsThroughALoss(t *testing.T) {
 	})
 }
 
+func TestRestoredVolumeReturnsToItsPath(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		profile := func(path string) map[string]any {
+			disk := api.ConfigMap{"type": "disk", "pool": "local", "source": "data", "path": path}
+			return map[string]any{"name": "p", "devices": map[string]api.ConfigMap{"d": disk}}
+		}
+		c.detach()
+		c.must(c.first.Do(c.Context(), "POST", "/1.0/profiles", profile("/data"), nil))
+		c.must(c.first.Run(c.Context(), "PATCH", "/1.0/instances/web", map[string]any{"profiles": []string{"p"}}))
+		b := c.backUp("web")
+		c.must(c.first.Do(c.Context(), "PUT", "/1.0/profiles/p", profile("/old"), nil))
+		c.must(c.restore(b, api.OffsiteRestorePost{Replace: true}))
+		if got := fixture.InstanceRow(c.first, "web").Devices["d"]; got["path"] != "/data" {
+			t.Errorf("the disk is %v", got)
+		}
+	})
+}
+
 func TestCopyDoesNotMountItsOriginalsVolumeThroughAProfile(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newCluster(t, 1)

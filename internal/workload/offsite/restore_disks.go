@@ -267,7 +267,8 @@ func (r *instanceRestore) bind(view *state.View) adapt.Archive {
 		case !ok:
 			a.Instance.Devices[name] = api.ConfigMap{"type": "none"}
 			delete(a.Devices, name)
-		case row.Pool != device["pool"] || row.Name != source || !haveSameSource(device, current[name]):
+		case row.Pool != device["pool"] || row.Name != source || !haveSameSource(device, current[name]),
+			device["path"] != current[name]["path"]:
 			a.Instance.Devices[name] = collect.Merge(device, map[string]string{"pool": row.Pool, "source": path.Join(row.Name, subdirectory)})
 		}
 	}

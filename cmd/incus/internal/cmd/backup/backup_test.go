@@ -248,7 +248,7 @@ func TestDeletionByNameCoversOneInstance(t *testing.T) {
 		"both deleted":         {nil, nil, "", "Several instances"},
 		"moved away":           {nil, existing("old"), "bb", "aborted"},
 		"shared origin":        {existing("new", "old"), existing("third", "old"), "bb", "aborted"},
-		"from another project": {[]api.BackupStatus{{BackupSubject: web("new"), Project: "b"}}, existing("third", "new"), "", "of its own"},
+		"from another project": {[]api.BackupStatus{{BackupSubject: web("new"), Project: "b"}}, nil, "", "of its own"},
 		"restored elsewhere":   {existing("new"), existing("third", "new"), "bb", "aborted"},
 	} {
 		t.Run(name, func(t *testing.T) {

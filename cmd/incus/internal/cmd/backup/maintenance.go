@@ -132,7 +132,7 @@ func (cat *catalog) selectForDeletion(
 		return nil, err
 	}
 	if kept := len(backupsOf(cat.history(wanted))) - len(backups); kept > 0 {
-		a.Noticef("Backups under that name that belong to another instance or volume are kept: %d", kept)
+		a.Noticef("Backups under that name that belong to another instance, volume or project are kept: %d", kept)
 	}
 	return backups, nil
 }
@@ -148,9 +148,7 @@ func (cat *catalog) deletableOf(wanted api.BackupSubject, everywhere []api.Backu
 	ownerOf := func(v version) string { return statusOf(bearers, v.subject).SubjectID }
 	candidates := filter(cat.history(wanted), func(v version) bool {
 		isOfOther := slices.ContainsFunc(everywhere, func(s api.BackupStatus) bool { return isOwn(s, v.subject) && !isBearer(s.SubjectID) })
-		isOfFormerProject := slices.ContainsFunc(everywhere, func(s api.BackupStatus) bool { // which has restored it since
-			return isOwn(s, v.subject) && s.Project == v.backup.Project && s.Project != statusOf(bearers, v.subject).Project
-		})
+		isOfFormerProject := len(bearers) > 0 && v.backup.Project != bearers[0].Project // which can still restore it
 		return !v.backup.Foreign && !v.isIncluded() && !isOfFormerProject && (isBearer(v.subject.SubjectID) || !isOfOther)
 	})
 	own := filter(candidates, func(v version) bool { return len(bearers) == 0 || isBearer(ownerOf(v)) })
