@@ -80,3 +80,11 @@ func readPassword(ask func()) (string, error) {
 	text, err := term.ReadPassword(fd)
 	return string(text), err
 }
+
+// SurviveHangup keeps the process running if its terminal closes, until done is called. It is for commands that stop an instance and
+// must start it again.
+func SurviveHangup() (done func()) {
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, unix.SIGHUP)
+	return func() { signal.Stop(hangups) }
+}

@@ -309,7 +309,12 @@ func (p puller) pullArg(remotePath, target string, intoDir, contents bool) error
 		if !info.Mode().IsRegular() {
 			return unsupportedTypeError(remotePath)
 		}
-		return cmp.Or(p.copyContent(remotePath, "stdout", info, p.app.VerbatimStdout()), cli.Sync(p.app.RawStdout()))
+		from, err := p.files.Open(remotePath)
+		if err != nil {
+			return withPath(remotePath, err)
+		}
+		defer from.Close()
+		return cmp.Or(p.copyContent(from, remotePath, "stdout", info, p.app.VerbatimStdout()), cli.Sync(p.app.RawStdout()))
 	}
 	if _, err := os.Stat(target); err == nil && !intoDir && info.Mode().IsRegular() {
 		return p.overwrite(remotePath, target, info)
@@ -341,11 +346,16 @@ func (p puller) pullArg(remotePath, target string, intoDir, contents bool) error
 
 // overwrite writes to an existing target named by the user, which may be a symlink to anywhere, or /dev/null.
 func (p puller) overwrite(remotePath, target string, info os.FileInfo) error {
+	from, err := p.files.Open(remotePath)
+	if err != nil {
+		return withPath(remotePath, err)
+	}
+	defer from.Close()
 	to, err := os.OpenFile(target, os.O_WRONLY|os.O_TRUNC, 0)
 	if err != nil {
 		return err
 	}
-	err = p.copyContent(remotePath, target, info, to)
+	err = p.copyContent(from, remotePath, target, info, to)
 	if existing, statErr := to.Stat(); statErr == nil && existing.Mode().IsRegular() {
 		err = errors.Join(err, to.Chmod(info.Mode().Perm()))
 	}
@@ -369,20 +379,21 @@ func (p puller) pullFile(root *os.Root, remotePath, target string, info os.FileI
 	case !info.Mode().IsRegular():
 		return unsupportedTypeError(remotePath)
 	}
-	file, err := root.OpenFile(target, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	err = p.copyContent(remotePath, filepath.Join(root.Name(), target), info, file)
-	return errors.Join(err, file.Chmod(info.Mode().Perm()), file.Close())
-}
-
-func (p puller) copyContent(remotePath, target string, info os.FileInfo, to io.Writer) error {
 	from, err := p.files.Open(remotePath)
 	if err != nil {
 		return withPath(remotePath, err)
 	}
 	defer from.Close()
+	file, err := root.OpenFile(target, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	err = p.copyContent(from, remotePath, filepath.Join(root.Name(), target), info, file)
+	return errors.Join(err, file.Chmod(info.Mode().Perm()), file.Close())
+}
+
+// copyContent takes an open source, so that a file which cannot be opened leaves the target untouched.
+func (p puller) copyContent(from io.WriterTo, remotePath, target string, info os.FileInfo, to io.Writer) error {
 	progress := p.app.NewTransfer(fmt.Sprintf("Pulling %s from %s", target, remotePath), info.Size())
 	defer progress.Clear()
 	if _, err := from.WriteTo(io.MultiWriter(to, progress)); err != nil || p.inTree {

@@ -159,6 +159,7 @@ func createImage(ctx context.Context, a *cli.App, c *client.Client, post api.Ima
 // whileStopped force-stops a running instance, calls do, and restarts the instance even if do fails. It clears the
 // ephemeral flag meanwhile, because stopping would otherwise delete the instance.
 func whileStopped(ctx context.Context, a *cli.App, c *client.Client, i *api.Instance, do func() error) error {
+	defer cli.SurviveHangup()()
 	setEphemeral := func(ctx context.Context, ephemeral bool) error {
 		if !i.Ephemeral {
 			return nil

@@ -66,6 +66,7 @@ func persist(ctx context.Context, a *cli.App, c *client.Client, name, size strin
 		}
 	}
 	stopRequested := false
+	defer cli.SurviveHangup()()
 	err = addVolumes(ctx, a, c, name, size, func(v *newVolumes) error {
 		for _, dir := range dirs {
 			if err := v.addDisk(ctx, v.disk(v.unusedName(path.Base(dir)), dir)); err != nil {
