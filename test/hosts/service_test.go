@@ -246,7 +246,10 @@ func TestUpdateLeavesNoDataBehind(t *testing.T) {
 	for _, path := range []string{"/etc/conf.d/default.conf", "/notes/third"} {
 		one.failsWith("echo x | incus file push - notes"+path, "not mounted while the instance is stopped; .* incus storage volume file")
 	}
-	one.failsWith("incus file pull notes/notes/first -", "not mounted while the instance is stopped")
+	local := t.TempDir()
+	one.failsWith("cd "+local+"; echo kept >first; incus file pull notes/notes/first first", "not mounted while the instance is stopped")
+	one.failsWith("incus file pull -r notes/notes "+local, "not mounted while the instance is stopped")
+	one.sh("cat "+local+"/first", "^kept$")
 	one.sh(`incus config device set notes late attached=false
 		incus file pull notes/notes/first - | incus storage volume file push - local late/first
 		incus config device unset notes late attached
@@ -289,4 +292,13 @@ func TestOCIServicesAreLaunchedAndUpdatedWithOneCommandEach(t *testing.T) {
 	h.long("incus update db reg:postgresql:2; incus update web reg:nginx:2")
 	h.await(query+`"SELECT name, current_setting('max_connections') FROM orders"`, `^first\|42$`)
 	l.client.await("timeout 5 busybox wget -qO- http://192.0.2.101:8080/page", "^mine$")
+}
+
+func TestPersistSurvivesAClosedTerminal(t *testing.T) {
+	h := withApplications(t)
+	h.launchScript("c", `mkdir -p /srv; trap 'echo stopping; until test -e /dev/shm/exit; do sleep 0.1; done; exit' TERM`+readyLoop)
+	h.sh(`incus persist c /srv & client=$!
+		until incus console c --show-log | grep -q stopping; do kill -0 $client; sleep 0.1; done
+		kill -HUP $client; incus exec c -- sh -c 'echo >/dev/shm/exit' </dev/null || true
+		wait $client; incus list -f csv -c s`, "(?m)^RUNNING$")
 }

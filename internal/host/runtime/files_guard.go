@@ -52,6 +52,10 @@ func (g pathGuards) check(kind byte, fields sftpFields, stopped bool) string {
 		if name := fields.text(); fields.number()&sftpOpenWrite != 0 || stopped {
 			return g.messageAt(resolveLinks(name))
 		}
+	case sftpOpendir:
+		if stopped {
+			return g.messageAt(resolveLinks(fields.text()))
+		}
 	case sftpSetstat:
 		return g.messageAt(resolveLinks(fields.text()))
 	case sftpRemove, sftpMkdir, sftpRmdir:

@@ -21,6 +21,7 @@ const (
 	sftpOpen     = 3
 	sftpClose    = 4
 	sftpSetstat  = 9
+	sftpOpendir  = 11
 	sftpRemove   = 13
 	sftpMkdir    = 14
 	sftpRmdir    = 15

@@ -220,7 +220,8 @@ func (c *comparison) changeOfOldFile(f file) Change {
 	reason, dir := f.dataReason(c.Container), stateDir(f.name)
 	// Outside the program's directories, "vendor" or "*.ts" may as well be names of data.
 	isInProgram := c.programDirs[path.Dir(dir)] && path.Dir(dir) != "/" && path.Dir(dir) != "/var/lib"
-	isApart := dir != "" && !isInProgram && !libraryPath.MatchString(dir+"/")
+	top, _, _ := strings.Cut(f.name[1:], "/")
+	isApart := !c.programDirs["/"+top] || dir != "" && !isInProgram && !libraryPath.MatchString(dir+"/")
 	isCode := !isApart && (libraryPath.MatchString(f.name) || sourcePath.MatchString(f.name))
 	switch {
 	case reason == "", isCode, f.inImage && !f.isDatabase():

@@ -150,6 +150,7 @@ func TestRestoredDataAreToldFromTheFilesOfADeletedImage(t *testing.T) {
 	requireChanges(t, d, root, Container{}, "/app/uploads /usr/share/search/data /var/lib/app|/app/data /notes")
 	root, d = unpack(t, "/app/main.py")
 	requireChanges(t, d, write(t, root, 500, "/data/recording.ts /var/lib/app/vendor/a.db"), Container{}, "/data /var/lib/app|")
+	requireChanges(t, d, write(t, root, 500, "/media/1.ts /srv/vendor/a.db"), Container{}, "/data /srv/vendor /var/lib/app|/media")
 }
 
 func TestFewFilesAmongThoseOfTheImageAreMovedSingly(t *testing.T) {
