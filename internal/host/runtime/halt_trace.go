@@ -68,9 +68,6 @@ func (p *process) expectsToDie(signal unix.Signal) bool {
 	var info unix.Siginfo
 	_, _, errno := unix.Syscall6(unix.SYS_PTRACE, unix.PTRACE_GETSIGINFO, uintptr(p.pid), 0, uintptr(unsafe.Pointer(&info)), 0, 0)
 	// The file has the last system call with its arguments, on those architectures that keep them until a signal is delivered.
-	call := string(p.read("syscall"))
-	killedItself := strings.HasPrefix(call, fmt.Sprintf("%d 0x1 ", unix.SYS_KILL))
-	// Perl blocks the signal until the handler has returned. A shell blocks signals briefly while it waits for its children.
-	leftHandler := strings.HasPrefix(call, fmt.Sprintf("%d 0x%x ", unix.SYS_RT_SIGPROCMASK, unix.SIG_UNBLOCK)) && len(p.childIDs()) == 0
-	return errno == 0 && (info.Code == siTkill || killedItself || leftHandler)
+	killedItself := strings.HasPrefix(string(p.read("syscall")), fmt.Sprintf("%d 0x1 ", unix.SYS_KILL))
+	return errno == 0 && (info.Code == siTkill || killedItself)
 }
