@@ -296,9 +296,9 @@ func TestOCIServicesAreLaunchedAndUpdatedWithOneCommandEach(t *testing.T) {
 
 func TestPersistSurvivesAClosedTerminal(t *testing.T) {
 	h := withApplications(t)
-	h.launchScript("c", `mkdir -p /srv; trap 'echo stopping; until test -e /dev/shm/exit; do sleep 0.1; done; exit' TERM`+readyLoop)
-	h.sh(`incus persist c /srv & client=$!
+	h.launchScript("c", `mkdir -p /data; trap 'echo stopping; until test -e /dev/shm/exit; do sleep 0.1; done; exit' TERM`+readyLoop)
+	h.sh(`cd `+t.TempDir()+`; mkfifo output; true <output & incus persist c /data >output 2>&1 & client=$!
 		until incus console c --show-log | grep -q stopping; do kill -0 $client; sleep 0.1; done
 		kill -HUP $client; incus exec c -- sh -c 'echo >/dev/shm/exit' </dev/null || true
-		wait $client; incus list -f csv -c s`, "(?m)^RUNNING$")
+		wait $client || true; incus list -f csv -c s,devices:c-data.path`, "(?m)^RUNNING,/data$")
 }

@@ -85,6 +85,6 @@ func readPassword(ask func()) (string, error) {
 // must start it again.
 func SurviveHangup() (done func()) {
 	hangups := make(chan os.Signal, 1)
-	signal.Notify(hangups, unix.SIGHUP)
+	signal.Notify(hangups, unix.SIGHUP, unix.SIGPIPE) // the reader of a pipe exits with the terminal
 	return func() { signal.Stop(hangups) }
 }
