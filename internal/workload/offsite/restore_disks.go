@@ -268,7 +268,7 @@ func (r *instanceRestore) bind(view *state.View) adapt.Archive {
 			a.Instance.Devices[name] = api.ConfigMap{"type": "none"}
 			delete(a.Devices, name)
 		case row.Pool != device["pool"] || row.Name != source || !haveSameSource(device, current[name]),
-			device["path"] != current[name]["path"]:
+			device["path"] != current[name]["path"], device["attached"] != current[name]["attached"]:
 			a.Instance.Devices[name] = collect.Merge(device, map[string]string{"pool": row.Pool, "source": path.Join(row.Name, subdirectory)})
 		}
 	}
