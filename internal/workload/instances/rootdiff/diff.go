@@ -218,13 +218,8 @@ func (c *comparison) mayBeOfFormerImage(f file) bool {
 // rsync do. The next image stands in for the former one, which had similar files in the same places.
 func (c *comparison) changeOfOldFile(f file) Change {
 	reason, dir := f.dataReason(c.Container), stateDir(f.name)
-	// Outside the program's directories, "vendor" or "*.ts" may as well be names of data.
-	isInProgram := c.programDirs[path.Dir(dir)] && path.Dir(dir) != "/" && path.Dir(dir) != "/var/lib"
-	top, _, _ := strings.Cut(f.name[1:], "/")
-	isApart := !c.programDirs["/"+top] || dir != "" && !isInProgram && !libraryPath.MatchString(dir+"/")
-	isCode := !isApart && (libraryPath.MatchString(f.name) || sourcePath.MatchString(f.name))
 	switch {
-	case reason == "", isCode, f.inImage && !f.isDatabase():
+	case reason == "", c.isOldCode(f), f.inImage && !f.isDatabase():
 		return Change{}
 	case systemPath.MatchString(f.name) && !IsWithin(f.name, "/etc") && (dir == "" || !c.contentDirs[path.Dir(dir)]):
 		return Change{} // of a package that the next image lacks, or has at another path
@@ -234,6 +229,19 @@ func (c *comparison) changeOfOldFile(f file) Change {
 		return c.changeOf(f, reason)
 	}
 	return c.changeOf(f, "")
+}
+
+// isOldCode reports whether a file is probably code of the deleted former image. Data can have the same names: "*.ts" is also a video.
+func (c *comparison) isOldCode(f file) bool {
+	dir := stateDir(f.name)
+	isInProgram := c.programDirs[path.Dir(dir)] && path.Dir(dir) != "/" && path.Dir(dir) != "/var/lib"
+	switch {
+	case dir != "" && !isInProgram && !libraryPath.MatchString(dir+"/"):
+		return false
+	case libraryPath.MatchString(f.name):
+		return !f.isDatabase() || !strings.Contains(f.name, "/vendor/")
+	}
+	return sourcePath.MatchString(f.name) && (path.Ext(f.name) != ".ts" || c.programDirs[path.Dir(f.name)])
 }
 
 // changeOf returns the change for a file with a dataReason. Its path is the best place for a volume.

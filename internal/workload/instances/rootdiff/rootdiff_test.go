@@ -148,9 +148,9 @@ func TestRestoredDataAreToldFromTheFilesOfADeletedImage(t *testing.T) {
 	requireChanges(t, d, root, Container{}, "|")
 	write(t, root, 500, "/var/lib/app/a.db /app/uploads/a.png /usr/share/search/data/a /app/data/words-1.txt /notes/a")
 	requireChanges(t, d, root, Container{}, "/app/uploads /usr/share/search/data /var/lib/app|/app/data /notes")
-	root, d = unpack(t, "/app/main.py")
+	root, d = unpack(t, "/srv/app/main.py")
 	requireChanges(t, d, write(t, root, 500, "/data/recording.ts /var/lib/app/vendor/a.db"), Container{}, "/data /var/lib/app|")
-	requireChanges(t, d, write(t, root, 500, "/media/1.ts /srv/vendor/a.db"), Container{}, "/data /srv/vendor /var/lib/app|/media")
+	requireChanges(t, d, write(t, root, 500, "/var/media/1.ts /srv/vendor/a.db"), Container{}, "/data /srv/vendor /var/lib/app|/var/media")
 }
 
 func TestFewFilesAmongThoseOfTheImageAreMovedSingly(t *testing.T) {
