@@ -296,7 +296,8 @@ func TestOCIServicesAreLaunchedAndUpdatedWithOneCommandEach(t *testing.T) {
 
 func TestPersistSurvivesAClosedTerminal(t *testing.T) {
 	h := withApplications(t)
-	h.launchScript("c", `mkdir -p /data; trap 'echo stopping; until test -e /dev/shm/exit; do sleep 0.1; done; exit' TERM`+readyLoop)
+	h.launchScript("c", `mkdir -p /data; trap 'echo stopping; until test -e /dev/shm/exit; do sleep 0.1; done; exit' TERM`+readyLoop,
+		"-c", "oci.uid=0")
 	h.sh(`cd `+t.TempDir()+`; mkfifo output; true <output & incus persist c /data >output 2>&1 & client=$!
 		until incus console c --show-log | grep -q stopping; do kill -0 $client; sleep 0.1; done
 		kill -HUP $client; incus exec c -- sh -c 'echo >/dev/shm/exit' </dev/null || true
