@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"runtime"
 	"strings"
 	"sync"
 
@@ -22,11 +23,14 @@ var largeText, aliasedText sync.Mutex
 // Unmarshal decodes the first document of a text into the value that into points to. It ignores unknown fields. A text without
 // a document changes nothing.
 func Unmarshal(text []byte, into any) error {
-	const large = 16 << 10
+	const large, huge = 16 << 10, 1 << 20
 	switch {
 	case len(text) > large:
 		largeText.Lock()
 		defer largeText.Unlock()
+		if len(text) > huge {
+			defer runtime.GC() // otherwise the nodes of the next text are allocated beside those of this one
+		}
 	case bytes.Contains(text, []byte("*")):
 		aliasedText.Lock()
 		defer aliasedText.Unlock()
