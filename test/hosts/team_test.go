@@ -190,4 +190,8 @@ func TestStoredBackupsOfATenantShareItsDiskLimit(t *testing.T) {
 	h.sh("incus query "+backups+"?project=red | grep -c backups/", "^2$")
 	h.sh("! incus storage volume export fast v - --compression 'xz -9'", "674 MiB")
 	h.sh("incus project switch default; incus project set red limits.disk=13MiB; "+create, "Success")
+	h.sh(`incus project create blue -c restricted=true -c restricted.backups=allow -c features.storage.volumes=false -c limits.disk=5MiB
+		incus storage volume create fast v; head -c 4M /dev/urandom | incus storage volume file push - fast v/data`, "")
+	shared := strings.Replace(create, "=red", "=blue", 1)
+	h.sh(shared+"; ! "+shared+" 2>&1", `"blue" has left for stored backups`)
 }

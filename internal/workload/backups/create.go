@@ -46,7 +46,10 @@ func (c *Creation) Run(ctx context.Context, progress func(string)) error {
 }
 
 func (c *Creation) run(ctx context.Context, progress func(string)) error {
-	service, view, project := c.export.service, c.export.view, c.export.parent.Project
+	service, view, project := c.export.service, c.export.view, c.export.project
+	if !view.IsRestricted(project) {
+		project = c.export.parent.Project
+	}
 	store := service.cfg.Stored
 	room := int64(math.MaxInt64)
 	if view.IsRestricted(project) {

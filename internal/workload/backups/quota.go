@@ -26,8 +26,10 @@ func (s *Store) storedRoom(ctx context.Context, view *state.View, project string
 		return 0, err
 	}
 	var own []Stored
+	volumeProject := view.Owner(project, state.ProjectFeatureVolumes)
 	for id, backups := range s.All() {
-		if parent, ok := view.SnapshotParent(id); ok && parent.Project == project {
+		parent, _ := view.SnapshotParent(id)
+		if parent.Project == project || parent.Volume != nil && parent.Project == volumeProject {
 			own = append(own, backups...)
 		}
 	}
