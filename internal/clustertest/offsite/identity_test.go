@@ -1,8 +1,10 @@
 package offsite_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"incusd/api"
 	"incusd/internal/clustertest/fixture"
@@ -207,7 +209,7 @@ func TestInheritedBackupFollowsAnInstanceIntoAnotherProject(t *testing.T) {
 }
 
 func TestRestoreInheritsNoBackupThatAnotherProjectHasMade(t *testing.T) {
-	for _, fate := range []string{"exists", "deleted"} {
+	for _, fate := range []string{"exists", "deleted", "deleted with a backup in another repository"} {
 		t.Run(fate, func(t *testing.T) {
 			fixture.Virtual(t, func(t *testing.T) {
 				c := newCluster(t, 1)
@@ -216,14 +218,25 @@ func TestRestoreInheritsNoBackupThatAnotherProjectHasMade(t *testing.T) {
 				own, admin := c.backUp("web"), c.api
 				c.moveWeb("project", "blue")
 				c.api = admin.WithProject("blue")
-				c.backUp("web")
-				if fate == "deleted" {
+				second := api.BackupRepositoriesPost{Name: "second", Connection: api.BackupConnection{URL: "/srv/backups", Password: "p"}}
+				c.must(admin.AddBackupRepository(c.Context(), second))
+				repository := "offsite"
+				if strings.Contains(fate, "another") {
+					repository = "second"
+				}
+				time.Sleep(time.Second)
+				c.must(c.await(c.api)(c.api.CreateOffsiteBackup(c.Context(), repository, own.SubjectID)))
+				if fate != "exists" {
 					c.must(c.first.Run(c.Context(), "DELETE", "/1.0/instances/web?project=blue", nil))
 				}
 				c.api = admin
 				c.must(c.restore(own, api.OffsiteRestorePost{}))
 				if got := c.backups(admin, "web"); len(got) != 1 || got[0].ID != own.ID {
 					t.Errorf("the restored instance has the backups %+v", got)
+				}
+				others, err := admin.OffsiteBackups(c.Context(), "second", false)
+				if err != nil || slices.ContainsFunc(others, func(b api.OffsiteBackup) bool { return b.Name == "web" }) {
+					t.Errorf("the second repository has %+v for the project: %v", others, err)
 				}
 			})
 		})

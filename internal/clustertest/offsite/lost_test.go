@@ -3,6 +3,7 @@ package offsite_test
 import (
 	"context"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -192,18 +193,20 @@ func TestTwoProjectsWithOneOriginKeepTheirBackupsThroughALoss(t *testing.T) {
 func TestRestoredVolumeReturnsToItsPath(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newCluster(t, 1)
-		profile := func(path string) map[string]any {
-			disk := api.ConfigMap{"type": "disk", "pool": "local", "source": "data", "path": path}
+		profile := func(path, attached string) map[string]any {
+			disk := api.ConfigMap{"type": "disk", "pool": "local", "source": "data", "path": path, "attached": attached}
 			return map[string]any{"name": "p", "devices": map[string]api.ConfigMap{"d": disk}}
 		}
 		c.detach()
-		c.must(c.first.Do(c.Context(), "POST", "/1.0/profiles", profile("/data"), nil))
+		c.must(c.first.Do(c.Context(), "POST", "/1.0/profiles", profile("/data", "true"), nil))
 		c.must(c.first.Run(c.Context(), "PATCH", "/1.0/instances/web", map[string]any{"profiles": []string{"p"}}))
 		b := c.backUp("web")
-		c.must(c.first.Do(c.Context(), "PUT", "/1.0/profiles/p", profile("/old"), nil))
-		c.must(c.restore(b, api.OffsiteRestorePost{Replace: true}))
-		if got := fixture.InstanceRow(c.first, "web").Devices["d"]; got["path"] != "/data" {
-			t.Errorf("the disk is %v", got)
+		for _, changed := range []map[string]any{profile("/old", "true"), profile("/data", "false")} {
+			c.must(c.first.Do(c.Context(), "PUT", "/1.0/profiles/p", changed, nil))
+			c.must(c.restore(b, api.OffsiteRestorePost{Replace: true}))
+			if got := fixture.InstanceRow(c.first, "web").Devices["d"]; got["path"] != "/data" || got["attached"] != "true" {
+				t.Errorf("after %v, the disk is %v", changed, got)
+			}
 		}
 	})
 }
@@ -227,5 +230,30 @@ func TestCopyDoesNotMountItsOriginalsVolumeThroughAProfile(t *testing.T) {
 				t.Errorf("%s has the devices %v", name, got)
 			}
 		}
+	})
+}
+
+func TestPlanNamesTheProfileAndThePoolThatWereDeletedAfterTheLoss(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		create := func() {
+			c.must(c.first.Do(c.Context(), "POST", "/1.0/profiles", map[string]any{"name": "p"}, nil))
+			fixture.MustCreatePool(t, c.first, "fast")
+		}
+		create()
+		c.must(c.first.Do(c.Context(), "POST", "/1.0/storage-pools/fast/volumes/custom?target=m3", map[string]any{"name": "v"}, nil))
+		c.must(c.first.Run(c.Context(), "PATCH", "/1.0/instances/web", map[string]any{"profiles": []string{"p"}}))
+		c.backUp("web")
+		c.backUp("v")
+		c.cutOwnersPower()
+		c.removeOwner()
+		c.must(c.first.Do(c.Context(), "DELETE", "/1.0/profiles/p", nil, nil))
+		c.must(c.first.Do(c.Context(), "DELETE", "/1.0/storage-pools/fast", nil, nil))
+		items := c.requireMissing(c.api.WithTarget("m1"), "data>m1 v!lost web!lost").Items
+		if !strings.Contains(items[1].Hint, "storage pool fast") || !strings.Contains(items[2].Hint, "profile p") {
+			t.Errorf("the plan is %+v", items)
+		}
+		create()
+		c.execute(c.requireMissing(c.api.WithTarget("m1"), "v>m1 data>m1 web>m1"))
 	})
 }

@@ -186,6 +186,7 @@ func addLosses(view *state.View, inv *inventory) {
 		x := &subject{
 			MissingItem: api.MissingItem{Project: l.Project, Cause: api.MissingLost, Location: l.MemberName},
 			origins:     l.Origins, repository: l.Repository, pool: l.Pool, lastBackup: l.LastBackup, restoredAt: l.RestoredAt,
+			needs: deletedPrerequisite(view, l),
 		}
 		x.BackupSubject = api.BackupSubject{SubjectID: l.ID, Name: l.Name, Pool: l.Pool}
 		if i := l.Instance; i != nil {
@@ -200,6 +201,22 @@ func addLosses(view *state.View, inv *inventory) {
 		guess := &state.Instance{Project: p.Name, Profiles: []string{api.DefaultProfile}}
 		collect.Put(&inv.defaultPools, p.Name, view.RootPoolOf(guess))
 	}
+}
+
+// deletedPrerequisite returns the value of subject.needs. An instance does not need its pool, because it falls back to another one.
+func deletedPrerequisite(view *state.View, l *state.Loss) string {
+	if l.Instance == nil {
+		if view.PoolDriver(l.Pool) == "" {
+			return "storage pool " + l.Pool
+		}
+		return ""
+	}
+	for _, name := range l.Instance.Profiles {
+		if _, ok := view.Profile(view.Owner(l.Project, state.ProjectFeatureProfiles), name); !ok {
+			return "profile " + name
+		}
+	}
+	return ""
 }
 
 // WarnOfLosses adds a warning to ctx if the caller's projects have recorded losses. It accompanies each list of backups, from which the

@@ -63,6 +63,8 @@ type subject struct {
 	// instance that is known only from its backups.
 	instance *state.Instance
 	volumes  []string
+	// needs describes a profile or a storage pool that was deleted after the subject's loss, and without which it cannot be restored.
+	needs string
 	// lastBackup is the time of the latest backup that the cluster has recorded.
 	lastBackup time.Time
 	// versions has its backups, the oldest first.
@@ -355,6 +357,8 @@ func (p *missingPlanner) chooseBackup(x *subject) {
 		x.refuse(fmt.Sprintf(`if it belongs there, run "incus backup restore %s %.8s"; otherwise %s`,
 			argumentOf(x.Project, x.BackupSubject), from.backup.ID, dismissHint(x)),
 			"is not restored, because its backup is of another project that had that name")
+	case x.needs != "":
+		x.refuse(fmt.Sprintf("create the %s again, and repeat this command", x.needs), "is not restored, because its %s was deleted", x.needs)
 	case !p.isUpgraded:
 		x.refuse("upgrade all members, and repeat the command; or restore it by name",
 			"is not restored, because a member of an earlier release could mistake another volume for one of the backup")
@@ -377,6 +381,10 @@ func (p *missingPlanner) unreadableFor(x *subject) string {
 
 func refuseUnsaved(x *subject) {
 	switch {
+	case !x.HasRecord() && !x.lastBackup.IsZero():
+		x.refuse("an administrator can look for it with incus backup list --all-projects; if it is gone, run "+dismissHint(x),
+			"was lost with the member %s, and has no backup here; the one of %s may be in another repository or in a former project",
+			x.Location, x.lastBackup.Format(time.RFC3339))
 	case !x.HasRecord():
 		x.refuse("import an export of it if you have one, and then run "+dismissHint(x), "was lost with the member %s, and has no backup",
 			x.Location)

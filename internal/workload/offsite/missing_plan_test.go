@@ -55,6 +55,11 @@ func (x *subject) restoredFrom(ids ...string) *subject {
 	return x
 }
 
+func (x *subject) recordedAt(hour int) *subject {
+	x.lastBackup = atHour(hour)
+	return x
+}
+
 // in sets the subject's backups.repository.
 func (x *subject) in(repository string) *subject {
 	x.repository = repository
@@ -117,6 +122,9 @@ func TestPlanOfMissingSubjects(t *testing.T) {
 			settled:  map[string]bool{"c": true},
 			backups:  []knownBackup{takenAt(1, "a:a"), takenAt(2, "wiki:wiki"), takenAt(11, "b1:b"), takenAt(12, "c:c")},
 		}, want: []string{"wiki@2>m2", "cache!lost with the member m2, and has no backup"}},
+		{name: "a recorded backup that the caller does not see", inv: inventory{
+			subjects: []*subject{known(lost, "wiki:wiki", "m2").recordedAt(2)},
+		}, want: []string{"wiki!has no backup here; the one of 2026-01-01T02:00:00Z may be"}},
 		{name: "lost again before its first backup", inv: inventory{
 			subjects: []*subject{known(lost, "w2:wiki", "m3", "d2").restoredFrom("w1"), known(lost, "d2:p/data", "m3").restoredFrom("d1")},
 			settled:  map[string]bool{"w1": true, "d1": true},

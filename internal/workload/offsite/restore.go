@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"sync"
 
 	"incusd/api"
 	"incusd/internal/collect"
@@ -29,6 +30,8 @@ type restore struct {
 	verify bool
 	// limitsTrial is set if a trial restore puts a volume that is under a project's disk limit into a pool other than its own.
 	limitsTrial bool
+	// laterBackups caches the result of listLater.
+	laterBackups func() ([]*Backup, error)
 }
 
 // A step is a validated part of a restore.
@@ -165,6 +168,7 @@ func (s *Service) PrepareRestore(ctx context.Context, b *Backup, c Caller, post 
 	}
 	return url, func(ctx context.Context, progress Progress) error {
 		r.progress = progress
+		r.laterBackups = sync.OnceValues(func() ([]*Backup, error) { return r.listLater(ctx) })
 		return run(ctx)
 	}, err
 }
@@ -202,49 +206,6 @@ func errNamesake(p state.SnapshotParent) error {
 
 func errOverwrittenIsGone() error {
 	return api.Errorf(api.NotFound, "The instance or volume to overwrite does not exist under that name").WithHint("omit --overwrite")
-}
-
-// recordOrigin records that a subject continues one of the backup. It fails if another restore has got ahead of this one. Until all
-// members are upgraded it records nothing, and a later restore does not recognize the subject.
-func (r *restore) recordOrigin(ctx context.Context, subject, origin string) error {
-	if r.post.Copy || !r.cfg.Store.Local().Has(state.FeatureLostData) {
-		return nil
-	}
-	body := state.LineageAdd{Subject: subject, Origin: origin, BackupTime: r.backup.CreatedAt}
-	body.Diverged = r.hasDiverged(ctx, r.cfg.Store.Local().View, origin)
-	if err := r.cfg.ProposeWithin(ctx, storeTimeout, state.KindLineageAdd, body, nil); err != nil {
-		return err
-	}
-	r.recordInherited(ctx, subject)
-	return nil
-}
-
-// recordInherited records the restored backup as the latest one of a subject that has none, so that an inspection notices if the
-// backup disappears. If that fails, the next inspection records it.
-func (r *restore) recordInherited(ctx context.Context, subject string) {
-	b := r.backup
-	if b.Foreign || b.Defect != "" {
-		return
-	}
-	correction := state.BackupCorrection{Subject: subject, Latest: state.BackupOutcome{Snapshot: b.ID, Time: b.CreatedAt, Bytes: b.Size}}
-	body := state.BackupCorrect{BackupRepositoryRef: b.repository.Ref(), Corrections: []state.BackupCorrection{correction}}
-	if err := r.cfg.ProposeWithin(ctx, storeTimeout, state.KindBackupCorrect, body, nil); err != nil {
-		r.cfg.Log.Warn("cannot record the backup of restored data", "subject", subject, "err", err)
-	}
-}
-
-// recordOverwrite returns the step that follows the overwriting of a subject with the backup of another one. If that other one still
-// exists, it keeps its backups to itself.
-func (r *restore) recordOverwrite(subject, origin string) step {
-	return func(ctx context.Context) error {
-		if r.post.Overwrite == "" || subject == origin {
-			return nil
-		}
-		if err := r.recordOrigin(ctx, subject, origin); err != nil && !errors.Is(err, api.Conflict) {
-			r.cfg.Log.Warn("cannot record the origin of restored data", "subject", subject, "err", err)
-		}
-		return nil
-	}
 }
 
 // tree returns the function that creates a volume from a directory of the backup. name is for the progress.
