@@ -203,10 +203,32 @@ func (b *browser) submit() {
 	b.click("form [type=submit]:enabled")
 }
 
-// outcome waits until the latest task has ended, and returns its text.
+// outcome waits until the latest task has ended, and returns its text. A refusal in the dialog also begins with "Failed".
 func (b *browser) outcome(action string) string {
 	b.t.Helper()
-	return b.sees("#tasks li:last-child", `(?s)^`+regexp.QuoteMeta(action)+`\s+((?:Done|Failed|Cancelled).*)`)
+	const text = `((find) => find("dialog[open]")
+		? find("dialog .refusal") && find("#dialog-title") + " Failed " + find("dialog .refusal")
+		: find("#tasks li:last-child"))((selector) => document.querySelector(selector)?.innerText)`
+	return servers.Await(b.t, `(?s)^`+regexp.QuoteMeta(action)+`\s+((?:Done|Failed|Cancelled).*)`, func() string { return b.eval(text) })
+}
+
+// actAtOnce runs an action that needs no confirmation, such as Start, and requires that it succeeds.
+func (b *browser) actAtOnce(action string) {
+	b.t.Helper()
+	servers.Await(b.t, "^"+regexp.QuoteMeta(action), func() string {
+		b.click(fmt.Sprintf("button[aria-label=%q][aria-disabled=false]", action))
+		return b.eval(`document.querySelector("#tasks li:last-child")?.innerText`)
+	})
+	if outcome := b.outcome(action); !strings.HasPrefix(outcome, "Done") {
+		b.t.Fatalf("%s: %s", action, outcome)
+	}
+}
+
+// isRefused submits the dialog, and requires that it stays open with a matching error.
+func (b *browser) isRefused(pattern string) {
+	b.t.Helper()
+	b.submit()
+	b.sees("dialog[open] .refusal", pattern)
 }
 
 // confirm submits the dialog or form, and requires that its task succeeds.
@@ -233,7 +255,7 @@ func (b *browser) fails(action, pattern string) {
 	if outcome := b.outcome(action); !regexp.MustCompile(`(?s)^Failed.*` + pattern).MatchString(outcome) {
 		b.t.Fatalf("%s: %s", action, outcome)
 	}
-	b.click("#tasks li:last-child button")
+	b.click("dialog[open] .cancel, body:not(:has(dialog[open])) #tasks li:last-child button")
 }
 
 // isDisabled waits until an action is disabled for a matching reason, and requires that its dialog gives the reason.

@@ -41,7 +41,7 @@ func TestListIsSortedFilteredAndActsOnTheSelection(t *testing.T) {
 	b.enter("[type=search]", "WEB")
 	b.isDisabled("Stop 2 containers", "not running")
 	b.isDisabled("Move 2 containers", "not clustered")
-	b.act("Start 2 containers", "incus start web2")
+	b.actAtOnce("Start 2 containers")
 	want(s, "db,STOPPED\nweb2,RUNNING\nweb10,RUNNING", "list -c ns -f csv")
 	b.check(b.Do("POST", "/refresh", object{}, nil))
 	b.sees(names, "^web10,web2$")
@@ -119,7 +119,10 @@ func TestContainerIsUsedAndConfigured(t *testing.T) {
 	b.sees(".card:has(.log) .command", "--show-log=lxc.log")
 
 	b.follow("containers/default/web/snapshots")
-	b.act("Snapshot web", "create web before", "name=before")
+	b.begin("Snapshot web", "name=before/")
+	b.isRefused("(?i)invalid")
+	b.use("[name=name]", "value", object{"text": backspace})
+	b.confirm("Snapshot web")
 	s.Incus("exec", "web", "--", "sh", "-c", "echo after > /root/data")
 	b.act("Restore the snapshot before", "All changes since .* are lost")
 	want(s, "before", "exec web cat /root/data")
@@ -178,9 +181,11 @@ func TestKeyboardAloneControlsAContainer(t *testing.T) {
 	choose("Containers", tab)
 	choose("web", tab)
 	choose("Start web", tab)
-	choose("Start", tab)
 	b.sees("header.heading", "Running")
-	if got := focused(); got != "Start web" {
+	choose("Stop web", tab)
+	b.sees("dialog", "shuts down")
+	b.press(escape)
+	if got := focused(); got != "Stop web" {
 		t.Errorf("after a dialog, the focus is on %.40s", got)
 	}
 	choose("Terminal", tab)

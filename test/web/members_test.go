@@ -126,7 +126,7 @@ func TestDeadMemberHasRemediesAndLostQuorumDisablesChanges(t *testing.T) {
 	b.isDisabled("Delete db", "no quorum")
 	b.isDisabled("Start db", "Its replica may be running")
 	b.visit("containers/default/plain")
-	b.act("Start plain", "incus start plain")
+	b.actAtOnce("Start plain")
 	b.follow("containers/default/plain/terminal")
 	b.types("echo $((6*7))", `\b42\b`)
 	all[2].Start()

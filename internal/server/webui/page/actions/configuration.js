@@ -43,7 +43,7 @@ export async function edit(task, url, change) {
 function requireUnchanged(what, seen = "", current = "") {
   if (seen === current) return;
   const change = current ? `set ${what} to "${current}"` : `removed ${what}`;
-  throw new APIError(`Somebody else has ${change} meanwhile; nothing was changed`, 412, "check the new value, and repeat your edit");
+  throw new APIError(`Somebody else has ${change} meanwhile; nothing was changed`, 412, "close the dialog, and edit the new value");
 }
 
 /**

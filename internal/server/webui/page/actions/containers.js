@@ -26,6 +26,7 @@ import { imageFields, imageSource, remoteChoice } from "./image_source.js";
  * @property {(items: Item[], values: Values) => Content} body
  * @property {(item: Item, values: Values) => Step} step
  * @property {boolean} [isDestructive]
+ * @property {boolean} [isImmediate] applies unless the dialog has to name skipped containers
  */
 
 /**
@@ -34,7 +35,7 @@ import { imageFields, imageSource, remoteChoice } from "./image_source.js";
  * @param {Each} each
  * @returns {Action}
  */
-export function forEach(items, { verb, obstacle, body, step, isDestructive }) {
+export function forEach(items, { verb, obstacle, body, step, isDestructive, isImmediate }) {
   const able = items.filter((item) => !obstacle(item));
   const reasons = items.filter(obstacle).map((item) => `${qualified(item.container)}: ${obstacle(item)}`);
   const skipped =
@@ -44,6 +45,7 @@ export function forEach(items, { verb, obstacle, body, step, isDestructive }) {
     subject: items.length === 1 ? qualified(items[0].container) : counted(items.length, "container"),
     obstacle: able.length > 0 ? "" : [...new Set(items.map(obstacle))].slice(0, 3).join(" ") || "Select containers first.",
     isDestructive,
+    isImmediate: isImmediate && reasons.length === 0,
     independent: true,
     body: (values) => [body(able, values), skipped],
     steps: (values) => able.map((item) => step(item, values)),
@@ -82,6 +84,7 @@ function startObstacle({ container: c, replica }) {
 export const start = (items) =>
   forEach(items, {
     verb: "Start",
+    isImmediate: true,
     obstacle: startObstacle,
     body: (able) => html`<p>This starts ${names(able)}.</p>`,
     step: ({ container: c }) => stateStep(c, c.status === "Frozen" ? "unfreeze" : "start"),

@@ -2,14 +2,14 @@
 
 import { html } from "../core/html.js";
 import { Store, useStore } from "../core/store.js";
-import { runTask } from "../core/tasks.js";
-import { useLayoutEffect, useRef } from "../lib/hooks.js";
+import { progressOf, runTask, tasks } from "../core/tasks.js";
+import { useLayoutEffect, useRef, useState } from "../lib/hooks.js";
 import { h } from "../lib/preact.js";
 import { useFormValues } from "./fields.js";
-import { notice, preformatted } from "./parts.js";
+import { errorText, notice, preformatted } from "./parts.js";
 
 /** @import {Content} from "../core/html.js" */
-/** @import {Step} from "../core/tasks.js" */
+/** @import {Step, Task} from "../core/tasks.js" */
 /** @import {Values} from "./fields.js" */
 
 /**
@@ -18,6 +18,7 @@ import { notice, preformatted } from "./parts.js";
  * @property {string} subject
  * @property {string} obstacle why the action cannot work; empty if it can
  * @property {boolean} [isDestructive]
+ * @property {boolean} [isImmediate] the action is harmless and has no fields, so its button runs it without a dialog
  * @property {(values: Values) => Content} body what the action does, and its fields
  * @property {(values: Values) => Step[]} steps
  * @property {(values: Values) => boolean} [isReady] whether the action can be confirmed, if it has steps
@@ -28,6 +29,24 @@ import { notice, preformatted } from "./parts.js";
 /** @type {Store<Action | null>} */
 const opened = new Store(/** @type {Action | null} */ (null));
 
+/** @param {Action} action */
+const titleOf = (action) => `${action.verb} ${action.subject}`;
+
+/** @type {(action: Action, steps: Step[]) => Promise<Task>} */
+async function run(action, steps) {
+  const view = location.pathname;
+  const task = await runTask(titleOf(action), steps, action.independent ?? false);
+  if (task.hasSucceeded() && location.pathname === view) action.onSuccess?.();
+  return task;
+}
+
+/** @param {Action} action */
+function begin(action) {
+  const isRepeated = tasks.value.some((task) => task.isRunning && task.title === titleOf(action)); // a double click
+  if (action.obstacle || !action.isImmediate) opened.set(action);
+  else if (!isRepeated) run(action, action.steps({}));
+}
+
 /**
  * actionButton stays focusable while it is disabled: its dialog then gives the reason, also without a mouse.
  * @param {Action} action
@@ -35,17 +54,31 @@ const opened = new Store(/** @type {Action | null} */ (null));
  * @returns {Content}
  */
 export function actionButton(action, { namesSubject = false, isPrimary = false } = {}) {
-  const label = `${action.verb} ${action.subject}`;
+  const label = titleOf(action);
   return html`<button type="button" class=${action.isDestructive ? "danger" : isPrimary ? "primary" : undefined}
     aria-label=${label} aria-disabled=${Boolean(action.obstacle)} title=${action.obstacle || undefined}
-    onClick=${() => opened.set(action)}>${namesSubject ? label : action.verb}</button>`;
+    onClick=${() => begin(action)}>${namesSubject ? label : action.verb}</button>`;
 }
 
 /** @type {(commands: string[]) => Content} */
 export const commandBox = (commands) =>
   html`<div class="command"><small>On the command line</small>${preformatted("Commands", commands.join("\n"))}</div>`;
 
-/** @param {{action: Action}} props */
+/** @param {{task: Task}} props */
+function Outcome({ task }) {
+  const box = useRef(/** @type {HTMLElement | null} */ (null));
+  useLayoutEffect(() => void box.current?.scrollIntoView({ block: "center" }), [task.isRunning]);
+  const progress = [...task.operations.values()].map(progressOf).filter(Boolean).join("; ");
+  const errors = task.failures.map(({ error }) => errorText(error));
+  return html`<div ref=${box} class=${task.isRunning ? "progress" : "refusal"}>
+    ${task.isRunning ? notice("quiet", `${progress || "In progress"}. It continues if you close this dialog.`) : notice("bad", errors)}
+  </div>`;
+}
+
+/**
+ * Dialog stays open after a failure, so that the input can be corrected. The steps that have succeeded are not repeated.
+ * @param {{action: Action}} props
+ */
 function Dialog({ action }) {
   const dialog = useRef(/** @type {HTMLDialogElement | null} */ (null));
   const { values, attributes } = useFormValues();
@@ -57,25 +90,40 @@ function Dialog({ action }) {
     dialog.current?.scrollTo(0, 0);
   }, [action]);
 
-  const title = `${action.verb} ${action.subject}`;
-  const steps = action.obstacle ? [] : action.steps(values);
+  const [task, setTask] = useState(/** @type {Task | undefined} */ (undefined));
+  const [done, setDone] = useState(/** @type {string[]} */ ([]));
+  useStore(tasks);
+  useLayoutEffect(() => {
+    // Without text to lose, the dialog does not wait for the end of an operation that the server has accepted.
+    if (task?.operations.size && !dialog.current?.querySelector("input:not([type=checkbox]), textarea")) dialog.current?.close();
+  });
+
+  const steps = action.obstacle ? [] : action.steps(values).filter((step) => !done.includes(step.command));
   const isReady = steps.length > 0 && (action.isReady?.(values) ?? true);
   /** @param {SubmitEvent} event */
   async function submit(event) {
     event.preventDefault();
-    dialog.current?.close();
-    const view = location.pathname;
-    const task = await runTask(title, steps, action.independent ?? false);
-    if (task.hasSucceeded() && location.pathname === view) action.onSuccess?.();
+    if (task?.isRunning) return;
+    const running = run(action, steps);
+    setTask(tasks.value.at(-1));
+    const ended = await running;
+    const isPartial = action.independent && ended.completed > 0; // the list of tasks says which of the steps have failed
+    if (ended.failures.length === 0 || isPartial) dialog.current?.close();
+    if (!dialog.current?.open) return;
+    setDone([...done, ...steps.slice(0, ended.completed).map((step) => step.command)]);
+    ended.dismiss();
   }
   const onClose = () => opened.value === action && opened.set(null);
   return html`<dialog ref=${dialog} aria-labelledby="dialog-title" onClose=${onClose}>
     <form ...${attributes} onSubmit=${submit}>
-      <h2 id="dialog-title">${title}</h2>
+      <h2 id="dialog-title">${titleOf(action)}</h2>
       ${action.obstacle ? notice("doubt", action.obstacle) : [action.body(values), commandBox(steps.map((step) => step.command))]}
+      ${done.length > 0 && html`<div><small>Already done</small>${preformatted("Completed commands", done.join("\n"))}</div>`}
+      ${task && html`<${Outcome} task=${task} />`}
       <footer>
         <button type="button" class="cancel" onClick=${() => dialog.current?.close()}>Close</button>
-        <button type="submit" class="primary ${action.isDestructive ? "danger" : ""}" disabled=${!isReady}>${action.verb}</button>
+        <button type="submit" class="primary ${action.isDestructive ? "danger" : ""}" disabled=${!isReady}
+          aria-disabled=${task?.isRunning}>${action.verb}</button>
       </footer>
     </form>
   </dialog>`;
