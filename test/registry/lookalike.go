@@ -168,6 +168,10 @@ func LookAlikes(t testing.TB) []LookAlike {
 		// A static program without a shell, /etc or /tmp.
 		{"scratch", "", Scratch(t, Config{Cmd: []string{"/busybox", "httpd", "-fh", "/www"}, User: "65532"}).With(Files(t, page)),
 			[]Step{serves("80", "^page$"), stops("", "143")}},
+		// The default handler of Node.js raises the signal again, which the kernel discards for PID 1.
+		{"node", "", image(Config{Cmd: []string{"/server"}},
+			script("server", "trap 'trap - TERM; kill $$' TERM; echo ready; while :; do sleep 1 & wait || true; done")),
+			[]Step{logs("^ready$"), stops("ready", "143")}},
 		// tini warns unless it is PID 1, and receives signals without a handler.
 		{"tini", "", image(Config{Cmd: []string{"tini", "--", "/server"}}, script("server", "trap 'echo reloaded' HUP"+serve)), []Step{
 			logs("^ready$"), {Script: "incus signal c HUP"}, logs("reloaded"), stops("clean exit", "0"),
