@@ -225,7 +225,7 @@ func (u *imageUpdate) switchRoot(ctx context.Context, config map[string]string) 
 		return err
 	}
 	u.seeded = true
-	if err := u.checkData(ctx, view, i); err != nil { // a program may save its data only when it exits
+	if err := u.recheckData(ctx, view, i); err != nil {
 		return err
 	}
 	u.report("Taking a snapshot")

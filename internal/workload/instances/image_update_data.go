@@ -45,17 +45,21 @@ func (u *imageUpdate) createRoot(ctx context.Context, view *state.View, i, next 
 	if err != nil {
 		return err
 	}
-	if err := u.checkHiddenProgram(ctx, view, i, nextDir); err != nil {
+	rootDir, c, err := u.describeRoot(ctx, view, i)
+	if err != nil {
 		return err
 	}
-	if err := u.checkOutdatedCopy(ctx, view, i, nextDir); err != nil || u.discard {
+	if err := checkHiddenProgram(ctx, view, i, rootDir, nextDir); err != nil {
+		return err
+	}
+	if err := checkOutdatedCopy(ctx, i, rootDir, nextDir, c); err != nil || u.discard {
 		return err
 	}
 	u.report("Comparing the root disk with its image")
 	if err := u.diff.AddNextImage(ctx, nextDir); err != nil {
 		return err
 	}
-	if err := u.checkData(ctx, view, i); err != nil {
+	if err := u.checkData(ctx, i, rootDir, c); err != nil {
 		return err
 	}
 	_, devices := view.Expand(i)
@@ -63,11 +67,7 @@ func (u *imageUpdate) createRoot(ctx context.Context, view *state.View, i, next 
 }
 
 // checkOutdatedCopy fails with api.Conflict if a volume would preserve the former image's version of a file.
-func (u *imageUpdate) checkOutdatedCopy(ctx context.Context, view *state.View, i *state.Instance, nextDir string) error {
-	rootDir, c, err := u.describeRoot(ctx, view, i)
-	if err != nil {
-		return err
-	}
+func checkOutdatedCopy(ctx context.Context, i *state.Instance, rootDir, nextDir string, c rootdiff.Container) error {
 	outdated, err := rootdiff.FindOutdated(ctx, rootDir, nextDir, c)
 	if outdated == nil || err != nil {
 		return err
@@ -80,11 +80,7 @@ func (u *imageUpdate) checkOutdatedCopy(ctx context.Context, view *state.View, i
 
 // checkHiddenProgram fails with api.Conflict if a disk would hide code that the new image changes. The former code on that disk
 // would run, and pass the trial.
-func (u *imageUpdate) checkHiddenProgram(ctx context.Context, view *state.View, i *state.Instance, nextDir string) error {
-	rootDir, err := u.mountRoot(ctx, view, i)
-	if err != nil {
-		return err
-	}
+func checkHiddenProgram(ctx context.Context, view *state.View, i *state.Instance, rootDir, nextDir string) error {
 	config, devices := view.Expand(i)
 	var points []string
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
@@ -165,8 +161,8 @@ func (u *imageUpdate) describeRoot(ctx context.Context, view *state.View, i *sta
 	return rootDir, c, nil
 }
 
-// checkData fails with api.Conflict if changes on the instance's root disk look like data. It puts the others into the result.
-func (u *imageUpdate) checkData(ctx context.Context, view *state.View, i *state.Instance) error {
+// recheckData repeats checkData after the stop, because a program may save its data only when it exits.
+func (u *imageUpdate) recheckData(ctx context.Context, view *state.View, i *state.Instance) error {
 	if u.discard {
 		return nil
 	}
@@ -174,6 +170,11 @@ func (u *imageUpdate) checkData(ctx context.Context, view *state.View, i *state.
 	if err != nil {
 		return err
 	}
+	return u.checkData(ctx, i, rootDir, c)
+}
+
+// checkData fails with api.Conflict if changes on the instance's root disk look like data. It puts the others into the result.
+func (u *imageUpdate) checkData(ctx context.Context, i *state.Instance, rootDir string, c rootdiff.Container) error {
 	data, others, err := u.diff.Compare(ctx, rootDir, c)
 	if err != nil {
 		return fmt.Errorf("compare the root disk with its image: %w", err)
