@@ -1,7 +1,6 @@
 package file
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -309,15 +308,11 @@ func (p puller) pullArg(remotePath, target string, intoDir, contents bool) error
 		if !info.Mode().IsRegular() {
 			return unsupportedTypeError(remotePath)
 		}
-		from, err := p.files.Open(remotePath)
-		if err != nil {
-			return withPath(remotePath, err)
-		}
-		defer from.Close()
-		return cmp.Or(p.copyContent(from, remotePath, "stdout", info, p.app.VerbatimStdout()), cli.Sync(p.app.RawStdout()))
+		return p.download(remotePath, "stdout", info, p.toStdout)
 	}
 	if _, err := os.Stat(target); err == nil && !intoDir && info.Mode().IsRegular() {
-		return p.overwrite(remotePath, target, info)
+		// The user has named this target, so it may be a symlink to anywhere, or /dev/null.
+		return p.download(remotePath, target, info, p.toFile(os.OpenFile, target, info.Mode()))
 	}
 	if !info.IsDir() {
 		root, err := os.OpenRoot(filepath.Dir(target))
@@ -344,24 +339,6 @@ func (p puller) pullArg(remotePath, target string, intoDir, contents bool) error
 	})
 }
 
-// overwrite writes to an existing target named by the user, which may be a symlink to anywhere, or /dev/null.
-func (p puller) overwrite(remotePath, target string, info os.FileInfo) error {
-	from, err := p.files.Open(remotePath)
-	if err != nil {
-		return withPath(remotePath, err)
-	}
-	defer from.Close()
-	to, err := os.OpenFile(target, os.O_WRONLY|os.O_TRUNC, 0)
-	if err != nil {
-		return err
-	}
-	err = p.copyContent(from, remotePath, target, info, to)
-	if existing, statErr := to.Stat(); statErr == nil && existing.Mode().IsRegular() {
-		err = errors.Join(err, to.Chmod(info.Mode().Perm()))
-	}
-	return errors.Join(err, to.Close())
-}
-
 // pullFile copies a file or symlink to a path below root.
 func (p puller) pullFile(root *os.Root, remotePath, target string, info os.FileInfo) error {
 	switch {
@@ -379,27 +356,50 @@ func (p puller) pullFile(root *os.Root, remotePath, target string, info os.FileI
 	case !info.Mode().IsRegular():
 		return unsupportedTypeError(remotePath)
 	}
+	return p.download(remotePath, filepath.Join(root.Name(), target), info, p.toFile(root.OpenFile, target, info.Mode()))
+}
+
+// A sink opens a local target, calls fill to write its content, and completes it.
+type sink func(fill func(io.Writer) error) error
+
+// download copies a regular file. It opens the source first, so that a file which cannot be read leaves the target untouched.
+func (p puller) download(remotePath, targetName string, info os.FileInfo, target sink) error {
 	from, err := p.files.Open(remotePath)
 	if err != nil {
 		return withPath(remotePath, err)
 	}
 	defer from.Close()
-	file, err := root.OpenFile(target, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
+	progress := p.app.NewTransfer(fmt.Sprintf("Pulling %s from %s", targetName, remotePath), info.Size())
+	defer progress.Clear()
+	return target(func(to io.Writer) error {
+		_, err := from.WriteTo(io.MultiWriter(to, progress))
 		return err
-	}
-	err = p.copyContent(from, remotePath, filepath.Join(root.Name(), target), info, file)
-	return errors.Join(err, file.Chmod(info.Mode().Perm()), file.Close())
+	})
 }
 
-// copyContent takes an open source, so that a file which cannot be opened leaves the target untouched.
-func (p puller) copyContent(from io.WriterTo, remotePath, target string, info os.FileInfo, to io.Writer) error {
-	progress := p.app.NewTransfer(fmt.Sprintf("Pulling %s from %s", target, remotePath), info.Size())
-	defer progress.Clear()
-	if _, err := from.WriteTo(io.MultiWriter(to, progress)); err != nil || p.inTree {
+func (p puller) toStdout(fill func(io.Writer) error) error {
+	if err := fill(p.app.VerbatimStdout()); err != nil {
 		return err
 	}
-	return cli.Sync(to)
+	return cli.Sync(p.app.RawStdout())
+}
+
+// toFile returns the sink for a local file. Only a regular one gets the mode.
+func (p puller) toFile(open func(string, int, os.FileMode) (*os.File, error), name string, mode os.FileMode) sink {
+	return func(fill func(io.Writer) error) error {
+		to, err := open(name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+		if err != nil {
+			return err
+		}
+		err = fill(to)
+		if err == nil && !p.inTree {
+			err = cli.Sync(to)
+		}
+		if info, statErr := to.Stat(); statErr == nil && info.Mode().IsRegular() {
+			err = errors.Join(err, to.Chmod(mode.Perm()))
+		}
+		return errors.Join(err, to.Close())
+	}
 }
 
 // maxDepth limits directory nesting, because symlinks in an instance can form cycles.
