@@ -303,3 +303,15 @@ func TestPersistSurvivesAClosedTerminal(t *testing.T) {
 		kill -HUP $client; incus exec c -- sh -c 'echo >/dev/shm/exit' </dev/null || true
 		wait $client || true; incus list -f csv -c s,devices:c-data.path`, "(?m)^RUNNING,/data$")
 }
+
+func TestFilesBeneathADiskOfAStoppedSystemContainerGiveAWarning(t *testing.T) {
+	h := withApplications(t)
+	h.sh(`incus image import --alias tiny `+servers.TinyImage(t)+`; incus init tiny c; echo hidden | incus file push -p - c/srv/data/a
+		incus file create --type symlink c/link /srv/data
+		incus storage volume create local data; incus storage volume attach local data c /srv/data`, "")
+	const warning = `^Warning: c is stopped, so "/srv/data" .* incus storage volume file`
+	h.sh("incus file pull c/link/a - 2>&1", warning+"\nhidden$")
+	h.sh("incus file pull -r c/srv "+t.TempDir()+" 2>&1", warning+"$")
+	h.sh("echo x | incus file push - c/srv/data/b 2>&1", warning+"$")
+	h.sh("incus file create c/srv/database 2>&1; incus start c; incus file create c/srv/data/a 2>&1", "^$")
+}

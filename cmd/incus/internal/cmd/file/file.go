@@ -24,11 +24,15 @@ import (
 type sftpSessions struct {
 	tree *tree
 	open map[string]*sftp.Client // by the part of the argument before the path
+	// unmounted has the result of unmountedDisks for each session, until a warning has named them.
+	unmounted map[string]map[string]api.ConfigMap
+	// recursive says that the command also reads everything beneath its paths.
+	recursive bool
 }
 
 // withSessions calls do and then closes the sessions that it opened.
 func withSessions(ctx context.Context, t *tree, do func(*sftpSessions) error) error {
-	r := &sftpSessions{t, map[string]*sftp.Client{}}
+	r := &sftpSessions{tree: t, open: map[string]*sftp.Client{}, unmounted: map[string]map[string]api.ConfigMap{}}
 	defer func() {
 		for _, files := range r.open {
 			files.Close()
@@ -63,20 +67,32 @@ func (r *sftpSessions) resolve(ctx context.Context, arg string) (*sftp.Client, s
 	if (strings.HasSuffix(arg, "/") || meansContents(arg)) && remotePath != "/" {
 		remotePath += "/"
 	}
-	if files := r.open[instance]; files != nil {
-		return files, remotePath, nil
-	}
-	conn, err := r.tree.open(ctx, instance)
-	if err != nil {
+	if err := r.connect(ctx, instance); err != nil {
 		return nil, "", err
+	}
+	r.warnOfUnmounted(instance, remotePath)
+	return r.open[instance], remotePath, nil
+}
+
+// connect opens the session of an instance or a volume, unless it is open.
+func (r *sftpSessions) connect(ctx context.Context, name string) error {
+	if r.open[name] != nil {
+		return nil
+	}
+	conn, err := r.tree.open(ctx, name)
+	if err != nil {
+		return err
 	}
 	files, err := sftp.NewClientPipe(conn, conn)
 	if err != nil {
 		conn.Close()
-		return nil, "", fmt.Errorf("open the files of %s: %w", instance, err)
+		return fmt.Errorf("open the files of %s: %w", name, err)
 	}
-	r.open[instance] = files
-	return files, remotePath, nil
+	r.open[name] = files
+	if r.tree.hasDisks {
+		r.unmounted[name] = unmountedDisks(ctx, r.tree.app, name)
+	}
+	return nil
 }
 
 // attrs are the owner and mode of a file. A negative value leaves that attribute unchanged.
