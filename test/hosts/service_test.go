@@ -130,6 +130,8 @@ func TestLaunchRunsAServiceInOneCommand(t *testing.T) {
 	one.await("timeout 5 busybox wget -qO- http://192.0.2.102:8080/", "^kept\nnested$")
 	two.await("timeout 5 busybox wget -qO- http://127.0.0.1:8081/", "^kept\nnested$")
 
+	one.sh("incus exec web -- stat -c %F /.dockerenv", "^regular empty file$")
+
 	t.Log("health checks without a shell")
 	one.sh("incus config set web healthcheck.interval=1s; incus exec web -- rm /bin/sh", "")
 	for _, command := range []string{"/bin/cat /data/page", `["CMD", "cat", "/data/page"]`, `["cat", "/data/page"]`} {

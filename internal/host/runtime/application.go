@@ -299,7 +299,7 @@ func (s Spec) applicationStart() inside.Application {
 	}
 	if a.DockerDefaults {
 		start.Groups = collect.Union([]uint32{a.GID}, a.Groups...) // so that a setgid program keeps the primary group
-		start.Directories, start.LinkMtab = a.Volumes, true
+		start.Directories, start.DockerFiles = a.Volumes, true
 	}
 	// Images expect that any user can bind any port, and can ping. With the type none, the network namespace is the host's.
 	for name, value := range map[string]string{"net.ipv4.ip_unprivileged_port_start": "0", "net.ipv4.ping_group_range": "0 65535"} {

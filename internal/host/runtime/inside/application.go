@@ -36,9 +36,9 @@ type Application struct {
 	Sysctls map[string]string
 	// Pipes replaces the console with InputFD and OutputFD. TakeTerminal makes the console the controlling terminal.
 	Pipes, TakeTerminal bool
-	// Directories are created if they are missing. LinkMtab does the same for /etc/mtab, as a link to /proc/mounts.
+	// Directories are created if they are missing. DockerFiles does the same for /.dockerenv and the link /etc/mtab.
 	Directories []string
-	LinkMtab    bool
+	DockerFiles bool
 }
 
 // StartApplication runs in a container, and replaces itself with the application. It returns an exit code only if that
@@ -114,8 +114,9 @@ func (s Application) createMissingFiles() {
 	for _, dir := range s.Directories {
 		_ = os.MkdirAll(dir, 0o755)
 	}
-	if s.LinkMtab {
+	if s.DockerFiles {
 		_ = os.Symlink("/proc/mounts", "/etc/mtab")
+		_ = unix.Mknod("/.dockerenv", unix.S_IFREG|0o755, 0) // some programs choose their data directory by it
 	}
 }
 

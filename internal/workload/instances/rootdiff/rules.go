@@ -18,7 +18,7 @@ var (
 	// systemScratchPath has no data of an application, whatever the names of its files.
 	systemScratchPath = regexp.MustCompile(`^/(run|var/(cache|lock|log|run)|lib/apk|usr/lib/sysimage|usr/share/(doc|man))/` +
 		`|^/var/lib/(apache2|apk|apt|dnf|dpkg|logrotate|nginx|php|rpm|sudo|systemd|ucf)/` +
-		`|^/etc/(hostname|hosts|mtab|resolv\.conf)$`)
+		`|^/\.dockerenv$|^/etc/(hostname|hosts|mtab|resolv\.conf)$`)
 	cachePath = regexp.MustCompile(`(?i)/(\.?caches?|te?mp|\w+_temp|__pycache__|\.npm)/` +
 		`|(\.(cache|lock|pid|pyc|tmp)|/\.\w+_history|/\.(lesshst|viminfo|wget-hsts))$`)
 	logPath = regexp.MustCompile(`(?i)/logs?/|\.log(\.\d+)?$`)
