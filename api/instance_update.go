@@ -36,3 +36,10 @@ func UpdateResultOf(op *Operation) (r InstanceUpdateResult) {
 	r.Dropped, _ = op.Metadata["dropped"].(string)
 	return r
 }
+
+// InstancePersistPost is the body of POST /1.0/instances/NAME/persist.
+type InstancePersistPost struct {
+	// Devices are the disks to add, by name. One whose source is an empty custom volume gets the directory that the root disk has at
+	// its path. One whose source is a path in a custom volume gets the regular file.
+	Devices map[string]ConfigMap `json:"devices" yaml:"devices"`
+}

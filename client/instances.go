@@ -148,10 +148,10 @@ func (c *Client) UpdateInstanceImage(ctx context.Context, name string, post api.
 	return c.begin(ctx, http.MethodPost, post, "", "instances", name, "update")
 }
 
-// SeedInstanceVolumes gives each empty volume of a stopped application container the files that its mount hides, as a start does.
-// It returns the operation that does it.
-func (c *Client) SeedInstanceVolumes(ctx context.Context, name string) (*api.Operation, error) {
-	return c.begin(ctx, http.MethodPost, nil, "", "instances", name, "seed")
+// PersistInstanceFiles copies files of an application container's root disk into volumes, and attaches those in their place. It
+// returns the operation that does it, which restarts a running container.
+func (c *Client) PersistInstanceFiles(ctx context.Context, name string, post api.InstancePersistPost) (*api.Operation, error) {
+	return c.begin(ctx, http.MethodPost, post, "", "instances", name, "persist")
 }
 
 // RebuildInstance gives a stopped instance a new root file system, and returns the operation that does it.

@@ -3594,6 +3594,41 @@ paths:
                         type: object
         default:
           $ref: '#/components/responses/Error'
+  /1.0/instances/{name}/persist:
+    post:
+      operationId: instances_name_persist_post
+      tags: [instances]
+      summary: Move an application's files into volumes
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/InstancePersistPost'
+      responses:
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
   /1.0/instances/{name}/rebuild:
     post:
       operationId: instances_name_rebuild_post
@@ -3707,35 +3742,6 @@ paths:
           application/json:
             schema:
               $ref: '#/components/schemas/ReplicaPost'
-      responses:
-        "202":
-          description: A background operation was started.
-          headers:
-            Location:
-              description: URL of the object.
-              required: true
-              schema: {type: string}
-          content:
-            application/json:
-              schema:
-                $ref: '#/components/schemas/AsyncResponse'
-        default:
-          $ref: '#/components/responses/Error'
-  /1.0/instances/{name}/seed:
-    post:
-      operationId: instances_name_seed_post
-      tags: [instances]
-      summary: Copy a stopped application container's files into its empty volumes
-      description: 'Access: trusted clients; a restricted client only within its projects.'
-      parameters:
-        - name: name
-          in: path
-          required: true
-          schema: {type: string}
-        - name: project
-          in: query
-          description: Project name. The default is `default`.
-          schema: {type: string}
       responses:
         "202":
           description: A background operation was started.
@@ -10374,6 +10380,18 @@ components:
           type: boolean
         status:
           type: string
+    InstancePersistPost:
+      description: InstancePersistPost is the body of POST /1.0/instances/NAME/persist.
+      type: object
+      properties:
+        devices:
+          description: '`devices` are the disks to add, by name. One whose source is an empty custom volume gets the directory that the root disk has at its path. One whose source is a path in a custom volume gets the regular file.'
+          type: object
+          nullable: true
+          additionalProperties:
+            type: object
+            additionalProperties:
+              type: string
     InstancePost:
       description: InstancePost renames an instance or, with `migration`, moves it. The parameter target names the member or @group that it moves to. Empty fields keep their value.
       type: object

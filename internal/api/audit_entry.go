@@ -27,7 +27,7 @@ var actions = map[string]string{
 	"PUT /1.0/instances/{name}/state":                   "change-state",
 	"POST /1.0/instances/{name}/rebuild":                "rebuild",
 	"POST /1.0/instances/{name}/update":                 "update-image",
-	"POST /1.0/instances/{name}/seed":                   "seed",
+	"POST /1.0/instances/{name}/persist":                "persist",
 	"POST /1.0/instances/{name}/replica":                "sync-replica",
 	"DELETE /1.0/instances/{name}/record":               "forget",
 	"POST /1.0/instances/{name}/exec":                   "exec",

@@ -205,7 +205,7 @@ var mayCall = map[string]Callers{
 	"DELETE /1.0/diverged-copies/{id}":                                              trusted,
 	"POST /1.0/instances/{name}/rebuild":                                            trusted,
 	"POST /1.0/instances/{name}/update":                                             trusted,
-	"POST /1.0/instances/{name}/seed":                                               trusted,
+	"POST /1.0/instances/{name}/persist":                                            trusted,
 	"GET /1.0/instances/{name}/state":                                               trusted,
 	"PUT /1.0/instances/{name}/state":                                               trusted,
 	"POST /1.0/instances/{name}/exec":                                               trusted,

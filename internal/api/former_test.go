@@ -126,7 +126,7 @@ func uses(t *testing.T) map[string]useOf {
 		"DELETE /1.0/instances/{name}/record":                      {"/1.0/instances/c1/record", "", false},
 		"POST /1.0/instances/{name}/rebuild":                       {"/1.0/instances/c1/rebuild", `{"source":{"type":"none"}}`, false},
 		"POST /1.0/instances/{name}/update":                        {"/1.0/instances/c1/update", `{"source":{"type":"image","alias":"a/1"}}`, false},
-		"POST /1.0/instances/{name}/seed":                          {"/1.0/instances/c1/seed", "", false},
+		"POST /1.0/instances/{name}/persist":                       {"/1.0/instances/c1/persist", `{"devices":{"d":{"type":"disk","pool":"local","source":"v","path":"/d"}}}`, false},
 		"PUT /1.0/instances/{name}/state":                          {"/1.0/instances/c1/state", `{"action":"start"}`, false},
 		"POST /1.0/instances/{name}/exec":                          {"/1.0/instances/c2/exec", `{"command":["ls"]}`, false},
 		"POST /1.0/instances/{name}/console":                       {"/1.0/instances/c2/console", `{}`, false},
@@ -299,7 +299,7 @@ func TestFormerAdministratorChangesNothingByAnyRoute(t *testing.T) {
 			if strings.Contains(name, "/backup-repositories") {
 				names = strings.NewReplacer("BACKUP", b.withRepository())
 			}
-			if name == "POST /1.0/instances/{name}/update" || name == "POST /1.0/instances/{name}/seed" {
+			if name == "POST /1.0/instances/{name}/update" || name == "POST /1.0/instances/{name}/persist" {
 				b.mustPropose(state.KindInstancePower, state.InstancePower{ID: "id-c1", Config: map[string]string{api.ApplicationKey: "true"}})
 			}
 			former := b.trustClient(false)

@@ -182,13 +182,13 @@ func (s *Server) instanceImageUpdate(c *call, view *raftstore.View, i *state.Ins
 	return c.begunByCaller(s.cfg.Operations.RunIn(i.Project, "Updating instance image", instanceResources([]*state.Instance{i}), true, run))
 }
 
-// instanceSeed fills the empty volumes of a stopped application container: POST /1.0/instances/NAME/seed.
-func (s *Server) instanceSeed(_ *call, _ *raftstore.View, i *state.Instance) (reply, error) {
-	task, err := s.cfg.Instances.PrepareSeed(i)
+// instancePersist moves files of an application container into volumes: POST /1.0/instances/NAME/persist.
+func (s *Server) instancePersist(c *call, _ *raftstore.View, i *state.Instance, post api.InstancePersistPost) (reply, error) {
+	task, err := s.cfg.Instances.PreparePersist(i, post, c.caller.requestor())
 	if err != nil {
 		return reply{}, err
 	}
-	return s.runTask("Seeding instance volumes", task, i)
+	return s.runTask("Persisting instance files", task, i)
 }
 
 // instanceForget drops an instance's record and leaves its root volume: DELETE /1.0/instances/NAME/record. Only an

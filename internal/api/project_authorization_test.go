@@ -75,7 +75,7 @@ var ofProjects = map[string]string{
 	"DELETE /1.0/instances/{name}":         "own",
 	"POST /1.0/instances/{name}/rebuild":   "own",
 	"POST /1.0/instances/{name}/update":    "own",
-	"POST /1.0/instances/{name}/seed":      "own",
+	"POST /1.0/instances/{name}/persist":   "own",
 	"GET /1.0/instances/{name}/state":      "view",
 	"PUT /1.0/instances/{name}/state":      "own",
 	"POST /1.0/instances/{name}/exec":      "own",

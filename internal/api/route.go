@@ -251,7 +251,7 @@ func routeTable() []Route {
 		{"DELETE", "/1.0/instances/{name}", trusted, anyMember, confirmed(forwardToOwner((*Server).instanceDelete))},
 		{"POST", "/1.0/instances/{name}/rebuild", trusted, anyMember, confirmed(forwardToOwner(andBody((*Server).instanceRebuild)))},
 		{"POST", "/1.0/instances/{name}/update", trusted, anyMember, confirmed(forwardToOwner(andBody((*Server).instanceImageUpdate)))},
-		{"POST", "/1.0/instances/{name}/seed", trusted, anyMember, confirmed(forwardToOwner((*Server).instanceSeed))},
+		{"POST", "/1.0/instances/{name}/persist", trusted, anyMember, confirmed(forwardToOwner(andBody((*Server).instancePersist)))},
 		{"GET", "/1.0/instances/{name}/replica", trusted, anyMember, onInstance((*Server).replicaGet)},
 		{"POST", "/1.0/instances/{name}/replica", trusted, anyMember, confirmed((*Server).replicaPost)},
 		{"GET", "/1.0/instances/{name}/snapshots", trusted, anyMember, onInstance((*Server).instanceSnapshotsGet)},

@@ -187,11 +187,11 @@ func TestVolumesOfAServiceInARestrictedProject(t *testing.T) {
 	h.await(ready, "ready$")
 
 	t.Log("an interrupt during the stop")
-	h.sh(`cd `+t.TempDir()+`; incus persist web /srv 2>said & client=$!
+	h.sh(`incus persist web /www --volume-size 100MiB 2>&1 & client=$!
 		until incus exec web -- cat /dev/shm/stopping </dev/null; do sleep 0.1; done
-		kill $client; until grep -q 'start it again' said; do sleep 0.1; done
-		incus exec web -- sh -c 'echo >/dev/shm/exit' </dev/null || true
-		if wait $client; then exit 1; fi; incus list -f csv -c s`, "(?m)^RUNNING$")
+		kill $client; if wait $client; then exit 1; fi
+		incus exec web -- sh -c 'echo >/dev/shm/exit' </dev/null || true`, "continues on the server")
+	h.await("incus list -f csv -c s,devices:web-www.path", "^RUNNING,/www$")
 	h.await(ready, "ready$")
 
 	t.Log("a stopped container is copied at once, and the names of one directory share a volume")
@@ -303,7 +303,8 @@ func TestPersistSurvivesAClosedTerminal(t *testing.T) {
 	h.sh(`cd `+t.TempDir()+`; mkfifo output; true <output & incus persist c /data >output 2>&1 & client=$!
 		until incus console c --show-log | grep -q stopping; do kill -0 $client; sleep 0.1; done
 		kill -HUP $client; incus exec c -- sh -c 'echo >/dev/shm/exit' </dev/null || true
-		wait $client || true; incus list -f csv -c s,devices:c-data.path`, "(?m)^RUNNING,/data$")
+		wait $client || true`, "")
+	h.await("incus list -f csv -c s,devices:c-data.path", "^RUNNING,/data$")
 }
 
 func TestFilesBeneathADiskOfAStoppedSystemContainerGiveAWarning(t *testing.T) {

@@ -392,7 +392,7 @@ func instanceEndpoints() map[string]endpoint {
 		"DELETE " + one + "/record": describe("Drop an instance's record, and leave its root volume", project, async),
 		"POST " + one + "/rebuild":  describe("Replace an instance's root file system", project, accepts[api.InstanceRebuildPost](), async),
 		"POST " + one + "/update":   describe("Update an application container's image", project, accepts[api.InstanceUpdatePost](), async),
-		"POST " + one + "/seed":     describe("Copy a stopped application container's files into its empty volumes", project, async),
+		"POST " + one + "/persist":  describe("Move an application's files into volumes", project, accepts[api.InstancePersistPost](), async),
 		"GET " + one + "/access":    describe("List the clients with access to an instance", project, returns[[]api.AccessEntry]()),
 		"GET " + one + "/state":     describe("Get an instance's runtime state", project, returns[*api.InstanceState]()),
 		"PUT " + one + "/state":     describe("Start, stop, restart, freeze or unfreeze an instance", project, accepts[api.InstanceStatePut](), async),

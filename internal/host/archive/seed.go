@@ -57,7 +57,7 @@ func Seed(ctx context.Context, rootfs, dir, volume string, owner bool) error {
 		if err := root.RemoveAll(seedPartial); err != nil {
 			return err
 		}
-		source, err := openInRoot(rootfs, dir)
+		source, err := openInRoot(rootfs, dir, unix.O_DIRECTORY)
 		if err != nil {
 			return err
 		}
@@ -102,24 +102,24 @@ func removeLostAndFound(top *os.File) {
 	_ = unix.Unlinkat(int(top.Fd()), "lost+found", unix.AT_REMOVEDIR)
 }
 
-// openInRoot opens a directory as a container with that root would. It returns nil if there is none.
-func openInRoot(rootfs, dir string) (*os.File, error) {
+// openInRoot opens a path as a container with that root would. It returns nil if there is none.
+func openInRoot(rootfs, name string, flags uint64) (*os.File, error) {
 	root, err := os.OpenFile(rootfs, unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return nil, err
 	}
 	defer root.Close()
-	how := unix.OpenHow{Flags: unix.O_DIRECTORY | unix.O_CLOEXEC, Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS}
-	fd, err := unix.Openat2(int(root.Fd()), dir, &how)
+	how := unix.OpenHow{Flags: flags | unix.O_CLOEXEC, Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS}
+	fd, err := unix.Openat2(int(root.Fd()), name, &how)
 	for try := 0; try < 10 && errors.Is(err, unix.EAGAIN); try++ { // something on the host was renamed meanwhile
-		fd, err = unix.Openat2(int(root.Fd()), dir, &how)
+		fd, err = unix.Openat2(int(root.Fd()), name, &how)
 	}
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) {
 		return nil, nil
 	} else if err != nil {
-		return nil, &os.PathError{Op: "open", Path: dir, Err: err}
+		return nil, &os.PathError{Op: "open", Path: name, Err: err}
 	}
-	return os.NewFile(uintptr(fd), dir), nil
+	return os.NewFile(uintptr(fd), name), nil
 }
 
 // copyTo copies a directory to seedPartial in a volume.

@@ -8,12 +8,14 @@ import (
 	"path"
 	"path/filepath"
 	"strings"
+
+	"golang.org/x/sys/unix"
 )
 
 // Walk calls visit for each entry below a directory in a root file system, with a name that is relative to that directory. It does
 // nothing if there is no such directory. It never leaves the root, even if a running container changes the files.
 func Walk(ctx context.Context, rootfs, dir string, visit func(*tar.Header) error) error {
-	source, err := openInRoot(rootfs, dir)
+	source, err := openInRoot(rootfs, dir, unix.O_DIRECTORY)
 	if source == nil {
 		return err
 	}
@@ -39,7 +41,7 @@ func Resolve(rootfs, name string) string {
 	if name == "/" {
 		return name
 	}
-	dir, _ := openInRoot(rootfs, name)
+	dir, _ := openInRoot(rootfs, name, unix.O_DIRECTORY)
 	if dir == nil {
 		return path.Join(Resolve(rootfs, path.Dir(name)), path.Base(name))
 	}

@@ -171,36 +171,6 @@ func (h *host) changeNetwork(ctx context.Context, view *state.View, i *state.Ins
 	return nil
 }
 
-// PrepareSeed prepares to fill the empty volumes of a stopped application container, as its next start would.
-func (s *Service) PrepareSeed(i *state.Instance) (Task, error) {
-	if !i.IsApplication() {
-		return nil, api.Errorf(api.BadRequest, "Instance %q is a system container, whose volumes get no files from the root disk", i.Name)
-	}
-	return func(ctx context.Context, _ Progress) error {
-		return s.runners.do(ctx, i.ID, opSeed, func(r *runner) error { return r.handleSeed(ctx) })
-	}, nil
-}
-
-func (r *runner) handleSeed(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, seedTimeout)
-	defer cancel()
-	view, i, err := r.loadLinearizably(ctx)
-	if err != nil {
-		return err
-	}
-	if err := r.checkStopped(i.ID, errRunning(i)); err != nil {
-		return err
-	}
-	view, i, err = r.fixRoot(ctx, view, i)
-	if err != nil {
-		return err
-	}
-	if i.Operation().Kind == state.OperationUpdate { // a rollback may be about to replace the root volume
-		return state.ErrInstanceBusy(opImageUpdate)
-	}
-	return r.seedVolumes(ctx, view, i)
-}
-
 // seedVolumes gives each empty custom volume of a stopped application container the files that its mount would hide.
 func (h *host) seedVolumes(ctx context.Context, view *state.View, i *state.Instance) error {
 	if !i.IsApplication() {
@@ -209,16 +179,14 @@ func (h *host) seedVolumes(ctx context.Context, view *state.View, i *state.Insta
 	_, devices := view.Expand(i)
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
 		device := devices[name]
-		attached, isSet := api.ParseBool(device["attached"])
-		if _, subdir := state.SplitVolume(device["source"]); !state.IsVolumeDevice(device) || subdir != "" || isSet && !attached {
+		if _, subdir := state.SplitVolume(device["source"]); !state.IsVolumeDevice(device) || subdir != "" {
 			continue
 		}
 		row, err := view.VolumeFor(i, device)
 		if err != nil || row.Type != api.VolumeFilesystem || row.CheckFilled() != nil {
 			continue // buildSpec decides whether the container may start
 		}
-		readOnly, _ := api.ParseBool(device["readonly"])
-		if unmapped, _ := api.ParseBool(row.Config["security.unmapped"]); readOnly || unmapped {
+		if !acceptsCopy(device, row) {
 			continue
 		}
 		if err := h.seedVolume(ctx, view, i, row, name, device["path"]); err != nil {
@@ -226,6 +194,13 @@ func (h *host) seedVolumes(ctx context.Context, view *state.View, i *state.Insta
 		}
 	}
 	return nil
+}
+
+// acceptsCopy reports whether the volume of a disk may get the files that the disk hides.
+func acceptsCopy(device map[string]string, volume *state.Entity) bool {
+	readOnly, _ := api.ParseBool(device["readonly"])
+	unmapped, _ := api.ParseBool(volume.Config["security.unmapped"])
+	return mountPoint(device) != "" && !readOnly && !unmapped
 }
 
 func (h *host) seedVolume(ctx context.Context, view *state.View, i *state.Instance, row *state.Entity, device, dir string) error {

@@ -30,7 +30,7 @@ const (
 	opRestore  = "restore"
 	opMove     = "move"
 	opArrive   = "arrive"
-	opSeed     = "seed"
+	opPersist  = "persist"
 
 	opImageUpdate = "image update"
 

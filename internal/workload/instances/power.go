@@ -101,7 +101,7 @@ func (s *Service) stop(ctx context.Context, id string, timeout time.Duration, by
 	waitFor := func(holder *operation) bool {
 		holder.force()
 		shared = holder.name == opStop
-		ending := []string{opStart, opRestart, opFreeze, opUnfreeze, opUpdate, opMove, opImageUpdate}
+		ending := []string{opStart, opRestart, opFreeze, opUnfreeze, opUpdate, opMove, opImageUpdate, opPersist}
 		return holder.isBackground() || slices.Contains(ending, holder.name)
 	}
 	err := s.runners.doAfter(ctx, id, opStop, waitFor, stop)

@@ -75,6 +75,15 @@ func errAlreadyStopped() error {
 
 // handleRestart stops an instance for a user and starts it again. A timeout of 0 kills it.
 func (r *runner) handleRestart(ctx context.Context, timeout time.Duration, by *api.EventRequestor) error {
+	if err := r.beginRestart(ctx, timeout, by); err != nil {
+		return err
+	}
+	return r.finishRestart(ctx, by)
+}
+
+// beginRestart stops the container, and keeps its desired state and its run. If finishRestart is not reached, the reconciler of this
+// daemon or the next one sees the exit as a reboot.
+func (r *runner) beginRestart(ctx context.Context, timeout time.Duration, by *api.EventRequestor) error {
 	_, i, err := r.load(ctx, by)
 	if err != nil {
 		return err
@@ -100,13 +109,17 @@ func (r *runner) handleRestart(ctx context.Context, timeout time.Duration, by *a
 		}
 		return err
 	}
-	// The run is kept: if the start is not reached, the reconciler sees its exit as a reboot.
-	if r.op.forced.Err() != nil { // the forced stop records the result next
-		return api.Errorf(api.Conflict, "Instance %q was stopped while it was restarted", i.Name).WithHint("to start it: incus start %s", commandTarget(i))
-	}
+	return nil
+}
+
+// finishRestart starts the container that beginRestart has stopped.
+func (r *runner) finishRestart(ctx context.Context, by *api.EventRequestor) error {
 	view, i, err := r.load(ctx, by) // the shutdown may have taken long
 	if err != nil {
 		return err
+	}
+	if r.op.forced.Err() != nil { // the forced stop records the result next
+		return api.Errorf(api.Conflict, "Instance %q was stopped while it was restarted", i.Name).WithHint("to start it: incus start %s", commandTarget(i))
 	}
 	return r.startAgain(ctx, view, i, by)
 }

@@ -115,24 +115,6 @@ func (s Session) provideFile(source, target string) error {
 	return s.write(target, from, o)
 }
 
-// CopyFrom copies a regular file of another session to the same path, with its owner and mode.
-func (s Session) CopyFrom(other Session, name string) error {
-	from, err := other.files.Open(name)
-	if err != nil {
-		return withPath(name, err)
-	}
-	defer from.Close()
-	info, err := from.Stat()
-	if err != nil {
-		return withPath(name, err)
-	}
-	stat, ok := info.Sys().(*sftp.FileStat)
-	if !ok {
-		return fmt.Errorf("the owner of %s is unknown", name)
-	}
-	return s.write(name, from, attrs{int(stat.UID), int(stat.GID), int(info.Mode().Perm())})
-}
-
 func (s Session) write(name string, from io.Reader, o attrs) error {
 	if err := mkdirAll(s.files, path.Dir(name), keepAttrs); err != nil {
 		return err

@@ -260,7 +260,10 @@ func (l lateSteps) run(ctx context.Context, a *cli.App, c *client.Client, name s
 				a.Warnf("the new volume %q is read-only, so it stays empty, and hides the image's files in %q", disk["source"], disk["path"])
 			}
 		}
-		return v.provide(ctx, l.files)
+		if err := v.provide(ctx, l.files); err != nil {
+			return err
+		}
+		return cli.RetryOnConflict(func() error { return v.attach(ctx, a, c) })
 	})
 }
 

@@ -3,12 +3,10 @@ package instance
 import (
 	"cmp"
 	"context"
-	"errors"
 	"maps"
 	"path"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -18,9 +16,6 @@ import (
 	"incusd/cmd/incus/internal/cmd/file"
 	"incusd/cmd/incus/internal/instanceops"
 )
-
-// persistTimeout bounds the wait for the stop, and that for the start, which copies the directories.
-const persistTimeout = time.Hour
 
 func persistCommand(a *cli.App) *cobra.Command {
 	var size string
@@ -65,61 +60,20 @@ func persist(ctx context.Context, a *cli.App, c *client.Client, name, size strin
 			a.Warnf("the volume hides %q of later images, so updates will not replace its users, CA certificates or defaults", dir)
 		}
 	}
-	stopRequested := false
-	defer cli.SurviveHangup()()
-	err = addVolumes(ctx, a, c, name, size, func(v *newVolumes) error {
-		for _, dir := range dirs {
-			if err := v.addDisk(ctx, v.disk(v.unusedName(path.Base(dir)), dir)); err != nil {
-				return err
-			}
+	return addVolumes(ctx, a, c, name, size, func(v *newVolumes) error {
+		if err := v.addDisksFor(ctx, dirs, files); err != nil {
+			return err
 		}
-		if instanceops.IsActive(i.StatusCode) {
-			stopRequested = true
-			if err := stopForCopy(ctx, a, c, name); err != nil {
-				return err
-			}
+		post := api.InstancePersistPost{Devices: map[string]api.ConfigMap{}}
+		v.addDevices(post.Devices, v.instance.ExpandedDevices)
+		op, err := c.PersistInstanceFiles(ctx, name, post)
+		if err != nil {
+			return err
 		}
-		return copyFiles(ctx, c, v, files)
+		_, err = a.Wait(ctx, c, op, "Persisting "+name)
+		v.pending = ctx.Err() != nil
+		return err
 	})
-	if stopRequested {
-		return startAfterCopy(ctx, a, c, i, err)
-	}
-	if err != nil || len(dirs) == 0 {
-		return err
-	}
-	op, err := c.SeedInstanceVolumes(ctx, name)
-	if err = a.Await(ctx, c, op, err); err != nil {
-		a.Warnf("the volumes are attached, but the copy has not finished. Do not write to them before the next start, which completes it")
-	}
-	return err
-}
-
-// stopForCopy stops an instance. An interrupt takes effect only afterwards: the server would finish the stop in any case, and
-// accepts no start until then.
-func stopForCopy(ctx context.Context, a *cli.App, c *client.Client, name string) error {
-	defer context.AfterFunc(ctx, func() {
-		a.Noticef("Waiting for %s to stop, to start it again. A second interrupt leaves it stopped.", name)
-	})()
-	waiting, cancel := context.WithTimeout(context.WithoutCancel(ctx), persistTimeout)
-	defer cancel()
-	if err := instanceops.SetState(waiting, a, c, name, api.InstanceStatePut{Action: "stop"}); err != nil {
-		return err
-	}
-	return ctx.Err()
-}
-
-// startAfterCopy starts an instance again, also after an interrupt or a failure, which it adds to its result.
-func startAfterCopy(ctx context.Context, a *cli.App, c *client.Client, i *api.Instance, failure error) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), persistTimeout)
-	defer cancel()
-	if now, _, err := c.Instance(ctx, i.Name); err == nil && instanceops.IsActive(now.StatusCode) { // as after a failed stop
-		return failure
-	}
-	err := instanceops.SetState(ctx, a, c, i.Name, api.InstanceStatePut{Action: "start"})
-	if err != nil {
-		a.Warnf("%s may still be stopped; to start it: %s", i.Name, startCommandOf(i))
-	}
-	return errors.Join(failure, err)
 }
 
 func startCommandOf(i *api.Instance) string {
@@ -127,13 +81,9 @@ func startCommandOf(i *api.Instance) string {
 }
 
 func checkPersistable(i *api.Instance, paths []string) error {
-	switch {
-	case !api.IsApplication(i.Config):
+	if !api.IsApplication(i.Config) {
 		return api.Errorf(api.BadRequest, "Instance %q is a system container, which keeps its root disk", i.Name).
 			WithHint("to add a volume, see incus storage volume attach")
-	case i.Ephemeral && instanceops.IsActive(i.StatusCode):
-		return api.Errorf(api.BadRequest, "Instance %q is ephemeral, so the stop would delete it", i.Name).
-			WithHint("set ephemeral to false with incus config edit")
 	}
 	for _, name := range paths {
 		top, _, _ := strings.Cut(path.Join("/", name)[1:], "/")
@@ -143,7 +93,7 @@ func checkPersistable(i *api.Instance, paths []string) error {
 		if disk := diskAt(i, name); disk != "" {
 			err := api.Errorf(api.BadRequest, "%q is already on the disk %q", name, disk)
 			if !instanceops.IsActive(i.StatusCode) {
-				return err.WithHint("the instance is stopped; a start completes an interrupted copy: %s", startCommandOf(i))
+				return err.WithHint("the instance is stopped; a start fills an empty volume: %s", startCommandOf(i))
 			}
 			return err.WithHint("see incus config device show %s", i.Name)
 		}
@@ -229,25 +179,21 @@ func splitByType(ctx context.Context, c *client.Client, i *api.Instance, paths [
 	return dirs, files, nil
 }
 
-// copyFiles copies files of the root disk into the volume for single files, and adds a disk for each.
-func copyFiles(ctx context.Context, c *client.Client, v *newVolumes, names []string) error {
-	if len(names) == 0 {
-		return nil
-	}
-	root, err := file.OpenInstance(ctx, c, v.instance.Name)
-	if err != nil {
-		return err
-	}
-	defer root.Close()
-	volume, files, err := v.openFiles(ctx)
-	if err != nil {
-		return err
-	}
-	defer files.Close()
-	for _, name := range names {
-		if err := files.CopyFrom(root, name); err != nil {
+// addDisksFor creates a volume for each directory and one for all files, and adds their disks.
+func (v *newVolumes) addDisksFor(ctx context.Context, dirs, files []string) error {
+	for _, dir := range dirs {
+		if err := v.addDisk(ctx, v.disk(v.unusedName(path.Base(dir)), dir)); err != nil {
 			return err
 		}
+	}
+	if len(files) == 0 {
+		return nil
+	}
+	volume, err := v.filesVolume(ctx)
+	if err != nil {
+		return err
+	}
+	for _, name := range files {
 		v.disks = append(v.disks, v.disk(volume+name, name))
 	}
 	return nil

@@ -20,7 +20,7 @@ import (
 	"incusd/cmd/incus/internal/instanceops"
 )
 
-// newVolumes creates custom volumes on the member of a stopped instance, and collects the disks that attach them.
+// newVolumes creates custom volumes on the member of an instance, and collects the disks that attach them.
 type newVolumes struct {
 	// member is a client that targets the instance's member.
 	member   *client.Client
@@ -32,6 +32,8 @@ type newVolumes struct {
 	size    string
 	created []createdVolume
 	disks   []api.ConfigMap
+	// pending says that an operation on the server may still attach the volumes, so that they must outlast a failure.
+	pending bool
 }
 
 // A createdVolume has the size "" if it has got the default of its pool.
@@ -49,9 +51,9 @@ func memberOf(c *client.Client, i *api.Instance) *client.Client {
 	return c.WithTarget(i.Location)
 }
 
-// addVolumes calls prepare, and then attaches all its disks in one change. After a failure, it deletes the volumes that it has
-// created. The server refuses that if the change has taken effect after all.
-func addVolumes(ctx context.Context, a *cli.App, c *client.Client, name, size string, prepare func(*newVolumes) error) error {
+// addVolumes calls add, which creates volumes and attaches them in one change. After a failure, it deletes the new volumes. The server
+// refuses that if the change has taken effect after all.
+func addVolumes(ctx context.Context, a *cli.App, c *client.Client, name, size string, add func(*newVolumes) error) error {
 	i, _, err := c.Instance(ctx, name)
 	if err != nil {
 		return err
@@ -60,14 +62,12 @@ func addVolumes(ctx context.Context, a *cli.App, c *client.Client, name, size st
 	if v.existing, err = volumesByName(ctx, c, v.pool); err != nil {
 		return err
 	}
-	if err = prepare(v); err == nil {
-		err = cli.RetryOnConflict(func() error { return v.attach(ctx, a, c) })
-	}
+	err = add(v)
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
 	for _, volume := range v.created {
 		switch {
-		case err != nil:
+		case err != nil && !v.pending:
 			if left := v.member.DeleteStorageVolume(ctx, volume.pool, volume.name); left != nil {
 				a.Warnf("the new volume %q could not be deleted: %v", volume.name, left)
 			}
@@ -96,12 +96,17 @@ func (v *newVolumes) attach(ctx context.Context, a *cli.App, c *client.Client) e
 	if i.Devices == nil {
 		i.Devices = map[string]api.ConfigMap{}
 	}
-	for _, disk := range v.disks {
-		addDevice(i.Devices, i.ExpandedDevices, path.Base(disk["source"]), disk)
-	}
+	v.addDevices(i.Devices, i.ExpandedDevices)
 	ctx, cancel := cleanupContext(ctx) // a change that is still in progress would make the instance too busy to start or delete
 	defer cancel()
 	return instanceops.Put(ctx, a, c, i.Name, i.InstancePut, etag)
+}
+
+// addDevices calls addDevice for each disk.
+func (v *newVolumes) addDevices(own, expanded map[string]api.ConfigMap) {
+	for _, disk := range v.disks {
+		addDevice(own, expanded, path.Base(disk["source"]), disk)
+	}
 }
 
 func (v *newVolumes) create(ctx context.Context, pool, name, description string) error {
@@ -153,9 +158,9 @@ func (v *newVolumes) unusedName(purpose string) string {
 // filesDescription marks the volume that has an instance's single files, each at its path in the instance.
 const filesDescription = "Configuration files and secrets"
 
-// openFiles opens the volume for single files. Unless the instance has one, it creates one: a volume that a deleted instance has
+// filesVolume returns the volume for single files. Unless the instance has one, it creates one: a volume that a deleted instance has
 // left may have the only copy of a secret.
-func (v *newVolumes) openFiles(ctx context.Context) (name string, files file.Session, err error) {
+func (v *newVolumes) filesVolume(ctx context.Context) (string, error) {
 	isOwn := func(volume api.StorageVolume) bool {
 		isLocal := v.instance.Location == "none" || volume.Location == v.instance.Location
 		return isLocal && volume.Description == filesDescription && len(volume.UsedBy) == 1
@@ -163,17 +168,11 @@ func (v *newVolumes) openFiles(ctx context.Context) (name string, files file.Ses
 	for _, disk := range v.instance.Devices {
 		attached, _, _ := strings.Cut(disk["source"], "/")
 		if disk["pool"] == v.pool && slices.ContainsFunc(v.existing[attached], isOwn) {
-			name = attached
+			return attached, nil
 		}
 	}
-	if name == "" {
-		name = v.unusedName("files")
-		if err := v.create(ctx, v.pool, name, filesDescription); err != nil {
-			return "", files, err
-		}
-	}
-	files, err = file.OpenVolume(ctx, v.member, v.pool, name)
-	return name, files, err
+	name := v.unusedName("files")
+	return name, v.create(ctx, v.pool, name, filesDescription)
 }
 
 // provide copies local files into the volume for single files, and adds a read-only disk for each.
@@ -181,7 +180,11 @@ func (v *newVolumes) provide(ctx context.Context, all []providedFile) error {
 	if len(all) == 0 {
 		return nil
 	}
-	volume, files, err := v.openFiles(ctx)
+	volume, err := v.filesVolume(ctx)
+	if err != nil {
+		return err
+	}
+	files, err := file.OpenVolume(ctx, v.member, v.pool, volume)
 	if err != nil {
 		return err
 	}
