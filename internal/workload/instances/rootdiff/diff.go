@@ -29,6 +29,9 @@ const maxChanges = 1000
 // maxSingleFiles is how many files of one directory get a Change each, and thus a disk each, before the directory gets one.
 const maxSingleFiles = 5
 
+// maxSourceSize is the size in bytes above which a "*.ts" is taken for a video.
+const maxSourceSize = 256 << 10
+
 // A Container has the facts about a container that its files do not show.
 type Container struct {
 	// Volumes are the directories that its former or its next image declares as VOLUME.
@@ -219,7 +222,9 @@ func (c *comparison) mayBeOfFormerImage(f file) bool {
 func (c *comparison) changeOfOldFile(f file) Change {
 	reason, dir := f.dataReason(c.Container), stateDir(f.name)
 	switch {
-	case reason == "", c.isOldCode(f), f.inImage && !f.isDatabase():
+	case c.isOldCode(f), f.inImage && !f.isDatabase():
+		return Change{}
+	case reason == "" && (f.size == 0 || c.contentDirs[path.Dir(f.name)] || systemPath.MatchString(f.name)):
 		return Change{}
 	case systemPath.MatchString(f.name) && !IsWithin(f.name, "/etc") && (dir == "" || !c.contentDirs[path.Dir(dir)]):
 		return Change{} // of a package that the next image lacks, or has at another path
@@ -231,17 +236,19 @@ func (c *comparison) changeOfOldFile(f file) Change {
 	return c.changeOf(f, "")
 }
 
-// isOldCode reports whether a file is probably code of the deleted former image. Data can have the same names: "*.ts" is also a video.
+// isOldCode reports whether a file is probably code of the deleted former image. Its name alone does not show that: "*.ts" is also
+// a video, "*.jar" a user's plugin, and "vendor" any directory. The next image must have code in the same place.
 func (c *comparison) isOldCode(f file) bool {
-	dir := stateDir(f.name)
-	isInProgram := c.programDirs[path.Dir(dir)] && path.Dir(dir) != "/" && path.Dir(dir) != "/var/lib"
-	switch {
-	case dir != "" && !isInProgram && !libraryPath.MatchString(dir+"/"):
-		return false
-	case libraryPath.MatchString(f.name):
-		return !f.isDatabase() || !strings.Contains(f.name, "/vendor/")
+	library := libraryPath.FindStringIndex(f.name)
+	if library == nil {
+		isVideo := path.Ext(f.name) == ".ts" && f.size > maxSourceSize
+		return sourcePath.MatchString(f.name) && !isVideo && c.programDirs[path.Dir(f.name)]
 	}
-	return sourcePath.MatchString(f.name) && (path.Ext(f.name) != ".ts" || c.programDirs[path.Dir(f.name)])
+	top := path.Clean(f.name[:library[1]])
+	if path.Base(top) == "vendor" {
+		return c.programDirs[top] && !f.isDatabase()
+	}
+	return c.programDirs[top] || stateDir(top) == "" // the path of site-packages changes with the version of Python
 }
 
 // changeOf returns the change for a file with a dataReason. Its path is the best place for a volume.

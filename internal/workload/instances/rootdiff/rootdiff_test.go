@@ -143,7 +143,7 @@ func TestSecondComparisonFindsDataAnywhere(t *testing.T) {
 }
 
 func TestRestoredDataAreToldFromTheFilesOfADeletedImage(t *testing.T) {
-	root, d := unpack(t, "/app/main.py /app/data/words-2.txt /app/uploads/.gitignore /usr/share/search/README")
+	root, d := unpack(t, "/app/main.py /app/db/models.py /app/data/words-2.txt /app/uploads/.gitignore /usr/share/search/README")
 	write(t, root, 1000, "/usr/lib/python3.11/test/data/a.db /app/node_modules/a/data/b /app/db/migration.py /app/main-1f.css /bin/old")
 	requireChanges(t, d, root, Container{}, "|")
 	write(t, root, 500, "/var/lib/app/a.db /app/uploads/a.png /usr/share/search/data/a /app/data/words-1.txt /notes/a")
@@ -151,6 +151,21 @@ func TestRestoredDataAreToldFromTheFilesOfADeletedImage(t *testing.T) {
 	root, d = unpack(t, "/srv/app/main.py")
 	requireChanges(t, d, write(t, root, 500, "/data/recording.ts /var/lib/app/vendor/a.db"), Container{}, "/data /var/lib/app|")
 	requireChanges(t, d, write(t, root, 500, "/var/media/1.ts /srv/vendor/a.db"), Container{}, "/data /srv/vendor /var/lib/app|/var/media")
+}
+
+func TestOldFileIsCodeOnlyWhereTheNextImageHasCode(t *testing.T) {
+	for name, want := range map[string]string{
+		"/app/old.php": "|", "/app/vendor/old/data/a": "|", "/venv/python3.11/site-packages/a/data/b": "|",
+		"/app/uploads/vendor/invoice.pdf": "/app/uploads|", "/app/data/mods/a.jar": "/app/data|", "/app/data/node_modules/a": "/app/data|",
+		"/docs/vendor/contract.pdf": "|/docs/vendor", "/app/plugins/mine.php": "|/app/plugins",
+	} {
+		root, d := unpack(t, "/app/index.php /app/vendor/autoload.php")
+		requireChanges(t, d, write(t, root, 500, name), Container{}, want)
+	}
+	root, d := unpack(t, "/app/main.ts")
+	must(t, os.WriteFile(root+"/rootfs/app/video.ts", make([]byte, maxSourceSize+1), 0o644))
+	must(t, os.Chtimes(root+"/rootfs/app/video.ts", time.Time{}, time.Unix(500, 0)))
+	requireChanges(t, d, root, Container{}, "|/app/video.ts")
 }
 
 func TestFewFilesAmongThoseOfTheImageAreMovedSingly(t *testing.T) {
