@@ -134,6 +134,10 @@ func TestApplicationStopsWithOrWithoutAHandler(t *testing.T) {
 	h.launchScript("wrapped", "server; echo next command")
 	h.sh("incus stop -q wrapped; incus console wrapped --show-log --tail 1", "^saved$")
 
+	t.Log("the rest of a pipeline gets the server's last output")
+	h.launchScript("piped", `server | while read -r line; do test "$line" != saved || sleep 0.1; echo "$line"; done`)
+	h.sh("incus stop -q piped; incus console piped --show-log --tail 1", "^saved$")
+
 	t.Log("only a shell")
 	h.incus("launch", "app", "shell", "-c", "oci.entrypoint=/bin/sh")
 	h.awaitLastLine("shell", `/srv \$.*`)

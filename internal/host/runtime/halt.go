@@ -21,6 +21,8 @@ import (
 const (
 	// stopGrace is how long a program may ignore its signal. Docker allows any program that long.
 	stopGrace = 10 * time.Second
+	// drainTime is how long the other processes may run after the servers have exited, as the rest of "server | gzip" must.
+	drainTime = 2 * time.Second
 	// terminatedFile, in a container's directory, has the number of the signal that counts as the cause of the exit after terminate.
 	terminatedFile = "terminated"
 	// stoppingFile has the host PIDs of the processes whose handler has received the stop signal in this run. They may remove the
@@ -195,7 +197,22 @@ func (t *processTree) awaitServers(ctx context.Context) error {
 			return err
 		}
 	}
-	return ctx.Err() // suspend may have missed a server
+	if err := ctx.Err(); err != nil || len(t.servers) == 0 { // after a timeout, suspend may have missed a server
+		return err
+	}
+	t.drain(ctx)
+	return nil
+}
+
+// drain waits up to drainTime for the processes that may still carry a server's output.
+func (t *processTree) drain(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, drainTime)
+	defer cancel()
+	for _, p := range t.opened {
+		if !slices.Contains(t.suspended, p) {
+			_ = p.Wait(ctx) // it is killed next
+		}
+	}
 }
 
 func (t *processTree) resume() {
