@@ -13,8 +13,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// inside says that this process has a network of its own.
-const inside = "INCUS_TEST_NETWORK"
+const (
+	// inside says that this process has a network of its own.
+	inside = "INCUS_TEST_NETWORK"
+	// settled is its value for child processes, such as fuzzing workers. A second mount of /sys would fail.
+	settled = "settled"
+)
 
 // Inside reports whether this process has a network of its own.
 func Inside() bool { return os.Getenv(inside) != "" }
@@ -22,10 +26,14 @@ func Inside() bool { return os.Getenv(inside) != "" }
 // Again runs this program again with the same arguments in a network of its own, and returns its exit code. It returns
 // false in there, and where no such network can be made, as without root.
 func Again() (code int, ran bool) {
+	if os.Getenv(inside) == settled {
+		return 0, false
+	}
 	if Inside() {
 		if err := settle(); err != nil {
 			panic(err)
 		}
+		os.Setenv(inside, settled)
 		return 0, false
 	}
 	if os.Geteuid() != 0 {
