@@ -245,7 +245,7 @@ func (c *comparison) isOldCode(f file) bool {
 		return sourcePath.MatchString(f.name) && !isVideo && c.programDirs[path.Dir(f.name)]
 	}
 	top := path.Clean(f.name[:library[1]])
-	if path.Base(top) == "vendor" {
+	if path.Base(top) == "vendor" || path.Base(top) == "gems" && !rubyPath.MatchString(top) {
 		return c.programDirs[top] && !f.isDatabase()
 	}
 	return c.programDirs[top] || stateDir(top) == "" // the path of site-packages changes with the version of Python
