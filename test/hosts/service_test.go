@@ -1,6 +1,7 @@
 package hosts
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -294,6 +295,22 @@ func TestOCIServicesAreLaunchedAndUpdatedWithOneCommandEach(t *testing.T) {
 	h.long("incus update db reg:postgresql:2; incus update web reg:nginx:2")
 	h.await(query+`"SELECT name, current_setting('max_connections') FROM orders"`, `^first\|42$`)
 	l.client.await("timeout 5 busybox wget -qO- http://192.0.2.101:8080/page", "^mine$")
+}
+
+func TestPersistNeitherHidesNorOverwritesFiles(t *testing.T) {
+	h := withApplications(t)
+	h.launchScript("c", `mkdir -p /real; busybox ln -sfn /real /link; : >>/one; : >>/two
+		: >/new; busybox mv /new /replaced || exit 1`+readyLoop,
+		"-c", "oci.uid=0", "-c", "boot.autorestart=false")
+	h.failsWith("incus persist c /etc/hosts", "generated at each start")
+	h.sh("incus persist -q c /link /one /two; incus config device get c c-real path", "^/real$")
+	h.sh(`incus exec c -- sh -c 'echo edited >/one'; incus stop --force c; incus config device remove -q c one
+		incus persist -q c /one; incus storage volume file pull local c-files/one -`, "^edited$")
+	const post = `incus query --wait -X POST /1.0/instances/c/persist -d '{"devices": {"d":
+		{"type": "disk", "pool": "local", "source": "%s", "path": "/replaced"}}}'`
+	h.failsWith(fmt.Sprintf(post, "c-files/one"), "already has")
+	h.failsWith(fmt.Sprintf(post, "c-files"), "a whole volume cannot")
+	h.failsWith("incus start c; incus persist c /replaced", "has exited after its restart")
 }
 
 func TestPersistSurvivesAClosedTerminal(t *testing.T) {

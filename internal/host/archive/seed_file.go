@@ -52,6 +52,16 @@ func SeedFile(ctx context.Context, rootfs, name, volume, target string) error {
 	return durable.SyncFS(volume)
 }
 
+// IsRegular reports whether a path leads to a regular file in a root file system.
+func IsRegular(rootfs, name string) bool {
+	file, _, err := openRegularInRoot(rootfs, name)
+	if err != nil {
+		return false
+	}
+	file.Close()
+	return true
+}
+
 // openRegularInRoot is openInRoot for reading a regular file. It never opens a device or a FIFO.
 func openRegularInRoot(rootfs, name string) (file *os.File, info unix.Stat_t, err error) {
 	handle, err := openInRoot(rootfs, name, unix.O_PATH)

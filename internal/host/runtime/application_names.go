@@ -17,6 +17,11 @@ import (
 // nameFiles are the files in /etc that an application container gets from the host.
 var nameFiles = []string{"hostname", "hosts", "resolv.conf"}
 
+// IsNameFile reports whether a clean path is that of a file which each start of an application container generates.
+func IsNameFile(name string) bool {
+	return filepath.Dir(name) == "/etc" && slices.Contains(nameFiles, filepath.Base(name))
+}
+
 // nameFileMounts creates the name files of a container that is about to start. They are read-only, because they are on the
 // daemon's disk, outside the container's quota; see nameCopies for the alternative.
 func (r *Runtime) nameFileMounts(s Spec) ([]Mount, error) {

@@ -5,11 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/durable"
 	"incusd/internal/host/archive"
+	"incusd/internal/host/runtime"
 	"incusd/internal/lock"
 	"incusd/internal/state"
 )
@@ -110,13 +113,26 @@ func (p persistence) checkDisk(ctx context.Context, view *state.View, next *stat
 		return api.Errorf(api.BadRequest, "The device %q cannot take files", name).
 			WithHint("use a writable, attached disk whose source is a custom volume without security.unmapped")
 	}
-	if !source.isWholeVolume() {
-		return nil
+	point := mountPoint(p.disks[name])
+	if runtime.IsNameFile(point) {
+		return api.Errorf(api.BadRequest, "%s is generated at each start", point).WithHint("use the keys oci.hosts and oci.dns.*")
 	}
 	for other, disk := range p.disks {
-		if other != name && p.diskSource(view, next, disk).volume == source.volume {
-			return api.Errorf(api.BadRequest, "Several disks have the volume %q", source.volume.Name).WithHint("give each directory its own")
+		second := p.diskSource(view, next, disk)
+		if other != name && second.volume == source.volume && (source.isWholeVolume() || second.subpath == source.subpath) {
+			return api.Errorf(api.BadRequest, "Several disks overlap in the volume %q", source.volume.Name).
+				WithHint("give each directory its own volume, and each file its own path")
 		}
+	}
+	if !source.isWholeVolume() {
+		return checkUnused(ctx, source)
+	}
+	rootDir, err := p.mountRoot(ctx, view, next)
+	if err != nil {
+		return err
+	}
+	if archive.IsRegular(filepath.Join(rootDir, "rootfs"), point) {
+		return api.Errorf(api.BadRequest, "%q is a file, so a whole volume cannot take its place", point).WithHint("use source=VOLUME/PATH")
 	}
 	isEmpty, err := source.needsSeed(ctx)
 	if err != nil {
@@ -126,6 +142,21 @@ func (p persistence) checkDisk(ctx context.Context, view *state.View, next *stat
 		return api.Errorf(api.Conflict, "The volume %q has files, or another instance uses it", source.volume.Name).WithHint("use a new volume")
 	}
 	return nil
+}
+
+// checkUnused refuses a path that exists in its volume.
+func checkUnused(ctx context.Context, source diskSource) error {
+	return source.withDir(ctx, func(dir string) error {
+		root, err := os.OpenRoot(dir)
+		if err != nil {
+			return err
+		}
+		defer root.Close()
+		if _, err := root.Lstat(source.subpath); err != nil {
+			return durable.IgnoreMissing(err)
+		}
+		return api.Errorf(api.Conflict, "The volume %q already has %q", source.volume.Name, source.subpath).WithHint("choose another path")
+	})
 }
 
 // fillAndAttach copies the files of the stopped container, and then adds the disks.

@@ -3,10 +3,14 @@ package instance
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
+	"io/fs"
 	"maps"
 	"path"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -60,7 +64,7 @@ func persist(ctx context.Context, a *cli.App, c *client.Client, name, size strin
 			a.Warnf("the volume hides %q of later images, so updates will not replace its users, CA certificates or defaults", dir)
 		}
 	}
-	return addVolumes(ctx, a, c, name, size, func(v *newVolumes) error {
+	err = addVolumes(ctx, a, c, name, size, func(v *newVolumes) error {
 		if err := v.addDisksFor(ctx, dirs, files); err != nil {
 			return err
 		}
@@ -74,6 +78,38 @@ func persist(ctx context.Context, a *cli.App, c *client.Client, name, size strin
 		v.pending = ctx.Err() != nil
 		return err
 	})
+	if err != nil || !instanceops.IsActive(i.StatusCode) {
+		return err
+	}
+	return checkStillRunning(ctx, c, i)
+}
+
+// restartWatch is how long persist watches the restarted program.
+const restartWatch = 2 * time.Second
+
+// checkStillRunning fails if the program exits soon after its restart, as an entry script does that cannot replace a mount point.
+func checkStillRunning(ctx context.Context, c *client.Client, i *api.Instance) error {
+	first, err := c.InstanceFull(ctx, i.Name)
+	if err != nil {
+		return err
+	}
+	select {
+	case <-time.After(restartWatch):
+	case <-ctx.Done():
+	}
+	second, err := c.InstanceFull(ctx, i.Name)
+	if err != nil {
+		return err
+	}
+	if first.State == nil || second.State == nil {
+		return api.Errorf(api.MemberOffline, "The files are in the volumes, but the state of %q is unknown", i.Name).WithHint("see incus list")
+	}
+	if instanceops.IsActive(second.StatusCode) && second.State.PID == first.State.PID {
+		return nil
+	}
+	return api.Errorf(api.Conflict, "The files are in the volumes, but the program of %q has exited after its restart", i.Name).
+		WithHint("see incus console %s --show-log%s. If the program replaces a persisted path, remove that disk with "+
+			"incus config device remove, and persist the parent directory", i.Name, api.ProjectFlag(i.Project))
 }
 
 func startCommandOf(i *api.Instance) string {
@@ -139,7 +175,8 @@ func mayHoldProgram(i *api.Instance, dir string) bool {
 	return slices.ContainsFunc(places, func(place string) bool { return isWithin(place, dir) })
 }
 
-// splitByType returns the directories and the regular files among paths, except those within one of the directories.
+// splitByType returns the directories and the regular files among paths, except those within one of the directories. It resolves
+// symbolic links, because the next image may lack a link that an entry script has created.
 func splitByType(ctx context.Context, c *client.Client, i *api.Instance, paths []string) (dirs, files []string, err error) {
 	root, err := file.OpenInstance(ctx, c, i.Name)
 	if err != nil {
@@ -169,9 +206,9 @@ func splitByType(ctx context.Context, c *client.Client, i *api.Instance, paths [
 		case err != nil:
 			return nil, nil, err
 		case info.IsDir():
-			dirs = append(dirs, name)
+			dirs = append(dirs, target)
 		case info.Mode().IsRegular():
-			files = append(files, name)
+			files = append(files, target)
 		default:
 			return nil, nil, api.Errorf(api.BadRequest, "%q is neither a directory nor a regular file", name).WithHint("name its directory")
 		}
@@ -193,8 +230,32 @@ func (v *newVolumes) addDisksFor(ctx context.Context, dirs, files []string) erro
 	if err != nil {
 		return err
 	}
+	session, err := file.OpenVolume(ctx, v.member, v.pool, volume)
+	if err != nil {
+		return err
+	}
+	defer session.Close()
 	for _, name := range files {
-		v.disks = append(v.disks, v.disk(volume+name, name))
+		unused, err := unusedPath(session, name)
+		if err != nil {
+			return err
+		}
+		v.disks = append(v.disks, v.disk(volume+unused, name))
 	}
 	return nil
+}
+
+// unusedPath returns name, with a number if the volume has that file. The file of a removed disk may have the only copy of its changes.
+func unusedPath(volume file.Session, name string) (string, error) {
+	candidate := name
+	for n := 2; ; n++ {
+		_, err := volume.Stat(candidate)
+		if errors.Is(err, fs.ErrNotExist) {
+			return candidate, nil
+		}
+		if err != nil {
+			return "", err
+		}
+		candidate = fmt.Sprintf("%s-%d", name, n)
+	}
 }
