@@ -157,7 +157,7 @@ func TestOldFileIsCodeOnlyWhereTheNextImageHasCode(t *testing.T) {
 	for name, want := range map[string]string{
 		"/app/old.php": "|", "/app/vendor/old/data/a": "|", "/venv/python3.11/site-packages/a/data/b": "|",
 		"/app/uploads/vendor/invoice.pdf": "/app/uploads|", "/app/data/mods/a.jar": "/app/data|", "/app/data/node_modules/a": "/app/data|",
-		"/app/gems/shop.db": "/app/gems|", "/opt/ruby/3.2/gems/a/data/b": "|",
+		"/app/gems/shop.db": "/app/gems|", "/opt/bundles/gems/shop.db": "/opt/bundles/gems|", "/opt/ruby/3.2/gems/a/data/b": "|",
 		"/docs/vendor/contract.pdf": "|/docs/vendor", "/app/plugins/mine.php": "|/app/plugins",
 	} {
 		root, d := unpack(t, "/app/index.php /app/vendor/autoload.php")

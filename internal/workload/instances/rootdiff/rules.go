@@ -26,7 +26,7 @@ var (
 	databasePath = regexp.MustCompile(`(?i)(\.(aof|bolt|db|duckdb|ibd|ldb|mdb|rdb|sqlite3?|wal|wt)|/acme\.json|/PG_VERSION|/00\d+\.log)$`)
 	// libraryPath is where package managers install files.
 	libraryPath = regexp.MustCompile(`/(node_modules|(site|dist)-packages|gems|vendor)/`)
-	rubyPath    = regexp.MustCompile(`ruby|bundle|rbenv|rvm|/lib/gems$`)
+	rubyPath    = regexp.MustCompile(`/(\.?bundle|\.?rvm|lib|lib/j?ruby|j?ruby/[\d.]+)/gems$`)
 	// statePath captures a directory in which programs conventionally keep their state.
 	statePath = regexp.MustCompile(`^(/var/(?:db|lib|mail|opt|spool)/[^/]+|/config|` +
 		`(?:/[^/]+)*?/\.?(?:data|database|db|letsencrypt|state|storage|uploads))/`)
