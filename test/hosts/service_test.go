@@ -297,6 +297,22 @@ func TestOCIServicesAreLaunchedAndUpdatedWithOneCommandEach(t *testing.T) {
 	l.client.await("timeout 5 busybox wget -qO- http://192.0.2.101:8080/page", "^mine$")
 }
 
+func TestUpdateKeepsDataThatAreReachedThroughALink(t *testing.T) {
+	h := withApplications(t)
+	const entry = `mkdir -p /real; busybox rm -rf /volume; busybox ln -s /real /volume` + readyLoop
+	for _, version := range []string{"v1", "v2"} {
+		config := application.Config{Args: []string{"sh", "-ec", entry}, Volumes: []string{"/volume"}}
+		setup := "ln -sf busybox rootfs/bin/mkdir; mkdir -p rootfs/volume rootfs/opt/%s/data; ln -s %[1]s rootfs/opt/app"
+		metadata, rootfs := servers.ApplicationImage(t, config, fmt.Sprintf(setup, version))
+		h.incus("image", "import", metadata, rootfs, "--alias", version)
+	}
+	h.sh(`incus launch v1 c -c 'healthcheck.command=test -L /volume'; incus wait c healthy
+		incus exec c -- sh -c 'echo one >/volume/rows; echo two >/opt/app/data/rows'; incus persist c /volume /opt/app/data`, "")
+	said := h.failsWith("incus update c v2", `"/opt/app/data" no longer leads to the disk "c-data"`)
+	h.sh("incus stop c; "+regexp.MustCompile("incus config device set .*").FindString(said)+"; incus start c; incus update c v2", "")
+	h.sh("incus exec c -- cat /volume/rows /opt/app/data/rows", "^one\ntwo$")
+}
+
 func TestPersistNeitherHidesNorOverwritesFiles(t *testing.T) {
 	h := withApplications(t)
 	h.launchScript("c", `mkdir -p /real; busybox ln -sfn /real /link; : >>/one; : >>/two

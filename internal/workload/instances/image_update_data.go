@@ -62,8 +62,23 @@ func (u *imageUpdate) createRoot(ctx context.Context, view *state.View, i, next 
 	if err := u.checkData(ctx, i, rootDir, c); err != nil {
 		return err
 	}
+	if err := checkAliases(ctx, i, rootDir, nextDir, c); err != nil {
+		return err
+	}
 	_, devices := view.Expand(i)
 	return checkMovedVolume(i, devices, former, future)
+}
+
+// checkAliases fails with api.Conflict if the new image changes a symbolic link through which the program may reach a disk.
+func checkAliases(ctx context.Context, i *state.Instance, rootDir, nextDir string, c rootdiff.Container) error {
+	alias, err := rootdiff.FindDiverted(ctx, rootDir, nextDir, c)
+	if alias == nil || err != nil {
+		return err
+	}
+	return api.Errorf(api.Conflict, "In the new image, %.200q no longer leads to the disk %q", alias.Path, alias.Disk).
+		WithHint("if the program uses that path: stop the instance, and run incus config device set %s %s\n"+
+			"  if it does not: list the path in %s", commandTarget(i), application.JoinWords([]string{alias.Disk, "path=" + alias.Path}),
+			api.ApplicationDisposableKey)
 }
 
 // checkOutdatedCopy fails with api.Conflict if a volume would preserve the former image's version of a file.

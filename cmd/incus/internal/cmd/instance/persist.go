@@ -202,7 +202,7 @@ func splitByType(ctx context.Context, c *client.Client, i *api.Instance, paths [
 		switch {
 		case slices.ContainsFunc(targets[:n], func(other string) bool { return isWithin(target, other) }):
 		case slices.Contains(api.ParseList(i.Config[api.ApplicationVolumesKey]), name): // it need not exist yet
-			dirs = append(dirs, name)
+			dirs = append(dirs, target)
 		case err != nil:
 			return nil, nil, err
 		case info.IsDir():
