@@ -309,7 +309,8 @@ func TestUpdateKeepsDataThatAreReachedThroughALink(t *testing.T) {
 	h.sh(`incus launch v1 c -c 'healthcheck.command=test -L /volume'; incus wait c healthy
 		incus exec c -- sh -c 'echo one >/volume/rows; echo two >/opt/app/data/rows'; incus persist c /volume /opt/app/data`, "")
 	said := h.failsWith("incus update c v2", `"/opt/app/data" no longer leads to the disk "c-data"`)
-	h.sh("incus stop c; "+regexp.MustCompile("incus config device set .*").FindString(said)+"; incus start c; incus update c v2", "")
+	h.sh("incus stop c; "+regexp.MustCompile("incus config device set .*").FindString(said)+"; incus start c", "")
+	h.sh("incus update c v2 2>&1", `not carried over: "/volume"$`)
 	h.sh("incus exec c -- cat /volume/rows /opt/app/data/rows", "^one\ntwo$")
 }
 

@@ -76,9 +76,9 @@ func checkAliases(ctx context.Context, i *state.Instance, rootDir, nextDir strin
 		return err
 	}
 	return api.Errorf(api.Conflict, "In the new image, %.200q no longer leads to the disk %q", alias.Path, alias.Disk).
-		WithHint("if the program uses that path: stop the instance, and run incus config device set %s %s\n"+
-			"  if it does not: list the path in %s", commandTarget(i), application.JoinWords([]string{alias.Disk, "path=" + alias.Path}),
-			api.ApplicationDisposableKey)
+		WithHint("if the entry script creates that link, or the program does not use it: list the path in %s\n"+
+			"  otherwise: stop the instance, take a snapshot with --with-volumes, and run incus config device set %s %s",
+			api.ApplicationDisposableKey, commandTarget(i), application.JoinWords([]string{alias.Disk, "path=" + alias.Path}))
 }
 
 // checkOutdatedCopy fails with api.Conflict if a volume would preserve the former image's version of a file.

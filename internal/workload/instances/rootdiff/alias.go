@@ -5,12 +5,13 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"incusd/internal/host/archive"
 )
 
-// An Alias is a path that leads to the mount point of a disk through a symbolic link. A program may know only that path.
+// An Alias is a path that a symbolic link makes equal to the path of a disk. A program may know only that path.
 type Alias struct {
 	Path string
 	// Disk is the name of the device.
@@ -30,9 +31,16 @@ func FindDiverted(ctx context.Context, rootDir, nextDir string, container Contai
 	former, next := container.resolved(rootDir), container.resolved(nextDir)
 	rootfs, nextRootfs := filepath.Join(rootDir, "rootfs"), filepath.Join(nextDir, "rootfs")
 	isDiverted := func(link, alias string) bool {
-		info, err := os.Lstat(filepath.Join(nextRootfs, archive.Resolve(nextRootfs, link)))
+		if _, err := os.Readlink(filepath.Join(nextRootfs, archive.Resolve(nextRootfs, link))); err == nil {
+			return false // the link dangles until the start creates the mount point
+		}
 		target := archive.Resolve(nextRootfs, alias)
-		return err == nil && info.IsDir() && next.diskAt(target) < 0 && enclosing(target, next.Ignored) == ""
+		return next.diskAt(target) < 0 && enclosing(target, next.Ignored) == ""
+	}
+	for _, disk := range former.Disks { // the path of the device itself may have a link
+		if slices.Contains(container.Volumes, disk.Path) && isDiverted(disk.Path, disk.Path) {
+			return &Alias{Path: disk.Path, Disk: disk.Name}, nil
+		}
 	}
 	err = walk(ctx, rootDir, func(name string, head *tar.Header) {
 		if head.Typeflag != tar.TypeSymlink || head.ModTime.After(unpacked) || former.diskAt(name) >= 0 {

@@ -229,3 +229,31 @@ func TestOnlyAnUnmodifiedCopyOfAChangedFileIsOutdated(t *testing.T) {
 		}
 	}
 }
+
+func TestChangedLinkToADiskIsFound(t *testing.T) {
+	// image has a file, and /app/data as a link unless the target is empty. The link is older than the unpacking.
+	image := func(file, target string) string {
+		dir := write(t, t.TempDir(), time.Now().Unix()+3600, "/app/main ../config.json "+file)
+		if target != "" {
+			must(t, os.Symlink(target, dir+"/rootfs/app/data"))
+		}
+		return dir
+	}
+	for name, test := range map[string]struct{ former, next, disk, want string }{
+		"kept":                      {image("/data/a", "/data"), image("/data/a", "/data"), "/data", ""},
+		"dangling until the start":  {image("/data/a", "/data"), image("", "/data"), "/data", ""},
+		"another target":            {image("/data/a", "/data"), image("/new/a", "/new"), "/data", "/app/data"},
+		"now a directory":           {image("/data/a", "/data"), image("/app/data/a", ""), "/data", "/app/data"},
+		"removed":                   {image("/data/a", "/data"), image("", ""), "/data", "/app/data"},
+		"made by the entry script":  {write(t, image("/data/a", "/data"), 1000, "../config.json"), image("", ""), "/data", ""},
+		"the disk follows the link": {image("/data/a", "/data"), image("/new/a", "/new"), "/app/data", ""},
+		"removed within the disk":   {image("", "."), image("", ""), "/app", ""},
+		"the disk leaves a VOLUME":  {image("", "."), image("", ""), "/app/data", "/app"},
+	} {
+		c := Container{Volumes: []string{"/app"}, Disks: []Disk{{Name: "d", Path: test.disk}}}
+		got, err := FindDiverted(t.Context(), test.former, test.next, c)
+		if err != nil || (got == nil) != (test.want == "") || got != nil && got.Path != test.want {
+			t.Errorf("%s: got %v, %v; want %q", name, got, err, test.want)
+		}
+	}
+}

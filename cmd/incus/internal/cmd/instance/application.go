@@ -15,8 +15,8 @@ import (
 )
 
 // warnAboutApplication warns of the image's volumes that are on the root disk, and of oci.* keys on a system container. arg is the
-// argument that has named the instance.
-func warnAboutApplication(a *cli.App, arg string, i *api.Instance) {
+// argument that has named the instance. The known volumes get no warning.
+func warnAboutApplication(a *cli.App, arg string, i *api.Instance, known []string) {
 	for _, key := range slices.Sorted(maps.Keys(i.Config)) {
 		if strings.HasPrefix(key, "oci.") && !api.IsApplication(i.Config) {
 			a.Noticef("Warning: %q has no effect: %s is not an application container", key, i.Name)
@@ -24,7 +24,7 @@ func warnAboutApplication(a *cli.App, arg string, i *api.Instance) {
 	}
 	remote := arg[:strings.IndexByte(arg, ':')+1]
 	for _, dir := range api.ParseList(i.Config[api.ApplicationVolumesKey]) {
-		if diskAt(i, dir) == "" {
+		if diskAt(i, dir) == "" && !slices.Contains(known, dir) {
 			a.Noticef("Warning: The image keeps data in %q, which is on the root disk: a rebuild erases it.\n"+
 				"Hint: move it into a volume: incus persist %s%s", dir, instanceops.ShellWords(remote+i.Name, dir), api.ProjectFlag(i.Project))
 		}

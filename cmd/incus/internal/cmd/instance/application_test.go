@@ -1,10 +1,12 @@
 package instance_test
 
 import (
+	"net/http"
 	"strings"
 	"testing"
 
 	"incusd/api"
+	"incusd/client/clienttest"
 	"incusd/cmd/incus/internal/clitest"
 )
 
@@ -26,8 +28,15 @@ func TestLaunchAndUpdateWarnOfAVOLUMEOnTheRootDisk(t *testing.T) {
 	updated := clitest.SucceededTask("Updating instance image")
 	updated.Metadata = api.InstanceUpdateResult{Updated: true}.Metadata()
 	s.ReplyAsync("POST /1.0/instances/c1/update", updated)
-	for _, command := range []string{"launch bb local:c1", "update local:c1"} {
-		requireNotice(t, s, command, "incus persist local:c1 /data\n")
+	requireNotice(t, s, "launch bb local:c1", "incus persist local:c1 /data\n")
+	app.Config = api.ConfigMap{api.ApplicationKey: "true", api.ApplicationVolumesKey: "/data,/new"}
+	s.Handle("POST /1.0/instances/c1/update", func(w http.ResponseWriter, _ *http.Request) {
+		s.Reply("GET /1.0/instances/c1", app)
+		clienttest.Async(w, updated)
+	})
+	requireNotice(t, s, "update local:c1", "incus persist local:c1 /new\n")
+	if strings.Contains(s.Stderr.String(), "/data") {
+		t.Errorf("the update warns of a VOLUME that the server has checked: %s", &s.Stderr)
 	}
 }
 

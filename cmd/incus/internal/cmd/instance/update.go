@@ -42,6 +42,10 @@ func runUpdate(ctx context.Context, a *cli.App, args []string, post api.Instance
 			return err
 		}
 	}
+	var formerVolumes []string // the server checks those, and knows which of them are links to a disk
+	if i, _, err := c.Instance(ctx, name); err == nil {
+		formerVolumes = api.ParseList(i.Config[api.ApplicationVolumesKey])
+	}
 	var op *api.Operation
 	err = trySources(sources, func(source api.InstanceSource) (err error) {
 		if source.Type != "" {
@@ -69,7 +73,7 @@ func runUpdate(ctx context.Context, a *cli.App, args []string, post api.Instance
 		a.Noticef("These changes looked generated, and were not carried over: %s", result.Dropped)
 	}
 	if i, _, err := c.Instance(ctx, name); err == nil { // the new image may keep its data in another directory
-		warnAboutApplication(a, args[0], i)
+		warnAboutApplication(a, args[0], i, formerVolumes)
 	}
 	return nil
 }
