@@ -75,10 +75,14 @@ func checkAliases(ctx context.Context, i *state.Instance, rootDir, nextDir strin
 	if alias == nil || err != nil {
 		return err
 	}
-	return api.Errorf(api.Conflict, "In the new image, %.200q no longer leads to the disk %q", alias.Path, alias.Disk).
-		WithHint("if the entry script creates that link, or the program does not use it: list the path in %s\n"+
-			"  otherwise: stop the instance, take a snapshot with --with-volumes, and run incus config device set %s %s",
-			api.ApplicationDisposableKey, commandTarget(i), application.JoinWords([]string{alias.Disk, "path=" + alias.Path}))
+	hint := fmt.Sprintf("take a snapshot with --with-volumes; between a stop and a start, run incus config device set %s %s",
+		commandTarget(i), application.JoinWords([]string{alias.Disk, "path=" + alias.Path}))
+	isMountPoint := archive.Resolve(filepath.Join(rootDir, "rootfs"), alias.Path) == alias.Path
+	if !isMountPoint {
+		const format = "if the entry script creates that link, or the program does not use it: list the path in %s\n  otherwise: %s"
+		hint = fmt.Sprintf(format, api.ApplicationDisposableKey, hint)
+	}
+	return api.Errorf(api.Conflict, "In the new image, %.200q no longer leads to the disk %q", alias.Path, alias.Disk).WithHint("%s", hint)
 }
 
 // checkOutdatedCopy fails with api.Conflict if a volume would preserve the former image's version of a file.
