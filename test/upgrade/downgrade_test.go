@@ -110,6 +110,11 @@ func (d *downgrade) execute(s *servers.Server, command, released string) {
 		s.Bin = released
 	case command == "sudo systemctl start incus":
 		s.Start()
+	case command == "incus cluster doctor": // a member may still report what it found before it rejoined
+		servers.Eventually(d.t, "the doctor finds no problem", func() error {
+			_, err := s.Try(d.t.Context(), "cluster", "doctor")
+			return err
+		})
 	default:
 		d.shell(s, command)
 	}
