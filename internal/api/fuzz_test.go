@@ -26,7 +26,7 @@ func FuzzRequests(f *testing.F) {
 	b := newCluster(f, "node1")
 	f.Fuzz(func(t *testing.T, method, path, query, body string) {
 		u, err := url.Parse("http://unix.socket" + path)
-		if err != nil || u.Path == "" {
+		if err != nil || u.Path == "" || strings.HasPrefix(u.Path, "/internal/recover/") { // the fixture has no catalog
 			return
 		}
 		u.RawQuery = query
@@ -41,6 +41,9 @@ func FuzzRequests(f *testing.F) {
 		b.daemon.stopping = false // one of the routes is the shutdown
 		b.handlers[UnixListener].ServeHTTP(w, r)
 		if method == http.MethodOptions || u.Path == pathAlive || u.Path == pathWritable || w.Header().Get("Content-Type") == "application/octet-stream" {
+			return
+		}
+		if w.Code == http.StatusTemporaryRedirect || w.Code == http.StatusOK && u.Path == "/1.0/metrics" { // neither is JSON
 			return
 		}
 		var e api.Response
@@ -95,7 +98,10 @@ func FuzzUntrustedRequests(f *testing.F) {
 		if now := b.store.Local().Index(); now != index {
 			t.Fatalf("%s %s: a stranger has written %d entries", method, u, now-index)
 		}
-		if method == http.MethodOptions {
+		if method == http.MethodOptions || u.Path == pathAlive || u.Path == pathWritable {
+			return
+		}
+		if w.Code == http.StatusTemporaryRedirect { // to the clean path
 			return
 		}
 		var e api.Response
