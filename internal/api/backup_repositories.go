@@ -7,7 +7,7 @@ import (
 	"incusd/internal/raftstore"
 	"incusd/internal/server/operations"
 	"incusd/internal/state"
-	"incusd/internal/workload/offsite"
+	"incusd/internal/workload/backups"
 )
 
 const (
@@ -39,7 +39,7 @@ func offsiteRoutes() []Route {
 		{"DELETE", "/1.0/backup-missing/{id}", administrators, anyMember, (*Server).backupMissingDelete},
 		{"GET", "/1.0/backup-status", trusted, anyMember, inScope((*Server).backupStatusGet)},
 		{"POST", "/internal/cluster/offsite-backup", local, longRunning, withBody((*Server).clusterBackupPost)},
-		serve(offsite.OpenEndpoint, longRunning, (*Server).repositoryOpen),
+		serve(backups.OpenEndpoint, longRunning, (*Server).repositoryOpen),
 	}
 }
 
@@ -70,7 +70,7 @@ func (s *Server) showRepository(c *call, r *state.BackupRepository) api.BackupRe
 		put := api.BackupRepositoryPut{Description: r.Description, Config: api.ConfigMap{}}
 		return api.BackupRepository{BackupRepositoryPut: put, Name: r.Name, Problems: []string{}}
 	}
-	return offsite.Show(r, s.cfg.Now())
+	return backups.Show(r, s.cfg.Now())
 }
 
 // repositoriesGet lists the backup repositories: GET /1.0/backup-repositories.
@@ -81,7 +81,7 @@ func (s *Server) repositoriesGet(c *call, view *raftstore.View) (reply, error) {
 
 // repositoriesPost adds a backup repository: POST /1.0/backup-repositories.
 func (s *Server) repositoriesPost(c *call, post api.BackupRepositoriesPost) (reply, error) {
-	return created(resource("backup-repositories", post.Name)), s.cfg.Offsite.Add(c.Context(), post, c.caller.requestor())
+	return created(resource("backup-repositories", post.Name)), s.cfg.Backups.Add(c.Context(), post, c.caller.requestor())
 }
 
 // repositoryGet shows a backup repository: GET /1.0/backup-repositories/NAME.
@@ -96,30 +96,30 @@ func (s *Server) repositoryPut(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	return empty, s.cfg.Offsite.Update(c.Context(), c.name("name"), next, c.caller.requestor())
+	return empty, s.cfg.Backups.Update(c.Context(), c.name("name"), next, c.caller.requestor())
 }
 
 // repositoryDelete makes the cluster forget a backup repository: DELETE /1.0/backup-repositories/NAME.
 func (s *Server) repositoryDelete(c *call, _ *raftstore.View, r *state.BackupRepository) (reply, error) {
-	return empty, s.cfg.Offsite.Remove(c.Context(), r, c.caller.requestor())
+	return empty, s.cfg.Backups.Remove(c.Context(), r, c.caller.requestor())
 }
 
 // repositoryConnect changes the URL or the credentials: PUT /1.0/backup-repositories/NAME/connection.
 func (s *Server) repositoryConnect(c *call, connection api.BackupConnection) (reply, error) {
-	return empty, s.cfg.Offsite.Connect(c.Context(), c.name("name"), connection, c.caller.requestor())
+	return empty, s.cfg.Backups.Connect(c.Context(), c.name("name"), connection, c.caller.requestor())
 }
 
 // repositoryOpen returns the ID of the repository that this member finds with a connection.
 func (s *Server) repositoryOpen(c *call, connection api.BackupConnection) (string, error) {
-	return s.cfg.Offsite.Open(c.Context(), connection)
+	return s.cfg.Backups.Open(c.Context(), connection)
 }
 
 // repositoryAct performs an action on a backup repository: POST /1.0/backup-repositories/NAME/state.
 func (s *Server) repositoryAct(
 	c *call, view *raftstore.View, r *state.BackupRepository, post api.BackupRepositoryStatePost,
 ) (reply, error) {
-	service := s.cfg.Offsite
-	var task offsite.Task
+	service := s.cfg.Backups
+	var task backups.Task
 	var description string
 	var err error
 	switch post.Action {
@@ -129,7 +129,7 @@ func (s *Server) repositoryAct(
 		return empty, service.SetPaused(c.Context(), r, post.Action == api.RepositoryPause, c.caller.requestor())
 	case api.RepositoryBackUpCluster:
 		description, err = "Backing up the cluster state", r.CheckWritable()
-		task = func(ctx context.Context, progress offsite.Progress) error {
+		task = func(ctx context.Context, progress backups.Progress) error {
 			return service.BackUpCluster(ctx, r.Ref(), progress)
 		}
 	case api.RepositoryPrune:
@@ -151,7 +151,7 @@ func (s *Server) repositoryAct(
 // runOffsite starts an operation that shows its progress, and that its requestor can cancel. done, if set, runs after a success, and
 // returns the operation's final metadata.
 func (s *Server) runOffsite(
-	c *call, project, description string, resources map[string][]string, task offsite.Task, done func() map[string]any,
+	c *call, project, description string, resources map[string][]string, task backups.Task, done func() map[string]any,
 ) (reply, error) {
 	run := func(ctx context.Context, op *operations.Op) error {
 		err := task(ctx, func(text string) { op.SetMetadata(map[string]any{"backup_progress": text}) })

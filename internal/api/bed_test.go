@@ -44,13 +44,13 @@ import (
 	"incusd/internal/workload/acls/aclstest"
 	"incusd/internal/workload/backups"
 	"incusd/internal/workload/evacuation"
+	"incusd/internal/workload/exports"
 	"incusd/internal/workload/forwards"
 	"incusd/internal/workload/forwards/forwardstest"
 	"incusd/internal/workload/images"
 	"incusd/internal/workload/instances"
 	"incusd/internal/workload/instances/instancestest"
 	"incusd/internal/workload/moves"
-	"incusd/internal/workload/offsite"
 	"incusd/internal/workload/placement"
 	"incusd/internal/workload/refill"
 	"incusd/internal/workload/remotecopy"
@@ -383,7 +383,7 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 	b.server = New(Config{
 		Store: b.store, Tokens: tokens, Admission: service, Members: service,
 		Images: pictures, Audit: b.recorder(), RemoteCopies: remotecopy.New(remotecopy.Config{}),
-		Backups: backups.New(backups.Config{}), StoredBackups: backups.OpenStore(backups.StoreConfig{Dir: t.TempDir()}),
+		Exports: exports.New(exports.Config{}), StoredBackups: exports.OpenStore(exports.StoreConfig{Dir: t.TempDir()}),
 		Instances: containers, VolumeSnapshots: snaps, Placement: placer, Moves: mover, Replication: replicas,
 		Evacuation: evacuation.New(evacuation.Config{
 			Env: env, Members: service, Instances: containers, Placement: placer, Operations: ops, Peer: b.peer,
@@ -392,7 +392,7 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 		Volumes: volumes.New(volumes.Config{
 			Env: env, Storage: b.machine, Locks: new(lock.Volumes), Entities: configured.Service, Snapshots: snaps, Instances: containers, ServeFiles: b.machine.Files,
 		}),
-		Offsite:  offsite.New(offsite.Config{Env: env, Restic: new(restictest.Fake), Refills: refill.New(refill.Config{Env: env})}),
+		Backups:  backups.New(backups.Config{Env: env, Restic: new(restictest.Fake), Refills: refill.New(refill.Config{Env: env})}),
 		Forwards: forwards.New(forwards.Config{Env: env, Reconciler: forwarder, Peer: b.peer}),
 		ACLs:     filters,
 		Entities: configured, StorageDrivers: fakeDrivers{}.Supported,

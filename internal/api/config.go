@@ -27,12 +27,12 @@ import (
 	"incusd/internal/workload/backups"
 	"incusd/internal/workload/entities"
 	"incusd/internal/workload/evacuation"
+	"incusd/internal/workload/exports"
 	"incusd/internal/workload/failover"
 	"incusd/internal/workload/forwards"
 	"incusd/internal/workload/images"
 	"incusd/internal/workload/instances"
 	"incusd/internal/workload/moves"
-	"incusd/internal/workload/offsite"
 	"incusd/internal/workload/placement"
 	"incusd/internal/workload/remotecopy"
 	"incusd/internal/workload/replication"
@@ -82,11 +82,11 @@ type Config struct {
 	CheckSubnets func(ctx context.Context, before, next network.Network) (overlaps []string, err error)
 	// Failover answers the guards of members.
 	Failover *failover.Holder
-	// Backups exports and imports instances and volumes. StoredBackups has the archives that this member keeps.
-	Backups       *backups.Service
-	StoredBackups *backups.Store
-	// Offsite has the backups in repositories.
-	Offsite *offsite.Service
+	// Exports exports and imports instances and volumes. StoredBackups has the archives that this member keeps.
+	Exports       *exports.Service
+	StoredBackups *exports.Store
+	// Backups has the backups in repositories.
+	Backups *backups.Service
 	// RemoteCopies copies instances and volumes to and from other clusters.
 	RemoteCopies *remotecopy.Service
 	// Resources describes this host. StorageDrivers lists the drivers that can create pools on it.

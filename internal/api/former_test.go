@@ -18,7 +18,7 @@ import (
 	"incusd/internal/host/restic/restictest"
 	"incusd/internal/state"
 	"incusd/internal/trust"
-	"incusd/internal/workload/offsite"
+	"incusd/internal/workload/backups"
 	"incusd/internal/workload/refill"
 )
 
@@ -238,7 +238,7 @@ func (b *bed) withRepository() string {
 	b.t.Helper()
 	fake, repository := new(restictest.Fake), restic.Repository{URL: "/backups", Password: "p"}
 	cfg := &b.server.cfg
-	cfg.Offsite = offsite.New(offsite.Config{
+	cfg.Backups = backups.New(backups.Config{
 		Env: controller.Env{Store: b.store, Now: b.now, Log: cfg.Log}, Restic: fake, Storage: b.machine,
 		Instances: cfg.Instances, Volumes: cfg.Volumes, Refills: refill.New(refill.Config{Env: controller.Env{Store: b.store}}),
 	})

@@ -12,7 +12,7 @@ import (
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances"
-	"incusd/internal/workload/migration"
+	"incusd/internal/workload/transferconn"
 )
 
 // peek decodes the body of a request, and reports whether that has succeeded. The body can be read again afterwards.
@@ -94,7 +94,7 @@ func (s *Server) copySource(c *call, view *raftstore.View, project string, post 
 }
 
 // instanceSend is the sending end of a copy to another member: POST /internal/instances/copy/ID.
-func (s *Server) instanceSend(c *call, req migration.CopyRequest) (reply, error) {
+func (s *Server) instanceSend(c *call, req transferconn.CopyRequest) (reply, error) {
 	return s.transferReply(c, func(ctx context.Context, conn io.ReadWriteCloser) error {
 		return s.cfg.Instances.Serve(ctx, conn, c.name("id"), req, true, nil)
 	}), nil
@@ -102,7 +102,7 @@ func (s *Server) instanceSend(c *call, req migration.CopyRequest) (reply, error)
 
 // instanceSendLegacy streams a root volume to a member of an earlier release: GET /internal/instances/files/ID.
 func (s *Server) instanceSendLegacy(c *call) (reply, error) {
-	inconsistent, err := boolean(c, migration.InconsistentParam)
+	inconsistent, err := boolean(c, transferconn.InconsistentParam)
 	if err != nil {
 		return reply{}, err
 	}
@@ -127,7 +127,7 @@ type deadlineWriter struct {
 func (t *deadlineWriter) Write(p []byte) (int, error) {
 	t.begun = true
 	to := http.NewResponseController(t.ResponseWriter)
-	_ = to.SetWriteDeadline(time.Now().Add(migration.WriteTimeout)) // some writers in tests have no deadlines
+	_ = to.SetWriteDeadline(time.Now().Add(transferconn.WriteTimeout)) // some writers in tests have no deadlines
 	n, err := t.ResponseWriter.Write(p)
 	_ = to.SetWriteDeadline(time.Time{})
 	return n, err

@@ -13,27 +13,27 @@ import (
 	"incusd/internal/collect"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
-	"incusd/internal/workload/offsite"
+	"incusd/internal/workload/backups"
 )
 
-func (c *call) offsiteCaller() offsite.Caller {
-	return offsite.Caller{
+func (c *call) offsiteCaller() backups.Caller {
+	return backups.Caller{
 		Project: cmp.Or(c.param("project"), defaultName), Restricted: c.caller.kind == RestrictedClient, MayUse: c.caller.mayUse,
 		Requestor: c.caller.requestor(),
 	}
 }
 
-func onOffsiteBackup(handle objectHandler[*offsite.Backup]) handler {
+func onOffsiteBackup(handle objectHandler[*backups.Backup]) handler {
 	return lookUp((*Server).findOffsiteBackup, handle)
 }
 
 // findOffsiteBackup returns the backup that the path names.
-func (s *Server) findOffsiteBackup(c *call) (*raftstore.View, *offsite.Backup, error) {
+func (s *Server) findOffsiteBackup(c *call) (*raftstore.View, *backups.Backup, error) {
 	view, r, err := s.findRepository(c)
 	if err != nil {
 		return nil, nil, err
 	}
-	b, err := s.cfg.Offsite.Find(c.Context(), view.View, r, c.offsiteCaller(), c.name("backup"))
+	b, err := s.cfg.Backups.Find(c.Context(), view.View, r, c.offsiteCaller(), c.name("backup"))
 	return view, b, err
 }
 
@@ -47,17 +47,17 @@ func (s *Server) offsiteBackupsGet(c *call, view *raftstore.View, r *state.Backu
 	if err != nil {
 		return reply{}, err
 	}
-	backups, err := s.cfg.Offsite.List(c.Context(), view.View, r, c.offsiteCaller(), scope.all)
+	listed, err := s.cfg.Backups.List(c.Context(), view.View, r, c.offsiteCaller(), scope.all)
 	if err != nil {
 		return reply{}, err
 	}
-	offsite.WarnOfLosses(c.Context(), view.View, c.offsiteCaller(), scope.all)
-	shown := collect.Map(backups, func(b *offsite.Backup) api.OffsiteBackup { return b.OffsiteBackup })
+	backups.WarnOfLosses(c.Context(), view.View, c.offsiteCaller(), scope.all)
+	shown := collect.Map(listed, func(b *backups.Backup) api.OffsiteBackup { return b.OffsiteBackup })
 	return listedItems(c, view, shown, offsiteBackupURL)
 }
 
 // offsiteBackupGet shows a backup: GET /1.0/backup-repositories/NAME/backups/ID.
-func (s *Server) offsiteBackupGet(_ *call, view *raftstore.View, b *offsite.Backup) (reply, error) {
+func (s *Server) offsiteBackupGet(_ *call, view *raftstore.View, b *backups.Backup) (reply, error) {
 	return ok(view, b.OffsiteBackup), nil
 }
 
@@ -72,7 +72,7 @@ func (s *Server) offsiteBackupsPost(c *call, view *raftstore.View, r *state.Back
 		return s.forward(c, m), err
 	}
 	var taken api.OffsiteBackup
-	task, err := s.cfg.Offsite.PrepareBackup(c.Context(), view.View, r, p, c.offsiteCaller(), func(b api.OffsiteBackup) { taken = b })
+	task, err := s.cfg.Backups.PrepareBackup(c.Context(), view.View, r, p, c.offsiteCaller(), func(b api.OffsiteBackup) { taken = b })
 	if err != nil {
 		return reply{}, err
 	}
@@ -86,26 +86,26 @@ func (s *Server) offsiteBackupsPost(c *call, view *raftstore.View, r *state.Back
 
 // offsiteBackupsDelete deletes backups: DELETE /1.0/backup-repositories/NAME/backups?id=&id=.
 func (s *Server) offsiteBackupsDelete(c *call, view *raftstore.View, r *state.BackupRepository) (reply, error) {
-	task, err := s.cfg.Offsite.PrepareDelete(c.Context(), view.View, r, c.query["id"])
+	task, err := s.cfg.Backups.PrepareDelete(c.Context(), view.View, r, c.query["id"])
 	if err != nil {
 		return reply{}, err
 	}
 	return s.runOffsite(c, "", "Deleting backups", map[string][]string{"backup_repositories": {r.URL()}}, task, nil)
 }
 
-func (c *call) backupPath() offsite.Path {
-	return offsite.Path{VolumeID: c.param("volume"), Name: c.param("path")}
+func (c *call) backupPath() backups.Path {
+	return backups.Path{VolumeID: c.param("volume"), Name: c.param("path")}
 }
 
 // offsiteFilesGet lists a directory of a backup: GET /1.0/backup-repositories/NAME/backups/ID/files?path=&volume=.
-func (s *Server) offsiteFilesGet(c *call, view *raftstore.View, b *offsite.Backup) (reply, error) {
-	files, err := s.cfg.Offsite.Files(c.Context(), b, c.offsiteCaller(), c.backupPath())
+func (s *Server) offsiteFilesGet(c *call, view *raftstore.View, b *backups.Backup) (reply, error) {
+	files, err := s.cfg.Backups.Files(c.Context(), b, c.offsiteCaller(), c.backupPath())
 	return ok(view, append([]api.BackupFile{}, files...)), err
 }
 
 // offsiteContentGet sends a regular file of a backup: GET /1.0/backup-repositories/NAME/backups/ID/content?path=&volume=.
-func (s *Server) offsiteContentGet(c *call, _ *raftstore.View, b *offsite.Backup) (reply, error) {
-	file, write, err := s.cfg.Offsite.OpenFile(c.Context(), b, c.offsiteCaller(), c.backupPath())
+func (s *Server) offsiteContentGet(c *call, _ *raftstore.View, b *backups.Backup) (reply, error) {
+	file, write, err := s.cfg.Backups.OpenFile(c.Context(), b, c.offsiteCaller(), c.backupPath())
 	return s.streamBytes(c, http.Header{
 		"Content-Length": {strconv.FormatInt(file.Size, 10)}, "X-Incus-Mode": {"0" + strconv.FormatUint(uint64(file.Mode), 8)},
 	}, write), err
@@ -113,7 +113,7 @@ func (s *Server) offsiteContentGet(c *call, _ *raftstore.View, b *offsite.Backup
 
 // clusterBackupPost sends a backup of a cluster's state from a repository: POST /internal/cluster/offsite-backup.
 func (s *Server) clusterBackupPost(c *call, post api.ClusterBackupPost) (reply, error) {
-	repositoryID, write, err := s.cfg.Offsite.OpenClusterBackup(c.Context(), post)
+	repositoryID, write, err := s.cfg.Backups.OpenClusterBackup(c.Context(), post)
 	return s.streamBytes(c, http.Header{api.RepositoryIDHeader: {repositoryID}}, write), err
 }
 
@@ -157,7 +157,7 @@ func (s *Server) offsiteRestorePost(c *call, view *raftstore.View, project strin
 	if post, err = decode[api.OffsiteRestorePost](c); err != nil {
 		return reply{}, err
 	}
-	url, task, err := s.cfg.Offsite.PrepareRestore(c.Context(), b, c.offsiteCaller(), post)
+	url, task, err := s.cfg.Backups.PrepareRestore(c.Context(), b, c.offsiteCaller(), post)
 	if err != nil {
 		return reply{}, err
 	}
@@ -173,7 +173,7 @@ func (s *Server) offsiteRestorePost(c *call, view *raftstore.View, project strin
 // placeRestore returns the other member that runs a restore, or else the backup. Existing instances and volumes decide the member.
 func (s *Server) placeRestore(
 	c *call, view *raftstore.View, project string, post api.OffsiteRestorePost,
-) (*state.Member, *offsite.Backup, error) {
+) (*state.Member, *backups.Backup, error) {
 	choose := func(target string) (*state.Member, error) {
 		return s.cfg.Placement.ForImport(c.Context(), view, project, target)
 	}
@@ -181,7 +181,7 @@ func (s *Server) placeRestore(
 	if self, ok := s.self(view); c.param("target") != "" || ok && self.Witness {
 		if i, ok := view.InstanceNamed(project, post.Name); ok && c.param("target") == "" && post.VolumeID == "" {
 			if m, err := s.remoteMember(c, view, i.MemberID); errors.Is(err, api.MemberOffline) {
-				return nil, nil, offsite.ErrOffline(view.MemberName(i.MemberID))
+				return nil, nil, backups.ErrOffline(view.MemberName(i.MemberID))
 			} else if m != nil || err != nil {
 				return m, nil, err
 			}
@@ -195,22 +195,22 @@ func (s *Server) placeRestore(
 		return nil, nil, err
 	}
 	var m *state.Member
-	home := offsite.Home(view.View, b, project, post)
+	home := backups.Home(view.View, b, project, post)
 	switch owner, _ := view.Member(home); {
 	case home == "":
 		m, err = s.place(c, view, choose)
 	case home == s.cfg.Store.ID():
 	case owner.Offline:
-		err = offsite.ErrOffline(owner.Name)
+		err = backups.ErrOffline(owner.Name)
 	case c.caller.forwarded || c.param("target") != "":
-		err = offsite.ErrElsewhere(b, post, owner.Name, c.param("target") != "")
+		err = backups.ErrElsewhere(b, post, owner.Name, c.param("target") != "")
 	default:
 		m, err = s.remoteMember(c, view, home)
 	}
 	return m, b, err
 }
 
-// checkRestoreOnOldMember is offsite.CheckOldMember for the backup that the path names.
+// checkRestoreOnOldMember is backups.CheckOldMember for the backup that the path names.
 func (s *Server) checkRestoreOnOldMember(c *call, view *raftstore.View, project string, post api.OffsiteRestorePost) error {
 	if self, ok := s.self(view); ok && self.Witness { // it cannot read the backup
 		return api.Errorf(api.UpgradeUnfinished, "A witness cannot pass a restore on to a member of an earlier release").
@@ -220,12 +220,12 @@ func (s *Server) checkRestoreOnOldMember(c *call, view *raftstore.View, project 
 	if err != nil {
 		return err
 	}
-	return offsite.CheckOldMember(view.View, b, project, post)
+	return backups.CheckOldMember(view.View, b, project, post)
 }
 
 // backupMissingGet plans the restore of everything that the cluster lacks: GET /1.0/backup-missing?repository=&target=.
 func (s *Server) backupMissingGet(c *call, view *raftstore.View, scope projectScope) (reply, error) {
-	plan, err := s.cfg.Offsite.PlanMissing(c.Context(), view, c.offsiteCaller(), offsite.MissingRequest{
+	plan, err := s.cfg.Backups.PlanMissing(c.Context(), view, c.offsiteCaller(), backups.MissingRequest{
 		AllProjects: scope.all, Repository: c.param("repository"), Target: s.on(c, view),
 	})
 	return ok(view, plan), err
@@ -233,15 +233,15 @@ func (s *Server) backupMissingGet(c *call, view *raftstore.View, scope projectSc
 
 // backupMissingDelete gives up a lost instance or volume: DELETE /1.0/backup-missing/ID.
 func (s *Server) backupMissingDelete(c *call) (reply, error) {
-	return empty, s.cfg.Offsite.Dismiss(c.Context(), c.name("id"), c.caller.requestor())
+	return empty, s.cfg.Backups.Dismiss(c.Context(), c.name("id"), c.caller.requestor())
 }
 
 // backupStatusGet says how the instances and custom volumes are backed up: GET /1.0/backup-status.
 func (s *Server) backupStatusGet(c *call, view *raftstore.View, scope projectScope) (reply, error) {
 	volumes := view.Owner(scope.name, state.ProjectFeatureVolumes)
-	subjects := collect.Filter(offsite.Subjects(view.View), func(p state.SnapshotParent) bool {
+	subjects := collect.Filter(backups.Subjects(view.View), func(p state.SnapshotParent) bool {
 		isListed := scope.all || p.Instance != nil && p.Project == scope.name || p.Volume != nil && p.Project == volumes
 		return isListed && c.caller.mayUse(p.Project) == nil
 	})
-	return ok(view, s.cfg.Offsite.Statuses(view.View, subjects, c.caller.kind == RestrictedClient)), nil
+	return ok(view, s.cfg.Backups.Statuses(view.View, subjects, c.caller.kind == RestrictedClient)), nil
 }

@@ -12,10 +12,10 @@ import (
 	"incusd/internal/workload/forwards"
 	"incusd/internal/workload/guard"
 	"incusd/internal/workload/images"
-	"incusd/internal/workload/migration"
 	"incusd/internal/workload/moves"
 	"incusd/internal/workload/placement"
 	"incusd/internal/workload/replication"
+	"incusd/internal/workload/transferconn"
 )
 
 // Callers is a set of kinds of callers.
@@ -316,11 +316,11 @@ func routeTable() []Route {
 		{"PUT", "/internal/cluster/restore", local, streaming, (*Server).restorePut},
 		serve(getStates, anyMember, (*Server).statesGet),
 		serve(history.Endpoint, anyMember, (*Server).historyPart),
-		{"GET", migration.LegacyPath + "{id}", Member, anyMember, (*Server).instanceSendLegacy},
-		{"POST", migration.InstancePath + "{id}", Member, anyMember, withBody((*Server).instanceSend)},
+		{"GET", transferconn.LegacyPath + "{id}", Member, anyMember, (*Server).instanceSendLegacy},
+		{"POST", transferconn.InstancePath + "{id}", Member, anyMember, withBody((*Server).instanceSend)},
 		serve(getSubnetVerdict, anyMember, (*Server).subnetCheckGet),
 		serve(getVolumeStates, anyMember, (*Server).volumeStatesGet),
-		{"POST", migration.VolumePath + "{id}", Member, anyMember, withBody((*Server).volumeSend)},
+		{"POST", transferconn.VolumePath + "{id}", Member, anyMember, withBody((*Server).volumeSend)},
 		{"POST", replication.RoundPath, Member, longRunning, withBody((*Server).replicaRound)},
 		serve(replication.ReadinessEndpoint, anyMember, (*Server).replicaReadiness),
 		{"POST", replication.ScrubPath, Member, longRunning, withBody((*Server).replicaScrub)},

@@ -3,13 +3,13 @@ package api
 import (
 	"net/http"
 
-	"incusd/internal/workload/migration"
+	"incusd/internal/workload/transferconn"
 )
 
-// transferReply answers a request of migration.Dial with one end of a transfer. That end reports its errors on the connection.
-func (s *Server) transferReply(c *call, end migration.End) reply {
+// transferReply answers a request of transferconn.Dial with one end of a transfer. That end reports its errors on the connection.
+func (s *Server) transferReply(c *call, end transferconn.End) reply {
 	return s.streamReply(c, func(w http.ResponseWriter, r *http.Request) {
-		conn, err := migration.Accept(w)
+		conn, err := transferconn.Accept(w)
 		if err != nil {
 			s.fail(w, r, err)
 			return

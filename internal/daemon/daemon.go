@@ -52,13 +52,13 @@ import (
 	"incusd/internal/workload/catalog"
 	"incusd/internal/workload/entities"
 	"incusd/internal/workload/evacuation"
+	"incusd/internal/workload/exports"
 	"incusd/internal/workload/failover"
 	"incusd/internal/workload/forwards"
 	"incusd/internal/workload/images"
 	"incusd/internal/workload/instances"
 	"incusd/internal/workload/isolation"
 	"incusd/internal/workload/moves"
-	"incusd/internal/workload/offsite"
 	"incusd/internal/workload/overlay"
 	"incusd/internal/workload/placement"
 	"incusd/internal/workload/refill"
@@ -195,9 +195,9 @@ type Daemon struct {
 	volumes     *volumes.Service
 	moves       *moves.Service
 	replication *replication.Service
+	exports     *exports.Service
+	archives    *exports.Store
 	backups     *backups.Service
-	archives    *backups.Store
-	offsite     *offsite.Service
 	catalog     *catalog.Service
 	refills     *refill.Service
 
@@ -321,7 +321,7 @@ func (d *Daemon) start() error {
 		d.snapshots.Run(d.ctx, snapshots.Takers{Instance: d.instances.Snapshots.TakeScheduled, Volume: d.snapshotVolume})
 	})
 	d.wg.Go(func() { d.archives.Run(d.ctx, d.rest.BackupExpired) })
-	d.wg.Go(func() { d.offsite.Run(d.ctx) })
+	d.wg.Go(func() { d.backups.Run(d.ctx) })
 	d.lifecycle.Start()
 	d.wg.Go(d.becomeReady)
 	return nil
@@ -382,7 +382,7 @@ func (d *Daemon) buildServices() error {
 		},
 	})
 	d.buildCluster()
-	d.offsite = offsite.New(offsite.Config{
+	d.backups = backups.New(backups.Config{
 		Env: d.env, Restic: d.host.Restic, Storage: d.host.Volumes, Instances: d.instances, Volumes: d.volumes, Entities: d.entities,
 		Placement: d.placement,
 		Refills:   d.refills, Peer: d.peers.To, WriteState: d.lifecycle.Backup, ClockAgrees: d.clockAgrees, Dial: d.cfg.Dial,
@@ -418,10 +418,10 @@ func (d *Daemon) buildServices() error {
 		Moves:           d.moves,
 		Replication:     d.replication,
 		VolumeSnapshots: d.snapshots,
-		Backups:         d.backups,
+		Exports:         d.exports,
 		RemoteCopies:    d.newRemoteCopies(),
 		StoredBackups:   d.archives,
-		Offsite:         d.offsite,
+		Backups:         d.backups,
 		Images:          d.images,
 		Catalog:         d.catalog,
 		Instances:       d.instances,

@@ -21,13 +21,13 @@ import (
 	"incusd/internal/workload/backups"
 	"incusd/internal/workload/catalog"
 	"incusd/internal/workload/entities"
+	"incusd/internal/workload/exports"
 	"incusd/internal/workload/failover"
 	"incusd/internal/workload/forwards"
 	"incusd/internal/workload/guard"
 	"incusd/internal/workload/guest"
 	"incusd/internal/workload/instances"
 	"incusd/internal/workload/moves"
-	"incusd/internal/workload/offsite"
 	"incusd/internal/workload/overlay"
 	"incusd/internal/workload/refill"
 	"incusd/internal/workload/replication"
@@ -61,7 +61,7 @@ type Host struct {
 	Guard failover.Guard
 
 	// Restic accesses the backup repositories.
-	Restic offsite.Restic
+	Restic backups.Restic
 
 	// Memory measures the memory that placement and failover consider.
 	Memory func() (api.ResourcesMemory, error)
@@ -89,7 +89,7 @@ type Volumes interface {
 	volumes.Storage
 	moves.Storage
 	replication.Storage
-	backups.Storage
+	exports.Storage
 	refill.Storage
 }
 

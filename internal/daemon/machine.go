@@ -9,9 +9,9 @@ import (
 	"incusd/internal/host/storage"
 	"incusd/internal/lock"
 	"incusd/internal/workload/acls"
-	"incusd/internal/workload/backups"
 	"incusd/internal/workload/catalog"
 	"incusd/internal/workload/entities"
+	"incusd/internal/workload/exports"
 	"incusd/internal/workload/forwards"
 	"incusd/internal/workload/images"
 	"incusd/internal/workload/instances"
@@ -50,7 +50,7 @@ func (d *Daemon) openMachine() {
 		Dial: d.cfg.DialImages,
 	})
 	pool := func(name string) (storage.Pool, error) { return d.machine.Pool(d.current.ID(), name) }
-	d.archives = backups.OpenStore(backups.StoreConfig{
+	d.archives = exports.OpenStore(exports.StoreConfig{
 		Dir: d.cfg.Paths.backups(), Volumes: backupVolumes{d}, Now: d.cfg.Now, ClockAgrees: d.clockAgrees, Log: d.log,
 	})
 	d.snapshots = snapshots.New(snapshots.Config{
@@ -84,7 +84,7 @@ func (d *Daemon) openMachine() {
 		Env: d.env, Storage: d.host.Pools, Containers: hostContainers{d.host}, Pool: pool, Architecture: hardware.Architecture(),
 		LocalVolume: d.entities.LocalVolume,
 	})
-	d.backups = backups.New(backups.Config{
+	d.exports = exports.New(exports.Config{
 		Instances: d.instances, Volumes: d.volumes, Entities: d.entities, Snapshots: d.snapshots,
 		Storage: d.host.Volumes, Stored: d.archives, Now: d.cfg.Now, Member: d.current.ID,
 	})

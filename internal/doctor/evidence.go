@@ -9,8 +9,8 @@ import (
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/workload/backups"
 	"incusd/internal/workload/entities"
-	"incusd/internal/workload/offsite"
 )
 
 // thisServer stands for the name of a server that has none.
@@ -89,7 +89,7 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 	for _, w := range view.OpenWarnings(state.WarnBackupRepository) {
 		e.BackupRepositories = append(e.BackupRepositories, w.Message)
 	}
-	e.Unscheduled = collect.Map(offsite.Unprotected(view.View), view.DescribeRecord)
+	e.Unscheduled = collect.Map(backups.Unprotected(view.View), view.DescribeRecord)
 	e.Overlays = map[string]findings.Overlay{}
 	for _, n := range view.Entities(state.EntityNetwork) {
 		if n.IsOverlay() {

@@ -19,7 +19,7 @@ import (
 	"incusd/internal/server/operations"
 	"incusd/internal/server/webhook"
 	"incusd/internal/state"
-	"incusd/internal/workload/backups"
+	"incusd/internal/workload/exports"
 	"incusd/internal/workload/images"
 	"incusd/internal/workload/images/oci"
 	"incusd/internal/workload/remotecopy"
@@ -98,9 +98,9 @@ var limits = map[string]string{
 	"Listings of an image server for the web interface that wait, while one index is read": number(images.MaxWaitingListings),
 	"Lookups in registries and on other Incus servers":                                     number(images.MaxLookups),
 	"Memory for decompressing images":                                                      size(images.UnpackMemory),
-	"Imports of instances and volumes":                                                     number(backups.MaxImports),
-	"Memory for decompressing them":                                                        size(backups.ImportMemory),
-	"Memory for compressing exports and stored backups":                                    size(backups.ExportMemory),
+	"Imports of instances and volumes":                                                     number(exports.MaxImports),
+	"Memory for decompressing them":                                                        size(exports.ImportMemory),
+	"Memory for compressing exports and stored backups":                                    size(exports.ExportMemory),
 	"Copies between clusters in each direction, if the project is restricted":              number(remotecopy.MaxCopies),
 	"Copies and refreshes within the cluster, if the project is restricted":                number(daemonapi.MaxCopies),
 	"Directory listings of the files API, if the project is restricted":                    number(daemonapi.MaxListings),

@@ -168,7 +168,7 @@ var libraries = map[string][]string{
 	"github.com/golang-jwt/jwt/v5":     {"internal/trust"},
 	"github.com/google/renameio/v2":    {"internal/durable"},
 	"github.com/google/go-cmp":         {cli + "clitest"},
-	"github.com/google/uuid":           {"internal/api", "internal/workload/offsite", "internal/controller/warnings", "internal/workload/remotecopy", "internal/workload/volumes", "internal/workload/moves", "internal/workload/backups", "internal/workload/snapshots", "internal/workload/images", "internal/server/audit", "internal/server/webhook", "internal/workload/catalog", "internal/daemon", "internal/workload/entities", "internal/workload/instances", "internal/cluster/join", "internal/membership", "internal/server/operations", "internal/raftstore", "internal/cluster/recovery", "internal/cluster/lifecycle", "internal/workload/replication", "internal/tokens"},
+	"github.com/google/uuid":           {"internal/api", "internal/workload/backups", "internal/controller/warnings", "internal/workload/remotecopy", "internal/workload/volumes", "internal/workload/moves", "internal/workload/exports", "internal/workload/snapshots", "internal/workload/images", "internal/server/audit", "internal/server/webhook", "internal/workload/catalog", "internal/daemon", "internal/workload/entities", "internal/workload/instances", "internal/cluster/join", "internal/membership", "internal/server/operations", "internal/raftstore", "internal/cluster/recovery", "internal/cluster/lifecycle", "internal/workload/replication", "internal/tokens"},
 	"github.com/gorilla/mux":           {"internal/api"},
 	"github.com/hashicorp/go-hclog":    {"internal/raftstore"},
 	"github.com/hashicorp/go-memdb":    {"internal/state"},

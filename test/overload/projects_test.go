@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"incusd/internal/workload/backups"
+	"incusd/internal/workload/exports"
 	"incusd/test/binaries"
 	"incusd/test/servers"
 )
@@ -53,17 +53,17 @@ func TestStalledImportsAndExportsDelayOnlyTheirProject(t *testing.T) {
 	g := &gate{open: make(chan struct{})}
 	defer clients.Wait()
 	defer close(g.open)
-	for n := range backups.MaxImports + 2 {
+	for n := range exports.MaxImports + 2 {
 		stalling := io.MultiReader(bytes.NewReader(archive[:2<<20]), g, bytes.NewReader(archive[2<<20:]))
 		background(fmt.Sprintf("storage volume import p - copy%d --target m2", n), stalling, nil)
 	}
-	const exports = backups.ExportMemory / (32 << 20) // with zstd
+	const exports = exports.ExportMemory / (32 << 20) // with zstd
 	for range exports + 2 {
 		background("storage volume export p v - --compression zstd", nil, g)
 	}
 	isSaturated := func() error {
 		imports := strings.Count(run("operation list -f csv"), "Restoring custom volume backup")
-		if imports != backups.MaxImports || g.writes.Load() != exports {
+		if imports != exports.MaxImports || g.writes.Load() != exports {
 			return fmt.Errorf("%d imports and %d exports are running", imports, g.writes.Load())
 		}
 		return nil

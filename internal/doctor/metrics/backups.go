@@ -5,7 +5,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/state"
-	"incusd/internal/workload/offsite"
+	"incusd/internal/workload/backups"
 )
 
 // addBackups adds the instances and volumes of the whole cluster that have backup keys or backups. Every member reports them,
@@ -26,13 +26,13 @@ func (s *samples) addBackups(view *state.View, shows func(project string) bool, 
 				float64(last.Unix()), labels...)
 		}
 		s.gauge("incus_backup_failing", "1 if the backups of an instance or volume fail or are overdue.",
-			one(offsite.SubjectProblem(view, status, now) != ""), labels...)
+			one(backups.SubjectProblem(view, status, now) != ""), labels...)
 	}
 }
 
 func (s *samples) addBackupRepositories(view *state.View, now time.Time) {
 	for _, r := range view.BackupRepositories() {
 		s.gauge("incus_backup_repository_problems", "Number of problems of a backup repository that need an administrator.",
-			float64(len(offsite.RepositoryProblems(r, now))), "repository", r.Name)
+			float64(len(backups.RepositoryProblems(r, now))), "repository", r.Name)
 	}
 }

@@ -1,100 +1,165 @@
-// Package backups exports and imports the instances and custom volumes of this member, and stores backups of them.
-//
-// Invariants:
-//
-//   - An archive is streamed; only a stored backup, and an upload whose entries are in another order, is written to a file.
-//   - An export that fails lacks the end of its tar and of its compression, so no reader takes it for complete.
-//   - An import validates the archive's configuration before it unpacks any data, and succeeds only after the archive's last
-//     byte. The services that record the instance or volume delete the remains of a failure or a crash.
-//   - Neither an import nor a stored backup takes the last free space of the database's disk.
-//
-// The package knows nothing of HTTP.
 package backups
 
 import (
-	"archive/tar"
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"io"
+	"net"
 	"time"
 
 	"incusd/api"
-	"incusd/internal/allowance"
+	"incusd/internal/config/schema"
+	"incusd/internal/controller"
+	"incusd/internal/host/archive"
+	"incusd/internal/host/restic"
 	"incusd/internal/host/storage"
-	"incusd/internal/raftstore"
+	"incusd/internal/lock"
+	"incusd/internal/peer"
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
 	"incusd/internal/workload/instances"
-	"incusd/internal/workload/snapshots"
+	"incusd/internal/workload/placement"
+	"incusd/internal/workload/refill"
 	"incusd/internal/workload/volumes"
 )
 
-// Storage reads and writes volumes in this member's pools; *storage.Manager implements it.
-type Storage interface {
-	AtomicSnapshots(p storage.Pool) bool
-	NativeFormat(p storage.Pool) storage.NativeFormat
-	ReadVolume(ctx context.Context, p storage.Pool, v storage.Volume, release func(), read func(path string) error) error
-	SendNative(ctx context.Context, p storage.Pool, v storage.Volume, snapshots []storage.NamedSnapshot, backupFile []byte, release func(), w *tar.Writer) error
-	CreateVolume(ctx context.Context, p storage.Pool, v storage.Volume, fill storage.Filler) error
-	CreateBlockVolume(ctx context.Context, p storage.Pool, v storage.Volume, size int64, image io.Reader) error
-	ReceiveNative(ctx context.Context, p storage.Pool, v storage.Volume, snapshots []storage.NamedSnapshot, r storage.TarReader, edits map[int]storage.Filler) error
+// Failpoints. Each is named after the step that precedes it.
+const (
+	PointCaptured = "offsite.captured" // the volumes are captured
+	PointUploaded = "offsite.uploaded" // the backup is in the repository, and not yet recorded
+	PointChecked  = "offsite.checked"  // the maintenance has checked the repository
+	PointRetained = "offsite.retained" // the expired backups are forgotten, and not yet pruned
+	PointFilled   = "offsite.filled"   // a restore has written one new volume
+)
+
+// Restic accesses repositories; *restic.Client implements it.
+type Restic interface {
+	Open(ctx context.Context, r restic.Repository) (id string, err error)
+	Init(ctx context.Context, r restic.Repository) (id string, err error)
+	Backup(ctx context.Context, r restic.Repository, b restic.Backup) (restic.Snapshot, error)
+	Snapshots(ctx context.Context, r restic.Repository, f restic.Filter) ([]restic.Snapshot, error)
+	Restore(ctx context.Context, r restic.Repository, to restic.Restore) error
+	List(ctx context.Context, r restic.Repository, id, path string) (self restic.Node, children []restic.Node, err error)
+	Dump(ctx context.Context, r restic.Repository, id, path string, w io.Writer) error
+	Forget(ctx context.Context, r restic.Repository, ids []string) error
+	IsTruncated(ctx context.Context, r restic.Repository, s restic.Snapshot) (bool, error)
+	Prune(ctx context.Context, r restic.Repository) error
+	Check(ctx context.Context, r restic.Repository, part, of int, progress restic.Progress) error
 }
 
-// Config has the dependencies of a Service.
+// Storage creates volumes in this member's pools; *storage.Manager implements it.
+type Storage interface {
+	CreateVolume(ctx context.Context, p storage.Pool, v storage.Volume, fill storage.Filler) error
+	CreateBlockVolume(ctx context.Context, p storage.Pool, v storage.Volume, size int64, image io.Reader) error
+}
+
+// Config has the dependencies of a Service. All are required.
 type Config struct {
+	controller.Env
+	Restic    Restic
+	Storage   Storage
 	Instances *instances.Service
 	Volumes   *volumes.Service
 	Entities  *entities.Service
-	Snapshots *snapshots.Service
-	// Member returns the ID of this member.
-	Member func() string
-	// Storage may be nil. Exports and imports then fail with api.NotImplemented.
-	Storage Storage
-	Stored  *Store
-	Now     func() time.Time
+	Refills   *refill.Service
+	Placement *placement.Service
+	Peer      peer.Transports
+	// WriteState writes a backup of the cluster state.
+	WriteState func(ctx context.Context, w io.Writer) error
+	// ClockAgrees reports whether the other members confirm this member's clock.
+	ClockAgrees func(ctx context.Context) bool
+	// Dial connects to a repository's ping.url.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
-// The allowances of a project on each member. Imports and exports have separate ones, because a client may pipe one into the other.
-const (
-	// MaxImports limits its concurrent imports, each of which keeps the settings of its archive in memory.
-	MaxImports = 4
-	// ImportMemory limits their decompressors together, and ExportMemory the compressors of its exports and stored backups, in bytes.
-	ImportMemory = 128 << 20
-	ExportMemory = 192 << 20
-)
-
-// A Service exports and imports.
+// A Service takes and restores the backups of this member.
 type Service struct {
-	cfg    Config
-	spools spoolUsage
-
-	imports, importMemory, exportMemory, storing *allowance.Pool
+	cfg  Config
+	wake controller.Signal
+	// locks has a key for each subject that is being backed up, and for each repository that is being maintained.
+	locks lock.Mutex
+	turns turns
+	// readers bounds the restic processes for the reads of each project. Downloads can take hours, and are bounded separately.
+	readers, downloads readers
+	// fills bounds the volumes that the restricted clients of each project restore at once.
+	fills readers
+	// listings has the latest list of each repository, by its ID. A backup never changes, so the list serves to look one up.
+	listings lock.Map[[]restic.Snapshot]
+	// measured says by a backup's ID whether it is truncated, and has nil for one that has not been examined.
+	measured lock.Map[*bool]
+	// retries has the backoff of each subject whose latest scheduled backup has failed.
+	retries lock.Map[retry]
+	parents parents
 }
 
-// New returns a Service.
-func New(cfg Config) *Service {
-	return &Service{
-		cfg: cfg, spools: spoolUsage{bytes: map[string]int64{}},
-		imports:      allowance.NewPool(MaxImports, "imports of the project"),
-		importMemory: allowance.NewPool(ImportMemory, "imports of the project"),
-		exportMemory: allowance.NewPool(ExportMemory, "exports of the project"),
-		storing:      allowance.NewPool(1, "backups of the project"),
+// New returns a Service. It follows no schedule until Run is called.
+func New(cfg Config) *Service { return &Service{cfg: cfg, wake: controller.NewSignal()} }
+
+// A Task is the asynchronous part of a request.
+type Task func(ctx context.Context, progress Progress) error
+
+// Progress receives texts such as "uploading: 12.30MB of 1.00GB".
+type Progress func(text string)
+
+func ignoreProgress(string) {}
+
+// of reports the bytes of a step, at most twice per second.
+func (p Progress) of(step string) restic.Progress {
+	p(step)
+	shown := time.Now()
+	return func(done, total int64) {
+		if total > 0 && time.Since(shown) >= 500*time.Millisecond {
+			shown = time.Now()
+			p(fmt.Sprintf("%s: %s of %s", step, archive.Size(float64(done)), archive.Size(float64(total))))
+		}
 	}
 }
 
-// A Task is the asynchronous part of a request. progress receives texts such as "12.30MB (4.10MB/s)".
-type Task func(ctx context.Context, progress func(string)) error
-
-func (s *Service) checkStorage() error {
-	if s.cfg.Storage == nil {
-		return api.Errorf(api.NotImplemented, "The storage drivers of this server cannot export or import volumes")
-	}
-	return nil
+// setting returns the value of a repository's key, or its default.
+func setting(r *state.BackupRepository, key string) string {
+	k, _ := schema.RepositoryKeys.Find(key)
+	return cmp.Or(r.Config[key], k.Default)
 }
 
-// requireUpgraded refuses what an older member would not know of.
-func requireUpgraded(view *raftstore.View) error {
-	if !view.Has(state.FeatureBackups) {
-		return api.Errorf(api.UpgradeUnfinished, "Backups can be stored only when all members run a version that supports them")
+func connect(c api.BackupConnection) restic.Repository {
+	return restic.Repository{URL: c.URL, Password: c.Password, Env: c.Environment}
+}
+
+// open returns what restic needs to access a repository.
+func open(r *state.BackupRepository) restic.Repository {
+	repository := connect(r.Connection)
+	repository.UploadLimit, _ = api.ParseSize(r.Config[schema.RepositoryUploadLimit])
+	return repository
+}
+
+// repositoryError gives an error of restic the reason api.RepositoryFailed, whose message restricted clients do not see. It leaves
+// alone nil, an ended context, and an error about the requested file or the files that are backed up.
+func repositoryError(err error) error {
+	var known *api.Error
+	isAboutRequest := errors.Is(err, api.NotFound) || errors.Is(err, api.BadRequest) && !errors.Is(err, restic.ErrWrongPassword)
+	isAboutSource := errors.Is(err, api.SourceUnreadable) && !errors.Is(err, restic.ErrDamaged)
+	if !errors.As(err, &known) || isAboutRequest || isAboutSource {
+		return err
 	}
-	return nil
+	failure := *known
+	failure.Reason = api.RepositoryFailed
+	return &failure
+}
+
+// read runs use with what write writes. An error of write fails the reads, and the end of use cancels write.
+func read(ctx context.Context, write func(context.Context, io.Writer) error, use func(io.Reader) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	r, w := io.Pipe()
+	written := make(chan struct{})
+	go func() {
+		defer close(written)
+		w.CloseWithError(write(ctx, w))
+	}()
+	err := use(r)
+	cancel()
+	r.Close()
+	<-written
+	return err
 }

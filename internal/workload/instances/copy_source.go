@@ -9,8 +9,8 @@ import (
 	"incusd/api"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
-	"incusd/internal/workload/migration"
 	"incusd/internal/workload/snapshots"
+	"incusd/internal/workload/transferconn"
 )
 
 // A copySource is an instance, or one of its snapshots, that is being copied.
@@ -24,7 +24,7 @@ type copySource struct {
 	lock              *readLock
 	unpin             func()
 	allowInconsistent bool
-	// verifiesAll is migration.CopyRequest.Verify.
+	// verifiesAll is transferconn.CopyRequest.Verify.
 	verifiesAll bool
 }
 
@@ -78,7 +78,7 @@ func (c *copySource) close() {
 
 // Serve is the sending end of a copy of an instance of this member or of its snapshot.
 // It closes conn, and reports errors on it too. progress may be nil.
-func (s *Service) Serve(ctx context.Context, conn io.ReadWriteCloser, id string, req migration.CopyRequest, withSnapshots bool, progress func(string)) (err error) {
+func (s *Service) Serve(ctx context.Context, conn io.ReadWriteCloser, id string, req transferconn.CopyRequest, withSnapshots bool, progress func(string)) (err error) {
 	ctx, end, err := s.Preemptible(ctx, id)
 	if err != nil {
 		storage.Refuse(conn, err)
@@ -170,23 +170,23 @@ func (c *copySource) transfer(ctx context.Context, target storage.Target, progre
 	if source.Pool.Name == target.Pool.Name {
 		return c.clone(ctx, source, target)
 	}
-	err = migration.Local(ctx, func(ctx context.Context, conn io.ReadWriteCloser) error { return c.send(ctx, conn, true, nil) }, receive)
+	err = transferconn.Local(ctx, func(ctx context.Context, conn io.ReadWriteCloser) error { return c.send(ctx, conn, true, nil) }, receive)
 	return round, err
 }
 
 // pull receives from the member that owns the source.
-func (c *copySource) pull(ctx context.Context, target storage.Target, progress func(string), receive migration.End) error {
+func (c *copySource) pull(ctx context.Context, target storage.Target, progress func(string), receive transferconn.End) error {
 	owner, ok := c.view.Member(c.row.MemberID)
 	if !ok || owner.Offline {
 		return api.Errorf(api.MemberOffline, "The cluster member that owns %s is offline", c.row.Name)
 	}
 	if !c.view.Has(state.FeatureSnapshots) { // which has no snapshots
-		return migration.PullLegacy(ctx, c.cfg.Peer(owner), owner, c.row.ID, c.allowInconsistent, func(stream io.Reader) error {
-			return c.cfg.Volumes.ReceiveVolume(ctx, target.Pool, target.Volume, migration.ProgressReader(stream, c.row.Name, progress))
+		return transferconn.PullLegacy(ctx, c.cfg.Peer(owner), owner, c.row.ID, c.allowInconsistent, func(stream io.Reader) error {
+			return c.cfg.Volumes.ReceiveVolume(ctx, target.Pool, target.Volume, transferconn.ProgressReader(stream, c.row.Name, progress))
 		})
 	}
-	request := migration.CopyRequest{Snapshot: c.snapshot, AllowInconsistent: c.allowInconsistent}
-	conn, err := migration.Dial(ctx, c.cfg.Peer(owner), owner, migration.InstancePath+c.row.ID, request)
+	request := transferconn.CopyRequest{Snapshot: c.snapshot, AllowInconsistent: c.allowInconsistent}
+	conn, err := transferconn.Dial(ctx, c.cfg.Peer(owner), owner, transferconn.InstancePath+c.row.ID, request)
 	if err != nil {
 		return err
 	}
@@ -240,5 +240,5 @@ func (s *Service) SendLegacy(ctx context.Context, id string, allowInconsistent b
 	if err != nil {
 		return err
 	}
-	return s.cfg.Volumes.SendVolume(ctx, source.Pool, source.Volume, migration.TimeoutWriter(to, from.release), from.release)
+	return s.cfg.Volumes.SendVolume(ctx, source.Pool, source.Volume, transferconn.TimeoutWriter(to, from.release), from.release)
 }

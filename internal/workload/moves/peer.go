@@ -9,7 +9,7 @@ import (
 	"incusd/api"
 	"incusd/internal/peer"
 	"incusd/internal/state"
-	"incusd/internal/workload/migration"
+	"incusd/internal/workload/transferconn"
 )
 
 // The source of a move calls these on the target; see Service.CheckTarget, Service.CheckTargetAll and Service.Switch.
@@ -70,7 +70,7 @@ func (s *Service) arriving(ctx context.Context, id string) (*state.View, *state.
 
 func (s *Service) dial(ctx context.Context, member string, call RoundCall) (conn io.ReadWriteCloser, err error) {
 	err = s.withMember(ctx, member, func(ctx context.Context, m *state.Member) (err error) {
-		conn, err = migration.Dial(ctx, s.cfg.Peer(m), m, RoundPath, call)
+		conn, err = transferconn.Dial(ctx, s.cfg.Peer(m), m, RoundPath, call)
 		return err
 	})
 	return conn, err

@@ -11,8 +11,8 @@ import (
 	"incusd/api"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
-	"incusd/internal/workload/migration"
 	"incusd/internal/workload/snapshots"
+	"incusd/internal/workload/transferconn"
 )
 
 // A round is one transfer of all volumes of a move.
@@ -110,7 +110,7 @@ func (s *Service) send(ctx context.Context, m *state.Move, r round, verify *stor
 	}
 	call := RoundCall{ID: m.ID, round: r}
 	if m.Target == m.Source {
-		err = migration.Local(ctx, send, func(ctx context.Context, conn io.ReadWriteCloser) error { return s.Receive(ctx, call, conn) })
+		err = transferconn.Local(ctx, send, func(ctx context.Context, conn io.ReadWriteCloser) error { return s.Receive(ctx, call, conn) })
 	} else {
 		var conn io.ReadWriteCloser
 		if conn, err = s.dial(ctx, m.Target, call); err == nil {

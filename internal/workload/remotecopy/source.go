@@ -6,7 +6,7 @@ import (
 	"incusd/api"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances"
-	"incusd/internal/workload/migration"
+	"incusd/internal/workload/transferconn"
 	"incusd/internal/workload/volumes"
 )
 
@@ -33,7 +33,7 @@ func (s *Service) PrepareSendInstance(view *state.View, i *state.Instance, snap 
 		if err := session.send(message{Offer: offerInstance(view.View, row, snap, withSnapshots)}); err != nil {
 			return err
 		}
-		req := migration.CopyRequest{Snapshot: idOf(snap), AllowInconsistent: post.AllowInconsistent, Verify: post.Verify}
+		req := transferconn.CopyRequest{Snapshot: idOf(snap), AllowInconsistent: post.AllowInconsistent, Verify: post.Verify}
 		return s.cfg.Instances.Serve(ctx, session.data, i.ID, req, withSnapshots, session.progress)
 	}), nil
 }

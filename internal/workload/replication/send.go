@@ -14,7 +14,7 @@ import (
 	"incusd/internal/peer"
 	"incusd/internal/state"
 	"incusd/internal/wait"
-	"incusd/internal/workload/migration"
+	"incusd/internal/workload/transferconn"
 )
 
 const (
@@ -245,7 +245,7 @@ func ErrHolderOffline(name string) error {
 func (s *Service) dial(ctx context.Context, holder *state.Member, path string, call RoundCall) (io.ReadWriteCloser, error) {
 	bounded, cancel := context.WithCancelCause(ctx)
 	defer time.AfterFunc(dialTimeout, func() { cancel(context.DeadlineExceeded) }).Stop()
-	conn, err := migration.Dial(bounded, s.cfg.Peer(holder), holder, path, call)
+	conn, err := transferconn.Dial(bounded, s.cfg.Peer(holder), holder, path, call)
 	if err != nil && ctx.Err() == nil && (bounded.Err() != nil || errors.As(err, new(*peer.ConnectionError))) {
 		return nil, api.Errorf(api.MemberOffline, "The holder of the replica, %q, is not responding", holder.Name).WithHint("see incus cluster list")
 	}

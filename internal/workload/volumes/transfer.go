@@ -8,8 +8,8 @@ import (
 	"incusd/api"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
-	"incusd/internal/workload/migration"
 	"incusd/internal/workload/snapshots"
+	"incusd/internal/workload/transferconn"
 )
 
 // Serve is the sending end of a copy of a volume of this member or, unless snapshot is empty, of its snapshot with that ID. It
@@ -73,7 +73,7 @@ func (s *Service) copyFrom(ctx context.Context, from Source, target storage.Targ
 }
 
 func (s *Service) transfer(ctx context.Context, from Source, target storage.Target, progress func(string)) (round storage.Round, err error) {
-	var request migration.CopyRequest
+	var request transferconn.CopyRequest
 	if from.Snapshot != nil {
 		request.Snapshot = from.Snapshot.ID
 	}
@@ -94,12 +94,12 @@ func (s *Service) transfer(ctx context.Context, from Source, target storage.Targ
 	if h.Pool.Name == target.Pool.Name && h.Volume.Config["block.filesystem"] == target.Volume.Config["block.filesystem"] {
 		return h.clone(ctx, source.Volume, target)
 	}
-	err = migration.Local(ctx, func(ctx context.Context, conn io.ReadWriteCloser) error { return h.send(ctx, conn, source, nil) }, receive)
+	err = transferconn.Local(ctx, func(ctx context.Context, conn io.ReadWriteCloser) error { return h.send(ctx, conn, source, nil) }, receive)
 	return round, err
 }
 
 // pull receives from the member that has a volume.
-func (s *Service) pull(ctx context.Context, volume *state.Entity, request migration.CopyRequest, receive migration.End) error {
+func (s *Service) pull(ctx context.Context, volume *state.Entity, request transferconn.CopyRequest, receive transferconn.End) error {
 	view, err := s.cfg.Store.Read(ctx)
 	if err != nil {
 		return err
@@ -108,7 +108,7 @@ func (s *Service) pull(ctx context.Context, volume *state.Entity, request migrat
 	if !ok || home.Offline {
 		return errOffline(view.View, volume)
 	}
-	conn, err := migration.Dial(ctx, s.cfg.Peer(home), home, migration.VolumePath+volume.ID, request)
+	conn, err := transferconn.Dial(ctx, s.cfg.Peer(home), home, transferconn.VolumePath+volume.ID, request)
 	if err != nil {
 		return err
 	}

@@ -1,2 +1,0 @@
-// Package offsite has the cluster tests of backups in repositories, which run with real pools and a fake restic.
-package offsite

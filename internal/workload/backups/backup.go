@@ -1,0 +1,333 @@
+package backups
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+
+	"incusd/api"
+	"incusd/internal/config/support"
+	"incusd/internal/controller"
+	"incusd/internal/host/restic"
+	"incusd/internal/state"
+	"incusd/internal/workload/exports"
+)
+
+const (
+	// storeTimeout limits a read from the store, and a proposal.
+	storeTimeout = 30 * time.Second
+	// beforeTimeout limits backups.before.
+	beforeTimeout = time.Hour
+)
+
+// PrepareBackup validates a request for a backup of a subject of this member. The task calls done with the backup. PrepareBackup
+// adds a warning to ctx for a damaged repository, and for each disk that the backup leaves out.
+func (s *Service) PrepareBackup(
+	ctx context.Context, view *state.View, r *state.BackupRepository, p state.SnapshotParent, c Caller, done func(api.OffsiteBackup),
+) (Task, error) {
+	if err := c.permit(view, p.Project); err != nil {
+		return nil, err
+	}
+	if err := r.CheckWritable(); err != nil {
+		return nil, err
+	}
+	if err := checkReady(view, p); err != nil {
+		return nil, err
+	}
+	if r.Maintenance.Damage != "" {
+		support.Warn(ctx, []string{fmt.Sprintf("the repository %+q is damaged, and this backup may reuse its damaged data; "+
+			"an administrator has to repair it", r.Name)})
+	}
+	if p.Instance != nil {
+		support.Warn(ctx, omittedDisks(view, p.Instance))
+	}
+	return func(ctx context.Context, progress Progress) error {
+		snapshot, err := s.backUp(ctx, state.BackupRecord{BackupRepositoryRef: r.Ref(), Subject: p.ID}, progress)
+		if err != nil {
+			return err
+		}
+		b, _ := parseSnapshot(snapshot)
+		b.Repository = r.Name
+		done(b.OffsiteBackup)
+		return nil
+	}, nil
+}
+
+func checkReady(view *state.View, p state.SnapshotParent) error {
+	if err := view.CheckData(p.ID); err != nil {
+		return err
+	}
+	if !p.Ready || view.LacksData(p.ID) {
+		return api.Errorf(api.Conflict, "The %s is being created or deleted, or has no data", p).WithHint("see incus backup status")
+	}
+	return view.CheckNotMoving(p.ID)
+}
+
+// isIncluded reports whether the backups of an instance include an attached volume.
+func isIncluded(volume *state.Entity) bool { return !state.ExcludesBackups(volume.Config) }
+
+// omittedDisks returns a warning for each host path and each excluded volume of an instance.
+func omittedDisks(view *state.View, i *state.Instance) (warnings []string) {
+	_, devices := view.Expand(i)
+	for _, name := range slices.Sorted(maps.Keys(devices)) {
+		device := devices[name]
+		if device["type"] == "disk" && device["pool"] == "" && device["source"] != "tmpfs:" {
+			warnings = append(warnings, fmt.Sprintf("the disk %+q of %+q is a host path, which is not in the backup", name, i.Name))
+		} else if v, err := view.VolumeFor(i, device); state.IsVolumeDevice(device) && err == nil && !isIncluded(v) {
+			const format = "the volume %+q of %+q has %s, and is not in the backup"
+			warnings = append(warnings, fmt.Sprintf(format, v.Name, i.Name, api.BackupsExclude))
+		}
+	}
+	return warnings
+}
+
+// errRunning is the error of backUp while another backup of the subject is in progress.
+var errRunning = api.Errorf(api.InUse, "A backup of it is already in progress").WithHint("wait for its end; see incus backup status")
+
+// backUp takes a backup of the subject of a record, which must be on this member. It completes and proposes the record unless ctx has
+// ended.
+func (s *Service) backUp(ctx context.Context, body state.BackupRecord, progress Progress) (restic.Snapshot, error) {
+	unlock, ok := s.locks.TryLock(body.Subject)
+	if !ok {
+		return restic.Snapshot{}, errRunning
+	}
+	defer unlock()
+	snapshot, taken, err := s.take(ctx, body.BackupRepositoryRef, body.Subject, progress)
+	if err == nil {
+		if err := s.cfg.Failpoint.At(PointUploaded); err != nil {
+			return snapshot, err
+		}
+	}
+	s.record(ctx, body, snapshot, taken, err)
+	return snapshot, err
+}
+
+// record proposes the outcome of a backup. If that fails, the schedule repeats the backup.
+func (s *Service) record(ctx context.Context, body state.BackupRecord, snapshot restic.Snapshot, taken time.Time, failure error) {
+	if ctx.Err() != nil {
+		return
+	}
+	body.Member = s.cfg.Store.ID()
+	body.Attempt = state.BackupOutcome{Snapshot: snapshot.ID, Time: taken.UTC(), Bytes: snapshot.Bytes}
+	if failure != nil {
+		body.Attempt = state.BackupOutcome{Failure: state.TruncateReason(failure.Error()), IsPublic: isPublic(failure)}
+	}
+	if s.cfg.Store.Local().Has(state.FeatureBackupOutcomes) {
+		b, _ := parseSnapshot(snapshot)
+		body.Volumes = b.contents()[1:]
+	} else {
+		body.Scheduled = false
+	}
+	defer s.wake.Notify()
+	if err := s.cfg.ProposeWithin(ctx, storeTimeout, state.KindBackupRecord, body, nil); err != nil {
+		s.cfg.Log.Warn("cannot record the outcome of a backup", "repository", body.Name, "subject", body.Subject, "err", err)
+	}
+}
+
+// isPublic reports whether a failure is of a kind that names neither the repository nor a path of the host.
+func isPublic(failure error) bool {
+	return !slices.Contains([]api.Reason{api.RepositoryFailed, api.EntityFailed, api.Internal}, api.AsError(failure).Reason)
+}
+
+// take runs backups.before, waits for its turn, and then captures and uploads a subject.
+func (s *Service) take(
+	ctx context.Context, ref state.BackupRepositoryRef, id string, progress Progress,
+) (snapshot restic.Snapshot, taken time.Time, err error) {
+	p, _ := s.cfg.Store.Local().SnapshotParent(id)
+	if err := s.runBefore(ctx, p, progress); err != nil {
+		return snapshot, taken, err
+	}
+	r, endTurn, err := s.awaitTurn(ctx, ref, p.Project, progress)
+	if err != nil {
+		return snapshot, taken, err
+	}
+	defer endTurn()
+	progress("capturing")
+	taken = s.cfg.Now()
+	capture := s.captureVolume
+	if p.Instance != nil {
+		capture = s.captureInstance
+	}
+	from, err := capture(ctx, id)
+	if err != nil {
+		return snapshot, taken, err
+	}
+	defer from.close()
+	if err := s.cfg.Failpoint.At(PointCaptured); err != nil {
+		return snapshot, taken, err
+	}
+	snapshot, err = s.uploadFairly(ctx, r, p, from, progress)
+	return snapshot, taken, err
+}
+
+func (s *Service) runBefore(ctx context.Context, p state.SnapshotParent, progress Progress) error {
+	command := p.Config[api.BackupsBefore]
+	if p.Instance == nil || command == "" {
+		return nil
+	}
+	progress("running " + api.BackupsBefore)
+	ctx, cancel := context.WithTimeout(ctx, beforeTimeout)
+	defer cancel()
+	if err := s.cfg.Instances.RunCommand(ctx, p.ID, command); err != nil {
+		return api.Errorf(api.BadRequest, "The command in %s has failed: %v", api.BackupsBefore, err).
+			WithHint("try it with incus exec %s -- sh -c COMMAND", p.Name)
+	}
+	return nil
+}
+
+// awaitTurn is awaitRepository for a backup that also needs this member's turn. It waits for a maintenance without the turn, which
+// the backups to other repositories can use meanwhile.
+func (s *Service) awaitTurn(
+	ctx context.Context, ref state.BackupRepositoryRef, project string, progress Progress,
+) (r *state.BackupRepository, endTurn func(), err error) {
+	for {
+		if _, err := s.awaitRepository(ctx, ref, progress); err != nil {
+			return nil, nil, err
+		}
+		progress("waiting for other backups")
+		if endTurn, err = s.turns.acquire(ctx, project); err != nil {
+			return nil, nil, err
+		}
+		if _, r, err = s.findWritable(ctx, ref); err != nil {
+			endTurn()
+			return nil, nil, err
+		}
+		if !r.Window.IsOpen(s.cfg.Now()) {
+			return r, endTurn, nil
+		}
+		endTurn()
+	}
+}
+
+// awaitRepository returns a writable repository once no member maintains it. A window ends by itself if its member dies.
+func (s *Service) awaitRepository(ctx context.Context, ref state.BackupRepositoryRef, progress Progress) (*state.BackupRepository, error) {
+	for {
+		_, r, err := s.findWritable(ctx, ref)
+		if err != nil || !r.Window.IsOpen(s.cfg.Now()) {
+			return r, err
+		}
+		progress("waiting for the maintenance of the repository")
+		bounded, cancel := context.WithTimeout(ctx, time.Minute)
+		s.cfg.Await(bounded, controller.AllTables, func(view *state.View) bool {
+			now, err := view.BackupRepository(ref.Name)
+			return err != nil || now.Window != r.Window
+		})
+		cancel()
+	}
+}
+
+// A source is a captured subject.
+type source struct {
+	index
+	project string
+	// trees has the captured directories by their paths in the backup; for a block volume, its device or image.
+	trees map[string]string
+	// history joins the storage.Captured.History of the trees.
+	history string
+	close   func()
+}
+
+func (s *Service) captureInstance(ctx context.Context, id string) (*source, error) {
+	c, err := s.cfg.Instances.Capture(ctx, id, isIncluded)
+	if err != nil {
+		return nil, err
+	}
+	from := &source{project: c.Row.Project, trees: map[string]string{rootTree: c.Root.Path}, history: c.Root.History, close: c.Close}
+	from.Instance, from.Profiles = exports.DescribeInstance(c.View, c.Row)
+	from.Running, from.Addresses, from.Subvolumes = c.Row.Running, c.View.OverlayAddresses(id), c.Root.Subvolumes
+	from.Disks = mountedVolumes(c.View, c.Row)
+	for _, captured := range c.Volumes {
+		v := describeVolume(captured.Row, captured.Subvolumes)
+		v.Shared = v.Project != c.Row.Project
+		from.Volumes = append(from.Volumes, v)
+		from.trees[v.tree()] = captured.Path
+		from.history += " " + captured.History
+	}
+	return from, nil
+}
+
+func (s *Service) captureVolume(ctx context.Context, id string) (*source, error) {
+	captured, row, release, err := s.cfg.Volumes.Capture(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	v := describeVolume(row, captured.Subvolumes)
+	trees := map[string]string{v.tree(): captured.Path}
+	x := index{Volumes: []indexVolume{v}}
+	return &source{index: x, project: row.Project, trees: trees, history: captured.History, close: release}, nil
+}
+
+func (s *Service) upload(
+	ctx context.Context, r *state.BackupRepository, id string, from *source, progress Progress,
+) (restic.Snapshot, error) {
+	view, err := s.tagProject(ctx, from.project)
+	if err != nil {
+		return restic.Snapshot{}, err
+	}
+	from.Version = indexVersion
+	encoded, err := json.MarshalIndent(from.index, "", "\t")
+	if err != nil {
+		return restic.Snapshot{}, err
+	}
+	tags, err := s.historyTags(ctx, r, false)
+	if err != nil {
+		return restic.Snapshot{}, err
+	}
+	b := restic.Backup{Host: id, Tags: append(tags, from.tags(view, from.project)...), Progress: progress.of("uploading")}
+	if slices.Contains(b.Tags, tagBlock) {
+		b.StreamName = blockFile
+		return s.uploadStream(ctx, r, b, func(_ context.Context, w io.Writer) error {
+			return writeImage(w, encoded, from.trees[from.Volumes[0].tree()])
+		})
+	}
+	b.Files, b.Trees = map[string][]byte{indexFile: encoded}, from.trees
+	parent := s.parents.choose(id, r.ID, from.history, s.cfg.Now())
+	b.Parent = parent.snapshot
+	snapshot, err := s.cfg.Restic.Backup(ctx, open(r), b)
+	if err == nil {
+		s.parents.advance(parent, snapshot.ID)
+	}
+	return snapshot, repositoryError(err)
+}
+
+func (s *Service) uploadStream(
+	ctx context.Context, r *state.BackupRepository, b restic.Backup, write func(context.Context, io.Writer) error,
+) (snapshot restic.Snapshot, err error) {
+	err = read(ctx, write, func(stream io.Reader) error {
+		b.Stream = stream
+		snapshot, err = s.cfg.Restic.Backup(ctx, open(r), b)
+		return err
+	})
+	return snapshot, repositoryError(err)
+}
+
+func writeImage(w io.Writer, index []byte, path string) error {
+	image, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer image.Close()
+	size, err := image.Seek(0, io.SeekEnd) // stat has no size for a device
+	if err != nil {
+		return err
+	}
+	return writeBlockFile(w, index, io.NewSectionReader(image, 0, size), size)
+}
+
+// tagProject returns a view in which a project has its backup tag.
+func (s *Service) tagProject(ctx context.Context, project string) (*state.View, error) {
+	if s.cfg.Store.Local().ProjectBackupTag(project) == "" {
+		body := state.BackupTag{Project: project, Tag: uuid.NewString()}
+		if err := s.cfg.ProposeWithin(ctx, storeTimeout, state.KindBackupTag, body, nil); err != nil {
+			return nil, err
+		}
+	}
+	return s.cfg.Store.Local().View, nil
+}

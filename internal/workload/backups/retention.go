@@ -1,0 +1,81 @@
+package backups
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/collect"
+	"incusd/internal/config/schedule"
+	"incusd/internal/config/schema"
+	"incusd/internal/host/restic"
+	"incusd/internal/state"
+)
+
+// expired returns the IDs of the backups that the retention deletes. A backup with a defect neither counts nor expires. The default
+// backup of an existing or lost subject stays too: that of an instance may be the last one with a volume that was detached afterwards.
+// While a subject's backups may be too large for its volume, none of them expires, because only the earlier ones may fit.
+func (in *inspection) expired(r *state.BackupRepository, now time.Time) (ids []string) {
+	groups := map[restic.Keep][]restic.Snapshot{}
+	isNeeded := map[string]bool{}
+	awaited := in.awaitedSubjects()
+	mayNotFit := func(id string) bool { return openMisfit(in.view, r, id) != nil }
+	for _, b := range in.backups {
+		if b.Defect == "" && !slices.ContainsFunc(b.contents(), mayNotFit) {
+			keep := retentionOf(in.view, r, b)
+			groups[keep] = append(groups[keep], b.snapshot)
+		}
+		isNeeded[b.ID] = slices.ContainsFunc(b.DefaultFor, func(id string) bool {
+			_, exists := in.view.SnapshotParent(id)
+			return exists || awaited[id]
+		})
+	}
+	for keep, snapshots := range groups {
+		ids = append(ids, keep.Expired(snapshots, now)...)
+	}
+	for _, b := range in.incomplete {
+		if retentionOf(in.view, r, b) != (restic.Keep{}) {
+			ids = append(ids, b.ID)
+		}
+	}
+	return slices.DeleteFunc(ids, func(id string) bool { return isNeeded[id] })
+}
+
+// awaitedSubjects returns the IDs without a row whose default backups a restore may need: those of the lost subjects, and the origins
+// of each existing or lost subject that has no default of its own.
+func (in *inspection) awaitedSubjects() map[string]bool {
+	hasDefault, awaited := map[string]bool{}, map[string]bool{}
+	for _, b := range in.backups {
+		maps.Copy(hasDefault, collect.Set(b.DefaultFor))
+	}
+	for _, p := range in.subjects() {
+		if p.loss != nil {
+			awaited[p.ID] = true
+		}
+		if !hasDefault[p.ID] {
+			maps.Copy(awaited, collect.Set(p.origins))
+		}
+	}
+	return awaited
+}
+
+// retentionOf returns the policy for a backup of this cluster. That of a subject applies only to the backups that were taken in its
+// current project, and only if it uses no other repository. The zero value keeps everything.
+func retentionOf(view *state.View, r *state.BackupRepository, b *Backup) restic.Keep {
+	if b.Type == api.BackupOfCluster {
+		keep, _ := schedule.ParseKeep(setting(r, schema.RepositoryClusterKeep))
+		return restic.Keep(keep)
+	}
+	p, exists := view.SnapshotParent(b.SubjectID)
+	if !exists || b.projectTag != view.ProjectBackupTag(p.Project) || cmp.Or(p.Config[api.BackupsRepository], r.Name) != r.Name {
+		return restic.Keep{}
+	}
+	keep, _ := schedule.ParseKeep(p.Config[api.BackupsKeep])
+	if view.IsRestricted(p.Project) { // a tenant, or an intruder with its certificate, must not erase its history
+		minimum, _ := schedule.ParseKeep(setting(r, schema.RepositoryTenantKeep))
+		keep = keep.Union(minimum)
+	}
+	return restic.Keep(keep)
+}

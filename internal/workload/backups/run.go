@@ -1,0 +1,198 @@
+package backups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/collect"
+	"incusd/internal/config/schema"
+	"incusd/internal/controller"
+	"incusd/internal/controller/warnings"
+	"incusd/internal/state"
+)
+
+const (
+	// The cluster state is backed up every stateInterval, and after a batch of other backups, which a pause of batchPause ends.
+	// These backups are at least minStateInterval apart. A batch that does not end is interrupted after maxBatch.
+	stateInterval    = 24 * time.Hour
+	minStateInterval = 10 * time.Minute
+	batchPause       = 2 * time.Minute
+	maxBatch         = time.Hour
+)
+
+// Run follows the schedules until ctx ends. It looks at the start of each minute.
+func (s *Service) Run(ctx context.Context) {
+	jobs := controller.NewQueue(s.cfg.Log, "scheduled backup work failed; retrying", s.wake)
+	defer jobs.Wait()
+	controller.Loop{Wake: s.wake, Retry: 5 * time.Second}.Run(ctx, s.cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
+		pass.RepeatNextMinute(s.cfg.Now())
+		pass.Pause(time.Second) // every recorded backup wakes the loop
+		defer jobs.Prune()
+		if !hasWork(s.cfg.Store.Local().View) {
+			return nil
+		}
+		view, err := s.cfg.ReadWithin(ctx, storeTimeout)
+		if err != nil {
+			return err
+		}
+		for job, subjects := range s.dueBackups(view.View) {
+			jobs.Want(ctx, pass, job, nil, func(ctx context.Context) (time.Time, error) { return s.backUpAll(ctx, subjects) })
+		}
+		if !isCoordinator(view.View, s.cfg.Store.ID()) {
+			return nil
+		}
+		for _, r := range view.BackupRepositories() {
+			s.coordinate(ctx, pass, jobs, view.View, r)
+		}
+		return s.report(ctx, view.View)
+	})
+}
+
+func hasWork(view *state.View) bool {
+	return len(view.BackupRepositories())+len(view.BackupStatuses()) > 0 ||
+		len(view.OpenWarnings(state.WarnBackup))+len(view.OpenWarnings(state.WarnBackupRepository)) > 0
+}
+
+// isCoordinator reports whether a member is the first online host. Two members may believe so for a moment, which is harmless.
+func isCoordinator(view *state.View, member string) bool {
+	first, ok := collect.Find(view.Hosts(), func(m *state.Member) bool { return !m.Offline && !m.Stopping })
+	return ok && first.ID == member
+}
+
+// A retry says when the scheduled backup of a subject is repeated after a failure.
+type retry struct {
+	at      time.Time
+	backoff time.Duration
+}
+
+// isBackupDue reports whether this member has to back up a subject now.
+func (s *Service) isBackupDue(view *state.View, id string) bool {
+	status, ok := view.BackupStatus(id)
+	p, _ := view.SnapshotParent(id)
+	if !ok || p.MemberID != s.cfg.Store.ID() {
+		return false
+	}
+	if !isDue(status.Schedule, id, status.LastRun, s.cfg.Now()) && (status.Defect == "" || !isScheduled(status)) {
+		return false
+	}
+	r, err := view.BackupRepository(status.Repository)
+	return err == nil && !r.Paused && view.PermitBackup(p.Project) == nil && checkReady(view, p) == nil
+}
+
+// dueBackups returns the subjects that this member has to back up, the longest waiting first. Each project has a job per repository,
+// and the jobs take turns, so neither a slow project nor a failed repository keeps the others from their backups.
+func (s *Service) dueBackups(view *state.View) map[controller.Job][]*state.BackupStatus {
+	due := collect.Filter(view.BackupStatuses(), func(status *state.BackupStatus) bool { return s.isBackupDue(view, status.Subject) })
+	for _, id := range s.retries.IDs() {
+		if !s.isBackupDue(view, id) {
+			s.retries.Delete(id)
+		}
+	}
+	slices.SortStableFunc(due, func(a, b *state.BackupStatus) int { return a.LastRun.Compare(b.LastRun) })
+	jobs := map[controller.Job][]*state.BackupStatus{}
+	for _, status := range due {
+		if !time.Now().Before(s.retries.Get(status.Subject).at) {
+			p, _ := view.SnapshotParent(status.Subject)
+			job := controller.Job{Kind: "backup", ID: status.Repository + "/" + p.Project}
+			jobs[job] = append(jobs[job], status)
+		}
+	}
+	return jobs
+}
+
+// backUpAll takes the backups that are still due. After a failure of the repository it leaves the rest for a minute later.
+func (s *Service) backUpAll(ctx context.Context, subjects []*state.BackupStatus) (next time.Time, err error) {
+	for _, status := range subjects {
+		view := s.cfg.Store.Local().View
+		p, _ := view.SnapshotParent(status.Subject)
+		r, missing := view.BackupRepository(p.Config[api.BackupsRepository])
+		if missing != nil || !s.isBackupDue(view, p.ID) {
+			continue
+		}
+		_, failure := s.backUp(ctx, state.BackupRecord{BackupRepositoryRef: r.Ref(), Subject: p.ID, Scheduled: true}, ignoreProgress)
+		if now, ok := s.cfg.Store.Local().BackupStatus(p.ID); failure == nil && (!ok || now.LastRun.After(status.LastRun)) {
+			s.retries.Delete(p.ID)
+			continue
+		}
+		// A backup whose outcome could not be recorded is still due, and must not be repeated at once either.
+		backoff := controller.ScheduleBackoff(2 * s.retries.Get(p.ID).backoff)
+		s.retries.Set(p.ID, retry{at: time.Now().Add(backoff), backoff: backoff})
+		if failure != nil {
+			err = fmt.Errorf("back up the %s in project %q: %w", p, p.Project, failure)
+		}
+		if errors.Is(failure, api.RepositoryFailed) || ctx.Err() != nil {
+			return time.Now().Add(time.Minute), err
+		}
+	}
+	return time.Time{}, err
+}
+
+// coordinate starts the work that is due on a repository as a whole. A change of its settings or its connection ends a backoff.
+func (s *Service) coordinate(
+	ctx context.Context, pass *controller.Pass, jobs *controller.Queue, view *state.View, r *state.BackupRepository,
+) {
+	want := func(kind string, work func(context.Context, state.BackupRepositoryRef, Progress) error) {
+		job := controller.Job{Kind: kind, ID: r.Name}
+		version := fmt.Sprint(r.ID, r.Hash(), r.Connection.URL, r.Connection.Environment)
+		jobs.Want(ctx, pass, job, version, func(ctx context.Context) (time.Time, error) {
+			err := work(ctx, r.Ref(), ignoreProgress)
+			if err == nil {
+				return time.Now().Add(time.Minute), nil
+			}
+			return time.Now().Add(controller.ScheduleBackoff(jobs.TryingFor(job))), err
+		})
+	}
+	now := s.cfg.Now()
+	if !r.Paused && isStateDue(view, r, now) {
+		want("back up the cluster state", s.BackUpCluster)
+	}
+	if !r.Paused && isDue(setting(r, schema.RepositoryMaintenance), r.ID, r.Maintenance.LastRun, now) {
+		want("maintain the repository", s.maintain)
+	}
+}
+
+// isStateDue reports whether a repository needs a backup of the cluster state.
+func isStateDue(view *state.View, r *state.BackupRepository, now time.Time) bool {
+	age := now.Sub(r.Cluster.Time).Abs() // a wrong clock may have written a time in the future
+	if age >= stateInterval || r.Cluster.Failure+r.Cluster.Defect != "" {
+		return true
+	}
+	var latest time.Time
+	for _, status := range view.BackupStatuses() {
+		if taken := status.In(r.Name).Time; taken.After(latest) {
+			latest = taken
+		}
+	}
+	return latest.After(r.Cluster.Time) && age >= minStateInterval && (now.Sub(latest) >= batchPause || age >= maxBatch)
+}
+
+// report makes the warnings match the problems of all subjects and repositories.
+func (s *Service) report(ctx context.Context, view *state.View) error {
+	now := s.cfg.Now()
+	subjects, repositories := warnings.Observed{Type: state.WarnBackup}, warnings.Observed{Type: state.WarnBackupRepository}
+	for _, status := range view.BackupStatuses() {
+		if problem := SubjectProblem(view, status, now); problem != "" {
+			p, _ := view.SnapshotParent(status.Subject)
+			message := fmt.Sprintf("Backups of the %s: %s", p, problem)
+			subjects.Add(state.Problem{Project: p.Project, Entity: p.ID, Severity: api.WarningHigh, Message: message})
+		}
+	}
+	for _, r := range view.BackupRepositories() {
+		if problems := RepositoryProblems(r, now); len(problems) > 0 {
+			severity := api.WarningHigh
+			if len(problems) == 1 && !r.KitConfirmed {
+				severity = api.WarningModerate
+			}
+			message := fmt.Sprintf("Backup repository %q: %s", r.Name, strings.Join(problems, "; "))
+			repositories.Add(state.Problem{Entity: r.ID, Severity: severity, Message: message})
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+	return errors.Join(warnings.Sync(ctx, s.cfg.Env, view, repositories), warnings.Sync(ctx, s.cfg.Env, view, subjects))
+}

@@ -1,0 +1,198 @@
+package backups
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/collect"
+	"incusd/internal/config/schedule"
+	"incusd/internal/config/schema"
+	"incusd/internal/state"
+)
+
+// overdueAfter is how long scheduled work may be late before that is a problem.
+const overdueAfter = 6 * time.Hour
+
+// Subjects returns all instances and custom volumes.
+func Subjects(view *state.View) (subjects []state.SnapshotParent) {
+	add := func(id string) {
+		if p, ok := view.SnapshotParent(id); ok {
+			subjects = append(subjects, p)
+		}
+	}
+	for _, i := range view.Instances("") {
+		if i.Phase == state.InstanceCreated {
+			add(i.ID)
+		}
+	}
+	for _, v := range view.Entities(state.EntityVolume) {
+		if !v.Deleting && !v.Filling {
+			add(v.ID)
+		}
+	}
+	return subjects
+}
+
+// includedVolumes returns the IDs of the custom volumes that a backup of an instance includes.
+func includedVolumes(view *state.View, i *state.Instance) (ids []string) {
+	for _, attached := range view.ReplicaVolumesOf(i)[1:] {
+		if row, ok := view.Entity(attached.Parent); ok && isIncluded(row) {
+			ids = append(ids, row.ID)
+		}
+	}
+	return ids
+}
+
+// isScheduled reports whether a subject has a repository, and a schedule that ever runs. status may be nil.
+func isScheduled(status *state.BackupStatus) bool {
+	if status == nil || status.Repository == "" {
+		return false
+	}
+	parsed, _ := schedule.ParseSchedule(status.Schedule, status.Subject)
+	return parsed.Runs()
+}
+
+// Unprotected returns the subjects that are not excluded, and that no schedule backs up. There are none without a repository.
+func Unprotected(view *state.View) []state.SnapshotParent {
+	if len(view.BackupRepositories()) == 0 {
+		return nil
+	}
+	covered := map[string]bool{}
+	for _, status := range collect.Filter(view.BackupStatuses(), isScheduled) {
+		covered[status.Subject] = true
+		if i, ok := view.Instance(status.Subject); ok {
+			maps.Copy(covered, collect.Set(includedVolumes(view, i)))
+		}
+	}
+	return collect.Filter(Subjects(view), func(p state.SnapshotParent) bool { return !covered[p.ID] && !state.ExcludesBackups(p.Config) })
+}
+
+// Statuses says how some subjects are backed up. A restricted client does not see a failure that may name the repository or a host path.
+func (s *Service) Statuses(view *state.View, subjects []state.SnapshotParent, restricted bool) []api.BackupStatus {
+	unprotected := collect.Set(collect.Map(Unprotected(view), func(p state.SnapshotParent) string { return p.ID }))
+	statuses := make([]api.BackupStatus, len(subjects))
+	for n, p := range subjects {
+		statuses[n] = s.Status(view, p, restricted)
+		statuses[n].Unprotected = unprotected[p.ID]
+	}
+	return statuses
+}
+
+// Status is Statuses for one subject, without the field Unprotected.
+func (s *Service) Status(view *state.View, p state.SnapshotParent, restricted bool) api.BackupStatus {
+	out := api.BackupStatus{
+		Type: api.BackupOfInstance, Project: p.Project, BackupSubject: api.BackupSubject{SubjectID: p.ID, Name: p.Name}, Location: "none",
+		Repository: p.Config[api.BackupsRepository], Schedule: p.Config[api.BackupsSchedule],
+		Excluded: state.ExcludesBackups(p.Config), LacksData: view.LacksData(p.ID), DataUnknown: s.cfg.Refills.IsUndecided(view, p),
+	}
+	if name := view.MemberName(p.MemberID); name != "" && view.Cluster().Enabled {
+		out.Location = name
+	}
+	out.Origins = view.Origins(p.ID)
+	if p.Volume != nil {
+		out.Type, out.Pool = api.BackupOfVolume, p.Pool
+	} else {
+		out.VolumeIDs = includedVolumes(view, p.Instance)
+	}
+	if status, ok := view.BackupStatus(p.ID); ok {
+		shown := *status
+		if restricted && shown.Failure != "" && !shown.IsPublic {
+			shown.Failure = "an administrator can see the cause"
+		}
+		out.LastBackupAt, out.Problem = status.LastBackup(), SubjectProblem(view, &shown, s.cfg.Now())
+	}
+	return out
+}
+
+// isDue reports whether a schedule has a run after last and not after now. id spreads the runs of its aliases.
+func isDue(text, id string, last, now time.Time) bool {
+	parsed, _ := schedule.ParseSchedule(text, id) // it was validated, and an invalid one is never due
+	return parsed.Due(last, now)
+}
+
+func isOverdue(text, id string, last, now time.Time) bool {
+	deadline := now.Add(-overdueAfter)
+	return last.Before(deadline) && isDue(text, id, last, deadline)
+}
+
+// SubjectProblem says why the backups of a subject fail, are overdue or cannot be restored; "" if all is well. A paused repository has
+// its own warning.
+func SubjectProblem(view *state.View, status *state.BackupStatus, now time.Time) string {
+	p, _ := view.SnapshotParent(status.Subject)
+	if problem := scheduleProblem(view, p, status, now); problem != "" || state.ExcludesBackups(p.Config) {
+		return problem
+	}
+	for _, r := range view.BackupRepositories() {
+		if m := openMisfit(view, r, p.ID); m != nil {
+			return fmt.Sprintf("the backup %.8s in %q is %s, and later ones may be too; raise the size of the volume or root disk",
+				m.Snapshot, r.Name, api.BackupTooLarge)
+		}
+		if defect := status.In(r.Name).Defect; defect != "" && !r.Paused {
+			return fmt.Sprintf("a new backup in %q is due: %s", r.Name, defect)
+		}
+	}
+	return ""
+}
+
+// openMisfit returns the latest misfit of an existing subject that neither a larger size nor a later trial has ended; nil if there is none.
+func openMisfit(view *state.View, r *state.BackupRepository, subject string) *state.BackupMisfit {
+	for _, m := range slices.Backward(r.Maintenance.Misfits) {
+		if m.Subject == subject && !m.Resolved && m.Applies(view) {
+			if _, exists := view.SnapshotParent(subject); exists {
+				return &m
+			}
+		}
+	}
+	return nil
+}
+
+// scheduleProblem says why the backups to a subject's own repository fail or are overdue.
+func scheduleProblem(view *state.View, p state.SnapshotParent, status *state.BackupStatus, now time.Time) string {
+	r, missing := view.BackupRepository(status.Repository)
+	switch {
+	case status.Repository+status.Schedule == "":
+		return ""
+	case status.Repository == "":
+		return fmt.Sprintf("%s is set, but %s is not", api.BackupsSchedule, api.BackupsRepository)
+	case missing != nil:
+		return fmt.Sprintf("the backup repository %q does not exist", status.Repository)
+	case status.Schedule != "" && view.PermitBackup(p.Project) != nil:
+		return "the project does not allow backups; an administrator can set restricted.backups=allow"
+	case r.Paused:
+		return ""
+	case status.Failure != "":
+		return "the latest backup has failed: " + status.Failure
+	case !isOverdue(status.Schedule, status.Subject, status.LastRun, now):
+		return ""
+	case status.Time.IsZero():
+		return "the first backup is overdue"
+	}
+	return "a backup is overdue; the latest is from " + status.Time.Format(time.RFC3339)
+}
+
+// RepositoryProblems says what an administrator has to do about a repository, the most urgent first.
+func RepositoryProblems(r *state.BackupRepository, now time.Time) []string {
+	problems := []string{}
+	add := func(applies bool, format string, args ...any) {
+		if applies {
+			problems = append(problems, fmt.Sprintf(format, args...))
+		}
+	}
+	m := r.Maintenance
+	add(m.Damage != "", "a check has found damage; after a repair, run incus backup verify %s: %s", r.Name, m.Damage)
+	add(r.Superseded, "it is paused, because a cluster that was rebuilt or recovered from this one uses it; shut this cluster down, "+
+		"or shut the other one down and run: incus backup repo resume %s", r.Name)
+	add(r.Paused && !r.Superseded, "it is paused, so nothing is backed up; resume with: incus backup repo resume %s", r.Name)
+	if !r.Paused {
+		add(r.Cluster.Failure != "", "the latest backup of the cluster state has failed: %s", r.Cluster.Failure)
+		add(r.Cluster.Defect != "", "a new backup of the cluster state is due: %s", r.Cluster.Defect)
+		add(m.Failure != "", "the latest maintenance has failed: %s", m.Failure)
+		add(m.Failure == "" && isOverdue(setting(r, schema.RepositoryMaintenance), r.ID, m.LastRun, now.Add(-24*time.Hour)),
+			"its maintenance is overdue")
+	}
+	add(!r.KitConfirmed, "store its recovery kit outside the cluster, and then run: incus backup repo confirm %s", r.Name)
+	return problems
+}

@@ -1,0 +1,30 @@
+package exports
+
+import (
+	"fmt"
+	"time"
+
+	"incusd/internal/host/archive"
+)
+
+// progressInterval is the least time between two progress reports.
+const progressInterval = 500 * time.Millisecond
+
+// A meter reports the bytes of a transfer, once it has been started.
+type meter struct {
+	bytes        int64
+	begun, shown time.Time
+	progress     func(string)
+}
+
+func (m *meter) start(progress func(string)) {
+	*m = meter{progress: progress, begun: time.Now(), shown: time.Now()}
+}
+
+func (m *meter) add(n int) {
+	m.bytes += int64(n)
+	if m.progress != nil && time.Since(m.shown) > progressInterval {
+		m.shown = time.Now()
+		m.progress(fmt.Sprintf("%s (%s/s)", archive.Size(float64(m.bytes)), archive.Size(float64(m.bytes)/m.shown.Sub(m.begun).Seconds())))
+	}
+}
