@@ -19,7 +19,7 @@ func aPathOf(route Route) string {
 	return strings.NewReplacer(names...).Replace(route.Path)
 }
 
-func (b *bed) withInstance(project string) {
+func (b *fixture) withInstance(project string) {
 	b.t.Helper()
 	op := b.through("POST", "/1.0/instances?project="+project, `{"name":"c1","source":{"type":"none"},`+onLocal+`}`)
 	if op.Err != "" {
@@ -28,7 +28,7 @@ func (b *bed) withInstance(project string) {
 }
 
 func TestWhatIsNotThereYetIsAnEmptyListOrRefusedWithANextStep(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.inEachProject()
 	b.withInstance("default")
 	for _, route := range absentRoutes() {
@@ -53,7 +53,7 @@ func TestWhatIsNotThereYetIsAnEmptyListOrRefusedWithANextStep(t *testing.T) {
 }
 
 func TestNothingIsListedBelowWhatIsMissing(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.inEachProject()
 	for path, text := range map[string]string{
 		"/1.0/storage-pools/local/volumes/custom/nope/snapshots": "Storage pool volume not found",
@@ -74,7 +74,7 @@ func TestNothingIsListedBelowWhatIsMissing(t *testing.T) {
 }
 
 func TestOnlyTrustedCallersLearnWhatIsMissing(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.inEachProject()
 	b.withInstance("shop")
 	untrustedClients := []request{{untrusted: true}, {cert: b.trustMetrics()}}
@@ -90,7 +90,7 @@ func TestOnlyTrustedCallersLearnWhatIsMissing(t *testing.T) {
 }
 
 func TestVolumeSaysHowFullItIs(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.inEachProject()
 	const volumes = "/1.0/storage-pools/local/volumes/custom"
 	b.send("POST", volumes, `{"name":"limited","config":{"size":"10MiB"}}`, 200)

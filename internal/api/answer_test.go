@@ -34,7 +34,7 @@ func repeated(n int, object any, made *int) elements {
 }
 
 // answering serves a single route, whose answer has the given metadata.
-func (b *bed) answering(http2 bool, metadata any) *httptest.Server {
+func (b *fixture) answering(http2 bool, metadata any) *httptest.Server {
 	b.handlers[UnixListener] = b.server.routeAPI(newRouter(), UnixListener, []Route{
 		{"GET", "/1.0/list", anyone, anyMember, func(*Server, *call) (reply, error) { return reply{metadata: metadata}, nil }}})
 	return b.serve(UnixListener, http2)

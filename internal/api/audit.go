@@ -57,7 +57,7 @@ func (s *Server) recordOperation(c *call, id string) {
 	}
 	op.AtEnd(func(err error) {
 		if fingerprint, ok := op.API().Metadata["fingerprint"].(string); ok {
-			record.Made("images/" + fingerprint)
+			record.SetObject("images/" + fingerprint)
 		}
 		record.End(reasonOf(err))
 	})

@@ -223,7 +223,7 @@ func refine(e *api.AuditEntry, view *raftstore.View, route *Route, c *call, body
 		e.Detail = body.Action
 	case pathOffsiteBackups:
 		e.Detail = strings.Join(collect.Map(c.query["id"], func(id string) string { return id[:min(len(id), 8)] }), " ")
-		p, found := view.SnapshotParent(peekBody[api.OffsiteBackupsPost](c).SubjectID)
+		p, found := view.Subject(peekBody[api.OffsiteBackupsPost](c).SubjectID)
 		if route.Method == http.MethodPost && found && c.caller.mayUse(p.Project) == nil {
 			e.Action, e.Object, e.Project, e.Detail = "backup", p.AuditObject(), p.Project, c.name("name")
 		}

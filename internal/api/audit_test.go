@@ -33,7 +33,7 @@ func (s *auditStore) Propose(_ context.Context, cmd state.Command) (state.Result
 }
 
 // audited waits for the entry of the audit log with that number, and returns it as a line of words.
-func (b *bed) audited(number int) string {
+func (b *fixture) audited(number int) string {
 	b.t.Helper()
 	for {
 		view := b.audit.Local()

@@ -19,7 +19,7 @@ import (
 )
 
 // authority gives the server a certificate authority, and returns a function that makes certificates signed by it.
-func (b *bed) authority() (sign func(usages ...x509.ExtKeyUsage) *x509.Certificate) {
+func (b *fixture) authority() (sign func(usages ...x509.ExtKeyUsage) *x509.Certificate) {
 	b.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -58,7 +58,7 @@ func (b *bed) authority() (sign func(usages ...x509.ExtKeyUsage) *x509.Certifica
 	return sign
 }
 
-func (b *bed) trustAs(cert *x509.Certificate, kind string, restricted bool) {
+func (b *fixture) trustAs(cert *x509.Certificate, kind string, restricted bool) {
 	b.t.Helper()
 	b.mustPropose(state.KindCertificateAdd, state.CertificateAdd{Certificate: state.Certificate{
 		Fingerprint: trust.Fingerprint(cert), Name: "laptop", Type: kind, Restricted: restricted, PEM: trust.EncodePEM(cert), AddedAt: b.clock.UTC(),

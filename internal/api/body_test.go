@@ -19,7 +19,7 @@ import (
 
 // serve answers over the network. With http2 it uses HTTP/2 over TLS. Without a certificate, callers of the TLS
 // listener are untrusted clients.
-func (b *bed) serve(listener ListenerKind, http2 bool) *httptest.Server {
+func (b *fixture) serve(listener ListenerKind, http2 bool) *httptest.Server {
 	b.t.Helper()
 	handler := b.handlers[listener]
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

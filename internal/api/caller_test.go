@@ -309,7 +309,7 @@ var mayCall = map[string]Callers{
 }
 
 // callers returns, for each kind of caller, a request with the right certificate.
-func (b *bed) callers() map[Callers]request {
+func (b *fixture) callers() map[Callers]request {
 	joiner := newPair(b.t, trust.Server)
 	b.claim("joiner", joiner.Cert)
 	return map[Callers]request{
@@ -323,7 +323,7 @@ func (b *bed) callers() map[Callers]request {
 	}
 }
 
-func (b *bed) certificate(name string) *x509.Certificate {
+func (b *fixture) certificate(name string) *x509.Certificate {
 	b.t.Helper()
 	cert, err := trust.ParseCertificate(b.member(name).Certificate)
 	if err != nil {
@@ -369,7 +369,7 @@ func TestEveryRouteAllowsTheRightCallers(t *testing.T) {
 }
 
 // stubRoutes returns the routes with handlers that only say that they were reached.
-func (b *bed) stubRoutes() []Route {
+func (b *fixture) stubRoutes() []Route {
 	reached := reply{status: http.StatusAccepted}
 	routes := Routes()
 	for i := range routes {
@@ -385,7 +385,7 @@ func (b *bed) stubRoutes() []Route {
 func pathOf(route Route) string { return strings.NewReplacer("{", "", "}", "").Replace(route.Path) }
 
 // kindOf returns the kind of a caller with that certificate at this moment.
-func (b *bed) kindOf(cert *x509.Certificate, header map[string]string) Callers {
+func (b *fixture) kindOf(cert *x509.Certificate, header map[string]string) Callers {
 	r := httptest.NewRequest("GET", "https://10.0.0.1:8443/1.0", nil)
 	r.TLS = &tls.ConnectionState{PeerCertificates: []*x509.Certificate{cert}}
 	for key, value := range header {
@@ -395,7 +395,7 @@ func (b *bed) kindOf(cert *x509.Certificate, header map[string]string) Callers {
 	return c.kind
 }
 
-func (b *bed) wantKind(why string, cert *x509.Certificate, want Callers) {
+func (b *fixture) wantKind(why string, cert *x509.Certificate, want Callers) {
 	b.t.Helper()
 	if got := b.kindOf(cert, nil); got != want {
 		b.t.Errorf("%s: %s, want %s", why, got, want)
@@ -457,7 +457,7 @@ func TestTrustFollowsTheStateAndTheClock(t *testing.T) {
 }
 
 // trustMetrics trusts a new certificate for the metrics, and returns it.
-func (b *bed) trustMetrics() *x509.Certificate {
+func (b *fixture) trustMetrics() *x509.Certificate {
 	b.t.Helper()
 	pair := newPair(b.t, trust.Client)
 	b.mustPropose(state.KindCertificateAdd, state.CertificateAdd{Certificate: state.Certificate{
@@ -617,7 +617,7 @@ func TestSecretsOfTokensAreForAdministrators(t *testing.T) {
 }
 
 // joiner redeems a token for name, and returns the certificate for which it was redeemed.
-func (b *bed) joiner(name string) *x509.Certificate {
+func (b *fixture) joiner(name string) *x509.Certificate {
 	b.t.Helper()
 	pair := newPair(b.t, trust.Server)
 	b.claim(name, pair.Cert)

@@ -22,7 +22,7 @@ func redemption(token *state.Token, cert *x509.Certificate) api.CertificatesPost
 	return post
 }
 
-func (b *bed) redeem(post api.CertificatesPost, cert *x509.Certificate) (status int, reason api.Reason, text string) {
+func (b *fixture) redeem(post api.CertificatesPost, cert *x509.Certificate) (status int, reason api.Reason, text string) {
 	b.t.Helper()
 	w := b.do(request{method: "POST", path: "/1.0/certificates", body: post, cert: cert, untrusted: true})
 	e := envelope(b.t, w)
@@ -194,7 +194,7 @@ func TestJoinCallsReachTheCluster(t *testing.T) {
 
 // If a request does not say whether a client is restricted, it does not mean an administrator.
 func TestProjectsWithoutRestrictionHaveToBeMeant(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	cert := b.trustClient(true, "default")
 	path := "/1.0/certificates/" + trust.Fingerprint(cert)
 	const text = `omits "restricted"`

@@ -14,7 +14,7 @@ import (
 )
 
 // put sends PUT /1.0/cluster, and returns the operation that it has started.
-func (b *bed) put(body any) *operations.Op {
+func (b *fixture) put(body any) *operations.Op {
 	b.t.Helper()
 	started := metadata[api.Operation](b.t, b.do(request{method: "PUT", path: "/1.0/cluster", body: body}), http.StatusAccepted)
 	op, ok := b.server.cfg.Operations.Get(started.ID)
@@ -25,7 +25,7 @@ func (b *bed) put(body any) *operations.Op {
 }
 
 func TestBootstrap(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	body := `{"server_name":"node1","enabled":true,"member_config":null,"cluster_address":"","cluster_certificate":"","server_address":"","cluster_token":""}`
 	refused := func(status int, reason api.Reason, text string) {
 		t.Helper()
@@ -51,7 +51,7 @@ func TestBootstrap(t *testing.T) {
 }
 
 func TestOnlyOneBootstrapRunsAtATime(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.settings.values["core.https_address"] = "10.0.0.1:8443"
 	goOn := make(chan struct{})
 	b.server.cfg.Bootstrap = func(_ context.Context, name string, _ *api.EventRequestor, progress func(string)) error {
@@ -69,7 +69,7 @@ func TestOnlyOneBootstrapRunsAtATime(t *testing.T) {
 }
 
 func TestFailedBootstrapCanBeRepeated(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.settings.values["core.https_address"] = "10.0.0.1:8443"
 	works := b.server.cfg.Bootstrap
 	b.server.cfg.Bootstrap = func(context.Context, string, *api.EventRequestor, func(string)) error {
@@ -111,7 +111,7 @@ func TestWhatIsWrongWithAClusterRequestIsSaidAtOnce(t *testing.T) {
 	}
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
-			b := newBed(t)
+			b := newFixture(t)
 			b.settings.values["core.https_address"] = "10.0.0.2:8443"
 			b.settings.values["cluster.https_address"] = "10.0.0.2:8443"
 			b.server.cfg.Join = func(context.Context, api.ClusterPut, *api.EventRequestor, func(string)) error {
@@ -126,7 +126,7 @@ func TestWhatIsWrongWithAClusterRequestIsSaidAtOnce(t *testing.T) {
 func TestJoinTellsItsProgressAndItsReason(t *testing.T) {
 	issuer := newCluster(t, "node1")
 	token := tokens.Text(issuer.issue("node2")).String()
-	b := newBed(t)
+	b := newFixture(t)
 	var got api.ClusterPut
 	step, goOn := make(chan struct{}), make(chan struct{})
 	b.server.cfg.Join = func(_ context.Context, req api.ClusterPut, _ *api.EventRequestor, progress func(string)) error {
@@ -225,11 +225,11 @@ func TestJoinTokenIsIssuedAsAnOperation(t *testing.T) {
 	for body, want := range map[string]api.Reason{`{"server_name":"bad name"}`: api.NameInvalid, `{"server_name":""}`: api.NameInvalid} {
 		wantRefusal(t, b.do(request{method: "POST", path: "/1.0/cluster/members", body: body}), 400, want, "Invalid cluster member name: ")
 	}
-	wantRefusal(t, newBed(t).do(request{method: "POST", path: "/1.0/cluster/members", body: `{"server_name":"a"}`}), 400, api.NotClustered, "This server is not clustered")
+	wantRefusal(t, newFixture(t).do(request{method: "POST", path: "/1.0/cluster/members", body: `{"server_name":"a"}`}), 400, api.NotClustered, "This server is not clustered")
 }
 
 func TestBuiltInEntities(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	for _, path := range []string{"storage-pools", "instances", "images", "warnings"} {
 		if w := b.do(request{method: "GET", path: "/1.0/" + path + "?recursion=1"}); !strings.Contains(w.Body.String(), `"metadata":[]`) {
 			t.Errorf("%s: %s", path, w.Body)

@@ -12,7 +12,7 @@ import (
 )
 
 // send makes a request with a body and checks the status.
-func (b *bed) send(method, path, body string, status int) {
+func (b *fixture) send(method, path, body string, status int) {
 	b.t.Helper()
 	if w := b.do(request{method: method, path: path, body: body}); w.Code != status {
 		b.t.Fatalf("%s %s %s: %d %s", method, path, body, w.Code, w.Body)
@@ -20,7 +20,7 @@ func (b *bed) send(method, path, body string, status int) {
 }
 
 func TestPoolLivesFromItsPostToItsDelete(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	w := b.do(request{method: "POST", path: "/1.0/storage-pools", body: `{"name":"local","driver":"dir","config":null,"description":"d"}`})
 	if w.Code != http.StatusCreated || w.Header().Get("Location") != "/1.0/storage-pools/local" {
 		t.Fatalf("%d %s", w.Code, w.Body)
@@ -51,7 +51,7 @@ func TestPoolLivesFromItsPostToItsDelete(t *testing.T) {
 }
 
 func TestBadEntitiesAreRefusedAndChangeNothing(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	for _, test := range []struct {
 		path, body string
 		status     int
@@ -87,7 +87,7 @@ func TestBadEntitiesAreRefusedAndChangeNothing(t *testing.T) {
 }
 
 func TestRefusedNameGetsTheHintForItsKindOfEntity(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	for _, test := range []struct{ path, name, hint string }{
 		{"storage-pools", "_p", "at most 64 letters, digits, dots, dashes and underscores"},
 		{"networks", "abcdefghijklmnop", "2 to 15 letters"},
@@ -104,7 +104,7 @@ func TestRefusedNameGetsTheHintForItsKindOfEntity(t *testing.T) {
 }
 
 func TestChangesAreForTheETagThatTheirAuthorSaw(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, 201)
 	b.send("POST", "/1.0/networks", `{"name":"br0"}`, 201)
 	for _, path := range []string{"/1.0/storage-pools/local", "/1.0/networks/br0", "/1.0/profiles/default", "/1.0/projects/default"} {
@@ -118,7 +118,7 @@ func TestChangesAreForTheETagThatTheirAuthorSaw(t *testing.T) {
 }
 
 func TestBridgeWithoutAddressesIsGivenThem(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/networks?project=default", `{"config":{"ipv4.address":"auto","ipv6.address":"auto"},"name":"incusbr0","type":""}`, 201)
 	n := get[api.Network](b, "/1.0/networks/incusbr0")
 	if n.Type != "bridge" || !n.Managed || n.Config["ipv4.address"] != "10.1.2.1/24" || n.Config["ipv4.nat"] != "true" || n.Config["ipv6.address"] != "none" {
@@ -173,7 +173,7 @@ func TestLoneMemberMayEndTheTwoStepsWithKeysOfItsOwn(t *testing.T) {
 }
 
 func TestProjectsKeepTheirProfilesApart(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/projects", `{"name":"web"}`, 201)
 	b.send("POST", "/1.0/projects", `{"name":"shared","config":{"features.profiles":"false"}}`, 201)
 	b.send("POST", "/1.0/profiles?project=web", `{"name":"p"}`, 201)
@@ -199,7 +199,7 @@ func TestProjectsKeepTheirProfilesApart(t *testing.T) {
 }
 
 func TestVolumesLieOnTheMemberThatWasAsked(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir","config":{"volume.security.shifted":"true"}}`, 201)
 	b.send("POST", volumesPath+"/custom", `{"name":"v1","config":{"user.a":"b"}}`, 200)
 	v := get[api.StorageVolume](b, volumesPath+"/custom/v1")
@@ -257,7 +257,7 @@ func TestTargetMemberAnswersForItsOwnInterfaces(t *testing.T) {
 }
 
 func TestRestrictedClientSeesNothingOfOtherProjects(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, 201)
 	b.send("POST", "/1.0/networks", `{"name":"br0"}`, 201)
 	for _, project := range []string{"web", "shop"} {

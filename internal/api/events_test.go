@@ -29,7 +29,7 @@ import (
 )
 
 // listen opens the events of b as a caller of that listener.
-func (b *bed) listen(listener ListenerKind, query string, header http.Header) (*websocket.Conn, *http.Response, error) {
+func (b *fixture) listen(listener ListenerKind, query string, header http.Header) (*websocket.Conn, *http.Response, error) {
 	b.t.Helper()
 	handler := b.handlers[listener]
 	cert := b.certs(header.Get("Test-Certificate"))
@@ -50,7 +50,7 @@ func (b *bed) listen(listener ListenerKind, query string, header http.Header) (*
 }
 
 // certs returns the certificate that a test names by its fingerprint.
-func (b *bed) certs(fingerprint string) []*x509.Certificate {
+func (b *fixture) certs(fingerprint string) []*x509.Certificate {
 	if cert, ok := b.store.Local().Certificate(fingerprint); ok {
 		block, err := trust.ParseCertificate(cert.PEM)
 		if err != nil {
@@ -75,7 +75,7 @@ func next(t *testing.T, conn *websocket.Conn) api.Event {
 	return e
 }
 
-func tokenEvent(b *bed) (api.Event, string) {
+func tokenEvent(b *fixture) (api.Event, string) {
 	token := b.issue("node2")
 	return operationEvent("", tokens.Operation(token, "node1", true)), token.Secret
 }
@@ -274,7 +274,7 @@ func (s *swappingStore) ReadOrStale(ctx context.Context) (*raftstore.View, error
 // A join gives the server another replica and another name while its operation runs. A listener still gets the event
 // of its end.
 func TestListenerGetsTheEventOfTheEndOfAJoin(t *testing.T) {
-	cluster, joiner := newCluster(t, "node1"), newBed(t)
+	cluster, joiner := newCluster(t, "node1"), newFixture(t)
 	row := cluster.addMember("node2", "10.0.0.2:8443")
 	store := new(swappingStore)
 	store.Store(joiner.store)
@@ -347,7 +347,7 @@ func (l *pipeListener) dial(context.Context, string, string) (net.Conn, error) {
 
 // listenInBubble opens the events of b over a connection in memory. ended is closed when the server has finished with
 // it.
-func listenInBubble(t *testing.T, b *bed, options *websocket.DialOptions) (conn *websocket.Conn, ended chan struct{}) {
+func listenInBubble(t *testing.T, b *fixture, options *websocket.DialOptions) (conn *websocket.Conn, ended chan struct{}) {
 	t.Helper()
 	listener := &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}
 	ended = make(chan struct{})

@@ -149,7 +149,7 @@ func (s *Server) runImport(c *call, view *raftstore.View, project, owner, descri
 	}
 	finish := func() { body.interrupt(); im.Close(); cancel() }
 	name := cmp.Or(c.Header.Get("X-Incus-name"), im.Name())
-	c.caller.record.Made(list + strings.Clone(name[:min(len(name), api.MaxName)]))
+	c.caller.record.SetObject(list + strings.Clone(name[:min(len(name), api.MaxName)]))
 	resources, task, err := prepare(im, name)
 	var op *operations.Op
 	if err == nil {

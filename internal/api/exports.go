@@ -57,10 +57,10 @@ func onVolumeBackups(forward forwarder, handle backupHandler) handler {
 }
 
 // A backupParent has what differs between the backups of instances and volumes.
-type backupParent struct{ state.SnapshotParent }
+type backupParent struct{ state.Subject }
 
 func backupParentOf(view *raftstore.View, id string) backupParent {
-	parent, _ := view.SnapshotParent(id)
+	parent, _ := view.Subject(id)
 	return backupParent{parent}
 }
 
@@ -133,7 +133,7 @@ func (s *Server) backupsPost(c *call, view *raftstore.View, p backupParent) (rep
 	if err != nil {
 		return reply{}, err
 	}
-	export, err := s.cfg.Exports.PrepareExport(view, cmp.Or(c.param("project"), defaultName), p.SnapshotParent, req)
+	export, err := s.cfg.Exports.PrepareExport(view, cmp.Or(c.param("project"), defaultName), p.Subject, req)
 	switch {
 	case err != nil:
 		return reply{}, err
@@ -149,7 +149,7 @@ func (s *Server) backupsPost(c *call, view *raftstore.View, p backupParent) (rep
 	if p.Instance != nil {
 		support.Warn(c.Context(), omittedVolumes(view.View, p.Instance))
 	}
-	c.caller.record.Made(strings.TrimPrefix(c.URL.Path, "/1.0/") + "/" + b.Name)
+	c.caller.record.SetObject(strings.TrimPrefix(c.URL.Path, "/1.0/") + "/" + b.Name)
 	rep, err := s.runBackupOperation(c, p, b.Stored, p.pick("Backing up instance", "Creating custom volume backup"), "created", nil, b.Run)
 	if err != nil {
 		b.Cancel(c.Context())

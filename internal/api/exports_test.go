@@ -43,7 +43,7 @@ type noBackupVolume struct{ exports.BackupVolumes }
 func (noBackupVolume) Current() (string, error) { return "", nil }
 
 // withBackups enables exports and imports, and gives each parent the stored backup "b".
-func (b *bed) withBackups(pools fakeArchives, parents ...string) {
+func (b *fixture) withBackups(pools fakeArchives, parents ...string) {
 	dir, cfg := b.t.TempDir(), &b.server.cfg
 	for _, parent := range parents {
 		record, err := json.Marshal(exports.Stored{Backup: api.Backup{Name: "b"}, ID: parent, Parent: parent})
@@ -59,7 +59,7 @@ func (b *bed) withBackups(pools fakeArchives, parents ...string) {
 }
 
 func TestAFailedExportIsRefusedOrAborted(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.inEachProject()
 	b.instance("c", false)
 	export := request{method: "POST", path: "/1.0/instances/c/backups", body: `{"compression_algorithm":"none"}`, header: map[string]string{"Accept": binaryType}}
@@ -80,7 +80,7 @@ func TestAFailedExportIsRefusedOrAborted(t *testing.T) {
 }
 
 func TestATenantCannotImportAnUnconfinedStream(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.inEachProject()
 	b.withBackups(fakeArchives{})
 	b.mustPropose(state.KindProjectCreate, state.ProjectCreate{Project: state.Project{Name: "tenant"}})

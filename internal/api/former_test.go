@@ -188,9 +188,9 @@ var unknownImage = strings.Repeat("0", 64)
 
 // withObjects returns a server or cluster with the objects that the calls change, and the names of these objects in
 // paths.
-func withObjects(t *testing.T, cluster bool) (*bed, *strings.Replacer) {
+func withObjects(t *testing.T, cluster bool) (*fixture, *strings.Replacer) {
 	t.Helper()
-	b, token := newBed(t), ""
+	b, token := newFixture(t), ""
 	if cluster {
 		b = newWarnings(t)
 		b.send("POST", "/1.0/cluster/groups", `{"name":"g"}`, 201)
@@ -234,7 +234,7 @@ func withObjects(t *testing.T, cluster bool) (*bed, *strings.Replacer) {
 }
 
 // withRepository adds the backup repository r with a backup of a volume, and returns the backup's ID.
-func (b *bed) withRepository() string {
+func (b *fixture) withRepository() string {
 	b.t.Helper()
 	fake, repository := new(restictest.Fake), restic.Repository{URL: "/backups", Password: "p"}
 	cfg := &b.server.cfg
@@ -256,7 +256,7 @@ func (b *bed) withRepository() string {
 }
 
 // all returns everything that a change could change, without the remembered answers to requests.
-func (b *bed) all() string {
+func (b *fixture) all() string {
 	b.t.Helper()
 	var tables bytes.Buffer
 	if err := b.store.view().Persist(&tables); err != nil {

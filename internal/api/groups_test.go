@@ -12,7 +12,7 @@ import (
 
 // newGroups returns a cluster of node1 to node3. node1 and node2 are in the group "gpu", and nobody is in "old".
 // node2 is in no other group.
-func newGroups(t *testing.T) *bed {
+func newGroups(t *testing.T) *fixture {
 	t.Helper()
 	b := newCluster(t, "node1", "node2", "node3")
 	for _, body := range []string{`{"name":"gpu","description":"fast ones","members":["node1","node2"],"config":{"user.a":"1"}}`, `{"name":"old","members":null,"config":null}`} {
@@ -26,7 +26,7 @@ func newGroups(t *testing.T) *bed {
 }
 
 // must sends a request that must succeed with an empty answer.
-func (b *bed) must(r request) {
+func (b *fixture) must(r request) {
 	b.t.Helper()
 	if w := b.do(r); w.Code != http.StatusOK || string(envelope(b.t, w).Metadata) != "{}" {
 		b.t.Fatalf("%s %s: %d %s", r.method, r.path, w.Code, w.Body)
@@ -34,7 +34,7 @@ func (b *bed) must(r request) {
 }
 
 // memberships returns the groups of each member as text.
-func (b *bed) memberships() string {
+func (b *fixture) memberships() string {
 	b.t.Helper()
 	var all []string
 	for _, m := range get[[]api.ClusterMember](b, "/1.0/cluster/members?recursion=1") {
@@ -67,7 +67,7 @@ func TestGroupsAreShownWhole(t *testing.T) {
 }
 
 // mustProject makes a project that is restricted to some groups.
-func (b *bed) mustProject(name, groups string) {
+func (b *fixture) mustProject(name, groups string) {
 	b.t.Helper()
 	w := b.do(request{method: "POST", path: "/1.0/projects", body: `{"name":"` + name + `","config":{"restricted.cluster.groups":"` + groups + `"}}`})
 	if w.Code != http.StatusCreated {
@@ -175,7 +175,7 @@ func TestGroupIfMatch(t *testing.T) {
 }
 
 func TestGroupsNeedACluster(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	for _, r := range []request{
 		{method: "GET", path: "/1.0/cluster/groups"},
 		{method: "GET", path: "/1.0/cluster/groups/default"},

@@ -19,7 +19,7 @@ import (
 
 // fakeHealth reports a healthy member.
 type fakeHealth struct {
-	bed      *bed
+	fixture  *fixture
 	contacts raftstore.Contacts
 
 	mu     sync.Mutex
@@ -30,13 +30,13 @@ func (f *fakeHealth) Report(_ context.Context, requester string) api.MemberRepor
 	f.mu.Lock()
 	f.askers = append(f.askers, requester)
 	f.mu.Unlock()
-	view := f.bed.store.Local()
-	report := api.MemberReport{ID: f.bed.store.id, Version: api.Version, CommandVersion: 1, Time: f.bed.now(), Peers: []api.PeerReach{}}
-	if m, ok := view.Member(f.bed.store.id); ok {
+	view := f.fixture.store.Local()
+	report := api.MemberReport{ID: f.fixture.store.id, Version: api.Version, CommandVersion: 1, Time: f.fixture.now(), Peers: []api.PeerReach{}}
+	if m, ok := view.Member(f.fixture.store.id); ok {
 		report.Name = m.Name
 	}
 	for _, m := range view.Members() {
-		if f.bed.peerNamed(m.Name) != nil { // otherwise no connection is tried
+		if f.fixture.peerNamed(m.Name) != nil { // otherwise no connection is tried
 			report.Peers = append(report.Peers, api.PeerReach{Name: m.Name, ID: m.ID, Reached: true})
 		}
 	}
@@ -122,7 +122,7 @@ func TestDoctorTellsAWrongClockFromTheRefusalThatItCauses(t *testing.T) {
 }
 
 func TestDoctorNeedsACluster(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	for _, path := range []string{"/internal/cluster/doctor", "/internal/cluster/health"} {
 		wantRefusal(t, b.do(request{method: "GET", path: path}), 400, api.NotClustered, "This server is not clustered")
 	}

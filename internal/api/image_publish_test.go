@@ -19,7 +19,7 @@ const published = `{"auto_update":false,"properties":{"os":"x"},"public":false,"
 	`"compression_algorithm":"","format":"unified","aliases":null}`
 
 // withFiles returns a server whose instance c1 runs, and whose instance c2 is stopped and has files.
-func withFiles(t *testing.T) *bed {
+func withFiles(t *testing.T) *fixture {
 	t.Helper()
 	b := withMetadata(t)
 	b.instance("c2", false)

@@ -35,7 +35,7 @@ func tinyImage(t testing.TB) string {
 }
 
 // upload sends an image and waits for its operation.
-func (b *bed) upload(query, body string, header map[string]string) api.Operation {
+func (b *fixture) upload(query, body string, header map[string]string) api.Operation {
 	b.t.Helper()
 	w := b.do(request{method: "POST", path: "/1.0/images" + query, body: body, header: header})
 	if w.Code != http.StatusAccepted {
@@ -45,13 +45,13 @@ func (b *bed) upload(query, body string, header map[string]string) api.Operation
 }
 
 // ended returns the operation that an answer names, after its end.
-func (b *bed) ended(w *httptest.ResponseRecorder) api.Operation {
+func (b *fixture) ended(w *httptest.ResponseRecorder) api.Operation {
 	b.t.Helper()
 	return get[api.Operation](b, w.Header().Get("Location")+"/wait")
 }
 
 func TestImageIsUploadedChangedExportedAndDeleted(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	data := tinyImage(t)
 	op := b.upload("", data, map[string]string{
 		"Content-Type": "application/octet-stream", "X-Incus-filename": "tiny.tar", "X-Incus-public": "true",
@@ -97,7 +97,7 @@ func TestImageIsUploadedChangedExportedAndDeleted(t *testing.T) {
 }
 
 func TestSplitImageIsUploadedAndExported(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	var body bytes.Buffer
 	form := multipart.NewWriter(&body)
 	for _, name := range []string{"metadata", "rootfs"} {
@@ -132,7 +132,7 @@ func TestSplitImageIsUploadedAndExported(t *testing.T) {
 }
 
 func TestUploadsThatAreNoImagesAreRefused(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	if op := b.upload("", "junk", nil); op.Err != "Unsupported compression" {
 		t.Errorf("junk: %+v", op)
 	}
@@ -153,7 +153,7 @@ func TestUploadsThatAreNoImagesAreRefused(t *testing.T) {
 }
 
 func TestAliasesMayHaveSlashes(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	fingerprint := b.upload("", tinyImage(t), nil).Metadata["fingerprint"].(string)
 	b.send("POST", "/1.0/images/aliases", `{"name":"lab/tiny","target":"`+fingerprint[:12]+`","description":"for tests"}`, 201)
 	for _, path := range []string{"/1.0/images/aliases/lab%2Ftiny", "/1.0/images/aliases/lab/tiny"} {
@@ -190,7 +190,7 @@ type roundTrip func(*http.Request) (*http.Response, error)
 func (f roundTrip) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
 func TestUntrustedClientsSeePublicImagesOnly(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	for _, digit := range []string{"a", "b"} {
 		b.mustPropose(state.KindImageCreate, state.ImageCreate{
 			Image:   state.Image{Project: "default", Fingerprint: strings.Repeat(digit, 64), Architecture: "x86_64", Public: digit == "a"},
@@ -224,7 +224,7 @@ func TestUntrustedClientsSeePublicImagesOnly(t *testing.T) {
 }
 
 func TestOnlyImagesOfServersAreRefreshed(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	one := "/1.0/images/" + b.upload("", tinyImage(t), nil).Metadata["fingerprint"].(string)
 	op := b.ended(b.do(request{method: "POST", path: one + "/refresh"}))
 	if op.StatusCode != api.Failure || op.Description != "Refreshing image" || !strings.HasSuffix(op.Err, `in project "default": Image source not found`) {
@@ -234,7 +234,7 @@ func TestOnlyImagesOfServersAreRefreshed(t *testing.T) {
 }
 
 func TestSecretOpensAnImageToUntrustedClients(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	one := "/1.0/images/" + b.upload("", tinyImage(t), nil).Metadata["fingerprint"].(string)
 	op := metadata[api.Operation](t, b.do(request{method: "POST", path: one + "/secret"}), 202)
 	secret, _ := op.Metadata["secret"].(string)

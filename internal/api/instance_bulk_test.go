@@ -10,7 +10,7 @@ import (
 )
 
 func TestBulkStateChangeSkipsInapplicableInstances(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, http.StatusCreated)
 	b.instance("c1", true)
 	b.instance("c2", true)
@@ -46,7 +46,7 @@ func TestBulkStateChangeSkipsInapplicableInstances(t *testing.T) {
 }
 
 func TestInstanceTypeSetsLimits(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, http.StatusCreated)
 	b.send("PATCH", "/1.0/profiles/default", `{`+onLocal+`}`, http.StatusOK)
 	op := b.through("POST", "/1.0/instances", `{"name":"c1","source":{"type":"none"},"instance_type":"c1.5-m0.5-d10","config":{"limits.cpu":"4"}}`)

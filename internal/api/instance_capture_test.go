@@ -15,8 +15,8 @@ import (
 )
 
 // withAttachedVolume has the stopped instance c1 and its volume, both with the content "old". It returns their IDs.
-func withAttachedVolume(t *testing.T) (b *bed, instance, volume string) {
-	b = newBed(t)
+func withAttachedVolume(t *testing.T) (b *fixture, instance, volume string) {
+	b = newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, http.StatusCreated)
 	b.send("POST", "/1.0/storage-pools/local/volumes/custom", `{"name":"data"}`, http.StatusOK)
 	b.instance("c1", false)

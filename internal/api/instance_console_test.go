@@ -14,7 +14,7 @@ import (
 )
 
 // consoleOf opens the console of the instance c1. It returns the operation, and the two streams.
-func (b *bed) consoleOf(body string) (op api.Operation, control, stream *websocket.Conn) {
+func (b *fixture) consoleOf(body string) (op api.Operation, control, stream *websocket.Conn) {
 	b.t.Helper()
 	op = metadata[api.Operation](b.t, b.do(request{method: "POST", path: "/1.0/instances/c1/console", body: body}), http.StatusAccepted)
 	server := httptest.NewServer(b.handlers[UnixListener])
@@ -49,14 +49,14 @@ func shown(t *testing.T, conn *websocket.Conn, text string) {
 	}
 }
 
-func (b *bed) finish(op api.Operation) api.Operation {
+func (b *fixture) finish(op api.Operation) api.Operation {
 	b.t.Helper()
 	return get[api.Operation](b, "/1.0/operations/"+op.ID+"/wait")
 }
 
-func withRunning(t *testing.T) *bed {
+func withRunning(t *testing.T) *fixture {
 	t.Helper()
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, http.StatusCreated)
 	b.instance("c1", true)
 	return b

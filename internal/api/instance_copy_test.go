@@ -10,7 +10,7 @@ import (
 )
 
 func TestCopyHasTheConfigurationOfItsSourceAndFilesOfItsOwn(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, http.StatusCreated)
 	b.instance("c1", false)
 	b.instance("c2", true)
@@ -46,7 +46,7 @@ func TestCopyHasTheConfigurationOfItsSourceAndFilesOfItsOwn(t *testing.T) {
 }
 
 func TestRefreshReplacesTheFilesOfAnExistingCopy(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, http.StatusCreated)
 	b.instance("c1", true)
 	body := `{"name":"c2","source":{"type":"copy","source":"c1","refresh":true}}`
@@ -65,7 +65,7 @@ func TestRefreshReplacesTheFilesOfAnExistingCopy(t *testing.T) {
 }
 
 func TestCopyObeysTheRulesOfItsTargetProject(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, http.StatusCreated)
 	b.instance("c1", false)
 	b.send("POST", "/1.0/projects", `{"name":"lab","config":{"limits.instances":"1"}}`, http.StatusCreated)

@@ -12,7 +12,7 @@ func TestFilesAreReadWrittenAndDeleted(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("new files belong to root")
 	}
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, 201)
 	b.instance("c1", false)
 	dir := t.TempDir()

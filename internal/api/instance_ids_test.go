@@ -9,7 +9,7 @@ import (
 )
 
 // idKeys returns the keys of an instance that a client must send back, as a part of a JSON object.
-func (b *bed) idKeys(name string) string {
+func (b *fixture) idKeys(name string) string {
 	if b.do(request{method: "GET", path: "/1.0/instances/" + name}).Code != 200 {
 		return ""
 	}
@@ -27,7 +27,7 @@ func (b *bed) idKeys(name string) string {
 }
 
 func TestInstanceKeepsItsIDMap(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, 201)
 	create := func(name, config string) api.ConfigMap {
 		t.Helper()

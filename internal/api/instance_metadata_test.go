@@ -11,7 +11,7 @@ import (
 )
 
 // withMetadata returns a server whose instance c1 has been made from an image.
-func withMetadata(t *testing.T) *bed {
+func withMetadata(t *testing.T) *fixture {
 	t.Helper()
 	b := withRunning(t)
 	b.machine.Dir = t.TempDir()

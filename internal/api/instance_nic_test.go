@@ -10,7 +10,7 @@ import (
 )
 
 func TestInterfacesOfInstancesFitTheirNetworkAndEachOther(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, http.StatusCreated)
 	b.send("POST", "/1.0/networks", `{"name":"incusbr0","type":"bridge","config":{"ipv4.address":"10.77.0.1/24","ipv6.address":"none"}}`, http.StatusCreated)
 	b.instance("c1", false)
@@ -38,7 +38,7 @@ func TestInterfacesOfInstancesFitTheirNetworkAndEachOther(t *testing.T) {
 }
 
 func TestInstanceDoesNotStartWithAnAddressThatItsNetworkHasNoLonger(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, http.StatusCreated)
 	b.send("POST", "/1.0/networks", `{"name":"incusbr0","type":"bridge","config":{"ipv4.address":"10.77.0.1/24","ipv6.address":"none"}}`, http.StatusCreated)
 	b.instance("c1", false)
@@ -51,7 +51,7 @@ func TestInstanceDoesNotStartWithAnAddressThatItsNetworkHasNoLonger(t *testing.T
 }
 
 func TestInterfacesGetNamesAndAddressesThatAreFree(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, http.StatusCreated)
 	b.send("PATCH", "/1.0", `{"config":{"network.hwaddr_pattern":"02:00:00:00:00:x1"}}`, http.StatusOK)
 	b.send("PATCH", "/1.0/profiles/default", `{"devices":{"root":{"type":"disk","path":"/","pool":"local"},"lan":{"type":"nic","nictype":"p2p"},"wan":{"type":"nic","nictype":"p2p","name":"eth0"}}}`, http.StatusOK)
@@ -88,7 +88,7 @@ func TestInterfacesGetNamesAndAddressesThatAreFree(t *testing.T) {
 }
 
 func TestTwoInstancesOfOneNameDoNotStartOnOneNetwork(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, http.StatusCreated)
 	b.send("POST", "/1.0/networks", `{"name":"incusbr0","type":"bridge","config":{"ipv4.address":"10.77.0.1/24","ipv6.address":"none"}}`, http.StatusCreated)
 	b.send("POST", "/1.0/projects", `{"name":"p2","config":{"features.profiles":"false"}}`, http.StatusCreated)
@@ -105,7 +105,7 @@ func TestTwoInstancesOfOneNameDoNotStartOnOneNetwork(t *testing.T) {
 }
 
 func TestNamesakeCannotBlockTheRestartOfAnInstance(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, http.StatusCreated)
 	b.send("POST", "/1.0/networks", `{"name":"incusbr0","type":"bridge","config":{"ipv4.address":"10.77.0.1/24","ipv6.address":"none"}}`, http.StatusCreated)
 	b.send("POST", "/1.0/projects", `{"name":"p2","config":{"features.profiles":"false"}}`, http.StatusCreated)
@@ -139,7 +139,7 @@ func TestNamesakeCannotBlockTheRestartOfAnInstance(t *testing.T) {
 }
 
 func TestLeasesHaveTheAddressesOfInstances(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, http.StatusCreated)
 	b.send("POST", "/1.0/networks", `{"name":"incusbr0","type":"bridge","config":{"ipv4.address":"10.77.0.1/24","ipv6.address":"fd42::1/64"}}`, http.StatusCreated)
 	b.instance("c1", true)

@@ -17,7 +17,7 @@ import (
 )
 
 // openFiles opens the files of the instance c1 as a trusted client.
-func (b *bed) openFiles(fingerprint string) *sftp.Client {
+func (b *fixture) openFiles(fingerprint string) *sftp.Client {
 	b.t.Helper()
 	cert := b.certs(fingerprint)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -47,7 +47,7 @@ func (b *bed) openFiles(fingerprint string) *sftp.Client {
 }
 
 func TestFilesAreServedWhileTheClientIsTrusted(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, 201)
 	b.instance("c1", true)
 	fingerprint := trust.Fingerprint(b.trustClient(false))
@@ -69,7 +69,7 @@ func TestFilesAreServedWhileTheClientIsTrusted(t *testing.T) {
 }
 
 func TestFilesNeedAnUpgradeAndAnInstanceThatIsNotFrozen(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, 201)
 	b.instance("c1", true)
 	upgrade := map[string]string{"Connection": "Upgrade", "Upgrade": "sftp"}

@@ -35,7 +35,7 @@ func findSnapshot(view *raftstore.View, i *state.Instance, name string) (*state.
 
 // instanceSnapshotsGet lists the snapshots of an instance, oldest first: GET /1.0/instances/NAME/snapshots.
 func (s *Server) instanceSnapshotsGet(c *call, view *raftstore.View, i *state.Instance) (reply, error) {
-	parent, _ := view.SnapshotParent(i.ID)
+	parent, _ := view.Subject(i.ID)
 	return listed(c, view, view.Snapshots(i.ID), func(snap *state.Snapshot) string { return parent.SnapshotURL(snap.Name) },
 		func(snap *state.Snapshot) api.InstanceSnapshot {
 			return instances.ShowSnapshotWithVolumes(view.View, i, snap)
@@ -76,7 +76,7 @@ func (s *Server) createSnapshot(c *call, view *raftstore.View, i *state.Instance
 	if err != nil {
 		return reply{}, err
 	}
-	parent, _ := view.SnapshotParent(i.ID)
+	parent, _ := view.Subject(i.ID)
 	return s.runSnapshotOperation("Snapshotting instance", i, parent.SnapshotURL(name), func(ctx context.Context, op *operations.Op) error {
 		name, err := task(ctx)
 		if err == nil {

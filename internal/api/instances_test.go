@@ -12,7 +12,7 @@ import (
 )
 
 // instance makes an instance of this member with files on the pool local.
-func (b *bed) instance(name string, runs bool) {
+func (b *fixture) instance(name string, runs bool) {
 	b.t.Helper()
 	i := state.Instance{
 		ID: "id-" + name, Project: defaultName, Name: name, MemberID: b.store.id, Architecture: "x86_64", Profiles: []string{defaultName},
@@ -33,7 +33,7 @@ func (b *bed) instance(name string, runs bool) {
 }
 
 // through sends a request, waits for its operation, and returns how that has ended.
-func (b *bed) through(method, path, body string) api.Operation {
+func (b *fixture) through(method, path, body string) api.Operation {
 	b.t.Helper()
 	op := metadata[api.Operation](b.t, b.do(request{method: method, path: path, body: body}), http.StatusAccepted)
 	return get[api.Operation](b, "/1.0/operations/"+op.ID+"/wait")
@@ -42,7 +42,7 @@ func (b *bed) through(method, path, body string) api.Operation {
 const onLocal = `"devices":{"root":{"type":"disk","path":"/","pool":"local"}}`
 
 func TestInstanceIsCreatedStartedUpdatedAndDeleted(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, 201)
 	for _, step := range []struct{ method, path, body, status string }{
 		{"POST", "/1.0/instances", `{"name":"c1","source":{"type":"none"},` + onLocal + `}`, "Stopped"},
@@ -77,7 +77,7 @@ func TestInstanceIsCreatedStartedUpdatedAndDeleted(t *testing.T) {
 }
 
 func TestNewLimitsApplyImmediately(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, 201)
 	b.instance("c1", true)
 	b.send("PATCH", "/1.0/instances/c1", `{"config":{"limits.memory":"64MiB"}}`, 200)
@@ -87,7 +87,7 @@ func TestNewLimitsApplyImmediately(t *testing.T) {
 }
 
 func TestInvalidInstancesLeaveNothingBehind(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, 201)
 	b.send("POST", "/1.0/profiles", `{"name":"onlocal",`+onLocal+`}`, 201)
 	b.instance("taken", true)
@@ -133,7 +133,7 @@ func TestInvalidInstancesLeaveNothingBehind(t *testing.T) {
 
 // Operations name the projects that they are about. A restricted client must be able to wait for its own.
 func TestRestrictedClientWaitsForItsOwnOperations(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.inEachProject()
 	web := b.trustClient(true, "web")
 	body := `{"name":"c1","source":{"type":"none"},` + onLocal + `}`

@@ -16,7 +16,7 @@ import (
 )
 
 // invitation asks for a certificate add token, and puts it together from the answer, as the protocol's client does.
-func (b *bed) invitation(body string) (*api.CertificateAddToken, api.Operation) {
+func (b *fixture) invitation(body string) (*api.CertificateAddToken, api.Operation) {
 	b.t.Helper()
 	op := metadata[api.Operation](b.t, b.do(request{method: "POST", path: "/1.0/certificates", body: body}), http.StatusAccepted)
 	token, err := op.CertificateAddToken()

@@ -15,24 +15,24 @@ import (
 )
 
 // lag keeps the member's own copy of the state as it is, until something newer is read.
-func (b *bed) lag() { b.lagAt(b.store.view()) }
+func (b *fixture) lag() { b.lagAt(b.store.view()) }
 
 // lagAt makes an earlier view the member's own copy. With nil the copy catches up.
-func (b *bed) lagAt(view *raftstore.View) {
+func (b *fixture) lagAt(view *raftstore.View) {
 	b.store.mu.Lock()
 	defer b.store.mu.Unlock()
 	b.store.behind = view
 }
 
 // lags returns the view at which the copy stays; nil if it has caught up.
-func (b *bed) lags() *raftstore.View {
+func (b *fixture) lags() *raftstore.View {
 	b.store.mu.Lock()
 	defer b.store.mu.Unlock()
 	return b.store.behind
 }
 
 // distrust removes a client's certificate.
-func (b *bed) distrust(cert *x509.Certificate) {
+func (b *fixture) distrust(cert *x509.Certificate) {
 	b.t.Helper()
 	b.mustPropose(state.KindCertificateRemove, state.CertificateRemove{Fingerprint: trust.Fingerprint(cert)})
 }
@@ -40,7 +40,7 @@ func (b *bed) distrust(cert *x509.Certificate) {
 // A member that lags still trusts a caller who lost rights a moment ago. The handler may read a newer state, in which
 // the objects belong to somebody else. No route may show that to the caller.
 func TestNoRouteShowsANewerStateThanTheRightsOfTheCaller(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.inEachProject()
 	served := 0
 	for _, route := range Routes() {
@@ -79,7 +79,7 @@ func TestNoRouteShowsANewerStateThanTheRightsOfTheCaller(t *testing.T) {
 
 // Somebody else gets the name of a project while a member lags.
 func TestFormerOwnerOfAProjectDoesNotSeeALaterProjectOfThatName(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/projects", `{"name":"web"}`, 201)
 	cert := b.trustClient(true, "web")
 	b.lag()
@@ -95,7 +95,7 @@ func TestFormerOwnerOfAProjectDoesNotSeeALaterProjectOfThatName(t *testing.T) {
 
 // A member that lags must not refuse a caller who was given more rights a moment ago.
 func TestNewRightsCountAtOnceOnAMemberThatLags(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.inEachProject()
 	for _, step := range []struct {
 		projects []string
@@ -160,7 +160,7 @@ func TestFormerAdministratorChangesNothingByAMemberThatLags(t *testing.T) {
 
 // A client that deletes its own certificate gets the answer that it was done.
 func TestClientThatDeletesItsOwnCertificateIsAnswered(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	for _, restricted := range []bool{true, false} {
 		cert := b.trustClient(restricted, "default")
 		w := b.do(request{method: "DELETE", path: "/1.0/certificates/" + trust.Fingerprint(cert), cert: cert})
@@ -172,7 +172,7 @@ func TestClientThatDeletesItsOwnCertificateIsAnswered(t *testing.T) {
 
 // If something could not be made, it is removed again, even if its author has lost all rights meanwhile.
 func TestFailedVolumeIsRemovedEvenIfItsAuthorLostAllRights(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, 201)
 	cert := b.trustClient(true, "default")
 	b.volumeFails = func() error {

@@ -14,7 +14,7 @@ import (
 )
 
 // guess returns a request that redeems an unknown token for a server's certificate.
-func (b *bed) guess(name string) api.CertificatesPost {
+func (b *fixture) guess(name string) api.CertificatesPost {
 	unknown := *b.issue(name)
 	unknown.Secret = "00"
 	return redemption(&unknown, newPair(b.t, trust.Server).Cert)

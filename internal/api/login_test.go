@@ -20,10 +20,10 @@ import (
 // A page has a key that it cannot use in a TLS handshake.
 type page struct {
 	*trust.KeyPair
-	bed *bed
+	fixture *fixture
 }
 
-func (b *bed) newPage(curve elliptic.Curve) page {
+func (b *fixture) newPage(curve elliptic.Curve) page {
 	pair, err := trust.GenerateOn(curve, b.clock, trust.Client)
 	if err != nil {
 		b.t.Fatal(err)
@@ -32,14 +32,14 @@ func (b *bed) newPage(curve elliptic.Curve) page {
 }
 
 func (p page) claims(method, path string) trust.Bearer {
-	expiry := jwt.NewNumericDate(p.bed.clock.Add(2 * time.Minute))
+	expiry := jwt.NewNumericDate(p.fixture.clock.Add(2 * time.Minute))
 	return trust.Bearer{RegisteredClaims: jwt.RegisteredClaims{Subject: p.Fingerprint(), ExpiresAt: expiry}, Request: method + " " + path}
 }
 
 func (p page) sign(claims trust.Bearer) string {
 	text, err := jwt.NewWithClaims(jwt.SigningMethodES256, claims).SignedString(p.TLS.PrivateKey)
 	if err != nil {
-		p.bed.t.Fatal(err)
+		p.fixture.t.Fatal(err)
 	}
 	return text
 }
@@ -67,14 +67,14 @@ func (p page) login(token *api.CertificateAddToken) request {
 	return p.loginWith(token, p.sign(p.proof(token)))
 }
 
-func (b *bed) tenantPage() page {
+func (b *fixture) tenantPage() page {
 	token, _ := b.invitation(`{"name":"phone","type":"client","restricted":true,"projects":["default"],"token":true}`)
 	p := b.newPage(elliptic.P256())
 	b.wantStatusOf(p.login(token), http.StatusCreated)
 	return p
 }
 
-func (b *bed) wantStatusOf(req request, status int) {
+func (b *fixture) wantStatusOf(req request, status int) {
 	b.t.Helper()
 	if w := b.do(req); w.Code != status {
 		b.t.Fatalf("%s %s: want %d, got %s", req.method, req.path, status, w.Body)

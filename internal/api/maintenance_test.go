@@ -11,7 +11,7 @@ import (
 )
 
 // stateOf sends a change of a member's state and waits for its operation.
-func stateOf(b *bed, name, action, mode string) api.Operation {
+func stateOf(b *fixture, name, action, mode string) api.Operation {
 	b.t.Helper()
 	w := b.do(request{method: "POST", path: "/1.0/cluster/members/" + name + "/state", body: api.ClusterMemberStatePost{Action: action, Mode: mode}})
 	op := metadata[api.Operation](b.t, w, http.StatusAccepted)
@@ -42,7 +42,7 @@ func TestMembersAreEvacuatedAndRestored(t *testing.T) {
 func TestChangesOfAMembersStateAreChecked(t *testing.T) {
 	several, single := newCluster(t, "node1", "node2"), newCluster(t, "node1")
 	for _, tt := range []struct {
-		b                  *bed
+		b                  *fixture
 		name, action, mode string
 		status             int
 		reason             api.Reason
@@ -53,7 +53,7 @@ func TestChangesOfAMembersStateAreChecked(t *testing.T) {
 		{several, "node2", "restore", "stop", 400, api.BadRequest, `Invalid restore mode "stop"`},
 		{several, "node9", "evacuate", "", 404, api.MemberNotFound, "Cluster member not found"},
 		{single, "node1", "evacuate", "migrate", 400, api.BadRequest, `Can't perform "migrate" evacuation on a single node cluster`},
-		{newBed(t), "node1", "evacuate", "", 400, api.NotClustered, "not clustered"},
+		{newFixture(t), "node1", "evacuate", "", 400, api.NotClustered, "not clustered"},
 	} {
 		w := tt.b.do(request{method: "POST", path: "/1.0/cluster/members/" + tt.name + "/state", body: api.ClusterMemberStatePost{Action: tt.action, Mode: tt.mode}})
 		wantRefusal(t, w, tt.status, tt.reason, tt.text)
@@ -77,7 +77,7 @@ func TestRolesAreExplained(t *testing.T) {
 	if len(roles) != 3 || !strings.Contains(roles[i].Message, "evacuated") {
 		t.Errorf("roles are %+v", roles)
 	}
-	wantRefusal(t, newBed(t).do(request{method: "GET", path: "/internal/cluster/roles"}), 400, api.NotClustered, "not clustered")
+	wantRefusal(t, newFixture(t).do(request{method: "GET", path: "/internal/cluster/roles"}), 400, api.NotClustered, "not clustered")
 }
 
 func TestLeadershipIsTransferred(t *testing.T) {

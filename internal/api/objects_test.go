@@ -10,7 +10,7 @@ import (
 )
 
 func TestACLLivesFromItsPostToItsDelete(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	const one = "/1.0/network-acls/web"
 	w := b.do(request{method: "POST", path: "/1.0/network-acls",
 		body: `{"name":"web","config":{"user.a":"1"},"ingress":[{"action":" allow","state":"enabled","source":"10.0.0.1, web"}]}`})
@@ -38,7 +38,7 @@ func TestACLLivesFromItsPostToItsDelete(t *testing.T) {
 }
 
 func TestTenantSeesOnlyTheACLsThatItIsGranted(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/network-address-sets", `{"name":"office","addresses":["192.0.2.1"]}`, 201)
 	b.send("POST", "/1.0/network-acls", `{"name":"web","config":{"user.a":"1"}}`, 201)
 	b.send("POST", "/1.0/network-acls", `{"name":"db","ingress":[{"action":"allow","state":"enabled","source":"web,$office"}]}`, 201)
@@ -66,7 +66,7 @@ func TestTenantSeesOnlyTheACLsThatItIsGranted(t *testing.T) {
 }
 
 func TestAttachingAnACLWarnsAboutEgressAndFilters(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.inEachProject()
 	b.send("PATCH", "/1.0/profiles/default?project=web", `{"devices":{"eth0":{"type":"nic","network":"br0"}}}`, 200)
 	b.withInstance("web")

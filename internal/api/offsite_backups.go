@@ -63,7 +63,7 @@ func (s *Server) offsiteBackupGet(_ *call, view *raftstore.View, b *backups.Back
 
 // offsiteBackupsPost takes a backup on the member that has its subject: POST /1.0/backup-repositories/NAME/backups.
 func (s *Server) offsiteBackupsPost(c *call, view *raftstore.View, r *state.BackupRepository) (reply, error) {
-	p, found := view.SnapshotParent(peekBody[api.OffsiteBackupsPost](c).SubjectID)
+	p, found := view.Subject(peekBody[api.OffsiteBackupsPost](c).SubjectID)
 	if !found || c.caller.mayUse(p.Project) != nil {
 		_, err := decode[api.OffsiteBackupsPost](c)
 		return reply{}, cmp.Or(err, error(api.Errorf(api.NotFound, "Instance or volume not found").WithHint("see GET /1.0/backup-status")))
@@ -162,7 +162,7 @@ func (s *Server) offsiteRestorePost(c *call, view *raftstore.View, project strin
 		return reply{}, err
 	}
 	object, _, _ := strings.Cut(strings.TrimPrefix(url, "/1.0/"), "?")
-	c.caller.record.Made(object)
+	c.caller.record.SetObject(object)
 	kind := "storage_volumes"
 	if strings.HasPrefix(url, "/1.0/instances/") {
 		kind = "instances"
@@ -239,7 +239,7 @@ func (s *Server) backupMissingDelete(c *call) (reply, error) {
 // backupStatusGet says how the instances and custom volumes are backed up: GET /1.0/backup-status.
 func (s *Server) backupStatusGet(c *call, view *raftstore.View, scope projectScope) (reply, error) {
 	volumes := view.Owner(scope.name, state.ProjectFeatureVolumes)
-	subjects := collect.Filter(backups.Subjects(view.View), func(p state.SnapshotParent) bool {
+	subjects := collect.Filter(backups.Subjects(view.View), func(p state.Subject) bool {
 		isListed := scope.all || p.Instance != nil && p.Project == scope.name || p.Volume != nil && p.Project == volumes
 		return isListed && c.caller.mayUse(p.Project) == nil
 	})

@@ -80,7 +80,7 @@ func TestOpenAPIValidationRejectsAWrongSchema(t *testing.T) {
 		t.Fatal(err)
 	}
 	route := openapi.Route{Method: "GET", Path: "/1.0/projects/{name}"}
-	w := newBed(t).do(request{method: "GET", path: "/1.0/projects/default"})
+	w := newFixture(t).do(request{method: "GET", path: "/1.0/projects/default"})
 	for name, c := range map[string]struct{ old, new, want string }{
 		"wrong type":          {"schemas/Project'", "schemas/Cluster'", `Error at "/metadata`},
 		"undeclared property": {"schemas/Project'", "schemas/ProjectPut'", "is unsupported"},
@@ -96,9 +96,9 @@ func TestOpenAPIValidationRejectsAWrongSchema(t *testing.T) {
 	}
 }
 
-// The test bed validates the response.
+// The test fixture validates the response.
 func TestOpenAPIDescribesTheStateOfAnInstance(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, http.StatusCreated)
 	b.instance("c1", true)
 	if now := get[api.InstanceState](b, "/1.0/instances/c1/state"); now.StatusCode != api.Running {
@@ -124,7 +124,7 @@ var publicRouter = sync.OnceValue(func() *mux.Router {
 })
 
 // validated fails the test for every recorded response of a public route that does not match docs/reference/openapi.yaml.
-func (b *bed) validated(next http.Handler) http.Handler {
+func (b *fixture) validated(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		next.ServeHTTP(w, r)
 		var match mux.RouteMatch
@@ -143,7 +143,7 @@ func (b *bed) validated(next http.Handler) http.Handler {
 }
 
 // hasStubPeer reports whether a forwarded request may be answered by a stub instead of a Server.
-func (b *bed) hasStubPeer() bool {
+func (b *fixture) hasStubPeer() bool {
 	b.peersMu.Lock()
 	defer b.peersMu.Unlock()
 	for _, peer := range b.peers {

@@ -21,7 +21,7 @@ import (
 )
 
 // run starts an operation that ends when its channel is closed.
-func (b *bed) run(mayCancel bool) (*operations.Op, chan struct{}) {
+func (b *fixture) run(mayCancel bool) (*operations.Op, chan struct{}) {
 	b.t.Helper()
 	goOn := make(chan struct{})
 	op, err := b.server.cfg.Operations.Run("Waiting", nil, mayCancel, func(ctx context.Context, _ *operations.Op) error {
@@ -276,7 +276,7 @@ func TestTargetLetsTheOtherMemberAnswer(t *testing.T) {
 		wantRefusal(t, w, 503, api.Unavailable, "forwarded to the wrong member")
 	})
 	t.Run("without a cluster, none is this server", func(t *testing.T) {
-		alone := newBed(t)
+		alone := newFixture(t)
 		if w := alone.do(request{method: "GET", path: "/1.0?target=none"}); w.Code != 200 {
 			t.Errorf("got %s", w.Body)
 		}
@@ -314,7 +314,7 @@ func TestEventsOfOperations(t *testing.T) {
 }
 
 func TestRestrictedClientFollowsTheOperationsOfItsProjects(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.mustPropose(state.KindProjectCreate, state.ProjectCreate{Project: state.Project{Name: "web", Config: map[string]string{"features.images": "true"}}})
 	web, other := b.trustClient(true, "web"), b.trustClient(true, "default")
 	w := b.do(request{method: "POST", path: "/1.0/images?project=web", body: tinyImage(t), cert: web})
@@ -403,7 +403,7 @@ func TestOperationListIsLimitedToTheProject(t *testing.T) {
 	b := newCluster(t, "node1", "node2")
 	done := make(chan struct{})
 	defer close(done)
-	for _, member := range []*bed{b, b.secondServer("node2")} {
+	for _, member := range []*fixture{b, b.secondServer("node2")} {
 		for _, project := range []string{"", "web"} {
 			wait := func(context.Context, *operations.Op) error { <-done; return nil }
 			if _, err := member.server.cfg.Operations.RunIn(project, "Waiting", nil, false, wait); err != nil {

@@ -235,7 +235,7 @@ func TestRestrictedClientIsConfinedToItsProjectsOnEveryRoute(t *testing.T) {
 
 // inEachProject makes the projects web, shop and lean. lean has no objects of its own. In the others, and in the
 // default project, it makes a profile, a volume and an image.
-func (b *bed) inEachProject() {
+func (b *fixture) inEachProject() {
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, 201)
 	b.send("POST", "/1.0/projects", `{"name":"web"}`, 201)
 	b.send("POST", "/1.0/projects", `{"name":"shop"}`, 201)
@@ -252,7 +252,7 @@ func (b *bed) inEachProject() {
 }
 
 func TestRestrictedClientChangesWhatIsInItsProjects(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.inEachProject()
 	web := b.trustClient(true, "web", "lean")
 	const volumes = "/1.0/storage-pools/local/volumes"
@@ -311,7 +311,7 @@ func TestRestrictedClientChangesWhatIsInItsProjects(t *testing.T) {
 // A client sees what its project borrows. But it does not see a borrowed network's configuration or leases, nor who
 // uses it in other projects.
 func TestRestrictedClientSeesWhatItsProjectBorrows(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.inEachProject()
 	b.send("PATCH", "/1.0/networks/br0", `{"config":{"user.secret":"x"}}`, 200)
 	b.send("PATCH", "/1.0/profiles/p", `{"devices":{"eth0":{"type":"nic","network":"br0"}}}`, 200)
@@ -338,7 +338,7 @@ func TestRestrictedClientSeesWhatItsProjectBorrows(t *testing.T) {
 // A project that borrows profiles and volumes has no place of its own for them. So what the client adds is in the
 // project that lends them, and only administrators can change it there.
 func TestRestrictedClientAddsToWhatItsProjectBorrows(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.inEachProject()
 	cert := b.trustClient(true, "lean")
 	const volumes = "/1.0/storage-pools/local/volumes"
@@ -357,7 +357,7 @@ func TestRestrictedClientAddsToWhatItsProjectBorrows(t *testing.T) {
 }
 
 func TestRestrictedClientChangesNetworksButNotTheMachine(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.inEachProject()
 	client := b.trustClient(true, "default")
 	const one = "/1.0/networks/br1"

@@ -12,7 +12,7 @@ import (
 
 // A change that a project's rules refuse must not reach the machine, not even for a moment.
 func TestInstanceThatItsProjectRefusesLeavesTheMachineAlone(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, 201)
 	b.send("POST", "/1.0/projects", `{"name":"shop","config":{"limits.disk":"10GiB","limits.memory":"1GiB"}}`, 201)
 	const in = "?project=shop"
@@ -76,7 +76,7 @@ var restrictions = []struct{ key, allows, config, device, text string }{
 
 // Each way by which a tenant could give a container something is refused what the project's restrictions forbid.
 func TestRestrictionsHoldByEveryWay(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	for _, pool := range []string{"local", "gold"} {
 		b.send("POST", "/1.0/storage-pools", `{"name":"`+pool+`","driver":"dir"}`, 201)
 	}
@@ -190,7 +190,7 @@ func TestTenantChoosesTheMemberOnlyIfItsProjectAllowsThat(t *testing.T) {
 }
 
 func TestProfileSaysWhichInstancesHaveIt(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.inEachProject()
 	for name, project := range map[string]string{"a": "default", "b": "lean", "c": "web"} {
 		if op := b.through("POST", "/1.0/instances?project="+project, `{"name":"`+name+`","source":{"type":"none"},"profiles":["p"],`+onLocal+`}`); op.Err != "" {

@@ -37,7 +37,7 @@ func (f *fakeRecovery) Restore(_ context.Context, r io.Reader, name, address str
 }
 
 func TestDatabaseIsShownSavedAndRestored(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	ask := func(method, path, body string, status int, says string) {
 		t.Helper()
 		got := b.do(request{method: method, path: path, body: body})

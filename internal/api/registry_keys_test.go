@@ -10,7 +10,7 @@ import (
 )
 
 func TestRegistryPasswordIsNeverReadBack(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	const path, key = "/1.0/projects/shop", "images.registry.hub.password"
 	stored := func() api.Secret {
 		p, _ := b.store.Local().Project("shop")

@@ -10,7 +10,7 @@ import (
 )
 
 // removed removes a member, as the member and the leader do it together.
-func (b *bed) removed(name string, force bool) {
+func (b *fixture) removed(name string, force bool) {
 	b.t.Helper()
 	id := b.member(name).ID
 	b.mustPropose(state.KindMemberRole, state.MemberRole{Changes: []state.RoleChange{{ID: b.member("node1").ID, Role: state.RoleVoter}}})

@@ -11,7 +11,7 @@ import (
 
 // withPromotion gives a cluster the instance "promoted", which this member has taken over from node2. It returns the ID of the
 // diverged copy.
-func (b *bed) withPromotion() string {
+func (b *fixture) withPromotion() string {
 	b.t.Helper()
 	const id, pool = "id-promoted", "replicated"
 	members := b.store.view().Members()

@@ -29,7 +29,7 @@ func orRoot(custom, root handler) handler {
 
 // hasRootVolume reports whether the root disk of an instance is in a pool, and on the member target unless that is empty.
 func hasRootVolume(view *raftstore.View, i *state.Instance, pool, target string) bool {
-	parent, _ := view.SnapshotParent(i.ID)
+	parent, _ := view.Subject(i.ID)
 	return parent.Pool == pool && (target == "" || target == view.MemberName(i.MemberID))
 }
 

@@ -121,7 +121,7 @@ func TestBodies(t *testing.T) {
 }
 
 func TestNullCountsAsAMissingValue(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.settings.values["core.https_address"] = "10.0.0.1:8443"
 	w := b.do(request{method: "PUT", path: "/1.0/cluster", body: `{"server_name":"node1","enabled":true,"member_config":null}`})
 	if w.Code != http.StatusAccepted {
@@ -160,7 +160,7 @@ func TestServerTellsUntrustedClientsLessThanClients(t *testing.T) {
 }
 
 func TestStandaloneServerIsCalledAsItsHost(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	environment := get[api.Server](b, "/1.0").Environment
 	if environment.ServerName != "host1" || environment.ServerClustered || environment.CertificateFingerprint != b.own.Fingerprint() {
 		t.Errorf("got %+v", environment)
@@ -285,16 +285,16 @@ func TestEveryErrorHasAReason(t *testing.T) {
 }
 
 func BenchmarkGetMembers(b *testing.B) {
-	bed := newCluster(b, "node1", "node2", "node3")
+	fixture := newCluster(b, "node1", "node2", "node3")
 	for b.Loop() {
-		if w := bed.do(request{method: "GET", path: "/1.0/cluster/members?filter=&recursion=1", cert: nil}); w.Code != http.StatusOK {
+		if w := fixture.do(request{method: "GET", path: "/1.0/cluster/members?filter=&recursion=1", cert: nil}); w.Code != http.StatusOK {
 			b.Fatal(w.Body)
 		}
 	}
 }
 
 func TestMemberMovesToAnotherAddress(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.ask("PUT", "/internal/cluster/address", api.ClusterAddressPut{Address: "10.0.0.9", Force: true}, 200)
 	if want := []string{"10.0.0.9 true"}; !slices.Equal(b.daemon.moves, want) {
 		t.Errorf("moved %q, want %q", b.daemon.moves, want)
@@ -303,7 +303,7 @@ func TestMemberMovesToAnotherAddress(t *testing.T) {
 
 // Command lines use this to complete the keys of the configuration.
 func TestKeysOfTheConfigurationAreDescribed(t *testing.T) {
-	w := newBed(t).do(request{method: "GET", path: "/1.0/metadata/configuration"})
+	w := newFixture(t).do(request{method: "GET", path: "/1.0/metadata/configuration"})
 	for _, want := range []string{
 		`"label":"Memory","format":"memory"`, `"choices":["true","false","last-state"]`, `"devices":{"disk":{`, `"nic_bridged":{`,
 		`"label":"Volume size","format":"size"`, `"instance":{`, `{"limits.cpu":{`, `{"user.*":{`, `"server":{`,

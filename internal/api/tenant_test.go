@@ -18,7 +18,7 @@ import (
 
 // neighbours makes the project "theirs" with an instance, an image and an operation that "web" must not learn of. All
 // their names and texts have "secret" in them.
-func (b *bed) neighbours() {
+func (b *fixture) neighbours() {
 	b.t.Helper()
 	b.inEachProject()
 	b.send("POST", "/1.0/projects", `{"name":"theirs"}`, 201)
@@ -44,7 +44,7 @@ func TestTenantLearnsNothingOfOthersByAnyRoute(t *testing.T) {
 			continue // of certificates it sees all names
 		}
 		t.Run(name, func(t *testing.T) {
-			b := newBed(t)
+			b := newFixture(t)
 			b.neighbours()
 			tenant := b.trustClient(true, "web")
 			theirs := slices.DeleteFunc(get[map[string][]api.Operation](b, "/1.0/operations?recursion=1&all-projects=true")["success"], func(op api.Operation) bool { return projectOf(op) != "theirs" })
@@ -72,7 +72,7 @@ func TestTenantLearnsNothingOfOthersByAnyRoute(t *testing.T) {
 
 // An instance can be made of nothing that belongs to another project.
 func TestTenantTakesNothingFromOthers(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.neighbours()
 	tenant := b.trustClient(true, "web")
 	secret := strings.Repeat("5ec", 21) + "1"
@@ -100,7 +100,7 @@ func TestTenantTakesNothingFromOthers(t *testing.T) {
 
 // What a member says about itself when something fails is not for tenants.
 func TestTenantIsNotToldWhereOnTheMachineAnOperationHasFailed(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.neighbours()
 	tenant := b.trustClient(true, "web")
 	about := map[string][]string{"instances": {"/1.0/instances/own?project=web"}}

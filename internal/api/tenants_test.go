@@ -13,8 +13,8 @@ import (
 )
 
 // withTenant returns a server with a bridge, and the instance "web" on it in the restricted project "red".
-func withTenant(t *testing.T) *bed {
-	b := newBed(t)
+func withTenant(t *testing.T) *fixture {
+	b := newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, http.StatusCreated)
 	b.send("POST", "/1.0/networks", `{"name":"br0","type":"bridge","config":{"ipv4.address":"10.77.0.1/24"}}`, http.StatusCreated)
 	b.send("POST", "/1.0/projects", `{"name":"red","config":{"restricted":"true"}}`, http.StatusCreated)

@@ -15,7 +15,7 @@ import (
 // it needs to find in the answers.
 
 // ask sends a request and checks the status of its answer.
-func (b *bed) ask(method, path string, body any, status int) api.Response {
+func (b *fixture) ask(method, path string, body any, status int) api.Response {
 	b.t.Helper()
 	w := b.do(request{method: method, path: path, body: body})
 	if w.Code != status {
@@ -65,7 +65,7 @@ func TestTraceOfTokens(t *testing.T) {
 }
 
 func TestTraceOfEnable(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.settings.values["core.https_address"] = "10.0.0.1:8443"
 	b.ask("GET", "/1.0", nil, 200)
 	etag := b.do(request{method: "GET", path: "/1.0/cluster"}).Header().Get("ETag")
@@ -79,7 +79,7 @@ func TestTraceOfEnable(t *testing.T) {
 
 // The user answers no to the questions about storage and networks.
 func TestTraceOfBootstrapByDialogue(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.ask("GET", "/1.0", nil, 200)
 	b.ask("GET", "/1.0/storage-pools/local", nil, 404)
 	b.ask("GET", "/1.0/networks/incusbr0", nil, 404)
@@ -152,7 +152,7 @@ func TestTraceOfRoleAdd(t *testing.T) {
 func TestTraceOfJoinByDialogue(t *testing.T) {
 	cluster := newCluster(t, "node1")
 	token := tokens.Text(cluster.issue("node2")).String()
-	joiner := newBed(t)
+	joiner := newFixture(t)
 
 	// These requests go to the cluster, first as an untrusted client, then with the server's key.
 	untrusted := request{method: "GET", path: "/", untrusted: true}
@@ -191,7 +191,7 @@ func TestTraceOfJoinByDialogue(t *testing.T) {
 func TestTraceOfJoinByPreseed(t *testing.T) {
 	cluster := newCluster(t, "node1")
 	metadata[[]string](t, cluster.do(request{method: "GET", path: "/", untrusted: true}), 200)
-	joiner := newBed(t)
+	joiner := newFixture(t)
 	op := joiner.put(map[string]any{
 		"server_name": "node2", "enabled": true, "member_config": nil, "cluster_address": "10.0.0.1:8443",
 		"cluster_certificate": string(cluster.pair.CertPEM), "server_address": "10.0.0.2:8443",

@@ -7,7 +7,7 @@ import (
 
 func TestTenantHasNoAccessToTheContentOfOtherProjectsVolumes(t *testing.T) {
 	const volumes = "/1.0/storage-pools/local/volumes/custom"
-	b := newBed(t)
+	b := newFixture(t)
 	b.inEachProject()
 	b.send("POST", volumes, `{"name":"secret"}`, 200)
 	b.send("POST", volumes+"?project=web", `{"name":"mine"}`, 200)

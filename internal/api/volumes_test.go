@@ -13,7 +13,7 @@ const volumesPath = "/1.0/storage-pools/local/volumes"
 
 // withTwoHomes returns a cluster of node1 and node2, which make pools and volumes, with the pool "local" and the
 // project web.
-func withTwoHomes(t *testing.T) *bed {
+func withTwoHomes(t *testing.T) *fixture {
 	b := newCluster(t, "node1", "node2")
 	b.secondServer("node2").server.cfg.Entities.(lazyEntities).start()
 	for _, name := range []string{"node1", "node2"} {

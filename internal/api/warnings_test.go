@@ -12,7 +12,7 @@ import (
 )
 
 // newWarnings returns a cluster with two warnings: "w1" about node2, and "w2" about a network in the project web.
-func newWarnings(t *testing.T) *bed {
+func newWarnings(t *testing.T) *fixture {
 	b := newCluster(t, "node1", "node2")
 	b.mustPropose(state.KindWarningReport, state.WarningReport{Raise: []state.WarningRaise{
 		{UUID: "w1", Problem: state.Problem{Type: state.WarnOffline, Member: b.member("node2").ID, Severity: api.WarningLow, Message: "no answer"}},

@@ -21,9 +21,9 @@ import (
 	"incusd/internal/trust"
 )
 
-// applicantBed is a cluster of one with a token for node2, and a server that wants to join.
-type applicantBed struct {
-	*bed
+// applicantFixture is a cluster of one with a token for node2, and a server that wants to join.
+type applicantFixture struct {
+	*fixture
 	admissions *Admissions
 	network    prober
 	own        *trust.KeyPair
@@ -41,10 +41,10 @@ func (noInventory) JoinEntities(*raftstore.View, string, string) []api.JoinEntit
 	return []api.JoinEntity{}
 }
 
-func newApplicant(t *testing.T) *applicantBed {
+func newApplicant(t *testing.T) *applicantFixture {
 	t.Helper()
-	b := newBed(t)
-	a := &applicantBed{bed: b, network: make(prober), own: b.newPair()}
+	b := newFixture(t)
+	a := &applicantFixture{fixture: b, network: make(prober), own: b.newPair()}
 	a.network["10.1.0.2:8443"] = a.own.Fingerprint()
 	env := envOf(b)
 	env.Log = slog.New(slog.NewTextHandler(&b.logs, &slog.HandlerOptions{Level: slog.LevelDebug}))
@@ -57,21 +57,21 @@ func newApplicant(t *testing.T) *applicantBed {
 	return a
 }
 
-func (a *applicantBed) request() JoinRequest {
+func (a *applicantFixture) request() JoinRequest {
 	return JoinRequest{
 		Token: tokens.Text(a.token).String(), Name: "node2", Address: "10.1.0.2:8443", Certificate: string(a.own.CertPEM),
 		Architecture: "x86_64", CommandVersion: state.CommandVersion, Time: time.Now(),
 	}
 }
 
-func (a *applicantBed) claim(t *testing.T) {
+func (a *applicantFixture) claim(t *testing.T) {
 	t.Helper()
 	if _, err := a.tokens.Claim(t.Context(), tokens.Text(a.token), a.own.Cert, true, nil); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func (a *applicantBed) admitRequest() AdmitRequest {
+func (a *applicantFixture) admitRequest() AdmitRequest {
 	return AdmitRequest{ID: newID(), Name: "node2", Address: "10.1.0.2", Architecture: "x86_64", CommandVersion: state.CommandVersion}
 }
 
@@ -143,20 +143,20 @@ func TestPreflightReportsAllProblemsAtOnce(t *testing.T) {
 func TestPreflightOneProblemAtATime(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
-		change func(*applicantBed, *JoinRequest)
+		change func(*applicantFixture, *JoinRequest)
 		reason api.Reason
 	}{
-		{"reserved name", func(_ *applicantBed, r *JoinRequest) { r.Name = "none" }, api.NameInvalid},
-		{"wildcard address", func(_ *applicantBed, r *JoinRequest) { r.Address = "0.0.0.0:8443" }, api.AddressInvalid},
-		{"link-local address", func(_ *applicantBed, r *JoinRequest) { r.Address = "169.254.169.254:8443" }, api.AddressInvalid},
-		{"mapped link-local address", func(_ *applicantBed, r *JoinRequest) { r.Address = "[::ffff:169.254.169.254]:8443" }, api.AddressInvalid},
-		{"link-local IPv6 address", func(_ *applicantBed, r *JoinRequest) { r.Address = "[fe80::1]:8443" }, api.AddressInvalid},
-		{"multicast address", func(_ *applicantBed, r *JoinRequest) { r.Address = "224.0.0.1:8443" }, api.AddressInvalid},
-		{"nobody answers", func(_ *applicantBed, r *JoinRequest) { r.Address = "10.1.0.9:8443" }, api.AddressUnreach},
-		{"somebody else answers", func(a *applicantBed, _ *JoinRequest) { a.network["10.1.0.2:8443"] = "another" }, api.AddressUnreach},
-		{"clock ahead", func(_ *applicantBed, r *JoinRequest) { r.Time = r.Time.Add(time.Hour) }, api.ClockSkew},
-		{"no certificate", func(_ *applicantBed, r *JoinRequest) { r.Certificate = "" }, api.CertInvalid},
-		{"claimed by another", func(a *applicantBed, _ *JoinRequest) {
+		{"reserved name", func(_ *applicantFixture, r *JoinRequest) { r.Name = "none" }, api.NameInvalid},
+		{"wildcard address", func(_ *applicantFixture, r *JoinRequest) { r.Address = "0.0.0.0:8443" }, api.AddressInvalid},
+		{"link-local address", func(_ *applicantFixture, r *JoinRequest) { r.Address = "169.254.169.254:8443" }, api.AddressInvalid},
+		{"mapped link-local address", func(_ *applicantFixture, r *JoinRequest) { r.Address = "[::ffff:169.254.169.254]:8443" }, api.AddressInvalid},
+		{"link-local IPv6 address", func(_ *applicantFixture, r *JoinRequest) { r.Address = "[fe80::1]:8443" }, api.AddressInvalid},
+		{"multicast address", func(_ *applicantFixture, r *JoinRequest) { r.Address = "224.0.0.1:8443" }, api.AddressInvalid},
+		{"nobody answers", func(_ *applicantFixture, r *JoinRequest) { r.Address = "10.1.0.9:8443" }, api.AddressUnreach},
+		{"somebody else answers", func(a *applicantFixture, _ *JoinRequest) { a.network["10.1.0.2:8443"] = "another" }, api.AddressUnreach},
+		{"clock ahead", func(_ *applicantFixture, r *JoinRequest) { r.Time = r.Time.Add(time.Hour) }, api.ClockSkew},
+		{"no certificate", func(_ *applicantFixture, r *JoinRequest) { r.Certificate = "" }, api.CertInvalid},
+		{"claimed by another", func(a *applicantFixture, _ *JoinRequest) {
 			if _, err := a.tokens.Claim(a.t.Context(), tokens.Text(a.token), a.newPair().Cert, true, nil); err != nil {
 				a.t.Fatal(err)
 			}
@@ -273,14 +273,14 @@ func TestPreflightKnowsItsOwnMembers(t *testing.T) {
 func TestPreflightAdvisesByWhetherTheMemberWithThatKeyAnswers(t *testing.T) {
 	for _, tt := range []struct {
 		name      string
-		given     func(b *bed)
+		given     func(b *fixture)
 		replace   bool
 		newKey    bool
 		says, not string
 	}{
-		{name: "a copy of a member that answers", given: func(b *bed) { b.answer(3) }, newKey: true, says: "a copy of node3", not: "cluster re"},
+		{name: "a copy of a member that answers", given: func(b *fixture) { b.answer(3) }, newKey: true, says: "a copy of node3", not: "cluster re"},
 		{name: "nobody answers", says: "incus cluster replace node3", not: "remove"},
-		{name: "the member that is replaced", given: func(b *bed) {
+		{name: "the member that is replaced", given: func(b *fixture) {
 			b.apply(state.KindMemberLiveness, state.MemberLiveness{Changes: []state.LivenessChange{{ID: "id-3", Offline: true, Since: time.Now()}}})
 		}, replace: true, newKey: true, says: "delete server.crt and server.key", not: "remove"},
 	} {
@@ -290,7 +290,7 @@ func TestPreflightAdvisesByWhetherTheMemberWithThatKeyAnswers(t *testing.T) {
 			a.apply(state.KindMemberAdmit, state.MemberAdmit{ID: "id-3", Fingerprint: pair.Fingerprint(), Name: "node3", Address: "10.1.0.3:8443", CommandVersion: state.CommandVersion})
 			a.apply(state.KindMemberActivate, state.MemberActivate{ID: "id-3"})
 			if tt.given != nil {
-				tt.given(a.bed)
+				tt.given(a.fixture)
 			}
 			req := a.request()
 			if tt.replace {

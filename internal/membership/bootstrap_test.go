@@ -9,7 +9,7 @@ import (
 )
 
 func TestBootstrapRepeatedAfterALostAnswerSucceeds(t *testing.T) {
-	b := newBed(t) // formed as node1
+	b := newFixture(t) // formed as node1
 	const address = "10.1.0.1:8443"
 	pair, err := trust.Generate(trust.Server)
 	if err != nil {

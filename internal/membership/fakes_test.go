@@ -22,9 +22,9 @@ import (
 	"incusd/internal/wait"
 )
 
-// A bed is the tables of one member and a model of Raft, of which that member is the leader. Its members are called
+// A fixture is the tables of one member and a model of Raft, of which that member is the leader. Its members are called
 // node1, node2 and so on; it is node1.
-type bed struct {
+type fixture struct {
 	controller.Store
 	t      *testing.T
 	tables *state.Store
@@ -51,13 +51,13 @@ func envOf(store controller.Store) controller.Env {
 	return controller.Env{Store: store, Now: time.Now, Log: slog.New(slog.DiscardHandler)}
 }
 
-// newBed returns a cluster of one, enabled.
-func newBed(t *testing.T) *bed { return newBedThatKnows(t, state.CommandVersion) }
+// newFixture returns a cluster of one, enabled.
+func newFixture(t *testing.T) *fixture { return newBedThatKnows(t, state.CommandVersion) }
 
 // newBedThatKnows returns a cluster of one whose members know commands up to that version.
-func newBedThatKnows(t *testing.T, version int) *bed {
+func newBedThatKnows(t *testing.T, version int) *fixture {
 	t.Helper()
-	b := &bed{
+	b := &fixture{
 		t: t, tables: state.New(), leader: "id-1", answered: make(chan struct{}, 1),
 		answers: make(map[string]time.Time), lagging: make(map[string]bool), older: make(map[string]bool),
 	}
@@ -76,7 +76,7 @@ func newBedThatKnows(t *testing.T, version int) *bed {
 	return b
 }
 
-func (b *bed) newPair() *trust.KeyPair {
+func (b *fixture) newPair() *trust.KeyPair {
 	pair, err := trust.GenerateAt(time.Now().Add(-time.Hour), trust.Server)
 	if err != nil {
 		b.t.Fatal(err)
@@ -85,7 +85,7 @@ func (b *bed) newPair() *trust.KeyPair {
 }
 
 // apply proposes a command that must succeed.
-func (b *bed) apply(kind string, body any) {
+func (b *fixture) apply(kind string, body any) {
 	b.t.Helper()
 	cmd, err := state.NewCommand(kind, "", time.Now(), nil, body)
 	if err == nil {
@@ -97,7 +97,7 @@ func (b *bed) apply(kind string, body any) {
 }
 
 // joiner issues a token for node<n> and claims it.
-func (b *bed) joiner(n int) *trust.KeyPair {
+func (b *fixture) joiner(n int) *trust.KeyPair {
 	b.t.Helper()
 	token, err := b.tokens.Issue(b.t.Context(), fmt.Sprintf("node%d", n), nil)
 	if err != nil {
@@ -111,7 +111,7 @@ func (b *bed) joiner(n int) *trust.KeyPair {
 }
 
 // admit makes node<n> a joining member, in Raft as a non-voter.
-func (b *bed) admit(n int) {
+func (b *fixture) admit(n int) {
 	b.t.Helper()
 	id := fmt.Sprintf("id-%d", n)
 	b.apply(state.KindMemberAdmit, state.MemberAdmit{
@@ -122,7 +122,7 @@ func (b *bed) admit(n int) {
 }
 
 // join makes node<n> a full member that answers.
-func (b *bed) join(n int) {
+func (b *fixture) join(n int) {
 	b.t.Helper()
 	b.admit(n)
 	b.answer(n)
@@ -130,7 +130,7 @@ func (b *bed) join(n int) {
 }
 
 // member returns node<n>.
-func (b *bed) member(n int) *state.Member {
+func (b *fixture) member(n int) *state.Member {
 	m, ok := b.tables.View().Member(fmt.Sprintf("id-%d", n))
 	if !ok {
 		b.t.Fatalf("there is no member %d", n)
@@ -139,7 +139,7 @@ func (b *bed) member(n int) *state.Member {
 }
 
 // answer notes that node<n> answered just now.
-func (b *bed) answer(n int) {
+func (b *fixture) answer(n int) {
 	b.mu.Lock()
 	b.answers[fmt.Sprintf("id-%d", n)] = time.Now()
 	b.mu.Unlock()
@@ -150,7 +150,7 @@ func (b *bed) answer(n int) {
 }
 
 // keepAnswering answers for members every 50 ms until the test ends or stop is called.
-func (b *bed) keepAnswering(members ...int) (stop func()) {
+func (b *fixture) keepAnswering(members ...int) (stop func()) {
 	ctx, cancel := context.WithCancel(b.t.Context())
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -166,7 +166,7 @@ func (b *bed) keepAnswering(members ...int) (stop func()) {
 }
 
 // lead runs the leader's loops until stop is called.
-func (b *bed) lead() (stop func()) {
+func (b *fixture) lead() (stop func()) {
 	ctx, cancel := context.WithCancel(b.t.Context())
 	var wg sync.WaitGroup
 	env := envOf(b)
@@ -175,7 +175,7 @@ func (b *bed) lead() (stop func()) {
 	return func() { cancel(); wg.Wait() }
 }
 
-func (b *bed) setServer(id string, voter bool) {
+func (b *fixture) setServer(id string, voter bool) {
 	b.mu.Lock()
 	b.servers = slices.DeleteFunc(slices.Clone(b.servers), func(s state.Server) bool { return s.ID == id })
 	b.servers = append(b.servers, state.Server{ID: id, Voter: voter})
@@ -184,7 +184,7 @@ func (b *bed) setServer(id string, voter bool) {
 	b.tables.SetServers(servers)
 }
 
-func (b *bed) removeServer(id string) {
+func (b *fixture) removeServer(id string) {
 	b.mu.Lock()
 	b.servers = slices.DeleteFunc(slices.Clone(b.servers), func(s state.Server) bool { return s.ID == id })
 	servers := b.servers
@@ -194,7 +194,7 @@ func (b *bed) removeServer(id string) {
 
 // takeSteps returns the changes of Raft's configuration since it was last called, and takeEntries the kinds of the
 // commands.
-func (b *bed) takeSteps() []string {
+func (b *fixture) takeSteps() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	steps := b.steps
@@ -202,7 +202,7 @@ func (b *bed) takeSteps() []string {
 	return steps
 }
 
-func (b *bed) takeEntries() []string {
+func (b *fixture) takeEntries() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	entries := b.entries
@@ -211,12 +211,12 @@ func (b *bed) takeEntries() []string {
 }
 
 // ID implements Store.
-func (b *bed) ID() string { return "id-1" }
+func (b *fixture) ID() string { return "id-1" }
 
-func (b *bed) Departed(context.Context, *state.Member) bool { return true }
+func (b *fixture) Departed(context.Context, *state.Member) bool { return true }
 
 // Probe implements Store. A member answers once the test has noted an answer of it.
-func (b *bed) Probe(_ context.Context, id string) (time.Duration, error) {
+func (b *fixture) Probe(_ context.Context, id string) (time.Duration, error) {
 	if took, ok := b.LastAnswer(id); ok {
 		return took, nil
 	}
@@ -224,19 +224,19 @@ func (b *bed) Probe(_ context.Context, id string) (time.Duration, error) {
 }
 
 // Local implements LeaderStore.
-func (b *bed) Local() *raftstore.View {
+func (b *fixture) Local() *raftstore.View {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return &raftstore.View{View: b.tables.View(), Leader: b.leader}
 }
 
 // Read implements Store.
-func (b *bed) Read(ctx context.Context) (*raftstore.View, error) { return b.Local(), ctx.Err() }
+func (b *fixture) Read(ctx context.Context) (*raftstore.View, error) { return b.Local(), ctx.Err() }
 
-func (b *bed) Basis(ctx context.Context) (*raftstore.View, error) { return b.Read(ctx) }
+func (b *fixture) Basis(ctx context.Context) (*raftstore.View, error) { return b.Read(ctx) }
 
 // Propose implements Store. It stamps the command and applies it at once.
-func (b *bed) Propose(_ context.Context, cmd state.Command) (state.Result, error) {
+func (b *fixture) Propose(_ context.Context, cmd state.Command) (state.Result, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.fail != nil {
@@ -259,14 +259,14 @@ func (b *bed) Propose(_ context.Context, cmd state.Command) (state.Result, error
 	return results[0], nil
 }
 
-func (b *bed) setFailure(err error) {
+func (b *fixture) setFailure(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.fail = err
 }
 
 // Servers implements Raft. So do all methods below.
-func (b *bed) Servers() []state.Server {
+func (b *fixture) Servers() []state.Server {
 	b.mu.Lock()
 	meantime := b.meantime
 	b.meantime = nil
@@ -279,25 +279,25 @@ func (b *bed) Servers() []state.Server {
 	return slices.Clone(b.servers)
 }
 
-func (b *bed) step(what, id string) {
+func (b *fixture) step(what, id string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.steps = append(b.steps, what+" "+id)
 }
 
-func (b *bed) AddNonvoter(_ context.Context, id string) error {
+func (b *fixture) AddNonvoter(_ context.Context, id string) error {
 	b.step("add", id)
 	b.setServer(id, false)
 	return nil
 }
 
-func (b *bed) Promote(_ context.Context, id string) error {
+func (b *fixture) Promote(_ context.Context, id string) error {
 	b.step("promote", id)
 	b.setServer(id, true)
 	return nil
 }
 
-func (b *bed) Demote(_ context.Context, id string) error {
+func (b *fixture) Demote(_ context.Context, id string) error {
 	if id == b.ID() {
 		return errors.New("a leader cannot take its own vote away")
 	}
@@ -306,43 +306,43 @@ func (b *bed) Demote(_ context.Context, id string) error {
 	return nil
 }
 
-func (b *bed) Remove(_ context.Context, id string) error {
+func (b *fixture) Remove(_ context.Context, id string) error {
 	b.step("remove", id)
 	b.removeServer(id)
 	return nil
 }
 
 // TransferLeadership blocks, as Raft's method does, until this member stops leading.
-func (b *bed) TransferLeadership(ctx context.Context, to ...string) (string, error) {
+func (b *fixture) TransferLeadership(ctx context.Context, to ...string) (string, error) {
 	b.step("transfer", to[0])
 	<-ctx.Done()
 	return "", ctx.Err()
 }
 
-func (b *bed) SilentFor(id string) (time.Duration, bool) {
+func (b *fixture) SilentFor(id string) (time.Duration, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	since, ok := b.silent[id]
 	return time.Since(since), ok
 }
 
-func (b *bed) LastAnswer(id string) (time.Duration, bool) {
+func (b *fixture) LastAnswer(id string) (time.Duration, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	at, ok := b.answers[id]
 	return time.Since(at), ok
 }
 
-func (b *bed) Answered() <-chan struct{} { return b.answered }
+func (b *fixture) Answered() <-chan struct{} { return b.answered }
 
-func (b *bed) CaughtUp(id string) bool {
+func (b *fixture) CaughtUp(id string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return !b.lagging[id]
 }
 
 // BuildKnows returns the present version, except for members that run an older build.
-func (b *bed) BuildKnows(id string) int {
+func (b *fixture) BuildKnows(id string) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.older[id] {
@@ -351,13 +351,13 @@ func (b *bed) BuildKnows(id string) int {
 	return state.CommandVersion
 }
 
-func (b *bed) setOlder(n int, older bool) {
+func (b *fixture) setOlder(n int, older bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.older[fmt.Sprintf("id-%d", n)] = older
 }
 
-func (b *bed) setLagging(n int, lagging bool) {
+func (b *fixture) setLagging(n int, lagging bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.lagging[fmt.Sprintf("id-%d", n)] = lagging

@@ -9,17 +9,17 @@ import (
 	"incusd/internal/state"
 )
 
-// fencedBed returns a cluster that was recovered on node1. node2, which was a voter, is shut out.
-func fencedBed(t *testing.T) *bed {
+// fencedFixture returns a cluster that was recovered on node1. node2, which was a voter, is shut out.
+func fencedFixture(t *testing.T) *fixture {
 	t.Helper()
-	b := newBed(t)
+	b := newFixture(t)
 	b.join(2)
 	b.apply(state.KindClusterRecover, state.ClusterRecover{ID: "r1", MemberID: "id-1", Incarnation: 2, Voters: []string{"id-2"}})
 	return b
 }
 
 func TestFencedMemberSaysSo(t *testing.T) {
-	b := fencedBed(t)
+	b := fencedFixture(t)
 	m := Member(b.Local(), b.member(2), time.Now())
 	if m.Status != StatusOffline || m.Message != "Fenced by the recovery on node1: see incus cluster doctor" || len(m.Roles) != 0 || m.Database {
 		t.Errorf("member %+v", m)
@@ -27,7 +27,7 @@ func TestFencedMemberSaysSo(t *testing.T) {
 }
 
 func TestRefusedResetOfTheLastMemberNamesTheCommandThatWorks(t *testing.T) {
-	b := fencedBed(t)
+	b := fencedFixture(t)
 	err := MayReset(b.Local().View, "id-1", false, true, true)
 	requireReason(t, err, api.Conflict)
 	if hint := api.AsError(err).Hint; !strings.Contains(hint, "incus admin cluster disable") {
@@ -36,7 +36,7 @@ func TestRefusedResetOfTheLastMemberNamesTheCommandThatWorks(t *testing.T) {
 }
 
 func TestFencedMemberIsNoCandidateAndNotJudged(t *testing.T) {
-	b := fencedBed(t)
+	b := fencedFixture(t)
 	ready := func(string) bool { return true }
 	servers := []state.Server{{ID: "id-1", Voter: true}}
 	list := candidates(b.tables.View(), servers, "id-1", ready)

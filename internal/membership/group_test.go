@@ -10,7 +10,7 @@ import (
 )
 
 func TestUpdateGroupBeginsAnewWhenTheGroupWasChanged(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.join(2)
 	a := NewAdmissions(envOf(b), b, prober{}, b.tokens, noInventory{}, Settings{})
 	first := b.member(1).Name
@@ -53,7 +53,7 @@ func TestUpdateGroupBeginsAnewWhenTheGroupWasChanged(t *testing.T) {
 }
 
 func TestRenameMember(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.join(2)
 	a := NewAdmissions(envOf(b), b, prober{}, b.tokens, noInventory{}, Settings{})
 	old, fingerprint := b.member(2).Name, b.member(2).Fingerprint

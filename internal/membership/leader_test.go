@@ -28,7 +28,7 @@ func within(t *testing.T, d time.Duration, what string, cond func() bool) {
 	}
 }
 
-func roles(b *bed) map[string]string {
+func roles(b *fixture) map[string]string {
 	out := make(map[string]string)
 	for _, m := range b.tables.View().Members() {
 		out[m.Name] = m.Role
@@ -39,7 +39,7 @@ func roles(b *bed) map[string]string {
 	return out
 }
 
-func requireRoles(t *testing.T, b *bed, want map[string]string) {
+func requireRoles(t *testing.T, b *fixture, want map[string]string) {
 	t.Helper()
 	synctest.Wait()
 	if diff := cmp.Diff(want, roles(b)); diff != "" {
@@ -49,7 +49,7 @@ func requireRoles(t *testing.T, b *bed, want map[string]string) {
 
 func TestThirdMemberMakesThreeVotersAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		defer b.keepAnswering(2, 3)()
 		defer b.lead()()
 		b.join(2)
@@ -64,7 +64,7 @@ func TestThirdMemberMakesThreeVotersAtOnce(t *testing.T) {
 }
 
 // takeStepsIf returns the steps if there are n of them.
-func (b *bed) takeStepsIf(n int) []string {
+func (b *fixture) takeStepsIf(n int) []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if len(b.steps) != n {
@@ -75,7 +75,7 @@ func (b *bed) takeStepsIf(n int) []string {
 
 func TestSlowMemberIsPromotedWhenItHasTheLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		defer b.keepAnswering(2, 3)()
 		defer b.lead()()
 		b.join(2)
@@ -90,7 +90,7 @@ func TestSlowMemberIsPromotedWhenItHasTheLog(t *testing.T) {
 
 func TestOfflineVoterIsReplacedAndReturns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		defer b.lead()()
 		defer b.keepAnswering(3, 4)()
 		stop := b.keepAnswering(2)
@@ -132,7 +132,7 @@ func TestOfflineVoterIsReplacedAndReturns(t *testing.T) {
 // whatever the last leader saw.
 func TestNewLeaderKeepsCountingTheSilenceOfADeadMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		b.join(2)
 		b.join(3)
 		died := time.Now()
@@ -157,7 +157,7 @@ func TestNewLeaderKeepsCountingTheSilenceOfADeadMember(t *testing.T) {
 
 func TestNewLeaderGivesEverybodyAFullThreshold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		b.join(2)
 		b.join(3)
 		<-time.After(time.Hour) // both answered an hour ago, in another term
@@ -186,7 +186,7 @@ func TestNewLeaderGivesEverybodyAFullThreshold(t *testing.T) {
 
 func TestMemberThatBecomesActiveLateGetsAFullThreshold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		defer b.lead()()
 		<-time.After(time.Hour)
 		b.admit(2)
@@ -202,7 +202,7 @@ func TestMemberThatBecomesActiveLateGetsAFullThreshold(t *testing.T) {
 
 func TestLeaderIsOnline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		b.apply(state.KindMemberLiveness, state.MemberLiveness{Changes: []state.LivenessChange{{ID: "id-1", Offline: true, Since: time.Now()}}})
 		defer b.lead()()
 		within(t, 5*time.Millisecond, "the leader is online", func() bool { return !b.member(1).Offline })
@@ -211,7 +211,7 @@ func TestLeaderIsOnline(t *testing.T) {
 
 func TestIdleClusterWritesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		defer b.keepAnswering(2, 3)()
 		b.join(2)
 		b.join(3)
@@ -229,7 +229,7 @@ func TestIdleClusterWritesNothing(t *testing.T) {
 
 func TestServersThatAreNoMembersAreRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		defer b.lead()()
 		b.admit(2)
 		synctest.Wait()
@@ -246,7 +246,7 @@ func TestServersThatAreNoMembersAreRemoved(t *testing.T) {
 
 func TestServerThatIsAddedAtThisMomentStays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		b.meantime = func() { b.admit(2) }
 		defer b.lead()()
 		<-time.After(time.Second)
@@ -259,7 +259,7 @@ func TestServerThatIsAddedAtThisMomentStays(t *testing.T) {
 
 func TestActiveMemberThatRaftDoesNotKnowIsAdded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		b.join(2)
 		b.removeServer("id-2")
 		defer b.lead()()
@@ -269,7 +269,7 @@ func TestActiveMemberThatRaftDoesNotKnowIsAdded(t *testing.T) {
 
 func TestLeaderThatMustNotVoteGivesLeadershipAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		defer b.keepAnswering(2, 3, 4)()
 		for n := 2; n <= 4; n++ {
 			b.join(n)
@@ -289,7 +289,7 @@ func TestLeaderThatMustNotVoteGivesLeadershipAway(t *testing.T) {
 
 func TestLoopsGoOnAfterFailures(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		defer b.keepAnswering(2)()
 		b.join(2)
 		b.setFailure(errors.New("the disk hangs"))
@@ -302,7 +302,7 @@ func TestLoopsGoOnAfterFailures(t *testing.T) {
 
 func TestSweepEndsWhatRanOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		if _, err := b.tokens.Issue(t.Context(), "node7", nil); err != nil {
 			t.Fatal(err)
 		}
@@ -331,7 +331,7 @@ func TestSweepEndsWhatRanOut(t *testing.T) {
 
 func TestSweepRemovesOnlyJoinersThatAreLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		defer b.lead()()
 		stop := b.keepAnswering(2)
 		b.admit(2) // lives, but is slow to become a member
@@ -364,7 +364,7 @@ func TestSweepRemovesOnlyJoinersThatAreLost(t *testing.T) {
 
 func TestRolesAreSettledWhenThePlannerIsDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		defer b.keepAnswering(2, 3)()
 		if !rolesSettled(b.tables.View()) {
 			t.Error("a cluster of one is not settled")
@@ -380,7 +380,7 @@ func TestRolesAreSettledWhenThePlannerIsDone(t *testing.T) {
 	})
 }
 
-func (b *bed) maintain(n int, from, to string) {
+func (b *fixture) maintain(n int, from, to string) {
 	b.t.Helper()
 	b.apply(state.KindMemberMaintenance, state.MemberMaintenance{ID: b.member(n).ID, From: from, To: to})
 }
@@ -391,7 +391,7 @@ func TestMaintenanceThatWasCutOffIsEndedByTheLeader(t *testing.T) {
 		{state.MaintenanceEvacuated, state.MaintenanceRestoring, ""},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBed(t)
+			b := newFixture(t)
 			b.join(2)
 			defer b.keepAnswering(2)()
 			defer b.lead()()
@@ -410,14 +410,14 @@ func TestMaintenanceThatWasCutOffIsEndedByTheLeader(t *testing.T) {
 	}
 }
 
-func (b *bed) set(key, value string) {
+func (b *fixture) set(key, value string) {
 	b.t.Helper()
 	b.apply(state.KindConfigSet, state.ConfigSet{Set: map[string]string{key: value}})
 }
 
 func TestMemberThatStaysOfflineIsHealed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		b.set("cluster.healing_threshold", "60")
 		defer b.keepAnswering(3)()
 		stop := b.keepAnswering(2)
@@ -448,7 +448,7 @@ func TestMemberThatStaysOfflineIsHealed(t *testing.T) {
 
 func TestNobodyIsHealedWithoutAThreshold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		b.join(2)
 		defer b.lead()()
 		<-time.After(2 * time.Hour)
@@ -462,7 +462,7 @@ func TestNobodyIsHealedWithoutAThreshold(t *testing.T) {
 // A leader that hears no member is cut off itself, or was stopped for a while.
 func TestLeaderWithoutContactHealsNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		b.set("cluster.healing_threshold", "60")
 		stop := b.keepAnswering(2, 3)
 		for n := 2; n <= 3; n++ {
@@ -483,7 +483,7 @@ func TestLeaderWithoutContactHealsNobody(t *testing.T) {
 
 // slowRefusal is a Raft whose promotions fail after 350 ms.
 type slowRefusal struct {
-	*bed
+	*fixture
 	attempts chan time.Time
 }
 
@@ -496,7 +496,7 @@ func (r slowRefusal) Promote(ctx context.Context, _ string) error {
 // Raft refuses writes during some steps, so the pause is their only chance.
 func TestFailedStepIsFollowedByTheWholePause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		b.join(2)
 		b.join(3)
 		defer b.keepAnswering(2, 3)()

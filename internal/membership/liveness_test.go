@@ -10,20 +10,20 @@ import (
 	"incusd/internal/state"
 )
 
-// countedBed counts the reads of the state. The liveness loop makes one in each pass.
-type countedBed struct {
-	*bed
+// countedFixture counts the reads of the state. The liveness loop makes one in each pass.
+type countedFixture struct {
+	*fixture
 	reads atomic.Int64
 }
 
-func (b *countedBed) Local() *raftstore.View {
+func (b *countedFixture) Local() *raftstore.View {
 	b.reads.Add(1)
-	return b.bed.Local()
+	return b.fixture.Local()
 }
 
 // trackLivenessOf runs only the liveness loop of a new term, until the test ends.
-func trackLivenessOf(b *bed) *countedBed {
-	counted := &countedBed{bed: b}
+func trackLivenessOf(b *fixture) *countedFixture {
+	counted := &countedFixture{fixture: b}
 	term := &term{Leader: NewLeader(envOf(counted), b, Settings{}), start: time.Now()}
 	go term.trackLiveness(b.t.Context())
 	return counted
@@ -31,7 +31,7 @@ func trackLivenessOf(b *bed) *countedBed {
 
 func TestLivenessIsCheckedOncePerSecondWhileAllMembersAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		b.join(2)
 		defer b.keepAnswering(2)()
 		counted := trackLivenessOf(b)
@@ -45,7 +45,7 @@ func TestLivenessIsCheckedOncePerSecondWhileAllMembersAnswer(t *testing.T) {
 func TestMemberIsOfflineAtTheThresholdWheneverItFallsSilent(t *testing.T) {
 	for phase := time.Duration(0); phase < time.Second; phase += 130 * time.Millisecond {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBed(t)
+			b := newFixture(t)
 			b.set("cluster.offline_threshold", "11")
 			b.join(2)
 			stop := b.keepAnswering(2)
@@ -66,7 +66,7 @@ func TestMemberIsOfflineAtTheThresholdWheneverItFallsSilent(t *testing.T) {
 // Raft reports only the first answer after a silence, and that may precede the term.
 func TestOfflineMemberReturnsWithoutAWakeUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		b.join(2)
 		b.apply(state.KindMemberLiveness, state.MemberLiveness{Changes: []state.LivenessChange{{ID: "id-2", Offline: true}}})
 		<-time.After(10 * time.Millisecond)

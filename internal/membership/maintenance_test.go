@@ -14,13 +14,13 @@ import (
 
 // A stuckStore takes some changes, and then hangs: later ones wait until their caller gives up.
 type stuckStore struct {
-	*bed
+	*fixture
 	takes int
 }
 
 func (s *stuckStore) Propose(ctx context.Context, cmd state.Command) (state.Result, error) {
 	if s.takes--; s.takes >= 0 {
-		return s.bed.Propose(ctx, cmd)
+		return s.fixture.Propose(ctx, cmd)
 	}
 	<-ctx.Done()
 	return state.Result{}, api.Errorf(api.OutcomeUnknown, "Outcome unknown: %v", ctx.Err())
@@ -30,7 +30,7 @@ func TestMaintenanceOnAStoreThatHangsEnds(t *testing.T) {
 	for _, takes := range []int{0, 1} {
 		for _, what := range []string{"evacuate", "restore"} {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBed(t)
+				b := newFixture(t)
 				b.join(2)
 				store := &stuckStore{b, takes}
 				a := NewAdmissions(envOf(store), store, nil, b.tokens, noInventory{}, Settings{})

@@ -46,10 +46,10 @@ func TestVerdictAboutALeavingMember(t *testing.T) {
 }
 
 // three runs f with the leader of a cluster of three voters that answer until stop is called.
-func three(t *testing.T, f func(b *bed, stop func())) {
+func three(t *testing.T, f func(b *fixture, stop func())) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		stop := b.keepAnswering(2, 3)
 		defer b.lead()()
 		b.join(2)
@@ -59,7 +59,7 @@ func three(t *testing.T, f func(b *bed, stop func())) {
 	})
 }
 
-func votersOf(b *bed) (n int) {
+func votersOf(b *fixture) (n int) {
 	for _, s := range b.Servers() {
 		if s.Voter {
 			n++
@@ -69,7 +69,7 @@ func votersOf(b *bed) (n int) {
 }
 
 func TestLeavingMemberGivesItsVoteAwayFirst(t *testing.T) {
-	three(t, func(b *bed, stop func()) {
+	three(t, func(b *fixture, stop func()) {
 		defer stop()
 		b.apply(state.KindMemberRemove, state.MemberRemove{ID: b.member(3).ID})
 		if ReadyToLeave(b.Local().View, b.member(3).ID) {
@@ -85,7 +85,7 @@ func TestLeavingMemberGivesItsVoteAwayFirst(t *testing.T) {
 }
 
 func TestMemberLeavesWhenOthersHaveItsImages(t *testing.T) {
-	three(t, func(b *bed, stop func()) {
+	three(t, func(b *fixture, stop func()) {
 		defer stop()
 		id, image := b.member(3).ID, strings.Repeat("a", 64)
 		b.apply(state.KindImageCreate, state.ImageCreate{Image: state.Image{Project: api.DefaultProject, Fingerprint: image}, MemberID: id})
@@ -107,7 +107,7 @@ func TestMemberLeavesWhenOthersHaveItsImages(t *testing.T) {
 func TestSilentMemberIsDroppedByTheLeader(t *testing.T) {
 	for _, force := range []bool{false, true} {
 		t.Run(fmt.Sprintf("force %v", force), func(t *testing.T) {
-			three(t, func(b *bed, stop func()) {
+			three(t, func(b *fixture, stop func()) {
 				stop()
 				defer b.keepAnswering(2)()
 				id := b.member(3).ID
@@ -124,7 +124,7 @@ func TestSilentMemberIsDroppedByTheLeader(t *testing.T) {
 
 // The quorum survives the loss of either of the two, because both answer; but not the loss of both.
 func TestOneOfTwoSlowVotersIsDroppedByForce(t *testing.T) {
-	three(t, func(b *bed, stop func()) {
+	three(t, func(b *fixture, stop func()) {
 		defer stop()
 		ids := []string{b.member(2).ID, b.member(3).ID}
 		b.setLagging(2, true)
@@ -150,7 +150,7 @@ func TestOneOfTwoSlowVotersIsDroppedByForce(t *testing.T) {
 
 func TestRemovalIsCalledOffWhenNobodyCanTakeOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		stop := b.keepAnswering(2)
 		defer b.lead()()
 		b.join(2)
@@ -183,7 +183,7 @@ func TestMessageSaysWhatARemovalWaitsFor(t *testing.T) {
 
 func TestRequestThatWaitsTooLongSaysThatTheRemovalGoesOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		b.join(2)
 		service := NewAdmissions(envOf(b), b, nil, nil, nil, Settings{})
 		err := service.RemoveMember(t.Context(), "node2", false, false, nil)
@@ -199,7 +199,7 @@ func TestRequestThatWaitsTooLongSaysThatTheRemovalGoesOn(t *testing.T) {
 
 func TestOnlyAMemberOfAClusterThatWorksIsNotReset(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		b.join(2)
 		view, id := b.Local().View, b.member(2).ID
 		for _, tt := range []struct {
@@ -228,7 +228,7 @@ func TestOnlyAMemberOfAClusterThatWorksIsNotReset(t *testing.T) {
 
 // A lostReply is a store whose proposals have an unknown outcome. After the first, its reads fail with readErr.
 type lostReply struct {
-	*bed
+	*fixture
 	readErr     error
 	hasProposed bool
 }
@@ -242,7 +242,7 @@ func (s *lostReply) Read(ctx context.Context) (*raftstore.View, error) {
 	if s.hasProposed && s.readErr != nil {
 		return nil, s.readErr
 	}
-	return s.bed.Read(ctx)
+	return s.fixture.Read(ctx)
 }
 
 func TestRemovalWithALostReplySucceedsOnlyIfItHasRemovedThisMember(t *testing.T) {
@@ -257,9 +257,9 @@ func TestRemovalWithALostReplySucceedsOnlyIfItHasRemovedThisMember(t *testing.T)
 		"the rotation is unconfirmed": {"node1", true, api.MemberRemoved, api.OutcomeUnknown},
 		"the request was for another": {"node2", false, api.MemberRemoved, api.OutcomeUnknown},
 	} {
-		b := newBed(t)
+		b := newFixture(t)
 		b.join(2)
-		service := NewAdmissions(envOf(&lostReply{bed: b, readErr: tt.readErr}), b, nil, nil, nil, Settings{})
+		service := NewAdmissions(envOf(&lostReply{fixture: b, readErr: tt.readErr}), b, nil, nil, nil, Settings{})
 		if err := service.RemoveMember(t.Context(), tt.member, false, tt.rotate, nil); !errors.Is(err, tt.want) {
 			t.Errorf("%s: got %v, want %v", name, err, tt.want)
 		}

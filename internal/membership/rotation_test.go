@@ -42,7 +42,7 @@ func TestRenewalIsDueHalfAYearBeforeTheEndOfAnOwnCertificate(t *testing.T) {
 // The new key is not committed while Raft still has the removed server, which must not get the key.
 func TestKeyIsRotatedWhenTheRemovedServerGetsNothingAnyMore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		b.join(2)
 		b.join(3)
 		for _, id := range []string{"id-1", "id-2", "id-3"} {

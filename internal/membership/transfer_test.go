@@ -31,7 +31,7 @@ func TestSuccessorIsAVoterThatStays(t *testing.T) {
 func TestTransferWaitsForAMemberThatAnswersSoon(t *testing.T) {
 	for _, to := range []string{"id-2", ""} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBed(t)
+			b := newFixture(t)
 			b.join(2)
 			b.setServer("id-2", true)
 			b.apply(state.KindMemberRole, state.MemberRole{Changes: []state.RoleChange{{ID: "id-2", Role: state.RoleVoter}}})

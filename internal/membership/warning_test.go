@@ -16,7 +16,7 @@ import (
 )
 
 // seen returns what is to be warned about at a time, each as "type location severity".
-func (b *bed) seen(at time.Time) []string {
+func (b *fixture) seen(at time.Time) []string {
 	var out []string
 	for _, s := range problemsIn(b.tables.View(), trust.Ends{}, at) {
 		out = append(out, strings.TrimSpace(fmt.Sprintf("%s %s %s", s.Type, s.Member, s.Severity)))
@@ -25,7 +25,7 @@ func (b *bed) seen(at time.Time) []string {
 }
 
 func TestCertificatesAreWorthAWarningTwoMonthsBeforeTheirEnd(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	now := time.Now()
 	pair, err := trust.GenerateAt(now.AddDate(-1, 0, 0), trust.Client)
 	if err != nil {
@@ -58,7 +58,7 @@ func TestCertificatesAreWorthAWarningTwoMonthsBeforeTheirEnd(t *testing.T) {
 }
 
 // warnings returns the replicated warnings, each as "type location status count url".
-func (b *bed) warnings() []string {
+func (b *fixture) warnings() []string {
 	var out []string
 	for _, w := range Warnings(b.Local()) {
 		out = append(out, fmt.Sprintf("%s, %s: %s %d %s", w.Type, w.Location, w.Status, w.Count, w.EntityURL))
@@ -67,7 +67,7 @@ func (b *bed) warnings() []string {
 	return out
 }
 
-func (b *bed) requireWarnings(want ...string) {
+func (b *fixture) requireWarnings(want ...string) {
 	b.t.Helper()
 	if diff := cmp.Diff(want, b.warnings()); diff != "" {
 		b.t.Fatalf("warnings (-want +got):\n%s", diff)
@@ -75,7 +75,7 @@ func (b *bed) requireWarnings(want ...string) {
 }
 
 func TestWarningsFollowWhatIsSeen(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.join(2)
 	now := time.Now()
 	offline := func(is bool) {
@@ -120,7 +120,7 @@ func TestWarningsFollowWhatIsSeen(t *testing.T) {
 }
 
 func TestWarningsBeyondTheLimitAreLeftOut(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	var seen []state.Problem
 	for i := range state.MaxWarnings + 2 {
 		seen = append(seen, state.Problem{Type: state.WarnClientCertificate, Entity: fmt.Sprint("fp", i), Severity: api.WarningHigh})
@@ -140,7 +140,7 @@ func TestWarningsBeyondTheLimitAreLeftOut(t *testing.T) {
 }
 
 func TestPoolsAndNetworksThatFailAreWarnedOf(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	for _, e := range []state.EntityCreate{
 		{ID: "e1", Kind: state.EntityPool, Name: "local", Type: "dir"},
 		{ID: "e2", Kind: state.EntityNetwork, Project: "default", Name: "br0", Type: "bridge"},
@@ -165,7 +165,7 @@ func TestPoolsAndNetworksThatFailAreWarnedOf(t *testing.T) {
 
 func TestTheLeaderRaisesAndResolvesWarnings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		defer b.lead()()
 		b.join(2)
 		within(t, 22*time.Second, "a warning", func() bool { return len(b.warnings()) == 1 })
@@ -178,7 +178,7 @@ func TestTheLeaderRaisesAndResolvesWarnings(t *testing.T) {
 
 func TestAResolvedWarningIsSweptADayLater(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		b.apply(state.KindWarningReport, state.WarningReport{Raise: []state.WarningRaise{{UUID: "w1", Problem: state.Problem{Type: state.WarnOffline, Member: "id-1"}}}})
 		inspect := func() (due bool, next time.Time) {
 			sweep, next := (&term{Leader: NewLeader(envOf(b), b, Settings{})}).inspect(b.Local(), make(firstSeen))
@@ -202,7 +202,7 @@ func TestAResolvedWarningIsSweptADayLater(t *testing.T) {
 }
 
 func TestWarningsAreSetByTheirStatus(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.apply(state.KindWarningReport, state.WarningReport{Raise: []state.WarningRaise{{UUID: "w1", Problem: state.Problem{Type: state.WarnOffline, Member: "id-1"}}}})
 	s := NewAdmissions(envOf(b), b, nil, nil, nil, Settings{})
 	for _, test := range []struct {
@@ -229,7 +229,7 @@ func TestWarningsAreSetByTheirStatus(t *testing.T) {
 }
 
 func TestAcknowledgedWarningIsNewAgainForAnotherCause(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	for _, step := range []struct{ message, status string }{
 		{"is slow: 2.5 s", api.WarningNew}, {"is slow: 3 s", api.WarningAcknowledged}, {"is full", api.WarningNew},
 	} {
@@ -246,7 +246,7 @@ func TestAcknowledgedWarningIsNewAgainForAnotherCause(t *testing.T) {
 }
 
 func TestOpenWarningShowsItsCurrentCause(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	for _, message := range []string{"is slow", "is full"} {
 		seen := []state.Problem{{Type: state.WarnPoolDegraded, Severity: api.WarningModerate, Message: message}}
 		report := compareWarnings(b.tables.View(), seen, time.Now())

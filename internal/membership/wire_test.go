@@ -14,7 +14,7 @@ import (
 )
 
 func TestMemberIsSentAsInIncus(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	got, err := json.Marshal(Members(b.Local(), time.Now()))
 	if err != nil {
 		t.Fatal(err)
@@ -29,7 +29,7 @@ func TestMemberIsSentAsInIncus(t *testing.T) {
 // The state of maintenance is shown in place of Online or Offline: an evacuated member that is offline shows
 // Evacuated.
 func TestMembersShowMaintenance(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.join(2)
 	b.apply(state.KindMemberLiveness, state.MemberLiveness{Changes: []state.LivenessChange{{ID: "id-2", Offline: true, Since: time.Now()}}})
 	for _, step := range []struct{ from, to, status string }{
@@ -50,7 +50,7 @@ func TestMembersShowMaintenance(t *testing.T) {
 }
 
 func TestMembersShowRolesAndLiveness(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	for n := 2; n <= 5; n++ {
 		b.join(n)
 	}
@@ -88,7 +88,7 @@ func TestMembersShowRolesAndLiveness(t *testing.T) {
 
 // Scripts read the status, so it stays until the member counts as offline. The message tells what is known.
 func TestMemberThatDoesNotAnswerSaysSo(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.join(2)
 	now := time.Date(2026, 11, 22, 12, 0, 0, 0, time.UTC)
 	view := b.Local()
@@ -104,7 +104,7 @@ func TestMemberThatDoesNotAnswerSaysSo(t *testing.T) {
 }
 
 func TestStaleMembersSaySo(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	since := time.Date(2026, 11, 22, 12, 0, 0, 0, time.UTC)
 	view := &raftstore.View{View: b.tables.View(), Stale: &raftstore.Stale{Reason: api.NoQuorum, Index: 7, Since: since}}
 	m := Members(view, since)[0]
@@ -126,7 +126,7 @@ func TestStaleMembersSaySo(t *testing.T) {
 }
 
 func TestUpdateMember(t *testing.T) {
-	b := newBed(t)
+	b := newFixture(t)
 	b.join(2)
 	a := NewAdmissions(envOf(b), b, prober{}, b.tokens, noInventory{}, Settings{})
 	update := func(n int, change func(*api.ClusterMemberPut), expect string) error {

@@ -19,16 +19,16 @@ import (
 	"incusd/internal/state"
 )
 
-// A slowBed is a cluster of three voters. Each write to the log of the follower slow takes delay.
-type slowBed struct {
+// A slowFixture is a cluster of three voters. Each write to the log of the follower slow takes delay.
+type slowFixture struct {
 	*cluster
 	slow  *node
 	delay atomic.Int64
 }
 
-func withSlowFollower(t *testing.T, delay time.Duration, test func(t *testing.T, b *slowBed)) {
+func withSlowFollower(t *testing.T, delay time.Duration, test func(t *testing.T, b *slowFixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &slowBed{cluster: newCluster(t, 2)}
+		b := &slowFixture{cluster: newCluster(t, 2)}
 		b.slow = b.addWith(func(n *node) { n.wrap = func(l raft.LogStore) raft.LogStore { return slowLog{l, &b.delay} } })
 		b.get(b.slow, "user.x")
 		b.delay.Store(int64(delay))
@@ -42,12 +42,12 @@ func setX(t *testing.T, value string) state.Command {
 }
 
 // otherFollower returns the follower that is not slow.
-func (b *slowBed) otherFollower(leader *node) *node {
+func (b *slowFixture) otherFollower(leader *node) *node {
 	return b.nodes[slices.IndexFunc(b.nodes, func(n *node) bool { return n != leader && n != b.slow })]
 }
 
 // requireCurrent requires that the slow follower gets a linearizable view to act on, with that value.
-func (b *slowBed) requireCurrent(value string) {
+func (b *slowFixture) requireCurrent(value string) {
 	b.t.Helper()
 	view, err := b.slow.store.ReadOrOffline(b.t.Context())
 	must(b.t, err)
@@ -57,7 +57,7 @@ func (b *slowBed) requireCurrent(value string) {
 }
 
 func TestProposeReturnsWhenTheProposerHasAppliedTheCommand(t *testing.T) {
-	withSlowFollower(t, 3*time.Second, func(t *testing.T, b *slowBed) {
+	withSlowFollower(t, 3*time.Second, func(t *testing.T, b *slowFixture) {
 		must(t, b.set(b.slow, "user.x", "1"))
 		if got := b.slow.store.Local().Config()["user.x"]; got != "1" {
 			t.Errorf("after a success the proposer has %q", got)
@@ -71,7 +71,7 @@ func TestProposeReturnsWhenTheProposerHasAppliedTheCommand(t *testing.T) {
 }
 
 func TestMemberThatStaysBehindSaysSo(t *testing.T) {
-	withSlowFollower(t, 100*time.Second, func(t *testing.T, b *slowBed) {
+	withSlowFollower(t, 100*time.Second, func(t *testing.T, b *slowFixture) {
 		_, err := b.slow.store.Propose(t.Context(), setX(t, "1"))
 		if !errors.Is(err, raftstore.ErrNotApplied) || api.AsError(err).Reason != api.OutcomeUnknown || !strings.Contains(err.Error(), `"m3" is behind`) {
 			t.Errorf("a proposal: %v", err)
@@ -93,7 +93,7 @@ func TestMemberThatStaysBehindSaysSo(t *testing.T) {
 }
 
 func TestReadOnASlowFollowerEndsDuringContinuousWrites(t *testing.T) {
-	withSlowFollower(t, 3*time.Second, func(t *testing.T, b *slowBed) {
+	withSlowFollower(t, 3*time.Second, func(t *testing.T, b *slowFixture) {
 		leader := b.leader()
 		var writer sync.WaitGroup
 		var done atomic.Bool
@@ -114,7 +114,7 @@ func TestReadOnASlowFollowerEndsDuringContinuousWrites(t *testing.T) {
 
 func TestSlowFollowerIsNotOfflineDuringAChangeOfTheLeader(t *testing.T) {
 	t.Run("the leader dies", func(t *testing.T) {
-		withSlowFollower(t, 1200*time.Millisecond, func(t *testing.T, b *slowBed) {
+		withSlowFollower(t, 1200*time.Millisecond, func(t *testing.T, b *slowFixture) {
 			leader := b.leader()
 			must(t, b.set(leader, "user.x", "1"))
 			must(t, b.set(leader, "user.x", "2"))
@@ -124,7 +124,7 @@ func TestSlowFollowerIsNotOfflineDuringAChangeOfTheLeader(t *testing.T) {
 		})
 	})
 	t.Run("the leader hands over", func(t *testing.T) {
-		withSlowFollower(t, 6*time.Second, func(t *testing.T, b *slowBed) {
+		withSlowFollower(t, 6*time.Second, func(t *testing.T, b *slowFixture) {
 			leader := b.leader()
 			next := b.otherFollower(leader)
 			must(t, b.set(leader, "user.x", "1"))
@@ -151,7 +151,7 @@ func TestMemberWorksOfflineOnlyIfNoLeaderIsElectedInTime(t *testing.T) {
 		{"the caller's deadline comes first", 8 * time.Second, 0, 3 * time.Second, true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			withSlowFollower(t, tc.write, func(t *testing.T, b *slowBed) {
+			withSlowFollower(t, tc.write, func(t *testing.T, b *slowFixture) {
 				leader := b.leader()
 				other := b.otherFollower(leader)
 				must(t, b.set(other, "user.x", "1"))
@@ -175,7 +175,7 @@ func TestMemberWorksOfflineOnlyIfNoLeaderIsElectedInTime(t *testing.T) {
 }
 
 func TestWaitForAnElectionIsBoundedWithALongTimeout(t *testing.T) {
-	withSlowFollower(t, 0, func(t *testing.T, b *slowBed) {
+	withSlowFollower(t, 0, func(t *testing.T, b *slowFixture) {
 		leader := b.leader()
 		other := b.otherFollower(leader)
 		other.close()
@@ -215,7 +215,7 @@ func TestMemberWithoutAMajorityDoesNotWaitForAnElection(t *testing.T) {
 }
 
 func TestSlowFollowerThatRestartsWaitsForWhatItHasMissed(t *testing.T) {
-	withSlowFollower(t, 5*time.Second, func(t *testing.T, b *slowBed) {
+	withSlowFollower(t, 5*time.Second, func(t *testing.T, b *slowFixture) {
 		b.slow.kill()
 		must(t, b.set(b.leader(), "user.x", "1"))
 		must(t, b.slow.open(false, false))
@@ -225,7 +225,7 @@ func TestSlowFollowerThatRestartsWaitsForWhatItHasMissed(t *testing.T) {
 
 // The follower is still writing its own change when the other members die. It must not work offline without that change.
 func TestSlowFollowerAppliesItsCommittedChangeWithoutAQuorum(t *testing.T) {
-	withSlowFollower(t, 2*time.Second, func(t *testing.T, b *slowBed) {
+	withSlowFollower(t, 2*time.Second, func(t *testing.T, b *slowFixture) {
 		short, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := b.slow.store.Propose(short, setX(t, "1")); !errors.Is(err, raftstore.ErrNotApplied) {
@@ -242,7 +242,7 @@ func TestSlowFollowerAppliesItsCommittedChangeWithoutAQuorum(t *testing.T) {
 }
 
 func TestOfflineViewThatLacksAnOwnChangeIsMarked(t *testing.T) {
-	withSlowFollower(t, 2*time.Second, func(t *testing.T, b *slowBed) {
+	withSlowFollower(t, 2*time.Second, func(t *testing.T, b *slowFixture) {
 		must(t, b.set(b.leader(), "user.x", "1")) // it occupies the follower's disk, so the next entry is not sent
 		synctest.Wait()
 		short, cancel := context.WithTimeout(t.Context(), time.Second)

@@ -213,7 +213,7 @@ func applyBackupRepositoryDelete(tx *transaction, b *BackupRepositoryRef) (any, 
 	}
 	statuses := tx.view().BackupStatuses()
 	if n := slices.IndexFunc(statuses, func(s *BackupStatus) bool { return s.Repository == r.Name }); n >= 0 {
-		user, _ := snapshotParent(tx.Txn, statuses[n].Subject)
+		user, _ := subjectByID(tx.Txn, statuses[n].Subject)
 		return nil, api.Errorf(api.InUse, "The backup repository %q is used by the %s in project %q", r.Name, user, user.Project).
 			WithHint("unset %s there or in its profile; incus backup status --all-projects lists all users", api.BackupsRepository)
 	}

@@ -118,7 +118,7 @@ func ExcludesBackups(config map[string]string) bool {
 }
 
 // followBackups updates the status of an instance or volume that a command has changed. p is the zero value if it is gone.
-func (tx *transaction) followBackups(id string, p SnapshotParent) {
+func (tx *transaction) followBackups(id string, p Subject) {
 	if !tx.has(FeatureOffsiteBackups) {
 		return
 	}
@@ -151,7 +151,7 @@ func (tx *transaction) storeBackupStatus(s *BackupStatus) {
 
 // setLatestBackup records the latest backup of an existing subject in a repository. It does not affect the subject's schedule.
 func (tx *transaction) setLatestBackup(subject, repository string, latest BackupOutcome) {
-	if _, exists := snapshotParent(tx.Txn, subject); !exists {
+	if _, exists := subjectByID(tx.Txn, subject); !exists {
 		return
 	}
 	status, ok := backupStatusTable.get(tx.Txn, primary, subject)
@@ -231,7 +231,7 @@ func applyBackupRecord(tx *transaction, b *BackupRecord) (any, error) {
 		backupRepositoryTable.put(tx, r)
 		return nil, nil
 	}
-	p, _ := snapshotParent(tx.Txn, b.Subject)
+	p, _ := subjectByID(tx.Txn, b.Subject)
 	if p.MemberID != b.Member {
 		return nil, nil
 	}
@@ -258,7 +258,7 @@ func applyBackupRecord(tx *transaction, b *BackupRecord) (any, error) {
 // auditScheduledBackup replaces the entry of a subject's previous scheduled backup. If every backup kept its entry, a frequent
 // schedule, which a tenant can set too, would evict those of the administrators. An entry outlives its subject, so those of a
 // restricted project count towards the limit of the restricted clients.
-func (tx *transaction) auditScheduledBackup(p SnapshotParent, repository, snapshot string) {
+func (tx *transaction) auditScheduledBackup(p Subject, repository, snapshot string) {
 	member := tx.view().MemberName(p.MemberID)
 	e := api.AuditEntry{
 		ID: "backup-" + p.ID, User: member, Protocol: "cluster", Member: member, Action: "backup", Object: p.AuditObject(),
@@ -272,7 +272,7 @@ func (tx *transaction) auditScheduledBackup(p SnapshotParent, repository, snapsh
 }
 
 // AuditObject returns the name of an instance or custom volume in the audit log.
-func (p SnapshotParent) AuditObject() string {
+func (p Subject) AuditObject() string {
 	if p.Volume != nil {
 		return "storage-pools/" + p.Pool + "/volumes/custom/" + p.Name
 	}

@@ -51,7 +51,7 @@ func TestScheduledBackupsOfATenantEvictNoEntryOfAnAdministrator(t *testing.T) {
 	w := newCluster(t)
 	w.must(KindProjectCreate, ProjectCreate{Project: Project{Name: "red", Config: map[string]string{"restricted": "true", ProjectFeatureProfiles: "true"}}})
 	_, err := w.s.View().simulate(func(tx *transaction) error {
-		for _, p := range []SnapshotParent{{ID: "a", Project: "red"}, {ID: "a", Project: "red"}, {ID: "b", Project: "default"}} {
+		for _, p := range []Subject{{ID: "a", Project: "red"}, {ID: "a", Project: "red"}, {ID: "b", Project: "default"}} {
 			tx.auditScheduledBackup(p, "offsite", "snapshot")
 		}
 		for part, want := range map[*auditPart]string{restrictedAudit: "red", mainAudit: "default"} {

@@ -44,7 +44,7 @@ const MaxBackupMisfits = 256
 type BackupMisfit struct {
 	Snapshot string `json:"snapshot"`
 	Subject  string `json:"subject"`
-	// Size is the SnapshotParent.Size with which the trial has failed. The misfit applies only while the subject is not larger.
+	// Size is the Subject.Size with which the trial has failed. The misfit applies only while the subject is not larger.
 	Size int64 `json:"size"`
 	// Resolved is set once a later backup of the subject has passed a trial.
 	Resolved bool `json:"resolved,omitempty"`
@@ -52,7 +52,7 @@ type BackupMisfit struct {
 
 // Applies reports whether the backup would still not fit.
 func (m BackupMisfit) Applies(v *View) bool {
-	p, exists := v.SnapshotParent(m.Subject)
+	p, exists := v.Subject(m.Subject)
 	return !exists || p.Size == m.Size || p.Size > 0 && p.Size < m.Size
 }
 

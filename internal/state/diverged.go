@@ -270,7 +270,7 @@ func (tx *transaction) recoverSnapshots(d *DivergedCopy) error {
 	next := *d
 	next.Volumes = slices.Clone(d.Volumes)
 	for n, v := range d.Volumes {
-		p, _ := snapshotParent(tx.Txn, cmp.Or(keyIf(n > 0, d.VolumeID(n)), d.ID))
+		p, _ := subjectByID(tx.Txn, cmp.Or(keyIf(n > 0, d.VolumeID(n)), d.ID))
 		next.Volumes[n].Snapshots = nil
 		for _, s := range v.Snapshots {
 			if s.Name == "" {
@@ -289,7 +289,7 @@ func (tx *transaction) recoverSnapshots(d *DivergedCopy) error {
 
 // recoveredSnapshot returns a row for a snapshot of a diverged copy, with the settings of its parent. One that was
 // being created or deleted is to be deleted.
-func recoveredSnapshot(p SnapshotParent, s DivergedSnapshot) Snapshot {
+func recoveredSnapshot(p Subject, s DivergedSnapshot) Snapshot {
 	row := Snapshot{
 		ID: s.ID, Parent: p.ID, Project: p.Project, Pool: p.Pool, Name: s.Name, Phase: SnapshotCreated, CreatedAt: s.CreatedAt,
 		Config: p.Config, Size: p.Size,

@@ -20,7 +20,7 @@ var instanceImageUpdateCommands = []command{
 const (
 	// UpdateBegin records the new root volume as that of a rebuild, which the owner deletes unless UpdateSwitch follows.
 	UpdateBegin = "begin"
-	// UpdateSwitch makes it the root volume, and begins OperationUpdate. The owner must have stopped the container.
+	// UpdateSwitch makes it the root volume, and begins OperationImageUpdate. The owner must have stopped the container.
 	UpdateSwitch = "switch"
 	// UpdateCommit gives up the former root volume.
 	UpdateCommit = "commit"
@@ -68,7 +68,7 @@ func applyInstanceImageUpdate(tx *transaction, b *InstanceImageUpdate) (any, err
 	}
 	i, pending := old.Clone(), old.Operation()
 	prepared := PendingOperation{Kind: OperationRebuild, Volume: b.Root}
-	onTrial := pending.Kind == OperationUpdate && i.Root() == b.Root
+	onTrial := pending.Kind == OperationImageUpdate && i.Root() == b.Root
 	switch {
 	case b.Step == UpdateBegin && pending.Kind != "":
 		return nil, ErrInstanceBusy(pending.Kind)
@@ -82,7 +82,7 @@ func applyInstanceImageUpdate(tx *transaction, b *InstanceImageUpdate) (any, err
 		maps.DeleteFunc(i.Config, func(key, _ string) bool { return strings.HasPrefix(key, "image.") })
 		i.setConfig(b.Config)
 		rollback := &FormerRoot{Image: old.Image, Config: collect.Changes(i.Config, old.Config), Snapshot: b.Snapshot}
-		i.Pending = PendingOperation{Kind: OperationUpdate, Volume: old.Root(), Rollback: rollback}
+		i.Pending = PendingOperation{Kind: OperationImageUpdate, Volume: old.Root(), Rollback: rollback}
 		tx.emitInstance(i, "updated", nil)
 	case b.Step == UpdateCommit && onTrial:
 		delete(i.Config, UpdateFailureKey)
@@ -100,7 +100,7 @@ func applyInstanceImageUpdate(tx *transaction, b *InstanceImageUpdate) (any, err
 // rolledBack returns the instance as it was before an update that is on trial; the instance itself if there is none.
 func (i *Instance) rolledBack(failure string) *Instance {
 	pending := i.Operation()
-	if pending.Kind != OperationUpdate {
+	if pending.Kind != OperationImageUpdate {
 		return i
 	}
 	former := i.Clone()

@@ -12,8 +12,8 @@ const (
 	OperationMove = "move"
 	// OperationPromote creates the volumes from a replica; see Replication.Activating.
 	OperationPromote = "promote"
-	// OperationUpdate has a new root volume on trial, and keeps the former one; see InstanceImageUpdate.
-	OperationUpdate = "update"
+	// OperationImageUpdate has a new root volume on trial, and keeps the former one; see InstanceImageUpdate.
+	OperationImageUpdate = "update"
 )
 
 // A PendingOperation is a multi-step operation on a complete instance. It is recorded before its first step, so that
@@ -24,7 +24,7 @@ type PendingOperation struct {
 	Volume string `json:"volume,omitempty"`
 	// Final says that Volume can no longer become the root volume, so that deleting it is safe.
 	Final bool `json:"final,omitempty"`
-	// Rollback is set for OperationUpdate. Command version 4 introduced it.
+	// Rollback is set for OperationImageUpdate. Command version 4 introduced it.
 	Rollback *FormerRoot `json:"rollback,omitempty"`
 }
 

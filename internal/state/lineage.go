@@ -50,17 +50,17 @@ func (v *View) RestoredAt(subject string) map[string]time.Time {
 
 // FindByOrigin returns the instance or custom volume of a project that has an ID, or else the one that was restored from that ID.
 // It may be incomplete, but is not being deleted.
-func (v *View) FindByOrigin(project, id string) (SnapshotParent, bool) {
+func (v *View) FindByOrigin(project, id string) (Subject, bool) {
 	restored := collect.Map(lineageTable.list(v.txn, "origin", id), func(l *Lineage) string { return l.Subject })
 	for _, candidate := range append([]string{id}, restored...) {
-		if p, ok := v.SnapshotParent(candidate); ok && p.Project == project && !p.isDeleting() {
+		if p, ok := v.Subject(candidate); ok && p.Project == project && !p.isDeleting() {
 			return p, true
 		}
 	}
-	return SnapshotParent{}, false
+	return Subject{}, false
 }
 
-func (p SnapshotParent) isDeleting() bool {
+func (p Subject) isDeleting() bool {
 	return p.Instance != nil && p.Instance.Phase == InstanceDeleting || p.Volume != nil && p.Volume.Deleting
 }
 
@@ -68,7 +68,7 @@ const KindLineageAdd = "lineage.add"
 
 var lineageCommands = []command{
 	declare(KindLineageAdd, FeatureLostData, applyLineageAdd,
-		requireProject(func(tx *readTx, b *LineageAdd) string { return tx.projectOfParent(b.Subject) })),
+		requireProject(func(tx *readTx, b *LineageAdd) string { return tx.projectOfSubject(b.Subject) })),
 }
 
 // LineageAdd is the body of "lineage.add": Subject is restored from a backup of Origin. It is rejected with Conflict if the project
@@ -87,7 +87,7 @@ func applyLineageAdd(tx *transaction, b *LineageAdd) (any, error) {
 		return nil, err
 	}
 	view := tx.view()
-	p, ok := view.SnapshotParent(b.Subject)
+	p, ok := view.Subject(b.Subject)
 	if !ok {
 		return nil, api.Errorf(api.NotFound, "The instance or volume no longer exists")
 	}
@@ -117,7 +117,7 @@ func applyLineageAdd(tx *transaction, b *LineageAdd) (any, error) {
 
 // followLineage updates the rows that depend on an instance or volume that a command has changed. p is the zero value if it is gone.
 // A complete subject ends the loss of its origins, which therefore stay deleted if the subject is deleted later.
-func (tx *transaction) followLineage(id string, p SnapshotParent) {
+func (tx *transaction) followLineage(id string, p Subject) {
 	l, ok := lineageTable.get(tx.Txn, primary, id)
 	switch {
 	case !ok:

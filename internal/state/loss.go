@@ -108,7 +108,7 @@ func (tx *transaction) recordLosses(member, name string) bool {
 		return false
 	}
 	add := func(id string, instance *LostInstance) {
-		p, _ := snapshotParent(tx.Txn, id)
+		p, _ := subjectByID(tx.Txn, id)
 		loss := &Loss{
 			ID: id, Origins: tx.view().Origins(id), Project: p.Project, Pool: p.Pool, Name: p.Name, MemberName: name,
 			Repository: p.Config[api.BackupsRepository], Instance: instance, RestoredAt: tx.view().RestoredAt(id),
@@ -266,7 +266,7 @@ func applyLossDismiss(tx *transaction, b *LossDismiss) (any, error) {
 	if err := checkKey("subject ID", b.ID); err != nil {
 		return nil, err
 	}
-	if p, ok := snapshotParent(tx.Txn, b.ID); ok {
+	if p, ok := subjectByID(tx.Txn, b.ID); ok {
 		return nil, api.Errorf(api.Conflict, "The %s has a record, and cannot be dismissed", p).WithHint("to give it up, delete it")
 	}
 	tx.settleLoss(b.ID)

@@ -20,7 +20,7 @@ import (
 const noDataReason = "its data are missing"
 
 // IsMarked reports whether the member of an instance or a custom volume has not found its data.
-func (p SnapshotParent) IsMarked() bool {
+func (p Subject) IsMarked() bool {
 	return p.Instance != nil && p.Instance.lacksRoot() || p.Volume != nil && p.Volume.isMarked()
 }
 
@@ -31,23 +31,23 @@ func (e *Entity) isMarked() bool { return e.Kind == EntityVolume && e.Members[e.
 // LacksData reports whether an instance or a custom volume is a record without data. For an instance, it considers only the root
 // volume.
 func (v *View) LacksData(id string) bool {
-	p, ok := snapshotParent(v.txn, id)
+	p, ok := subjectByID(v.txn, id)
 	return ok && lacksData(v.txn, p)
 }
 
-func lacksData(txn *memdb.Txn, p SnapshotParent) bool {
+func lacksData(txn *memdb.Txn, p Subject) bool {
 	_, hasMember := memberTable.get(txn, primary, p.MemberID)
 	return p.IsMarked() || p.Ready && !hasMember
 }
 
 // RecordsWithoutData returns the custom volumes that lack data, and then the instances, each by project and name.
-func (v *View) RecordsWithoutData() []SnapshotParent {
-	var all []SnapshotParent
+func (v *View) RecordsWithoutData() []Subject {
+	var all []Subject
 	add := func(id, member string, marked bool) {
 		if _, hasMember := v.Member(member); hasMember && !marked { // the usual case, without expanding an instance
 			return
 		}
-		if p, _ := v.SnapshotParent(id); lacksData(v.txn, p) {
+		if p, _ := v.Subject(id); lacksData(v.txn, p) {
 			all = append(all, p)
 		}
 	}
@@ -61,7 +61,7 @@ func (v *View) RecordsWithoutData() []SnapshotParent {
 }
 
 // DescribeRecord returns a record without data as the API has it.
-func (v *View) DescribeRecord(p SnapshotParent) api.RecordWithoutData {
+func (v *View) DescribeRecord(p Subject) api.RecordWithoutData {
 	r := api.RecordWithoutData{Type: api.InstanceContainer, Project: p.Project, Pool: p.Pool, Name: p.Name, Location: v.MemberName(p.MemberID)}
 	if p.Volume != nil {
 		r.Type = api.VolumeCustom
@@ -77,9 +77,9 @@ func (v *View) MayLackData(member string) bool {
 
 // MarkedParts returns the marked records among an instance and its attached volumes, or the custom volume with that ID if it is
 // marked.
-func (v *View) MarkedParts(id string) []SnapshotParent { return markedParts(v.txn, id) }
+func (v *View) MarkedParts(id string) []Subject { return markedParts(v.txn, id) }
 
-func markedParts(txn *memdb.Txn, id string) (marked []SnapshotParent) {
+func markedParts(txn *memdb.Txn, id string) (marked []Subject) {
 	ids := []string{id}
 	if i, ok := instanceTable.get(txn, primary, id); ok {
 		for _, volume := range attachedVolumes(txn, i, expanded(txn, i).Devices) {
@@ -87,7 +87,7 @@ func markedParts(txn *memdb.Txn, id string) (marked []SnapshotParent) {
 		}
 	}
 	for _, id := range ids {
-		if p, _ := snapshotParent(txn, id); p.IsMarked() {
+		if p, _ := subjectByID(txn, id); p.IsMarked() {
 			marked = append(marked, p)
 		}
 	}
@@ -106,12 +106,12 @@ func checkData(txn *memdb.Txn, id string) error {
 }
 
 // ErrNoData returns the error for the use of a marked record.
-func (p SnapshotParent) ErrNoData() *api.Error {
+func (p Subject) ErrNoData() *api.Error {
 	return api.Errorf(api.NoData, "The %s has no data in storage pool %q", p, p.Pool).WithHint("%s", p.RefillHint())
 }
 
 // RefillHint names the ways to give a record its data, or to give up.
-func (p SnapshotParent) RefillHint() string {
+func (p Subject) RefillHint() string {
 	const format = "restore the data with \"incus backup restore --missing\" or %q, or mount the pool's disk; if the data are lost: %s"
 	project := api.ProjectFlag(p.Project)
 	if p.Instance != nil {
@@ -135,7 +135,7 @@ var missingDataCommands = []command{
 	declare(KindDataReport, FeatureMissingData, applyDataReport, requireAdmin),
 	declare(KindDataClaim, FeatureMissingData, applyDataClaim, authorizeDataClaim),
 	declare(KindDataRefill, FeatureMissingData, applyDataRefill,
-		requireProject(func(tx *readTx, b *DataRefill) string { return tx.projectOfParent(b.ID) })),
+		requireProject(func(tx *readTx, b *DataRefill) string { return tx.projectOfSubject(b.ID) })),
 }
 
 // DataReport is the body of "data.report": a member has compared its rows with its pools. Findings about rows that have changed
@@ -163,7 +163,7 @@ func applyDataReport(tx *transaction, b *DataReport) (any, error) {
 		if isSnapshot {
 			id = s.Parent
 		}
-		p, _ := snapshotParent(tx.Txn, id)
+		p, _ := subjectByID(tx.Txn, id)
 		isComplete := p.Instance != nil && p.Instance.Phase == InstanceCreated || p.Volume != nil && !p.Volume.Deleting && !p.Volume.Filling
 		switch {
 		case !isComplete, p.MemberID != b.MemberID, p.Pool != f.Pool, checkNotMoving(tx.Txn, id) != nil:
@@ -186,7 +186,7 @@ func (tx *readTx) hasCompleteReplica(id string) bool {
 }
 
 // mark sets or ends the mark of a record. It changes p.MemberID's part of a volume.
-func (tx *transaction) mark(p SnapshotParent, missing bool) {
+func (tx *transaction) mark(p Subject, missing bool) {
 	if p.Instance != nil {
 		i := p.Instance.Clone()
 		i.MissingRoot, i.Failure = keyIf(missing, i.Root()), ""
@@ -261,7 +261,7 @@ func (tx *transaction) stopAwaitingHolder(instance string) {
 
 // emptyVolume returns an EntityResult.
 func (tx *transaction) emptyVolume(id string) (any, error) {
-	p, ok := snapshotParent(tx.Txn, id)
+	p, ok := subjectByID(tx.Txn, id)
 	if !ok || p.Volume == nil {
 		return nil, api.Errorf(api.NotFound, "Storage volume not found")
 	}
@@ -314,7 +314,7 @@ func atMostRaisesSize(before, after map[string]string) bool {
 }
 
 // checkRefillable rejects a record that has data, or whose replica the next round would overwrite with the refilled data.
-func (tx *readTx) checkRefillable(p SnapshotParent) error {
+func (tx *readTx) checkRefillable(p Subject) error {
 	switch {
 	case !lacksData(tx.Txn, p):
 		return errHasData(p)
@@ -326,7 +326,7 @@ func (tx *readTx) checkRefillable(p SnapshotParent) error {
 	return cmp.Or(checkNotMoving(tx.Txn, p.ID), tx.view().CheckTakeoverFinal(p.ID))
 }
 
-func errHasData(p SnapshotParent) error {
+func errHasData(p Subject) error {
 	return api.Errorf(api.Conflict, "The %s has data already", p).WithHint("restore or import it under another name")
 }
 

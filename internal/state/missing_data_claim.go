@@ -20,17 +20,17 @@ type DataClaim struct {
 	Root string `json:"root,omitempty"`
 }
 
-// authorizeDataClaim leaves the takeover to administrators: only they can know that the absent server no longer runs the
+// authorizeDataClaim leaves the claim of another member's record to administrators: only they can know that the absent server no longer runs the
 // instances, and it affects other projects.
 func authorizeDataClaim(tx *readTx, p *principal, b *DataClaim) error {
-	if record, ok := snapshotParent(tx.Txn, b.ID); ok && record.MemberID != b.MemberID {
+	if record, ok := subjectByID(tx.Txn, b.ID); ok && record.MemberID != b.MemberID {
 		return requireAdmin(tx, p, b)
 	}
-	return requireProject(func(tx *readTx, b *DataClaim) string { return tx.projectOfParent(b.ID) })(tx, p, b)
+	return requireProject(func(tx *readTx, b *DataClaim) string { return tx.projectOfSubject(b.ID) })(tx, p, b)
 }
 
 func applyDataClaim(tx *transaction, b *DataClaim) (any, error) {
-	p, ok := snapshotParent(tx.Txn, b.ID)
+	p, ok := subjectByID(tx.Txn, b.ID)
 	if !ok {
 		return nil, api.Errorf(api.NotFound, "The instance or volume no longer exists")
 	}
@@ -38,7 +38,7 @@ func applyDataClaim(tx *transaction, b *DataClaim) (any, error) {
 		return nil, err
 	}
 	if p.MemberID != b.MemberID {
-		if err := tx.takeOver(p, b.MemberID); err != nil {
+		if err := tx.claim(p, b.MemberID); err != nil {
 			return nil, err
 		}
 	}
@@ -67,8 +67,8 @@ func (v *View) TryClaim(b DataClaim) (*View, error) {
 	})
 }
 
-// takeOver gives a member a record of a member that has not returned, with the records that are attached to it.
-func (tx *transaction) takeOver(p SnapshotParent, member string) error {
+// claim gives a member a record of a member that has not returned, with the records that are attached to it.
+func (tx *transaction) claim(p Subject, member string) error {
 	if owner, ok := memberTable.get(tx.Txn, primary, p.MemberID); ok {
 		return api.Errorf(api.NotOwner, "The %s belongs to the cluster member %q", p, owner.Name).
 			WithHint("repeat the command with --target %s", owner.Name)
@@ -83,7 +83,7 @@ func (tx *transaction) takeOver(p SnapshotParent, member string) error {
 		tx.renameInDevices(instances, e, name)
 		e = e.Clone()
 		e.Name = name
-		tx.mark(SnapshotParent{Volume: e, MemberID: m.ID}, true)
+		tx.mark(Subject{Volume: e, MemberID: m.ID}, true)
 	}
 	for n, i := range instances {
 		if !slices.Contains(api.RunnableArchitectures(m.Architecture), i.Architecture) {
@@ -96,15 +96,15 @@ func (tx *transaction) takeOver(p SnapshotParent, member string) error {
 		}
 		instances[n] = tx.withOwner(i, m.ID)
 		instances[n].Pending, instances[n].SpareRoot = PendingOperation{}, ""
-		tx.mark(SnapshotParent{Instance: instances[n]}, true)
+		tx.mark(Subject{Instance: instances[n]}, true)
 	}
-	tx.takeOverForwards(p.MemberID, m.ID, instances)
+	tx.claimForwards(p.MemberID, m.ID, instances)
 	return nil
 }
 
 // attachedGroup returns the instances and custom volumes that disk devices connect with a record, directly or through each other.
 // The instances are mutable copies.
-func (tx *readTx) attachedGroup(p SnapshotParent) (instances []*Instance, volumes []*Entity) {
+func (tx *readTx) attachedGroup(p Subject) (instances []*Instance, volumes []*Entity) {
 	rest, inGroup := instanceTable.list(tx.Txn, "member", p.MemberID), map[string]bool{p.ID: true}
 	for before := -1; len(instances) != before; {
 		before = len(instances)
@@ -158,9 +158,9 @@ func (tx *readTx) renameInDevices(instances []*Instance, e *Entity, name string)
 	}
 }
 
-// takeOverForwards gives a member the forwards of an absent one that lead to the instances that it has taken over, and all others
+// claimForwards gives a member the forwards of an absent one that lead to the instances that it has claimed, and all others
 // once the absent member has no instances. A forward stays behind if its listen address has another use on the member.
-func (tx *transaction) takeOverForwards(former, member string, instances []*Instance) {
+func (tx *transaction) claimForwards(former, member string, instances []*Instance) {
 	view := tx.view()
 	for _, f := range forwardTable.related(tx.Txn, toMember, ruleInherit, former) {
 		network, _ := view.Entity(f.NetworkID)

@@ -76,7 +76,7 @@ func TestReportMarksAndUnmarksOnlyCurrentRecords(t *testing.T) {
 	w.requireSnapshots("i1", "")
 }
 
-func TestClaimTakesOverAttachedRecordsAndTheirForwards(t *testing.T) {
+func TestClaimIncludesAttachedRecordsAndTheirForwards(t *testing.T) {
 	w := restoredWithVolumes(t)
 	address := w.endpoint("i2").IPv4
 	w.refused(api.Conflict, KindDataClaim, DataClaim{ID: "i1", MemberID: "idR", Root: "new"})
@@ -110,7 +110,7 @@ func TestAbortedRefillCannotComplete(t *testing.T) {
 	}
 }
 
-func TestOnlyAnAdministratorTakesOverARecord(t *testing.T) {
+func TestOnlyAnAdministratorClaimsARecord(t *testing.T) {
 	w := restoredWithVolumes(t)
 	w.reportData(DataFinding{ID: "v-id1", Missing: true})
 	tenant := &principal{certificate: &Certificate{Restricted: true, Projects: []string{"default"}}}

@@ -264,7 +264,7 @@ func (tx *readTx) volumesOfMove(m *Move, i *Instance) ([]MovedVolume, error) {
 
 // authorizeMoveBegin requires access to the projects that the subject leaves and enters, and to those of its volumes.
 func authorizeMoveBegin(tx *readTx, p *principal, b *MoveBegin) error {
-	projects := []string{tx.projectOfParent(b.Subject)}
+	projects := []string{tx.projectOfSubject(b.Subject)}
 	if b.Volume != nil {
 		projects = append(projects, b.Volume.To.Project)
 	}

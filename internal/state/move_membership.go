@@ -29,7 +29,7 @@ func (tx *transaction) endMovesOf(member string) {
 // isOnTarget reports whether the target still has a volume of a move.
 func (tx *readTx) isOnTarget(m *Move) bool {
 	return slices.ContainsFunc(m.Volumes, func(v MovedVolume) bool {
-		p, ok := snapshotParent(tx.Txn, v.Parent)
+		p, ok := subjectByID(tx.Txn, v.Parent)
 		return ok && p.MemberID == m.Target
 	})
 }

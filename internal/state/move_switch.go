@@ -181,7 +181,7 @@ func (tx *readTx) checkUnshared(m *Move, e *Entity, leavesProject bool) error {
 			continue
 		}
 		user := "an instance of another project"
-		if i.Project == tx.projectOfParent(m.Subject()) {
+		if i.Project == tx.projectOfSubject(m.Subject()) {
 			user = "instance " + i.Name
 		}
 		if m.Change != nil {
@@ -203,7 +203,7 @@ func (tx *readTx) checkUnshared(m *Move, e *Entity, leavesProject bool) error {
 // relocateSnapshots gives the snapshots of a volume the project and pool of their parent. Those that the move drops stay
 // until it is done.
 func (tx *transaction) relocateSnapshots(v MovedVolume) error {
-	p, _ := snapshotParent(tx.Txn, v.Parent)
+	p, _ := subjectByID(tx.Txn, v.Parent)
 	misplaced := slices.DeleteFunc(snapshotsOf(tx.Txn, v.Parent),
 		func(s *Snapshot) bool { return s.Project == p.Project && s.Pool == p.Pool })
 	if v.DropSnapshots || len(misplaced) == 0 {

@@ -229,7 +229,7 @@ func (tx *transaction) followAwaited() {
 			continue
 		}
 		if !namesake.Witness {
-			tx.takeOverForwards(r.ID, namesake.ID, nil)
+			tx.claimForwards(r.ID, namesake.ID, nil)
 		}
 		tx.stopAwaiting(r)
 	}

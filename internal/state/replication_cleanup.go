@@ -90,7 +90,7 @@ func (v *View) DeletableSnapshots(c *ReplicaCleanup) []string {
 		if !ok || s.Pool != c.Pool {
 			return false
 		}
-		p, _ := v.SnapshotParent(s.Parent)
+		p, _ := v.Subject(s.Parent)
 		return held || p.MemberID == c.Member
 	})
 }

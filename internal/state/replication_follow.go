@@ -123,7 +123,7 @@ func (tx *transaction) followVolumes(r *Replication, i *Instance, devices map[st
 	before := r.Volumes
 	r.Volumes = nil
 	for _, id := range parents {
-		p, _ := snapshotParent(tx.Txn, id)
+		p, _ := subjectByID(tx.Txn, id)
 		size := sum{}.plus(p.Size, 1)
 		if p.Size > 0 {
 			size = size.plus(p.Size, snapshotTotalOf(tx.Txn, id).rows)

@@ -291,7 +291,7 @@ func describesHost(key string) bool {
 // restoreSnapshots recreates the rows of the snapshots that only the former owner has. One that the Takeover lacks gets the
 // settings of its parent.
 func (tx *transaction) restoreSnapshots(r *Replication, v DivergedVolume) {
-	p, _ := snapshotParent(tx.Txn, v.Parent)
+	p, _ := subjectByID(tx.Txn, v.Parent)
 	for _, s := range v.Snapshots {
 		row := recoveredSnapshot(p, s)
 		if n := slices.IndexFunc(r.Takeover.Snapshots, func(kept *Snapshot) bool { return kept.ID == s.ID }); n >= 0 {

@@ -20,7 +20,7 @@ type SnapshotPart struct {
 }
 
 // createParts adds the rows for SnapshotCreate.Volumes. Each gets the name of the instance's snapshot s, or a similar one.
-func (tx *transaction) createParts(p SnapshotParent, s *Snapshot, volumes map[string]string) error {
+func (tx *transaction) createParts(p Subject, s *Snapshot, volumes map[string]string) error {
 	for _, id := range slices.Sorted(maps.Keys(volumes)) {
 		if p.Instance == nil {
 			return badRequest("Only the snapshot of an instance can include volumes")
@@ -77,7 +77,7 @@ func (tx *readTx) parentsOfSnapshot(id string) []string {
 // completeParts completes the parts together with s, whose data are written last.
 func (tx *transaction) completeParts(s *Snapshot, by *api.EventRequestor) {
 	for _, row := range partRows(tx.Txn, s) {
-		if p, _ := snapshotParent(tx.Txn, row.Parent); row.Phase == SnapshotCreating {
+		if p, _ := subjectByID(tx.Txn, row.Parent); row.Phase == SnapshotCreating {
 			tx.completeSnapshot(p, row, by)
 		}
 	}
@@ -89,7 +89,7 @@ func (tx *transaction) deleteParts(s *Snapshot) error {
 		if err := checkNotMoving(tx.Txn, row.Parent); err != nil {
 			return err
 		}
-		p, _ := snapshotParent(tx.Txn, row.Parent)
+		p, _ := subjectByID(tx.Txn, row.Parent)
 		tx.beginSnapshotDeletion(p, row)
 	}
 	return nil

@@ -21,7 +21,7 @@ func (v *View) CheckFill(b *EntityCreate) error {
 // replace, or whose data are missing.
 func (e *Entity) CheckFilled() error {
 	if e.isMarked() {
-		return SnapshotParent{Project: e.Project, Pool: e.Pool, Name: e.Name, Volume: e}.ErrNoData()
+		return Subject{Project: e.Project, Pool: e.Pool, Name: e.Name, Volume: e}.ErrNoData()
 	}
 	if e.Replacement.isOpen() {
 		return errVolumeReplacing(e)

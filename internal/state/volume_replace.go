@@ -153,7 +153,7 @@ func (tx *readTx) volumeBeside(i *Instance, id string) (*Entity, error) {
 func requireParents[B any](parents func(tx *readTx, b *B) []string) policy[B] {
 	return func(tx *readTx, p *principal, b *B) error {
 		for _, id := range parents(tx, b) {
-			if err := requireProject(func(tx *readTx, _ *B) string { return tx.projectOfParent(id) })(tx, p, b); err != nil {
+			if err := requireProject(func(tx *readTx, _ *B) string { return tx.projectOfSubject(id) })(tx, p, b); err != nil {
 				return err
 			}
 		}

@@ -224,7 +224,7 @@ func (v *View) ExpiredSnapshots(now time.Time) (expired []*Snapshot) {
 
 // SnapshotURL returns a snapshot's URL in the API. That of a volume's snapshot does not name the member.
 func (v *View) SnapshotURL(s *Snapshot) string {
-	p, _ := v.SnapshotParent(s.Parent)
+	p, _ := v.Subject(s.Parent)
 	return p.SnapshotURL(s.Name)
 }
 
@@ -258,8 +258,8 @@ func nextSnapshotName(txn *memdb.Txn, parent, pattern string) string {
 	return prefix + strconv.FormatUint(next, 10) + suffix
 }
 
-// A SnapshotParent is an instance or a custom volume, as far as its snapshots are concerned.
-type SnapshotParent struct {
+// A Subject is an instance or a custom volume: something that has data, and can be snapshotted, exported or backed up.
+type Subject struct {
 	ID, Project, Pool, Name string
 	// MemberID is the member that has the data.
 	MemberID   string
@@ -275,30 +275,30 @@ type SnapshotParent struct {
 	Ready bool
 }
 
-// SnapshotParent returns the instance or custom volume with that ID, in any phase.
-func (v *View) SnapshotParent(id string) (SnapshotParent, bool) { return snapshotParent(v.txn, id) }
+// Subject returns the instance or custom volume with that ID, in any phase.
+func (v *View) Subject(id string) (Subject, bool) { return subjectByID(v.txn, id) }
 
-func snapshotParent(txn *memdb.Txn, id string) (SnapshotParent, bool) {
+func subjectByID(txn *memdb.Txn, id string) (Subject, bool) {
 	if i, ok := instanceTable.get(txn, primary, id); ok {
 		all := expandForRules(txn, i)
-		return SnapshotParent{
+		return Subject{
 			ID: id, Project: i.Project, Pool: all.pool, Name: i.Name, MemberID: i.MemberID, Generation: i.Generation, Instance: i,
 			Config: all.Config, Size: all.disk, Ready: i.Phase == InstanceCreated && !i.lacksRoot(),
 		}, true
 	}
 	e, ok := entityTable.get(txn, primary, id)
 	if !ok || e.Kind != EntityVolume {
-		return SnapshotParent{}, false
+		return Subject{}, false
 	}
 	size, _ := e.volumeSize()
-	return SnapshotParent{
+	return Subject{
 		ID: id, Project: e.Project, Pool: e.Pool, Name: e.Name, MemberID: e.Home(), Volume: e,
 		Config: e.Config, Size: size, Ready: !e.Deleting && !e.Filling && !e.Members[e.Home()].NotCreated && !e.isMarked(),
 	}, true
 }
 
 // SnapshotURL returns the URL of the parent's snapshot of that name.
-func (p SnapshotParent) SnapshotURL(name string) string {
+func (p Subject) SnapshotURL(name string) string {
 	path := source("/1.0/instances", p.Name)
 	if p.Volume != nil {
 		path = api.StorageVolumeURL(p.Pool, p.Name, "", "")
@@ -307,14 +307,14 @@ func (p SnapshotParent) SnapshotURL(name string) string {
 }
 
 // String names the parent in messages.
-func (p SnapshotParent) String() string {
+func (p Subject) String() string {
 	if p.Volume != nil {
 		return "volume " + strconv.Quote(p.Name)
 	}
 	return "instance " + strconv.Quote(p.Name)
 }
 
-func (tx *transaction) emitSnapshot(p SnapshotParent, s *Snapshot, what string, context map[string]any, by *api.EventRequestor) {
+func (tx *transaction) emitSnapshot(p Subject, s *Snapshot, what string, context map[string]any, by *api.EventRequestor) {
 	e := Event{Action: "instance-snapshot-" + what, Source: p.SnapshotURL(s.Name), Project: p.Project, Context: context, Requestor: by}
 	if p.Volume != nil {
 		e.Action = "storage-volume-snapshot-" + what

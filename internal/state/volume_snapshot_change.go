@@ -154,14 +154,14 @@ func authorizeSnapshotAdd(tx *readTx, p *principal, b *SnapshotAdd) error {
 	}
 	// A client may create a volume, with its snapshots, in a project that it only inherits from.
 	return requireCreate(func(b *SnapshotAdd) (project, feature string) {
-		parent, _ := snapshotParent(tx.Txn, b.Parent)
+		parent, _ := subjectByID(tx.Txn, b.Parent)
 		return parent.Project, keyIf(parent.Volume != nil, ProjectFeatureVolumes)
 	})(tx, p, b)
 }
 
 // insertSnapshot validates and stores a new row. If its time is less than tolerance before that of the newest one, it is
 // moved right behind that, so that snapshots with the same time keep their order.
-func (tx *transaction) insertSnapshot(p SnapshotParent, s Snapshot, tolerance time.Duration) error {
+func (tx *transaction) insertSnapshot(p Subject, s Snapshot, tolerance time.Duration) error {
 	s.Parent = p.ID
 	s.Project = p.Project
 	s.Pool = p.Pool
@@ -191,7 +191,7 @@ func (tx *transaction) insertSnapshot(p SnapshotParent, s Snapshot, tolerance ti
 	return nil
 }
 
-func (tx *readTx) checkSnapshotName(p SnapshotParent, name string) error {
+func (tx *readTx) checkSnapshotName(p Subject, name string) error {
 	if err := api.ValidateSnapshotName(name); err != nil {
 		return err
 	}
@@ -255,7 +255,7 @@ func applySnapshotSettle(tx *transaction, b *SnapshotSettle) (any, error) {
 	return nil, nil
 }
 
-func (tx *transaction) completeSnapshot(p SnapshotParent, s *Snapshot, by *api.EventRequestor) {
+func (tx *transaction) completeSnapshot(p Subject, s *Snapshot, by *api.EventRequestor) {
 	next := *s
 	next.Phase = SnapshotCreated
 	snapshotTable.put(tx, &next)
@@ -291,7 +291,7 @@ func applySnapshotDelete(tx *transaction, b *SnapshotDelete) (any, error) {
 	return nil, tx.deleteParts(s)
 }
 
-func (tx *transaction) beginSnapshotDeletion(p SnapshotParent, s *Snapshot) {
+func (tx *transaction) beginSnapshotDeletion(p Subject, s *Snapshot) {
 	if s.Phase == SnapshotCreated {
 		tx.emitSnapshot(p, s, "deleted", nil, nil)
 	}
@@ -367,12 +367,12 @@ func applySnapshotUpdate(tx *transaction, b *SnapshotUpdate) (any, error) {
 }
 
 // editableSnapshot returns a shallow copy of a complete snapshot of a complete parent.
-func (tx *readTx) editableSnapshot(id string) (SnapshotParent, *Snapshot, error) {
+func (tx *readTx) editableSnapshot(id string) (Subject, *Snapshot, error) {
 	s, ok := snapshotTable.get(tx.Txn, primary, id)
 	if !ok || s.Phase != SnapshotCreated {
-		return SnapshotParent{}, nil, errSnapshotNotFound()
+		return Subject{}, nil, errSnapshotNotFound()
 	}
-	p, _ := snapshotParent(tx.Txn, s.Parent)
+	p, _ := subjectByID(tx.Txn, s.Parent)
 	if !p.Ready {
 		return p, nil, errParentNotReady(p)
 	}
@@ -381,8 +381,8 @@ func (tx *readTx) editableSnapshot(id string) (SnapshotParent, *Snapshot, error)
 }
 
 // ownedParent returns a parent, in any phase, for a command of the member that has its data.
-func (tx *readTx) ownedParent(id string, generation uint64) (SnapshotParent, error) {
-	p, ok := snapshotParent(tx.Txn, id)
+func (tx *readTx) ownedParent(id string, generation uint64) (Subject, error) {
+	p, ok := subjectByID(tx.Txn, id)
 	switch {
 	case !ok:
 		return p, api.Errorf(api.NotFound, "The instance or volume no longer exists")
@@ -396,7 +396,7 @@ func (tx *readTx) ownedParent(id string, generation uint64) (SnapshotParent, err
 
 func errSnapshotNotFound() error { return api.Errorf(api.NotFound, "Snapshot not found") }
 
-func errParentNotReady(p SnapshotParent) error {
+func errParentNotReady(p Subject) error {
 	if p.IsMarked() {
 		return p.ErrNoData()
 	}
@@ -404,8 +404,8 @@ func errParentNotReady(p SnapshotParent) error {
 		WithHint("see incus operation list; try again when that has ended")
 }
 
-// projectOfParent returns the project of an instance or a volume; "" if there is none with that ID.
-func (tx *readTx) projectOfParent(id string) string {
+// projectOfSubject returns the project of an instance or a volume; "" if there is none with that ID.
+func (tx *readTx) projectOfSubject(id string) string {
 	return cmp.Or(tx.projectOfInstance(id), tx.projectOfEntity(id))
 }
 

@@ -51,7 +51,7 @@ func (tx *readTx) permitSnapshots(project, pool string, size int64, n int) error
 }
 
 // adoptedSize returns what a snapshot that was taken elsewhere counts. It may hold more than a parent that has shrunk since.
-func adoptedSize(p SnapshotParent, size int64) int64 {
+func adoptedSize(p Subject, size int64) int64 {
 	if p.Size == 0 {
 		return 0
 	}
@@ -66,7 +66,7 @@ func (u usage) withSnapshots(size int64, n int) usage {
 }
 
 // checkSnapshotBounds rejects additional rows and bytes that exceed the bounds of the table.
-func (tx *readTx) checkSnapshotBounds(p SnapshotParent, rows, bytes int) error {
+func (tx *readTx) checkSnapshotBounds(p Subject, rows, bytes int) error {
 	var err *api.Error
 	switch total := snapshotTotalOf(tx.Txn, p.ID); {
 	case total.rows+rows > MaxSnapshots:

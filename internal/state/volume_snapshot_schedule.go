@@ -43,7 +43,7 @@ func (tx *transaction) followParents() {
 		}
 	}
 	for _, id := range slices.Compact(tx.parents) {
-		p, exists := snapshotParent(tx.Txn, id)
+		p, exists := subjectByID(tx.Txn, id)
 		if !exists {
 			for _, s := range snapshotsOf(tx.Txn, id) {
 				snapshotTable.drop(tx, s)
@@ -61,7 +61,7 @@ func (tx *transaction) followParents() {
 }
 
 // schedule returns the schedule that is in force; "" if none is.
-func (p SnapshotParent) schedule() string {
+func (p Subject) schedule() string {
 	stopped, _ := api.ParseBool(p.Config["snapshots.schedule.stopped"])
 	return keyIf(p.Ready && (p.Instance == nil || p.Instance.Running || stopped), p.Config["snapshots.schedule"])
 }

@@ -356,7 +356,7 @@ func TestWhatIsForTestsIsInNoProgram(t *testing.T) {
 	}
 }
 
-// TestRaftStaysInTheStore: the daemon and the test bed hand a wrapped log through to the
+// TestRaftStaysInTheStore: the daemon and the test fixture hand a wrapped log through to the
 // store, and need its type for that. They use nothing else of Raft.
 func TestRaftStaysInTheStore(t *testing.T) {
 	const lib, name = "github.com/hashicorp/raft", "LogStore"

@@ -126,7 +126,7 @@ func TestRecoverSkipsAnInstanceOfAnotherMember(t *testing.T) {
 	})
 }
 
-func TestRecoverTakesOverARowWithoutAnOwner(t *testing.T) {
+func TestRecoverClaimsARowWithoutAnOwner(t *testing.T) {
 	scenario(t, 2, func(w *world) {
 		n, gone := w.nodes[0], w.nodes[1]
 		c, restoreRoot := w.containerOn(gone), w.saveRoot(gone)

@@ -102,7 +102,7 @@ func (a *attempt) admit(ctx context.Context) error {
 	if err := a.cfg.Records.SetJoin(a.rec); err != nil {
 		return err
 	}
-	if err := a.cfg.Failpoint.At(PointNoted); err != nil {
+	if err := a.cfg.Failpoint.At(PointRecorded); err != nil {
 		return err
 	}
 	var adm *membership.Admission

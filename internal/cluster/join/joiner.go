@@ -43,7 +43,7 @@ const (
 	PointFound     = "join.found"
 	PointPreflight = "join.preflight"
 	PointClaimed   = "join.claimed"
-	PointNoted     = "join.noted"
+	PointRecorded  = "join.noted"
 	PointAdmitted  = "join.admitted"
 	PointOpened    = "join.opened"
 	PointReady     = "join.ready"

@@ -156,7 +156,7 @@ func TestStandaloneServerLeavesNoPartialChange(t *testing.T) {
 }
 
 func TestMemberKilledAtEachStepOfACreationHasNoLeftovers(t *testing.T) {
-	for _, point := range []string{entities.PointMakeNoted, entities.PointMade, entities.PointMakeFinished} {
+	for _, point := range []string{entities.PointCreateRecorded, entities.PointCreated, entities.PointCreateFinished} {
 		t.Run(point, func(t *testing.T) {
 			t.Parallel()
 			fixture.Virtual(t, func(t *testing.T) {
@@ -323,7 +323,7 @@ func TestJoinThatFailsToCreateAnEntityIsRolledBack(t *testing.T) {
 }
 
 func TestJoinerKilledAtEachStepHasWhatTheClusterSays(t *testing.T) {
-	for _, point := range append([]string{entities.PointMakeNoted, entities.PointMade}, fixture.JoinPoints...) {
+	for _, point := range append([]string{entities.PointCreateRecorded, entities.PointCreated}, fixture.JoinPoints...) {
 		t.Run(point, func(t *testing.T) {
 			t.Parallel()
 			fixture.Virtual(t, func(t *testing.T) {

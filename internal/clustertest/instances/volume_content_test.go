@@ -142,7 +142,7 @@ func TestVolumeIsCopiedToAnotherMemberAndRefreshed(t *testing.T) {
 }
 
 func TestVolumeCopyInterruptedByACrashLeavesNothing(t *testing.T) {
-	for _, point := range []string{entities.PointMakeNoted, entities.PointMade} {
+	for _, point := range []string{entities.PointCreateRecorded, entities.PointCreated} {
 		t.Run(point, func(t *testing.T) {
 			fixture.Virtual(t, func(t *testing.T) {
 				trap := disarmed(point)
@@ -163,7 +163,7 @@ func TestVolumeCopyInterruptedByACrashLeavesNothing(t *testing.T) {
 
 func TestRestoredDatabaseLeavesACopyAloneThatItShowsAsIncomplete(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		trap := disarmed(entities.PointMade)
+		trap := disarmed(entities.PointCreated)
 		c, s := withVolume(t, 1, blockAt("m1", trap))
 		trap.Armed.Store(true)
 		copied := make(chan error, 1)
@@ -186,7 +186,7 @@ func TestRestoredDatabaseLeavesACopyAloneThatItShowsAsIncomplete(t *testing.T) {
 
 func TestIncompleteVolumeCanOnlyBeDeleted(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		trap := disarmed(entities.PointMakeNoted)
+		trap := disarmed(entities.PointCreateRecorded)
 		c, m1 := withVolume(t, 2, blockAt("m2", trap))
 		trap.Armed.Store(true)
 		copied, deleted := make(chan error, 1), make(chan error, 1)

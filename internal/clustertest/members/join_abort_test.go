@@ -41,7 +41,7 @@ func at(point string, f func() error) func(*clustertest.Server) {
 }
 
 func TestRevokedTokenEndsTheJoinUnderIt(t *testing.T) {
-	for _, point := range []string{join.PointNoted, join.PointAdmitted, join.PointOpened, join.PointReady, join.PointFilled} {
+	for _, point := range []string{join.PointRecorded, join.PointAdmitted, join.PointOpened, join.PointReady, join.PointFilled} {
 		t.Run(point, func(t *testing.T) {
 			t.Parallel()
 			fixture.Virtual(t, func(t *testing.T) {

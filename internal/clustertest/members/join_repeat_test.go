@@ -27,7 +27,7 @@ func slowly(s *clustertest.Server) {
 // same join. The cluster has a pool and a network, which the server had a moment ago.
 func TestJoinWorksAtOnceTwentyTimes(t *testing.T) {
 	t.Parallel()
-	points := []string{join.PointActivated, join.PointNoted, join.PointBuilt, join.PointFinished, join.PointAdmitted, join.PointActivated}
+	points := []string{join.PointActivated, join.PointRecorded, join.PointBuilt, join.PointFinished, join.PointAdmitted, join.PointActivated}
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 1)
 		first := c.Servers()[0]

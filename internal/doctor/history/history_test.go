@@ -18,8 +18,8 @@ import (
 	"incusd/internal/host/hardware"
 )
 
-// A bed records the subject "c". Its virtual clock starts at midnight.
-type bed struct {
+// A fixture records the subject "c". Its virtual clock starts at midnight.
+type fixture struct {
 	*Recorder
 	t                 *testing.T
 	counters          hardware.Counters
@@ -27,9 +27,9 @@ type bed struct {
 	clockOffset       time.Duration
 }
 
-func withBed(t *testing.T, test func(b *bed)) {
+func withFixture(t *testing.T, test func(b *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &bed{t: t, counters: hardware.Counters{Memory: 7}}
+		b := &fixture{t: t, counters: hardware.Counters{Memory: 7}}
 		b.Recorder = New(Config{
 			Dir: filepath.Join(t.TempDir(), "history"), Log: slog.New(slog.DiscardHandler),
 			Now:    func() time.Time { return time.Now().Add(b.clockOffset) },
@@ -45,7 +45,7 @@ func withBed(t *testing.T, test func(b *bed)) {
 	})
 }
 
-func (b *bed) must(err error) {
+func (b *fixture) must(err error) {
 	b.t.Helper()
 	if err != nil {
 		b.t.Fatal(err)
@@ -53,7 +53,7 @@ func (b *bed) must(err error) {
 }
 
 // work keeps a number of CPUs busy.
-func (b *bed) work(minutes int, cpus float64) {
+func (b *fixture) work(minutes int, cpus float64) {
 	for range minutes {
 		time.Sleep(Interval)
 		b.counters.CPUSeconds += 60 * cpus
@@ -62,7 +62,7 @@ func (b *bed) work(minutes int, cpus float64) {
 	}
 }
 
-func (b *bed) history(period string) api.UsageHistory {
+func (b *fixture) history(period string) api.UsageHistory {
 	q := Query{Subject: "c", Period: period, End: b.cfg.Now()}
 	part, err := b.Read(b.t.Context(), q)
 	b.must(err)
@@ -70,7 +70,7 @@ func (b *bed) history(period string) api.UsageHistory {
 }
 
 // want compares a series, from its first value on.
-func (b *bed) want(series []*float32, want string) {
+func (b *fixture) want(series []*float32, want string) {
 	b.t.Helper()
 	for len(series) > 0 && series[0] == nil {
 		series = series[1:]
@@ -81,7 +81,7 @@ func (b *bed) want(series []*float32, want string) {
 }
 
 func TestResetsAndStopsAreGaps(t *testing.T) {
-	withBed(t, func(b *bed) {
+	withFixture(t, func(b *fixture) {
 		b.work(2, 1)
 		b.counters.Run++
 		b.work(2, 2)
@@ -103,7 +103,7 @@ func TestResetsAndStopsAreGaps(t *testing.T) {
 }
 
 func TestFileStaysBoundedAndOldStepsExpire(t *testing.T) {
-	withBed(t, func(b *bed) {
+	withFixture(t, func(b *fixture) {
 		b.work(600, 9)
 		b.work(7*24*60, 1)
 		for period := range rings {
@@ -122,7 +122,7 @@ func TestFileStaysBoundedAndOldStepsExpire(t *testing.T) {
 }
 
 func TestCrashLosesOnlyPendingSamplesAndStopLosesNone(t *testing.T) {
-	withBed(t, func(b *bed) {
+	withFixture(t, func(b *fixture) {
 		b.work(7, 1)
 		b.Recorder = New(b.cfg)
 		b.want(b.history(api.HistoryHour).Memory, "[7,7,7,7,7,null,null]")
@@ -135,7 +135,7 @@ func TestCrashLosesOnlyPendingSamplesAndStopLosesNone(t *testing.T) {
 }
 
 func TestClockJumpsNeitherDistortRatesNorEraseThePast(t *testing.T) {
-	withBed(t, func(b *bed) {
+	withFixture(t, func(b *fixture) {
 		b.work(3, 1)
 		b.clockOffset = 365 * 24 * time.Hour
 		b.work(2, 2)
@@ -150,7 +150,7 @@ func TestClockJumpsNeitherDistortRatesNorEraseThePast(t *testing.T) {
 }
 
 func TestDamageCostsOnlyItsSlots(t *testing.T) {
-	withBed(t, func(b *bed) {
+	withFixture(t, func(b *fixture) {
 		b.work(5, 1)
 		data, err := os.ReadFile(b.path("c"))
 		b.must(err)
@@ -162,7 +162,7 @@ func TestDamageCostsOnlyItsSlots(t *testing.T) {
 }
 
 func TestNearlyFullDiskIsLeftAloneAndTheLastHourIsKept(t *testing.T) {
-	withBed(t, func(b *bed) {
+	withFixture(t, func(b *fixture) {
 		disk := filepath.Dir(b.cfg.Dir)
 		if err := unix.Mount("tmpfs", disk, "tmpfs", 0, "size=1m"); err != nil {
 			b.t.Skipf("cannot mount a small disk: %v", err)
@@ -182,7 +182,7 @@ func TestNearlyFullDiskIsLeftAloneAndTheLastHourIsKept(t *testing.T) {
 }
 
 func TestFileIsDeletedOnlyIfItsSubjectStaysGone(t *testing.T) {
-	withBed(t, func(b *bed) {
+	withFixture(t, func(b *fixture) {
 		for hour, isGone := range []bool{false, true, false, true, true} {
 			b.isGone, b.isStopped = isGone, hour > 0
 			b.work(60, 1)

@@ -12,7 +12,7 @@ import (
 // so they outlive a failed owner.
 func (s *samples) addBackups(view *state.View, shows func(project string) bool, now time.Time) {
 	for _, status := range view.BackupStatuses() {
-		p, ok := view.SnapshotParent(status.Subject)
+		p, ok := view.Subject(status.Subject)
 		if !ok || !shows(p.Project) {
 			continue
 		}

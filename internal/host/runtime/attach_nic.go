@@ -13,7 +13,7 @@ import (
 
 // Plugs creates the interfaces that are hot-plugged into running containers.
 type Plugs interface {
-	// Plug returns the host name of a new interface. description is the NIC's field Made.
+	// Plug returns the host name of a new interface. description is the NIC's field Description.
 	Plug(ctx context.Context, description string) (link string, err error)
 	// Unplug removes what Plug has created, after the container has released the interface. It is idempotent.
 	Unplug(ctx context.Context, description string) error
@@ -38,7 +38,7 @@ func (n NIC) addTo(s *Spec) { s.NICs = append(s.NICs, n) }
 
 // attach creates an interface and moves it into a running container.
 func (n NIC) attach(ctx context.Context, c *live) error {
-	name, err := c.plugs.Plug(ctx, n.Made)
+	name, err := c.plugs.Plug(ctx, n.Description)
 	if err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func (n NIC) detach(ctx context.Context, c *live) error {
 			return err
 		}
 	}
-	if err := c.plugs.Unplug(ctx, n.Made); err != nil {
+	if err := c.plugs.Unplug(ctx, n.Description); err != nil {
 		return err
 	}
 	delete(c.Links, n.Device)
@@ -124,7 +124,7 @@ func (c *live) adjustments(current, desired []part) []step {
 		old, isNIC := current[i].(NIC)
 		for _, p := range desired {
 			next, ok := p.(NIC)
-			if isNIC && ok && old.Device == next.Device && old.Name == next.Name && old.Made != next.Made && c.plugs.Keeps(old.Made, next.Made) {
+			if isNIC && ok && old.Device == next.Device && old.Name == next.Name && old.Description != next.Description && c.plugs.Keeps(old.Description, next.Description) {
 				all = append(all, step{part: next, instead: old})
 				current[i] = next
 			}
@@ -136,9 +136,9 @@ func (c *live) adjustments(current, desired []part) []step {
 // adjust performs such a step. It is idempotent, so Doubt is not set meanwhile.
 func (c *live) adjust(ctx context.Context, s step) error {
 	next, old := s.part.(NIC), s.instead.(NIC)
-	if err := c.plugs.Adjust(ctx, next.Made); err != nil {
+	if err := c.plugs.Adjust(ctx, next.Description); err != nil {
 		return errors.Join(fmt.Errorf("Failed to update device %q: %w", next.Device, err),
-			c.plugs.Adjust(ctx, old.Made)) //nolint // text of the protocol
+			c.plugs.Adjust(ctx, old.Description)) //nolint // text of the protocol
 	}
 	n := slices.Index(c.Spec.NICs, old)
 	c.Spec.NICs = slices.Clone(c.Spec.NICs)

@@ -112,7 +112,7 @@ func TestNetworkInterfacesComeAndGoWhileTheContainerRuns(t *testing.T) {
 	plugs := pairs{refused: "c"}
 	_, err := plugs.Plug(t.Context(), "a")
 	must(t, err)
-	s.NICs = []NIC{{Device: "a", Name: "eth0", Link: "p-a", Made: "a"}}
+	s.NICs = []NIC{{Device: "a", Name: "eth0", Link: "p-a", Description: "a"}}
 	start(t, r, s)
 	change := func(want string, nics ...NIC) error {
 		t.Helper()
@@ -131,22 +131,22 @@ func TestNetworkInterfacesComeAndGoWhileTheContainerRuns(t *testing.T) {
 		}
 		return err
 	}
-	a, b := NIC{Device: "a", Name: "eth0", Made: "a"}, NIC{Device: "b", Name: "eth1", Made: "b"}
+	a, b := NIC{Device: "a", Name: "eth0", Description: "a"}, NIC{Device: "b", Name: "eth1", Description: "b"}
 	must(t, change("eth0=veth-a up, eth1=veth-b up", a, b))
-	if err := change("eth0=veth-a up, eth1=veth-b up", NIC{Device: "a", Name: "eth0", Made: "c"}); err == nil || !strings.Contains(err.Error(), "no such network") {
+	if err := change("eth0=veth-a up, eth1=veth-b up", NIC{Device: "a", Name: "eth0", Description: "c"}); err == nil || !strings.Contains(err.Error(), "no such network") {
 		t.Errorf("an interface that cannot be made: %v", err)
 	}
-	if err := change("eth0=veth-a up, eth1=veth-b up", a, b, NIC{Device: "d", Name: "lo", Made: "d"}); err == nil || !strings.Contains(err.Error(), "already") {
+	if err := change("eth0=veth-a up, eth1=veth-b up", a, b, NIC{Device: "d", Name: "lo", Description: "d"}); err == nil || !strings.Contains(err.Error(), "already") {
 		t.Errorf("a name that is taken: %v", err)
 	}
 	// What only the host does for an interface changes while the container keeps it.
 	run(t, r, s, shell("ip address add 10.1.2.3/24 dev eth1"))
-	must(t, change("eth0=veth-a up, eth1=veth-b up", a, NIC{Device: "b", Name: "eth1", Made: "b+more"}))
-	if err := change("eth0=veth-a up, eth1=veth-b up", a, NIC{Device: "b", Name: "eth1", Made: "b+more+no"}); err == nil || !strings.Contains(err.Error(), "no such address") {
+	must(t, change("eth0=veth-a up, eth1=veth-b up", a, NIC{Device: "b", Name: "eth1", Description: "b+more"}))
+	if err := change("eth0=veth-a up, eth1=veth-b up", a, NIC{Device: "b", Name: "eth1", Description: "b+more+no"}); err == nil || !strings.Contains(err.Error(), "no such address") {
 		t.Errorf("an address that cannot be had: %v", err)
 	}
 	expect(t, r, s, map[string]string{"ip address show dev eth1 | grep -c 10.1.2.3": "1\n"})
-	b.Made = "b+more"
+	b.Description = "b+more"
 	run(t, r, s, shell("ip link set eth0 down && ip link set eth0 name other")) // it is taken away all the same
 	must(t, change("eth1=veth-b up", b))
 	must(t, change(""))

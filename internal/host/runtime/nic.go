@@ -10,8 +10,8 @@ type NIC struct {
 	// Link is the host interface that is moved into the container, and returns when the container exits. It is empty
 	// for a hot-plugged NIC, which Plugs creates.
 	Link string
-	// Made describes the interface for Plugs. A different value means a different interface.
-	Made string
+	// Description identifies the interface to Plugs: a different value means a different interface. Its stored name is fixed.
+	Description string `json:"Made"`
 }
 
 func (c *config) nic(prefix string, n NIC) error {

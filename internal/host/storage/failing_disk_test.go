@@ -47,8 +47,8 @@ func fillPayload(ctx context.Context, dir string) error {
 	return err
 }
 
-// A diskBed has a pool on a disk that the test controls, and a healthy second host with the payload.
-type diskBed struct {
+// A diskFixture has a pool on a disk that the test controls, and a healthy second host with the payload.
+type diskFixture struct {
 	*testing.T
 	m    *Manager
 	pool Pool
@@ -65,7 +65,7 @@ type diskBed struct {
 	mayAbortJournal bool
 }
 
-func withDiskBeds(t *testing.T, size uint64, test func(b *diskBed)) {
+func withDiskBeds(t *testing.T, size uint64, test func(b *diskFixture)) {
 	if os.Geteuid() != 0 {
 		t.Skip("changing the owners of files needs root")
 	}
@@ -74,12 +74,12 @@ func withDiskBeds(t *testing.T, size uint64, test func(b *diskBed)) {
 		all = variants()
 	}
 	for _, variant := range all {
-		t.Run(variant, func(t *testing.T) { test(newDiskBed(t, variant, size)) })
+		t.Run(variant, func(t *testing.T) { test(newDiskFixture(t, variant, size)) })
 	}
 }
 
-func newDiskBed(t *testing.T, variant string, size uint64) *diskBed {
-	b := &diskBed{T: t, pool: smallPool(variant), meddle: func() {}}
+func newDiskFixture(t *testing.T, variant string, size uint64) *diskFixture {
+	b := &diskFixture{T: t, pool: smallPool(variant), meddle: func() {}}
 	b.m, _ = newTestManager(t)
 	b.source, _ = newTestManager(t)
 	requireDriver(t, b.m, b.pool.Driver)
@@ -127,12 +127,12 @@ func mountExt4(t *testing.T, file string, size uint64) string {
 	return filepath.Join(at, "pool")
 }
 
-func (b *diskBed) describe(m *Manager, p Pool) string {
+func (b *diskFixture) describe(m *Manager, p Pool) string {
 	return describeDir(b.T, filepath.Join(mountPath(b.T, m, p, ContainerVolume("1")), "rootfs"))
 }
 
 // leaveFree resizes the disk so that it has a number of free bytes.
-func (b *diskBed) leaveFree(free int64) error {
+func (b *diskFixture) leaveFree(free int64) error {
 	space, err := durable.SpaceOf(b.disk)
 	if err != nil {
 		return err
@@ -142,7 +142,7 @@ func (b *diskBed) leaveFree(free int64) error {
 
 // allocateMetadata allocates the parts of the loop file that have the pool's metadata, as a pool that has been in use has.
 // Only writes of data fail then, which is the failure that no later commit reveals.
-func (b *diskBed) allocateMetadata() {
+func (b *diskFixture) allocateMetadata() {
 	file, err := os.OpenFile(b.loopFile, os.O_WRONLY, 0)
 	must(b.T, err)
 	defer file.Close()
@@ -162,7 +162,7 @@ type ingestion struct {
 }
 
 // ingestions returns every way. The first creates the container volume 1.
-func (b *diskBed) ingestions() (all []ingestion) {
+func (b *diskFixture) ingestions() (all []ingestion) {
 	v := ContainerVolume("1")
 	for _, from := range slices.Backward(b.sourcePools) {
 		all = append(all, ingestion{"transfer from " + from.Driver, func(ctx context.Context) error { return b.transfer(ctx, from, false) }})
@@ -201,7 +201,7 @@ func (c meddlingConn) Write(p []byte) (int, error) {
 }
 
 // transfer returns the receiver's error, and requires that the sender has failed with it.
-func (b *diskBed) transfer(ctx context.Context, from Pool, checkpoint bool) error {
+func (b *diskFixture) transfer(ctx context.Context, from Pool, checkpoint bool) error {
 	v, chain := ContainerVolume("1"), ""
 	if checkpoint {
 		chain = "chain"
@@ -227,7 +227,7 @@ func (i ingestion) attempt(ctx context.Context) error {
 }
 
 // requireRefusals requires that every ingestion fails with one of the texts, and leaves nothing in the pool.
-func (b *diskBed) requireRefusals(texts ...string) {
+func (b *diskFixture) requireRefusals(texts ...string) {
 	b.Helper()
 	before := remainingVolumes(b.T, b.m, b.pool)
 	for _, i := range b.ingestions() {
@@ -250,7 +250,7 @@ func (b *diskBed) requireRefusals(texts ...string) {
 
 // hasAbortedJournal reports whether a write of ext4's metadata has failed. allocateMetadata cannot rule that out: a file that happens
 // to get many extents has their index among its data.
-func (b *diskBed) hasAbortedJournal() bool {
+func (b *diskFixture) hasAbortedJournal() bool {
 	if !b.mayAbortJournal {
 		return false
 	}
@@ -259,13 +259,13 @@ func (b *diskBed) hasAbortedJournal() bool {
 }
 
 // requireUsable requires that the pool takes the payload, and that the sources still have it.
-func (b *diskBed) requireUsable() {
+func (b *diskFixture) requireUsable() {
 	b.Helper()
 	must(b.T, b.ingestions()[0].attempt(b.Context()))
 	b.requirePayload()
 }
 
-func (b *diskBed) requirePayload() {
+func (b *diskFixture) requirePayload() {
 	b.Helper()
 	files, err := filepath.Glob(filepath.Join(mountPath(b.T, b.m, b.pool, ContainerVolume("1")), "rootfs", "*"))
 	must(b.T, err)
@@ -286,7 +286,7 @@ func (b *diskBed) requirePayload() {
 
 // The disk accepts writes into the page cache and then fails them, as a dying or thinly provisioned one does.
 func TestConformanceFailedWritebackIsReported(t *testing.T) {
-	withDiskBeds(t, 256*mebibyte, func(b *diskBed) {
+	withDiskBeds(t, 256*mebibyte, func(b *diskFixture) {
 		b.m.reserve = nil // it would see the cause
 		b.allocateMetadata()
 		must(b.T, b.leaveFree(8*mebibyte))
@@ -311,7 +311,7 @@ func TestBulkWriteReportsTheFailureOfAnEarlyFlush(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("changing the owners of files needs root")
 	}
-	b := newDiskBed(t, "dir", 256*mebibyte)
+	b := newDiskFixture(t, "dir", 256*mebibyte)
 	b.allocateMetadata()
 	must(t, b.leaveFree(mebibyte))
 	ctx, cancel := context.WithTimeout(t.Context(), ingestTimeout)
@@ -326,7 +326,7 @@ func TestBulkWriteReportsTheFailureOfAnEarlyFlush(t *testing.T) {
 	}
 }
 
-func (b *diskBed) poolRoot() string {
+func (b *diskFixture) poolRoot() string {
 	if b.pool.Driver == "dir" {
 		return b.pool.Config["source"]
 	}
@@ -334,14 +334,14 @@ func (b *diskBed) poolRoot() string {
 }
 
 // resumeZpool ends the suspension of a zpool whose disk is full.
-func (b *diskBed) resumeZpool() error {
+func (b *diskFixture) resumeZpool() error {
 	err := b.leaveFree(gibibyte)
 	_, clearErr := execute(context.Background(), "zpool", "clear", b.m.drivers["zfs"].(*zfsDriver).zpool(b.pool))
 	return errors.Join(err, clearErr)
 }
 
 // attemptOrResume is ingestion.attempt, but also ends a write to a suspended zpool, which no context can interrupt.
-func (b *diskBed) attemptOrResume(i ingestion) error {
+func (b *diskFixture) attemptOrResume(i ingestion) error {
 	if b.pool.Driver != "zfs" {
 		return i.attempt(b.Context())
 	}
@@ -355,7 +355,7 @@ func (b *diskBed) attemptOrResume(i ingestion) error {
 }
 
 // requireSuspension requires that a transfer does not succeed while ZFS waits for its disk, and loses nothing afterwards.
-func (b *diskBed) requireSuspension() {
+func (b *diskFixture) requireSuspension() {
 	zpool := b.m.drivers["zfs"].(*zfsDriver).zpool(b.pool)
 	ended := make(chan error, 1)
 	go func() { ended <- b.ingestions()[0].attempt(b.Context()) }()
@@ -393,7 +393,7 @@ func (b *diskBed) requireSuspension() {
 // The loop file is sparse, and its disk has less room than the pool. No metadata are allocated, so one failed write would make
 // the pool read-only or suspend it.
 func TestConformanceFullDiskUnderALoopFileRefusesWrites(t *testing.T) {
-	withDiskBeds(t, 256*mebibyte, func(b *diskBed) {
+	withDiskBeds(t, 256*mebibyte, func(b *diskFixture) {
 		if b.pool.Driver == "dir" { // it has no loop file, but may share the disk of the database
 			b.m.reserve.Database = b.poolRoot()
 			space, err := durable.SpaceOf(b.poolRoot())
@@ -417,7 +417,7 @@ func TestConformanceFullDiskUnderALoopFileRefusesWrites(t *testing.T) {
 }
 
 func TestConformanceFullPoolRefusesWrites(t *testing.T) {
-	withDiskBeds(t, 192*mebibyte, func(b *diskBed) {
+	withDiskBeds(t, 192*mebibyte, func(b *diskFixture) {
 		shortenThinQueueing(b.T)
 		resources, err := b.m.PoolResources(b.Context(), b.pool)
 		must(b.T, err)
@@ -446,7 +446,7 @@ func TestConformanceFullPoolRefusesWrites(t *testing.T) {
 }
 
 // awaitFreedSpace waits for the space of deleted volumes, which btrfs and ZFS free in the background.
-func (b *diskBed) awaitFreedSpace() {
+func (b *diskFixture) awaitFreedSpace() {
 	switch d := b.m.drivers[b.pool.Driver].(type) {
 	case *btrfsDriver:
 		mustRun(b.T, "btrfs", "filesystem", "sync", b.poolRoot()) // wakes the cleaner

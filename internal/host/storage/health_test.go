@@ -35,15 +35,15 @@ func awaitCondition(t *testing.T, m *Manager, p Pool, want ...Condition) Health 
 	}
 }
 
-// A probeBed has a pool in a loop file, on an ext4 that the test controls. For dir, the loop file has an ext4 with the pool.
-type probeBed struct {
+// A probeFixture has a pool in a loop file, on an ext4 that the test controls. For dir, the loop file has an ext4 with the pool.
+type probeFixture struct {
 	*testing.T
 	m              *Manager
 	pool           Pool
 	disk, loopFile string
 }
 
-func withProbeBeds(t *testing.T, test func(b *probeBed)) {
+func withProbeBeds(t *testing.T, test func(b *probeFixture)) {
 	if os.Geteuid() != 0 {
 		t.Skip("mounting needs root")
 	}
@@ -52,12 +52,12 @@ func withProbeBeds(t *testing.T, test func(b *probeBed)) {
 		all = variants()
 	}
 	for _, variant := range all {
-		t.Run(variant, func(t *testing.T) { test(newProbeBed(t, variant)) })
+		t.Run(variant, func(t *testing.T) { test(newProbeFixture(t, variant)) })
 	}
 }
 
-func newProbeBed(t *testing.T, variant string) *probeBed {
-	b := &probeBed{T: t, pool: smallPool(variant)}
+func newProbeFixture(t *testing.T, variant string) *probeFixture {
+	b := &probeFixture{T: t, pool: smallPool(variant)}
 	b.m, _ = newTestManager(t)
 	b.m.reserve = nil
 	requireDriver(t, b.m, b.pool.Driver)
@@ -77,7 +77,7 @@ func newProbeBed(t *testing.T, variant string) *probeBed {
 }
 
 // fill writes to a new block volume of that size until that fails. It returns at once, because the write may hang.
-func (b *probeBed) fill(size int64) (ended <-chan error) {
+func (b *probeFixture) fill(size int64) (ended <-chan error) {
 	done := make(chan error, 1)
 	v := Volume{ID: "ballast", Project: "default", Name: "ballast", ContentType: api.VolumeBlock}
 	go func() { done <- b.m.CreateBlockVolume(b.Context(), b.pool, v, size, noise()) }()
@@ -86,7 +86,7 @@ func (b *probeBed) fill(size int64) (ended <-chan error) {
 
 // remount does what the remedy of a stopped pool says. Removing a mount point also detaches the copies of its mount in the
 // namespaces of other tests, which would keep the file system read-only.
-func (b *probeBed) remount() {
+func (b *probeFixture) remount() {
 	switch d := b.m.drivers[b.pool.Driver].(type) {
 	case *zfsDriver:
 		mustRun(b.T, "zpool", "clear", d.zpool(b.pool))
@@ -148,7 +148,7 @@ func TestConformanceProbeLeavesNoVolumeAndAllowsDeletion(t *testing.T) {
 }
 
 func TestConformanceProbeOfAFullPoolIsNoFailure(t *testing.T) {
-	withProbeBeds(t, func(b *probeBed) {
+	withProbeBeds(t, func(b *probeFixture) {
 		shortenThinQueueing(b.T)
 		v := ContainerVolume("1")
 		if b.pool.Driver == "lvm" && !isOff(b.pool.Config, "lvm.use_thinpool") {
@@ -167,9 +167,9 @@ func TestConformanceProbeOfAFullPoolIsNoFailure(t *testing.T) {
 }
 
 func TestConformanceProbeOnAFullDiskIsNoFailure(t *testing.T) {
-	withProbeBeds(t, func(b *probeBed) {
+	withProbeBeds(t, func(b *probeFixture) {
 		if b.pool.Driver == "lvm" { // a thin pool that cannot write its metadata needs a manual repair
-			(&diskBed{T: b.T, pool: b.pool, loopFile: b.loopFile}).allocateMetadata()
+			(&diskFixture{T: b.T, pool: b.pool, loopFile: b.loopFile}).allocateMetadata()
 		}
 		filler, err := os.Create(filepath.Join(b.disk, "filler"))
 		must(b.T, err)
@@ -208,7 +208,7 @@ func TestConformanceProbeOnAFullDiskIsNoFailure(t *testing.T) {
 
 // An immutable loop file fails every write. Unlike a file system that has been shut down, it can be repaired.
 func TestConformanceProbeFindsAFailedDisk(t *testing.T) {
-	withProbeBeds(t, func(b *probeBed) {
+	withProbeBeds(t, func(b *probeFixture) {
 		mustRun(b.T, "chattr", "+i", b.loopFile)
 		repair := sync.OnceFunc(func() {
 			mustRun(b.T, "chattr", "-i", b.loopFile)
@@ -230,7 +230,7 @@ func TestProbeOfAFrozenFileSystemIsSlowAndBlocksNothing(t *testing.T) {
 		t.Skip("mounting needs root")
 	}
 	t.Parallel()
-	b := newProbeBed(t, "dir")
+	b := newProbeFixture(t, "dir")
 	mustRun(t, "fsfreeze", "--freeze", b.pool.Config["source"])
 	thaw := sync.OnceFunc(func() { mustRun(t, "fsfreeze", "--unfreeze", b.pool.Config["source"]) })
 	defer thaw()

@@ -21,7 +21,7 @@ func TestConformanceFullDiskUnderALoopFileStopsAWriteToABlockVolume(t *testing.T
 	must(t, os.WriteFile(image, data, 0o600))
 	block := Volume{ID: "v", Project: "default", Name: "v", ContentType: api.VolumeBlock}.withSize(size)
 
-	withDiskBeds(t, 256*mebibyte, func(b *diskBed) {
+	withDiskBeds(t, 256*mebibyte, func(b *diskFixture) {
 		if b.pool.Driver == "dir" { // it has no loop file
 			return
 		}
@@ -33,7 +33,7 @@ func TestConformanceFullDiskUnderALoopFileStopsAWriteToABlockVolume(t *testing.T
 }
 
 // requireStopAtTheReserve requires that a write is refused, and that the data before the refusal leave the reserve free.
-func (b *diskBed) requireStopAtTheReserve(name string, v Volume, write Filler) {
+func (b *diskFixture) requireStopAtTheReserve(name string, v Volume, write Filler) {
 	const reserved, room, slack = 32 * mebibyte, 10 * mebibyte, 2 * mebibyte
 	d := b.m.drivers[b.pool.Driver]
 	fill := func(ctx context.Context, path string) error {

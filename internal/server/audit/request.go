@@ -57,8 +57,8 @@ func (q *Request) Changes(before, after any) {
 	})
 }
 
-// Made notes the object, if its name is known only now.
-func (q *Request) Made(object string) { q.edit(func() { q.entry.Object = object }) }
+// SetObject records the object, if its name is known only now.
+func (q *Request) SetObject(object string) { q.edit(func() { q.entry.Object = object }) }
 
 // ProvedBy records the certificate of an author whom the connection does not identify.
 func (q *Request) ProvedBy(fingerprint string) { q.edit(func() { q.entry.Fingerprint = fingerprint }) }

@@ -30,7 +30,7 @@ const (
 // PrepareBackup validates a request for a backup of a subject of this member. The task calls done with the backup. PrepareBackup
 // adds a warning to ctx for a damaged repository, and for each disk that the backup leaves out.
 func (s *Service) PrepareBackup(
-	ctx context.Context, view *state.View, r *state.BackupRepository, p state.SnapshotParent, c Caller, done func(api.OffsiteBackup),
+	ctx context.Context, view *state.View, r *state.BackupRepository, p state.Subject, c Caller, done func(api.OffsiteBackup),
 ) (Task, error) {
 	if err := c.permit(view, p.Project); err != nil {
 		return nil, err
@@ -60,7 +60,7 @@ func (s *Service) PrepareBackup(
 	}, nil
 }
 
-func checkReady(view *state.View, p state.SnapshotParent) error {
+func checkReady(view *state.View, p state.Subject) error {
 	if err := view.CheckData(p.ID); err != nil {
 		return err
 	}
@@ -140,7 +140,7 @@ func isPublic(failure error) bool {
 func (s *Service) take(
 	ctx context.Context, ref state.BackupRepositoryRef, id string, progress Progress,
 ) (snapshot restic.Snapshot, taken time.Time, err error) {
-	p, _ := s.cfg.Store.Local().SnapshotParent(id)
+	p, _ := s.cfg.Store.Local().Subject(id)
 	if err := s.runBefore(ctx, p, progress); err != nil {
 		return snapshot, taken, err
 	}
@@ -167,7 +167,7 @@ func (s *Service) take(
 	return snapshot, taken, err
 }
 
-func (s *Service) runBefore(ctx context.Context, p state.SnapshotParent, progress Progress) error {
+func (s *Service) runBefore(ctx context.Context, p state.Subject, progress Progress) error {
 	command := p.Config[api.BackupsBefore]
 	if p.Instance == nil || command == "" {
 		return nil

@@ -89,7 +89,7 @@ func (from *source) measure(ctx context.Context) (volumes []measuredVolume) {
 // uploadFairly is upload for a subject whose project has the turn. An inflated backup gives up its lane. In a restricted project it
 // also gives way to the maintenance, and its length is limited. Other projects have no limit, so they never lose a backup to this.
 func (s *Service) uploadFairly(
-	ctx context.Context, r *state.BackupRepository, p state.SnapshotParent, from *source, progress Progress,
+	ctx context.Context, r *state.BackupRepository, p state.Subject, from *source, progress Progress,
 ) (restic.Snapshot, error) {
 	volumes := from.measure(ctx)
 	if !isInflated(volumes) {

@@ -27,9 +27,9 @@ type inspection struct {
 	lostDefects []string
 }
 
-// An inspected is an existing or lost subject. A lost one has only the ID, Project, Pool and Name of a SnapshotParent.
+// An inspected is an existing or lost subject. A lost one has only the ID, Project, Pool and Name of a Subject.
 type inspected struct {
-	state.SnapshotParent
+	state.Subject
 	// origins and restoredAt are those of its state.Lineage.
 	origins    []string
 	restoredAt map[string]time.Time
@@ -40,7 +40,7 @@ type inspected struct {
 func (p inspected) String() string {
 	switch {
 	case p.loss == nil:
-		return fmt.Sprintf("%s in project %q", p.SnapshotParent, p.Project)
+		return fmt.Sprintf("%s in project %q", p.Subject, p.Project)
 	case p.loss.Instance == nil:
 		return fmt.Sprintf("lost volume %q in project %q", p.Name, p.Project)
 	}
@@ -50,12 +50,12 @@ func (p inspected) String() string {
 // subjects returns the instances and volumes whose backups a restore may need.
 func (in *inspection) subjects() (all []inspected) {
 	for _, p := range Subjects(in.view) {
-		all = append(all, inspected{SnapshotParent: p, origins: in.view.Origins(p.ID), restoredAt: in.view.RestoredAt(p.ID)})
+		all = append(all, inspected{Subject: p, origins: in.view.Origins(p.ID), restoredAt: in.view.RestoredAt(p.ID)})
 	}
 	for _, l := range in.view.Losses() {
 		if !l.Settled {
-			p := state.SnapshotParent{ID: l.ID, Project: l.Project, Pool: l.Pool, Name: l.Name}
-			all = append(all, inspected{SnapshotParent: p, origins: l.Origins, restoredAt: l.RestoredAt, loss: l})
+			p := state.Subject{ID: l.ID, Project: l.Project, Pool: l.Pool, Name: l.Name}
+			all = append(all, inspected{Subject: p, origins: l.Origins, restoredAt: l.RestoredAt, loss: l})
 		}
 	}
 	return all

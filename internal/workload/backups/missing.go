@@ -136,7 +136,7 @@ func (s *Service) addRecords(ctx context.Context, view *raftstore.View, inv *inv
 		silent[hosts[n].ID] = !responds
 	}
 	subjects := Subjects(view.View)
-	slices.SortFunc(subjects, func(a, b state.SnapshotParent) int { // volumes of one name would be in the order of their IDs
+	slices.SortFunc(subjects, func(a, b state.Subject) int { // volumes of one name would be in the order of their IDs
 		return cmp.Or(cmp.Compare(a.Project, b.Project), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Pool, b.Pool),
 			cmp.Compare(view.MemberName(a.MemberID), view.MemberName(b.MemberID)))
 	})

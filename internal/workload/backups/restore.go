@@ -104,7 +104,7 @@ func CheckOldMember(view *state.View, b *Backup, project string, post api.Offsit
 		v.SubjectID, v.Name = cmp.Or(post.Overwrite, v.SubjectID), cmp.Or(post.Name, v.Name)
 		volumes = []api.BackupSubject{v}
 	} else if i, ok := view.InstanceNamed(project, cmp.Or(post.Name, b.Name)); ok && !mayWriteTo(view, i, b, post) {
-		p, _ := view.SnapshotParent(i.ID)
+		p, _ := view.Subject(i.ID)
 		return errNamesake(p)
 	}
 	for _, v := range volumes {
@@ -193,13 +193,13 @@ func (r *restore) refuseOverrides(name, pool string) error {
 }
 
 // errExists is the error for an instance or volume whose data the request does not permit to replace.
-func errExists(p state.SnapshotParent) error {
+func errExists(p state.Subject) error {
 	return api.Errorf(api.Conflict, "The %s exists, and has data", p).
 		WithHint("confirm that the backup replaces them, or restore a copy with --as NAME")
 }
 
 // errNamesake is the error for an instance or volume that has the requested name, but is not the subject of the backup.
-func errNamesake(p state.SnapshotParent) error {
+func errNamesake(p state.Subject) error {
 	return api.Errorf(api.Conflict, "The backup is not of the existing %s, but of another one", p).
 		WithHint("restore a copy with --as NAME, or rename the existing one; to replace its data nevertheless, add --overwrite")
 }

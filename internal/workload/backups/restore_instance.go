@@ -85,7 +85,7 @@ func (r *restore) checkInstance(view *state.View, existing *state.Instance) erro
 		}
 		return nil
 	}
-	p, _ := view.SnapshotParent(existing.ID)
+	p, _ := view.Subject(existing.ID)
 	switch {
 	case r.post.Copy:
 		return api.Errorf(api.Conflict, "The %s already exists", p).WithHint("choose another name for the copy")

@@ -67,7 +67,7 @@ func (r *restore) hasDiverged(view *state.View, origin string) bool {
 	if origin != r.backup.SubjectID || r.backup.Type == api.BackupOfVolume {
 		own = append(own, view.Owner(r.caller.Project, state.ProjectFeatureVolumes))
 	}
-	if p, exists := view.SnapshotParent(origin); exists {
+	if p, exists := view.Subject(origin); exists {
 		return !slices.Contains(own, p.Project)
 	}
 	if loss, isLost := view.LossFor(r.caller.Project, origin); isLost {

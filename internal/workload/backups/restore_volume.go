@@ -45,7 +45,7 @@ func (r *restore) planVolume(ctx context.Context, view *raftstore.View, subject 
 	}
 	write := r.refillVolume(from, row)
 	if !lacksData {
-		if p, _ := view.SnapshotParent(row.ID); !r.post.Replace {
+		if p, _ := view.Subject(row.ID); !r.post.Replace {
 			return "", nil, errExists(p)
 		}
 		write = func(ctx context.Context) error {
@@ -65,7 +65,7 @@ func (r *restore) nameAfterTakeover(view *state.View, row *state.Entity) string 
 	if err != nil { // the refill reports that
 		return row.Name
 	}
-	claimed, _ := after.SnapshotParent(row.ID)
+	claimed, _ := after.Subject(row.ID)
 	return claimed.Name
 }
 
@@ -76,7 +76,7 @@ func (r *restore) planAbsentVolume(ctx context.Context, view *raftstore.View, fr
 		return "", nil, errOverwrittenIsGone()
 	}
 	if namesakes := volumesNamed(view.View, at); len(namesakes) > 0 && r.post.Replace {
-		p, _ := view.SnapshotParent(namesakes[0].ID)
+		p, _ := view.Subject(namesakes[0].ID)
 		return "", nil, errNamesake(p)
 	}
 	at = r.avoidNamesakes(ctx, view.View, from, at, nil)

@@ -28,7 +28,7 @@ func (in *inspection) expired(r *state.BackupRepository, now time.Time) (ids []s
 			groups[keep] = append(groups[keep], b.snapshot)
 		}
 		isNeeded[b.ID] = slices.ContainsFunc(b.DefaultFor, func(id string) bool {
-			_, exists := in.view.SnapshotParent(id)
+			_, exists := in.view.Subject(id)
 			return exists || awaited[id]
 		})
 	}
@@ -68,7 +68,7 @@ func retentionOf(view *state.View, r *state.BackupRepository, b *Backup) restic.
 		keep, _ := schedule.ParseKeep(setting(r, schema.RepositoryClusterKeep))
 		return restic.Keep(keep)
 	}
-	p, exists := view.SnapshotParent(b.SubjectID)
+	p, exists := view.Subject(b.SubjectID)
 	if !exists || b.projectTag != view.ProjectBackupTag(p.Project) || cmp.Or(p.Config[api.BackupsRepository], r.Name) != r.Name {
 		return restic.Keep{}
 	}

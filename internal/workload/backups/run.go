@@ -73,7 +73,7 @@ type retry struct {
 // isBackupDue reports whether this member has to back up a subject now.
 func (s *Service) isBackupDue(view *state.View, id string) bool {
 	status, ok := view.BackupStatus(id)
-	p, _ := view.SnapshotParent(id)
+	p, _ := view.Subject(id)
 	if !ok || p.MemberID != s.cfg.Store.ID() {
 		return false
 	}
@@ -97,7 +97,7 @@ func (s *Service) dueBackups(view *state.View) map[controller.Job][]*state.Backu
 	jobs := map[controller.Job][]*state.BackupStatus{}
 	for _, status := range due {
 		if !time.Now().Before(s.retries.Get(status.Subject).at) {
-			p, _ := view.SnapshotParent(status.Subject)
+			p, _ := view.Subject(status.Subject)
 			job := controller.Job{Kind: "backup", ID: status.Repository + "/" + p.Project}
 			jobs[job] = append(jobs[job], status)
 		}
@@ -109,7 +109,7 @@ func (s *Service) dueBackups(view *state.View) map[controller.Job][]*state.Backu
 func (s *Service) backUpAll(ctx context.Context, subjects []*state.BackupStatus) (next time.Time, err error) {
 	for _, status := range subjects {
 		view := s.cfg.Store.Local().View
-		p, _ := view.SnapshotParent(status.Subject)
+		p, _ := view.Subject(status.Subject)
 		r, missing := view.BackupRepository(p.Config[api.BackupsRepository])
 		if missing != nil || !s.isBackupDue(view, p.ID) {
 			continue
@@ -177,7 +177,7 @@ func (s *Service) report(ctx context.Context, view *state.View) error {
 	subjects, repositories := warnings.Observed{Type: state.WarnBackup}, warnings.Observed{Type: state.WarnBackupRepository}
 	for _, status := range view.BackupStatuses() {
 		if problem := SubjectProblem(view, status, now); problem != "" {
-			p, _ := view.SnapshotParent(status.Subject)
+			p, _ := view.Subject(status.Subject)
 			message := fmt.Sprintf("Backups of the %s: %s", p, problem)
 			subjects.Add(state.Problem{Project: p.Project, Entity: p.ID, Severity: api.WarningHigh, Message: message})
 		}

@@ -17,9 +17,9 @@ import (
 const overdueAfter = 6 * time.Hour
 
 // Subjects returns all instances and custom volumes.
-func Subjects(view *state.View) (subjects []state.SnapshotParent) {
+func Subjects(view *state.View) (subjects []state.Subject) {
 	add := func(id string) {
-		if p, ok := view.SnapshotParent(id); ok {
+		if p, ok := view.Subject(id); ok {
 			subjects = append(subjects, p)
 		}
 	}
@@ -56,7 +56,7 @@ func isScheduled(status *state.BackupStatus) bool {
 }
 
 // Unprotected returns the subjects that are not excluded, and that no schedule backs up. There are none without a repository.
-func Unprotected(view *state.View) []state.SnapshotParent {
+func Unprotected(view *state.View) []state.Subject {
 	if len(view.BackupRepositories()) == 0 {
 		return nil
 	}
@@ -67,12 +67,12 @@ func Unprotected(view *state.View) []state.SnapshotParent {
 			maps.Copy(covered, collect.Set(includedVolumes(view, i)))
 		}
 	}
-	return collect.Filter(Subjects(view), func(p state.SnapshotParent) bool { return !covered[p.ID] && !state.ExcludesBackups(p.Config) })
+	return collect.Filter(Subjects(view), func(p state.Subject) bool { return !covered[p.ID] && !state.ExcludesBackups(p.Config) })
 }
 
 // Statuses says how some subjects are backed up. A restricted client does not see a failure that may name the repository or a host path.
-func (s *Service) Statuses(view *state.View, subjects []state.SnapshotParent, restricted bool) []api.BackupStatus {
-	unprotected := collect.Set(collect.Map(Unprotected(view), func(p state.SnapshotParent) string { return p.ID }))
+func (s *Service) Statuses(view *state.View, subjects []state.Subject, restricted bool) []api.BackupStatus {
+	unprotected := collect.Set(collect.Map(Unprotected(view), func(p state.Subject) string { return p.ID }))
 	statuses := make([]api.BackupStatus, len(subjects))
 	for n, p := range subjects {
 		statuses[n] = s.Status(view, p, restricted)
@@ -82,7 +82,7 @@ func (s *Service) Statuses(view *state.View, subjects []state.SnapshotParent, re
 }
 
 // Status is Statuses for one subject, without the field Unprotected.
-func (s *Service) Status(view *state.View, p state.SnapshotParent, restricted bool) api.BackupStatus {
+func (s *Service) Status(view *state.View, p state.Subject, restricted bool) api.BackupStatus {
 	out := api.BackupStatus{
 		Type: api.BackupOfInstance, Project: p.Project, BackupSubject: api.BackupSubject{SubjectID: p.ID, Name: p.Name}, Location: "none",
 		Repository: p.Config[api.BackupsRepository], Schedule: p.Config[api.BackupsSchedule],
@@ -121,7 +121,7 @@ func isOverdue(text, id string, last, now time.Time) bool {
 // SubjectProblem says why the backups of a subject fail, are overdue or cannot be restored; "" if all is well. A paused repository has
 // its own warning.
 func SubjectProblem(view *state.View, status *state.BackupStatus, now time.Time) string {
-	p, _ := view.SnapshotParent(status.Subject)
+	p, _ := view.Subject(status.Subject)
 	if problem := scheduleProblem(view, p, status, now); problem != "" || state.ExcludesBackups(p.Config) {
 		return problem
 	}
@@ -141,7 +141,7 @@ func SubjectProblem(view *state.View, status *state.BackupStatus, now time.Time)
 func openMisfit(view *state.View, r *state.BackupRepository, subject string) *state.BackupMisfit {
 	for _, m := range slices.Backward(r.Maintenance.Misfits) {
 		if m.Subject == subject && !m.Resolved && m.Applies(view) {
-			if _, exists := view.SnapshotParent(subject); exists {
+			if _, exists := view.Subject(subject); exists {
 				return &m
 			}
 		}
@@ -150,7 +150,7 @@ func openMisfit(view *state.View, r *state.BackupRepository, subject string) *st
 }
 
 // scheduleProblem says why the backups to a subject's own repository fail or are overdue.
-func scheduleProblem(view *state.View, p state.SnapshotParent, status *state.BackupStatus, now time.Time) string {
+func scheduleProblem(view *state.View, p state.Subject, status *state.BackupStatus, now time.Time) string {
 	r, missing := view.BackupRepository(status.Repository)
 	switch {
 	case status.Repository+status.Schedule == "":

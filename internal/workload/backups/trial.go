@@ -54,7 +54,7 @@ func (t *trial) run(ctx context.Context, r *state.BackupRepository, in *inspecti
 			WithHint("create one first: incus backup create --all")
 	}
 	if len(t.misfits) > 0 && !t.view.Has(state.FeatureBackupOutcomes) {
-		p, _ := t.view.SnapshotParent(t.misfits[0].Subject)
+		p, _ := t.view.Subject(t.misfits[0].Subject)
 		return api.Errorf(api.Conflict, "The backup %.8s of the %s is %s", t.misfits[0].Snapshot, p, api.BackupTooLarge).
 			WithHint("raise its size, and verify again")
 	}
@@ -148,7 +148,7 @@ func (t *trial) tryVolume(ctx context.Context, b *Backup, p inspected, options m
 	}
 	options, _ = exports.VolumeOptions(driver, api.VolumeFilesystem, options)
 	if pool != p.Pool {
-		collect.Put(&options, "size", t.sizeInOtherPool(b, p.SnapshotParent, pool))
+		collect.Put(&options, "size", t.sizeInOtherPool(b, p.Subject, pool))
 		err := t.inTemporaryVolume(ctx, pool, options, create)
 		if errors.Is(err, storage.ErrSizeExceeded) {
 			return api.AsError(err).WithHint("omit --storage, to try it in its own pool")
@@ -170,7 +170,7 @@ func (t *trial) tryVolume(ctx context.Context, b *Backup, p inspected, options m
 
 // sizeInOtherPool returns the size for the trial restore of p in a pool that is not its own; "" for none. Under a project's disk limit
 // it is in proportion to the size of p, so that a tenant's files cannot fill that pool.
-func (t *trial) sizeInOtherPool(b *Backup, p state.SnapshotParent, pool string) string {
+func (t *trial) sizeInOtherPool(b *Backup, p state.Subject, pool string) string {
 	const mebibyte, overhead = 1 << 20, 512 // in MiB, for a file system of its own
 	on, ok := t.view.Pool(pool)
 	isFormatted := ok && storage.FormatsVolumes(on.Type)

@@ -11,7 +11,7 @@
 //     the pool therefore cannot overwrite the record of a volume that it does not know.
 //   - Only Discard deletes a volume or stops a container.
 //   - Each pool, volume and instance is imported by one command, so an interrupted import is completed by repeating it.
-//   - An instance of another member is never taken over.
+//   - An instance of another member is never claimed.
 //
 // The package knows nothing of HTTP or authorization.
 package catalog

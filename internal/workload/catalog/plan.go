@@ -106,7 +106,7 @@ func (p *planner) planVolume(u *unknownVolume) {
 	if e, taken := p.view.Entity(r.ID); r.ID == "" || taken && !p.view.IsOwnerless(e) || p.recorded[r.ID] {
 		it.volume.ID = uuid.NewString() // for example, it was renamed after the backup
 	}
-	if old, _ := p.view.SnapshotParent(r.ID); old.MemberID == p.member && old.IsMarked() && p.view.SnapshotCount(r.ID) > 0 {
+	if old, _ := p.view.Subject(r.ID); old.MemberID == p.member && old.IsMarked() && p.view.SnapshotCount(r.ID) > 0 {
 		it.Note = fmt.Sprintf("to recover its older snapshots too, first delete its outdated entry %q in pool %q of project %q", old.Name, old.Pool, old.Project)
 	}
 	p.recorded[it.volume.ID], p.volumes[it.Reference] = true, true
@@ -119,7 +119,7 @@ func (p *planner) planVolume(u *unknownVolume) {
 func (p *planner) planInstance(u *unknownVolume) {
 	r := u.record
 	old, exists := p.view.Instance(r.ID)
-	entry, _ := p.view.SnapshotParent(r.ID)
+	entry, _ := p.view.Subject(r.ID)
 	switch {
 	case !exists:
 	case p.view.OwnedByOther(old, p.member):

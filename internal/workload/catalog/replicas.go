@@ -77,7 +77,7 @@ func (p *planner) planReplicas(unknown []*unknownVolume) {
 	subjects := map[string]string{} // by chain
 	for _, i := range p.view.Instances("") {
 		for _, v := range p.view.ReplicaVolumesOf(i) {
-			parent, _ := p.view.SnapshotParent(v.Parent)
+			parent, _ := p.view.Subject(v.Parent)
 			subjects[state.ReplicaChain(i.ID, v.Parent)] = fmt.Sprintf("%s in project %q", parent, parent.Project)
 		}
 	}

@@ -73,7 +73,7 @@ func isRootVolume(entries []os.DirEntry) (hasRootfs bool) {
 
 // salvageSnapshot returns the new parent of a snapshot: the index of its item or, if that is negative, its row. Snapshots with
 // the same recorded parent share it, and it is a clone of the last of them.
-func (p *planner) salvageSnapshot(u *unknownVolume, why string) (at int, row state.SnapshotParent) {
+func (p *planner) salvageSnapshot(u *unknownVolume, why string) (at int, row state.Subject) {
 	id := uuid.NewSHA1(uuid.Nil, []byte(p.member+"/"+u.pool.Name+"/"+u.parentID())).String()
 	parent := &unknownVolume{pool: u.pool, volume: storage.ContainerVolume(id)}
 	if u.content != api.InstanceContainer {
@@ -89,7 +89,7 @@ func (p *planner) salvageSnapshot(u *unknownVolume, why string) (at int, row sta
 		}
 	}
 	at = slices.IndexFunc(p.items, func(it item) bool { return it.Reference == parent.reference() })
-	if row, exists := p.view.SnapshotParent(id); exists && at < 0 {
+	if row, exists := p.view.Subject(id); exists && at < 0 {
 		return at, row
 	}
 	if at < 0 {

@@ -85,7 +85,7 @@ func hasSnapshotRow(view *state.View, member, id string) bool {
 	if !ok {
 		return false
 	}
-	parent, _ := view.SnapshotParent(s.Parent)
+	parent, _ := view.Subject(s.Parent)
 	_, hasOwner := view.Member(parent.MemberID)
 	return parent.MemberID == member || !hasOwner
 }
@@ -100,7 +100,7 @@ func (p *planner) planSnapshots(unknown []*unknownVolume) {
 	names := map[[2]string]bool{}
 	for _, u := range unknown {
 		at, isPlanned := parents[u.pool.Name+"/"+u.parentID()]
-		parent, _ := p.view.SnapshotParent(u.parentID())
+		parent, _ := p.view.Subject(u.parentID())
 		_, hasRow := p.view.Snapshot(u.volume.ID)
 		why := ""
 		switch {
@@ -147,7 +147,7 @@ func (p *planner) planSnapshots(unknown []*unknownVolume) {
 const parentElsewhere = "its instance or volume is on another member or pool"
 
 // checkParent describes why a snapshot cannot be added to a row; "" if it can.
-func (p *planner) checkParent(u *unknownVolume, parent state.SnapshotParent) string {
+func (p *planner) checkParent(u *unknownVolume, parent state.Subject) string {
 	switch {
 	case parent.ID != "" && (parent.MemberID != p.member || parent.Pool != u.pool.Name):
 		return parentElsewhere
@@ -168,7 +168,7 @@ func (p *planner) skipSnapshot(u *unknownVolume, why string) {
 // importSnapshots adds the snapshots of an item whose parent has its row. Those that are left after a failure are items of
 // their own in the next scan.
 func (s *Service) importSnapshots(ctx context.Context, it item, by *api.EventRequestor) error {
-	parent, _ := s.cfg.Store.Local().SnapshotParent(it.parent)
+	parent, _ := s.cfg.Store.Local().Subject(it.parent)
 	for _, body := range state.SnapshotBatches(state.SnapshotAdd{Parent: it.parent, Generation: parent.Generation, Recovered: true}, it.snapshots) {
 		if err := s.cfg.ProposeWithin(ctx, stepTimeout, state.KindSnapshotAdd, body, by); err != nil {
 			return err
@@ -183,7 +183,7 @@ func snapshotsDiscardedWith(view *state.View, u *unknownVolume, unknown []*unkno
 	if u.record == nil || u.isSnapshot() {
 		return nil
 	}
-	if _, hasRow := view.SnapshotParent(u.record.ID); hasRow {
+	if _, hasRow := view.Subject(u.record.ID); hasRow {
 		return nil
 	}
 	for _, other := range unknown {

@@ -18,10 +18,10 @@ import (
 
 // Points at which a Machine calls MachineConfig.Failpoint. Each names what was just done.
 const (
-	PointMakeNoted    = "entity.make.noted"
-	PointMade         = "entity.make.made"
-	PointMakeFinished = "entity.make.finished"
-	PointRemoved      = "entity.remove.removed"
+	PointCreateRecorded = "entity.make.noted"
+	PointCreated        = "entity.make.made"
+	PointCreateFinished = "entity.make.finished"
+	PointRemoved        = "entity.remove.removed"
 )
 
 // Records stores this server's records of the entities that it has created. They outlive restarts and changes of the
@@ -159,7 +159,7 @@ func (m *Machine) create(ctx context.Context, g goal) (localstore.Resource, erro
 	if err := m.cfg.Records.SetResource(n); err != nil {
 		return n, err
 	}
-	if err := m.cfg.Failpoint.At(PointMakeNoted); err != nil {
+	if err := m.cfg.Failpoint.At(PointCreateRecorded); err != nil {
 		return n, err
 	}
 	chosen, err := d.create(ctx, m, n)
@@ -169,7 +169,7 @@ func (m *Machine) create(ctx context.Context, g goal) (localstore.Resource, erro
 	if err != nil {
 		return n, m.undo(ctx, n, err)
 	}
-	if err := m.cfg.Failpoint.At(PointMade); err != nil {
+	if err := m.cfg.Failpoint.At(PointCreated); err != nil {
 		return n, err
 	}
 	n.Config, n.Done = collect.Merge(n.Config, chosen), true
@@ -177,7 +177,7 @@ func (m *Machine) create(ctx context.Context, g goal) (localstore.Resource, erro
 		return n, m.undo(ctx, n, err)
 	}
 	m.usable.Set(n.ID, true)
-	return n, m.cfg.Failpoint.At(PointMakeFinished)
+	return n, m.cfg.Failpoint.At(PointCreateFinished)
 }
 
 // undo removes the leftovers of a failed creation, and returns the original error.

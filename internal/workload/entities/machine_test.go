@@ -65,7 +65,7 @@ func mine(t *testing.T, elem ...string) (path string, isThere func() bool) {
 }
 
 func TestPoolThatWasCutOffIsMadeAgainAndLeavesFilesOfOthersAlone(t *testing.T) {
-	for _, point := range []string{PointMakeNoted, PointMade, PointMakeFinished} {
+	for _, point := range []string{PointCreateRecorded, PointCreated, PointCreateFinished} {
 		t.Run(point, func(t *testing.T) {
 			m, records, dir, cut := onDisk(t)
 			*cut = point
@@ -73,7 +73,7 @@ func TestPoolThatWasCutOffIsMadeAgainAndLeavesFilesOfOthersAlone(t *testing.T) {
 				t.Fatalf("%v, %v", err, records)
 			}
 			*cut = ""
-			if point == PointMakeNoted { // nothing was created, so what is there belongs to somebody else
+			if point == PointCreateRecorded { // nothing was created, so what is there belongs to somebody else
 				path, isThere := mine(t, dir, "storage-pools", "local")
 				if _, err := m.create(t.Context(), aPool); !errors.Is(err, api.ConfigInvalid) {
 					t.Errorf("over a user's folder: %v", err)
@@ -128,7 +128,7 @@ func TestVolumeThatAppearsDuringACreationIsNotRolledBack(t *testing.T) {
 	must(t, err)
 	var isThere func() bool
 	m.cfg.Failpoint = func(point string) error {
-		if point == PointMakeNoted {
+		if point == PointCreateRecorded {
 			_, isThere = mine(t, dir, "storage-pools", "local", "custom", "default_data")
 		}
 		return nil

@@ -57,7 +57,7 @@ func (at VolumeAt) rootDiskHint(view *raftstore.View) string {
 		return fmt.Sprintf("container/%[1]s is the root disk of an instance, and no custom volume; "+commands, "NAME")
 	}
 	if i, ok := view.InstanceNamed(at.Project, at.Name); ok {
-		if parent, _ := view.SnapshotParent(i.ID); parent.Pool == at.Pool {
+		if parent, _ := view.Subject(i.ID); parent.Pool == at.Pool {
 			return fmt.Sprintf("the root disk of the instance is the read-only volume container/%[1]s; for its data, "+commands, at.Name)
 		}
 	}

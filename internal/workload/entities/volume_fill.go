@@ -118,13 +118,13 @@ func (m *Machine) fill(ctx context.Context, id string, fill Filler) error {
 	}
 	pool, err := m.poolOf(n)
 	if err == nil {
-		err = m.cfg.Failpoint.At(PointMakeNoted)
+		err = m.cfg.Failpoint.At(PointCreateRecorded)
 	}
 	if err == nil {
 		err = fill(ctx, pool, volumeFrom(n))
 	}
 	if err == nil {
-		err = m.cfg.Failpoint.At(PointMade)
+		err = m.cfg.Failpoint.At(PointCreated)
 	}
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)

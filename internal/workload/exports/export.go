@@ -33,7 +33,7 @@ type Export struct {
 	service   *Service
 	view      *state.View // at the time of the request
 	project   string
-	parent    state.SnapshotParent
+	parent    state.Subject
 	request   Request
 	algorithm compression.Algorithm
 	upgraded  error
@@ -41,7 +41,7 @@ type Export struct {
 
 // PrepareExport validates a request for an instance or volume of this member. project is that of the request, which may
 // inherit the volume.
-func (s *Service) PrepareExport(view *raftstore.View, project string, parent state.SnapshotParent, req Request) (*Export, error) {
+func (s *Service) PrepareExport(view *raftstore.View, project string, parent state.Subject, req Request) (*Export, error) {
 	if err := cmp.Or(view.PermitBackup(project), view.PermitBackup(parent.Project), s.checkStorage()); err != nil {
 		return nil, err
 	}

@@ -28,7 +28,7 @@ func (s *Store) storedRoom(ctx context.Context, view *state.View, project string
 	var own []Stored
 	volumeProject := view.Owner(project, state.ProjectFeatureVolumes)
 	for id, backups := range s.All() {
-		parent, _ := view.SnapshotParent(id)
+		parent, _ := view.Subject(id)
 		if parent.Project == project || parent.Volume != nil && parent.Project == volumeProject {
 			own = append(own, backups...)
 		}

@@ -96,7 +96,7 @@ func (im *Import) prepareVolumeRefill(ctx context.Context, view *raftstore.View,
 // view with that claim.
 func (im *Import) prepareContent(ctx context.Context, view *raftstore.View, after *state.View, id string, snaps []state.Snapshot,
 	by *api.EventRequestor) (refill.Content, error) {
-	p, _ := after.SnapshotParent(id)
+	p, _ := after.Subject(id)
 	if err := im.checkStreams(view, p.Project, p.Pool, by); err != nil {
 		return refill.Content{}, err
 	}
@@ -105,7 +105,7 @@ func (im *Import) prepareContent(ctx context.Context, view *raftstore.View, afte
 	}
 	warnings := []string{fmt.Sprintf("the %s exists without data: it gets the archive's files and snapshots, and keeps its settings", p)}
 	for _, now := range after.RecordsWithoutData() {
-		if old, _ := view.SnapshotParent(now.ID); old.MemberID != now.MemberID && !view.IsLimited(by) {
+		if old, _ := view.Subject(now.ID); old.MemberID != now.MemberID && !view.IsLimited(by) {
 			text := fmt.Sprintf("this member takes over the %s from %s", old, view.MemberName(old.MemberID))
 			if now.Name != old.Name {
 				text += fmt.Sprintf(" as %q, because its name is taken here", now.Name)

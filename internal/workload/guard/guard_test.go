@@ -64,8 +64,8 @@ func (h *fakeHost) SetLifetime(a netip.Addr, lifetime time.Duration, _ bool) err
 	return nil
 }
 
-// A bed is the guard of the member "a", which has armed the lease of "db" with the holder "b".
-type bed struct {
+// A fixture is the guard of the member "a", which has armed the lease of "db" with the holder "b".
+type fixture struct {
 	*Guard
 	t        *testing.T
 	host     *fakeHost
@@ -76,9 +76,9 @@ type bed struct {
 
 var address = netip.MustParseAddr("192.0.2.1")
 
-func withBed(t *testing.T, run func(b *bed)) {
+func withFixture(t *testing.T, run func(b *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &bed{t: t, host: &fakeHost{time.Now().Add(-time.Hour), map[string]*fakeFence{}, map[netip.Addr]time.Time{}}}
+		b := &fixture{t: t, host: &fakeHost{time.Now().Add(-time.Hour), map[string]*fakeFence{}, map[netip.Addr]time.Time{}}}
 		b.Guard = New(Config{Dir: t.TempDir(), Host: b.host, Log: slog.New(slog.DiscardHandler)})
 		b.key, _ = x509.MarshalPKCS8PrivateKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
 		b.floating = map[string][]netip.Addr{"db": {address}}
@@ -99,7 +99,7 @@ func arming(id string) Instance {
 	return i
 }
 
-func (b *bed) update(i Instance) Status {
+func (b *fixture) update(i Instance) Status {
 	b.t.Helper()
 	report, err := b.Update(Update{Member: "a", Key: b.key, Floating: b.floating, Timeout: b.timeout, Instances: []Instance{i}})
 	if err != nil {
@@ -109,18 +109,18 @@ func (b *bed) update(i Instance) Status {
 }
 
 // promise runs a round in which the holder promises everything.
-func (b *bed) promise() {
+func (b *fixture) promise() {
 	r, byHolder := b.beginRound()
 	b.applyAnswer(r, Renewal{Promise: byHolder["b"]}, Answer{Promised: byHolder["b"]})
 }
 
-func (b *bed) onNetwork(id string) bool {
+func (b *fixture) onNetwork(id string) bool {
 	f := b.host.fences[id]
 	return f == nil || b.host.Now() < f.deadline
 }
 
 func TestStalledDiskDelaysArmingButNoRenewal(t *testing.T) {
-	withBed(t, func(b *bed) {
+	withFixture(t, func(b *fixture) {
 		stall, write := make(chan struct{}), b.write
 		b.write = func(r records) error {
 			<-stall
@@ -144,7 +144,7 @@ func TestStalledDiskDelaysArmingButNoRenewal(t *testing.T) {
 }
 
 func TestFullDiskPreventsArmingButNotDisarming(t *testing.T) {
-	withBed(t, func(b *bed) {
+	withFixture(t, func(b *fixture) {
 		b.write = func(records) error { return syscall.ENOSPC }
 		if s := b.update(arming("web")); s.Command.Verb != "" || !strings.Contains(s.Problem, "no space") {
 			b.t.Errorf("arming: %+v", s)
@@ -157,7 +157,7 @@ func TestFullDiskPreventsArmingButNotDisarming(t *testing.T) {
 }
 
 func TestLinkThatHasVanishedIsNoProblem(t *testing.T) {
-	withBed(t, func(b *bed) {
+	withFixture(t, func(b *fixture) {
 		if s := b.update(arming("gone")); s.Command.Verb != lease.Arm {
 			b.t.Errorf("%+v", s)
 		}
@@ -166,7 +166,7 @@ func TestLinkThatHasVanishedIsNoProblem(t *testing.T) {
 
 // An owner that was partitioned after it saw a claim describes the instance in every pass.
 func TestFloatingAddressExpiresWithAClaimedLease(t *testing.T) {
-	withBed(t, func(b *bed) {
+	withFixture(t, func(b *fixture) {
 		takeover := time.Now().Add(lease.DefaultTimeout.Wait())
 		for ; time.Now().Before(takeover); time.Sleep(500 * time.Millisecond) {
 			b.update(described("db", lease.Row{Seq: 3, Owner: "a", Holder: "b", Armed: true, Claimed: true}))
@@ -178,7 +178,7 @@ func TestFloatingAddressExpiresWithAClaimedLease(t *testing.T) {
 }
 
 func TestFloatingAddressLastsAsLongAsTheLease(t *testing.T) {
-	withBed(t, func(b *bed) {
+	withFixture(t, func(b *fixture) {
 		time.Sleep(time.Second)
 		end := time.Now().Add(lease.DefaultTimeout.Term())
 		r, byHolder := b.beginRound()
@@ -192,7 +192,7 @@ func TestFloatingAddressLastsAsLongAsTheLease(t *testing.T) {
 
 func TestFloatingAddressBecomesPermanentOnlyIfItStaysOnTheHost(t *testing.T) {
 	for _, stays := range []bool{true, false} {
-		withBed(t, func(b *bed) {
+		withFixture(t, func(b *fixture) {
 			if b.floating = nil; stays {
 				b.floating = map[string][]netip.Addr{"plain": {address}}
 			}
@@ -205,7 +205,7 @@ func TestFloatingAddressBecomesPermanentOnlyIfItStaysOnTheHost(t *testing.T) {
 }
 
 // shorten lowers the timeout to the minimum, and describes the armed row of db.
-func (b *bed) shorten() Status {
+func (b *fixture) shorten() Status {
 	b.timeout = lease.MinTimeout
 	i := described("db", lease.Row{Seq: 2, Owner: "a", Holder: "b", Armed: true})
 	i.Shorten = true
@@ -214,15 +214,15 @@ func (b *bed) shorten() Status {
 
 func TestShorterTimeoutIsProposedOnlyWhenTheHostObeysIt(t *testing.T) {
 	for name, c := range map[string]struct {
-		prepare  func(b *bed)
+		prepare  func(b *fixture)
 		proposed bool
 	}{
-		"same guard":   {func(*bed) {}, true},
-		"new guard":    {func(b *bed) { b.Guard = New(b.cfg) }, true},
-		"full disk":    {func(b *bed) { b.write = func(records) error { return syscall.ENOSPC } }, false},
-		"broken fence": {func(b *bed) { b.host.fences["db"].broken = syscall.EBADF }, false},
+		"same guard":   {func(*fixture) {}, true},
+		"new guard":    {func(b *fixture) { b.Guard = New(b.cfg) }, true},
+		"full disk":    {func(b *fixture) { b.write = func(records) error { return syscall.ENOSPC } }, false},
+		"broken fence": {func(b *fixture) { b.host.fences["db"].broken = syscall.EBADF }, false},
 	} {
-		withBed(t, func(b *bed) {
+		withFixture(t, func(b *fixture) {
 			c.prepare(b)
 			s := b.shorten()
 			if proposed := s.Command == (lease.Command{Verb: lease.Shorten, Seq: 2, Timeout: lease.MinTimeout}); proposed != c.proposed {

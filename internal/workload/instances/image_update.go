@@ -151,7 +151,7 @@ func (u *imageUpdate) check(ctx context.Context, view *state.View, i *state.Inst
 		}
 	}
 	for _, id := range parents {
-		parent, _ := view.SnapshotParent(id)
+		parent, _ := view.Subject(id)
 		if err := view.PermitSnapshots(parent.Project, parent.Pool, parent.Size, 1); err != nil {
 			return err
 		}
@@ -252,7 +252,7 @@ func (u *imageUpdate) undo() error {
 	if err == nil {
 		view, i, err = u.fixRoot(ctx, view, i)
 	}
-	if err != nil || !u.halted || i.Operation().Kind == state.OperationUpdate {
+	if err != nil || !u.halted || i.Operation().Kind == state.OperationImageUpdate {
 		return nil
 	}
 	return u.resumeFormer(view, i)

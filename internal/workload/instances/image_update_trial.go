@@ -165,7 +165,7 @@ func (r *runner) settleUpdate() (failure string, err error) {
 	ctx, cancel := context.WithTimeout(r.ctx, operationTimeout)
 	defer cancel()
 	view, i, err := r.loadLinearizably(ctx)
-	if err != nil || i.Operation().Kind != state.OperationUpdate {
+	if err != nil || i.Operation().Kind != state.OperationImageUpdate {
 		return r.trial.failure, err
 	}
 	body := state.InstanceImageUpdate{ID: i.ID, Generation: i.Generation, Step: state.UpdateCommit, Root: i.Root()}

@@ -76,7 +76,7 @@ func (s *Service) DraftImport(ctx context.Context, view *raftstore.View, project
 // DraftRefill validates an archive as the data of an instance that lacks them, and returns the rows for its snapshots. The instance
 // keeps its own settings.
 func (s *Service) DraftRefill(view *state.View, i *state.Instance, a adapt.Archive) (snaps []state.Snapshot, warnings []string, err error) {
-	record, _ := view.SnapshotParent(i.ID)
+	record, _ := view.Subject(i.ID)
 	architecture, _ := api.Architecture(a.Instance.Architecture)
 	switch {
 	case len(a.Config)+len(a.Devices) > 0, cmp.Or(a.TargetPool, record.Pool) != record.Pool:

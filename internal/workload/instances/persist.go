@@ -87,7 +87,7 @@ func (p persistence) draft(ctx context.Context) (*state.View, *state.Instance, e
 	if err != nil {
 		return nil, nil, err
 	}
-	if i.Operation().Kind == state.OperationUpdate { // a rollback may be about to replace the root volume
+	if i.Operation().Kind == state.OperationImageUpdate { // a rollback may be about to replace the root volume
 		return nil, nil, state.ErrInstanceBusy(opImageUpdate)
 	}
 	put, err := p.addDisks(Show(view, i, nil))

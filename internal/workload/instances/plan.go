@@ -174,7 +174,7 @@ func planRow(d desired, o observed) step {
 		return stepActivate
 	case d.pending == state.OperationMove:
 		return planMove(d, o)
-	case d.pending == state.OperationUpdate:
+	case d.pending == state.OperationImageUpdate:
 		return planUpdate(d, o)
 	case d.pending != "" && d.pending != state.OperationRebuild:
 		return stepNone

@@ -122,7 +122,7 @@ func (r *runner) receiveRefresh(ctx context.Context, from Origin, plan snapshots
 			config[key] = value
 		}
 	}
-	parent, _ := view.SnapshotParent(i.ID)
+	parent, _ := view.Subject(i.ID)
 	return r.cfg.Snapshots.Refresh(ctx, parent, plan, snapshotCopier(view, i, old), by, func(ids map[string]string) ([]string, error) {
 		var round storage.Round
 		err := r.replaceRoot(ctx, from.Image, config, by, func(next *state.Instance) error {

@@ -80,7 +80,7 @@ func draftRestore(view *state.View, i *state.Instance, snap *state.Snapshot, dis
 	if !diskOnly {
 		then = snap.Of(i)
 		then.Config = state.WithoutVolatile(then.Config)
-		parent, _ := view.SnapshotParent(i.ID)
+		parent, _ := view.Subject(i.ID)
 		moveRootDisk(view, then, parent.Pool)
 		keepProtection(view, i, then)
 	} else if program := state.ProgramChanges(i.Config, snap.Config); program != nil {

@@ -31,7 +31,7 @@ func (s Snapshots) PrepareCreate(view *state.View, i *state.Instance, post api.I
 	if withVolumes && !view.Has(state.FeatureVolumeGroups) {
 		return "", nil, api.Errorf(api.UpgradeUnfinished, "A snapshot with volumes requires that all members run a version that supports it")
 	}
-	parent, _ := view.SnapshotParent(i.ID)
+	parent, _ := view.Subject(i.ID)
 	if err := view.PermitSnapshots(parent.Project, parent.Pool, parent.Size, 1); err != nil {
 		return "", nil, err
 	}
@@ -89,7 +89,7 @@ func (r *runner) snapshotBeforeStart(ctx context.Context, view *state.View, i *s
 	if r.offline || r.arriving || r.op.name == opRestore || r.op.name == opImageUpdate || !view.Has(state.FeatureSnapshots) {
 		return
 	}
-	parent, _ := view.SnapshotParent(i.ID)
+	parent, _ := view.Subject(i.ID)
 	r.cfg.Snapshots.BeforeStart(view, parent, func(req snapshots.Request) error {
 		_, err := r.snapshot(ctx, view, i, req)
 		return err
@@ -98,7 +98,7 @@ func (r *runner) snapshotBeforeStart(ctx context.Context, view *state.View, i *s
 
 // Delete deletes a snapshot of an instance of this member.
 func (s Snapshots) Delete(ctx context.Context, view *state.View, snap *state.Snapshot, by *api.EventRequestor) error {
-	parent, _ := view.SnapshotParent(snap.Parent)
+	parent, _ := view.Subject(snap.Parent)
 	if !parent.Ready {
 		return errBusy(newOperation(opCreate))
 	}

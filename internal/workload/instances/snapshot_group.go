@@ -44,7 +44,7 @@ func (l *readLock) snapshotGroup(
 		ids[n+1] = uuid.NewString()
 		req.Volumes[row.ID] = ids[n+1]
 	}
-	parent, _ := view.SnapshotParent(i.ID)
+	parent, _ := view.Subject(i.ID)
 	return l.r.cfg.Snapshots.Create(ctx, parent, req, func(id string) error {
 		ids[0] = id
 		return l.r.cfg.Volumes.CreateSnapshots(ctx, g.sources, ids, g.freezer())
@@ -57,7 +57,7 @@ func ShowSnapshotWithVolumes(view *state.View, i *state.Instance, snap *state.Sn
 	for _, part := range snap.Parts {
 		volume := api.InstanceSnapshotVolume{Pool: part.Pool, Name: part.Volume}
 		if row, ok := view.SnapshotOfPart(snap, part); ok {
-			parent, _ := view.SnapshotParent(row.Parent)
+			parent, _ := view.Subject(row.Parent)
 			volume = api.InstanceSnapshotVolume{Pool: parent.Pool, Name: parent.Name, Snapshot: row.Name}
 		}
 		shown.Volumes = append(shown.Volumes, volume)

@@ -129,7 +129,7 @@ func (r *runner) prepareStart(ctx context.Context, view *state.View, i *state.In
 	if err != nil {
 		return nil, nil, err
 	}
-	if i.Operation().Kind == state.OperationUpdate && r.op.name != opImageUpdate { // a rollback may be about to commit
+	if i.Operation().Kind == state.OperationImageUpdate && r.op.name != opImageUpdate { // a rollback may be about to commit
 		return nil, nil, state.ErrInstanceBusy(opImageUpdate)
 	}
 	config, _ := view.Expand(i)

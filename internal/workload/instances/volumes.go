@@ -37,7 +37,7 @@ func (h *host) rootVolume(view *state.View, i *state.Instance) (rootVolume, erro
 
 // mountRoot mounts an instance's root volume, and returns the directory that has its rootfs and metadata.
 func (h *host) mountRoot(ctx context.Context, view *state.View, i *state.Instance) (string, error) {
-	if p, _ := view.SnapshotParent(i.ID); p.IsMarked() && p.Instance.Root() == i.Root() {
+	if p, _ := view.Subject(i.ID); p.IsMarked() && p.Instance.Root() == i.Root() {
 		return "", p.ErrNoData()
 	}
 	root, err := h.rootVolume(view, i)
@@ -62,7 +62,7 @@ func (h *host) mountRootOf(ctx context.Context, id string) (*state.View, *state.
 		return nil, nil, "", api.Errorf(api.Conflict, "Instance %q is still being created", i.Name).WithHint("see incus operation list; retry when it has finished")
 	}
 	pending := i.Operation()
-	if latest.Stale != nil && (pending.Kind == state.OperationRebuild && !pending.Final || pending.Kind == state.OperationUpdate) {
+	if latest.Stale != nil && (pending.Kind == state.OperationRebuild && !pending.Final || pending.Kind == state.OperationImageUpdate) {
 		return nil, nil, "", api.Errorf(latest.Stale.Reason, "The root volume of instance %q may have been replaced, which this member cannot confirm", i.Name)
 	}
 	if moving := view.CheckNotMoving(id); moving != nil { // only the running container's own writes are certain to be sent

@@ -29,8 +29,8 @@ func (s *Service) checkComplete(m *state.Move, verify *storage.Verification) err
 		}
 	}
 	for _, id := range parents {
-		from, _ := before.SnapshotParent(id)
-		to, _ := after.SnapshotParent(id)
+		from, _ := before.Subject(id)
+		to, _ := after.Subject(id)
 		if from.MemberID == to.MemberID && from.Pool == to.Pool { // a clone within the pool has its own verification
 			continue
 		}

@@ -56,7 +56,7 @@ func rootVolume(view *state.View, i *state.Instance, place state.VolumePlace) st
 
 // sourceVolume and targetVolume take a view from before the switch.
 func sourceVolume(view *state.View, v state.MovedVolume) storage.Volume {
-	p, _ := view.SnapshotParent(v.Parent)
+	p, _ := view.Subject(v.Parent)
 	if p.Instance != nil {
 		return rootVolume(view, p.Instance, v.From)
 	}
@@ -73,7 +73,7 @@ func targetVolume(view *state.View, m *state.Move, v state.MovedVolume) storage.
 }
 
 func nameOf(view *state.View, v state.MovedVolume) string {
-	p, _ := view.SnapshotParent(v.Parent)
+	p, _ := view.Subject(v.Parent)
 	return p.Name
 }
 

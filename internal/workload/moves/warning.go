@@ -17,7 +17,7 @@ func (s *Service) warn(ctx context.Context, id string, failure error) {
 		return
 	}
 	subject := "a deleted instance or volume"
-	if parent, ok := view.SnapshotParent(m.Subject()); ok {
+	if parent, ok := view.Subject(m.Subject()); ok {
 		subject = parent.String()
 	}
 	problem := cleanupProblem(m, member)

@@ -85,7 +85,7 @@ func (s *Service) Fill(ctx context.Context, id, root string, content Content, by
 		return err
 	}
 	view := s.cfg.Store.Local().View
-	p, _ := view.SnapshotParent(id)
+	p, _ := view.Subject(id)
 	pool, err := s.cfg.Pool(p.Pool)
 	if err != nil {
 		return err
@@ -130,7 +130,7 @@ func (s *Service) claim(ctx context.Context, body state.DataClaim, by *api.Event
 	}
 	pools := inventory{service: s}
 	for _, p := range after.RecordsWithoutData() {
-		if old, _ := before.SnapshotParent(p.ID); p.ID != body.ID && old.MemberID == p.MemberID {
+		if old, _ := before.Subject(p.ID); p.ID != body.ID && old.MemberID == p.MemberID {
 			continue
 		}
 		present, err := pools.keys(ctx, p.Pool)
@@ -146,7 +146,7 @@ func (s *Service) claim(ctx context.Context, body state.DataClaim, by *api.Event
 }
 
 // addSnapshots records snapshots as incomplete.
-func (s *Service) addSnapshots(ctx context.Context, p state.SnapshotParent, rows []state.Snapshot, by *api.EventRequestor) error {
+func (s *Service) addSnapshots(ctx context.Context, p state.Subject, rows []state.Snapshot, by *api.EventRequestor) error {
 	for _, body := range state.SnapshotBatches(state.SnapshotAdd{Parent: p.ID, Generation: p.Generation}, rows) {
 		for n := range body.Snapshots {
 			body.Snapshots[n].Phase = state.SnapshotCreating
@@ -159,7 +159,7 @@ func (s *Service) addSnapshots(ctx context.Context, p state.SnapshotParent, rows
 }
 
 // rename gives a complete custom volume its name. From then on the record has data: after a crash, the survey ends the mark.
-func (s *Service) rename(ctx context.Context, pool storage.Pool, staged storage.Volume, p state.SnapshotParent) error {
+func (s *Service) rename(ctx context.Context, pool storage.Pool, staged storage.Volume, p state.Subject) error {
 	view, err := s.cfg.Store.Read(ctx)
 	if err != nil {
 		return err
@@ -168,7 +168,7 @@ func (s *Service) rename(ctx context.Context, pool storage.Pool, staged storage.
 		changed := api.Errorf(api.Conflict, "The %s was deleted or created meanwhile", p)
 		return cmp.Or(s.cfg.Storage.DeleteVolume(ctx, pool, staged), error(changed))
 	}
-	p, _ = view.SnapshotParent(p.ID) // its size may have changed
+	p, _ = view.Subject(p.ID) // its size may have changed
 	if err := s.cfg.Storage.UpdateVolume(ctx, pool, staged, volumeOf(p)); err != nil {
 		return err
 	}
@@ -176,7 +176,7 @@ func (s *Service) rename(ctx context.Context, pool storage.Pool, staged storage.
 }
 
 // discardRemains deletes the temporary volume and the incomplete snapshots of a failed refill. The caller holds the record's lock.
-func (s *Service) discardRemains(ctx context.Context, p state.SnapshotParent) error {
+func (s *Service) discardRemains(ctx context.Context, p state.Subject) error {
 	pool, err := s.cfg.Pool(p.Pool)
 	if err == nil && p.Volume != nil {
 		err = s.cfg.Storage.DeleteVolume(ctx, pool, stagedVolume(p, ""))
@@ -193,7 +193,7 @@ func (s *Service) discardRemains(ctx context.Context, p state.SnapshotParent) er
 }
 
 // volumeOf returns the volume in which a record has its data. Of a root volume, only the name is set.
-func volumeOf(p state.SnapshotParent) storage.Volume {
+func volumeOf(p state.Subject) storage.Volume {
 	if p.Instance != nil {
 		return storage.ContainerVolume(p.Instance.Root())
 	}
@@ -201,7 +201,7 @@ func volumeOf(p state.SnapshotParent) storage.Volume {
 }
 
 // stagedVolume returns the volume that a refill writes.
-func stagedVolume(p state.SnapshotParent, root string) storage.Volume {
+func stagedVolume(p state.Subject, root string) storage.Volume {
 	if p.Instance != nil {
 		return storage.ContainerVolume(root)
 	}

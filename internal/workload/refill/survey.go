@@ -35,7 +35,7 @@ type outcome struct {
 }
 
 // IsUndecided reports whether this member has yet to find out if one of its records has data.
-func (s *Service) IsUndecided(view *state.View, p state.SnapshotParent) bool {
+func (s *Service) IsUndecided(view *state.View, p state.Subject) bool {
 	if p.MemberID != s.cfg.Store.ID() || p.IsMarked() || !view.Has(state.FeatureMissingData) || !view.MayLackData(p.MemberID) {
 		return false
 	}
@@ -43,7 +43,7 @@ func (s *Service) IsUndecided(view *state.View, p state.SnapshotParent) bool {
 	if last == nil || last.cluster != view.Cluster().ID || last.undecided[p.ID] {
 		return true
 	}
-	current, _ := s.cfg.Store.Local().SnapshotParent(p.ID) // view may be older than that survey
+	current, _ := s.cfg.Store.Local().Subject(p.ID) // view may be older than that survey
 	return current.IsMarked()
 }
 
@@ -55,7 +55,7 @@ func (s *Service) Run(ctx context.Context) {
 	loop := controller.Loop{Wake: s.wake, Retry: firstRetry, MaxRetry: surveyInterval}
 	loop.Run(ctx, s.cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
 		err := s.Survey(ctx)
-		isOwn := func(p state.SnapshotParent) bool { return p.MemberID == s.cfg.Store.ID() }
+		isOwn := func(p state.Subject) bool { return p.MemberID == s.cfg.Store.ID() }
 		if err == nil && slices.ContainsFunc(s.cfg.Store.Local().RecordsWithoutData(), isOwn) {
 			pass.RepeatIn(surveyInterval)
 		}
@@ -103,12 +103,12 @@ func (s *Service) Survey(ctx context.Context) error {
 }
 
 // inheritedRecords returns the instances and custom volumes of a member whose rows may be older than its disks.
-func inheritedRecords(view *state.View, member string) (all []state.SnapshotParent) {
+func inheritedRecords(view *state.View, member string) (all []state.Subject) {
 	if !view.MayLackData(member) {
 		return nil
 	}
 	add := func(id string) {
-		if p, _ := view.SnapshotParent(id); p.MemberID == member && view.CheckNotMoving(id) == nil {
+		if p, _ := view.Subject(id); p.MemberID == member && view.CheckNotMoving(id) == nil {
 			all = append(all, p)
 		}
 	}
@@ -126,7 +126,7 @@ func inheritedRecords(view *state.View, member string) (all []state.SnapshotPare
 }
 
 // examine returns the findings that would change a record or its snapshots.
-func (s *Service) examine(ctx context.Context, view *state.View, pools *inventory, p state.SnapshotParent) ([]state.DataFinding, error) {
+func (s *Service) examine(ctx context.Context, view *state.View, pools *inventory, p state.Subject) ([]state.DataFinding, error) {
 	unlock, idle := s.writing.TryLock(p.ID)
 	if !idle {
 		return nil, nil
@@ -171,7 +171,7 @@ func (s *Service) examine(ctx context.Context, view *state.View, pools *inventor
 }
 
 // isApplied reports whether the member of a custom volume has reconciled its row, or has given up.
-func isApplied(p state.SnapshotParent) bool {
+func isApplied(p state.Subject) bool {
 	part := p.Volume.Members[p.MemberID]
 	return part.Revision == p.Volume.Revision && (part.Status == state.EntityCreated || part.Status == state.EntityErrored)
 }
@@ -179,7 +179,7 @@ func isApplied(p state.SnapshotParent) bool {
 // cleanUp is discardRemains for a record whose listing may be older than a refill.
 func (s *Service) cleanUp(ctx context.Context, id string, present map[string]bool) error {
 	view := s.cfg.Store.Local()
-	p, _ := view.SnapshotParent(id)
+	p, _ := view.Subject(id)
 	switch {
 	case !p.IsMarked(), p.Instance != nil && p.Instance.Operation().Kind != "": // the command that ends the refill may still commit
 		return nil

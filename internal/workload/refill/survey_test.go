@@ -32,7 +32,7 @@ func TestRecordIsUndecidedInAViewFromBeforeItsMark(t *testing.T) {
 
 	for _, view := range []*state.View{before, store.Local().View} {
 		for _, id := range []string{"lost", "found"} {
-			p, _ := view.SnapshotParent(id)
+			p, _ := view.Subject(id)
 			if got, want := s.IsUndecided(view, p), view == before && id == "lost"; got != want {
 				t.Errorf("%s, marked %v: undecided is %v", id, p.IsMarked(), got)
 			}

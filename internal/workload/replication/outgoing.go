@@ -14,7 +14,7 @@ import (
 func (s *Service) outgoing(view *state.View, call RoundCall) (storage.Outgoing, error) {
 	out, atomic := storage.Outgoing{Checkpoint: true, Preemptible: true}, len(call.Content.Volumes) == 1
 	for _, v := range call.Content.Volumes {
-		p, _ := view.SnapshotParent(v.Parent)
+		p, _ := view.Subject(v.Parent)
 		source := storage.Source{Name: p.Name, Chain: state.ReplicaChain(call.Instance, v.Parent)}
 		var err error
 		if p.Volume != nil {

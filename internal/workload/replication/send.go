@@ -203,7 +203,7 @@ func (s *Service) readReady(ctx context.Context, id string) (*state.View, *state
 	case !isOnline(view.View, r.Receiver()):
 		return nil, nil, ErrHolderOffline(view.MemberName(r.Receiver()))
 	}
-	if i, ok := view.Instance(id); ok && i.Operation().Kind == state.OperationUpdate { // a takeover returns to the former version
+	if i, ok := view.Instance(id); ok && i.Operation().Kind == state.OperationImageUpdate { // a takeover returns to the former version
 		return nil, nil, errInterrupted
 	}
 	if err := view.CheckRound(r); err != nil {

@@ -147,7 +147,7 @@ func isOnline(view *state.View, member string) bool {
 
 // volumeOf returns an instance's root volume or a custom volume as its row describes it; false if the row is gone.
 func volumeOf(view *state.View, parent string) (storage.Volume, bool) {
-	p, ok := view.SnapshotParent(parent)
+	p, ok := view.Subject(parent)
 	if p.Instance == nil {
 		return storage.Volume{ID: parent, Project: p.Project, Name: p.Name, ContentType: api.VolumeFilesystem, Config: p.Config}, ok
 	}

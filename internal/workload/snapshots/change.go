@@ -23,11 +23,11 @@ func (s *Service) Update(ctx context.Context, snap *state.Snapshot, description 
 }
 
 // Delete frees a snapshot's name and deletes its data. If a request still reads that, Run deletes it later.
-func (s *Service) Delete(ctx context.Context, parent state.SnapshotParent, snap *state.Snapshot, by *api.EventRequestor) error {
+func (s *Service) Delete(ctx context.Context, parent state.Subject, snap *state.Snapshot, by *api.EventRequestor) error {
 	return s.delete(ctx, parent, state.SnapshotDelete{ID: snap.ID, Generation: parent.Generation}, by)
 }
 
-func (s *Service) delete(ctx context.Context, parent state.SnapshotParent, body state.SnapshotDelete, by *api.EventRequestor) error {
+func (s *Service) delete(ctx context.Context, parent state.Subject, body state.SnapshotDelete, by *api.EventRequestor) error {
 	if err := s.cfg.Propose(ctx, state.KindSnapshotDelete, body, by); err != nil {
 		return err
 	}
@@ -41,7 +41,7 @@ func (s *Service) delete(ctx context.Context, parent state.SnapshotParent, body 
 }
 
 // remove deletes the data of a snapshot that is not complete, and then its row.
-func (s *Service) remove(ctx context.Context, parent state.SnapshotParent, id string) error {
+func (s *Service) remove(ctx context.Context, parent state.Subject, id string) error {
 	if snap, ok := s.cfg.Store.Local().Snapshot(id); ok && len(snap.Parts) > 0 {
 		defer s.Trigger() // Run removes the parts
 	}

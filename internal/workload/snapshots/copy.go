@@ -42,7 +42,7 @@ func CheckMissing(view *state.View, missing []string) error {
 type FillFunc = func(ids map[string]string) (skipped []string, err error)
 
 // CopyInitial copies snapshots to a parent that is being created in a pool; see AddInitial. row is like CopyOf.
-func (s *Service) CopyInitial(ctx context.Context, parent state.SnapshotParent, originals []*state.Snapshot, row func(*state.Snapshot) state.Snapshot, by *api.EventRequestor, fill FillFunc) error {
+func (s *Service) CopyInitial(ctx context.Context, parent state.Subject, originals []*state.Snapshot, row func(*state.Snapshot) state.Snapshot, by *api.EventRequestor, fill FillFunc) error {
 	ids, rows := map[string]string{}, make([]state.Snapshot, len(originals))
 	for n, snap := range originals {
 		rows[n] = row(snap)

@@ -30,7 +30,7 @@ type Request struct {
 }
 
 // Name validates a requested name or, if that is empty, predicts the generated one. A concurrent request may take it first.
-func (s *Service) Name(view *state.View, parent state.SnapshotParent, requested string) (string, error) {
+func (s *Service) Name(view *state.View, parent state.Subject, requested string) (string, error) {
 	if requested != "" {
 		return requested, api.ValidateSnapshotName(requested)
 	}
@@ -38,7 +38,7 @@ func (s *Service) Name(view *state.View, parent state.SnapshotParent, requested 
 	return view.NextSnapshotName(parent.ID, pattern), err
 }
 
-func (s *Service) pattern(parent state.SnapshotParent) (string, error) {
+func (s *Service) pattern(parent state.Subject) (string, error) {
 	pattern, err := schedule.Name(parent.Config["snapshots.pattern"], s.now())
 	if err != nil {
 		return "", api.Errorf(api.ConfigInvalid, "Invalid snapshots.pattern of %s: %v", parent, err).WithHint("correct or unset the key")
@@ -48,7 +48,7 @@ func (s *Service) pattern(parent state.SnapshotParent) (string, error) {
 
 // Create records a snapshot of a parent, lets take write its data under the given ID, and returns its name. If take fails,
 // nothing is left.
-func (s *Service) Create(ctx context.Context, parent state.SnapshotParent, req Request, take func(id string) error) (name string, err error) {
+func (s *Service) Create(ctx context.Context, parent state.Subject, req Request, take func(id string) error) (name string, err error) {
 	body := state.SnapshotCreate{
 		ID: uuid.NewString(), Parent: parent.ID, Generation: parent.Generation, Name: req.Name,
 		Run: req.run, LastRun: req.lastRun, Startup: req.startup, Volumes: req.Volumes,
@@ -74,7 +74,7 @@ func (s *Service) Create(ctx context.Context, parent state.SnapshotParent, req R
 }
 
 // write completes or undoes a recorded snapshot. Run does whatever of that is interrupted.
-func (s *Service) write(ctx context.Context, parent state.SnapshotParent, id string, by *api.EventRequestor, fill func() error) error {
+func (s *Service) write(ctx context.Context, parent state.Subject, id string, by *api.EventRequestor, fill func() error) error {
 	err := s.cfg.Failpoint.At(PointRecorded)
 	if err == nil {
 		err = fill()

@@ -112,7 +112,7 @@ const refreshGrace = time.Minute
 
 // Refresh carries out a plan around fill, which also replaces the parent's volume. row is like CopyOf. A failure of fill leaves no
 // new snapshot. The outdated ones are deleted last, so the project's limits need room for both.
-func (s *Service) Refresh(ctx context.Context, parent state.SnapshotParent, plan RefreshPlan, row func(*state.Snapshot) state.Snapshot, by *api.EventRequestor, fill FillFunc) error {
+func (s *Service) Refresh(ctx context.Context, parent state.Subject, plan RefreshPlan, row func(*state.Snapshot) state.Snapshot, by *api.EventRequestor, fill FillFunc) error {
 	request := ctx
 	ctx, cancel := context.WithCancel(context.WithoutCancel(request))
 	defer cancel()
@@ -139,7 +139,7 @@ func (s *Service) Refresh(ctx context.Context, parent state.SnapshotParent, plan
 var errSkipped = errors.New("skipped")
 
 // addMissing records rows, calls fill, and completes or undoes each row.
-func (s *Service) addMissing(ctx context.Context, parent state.SnapshotParent, plan RefreshPlan, rows []state.Snapshot, by *api.EventRequestor, fill FillFunc) (skipped []string, err error) {
+func (s *Service) addMissing(ctx context.Context, parent state.Subject, plan RefreshPlan, rows []state.Snapshot, by *api.EventRequestor, fill FillFunc) (skipped []string, err error) {
 	defer s.Pin(parent.ID)()
 	ids, recorded := map[string]string{}, 0
 	for ; recorded < len(rows) && err == nil; recorded++ {
@@ -165,7 +165,7 @@ func (s *Service) addMissing(ctx context.Context, parent state.SnapshotParent, p
 }
 
 // releaseNames deletes the outdated snapshots, and renames the displaced ones. Either may have expired meanwhile.
-func (s *Service) releaseNames(ctx context.Context, parent state.SnapshotParent, plan RefreshPlan, by *api.EventRequestor) error {
+func (s *Service) releaseNames(ctx context.Context, parent state.Subject, plan RefreshPlan, by *api.EventRequestor) error {
 	for _, snap := range plan.Outdated {
 		if err := s.Delete(ctx, parent, snap, by); err != nil && !errors.Is(err, api.NotFound) {
 			return err

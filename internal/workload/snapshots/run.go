@@ -76,7 +76,7 @@ func (s *Service) isIdle() bool {
 func (s *Service) sweep(ctx context.Context, view *state.View, logged map[string]string) map[string]string {
 	failures := map[string]string{}
 	for _, snap := range append(view.UnsettledSnapshots(""), view.ExpiredSnapshots(s.now())...) {
-		parent, _ := view.SnapshotParent(snap.Parent)
+		parent, _ := view.Subject(snap.Parent)
 		if parent.MemberID != s.cfg.Store.ID() || !parent.Ready || view.CheckNotMoving(parent.ID) != nil || ctx.Err() != nil {
 			continue
 		}
@@ -93,7 +93,7 @@ func (s *Service) sweep(ctx context.Context, view *state.View, logged map[string
 }
 
 // settle deletes an expired snapshot, or finishes the creation or deletion of one that no request is working on.
-func (s *Service) settle(ctx context.Context, parent state.SnapshotParent, snap *state.Snapshot) error {
+func (s *Service) settle(ctx context.Context, parent state.Subject, snap *state.Snapshot) error {
 	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
 	defer cancel()
 	switch {

@@ -45,7 +45,7 @@ func (s scheduler) pass(ctx context.Context, view *state.View) {
 	now := s.now()
 	failures, undecided := map[string]string{}, map[string]bool{}
 	for _, row := range view.SnapshotSchedules() {
-		parent, _ := view.SnapshotParent(row.Parent)
+		parent, _ := view.Subject(row.Parent)
 		take := s.takers.Instance
 		if parent.Volume != nil {
 			take = s.takers.Volume
@@ -65,7 +65,7 @@ func (s scheduler) pass(ctx context.Context, view *state.View) {
 	}
 	s.mu.Lock()
 	for id, r := range s.runs {
-		parent, _ := view.SnapshotParent(id)
+		parent, _ := view.Subject(id)
 		if !r.active && !undecided[id] && !wantsStartup(parent) { // the schedule has changed, or is no longer in force
 			delete(s.runs, id)
 		} else if r.failure != "" {
@@ -77,7 +77,7 @@ func (s scheduler) pass(ctx context.Context, view *state.View) {
 }
 
 // start begins a run, unless one is in progress or has failed too recently.
-func (s scheduler) start(ctx context.Context, parent state.SnapshotParent, take Taker, lastRun time.Time) {
+func (s scheduler) start(ctx context.Context, parent state.Subject, take Taker, lastRun time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := s.runs[parent.ID]
@@ -101,7 +101,7 @@ func (s scheduler) start(ctx context.Context, parent state.SnapshotParent, take 
 }
 
 // finish records the result of a run.
-func (s *Service) finish(parent state.SnapshotParent, err error) {
+func (s *Service) finish(parent state.Subject, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := s.runs[parent.ID]
@@ -124,22 +124,22 @@ func (s *Service) finish(parent state.SnapshotParent, err error) {
 }
 
 // BeforeStart calls take if an instance's schedule has @startup. A failure raises a warning, and does not prevent the start.
-func (s *Service) BeforeStart(view *state.View, parent state.SnapshotParent, take func(req Request) error) {
+func (s *Service) BeforeStart(view *state.View, parent state.Subject, take func(req Request) error) {
 	if wantsStartup(parent) {
 		s.finish(parent, take(Request{startup: view.Has(state.FeatureStartupSnapshots)}))
 	}
 }
 
-func wantsStartup(parent state.SnapshotParent) bool {
+func wantsStartup(parent state.Subject) bool {
 	schedule, _ := schedule.ParseSchedule(parent.Config["snapshots.schedule"], parent.ID) // an invalid one has its own warning
 	return schedule.Startup && parent.Instance != nil
 }
 
-func failureText(parent state.SnapshotParent, err error) string {
+func failureText(parent state.Subject, err error) string {
 	return state.TruncateReason(fmt.Sprintf("Scheduled snapshot of %s failed: %v", parent, err))
 }
 
-func (s *Service) problem(parent state.SnapshotParent, message string) state.Problem {
+func (s *Service) problem(parent state.Subject, message string) state.Problem {
 	return state.Problem{Type: state.WarnSchedule, Member: s.cfg.Store.ID(), Project: parent.Project, Entity: parent.ID, Severity: api.WarningModerate, Message: message}
 }
 
@@ -147,7 +147,7 @@ func (s *Service) problem(parent state.SnapshotParent, message string) state.Pro
 func (s scheduler) report(ctx context.Context, view *state.View, failures map[string]string, undecided map[string]bool) {
 	observed := warnings.Observed{Type: state.WarnSchedule, Member: s.cfg.Store.ID(), Undecided: undecided}
 	for id, message := range failures {
-		if parent, ok := view.SnapshotParent(id); ok {
+		if parent, ok := view.Subject(id); ok {
 			observed.Add(s.problem(parent, message))
 		}
 	}

@@ -37,7 +37,7 @@ func (s *scenario) play(t *testing.T, minutes int) (runs []int, warns bool) {
 		if len(runs) <= s.failures {
 			return errors.New("no space left on device")
 		}
-		parent, _ := view().SnapshotParent(id)
+		parent, _ := view().Subject(id)
 		_, err := service.Create(ctx, parent, req, func(string) error { return nil })
 		return err
 	}

@@ -46,7 +46,7 @@ func (s *Service) PrepareCopy(ctx context.Context, view *raftstore.View, from So
 	}
 	return func(ctx context.Context, progress func(string)) error {
 		return create(ctx, func(ctx context.Context, pool storage.Pool, v storage.Volume) error {
-			return s.cfg.Snapshots.CopyInitial(ctx, state.SnapshotParent{ID: v.ID, Pool: pool.Name}, originals, snapshots.CopyOf, by, func(ids map[string]string) ([]string, error) {
+			return s.cfg.Snapshots.CopyInitial(ctx, state.Subject{ID: v.ID, Pool: pool.Name}, originals, snapshots.CopyOf, by, func(ids map[string]string) ([]string, error) {
 				round, err := s.copyFrom(ctx, from, storage.Target{Pool: pool, Volume: v, Snapshots: ids}, progress)
 				return round.Missing, err
 			})

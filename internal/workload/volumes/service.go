@@ -123,8 +123,8 @@ func (h *Handle) Quiesce(ctx context.Context) (release func(), err error) {
 	return h.freeze(ctx)
 }
 
-func (h *Handle) parent() state.SnapshotParent {
-	parent, _ := h.View.SnapshotParent(h.Row.ID)
+func (h *Handle) parent() state.Subject {
+	parent, _ := h.View.Subject(h.Row.ID)
 	return parent
 }
 

@@ -31,7 +31,7 @@ func ShowSnapshot(volume *state.Entity, snap *state.Snapshot) api.StorageVolumeS
 
 // CheckSnapshot refuses at once what CreateSnapshot would, and returns the name that the snapshot will probably get.
 func (s *Service) CheckSnapshot(view *state.View, volume *state.Entity, requested string) (name string, err error) {
-	parent, _ := view.SnapshotParent(volume.ID)
+	parent, _ := view.Subject(volume.ID)
 	if name, err = s.cfg.Snapshots.Name(view, parent, requested); err != nil {
 		return "", err
 	}

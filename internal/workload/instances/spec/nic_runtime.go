@@ -15,7 +15,7 @@ import (
 // RuntimeNIC returns a NIC for the runtime, which stores the encoded network.NIC to plug or unplug it later.
 func RuntimeNIC(i *state.Instance, device map[string]string, n network.NIC) (runtime.NIC, error) {
 	text, err := json.Marshal(n)
-	return runtime.NIC{Device: n.Device, Name: guestName(i, n.Device, device), Made: string(text)}, err
+	return runtime.NIC{Device: n.Device, Name: guestName(i, n.Device, device), Description: string(text)}, err
 }
 
 // DecodeNIC decodes the network.NIC that RuntimeNIC has encoded.

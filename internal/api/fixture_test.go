@@ -204,18 +204,18 @@ func (f *fakeSettings) Update(_ context.Context, set map[string]string, replace 
 }
 
 // fakeTrust writes to the trust store.
-type fakeTrust struct{ bed *bed }
+type fakeTrust struct{ fixture *fixture }
 
 func (f fakeTrust) AddCertificate(_ context.Context, cert state.Certificate, by *api.EventRequestor) error {
-	return f.bed.proposeFor(by, state.KindCertificateAdd, state.CertificateAdd{Certificate: cert})
+	return f.fixture.proposeFor(by, state.KindCertificateAdd, state.CertificateAdd{Certificate: cert})
 }
 
 func (f fakeTrust) UpdateCertificate(_ context.Context, fingerprint string, cert state.Certificate, expect string, by *api.EventRequestor) error {
-	return f.bed.proposeFor(by, state.KindCertificateUpdate, state.CertificateUpdate{Fingerprint: fingerprint, Certificate: cert, Expect: expect})
+	return f.fixture.proposeFor(by, state.KindCertificateUpdate, state.CertificateUpdate{Fingerprint: fingerprint, Certificate: cert, Expect: expect})
 }
 
 func (f fakeTrust) RemoveCertificate(_ context.Context, fingerprint string, by *api.EventRequestor) error {
-	return f.bed.proposeFor(by, state.KindCertificateRemove, state.CertificateRemove{Fingerprint: fingerprint})
+	return f.fixture.proposeFor(by, state.KindCertificateRemove, state.CertificateRemove{Fingerprint: fingerprint})
 }
 
 // fakeDaemon has started and is ready unless a test says otherwise.
@@ -268,10 +268,10 @@ func (d *fakeDaemon) Shutdown(_ context.Context, force bool) error {
 }
 
 // fakeLeadership moves leadership at once, and refuses members that are offline.
-type fakeLeadership struct{ bed *bed }
+type fakeLeadership struct{ fixture *fixture }
 
 func (f fakeLeadership) MoveLeadership(_ context.Context, to string) (string, error) {
-	log := f.bed.store.fakeLog
+	log := f.fixture.store.fakeLog
 	log.mu.Lock()
 	defer log.mu.Unlock()
 	for _, m := range log.tables.View().Members() {
@@ -293,8 +293,8 @@ func (o *openAddresses) Probe(context.Context, string, func()) (string, error) {
 	return o.fingerprint, nil
 }
 
-// A bed is one server with everything that it works with.
-type bed struct {
+// A fixture is one server with everything that it works with.
+type fixture struct {
 	filters  aclstest.Host
 	imageDir string
 	audit    *auditStore
@@ -318,8 +318,8 @@ type bed struct {
 	volumeFails func() error
 }
 
-// newBed returns a standalone server.
-func newBed(t testing.TB) *bed {
+// newFixture returns a standalone server.
+func newFixture(t testing.TB) *fixture {
 	t.Helper()
 	b := bedOn(t, &fakeStore{fakeLog: &fakeLog{tables: state.New()}, id: uuid.NewString()})
 	b.store.leader = b.store.id
@@ -332,13 +332,13 @@ func newBed(t testing.TB) *bed {
 }
 
 // bedOn returns a server with a store.
-func bedOn(t testing.TB, store *fakeStore) *bed {
+func bedOn(t testing.TB, store *fakeStore) *fixture {
 	t.Helper()
-	b := &bed{
+	b := &fixture{
 		t: t, store: store, settings: &fakeSettings{values: make(map[string]string)}, daemon: newFakeDaemon(),
 		clock: time.Now().Add(time.Minute), peers: make(map[string]http.RoundTripper), probed: &openAddresses{}, ctx: t.Context(),
 	}
-	b.own, b.health = newPair(t, trust.Server), &fakeHealth{bed: b}
+	b.own, b.health = newPair(t, trust.Server), &fakeHealth{fixture: b}
 	b.settings.commit = func(set map[string]string, by *api.EventRequestor) error {
 		return b.proposeFor(by, state.KindConfigSet, state.ConfigSet{Set: set})
 	}
@@ -430,7 +430,7 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 }
 
 // recorder returns a recorder that writes to tables of its own, so that tests can tell whether a call changes others.
-func (b *bed) recorder() *audit.Recorder {
+func (b *fixture) recorder() *audit.Recorder {
 	b.audit = &auditStore{tables: state.New()}
 	r := audit.New(controller.Env{Store: b.audit, Now: time.Now, Log: slog.New(slog.DiscardHandler)})
 	go r.Run(b.t.Context())
@@ -445,20 +445,20 @@ func operationEvent(project string, op api.Operation) api.Event {
 	return api.Event{Type: api.EventOperation, Project: project, Timestamp: op.UpdatedAt, Metadata: metadata, Location: op.Location}
 }
 
-func (b *bed) setPeer(name string, peer http.RoundTripper) {
+func (b *fixture) setPeer(name string, peer http.RoundTripper) {
 	b.peersMu.Lock()
 	defer b.peersMu.Unlock()
 	b.peers[name] = peer
 }
 
-func (b *bed) peerNamed(name string) http.RoundTripper {
+func (b *fixture) peerNamed(name string) http.RoundTripper {
 	b.peersMu.Lock()
 	defer b.peersMu.Unlock()
 	return b.peers[name]
 }
 
 // peer returns the transport to another member.
-func (b *bed) peer(m *state.Member) http.RoundTripper {
+func (b *fixture) peer(m *state.Member) http.RoundTripper {
 	if peer := b.peerNamed(m.Name); peer != nil {
 		return peer
 	}
@@ -466,9 +466,9 @@ func (b *bed) peer(m *state.Member) http.RoundTripper {
 }
 
 // newCluster returns the server of the first of the members with these names.
-func newCluster(t testing.TB, names ...string) *bed {
+func newCluster(t testing.TB, names ...string) *fixture {
 	t.Helper()
-	b := newBed(t)
+	b := newFixture(t)
 	b.settings.values["core.https_address"] = "10.0.0.1:8443"
 	b.settings.values["cluster.https_address"] = "10.0.0.1:8443"
 	if err := b.enable(names[0]); err != nil {
@@ -480,11 +480,11 @@ func newCluster(t testing.TB, names ...string) *bed {
 	return b
 }
 
-func (b *bed) now() time.Time { return b.clock }
+func (b *fixture) now() time.Time { return b.clock }
 
-func (b *bed) propose(kind string, body any) error { return b.proposeFor(nil, kind, body) }
+func (b *fixture) propose(kind string, body any) error { return b.proposeFor(nil, kind, body) }
 
-func (b *bed) proposeFor(by *api.EventRequestor, kind string, body any) error {
+func (b *fixture) proposeFor(by *api.EventRequestor, kind string, body any) error {
 	cmd, err := state.NewCommand(kind, uuid.NewString(), b.clock.UTC(), by, body)
 	if err != nil {
 		return err
@@ -493,7 +493,7 @@ func (b *bed) proposeFor(by *api.EventRequestor, kind string, body any) error {
 	return err
 }
 
-func (b *bed) mustPropose(kind string, body any) {
+func (b *fixture) mustPropose(kind string, body any) {
 	b.t.Helper()
 	if err := b.propose(kind, body); err != nil {
 		b.t.Fatalf("%s: %v", kind, err)
@@ -501,7 +501,7 @@ func (b *bed) mustPropose(kind string, body any) {
 }
 
 // enable makes the standalone server the first member.
-func (b *bed) enable(name string) error {
+func (b *fixture) enable(name string) error {
 	pair := newPair(b.t, trust.Server)
 	err := b.propose(state.KindClusterEnable, state.ClusterEnable{
 		MemberID: b.store.id, Name: name, Address: "10.0.0.1:8443", Certificate: string(pair.CertPEM), Key: string(pair.KeyPEM),
@@ -513,7 +513,7 @@ func (b *bed) enable(name string) error {
 }
 
 // addMember takes a new member through a complete join.
-func (b *bed) addMember(name, address string) *state.Member {
+func (b *fixture) addMember(name, address string) *state.Member {
 	b.t.Helper()
 	id := b.admit(name, address).ID
 	b.mustPropose(state.KindMemberActivate, state.MemberActivate{ID: id})
@@ -523,7 +523,7 @@ func (b *bed) addMember(name, address string) *state.Member {
 }
 
 // admit takes a server through a join as far as its admission.
-func (b *bed) admit(name, address string) *state.Member {
+func (b *fixture) admit(name, address string) *state.Member {
 	b.t.Helper()
 	pair := newPair(b.t, trust.Server)
 	b.claim(name, pair.Cert)
@@ -539,7 +539,7 @@ func (b *bed) admit(name, address string) *state.Member {
 }
 
 // issue makes a join token for name.
-func (b *bed) issue(name string) *state.Token {
+func (b *fixture) issue(name string) *state.Token {
 	b.t.Helper()
 	t, err := b.server.cfg.Tokens.Issue(context.Background(), name, nil)
 	if err != nil {
@@ -549,7 +549,7 @@ func (b *bed) issue(name string) *state.Token {
 }
 
 // claim redeems a new token for a server's certificate.
-func (b *bed) claim(name string, cert *x509.Certificate) {
+func (b *fixture) claim(name string, cert *x509.Certificate) {
 	b.t.Helper()
 	if _, err := b.server.cfg.Tokens.Claim(context.Background(), tokens.Text(b.issue(name)), cert, true, nil); err != nil {
 		b.t.Fatal(err)
@@ -557,7 +557,7 @@ func (b *bed) claim(name string, cert *x509.Certificate) {
 }
 
 // setServers makes all members voters of Raft.
-func (b *bed) setServers() {
+func (b *fixture) setServers() {
 	var servers []state.Server
 	for _, m := range b.store.tables.View().Members() {
 		servers = append(servers, state.Server{ID: m.ID, Voter: true})
@@ -566,7 +566,7 @@ func (b *bed) setServers() {
 }
 
 // member finds a member's row.
-func (b *bed) member(name string) *state.Member {
+func (b *fixture) member(name string) *state.Member {
 	b.t.Helper()
 	m, ok := b.store.Local().MemberByName(name)
 	if !ok {
@@ -576,7 +576,7 @@ func (b *bed) member(name string) *state.Member {
 }
 
 // trustClient adds a client's certificate and returns it.
-func (b *bed) trustClient(restricted bool, projects ...string) *x509.Certificate {
+func (b *fixture) trustClient(restricted bool, projects ...string) *x509.Certificate {
 	b.t.Helper()
 	pair := newPair(b.t, trust.Client)
 	b.mustPropose(state.KindCertificateAdd, state.CertificateAdd{Certificate: state.Certificate{
@@ -609,7 +609,7 @@ type request struct {
 }
 
 // do sends a request and returns the answer.
-func (b *bed) do(req request) *httptest.ResponseRecorder {
+func (b *fixture) do(req request) *httptest.ResponseRecorder {
 	b.t.Helper()
 	var body io.Reader
 	switch content := req.body.(type) {
@@ -644,7 +644,7 @@ func (b *bed) do(req request) *httptest.ResponseRecorder {
 }
 
 // get sends a GET over the unix socket, and decodes the metadata of the answer.
-func get[T any](b *bed, path string) T {
+func get[T any](b *fixture, path string) T {
 	b.t.Helper()
 	return metadata[T](b.t, b.do(request{method: "GET", path: path}), http.StatusOK)
 }
@@ -709,7 +709,7 @@ func (p livePeer) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // secondServer is the server of another member of b's cluster, which b can reach.
-func (b *bed) secondServer(name string) *bed {
+func (b *fixture) secondServer(name string) *fixture {
 	b.t.Helper()
 	other := bedOn(b.t, &fakeStore{fakeLog: b.store.fakeLog, id: b.member(name).ID})
 	other.pair = b.pair

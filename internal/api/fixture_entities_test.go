@@ -170,7 +170,7 @@ func (l lazyEntities) CreateNetwork(ctx context.Context, project string, post ap
 }
 
 // withEntities returns the real services for entities, on drivers that make nothing.
-func withEntities(t testing.TB, b *bed) lazyEntities {
+func withEntities(t testing.TB, b *fixture) lazyEntities {
 	t.Helper()
 	at := func() string { m, _ := b.store.Local().Member(b.store.id); return m.Name }
 	drivers := fakeDrivers{at: at, chosen: new(atomic.Int32), fails: func() error {
