@@ -13,7 +13,7 @@ import (
 	"github.com/gorilla/mux"
 
 	"incusd/api"
-	"incusd/test/openapi"
+	"incusd/internal/testenv/openapi"
 )
 
 var update = flag.Bool("update", false, "write docs/reference/openapi.yaml")

@@ -31,8 +31,8 @@ import (
 	"incusd/internal/localstore"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
+	"incusd/internal/testenv/memory"
 	"incusd/internal/workload/instances/instancestest"
-	"incusd/test/memory"
 )
 
 // A Cluster is a set of servers on one network. They begin standalone.

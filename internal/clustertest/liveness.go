@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/test/liveness"
+	"incusd/internal/testenv/liveness"
 )
 
 // RequireLive requires that each of the servers accepts a write in time, now that the last fault has ended. Without arguments,

@@ -15,9 +15,9 @@ import (
 	"incusd/api"
 	"incusd/client"
 	"incusd/internal/server/listen"
+	"incusd/internal/testenv/crowd"
+	"incusd/internal/testenv/loopback"
 	"incusd/internal/trust"
-	"incusd/test/crowd"
-	"incusd/test/loopback"
 )
 
 // crowdedDaemon is a daemon that listens on this machine's network and trusts one administrator.

@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"incusd/internal/state"
-	"incusd/test/property"
+	"incusd/internal/testenv/property"
 )
 
 func TestExplain(t *testing.T) {

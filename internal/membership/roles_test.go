@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"incusd/internal/state"
-	"incusd/test/property"
+	"incusd/internal/testenv/property"
 )
 
 // parseMembers reads members from words like "1:voter*,leader" or "3:spare,dom=b,off". A star after the role means that

@@ -20,9 +20,9 @@ import (
 
 	"incusd/api"
 	"incusd/internal/durable"
-	"incusd/test/memory"
-	"incusd/test/powerloss"
-	"incusd/test/property"
+	"incusd/internal/testenv/memory"
+	"incusd/internal/testenv/powerloss"
+	"incusd/internal/testenv/property"
 )
 
 func check(t interface{ Fatal(...any) }, errs ...error) {

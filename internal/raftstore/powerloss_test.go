@@ -12,7 +12,7 @@ import (
 	"incusd/api"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
-	"incusd/test/powerloss"
+	"incusd/internal/testenv/powerloss"
 )
 
 // A poweredCluster is a cluster whose members each have a disk that can lose power.

@@ -12,7 +12,7 @@ import (
 
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
-	"incusd/test/liveness"
+	"incusd/internal/testenv/liveness"
 )
 
 // stuckCluster returns a cluster in which the member that stuck names fails at point, or blocks there.

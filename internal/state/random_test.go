@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"incusd/api"
-	"incusd/test/property"
+	"incusd/internal/testenv/property"
 )
 
 // A chaos draws random commands. It takes names and IDs from small sets, so that the commands affect each other.

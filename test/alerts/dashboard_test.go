@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"incusd/test/binaries"
-	"incusd/test/servers"
+	"incusd/test/internal/binaries"
+	"incusd/test/internal/servers"
 )
 
 func TestEachNameIsThereAndEachPanelShowsSomething(t *testing.T) {

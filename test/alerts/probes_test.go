@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"incusd/test/binaries"
-	"incusd/test/servers"
+	"incusd/test/internal/binaries"
+	"incusd/test/internal/servers"
 )
 
 func TestLoadBalancerLearnsWhoCanWriteAndNothingElse(t *testing.T) {

@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"incusd/test/binaries"
-	"incusd/test/loopback"
-	"incusd/test/servers"
+	"incusd/internal/testenv/loopback"
+	"incusd/test/internal/binaries"
+	"incusd/test/internal/servers"
 )
 
 const (

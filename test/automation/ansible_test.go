@@ -12,7 +12,7 @@ import (
 
 	"incusd/api"
 	"incusd/client"
-	"incusd/test/ownnet"
+	"incusd/internal/testenv/ownnet"
 )
 
 // A task is one of an Ansible playbook.

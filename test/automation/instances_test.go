@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"incusd/client"
-	"incusd/test/ownnet"
+	"incusd/internal/testenv/ownnet"
 )
 
 // architecture is that of this machine in the protocol's words.

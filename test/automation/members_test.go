@@ -4,7 +4,7 @@ import (
 	"net/http"
 	"testing"
 
-	"incusd/test/ownnet"
+	"incusd/internal/testenv/ownnet"
 )
 
 // cluster makes a cluster of two members, n1 and n2, as roles do: by the API, with a token.

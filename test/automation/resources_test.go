@@ -11,7 +11,7 @@ import (
 	"reflect"
 	"testing"
 
-	"incusd/test/ownnet"
+	"incusd/internal/testenv/ownnet"
 )
 
 // The keys that the provider leaves to the server, as its documentation lists them.

@@ -18,9 +18,9 @@ import (
 	"time"
 
 	"incusd/client"
-	"incusd/test/binaries"
-	"incusd/test/loopback"
-	"incusd/test/ownnet"
+	"incusd/internal/testenv/loopback"
+	"incusd/internal/testenv/ownnet"
+	"incusd/test/internal/binaries"
 )
 
 // waitTimeout is how long a test waits for a daemon or an operation before it fails.

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"incusd/test/ownnet"
+	"incusd/internal/testenv/ownnet"
 )
 
 const (

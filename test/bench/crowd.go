@@ -7,8 +7,8 @@ import (
 
 	"incusd/api"
 	"incusd/client"
+	"incusd/internal/testenv/crowd"
 	"incusd/internal/trust"
-	"incusd/test/crowd"
 )
 
 // crowded measures an administrator's latency, with a new connection for each request, while unauthenticated clients

@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"incusd/test/loopback"
+	"incusd/internal/testenv/loopback"
 )
 
 // An etcdMember is one etcd process. peer and client are its URLs.

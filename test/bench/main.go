@@ -17,7 +17,7 @@ import (
 	"syscall"
 	"time"
 
-	"incusd/test/ownnet"
+	"incusd/internal/testenv/ownnet"
 )
 
 // settings holds the flags; main describes them.

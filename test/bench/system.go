@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/test/loopback"
+	"incusd/internal/testenv/loopback"
 )
 
 // A system is one implementation under test, with its running members and its results.

@@ -10,7 +10,7 @@ import (
 	"regexp"
 	"time"
 
-	"incusd/test/webdriver"
+	"incusd/test/internal/webdriver"
 )
 
 const (

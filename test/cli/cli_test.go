@@ -31,9 +31,9 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"incusd/test/binaries"
-	"incusd/test/loopback"
-	"incusd/test/servers"
+	"incusd/internal/testenv/loopback"
+	"incusd/test/internal/binaries"
+	"incusd/test/internal/servers"
 )
 
 var (

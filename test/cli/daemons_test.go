@@ -13,7 +13,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"incusd/test/binaries"
+	"incusd/test/internal/binaries"
 )
 
 // waitTimeout is how long a script waits for a daemon, or for a condition, before it fails.

@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"incusd/test/binaries"
-	"incusd/test/ownnet"
-	"incusd/test/servers"
+	"incusd/internal/testenv/ownnet"
+	"incusd/test/internal/binaries"
+	"incusd/test/internal/servers"
 )
 
 func TestMain(m *testing.M) {

@@ -19,9 +19,9 @@ import (
 
 	"incusd/api"
 	"incusd/client"
-	"incusd/test/binaries"
-	"incusd/test/liveness"
-	"incusd/test/loopback"
+	"incusd/internal/testenv/liveness"
+	"incusd/internal/testenv/loopback"
+	"incusd/test/internal/binaries"
 )
 
 func TestMain(m *testing.M) { binaries.Main(m) }

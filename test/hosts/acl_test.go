@@ -17,7 +17,7 @@ import (
 	"github.com/vishvananda/netns"
 
 	"incusd/internal/host/fence"
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // The ports of the container db, by the rule that decides.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 const createOverlay = "incus network create net0 bridge.mode=overlay ipv4.address=10.9.0.1/24 ipv6.address=fd42::1/64"

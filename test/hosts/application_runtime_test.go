@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"incusd/internal/config/application"
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // runtimeFiles adds the programs of withApplications. The server describes its process, and then executes the lines of its input.

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"incusd/internal/config/application"
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // describingProgram describes its process, and takes longer to stop than LXC's minimal init would wait.

@@ -4,7 +4,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 func TestManualBackups(t *testing.T) {

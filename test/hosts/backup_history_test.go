@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"incusd/test/liveness"
-	"incusd/test/seeds"
-	"incusd/test/servers"
+	"incusd/internal/testenv/liveness"
+	"incusd/internal/testenv/seeds"
+	"incusd/test/internal/servers"
 )
 
 // TestRandomBackupHistory runs one round of a servers.BackupHistory on three members with btrfs. BACKUP_SEEDS selects the seeds.

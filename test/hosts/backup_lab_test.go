@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 const (

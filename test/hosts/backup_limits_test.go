@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // TestTenantsBackupsHarmNoOtherProject has the real restic restore reflinked copies beyond a quota, and read a sparse file.

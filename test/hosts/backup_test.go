@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // siteImage is sqliteImage with a web server that starts if there is a site.

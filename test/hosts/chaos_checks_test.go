@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/test/liveness"
+	"incusd/internal/testenv/liveness"
 )
 
 // An episode has what the checks need to know about one fault.

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 const (

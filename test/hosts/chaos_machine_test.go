@@ -19,8 +19,8 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
-	"incusd/test/powerloss"
-	"incusd/test/servers"
+	"incusd/internal/testenv/powerloss"
+	"incusd/test/internal/servers"
 )
 
 // A machine is a host whose state directory and pools have disks of their own, and that can lose power.

@@ -23,10 +23,10 @@ import (
 	"time"
 
 	"incusd/internal/host/fence"
-	"incusd/test/binaries"
-	"incusd/test/powerloss"
-	"incusd/test/seeds"
-	"incusd/test/servers"
+	"incusd/internal/testenv/powerloss"
+	"incusd/internal/testenv/seeds"
+	"incusd/test/internal/binaries"
+	"incusd/test/internal/servers"
 )
 
 const (

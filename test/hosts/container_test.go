@@ -14,7 +14,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // highLeases keeps the leases of br0, which depend on random MAC addresses, apart from the addresses that a test assigns later.

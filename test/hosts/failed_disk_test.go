@@ -8,8 +8,8 @@ import (
 	"syscall"
 	"testing"
 
-	"incusd/test/powerloss"
-	"incusd/test/servers"
+	"incusd/internal/testenv/powerloss"
+	"incusd/test/internal/servers"
 )
 
 func TestFailedPoolIsReportedAndItsContainersCanBeStopped(t *testing.T) {

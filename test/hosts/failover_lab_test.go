@@ -15,7 +15,7 @@ import (
 	"incusd/api"
 	"incusd/internal/host/fence"
 	"incusd/internal/state/lease"
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 const (

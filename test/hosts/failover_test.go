@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"incusd/test/binaries"
+	"incusd/test/internal/binaries"
 )
 
 func TestKernelFencesAHungOwner(t *testing.T) {

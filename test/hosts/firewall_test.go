@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // The doctor's verdict is compared with real traffic, before and after its own remedy.

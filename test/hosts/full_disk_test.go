@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // hostOnOwnDisk returns a host whose state directory is on a file system of its own.

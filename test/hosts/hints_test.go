@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // A mistake is a command that fails with a hint, whose own command solves the problem.

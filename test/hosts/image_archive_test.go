@@ -4,7 +4,7 @@ import (
 	"os"
 	"testing"
 
-	"incusd/test/registry"
+	"incusd/internal/testenv/registry"
 )
 
 func TestOCIArchivesAreLaunchedAndUpdated(t *testing.T) {

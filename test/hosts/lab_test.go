@@ -24,7 +24,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 
-	"incusd/test/binaries"
+	"incusd/test/internal/binaries"
 )
 
 // waitTimeout is how long a test waits for a daemon, or for a condition, before it fails.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // wiredLab returns three servers behind wires with that MTU. The first so many of them form a cluster.

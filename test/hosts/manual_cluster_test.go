@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // These tests run the transcripts of the README, the tutorial and the guides on the cluster.

@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // These tests run the transcripts of the guides on removals and on restores after a loss.

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // A manual runs the transcripts of one page on a terminal, as its reader would, and compares their output with the page.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"incusd/internal/host/fence"
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // These tests run the transcripts of the guides on workloads.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // A namedCluster has three members with an overlay, whose addresses are names in DNS.

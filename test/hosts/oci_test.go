@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"incusd/test/registry"
-	"incusd/test/servers"
+	"incusd/internal/testenv/registry"
+	"incusd/test/internal/servers"
 )
 
 const registryURL = "https://192.0.2.1:5000"

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // joinLab makes h a member of first's cluster.

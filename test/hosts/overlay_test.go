@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // twoMembers returns a cluster with the image tiny and the standard bridge br0.

@@ -4,7 +4,7 @@ import (
 	"os"
 	"testing"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 func TestMemberAndRemoteSurviveARenewalOfAllOtherHosts(t *testing.T) {

@@ -10,8 +10,8 @@ import (
 
 	"incusd/internal/config/application"
 	"incusd/internal/host/fence"
-	"incusd/test/registry"
-	"incusd/test/servers"
+	"incusd/internal/testenv/registry"
+	"incusd/test/internal/servers"
 )
 
 // importService imports a BusyBox image whose entry script runs setup, and then serves the directory /www on a port. Its page is

@@ -10,7 +10,7 @@ import (
 
 	"github.com/vishvananda/netns"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // The machine of the client is also the members' router, a server on their LAN, and the internet.

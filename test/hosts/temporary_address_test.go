@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"incusd/api"
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // withPrivacyAddress adds a host that has only IPv6: the fixed address 2001:db8::N, and a temporary one, which it returns.

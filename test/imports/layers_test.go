@@ -10,6 +10,7 @@ import (
 // layers has the directories of internal, from the top. A package may import those of its own directory and of lower layers.
 var layers = [][]string{
 	{"clustertest"},
+	{"testenv"},
 	{"daemon"},
 	{"api"},
 	{"cluster"},
@@ -34,7 +35,7 @@ var sharedWithClient = []string{"api", "bounded", "buildinfo", "endorsement", "h
 // exceptions are the imports that the layers would forbid.
 var exceptions = map[string][]string{
 	"cmd/incusd":           {"client", "cmd/incusd/internal/early", "cmd/internal/help"},
-	"internal/clustertest": {"client", "test/liveness", "test/memory"},
+	"internal/clustertest": {"client", "internal/testenv/liveness", "internal/testenv/memory"},
 }
 
 func isOfDaemon(path string) bool {

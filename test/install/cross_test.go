@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // fakeGo stands in for the compiler, which needs minutes for another architecture. Its programs run only if they were built for

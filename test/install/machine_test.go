@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"incusd/test/binaries"
-	"incusd/test/ownnet"
-	"incusd/test/servers"
+	"incusd/internal/testenv/ownnet"
+	"incusd/test/internal/binaries"
+	"incusd/test/internal/servers"
 )
 
 // newHost returns a server with the images bookworm and trixie: the clean systems that scripts/test-roots has made. Its

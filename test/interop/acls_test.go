@@ -6,9 +6,9 @@ import (
 	"syscall"
 	"testing"
 
-	"incusd/test/binaries"
-	"incusd/test/ownnet"
-	"incusd/test/servers"
+	"incusd/internal/testenv/ownnet"
+	"incusd/test/internal/binaries"
+	"incusd/test/internal/servers"
 )
 
 // Debian's client runs testdata/acls.steps against Debian's daemon and ours, and our client runs it against ours.

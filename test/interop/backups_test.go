@@ -11,9 +11,9 @@ import (
 	"syscall"
 	"testing"
 
-	"incusd/test/binaries"
-	"incusd/test/ownnet"
-	"incusd/test/servers"
+	"incusd/internal/testenv/ownnet"
+	"incusd/test/internal/binaries"
+	"incusd/test/internal/servers"
 )
 
 // A running container, and a volume whose files Incus has shifted for it, are moved to our daemon and back. Debian's client

@@ -18,9 +18,9 @@ import (
 	"testing"
 	"time"
 
-	"incusd/test/binaries"
-	"incusd/test/ownnet"
-	"incusd/test/servers"
+	"incusd/internal/testenv/ownnet"
+	"incusd/test/internal/binaries"
+	"incusd/test/internal/servers"
 )
 
 // Scripts search Incus's errors for their last clause. Both daemons run testdata/errors.steps, so the clauses in it are

@@ -5,9 +5,9 @@ import (
 	"syscall"
 	"testing"
 
-	"incusd/test/binaries"
-	"incusd/test/ownnet"
-	"incusd/test/servers"
+	"incusd/internal/testenv/ownnet"
+	"incusd/test/internal/binaries"
+	"incusd/test/internal/servers"
 )
 
 func TestIncusClientManagesForwards(t *testing.T) {

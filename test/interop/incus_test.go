@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // runIncus starts the daemon in the read-only root $1, with the state directory $2. It uses pivot_root because a

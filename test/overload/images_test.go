@@ -14,8 +14,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"incusd/internal/compression"
+	"incusd/internal/testenv/registry"
 	"incusd/internal/workload/images/oci"
-	"incusd/test/registry"
 	"incusd/yamltext"
 )
 

@@ -14,8 +14,8 @@ import (
 	"testing"
 
 	"incusd/internal/workload/exports"
-	"incusd/test/binaries"
-	"incusd/test/servers"
+	"incusd/test/internal/binaries"
+	"incusd/test/internal/servers"
 )
 
 // The requests go through another member, which forwards them.

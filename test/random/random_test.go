@@ -11,7 +11,7 @@ import (
 
 	"incusd/internal/clustertest"
 	"incusd/internal/collect"
-	"incusd/test/seeds"
+	"incusd/internal/testenv/seeds"
 )
 
 // stepsPerSeed is the number of operations that a seed draws.

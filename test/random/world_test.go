@@ -14,7 +14,7 @@ import (
 
 	"incusd/client"
 	"incusd/internal/clustertest"
-	"incusd/test/memory"
+	"incusd/internal/testenv/memory"
 )
 
 const pool = "local"

@@ -18,9 +18,9 @@ import (
 
 	"incusd/api"
 	"incusd/client"
-	"incusd/test/binaries"
-	"incusd/test/ownnet"
-	"incusd/test/servers"
+	"incusd/internal/testenv/ownnet"
+	"incusd/test/internal/binaries"
+	"incusd/test/internal/servers"
 )
 
 func TestMain(m *testing.M) {

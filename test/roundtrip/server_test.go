@@ -12,8 +12,8 @@ import (
 
 	"incusd/api"
 	"incusd/client"
-	"incusd/test/binaries"
-	"incusd/test/servers"
+	"incusd/test/internal/binaries"
+	"incusd/test/internal/servers"
 )
 
 const (

@@ -3,7 +3,7 @@ package upgrade
 import (
 	"strings"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // checkACLsAreRefused requires that an upgraded member refuses the settings that members of 0.3.0 would not enforce.

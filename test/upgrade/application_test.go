@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"incusd/internal/config/application"
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // checkApplicationsAreRefused requires that an upgraded member refuses the application containers and health checks that members of

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // A downgrade runs the commands of docs/how-to/upgrade.md in a shell. It substitutes:

@@ -3,8 +3,8 @@ package upgrade
 import (
 	"strings"
 
-	"incusd/test/binaries"
-	"incusd/test/servers"
+	"incusd/test/internal/binaries"
+	"incusd/test/internal/servers"
 )
 
 // failoverSettings have the keys that 0.3.0 does not know. Its members would keep the default timeout, and could take over

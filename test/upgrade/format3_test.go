@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"incusd/internal/state"
-	"incusd/test/binaries"
-	"incusd/test/ownnet"
-	"incusd/test/servers"
+	"incusd/internal/testenv/ownnet"
+	"incusd/test/internal/binaries"
+	"incusd/test/internal/servers"
 )
 
 // storeFormat returns the format of a member's replicated state, as a backup records it.

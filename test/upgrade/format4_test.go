@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"incusd/internal/config/application"
-	"incusd/test/binaries"
-	"incusd/test/ownnet"
-	"incusd/test/servers"
+	"incusd/internal/testenv/ownnet"
+	"incusd/test/internal/binaries"
+	"incusd/test/internal/servers"
 )
 
 func TestFormat4IsUpgradedAndDowngraded(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"incusd/api"
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // hostNameService changes an image so that a container answers with its host name on port 8080.

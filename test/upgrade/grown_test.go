@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"incusd/test/binaries"
-	"incusd/test/servers"
+	"incusd/test/internal/binaries"
+	"incusd/test/internal/servers"
 )
 
 // upgradeGrown opens the data of a released server in which one volume was changed often. The released build keeps

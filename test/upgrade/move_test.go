@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"incusd/test/binaries"
-	"incusd/test/servers"
+	"incusd/test/internal/binaries"
+	"incusd/test/internal/servers"
 )
 
 // holdableShutdown changes an image so that a container's shutdown creates /stopping, and then lasts as long as /hold exists.

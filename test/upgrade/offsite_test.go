@@ -4,7 +4,7 @@ import (
 	"os"
 	"strings"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // checkBackupsAreRefused requires that an upgraded member refuses the repositories and keys that members of 0.3.0 would ignore.

@@ -9,8 +9,8 @@ import (
 	"os"
 	"testing"
 
-	"incusd/test/registry"
-	"incusd/test/servers"
+	"incusd/internal/testenv/registry"
+	"incusd/test/internal/servers"
 )
 
 const (

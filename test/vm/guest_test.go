@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 const (

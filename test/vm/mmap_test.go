@@ -5,7 +5,7 @@ package vm
 import (
 	"testing"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // TestMappedWritesOnZFS checks that no operation misses a store through a shared mapping, which reaches ZFS only when the kernel

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"testing"
 
-	"incusd/test/seeds"
-	"incusd/test/servers"
+	"incusd/internal/testenv/seeds"
+	"incusd/test/internal/servers"
 )
 
 // TestRandomBackupHistory is the short form of the test of that name in test/hosts: one server, whose instances move between a ZFS

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 const udevUnits = "systemd-udevd{-control.socket,-kernel.socket,}"

@@ -5,8 +5,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"incusd/test/binaries"
-	"incusd/test/servers"
+	"incusd/test/internal/binaries"
+	"incusd/test/internal/servers"
 )
 
 func TestCertificateOfTheBrowserDecidesWhatItSees(t *testing.T) {

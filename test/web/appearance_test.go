@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 var (

@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"testing"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 func TestBackupsBringBackDeletedAndLostContainers(t *testing.T) {

@@ -10,10 +10,10 @@ import (
 	"strings"
 	"testing"
 
-	"incusd/test/binaries"
-	"incusd/test/ownnet"
-	"incusd/test/servers"
-	"incusd/test/webdriver"
+	"incusd/internal/testenv/ownnet"
+	"incusd/test/internal/binaries"
+	"incusd/test/internal/servers"
+	"incusd/test/internal/webdriver"
 )
 
 func TestMain(m *testing.M) {

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"incusd/test/binaries"
-	"incusd/test/servers"
+	"incusd/test/internal/binaries"
+	"incusd/test/internal/servers"
 )
 
 // types enters a command into the terminal when its shell has started, and waits for a matching output.

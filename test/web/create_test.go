@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"incusd/test/registry"
-	"incusd/test/servers"
+	"incusd/internal/testenv/registry"
+	"incusd/test/internal/servers"
 )
 
 // The form and the commands that it shows must have the same result.

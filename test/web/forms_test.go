@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // inspectDialogs inspects the dialogs of actions in the current view.

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"testing/fstest"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // runCommands runs the commands that the open dialog shows, in place of its requests.

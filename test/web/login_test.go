@@ -9,8 +9,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/trust"
-	"incusd/test/servers"
-	"incusd/test/webdriver"
+	"incusd/test/internal/servers"
+	"incusd/test/internal/webdriver"
 )
 
 // Each step continues with the browser and the cluster that the previous one has left.

@@ -4,8 +4,8 @@ import (
 	"syscall"
 	"testing"
 
-	"incusd/test/binaries"
-	"incusd/test/servers"
+	"incusd/test/internal/binaries"
+	"incusd/test/internal/servers"
 )
 
 func TestPageFollowsTheClusterWithoutAReload(t *testing.T) {

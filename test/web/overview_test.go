@@ -4,8 +4,8 @@ import (
 	"syscall"
 	"testing"
 
-	"incusd/test/registry"
-	"incusd/test/servers"
+	"incusd/internal/testenv/registry"
+	"incusd/test/internal/servers"
 )
 
 // The steps share a cluster. The last one looks at the usage that was recorded during the others.

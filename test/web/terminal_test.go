@@ -7,7 +7,7 @@ import (
 	"strings"
 	"syscall"
 
-	"incusd/test/servers"
+	"incusd/test/internal/servers"
 )
 
 // The steps of TestLoginAndTerminal that use the streams of the container shop/web.

@@ -18,8 +18,8 @@ import (
 	"incusd/internal/clustertest"
 	"incusd/internal/clustertest/fixture"
 	"incusd/internal/raftstore"
+	"incusd/internal/testenv/seeds"
 	"incusd/internal/wait"
-	"incusd/test/seeds"
 )
 
 // TestClusterRecoversFromOverlappingFaults starts a seed's faults at random times, while clients write. After the last has ended,

@@ -12,7 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"incusd/test/ownnet"
+	"incusd/internal/testenv/ownnet"
 )
 
 // checkOnly is the variable that makes the test binary print the result of Check.

@@ -17,7 +17,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"incusd/api"
-	"incusd/test/ownnet"
+	"incusd/internal/testenv/ownnet"
 )
 
 // TestMain runs all tests in a network of their own.

@@ -27,7 +27,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/host/restic"
-	"incusd/test/loopback"
+	"incusd/internal/testenv/loopback"
 )
 
 const serverSecret = "secret-of-the-tests"

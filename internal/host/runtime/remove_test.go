@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"incusd/internal/durable"
-	"incusd/test/powerloss"
+	"incusd/internal/testenv/powerloss"
 )
 
 func TestRemovedContainerStaysRemovedAfterAPowerCut(t *testing.T) {

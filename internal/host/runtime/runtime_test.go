@@ -20,7 +20,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/host/runtime/inside"
-	"incusd/test/ownnet"
+	"incusd/internal/testenv/ownnet"
 )
 
 // dir is for what all tests use.

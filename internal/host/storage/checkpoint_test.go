@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"incusd/test/powerloss"
+	"incusd/internal/testenv/powerloss"
 )
 
 // The pool and the state directory have separate disks, so that the sync of one cannot hide a missing sync of the other.

@@ -7,7 +7,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"incusd/test/property"
+	"incusd/internal/testenv/property"
 )
 
 func TestQueueHasOneWorkerAtATimeAndRemovalsComeFirst(t *testing.T) {

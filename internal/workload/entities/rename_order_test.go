@@ -11,7 +11,7 @@ import (
 
 	"incusd/internal/localstore"
 	"incusd/internal/state"
-	"incusd/test/property"
+	"incusd/internal/testenv/property"
 )
 
 // volumeStep returns the step that renames a volume or, if from is empty, makes a new one.

@@ -12,7 +12,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/allowance"
-	"incusd/test/registry"
+	"incusd/internal/testenv/registry"
 )
 
 func TestTransfersOfAProjectShareItsQuotaAndDelayNoOtherProject(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"incusd/internal/state"
-	"incusd/test/registry"
+	"incusd/internal/testenv/registry"
 )
 
 func (m *member) importFile(project string, data []byte) (*state.Image, error) {

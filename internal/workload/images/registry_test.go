@@ -29,8 +29,8 @@ import (
 	"incusd/api"
 	"incusd/internal/config/application"
 	"incusd/internal/state"
+	"incusd/internal/testenv/registry"
 	"incusd/internal/workload/images/oci"
-	"incusd/test/registry"
 )
 
 // withRegistry returns a member and an empty registry.

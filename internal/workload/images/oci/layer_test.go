@@ -9,7 +9,7 @@ import (
 	"runtime"
 	"testing"
 
-	"incusd/test/registry"
+	"incusd/internal/testenv/registry"
 )
 
 func liveHeap() int {

@@ -11,7 +11,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
 	"incusd/api"
-	"incusd/test/registry"
+	"incusd/internal/testenv/registry"
 )
 
 var someDigest = "sha256:" + strings.Repeat("a", 64)

@@ -7,7 +7,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"incusd/test/ownnet"
+	"incusd/internal/testenv/ownnet"
 )
 
 func TestMain(m *testing.M) {

@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"incusd/test/loopback"
+	"incusd/internal/testenv/loopback"
 )
 
 // waitTimeout is how long a condition may take to come true.

@@ -95,7 +95,7 @@ func Generate(routes []Route, apiDir string) ([]byte, error) {
 		key := route.Method + " " + path
 		e, ok := described[key]
 		if !ok || e.summary == "" || len(e.responses) == 0 {
-			errs = append(errs, fmt.Errorf("%s needs a summary and a response in test/openapi/endpoints.go", key))
+			errs = append(errs, fmt.Errorf("%s needs a summary and a response in internal/testenv/openapi/endpoints.go", key))
 		}
 		delete(described, key)
 		if paths[path] == nil {

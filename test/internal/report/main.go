@@ -1,7 +1,7 @@
 // Report reads the output of `go test -json`. It prints each package's result and failures, then the skipped tests
 // with their reasons, and the totals.
 //
-//	go test -json ./... | go run ./test/report test/expected-skips.txt
+//	go test -json ./... | go run ./test/internal/report test/expected-skips.txt
 //
 // It exits with status 1 if a test or package failed or no test ran, and, with CI=true, if a skip is not listed in the
 // given file.

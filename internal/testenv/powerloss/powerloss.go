@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"incusd/test/memory"
+	"incusd/internal/testenv/memory"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-const sample = "incusd/test/report/testdata/sample"
+const sample = "incusd/test/internal/report/testdata/sample"
 
 // goTest returns the events of a real go test run.
 func goTest(t *testing.T, args ...string) string {
