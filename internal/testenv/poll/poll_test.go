@@ -1,0 +1,28 @@
+package poll
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestWaitEndsSoonAfterItsConditionOrExactlyAtItsTimeout(t *testing.T) {
+	for _, tt := range []struct {
+		holdsAfter, earliest, latest time.Duration
+		fails                        bool
+	}{
+		{0, 0, 0, false},
+		{time.Millisecond, time.Millisecond, minPause, false},
+		{30 * time.Second, 30 * time.Second, 30*time.Second + maxPause, false},
+		{time.Minute, time.Minute, time.Minute, false},
+		{time.Minute + time.Nanosecond, time.Minute, time.Minute, true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			start := time.Now()
+			err := Until(time.Minute, True(func() bool { return time.Since(start) >= tt.holdsAfter }))
+			if took := time.Since(start); (err != nil) != tt.fails || took < tt.earliest || took > tt.latest {
+				t.Errorf("a condition that holds after %v: got %v after %v", tt.holdsAfter, err, took)
+			}
+		})
+	}
+}
