@@ -186,6 +186,8 @@ func TestTooLargeBodyIsRefusedBeforeItIsRead(t *testing.T) {
 }
 
 // Every allowed configuration can be sent as a whole, if the client sends each step of the body in time.
+//
+//test:norace
 func TestLargeBodyIsTaken(t *testing.T) {
 	b := newCluster(t, "node1")
 	b.server.limits.largeBodies = newConcurrencyLimiter(1, 1)

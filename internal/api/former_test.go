@@ -277,6 +277,8 @@ func (b *fixture) all() string {
 var changesNothing = map[string]bool{"POST /internal/cluster/join/preflight": true, "DELETE /1.0/instances/{name}/logs/{file}": true}
 
 // An administrator was removed a moment ago, and asks a member that has not heard of it.
+//
+//test:norace
 func TestFormerAdministratorChangesNothingByAnyRoute(t *testing.T) {
 	calls := uses(t)
 	for _, route := range Routes() {

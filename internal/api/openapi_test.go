@@ -74,6 +74,7 @@ func TestOpenAPIRoutesAndDescriptionsMustMatch(t *testing.T) {
 	}
 }
 
+//test:norace
 func TestOpenAPIValidationRejectsAWrongSchema(t *testing.T) {
 	document, err := os.ReadFile(openAPIFile)
 	if err != nil {

@@ -184,6 +184,7 @@ var confinement = map[string]struct{ list, view, change string }{
 	"project=shop&project=web":      {`for project "shop"`, `for project "shop"`, `for project "shop"`},
 }
 
+//test:norace
 func TestRestrictedClientIsConfinedToItsProjectsOnEveryRoute(t *testing.T) {
 	b := newCluster(t, "node1", "node2")
 	for _, p := range []state.Project{

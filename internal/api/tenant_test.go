@@ -35,6 +35,7 @@ func (b *fixture) neighbours() {
 	})
 }
 
+//test:norace
 func TestTenantLearnsNothingOfOthersByAnyRoute(t *testing.T) {
 	calls := uses(t)
 	calls["POST /1.0/images"] = useOf{body: `{"source":{"type":"instance","name":"secret"}}`}

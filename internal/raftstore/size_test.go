@@ -43,6 +43,7 @@ func (n *node) held() (log, snapshots int64) {
 	return log, snapshots
 }
 
+//test:norace
 func TestUseOfTheDiskDependsOnTheStateAndNotOnItsChanges(t *testing.T) {
 	c := newCluster(t, 3)
 	away := c.follower()

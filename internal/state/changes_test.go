@@ -40,6 +40,7 @@ func TestChangedEntities(t *testing.T) {
 	}
 }
 
+//test:norace
 func TestChangedEntitiesIsUnknownAfterLagOrRestore(t *testing.T) {
 	t.Parallel()
 	w := newCluster(t)

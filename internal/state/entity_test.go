@@ -469,6 +469,7 @@ func TestEntityStaysSmallEnoughForASnapshot(t *testing.T) {
 	}
 }
 
+//test:norace
 func TestRowTakesNoMoreThanItsLimitFromAllMembers(t *testing.T) {
 	t.Parallel()
 	w := newCluster(t)

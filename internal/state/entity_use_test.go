@@ -9,6 +9,8 @@ import (
 )
 
 // The indexes find the same as a walk over all rows, whatever was changed before.
+//
+//test:norace
 func TestIndexesMatchFullScan(t *testing.T) {
 	t.Parallel()
 	w := newCluster(t)

@@ -12,6 +12,8 @@ import (
 
 // Members of different builds must agree on every page boundary and every eviction, so the checksum for format 2 must
 // never change.
+//
+//test:norace
 func TestLogsOfFormat2NeverChange(t *testing.T) {
 	const want = "6f415990c583d579cbc7324d9d84a1fab323d171fb73bcdeaa005809008bc967"
 	w := clusterAtVersion(t, 2)

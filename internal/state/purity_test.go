@@ -27,6 +27,8 @@ var forbiddenTime = []string{"Now", "Since", "Until", "After", "AfterFunc", "Tic
 
 // Apply must be a pure function of state and command. So the package uses no clock, no random numbers and no
 // goroutines. It never walks a map either, because the order of Go's maps is random.
+//
+//test:norace
 func TestPackageIsPure(t *testing.T) {
 	checkPurity(t, ".")
 	checkPurity(t, "../collect")
@@ -55,6 +57,8 @@ func checkPurity(t *testing.T, dir string) {
 }
 
 // This checks that the test above finds everything that it looks for.
+//
+//test:norace
 func TestPurityIsRecognized(t *testing.T) {
 	const impure = `package state
 import ("math/rand"; "time"; "maps"; "slices")

@@ -357,6 +357,8 @@ func recount(v *View) (c counts) {
 
 // No sequence of commands breaks what the package promises. A rejection changes nothing, except that a rejected
 // admission may release its token. Records that a reader holds never change.
+//
+//test:norace
 func TestNothingBreaksTheInvariants(t *testing.T) {
 	property.Check(t, func(rt *rapid.T) {
 		w := newCluster(t)
@@ -445,6 +447,8 @@ func applyLog(t testing.TB, s *Store, log [][]byte) {
 }
 
 // The same log always makes the same bytes, even if a snapshot is taken and restored at any point on the way.
+//
+//test:norace
 func TestApplyIsDeterministic(t *testing.T) {
 	log := recordedLog(t, 250)
 	one := New()

@@ -159,6 +159,7 @@ func TestStateDoesNotGrowWithTheNumberOfChanges(t *testing.T) {
 	}
 }
 
+//test:norace
 func TestCachedResultsAreBoundedBySize(t *testing.T) {
 	w := clusterAtVersion(t, 3) // later versions do not store the text of a rejection
 	long := strings.Repeat("ä", MaxErrorText)
@@ -184,6 +185,8 @@ func TestCachedResultsAreBoundedBySize(t *testing.T) {
 // Members with command version 1 remember the whole rows that a command has made. After an upgrade, a member that has
 // followed the log and a member that began with a snapshot must forget the same answers. Neither may carry out a
 // request twice.
+//
+//test:norace
 func TestUpgradeDropsLongResults(t *testing.T) {
 	w := pair(t, 1)
 	w.must(KindEntityCreate, volumeOn("a", "images", "id1"))

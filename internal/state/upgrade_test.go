@@ -159,6 +159,8 @@ func TestNewKindIsRefusedWhileAMemberDoesNotKnowIt(t *testing.T) {
 // Members of the released build apply the same log as those of this build, so every command must do the same here.
 // testdata/log/v1.txt was recorded with the released build. It has random commands, one entry per line. Each entry
 // follows the beginning of the SHA-256 of the snapshot that was made after it.
+//
+//test:norace
 func TestReleasedLogProducesTheSameTables(t *testing.T) {
 	data, err := os.ReadFile(filepath.Join("testdata", "log", "v1.txt"))
 	if err != nil {

@@ -35,6 +35,8 @@ const waitTimeout = 30 * time.Second
 // of the faults.
 //
 //	HISTORIES_SEED=7 go test ./test/histories -run Processes -v
+//
+//test:long
 func TestHistoryOfProcesses(t *testing.T) {
 	seed := number(t, "HISTORIES_SEED", 1)
 	t.Logf("seed %d", seed)

@@ -241,6 +241,7 @@ func (l *aclLab) requireClosedDuring(what string, restart func()) {
 	l.t.Logf("%d probes during %s", sent.Load(), what)
 }
 
+//test:long
 func TestACLsHoldInACluster(t *testing.T) {
 	t.Parallel()
 	l := newACLLab(t)

@@ -86,6 +86,7 @@ func TestApplicationIsPID1WithoutATerminal(t *testing.T) {
 	h.sh("! incus signal c HUP", "not running")
 }
 
+//test:long
 func TestApplicationKeysSelectTerminalAndInit(t *testing.T) {
 	h := withApplications(t)
 	for keys, want := range map[string]string{
@@ -125,6 +126,7 @@ func (h *host) launchScript(name, script string, flags ...string) {
 	h.awaitLastLine(name, "(ready|pid=.*)")
 }
 
+//test:long
 func TestApplicationStopsWithOrWithoutAHandler(t *testing.T) {
 	h := withApplications(t)
 
@@ -164,6 +166,7 @@ func TestApplicationStopsWithOrWithoutAHandler(t *testing.T) {
 	h.sh("incus list stubborn -f csv -c s; incus console stubborn --show-log | grep -c asked; incus stop -f stubborn", "^RUNNING\n1$")
 }
 
+//test:long
 func TestApplicationThatIsShuttingDownIsNotKilled(t *testing.T) {
 	h := withApplications(t)
 	const once = `trap "trap - TERM; sleep 12; echo saved; exit" TERM` + readyLoop
@@ -182,6 +185,7 @@ func TestApplicationThatIsShuttingDownIsNotKilled(t *testing.T) {
 	h.sh("incus info deaf", "Last Exit: code 137")
 }
 
+//test:long
 func TestApplicationUpdateRefusesAHiddenProgram(t *testing.T) {
 	h := withApplications(t)
 	metadata, rootfs := servers.ApplicationImage(t, application.Config{Args: []string{"server"}},
@@ -195,6 +199,7 @@ func TestApplicationUpdateRefusesAHiddenProgram(t *testing.T) {
 	h.sh("incus config set c oci.disposable=/bin; incus update c app3", "was updated")
 }
 
+//test:long
 func TestApplicationLogSurvivesRotationsAndCrashes(t *testing.T) {
 	h := withApplications(t)
 	const last = 500_000 // three rotations
@@ -247,6 +252,7 @@ func TestApplicationLogSurvivesRotationsAndCrashes(t *testing.T) {
 	h.start()
 }
 
+//test:long
 func TestApplicationHasItsDirectoryUsersAndHostFiles(t *testing.T) {
 	h := withApplications(t)
 	h.incus("launch", "app", "c", "-c", "oci.hosts=db=192.0.2.7")

@@ -17,6 +17,7 @@ const describingProgram = `trap 'sleep 1.2; echo "it'\''s over"; exit 3' QUIT
 echo "$(id -u) $(id -G) $PWD $GREETING $KEPT $(cat /etc/hostname) $(ip -o address show scope global | grep -c eth0)" >/dev/stdout
 while :; do sleep 0.1; done`
 
+//test:long
 func TestApplicationContainers(t *testing.T) {
 	one, two := twoMembers(t)
 	metadata, rootfs := servers.ApplicationImage(t, application.Config{

@@ -16,6 +16,8 @@ const (
 
 // TestHighlyAvailableService forms a cluster by the dialogue, and runs docs/how-to/available-service.md, with BusyBox in
 // place of nginx.
+//
+//test:long
 func TestHighlyAvailableService(t *testing.T) {
 	m := newManual(t, "docs/how-to/available-service.md")
 	if err := fence.Check(); err != nil {

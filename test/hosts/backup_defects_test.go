@@ -7,6 +7,7 @@ import (
 	"incusd/test/internal/servers"
 )
 
+//test:long
 func TestManualBackups(t *testing.T) {
 	m := newManual(t, "docs/how-to/backups.md").cluster(1).image()
 	m.replace["rest:https://backup.example.org/cluster"] = m.on("client").serveREST().url
@@ -24,6 +25,8 @@ func TestManualBackups(t *testing.T) {
 const backupIDPattern = `\b[0-9a-f]{8}\b`
 
 // TestDefectsOfRealBackups damages a repository behind the cluster's back, and repairs it with restic.
+//
+//test:long
 func TestDefectsOfRealBackups(t *testing.T) {
 	t.Parallel()
 	h := newBackupLab(t).host("server1", "192.0.2.101")

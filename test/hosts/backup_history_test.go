@@ -14,6 +14,8 @@ import (
 )
 
 // TestRandomBackupHistory runs one round of a servers.BackupHistory on three members with btrfs. BACKUP_SEEDS selects the seeds.
+//
+//test:long
 func TestRandomBackupHistory(t *testing.T) {
 	t.Parallel()
 	for _, seed := range seeds.FromEnv(t, "BACKUP_SEEDS", "1") {

@@ -14,6 +14,8 @@ import (
 )
 
 // TestTenantsBackupsHarmNoOtherProject has the real restic restore reflinked copies beyond a quota, and read a sparse file.
+//
+//test:long
 func TestTenantsBackupsHarmNoOtherProject(t *testing.T) {
 	t.Parallel()
 	h := newBackupLab(t).host("server1", "192.0.2.101")

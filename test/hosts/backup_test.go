@@ -49,6 +49,8 @@ func (h *host) rootOf(file string) string {
 
 // TestRebuildLostCluster follows docs/how-to/rebuild.md. Three members with btrfs are replaced by one server with another address
 // and a dir pool.
+//
+//test:long
 func TestRebuildLostCluster(t *testing.T) {
 	t.Parallel()
 	l := newBackupLab(t)
@@ -109,6 +111,7 @@ func TestRebuildLostCluster(t *testing.T) {
 	client.sh(fetch("192.0.2.50"), "^the first order$")
 }
 
+//test:long
 func TestBackupsOfOneServer(t *testing.T) {
 	t.Parallel()
 	l := newBackupLab(t)

@@ -37,6 +37,8 @@ const (
 )
 
 // TestChaos by default runs one episode each of two seeds: a power cut of an owner, and the failure of its pool.
+//
+//test:long
 func TestChaos(t *testing.T) {
 	selected := seeds.FromEnv(t, "CHAOS_SEEDS", "1-2")
 	if dir := os.Getenv(chaosDirVariable); dir != "" {

@@ -8,6 +8,8 @@ import (
 )
 
 // The doctor's verdict is compared with real traffic, before and after its own remedy.
+//
+//test:long
 func TestDoctorNamesTheFirewallAndItsRemedyWorks(t *testing.T) {
 	servers.Need(t, "iptables-nft", "iptables-legacy")
 	h := withContainers(t)

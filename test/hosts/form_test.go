@@ -292,6 +292,8 @@ func TestRefusalsOfFormingNameTheCause(t *testing.T) {
 }
 
 // Whatever dies at whatever step: the same command, given again on both servers, makes the cluster.
+//
+//test:long
 func TestFormingThatIsCutOffGoesOnOrBeginsAnew(t *testing.T) {
 	file := strings.Replace(together, "- {name: server3}\n", "", 1)
 	steps := []string{

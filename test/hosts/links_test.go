@@ -36,6 +36,7 @@ func wiredLab(t *testing.T, mtu, members int, env ...string) (hosts []*host, wir
 // doctorErrors is a script that prints the errors of the doctor about the cluster, each with its next step.
 const doctorErrors = `incus cluster doctor | grep -A1 '^.ERROR' || true`
 
+//test:long
 func TestDoctorRecognizesALinkThatDropsLargePackets(t *testing.T) {
 	for name, test := range map[string]struct {
 		mtu           int
@@ -75,6 +76,7 @@ func TestDoctorRecognizesALinkThatDropsLargePackets(t *testing.T) {
 	}
 }
 
+//test:long
 func TestAbandonedChangeDoesNotOverwriteALaterOne(t *testing.T) {
 	servers.Need(t, "ss")
 	hosts, wires := wiredLab(t, 1500, 3, sharedCPUs)
@@ -89,6 +91,7 @@ func TestAbandonedChangeDoesNotOverwriteALaterOne(t *testing.T) {
 	follower.await("incus config set user.y=1 && incus config get user.x", "^last$")
 }
 
+//test:long
 func TestAbandonedForwardedRequestDoesNotOverwriteALaterChange(t *testing.T) {
 	servers.Need(t, "ss")
 	hosts, wires := wiredLab(t, 1500, 3, sharedCPUs)
@@ -141,6 +144,7 @@ func TestDoctorStillCallsAStoppedProcessHung(t *testing.T) {
 	}
 }
 
+//test:long
 func TestJoinRecognizesALinkThatDropsLargePackets(t *testing.T) {
 	for name, test := range map[string]struct {
 		mtu           int
@@ -169,6 +173,8 @@ func TestJoinRecognizesALinkThatDropsLargePackets(t *testing.T) {
 }
 
 // Another member passes the preflight. With jumbo frames the leader's handshake and heartbeats pass too, and only the state stalls.
+//
+//test:long
 func TestJoinRecognizesThatOnlyTheLeadersLargePacketsAreDropped(t *testing.T) {
 	for mtu, limit := range map[int]int64{1500: 1400, 9000: 8950} {
 		t.Run(fmt.Sprint(mtu), func(t *testing.T) {
@@ -183,6 +189,7 @@ func TestJoinRecognizesThatOnlyTheLeadersLargePacketsAreDropped(t *testing.T) {
 	}
 }
 
+//test:long
 func TestDoctorFindsNoErrorOnSlowLinks(t *testing.T) {
 	servers.Need(t, "dnsmasq", "nft")
 	for roundTrip, env := range map[time.Duration][]string{
@@ -212,6 +219,8 @@ func TestDoctorFindsNoErrorOnSlowLinks(t *testing.T) {
 }
 
 // The backlog fills the link's queue for much longer than an election timeout, and the heartbeats wait behind it.
+//
+//test:long
 func TestQuorumFormsWithALaggingVoterBehindANarrowLink(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)

@@ -49,16 +49,19 @@ func TestManualJoin(t *testing.T) {
 	m.run()
 }
 
+//test:long
 func TestManualMembers(t *testing.T) {
 	m := newManual(t, "docs/how-to/members.md").cluster(3)
 	m.on("server2").sh("ip address add 192.0.2.112/24 dev eth0", "")
 	m.run()
 }
 
+//test:long
 func TestManualWitness(t *testing.T) {
 	newManual(t, "docs/how-to/witness.md").cluster(2).bridge().run()
 }
 
+//test:long
 func TestManualCertificates(t *testing.T) {
 	m := newManual(t, "docs/how-to/certificates.md").cluster(1)
 	other := m.on("server2").state // for a key pair
@@ -66,10 +69,12 @@ func TestManualCertificates(t *testing.T) {
 	m.run()
 }
 
+//test:long
 func TestManualAudit(t *testing.T) {
 	newManual(t, "docs/how-to/audit.md").cluster(1).run()
 }
 
+//test:long
 func TestManualRemotes(t *testing.T) {
 	m := newManual(t, "docs/how-to/remotes.md").cluster(2).image()
 	m.on("server1").incus("launch", "debian/13", "web", "--target", "server1")
@@ -82,6 +87,7 @@ func TestManualRemotes(t *testing.T) {
 	m.run()
 }
 
+//test:long
 func TestManualMaintenance(t *testing.T) {
 	m := newManual(t, "docs/how-to/maintenance.md").cluster(3).image()
 	m.on("server1").sh(`incus launch debian/13 app --target server1
@@ -89,6 +95,7 @@ func TestManualMaintenance(t *testing.T) {
 	m.run()
 }
 
+//test:long
 func TestManualTroubleshooting(t *testing.T) {
 	m := newManual(t, "docs/how-to/troubleshooting.md").cluster(3)
 	m.on("server1").incus("config", "set", "cluster.offline_threshold=11")
@@ -96,6 +103,7 @@ func TestManualTroubleshooting(t *testing.T) {
 	m.run()
 }
 
+//test:long
 func TestManualQuorumLoss(t *testing.T) {
 	m := newManual(t, "docs/how-to/quorum-loss.md").cluster(3)
 	m.on("server2").kill()
@@ -111,6 +119,7 @@ func (h *host) awaitRecord(pool, instance string) {
 	h.await(`grep -rl --exclude-dir=rootfs '"`+instance+`"' `+pool, "^/")
 }
 
+//test:long
 func TestManualRejoin(t *testing.T) {
 	m := newManual(t, "docs/how-to/rejoin.md").cluster(2).image()
 	m.on("server1").incus("launch", "debian/13", "web", "--target", "server2")
@@ -121,6 +130,7 @@ func TestManualRejoin(t *testing.T) {
 	m.run()
 }
 
+//test:long
 func TestManualRecoverPools(t *testing.T) {
 	m := newManual(t, "docs/how-to/recover-pools.md").image()
 	h := m.on("server1")

@@ -14,12 +14,14 @@ func (m *manual) launchSite(name, network string, port int) {
 		incus exec %[1]s -- sh -c 'echo hello >/root/index.html; busybox httpd -p %[3]d -h /root'`, name, network, port), "")
 }
 
+//test:long
 func TestManualNetworks(t *testing.T) {
 	m := newManual(t, "docs/how-to/networks.md").cluster(3).bridge().image()
 	m.before["Container NICs"] = func() { m.on("server1").incus("launch", "debian/13", "web1", "--target", "server1") }
 	m.run()
 }
 
+//test:long
 func TestManualForwards(t *testing.T) {
 	m := newManual(t, "docs/how-to/forwards.md").cluster(2).image()
 	m.on("server1").sh("incus network create net0 bridge.mode=overlay; incus create debian/13 db --network net0", "")
@@ -27,6 +29,7 @@ func TestManualForwards(t *testing.T) {
 	m.run()
 }
 
+//test:long
 func TestManualPorts(t *testing.T) {
 	m := newManual(t, "docs/how-to/ports.md").cluster(1).bridge().image()
 	m.before["Publish a port"] = func() { m.launchSite("web1", "incusbr0", 8080) }

@@ -33,6 +33,7 @@ func (m *manual) requireOwnVolumes() {
 	m.on("server1").await("for i in shop wiki; do incus exec $i -- cat /data/owner; done", "^shop\nwiki$")
 }
 
+//test:long
 func TestManualLostMember(t *testing.T) {
 	m := newManual(t, "docs/how-to/lost-member.md").cluster(3).image().backedUp()
 	first := m.on("server1")
@@ -44,6 +45,7 @@ func TestManualLostMember(t *testing.T) {
 	m.run()
 }
 
+//test:long
 func TestManualRebuild(t *testing.T) {
 	m := newManual(t, "docs/how-to/rebuild.md").cluster(3).image().backedUp()
 	first, second := m.on("server1"), m.on("server2")
@@ -59,6 +61,7 @@ func TestManualRebuild(t *testing.T) {
 	m.run()
 }
 
+//test:long
 func TestManualClusterBackup(t *testing.T) {
 	m := newManual(t, "docs/how-to/cluster-backup.md").cluster(2)
 	m.on("server1").sh("incus storage volume create local data --target server2", "")
@@ -69,6 +72,7 @@ func TestManualClusterBackup(t *testing.T) {
 	m.run()
 }
 
+//test:long
 func TestManualRemove(t *testing.T) {
 	m := newManual(t, "docs/how-to/remove.md").cluster(4)
 	first := m.on("server1")

@@ -9,6 +9,7 @@ import (
 
 // These tests run the transcripts of the guides on workloads.
 
+//test:long
 func TestManualInstances(t *testing.T) {
 	m := newManual(t, "docs/how-to/instances.md").cluster(3).bridge().image()
 	m.before["Without quorum"] = func() {
@@ -25,11 +26,13 @@ func TestManualSnapshots(t *testing.T) {
 	m.run()
 }
 
+//test:long
 func TestManualStorage(t *testing.T) {
 	servers.Need(t, "mkfs.btrfs")
 	newManual(t, "docs/how-to/storage.md").cluster(3).bridge().image().run()
 }
 
+//test:long
 func TestManualMove(t *testing.T) {
 	m := newManual(t, "docs/how-to/move.md").cluster(3).image()
 	m.before["Move a running container"] = func() {
@@ -38,6 +41,7 @@ func TestManualMove(t *testing.T) {
 	m.run()
 }
 
+//test:long
 func TestManualFailover(t *testing.T) {
 	m := newManual(t, "docs/how-to/failover.md")
 	if err := fence.Check(); err != nil {
@@ -52,6 +56,7 @@ func TestManualFailover(t *testing.T) {
 	m.run()
 }
 
+//test:long
 func TestManualReplicas(t *testing.T) {
 	m := newManual(t, "docs/how-to/replicas.md").cluster(3).image()
 	first := m.on("server1")
@@ -70,6 +75,7 @@ func TestManualReplicas(t *testing.T) {
 	m.run()
 }
 
+//test:long
 func TestManualExport(t *testing.T) {
 	m := newManual(t, "docs/how-to/export.md").cluster(2).bridge().image()
 	m.on("server1").sh(`incus create debian/13 web1 --target server1
@@ -77,6 +83,7 @@ func TestManualExport(t *testing.T) {
 	m.run()
 }
 
+//test:long
 func TestManualImages(t *testing.T) {
 	m := newManual(t, "docs/how-to/images.md").cluster(1).bridge().image()
 	m.before["Publish a container"] = func() { m.on("server1").incus("launch", "debian/13", "web1") }

@@ -83,6 +83,7 @@ func (c *namedCluster) requireHealthy() {
 	c.hosts[0].awaitTunnels(3, 1450)
 }
 
+//test:long
 func TestMembersWithNamesNeedNoNameServer(t *testing.T) {
 	c := newNamedCluster(t)
 	c.setDNS(answerQueries, map[string]string{"node1.lab": "192.0.2.9", "node2.lab": "192.0.2.9", "node3.lab": "192.0.2.9"})
@@ -109,6 +110,7 @@ func TestMembersWithNamesNeedNoNameServer(t *testing.T) {
 	}
 }
 
+//test:long
 func TestJoinAndRemoteGetPastADeadFirstNameServer(t *testing.T) {
 	c := newNamedCluster(t)
 	c.setDNS(answerQueries, map[string]string{"node4.lab": "192.0.2.104", "cluster.lab": "192.0.2.101"})
@@ -121,6 +123,8 @@ func TestJoinAndRemoteGetPastADeadFirstNameServer(t *testing.T) {
 }
 
 // A join connects the new member to the leader and a few others, but most followers never need each other.
+//
+//test:long
 func TestFollowersReachEachOtherBeforeTheyNeedTo(t *testing.T) {
 	c := newNamedCluster(t)
 	all := append(c.hosts, c.add(4), c.add(5), c.add(6))
@@ -137,6 +141,7 @@ func TestFollowersReachEachOtherBeforeTheyNeedTo(t *testing.T) {
 	}
 }
 
+//test:long
 func TestMembersFollowANameToItsNewAddress(t *testing.T) {
 	c := newNamedCluster(t)
 	one, two, three := c.hosts[0], c.hosts[1], c.hosts[2]
@@ -163,6 +168,7 @@ func TestMembersFollowANameToItsNewAddress(t *testing.T) {
 	three.sh("incus info --target node1; incus info --target node2", "")
 }
 
+//test:long
 func TestGuardRenewsLeasesWithoutANameServer(t *testing.T) {
 	servers.NeedContainers(t)
 	c := newNamedCluster(t)

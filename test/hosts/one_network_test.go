@@ -92,6 +92,7 @@ func (n *oneNetwork) ipv6Of(i int) string {
 	return n.members[i].sh(show, "")
 }
 
+//test:long
 func TestOneNetworkAcrossMembers(t *testing.T) {
 	n := newOneNetwork(t)
 	one, two, three := n.members[0], n.members[1], n.members[2]

@@ -7,6 +7,7 @@ import (
 	"incusd/test/internal/servers"
 )
 
+//test:long
 func TestMemberAndRemoteSurviveARenewalOfAllOtherHosts(t *testing.T) {
 	servers.NeedContainers(t)
 	servers.Need(t, "busybox")

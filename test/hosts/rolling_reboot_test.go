@@ -17,6 +17,8 @@ echo "::shutdown:/bin/sh -c \"echo >>/root/shutdowns\"" >>/etc/inittab
 kill -HUP 1`
 
 // TestRollingRebootKeepsDataAddressesAndForwards follows docs/how-to/maintenance.md with 30 real containers.
+//
+//test:long
 func TestRollingRebootKeepsDataAddressesAndForwards(t *testing.T) {
 	const each = "for n in $(seq 10 39); do "
 	n := newOverlayCluster(t)

@@ -44,6 +44,7 @@ func (m *manual) service(name, port, setup, page string, volumes ...string) {
 	m.on("server1").importService(m.replace[name], port, setup, page, volumes...)
 }
 
+//test:long
 func TestManualApplications(t *testing.T) {
 	servers.Need(t, "mkfs.btrfs")
 	m := newManual(t, "docs/how-to/applications.md").cluster(1).bridge()
@@ -60,6 +61,7 @@ func TestManualApplications(t *testing.T) {
 	m.run()
 }
 
+//test:long
 func TestManualDocker(t *testing.T) {
 	m := newManual(t, "docs/how-to/docker.md")
 	if err := fence.Check(); err != nil {
@@ -116,6 +118,7 @@ func requireStackSurvives(m *manual) {
 	works()
 }
 
+//test:long
 func TestLaunchRunsAServiceInOneCommand(t *testing.T) {
 	one, two := twoMembers(t)
 	one.importService("app", "80", `echo "[$*] [${OPT-unset}] [$KEY]"`, "cat /data/page /etc/site/a/b")
@@ -172,6 +175,7 @@ func TestLaunchRunsAServiceInOneCommand(t *testing.T) {
 	}
 }
 
+//test:long
 func TestVolumesOfAServiceInARestrictedProject(t *testing.T) {
 	servers.Need(t, "mkfs.btrfs")
 	h, _ := twoMembers(t)
@@ -203,6 +207,7 @@ func TestVolumesOfAServiceInARestrictedProject(t *testing.T) {
 	h.sh("incus persist web /etc --volume-size 100MiB 2>&1", "(?s)CA certificates.*size=100MiB")
 }
 
+//test:long
 func TestUpdateLeavesNoDataBehind(t *testing.T) {
 	one, _ := twoMembers(t)
 	const setup = `echo $0 >/etc/generated.conf; mkdir -p /var/cache /var/lib/app; echo $0 >/var/cache/page

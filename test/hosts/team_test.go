@@ -14,6 +14,8 @@ import (
 )
 
 // The machine of the client is also the members' router, a server on their LAN, and the internet.
+//
+//test:long
 func TestManualProjects(t *testing.T) {
 	servers.Need(t, "mkfs.btrfs")
 	m := newManual(t, "docs/how-to/projects.md").cluster(2).image()
@@ -125,6 +127,7 @@ func TestTeamIsCreatedCompletelyOrNotAtAll(t *testing.T) {
 	h.sh("incus cluster doctor 2>&1 || true", "foreign_network.*shopnet.*instance web, profile default")
 }
 
+//test:long
 func TestFloatingAddressIsNoSourceAndAnACLIsNoHostFirewall(t *testing.T) {
 	one, two := twoMembers(t)
 	outside := one.outside()
@@ -147,6 +150,8 @@ func TestFloatingAddressIsNoSourceAndAnACLIsNoHostFirewall(t *testing.T) {
 }
 
 // The daemon takes 3fff::/20, which is reserved for documentation, for public.
+//
+//test:long
 func TestDaemonDoesNotConnectToAnotherMemberForATenant(t *testing.T) {
 	m := newManual(t, "")
 	one, two, tenant := m.on("server1"), m.on("server2"), m.on("client")

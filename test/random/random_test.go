@@ -17,6 +17,7 @@ import (
 // stepsPerSeed is the number of operations that a seed draws.
 const stepsPerSeed = 40
 
+//test:long
 func TestMarkersSurvive(t *testing.T) {
 	var mu sync.Mutex
 	total := map[string]int{}

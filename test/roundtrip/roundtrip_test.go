@@ -53,6 +53,7 @@ type variant struct {
 
 var variants = []variant{{"dir", "dir", false}, {"btrfs", "btrfs", true}, {"dir", "btrfs", false}, {"btrfs", "dir", false}}
 
+//test:long
 func TestEveryExportCanBeImported(t *testing.T) {
 	servers.NeedContainers(t)
 	if servers.Need(t, "mkfs.btrfs"); !ownnet.Inside() {

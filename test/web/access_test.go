@@ -33,6 +33,7 @@ func TestCertificateOfTheBrowserDecidesWhatItSees(t *testing.T) {
 	servers.Await(t, `browser@\S+  issue-token cluster/members/m2`, func() string { return s.Incus("cluster", "log") })
 }
 
+//test:long
 func TestTenantWorksWithinItsProject(t *testing.T) {
 	s := newCluster(t, 2, 2)[0]
 	addRepository(s)

@@ -100,6 +100,8 @@ func (i inspector) tour(prefix string, views ...string) {
 }
 
 // The picture small--1280-light of this test is docs/how-to/web.png.
+//
+//test:long
 func TestEveryViewIsAccessibleAndFitsTheScreen(t *testing.T) {
 	servers.Need(t, "nft", "dnsmasq")
 	all := newCluster(t, 1, 3)
@@ -185,6 +187,7 @@ func TestEveryViewIsAccessibleAndFitsTheScreen(t *testing.T) {
 	i.tour("no-quorum", " cannot reach a leader")
 }
 
+//test:long
 func TestLoginAndFrameAreAccessible(t *testing.T) {
 	s := newCluster(t, 2, 2)[0]
 	s.Incus("launch", "tiny", "web")

@@ -9,6 +9,7 @@ import (
 	"incusd/test/internal/servers"
 )
 
+//test:long
 func TestBackupsBringBackDeletedAndLostContainers(t *testing.T) {
 	servers.Need(t, "restic")
 	dir := t.TempDir() // it is deleted after the daemons have stopped

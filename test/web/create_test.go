@@ -12,6 +12,8 @@ import (
 )
 
 // The form and the commands that it shows must have the same result.
+//
+//test:long
 func TestFormCreatesPublishesAndBacksUpLikeItsCommands(t *testing.T) {
 	servers.Need(t, "nft", "dnsmasq")
 	s := newCluster(t, 1, 1)[0]
@@ -92,6 +94,7 @@ func runProtectedApplication(s *servers.Server, b *browser, image []string) {
 	b.sees("main", "There are no containers")
 }
 
+//test:long
 func TestApplicationIsPulledUpdatedAndItsPullCancelled(t *testing.T) {
 	r := registry.Start(t)
 	trustServer(t, r.Certificate)

@@ -18,6 +18,7 @@ func (i inspector) inspectDialogs(actions ...string) {
 	}
 }
 
+//test:long
 func TestEveryViewOfSettingsAndBackupsIsAccessible(t *testing.T) {
 	servers.Need(t, "nft", "dnsmasq")
 	s := newCluster(t, 1, 1)[0]

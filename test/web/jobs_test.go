@@ -43,6 +43,8 @@ func serveImage(t *testing.T) string {
 }
 
 // The jobs share a server and a browser, but no container.
+//
+//test:long
 func TestEverydayJobsNeedNoRawKeys(t *testing.T) {
 	servers.Need(t, "nft", "dnsmasq")
 	servers.NeedContainers(t)

@@ -55,6 +55,7 @@ func TestPageFollowsTheClusterWithoutAReload(t *testing.T) {
 	b.sees("body", "A link works once")
 }
 
+//test:long
 func TestMembersAreMaintainedAndRemoved(t *testing.T) {
 	s := newCluster(t, 3, 3)[0]
 	s.Incus("launch", "tiny", "web1", "--target", "m2")
@@ -83,6 +84,7 @@ func TestMembersAreMaintainedAndRemoved(t *testing.T) {
 	b.isDisabled("Remove m1", "serves the page")
 }
 
+//test:long
 func TestDeadMemberHasRemediesAndLostQuorumDisablesChanges(t *testing.T) {
 	all := newCluster(t, 3, 3)
 	s := all[0]

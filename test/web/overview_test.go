@@ -9,6 +9,8 @@ import (
 )
 
 // The steps share a cluster. The last one looks at the usage that was recorded during the others.
+//
+//test:long
 func TestProblemsAreRemediedAndThePastIsShown(t *testing.T) {
 	r := registry.Start(t)
 	trustServer(t, r.Certificate)

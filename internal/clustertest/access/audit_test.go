@@ -54,6 +54,7 @@ func TestChangeIsInTheAuditLogAlthoughItsMemberNeverLearnsOfIt(t *testing.T) {
 	})
 }
 
+//test:quick
 func TestAuditLogCostsAPlainChangeNoSecondCommit(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 3)

@@ -12,6 +12,8 @@ import (
 )
 
 // Whoever gathers metrics reaches core.metrics_address, after a restart too, and nothing else there.
+//
+//test:quick
 func TestMetricsHaveAListenerOfTheirOwn(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 1)

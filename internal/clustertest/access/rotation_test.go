@@ -291,6 +291,8 @@ func TestReplacementSurvivesCrashes(t *testing.T) {
 }
 
 // A member that was removed has the key that the cluster had. After a rotation it is worth nothing.
+//
+//test:quick
 func TestRotatedKeyLeavesTheRemovedMemberBehind(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 3)

@@ -272,6 +272,7 @@ func requireUsed(t *testing.T, c *clustertest.Cluster, k *visitor, token string)
 	}
 }
 
+//test:quick
 func TestAddTokenOutlivesItsIssuer(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 3)

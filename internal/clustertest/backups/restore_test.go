@@ -20,6 +20,7 @@ import (
 	"incusd/internal/workload/backups"
 )
 
+//test:quick
 func TestInstanceIsRestoredInPlaceAsACopyAndAfterItsDeletion(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newCluster(t, 2)
@@ -211,6 +212,7 @@ func TestRestoredServerSaysWhatItHasYetToExamineAndARefillEndsItsWarning(t *test
 	})
 }
 
+//test:quick
 func TestLostClusterIsRebuiltAndLeavesTheRepositoryAloneUntilResumed(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newCluster(t, 3)

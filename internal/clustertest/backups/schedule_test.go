@@ -151,6 +151,7 @@ func TestBackupOfAnOfflineMemberIsOverdueUntilItHasCaughtUp(t *testing.T) {
 	})
 }
 
+//test:long
 func TestCrashAtEachStepLosesNoBackupAndTheWorkIsRepeated(t *testing.T) {
 	for _, point := range []string{backups.PointCaptured, backups.PointUploaded, backups.PointChecked, backups.PointRetained} {
 		for _, victim := range []string{"worker", "leader"} {

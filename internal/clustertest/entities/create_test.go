@@ -10,6 +10,7 @@ import (
 	"incusd/internal/clustertest/fixture"
 )
 
+//test:quick
 func TestOneRequestCreatesANetworkOnAllMembersOrOnNone(t *testing.T) {
 	t.Parallel()
 	fixture.Virtual(t, func(t *testing.T) {

@@ -18,6 +18,7 @@ import (
 	"incusd/internal/workload/entities"
 )
 
+//test:quick
 func TestPoolIsCreatedOnEveryMemberWithItsOwnKeys(t *testing.T) {
 	t.Parallel()
 	fixture.Virtual(t, func(t *testing.T) {

@@ -49,6 +49,7 @@ func TestConcurrentLaunchesGetDistinctOverlayAddresses(t *testing.T) {
 	})
 }
 
+//test:quick
 func TestOverlayFollowsInstancesAndMembers(t *testing.T) {
 	t.Parallel()
 	fixture.Virtual(t, func(t *testing.T) {

@@ -52,6 +52,7 @@ func requirePoolStays(by *clustertest.Server, id string, d time.Duration) {
 	}
 }
 
+//test:quick
 func TestFailedPoolIsReportedUntilItsProbesPass(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{1, 3} {

@@ -70,6 +70,8 @@ func TestProjectGoesWithItsInstancesWhereverTheyAre(t *testing.T) {
 }
 
 // Two requests that each fit, and do not fit together, meet in the replicated store.
+//
+//test:quick
 func TestLimitOfAProjectHoldsForConcurrentCreations(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := fixture.NewClusterWithPool(t, 3, fixture.Unprepared)

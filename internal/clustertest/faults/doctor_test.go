@@ -66,6 +66,7 @@ func TestConnectionsThatDieInSilenceAreReplaced(t *testing.T) {
 	})
 }
 
+//test:quick
 func TestDoctorNamesAMemberThatDied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.New(t, 3)

@@ -18,6 +18,7 @@ import (
 	"incusd/internal/state"
 )
 
+//test:quick
 func TestLeaderWithFullDiskHandsOverAndIsReported(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := &clustertest.Cluster{T: t, Net: clustertest.NewNetwork()}

@@ -62,6 +62,7 @@ func awaitOpenWarnings(c *clustertest.Cluster, s *clustertest.Server, kind strin
 	})
 }
 
+//test:quick
 func TestHealthIsReportedPausesWhileFrozenAndNeedsNoQuorum(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := fixture.NewClusterWithPool(t, 2, fixture.Unprepared)
@@ -200,6 +201,7 @@ func TestCheckPausesDuringAMoveAndFollowsTheContainer(t *testing.T) {
 	})
 }
 
+//test:quick
 func TestEachEventReachesAWebhookOnceWhoeverLeads(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := fixture.NewClusterWithPool(t, 3, fixture.Unprepared)

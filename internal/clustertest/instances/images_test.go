@@ -11,6 +11,7 @@ import (
 	"incusd/internal/clustertest/fixture"
 )
 
+//test:quick
 func TestImportReturnsWhenTheImageHasItsCopies(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := fixture.NewClusterWithPool(t, 3, fixture.Unprepared)

@@ -14,6 +14,7 @@ import (
 	"incusd/internal/workload/instances"
 )
 
+//test:quick
 func TestInstancesSpreadOverTheMembersAndAnswerThroughEach(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := fixture.NewClusterWithPool(t, 3, fixture.Unprepared)

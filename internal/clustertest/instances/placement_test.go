@@ -79,6 +79,7 @@ func TestConcurrentLaunchesOfAPlacementGroupAreSpread(t *testing.T) {
 	})
 }
 
+//test:quick
 func TestLaunchAvoidsMembersThatAreFullOrDead(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := fixture.NewClusterWithPool(t, 3, fixture.Unprepared)

@@ -15,6 +15,7 @@ import (
 	"incusd/internal/workload/instances"
 )
 
+//test:long
 func TestInterruptedCopyToAnotherClusterLeavesNothing(t *testing.T) {
 	faults := map[string]func(c clusterPair, cancel func(), release chan struct{}){
 		"the client is interrupted": func(_ clusterPair, cancel func(), _ chan struct{}) { cancel() },

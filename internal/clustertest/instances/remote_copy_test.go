@@ -257,6 +257,7 @@ func TestCopyFromAnotherClusterPassesTheRulesOfItsProject(t *testing.T) {
 	})
 }
 
+//test:quick
 func TestASnapshotWithADeletedProfileIsCopiedToAnotherCluster(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newClusterPair(t)

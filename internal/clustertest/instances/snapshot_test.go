@@ -141,6 +141,7 @@ func TestSnapshotIsCompleteOrAbsentAfterAnyCrash(t *testing.T) {
 	}
 }
 
+//test:quick
 func TestSnapshotsAreCopiedAndRefreshed(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newInstanceFixture(t, 2, fixture.Unprepared)
@@ -247,6 +248,7 @@ func TestInterruptedCopyLeavesNoSnapshots(t *testing.T) {
 	})
 }
 
+//test:quick
 func TestScheduleCatchesUpOnceAndWarnsOfFailures(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newInstanceFixture(t, 1, fixture.Unprepared)

@@ -99,6 +99,7 @@ func requireNoCopy(c *clustertest.Cluster, s *clustertest.Server) {
 	})
 }
 
+//test:quick
 func TestVolumeIsCopiedToAnotherMemberAndRefreshed(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c, m1 := withVolume(t, 2, fixture.Unprepared)

@@ -212,6 +212,7 @@ func TestMemberMovesWithoutALeaderThatReachesIt(t *testing.T) {
 	requireAddress(c, mover, "m3:9443")
 }
 
+//test:quick
 func TestMemberMovesBackAfterAnEdit(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 3)

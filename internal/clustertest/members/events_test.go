@@ -12,6 +12,8 @@ import (
 
 // A client may listen on one member and ask another, as through a load balancer: it hears
 // the end of its operation all the same, and where everything happened.
+//
+//test:quick
 func TestEveryMemberStreamsTheEventsOfTheOthers(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 3)

@@ -38,6 +38,8 @@ const sampleEvery = 560
 // Where most of the voters are left the cluster continues. Where they are not, it says so, changes
 // nothing, and is right again when enough are back. In the end all is as the administrator wanted
 // it, and nothing that was acknowledged is lost.
+//
+//test:long
 func TestEveryFailureAtEachStepEndsInTheRightRoles(t *testing.T) {
 	every := sampleEvery
 	if text := os.Getenv(sampleEnv); text != "" {

@@ -9,6 +9,7 @@ import (
 	"incusd/internal/clustertest/fixture"
 )
 
+//test:quick
 func TestThreeServersFormACluster(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 3)

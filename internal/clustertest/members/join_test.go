@@ -105,6 +105,7 @@ func TestLeaderKilledAtEachStepOfAJoin(t *testing.T) {
 	}
 }
 
+//test:quick
 func TestTokenOutlivesItsIssuer(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 3)

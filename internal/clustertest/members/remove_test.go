@@ -73,6 +73,7 @@ func TestLastMemberIsNotRemoved(t *testing.T) {
 	}
 }
 
+//test:long
 func TestDeadMemberIsRemovedByForceAndLearnsIt(t *testing.T) {
 	for _, gone := range []int{0, 1, 2} {
 		t.Run(fmt.Sprintf("m%d", gone+1), func(t *testing.T) {
@@ -293,6 +294,7 @@ func TestTwoMembersAreRemovedAtTheSameTime(t *testing.T) {
 	c.RequireConverged()
 }
 
+//test:quick
 func TestPartitionedMemberIsRemovedAndLearnsIt(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 2)
@@ -441,6 +443,7 @@ func replacement(ctx context.Context, by *clustertest.Server, name string) (stri
 	return token.String(), nil
 }
 
+//test:long
 func TestDeadMemberIsReplacedUnderItsName(t *testing.T) {
 	c := clustertest.New(t, 3)
 	all := c.Servers()

@@ -105,6 +105,7 @@ func requireNobodyStops(t *testing.T, c *clustertest.Cluster) {
 	})
 }
 
+//test:quick
 func TestStopWaitsForNothingWhereNobodyCanTakeOver(t *testing.T) {
 	limit := func(t *testing.T, s *clustertest.Server, most time.Duration) {
 		t.Helper()

@@ -14,6 +14,8 @@ import (
 
 // TestHundredMembersFormAndSurviveTheirLeader runs in virtual time. The race detector cannot
 // hold as many goroutines.
+//
+//test:long
 func TestHundredMembersFormAndSurviveTheirLeader(t *testing.T) {
 	const size = 100
 	synctest.Test(t, func(t *testing.T) {

@@ -29,6 +29,7 @@ func requireReason(t *testing.T, what string, err error, want api.Reason) {
 	}
 }
 
+//test:quick
 func TestWitnessHoldsNothingAndForwardsRequests(t *testing.T) {
 	t.Parallel()
 	fixture.Virtual(t, func(t *testing.T) {
@@ -171,6 +172,7 @@ func TestReplacementOfAWitnessIsAWitness(t *testing.T) {
 	})
 }
 
+//test:quick
 func TestBackupOfAWitnessRestoresAHostAndTheWitnessReturns(t *testing.T) {
 	t.Parallel()
 	fixture.Virtual(t, func(t *testing.T) {
@@ -188,6 +190,7 @@ func TestBackupOfAWitnessRestoresAHostAndTheWitnessReturns(t *testing.T) {
 	})
 }
 
+//test:quick
 func TestClusterIsRecoveredOnItsWitness(t *testing.T) {
 	t.Parallel()
 	fixture.Virtual(t, func(t *testing.T) {

@@ -20,6 +20,8 @@ import (
 
 // TestMaintenanceSurvivesAFaultAtEachStep fails the member, its peer or the leader at each step of an evacuation, and of the
 // restoration that follows. Two containers move at the same time, and one stays.
+//
+//test:long
 func TestMaintenanceSurvivesAFaultAtEachStep(t *testing.T) {
 	points := slices.Concat([]string{evacuation.PointBegun}, movePoints, []string{evacuation.PointDrained})
 	for _, name := range []string{

@@ -166,6 +166,7 @@ func (c *evacuationCluster) requireClean() {
 	})
 }
 
+//test:quick
 func TestEvacuationFollowsItsPlanAndRestoreUndoesIt(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newEvacuationCluster(t, nil)

@@ -20,6 +20,8 @@ var movePoints = []string{
 
 // TestMoveSurvivesAFaultAtEachStep fails the source, the target or the leader at each failpoint. Each move also shows that the
 // one before has left nothing in its way.
+//
+//test:long
 func TestMoveSurvivesAFaultAtEachStep(t *testing.T) {
 	for _, name := range []string{
 		"source kill",

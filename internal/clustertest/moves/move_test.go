@@ -44,6 +44,7 @@ func TestSourceDoesNotStartFromAReplicaOlderThanTheMove(t *testing.T) {
 	})
 }
 
+//test:quick
 func TestFailedOrCancelledMoveLeavesTheContainerRunningOnItsSource(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := fixture.NewMoveCluster(t)
@@ -157,6 +158,7 @@ func TestFailingCleanupAfterAMoveRaisesAWarning(t *testing.T) {
 	})
 }
 
+//test:quick
 func TestInstanceAndVolumeMoveBetweenPoolsAndProjects(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := fixture.NewMoveCluster(t)

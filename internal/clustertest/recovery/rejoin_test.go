@@ -168,6 +168,7 @@ func TestServerReturnsAfterAResetThatDidNotCommit(t *testing.T) {
 	})
 }
 
+//test:quick
 func TestForciblyRemovedServerReturnsAndKeepsUnknownResources(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c, m1, m2, _ := withInstanceOnM2(t, fixture.Unprepared)

@@ -406,6 +406,7 @@ func TestGuardThatAStartLaunchesRenewsAllFences(t *testing.T) {
 	})
 }
 
+//test:quick
 func TestTwoServersAndAWitnessKeepAProtectedInstanceRunning(t *testing.T) {
 	for name, run := range map[string]func(c *failoverCluster){
 		"owner lost while it leads": func(c *failoverCluster) {

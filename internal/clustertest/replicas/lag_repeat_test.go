@@ -10,6 +10,7 @@ import (
 	"incusd/internal/clustertest/fixture"
 )
 
+//test:long
 func TestWithLaggingFollowers(t *testing.T) {
 	fixture.RepeatWithLag(t,
 		TestSnapshotRestoreKeepsTheReplication,

@@ -15,6 +15,8 @@ import (
 )
 
 // TestReplicaSurvivesACrashAtEachStep takes over after each crash, so the roles alternate.
+//
+//test:long
 func TestReplicaSurvivesACrashAtEachStep(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newReplicaCluster(t)

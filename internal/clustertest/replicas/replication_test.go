@@ -155,6 +155,7 @@ func (c replicaCluster) requireNothingLeft() {
 	})
 }
 
+//test:quick
 func TestTakeoverKeepsTheOwnersWritesAndReversesTheRoles(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newReplicaCluster(t)

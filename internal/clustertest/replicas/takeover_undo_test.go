@@ -80,6 +80,7 @@ func (c undoCluster) requireKept() {
 	}
 }
 
+//test:long
 func TestTakeoverThatCannotStart(t *testing.T) {
 	for name, run := range map[string]func(c undoCluster){
 		"is undone, and keeps later settings": func(c undoCluster) {

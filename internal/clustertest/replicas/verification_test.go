@@ -154,6 +154,7 @@ func TestRepairResumesAfterACrashOfTheOwner(t *testing.T) {
 	})
 }
 
+//test:quick
 func TestReplicaIsVerifiedOnSchedule(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newReplicaCluster(t)

@@ -246,6 +246,7 @@ func TestRepositoryIsReachedThroughItsProxy(t *testing.T) {
 	f.save(small("web"))
 }
 
+//test:long
 func TestS3Repository(t *testing.T) {
 	f, address := newFixture(t), freeAddress(t)
 	host, port, _ := net.SplitHostPort(address)

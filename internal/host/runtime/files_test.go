@@ -136,6 +136,8 @@ func TestNoPathOrLinkLeadsOutOfAContainer(t *testing.T) {
 }
 
 // A directory becomes a link, and a directory again, all the time.
+//
+//test:norace
 func TestNoRaceLeadsOutOfAContainer(t *testing.T) {
 	eachKind(t, func(t *testing.T, r *Runtime, s Spec) {
 		outside := t.TempDir()

@@ -242,6 +242,8 @@ func TestDeletedDirectoryWithASubvolumeLeavesNoOrphan(t *testing.T) {
 
 // Each round goes from btrfs to btrfs as a stream, from there to dir as a file delta, and from dir to btrfs. Each is verified as a move
 // is. The streams reverse their direction once, as in a switchover.
+//
+//test:long
 func TestRandomHistoriesWithNestedSubvolumesArriveExactly(t *testing.T) {
 	for seed := range uint64(*histories) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

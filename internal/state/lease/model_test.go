@@ -295,6 +295,7 @@ func search(m model) (overlap []string, states, takeovers int) {
 	return overlap, len(seen), takeovers
 }
 
+//test:long
 func TestNoInterleavingPutsTwoOwnersOnTheNetwork(t *testing.T) {
 	for name, s := range map[string]scope{"two holders": twoHolders, "two timeouts": twoTimeouts} {
 		t.Run(name, func(t *testing.T) {
@@ -310,6 +311,7 @@ func TestNoInterleavingPutsTwoOwnersOnTheNetwork(t *testing.T) {
 	}
 }
 
+//test:long
 func TestEachWeakeningPutsTwoOwnersOnTheNetwork(t *testing.T) {
 	for name, m := range map[string]model{
 		"counting from the answer":                          {oneHolder, weakening{countFromAnswer: true}},

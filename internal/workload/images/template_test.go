@@ -101,6 +101,7 @@ func TestTemplatesAreAppliedWhenTheirTimeComes(t *testing.T) {
 	}
 }
 
+//test:norace
 func TestHostileTemplatesAreRefused(t *testing.T) {
 	secret := filepath.Join(t.TempDir(), "secret")
 	if err := os.WriteFile(secret, []byte("safe"), 0o600); err != nil {
