@@ -1,6 +1,6 @@
-// Package bounded decodes JSON from outside sources within a limit of memory.
+// Package bounded decodes JSON from outside sources, and collects the output of programs, within a limit of memory.
 //
-// The length of a text says little about that memory: the two bytes "0," add an element of any size to a slice. So the package
+// The length of a JSON text says little about that memory: the two bytes "0," add an element of any size to a slice. So the package
 // estimates the memory from the text's structure and the destination's type, before anything is allocated.
 //
 // test/imports requires this package for all JSON, except in the files that it lists as reading the daemon's own data. Package

@@ -13,6 +13,7 @@ import (
 	sdaemon "github.com/coreos/go-systemd/v22/daemon"
 	"github.com/spf13/cobra"
 
+	"incusd/bounded"
 	"incusd/internal/daemon"
 )
 
@@ -66,7 +67,7 @@ func useActivation(cfg *daemon.Config) error {
 func machineStops() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
-	state, _ := exec.CommandContext(ctx, "systemctl", "is-system-running").Output() // it fails unless all is well
+	state, _, _ := bounded.Run(exec.CommandContext(ctx, "systemctl", "is-system-running")) // it fails unless all is well
 	return strings.TrimSpace(string(state)) == "stopping"
 }
 

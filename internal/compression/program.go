@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/bounded"
 )
 
 // A Program is an external program, with the Debian package that has it.
@@ -47,7 +48,7 @@ type output struct {
 	cmd    *exec.Cmd
 	cancel context.CancelFunc
 	stdout io.Reader
-	stderr Messages
+	stderr bounded.Messages
 	// end is what Read returns after the program has exited.
 	end error
 }
@@ -102,13 +103,3 @@ func (in input) Close() error {
 	in.PipeWriter.Close()
 	return <-in.exited
 }
-
-// Messages keeps the first MiB of a program's error output, whose length an archive may control.
-type Messages struct{ text []byte }
-
-func (m *Messages) Write(p []byte) (int, error) {
-	m.text = append(m.text, p[:min(len(p), 1<<20-len(m.text))]...)
-	return len(p), nil
-}
-
-func (m *Messages) String() string { return string(m.text) }

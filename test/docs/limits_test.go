@@ -86,6 +86,8 @@ var limits = map[string]string{
 	"Entries of all layers; a path counts once more for every 128 bytes": number(oci.MaxEntries),
 
 	"Memory for all bodies that a member is handling":                                      size(daemonapi.AllBodyMemory),
+	"Output of a storage, firewall or LXC tool":                                            size(bounded.MaxOutput),
+	"Error messages that are kept of it":                                                   size(bounded.MaxMessages),
 	"Memory for a request body":                                                            size(daemonapi.MaxBodyMemory),
 	"Memory for an OCI index, manifest or configuration":                                   size(oci.MaxManifestMemory),
 	"Size of the lists of a simplestreams server together":                                 size(simplestreams.MaxLists),

@@ -14,6 +14,8 @@ import (
 
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"incusd/bounded"
 )
 
 // read returns the tables of nftables and of iptables-legacy. The kernel applies both.
@@ -161,11 +163,10 @@ func executable(program string) string {
 
 func run(ctx context.Context, program string, args ...string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, program, args...)
-	var stderr strings.Builder
-	cmd.Stderr, cmd.WaitDelay = &stderr, time.Second
-	data, err := cmd.Output()
+	cmd.WaitDelay = time.Second
+	data, messages, err := bounded.Run(cmd)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w: %.200s", program, err, strings.Join(strings.Fields(stderr.String()), " "))
+		return nil, fmt.Errorf("%s: %w: %.200s", program, err, strings.Join(strings.Fields(messages), " "))
 	}
 	return data, nil
 }

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/bounded"
 	"incusd/internal/durable"
 )
 
@@ -27,8 +28,8 @@ func loadBridgeNetfilter(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, toolTimeout)
 	defer cancel()
-	if output, err := exec.CommandContext(ctx, "modprobe", "br_netfilter").CombinedOutput(); err != nil {
-		return fmt.Errorf("%w: modprobe: %s", ErrNoBridgeNetfilter, strings.TrimSpace(fmt.Sprintf("%v %s", err, output)))
+	if _, messages, err := bounded.Run(exec.CommandContext(ctx, "modprobe", "br_netfilter")); err != nil {
+		return fmt.Errorf("%w: modprobe: %s", ErrNoBridgeNetfilter, strings.TrimSpace(fmt.Sprintf("%v %s", err, messages)))
 	}
 	for _, tables := range []string{"iptables", "ip6tables", "arptables"} {
 		if err := sysctl("net/bridge/bridge-nf-call-"+tables, "0"); err != nil {

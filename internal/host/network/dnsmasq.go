@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/bounded"
 	"incusd/internal/durable"
 )
 
@@ -112,7 +113,7 @@ func (bridgeDriver) checkServices(ctx context.Context, m *Manager, before, n Net
 	ctx, cancel := context.WithTimeout(ctx, toolTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "dnsmasq", append(args, "--test", "--conf-file=-")...)
-	stderr := new(tailBuffer)
+	stderr := &bounded.Tail{Limit: maxOutput}
 	cmd.Stdin = strings.NewReader(n.Config["raw.dnsmasq"] + "\n")
 	cmd.Stderr = stderr
 	err = cmd.Run()

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"incusd/bounded"
 	"incusd/internal/durable"
 	"incusd/internal/wait"
 )
@@ -187,7 +188,7 @@ func (s *server) runOnce(ready, stable func()) (served bool, err error) {
 	}
 	cmd := exec.Command("dnsmasq", slices.Concat(s.args, s.logArgs())...)
 	cmd.Env = append(os.Environ(), "LC_ALL=C.UTF-8", "LANGUAGE=") // its messages are matched in English; names may be international
-	output := new(tailBuffer)
+	output := &bounded.Tail{Limit: maxOutput}
 	cmd.Stderr, cmd.WaitDelay = output, time.Second
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // signals for the daemon's process group must not reach it
 	if err := cmd.Start(); err != nil {
@@ -283,16 +284,3 @@ type exitMessage struct {
 
 func (e *exitMessage) Error() string { return "dnsmasq exited: " + e.output }
 func (e *exitMessage) Unwrap() error { return e.exit }
-
-// tailBuffer keeps the end of a program's output.
-type tailBuffer struct{ text []byte }
-
-func (w *tailBuffer) Write(p []byte) (int, error) {
-	w.text = append(w.text, p...)
-	if more := len(w.text) - maxOutput; more > 0 {
-		w.text = append(w.text[:0], w.text[more:]...)
-	}
-	return len(p), nil
-}
-
-func (w *tailBuffer) String() string { return string(w.text) }

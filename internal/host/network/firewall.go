@@ -1,7 +1,6 @@
 package network
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"os/exec"
@@ -10,6 +9,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/bounded"
 )
 
 // toolTimeout is the timeout for one call of nft or dnsmasq.
@@ -131,12 +131,10 @@ func nft(ctx context.Context, script string, flags ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, toolTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "nft", append(flags, "-f", "-")...)
-	var out, problems bytes.Buffer
 	cmd.Stdin = strings.NewReader(script)
-	cmd.Stdout = &out
-	cmd.Stderr = &problems
-	if err := cmd.Run(); err != nil {
-		return "", fmt.Errorf("nft: %w: %s", err, strings.Join(strings.Fields(problems.String()), " "))
+	out, problems, err := bounded.Run(cmd)
+	if err != nil {
+		return "", fmt.Errorf("nft: %w: %s", err, strings.Join(strings.Fields(problems), " "))
 	}
-	return out.String(), nil
+	return string(out), nil
 }

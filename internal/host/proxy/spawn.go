@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/bounded"
 	"incusd/internal/host/proxy/relay"
 )
 
@@ -120,7 +121,7 @@ func configureRelay(control *os.File, c relay.Config) error {
 	if err := json.NewEncoder(control).Encode(c); err != nil {
 		return err
 	}
-	answer, err := io.ReadAll(control)
+	answer, err := io.ReadAll(io.LimitReader(control, bounded.MaxMessages))
 	switch {
 	case string(answer) == relay.Ready:
 		return nil

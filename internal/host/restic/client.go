@@ -96,7 +96,7 @@ func (c *Client) program(ctx context.Context) (path, version string, err error) 
 		defer cancel()
 		cmd := exec.CommandContext(limited, path, "version")
 		cmd.Env, cmd.WaitDelay = []string{searchPath}, time.Second
-		out, err := cmd.Output()
+		out, _, err := bounded.Run(cmd)
 		if err != nil {
 			return "", "", cmp.Or(ctx.Err(), unavailable("Cannot run %s: %v", path, err))
 		}
@@ -137,12 +137,15 @@ func (c *Client) identify(ctx context.Context, r Repository, args ...string) (st
 
 // query runs a command that prints one JSON value.
 func (c *Client) query(ctx context.Context, r Repository, cmd command, result any) error {
-	var out document
-	cmd.stdout = &out
-	if err := c.run(ctx, r, cmd); err != nil {
+	out := &bounded.Buffer{Limit: maxDocument}
+	cmd.stdout = out
+	err := c.run(ctx, r, cmd)
+	if errors.Is(err, bounded.ErrTooLong) {
+		return api.Errorf(api.TooLarge, "restic's answer exceeds %d MiB", maxDocument>>20).WithHint("delete some backups")
+	} else if err != nil {
 		return err
 	}
-	if err := bounded.Unmarshal(out, result, bounded.Listing); err != nil {
+	if err := bounded.Unmarshal(out.Bytes, result, bounded.Listing); err != nil {
 		return unexpectedOutput(err)
 	}
 	return nil

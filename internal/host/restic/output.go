@@ -23,17 +23,6 @@ const (
 	maxRetries  = 256 // requests whose retries are timed
 )
 
-// A document collects a JSON value.
-type document []byte
-
-func (d *document) Write(p []byte) (int, error) {
-	if len(*d)+len(p) > maxDocument {
-		return 0, api.Errorf(api.TooLarge, "restic's answer exceeds %d MiB", maxDocument>>20).WithHint("delete some backups")
-	}
-	*d = append(*d, p...)
-	return len(p), nil
-}
-
 type writerFunc func(p []byte) (int, error)
 
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/bounded"
 )
 
 // openBlockDevice returns a detached mount of the file system on the block device that source refers to.
@@ -25,8 +26,8 @@ func (m Mount) openBlockDevice(source int) (int, error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
-	output, err := exec.CommandContext(ctx, "blkid", "--probe", "--usages", "filesystem",
-		"--match-tag", "TYPE", "--output", "value", device).Output()
+	output, _, err := bounded.Run(exec.CommandContext(ctx, "blkid", "--probe", "--usages", "filesystem",
+		"--match-tag", "TYPE", "--output", "value", device))
 	if _, exited := errors.AsType[*exec.ExitError](err); err != nil && !exited {
 		return -1, fmt.Errorf("detect the file system of %s: %w", m.Source, err)
 	}

@@ -12,6 +12,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"incusd/bounded"
 )
 
 // A Node is a character or block device file.
@@ -158,8 +160,8 @@ func (c *live) setDeviceAccess(ctx context.Context, m Mount, verb string) error 
 	if verb == "deny" && slices.Contains(deviceRules(others), m.Node.rule()) {
 		return nil
 	}
-	if output, err := c.runtime.command(ctx, "lxc-cgroup", c.Spec.Name, "devices."+verb, m.Node.rule()).CombinedOutput(); err != nil {
-		return fmt.Errorf("%s access to the device: %w: %s", verb, err, strings.TrimSpace(string(output)))
+	if _, messages, err := bounded.Run(c.runtime.command(ctx, "lxc-cgroup", c.Spec.Name, "devices."+verb, m.Node.rule())); err != nil {
+		return fmt.Errorf("%s access to the device: %w: %s", verb, err, strings.TrimSpace(messages))
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/bounded"
 )
 
 // Modules is a comma-separated list of kernel modules that the host loads for a container.
@@ -24,8 +25,8 @@ func (m Modules) load(ctx context.Context) error {
 		if _, err := os.Stat("/sys/module/" + strings.ReplaceAll(name, "-", "_")); err == nil {
 			continue
 		}
-		if output, err := exec.CommandContext(ctx, "modprobe", "--use-blacklist", "--", name).CombinedOutput(); err != nil {
-			return api.Errorf(api.BadRequest, "Failed to load kernel module %q: %s", name, cmp.Or(strings.TrimSpace(string(output)), err.Error())).
+		if _, messages, err := bounded.Run(exec.CommandContext(ctx, "modprobe", "--use-blacklist", "--", name)); err != nil {
+			return api.Errorf(api.BadRequest, "Failed to load kernel module %q: %s", name, cmp.Or(strings.TrimSpace(messages), err.Error())).
 				WithHint("install the module and the kmod package on the host, or remove the module from linux.kernel_modules")
 		}
 	}

@@ -30,6 +30,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/bounded"
 	"incusd/internal/durable"
 	"incusd/internal/host/runtime/consolelog"
 	"incusd/internal/host/runtime/inside"
@@ -128,7 +129,7 @@ func (r *Runtime) Check() error {
 func LXCVersion() (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	version, err := exec.CommandContext(ctx, "lxc-start", "--version").Output()
+	version, _, err := bounded.Run(exec.CommandContext(ctx, "lxc-start", "--version"))
 	return strings.TrimSpace(string(version)), err
 }
 

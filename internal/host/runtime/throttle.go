@@ -15,6 +15,8 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
+
+	"incusd/bounded"
 )
 
 // Rates are a container's I/O limits on one disk, per second; 0 means no limit.
@@ -89,9 +91,9 @@ func DisksOf(path string) ([]string, error) {
 	zpool, _, _ := strings.Cut(source, "/")
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	listing, err := exec.CommandContext(ctx, "zpool", "list", "-HPv", zpool).CombinedOutput()
+	listing, messages, err := bounded.Run(exec.CommandContext(ctx, "zpool", "list", "-HPv", zpool))
 	if err != nil {
-		return nil, fmt.Errorf("list the disks of zpool %s: %w: %s", zpool, err, listing)
+		return nil, fmt.Errorf("list the disks of zpool %s: %w: %s", zpool, err, messages)
 	}
 	var disks []string
 	for line := range strings.Lines(string(listing)) {

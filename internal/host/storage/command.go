@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +12,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"incusd/bounded"
 )
 
 const (
@@ -36,13 +37,11 @@ func execute(ctx context.Context, name string, args ...string) (string, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	cmd := command(ctx, name, args...)
-	var out, stderr bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &stderr
-	if err := cmd.Run(); err != nil {
-		return "", toolError(ctx, name, stderr.String()+" "+out.String(), err)
+	out, messages, err := bounded.Run(command(ctx, name, args...))
+	if err != nil {
+		return "", toolError(ctx, name, messages+" "+string(out[:min(len(out), bounded.MaxMessages)]), err)
 	}
-	return out.String(), nil
+	return string(out), nil
 }
 
 func command(ctx context.Context, name string, args ...string) *exec.Cmd {
@@ -64,15 +63,15 @@ func toolError(ctx context.Context, name, output string, err error) error {
 		return fmt.Errorf("%s: %w", name, syscall.ENOSPC)
 	}
 	if strings.Contains(message, "Input/output error") {
-		return fmt.Errorf("%s: %s: %w", name, message, syscall.EIO)
+		return fmt.Errorf("%s: %.8192s: %w", name, message, syscall.EIO)
 	}
 	if outOfSpace.MatchString(message) {
-		return fmt.Errorf("%s: %s: %w", name, message, syscall.ENOSPC)
+		return fmt.Errorf("%s: %.8192s: %w", name, message, syscall.ENOSPC)
 	}
 	if message == "" {
 		message = err.Error()
 	}
-	return fmt.Errorf("%s: %s", name, message)
+	return fmt.Errorf("%s: %.8192s", name, message)
 }
 
 // outOfSpace matches the messages of ZFS and LVM about a full pool.

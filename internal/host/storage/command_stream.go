@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -9,6 +8,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"incusd/bounded"
 )
 
 // stallTimeout limits the time for which a tool may refuse to take more of its input, or to exit after the end of it.
@@ -19,7 +20,7 @@ func streamFrom(ctx context.Context, w io.Writer, name string, args ...string) e
 	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
 	defer cancel()
 	cmd := command(ctx, name, args...)
-	var stderr bytes.Buffer
+	var stderr bounded.Messages
 	cmd.Stderr = &stderr
 	out, err := cmd.StdoutPipe() // with cmd.Stdout, WaitDelay would cut a slow writer off
 	if err != nil {
@@ -56,7 +57,7 @@ func streamInto(ctx context.Context, write func(io.Writer) error, name string, a
 	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
 	defer cancel()
 	cmd := command(ctx, name, args...)
-	var stderr bytes.Buffer
+	var stderr bounded.Messages
 	cmd.Stderr = &stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {

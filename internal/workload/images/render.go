@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/bounded"
 )
 
 // RenderFlag is the argument with which this program must call RenderMain.
@@ -78,12 +79,12 @@ func (r rendering) render(ctx context.Context) ([]byte, error) {
 	}
 	cmd := exec.CommandContext(ctx, "/proc/self/exe", RenderFlag)
 	cmd.Stdin, cmd.Env = bytes.NewReader(input), []string{"GOMAXPROCS=1", "GOTRACEBACK=none"}
-	out, err := cmd.Output()
+	out, messages, err := bounded.Run(cmd)
 	switch exit, exited := errors.AsType[*exec.ExitError](err); {
 	case !exited || ctx.Err() != nil:
 		return out, cmp.Or(ctx.Err(), err)
 	case exit.ExitCode() == 1:
-		return nil, api.Errorf(api.BadRequest, "%s", exit.Stderr)
+		return nil, api.Errorf(api.BadRequest, "%.8192s", messages)
 	}
 	return nil, api.Errorf(api.TooLarge, "The template needs more than %d seconds of CPU time or %d MiB of memory", renderSeconds, renderMemory>>20).
 		WithHint("simplify it: incus config template edit")
@@ -136,14 +137,14 @@ func (r rendering) execute() (out []byte, err error) {
 	if err != nil {
 		return nil, api.Errorf(api.BadRequest, "The template cannot be read: %v", err)
 	}
-	limited := &limitedBuffer{left: maxRendered}
+	limited := &bounded.Buffer{Limit: maxRendered}
 	if err := t.ExecuteWriterUnbuffered(r.variables(), limited); err != nil {
 		return nil, api.Errorf(api.BadRequest, "The template cannot be rendered: %v", err)
 	}
-	if limited.left < 0 { // the library does not tell of every error of its writer
+	if limited.Exceeded { // the library does not tell of every error of its writer
 		return nil, api.Errorf(api.TooLarge, "The rendered template exceeds %d bytes", maxRendered)
 	}
-	return limited.Bytes(), nil
+	return limited.Bytes, nil
 }
 
 // noFiles has no templates, so that a template cannot use another one.
@@ -151,16 +152,3 @@ type noFiles struct{}
 
 func (noFiles) Abs(_, name string) string     { return name }
 func (noFiles) Get(string) (io.Reader, error) { return nil, fs.ErrNotExist }
-
-type limitedBuffer struct {
-	bytes.Buffer
-	left int
-}
-
-func (b *limitedBuffer) Write(p []byte) (int, error) {
-	b.left -= len(p)
-	if b.left < 0 {
-		return 0, errors.New("too long")
-	}
-	return b.Buffer.Write(p)
-}

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/bounded"
 	"incusd/internal/allowance"
-	"incusd/internal/compression"
 	"incusd/internal/config/application"
 	"incusd/internal/host/archive"
 )
@@ -142,7 +142,7 @@ func unsquash(ctx context.Context, file, into string, b *budget, parts ...string
 	args := append(withSmallQueues("-no-progress", "-info", "-force", "-xattrs", "-dest", into, file), parts...)
 	cmd := exec.CommandContext(ctx, "unsquashfs", args...)
 	cmd.Env = append(os.Environ(), "LC_ALL=C")
-	var said compression.Messages
+	var said bounded.Messages
 	cmd.Stderr = &said
 	names, err := cmd.StdoutPipe()
 	if err == nil {

@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"incusd/api"
+	"incusd/bounded"
 	"incusd/internal/host/runtime"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances/spec"
@@ -126,12 +127,12 @@ func (s *Service) RunCommand(ctx context.Context, id, shellCommand string) error
 	} else if err != nil {
 		return err
 	}
-	var stderr tail
+	stderr := bounded.Tail{Limit: maxCommandOutput}
 	code, err := s.Exec.run(ctx, i, command, io.Discard, &stderr)
 	if err != nil || code == 0 {
 		return err
 	}
-	return api.Errorf(api.BadRequest, "The command in instance %q exited with code %d: %+q", i.Name, code, strings.TrimSpace(string(stderr))).
+	return api.Errorf(api.BadRequest, "The command in instance %q exited with code %d: %+q", i.Name, code, strings.TrimSpace(stderr.String())).
 		WithHint("try it with incus exec %s", commandTarget(i))
 }
 
@@ -155,13 +156,4 @@ func (e Exec) run(ctx context.Context, i *state.Instance, command runtime.Comman
 	code, err = p.Wait()
 	readers.Wait()
 	return code, errors.Join(context.Cause(ctx), err)
-}
-
-// A tail keeps the last maxCommandOutput bytes that are written to it.
-type tail []byte
-
-func (t *tail) Write(p []byte) (int, error) {
-	*t = append(*t, p...)
-	*t = (*t)[max(0, len(*t)-maxCommandOutput):]
-	return len(p), nil
 }

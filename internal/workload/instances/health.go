@@ -3,11 +3,13 @@ package instances
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"net/netip"
 	"time"
 
 	"incusd/api"
+	"incusd/bounded"
 	"incusd/internal/config/application"
 	"incusd/internal/host/runtime"
 	"incusd/internal/state"
@@ -84,7 +86,7 @@ func (p probeTargets) runKillable(ctx context.Context, i *state.Instance, comman
 	}
 	p.probing.Set(i.ID, true)
 	var code int
-	var stdout, stderr tail
+	stdout, stderr := bounded.Tail{Limit: maxCommandOutput}, bounded.Tail{Limit: maxCommandOutput}
 	done := make(chan error, 1)
 	go func() {
 		var err error
@@ -94,8 +96,8 @@ func (p probeTargets) runKillable(ctx context.Context, i *state.Instance, comman
 	}()
 	select {
 	case err := <-done:
-		_, _ = stdout.Write(stderr)
-		return code, string(stdout), err
+		_, _ = io.WriteString(&stdout, stderr.String())
+		return code, stdout.String(), err
 	case <-ctx.Done():
 	}
 	select {

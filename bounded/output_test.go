@@ -1,0 +1,57 @@
+package bounded
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os/exec"
+	"strings"
+	"testing"
+)
+
+func TestRunReturnsTheWholeOutputOrNone(t *testing.T) {
+	for _, tt := range []struct {
+		name, script     string
+		output, messages int
+		failure          string
+	}{
+		{"ordinary", "echo out; echo message >&2", 4, 8, ""},
+		{"failing", "echo out; echo message >&2; exit 3", 4, 8, "exit status 3"},
+		{"at the limit", fmt.Sprint("head -c ", MaxOutput, " /dev/zero"), MaxOutput, 0, ""},
+		{"one byte more", fmt.Sprint("head -c ", MaxOutput+1, " /dev/zero"), 0, 0, "sh has printed more than 64 MiB"},
+		{"endless", "exec yes", 0, 0, "sh has printed more than 64 MiB"},
+		{"endless with a false success", "yes; exit 0", 0, 0, "sh has printed more than 64 MiB"},
+		{"many messages", "head -c 5000000 /dev/zero >&2; echo done", 5, MaxMessages, ""},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			output, messages, err := Run(exec.CommandContext(t.Context(), "sh", "-c", tt.script))
+			if (err == nil) != (tt.failure == "") || err != nil && !strings.Contains(err.Error(), tt.failure) {
+				t.Errorf("got the error %v, want %q", err, tt.failure)
+			}
+			if len(output) != tt.output || len(messages) != tt.messages {
+				t.Errorf("got %d bytes and %d of messages, want %d and %d", len(output), len(messages), tt.output, tt.messages)
+			}
+		})
+	}
+}
+
+func TestBufferAcceptsNothingAfterAGap(t *testing.T) {
+	b := &Buffer{Limit: 4}
+	for i, text := range []string{"ab", "cde", "f"} {
+		if _, err := io.WriteString(b, text); errors.Is(err, ErrTooLong) != (i > 0) {
+			t.Errorf("write %q: %v", text, err)
+		}
+	}
+	if string(b.Bytes) != "ab" || !b.Exceeded {
+		t.Errorf("got %+v", b)
+	}
+}
+
+func TestTailKeepsTheEnd(t *testing.T) {
+	tail := &Tail{Limit: 4}
+	for _, step := range [][2]string{{"ab", "ab"}, {"cde", "bcde"}, {"123456", "3456"}} {
+		if n, err := io.WriteString(tail, step[0]); n != len(step[0]) || err != nil || tail.String() != step[1] {
+			t.Errorf("write %q: got %d, %v and %q", step[0], n, err, tail)
+		}
+	}
+}
