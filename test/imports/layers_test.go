@@ -35,7 +35,7 @@ var sharedWithClient = []string{"api", "bounded", "buildinfo", "endorsement", "h
 // exceptions are the imports that the layers would forbid.
 var exceptions = map[string][]string{
 	"cmd/incusd":           {"client", "cmd/incusd/internal/early", "cmd/internal/help"},
-	"internal/clustertest": {"client", "internal/testenv/liveness", "internal/testenv/memory"},
+	"internal/clustertest": {"client"},
 }
 
 func isOfDaemon(path string) bool {

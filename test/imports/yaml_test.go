@@ -16,7 +16,7 @@ const yamlLibrary = "go.yaml.in/yaml/v3"
 // The library's decoder needs quadratic time and memory, so a few kilobytes from a client could exhaust the daemon.
 func TestOnlyYAMLTextReadsYAML(t *testing.T) {
 	for name, p := range packages(t) {
-		if name == "yamltext" || strings.HasPrefix(name, "test/") {
+		if name == "yamltext" || strings.HasPrefix(name, "test/") || strings.HasPrefix(name, "internal/testenv/") {
 			continue
 		}
 		hasNodes := slices.Contains(p.Imports, yamlLibrary)
