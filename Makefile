@@ -74,7 +74,7 @@ package-%:
 	@BIN="$(BIN)" CROSSBIN="$(CROSSBIN)" GOARCH=$* DIST="$(DIST)" VERSION="$(VERSION)" scripts/package
 
 check: vet ## run the quick tests, go vet and the format check; make test runs the full suite
-	$(STATIC) GO="$(GO)" scripts/check
+	GO="$(GO)" scripts/test quick
 
 .PHONY: test-programs
 test-programs:

@@ -50,12 +50,14 @@ func requirePackage(t *testing.T, arguments, file, architecture, goarch string) 
 	return strings.Fields(servers.Must(t, dir, nil, "sh", "-c", "find . -name '*.deb' | LC_ALL=C sort"))
 }
 
+//test:long
 func TestPackageForAnotherArchitectureHasItsPrograms(t *testing.T) {
 	if all := requirePackage(t, "GOARCH=ppc64le", "incusd_1.0_ppc64el.deb", "ppc64el", "ppc64le"); len(all) != 1 {
 		t.Errorf("the packages are %q, want only one", all)
 	}
 }
 
+//test:long
 func TestPackagesAreBuiltForAMD64AndARM64(t *testing.T) {
 	all := requirePackage(t, "", "arm64/incusd_1.0_arm64.deb", "arm64", "arm64")
 	if want := []string{"./arm64/incusd_1.0_arm64.deb", "./incusd_1.0_amd64.deb"}; !slices.Equal(all, want) {

@@ -11,6 +11,7 @@ import (
 // processes counts those of the containers on a machine.
 const processes = `ls -l /proc/[0-9]*/exe 2>/dev/null | grep -c busybox || true`
 
+//test:long
 func TestPackageFromInstallationToPurge(t *testing.T) {
 	host := newHost(t)
 	all := []*machine{newMachine(host, "bookworm", "m1"), newMachine(host, "trixie", "m2"), newMachine(host, "bookworm", "m3")}

@@ -36,6 +36,7 @@ func clone(t *testing.T) (dir string, sh func(script string) string) {
 	}
 }
 
+//test:long
 func TestWhatACloneInstallsFormsACluster(t *testing.T) {
 	dir, sh := clone(t)
 	const where = `DESTDIR="$PWD/my root" PREFIX=/opt/cluster`
@@ -61,6 +62,7 @@ func TestWhatACloneInstallsFormsACluster(t *testing.T) {
 	}
 }
 
+//test:long
 func TestProgramsOfTheGoCommandKnowTheirRelease(t *testing.T) {
 	_, sh := clone(t)
 	release, commit := sh("cat buildinfo/VERSION"), sh("git rev-parse HEAD | cut -c-7")
@@ -78,6 +80,7 @@ func TestProgramsOfTheGoCommandKnowTheirRelease(t *testing.T) {
 	}
 }
 
+//test:long
 func TestVersionsGrowWithReleasesAndCommits(t *testing.T) {
 	servers.Need(t, "dpkg")
 	_, sh := clone(t)

@@ -12,6 +12,8 @@ import (
 )
 
 // Debian's client runs testdata/acls.steps against Debian's daemon and ours, and our client runs it against ours.
+//
+//test:long
 func TestACLsBehaveAsInIncus(t *testing.T) {
 	servers.NeedContainers(t)
 	if servers.Need(t, "dnsmasq", "nft", "pivot_root"); !ownnet.Inside() {

@@ -18,6 +18,8 @@ import (
 
 // A running container, and a volume whose files Incus has shifted for it, are moved to our daemon and back. Debian's client
 // talks to both.
+//
+//test:long
 func TestAContainerAndItsVolumeMoveFromIncusAndBack(t *testing.T) {
 	servers.NeedContainers(t)
 	if servers.Need(t, "pivot_root"); !ownnet.Inside() {

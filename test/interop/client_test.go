@@ -22,6 +22,7 @@ func TestMain(m *testing.M) {
 	binaries.Main(m)
 }
 
+//test:long
 func TestIncusClient(t *testing.T) {
 	servers.NeedContainers(t)
 	if servers.Need(t, "dnsmasq", "nft"); !ownnet.Inside() {

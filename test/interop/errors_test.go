@@ -25,6 +25,8 @@ import (
 
 // Scripts search Incus's errors for their last clause. Both daemons run testdata/errors.steps, so the clauses in it are
 // Incus's, and ours contain them.
+//
+//test:long
 func TestErrorsContainTheClausesOfIncus(t *testing.T) {
 	servers.NeedContainers(t)
 	if servers.Need(t, "dnsmasq", "nft", "pivot_root"); !ownnet.Inside() {

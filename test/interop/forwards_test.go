@@ -10,6 +10,7 @@ import (
 	"incusd/test/internal/servers"
 )
 
+//test:long
 func TestIncusClientManagesForwards(t *testing.T) {
 	if servers.Need(t, "dnsmasq", "nft"); !ownnet.Inside() {
 		t.Skip("the test has no network of its own")

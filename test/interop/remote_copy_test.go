@@ -53,6 +53,7 @@ func startOurs(t *testing.T, client string) (*daemon, *servers.Server) {
 	return &daemon{t: t, dir: s.Dir, client: client, conf: t.TempDir()}, s
 }
 
+//test:long
 func TestIncusClientCopiesAndMovesBetweenOurServers(t *testing.T) {
 	servers.NeedContainers(t)
 	client, image := servers.IncusClientDir(t)+"/incus", servers.TinyImage(t)
@@ -87,6 +88,7 @@ func TestIncusClientCopiesAndMovesBetweenOurServers(t *testing.T) {
 	near.mustRun("move c far:moved --stateless\nlist far: -c ns -f csv => moved,RUNNING")
 }
 
+//test:long
 func TestCopiesToAndFromIncusPointToExportAndImport(t *testing.T) {
 	servers.NeedContainers(t)
 	if servers.Need(t, "pivot_root", "nsenter", "ip"); !ownnet.Inside() {

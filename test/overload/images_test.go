@@ -19,6 +19,7 @@ import (
 	"incusd/yamltext"
 )
 
+//test:long
 func TestAnswersOfImageServersAreBounded(t *testing.T) {
 	d := start(t)
 	const index = `{"index":{"a":{"datatype":"image-downloads","path":"list","products":["a"]}}}`
@@ -75,6 +76,7 @@ func withLargestWindow(t *testing.T) []byte {
 	return out.Bytes()
 }
 
+//test:long
 func TestUploadedArchivesAreBounded(t *testing.T) {
 	d := start(t)
 	with := func(name string, content []byte) []byte {

@@ -19,6 +19,8 @@ import (
 )
 
 // The requests go through another member, which forwards them.
+//
+//test:long
 func TestStalledImportsAndExportsDelayOnlyTheirProject(t *testing.T) {
 	members := servers.New(t, binaries.Dir, 2)
 	servers.Form(members)

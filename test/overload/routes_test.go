@@ -83,6 +83,8 @@ func (d *daemon) createObjects() {
 }
 
 // The routes come from the daemon's table, and the bodies from their schemas, so a new route needs no entry here.
+//
+//test:long
 func TestRoutesSurviveTheirMostExpensiveBodies(t *testing.T) {
 	selected := regexp.MustCompile(cmp.Or(os.Getenv("OVERLOAD_ROUTES"), `^POST /1.0/(network-acls|images|instances)$`))
 	document, err := openapi3.NewLoader().LoadFromFile("../../docs/reference/openapi.yaml")
@@ -130,6 +132,8 @@ func (d *daemon) overload(method, path string, shapes []shape) {
 }
 
 // A PATCH has the longest way: its body is decoded, merged, encoded, decoded, validated, and stored or quoted in an error.
+//
+//test:long
 func TestLargestBodiesOfEachKindAreBounded(t *testing.T) {
 	d := start(t)
 	d.Incus("profile", "create", existing)

@@ -12,6 +12,7 @@ import (
 	"incusd/test/internal/servers"
 )
 
+//test:long
 func TestFormat2ClusterIsUpgradedUnderARunningContainer(t *testing.T) {
 	servers.NeedContainers(t)
 	servers.Need(t, "dnsmasq", "nft")

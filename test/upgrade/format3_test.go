@@ -29,6 +29,7 @@ func awaitNewestFormat(s *servers.Server) {
 	servers.Await(s.T, fmt.Sprintf("^%d$", state.CommandVersion), func() string { return storeFormat(s) })
 }
 
+//test:long
 func TestFormat3ClusterIsUpgradedWithMovesAndReplicas(t *testing.T) {
 	servers.NeedContainers(t)
 	servers.Need(t, "dnsmasq", "nft")

@@ -14,6 +14,7 @@ import (
 	"incusd/test/internal/servers"
 )
 
+//test:long
 func TestFormat4IsUpgradedAndDowngraded(t *testing.T) {
 	t.Parallel()
 	released := buildReleased(t, release040)

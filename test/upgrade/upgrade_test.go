@@ -28,6 +28,7 @@ func TestMain(m *testing.M) {
 	binaries.Main(m)
 }
 
+//test:long
 func TestReleasedDataStayWhole(t *testing.T) {
 	bin := buildReleased(t, release010)
 	t.Run("of a cluster", func(t *testing.T) { upgradeCluster(t, bin) })
