@@ -6,52 +6,14 @@ import { pageURL, route } from "./core/router.js";
 import { useStore } from "./core/store.js";
 import { useLayoutEffect, useRef, useState } from "./lib/hooks.js";
 import { render } from "./lib/preact.js";
-import { ACLs } from "./views/acls.js";
-import { AuditLog } from "./views/audit.js";
-import { ClusterBackups } from "./views/backups.js";
-import { Clients } from "./views/clients.js";
-import { ContainerPage } from "./views/container/page.js";
-import { Containers } from "./views/containers.js";
-import { Create } from "./views/create.js";
 import { banner, OpenTerminals, summary } from "./views/frame.js";
-import { Images } from "./views/images.js";
 import { Account, Login, UnusedLink } from "./views/login.js";
-import { MemberPage } from "./views/member.js";
-import { Members } from "./views/members.js";
-import { Forwards, Networks } from "./views/networks.js";
-import { killButton, Operations } from "./views/operations.js";
-import { Overview } from "./views/overview.js";
-import { Profiles } from "./views/profiles.js";
-import { Projects } from "./views/projects.js";
-import { Pools, Volumes } from "./views/storage.js";
+import { killButton } from "./views/operations.js";
+import { preloadViews, sections, useView } from "./views/sections.js";
 import { ActionDialog } from "./widgets/action.js";
 import { Icon } from "./widgets/icons.js";
 import { link, notFound } from "./widgets/parts.js";
 import { TaskList } from "./widgets/task_list.js";
-
-/** @import {Content} from "./core/html.js" */
-
-/** @typedef {(props: {segments: string[]}) => Content} View gets the URL's segments after the section's name */
-
-/** @type {Map<string, {title: string, view: View, detail?: View, parent?: string}>} by the URL's first segment */
-const sections = new Map([
-  ["", { title: "Overview", view: Overview }],
-  ["containers", { title: "Containers", view: Containers, detail: ContainerPage }],
-  ["create", { title: "Create a container", view: Create, parent: "containers" }],
-  ["members", { title: "Members", view: Members, detail: MemberPage }],
-  ["clients", { title: "Users", view: Clients }],
-  ["backups", { title: "Backups", view: ClusterBackups }],
-  ["pools", { title: "Pools", view: Pools }],
-  ["volumes", { title: "Volumes", view: Volumes }],
-  ["networks", { title: "Networks", view: Networks }],
-  ["forwards", { title: "Forwards", view: Forwards }],
-  ["acls", { title: "ACLs", view: ACLs }],
-  ["images", { title: "Images", view: Images }],
-  ["profiles", { title: "Profiles", view: Profiles }],
-  ["projects", { title: "Projects", view: Projects }],
-  ["operations", { title: "Operations", view: Operations }],
-  ["audit", { title: "Audit log", view: AuditLog }],
-]);
 
 /** @type {[title: string, icons: Record<string, string>][]} the groups of the navigation, with the icon of each section */
 const groups = [
@@ -107,7 +69,7 @@ function App() {
     document.title = [main.current?.querySelector("h1")?.textContent, self || "incusd"].filter(Boolean).join(" · ");
   });
 
-  const view = (segments.length > 0 && section?.detail) || section?.view;
+  const view = useView((segments.length > 0 && section?.detail) || section?.view);
   const content = view ? html`<${view} key=${viewKey} segments=${segments} />` : notFound("page", pageURL(), "overview");
   const brand = html`<a class="brand" href=${pageURL()}>
     <img src="/ui/icon.svg" alt="" /><span>incusd${self && html`<small>on ${self}</small>`}</span>
@@ -135,3 +97,4 @@ function App() {
 
 render(html`<${App} />`, /** @type {HTMLElement} */ (document.getElementById("app")));
 watchCluster();
+preloadViews();
