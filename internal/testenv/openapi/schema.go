@@ -38,7 +38,8 @@ func ref(name string) *schema { return &schema{Ref: "#/components/schemas/" + na
 
 // anyOf combines the alternatives that are not nil. It is not oneOf, because an empty list matches several.
 func anyOf(all ...*schema) *schema {
-	if all = slices.DeleteFunc(all, func(s *schema) bool { return s == nil }); len(all) == 1 {
+	all = slices.DeleteFunc(all, func(s *schema) bool { return s == nil })
+	if len(all) == 1 {
 		return all[0]
 	}
 	return &schema{AnyOf: all}
