@@ -1,5 +1,6 @@
 // The sections of the page, and the loading of their views. Each module costs a request, so the first view does not wait for the others.
 
+import { cluster } from "../core/cluster.js";
 import { html } from "../core/html.js";
 import { useLayoutEffect, useState } from "../lib/hooks.js";
 import { notice } from "../widgets/parts.js";
@@ -43,7 +44,7 @@ export const sections = new Map([
   ["audit", { title: "Audit log", view: async () => (await import("./audit.js")).AuditLog }],
 ]);
 
-/** Milliseconds until the other views are loaded too. From then on, the navigation works without the server. */
+/** Milliseconds until the other views may be loaded too. Once they are, the navigation works without the server. */
 const preloadDelay = 3000;
 
 /** @type {Map<Loader, View>} */
@@ -56,7 +57,12 @@ const Unavailable = () => notice("bad", html`<p>This view could not be loaded fr
 
 /** @param {Loader} loader */
 async function load(loader) {
-  views.set(loader, await loader().catch(() => Unavailable));
+  try {
+    views.set(loader, await loader());
+  } catch (error) {
+    views.set(loader, Unavailable);
+    if (!(error instanceof TypeError)) reportError(error); // a failed request is a TypeError, which the browser has reported
+  }
 }
 
 /**
@@ -72,7 +78,24 @@ export function useView(loader) {
   return view;
 }
 
-export function preloadViews() {
-  const loaders = [...sections.values()].flatMap(({ view, detail }) => (detail ? [view, detail] : [view]));
-  setTimeout(() => loaders.forEach(load), preloadDelay);
+/** preloadViews loads one view after another, and only while the server answers, so that an outage spoils few of them. */
+export async function preloadViews() {
+  await new Promise((resolve) => setTimeout(resolve, preloadDelay));
+  let needsHeartbeat = true;
+  for (const loader of [...sections.values()].flatMap(({ view, detail }) => (detail ? [view, detail] : [view]))) {
+    if (needsHeartbeat) await nextHeartbeat();
+    await load(loader);
+    needsHeartbeat = views.get(loader) === Unavailable;
+  }
+}
+
+/** @returns {Promise<void>} resolves when the server has answered again */
+function nextHeartbeat() {
+  return new Promise((resolve) => {
+    cluster.listeners.add(function listener() {
+      if (cluster.value.error) return;
+      cluster.listeners.delete(listener);
+      resolve();
+    });
+  });
 }
