@@ -2,8 +2,11 @@ package network
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
+	"os/exec"
+	"regexp"
 	"strings"
 )
 
@@ -93,6 +96,9 @@ func (f *firewall) removeChain(ctx context.Context, id chainID) error {
 	return nil
 }
 
+// noTable matches the errors of nft about a table that does not exist, or that this daemon cannot have created.
+var noTable = regexp.MustCompile(`No such file or directory|not supported|not permitted`)
+
 // removalOf returns the script that removes a chain, or "" if it does not exist.
 func removalOf(ctx context.Context, id chainID) (string, error) {
 	if id.table == bridgeTable && lacksChain(id.name) { // listing the table takes time for each of its rules
@@ -100,8 +106,10 @@ func removalOf(ctx context.Context, id chainID) (string, error) {
 	}
 	listed, err := nft(ctx, "list table "+id.table+"\n")
 	switch {
+	case errors.Is(err, exec.ErrNotFound), err != nil && noTable.MatchString(err.Error()):
+		return "", nil
 	case err != nil:
-		return "", ctx.Err() // without an error of ctx, there is no table
+		return "", err
 	case !strings.Contains(listed, "chain "+id.name+" "):
 		return "", nil
 	case strings.Count(listed, "\tchain ") == 1:
