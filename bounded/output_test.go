@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"io"
 	"os/exec"
+	"runtime"
 	"strings"
+	"sync"
 	"testing"
 )
 
@@ -21,6 +23,7 @@ func TestRunReturnsTheWholeOutputOrNone(t *testing.T) {
 		{"one byte more", fmt.Sprint("head -c ", MaxOutput+1, " /dev/zero"), 0, 0, "sh has printed more than 64 MiB"},
 		{"endless", "exec yes", 0, 0, "sh has printed more than 64 MiB"},
 		{"endless with a false success", "yes; exit 0", 0, 0, "sh has printed more than 64 MiB"},
+		{"endless and deaf to a closed pipe", "trap '' PIPE; while :; do yes; done 2>&-", 0, 0, "sh has printed more than 64 MiB"},
 		{"many messages", "head -c 5000000 /dev/zero >&2; echo done", 5, MaxMessages, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -35,6 +38,24 @@ func TestRunReturnsTheWholeOutputOrNone(t *testing.T) {
 	}
 }
 
+func TestConcurrentFloodsTakeTheMemoryOfOne(t *testing.T) {
+	var wg sync.WaitGroup
+	for range 16 {
+		wg.Go(func() {
+			if _, _, err := Run(exec.CommandContext(t.Context(), "yes")); !errors.Is(err, ErrTooLong) {
+				t.Error(err)
+			}
+			runtime.GC()
+			var stats runtime.MemStats
+			runtime.ReadMemStats(&stats)
+			if stats.HeapAlloc > 4*MaxOutput {
+				t.Errorf("%d MiB are in use", stats.HeapAlloc>>20)
+			}
+		})
+	}
+	wg.Wait()
+}
+
 func TestBufferAcceptsNothingAfterAGap(t *testing.T) {
 	b := &Buffer{Limit: 4}
 	for i, text := range []string{"ab", "cde", "f"} {
@@ -42,7 +63,7 @@ func TestBufferAcceptsNothingAfterAGap(t *testing.T) {
 			t.Errorf("write %q: %v", text, err)
 		}
 	}
-	if string(b.Bytes) != "ab" || !b.Exceeded {
+	if string(b.Bytes()) != "ab" || !b.Exceeded {
 		t.Errorf("got %+v", b)
 	}
 }

@@ -3,6 +3,7 @@ package firewall
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -82,7 +83,10 @@ func readNftables(ctx context.Context) (tables []*table, err error) {
 			continue
 		}
 		// iptables may fail on rules that nft has written. Those have been read above.
-		saved, _ := readIptables(ctx, family, "nft")
+		saved, err := readIptables(ctx, family, "nft")
+		if errors.Is(err, bounded.ErrTooLong) {
+			return nil, err
+		}
 		for _, s := range saved {
 			i := slices.IndexFunc(tables, func(t *table) bool { return t.family == family && t.name == s.name })
 			if !hasNft {

@@ -29,7 +29,7 @@ func loadBridgeNetfilter(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, toolTimeout)
 	defer cancel()
 	if _, messages, err := bounded.Run(exec.CommandContext(ctx, "modprobe", "br_netfilter")); err != nil {
-		return fmt.Errorf("%w: modprobe: %s", ErrNoBridgeNetfilter, strings.TrimSpace(fmt.Sprintf("%v %s", err, messages)))
+		return fmt.Errorf("%w: modprobe: %.8192s", ErrNoBridgeNetfilter, strings.TrimSpace(fmt.Sprintf("%v %s", err, messages)))
 	}
 	for _, tables := range []string{"iptables", "ip6tables", "arptables"} {
 		if err := sysctl("net/bridge/bridge-nf-call-"+tables, "0"); err != nil {

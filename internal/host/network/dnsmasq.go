@@ -2,6 +2,7 @@ package network
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -122,7 +123,7 @@ func (bridgeDriver) checkServices(ctx context.Context, m *Manager, before, n Net
 		m.accepted.Store(n.ID, key)
 		return nil
 	case !errors.As(err, new(*exec.ExitError)) || ctx.Err() != nil:
-		return err
+		return fmt.Errorf("test the configuration with dnsmasq: %w", cmp.Or(ctx.Err(), err))
 	}
 	text := strings.TrimPrefix(strings.Join(strings.Fields(stderr.String()), " "), "dnsmasq: ")
 	return api.Errorf(api.ConfigInvalid, "dnsmasq rejected the configuration of network %q: %s", n.Name,

@@ -2,6 +2,7 @@ package network
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os/exec"
 	"strings"
@@ -133,8 +134,10 @@ func nft(ctx context.Context, script string, flags ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, "nft", append(flags, "-f", "-")...)
 	cmd.Stdin = strings.NewReader(script)
 	out, problems, err := bounded.Run(cmd)
-	if err != nil {
-		return "", fmt.Errorf("nft: %w: %s", err, strings.Join(strings.Fields(problems), " "))
+	if errors.Is(err, bounded.ErrTooLong) {
+		return "", err
+	} else if err != nil {
+		return "", fmt.Errorf("nft: %w: %.8192s", err, strings.Join(strings.Fields(problems), " "))
 	}
 	return string(out), nil
 }

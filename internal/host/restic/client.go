@@ -145,7 +145,7 @@ func (c *Client) query(ctx context.Context, r Repository, cmd command, result an
 	} else if err != nil {
 		return err
 	}
-	if err := bounded.Unmarshal(out.Bytes, result, bounded.Listing); err != nil {
+	if err := bounded.Unmarshal(out.Bytes(), result, bounded.Listing); err != nil {
 		return unexpectedOutput(err)
 	}
 	return nil

@@ -161,7 +161,7 @@ func (c *live) setDeviceAccess(ctx context.Context, m Mount, verb string) error 
 		return nil
 	}
 	if _, messages, err := bounded.Run(c.runtime.command(ctx, "lxc-cgroup", c.Spec.Name, "devices."+verb, m.Node.rule())); err != nil {
-		return fmt.Errorf("%s access to the device: %w: %s", verb, err, strings.TrimSpace(messages))
+		return fmt.Errorf("%s access to the device: %w: %.8192s", verb, err, strings.TrimSpace(messages))
 	}
 	return nil
 }

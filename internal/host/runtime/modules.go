@@ -26,7 +26,7 @@ func (m Modules) load(ctx context.Context) error {
 			continue
 		}
 		if _, messages, err := bounded.Run(exec.CommandContext(ctx, "modprobe", "--use-blacklist", "--", name)); err != nil {
-			return api.Errorf(api.BadRequest, "Failed to load kernel module %q: %s", name, cmp.Or(strings.TrimSpace(messages), err.Error())).
+			return api.Errorf(api.BadRequest, "Failed to load kernel module %q: %.8192s", name, cmp.Or(strings.TrimSpace(messages), err.Error())).
 				WithHint("install the module and the kmod package on the host, or remove the module from linux.kernel_modules")
 		}
 	}

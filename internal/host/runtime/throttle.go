@@ -93,7 +93,7 @@ func DisksOf(path string) ([]string, error) {
 	defer cancel()
 	listing, messages, err := bounded.Run(exec.CommandContext(ctx, "zpool", "list", "-HPv", zpool))
 	if err != nil {
-		return nil, fmt.Errorf("list the disks of zpool %s: %w: %s", zpool, err, messages)
+		return nil, fmt.Errorf("list the disks of zpool %s: %w: %.8192s", zpool, err, messages)
 	}
 	var disks []string
 	for line := range strings.Lines(string(listing)) {

@@ -144,7 +144,7 @@ func (r rendering) execute() (out []byte, err error) {
 	if limited.Exceeded { // the library does not tell of every error of its writer
 		return nil, api.Errorf(api.TooLarge, "The rendered template exceeds %d bytes", maxRendered)
 	}
-	return limited.Bytes, nil
+	return limited.Bytes(), nil
 }
 
 // noFiles has no templates, so that a template cannot use another one.
