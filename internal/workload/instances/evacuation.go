@@ -30,7 +30,7 @@ func (r *runner) stopForEvacuation(ctx context.Context, view *state.View, i *sta
 		action = cmp.Or(m.MaintenanceMode, action)
 	}
 	r.endRun()
-	r.evacuated = true
+	r.stoppedByDaemon = true
 	return r.halt(ctx, r.op, r.id, config, action)
 }
 

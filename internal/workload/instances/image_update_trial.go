@@ -182,7 +182,7 @@ func (r *runner) settleUpdate() (failure string, err error) {
 		}
 		r.endRun()
 		r.health.Forget(r.id)
-		r.evacuated = true // like a container that an evacuation has stopped, it starts even with boot.autostart=false
+		r.stoppedByDaemon = true
 	}
 	ctx, cancel = context.WithTimeout(r.ctx, operationTimeout) // the shutdown may have taken long
 	defer cancel()

@@ -277,7 +277,7 @@ func (d *departure) stop(ctx context.Context) error {
 		config, _ := d.view.Expand(d.row)
 		d.excludeRounds() // a frozen container could not shut down
 		d.endRun()
-		d.halted, d.evacuated = true, true
+		d.halted, d.stoppedByDaemon = true, true
 		if d.onStop != nil {
 			d.onStop()
 		}

@@ -68,8 +68,9 @@ type observed struct {
 	mayBeFrozen bool
 	// hasRun says that the container has been started on this host. It is observed only in the phase InstanceCreating.
 	hasRun bool
-	// stoppedByEvacuation says that this daemon has stopped the container for an evacuation, or that a move has.
-	stoppedByEvacuation bool
+	// stoppedByDaemon says that an evacuation, a move, a promotion, a restore or a rollback has left the container stopped. It
+	// then starts again even with boot.autostart=false.
+	stoppedByDaemon bool
 	// powerDecided says that boot.autostart=true has had its effect, or that a request has overridden it.
 	powerDecided bool
 	// configStale says that the running container lacks part of its configuration.
@@ -267,7 +268,7 @@ func planStopped(d desired, o observed) step {
 	switch wanted := d.running || d.alwaysStart && !o.powerDecided; {
 	case !wanted, d.evacuated, o.startFailures >= maxStartFailures:
 		return stepNone
-	case d.neverStart && !o.stoppedByEvacuation:
+	case d.neverStart && !o.stoppedByDaemon:
 		return stepStayStopped
 	case d.lacksData && !d.failed:
 		return stepReportNoData

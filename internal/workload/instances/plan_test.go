@@ -110,7 +110,7 @@ func TestPlan(t *testing.T) {
 
 		{"evacuating", wantRunning, running, func(d *desired, _ *observed) { d.evacuated = true }, stepEvacuate},
 		{"evacuated", wantRunning, stopped, func(d *desired, _ *observed) { d.evacuated = true }, stepNone},
-		{"restored with autostart=false", wantRunning, stopped, func(d *desired, o *observed) { d.neverStart, o.stoppedByEvacuation = true, true }, stepStart},
+		{"restored with autostart=false", wantRunning, stopped, func(d *desired, o *observed) { d.neverStart, o.stoppedByDaemon = true, true }, stepStart},
 	} {
 		c.change(&c.d, &c.o)
 		if got := plan(c.d, c.o); got != c.want {
@@ -132,7 +132,7 @@ func TestPlanDeletesAndStartsOnlyWhatTheRowSays(t *testing.T) {
 		}
 		o := observed{
 			status: statuses[random.IntN(5)], watched: flip(), exited: flip(), rebooted: flip(), startReported: flip(), stopRequested: flip(),
-			plugged: flip(), mayBeFrozen: flip(), hasRun: flip(), stoppedByEvacuation: flip(), powerDecided: flip(), configStale: flip(),
+			plugged: flip(), mayBeFrozen: flip(), hasRun: flip(), stoppedByDaemon: flip(), powerDecided: flip(), configStale: flip(),
 			restartPending: flip(), restartDue: flip(),
 		}
 		mine := d.owner == ownedHere || d.owner == ownerless

@@ -45,7 +45,7 @@ func (r *runner) reconcile(ctx context.Context, freeSlot func()) (idle bool) {
 			r.retryAfter(retry)
 			return false
 		}
-		if r.evacuated && next.desired.owner == ownedThere && r.mayHaveLeft(r.id) { // a rollback must find that the move has stopped it
+		if r.stoppedByDaemon && next.desired.owner == ownedThere && r.mayHaveLeft(r.id) { // a rollback must find that the move has stopped it
 			r.retryAfter(retryInterval)
 			return false
 		}
@@ -129,7 +129,7 @@ func (r *runner) decide(view *state.View, offline bool) (decision, error) {
 func (r *runner) observe(view *state.View, i *state.Instance) (o observed, err error) {
 	now := time.Now()
 	o = observed{
-		plugged: !r.cleanup.unplugged && !now.Before(r.cleanup.unplugRetry), mayBeFrozen: !r.cleanup.thawed, stoppedByEvacuation: r.evacuated,
+		plugged: !r.cleanup.unplugged && !now.Before(r.cleanup.unplugRetry), mayBeFrozen: !r.cleanup.thawed, stoppedByDaemon: r.stoppedByDaemon,
 		powerDecided: r.powerDecided, startFailures: r.startFailures,
 	}
 	if r.run != nil { // before the status: an exit in between must not look like a new run

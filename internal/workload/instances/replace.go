@@ -184,7 +184,7 @@ func (t *restoration) restart(ctx context.Context) error {
 		return err
 	}
 	if view.CheckData(t.id) != nil {
-		t.evacuated = true // like a container that an evacuation has stopped, it starts even with boot.autostart=false
+		t.stoppedByDaemon = true
 		return nil
 	}
 	return t.startAgain(ctx, view, i, t.by)

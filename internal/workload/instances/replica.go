@@ -8,8 +8,8 @@ import (
 	"incusd/internal/state"
 )
 
-// activate completes the promotion of an instance to this member. The container is then started like one that an evacuation
-// has stopped: by autostart, even with boot.autostart=false.
+// activate completes the promotion of an instance to this member. Autostart then starts the container, even with
+// boot.autostart=false.
 func (r *runner) activate(ctx context.Context, view *state.View, i *state.Instance) error {
 	if err := r.removeContainer(ctx); err != nil { // of an earlier time as the owner
 		return err
@@ -21,7 +21,7 @@ func (r *runner) activate(ctx context.Context, view *state.View, i *state.Instan
 	if err != nil { // the start fails for the same reason, and records it
 		config = map[string]string{state.PowerKey: state.PowerStopped}
 	}
-	r.evacuated, r.powerDecided, r.startFailures = true, true, 0
+	r.stoppedByDaemon, r.powerDecided, r.startFailures = true, true, 0
 	return r.cfg.Propose(ctx, state.KindReplicaActivate, state.ReplicaActivate{ID: i.ID, Generation: i.Generation, Config: config}, nil)
 }
 

@@ -27,18 +27,18 @@ type runner struct {
 
 	// The remaining fields belong to the holder of the lock. They are what this daemon knows of the container beyond its
 	// row and its status; see observed for their meaning.
-	run           *run // nil unless this daemon has seen the container running, and has not stopped it
-	cleanup       cleanup
-	offline       bool       // the current operation cannot use the store
-	outdated      *api.Error // set if the offline row is known to lack a committed change
-	arriving      bool       // the current start is that of a move
-	evacuated     bool
-	powerDecided  bool
-	startFailures int
-	config        appliedConfig
-	trial         trialResult          // of the last image update
-	lastError     controller.LastError // of the reconciliation
-	retry         *time.Timer
+	run             *run // nil unless this daemon has seen the container running, and has not stopped it
+	cleanup         cleanup
+	offline         bool       // the current operation cannot use the store
+	outdated        *api.Error // set if the offline row is known to lack a committed change
+	arriving        bool       // the current start is that of a move
+	stoppedByDaemon bool
+	powerDecided    bool
+	startFailures   int
+	config          appliedConfig
+	trial           trialResult          // of the last image update
+	lastError       controller.LastError // of the reconciliation
+	retry           *time.Timer
 }
 
 // cleanup says which leftovers of a container are known to be gone. The zero value, after a daemon restart, knows of none.
@@ -76,7 +76,7 @@ func (r *runner) watch() *run {
 	current := &run{ctx: ctx, cancel: cancel, exited: exited}
 	r.run = current
 	r.cleanup.unplugged = false
-	r.evacuated = false
+	r.stoppedByDaemon = false
 	r.startFailures = 0
 	r.powerDecided = true
 	r.spawn(func(context.Context) {
@@ -145,7 +145,7 @@ func newRunnerSet(h *host) *runnerSet {
 // get returns the runner of an instance, and creates it if necessary. The caller holds s.mu.
 func (s *runnerSet) get(id string) *runner {
 	if s.byID[id] == nil {
-		s.byID[id] = &runner{host: s.host, set: s, id: id, evacuated: s.host.cfg.Departures.WasInterrupted(id)}
+		s.byID[id] = &runner{host: s.host, set: s, id: id, stoppedByDaemon: s.host.cfg.Departures.WasInterrupted(id)}
 	}
 	return s.byID[id]
 }
