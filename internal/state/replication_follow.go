@@ -173,6 +173,12 @@ func describesRoot(key string) bool {
 	return strings.HasPrefix(key, "image.") || key == "volatile.base_image" || key == "volatile.apply_template"
 }
 
+// AttachedVolumes returns the custom volumes that an instance has attached now, without snapshots.
+func (v *View) AttachedVolumes(i *Instance) []ReplicaVolume {
+	_, devices := v.Expand(i)
+	return attachedVolumes(v.txn, i, devices)
+}
+
 // ReplicaVolumesOf returns the root volume of an instance and the custom volumes that it has attached now, without snapshots.
 func (v *View) ReplicaVolumesOf(i *Instance) []ReplicaVolume {
 	_, devices := v.Expand(i)

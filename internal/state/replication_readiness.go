@@ -119,7 +119,7 @@ func (v *View) MissingVolume(r *Replication) string {
 	}
 	i, _ := v.Instance(r.Instance)
 	promoted := v.read().promotedVolumes(r, i)
-	for _, volume := range v.ReplicaVolumesOf(i)[1:] {
+	for _, volume := range v.AttachedVolumes(i) {
 		if e, _ := v.Entity(volume.Parent); !hasVolume(promoted, volume.Parent) {
 			return fmt.Sprintf("the replica lacks the volume %q", e.Name)
 		}

@@ -29,7 +29,7 @@ type mountedVolume struct {
 
 // mountedVolumes returns the value of index.Disks.
 func mountedVolumes(view *state.View, i *state.Instance) (ids map[string]string) {
-	for _, v := range view.ReplicaVolumesOf(i)[1:] {
+	for _, v := range view.AttachedVolumes(i) {
 		for device := range v.Devices {
 			collect.Put(&ids, device, v.Parent)
 		}

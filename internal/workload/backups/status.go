@@ -38,7 +38,7 @@ func Subjects(view *state.View) (subjects []state.Subject) {
 
 // includedVolumes returns the IDs of the custom volumes that a backup of an instance includes.
 func includedVolumes(view *state.View, i *state.Instance) (ids []string) {
-	for _, attached := range view.ReplicaVolumesOf(i)[1:] {
+	for _, attached := range view.AttachedVolumes(i) {
 		if row, ok := view.Entity(attached.Parent); ok && isIncluded(row) {
 			ids = append(ids, row.ID)
 		}

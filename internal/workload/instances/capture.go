@@ -97,7 +97,7 @@ func (l *readLock) openGroup(
 	}
 	exclude := func(ctx context.Context) (func(), error) { return l.r.keepOutSessions(ctx, i.ID) }
 	g := &volumeGroup{instance: l, purpose: purpose, sources: []storage.CaptureSource{{Pool: root.pool, Volume: root.volume, Exclude: exclude}}}
-	for _, attached := range view.ReplicaVolumesOf(i)[1:] {
+	for _, attached := range view.AttachedVolumes(i) {
 		row, _ := view.Entity(attached.Parent)
 		if include != nil && !include(row) {
 			continue

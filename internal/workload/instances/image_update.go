@@ -145,7 +145,7 @@ func (u *imageUpdate) check(ctx context.Context, view *state.View, i *state.Inst
 		return cmp.Or(err, error(api.Errorf(api.BadRequest, "Instance is frozen").WithHint("incus resume %s", commandTarget(i))))
 	}
 	parents := []string{i.ID}
-	for _, attached := range view.ReplicaVolumesOf(i)[1:] {
+	for _, attached := range view.AttachedVolumes(i) {
 		if row, ok := view.Entity(attached.Parent); ok && isOnlyUser(view, i, row) {
 			parents = append(parents, row.ID)
 		}

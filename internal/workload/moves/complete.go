@@ -24,7 +24,7 @@ func (s *Service) checkComplete(m *state.Move, verify *storage.Verification) err
 	}
 	parents := []string{m.Subject()}
 	if i, ok := after.Instance(m.Subject()); ok {
-		for _, attached := range after.ReplicaVolumesOf(i)[1:] {
+		for _, attached := range after.AttachedVolumes(i) {
 			parents = append(parents, attached.Parent)
 		}
 	}
