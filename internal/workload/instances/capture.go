@@ -95,7 +95,7 @@ func (l *readLock) openGroup(
 	if err != nil {
 		return nil, err
 	}
-	exclude := func(ctx context.Context) (func(), error) { return l.r.keepOutSessions(ctx, i.ID) }
+	exclude := func(ctx context.Context) (func(), error) { return l.r.sessions.keepOut(ctx, i.ID) }
 	g := &volumeGroup{instance: l, purpose: purpose, sources: []storage.CaptureSource{{Pool: root.pool, Volume: root.volume, Exclude: exclude}}}
 	for _, attached := range view.AttachedVolumes(i) {
 		row, _ := view.Entity(attached.Parent)

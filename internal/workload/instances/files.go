@@ -8,7 +8,6 @@ import (
 
 	"incusd/api"
 	"incusd/internal/host/runtime"
-	"incusd/internal/lock"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances/spec"
 )
@@ -34,7 +33,7 @@ func (f Files) Open(ctx context.Context, i *state.Instance) (io.ReadWriteCloser,
 	if before.Status == api.Frozen {
 		return nil, errFrozen(i)
 	}
-	leave, err := f.sessions.Wait(ctx, i.ID, lock.Request{Mode: lock.Write})
+	leave, err := f.sessions.enter(ctx, i.ID)
 	if err != nil {
 		return nil, err
 	}

@@ -39,11 +39,8 @@ type host struct {
 	health  *health.Monitor
 	// mounted has, by instance ID, the custom volumes that this daemon has given to running containers. The rows are not
 	// enough: they lag behind an update, and run ahead of a profile change.
-	mounted lock.Map[[]string]
-	// sessions keeps the SFTP sessions that run outside a container, and that freezing it therefore does not pause, apart from
-	// clones of its root volume. A dir pool may clone by path, so such a session could redirect it to files of
-	// the host. A session holds lock.Write, and a clone lock.Quiesce.
-	sessions lock.Table
+	mounted  lock.Map[[]string]
+	sessions fileSessions
 	// entries orders the starts of commands in a container, which share its lock, and the freezes for copies. The key is the
 	// instance's ID.
 	entries lock.Table

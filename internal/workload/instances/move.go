@@ -258,7 +258,7 @@ type departure struct {
 
 // stop ends all writes to the root volume. The desired power state stays, so the container is started wherever the move ends.
 func (d *departure) stop(ctx context.Context) error {
-	release, err := d.keepOutSessions(ctx, d.id)
+	release, err := d.sessions.keepOut(ctx, d.id)
 	if err != nil {
 		err = api.Errorf(api.Conflict, "Instance %q has an open file session", d.row.Name).WithHint("end the file transfer or mount, and repeat the move")
 		return cmp.Or(context.Cause(ctx), err)

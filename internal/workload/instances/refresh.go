@@ -131,7 +131,7 @@ func (r *runner) receiveRefresh(ctx context.Context, from Origin, plan snapshots
 				return err
 			}
 			target := storage.Target{Pool: root.pool, Volume: root.volume, Snapshots: ids}
-			if leave, err := r.keepOutSessions(ctx, i.ID); err == nil {
+			if leave, err := r.sessions.keepOut(ctx, i.ID); err == nil {
 				defer leave()
 				target.Seed = &old.volume
 			}

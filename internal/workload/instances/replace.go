@@ -156,7 +156,7 @@ func (t *restoration) quiesceRoot(ctx context.Context, pool storage.Pool) (leave
 	if status, err := t.status(t.id); err != nil || status != api.Stopped {
 		return nil, false
 	}
-	leave, err := t.keepOutSessions(ctx, t.id)
+	leave, err := t.sessions.keepOut(ctx, t.id)
 	return leave, err == nil
 }
 
