@@ -146,6 +146,23 @@ func TestBrokenUpdateIsRolledBackAcrossCrashes(t *testing.T) {
 	})
 }
 
+func TestFailedUpdateDeletesOnlyTheUnusedRootVolume(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newUpdateCluster(t, 1)
+		for _, point := range []string{
+			instances.PointRebuildRecorded, instances.PointVolumeCreated, instances.PointStopped, instances.PointUpdateSaved,
+			instances.PointRebuilt,
+		} {
+			trap, done := c.updateUntil("v2", point)
+			close(trap.Release)
+			if err := <-done; err == nil {
+				t.Fatalf("the update has succeeded despite a failure at %s", point)
+			}
+			c.require("v1", true)
+		}
+	})
+}
+
 func TestStartOutlastsASlowCopyIntoAVolume(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newUpdateCluster(t, 1)

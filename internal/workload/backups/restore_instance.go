@@ -18,6 +18,7 @@ import (
 	"incusd/internal/workload/entities"
 	"incusd/internal/workload/instances"
 	"incusd/internal/workload/instances/adapt"
+	"incusd/internal/workload/refill"
 )
 
 // An instanceRestore is the plan for an instance and its volumes.
@@ -197,7 +198,7 @@ func (r *instanceRestore) refill(view *state.View) (step, error) {
 		return nil, err
 	}
 	return runAll(append(r.first, func(ctx context.Context) error {
-		return r.cfg.Instances.Refill(ctx, r.existing.ID, r.root(view), r.caller.Requestor)
+		return r.cfg.Instances.Refill(ctx, r.existing.ID, refill.Content{Create: r.root(view)}, r.caller.Requestor)
 	})), nil
 }
 

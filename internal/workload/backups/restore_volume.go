@@ -17,6 +17,7 @@ import (
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
 	"incusd/internal/workload/exports"
+	"incusd/internal/workload/refill"
 )
 
 // planVolume validates the restore of one custom volume.
@@ -141,7 +142,7 @@ func (r *restore) checkTarget(view *state.View, from *indexVolume, row *state.En
 
 func (r *restore) refillVolume(from *indexVolume, row *state.Entity) step {
 	return func(ctx context.Context) error {
-		return r.cfg.Volumes.Refill(ctx, row.ID, r.volume(from), r.caller.Requestor)
+		return r.cfg.Volumes.Refill(ctx, row.ID, refill.Content{Create: r.volume(from)}, r.caller.Requestor)
 	}
 }
 

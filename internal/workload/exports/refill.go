@@ -43,7 +43,7 @@ func (im *Import) prepareInstanceRefill(ctx context.Context, view *raftstore.Vie
 	}
 	return func(ctx context.Context, progress func(string)) error {
 		im.meter.start(progress)
-		return service.RefillWith(ctx, i.ID, content, by)
+		return service.Refill(ctx, i.ID, content, by)
 	}, nil
 }
 
@@ -88,7 +88,7 @@ func (im *Import) prepareVolumeRefill(ctx context.Context, view *raftstore.View,
 	}
 	return func(ctx context.Context, progress func(string)) error {
 		im.meter.start(progress)
-		return im.service.cfg.Volumes.RefillWith(ctx, record.ID, content, by)
+		return im.service.cfg.Volumes.Refill(ctx, record.ID, content, by)
 	}, nil
 }
 

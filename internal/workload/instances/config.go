@@ -170,7 +170,7 @@ const (
 	PointDeleteRecorded = "instance.delete-recorded" // the name is free
 	PointVolumeDeleted  = "instance.volume-deleted"  // only the row is left
 
-	PointRebuildRecorded = "instance.rebuild-recorded" // the row names the new root volume, also of a restore
+	PointRebuildRecorded = "instance.rebuild-recorded" // the row names the new root volume; see replaceRoot
 	PointRebuilt         = "instance.rebuilt"          // the new volume is in use, and the old one still exists
 	PointRootDeleted     = "instance.root-deleted"     // the unused root volume is gone, and that is not recorded yet
 

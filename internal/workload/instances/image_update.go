@@ -84,7 +84,9 @@ type imageUpdate struct {
 	*runner
 	image *state.Image
 	// root is the ID of the new root volume.
-	root    string
+	root string
+	// keys change with the root volume.
+	keys    map[string]string
 	discard bool
 	timeout time.Duration
 	by      *api.EventRequestor
@@ -93,6 +95,8 @@ type imageUpdate struct {
 	// diff is nil with discard. volumes are the VOLUMEs of the former and the new image.
 	diff    *rootdiff.Diff
 	volumes []string
+	// resumeRounds is nil until the update has paused the replication.
+	resumeRounds func()
 	// halted says that the update has stopped the former version.
 	halted bool
 	// seeded says that the update has filled the empty volumes, as far as they can be filled.
@@ -121,16 +125,20 @@ func (u *imageUpdate) execute(ctx context.Context) error {
 	if err := u.check(ctx, view, i); err != nil {
 		return err
 	}
-	change, err := u.prepare(ctx, view, i)
-	if err != nil { // the reconciler deletes the new volume
+	if u.keys, err = rootKeys(i, u.image); err != nil {
 		return err
 	}
-	resumeRounds, err := u.pauseRounds(ctx)
+	begin := state.InstanceImageUpdate{ID: i.ID, Generation: i.Generation, Step: state.UpdateBegin, Root: u.root}
+	err = u.replaceRoot(ctx, rootSteps{
+		root:       u.root,
+		record:     func(ctx context.Context) error { return u.cfg.Propose(ctx, state.KindInstanceImageUpdate, begin, u.by) },
+		fill:       func(ctx context.Context) error { return u.fill(ctx, view, i) },
+		switchOver: u.switchOver,
+	})
+	if u.resumeRounds != nil {
+		defer u.resumeRounds()
+	}
 	if err != nil {
-		return err
-	}
-	defer resumeRounds()
-	if err := u.switchRoot(ctx, change); err != nil {
 		return errors.Join(err, u.undo())
 	}
 	return u.try(ctx)
@@ -160,7 +168,10 @@ func (u *imageUpdate) check(ctx context.Context, view *state.View, i *state.Inst
 		return nil
 	}
 	config, _ := view.Expand(i)
-	return cmp.Or(u.checkMayRun(view, i), spec.CheckStartable(config), u.admit(ctx, i))
+	if err := cmp.Or(u.checkMayRun(view, i), spec.CheckStartable(config)); err != nil {
+		return err
+	}
+	return u.admit(ctx, i)
 }
 
 // isOnlyUser reports whether no other instance has a volume of i attached.
@@ -169,44 +180,41 @@ func isOnlyUser(view *state.View, i *state.Instance, volume *state.Entity) bool 
 	return !slices.ContainsFunc(view.InstancesOn(i.MemberID), attaches)
 }
 
-// prepare creates the new root volume while the container runs. It returns the keys that change with that volume.
-func (u *imageUpdate) prepare(ctx context.Context, view *state.View, i *state.Instance) (map[string]string, error) {
-	config, err := rootKeys(i, u.image)
-	if err != nil {
-		return nil, err
-	}
-	begin := state.InstanceImageUpdate{ID: i.ID, Generation: i.Generation, Step: state.UpdateBegin, Root: u.root}
-	if err := u.cfg.Propose(ctx, state.KindInstanceImageUpdate, begin, u.by); err != nil {
-		return nil, err
-	}
-	if err := u.cfg.Failpoint.At(PointRebuildRecorded); err != nil {
-		return nil, err
-	}
+// fill creates the new root volume while the container runs, and completes the keys from it.
+func (u *imageUpdate) fill(ctx context.Context, view *state.View, i *state.Instance) error {
 	next := i.Clone()
 	next.RootID, next.Image = u.root, u.image.Fingerprint
 	if err := u.populate(next, func(next *state.Instance) error { return u.createRoot(ctx, view, i, next) }); err != nil {
-		return nil, err
+		return err
 	}
-	record := state.InstanceRebuild{Config: config}
+	record := state.InstanceRebuild{Config: u.keys}
 	if err := u.rebuildType(ctx, view, i, next, &record); err != nil {
-		return nil, err
+		return err
 	}
 	if !record.Application {
-		return nil, api.Errorf(api.BadRequest, "The new image is that of a system container").
+		return api.Errorf(api.BadRequest, "The new image is that of a system container").
 			WithHint("use an OCI image; or, to change the type: incus rebuild IMAGE %s", commandTarget(i))
 	}
-	return record.Config, nil
+	return nil
 }
 
 // pauseRounds keeps the replica at the former version, to which a takeover returns.
-func (u *imageUpdate) pauseRounds(ctx context.Context) (resume func(), err error) {
+func (u *imageUpdate) pauseRounds(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
 	defer cancel()
-	return u.cfg.Replicas.PauseRounds(ctx, u.id)
+	resume, err := u.cfg.Replicas.PauseRounds(ctx, u.id)
+	if err != nil {
+		return err
+	}
+	u.resumeRounds = resume
+	return nil
 }
 
-// switchRoot stops the container, takes the snapshot, and puts the new root volume on trial.
-func (u *imageUpdate) switchRoot(ctx context.Context, config map[string]string) error {
+// switchOver stops the container, takes the snapshot, and puts the new root volume on trial.
+func (u *imageUpdate) switchOver(ctx context.Context) error {
+	if err := u.pauseRounds(ctx); err != nil {
+		return err
+	}
 	view, i, err := u.findOwned(ctx, u.id) // without a quorum, the container must not be stopped
 	if err != nil {
 		return err
@@ -240,19 +248,23 @@ func (u *imageUpdate) switchRoot(ctx context.Context, config map[string]string) 
 	}
 	return u.cfg.Propose(ctx, state.KindInstanceImageUpdate, state.InstanceImageUpdate{
 		ID: i.ID, Generation: i.Generation, Step: state.UpdateSwitch, Root: u.root,
-		Image: u.image.Fingerprint, Config: config, Snapshot: u.result.Snapshot,
+		Image: u.image.Fingerprint, Config: u.keys, Snapshot: u.result.Snapshot,
 	}, nil)
 }
 
-// undo starts the former version again after a failure of switchRoot. The reconciler does whatever undo cannot.
+// undo starts the former version again after a failure of replaceRoot. The reconciler does whatever undo cannot.
 func (u *imageUpdate) undo() error {
+	if !u.halted {
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(u.ctx, operationTimeout)
 	defer cancel()
 	view, i, err := u.loadLinearizably(ctx)
-	if err == nil {
-		view, i, err = u.fixRoot(ctx, view, i)
+	if err != nil {
+		return nil
 	}
-	if err != nil || !u.halted || i.Operation().Kind == state.OperationImageUpdate {
+	view, i, err = u.fixRoot(ctx, view, i)
+	if err != nil || i.Operation().Kind == state.OperationImageUpdate {
 		return nil
 	}
 	return u.resumeFormer(view, i)

@@ -37,7 +37,7 @@ func trialTimeout(seconds int) (time.Duration, error) {
 // try runs the new version, and commits or rolls back the update. A stopped instance is committed without a start.
 func (u *imageUpdate) try(ctx context.Context) error {
 	view, i, err := u.ownedRow()
-	if err = cmp.Or(err, u.cfg.Failpoint.At(PointRebuilt)); err != nil {
+	if err != nil {
 		return err
 	}
 	u.endRun()
@@ -146,14 +146,14 @@ type trialResult struct {
 	run *run
 }
 
-// trialFailure returns why an update that is on trial must be rolled back; nothing if it is to be committed.
-func (r *runner) trialFailure(i *state.Instance) string {
-	switch t := r.trial; {
-	case t.root != i.Root():
+// failureOf returns why the root volume that is on trial must be rolled back; nothing if it is to be committed.
+func (t trialResult) failureOf(root string, current *run) string {
+	switch {
+	case t.root != root:
 		return "it was interrupted"
 	case t.failure != "":
 		return t.failure
-	case t.run != r.run || t.run != nil && t.run.exit.Load() != nil:
+	case t.run != current || t.run != nil && t.run.exit.Load() != nil:
 		return "the new version did not keep running"
 	}
 	return ""
@@ -169,7 +169,7 @@ func (r *runner) settleUpdate() (failure string, err error) {
 		return r.trial.failure, err
 	}
 	body := state.InstanceImageUpdate{ID: i.ID, Generation: i.Generation, Step: state.UpdateCommit, Root: i.Root()}
-	failure = r.trialFailure(i)
+	failure = r.trial.failureOf(i.Root(), r.run)
 	if failure != "" {
 		r.trial = trialResult{root: i.Root(), failure: failure}
 		failure += savedVolumes(view, i)
@@ -192,7 +192,7 @@ func (r *runner) settleUpdate() (failure string, err error) {
 	if err := r.cfg.Failpoint.At(PointUpdateSettled); err != nil || failure == "" {
 		return failure, err
 	}
-	r.cleanUpRebuild(ctx) // before the start, because the new version may have filled the pool
+	r.deleteSpare(ctx, body.Root) // before the start, because the new version may have filled the pool
 	if view, i, err = r.ownedRow(); err != nil {
 		return failure, err
 	}

@@ -28,13 +28,13 @@ func (s *Service) PrepareRebuild(view *raftstore.View, i *state.Instance, source
 	return func(ctx context.Context, progress Progress) error {
 		return s.runners.do(ctx, i.ID, opRebuild, func(r *runner) error {
 			image, config, err := r.rebuildSource(ctx, view, i, source, by, progress)
-			if err == nil {
-				err = r.cancelFailedStart(ctx, i, by)
-			}
 			if err != nil {
 				return err
 			}
-			return r.replaceRoot(ctx, image, config, by, func(next *state.Instance) error { return r.unpackImage(ctx, next, progress) })
+			if err := r.cancelFailedStart(ctx, i, by); err != nil {
+				return err
+			}
+			return r.rebuild(ctx, image, config, by, func(next *state.Instance) error { return r.unpackImage(ctx, next, progress) })
 		})
 	}, nil
 }
@@ -75,9 +75,9 @@ func rootKeys(i *state.Instance, image *state.Image) (map[string]string, error) 
 	return config, nil
 }
 
-// replaceRoot gives a stopped instance the root volume that populate creates. image is its origin, and config has the keys
-// that change with it. After a failure or a crash, the instance has its old volume or the complete new one.
-func (r *runner) replaceRoot(ctx context.Context, image string, config map[string]string, by *api.EventRequestor, populate populateFunc) error {
+// rebuild gives a stopped instance the root volume that populate creates. image is its origin, and config has the keys
+// that change with it.
+func (r *runner) rebuild(ctx context.Context, image string, config map[string]string, by *api.EventRequestor, populate populateFunc) error {
 	view, i, err := r.loadForReplacement(ctx)
 	if err != nil {
 		return err
@@ -88,22 +88,20 @@ func (r *runner) replaceRoot(ctx context.Context, image string, config map[strin
 	next := i.Clone()
 	next.RootID, next.Image = uuid.NewString(), image
 	record := state.InstanceRebuild{ID: i.ID, Generation: i.Generation, Spare: next.RootID}
-	if err := r.cfg.Propose(ctx, state.KindInstanceRebuild, record, by); err != nil {
-		return err
-	}
-	if err = r.cfg.Failpoint.At(PointRebuildRecorded); err == nil {
-		err = r.populate(next, populate)
-	}
+	err = r.replaceRoot(ctx, rootSteps{
+		root:   next.RootID,
+		record: func(ctx context.Context) error { return r.cfg.Propose(ctx, state.KindInstanceRebuild, record, by) },
+		fill:   func(context.Context) error { return r.populate(next, populate) },
+		switchOver: func(ctx context.Context) error {
+			record.Switch, record.Image, record.Config = true, image, config
+			if err := r.rebuildType(ctx, view, i, next, &record); err != nil {
+				return err
+			}
+			return r.cfg.Propose(ctx, state.KindInstanceRebuild, record, nil)
+		},
+	})
 	if err == nil {
-		record.Switch, record.Image, record.Config = true, image, config
-		err = r.rebuildType(ctx, view, i, next, &record)
+		r.deleteSpare(ctx, next.RootID)
 	}
-	if err == nil {
-		err = r.cfg.Propose(ctx, state.KindInstanceRebuild, record, nil)
-	}
-	if err == nil {
-		err = r.cfg.Failpoint.At(PointRebuilt)
-	}
-	r.cleanUpRebuild(ctx)
 	return err
 }

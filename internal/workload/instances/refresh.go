@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"strings"
 
 	"incusd/api"
 	"incusd/internal/host/storage"
@@ -117,15 +116,11 @@ func (r *runner) receiveRefresh(ctx context.Context, from Origin, plan snapshots
 		return err
 	}
 	config := map[string]string{"volatile.base_image": from.Config["volatile.base_image"], "volatile.apply_template": "copy"}
-	for key, value := range from.Config {
-		if strings.HasPrefix(key, "image.") {
-			config[key] = value
-		}
-	}
+	copyImageKeys(config, from.Config)
 	parent, _ := view.Subject(i.ID)
 	return r.cfg.Snapshots.Refresh(ctx, parent, plan, snapshotCopier(view, i, old), by, func(ids map[string]string) ([]string, error) {
 		var round storage.Round
-		err := r.replaceRoot(ctx, from.Image, config, by, func(next *state.Instance) error {
+		err := r.rebuild(ctx, from.Image, config, by, func(next *state.Instance) error {
 			root, err := r.rootVolume(view, next)
 			if err != nil {
 				return err

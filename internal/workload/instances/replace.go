@@ -56,12 +56,12 @@ type restoration struct {
 	*runner
 	Replacement
 	by *api.EventRequestor
-	// spare is the ID of the new root volume.
-	spare string
+	// root is the ID of the new root volume.
+	root string
 	// volumes has the sorted keys of Volumes.
 	volumes []string
-	// recorded says that the rows may name the new volumes.
-	recorded bool
+	// unlocks release the locks that are held until the switch.
+	unlocks []func()
 	// killed says that the container was running, and must be started again.
 	killed bool
 	// sharesFiles says that the new root volume may have hard links to files of the old one.
@@ -70,80 +70,83 @@ type restoration struct {
 
 // replace is Replace for the result of loadForReplacement.
 func (r *runner) replace(ctx context.Context, view *state.View, i *state.Instance, with Replacement, by *api.EventRequestor) error {
-	t := &restoration{runner: r, Replacement: with, by: by, spare: uuid.NewString(), volumes: slices.Sorted(maps.Keys(with.Volumes))}
-	err := t.fillAndSwitch(ctx, view, i)
-	if !t.recorded {
-		return err
-	}
-	if err != nil {
-		t.cleanUpRebuild(ctx)
-	} else if err = t.finishVolumes(ctx); err != nil {
-		err = fmt.Errorf("%s was restored, but its volumes are not in place yet, which is retried: %w", t.Source, err)
-	}
-	if startErr := t.restart(ctx); err == nil && startErr != nil {
-		err = fmt.Errorf("%s was restored, but the instance did not start: %w", t.Source, startErr)
-	} else {
-		err = errors.Join(err, startErr)
-	}
-	// The reconciler deletes an old root volume, which the request need not wait for. But until then custom volumes cannot be changed,
-	// and shared files have a second link, for which programs such as cron reject them.
-	if len(t.volumes) > 0 || t.sharesFiles {
-		t.cleanUpRebuild(ctx)
-	}
-	if len(t.volumes) > 0 {
-		_ = t.finishVolumes(ctx) // runReplacements retries a failure, and logs the cause
-	}
-	return err
-}
-
-// fillAndSwitch creates the new volumes, and commits to them. The container keeps running until they exist, so a full pool does
-// not interrupt it.
-func (t *restoration) fillAndSwitch(ctx context.Context, view *state.View, i *state.Instance) error {
+	t := &restoration{runner: r, Replacement: with, by: by, root: uuid.NewString(), volumes: slices.Sorted(maps.Keys(with.Volumes))}
 	next, err := t.draft(view, i)
 	if err != nil {
 		return err
 	}
-	unlock, err := t.lockVolumes(ctx, i)
+	if err := t.lockVolumes(ctx, i); err != nil {
+		t.unlock()
+		return err
+	}
+	err = r.replaceRoot(ctx, rootSteps{
+		root:       t.root,
+		record:     func(ctx context.Context) error { return t.record(ctx, i, next, false) },
+		fill:       func(ctx context.Context) error { return t.fill(ctx, view, i, next) },
+		switchOver: t.switchOver,
+	})
+	t.unlock()
+	defer t.cleanUp(ctx)
 	if err != nil {
-		return err
+		return errors.Join(err, t.restart(ctx))
 	}
-	defer unlock()
-	if err := t.record(ctx, i, next, false); err != nil {
-		return err
+	if err := t.finishVolumes(ctx); err != nil {
+		err = fmt.Errorf("%s was restored, but its volumes are not in place yet, which is retried: %w", t.Source, err)
+		return errors.Join(err, t.restart(ctx))
 	}
-	t.recorded = true
-	if err := t.cfg.Failpoint.At(PointRebuildRecorded); err != nil {
-		return err
+	if err := t.restart(ctx); err != nil {
+		return fmt.Errorf("%s was restored, but the instance did not start: %w", t.Source, err)
 	}
+	return nil
+}
+
+func (t *restoration) unlock() {
+	for _, unlock := range t.unlocks {
+		unlock()
+	}
+}
+
+// cleanUp deletes the unused volumes, unless the request can leave that to the reconciler.
+func (t *restoration) cleanUp(ctx context.Context) {
+	// Until the old root volume is deleted, custom volumes cannot be changed, and shared files have a second link, for which programs
+	// such as cron reject them.
+	if len(t.volumes) > 0 || t.sharesFiles {
+		t.deleteSpare(ctx, t.root)
+	}
+	_ = t.finishVolumes(ctx) // runReplacements retries a failure, and logs the cause
+}
+
+// fill creates the new volumes. The container keeps running until they exist, so a full pool does not interrupt it.
+func (t *restoration) fill(ctx context.Context, view *state.View, i, next *state.Instance) error {
 	root, err := t.rootVolume(view, next)
 	if err != nil {
 		return err
 	}
 	if leave, ok := t.quiesceRoot(ctx, root.pool); ok {
-		defer leave()
+		t.unlocks = append(t.unlocks, leave)
 		root.volume.Supersedes = i.Root()
 		t.sharesFiles = true
 	}
 	if err := t.populate(next, func(*state.Instance) error { return t.Root(ctx, root.pool, root.volume) }); err != nil {
 		return err
 	}
-	if err := t.fillVolumes(ctx); err != nil {
-		return err
-	}
+	return t.fillVolumes(ctx)
+}
+
+// switchOver kills the container, and commits to the new volumes.
+func (t *restoration) switchOver(ctx context.Context) error {
 	if err := t.killContainer(ctx); err != nil {
 		return err
 	}
-	view, i, err = t.findOwned(ctx, t.id) // the guest may have changed a volatile key until now
-	if err == nil {
-		next, err = t.draft(view, i)
-	}
-	if err == nil {
-		err = t.record(ctx, i, next, true)
-	}
+	view, i, err := t.findOwned(ctx, t.id) // the guest may have changed a volatile key until now
 	if err != nil {
 		return err
 	}
-	return t.cfg.Failpoint.At(PointRebuilt)
+	next, err := t.draft(view, i)
+	if err != nil {
+		return err
+	}
+	return t.record(ctx, i, next, true)
 }
 
 // quiesceRoot keeps the old root volume unchanged until leave is called, so that the new one may reuse its files. That is possible
@@ -192,7 +195,7 @@ func (t *restoration) restart(ctx context.Context) error {
 
 func (t *restoration) record(ctx context.Context, i, next *state.Instance, swap bool) error {
 	return t.cfg.Propose(ctx, state.KindInstanceRestore, state.InstanceRestore{
-		ID: i.ID, Generation: i.Generation, Spare: t.spare, Snapshot: t.Source, Image: next.Image, Update: updateOf(i, next), Switch: swap,
+		ID: i.ID, Generation: i.Generation, Spare: t.root, Snapshot: t.Source, Image: next.Image, Update: updateOf(i, next), Switch: swap,
 		Volumes: t.volumes,
 	}, t.by)
 }
@@ -209,7 +212,7 @@ func (t *restoration) draft(view *state.View, i *state.Instance) (*state.Instanc
 		}
 		return nil, &refusal
 	}
-	next.RootID = t.spare
+	next.RootID = t.root
 	if status, err := t.status(t.id); err != nil || !isActive(status) {
 		return next, err
 	}

@@ -8,23 +8,63 @@ import (
 	"incusd/internal/state"
 )
 
+// rootSteps are the steps in which a rebuild, a restore, an image update and a refill differ. The spare is the root volume that the
+// instance does not use: the new one until the switch, and the old one afterwards.
+type rootSteps struct {
+	// root is the ID of the new root volume.
+	root string
+	// record proposes the command that names root as the spare, in a pending rebuild.
+	record func(context.Context) error
+	// fill creates the spare. The container may still be running.
+	fill func(context.Context) error
+	// switchOver stops the container if necessary, and proposes the command that makes the spare the root volume.
+	switchOver func(context.Context) error
+}
+
+// replaceRoot gives the instance a new root volume. After a failure or a crash, the instance has its old volume or the complete new
+// one, and its row names the other; see DESIGN.md. After a success, the caller or the reconciler deletes the old volume.
+func (r *runner) replaceRoot(ctx context.Context, steps rootSteps) error {
+	if err := steps.record(ctx); err != nil { // nothing is written yet; the reconciler ends a rebuild that is recorded after all
+		return err
+	}
+	if err := r.fillAndSwitch(ctx, steps); err != nil {
+		r.deleteSpare(ctx, steps.root)
+		return err
+	}
+	return nil
+}
+
+func (r *runner) fillAndSwitch(ctx context.Context, steps rootSteps) error {
+	if err := r.cfg.Failpoint.At(PointRebuildRecorded); err != nil {
+		return err
+	}
+	if err := steps.fill(ctx); err != nil {
+		return err
+	}
+	if err := steps.switchOver(ctx); err != nil {
+		return err
+	}
+	return r.cfg.Failpoint.At(PointRebuilt)
+}
+
 // loadForReplacement returns the instance whose root volume is about to be replaced, after finishing an earlier replacement.
 func (r *runner) loadForReplacement(ctx context.Context) (*state.View, *state.Instance, error) {
 	view, i, err := r.loadLinearizably(ctx)
-	if err == nil {
-		err = r.checkPresent(ctx, view, i)
+	if err != nil {
+		return nil, nil, err
 	}
-	if err == nil {
-		err = r.finishRebuild(ctx, view, i)
+	if err := r.checkPresent(ctx, view, i); err != nil {
+		return nil, nil, err
 	}
-	return view, i, err
+	return view, i, r.finishRebuild(ctx, view, i)
 }
 
-// cleanUpRebuild ends the pending rebuild, even if ctx has ended. The reconciler retries a failure, and logs the cause.
-func (r *runner) cleanUpRebuild(ctx context.Context) {
+// deleteSpare ends the replacement whose new volume is root, even if ctx has ended. Only the row knows whether the switch has
+// happened, and thus which volume is the spare. The reconciler retries a failure, and logs the cause.
+func (r *runner) deleteSpare(ctx context.Context, root string) {
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
-	if view, i, err := r.findOwned(ctx, r.id); err == nil { // only the row knows whether the switch has happened
+	if view, i, err := r.findOwned(ctx, r.id); err == nil && (i.Root() == root || i.Operation().Volume == root) {
 		_ = r.finishRebuild(ctx, view, i)
 	}
 }

@@ -16,26 +16,16 @@ import (
 // The custom volumes of a Replacement follow the phases of state.VolumeReplacement. The request does all steps itself, and
 // runReplacements does those that a failure or a crash has left.
 
-// lockVolumes takes the Exclusive locks of the custom volumes, and refuses those that other containers use.
-func (t *restoration) lockVolumes(ctx context.Context, i *state.Instance) (_ func(), err error) {
-	var unlocks []func()
-	unlockAll := func() {
-		for _, unlock := range unlocks {
-			unlock()
-		}
-	}
-	defer func() {
-		if err != nil {
-			unlockAll()
-		}
-	}()
+// lockVolumes takes the Exclusive locks of the custom volumes, and refuses those that other containers use. The caller must
+// call unlock, also after a failure.
+func (t *restoration) lockVolumes(ctx context.Context, i *state.Instance) error {
 	for _, id := range t.volumes {
 		if err := t.finishReplacement(ctx, id); err != nil { // an earlier one
-			return nil, err
+			return err
 		}
 		row, err := t.cfg.Store.Local().VolumeBeside(i, id)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		checkIdle := func() error {
 			if err := t.CheckVolumeIdle(t.cfg.Store.Local().View, row, "restore", i.ID); err != nil {
@@ -44,18 +34,18 @@ func (t *restoration) lockVolumes(ctx context.Context, i *state.Instance) (_ fun
 			return nil
 		}
 		if err := checkIdle(); err != nil { // before the lock, which ends file sessions
-			return nil, err
+			return err
 		}
 		unlock, err := t.cfg.VolumeLocks.Lock(ctx, id, lock.Request{Mode: lock.Exclusive, Purpose: opRestore})
 		if err != nil {
-			return nil, err
+			return err
 		}
-		unlocks = append(unlocks, unlock)
+		t.unlocks = append(t.unlocks, unlock)
 		if err := checkIdle(); err != nil {
-			return nil, err
+			return err
 		}
 	}
-	return unlockAll, nil
+	return nil
 }
 
 // fillVolumes creates the spare volumes.
@@ -153,10 +143,10 @@ func (h *host) settleReplacement(ctx context.Context, row *state.Entity) error {
 	} else {
 		err = h.cfg.Volumes.DeleteSpare(ctx, pool, volume, row.Replacement.Spare)
 	}
-	if err == nil {
-		err = h.cfg.Failpoint.At(point)
-	}
 	if err != nil {
+		return err
+	}
+	if err := h.cfg.Failpoint.At(point); err != nil {
 		return err
 	}
 	return h.cfg.Propose(ctx, state.KindVolumeSettle, state.VolumeSettle{ID: row.ID, Done: row.Replacement}, nil)

@@ -85,7 +85,7 @@ func draftRestore(view *state.View, i *state.Instance, snap *state.Snapshot, dis
 		keepProtection(view, i, then)
 	} else if program := state.ProgramChanges(i.Config, snap.Config); program != nil {
 		setConfig(then, program)
-		copyImageKeys(then, snap.Config)
+		copyImageKeys(then.Config, snap.Config)
 	}
 	put := Show(view, then, nil).InstancePut
 	for key, value := range i.Config {
@@ -112,12 +112,12 @@ func draftRestore(view *state.View, i *state.Instance, snap *state.Snapshot, dis
 	return next, nil
 }
 
-// copyImageKeys replaces the keys image.* of a cloned row. An update decides by them whether an application is up to date.
-func copyImageKeys(i *state.Instance, from map[string]string) {
-	maps.DeleteFunc(i.Config, func(key, _ string) bool { return strings.HasPrefix(key, "image.") })
+// copyImageKeys replaces the keys image.* of a configuration. An update decides by them whether an application is up to date.
+func copyImageKeys(to, from map[string]string) {
+	maps.DeleteFunc(to, func(key, _ string) bool { return strings.HasPrefix(key, "image.") })
 	for key, value := range from {
 		if strings.HasPrefix(key, "image.") {
-			i.Config[key] = value
+			to[key] = value
 		}
 	}
 }

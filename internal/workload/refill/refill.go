@@ -10,7 +10,6 @@
 package refill
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"sync/atomic"
@@ -69,23 +68,50 @@ type Content struct {
 	Create func(ctx context.Context, p storage.Pool, v storage.Volume) error
 }
 
-// Fill gives a record its content. root is the ID of an instance's new root volume, which the caller deletes by ending the pending
-// rebuild if Fill fails; it is empty for a custom volume. Fill fails with api.Conflict if the record has data.
-func (s *Service) Fill(ctx context.Context, id, root string, content Content, by *api.EventRequestor) error {
+// An Attempt gives one record its content, by the steps Claim, Write and Commit. It holds the record's lock until End.
+type Attempt struct {
+	s        *Service
+	id, root string
+	content  Content
+	by       *api.EventRequestor
+	unlock   func()
+
+	// Write sets the remaining fields.
+	claimed state.Subject
+	pool    storage.Pool
+	unpin   func()
+}
+
+// Begin waits for any other Attempt on a record. root is the ID of an instance's new root volume, which the caller deletes by ending
+// the pending rebuild after a failure; it is empty for a custom volume.
+func (s *Service) Begin(ctx context.Context, id, root string, content Content, by *api.EventRequestor) (*Attempt, error) {
 	unlock, err := s.writing.LockContext(ctx, id)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	defer s.Trigger() // the survey watches the claimed records, and cleans up after a failure
-	defer unlock()
-	if err := s.claim(ctx, state.DataClaim{ID: id, MemberID: s.cfg.Store.ID(), Root: root}, by); err != nil {
-		return err
-	}
+	return &Attempt{s: s, id: id, root: root, content: content, by: by, unlock: unlock, unpin: func() {}}, nil
+}
+
+// End triggers the survey, which watches the claimed records, and cleans up after a failure.
+func (a *Attempt) End() {
+	a.unpin()
+	a.unlock()
+	a.s.Trigger()
+}
+
+// Claim makes the record this member's. It fails with api.Conflict if the record has data.
+func (a *Attempt) Claim(ctx context.Context) error {
+	return a.s.claim(ctx, state.DataClaim{ID: a.id, MemberID: a.s.cfg.Store.ID(), Root: a.root}, a.by)
+}
+
+// Write creates the data under their temporary name.
+func (a *Attempt) Write(ctx context.Context) error {
+	s := a.s
 	if err := s.cfg.Failpoint.At(PointClaimed); err != nil {
 		return err
 	}
 	view := s.cfg.Store.Local().View
-	p, _ := view.Subject(id)
+	p, _ := view.Subject(a.id)
 	pool, err := s.cfg.Pool(p.Pool)
 	if err != nil {
 		return err
@@ -93,29 +119,31 @@ func (s *Service) Fill(ctx context.Context, id, root string, content Content, by
 	if err := s.discardRemains(ctx, p); err != nil {
 		return err
 	}
-	staged := stagedVolume(p, root)
+	staged := stagedVolume(p, a.root)
 	staged.EnforceSize = p.Instance != nil && view.LimitsDisk(p.Project, p.Pool)
 	if p.Instance != nil {
 		_, devices := view.Expand(p.Instance)
 		_, disk := state.RootDisk(devices)
 		staged.Config = map[string]string{"size": disk["size"]}
 	}
-	defer s.cfg.Snapshots.Pin(id)()
-	if err := s.addSnapshots(ctx, p, content.Snapshots, by); err != nil {
+	a.claimed, a.pool, a.unpin = p, pool, s.cfg.Snapshots.Pin(a.id)
+	if err := s.addSnapshots(ctx, p, a.content.Snapshots, a.by); err != nil {
 		return err
 	}
-	if err := content.Create(ctx, pool, staged); err != nil {
+	if err := a.content.Create(ctx, pool, staged); err != nil {
 		return err
 	}
-	if err := s.cfg.Failpoint.At(PointWritten); err != nil {
-		return err
-	}
-	if p.Volume != nil {
-		if err := s.rename(ctx, pool, staged, p); err != nil {
+	return s.cfg.Failpoint.At(PointWritten)
+}
+
+// Commit makes the data the record's.
+func (a *Attempt) Commit(ctx context.Context) error {
+	if a.claimed.Volume != nil {
+		if err := a.s.rename(ctx, a.pool, a.claimed); err != nil {
 			return err
 		}
 	}
-	return s.cfg.Propose(ctx, state.KindDataRefill, state.DataRefill{ID: id, Generation: p.Generation, Root: root}, by)
+	return a.s.cfg.Propose(ctx, state.KindDataRefill, state.DataRefill{ID: a.id, Generation: a.claimed.Generation, Root: a.root}, a.by)
 }
 
 // claim proposes a claim, unless this host has data in the place of a record that the claim concerns.
@@ -159,14 +187,17 @@ func (s *Service) addSnapshots(ctx context.Context, p state.Subject, rows []stat
 }
 
 // rename gives a complete custom volume its name. From then on the record has data: after a crash, the survey ends the mark.
-func (s *Service) rename(ctx context.Context, pool storage.Pool, staged storage.Volume, p state.Subject) error {
+func (s *Service) rename(ctx context.Context, pool storage.Pool, p state.Subject) error {
+	staged := stagedVolume(p, "")
 	view, err := s.cfg.Store.Read(ctx)
 	if err != nil {
 		return err
 	}
 	if !view.LacksData(p.ID) { // the survey cleans up only after marked records
-		changed := api.Errorf(api.Conflict, "The %s was deleted or created meanwhile", p)
-		return cmp.Or(s.cfg.Storage.DeleteVolume(ctx, pool, staged), error(changed))
+		if err := s.cfg.Storage.DeleteVolume(ctx, pool, staged); err != nil {
+			return err
+		}
+		return api.Errorf(api.Conflict, "The %s was deleted or created meanwhile", p)
 	}
 	p, _ = view.Subject(p.ID) // its size may have changed
 	if err := s.cfg.Storage.UpdateVolume(ctx, pool, staged, volumeOf(p)); err != nil {
@@ -177,17 +208,20 @@ func (s *Service) rename(ctx context.Context, pool storage.Pool, staged storage.
 
 // discardRemains deletes the temporary volume and the incomplete snapshots of a failed refill. The caller holds the record's lock.
 func (s *Service) discardRemains(ctx context.Context, p state.Subject) error {
+	wrap := func(err error) error { return fmt.Errorf("clean up after an earlier restore of the %s: %w", p, err) }
 	pool, err := s.cfg.Pool(p.Pool)
-	if err == nil && p.Volume != nil {
-		err = s.cfg.Storage.DeleteVolume(ctx, pool, stagedVolume(p, ""))
+	if err != nil {
+		return wrap(err)
 	}
-	for _, snap := range s.cfg.Store.Local().UnsettledSnapshots(p.ID) {
-		if err == nil {
-			err = s.cfg.Snapshots.Delete(ctx, p, snap, nil)
+	if p.Volume != nil {
+		if err := s.cfg.Storage.DeleteVolume(ctx, pool, stagedVolume(p, "")); err != nil {
+			return wrap(err)
 		}
 	}
-	if err != nil {
-		return fmt.Errorf("clean up after an earlier restore of the %s: %w", p, err)
+	for _, snap := range s.cfg.Store.Local().UnsettledSnapshots(p.ID) {
+		if err := s.cfg.Snapshots.Delete(ctx, p, snap, nil); err != nil {
+			return wrap(err)
+		}
 	}
 	return nil
 }
