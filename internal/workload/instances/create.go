@@ -100,25 +100,25 @@ func (r *runner) create(ctx context.Context, record state.InstanceCreate, settle
 	if err := r.cfg.Propose(ctx, state.KindInstanceCreate, record, by); err != nil {
 		return fmt.Errorf("Failed creating instance record: %w", err) //nolint // text of the protocol
 	}
-	err := r.cfg.Failpoint.At(PointCreateRecorded)
-	if err == nil {
-		err = r.populate(i, populate)
+	if err := r.fillAndSettle(ctx, i, settle, populate); err != nil {
+		ctx, cancel := cleanupContext(ctx)
+		defer cancel()
+		return errors.Join(err, r.abandon(ctx, i))
 	}
-	if err == nil {
-		err = r.settleType(ctx, i, &settle)
+	return r.cfg.Failpoint.At(PointCreated)
+}
+
+func (r *runner) fillAndSettle(ctx context.Context, i *state.Instance, settle state.InstanceSettle, populate populateFunc) error {
+	if err := r.cfg.Failpoint.At(PointCreateRecorded); err != nil {
+		return err
 	}
-	if err == nil {
-		err = r.cfg.Propose(ctx, state.KindInstanceSettle, settle, nil)
+	if err := r.populate(i, populate); err != nil {
+		return err
 	}
-	if err == nil {
-		return r.cfg.Failpoint.At(PointCreated)
+	if err := r.settleType(ctx, i, &settle); err != nil {
+		return err
 	}
-	ctx, cancel := cleanupContext(ctx)
-	defer cancel()
-	if left := r.abandon(ctx, i); left != nil {
-		return errors.Join(err, left)
-	}
-	return err
+	return r.cfg.Propose(ctx, state.KindInstanceSettle, settle, nil)
 }
 
 func (r *runner) populate(i *state.Instance, populate populateFunc) error {

@@ -88,21 +88,25 @@ func (r *runner) refreshFrom(ctx context.Context, from Origin, by *api.EventRequ
 // planRefresh checks a refresh, and changes nothing. wanted is the copy's row with the settings of the request.
 func (r *runner) planRefresh(view *state.View, i *state.Instance, from Origin, by *api.EventRequestor) (plan snapshots.RefreshPlan, wanted *state.Instance, err error) {
 	root, err := r.rootVolume(view, i)
-	if err == nil && !from.WithoutSnapshots {
-		plan, err = snapshots.PlanRefresh(view, from.ID, from.Snapshots, i.ID, from.ExcludeOlder)
-	}
-	err = cmp.Or(err, r.checkStopped(i.ID, errRunning(i)), view.PermitRebuild(i), r.permitCopiedSnapshots(view, i, len(plan.Missing)))
 	if err != nil {
 		return plan, nil, err
 	}
-	wanted, err = draftUpdate(view, i, refreshedSettings(view, i, from.Settings))
-	if err == nil {
-		_, err = r.updatedRoot(view, root, wanted)
+	if !from.WithoutSnapshots {
+		if plan, err = snapshots.PlanRefresh(view, from.ID, from.Snapshots, i.ID, from.ExcludeOlder); err != nil {
+			return plan, nil, err
+		}
 	}
-	if err == nil {
-		err = view.TryRefresh(updateOf(i, wanted), plan.Rows(snapshotCopier(view, i, root)), plan.Outdated, by)
+	err = cmp.Or(r.checkStopped(i.ID, errRunning(i)), view.PermitRebuild(i), r.permitCopiedSnapshots(view, i, len(plan.Missing)))
+	if err != nil {
+		return plan, nil, err
 	}
-	return plan, wanted, err
+	if wanted, err = draftUpdate(view, i, refreshedSettings(view, i, from.Settings)); err != nil {
+		return plan, nil, err
+	}
+	if _, err := r.updatedRoot(view, root, wanted); err != nil {
+		return plan, nil, err
+	}
+	return plan, wanted, view.TryRefresh(updateOf(i, wanted), plan.Rows(snapshotCopier(view, i, root)), plan.Outdated, by)
 }
 
 // receiveRefresh replaces the root volume and the snapshots as planned.
