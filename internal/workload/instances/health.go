@@ -19,12 +19,6 @@ import (
 // probeKillTimeout is how long a probe waits for the exit of its killed command.
 const probeKillTimeout = time.Second
 
-// AwaitHealth blocks until the running container of an instance of this member is healthy, is unhealthy or has exited; see
-// health.Monitor.Await. It may be called right after a start, with or without the runner's lock.
-func (c *Containers) AwaitHealth(ctx context.Context, id string, settle time.Duration) (health.Outcome, error) {
-	return c.health.Await(ctx, id, settle)
-}
-
 // Health describes the health check and the automatic restarts of an instance of this member.
 func (s Status) Health(id string) health.Report { return s.health.Report(id) }
 
