@@ -51,7 +51,7 @@ var tasks = []task{
 // twice. Each time the second run has nothing to do.
 func TestASecondRunOfAPlaybookChangesNothing(t *testing.T) {
 	t.Parallel()
-	s := servers(t, "one")[0]
+	s := startServers(t, "one")[0]
 	s.done(http.MethodGet, "/1.0/instances?project=", nil) // so lxd_container finds out which paths a server has
 	containers := ownnet.Inside() && s.hasImage()
 	for _, task := range tasks {

@@ -105,7 +105,7 @@ func TestInstancesComeToRest(t *testing.T) {
 	if !ownnet.Inside() {
 		t.Skip("containers need root")
 	}
-	s := servers(t, "one")[0]
+	s := startServers(t, "one")[0]
 	if !s.hasImage() {
 		t.Skip("containers need LXC and busybox")
 	}

@@ -10,7 +10,7 @@ import (
 // cluster makes a cluster of two members, n1 and n2, as roles do: by the API, with a token.
 func cluster(t *testing.T) (n1, n2 *server) {
 	t.Helper()
-	all := servers(t, "n1", "n2")
+	all := startServers(t, "n1", "n2")
 	n1, n2 = all[0], all[1]
 	n1.must(http.MethodPatch, "/1.0", object{"config": object{"core.https_address": n1.address}}, "")
 	n1.must(http.MethodPut, "/1.0/cluster", object{"enabled": true, "server_name": "n1"}, "")

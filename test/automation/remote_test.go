@@ -34,7 +34,7 @@ func certificate(t *testing.T) tls.Certificate {
 // a version that it is not told for one that it knows.
 func TestATokenOpensARemote(t *testing.T) {
 	t.Parallel()
-	s := servers(t, "one")[0]
+	s := startServers(t, "one")[0]
 	s.must(http.MethodPatch, "/1.0", object{"config": object{"core.https_address": s.address}}, "")
 	environment := metadata(t, s.must(http.MethodGet, "/1.0", nil, ""))["environment"].(map[string]any)
 	block, _ := pem.Decode([]byte(environment["certificate"].(string)))
@@ -59,7 +59,7 @@ func TestATokenOpensARemote(t *testing.T) {
 // TestAProjectIsDestroyedWithAllThatIsInIt: with force_destroy nothing has to be removed before.
 func TestAProjectIsDestroyedWithAllThatIsInIt(t *testing.T) {
 	t.Parallel()
-	s := servers(t, "one")[0]
+	s := startServers(t, "one")[0]
 	s.must(http.MethodPost, "/1.0/projects", object{"name": "full", "config": object{}}, "")
 	s.must(http.MethodPost, "/1.0/storage-pools", object{"name": "pool", "driver": "dir"}, "")
 	root := object{"root": object{"type": "disk", "path": "/", "pool": "pool"}}

@@ -130,7 +130,7 @@ func TestAPlanComesToRest(t *testing.T) {
 	} else {
 		t.Log("without root there are no networks and no loop devices")
 	}
-	servers(t, "one")[0].carryOut(plan)
+	startServers(t, "one")[0].carryOut(plan)
 }
 
 // trustedClient is the resource of a new client certificate.
@@ -153,7 +153,7 @@ func trustedClient(t *testing.T) resource {
 // has an empty value.
 func TestServerSettings(t *testing.T) {
 	t.Parallel()
-	s := servers(t, "one")[0]
+	s := startServers(t, "one")[0]
 	s.must(http.MethodPatch, "/1.0", object{"config": object{"user.before": "1"}}, "")
 	for _, step := range []struct{ send, want map[string]any }{
 		{map[string]any{"user.a": "1", "user.b": "2"}, map[string]any{"user.before": "1", "user.a": "1", "user.b": "2"}},

@@ -8,9 +8,9 @@ package automation
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -18,9 +18,9 @@ import (
 	"time"
 
 	"incusd/client"
-	"incusd/internal/testenv/loopback"
 	"incusd/internal/testenv/ownnet"
 	"incusd/test/internal/binaries"
+	"incusd/test/internal/servers"
 )
 
 // waitTimeout is how long a test waits for a daemon or an operation before it fails.
@@ -36,72 +36,28 @@ func TestMain(m *testing.M) {
 // A server is a running daemon and a client of its unix socket.
 type server struct {
 	*client.Client
-	t       *testing.T
-	name    string
-	dir     string // its INCUS_DIR
-	address string
+	t             *testing.T
+	name, address string
+	host          *servers.Server
 }
 
-// servers starts lone daemons, which end with the test.
-func servers(t *testing.T, names ...string) []*server {
+// startServers starts standalone daemons, which must stop cleanly when the test ends.
+func startServers(t *testing.T, names ...string) []*server {
 	t.Helper()
-	// The path is short, because that of a unix socket may have 107 bytes.
-	dir, err := os.MkdirTemp("/tmp", "incus-auto")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	if err := os.Chmod(dir, 0o711); err != nil { // as /var/lib: containers and the DHCP server have no rights of root
-		t.Fatal(err)
-	}
 	var all []*server
-	for _, name := range names {
-		address, err := loopback.Take()
-		if err != nil {
-			t.Fatal(err)
-		}
-		s := &server{t: t, name: name, dir: filepath.Join(dir, name), address: address}
-		s.Client = client.Unix(filepath.Join(s.dir, "unix.socket"), client.Options{})
-		s.start()
+	for i, host := range servers.New(t, binaries.Dir, len(names)) {
+		s := &server{t: t, name: names[i], address: host.Address, host: host}
+		s.Client = client.Unix(filepath.Join(host.Dir, "unix.socket"), client.Options{})
+		host.Start()
+		t.Cleanup(func() {
+			s.Close()
+			if err := errors.Join(host.Daemon.Stop(syscall.SIGTERM, waitTimeout), host.Daemon.Status()); err != nil {
+				t.Errorf("%s did not end cleanly: %v", s.name, err)
+			}
+		})
 		all = append(all, s)
 	}
 	return all
-}
-
-// start runs the daemon until the end of the test, and waits until it is ready.
-func (s *server) start() {
-	s.t.Helper()
-	if err := os.Mkdir(s.dir, 0o711); err != nil {
-		s.t.Fatal(err)
-	}
-	log, err := os.Create(s.dir + ".log")
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	defer log.Close()
-	daemon := exec.Command(filepath.Join(binaries.Dir, "incusd"))
-	daemon.Env = append(os.Environ(), "INCUS_DIR="+s.dir)
-	daemon.Stdout, daemon.Stderr = log, log
-	if err := daemon.Start(); err != nil {
-		s.t.Fatal(err)
-	}
-	s.t.Cleanup(func() { s.end(daemon) })
-	s.incus("admin", "waitready", "--timeout", "30")
-}
-
-// end stops the daemon as a shutdown of the machine does, and shows its log if the test has failed.
-func (s *server) end(daemon *exec.Cmd) {
-	s.Close()
-	daemon.Process.Signal(syscall.SIGTERM) //nolint:errcheck // it may have ended by itself
-	kill := time.AfterFunc(waitTimeout, func() { daemon.Process.Kill() })
-	defer kill.Stop()
-	if err := daemon.Wait(); err != nil {
-		s.t.Errorf("%s did not end cleanly: %v", s.name, err)
-	}
-	if s.t.Failed() {
-		log, _ := os.ReadFile(s.dir + ".log") // without one there is nothing to show
-		s.t.Logf("--- log of %s\n%s", s.name, log)
-	}
 }
 
 // incus runs the command line on the server, which must succeed, and returns what it printed.
@@ -109,13 +65,11 @@ func (s *server) incus(args ...string) string {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, filepath.Join(binaries.Dir, "incus"), args...)
-	cmd.Env = append(os.Environ(), "INCUS_DIR="+s.dir, "INCUS_CONF="+s.dir+".conf")
-	out, err := cmd.CombinedOutput()
+	out, err := s.host.Try(ctx, args...)
 	if err != nil {
-		s.t.Fatalf("incus %s: %v\n%s", strings.Join(args, " "), err, out)
+		s.t.Fatalf("incus %s: %v", strings.Join(args, " "), err)
 	}
-	return strings.TrimSpace(string(out))
+	return out
 }
 
 // ask sends a request, and waits for the operation that it may start.

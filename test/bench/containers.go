@@ -258,7 +258,7 @@ func (b *bench) cleanUp() {
 // and then stops the daemons. The empty instances and their dir pool are only files, and are left to the end of the run.
 func (s *system) cleanUp() {
 	defer s.stopAll()
-	if len(s.running) == 0 || s.running[0].cmd == nil {
+	if len(s.running) == 0 || s.running[0].daemon == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)

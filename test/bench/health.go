@@ -77,14 +77,14 @@ func (s *system) daemonLoad(ctx context.Context, m *member, row string) error {
 
 // loadDuring records one sample of daemonLoad.
 func (s *system) loadDuring(ctx context.Context, m *member, row string, period time.Duration) error {
-	before, err := cpuTimes(m.cmd.Process.Pid)
+	before, err := cpuTimes(m.daemon.PID())
 	if err != nil {
 		return err
 	}
 	if err := sleep(ctx, period); err != nil {
 		return err
 	}
-	after, err := cpuTimes(m.cmd.Process.Pid)
+	after, err := cpuTimes(m.daemon.PID())
 	if err != nil {
 		return err
 	}

@@ -57,7 +57,7 @@ func (s *system) large(ctx context.Context) error {
 			return err
 		}
 	}
-	size, err := resident(m.cmd.Process.Pid)
+	size, err := resident(m.daemon.PID())
 	if err != nil {
 		return err
 	}

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"incusd/internal/testenv/ownnet"
+	"incusd/test/internal/incusd"
 )
 
 // settings holds the flags; main describes them.
@@ -92,9 +93,9 @@ func run(ctx context.Context, s settings) error {
 	printTable(os.Stdout, b.ours.results, b.peers)
 	fmt.Printf("\nTook %s. %d concurrent clients. %s.\n", time.Since(started).Round(time.Second), s.clients, host)
 	if err != nil && s.logs {
-		logs, _ := filepath.Glob(filepath.Join(dir, "*", "*", "*", "incusd.log")) // the pattern is valid
+		logs, _ := filepath.Glob(incusd.LogFile(filepath.Join(dir, "*", "*", "*"))) // the pattern is valid
 		for _, log := range logs {
-			showLog(os.Stderr, log)
+			fmt.Fprintln(os.Stderr, incusd.LogTail(log))
 		}
 	}
 	return err

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"incusd/test/internal/incusd"
 )
 
 // A member is one daemon process, with its own state directory.
@@ -23,48 +24,39 @@ type member struct {
 	// host is the network namespace of a member on a lan.
 	host   namespace
 	system *system
-	cmd    *exec.Cmd
-	// exited is closed when the process has exited.
-	exited chan struct{}
+	// daemon is nil before the start, and after kill.
+	daemon *incusd.Process
 	api    *restClient
 }
 
 // start runs the daemon and returns how long it took until it answered GET /1.0.
 func (m *member) start(ctx context.Context) (time.Duration, error) {
-	log, err := os.OpenFile(m.logFile(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		return 0, err
-	}
-	defer log.Close()
 	cmd := exec.Command(m.system.daemon)
 	if m.system.size > crowdedSize && slices.Index(m.system.running, m) >= databaseMembers {
 		cmd = exec.Command("nice", m.system.daemon)
 	}
 	cmd.Env = m.env()
-	cmd.Stdout, cmd.Stderr = log, log
 	// A daemon must not outlive a killed benchmark, but must survive Ctrl-C, so that its containers can be deleted.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 
-	started := time.Now()
-	if err := m.system.start(cmd); err != nil {
+	var started time.Time
+	var err error
+	m.daemon, err = incusd.Start(m.dir, cmd, func(cmd *exec.Cmd) error {
+		started = time.Now()
+		return m.system.start(cmd)
+	})
+	if err != nil {
 		return 0, err
 	}
-	m.cmd, m.exited = cmd, make(chan struct{})
-	go func() {
-		defer close(m.exited)
-		cmd.Wait() // most are killed, so the exit status is irrelevant
-	}()
 	err = m.firstAnswer(ctx)
 	return time.Since(started), err
 }
 
-// firstAnswer waits until the daemon answers.
+// firstAnswer is AwaitAnswer with the precision that the measurement needs.
 func (m *member) firstAnswer(ctx context.Context) error {
 	return poll(ctx, 500*time.Microsecond, func() (bool, error) {
-		select {
-		case <-m.exited:
-			return false, fmt.Errorf("%s exited during startup; its log is %s", m.name, m.logFile())
-		default:
+		if m.daemon.HasExited() {
+			return false, fmt.Errorf("%s exited during startup; its log is %s", m.name, incusd.LogFile(m.dir))
 		}
 		return m.api.get(ctx, "/1.0", nil) == nil, nil
 	})
@@ -96,34 +88,21 @@ func (m *member) env() []string {
 	return env
 }
 
-func (m *member) logFile() string { return filepath.Join(m.dir, "incusd.log") }
-
 // kill sends SIGKILL and waits for the process to exit.
 func (m *member) kill() {
-	if m.cmd == nil {
+	if m.daemon == nil {
 		return
 	}
-	m.cmd.Process.Kill()
-	<-m.exited
+	m.daemon.Kill()
 	m.api.forget()
-	m.cmd = nil
+	m.daemon = nil
 }
 
 // signal sends sig to the process; after SIGSTOP its connections stay open and silent.
-func (m *member) signal(sig syscall.Signal) error { return m.cmd.Process.Signal(sig) }
+func (m *member) signal(sig syscall.Signal) error { return m.daemon.Signal(sig) }
 
-// showLog copies the end of a daemon's log to w.
-func showLog(w io.Writer, file string) {
-	log, err := os.ReadFile(file)
-	if err != nil {
-		fmt.Fprintln(w, err)
-		return
-	}
-	const end = 4 << 10
-	fmt.Fprintf(w, "--- %s\n%s\n", file, log[max(0, len(log)-end):])
-}
-
-// poll calls done every interval until it returns true, fails, or ctx ends.
+// poll calls done every interval until it returns true, fails, or ctx ends. The tests' poll.Until does not fit here: its pauses
+// grow, whereas the interval is the precision of a measurement, and Ctrl-C must end a wait.
 func poll(ctx context.Context, interval time.Duration, done func() (bool, error)) error {
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()

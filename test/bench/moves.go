@@ -220,7 +220,7 @@ func (m *mover) refresh(ctx context.Context) error {
 
 // loopbackBytes returns the traffic in the members' network namespace.
 func (m *mover) loopbackBytes() (n int64, err error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/dev", m.cmd.Process.Pid))
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/dev", m.daemon.PID()))
 	if err == nil {
 		_, counters, _ := strings.Cut(string(text), " lo:")
 		_, err = fmt.Sscan(counters, &n)

@@ -46,7 +46,7 @@ func (m *member) restart(ctx context.Context) error {
 		return err
 	}
 	select {
-	case <-m.exited:
+	case <-m.daemon.Exited():
 	case <-ctx.Done():
 		return ctx.Err()
 	}

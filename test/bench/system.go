@@ -137,7 +137,7 @@ func (s *system) stopAll() {
 // pids returns the process IDs of the running members.
 func (s *system) pids() (pids []int) {
 	for _, m := range s.running {
-		pids = append(pids, m.cmd.Process.Pid)
+		pids = append(pids, m.daemon.PID())
 	}
 	return pids
 }

@@ -136,7 +136,7 @@ func (m *member) powerOff(ctx context.Context) (time.Time, error) {
 // powerOn restarts m after powerOff, and discards its diverged copies, which would keep the pool from being deleted. It does
 // so even if ctx has ended.
 func (m *member) powerOn(ctx context.Context) error {
-	if m.cmd != nil {
+	if m.daemon != nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Minute)

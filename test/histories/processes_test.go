@@ -6,11 +6,9 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -20,8 +18,8 @@ import (
 	"incusd/api"
 	"incusd/client"
 	"incusd/internal/testenv/liveness"
-	"incusd/internal/testenv/loopback"
 	"incusd/test/internal/binaries"
+	"incusd/test/internal/servers"
 )
 
 func TestMain(m *testing.M) { binaries.Main(m) }
@@ -51,7 +49,7 @@ func TestHistoryOfProcesses(t *testing.T) {
 		c.acked(w.h, 50) // the cluster works, and the clients with it
 		fault := processFaults[n]
 		leader := c.leader(ctx)
-		t.Logf("%s; %s leads", fault.name, leader.name)
+		t.Logf("%s; %s leads", fault.name, leader.Name)
 		fault.strike(c, w.h, leader, rng)
 	}
 	c.acked(w.h, 50)
@@ -82,14 +80,13 @@ func TestMemberKilledSoonAfterItsJoinKnowsItsCluster(t *testing.T) {
 	}
 	last := c.all[len(c.all)-1]
 	last.start()
-	c.eventually("an answer", func() error { // it will not be ready, alone
-		_, _, err := last.client().Server(ctx)
-		return err
-	})
+	if err := last.Daemon.AwaitAnswer(waitTimeout); err != nil { // it will not be ready, alone
+		t.Fatal(err)
+	}
 	if members, err := last.client().Members(ctx, ""); err != nil || len(members) != len(c.all) {
 		t.Errorf("it lists %d members, %v; expected %d", len(members), err, len(c.all))
 	}
-	shown, err := client.RemoteCertificate(ctx, nil, last.address)
+	shown, err := client.RemoteCertificate(ctx, nil, last.Address)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,44 +102,44 @@ var processFaults = []struct {
 	strike func(c *processes, h *history, leader *process, rng *rand.Rand)
 }{
 	{"stop the leader until another leads", func(c *processes, h *history, leader *process, _ *rand.Rand) {
-		leader.stop()
+		leader.suspend()
 		c.leaderOtherThan(leader)
 		c.acked(h, 20)
-		leader.goOn()
+		leader.resume()
 	}},
 	{"stop the leader, for longer and for less than an election", func(c *processes, _ *history, leader *process, rng *rand.Rand) {
 		for range 6 {
-			leader.stop()
+			leader.suspend()
 			<-time.After(time.Duration(50+rng.IntN(700)) * time.Millisecond)
-			leader.goOn()
+			leader.resume()
 			<-time.After(time.Duration(rng.IntN(100)) * time.Millisecond)
 		}
 	}},
 	{"stop the leader, kill the next one, let the first go on", func(c *processes, _ *history, leader *process, _ *rand.Rand) {
-		leader.stop()
+		leader.suspend()
 		next := c.leaderOtherThan(leader)
 		next.kill()
-		leader.goOn()
+		leader.resume()
 		next.start()
 	}},
 	{"stop all but the leader for a moment", func(c *processes, _ *history, leader *process, _ *rand.Rand) {
 		for _, p := range c.all {
 			if p != leader {
-				p.stop()
+				p.suspend()
 			}
 		}
 		<-time.After(500 * time.Millisecond)
 		for _, p := range c.all {
 			if p != leader {
-				p.goOn()
+				p.resume()
 			}
 		}
 	}},
 	{"stop a follower", func(c *processes, h *history, leader *process, rng *rand.Rand) {
 		follower := c.other(leader, rng)
-		follower.stop()
+		follower.suspend()
 		c.acked(h, 20)
-		follower.goOn()
+		follower.resume()
 	}},
 	{"kill the leader", func(c *processes, h *history, leader *process, _ *rand.Rand) {
 		leader.kill()
@@ -175,35 +172,13 @@ type processes struct {
 // formProcesses starts n daemons and makes them a cluster.
 func formProcesses(ctx context.Context, t *testing.T, n int) *processes {
 	t.Helper()
-	// The path is short, because that of a unix socket may have 107 bytes.
-	dir, err := os.MkdirTemp("/tmp", "incus-histories")
-	if err != nil {
-		t.Fatal(err)
-	}
 	c := &processes{t: t}
-	t.Cleanup(func() {
-		for _, p := range c.all {
-			p.kill()
-			if t.Failed() {
-				t.Logf("--- the end of %s's log\n%s", p.name, p.logEnd())
-			}
-		}
-		os.RemoveAll(dir)
-	})
-	for i := range n {
-		name := fmt.Sprintf("m%d", i+1)
-		address, err := loopback.Take()
-		if err != nil {
-			t.Fatal(err)
-		}
-		p := &process{t: t, name: name, address: address, dir: filepath.Join(dir, name)}
-		if err := os.Mkdir(p.dir, 0o711); err != nil {
-			t.Fatal(err)
-		}
+	for _, s := range servers.New(t, binaries.Dir, n) {
+		p := &process{s}
 		p.start()
 		c.all = append(c.all, p)
 		if err := p.form(ctx, c.all[0]); err != nil {
-			t.Fatalf("form the cluster, %s: %v", name, err)
+			t.Fatalf("form the cluster, %s: %v", p.Name, err)
 		}
 	}
 	c.eventually("three voters", func() error {
@@ -224,7 +199,7 @@ func formProcesses(ctx context.Context, t *testing.T, n int) *processes {
 func (c *processes) targets() []target {
 	var out []target
 	for _, p := range c.all {
-		out = append(out, target{p.name, p.address})
+		out = append(out, target{p.Name, p.Address})
 	}
 	return out
 }
@@ -325,7 +300,7 @@ func (c *processes) converge(ctx context.Context) {
 				first = a
 			}
 			if diff := cmp.Diff(first, a); diff != "" {
-				return fmt.Errorf("%s and %s differ:\n%s", c.all[0].name, p.name, diff)
+				return fmt.Errorf("%s and %s differ:\n%s", c.all[0].Name, p.Name, diff)
 			}
 		}
 		return nil
@@ -333,99 +308,65 @@ func (c *processes) converge(ctx context.Context) {
 }
 
 // A process is one daemon.
-type process struct {
-	t                  *testing.T
-	name, address, dir string
-	cmd                *exec.Cmd
-	// ended is closed when the process has ended; nil if it was never started.
-	ended chan struct{}
-}
+type process struct{ *servers.Server }
 
 // start runs the daemon and does not wait for it.
 func (p *process) start() {
-	p.t.Helper()
-	log, err := os.OpenFile(p.logFile(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		p.t.Fatal(err)
-	}
-	defer log.Close()
-	cmd := exec.Command(filepath.Join(binaries.Dir, "incusd"), "--verbose")
-	cmd.Env = append(os.Environ(), "INCUS_DIR="+p.dir, "INCUS_SOCKET=")
-	cmd.Stdout, cmd.Stderr = log, log
-	// The daemons must not outlive a test that is killed.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := cmd.Start(); err != nil {
-		p.t.Fatal(err)
-	}
-	p.cmd, p.ended = cmd, make(chan struct{})
-	ended := p.ended
-	go func() {
-		defer close(ended)
-		cmd.Wait() // how it ended is of no interest: all are killed
-	}()
+	p.T.Helper()
+	cmd := exec.Command(filepath.Join(p.Bin, "incusd"), "--verbose")
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // a suspended daemon must not outlive a killed test
+	p.Spawn(cmd)
 }
 
+// signal fails the test if the daemon has exited.
 func (p *process) signal(s syscall.Signal) {
-	p.t.Helper()
-	if err := p.cmd.Process.Signal(s); err != nil {
-		p.t.Errorf("%s: %v", p.name, err)
+	p.T.Helper()
+	if err := p.Daemon.Signal(s); err != nil {
+		p.T.Errorf("%s: %v", p.Name, err)
 	}
 }
 
-func (p *process) stop() { p.signal(syscall.SIGSTOP) }
-func (p *process) goOn() { p.signal(syscall.SIGCONT) }
-
-// kill ends the process at once, and waits for its end. More than one call is harmless.
-func (p *process) kill() {
-	if p.ended == nil {
-		return
-	}
-	p.cmd.Process.Kill() // fails if it has ended, which is as well
-	<-p.ended
-}
+func (p *process) suspend() { p.signal(syscall.SIGSTOP) }
+func (p *process) resume()  { p.signal(syscall.SIGCONT) }
+func (p *process) kill()    { p.Daemon.Kill() }
 
 // client is a client on the daemon's unix socket. It keeps no connections.
 func (p *process) client() *client.Client {
-	return client.Unix(filepath.Join(p.dir, "unix.socket"), client.Options{Timeout: 5 * time.Second})
+	return client.Unix(filepath.Join(p.Dir, "unix.socket"), client.Options{Timeout: 5 * time.Second})
 }
 
 // members are those that the process lists, if it is up to date.
 func (p *process) members(ctx context.Context) ([]api.ClusterMember, error) {
 	var stale bool
 	opts := client.Options{Timeout: time.Second, OnStale: func(client.Stale) { stale = true }}
-	c := client.Unix(filepath.Join(p.dir, "unix.socket"), opts)
+	c := client.Unix(filepath.Join(p.Dir, "unix.socket"), opts)
 	defer c.Close()
 	members, err := c.Members(ctx, "")
 	if err == nil && stale {
-		err = fmt.Errorf("%s is not up to date", p.name)
+		err = fmt.Errorf("%s is not up to date", p.Name)
 	}
 	return members, err
 }
 
 // form makes the server the first member, or lets it join by first.
 func (p *process) form(ctx context.Context, first *process) error {
+	if err := p.Daemon.AwaitReady(waitTimeout); err != nil {
+		return err
+	}
 	c := p.client()
 	defer c.Close()
-	for { // until it answers
-		if err := c.Ready(ctx); err == nil {
-			break
-		} else if ctx.Err() != nil {
-			return err
-		}
-		<-time.After(5 * time.Millisecond)
-	}
-	put := api.ClusterPut{Cluster: api.Cluster{ServerName: p.name, Enabled: true}}
+	put := api.ClusterPut{Cluster: api.Cluster{ServerName: p.Name, Enabled: true}}
 	if p == first {
-		listen := api.ServerPut{Config: api.ConfigMap{"core.https_address": p.address}}
+		listen := api.ServerPut{Config: api.ConfigMap{"core.https_address": p.Address}}
 		if err := c.PatchServer(ctx, listen, ""); err != nil {
 			return err
 		}
 	} else {
-		token, err := first.client().CreateJoinToken(ctx, p.name)
+		token, err := first.client().CreateJoinToken(ctx, p.Name)
 		if err != nil {
 			return err
 		}
-		put.ServerAddress, put.ClusterToken = p.address, token.String()
+		put.ServerAddress, put.ClusterToken = p.Address, token.String()
 	}
 	op, err := c.UpdateCluster(ctx, put, "")
 	if err != nil {
@@ -435,23 +376,12 @@ func (p *process) form(ctx context.Context, first *process) error {
 	return err
 }
 
-func (p *process) logFile() string { return filepath.Join(p.dir, "incusd.log") }
-
-func (p *process) logEnd() string {
-	data, err := os.ReadFile(p.logFile())
-	if err != nil {
-		return err.Error()
-	}
-	const end = 6 << 10
-	return strings.TrimSpace(string(data[max(0, len(data)-end):]))
-}
-
 // requireLive requires that every member accepts a write.
 func (c *processes) requireLive(ctx context.Context) {
 	c.t.Helper()
 	writers := make(map[string]liveness.Writer)
 	for _, p := range c.all {
-		writers[p.name] = func(ctx context.Context, key, value string) error {
+		writers[p.Name] = func(ctx context.Context, key, value string) error {
 			return p.client().PatchServer(ctx, api.ServerPut{Config: api.ConfigMap{key: value}}, "")
 		}
 	}

@@ -68,7 +68,7 @@ func TestTenantsBackupsHarmNoOtherProject(t *testing.T) {
 		interrupt()
 		_ = endless.Wait() // it has been interrupted
 	}()
-	isReading := fmt.Sprintf("pgrep -P %d -f '^restic .* backup '", h.daemon.Process.Pid)
+	isReading := fmt.Sprintf("pgrep -P %d -f '^restic .* backup '", h.daemon.PID())
 	h.await(isReading, `^\d+$`)
 	begun := time.Now()
 	h.sh("incus backup create blue --repo offsite", "")

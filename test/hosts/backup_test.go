@@ -154,7 +154,7 @@ func TestBackupsOfOneServer(t *testing.T) {
 			output, err = h.try("incus backup create web")
 			ended <- err
 		}()
-		find := fmt.Sprintf("pgrep -P %d -f '^restic .* backup '", h.daemon.Process.Pid)
+		find := fmt.Sprintf("pgrep -P %d -f '^restic .* backup '", h.daemon.PID())
 		h.await(find, `^\d+$`)
 		restic, err := strconv.Atoi(h.sh(find, ""))
 		l.must(err)

@@ -238,7 +238,7 @@ func (c *chaos) settle() {
 	c.t.Helper()
 	for _, m := range c.members {
 		c.require(m.name+" is ready", func() error {
-			if len(m.ended) > 0 {
+			if m.daemon != nil && m.daemon.HasExited() {
 				c.t.Fatalf("the daemon of %s has exited", m.name)
 			}
 			states, err := c.run(m, "cluster", "list", "-f", "csv", "-c", "s")

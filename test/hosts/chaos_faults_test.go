@@ -296,8 +296,8 @@ func (c *chaos) killDaemon(m *machine) (heal func()) {
 }
 
 func (c *chaos) hangDaemon(m *machine) (heal func()) {
-	c.must(m.daemon.Process.Signal(syscall.SIGSTOP))
-	return c.impair(m, "has a hung daemon", func() { c.must(m.daemon.Process.Signal(syscall.SIGCONT)) })
+	c.must(m.daemon.Signal(syscall.SIGSTOP))
+	return c.impair(m, "has a hung daemon", func() { c.must(m.daemon.Signal(syscall.SIGCONT)) })
 }
 
 func (c *chaos) slowSystemDisk(m *machine) (heal func()) {

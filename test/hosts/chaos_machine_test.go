@@ -218,7 +218,7 @@ func (m *machine) throttle(mountpoint string, iops int) (lift func()) {
 	}
 	m.must(os.MkdirAll(group, 0o755))
 	m.must(os.WriteFile(filepath.Join(group, file), []byte(limited), 0))
-	m.must(os.WriteFile(filepath.Join(group, "cgroup.procs"), []byte(strconv.Itoa(m.daemon.Process.Pid)), 0))
+	m.must(os.WriteFile(filepath.Join(group, "cgroup.procs"), []byte(strconv.Itoa(m.daemon.PID())), 0))
 	return func() { m.must(os.WriteFile(filepath.Join(group, file), []byte(unlimited), 0)) }
 }
 

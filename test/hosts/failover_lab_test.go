@@ -183,7 +183,7 @@ func (l *failoverLab) awaitGuardExit(h *host) {
 // signalAll signals the daemon and the guard of a host.
 func (l *failoverLab) signalAll(h *host, signal syscall.Signal) {
 	if h.daemon != nil {
-		l.must(h.daemon.Process.Signal(signal))
+		l.must(h.daemon.Signal(signal))
 	}
 	if pid := l.guardOf(h); pid != 0 {
 		l.must(syscall.Kill(pid, signal))

@@ -129,7 +129,7 @@ func daemonDiesDuringRound(l *failoverLab) {
 	const isHeld = "ls $INCUS_DIR/containers/*/held"
 	l.owner.await(fmt.Sprintf(`kill -CONT %[1]d; incus exec db -- busybox dd if=/dev/urandom of=/big bs=1M count=20 2>/dev/null
 		timeout 10 incus replica sync db >/dev/null 2>&1 &
-		timeout 10 sh -c 'until %[2]s; do :; done' >/dev/null 2>&1; kill -STOP %[1]d; %[2]s`, l.owner.daemon.Process.Pid, isHeld), "/held$")
+		timeout 10 sh -c 'until %[2]s; do :; done' >/dev/null 2>&1; kill -STOP %[1]d; %[2]s`, l.owner.daemon.PID(), isHeld), "/held$")
 	l.awaitSilence()
 	l.owner.kill()
 	l.awaitBeacon(dbMAC)
@@ -219,7 +219,7 @@ func daemonDiesThenQuorum(l *failoverLab) {
 func guardThenDaemonHangs(l *failoverLab) {
 	l.must(syscall.Kill(l.guardOf(l.owner), syscall.SIGSTOP))
 	l.requireNoFailover(takeoverTime)
-	l.must(l.owner.daemon.Process.Signal(syscall.SIGSTOP))
+	l.must(l.owner.daemon.Signal(syscall.SIGSTOP))
 	l.requireNoFailover(takeoverTime)
 }
 

@@ -25,6 +25,7 @@ import (
 	"github.com/vishvananda/netns"
 
 	"incusd/test/internal/binaries"
+	"incusd/test/internal/incusd"
 )
 
 // waitTimeout is how long a test waits for a daemon, or for a condition, before it fails.
@@ -111,11 +112,10 @@ type host struct {
 	name, address string
 	ns            netns.NsHandle
 	links         *netlink.Handle
-	state         string // its INCUS_DIR
-	path          string // a directory that precedes PATH
-	program       string // the daemon's binary, if it is not the built one
-	daemon        *exec.Cmd
-	ended         chan error
+	state         string          // its INCUS_DIR
+	path          string          // a directory that precedes PATH
+	program       string          // the daemon's binary, if it is not the built one
+	daemon        *incusd.Process // nil while it is stopped
 }
 
 // host adds a machine with an address, such as 192.0.2.101, and starts its daemon.
@@ -172,7 +172,7 @@ func (h *host) end() {
 		return nil
 	})
 	if h.t.Failed() {
-		if log, err := os.ReadFile(filepath.Join(h.dir, h.name+".log")); err == nil {
+		if log, err := os.ReadFile(incusd.LogFile(h.state)); err == nil {
 			h.t.Logf("log of %s:\n%s", h.name, log)
 		}
 	}
@@ -256,32 +256,24 @@ func startAll(hosts ...*host) {
 		}
 	}
 	for _, h := range hosts {
-		h.incus("admin", "waitready", "-t", "30")
+		h.must(h.daemon.AwaitReady(30 * time.Second))
 	}
 }
 
 func (h *host) spawn() {
 	h.t.Helper()
-	log, err := os.OpenFile(filepath.Join(h.dir, h.name+".log"), os.O_CREATE|os.O_APPEND|os.O_RDWR, 0o600)
+	cmd := h.command(context.Background(), cmp.Or(h.program, filepath.Join(binaries.Dir, "incusd")), "--verbose")
+	var err error
+	h.daemon, err = incusd.Start(h.state, cmd, h.launch)
 	h.must(err)
-	defer log.Close()
-	h.daemon, h.ended = h.command(context.Background(), cmp.Or(h.program, filepath.Join(binaries.Dir, "incusd")), "--verbose"), make(chan error, 1)
-	h.daemon.Stdout, h.daemon.Stderr = log, log
-	h.must(h.launch(h.daemon))
-	go func(cmd *exec.Cmd, ended chan error) { ended <- cmd.Wait() }(h.daemon, h.ended)
 }
 
 func (h *host) signal(sig syscall.Signal) {
 	if h.daemon == nil {
 		return
 	}
-	_ = h.daemon.Process.Signal(sig)
-	select {
-	case <-h.ended:
-	case <-time.After(waitTimeout):
-		h.t.Errorf("%s does not end", h.name)
-		_ = h.daemon.Process.Kill()
-		<-h.ended
+	if err := h.daemon.Stop(sig, waitTimeout); err != nil {
+		h.t.Error(err)
 	}
 	h.daemon = nil
 }

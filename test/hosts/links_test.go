@@ -133,7 +133,7 @@ func TestInterruptedCommandDoesNotOverwriteALaterChange(t *testing.T) {
 
 func TestDoctorStillCallsAStoppedProcessHung(t *testing.T) {
 	hosts, _ := wiredLab(t, 1500, 3)
-	process := hosts[2].daemon.Process
+	process := hosts[2].daemon
 	hosts[2].must(process.Signal(syscall.SIGSTOP))
 	defer func() { hosts[2].must(process.Signal(syscall.SIGCONT)) }()
 	began := time.Now()

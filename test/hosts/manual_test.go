@@ -169,7 +169,7 @@ func (m *manual) follow(s step) {
 func (h *host) spawnAndAwaitSocket() {
 	h.t.Helper()
 	h.spawn()
-	h.await("incus query /1.0 >/dev/null && echo responds", "responds")
+	h.must(h.daemon.AwaitAnswer(waitTimeout))
 }
 
 func withoutComment(command string) string {

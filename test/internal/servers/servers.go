@@ -19,10 +19,14 @@ import (
 	"time"
 
 	"incusd/internal/testenv/loopback"
+	"incusd/test/internal/incusd"
 )
 
-// waitTimeout is how long a condition may take to come true.
-const waitTimeout = 90 * time.Second
+const (
+	// waitTimeout is how long a condition may take to come true.
+	waitTimeout  = 90 * time.Second
+	startTimeout = 30 * time.Second
+)
 
 // A Server is a daemon with a state directory of its own.
 type Server struct {
@@ -31,8 +35,8 @@ type Server struct {
 	Dir     string // INCUS_DIR
 	Address string
 	Bin     string // the folder of the programs that it runs
-	cmd     *exec.Cmd
-	ended   chan struct{}
+	// Daemon is the process that was started last, or nil.
+	Daemon *incusd.Process
 }
 
 // New makes state directories and addresses for n servers, m1 and so on, that run the programs
@@ -76,39 +80,32 @@ func (s *Server) killDNSMasq() {
 
 // end kills the daemon and its dnsmasq, and shows its log if the test has failed.
 func (s *Server) end() {
-	if s.cmd != nil {
-		s.Stop(syscall.SIGKILL)
+	if s.Daemon != nil {
+		s.Daemon.Kill()
 	}
 	s.killDNSMasq()
 	if s.T.Failed() {
-		log, _ := os.ReadFile(s.Dir + ".log") // without one there is nothing to show
-		const end = 4 << 10
-		s.T.Logf("--- the end of %s's log\n%s", s.Name, log[max(0, len(log)-end):])
+		s.T.Log(incusd.LogTail(incusd.LogFile(s.Dir)))
 	}
 }
 
 // Start runs the daemon until Stop, and waits until it is ready.
 func (s *Server) Start() {
 	s.T.Helper()
-	log, err := os.OpenFile(s.Dir+".log", os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
+	s.Spawn(exec.Command(filepath.Join(s.Bin, "incusd")))
+	if err := s.Daemon.AwaitReady(startTimeout); err != nil {
 		s.T.Fatal(err)
 	}
-	defer log.Close()
-	if err := os.MkdirAll(s.Dir, 0o711); err != nil {
+}
+
+// Spawn runs cmd as the server's daemon, and does not wait for it.
+func (s *Server) Spawn(cmd *exec.Cmd) {
+	s.T.Helper()
+	cmd.Env = s.Env()
+	var err error
+	if s.Daemon, err = incusd.Start(s.Dir, cmd, (*exec.Cmd).Start); err != nil {
 		s.T.Fatal(err)
 	}
-	s.cmd = exec.Command(filepath.Join(s.Bin, "incusd"))
-	s.cmd.Env, s.cmd.Stdout, s.cmd.Stderr = s.Env(), log, log
-	if err := s.cmd.Start(); err != nil {
-		s.T.Fatal(err)
-	}
-	s.ended = make(chan struct{})
-	go func(cmd *exec.Cmd, ended chan struct{}) {
-		defer close(ended)
-		cmd.Wait() //nolint:errcheck // how it ended is in the log
-	}(s.cmd, s.ended)
-	s.Incus("admin", "waitready", "--timeout", "30")
 }
 
 // Env returns the environment of the server's programs.
@@ -118,19 +115,15 @@ func (s *Server) Env() []string {
 
 // Signal sends the daemon a signal.
 func (s *Server) Signal(signal syscall.Signal) {
-	s.cmd.Process.Signal(signal) //nolint:errcheck // it may have ended by itself
+	_ = s.Daemon.Signal(signal) // it may have ended by itself
 }
 
 // Stop ends the daemon by a signal, and waits until it has ended.
 func (s *Server) Stop(signal syscall.Signal) {
 	s.T.Helper()
-	s.Signal(signal)
-	select {
-	case <-s.ended:
-	case <-time.After(waitTimeout):
-		s.T.Errorf("%s still runs after %v", s.Name, waitTimeout)
+	if err := s.Daemon.Stop(signal, waitTimeout); err != nil {
+		s.T.Error(err)
 	}
-	s.cmd = nil
 }
 
 // Restart stops the daemon, and starts that of the folder bin in its place.
