@@ -12,6 +12,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"incusd/internal/testenv/poll"
 	"incusd/test/internal/binaries"
 	"incusd/test/internal/incusd"
 )
@@ -172,19 +173,11 @@ func ended(ts *testscript.TestScript, neg bool, args []string) {
 func until(ts *testscript.TestScript, neg bool, args []string) {
 	positive(ts, "until", neg, len(args) >= 2)
 	pattern := compile(ts, args[0])
-	deadline := time.After(waitTimeout)
-	ticker := time.NewTicker(50 * time.Millisecond)
-	defer ticker.Stop()
-	for {
-		err := ts.Exec(args[1], args[2:]...)
-		if err == nil && pattern.MatchString(ts.ReadFile("stdout")) {
-			return
-		}
-		select {
-		case <-deadline:
-			ts.Fatalf("%s does not print %q within %s", strings.Join(args[1:], " "), args[0], waitTimeout)
-		case <-ticker.C:
-		}
+	err := poll.Until(waitTimeout, poll.True(func() bool {
+		return ts.Exec(args[1], args[2:]...) == nil && pattern.MatchString(ts.ReadFile("stdout"))
+	}))
+	if err != nil {
+		ts.Fatalf("%s does not print %q within %s", strings.Join(args[1:], " "), args[0], waitTimeout)
 	}
 }
 

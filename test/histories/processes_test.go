@@ -18,6 +18,7 @@ import (
 	"incusd/api"
 	"incusd/client"
 	"incusd/internal/testenv/liveness"
+	"incusd/internal/testenv/poll"
 	"incusd/test/internal/binaries"
 	"incusd/test/internal/servers"
 )
@@ -206,17 +207,7 @@ func (c *processes) targets() []target {
 
 func (c *processes) eventually(what string, f func() error) {
 	c.t.Helper()
-	deadline := time.Now().Add(waitTimeout)
-	for {
-		err := f()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			c.t.Fatalf("%s, within %v: %v", what, waitTimeout, err)
-		}
-		<-time.After(20 * time.Millisecond)
-	}
+	poll.Require(c.t, waitTimeout, what, f)
 }
 
 // acked waits until n more writes are acknowledged.

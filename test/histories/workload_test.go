@@ -16,6 +16,7 @@ import (
 
 	"incusd/api"
 	"incusd/client"
+	"incusd/internal/testenv/poll"
 	"incusd/internal/trust"
 )
 
@@ -85,17 +86,14 @@ func (w *workload) requireTrust(ctx context.Context) {
 	k := w.newWorker(clients)
 	defer k.close()
 	for at, to := range k.admins {
-		for {
+		poll.Require(w.t, waitTimeout, w.targets[at].name+" trusts the clients", func() error {
 			k.stale = false
 			server, _, err := to.Server(ctx)
-			if err == nil && !k.stale && server.Auth == "trusted" {
-				break
+			if err == nil && (k.stale || server.Auth != "trusted") {
+				return fmt.Errorf("they are %s, and the answer is stale: %t", server.Auth, k.stale)
 			}
-			if ctx.Err() != nil {
-				w.t.Fatalf("%s does not let the clients in: %v", w.targets[at].name, err)
-			}
-			<-time.After(5 * time.Millisecond)
-		}
+			return err
+		})
 	}
 }
 

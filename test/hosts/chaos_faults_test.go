@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/testenv/poll"
 )
 
 // A chaosFault injects a fault that concerns a database, checks what must hold while it lasts, and heals it.
@@ -110,9 +111,7 @@ func (c *chaos) awaitDetection(holder *machine, pool string) {
 		r := c.replicas()[db.name]
 		return r.Holder == holder.name && r.Failover == api.FailoverProtected && uses(c.disks(db), pool)
 	}
-	for began := time.Now(); time.Since(began) < chaosTimeout()/2 && slices.ContainsFunc(c.databases, relies); {
-		time.Sleep(time.Second)
-	}
+	_ = awaitUnderLoad(0.5, time.Second, poll.True(func() bool { return !slices.ContainsFunc(c.databases, relies) }))
 	c.pause(0, 5*time.Second) // another member may become the holder
 }
 

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/testenv/poll"
 	"incusd/test/internal/servers"
 )
 
@@ -27,6 +28,8 @@ const (
 	chaosFailoverTimeout = "cluster.failover_timeout=8"
 	// chaosTakeoverTime exceeds the time from a failure to the takeover.
 	chaosTakeoverTime = 12 * time.Second
+	// maxChaosTimeout is the limit of chaosTimeout.
+	maxChaosTimeout = 10 * time.Minute
 	// probeTime exceeds the time in which a member notices the failure of a pool.
 	probeTime = 10 * time.Second
 )
@@ -186,21 +189,27 @@ func chaosTimeout() time.Duration {
 	text, _ := os.ReadFile("/proc/loadavg")
 	_, _ = fmt.Sscan(string(text), &load) // without it the minimum applies
 	scaled := time.Duration(load / float64(runtime.NumCPU()) * float64(20*time.Second))
-	return min(max(scaled, 2*time.Minute), 10*time.Minute)
+	return min(max(scaled, 2*time.Minute), maxChaosTimeout)
+}
+
+// awaitUnderLoad repeats a check until it succeeds or a share of chaosTimeout has passed, and returns its last result. The
+// timeout follows the load during the wait.
+func awaitUnderLoad(share float64, pause time.Duration, check func() error) (err error) {
+	began := time.Now()
+	_ = poll.Until(maxChaosTimeout, servers.Paced(pause, poll.True(func() bool { // err has the result
+		err = check()
+		return err == nil || time.Since(began).Seconds() > share*chaosTimeout().Seconds()
+	})))
+	return err
 }
 
 // require waits for a condition that the cluster must reach, and ends the run if it does not.
 func (c *chaos) require(what string, condition func() error) {
 	c.t.Helper()
-	for began := time.Now(); ; time.Sleep(300 * time.Millisecond) {
-		err := condition()
-		if err == nil {
-			return
-		}
-		if waited := time.Since(began); waited > chaosTimeout() {
-			c.violated("not within %s: %s: %v", waited.Round(time.Second), what, err)
-			c.t.FailNow()
-		}
+	began := time.Now()
+	if err := awaitUnderLoad(1, 300*time.Millisecond, condition); err != nil {
+		c.violated("not within %s: %s: %v", time.Since(began).Round(time.Second), what, err)
+		c.t.FailNow()
 	}
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
+	"incusd/internal/testenv/poll"
 	"incusd/internal/testenv/powerloss"
 	"incusd/test/internal/servers"
 )
@@ -249,13 +250,10 @@ func cgroupsOf(state, prefix string) []string {
 
 // removeCgroups removes the cgroups of a machine whose processes have been killed. On cgroup v1, frozen ones exit only when thawed.
 func removeCgroups(state string) error {
-	for deadline := time.Now().Add(waitTimeout); ; time.Sleep(20 * time.Millisecond) {
+	return poll.Until(waitTimeout, func() error {
 		groups := cgroupsOf(state, "")
 		if len(groups) == 0 {
 			return nil
-		}
-		if time.Now().After(deadline) {
-			return fmt.Errorf("these cgroups are still in use: %v", groups)
 		}
 		for _, group := range groups {
 			_ = os.WriteFile(filepath.Join(group, "freezer.state"), []byte("THAWED"), 0) // only one hierarchy has the file
@@ -265,5 +263,6 @@ func removeCgroups(state string) error {
 			}
 			_ = unix.Rmdir(group) // repeated while it is busy
 		}
-	}
+		return fmt.Errorf("these cgroups are still in use: %v", groups)
+	})
 }

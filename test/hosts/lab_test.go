@@ -24,6 +24,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 
+	"incusd/internal/testenv/poll"
 	"incusd/test/internal/binaries"
 	"incusd/test/internal/incusd"
 )
@@ -334,17 +335,7 @@ func (h *host) hasLink(name string) bool {
 // eventually waits until f succeeds.
 func (l *lab) eventually(what string, f func() error) {
 	l.t.Helper()
-	deadline := time.Now().Add(waitTimeout)
-	for {
-		err := f()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			l.t.Fatalf("%s: %v", what, err)
-		}
-		<-time.After(50 * time.Millisecond)
-	}
+	poll.Require(l.t, waitTimeout, what, f)
 }
 
 // leftovers lists the mounts and loop devices that are below the lab's folder.

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"incusd/internal/testenv/poll"
 	"incusd/test/internal/servers"
 )
 
@@ -183,23 +184,25 @@ var observes = regexp.MustCompile(`^(curl|ping) |^incus (\S+ ){0,3}(list|list-to
 // check runs a command. A wrong output fails the test but lets it continue, so that one run shows all that a page lacks.
 func (m *manual) check(h *host, s step) {
 	m.t.Helper()
-	deadline := time.Now().Add(waitTimeout)
-	if m.t.Failed() {
-		deadline = time.Now().Add(waitTimeout / 20)
+	timeout := waitTimeout
+	switch {
+	case !observes.MatchString(s.command):
+		timeout = 0
+	case m.t.Failed():
+		timeout /= 20
 	}
-	for {
+	err := poll.Until(timeout, servers.Paced(250*time.Millisecond, func() error {
 		output, err := m.execute(h, s)
 		realValues, matches := compare(s.output, output, m.varies...)
-		if s.fails() == (err != nil) && (matches || len(s.output) == 0) {
-			maps.Copy(m.replace, realValues)
-			m.t.Logf("%s# %s\n%s", h.name, s.command, output)
-			return
+		if s.fails() != (err != nil) || !matches && len(s.output) > 0 {
+			return fmt.Errorf("%s\n(exit: %v)", output, err)
 		}
-		if !observes.MatchString(s.command) || time.Now().After(deadline) {
-			m.t.Errorf("%s# %s\n%s\n(exit: %v) %s shows:\n%s", h.name, s.command, output, err, m.page, strings.Join(s.output, "\n"))
-			return
-		}
-		<-time.After(250 * time.Millisecond)
+		maps.Copy(m.replace, realValues)
+		m.t.Logf("%s# %s\n%s", h.name, s.command, output)
+		return nil
+	}))
+	if err != nil {
+		m.t.Errorf("%s# %s\n%v %s shows:\n%s", h.name, s.command, err, m.page, strings.Join(s.output, "\n"))
 	}
 }
 

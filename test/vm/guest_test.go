@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"incusd/internal/testenv/poll"
 	"incusd/test/internal/servers"
 )
 
@@ -195,16 +196,14 @@ func (g *guest) fails(script, pattern string) {
 // await repeats a script until its output matches, and returns the match of the last group.
 func (g *guest) await(script, pattern string) string {
 	g.t.Helper()
-	want, deadline := regexp.MustCompile(pattern), time.After(awaitTimeout)
-	for {
+	var match []string
+	// The pause leaves the guest's one emulated CPU to its daemon.
+	poll.Require(g.t, awaitTimeout, g.name+": "+script+" prints "+pattern, servers.Paced(2*time.Second, func() error {
 		output, _ := g.try(script)
-		if match := want.FindStringSubmatch(output); match != nil {
-			return match[len(match)-1]
+		if match = regexp.MustCompile(pattern).FindStringSubmatch(output); match == nil {
+			return fmt.Errorf("it printed\n%s", output)
 		}
-		select {
-		case <-deadline:
-			g.t.Fatalf("%s: %s printed\n%s\nwant %s within %v", g.name, script, output, pattern, awaitTimeout)
-		case <-time.After(2 * time.Second):
-		}
-	}
+		return nil
+	}))
+	return match[len(match)-1]
 }

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"incusd/internal/testenv/loopback"
+	"incusd/internal/testenv/poll"
 	"incusd/test/internal/incusd"
 )
 
@@ -179,15 +180,16 @@ func (s *Server) Get(path string, into any) error {
 // Eventually waits until f succeeds.
 func Eventually(t *testing.T, what string, f func() error) {
 	t.Helper()
-	for deadline := time.Now().Add(waitTimeout); ; {
-		err := f()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s, within %v: %v", what, waitTimeout, err)
-		}
-		<-time.After(50 * time.Millisecond)
+	poll.Require(t, waitTimeout, what, f)
+}
+
+// Paced delays each repetition of a check that would otherwise take the CPU from the daemons.
+func Paced(pause time.Duration, check func() error) func() error {
+	var next time.Time
+	return func() error {
+		time.Sleep(time.Until(next))
+		defer func() { next = time.Now().Add(pause) }()
+		return check()
 	}
 }
 
