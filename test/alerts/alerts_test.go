@@ -76,14 +76,16 @@ func TestEachAlertFiresFromItsCauseAndClears(t *testing.T) {
 	}
 }
 
-// repeat calls f again and again, until stop is called or the test ends.
+const repeatPause = 100 * time.Millisecond
+
+// repeat calls f again and again with a pause, until stop is called or the test ends.
 func repeat(t *testing.T, f func(context.Context)) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for ctx.Err() == nil {
 			f(ctx)
-			<-time.After(100 * time.Millisecond)
+			time.Sleep(repeatPause)
 		}
 	})
 	stop = func() { cancel(); wg.Wait() }
@@ -107,7 +109,7 @@ func killFollower(_ *testing.T, all cluster) func() {
 func starve(t *testing.T, all cluster) func() {
 	stop := repeat(t, func(context.Context) {
 		all[1].Signal(syscall.SIGSTOP)
-		<-time.After(400 * time.Millisecond)
+		time.Sleep(4 * repeatPause)
 		all[1].Signal(syscall.SIGCONT)
 	})
 	servers.Await(t, "member_slow: m2 responds slowly.*the cause is its CPU", func() string {

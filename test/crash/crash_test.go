@@ -70,7 +70,7 @@ func TestFirstRequestAfterAKillSucceeds(t *testing.T) {
 			_, err := s.Try(t.Context(), strings.Fields(interrupted)...)
 			ended <- err
 		}()
-		<-time.After(delay)
+		time.Sleep(delay) // the random moment of the crash
 		s.Stop(syscall.SIGKILL)
 		acknowledged := <-ended == nil
 		s.Start()

@@ -192,7 +192,7 @@ var faults = []fault{
 		// What it hears lets it go on to believe in itself when others do not any more.
 		leader := s.leader()
 		s.late(leader.Host)
-		<-time.After(s.between(400*time.Millisecond, time.Second))
+		time.Sleep(s.between(400*time.Millisecond, time.Second)) // how long the first fault lasts alone
 		s.mute(leader.Host)
 	}},
 	// These come when an entry is under way: it will be committed or not, or it is already,
@@ -229,10 +229,10 @@ func (s *storm) blow() {
 	rest := s.between(0, 500*time.Millisecond)
 	s.note(fault.name)
 	fault.begin(s)
-	<-time.After(stays)
+	time.Sleep(stays)
 	s.note("heal")
 	s.heal()
-	<-time.After(rest)
+	time.Sleep(rest)
 }
 
 // choose chooses a fault by weight.

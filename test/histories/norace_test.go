@@ -46,7 +46,7 @@ func TestHistoryWithASlowStateMachine(t *testing.T) {
 		c := &clustertest.Cluster{T: t, Net: clustertest.NewNetwork()}
 		leader := c.AddServer(clustertest.OnFailpoint(func(point string) error {
 			if point == raftstore.PointPublished && slow.Load() {
-				<-time.After(60 * time.Millisecond)
+				time.Sleep(60 * time.Millisecond)
 			}
 			return nil
 		}))
@@ -57,7 +57,7 @@ func TestHistoryWithASlowStateMachine(t *testing.T) {
 		w := newWorkload(c.Context(), t, 1, adminOf(leader), targetsOf(c), dialer(c, outside))
 		slow.Store(true)
 		stop := w.start()
-		<-time.After(5 * time.Second)
+		time.Sleep(5 * time.Second) // the length of the history
 		stop()
 		slow.Store(false)
 		c.RequireConverged()

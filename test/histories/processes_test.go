@@ -111,9 +111,9 @@ var processFaults = []struct {
 	{"stop the leader, for longer and for less than an election", func(c *processes, _ *history, leader *process, rng *rand.Rand) {
 		for range 6 {
 			leader.suspend()
-			<-time.After(time.Duration(50+rng.IntN(700)) * time.Millisecond)
+			time.Sleep(time.Duration(50+rng.IntN(700)) * time.Millisecond)
 			leader.resume()
-			<-time.After(time.Duration(rng.IntN(100)) * time.Millisecond)
+			time.Sleep(time.Duration(rng.IntN(100)) * time.Millisecond)
 		}
 	}},
 	{"stop the leader, kill the next one, let the first go on", func(c *processes, _ *history, leader *process, _ *rand.Rand) {
@@ -129,7 +129,7 @@ var processFaults = []struct {
 				p.suspend()
 			}
 		}
-		<-time.After(500 * time.Millisecond)
+		time.Sleep(500 * time.Millisecond) // the length of the fault
 		for _, p := range c.all {
 			if p != leader {
 				p.resume()

@@ -221,7 +221,8 @@ func (l *aclLab) requireClosedDuring(what string, restart func()) {
 	defer senders.Wait()
 	defer cancel()
 	senders.Go(func() {
-		for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
+		const probeInterval = 20 * time.Millisecond
+		for ; ctx.Err() == nil; time.Sleep(probeInterval) {
 			for _, from := range []*site{l.far, l.plain} {
 				senders.Go(func() {
 					q := probe{from, "tcp", "10.9.0.10", guardedPort, refused}

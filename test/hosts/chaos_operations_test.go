@@ -69,7 +69,7 @@ func (c *chaos) startUsers() (stop func()) {
 			defer running.Done()
 			for !stopped.Load() && c.ctx.Err() == nil {
 				u.perform(pick(u.rng, weighted), pick(u.rng, c.databases))
-				time.Sleep(time.Duration(u.rng.IntN(2000)) * time.Millisecond)
+				time.Sleep(time.Duration(u.rng.IntN(2000)) * time.Millisecond) // the user's think time
 			}
 		})
 	}

@@ -393,7 +393,7 @@ func TestKilledWhileMakingLeavesNothing(t *testing.T) {
 // killAfter kills the daemon a little later in each round: there is no event to wait for, since
 // any moment may be the one.
 func killAfter(h *host, round int) {
-	<-time.After(time.Duration(round) * 12 * time.Millisecond)
+	time.Sleep(time.Duration(round) * 12 * time.Millisecond)
 	h.kill()
 }
 

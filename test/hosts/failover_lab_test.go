@@ -278,7 +278,7 @@ func (l *failoverLab) requireUninterrupted(mac string) {
 // requireNoFailover requires that both containers stay uninterrupted for a time.
 func (l *failoverLab) requireNoFailover(during time.Duration) {
 	l.t.Helper()
-	<-time.After(during)
+	time.Sleep(during)
 	l.requireUninterrupted(dbMAC)
 	l.requireUninterrupted(plainMAC)
 }

@@ -35,8 +35,9 @@ func TestSaturatedCPUsCauseNoFailover(t *testing.T) {
 
 	first, begun, idleBefore := l.replica(), time.Now(), l.idleTime()
 	var oldest int64
+	const sampleInterval = 2 * time.Second
 	for time.Since(begun) < duration {
-		<-time.After(2 * time.Second)
+		time.Sleep(sampleInterval)
 		r := l.replica()
 		if r.Failover != api.FailoverProtected || r.Epoch != first.Epoch {
 			t.Fatalf("after %s the replica is %+v", time.Since(begun).Round(time.Second), r)

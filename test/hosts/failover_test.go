@@ -187,7 +187,7 @@ func holderDiesDuringClaim(l *failoverLab) {
 func leaderDiesDuringClaim(l *failoverLab) {
 	provokeClaim(l)
 	l.powerOff(l.third)
-	<-time.After(takeoverTime)
+	time.Sleep(takeoverTime) // no takeover may happen in this time
 	l.requireHeard(l.owner)
 	l.powerOn(l.third)
 	l.requireTakeover()

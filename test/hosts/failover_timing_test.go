@@ -105,7 +105,7 @@ func allLosePower(l *failoverLab) {
 	l.reconnect(l.third)
 	startAll(l.holder, l.third)
 	l.holder.await("incus replica list -f csv -c fm", "PROTECTED,the holder waits up to 5m0s")
-	<-time.After(takeoverTime)
+	time.Sleep(takeoverTime) // no takeover may happen in this time
 	l.powerOn(l.owner)
 	l.awaitBeacon(dbMAC)
 	l.requireHeard(l.owner)

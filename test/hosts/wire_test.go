@@ -99,8 +99,8 @@ func (w *wire) carry(from, to *os.File, limit *atomic.Int64) {
 		}
 	}()
 	for f := range frames {
-		<-time.After(time.Until(f.due))
-		_, _ = to.Write(f.data) // a frame that cannot be written is lost
+		time.Sleep(time.Until(f.due)) // the latency of the wire
+		_, _ = to.Write(f.data)       // a frame that cannot be written is lost
 	}
 }
 

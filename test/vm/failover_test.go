@@ -67,7 +67,7 @@ func TestFailover(t *testing.T) {
 	}
 	// outlast waits longer than a takeover needs, and requires that there was none.
 	outlast := func(g *guest) {
-		<-time.After(35 * time.Second)
+		time.Sleep(35 * time.Second)
 		requireAudible(g)
 		g.says(roles+"; nft list set ip observer local | grep -c elements || true", `^(server2,server1,.*\n)+0$`)
 	}
