@@ -285,7 +285,7 @@ func TestACLsHoldInACluster(t *testing.T) {
 	l.owner.await("incus stop --force db && echo stopped", "stopped$")
 	l.requireClosedDuring("a start without quorum", func() { l.owner.sh("incus start db", "") })
 	startAll(l.hosts()...)
-	l.awaitVoters()
+	l.holder.awaitVoters()
 
 	l.requireClosedDuring("a move", func() { l.third.await("incus move db --target holder --stateless --refresh && echo moved", "moved$") })
 	l.findDB(l.holder)

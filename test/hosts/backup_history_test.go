@@ -40,7 +40,7 @@ func runBackupHistory(t *testing.T, seed uint64) {
 		T: t, Pools: []string{"local"}, Members: []string{"server1", "server2", "server3"},
 		Shell: func(script string) string { return first.sh(script, "") },
 		Lose: func(name string) {
-			first.await(`incus cluster list -f csv -c rs | grep -cE 'database[",].*ONLINE'`, "^3$") // the quorum survives
+			first.awaitVoters() // the quorum survives
 			lost := byName[name]
 			(&failoverLab{lab: l}).powerOff(lost)
 			servers.UnmountPools(lost.state)

@@ -76,7 +76,7 @@ func TestLeaderReportsAFailedDiskThatAlsoHasItsDatabase(t *testing.T) {
 		token := one.sh("incus cluster add -q "+h.name, "")
 		h.feed(fmt.Sprintf("cluster: {enabled: true, server_address: %s, cluster_token: %q}", h.address, token), "admin", "init", "--preseed")
 	}
-	two.await(`incus cluster list -f csv -c rs | grep -cE 'database[",].*ONLINE'`, "^3$")
+	two.awaitVoters()
 	one.await("incus admin cluster transfer-leader server1 || true; incus cluster list -f csv -c nr", "(?m)^server1,.*database-leader")
 
 	disk.Cut()

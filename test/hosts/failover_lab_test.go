@@ -90,7 +90,7 @@ func formFailoverLab(t *testing.T, thirdFlags string, env ...string) *failoverLa
 	l.must(l.write())
 	l.owner.incus("config", "set", "db", "replication.interval=1m", "replication.target=holder", "replication.failover=auto")
 	l.awaitProtected()
-	l.awaitVoters()
+	l.holder.awaitVoters()
 	l.awaitBeacon(dbMAC)
 	l.awaitBeacon(plainMAC)
 	l.forgetInterruptions()
@@ -124,11 +124,6 @@ func (l *failoverLab) setTimeout(timeout lease.Timeout) {
 	seconds := fmt.Sprint(timeout.Duration().Seconds())
 	l.holder.incus("config", "set", "cluster.failover_timeout="+seconds)
 	l.holder.await("incus replica list -f yaml", "failover_timeout: "+seconds+`\b`)
-}
-
-func (l *failoverLab) awaitVoters() {
-	l.t.Helper()
-	l.holder.await(`incus cluster list -f csv -c rs | grep -cE 'database[",].*ONLINE'`, "^3$")
 }
 
 // elect makes a server the leader.

@@ -257,7 +257,7 @@ func rollingUpgrade(l *failoverLab) {
 			h.sh(fmt.Sprintf("cp %s/incusd %[2]s.new; mv %[2]s.new %[2]s", binaries.Dir, h.program), "")
 			h.stop()
 			h.start()
-			l.awaitVoters()
+			l.holder.awaitVoters()
 		}
 		l.eventually("the guard runs the new binary", func() error {
 			running, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", l.guardOf(l.owner)))
@@ -283,7 +283,7 @@ func bystanderDies(victim func(*failoverLab) *host) func(*failoverLab) {
 		l.requireNoFailover(settledTime)
 		l.owner.incus("launch", "tiny", "new")
 		l.powerOn(victim(l))
-		l.awaitVoters()
+		l.holder.awaitVoters()
 		l.awaitProtected()
 		l.requireNoFailover(0)
 	}
@@ -297,7 +297,7 @@ func linkBreaks(l *failoverLab) {
 	l.third.await("incus config set user.survived=true && echo written", "written$")
 	l.reconnect(l.owner)
 	l.reconnect(l.holder)
-	l.awaitVoters()
+	l.holder.awaitVoters()
 	l.awaitProtected()
 	l.requireNoFailover(0)
 }

@@ -338,6 +338,12 @@ func (l *lab) eventually(what string, f func() error) {
 	poll.Require(l.t, waitTimeout, what, f)
 }
 
+// awaitVoters waits until the host lists three voters as online, so that the cluster survives the loss of one.
+func (h *host) awaitVoters() {
+	h.t.Helper()
+	h.await(`incus cluster list -f csv -c rs | grep -cE 'database[",].*ONLINE'`, "^3$")
+}
+
 // leftovers lists the mounts and loop devices that are below the lab's folder.
 func (l *lab) leftovers() []string {
 	l.t.Helper()

@@ -28,7 +28,7 @@ func wiredLab(t *testing.T, mtu, members int, env ...string) (hosts []*host, wir
 		h.sh(joinScript(hosts[0].token(h.name), h.address, ""), "")
 	}
 	if members == 3 {
-		hosts[0].await("incus cluster list -f csv -c r | grep -c 'database\\($\\|[^-]\\)'", "^3$")
+		hosts[0].awaitVoters()
 	}
 	return hosts, wires
 }
@@ -229,7 +229,7 @@ func TestQuorumFormsWithALaggingVoterBehindANarrowLink(t *testing.T) {
 	for _, h := range []*host{other, lagging} {
 		h.sh(joinScript(leader.token(h.name), h.address, ""), "")
 	}
-	leader.await("incus cluster list -f csv -c r | grep -c 'database\\($\\|[^-]\\)'", "^3$")
+	leader.awaitVoters()
 	lagging.kill()
 	leader.sh(`for n in $(seq 12); do
 		incus profile create p$n; incus profile set p$n user.a=$(head -c 45000 /dev/urandom | base64 -w0)

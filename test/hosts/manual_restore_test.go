@@ -79,7 +79,7 @@ func TestManualRemove(t *testing.T) {
 	first.sh(`incus config set cluster.offline_threshold=11
 		incus create --empty web --target server4; incus create --empty db --target server3`, "")
 	m.before["Replace a dead member"] = func() {
-		first.await(`incus cluster list -f csv -c rs | grep -cE 'database[",].*ONLINE'`, "^3$")
+		first.awaitVoters()
 		m.on("server3").kill()
 		first.await("incus cluster list -f csv -c s | grep -c OFFLINE", "^1$")
 	}

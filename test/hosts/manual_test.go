@@ -96,7 +96,7 @@ func (m *manual) cluster(size int) *manual {
 		h.feed(fmt.Sprintf("cluster: {enabled: true, server_address: %s, cluster_token: %s}", h.address, first.token(h.name)), "admin", "init", "--preseed")
 	}
 	if size >= 3 {
-		first.await(`incus cluster list -f csv -c rs | grep -cE 'database[",].*ONLINE'`, "^3$")
+		first.awaitVoters()
 	}
 	return m
 }

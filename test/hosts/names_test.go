@@ -33,7 +33,7 @@ func newNamedCluster(t *testing.T) *namedCluster {
 	for _, h := range c.hosts[1:] {
 		h.sh(joinScript(c.hosts[0].token(h.name), h.name+".lab", ""), "")
 	}
-	c.hosts[0].await(`incus cluster list -f csv -c rs | grep -cE 'database[",].*ONLINE'`, "^3$")
+	c.hosts[0].awaitVoters()
 	return c
 }
 

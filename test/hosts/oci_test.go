@@ -203,7 +203,7 @@ func TestOCIPostgreSQLSurvivesItsServerWithoutTheRegistry(t *testing.T) {
 	f.holder.await("incus replica list -f csv -c n", "db")
 	f.holder.long("incus replica sync db || true") // the first round
 	f.awaitProtected()
-	f.awaitVoters()
+	f.holder.awaitVoters()
 	f.owner.requireNoPassword()
 	address := f.owner.addressOf("db")
 

@@ -47,6 +47,7 @@ func newOverlayCluster(t *testing.T) *oneNetwork {
 	for _, h := range n.members[1:] {
 		h.joinLab(one)
 	}
+	one.awaitVoters()
 	return n
 }
 

@@ -43,6 +43,7 @@ func newCluster(t *testing.T, members, n int) []*servers.Server {
 		s.Join(first.Incus(args...))
 	}
 	t.Cleanup(func() { killContainers(all) })
+	servers.AwaitVoters(all[:members])
 	return all
 }
 

@@ -32,6 +32,7 @@ func TestPageFollowsTheClusterWithoutAReload(t *testing.T) {
 	b.sees(".diagram g.good", "m3: voter, Online")
 	b.sees("main", "There are no tokens")
 
+	servers.AwaitVoters(all)
 	all[2].Stop(syscall.SIGKILL)
 	b.sees(".diagram g.bad", "m3: .*Offline")
 	b.follow("")

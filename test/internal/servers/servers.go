@@ -202,6 +202,14 @@ func Form(members []*Server) {
 		s.Start()
 		s.Join(first.Incus("cluster", "add", "-q", s.Name))
 	}
+	AwaitVoters(members)
+}
+
+// AwaitVoters waits until a cluster of three or more members survives the loss of one. The promotions follow the joins.
+func AwaitVoters(members []*Server) {
+	if first := members[0]; len(members) >= 3 {
+		Await(first.T, `(?ms)(database"?$.*){3}`, func() string { return first.Incus("cluster", "list", "-c", "r", "-f", "csv") })
+	}
 }
 
 // Put changes an object by the server's API.
