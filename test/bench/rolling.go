@@ -18,7 +18,7 @@ func (s *system) rolling(ctx context.Context) error {
 	if _, err := s.form(ctx, "five", 5); err != nil {
 		return err
 	}
-	if err := s.allOnline(ctx); err != nil {
+	if err := s.awaitAll(ctx, "members", isOnline); err != nil {
 		return err
 	}
 	w := &writers{members: s.running, acknowledged: make(map[string]int)}
@@ -30,7 +30,7 @@ func (s *system) rolling(ctx context.Context) error {
 		if err := m.restart(ctx); err != nil {
 			return err
 		}
-		if err := s.allOnline(ctx); err != nil {
+		if err := s.awaitAll(ctx, "members", isOnline); err != nil {
 			return err
 		}
 		gaps = append(gaps, w.longestGap())
@@ -53,31 +53,6 @@ func (m *member) restart(ctx context.Context) error {
 	m.api.forget()
 	_, err := m.start(ctx)
 	return err
-}
-
-// allOnline waits until every member accepts a write and sees all members online.
-func (s *system) allOnline(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	for _, m := range s.running {
-		err := poll(ctx, 20*time.Millisecond, func() (bool, error) {
-			if m.api.trySetConfig(ctx, 5*time.Second, "user.settled", m.name) != nil {
-				return false, nil
-			}
-			list, err := m.api.members(ctx)
-			online := 0
-			for _, c := range list {
-				if c.Status == "Online" {
-					online++
-				}
-			}
-			return err == nil && online == len(s.running), nil
-		})
-		if err != nil {
-			return fmt.Errorf("wait until %s sees all members online: %w", m.name, err)
-		}
-	}
-	return nil
 }
 
 // writers change keys of the configuration, each its own, through one member after the other.

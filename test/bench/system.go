@@ -80,35 +80,29 @@ func (s *system) leader(ctx context.Context) (*member, []*member, error) {
 
 // settle waits until every member accepts a write and sees all members online and voting.
 func (s *system) settle(ctx context.Context) error {
+	return s.awaitAll(ctx, "voters", func(c api.ClusterMember) bool { return isOnline(c) && slices.Contains(c.Roles, api.RoleDatabase) })
+}
+
+func isOnline(c api.ClusterMember) bool { return c.Status == "Online" }
+
+// awaitAll waits until every running member accepts a write, and lists as many members that fit as there are running ones.
+func (s *system) awaitAll(ctx context.Context, what string, fits func(api.ClusterMember) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	for _, m := range s.running {
 		err := poll(ctx, 20*time.Millisecond, func() (bool, error) {
-			return m.settled(ctx, len(s.running)), nil
+			if m.api.trySetConfig(ctx, 5*time.Second, "user.settled", m.name) != nil {
+				return false, nil
+			}
+			list, err := m.api.members(ctx)
+			list = slices.DeleteFunc(list, func(c api.ClusterMember) bool { return !fits(c) })
+			return err == nil && len(list) == len(s.running), nil
 		})
 		if err != nil {
-			return fmt.Errorf("wait until %s sees %d voters online: %w", m.name, len(s.running), err)
+			return fmt.Errorf("wait until %s sees %d %s online: %w", m.name, len(s.running), what, err)
 		}
 	}
 	return nil
-}
-
-// settled reports whether m accepts a write and sees n voters online.
-func (m *member) settled(ctx context.Context, n int) bool {
-	if m.api.trySetConfig(ctx, 5*time.Second, "user.settled", m.name) != nil {
-		return false
-	}
-	list, err := m.api.members(ctx)
-	if err != nil {
-		return false
-	}
-	voters := 0
-	for _, c := range list {
-		if c.Status == "Online" && slices.Contains(c.Roles, api.RoleDatabase) {
-			voters++
-		}
-	}
-	return voters == n
 }
 
 // newMember creates the state directory of a member below dir. It does not start the member.
