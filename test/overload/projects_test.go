@@ -59,13 +59,13 @@ func TestStalledImportsAndExportsDelayOnlyTheirProject(t *testing.T) {
 		stalling := io.MultiReader(bytes.NewReader(archive[:2<<20]), g, bytes.NewReader(archive[2<<20:]))
 		background(fmt.Sprintf("storage volume import p - copy%d --target m2", n), stalling, nil)
 	}
-	const exports = exports.ExportMemory / (32 << 20) // with zstd
-	for range exports + 2 {
+	const maxExports = exports.ExportMemory / (32 << 20) // with zstd
+	for range maxExports + 2 {
 		background("storage volume export p v - --compression zstd", nil, g)
 	}
 	isSaturated := func() error {
 		imports := strings.Count(run("operation list -f csv"), "Restoring custom volume backup")
-		if imports != exports.MaxImports || g.writes.Load() != exports {
+		if imports != exports.MaxImports || g.writes.Load() != maxExports {
 			return fmt.Errorf("%d imports and %d exports are running", imports, g.writes.Load())
 		}
 		return nil
