@@ -22,16 +22,6 @@ type SurveyReply struct {
 	Servers []state.Server
 }
 
-// Votes reports whether the member with that ID has a vote, by this answer.
-func (r *SurveyReply) Votes(id string) bool {
-	for _, s := range r.Servers {
-		if s.ID == id {
-			return s.Voter
-		}
-	}
-	return false
-}
-
 // Survey says what this member's log holds and which leader it follows.
 func (c *calls) Survey(_ *struct{}, reply *SurveyReply) error {
 	if err := c.known(); err != nil {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -34,8 +35,11 @@ func (h *Handle) File() *os.File { return h.file }
 func (h *Handle) Close() { h.file.Close() }
 
 // Control calls do with the pidfd, which cannot be closed meanwhile. It fails if the handle is closed.
-func (h *Handle) Control(do func(fd int) error) error {
-	conn, err := h.file.SyscallConn()
+func (h *Handle) Control(do func(fd int) error) error { return WithFD(h.file, do) }
+
+// WithFD calls do with the descriptor of any file or socket, which cannot be closed meanwhile.
+func WithFD(c syscall.Conn, do func(fd int) error) error {
+	conn, err := c.SyscallConn()
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"incusd/internal/host/pidfd"
 	"incusd/internal/host/runtime/consolelog"
 	"incusd/internal/host/runtime/inside"
 	"incusd/internal/wait"
@@ -216,7 +217,7 @@ func (c *Console) send(b []byte) (int, error) {
 func (c *Console) waitWritable() error {
 	for {
 		var ready int
-		err := withFD(c.terminal, func(fd int) (err error) {
+		err := pidfd.WithFD(c.terminal, func(fd int) (err error) {
 			ready, err = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLOUT}}, 100)
 			return err
 		})

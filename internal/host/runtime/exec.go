@@ -20,6 +20,7 @@ import (
 
 	"incusd/bounded"
 	"incusd/internal/collect"
+	"incusd/internal/host/pidfd"
 	"incusd/internal/host/runtime/inside"
 	"incusd/internal/wait"
 )
@@ -342,7 +343,7 @@ func (p *Process) Resize(width, height int) error {
 }
 
 func resize(terminal *os.File, width, height int) error {
-	return withFD(terminal, func(fd int) error { return inside.SetSize(fd, width, height) })
+	return pidfd.WithFD(terminal, func(fd int) error { return inside.SetSize(fd, width, height) })
 }
 
 // Signal signals the command's own process, not its children. It succeeds if the process has exited.

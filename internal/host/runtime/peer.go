@@ -15,7 +15,7 @@ import (
 func (r *Runtime) Peer(conn *net.UnixConn) (name string, root bool, err error) {
 	var who *unix.Ucred
 	var p *process
-	err = withFD(conn, func(fd int) (err error) {
+	err = pidfd.WithFD(conn, func(fd int) (err error) {
 		if who, err = unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil {
 			p, err = peerProcess(fd, int(who.Pid))
 		}

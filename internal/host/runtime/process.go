@@ -2,14 +2,12 @@ package runtime
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"incusd/internal/durable"
@@ -161,15 +159,4 @@ func (r *Runtime) init(name string) (*process, error) {
 	}
 	defer m.Close()
 	return m.init()
-}
-
-// withFD calls do with the descriptor of a file or socket, which cannot be closed meanwhile.
-func withFD(c syscall.Conn, do func(fd int) error) error {
-	conn, err := c.SyscallConn()
-	if err != nil {
-		return err
-	}
-	var failed error
-	err = conn.Control(func(fd uintptr) { failed = do(int(fd)) })
-	return cmp.Or(err, failed)
 }

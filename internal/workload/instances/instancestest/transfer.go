@@ -3,7 +3,6 @@ package instancestest
 import (
 	"context"
 	"io"
-	"maps"
 	"slices"
 
 	"incusd/api"
@@ -142,13 +141,6 @@ func (m *Host) DeleteCheckpoints(_ context.Context, _ storage.Pool, chain string
 		delete(m.chains, chain)
 	}
 	return m.poolErr
-}
-
-// Chains lists the chains that have checkpoints.
-func (m *Host) Chains() []string {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return slices.Sorted(maps.Keys(m.chains))
 }
 
 // DiscardVolume deletes a volume at once.

@@ -140,8 +140,8 @@ func writeNetwork(o outline, n api.InstanceStateNetwork) {
 	if n.MTU != 0 {
 		o.line("MTU", strconv.Itoa(n.MTU))
 	}
-	o.line("Bytes received", formatTraffic(n.Counters.BytesReceived))
-	o.line("Bytes sent", formatTraffic(n.Counters.BytesSent))
+	o.line("Bytes received", cli.FormatTraffic(n.Counters.BytesReceived))
+	o.line("Bytes sent", cli.FormatTraffic(n.Counters.BytesSent))
 	o.line("Packets received", strconv.FormatInt(n.Counters.PacketsReceived, 10))
 	o.line("Packets sent", strconv.FormatInt(n.Counters.PacketsSent, 10))
 	if len(n.Addresses) > 0 {
@@ -152,17 +152,4 @@ func writeNetwork(o outline, n api.InstanceStateNetwork) {
 			}
 		})
 	}
-}
-
-// formatTraffic formats a byte count with decimal units, as is customary for networks.
-func formatTraffic(bytes int64) string {
-	const unit = 1000
-	if bytes < unit {
-		return strconv.FormatInt(bytes, 10) + "B"
-	}
-	size, i := float64(bytes)/unit, 0
-	for size >= unit && i < 5 {
-		size, i = size/unit, i+1
-	}
-	return fmt.Sprintf("%.2f%cB", size, "kMGTPE"[i])
 }

@@ -46,7 +46,7 @@ func moveCommand(a *cli.App) *cobra.Command {
 	a.CompleteConfigFlag(cmd, "instance")
 	cli.MustCompleteFlag(cmd, "target", a.CompleteMembers(cli.AnyPosition))
 	for flag, collection := range map[string]string{"profile": "profiles", "storage": "storage-pools", "target-project": "projects"} {
-		cli.MustCompleteFlag(cmd, flag, a.Complete(cli.AnyPosition, func(ctx context.Context, c *client.Client) ([]string, error) { return c.Names(ctx, collection) }))
+		cli.MustCompleteFlag(cmd, flag, a.CompleteCollection(collection))
 	}
 	return cmd
 }

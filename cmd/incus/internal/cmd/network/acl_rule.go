@@ -60,7 +60,7 @@ func changeRules(ctx context.Context, r *aclResource, c *client.Client, name str
 			return api.Errorf(api.BadRequest, "Unknown key: %s", field).WithHint("a rule has: %s", strings.Join(known, ", "))
 		}
 	}
-	return r.Change(ctx, c, name, func(acl *api.NetworkACLPut) error {
+	return r.Modify(ctx, c, name, func(acl *api.NetworkACLPut) error {
 		if args[0] == "ingress" {
 			return change(&acl.Ingress, values)
 		}

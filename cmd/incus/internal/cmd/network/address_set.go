@@ -83,7 +83,7 @@ func addressSetListCommand(r *addressSetResource) *cobra.Command {
 func addressAddCommand(r *addressSetResource) *cobra.Command {
 	cmd := r.Command(r.Usage("add")+" <address>...", "Add addresses, subnets or ranges to a network address set", 2, -1,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
-			return r.Change(ctx, c, name, func(set *api.NetworkAddressSetPut) error {
+			return r.Modify(ctx, c, name, func(set *api.NetworkAddressSetPut) error {
 				set.Addresses = append(set.Addresses, args...)
 				return nil
 			})
@@ -95,7 +95,7 @@ func addressAddCommand(r *addressSetResource) *cobra.Command {
 func addressRemoveCommand(r *addressSetResource) *cobra.Command {
 	cmd := r.Command(r.Usage("remove")+" <address>...", "Remove addresses, subnets or ranges from a network address set", 2, -1,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
-			return r.Change(ctx, c, name, func(set *api.NetworkAddressSetPut) error {
+			return r.Modify(ctx, c, name, func(set *api.NetworkAddressSetPut) error {
 				for _, address := range args {
 					if !slices.Contains(set.Addresses, address) {
 						return api.Errorf(api.NotFound, "One or more provided address isn't currently in the set: %q", address).
