@@ -59,10 +59,24 @@ func (p *Pool) Take(ctx context.Context, owner string, n int64, progress func(st
 			return nil, err
 		}
 	}
+	return p.releaser(owner, a, n), nil
+}
+
+// Wait is Take for one unit, without the limits of a Queue: it fails only if ctx ends. It suits work that may take hours.
+func (p *Pool) Wait(ctx context.Context, owner string) (release func(), err error) {
+	a := p.open(owner)
+	if err := a.Acquire(ctx, 1); err != nil {
+		p.close(owner)
+		return nil, err
+	}
+	return p.releaser(owner, a, 1), nil
+}
+
+func (p *Pool) releaser(owner string, a *account, n int64) func() {
 	return sync.OnceFunc(func() {
 		a.Release(n)
 		p.close(owner)
-	}), nil
+	})
 }
 
 func (p *Pool) await(ctx context.Context, a *account, n int64) error {

@@ -1,6 +1,7 @@
 package allowance
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -40,6 +41,36 @@ func TestOwnerWaitsOnlyForItselfAndWithinItsQueue(t *testing.T) {
 		release()
 		if err := <-waiter; err != nil || len(p.accounts) > 0 {
 			t.Errorf("%d accounts are left, %v", len(p.accounts), err)
+		}
+	})
+}
+
+func TestWaitEndsOnlyWithAReleaseOrItsContext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, ctx := NewPool(1, "jobs"), WithQueue(t.Context(), Queue{})
+		wait := func(owner string, timeout time.Duration) (time.Duration, error) {
+			ctx, cancel := context.WithTimeout(ctx, timeout)
+			defer cancel()
+			begun := time.Now()
+			release, err := p.Wait(ctx, owner)
+			if err == nil {
+				release()
+			}
+			return time.Since(begun), err
+		}
+		release, err := p.Wait(ctx, "red")
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.AfterFunc(3*MaxWait, release)
+		if waited, err := wait("blue", MaxWait); err != nil || waited != 0 {
+			t.Errorf("another owner has waited %v: %v", waited, err)
+		}
+		if _, err := wait("red", MaxWait); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("after the end of the context: %v", err)
+		}
+		if waited, err := wait("red", 5*MaxWait); err != nil || waited != 2*MaxWait || len(p.accounts) > 0 {
+			t.Errorf("waited %v, and %d accounts are left: %v", waited, len(p.accounts), err)
 		}
 	})
 }

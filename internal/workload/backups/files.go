@@ -47,7 +47,7 @@ func (s *Service) OpenFile(
 			WithHint("name a regular file; for a whole directory, restore a copy with incus backup restore --as NAME")
 	}
 	return showFile(self), func(ctx context.Context, w io.Writer) error {
-		release, err := s.downloads.acquire(ctx, c)
+		release, err := s.downloads.Wait(ctx, c.owner())
 		if err != nil {
 			return err
 		}
@@ -62,7 +62,7 @@ func (s *Service) lookUp(ctx context.Context, b *Backup, c Caller, at Path) (str
 		return "", restic.Node{}, nil, api.Errorf(api.BadRequest, "The backup of a block volume has no files").
 			WithHint("restore a copy with incus backup restore --volume POOL/VOLUME --as NAME")
 	}
-	release, err := s.readers.acquire(ctx, c)
+	release, err := s.reads.Wait(ctx, c.owner())
 	if err != nil {
 		return "", restic.Node{}, nil, err
 	}

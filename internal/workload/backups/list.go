@@ -6,15 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
-	"sync/atomic"
 	"time"
 
 	"incusd/api"
 	"incusd/internal/collect"
 	"incusd/internal/config/support"
 	"incusd/internal/host/restic"
-	"incusd/internal/lock"
 	"incusd/internal/state"
 )
 
@@ -36,28 +33,12 @@ func (c Caller) permit(view *state.View, project string) error {
 	return cmp.Or(c.MayUse(project), view.PermitBackup(project))
 }
 
-// readersPerCaller is how many restic processes serve the reads of all administrators, and how many those of one project.
-const readersPerCaller = 2
-
-// readers makes the reads of one project wait for each other, and not for those of another project.
-type readers struct {
-	locks lock.Mutex
-	next  atomic.Uint32
-}
-
-func (r *readers) acquire(ctx context.Context, c Caller) (release func(), err error) {
-	key := func(slot uint32) string {
-		if c.Restricted {
-			return strconv.Itoa(int(slot)) + c.Project
-		}
-		return strconv.Itoa(int(slot))
+// owner returns the name of the caller's allowance: the project of a restricted client, and "" for all administrators.
+func (c Caller) owner() string {
+	if c.Restricted {
+		return c.Project
 	}
-	for slot := range uint32(readersPerCaller) {
-		if release, ok := r.locks.TryLock(key(slot)); ok {
-			return release, nil
-		}
-	}
-	return r.locks.LockContext(ctx, key(r.next.Add(1)%readersPerCaller))
+	return ""
 }
 
 // List returns the backups that a caller may see, oldest first: those of the request's project, or of all projects. An administrator
@@ -69,7 +50,7 @@ func (s *Service) List(ctx context.Context, view *state.View, r *state.BackupRep
 			return nil, err
 		}
 	}
-	release, err := s.readers.acquire(ctx, c)
+	release, err := s.reads.Wait(ctx, c.owner())
 	if err != nil {
 		return nil, err
 	}
@@ -143,7 +124,7 @@ func (s *Service) Find(ctx context.Context, view *state.View, r *state.BackupRep
 	if err := c.permit(view, c.Project); err != nil {
 		return nil, err
 	}
-	release, err := s.readers.acquire(ctx, c)
+	release, err := s.reads.Wait(ctx, c.owner())
 	if err != nil {
 		return nil, err
 	}

@@ -143,7 +143,7 @@ func offlineHint(member string) string {
 
 // PrepareRestore validates a restore on this member, and adds its warnings to ctx. It returns the URL of the instance or volume.
 func (s *Service) PrepareRestore(ctx context.Context, b *Backup, c Caller, post api.OffsiteRestorePost) (url string, _ Task, err error) {
-	release, err := s.readers.acquire(ctx, c)
+	release, err := s.reads.Wait(ctx, c.owner())
 	if err != nil {
 		return "", nil, err
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/allowance"
 	"incusd/internal/config/schema"
 	"incusd/internal/controller"
 	"incusd/internal/host/archive"
@@ -74,17 +75,20 @@ type Config struct {
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
+// processesPerOwner is the number of restic processes that each allowance of a Service grants to one Caller.owner.
+const processesPerOwner = 2
+
 // A Service takes and restores the backups of this member.
 type Service struct {
 	cfg  Config
 	wake controller.Signal
 	// locks has a key for each subject that is being backed up, and for each repository that is being maintained.
 	locks lock.Mutex
-	turns turns
-	// readers bounds the restic processes for the reads of each project. Downloads can take hours, and are bounded separately.
-	readers, downloads readers
+	turns *turns
+	// reads bounds the restic processes for the reads of each project. Downloads can take hours, and are bounded separately.
+	reads, downloads *allowance.Pool
 	// fills bounds the volumes that the restricted clients of each project restore at once.
-	fills readers
+	fills *allowance.Pool
 	// listings has the latest list of each repository, by its ID. A backup never changes, so the list serves to look one up.
 	listings lock.Map[[]restic.Snapshot]
 	// measured says by a backup's ID whether it is truncated, and has nil for one that has not been examined.
@@ -95,7 +99,14 @@ type Service struct {
 }
 
 // New returns a Service. It follows no schedule until Run is called.
-func New(cfg Config) *Service { return &Service{cfg: cfg, wake: controller.NewSignal()} }
+func New(cfg Config) *Service {
+	return &Service{
+		cfg: cfg, wake: controller.NewSignal(), turns: newTurns(),
+		reads:     allowance.NewPool(processesPerOwner, "reads of backups"),
+		downloads: allowance.NewPool(processesPerOwner, "downloads from backups"),
+		fills:     allowance.NewPool(processesPerOwner, "restores"),
+	}
+}
 
 // A Task is the asynchronous part of a request.
 type Task func(ctx context.Context, progress Progress) error

@@ -18,7 +18,7 @@ func (r *restore) withinSize(name string, create storage.Creator) storage.Creato
 	return func(ctx context.Context, p storage.Pool, v storage.Volume) error {
 		if r.caller.Restricted { // each restore exceeds its size a little before it is stopped
 			r.progress("waiting for other restores")
-			release, err := r.fills.acquire(ctx, r.caller)
+			release, err := r.fills.Wait(ctx, r.caller.owner())
 			if err != nil {
 				return err
 			}

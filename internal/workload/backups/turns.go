@@ -17,32 +17,31 @@ const (
 )
 
 // turns orders the backups of a member, each from its capture to the end of its upload. A project runs one at a time, and the projects
-// take turns. A backup that has exceeded maxTurn moves to a long lane, where it continues beside the next ones. The zero value is ready
-// for use.
+// take turns. A backup that has exceeded maxTurn moves to a long lane, where it continues beside the next ones.
 type turns struct {
 	projects lock.Mutex
 	// leavers has the function that frees the lane of each project's running backup.
 	leavers lock.Map[func()]
 
-	once sync.Once
-	// short and long have an element for each lane that is in use.
-	short, long chan struct{}
+	short, long *lock.Slots
 }
+
+func newTurns() *turns { return &turns{short: lock.NewSlots(1), long: lock.NewSlots(longLanes)} }
 
 // acquire blocks until a backup of a project may run.
 func (t *turns) acquire(ctx context.Context, project string) (end func(), err error) {
-	t.once.Do(func() { t.short, t.long = make(chan struct{}, 1), make(chan struct{}, longLanes) })
 	unlockProject, err := t.projects.LockContext(ctx, project)
 	if err != nil {
 		return nil, err
 	}
-	if !enter(ctx, t.short) {
+	freeShort, err := t.short.Take(ctx, project)
+	if err != nil {
 		unlockProject()
-		return nil, ctx.Err()
+		return nil, err
 	}
 	running, stop := context.WithCancel(context.WithoutCancel(ctx))
 	var occupant sync.WaitGroup
-	occupant.Go(func() { t.occupy(running) })
+	occupant.Go(func() { t.occupy(running, project, freeShort) })
 	t.leavers.Set(project, stop)
 	return func() {
 		t.leavers.Delete(project)
@@ -53,12 +52,16 @@ func (t *turns) acquire(ctx context.Context, project string) (end func(), err er
 }
 
 // occupy keeps the short lane, and after maxTurn a long one in its place, until ctx ends.
-func (t *turns) occupy(ctx context.Context) {
-	isLong := wait.Sleep(ctx, maxTurn) && enter(ctx, t.long)
-	<-t.short
-	if isLong {
+func (t *turns) occupy(ctx context.Context, project string, freeShort func()) {
+	if !wait.Sleep(ctx, maxTurn) {
+		freeShort()
+		return
+	}
+	freeLong, err := t.long.Take(ctx, project)
+	freeShort()
+	if err == nil {
 		<-ctx.Done()
-		<-t.long
+		freeLong()
 	}
 }
 
@@ -66,15 +69,5 @@ func (t *turns) occupy(ctx context.Context) {
 func (t *turns) leaveLane(project string) {
 	if leave := t.leavers.Get(project); leave != nil {
 		leave()
-	}
-}
-
-// enter blocks until it has taken one of the lanes. It returns false if ctx has ended before.
-func enter(ctx context.Context, lanes chan<- struct{}) bool {
-	select {
-	case lanes <- struct{}{}:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }

@@ -30,21 +30,21 @@ func requireBlocked(t *testing.T, all *turns, project string) {
 
 func TestLongBackupDelaysOtherProjectsByOneTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var all turns
-		requireWait(t, &all, "red", 0)
-		requireWait(t, &all, "blue", maxTurn)
-		requireWait(t, &all, "green", maxTurn)
-		requireBlocked(t, &all, "yellow")
+		all := newTurns()
+		requireWait(t, all, "red", 0)
+		requireWait(t, all, "blue", maxTurn)
+		requireWait(t, all, "green", maxTurn)
+		requireBlocked(t, all, "yellow")
 	})
 }
 
 func TestBackupWithoutALaneDelaysOnlyItsOwnProject(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var all turns
+		all := newTurns()
 		for _, project := range []string{"red", "blue", "green", "yellow", "white"} {
-			requireWait(t, &all, project, 0)
+			requireWait(t, all, project, 0)
 			all.leaveLane(project)
 		}
-		requireBlocked(t, &all, "red")
+		requireBlocked(t, all, "red")
 	})
 }
