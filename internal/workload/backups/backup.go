@@ -136,7 +136,7 @@ func isPublic(failure error) bool {
 	return !slices.Contains([]api.Reason{api.RepositoryFailed, api.EntityFailed, api.Internal}, api.AsError(failure).Reason)
 }
 
-// take runs backups.before, waits for its turn, and then captures and uploads a subject.
+// take runs backups.before, waits for an upload slot, and then captures and uploads a subject.
 func (s *Service) take(
 	ctx context.Context, ref state.BackupRepositoryRef, id string, progress Progress,
 ) (snapshot restic.Snapshot, taken time.Time, err error) {
@@ -144,11 +144,11 @@ func (s *Service) take(
 	if err := s.runBefore(ctx, p, progress); err != nil {
 		return snapshot, taken, err
 	}
-	r, endTurn, err := s.awaitTurn(ctx, ref, p.Project, progress)
+	r, release, err := s.awaitSlot(ctx, ref, p.Project, progress)
 	if err != nil {
 		return snapshot, taken, err
 	}
-	defer endTurn()
+	defer release()
 	progress("capturing")
 	taken = s.cfg.Now()
 	capture := s.captureVolume
@@ -182,27 +182,27 @@ func (s *Service) runBefore(ctx context.Context, p state.Subject, progress Progr
 	return nil
 }
 
-// awaitTurn is awaitRepository for a backup that also needs this member's turn. It waits for a maintenance without the turn, which
+// awaitSlot is awaitRepository for a backup that also needs an upload slot. It waits for a maintenance without the slot, which
 // the backups to other repositories can use meanwhile.
-func (s *Service) awaitTurn(
+func (s *Service) awaitSlot(
 	ctx context.Context, ref state.BackupRepositoryRef, project string, progress Progress,
-) (r *state.BackupRepository, endTurn func(), err error) {
+) (r *state.BackupRepository, release func(), err error) {
 	for {
 		if _, err := s.awaitRepository(ctx, ref, progress); err != nil {
 			return nil, nil, err
 		}
 		progress("waiting for other backups")
-		if endTurn, err = s.turns.acquire(ctx, project); err != nil {
+		if release, err = s.slots.acquire(ctx, project); err != nil {
 			return nil, nil, err
 		}
 		if _, r, err = s.findWritable(ctx, ref); err != nil {
-			endTurn()
+			release()
 			return nil, nil, err
 		}
 		if !r.Window.IsOpen(s.cfg.Now()) {
-			return r, endTurn, nil
+			return r, release, nil
 		}
-		endTurn()
+		release()
 	}
 }
 

@@ -86,8 +86,9 @@ func (from *source) measure(ctx context.Context) (volumes []measuredVolume) {
 	return volumes
 }
 
-// uploadFairly is upload for a subject whose project has the turn. An inflated backup gives up its lane. In a restricted project it
-// also gives way to the maintenance, and its length is limited. Other projects have no limit, so they never lose a backup to this.
+// uploadFairly is upload for a subject whose project has an upload slot. An inflated backup releases that slot. In a restricted
+// project it also gives way to the maintenance, and its length is limited. Other projects have no limit, so they never lose
+// a backup to this.
 func (s *Service) uploadFairly(
 	ctx context.Context, r *state.BackupRepository, p state.Subject, from *source, progress Progress,
 ) (restic.Snapshot, error) {
@@ -95,7 +96,7 @@ func (s *Service) uploadFairly(
 	if !isInflated(volumes) {
 		return s.upload(ctx, r, p.ID, from, progress)
 	}
-	s.turns.leaveLane(p.Project)
+	s.slots.releaseEarly(p.Project)
 	if !s.cfg.Store.Local().IsRestricted(p.Project) {
 		return s.upload(ctx, r, p.ID, from, progress)
 	}

@@ -85,7 +85,7 @@ func (s *Service) isBackupDue(view *state.View, id string) bool {
 }
 
 // dueBackups returns the subjects that this member has to back up, the longest waiting first. Each project has a job per repository,
-// and the jobs take turns, so neither a slow project nor a failed repository keeps the others from their backups.
+// and the jobs run concurrently, so neither a slow project nor a failed repository keeps the others from their backups.
 func (s *Service) dueBackups(view *state.View) map[controller.Job][]*state.BackupStatus {
 	due := collect.Filter(view.BackupStatuses(), func(status *state.BackupStatus) bool { return s.isBackupDue(view, status.Subject) })
 	for _, id := range s.retries.IDs() {

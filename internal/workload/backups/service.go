@@ -84,7 +84,7 @@ type Service struct {
 	wake controller.Signal
 	// locks has a key for each subject that is being backed up, and for each repository that is being maintained.
 	locks lock.Mutex
-	turns *turns
+	slots *uploadSlots
 	// reads bounds the restic processes for the reads of each project. Downloads can take hours, and are bounded separately.
 	reads, downloads *allowance.Pool
 	// fills bounds the volumes that the restricted clients of each project restore at once.
@@ -101,7 +101,7 @@ type Service struct {
 // New returns a Service. It follows no schedule until Run is called.
 func New(cfg Config) *Service {
 	return &Service{
-		cfg: cfg, wake: controller.NewSignal(), turns: newTurns(),
+		cfg: cfg, wake: controller.NewSignal(), slots: newUploadSlots(),
 		reads:     allowance.NewPool(processesPerOwner, "reads of backups"),
 		downloads: allowance.NewPool(processesPerOwner, "downloads from backups"),
 		fills:     allowance.NewPool(processesPerOwner, "restores"),

@@ -8,7 +8,7 @@ import (
 )
 
 // requireWait begins a backup that lasts until the test ends, and checks how long it has waited.
-func requireWait(t *testing.T, all *turns, project string, want time.Duration) {
+func requireWait(t *testing.T, all *uploadSlots, project string, want time.Duration) {
 	t.Helper()
 	begun := time.Now()
 	end, err := all.acquire(t.Context(), project)
@@ -18,32 +18,32 @@ func requireWait(t *testing.T, all *turns, project string, want time.Duration) {
 	t.Cleanup(end)
 }
 
-func requireBlocked(t *testing.T, all *turns, project string) {
+func requireBlocked(t *testing.T, all *uploadSlots, project string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 10*maxTurn)
+	ctx, cancel := context.WithTimeout(t.Context(), 10*maxShortUpload)
 	defer cancel()
 	if end, err := all.acquire(ctx, project); err == nil {
 		end()
-		t.Errorf("%s has got a turn", project)
+		t.Errorf("%s has got a slot", project)
 	}
 }
 
 func TestLongBackupDelaysOtherProjectsByOneTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		all := newTurns()
+		all := newUploadSlots()
 		requireWait(t, all, "red", 0)
-		requireWait(t, all, "blue", maxTurn)
-		requireWait(t, all, "green", maxTurn)
+		requireWait(t, all, "blue", maxShortUpload)
+		requireWait(t, all, "green", maxShortUpload)
 		requireBlocked(t, all, "yellow")
 	})
 }
 
 func TestBackupWithoutALaneDelaysOnlyItsOwnProject(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		all := newTurns()
+		all := newUploadSlots()
 		for _, project := range []string{"red", "blue", "green", "yellow", "white"} {
 			requireWait(t, all, project, 0)
-			all.leaveLane(project)
+			all.releaseEarly(project)
 		}
 		requireBlocked(t, all, "red")
 	})
