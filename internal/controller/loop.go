@@ -60,6 +60,18 @@ func ScheduleBackoff(delay time.Duration) time.Duration {
 	return min(max(delay, time.Minute), time.Hour)
 }
 
+// A ScheduleRetry says when a failed run of a schedule is repeated. The zero value stands for a run that has not failed.
+type ScheduleRetry struct {
+	At      time.Time
+	backoff time.Duration
+}
+
+// Next returns the retry after a further failure, with twice the previous delay.
+func (r ScheduleRetry) Next() ScheduleRetry {
+	backoff := ScheduleBackoff(2 * r.backoff)
+	return ScheduleRetry{At: time.Now().Add(backoff), backoff: backoff}
+}
+
 // IsDue reports whether a time has come. If it has not, the loop is repeated then.
 func (p *Pass) IsDue(at time.Time) bool {
 	if time.Now().Before(at) {

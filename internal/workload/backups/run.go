@@ -64,12 +64,6 @@ func isCoordinator(view *state.View, member string) bool {
 	return ok && first.ID == member
 }
 
-// A retry says when the scheduled backup of a subject is repeated after a failure.
-type retry struct {
-	at      time.Time
-	backoff time.Duration
-}
-
 // isBackupDue reports whether this member has to back up a subject now.
 func (s *Service) isBackupDue(view *state.View, id string) bool {
 	status, ok := view.BackupStatus(id)
@@ -96,7 +90,7 @@ func (s *Service) dueBackups(view *state.View) map[controller.Job][]*state.Backu
 	slices.SortStableFunc(due, func(a, b *state.BackupStatus) int { return a.LastRun.Compare(b.LastRun) })
 	jobs := map[controller.Job][]*state.BackupStatus{}
 	for _, status := range due {
-		if !time.Now().Before(s.retries.Get(status.Subject).at) {
+		if !time.Now().Before(s.retries.Get(status.Subject).At) {
 			p, _ := view.Subject(status.Subject)
 			job := controller.Job{Kind: "backup", ID: status.Repository + "/" + p.Project}
 			jobs[job] = append(jobs[job], status)
@@ -120,8 +114,7 @@ func (s *Service) backUpAll(ctx context.Context, subjects []*state.BackupStatus)
 			continue
 		}
 		// A backup whose outcome could not be recorded is still due, and must not be repeated at once either.
-		backoff := controller.ScheduleBackoff(2 * s.retries.Get(p.ID).backoff)
-		s.retries.Set(p.ID, retry{at: time.Now().Add(backoff), backoff: backoff})
+		s.retries.Set(p.ID, s.retries.Get(p.ID).Next())
 		if failure != nil {
 			err = fmt.Errorf("back up the %s in project %q: %w", p, p.Project, failure)
 		}

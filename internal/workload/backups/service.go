@@ -94,7 +94,7 @@ type Service struct {
 	// measured says by a backup's ID whether it is truncated, and has nil for one that has not been examined.
 	measured lock.Map[*bool]
 	// retries has the backoff of each subject whose latest scheduled backup has failed.
-	retries lock.Map[retry]
+	retries lock.Map[controller.ScheduleRetry]
 	parents parents
 }
 

@@ -29,8 +29,7 @@ type run struct {
 	// failure is the message of the warning, and config the parent's configuration then. A change ends the backoff.
 	failure string
 	config  map[string]string
-	backoff time.Duration
-	retry   time.Time
+	retry   controller.ScheduleRetry
 }
 
 // A scheduler starts the runs that are due, and keeps this member's warnings about failed ones.
@@ -81,7 +80,8 @@ func (s scheduler) start(ctx context.Context, parent state.Subject, take Taker, 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := s.runs[parent.ID]
-	if r.active || time.Now().Before(r.retry) && maps.Equal(r.config, parent.Config) {
+	// The passes are a minute apart, so half a minute of tolerance selects the one that is nearest to the retry.
+	if r.active || time.Until(r.retry.At) > 30*time.Second && maps.Equal(r.config, parent.Config) {
 		return
 	}
 	r.active = true
@@ -115,9 +115,7 @@ func (s *Service) finish(parent state.Subject, err error) {
 		r.active = false
 		s.runs[parent.ID] = r
 	default:
-		backoff := controller.ScheduleBackoff(2 * r.backoff)
-		// The passes are a minute apart, so half a minute less selects the right one.
-		s.runs[parent.ID] = run{failure: failureText(parent, err), config: parent.Config, backoff: backoff, retry: time.Now().Add(backoff - 30*time.Second)}
+		s.runs[parent.ID] = run{failure: failureText(parent, err), config: parent.Config, retry: r.retry.Next()}
 		s.cfg.Log.Warn("scheduled snapshot failed; retrying", "parent", parent.Name, "project", parent.Project, "err", err)
 		s.Trigger()
 	}
