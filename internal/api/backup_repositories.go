@@ -119,7 +119,7 @@ func (s *Server) repositoryAct(
 	c *call, view *raftstore.View, r *state.BackupRepository, post api.BackupRepositoryStatePost,
 ) (reply, error) {
 	service := s.cfg.Backups
-	var task backups.Task
+	var task operations.Task
 	var description string
 	var err error
 	switch post.Action {
@@ -129,8 +129,8 @@ func (s *Server) repositoryAct(
 		return empty, service.SetPaused(c.Context(), r, post.Action == api.RepositoryPause, c.caller.requestor())
 	case api.RepositoryBackUpCluster:
 		description, err = "Backing up the cluster state", r.CheckWritable()
-		task = func(ctx context.Context, progress backups.Progress) error {
-			return service.BackUpCluster(ctx, r.Ref(), progress)
+		task = func(ctx context.Context, progress operations.Progress) error {
+			return service.BackUpCluster(ctx, r.Ref(), progress.Under(backups.ProgressKey))
 		}
 	case api.RepositoryPrune:
 		description = "Pruning backup repository"
@@ -151,10 +151,10 @@ func (s *Server) repositoryAct(
 // runOffsite starts an operation that shows its progress, and that its requestor can cancel. done, if set, runs after a success, and
 // returns the operation's final metadata.
 func (s *Server) runOffsite(
-	c *call, project, description string, resources map[string][]string, task backups.Task, done func() map[string]any,
+	c *call, project, description string, resources map[string][]string, task operations.Task, done func() map[string]any,
 ) (reply, error) {
 	run := func(ctx context.Context, op *operations.Op) error {
-		err := task(ctx, func(text string) { op.SetMetadata(map[string]any{"backup_progress": text}) })
+		err := task(ctx, op.Report)
 		if err == nil && done != nil {
 			op.SetMetadata(done())
 		}

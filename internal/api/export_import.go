@@ -43,7 +43,7 @@ func (s *Server) instanceImport(c *call, view *raftstore.View, project string) (
 	} else if m != nil {
 		return s.forwardImport(c, view, m)
 	}
-	return s.runImport(c, view, project, project, "Restoring backup", "instances/", func(im *exports.Import, name string) (map[string][]string, exports.Task, error) {
+	return s.runImport(c, view, project, project, "Restoring backup", "instances/", func(im *exports.Import, name string) (map[string][]string, operations.Task, error) {
 		view, _, err := s.changing(c) // the index may have taken long to arrive
 		if err != nil {
 			return nil, nil, err
@@ -114,7 +114,7 @@ func (s *Server) volumeImport(c *call) (reply, error) {
 	}
 	list := "storage-pools/" + at.Pool + "/volumes/custom/"
 	owner := view.Owner(project, state.ProjectFeatureVolumes)
-	return s.runImport(c, view, project, owner, "Restoring custom volume backup", list, func(im *exports.Import, name string) (map[string][]string, exports.Task, error) {
+	return s.runImport(c, view, project, owner, "Restoring custom volume backup", list, func(im *exports.Import, name string) (map[string][]string, operations.Task, error) {
 		view, _, err := s.changing(c)
 		if err := cmp.Or(err, checkNew("storage volume", name)); err != nil {
 			return nil, nil, err
@@ -126,7 +126,7 @@ func (s *Server) volumeImport(c *call) (reply, error) {
 }
 
 // An importPreparer validates an archive, and returns the resources and the task of its operation.
-type importPreparer func(im *exports.Import, name string) (map[string][]string, exports.Task, error)
+type importPreparer func(im *exports.Import, name string) (map[string][]string, operations.Task, error)
 
 // runImport starts an operation that unpacks the body while it arrives. It responds when the body has been read, or the
 // operation has failed. owner is the project that gets the new object, and list the audit log's name for its list.
@@ -156,7 +156,7 @@ func (s *Server) runImport(c *call, view *raftstore.View, project, owner, descri
 		op, err = s.cfg.Operations.RunIn(project, description, resources, false, func(ctx context.Context, op *operations.Op) error {
 			defer finish()
 			defer context.AfterFunc(ctx, func() { body.interrupt(); cancel() })()
-			return task(ctx, func(text string) { op.SetMetadata(map[string]any{"import_progress": text}) })
+			return task(ctx, op.Report)
 		})
 	}
 	if err != nil {

@@ -232,10 +232,10 @@ func encodeOutcome(err error) string {
 }
 
 // runBackupOperation starts an operation on a stored backup, which emits an event if it succeeds.
-func (s *Server) runBackupOperation(c *call, p backupParent, b exports.Stored, description, event string, details map[string]any, task exports.Task) (reply, error) {
+func (s *Server) runBackupOperation(c *call, p backupParent, b exports.Stored, description, event string, details map[string]any, task operations.Task) (reply, error) {
 	resources := map[string][]string{p.pick("instances", "storage_volumes"): {p.url("")}, "backups": {p.backupURL(b)}}
 	return begun(s.cfg.Operations.RunIn(cmp.Or(c.param("project"), defaultName), description, resources, false, func(ctx context.Context, op *operations.Op) error {
-		err := task(ctx, func(text string) { op.SetMetadata(map[string]any{"create_backup_progress": text}) })
+		err := task(ctx, op.Report)
 		if err == nil {
 			s.emitEvent(c, p.Project, p.event(p.backupURL(b), event, details))
 		}
@@ -261,7 +261,7 @@ func (s *Server) storedBackupPost(c *call, _ *raftstore.View, p backupParent, po
 	details := map[string]any{"old_name": b.Name}
 	b.Name = post.Name
 	return s.runBackupOperation(c, p, b, p.pick("Renaming instance backup", "Renaming custom volume backup"), "renamed", details,
-		func(context.Context, func(string)) error { return nil }) // the protocol has an operation here
+		func(context.Context, operations.Progress) error { return nil }) // the protocol has an operation here
 }
 
 // storedBackupDelete deletes a stored backup: DELETE PARENT/backups/NAME.
@@ -271,7 +271,7 @@ func (s *Server) storedBackupDelete(c *call, _ *raftstore.View, p backupParent) 
 		return reply{}, err
 	}
 	return s.runBackupOperation(c, p, b, p.pick("Removing instance backup", "Deleting custom volume backup"), "deleted", nil,
-		func(ctx context.Context, _ func(string)) error { return s.cfg.StoredBackups.Delete(ctx, b) })
+		func(ctx context.Context, _ operations.Progress) error { return s.cfg.StoredBackups.Delete(ctx, b) })
 }
 
 // storedBackupExport sends the archive of a stored backup: GET PARENT/backups/NAME/export.

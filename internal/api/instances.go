@@ -175,7 +175,7 @@ func (s *Server) instanceImageUpdate(c *call, view *raftstore.View, i *state.Ins
 		return reply{}, err
 	}
 	run := func(ctx context.Context, op *operations.Op) error {
-		result, err := task(ctx, func(key, text string) { op.SetMetadata(map[string]any{key: text}) })
+		result, err := task(ctx, op.Report)
 		op.SetMetadata(result.Metadata())
 		return err
 	}
@@ -247,19 +247,19 @@ func (s *Server) setState(ctx context.Context, view *raftstore.View, i *state.In
 }
 
 // runTask responds with an operation that runs task. The operation belongs to the project of the first instance.
-func (s *Server) runTask(description string, task instances.Task, about ...*state.Instance) (reply, error) {
+func (s *Server) runTask(description string, task operations.Task, about ...*state.Instance) (reply, error) {
 	return s.runOperation(description, reporting(task), about...)
 }
 
 // runTransfer is runTask for a download, a copy or a move, which the caller may cancel.
-func (s *Server) runTransfer(c *call, description string, task instances.Task, about ...*state.Instance) (reply, error) {
+func (s *Server) runTransfer(c *call, description string, task operations.Task, about ...*state.Instance) (reply, error) {
 	return c.begunByCaller(s.cfg.Operations.RunIn(about[0].Project, description, instanceResources(about), true, reporting(task)))
 }
 
 // reporting returns the work of an operation that has the progress of a task as its metadata.
-func reporting(task instances.Task) func(context.Context, *operations.Op) error {
+func reporting(task operations.Task) func(context.Context, *operations.Op) error {
 	return func(ctx context.Context, op *operations.Op) error {
-		return task(ctx, func(key, text string) { op.SetMetadata(map[string]any{key: text}) })
+		return task(ctx, op.Report)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"incusd/api"
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
 	"incusd/internal/workload/images"
 	"incusd/internal/workload/instances"
@@ -67,12 +68,12 @@ func setBodyName(c *call, name string) error {
 }
 
 // releasing releases the reservation of a launch when its task ends, or at once if it has none.
-func (s *Server) releasing(c *call, l placement.Launch, task instances.Task) instances.Task {
+func (s *Server) releasing(c *call, l placement.Launch, task operations.Task) operations.Task {
 	if task == nil {
 		s.cfg.Placement.Release(c.Context(), l.Instance)
 		return nil
 	}
-	return func(ctx context.Context, progress instances.Progress) error {
+	return func(ctx context.Context, progress operations.Progress) error {
 		defer s.cfg.Placement.Release(ctx, l.Instance)
 		return task(ctx, progress)
 	}

@@ -10,8 +10,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
-	"incusd/internal/workload/instances"
 )
 
 // parallelRemovals is how many instances of a project are removed at the same time.
@@ -54,7 +54,7 @@ func (s *Server) removeInstance(ctx context.Context, c *call, view *raftstore.Vi
 		return err
 	}
 	if isHere {
-		var task instances.Task
+		var task operations.Task
 		if task, err = s.cfg.Instances.PrepareDelete(i, true, c.caller.requestor()); err == nil {
 			err = task(ctx, nil)
 		}

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"incusd/internal/allowance"
-	"incusd/internal/workload/instances"
+	"incusd/internal/server/operations"
 )
 
 // MaxCopies limits the copies and refreshes within the cluster that a member creates for a restricted project at a time.
@@ -19,9 +19,9 @@ func (s *Server) awaitPlace(ctx context.Context, pool *allowance.Pool, project s
 }
 
 // queuedCopy returns a task that waits for the other copies of a project, before it locks or freezes its source.
-func (s *Server) queuedCopy(project string, task instances.Task) instances.Task {
-	return func(ctx context.Context, progress instances.Progress) error {
-		release, err := s.awaitPlace(ctx, s.limits.copies, project, func(text string) { progress("fs_progress", text) })
+func (s *Server) queuedCopy(project string, task operations.Task) operations.Task {
+	return func(ctx context.Context, progress operations.Progress) error {
+		release, err := s.awaitPlace(ctx, s.limits.copies, project, progress.Under(operations.TransferProgress))
 		if err != nil {
 			return err
 		}

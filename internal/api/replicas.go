@@ -87,8 +87,8 @@ func (s *Server) replicaPostOnOwner(c *call, view *raftstore.View, i *state.Inst
 	if err != nil {
 		return reply{}, err
 	}
-	description, task := "Syncing replica", instances.Task(func(ctx context.Context, progress instances.Progress) error {
-		return s.cfg.Replication.Sync(ctx, i.ID, func(text string) { progress("fs_progress", text) })
+	description, task := "Syncing replica", operations.Task(func(ctx context.Context, progress operations.Progress) error {
+		return s.cfg.Replication.Sync(ctx, i.ID, progress.Under(operations.TransferProgress))
 	})
 	if post.Action == api.ReplicaVerify {
 		description, task = "Verifying replica", s.verifyReplica(i.ID)
@@ -107,7 +107,7 @@ func (s *Server) replicaPostOnOwner(c *call, view *raftstore.View, i *state.Inst
 		c.caller.record.HasSteps()
 	}
 	return c.begunByCaller(s.cfg.Operations.RunIn(i.Project, description, map[string][]string{"instances": {i.URL()}}, true, func(ctx context.Context, op *operations.Op) error {
-		err := task(ctx, func(key, text string) { op.SetMetadata(map[string]any{key: text}) })
+		err := task(ctx, op.Report)
 		if err == nil && post.Action == api.ReplicaSwitchOver {
 			s.cfg.Replication.AwaitReversal(ctx, i.ID)
 		}
@@ -115,9 +115,9 @@ func (s *Server) replicaPostOnOwner(c *call, view *raftstore.View, i *state.Inst
 	}))
 }
 
-func (s *Server) verifyReplica(id string) instances.Task {
-	return func(ctx context.Context, progress instances.Progress) error {
-		difference, err := s.cfg.Replication.Verify(ctx, id, func(text string) { progress("fs_progress", text) })
+func (s *Server) verifyReplica(id string) operations.Task {
+	return func(ctx context.Context, progress operations.Progress) error {
+		difference, err := s.cfg.Replication.Verify(ctx, id, progress.Under(operations.TransferProgress))
 		if difference != "" {
 			progress("difference", difference)
 		}

@@ -61,7 +61,7 @@ func (s *Server) volumeCopy(c *call, view *raftstore.View, at entities.VolumeAt,
 		return s.forward(c, home), err
 	}
 	c.caller.record.HasSteps()
-	var task volumes.Task
+	var task operations.Task
 	if existing != nil {
 		task, err = s.cfg.Volumes.PrepareRefresh(view.View, from, existing, c.caller.requestor())
 	} else {
@@ -70,22 +70,13 @@ func (s *Server) volumeCopy(c *call, view *raftstore.View, at entities.VolumeAt,
 	if err != nil {
 		return reply{}, err
 	}
-	return s.runVolumeTransfer(c, "Copying storage volume", at, func(ctx context.Context, progress func(string)) error {
-		release, err := s.awaitPlace(ctx, s.limits.copies, at.Project, progress)
-		if err != nil {
-			return err
-		}
-		defer release()
-		return task(ctx, progress)
-	})
+	return s.runVolumeTransfer(c, "Copying storage volume", at, s.queuedCopy(at.Project, task))
 }
 
 // runVolumeTransfer responds with an operation that copies or moves a volume, and that the caller may cancel.
-func (s *Server) runVolumeTransfer(c *call, description string, at entities.VolumeAt, task volumes.Task) (reply, error) {
+func (s *Server) runVolumeTransfer(c *call, description string, at entities.VolumeAt, task operations.Task) (reply, error) {
 	resources := map[string][]string{"storage_volumes": {c.volumeURL(at.Pool, at.Name)}}
-	return c.begunByCaller(s.cfg.Operations.RunIn(cmp.Or(c.param("project"), defaultName), description, resources, true, func(ctx context.Context, op *operations.Op) error {
-		return task(ctx, func(text string) { op.SetMetadata(map[string]any{"fs_progress": text}) })
-	}))
+	return c.begunByCaller(s.cfg.Operations.RunIn(cmp.Or(c.param("project"), defaultName), description, resources, true, reporting(task)))
 }
 
 // volumeSource returns the source of a copy to the volume at.

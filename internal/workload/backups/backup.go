@@ -16,6 +16,7 @@ import (
 	"incusd/internal/config/support"
 	"incusd/internal/controller"
 	"incusd/internal/host/restic"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
 	"incusd/internal/workload/exports"
 )
@@ -31,7 +32,7 @@ const (
 // adds a warning to ctx for a damaged repository, and for each disk that the backup leaves out.
 func (s *Service) PrepareBackup(
 	ctx context.Context, view *state.View, r *state.BackupRepository, p state.Subject, c Caller, done func(api.OffsiteBackup),
-) (Task, error) {
+) (operations.Task, error) {
 	if err := c.permit(view, p.Project); err != nil {
 		return nil, err
 	}
@@ -48,8 +49,8 @@ func (s *Service) PrepareBackup(
 	if p.Instance != nil {
 		support.Warn(ctx, omittedDisks(view, p.Instance))
 	}
-	return func(ctx context.Context, progress Progress) error {
-		snapshot, err := s.backUp(ctx, state.BackupRecord{BackupRepositoryRef: r.Ref(), Subject: p.ID}, progress)
+	return func(ctx context.Context, progress operations.Progress) error {
+		snapshot, err := s.backUp(ctx, state.BackupRecord{BackupRepositoryRef: r.Ref(), Subject: p.ID}, progress.Under(ProgressKey))
 		if err != nil {
 			return err
 		}
@@ -93,7 +94,7 @@ var errRunning = api.Errorf(api.InUse, "A backup of it is already in progress").
 
 // backUp takes a backup of the subject of a record, which must be on this member. It completes and proposes the record unless ctx has
 // ended.
-func (s *Service) backUp(ctx context.Context, body state.BackupRecord, progress Progress) (restic.Snapshot, error) {
+func (s *Service) backUp(ctx context.Context, body state.BackupRecord, progress func(string)) (restic.Snapshot, error) {
 	unlock, ok := s.locks.TryLock(body.Subject)
 	if !ok {
 		return restic.Snapshot{}, errRunning
@@ -138,7 +139,7 @@ func isPublic(failure error) bool {
 
 // take runs backups.before, waits for an upload slot, and then captures and uploads a subject.
 func (s *Service) take(
-	ctx context.Context, ref state.BackupRepositoryRef, id string, progress Progress,
+	ctx context.Context, ref state.BackupRepositoryRef, id string, progress func(string),
 ) (snapshot restic.Snapshot, taken time.Time, err error) {
 	p, _ := s.cfg.Store.Local().Subject(id)
 	if err := s.runBefore(ctx, p, progress); err != nil {
@@ -167,7 +168,7 @@ func (s *Service) take(
 	return snapshot, taken, err
 }
 
-func (s *Service) runBefore(ctx context.Context, p state.Subject, progress Progress) error {
+func (s *Service) runBefore(ctx context.Context, p state.Subject, progress func(string)) error {
 	command := p.Config[api.BackupsBefore]
 	if p.Instance == nil || command == "" {
 		return nil
@@ -185,7 +186,7 @@ func (s *Service) runBefore(ctx context.Context, p state.Subject, progress Progr
 // awaitSlot is awaitRepository for a backup that also needs an upload slot. It waits for a maintenance without the slot, which
 // the backups to other repositories can use meanwhile.
 func (s *Service) awaitSlot(
-	ctx context.Context, ref state.BackupRepositoryRef, project string, progress Progress,
+	ctx context.Context, ref state.BackupRepositoryRef, project string, progress func(string),
 ) (r *state.BackupRepository, release func(), err error) {
 	for {
 		if _, err := s.awaitRepository(ctx, ref, progress); err != nil {
@@ -207,7 +208,9 @@ func (s *Service) awaitSlot(
 }
 
 // awaitRepository returns a writable repository once no member maintains it. A window ends by itself if its member dies.
-func (s *Service) awaitRepository(ctx context.Context, ref state.BackupRepositoryRef, progress Progress) (*state.BackupRepository, error) {
+func (s *Service) awaitRepository(
+	ctx context.Context, ref state.BackupRepositoryRef, progress func(string),
+) (*state.BackupRepository, error) {
 	for {
 		_, r, err := s.findWritable(ctx, ref)
 		if err != nil || !r.Window.IsOpen(s.cfg.Now()) {
@@ -265,7 +268,7 @@ func (s *Service) captureVolume(ctx context.Context, id string) (*source, error)
 }
 
 func (s *Service) upload(
-	ctx context.Context, r *state.BackupRepository, id string, from *source, progress Progress,
+	ctx context.Context, r *state.BackupRepository, id string, from *source, progress func(string),
 ) (restic.Snapshot, error) {
 	view, err := s.tagProject(ctx, from.project)
 	if err != nil {
@@ -280,7 +283,7 @@ func (s *Service) upload(
 	if err != nil {
 		return restic.Snapshot{}, err
 	}
-	b := restic.Backup{Host: id, Tags: append(tags, from.tags(view, from.project)...), Progress: progress.of("uploading")}
+	b := restic.Backup{Host: id, Tags: append(tags, from.tags(view, from.project)...), Progress: stepProgress(progress, "uploading")}
 	if slices.Contains(b.Tags, tagBlock) {
 		b.StreamName = blockFile
 		return s.uploadStream(ctx, r, b, func(_ context.Context, w io.Writer) error {

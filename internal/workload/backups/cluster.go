@@ -23,7 +23,7 @@ import (
 const pingTimeout = 30 * time.Second
 
 // BackUpCluster adds the cluster state to a repository, and records the outcome.
-func (s *Service) BackUpCluster(ctx context.Context, ref state.BackupRepositoryRef, progress Progress) error {
+func (s *Service) BackUpCluster(ctx context.Context, ref state.BackupRepositoryRef, progress func(string)) error {
 	r, err := s.awaitRepository(ctx, ref, progress)
 	if err != nil {
 		return err
@@ -36,14 +36,14 @@ func (s *Service) BackUpCluster(ctx context.Context, ref state.BackupRepositoryR
 }
 
 // uploadState backs up the cluster state, and records the outcome. For takeOver, see historyTags.
-func (s *Service) uploadState(ctx context.Context, r *state.BackupRepository, takeOver bool, progress Progress) error {
+func (s *Service) uploadState(ctx context.Context, r *state.BackupRepository, takeOver bool, progress func(string)) error {
 	var snapshot restic.Snapshot
 	taken := s.cfg.Now()
 	tags, err := s.historyTags(ctx, r, takeOver)
 	if err == nil {
 		b := restic.Backup{
 			Host: s.cfg.Store.Local().Cluster().BackupOrigin, Tags: append(tags, tag(tagType, api.BackupOfCluster)),
-			StreamName: stateFile, Progress: progress.of("uploading"),
+			StreamName: stateFile, Progress: stepProgress(progress, "uploading"),
 		}
 		snapshot, err = s.uploadStream(ctx, r, b, s.cfg.WriteState)
 	}

@@ -90,7 +90,7 @@ func (from *source) measure(ctx context.Context) (volumes []measuredVolume) {
 // project it also gives way to the maintenance, and its length is limited. Other projects have no limit, so they never lose
 // a backup to this.
 func (s *Service) uploadFairly(
-	ctx context.Context, r *state.BackupRepository, p state.Subject, from *source, progress Progress,
+	ctx context.Context, r *state.BackupRepository, p state.Subject, from *source, progress func(string),
 ) (restic.Snapshot, error) {
 	volumes := from.measure(ctx)
 	if !isInflated(volumes) {

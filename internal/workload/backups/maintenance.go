@@ -13,6 +13,7 @@ import (
 	"incusd/internal/config/schema"
 	"incusd/internal/host/restic"
 	"incusd/internal/peer"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
 	"incusd/internal/wait"
 )
@@ -25,7 +26,7 @@ const maxLockSkew = 20 * time.Minute
 type window struct {
 	*Service
 	repository *state.BackupRepository
-	progress   Progress
+	progress   func(string)
 	// result is recorded when the window closes.
 	result state.BackupMaintenance
 	// isChecked says that the repository has passed a check in this window.
@@ -33,7 +34,7 @@ type window struct {
 }
 
 // inOneWindow runs work while backups wait for the repository. The window is renewed meanwhile. Its only caller is inWindow.
-func (s *Service) inOneWindow(ctx context.Context, ref state.BackupRepositoryRef, progress Progress, work func(*window) error) error {
+func (s *Service) inOneWindow(ctx context.Context, ref state.BackupRepositoryRef, progress func(string), work func(*window) error) error {
 	progress("waiting for other maintenance")
 	unlock, err := s.locks.LockContext(ctx, ref.ID)
 	if err != nil {
@@ -71,7 +72,7 @@ func (s *Service) inOneWindow(ctx context.Context, ref state.BackupRepositoryRef
 }
 
 // maintain is the scheduled maintenance. It deletes expired backups only after a check has passed.
-func (s *Service) maintain(ctx context.Context, ref state.BackupRepositoryRef, progress Progress) error {
+func (s *Service) maintain(ctx context.Context, ref state.BackupRepositoryRef, progress func(string)) error {
 	return s.inWindow(ctx, ref, progress, func(w *window) error {
 		err := w.checkNextPart(ctx)
 		if err == nil {
@@ -110,7 +111,7 @@ func (w *window) checkNextPart(ctx context.Context) error {
 
 // check reads one of several parts of the data, or only the structure if parts is 0. Only a check of all data clears earlier damage.
 func (w *window) check(ctx context.Context, part, parts int) error {
-	if err := w.cfg.Restic.Check(ctx, open(w.repository), part, parts, w.progress.of("checking")); err != nil {
+	if err := w.cfg.Restic.Check(ctx, open(w.repository), part, parts, stepProgress(w.progress, "checking")); err != nil {
 		return w.failure(err)
 	}
 	w.isChecked = true
@@ -127,7 +128,7 @@ func (w *window) checkStructure(ctx context.Context) error {
 	if w.isChecked {
 		return nil
 	}
-	err := w.cfg.Restic.Check(ctx, open(w.repository), 0, 0, w.progress.of("checking"))
+	err := w.cfg.Restic.Check(ctx, open(w.repository), 0, 0, stepProgress(w.progress, "checking"))
 	w.isChecked = err == nil
 	return w.failure(err)
 }
@@ -166,9 +167,9 @@ func checkDeletable(r *state.BackupRepository) error {
 }
 
 // PreparePrune returns the task that deletes the expired backups, and frees their space.
-func (s *Service) PreparePrune(r *state.BackupRepository) (Task, error) {
-	return func(ctx context.Context, progress Progress) error {
-		return s.inWindow(ctx, r.Ref(), progress, func(w *window) error {
+func (s *Service) PreparePrune(r *state.BackupRepository) (operations.Task, error) {
+	return func(ctx context.Context, progress operations.Progress) error {
+		return s.inWindow(ctx, r.Ref(), progress.Under(ProgressKey), func(w *window) error {
 			if err := w.checkStructure(ctx); err != nil {
 				return err
 			}
@@ -203,7 +204,7 @@ func (w *window) prune(ctx context.Context) error {
 }
 
 // PrepareDelete returns the task that deletes backups of this cluster. The next prune frees their space.
-func (s *Service) PrepareDelete(ctx context.Context, view *state.View, r *state.BackupRepository, ids []string) (Task, error) {
+func (s *Service) PrepareDelete(ctx context.Context, view *state.View, r *state.BackupRepository, ids []string) (operations.Task, error) {
 	if len(ids) == 0 {
 		return nil, api.Errorf(api.BadRequest, "No backup is named").WithHint("add id=ID for each backup to delete")
 	}
@@ -224,8 +225,8 @@ func (s *Service) PrepareDelete(ctx context.Context, view *state.View, r *state.
 				WithHint("delete it there, or with restic")
 		}
 	}
-	return func(ctx context.Context, progress Progress) error {
-		return s.inWindow(ctx, r.Ref(), progress, func(w *window) error {
+	return func(ctx context.Context, progress operations.Progress) error {
+		return s.inWindow(ctx, r.Ref(), progress.Under(ProgressKey), func(w *window) error {
 			if _, err := w.inspect(ctx, nil); err != nil { // a superseded cluster shares its earlier backups with its successor
 				return err
 			}

@@ -13,6 +13,7 @@ import (
 	"incusd/internal/collect"
 	"incusd/internal/host/restic"
 	"incusd/internal/host/storage"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
 )
@@ -25,7 +26,7 @@ type restore struct {
 	post   api.OffsiteRestorePost
 	caller Caller
 	// progress is set when the task begins.
-	progress Progress
+	progress func(string)
 	// verify reads the restored files again.
 	verify bool
 	// limitsTrial is set if a trial restore puts a volume that is under a project's disk limit into a pool other than its own.
@@ -142,7 +143,9 @@ func offlineHint(member string) string {
 }
 
 // PrepareRestore validates a restore on this member, and adds its warnings to ctx. It returns the URL of the instance or volume.
-func (s *Service) PrepareRestore(ctx context.Context, b *Backup, c Caller, post api.OffsiteRestorePost) (url string, _ Task, err error) {
+func (s *Service) PrepareRestore(
+	ctx context.Context, b *Backup, c Caller, post api.OffsiteRestorePost,
+) (url string, _ operations.Task, err error) {
 	release, err := s.reads.Wait(ctx, c.owner())
 	if err != nil {
 		return "", nil, err
@@ -166,8 +169,8 @@ func (s *Service) PrepareRestore(ctx context.Context, b *Backup, c Caller, post 
 	} else {
 		url, run, err = r.planInstance(ctx, view)
 	}
-	return url, func(ctx context.Context, progress Progress) error {
-		r.progress = progress
+	return url, func(ctx context.Context, progress operations.Progress) error {
+		r.progress = progress.Under(ProgressKey)
 		r.laterBackups = sync.OnceValues(func() ([]*Backup, error) { return r.listLater(ctx) })
 		return run(ctx)
 	}, err
@@ -215,7 +218,8 @@ func (r *restore) tree(name, tree string, subvolumes []string) storage.Creator {
 			if err := storage.CreateSubvolumes(dir, subvolumes); err != nil {
 				return err
 			}
-			to := restic.Restore{ID: r.backup.ID, Path: tree, Dir: dir, Verify: r.verify, Progress: r.progress.of("restoring " + name)}
+			progress := stepProgress(r.progress, "restoring "+name)
+			to := restic.Restore{ID: r.backup.ID, Path: tree, Dir: dir, Verify: r.verify, Progress: progress}
 			err := r.cfg.Restic.Restore(ctx, open(r.backup.repository), to)
 			if errors.Is(err, api.DiskFull) { // a restore writes nothing to the repository
 				return err

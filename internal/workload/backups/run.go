@@ -129,7 +129,7 @@ func (s *Service) backUpAll(ctx context.Context, subjects []*state.BackupStatus)
 func (s *Service) coordinate(
 	ctx context.Context, pass *controller.Pass, jobs *controller.Queue, view *state.View, r *state.BackupRepository,
 ) {
-	want := func(kind string, work func(context.Context, state.BackupRepositoryRef, Progress) error) {
+	want := func(kind string, work func(context.Context, state.BackupRepositoryRef, func(string)) error) {
 		job := controller.Job{Kind: kind, ID: r.Name}
 		version := fmt.Sprint(r.ID, r.Hash(), r.Connection.URL, r.Connection.Environment)
 		jobs.Want(ctx, pass, job, version, func(ctx context.Context) (time.Time, error) {

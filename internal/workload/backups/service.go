@@ -108,22 +108,19 @@ func New(cfg Config) *Service {
 	}
 }
 
-// A Task is the asynchronous part of a request.
-type Task func(ctx context.Context, progress Progress) error
-
-// Progress receives texts such as "uploading: 12.30MB of 1.00GB".
-type Progress func(text string)
+// ProgressKey is the key of an operation's metadata for texts such as "uploading: 12.30MB of 1.00GB".
+const ProgressKey = "backup_progress"
 
 func ignoreProgress(string) {}
 
-// of reports the bytes of a step, at most twice per second.
-func (p Progress) of(step string) restic.Progress {
-	p(step)
+// stepProgress reports the bytes of a step, at most twice per second.
+func stepProgress(progress func(string), step string) restic.Progress {
+	progress(step)
 	shown := time.Now()
 	return func(done, total int64) {
 		if total > 0 && time.Since(shown) >= 500*time.Millisecond {
 			shown = time.Now()
-			p(fmt.Sprintf("%s: %s of %s", step, archive.Size(float64(done)), archive.Size(float64(total))))
+			progress(fmt.Sprintf("%s: %s of %s", step, archive.Size(float64(done)), archive.Size(float64(total))))
 		}
 	}
 }

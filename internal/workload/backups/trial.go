@@ -28,7 +28,7 @@ type trial struct {
 	view *state.View
 	// pool, if set, has all temporary volumes. Otherwise each is in the pool of its subject.
 	pool     string
-	progress Progress
+	progress func(string)
 	// fitting has the backup with which each subject has passed, and misfits the backups that are too large.
 	fitting map[string]string
 	misfits []state.BackupMisfit

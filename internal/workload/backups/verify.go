@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
 )
 
@@ -15,7 +16,7 @@ const maxNamedDefects = 10
 
 // PrepareVerify returns the task that reads all data of a repository, and fails if the latest backup of an existing or lost subject is
 // missing or has a defect. With post.Restore, the task also restores those backups into temporary volumes on this member.
-func (s *Service) PrepareVerify(view *state.View, r *state.BackupRepository, post api.BackupRepositoryStatePost) (Task, error) {
+func (s *Service) PrepareVerify(view *state.View, r *state.BackupRepository, post api.BackupRepositoryStatePost) (operations.Task, error) {
 	if err := r.CheckWritable(); err != nil { // a check locks the repository
 		return nil, err
 	}
@@ -25,9 +26,9 @@ func (s *Service) PrepareVerify(view *state.View, r *state.BackupRepository, pos
 	case post.Pool != "" && view.PoolDriver(post.Pool) == "":
 		return nil, api.Errorf(api.NotFound, "Storage pool %.80q not found", post.Pool).WithHint("see incus storage list")
 	}
-	return func(ctx context.Context, progress Progress) error {
+	return func(ctx context.Context, progress operations.Progress) error {
 		var in *inspection
-		err := s.inWindow(ctx, r.Ref(), progress, func(w *window) (err error) {
+		err := s.inWindow(ctx, r.Ref(), progress.Under(ProgressKey), func(w *window) (err error) {
 			if err := w.check(ctx, 1, 1); err != nil {
 				return err
 			}
@@ -40,7 +41,7 @@ func (s *Service) PrepareVerify(view *state.View, r *state.BackupRepository, pos
 		if !post.Restore {
 			return in.defectsError(r)
 		}
-		t := &trial{Service: s, view: in.view, pool: post.Pool, progress: progress}
+		t := &trial{Service: s, view: in.view, pool: post.Pool, progress: progress.Under(ProgressKey)}
 		return t.run(ctx, r, in)
 	}, nil
 }

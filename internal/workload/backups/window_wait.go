@@ -22,7 +22,7 @@ const (
 // running ones. If one outlasts that, the window closes, so that it does not keep all other backups waiting, and work is repeated later.
 //
 // A repository that is never idle would then never be maintained, so the window stays open once its maintenance is overdue.
-func (s *Service) inWindow(ctx context.Context, ref state.BackupRepositoryRef, progress Progress, work func(*window) error) error {
+func (s *Service) inWindow(ctx context.Context, ref state.BackupRepositoryRef, progress func(string), work func(*window) error) error {
 	deadline := time.Now().Add(lockTimeout)
 	isRepeated := func(err error) bool {
 		return errors.Is(err, restic.ErrLocked) && ctx.Err() == nil && time.Now().Before(deadline)

@@ -173,7 +173,7 @@ func (s *Service) moveVolume(ctx context.Context, e *state.Entity, req Request) 
 	}
 	title := fmt.Sprintf("Migrating %s to %q", describeVolume(e), target.Name)
 	req.Progress(title)
-	return target, move(ctx, func(text string) { req.Progress(title + ": " + text) })
+	return target, move(ctx, func(_, text string) { req.Progress(title + ": " + text) })
 }
 
 // volumesOn returns a member's custom volumes.

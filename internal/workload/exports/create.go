@@ -9,6 +9,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/durable"
+	"incusd/internal/server/operations"
 )
 
 // A Creation is a stored backup whose name is reserved. Run or Cancel must be called.
@@ -35,8 +36,8 @@ func (e *Export) Reserve() (*Creation, error) {
 func (c *Creation) Cancel(ctx context.Context) { c.export.service.cfg.Stored.abandon(ctx, c.Stored) }
 
 // Run writes the backup. If that fails or is interrupted, nothing is left.
-func (c *Creation) Run(ctx context.Context, progress func(string)) error {
-	err := c.run(ctx, progress)
+func (c *Creation) Run(ctx context.Context, progress operations.Progress) error {
+	err := c.run(ctx, progress.Under(progressCreate))
 	if err != nil {
 		c.Cancel(ctx)
 	}

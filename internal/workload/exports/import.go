@@ -13,6 +13,7 @@ import (
 	"incusd/internal/config/support"
 	"incusd/internal/host/storage"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
 	"incusd/internal/workload/exports/format"
@@ -99,7 +100,7 @@ func (im *Import) Name() string {
 }
 
 // PrepareInstance validates the archive as a new instance on this member. It adds its warnings to ctx.
-func (im *Import) PrepareInstance(ctx context.Context, view *raftstore.View, project, name string, overrides adapt.Overrides, by *api.EventRequestor) (Task, error) {
+func (im *Import) PrepareInstance(ctx context.Context, view *raftstore.View, project, name string, overrides adapt.Overrides, by *api.EventRequestor) (operations.Task, error) {
 	x, cfg := im.reader.Index, &im.service.cfg
 	if x.Type != api.InstanceContainer {
 		return nil, api.Errorf(api.BadRequest, "The archive contains a custom volume, not an instance").WithHint("import it with incus storage volume import POOL FILE")
@@ -125,14 +126,14 @@ func (im *Import) PrepareInstance(ctx context.Context, view *raftstore.View, pro
 	addresses, lost := view.PlanAddresses(plan.Row, x.Origin.Addresses)
 	plan.Addresses = addresses
 	support.Warn(ctx, lost)
-	return func(ctx context.Context, progress func(string)) error {
-		im.meter.start(progress)
+	return func(ctx context.Context, progress operations.Progress) error {
+		im.meter.start(progress.Under(progressImport))
 		return cfg.Instances.Import(ctx, plan, by, func() error { return im.fill(ctx, plan.Pool, plan.Volume, plan.Snapshots) })
 	}, nil
 }
 
 // PrepareVolume validates the archive as a new custom volume on this member. It adds its warnings to ctx.
-func (im *Import) PrepareVolume(ctx context.Context, view *raftstore.View, at entities.VolumeAt, by *api.EventRequestor) (Task, error) {
+func (im *Import) PrepareVolume(ctx context.Context, view *raftstore.View, at entities.VolumeAt, by *api.EventRequestor) (operations.Task, error) {
 	x, cfg := im.reader.Index, &im.service.cfg
 	if x.Type != api.VolumeCustom {
 		return nil, api.Errorf(api.BadRequest, "The archive contains an instance, not a custom volume").WithHint("import it with incus import FILE")
@@ -159,8 +160,8 @@ func (im *Import) PrepareVolume(ctx context.Context, view *raftstore.View, at en
 		return nil, err
 	}
 	support.Warn(ctx, slices.Concat(im.reader.Warnings, dropped, im.adjustSnapshots(view, snaps)))
-	return func(ctx context.Context, progress func(string)) error {
-		im.meter.start(progress)
+	return func(ctx context.Context, progress operations.Progress) error {
+		im.meter.start(progress.Under(progressImport))
 		return run(ctx, func(ctx context.Context, pool storage.Pool, v storage.Volume) error {
 			if err := cfg.Snapshots.AddInitial(ctx, v.ID, snaps, by); err != nil {
 				return err

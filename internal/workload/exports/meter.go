@@ -10,6 +10,12 @@ import (
 // progressInterval is the least time between two progress reports.
 const progressInterval = 500 * time.Millisecond
 
+// The keys of an operation's metadata for the progress.
+const (
+	progressImport = "import_progress"
+	progressCreate = "create_backup_progress"
+)
+
 // A meter reports the bytes of a transfer, once it has been started.
 type meter struct {
 	bytes        int64

@@ -9,6 +9,7 @@ import (
 	"incusd/internal/config/support"
 	"incusd/internal/host/storage"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
 	"incusd/internal/workload/instances/adapt"
@@ -19,7 +20,7 @@ import (
 // the archive's.
 
 func (im *Import) prepareInstanceRefill(ctx context.Context, view *raftstore.View, i *state.Instance, a adapt.Archive,
-	by *api.EventRequestor) (Task, error) {
+	by *api.EventRequestor) (operations.Task, error) {
 	service := im.service.cfg.Instances
 	after, err := view.TryClaim(state.DataClaim{ID: i.ID, MemberID: im.service.cfg.Member(), Root: i.ID})
 	if err != nil {
@@ -41,8 +42,8 @@ func (im *Import) prepareInstanceRefill(ctx context.Context, view *raftstore.Vie
 			support.Warn(ctx, []string{fmt.Sprintf(format, p, p.Pool, p.Name, api.ProjectFlag(p.Project))})
 		}
 	}
-	return func(ctx context.Context, progress func(string)) error {
-		im.meter.start(progress)
+	return func(ctx context.Context, progress operations.Progress) error {
+		im.meter.start(progress.Under(progressImport))
 		return service.Refill(ctx, i.ID, content, by)
 	}, nil
 }
@@ -69,7 +70,7 @@ func (im *Import) volumeRecord(view *raftstore.View, project string, at entities
 }
 
 func (im *Import) prepareVolumeRefill(ctx context.Context, view *raftstore.View, record *state.Entity, contentType string,
-	by *api.EventRequestor) (Task, error) {
+	by *api.EventRequestor) (operations.Task, error) {
 	if contentType != record.Type {
 		return nil, api.Errorf(api.BadRequest, "The archive has a %.40s volume, and %q is a %s volume without data",
 			contentType, record.Name, record.Type).WithHint("import it under another name")
@@ -86,8 +87,8 @@ func (im *Import) prepareVolumeRefill(ctx context.Context, view *raftstore.View,
 	if err != nil {
 		return nil, err
 	}
-	return func(ctx context.Context, progress func(string)) error {
-		im.meter.start(progress)
+	return func(ctx context.Context, progress operations.Progress) error {
+		im.meter.start(progress.Under(progressImport))
 		return im.service.cfg.Volumes.Refill(ctx, record.ID, content, by)
 	}, nil
 }

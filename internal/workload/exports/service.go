@@ -81,9 +81,6 @@ func New(cfg Config) *Service {
 	}
 }
 
-// A Task is the asynchronous part of a request. progress receives texts such as "12.30MB (4.10MB/s)".
-type Task func(ctx context.Context, progress func(string)) error
-
 func (s *Service) checkStorage() error {
 	if s.cfg.Storage == nil {
 		return api.Errorf(api.NotImplemented, "The storage drivers of this server cannot export or import volumes")

@@ -48,7 +48,7 @@ func (s *Service) PrepareCopy(ctx context.Context, view *raftstore.View, source 
 			}
 			parent := state.Subject{ID: i.ID, Pool: root.pool.Name}
 			return s.cfg.Snapshots.CopyInitial(ctx, parent, originals, snapshotCopier(from.view, i, root), nil, func(ids map[string]string) ([]string, error) {
-				round, err := from.copyTo(ctx, storage.Target{Pool: root.pool, Volume: root.volume, Snapshots: ids}, progress.under(progressCopy))
+				round, err := from.copyTo(ctx, storage.Target{Pool: root.pool, Volume: root.volume, Snapshots: ids}, progress.Under(progressCopy))
 				return round.Missing, err
 			})
 		})

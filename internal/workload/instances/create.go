@@ -42,7 +42,7 @@ func (s *Service) PrepareCreate(ctx context.Context, view *raftstore.View, proje
 	return post.Name, func(ctx context.Context, progress Progress) (err error) {
 		i := draft
 		if i == nil {
-			if i, err = s.draftNew(ctx, view, project, post, by, progress.under(progressDownload)); err != nil {
+			if i, err = s.draftNew(ctx, view, project, post, by, progress.Under(progressDownload)); err != nil {
 				return err
 			}
 		}
@@ -145,7 +145,7 @@ func (h *host) unpackImage(ctx context.Context, i *state.Instance, progress Prog
 			limit, _ = api.ParseSize(root.volume.Config["size"]) // a root disk that predates the limit may have no size
 		}
 		unpack = func(ctx context.Context, into string) error {
-			return h.cfg.Images.Unpack(ctx, i.Image, into, limit, progress.under(progressUnpack))
+			return h.cfg.Images.Unpack(ctx, i.Image, into, limit, progress.Under(progressUnpack))
 		}
 	}
 	return h.cfg.Volumes.CreateVolume(ctx, root.pool, root.volume, unpack)

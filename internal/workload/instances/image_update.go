@@ -35,7 +35,7 @@ func (s *Service) PrepareImageUpdate(
 		return nil, err
 	}
 	return func(ctx context.Context, progress Progress) (api.InstanceUpdateResult, error) {
-		u := &imageUpdate{root: uuid.NewString(), discard: post.Discard, timeout: timeout, by: by, report: progress.under(progressUpdate)}
+		u := &imageUpdate{root: uuid.NewString(), discard: post.Discard, timeout: timeout, by: by, report: progress.Under(progressUpdate)}
 		var err error
 		if u.image, err = s.cfg.Images.ResolveLatest(ctx, view, i.Project, source, by, u.report); err != nil {
 			return u.result, err

@@ -225,7 +225,7 @@ func (r *runner) move(ctx context.Context, mover *moves.Service, req MoveRequest
 	defer func() { d.release() }()
 	r.admitRounds()
 	err = mover.Move(ctx, moves.Request{
-		Begin: draftMove(view, i, req), By: by, Progress: progress.under(progressCopy), Precopy: isActive(status), Stop: d.stop,
+		Begin: draftMove(view, i, req), By: by, Progress: progress.Under(progressCopy), Precopy: isActive(status), Stop: d.stop,
 		Arrive: func(ctx context.Context, m *state.Move) error { return r.arrive(m, i.Generation) },
 	})
 	r.excludeRounds()

@@ -52,7 +52,7 @@ func (h *host) rebuildSource(ctx context.Context, view *raftstore.View, i *state
 	default:
 		return "", nil, api.Errorf(api.BadRequest, "Unknown source type %s", source.Type).WithHint("instances are rebuilt from an image, or empty (none)")
 	}
-	image, err := h.cfg.Images.ResolveWith(ctx, view, i.Project, source, by, progress.under(progressUnpack))
+	image, err := h.cfg.Images.ResolveWith(ctx, view, i.Project, source, by, progress.Under(progressUnpack))
 	switch {
 	case errors.Is(err, api.NotFound):
 		return "", nil, api.Errorf(api.NotFound, "Image not provided for instance rebuild").WithHint("see incus image list")

@@ -50,7 +50,7 @@ func (s *Service) PrepareRefresh(source, i *state.Instance, post api.InstancesPo
 				ID: source.ID, Image: from.row.Image, Config: from.row.Config, Settings: post.InstancePut,
 				Snapshots: from.view.Snapshots(source.ID), WithoutSnapshots: options.InstanceOnly, ExcludeOlder: options.RefreshExcludeOlder,
 				Receive: func(ctx context.Context, target storage.Target) (storage.Round, error) {
-					return from.copyTo(ctx, target, progress.under(progressCopy))
+					return from.copyTo(ctx, target, progress.Under(progressCopy))
 				},
 			}, by)
 		})

@@ -1,12 +1,12 @@
 package instances
 
 import (
-	"context"
 	"sync/atomic"
 	"time"
 
 	"incusd/internal/controller"
 	"incusd/internal/lock"
+	"incusd/internal/server/operations"
 	"incusd/internal/workload/health"
 	"incusd/internal/workload/moves"
 )
@@ -50,20 +50,18 @@ type Service struct {
 	takeoverSlots chan struct{}
 }
 
-// A Task is the asynchronous part of a request.
-type Task func(ctx context.Context, progress Progress) error
-
-// Progress receives the progress of a Task, under the key that the operation's metadata has for it.
-type Progress func(key, text string)
+// Task and Progress are short names for the types of the Prepare methods.
+type (
+	Task     = operations.Task
+	Progress = operations.Progress
+)
 
 const (
 	progressDownload = "download_progress"
 	progressUnpack   = "create_instance_from_image_unpack_progress"
-	progressCopy     = "fs_progress"
+	progressCopy     = operations.TransferProgress
 	progressUpdate   = "update_progress"
 )
-
-func (p Progress) under(key string) func(text string) { return func(text string) { p(key, text) } }
 
 // NewService returns a Service. It reconciles nothing until Run is called.
 func NewService(containers *Containers, moves *moves.Service) *Service {

@@ -6,14 +6,15 @@ import (
 
 	"incusd/api"
 	"incusd/internal/host/storage"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
 )
 
 // A VolumeRequest says where a custom volume goes. Empty fields keep their value. Member is an ID.
 type VolumeRequest struct{ Member, Pool, Project, Name string }
 
-// PrepareVolume validates the move of a custom volume of this member, and returns the function that carries it out.
-func (s *Service) PrepareVolume(view *state.View, e *state.Entity, req VolumeRequest, by *api.EventRequestor) (func(ctx context.Context, progress func(string)) error, error) {
+// PrepareVolume validates the move of a custom volume of this member, and returns the task that carries it out.
+func (s *Service) PrepareVolume(view *state.View, e *state.Entity, req VolumeRequest, by *api.EventRequestor) (operations.Task, error) {
 	to := state.VolumePlace{Pool: cmp.Or(req.Pool, e.Pool), Project: cmp.Or(req.Project, e.Project), Name: cmp.Or(req.Name, e.Name)}
 	begin := state.MoveBegin{Subject: e.ID, Target: cmp.Or(req.Member, e.Home()), Volume: &state.VolumeChange{To: to, Config: e.Config}}
 	if begin.Target == e.Home() && to.Pool == e.Pool && to.Project == e.Project {
@@ -33,9 +34,10 @@ func (s *Service) PrepareVolume(view *state.View, e *state.Entity, req VolumeReq
 	if _, _, err := view.TryMove(begin); err != nil {
 		return nil, err
 	}
-	return func(ctx context.Context, progress func(string)) error {
+	return func(ctx context.Context, progress operations.Progress) error {
 		defer s.AwaitCleanup(ctx, e.ID)
-		return s.Move(ctx, Request{Begin: begin, By: by, Progress: progress, Stop: func(context.Context) error {
+		report := progress.Under(operations.TransferProgress)
+		return s.Move(ctx, Request{Begin: begin, By: by, Progress: report, Stop: func(context.Context) error {
 			if now, ok := s.cfg.Store.Local().Entity(e.ID); !ok || now.Revision != e.Revision {
 				return api.Errorf(api.Conflict, "The storage volume was changed meanwhile").WithHint("repeat the move")
 			}

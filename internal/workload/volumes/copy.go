@@ -9,6 +9,7 @@ import (
 	"incusd/api"
 	"incusd/internal/host/storage"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
 	"incusd/internal/workload/snapshots"
@@ -25,12 +26,9 @@ type Source struct {
 
 func (from Source) hasSnapshots() bool { return from.Snapshot == nil && !from.VolumeOnly }
 
-// A Task is the asynchronous part of a request. It reports the amount transferred to progress.
-type Task func(ctx context.Context, progress func(string)) error
-
 // PrepareCopy validates a new volume on this member as a copy. It gets the source's configuration and description unless post
-// has a configuration. If the Task fails or is interrupted, nothing is left.
-func (s *Service) PrepareCopy(ctx context.Context, view *raftstore.View, from Source, at entities.VolumeAt, post api.StorageVolumesPost, by *api.EventRequestor) (Task, error) {
+// has a configuration. If the task fails or is interrupted, nothing is left.
+func (s *Service) PrepareCopy(ctx context.Context, view *raftstore.View, from Source, at entities.VolumeAt, post api.StorageVolumesPost, by *api.EventRequestor) (operations.Task, error) {
 	if err := checkSource(view.View, from, post.ContentType); err != nil {
 		return nil, err
 	}
@@ -44,10 +42,11 @@ func (s *Service) PrepareCopy(ctx context.Context, view *raftstore.View, from So
 	if from.hasSnapshots() {
 		originals = view.Snapshots(from.Volume.ID)
 	}
-	return func(ctx context.Context, progress func(string)) error {
+	return func(ctx context.Context, progress operations.Progress) error {
 		return create(ctx, func(ctx context.Context, pool storage.Pool, v storage.Volume) error {
 			return s.cfg.Snapshots.CopyInitial(ctx, state.Subject{ID: v.ID, Pool: pool.Name}, originals, snapshots.CopyOf, by, func(ids map[string]string) ([]string, error) {
-				round, err := s.copyFrom(ctx, from, storage.Target{Pool: pool, Volume: v, Snapshots: ids}, progress)
+				target := storage.Target{Pool: pool, Volume: v, Snapshots: ids}
+				round, err := s.copyFrom(ctx, from, target, progress.Under(operations.TransferProgress))
 				return round.Missing, err
 			})
 		})
@@ -92,18 +91,18 @@ type Origin struct {
 }
 
 // PrepareRefresh validates a Refresh from a volume of any member.
-func (s *Service) PrepareRefresh(view *state.View, from Source, target *state.Entity, by *api.EventRequestor) (Task, error) {
+func (s *Service) PrepareRefresh(view *state.View, from Source, target *state.Entity, by *api.EventRequestor) (operations.Task, error) {
 	if from.Volume.ID == target.ID {
 		return nil, api.Errorf(api.BadRequest, "A storage volume cannot be a copy of itself")
 	}
 	if err := cmp.Or(checkSource(view, from, target.Type), s.CheckIdle(view, target, "refresh")); err != nil {
 		return nil, err
 	}
-	return func(ctx context.Context, progress func(string)) error {
+	return func(ctx context.Context, progress operations.Progress) error {
 		return s.Refresh(ctx, target.ID, Origin{
 			ID: from.Volume.ID, Snapshots: view.Snapshots(from.Volume.ID), WithoutSnapshots: !from.hasSnapshots(), ExcludeOlder: from.ExcludeOlder,
 			Receive: func(ctx context.Context, target storage.Target) (storage.Round, error) {
-				return s.copyFrom(ctx, from, target, progress)
+				return s.copyFrom(ctx, from, target, progress.Under(operations.TransferProgress))
 			},
 		}, by)
 	}, nil
