@@ -74,15 +74,7 @@ func (s *Service) inOneWindow(ctx context.Context, ref state.BackupRepositoryRef
 // maintain is the scheduled maintenance. It deletes expired backups only after a check has passed.
 func (s *Service) maintain(ctx context.Context, ref state.BackupRepositoryRef, progress func(string)) error {
 	return s.inWindow(ctx, ref, progress, func(w *window) error {
-		err := w.checkNextPart(ctx)
-		if err == nil {
-			err = s.cfg.Failpoint.At(PointChecked)
-		}
-		if err == nil && checkDeletable(w.repository) == nil {
-			err = w.prune(ctx)
-		} else if err == nil {
-			_, err = w.inspect(ctx, nil)
-		}
+		err := w.checkAndPrune(ctx)
 		switch {
 		case ctx.Err() != nil:
 		case err == nil, errors.Is(err, restic.ErrDamaged): // repeating the check would not repair anything
@@ -92,6 +84,21 @@ func (s *Service) maintain(ctx context.Context, ref state.BackupRepositoryRef, p
 		}
 		return err
 	})
+}
+
+// checkAndPrune only inspects the backups after the check if nothing may be deleted from the repository.
+func (w *window) checkAndPrune(ctx context.Context) error {
+	if err := w.checkNextPart(ctx); err != nil {
+		return err
+	}
+	if err := w.cfg.Failpoint.At(PointChecked); err != nil {
+		return err
+	}
+	if checkDeletable(w.repository) == nil {
+		return w.prune(ctx)
+	}
+	_, err := w.inspect(ctx, nil)
+	return err
 }
 
 // checkNextPart is the check of the scheduled maintenance. A run that is retried after its check has passed does not repeat that

@@ -226,7 +226,10 @@ func (r *restore) tree(name, tree string, subvolumes []string) storage.Creator {
 			}
 			return repositoryError(err)
 		})
-		return cmp.Or(err, r.cfg.Failpoint.At(PointFilled))
+		if err != nil {
+			return err
+		}
+		return r.cfg.Failpoint.At(PointFilled)
 	})
 }
 
