@@ -88,3 +88,50 @@ func TestMoveNeedsRoomForTheVolumesThatItCopies(t *testing.T) {
 		}
 	}
 }
+
+// An occupiedPool has a custom volume named "taken", and the snapshot "taken".
+type occupiedPool struct{ fakePools }
+
+func (occupiedPool) CheckAvailable(context.Context, storage.Pool) error { return nil }
+
+func (occupiedPool) Snapshots(context.Context, storage.Pool) ([]string, error) {
+	return []string{"taken"}, nil
+}
+
+func (occupiedPool) CheckVolume(_ context.Context, _ storage.Pool, v storage.Volume) error {
+	if v.Name == "taken" {
+		return api.Conflict
+	}
+	return nil
+}
+
+func TestTargetRefusesAMoveWhoseAbortWouldDeleteUnknownData(t *testing.T) {
+	s := &Service{cfg: Config{Storage: occupiedPool{}, Pools: occupiedPool{}}}
+	s.cfg.Pool = func(name string) (storage.Pool, error) { return storage.Pool{Name: name}, nil }
+	for _, test := range []struct {
+		name, volume, snapshot                     string
+		isReplicated, dropsSnapshots, hasLeftovers bool
+		want                                       error
+	}{
+		{name: "free place", volume: "free", snapshot: "free"},
+		{name: "unknown volume", volume: "taken", snapshot: "free", want: api.Conflict},
+		{name: "unknown snapshot", volume: "free", snapshot: "taken", want: api.Conflict},
+		{name: "snapshot of the replica", volume: "free", snapshot: "taken", isReplicated: true},
+		{name: "unknown volume beside the replica", volume: "taken", snapshot: "taken", isReplicated: true, want: api.Conflict},
+		{name: "snapshot that is not moved", volume: "free", snapshot: "taken", dropsSnapshots: true},
+		{name: "leftovers of an earlier move", volume: "taken", snapshot: "taken", hasLeftovers: true},
+	} {
+		rows, _ := controllertest.Cluster()
+		v := state.MovedVolume{
+			Parent: "data", To: state.VolumePlace{Pool: "local", Project: "default", Name: test.volume},
+			Snapshots: []string{test.snapshot}, Replicated: test.isReplicated, DropSnapshots: test.dropsSnapshots,
+		}
+		if test.hasLeftovers {
+			rows.Add("move", state.Move{ID: "earlier", Source: "id-2", Target: "id-1", Phase: state.MoveAborted, Volumes: []state.MovedVolume{v}})
+		}
+		c := &checker{Service: s, view: rows.View(t)}
+		if err := c.checkPlace(t.Context(), &state.Move{Source: "id-2", Target: "id-1"}, v, Capacity{}); !errors.Is(err, test.want) {
+			t.Errorf("%s: got %v, want %v", test.name, err, test.want)
+		}
+	}
+}
