@@ -73,7 +73,6 @@ func newRestoreBench(b *testing.B) *restoreBench {
 	r.run("mount", r.device, r.mountpoint)
 	b.Cleanup(func() { r.run("umount", r.mountpoint) })
 
-	r.must(os.Remove(filepath.Join(r.mountpoint, "lost+found"))) // a source must be empty
 	r.manager = New(Config{Dir: b.TempDir(), Log: slog.New(slog.DiscardHandler)})
 	r.pool = Pool{ID: "1", Name: "pool", Driver: "dir", Config: map[string]string{"source": r.mountpoint}}
 	_, err := r.manager.CreatePool(b.Context(), r.pool)

@@ -56,13 +56,13 @@ func isWithin(dir, path string) bool {
 	return err == nil && filepath.IsLocal(inside)
 }
 
-// checkEmpty refuses a directory that exists and is not empty.
+// checkEmpty refuses a directory that exists and is not empty. The root of a new ext4 file system counts as empty.
 func checkEmpty(path string) error {
 	entries, err := os.ReadDir(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if len(entries) > 0 {
+	if len(entries) > 1 || len(entries) == 1 && entries[0].Name() != "lost+found" {
 		return api.Errorf(api.ConfigInvalid, "Source path '%s' isn't empty", path).
 			WithHint("choose an empty directory; its contents are unchanged")
 	}

@@ -290,6 +290,19 @@ func TestBlockDeviceIsTakenOnlyWhenItIsEmpty(t *testing.T) {
 	must(t, m.DeletePool(t.Context(), p))
 }
 
+func TestRootOfANewFileSystemIsAnEmptySource(t *testing.T) {
+	t.Parallel()
+	m, _ := newTestManager(t)
+	source := t.TempDir()
+	must(t, os.Mkdir(filepath.Join(source, "lost+found"), 0o700))
+	p := Pool{ID: "1", Name: "pool", Driver: "dir", Config: map[string]string{"source": source}}
+	must(t, m.CheckPool(t.Context(), p))
+	must(t, m.DeletePool(t.Context(), createPool(t, m, p)))
+	if found := names(t, source); found != "lost+found" {
+		t.Errorf("in the directory: %q", found)
+	}
+}
+
 func TestSourceDirectoryOutlivesThePool(t *testing.T) {
 	t.Parallel()
 	m, dir := newTestManager(t)
