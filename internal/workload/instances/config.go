@@ -171,7 +171,7 @@ const (
 	PointVolumeDeleted  = "instance.volume-deleted"  // only the row is left
 
 	PointRebuildRecorded = "instance.rebuild-recorded" // the row names the new root volume; see replaceRoot
-	PointRebuilt         = "instance.rebuilt"          // the new volume is in use, and the old one still exists
+	PointRebuilt         = "instance.rebuilt"          // the new volume is in use, and any old one still exists
 	PointRootDeleted     = "instance.root-deleted"     // the unused root volume is gone, and that is not recorded yet
 
 	PointSeeding = "instance.seeding" // an empty volume is about to get the files that it hides

@@ -199,15 +199,11 @@ func (u *imageUpdate) fill(ctx context.Context, view *state.View, i *state.Insta
 }
 
 // pauseRounds keeps the replica at the former version, to which a takeover returns.
-func (u *imageUpdate) pauseRounds(ctx context.Context) error {
+func (u *imageUpdate) pauseRounds(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
 	defer cancel()
-	resume, err := u.cfg.Replicas.PauseRounds(ctx, u.id)
-	if err != nil {
-		return err
-	}
-	u.resumeRounds = resume
-	return nil
+	u.resumeRounds, err = u.cfg.Replicas.PauseRounds(ctx, u.id)
+	return err
 }
 
 // switchOver stops the container, takes the snapshot, and puts the new root volume on trial.

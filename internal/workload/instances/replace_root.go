@@ -22,7 +22,7 @@ type rootSteps struct {
 }
 
 // replaceRoot gives the instance a new root volume. After a failure or a crash, the instance has its old volume or the complete new
-// one, and its row names the other; see DESIGN.md. After a success, the caller or the reconciler deletes the old volume.
+// one, and its row names any other; see DESIGN.md. After a success, the caller or the reconciler deletes the old volume.
 func (r *runner) replaceRoot(ctx context.Context, steps rootSteps) error {
 	if err := steps.record(ctx); err != nil { // nothing is written yet; the reconciler ends a rebuild that is recorded after all
 		return err

@@ -99,9 +99,34 @@ func (a *Attempt) End() {
 	a.s.Trigger()
 }
 
-// Claim makes the record this member's. It fails with api.Conflict if the record has data.
+// Claim makes the record this member's. It fails with api.Conflict if the record has data, or if this host has data in the place of
+// a record that the claim concerns.
 func (a *Attempt) Claim(ctx context.Context) error {
-	return a.s.claim(ctx, state.DataClaim{ID: a.id, MemberID: a.s.cfg.Store.ID(), Root: a.root}, a.by)
+	s := a.s
+	body := state.DataClaim{ID: a.id, MemberID: s.cfg.Store.ID(), Root: a.root}
+	before, err := s.cfg.Store.Read(ctx)
+	if err != nil {
+		return err
+	}
+	after, err := before.TryClaim(body)
+	if err != nil {
+		return err
+	}
+	pools := inventory{service: s}
+	for _, p := range after.RecordsWithoutData() {
+		if old, _ := before.Subject(p.ID); p.ID != body.ID && old.MemberID == p.MemberID {
+			continue
+		}
+		present, err := pools.keys(ctx, p.Pool)
+		if err != nil {
+			return err
+		}
+		if present[volumeOf(p).Key()] {
+			return api.Errorf(api.Conflict, "Storage pool %q of this member has data in the place of the %s", p.Pool, p).
+				WithHint("they are left as they are; if the record does not get them within a minute, see incus admin recover list")
+		}
+	}
+	return s.cfg.Propose(ctx, state.KindDataClaim, body, a.by)
 }
 
 // Write creates the data under their temporary name.
@@ -144,33 +169,6 @@ func (a *Attempt) Commit(ctx context.Context) error {
 		}
 	}
 	return a.s.cfg.Propose(ctx, state.KindDataRefill, state.DataRefill{ID: a.id, Generation: a.claimed.Generation, Root: a.root}, a.by)
-}
-
-// claim proposes a claim, unless this host has data in the place of a record that the claim concerns.
-func (s *Service) claim(ctx context.Context, body state.DataClaim, by *api.EventRequestor) error {
-	before, err := s.cfg.Store.Read(ctx)
-	if err != nil {
-		return err
-	}
-	after, err := before.TryClaim(body)
-	if err != nil {
-		return err
-	}
-	pools := inventory{service: s}
-	for _, p := range after.RecordsWithoutData() {
-		if old, _ := before.Subject(p.ID); p.ID != body.ID && old.MemberID == p.MemberID {
-			continue
-		}
-		present, err := pools.keys(ctx, p.Pool)
-		if err != nil {
-			return err
-		}
-		if present[volumeOf(p).Key()] {
-			return api.Errorf(api.Conflict, "Storage pool %q of this member has data in the place of the %s", p.Pool, p).
-				WithHint("they are left as they are; if the record does not get them within a minute, see incus admin recover list")
-		}
-	}
-	return s.cfg.Propose(ctx, state.KindDataClaim, body, by)
 }
 
 // addSnapshots records snapshots as incomplete.
