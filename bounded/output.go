@@ -1,12 +1,13 @@
 package bounded
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"sync"
+	"time"
 )
 
 // Limits of what is kept of a program's output, in bytes.
@@ -19,23 +20,31 @@ const (
 	minPart        = 4 << 10
 )
 
+const (
+	// largeOutputTimeout is shorter than the timeouts of the tools, so that the error names the cause.
+	largeOutputTimeout = 15 * time.Second
+	// drainTimeout limits the wait for a child of the program that keeps its output open.
+	drainTimeout = 30 * time.Second
+)
+
 // ErrTooLong is the error of a Buffer that is full.
 var ErrTooLong = errors.New("too much output")
 
-// largeOutput is held by the one Run of the process that collects more than ordinaryOutput.
-var largeOutput sync.Mutex
+// largeOutput admits the one Run of the process that collects more than ordinaryOutput.
+var largeOutput = make(chan struct{}, 1)
 
-// Run runs a program, and returns its standard output and the start of its error output. Beyond MaxOutput, it kills the
+// Run runs a program, and returns its standard output and the start of its error output. If the output finds no room, Run kills the
 // program, and fails with ErrTooLong: a truncated listing must not pass for a complete one. cmd must have a context.
 func Run(cmd *exec.Cmd) (output []byte, messages string, err error) {
 	stdout, stderr := &programOutput{buffer: Buffer{Limit: MaxOutput}, cmd: cmd}, new(Messages)
 	cmd.Stdout, cmd.Stderr = stdout, stderr
+	cmd.WaitDelay = cmp.Or(cmd.WaitDelay, drainTimeout)
 	err = cmd.Run()
 	if stdout.isLarge {
-		defer largeOutput.Unlock()
+		defer func() { <-largeOutput }()
 	}
-	if stdout.buffer.Exceeded {
-		return nil, "", fmt.Errorf("%w: %s has printed more than %d MiB", ErrTooLong, filepath.Base(cmd.Path), MaxOutput>>20)
+	if stdout.refusal != "" {
+		return nil, "", fmt.Errorf("%w: %s has printed more than %s", ErrTooLong, filepath.Base(cmd.Path), stdout.refusal)
 	}
 	return stdout.buffer.Bytes(), stderr.String(), err
 }
@@ -44,18 +53,29 @@ type programOutput struct {
 	buffer  Buffer
 	cmd     *exec.Cmd
 	isLarge bool
+	// refusal names the limit that the output has exceeded.
+	refusal string
 }
 
 func (o *programOutput) Write(p []byte) (int, error) {
 	if !o.isLarge && o.buffer.size+len(p) > ordinaryOutput {
-		largeOutput.Lock() // the context of its holder limits the wait
-		o.isLarge = true
+		select {
+		case largeOutput <- struct{}{}:
+			o.isLarge = true
+		case <-time.After(largeOutputTimeout):
+			return o.refuse(fmt.Sprintf("%d MiB while the large output of another tool was being read", ordinaryOutput>>20))
+		}
 	}
-	n, err := o.buffer.Write(p)
-	if err != nil {
-		_ = o.cmd.Cancel() // the program may have exited
+	if _, err := o.buffer.Write(p); err != nil {
+		return o.refuse(fmt.Sprintf("%d MiB", MaxOutput>>20))
 	}
-	return n, err
+	return len(p), nil
+}
+
+func (o *programOutput) refuse(limit string) (int, error) {
+	o.refusal = limit
+	_ = o.cmd.Cancel() // the program may have exited
+	return 0, ErrTooLong
 }
 
 // A Buffer collects at most Limit bytes. A write beyond that fails with ErrTooLong, as do all later ones.

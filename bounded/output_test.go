@@ -56,6 +56,18 @@ func TestConcurrentFloodsTakeTheMemoryOfOne(t *testing.T) {
 	wg.Wait()
 }
 
+//test:long
+func TestLargeOutputWaitsForAnotherOnlyBriefly(t *testing.T) {
+	largeOutput <- struct{}{}
+	defer func() { <-largeOutput }()
+	if output, _, err := Run(exec.CommandContext(t.Context(), "echo")); err != nil || len(output) != 1 {
+		t.Errorf("a short output: got %q, %v", output, err)
+	}
+	if _, _, err := Run(exec.CommandContext(t.Context(), "yes")); !errors.Is(err, ErrTooLong) || !strings.Contains(err.Error(), "another tool") {
+		t.Errorf("a large output: got %v", err)
+	}
+}
+
 func TestBufferAcceptsNothingAfterAGap(t *testing.T) {
 	b := &Buffer{Limit: 4}
 	for i, text := range []string{"ab", "cde", "f"} {
