@@ -134,9 +134,12 @@ func nft(ctx context.Context, script string, flags ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, "nft", append(flags, "-f", "-")...)
 	cmd.Stdin = strings.NewReader(script)
 	out, problems, err := bounded.Run(cmd)
-	if errors.Is(err, bounded.ErrTooLong) {
+	switch {
+	case errors.Is(err, bounded.ErrTooLong):
 		return "", err
-	} else if err != nil {
+	case err != nil && ctx.Err() != nil:
+		return "", fmt.Errorf("nft was interrupted: %w", ctx.Err())
+	case err != nil:
 		return "", fmt.Errorf("nft: %w: %.8192s", err, strings.Join(strings.Fields(problems), " "))
 	}
 	return string(out), nil

@@ -2,11 +2,8 @@ package network
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
-	"os/exec"
-	"regexp"
 	"strings"
 )
 
@@ -96,17 +93,14 @@ func (f *firewall) removeChain(ctx context.Context, id chainID) error {
 	return nil
 }
 
-// noTable matches the errors of nft about a table that does not exist, or that this daemon cannot have created.
-var noTable = regexp.MustCompile(`No such file or directory|not supported|not permitted`)
-
-// removalOf returns the script that removes a chain, or "" if it does not exist.
+// removalOf returns the script that removes a chain of bridgeTable, or "" if it does not exist.
 func removalOf(ctx context.Context, id chainID) (string, error) {
-	if id.table == bridgeTable && lacksChain(id.name) { // listing the table takes time for each of its rules
+	if lacksChain(id.name) { // listing the table takes time for each of its rules
 		return "", nil
 	}
 	listed, err := nft(ctx, "list table "+id.table+"\n")
 	switch {
-	case errors.Is(err, exec.ErrNotFound), err != nil && noTable.MatchString(err.Error()):
+	case err != nil && lacksChain(id.name): // a member that shares the network namespace has just removed the table
 		return "", nil
 	case err != nil:
 		return "", err

@@ -120,8 +120,9 @@ func ruleHandles(name string) (handles []uint64, err error) {
 	return handles, err
 }
 
-// lacksChain reports whether bridgeTable certainly has no chain of that name.
+// lacksChain reports whether bridgeTable certainly has no chain of that name, or this daemon cannot have created one: it lacks
+// the privilege, or the kernel lacks netfilter's socket (EPROTONOSUPPORT) or nftables (EINVAL).
 func lacksChain(name string) bool {
 	_, err := requestChain(unix.NFT_MSG_GETCHAIN, 0, unix.NFTA_CHAIN_NAME, name)
-	return errors.Is(err, unix.ENOENT)
+	return errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EPERM) || errors.Is(err, unix.EPROTONOSUPPORT) || errors.Is(err, unix.EINVAL)
 }

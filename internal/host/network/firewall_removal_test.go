@@ -3,25 +3,26 @@ package network
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 )
 
-func TestOnlyAMissingTableProvesThatAChainIsGone(t *testing.T) {
-	bin := t.TempDir()
-	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
-	for script, isGone := range map[string]bool{
-		"echo 'Error: No such file or directory' >&2; exit 1":                             true,
-		"echo 'Error: Operation not permitted (you must be root)' >&2; exit 1":            true,
-		"echo 'netlink: Error: cache initialization failed: No buffer space' >&2; exit 1": false,
-		"kill -9 $$": false,
-		"exec yes":   false,
+func TestRemovalOfAChainFailsWhileNFTCannotListIt(t *testing.T) {
+	m, path, broken := newTestManager(t, t.TempDir(), "c1"), os.Getenv("PATH"), t.TempDir()
+	must(t, m.SetChain(t.Context(), Chain{Name: "doomed", Hook: "type filter hook input priority 0", Rules: []string{"counter"}}))
+	t.Setenv("PATH", broken+":"+path)
+	for _, script := range []string{
+		"echo 'libnftables.so.1: cannot open shared object file: No such file or directory' >&2; exit 127", "kill -9 $$", "exec yes",
 	} {
-		if err := os.WriteFile(filepath.Join(bin, "nft"), []byte("#!/bin/sh\n"+script+"\n"), 0o700); err != nil {
-			t.Fatal(err)
+		must(t, os.WriteFile(filepath.Join(broken, "nft"), []byte("#!/bin/sh\n"+script+"\n"), 0o700))
+		if m.SetChain(t.Context(), Chain{Name: "doomed"}) == nil {
+			t.Errorf("%s: the removal has succeeded", script)
 		}
-		removal, err := removalOf(t.Context(), chainID{table: "bridge incus", name: "in.net0"})
-		if removal != "" || (err == nil) != isGone {
-			t.Errorf("%s: got %q, %v", script, removal, err)
-		}
+		must(t, m.SetChain(t.Context(), Chain{Name: "absent"}))
+	}
+	t.Setenv("PATH", path)
+	must(t, m.SetChain(t.Context(), Chain{Name: "doomed"}))
+	if rules := shell(t, "nft list ruleset"); strings.Contains(rules, "doomed") {
+		t.Errorf("the chain is left:\n%s", rules)
 	}
 }
