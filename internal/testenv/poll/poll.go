@@ -13,14 +13,33 @@ const minPause, maxPause = 5 * time.Millisecond, 50 * time.Millisecond
 
 // Until repeats check until it succeeds. After the timeout it returns the last error.
 func Until(timeout time.Duration, check func() error) error {
+	return repeat(minPause, maxPause, timeout, check)
+}
+
+// Every is Until with a fixed pause, for a check that is expensive or has an effect, or a wait that must end promptly.
+func Every(pause, timeout time.Duration, check func() error) error {
+	return repeat(pause, pause, timeout, check)
+}
+
+func repeat(shortest, longest, timeout time.Duration, check func() error) error {
 	for start := time.Now(); ; {
 		began := time.Now()
 		err := check()
 		if err == nil || began.Sub(start) >= timeout {
 			return err
 		}
-		pause := min(max(minPause, time.Since(start)/100, 2*time.Since(began)), maxPause)
+		pause := min(max(shortest, time.Since(start)/100, 2*time.Since(began)), longest)
 		time.Sleep(min(pause, timeout-time.Since(start)))
+	}
+}
+
+// Throughout repeats check until d has passed, and returns its first error. The last check is at the end of d.
+func Throughout(d time.Duration, check func() error) error {
+	for end := time.Now().Add(d); ; time.Sleep(min(maxPause, time.Until(end))) {
+		last := !time.Now().Before(end)
+		if err := check(); err != nil || last {
+			return err
+		}
 	}
 }
 
