@@ -500,8 +500,29 @@ func (s *Server) Members(ctx context.Context) ([]api.ClusterMember, error) {
 	return members, err
 }
 
-// View is the replicated state as the server's own replica has it.
-func (s *Server) View() *raftstore.View {
+// View returns the replicated state once the server has applied everything that was committed before the call. It is the
+// product's linearizable read, which writes no log entry, and takes virtual time only during a lag, a delay or an election. The
+// test fails if the server does not run or cannot catch up. Failpoints and other hooks of a daemon must use StaleView.
+func (s *Server) View() (view *raftstore.View) {
+	s.C.T.Helper()
+	s.mu.Lock()
+	d := s.daemon
+	s.mu.Unlock()
+	if d == nil {
+		s.C.T.Fatalf("%s has no view, because it does not run", s.Host)
+	}
+	s.C.Eventually(s.Host+" catches up (StaleView reads a member that is not meant to)", func() (err error) {
+		ctx, cancel := context.WithTimeout(context.Background(), s.C.timeout())
+		defer cancel()
+		view, err = d.Store().Read(ctx)
+		return err
+	})
+	return view
+}
+
+// StaleView returns the server's local database as it is, without blocking; nil while the server does not run. It is for a
+// member that is partitioned, fenced or without a quorum, and for a test of what a member has applied by itself.
+func (s *Server) StaleView() *raftstore.View {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.daemon == nil {
@@ -513,7 +534,7 @@ func (s *Server) View() *raftstore.View {
 // Propose proposes a command as this member. The server must be running.
 func (s *Server) Propose(ctx context.Context, kind string, body any) error {
 	s.mu.Lock()
-	store := s.daemon.Proposer()
+	store := s.daemon.Store()
 	s.mu.Unlock()
 	_, err := raftstore.Propose(ctx, store, kind, time.Now(), nil, body)
 	return err
@@ -530,10 +551,10 @@ func (s *Server) Voters() []string {
 	return s.daemon.Voters()
 }
 
-// Offline tells whether the server's replica says that the member of that name is offline.
+// Offline reports whether the member of that name is marked offline in the server's View.
 func (s *Server) Offline(name string) bool {
-	v := s.View()
-	m, ok := v.MemberByName(name)
+	s.C.T.Helper()
+	m, ok := s.View().MemberByName(name)
 	return ok && m.Offline
 }
 
@@ -577,22 +598,6 @@ func (c *Cluster) Leader() *Server {
 	return leader
 }
 
-// Eventually waits until f succeeds. It fails the test with f's last error.
-func (c *Cluster) Eventually(what string, f func() error) {
-	c.T.Helper()
-	deadline := time.Now().Add(c.timeout())
-	for {
-		err := f()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			c.T.Fatalf("%s: %v", what, err)
-		}
-		<-time.After(5 * time.Millisecond)
-	}
-}
-
 // RequireConverged waits until all running members hold the same state: the same index
 // and, byte by byte, the same snapshot.
 func (c *Cluster) RequireConverged() {
@@ -600,7 +605,7 @@ func (c *Cluster) RequireConverged() {
 	c.Eventually("converge", func() error {
 		var first []byte
 		for _, s := range c.Running() {
-			v := s.View()
+			v := s.StaleView()
 			if !v.Cluster().Enabled {
 				continue
 			}

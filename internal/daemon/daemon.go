@@ -518,8 +518,8 @@ func (d *Daemon) ID() string { return d.current.ID() }
 // View returns the replicated state as this server's own database has it. It may be stale.
 func (d *Daemon) View() *raftstore.View { return d.current.Local() }
 
-// Proposer returns the replicated store, for tests of commands that no route proposes.
-func (d *Daemon) Proposer() raftstore.Proposer { return d.current }
+// Store returns the replicated store, for tests that read it, or propose commands that no route proposes.
+func (d *Daemon) Store() *lifecycle.Current { return d.current }
 
 // Voters returns the IDs of the voters in this server's own log, whether committed or not.
 func (d *Daemon) Voters() []string {

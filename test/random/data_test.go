@@ -247,6 +247,6 @@ func (w *world) killDuringRequest() bool {
 		return false
 	}
 	w.logf("  the daemon was killed at %s", point)
-	time.Sleep(time.Second)
+	w.cluster.Advance(time.Second)
 	return true
 }

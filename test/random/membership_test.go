@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/testenv/poll"
 )
 
 // maxNodes allows for three voters and a non-voter.
@@ -105,7 +106,7 @@ func (w *world) forceRemove(online bool) bool {
 	if !online {
 		w.kill(n)
 	}
-	err := poll(5*time.Second, func() error { return by.api.RemoveMember(w.ctx, n.name, true, false) })
+	err := poll.Every(retryPause, 5*time.Second, func() error { return by.api.RemoveMember(w.ctx, n.name, true, false) })
 	if w.try(err, "remove %s by force on %s", n.name, by.name) {
 		n.outside = true
 	}

@@ -115,7 +115,7 @@ func (w *world) dropRowsOlderThanMoves(anchor *node) {
 
 // hosts reports whether a node runs the container that it knows by a name.
 func (p *powerMonitor) hosts(n *node, name string) bool {
-	i, ok := n.server.View().InstanceNamed(api.DefaultProject, name)
+	i, ok := n.server.StaleView().InstanceNamed(api.DefaultProject, name)
 	return ok && slices.Contains(n.server.Containers.Running(), i.ID)
 }
 

@@ -22,7 +22,7 @@ func (w *world) restoreAfter(i *item, change any) {
 	w.restoreInPlace(w.nodes[0])
 	w.startAll()
 	w.rejoin(w.nodes[0], w.nodes[1])
-	time.Sleep(2 * time.Second)
+	w.cluster.Advance(2 * time.Second)
 }
 
 func (w *world) requireVolumeMarker(v *item, at api.RecoverVolume) {

@@ -45,7 +45,7 @@ func (w *world) requireMarker(n *node, name, want string) {
 
 // saveRoot copies the only root volume of a node with its record. restore puts both on a node's disk.
 func (w *world) saveRoot(n *node) (restore func(to *node)) {
-	time.Sleep(time.Second)
+	w.flushRecords()
 	roots, _ := filepath.Glob(filepath.Join(n.source, "containers", "*"))
 	id, saved := filepath.Base(roots[0]), w.newPath("saved")
 	record := filepath.Join("custom", ".records", "containers_"+id+".json")
@@ -192,7 +192,7 @@ func TestKilledImportIsCompletedByRepeatingIt(t *testing.T) {
 				w.launchOn(n)
 				w.attachVolume(w.items[len(w.items)-1])
 				w.restoreInPlace(n)
-				time.Sleep(time.Second)
+				w.flushRecords()
 				w.crash.arm(nth)
 				_, err := n.api.RecoverPools(w.ctx, api.RecoverPost{})
 				if point := w.crash.disarm(); point == "" || err == nil {
@@ -225,7 +225,7 @@ func TestFullPoolKeepsTheOldRecordUntilThereIsSpace(t *testing.T) {
 		c := w.containerOn(n)
 		w.configure(c)
 		before, ballast := c.setting, filepath.Join(source, "ballast")
-		time.Sleep(time.Second)
+		w.flushRecords()
 		if err := os.WriteFile(ballast, make([]byte, 1<<20), 0o600); !errors.Is(err, syscall.ENOSPC) {
 			t.Fatalf("fill the pool: %v", err)
 		}
@@ -242,9 +242,9 @@ func TestFullPoolKeepsTheOldRecordUntilThereIsSpace(t *testing.T) {
 			t.Errorf("recovered %q from the full pool, want %q", got, before)
 		}
 		w.configure(c)
-		time.Sleep(20 * time.Second)
+		w.cluster.Advance(20 * time.Second) // the writes of the record fail, and back off
 		w.must(os.Remove(ballast))
-		time.Sleep(20 * time.Second)
+		w.cluster.Advance(20 * time.Second) // two intervals of the retries
 		if got := recovered(); got != c.setting {
 			t.Errorf("recovered %q after space was freed, want %q", got, c.setting)
 		}
@@ -261,12 +261,11 @@ func TestKeptPoolIsRecoveredUnderAnotherName(t *testing.T) {
 		w.must(w.run(n, "POST", "/1.0/storage-pools?target="+n.name, post))
 		w.must(w.run(n, "POST", "/1.0/storage-pools", api.StoragePoolsPost{Name: "late", Driver: "dir"}))
 		w.must(n.api.WithTarget(n.name).CreateStorageVolume(w.ctx, "late", api.StorageVolumesPost{Name: "data"}))
-		time.Sleep(time.Second)
 		w.restoreInPlace(anchor)
 		w.startAll()
 		w.rejoin(anchor, n)
 		w.must(anchor.api.RemoveMember(w.ctx, anchor.name, true, false))
-		time.Sleep(10 * time.Second)
+		w.cluster.Advance(10 * time.Second) // the member learns of its removal
 
 		post.Name = "renamed"
 		_, err := n.api.RecoverPools(w.ctx, api.RecoverPost{Pools: []api.StoragePoolsPost{post}})

@@ -27,9 +27,12 @@ func (w *world) containerOn(n *node) *item {
 	return items[slices.IndexFunc(items, func(i *item) bool { return !i.volume })]
 }
 
+// flushRecords lets the members write the records of their rows to the pools. That waits for no timer of a second or more.
+func (w *world) flushRecords() { w.cluster.Advance(time.Second) }
+
 // restoreInPlace restores the backup on a node's server.
 func (w *world) restoreInPlace(n *node) {
-	time.Sleep(time.Second) // the records in the pools follow the rows
+	w.flushRecords()
 	w.killAllBut(n)
 	w.deleteDatabase(n)
 	w.restoreOn(n)
@@ -87,9 +90,9 @@ func TestServerRemovedWhileOnlineStartsContainersWithTheirVolumes(t *testing.T) 
 		w.attachVolume(c)
 		want, err := w.pull(n, c.name, volumeMarker)
 		w.must(err)
-		time.Sleep(time.Second)
+		w.flushRecords()
 		w.must(w.nodes[0].api.RemoveMember(w.ctx, n.name, true, false))
-		time.Sleep(10 * time.Second)
+		w.cluster.Advance(10 * time.Second) // the member learns of its removal
 		w.damaged, n.outside, n.forgotten, c.settled = true, true, true, true
 		w.restart(c)
 		w.powerOff(n)
@@ -124,8 +127,8 @@ func TestContainerWhoseAutostartHasFailedCanBeRenamedOrRebuilt(t *testing.T) {
 		renamed, rebuilt := w.items[0], w.items[2]
 		w.delete(renamed)
 		w.delete(rebuilt)
-		w.restoreInPlace(n) // both should be running, and have no files
-		time.Sleep(time.Minute)
+		w.restoreInPlace(n)            // both should be running, and have no files
+		w.cluster.Advance(time.Minute) // the autostart gives up
 		w.must(w.run(n, "POST", instancePath(renamed.name), api.InstancePost{Name: "other"}))
 		w.must(w.run(n, "POST", instancePath(rebuilt.name)+"/rebuild", api.InstanceRebuildPost{Source: api.InstanceSource{Type: "none"}}))
 	})

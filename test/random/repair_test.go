@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/testenv/poll"
 )
 
 // repair does what the manual and the doctor tell an administrator after a disaster, and then checks the markers. It
@@ -82,7 +83,7 @@ func (w *world) regainQuorum() (anchor *node) {
 		}
 		return err
 	}
-	if slices.ContainsFunc(w.nodes, (*node).isMember) && poll(15*time.Second, find) == nil {
+	if slices.ContainsFunc(w.nodes, (*node).isMember) && poll.Every(retryPause, 15*time.Second, find) == nil {
 		return anchor
 	}
 	if !slices.ContainsFunc(w.nodes, func(n *node) bool { return n.isMember() && w.recoverOn(n) }) && !w.restore(true) {
@@ -112,7 +113,7 @@ func (w *world) isWorking(anchor, n *node, deadline time.Time) bool {
 	if _, _, err := anchor.api.Member(w.ctx, n.name); errors.Is(err, api.MemberNotFound) {
 		return false
 	}
-	return poll(max(time.Until(deadline), 2*time.Second), func() error {
+	return poll.Every(retryPause, max(time.Until(deadline), 2*time.Second), func() error {
 		server, _, err := n.api.Server(w.ctx)
 		if err == nil && server.Config["user.probe"] != probe {
 			err = errors.New("it does not follow")
@@ -135,7 +136,7 @@ func (w *world) interruptibly(step func() error) error {
 	w.logf("  a daemon was killed at %s", point)
 	w.counts["(kills during a repair)"]++
 	w.startAll()
-	return poll(time.Minute, step)
+	return poll.Every(retryPause, time.Minute, step)
 }
 
 // removeLostMembers removes the members whose servers have been reset or removed.

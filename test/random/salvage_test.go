@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"incusd/api"
 )
@@ -24,7 +23,6 @@ func (w *world) snapshotAndLose(n *node, patterns ...string) (c, v *item) {
 	for _, i := range []*item{c, c, v, v} {
 		w.snapshot(i)
 	}
-	time.Sleep(time.Second)
 	w.restoreInPlace(n)
 	for _, pattern := range patterns {
 		paths, _ := filepath.Glob(filepath.Join(n.source, pattern))
@@ -65,7 +63,7 @@ func TestSnapshotsWithoutARecordAreSalvaged(t *testing.T) {
 				if result := w.mustImport(n, false); len(result.Skipped) != 4 {
 					w.t.Fatalf("recover: %+v", result)
 				}
-				time.Sleep(time.Second)
+				w.flushRecords()
 				w.crash.arm(nth * nth)
 				_, err := n.api.RecoverPools(w.ctx, api.RecoverPost{Salvage: true})
 				if point := w.crash.disarm(); (point == "") != (nth == 0) || nth == 0 && err != nil {

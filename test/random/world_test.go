@@ -15,6 +15,7 @@ import (
 	"incusd/client"
 	"incusd/internal/clustertest"
 	"incusd/internal/testenv/memory"
+	"incusd/internal/testenv/poll"
 )
 
 const pool = "local"
@@ -143,20 +144,13 @@ func (w *world) try(err error, format string, args ...any) bool {
 	return false
 }
 
-// poll repeats f until it succeeds, and returns its last error after timeout.
-func poll(timeout time.Duration, f func() error) error {
-	for deadline, delay := time.Now().Add(timeout), 50*time.Millisecond; ; delay = min(2*delay, 2*time.Second) {
-		if err := f(); err == nil || time.Now().After(deadline) {
-			return err
-		}
-		time.Sleep(delay)
-	}
-}
+// retryPause separates the attempts of a step, each of which sends requests.
+const retryPause = 500 * time.Millisecond
 
-// await is poll for a step that must succeed.
+// await repeats a step until it succeeds, and fails the test if it does not.
 func (w *world) await(step string, f func() error) {
 	w.t.Helper()
-	if err := poll(90*time.Second, f); err != nil {
+	if err := poll.Every(retryPause, 90*time.Second, f); err != nil {
 		w.t.Fatalf("%s: %v", step, err)
 	}
 }

@@ -61,7 +61,7 @@ func TestNobodyRenewsByAClockThatDiffersFromTheOthers(t *testing.T) {
 			err := wrong.Do(c.Context(), "POST", "/internal/cluster/transfer-leader", api.ClusterLeader{Member: wrong.Host}, nil)
 			return errors.Join(errors.New("it does not lead"), err)
 		})
-		<-time.After(time.Minute) // in which a renewal would happen several times
+		c.Advance(time.Minute) // in which a renewal would happen several times
 		requireShown(t, c, trust.Fingerprint(cert))
 		for _, s := range c.Servers() {
 			if got := fixture.MustLoadKeyPair(t, s).Fingerprint(); got != before[s.Host] {

@@ -185,7 +185,7 @@ func TestStandaloneServerGetsAnotherCertificate(t *testing.T) {
 		}
 		m2 := c.AddServer()
 		m2.MustJoin(s)
-		<-time.After(time.Second)
+		c.Advance(time.Second)
 		fixture.RequireConnected(t, c)
 	})
 }

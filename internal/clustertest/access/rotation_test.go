@@ -377,7 +377,7 @@ func TestClusterRenewsItsOwnCertificateAndNoOther(t *testing.T) {
 			t.Fatal(err)
 		}
 		clock.SetDaysAhead(9 * 365)
-		<-time.After(time.Minute)
+		c.Advance(time.Minute)                     // past the next check for a renewal
 		requireShown(t, c, trust.Fingerprint(old)) // a year is left
 		clock.SetDaysAhead(10*365 - 180)
 		var next *x509.Certificate
@@ -405,7 +405,7 @@ func TestClusterRenewsItsOwnCertificateAndNoOther(t *testing.T) {
 			t.Fatal(err)
 		}
 		clock.SetDaysAhead(20*365 - 190)
-		<-time.After(time.Minute)
+		c.Advance(time.Minute) // past the next check for a renewal
 		requireShown(t, c, pair.Fingerprint())
 	})
 }
@@ -421,7 +421,7 @@ func TestKeyIsRotatedAlthoughTheLeaderDies(t *testing.T) {
 		// The replacement of the certificate is what is appended first after the member has left.
 		leave := func(s *clustertest.Server) func(string) error {
 			return func(point string) error {
-				if v := s.View(); point == raftstore.PointAppend && armed.Load() && v != nil && v.Cluster().RotateKey {
+				if v := s.StaleView(); point == raftstore.PointAppend && armed.Load() && v != nil && v.Cluster().RotateKey {
 					once()
 					return errors.New("it dies here")
 				}

@@ -225,7 +225,7 @@ func TestChangedCertificateIsRefusedOnOpenConnections(t *testing.T) {
 				refuses := func(s *clustertest.Server) {
 					t.Helper()
 					c.Eventually(s.Host+" has applied it", func() error {
-						if cert, ok := s.View().Certificate(k.pair.Fingerprint()); ok && !cert.Restricted {
+						if cert, ok := s.StaleView().Certificate(k.pair.Fingerprint()); ok && !cert.Restricted {
 							return errors.New("not yet")
 						}
 						return nil
@@ -375,7 +375,7 @@ func TestAddTokenExpiresOnEveryMember(t *testing.T) {
 			t.Fatal(err)
 		}
 		token := addToken(t, c.Servers()[2])
-		<-time.After(5 * time.Second)
+		c.Advance(5 * time.Second) // the token expires
 		k := newVisitor(t, c)
 		for _, s := range c.Servers() {
 			if err := k.redeem(s, token); !errors.Is(err, api.TokenExpired) {

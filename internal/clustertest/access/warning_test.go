@@ -34,7 +34,7 @@ func TestAWarningIsTheSameFromEveryMemberAndEveryLeader(t *testing.T) {
 		if got := c.Leader(); got != next {
 			t.Fatalf("%s leads", got.Host)
 		}
-		<-time.After(time.Minute)
+		c.Advance(time.Minute) // the new leader reviews the warnings
 		if again := fixture.RequireWarning(c, w.Type, api.WarningAcknowledged); again.UUID != w.UUID || again.Count != 1 {
 			t.Errorf("with another leader it is %+v", again)
 		}
@@ -70,7 +70,7 @@ func TestAnExpiredCertificateWarnsAndKeepsNoAdministratorOut(t *testing.T) {
 		}
 		const day = 24 * time.Hour
 		ahead.Store(int64(time.Until(pair.Cert.NotAfter) - 100*day))
-		<-time.After(time.Minute) // the members renew their own certificates
+		c.Advance(time.Minute) // the members renew their own certificates
 		ahead.Add(int64(70 * day))
 		w := fixture.RequireWarning(c, "Cluster certificate expires", api.WarningNew)
 		if w.Severity != api.WarningModerate || !strings.Contains(w.LastMessage, "incus cluster update-certificate") {

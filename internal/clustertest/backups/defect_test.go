@@ -334,7 +334,7 @@ func TestPlanForALostMemberWarnsOfAMissingBackup(t *testing.T) {
 		c := newCluster(t, 3)
 		fixture.AwaitRoles(c.Cluster, fixture.Voters("m1", "m2", "m3"))
 		good := c.backUp("web")
-		time.Sleep(time.Minute)
+		c.Advance(time.Minute) // the backups differ in their times
 		c.must(c.Restic.Forget(c.Context(), direct, []string{c.backUp("web").ID}))
 		c.owner.PowerCut()
 		fixture.RequireOffline(t, c.Cluster, c.first, c.owner)

@@ -39,7 +39,7 @@ func (c *cluster) rebuildFromKit(subject string) (old *clustertest.Server) {
 
 func (c *cluster) resume() {
 	c.t.Helper()
-	time.Sleep(2 * time.Second)
+	c.Advance(2 * time.Second) // the repository orders its records by their times
 	c.must(c.api.SetBackupRepositoryState(c.Context(), "offsite", api.RepositoryResume))
 }
 
@@ -49,7 +49,7 @@ func (c *cluster) exchange(other *clustertest.Server) (old *clustertest.Server) 
 	old.Kill()
 	other.MustStart()
 	c.use(other)
-	time.Sleep(2 * time.Second)
+	c.Advance(2 * time.Second) // the repository orders its records by their times
 	return old
 }
 
@@ -101,7 +101,7 @@ func TestOldClusterOfRelease4NeitherDeletesNorSupersedesBackups(t *testing.T) {
 		c.must(err)
 		c.rebuildFromKit(first.SubjectID)
 		c.resume()
-		time.Sleep(2 * time.Second)
+		c.Advance(2 * time.Second) // the old cluster's backups are the newer ones
 		for _, s := range before {
 			tags := slices.DeleteFunc(slices.Clone(s.Tags), func(tag string) bool { return strings.HasPrefix(tag, "serial=") })
 			_, err := c.Restic.Backup(c.Context(), direct, restic.Backup{Host: s.Host, Tags: tags, Files: map[string][]byte{"stale": nil}})

@@ -2,6 +2,7 @@ package backups_test
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -53,7 +54,7 @@ func (c *cluster) now() time.Time { return time.Now().Add(time.Duration(c.ahead.
 // skip advances the wall clocks, which costs no heartbeats, and waits until the members have looked at their schedules.
 func (c *cluster) skip(d time.Duration) {
 	c.ahead.Add(int64(d))
-	time.Sleep(70 * time.Second)
+	c.Advance(70 * time.Second)
 }
 
 func (c *cluster) use(s *clustertest.Server) { c.first, c.api = s, s.Client() }
@@ -138,7 +139,7 @@ func (c *cluster) tryBackUp(by *client.Client, name string) error {
 // backUp takes a backup, and returns it.
 func (c *cluster) backUp(name string) api.OffsiteBackup {
 	c.t.Helper()
-	time.Sleep(time.Second) // backups are ordered by their times
+	c.Advance(time.Second) // backups are ordered by their times
 	c.must(c.tryBackUp(c.api, name))
 	all := c.backups(c.api, name)
 	return all[len(all)-1]
@@ -195,6 +196,32 @@ func (c *cluster) awaitWarning(kind string, open bool) {
 			return fmt.Errorf("its message is %q", message)
 		}
 		return nil
+	})
+}
+
+// checkWindowOpen fails unless a maintenance has reserved the repository.
+func (c *cluster) checkWindowOpen() error {
+	r, err := c.first.View().BackupRepository("offsite")
+	if err == nil && !r.Window.IsOpen(c.now()) {
+		return errors.New("the maintenance window is closed")
+	}
+	return err
+}
+
+func (c *cluster) awaitWindow() {
+	c.t.Helper()
+	c.Eventually("the maintenance begins", c.checkWindowOpen)
+}
+
+// requireRunning requires that an operation does not end for the time d.
+func (c *cluster) requireRunning(d time.Duration, op *api.Operation) {
+	c.t.Helper()
+	c.Consistently(d, op.Description+" waits", func() error {
+		now, err := c.api.Operation(c.Context(), op.ID)
+		if err != nil {
+			return err
+		}
+		return fixture.CheckEqual(now.StatusCode, api.Running)
 	})
 }
 

@@ -224,7 +224,7 @@ func TestRestoreInheritsNoBackupThatAnotherProjectHasMade(t *testing.T) {
 				if strings.Contains(fate, "another") {
 					repository = "second"
 				}
-				time.Sleep(time.Second)
+				c.Advance(time.Second) // backups are ordered by their times
 				c.must(c.await(c.api)(c.api.CreateOffsiteBackup(c.Context(), repository, own.SubjectID)))
 				if fate != "exists" {
 					c.must(c.first.Run(c.Context(), "DELETE", "/1.0/instances/web?project=blue", nil))

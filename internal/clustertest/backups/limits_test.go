@@ -129,7 +129,7 @@ func TestAdministratorsSparseFileIsBackedUpWhileTheMaintenanceWaitsWithoutItsWin
 
 		prune, err := c.api.RunOnBackupRepository(c.Context(), "offsite", api.BackupRepositoryStatePost{Action: api.RepositoryPrune})
 		c.must(err)
-		time.Sleep(time.Second)
+		c.awaitWindow()
 		c.requireBackupWithin(blue, 20*time.Second)
 		begun := time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
@@ -220,10 +220,7 @@ func TestTenantRestoresTwoVolumesAtOnce(t *testing.T) {
 			c.must(err)
 			operations = append(operations, op)
 		}
-		time.Sleep(5 * time.Second)
-		if begun.Load() != 2 {
-			t.Errorf("%d restores write at once", begun.Load())
-		}
+		c.Settles(5*time.Second, "two restores write at once", func() error { return fixture.CheckEqual(begun.Load(), 2) })
 		close(release)
 		for _, op := range operations {
 			c.must(c.await(red)(op, nil))
@@ -236,13 +233,6 @@ func TestOverdueMaintenanceKeepsItsWindowWhileItWaits(t *testing.T) {
 		c := newCluster(t, 1)
 		c.startEndlessBackup(c.api)
 		c.skip(8 * 24 * time.Hour)
-		for range 12 {
-			r, err := c.first.View().BackupRepository("offsite")
-			c.must(err)
-			if !r.Window.IsOpen(c.now()) {
-				t.Fatal("new backups can keep the repository from ever being maintained")
-			}
-			time.Sleep(10 * time.Second)
-		}
+		c.Consistently(2*time.Minute, "new backups cannot keep the repository from being maintained", c.checkWindowOpen)
 	})
 }

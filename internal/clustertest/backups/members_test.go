@@ -43,7 +43,7 @@ func TestHistoryContinuesAcrossAFailover(t *testing.T) {
 			}
 			return nil
 		})
-		time.Sleep(time.Second) // the guard's first request may be under way, and an owner that nobody has heard gets a grace period
+		c.Advance(time.Second) // the guard's first request may be under way, and an owner that nobody has heard gets a grace period
 		c.owner.PowerCut()
 		c.Eventually("the holder runs web", func() error { return fixture.CheckRunning(c.Servers()[1], "web") })
 		c.requireContinued(first)

@@ -177,7 +177,7 @@ func TestCrashDuringARestoreLeavesTheOldDataAndCanBeRepeated(t *testing.T) {
 		fixture.KillHeld(c.Cluster, c.first, release)
 		clustertest.OnFailpoint(nil)(c.first)
 		c.first.MustStart()
-		time.Sleep(time.Minute)
+		c.Advance(time.Minute) // a retry of the interrupted restore would be due
 		c.requireContent("web", "data", "two two")
 		c.must(c.restore(b, api.OffsiteRestorePost{Replace: true}))
 		c.requireContent("web", "data", "one one")
@@ -200,7 +200,7 @@ func TestRestoredServerSaysWhatItHasYetToExamineAndARefillEndsItsWarning(t *test
 			if slices.ContainsFunc(statuses, func(s api.BackupStatus) bool { return !s.LacksData && !s.DataUnknown }) {
 				t.Errorf("a record seems to have data: %+v", statuses)
 			}
-			time.Sleep(5 * time.Millisecond)
+			c.Advance(5 * time.Millisecond)
 		}
 		c.must(<-restored)
 		c.awaitWarning(state.WarnInstance, true)

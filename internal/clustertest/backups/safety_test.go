@@ -2,6 +2,7 @@ package backups_test
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"sync/atomic"
 	"testing"
@@ -71,10 +72,12 @@ func TestFailedPruneIsRetriedWithoutAnotherCheck(t *testing.T) {
 		})
 		c.set(repositoryPath, api.ConfigMap{"maintenance.schedule": "30 0 * * *"})
 		c.skip(time.Hour)
-		time.Sleep(3 * time.Minute)
-		if checks.Load() != 1 || prunes.Load() < 2 {
-			t.Errorf("there were %d checks and %d attempts to prune", checks.Load(), prunes.Load())
-		}
+		c.Settles(3*time.Minute, "one check, and repeated attempts to prune", func() error {
+			if checks.Load() != 1 || prunes.Load() < 2 {
+				return fmt.Errorf("there were %d checks and %d attempts to prune", checks.Load(), prunes.Load())
+			}
+			return nil
+		})
 	})
 }
 
@@ -96,9 +99,10 @@ func TestMaintenanceDoesNotDelayTheBackupsToAnotherRepository(t *testing.T) {
 		})
 		_, err := c.api.RunOnBackupRepository(c.Context(), "offsite", api.BackupRepositoryStatePost{Action: api.RepositoryVerify})
 		c.must(err)
-		time.Sleep(time.Second)
+		c.awaitWindow()
 		waiting, err := c.api.CreateOffsiteBackup(c.Context(), "offsite", c.status(c.api, "web").SubjectID)
-		time.Sleep(time.Second)
+		c.must(err)
+		c.requireRunning(time.Second, waiting)
 		c.must(c.await(c.api)(c.api.CreateOffsiteBackup(c.Context(), "second", c.status(c.api, "db").SubjectID)))
 		close(finish)
 		c.must(c.await(c.api)(waiting, err))

@@ -16,6 +16,7 @@ import (
 	"incusd/internal/clustertest/fixture"
 	"incusd/internal/host/restic"
 	"incusd/internal/state"
+	"incusd/internal/testenv/poll"
 	"incusd/internal/workload/backups"
 )
 
@@ -115,10 +116,7 @@ func TestFailedBackupRaisesAWarningUntilOneSucceeds(t *testing.T) {
 			t.Fatalf("after %d attempts the warning is %q", attempts.Load(), warning)
 		}
 		c.Restic.SetHook(nil)
-		time.Sleep(4 * time.Minute)
-		if warning := c.warning(state.WarnBackup); warning != "" {
-			t.Fatalf("the warning stays: %s", warning)
-		}
+		c.Settles(4*time.Minute, "the warning is resolved", func() error { return fixture.CheckEqual(c.warning(state.WarnBackup), "") })
 		webhook.AwaitOne("warning-resolved", "type", state.WarnBackup)
 		message := fmt.Sprint(webhook.AwaitOne("warning-created", "type", state.WarnBackup).Context["message"])
 		if !strings.Contains(message, "web") || !strings.Contains(message, "is full") {
@@ -181,7 +179,7 @@ func TestCrashAtEachStepLosesNoBackupAndTheWorkIsRepeated(t *testing.T) {
 						killed = c.Leader()
 					}
 					fixture.KillHeld(c.Cluster, killed, release)
-					time.Sleep(15 * time.Second)
+					c.Advance(15 * time.Second) // the member stays down
 					killed.MustStart()
 					c.skip(state.BackupWindowTime)
 					c.skip(0)
@@ -242,7 +240,7 @@ func TestDamageSuspendsTheRetentionUntilAllDataHavePassedACheck(t *testing.T) {
 func TestBackupWaitsForMaintenanceAndCanBeCancelled(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newCluster(t, 2)
-		time.Sleep(time.Minute) // the first backup of the cluster state
+		c.EventuallyWithin(time.Minute, "the first backup of the cluster state", poll.True(func() bool { return len(c.backups(c.api, "")) > 0 }))
 		finish := make(chan struct{})
 		c.Restic.SetHook(func(ctx context.Context, method string, _ restic.Repository) error {
 			if method == "Check" {
@@ -255,16 +253,19 @@ func TestBackupWaitsForMaintenanceAndCanBeCancelled(t *testing.T) {
 		})
 		_, err := c.api.RunOnBackupRepository(c.Context(), "offsite", api.BackupRepositoryStatePost{Action: api.RepositoryVerify})
 		c.must(err)
-		time.Sleep(state.BackupWindowTime + time.Second)
+		c.Advance(state.BackupWindowTime + time.Second) // the maintenance has to extend its window
 		id := c.status(c.api, "web").SubjectID
 		cancelled, err := c.api.CreateOffsiteBackup(c.Context(), "offsite", id)
 		c.must(err)
-		time.Sleep(time.Second)
+		c.requireRunning(time.Second, cancelled)
 		requireReason(t, c.tryBackUp(c.api, "web"), api.InUse)
 		c.must(c.first.Do(c.Context(), "DELETE", "/1.0/operations/"+cancelled.ID, nil, nil))
-		time.Sleep(time.Second)
+		if c.await(c.api)(cancelled, nil) == nil {
+			t.Error("the cancelled backup has succeeded")
+		}
 		waiting, err := c.api.CreateOffsiteBackup(c.Context(), "offsite", id)
-		time.Sleep(time.Minute)
+		c.must(err)
+		c.requireRunning(time.Minute, waiting)
 		if n, problem := len(c.backups(c.api, "web")), c.status(c.api, "web").Problem; n != 0 || problem != "" {
 			t.Fatalf("there are %d backups, and the problem %q", n, problem)
 		}

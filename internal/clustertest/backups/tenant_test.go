@@ -106,7 +106,7 @@ func TestTenantCannotExpireWhatTheRepositoryKeeps(t *testing.T) {
 		red := c.addTenant("red", api.ConfigMap{"restricted.backups": "allow"})
 		c.set("/1.0/instances/web?project=red", api.ConfigMap{api.BackupsKeep: "last=1"})
 		for range 3 {
-			time.Sleep(time.Second)
+			c.Advance(time.Second) // backups are ordered by their times
 			c.must(c.tryBackUp(red, "web"))
 		}
 		// The default's rules are not used up, so they keep the oldest backup too.

@@ -23,7 +23,7 @@ func TestNewForwardCostsNothingForTheOthers(t *testing.T) {
 			forward := api.NetworkForwardsPost{ListenAddress: fmt.Sprint("198.51.100.", n+1)}
 			forward.Config = api.ConfigMap{api.ForwardTargetKey: "10.9.0.99"}
 			fixture.Must(t, m1.Do(c.Context(), "POST", "/1.0/networks/net0/forwards", forward, nil))
-			time.Sleep(1100 * time.Millisecond) // of the virtual clock, until the announcement has been repeated
+			c.Advance(1100 * time.Millisecond) // the announcement is repeated after a second
 			listings, announcements = append(listings, host.Listings.Load()), append(announcements, host.Announcements.Load())
 		}
 		refreshes := 0 // a periodic one may fall among the changes, and a member begins with one
@@ -36,7 +36,7 @@ func TestNewForwardCostsNothingForTheOthers(t *testing.T) {
 			t.Errorf("the changes have listed the addresses %v times, and announced %v", listings, announcements)
 		}
 		host.Announcements.Store(0)
-		time.Sleep(30 * time.Second)
+		c.Advance(30 * time.Second) // the interval of the refresh
 		if got := host.Announcements.Load(); got != 20 {
 			t.Errorf("a refresh has announced %d addresses, want 20", got)
 		}

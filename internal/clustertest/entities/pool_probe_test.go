@@ -212,7 +212,7 @@ func TestFailedPoolIsReportedWhenTheLogIsOnTheSameDisk(t *testing.T) {
 				case strings.HasSuffix(name, "partitioned"):
 					c.Net.Isolate(victim.Host, "m1", "m2", "m3")
 					_ = fixture.SetConfig(victim, "user.x", "1")
-					time.Sleep(20 * time.Second)
+					c.Advance(20 * time.Second) // the partition lasts
 					c.Net.Heal()
 				}
 				awaitPoolFailed(other, id, true)

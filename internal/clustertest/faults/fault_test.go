@@ -16,6 +16,7 @@ import (
 	"incusd/internal/cluster/lifecycle"
 	"incusd/internal/clustertest"
 	"incusd/internal/clustertest/fixture"
+	"incusd/internal/testenv/poll"
 )
 
 // A member that cannot write at all, as on a full copy-on-write file system, waits while the others continue. It catches
@@ -54,10 +55,7 @@ func TestMemberThatCannotWriteWaitsAndTheOthersContinue(t *testing.T) {
 				if got, getErr := fixture.GetConfig(other, "user.through"); getErr != nil || err == nil && got != "1" {
 					t.Errorf("the write through it reads %q, %v", got, getErr)
 				}
-				time.Sleep(time.Minute)
-				if !victim.Runs() {
-					t.Fatal("the daemon has exited")
-				}
+				c.Consistently(time.Minute, "the daemon keeps running", poll.True(victim.Runs))
 				full[victim].Store(false)
 				c.RequireConverged()
 				for _, key := range []string{"user.before", "user.x"} {
@@ -173,7 +171,7 @@ func TestJoinContinuesWithAMemberThatReturnsInTime(t *testing.T) {
 				<-caught
 				c.Net.Cut(fresh.Host, by.Host)
 				close(release)
-				time.Sleep(14 * time.Second) // of the 15 that a step has
+				c.Advance(14 * time.Second) // of the 15 that a step has
 				c.Net.Heal()
 				if err := <-done; err != nil {
 					t.Errorf("the join: %v", err)
@@ -251,7 +249,7 @@ func TestSlowDiskHearsOfACommitAsSoonAsItCan(t *testing.T) {
 			}
 			start := time.Now()
 			c.Eventually("it is here", func() error {
-				if got := slow.View().Config()["user.x"]; got != value {
+				if got := slow.StaleView().Config()["user.x"]; got != value {
 					return fmt.Errorf("user.x is %q", got)
 				}
 				return nil

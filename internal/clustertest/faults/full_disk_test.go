@@ -42,8 +42,7 @@ func TestLeaderWithFullDiskHandsOverAndIsReported(t *testing.T) {
 		}
 		warnings := func(want int) func() error {
 			return func() error {
-				time.Sleep(time.Second)
-				if got := first.View().OpenWarnings(state.WarnDiskFull); len(got) != want {
+				if got := first.StaleView().OpenWarnings(state.WarnDiskFull); len(got) != want {
 					return fmt.Errorf("warnings: %v", got)
 				}
 				return nil
@@ -80,7 +79,7 @@ func TestPowerStateChangesWhileTheLogCannotBeWritten(t *testing.T) {
 			t.Fatal(err)
 		}
 		d.MustPower(c, "start c2")
-		time.Sleep(20 * time.Second)
+		c.Consistently(20*time.Second, "only c2 runs while the disk is full", func() error { return fixture.CheckRunning(d.Server, "c2") })
 		d.Read()
 		full.Store(false)
 		c.Eventually("the rows agree", func() error {

@@ -80,7 +80,7 @@ func (c lagCluster) setInProfile(key, value string) {
 func (c lagCluster) requireStable(names ...string) {
 	c.T.Helper()
 	log := fixture.NewActionLog(c.Owner)
-	time.Sleep(10 * time.Second) // virtual
+	c.Consistently(10*time.Second, "no container starts or stops", log.CheckEmpty)
 	c.RequireConverged()
 	err := errors.Join(fixture.CheckRunning(c.Owner, names...), fixture.CheckHostsMatchRows(c.Cluster))
 	if actions := log.Read(); err != nil || len(actions) > 0 {
@@ -107,9 +107,9 @@ func TestStartAfterARestoreOnASlowOwnerRunsTheRestoredRoot(t *testing.T) {
 
 func TestStartOnASlowOwnerHasTheLatestConfiguration(t *testing.T) {
 	onSlowOwner(t, func(t *testing.T, c lagCluster) {
-		id := fixture.InstanceRow(c.Owner, "c1").ID
+		id := fixture.InstanceRow(c.leader, "c1").ID
 		c.Set(api.ConfigMap{"security.privileged": "true"})
-		time.Sleep(5 * time.Second) // virtual
+		c.RequireConverged()
 		c.Set(api.ConfigMap{"security.privileged": "false"})
 		fixture.Must(t, c.power(c.Owner, "start"))
 		if c.Owner.Containers.Spec(id).Privileged {
@@ -129,7 +129,8 @@ func TestStartOnASlowOwnerHasTheLatestConfiguration(t *testing.T) {
 func TestSlowOwnerDoesNotUndoAStop(t *testing.T) {
 	onSlowOwner(t, func(t *testing.T, c lagCluster) {
 		fixture.Must(t, c.power(c.leader, "start"))
-		time.Sleep(10 * time.Second) // virtual
+		c.Eventually("c1 runs", func() error { return fixture.CheckRunning(c.Owner, "c1") })
+		c.RequireConverged()
 		fixture.Must(t, c.power(c.leader, "stop"))
 		c.requireStable()
 	})

@@ -47,7 +47,7 @@ func TestInterruptedHandoverLeavesAMemberThatCanLead(t *testing.T) {
 		var faults sync.WaitGroup
 		faults.Go(func() { s.stall(successor, 5*time.Second) })
 		faults.Go(func() { s.evacuate(leader, 5*time.Second) })
-		time.Sleep(1500 * time.Millisecond)
+		s.c.Advance(1500 * time.Millisecond)
 		s.cut(3*time.Second, s.linksOf(leader, true, true)...)
 		faults.Wait()
 		s.requireRecovery()
@@ -184,7 +184,7 @@ func (s *storm) play(seed uint64) {
 	random := rand.New(rand.NewPCG(seed, 0))
 	below := func(d time.Duration) time.Duration { return time.Duration(random.Int64N(int64(d))) }
 	for range 12 {
-		time.Sleep(below(2500 * time.Millisecond))
+		s.c.Advance(below(2500 * time.Millisecond))
 		servers := s.c.Servers()
 		k := strike{target: servers[random.IntN(len(servers))], moment: below(2 * time.Second)}
 		k.lasts = below([]time.Duration{time.Second, 6 * time.Second, 15 * time.Second}[random.IntN(3)])
@@ -368,7 +368,7 @@ func (s *storm) restore(server *clustertest.Server) {
 	ctx, cancel := context.WithTimeout(s.t.Context(), 2*time.Minute)
 	defer cancel()
 	for {
-		if m, _ := server.View().MemberByName(server.Host); m.Maintenance == "" {
+		if m, _ := server.StaleView().MemberByName(server.Host); m.Maintenance == "" {
 			return
 		}
 		err := server.Run(ctx, "POST", "/1.0/cluster/members/"+server.Host+"/state", api.ClusterMemberStatePost{Action: "restore"})
@@ -408,7 +408,7 @@ func (s *storm) interruptHandover(k strike) {
 
 // votes reports whether a server runs, and is a voter by its own tables.
 func votes(server *clustertest.Server) bool {
-	view := server.View()
+	view := server.StaleView()
 	if view == nil {
 		return false
 	}

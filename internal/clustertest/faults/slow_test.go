@@ -25,7 +25,7 @@ func TestMemberBehindASlowNetworkIsNamedWithTheCause(t *testing.T) {
 			}
 		}
 		delay(130 * time.Millisecond)
-		time.Sleep(20 * time.Second)
+		c.Advance(20 * time.Second) // the leader averages the round trips
 		w := fixture.RequireWarning(c, "Slow cluster member", api.WarningNew)
 		if w.EntityURL != "/1.0/cluster/members/m3" || !strings.Contains(w.LastMessage, "the cause is the network") {
 			t.Errorf("the warning is %+v", w)
@@ -36,7 +36,7 @@ func TestMemberBehindASlowNetworkIsNamedWithTheCause(t *testing.T) {
 			}
 		}
 		delay(0)
-		time.Sleep(20 * time.Second)
+		c.Advance(20 * time.Second) // the leader averages the round trips
 		fixture.RequireWarning(c, "Slow cluster member", api.WarningResolved)
 		requireFindings(c.Leader())
 	})
@@ -49,7 +49,7 @@ func TestWarningAboutASlowDiskNamesNoMemberOnAStandaloneServer(t *testing.T) {
 		disk.take(400 * time.Millisecond)
 		for n := range 40 {
 			fixture.Must(t, fixture.SetConfig(s, "user.x", fmt.Sprint(n)))
-			time.Sleep(time.Second)
+			c.Advance(time.Second)
 		}
 		var warnings []api.Warning
 		fixture.Must(t, s.Do(c.Context(), "GET", "/1.0/warnings?recursion=1", nil, &warnings))
@@ -69,7 +69,7 @@ func TestMemberWithASlowDiskIsNamedWithTheCause(t *testing.T) {
 			if err := fixture.SetConfig(c.Leader(), "user.x", fmt.Sprint(n)); err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(time.Second)
+			c.Advance(time.Second)
 		}
 		if w := fixture.RequireWarning(c, "Slow cluster member", api.WarningNew); w.Location != "m3" ||
 			!strings.Contains(w.LastMessage, "The disk of m3 is slow") {

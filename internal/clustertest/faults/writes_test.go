@@ -88,7 +88,7 @@ func TestDoctorReportsAClusterThatCommitsNothing(t *testing.T) {
 		fail()
 		for _, s := range c.Servers() {
 			requireFindings(s)
-			time.Sleep(time.Second)
+			c.Advance(time.Second) // the last verdict expires
 			requireWritable(t, s, true)
 		}
 	})
@@ -115,7 +115,7 @@ func TestDoctorReportsAFollowerThatCannotWrite(t *testing.T) {
 				}
 				fail()
 				m3.Lag(0)
-				time.Sleep(7 * time.Second)
+				c.Advance(7 * time.Second) // the last verdict expires
 				requireWritable(t, m3, true)
 				requireFindings(m3)
 			})
@@ -147,7 +147,7 @@ func TestReadinessNoticesFailingWritesWithoutTheDoctor(t *testing.T) {
 					if polls == test.withinPolls {
 						t.Fatalf("still ready after %d polls", polls)
 					}
-					time.Sleep(time.Second)
+					c.Advance(time.Second)
 				}
 				fail()
 			})
@@ -182,11 +182,11 @@ func requireUnreadyDuringAChange(t *testing.T, s *clustertest.Server, after time
 	t.Helper()
 	ended := make(chan error)
 	go func() { ended <- fixture.SetConfig(s, "user.x", "1") }()
-	time.Sleep(after)
+	s.C.Advance(after)
 	requireWritable(t, s, false)
 	repair()
 	<-ended
-	time.Sleep(7 * time.Second)
+	s.C.Advance(7 * time.Second) // the last verdict expires
 	requireWritable(t, s, true)
 }
 
@@ -227,7 +227,7 @@ func TestReadinessHoldsWhileChangesAreSlow(t *testing.T) {
 		}()
 		for !written.Load() {
 			requireWritable(t, s, true)
-			time.Sleep(300 * time.Millisecond)
+			s.C.Advance(300 * time.Millisecond)
 		}
 		delay.Store(0)
 	})
@@ -238,22 +238,21 @@ func TestPollingTheReadinessWritesRarelyAndChangesNothing(t *testing.T) {
 		c := clustertest.New(t, 5)
 		fixture.RequireRolesSettled(t, c)
 		leader := c.Leader()
-		time.Sleep(15 * time.Second)
+		c.Advance(15 * time.Second) // the work that follows the joins ends
 		events, err := leader.Listen(t.Context(), "lifecycle")
 		fixture.Must(t, err)
 		audit, before := getText(t, leader, "/internal/cluster/log"), leader.View()
 
-		time.Sleep(40 * time.Second)
-		if written := leader.View().Index() - before.Index(); written > 0 {
-			t.Errorf("%d entries were written while nobody asked", written)
-		}
+		c.Consistently(40*time.Second, "no entry is written while nobody asks", func() error {
+			return fixture.CheckEqual(leader.View().Index(), before.Index())
+		})
 		for range 2 * 120 {
 			for _, s := range c.Servers() {
 				if got := getText(t, s, "/readyz"); got != "ok\n" {
 					t.Fatalf("%s: %s", s.Host, got)
 				}
 			}
-			time.Sleep(500 * time.Millisecond)
+			c.Advance(500 * time.Millisecond)
 		}
 		// Each member probes at its first poll, and then one of them every 30 seconds.
 		if written := leader.View().Index() - before.Index(); written < 5 || written > 5+4 {
@@ -300,13 +299,13 @@ func TestDoctorWritesThroughWitnessesAndStandaloneServers(t *testing.T) {
 func withinOneTerm(t *testing.T, s *clustertest.Server, check func() error) {
 	t.Helper()
 	for attempt := 1; ; attempt++ {
-		term := s.View().Term()
+		term := s.StaleView().Term()
 		err := check()
 		if err == nil {
 			return
 		}
-		time.Sleep(20 * time.Second)
-		if s.View().Term() == term || attempt == 10 {
+		s.C.Advance(20 * time.Second) // an election would end
+		if s.StaleView().Term() == term || attempt == 10 {
 			t.Fatalf("%s: %v", s.Host, err)
 		}
 	}
@@ -333,10 +332,10 @@ func TestWorkingClusterOnSlowLinksHasNoError(t *testing.T) {
 						c.Net.Delay(l[0], l[1], test.roundTrip*step/4)
 						c.Net.Delay(l[1], l[0], test.roundTrip*step/4)
 					}
-					time.Sleep(time.Second)
+					c.Advance(time.Second)
 				}
 				for _, idle := range []time.Duration{0, time.Minute} { // before and after the leader's warning about slow members
-					time.Sleep(idle)
+					c.Advance(idle)
 					for _, s := range c.Servers() {
 						withinOneTerm(t, s, func() error {
 							if ready := getText(t, s, "/readyz"); ready != "ok\n" {
@@ -350,7 +349,7 @@ func TestWorkingClusterOnSlowLinksHasNoError(t *testing.T) {
 					}
 				}
 				c.Net.Isolate("m3", "m1", "m2")
-				time.Sleep(5 * time.Second) // until the leader misses it
+				c.Advance(5 * time.Second) // until the leader misses it
 				if got := errorsOf(t, c.Servers()[0], 40*test.roundTrip); !slices.Contains(got, "error member_offline m3") {
 					t.Errorf("without m3, m1 finds %q", got)
 				}
@@ -370,7 +369,7 @@ func TestDoctorNamesTheMemberToStartAfterAShutdownInOrder(t *testing.T) {
 		for _, s := range c.Servers()[:3] {
 			s.MustStart()
 		}
-		time.Sleep(10 * time.Second)
+		c.Advance(10 * time.Second) // the members give up their elections
 		for _, s := range c.Running() {
 			d, err := fixture.Diagnose(s)
 			fixture.Must(t, err)

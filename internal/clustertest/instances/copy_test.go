@@ -1,7 +1,6 @@
 package instances_test
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -12,6 +11,7 @@ import (
 	"incusd/api"
 	"incusd/internal/clustertest"
 	"incusd/internal/clustertest/fixture"
+	"incusd/internal/testenv/poll"
 	"incusd/internal/workload/instances"
 )
 
@@ -59,13 +59,9 @@ func TestCopyIsPlacedOnTheTargetOrTheLeastLoadedMember(t *testing.T) {
 		}
 		c.Eventually("the machines have what the rows say", func() error { return fixture.CheckConsistent(c) })
 		c.Servers()[1].Kill()
-		c.Eventually("m2 is known to be away", func() error {
-			time.Sleep(time.Second) // in virtual time: each attempt creates and deletes an instance
-			if err := m1.Run(c.Context(), "POST", "/1.0/instances?target=m1", copyOf("c5")); !errors.Is(err, api.MemberOffline) {
-				return fmt.Errorf("a copy of what is away: %w", err)
-			}
-			return nil
-		})
+		fixture.Must(t, poll.Every(time.Second, 30*time.Second, func() error { // each attempt creates and deletes an instance
+			return fixture.CheckReason(m1.Run(c.Context(), "POST", "/1.0/instances?target=m1", copyOf("c5")), api.MemberOffline)
+		}))
 		if got := len(m1.Containers.Roots()); got != 2 {
 			t.Errorf("m1 has %d instances", got)
 		}
@@ -149,7 +145,7 @@ func TestSourceIsUnfrozenAfterItsLastCopy(t *testing.T) {
 		}
 		listed := make(chan error, 1)
 		go func() { listed <- m1.Do(c.Context(), "GET", "/1.0/instances/c1/files?path=/", nil, nil) }()
-		time.Sleep(time.Second) // in virtual time
+		fixture.RequirePending(c, time.Second, "file access waits for the end of the freeze", listed)
 		close(trap.Release)
 		if err := <-failed; err == nil {
 			t.Error("the first copy was made")
@@ -241,10 +237,7 @@ func TestCopiesOfARestrictedProjectWaitForEachOther(t *testing.T) {
 				}
 			})
 		}
-		time.Sleep(5 * time.Second) // in virtual time
-		if running.Load() != 4 {
-			t.Errorf("%d copies are running", running.Load())
-		}
+		c.Settles(5*time.Second, "four copies run at once", func() error { return fixture.CheckEqual(running.Load(), 4) })
 		close(resume)
 		copies.Wait()
 	})

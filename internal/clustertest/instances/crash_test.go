@@ -129,10 +129,12 @@ func TestContainerSurvivesAStartWithoutTheDatabase(t *testing.T) {
 				t.Fatal(err)
 			}
 			s.MustStart()
-			time.Sleep(time.Minute)
-			if actions := d.Read(); len(actions) > 0 || len(s.Containers.Running()) != 1 || len(s.Containers.Plugged()) != 1 {
-				t.Fatalf("actions %v, running %v, NICs %v", actions, s.Containers.Running(), s.Containers.Plugged())
-			}
+			c.Consistently(time.Minute, "the container is left alone", func() error {
+				if actions := d.Read(); len(actions) > 0 || len(s.Containers.Running()) != 1 || len(s.Containers.Plugged()) != 1 {
+					return fmt.Errorf("actions %v, running %v, NICs %v", actions, s.Containers.Running(), s.Containers.Plugged())
+				}
+				return nil
+			})
 		}
 		s.Containers.Halt(id, true)
 		c.Eventually("the adopted container reboots", func() error { return fixture.CheckRunning(s, "c1") })

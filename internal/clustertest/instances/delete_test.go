@@ -2,6 +2,7 @@ package instances_test
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -42,10 +43,12 @@ func TestDeletionNeedsThePoolUnlessTheRecordIsDropped(t *testing.T) {
 		}
 		s.Containers.FailOn(nil)
 		s.Containers.SetPoolError(nil)
-		time.Sleep(time.Minute)
-		if rows := s.View().InstancesOn(s.View().Members()[0].ID); len(rows) != 0 || len(s.Containers.Roots()) != 2 {
-			t.Errorf("rows %v, volumes %v", rows, s.Containers.Roots())
-		}
+		c.Consistently(time.Minute, "the volumes outlive their rows", func() error {
+			if rows := s.View().InstancesOn(s.View().Members()[0].ID); len(rows) != 0 || len(s.Containers.Roots()) != 2 {
+				return fmt.Errorf("rows %v, volumes %v", rows, s.Containers.Roots())
+			}
+			return nil
+		})
 	})
 }
 

@@ -2,7 +2,6 @@ package instances_test
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -15,6 +14,7 @@ import (
 	"incusd/internal/clustertest"
 	"incusd/internal/clustertest/fixture"
 	"incusd/internal/state"
+	"incusd/internal/testenv/poll"
 	"incusd/internal/workload/moves"
 )
 
@@ -29,14 +29,14 @@ func stateOf(c *clustertest.Cluster, via *clustertest.Server, name string) (s ap
 // awaitState waits for a condition on the state of c1. It polls rarely, because the delays are long.
 func awaitState(c *clustertest.Cluster, via *clustertest.Server, what string, is func(api.InstanceState) bool) api.InstanceState {
 	c.T.Helper()
-	for range 400 {
-		if s := stateOf(c, via, "c1"); is(s) {
-			return s
-		}
-		time.Sleep(250 * time.Millisecond)
+	var s api.InstanceState
+	err := poll.Every(250*time.Millisecond, 100*time.Second, poll.True(func() bool {
+		s = stateOf(c, via, "c1")
+		return is(s)
+	}))
+	if err != nil {
+		c.T.Fatalf("c1 is not %s: %s, %+v, %+v", what, s.Status, s.Health, s.Restarts)
 	}
-	s := stateOf(c, via, "c1")
-	c.T.Fatalf("c1 is not %s: %s, %+v, %+v", what, s.Status, s.Health, s.Restarts)
 	return s
 }
 
@@ -95,7 +95,7 @@ func TestHealthIsReportedPausesWhileFrozenAndNeedsNoQuorum(t *testing.T) {
 
 		d.MustPower(c, "freeze c1")
 		owner.Containers.SetListening(id, false)
-		time.Sleep(10 * time.Second)
+		c.Advance(10 * time.Second) // several probes are due
 		if h := stateOf(c, leader, "c1").Health; h.Status != api.HealthHealthy || !h.Paused || h.Failures != 0 {
 			t.Errorf("while frozen: %+v", h)
 		}
@@ -148,7 +148,7 @@ func TestAutorestartBacksOffSurvivesTheDaemonAndEndsWithAStop(t *testing.T) {
 		d.SetFailure("start c1", true)
 		d.Read()
 		s.Containers.Halt(id, false)
-		time.Sleep(40 * time.Second)
+		c.Advance(40 * time.Second)
 		if tries := d.Read(); len(tries) != 5 { // after 1, 3, 7, 15 and 31 s
 			t.Errorf("the tries were %v", tries)
 		}
@@ -162,15 +162,15 @@ func TestAutorestartBacksOffSurvivesTheDaemonAndEndsWithAStop(t *testing.T) {
 		if w, _ := s.View().Warning(warning.UUID); w.Status != api.WarningNew || !w.Updated.Equal(w.FirstSeen) {
 			t.Errorf("the warning has not stayed open: %+v", w)
 		}
-		time.Sleep(5 * time.Minute)
+		c.Advance(5 * time.Minute) // a container that has run for so long counts as stable
 		awaitOpenWarnings(c, s, state.WarnRestarts, 0)
 		awaitOpenWarnings(c, s, state.WarnInstance, 0)
 
 		s.Containers.Halt(id, false)
 		awaitRestarts(c, s, 0, true)
 		fixture.Must(t, s.Run(c.Context(), "PUT", "/1.0/instances", api.InstancesPut{State: &api.InstanceStatePut{Action: "stop"}}))
-		time.Sleep(10 * time.Second)
-		fixture.Must(t, errors.Join(fixture.CheckRunning(s), fixture.CheckHostsMatchRows(c)))
+		c.Consistently(10*time.Second, "the stop ends the restarts", func() error { return fixture.CheckRunning(s) })
+		fixture.Must(t, fixture.CheckHostsMatchRows(c))
 		if now := stateOf(c, s, "c1"); now.Restarts != nil {
 			t.Errorf("after the stop: %+v", now.Restarts)
 		}
@@ -188,7 +188,7 @@ func TestCheckPausesDuringAMoveAndFollowsTheContainer(t *testing.T) {
 		awaitHealth(c.Cluster, target, api.HealthHealthy)
 		held, done := c.MoveUntil(moves.PointPrecopied, source, "m3")
 		source.Containers.SetListening(id, false)
-		time.Sleep(5 * time.Second)
+		c.Advance(5 * time.Second) // several probes are due
 		if h := stateOf(c.Cluster, target, "c1").Health; h == nil || h.Status != api.HealthHealthy || !h.Paused {
 			t.Errorf("during the move: %+v", h)
 		}
@@ -228,13 +228,17 @@ func TestEachEventReachesAWebhookOnceWhoeverLeads(t *testing.T) {
 		defer receiver.Close()
 		requireHeard := func(want ...string) {
 			t.Helper()
-			time.Sleep(15 * time.Second)
+			c.Settles(15*time.Second, "the webhook has each event once", func() error {
+				mu.Lock()
+				defer mu.Unlock()
+				slices.Sort(heard) // the events of different members may overtake each other
+				if !slices.Equal(heard, want) {
+					return fmt.Errorf("heard %q, want %q", heard, want)
+				}
+				return nil
+			})
 			mu.Lock()
 			defer mu.Unlock()
-			slices.Sort(heard) // the events of different members may overtake each other
-			if !slices.Equal(heard, want) {
-				t.Fatalf("heard %q, want %q", heard, want)
-			}
 			heard = nil
 		}
 		fixture.Must(t, m1.Do(c.Context(), "PATCH", "/1.0", api.ServerPut{Config: api.ConfigMap{

@@ -29,9 +29,9 @@ func TestUsageHistoryFollowsTheInstanceAndNotItsName(t *testing.T) {
 			}
 		}
 		runFor := func(minutes time.Duration) {
-			time.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute)))
+			c.Advance(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute)))
 			run("PUT", "/web/state", api.InstanceStatePut{Action: "start"})
-			time.Sleep(minutes*time.Minute - 20*time.Second)
+			c.Advance(minutes*time.Minute - 20*time.Second)
 			run("PUT", "/web/state", api.InstanceStatePut{Action: "stop"})
 		}
 		post := fixture.EmptyInstance("web")

@@ -15,6 +15,7 @@ import (
 	"incusd/internal/clustertest/fixture"
 	"incusd/internal/host/runtime"
 	"incusd/internal/state"
+	"incusd/internal/testenv/poll"
 	"incusd/internal/workload/instances"
 )
 
@@ -176,11 +177,11 @@ func TestStartOutlastsASlowCopyIntoAVolume(t *testing.T) {
 		const seedTime = 3 * time.Minute
 		c.seedTime.Store(int64(seedTime))
 		fixture.Must(t, c.Owner.Do(c.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "start"}, nil))
-		time.Sleep(seedTime / 2)
+		c.Advance(seedTime / 2)
 		if !fixture.InstanceRow(c.Owner, "c1").Running {
 			t.Error("the start is not recorded during the copy, so a crash would leave the container stopped")
 		}
-		time.Sleep(seedTime / 2)
+		c.Advance(seedTime / 2)
 		c.require("v1", true)
 		if copies, _ := filepath.Glob(pool + "/custom/*/rows"); len(copies) != 1 {
 			t.Errorf("the copies are %v", copies)
@@ -365,7 +366,7 @@ func TestRollbackReportsTheStateOfTheFormerVersion(t *testing.T) {
 		}
 		c.Owner.Containers.Halt(c.id, false)
 		c.require("v1", true)
-		time.Sleep(time.Second)
+		c.Advance(time.Second) // the former version runs for a moment
 		c.Owner.Containers.Halt(c.id, false)
 		fixture.RequireMentions(t, <-done, "the new version exited", "The former version is not running")
 	})
@@ -425,10 +426,12 @@ func (c *updateCluster) replicate() {
 func (c *updateCluster) takeOver() {
 	c.Owner = c.Servers()[0]
 	c.Timeout = 2 * time.Minute
-	c.Eventually("the takeover", func() error {
-		time.Sleep(time.Second)
+	err := poll.Every(time.Second, c.Timeout, func() error {
 		return c.Run("POST", "/c1/replica", api.ReplicaPost{Action: api.ReplicaTakeOver})
 	})
+	if err != nil {
+		c.T.Fatalf("the takeover: %v", err)
+	}
 }
 
 func TestUpdateSurvivesALostQuorumAndATakeover(t *testing.T) {
@@ -444,7 +447,7 @@ func TestUpdateSurvivesALostQuorumAndATakeover(t *testing.T) {
 				t.Fatal("the instance has moved during its update")
 			}
 			c.Net.Isolate("m3", "m1", "m2")
-			time.Sleep(time.Minute)
+			c.Advance(time.Minute) // the partition outlasts the trial
 			<-done
 			c.Net.Heal()
 			c.require(map[string]string{"broken": before, "v2": "v2"}[version], true)
@@ -453,7 +456,7 @@ func TestUpdateSurvivesALostQuorumAndATakeover(t *testing.T) {
 		c.Set(api.ConfigMap{"healthcheck.enabled": "true"})
 		c.replicate()
 		trap, done := c.updateUntil("broken", instances.PointUpdateTried)
-		time.Sleep(90 * time.Second) // a round is due
+		c.Advance(90 * time.Second) // a round is due
 		former := c.Owner
 		fixture.KillHeld(c.Cluster, former, trap.Release)
 		<-done

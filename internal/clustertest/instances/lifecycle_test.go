@@ -333,10 +333,8 @@ func TestBootDelayHoldsOnlyItsProjectAndEndsWithItsInstance(t *testing.T) {
 		s.Kill()
 		s.Containers.PowerCut()
 		s.MustStart()
-		time.Sleep(time.Minute)
-		if err := errors.Join(fixture.CheckRunning(s, "other", "slow"), forceDelete(c, s, "slow")); err != nil {
-			t.Fatal(err)
-		}
+		c.Settles(time.Minute, "the delay holds up only its project", func() error { return fixture.CheckRunning(s, "other", "slow") })
+		fixture.Must(t, forceDelete(c, s, "slow"))
 		c.Eventually("the delay ends", func() error { return fixture.CheckRunning(s, "next", "other") })
 	})
 }

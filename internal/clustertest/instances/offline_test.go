@@ -11,6 +11,7 @@ import (
 	"incusd/internal/clustertest"
 	"incusd/internal/clustertest/fixture"
 	"incusd/internal/state"
+	"incusd/internal/testenv/poll"
 )
 
 func TestLocalDecisionsSurviveAPowerCutAndAreWrittenBack(t *testing.T) {
@@ -36,7 +37,7 @@ func TestLocalDecisionsSurviveAPowerCutAndAreWrittenBack(t *testing.T) {
 		c.Eventually("the result of the creation is committed", func() error { return audited("create") }) // a kill would lose it
 		c.Net.Isolate("m2", "m1", "m3")
 		d.MustPower(c, "stop stopped", "stop ephemeral", "start new", "restart new", "freeze new", "unfreeze new")
-		m2.Containers.Halt(fixture.InstanceRow(m2, "rebooted").ID, true)
+		m2.Containers.Halt(fixture.StaleInstanceRow(m2, "rebooted").ID, true)
 		c.Eventually("the reboot completes", func() error { return fixture.CheckRunning(m2, "new", "rebooted") })
 
 		m2.Kill()
@@ -55,8 +56,8 @@ func TestLocalDecisionsSurviveAPowerCutAndAreWrittenBack(t *testing.T) {
 		d.Read()
 		c.Net.Heal()
 		c.Eventually("the rows agree", func() error { return fixture.CheckHostsMatchRows(c) })
-		time.Sleep(time.Minute)
-		if err := errors.Join(fixture.CheckRunning(m2, "new", "rebooted"), fixture.CheckHostsMatchRows(c)); err != nil ||
+		c.Consistently(time.Minute, "the same containers run", func() error { return fixture.CheckRunning(m2, "new", "rebooted") })
+		if err := fixture.CheckHostsMatchRows(c); err != nil ||
 			fixture.InstanceRow(m1, "ephemeral") != nil {
 			t.Errorf("%v; ephemeral: %v", err, fixture.InstanceRow(m1, "ephemeral"))
 		}
@@ -103,8 +104,9 @@ func TestMajorityWinsOverALocalStart(t *testing.T) {
 				create("c1", fixture.NotStarted)
 				c.Net.Isolate("m2", "m1", "m3")
 				d.MustPower(c, "start c1")
-				time.Sleep(time.Minute)
-				change(t, c, fixture.InstanceRow(d.Server, "c1"))
+				c.EventuallyWithin(time.Minute, "m2 is offline", poll.True(func() bool { return c.Leader().Offline("m2") }))
+				c.Consistently(40*time.Second, "c1 runs during the partition", func() error { return fixture.CheckRunning(d.Server, "c1") })
+				change(t, c, fixture.InstanceRow(c.Leader(), "c1"))
 				c.Net.Heal()
 				c.Eventually("it stops", func() error { return fixture.CheckRunning(d.Server) })
 				if roots := d.Server.Containers.Roots(); len(roots) != 1 {
@@ -141,14 +143,14 @@ func TestForceRemovedServerManagesItsContainers(t *testing.T) {
 				c, d, create := fixture.NewClusterWithActionLog(t)
 				m2 := d.Server
 				create("c1", nil)
-				time.Sleep(time.Second)
+				fixture.CommitHint(c, m2)
 				if !online {
 					m2.Kill()
 				}
 				c.Eventually("m2 is removed", func() error {
 					return fixture.ServerNamed(c, "m1").Do(c.Context(), "DELETE", "/1.0/cluster/members/m2?force=1", nil, nil)
 				})
-				time.Sleep(10 * time.Second)
+				c.Advance(10 * time.Second) // a member that runs learns of its removal
 				if online {
 					m2.Kill()
 				}

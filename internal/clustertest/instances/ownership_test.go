@@ -104,10 +104,12 @@ func TestFormerOwnerStopsAnInstanceKeepsItsDataAndChangesNothing(t *testing.T) {
 				}
 				m2.Stop()
 				m2.MustStart()
-				time.Sleep(time.Minute) // for a removal that must not happen
-				if kept := m2.Containers.Roots(); len(m1.Containers.Roots()) > 0 || !slices.Equal(kept, []string{i.Root()}) {
-					t.Errorf("m1 has the volumes %v, and m2 %v", m1.Containers.Roots(), kept)
-				}
+				c.Settles(time.Minute, "only the former owner keeps its volume", func() error {
+					if kept := m2.Containers.Roots(); len(m1.Containers.Roots()) > 0 || !slices.Equal(kept, []string{i.Root()}) {
+						return fmt.Errorf("m1 has the volumes %v, and m2 %v", m1.Containers.Roots(), kept)
+					}
+					return nil
+				})
 			})
 		})
 	}

@@ -100,11 +100,11 @@ func TestLaunchAvoidsMembersThatAreFullOrDead(t *testing.T) {
 		launch("c2", "m3")
 
 		m2.Hardware.SetFree(32<<30, 500<<30)
-		time.Sleep(3 * time.Second) // virtual; the measurements expire
+		c.Advance(3 * time.Second) // the measurements expire
 		launch("c3", "m2")
 
 		m2.Kill()
-		time.Sleep(3 * time.Second)
+		c.Advance(3 * time.Second) // the measurements expire
 		if m1.Offline("m2") {
 			t.Fatal("m2 is marked offline already")
 		}

@@ -98,12 +98,11 @@ func TestAutostartLeavesAGuestThatPowersOffBeforeThereIsAQuorum(t *testing.T) {
 		c.Net.Isolate("m2", "m1", "m3")
 		d := fixture.NewActionLog(m2)
 		m2.MustStart()
-		time.Sleep(time.Second)
+		c.Advance(time.Second) // the daemon adopts the container
 		m2.Containers.Halt(id, false)
 		c.Net.Heal()
-		time.Sleep(time.Minute)
-		if err := errors.Join(fixture.CheckRunning(m2), fixture.CheckHostsMatchRows(c)); err != nil ||
-			slices.Contains(d.Read(), "start c1") {
+		c.Consistently(time.Minute, "the container is not started again", func() error { return fixture.CheckRunning(m2) })
+		if err := fixture.CheckHostsMatchRows(c); err != nil || slices.Contains(d.Read(), "start c1") {
 			t.Errorf("it was started again: %v", err)
 		}
 	})

@@ -10,19 +10,20 @@ import (
 	"incusd/internal/clustertest"
 	"incusd/internal/clustertest/fixture"
 	"incusd/internal/state"
+	"incusd/internal/testenv/poll"
 	"incusd/internal/workload/instances"
 )
 
 // awaitSnapshot advances the virtual clock until an instance or volume has a snapshot of that name.
 func awaitSnapshot(s *clustertest.Server, parent, name string) {
 	s.C.T.Helper()
-	for range 120 {
-		if _, ok := s.View().SnapshotNamed(parent, name); ok {
-			return
-		}
-		time.Sleep(time.Minute)
+	err := poll.Every(time.Minute, 2*time.Hour, poll.True(func() bool {
+		_, ok := s.View().SnapshotNamed(parent, name)
+		return ok
+	}))
+	if err != nil {
+		s.C.T.Fatalf("the schedule has not taken %s", name)
 	}
-	s.C.T.Fatalf("the schedule has not taken %s", name)
 }
 
 // snapshotOrigins lists a parent's snapshots by age. Those that are copies end with an asterisk.
@@ -70,7 +71,7 @@ func TestSnapshotAtStartupDoesNotBlockARefreshFromAnotherCluster(t *testing.T) {
 		for _, action := range []string{"start", "stop"} {
 			fixture.Must(t, c.entry.Run(c.Context(), "PUT", "/1.0/instances/c2/state", api.InstanceStatePut{Action: action, Force: true}))
 		}
-		time.Sleep(time.Second)
+		c.Advance(time.Second) // snapshots are ordered by their times
 		c.Write("later")
 		c.Snapshot("c1", "snap0")
 		fixture.Must(t, c.copy(api.ModePull, "c1", "c2", api.InstanceSource{Refresh: true}))

@@ -30,7 +30,7 @@ func TestInterruptedCopyToAnotherClusterLeavesNothing(t *testing.T) {
 			for _, host := range []string{"m1", "m2"} {
 				c.Net.Isolate(host, "m3", "m4", "laptop")
 			}
-			time.Sleep(time.Minute)
+			c.Advance(time.Minute) // the partition outlasts the timeouts of the copy
 			c.Net.Heal()
 		},
 	}
@@ -50,7 +50,7 @@ func TestInterruptedCopyToAnotherClusterLeavesNothing(t *testing.T) {
 					<-trap.Caught
 					fault(c, cancel, trap.Release)
 					if name != "the target is killed" {
-						time.Sleep(time.Second)
+						c.Advance(time.Second) // the fault reaches the other side
 						close(trap.Release)
 					}
 					err := <-result

@@ -52,7 +52,7 @@ func TestFirstRequestAfterACrashSucceeds(t *testing.T) {
 						return nil
 					})
 					s.MustStart()
-					time.Sleep(time.Second)
+					c.Advance(time.Second)
 
 					err, want := error(nil), 0
 					if request == "delete" {
@@ -83,10 +83,9 @@ func TestFailedStartRollsTheDesiredStateBack(t *testing.T) {
 			t.Fatal("it has started")
 		}
 		d.SetFailure("start c1", false)
-		time.Sleep(time.Minute)
-		if err := errors.Join(fixture.CheckRunning(d.Server), fixture.CheckHostsMatchRows(c)); err != nil {
-			t.Error(err)
-		}
+		c.Consistently(time.Minute, "the start is not repeated", func() error {
+			return errors.Join(fixture.CheckRunning(d.Server), fixture.CheckHostsMatchRows(c))
+		})
 	})
 }
 
@@ -102,7 +101,7 @@ func TestDeleteProtectionHoldsDuringAnAutostart(t *testing.T) {
 			return nil
 		})
 		s.MustStart()
-		time.Sleep(time.Second)
+		c.Advance(time.Second) // into the five seconds of the autostart
 		if err := s.Run(c.Context(), "DELETE", "/1.0/instances/c1", nil); err == nil ||
 			!strings.Contains(err.Error(), "delete protection") {
 			t.Errorf("delete: %v", err)

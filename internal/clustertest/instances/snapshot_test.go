@@ -172,7 +172,7 @@ func TestSnapshotsAreCopiedAndRefreshed(t *testing.T) {
 		refresh.Source.Refresh = true
 		c.MustRun("DELETE", "/c1/snapshots/snap0", nil)
 		c.Snapshot("far", "snap3")
-		time.Sleep(time.Second)
+		c.Advance(time.Second) // snapshots are ordered by their times
 		c.Snapshot("c1", "snap3")
 		if err := c.Run("POST", "", refresh); !errors.Is(err, api.Conflict) {
 			t.Errorf("a refresh over the copy's own snapshot: %v", err)
@@ -218,15 +218,12 @@ func TestSlowSnapshotsDelayNeitherARebootNorOtherSchedulesForLong(t *testing.T) 
 		})
 		c.Set(api.ConfigMap{"snapshots.schedule": "@startup, * * * * *"})
 		slow.Store(true)
+		slowUntil := time.Now().Add(5 * time.Minute)
 		c.Owner.Containers.Halt(fixture.InstanceRow(c.Owner, "c1").ID, true)
-		time.Sleep(4 * time.Minute)
-		if len(c.Owner.View().OpenWarnings(state.WarnSchedule)) != 1 {
-			t.Error("a scheduled run keeps waiting for the busy instance")
-		}
-		time.Sleep(2 * time.Minute)
-		if len(c.Owner.Containers.Running()) != 1 {
-			t.Error("the container has not restarted")
-		}
+		c.EventuallyWithin(4*time.Minute, "a scheduled run stops waiting for the busy instance", func() error {
+			return fixture.CheckEqual(len(c.Owner.View().OpenWarnings(state.WarnSchedule)), 1)
+		})
+		c.EventuallyWithin(time.Until(slowUntil)+time.Minute, "the container restarts", func() error { return fixture.CheckRunning(c.Owner, "c1") })
 	})
 }
 
@@ -252,35 +249,35 @@ func TestInterruptedCopyLeavesNoSnapshots(t *testing.T) {
 func TestScheduleCatchesUpOnceAndWarnsOfFailures(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newInstanceFixture(t, 1, fixture.Unprepared)
-		warnings := func() int { synctest.Wait(); return len(c.Owner.View().OpenWarnings(state.WarnSchedule)) }
-		time.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(70 * time.Second)))
+		warnings := func() int { return len(c.Owner.View().OpenWarnings(state.WarnSchedule)) }
+		c.Advance(time.Until(time.Now().Truncate(time.Minute).Add(70 * time.Second)))
 		c.Set(api.ConfigMap{"snapshots.schedule": "* * * * *, @startup", "snapshots.expiry": "150S"})
 		c.Owner.Kill()
-		time.Sleep(time.Hour)
+		c.Advance(time.Hour)
 		for range 2 {
 			c.Owner.MustStart()
-			time.Sleep(15 * time.Second)
+			c.Advance(15 * time.Second)
 			c.RequireSnapshots("c1", "snap0")
 			c.Owner.Kill()
 		}
 		c.Owner.MustStart()
-		time.Sleep(time.Minute)
+		c.Advance(time.Minute)
 		c.RequireSnapshots("c1", "snap0 snap1")
 
 		c.Owner.Containers.FailOn(func(string, string) error { return errors.New("no space left on device") })
-		time.Sleep(time.Minute)
+		c.Advance(time.Minute)
 		if warnings() != 1 {
 			t.Fatal("a failed run raises no warning")
 		}
 		c.Owner.Containers.FailOn(nil)
-		time.Sleep(time.Minute)
+		c.Advance(time.Minute)
 		if warnings() != 0 {
 			t.Fatal("the warning outlasts a successful run")
 		}
 		c.RequireSnapshots("c1", "snap1 snap2") // the first has expired
 
 		c.MustRun("PUT", "/c1/state", api.InstanceStatePut{Action: "stop"})
-		time.Sleep(3 * time.Minute)
+		c.Advance(3 * time.Minute)
 		c.RequireSnapshots("c1", "")
 		c.MustRun("PUT", "/c1/state", api.InstanceStatePut{Action: "start"})
 		c.RequireSnapshots("c1", "snap0")

@@ -162,7 +162,7 @@ func TestSnapshotWithVolumesIsCompleteOrAbsent(t *testing.T) {
 			}
 			return c.Run("DELETE", "/c1/snapshots/all", nil)
 		})
-		time.Sleep(time.Minute) // in virtual time; a failed deletion is retried then
+		c.Advance(time.Minute) // a failed deletion is retried then
 		if !crash || !survives {
 			c.require("then", 1)
 			return
@@ -206,7 +206,7 @@ func TestPartsOfASnapshotFollowItAndTheirVolumes(t *testing.T) {
 		c.require("then", 4)
 
 		c.MustRun("PUT", "/c1/snapshots/good", api.InstanceSnapshotPut{ExpiresAt: time.Now().Add(time.Minute)})
-		time.Sleep(3 * time.Minute) // in virtual time
+		c.Advance(3 * time.Minute) // the snapshot expires
 		c.require("then", 1)
 	})
 }

@@ -130,14 +130,14 @@ func TestSlowReconciliationDoesNotFailAProfileChange(t *testing.T) {
 		c := fixture.NewClusterWithPool(t, 1, func(string) []func(*clustertest.Server) { return []func(*clustertest.Server){slowStorage} })
 		s := c.Servers()[0]
 		fixture.LaunchOn(s, "c1")
-		time.Sleep(time.Second)
+		c.Advance(time.Second) // the reconciliation after the launch ends
 		var warning string
 		user := s.ClientWith(client.Options{OnWarning: func(text string) { warning = text }})
 		set := func(path, key, value string) {
 			t.Helper()
 			_, err := user.Query(t.Context(), "PATCH", path, map[string]any{"config": api.ConfigMap{key: value}}, "")
 			fixture.Must(t, err)
-			time.Sleep(time.Second)
+			c.Advance(time.Second) // a reconciliation would follow
 		}
 		calls.Store(0)
 		set("/1.0/profiles/default", "backups.exclude", "true")

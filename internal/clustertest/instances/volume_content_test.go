@@ -8,13 +8,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"incusd/api"
 	"incusd/internal/clustertest"
 	"incusd/internal/clustertest/fixture"
 	"incusd/internal/state"
+	"incusd/internal/testenv/poll"
 	"incusd/internal/workload/entities"
 	"incusd/internal/workload/instances"
 )
@@ -178,10 +178,12 @@ func TestRestoredDatabaseLeavesACopyAloneThatItShowsAsIncomplete(t *testing.T) {
 		fixture.Must(t, os.RemoveAll(filepath.Join(s.Dir(), "database")))
 		s.MustStart()
 		fixture.Must(t, s.Restore(c.Context(), backup, "m1", s.Address()))
-		time.Sleep(time.Minute) // in virtual time
-		if rows, after := s.View().Entities(state.EntityVolume), poolContent(s); len(rows) != 1 || !slices.Equal(after, before) {
-			t.Errorf("%d volumes have rows; the pool had %v and has %v", len(rows), before, after)
-		}
+		c.Settles(time.Minute, "the data outlive the row", func() error {
+			if rows, after := s.View().Entities(state.EntityVolume), poolContent(s); len(rows) != 1 || !slices.Equal(after, before) {
+				return fmt.Errorf("%d volumes have rows; the pool had %v and has %v", len(rows), before, after)
+			}
+			return nil
+		})
 	})
 }
 
@@ -203,7 +205,9 @@ func TestIncompleteVolumeCanOnlyBeDeleted(t *testing.T) {
 			}
 		}
 		go func() { deleted <- m1.Do(c.Context(), "DELETE", fixture.CustomVolumes+"/copy", nil, nil) }()
-		time.Sleep(time.Second) // in virtual time
+		c.Eventually("the deletion is recorded", poll.True(func() bool {
+			return slices.ContainsFunc(m1.View().Entities(state.EntityVolume), func(e *state.Entity) bool { return e.Deleting })
+		}))
 		close(trap.Release)
 		if err := <-copied; err == nil || !strings.Contains(err.Error(), "deleted while") {
 			t.Errorf("copy: %v", err)
@@ -236,7 +240,7 @@ func TestContainersAreKeptFromAVolumeThatIsSnapshottedOrRestored(t *testing.T) {
 		}()
 		<-trap.Caught
 		go func() { results <- power("c2", "start") }()
-		time.Sleep(time.Second) // in virtual time
+		fixture.RequirePending(c, time.Second, "the start waits for the snapshot", results)
 		c1, _ := s.View().InstanceNamed("default", "c1")
 		if frozen, running := fixture.FrozenOn(s), s.Containers.Running(); !slices.Equal(frozen, []string{c1.ID}) || len(running) != 2 {
 			t.Errorf("during the snapshot, %v of %v are frozen", frozen, running)
@@ -268,8 +272,7 @@ func TestVolumeSnapshotsFollowThePoolsDefaultSchedule(t *testing.T) {
 			"volume.snapshots.schedule": "* * * * *", "volume.snapshots.pattern": "auto%d", "volume.snapshots.expiry": "90S",
 		}}, nil))
 		fixture.Must(t, s.Do(c.Context(), "POST", fixture.CustomVolumes, api.StorageVolumesPost{Name: "logs"}, nil))
-		time.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(3*time.Minute + 20*time.Second))) // in virtual time
-		synctest.Wait()
+		c.Advance(time.Until(time.Now().Truncate(time.Minute).Add(3*time.Minute + 20*time.Second)))
 		if got, other := volumeSnapshots(t, s, "logs"), volumeSnapshots(t, s, "data"); got != "/auto1/auto2" || other != "/snap0" {
 			t.Errorf("the new volume has %s, and the old one %s", got, other)
 		}

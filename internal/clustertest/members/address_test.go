@@ -253,7 +253,7 @@ func TestMemberVotesAlthoughAnotherOfItsAddressesIsGone(t *testing.T) {
 		}
 		s.MustStart()
 		requireAddress(c, s, s.Address())
-		time.Sleep(2 * time.Minute) // in virtual time: a network that is that late
+		c.Advance(2 * time.Minute) // a network that is that late
 		taken.Close()
 		c.Eventually("it listens there, too", func() error {
 			conn, err := c.Net.Dialer("m1")(c.Context(), "office:8443")

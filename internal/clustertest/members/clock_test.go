@@ -34,7 +34,7 @@ func TestJumpingClocksChangeNothing(t *testing.T) {
 				shifts[i].Store(int64(jump[i]))
 			}
 			for range 30 { // seconds, beyond the threshold of 20
-				<-time.After(time.Second)
+				c.Advance(time.Second)
 				fixture.RequireStatus(t, c, map[string]string{
 					"m1": membership.StatusOnline,
 					"m2": membership.StatusOnline,

@@ -25,6 +25,7 @@ import (
 	"incusd/internal/config"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/testenv/poll"
 )
 
 // sampleEnv names how sparse a sample of the failures is taken: 1 takes all, as `make failures` does.
@@ -378,7 +379,7 @@ func (x *trial) run() {
 	x.learnIDs()
 	configurations := x.configurations()
 	x.fail(victims, held)
-	time.Sleep(13 * time.Second) // longer than the threshold
+	x.c.Advance(13 * time.Second) // longer than the threshold
 	x.checkSurvivors(configurations)
 	for len(x.down) > 0 {
 		i := max(0, slices.IndexFunc(x.down, func(s *clustertest.Server) bool { return x.votes(s, configurations) }))
@@ -459,7 +460,7 @@ func (x *trial) start() (held *clustertest.Server) {
 	if x.name == "handover" {
 		x.down = append(x.down, x.subject)
 	}
-	time.Sleep(20 * time.Millisecond) // concurrent activity
+	x.c.Advance(20 * time.Millisecond) // concurrent activity
 	return held
 }
 
@@ -529,7 +530,7 @@ func (x *trial) checkSurvivors(configurations []map[string]bool) {
 	}
 	var left []*clustertest.Server
 	for _, s := range x.left() {
-		if s.View().Cluster().Enabled && !x.joins(s) {
+		if s.StaleView().Cluster().Enabled && !x.joins(s) {
 			left = append(left, s)
 		}
 	}
@@ -560,7 +561,7 @@ func (x *trial) leader() *clustertest.Server {
 // learnIDs records the IDs of the members, and of those that are about to be.
 func (x *trial) learnIDs() {
 	for _, s := range x.c.Running() {
-		v := s.View()
+		v := s.StaleView()
 		for _, m := range slices.Concat(v.Members(), v.Joining()) {
 			x.ids[m.Name] = m.ID
 		}
@@ -571,7 +572,7 @@ func (x *trial) learnIDs() {
 // committed.
 func (x *trial) configurations() (out []map[string]bool) {
 	for _, s := range x.c.Running() {
-		if s.View().Cluster().Enabled {
+		if s.StaleView().Cluster().Enabled {
 			voters := make(map[string]bool)
 			for _, id := range s.Voters() {
 				voters[id] = true
@@ -643,15 +644,8 @@ func (x *trial) settled() error {
 // await waits in virtual time, and looks seldom: looking is what costs.
 func (x *trial) await(what string, f func() error) {
 	x.Helper()
-	const limit, pause = 90 * time.Second, 100 * time.Millisecond
-	for start := time.Now(); ; time.Sleep(pause) {
-		err := f()
-		if err == nil {
-			return
-		}
-		if time.Since(start) > limit {
-			x.Fatalf("%s: %v", what, err)
-		}
+	if err := poll.Every(100*time.Millisecond, 90*time.Second, f); err != nil {
+		x.Fatalf("%s: %v", what, err)
 	}
 }
 
@@ -696,7 +690,7 @@ func (x *trial) requireWritten() {
 func requireUnavailable(t *testing.T, c *clustertest.Cluster, left []*clustertest.Server) {
 	t.Helper()
 	for _, s := range left {
-		before := s.View().Index()
+		before := s.StaleView().Index()
 		if err := fixture.SetConfig(s, "user.y", "1"); !errors.Is(err, api.NoQuorum) {
 			t.Fatalf("%s takes a write without a quorum: %v", s.Host, err)
 		}
@@ -704,7 +698,7 @@ func requireUnavailable(t *testing.T, c *clustertest.Cluster, left []*clustertes
 		if err != nil || !strings.HasPrefix(members[0].Message, "No quorum") {
 			t.Fatalf("%s says %+v, %v", s.Host, members, err)
 		}
-		if after := s.View().Index(); after != before {
+		if after := s.StaleView().Index(); after != before {
 			t.Fatalf("%s went from %d to %d without a quorum", s.Host, before, after)
 		}
 	}
@@ -775,12 +769,12 @@ func (x *trial) move() error { return x.subject.MoveTo(x.c.Context(), x.address(
 func (x *trial) requireMoved() {
 	x.await("a move that was noted ends by itself", func() error {
 		noted, err := fixture.GetConfig(x.subject, "cluster.https_address")
-		if m, ok := x.subject.View().MemberByName(x.subject.Host); err == nil && noted == x.address() && (!ok || m.Address != noted) {
+		if m, ok := x.subject.StaleView().MemberByName(x.subject.Host); err == nil && noted == x.address() && (!ok || m.Address != noted) {
 			err = errors.New("the cluster does not know of it")
 		}
 		return err
 	})
-	time.Sleep(time.Second) // the daemon's mutex is free: in a bubble nobody may wait for one
+	x.c.Advance(time.Second) // the daemon's mutex is free: in a bubble nobody may wait for one
 	x.await("the move ends", x.move)
 	requireAddress(x.c, x.subject, x.address())
 }

@@ -107,7 +107,7 @@ func TestSameJoinWaitsUntilTheEarlierOneIsSettled(t *testing.T) {
 				fixture.KillHeld(c, joiner, hold.Release)
 				clustertest.OnFailpoint(nil)(joiner)
 				joiner.MustStart()
-				wasMember := joiner.View().Cluster().Enabled
+				wasMember := joiner.StaleView().Cluster().Enabled
 				time.AfterFunc(5*time.Second, c.Net.Heal)
 				if err := joiner.Join(c.Context(), token); wasMember != errors.Is(err, api.AlreadyClustered) || !wasMember && err != nil {
 					t.Fatal(err)

@@ -17,7 +17,7 @@ func TestNewMemberIsNeverShownAsSilentSinceBeforeItsJoin(t *testing.T) {
 		fixture.Virtual(t, func(t *testing.T) {
 			c := clustertest.New(t, 1)
 			leader := c.Leader()
-			<-time.After(time.Minute)
+			c.Advance(time.Minute) // longer than the offline threshold
 			hold, caught, release := fixture.HoldAt(join.PointOpened)
 			joiner := c.AddServer(hold)
 			token, joined := leader.MustToken(joiner.Host), make(chan error, 1)

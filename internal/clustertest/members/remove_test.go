@@ -301,7 +301,7 @@ func TestPartitionedMemberIsRemovedAndLearnsIt(t *testing.T) {
 		var cutOff sync.Once
 		c.AddServer(clustertest.OnFailpoint(func(point string) error {
 			all := c.Servers()
-			if view := all[len(all)-1].View(); view != nil && point == raftstore.PointForward {
+			if view := all[len(all)-1].StaleView(); view != nil && point == raftstore.PointForward {
 				if m, ok := view.MemberByName("m3"); ok && m.Removal != nil {
 					// It was about to say that it leaves. It says so again once it is back.
 					cutOff.Do(func() { c.Net.Isolate("m3", "m1", "m2") })
@@ -314,7 +314,7 @@ func TestPartitionedMemberIsRemovedAndLearnsIt(t *testing.T) {
 			t.Fatal(err)
 		}
 		fixture.RequireMembers(t, c, all[1], "m1", "m2")
-		if v := all[2].View(); !v.Cluster().Enabled {
+		if v := all[2].StaleView(); !v.Cluster().Enabled {
 			t.Error("it left although it cannot know")
 		}
 		c.Net.Heal()

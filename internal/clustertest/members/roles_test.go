@@ -13,6 +13,7 @@ import (
 	"incusd/internal/clustertest"
 	"incusd/internal/clustertest/fixture"
 	"incusd/internal/raftstore"
+	"incusd/internal/testenv/poll"
 )
 
 func server(c *clustertest.Cluster, host string) *clustertest.Server {
@@ -65,7 +66,7 @@ func TestVoterThatStopsHandsItsRoleOver(t *testing.T) {
 				if err := fixture.SetConfig(left, "user.x", "1"); err != nil {
 					t.Errorf("a write right after the stop: %v", err)
 				}
-				m, ok := left.View().MemberByName(victim.Host)
+				m, ok := left.StaleView().MemberByName(victim.Host)
 				if !ok || !m.Stopping {
 					t.Errorf("the others do not know that it stops")
 				}
@@ -133,7 +134,7 @@ func TestStopWaitsForNothingWhereNobodyCanTakeOver(t *testing.T) {
 			fixture.RequireRolesSettled(t, c)
 			c.Servers()[1].Kill()
 			c.Servers()[2].Kill()
-			time.Sleep(5 * time.Second)
+			c.Advance(5 * time.Second) // the member gives up waiting for a leader
 			limit(t, c.Servers()[0], 300*time.Millisecond)
 		})
 	})
@@ -286,10 +287,7 @@ func TestHalfDeafMembersDoNotDeposeTheLeader(t *testing.T) {
 					}
 				}
 				fixture.RequireRolesSettled(t, c, victim)
-				time.Sleep(20 * time.Second)
-				if m, _ := leader.View().MemberByName(victim.Host); !m.Offline {
-					t.Error("it looks healthy")
-				}
+				c.Consistently(20*time.Second, "the member stays offline", poll.True(func() bool { return leader.Offline(victim.Host) }))
 				if leader.View().IsVoter(fixture.MemberID(leader, victim.Host)) {
 					t.Errorf("it still votes: %s", fixture.Roles(leader))
 				}
@@ -385,8 +383,7 @@ func TestEvacuationIsEndedWhoeverDies(t *testing.T) {
 				}
 				<-ended
 				c.Leader()
-				time.Sleep(61 * time.Second)
-				c.Eventually("evacuated", func() error {
+				c.EventuallyWithin(91*time.Second, "evacuated", func() error {
 					if got := statusOf(c.Leader(), victim.Host); got != "Evacuated" {
 						return errors.New(got)
 					}
@@ -418,10 +415,9 @@ func TestOfflineMemberIsHealedAndStaysEvacuatedUntilItIsRestored(t *testing.T) {
 		if got := statusOf(by, victim.Host); got != "Offline" {
 			t.Errorf("before the threshold it is %s", got)
 		}
-		time.Sleep(30 * time.Second)
-		if got := statusOf(by, victim.Host); got != "Evacuated" {
-			t.Errorf("after the threshold it is %s", got)
-		}
+		c.Settles(30*time.Second, "the member is evacuated after the threshold", func() error {
+			return fixture.CheckEqual(statusOf(by, victim.Host), "Evacuated")
+		})
 		victim.MustStart()
 		c.Eventually("back", func() error {
 			if by.Offline(victim.Host) {

@@ -132,7 +132,7 @@ func TestWitnessWithTheNewestLogLeadsAndHandsOver(t *testing.T) {
 		m2.MustStart()
 		awaitHostAsLeader(c)
 		fixture.Must(t, w.Do(c.Context(), "GET", "/1.0/profiles/newest", nil, nil))
-		if _, ok := m2.View().Profile(api.DefaultProject, "newest"); !ok {
+		if _, ok := m2.StaleView().Profile(api.DefaultProject, "newest"); !ok {
 			t.Error("m2 leads without the last write")
 		}
 	})

@@ -13,6 +13,7 @@ import (
 	"incusd/internal/clustertest"
 	"incusd/internal/clustertest/fixture"
 	"incusd/internal/state"
+	"incusd/internal/testenv/poll"
 	"incusd/internal/workload/instances"
 	"incusd/internal/workload/moves"
 )
@@ -31,7 +32,7 @@ func TestEvacuationDoesNotOverfillItsTargets(t *testing.T) {
 		}
 		c.m1.Hardware.SetFree(600<<10, 0)
 		c.m3.Hardware.SetFree(1100<<10, 0)
-		time.Sleep(time.Minute) // virtual: the measurements of the launches expire
+		c.Advance(time.Minute) // the measurements of the launches expire
 		c.mustMaintain(c.m1, "evacuate", "m2", "")
 		if one, three := c.m1.Containers.Running(), c.m3.Containers.Running(); len(one) != 1 || len(three) != 2 {
 			t.Errorf("m1 runs %d containers, and m3 %d", len(one), len(three))
@@ -51,7 +52,7 @@ func TestEvacuationPlacesEachInstanceJustBeforeItsMove(t *testing.T) {
 		ignoreShutdowns(c.m2)
 		var launch sync.WaitGroup
 		launch.Go(func() {
-			time.Sleep(5 * time.Second) // virtual: the first four are halting
+			c.Advance(5 * time.Second) // the first four are halting
 			c.launch("db2", plan[4].Target, withKey(state.PlacementGroupKey, "db"))
 		})
 		c.mustMaintain(c.m1, "evacuate", "m2", "")
@@ -70,7 +71,7 @@ func TestEvacuationWaitsForATargetThatRestarts(t *testing.T) {
 		for _, stop := range []func(){c.m3.Stop, c.m3.Kill} {
 			stop()
 			var restart sync.WaitGroup
-			restart.Go(func() { time.Sleep(5 * time.Second); c.m3.MustStart() })
+			restart.Go(func() { c.Advance(5 * time.Second); c.m3.MustStart() })
 			c.mustMaintain(c.m1, "evacuate", "m2", "")
 			restart.Wait()
 			c.want(c.m3, ": c1*")
@@ -87,7 +88,7 @@ func TestRepeatedEvacuationWithForceStopKillsSlowContainers(t *testing.T) {
 		var first sync.WaitGroup
 		defer first.Wait()
 		first.Go(func() { _, _ = c.maintain(c.m1, "evacuate", "m2", "stateful-stop") })
-		time.Sleep(time.Minute)        // virtual
+		c.Advance(time.Minute)         // a forced stop would have ended long ago
 		c.want(c.m2, "evacuated: c1*") // the action overrides the key
 		c.mustMaintain(c.m1, "evacuate", "m2", "force-stop")
 		c.want(c.m2, "evacuated: c1")
@@ -105,7 +106,7 @@ func TestSkippingARestorationEndsItsMoves(t *testing.T) {
 		ignoreShutdowns(c.m3)
 		done := make(chan error)
 		go func() { _, err := c.maintain(c.m1, "restore", "m2", ""); done <- err }()
-		time.Sleep(5 * time.Second) // virtual: the first four are halting
+		c.Advance(5 * time.Second) // the first four are halting
 		c.mustMaintain(c.m1, "restore", "m2", "skip")
 		if err := <-done; err == nil || !strings.Contains(err.Error(), "A later request") {
 			t.Errorf("the first restoration has returned %v", err)
@@ -156,10 +157,10 @@ func TestShutdownStopsTheRemainingContainersInTimeAndInOrder(t *testing.T) {
 					return nil
 				})
 				go func() { _ = c.m2.Do(c.Context(), "PUT", "/internal/shutdown", nil, nil) }()
-				time.Sleep(6 * time.Minute) // virtual
-				if running := c.m2.Containers.Running(); slices.Contains(running, app) || slices.Contains(running, db) {
-					t.Errorf("%d containers still run", len(running))
-				}
+				c.Settles(6*time.Minute, "app and db stop", poll.True(func() bool {
+					running := c.m2.Containers.Running()
+					return !slices.Contains(running, app) && !slices.Contains(running, db)
+				}))
 				c.m2.Containers.PowerCut()
 				_, err := c.m2.WaitForEnd(c.Context())
 				fixture.Must(t, err)
@@ -178,9 +179,9 @@ func TestEvacuationRepeatsTheMoveOfAGuestThatReboots(t *testing.T) {
 		c.hold.Store(held)
 		go func() {
 			<-held.caught
-			time.Sleep(2 * time.Minute) // virtual: a long copy
+			c.Advance(2 * time.Minute) // a long copy
 			c.m2.Containers.Halt(fixture.InstanceRow(c.m2, "c1").ID, true)
-			time.Sleep(time.Second) // virtual
+			c.Advance(time.Second) // the daemon notices the reboot
 			held.release <- nil
 		}()
 		c.mustMaintain(c.m1, "evacuate", "m2", "")

@@ -95,7 +95,7 @@ func (c *evacuationCluster) interrupt(action, point, role, fault string) {
 		c.Net.Isolate(victim.Host, others...)
 		victim.MustStart()
 	}
-	time.Sleep(40 * time.Second) // virtual: past the timeouts of the move, and until the victim counts as offline
+	c.Advance(40 * time.Second) // past the timeouts of the move, and until the victim counts as offline
 	c.Net.Heal()
 	if fault == "kill" {
 		victim.MustStart()

@@ -111,7 +111,7 @@ func TestEvacuatedOwnerThatCannotStoreTheFirstRoundIsReplaced(t *testing.T) {
 		_, err := c.maintain(c.m1, "evacuate", "m2", "")
 		fixture.Must(t, err)
 		c.mustMaintain(c.m1, "restore", "m1", "")
-		time.Sleep(3 * time.Minute)
+		c.Advance(3 * time.Minute) // several rounds to m2 fail
 		c.Eventually("db is protected", func() error { return c.checkProtection("m3", "m1", api.FailoverProtected) })
 	})
 }

@@ -19,6 +19,7 @@ import (
 	"incusd/internal/clustertest/fixture"
 	"incusd/internal/host/runtime"
 	"incusd/internal/state"
+	"incusd/internal/testenv/poll"
 	"incusd/internal/workload/moves"
 	"incusd/internal/workload/snapshots"
 )
@@ -332,7 +333,7 @@ func TestEvacuationWithoutRoomOrWithoutItsMember(t *testing.T) {
 		if _, err := c.maintain(c.m1, "evacuate", "m2", ""); !errors.Is(err, api.MemberOffline) {
 			t.Errorf("evacuate a member that has just failed: %v", err)
 		}
-		time.Sleep(time.Minute) // virtual
+		c.EventuallyWithin(time.Minute, "m2 is offline", poll.True(func() bool { return c.m1.Offline("m2") }))
 		if notes := c.mustMaintain(c.m1, "evacuate", "m2", ""); !strings.Contains(notes, "its member is offline") {
 			t.Errorf("the notes are %q", notes)
 		}
@@ -378,7 +379,7 @@ func TestInterruptedEvacuationResumesByItself(t *testing.T) {
 		release := make(chan struct{})
 		go func() { <-release; held.release <- fixture.ErrCrash }()
 		fixture.KillHeld(c.Cluster, c.m2, release)
-		time.Sleep(2 * time.Minute) // virtual: the leader would have ended any other evacuation
+		c.Advance(2 * time.Minute) // the leader would have ended any other evacuation
 		c.want(c.m2, "evacuating: c1*")
 		c.m2.MustStart()
 		c.Eventually("m2 is evacuated", func() error {

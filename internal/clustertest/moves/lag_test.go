@@ -33,7 +33,7 @@ func TestEvacuationOfAMemberThatIsFarBehindResumesWhenItHasCaughtUp(t *testing.T
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newEvacuationCluster(t, nil)
 		c.launch("c1", "m2")
-		time.Sleep(time.Second) // virtual; for the audit entries
+		c.Advance(time.Second) // the audit entries of the launch are written
 		c.m2.Lag(time.Hour)
 		if _, err := c.maintain(c.m2, "evacuate", "m2", ""); err == nil || !strings.Contains(err.Error(), "has recorded a change") {
 			t.Fatalf("the evacuation has returned %v", err)

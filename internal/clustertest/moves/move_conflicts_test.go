@@ -12,6 +12,7 @@ import (
 	"incusd/api"
 	"incusd/internal/clustertest"
 	"incusd/internal/clustertest/fixture"
+	"incusd/internal/testenv/poll"
 	"incusd/internal/workload/moves"
 	"incusd/internal/workload/snapshots"
 )
@@ -46,7 +47,7 @@ func TestGuestThatRebootsDuringThePrecopyCancelsTheMove(t *testing.T) {
 		m2 := c.Servers()[1]
 		held, done := c.MoveUntil(moves.PointRecorded, m2, "m3")
 		m2.Containers.Halt(fixture.InstanceRow(m2, "c1").ID, true)
-		time.Sleep(time.Second) // virtual
+		c.Advance(time.Second) // the daemon notices the reboot
 		held.Release <- nil
 		if err := <-done; err == nil || !strings.Contains(err.Error(), "rebooted during its move") {
 			t.Errorf("the move has returned %v", err)
@@ -67,7 +68,7 @@ func TestRollbackAfterTheRequestHasEndedStartsTheContainer(t *testing.T) {
 		held, done := c.MoveUntil(moves.PointSwitched, m2, "m3")
 		c.CancelOperation(m2)
 		<-done
-		time.Sleep(10 * time.Second) // virtual
+		c.Advance(10 * time.Second) // the target fails long after the request has ended
 		held.Release <- nil
 		c.RequireRunsOn("m2")
 	})
@@ -117,7 +118,10 @@ func TestVolumeDoesNotMoveFromUnderAContainerWhoseProfileHasLostIt(t *testing.T)
 		<-held.caught
 		time.AfterFunc(10*time.Second, func() { held.release <- nil })
 		busy.Go(func() { _ = c.m2.Do(c.Context(), "PUT", "/1.0/profiles/default", api.ProfilePut{}, nil) })
-		time.Sleep(time.Second) // virtual
+		c.Eventually("the profile has lost the device", poll.True(func() bool {
+			profile, _ := c.m2.View().Profile(api.DefaultProject, "default")
+			return len(profile.Devices) == 0
+		}))
 		post := api.StorageVolumePost{Name: "data", Migration: true, Source: api.StorageVolumeSource{Location: "m2"}}
 		if err := c.m2.Run(c.Context(), "POST", fixture.CustomVolumes+"/data?target=m3", post); err == nil ||
 			!strings.Contains(err.Error(), "still mounted") {
@@ -139,7 +143,7 @@ func TestCancelledCopyLeavesNothing(t *testing.T) {
 			c.Net.Delay("m2", "m1", 300*time.Millisecond)
 			done := make(chan error)
 			go func() { done <- m1.Run(c.Context(), "POST", path+"?target=m1", post) }()
-			time.Sleep(time.Second) // virtual: the transfer needs more round trips
+			c.Advance(time.Second) // the transfer needs more round trips
 			c.CancelOperation(m1)
 			if err := <-done; err == nil {
 				t.Errorf("the cancelled POST %s has succeeded", path)

@@ -31,10 +31,11 @@ func TestSourceDoesNotStartFromAReplicaOlderThanTheMove(t *testing.T) {
 		fixture.Must(t, os.WriteFile(fixture.HintFile(m2), before, 0o600))
 		c.Net.Isolate("m2", "m1", "m3")
 		m2.MustStart()
-		if i := fixture.InstanceRow(m2, "c1"); i.Operation().Kind != "" || m2.View().MemberName(i.MemberID) != "m2" {
+		stale := m2.StaleView()
+		if i, _ := stale.InstanceNamed("default", "c1"); i.Operation().Kind != "" || stale.MemberName(i.MemberID) != "m2" {
 			t.Fatalf("the replica is not stale: %+v", i)
 		}
-		time.Sleep(time.Minute)
+		c.Consistently(time.Minute, "the source does not start the container", func() error { return fixture.CheckRunning(m2) })
 		put := api.InstanceStatePut{Action: "start"}
 		if err := m2.Run(c.Context(), "PUT", "/1.0/instances/c1/state", put); !errors.Is(err, api.NoQuorum) {
 			t.Errorf("a local start: %v", err)
@@ -110,13 +111,13 @@ func TestRemovalOfATargetThatDiedBeforeTheStartReturnsTheInstance(t *testing.T) 
 		}
 		m2.Stop()
 		m2.MustStart()
-		time.Sleep(5 * time.Minute)
+		c.Consistently(5*time.Minute, "the source does not start the container", func() error { return fixture.CheckRunning(m2) })
 		if err := start(); err == nil || len(m2.Containers.Running()) > 0 {
 			t.Fatalf("the source runs %v while the target owns the instance: %v", m2.Containers.Running(), err)
 		}
 
 		fixture.Must(t, fixture.RemoveMember(c.Context(), m1, "m3", true))
-		time.Sleep(time.Minute)
+		c.Consistently(time.Minute, "the source waits for a request", func() error { return fixture.CheckRunning(m2) })
 		var warnings []api.Warning
 		fixture.Must(t, m1.Do(c.Context(), "GET", "/1.0/warnings?recursion=1", nil, &warnings))
 		if !slices.ContainsFunc(warnings, func(w api.Warning) bool {
@@ -213,12 +214,12 @@ func TestScheduledSnapshotThatIsDueDuringAMoveIsTakenOnTheTarget(t *testing.T) {
 		due := time.Now().Add(2 * time.Minute).Local()
 		patch := api.InstancePut{Config: api.ConfigMap{"snapshots.schedule": strconv.Itoa(due.Minute()) + " * * * *, @startup"}}
 		fixture.Must(t, m2.Do(c.Context(), "PATCH", "/1.0/instances/c1", patch, nil))
-		time.Sleep(time.Until(due.Truncate(time.Minute)) - 5*time.Second)
+		c.Advance(time.Until(due.Truncate(time.Minute)) - 5*time.Second)
 		held, done := c.MoveUntil(moves.PointPrecopied, m2, "m3")
-		time.Sleep(10 * time.Second)
+		c.Advance(10 * time.Second) // the snapshot becomes due
 		held.Release <- nil
 		fixture.Must(t, <-done)
-		time.Sleep(time.Minute)
+		c.Advance(time.Minute) // the schedule runs on the target
 		c.RequireRunsOn("m3")
 		if view := m2.View(); view.SnapshotCount(fixture.InstanceRow(m2, "c1").ID) != 2 || len(view.OpenWarnings(state.WarnSchedule)) > 0 {
 			t.Errorf("%d snapshots, and the warnings %v",

@@ -60,7 +60,7 @@ func TestRollingRebootKeepsThirtyContainers(t *testing.T) {
 			s.Stop()
 			s.Containers.PowerCut()
 			s.Hardware.PowerCut()
-			time.Sleep(time.Minute) // virtual
+			c.Advance(time.Minute) // the reboot
 			check(via)
 			s.MustStart()
 			c.Eventually("it is ready", func() error { return s.Do(c.Context(), "GET", "/internal/ready", nil, nil) })

@@ -122,14 +122,9 @@ func TestStopWaitsForARestore(t *testing.T) {
 		fresh := c.AddServer(hold)
 		go fresh.Restore(c.Context(), backup, "", fresh.Address())
 		<-caught
-		stopped := make(chan struct{})
-		go func() { fresh.Stop(); close(stopped) }()
-		time.Sleep(time.Minute)
-		select {
-		case <-stopped:
-			t.Error("it has stopped in the middle of a restore")
-		default:
-		}
+		stopped := make(chan struct{}, 1)
+		go func() { fresh.Stop(); stopped <- struct{}{} }()
+		fixture.RequirePending(c, time.Minute, "the stop waits for the restore", stopped)
 		close(release)
 		<-stopped
 		fresh.MustStart()
@@ -220,7 +215,7 @@ func TestFollowerIsOvertakenByASecondRecovery(t *testing.T) {
 					} else {
 						c.Net.Isolate("m4", "m3", "m5")
 						close(trap.Release)
-						time.Sleep(5 * time.Second)
+						c.Advance(5 * time.Second) // the partition lasts
 					}
 					fixture.AwaitRolesOn(c, all[2], map[string]string{
 						"m3": state.RoleVoter,

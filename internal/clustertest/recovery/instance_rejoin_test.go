@@ -3,6 +3,7 @@ package recovery_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -30,12 +31,9 @@ func TestFencedServerManagesItsContainersAndReturnsWithItsDecisions(t *testing.T
 		if err := m2.Join(c.Context(), fixture.ReplacementToken(m1, "m2")); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(time.Minute)
+		c.Consistently(time.Minute, "no container starts or stops after the return", d.CheckEmpty)
 		if err := errors.Join(fixture.CheckRunning(m2, "started"), fixture.CheckHostsMatchRows(c)); err != nil {
 			t.Error(err)
-		}
-		if actions := d.Read(); len(actions) > 0 {
-			t.Errorf("actions after the return: %v", actions)
 		}
 	})
 }
@@ -69,7 +67,7 @@ func TestCommittedChangeWinsOverALocalStart(t *testing.T) {
 				c.RequireConverged()
 				c.Net.CutOneWay("m1", "m2")
 				c.Net.CutOneWay("m3", "m2")
-				test.change(fixture.InstanceRow(m2, "c1"), func(kind string, body any) {
+				test.change(fixture.StaleInstanceRow(m2, "c1"), func(kind string, body any) {
 					ctx, cancel := context.WithTimeout(c.Context(), 50*time.Millisecond)
 					defer cancel()
 					if err := m2.Propose(ctx, kind, body); !errors.Is(err, api.OutcomeUnknown) {
@@ -80,10 +78,12 @@ func TestCommittedChangeWinsOverALocalStart(t *testing.T) {
 				d.MustPower(c, "start c1")
 
 				c.Net.Heal()
-				time.Sleep(time.Minute)
-				if running, roots := m2.Containers.Running(), m2.Containers.Roots(); len(running) > 0 || !slices.Equal(roots, test.roots) {
-					t.Errorf("m2 runs %v and has the volumes %v, want only the volumes %v", running, roots, test.roots)
-				}
+				c.Settles(time.Minute, "m2 stops the container", func() error {
+					if running, roots := m2.Containers.Running(), m2.Containers.Roots(); len(running) > 0 || !slices.Equal(roots, test.roots) {
+						return fmt.Errorf("m2 runs %v and has the volumes %v, want only the volumes %v", running, roots, test.roots)
+					}
+					return nil
+				})
 				if err := fixture.CheckHostsMatchRows(c); err != nil {
 					t.Error(err)
 				}

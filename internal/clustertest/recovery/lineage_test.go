@@ -14,6 +14,7 @@ import (
 	"incusd/internal/clustertest/fixture"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/testenv/poll"
 )
 
 // A member that was partitioned while the cluster removed it, and that holds the only copy by now, is
@@ -43,10 +44,13 @@ func TestATombstoneFromBeforeARecoveryEmptiesNobody(t *testing.T) {
 		fixture.RecoverOn(c, all[3])
 
 		all[0].MustStart()
-		time.Sleep(10 * time.Second) // m4 tells the fenced ones every two seconds
-		if v := all[3].View(); !v.Cluster().Enabled || len(v.Members()) != 4 || !all[3].Leads() {
-			t.Fatalf("m4 has started over: %+v", v.Members())
-		}
+		// m4 tells the fenced ones every two seconds.
+		c.Consistently(10*time.Second, "m4 does not start over", func() error {
+			if v := all[3].View(); !v.Cluster().Enabled || len(v.Members()) != 4 || !all[3].Leads() {
+				return fmt.Errorf("its members are %+v", v.Members())
+			}
+			return nil
+		})
 		if v, err := fixture.GetConfig(all[3], "user.x"); err != nil || v != "1" {
 			t.Errorf("user.x is %q, %v", v, err)
 		}
@@ -94,7 +98,7 @@ func TestARemovedMemberIsRecoveredFrom(t *testing.T) {
 		}
 		all[0].MustStart()
 		all[1].MustStart()
-		time.Sleep(10 * time.Second)
+		c.Consistently(10*time.Second, "m3 keeps leading", poll.True(all[2].Leads))
 		if err := fixture.SetConfig(all[2], "user.y", "1"); err != nil {
 			t.Error(err)
 		}
@@ -157,7 +161,7 @@ func TestTwoRecoveriesDoNotOutnumberAnother(t *testing.T) {
 			t.Fatalf("incarnation %d", n)
 		}
 		c.Net.Heal()
-		time.Sleep(10 * time.Second)
+		c.Consistently(10*time.Second, "both clusters keep their leaders", poll.True(func() bool { return here.Leads() && there.Leads() }))
 		for _, s := range []*clustertest.Server{here, there, all[5]} {
 			if err := fixture.SetConfig(s, "user."+s.Host, "1"); err != nil {
 				t.Errorf("a write on %s: %v", s.Host, err)
@@ -175,7 +179,10 @@ func TestOfflineMemberIsNotRejectedByAFencedOne(t *testing.T) {
 		all := c.Servers()
 		c.RequireConverged()
 		all[5].Stop()
-		time.Sleep(time.Second) // m3 must have the entries about that stop, or its recovery is refused
+		c.Eventually("the stop is recorded", poll.True(func() bool {
+			m, _ := all[2].View().MemberByName("m6")
+			return m.Stopping || m.Offline
+		}))
 		c.RequireConverged()
 		all[0].Kill()
 		all[1].Kill()
@@ -193,7 +200,7 @@ func TestOfflineMemberIsNotRejectedByAFencedOne(t *testing.T) {
 		c.Eventually("m6 hears of a recovery", func() error {
 			return fixture.CheckReason(fixture.SetConfig(all[5], "user.x", "1"), api.MemberFenced)
 		})
-		time.Sleep(10 * time.Second)
+		c.Advance(10 * time.Second) // m6 keeps hearing the fenced member only
 		c.Net.Heal()
 		readmitted(c, all[3], "m6")
 		if err := fixture.SetConfig(all[5], "user.x", "1"); err != nil {
@@ -216,7 +223,7 @@ func TestRivalsLeaveEachOtherAlone(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.Net.Heal()
-		time.Sleep(10 * time.Second)
+		c.Advance(10 * time.Second) // the clusters probe each other several times
 		for _, s := range append(mine, theirs...) {
 			if err := fixture.SetConfig(s, "user."+s.Host, "1"); err != nil {
 				t.Errorf("a write on %s: %v", s.Host, err)

@@ -27,12 +27,12 @@ func TestReplacementTokenOfAnotherClusterIsRefused(t *testing.T) {
 				m1.Kill()
 				m3.Kill()
 				forbidLosses(m2)
-				cluster, key := m2.View().Cluster().ID, fixture.MustLoadKeyPair(t, m2).Fingerprint()
+				cluster, key := m2.StaleView().Cluster().ID, fixture.MustLoadKeyPair(t, m2).Fingerprint()
 
 				err := m2.Join(c.Context(), token)
 				fixture.Must(t, fixture.CheckReason(err, api.AlreadyClustered))
 				fixture.RequireMentions(t, err, "belongs to another cluster")
-				if m2.View().Cluster().ID != cluster || fixture.MustLoadKeyPair(t, m2).Fingerprint() != key {
+				if m2.StaleView().Cluster().ID != cluster || fixture.MustLoadKeyPair(t, m2).Fingerprint() != key {
 					t.Error("the refused join has replaced the database or the key")
 				}
 			})
@@ -56,7 +56,7 @@ func TestMemberRefusesTheTokenOfAClusterFromTheSameDiskImage(t *testing.T) {
 		namesake.Kill()
 		fixture.Must(t, fixture.RemoveMember(c.Context(), theirs, "second", true))
 		ours.Kill()
-		time.Sleep(10 * time.Second)
+		c.Advance(10 * time.Second) // the member gives up waiting for a leader
 		err := member.Join(c.Context(), fixture.ReplacementToken(theirs, "second"))
 		fixture.RequireMentions(t, err, "belongs to another cluster")
 	})

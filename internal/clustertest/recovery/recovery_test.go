@@ -264,7 +264,7 @@ func TestRecoveryWaitsUntilAStandbyMissesTheLeader(t *testing.T) {
 		all := c.Servers()
 		all[2].Stop()
 		c.Leader().Kill()
-		if standby := all[3].View(); standby.Leader == "" {
+		if standby := all[3].StaleView(); standby.Leader == "" {
 			t.Error("it has missed the leader at once")
 		}
 		for _, s := range all[:2] {
@@ -317,10 +317,10 @@ func TestAFresherSurvivorIsNamed(t *testing.T) {
 			}
 			return nil
 		})
-		time.Sleep(5 * time.Second)
-		if n, _ := fence(all[3], "m5"); n != 2 {
-			t.Errorf("m5 is fenced by incarnation %d", n)
-		}
+		c.Settles(5*time.Second, "m5 is fenced by incarnation 2", func() error {
+			n, _ := fence(all[3], "m5")
+			return fixture.CheckEqual(n, 2)
+		})
 	})
 }
 

@@ -183,8 +183,7 @@ func TestClusterIsRebuiltUnderANewName(t *testing.T) {
 		s.Kill()
 		s.Hardware.PowerCut()
 		s.MustStart()
-		time.Sleep(2 * time.Minute)
-		fixture.Must(t, fixture.CheckRunning(s, "c1", "c2", "c3"))
+		c.Settles(2*time.Minute, "the instances run again", func() error { return fixture.CheckRunning(s, "c1", "c2", "c3") })
 		awaitPoolContent(s, 3, 3, 6)
 		c.requireNetworkRebuilt(t, s)
 		for member, before := range c.rows {
@@ -207,8 +206,7 @@ func TestThreeMembersAreRebuiltOnOneServer(t *testing.T) {
 		for _, member := range []string{"m3", "m2", "m1"} {
 			fixture.Must(t, importInstance(s, c.instances[member]))
 		}
-		time.Sleep(time.Minute)
-		fixture.Must(t, fixture.CheckRunning(s))
+		c.Consistently(time.Minute, "no instance starts without its volume", func() error { return fixture.CheckRunning(s) })
 		for what, err := range map[string]error{
 			"start":    s.Run(c.Context(), "PUT", "/1.0/instances/c2/state", api.InstanceStatePut{Action: "start"}),
 			"snapshot": s.Run(c.Context(), "POST", "/1.0/instances/c2/snapshots", api.InstanceSnapshotsPost{}),
@@ -256,8 +254,9 @@ func TestMemberThatReturnsAfterARefillKeepsItsData(t *testing.T) {
 			late.MustStart()
 			fixture.Must(t, late.Join(c.Context(), fixture.ReplacementToken(s, late.Host)))
 		}
-		time.Sleep(2 * time.Minute)
-		fixture.Must(t, errors.Join(fixture.CheckRunning(s, "c2"), fixture.CheckRunning(m2), fixture.CheckRunning(m3, "c3")))
+		c.Settles(2*time.Minute, "each instance runs once", func() error {
+			return errors.Join(fixture.CheckRunning(s, "c2"), fixture.CheckRunning(m2), fixture.CheckRunning(m3, "c3"))
+		})
 		if left := s.View().RecordsWithoutData(); len(left) != 2 || left[1].Name != "c1" {
 			t.Errorf("these lack data: %v", left)
 		}
@@ -284,8 +283,9 @@ func TestProtectedInstanceRunsOnceAfterItsMembersReturn(t *testing.T) {
 			late.MustStart()
 			fixture.Must(t, late.Join(c.Context(), fixture.ReplacementToken(s, late.Host)))
 		}
-		time.Sleep(5 * time.Minute)
-		fixture.Must(t, errors.Join(fixture.CheckRunning(s, "c2"), fixture.CheckRunning(m2), fixture.CheckRunning(m3, "c3")))
+		c.Settles(5*time.Minute, "each instance runs once", func() error {
+			return errors.Join(fixture.CheckRunning(s, "c2"), fixture.CheckRunning(m2), fixture.CheckRunning(m3, "c3"))
+		})
 		fixture.Must(t, s.Run(c.Context(), "POST", "/1.0/instances/c2/replica", api.ReplicaPost{Action: api.ReplicaSync}))
 		requireFile(t, rootFile(m2, c.rows["m2"]), "m2")
 		requireFile(t, poolPath(m2, "custom", "default_data", "file"), "m2")
@@ -315,7 +315,7 @@ func TestRefillIsWholeOrAbsentAfterACrash(t *testing.T) {
 				fixture.KillHeld(c.Cluster, s, trap.Release)
 				<-ended
 				s.MustStart()
-				time.Sleep(time.Minute)
+				c.Advance(time.Minute) // every retry and cleanup is due
 				if test.whole {
 					awaitPoolContent(s, 0, 1, 1)
 				} else {
@@ -375,7 +375,7 @@ func TestVolumeWithoutDataIsCreatedEmptyOnlyOnRequest(t *testing.T) {
 		fixture.Must(t, importInstance(s, c.instances["m1"]))
 		s.Kill()
 		s.MustStart()
-		time.Sleep(time.Minute)
+		c.Consistently(time.Minute, "c1 does not start without its volume", func() error { return fixture.CheckRunning(s) })
 		awaitPoolContent(s, 1, 0, 1)
 		fixture.Must(t, s.Do(c.Context(), "POST", fixture.CustomVolumes, api.StorageVolumesPost{Name: "data"}, nil))
 		c.Eventually("c1 runs", func() error { return fixture.CheckRunning(s, "c1") })
@@ -465,9 +465,11 @@ func TestRestoreOntoOtherDisksAndInterfaces(t *testing.T) {
 
 		deferred := c.AddServer()
 		fixture.Must(t, deferred.Restore(c.Context(), backup, "m1", deferred.Address(), "local=defer"))
-		time.Sleep(time.Minute)
-		if _, formatted := deferred.Hardware.Has("storage-pool local"); formatted || !deferred.View().LacksData(volume.ID) {
-			t.Errorf("the server has %v", deferred.Hardware.Things())
-		}
+		c.Settles(time.Minute, "the pool is not formatted", func() error {
+			if _, formatted := deferred.Hardware.Has("storage-pool local"); formatted || !deferred.View().LacksData(volume.ID) {
+				return fmt.Errorf("the server has %v", deferred.Hardware.Things())
+			}
+			return nil
+		})
 	})
 }

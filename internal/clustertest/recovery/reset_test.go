@@ -59,7 +59,7 @@ func TestResetDoesNotEmptyAMemberThatIsReadmittedMeanwhile(t *testing.T) {
 		c.Eventually("m3 takes writes", func() error { return fixture.SetConfig(all[2], "user.x", "1") })
 		c.Net.Heal()
 		c.Eventually("m4 has the recovered state, and is not readmitted yet", func() error {
-			v := all[3].View()
+			v := all[3].StaleView()
 			if m, ok := v.MemberByName("m4"); !ok || m.Fenced == 0 || v.Cluster().Incarnation != 2 {
 				return errors.New("not yet")
 			}
@@ -69,10 +69,10 @@ func TestResetDoesNotEmptyAMemberThatIsReadmittedMeanwhile(t *testing.T) {
 		<-hold.Caught
 		// m4 asks two seconds after it has the state, and is held. The reset judges it meanwhile: for
 		// two seconds it tries to ask the cluster, and then takes m4's own word, that it is fenced.
-		time.Sleep(time.Second)
+		c.Advance(time.Second)
 		done := make(chan error, 1)
 		go func() { done <- reset(all[3]) }()
-		time.Sleep(3 * time.Second)
+		c.Advance(3 * time.Second)
 		close(hold.Release)
 		if err := <-done; !errors.Is(err, api.Conflict) {
 			t.Errorf("the reset: %v", err)
@@ -81,7 +81,7 @@ func TestResetDoesNotEmptyAMemberThatIsReadmittedMeanwhile(t *testing.T) {
 			if n, ok := fence(all[2], "m4"); !ok || n != 0 {
 				return fmt.Errorf("fenced %d, %v", n, ok)
 			}
-			if !all[3].View().Cluster().Enabled {
+			if !all[3].StaleView().Cluster().Enabled {
 				t.Fatal("m4 counts as a member and is empty")
 			}
 			return fixture.SetConfig(all[3], "user.y", "1")

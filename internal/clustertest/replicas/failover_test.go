@@ -18,6 +18,7 @@ import (
 	"incusd/internal/clustertest/fixture"
 	"incusd/internal/state"
 	"incusd/internal/state/lease"
+	"incusd/internal/testenv/poll"
 	"incusd/internal/workload/instances"
 )
 
@@ -105,21 +106,24 @@ func (c *failoverCluster) onNetwork(id string) (hosts []string) {
 // replication returns the newest row that a running member has.
 func (c *failoverCluster) replication(id string) (newest *state.Replication) {
 	for _, s := range c.Running() {
-		if r, ok := s.View().Replication(id); ok && (newest == nil || r.Protection.Seq > newest.Protection.Seq) {
+		if r, ok := s.StaleView().Replication(id); ok && (newest == nil || r.Protection.Seq > newest.Protection.Seq) {
 			newest = r
 		}
 	}
 	return newest
 }
 
-// within waits for a condition that may take longer than Eventually allows.
+// within is EventuallyWithin for a predicate. A failure shows the state of db0.
 func (c *failoverCluster) within(limit time.Duration, what string, holds func() bool) {
 	c.t.Helper()
-	for end := time.Now().Add(limit); !holds(); time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(end) {
-			c.t.Fatalf("%s: not within %s; db0 is on %v, with %+v", what, limit, c.onNetwork(c.id), c.replication(c.id))
-		}
+	if poll.Every(100*time.Millisecond, limit, poll.True(holds)) != nil {
+		c.t.Fatalf("%s: not within %s; %v", what, limit, c.describe())
 	}
+}
+
+// describe returns the state of db0, as the error of a failed check.
+func (c *failoverCluster) describe() error {
+	return fmt.Errorf("db0 is on %v, with %+v", c.onNetwork(c.id), c.replication(c.id))
 }
 
 func (c *failoverCluster) awaitArmed(armed bool) {
@@ -127,7 +131,7 @@ func (c *failoverCluster) awaitArmed(armed bool) {
 	c.within(3*time.Minute, fmt.Sprint("armed is ", armed), func() bool {
 		return !slices.ContainsFunc(c.ids, func(id string) bool { return c.replication(id).Protection.Armed != armed })
 	})
-	time.Sleep(time.Second)
+	c.Advance(time.Second) // the guard's first request may be under way
 }
 
 func (c *failoverCluster) status(s *clustertest.Server, id string) api.StatusCode {
@@ -142,20 +146,23 @@ func (c *failoverCluster) runsOn(s *clustertest.Server) bool {
 // requireUndisturbed fails if the instances leave the owner's network for a moment in the time that a takeover would need.
 func (c *failoverCluster) requireUndisturbed() {
 	c.t.Helper()
-	for end := time.Now().Add(2 * lease.DefaultTimeout.Wait()); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+	c.Consistently(2*lease.DefaultTimeout.Wait(), "db0 stays on the owner's network", func() error {
 		if !slices.Equal(c.onNetwork(c.id), []string{c.owner.Host}) {
-			c.t.Fatalf("db0 is on %v, with %+v", c.onNetwork(c.id), c.replication(c.id))
+			return c.describe()
 		}
-	}
+		return nil
+	})
 }
 
 // requireNoTakeover waits for the time that one would need.
 func (c *failoverCluster) requireNoTakeover() {
 	c.t.Helper()
-	time.Sleep(2 * lease.DefaultTimeout.Wait())
-	if r := c.replication(c.id); r.Promotion != nil {
-		c.t.Fatalf("db0 was promoted: %+v", r.Promotion)
-	}
+	c.Consistently(2*lease.DefaultTimeout.Wait(), "db0 is not promoted", func() error {
+		if r := c.replication(c.id); r.Promotion != nil {
+			return fmt.Errorf("its promotion is %+v", r.Promotion)
+		}
+		return nil
+	})
 }
 
 func (c *failoverCluster) awaitTakeover(limit time.Duration) {
@@ -182,7 +189,7 @@ func (c *failoverCluster) patch(put api.InstancePut) error {
 func (c *failoverCluster) awaitState(by *clustertest.Server, want, reason string) {
 	c.t.Helper()
 	c.within(time.Minute, want+": "+reason, func() bool {
-		view := by.View()
+		view := by.StaleView()
 		r, _ := view.Replication(c.id)
 		got, why := view.FailoverState(r, time.Now())
 		return got == want && strings.Contains(why, reason)
@@ -221,8 +228,8 @@ func TestFailoverReachesAWebhookOnceAlthoughTheOwnerHasLed(t *testing.T) {
 		c.awaitTakeover(time.Minute)
 		webhook.AwaitOne("instance-promoted", "cause", state.PromotedByFailover)
 
-		c.owner.MustStart() // and applies the entry of the takeover
-		time.Sleep(15 * time.Second)
+		c.owner.MustStart()         // and applies the entry of the takeover
+		c.Advance(15 * time.Second) // a second event would arrive
 		event := webhook.AwaitOne("instance-promoted", "cause", state.PromotedByFailover)
 		if event.Source != "/1.0/instances/db0" || event.Context["old_location"] != "m2" || event.Context["location"] != "m3" {
 			t.Errorf("the webhook has %+v", event)
@@ -246,7 +253,7 @@ func TestHolderTakesOverFromAFailedOwner(t *testing.T) {
 				c.t.Errorf("resuming without a lease: %v", err)
 			}
 			c.awaitTakeover(15 * time.Second)
-			if plain := fixture.InstanceRow(c.owner, "plain").ID; !c.owner.OnNetwork(plain) || c.status(c.owner, plain) != api.Running {
+			if plain := fixture.StaleInstanceRow(c.owner, "plain").ID; !c.owner.OnNetwork(plain) || c.status(c.owner, plain) != api.Running {
 				c.t.Error("the unprotected instance was affected")
 			}
 			c.Net.Heal()
@@ -271,7 +278,7 @@ func TestHolderTakesOverFromAFailedOwner(t *testing.T) {
 			c.awaitTakeover(30 * time.Second)
 			c.isolateOwner()
 			c.owner.MustStart()
-			time.Sleep(lease.DefaultTimeout.Wait())
+			c.Consistently(lease.DefaultTimeout.Wait(), "the former owner starts nothing", poll.True(func() bool { return !c.owner.OnNetwork(c.id) }))
 			if err := c.power("start", false); !errors.Is(err, api.NoQuorum) {
 				c.t.Errorf("starting without a lease: %v", err)
 			}
@@ -287,7 +294,7 @@ func TestHolderTakesOverFromAFailedOwner(t *testing.T) {
 		"holder restarts during its claim": func(c *failoverCluster) {
 			c.isolateOwner()
 			c.within(10*time.Second, "a claim", func() bool { return c.replication(c.id).Protection.Claimed })
-			time.Sleep(lease.DefaultTimeout.Wait() / 2)
+			c.Advance(lease.DefaultTimeout.Wait() / 2)
 			c.holder.PowerCut()
 			c.holder.MustStart()
 			c.awaitTakeover(40 * time.Second)
@@ -300,7 +307,7 @@ func TestHolderTakesOverFromAFailedOwner(t *testing.T) {
 		"promotion after a recovery waits for the lease": func(c *failoverCluster) {
 			c.third.PowerCut()
 			c.owner.Kill()
-			time.Sleep(lease.DefaultTimeout.Term()) // the guard lives on the holder's promise
+			c.Advance(lease.DefaultTimeout.Term()) // the guard lives on the holder's promise
 			fixture.RecoverOn(c.Cluster, c.holder)
 			body := state.ReplicaPromote{Instance: c.id, Epoch: c.replication(c.id).Epoch}
 			fixture.Must(c.t, c.holder.Propose(c.Context(), state.KindReplicaPromote, body))
@@ -374,7 +381,7 @@ func TestSingleFailuresDoNotDisturbAProtectedInstance(t *testing.T) {
 			c.isolateOwner()
 			c.requireNoTakeover()
 			c.Net.Heal()
-			time.Sleep(lease.DefaultTimeout.Term())
+			c.Advance(lease.DefaultTimeout.Term()) // the guard renews the lease
 			c.owner.Kill()
 			c.third.PowerCut()
 		}),
@@ -466,7 +473,7 @@ func TestDisarmedInstanceIsNotTakenOver(t *testing.T) {
 		"paused while the owner's daemon is dead": func(c *failoverCluster) {
 			c.owner.Kill()
 			c.Eventually("the pause", func() error { return fixture.SetConfig(c.third, state.FailoverPaused, "true") })
-			time.Sleep(2 * lease.DefaultTimeout.RenewInterval())
+			c.Advance(2 * lease.DefaultTimeout.RenewInterval()) // the guard learns of the pause
 			c.isolateOwner()
 			c.requireUndisturbed()
 		},
@@ -494,7 +501,7 @@ func TestDisarmedInstanceIsNotTakenOver(t *testing.T) {
 		"replica too old": func(c *failoverCluster) {
 			fixture.Must(c.t, c.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationMaxAge: "2m"}}))
 			c.owner.Kill()
-			time.Sleep(2 * time.Minute)
+			c.Advance(2 * time.Minute) // the replica exceeds its maximum age
 			c.owner.PowerCut()
 			c.requireNoTakeover()
 		},
@@ -599,7 +606,7 @@ func TestRecoveryThatForgetsATakeoverDoesNotRenew(t *testing.T) {
 		if err := c.power("unfreeze", false); !errors.Is(err, api.Conflict) {
 			c.t.Errorf("resuming after the recovery: %v", err)
 		}
-		time.Sleep(lease.DefaultTimeout.Wait())
+		c.Consistently(lease.DefaultTimeout.Wait(), "the lease is not renewed", poll.True(func() bool { return !c.owner.OnNetwork(c.id) }))
 	}
 	failoverTest(t, 1, map[string]func(*failoverCluster){
 		"until a forced start": func(c *failoverCluster) {
@@ -619,10 +626,7 @@ func TestRecoveryThatForgetsATakeoverDoesNotRenew(t *testing.T) {
 				s.PowerCut()
 			}
 			fixture.RecoverOn(c.Cluster, c.owner)
-			time.Sleep(time.Minute)
-			if c.runsOn(c.owner) {
-				c.t.Error("it has started without a confirmation")
-			}
+			c.Consistently(time.Minute, "no start without a confirmation", poll.True(func() bool { return !c.runsOn(c.owner) }))
 			fixture.Must(c.t, fixture.RemoveMember(c.Context(), c.owner, "m3", true))
 			c.within(10*time.Second, "the start", func() bool { return c.runsOn(c.owner) })
 		},

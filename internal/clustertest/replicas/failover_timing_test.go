@@ -11,6 +11,7 @@ import (
 	"incusd/internal/clustertest/fixture"
 	"incusd/internal/state"
 	"incusd/internal/state/lease"
+	"incusd/internal/testenv/poll"
 )
 
 func (c *failoverCluster) setTimeout(timeout lease.Timeout) {
@@ -62,7 +63,7 @@ func TestFailoverTimeoutChangesWhileInstancesAreProtected(t *testing.T) {
 				}
 			}
 			c.changeTimeout(lease.MaxTimeout)
-			time.Sleep(2 * lease.MaxTimeout.RenewInterval()) // the fence gets a long deadline
+			c.Advance(2 * lease.MaxTimeout.RenewInterval()) // the fence gets a long deadline
 			if !c.owner.Leads() {
 				_, err := fixture.TransferLeadership(c.holder, "m2")
 				fixture.Must(c.t, err)
@@ -84,12 +85,9 @@ func TestFailoverTimeoutChangesWhileInstancesAreProtected(t *testing.T) {
 			c.changeTimeout(short)
 			c.owner.Kill()
 			c.changeTimeout(long)
-			time.Sleep(2 * long.RenewInterval())
+			c.Advance(2 * long.RenewInterval()) // the guard renews with the long timeout
 			c.isolateOwner()
-			time.Sleep(lease.DefaultTimeout.Term())
-			if !c.runsOn(c.owner) {
-				c.t.Error("the guard has kept the short lease")
-			}
+			c.Consistently(lease.DefaultTimeout.Term(), "the guard has the long lease", poll.True(func() bool { return c.runsOn(c.owner) }))
 			c.awaitTakeover(long.Duration())
 		},
 		"shorter, for a guard without a daemon": func(c *failoverCluster) {
@@ -107,7 +105,7 @@ func TestFailoverTimeoutChangesWhileInstancesAreProtected(t *testing.T) {
 		},
 		"shorter, before a manual promotion": func(c *failoverCluster) {
 			c.changeTimeout(long)
-			time.Sleep(2 * long.RenewInterval())
+			c.Advance(2 * long.RenewInterval()) // the guard renews with the long timeout
 			c.isolateOwner()
 			c.setTimeout(short)
 			c.promote()
@@ -115,10 +113,10 @@ func TestFailoverTimeoutChangesWhileInstancesAreProtected(t *testing.T) {
 		},
 		"longer, before a recovery on a holder that has missed it": func(c *failoverCluster) {
 			c.changeTimeout(short)
-			time.Sleep(time.Second)
+			c.Advance(time.Second) // the guard renews with the short timeout
 			c.Net.Isolate("m3", "m1", "m2")
 			c.Eventually("the timeout is set", func() error { return fixture.SetConfig(c.third, state.FailoverTimeout, "180") })
-			time.Sleep(5 * time.Second)
+			c.Advance(5 * time.Second) // the guard renews with the long timeout
 			c.third.PowerCut()
 			fixture.RecoverOn(c.Cluster, c.holder)
 			c.promote()
@@ -146,7 +144,7 @@ func TestHolderWaitsForTheOwnerAfterAllMembersHaveLostPower(t *testing.T) {
 		"the owner boots late": func(c *failoverCluster) {
 			c.blackOut()
 			c.awaitGrace()
-			time.Sleep(4 * time.Minute)
+			c.Advance(4 * time.Minute) // most of the grace period
 			c.requireNoTakeover()
 			c.owner.MustStart()
 			c.within(time.Minute, "the owner runs db0", func() bool {
@@ -160,7 +158,7 @@ func TestHolderWaitsForTheOwnerAfterAllMembersHaveLostPower(t *testing.T) {
 			fixture.Must(c.t, fixture.SetConfig(c.third, state.FailoverGrace, "150"))
 			c.blackOut()
 			c.awaitGrace()
-			time.Sleep(100 * time.Second)
+			c.Advance(100 * time.Second) // most of the grace period
 			c.holder.Stop()
 			c.holder.MustStart()
 			c.requireNoTakeover()
@@ -192,7 +190,7 @@ func TestHolderDoesNotWaitForTheOwnerIfAMemberHasStayedUp(t *testing.T) {
 			c.owner.Kill()
 			c.third.PowerCut()
 			c.third.MustStart()
-			time.Sleep(5 * time.Second)
+			c.Advance(5 * time.Second) // m1 hears the guard
 			c.owner.PowerCut()
 			c.holder.PowerCut()
 			c.holder.MustStart()

@@ -30,7 +30,7 @@ func TestFailedHealthCheckCausesNoFailoverAndPausesBehindAClosedFence(t *testing
 		c.Net.Cut("m1", "m3")
 		c.awaitFrozen()
 		c.owner.Containers.SetListening(c.id, false)
-		time.Sleep(10 * time.Second)
+		c.Advance(10 * time.Second) // several probes are due
 		c.within(time.Minute, "a pause", stateIs(func(s api.InstanceState) bool { return s.Health.Paused && s.Health.Failures == 0 }))
 		c.owner.Containers.SetListening(c.id, true)
 		c.Net.Heal()

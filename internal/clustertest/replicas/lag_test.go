@@ -63,7 +63,7 @@ func TestLaggingHolderKeepsOnlyTheLatestCheckpoint(t *testing.T) {
 			c.write(text)
 			c.mustSync()
 		}
-		time.Sleep(2 * fixture.Lag) // virtual
+		c.Advance(2 * fixture.Lag) // the holder applies the last round, and cleans up
 		var markers []string
 		fixture.Must(t, filepath.WalkDir(filepath.Join(m3.Dir(), "storage-pools"), func(path string, entry fs.DirEntry, err error) error {
 			if err == nil && entry.Name() == "marker" {

@@ -67,7 +67,7 @@ func TestHolderThatIsNotReadyDoesNotTakeOver(t *testing.T) {
 		"full pool": unready(func(c *failoverCluster) { failOn(c.holder, "space", errPoolFull) }, "the pool is full"),
 		"rounds fail on its storage": unready(func(c *failoverCluster) {
 			failOn(c.holder, "receive", errors.New("input/output error"))
-			time.Sleep(2 * time.Minute)
+			c.Advance(2 * time.Minute) // several rounds fail
 		}, "cannot store the rounds"),
 		"hanging pool": unready(func(c *failoverCluster) {
 			c.holder.Containers.FailOn(func(action, _ string) error {
@@ -79,12 +79,12 @@ func TestHolderThatIsNotReadyDoesNotTakeOver(t *testing.T) {
 				}
 				return nil
 			})
-			time.Sleep(30 * time.Second)
+			c.Advance(30 * time.Second) // the holder's last report expires
 		}, "has not reported its free space"),
 		"no memory": unready(func(c *failoverCluster) {
 			c.owner.Containers.SetMemoryUsage(2 << 30)
 			c.holder.Hardware.SetFree(1<<30, 1<<39)
-			time.Sleep(time.Minute)
+			c.Advance(time.Minute) // the next round reports the usage
 		}, "lacks the memory"),
 		"ID range taken": unready(func(c *failoverCluster) {
 			isolated := api.ConfigMap{"security.idmap.isolated": "true", "security.idmap.size": fmt.Sprint(idmap.HostRange().Size / 2)}
@@ -95,7 +95,7 @@ func TestHolderThatIsNotReadyDoesNotTakeOver(t *testing.T) {
 		}, "Not enough uid/gid"),
 		"rounds that fail on the owner do not count": func(c *failoverCluster) {
 			failOn(c.owner, "send", errors.New("input/output error"))
-			time.Sleep(4 * time.Minute)
+			c.Advance(4 * time.Minute) // several rounds fail
 			c.owner.PowerCut()
 			c.awaitTakeover(30 * time.Second)
 		},
@@ -115,10 +115,7 @@ func TestHolderThatIsNotReadyDoesNotTakeOver(t *testing.T) {
 			failOn(c.holder, "space", errPoolFull)
 			c.unpin()
 			epoch := c.replication(c.id).Epoch
-			time.Sleep(5 * time.Minute)
-			if r := c.replication(c.id); r.Epoch != epoch {
-				c.t.Fatalf("the holder has changed: %+v", r)
-			}
+			c.Consistently(5*time.Minute, "the holder stays", func() error { return fixture.CheckEqual(c.replication(c.id).Epoch, epoch) })
 			c.third.Containers.FailOn(nil)
 			c.awaitHolder(c.third)
 		},
@@ -234,7 +231,7 @@ func TestTakeoverDoesNotWaitForAnotherAutostart(t *testing.T) {
 		<-starting
 		fixture.Must(t, c.owner.Run(c.Context(), "POST", "/1.0/instances/db0/replica", api.ReplicaPost{Action: api.ReplicaSync}))
 		c.awaitState(c.third, api.FailoverProtected, "")
-		time.Sleep(5 * time.Second) // the holder hears the owner, which ends the grace period
+		c.Advance(5 * time.Second) // the holder hears the owner, which ends the grace period
 		c.owner.PowerCut()
 		c.awaitTakeover(40 * time.Second)
 	})
@@ -291,7 +288,7 @@ func TestOwnerWithAFailedPoolHandsOver(t *testing.T) {
 			c.owner.Hardware.FailOn(func(action, _ string) error { return map[string]error{"start": missing}[action] })
 			c.owner.Kill()
 			c.owner.MustStart()
-			time.Sleep(c.replication(c.id).Protection.MaxAge + time.Minute)
+			c.Advance(c.replication(c.id).Protection.MaxAge + time.Minute)
 			c.owner.Hardware.FailPool(c.replication(c.id).Volumes[0].Pool)
 			failOn(c.owner, "start", missing)
 			c.owner.PowerCut()

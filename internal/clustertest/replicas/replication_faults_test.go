@@ -31,7 +31,7 @@ func TestReplicaSurvivesACrashAtEachStep(t *testing.T) {
 			owner, holder := c.Owner(), c.replica().Holder
 			c.write("committed")
 			c.mustSync()
-			time.Sleep(time.Second) // in virtual time: that round passes its last failpoints after it is reported
+			c.Advance(time.Second) // that round passes its last failpoints after it is reported
 			c.write(step[0])
 			victim := c.crashAt(step[0], func() { _ = c.post(owner, api.ReplicaSync) })
 			if victim != owner {

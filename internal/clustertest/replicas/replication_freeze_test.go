@@ -62,7 +62,7 @@ func TestFailingHolderDoesNotProlongAFreeze(t *testing.T) {
 				f.writeBulk()
 				c.fault()
 			})
-			time.Sleep(time.Millisecond) // virtual: it passes only when the round waits
+			f.Advance(time.Millisecond) // it passes only when the round waits
 			if now, _ := m2.Containers.State(id); now.Status != api.Running {
 				t.Errorf("with a %s holder the container is %v", c.name, now.Status)
 			}
@@ -79,7 +79,7 @@ func TestLongFreezeRaisesAWarningUntilItsCauseIsGone(t *testing.T) {
 		c := newReplicaCluster(t)
 		slowRound := func() {
 			c.write(rand.Text())
-			fixture.Must(t, <-c.syncWith(func() { time.Sleep(2400 * time.Millisecond) })) // virtual
+			fixture.Must(t, <-c.syncWith(func() { time.Sleep(2400 * time.Millisecond) }))
 		}
 		requireWarnings := func(want int) {
 			t.Helper()
@@ -95,7 +95,7 @@ func TestLongFreezeRaisesAWarningUntilItsCauseIsGone(t *testing.T) {
 		requireWarnings(0)
 		slowRound()
 		slowRound()
-		time.Sleep(time.Minute) // virtual: the leader must keep it
+		c.Advance(time.Minute) // the leader must keep it
 		requireWarnings(1)
 		if w, _ := c.Leader().View().WarningOf(c.Leader().View().OpenWarnings(state.WarnFreeze)[0]); w.Count != 1 {
 			t.Errorf("the warning was written %d times", w.Count)
@@ -138,7 +138,7 @@ func TestDeletionsSucceedWhileARoundReadsASnapshot(t *testing.T) {
 				fixture.Must(t, m2.Run(f.Context(), "POST", c.snapshots, map[string]string{"name": "bulk"}))
 				f.Net.Throttle("m2", "m3", 64<<10)
 				go func() { done <- f.post(m2, api.ReplicaSync) }()
-				time.Sleep(2 * time.Second) // virtual: the snapshot takes 16 seconds
+				f.Advance(2 * time.Second) // the snapshot takes 16 seconds
 				begun := time.Now()
 				fixture.Must(t, c.remove(f))
 				if took := time.Since(begun); took > 10*time.Second {
@@ -148,7 +148,7 @@ func TestDeletionsSucceedWhileARoundReadsASnapshot(t *testing.T) {
 				if err := <-done; (err == nil) != (name == "snapshot") {
 					t.Errorf("the round: %v", err)
 				}
-				time.Sleep(20 * time.Second) // virtual: the data in flight reach the holder, which is cheaper than polling for that
+				f.Advance(20 * time.Second) // the data in flight reach the holder, which is cheaper than polling for that
 				if name == "instance" {
 					f.RequireSettled("nothing is left")
 					return

@@ -38,10 +38,10 @@ func (c replicaCluster) setLogsDevice(instance string, device api.ConfigMap) {
 // requireLogs requires that a member has the marker of "logs" in a directory of the pool, once the cleanups have had time.
 func (c replicaCluster) requireLogs(s *clustertest.Server, dir string) {
 	c.T.Helper()
-	time.Sleep(time.Minute)
-	if found, _ := filepath.Glob(filepath.Join(s.Dir(), "storage-pools/fast", dir, "marker")); len(found) != 1 {
-		c.T.Fatalf("%s has the volume in %q, want %s", s.Host, found, dir)
-	}
+	c.Settles(time.Minute, s.Host+" keeps the volume in "+dir, func() error {
+		found, _ := filepath.Glob(filepath.Join(s.Dir(), "storage-pools/fast", dir, "marker"))
+		return fixture.CheckEqual(len(found), 1)
+	})
 }
 
 // failPool restarts a member without one of its pools.
@@ -129,7 +129,7 @@ func TestTakeoverCancelsTheRemovalOfTheHolder(t *testing.T) {
 		c.crash(m2)
 		held.Release <- errors.New("no space left")
 		fixture.Must(t, c.post(m1, api.ReplicaTakeOver))
-		time.Sleep(time.Minute)
+		c.Advance(time.Minute) // a removal that was still in progress would end
 		c.requireData("c1", "first")
 		if mustMember(t, m1, "m3").Removal != nil || len(m3.Containers.Running()) != 1 {
 			t.Errorf("m3 runs %v, and has the row %+v", m3.Containers.Running(), mustMember(t, m1, "m3"))

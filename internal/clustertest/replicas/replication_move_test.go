@@ -36,7 +36,7 @@ func (c replicaCluster) beginMove(target string, post api.InstancePost) <-chan e
 func (c replicaCluster) requireReplicated(holder *clustertest.Server, text string) {
 	c.T.Helper()
 	c.write(text)
-	time.Sleep(20 * time.Second) // virtual
+	c.Advance(20 * time.Second)
 	r, _ := holder.View().Replication(fixture.InstanceRow(holder, "c1").ID)
 	c.Eventually("the holder has the round that its row names", func() error {
 		r, _ = holder.View().Replication(r.Instance)

@@ -172,7 +172,7 @@ func TestTakeoverKeepsTheOwnersWritesAndReversesTheRoles(t *testing.T) {
 
 		c.Net.Isolate("m2", "m1", "m3") // it boots with a row that still names it as the owner
 		m2.MustStart()
-		time.Sleep(20 * time.Second)
+		c.Consistently(20*time.Second, "the former owner starts nothing", func() error { return fixture.CheckRunning(m2) })
 		put := api.InstanceStatePut{Action: "start"}
 		if err := m2.Run(c.Context(), "PUT", "/1.0/instances/c1/state", put); !errors.Is(err, api.NoQuorum) ||
 			len(m2.Containers.Running()) > 0 {
@@ -207,7 +207,7 @@ func TestLostHolderIsReplacedAndARemovedOwnerLosesNoInstance(t *testing.T) {
 		m1, m2, m3 := c.Servers()[0], c.Servers()[1], c.Servers()[2]
 		c.configure(state.ReplicationTarget, "")
 		c.crash(m3)
-		time.Sleep(30 * time.Second)
+		c.Advance(30 * time.Second) // the delay before a holder is replaced
 		c.requireRoles("m2", "m1")
 		m3.MustStart()
 		c.Eventually("the former holder has deleted its replica", func() error { return fixture.CheckPools(m3) })
@@ -278,17 +278,16 @@ func TestRoundsShareTheirCommitsAndReportFailures(t *testing.T) {
 		var rounds atomic.Int32
 		holder.Containers.FailOn(func(string, string) error { rounds.Add(1); return nil })
 		before := owner.View().Index()
-		time.Sleep(30 * time.Second)
+		c.Advance(30 * time.Second) // several rounds of each instance
 		if entries := owner.View().Index() - before; rounds.Load() < 2*instances || entries > 4 {
 			t.Errorf("%d rounds took %d log entries", rounds.Load(), entries)
 		}
 
 		holder.Containers.FailOn(func(string, string) error { return errors.New("no space left") })
 		requireAll(api.ReplicaFailing, "no space left")
-		time.Sleep(time.Minute)
-		if problems := owner.View().ReplicaProblems(time.Now()); len(problems) != instances {
-			t.Errorf("the problems are %+v", problems)
-		}
+		c.Settles(time.Minute, "each replica is a problem", func() error {
+			return fixture.CheckEqual(len(owner.View().ReplicaProblems(time.Now())), instances)
+		})
 		holder.Containers.FailOn(nil)
 		requireAll(api.ReplicaCurrent, "")
 	})
@@ -325,8 +324,7 @@ func TestHolderKeepsItsReplicaUntilItsSuccessorHasOne(t *testing.T) {
 			held.Release <- errors.New("no space left")
 			c.Hold.Store(held)
 			c.crash(m3)
-			time.Sleep(30 * time.Second)
-			c.Eventually("a round to the next holder is not committed", func() error {
+			c.EventuallyWithin(time.Minute, "a round to the next holder is not committed", func() error {
 				return map[bool]error{false: errors.New("not yet")}[c.replica().NextHolder == "m1" && c.Hold.Load() == nil]
 			})
 		}

@@ -74,7 +74,7 @@ func TestMoveWaitsForTheCleanupAfterARestore(t *testing.T) {
 		fixture.Must(t, m1.Run(c.Context(), "PUT", "/1.0/instances/c1", api.InstancePut{Restore: "root"}))
 		<-held.Caught
 		moved := c.beginMove("m1", api.InstancePost{})
-		time.Sleep(5 * time.Second) // virtual
+		fixture.RequirePending(c.Cluster, 5*time.Second, "the move waits for the cleanup", moved)
 		held.Release <- nil
 		fixture.Must(t, <-moved)
 		if location := fixture.InstanceLocation(t, m1, "c1"); location != "m1" {

@@ -162,7 +162,7 @@ func TestReplicaIsVerifiedOnSchedule(t *testing.T) {
 		for _, s := range c.Servers() {
 			s.Kill()
 		}
-		time.Sleep(25 * time.Hour) // virtual
+		c.Advance(25 * time.Hour) // a verification becomes due
 		for _, s := range c.Servers() {
 			s.MustStart()
 		}
