@@ -24,6 +24,7 @@ import (
 	"incusd/api"
 	"incusd/client"
 	"incusd/client/clienttest"
+	"incusd/internal/testenv/poll"
 )
 
 func connect(t *testing.T, opts client.Options) (*clienttest.Server, *client.Client) {
@@ -321,13 +322,12 @@ func TestWaitOutlastsAMemberThatDoesNotRespond(t *testing.T) {
 		_, err := c.Wait(t.Context(), &start, ignoreProgress)
 		ended <- err
 	}()
-	for strings.Count(strings.Join(server.Lines(), " "), "/wait") < 2 {
-		select {
-		case err := <-ended:
-			t.Fatalf("the wait has ended with %v", err)
-		case <-time.After(10 * time.Millisecond):
+	poll.Require(t, time.Minute, "the client asks again", poll.True(func() bool {
+		if len(ended) > 0 {
+			t.Fatalf("the wait has ended with %v", <-ended)
 		}
-	}
+		return strings.Count(strings.Join(server.Lines(), " "), "/wait") >= 2
+	}))
 	server.Reply("GET /1.0/operations/b9/wait", operation(api.Success))
 	if err := <-ended; err != nil {
 		t.Error(err)

@@ -10,21 +10,15 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"incusd/internal/state"
+	"incusd/internal/testenv/poll"
 	"incusd/internal/wait"
 )
 
 // within fails unless cond holds within d of the bubble's time.
 func within(t *testing.T, d time.Duration, what string, cond func() bool) {
 	t.Helper()
-	for end := time.Now().Add(d); ; {
-		synctest.Wait()
-		if cond() {
-			return
-		}
-		if !time.Now().Before(end) {
-			t.Fatalf("not within %s: %s", d, what)
-		}
-		<-time.After(time.Millisecond)
+	if poll.Every(time.Millisecond, d, poll.True(func() bool { synctest.Wait(); return cond() })) != nil {
+		t.Fatalf("not within %s: %s", d, what)
 	}
 }
 

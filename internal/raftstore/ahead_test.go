@@ -10,6 +10,7 @@ import (
 
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/testenv/poll"
 )
 
 // lossyDisk can hold writes back, and then carry them out or lose them.
@@ -108,23 +109,10 @@ func TestChangeThatALeaderLosesBeforeItIsWrittenHasNoEffect(t *testing.T) {
 
 func awaitEntry(t *testing.T, n *node, index uint64) {
 	t.Helper()
-	for n.store.LastIndex() < index {
-		awaitMoment(t)
-	}
+	poll.Require(t, time.Minute, "the entry is in the log", poll.True(func() bool { return n.store.LastIndex() >= index }))
 }
 
 func awaitRaftCommit(t *testing.T, n *node, index uint64) {
 	t.Helper()
-	for n.store.RaftCommit() < index {
-		awaitMoment(t)
-	}
-}
-
-func awaitMoment(t *testing.T) {
-	t.Helper()
-	select {
-	case <-time.After(time.Millisecond):
-	case <-t.Context().Done():
-		t.Fatal("it does not come")
-	}
+	poll.Require(t, time.Minute, "Raft commits the entry", poll.True(func() bool { return n.store.RaftCommit() >= index }))
 }

@@ -203,9 +203,7 @@ func TestMemberWithoutAMajorityDoesNotWaitForAnElection(t *testing.T) {
 		c := newCluster(t, 3)
 		c.net.Isolate("m3", "m1", "m2")
 		defer c.net.Heal()
-		for c.nodes[2].store.Leader() != "" {
-			time.Sleep(10 * time.Millisecond) // virtual
-		}
+		c.until("m3 misses the leader", func() bool { return c.nodes[2].store.Leader() == "" })
 		start := time.Now()
 		view, err := c.nodes[2].store.ReadOrOffline(t.Context())
 		must(t, err)

@@ -21,6 +21,7 @@ import (
 	"incusd/internal/clustertest"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/testenv/poll"
 	"incusd/internal/trust"
 )
 
@@ -274,15 +275,19 @@ func (c *cluster) admit(n *node) {
 // leader waits until a node leads and can prove it by a read.
 func (c *cluster) leader() *node {
 	c.t.Helper()
-	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); {
-		for _, n := range c.nodes {
-			if n.store != nil && n.store.IsLeader() {
-				if _, err := n.store.Read(c.ctx()); err == nil {
-					return n
+	var leader *node
+	err := poll.Until(time.Minute, poll.True(func() bool {
+		for _, leader = range c.nodes {
+			if leader.store != nil && leader.store.IsLeader() {
+				if _, err := leader.store.Read(c.ctx()); err == nil {
+					return true
 				}
 			}
 		}
-		<-time.After(5 * time.Millisecond)
+		return false
+	}))
+	if err == nil {
+		return leader
 	}
 	for _, n := range c.nodes {
 		if n.store != nil {

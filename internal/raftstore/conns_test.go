@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"incusd/internal/state"
+	"incusd/internal/testenv/poll"
 )
 
 // A member cannot keep access by opening a connection while it is being removed.
@@ -86,10 +87,6 @@ func TestSlowHandshakesDoNotPreventAnElection(t *testing.T) {
 		for _, n := range c.nodes {
 			must(t, n.open(false, false))
 		}
-		for deadline := time.Now().Add(time.Minute); c.set(c.nodes[0], "user.a", "2") != nil; <-time.After(100 * time.Millisecond) {
-			if time.Now().After(deadline) {
-				t.Fatal("the cluster has no leader")
-			}
-		}
+		must(t, poll.Every(100*time.Millisecond, time.Minute, func() error { return c.set(c.nodes[0], "user.a", "2") }))
 	})
 }

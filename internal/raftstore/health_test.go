@@ -45,9 +45,7 @@ func TestMemberWithoutALeaderAnswersWithItsOwnContacts(t *testing.T) {
 	c := newCluster(t, 2)
 	asked, other := c.nodes[0], c.nodes[1]
 	other.kill()
-	for asked.store.Leader() != "" {
-		<-time.After(5 * time.Millisecond)
-	}
+	c.until("the leader is missed", func() bool { return asked.store.Leader() == "" })
 	all := asked.store.Contacts(c.ctx())
 	if all.From != asked.id || all.Leads {
 		t.Errorf("contacts %+v", all)

@@ -47,9 +47,9 @@ func TestSuspendedLeaderDoesNotUseItsSuccessorsTerm(t *testing.T) {
 		deposed := <-suspended
 		term := deposed.store.Term()
 		must(t, first.open(false, false))
-		for !slices.ContainsFunc(c.nodes, func(n *node) bool { return n != deposed && n.store.IsLeader() }) {
-			awaitMoment(t)
-		}
+		c.await("another member leads", func() bool {
+			return slices.ContainsFunc(c.nodes, func(n *node) bool { return n != deposed && n.store.IsLeader() })
+		})
 		must(t, c.set(first, "user.x", "1"))
 		<-time.After(time.Second) // many heartbeats
 		if now := deposed.store.Term(); now != term {

@@ -9,6 +9,7 @@ import (
 	"incusd/api"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/testenv/poll"
 )
 
 func TestErrorWithoutAQuorumNamesTheMissingMembers(t *testing.T) {
@@ -61,14 +62,13 @@ func TestErrorWithoutAQuorumAdvisesARetryOnlyIfAllVotersAnswer(t *testing.T) {
 // until waits for a condition.
 func (c *cluster) until(what string, is func() bool) {
 	c.t.Helper()
-	ctx := c.ctx()
-	for !is() {
-		select {
-		case <-ctx.Done():
-			c.t.Fatalf("%s: not in time", what)
-		case <-time.After(5 * time.Millisecond):
-		}
-	}
+	poll.Require(c.t, 20*time.Second, what, poll.True(is))
+}
+
+// await is until for a condition that may depend on the speed of a real disk.
+func (c *cluster) await(what string, is func() bool) {
+	c.t.Helper()
+	poll.Require(c.t, time.Minute, what, poll.True(is))
 }
 
 func TestQuorumIsCountedByAConfigurationThatIsNotCommittedYet(t *testing.T) {

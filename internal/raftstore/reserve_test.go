@@ -20,16 +20,6 @@ import (
 
 const testReserve = 256 << 10
 
-// await polls until done reports true.
-func (c *cluster) await(what string, done func() bool) {
-	c.t.Helper()
-	for deadline := time.Now().Add(time.Minute); !done(); <-time.After(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			c.t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
-
 // A smallDisk is a file system with a writer that takes every free block.
 type smallDisk struct {
 	t      *testing.T

@@ -22,6 +22,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/config/aclrule"
+	"incusd/internal/testenv/poll"
 )
 
 // rule returns a rule from words such as "action=drop source=web". It allows by default.
@@ -366,16 +367,17 @@ func TestLogHasThePacketsOfRulesAndDefaults(t *testing.T) {
 	dropped := []string{"db ingress drop udp " + db.address + " 81", "db ingress drop udp 10.77.0.255 82"}
 	for name, want := range map[string][]string{"db": append(dropped, "db ingress allow udp "+db.address+" 80"), "other": dropped} {
 		got := map[string]bool{}
-		for deadline := time.Now().Add(20 * time.Second); len(got) < len(want) && time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
+		poll.Require(t, 20*time.Second, "the log of "+name, func() error {
 			for _, p := range l.ACLLog(name) {
 				if p.Source == web.address {
 					got[strings.Join([]string{p.Container, p.Direction, p.Action, p.Protocol, p.Destination, p.DestinationPort}, " ")] = true
 				}
 			}
-		}
-		if !slices.Equal(slices.Sorted(maps.Keys(got)), slices.Sorted(slices.Values(want))) {
-			t.Errorf("the log of %s has %v, want %q", name, got, want)
-		}
+			if !slices.Equal(slices.Sorted(maps.Keys(got)), slices.Sorted(slices.Values(want))) {
+				return fmt.Errorf("it has %v, want %q", got, want)
+			}
+			return nil
+		})
 	}
 }
 

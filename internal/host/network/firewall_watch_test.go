@@ -2,12 +2,15 @@ package network
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"incusd/internal/testenv/poll"
 )
 
 func TestOutdatedCopyOfTheRulesetIsReplaced(t *testing.T) {
@@ -31,15 +34,12 @@ func TestOutdatedCopyOfTheRulesetIsReplaced(t *testing.T) {
 	for _, script := range []string{"flush ruleset\n" + all, onlyACLs} {
 		must(t, os.WriteFile(saved, []byte(script+"\n"), 0o600))
 		shell(t, "nft -f "+saved)
-		for deadline := time.Now().Add(20 * time.Second); ; time.Sleep(20 * time.Millisecond) {
-			rules := shell(t, "nft list ruleset")
-			if !strings.Contains(rules, "dport 1111") && strings.Count(rules, "dport 2222") == 3 {
-				break
+		poll.Require(t, 20*time.Second, fmt.Sprintf("the repair after loading %.40q", script), func() error {
+			if rules := shell(t, "nft list ruleset"); strings.Contains(rules, "dport 1111") || strings.Count(rules, "dport 2222") != 3 {
+				return fmt.Errorf("the rules are:\n%s", rules)
 			}
-			if time.Now().After(deadline) {
-				t.Fatalf("after loading %.40q, the rules are:\n%s", script, rules)
-			}
-		}
+			return nil
+		})
 	}
 }
 

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"incusd/internal/testenv/poll"
 )
 
 func TestStaticAddressIsNotAllocatedToOthers(t *testing.T) {
@@ -56,11 +58,8 @@ func TestStaticAddressIsNotAllocatedToOthers(t *testing.T) {
 		must(t, err)
 		return string(text)
 	}
-	for deadline := time.Now().Add(10 * time.Second); strings.Contains(leases(), "10.77.0.20"); {
-		if time.Now().After(deadline) {
-			t.Fatalf("the lease of a host that is gone is still there: %s", leases())
-		}
-		<-time.After(10 * time.Millisecond)
+	if poll.Until(10*time.Second, poll.True(func() bool { return !strings.Contains(leases(), "10.77.0.20") })) != nil {
+		t.Fatalf("the lease of a host that is gone is still there: %s", leases())
 	}
 	for _, container := range []string{"c1", "c2", "c4"} {
 		must(t, m.Unplug(t.Context(), container, ""))

@@ -18,6 +18,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/testenv/ownnet"
+	"incusd/internal/testenv/poll"
 )
 
 // TestMain runs all tests in a network of their own.
@@ -324,16 +325,7 @@ func answers(t *testing.T, server string) {
 	t.Helper()
 	// A question for _gateway.incus, type A.
 	question := []byte("\x12\x34\x01\x00\x00\x01\x00\x00\x00\x00\x00\x00\x08_gateway\x05incus\x00\x00\x01\x00\x01")
-	deadline := time.Now().Add(20 * time.Second)
-	var last error
-	for time.Now().Before(deadline) {
-		last = ask(server, question)
-		if last == nil {
-			return
-		}
-		<-time.After(50 * time.Millisecond)
-	}
-	t.Fatalf("the DNS server does not answer: %v", last)
+	poll.Require(t, 20*time.Second, "the DNS server answers", func() error { return ask(server, question) })
 }
 
 func ask(server string, question []byte) error {

@@ -23,6 +23,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/internal/testenv/poll"
 )
 
 // A namespace stands for another host or a container.
@@ -178,17 +179,14 @@ func (tap *tunnelTap) send(p probe) []byte {
 func (tap *tunnelTap) deliver(p probe, receive func([]byte) int) (received []byte) {
 	tap.t.Helper()
 	buffer := make([]byte, 1500)
-	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); {
+	poll.Require(tap.t, time.Minute, fmt.Sprintf("a probe from %s arrives at %s", p.from.LocalAddr(), p.to), poll.True(func() bool {
 		mark := tap.send(p)
 		for n := receive(buffer); n > 0; n = receive(buffer) {
 			received = append(received, buffer[:n]...)
 		}
-		if bytes.Contains(received, mark) {
-			return received
-		}
-	}
-	tap.t.Fatalf("nothing from %s arrives at %s", p.from.LocalAddr(), p.to)
-	return nil
+		return bytes.Contains(received, mark)
+	}))
+	return received
 }
 
 func (tap *tunnelTap) receive(buffer []byte) int {

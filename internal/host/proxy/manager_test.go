@@ -19,6 +19,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/host/network"
+	"incusd/internal/testenv/poll"
 )
 
 // These tests use devices in NAT mode, which need neither a relay nor root. test/hosts has the tests with containers.
@@ -213,9 +214,7 @@ func TestDevicesEndWithTheirContainer(t *testing.T) {
 	must(t, apply(t, m, "c1", "a=8001>80"))
 	must(t, apply(t, m, "c2", "a=8002>80"))
 	h.exit("c1")
-	for deadline := time.Now().Add(time.Minute); strings.Contains(h.summary(), "c1/") && time.Now().Before(deadline); {
-		time.Sleep(time.Millisecond)
-	}
+	poll.Require(t, time.Minute, "the rules of c1 are removed", poll.True(func() bool { return !strings.Contains(h.summary(), "c1/") }))
 	h.requireRules(t, "c2/a=8002>80")
 }
 

@@ -20,6 +20,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/host/restic"
+	"incusd/internal/testenv/poll"
 )
 
 // A fixture is a client with an empty local repository.
@@ -165,11 +166,7 @@ func commandsOf(pids []int) (all string) {
 
 func eventually(t *testing.T, what string, condition func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !condition(); time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("timed out until " + what)
-		}
-	}
+	poll.Require(t, time.Minute, what, poll.True(condition))
 }
 
 func must(t *testing.T, err error) {

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"incusd/internal/testenv/poll"
 )
 
 func TestNoControlGroupsAreLeft(t *testing.T) {
@@ -69,11 +71,9 @@ func TestWaitRemovesTheStagedMountsOfACrashedDaemon(t *testing.T) {
 	defer waiting.Wait()
 	defer cancel()
 	waiting.Go(func() { _, _ = New(r.dir, r.log).Wait(ctx, s.Name) })
-	for tick := time.Tick(pollInterval); ; <-tick {
-		if _, err := os.Lstat(r.stagingDir(s.Name)); err != nil {
-			break
-		}
-		must(t, ctx.Err())
-	}
+	poll.Require(t, time.Minute, "the staging directory is removed", poll.True(func() bool {
+		_, err := os.Lstat(r.stagingDir(s.Name))
+		return err != nil
+	}))
 	expect(t, r, s, map[string]string{"cat /v/f": "text\n"})
 }

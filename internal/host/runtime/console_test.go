@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/internal/testenv/poll"
 )
 
 // withConsole starts a container with a shell on its console.
@@ -71,13 +72,8 @@ func (w *watched) awaitText(t *testing.T, text string) {
 // await waits until read returns something that has text in it.
 func await(t *testing.T, text string, read func() string) {
 	t.Helper()
-	ctx := soon(t)
-	for !strings.Contains(read(), text) {
-		select {
-		case <-ctx.Done():
-			t.Fatalf("%q is not there, but %.2000q", text, read())
-		case <-time.After(pollInterval):
-		}
+	if poll.Until(time.Minute, poll.True(func() bool { return strings.Contains(read(), text) })) != nil {
+		t.Fatalf("%q is not there, but %.2000q", text, read())
 	}
 }
 

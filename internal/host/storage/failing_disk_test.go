@@ -22,6 +22,7 @@ import (
 	"incusd/api"
 	"incusd/internal/durable"
 	"incusd/internal/durable/reserve"
+	"incusd/internal/testenv/poll"
 )
 
 const (
@@ -360,18 +361,13 @@ func (b *diskFixture) requireSuspension() {
 	ended := make(chan error, 1)
 	go func() { ended <- b.ingestions()[0].attempt(b.Context()) }()
 	b.Cleanup(func() { _ = b.resumeZpool() })
-	for deadline := time.After(ingestTimeout); ; {
-		if state, _ := os.ReadFile("/proc/spl/kstat/zfs/" + zpool + "/state"); strings.Contains(string(state), "SUSPENDED") {
-			break
+	poll.Require(b.T, ingestTimeout, "the zpool is suspended", poll.True(func() bool {
+		if len(ended) > 0 {
+			b.Fatalf("the transfer has ended with %v, and the zpool is not suspended", <-ended)
 		}
-		select {
-		case err := <-ended:
-			b.Fatalf("the transfer has ended with %v, and the zpool is not suspended", err)
-		case <-deadline:
-			b.Fatal("the zpool is not suspended")
-		case <-time.After(100 * time.Millisecond):
-		}
-	}
+		state, _ := os.ReadFile("/proc/spl/kstat/zfs/" + zpool + "/state")
+		return strings.Contains(string(state), "SUSPENDED")
+	}))
 	if len(ended) > 0 {
 		b.Fatalf("the transfer to a suspended zpool has ended with %v", <-ended)
 	}

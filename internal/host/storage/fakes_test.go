@@ -19,6 +19,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 
 	"incusd/internal/durable"
+	"incusd/internal/testenv/poll"
 )
 
 // These fakes imitate the tools of LVM and ZFS, which not every test host has. They store volumes in a directory, so the
@@ -208,7 +209,7 @@ func growFile(ctx context.Context, file, size string) error {
 			return err
 		}
 		if step[0] == "umount" {
-			if err := loopGone(ctx, file); err != nil {
+			if err := loopGone(file); err != nil {
 				return err
 			}
 		}
@@ -218,20 +219,14 @@ func growFile(ctx context.Context, file, size string) error {
 
 // loopGone waits until a file that was unmounted has no loop device. Another program's new mount namespace can hold the
 // mount for a moment.
-func loopGone(ctx context.Context, file string) error {
-	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
-	defer cancel()
-	for {
+func loopGone(file string) error {
+	return poll.Until(20*time.Second, func() error {
 		device, err := loopDevice(file)
-		if err != nil || device == "" {
-			return err
-		}
-		select {
-		case <-ctx.Done():
+		if err == nil && device != "" {
 			return fmt.Errorf("%s still has %s after its umount", file, device)
-		case <-time.After(5 * time.Millisecond):
 		}
-	}
+		return err
+	})
 }
 
 // A fakeZFS has the zpool tank. Its datasets and snapshots are directories.

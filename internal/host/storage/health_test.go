@@ -14,25 +14,21 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/internal/testenv/poll"
 )
 
 // awaitCondition probes until the pool has one of the conditions. Unless Failed is among them, no probe may return it.
 func awaitCondition(t *testing.T, m *Manager, p Pool, want ...Condition) Health {
 	t.Helper()
-	for deadline := time.After(ingestTimeout); ; {
-		health := m.ProbePool(t.Context(), p)
-		if slices.Contains(want, health.Condition) {
-			return health
-		}
-		if health.Condition == Failed {
-			t.Fatalf("got %+v, want one of the conditions %v", health, want)
-		}
-		select {
-		case <-deadline:
-			t.Fatalf("got %+v, want one of the conditions %v", health, want)
-		case <-time.After(100 * time.Millisecond):
-		}
+	var health Health
+	err := poll.Every(100*time.Millisecond, ingestTimeout, poll.True(func() bool {
+		health = m.ProbePool(t.Context(), p)
+		return slices.Contains(want, health.Condition) || health.Condition == Failed
+	}))
+	if err != nil || !slices.Contains(want, health.Condition) {
+		t.Fatalf("got %+v, want one of the conditions %v", health, want)
 	}
+	return health
 }
 
 // A probeFixture has a pool in a loop file, on an ext4 that the test controls. For dir, the loop file has an ext4 with the pool.

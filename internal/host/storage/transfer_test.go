@@ -21,6 +21,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/host/archive"
+	"incusd/internal/testenv/poll"
 )
 
 // transfer runs a round between two pools of one Manager. It returns the receiver's result.
@@ -232,7 +233,7 @@ func TestTransferOfAnIdleVolumeCreatesNothing(t *testing.T) {
 		}}
 		in := Incoming{Checkpoint: true, Targets: []Target{{Pool: b, Volume: v, Chain: "chain"}}}
 		var idle Round
-		for deadline := time.Now().Add(time.Minute); !idle.Unchanged && time.Now().Before(deadline); { // until the change times are old enough
+		poll.Require(t, time.Minute, "the change times are old enough for an unchanged round", poll.True(func() bool {
 			last := idle
 			var err error
 			frozen = false
@@ -240,7 +241,8 @@ func TestTransferOfAnIdleVolumeCreatesNothing(t *testing.T) {
 			if must(t, err); idle.Unchanged && (idle.Number != last.Number || frozen) {
 				t.Errorf("after round %d: %+v, frozen: %v", last.Number, idle, frozen)
 			}
-		}
+			return idle.Unchanged
+		}))
 		// Unlike alter, this changes no metadata explicitly, so on btrfs it stays in the page cache.
 		file, err := os.OpenFile(filepath.Join(mountPath(t, m, a, v), "rootfs", "version"), os.O_WRONLY, 0)
 		must(t, err)

@@ -12,6 +12,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/state"
+	"incusd/internal/testenv/poll"
 )
 
 // big is the content of a file that takes several reads.
@@ -134,9 +135,7 @@ func TestTwoWhoWantAnImageDownloadItOnce(t *testing.T) {
 			}
 		})
 	}
-	for m.listeners(fingerprint) < 2 {
-		time.Sleep(time.Millisecond) // there is nothing else to wait for
-	}
+	poll.Require(t, time.Minute, "both requests listen", poll.True(func() bool { return m.listeners(fingerprint) >= 2 }))
 	close(both)
 	wg.Wait()
 	if asked := s.requests(); strings.Count(asked, "rootfs.tar.xz") != 1 {

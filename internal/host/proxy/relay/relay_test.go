@@ -15,6 +15,8 @@ import (
 	"incusd/internal/config/proxyaddr"
 
 	"golang.org/x/sys/unix"
+
+	"incusd/internal/testenv/poll"
 )
 
 const testTimeout = time.Minute
@@ -106,11 +108,7 @@ func ping(t *testing.T, c net.Conn, text string) {
 
 func eventually(t *testing.T, what string, holds func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(testTimeout); !holds(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("timeout: " + what)
-		}
-	}
+	poll.Require(t, testTimeout, what, poll.True(holds))
 }
 
 func (r *relay) sessionCount() int {

@@ -13,6 +13,7 @@ import (
 	"incusd/client/clienttest"
 	"incusd/cmd/incus/internal/clitest"
 	"incusd/cmd/incus/internal/cmd/root"
+	"incusd/internal/testenv/poll"
 )
 
 func TestProxyServesARemoteOnASocket(t *testing.T) {
@@ -36,19 +37,16 @@ func TestProxyServesARemoteOnASocket(t *testing.T) {
 	ended := make(chan int, 1)
 	go func() { ended <- root.Run(ctx, s.System, []string{"remote", "proxy", "prod:", path}) }()
 	c := client.Unix(path, client.Options{})
-	for {
+	poll.Require(t, time.Minute, "the proxy answers", func() error {
 		if info, err := os.Stat(path); err == nil && info.Mode().Perm()&0o077 != 0 {
 			t.Fatalf("others can open the socket: %v", info.Mode())
 		}
 		server, _, err := c.Server(t.Context())
-		if err == nil {
-			if server.Config["user.x"] != "far" {
-				t.Errorf("another server has answered: %v", server.Config)
-			}
-			break
+		if err == nil && server.Config["user.x"] != "far" {
+			t.Errorf("another server has answered: %v", server.Config)
 		}
-		time.Sleep(time.Millisecond)
-	}
+		return err
+	})
 
 	other := clitest.WithConfigDir(t)
 	other.System.LocalClient = func(opts client.Options) *client.Client { return client.Unix(path, opts) }
