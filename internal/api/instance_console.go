@@ -180,7 +180,7 @@ func streamConsole(ctx context.Context, streams map[string]*socket, console runt
 		_ = conns[streamStdin].Write(talking, websocket.MessageText, nil) // it fails if the client has gone for good
 	}
 	streams[streamControl].close()
-	wait(talking, left, closeTimeout) // what was typed before is still on its way
+	awaitClosed(talking, left, closeTimeout) // what was typed before is still on its way
 	console.Close()
 	<-said
 	return ctx.Err()

@@ -162,7 +162,7 @@ func streamExec(ctx context.Context, op *operations.Op, streams map[string]*sock
 		<-said
 	}
 	if terminal {
-		wait(ctx, left, closeTimeout)
+		awaitClosed(ctx, left, closeTimeout)
 	}
 	return err
 }

@@ -146,8 +146,8 @@ func connected(ctx context.Context, streams map[string]*socket) (map[string]*web
 	return conns, nil
 }
 
-// wait waits for done, but not longer than limit.
-func wait(ctx context.Context, done <-chan struct{}, limit time.Duration) {
+// awaitClosed waits for done, but not longer than limit.
+func awaitClosed(ctx context.Context, done <-chan struct{}, limit time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	select {
