@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/operations"
 	"incusd/internal/state"
@@ -123,9 +124,5 @@ func (s *Server) setRemoteStates(ctx context.Context, c *call, m *state.Member, 
 		lines := strings.TrimPrefix(err.Error(), bulkFailed)
 		return strings.Split(strings.TrimSuffix(lines, "\n"), "\n")
 	}
-	var failed []string
-	for _, i := range rows {
-		failed = append(failed, failedLine(i, err))
-	}
-	return failed
+	return collect.Map(rows, func(i *state.Instance) string { return failedLine(i, err) })
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/filter"
 	"incusd/internal/server/operations"
@@ -268,11 +269,7 @@ func (s *Server) runOperation(description string, do func(ctx context.Context, o
 }
 
 func instanceResources(all []*state.Instance) map[string][]string {
-	var urls []string
-	for _, i := range all {
-		urls = append(urls, i.URL())
-	}
-	return map[string][]string{"instances": urls}
+	return map[string][]string{"instances": collect.Map(all, (*state.Instance).URL)}
 }
 
 // projectOf returns the project of an operation; "" for a cluster-wide one.

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"incusd/internal/collect"
 	"incusd/internal/resolve"
 )
 
@@ -43,10 +44,7 @@ func (c AddressCheck) Problem(ctx context.Context, address string) string {
 }
 
 func joined(ips []netip.Addr) string {
-	texts := make([]string, len(ips))
-	for i, ip := range ips {
-		texts[i] = ip.Unmap().String()
-	}
+	texts := collect.Map(ips, func(ip netip.Addr) string { return ip.Unmap().String() })
 	return strings.Join(texts, ", ")
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/wait"
@@ -19,10 +20,9 @@ import (
 func Alive(ctx context.Context, view *state.View, link raftstore.Link, own string) []*state.Member {
 	link.ClusterID, link.Lineage = view.Cluster().ID, raftstore.LineageOf(view)
 	members := slices.DeleteFunc(view.Members(), func(m *state.Member) bool { return m.Fingerprint == own || m.Fenced != 0 })
-	peers := make([]raftstore.Peer, len(members))
-	for i, m := range members {
-		peers[i] = raftstore.Peer{ID: m.ID, Fingerprint: m.Fingerprint, Former: m.Former}
-	}
+	peers := collect.Map(members, func(m *state.Member) raftstore.Peer {
+		return raftstore.Peer{ID: m.ID, Fingerprint: m.Fingerprint, Former: m.Former}
+	})
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
 	answers := wait.All(members, func(m *state.Member) string {

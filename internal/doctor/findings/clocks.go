@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // clocks compares the members' clocks. Whether a member is online does not depend on them, but the expiry of tokens
@@ -32,10 +33,7 @@ func (d *diagnosis) clocks() {
 
 // medianOffset returns how far the median of the members' clocks is ahead of By's.
 func medianOffset(known []Member) time.Duration {
-	offsets := make([]time.Duration, len(known))
-	for i, m := range known {
-		offsets[i] = m.Offset
-	}
+	offsets := collect.Map(known, func(m Member) time.Duration { return m.Offset })
 	slices.Sort(offsets)
 	return offsets[(len(offsets)-1)/2]
 }

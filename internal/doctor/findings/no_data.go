@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // maxRecords bounds the instances and volumes that one finding names.
@@ -41,10 +42,7 @@ func (d *diagnosis) recordsWithoutData(members []string, owner string, records [
 
 // listRecords names at most maxRecords instances and volumes.
 func listRecords(records []api.RecordWithoutData) string {
-	var names []string
-	for _, r := range records[:min(len(records), maxRecords)] {
-		names = append(names, r.String())
-	}
+	names := collect.Map(records[:min(len(records), maxRecords)], api.RecordWithoutData.String)
 	if more := len(records) - len(names); more > 0 {
 		names = append(names, fmt.Sprintf("and %d more", more))
 	}

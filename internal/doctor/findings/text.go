@@ -4,14 +4,12 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"incusd/internal/collect"
 )
 
 func names(members []Member) []string {
-	out := make([]string, len(members))
-	for i, m := range members {
-		out[i] = m.Name
-	}
-	return out
+	return collect.Map(members, func(m Member) string { return m.Name })
 }
 
 // list joins names for a sentence: "a, b and c".

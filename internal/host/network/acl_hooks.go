@@ -38,10 +38,7 @@ func renderACLs(table string, desired *ACLs, nics map[string]NIC, strict ...stri
 			r.unresolved[api.AsError(err).Message] = true
 		}
 	}
-	var ports []aclPort
-	for _, hostName := range slices.Sorted(maps.Keys(r.ports.plugged)) {
-		ports = append(ports, r.ports.plugged[hostName])
-	}
+	ports := collect.Map(slices.Sorted(maps.Keys(r.ports.plugged)), func(hostName string) aclPort { return r.ports.plugged[hostName] })
 	r.addHooks()
 	r.addDispatch(aclrule.Egress, ports)
 	r.addDispatch(aclrule.Ingress, ports)

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/config/aclrule"
 	"incusd/internal/wait"
 )
@@ -84,11 +85,7 @@ func (l *aclLog) retain(acls map[string]ACL) {
 func (m *Manager) ACLLog(name string) []LoggedPacket {
 	m.aclLog.mu.Lock()
 	defer m.aclLog.mu.Unlock()
-	var packets []LoggedPacket
-	for _, p := range m.aclLog.packets[name] {
-		packets = append(packets, *p)
-	}
-	return packets
+	return collect.Map(m.aclLog.packets[name], func(p *LoggedPacket) LoggedPacket { return *p })
 }
 
 // receiveACLLog fills the log until ctx ends.

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"incusd/internal/collect"
 	"incusd/internal/config/aclrule"
 )
 
@@ -126,11 +127,7 @@ func (r *aclRuleset) external(bridge string) []aclrule.Range {
 }
 
 func rangesOf(subnets []netip.Prefix) []aclrule.Range {
-	var ranges []aclrule.Range
-	for _, subnet := range subnets {
-		ranges = append(ranges, aclrule.RangeOf(subnet))
-	}
-	return ranges
+	return collect.Map(subnets, aclrule.RangeOf)
 }
 
 // merge returns the ranges of one family in order, with those that overlap or adjoin combined.
@@ -151,11 +148,7 @@ func merge(ranges []aclrule.Range, header string) []aclrule.Range {
 
 // elements returns the ranges of the family as the elements of a set, which must not overlap.
 func (f ipFamily) elements(ranges []aclrule.Range) []string {
-	var elements []string
-	for _, r := range merge(ranges, f.header) {
-		elements = append(elements, r.String())
-	}
-	return elements
+	return collect.Map(merge(ranges, f.header), aclrule.Range.String)
 }
 
 // literal returns the nft expression for the ranges of the family; "" if there are none.

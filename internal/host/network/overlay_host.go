@@ -12,6 +12,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"incusd/internal/collect"
 )
 
 // The gateway's addresses exist on every member, so a remote container's reply to them stays on its own member. The host
@@ -49,10 +51,7 @@ func (o *overlay) reconcileHost(bridge netlink.Link) error {
 	if err := errors.Join(configureHostLink(o.network), attachPort(port, bridge), netlink.LinkSetUp(link)); err != nil {
 		return err
 	}
-	var addresses []string
-	for _, address := range o.own.addresses() {
-		addresses = append(addresses, netip.PrefixFrom(address, address.BitLen()).String())
-	}
+	addresses := collect.Map(o.own.addresses(), func(address netip.Addr) string { return netip.PrefixFrom(address, address.BitLen()).String() })
 	remove := func(link netlink.Link, a netlink.Addr) error { return netlink.AddrDel(link, &a) }
 	if err := replaceAddresses(link, addresses, remove); err != nil {
 		return err

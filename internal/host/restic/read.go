@@ -13,6 +13,7 @@ import (
 
 	"incusd/api"
 	"incusd/bounded"
+	"incusd/internal/collect"
 )
 
 // maxChildren is the largest number of entries that List returns.
@@ -24,10 +25,7 @@ func (c *Client) Snapshots(ctx context.Context, r Repository, f Filter) ([]Snaps
 	if err := checkTags(f.Tags); err != nil {
 		return nil, err
 	}
-	var args []string
-	for _, host := range f.Hosts {
-		args = append(args, "--host="+host)
-	}
+	args := collect.Map(f.Hosts, func(host string) string { return "--host=" + host })
 	if len(f.Tags) > 0 {
 		args = append(args, "--tag="+strings.Join(f.Tags, ","))
 	}

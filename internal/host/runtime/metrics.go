@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // A Metric is a number about a running container, with the protocol's name behind "incus_". Labels are pairs of names and
@@ -91,10 +92,9 @@ func (g cgroups) memoryMetrics(m api.InstanceStateMemory) []Metric {
 	bytes["MemAvailable"] = min(bytes["MemFree"]+bytes["Cached"], bytes["MemTotal"])
 	bytes["Active"] = bytes["Active_anon"] + bytes["Active_file"]
 	bytes["Inactive"] = bytes["Inactive_anon"] + bytes["Inactive_file"]
-	var all []Metric
-	for _, name := range slices.Sorted(maps.Keys(bytes)) {
-		all = append(all, Metric{"memory_" + name + "_bytes", nil, bytes[name]})
-	}
+	all := collect.Map(slices.Sorted(maps.Keys(bytes)), func(name string) Metric {
+		return Metric{"memory_" + name + "_bytes", nil, bytes[name]}
+	})
 	kills := g.numbers("memory", "memory.oom_control", "memory.events")["oom_kill"]
 	return append(all, Metric{"memory_OOM_kills_total", nil, kills})
 }

@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/config"
 	"incusd/internal/raftstore"
 	"incusd/internal/resolve"
@@ -150,11 +151,7 @@ func (l *Listeners) openCovered(wildcard string, addresses []string, opened map[
 func (l *Listeners) Unavailable() []error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	var problems []error
-	for _, address := range slices.Sorted(maps.Keys(l.unavailable)) {
-		problems = append(problems, l.unavailable[address])
-	}
-	return problems
+	return collect.Map(slices.Sorted(maps.Keys(l.unavailable)), func(address string) error { return l.unavailable[address] })
 }
 
 // needed returns the addresses without empty ones, and without those that another one covers.

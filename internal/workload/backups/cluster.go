@@ -135,10 +135,9 @@ func chooseClusterBackup(states []*Backup, prefix string) (*Backup, error) {
 		return nil, api.Errorf(api.NotFound, "The repository has no backup %.64q of a cluster's state", prefix).
 			WithHint("list them with: %s", listCommand)
 	}
-	var choices []string
-	for _, b := range latest[:min(len(latest), 10)] {
-		choices = append(choices, b.ID[:8]+" from "+b.CreatedAt.UTC().Format(time.RFC3339))
-	}
+	choices := collect.Map(latest[:min(len(latest), 10)], func(b *Backup) string {
+		return b.ID[:8] + " from " + b.CreatedAt.UTC().Format(time.RFC3339)
+	})
 	return nil, api.Errorf(api.BadRequest, "The repository has several clusters or backups that match: %s", strings.Join(choices, ", ")).
 		WithHint("choose one with --backup ID; list them all with: %s", listCommand)
 }

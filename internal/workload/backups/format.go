@@ -15,6 +15,7 @@ import (
 
 	"incusd/api"
 	"incusd/bounded"
+	"incusd/internal/collect"
 	"incusd/internal/host/restic"
 	"incusd/internal/state"
 )
@@ -191,11 +192,7 @@ const (
 )
 
 func tag(key string, values ...string) string {
-	escaped := make([]string, len(values))
-	for n, value := range values {
-		escaped[n] = url.QueryEscape(value)
-	}
-	return key + "=" + strings.Join(escaped, "/")
+	return key + "=" + strings.Join(collect.Map(values, url.QueryEscape), "/")
 }
 
 // tags returns the tags of the backups of an epoch.

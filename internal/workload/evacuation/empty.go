@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/state"
 	"incusd/internal/workload/moves"
 )
@@ -83,10 +84,9 @@ func (s *Service) checkEmpty(ctx context.Context, view *state.View, member strin
 	if ctx.Err() != nil || len(obstacles) == 0 {
 		return ctx.Err()
 	}
-	var lines []string
-	for _, o := range obstacles {
-		lines = append(lines, fmt.Sprintf("%s: %s\n   -> %s", o.what, o.reason, cmp.Or(o.hint, "fix that on another member, or add one")))
-	}
+	lines := collect.Map(obstacles, func(o obstacle) string {
+		return fmt.Sprintf("%s: %s\n   -> %s", o.what, o.reason, cmp.Or(o.hint, "fix that on another member, or add one"))
+	})
 	return api.Errorf(api.InUse, "Member %q has data that cannot move:\n - %s", name, strings.Join(truncate(lines), "\n - ")).
 		WithHint("nothing was changed; follow each ->, then repeat the command")
 }

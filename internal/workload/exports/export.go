@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/compression"
 	"incusd/internal/config"
 	"incusd/internal/host/storage"
@@ -268,10 +269,9 @@ func (e *Export) writeStreams(ctx context.Context, from *source, w *format.Write
 			return err
 		}
 	}
-	var named []storage.NamedSnapshot
-	for _, snap := range from.snapshots {
-		named = append(named, storage.NamedSnapshot{Name: snap.Name, ID: snap.ID})
-	}
+	named := collect.Map(from.snapshots, func(snap *state.Snapshot) storage.NamedSnapshot {
+		return storage.NamedSnapshot{Name: snap.Name, ID: snap.ID}
+	})
 	release, err := e.prepareSnapshot(ctx, from)
 	if err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/state"
 	"incusd/internal/workload/health"
 )
@@ -205,10 +206,9 @@ func savedVolumes(view *state.View, i *state.Instance) string {
 	if !ok || len(snap.Parts) == 0 {
 		return ""
 	}
-	var names []string
-	for _, volume := range ShowSnapshotWithVolumes(view, i, snap).Volumes {
-		names = append(names, volume.Name+"/"+volume.Snapshot)
-	}
+	names := collect.Map(ShowSnapshotWithVolumes(view, i, snap).Volumes, func(volume api.InstanceSnapshotVolume) string {
+		return volume.Name + "/" + volume.Snapshot
+	})
 	return fmt.Sprintf("; its volumes keep what the new version wrote, unless you run incus snapshot restore %s %s (volume snapshots: %s)",
 		commandTarget(i), snap.Name, strings.Join(names, ", "))
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/state"
 )
 
@@ -112,10 +113,7 @@ func (s *Service) shutdownInstance(ctx context.Context, view *state.View, i *sta
 // Summarize names instances in a text of bounded length.
 func Summarize(all []*state.Instance) string {
 	const most = 5
-	var names []string
-	for _, i := range all[:min(len(all), most)] {
-		names = append(names, fmt.Sprintf("%q in project %q", i.Name, i.Project))
-	}
+	names := collect.Map(all[:min(len(all), most)], func(i *state.Instance) string { return fmt.Sprintf("%q in project %q", i.Name, i.Project) })
 	if len(all) <= most {
 		return strings.Join(names, ", ")
 	}

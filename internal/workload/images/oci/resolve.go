@@ -95,10 +95,7 @@ func (c *Client) choose(manifests []v1.Descriptor, architectures []string) (stri
 	if hasFallback {
 		return fallback.Digest.String(), nil
 	}
-	var platforms []string
-	for _, m := range manifests {
-		platforms = append(platforms, m.Platform.String())
-	}
+	platforms := collect.Map(manifests, func(m v1.Descriptor) string { return m.Platform.String() })
 	return "", wrongPlatform(c.ref.String(), platforms, architectures)
 }
 

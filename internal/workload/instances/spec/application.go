@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/config/application"
 	"incusd/internal/host/runtime"
 	"incusd/internal/state"
@@ -93,10 +94,7 @@ func hasCopiedVariables(config map[string]string, image application.Config) bool
 
 // ApplicationMarks returns the keys that tell clients of an application container and its volumes.
 func ApplicationMarks(image *application.Config) map[string]string {
-	var volumes []string
-	for _, dir := range image.Volumes {
-		volumes = append(volumes, path.Join("/", dir))
-	}
+	volumes := collect.Map(image.Volumes, func(dir string) string { return path.Join("/", dir) })
 	slices.Sort(volumes)
 	return map[string]string{api.ApplicationKey: "true", api.ApplicationVolumesKey: strings.Join(slices.Compact(volumes), ",")}
 }
