@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -174,13 +175,7 @@ func (s *Server) online(view *raftstore.View) []*state.Member {
 		return nil
 	}
 	own := s.cfg.Store.ID()
-	var others []*state.Member
-	for _, m := range view.Members() {
-		if m.ID != own && !m.Offline {
-			others = append(others, m)
-		}
-	}
-	return others
+	return collect.Filter(view.Members(), func(m *state.Member) bool { return m.ID != own && !m.Offline })
 }
 
 // runRemotely starts an operation on another member on behalf of the caller, and waits for its end.

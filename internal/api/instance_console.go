@@ -13,6 +13,7 @@ import (
 	"github.com/coder/websocket"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/host/runtime"
 	"incusd/internal/host/runtime/consolelog"
 	"incusd/internal/raftstore"
@@ -50,10 +51,7 @@ func (s *consoles) begin(id string, force bool, start func() (*operations.Op, er
 	if former != nil {
 		_ = former.Cancel() // it fails if that operation has just ended
 	}
-	if s.ops == nil {
-		s.ops = map[string]*operations.Op{}
-	}
-	s.ops[id] = op
+	collect.Put(&s.ops, id, op)
 	return op, nil
 }
 

@@ -60,12 +60,7 @@ func narrowByName(rows []*state.Instance, expression string) []*state.Instance {
 	if err != nil || expression == "" {
 		return rows
 	}
-	var kept []*state.Instance
-	for _, i := range rows {
-		if f.MayMatch("name", i.Name) {
-			kept = append(kept, i)
-		}
-	}
+	kept := collect.Filter(rows, func(i *state.Instance) bool { return f.MayMatch("name", i.Name) })
 	if len(kept) == 0 { // an unknown field is reported only for an object
 		return rows[:min(len(rows), 1)]
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/operations"
@@ -211,12 +212,10 @@ func (s *Server) awaitInstances(ctx context.Context, id, doing string, limit tim
 		view := s.cfg.Store.Local()
 		all := view.InstancesOn(id)
 		states := s.states(ctx, view, all, false)
-		var waiting []*state.Instance
-		for _, i := range all {
-			if now, known := states[i.ID]; known && i.Phase == state.InstanceCreated && !done(i, now.StatusCode) {
-				waiting = append(waiting, i)
-			}
-		}
+		waiting := collect.Filter(all, func(i *state.Instance) bool {
+			now, known := states[i.ID]
+			return known && i.Phase == state.InstanceCreated && !done(i, now.StatusCode)
+		})
 		if ctx.Err() != nil {
 			return left
 		}

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
@@ -198,13 +199,8 @@ func (c *caller) maySet(before, after api.ConfigMap) error {
 	if c.kind != RestrictedClient {
 		return nil
 	}
-	both := maps.Clone(before)
-	if both == nil {
-		both = api.ConfigMap{}
-	}
-	maps.Copy(both, after)
-	for _, key := range slices.Sorted(maps.Keys(both)) {
-		if before[key] != after[key] && entities.AffectsHost(key) {
+	for _, key := range slices.Sorted(maps.Keys(collect.Changes(before, after))) {
+		if entities.AffectsHost(key) {
 			return api.Errorf(api.NotAuthorized, "Certificate is restricted").
 				WithHint("the key %q affects the host; ask an administrator to set it", key)
 		}

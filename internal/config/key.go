@@ -9,6 +9,7 @@ import (
 	"unicode"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/config/keys"
 	"incusd/internal/config/support"
 )
@@ -52,11 +53,7 @@ func Lookup(key string) (keys.Key, bool) {
 	if i, ok := exact[key]; ok {
 		return table[i], true
 	}
-	i := slices.IndexFunc(table, func(k keys.Key) bool { return strings.Contains(k.Name, "*") && matches(k.Name, key) })
-	if i < 0 {
-		return keys.Key{}, false
-	}
-	return table[i], true
+	return collect.Find(table, func(k keys.Key) bool { return strings.Contains(k.Name, "*") && matches(k.Name, key) })
 }
 
 // exact has the rows of the table by name.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/trust"
@@ -57,9 +58,7 @@ func invitationAddresses(view *raftstore.View, inv Invitation, secret string, ex
 	all := slices.Clone(inv.Addresses)
 	if view.Cluster().Enabled {
 		for _, m := range reachable(view.Members()) {
-			if !slices.Contains(all, m.Address) {
-				all = append(all, m.Address)
-			}
+			all = collect.Union(all, m.Address)
 		}
 	}
 	text := api.CertificateAddToken{ClientName: inv.Client, Fingerprint: inv.Fingerprint, Secret: secret, ExpiresAt: expires, Addresses: []string{}}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // Diagnose returns the findings, the most severe first.
@@ -59,11 +60,7 @@ func (d *diagnosis) allVoters() []Member {
 }
 
 func (d *diagnosis) member(name string) (Member, bool) {
-	i := slices.IndexFunc(d.Members, func(m Member) bool { return m.Name == name })
-	if i < 0 {
-		return Member{}, false
-	}
-	return d.Members[i], true
+	return collect.Find(d.Members, func(m Member) bool { return m.Name == name })
 }
 
 // alive reports whether a member runs at this moment: it has answered, or another member reaches it.

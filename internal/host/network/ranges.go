@@ -3,6 +3,7 @@ package network
 import (
 	"bytes"
 	"net"
+	"slices"
 
 	"incusd/api"
 )
@@ -23,12 +24,7 @@ func checkRouterRanges(config, stored map[string]string) error {
 }
 
 func same(a, b map[string]string, keys []string) bool {
-	for _, key := range keys {
-		if a[key] != b[key] {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(keys, func(key string) bool { return a[key] != b[key] })
 }
 
 func checkRouterRangesOf(family, managed string, config map[string]string) error {

@@ -22,6 +22,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 const (
@@ -384,10 +385,7 @@ func (o *Op) end(err error) {
 func withReason(metadata map[string]any, err error) map[string]any {
 	refusal := api.AsError(err)
 	out := maps.Clone(metadata)
-	if out == nil {
-		out = make(map[string]any)
-	}
-	out["reason"] = string(refusal.Reason)
+	collect.Put(&out, "reason", any(string(refusal.Reason)))
 	if refusal.Detail != "" {
 		out["detail"] = string(refusal.Detail)
 	}
@@ -411,10 +409,7 @@ func (o *Op) changed() {
 // snapshot returns the operation as it is on the wire. The caller must hold o.mu. Maps are never null. But a kind of
 // resource without URLs is null, as in the protocol.
 func (o *Op) snapshot() api.Operation {
-	resources := make(map[string][]string, len(o.resources))
-	for kind, urls := range o.resources {
-		resources[kind] = slices.Clone(urls)
-	}
+	resources := collect.MapValues(o.resources, slices.Clone[[]string])
 	metadata := make(map[string]any, len(o.metadata))
 	maps.Copy(metadata, o.metadata)
 	var text string

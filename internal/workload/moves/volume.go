@@ -3,6 +3,7 @@ package moves
 import (
 	"cmp"
 	"context"
+	"maps"
 
 	"incusd/api"
 	"incusd/internal/host/storage"
@@ -49,9 +50,7 @@ func (s *Service) PrepareVolume(view *state.View, e *state.Entity, req VolumeReq
 // configIn returns the configuration of a volume in another pool: that pool's defaults, and the keys that its driver knows.
 func configIn(pool, volume *state.Entity) map[string]string {
 	config := state.WithoutEmpty(storage.VolumeDefaults(pool.Type, volume.Type, pool.Config))
-	for key, value := range storage.PortableConfig(pool.Type, volume.Type, volume.Config) {
-		config[key] = value
-	}
+	maps.Copy(config, storage.PortableConfig(pool.Type, volume.Type, volume.Config))
 	return config
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/controller"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
@@ -221,9 +222,6 @@ func (in *inventory) keys(ctx context.Context, name string) (map[string]bool, er
 	for _, v := range volumes {
 		l.keys[v.Key()] = true
 	}
-	if in.pools == nil {
-		in.pools = map[string]listing{}
-	}
-	in.pools[name] = l
+	collect.Put(&in.pools, name, l)
 	return l.keys, l.err
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
 )
@@ -184,12 +185,8 @@ func (v *verifier) scrub(ctx context.Context, parent string) (complete bool, err
 		return false, err
 	}
 	i, _ := view.Instance(r.Instance)
-	call := RoundCall{Instance: r.Instance, Epoch: v.row.Epoch, Content: &state.ReplicaContent{}}
-	for _, volume := range view.ReplicaContentOf(i).Volumes {
-		if volume.Parent == parent {
-			call.Content.Volumes = append(call.Content.Volumes, volume)
-		}
-	}
+	volumes := collect.Filter(view.ReplicaContentOf(i).Volumes, func(volume state.ReplicaVolume) bool { return volume.Parent == parent })
+	call := RoundCall{Instance: r.Instance, Epoch: v.row.Epoch, Content: &state.ReplicaContent{Volumes: volumes}}
 	if r.Epoch != v.row.Epoch || len(call.Content.Volumes) == 0 {
 		return false, errInterrupted
 	}
