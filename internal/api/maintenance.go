@@ -12,6 +12,7 @@ import (
 	"incusd/internal/raftstore"
 	"incusd/internal/server/operations"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 	"incusd/internal/workload/evacuation"
 	"incusd/internal/workload/instances"
 )
@@ -227,9 +228,6 @@ func (s *Server) awaitInstances(ctx context.Context, id, doing string, limit tim
 			progress(doing + " " + now)
 		}
 		left = now
-		select {
-		case <-time.After(maintenancePoll):
-		case <-ctx.Done():
-		}
+		wait.Sleep(ctx, maintenancePoll)
 	}
 }

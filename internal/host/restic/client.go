@@ -29,6 +29,7 @@ import (
 
 	"incusd/api"
 	"incusd/bounded"
+	"incusd/internal/wait"
 )
 
 // MinVersion is the first release of restic with distinct exit codes for a missing repository, a lock and a wrong password.
@@ -162,9 +163,7 @@ func (c *Client) runLocked(ctx context.Context, r Repository, cmd command) error
 		if delay > 0 && time.Now().After(deadline) {
 			break
 		}
-		select {
-		case <-time.After(min(delay, time.Until(deadline))):
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, min(delay, time.Until(deadline))) {
 			return fmt.Errorf("%w: %w", err, ctx.Err())
 		}
 		if err := c.run(ctx, r, command{kind: lookup, args: []string{"unlock"}}); err != nil {
