@@ -6,7 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"incusd/internal/collect"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // maxClockSkew is how far the members' clocks may differ when data expire.
@@ -14,16 +16,11 @@ const maxClockSkew = time.Hour
 
 // ClockAgrees reports whether at least half of the responding members agree with the clock of the member self.
 func ClockAgrees(ctx context.Context, view *state.View, self string, to Transports, now func() time.Time) bool {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	others := slices.DeleteFunc(slices.Clone(view.Members()), func(m *state.Member) bool { return m.ID == self || m.Offline })
 	same, other := 0, 0
-	for _, result := range All(others, func(m *state.Member) (time.Duration, error) { return offsetOf(ctx, to(m), m, now), nil }) {
-		switch offset := result.Value; {
-		case offset == unknownOffset:
-		case offset.Abs() < maxClockSkew:
+	for _, offset := range knownOffsets(ctx, view.Members(), self, to, now) {
+		if offset.Abs() < maxClockSkew {
 			same++
-		default:
+		} else {
 			other++
 		}
 	}
@@ -32,15 +29,16 @@ func ClockAgrees(ctx context.Context, view *state.View, self string, to Transpor
 
 // HostClocksWithin reports whether the clocks of all responding hosts differ from that of the member self by less than limit.
 func HostClocksWithin(ctx context.Context, view *state.View, self string, to Transports, now func() time.Time, limit time.Duration) bool {
+	return !slices.ContainsFunc(knownOffsets(ctx, view.Hosts(), self, to, now), func(offset time.Duration) bool { return offset.Abs() >= limit })
+}
+
+// knownOffsets returns the clock offsets of the other members that respond.
+func knownOffsets(ctx context.Context, members []*state.Member, self string, to Transports, now func() time.Time) []time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	others := slices.DeleteFunc(view.Hosts(), func(m *state.Member) bool { return m.ID == self || m.Offline })
-	for _, result := range All(others, func(m *state.Member) (time.Duration, error) { return offsetOf(ctx, to(m), m, now), nil }) {
-		if result.Value != unknownOffset && result.Value.Abs() >= limit {
-			return false
-		}
-	}
-	return true
+	others := collect.Filter(members, func(m *state.Member) bool { return m.ID != self && !m.Offline })
+	offsets := wait.All(others, func(m *state.Member) time.Duration { return offsetOf(ctx, to(m), m, now) })
+	return slices.DeleteFunc(offsets, func(offset time.Duration) bool { return offset == unknownOffset })
 }
 
 // unknownOffset is that of a member that does not answer.
