@@ -167,10 +167,7 @@ func (l *Listing[T]) Print(a *cli.App, items []T) error { return l.PrintAs(a, it
 
 // PrintAs is Print, but encodes object instead of items as JSON or YAML.
 func (l *Listing[T]) PrintAs(a *cli.App, items []T, object any) error {
-	header := make([]string, len(l.Columns))
-	for i, c := range l.Columns {
-		header[i] = c.Title
-	}
+	header := cli.NamesOf(l.Columns, func(c Column[T]) string { return c.Title })
 	rows := make([][]string, len(items))
 	for i, item := range items {
 		for _, c := range l.Columns {

@@ -141,11 +141,7 @@ func (s *participant) findSession(ctx context.Context, search session.Search) (*
 }
 
 func quotedList(words []string) string {
-	out := make([]string, len(words))
-	for i, word := range words {
-		out[i] = strconv.Quote(word)
-	}
-	return strings.Join(out, " or ")
+	return strings.Join(cli.NamesOf(words, strconv.Quote), " or ")
 }
 
 // joinWithToken joins with the token from admission, and reports progress and result to the initiator.

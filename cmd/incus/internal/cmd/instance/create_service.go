@@ -214,10 +214,7 @@ func checkUnambiguous(volumes []api.StorageVolume, target string) error {
 	if len(volumes) < 2 || target != "" && !strings.HasPrefix(target, "@") {
 		return nil
 	}
-	var members []string
-	for _, volume := range volumes {
-		members = append(members, volume.Location)
-	}
+	members := cli.NamesOf(volumes, func(volume api.StorageVolume) string { return volume.Location })
 	slices.Sort(members)
 	return api.Errorf(api.Conflict, "Several members have a volume %q: %s", volumes[0].Name, strings.Join(members, ", ")).
 		WithHint("choose one with --target, or rename the other volumes")
