@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 
+	"incusd/api"
 	"incusd/internal/state"
 	"incusd/internal/wait"
 )
@@ -64,6 +65,22 @@ func (e Endpoint[Request, Reply]) CallAll(
 		}
 	}
 	return replies
+}
+
+// CallEach is All for an endpoint. For the member self it calls local instead, and an offline member fails with api.MemberOffline
+// without a call.
+func (e Endpoint[Request, Reply]) CallEach(
+	ctx context.Context, to Transports, members []*state.Member, request Request, self string, local func() (Reply, error),
+) []Result[Reply] {
+	return All(members, func(m *state.Member) (none Reply, err error) {
+		switch {
+		case m.ID == self:
+			return local()
+		case m.Offline:
+			return none, api.MemberOffline
+		}
+		return e.Call(ctx, to, m, request)
+	})
 }
 
 // IsNone reports whether T is None.

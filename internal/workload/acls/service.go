@@ -132,7 +132,8 @@ func (s *Service) Await(ctx context.Context) error {
 		return nil
 	}
 	var failures []string
-	for _, a := range onMembers(ctx, s, ApplyEndpoint, func() (peer.None, error) { return peer.None{}, s.Apply(ctx) }) {
+	local := func() (peer.None, error) { return peer.None{}, s.Apply(ctx) }
+	for _, a := range ApplyEndpoint.CallEach(ctx, s.cfg.Peer, s.cfg.Store.Local().Hosts(), peer.None{}, s.cfg.Store.ID(), local) {
 		switch _, silent := errors.AsType[*peer.ConnectionError](a.Err); {
 		case silent || errors.Is(a.Err, api.MemberOffline):
 			support.Warn(ctx, []string{
@@ -154,7 +155,8 @@ func (s *Service) Log(ctx context.Context, name string) []api.NetworkACLLogEntry
 	ctx, cancel := context.WithTimeout(ctx, logTimeout)
 	defer cancel()
 	var entries []api.NetworkACLLogEntry
-	for _, a := range onMembers(ctx, s, LogEndpoint.With(name), func() ([]api.NetworkACLLogEntry, error) { return s.LocalLog(name), nil }) {
+	local := func() ([]api.NetworkACLLogEntry, error) { return s.LocalLog(name), nil }
+	for _, a := range LogEndpoint.With(name).CallEach(ctx, s.cfg.Peer, s.cfg.Store.Local().Hosts(), peer.None{}, s.cfg.Store.ID(), local) {
 		if a.Err != nil {
 			support.Warn(ctx, []string{fmt.Sprintf("Member %s is not responding; its entries are missing", a.Member.Name)})
 		}
@@ -174,17 +176,4 @@ func (s *Service) LocalLog(name string) []api.NetworkACLLogEntry {
 		entries = append(entries, p.NetworkACLLogEntry)
 	}
 	return entries
-}
-
-// onMembers concurrently calls an endpoint on the members that can have NICs. For this member it calls local.
-func onMembers[T any](ctx context.Context, s *Service, e peer.Endpoint[peer.None, T], local func() (T, error)) []peer.Result[T] {
-	return peer.All(s.cfg.Store.Local().Hosts(), func(m *state.Member) (none T, err error) {
-		switch {
-		case m.ID == s.cfg.Store.ID():
-			return local()
-		case m.Offline:
-			return none, api.MemberOffline
-		}
-		return e.Call(ctx, s.cfg.Peer, m, peer.None{})
-	})
 }

@@ -132,13 +132,5 @@ func onMembers[T any](
 	ctx context.Context, s *Service, view *raftstore.View, key state.ForwardKey, e peer.Endpoint[peer.None, T], local func() (T, error),
 ) []peer.Result[T] {
 	members := slices.DeleteFunc(slices.Clone(view.Hosts()), func(m *state.Member) bool { return !key.AppliesTo(m.ID) })
-	return peer.All(members, func(m *state.Member) (none T, err error) {
-		switch {
-		case m.ID == s.cfg.Store.ID():
-			return local()
-		case m.Offline:
-			return none, api.MemberOffline
-		}
-		return e.Call(ctx, s.cfg.Peer, m, peer.None{})
-	})
+	return e.CallEach(ctx, s.cfg.Peer, members, peer.None{}, s.cfg.Store.ID(), local)
 }
