@@ -2,7 +2,6 @@ package firewall
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
@@ -13,15 +12,15 @@ import (
 	"strings"
 	"time"
 
-	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"incusd/bounded"
+	"incusd/internal/host/nfnetlink"
 )
 
 // read returns the tables of nftables and of iptables-legacy. The kernel applies both.
 func (c *Checker) read(ctx context.Context) ([]*table, error) {
-	if current := generation(); current == 0 || current != c.generation {
+	if current := nfnetlink.Generation(); current == 0 || current != c.generation {
 		tables, err := readNftables(ctx)
 		if err != nil {
 			return nil, err
@@ -40,31 +39,6 @@ func (c *Checker) read(ctx context.Context) ([]*table, error) {
 		tables = append(tables, legacy...)
 	}
 	return tables, nil
-}
-
-// generation returns a number that the kernel increments with each change of the nftables ruleset; 0 if unknown.
-func generation() uint32 {
-	request := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_GETGEN, 0)
-	request.AddData(&nl.Nfgenmsg{})
-	replies, err := request.Execute(unix.NETLINK_NETFILTER, 0)
-	if err != nil || len(replies) != 1 {
-		return 0
-	}
-	if id := attribute(replies[0], unix.NFTA_GEN_ID); len(id) == 4 {
-		return binary.BigEndian.Uint32(id)
-	}
-	return 0
-}
-
-// attribute returns an attribute of an nftables message; nil if it has none.
-func attribute(message []byte, kind uint16) []byte {
-	attributes, _ := nl.ParseRouteAttr(message[min(nl.SizeofNfgenmsg, len(message)):])
-	for _, a := range attributes {
-		if a.Attr.Type == kind {
-			return a.Value
-		}
-	}
-	return nil
 }
 
 // readNftables reads the tables of iptables-nft with iptables itself, because nft omits the options of its extensions.
@@ -104,15 +78,13 @@ var plainName = regexp.MustCompile(`^[\w.-]+$`)
 // listEachTable reads the tables of the families inet, ip and ip6. The whole ruleset also has the filters of each NIC, and
 // listing those takes seconds on a host with many.
 func listEachTable(ctx context.Context) (tables []*table, err error) {
-	request := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_GETTABLE, unix.NLM_F_DUMP)
-	request.AddData(&nl.Nfgenmsg{})
-	replies, err := request.Execute(unix.NETLINK_NETFILTER, 0)
+	replies, err := nfnetlink.Query(unix.NFT_MSG_GETTABLE, unix.NLM_F_DUMP, unix.NFPROTO_UNSPEC)
 	if err != nil {
 		return nil, err
 	}
 	names := map[uint8]string{unix.NFPROTO_INET: "inet", unix.NFPROTO_IPV4: "ip", unix.NFPROTO_IPV6: "ip6"}
 	for _, reply := range replies {
-		name := unix.ByteSliceToString(attribute(reply, unix.NFTA_TABLE_NAME))
+		name := nfnetlink.Text(reply, unix.NFTA_TABLE_NAME)
 		if name == "" || names[reply[0]] == "" {
 			continue
 		}

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/internal/collect"
+	"incusd/internal/host/nfnetlink"
 )
 
 // minEditedRules is the length from which a chain is edited. Replacing a shorter one costs no more.
@@ -102,18 +103,15 @@ func distanceIn(rules []string) func(rule string, from int) int {
 
 // requestChain sends a request about a chain of bridgeTable. kind is the attribute for the chain's name.
 func requestChain(message, flags, kind int, name string) ([][]byte, error) {
-	request := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_NFTABLES<<8|message, flags)
-	request.AddData(&nl.Nfgenmsg{NfgenFamily: unix.NFPROTO_INET})
-	request.AddData(nl.NewRtAttr(unix.NFTA_TABLE_NAME, nl.ZeroTerminated(tablePrefix))) // the same attribute in all messages
-	request.AddData(nl.NewRtAttr(kind, nl.ZeroTerminated(name)))
-	return request.Execute(unix.NETLINK_NETFILTER, 0)
+	table := nl.NewRtAttr(unix.NFTA_TABLE_NAME, nl.ZeroTerminated(tablePrefix)) // the same attribute in all messages
+	return nfnetlink.Query(message, flags, unix.NFPROTO_INET, table, nl.NewRtAttr(kind, nl.ZeroTerminated(name)))
 }
 
 // ruleHandles returns the handles of the rules of a chain in bridgeTable, in their order.
 func ruleHandles(name string) (handles []uint64, err error) {
 	rules, err := requestChain(unix.NFT_MSG_GETRULE, unix.NLM_F_DUMP, unix.NFTA_RULE_CHAIN, name)
 	for _, rule := range rules {
-		if handle := rawAttribute(rule, unix.NFTA_RULE_HANDLE); len(handle) == 8 {
+		if handle := nfnetlink.Attribute(rule, unix.NFTA_RULE_HANDLE); len(handle) == 8 {
 			handles = append(handles, binary.BigEndian.Uint64(handle))
 		}
 	}

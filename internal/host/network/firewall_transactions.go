@@ -2,11 +2,12 @@ package network
 
 import (
 	"context"
-	"encoding/binary"
 	"sync"
 
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"incusd/internal/host/nfnetlink"
 )
 
 // nftaTableHandle is NFTA_TABLE_HANDLE, which package unix lacks.
@@ -45,28 +46,15 @@ func (t *transactions) takeForeign() bool {
 
 func (t *transactions) observe() {
 	expected := t.generation
-	t.generation = 0
-	if id := query(unix.NFT_MSG_GETGEN, unix.NFTA_GEN_ID); len(id) == 4 {
-		t.generation = binary.BigEndian.Uint32(id)
-	}
+	t.generation = nfnetlink.Generation()
 	t.foreign = t.foreign || t.generation == 0 || t.generation != expected
 }
 
 // bridgeTableHandle returns a value that changes whenever bridgeTable is created; "" if the table does not exist.
 func bridgeTableHandle() string {
-	return string(query(unix.NFT_MSG_GETTABLE, nftaTableHandle, nl.NewRtAttr(unix.NFTA_TABLE_NAME, nl.ZeroTerminated(tablePrefix))))
-}
-
-// query returns an attribute of the reply to an nftables request in the family inet; nil if the request fails.
-func query(message int, kind uint16, arguments ...*nl.RtAttr) []byte {
-	request := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_NFTABLES<<8|message, 0)
-	request.AddData(&nl.Nfgenmsg{NfgenFamily: unix.NFPROTO_INET})
-	for _, argument := range arguments {
-		request.AddData(argument)
-	}
-	replies, err := request.Execute(unix.NETLINK_NETFILTER, 0)
+	replies, err := nfnetlink.Query(unix.NFT_MSG_GETTABLE, 0, unix.NFPROTO_INET, nl.NewRtAttr(unix.NFTA_TABLE_NAME, nl.ZeroTerminated(tablePrefix)))
 	if err != nil || len(replies) == 0 {
-		return nil
+		return ""
 	}
-	return rawAttribute(replies[0], kind)
+	return string(nfnetlink.Attribute(replies[0], nftaTableHandle))
 }

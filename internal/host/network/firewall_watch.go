@@ -16,6 +16,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"incusd/internal/host/nfnetlink"
 	"incusd/internal/wait"
 )
 
@@ -170,14 +171,12 @@ func damagedChains(chains map[chainID]chain, isIntact func(found, desired int) b
 func countRules() (map[chainID]int, error) {
 	counts := map[chainID]int{}
 	for name, family := range map[string]uint8{"inet": unix.NFPROTO_INET, "netdev": unix.NFPROTO_NETDEV} {
-		req := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_GETRULE, unix.NLM_F_DUMP)
-		req.AddData(&nl.Nfgenmsg{NfgenFamily: family})
-		rules, err := req.Execute(unix.NETLINK_NETFILTER, 0)
+		rules, err := nfnetlink.Query(unix.NFT_MSG_GETRULE, unix.NLM_F_DUMP, family)
 		if err != nil {
 			return counts, err
 		}
 		for _, rule := range rules {
-			counts[chainID{name + " " + attribute(rule, unix.NFTA_RULE_TABLE), attribute(rule, unix.NFTA_RULE_CHAIN)}]++
+			counts[chainID{name + " " + nfnetlink.Text(rule, unix.NFTA_RULE_TABLE), nfnetlink.Text(rule, unix.NFTA_RULE_CHAIN)}]++
 		}
 	}
 	return counts, nil
@@ -211,20 +210,5 @@ func changesOwnRules(message syscall.NetlinkMessage) bool {
 		return false
 	}
 	// Messages about tables, chains and rules all name the table in the same attribute.
-	return strings.HasPrefix(attribute(message.Data, unix.NFTA_RULE_TABLE), tablePrefix)
-}
-
-// attribute returns a string attribute of an nftables message, or "" if it has none.
-func attribute(message []byte, kind uint16) string {
-	return unix.ByteSliceToString(rawAttribute(message, kind))
-}
-
-func rawAttribute(message []byte, kind uint16) []byte {
-	attributes, _ := nl.ParseRouteAttr(message[min(nl.SizeofNfgenmsg, len(message)):])
-	for _, a := range attributes {
-		if a.Attr.Type == kind {
-			return a.Value
-		}
-	}
-	return nil
+	return strings.HasPrefix(nfnetlink.Text(message.Data, unix.NFTA_RULE_TABLE), tablePrefix)
 }
