@@ -194,14 +194,16 @@ func MemberNames(ctx context.Context, c *client.Client, _ []string) ([]string, e
 	return NamesOf(members, func(m api.ClusterMember) string { return m.ServerName }), err
 }
 
-// InstanceNames is an ArgCompleter for instances.
-func InstanceNames(ctx context.Context, c *client.Client, _ []string) ([]string, error) {
-	return c.Names(ctx, "instances")
+// NamesIn returns an ArgCompleter for the names in a collection of the API, such as "projects".
+func NamesIn(collection ...string) ArgCompleter {
+	return func(ctx context.Context, c *client.Client, _ []string) ([]string, error) {
+		return c.Names(ctx, collection...)
+	}
 }
 
 // CompleteInstances completes the argument at position with instance names.
 func (a *App) CompleteInstances(position int) cobra.CompletionFunc {
-	return a.Complete(position, func(ctx context.Context, c *client.Client) ([]string, error) { return InstanceNames(ctx, c, nil) })
+	return a.Complete(position, func(ctx context.Context, c *client.Client) ([]string, error) { return c.Names(ctx, "instances") })
 }
 
 // MustCompleteFlag registers the completion of a flag. It panics if cmd has no such flag.
@@ -218,14 +220,4 @@ func NamesOf[T any](objects []T, name func(T) string) []string {
 		names[i] = name(o)
 	}
 	return names
-}
-
-// ProfileNames is an ArgCompleter for profiles.
-func ProfileNames(ctx context.Context, c *client.Client, _ []string) ([]string, error) {
-	return c.Names(ctx, "profiles")
-}
-
-// ProjectNames is an ArgCompleter for projects.
-func ProjectNames(ctx context.Context, c *client.Client, _ []string) ([]string, error) {
-	return c.Names(ctx, "projects")
 }

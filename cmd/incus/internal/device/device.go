@@ -41,7 +41,7 @@ type deviceSet struct {
 // ProfileOwner returns the Owner for profiles.
 func ProfileOwner(a *cli.App) *Owner {
 	return &Owner{
-		app: a, path: "profile device", Noun: "profile", WithArticle: "a profile", ExampleName: "default", Names: cli.ProfileNames,
+		app: a, path: "profile device", Noun: "profile", WithArticle: "a profile", ExampleName: "default", Names: cli.NamesIn("profiles"),
 		read: func(ctx context.Context, c *client.Client, name string) (*deviceSet, error) {
 			profile, etag, err := c.Profile(ctx, name)
 			if err != nil {
@@ -287,7 +287,7 @@ func (o *Owner) OverrideCommand() *cobra.Command {
 // InstanceOwner returns the Owner for instances.
 func InstanceOwner(a *cli.App) *Owner {
 	return &Owner{
-		app: a, path: "config device", Noun: "instance", WithArticle: "an instance", ExampleName: "web1", Names: cli.InstanceNames,
+		app: a, path: "config device", Noun: "instance", WithArticle: "an instance", ExampleName: "web1", Names: cli.NamesIn("instances"),
 		read: func(ctx context.Context, c *client.Client, name string) (*deviceSet, error) {
 			instance, etag, err := c.Instance(ctx, name)
 			if err != nil {

@@ -35,9 +35,7 @@ type selection struct {
 func (s *selection) register(a *cli.App, cmd *cobra.Command) {
 	cmd.Flags().StringVar(&s.repository, "repo", "", "Use only the repository `NAME`")
 	cmd.Flags().BoolVar(&s.isVolume, "volume", false, "Name a custom volume as POOL/VOLUME, in place of an instance")
-	cli.MustCompleteFlag(cmd, "repo", a.Complete(cli.AnyPosition, func(ctx context.Context, c *client.Client) ([]string, error) {
-		return repositoryNames(ctx, c, nil)
-	}))
+	cli.MustCompleteFlag(cmd, "repo", a.CompleteCollection("backup-repositories"))
 	cmd.ValidArgsFunction = a.Complete(0, func(ctx context.Context, c *client.Client) (names []string, err error) {
 		statuses, err := c.BackupStatuses(ctx, false)
 		for _, status := range statuses {

@@ -26,12 +26,8 @@ func repoType(a *cli.App) *repoResource {
 		Delete:        (*client.Client).RemoveBackupRepository,
 		Writable:      func(r *api.BackupRepository) *api.BackupRepositoryPut { return &r.BackupRepositoryPut },
 		Config:        func(r *api.BackupRepositoryPut) *api.ConfigMap { return &r.Config },
-		Names:         repositoryNames,
+		Names:         cli.NamesIn("backup-repositories"),
 	}
-}
-
-func repositoryNames(ctx context.Context, c *client.Client, _ []string) ([]string, error) {
-	return c.Names(ctx, "backup-repositories")
 }
 
 // repoCommand returns "incus backup repo".

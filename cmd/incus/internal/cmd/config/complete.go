@@ -52,7 +52,7 @@ func keysAndInstances(ctx context.Context, c *client.Client) ([]string, error) {
 		return nil, err
 	}
 	words := slices.Sorted(maps.Keys(server.Config))
-	if names, err := cli.InstanceNames(ctx, c, nil); err == nil { // the keys are useful even if this fails
+	if names, err := c.Names(ctx, "instances"); err == nil { // the keys are useful even if this fails
 		words = append(words, names...)
 	}
 	return words, nil

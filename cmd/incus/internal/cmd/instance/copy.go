@@ -57,9 +57,6 @@ func copyCommand(a *cli.App) *cobra.Command {
 	flags.StringVar(&f.mode, "mode", "pull", "Transfer `MODE`: pull, push or relay (applies only between clusters)")
 	a.CompleteConfigFlag(cmd, "instance")
 	cli.MustCompleteFlag(cmd, "target", a.CompleteMembers(cli.AnyPosition))
-	for flag, collection := range map[string]string{"profile": "profiles", "storage": "storage-pools", "target-project": "projects"} {
-		cli.MustCompleteFlag(cmd, flag, a.CompleteCollection(collection))
-	}
 	return cmd
 }
 

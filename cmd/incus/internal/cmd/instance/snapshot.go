@@ -23,7 +23,7 @@ func snapshotCommand(a *cli.App) *cobra.Command {
 }
 
 func completeSnapshot(a *cli.App) cobra.CompletionFunc {
-	return a.CompleteArgs(cli.InstanceNames, func(ctx context.Context, c *client.Client, args []string) ([]string, error) {
+	return a.CompleteArgs(cli.NamesIn("instances"), func(ctx context.Context, c *client.Client, args []string) ([]string, error) {
 		all, err := c.InstanceSnapshots(ctx, args[0])
 		return cli.NamesOf(all, func(s api.InstanceSnapshot) string { return s.Name }), err
 	})

@@ -30,9 +30,7 @@ func networkType(a *cli.App) *resource.Type[api.Network, api.NetworkPut] {
 		Rename:   (*client.Client).RenameNetwork,
 		Writable: func(n *api.Network) *api.NetworkPut { return &n.NetworkPut },
 		Config:   func(n *api.NetworkPut) *api.ConfigMap { return &n.Config },
-		Names: func(ctx context.Context, c *client.Client, _ []string) ([]string, error) {
-			return c.Names(ctx, "networks")
-		},
+		Names:    cli.NamesIn("networks"),
 	}
 }
 

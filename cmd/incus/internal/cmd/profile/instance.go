@@ -32,7 +32,7 @@ func addCommand(a *cli.App) *cobra.Command {
 		Use: "add [<remote>:]<instance> <profile>", Short: "Add a profile to an instance",
 		Long: "Add a profile to an instance.\n\n" +
 			"If several profiles define the same key or device, the last one takes precedence.",
-		Example: "  incus profile add web1 large", Args: cli.ArgsRange(2, 2), ValidArgsFunction: a.CompleteArgs(cli.InstanceNames, cli.ProfileNames),
+		Example: "  incus profile add web1 large", Args: cli.ArgsRange(2, 2), ValidArgsFunction: a.CompleteArgs(cli.NamesIn("instances"), cli.NamesIn("profiles")),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			name, err := updateProfiles(cmd.Context(), a, args[0], func(profiles []string, _ string) ([]string, error) { return append(profiles, args[1]), nil })
 			return a.ReportSuccess(err, "Profile %s added to %s", args[1], name)
@@ -44,7 +44,7 @@ func removeCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use: "remove [<remote>:]<instance> <profile>", Short: "Remove a profile from an instance",
 		Long:    "Remove a profile from an instance.\n\nThe profile itself is kept; delete it with \"incus profile delete\".",
-		Example: "  incus profile remove web1 large", Args: cli.ArgsRange(2, 2), ValidArgsFunction: a.CompleteArgs(cli.InstanceNames, cli.ProfileNames),
+		Example: "  incus profile remove web1 large", Args: cli.ArgsRange(2, 2), ValidArgsFunction: a.CompleteArgs(cli.NamesIn("instances"), cli.NamesIn("profiles")),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			name, err := updateProfiles(cmd.Context(), a, args[0], func(profiles []string, name string) ([]string, error) {
 				if !slices.Contains(profiles, args[1]) {
@@ -62,7 +62,7 @@ func assignCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "assign [<remote>:]<instance> <profile>...", Aliases: []string{"apply"}, Short: "Set the profiles of an instance",
 		Example: "  incus profile assign web1 default large\n  incus profile assign web1 --no-profiles",
-		Args:    cli.ArgsRange(1, -1), ValidArgsFunction: a.CompleteArgs(cli.InstanceNames, cli.ProfileNames),
+		Args:    cli.ArgsRange(1, -1), ValidArgsFunction: a.CompleteArgs(cli.NamesIn("instances"), cli.NamesIn("profiles")),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if none == (len(args) > 1) {
 				return api.Errorf(api.BadRequest, "Either profiles or --no-profiles must be given").WithHint("usage: %s", cmd.UseLine())

@@ -29,7 +29,7 @@ func profileType(a *cli.App) *resource.Type[api.Profile, api.ProfilePut] {
 		Rename:   (*client.Client).RenameProfile,
 		Writable: func(p *api.Profile) *api.ProfilePut { return &p.ProfilePut },
 		Config:   func(p *api.ProfilePut) *api.ConfigMap { return &p.Config },
-		Names:    cli.ProfileNames,
+		Names:    cli.NamesIn("profiles"),
 		KeysOf:   "instance",
 	}
 }
@@ -92,7 +92,6 @@ func copyCommand(a *cli.App) *cobra.Command {
 	cmd.Example = "  incus profile copy default web\n  incus profile copy default default --target-project shop --refresh"
 	cmd.Flags().BoolVar(&refresh, "refresh", false, "Overwrite the target profile if it exists")
 	cmd.Flags().StringVar(&project, "target-project", "", "Copy the profile to the project `NAME`")
-	cli.MustCompleteFlag(cmd, "target-project", a.Complete(cli.AnyPosition, func(ctx context.Context, c *client.Client) ([]string, error) { return cli.ProjectNames(ctx, c, nil) }))
 	return cmd
 }
 

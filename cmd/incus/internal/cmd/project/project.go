@@ -33,7 +33,7 @@ func projectType(a *cli.App) *resource.Type[api.Project, api.ProjectPut] {
 		Rename:   (*client.Client).RenameProject,
 		Writable: func(p *api.Project) *api.ProjectPut { return &p.ProjectPut },
 		Config:   func(p *api.ProjectPut) *api.ConfigMap { return &p.Config },
-		Names:    cli.ProjectNames,
+		Names:    cli.NamesIn("projects"),
 		KeysOf:   "project",
 	}
 }
