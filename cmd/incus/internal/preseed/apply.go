@@ -29,7 +29,7 @@ func Bootstrap(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) er
 	if p.bootstraps() && cluster.Enabled && cluster.ServerName != p.Cluster.ServerName {
 		return cli.Errorf(api.AlreadyClustered, "This server is already clustered, as %q", cluster.ServerName)
 	}
-	ap := &applier{app: a, client: c, clustered: cluster.Enabled}
+	ap := &applier{client: c, clustered: cluster.Enabled}
 	if err := ap.validate(ctx, p); err != nil {
 		return err
 	}

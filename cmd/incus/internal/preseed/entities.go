@@ -18,7 +18,6 @@ import (
 
 // An applier applies a preseed section by section and tracks the completed steps.
 type applier struct {
-	app    *cli.App
 	client *client.Client
 	// clustered is true if the server is already a member.
 	clustered bool

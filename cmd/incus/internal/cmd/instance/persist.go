@@ -31,13 +31,9 @@ func persistCommand(a *cli.App) *cobra.Command {
 		Example:           "  incus persist grafana /var/lib/grafana",
 		Args:              cli.ArgsRange(2, -1),
 		ValidArgsFunction: a.CompleteInstances(0),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			c, name, err := a.ConnectInstance(args[0])
-			if err != nil {
-				return err
-			}
-			return persist(cmd.Context(), a, c, name, size, args[1:])
-		},
+		RunE: a.OnInstance(func(ctx context.Context, c *client.Client, name string, paths []string) error {
+			return persist(ctx, a, c, name, size, paths)
+		}),
 	}
 	addVolumeSizeFlag(cmd, &size)
 	return cmd

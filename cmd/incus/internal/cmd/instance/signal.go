@@ -1,9 +1,12 @@
 package instance
 
 import (
+	"context"
+
 	"github.com/spf13/cobra"
 
 	"incusd/api"
+	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
 )
 
@@ -15,12 +18,8 @@ func signalCommand(a *cli.App) *cobra.Command {
 		Example:           "  incus signal web1 HUP",
 		Args:              cli.ArgsRange(2, 2),
 		ValidArgsFunction: a.CompleteInstances(0),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			c, name, err := a.ConnectInstance(args[0])
-			if err != nil {
-				return err
-			}
-			return c.SignalInstance(cmd.Context(), name, api.InstanceSignalPost{Signal: args[1]})
-		},
+		RunE: a.OnInstance(func(ctx context.Context, c *client.Client, name string, args []string) error {
+			return c.SignalInstance(ctx, name, api.InstanceSignalPost{Signal: args[0]})
+		}),
 	}
 }
