@@ -19,6 +19,7 @@ import (
 	"incusd/internal/raftstore"
 	"incusd/internal/server/operations"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // consoles tracks the console operation of each instance, by instance ID. A console has one client at a time, since the
@@ -32,14 +33,7 @@ type consoles struct {
 func (s *consoles) begin(id string, force bool, start func() (*operations.Op, error)) (*operations.Op, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.ops, func(_ string, op *operations.Op) bool {
-		select {
-		case <-op.Done():
-			return true
-		default:
-			return false
-		}
-	})
+	maps.DeleteFunc(s.ops, func(_ string, op *operations.Op) bool { return wait.IsClosed(op.Done()) })
 	former := s.ops[id]
 	if former != nil && !force {
 		return nil, api.Errorf(api.Conflict, "This console is already connected. Force is required to take it over.").WithHint("incus console --force")

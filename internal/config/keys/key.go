@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/config/support"
 )
 
@@ -93,11 +94,7 @@ type Table []Key
 
 // Of declares keys of one type without a description, which suffices for keys that never take effect.
 func Of(t Type, names ...string) Table {
-	var table Table
-	for _, name := range names {
-		table = append(table, New(name, t, "", ""))
-	}
-	return table
+	return collect.Map(names, func(name string) Key { return New(name, t, "", "") })
 }
 
 // WithGap returns the keys of the tables, each with the gap.

@@ -2,13 +2,13 @@ package runtime
 
 import (
 	"cmp"
-	"errors"
-	"io/fs"
 	"os"
 	"regexp"
 	"strconv"
 	"strings"
 	"time"
+
+	"incusd/internal/durable"
 )
 
 // End describes how a container exited. The zero value means a normal halt.
@@ -47,10 +47,7 @@ func (r *Runtime) LastExit(name string) (exit Exit, ok bool) {
 // Log returns LXC's log of the last run of a container; nothing if it never ran.
 func (r *Runtime) Log(name string) ([]byte, error) {
 	b, err := os.ReadFile(r.path(name, "lxc.log"))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	return b, err
+	return b, durable.IgnoreMissing(err)
 }
 
 // exitPattern matches LXC's log line for the exit of init.

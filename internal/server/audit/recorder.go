@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -128,13 +129,10 @@ func (r *Recorder) Run(ctx context.Context) {
 }
 
 // oldest returns up to n of the entries that wait.
-func (r *Recorder) oldest(n int) (entries []api.AuditEntry) {
+func (r *Recorder) oldest(n int) []api.AuditEntry {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, w := range r.waiting[:min(n, len(r.waiting))] {
-		entries = append(entries, w.entry)
-	}
-	return entries
+	return collect.Map(r.waiting[:min(n, len(r.waiting))], func(w waiting) api.AuditEntry { return w.entry })
 }
 
 // propose writes the oldest entries, and reports whether that has worked. The command needs no request ID, since it is

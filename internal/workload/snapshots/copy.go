@@ -7,6 +7,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
 )
@@ -20,11 +21,10 @@ func CopyOf(source *state.Snapshot) state.Snapshot {
 }
 
 // Offer returns a parent's snapshots for storage.Source.
-func Offer(view *state.View, parent string) (offered []storage.NamedSnapshot) {
-	for _, snap := range view.Snapshots(parent) {
-		offered = append(offered, storage.NamedSnapshot{Name: snap.Name, ID: snap.ID})
-	}
-	return offered
+func Offer(view *state.View, parent string) []storage.NamedSnapshot {
+	return collect.Map(view.Snapshots(parent), func(snap *state.Snapshot) storage.NamedSnapshot {
+		return storage.NamedSnapshot{Name: snap.Name, ID: snap.ID}
+	})
 }
 
 // CheckMissing fails unless all snapshots whose data a transfer did not find have been deleted. view is later than the transfer.
