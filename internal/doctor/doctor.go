@@ -68,12 +68,7 @@ func (d *Doctor) diagnoseStandalone(ctx context.Context, view *raftstore.View) a
 	}
 	d.checkWrites(ctx, view, e.Members)
 	out := diagnosisOf(e)
-	out.Findings = append(findings.StorageFindings(e), findings.HostFindings(e)...)
-	out.Findings = append(out.Findings, findings.ForwardFindings(e)...)
-	out.Findings = append(out.Findings, findings.TenantFindings(e)...)
-	out.Findings = append(out.Findings, findings.NoDataFindings(e)...)
-	out.Findings = append(out.Findings, findings.BackupFindings(e)...)
-	out.Findings = append(out.Findings, findings.HealthFindings(e)...)
+	out.Findings = findings.DiagnoseStandalone(e)
 	out.Checked = []string{"writes", "the disk", "network forwards", "backups", "health checks", findings.HostChecks}
 	return out
 }

@@ -2,13 +2,6 @@ package findings
 
 import "incusd/api"
 
-// BackupFindings returns the findings about backups, which also apply to a standalone server.
-func BackupFindings(e Evidence) []api.Finding {
-	d := newDiagnosis(e)
-	d.backups()
-	return d.findings
-}
-
 // backups reports the open warnings about backup repositories, and about the backups of instances and volumes. It also
 // names those that have no schedule.
 func (d *diagnosis) backups() {

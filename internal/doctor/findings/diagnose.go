@@ -26,6 +26,31 @@ func Diagnose(e Evidence) []api.Finding {
 	return d.findings
 }
 
+// DiagnoseStandalone returns the findings about a standalone server, in the order of the checks. It never returns nil.
+func DiagnoseStandalone(e Evidence) []api.Finding {
+	d := newDiagnosis(e)
+	d.disks()
+	for _, pool := range e.Entities {
+		if pool.Failed {
+			d.poolFailed(pool.Name, e.By, pool.Reason)
+		}
+	}
+	d.writes()
+	d.unknownData()
+	for i, f := range d.findings {
+		if f.Code == string(UnknownData) { // a member that has lost its database starts as a standalone server
+			d.findings[i].NextStep += ". If it was a cluster member, instead " + rejoinStep("NAME")
+		}
+	}
+	d.hosts()
+	d.forwards()
+	d.tenants()
+	d.recordsWithoutData(nil, "", e.WithoutData)
+	d.backups()
+	d.health()
+	return append([]api.Finding{}, d.findings...)
+}
+
 var severityOrder = map[string]int{api.SeverityError: 0, api.SeverityWarning: 1, api.SeverityNotice: 2}
 
 // A diagnosis is one run of Diagnose.

@@ -13,26 +13,6 @@ func (d *diagnosis) disks() {
 	}
 }
 
-// StorageFindings returns the findings about a standalone server's disk, failed pools, unknown data and writes. It never
-// returns nil.
-func StorageFindings(e Evidence) []api.Finding {
-	d := newDiagnosis(e)
-	d.disks()
-	for _, pool := range e.Entities {
-		if pool.Failed {
-			d.poolFailed(pool.Name, e.By, pool.Reason)
-		}
-	}
-	d.writes()
-	d.unknownData()
-	for i, f := range d.findings {
-		if f.Code == string(UnknownData) { // a member that has lost its database starts as a standalone server
-			d.findings[i].NextStep += ". If it was a cluster member, instead " + rejoinStep("NAME")
-		}
-	}
-	return append([]api.Finding{}, d.findings...)
-}
-
 func (d *diagnosis) diskHangs(m Member, disk api.MemberDisk) {
 	if stalled := milliseconds(disk.StalledMS); stalled > hangingWrite && !disk.Full { // a write waits for space on a full disk
 		d.add(api.SeverityError, DiskHangs, []string{m.Name},

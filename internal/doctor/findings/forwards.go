@@ -6,13 +6,6 @@ import (
 	"incusd/api"
 )
 
-// ForwardFindings returns the findings about network forwards, which also apply to a standalone server.
-func ForwardFindings(e Evidence) []api.Finding {
-	d := newDiagnosis(e)
-	d.forwards()
-	return d.findings
-}
-
 // forwards reports the forwards that lead nowhere. The target of a cluster-wide forward may be a guest that only its own member
 // reaches, so all members must agree.
 func (d *diagnosis) forwards() {

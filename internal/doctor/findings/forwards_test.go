@@ -24,8 +24,10 @@ func TestForwardIsDeadOnlyIfAllItsMembersSaySo(t *testing.T) {
 		"a member's own":      {[]Member{member("a"), member("b", own)}, "warning `incus network forward edit br0 192.0.2.51 --target b`"},
 		"no target":           {[]Member{member("", empty)}, "notice `incus network forward port add br0 192.0.2.52 tcp PORTS INSTANCE`"},
 	} {
+		d := newDiagnosis(Evidence{Members: c.members})
+		d.forwards()
 		got := ""
-		for _, f := range ForwardFindings(Evidence{Members: c.members}) {
+		for _, f := range d.findings {
 			got += f.Severity + " " + f.NextStep[strings.Index(f.NextStep, "`"):]
 		}
 		if got != c.want {

@@ -9,13 +9,6 @@ import (
 // An InstanceWarning is an open warning about an instance.
 type InstanceWarning struct{ Project, Name, Message string }
 
-// HealthFindings returns the findings about health checks and notifications, which also apply to a standalone server.
-func HealthFindings(e Evidence) []api.Finding {
-	d := newDiagnosis(e)
-	d.health()
-	return d.findings
-}
-
 // health reports the open warnings about unhealthy and restarted instances, and about webhooks.
 func (d *diagnosis) health() {
 	for _, m := range d.Members {

@@ -21,13 +21,11 @@ func Notes(e Evidence) []api.Finding {
 // HostChecks names the checks of hosts.
 const HostChecks = "hosts (LXC, ID ranges, cgroups, AppArmor, firewall)"
 
-// HostFindings returns the problems of hosts that affect instances or networks.
-func HostFindings(e Evidence) []api.Finding {
-	findings, _ := hostFindings(e)
-	return findings
+// hosts reports the problems of hosts that affect instances or networks.
+func (d *diagnosis) hosts() {
+	findings, _ := hostFindings(d.Evidence)
+	d.findings = append(d.findings, findings...)
 }
-
-func (d *diagnosis) hosts() { d.findings = append(d.findings, HostFindings(d.Evidence)...) }
 
 // hostFindings reports each problem once, with all members that have it.
 func hostFindings(e Evidence) (findings, notes []api.Finding) {

@@ -13,13 +13,6 @@ import (
 // maxRecords bounds the instances and volumes that one finding names.
 const maxRecords = 50
 
-// NoDataFindings returns the findings about records without data, which also apply to a standalone server.
-func NoDataFindings(e Evidence) []api.Finding {
-	d := newDiagnosis(e)
-	d.recordsWithoutData(nil, "", e.WithoutData)
-	return d.findings
-}
-
 // noData reports the instances and volumes whose data are missing, by member.
 func (d *diagnosis) noData() {
 	byMember := map[string][]api.RecordWithoutData{}

@@ -31,13 +31,6 @@ type TenantNetwork struct {
 	Filtered bool
 }
 
-// TenantFindings returns the findings about restricted projects, which also apply to a standalone server.
-func TenantFindings(e Evidence) []api.Finding {
-	d := newDiagnosis(e)
-	d.tenants()
-	return d.findings
-}
-
 func (d *diagnosis) tenants() {
 	d.foreignNetworks()
 	d.exposedLANs()

@@ -25,7 +25,9 @@ func TestRestrictedProjectsThatCanReachEachOtherAreReported(t *testing.T) {
 		{"", []Tenant{filtered("blue", "a"), filtered("red", "a")}},
 		{"red can reach other projects, because it has key=allow", []Tenant{on("blue", "a", false), {Project: "red", Bypass: "key"}}},
 	} {
-		got := TenantFindings(Evidence{Tenants: c.tenants})
+		d := newDiagnosis(Evidence{Tenants: c.tenants})
+		d.tenants()
+		got := d.findings
 		if len(got) != min(1, len(c.want)) || len(got) == 1 && !strings.Contains(got[0].Cause, c.want) {
 			t.Errorf("%v: got %+v, want %q", c.tenants, got, c.want)
 		}
