@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/host/network"
 	"incusd/internal/state"
 )
@@ -53,9 +54,6 @@ func probeTunnels(ctx context.Context, view *state.View, own string, m *state.Me
 		})
 	}
 	probes.Wait()
-	var out []api.TunnelReach
-	for _, reach := range slices.DeleteFunc(all, func(r *api.TunnelReach) bool { return r.Network == "" }) {
-		out = append(out, *reach)
-	}
-	return out
+	all = slices.DeleteFunc(all, func(r *api.TunnelReach) bool { return r.Network == "" })
+	return collect.Map(all, func(r *api.TunnelReach) api.TunnelReach { return *r })
 }

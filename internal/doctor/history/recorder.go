@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -127,11 +128,7 @@ func (r *Recorder) flush() {
 func (r *Recorder) writePending() (failure error) {
 	r.lock()
 	defer r.unlock()
-	for id := range r.pending {
-		if r.cfg.IsGone(id) {
-			delete(r.pending, id)
-		}
-	}
+	maps.DeleteFunc(r.pending, func(id string, _ []sample) bool { return r.cfg.IsGone(id) })
 	if err := r.prepareDir(); err != nil {
 		return err
 	}

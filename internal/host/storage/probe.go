@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/wait"
 )
 
@@ -83,12 +84,10 @@ func (m *Manager) CheckDriver(ctx context.Context, name string) error {
 
 // requireTools fails with the names of the tools that are not installed.
 func requireTools(names ...string) error {
-	var missing []string
-	for _, name := range names {
-		if _, err := exec.LookPath(name); err != nil {
-			missing = append(missing, name)
-		}
-	}
+	missing := collect.Filter(names, func(name string) bool {
+		_, err := exec.LookPath(name)
+		return err != nil
+	})
 	switch len(missing) {
 	case 0:
 		return nil

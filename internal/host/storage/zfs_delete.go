@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // A dataset cannot be destroyed while it has clones. A deleted volume is therefore renamed, and
@@ -56,10 +57,7 @@ func (d *zfsDriver) DeleteVolume(ctx context.Context, p Pool, v Volume) (kept st
 			return "", err
 		}
 	}
-	var failures []error
-	for _, name := range deleted {
-		failures = append(failures, d.reclaimChain(ctx, p, name))
-	}
+	failures := collect.Map(deleted, func(name string) error { return d.reclaimChain(ctx, p, name) })
 	if !found && v.suffix == "" && v.Kind != kindTemporary { // an earlier attempt may have been interrupted after the rename
 		_, err := d.Sweep(ctx, p)
 		failures = append(failures, err)

@@ -71,10 +71,8 @@ func (a *applier) applyEntities(ctx context.Context, p *Preseed) {
 
 // MergeConfig returns a copy of current with overrides applied.
 func MergeConfig(current, overrides api.ConfigMap) api.ConfigMap {
-	out := maps.Clone(current)
-	if out == nil {
-		out = api.ConfigMap{}
-	}
+	out := api.ConfigMap{}
+	maps.Copy(out, current)
 	maps.Copy(out, overrides)
 	return out
 }

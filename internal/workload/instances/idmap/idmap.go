@@ -73,11 +73,9 @@ func Encode(all runtime.IDs) string {
 func decode(text string) runtime.IDs {
 	var saved []storedRange
 	_ = bounded.Unmarshal([]byte(text), &saved, bounded.Small) // an unset key is an empty map
-	var all runtime.IDs
-	for _, r := range saved {
-		all = append(all, runtime.IDRange{Users: r.Isuid, Groups: r.Isgid, Inside: r.Nsid, Outside: r.Hostid, Size: r.Maprange})
-	}
-	return all
+	return collect.Map(saved, func(r storedRange) runtime.IDRange {
+		return runtime.IDRange{Users: r.Isuid, Groups: r.Isgid, Inside: r.Nsid, Outside: r.Hostid, Size: r.Maprange}
+	})
 }
 
 // IsKey reports whether a configuration key stores an ID map.
