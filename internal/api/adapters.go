@@ -1,6 +1,8 @@
 package api
 
 import (
+	"context"
+
 	"incusd/api"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -42,15 +44,30 @@ func onDiverged(handle objectHandler[*state.DivergedCopy]) handler {
 	return lookUp((*Server).findDiverged, handle)
 }
 
-// withView passes a view for a description, which may be stale.
-func withView(handle func(*Server, *call, *raftstore.View) (reply, error)) handler {
+// A viewHandler handles a request with a view that has been read for it.
+type viewHandler = func(*Server, *call, *raftstore.View) (reply, error)
+
+// reading calls handle with the view that read returns.
+func reading(read func(*Server, context.Context) (*raftstore.View, error), handle viewHandler) handler {
 	return func(s *Server, c *call) (reply, error) {
-		view, err := s.cfg.Store.ReadOrStale(c.Context())
+		view, err := read(s, c.Context())
 		if err != nil {
 			return reply{}, err
 		}
 		return handle(s, c, view)
 	}
+}
+
+// withView passes a view for a description, which may be stale.
+func withView(handle viewHandler) handler {
+	return reading(func(s *Server, ctx context.Context) (*raftstore.View, error) { return s.cfg.Store.ReadOrStale(ctx) }, handle)
+}
+
+// withClusterView is withView for a route that a standalone server refuses.
+func withClusterView(handle viewHandler) handler {
+	return reading(func(s *Server, ctx context.Context) (*raftstore.View, error) {
+		return clustered(s.cfg.Store.ReadOrStale(ctx))
+	}, handle)
 }
 
 // withBody passes the decoded body of the request.

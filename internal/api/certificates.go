@@ -41,11 +41,7 @@ func certificates(view *raftstore.View, prefix string) []api.Certificate {
 }
 
 // certificatesGet lists the trust store: GET /1.0/certificates.
-func (s *Server) certificatesGet(c *call) (reply, error) {
-	view, err := s.read(c.Context())
-	if err != nil {
-		return reply{}, err
-	}
+func (s *Server) certificatesGet(c *call, view *raftstore.View) (reply, error) {
 	return listedItems(c, view, certificates(view, ""), certificateURL)
 }
 
@@ -81,11 +77,7 @@ func ownCertificate(c *call, view *raftstore.View, refusal string) (api.Certific
 }
 
 // certificateGet shows one certificate: GET /1.0/certificates/FINGERPRINT.
-func (s *Server) certificateGet(c *call) (reply, error) {
-	view, err := s.read(c.Context())
-	if err != nil {
-		return reply{}, err
-	}
+func (s *Server) certificateGet(c *call, view *raftstore.View) (reply, error) {
 	cert, err := findCertificate(c, view)
 	if err != nil {
 		return reply{}, err
@@ -95,11 +87,7 @@ func (s *Server) certificateGet(c *call) (reply, error) {
 
 // certificateDelete ends the trust in a client: DELETE /1.0/certificates/FINGERPRINT. The certificate of a member is
 // deleted together with the member. A restricted client may delete its own certificate.
-func (s *Server) certificateDelete(c *call) (reply, error) {
-	view, err := s.read(c.Context())
-	if err != nil {
-		return reply{}, err
-	}
+func (s *Server) certificateDelete(c *call, view *raftstore.View) (reply, error) {
 	cert, err := ownCertificate(c, view, "Certificate cannot be deleted")
 	if err != nil {
 		return reply{}, err

@@ -8,6 +8,7 @@ import (
 	"incusd/internal/config/schema"
 	"incusd/internal/config/support"
 	"incusd/internal/membership"
+	"incusd/internal/raftstore"
 )
 
 func groupURL(g api.ClusterGroup) string { return resource("cluster/groups", g.Name) }
@@ -28,11 +29,7 @@ func (c *call) visible(projects []string) []string {
 }
 
 // groupsGet lists the groups of members: GET /1.0/cluster/groups. It is answered from stale data too.
-func (s *Server) groupsGet(c *call) (reply, error) {
-	view, err := clustered(s.cfg.Store.ReadOrStale(c.Context()))
-	if err != nil {
-		return reply{}, err
-	}
+func (s *Server) groupsGet(c *call, view *raftstore.View) (reply, error) {
 	groups := membership.Groups(view)
 	for i := range groups {
 		c.caller.hide(&groups[i].Config)
@@ -42,11 +39,7 @@ func (s *Server) groupsGet(c *call) (reply, error) {
 }
 
 // groupGet shows one group: GET /1.0/cluster/groups/NAME. It is answered from stale data too.
-func (s *Server) groupGet(c *call) (reply, error) {
-	view, err := clustered(s.cfg.Store.ReadOrStale(c.Context()))
-	if err != nil {
-		return reply{}, err
-	}
+func (s *Server) groupGet(c *call, view *raftstore.View) (reply, error) {
 	g, err := membership.Group(view, c.name("name"))
 	if err != nil {
 		return reply{}, unlessStale(view, api.AsError(err))

@@ -3,6 +3,7 @@ package api
 import (
 	"incusd/api"
 	"incusd/internal/peer"
+	"incusd/internal/raftstore"
 )
 
 // reportGet reports how this member is: GET /internal/cluster/report. It needs no quorum.
@@ -35,11 +36,7 @@ func (s *Server) doctorGet(c *call) (reply, error) {
 
 // healthGet reports what the leader knows about each member: GET /internal/cluster/health. Without a leader it
 // reports what this member knows, marked as stale.
-func (s *Server) healthGet(c *call) (reply, error) {
-	view, err := clustered(s.cfg.Store.ReadOrStale(c.Context()))
-	if err != nil {
-		return reply{}, err
-	}
+func (s *Server) healthGet(c *call, view *raftstore.View) (reply, error) {
 	health, err := s.cfg.Doctor.Health(c.Context(), view)
 	if err != nil {
 		return reply{}, err

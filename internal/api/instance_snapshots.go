@@ -42,13 +42,20 @@ func (s *Server) instanceSnapshotsGet(c *call, view *raftstore.View, i *state.In
 		})
 }
 
+// andSnapshot also passes the snapshot that the path names.
+func andSnapshot(handle func(*Server, *call, *raftstore.View, *state.Instance, *state.Snapshot) (reply, error)) objectHandler[*state.Instance] {
+	return func(s *Server, c *call, view *raftstore.View, i *state.Instance) (reply, error) {
+		snap, err := findSnapshot(view, i, c.name("snapshot"))
+		if err != nil {
+			return reply{}, err
+		}
+		return handle(s, c, view, i, snap)
+	}
+}
+
 // instanceSnapshotGet shows a snapshot: GET /1.0/instances/NAME/snapshots/SNAPSHOT. Only the owner knows its size; while that
 // is offline, any member answers without it.
-func (s *Server) instanceSnapshotGet(c *call, view *raftstore.View, i *state.Instance) (reply, error) {
-	snap, err := findSnapshot(view, i, c.name("snapshot"))
-	if err != nil {
-		return reply{}, err
-	}
+func (s *Server) instanceSnapshotGet(c *call, view *raftstore.View, i *state.Instance, snap *state.Snapshot) (reply, error) {
 	shown := instances.ShowSnapshotWithVolumes(view.View, i, snap)
 	if i.MemberID == s.cfg.Store.ID() {
 		shown.Size = s.cfg.Instances.Snapshots.Size(c.Context(), snap)
@@ -87,11 +94,7 @@ func (s *Server) createSnapshot(c *call, view *raftstore.View, i *state.Instance
 }
 
 // instanceSnapshotPut changes the expiry of a snapshot: PUT and PATCH /1.0/instances/NAME/snapshots/SNAPSHOT.
-func (s *Server) instanceSnapshotPut(c *call, view *raftstore.View, i *state.Instance) (reply, error) {
-	snap, err := findSnapshot(view, i, c.name("snapshot"))
-	if err != nil {
-		return reply{}, err
-	}
+func (s *Server) instanceSnapshotPut(c *call, view *raftstore.View, i *state.Instance, snap *state.Snapshot) (reply, error) {
 	edit, err := change(c, func(shown api.InstanceSnapshot) api.InstanceSnapshotPut { return shown.InstanceSnapshotPut }, instanceSnapshotTag)
 	if err != nil {
 		return reply{}, err
@@ -107,11 +110,7 @@ func (s *Server) instanceSnapshotPut(c *call, view *raftstore.View, i *state.Ins
 }
 
 // instanceSnapshotPost renames a snapshot: POST /1.0/instances/NAME/snapshots/SNAPSHOT.
-func (s *Server) instanceSnapshotPost(c *call, view *raftstore.View, i *state.Instance) (reply, error) {
-	snap, err := findSnapshot(view, i, c.name("snapshot"))
-	if err != nil {
-		return reply{}, err
-	}
+func (s *Server) instanceSnapshotPost(c *call, view *raftstore.View, i *state.Instance, snap *state.Snapshot) (reply, error) {
 	post, err := decode[api.InstanceSnapshotPost](c)
 	if err != nil {
 		return reply{}, err
@@ -129,11 +128,7 @@ func (s *Server) instanceSnapshotPost(c *call, view *raftstore.View, i *state.In
 }
 
 // instanceSnapshotDelete deletes a snapshot: DELETE /1.0/instances/NAME/snapshots/SNAPSHOT.
-func (s *Server) instanceSnapshotDelete(c *call, view *raftstore.View, i *state.Instance) (reply, error) {
-	snap, err := findSnapshot(view, i, c.name("snapshot"))
-	if err != nil {
-		return reply{}, err
-	}
+func (s *Server) instanceSnapshotDelete(c *call, view *raftstore.View, i *state.Instance, snap *state.Snapshot) (reply, error) {
 	by := c.caller.requestor()
 	return s.runSnapshotOperation("Deleting snapshot", i, view.SnapshotURL(snap), func(ctx context.Context, _ *operations.Op) error {
 		return s.cfg.Instances.Snapshots.Delete(ctx, view.View, snap, by)

@@ -5,6 +5,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/membership"
+	"incusd/internal/raftstore"
 )
 
 // Leadership moves leadership to another member.
@@ -16,11 +17,7 @@ type Leadership interface {
 
 // rolesGet explains why each member has its database role: GET /internal/cluster/roles. It is answered from stale
 // data, too.
-func (s *Server) rolesGet(c *call) (reply, error) {
-	view, err := clustered(s.cfg.Store.ReadOrStale(c.Context()))
-	if err != nil {
-		return reply{}, err
-	}
+func (s *Server) rolesGet(c *call, view *raftstore.View) (reply, error) {
 	return ok(view, membership.Roles(view)), nil
 }
 

@@ -62,23 +62,26 @@ func (s *Server) volumeSnapshotsPost(c *call, view *raftstore.View, row *state.E
 	})
 }
 
-// volumeSnapshotGet shows a snapshot: GET /1.0/storage-pools/NAME/volumes/custom/VOLUME/snapshots/SNAPSHOT.
-func (s *Server) volumeSnapshotGet(c *call, view *raftstore.View, row *state.Entity) (reply, error) {
-	snap, err := volumes.FindSnapshot(view.View, row, c.name("snapshot"))
-	if err != nil {
-		return reply{}, unlessStale(view, api.AsError(err))
+// andVolumeSnapshot also passes the snapshot that the path names.
+func andVolumeSnapshot(handle func(*Server, *call, *raftstore.View, *state.Entity, *state.Snapshot) (reply, error)) volumeHandler {
+	return func(s *Server, c *call, view *raftstore.View, row *state.Entity) (reply, error) {
+		snap, err := volumes.FindSnapshot(view.View, row, c.name("snapshot"))
+		if err != nil {
+			return reply{}, unlessStale(view, api.AsError(err))
+		}
+		return handle(s, c, view, row, snap)
 	}
+}
+
+// volumeSnapshotGet shows a snapshot: GET /1.0/storage-pools/NAME/volumes/custom/VOLUME/snapshots/SNAPSHOT.
+func (s *Server) volumeSnapshotGet(c *call, view *raftstore.View, row *state.Entity, snap *state.Snapshot) (reply, error) {
 	shown := volumes.ShowSnapshot(row, snap)
 	return ok(view, shown).tag(volumeSnapshotTag(shown)), nil
 }
 
 // volumeSnapshotPut changes a snapshot's description and expiry: PUT and PATCH
 // /1.0/storage-pools/NAME/volumes/custom/VOLUME/snapshots/SNAPSHOT.
-func (s *Server) volumeSnapshotPut(c *call, view *raftstore.View, row *state.Entity) (reply, error) {
-	snap, err := volumes.FindSnapshot(view.View, row, c.name("snapshot"))
-	if err != nil {
-		return reply{}, unlessStale(view, api.AsError(err))
-	}
+func (s *Server) volumeSnapshotPut(c *call, _ *raftstore.View, row *state.Entity, snap *state.Snapshot) (reply, error) {
 	next, err := change(c, func(now api.StorageVolumeSnapshot) api.StorageVolumeSnapshotPut { return now.StorageVolumeSnapshotPut }, volumeSnapshotTag)
 	if err != nil {
 		return reply{}, err
@@ -92,11 +95,7 @@ func (s *Server) volumeSnapshotPut(c *call, view *raftstore.View, row *state.Ent
 }
 
 // volumeSnapshotPost renames a snapshot: POST /1.0/storage-pools/NAME/volumes/custom/VOLUME/snapshots/SNAPSHOT.
-func (s *Server) volumeSnapshotPost(c *call, view *raftstore.View, row *state.Entity) (reply, error) {
-	snap, err := volumes.FindSnapshot(view.View, row, c.name("snapshot"))
-	if err != nil {
-		return reply{}, unlessStale(view, api.AsError(err))
-	}
+func (s *Server) volumeSnapshotPost(c *call, _ *raftstore.View, row *state.Entity, snap *state.Snapshot) (reply, error) {
 	post, err := decode[api.StorageVolumeSnapshotPost](c)
 	if err != nil {
 		return reply{}, err
@@ -111,11 +110,7 @@ func (s *Server) volumeSnapshotPost(c *call, view *raftstore.View, row *state.En
 }
 
 // volumeSnapshotDelete deletes a snapshot: DELETE /1.0/storage-pools/NAME/volumes/custom/VOLUME/snapshots/SNAPSHOT.
-func (s *Server) volumeSnapshotDelete(c *call, view *raftstore.View, row *state.Entity) (reply, error) {
-	snap, err := volumes.FindSnapshot(view.View, row, c.name("snapshot"))
-	if err != nil {
-		return reply{}, unlessStale(view, api.AsError(err))
-	}
+func (s *Server) volumeSnapshotDelete(c *call, _ *raftstore.View, row *state.Entity, snap *state.Snapshot) (reply, error) {
 	by := c.caller.requestor()
 	return s.runVolumeOperation(c, "Deleting storage volume snapshot", snapshotResources(c, row, snap.Name), func(ctx context.Context, _ *operations.Op) error {
 		return s.cfg.Volumes.DeleteSnapshot(ctx, snap, by)
