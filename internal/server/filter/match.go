@@ -72,11 +72,7 @@ func (c *clause) match(v reflect.Value) (bool, error) {
 	case reflect.Slice:
 		return c.matchSlice(v)
 	}
-	return false, invalidType(v.Kind().String(), c.field)
-}
-
-func invalidType(kind, field string) error {
-	return invalidEvaluation("Invalid type %q for field %q", kind, field)
+	return false, invalidEvaluation("Invalid type %q for field %q", v.Kind().String(), c.field)
 }
 
 func (c *clause) unparsable(err error) error {

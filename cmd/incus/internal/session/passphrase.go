@@ -29,11 +29,8 @@ func Normalize(passphrase string) string {
 
 // UnknownWords returns the words of a passphrase that NewPassphrase never generates.
 func UnknownWords(passphrase string) []string {
-	known := map[string]bool{}
-	for _, word := range wordList() {
-		known[word] = true
-	}
-	return slices.DeleteFunc(strings.Fields(Normalize(passphrase)), func(word string) bool { return known[word] })
+	known := wordList()
+	return slices.DeleteFunc(strings.Fields(Normalize(passphrase)), func(word string) bool { return slices.Contains(known, word) })
 }
 
 // wordList returns all words of the list, which is indexed by five dice rolls.
