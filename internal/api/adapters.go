@@ -44,6 +44,18 @@ func onDiverged(handle objectHandler[*state.DivergedCopy]) handler {
 	return lookUp((*Server).findDiverged, handle)
 }
 
+// onMember passes the member that the path names, from a view that may be stale.
+func onMember(handle objectHandler[*state.Member]) handler {
+	return lookUp(func(s *Server, c *call) (*raftstore.View, *state.Member, error) {
+		return s.findMember(c, s.cfg.Store.ReadOrStale)
+	}, handle)
+}
+
+// onCurrentMember is onMember with a linearizable view.
+func onCurrentMember(handle objectHandler[*state.Member]) handler {
+	return lookUp(func(s *Server, c *call) (*raftstore.View, *state.Member, error) { return s.findMember(c, s.read) }, handle)
+}
+
 // A viewHandler handles a request with a view that has been read for it.
 type viewHandler = func(*Server, *call, *raftstore.View) (reply, error)
 

@@ -43,7 +43,7 @@ func (s *Server) instanceSnapshotsGet(c *call, view *raftstore.View, i *state.In
 }
 
 // andSnapshot also passes the snapshot that the path names.
-func andSnapshot(handle func(*Server, *call, *raftstore.View, *state.Instance, *state.Snapshot) (reply, error)) objectHandler[*state.Instance] {
+func andSnapshot(handle func(*Server, *call, *raftstore.View, *state.Instance, *state.Snapshot) (reply, error)) instanceHandler {
 	return func(s *Server, c *call, view *raftstore.View, i *state.Instance) (reply, error) {
 		snap, err := findSnapshot(view, i, c.name("snapshot"))
 		if err != nil {

@@ -68,11 +68,7 @@ func (s *Server) memberStatePost(c *call) (reply, error) {
 
 // evacuationGet plans the evacuation of a member: GET /internal/cluster/members/NAME/evacuation. It is not a parameter of
 // memberStatePost, because an older server would ignore that and evacuate.
-func (s *Server) evacuationGet(c *call) (reply, error) {
-	view, m, err := s.findMember(c, s.read)
-	if err != nil {
-		return reply{}, err
-	}
+func (s *Server) evacuationGet(c *call, view *raftstore.View, m *state.Member) (reply, error) {
 	if mover, err := s.evacuatingMember(c, view, m, c.param("mode")); err != nil {
 		return reply{}, err
 	} else if mover != nil {
@@ -84,11 +80,7 @@ func (s *Server) evacuationGet(c *call) (reply, error) {
 
 // memberEmptyPost moves all instances and custom volumes off a member that is about to be removed: POST
 // /internal/cluster/members/NAME/empty. The member itself handles the request if it has any.
-func (s *Server) memberEmptyPost(c *call) (reply, error) {
-	view, m, err := s.findMember(c, s.read)
-	if err != nil {
-		return reply{}, err
-	}
+func (s *Server) memberEmptyPost(c *call, view *raftstore.View, m *state.Member) (reply, error) {
 	if m.Removal != nil { // a repeated request: the removal hands over the rest
 		return begun(s.cfg.Operations.Run(emptyingMember, nil, false, func(context.Context, *operations.Op) error { return nil }))
 	}

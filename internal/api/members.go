@@ -82,11 +82,7 @@ func (s *Server) findMember(c *call, read func(context.Context) (*raftstore.View
 }
 
 // memberGet shows one member: GET /1.0/cluster/members/NAME. It is answered from stale data too.
-func (s *Server) memberGet(c *call) (reply, error) {
-	view, m, err := s.findMember(c, s.cfg.Store.ReadOrStale)
-	if err != nil {
-		return reply{}, err
-	}
+func (s *Server) memberGet(c *call, view *raftstore.View, m *state.Member) (reply, error) {
 	shown := membership.Member(view, m, s.cfg.Now())
 	rep := ok(view, &shown)
 	if !c.caller.hide(&shown.Config) {
@@ -198,11 +194,7 @@ func (s *Server) memberDelete(c *call) (reply, error) {
 
 // memberStateGet shows the state of a member's host: GET /1.0/cluster/members/NAME/state. The member itself
 // answers.
-func (s *Server) memberStateGet(c *call) (reply, error) {
-	view, m, err := s.findMember(c, s.cfg.Store.ReadOrStale)
-	if err != nil {
-		return reply{}, err
-	}
+func (s *Server) memberStateGet(c *call, view *raftstore.View, m *state.Member) (reply, error) {
 	if other, err := s.other(c, view, m.Name); err != nil || other != nil {
 		return s.forward(c, other), err
 	}

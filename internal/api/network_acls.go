@@ -7,16 +7,13 @@ import (
 
 	"incusd/api"
 	"incusd/internal/peer"
+	"incusd/internal/raftstore"
 	"incusd/internal/workload/entities"
 )
 
 // aclLogGet returns the log of a network ACL, with one entry per line: GET /1.0/network-acls/NAME/log. A restricted client gets
 // only the packets of its own projects' instances.
-func (s *Server) aclLogGet(c *call) (reply, error) {
-	view, scope, err := s.scoped(c)
-	if err != nil {
-		return reply{}, err
-	}
+func (s *Server) aclLogGet(c *call, view *raftstore.View, scope projectScope) (reply, error) {
 	acl, err := entities.ACLs.Find(view, scope.name, c.name("name"))
 	if err != nil {
 		return reply{}, unlessStale(view, api.AsError(err))

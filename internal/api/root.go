@@ -77,7 +77,7 @@ func (s *Server) serverGet(c *call) (reply, error) {
 	case Untrusted, Metrics:
 		return reply{metadata: s.serverUntrusted()}, nil
 	case Joiner:
-		return s.serverForJoiner(c)
+		return withView((*Server).serverForJoiner)(s, c)
 	}
 	view, err := s.cfg.Store.ReadOrStale(c.Context())
 	if err != nil {
@@ -116,11 +116,7 @@ func trustedServer() api.ServerUntrusted {
 
 // serverForJoiner returns the answer to GET /1.0 for a server that has redeemed a token. It has what a client of Incus
 // needs to continue the join, and nothing about this server except its name.
-func (s *Server) serverForJoiner(c *call) (reply, error) {
-	view, err := s.cfg.Store.ReadOrStale(c.Context())
-	if err != nil {
-		return reply{}, err
-	}
+func (s *Server) serverForJoiner(c *call, view *raftstore.View) (reply, error) {
 	name, clustered := s.name(view)
 	return ok(view, api.Server{
 		ServerUntrusted: trustedServer(),

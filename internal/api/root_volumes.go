@@ -173,6 +173,6 @@ func (s *Server) rootSnapshotsGet(c *call, view *raftstore.View, i *state.Instan
 }
 
 // rootSnapshotGet shows one item of that list.
-func (s *Server) rootSnapshotGet(c *call, view *raftstore.View, i *state.Instance, snap *state.Snapshot) (reply, error) {
+func (s *Server) rootSnapshotGet(c *call, view *raftstore.View, _ *state.Instance, snap *state.Snapshot) (reply, error) {
 	return ok(view, showRootSnapshot(snap.Name, snap)), nil
 }
