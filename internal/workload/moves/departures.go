@@ -53,12 +53,8 @@ func (d *Departures) set(move string, instances []string) error {
 
 // MayHaveLeft reports whether an instance, or one of its volumes, may have moved in log entries that the local view lacks.
 func (d *Departures) MayHaveLeft(instance string) bool {
-	for _, move := range d.byMove.IDs() {
-		if slices.Contains(d.byMove.Get(move), instance) {
-			return true
-		}
-	}
-	return d.unreadable
+	movesIt := func(move string) bool { return slices.Contains(d.byMove.Get(move), instance) }
+	return slices.ContainsFunc(d.byMove.IDs(), movesIt) || d.unreadable
 }
 
 // WasInterrupted reports whether the previous daemon has ended during a move for which it may have stopped an instance.

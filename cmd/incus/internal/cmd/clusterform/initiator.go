@@ -396,10 +396,7 @@ func (h *initiator) askKey(ctx context.Context, g session.Guest, key api.Cluster
 	question := fmt.Sprintf("%s: %s of the %s %q", sanitize(g.Name), key.Key, strings.ReplaceAll(key.Entity, "-", " "), key.Name)
 	fallback := key.Value
 	if key.Entity == "storage-pool" && key.Key == "source" && len(g.Disks) > 0 && (fallback == "" || strings.HasPrefix(fallback, "/dev/")) {
-		var known []string
-		for _, disk := range g.Disks {
-			known = append(known, fmt.Sprintf("%s %s", sanitize(disk.Path), cli.FormatSize(disk.Size)))
-		}
+		known := cli.NamesOf(g.Disks, func(disk session.Disk) string { return sanitize(disk.Path) + " " + cli.FormatSize(disk.Size) })
 		question += " (empty: " + strings.Join(known, ", ") + ")"
 		if fallback != "" {
 			fallback = sanitize(g.Disks[0].Path)
