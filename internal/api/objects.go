@@ -18,13 +18,13 @@ func objectRoutes() []Route {
 func routesOf[T, O, P any](service *entities.Objects[T, O, P]) []Route {
 	h, path := objectHandlers[T, O, P]{service}, service.Kind.Path()
 	return []Route{
-		{"GET", path, trusted, anyMember, h.list},
-		{"POST", path, trusted, anyMember, h.create},
-		{"GET", path + "/{name}", trusted, anyMember, h.get},
-		{"PUT", path + "/{name}", trusted, anyMember, h.update},
-		{"PATCH", path + "/{name}", trusted, anyMember, h.update},
-		{"POST", path + "/{name}", trusted, anyMember, h.rename},
-		{"DELETE", path + "/{name}", trusted, anyMember, h.delete},
+		{"GET", path, trusted, anyMember, inScope(h.list)},
+		{"POST", path, trusted, anyMember, inOneProject(andBody(h.create))},
+		{"GET", path + "/{name}", trusted, anyMember, inScope(h.get)},
+		{"PUT", path + "/{name}", trusted, anyMember, inOneProject(h.update)},
+		{"PATCH", path + "/{name}", trusted, anyMember, inOneProject(h.update)},
+		{"POST", path + "/{name}", trusted, anyMember, inOneProject(andBody(h.rename))},
+		{"DELETE", path + "/{name}", trusted, anyMember, inOneProject(h.delete)},
 	}
 }
 
@@ -54,20 +54,12 @@ func (h objectHandlers[T, O, P]) shower(c *call, view *raftstore.View) func(*T) 
 	}
 }
 
-func (h objectHandlers[T, O, P]) list(s *Server, c *call) (reply, error) {
-	view, scope, err := s.scoped(c)
-	if err != nil {
-		return reply{}, err
-	}
+func (h objectHandlers[T, O, P]) list(_ *Server, c *call, view *raftstore.View, scope projectScope) (reply, error) {
 	rows := inProjects(c, scope, h.service.Kind.URL, func(project string, all bool) []*T { return h.service.List(view, project, all) })
 	return listed(c, view, rows, h.service.Kind.URL, h.shower(c, view))
 }
 
-func (h objectHandlers[T, O, P]) get(s *Server, c *call) (reply, error) {
-	view, scope, err := s.scoped(c)
-	if err != nil {
-		return reply{}, err
-	}
+func (h objectHandlers[T, O, P]) get(_ *Server, c *call, view *raftstore.View, scope projectScope) (reply, error) {
 	row, err := h.service.Find(view, scope.name, c.name("name"))
 	if err != nil {
 		return reply{}, unlessStale(view, api.AsError(err))
@@ -76,16 +68,8 @@ func (h objectHandlers[T, O, P]) get(s *Server, c *call) (reply, error) {
 	return ok(view, object).tag(h.tag(object)), nil
 }
 
-func (h objectHandlers[T, O, P]) create(s *Server, c *call) (reply, error) {
-	project, err := s.project(c)
-	if err != nil {
-		return reply{}, err
-	}
-	post, err := decode[namedPut[P]](c)
-	if err != nil {
-		return reply{}, err
-	}
-	err = h.service.Create(c.Context(), s.cfg.Entities.Env(), project, post.Name, post.put, c.caller.requestor())
+func (h objectHandlers[T, O, P]) create(s *Server, c *call, _ *raftstore.View, project string, post namedPut[P]) (reply, error) {
+	err := h.service.Create(c.Context(), s.cfg.Entities.Env(), project, post.Name, post.put, c.caller.requestor())
 	return h.created(project, post.Name), err
 }
 
@@ -106,11 +90,7 @@ func (h objectHandlers[T, O, P]) created(project, name string) reply {
 	return created(api.InProject(resource(h.service.Kind.Name+"s", name), project))
 }
 
-func (h objectHandlers[T, O, P]) update(s *Server, c *call) (reply, error) {
-	project, err := s.project(c)
-	if err != nil {
-		return reply{}, err
-	}
+func (h objectHandlers[T, O, P]) update(s *Server, c *call, _ *raftstore.View, project string) (reply, error) {
 	next, err := change(c, h.service.Part, h.tag)
 	if err != nil {
 		return reply{}, err
@@ -121,24 +101,12 @@ func (h objectHandlers[T, O, P]) update(s *Server, c *call) (reply, error) {
 	return empty, s.cfg.ACLs.Await(c.Context()) // all kinds are part of the hosts' packet filters
 }
 
-func (h objectHandlers[T, O, P]) rename(s *Server, c *call) (reply, error) {
-	project, err := s.project(c)
-	if err != nil {
-		return reply{}, err
-	}
-	post, err := decode[objectName](c)
-	if err != nil {
-		return reply{}, err
-	}
-	err = h.service.Rename(c.Context(), s.cfg.Entities.Env(), project, c.name("name"), post.Name, c.caller.requestor())
+func (h objectHandlers[T, O, P]) rename(s *Server, c *call, _ *raftstore.View, project string, post objectName) (reply, error) {
+	err := h.service.Rename(c.Context(), s.cfg.Entities.Env(), project, c.name("name"), post.Name, c.caller.requestor())
 	return h.created(project, post.Name), err
 }
 
-func (h objectHandlers[T, O, P]) delete(s *Server, c *call) (reply, error) {
-	project, err := s.project(c)
-	if err != nil {
-		return reply{}, err
-	}
+func (h objectHandlers[T, O, P]) delete(s *Server, c *call, _ *raftstore.View, project string) (reply, error) {
 	return empty, h.service.Delete(c.Context(), s.cfg.Entities.Env(), project, c.name("name"), c.caller.requestor())
 }
 
