@@ -3,14 +3,12 @@ package api
 import (
 	"context"
 	"io"
-	"io/fs"
 	"slices"
 	"sync/atomic"
 
 	"github.com/pkg/sftp"
 
 	"incusd/api"
-	"incusd/internal/collect"
 )
 
 const (
@@ -54,7 +52,10 @@ func (f fileSession) list(ctx context.Context, dir string, limit int64) ([]strin
 		return nil, api.Errorf(api.TooLarge, "The directory has too many entries for one response").
 			WithHint("use SFTP, as incus file pull and incus file mount do")
 	}
-	names := collect.Map(entries, fs.FileInfo.Name)
+	names := make([]string, len(entries))
+	for n, entry := range entries {
+		names[n] = entry.Name()
+	}
 	slices.Sort(names)
 	return names, notFound(err)
 }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/collect"
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -55,7 +54,10 @@ func (s *Server) probeMembers(ctx context.Context, members []*state.Member) func
 
 // collectStates is states for members that are already being probed.
 func (s *Server) collectStates(ctx context.Context, responsive func() []*state.Member, rows []*state.Instance, usage bool) map[string]api.InstanceState {
-	ids := collect.Map(rows, func(i *state.Instance) string { return i.ID })
+	ids := make([]string, len(rows))
+	for n, i := range rows {
+		ids[n] = i.ID
+	}
 	all := map[string]api.InstanceState{}
 	if ownsAny(s.cfg.Store.ID(), rows) {
 		all = s.cfg.Instances.Status.States(ctx, ids, usage)
