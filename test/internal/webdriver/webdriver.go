@@ -44,7 +44,11 @@ func Start(kind Kind, home string) (*Browser, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := b.driver.Start(); err != nil {
+	start := (*exec.Cmd).Start
+	if kind.Program == Chromium.Program && os.Geteuid() == 0 { // only root's tests create interfaces
+		start = startWithoutNetworkChanges
+	}
+	if err := start(b.driver); err != nil {
 		return nil, err
 	}
 	if err := b.connect(kind, output, program); err != nil {
