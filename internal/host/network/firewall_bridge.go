@@ -100,12 +100,12 @@ func removalOf(ctx context.Context, id chainID) (string, error) {
 	}
 	listed, err := nft(ctx, "list table "+id.table+"\n")
 	switch {
-	case err != nil && lacksChain(id.name): // a member that shares the network namespace has just removed the table
+	case lacksChain(id.name): // a member that shares the network namespace has just removed it
 		return "", nil
 	case err != nil:
 		return "", err
 	case !strings.Contains(listed, "chain "+id.name+" "):
-		return "", nil
+		return "", fmt.Errorf("nft does not list the chain %s, which the kernel has", id.name)
 	case strings.Count(listed, "\tchain ") == 1:
 		return "delete table " + id.table + "\n", nil
 	}
