@@ -27,7 +27,7 @@ const (
 	drainTimeout = 30 * time.Second
 )
 
-// ErrTooLong is the error of a Buffer that is full.
+// ErrTooLong is the error of a Buffer that is full, and of a Run whose large output has waited for largeOutputTimeout.
 var ErrTooLong = errors.New("too much output")
 
 // largeOutput admits the one Run of the process that collects more than ordinaryOutput.

@@ -83,14 +83,11 @@ func (f *firewall) removeChain(ctx context.Context, id chainID) error {
 	if err != nil || script == "" {
 		return err
 	}
-	if err := f.run(ctx, script); err != nil {
-		// A member that shares the network namespace may just have removed it.
-		if again, listErr := removalOf(ctx, id); listErr == nil && again == "" {
-			return nil
-		}
-		return err
+	err = f.run(ctx, script)
+	if err != nil && lacksChain(id.name) { // a member that shares the network namespace has just removed it
+		return nil
 	}
-	return nil
+	return err
 }
 
 // removalOf returns the script that removes a chain of bridgeTable, or "" if it does not exist.
