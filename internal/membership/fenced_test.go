@@ -9,7 +9,7 @@ import (
 	"incusd/internal/state"
 )
 
-// fencedFixture returns a cluster that was recovered on node1. node2, which was a voter, is shut out.
+// fencedFixture returns a cluster that was recovered on node1. node2, which was a voter, is fenced.
 func fencedFixture(t *testing.T) *fixture {
 	t.Helper()
 	b := newFixture(t)

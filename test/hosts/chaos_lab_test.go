@@ -196,10 +196,10 @@ func chaosTimeout() time.Duration {
 // timeout follows the load during the wait.
 func awaitUnderLoad(share float64, pause time.Duration, check func() error) (err error) {
 	began := time.Now()
-	_ = poll.Until(maxChaosTimeout, servers.Paced(pause, poll.True(func() bool { // err has the result
+	_ = poll.Every(pause, maxChaosTimeout, poll.True(func() bool { // err has the result
 		err = check()
 		return err == nil || time.Since(began).Seconds() > share*chaosTimeout().Seconds()
-	})))
+	}))
 	return err
 }
 

@@ -191,7 +191,7 @@ func (m *manual) check(h *host, s step) {
 	case m.t.Failed():
 		timeout /= 20
 	}
-	err := poll.Until(timeout, servers.Paced(250*time.Millisecond, func() error {
+	err := poll.Every(250*time.Millisecond, timeout, func() error {
 		output, err := m.execute(h, s)
 		realValues, matches := compare(s.output, output, m.varies...)
 		if s.fails() != (err != nil) || !matches && len(s.output) > 0 {
@@ -200,7 +200,7 @@ func (m *manual) check(h *host, s step) {
 		maps.Copy(m.replace, realValues)
 		m.t.Logf("%s# %s\n%s", h.name, s.command, output)
 		return nil
-	}))
+	})
 	if err != nil {
 		m.t.Errorf("%s# %s\n%v %s shows:\n%s", h.name, s.command, err, m.page, strings.Join(s.output, "\n"))
 	}

@@ -198,12 +198,15 @@ func (g *guest) await(script, pattern string) string {
 	g.t.Helper()
 	var match []string
 	// The pause leaves the guest's one emulated CPU to its daemon.
-	poll.Require(g.t, awaitTimeout, g.name+": "+script+" prints "+pattern, servers.Paced(2*time.Second, func() error {
+	err := poll.Every(2*time.Second, awaitTimeout, func() error {
 		output, _ := g.try(script)
 		if match = regexp.MustCompile(pattern).FindStringSubmatch(output); match == nil {
 			return fmt.Errorf("it printed\n%s", output)
 		}
 		return nil
-	}))
+	})
+	if err != nil {
+		g.t.Fatalf("%s: %s prints %s, within %v: %v", g.name, script, pattern, awaitTimeout, err)
+	}
 	return match[len(match)-1]
 }

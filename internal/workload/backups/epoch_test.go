@@ -37,7 +37,7 @@ func TestOnlyTheLatestClusterToTakeOverWritesToARepository(t *testing.T) {
 	} {
 		var backups []*Backup
 		var last epoch
-		now := time.Date(2026, 1, 7, 20, 0, 0, 0, time.UTC) // it stands still, because no decision may depend on it
+		now := time.Date(2026, 1, 7, 20, 0, 0, 0, time.UTC) // the clock is fixed, because no decision may depend on it
 		for n, writer := range strings.Fields(test.writers) {
 			last = nextEpoch(viewOf(writer), backups, now)
 			tags := append(last.tags("old"), "type="+api.BackupOfCluster, fmt.Sprint("serial=", nextSerial(backups, now)))

@@ -183,16 +183,6 @@ func Eventually(t *testing.T, what string, f func() error) {
 	poll.Require(t, waitTimeout, what, f)
 }
 
-// Paced delays each repetition of a check that would otherwise take the CPU from the daemons.
-func Paced(pause time.Duration, check func() error) func() error {
-	var next time.Time
-	return func() error {
-		time.Sleep(time.Until(next))
-		defer func() { next = time.Now().Add(pause) }()
-		return check()
-	}
-}
-
 // Form makes a cluster of the servers.
 func Form(members []*Server) {
 	first := members[0]

@@ -3,7 +3,6 @@ package aclstest
 
 import (
 	"context"
-	"slices"
 	"sync"
 
 	"incusd/internal/host/network"
@@ -14,7 +13,6 @@ type Host struct {
 	mu      sync.Mutex
 	desired network.ACLs
 	err     error
-	log     []network.LoggedPacket
 }
 
 // SetACLs records the desired state, unless Fail was called.
@@ -58,16 +56,5 @@ func (h *Host) FilteredBridges() (names []string) {
 	return names
 }
 
-// AddToLog adds a packet to the logs of all ACLs.
-func (h *Host) AddToLog(p network.LoggedPacket) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.log = append(h.log, p)
-}
-
-// ACLLog returns the packets of AddToLog.
-func (h *Host) ACLLog(string) []network.LoggedPacket {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return slices.Clone(h.log)
-}
+// ACLLog returns no packets.
+func (*Host) ACLLog(string) []network.LoggedPacket { return nil }
