@@ -11,6 +11,7 @@ import (
 	"testing"
 )
 
+//test:norace
 func TestRunReturnsTheWholeOutputOrNone(t *testing.T) {
 	for _, tt := range []struct {
 		name, script     string

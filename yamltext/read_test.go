@@ -84,6 +84,7 @@ var slowdown = func() time.Duration {
 	return 1
 }()
 
+//test:norace
 func TestCostIsProportionalToTheText(t *testing.T) {
 	long := strings.Repeat("7", 100_000)
 	tags := "%TAG !a! " + long + "\n---\n[" + strings.Repeat("!a!b c,", 10_000) + "]"

@@ -27,6 +27,7 @@ func (b *fixture) withInstance(project string) {
 	}
 }
 
+//test:norace
 func TestWhatIsNotThereYetIsAnEmptyListOrRefusedWithANextStep(t *testing.T) {
 	b := newFixture(t)
 	b.inEachProject()

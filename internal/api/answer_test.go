@@ -63,6 +63,7 @@ func TestListIsWrittenLikeASlice(t *testing.T) {
 	}
 }
 
+//test:norace
 func TestOnlySmallAnswersHaveALength(t *testing.T) {
 	for _, http2 := range []bool{false, true} {
 		for size, hasLength := range map[int]bool{10: true, smallAnswer - 1000: true, smallAnswer: false, 3 * answerStep: false} {

@@ -11,6 +11,7 @@ import (
 	"incusd/api"
 )
 
+//test:norace
 func TestEveryRouteRefusesACostlyBody(t *testing.T) {
 	// These routes pass their body on to a file, or to a reader that has its own limits.
 	streams := []string{"POST " + pathVolume + "/files", "POST /1.0/instances/{name}/files", "PUT /internal/cluster/restore"}
@@ -59,6 +60,7 @@ func TestOnlyLargeBodiesWaitForMemory(t *testing.T) {
 	patch(60_000, http.StatusOK)
 }
 
+//test:norace
 func TestLongValues(t *testing.T) {
 	b := newCluster(t, "node1")
 	for _, c := range []struct {

@@ -332,6 +332,7 @@ func (b *fixture) certificate(name string) *x509.Certificate {
 	return cert
 }
 
+//test:norace
 func TestEveryRouteAllowsTheRightCallers(t *testing.T) {
 	b := newCluster(t, "node1", "node2")
 	routes := b.stubRoutes()

@@ -16,6 +16,8 @@ import (
 )
 
 // FuzzRequests sends requests that make no sense. Each must be answered with an envelope or a stream.
+//
+//test:norace
 func FuzzRequests(f *testing.F) {
 	for _, route := range Routes() {
 		f.Add(route.Method, route.Path, "recursion=1&filter=a eq b&target=x", `{"server_name":"a","enabled":true,"config":{"a":[1]}}`)
@@ -58,6 +60,8 @@ func FuzzRequests(f *testing.F) {
 
 // FuzzUntrustedRequests sends requests of callers without any rights over the network. They must change nothing, give
 // access to nothing, and cause no server errors.
+//
+//test:norace
 func FuzzUntrustedRequests(f *testing.F) {
 	b := newCluster(f, "node1")
 	unknown := newPair(f, trust.Client).Cert

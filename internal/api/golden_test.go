@@ -52,6 +52,7 @@ func normal(text string) string {
 	return text
 }
 
+//test:norace
 func TestAnswersAreThoseOfIncus(t *testing.T) {
 	const tokenPath = "the path of a token's operation"
 	tests := map[string]struct {

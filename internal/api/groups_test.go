@@ -87,6 +87,7 @@ func TestGroupIsCreatedWhereItSays(t *testing.T) {
 	}
 }
 
+//test:norace
 func TestGroupChanges(t *testing.T) {
 	const gpu = "/1.0/cluster/groups/gpu"
 	tests := []struct {

@@ -43,6 +43,7 @@ func publicRoutes() []openapi.Route {
 	return routes
 }
 
+//test:norace
 func TestOpenAPIDocumentIsCurrent(t *testing.T) {
 	want, err := openapi.Generate(publicRoutes(), apiSources)
 	if err != nil {

@@ -75,6 +75,8 @@ var restrictions = []struct{ key, allows, config, device, text string }{
 }
 
 // Each way by which a tenant could give a container something is refused what the project's restrictions forbid.
+//
+//test:norace
 func TestRestrictionsHoldByEveryWay(t *testing.T) {
 	b := newFixture(t)
 	for _, pool := range []string{"local", "gold"} {

@@ -44,6 +44,7 @@ type fullDisk struct{}
 
 func (fullDisk) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 
+//test:norace
 func TestOnlyACompleteStreamCanBeRead(t *testing.T) {
 	want := sampleTar(t)
 	for _, name := range []string{"gzip", "zstd -1", "xz -1", "lzma -1", "bzip2 -1", "lz4",

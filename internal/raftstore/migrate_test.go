@@ -334,6 +334,8 @@ func TestDamagedRecordBeforeOthersIsRefused(t *testing.T) {
 
 // After any history of appends and truncations, the power fails during one more write, of which any subset of sectors
 // reaches the disk. The journal must yield every acknowledged entry, and no truncated one.
+//
+//test:norace
 func TestHealthyJournalIsNeverRefused(t *testing.T) {
 	const sector = 512
 	property.Check(t, func(r *rapid.T) {

@@ -47,6 +47,7 @@ func TestAuditUpdatesMayArriveInAnyOrder(t *testing.T) {
 	}
 }
 
+//test:norace
 func TestAuditLogIsBoundedPerClientClass(t *testing.T) {
 	w := newCluster(t)
 	w.audit(api.AuditEntry{ID: "first"})

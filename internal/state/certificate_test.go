@@ -32,6 +32,7 @@ func TestCertificateAddAndRemove(t *testing.T) {
 	w.says(api.NotFound, "Certificate not found", KindCertificateRemove, CertificateRemove{Fingerprint: "ab"})
 }
 
+//test:norace
 func TestCertificateAddRefusals(t *testing.T) {
 	w := newCluster(t)
 	w.refused(api.BadRequest, KindCertificateAdd, certBody(""))

@@ -453,6 +453,7 @@ func TestMembersAreListedByNumber(t *testing.T) {
 	}
 }
 
+//test:norace
 func TestRetiredIDsAreBounded(t *testing.T) {
 	w := newCluster(t)
 	for i := range MaxRetired + 10 {

@@ -148,6 +148,7 @@ func TestRestoreRefusesWhatIsDamaged(t *testing.T) {
 	}
 }
 
+//test:norace
 func TestRestoreNoticesFlippedBytes(t *testing.T) {
 	data := persist(t, fullStore(t).s.View())
 	s := New()

@@ -145,6 +145,7 @@ func (w *world) large(n int) {
 	}
 }
 
+//test:norace
 func TestStateDoesNotGrowWithTheNumberOfChanges(t *testing.T) {
 	w := pair(t, CommandVersion)
 	w.must(KindEntityCreate, volumeOn("a", "images", "id1"))

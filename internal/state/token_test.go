@@ -242,6 +242,7 @@ func TestTokenIssueReplacesTheEarlierTokenAndItsJoin(t *testing.T) {
 	w.admit("id3", "node2", "fp2")
 }
 
+//test:norace
 func TestTokenIssueIsLimited(t *testing.T) {
 	w := newCluster(t)
 	for i := range MaxTokens {

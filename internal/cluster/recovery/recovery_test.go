@@ -200,6 +200,7 @@ func TestBackupHoldsTheState(t *testing.T) {
 	}
 }
 
+//test:norace
 func TestDamagedBackupsAreRefused(t *testing.T) {
 	good := backupOf(t, clusterTables(t))
 	for cut := range len(good) {

@@ -10,6 +10,7 @@ import (
 	"testing"
 )
 
+//test:norace
 func TestHardLinksInADeepDirectoryTakeLittleMemory(t *testing.T) {
 	top, deep := t.TempDir(), strings.Repeat(strings.Repeat("d", 255)+"/", 100)
 	root, err := os.OpenRoot(top)

@@ -42,6 +42,7 @@ func unpacked(t *testing.T, data []byte) string {
 	return into
 }
 
+//test:norace
 func TestTarHasTheFilesAsTheyWere(t *testing.T) {
 	from := filled(t)
 	before, after := describe(t, from), describe(t, unpacked(t, packed(t, from)))

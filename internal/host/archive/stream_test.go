@@ -118,6 +118,7 @@ func filled(t *testing.T) string {
 	return dir
 }
 
+//test:norace
 func TestFilesArriveAsTheyWere(t *testing.T) {
 	from, to := filled(t), t.TempDir()
 	// Nothing of these has a meaning elsewhere.

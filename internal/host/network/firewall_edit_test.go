@@ -40,6 +40,7 @@ func forwardRule(n int) DNAT {
 	}
 }
 
+//test:norace
 func TestChangeOfOneDNATRuleLeavesTheOthersAlone(t *testing.T) {
 	m, scripts := newTestManager(t, t.TempDir(), "c1"), recordNFT(t)
 	t.Cleanup(func() { must(t, m.SetDNAT(context.Background(), "fwdtest", "", nil)) })

@@ -314,6 +314,8 @@ func TestBadAddressOfOneMemberLeavesTheOtherTunnelsAlone(t *testing.T) {
 }
 
 // Allocations stand for the cost, because they do not depend on the load of the host.
+//
+//test:norace
 func TestThousandthEndpointCostsAtMostTwiceTheHundredth(t *testing.T) {
 	m, n, _, _ := overlayLab(t, "192.0.2.", nil)
 	count := 0

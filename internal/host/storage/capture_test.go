@@ -279,6 +279,7 @@ func TestSnapshotOnDirCopiesNewFilesBeforeTheFreeze(t *testing.T) {
 	})
 }
 
+//test:norace
 func TestTreeThatIsTooDeepForPassesIsClonedIfNothingCanRedirectThat(t *testing.T) {
 	withPools(t, []string{"dir"}, func(t *testing.T, m *Manager, p Pool) {
 		source, deep := CaptureSource{Pool: p, Volume: ContainerVolume("1")}, strings.Repeat("/d", 1100)

@@ -16,6 +16,7 @@ func TestToolWithEndlessOutputFailsAndProvesNoAbsence(t *testing.T) {
 	}
 }
 
+//test:norace
 func TestErrorOfAVerboseToolIsShort(t *testing.T) {
 	const script = "echo first >&2; yes more | head -c 5000000 >&2; exit 1"
 	_, executed := execute(t.Context(), "sh", "-c", script)

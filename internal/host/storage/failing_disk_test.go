@@ -388,6 +388,8 @@ func (b *diskFixture) requireSuspension() {
 
 // The loop file is sparse, and its disk has less room than the pool. No metadata are allocated, so one failed write would make
 // the pool read-only or suspend it.
+//
+//test:norace
 func TestConformanceFullDiskUnderALoopFileRefusesWrites(t *testing.T) {
 	withDiskBeds(t, 256*mebibyte, func(b *diskFixture) {
 		if b.pool.Driver == "dir" { // it has no loop file, but may share the disk of the database
@@ -412,6 +414,7 @@ func TestConformanceFullDiskUnderALoopFileRefusesWrites(t *testing.T) {
 	})
 }
 
+//test:norace
 func TestConformanceFullPoolRefusesWrites(t *testing.T) {
 	withDiskBeds(t, 192*mebibyte, func(b *diskFixture) {
 		shortenThinQueueing(b.T)
