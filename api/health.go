@@ -45,6 +45,9 @@ type MemberReport struct {
 	Disk         MemberDisk          `json:"disk" yaml:"disk"`
 	Pauses       MemberPauses        `json:"pauses" yaml:"pauses"`
 	Certificates []MemberCertificate `json:"certificates" yaml:"certificates"`
+	// PendingReboot is why the member's host needs a reboot. CanReboot says that a rollout could perform it.
+	PendingReboot string `json:"pending_reboot,omitempty" yaml:"pending_reboot,omitempty"`
+	CanReboot     bool   `json:"can_reboot,omitempty" yaml:"can_reboot,omitempty"`
 	// Host is nil if the member's build does not check its host.
 	Host *MemberHost `json:"host,omitempty" yaml:"host,omitempty"`
 	// RoundTripMS is the longest round trip between members that the member knows. The timeouts of its probes follow it.
@@ -263,6 +266,8 @@ type Diagnosis struct {
 	Findings []Finding `json:"findings" yaml:"findings"`
 	// Notes has limitations of hosts that affect no existing instance.
 	Notes []Finding `json:"notes,omitempty" yaml:"notes,omitempty"`
+	// Losses has the effect of each online member's failure. It is set for the parameter losses=true, if there is a quorum.
+	Losses []MemberLoss `json:"losses,omitempty" yaml:"losses,omitempty"`
 	// Checked lists the checks that were run.
 	Checked []string `json:"checked" yaml:"checked"`
 }

@@ -117,6 +117,9 @@ var extensions = [][]string{
 	{ // The usage history of instances and members, which Incus does not have.
 		"usage_history",
 	},
+	{ // Rolling reboots and upgrades, which Incus does not have.
+		"cluster_rollout",
+	},
 	{ // Logging targets of the type webhook.
 		"server_logging_webhook",
 	},

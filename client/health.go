@@ -12,6 +12,11 @@ func (c *Client) Diagnosis(ctx context.Context) (*api.Diagnosis, error) {
 	return fetch[api.Diagnosis](ctx, c, "/internal/cluster/doctor")
 }
 
+// DiagnosisWithLosses is Diagnosis that also predicts the effect of each member's failure. That takes up to five more seconds.
+func (c *Client) DiagnosisWithLosses(ctx context.Context) (*api.Diagnosis, error) {
+	return fetch[api.Diagnosis](ctx, c, "/internal/cluster/doctor?losses=true")
+}
+
 // ClusterHealth returns what the leader knows about each member.
 func (c *Client) ClusterHealth(ctx context.Context) (*api.ClusterHealth, error) {
 	return fetch[api.ClusterHealth](ctx, c, "/internal/cluster/health")

@@ -55,6 +55,10 @@ var actions = map[string]string{
 	"GET " + pathOffsiteBackup + "/files":               "read-file",
 	"GET " + pathOffsiteBackup + "/content":             "read-file",
 	"POST /internal/cluster/offsite-backup":             "read-backup",
+	"POST " + pathRollout:                               "start",
+	"POST " + pathRollout + "/plan":                     "plan",
+	"POST " + pathRollout + "/state":                    "change-state",
+	"POST " + pathRollout + "/packages":                 "upload",
 	"PUT /internal/shutdown":                            "shutdown",
 	"GET /internal/cluster/backup":                      "backup",
 	"PUT /internal/cluster/restore":                     "restore",
@@ -73,6 +77,11 @@ const pathVolume = "/1.0/storage-pools/{name}/volumes/{type}/{volume}"
 
 // stateVerbs are the verbs that the body of a change of state can have.
 var stateVerbs = []string{"start", "stop", "restart", "freeze", "unfreeze", "evacuate", "restore"}
+
+// rolloutVerbs are the actions that start and control a rollout.
+var rolloutVerbs = []string{
+	api.RolloutReboot, api.RolloutUpgrade, api.RolloutPause, api.RolloutResume, api.RolloutSkip, api.RolloutCancel, api.RolloutFinish,
+}
 
 func (rt *Route) String() string { return rt.Method + " " + rt.Path }
 
@@ -196,6 +205,10 @@ func refine(e *api.AuditEntry, view *raftstore.View, route *Route, c *call, body
 	case "/1.0/instances", "/1.0/instances/{name}/state", "/1.0/cluster/members/{name}/state":
 		if action := cmp.Or(body.Action, body.State.Action); e.Action != "create" && slices.Contains(stateVerbs, action) {
 			e.Action = action
+		}
+	case pathRollout, pathRollout + "/state":
+		if slices.Contains(rolloutVerbs, body.Action) {
+			e.Action, e.Detail = body.Action, peekBody[api.RolloutStatePost](c).Member
 		}
 	case "/1.0/instances/{name}":
 		if route.Method == http.MethodPut && body.Restore != "" {

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"incusd/internal/cluster/rollout"
 	"incusd/internal/workload/catalog"
 
 	"incusd/api"
@@ -78,6 +79,7 @@ type Config struct {
 	Instances       *instances.Service
 	Placement       *placement.Service
 	Evacuation      *evacuation.Service
+	Rollouts        *rollout.Service
 	// CheckSubnets, if set, is network.CheckSubnets for this host and the members' addresses.
 	CheckSubnets func(ctx context.Context, before, next network.Network) (overlaps []string, err error)
 	// Failover answers the guards of members.

@@ -31,7 +31,11 @@ func (s *Server) doctorGet(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	return reply{metadata: s.cfg.Doctor.Diagnose(c.Context(), view)}, nil
+	diagnosis := s.cfg.Doctor.Diagnose(c.Context(), view)
+	if c.param("losses") == "true" {
+		diagnosis.Losses = s.cfg.Doctor.PredictLosses(c.Context(), view, diagnosis)
+	}
+	return reply{metadata: diagnosis}, nil
 }
 
 // healthGet reports what the leader knows about each member: GET /internal/cluster/health. Without a leader it

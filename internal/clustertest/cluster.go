@@ -75,6 +75,8 @@ type Server struct {
 	Containers *instancestest.Host
 	// Guard is its failover guard.
 	Guard *Guard
+	// Hooks are those of its host.
+	Hooks Hooks
 	// BeforeSend, if set, may inspect or change each round that the server sends from its real pools.
 	BeforeSend atomic.Pointer[func(*storage.Outgoing)]
 	// exists ends with the test, after the daemon has stopped.

@@ -33,6 +33,7 @@ func (s *Server) host(cfg daemon.Config) *daemon.Host {
 		ServeGuests:  func() {}, // the containers have no processes that could connect
 		Guard:        s.Guard,
 		Restic:       &s.C.Restic,
+		Hooks:        &s.Hooks,
 		Memory:       s.Hardware.Memory,
 		Check:        func(context.Context, *state.View, string) []api.HostProblem { return nil },
 

@@ -56,6 +56,8 @@ var workingKeys = keys.Table{
 	keys.New("cluster.max_standby", between(0, 5), "2", "Maximum number of non-voters with the role `database-standby`"),
 	keys.New("cluster.max_voters", maxVoters, "3", "Maximum number of voters"),
 	keys.New(offlineThreshold, offlineSeconds, "20", "Seconds without a response after which a member is considered offline"),
+	keys.New("cluster.reboot_schedule", Schedule, "",
+		"When to [reboot](../how-to/maintenance.md#reboot-on-a-schedule) the members that need it, in the leader's time zone"),
 	keys.New("core.https_allowed_credentials", keys.Bool, "false", "Whether to send the `Access-Control-Allow-Credentials` header"),
 	keys.New("core.https_allowed_headers", header, "", "Value of the `Access-Control-Allow-Headers` header"),
 	keys.New("core.https_allowed_methods", header, "", "Value of the `Access-Control-Allow-Methods` header"),

@@ -12,6 +12,7 @@ import (
 	"incusd/api"
 	"incusd/internal/compression"
 	"incusd/internal/config/keys"
+	"incusd/internal/config/schedule"
 )
 
 // These types of the server's keys have the error texts of Incus, where it has one. GET /1.0/metadata/configuration
@@ -170,3 +171,15 @@ var password = keys.Checked("one line, at most 256 bytes", func(value string) er
 	}
 	return nil
 })
+
+// Schedule accepts the schedules of snapshots, except @startup, and except an expression that would never run.
+var Schedule = keys.Checked("cron expressions and aliases", func(value string) error {
+	parsed, err := schedule.ParseSchedule(value, "")
+	if parsed.Startup {
+		return errors.New("@startup applies only to snapshots")
+	}
+	if parsed.Impossible != "" {
+		return fmt.Errorf("%q matches no date; for no schedule, use @never", parsed.Impossible)
+	}
+	return err
+}).In(keys.FormatSchedule)

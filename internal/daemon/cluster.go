@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 	"crypto/x509"
+	"sync"
 	"time"
 
 	"incusd/internal/cluster/identity"
@@ -63,6 +64,9 @@ func (d *Daemon) buildCluster() {
 			set.MemberWarnings = func(ctx context.Context) []state.Problem { return doctor.MemberWarnings(ctx, store) }
 			env := d.env
 			env.Store = store // a term belongs to one database, even if that is replaced meanwhile
+			var rollouts sync.WaitGroup
+			defer rollouts.Wait()
+			rollouts.Go(func() { d.rollouts.Lead(ctx) })
 			membership.NewLeader(env, store, set).Run(ctx)
 		},
 		OnEvent:   d.eventApplied,

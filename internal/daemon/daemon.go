@@ -23,6 +23,7 @@ import (
 	"incusd/internal/cluster/identity"
 	"incusd/internal/cluster/lifecycle"
 	"incusd/internal/cluster/presence"
+	"incusd/internal/cluster/rollout"
 	"incusd/internal/cluster/settings"
 	"incusd/internal/collect"
 	"incusd/internal/controller"
@@ -202,6 +203,7 @@ type Daemon struct {
 	refills     *refill.Service
 
 	evacuation *evacuation.Service
+	rollouts   *rollout.Service
 
 	rest       *restapi.Server
 	listeners  *listen.Reconciler
@@ -317,6 +319,7 @@ func (d *Daemon) start() error {
 	d.wg.Go(func() { d.moves.Run(d.ctx) })
 	d.wg.Go(func() { d.replication.Run(d.ctx) })
 	d.wg.Go(func() { d.evacuation.Run(d.ctx) })
+	d.wg.Go(func() { d.rollouts.Run(d.ctx) })
 	d.wg.Go(func() {
 		d.snapshots.Run(d.ctx, snapshots.Takers{Instance: d.instances.Snapshots.TakeScheduled, Volume: d.snapshotVolume})
 	})
@@ -382,6 +385,7 @@ func (d *Daemon) buildServices() error {
 		},
 	})
 	d.buildCluster()
+	d.buildRollouts()
 	d.backups = backups.New(backups.Config{
 		Env: d.env, Restic: d.host.Restic, Storage: d.host.Volumes, Instances: d.instances, Volumes: d.volumes, Entities: d.entities,
 		Placement: d.placement,
@@ -427,6 +431,7 @@ func (d *Daemon) buildServices() error {
 		Instances:       d.instances,
 		Placement:       d.placement,
 		Evacuation:      d.evacuation,
+		Rollouts:        d.rollouts,
 		CheckSubnets:    d.checkSubnets,
 		Failover:        d.failover.Holder,
 		Resources:       hardware.Read,

@@ -25,7 +25,7 @@ func (d *Daemon) buildObservers() {
 	own := &doctor.Reporter{
 		Process: d.process, Begun: d.begun, Dir: d.cfg.Paths.Dir, Store: d.current.Store,
 		Certificates: func() []api.MemberCertificate { return d.keys.Certificates() }, // openLocal loads the keys
-		Addresses:    d.addressCheck(), Now: d.cfg.Now,
+		Addresses:    d.addressCheck(), PendingReboot: d.pendingReboot, Now: d.cfg.Now,
 	}
 	if d.cfg.Host == nil { // with a monitor, the Reporter also sends probes through the kernel's interfaces
 		own.Host = d.monitor
@@ -33,6 +33,9 @@ func (d *Daemon) buildObservers() {
 	d.doctor = doctor.New(doctor.Config{
 		ID: d.current.ID, Report: own.Report, Contacts: d.current.Contacts, ProbeWrite: d.current.ProbeWrite,
 		RoundTrip: d.current.RoundTrip, Peer: d.peers.To, Now: d.cfg.Now,
+		PlanEvacuation: func(ctx context.Context, view *state.View, m *state.Member, mode string) ([]api.ClusterEvacuationStep, error) {
+			return d.evacuation.PlanOn(ctx, view, m, mode) // buildServices constructs it
+		},
 	})
 	d.metrics = metrics.New(metrics.Config{
 		ID: d.current.ID, Report: own.Local, Health: d.doctor.Health, Operations: d.operations.Len, Webhooks: d.publisher.Webhooks.Counts,

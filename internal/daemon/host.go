@@ -8,9 +8,11 @@ import (
 	"os"
 
 	"incusd/api"
+	"incusd/internal/cluster/rollout"
 	"incusd/internal/doctor/hostcheck"
 	"incusd/internal/durable/reserve"
 	"incusd/internal/host/hardware"
+	"incusd/internal/host/hooks"
 	"incusd/internal/host/network"
 	"incusd/internal/host/proxy"
 	"incusd/internal/host/restic"
@@ -62,6 +64,9 @@ type Host struct {
 
 	// Restic accesses the backup repositories.
 	Restic backups.Restic
+
+	// Hooks reboots the host, and upgrades its daemon.
+	Hooks rollout.Host
 
 	// Memory measures the memory that placement and failover consider.
 	Memory func() (api.ResourcesMemory, error)
@@ -148,6 +153,7 @@ func (d *Daemon) openHost() *Host {
 		GuestDir:     paths.guest(),
 		Guard:        &guard.Process{Dir: paths.Failover(), Containers: paths.containers()},
 		Restic:       restic.New(restic.Config{Dir: paths.restic(), Log: d.log}),
+		Hooks:        hooks.New(paths.Dir, paths.hookRuns()),
 		Memory:       hardware.Memory,
 		Check:        hostcheck.New(containers.Check, networks, networks.LinkCache()).Check,
 

@@ -40,6 +40,8 @@ func (p Paths) restic() string     { return filepath.Join(p.Dir, "restic") }
 func (p Paths) history() string    { return filepath.Join(p.Dir, "history") }
 func (p Paths) forwards() string   { return filepath.Join(p.Dir, "forwards.json") }
 func (p Paths) reserve() string    { return filepath.Join(p.Dir, "reserve") }
+func (p Paths) rollout() string    { return filepath.Join(p.Dir, "rollout") }
+func (p Paths) hookRuns() string   { return filepath.Join(p.rollout(), "hooks") }
 func (p Paths) guest() string      { return filepath.Join(p.Dir, "guest") }
 func (p Paths) proxies() string    { return filepath.Join(p.Dir, "proxies") }
 func (p Paths) containers() string { return filepath.Join(p.Dir, "containers") }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"incusd/internal/peer"
+	"incusd/internal/state"
 
 	"incusd/api"
 	"incusd/internal/doctor/findings"
@@ -30,7 +31,9 @@ type Config struct {
 	RoundTrip func() time.Duration
 	// Peer returns the transport to another member, for URLs of its address.
 	Peer peer.Transports
-	Now  func() time.Time
+	// PlanEvacuation is evacuation.Service.PlanOn.
+	PlanEvacuation func(ctx context.Context, view *state.View, m *state.Member, mode string) ([]api.ClusterEvacuationStep, error)
+	Now            func() time.Time
 }
 
 // A Doctor collects the members' reports, and diagnoses the cluster with them.

@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"time"
 
 	"incusd/api"
@@ -22,7 +23,11 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 	if e.Stale && view.Stale.Reason != api.NoQuorum {
 		e.Exclusion = view.Stale.Reason
 	}
+	e.Clustered = view.Cluster().Enabled
 	e.Tenants = tenantsOf(view.View)
+	if r, ok := view.Rollout(); ok {
+		e.Rollout = findings.Rollout{Action: r.Action, Status: r.Status, Failure: r.Failure, Next: cmp.Or(r.Hint, r.NextCommand()), Held: r.Held}
+	}
 	slow := warnedSlow(view)
 	unknown := map[string][]string{}
 	for _, w := range view.OpenWarnings(state.WarnUnknownData) {
@@ -63,6 +68,9 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 			privileged, _ := api.ParseBool(config["security.privileged"])
 			row.HasInstances = true
 			row.HasPrivileged = row.HasPrivileged || privileged
+			if group := (findings.PlacementGroup{Project: i.Project, Name: config[state.PlacementGroupKey]}); group.Name != "" && i.Running {
+				collect.Put(&row.Groups, group, append(row.Groups[group], i.Name))
+			}
 		}
 		if m.Offline {
 			row.Since = m.Since

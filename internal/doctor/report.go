@@ -33,7 +33,9 @@ type Reporter struct {
 	Certificates func() []api.MemberCertificate
 	Addresses    AddressCheck
 	Host         *HostMonitor
-	Now          func() time.Time
+	// PendingReboot, if set, returns the fields PendingReboot and CanReboot of a report.
+	PendingReboot func() (string, bool)
+	Now           func() time.Time
 }
 
 // Report reports about this member. It works without a quorum, and before the store is open. It tries to reach the
@@ -73,6 +75,9 @@ func (r *Reporter) report(reach func(*api.MemberReport, *raftstore.Store)) api.M
 		Certificates: r.Certificates(), Peers: []api.PeerReach{},
 	}
 	report.Disk.FreeBytes, report.Disk.TotalBytes = space(r.Dir)
+	if r.PendingReboot != nil {
+		report.PendingReboot, report.CanReboot = r.PendingReboot()
+	}
 	if store := r.Store(); store != nil {
 		view := store.Local()
 		if m, ok := view.Member(store.ID()); ok && view.Cluster().Enabled {

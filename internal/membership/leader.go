@@ -253,7 +253,7 @@ func candidates(view *state.View, servers []state.Server, leader string, ready f
 			Client: slices.Contains(m.Roles, api.RoleDatabaseClient),
 
 			Evacuated: m.Maintenance == state.MaintenanceEvacuating || m.Maintenance == state.MaintenanceEvacuated,
-			Stopping:  m.Stopping,
+			Stopping:  m.Stopping || view.IsInstalling(m.ID),
 			Leaving:   m.Removal != nil,
 			Fenced:    m.Fenced != 0,
 			Witness:   m.Witness,
@@ -276,7 +276,7 @@ func Settle(ctx context.Context, r interface {
 	defer cancel()
 	for {
 		view, err := r.Read(ctx)
-		if err != nil || rolesSettled(view.View) {
+		if err != nil || RolesSettled(view.View) {
 			return
 		}
 		select {
@@ -287,9 +287,9 @@ func Settle(ctx context.Context, r interface {
 	}
 }
 
-// rolesSettled reports whether view leaves nothing to do for the planner and for Raft's configuration, provided that
+// RolesSettled reports whether view leaves nothing to do for the planner and for Raft's configuration, provided that
 // all online members have the log.
-func rolesSettled(view *state.View) bool {
+func RolesSettled(view *state.View) bool {
 	servers := view.Servers()
 	all := candidates(view, servers, view.Cluster().Leader, func(string) bool { return true })
 	if len(Plan(all, targets(view))) > 0 {

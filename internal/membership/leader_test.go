@@ -360,16 +360,16 @@ func TestRolesAreSettledWhenThePlannerIsDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newFixture(t)
 		defer b.keepAnswering(2, 3)()
-		if !rolesSettled(b.tables.View()) {
+		if !RolesSettled(b.tables.View()) {
 			t.Error("a cluster of one is not settled")
 		}
 		b.join(2)
 		b.join(3)
-		if rolesSettled(b.tables.View()) {
+		if RolesSettled(b.tables.View()) {
 			t.Error("settled while two members wait for a vote")
 		}
 		defer b.lead()() // begins only here: otherwise the leader might finish before the test looks at what is left to do
-		within(t, 50*time.Millisecond, "settled", func() bool { return rolesSettled(b.tables.View()) })
+		within(t, 50*time.Millisecond, "settled", func() bool { return RolesSettled(b.tables.View()) })
 		requireRoles(t, b, map[string]string{"node1": "voter*", "node2": "voter*", "node3": "voter*"})
 	})
 }

@@ -7,15 +7,15 @@ import (
 )
 
 // finishUpgrade tells the cluster when all members know the commands of this leader's build. From then on the members
-// use what that build has brought. finishUpgrade returns when ctx ends or when that is done, because no server with
-// an older build can join afterwards.
+// use what that build has brought. It waits while a rollout holds the format. finishUpgrade returns when ctx ends or
+// when that is done, because no server with an older build can join afterwards.
 func (t *term) finishUpgrade(ctx context.Context) {
 	for {
 		view := t.env.Store.Local()
 		if view.CommandVersion() >= state.CommandVersion {
 			return
 		}
-		if able := t.upgraded(view.View); able != nil {
+		if able := t.upgraded(view.View); able != nil && !view.HoldsFormat() {
 			body := state.ClusterUpgrade{Version: state.CommandVersion, Members: able}
 			if err := t.propose(ctx, state.KindClusterUpgrade, body); err == nil {
 				t.env.Log.Info("All members are upgraded", "command_version", state.CommandVersion)

@@ -148,6 +148,7 @@ func problemsIn(view *state.View, ends trust.Ends, now time.Time) []state.Proble
 		seen = append(seen, state.Problem{Type: state.WarnInstance, Member: i.MemberID, Project: i.Project, Entity: i.ID, Severity: api.WarningLow,
 			Message: fmt.Sprintf("%s: %s", i.Name, i.Failure)})
 	}
+	seen = append(seen, view.RolloutProblems()...)
 	seen = append(seen, view.ReplicaProblems(now)...)
 	seen = append(seen, view.FailoverProblems(now)...)
 	seen = append(seen, view.FreezeProblems()...)

@@ -69,6 +69,7 @@ func (b *ConfigSet) requires() Feature {
 	return max(
 		requiredIf(b.Set[FailoverTimeout] != "" || b.Set[FailoverGrace] != "", FeatureFailoverTiming),
 		requiredIf(b.Set[FailoverPaused] != "", FeatureFailover),
+		requiredIf(b.Set[RebootSchedule] != "", FeatureRollouts),
 	)
 }
 

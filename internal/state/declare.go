@@ -21,7 +21,7 @@ var commands = byKind(
 	rotationCommands, snapshotCommands, tokenCommands, upgradeCommands, warningCommands,
 	isolationCommands, objectCommands(), instanceImageUpdateCommands,
 	missingDataCommands, volumeReplaceCommands, poolRedefineCommands, lineageCommands, lossCommands,
-	backupRepositoryCommands, backupStatusCommands, backupWindowCommands,
+	backupRepositoryCommands, backupStatusCommands, backupWindowCommands, rolloutCommands,
 )
 
 // bodyVersion is the only Command.Version that any release has written.

@@ -98,6 +98,7 @@ const (
 	FeatureLostData        Feature = 5 // losses and lineages are recorded, and a record without data can be resized
 	FeatureNameCase        Feature = 5 // a new member name may not differ from another one only in case
 	FeatureProgramKeys     Feature = 5 // oci.command, empty and multi-line variables, and a health check as a list
+	FeatureRollouts        Feature = 5 // rolling reboots and upgrades, and cluster.reboot_schedule
 	FeatureTmpfsFailover   Feature = 5 // a tmpfs disk does not rule out automatic failover
 	FeatureTenantTmpfs     Feature = 5 // a restricted project that may attach volumes may attach tmpfs disks
 )

@@ -265,6 +265,7 @@ func applyInstancePower(tx *transaction, b *InstancePower) (any, error) {
 	i.Held = false
 	i.setConfig(b.Config)
 	instanceTable.put(tx, i)
+	tx.followPower(i, b.Event)
 	if b.Event != "" {
 		tx.emitInstance(i, b.Event, tx.powerEventContext(i, b.Event))
 	}

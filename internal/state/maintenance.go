@@ -129,6 +129,8 @@ func applyMemberMaintenance(tx *transaction, b *MemberMaintenance) (any, error) 
 		return nil, MaintenanceConflict(m, b.To)
 	case b.Heal && !m.Offline:
 		return nil, api.Errorf(api.Conflict, "Cluster member %q is online again", m.Name)
+	case b.Heal && tx.view().IsInstalling(m.ID):
+		return nil, api.Errorf(api.Conflict, "Cluster member %q is being upgraded", m.Name)
 	}
 	m = m.Clone()
 	m.Maintenance, m.MaintenanceSince = b.To, tx.now
@@ -136,6 +138,7 @@ func applyMemberMaintenance(tx *transaction, b *MemberMaintenance) (any, error) 
 		m.MaintenanceMode = b.Mode
 	}
 	memberTable.put(tx, m)
+	tx.followMaintenance(m, b.From)
 	if action != "" {
 		tx.emit(action, source("/1.0/cluster/members", m.Name), nil)
 	}

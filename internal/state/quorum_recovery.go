@@ -132,6 +132,7 @@ func applyClusterRecover(tx *transaction, b *ClusterRecover) (any, error) {
 	tx.revokeAll()
 	tx.forgetMoves()
 	tx.forgetReplicas(self.ID)
+	tx.forgetRollout("a quorum recovery", true)
 	for _, m := range membersIn(tx.Txn, MemberActive) {
 		tx.fence(m, self, b.Incarnation)
 	}
@@ -272,6 +273,7 @@ func applyClusterRestore(tx *transaction, b *ClusterRestore) (any, error) {
 	tx.revokeAll()
 	tx.forgetMoves()
 	tx.forgetReplicas("")
+	tx.forgetRollout("a restore", false)
 	tx.pauseBackupRepositories(b.BackupTime)
 	m := firstMember(tx, b.Member)
 	if c.Enabled {

@@ -72,7 +72,7 @@ var tables = append([]anyTable{
 	forwardTable, profileTable, attemptTable, warningTable, recoveryTable, retiredTable, removedTable, requestTable{},
 	overlayTable, endpointTable, imageTable, imageFileTable, imageAliasTable, instanceTable, snapshotTable,
 	scheduleTable, moveTable, replicationTable, cleanupTable, divergedTable, mainAudit, restrictedAudit,
-	hostAddressTable, backupRepositoryTable, backupStatusTable, lineageTable, lossTable,
+	hostAddressTable, backupRepositoryTable, backupStatusTable, lineageTable, lossTable, rolloutTable,
 }, objectTables()...)
 
 func newDB() *memdb.MemDB {

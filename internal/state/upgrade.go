@@ -17,7 +17,7 @@ const KindClusterUpgrade = "cluster.upgrade"
 var upgradeCommands = []command{declare(KindClusterUpgrade, featureBase, applyClusterUpgrade, requireAdmin)}
 
 // ClusterUpgrade is the body of "cluster.upgrade": all members support that command version. It is rejected
-// with Conflict if Members omits a member whose row has a lower version. It is idempotent.
+// with Conflict if Members omits a member whose row has a lower version, and while a rollout holds the format. It is idempotent.
 type ClusterUpgrade struct {
 	Version int `json:"version"`
 	// Members holds the IDs of the members whose build supports that version. A fenced member may be missing: if it
@@ -26,6 +26,9 @@ type ClusterUpgrade struct {
 }
 
 func applyClusterUpgrade(tx *transaction, b *ClusterUpgrade) (any, error) {
+	if tx.view().HoldsFormat() {
+		return nil, api.Errorf(api.Conflict, "A rollout holds the store format")
+	}
 	behind := slices.DeleteFunc(memberTable.list(tx.Txn, "number"), func(m *Member) bool { return m.CommandVersion >= b.Version })
 	for _, m := range behind {
 		if m.Fenced == 0 && !slices.Contains(b.Members, m.ID) {

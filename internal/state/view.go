@@ -76,6 +76,21 @@ func (v *View) IsVoter(id string) bool {
 	return slices.Contains(v.servers, Server{ID: id, Voter: true})
 }
 
+// HasQuorumWithout reports whether the voters other than a member are a majority, counting those that isUp accepts.
+func (v *View) HasQuorumWithout(member string, isUp func(id string) bool) bool {
+	voters, remaining := 0, 0
+	for _, s := range v.servers {
+		if !s.Voter {
+			continue
+		}
+		voters++
+		if s.ID != member && isUp(s.ID) {
+			remaining++
+		}
+	}
+	return remaining > voters/2
+}
+
 // Token returns the token whose secret has that hash, ended or not.
 func (v *View) Token(hash string) (*Token, bool) { return tokenTable.get(v.txn, primary, hash) }
 

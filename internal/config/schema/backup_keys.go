@@ -1,25 +1,11 @@
 package schema
 
 import (
-	"errors"
-	"fmt"
-
 	"incusd/api"
+	"incusd/internal/config"
 	"incusd/internal/config/keys"
 	"incusd/internal/config/schedule"
 )
-
-// BackupSchedule accepts the schedules of snapshots, except @startup, and except an expression that would never run and so never be overdue.
-var BackupSchedule = keys.Checked("cron expressions and aliases", func(value string) error {
-	parsed, err := schedule.ParseSchedule(value, "")
-	if parsed.Startup {
-		return errors.New("@startup applies only to snapshots")
-	}
-	if parsed.Impossible != "" {
-		return fmt.Errorf("%q matches no date; for no schedule, use @never", parsed.Impossible)
-	}
-	return err
-}).In(keys.FormatSchedule)
 
 // BackupKeep accepts a retention policy.
 var BackupKeep = keys.Checked("rules, such as `daily=7 weekly=4`", func(value string) error {
@@ -33,7 +19,7 @@ var BackupKeys = keys.Table{
 		"Whether to leave it out of schedules and of `incus backup create --all`, and a volume out of its instances' backups"),
 	keys.New(api.BackupsKeep, BackupKeep, "(all)", "Which [backups](../how-to/backups.md#retention) to keep").Labeled("Keep"),
 	keys.New(api.BackupsRepository, keys.Checked("name", api.ValidateName), "", "The [repository](../how-to/backups.md) for backups"),
-	keys.New(api.BackupsSchedule, BackupSchedule, "(none)", "When to create [backups](../how-to/backups.md#schedules)").
+	keys.New(api.BackupsSchedule, config.Schedule, "(none)", "When to create [backups](../how-to/backups.md#schedules)").
 		Labeled("Schedule"),
 }
 
@@ -58,7 +44,7 @@ var RepositoryKeys = keys.Table{
 		_, err := api.ParseSize(value)
 		return err
 	}), "(none)", "Bytes per second that each backup may upload"),
-	keys.New(RepositoryMaintenance, BackupSchedule, "@weekly", "When to check the repository, and to delete expired backups"),
+	keys.New(RepositoryMaintenance, config.Schedule, "@weekly", "When to check the repository, and to delete expired backups"),
 	keys.New(RepositoryPingURL, keys.Matching("HTTP or HTTPS URL", `^https?://[^\s/?#]+\S*$`, "invalid URL %.40q"), "",
 		"URL that is requested after each backup of the cluster state, while no backup fails or is overdue"),
 	keys.New(RepositoryTenantKeep, BackupKeep, "daily=7 weekly=4 monthly=6",

@@ -58,6 +58,11 @@ const (
 	InstanceUnhealthy    Code = "instance_unhealthy"
 	NotificationsDropped Code = "notifications_dropped"
 
+	RolloutStopped    Code = "rollout_stopped"
+	FormatHeld        Code = "format_held"
+	RebootRequired    Code = "reboot_required"
+	GroupSharesMember Code = "group_shares_member"
+
 	ProjectsConnected Code = "projects_connected"
 	ForeignNetwork    Code = "foreign_network"
 	LANExposed        Code = "lan_exposed"
@@ -98,5 +103,6 @@ func Codes() []Code {
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, ACLUnenforced, HostUnchecked,
 		NotListening, PoolFailed, PoolDegraded, PoolCleanup, ZFSEncryption, ResticUnavailable, ProjectsConnected, ForeignNetwork, LANExposed,
 		BackupFailing, BackupRepository, BackupUnscheduled, InstanceUnhealthy, NotificationsDropped, AddressTemporary, RulesetFlush,
+		RolloutStopped, FormatHeld, RebootRequired, GroupSharesMember,
 	}
 }

@@ -17,7 +17,7 @@ func Diagnose(e Evidence) []api.Finding {
 	for _, check := range []func(){
 		d.quorum, d.addresses, d.unresponsive, d.slow, d.largePackets, d.links, d.tunnels, d.leaders, d.clocks, d.versions,
 		d.disks, d.lag, d.certificates, d.voters, d.transitions, d.awaited, d.entities, d.noData, d.unknownData, d.replicas,
-		d.forwards, d.hosts, d.backups, d.tenants, d.health, d.temporaryAddresses,
+		d.forwards, d.hosts, d.backups, d.tenants, d.health, d.temporaryAddresses, d.rollout, d.reboots, d.placementGroups,
 		d.writes, // last, because it refers to the causes that the others have found
 	} {
 		check()
@@ -48,6 +48,8 @@ func DiagnoseStandalone(e Evidence) []api.Finding {
 	d.recordsWithoutData(nil, "", e.WithoutData)
 	d.backups()
 	d.health()
+	d.rollout()
+	d.reboots()
 	return append([]api.Finding{}, d.findings...)
 }
 

@@ -15,6 +15,8 @@ type Evidence struct {
 	Stale bool
 	// Exclusion is api.MemberRemoved, MemberFenced or MemberCopied if By does not participate in the cluster.
 	Exclusion api.Reason
+	// Clustered is false for a standalone server.
+	Clustered bool
 	// RoundTrip is the longest round trip between members that By knows.
 	RoundTrip time.Duration
 	// TargetVoters is the desired number of voters.
@@ -23,6 +25,7 @@ type Evidence struct {
 	Entities     []Entity
 	Awaited      []Awaited
 	Tenants      []Tenant
+	Rollout      Rollout
 	// WithoutData has the instances and volumes whose data are missing.
 	WithoutData []api.RecordWithoutData
 	// Backups and BackupRepositories have the messages of the open warnings about them.
@@ -92,6 +95,8 @@ type Member struct {
 	Undelivered []string
 	// Unprotected says why instances of the member would not fail over automatically.
 	Unprotected []string
+	// Groups has the names of its running instances, by their placement group.
+	Groups map[PlacementGroup][]string
 	// HasInstances and HasPrivileged decide which problems of the host matter.
 	HasInstances, HasPrivileged bool
 }

@@ -15,7 +15,8 @@ const maxHostAge = 2 * time.Minute
 // votes needs no LXC.
 func Notes(e Evidence) []api.Finding {
 	_, notes := hostFindings(e)
-	return append(notes, uncheckedWrites(e)...)
+	_, reboots := pendingReboots(e)
+	return slices.Concat(notes, reboots, uncheckedWrites(e))
 }
 
 // HostChecks names the checks of hosts.

@@ -25,6 +25,7 @@ func (m *Metrics) addMember(s *samples, view *raftstore.View) {
 		s.gauge("incus_cluster_disk_size_bytes", "Size of the file system that holds the state directory.", float64(report.Disk.TotalBytes))
 		s.gauge("incus_cluster_disk_free_bytes", "Free space on the file system that holds the state directory.", float64(report.Disk.FreeBytes))
 	}
+	s.gauge("incus_reboot_required", "1 if this member's host needs a reboot, otherwise 0.", one(report.PendingReboot != ""))
 	if m.cfg.Webhooks != nil {
 		s.addWebhooks(m.cfg.Webhooks())
 	}

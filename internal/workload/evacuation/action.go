@@ -71,6 +71,12 @@ func actionOf(view *state.View, i *state.Instance, mode string) action {
 	return actionFor(mode, config, devices)
 }
 
+// AsksToStop reports whether an instance's cluster.evacuate has an evacuation stop it.
+func AsksToStop(view *state.View, i *state.Instance) bool {
+	a := actionOf(view, i, state.ModeAuto)
+	return a.explicit && a.kind != api.EvacuationMigrate
+}
+
 // MovesOut reports whether an evacuation has instances to move, so that the member itself must perform it.
 func MovesOut(view *state.View, member, mode string) bool {
 	return WhyNoMoves(view) == "" && slices.ContainsFunc(instancesOn(view, member), func(i *state.Instance) bool {

@@ -6,9 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/url"
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/collect"
+	"incusd/internal/peer"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances"
 	"incusd/internal/workload/placement"
@@ -56,6 +59,26 @@ func (s *Service) Plan(ctx context.Context, view *state.View, member, mode strin
 		shown = append(shown, out)
 	}
 	return shown, nil
+}
+
+// PlanOn is Plan for any online member, which it asks if that is necessary.
+func (s *Service) PlanOn(ctx context.Context, view *state.View, m *state.Member, mode string) ([]api.ClusterEvacuationStep, error) {
+	if m.ID == s.cfg.Store.ID() || !MovesOut(view, m.ID, mode) {
+		return s.Plan(ctx, view, m.ID, mode)
+	}
+	path := "/internal/cluster/members/" + url.PathEscape(m.Name) + "/evacuation?" + url.Values{"mode": {mode}}.Encode()
+	return peer.Get[[]api.ClusterEvacuationStep](path).Call(ctx, s.cfg.Peer, m, peer.None{})
+}
+
+// refuseOutage returns an error if steps stop a running instance although no user has asked for that.
+func refuseOutage(steps []step) error {
+	stop, found := collect.Find(steps, func(st step) bool { return st.action == api.EvacuationStop && !st.requested && st.instance.Running })
+	if !found {
+		return nil
+	}
+	i := stop.instance
+	return api.Errorf(api.Conflict, "%s would stop: %s", describe(i), stop.reason).
+		WithHint("let it move, or let it stop: incus config set %s cluster.evacuate=stop%s", i.Name, api.ProjectFlag(i.Project))
 }
 
 // maxBatchRounds bounds the rounds of planDepartures that defer their checks.

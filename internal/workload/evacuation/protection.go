@@ -123,6 +123,17 @@ func (w protectionWait) assess(view *state.View, r *state.Replication, now time.
 	return cmp.Or(reason, "there is no complete replica"), false
 }
 
+// AwaitedReplicas returns the instances whose replica lacks a round that can be expected, or is being promoted.
+func AwaitedReplicas(view *state.View, now time.Time) (awaited []*state.Instance) {
+	for _, r := range view.Replications() {
+		if awaitsRound(view, r, now) || r.Activating != nil && r.Failure == "" {
+			i, _ := view.Instance(r.Instance)
+			awaited = append(awaited, i)
+		}
+	}
+	return awaited
+}
+
 // awaitsRound reports whether the receiver lacks a usable round, and one can be expected.
 func awaitsRound(view *state.View, r *state.Replication, now time.Time) bool {
 	for _, id := range []string{r.Owner, r.Receiver()} {
@@ -130,9 +141,7 @@ func awaitsRound(view *state.View, r *state.Replication, now time.Time) bool {
 			return false
 		}
 	}
-	age, isComplete := r.Age(now)
-	lacksRound := !isComplete || r.NextHolder != "" || r.Protection.Auto && age > r.Protection.MaxAge
-	return lacksRound && r.Failure == "" && view.CheckRound(r) == nil
+	return r.LacksRound(now) && r.Failure == "" && view.CheckRound(r) == nil
 }
 
 // expectsOtherHolder reports whether the replica of a protected instance is about to pass to another member, as to its

@@ -80,7 +80,16 @@ func (s *Service) Evacuate(ctx context.Context, req Request) (notes []string, er
 	if err != nil {
 		return nil, err
 	}
+	forbidsOutage := req.By == nil && view.RolloutForbidsOutage(req.Member)
+	if forbidsOutage && MovesOut(view.View, req.Member, req.Mode) { // before any container restarts in vain
+		if err := refuseOutage(s.planDepartures(ctx, view.View, req.Member, req.Mode)); err != nil {
+			return nil, err
+		}
+	}
 	finish := func(mode string, steps []step) error {
+		if err := refuseOutage(steps); err != nil && forbidsOutage {
+			return err
+		}
 		notes = explainStops(steps, req.Progress)
 		for _, note := range notes { // Incus's client misses the progress of a short operation
 			s.cfg.Log.Info("evacuation leaves instances on their member", "member", view.MemberName(req.Member), "reason", note)

@@ -212,6 +212,23 @@ func (s *Service) readReady(ctx context.Context, id string) (*state.View, *state
 	return view.View, r, nil
 }
 
+// FirstRounds returns a number that grows while this member sends a round to a receiver that has no usable one.
+func (s *Service) FirstRounds() uint64 { return s.firstRoundTicks.Load() }
+
+// countProgress returns the function that gets the progress of a round. progress may be nil. A round that repeats a failed one
+// does not count, because it may do so for ever.
+func (s *Service) countProgress(r *state.Replication, progress func(string)) func(string) {
+	if !r.LacksRound(s.cfg.Now()) || r.Failure != "" {
+		return progress
+	}
+	return func(text string) {
+		s.firstRoundTicks.Add(1)
+		if progress != nil {
+			progress(text)
+		}
+	}
+}
+
 // send transfers a round. The row is nil if the round was not attempted.
 func (s *Service) send(ctx context.Context, id string, verify *storage.Verification, progress func(string)) (
 	r *state.Replication, out storage.Outgoing, result storage.Round, err error,
@@ -225,7 +242,7 @@ func (s *Service) send(ctx context.Context, id string, verify *storage.Verificat
 	if out, err = s.outgoing(view, call); err != nil {
 		return r, out, result, err
 	}
-	out.Progress, out.Verify = progress, verify
+	out.Progress, out.Verify = s.countProgress(r, progress), verify
 	holder, _ := view.Member(r.Receiver())
 	conn, err := s.dial(ctx, holder, RoundPath, call)
 	if err == nil {

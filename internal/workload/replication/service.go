@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"incusd/internal/lock"
@@ -106,6 +107,8 @@ type Service struct {
 	scrubs chan struct{}
 
 	refusals refusals
+	// firstRoundTicks counts the reports of progress by the rounds that a receiver awaits.
+	firstRoundTicks atomic.Uint64
 
 	mu sync.Mutex
 	// space has the latest check of each pool, and failures the failed rounds, by instance ID.

@@ -4,6 +4,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -42,7 +43,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 		listCommand(a), members.ShowCommand(), infoCommand(a), doctorCommand(a), logCommand(a),
 		members.GetCommand(), members.SetCommand(), members.UnsetCommand(), members.EditCommand(),
 		renameCommand(a), roleCommand(a), groupCommand(a),
-		evacuateCommand(a), restoreCommand(a),
+		evacuateCommand(a), restoreCommand(a), rebootCommand(a), upgradeCommand(a), rolloutCommand(a),
 		clusterform.NewCommand(a), enableCommand(a), joinCommand(a), addCommand(a), listTokensCommand(a), revokeTokenCommand(a),
 		removeCommand(a), replaceCommand(a),
 		updateCertificateCommand(a), rotateKeyCommand(a))
@@ -55,13 +56,14 @@ func listCommand(a *cli.App) *cobra.Command {
 		Aliases: []string{"ls"},
 		Short:   "List cluster members",
 		Long: "List cluster members.\n\n" + listing.FilterHelp("roles=database-leader") +
-			listing.ColumnHelp(append(clusterops.MemberColumns(table.Format{}), memberHealth{}.columns(a.FormatTime)...)),
+			listing.ColumnHelp(slices.Concat(clusterops.MemberColumns(table.Format{}), memberHealth{}.columns(a.FormatTime), rebootColumns(nil))),
 		Example: "  incus cluster list\n  incus cluster list -c nsv -f csv",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			health := memberHealth{}
 			extra := health.columns(a.FormatTime)
+			var reboots map[string]string
 			list, err := listing.NewFunc(flags, func(f table.Format) []listing.Column[api.ClusterMember] {
-				return append(clusterops.MemberColumns(f), extra...)
+				return slices.Concat(clusterops.MemberColumns(f), extra, rebootColumns(&reboots))
 			})
 			if err != nil {
 				return err
@@ -81,6 +83,11 @@ func listCommand(a *cli.App) *cobra.Command {
 			}
 			if list.Shows(extra) {
 				if err := health.fetch(cmd.Context(), c); err != nil {
+					return err
+				}
+			}
+			if list.Shows(rebootColumns(nil)) {
+				if reboots, err = c.PendingReboots(cmd.Context()); err != nil {
 					return err
 				}
 			}

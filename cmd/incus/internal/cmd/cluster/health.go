@@ -56,6 +56,17 @@ func (h memberHealth) columns(date func(time.Time) string) []listing.Column[api.
 	}
 }
 
+// rebootColumns returns the optional column that says whether a member's host needs a reboot, by the result of PendingReboots.
+func rebootColumns(reasons *map[string]string) []listing.Column[api.ClusterMember] {
+	return []listing.Column[api.ClusterMember]{{Key: 'b', Title: "REBOOT REQUIRED", Cell: func(m api.ClusterMember) string {
+		reason, known := (*reasons)[m.ServerName]
+		if !known {
+			return unknown
+		}
+		return cli.YesNo(reason != "")
+	}}}
+}
+
 // formatMillis formats milliseconds as a duration, rounded to seconds from one second up.
 func formatMillis(milliseconds int64) string {
 	t := time.Duration(milliseconds) * time.Millisecond
@@ -127,18 +138,20 @@ func doctorCommand(a *cli.App) *cobra.Command {
 			"The command queries every member for its health and connectivity, and commits a change without\n" +
 			"effect through each. It works without quorum and with unreachable members, and takes up to two\n" +
 			"seconds, or longer if the network is slow or a change hangs.\n\n" +
+			"It then predicts for each member what its failure would do to the quorum and the containers, and plans\n" +
+			"whether the other members have room for them. That takes up to five more seconds.\n\n" +
 			"The exit code is 1 if any finding is an error or the daemon is unreachable, and 0 if there are only\n" +
 			"warnings and notices. A server without a cluster prints its own findings, and always exits with 1.",
 		Example: "  incus cluster doctor\n  incus cluster doctor prod: --format json",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if !slices.Contains(doctorFormats, format) {
-				return fmt.Errorf("Invalid format %q: use one of %s", format, strings.Join(doctorFormats, ", "))
+			if err := checkReportFormat(format); err != nil {
+				return err
 			}
 			c, err := a.ConnectOnly(args)
 			if err != nil {
 				return err
 			}
-			diagnosis, err := c.Diagnosis(cmd.Context())
+			diagnosis, err := c.DiagnosisWithLosses(cmd.Context())
 			if errors.Is(err, api.NotClustered) { // still an error, but the host checks can run
 				if host, failed := c.StandaloneDiagnosis(cmd.Context()); failed == nil {
 					return cmp.Or(printDiagnosis(a, format, host), err)
@@ -156,13 +169,24 @@ func doctorCommand(a *cli.App) *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().StringVarP(&format, "format", "f", table.Table, "Output `FORMAT` ("+strings.Join(doctorFormats, "|")+")")
-	cli.MustCompleteFlag(cmd, "format", cobra.FixedCompletions(doctorFormats, cobra.ShellCompDirectiveNoFileComp))
+	addReportFormat(cmd, &format, "f", "Output `FORMAT`")
 	return cmd
 }
 
-// doctorFormats are the output formats of a diagnosis. "table" selects plain text.
-var doctorFormats = []string{table.Table, table.JSON, table.YAML}
+// reportFormats are the output formats of a diagnosis and of a rollout. "table" selects plain text.
+var reportFormats = []string{table.Table, table.JSON, table.YAML}
+
+func addReportFormat(cmd *cobra.Command, format *string, shorthand, usage string) {
+	cmd.Flags().StringVarP(format, "format", shorthand, table.Table, usage+" ("+strings.Join(reportFormats, "|")+")")
+	cli.MustCompleteFlag(cmd, "format", cobra.FixedCompletions(reportFormats, cobra.ShellCompDirectiveNoFileComp))
+}
+
+func checkReportFormat(format string) error {
+	if !slices.Contains(reportFormats, format) {
+		return fmt.Errorf("Invalid format %q: use one of %s", format, strings.Join(reportFormats, ", "))
+	}
+	return nil
+}
 
 func printDiagnosis(a *cli.App, format string, d *api.Diagnosis) error {
 	if format != table.Table {
@@ -178,6 +202,7 @@ func printDiagnosis(a *cli.App, format string, d *api.Diagnosis) error {
 	for _, note := range d.Notes {
 		fmt.Fprintf(a.Stdout, "Note (%s): %s.\n  -> %s\n", note.Code, note.Cause, note.NextStep)
 	}
+	printLosses(a.Stdout, d.Losses)
 	return nil
 }
 

@@ -1,0 +1,190 @@
+package rollout
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/doctor/findings"
+	"incusd/internal/membership"
+	"incusd/internal/state"
+	"incusd/internal/workload/evacuation"
+	"incusd/internal/workload/instances"
+)
+
+// This file has the conditions of the gate, as pure functions.
+
+// An obstacle is a condition that does not hold. The zero value stands for none.
+type obstacle struct {
+	text, remedy string
+	// awaitsRounds says that the first round of a replica may remove the obstacle.
+	awaitsRounds bool
+}
+
+func (o obstacle) exists() bool { return o.text != "" }
+
+// memberObstacle returns why the member whose turn it is must not go down, judged by the other members and the votes.
+func memberObstacle(view *state.View, r *state.Rollout, sv survey) obstacle {
+	if joining := view.Joining(); len(joining) > 0 {
+		return obstacle{text: joining[0].Name + " is joining", remedy: "let the join end"}
+	}
+	due := r.Turn().Member
+	for _, m := range view.Members() {
+		if slices.Contains(r.Skipped, m.ID) {
+			continue
+		}
+		if o := unavailability(m, sv); o.exists() {
+			return o
+		}
+		isOwnEvacuation := m.ID == due && r.Step == api.RolloutStepEvacuate && r.Turn().Evacuated
+		if m.Maintenance != "" && m.Maintenance != state.MaintenanceEvacuated && !isOwnEvacuation {
+			return obstacle{text: m.Name + " is " + m.Maintenance, remedy: "see incus operation list, and let that end"}
+		}
+	}
+	if !membership.RolesSettled(view) {
+		return obstacle{text: "the database roles are changing", remedy: "see incus cluster role explain"}
+	}
+	if due != "" && !view.HasQuorumWithout(due, sv.answers) && !(r.AllowOutage && hasOneVoter(view)) {
+		return obstacle{text: "the voters would have no quorum without " + view.MemberName(due), remedy: "start the offline voters, or add a member"}
+	}
+	return obstacle{}
+}
+
+// unavailability returns why a member does not count as online.
+func unavailability(m *state.Member, sv survey) obstacle {
+	remedy := fmt.Sprintf("start %[1]s, or continue without it: incus cluster rollout skip %[1]s", m.Name)
+	switch err := sv.silent[m.ID]; {
+	case m.Removal != nil:
+		return obstacle{text: m.Name + " is being removed", remedy: "let the removal end"}
+	case m.Offline:
+		return obstacle{text: m.Name + " is offline", remedy: remedy}
+	case m.Stopping, errors.Is(err, api.ShuttingDown):
+		return obstacle{text: m.Name + " is restarting", remedy: remedy}
+	case errors.Is(err, api.MemberBehind), errors.Is(err, api.NoQuorum), errors.Is(err, api.DiskFull):
+		return obstacle{text: m.Name + " has not caught up with the leader", remedy: "see incus cluster doctor"}
+	case !sv.answers(m.ID):
+		return obstacle{text: m.Name + " does not answer", remedy: remedy}
+	}
+	return obstacle{}
+}
+
+// hasOneVoter reports whether no member of the cluster can be spared by design, as in a cluster of one or two.
+func hasOneVoter(view *state.View) bool {
+	return len(slices.DeleteFunc(view.Servers(), func(s state.Server) bool { return !s.Voter })) == 1
+}
+
+// containerObstacle returns the first container that is not as it was at the start of the rollout. previous is the survey before
+// sv, or empty.
+func containerObstacle(view *state.View, r *state.Rollout, sv, previous survey, now time.Time) obstacle {
+	for _, id := range slices.Sorted(maps.Keys(r.Expected)) {
+		i, exists := view.Instance(id)
+		if !exists || i.Phase == state.InstanceDeleting || isSetAside(view, r, i.MemberID) {
+			continue
+		}
+		expected := r.Expected[id]
+		o := runObstacle(i, expected, sv, previous)
+		if !o.exists() && expected.Protected {
+			o = protectionObstacle(view, r, i, sv, now)
+		}
+		if o.exists() && view.SettingsHash(i) == expected.Settings {
+			o.text = fmt.Sprintf("%s on %s %s", nameOf(i), view.MemberName(i.MemberID), o.text)
+			return o
+		}
+	}
+	return obstacle{}
+}
+
+// isSetAside reports whether a member is skipped or evacuated, so that nothing is expected of it.
+func isSetAside(view *state.View, r *state.Rollout, member string) bool {
+	m, ok := view.Member(member)
+	return !ok || m.Maintenance == state.MaintenanceEvacuated || slices.Contains(r.Skipped, member)
+}
+
+func runObstacle(i *state.Instance, expected state.Expectation, sv, previous survey) obstacle {
+	target := i.Name + api.ProjectFlag(i.Project)
+	remedy := fmt.Sprintf("see incus info %[1]s; repair it, or exclude it with incus stop %[1]s", target)
+	c, runs := sv.container(i)
+	before, ran := previous.container(i)
+	switch {
+	case !runs && !i.Running:
+		return obstacle{text: "has exited", remedy: "incus start " + target + ", or cancel the rollout and start another one without it"}
+	case !runs:
+		return obstacle{text: "is not running", remedy: remedy}
+	case ran && before.PID != c.PID:
+		return obstacle{text: "has restarted", remedy: remedy}
+	case expected.Healthy && c.Health != api.HealthHealthy:
+		return obstacle{text: "is not healthy (" + cmp.Or(c.Health, api.HealthStarting) + ")", remedy: remedy}
+	}
+	return obstacle{}
+}
+
+// protectionObstacle returns why an instance is not protected, unless a member that is set aside explains that.
+func protectionObstacle(view *state.View, r *state.Rollout, i *state.Instance, sv survey, now time.Time) obstacle {
+	replication, ok := view.Replication(i.ID)
+	if !ok || !replication.Protection.Auto {
+		return obstacle{}
+	}
+	failover, reason := view.FailoverState(replication, now)
+	switch {
+	case failover == api.FailoverProtected, failover == api.FailoverPaused:
+		return obstacle{}
+	case replication.Holder != "" && isSetAside(view, r, replication.Holder) && replication.NextHolder == "":
+		return obstacle{}
+	case !view.HasQuorumWithout(i.MemberID, sv.answers): // memberObstacle has accepted the members that are missing
+		return obstacle{}
+	}
+	return obstacle{
+		text:   "is not protected (" + cmp.Or(reason, strings.ToLower(failover)) + ")",
+		remedy: "see incus replica show " + i.Name + api.ProjectFlag(i.Project), awaitsRounds: true,
+	}
+}
+
+// findingObstacles returns the doctor's errors, and its findings about members that are behind. It omits the ignored codes, and
+// findings about the skipped members.
+func findingObstacles(view *state.View, r *state.Rollout, diagnosis api.Diagnosis) (all []obstacle) {
+	isSkipped := func(name string) bool {
+		m, ok := view.MemberByName(name)
+		return ok && slices.Contains(r.Skipped, m.ID)
+	}
+	for _, f := range diagnosis.Findings {
+		blocks := f.Severity == api.SeverityError || f.Code == string(findings.Lag)
+		if blocks && !slices.Contains(r.Ignore, f.Code) && !slices.ContainsFunc(f.Members, isSkipped) {
+			all = append(all, obstacle{
+				text:   fmt.Sprintf("the doctor reports %s: %s", f.Code, f.Cause),
+				remedy: fmt.Sprintf("see incus cluster doctor, and fix that or add --ignore %s to the next command", f.Code),
+			})
+		}
+	}
+	return all
+}
+
+// rebootObstacle returns what remains to be done between the evacuation of the member whose turn it is, and its reboot.
+func rebootObstacle(view *state.View, r *state.Rollout, sv survey, now time.Time) obstacle {
+	m, _ := view.Member(r.Turn().Member)
+	if o := unavailability(m, sv); o.exists() {
+		return o
+	}
+	running := slices.DeleteFunc(view.InstancesOn(m.ID), func(i *state.Instance) bool {
+		_, runs := sv.container(i)
+		return !runs
+	})
+	if len(running) > 0 && !m.RunsInstances() {
+		return obstacle{text: "stopping " + instances.Summarize(running), remedy: "stop it with incus stop --force"}
+	}
+	if awaited := evacuation.AwaitedReplicas(view, now); len(awaited) > 0 {
+		text := "the replica of " + instances.Summarize(awaited) + " awaits a round"
+		return obstacle{text: text, remedy: "see incus replica list --all-projects", awaitsRounds: true}
+	}
+	return obstacle{}
+}
+
+func nameOf(i *state.Instance) string { return listed(i, "").String() }
+
+func listed(i *state.Instance, reason string) api.RolloutInstance {
+	return api.RolloutInstance{Project: i.Project, Name: i.Name, Reason: reason}
+}

@@ -1,0 +1,162 @@
+package rollout
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/controller"
+	"incusd/internal/server/operations"
+	"incusd/internal/state"
+	"incusd/internal/workload/evacuation"
+)
+
+// progressInterval is the least time between two reports of a copy's progress.
+const progressInterval = 2 * time.Second
+
+// A performer performs the steps of this member.
+type performer struct {
+	*Service
+	// arrival is the run after which this daemon has first seen the new boot ID or version, at arrivedAt.
+	arrival   string
+	arrivedAt time.Time
+}
+
+// takeTurns performs this member's steps until ctx ends.
+func (s *Service) takeTurns(ctx context.Context) {
+	p := &performer{Service: s}
+	loop := controller.Loop{Watch: controller.Members, Retry: pollInterval, Failure: "cannot perform a step of the rollout; retrying"}
+	loop.Run(ctx, s.cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
+		if _, isDue := s.dueIn(pass.View.View); !isDue || s.cfg.Stopping() {
+			return nil
+		}
+		view, err := s.cfg.ReadWithin(ctx, storeTimeout) // the local view may be that of a log that is being replayed
+		if err != nil {
+			return err
+		}
+		r, isDue := s.dueIn(view.View)
+		if !isDue {
+			return nil
+		}
+		pass.RepeatIn(pollInterval)
+		rep, err := p.perform(ctx, view.View, r)
+		if err != nil || s.cfg.Stopping() { // a shutdown makes steps fail, and the next daemon repeats them
+			return err
+		}
+		return s.submit(ctx, r, rep)
+	})
+}
+
+// dueIn returns the rollout if its current step is one for this member to perform.
+func (s *Service) dueIn(view *state.View) (*state.Rollout, bool) {
+	r, ok := view.Rollout()
+	_, isMember := view.Member(s.cfg.Store.ID())
+	return r, ok && isMember && r.Turn().Member == s.cfg.Store.ID() && !isLeadersStep(r.Step)
+}
+
+// perform works on a step, and returns the result. After an error the step is attempted again.
+func (p *performer) perform(ctx context.Context, view *state.View, r *state.Rollout) (report, error) {
+	self, _ := view.Member(p.cfg.Store.ID())
+	switch {
+	case hookOf[r.Step] != "":
+		return p.runHook(ctx, self, r)
+	case r.Status == api.RolloutPaused:
+		return report{}, nil
+	case r.Step == api.RolloutStepEvacuate:
+		return p.evacuate(ctx, view, self, r)
+	case r.Step == api.RolloutStepFetch:
+		return p.fetch(ctx, view, self, r)
+	}
+	return p.restore(ctx, self, r)
+}
+
+func (s *Service) evacuate(ctx context.Context, view *state.View, self *state.Member, r *state.Rollout) (report, error) {
+	if r.Ending || self.Maintenance == state.MaintenanceEvacuated {
+		return done(), nil
+	}
+	if o := memberObstacle(view, r, s.survey(ctx, view)); o.exists() {
+		return waits(o.text), nil
+	}
+	if err := s.checkHooks(r.Action); err != nil {
+		return failure(self.Name+" cannot run its hooks", err)
+	}
+	err := s.maintain(ctx, r, "Evacuating cluster member", func(ctx context.Context, req evacuation.Request) error {
+		replicated := evacuation.Affected(view, self.ID)
+		if _, err := s.cfg.Evacuation.Evacuate(ctx, req); err != nil {
+			return err
+		}
+		s.cfg.Evacuation.AwaitProtection(ctx, req, replicated)
+		return nil
+	})
+	if now, ok := s.currentStep(r); err == nil || ok && now.Ending {
+		return done(), nil
+	}
+	return failure(self.Name+" cannot be evacuated", err)
+}
+
+func (s *Service) restore(ctx context.Context, self *state.Member, r *state.Rollout) (report, error) {
+	switch {
+	case self.Offline, self.Stopping:
+		return waits(self.Name + " is starting"), nil
+	case self.Maintenance == state.MaintenanceEvacuating:
+		return waits(self.Name + " is " + self.Maintenance), nil
+	}
+	if err := s.cfg.CheckPools(ctx); err != nil {
+		return waits(err.Error()), nil
+	}
+	if err := s.maintain(ctx, r, "Restoring cluster member", s.cfg.Evacuation.Restore); err != nil {
+		return failure(self.Name+" cannot be restored", err)
+	}
+	return done(), nil
+}
+
+// failure returns the report of a step that has failed. It returns err itself if another attempt may succeed without help.
+func failure(what string, err error) (report, error) {
+	transient := []error{api.NoQuorum, api.MemberBehind, api.OutcomeUnknown, api.ShuttingDown, context.DeadlineExceeded}
+	if slices.ContainsFunc(transient, func(kind error) bool { return errors.Is(err, kind) }) {
+		return report{}, err
+	}
+	return failed(fmt.Sprintf("%s: %v", what, err), api.AsError(err).NextStep()), nil
+}
+
+// currentStep returns the latest row if its step is still that of r, though perhaps in a later attempt.
+func (s *Service) currentStep(r *state.Rollout) (*state.Rollout, bool) {
+	now, ok := s.cfg.Store.Local().Rollout()
+	return now, ok && now.ID == r.ID && now.Current == r.Current && now.Step == r.Step
+}
+
+// maintain runs the evacuation or the restoration of this member as an operation, and reports its progress. It cancels an
+// evacuation whose turn is ending.
+func (s *Service) maintain(ctx context.Context, r *state.Rollout, title string, work func(context.Context, evacuation.Request) error) error {
+	var latest atomic.Pointer[string]
+	op, err := s.cfg.Operations.Run(title, nil, true, func(ctx context.Context, op *operations.Op) error {
+		return work(ctx, evacuation.Request{Member: s.cfg.Store.ID(), Progress: func(text string) {
+			latest.Store(&text)
+			op.Report(evacuation.ProgressKey, text)
+		}})
+	})
+	if err != nil {
+		return err
+	}
+	ticker := time.NewTicker(min(progressInterval, r.Timeout/4))
+	defer ticker.Stop()
+	for {
+		select {
+		case <-op.Done():
+			return op.Wait(ctx)
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-ticker.C:
+		}
+		now, isCurrent := s.currentStep(r)
+		if r.Step == api.RolloutStepEvacuate && (!isCurrent || now.Ending) {
+			_ = op.Cancel() // it fails if the operation has been canceled before
+		} else if text := latest.Swap(nil); text != nil && isCurrent {
+			_ = s.submit(ctx, now, report{Outcome: state.StepProgresses, Text: *text}) // the next report replaces it
+		}
+	}
+}
