@@ -18,11 +18,8 @@ func (r *Replication) Age(now time.Time) (time.Duration, bool) {
 	return max(0, now.Sub(r.Last.CapturedAt)), true
 }
 
-// LacksRound reports whether the receiver has no complete round, or only one that is too old for a failover.
-func (r *Replication) LacksRound(now time.Time) bool {
-	age, isComplete := r.Age(now)
-	return !isComplete || r.NextHolder != "" || r.Protection.Auto && age > r.Protection.MaxAge
-}
+// LacksFirstRound reports whether the member that receives the rounds has no complete one.
+func (r *Replication) LacksFirstRound() bool { return r.Last == nil || r.NextHolder != "" }
 
 // overdue reports whether a round should have been completed by now.
 func (r *Replication) overdue(now time.Time) bool {

@@ -38,6 +38,8 @@ type Rollout struct {
 	Abrupt bool `json:"abrupt,omitempty"`
 	// Skipped has the IDs of the members that the gate ignores. They need not have a turn.
 	Skipped []string `json:"skipped,omitempty"`
+	// Displaced has the IDs of the members that healing or a shutdown has evacuated outside their turn.
+	Displaced []string `json:"displaced,omitempty"`
 
 	// Waiting says what the step waits for. Progress counts the reports that postpone its timeout.
 	Waiting  string `json:"waiting,omitempty"`
@@ -45,6 +47,8 @@ type Rollout struct {
 	// Failure is why the rollout has paused by itself or was refused, and Hint what the administrator should do.
 	Failure string `json:"failure,omitempty"`
 	Hint    string `json:"hint,omitempty"`
+	// Exited has the IDs of the instances whose exit is the failure. A resumption accepts that they stay stopped.
+	Exited []string `json:"exited,omitempty"`
 
 	// Expected has the containers that were running at the start, by instance ID, unless a user has stopped them since.
 	Expected map[string]Expectation `json:"expected,omitempty"`

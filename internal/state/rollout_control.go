@@ -1,6 +1,7 @@
 package state
 
 import (
+	"maps"
 	"slices"
 
 	"incusd/api"
@@ -11,6 +12,8 @@ import (
 // holds already succeeds. It is rejected with NotFound without a rollout, and with Conflict if the status does not permit it.
 type RolloutControl struct {
 	Action string `json:"action"`
+	// ID, if set, is that of the rollout that the proposer means.
+	ID string `json:"id,omitempty"`
 	// Member is the ID of the member to skip.
 	Member string   `json:"member,omitempty"`
 	Ignore []string `json:"ignore,omitempty"`
@@ -29,6 +32,8 @@ func applyRolloutControl(tx *transaction, b *RolloutControl) (any, error) {
 	r = r.clone()
 	var err error
 	switch {
+	case b.ID != "" && b.ID != r.ID:
+		err = api.Errorf(api.Conflict, "Another rollout has started")
 	case b.Action == api.RolloutFinish:
 		err = tx.releaseFormat(r)
 	case b.Action == api.RolloutCancel:
@@ -39,6 +44,7 @@ func applyRolloutControl(tx *transaction, b *RolloutControl) (any, error) {
 		tx.pauseRollout(r)
 	case b.Action == api.RolloutResume:
 		r.Ignore = collect.Union(r.Ignore, b.Ignore...)
+		tx.acceptExits(r)
 		tx.retryRollout(r)
 	case b.Action == api.RolloutSkip:
 		err = tx.skipMember(r, b.Member)
@@ -60,6 +66,16 @@ func (tx *transaction) pauseRollout(r *Rollout) {
 	if r.Status == api.RolloutRunning {
 		r.Status, r.Waiting = api.RolloutPaused, ""
 		tx.emitRollout(r, "paused")
+	}
+}
+
+// acceptExits ends the expectations for the containers whose exit has paused the rollout, unless they were started again.
+func (tx *transaction) acceptExits(r *Rollout) {
+	r.Expected = maps.Clone(r.Expected)
+	for _, id := range r.Exited {
+		if i, ok := tx.view().Instance(id); ok && !i.Running {
+			delete(r.Expected, id)
+		}
 	}
 }
 

@@ -81,12 +81,18 @@ func (tx *transaction) followPower(i *Instance, event string) {
 // cluster has evacuated the member before the end of its turn: for the rollout, by healing, or at a shutdown.
 func (tx *transaction) followMaintenance(m *Member, from string) {
 	r, ok := rolloutOf(tx.Txn)
-	if !ok || r.openTurnOf(m.ID) == nil || from != "" {
+	if !ok || !r.IsActive() || from != "" {
 		return
 	}
 	r = r.clone()
-	turn := r.openTurnOf(m.ID)
-	turn.Evacuated = tx.cmd.Requestor == nil
+	byCluster := tx.cmd.Requestor == nil
+	if turn := r.openTurnOf(m.ID); turn != nil {
+		turn.Evacuated = byCluster
+	}
+	r.Displaced = collect.Filter(r.Displaced, func(id string) bool { return id != m.ID })
+	if byCluster && r.Turn().Member != m.ID {
+		r.Displaced = append(r.Displaced, m.ID)
+	}
 	tx.storeRollout(r)
 }
 

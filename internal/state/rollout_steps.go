@@ -32,6 +32,8 @@ type RolloutReport struct {
 	// Text is what the step waits for, or why it has failed or is abandoned. Hint is the next step after a failure.
 	Text string `json:"text,omitempty"`
 	Hint string `json:"hint,omitempty"`
+	// Exited becomes Rollout.Exited.
+	Exited []string `json:"exited,omitempty"`
 	// BootID is that of the member's host. Only the first one of a turn is kept.
 	BootID string `json:"boot_id,omitempty"`
 	// Hook, if set, replaces the turn's result of that hook.
@@ -70,8 +72,12 @@ func applyRolloutReport(tx *transaction, b *RolloutReport) (any, error) {
 		}
 		tx.endStep(r)
 	case StepFailed, StepUndone:
+		pauses := !r.Ending && r.Failure == ""
 		tx.failStep(r, text, TruncateReason(b.Hint))
-		if b.Outcome == StepUndone && r.Status == api.RolloutPaused {
+		if pauses {
+			r.Exited = b.Exited
+		}
+		if pauses && b.Outcome == StepUndone {
 			r.beginStep(api.RolloutStepEvacuate)
 		}
 	case StepAbandoned:
@@ -184,12 +190,12 @@ func (tx *transaction) endTurn(r *Rollout, outcome string) {
 
 func (tx *transaction) endRollout(r *Rollout, status string) {
 	r.Status, r.EndedAt = status, tx.now
-	r.Step, r.Waiting, r.Expected = "", "", nil
+	r.Step, r.Waiting, r.Expected, r.Exited = "", "", nil, nil
 	r.Ending, r.Abrupt = false, false
 	tx.emitRollout(r, status)
 }
 
 func (tx *transaction) resumeRollout(r *Rollout) {
-	r.Status, r.Failure, r.Hint = api.RolloutRunning, "", ""
+	r.Status, r.Failure, r.Hint, r.Exited = api.RolloutRunning, "", "", nil
 	tx.emitRollout(r, "resumed")
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/doctor/findings"
 	"incusd/internal/membership"
 	"incusd/internal/state"
@@ -24,6 +25,8 @@ type obstacle struct {
 	text, remedy string
 	// awaitsRounds says that the first round of a replica may remove the obstacle.
 	awaitsRounds bool
+	// exited has the IDs of the instances whose exit is the obstacle.
+	exited []string
 }
 
 func (o obstacle) exists() bool { return o.text != "" }
@@ -41,6 +44,12 @@ func memberObstacle(view *state.View, r *state.Rollout, sv survey) obstacle {
 		if o := unavailability(m, sv); o.exists() {
 			return o
 		}
+		if m.ID != due && !sv.staysUp(m.ID) {
+			return obstacle{text: "a hook is still running on " + m.Name, remedy: "let it end, or end it on that host"}
+		}
+		if m.Maintenance == state.MaintenanceEvacuated && slices.Contains(r.Displaced, m.ID) && !hasTurnAhead(r, m.ID) {
+			return obstacle{text: "healing or a shutdown has evacuated " + m.Name, remedy: "find the cause, and run incus cluster restore " + m.Name}
+		}
 		isOwnEvacuation := m.ID == due && r.Step == api.RolloutStepEvacuate && r.Turn().Evacuated
 		if m.Maintenance != "" && m.Maintenance != state.MaintenanceEvacuated && !isOwnEvacuation {
 			return obstacle{text: m.Name + " is " + m.Maintenance, remedy: "see incus operation list, and let that end"}
@@ -49,10 +58,15 @@ func memberObstacle(view *state.View, r *state.Rollout, sv survey) obstacle {
 	if !membership.RolesSettled(view) {
 		return obstacle{text: "the database roles are changing", remedy: "see incus cluster role explain"}
 	}
-	if due != "" && !view.HasQuorumWithout(due, sv.answers) && !(r.AllowOutage && hasOneVoter(view)) {
+	if due != "" && !view.HasQuorumWithout(due, sv.staysUp) && !(r.AllowOutage && hasOneVoter(view)) {
 		return obstacle{text: "the voters would have no quorum without " + view.MemberName(due), remedy: "start the offline voters, or add a member"}
 	}
 	return obstacle{}
+}
+
+// hasTurnAhead reports whether a member's turn has yet to end.
+func hasTurnAhead(r *state.Rollout, member string) bool {
+	return slices.ContainsFunc(r.Turns, func(t state.RolloutTurn) bool { return t.Member == member && t.Outcome == "" })
 }
 
 // unavailability returns why a member does not count as online.
@@ -81,6 +95,7 @@ func hasOneVoter(view *state.View) bool {
 // containerObstacle returns the first container that is not as it was at the start of the rollout. previous is the survey before
 // sv, or empty.
 func containerObstacle(view *state.View, r *state.Rollout, sv, previous survey, now time.Time) obstacle {
+	var exited []*state.Instance
 	for _, id := range slices.Sorted(maps.Keys(r.Expected)) {
 		i, exists := view.Instance(id)
 		if !exists || i.Phase == state.InstanceDeleting || isSetAside(view, r, i.MemberID) {
@@ -91,18 +106,29 @@ func containerObstacle(view *state.View, r *state.Rollout, sv, previous survey, 
 		if !o.exists() && expected.Protected {
 			o = protectionObstacle(view, r, i, sv, now)
 		}
-		if o.exists() && view.SettingsHash(i) == expected.Settings {
+		switch {
+		case !o.exists() || view.SettingsHash(i) != expected.Settings:
+		case !i.Running:
+			exited = append(exited, i)
+		default:
 			o.text = fmt.Sprintf("%s on %s %s", nameOf(i), view.MemberName(i.MemberID), o.text)
 			return o
 		}
 	}
-	return obstacle{}
+	if len(exited) == 0 {
+		return obstacle{}
+	}
+	return obstacle{
+		text: "the container of " + instances.Summarize(exited) + " has exited", remedy: "start it with incus start, unless it may stay stopped",
+		exited: collect.Map(exited, func(i *state.Instance) string { return i.ID }),
+	}
 }
 
-// isSetAside reports whether a member is skipped or evacuated, so that nothing is expected of it.
+// isSetAside reports whether nothing is expected of a member: it is skipped, or evacuated by a user or for its turn.
 func isSetAside(view *state.View, r *state.Rollout, member string) bool {
 	m, ok := view.Member(member)
-	return !ok || m.Maintenance == state.MaintenanceEvacuated || slices.Contains(r.Skipped, member)
+	isDisplaced := slices.Contains(r.Displaced, member) && member != r.Turn().Member
+	return !ok || m.Maintenance == state.MaintenanceEvacuated && !isDisplaced || slices.Contains(r.Skipped, member)
 }
 
 func runObstacle(i *state.Instance, expected state.Expectation, sv, previous survey) obstacle {
@@ -111,8 +137,6 @@ func runObstacle(i *state.Instance, expected state.Expectation, sv, previous sur
 	c, runs := sv.container(i)
 	before, ran := previous.container(i)
 	switch {
-	case !runs && !i.Running:
-		return obstacle{text: "has exited", remedy: "incus start " + target + ", or cancel the rollout and start another one without it"}
 	case !runs:
 		return obstacle{text: "is not running", remedy: remedy}
 	case ran && before.PID != c.PID:
@@ -144,6 +168,12 @@ func protectionObstacle(view *state.View, r *state.Rollout, i *state.Instance, s
 	}
 }
 
+// linkFindings name both ends of a connection, so one skipped member explains them. Other findings list the members that each
+// have the problem.
+var linkFindings = []findings.Code{
+	findings.OneWay, findings.LinkBroken, findings.LinkMTU, findings.MemberRefuses, findings.TunnelBlocked, findings.TunnelMTU,
+}
+
 // findingObstacles returns the doctor's errors, and its findings about members that are behind. It omits the ignored codes, and
 // findings about the skipped members.
 func findingObstacles(view *state.View, r *state.Rollout, diagnosis api.Diagnosis) (all []obstacle) {
@@ -153,7 +183,9 @@ func findingObstacles(view *state.View, r *state.Rollout, diagnosis api.Diagnosi
 	}
 	for _, f := range diagnosis.Findings {
 		blocks := f.Severity == api.SeverityError || f.Code == string(findings.Lag)
-		if blocks && !slices.Contains(r.Ignore, f.Code) && !slices.ContainsFunc(f.Members, isSkipped) {
+		skipped := len(collect.Filter(f.Members, isSkipped))
+		isExplained := skipped > 0 && (skipped == len(f.Members) || slices.Contains(linkFindings, findings.Code(f.Code)))
+		if blocks && !slices.Contains(r.Ignore, f.Code) && !isExplained {
 			all = append(all, obstacle{
 				text:   fmt.Sprintf("the doctor reports %s: %s", f.Code, f.Cause),
 				remedy: fmt.Sprintf("see incus cluster doctor, and fix that or add --ignore %s to the next command", f.Code),
@@ -177,7 +209,7 @@ func rebootObstacle(view *state.View, r *state.Rollout, sv survey, now time.Time
 		return obstacle{text: "stopping " + instances.Summarize(running), remedy: "stop it with incus stop --force"}
 	}
 	if awaited := evacuation.AwaitedReplicas(view, now); len(awaited) > 0 {
-		text := "the replica of " + instances.Summarize(awaited) + " awaits a round"
+		text := "the replica of " + instances.Summarize(awaited) + " awaits its first round"
 		return obstacle{text: text, remedy: "see incus replica list --all-projects", awaitsRounds: true}
 	}
 	return obstacle{}

@@ -22,9 +22,10 @@ var hookOf = map[string]string{
 const (
 	// exitTimeout is how long a hook may continue after the new boot ID or version has appeared, before the step ends without its result.
 	exitTimeout = 20 * time.Second
-	// killedStatus is the lowest exit status of a program that a signal has ended.
-	killedStatus = 129
 )
+
+// isSignal reports whether an exit status is that of a program that a signal has ended.
+func isSignal(status int) bool { return status > 128 && status <= 128+64 }
 
 // hookFacts is what a member knows about the hook of its current step.
 type hookFacts struct {
@@ -45,7 +46,7 @@ type hookFacts struct {
 func nextHookReport(r *state.Rollout, f hookFacts) (rep report, start bool) {
 	hook, run := hookOf[r.Step], f.result
 	hasFailed := run.State == hooks.Exited && run.ExitStatus != 0
-	if r.Step == api.RolloutStepReboot && (f.arrived || f.hostStopping || run.ExitStatus >= killedStatus) {
+	if r.Step == api.RolloutStepReboot && (f.arrived || f.hostStopping || isSignal(run.ExitStatus)) {
 		hasFailed = false // a shutdown kills the hook that has caused it
 	}
 	fail := func(what string) report {
@@ -128,7 +129,9 @@ func (p *performer) observeHook(r *state.Rollout, machine hooks.Machine) (f hook
 		f.arrived = machine.BootID != r.Turn().BootID
 		f.hostStopping = f.result.ExitStatus != 0 && p.cfg.HostStopping()
 	case api.RolloutStepInstall:
-		f.arrived = machine.Build == r.Version()
+		// A hook that has failed after the restart may have left the installation unfinished, so a resumption runs it again.
+		hasFailed := slices.ContainsFunc(r.Turn().Hooks, func(h api.RolloutHook) bool { return h.ExitStatus != nil && *h.ExitStatus != 0 })
+		f.arrived = machine.Build == r.Version() && (f.begun || !hasFailed)
 	}
 	if f.arrived && p.arrival != runID(r) {
 		p.arrival, p.arrivedAt = runID(r), time.Now()

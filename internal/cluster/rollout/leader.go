@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -54,7 +55,9 @@ func nextReport(r *state.Rollout, o observation) report {
 	case o.obstacle.awaitsRounds && o.copies:
 		return report{Outcome: state.StepProgresses, Text: o.obstacle.text}
 	case isOverdue:
-		return failed(fmt.Sprintf("The rollout has waited for %s, because %s", formatDuration(r.Timeout), o.obstacle.text), o.obstacle.remedy)
+		rep := failed(fmt.Sprintf("The rollout has waited for %s, because %s", formatDuration(r.Timeout), o.obstacle.text), o.obstacle.remedy)
+		rep.Exited = o.obstacle.exited
+		return rep
 	}
 	return waits(o.obstacle.text)
 }
@@ -97,6 +100,9 @@ type supervisor struct {
 	// calmSince is when the conditions of a gate began to hold; zero while they do not. previous is the last survey.
 	calmSince time.Time
 	previous  survey
+	// finding is the first obstacle in the last diagnosis, which was made at diagnosedAt.
+	finding     obstacle
+	diagnosedAt time.Time
 }
 
 type attemptKey struct {
@@ -122,10 +128,9 @@ func (s *Service) supervise(ctx context.Context) {
 		if !ok || !r.IsActive() {
 			return nil
 		}
-		began := time.Now()
 		o := sup.observe(ctx, view, r)
 		if r.Status != api.RolloutPaused {
-			pass.RepeatIn(max(pollInterval, min(time.Since(began), 5*pollInterval))) // in a large cluster, a diagnosis is costly
+			pass.RepeatIn(pollInterval)
 		}
 		return s.submit(ctx, r, nextReport(r, o))
 	})
@@ -162,6 +167,10 @@ func (s *supervisor) observe(ctx context.Context, view *raftstore.View, r *state
 	return o
 }
 
+// diagnosisPause is the time between two diagnoses for each member, since a diagnosis commits a change through each. A gate opens
+// only on a new one.
+const diagnosisPause = 100 * time.Millisecond
+
 // findObstacle checks the conditions of one of the leader's steps, the cheapest first.
 func (s *supervisor) findObstacle(ctx context.Context, view *raftstore.View, r *state.Rollout, sv survey) obstacle {
 	if r.Step == api.RolloutStepReplicas {
@@ -173,8 +182,10 @@ func (s *supervisor) findObstacle(ctx context.Context, view *raftstore.View, r *
 	if o := containerObstacle(view.View, r, sv, s.previous, s.cfg.Now()); o.exists() {
 		return o
 	}
-	if all := findingObstacles(view.View, r, s.cfg.Diagnose(ctx, view)); len(all) > 0 {
-		return all[0]
+	mayOpen := !s.calmSince.IsZero() && time.Since(s.calmSince) >= r.Settle
+	if mayOpen || time.Since(s.diagnosedAt) >= time.Duration(len(view.Members()))*diagnosisPause {
+		s.finding, _ = collect.Find(findingObstacles(view.View, r, s.cfg.Diagnose(ctx, view)), obstacle.exists)
+		s.diagnosedAt = time.Now()
 	}
-	return obstacle{}
+	return s.finding
 }

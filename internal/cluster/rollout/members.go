@@ -95,6 +95,8 @@ type Status struct {
 	Containers map[string]Container `json:"containers,omitempty"`
 	// FirstRounds is the result of Config.FirstRounds.
 	FirstRounds uint64 `json:"first_rounds,omitempty"`
+	// RunsHook says that a hook has not ended, so the member may go down at any moment.
+	RunsHook bool `json:"runs_hook,omitempty"`
 }
 
 // A Container is a part of an api.InstanceState. Health is empty without a health check.
@@ -111,7 +113,7 @@ func (s *Service) Status(ctx context.Context) (Status, error) {
 	if _, err := s.cfg.ReadWithin(ctx, catchUpTimeout); err != nil {
 		return Status{}, err
 	}
-	status := Status{Containers: map[string]Container{}, FirstRounds: s.cfg.FirstRounds()}
+	status := Status{Containers: map[string]Container{}, FirstRounds: s.cfg.FirstRounds(), RunsHook: s.cfg.Host.Busy() != ""}
 	for id, now := range s.cfg.States(ctx) {
 		if now.StatusCode == api.Stopped || now.StatusCode == api.ErrorStatus {
 			continue
@@ -150,6 +152,11 @@ func (s *Service) survey(ctx context.Context, view *state.View) survey {
 func (sv survey) answers(member string) bool {
 	_, ok := sv.statuses[member]
 	return ok
+}
+
+// staysUp reports whether a member answers, and no hook is about to take it down.
+func (sv survey) staysUp(member string) bool {
+	return sv.answers(member) && !sv.statuses[member].RunsHook
 }
 
 // container returns the container of an instance if it runs on the instance's member.

@@ -60,6 +60,9 @@ func (s *Service) plan(ctx context.Context, post api.RolloutPost) (*planner, err
 		return nil, err
 	}
 	p := &planner{view: view, hosts: s.hosts(ctx, members), survey: s.survey(ctx, view.View)}
+	if err := p.checkAnswers(members); err != nil {
+		return nil, err
+	}
 	p.start.RolloutOrder = order
 	p.plan = api.RolloutPlan{Action: order.Action, Version: order.Version(), Members: []api.RolloutPlanMember{}}
 	members = slices.DeleteFunc(members, func(m *state.Member) bool { return p.omits(m, post.IfNeeded) })
@@ -96,6 +99,19 @@ func checkCluster(view *state.View, order state.RolloutOrder) error {
 			WithHint("upgrade the older members by hand; see docs/how-to/upgrade.md")
 	}
 	return view.CheckRolloutStart(order.Packages)
+}
+
+// checkAnswers fails if an online member has not answered, because its host would be unchecked and its containers unguarded.
+func (p *planner) checkAnswers(selected []*state.Member) error {
+	for _, m := range p.view.Members() {
+		_, isDescribed := p.hosts[m.ID]
+		isSelected := slices.ContainsFunc(selected, func(other *state.Member) bool { return other.ID == m.ID })
+		if !m.Offline && (!p.survey.answers(m.ID) || isSelected && !isDescribed) {
+			return api.Errorf(api.MemberOffline, "Cluster member %q does not answer, or is behind", m.Name).
+				WithHint("see incus cluster doctor; try again when the member has caught up, or is shown as offline")
+		}
+	}
+	return nil
 }
 
 func (p *planner) notef(format string, args ...any) {

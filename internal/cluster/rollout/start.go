@@ -112,7 +112,8 @@ func (s *Service) rebootIfNeeded(ctx context.Context) error {
 	}
 	switch {
 	case errors.Is(err, errNothingToDo) && hasRollout && last.Status == api.RolloutRefused: // that resolves its warning
-		return s.cfg.ProposeWithin(ctx, storeTimeout, state.KindRolloutControl, state.RolloutControl{Action: api.RolloutCancel}, nil)
+		dismissal := state.RolloutControl{Action: api.RolloutCancel, ID: last.ID}
+		return s.cfg.ProposeWithin(ctx, storeTimeout, state.KindRolloutControl, dismissal, nil)
 	case err == nil, errors.Is(err, errNothingToDo):
 		return nil
 	}

@@ -107,9 +107,10 @@ func (h *Host) writeScript(id string, command []string) (path string, err error)
 	}
 	file := func(name string) string { return quote(filepath.Join(dir, name)) }
 	lines := []string{
+		"set -C", // a restart of the unit must not repeat the hook
 		"cd / && echo $$ >" + file(pidFile) + " || exit",
 		"unset NOTIFY_SOCKET WATCHDOG_PID WATCHDOG_USEC",
-		"export INCUS_DIR=" + quote(h.stateDir),
+		"export NEEDRESTART_SUSPEND=1 INCUS_DIR=" + quote(h.stateDir), // needrestart would restart the unit after an update of libc
 		strings.Join(collect.Map(command, quote), " ") + " </dev/null >" + file(outputFile) + " 2>&1",
 		"echo $? >" + file(statusFile),
 	}

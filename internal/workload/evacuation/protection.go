@@ -123,10 +123,10 @@ func (w protectionWait) assess(view *state.View, r *state.Replication, now time.
 	return cmp.Or(reason, "there is no complete replica"), false
 }
 
-// AwaitedReplicas returns the instances whose replica lacks a round that can be expected, or is being promoted.
+// AwaitedReplicas returns the instances whose replica awaits a first round that can be expected, or is being promoted.
 func AwaitedReplicas(view *state.View, now time.Time) (awaited []*state.Instance) {
 	for _, r := range view.Replications() {
-		if awaitsRound(view, r, now) || r.Activating != nil && r.Failure == "" {
+		if r.LacksFirstRound() && awaitsRound(view, r, now) || r.Activating != nil && r.Failure == "" {
 			i, _ := view.Instance(r.Instance)
 			awaited = append(awaited, i)
 		}
@@ -141,7 +141,9 @@ func awaitsRound(view *state.View, r *state.Replication, now time.Time) bool {
 			return false
 		}
 	}
-	return r.LacksRound(now) && r.Failure == "" && view.CheckRound(r) == nil
+	age, _ := r.Age(now)
+	lacksRound := r.LacksFirstRound() || r.Protection.Auto && age > r.Protection.MaxAge
+	return lacksRound && r.Failure == "" && view.CheckRound(r) == nil
 }
 
 // expectsOtherHolder reports whether the replica of a protected instance is about to pass to another member, as to its

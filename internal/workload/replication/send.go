@@ -212,13 +212,13 @@ func (s *Service) readReady(ctx context.Context, id string) (*state.View, *state
 	return view.View, r, nil
 }
 
-// FirstRounds returns a number that grows while this member sends a round to a receiver that has no usable one.
+// FirstRounds returns a number that grows while this member sends a round to a receiver that has no complete one.
 func (s *Service) FirstRounds() uint64 { return s.firstRoundTicks.Load() }
 
 // countProgress returns the function that gets the progress of a round. progress may be nil. A round that repeats a failed one
 // does not count, because it may do so for ever.
 func (s *Service) countProgress(r *state.Replication, progress func(string)) func(string) {
-	if !r.LacksRound(s.cfg.Now()) || r.Failure != "" {
+	if !r.LacksFirstRound() || r.Failure != "" {
 		return progress
 	}
 	return func(text string) {
