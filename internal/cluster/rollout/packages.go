@@ -135,6 +135,8 @@ func (s *Service) collectPackages(ctx context.Context) {
 	loop := controller.Loop{
 		Watch: controller.Members, Wake: s.uploaded, Retry: 5 * time.Second, MaxRetry: time.Hour, Failure: "cannot delete unused packages",
 	}
+	// seen has when each file was first found. Unlike a file's own time, that does not depend on the wall clock.
+	seen := map[string]time.Time{}
 	loop.Run(ctx, s.cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
 		files, err := os.ReadDir(s.packageDir())
 		if len(files) == 0 {
@@ -147,15 +149,19 @@ func (s *Service) collectPackages(ctx context.Context) {
 		r, hasRollout := view.Rollout()
 		for _, file := range files {
 			id := strings.TrimSuffix(file.Name(), ".deb")
+			if seen[id].IsZero() {
+				seen[id] = time.Now()
+			}
 			if hasRollout && uses(r, id) {
 				if r.IsActive() {
 					continue
 				}
-			} else if info, err := file.Info(); err != nil || time.Since(info.ModTime()).Abs() < uploadTime {
+			} else if time.Since(seen[id]) < uploadTime {
 				pass.RepeatIn(uploadTime / 10)
 				continue
 			}
 			s.uploads.Delete(id)
+			delete(seen, id)
 			if err := durable.IgnoreMissing(os.Remove(filepath.Join(s.packageDir(), file.Name()))); err != nil {
 				return fmt.Errorf("delete a package: %w", err)
 			}
