@@ -26,6 +26,7 @@ import (
 
 	"incusd/internal/testenv/poll"
 	"incusd/test/internal/binaries"
+	"incusd/test/internal/hookenv"
 	"incusd/test/internal/incusd"
 )
 
@@ -45,6 +46,7 @@ type lab struct {
 	etcHosts   map[string]string
 	resolvConf string
 	hostNames  bool // whether programs see their host's name as the host name
+	hasHooks   bool // see withHooks
 }
 
 func newLab(t *testing.T) *lab {
@@ -117,6 +119,7 @@ type host struct {
 	path          string          // a directory that precedes PATH
 	program       string          // the daemon's binary, if it is not the built one
 	daemon        *incusd.Process // nil while it is stopped
+	hooks         *hookenv.Env    // nil unless the lab has hooks
 }
 
 // host adds a machine with an address, such as 192.0.2.101, and starts its daemon.
@@ -146,6 +149,9 @@ func (l *lab) host(name, address string) *host {
 	l.must(os.MkdirAll(h.state, 0o711))
 	if text, ok := l.etcHosts[name]; ok {
 		l.must(os.WriteFile(h.state+".hosts", []byte("127.0.0.1 localhost\n"+text+"\n"), 0o644))
+	}
+	if l.hasHooks {
+		h.installHooks()
 	}
 	l.t.Cleanup(h.end)
 	h.start()
@@ -263,10 +269,13 @@ func startAll(hosts ...*host) {
 
 func (h *host) spawn() {
 	h.t.Helper()
-	cmd := h.command(context.Background(), cmp.Or(h.program, filepath.Join(binaries.Dir, "incusd")), "--verbose")
-	var err error
-	h.daemon, err = incusd.Start(h.state, cmd, h.launch)
-	h.must(err)
+	h.must(h.trySpawn())
+}
+
+func (h *host) trySpawn() (err error) {
+	command := h.daemonCommand()
+	h.daemon, err = incusd.Start(h.state, h.command(context.Background(), command[0], command[1:]...), h.launch)
+	return err
 }
 
 func (h *host) signal(sig syscall.Signal) {

@@ -34,8 +34,10 @@ func newOneNetwork(t *testing.T) *oneNetwork {
 }
 
 // newOverlayCluster is newOneNetwork without the web servers.
-func newOverlayCluster(t *testing.T) *oneNetwork {
-	l := newLab(t)
+func newOverlayCluster(t *testing.T) *oneNetwork { return newLab(t).overlayCluster() }
+
+func (l *lab) overlayCluster() *oneNetwork {
+	t := l.t
 	servers.Need(t, "dnsmasq", "lxc-start", "nft", "nsenter")
 	l.must(os.Chmod(l.dir, 0o711))
 	n := &oneNetwork{members: l.three(), client: l.outside()}

@@ -4,9 +4,12 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
+
+	"incusd/test/internal/hookenv"
 )
 
 // service makes a container serve /root at every boot, and count its shutdowns in /root/shutdowns, which a move has to
@@ -16,12 +19,12 @@ echo "::respawn:/bin/busybox httpd -f -p 80 -h /root" >>/etc/inittab
 echo "::shutdown:/bin/sh -c \"echo >>/root/shutdowns\"" >>/etc/inittab
 kill -HUP 1`
 
-// TestRollingRebootKeepsDataAddressesAndForwards follows docs/how-to/maintenance.md with 30 real containers.
+// TestRollingRebootKeepsDataAddressesAndForwards runs incus cluster reboot with 30 real containers. Each restarts twice.
 //
 //test:long
 func TestRollingRebootKeepsDataAddressesAndForwards(t *testing.T) {
 	const each = "for n in $(seq 10 39); do "
-	n := newOverlayCluster(t)
+	n := newLab(t).withHooks().overlayCluster()
 	one := n.members[0]
 	t.Cleanup(func() {
 		startAll(n.members...)
@@ -42,18 +45,23 @@ func TestRollingRebootKeepsDataAddressesAndForwards(t *testing.T) {
 	}
 	const (
 		instances = "incus list -f csv -c n4 | grep eth0"
+		locations = "incus list -f csv -c nsL"
 		fetchAll  = each + "timeout 5 busybox wget -qO- http://192.0.2.$n/%s | %s; done | xargs"
 	)
 	addresses, checksums := one.sh(instances, ""), one.sh(each+"incus file pull c$n/root/data - | md5sum; done | xargs", "")
+	homes := one.sh(locations, "")
 	var shutdowns [30]int
-	// check requires that the containers of a member have been restarted once more, and that each forward serves its data.
-	check := func(via *host, member int) {
-		t.Helper()
+	// moved expects one more restart of the containers of a member.
+	moved := func(member int) {
 		for i := range shutdowns {
 			if (10+i)%3 == member {
 				shutdowns[i]++
 			}
 		}
+	}
+	// check requires the expected restarts, the same addresses, and that each forward serves its data.
+	check := func(via *host) {
+		t.Helper()
 		n.client.await(fmt.Sprintf(fetchAll, "data", "md5sum"), "^"+checksums+"$")
 		n.client.sh(fmt.Sprintf(fetchAll, "shutdowns", "wc -l"), "^"+strings.Trim(fmt.Sprint(shutdowns), "[]")+"$")
 		if got := via.sh(instances, ""); got != addresses {
@@ -61,19 +69,34 @@ func TestRollingRebootKeepsDataAddressesAndForwards(t *testing.T) {
 		}
 	}
 
-	for i := len(n.members) - 1; i >= 0; i-- { // the leader last
+	// The client runs on the member whose turn is the first, and so must reconnect to see the others.
+	plan := one.sh("incus cluster reboot --dry-run", `(?s)^1\. server. \(voter\).*\n2\. server. \(voter\).*\n3\. server. \(leader\)`)
+	var order []int
+	for _, turn := range regexp.MustCompile(`(?m)^\d\. server(\d)`).FindAllStringSubmatch(plan, -1) {
+		order = append(order, int(turn[1][0]-'1'))
+	}
+	one.sh(`incus cluster reboot --dry-run --format json | grep -o '"target"' | wc -l`, "^30$")
+	reboot := n.members[order[0]].inBackground("cluster", "reboot", "--force", "--settle", "1s")
+	for _, i := range order {
 		h, via := n.members[i], n.members[(i+1)%len(n.members)]
-		via.await("incus cluster doctor && echo healthy", "healthy$")
-		via.sh("incus cluster evacuate "+h.name+" --dry-run | grep -c '| migrate '", "^10$")
-		via.incus("cluster", "evacuate", h.name, "--force")
-		h.sh("incusd shutdown", "")
-		h.stop()
-		h.sh("nft flush ruleset; ip -br link | cut -d' ' -f1 | cut -d@ -f1 | grep -vx -e lo -e eth0 | xargs -rn1 ip link delete || true", "")
-		check(via, i)
-		h.start()
-		via.sh("incus cluster restore "+h.name+" --force; incus list -f csv -c sL | grep -c RUNNING,"+h.name, "10$")
-		via.await("incus cluster role explain | grep -c -e 'about to' -e although", "^0$")
-		check(via, i)
+		reboot.awaitRequest(h, hookenv.Reboot)
+		h.shutDown()
+		moved(i)
+		check(via) // no container moves while the member is down
+		h.must(h.boot())
+		moved(i)
+	}
+	reboot.succeeds(`(?s)Reconnecting to the cluster.*\nRebooted 3 members$`)
+	check(one)
+	if got := one.sh(locations, ""); got != homes {
+		t.Errorf("the containers are\n%s\nand were\n%s", got, homes)
+	}
+	one.sh("incus cluster list -f csv -c s | xargs", "^ONLINE ONLINE ONLINE$")
+	one.sh("incus cluster rollout show | grep -c 'hook reboot: exit status 0'", "^3$")
+	for _, h := range n.members {
+		if h.hooks.Requested(hookenv.Reboot) {
+			t.Errorf("%s was asked to reboot twice", h.name)
+		}
 	}
 }
 
