@@ -119,7 +119,8 @@ func (p *performer) observeHook(r *state.Rollout, machine hooks.Machine) (f hook
 	if err != nil {
 		return f, err
 	}
-	if f.begun = last == runID(r); f.begun {
+	f.begun = last == runID(r)
+	if f.begun {
 		f.result = p.cfg.Host.Result(last)
 	}
 	switch r.Step {
