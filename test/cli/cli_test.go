@@ -15,8 +15,7 @@
 //	until PATTERN CMD...   run a command until what it prints matches; it must do so soon
 //
 // and these variables: ADDR1 to ADDR5, free loopback addresses with a port, and HOST1 to
-// HOST5, the same without it; ARCH is the machine's architecture in the protocol's words;
-// DOCS is the directory of the manual.
+// HOST5, the same without it; ARCH is the machine's architecture in the protocol's words.
 package cli
 
 import (
@@ -31,6 +30,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"incusd/internal/host/hooks"
 	"incusd/internal/testenv/loopback"
 	"incusd/test/internal/binaries"
 	"incusd/test/internal/servers"
@@ -72,8 +72,12 @@ func TestScripts(t *testing.T) {
 
 // condition tells whether what a script needs is there, beside the conditions of testscript.
 func condition(name string) (bool, error) {
-	if name == "root" {
+	switch name {
+	case "root":
 		return os.Geteuid() == 0, nil
+	case "hooks": // this machine has hooks, which a rollout would run
+		_, err := os.Lstat(hooks.Dir)
+		return err == nil, nil
 	}
 	return false, fmt.Errorf("unknown condition %q", name)
 }
@@ -109,11 +113,6 @@ func setup(env *testscript.Env) error {
 	env.Setenv("INCUS_CONF", filepath.Join(env.WorkDir, "client"))
 	env.Setenv("INCUS_GLOBAL_CONF", filepath.Join(env.WorkDir, "global")) // not that of this machine
 	env.Setenv("TZ", "UTC")
-	manual, err := filepath.Abs("../../docs")
-	if err != nil {
-		return err
-	}
-	env.Setenv("DOCS", manual)
 	env.Setenv("ARCH", cmp.Or(architectures[runtime.GOARCH], runtime.GOARCH))
 	for i := 1; i <= 5; i++ {
 		address, err := loopback.Take()
