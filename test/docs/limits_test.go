@@ -12,6 +12,7 @@ import (
 	"incusd/bounded"
 	"incusd/internal/allowance"
 	daemonapi "incusd/internal/api"
+	"incusd/internal/cluster/rollout"
 	"incusd/internal/config"
 	"incusd/internal/config/application"
 	"incusd/internal/host/archive"
@@ -72,6 +73,7 @@ var limits = map[string]string{
 	"Levels of directories; an instance's `/` is the second":     number(archive.MaxDepth),
 	"Total length of the sparse files, with their holes":         fmt.Sprintf("%d TiB", archive.MaxSparse>>40),
 	"Request body":                                               size(api.MaxBody),
+	"Package of an [upgrade](rollouts.md#packages)":              size(rollout.MaxPackage),
 
 	"Instances, volumes, profiles, images, aliases, networks, forwards, ACLs, address sets, warnings":       number(state.DefaultShare) + "%",
 	"Snapshots, and the size of their configuration; see [their limits](snapshots.md#projects-and-limits)":  number(state.DefaultShare) + "%",

@@ -74,7 +74,7 @@ func TestGuidesHaveWhatHintsPromise(t *testing.T) {
 		"firewall.md":      {"To persist it", "4789"},
 		"monitoring.md":    {"## Notifications", "job_name: incus"},
 		"certificates.md":  {"update-certificate"},
-		"upgrade.md":       {"## Downgrade"},
+		"upgrade.md":       {"## Downgrade", "## Upgrade by hand"},
 	} {
 		for _, text := range texts {
 			if !strings.Contains(read(t, "docs/how-to/"+page), text) {

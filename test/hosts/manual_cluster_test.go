@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"testing"
 
+	"incusd/test/internal/binaries"
+	"incusd/test/internal/hookenv"
 	"incusd/test/internal/servers"
 )
 
@@ -89,10 +91,52 @@ func TestManualRemotes(t *testing.T) {
 
 //test:long
 func TestManualMaintenance(t *testing.T) {
-	m := newManual(t, "docs/how-to/maintenance.md").cluster(3).image()
-	m.on("server1").sh(`incus launch debian/13 app --target server1
+	m := newManual(t, "docs/how-to/maintenance.md").rolloutCluster().image()
+	one, two := m.on("server1"), m.on("server2")
+	one.sh(`incus launch debian/13 app --target server1
 		incus launch debian/13 web --target server3; incus launch debian/13 db --target server3 -c cluster.evacuate=stop`, "")
+	var stopHooks func()
+	m.before["Reboot all members"] = func() { stopHooks = m.serveRollouts() }
+	m.before["If the rollout pauses"] = func() {
+		m.must(two.hooks.SetHook("before-reboot", "echo 'E: dpkg was interrupted'; exit 100"))
+		one.inBackground("cluster", "reboot", "server2", "--force", "--settle", "0").ends(false, "The rollout is paused")
+	}
+	m.before["incus cluster rollout resume"] = func() { m.must(two.hooks.SetHook("before-reboot", "true")) }
+	m.before["Reboot on a schedule"] = func() {
+		stopHooks()
+		m.must(m.on("server3").hooks.InstallKernel("99.0.0"))
+	}
+	m.before["Evacuate a member"] = func() { one.incus("config", "unset", "cluster.reboot_schedule") } // it may be Sunday
 	m.run()
+}
+
+//test:long
+func TestManualUpgrade(t *testing.T) {
+	m := newManual(t, "docs/how-to/upgrade.md")
+	servers.Need(t, "dpkg-deb")
+	var err error
+	m.replace["incusd_0.6.0_amd64.deb"], err = hookenv.Package(t.TempDir(), binaries.Dir, "0.6.0")
+	m.must(err)
+	m.varies = []string{`0\.5\.0\S*`} // the version of this tree
+	m.rolloutCluster().serveRollouts()
+	m.run()
+}
+
+// rolloutCluster forms a cluster of three whose hosts have hooks. Its rollouts have no settle time.
+func (m *manual) rolloutCluster() *manual {
+	m.t.Helper()
+	m.withHooks()
+	for _, command := range []string{"incus cluster reboot", "incus cluster upgrade"} {
+		m.replace[command] = command + " --settle 0"
+	}
+	return m.cluster(3)
+}
+
+// serveRollouts makes server1 the leader, as in the plans of the pages, and calls serveHooks.
+func (m *manual) serveRollouts() (stop func()) {
+	m.t.Helper()
+	m.on("server1").await("incus admin cluster transfer-leader server1 || true; incus cluster list -f csv -c nr", "server1,.*leader")
+	return serveHooks(m.on("server1"), m.on("server2"), m.on("server3"))
 }
 
 //test:long
