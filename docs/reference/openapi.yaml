@@ -1540,6 +1540,178 @@ paths:
                 $ref: '#/components/schemas/AsyncResponse'
         default:
           $ref: '#/components/responses/Error'
+  /1.0/cluster/rollout:
+    get:
+      operationId: cluster_rollout_get
+      tags: [cluster]
+      summary: Get the rollout in progress, or the last one
+      description: 'Not in Incus. A rollout reboots or upgrades the members one at a time. Access: unrestricted clients.'
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        $ref: '#/components/schemas/Rollout'
+        default:
+          $ref: '#/components/responses/Error'
+    post:
+      operationId: cluster_rollout_post
+      tags: [cluster]
+      summary: Start a rollout
+      description: 'It continues without the client. The request fails if the plan has problems, or outages without `allow_outage`. Access: unrestricted clients.'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/RolloutPost'
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        $ref: '#/components/schemas/Rollout'
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/cluster/rollout/packages:
+    post:
+      operationId: cluster_rollout_packages_post
+      tags: [cluster]
+      summary: Upload a Debian package for an upgrade
+      description: 'Start the rollout on the same member. The package is deleted after an hour unless a rollout uses it. Access: unrestricted clients.'
+      requestBody:
+        required: true
+        content:
+          application/octet-stream:
+            schema:
+              type: string
+              format: binary
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        $ref: '#/components/schemas/RolloutPackage'
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/cluster/rollout/packages/{id}:
+    delete:
+      operationId: cluster_rollout_packages_id_delete
+      tags: [cluster]
+      summary: Delete an uploaded package that no rollout uses
+      description: 'Access: unrestricted clients.'
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: object
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/cluster/rollout/pending-reboots:
+    get:
+      operationId: cluster_rollout_pending_reboots_get
+      tags: [cluster]
+      summary: Get the reason why each member's host needs a reboot
+      description: 'The reason is empty if the host needs none. Members that do not answer are omitted. Access: unrestricted clients.'
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: object
+                        nullable: true
+                        additionalProperties:
+                          type: string
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/cluster/rollout/plan:
+    post:
+      operationId: cluster_rollout_plan_post
+      tags: [cluster]
+      summary: Plan a rollout
+      description: 'It changes nothing. Access: unrestricted clients.'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/RolloutPost'
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        $ref: '#/components/schemas/RolloutPlan'
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/cluster/rollout/state:
+    post:
+      operationId: cluster_rollout_state_post
+      tags: [cluster]
+      summary: Pause, resume, cancel or finish the rollout, or skip a member
+      description: 'Access: unrestricted clients.'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/RolloutStatePost'
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        $ref: '#/components/schemas/Rollout'
+        default:
+          $ref: '#/components/responses/Error'
   /1.0/diverged-copies:
     get:
       operationId: diverged_copies_get
@@ -8249,6 +8421,10 @@ paths:
           in: query
           description: Also diagnose a server that is not clustered.
           schema: {type: boolean}
+        - name: losses
+          in: query
+          description: Also predict the effect of each member's failure.
+          schema: {type: boolean}
       responses:
         "200":
           description: Success.
@@ -9707,6 +9883,12 @@ components:
           nullable: true
           items:
             $ref: '#/components/schemas/Finding'
+        losses:
+          description: '`losses` has the effect of each online member''s failure. It is set for the parameter losses=true, if there is a quorum.'
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/MemberLoss'
         members:
           type: array
           nullable: true
@@ -11130,6 +11312,34 @@ components:
           nullable: true
           items:
             $ref: '#/components/schemas/HostProblem'
+    MemberLoss:
+      description: A MemberLoss predicts the effect of a member's sudden failure.
+      type: object
+      required: [member, keeps_quorum]
+      properties:
+        fail_over:
+          description: '`fail_over` has the running instances that another member would take over, and `stay_down` the others.'
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/RolloutInstance'
+        keeps_quorum:
+          type: boolean
+        member:
+          type: string
+        no_room:
+          description: '`no_room` has the running instances that no other member could take. `room_unknown` is why that was not determined.'
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/RolloutInstance'
+        room_unknown:
+          type: string
+        stay_down:
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/RolloutInstance'
     MemberPauses:
       description: 'MemberPauses describes recent scheduling delays of the member''s daemon: it waited for a CPU or for memory, or was stopped.'
       type: object
@@ -11190,6 +11400,8 @@ components:
           type: string
         build:
           type: string
+        can_reboot:
+          type: boolean
         certificates:
           type: array
           nullable: true
@@ -11232,6 +11444,9 @@ components:
           nullable: true
           items:
             $ref: '#/components/schemas/PeerReach'
+        pending_reboot:
+          description: '`pending_reboot` is why the member''s host needs a reboot. `can_reboot` says that a rollout could perform it.'
+          type: string
         process:
           description: '`process` is different for each start of a daemon. If two servers answer with the same `id` but different processes, one is a copy of the other.'
           type: string
@@ -12785,6 +13000,268 @@ components:
         name:
           type: string
         type:
+          type: string
+    Rollout:
+      description: 'A Rollout is GET /1.0/cluster/rollout: the rollout in progress, or the last one.'
+      type: object
+      required: [id, action, status, held, settle, timeout, started_at, members]
+      properties:
+        action:
+          type: string
+        allow_outage:
+          description: These are the options of the RolloutPost.
+          type: boolean
+        backup:
+          description: '`backup` is the path of the backup that was taken before an upgrade, after the name of its member and a colon.'
+          type: string
+        ended_at:
+          type: string
+          format: date-time
+        held:
+          description: '`held` says that the store keeps its format, so that the members can be downgraded.'
+          type: boolean
+        hint:
+          type: string
+        id:
+          type: string
+        ignore:
+          type: array
+          nullable: true
+          items:
+            type: string
+        member:
+          description: '`member` is the member whose turn it is, and `step` its step. The last gate has no member. Both are empty after the end.'
+          type: string
+        members:
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/RolloutMember'
+        reason:
+          description: '`reason` is why the rollout is paused or was refused. `hint` has the next command, also for a held store format.'
+          type: string
+        scheduled:
+          type: boolean
+        settle:
+          type: string
+        started_at:
+          type: string
+          format: date-time
+        status:
+          type: string
+        step:
+          type: string
+        timeout:
+          type: string
+        version:
+          description: '`version` is that of an upgrade''s packages.'
+          type: string
+        waiting:
+          description: '`waiting` says what the step is doing or waiting for.'
+          type: string
+    RolloutHook:
+      description: A RolloutHook is the result of the last run of a hook.
+      type: object
+      required: [name, exit_status]
+      properties:
+        exit_status:
+          description: '`exit_status` is null if the hook was not seen to exit, as when the reboot has ended it.'
+          type: integer
+          format: int64
+          nullable: true
+        name:
+          type: string
+        output:
+          description: '`output` is the end of what the hook has printed.'
+          type: string
+    RolloutInstance:
+      description: A RolloutInstance is an instance in a RolloutPlan or a MemberLoss.
+      type: object
+      required: [project, name]
+      properties:
+        name:
+          type: string
+        project:
+          type: string
+        reason:
+          type: string
+        target:
+          description: '`target` is the member that the instance moves to.'
+          type: string
+    RolloutMember:
+      description: A RolloutMember is the progress of one member.
+      type: object
+      required: [name, step]
+      properties:
+        ended_at:
+          type: string
+          format: date-time
+        hooks:
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/RolloutHook'
+        name:
+          type: string
+        note:
+          description: '`note` says why the member was skipped, and whether it has stayed evacuated.'
+          type: string
+        started_at:
+          type: string
+          format: date-time
+        step:
+          type: string
+    RolloutPackage:
+      description: A RolloutPackage is the result of POST /1.0/cluster/rollout/packages, whose body is a Debian package of incusd.
+      type: object
+      required: [id, version, architecture, sha256, size, installed_size, store_format]
+      properties:
+        architecture:
+          description: '`architecture` has Debian''s name, such as amd64.'
+          type: string
+        id:
+          type: string
+        installed_size:
+          type: integer
+          format: int64
+        sha256:
+          type: string
+        size:
+          description: '`size` and `installed_size` are in bytes.'
+          type: integer
+          format: int64
+        store_format:
+          description: '`store_format` is the newest format of the store that the version can open.'
+          type: integer
+          format: int64
+        version:
+          type: string
+    RolloutPlan:
+      description: A RolloutPlan says what a rollout would do.
+      type: object
+      required: [action, members]
+      properties:
+        action:
+          type: string
+        broken:
+          description: '`broken` has the instances that should be running and healthy, or protected, and are not. The gate does not wait for that.'
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/RolloutInstance'
+        members:
+          description: '`members` are in the order of their turns. The list is empty if there is nothing to do.'
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/RolloutPlanMember'
+        notes:
+          description: '`notes` name the members that are left out, and what the first gate would wait for.'
+          type: array
+          nullable: true
+          items:
+            type: string
+        outages:
+          description: '`outages` prevent the start unless RolloutPost.AllowOutage is set. `problems` prevent it in any case.'
+          type: array
+          nullable: true
+          items:
+            type: string
+        problems:
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/Error'
+        version:
+          description: '`version` is that of an upgrade''s packages.'
+          type: string
+    RolloutPlanMember:
+      description: A RolloutPlanMember is the plan for one member.
+      type: object
+      required: [name, role, keeps_quorum]
+      properties:
+        build:
+          description: '`build` is the version that the member runs, and `pending_reboot` the reason why its host needs a reboot, if any.'
+          type: string
+        keeps_quorum:
+          description: '`keeps_quorum` says that the other online voters are a majority.'
+          type: boolean
+        moves:
+          description: '`moves` has the instances that move away and back, `stops` the running ones that stop, and `unprotected` those that cannot fail over while the member is down.'
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/RolloutInstance'
+        name:
+          type: string
+        pending_reboot:
+          type: string
+        role:
+          description: '`role` is leader, voter, witness, stand-by or spare.'
+          type: string
+        stops:
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/RolloutInstance'
+        unprotected:
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/RolloutInstance'
+    RolloutPost:
+      description: RolloutPost is the body of POST /1.0/cluster/rollout, which starts a rollout, and of POST /1.0/cluster/rollout/plan.
+      type: object
+      properties:
+        action:
+          description: '`action` is RolloutReboot or RolloutUpgrade.'
+          type: string
+        allow_outage:
+          description: '`allow_outage` accepts the Outages of the plan.'
+          type: boolean
+        hold:
+          description: '`hold` keeps the store format after an upgrade, until RolloutFinish.'
+          type: boolean
+        if_needed:
+          description: '`if_needed` omits the members without a pending reboot.'
+          type: boolean
+        ignore:
+          description: '`ignore` has the codes of the doctor''s findings that do not close the gate.'
+          type: array
+          nullable: true
+          items:
+            type: string
+        members:
+          description: '`members` has the names of the members to reboot, and of cluster groups as @GROUP. Empty means all members.'
+          type: array
+          nullable: true
+          items:
+            type: string
+        packages:
+          description: '`packages` has the IDs of the RolloutPackages of an upgrade. The member that answers must have received them.'
+          type: array
+          nullable: true
+          items:
+            type: string
+        settle:
+          description: '`settle` is how long the conditions of a gate must hold, and `timeout` how long a step may make no progress. Both are durations such as "90s", or numbers of seconds. They default to 30 seconds and 30 minutes.'
+          type: string
+        timeout:
+          type: string
+    RolloutStatePost:
+      description: RolloutStatePost is the body of POST /1.0/cluster/rollout/state.
+      type: object
+      properties:
+        action:
+          type: string
+        ignore:
+          description: '`ignore` has further codes of findings, for RolloutResume.'
+          type: array
+          nullable: true
+          items:
+            type: string
+        member:
+          description: '`member` is the name of the member for RolloutSkip.'
           type: string
     Server:
       description: Server is the response of GET /1.0 for a trusted client.

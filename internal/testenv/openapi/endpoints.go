@@ -64,7 +64,7 @@ func endpoints() map[string]endpoint {
 		serverEndpoints(), clusterEndpoints(), storageEndpoints(), networkEndpoints(), projectEndpoints(), imageEndpoints(),
 		instanceEndpoints(),
 		fileEndpoints("/1.0/instances/{name}", parts{project}), fileEndpoints("/1.0/storage-pools/{name}/volumes/{type}/{volume}", parts{project, target}),
-		internalEndpoints(), offsiteEndpoints(),
+		internalEndpoints(), offsiteEndpoints(), rolloutEndpoints(),
 		backupEndpoints[api.InstanceBackup, api.InstanceBackupsPost]("/1.0/instances/{name}", "an instance", project),
 		backupEndpoints[api.StorageVolumeBackup, api.StorageVolumeBackupsPost]("/1.0/storage-pools/{name}/volumes/{type}/{volume}", "a storage volume", parts{project, target}),
 	} {
@@ -168,6 +168,26 @@ func clusterEndpoints() map[string]endpoint {
 		"PATCH /1.0/cluster/groups/{name}":  describe("Update a cluster group", edits[api.ClusterGroupPut]()),
 		"POST /1.0/cluster/groups/{name}":   describe("Rename a cluster group", accepts[api.ClusterGroupPost](), created),
 		"DELETE /1.0/cluster/groups/{name}": describe("Delete a cluster group", done),
+	}
+}
+
+func rolloutEndpoints() map[string]endpoint {
+	const one = "/1.0/cluster/rollout"
+	return map[string]endpoint{
+		"GET " + one: describe("Get the rollout in progress, or the last one",
+			note("Not in Incus. A rollout reboots or upgrades the members one at a time."), returns[api.Rollout]()),
+		"POST " + one: describe("Start a rollout",
+			note("It continues without the client. The request fails if the plan has problems, or outages without `allow_outage`."),
+			accepts[api.RolloutPost](), returns[api.Rollout]()),
+		"POST " + one + "/plan": describe("Plan a rollout", note("It changes nothing."), accepts[api.RolloutPost](), returns[api.RolloutPlan]()),
+		"POST " + one + "/state": describe("Pause, resume, cancel or finish the rollout, or skip a member",
+			accepts[api.RolloutStatePost](), returns[api.Rollout]()),
+		"POST " + one + "/packages": describe("Upload a Debian package for an upgrade",
+			note("Start the rollout on the same member. The package is deleted after an hour unless a rollout uses it."),
+			body{mediaType: binaryType}, returns[api.RolloutPackage]()),
+		"DELETE " + one + "/packages/{id}": describe("Delete an uploaded package that no rollout uses", done),
+		"GET " + one + "/pending-reboots": describe("Get the reason why each member's host needs a reboot",
+			note("The reason is empty if the host needs none. Members that do not answer are omitted."), returns[map[string]string]()),
 	}
 }
 
@@ -464,7 +484,8 @@ func internalEndpoints() map[string]endpoint {
 		"PUT /internal/server-certificate": describe("Replace the server certificate", accepts[api.ServerCertificatePut](), done),
 
 		"GET /internal/cluster/health": describe("Get the cluster's quorum and replication status", returns[api.ClusterHealth]()),
-		"GET /internal/cluster/doctor": describe("Diagnose the cluster", query("standalone", "boolean", "Also diagnose a server that is not clustered."), returns[api.Diagnosis]()),
+		"GET /internal/cluster/doctor": describe("Diagnose the cluster", query("standalone", "boolean", "Also diagnose a server that is not clustered."),
+			query("losses", "boolean", "Also predict the effect of each member's failure."), returns[api.Diagnosis]()),
 		"GET /internal/cluster/report": describe("Get this member's diagnostic report", returns[api.MemberReport]()),
 		"GET /internal/cluster/roles":  describe("Explain the members' database roles", returns[[]api.ClusterMemberRole]()),
 		"GET /internal/cluster/members/{name}/evacuation": describe("Plan the evacuation of a cluster member",
