@@ -86,6 +86,14 @@ groups:
           summary: "The members of {{ $labels.job }} run different versions"
           description: "Finish the upgrade. To list the versions: incus cluster list -c nsv"
 
+      - alert: IncusRolloutStopped
+        expr: max by (job) (incus_warnings_new{warning="Rollout stopped"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A rolling reboot or upgrade of {{ $labels.job }} has stopped"
+          description: "For the reason and the next step, run: incus cluster rollout show"
+
       - alert: IncusRequestsFail
         expr: sum by (job, instance) (increase(incus_api_requests_total{code=~"50[0234]", route=~"/1.0.*"}[10m])) > 10
         for: 5m

@@ -39,6 +39,7 @@ var causes = map[string]cause{
 	"IncusDiskNearlyFull":           {members: 1, prepare: smallDisk, begin: fillDisk},
 	"IncusCertificateExpires":       {members: 1, labels: `kind="client"`, begin: trustBriefly},
 	"IncusVersionsDiffer":           {members: 2, begin: upgradeOne},
+	"IncusRolloutStopped":           {members: 2, begin: rebootTheDead},
 	"IncusRequestsFail":             {members: 2, begin: askTheDead},
 	"IncusReplicaDegraded":          {members: 1, labels: `name="db"`, begin: replicateAlone},
 	"IncusInstanceTakenOver":        {members: 2, begin: takeOver},
@@ -180,6 +181,19 @@ func upgradeOne(t *testing.T, all cluster) func() {
 	servers.Must(t, sources, nil, "make", "build", "VERSION=99.0.0", "BIN="+newer)
 	all[1].Restart(newer)
 	return func() { all[0].Restart(newer) }
+}
+
+// rebootTheDead starts a rollout that cannot pass its first gate, and so runs no hook.
+func rebootTheDead(t *testing.T, all cluster) func() {
+	revive := killFollower(t, all)
+	servers.Await(t, "The rollout is paused", func() string {
+		said, _ := all[0].Try(t.Context(), "cluster", "reboot", "m2", "--force", "--timeout", "1s") // refused until m2 counts as offline
+		return said
+	})
+	return func() {
+		all[0].Incus("cluster", "rollout", "cancel")
+		revive()
+	}
 }
 
 func askTheDead(t *testing.T, all cluster) func() {
