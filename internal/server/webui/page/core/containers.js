@@ -32,6 +32,16 @@ export const isTrue = (value) => ["true", "1", "yes", "on"].includes(value.toLow
 /** @param {Container} c */
 export const isApplication = (c) => isTrue(setting(c, "volatile.container.oci"));
 
+/**
+ * isMonitored reports whether the state of a container can have a health status or automatic restarts. The image of an application
+ * may have a health check that the configuration does not show.
+ * @param {Container} c
+ */
+export const isMonitored = (c) =>
+  isApplication(c) ||
+  isTrue(setting(c, "boot.autorestart")) ||
+  Object.keys(c.expanded_config ?? {}).some((key) => key.startsWith("healthcheck."));
+
 /** @param {Container} c */
 export const isRunning = (c) => c.status === "Running" || c.status === "Ready";
 

@@ -28,15 +28,17 @@ const indexed = (list, key) => new Map(list?.map((element) => [key(element), ele
 
 /**
  * useInventory returns all containers. isComplete says that their replicas, backups and usage are known too.
+ * @param {{showsUsage?: boolean}} [options] without showsUsage, an item may lack its usage unless healthFaults needs that
  * @returns {Resource<Item[]> & {isComplete: boolean}}
  */
-export function useInventory() {
+export function useInventory({ showsUsage = false } = {}) {
   const containers = useResource(sources.containers);
-  const replicas = useResource(sources.replicas);
+  const replicas = useResource(sources.replicasAmong(containers.value ?? []));
   const statuses = useResource(sources.backupStatuses);
   const projects = useResource(sources.projects);
   const shutdowns = useShutdowns();
-  const usages = useResource(containers.value ? sources.usages : null); // it must not delay the list
+  const usageSource = showsUsage ? sources.usages : sources.monitoredUsages(containers.value ?? []);
+  const usages = useResource(containers.value ? usageSource : null); // it must not delay the list
 
   const usageByKey = indexed(usages.value, (usage) => usage.key);
   const replicaOf = indexed(replicas.value, (replica) => containerKey(instanceOf(replica)));

@@ -13,6 +13,7 @@ import { Store, useStore } from "./store.js";
  * @property {string} key identifies the data
  * @property {(previous: T | undefined) => Promise<T>} load
  * @property {number} seconds the pause between two loads of up to objectsPerPause objects; with Infinity, only actions reload
+ * @property {number} [objects] the number of objects that determines the pause; the default is the length of the loaded list
  * @property {boolean} [ignoresEvents]
  */
 
@@ -22,7 +23,7 @@ import { Store, useStore } from "./store.js";
  * @typedef {{value?: T, error?: import("./api.js").APIError}} Resource
  */
 
-const objectsPerPause = 50;
+export const objectsPerPause = 50;
 
 /** Milliseconds. */
 const retryPause = 5000;
@@ -58,7 +59,7 @@ class Entry extends Store {
     if (this.isLoading) return false;
     if (this.pauseFactor === afterAction) return true;
     const { value, error } = this.value;
-    const objects = Array.isArray(value) ? value.length : 1;
+    const objects = this.source.objects ?? (Array.isArray(value) ? value.length : 1);
     let pause = 1000 * this.source.seconds * Math.max(1, objects / objectsPerPause);
     if (error && Number.isFinite(pause)) pause = Math.min(pause, retryPause);
     return performance.now() - this.loadedAt >= pause * this.pauseFactor;
@@ -95,7 +96,8 @@ const absent = new Store({});
 export const urlSource = (url, seconds) => ({ key: url, load: () => get(url), seconds });
 
 /**
- * useResource returns the current data of a source. Without a source, there is neither a value nor an error.
+ * useResource returns the current data of a source. Without a source, there is neither a value nor an error. Among the sources
+ * with one key, the one that was used last determines the next load.
  * @template T
  * @param {Source<T> | null} source
  * @returns {Resource<T>}
@@ -105,8 +107,9 @@ export function useResource(source) {
     entries.set(source.key, new Entry(/** @type {Source<unknown>} */ (source)));
     setTimeout(loadDue);
   }
-  const store = source ? entries.get(source.key) : absent;
-  return useStore(/** @type {Store<Resource<T>>} */ (store));
+  const entry = source && entries.get(source.key);
+  if (entry) entry.source = /** @type {Source<unknown>} */ (source);
+  return useStore(/** @type {Store<Resource<T>>} */ (entry ?? absent));
 }
 
 function loadDue() {

@@ -1,8 +1,8 @@
 // The lists that several views show.
 
 import { asAPIError, get, path } from "./api.js";
-import { containerKey } from "./containers.js";
-import { urlSource } from "./resource.js";
+import { containerKey, isMonitored, setting } from "./containers.js";
+import { objectsPerPause, urlSource } from "./resource.js";
 
 /** @import {Source} from "./resource.js" */
 /** @import {BackupStatus, Container, ContainerState, Diagnosis, Image, Network} from "./types.js" */
@@ -136,17 +136,48 @@ export function usageOf(key, state, previous) {
   return { key, state, time, cpu: Math.max(0, nanoseconds / 1e4 / Math.max(1000, milliseconds)) };
 }
 
+/** @type {(previous: Usage[], parameters: string) => Promise<Usage[]>} */
+async function loadUsages(previous, parameters) {
+  /** @type {(Container & {state: ContainerState | null})[]} */
+  const list = await get(`/1.0/instances?recursion=2&snapshots=count&all-projects=true${parameters}`);
+  const earlier = new Map(previous.map((usage) => [usage.key, usage]));
+  return list.flatMap(({ state, ...c }) => (state ? [usageOf(containerKey(c), state, earlier.get(containerKey(c)))] : []));
+}
+
 /**
  * usages is separate from containers, because measuring takes the members much longer than listing.
  * @type {Source<Usage[]>}
  */
-export const usages = {
-  key: "usages",
-  seconds: 8,
-  async load(previous = []) {
-    /** @type {(Container & {state: ContainerState | null})[]} */
-    const list = await get("/1.0/instances?recursion=2&snapshots=count&all-projects=true");
-    const earlier = new Map(previous.map((usage) => [usage.key, usage]));
-    return list.flatMap(({ state, ...c }) => (state ? [usageOf(containerKey(c), state, earlier.get(containerKey(c)))] : []));
-  },
-};
+export const usages = { key: "usages", seconds: 8, load: (previous = []) => loadUsages(previous, "") };
+
+/** Splits a comma-separated list into parts that fit into a filter's value, which may have 512 bytes. */
+const filterValues = /[^,].{0,500}(?=,|$)/g;
+
+/**
+ * monitoredUsages has the usage of at least those containers that can be unhealthy or restart automatically. It is as recent as
+ * usages. The members measure only the containers that a filter names, which saves most of the work in a large cluster.
+ * @type {(all: Container[]) => Source<Usage[]>}
+ */
+export function monitoredUsages(all) {
+  const names = all.filter(isMonitored).map((c) => c.name);
+  if (all.length <= objectsPerPause || names.length > all.length / 2) return usages;
+  return {
+    key: "monitored usages",
+    seconds: usages.seconds,
+    objects: all.length,
+    async load(previous = []) {
+      const loaded = [];
+      for (const value of names.join(",").match(filterValues) ?? []) {
+        loaded.push(...(await loadUsages(previous, path`&filter=${`name eq ${value}`}`)));
+      }
+      return loaded;
+    },
+  };
+}
+
+/**
+ * replicasAmong is replicas. While no container asks for a replica, that list is empty, and gets the pause of a list of all containers.
+ * @type {(all: Container[]) => Source<Replica[]>}
+ */
+export const replicasAmong = (all) =>
+  all.some((c) => setting(c, "replication.interval")) ? replicas : { ...replicas, objects: all.length };

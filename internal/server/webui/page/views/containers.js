@@ -104,7 +104,7 @@ function selectionColumn(matching, selected, select) {
 }
 
 export function Containers() {
-  const inventory = useInventory();
+  const inventory = useInventory({ showsUsage: true });
   const repositories = useResource(sources.repositories).value ?? [];
   const [keys, select] = useState(/** @type {Set<string>} */ (new Set()));
 
