@@ -76,10 +76,13 @@ var (
 	// flavor matches the end of a kernel's release from its first word on, such as "-cloud-amd64".
 	flavor = regexp.MustCompile(`-[^\d].*$|-686(-pae)?$`)
 	number = regexp.MustCompile(`\d{1,9}`)
+	// piRevision matches the revision in Raspberry Pi's "6.1.0-rpi8-rpi-v8", which is no part of the flavor.
+	piRevision = regexp.MustCompile(`-rpi(\d+)-rpi`)
 )
 
 // kernelVersion returns the numbers of a kernel's release. It omits the flavor, so that two flavors of one version are equal.
 func kernelVersion(release string) (numbers []int) {
+	release = piRevision.ReplaceAllString(release, "-${1}-rpi")
 	for _, digits := range number.FindAllString(flavor.ReplaceAllString(release, ""), -1) {
 		n, _ := strconv.Atoi(digits) // nine digits fit
 		numbers = append(numbers, n)
