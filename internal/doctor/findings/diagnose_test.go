@@ -860,6 +860,59 @@ var cases = []struct {
 		},
 		[]string{"error route_captured m2", "warning subnet_overlap m2"}, []string{"On m2, br0 has the route", "delete the address"},
 	},
+	{
+		"an upgrade is running", 3,
+		func(e *Evidence) {
+			e.Rollout = Rollout{Action: api.RolloutUpgrade, Status: api.RolloutRunning, Held: true}
+		}, nil, nil,
+	},
+	{
+		"an upgrade has failed", 3,
+		func(e *Evidence) {
+			e.Rollout = Rollout{Action: api.RolloutUpgrade, Status: api.RolloutPaused, Failure: "m2 has not returned", Next: "start it", Held: true}
+		},
+		[]string{"warning rollout_stopped", "notice format_held"}, []string{"m2 has not returned\nstart it", "incus cluster rollout finish"},
+	},
+	{
+		"an administrator has paused a reboot", 3,
+		func(e *Evidence) {
+			e.Rollout = Rollout{Action: api.RolloutReboot, Status: api.RolloutPaused, Next: "resume it"}
+		},
+		[]string{"notice rollout_stopped"}, []string{"has paused the rolling reboot\nresume it"},
+	},
+	{
+		"a reboot runs while the format is held", 3,
+		func(e *Evidence) {
+			e.Rollout = Rollout{Action: api.RolloutReboot, Status: api.RolloutRunning, Held: true}
+		},
+		[]string{"notice format_held"}, nil,
+	},
+	{
+		"hosts need a reboot", 3,
+		func(e *Evidence) {
+			e.Clustered = true
+			for _, m := range e.Members {
+				m.Report.PendingReboot, m.Report.CanReboot = "a new kernel", m.Name != "m2"
+			}
+		},
+		[]string{"notice reboot_required m1 m3"}, []string{"m1 and m3 need a reboot: a new kernel\nincus cluster reboot --if-needed"},
+	},
+	{
+		"instances of a placement group share a member", 3,
+		func(e *Evidence) {
+			e.member("m1").Groups = map[PlacementGroup][]string{{"default", "db"}: {"db1"}, {"shop", "db"}: {"db3"}}
+			e.member("m2").Groups = map[PlacementGroup][]string{{"shop", "db"}: {"db2", "db1"}}
+		},
+		[]string{"notice group_shares_member m2"}, []string{`db1 and db2 of the placement group "db"`, "incus move db2", "--project shop"},
+	},
+}
+
+func TestRebootThatNoRolloutCanPerformIsANote(t *testing.T) {
+	e := healthy(3)
+	e.Clustered, e.member("m2").Report.PendingReboot = true, "a new kernel"
+	if notes := Notes(*e); len(notes) != 1 || notes[0].Code != string(RebootRequired) || !strings.HasPrefix(notes[0].NextStep, "reboot the host") {
+		t.Errorf("the notes are %+v", notes)
+	}
 }
 
 func TestLostQuorumPointsToACapturedRoute(t *testing.T) {
