@@ -55,6 +55,32 @@ func TestEvacuationMovesOnlyWhatCanRunElsewhere(t *testing.T) {
 	}
 }
 
+func TestOnlyItsOwnKeyAsksToStopAnInstance(t *testing.T) {
+	for value, want := range map[string]bool{"": false, "auto": false, "migrate": false, "stop": true, "force-stop": true} {
+		s := newScenario()
+		s.web.Config["cluster.evacuate"] = value
+		s.web.Devices["data"] = map[string]string{"type": "disk", "source": "/srv", "path": "/srv"} // it stops anyway with auto
+		if got := AsksToStop(s.View(t), s.web); got != want {
+			t.Errorf("cluster.evacuate=%s: got %t", value, got)
+		}
+	}
+}
+
+func TestOutageIsAnUnrequestedStopOfARunningInstance(t *testing.T) {
+	running, stopped := newScenario().web, newScenario().web
+	stopped.Running = false
+	harmless := []step{
+		{instance: running, action: api.EvacuationMigrate}, {instance: stopped, action: api.EvacuationStop},
+		{instance: running, action: api.EvacuationStop, requested: true},
+	}
+	if err := refuseOutage(harmless); err != nil {
+		t.Error(err)
+	}
+	if err := refuseOutage(append(harmless, step{instance: running, action: api.EvacuationStop})); !errors.Is(err, api.Conflict) {
+		t.Errorf("got %v, want a conflict", err)
+	}
+}
+
 func TestInstanceKeepsItsOriginThroughFurtherEvacuations(t *testing.T) {
 	for origin, want := range map[string]string{"": "m1", "m3": "m3", "m2": "", "removed": "m1"} {
 		s := newScenario()
