@@ -110,7 +110,7 @@ func TestDoctorPrintsFindingsWithRemedies(t *testing.T) {
 		if diff := cmp.Diff(tt.want, s.Stdout.String()); diff != "" || s.ExitCode != tt.code || s.Stderr.Len() > 0 {
 			t.Errorf("exit code %d, want %d; stderr %q\n%s", s.ExitCode, tt.code, &s.Stderr, diff)
 		}
-		s.WantRequests(t, "GET /internal/cluster/doctor")
+		s.WantRequests(t, "GET /internal/cluster/doctor?losses=true")
 	}
 }
 
