@@ -21,6 +21,8 @@ func TestCertificateOfTheBrowserDecidesWhatItSees(t *testing.T) {
 	b.sees("h2", "^Containers,Problems,Members$")
 	b.follow("members")
 	b.isDisabled("Add a member", "Only administrators")
+	b.isDisabled("Reboot members", "Only administrators")
+	b.sees(".rollout, main .notice", "^$")
 	evacuation := `fetch("/1.0/cluster/members/m1/state", {method: "POST", body: '{"action": "evacuate"}'}).then((r) => r.status)`
 	if got := b.eval(evacuation); got != "403" {
 		t.Errorf("the evacuation by a restricted client has the status %s", got)

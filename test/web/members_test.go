@@ -162,6 +162,8 @@ func TestDiagramHasRoomForLargeClusters(t *testing.T) {
 	b := administrator(s)
 	b.follow("members")
 	b.sees("main", "This server is not clustered")
+	b.isDisabled("Reboot members", "not clustered")
+	b.sees(".rollout, main .notice", "^$")
 	for _, size := range []string{"15", "16", "300"} {
 		overlapping := b.eval(`Promise.all([import("/ui/views/diagram.js"), import("/ui/lib/preact.js")]).then(([{diagram}, {render}]) => {
 			const roles = (i) => [["database-leader", "database"], ["database"], ["database"]][i] ?? [];

@@ -10,7 +10,7 @@ import * as sources from "./sources.js";
 
 /** @import {Item} from "./inventory.js" */
 /** @import {Resource} from "./resource.js" */
-/** @import {BackupStatus, Config, DivergedCopy, Finding, Warning} from "./types.js" */
+/** @import {BackupStatus, Config, DivergedCopy, Finding, Rollout, Warning} from "./types.js" */
 
 /** @typedef {{type: string, name: string, page?: string, item?: Item}} Subject the object that has a problem; type names its icon */
 
@@ -22,6 +22,7 @@ import * as sources from "./sources.js";
  * @property {string} text
  * @property {string} [advice]
  * @property {DivergedCopy} [copy]
+ * @property {Item} [movable] the container that the advice proposes to move
  * @property {boolean} [isAcknowledged] by one of the following three means
  * @property {Warning} [warning] has the acknowledgement as its status
  * @property {boolean} [isChoice] the container's key acknowledgedKey lists the kind
@@ -46,6 +47,7 @@ const warningKinds = {
   "Diverged copy of an instance": "diverged",
   "Backup failed or overdue": "backup",
   "Backup repository needs attention": "repository",
+  "Rollout stopped": "rollout_stopped",
 };
 
 /** The findings for which the page has a more recent source. */
@@ -75,6 +77,7 @@ const findingWarnings = {
   zfs_encryption: /^Encrypted pool/,
   unknown_data: /^Unknown volumes/,
   notifications_dropped: /^Notifications not/,
+  rollout_stopped: /^Rollout stopped/,
 };
 
 /** @type {Record<string, Problem["tone"]>} by the severity of a warning or a finding */
@@ -216,8 +219,23 @@ function findingKey(f) {
   return `${acknowledgedKey}.${f.code}.${hash.toString(16)}`;
 }
 
-/** @type {(problems: Problem[], f: Finding, config: Config) => void} */
-function addFinding(problems, f, config) {
+/**
+ * movableOf reads the next step, because a finding has no field for a container.
+ * @type {(f: Finding, items: Map<string, Item>) => Item | undefined}
+ */
+function movableOf(f, items) {
+  const [, name, project = "default"] = f.next_step.match(/incus move (\S+) .*?(?: --project (\S+))?$/) ?? [];
+  return items.get(containerKey({ project, name }));
+}
+
+/**
+ * isSettled reports whether the rollout shows the end of a problem that a warning or the last diagnosis still has.
+ * @type {(p: Problem, rollout: Rollout) => boolean}
+ */
+const isSettled = ({ kind }, rollout) => (kind === "rollout_stopped" && !rollout.reason) || (kind === "format_held" && !rollout.held);
+
+/** @type {(problems: Problem[], f: Finding, config: Config, items: Map<string, Item>) => void} */
+function addFinding(problems, f, config, items) {
   if (supersededFindings.includes(f.code)) return;
   const subject = memberSubject(f.members?.length === 1 ? f.members[0] : "");
   const offline = f.code === "member_offline" && problems.find((p) => p.kind === "offline" && p.subject.page === subject.page);
@@ -242,6 +260,7 @@ function addFinding(problems, f, config) {
     tone: tones[f.severity] ?? "doubt",
     text: f.cause,
     advice: f.next_step,
+    movable: f.code === "group_shares_member" ? movableOf(f, items) : undefined,
     serverKey,
     isAcknowledged,
   });
@@ -250,8 +269,9 @@ function addFinding(problems, f, config) {
 /**
  * useProblems returns the problems that are known so far. isComplete says that all sources have answered.
  * @param {Item[]} items
+ * @param {Rollout | null | undefined} rollout
  */
-export function useProblems(items) {
+export function useProblems(items, rollout) {
   /** @type {Resource<DivergedCopy[]>} */
   const copies = useResource(urlSource(`/1.0/diverged-copies${sources.everywhere}`, 10));
   /** @type {Resource<Warning[]>} */
@@ -271,8 +291,9 @@ export function useProblems(items) {
   for (const w of warnings.value ?? []) {
     if (w.status !== "resolved") addWarning(problems, w, warningSubject(w, byKey));
   }
-  for (const f of diagnosis.value?.findings ?? []) addFinding(problems, f, server.value?.config ?? {});
+  for (const f of diagnosis.value?.findings ?? []) addFinding(problems, f, server.value?.config ?? {}, byKey);
   const used = isAdministrator() ? [copies, warnings, server, diagnosis] : [copies];
   const error = used.find((resource) => resource.error)?.error;
-  return { problems, error, isComplete: used.every((resource) => resource.value), checkedAt: diagnosis.value?.checked_at };
+  const current = problems.filter((p) => !rollout || !isSettled(p, rollout));
+  return { problems: current, error, isComplete: used.every((resource) => resource.value), checkedAt: diagnosis.value?.checked_at };
 }

@@ -82,4 +82,17 @@
  * @typedef {Forward & {network: string}} NetworkForward
  */
 
+/**
+ * @typedef {{name: string, exit_status: number | null, output?: string}} RolloutHook
+ * @typedef {{name: string, step: string, note?: string, hooks?: RolloutHook[]}} RolloutMember
+ * @typedef {{action: string, status: string, version?: string, scheduled?: boolean, held: boolean, backup?: string, ignore?: string[],
+ *   started_at: string, ended_at?: string, member?: string, waiting?: string, reason?: string, hint?: string,
+ *   members: RolloutMember[]}} Rollout
+ * @typedef {{project: string, name: string, target?: string, reason?: string}} RolloutInstance
+ * @typedef {{name: string, role: string, pending_reboot?: string, keeps_quorum: boolean, moves?: RolloutInstance[],
+ *   stops?: RolloutInstance[], unprotected?: RolloutInstance[]}} RolloutPlanMember
+ * @typedef {{members: RolloutPlanMember[], broken?: RolloutInstance[], notes?: string[], outages?: string[],
+ *   problems?: {message: string, hint?: string}[]}} RolloutPlan
+ */
+
 export {};

@@ -8,6 +8,7 @@ import { ago, counted, duration, isTime, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
 import { excludesVolumes, isOfContainer, useInventory } from "../core/inventory.js";
 import { useResource } from "../core/resource.js";
+import { usePendingReboots } from "../core/rollout.js";
 import { pageURL } from "../core/router.js";
 import { backupStatuses, memberOffline } from "../core/sources.js";
 import { actionButton } from "../widgets/action.js";
@@ -108,6 +109,7 @@ const heldTable = (held) =>
 /** @param {{segments: string[]}} props */
 export function MemberPage({ segments: [name] }) {
   const inventory = useInventory();
+  const pendingReboot = usePendingReboots().get(name);
   const listed = findMember(name);
   const isOffline = useResource(listed && !["Online", "Offline"].includes(listed.status) ? memberOffline(name) : null).value;
   const m = listed && isOffline ? { ...listed, status: "Offline" } : listed;
@@ -140,6 +142,7 @@ export function MemberPage({ segments: [name] }) {
   const actions = [evacuate(m), restoreMember(m, away), replaceMember(m), removeMember(m)];
   const details = facts({
     Message: m.message,
+    "Needs a reboot": pendingReboot,
     Description: m.description,
     Role: roleOf(m),
     Address: m.url,

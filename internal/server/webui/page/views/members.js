@@ -1,64 +1,25 @@
-// The members and their join tokens.
+// The members, their join tokens, and their rollout.
 
-import { addMember, evacuate, evacuatedFrom, restoreMember, revokeToken, tokenPage } from "../actions/members.js";
-import { cluster, findMember, isAdministrator, isClustered, isDown, isWitness, memberStatus } from "../core/cluster.js";
+import { addMember, revokeToken, tokenPage } from "../actions/members.js";
+import { reboot } from "../actions/rollouts.js";
+import { cluster, findMember, isAdministrator, isClustered, isDown } from "../core/cluster.js";
 import { date, isTime } from "../core/format.js";
 import { html } from "../core/html.js";
 import { useResource } from "../core/resource.js";
+import { hasRollouts, usePendingReboots, useRollout } from "../core/rollout.js";
 import { route } from "../core/router.js";
 import * as sources from "../core/sources.js";
 import { actionButton } from "../widgets/action.js";
 import { Copyable } from "../widgets/copy.js";
-import { card, grid, heading, link, loaded, note, notice } from "../widgets/parts.js";
+import { card, grid, heading, link, loaded, note, notice, toolbar } from "../widgets/parts.js";
 import { table } from "../widgets/table.js";
-import { loadOf, Measured, MemberMemory, memberBadge, memberLink, poolsOf } from "./cells.js";
 import { diagram, roleOf } from "./diagram.js";
+import { memberTable } from "./member_table.js";
+import { rolloutCard } from "./rollout.js";
 
-/** @import {Content} from "../core/html.js" */
-/** @import {Container, Member, MemberState, Operation} from "../core/types.js" */
-/** @import {Column} from "../widgets/table.js" */
+/** @import {Operation} from "../core/types.js" */
 
 /** @typedef {{serverName: string, fingerprint: string, addresses: string[], secret: string, expiresAt: string}} Token */
-
-/** @type {(name: string, show: (state: MemberState) => Content) => Column<Member>} */
-const measuredColumn = (name, show) => ({ name, cell: (m) => !isDown(m) && html`<${Measured} name=${m.server_name} show=${show} />` });
-
-/**
- * memberTable lists the members with a problem first.
- * @param {{container: Container}[] | undefined} items
- * @param {number} pageSize only the members on a page are measured
- */
-export function memberTable(items, pageSize) {
-  /** @type {Map<string, number>} */
-  const counts = new Map();
-  for (const { container } of items ?? []) counts.set(container.location, (counts.get(container.location) ?? 0) + 1);
-  /** @param {Member} m */
-  const countOf = (m) => counts.get(m.server_name) ?? 0;
-  /** @param {Member} m */
-  function maintenance(m) {
-    const away = evacuatedFrom(m.server_name, items);
-    return !isDown(m) && actionButton(m.status === "Online" && away === 0 ? evacuate(m) : restoreMember(m, away));
-  }
-  return table({
-    id: "members",
-    label: "Members",
-    rows: cluster.value.members,
-    key: (m) => m.server_name,
-    sort: "Status",
-    pageSize,
-    empty: html`This server is not clustered. Form a cluster with <code>incus admin init</code>.`,
-    columns: [
-      { name: "Name", value: (m) => m.server_name, cell: (m) => memberLink(m.server_name) },
-      { name: "Status", value: memberStatus, cell: memberBadge },
-      { name: "Role", value: roleOf },
-      { name: "Containers", kind: "number", value: countOf, cell: (m) => items && !isWitness(m) && countOf(m) },
-      measuredColumn("Load", loadOf),
-      { name: "Memory", cell: (m) => !isDown(m) && html`<${MemberMemory} name=${m.server_name} />` },
-      measuredColumn("Pools", poolsOf),
-      isAdministrator() && { name: "Actions", kind: "actions", cell: maintenance },
-    ],
-  });
-}
 
 /** @param {Operation} operation */
 const tokenOf = (operation) => /** @type {Token} */ (operation.metadata);
@@ -116,14 +77,19 @@ export function Members() {
   const containers = useResource(sources.containers);
   const tokens = operations.value?.filter((op) => op.class === "token" && op.status === "Running" && op.metadata?.serverName);
   const add = addMember((tokens ?? []).map((op) => tokenOf(op).serverName));
+  const rollout = useRollout(2);
+  const pendingReboots = usePendingReboots();
+  const rebootButton = actionButton(reboot(rollout.value, [...pendingReboots.values()].some(Boolean)), { namesSubject: true });
   return html`
-    ${heading("Members", actionButton(add, { namesSubject: true, isPrimary: true }))}
+    ${heading("Members", toolbar(rebootButton, actionButton(add, { namesSubject: true, isPrimary: true })))}
     ${tokens && joining(tokens)}
+    ${hasRollouts() && (rollout.value || rollout.error) && html`<div class="stack">${loaded(rollout, (r) => r && rolloutCard(r))}</div>`}
     ${card(
       "",
       memberTable(
         containers.value?.map((container) => ({ container })),
         10,
+        pendingReboots,
       ),
     )}
     ${

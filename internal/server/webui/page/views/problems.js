@@ -1,11 +1,12 @@
 // The overview's list of problems, grouped by object, with their remedies.
 
 import { backUp, schedule } from "../actions/backups.js";
-import { restart, start, stop, update } from "../actions/containers.js";
+import { move, restart, start, stop, update } from "../actions/containers.js";
 import { restoreMember } from "../actions/members.js";
 import { acknowledgeChoices, acknowledgement, discardCopy, recoverCopy } from "../actions/problems.js";
 import { needsTakeover, promote, protect, sync, verify } from "../actions/replicas.js";
-import { findMember, isAdministrator } from "../core/cluster.js";
+import { finishUpgrade, reboot, resumeRollout } from "../actions/rollouts.js";
+import { findMember, isAdministrator, isClustered } from "../core/cluster.js";
 import { containerPage } from "../core/containers.js";
 import { ago, collator, counted } from "../core/format.js";
 import { html } from "../core/html.js";
@@ -21,7 +22,9 @@ import { table } from "../widgets/table.js";
 /** @import {Content} from "../core/html.js" */
 /** @import {Item} from "../core/inventory.js" */
 /** @import {Problem} from "../core/problems.js" */
-/** @import {Repository} from "../core/types.js" */
+/** @import {Repository, Rollout} from "../core/types.js" */
+
+/** @typedef {{repositories: Repository[], rollout?: Rollout | null}} Context what the remedies depend on, apart from their problem */
 
 const levels = {
   bad: { rank: 0, icon: "error", noun: "error" },
@@ -68,10 +71,15 @@ function containerRemedies(kind, item, repositories) {
   }
 }
 
-/** @type {(problem: Problem, repositories: Repository[]) => Content} */
-function remedies({ subject, kind, copy }, repositories) {
+/** @type {(problem: Problem, context: Context) => Content} */
+function remedies({ subject, kind, copy, movable }, { repositories, rollout }) {
   if (copy) return [actionButton(recoverCopy(copy)), actionButton(discardCopy(copy))];
   if (subject.item) return containerRemedies(kind, subject.item, repositories);
+  if (movable) return actionButton(move([movable]), { namesSubject: true });
+  if (kind === "reboot_required" && isClustered()) return actionButton(reboot(rollout, true));
+  if (kind === "format_held" && rollout) return actionButton(finishUpgrade(rollout));
+  if (kind === "rollout_stopped")
+    return [linkButton(pageURL("members"), "Show rollout"), rollout?.status === "paused" && actionButton(resumeRollout())];
   const evacuated = kind === "maintenance_long" && findMember(subject.name);
   if (evacuated) return actionButton(restoreMember(evacuated));
   if (["repository", "no_data"].includes(kind)) return linkButton(pageURL("backups"), "Show backups");
@@ -89,18 +97,18 @@ const adviceText = (advice) =>
     .split("`")
     .map((part, n) => (n % 2 ? html`<code>${part}</code>` : part));
 
-/** @type {(p: Problem, repositories: Repository[]) => Content} */
-const problemLine = (p, repositories) =>
+/** @type {(p: Problem, context: Context) => Content} */
+const problemLine = (p, context) =>
   html`<div key=${p.warning?.uuid ?? p.kind + p.text} class="problem">
     <div>
       <p class=${p.tone}><span role="img" aria-label=${levels[p.tone].noun}><${Icon} name=${levels[p.tone].icon} /></span> ${p.text}</p>
       ${p.advice && html`<p class="remedy">${adviceText(p.advice)}</p>`}
     </div>
-    ${toolbar(remedies(p, repositories), actionButton(acknowledgement(p)))}
+    ${toolbar(remedies(p, context), actionButton(acknowledgement(p)))}
   </div>`;
 
-/** @type {(problems: Problem[], repositories: Repository[]) => Content} */
-function problemTable(problems, repositories) {
+/** @type {(problems: Problem[], context: Context) => Content} */
+function problemTable(problems, context) {
   /** @param {Problem} p */
   const rank = (p) => 2 * levels[p.tone].rank + (p.subject.item ? 1 : 0); // a member's failure explains those of its containers
   const sorted = problems.toSorted((a, b) => rank(a) - rank(b) || collator.compare(a.subject.name, b.subject.name));
@@ -113,7 +121,7 @@ function problemTable(problems, repositories) {
     empty: "",
     columns: [
       { name: "Object", cell: ([{ subject: s }]) => html`<${Icon} name=${s.type} /> ${s.page ? link(s.page, s.name) : s.name}` },
-      { name: "Problems", kind: "text", cell: (group) => group.map((p) => problemLine(p, repositories)) },
+      { name: "Problems", kind: "text", cell: (group) => group.map((p) => problemLine(p, context)) },
     ],
   });
 }
@@ -125,9 +133,9 @@ const counts = (open) =>
     return count > 0 && badge(counted(count, levels[tone].noun), tone);
   });
 
-/** @param {{inventory: ReturnType<typeof import("../core/inventory.js").useInventory>}} props */
-export function Problems({ inventory }) {
-  const { problems, checkedAt, ...found } = useProblems(inventory.value ?? []);
+/** @param {{inventory: ReturnType<typeof import("../core/inventory.js").useInventory>, rollout?: Rollout | null}} props */
+export function Problems({ inventory, rollout }) {
+  const { problems, checkedAt, ...found } = useProblems(inventory.value ?? [], rollout);
   const repositories = useResource(sources.repositories).value ?? [];
   const error = inventory.error ?? found.error;
   const isComplete = inventory.isComplete && found.isComplete;
@@ -146,7 +154,7 @@ export function Problems({ inventory }) {
       ${toolbar(acknowledged > 0 && toggle, choices.length > 1 && actionButton(acknowledgeChoices(choices), { namesSubject: true }))}
     </header>
     ${error && notice("bad", html`<p>The list may be incomplete.</p>`, errorText(error))}
-    ${shown.length > 0 && problemTable(shown, repositories)}
+    ${shown.length > 0 && problemTable(shown, { repositories, rollout })}
     ${!isComplete && !error && html`<p class="quiet loading">Checking…</p>`}
     ${!isAdministrator() && note("Only administrators see failed starts and failed scheduled snapshots.")}
     ${checkedAt && note(html`Checked ${ago(checkedAt)}, as by <code>incus cluster doctor</code>.`)}
