@@ -251,6 +251,16 @@ func samples() []sample {
 		{KindBackupCorrect, 1, BackupCorrect{BackupRepositoryRef{"offsite", "r1"}, []BackupCorrection{{Subject: "i1", Expect: "s2", Latest: BackupOutcome{Snapshot: "s1", Time: start, Bytes: 1, IsPublic: true, Defect: "missing"}}}}},
 		{KindBackupTag, 1, BackupTag{Project: "red", Tag: "t1"}},
 		{KindLineageAdd, 1, LineageAdd{Subject: "i2", Origin: "i1", BackupTime: start, Diverged: true}},
+		{KindRolloutStart, 1, RolloutStart{RolloutOrder: RolloutOrder{
+			ID: "r1", Action: api.RolloutUpgrade, Scheduled: true, Hold: true, AllowOutage: true, Ignore: []string{"lag"},
+			Settle: time.Second, Timeout: time.Minute, Source: "id1", Backup: "/var/lib/incus/rollout/before-0.6.0.backup",
+			Packages: []api.RolloutPackage{{ID: "p1", Version: "0.6.0", Architecture: "amd64", SHA256: "sum", Size: 1, InstalledSize: 2, StoreFormat: 6}},
+		}, Members: []string{"id2", "id1"}, Down: []string{"i1"}, Healthy: []string{"i2"}, Refusal: "no room", Hint: "make room"}},
+		{KindRolloutControl, 1, RolloutControl{Action: api.RolloutSkip, ID: "r1", Member: "id2", Ignore: []string{"lag"}}},
+		{KindRolloutReport, 1, RolloutReport{
+			ID: "r1", Attempt: 2, Outcome: StepFailed, Text: "the hook has failed", Hint: "fix it", Exited: []string{"i1"}, BootID: "b1",
+			Hook: &api.RolloutHook{Name: "reboot", ExitStatus: new(1), Output: "denied"},
+		}},
 		{KindLossDismiss, 1, LossDismiss{ID: "i1"}},
 		{KindDataClaim, 1, DataClaim{ID: "i1", MemberID: "id1", Root: "r2"}},
 		{KindDataRefill, 1, DataRefill{ID: "i1", Generation: 2, Root: "r2", Empty: true}},
