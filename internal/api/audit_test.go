@@ -70,6 +70,10 @@ func TestAuditLogSaysWhatWasAskedAndHasNoValues(t *testing.T) {
 		{"GET", "/1.0/instances/c1/logs/exec-output/a.stdout", ``, "read-log instances/c1 default a.stdout [] failure not_found"},
 		{"GET", "/1.0/instances/c1/metadata/templates?path=a.tpl", ``, "read-template instances/c1 default a.tpl [] failure not_found"},
 		{"GET", "/1.0/images/abc/export", ``, "export images/abc default [] failure not_found"},
+		{"POST", pathRollout, `{"action":"upgrade"}`, "upgrade cluster [] failure bad_request"},
+		{"POST", pathRollout, `{"action":"SECRET"}`, "start cluster [] failure bad_request"},
+		{"POST", pathRollout + "/state", `{"action":"skip","member":"node2"}`, "skip cluster/rollout node2 [] failure not_found"},
+		{"POST", pathRollout + "/packages", `SECRET`, "upload cluster/rollout [] failure bad_request"},
 	} {
 		if b.do(request{method: tt.method, path: tt.path, body: tt.body}); b.audited(n+1) != tt.want {
 			t.Errorf("%s %s: %q, want %q", tt.method, tt.path, b.audited(n+1), tt.want)

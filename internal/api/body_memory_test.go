@@ -14,7 +14,9 @@ import (
 //test:norace
 func TestEveryRouteRefusesACostlyBody(t *testing.T) {
 	// These routes pass their body on to a file, or to a reader that has its own limits.
-	streams := []string{"POST " + pathVolume + "/files", "POST /1.0/instances/{name}/files", "PUT /internal/cluster/restore"}
+	streams := []string{
+		"POST " + pathVolume + "/files", "POST /1.0/instances/{name}/files", "PUT /internal/cluster/restore", "POST " + pathRollout + "/packages",
+	}
 	b := newCluster(t, "node1")
 	body := `{"ingress":[` + strings.Repeat("{},", 70_000) + `{}]}`
 	variable := regexp.MustCompile(`\{.*?\}`)

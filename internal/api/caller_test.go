@@ -306,6 +306,17 @@ var mayCall = map[string]Callers{
 
 	"GET /internal/cluster/members/{name}/evacuation": administrators,
 	"POST /internal/cluster/members/{name}/empty":     administrators,
+
+	"GET /1.0/cluster/rollout":                    administrators,
+	"POST /1.0/cluster/rollout":                   administrators,
+	"POST /1.0/cluster/rollout/plan":              administrators,
+	"POST /1.0/cluster/rollout/state":             administrators,
+	"POST /1.0/cluster/rollout/packages":          administrators,
+	"DELETE /1.0/cluster/rollout/packages/{id}":   administrators,
+	"GET /1.0/cluster/rollout/pending-reboots":    administrators,
+	"GET /internal/cluster/rollout/packages/{id}": Member,
+	"GET /internal/cluster/rollout/host":          Member,
+	"GET /internal/cluster/rollout/status":        Member,
 }
 
 // callers returns, for each kind of caller, a request with the right certificate.

@@ -23,6 +23,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/cluster/rollout"
 	"incusd/internal/config"
 	"incusd/internal/controller"
 	"incusd/internal/doctor"
@@ -297,6 +298,7 @@ func (o *openAddresses) Probe(context.Context, string, func()) (string, error) {
 type fixture struct {
 	filters  aclstest.Host
 	imageDir string
+	rollouts fakeRolloutHost
 	audit    *auditStore
 	machine  *instancestest.Host // has the containers
 	recovery fakeRecovery
@@ -354,6 +356,9 @@ func bedOn(t testing.TB, store *fakeStore) *fixture {
 	doctor := doctor.New(doctor.Config{
 		ID: b.store.ID, Report: b.health.Report, Contacts: b.health.Contacts, ProbeWrite: b.store.Writable,
 		RoundTrip: b.store.RoundTrip, Peer: b.peer, Now: b.now,
+		PlanEvacuation: func(ctx context.Context, view *state.View, m *state.Member, mode string) ([]api.ClusterEvacuationStep, error) {
+			return b.server.cfg.Evacuation.PlanOn(ctx, view, m, mode)
+		},
 	})
 	pool := func(name string) (storage.Pool, error) { return storage.Pool{Name: name}, nil }
 	noBackups := func(context.Context, string) error { return nil }
@@ -380,14 +385,21 @@ func bedOn(t testing.TB, store *fakeStore) *fixture {
 		Env:       env, Peer: b.peer, PoolResources: configured.PoolResources, Memory: func() (api.ResourcesMemory, error) { return api.ResourcesMemory{}, nil },
 	})
 	t.Cleanup(placer.Close)
+	evacuator := evacuation.New(evacuation.Config{
+		Env: env, Members: service, Instances: containers, Placement: placer, Operations: ops, Peer: b.peer, Replicas: replicas,
+	})
+	b.rollouts.dir = t.TempDir()
 	b.server = New(Config{
 		Store: b.store, Tokens: tokens, Admission: service, Members: service,
 		Images: pictures, Audit: b.recorder(), RemoteCopies: remotecopy.New(remotecopy.Config{}),
 		Exports: exports.New(exports.Config{}), StoredBackups: exports.OpenStore(exports.StoreConfig{Dir: t.TempDir()}),
 		Instances: containers, VolumeSnapshots: snaps, Placement: placer, Moves: mover, Replication: replicas,
-		Evacuation: evacuation.New(evacuation.Config{
-			Env: env, Members: service, Instances: containers, Placement: placer, Operations: ops, Peer: b.peer,
-			Replicas: replicas,
+		Evacuation: evacuator,
+		Rollouts: rollout.New(rollout.Config{
+			Env: env, Dir: b.rollouts.dir, Host: &b.rollouts, Evacuation: evacuator, Peer: b.peer, Diagnose: doctor.Diagnose,
+			Backup:      func(_ context.Context, w io.Writer) error { return b.store.Local().Persist(w) },
+			States:      func(context.Context) map[string]api.InstanceState { return nil },
+			FirstRounds: func() uint64 { return 0 }, Stopping: func() bool { return b.daemon.Stopping() },
 		}),
 		Volumes: volumes.New(volumes.Config{
 			Env: env, Storage: b.machine, Locks: new(lock.Volumes), Entities: configured.Service, Snapshots: snaps, Instances: containers, ServeFiles: b.machine.Files,

@@ -54,6 +54,12 @@ func uses(t *testing.T) map[string]useOf {
 		"DELETE /1.0/backup-repositories/{name}/backups":                {"/1.0/backup-repositories/r/backups?id=BACKUP", ``, false},
 		"POST /1.0/backup-repositories/{name}/backups/{backup}/restore": {"/1.0/backup-repositories/r/backups/BACKUP/restore", `{"replace":true}`, false},
 
+		"POST /1.0/cluster/rollout":                 {body: `{"action":"reboot","members":["node2"]}`, cluster: true},
+		"POST /1.0/cluster/rollout/plan":            {body: `{"action":"reboot"}`, cluster: true},
+		"POST /1.0/cluster/rollout/state":           {body: `{"action":"pause"}`, cluster: true},
+		"POST /1.0/cluster/rollout/packages":        {body: debianPackage(t, controlFile("9.0.0", "amd64")), cluster: true},
+		"DELETE /1.0/cluster/rollout/packages/{id}": {"/1.0/cluster/rollout/packages/PACKAGE", "", true},
+
 		"POST /1.0/network-acls":                  {"/1.0/network-acls", `{"name":"new"}`, false},
 		"PUT /1.0/network-acls/{name}":            {"/1.0/network-acls/a", `{"description":"d"}`, false},
 		"PATCH /1.0/network-acls/{name}":          {"/1.0/network-acls/a", `{"description":"d"}`, false},
@@ -266,7 +272,7 @@ func (b *fixture) all() string {
 		return !strings.HasPrefix(line, `{"table"`) || strings.HasPrefix(line, `{"table":"request"`)
 	})
 	imageFiles, _ := filepath.Glob(filepath.Join(b.imageDir, unknownImage)) // the pattern is valid
-	own, err := json.Marshal([]any{b.settings.values, b.daemon.moves, b.store.leader, imageFiles, b.server.cfg.StoredBackups.All()})
+	own, err := json.Marshal([]any{b.settings.values, b.daemon.moves, b.store.leader, imageFiles, b.server.cfg.StoredBackups.All(), b.packages()})
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -300,6 +306,15 @@ func TestFormerAdministratorChangesNothingByAnyRoute(t *testing.T) {
 			}
 			if strings.Contains(name, "/backup-repositories") {
 				names = strings.NewReplacer("BACKUP", b.withRepository())
+			}
+			if strings.Contains(name, "/rollout") {
+				b.addMember("node3", "10.0.0.3:8443")
+				b.secondServer("node2")
+				b.secondServer("node3")
+				names = strings.NewReplacer("PACKAGE", b.uploadPackage("9.0.0", "amd64").ID)
+			}
+			if name == "POST /1.0/cluster/rollout/state" {
+				b.send("POST", pathRollout, calls["POST "+pathRollout].body, http.StatusOK)
 			}
 			if name == "POST /1.0/instances/{name}/update" || name == "POST /1.0/instances/{name}/persist" {
 				b.mustPropose(state.KindInstancePower, state.InstancePower{ID: "id-c1", Config: map[string]string{api.ApplicationKey: "true"}})
