@@ -32,7 +32,7 @@ GOBUILD = GOGC=400 GOMEMLIMIT=1GiB CGO_ENABLED=0 $(GO) build $(COMPILE) -buildvc
 STATIC  = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) $(COMPILE)"
 
 .DEFAULT_GOAL := help
-.PHONY: help help-all build install uninstall package check test test-long test-tools test-vm lint apidiff deadcode fuzz histories liveness random chaos failures test-failover test-oci test-overload test-saturation bench demo demo-stop docs clean
+.PHONY: help help-all build install uninstall package check test test-long test-tools test-vm lint apidiff deadcode fuzz histories liveness rollouts random chaos failures test-failover test-oci test-overload test-saturation bench demo demo-stop docs clean
 
 # Prints the targets whose names match a regular expression, with their descriptions.
 describe = awk -F ':.*\#\# ' '/^($(1)):.*\#\# /{printf "  make %-15s %s\n", $$1, $$2}' Makefile
@@ -129,6 +129,10 @@ histories: build ## check histories under faults that no run has had yet
 
 liveness: ## check that a cluster recovers by itself from overlapping faults; SEEDS=7,100-199 selects the runs
 	LIVENESS_SEEDS=$(or $(SEEDS),1-1000) $(STATIC) $(GO) test ./internal/clustertest/faults -run OverlappingFaults -count=1 -timeout 24h
+
+rollouts: ## run rolling reboots and upgrades under faults, and drills of the doctor's predictions; SEEDS=7,100-199 selects the runs
+	ROLLOUT_SEEDS=$(or $(SEEDS),1-1000) DRILL_SEEDS=$(or $(SEEDS),1-100) GOGC=400 $(STATIC) \
+		$(GO) test ./internal/clustertest/rollouts -run 'SurviveFaults|PredictsTheLoss' -count=1 -timeout 24h
 
 random: ## interleave disasters and container operations; SEEDS=7,100-199 selects the runs
 	RANDOM_SEEDS=$(or $(SEEDS),1-200) $(GO) test ./test/random -run TestMarkersSurvive -count=1 -v -timeout 24h

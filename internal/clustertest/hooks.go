@@ -17,11 +17,12 @@ type Hooks struct {
 	programs map[string]func(hooks.Run) int
 	results  map[string]hooks.Result
 	boots    int
-	// build and pendingReboot are those of the hooks.Machine.
+	// build, pendingReboot and programSpace are those of the hooks.Machine.
 	build, pendingReboot string
+	programSpace         int64
 }
 
-// Set installs a hook, which runs in a goroutine of its own and returns its exit status.
+// Set installs a hook, which runs in a goroutine of its own and returns its exit status. nil removes the hook.
 func (h *Hooks) Set(name string, program func(hooks.Run) int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -58,13 +59,20 @@ func (h *Hooks) SetPendingReboot(reason string) {
 	h.pendingReboot = reason
 }
 
+// SetProgramSpace sets the room for the daemon's program, in bytes. 0 means that it is unknown.
+func (h *Hooks) SetProgramSpace(bytes int64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.programSpace = bytes
+}
+
 // Describe returns a host with the architecture amd64.
 func (h *Hooks) Describe() hooks.Machine {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return hooks.Machine{
 		Build: cmp.Or(h.build, buildinfo.Version()), Architecture: "amd64", BootID: fmt.Sprint("boot-", h.boots),
-		PendingReboot: h.pendingReboot, ProgramSpace: -1,
+		PendingReboot: h.pendingReboot, ProgramSpace: cmp.Or(h.programSpace, -1),
 	}
 }
 

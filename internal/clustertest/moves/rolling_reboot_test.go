@@ -10,10 +10,11 @@ import (
 	"incusd/api"
 	"incusd/internal/clustertest"
 	"incusd/internal/clustertest/fixture"
+	"incusd/internal/host/hooks"
 	"incusd/internal/state"
+	"incusd/internal/testenv/poll"
 )
 
-// TestRollingRebootKeepsThirtyContainers follows docs/how-to/maintenance.md.
 func TestRollingRebootKeepsThirtyContainers(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newEvacuationCluster(t, api.ConfigMap{"bridge.mode": "overlay"})
@@ -53,20 +54,34 @@ func TestRollingRebootKeepsThirtyContainers(t *testing.T) {
 			}
 			return members
 		}
-		for n, s := range c.Servers() {
-			via := c.Servers()[(n+1)%3]
-			c.mustMaintain(via, "evacuate", s.Host, "")
+		due := make(chan *clustertest.Server, 3)
+		for _, s := range c.Servers() {
+			s.Hooks.Set(hooks.Reboot, func(hooks.Run) int { due <- s; return 0 })
+		}
+		fixture.Must(t, c.m1.Do(c.Context(), "POST", "/1.0/cluster/rollout", api.RolloutPost{Action: api.RolloutReboot, Settle: "1s"}, nil))
+		for _, turn := range [][2]*clustertest.Server{{c.m2, c.m3}, {c.m3, c.m1}, {c.m1, c.m2}} {
+			s, via := turn[0], turn[1]
+			c.EventuallyWithin(10*time.Minute, "a member reboots", poll.True(func() bool { return len(due) > 0 }))
+			fixture.Must(t, fixture.CheckEqual((<-due).Host, s.Host))
 			c.want(s, "evacuated:")
 			s.Stop()
 			s.Containers.PowerCut()
 			s.Hardware.PowerCut()
+			s.Hooks.Boot()
 			c.Advance(time.Minute) // the reboot
 			check(via)
 			s.MustStart()
-			c.Eventually("it is ready", func() error { return s.Do(c.Context(), "GET", "/internal/ready", nil, nil) })
-			c.mustMaintain(via, "restore", s.Host, "")
-			if members := check(via); !maps.Equal(members, homes) {
-				t.Fatalf("the members are %v, and were %v", members, homes)
+		}
+		c.EventuallyWithin(10*time.Minute, "the rollout finishes", func() error {
+			r, _ := c.m2.StaleView().Rollout()
+			return fixture.CheckEqual(r.Status, api.RolloutFinished)
+		})
+		if members := check(c.m1); !maps.Equal(members, homes) {
+			t.Fatalf("the members are %v, and were %v", members, homes)
+		}
+		for id, restarts := range c.runs {
+			if restarts > 2 {
+				t.Errorf("%s has restarted %d times", id, restarts)
 			}
 		}
 		c.requireClean()
