@@ -57,6 +57,9 @@ func (a *App) warnUnsupported(text string) {
 	}
 }
 
+// ExpectStale suppresses the warning about stale responses, for a command that polls a member through its restart.
+func (a *App) ExpectStale() { a.staleOnce.Do(func() {}) }
+
 // warnStale warns, at most once per command, that the output may be stale.
 func (a *App) warnStale(s client.Stale) {
 	a.staleOnce.Do(func() {

@@ -142,6 +142,7 @@ const (
 func followRollout(ctx context.Context, a *cli.App, c *client.Client, rollout *api.Rollout) error {
 	progress := rolloutProgress{app: a, status: a.StatusLine(), ended: map[string]bool{}}
 	defer progress.status("")
+	a.ExpectStale() // a member that restarts has no leader for a moment, which is no loss of the quorum
 	for progress.print(rollout); rollout.Status == api.RolloutRunning || rollout.Status == api.RolloutCanceling; progress.print(rollout) {
 		next, err := awaitRollout(ctx, c, rollout, func() { progress.say("Reconnecting to the cluster") })
 		switch {
