@@ -134,6 +134,7 @@ func (d *drill) checkRoom() {
 	d.must(fixture.ChangeMemberState(d.Leader(), d.victim.Host, "restore"))
 	fixture.RequireRolesSettled(d.t, d.Cluster)
 	d.awaitReplicas()
+	d.Advance(4 * time.Second) // each holder checks its memory again
 }
 
 // weaken may cut the power of another member, and waits until the cluster has dealt with that.
