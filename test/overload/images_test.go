@@ -84,6 +84,8 @@ func TestUploadedArchivesAreBounded(t *testing.T) {
 	}
 	const entries, index, volumes = yamltext.MaxEntries - 10, "backup/index.yaml", "/1.0/storage-pools/" + existing + "/volumes/custom"
 	window := withLargestWindow(t)
+	const arMember = "%-48s%-10d`\n%s"
+	debian := fmt.Appendf(nil, "!<arch>\n"+arMember+arMember, "debian-binary", 4, "2.0\n", "control.tar.zst", len(window), window)
 	for _, c := range []struct {
 		name, path string
 		archive    []byte
@@ -91,6 +93,7 @@ func TestUploadedArchivesAreBounded(t *testing.T) {
 	}{
 		{"window of an image", "/1.0/images", window, "missing metadata.yaml"},
 		{"window of a volume", volumes, window, "index.yaml"},
+		{"window of a package", "/1.0/cluster/rollout/packages", debian, "it is truncated"}, // after its control archive was read
 		{"manifest.json", "/1.0/images", with("manifest.json", repeated("[@]", "{},", oci.MaxManifest/3-1)), refusal},
 		{"metadata.yaml", "/1.0/images", with("metadata.yaml", repeated("a: [@]", "a: ,", entries/2)), `"Failure"`},
 		{"snapshots", "/1.0/instances", with(index, repeated("config: {snapshots: [@]}", "name: "+strings.Repeat("a", 45)+",", entries/2)),

@@ -48,7 +48,7 @@ func (s *Service) Upload(ctx context.Context, body io.Reader) (p api.RolloutPack
 	if p.SHA256, p.Size, err = s.receive(path, body); err != nil {
 		return p, err
 	}
-	if err := inspect(ctx, path, &p); err != nil {
+	if err := s.inspect(ctx, path, &p); err != nil {
 		return p, errors.Join(err, os.Remove(path))
 	}
 	s.uploads.Set(p.ID, p)
@@ -84,7 +84,12 @@ func (s *Service) receive(path string, body io.Reader) (sum string, size int64, 
 }
 
 // inspect completes p from the control file of a package.
-func inspect(ctx context.Context, path string, p *api.RolloutPackage) error {
+func (s *Service) inspect(ctx context.Context, path string, p *api.RolloutPackage) error {
+	release, err := s.inspections.Take(ctx, "", 1, nil)
+	if err != nil {
+		return err
+	}
+	defer release()
 	file, err := os.Open(path)
 	if err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/allowance"
 	"incusd/internal/controller"
 	"incusd/internal/doctor/findings"
 	"incusd/internal/host/hooks"
@@ -77,10 +78,14 @@ type Service struct {
 	// uploads has the packages that this daemon has received from clients, by ID.
 	uploads  lock.Map[api.RolloutPackage]
 	uploaded controller.Signal
+	// inspections has one place, because the decompressor of a package may take compression.MaxMemory.
+	inspections *allowance.Pool
 }
 
 // New returns a Service. No rollout proceeds on this member until Run is called.
-func New(cfg Config) *Service { return &Service{cfg: cfg, uploaded: controller.NewSignal()} }
+func New(cfg Config) *Service {
+	return &Service{cfg: cfg, uploaded: controller.NewSignal(), inspections: allowance.NewPool(1, "uploads of packages")}
+}
 
 // Run performs this member's steps, and deletes its unused packages, until ctx ends.
 func (s *Service) Run(ctx context.Context) {
