@@ -272,7 +272,9 @@ func (b *fixture) all() string {
 		return !strings.HasPrefix(line, `{"table"`) || strings.HasPrefix(line, `{"table":"request"`)
 	})
 	imageFiles, _ := filepath.Glob(filepath.Join(b.imageDir, unknownImage)) // the pattern is valid
-	own, err := json.Marshal([]any{b.settings.values, b.daemon.moves, b.store.leader, imageFiles, b.server.cfg.StoredBackups.All(), b.packages()})
+	own, err := json.Marshal([]any{
+		b.settings.values, b.daemon.moves, b.store.leader, imageFiles, b.server.cfg.StoredBackups.All(), b.packages(),
+	})
 	if err != nil {
 		b.t.Fatal(err)
 	}

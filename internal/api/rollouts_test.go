@@ -181,7 +181,8 @@ func TestUpgradeTakesABackupAndKeepsItsPackage(t *testing.T) {
 	if w := b.do(fetch); fmt.Sprintf("%x", sha256.Sum256(w.Body.Bytes())) != used.SHA256 {
 		t.Errorf("a member fetches %d %.100q", w.Code, w.Body)
 	}
-	if w := b.do(request{method: "DELETE", path: pathRollout + "/packages/" + used.ID}); envelope(t, w).Error != "The rollout uses the package" {
+	w := b.do(request{method: "DELETE", path: pathRollout + "/packages/" + used.ID})
+	if envelope(t, w).Error != "The rollout uses the package" {
 		t.Errorf("the deletion of the package in use: %s", w.Body)
 	}
 	b.send("DELETE", pathRollout+"/packages/"+unused.ID, "", 200)

@@ -254,7 +254,9 @@ func samples() []sample {
 		{KindRolloutStart, 1, RolloutStart{RolloutOrder: RolloutOrder{
 			ID: "r1", Action: api.RolloutUpgrade, Scheduled: true, Hold: true, AllowOutage: true, Ignore: []string{"lag"},
 			Settle: time.Second, Timeout: time.Minute, Source: "id1", Backup: "/var/lib/incus/rollout/before-0.6.0.backup",
-			Packages: []api.RolloutPackage{{ID: "p1", Version: "0.6.0", Architecture: "amd64", SHA256: "sum", Size: 1, InstalledSize: 2, StoreFormat: 6}},
+			Packages: []api.RolloutPackage{
+				{ID: "p1", Version: "0.6.0", Architecture: "amd64", SHA256: "sum", Size: 1, InstalledSize: 2, StoreFormat: 6},
+			},
 		}, Members: []string{"id2", "id1"}, Down: []string{"i1"}, Healthy: []string{"i2"}, Refusal: "no room", Hint: "make room"}},
 		{KindRolloutControl, 1, RolloutControl{Action: api.RolloutSkip, ID: "r1", Member: "id2", Ignore: []string{"lag"}}},
 		{KindRolloutReport, 1, RolloutReport{

@@ -40,7 +40,8 @@ func rolloutAt(step string) *state.Rollout {
 	order := state.RolloutOrder{
 		ID: "r1", Action: api.RolloutReboot, Settle: 30 * time.Second, Timeout: time.Hour, Packages: []api.RolloutPackage{{Version: "9.0.0"}},
 	}
-	return &state.Rollout{RolloutOrder: order, Status: api.RolloutRunning, Step: step, Turns: []state.RolloutTurn{{Member: "id-2"}, {Member: "id-3"}}}
+	turns := []state.RolloutTurn{{Member: "id-2"}, {Member: "id-3"}}
+	return &state.Rollout{RolloutOrder: order, Status: api.RolloutRunning, Step: step, Turns: turns}
 }
 
 // observe sets what m1 reports about web.
@@ -58,7 +59,8 @@ func (s *scenario) skip(m *state.Member) { s.rollout.Skipped = append(s.rollout.
 // keepOnlyM2 removes all members but m2.
 func (s *scenario) keepOnlyM2() {
 	s.Rows = controllertest.Rows{
-		"cluster": {state.Cluster{ID: "cluster-1", Enabled: true, Leader: "id-2"}}, "member": {s.m2}, "server": {state.Server{ID: "id-2", Voter: true}},
+		"cluster": {state.Cluster{ID: "cluster-1", Enabled: true, Leader: "id-2"}},
+		"member":  {s.m2}, "server": {state.Server{ID: "id-2", Voter: true}},
 	}
 }
 

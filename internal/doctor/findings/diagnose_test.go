@@ -910,7 +910,8 @@ var cases = []struct {
 func TestRebootThatNoRolloutCanPerformIsANote(t *testing.T) {
 	e := healthy(3)
 	e.Clustered, e.member("m2").Report.PendingReboot = true, "a new kernel"
-	if notes := Notes(*e); len(notes) != 1 || notes[0].Code != string(RebootRequired) || !strings.HasPrefix(notes[0].NextStep, "reboot the host") {
+	notes := Notes(*e)
+	if len(notes) != 1 || notes[0].Code != string(RebootRequired) || !strings.HasPrefix(notes[0].NextStep, "reboot the host") {
 		t.Errorf("the notes are %+v", notes)
 	}
 }

@@ -484,7 +484,8 @@ func internalEndpoints() map[string]endpoint {
 		"PUT /internal/server-certificate": describe("Replace the server certificate", accepts[api.ServerCertificatePut](), done),
 
 		"GET /internal/cluster/health": describe("Get the cluster's quorum and replication status", returns[api.ClusterHealth]()),
-		"GET /internal/cluster/doctor": describe("Diagnose the cluster", query("standalone", "boolean", "Also diagnose a server that is not clustered."),
+		"GET /internal/cluster/doctor": describe("Diagnose the cluster",
+			query("standalone", "boolean", "Also diagnose a server that is not clustered."),
 			query("losses", "boolean", "Also predict the effect of each member's failure."), returns[api.Diagnosis]()),
 		"GET /internal/cluster/report": describe("Get this member's diagnostic report", returns[api.MemberReport]()),
 		"GET /internal/cluster/roles":  describe("Explain the members' database roles", returns[[]api.ClusterMemberRole]()),

@@ -129,7 +129,10 @@ func TestUpgradeDeletesItsUploadsUnlessItStarts(t *testing.T) {
 		{"--hold", "Upgrade 1 member? (yes/no)", true},
 		{dir, "is a directory", true},
 		{file + ".missing", "no such file", true},
-		{"--force", "to node1:/backup\nnode2: done\nnode1: done\nInstalled version 9.0.0 on 2 members\nThe store format is held; finish it\n", false},
+		{
+			"--force", "to node1:/backup\nnode2: done\nnode1: done\nInstalled version 9.0.0 on 2 members\nThe store format is held; finish it\n",
+			false,
+		},
 	} {
 		s := clitest.Clustered(t)
 		s.Reply("POST "+pathRollout+"/packages", api.RolloutPackage{ID: "p1"})
