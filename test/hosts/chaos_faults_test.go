@@ -46,6 +46,8 @@ var chaosFaults = []chaosFault{
 	{"one-way link", func(c *chaos, db *database) { c.briefly(c.cutOneWay(c.involved(db))) }},
 	{"interrupted handover of leadership", interruptHandover},
 	{"overlapping faults", overlapFaults},
+	{"rolling reboot", rollingReboot()},
+	{"rolling reboot with a fault", rollingReboot((*chaos).killDaemon, (*chaos).hangDaemon, (*chaos).partition, (*chaos).cutOneWay)},
 }
 
 // endure lets a fault last long enough for a takeover, which it must not cause.

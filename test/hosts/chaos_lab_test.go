@@ -61,7 +61,7 @@ type chaos struct {
 	fenceable atomic.Bool
 	// failedPools counts the pools whose disk has failed.
 	failedPools atomic.Int32
-	// evacuated is the member that a user is evacuating or restoring.
+	// evacuated is the member that a user is evacuating or restoring. During a rollout it is any member.
 	evacuated atomic.Pointer[machine]
 
 	mu sync.Mutex
@@ -73,7 +73,7 @@ type chaos struct {
 
 // newChaos forms a cluster with two databases. The seed decides on a witness or a fourth server, and on the volumes' pools.
 func newChaos(t *testing.T, dir string, seed uint64) *chaos {
-	c := &chaos{lab: newLab(t), seed: seed, rng: rand.New(rand.NewPCG(seed, 0)), healed: time.Now()}
+	c := &chaos{lab: newLab(t).withHooks(), seed: seed, rng: rand.New(rand.NewPCG(seed, 0)), healed: time.Now()}
 	c.must(os.Remove(c.dir))
 	c.dir, c.env, c.filter = dir, []string{sharedCPUs}, &failoverLab{lab: c.lab}
 	c.must(os.Chmod(dir, 0o711)) // dnsmasq drops its privileges

@@ -137,7 +137,9 @@ func (m *machine) mounts() (found []string) {
 	for _, p := range m.pools {
 		roots = append(roots, p.mountpoint)
 	}
-	for _, line := range m.leftovers() {
+	table, err := m.hooks.Mounts()
+	m.must(err)
+	for line := range strings.Lines(table) {
 		fields := strings.Fields(line)
 		if len(fields) > 4 && slices.ContainsFunc(roots, func(root string) bool { return strings.HasPrefix(fields[4], root+"/") }) {
 			found = append(found, fields[4])
@@ -148,14 +150,7 @@ func (m *machine) mounts() (found []string) {
 
 func (m *machine) unmountAll() {
 	m.t.Helper()
-	// A start that was in progress has staged the container's volumes in /run, which a real power cut would empty.
-	staged, _ := filepath.Glob("/run/*." + cgroupSuffix(m.state) + ".mounts/*") // the pattern is valid
-	for _, mountpoint := range staged {
-		_ = unix.Unmount(mountpoint, unix.MNT_DETACH) // it may not have been mounted yet
-	}
-	for _, mountpoint := range slices.Backward(m.mounts()) {
-		m.must(unix.Unmount(mountpoint, unix.MNT_DETACH))
-	}
+	m.hooks.PowerOff() // the daemon's mounts disappear with its namespace
 	// Saved now, because the guard's log is not synced.
 	if log, err := os.ReadFile(filepath.Join(m.state, "failover", "guard.log")); err == nil {
 		m.must(os.WriteFile(filepath.Join(m.dir, "logs", m.name+"-guard-"+clock(time.Now())+".log"), log, 0o600))
@@ -180,7 +175,7 @@ func (m *machine) powerOn() {
 		}
 	}
 	m.sh("ip address add "+m.address+"/24 dev eth0; ip link set eth0 up", "")
-	m.spawn()
+	m.must(m.boot())
 	m.off.Store(false)
 }
 
