@@ -82,7 +82,7 @@ func (s step) announceAndRun(ctx context.Context) error {
 }
 
 const groupNames = "quick, cluster, writes, network, acls, containers, applications, health, backups, freezes, offsite, moves, " +
-	"replicas, failover, web, history, large or together"
+	"replicas, failover, web, history, rolling, large or together"
 
 // steps returns the steps in order. Those from "cluster of three" to "restart after load" share their clusters. Methods
 // of b.ours have no peer.
@@ -104,7 +104,8 @@ func (b *bench) steps() []step {
 		{"failover", b.failover, []string{"cluster"}},
 		{"restart after load", restart("restarted member, after load"), nil},
 		{"shutdown", func(context.Context) error { b.stopAll(); return nil }, nil},
-		{"rolling restart", b.ours.rolling, nil},
+		{"rolling restart", b.ours.rolling, []string{"rolling"}},
+		{"rolling upgrade", b.ours.rollingUpgrade, []string{"rolling"}},
 		{"large configuration", b.ours.large, []string{"large"}},
 		{"overlay", b.ours.network, []string{"network"}},
 		{"network ACLs", b.ours.acls, []string{"acls"}},

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"incusd/test/internal/hookenv"
 	"incusd/test/internal/incusd"
 )
 
@@ -27,6 +28,8 @@ type member struct {
 	// daemon is nil before the start, and after kill.
 	daemon *incusd.Process
 	api    *restClient
+	// hooks is nil unless a rollout upgrades the member.
+	hooks *hookenv.Env
 }
 
 // start runs the daemon and returns how long it took until it answered GET /1.0.
@@ -34,6 +37,10 @@ func (m *member) start(ctx context.Context) (time.Duration, error) {
 	cmd := exec.Command(m.system.daemon)
 	if m.system.size > crowdedSize && slices.Index(m.system.running, m) >= databaseMembers {
 		cmd = exec.Command("nice", m.system.daemon)
+	}
+	if m.hooks != nil {
+		command := m.hooks.Enter(m.hooks.Program())
+		cmd = exec.Command(command[0], command[1:]...)
 	}
 	cmd.Env = m.env()
 	// A daemon must not outlive a killed benchmark, but must survive Ctrl-C, so that its containers can be deleted.

@@ -124,6 +124,9 @@ func (s *system) newMember(dir, name string) (*member, error) {
 func (s *system) stopAll() {
 	for _, m := range s.running {
 		m.kill()
+		if m.hooks != nil {
+			m.hooks.PowerOff()
+		}
 	}
 	s.running = nil
 }

@@ -48,6 +48,8 @@ var rows = []row{
 	{"failover: leader killed, to the next write", "≤ 1 s"},
 	{"failover: leader frozen, to the next write", "≤ 1 s"},
 	{"rolling restart of 5, longest gap in writes", "≤ 1 s"},
+	{rowUpgradeGap, "≤ 1 s"},
+	{rowUpgradeDuration, ""},
 	{"restarted member, start to Online", "≤ 0.5 s"},
 	{"restarted member, after load", ""},
 	{"large configuration: list of projects", ""},
