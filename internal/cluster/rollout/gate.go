@@ -137,9 +137,9 @@ func runObstacle(i *state.Instance, expected state.Expectation, sv, previous sur
 	c, runs := sv.container(i)
 	before, ran := previous.container(i)
 	switch {
-	case !runs:
+	case !runs, c.InTransition:
 		return obstacle{text: "is not running", remedy: remedy}
-	case ran && before.PID != c.PID:
+	case ran && !before.InTransition && before.PID != c.PID:
 		return obstacle{text: "has restarted", remedy: remedy}
 	case expected.Healthy && c.Health != api.HealthHealthy:
 		return obstacle{text: "is not healthy (" + cmp.Or(c.Health, api.HealthStarting) + ")", remedy: remedy}

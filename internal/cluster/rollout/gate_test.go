@@ -150,6 +150,7 @@ func TestGateRequiresContainersToBeAsAtTheStart(t *testing.T) {
 		{"as before", unchanged, ""},
 		{"not started", stopped(unchanged), "web on m1 is not running"},
 		{"exited", stopped(func(s *scenario) { s.web.Running = false }), "the container of"},
+		{"still starting", func(s *scenario) { s.observe(Container{InTransition: true}) }, "web on m1 is not running"},
 		{"a crash loop", func(s *scenario) { s.observe(Container{PID: 101, Health: api.HealthHealthy}) }, "web on m1 has restarted"},
 		{"unhealthy", unhealthy, "web on m1 is not healthy (unhealthy)"},
 		{"not yet checked", func(s *scenario) { s.observe(Container{PID: 100}) }, "web on m1 is not healthy (starting)"},

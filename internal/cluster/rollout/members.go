@@ -103,6 +103,8 @@ type Status struct {
 type Container struct {
 	PID    int64  `json:"pid"`
 	Health string `json:"health,omitempty"`
+	// InTransition says that the container is starting or stopping. It then has no PID.
+	InTransition bool `json:"in_transition,omitempty"`
 }
 
 // Status serves StatusEndpoint. It fails unless this member follows a leader that has a quorum.
@@ -118,7 +120,7 @@ func (s *Service) Status(ctx context.Context) (Status, error) {
 		if now.StatusCode == api.Stopped || now.StatusCode == api.ErrorStatus {
 			continue
 		}
-		c := Container{PID: now.PID}
+		c := Container{PID: now.PID, InTransition: now.StatusCode == api.Starting || now.StatusCode == api.Stopping}
 		if now.Health != nil {
 			c.Health = now.Health.Status
 		}
