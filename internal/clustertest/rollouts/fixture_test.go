@@ -83,6 +83,11 @@ func withServers(t *testing.T, size int, options []func(*clustertest.Server), te
 		ctx, cancel := context.WithCancel(t.Context())
 		c := &cluster{t: t, ctx: ctx, options: options}
 		c.Cluster = &clustertest.Cluster{T: t, Net: clustertest.NewNetwork(), Timeout: 2 * time.Minute}
+		t.Cleanup(func() { // after the members have stopped: a connection on a delayed link ends only by a timer, and virtual time stops
+			for _, s := range c.Servers() {
+				c.Net.Kill(s.Host)
+			}
+		})
 		defer c.tasks.Wait()
 		defer cancel()
 		first := c.addHost()
