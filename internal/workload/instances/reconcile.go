@@ -122,6 +122,9 @@ func (r *runner) decide(view *state.View, offline bool) (decision, error) {
 	if d.evacuated || d.lacksData { // the end of either is a reason to try again
 		r.startFailures = 0
 	}
+	if d.evacuated && d.running && d.owner == ownedHere { // also if an earlier daemon has stopped it, before a reboot
+		r.stoppedByDaemon = true
+	}
 	r.observeRestart(view, i, d, &o)
 	return decision{step: plan(d, o), view: view, row: i, desired: d}, nil
 }
