@@ -397,8 +397,9 @@ func bedOn(t testing.TB, store *fakeStore) *fixture {
 		Evacuation: evacuator,
 		Rollouts: rollout.New(rollout.Config{
 			Env: env, Dir: b.rollouts.dir, Host: &b.rollouts, Evacuation: evacuator, Peer: b.peer, Diagnose: doctor.Diagnose,
-			Backup:      func(_ context.Context, w io.Writer) error { return b.store.Local().Persist(w) },
-			States:      func(context.Context) map[string]api.InstanceState { return nil },
+			Backup:    func(_ context.Context, w io.Writer) error { return b.store.Local().Persist(w) },
+			States:    func(context.Context) map[string]api.InstanceState { return nil },
+			CheckHost: func() *api.MemberHost { return nil }, Records: noHookRuns{},
 			FirstRounds: func() uint64 { return 0 }, Stopping: func() bool { return b.daemon.Stopping() },
 		}),
 		Volumes: volumes.New(volumes.Config{
@@ -733,3 +734,9 @@ func (b *fixture) secondServer(name string) *fixture {
 type noDepartures struct{ moves.Records }
 
 func (noDepartures) Departures() (map[string][]string, error) { return nil, nil }
+
+// noHookRuns is the local store of a member that has run no hook.
+type noHookRuns struct{}
+
+func (noHookRuns) HookRun() (string, error) { return "", nil }
+func (noHookRuns) SetHookRun(string) error  { return nil }

@@ -77,6 +77,8 @@ type Server struct {
 	Guard *Guard
 	// Hooks are those of its host.
 	Hooks Hooks
+	// HostProblems, if set, is the result of the checks of its host.
+	HostProblems atomic.Pointer[[]api.HostProblem]
 	// BeforeSend, if set, may inspect or change each round that the server sends from its real pools.
 	BeforeSend atomic.Pointer[func(*storage.Outgoing)]
 	// exists ends with the test, after the daemon has stopped.

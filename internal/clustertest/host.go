@@ -1,6 +1,7 @@
 package clustertest
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"maps"
@@ -35,7 +36,9 @@ func (s *Server) host(cfg daemon.Config) *daemon.Host {
 		Restic:       &s.C.Restic,
 		Hooks:        &s.Hooks,
 		Memory:       s.Hardware.Memory,
-		Check:        func(context.Context, *state.View, string) []api.HostProblem { return nil },
+		Check: func(context.Context, *state.View, string) []api.HostProblem {
+			return *cmp.Or(s.HostProblems.Load(), new([]api.HostProblem))
+		},
 
 		Counters: func() (hardware.Counters, error) { return hardware.Counters{Memory: 1 << 30}, nil },
 		ContainerCounters: func(id string) (hardware.Counters, bool) {

@@ -162,7 +162,7 @@ func (t *term) maintenanceDue(view *raftstore.View, p *maintenanceWatch) []state
 			due = append(due, state.MemberMaintenance{ID: m.ID, From: m.Maintenance, To: to})
 		}
 		silent, _ := t.silence(m.ID, p.known.since(m.ID))
-		if !contact || !m.Offline || m.Maintenance != "" || m.ID == t.env.Store.ID() || view.IsInstalling(m.ID) {
+		if !contact || !m.Offline || m.Maintenance != "" || m.ID == t.env.Store.ID() || view.IsDownForUpgrade(m) {
 			delete(p.offline, m.ID)
 		} else if offline := time.Since(p.offline.since(m.ID)); heal > 0 && silent >= heal && offline >= t.set.HealConfirm {
 			due = append(due, state.MemberMaintenance{ID: m.ID, To: state.MaintenanceEvacuated, Heal: true})

@@ -129,7 +129,7 @@ func applyMemberMaintenance(tx *transaction, b *MemberMaintenance) (any, error) 
 		return nil, MaintenanceConflict(m, b.To)
 	case b.Heal && !m.Offline:
 		return nil, api.Errorf(api.Conflict, "Cluster member %q is online again", m.Name)
-	case b.Heal && tx.view().IsInstalling(m.ID):
+	case b.Heal && tx.view().IsDownForUpgrade(m):
 		return nil, api.Errorf(api.Conflict, "Cluster member %q is being upgraded", m.Name)
 	}
 	m = m.Clone()

@@ -33,7 +33,7 @@ type Rollout struct {
 	// hook for each number.
 	Attempt uint64 `json:"attempt"`
 	// Ending says that the turn is skipped or canceled, so that its member begins nothing but its restoration. Abrupt says that
-	// the turn does not wait for a hook that has begun either.
+	// the turn does not wait for a member that is offline either, nor for the effect of a hook that has ended.
 	Ending bool `json:"ending,omitempty"`
 	Abrupt bool `json:"abrupt,omitempty"`
 	// Skipped has the IDs of the members that the gate ignores. They need not have a turn.
@@ -89,6 +89,8 @@ type RolloutTurn struct {
 	EndedAt   time.Time `json:"ended_at,omitzero"`
 	// Evacuated says that the cluster, and not a user, has evacuated the member, so that the rollout restores it.
 	Evacuated bool `json:"evacuated,omitempty"`
+	// HostErrors has the codes of the errors that the checks of its host reported at the start of the rollout.
+	HostErrors []string `json:"host_errors,omitempty"`
 	// BootID is that of the member's host before its reboot.
 	BootID string `json:"boot_id,omitempty"`
 	// Note says why the turn ends without a reboot or an installation.
@@ -135,6 +137,8 @@ func (r *Rollout) NextCommand() string {
 	switch {
 	case r.Status == api.RolloutPaused:
 		return "incus cluster rollout resume"
+	case r.Held && r.Status == api.RolloutCanceled:
+		return "bring all members to one version with incus cluster upgrade, and end the hold with incus cluster rollout finish"
 	case r.Held && !r.IsActive():
 		return "to keep the new version: incus cluster rollout finish; to go back: incus cluster upgrade with the former package"
 	}
@@ -185,6 +189,8 @@ type RolloutStart struct {
 	// Down has the IDs of the instances that should run and do not, and Healthy those that pass a health check.
 	Down    []string `json:"down,omitempty"`
 	Healthy []string `json:"healthy,omitempty"`
+	// HostErrors has RolloutTurn.HostErrors, by member ID.
+	HostErrors map[string][]string `json:"host_errors,omitempty"`
 	// Refusal, if set, records why a scheduled reboot could not start, and Hint what the administrator should do.
 	Refusal string `json:"refusal,omitempty"`
 	Hint    string `json:"hint,omitempty"`
@@ -215,7 +221,7 @@ func applyRolloutStart(tx *transaction, b *RolloutStart) (any, error) {
 		if slices.Contains(b.Members[:n], id) {
 			return nil, badRequest("a rollout has one turn for each member")
 		}
-		r.Turns = append(r.Turns, RolloutTurn{Member: id})
+		r.Turns = append(r.Turns, RolloutTurn{Member: id, HostErrors: b.HostErrors[id]})
 	}
 	r.Expected = tx.expectations(b.Down, b.Healthy)
 	tx.beginTurn(r, 0)

@@ -2,6 +2,8 @@ package state
 
 import (
 	"maps"
+	"slices"
+	"strings"
 
 	"incusd/api"
 	"incusd/internal/collect"
@@ -28,10 +30,22 @@ func (v *View) HoldsFormat() bool {
 }
 
 // IsInstalling reports whether a rollout is about to restart a member's daemon, or has done so. Such a member gives its database
-// role away, and is not healed, because that would stop its containers.
+// role away.
 func (v *View) IsInstalling(member string) bool {
 	r, ok := v.Rollout()
 	return ok && r.Step == api.RolloutStepInstall && r.Turn().Member == member
+}
+
+// IsDownForUpgrade reports whether a member is installing, or has been offline since a turn of an upgrade that was given up. Its
+// containers probably run without a daemon, and healing would make the repaired daemon stop them.
+func (v *View) IsDownForUpgrade(m *Member) bool {
+	r, ok := v.Rollout()
+	if !ok || r.Action != api.RolloutUpgrade {
+		return false
+	}
+	return v.IsInstalling(m.ID) || slices.ContainsFunc(r.Turns, func(t RolloutTurn) bool {
+		return t.Member == m.ID && t.Outcome == api.RolloutStepSkipped && m.Offline && m.Since.Before(t.EndedAt)
+	})
 }
 
 // RolloutForbidsOutage reports whether a rollout is evacuating a member, and must not stop its instances.
@@ -40,9 +54,11 @@ func (v *View) RolloutForbidsOutage(member string) bool {
 	return ok && !r.AllowOutage && r.Step == api.RolloutStepEvacuate && r.Turn().Member == member
 }
 
-// SettingsHash identifies what users have configured for an instance. A move does not change it.
+// SettingsHash identifies what users have configured for an instance. A move does not change it, and neither do the keys
+// user.* of a profile, which have no effect and concern many instances.
 func (v *View) SettingsHash(i *Instance) string {
 	config, devices := v.Expand(i)
+	maps.DeleteFunc(config, func(key, _ string) bool { return strings.HasPrefix(key, "user.") && i.Config[key] == "" })
 	return hashOf(WithoutVolatile(config), devices, i.Image)[:16]
 }
 

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"slices"
 
 	"incusd/api"
@@ -13,7 +14,7 @@ const (
 	StepWaits      = "waits"
 	StepProgresses = "progresses"
 	StepDone       = "done"
-	// StepOmitted ends a step of a turn that is ending, without its effect.
+	// StepOmitted ends a step of a turn that is ending, without its effect. Its text, if any, replaces the turn's note.
 	StepOmitted = "omitted"
 	// StepFailed pauses the rollout. A turn that is ending continues instead.
 	StepFailed = "failed"
@@ -70,6 +71,7 @@ func applyRolloutReport(tx *transaction, b *RolloutReport) (any, error) {
 		if !r.Ending {
 			return nil, badRequest("the turn is not ending")
 		}
+		r.Turns[r.Current].Note = cmp.Or(text, r.Turns[r.Current].Note)
 		tx.endStep(r)
 	case StepFailed, StepUndone:
 		pauses := !r.Ending && r.Failure == ""

@@ -168,6 +168,35 @@ func protectionObstacle(view *state.View, r *state.Rollout, i *state.Instance, s
 	}
 }
 
+// hostObstacle returns an error of a member's host checks that is new since the start of the rollout. The doctor reports such an
+// error less severely while the member has no instances.
+func hostObstacle(view *state.View, r *state.Rollout, turn state.RolloutTurn, host *api.MemberHost) obstacle {
+	name := view.MemberName(turn.Member)
+	if host == nil || slices.Contains(r.Skipped, turn.Member) {
+		return obstacle{}
+	}
+	if host.Pending {
+		return obstacle{text: name + " is checking its host", remedy: "check the load of that host"}
+	}
+	for _, p := range hostErrors(host) {
+		if !slices.Contains(turn.HostErrors, p.Code) && !slices.Contains(r.Ignore, p.Code) {
+			return obstacle{text: fmt.Sprintf("%s has the new problem %s: %s", name, p.Code, p.Cause), remedy: fixOrIgnore(p.Code)}
+		}
+	}
+	return obstacle{}
+}
+
+func hostErrors(host *api.MemberHost) []api.HostProblem {
+	if host == nil {
+		return nil
+	}
+	return collect.Filter(host.Problems, func(p api.HostProblem) bool { return p.Severity == api.SeverityError })
+}
+
+func fixOrIgnore(code string) string {
+	return "see incus cluster doctor, and fix that or add --ignore " + code + " to the next command"
+}
+
 // linkFindings name both ends of a connection, so one skipped member explains them. Other findings list the members that each
 // have the problem.
 var linkFindings = []findings.Code{
@@ -188,7 +217,7 @@ func findingObstacles(view *state.View, r *state.Rollout, diagnosis api.Diagnosi
 		if blocks && !slices.Contains(r.Ignore, f.Code) && !isExplained {
 			all = append(all, obstacle{
 				text:   fmt.Sprintf("the doctor reports %s: %s", f.Code, f.Cause),
-				remedy: fmt.Sprintf("see incus cluster doctor, and fix that or add --ignore %s to the next command", f.Code),
+				remedy: fixOrIgnore(f.Code),
 			})
 		}
 	}

@@ -29,7 +29,7 @@ func isSignal(status int) bool { return status > 128 && status <= 128+64 }
 
 // hookFacts is what a member knows about the hook of its current step.
 type hookFacts struct {
-	member string
+	member, build string
 	// absent says that the optional hook does not exist.
 	absent bool
 	// begun says that the local store has the run of this attempt, and result is the state of that run.
@@ -57,8 +57,10 @@ func nextHookReport(r *state.Rollout, f hookFacts) (rep report, start bool) {
 		return fail(fmt.Sprintf("has exited with status %d%s", run.ExitStatus, lastLine(run.Output))), false
 	case f.arrived && (run.State != hooks.Running || f.arrivedFor >= exitTimeout):
 		return done(), false
-	case r.Ending && (!f.begun || r.Abrupt):
+	case r.Ending && (!f.begun || r.Abrupt && r.Step != api.RolloutStepReboot):
 		return report{Outcome: state.StepOmitted}, false
+	case r.Ending && r.Abrupt && run.State != hooks.Running:
+		return report{Outcome: state.StepOmitted, Text: "its hook reboot has run without effect so far; make sure that no reboot is pending"}, false
 	case !f.begun && r.Status == api.RolloutPaused:
 		return report{}, false
 	case !f.begun && f.absent:
@@ -76,7 +78,7 @@ func nextHookReport(r *state.Rollout, f hookFacts) (rep report, start bool) {
 	case r.Step == api.RolloutStepReboot:
 		return waits("the hook reboot has ended, and the host has not rebooted yet"), false
 	}
-	return waits("the hook upgrade has ended, and the daemon has not restarted with version " + r.Version() + " yet"), false
+	return waits(fmt.Sprintf("the hook upgrade has ended, and the daemon reports version %s instead of %s", f.build, r.Version())), false
 }
 
 // lastLine returns the last line of a hook's output after a colon; "" if there is no output.
@@ -100,10 +102,17 @@ func (p *performer) runHook(ctx context.Context, self *state.Member, r *state.Ro
 	if err != nil {
 		return report{}, err
 	}
-	f.member = self.Name
+	f.member, f.build = self.Name, machine.Build
 	rep, start := nextHookReport(r, f)
 	if start {
+		p.started = runID(r)
 		return p.startHook(ctx, self, r, machine)
+	}
+	if rep.Outcome == state.StepDone && f.result.State == hooks.Running {
+		// The hook has had its effect, and may be the parent of the new daemon; see busyHook. The step cannot start it again.
+		if err := p.cfg.Records.SetHookRun(""); err != nil {
+			return report{}, err
+		}
 	}
 	if r.Step == api.RolloutStepBeforeReboot && rep.Outcome == state.StepDone {
 		rep.BootID = machine.BootID
@@ -137,7 +146,9 @@ func (p *performer) observeHook(r *state.Rollout, machine hooks.Machine) (f hook
 	if f.arrived && p.arrival != runID(r) {
 		p.arrival, p.arrivedAt = runID(r), time.Now()
 	}
-	f.arrivedFor = time.Since(p.arrivedAt)
+	if r.Step != api.RolloutStepInstall || p.started != runID(r) { // otherwise the hook has yet to restart this daemon
+		f.arrivedFor = time.Since(p.arrivedAt)
+	}
 	return f, nil
 }
 
@@ -164,7 +175,7 @@ func (s *Service) startHook(ctx context.Context, self *state.Member, r *state.Ro
 		}
 		run.Package = path
 	}
-	if dir := s.cfg.Host.Busy(); dir != "" {
+	if dir := s.busyHook(); dir != "" {
 		return waits("an earlier hook is still running; see " + dir), nil
 	}
 	if objection, ok, err := s.confirm(ctx, r); !ok {
@@ -184,6 +195,14 @@ func (s *Service) startHook(ctx context.Context, self *state.Member, r *state.Ro
 		return failed(fmt.Sprintf("%s cannot start the hook %s: %v", self.Name, run.Hook, err), api.AsError(err).NextStep()), nil
 	}
 	return waits("the hook " + run.Hook + " is running"), nil
+}
+
+// busyHook returns the directory of a hook that is running and has not had its effect; "" if there is none.
+func (s *Service) busyHook() string {
+	if last, err := s.cfg.Records.HookRun(); err == nil && last == "" {
+		return ""
+	}
+	return s.cfg.Host.Busy()
 }
 
 // confirm reports whether the step of r is still due, and the cluster can spare this member. If not, there may be an objection.

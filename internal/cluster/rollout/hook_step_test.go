@@ -43,7 +43,8 @@ func TestMemberReportsOnItsHook(t *testing.T) {
 		{"rebooted during a pause", reboot, paused, arrived(exited(0)), "done"},
 		{"rebooted despite a cancellation", reboot, abrupt, arrived(exited(0)), "done"},
 		{"an ending turn awaits its hook", reboot, ending, in(hooks.Running), "waits: running"},
-		{"an abrupt end does not", reboot, abrupt, in(hooks.Running), "omitted"},
+		{"so does an abrupt end while the hook runs", reboot, abrupt, in(hooks.Running), "waits: is running"},
+		{"an abrupt end warns of a pending reboot", reboot, abrupt, exited(0), "omitted: no reboot is pending"},
 
 		{"no optional hook", before, running, hookFacts{absent: true}, "done"},
 		{"no optional hook during a pause", before, paused, hookFacts{absent: true}, ""},
@@ -51,7 +52,7 @@ func TestMemberReportsOnItsHook(t *testing.T) {
 		{"killed", before, running, exited(143), "failed: status 143"},
 		{"interrupted", before, running, in(hooks.Lost), "failed: was interrupted"},
 
-		{"installed without a restart", install, running, exited(0), "waits: has not restarted with version 9.0.0"},
+		{"installed without a restart", install, running, exited(0), "waits: instead of 9.0.0"},
 		{"restarted while apt continues", install, running, arrived(in(hooks.Running)), "waits: the hook upgrade is running"},
 		{"restarted, and the hook lingers", install, running, lingering, "done"},
 		{"restarted", install, running, arrived(exited(0)), "done"},

@@ -41,7 +41,7 @@ func nextReport(r *state.Rollout, o observation) report {
 	case r.Status == api.RolloutPaused:
 		return report{}
 	case r.Ending && !o.answers && (isOverdue || o.member.Offline && (r.Abrupt || !takesMemberDown(r.Step))):
-		return report{Outcome: state.StepAbandoned, Text: "it was offline"}
+		return report{Outcome: state.StepAbandoned, Text: "it has not returned from its step " + r.Step}
 	case r.Ending && isOverdue:
 		return report{Outcome: state.StepFailed, Text: fmt.Sprintf("the step %s made no progress for %s", r.Step, formatDuration(r.Timeout))}
 	case !isLeadersStep(r.Step) && isOverdue:
@@ -79,7 +79,7 @@ func memberTimeout(r *state.Rollout, o observation) report {
 	case r.Step == api.RolloutStepInstall:
 		rep = failed(fmt.Sprintf("The daemon of %s has not started with version %s within %s", name, r.Version(), limit),
 			"on "+name+", see journalctl -u incus, and repair it or reinstall the former package with apt-get install --allow-downgrades")
-		orSkip = "; or give up the upgrade: incus cluster rollout cancel"
+		orSkip = "; or, to give the upgrade up after the repair: incus cluster rollout cancel"
 	case r.Step == api.RolloutStepReboot:
 		rep = failed(fmt.Sprintf("%s has not returned from its reboot within %s, and stays evacuated", name, limit),
 			"check its console, and start it")
@@ -178,6 +178,11 @@ func (s *supervisor) findObstacle(ctx context.Context, view *raftstore.View, r *
 	}
 	if o := memberObstacle(view.View, r, sv); o.exists() {
 		return o
+	}
+	for _, turn := range r.Turns {
+		if o := hostObstacle(view.View, r, turn, sv.statuses[turn.Member].Host); turn.Outcome == api.RolloutStepDone && o.exists() {
+			return o
+		}
 	}
 	if o := containerObstacle(view.View, r, sv, s.previous, s.cfg.Now()); o.exists() {
 		return o

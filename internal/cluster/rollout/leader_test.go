@@ -59,10 +59,10 @@ func TestLeaderReports(t *testing.T) {
 		{"a daemon does not start", api.RolloutStepInstall, running, observation{member: offline, idle: late}, "failed: journalctl"},
 
 		{"an ending turn awaits the reboot", reboot, ending, observation{member: offline}, ""},
-		{"but not beyond the timeout", reboot, ending, observation{member: offline, idle: late}, "abandoned: offline"},
-		{"an abrupt end does not", reboot, abrupt, observation{member: offline}, "abandoned: offline"},
+		{"but not beyond the timeout", reboot, ending, observation{member: offline, idle: late}, "abandoned: has not returned"},
+		{"an abrupt end does not", reboot, abrupt, observation{member: offline}, "abandoned: has not returned"},
 		{"a member that has returned is restored", reboot, abrupt, observation{member: offline, answers: true}, ""},
-		{"an ending turn awaits no other outage", evacuate, ending, observation{member: offline}, "abandoned: offline"},
+		{"an ending turn awaits no other outage", evacuate, ending, observation{member: offline}, "abandoned: has not returned"},
 		{"an ending step is stuck", evacuate, ending, observation{member: online, answers: true, idle: late}, "failed: no progress for 1h"},
 	} {
 		r := rolloutAt(test.step)

@@ -95,6 +95,8 @@ type Status struct {
 	Containers map[string]Container `json:"containers,omitempty"`
 	// FirstRounds is the result of Config.FirstRounds.
 	FirstRounds uint64 `json:"first_rounds,omitempty"`
+	// Host is the result of Config.CheckHost.
+	Host *api.MemberHost `json:"host,omitempty"`
 	// RunsHook says that a hook has not ended, so the member may go down at any moment.
 	RunsHook bool `json:"runs_hook,omitempty"`
 }
@@ -115,7 +117,7 @@ func (s *Service) Status(ctx context.Context) (Status, error) {
 	if _, err := s.cfg.ReadWithin(ctx, catchUpTimeout); err != nil {
 		return Status{}, err
 	}
-	status := Status{Containers: map[string]Container{}, FirstRounds: s.cfg.FirstRounds(), RunsHook: s.cfg.Host.Busy() != ""}
+	status := Status{Containers: map[string]Container{}, FirstRounds: s.cfg.FirstRounds(), Host: s.cfg.CheckHost(), RunsHook: s.busyHook() != ""}
 	for id, now := range s.cfg.States(ctx) {
 		if now.StatusCode == api.Stopped || now.StatusCode == api.ErrorStatus {
 			continue

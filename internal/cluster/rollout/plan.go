@@ -67,6 +67,9 @@ func (s *Service) plan(ctx context.Context, post api.RolloutPost) (*planner, err
 	p.plan = api.RolloutPlan{Action: order.Action, Version: order.Version(), Members: []api.RolloutPlanMember{}}
 	members = slices.DeleteFunc(members, func(m *state.Member) bool { return p.omits(m, post.IfNeeded) })
 	if len(members) == 0 {
+		if order.Action == api.RolloutUpgrade && view.HoldsFormat() {
+			p.notef("The store format is still held; to release it: incus cluster rollout finish")
+		}
 		return p, nil
 	}
 	for _, planned := range peer.All(members, func(m *state.Member) ([]api.ClusterEvacuationStep, error) {
@@ -164,6 +167,9 @@ func (p *planner) addMember(m *state.Member, steps []api.ClusterEvacuationStep, 
 	p.addUnprotected(m, &turn, now)
 	p.plan.Members = append(p.plan.Members, turn)
 	p.start.Members = append(p.start.Members, m.ID)
+	for _, problem := range hostErrors(p.survey.statuses[m.ID].Host) {
+		collect.Put(&p.start.HostErrors, m.ID, collect.Union(p.start.HostErrors[m.ID], problem.Code))
+	}
 }
 
 // checkHost adds the problems that would make a member's turn fail.

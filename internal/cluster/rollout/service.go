@@ -64,6 +64,8 @@ type Config struct {
 	Backup   func(context.Context, io.Writer) error
 	// States returns the states of this member's instances by ID.
 	States func(context.Context) map[string]api.InstanceState
+	// CheckHost returns the latest result of the doctor's checks of this host.
+	CheckHost func() *api.MemberHost
 	// CheckPools fails while a storage pool of this member is not mounted.
 	CheckPools func(context.Context) error
 	// FirstRounds returns a number that grows while this member sends the first round of a replica.

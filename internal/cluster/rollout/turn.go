@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/controller"
 	"incusd/internal/server/operations"
 	"incusd/internal/state"
@@ -24,6 +25,8 @@ type performer struct {
 	// arrival is the run after which this daemon has first seen the new boot ID or version, at arrivedAt.
 	arrival   string
 	arrivedAt time.Time
+	// started is the last run that this daemon has started.
+	started string
 }
 
 // takeTurns performs this member's steps until ctx ends.
@@ -108,10 +111,25 @@ func (s *Service) restore(ctx context.Context, self *state.Member, r *state.Roll
 	if err := s.cfg.CheckPools(ctx); err != nil {
 		return waits(err.Error()), nil
 	}
+	if o := s.returnObstacle(ctx, self, r); o.exists() {
+		return waits(o.text), nil
+	}
 	if err := s.maintain(ctx, r, "Restoring cluster member", s.cfg.Evacuation.Restore); err != nil {
 		return failure(self.Name+" cannot be restored", err)
 	}
 	return done(), nil
+}
+
+// returnObstacle returns a problem of this member that would harm the containers that return to it. A turn that is ending has none.
+func (s *Service) returnObstacle(ctx context.Context, self *state.Member, r *state.Rollout) obstacle {
+	if r.Ending || self.Maintenance != state.MaintenanceEvacuated {
+		return obstacle{}
+	}
+	view := s.cfg.Store.Local()
+	diagnosis := s.cfg.Diagnose(ctx, view) // it also renews the result of CheckHost
+	diagnosis.Findings = collect.Filter(diagnosis.Findings, func(f api.Finding) bool { return slices.Contains(f.Members, self.Name) })
+	all := append(findingObstacles(view.View, r, diagnosis), hostObstacle(view.View, r, r.Turn(), s.cfg.CheckHost()))
+	return all[0]
 }
 
 // failure returns the report of a step that has failed. It returns err itself if another attempt may succeed without help.

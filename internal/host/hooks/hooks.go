@@ -7,6 +7,8 @@
 package hooks
 
 import (
+	"bufio"
+	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -110,7 +112,21 @@ func (h *Host) checkProgram(path string) error {
 	if !info.Mode().IsRegular() || info.Mode()&0o100 == 0 {
 		return api.Errorf(api.BadRequest, "the hook %s is not an executable file", path).WithHint("chmod +x %s", path)
 	}
+	if hasWindowsLineEnd(path) {
+		return api.Errorf(api.BadRequest, "the hook %s has the line ends of Windows", path).WithHint(`sed -i 's/\r$//' %s`, path)
+	}
 	return h.checkOwners(path)
+}
+
+// hasWindowsLineEnd reports whether a script's first line ends in a carriage return, so that its interpreter would not be found.
+func hasWindowsLineEnd(path string) bool {
+	file, err := os.Open(path)
+	if err != nil {
+		return false // running it gives the better error
+	}
+	defer file.Close()
+	line, _ := bufio.NewReader(file).ReadSlice('\n')
+	return bytes.HasPrefix(line, []byte("#!")) && bytes.HasSuffix(line, []byte("\r\n"))
 }
 
 // checkOwners verifies a file, the directories above it, and the targets of the links among them.

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 	"time"
+	"unicode"
 
 	"incusd/bounded"
 	"incusd/internal/collect"
@@ -178,7 +179,7 @@ func readNumber(path string) (n int, ok bool) {
 	return n, err == nil
 }
 
-// readEnd returns the last keptOutput bytes of a file as valid text; "" if it cannot be read.
+// readEnd returns the last keptOutput bytes of a file as printable text; "" if it cannot be read.
 func readEnd(path string) string {
 	file, err := os.Open(path)
 	if err != nil {
@@ -187,5 +188,16 @@ func readEnd(path string) string {
 	defer file.Close()
 	_, _ = file.Seek(-keptOutput, io.SeekEnd) // a shorter file is read from its start
 	end, _ := io.ReadAll(io.LimitReader(file, keptOutput))
-	return strings.TrimSpace(strings.ToValidUTF8(string(end), ""))
+	return strings.TrimSpace(strings.Map(printable, strings.ReplaceAll(strings.ToValidUTF8(string(end), ""), "\r\n", "\n")))
+}
+
+// printable drops the characters that would control a terminal. A carriage return, as in a progress display, begins a line.
+func printable(c rune) rune {
+	switch {
+	case c == '\r':
+		return '\n'
+	case unicode.IsControl(c) && c != '\n' && c != '\t':
+		return -1
+	}
+	return c
 }

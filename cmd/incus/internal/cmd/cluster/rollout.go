@@ -155,7 +155,24 @@ func followRollout(ctx context.Context, a *cli.App, c *client.Client, rollout *a
 		rollout = next
 	}
 	progress.status("")
-	return reportEnd(a, rollout)
+	if err := reportEnd(a, rollout); err != nil {
+		return err
+	}
+	warnPendingReboots(ctx, a, c, rollout)
+	return nil
+}
+
+// warnPendingReboots names the rebooted members that still need a reboot, as when the boot loader prefers an older kernel.
+func warnPendingReboots(ctx context.Context, a *cli.App, c *client.Client, r *api.Rollout) {
+	if r.Action != api.RolloutReboot {
+		return
+	}
+	reasons, _ := c.PendingReboots(ctx) // the doctor reports them too
+	for _, m := range r.Members {
+		if reason := reasons[m.Name]; reason != "" && m.Step == api.RolloutStepDone {
+			a.Warnf("%s still needs a reboot: %s", m.Name, reason)
+		}
+	}
 }
 
 // awaitRollout returns the next state of a rollout. It retries for twice the rollout's timeout while the server restarts.

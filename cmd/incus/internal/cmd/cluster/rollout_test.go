@@ -200,6 +200,16 @@ func TestWaitFollowsTheRolloutUntilItStops(t *testing.T) {
 	}
 }
 
+func TestWaitWarnsOfARebootedMemberThatStillNeedsAReboot(t *testing.T) {
+	s := clitest.Clustered(t)
+	s.Reply("GET "+pathRollout, rolloutAt(api.RolloutFinished, api.RolloutStepDone, api.RolloutStepSkipped))
+	s.Reply("GET "+pathRollout+"/pending-reboots", map[string]string{"node1": "a new kernel", "node2": "a new kernel"})
+	if !s.Run("", "cluster", "rollout", "wait") {
+		t.Errorf("exit code %d", s.ExitCode)
+	}
+	wantText(t, s.Stderr.String(), "Warning: node2 still needs a reboot: a new kernel\n")
+}
+
 func TestRolloutShowPrintsTheReasonAndTheHooks(t *testing.T) {
 	r := rolloutAt(api.RolloutPaused, api.RolloutStepDone, api.RolloutStepReboot)
 	r.Scheduled, r.Held, r.Waiting, r.Reason, r.Hint = true, true, "", "The hook has failed", "fix it"
