@@ -231,9 +231,10 @@ func (l *rolloutLab) startWriters(count int) (stop func() []string) {
 	}
 }
 
+// rollout omits the warning about a stale answer, which an election causes.
 func (h *host) rollout() (r api.Rollout) {
 	h.t.Helper()
-	h.must(json.Unmarshal([]byte(h.await("incus cluster rollout show --format json", `^\{`)), &r))
+	h.must(json.Unmarshal([]byte(h.await("incus cluster rollout show --format json 2>/dev/null", `^\{`)), &r))
 	return r
 }
 
