@@ -104,7 +104,8 @@ func (l *rolloutLab) requireRefusals(intact string) {
 	one := l.members[0]
 	refuses := func(pattern string, args ...string) {
 		l.t.Helper()
-		if got := one.refused("", slices.Concat([]string{"cluster"}, args, []string{"--force"})...); !regexp.MustCompile(pattern).MatchString(got) {
+		got := one.refused("", slices.Concat([]string{"cluster"}, args, []string{"--force"})...)
+		if !regexp.MustCompile(pattern).MatchString(got) {
 			l.t.Errorf("incus cluster %s says %q, want %s", args, got, pattern)
 		}
 	}
