@@ -72,7 +72,8 @@ func (s *Service) obtainPackage(ctx context.Context, view *state.View, r *state.
 		return path, nil
 	}
 	var problems []string
-	for _, id := range collect.Union([]string{r.Source}, collect.Map(r.Turns[:r.Current], func(t state.RolloutTurn) string { return t.Member })...) {
+	earlier := collect.Map(r.Turns[:r.Current], func(t state.RolloutTurn) string { return t.Member })
+	for _, id := range collect.Union([]string{r.Source}, earlier...) {
 		m, ok := view.Member(id)
 		if !ok || m.ID == s.cfg.Store.ID() {
 			continue

@@ -59,7 +59,8 @@ func memberObstacle(view *state.View, r *state.Rollout, sv survey) obstacle {
 		return obstacle{text: "the database roles are changing", remedy: "see incus cluster role explain"}
 	}
 	if due != "" && !view.HasQuorumWithout(due, sv.staysUp) && !(r.AllowOutage && hasOneVoter(view)) {
-		return obstacle{text: "the voters would have no quorum without " + view.MemberName(due), remedy: "start the offline voters, or add a member"}
+		text := "the voters would have no quorum without " + view.MemberName(due)
+		return obstacle{text: text, remedy: "start the offline voters, or add a member"}
 	}
 	return obstacle{}
 }

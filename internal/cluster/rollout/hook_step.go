@@ -50,7 +50,8 @@ func nextHookReport(r *state.Rollout, f hookFacts) (rep report, start bool) {
 		hasFailed = false // a shutdown kills the hook that has caused it
 	}
 	fail := func(what string) report {
-		return failed(fmt.Sprintf("The hook %s on %s %s", hook, f.member, what), "see its output in incus cluster rollout show, and fix the cause")
+		return failed(fmt.Sprintf("The hook %s on %s %s", hook, f.member, what),
+			"see its output in incus cluster rollout show, and fix the cause")
 	}
 	switch {
 	case hasFailed:
@@ -60,7 +61,8 @@ func nextHookReport(r *state.Rollout, f hookFacts) (rep report, start bool) {
 	case r.Ending && (!f.begun || r.Abrupt && r.Step != api.RolloutStepReboot):
 		return report{Outcome: state.StepOmitted}, false
 	case r.Ending && r.Abrupt && run.State != hooks.Running:
-		return report{Outcome: state.StepOmitted, Text: "its hook reboot has run without effect so far; make sure that no reboot is pending"}, false
+		const note = "its hook reboot has run without effect so far; make sure that no reboot is pending"
+		return report{Outcome: state.StepOmitted, Text: note}, false
 	case !f.begun && r.Status == api.RolloutPaused:
 		return report{}, false
 	case !f.begun && f.absent:

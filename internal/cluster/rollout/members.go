@@ -117,7 +117,9 @@ func (s *Service) Status(ctx context.Context) (Status, error) {
 	if _, err := s.cfg.ReadWithin(ctx, catchUpTimeout); err != nil {
 		return Status{}, err
 	}
-	status := Status{Containers: map[string]Container{}, FirstRounds: s.cfg.FirstRounds(), Host: s.cfg.CheckHost(), RunsHook: s.busyHook() != ""}
+	status := Status{
+		Containers: map[string]Container{}, FirstRounds: s.cfg.FirstRounds(), Host: s.cfg.CheckHost(), RunsHook: s.busyHook() != "",
+	}
 	for id, now := range s.cfg.States(ctx) {
 		if now.StatusCode == api.Stopped || now.StatusCode == api.ErrorStatus {
 			continue

@@ -128,7 +128,8 @@ func (s *Service) DeleteUpload(view *state.View, id string) error {
 }
 
 func errNoUpload(id string) error {
-	return api.Errorf(api.NotFound, "This member has no uploaded package %.40q", id).WithHint("upload it again, and use the same member for both requests")
+	return api.Errorf(api.NotFound, "This member has no uploaded package %.40q", id).
+		WithHint("upload it again, and use the same member for both requests")
 }
 
 func uses(r *state.Rollout, id string) bool {

@@ -193,8 +193,8 @@ func (p *planner) checkHost(m *state.Member, host HostReport) {
 }
 
 func errNoRoom(where string, free, needed int64) error {
-	return api.Errorf(api.DiskFull, "%s has room for %s, and the package needs %s", where, archive.Size(float64(free)), archive.Size(float64(needed))).
-		WithHint("free some space there")
+	return api.Errorf(api.DiskFull, "%s has room for %s, and the package needs %s",
+		where, archive.Size(float64(free)), archive.Size(float64(needed))).WithHint("free some space there")
 }
 
 // addStep adds what the evacuation of a member would do with an instance.

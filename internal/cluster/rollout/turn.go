@@ -149,7 +149,9 @@ func (s *Service) currentStep(r *state.Rollout) (*state.Rollout, bool) {
 
 // maintain runs the evacuation or the restoration of this member as an operation, and reports its progress. It cancels an
 // evacuation whose turn is ending.
-func (s *Service) maintain(ctx context.Context, r *state.Rollout, title string, work func(context.Context, evacuation.Request) error) error {
+func (s *Service) maintain(
+	ctx context.Context, r *state.Rollout, title string, work func(context.Context, evacuation.Request) error,
+) error {
 	var latest atomic.Pointer[string]
 	op, err := s.cfg.Operations.Run(title, nil, true, func(ctx context.Context, op *operations.Op) error {
 		return work(ctx, evacuation.Request{Member: s.cfg.Store.ID(), Progress: func(text string) {

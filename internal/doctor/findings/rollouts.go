@@ -76,8 +76,10 @@ func (d *diagnosis) placementGroups() {
 		for _, group := range groups {
 			if names := slices.Sorted(slices.Values(m.Groups[group])); len(names) > 1 {
 				d.add(api.SeverityNotice, GroupSharesMember, []string{m.Name},
-					fmt.Sprintf("%s of the placement group %q in project %q share %s, and would fail together", list(names), group.Name, group.Project, m.Name),
-					fmt.Sprintf("if another member has none of them: incus move %s --target MEMBER --stateless --refresh%s", names[1], api.ProjectFlag(group.Project)))
+					fmt.Sprintf("%s of the placement group %q in project %q share %s, and would fail together",
+						list(names), group.Name, group.Project, m.Name),
+					fmt.Sprintf("if another member has none of them: incus move %s --target MEMBER --stateless --refresh%s",
+						names[1], api.ProjectFlag(group.Project)))
 			}
 		}
 	}

@@ -65,31 +65,32 @@ func TestOnlyRootMayBeAbleToChangeAHook(t *testing.T) {
 				os.Symlink(strings.Replace(target, "ROOT", h.root, 1), h.path(name)))
 		}
 	}
+	windows := func() error { return os.WriteFile(h.path(upgradeHook), []byte("#!/bin/sh\r\n"), 0) }
 	type changes = []func() error
 	absolute, relative := link(upgradeHook, "ROOT/opt/moved"), link(upgradeHook, "../../../opt/moved")
 	for name, test := range map[string]struct {
 		changes changes
 		want    string
 	}{
-		"a regular file":                {nil, "<nil>"},
-		"a private file":                {changes{chmod(upgradeHook, 0o700)}, "<nil>"},
-		"not executable":                {changes{chmod(upgradeHook, 0o644)}, "/upgrade is not an executable file"},
-		"writable by the group":         {changes{chmod(upgradeHook, 0o775)}, "/upgrade is writable by other users"},
-		"writable by others":            {changes{chmod(upgradeHook, 0o757)}, "/upgrade is writable by other users"},
-		"with the line ends of Windows": {changes{func() error { return os.WriteFile(h.path(upgradeHook), []byte("#!/bin/sh\r\n"), 0) }}, "line ends"},
-		"of another user":               {changes{chown(upgradeHook)}, "/upgrade does not belong to root"},
-		"a writable directory":          {changes{chmod(Dir, 0o777)}, "/hooks is writable by other users"},
-		"an ancestor of another user":   {changes{chown("etc")}, "/etc does not belong to root"},
-		"an absolute link":              {changes{absolute}, "<nil>"},
-		"a relative link":               {changes{relative}, "<nil>"},
-		"a link of another user":        {changes{absolute, chown(upgradeHook)}, "/upgrade does not belong to root"},
-		"a link to a writable file":     {changes{absolute, chmod("opt/moved", 0o777)}, "/opt/moved is writable"},
-		"a link into a writable place":  {changes{relative, chmod("opt", 0o777)}, "/opt is writable"},
-		"a linked directory":            {changes{link(Dir, "../../opt/moved")}, "<nil>"},
-		"a linked, writable directory":  {changes{link(Dir, "../../opt/moved"), chmod("opt/moved", 0o777)}, "/opt/moved is writable"},
-		"a link to a directory":         {changes{link(upgradeHook, "ROOT/opt")}, "is not an executable file"},
-		"a dangling link":               {changes{link(upgradeHook, "missing")}, "the hook cannot be read"},
-		"a loop of links":               {changes{link(upgradeHook, Upgrade)}, "the hook cannot be read"},
+		"a regular file":               {nil, "<nil>"},
+		"a private file":               {changes{chmod(upgradeHook, 0o700)}, "<nil>"},
+		"not executable":               {changes{chmod(upgradeHook, 0o644)}, "/upgrade is not an executable file"},
+		"writable by the group":        {changes{chmod(upgradeHook, 0o775)}, "/upgrade is writable by other users"},
+		"writable by others":           {changes{chmod(upgradeHook, 0o757)}, "/upgrade is writable by other users"},
+		"with Windows line ends":       {changes{windows}, "line ends"},
+		"of another user":              {changes{chown(upgradeHook)}, "/upgrade does not belong to root"},
+		"a writable directory":         {changes{chmod(Dir, 0o777)}, "/hooks is writable by other users"},
+		"an ancestor of another user":  {changes{chown("etc")}, "/etc does not belong to root"},
+		"an absolute link":             {changes{absolute}, "<nil>"},
+		"a relative link":              {changes{relative}, "<nil>"},
+		"a link of another user":       {changes{absolute, chown(upgradeHook)}, "/upgrade does not belong to root"},
+		"a link to a writable file":    {changes{absolute, chmod("opt/moved", 0o777)}, "/opt/moved is writable"},
+		"a link into a writable place": {changes{relative, chmod("opt", 0o777)}, "/opt is writable"},
+		"a linked directory":           {changes{link(Dir, "../../opt/moved")}, "<nil>"},
+		"a linked, writable directory": {changes{link(Dir, "../../opt/moved"), chmod("opt/moved", 0o777)}, "/opt/moved is writable"},
+		"a link to a directory":        {changes{link(upgradeHook, "ROOT/opt")}, "is not an executable file"},
+		"a dangling link":              {changes{link(upgradeHook, "missing")}, "the hook cannot be read"},
+		"a loop of links":              {changes{link(upgradeHook, Upgrade)}, "the hook cannot be read"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h = withHook(t, "")
