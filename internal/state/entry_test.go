@@ -257,7 +257,8 @@ func samples() []sample {
 			Packages: []api.RolloutPackage{
 				{ID: "p1", Version: "0.6.0", Architecture: "amd64", SHA256: "sum", Size: 1, InstalledSize: 2, StoreFormat: 6},
 			},
-		}, Members: []string{"id2", "id1"}, Down: []string{"i1"}, Healthy: []string{"i2"}, Refusal: "no room", Hint: "make room"}},
+		}, Members: []string{"id2", "id1"}, Down: []string{"i1"}, Healthy: []string{"i2"}, Refusal: "no room", Hint: "make room",
+			HostErrors: map[string][]string{"id1": {"id_range"}}}},
 		{KindRolloutControl, 1, RolloutControl{Action: api.RolloutSkip, ID: "r1", Member: "id2", Ignore: []string{"lag"}}},
 		{KindRolloutReport, 1, RolloutReport{
 			ID: "r1", Attempt: 2, Outcome: StepFailed, Text: "the hook has failed", Hint: "fix it", Exited: []string{"i1"}, BootID: "b1",

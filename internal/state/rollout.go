@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // RebootSchedule is the key of the server that starts reboots of the members that need one.
@@ -24,6 +25,8 @@ type Rollout struct {
 	EndedAt   time.Time `json:"ended_at,omitzero"`
 	// Held prevents "cluster.upgrade". It is set when an upgrade starts, and passes to later rollouts until it is released.
 	Held bool `json:"held,omitempty"`
+	// Stranded has when an installation was given up because its member was down, by member ID. It also passes to later rollouts.
+	Stranded map[string]time.Time `json:"stranded,omitempty"`
 
 	Turns []RolloutTurn `json:"turns,omitempty"`
 	// Current is the index of the turn in progress. It is len(Turns) during the last gate.
@@ -145,7 +148,7 @@ func (r *Rollout) NextCommand() string {
 	return ""
 }
 
-// clone returns a mutable copy, except for Expected and for the elements of other lists than Turns.
+// clone returns a mutable copy, except for the maps and for the elements of other lists than Turns.
 func (r *Rollout) clone() *Rollout {
 	c := *r
 	c.Turns = slices.Clone(r.Turns)
@@ -208,6 +211,11 @@ func applyRolloutStart(tx *transaction, b *RolloutStart) (any, error) {
 	}
 	r := &Rollout{RolloutOrder: b.RolloutOrder, Status: api.RolloutRunning, StartedAt: tx.now}
 	r.Held = b.Action == api.RolloutUpgrade || tx.view().HoldsFormat()
+	for _, m := range membersIn(tx.Txn, MemberActive) {
+		if last, ok := rolloutOf(tx.Txn); ok && last.isStranded(m) {
+			collect.Put(&r.Stranded, m.ID, last.Stranded[m.ID])
+		}
+	}
 	if b.Refusal != "" {
 		r.Failure, r.Hint = TruncateReason(b.Refusal), TruncateReason(b.Hint)
 		tx.endRollout(r, api.RolloutRefused)

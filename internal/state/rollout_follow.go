@@ -2,7 +2,6 @@ package state
 
 import (
 	"maps"
-	"slices"
 	"strings"
 
 	"incusd/api"
@@ -36,17 +35,15 @@ func (v *View) IsInstalling(member string) bool {
 	return ok && r.Step == api.RolloutStepInstall && r.Turn().Member == member
 }
 
-// IsDownForUpgrade reports whether a member is installing, or has been offline since a turn of an upgrade that was given up. Its
+// IsDownForUpgrade reports whether a member is installing, or has been offline since an installation that was given up. Its
 // containers probably run without a daemon, and healing would make the repaired daemon stop them.
 func (v *View) IsDownForUpgrade(m *Member) bool {
 	r, ok := v.Rollout()
-	if !ok || r.Action != api.RolloutUpgrade {
-		return false
-	}
-	return v.IsInstalling(m.ID) || slices.ContainsFunc(r.Turns, func(t RolloutTurn) bool {
-		return t.Member == m.ID && t.Outcome == api.RolloutStepSkipped && m.Offline && m.Since.Before(t.EndedAt)
-	})
+	return ok && (v.IsInstalling(m.ID) || m.Offline && r.isStranded(m))
 }
+
+// isStranded reports whether a member has not returned since its installation was given up.
+func (r *Rollout) isStranded(m *Member) bool { return m.Since.Before(r.Stranded[m.ID]) }
 
 // RolloutForbidsOutage reports whether a rollout is evacuating a member, and must not stop its instances.
 func (v *View) RolloutForbidsOutage(member string) bool {

@@ -2,6 +2,7 @@ package state
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	"incusd/api"
@@ -87,6 +88,10 @@ func applyRolloutReport(tx *transaction, b *RolloutReport) (any, error) {
 			return nil, badRequest("the last gate has no member")
 		}
 		r.Turns[r.Current].Note = text
+		if r.Step == api.RolloutStepInstall {
+			r.Stranded = maps.Clone(r.Stranded)
+			collect.Put(&r.Stranded, r.Turn().Member, tx.now)
+		}
 		if r.Failure != "" && r.Status == api.RolloutPaused {
 			tx.resumeRollout(r)
 		}

@@ -7,7 +7,6 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"time"
 
 	"incusd/api"
 	"incusd/internal/host/hooks"
@@ -18,11 +17,6 @@ import (
 var hookOf = map[string]string{
 	api.RolloutStepBeforeReboot: hooks.BeforeReboot, api.RolloutStepReboot: hooks.Reboot, api.RolloutStepInstall: hooks.Upgrade,
 }
-
-const (
-	// exitTimeout is how long a hook may continue after the new boot ID or version has appeared, before the step ends without its result.
-	exitTimeout = 20 * time.Second
-)
 
 // isSignal reports whether an exit status is that of a program that a signal has ended.
 func isSignal(status int) bool { return status > 128 && status <= 128+64 }
@@ -35,9 +29,8 @@ type hookFacts struct {
 	// begun says that the local store has the run of this attempt, and result is the state of that run.
 	begun  bool
 	result hooks.Result
-	// arrived says that the host has another boot ID, or the daemon the new version. It has been so for arrivedFor.
-	arrived    bool
-	arrivedFor time.Duration
+	// arrived says that the host has another boot ID, or the daemon the new version.
+	arrived bool
 	// hostStopping says that the host is shutting down.
 	hostStopping bool
 }
@@ -56,12 +49,12 @@ func nextHookReport(r *state.Rollout, f hookFacts) (rep report, start bool) {
 	switch {
 	case hasFailed:
 		return fail(fmt.Sprintf("has exited with status %d%s", run.ExitStatus, lastLine(run.Output))), false
-	case f.arrived && (run.State != hooks.Running || f.arrivedFor >= exitTimeout):
+	case f.arrived && run.State != hooks.Running:
 		return done(), false
-	case r.Ending && (!f.begun || r.Abrupt && r.Step != api.RolloutStepReboot):
+	case r.Ending && (!f.begun || r.Abrupt && r.Step == api.RolloutStepBeforeReboot):
 		return report{Outcome: state.StepOmitted}, false
 	case r.Ending && r.Abrupt && run.State != hooks.Running:
-		const note = "its hook reboot has run without effect so far; make sure that no reboot is pending"
+		note := "its hook " + hook + " has run without effect so far; make sure that no " + r.Action + " is pending"
 		return report{Outcome: state.StepOmitted, Text: note}, false
 	case !f.begun && r.Status == api.RolloutPaused:
 		return report{}, false
@@ -95,26 +88,19 @@ func lastLine(output string) string {
 func runID(r *state.Rollout) string { return fmt.Sprintf("%s-%d", r.ID, r.Attempt) }
 
 // runHook observes a step with a hook, and starts the hook if that is due.
-func (p *performer) runHook(ctx context.Context, self *state.Member, r *state.Rollout) (report, error) {
-	machine := p.cfg.Host.Describe()
+func (s *Service) runHook(ctx context.Context, self *state.Member, r *state.Rollout) (report, error) {
+	machine := s.cfg.Host.Describe()
 	if r.Action == api.RolloutReboot && machine.BootID == "" {
 		return failed(self.Name+" cannot read its boot ID", "mount /proc"), nil
 	}
-	f, err := p.observeHook(r, machine)
+	f, err := s.observeHook(r, machine)
 	if err != nil {
 		return report{}, err
 	}
 	f.member, f.build = self.Name, machine.Build
 	rep, start := nextHookReport(r, f)
 	if start {
-		p.started = runID(r)
-		return p.startHook(ctx, self, r, machine)
-	}
-	if rep.Outcome == state.StepDone && f.result.State == hooks.Running {
-		// The hook has had its effect, and may be the parent of the new daemon; see busyHook. The step cannot start it again.
-		if err := p.cfg.Records.SetHookRun(""); err != nil {
-			return report{}, err
-		}
+		return s.startHook(ctx, self, r, machine)
 	}
 	if r.Step == api.RolloutStepBeforeReboot && rep.Outcome == state.StepDone {
 		rep.BootID = machine.BootID
@@ -125,31 +111,25 @@ func (p *performer) runHook(ctx context.Context, self *state.Member, r *state.Ro
 	return rep, nil
 }
 
-func (p *performer) observeHook(r *state.Rollout, machine hooks.Machine) (f hookFacts, err error) {
-	last, err := p.cfg.Records.HookRun()
+func (s *Service) observeHook(r *state.Rollout, machine hooks.Machine) (f hookFacts, err error) {
+	last, err := s.cfg.Records.HookRun()
 	if err != nil {
 		return f, err
 	}
 	f.begun = last == runID(r)
 	if f.begun {
-		f.result = p.cfg.Host.Result(last)
+		f.result = s.cfg.Host.Result(last)
 	}
 	switch r.Step {
 	case api.RolloutStepBeforeReboot:
-		f.absent = errors.Is(p.cfg.Host.Check(hooks.BeforeReboot), hooks.ErrAbsent)
+		f.absent = errors.Is(s.cfg.Host.Check(hooks.BeforeReboot), hooks.ErrAbsent)
 	case api.RolloutStepReboot:
 		f.arrived = machine.BootID != r.Turn().BootID
-		f.hostStopping = f.result.ExitStatus != 0 && p.cfg.HostStopping()
+		f.hostStopping = f.result.ExitStatus != 0 && s.cfg.HostStopping()
 	case api.RolloutStepInstall:
 		// A hook that has failed after the restart may have left the installation unfinished, so a resumption runs it again.
 		hasFailed := slices.ContainsFunc(r.Turn().Hooks, func(h api.RolloutHook) bool { return h.ExitStatus != nil && *h.ExitStatus != 0 })
 		f.arrived = machine.Build == r.Version() && (f.begun || !hasFailed)
-	}
-	if f.arrived && p.arrival != runID(r) {
-		p.arrival, p.arrivedAt = runID(r), time.Now()
-	}
-	if r.Step != api.RolloutStepInstall || p.started != runID(r) { // otherwise the hook has yet to restart this daemon
-		f.arrivedFor = time.Since(p.arrivedAt)
 	}
 	return f, nil
 }
@@ -177,7 +157,7 @@ func (s *Service) startHook(ctx context.Context, self *state.Member, r *state.Ro
 		}
 		run.Package = path
 	}
-	if dir := s.busyHook(); dir != "" {
+	if dir := s.cfg.Host.Busy(); dir != "" {
 		return waits("an earlier hook is still running; see " + dir), nil
 	}
 	if objection, ok, err := s.confirm(ctx, r); !ok {
@@ -197,14 +177,6 @@ func (s *Service) startHook(ctx context.Context, self *state.Member, r *state.Ro
 		return failed(fmt.Sprintf("%s cannot start the hook %s: %v", self.Name, run.Hook, err), api.AsError(err).NextStep()), nil
 	}
 	return waits("the hook " + run.Hook + " is running"), nil
-}
-
-// busyHook returns the directory of a hook that is running and has not had its effect; "" if there is none.
-func (s *Service) busyHook() string {
-	if last, err := s.cfg.Records.HookRun(); err == nil && last == "" {
-		return ""
-	}
-	return s.cfg.Host.Busy()
 }
 
 // confirm reports whether the step of r is still due, and the cluster can spare this member. If not, there may be an objection.

@@ -18,8 +18,8 @@ func TestMemberReportsOnItsHook(t *testing.T) {
 		f.arrived = true
 		return f
 	}
-	lingering, stopping := arrived(in(hooks.Running)), exited(1)
-	lingering.arrivedFor, stopping.hostStopping = exitTimeout, true
+	stopping := exited(1)
+	stopping.hostStopping = true
 	for _, test := range []struct {
 		name, step string
 		change     func(*state.Rollout)
@@ -54,7 +54,8 @@ func TestMemberReportsOnItsHook(t *testing.T) {
 
 		{"installed without a restart", install, running, exited(0), "waits: instead of 9.0.0"},
 		{"restarted while apt continues", install, running, arrived(in(hooks.Running)), "waits: the hook upgrade is running"},
-		{"restarted, and the hook lingers", install, running, lingering, "done"},
+		{"restarted in the hook's foreground", install, running, arrived(in(hooks.Lost)), "done"},
+		{"an abrupt end awaits the installation", install, abrupt, in(hooks.Running), "waits: is running"},
 		{"restarted", install, running, arrived(exited(0)), "done"},
 		{"failed after the restart", install, running, arrived(exited(100)), "failed: status 100"},
 	} {

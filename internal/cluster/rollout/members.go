@@ -118,7 +118,7 @@ func (s *Service) Status(ctx context.Context) (Status, error) {
 		return Status{}, err
 	}
 	status := Status{
-		Containers: map[string]Container{}, FirstRounds: s.cfg.FirstRounds(), Host: s.cfg.CheckHost(), RunsHook: s.busyHook() != "",
+		Containers: map[string]Container{}, FirstRounds: s.cfg.FirstRounds(), Host: s.cfg.CheckHost(), RunsHook: s.cfg.Host.Busy() != "",
 	}
 	for id, now := range s.cfg.States(ctx) {
 		if now.StatusCode == api.Stopped || now.StatusCode == api.ErrorStatus {

@@ -19,19 +19,8 @@ import (
 // progressInterval is the least time between two reports of a copy's progress.
 const progressInterval = 2 * time.Second
 
-// A performer performs the steps of this member.
-type performer struct {
-	*Service
-	// arrival is the run after which this daemon has first seen the new boot ID or version, at arrivedAt.
-	arrival   string
-	arrivedAt time.Time
-	// started is the last run that this daemon has started.
-	started string
-}
-
 // takeTurns performs this member's steps until ctx ends.
 func (s *Service) takeTurns(ctx context.Context) {
-	p := &performer{Service: s}
 	loop := controller.Loop{Watch: controller.Members, Retry: pollInterval, Failure: "cannot perform a step of the rollout; retrying"}
 	loop.Run(ctx, s.cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
 		if _, isDue := s.dueIn(pass.View.View); !isDue || s.cfg.Stopping() {
@@ -46,7 +35,7 @@ func (s *Service) takeTurns(ctx context.Context) {
 			return nil
 		}
 		pass.RepeatIn(pollInterval)
-		rep, err := p.perform(ctx, view.View, r)
+		rep, err := s.perform(ctx, view.View, r)
 		if err != nil || s.cfg.Stopping() { // a shutdown makes steps fail, and the next daemon repeats them
 			return err
 		}
@@ -62,19 +51,19 @@ func (s *Service) dueIn(view *state.View) (*state.Rollout, bool) {
 }
 
 // perform works on a step, and returns the result. After an error the step is attempted again.
-func (p *performer) perform(ctx context.Context, view *state.View, r *state.Rollout) (report, error) {
-	self, _ := view.Member(p.cfg.Store.ID())
+func (s *Service) perform(ctx context.Context, view *state.View, r *state.Rollout) (report, error) {
+	self, _ := view.Member(s.cfg.Store.ID())
 	switch {
 	case hookOf[r.Step] != "":
-		return p.runHook(ctx, self, r)
+		return s.runHook(ctx, self, r)
 	case r.Status == api.RolloutPaused:
 		return report{}, nil
 	case r.Step == api.RolloutStepEvacuate:
-		return p.evacuate(ctx, view, self, r)
+		return s.evacuate(ctx, view, self, r)
 	case r.Step == api.RolloutStepFetch:
-		return p.fetch(ctx, view, self, r)
+		return s.fetch(ctx, view, self, r)
 	}
-	return p.restore(ctx, self, r)
+	return s.restore(ctx, self, r)
 }
 
 func (s *Service) evacuate(ctx context.Context, view *state.View, self *state.Member, r *state.Rollout) (report, error) {
@@ -111,8 +100,10 @@ func (s *Service) restore(ctx context.Context, self *state.Member, r *state.Roll
 	if err := s.cfg.CheckPools(ctx); err != nil {
 		return waits(err.Error()), nil
 	}
-	if o := s.returnObstacle(ctx, self, r); o.exists() {
-		return waits(o.text), nil
+	if o := s.returnObstacle(ctx, self, r); o.exists() && r.Abrupt {
+		return failed(o.text, o.remedy), nil // the turn ends, and the member stays evacuated
+	} else if o.exists() {
+		return waits(o.text + "; " + o.remedy), nil
 	}
 	if err := s.maintain(ctx, r, "Restoring cluster member", s.cfg.Evacuation.Restore); err != nil {
 		return failure(self.Name+" cannot be restored", err)
@@ -120,11 +111,14 @@ func (s *Service) restore(ctx context.Context, self *state.Member, r *state.Roll
 	return done(), nil
 }
 
-// returnObstacle returns a problem of this member that would harm the containers that return to it. A turn that is ending has none.
+// returnObstacle returns a problem of this member that would harm the containers that return to it. A turn that has
+// ended early without a reboot has none.
 func (s *Service) returnObstacle(ctx context.Context, self *state.Member, r *state.Rollout) obstacle {
-	if r.Ending || self.Maintenance != state.MaintenanceEvacuated {
+	if r.Turn().Note != "" || self.Maintenance != state.MaintenanceEvacuated {
 		return obstacle{}
 	}
+	r = new(*r) // a skip must not hide the member's problems
+	r.Skipped = collect.Filter(r.Skipped, func(id string) bool { return id != self.ID })
 	view := s.cfg.Store.Local()
 	diagnosis := s.cfg.Diagnose(ctx, view) // it also renews the result of CheckHost
 	diagnosis.Findings = collect.Filter(diagnosis.Findings, func(f api.Finding) bool { return slices.Contains(f.Members, self.Name) })

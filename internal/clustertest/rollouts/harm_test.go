@@ -1,6 +1,7 @@
 package rollouts_test
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -22,6 +23,18 @@ func TestContainersDoNotReturnToAHostThatHasComeBackBroken(t *testing.T) {
 			c.requireLayout("m1: a*; m2 evacuated:; m3:")
 			c.must(c.tryControl(api.RolloutStatePost{Action: api.RolloutResume, Ignore: []string{"lxc_unavailable"}}))
 			c.awaitFinish("m2 m3")
+		},
+		"new error and a skip": func(c *cluster) {
+			c.excludeFromPlacement("m3")
+			c.launch("a", "m2")
+			c.onHook = func(h *host) { h.HostProblems.Store(&broken) }
+			post := reboot("m2")
+			post.Timeout = "15s"
+			c.start(post)
+			c.awaitPause("--ignore lxc_unavailable")
+			c.skip("m2")
+			fixture.RequireMentions(c.t, errors.New(c.awaitFinish("m2").Members[0].Note), "lxc_unavailable", "stays evacuated")
+			c.requireLayout("m1: a*; m2 evacuated:; m3:")
 		},
 		"new error after an upgrade": func(c *cluster) {
 			post := c.upgrade(newVersion)
@@ -63,16 +76,20 @@ func TestUserKeyOfAProfileDoesNotOpenTheGate(t *testing.T) {
 }
 
 func TestCanceledUpgradeDoesNotLetHealingStopTheContainersOfABrokenDaemon(t *testing.T) {
-	withCluster(t, 3, func(c *cluster) {
+	withCluster(t, 4, func(c *cluster) {
 		c.must(c.Leader().Do(c.Context(), "PATCH", "/1.0", api.ServerPut{Config: api.ConfigMap{"cluster.healing_threshold": "30"}}, nil))
 		c.launch("a", "m2")
 		m2, post := c.host("m2"), c.upgrade(newVersion)
 		m2.staysDown.Store(true)
 		post.Timeout = "10s"
+		for _, name := range []string{"m1", "m3", "m4"} {
+			c.host(name).Hooks.SetBuild(newVersion)
+		}
 		c.start(post)
 		c.awaitPause("The daemon of m2 has not started")
 		c.control(api.RolloutCancel)
 		c.awaitStatus(api.RolloutCanceled)
-		c.Consistently(90*time.Second, "m2 is not healed", func() error { return fixture.CheckEqual(c.layout(), "m1:; m2: a*; m3:") })
+		c.Eventually("the next rollout starts", func() error { return c.tryStart(reboot("m1")) })
+		c.Consistently(time.Minute, "m2 is not healed", func() error { return fixture.CheckEqual(c.layout(), "m1:; m2: a*; m3:; m4:") })
 	})
 }

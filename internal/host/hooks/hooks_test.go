@@ -246,3 +246,10 @@ func TestOutputCannotControlATerminal(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func TestOnlyALastingAncestorRunsTheDaemonInTheForeground(t *testing.T) {
+	started, old := &Host{begun: time.Now()}, &Host{}
+	if parent := os.Getppid(); started.isRunBy(parent) || !old.isRunBy(parent) || old.isRunBy(os.Getpid()) {
+		t.Error("the parent must count, but only after foregroundTime, and no other process")
+	}
+}

@@ -34,7 +34,8 @@ const (
 	NotStarted State = iota
 	Running
 	Exited
-	// Lost says that the hook was killed together with the shell that awaited it, as by a reboot.
+	// Lost says that no exit status will come: the hook was killed with the shell that awaited it, as by a reboot, or it runs this
+	// daemon in the foreground.
 	Lost
 )
 
@@ -49,6 +50,8 @@ const (
 	// startTimeout limits the wait for systemd to start a unit.
 	startTimeout = 2 * time.Minute
 	startPoll    = 10 * time.Millisecond
+	// foregroundTime is how long a hook may outlast its start of the daemon before it counts as running that in the foreground.
+	foregroundTime = 20 * time.Second
 	// keptOutput is the length of a Result's output, in bytes.
 	keptOutput = 2000
 )
@@ -156,10 +159,25 @@ func (h *Host) Result(id string) Result {
 	result := Result{State: Lost, ExitStatus: status, Output: readEnd(filepath.Join(dir, outputFile))}
 	if hasExited {
 		result.State = Exited
-	} else if strings.Contains(string(arguments), filepath.Join(id, scriptFile)) {
+	} else if strings.Contains(string(arguments), filepath.Join(id, scriptFile)) && !h.isRunBy(pid) {
 		result.State = Running
 	}
 	return result
+}
+
+// isRunBy reports whether a process has been an ancestor of this daemon for longer than a hook takes to check a daemon's start.
+func (h *Host) isRunBy(pid int) bool {
+	if time.Since(h.begun) < foregroundTime {
+		return false
+	}
+	ancestor := os.Getppid()
+	for ancestor > 1 && ancestor != pid {
+		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", ancestor)) // a process that has exited ends the search
+		_, rest, _ := strings.Cut(string(status), "\nPPid:\t")
+		parent, _, _ := strings.Cut(rest, "\n")
+		ancestor, _ = strconv.Atoi(parent)
+	}
+	return ancestor == pid
 }
 
 // Busy returns the directory of a run that has not ended; "" if there is none.
