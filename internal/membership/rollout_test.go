@@ -51,7 +51,15 @@ func TestInstallingMemberHandsItsVoteOverAndIsNotHealed(t *testing.T) {
 			t.Fatalf("during the installation it is offline: %v, %q", m.Offline, m.Maintenance)
 		}
 		b.reportStep(state.StepAbandoned)
-		within(t, 2*time.Minute, "healed after its turn", func() bool { return b.member(2).Maintenance == state.MaintenanceEvacuated })
+		<-time.After(3 * time.Minute)
+		synctest.Wait()
+		if m := b.member(2); m.Maintenance != "" {
+			t.Fatalf("after the installation was given up, it is %s", m.Maintenance)
+		}
+		stop = b.keepAnswering(2)
+		within(t, 5*time.Second, "node2 returns", func() bool { return !b.member(2).Offline })
+		stop()
+		within(t, 2*time.Minute, "healed at its next failure", func() bool { return b.member(2).Maintenance == state.MaintenanceEvacuated })
 	})
 }
 
