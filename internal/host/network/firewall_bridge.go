@@ -59,6 +59,8 @@ func (m *Manager) setBridgeRules(ctx context.Context, n Network) error {
 			err = errNoFirewall()
 		case len(c.rules) > 0:
 			m.warnOnce("nft", "NAT and forwarding rules")
+		case hasChain(c.name):
+			err = fmt.Errorf("the kernel has the chain %s, and its removal needs nft; install nftables", c.name)
 		}
 		if err != nil {
 			return err
@@ -83,11 +85,13 @@ func (f *firewall) removeChain(ctx context.Context, id chainID) error {
 	if err != nil || script == "" {
 		return err
 	}
-	err = f.run(ctx, script)
-	if err != nil && lacksChain(id.name) { // a member that shares the network namespace has just removed it
-		return nil
+	switch err := f.run(ctx, script); {
+	case err == nil && hasChain(id.name):
+		return fmt.Errorf("nft has not removed the chain %s", id.name)
+	case err != nil && !lacksChain(id.name): // otherwise a member that shares the network namespace has just removed it
+		return err
 	}
-	return err
+	return nil
 }
 
 // removalOf returns the script that removes a chain of bridgeTable, or "" if it does not exist.
@@ -103,6 +107,8 @@ func removalOf(ctx context.Context, id chainID) (string, error) {
 		return "", err
 	case !strings.Contains(listed, "chain "+id.name+" "):
 		return "", fmt.Errorf("nft does not list the chain %s, which the kernel has", id.name)
+	case !strings.HasSuffix(strings.TrimSpace(listed), "\n}"): // the missing part may have other chains
+		return "", fmt.Errorf("nft has listed only a part of the table %s", id.table)
 	case strings.Count(listed, "\tchain ") == 1:
 		return "delete table " + id.table + "\n", nil
 	}

@@ -118,6 +118,12 @@ func ruleHandles(name string) (handles []uint64, err error) {
 	return handles, err
 }
 
+// hasChain reports whether bridgeTable certainly has a chain of that name.
+func hasChain(name string) bool {
+	_, err := requestChain(unix.NFT_MSG_GETCHAIN, 0, unix.NFTA_CHAIN_NAME, name)
+	return err == nil
+}
+
 // lacksChain reports whether bridgeTable certainly has no chain of that name, or this daemon cannot have created one: it lacks
 // the privilege, or the kernel lacks netfilter's socket (EPROTONOSUPPORT) or nftables (EINVAL).
 func lacksChain(name string) bool {
