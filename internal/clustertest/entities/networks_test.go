@@ -91,3 +91,33 @@ func TestRollbackWhileAMemberIsOfflineLeavesItsNetworkUsable(t *testing.T) {
 		})
 	})
 }
+
+func TestChangeOfAnUnavailableNetworkReportsItsFailure(t *testing.T) {
+	t.Parallel()
+	fixture.Virtual(t, func(t *testing.T) {
+		c := clustertest.New(t, 1)
+		s := c.Servers()[0]
+		fixture.MustCreateNetwork(t, s, "br0")
+		s.Kill()
+		s.Hardware.FailOn(func(string, string) error { return errors.New("nft fails") })
+		s.MustStart()
+		c.Eventually("the network is unavailable", func() error {
+			if n := networkOf(t, s, "br0"); n.Status != api.EntityUnavailable {
+				return fmt.Errorf("%+v", n)
+			}
+			return nil
+		})
+		for range 3 {
+			if err := setNetwork(s, "br0", "dns.domain", "new"); !errors.Is(err, api.EntityFailed) || !strings.Contains(err.Error(), "nft fails") {
+				t.Fatalf("while the host fails: %v", err)
+			}
+		}
+		s.Hardware.FailOn(nil)
+		if err := setNetwork(s, "br0", "dns.domain", "new"); err != nil {
+			t.Fatal(err)
+		}
+		if config, _ := s.Hardware.Has("network br0"); config["dns.domain"] != "new" {
+			t.Errorf("the host has %v", config)
+		}
+	})
+}

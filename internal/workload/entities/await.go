@@ -3,6 +3,7 @@ package entities
 import (
 	"context"
 	"fmt"
+	"maps"
 	"strings"
 
 	"incusd/api"
@@ -45,6 +46,32 @@ func (s *Service) awaitChange(ctx context.Context, row state.EntityResult) error
 		return rollbackError(now, why)
 	}
 	return err
+}
+
+// awaitUnavailable waits for the online members on which a network was unavailable before a change. They attempt the change at
+// once, but their failure causes no rollback, so only their reports show it. A pool's change waits for the missing disk instead.
+func (s *Service) awaitUnavailable(ctx context.Context, before *state.Entity, row state.EntityResult) error {
+	if before.Kind != state.EntityNetwork {
+		return nil
+	}
+	progressOf := func(view *raftstore.View, now *state.Entity) (waiting, failed []string) {
+		now = now.Clone()
+		maps.DeleteFunc(now.Members, func(id string, _ state.EntityMember) bool { return before.Members[id].Status != state.EntityUnavailable })
+		return progress(view, now)
+	}
+	view, now, err := s.await(ctx, row, func(view *raftstore.View, now *state.Entity) []string {
+		waiting, _ := progressOf(view, now)
+		return waiting
+	})
+	if err != nil || now == nil {
+		return err
+	}
+	if _, failed := progressOf(view, now); len(failed) > 0 {
+		reasons := strings.TrimPrefix(strings.Join(failed, "; "), state.Standalone+": ")
+		return api.Errorf(api.EntityFailed, "The change of the network %q is stored, but not in effect: %s", now.Name, reasons).
+			WithHint("fix the cause, then run the same command again")
+	}
+	return nil
 }
 
 // rollbackError returns the error of a change that was rolled back.

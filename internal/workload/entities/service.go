@@ -74,7 +74,10 @@ func (s *Service) change(ctx context.Context, row *state.Entity, kind string, bo
 	case next.Revision == row.Revision:
 		return s.again(ctx, row, body, by)
 	}
-	return s.awaitChange(ctx, next)
+	if err := s.awaitChange(ctx, next); err != nil {
+		return err
+	}
+	return s.awaitUnavailable(ctx, row, next)
 }
 
 // again handles a no-op change, which asks the members that failed to apply it to retry. A member that never created
