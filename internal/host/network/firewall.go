@@ -94,6 +94,9 @@ func (f *firewall) install(ctx context.Context, c chain) error {
 		return err
 	}
 	f.chains[c.chainID] = c
+	if c.table == bridgeTable && isChainMissing(c.name) {
+		return fmt.Errorf("nft has not created the chain %s", c.name)
+	}
 	return nil
 }
 

@@ -124,6 +124,12 @@ func hasChain(name string) bool {
 	return err == nil
 }
 
+// isChainMissing reports whether the kernel says that bridgeTable has no chain of that name.
+func isChainMissing(name string) bool {
+	_, err := requestChain(unix.NFT_MSG_GETCHAIN, 0, unix.NFTA_CHAIN_NAME, name)
+	return errors.Is(err, unix.ENOENT)
+}
+
 // lacksChain reports whether bridgeTable certainly has no chain of that name, or this daemon cannot have created one: it lacks
 // the privilege, or the kernel lacks netfilter's socket (EPROTONOSUPPORT) or nftables (EINVAL).
 func lacksChain(name string) bool {

@@ -58,3 +58,13 @@ func TestRemovalOfABridgesRulesIsCheckedWithTheKernel(t *testing.T) {
 	}
 	must(t, m.removeRules(t.Context(), kept))
 }
+
+func TestInstallationOfAChainIsCheckedWithTheKernel(t *testing.T) {
+	m, broken := newTestManager(t, t.TempDir(), "c1"), t.TempDir()
+	must(t, os.WriteFile(filepath.Join(broken, "nft"), []byte("#!/bin/sh\ncat >/dev/null\n"), 0o700))
+	t.Setenv("PATH", broken+":"+os.Getenv("PATH"))
+	n := Network{Name: "unseen", Config: map[string]string{"ipv4.address": "10.75.1.1/24", "ipv4.nat": "true"}}
+	if err := m.setBridgeRules(t.Context(), n); err == nil || !strings.Contains(err.Error(), "has not created") {
+		t.Errorf("with an nft that does nothing: %v", err)
+	}
+}
