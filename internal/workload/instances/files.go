@@ -18,28 +18,34 @@ type Files struct {
 	runners *runnerSet
 }
 
-// Open returns an SFTP connection to the files of a running or stopped instance; see runtime.Runtime.Files.
+// Open returns an SFTP connection to the files of a running or stopped instance; see runtime.Runtime.Files. A replacement
+// of the root volume closes the connection, and delays Open.
 func (f Files) Open(ctx context.Context, i *state.Instance) (io.ReadWriteCloser, error) {
-	view, i, rootDir, err := f.mountRootOf(ctx, i.ID)
+	return f.sessions.open(ctx, i.ID, func(ctx context.Context) (io.ReadWriteCloser, bool, error) { return f.connect(ctx, i.ID) })
+}
+
+// connect starts the SFTP server of a session.
+func (f Files) connect(ctx context.Context, id string) (_ io.ReadWriteCloser, isInside bool, err error) {
+	view, i, rootDir, err := f.mountRootOf(ctx, id)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	guards := f.writeGuards(ctx, view, i)
 	before, entered, err := f.awaitThaw(ctx, i)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	defer entered()
 	if before.Status == api.Frozen {
-		return nil, errFrozen(i)
+		return nil, false, errFrozen(i)
 	}
 	leave, err := f.sessions.enter(ctx, i.ID)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
-	if now, ok := f.cfg.Store.Local().Instance(i.ID); ok && now.Root() != i.Root() { // a move or a restore has held the session up
+	if now, ok := f.cfg.Store.Local().Instance(i.ID); ok && now.Root() != i.Root() { // a move has held the session up
 		leave()
-		return nil, api.Errorf(api.Conflict, "The root volume of instance %q was replaced meanwhile", i.Name).WithHint("try again")
+		return nil, false, api.Errorf(api.Conflict, "The root volume of instance %q was replaced meanwhile", i.Name).WithHint("try again")
 	}
 	config, _ := view.Expand(i)
 	base := spec.Base(config, i, rootDir)
@@ -49,9 +55,9 @@ func (f Files) Open(ctx context.Context, i *state.Instance) (io.ReadWriteCloser,
 	session, err := f.cfg.Runtime.Files(ctx, base)
 	if after, _ := f.cfg.Runtime.State(i.ID); err != nil || before.PID != 0 && after.PID == before.PID { // it runs inside the container
 		leave()
-		return session, err
+		return session, true, err
 	}
-	return countedSession{session, leave}, nil
+	return countedSession{session, leave}, false, nil
 }
 
 // guardTimeout bounds the wait of writeGuards for busy volumes, which then count as filled.

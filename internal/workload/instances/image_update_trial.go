@@ -175,6 +175,11 @@ func (r *runner) settleUpdate() (failure string, err error) {
 		r.trial = trialResult{root: i.Root(), failure: failure}
 		failure += savedVolumes(view, i)
 		body.Step, body.Failure = state.UpdateRollBack, failure
+		admit, err := r.sessions.closeAll(ctx, r.id)
+		if err != nil {
+			return failure, err
+		}
+		defer admit()
 		if _, err := r.haltForUpdate(view, i); err != nil {
 			return failure, err
 		}

@@ -27,20 +27,29 @@ func (r *runner) replaceRoot(ctx context.Context, steps rootSteps) error {
 	if err := steps.record(ctx); err != nil { // nothing is written yet; the reconciler ends a rebuild that is recorded after all
 		return err
 	}
-	if err := r.fillAndSwitch(ctx, steps); err != nil {
-		r.deleteSpare(ctx, steps.root)
-		return err
+	admit, err := r.prepareSwitch(ctx, steps)
+	if err == nil {
+		defer admit() // after deleteSpare, which decides a switch of unknown outcome
+		err = r.switchRoot(ctx, steps)
 	}
-	return nil
+	if err != nil {
+		r.deleteSpare(ctx, steps.root)
+	}
+	return err
 }
 
-func (r *runner) fillAndSwitch(ctx context.Context, steps rootSteps) error {
+// prepareSwitch fills the spare, and then keeps file sessions off the old root volume until admit is called.
+func (r *runner) prepareSwitch(ctx context.Context, steps rootSteps) (admit func(), err error) {
 	if err := r.cfg.Failpoint.At(PointRebuildRecorded); err != nil {
-		return err
+		return nil, err
 	}
 	if err := steps.fill(ctx); err != nil {
-		return err
+		return nil, err
 	}
+	return r.sessions.closeAll(ctx, r.id)
+}
+
+func (r *runner) switchRoot(ctx context.Context, steps rootSteps) error {
 	if err := steps.switchOver(ctx); err != nil {
 		return err
 	}
