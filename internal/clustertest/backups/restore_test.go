@@ -258,3 +258,26 @@ func TestLostClusterIsRebuiltAndLeavesTheRepositoryAloneUntilResumed(t *testing.
 		}
 	})
 }
+
+func TestRestoreThatIsCanceledDuringTheKillRestartsAContainerWithoutAutostart(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		c.set("/1.0/instances/web", api.ConfigMap{"boot.autostart": "false"})
+		b, killed := c.backUp("web"), make(chan struct{})
+		c.write("web", "data", "two")
+		c.owner.Containers.OnKill = func(ctx context.Context) error {
+			close(killed)
+			time.Sleep(time.Second) // the runtime cleans up
+			return ctx.Err()
+		}
+		op, err := c.api.RestoreOffsiteBackup(c.Context(), "offsite", b.ID, api.OffsiteRestorePost{Replace: true})
+		c.must(err)
+		c.awaitClosed(killed)
+		c.must(c.first.Do(c.Context(), "DELETE", "/1.0/operations/"+op.ID, nil, nil))
+		if c.await(c.api)(op, nil) == nil {
+			t.Fatal("the canceled restore has succeeded")
+		}
+		c.Eventually("the container runs again", func() error { return fixture.CheckRunning(c.owner, "web") })
+		c.requireContent("web", "data", "two two")
+	})
+}

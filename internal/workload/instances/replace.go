@@ -88,13 +88,13 @@ func (r *runner) replace(ctx context.Context, view *state.View, i *state.Instanc
 	t.unlock()
 	defer t.cleanUp(ctx)
 	if err != nil {
-		return errors.Join(err, t.restart(ctx))
+		return errors.Join(err, t.restart())
 	}
 	if err := t.finishVolumes(ctx); err != nil {
 		err = fmt.Errorf("%s was restored, but its volumes are not in place yet, which is retried: %w", t.Source, err)
-		return errors.Join(err, t.restart(ctx))
+		return errors.Join(err, t.restart())
 	}
-	if err := t.restart(ctx); err != nil {
+	if err := t.restart(); err != nil {
 		return fmt.Errorf("%s was restored, but the instance did not start: %w", t.Source, err)
 	}
 	return nil
@@ -163,34 +163,35 @@ func (t *restoration) quiesceRoot(ctx context.Context, pool storage.Pool) (leave
 	return leave, err == nil
 }
 
-// killContainer kills the container if it runs. The desired state stays, so the next daemon would start it.
+// killContainer kills the container if it runs. The desired state stays, so the next daemon would start it. A canceled
+// request still waits for the exit, because the signal cannot be taken back.
 func (t *restoration) killContainer(ctx context.Context) error {
 	status, err := t.status(t.id)
 	if err != nil || status == api.Stopped {
 		return err
 	}
 	t.endRun()
-	if _, err := t.stop(ctx, status, 0); err != nil {
+	t.stoppedByDaemon = true
+	if _, err := t.stop(context.WithoutCancel(ctx), status, 0); err != nil {
 		return err
 	}
 	t.killed = true
 	return t.cfg.Failpoint.At(PointStopped)
 }
 
-// restart starts a killed container again. While a volume has yet to be swapped, it leaves that to the reconciler.
-func (t *restoration) restart(ctx context.Context) error {
+// restart starts a killed container again, even if the request is canceled. Without a quorum, or while a volume has yet to be
+// swapped, it leaves that to the reconciler.
+func (t *restoration) restart() error {
 	if !t.killed {
 		return nil
 	}
+	ctx, cancel := context.WithTimeout(t.ctx, operationTimeout)
+	defer cancel()
 	view, i, err := t.findOwned(ctx, t.id)
-	if err != nil {
+	if err != nil || view.CheckData(t.id) != nil {
 		return err
 	}
-	if view.CheckData(t.id) != nil {
-		t.stoppedByDaemon = true
-		return nil
-	}
-	return t.startAgain(ctx, view, i, t.by)
+	return t.startAgain(t.ctx, view, i, t.by)
 }
 
 func (t *restoration) record(ctx context.Context, i, next *state.Instance, swap bool) error {

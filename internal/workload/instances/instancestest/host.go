@@ -32,6 +32,8 @@ type Host struct {
 	OnList func()
 	// OnResize, if set, is called before a volume is resized, which is the first storage call of a reconfiguration.
 	OnResize func()
+	// OnKill, if set, is called after a container has been killed, and returns the result of Kill.
+	OnKill func(context.Context) error
 
 	mu         sync.Mutex
 	records    map[string]json.RawMessage
@@ -279,8 +281,11 @@ func (m *Host) Stop(ctx context.Context, name string) error {
 	return nil
 }
 
-func (m *Host) Kill(_ context.Context, name string) error {
+func (m *Host) Kill(ctx context.Context, name string) error {
 	m.exit(name, runtime.End{Killed: true})
+	if m.OnKill != nil {
+		return m.OnKill(ctx)
+	}
 	return nil
 }
 
