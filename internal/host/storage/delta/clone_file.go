@@ -187,7 +187,7 @@ func copyBuffered(from, to int, at int64, buffer []byte) (int, error) {
 }
 
 // openCounterpart opens the donor's file if it has the metadata of a file of the source, and returns nil otherwise. A file with another
-// name or with a writer is never used, because the copy could be modified through them.
+// name or with a writer is never used, because the copy could be modified through them. The file is then read from the disk.
 func (d dirSet) openCounterpart(name string, from *regularFile, buffer []byte) *regularFile {
 	if d.donor == noDir || len(d.at) > maxSharedPath {
 		return nil
@@ -201,11 +201,22 @@ func (d dirSet) openCounterpart(name string, from *regularFile, buffer []byte) *
 	if err != nil {
 		return nil
 	}
-	if !bytes.Equal(old.encode(), from.encode()) || inodeFlags(old.fd) != inodeFlags(from.fd) || mayHaveWriter(old.fd) {
+	if !bytes.Equal(old.encode(), from.encode()) || inodeFlags(old.fd) != inodeFlags(from.fd) || mayHaveWriter(old.fd) ||
+		old.dropCache() != nil {
 		unix.Close(old.fd)
 		return nil
 	}
 	return old
+}
+
+// dropCache writes the file back, and makes the next read come from the disk. After a failed writeback, the page cache has content
+// that the disk lacks, and the error may have been reported to another process already. Unlike fdatasync, dropCache does not flush
+// the disk's own cache for each file; the sync of the finished clone does that once.
+func (f *regularFile) dropCache() error {
+	if err := unix.SyncFileRange(f.fd, 0, 0, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT); err != nil {
+		return err
+	}
+	return unix.Fadvise(f.fd, 0, 0, unix.FADV_DONTNEED)
 }
 
 // haveEqualContent compares every byte of two files of one size, because a container can forge sizes and times.

@@ -8,12 +8,15 @@ import (
 	"io/fs"
 	"math/rand/v2"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"incusd/internal/testenv/powerloss"
 )
 
 func inodesOf(t *testing.T, dir string) map[uint64]bool {
@@ -100,6 +103,47 @@ func TestCloneComparesTheDonorToItsLastByteAndKeepsAccessTimes(t *testing.T) {
 	}
 	if got, err := os.ReadFile(filepath.Join(target, "file")); !bytes.Equal(got, content) {
 		t.Errorf("the clone has the donor's content: %v", err)
+	}
+}
+
+// After a failed writeback, the page cache has the right content, and the disk does not.
+func TestCloneComparesWhatTheDonorHasOnTheDisk(t *testing.T) {
+	powerloss.Need(t)
+	image, dir := filepath.Join(t.TempDir(), "image"), t.TempDir()
+	const script = `truncate -s 8M "$0" && mkfs.ext4 -q -b 4096 -O ^has_journal "$0" && mount -o loop "$0" "$1"`
+	if output, err := exec.Command("sh", "-c", script, image, dir).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, output)
+	}
+	defer func() { must(t, unix.Unmount(dir, unix.MNT_DETACH)) }()
+	source, donor, target := dir+"/source", dir+"/donor", dir+"/target"
+	write := func(path string) {
+		must(t, os.MkdirAll(filepath.Dir(path), 0o755))
+		must(t, os.WriteFile(path, []byte("content of "+filepath.Base(path)), 0o644))
+		must(t, os.Chtimes(path, time.Unix(1e9, 0), time.Unix(1e9, 0)))
+	}
+	write(donor + "/damaged")
+	write(donor + "/intact")
+	must(t, exec.Command("sync", "-f", dir).Run())
+	blocks, err := os.ReadFile(image)
+	must(t, err)
+	disk, err := os.OpenFile(image, os.O_WRONLY, 0)
+	must(t, err)
+	defer disk.Close()
+	_, err = disk.WriteAt([]byte("lost"), int64(bytes.Index(blocks, []byte("content of damaged"))))
+	must(t, err)
+	write(donor + "/unsynced")
+
+	isReused := map[string]bool{"damaged": false, "intact": true, "unsynced": true}
+	for name := range isReused {
+		write(source + "/" + name)
+	}
+	must(t, Clone(t.Context(), source, target, donor))
+	for name, want := range isReused {
+		var s unix.Stat_t
+		must(t, unix.Stat(target+"/"+name, &s))
+		if got := s.Nlink > 1; got != want {
+			t.Errorf("the %s file is reused: %t, want %t", name, got, want)
+		}
 	}
 }
 
