@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/internal/testenv/memory"
+	"incusd/internal/testenv/poll"
 )
 
 const (
@@ -97,12 +98,13 @@ func (d *Disk) Restore() {
 // Unmount is the first half of Restore. Without a Cut before it, it loses nothing.
 func (d *Disk) Unmount() {
 	d.t.Helper()
-	err := unix.Unmount(d.Dir, 0)
-	for deadline := time.Now().Add(busyTimeout); err == unix.EBUSY && time.Now().Before(deadline); {
-		runtime.GC() // after a write error, Raft's snapshot sink leaves its file to the finalizer
-		time.Sleep(10 * time.Millisecond)
-		err = unix.Unmount(d.Dir, 0)
-	}
+	err := poll.Until(busyTimeout, func() error {
+		err := unix.Unmount(d.Dir, 0)
+		if err != nil {
+			runtime.GC() // after a write error, Raft's snapshot sink leaves its file to the finalizer
+		}
+		return err
+	})
 	if err != nil {
 		processes, _ := exec.Command("sh", "-c", "ps -eo pid,stat,mntns,netns,wchan,args; losetup -a; grep loop /proc/mounts").Output()
 		d.t.Fatalf("unmount %s: %v\n%s", d.Dir, err, processes)

@@ -19,6 +19,8 @@ import (
 	"time"
 
 	"golang.org/x/crypto/bcrypt"
+
+	"incusd/internal/testenv/poll"
 )
 
 // A Debian is the configuration of Debian's docker-registry, with TLS and a password for all repositories.
@@ -69,16 +71,14 @@ func (d Debian) Pusher(t testing.TB, dial func(ctx context.Context, network, add
 	t.Helper()
 	transport := &http.Transport{DialContext: dial, TLSClientConfig: &tls.Config{RootCAs: d.roots}, DisableKeepAlives: true}
 	client := http.Client{Transport: transport, Timeout: time.Minute}
-	for deadline := time.Now().Add(time.Minute); ; <-time.After(20 * time.Millisecond) {
+	poll.Require(t, time.Minute, "docker-registry answers", func() error {
 		response, err := client.Get(d.url + "/v2/")
 		if err == nil {
 			response.Body.Close()
-			return Pusher{URL: d.url, Transport: transport}
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("docker-registry does not answer: %v", err)
-		}
-	}
+		return err
+	})
+	return Pusher{URL: d.url, Transport: transport}
 }
 
 func selfSigned(t testing.TB, host string) (certificate, key []byte) {

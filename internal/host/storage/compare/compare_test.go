@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"incusd/internal/testenv/poll"
 )
 
 func must(t testing.TB, errs ...error) {
@@ -113,11 +115,10 @@ func overwrite(path string, at int64, data []byte) error {
 
 // awaitSettled waits until a change at this moment has a settled stamp. It reads the exact clock, because since Linux 6.13 a change
 // time can be ahead of Now.
-func awaitSettled() {
+func awaitSettled(t testing.TB) {
+	t.Helper()
 	changed := unix.NsecToTimespec(time.Now().UnixNano() | 1)
-	for ticks := time.Tick(5 * time.Millisecond); !isSettled(changed); {
-		<-ticks
-	}
+	poll.Require(t, time.Minute, "the stamp settles", poll.True(func() bool { return isSettled(changed) }))
 }
 
 func TestEveryKindOfDifferenceIsNamed(t *testing.T) {
@@ -148,7 +149,7 @@ func TestEveryKindOfDifferenceIsNamed(t *testing.T) {
 		t.Run(want, func(t *testing.T) {
 			source, copy := twoTrees(t)
 			known := new(Known)
-			awaitSettled()
+			awaitSettled(t)
 			requireDifferences(t, compareTrees(t, source, copy, Options{Known: known}))
 			must(t, damage(func(name string) string { return filepath.Join(copy.Path, name) }))
 			requireDifferences(t, compareTrees(t, source, copy, Options{}), want)
@@ -205,7 +206,7 @@ func TestHugeHolesAreNotRead(t *testing.T) {
 func TestOnlyWhatHasChangedIsReadAgain(t *testing.T) {
 	source, copy := twoTrees(t)
 	options := Options{Known: new(Known)}
-	awaitSettled()
+	awaitSettled(t)
 	if read := compareTrees(t, source, copy, options).Read; read != readSize+5001 {
 		t.Errorf("the first comparison has read %d bytes", read)
 	}
@@ -224,7 +225,7 @@ func TestFileThatHasChangedNearTheCaptureIsReadAgain(t *testing.T) {
 	var old unix.Stat_t
 	must(t, unix.Lstat(filepath.Join(source.Path, "a/b/data"), &old))
 	written := time.Unix(old.Ctim.Unix())
-	awaitSettled()
+	awaitSettled(t)
 	rereads := func(options Options, asOf time.Time) bool {
 		options.Known = new(Known)
 		compareAsOf(t, source, copy, options, asOf)
@@ -243,7 +244,7 @@ func TestFileThatHasChangedNearTheCaptureIsReadAgain(t *testing.T) {
 		t.Error("the last files that a snapshot of unknown age has got have become known")
 	}
 	must(t, os.Chmod(filepath.Join(source.Path, "z"), 0o700))
-	awaitSettled()
+	awaitSettled(t)
 	if rereads(Options{}, time.Time{}) || rereads(Options{Live: true}, time.Time{}) {
 		t.Error("a file that was written well before the capture is read again")
 	}
@@ -283,7 +284,7 @@ func TestStoreThroughAMappingIsNoticed(t *testing.T) {
 	must(t, err)
 	defer func() { must(t, unix.Munmap(mapped)) }()
 	mapped[0] = '1' // the page is writable from now on
-	awaitSettled()
+	awaitSettled(t)
 	known, untimed := new(Known), "none"
 	compareTrees(t, source, copy, Options{Known: known, Live: true, TimedDirectory: untimed})
 	mapped[0] = '2'

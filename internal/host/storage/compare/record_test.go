@@ -11,7 +11,7 @@ func TestRecordingIsComparedAfterTheSourceHasChanged(t *testing.T) {
 		source, copy := twoTrees(t)
 		known, at := new(Known), func(tree Tree, name string) string { return filepath.Join(tree.Path, name) }
 		if knowsEntries {
-			awaitSettled()
+			awaitSettled(t)
 			compareTrees(t, source, copy, Options{Known: known})
 		}
 		must(t, overwrite(at(source, "a/b/data"), 0, []byte("sent")), overwrite(at(copy, "a/b/data"), 0, []byte("sent")),
