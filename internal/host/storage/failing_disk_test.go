@@ -66,7 +66,7 @@ type diskFixture struct {
 	mayAbortJournal bool
 }
 
-func withDiskBeds(t *testing.T, size uint64, test func(b *diskFixture)) {
+func withDiskFixtures(t *testing.T, size uint64, test func(b *diskFixture)) {
 	if os.Geteuid() != 0 {
 		t.Skip("changing the owners of files needs root")
 	}
@@ -287,7 +287,7 @@ func (b *diskFixture) requirePayload() {
 
 // The disk accepts writes into the page cache and then fails them, as a dying or thinly provisioned one does.
 func TestConformanceFailedWritebackIsReported(t *testing.T) {
-	withDiskBeds(t, 256*mebibyte, func(b *diskFixture) {
+	withDiskFixtures(t, 256*mebibyte, func(b *diskFixture) {
 		b.m.reserve = nil // it would see the cause
 		b.allocateMetadata()
 		must(b.T, b.leaveFree(8*mebibyte))
@@ -391,7 +391,7 @@ func (b *diskFixture) requireSuspension() {
 //
 //test:norace
 func TestConformanceFullDiskUnderALoopFileRefusesWrites(t *testing.T) {
-	withDiskBeds(t, 256*mebibyte, func(b *diskFixture) {
+	withDiskFixtures(t, 256*mebibyte, func(b *diskFixture) {
 		if b.pool.Driver == "dir" { // it has no loop file, but may share the disk of the database
 			b.m.reserve.Database = b.poolRoot()
 			space, err := durable.SpaceOf(b.poolRoot())
@@ -416,7 +416,7 @@ func TestConformanceFullDiskUnderALoopFileRefusesWrites(t *testing.T) {
 
 //test:norace
 func TestConformanceFullPoolRefusesWrites(t *testing.T) {
-	withDiskBeds(t, 192*mebibyte, func(b *diskFixture) {
+	withDiskFixtures(t, 192*mebibyte, func(b *diskFixture) {
 		shortenThinQueueing(b.T)
 		resources, err := b.m.PoolResources(b.Context(), b.pool)
 		must(b.T, err)

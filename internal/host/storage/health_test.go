@@ -39,7 +39,7 @@ type probeFixture struct {
 	disk, loopFile string
 }
 
-func withProbeBeds(t *testing.T, test func(b *probeFixture)) {
+func withProbeFixtures(t *testing.T, test func(b *probeFixture)) {
 	if os.Geteuid() != 0 {
 		t.Skip("mounting needs root")
 	}
@@ -144,7 +144,7 @@ func TestConformanceProbeLeavesNoVolumeAndAllowsDeletion(t *testing.T) {
 }
 
 func TestConformanceProbeOfAFullPoolIsNoFailure(t *testing.T) {
-	withProbeBeds(t, func(b *probeFixture) {
+	withProbeFixtures(t, func(b *probeFixture) {
 		shortenThinQueueing(b.T)
 		v := ContainerVolume("1")
 		if b.pool.Driver == "lvm" && !isOff(b.pool.Config, "lvm.use_thinpool") {
@@ -163,7 +163,7 @@ func TestConformanceProbeOfAFullPoolIsNoFailure(t *testing.T) {
 }
 
 func TestConformanceProbeOnAFullDiskIsNoFailure(t *testing.T) {
-	withProbeBeds(t, func(b *probeFixture) {
+	withProbeFixtures(t, func(b *probeFixture) {
 		if b.pool.Driver == "lvm" { // a thin pool that cannot write its metadata needs a manual repair
 			(&diskFixture{T: b.T, pool: b.pool, loopFile: b.loopFile}).allocateMetadata()
 		}
@@ -204,7 +204,7 @@ func TestConformanceProbeOnAFullDiskIsNoFailure(t *testing.T) {
 
 // An immutable loop file fails every write. Unlike a file system that has been shut down, it can be repaired.
 func TestConformanceProbeFindsAFailedDisk(t *testing.T) {
-	withProbeBeds(t, func(b *probeFixture) {
+	withProbeFixtures(t, func(b *probeFixture) {
 		mustRun(b.T, "chattr", "+i", b.loopFile)
 		repair := sync.OnceFunc(func() {
 			mustRun(b.T, "chattr", "-i", b.loopFile)

@@ -21,7 +21,7 @@ func TestConformanceFullDiskUnderALoopFileStopsAWriteToABlockVolume(t *testing.T
 	must(t, os.WriteFile(image, data, 0o600))
 	block := Volume{ID: "v", Project: "default", Name: "v", ContentType: api.VolumeBlock}.withSize(size)
 
-	withDiskBeds(t, 256*mebibyte, func(b *diskFixture) {
+	withDiskFixtures(t, 256*mebibyte, func(b *diskFixture) {
 		if b.pool.Driver == "dir" { // it has no loop file
 			return
 		}
