@@ -225,7 +225,7 @@ func TestRecoveredClusterTakesTheRepositoryOverByItself(t *testing.T) {
 	})
 }
 
-func TestTakeoverWithAClockThatIsBehindKeepsTheLatestBackups(t *testing.T) {
+func TestClaimWithAClockThatIsBehindKeepsTheLatestBackups(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		const behind = 5 * time.Hour
 		c := newCluster(t, 1)

@@ -35,11 +35,11 @@ func (s *Service) BackUpCluster(ctx context.Context, ref state.BackupRepositoryR
 	return nil
 }
 
-// uploadState backs up the cluster state, and records the outcome. For takeOver, see historyTags.
-func (s *Service) uploadState(ctx context.Context, r *state.BackupRepository, takeOver bool, progress func(string)) error {
+// uploadState backs up the cluster state, and records the outcome. For claim, see historyTags.
+func (s *Service) uploadState(ctx context.Context, r *state.BackupRepository, claim bool, progress func(string)) error {
 	var snapshot restic.Snapshot
 	taken := s.cfg.Now()
-	tags, err := s.historyTags(ctx, r, takeOver)
+	tags, err := s.historyTags(ctx, r, claim)
 	if err == nil {
 		b := restic.Backup{
 			Host: s.cfg.Store.Local().Cluster().BackupOrigin, Tags: append(tags, tag(tagType, api.BackupOfCluster)),

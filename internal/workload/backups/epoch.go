@@ -18,7 +18,7 @@ import (
 // file decides which of them writes to a repository. The clusters share nothing but the repository, so all facts are in its tags.
 
 // An epoch is the period in which one cluster writes the backups of an origin to a repository. The first cluster has the epoch 0.
-// A cluster that takes over begins a higher epoch than any in the repository, and all others stop when they see it.
+// A cluster that claims a repository begins a higher epoch than any in it, and all others stop when they see it.
 type epoch struct {
 	number int
 	// writer identifies the cluster; see writersOf.
@@ -27,10 +27,10 @@ type epoch struct {
 	ancestors []ancestor
 }
 
-// An ancestor is a cluster whose backups belong to the history of a later one, if they precede the takeover.
+// An ancestor is a cluster whose backups belong to the history of a later one, if they precede its claim.
 type ancestor struct {
 	writer string
-	// serial is that of the takeover. until is its time, which decides only for backups without a serial: a clock may be wrong.
+	// serial is that of the claim. until is its time, which decides only for backups without a serial: a clock may be wrong.
 	serial int64
 	until  time.Time
 }
@@ -95,7 +95,7 @@ func ownEpoch(backups []*Backup, origin string, writers []string) epoch {
 	return latest
 }
 
-// isSuperseded reports whether another cluster has taken the repository over.
+// isSuperseded reports whether another cluster has claimed the repository.
 func isSuperseded(view *state.View, backups []*Backup) bool {
 	origin, writers := view.Cluster().BackupOrigin, writersOf(view)
 	latest := latestEpoch(backups, origin)
@@ -137,9 +137,9 @@ func nextSerial(backups []*Backup, now time.Time) int64 {
 	return serial
 }
 
-// historyTags returns the tags that place a new backup in the history of a repository. Only with takeOver does it continue where
+// historyTags returns the tags that place a new backup in the history of a repository. Only with claim does it continue where
 // another cluster has superseded this one.
-func (s *Service) historyTags(ctx context.Context, r *state.BackupRepository, takeOver bool) ([]string, error) {
+func (s *Service) historyTags(ctx context.Context, r *state.BackupRepository, claim bool) ([]string, error) {
 	snapshots, err := s.cfg.Restic.Snapshots(ctx, open(r), restic.Filter{})
 	if err != nil && !errors.Is(err, restic.ErrDamaged) { // a damaged snapshot does not prevent new ones
 		return nil, repositoryError(err)
@@ -147,7 +147,7 @@ func (s *Service) historyTags(ctx context.Context, r *state.BackupRepository, ta
 	view, backups, now := s.cfg.Store.Local().View, parseSnapshots(snapshots), s.cfg.Now()
 	origin := view.Cluster().BackupOrigin
 	isUpgraded := view.Has(state.FeatureBackupOutcomes)
-	if isSuperseded(view, backups) && !(takeOver && isUpgraded) {
+	if isSuperseded(view, backups) && !(claim && isUpgraded) {
 		return nil, s.yield(ctx, view, r)
 	}
 	e := epoch{writer: origin}
@@ -157,7 +157,7 @@ func (s *Service) historyTags(ctx context.Context, r *state.BackupRepository, ta
 	return append(e.tags(origin), tag(tagSerial, strconv.FormatInt(nextSerial(backups, now), 10))), nil
 }
 
-// yield pauses a repository that another cluster has taken over, and returns the error that says so.
+// yield pauses a repository that another cluster has claimed, and returns the error that says so.
 func (s *Service) yield(ctx context.Context, view *state.View, r *state.BackupRepository) error {
 	superseded := api.Errorf(api.Conflict, "A cluster that was rebuilt or recovered from this one uses the backup repository %q", r.Name)
 	if !view.Has(state.FeatureBackupOutcomes) {

@@ -12,7 +12,7 @@ import (
 	"incusd/internal/state"
 )
 
-func TestOnlyTheLatestClusterToTakeOverWritesToARepository(t *testing.T) {
+func TestOnlyTheLatestClusterToClaimARepositoryWritesToIt(t *testing.T) {
 	viewOf := func(id string) *state.View {
 		rows, _ := controllertest.Cluster()
 		if id == "recovered" {
@@ -33,7 +33,7 @@ func TestOnlyTheLatestClusterToTakeOverWritesToARepository(t *testing.T) {
 		{"quorum recovery", "old recovered", "old rebuilt", "0 1"},
 		{"rebuild is undone", "old rebuilt old", "rebuilt", "0 2"},
 		{"recovered cluster yields", "old recovered old", "rebuilt recovered", "0 2"},
-		{"takeover is repeated", "old rebuilt old rebuilt", "old recovered", "0 1 3"},
+		{"claim is repeated", "old rebuilt old rebuilt", "old recovered", "0 1 3"},
 	} {
 		var backups []*Backup
 		var last epoch

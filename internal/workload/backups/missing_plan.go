@@ -100,7 +100,7 @@ func (x *subject) defaultVersion() (version, bool) {
 	for _, id := range append([]string{ownID}, x.origins...) {
 		usable := collect.Filter(x.versions, func(v version) bool { return v.subject.SubjectID == id && v.backup.Defect == "" })
 		defaults := collect.Filter(usable, func(v version) bool { return slices.Contains(v.backup.DefaultFor, id) })
-		// An old cluster that has returned still writes to a repository that this cluster has not taken over.
+		// An old cluster that has returned still writes to a repository that this cluster has not claimed.
 		if own := collect.Filter(defaults, func(v version) bool { return !v.backup.Predecessor && !v.backup.Foreign }); len(own) > 0 {
 			defaults = own
 		}

@@ -156,7 +156,7 @@ func (s *Service) ConfirmKit(ctx context.Context, r *state.BackupRepository, by 
 }
 
 // SetPaused stops or resumes all writes to a repository. A backup that is being uploaded is completed. A restored or superseded
-// cluster resumes by taking the repository over, with a backup of its state.
+// cluster resumes by claiming the repository, with a backup of its state.
 func (s *Service) SetPaused(ctx context.Context, r *state.BackupRepository, paused bool, by *api.EventRequestor) error {
 	if !paused && (r.Superseded || !r.RestoredFrom.IsZero()) {
 		if err := s.uploadState(ctx, r, true, ignoreProgress); err != nil {

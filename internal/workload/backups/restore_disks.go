@@ -149,7 +149,7 @@ func (r *instanceRestore) findOwnVolume(view *state.View, from *indexVolume) (*s
 	})
 }
 
-// checkHere refuses a volume of another member. The record of a member that has not returned can be taken over.
+// checkHere refuses a volume of another member. The record of a member that has not returned can be claimed.
 func (r *instanceRestore) checkHere(view *state.View, row *state.Entity) error {
 	home, isMember := view.Member(row.Home())
 	if !isMember || home.ID == r.cfg.Store.ID() {

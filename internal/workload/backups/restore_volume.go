@@ -35,7 +35,7 @@ func (r *restore) planVolume(ctx context.Context, view *raftstore.View, subject 
 	if !exists {
 		return r.planAbsentVolume(ctx, view, from)
 	}
-	url := api.StorageVolumeURL(row.Pool, r.nameAfterTakeover(view.View, row), r.caller.Project, "")
+	url := api.StorageVolumeURL(row.Pool, r.nameAfterClaim(view.View, row), r.caller.Project, "")
 	lacksData := view.LacksData(row.ID)
 	if cmp.Or(r.post.Name, row.Name) != row.Name && !lacksData { // the user has confirmed the replacement of another volume, if any
 		return "", nil, api.Errorf(api.Conflict, "The volume of this backup exists under the name %q", row.Name).
@@ -56,9 +56,9 @@ func (r *restore) planVolume(ctx context.Context, view *raftstore.View, subject 
 	return url, runAll([]step{write, r.recordOverwrite(row.ID, from.ID)}), nil
 }
 
-// nameAfterTakeover returns the name that a volume has once this member has restored it. A record that it takes over is renamed if the
+// nameAfterClaim returns the name that a volume has once this member has restored it. A record that it claims is renamed if the
 // member has that name already.
-func (r *restore) nameAfterTakeover(view *state.View, row *state.Entity) string {
+func (r *restore) nameAfterClaim(view *state.View, row *state.Entity) string {
 	if !view.IsOwnerless(row) {
 		return row.Name
 	}
@@ -96,7 +96,7 @@ func (r *restore) localVolume(view *state.View, at entities.VolumeAt) (*state.En
 }
 
 // avoidNamesakes returns where to create a volume. If another volume of this member, or a planned one, has its name, it gets the name
-// of its former member as a suffix, as a record does that is taken over. The name of a copy is the user's choice, and stays.
+// of its former member as a suffix, as a claimed record does. The name of a copy is the user's choice, and stays.
 func (r *restore) avoidNamesakes(
 	ctx context.Context, view *state.View, from *indexVolume, wanted entities.VolumeAt, planned []entities.VolumeAt,
 ) entities.VolumeAt {

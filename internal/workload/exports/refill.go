@@ -107,7 +107,7 @@ func (im *Import) prepareContent(ctx context.Context, view *raftstore.View, afte
 	warnings := []string{fmt.Sprintf("the %s exists without data: it gets the archive's files and snapshots, and keeps its settings", p)}
 	for _, now := range after.RecordsWithoutData() {
 		if old, _ := view.Subject(now.ID); old.MemberID != now.MemberID && !view.IsLimited(by) {
-			text := fmt.Sprintf("this member takes over the %s from %s", old, view.MemberName(old.MemberID))
+			text := fmt.Sprintf("this member claims the %s from %s", old, view.MemberName(old.MemberID))
 			if now.Name != old.Name {
 				text += fmt.Sprintf(" as %q, because its name is taken here", now.Name)
 			}

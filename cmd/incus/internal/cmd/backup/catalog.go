@@ -170,7 +170,7 @@ func (cat *catalog) resolve(wanted api.BackupSubject, member, id string) (*api.B
 	if err != nil || wanted.Pool == "" || member == "" || strings.HasPrefix(member, "@") {
 		return existing, history, err
 	}
-	isElsewhere := func(s api.BackupStatus) bool { // any member may take over a record without data
+	isElsewhere := func(s api.BackupStatus) bool { // any member may claim a record without data
 		return s.Location != "" && s.Location != member && !s.LacksData
 	}
 	if existing != nil && isElsewhere(*existing) {
@@ -205,7 +205,7 @@ func choose(history []version, wanted api.BackupSubject, existing *api.BackupSta
 	subjectID := dated[len(dated)-1].subject.SubjectID
 	history = filter(history, func(v version) bool { return v.subject.SubjectID == subjectID })
 	history = prefer(history, version.isDefault) // a server of release 0.4.0 marks neither defaults nor defects
-	// An old cluster that has returned still writes to a repository that this cluster has not taken over.
+	// An old cluster that has returned still writes to a repository that this cluster has not claimed.
 	history = prefer(history, func(v version) bool { return !v.backup.Predecessor })
 	latest := history[len(history)-1]
 	if prefix == "" && latest.backup.Defect != "" {

@@ -45,7 +45,7 @@ func repoCommand(a *cli.App) *cobra.Command {
 		stateCommand(r, api.RepositoryPause, "Stop writing to a backup repository",
 			"No backup is taken, verified or deleted until it is resumed. Restores still work.", "Backup repository %s paused"),
 		stateCommand(r, api.RepositoryResume, "Resume writing to a backup repository",
-			"A restored cluster pauses its repositories. Resuming takes a repository over: the original cluster then\n"+
+			"A restored cluster pauses its repositories. Resuming claims a repository: the original cluster then\n"+
 				"stops writing to it. Do not resume in a drill.",
 			"Backup repository %s resumed"))
 	cmd.Aliases = []string{"repository"}
