@@ -64,11 +64,7 @@ func (r *runner) startOrDelay(ctx context.Context, view *state.View, i *state.In
 // restartUnhealthy stops a running container and starts it again. It leaves a container running whose start would be refused.
 func (r *runner) restartUnhealthy(ctx context.Context, view *state.View, i *state.Instance) error {
 	config, _ := view.Expand(i)
-	err := cmp.Or(r.checkMayRun(view, i), spec.CheckStartable(config), r.cfg.Replicas.CheckPools(ctx, view, r.id))
-	if err == nil {
-		err = r.admit(ctx, i)
-	}
-	if err != nil {
+	if err := r.checkRestartable(ctx, view, i, config); err != nil {
 		r.scheduleRestart(i, "it was unhealthy, and could not be restarted: "+err.Error())
 		return nil
 	}
@@ -77,8 +73,20 @@ func (r *runner) restartUnhealthy(ctx context.Context, view *state.View, i *stat
 		return err
 	}
 	r.unplug(ctx)
-	if view, i, err = r.load(ctx, nil); err != nil { // the shutdown may have taken long
+	view, i, err := r.load(ctx, nil) // the shutdown may have taken long
+	if err != nil {
 		return err
 	}
 	return r.startOrDelay(ctx, view, i)
+}
+
+// checkRestartable returns the first known reason for which the start of a container would be refused.
+func (r *runner) checkRestartable(ctx context.Context, view *state.View, i *state.Instance, config map[string]string) error {
+	if err := cmp.Or(r.checkMayRun(view, i), spec.CheckStartable(config)); err != nil {
+		return err
+	}
+	if err := r.cfg.Replicas.CheckPools(ctx, view, r.id); err != nil {
+		return err
+	}
+	return r.admit(ctx, i)
 }
