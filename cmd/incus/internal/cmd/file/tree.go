@@ -39,7 +39,7 @@ func (t *tree) isRemote(name string) bool {
 func NewCommand(a *cli.App) *cobra.Command {
 	t := &tree{
 		app: a, command: "incus file", noun: "an instance", argument: "[<remote>:]<instance>", sample: "web1", hasDisks: true,
-		closedHint: "the instance was stopped, started or deleted during the transfer, or its server was; see incus list",
+		closedHint: "the instance was stopped, started, replaced or deleted during the transfer, or its server was; see incus list",
 		open: func(ctx context.Context, arg string) (io.ReadWriteCloser, error) {
 			c, name, err := a.ConnectInstance(arg)
 			if err != nil {
