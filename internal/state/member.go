@@ -299,6 +299,9 @@ func applyMemberLiveness(tx *transaction, b *MemberLiveness) (any, error) {
 		if !ok || m.Offline == c.Offline && m.Reason == c.Reason && m.Since.Equal(c.Since) {
 			continue
 		}
+		if !c.Offline {
+			tx.followReturn(m)
+		}
 		m = m.Clone()
 		m.Offline, m.Since, m.Reason = c.Offline, c.Since, c.Reason
 		memberTable.put(tx, m)

@@ -7,7 +7,6 @@ import (
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
-	"incusd/internal/collect"
 )
 
 // RebootSchedule is the key of the server that starts reboots of the members that need one.
@@ -25,8 +24,9 @@ type Rollout struct {
 	EndedAt   time.Time `json:"ended_at,omitzero"`
 	// Held prevents "cluster.upgrade". It is set when an upgrade starts, and passes to later rollouts until it is released.
 	Held bool `json:"held,omitempty"`
-	// Stranded has when an installation was given up because its member was down, by member ID. It also passes to later rollouts.
-	Stranded map[string]time.Time `json:"stranded,omitempty"`
+	// Probation has the members whose installation has begun, by ID, each with the time of that or of its last return during the
+	// probation. It also passes to later rollouts. See isOnProbation.
+	Probation map[string]time.Time `json:"probation,omitempty"`
 
 	Turns []RolloutTurn `json:"turns,omitempty"`
 	// Current is the index of the turn in progress. It is len(Turns) during the last gate.
@@ -212,8 +212,8 @@ func applyRolloutStart(tx *transaction, b *RolloutStart) (any, error) {
 	r := &Rollout{RolloutOrder: b.RolloutOrder, Status: api.RolloutRunning, StartedAt: tx.now}
 	r.Held = b.Action == api.RolloutUpgrade || tx.view().HoldsFormat()
 	for _, m := range membersIn(tx.Txn, MemberActive) {
-		if last, ok := rolloutOf(tx.Txn); ok && last.isStranded(m) {
-			collect.Put(&r.Stranded, m.ID, last.Stranded[m.ID])
+		if last, ok := rolloutOf(tx.Txn); ok && last.isOnProbation(m, tx.now) {
+			r.beginProbation(m.ID, tx.now)
 		}
 	}
 	if b.Refusal != "" {

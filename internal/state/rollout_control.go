@@ -137,8 +137,13 @@ func (tx *transaction) skipMember(r *Rollout, id string) error {
 	}
 	if isDue {
 		tx.windDown(r, note, hasFailed || r.Ending || m.Offline)
-	} else if turn := r.openTurnOf(id); turn != nil {
-		turn.Outcome, turn.Note = api.RolloutStepSkipped, note
+		return nil
+	}
+	for n, turn := range r.Turns {
+		// No gate verifies the version of a skipped member, so its installation no longer counts as done.
+		if turn.Member == id && (turn.Outcome == "" || turn.Outcome == api.RolloutStepDone && r.Action == api.RolloutUpgrade) {
+			r.Turns[n].Outcome, r.Turns[n].Note = api.RolloutStepSkipped, note
+		}
 	}
 	return nil
 }

@@ -3,6 +3,7 @@ package state
 import (
 	"maps"
 	"strings"
+	"time"
 
 	"incusd/api"
 	"incusd/internal/collect"
@@ -35,15 +36,40 @@ func (v *View) IsInstalling(member string) bool {
 	return ok && r.Step == api.RolloutStepInstall && r.Turn().Member == member
 }
 
-// IsDownForUpgrade reports whether a member is installing, or has been offline since an installation that was given up. Its
-// containers probably run without a daemon, and healing would make the repaired daemon stop them.
+// probationTime is how long an upgraded member must stay online after the rollout before healing applies to it again.
+const probationTime = 10 * time.Minute
+
+// IsDownForUpgrade reports whether a member has gone offline during its probation. Its containers probably run without a daemon,
+// and healing would make the repaired daemon stop them.
 func (v *View) IsDownForUpgrade(m *Member) bool {
 	r, ok := v.Rollout()
-	return ok && (v.IsInstalling(m.ID) || m.Offline && r.isStranded(m))
+	return ok && m.Offline && r.isOnProbation(m, m.Since)
 }
 
-// isStranded reports whether a member has not returned since its installation was given up.
-func (r *Rollout) isStranded(m *Member) bool { return m.Since.Before(r.Stranded[m.ID]) }
+// isOnProbation reports whether a member's installation has begun, and the member has not been online for probationTime without
+// interruption since the end of the rollout.
+func (r *Rollout) isOnProbation(m *Member, now time.Time) bool {
+	since, ok := r.Probation[m.ID]
+	if m.Offline {
+		now = m.Since
+	}
+	return ok && (r.IsActive() || now.Sub(r.EndedAt) < probationTime || now.Sub(since) < probationTime)
+}
+
+func (r *Rollout) beginProbation(member string, now time.Time) {
+	r.Probation = maps.Clone(r.Probation)
+	collect.Put(&r.Probation, member, now)
+}
+
+// followReturn restarts the probation of an offline member that is about to be marked as online.
+func (tx *transaction) followReturn(m *Member) {
+	if tx.view().IsDownForUpgrade(m) {
+		r, _ := rolloutOf(tx.Txn)
+		r = r.clone()
+		r.beginProbation(m.ID, tx.now)
+		rolloutTable.put(tx, r)
+	}
+}
 
 // RolloutForbidsOutage reports whether a rollout is evacuating a member, and must not stop its instances.
 func (v *View) RolloutForbidsOutage(member string) bool {

@@ -2,7 +2,6 @@ package state
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 
 	"incusd/api"
@@ -88,10 +87,6 @@ func applyRolloutReport(tx *transaction, b *RolloutReport) (any, error) {
 			return nil, badRequest("the last gate has no member")
 		}
 		r.Turns[r.Current].Note = text
-		if r.Step == api.RolloutStepInstall {
-			r.Stranded = maps.Clone(r.Stranded)
-			collect.Put(&r.Stranded, r.Turn().Member, tx.now)
-		}
 		if r.Failure != "" && r.Status == api.RolloutPaused {
 			tx.resumeRollout(r)
 		}
@@ -156,6 +151,9 @@ func (tx *transaction) endStep(r *Rollout) {
 		turn.Evacuated = false
 	case !r.Ending && n+1 < len(steps):
 		r.beginStep(steps[n+1])
+		if r.Step == api.RolloutStepInstall {
+			r.beginProbation(turn.Member, tx.now)
+		}
 		return
 	case turn.Evacuated:
 		r.beginStep(api.RolloutStepRestore)

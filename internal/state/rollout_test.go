@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"incusd/api"
 )
@@ -56,6 +57,10 @@ func (w *world) play(script string) {
 			w.refused(reason, KindRolloutControl, RolloutControl{Action: verb, Member: member})
 		case "offline":
 			w.offline(member)
+		case "online":
+			w.must(KindMemberLiveness, MemberLiveness{Changes: []LivenessChange{{ID: member, Since: w.now}}})
+		case "later":
+			w.now = w.now.Add(probationTime + time.Minute)
 		case "cluster-evacuates":
 			w.byCluster(KindMemberMaintenance, MemberMaintenance{ID: member, To: MaintenanceEvacuating})
 			w.byCluster(KindMemberMaintenance, MemberMaintenance{ID: member, From: MaintenanceEvacuating, To: MaintenanceEvacuated})
@@ -147,6 +152,8 @@ func TestRolloutTransitions(t *testing.T) {
 		{"skip of a member without a turn reopens the gate", "reboot failed skip:id1", "running id2 gate"},
 		{"skip of another member leaves a failed hook alone", rebooting + "failed skip:id3", "paused id2 reboot +failure id3=skipped"},
 		{"skip of an offline member retries the step", rebooting + "failed offline:id3 skip:id3", "running id2 reboot id3=skipped"},
+		{"skip after an installation revokes it", "upgrade done done done skip:id2", "running id3 gate +held id2=skipped"},
+		{"skip after a reboot does not", rebooting + "done done skip:id2", "running id3 gate id2=done"},
 		{"skip awaits a reboot", rebooting + "skip:id2", "running id2 reboot +ending"},
 		{"skip does not await a failed reboot", rebooting + "failed skip:id2", "running id2 reboot +abrupt +ending"},
 		{"a skipped member is restored", rebooting + "skip:id2 omitted done", "running id3 gate id2=skipped"},
@@ -296,11 +303,39 @@ func TestHeldFormatRejectsClusterUpgrade(t *testing.T) {
 	w.must(KindClusterUpgrade, next)
 }
 
-func TestMemberIsNotHealedDuringItsInstallation(t *testing.T) {
-	w := newThree(t)
-	w.play("upgrade done done offline:id2 offline:id3 heal:id3")
-	w.refused(api.Conflict, KindMemberMaintenance, MemberMaintenance{ID: "id2", To: MaintenanceEvacuated, Heal: true})
-	w.play("abandoned heal:id2")
+func TestMemberIsNotHealedDuringItsProbation(t *testing.T) {
+	const (
+		installing = "upgrade done done "
+		finished   = installing + "done done done done done "
+		givenUp    = installing + "offline:id2 cancel abandoned later "
+	)
+	for _, test := range []struct {
+		name, script string
+		heals        bool
+	}{
+		{"before its installation", "upgrade done offline:id2", true},
+		{"during a long installation", installing + "later offline:id2", false},
+		{"during a later turn", installing + "done done later offline:id2", false},
+		{"soon after a long upgrade", installing + "done later done done done done offline:id2 later", false},
+		{"long after the upgrade", finished + "later offline:id2", true},
+		{"a later outage begins no probation", finished + "later offline:id2 online:id2 offline:id2", true},
+		{"neither does a later rollout", finished + "later reboot offline:id2", true},
+		{"after a cancellation", givenUp, false},
+		{"after another rollout", givenUp + "reboot cancel later", false},
+		{"after a short return", givenUp + "online:id2 offline:id2 later online:id2 offline:id2", false},
+		{"after a lasting return", givenUp + "online:id2 later offline:id2", true},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			w := newThree(t)
+			w.play(test.script)
+			if test.heals {
+				w.play("heal:id2")
+			} else {
+				w.says(api.Conflict, `Cluster member "node2" is being upgraded`, KindMemberMaintenance,
+					MemberMaintenance{ID: "id2", To: MaintenanceEvacuated, Heal: true})
+			}
+		})
+	}
 }
 
 func TestRolloutExpectsAContainerUntilAUserStopsIt(t *testing.T) {

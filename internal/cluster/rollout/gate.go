@@ -169,11 +169,31 @@ func protectionObstacle(view *state.View, r *state.Rollout, i *state.Instance, s
 	}
 }
 
+// doneObstacle returns a problem of a member whose turn is done: another version than that of the upgrade, or an error of its host.
+func doneObstacle(view *state.View, r *state.Rollout, sv survey) obstacle {
+	for _, turn := range r.Turns {
+		status, answers := sv.statuses[turn.Member]
+		if !answers || turn.Outcome != api.RolloutStepDone || slices.Contains(r.Skipped, turn.Member) {
+			continue
+		}
+		if name := view.MemberName(turn.Member); r.Action == api.RolloutUpgrade && status.Build != r.Version() {
+			return obstacle{
+				text:   fmt.Sprintf("%s runs version %s instead of %s", name, status.Build, r.Version()),
+				remedy: "install the package on that host, or continue without it: incus cluster rollout skip " + name,
+			}
+		}
+		if o := hostObstacle(view, r, turn, status.Host); o.exists() {
+			return o
+		}
+	}
+	return obstacle{}
+}
+
 // hostObstacle returns an error of a member's host checks that is new since the start of the rollout. The doctor reports such an
 // error less severely while the member has no instances.
 func hostObstacle(view *state.View, r *state.Rollout, turn state.RolloutTurn, host *api.MemberHost) obstacle {
 	name := view.MemberName(turn.Member)
-	if host == nil || slices.Contains(r.Skipped, turn.Member) {
+	if host == nil {
 		return obstacle{}
 	}
 	if host.Pending {

@@ -125,6 +125,21 @@ func TestGateRequiresTheOtherMembers(t *testing.T) {
 	})
 }
 
+func TestGateRequiresTheNewVersionOfMembersWhoseTurnIsDone(t *testing.T) {
+	prepare := func(s *scenario) {
+		s.rollout.Action, s.rollout.Current, s.rollout.Turns[0].Outcome = api.RolloutUpgrade, 1, api.RolloutStepDone
+		s.survey.statuses["id-2"] = Status{Build: "8.0.0"}
+	}
+	find := func(s *scenario, view *state.View) obstacle { return doneObstacle(view, s.rollout, s.survey) }
+	runGateCases(t, find, prepare, []gateCase{
+		{"upgraded", func(s *scenario) { s.survey.statuses["id-2"] = Status{Build: "9.0.0"} }, ""},
+		{"put back", unchanged, "m2 runs version 8.0.0 instead of 9.0.0"},
+		{"skipped", func(s *scenario) { s.skip(s.m2) }, ""},
+		{"removed", func(s *scenario) { delete(s.survey.statuses, "id-2") }, ""},
+		{"a reboot", func(s *scenario) { s.rollout.Action = api.RolloutReboot }, ""},
+	})
+}
+
 func TestGateRequiresContainersToBeAsAtTheStart(t *testing.T) {
 	previous := newScenario().survey
 	var replica *state.Replication

@@ -35,7 +35,8 @@ type hookFacts struct {
 	hostStopping bool
 }
 
-// nextHookReport returns what a member reports about a step with a hook, or that it should start the hook.
+// nextHookReport returns what a member reports about a step with a hook, or that it should start the hook. An installation needs
+// the exit status 0 in the current attempt, because a daemon of the new version does not prove that it is complete.
 func nextHookReport(r *state.Rollout, f hookFacts) (rep report, start bool) {
 	hook, run := hookOf[r.Step], f.result
 	hasFailed := run.State == hooks.Exited && run.ExitStatus != 0
@@ -49,7 +50,9 @@ func nextHookReport(r *state.Rollout, f hookFacts) (rep report, start bool) {
 	switch {
 	case hasFailed:
 		return fail(fmt.Sprintf("has exited with status %d%s", run.ExitStatus, lastLine(run.Output))), false
-	case f.arrived && run.State != hooks.Running:
+	case run.State == hooks.Lost && r.Step != api.RolloutStepReboot:
+		return fail("was interrupted, or could not record its exit status"), false
+	case f.arrived && run.State == hooks.Exited, f.arrived && run.State != hooks.Running && r.Step == api.RolloutStepReboot:
 		return done(), false
 	case r.Ending && (!f.begun || r.Abrupt && r.Step == api.RolloutStepBeforeReboot):
 		return report{Outcome: state.StepOmitted}, false
@@ -66,8 +69,6 @@ func nextHookReport(r *state.Rollout, f hookFacts) (rep report, start bool) {
 		return failed(fmt.Sprintf("The daemon of %s has stopped just before it started the hook %s", f.member, hook), "see its log"), false
 	case run.State == hooks.Running:
 		return waits("the hook " + hook + " is running"), false
-	case r.Step == api.RolloutStepBeforeReboot && run.State == hooks.Lost:
-		return fail("was interrupted"), false
 	case r.Step == api.RolloutStepBeforeReboot:
 		return done(), false
 	case r.Step == api.RolloutStepReboot:
@@ -127,9 +128,7 @@ func (s *Service) observeHook(r *state.Rollout, machine hooks.Machine) (f hookFa
 		f.arrived = machine.BootID != r.Turn().BootID
 		f.hostStopping = f.result.ExitStatus != 0 && s.cfg.HostStopping()
 	case api.RolloutStepInstall:
-		// A hook that has failed after the restart may have left the installation unfinished, so a resumption runs it again.
-		hasFailed := slices.ContainsFunc(r.Turn().Hooks, func(h api.RolloutHook) bool { return h.ExitStatus != nil && *h.ExitStatus != 0 })
-		f.arrived = machine.Build == r.Version() && (f.begun || !hasFailed)
+		f.arrived = machine.Build == r.Version()
 	}
 	return f, nil
 }

@@ -54,7 +54,10 @@ func TestMemberReportsOnItsHook(t *testing.T) {
 
 		{"installed without a restart", install, running, exited(0), "waits: instead of 9.0.0"},
 		{"restarted while apt continues", install, running, arrived(in(hooks.Running)), "waits: the hook upgrade is running"},
-		{"restarted in the hook's foreground", install, running, arrived(in(hooks.Lost)), "done"},
+		{"lost before the restart", install, running, in(hooks.Lost), "failed: was interrupted"},
+		{"lost after the restart", install, running, arrived(in(hooks.Lost)), "failed: could not record its exit status"},
+		{"a resumption installs again", install, running, arrived(hookFacts{}), "start"},
+		{"a crash before the repetition", install, running, arrived(in(hooks.NotStarted)), "failed: just before it started"},
 		{"an abrupt end awaits the installation", install, abrupt, in(hooks.Running), "waits: is running"},
 		{"restarted", install, running, arrived(exited(0)), "done"},
 		{"failed after the restart", install, running, arrived(exited(100)), "failed: status 100"},

@@ -75,7 +75,11 @@ func memberTimeout(r *state.Rollout, o observation) report {
 	switch {
 	case o.answers:
 		reason := fmt.Sprintf("The step %s of %s has made no progress for %s: %s", r.Step, name, limit, cmp.Or(r.Waiting, "no reason is known"))
-		return failed(reason, "see incus cluster rollout show and incus cluster doctor, and fix the cause")
+		remedy := "see incus cluster rollout show and incus cluster doctor, and fix the cause"
+		if r.Step == api.RolloutStepInstall {
+			remedy += " (a hook that starts the daemon itself must detach it, and exit)"
+		}
+		return failed(reason, remedy)
 	case r.Step == api.RolloutStepInstall:
 		rep = failed(fmt.Sprintf("The daemon of %s has not started with version %s within %s", name, r.Version(), limit),
 			"on "+name+", see journalctl -u incus, and repair it or reinstall the former package with apt-get install --allow-downgrades")
@@ -179,10 +183,8 @@ func (s *supervisor) findObstacle(ctx context.Context, view *raftstore.View, r *
 	if o := memberObstacle(view.View, r, sv); o.exists() {
 		return o
 	}
-	for _, turn := range r.Turns {
-		if o := hostObstacle(view.View, r, turn, sv.statuses[turn.Member].Host); turn.Outcome == api.RolloutStepDone && o.exists() {
-			return o
-		}
+	if o := doneObstacle(view.View, r, sv); o.exists() {
+		return o
 	}
 	if o := containerObstacle(view.View, r, sv, s.previous, s.cfg.Now()); o.exists() {
 		return o

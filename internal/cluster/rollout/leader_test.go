@@ -56,6 +56,7 @@ func TestLeaderReports(t *testing.T) {
 		{"a member is stuck", evacuate, running, observation{member: online, answers: true, idle: late}, "failed: step evacuate of m2"},
 		{"a member is silent", evacuate, running, observation{member: offline, idle: late}, "failed: incus cluster rollout skip m2"},
 		{"a host does not return", reboot, running, observation{member: offline, idle: late}, "failed: m2 has not returned from its reboot"},
+		{"a hook does not exit", api.RolloutStepInstall, running, observation{member: online, answers: true, idle: late}, "failed: detach"},
 		{"a daemon does not start", api.RolloutStepInstall, running, observation{member: offline, idle: late}, "failed: journalctl"},
 
 		{"an ending turn awaits the reboot", reboot, ending, observation{member: offline}, ""},

@@ -91,6 +91,8 @@ func (s *Service) PendingReboots(ctx context.Context, view *state.View) map[stri
 
 // A Status is what a member observes once it has caught up with the leader.
 type Status struct {
+	// Build is the version of the daemon.
+	Build string `json:"build"`
 	// Containers has the containers that run or are frozen, by instance ID.
 	Containers map[string]Container `json:"containers,omitempty"`
 	// FirstRounds is the result of Config.FirstRounds.
@@ -118,7 +120,8 @@ func (s *Service) Status(ctx context.Context) (Status, error) {
 		return Status{}, err
 	}
 	status := Status{
-		Containers: map[string]Container{}, FirstRounds: s.cfg.FirstRounds(), Host: s.cfg.CheckHost(), RunsHook: s.cfg.Host.Busy() != "",
+		Build: s.cfg.Host.Describe().Build, Containers: map[string]Container{}, FirstRounds: s.cfg.FirstRounds(),
+		Host: s.cfg.CheckHost(), RunsHook: s.cfg.Host.Busy() != "",
 	}
 	for id, now := range s.cfg.States(ctx) {
 		if now.StatusCode == api.Stopped || now.StatusCode == api.ErrorStatus {

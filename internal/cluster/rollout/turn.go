@@ -92,6 +92,8 @@ func (s *Service) evacuate(ctx context.Context, view *state.View, self *state.Me
 
 func (s *Service) restore(ctx context.Context, self *state.Member, r *state.Rollout) (report, error) {
 	switch {
+	case !r.Turn().Evacuated: // a user has evacuated the member since the step has begun
+		return done(), nil
 	case self.Offline, self.Stopping:
 		return waits(self.Name + " is starting"), nil
 	case self.Maintenance == state.MaintenanceEvacuating:
@@ -111,11 +113,13 @@ func (s *Service) restore(ctx context.Context, self *state.Member, r *state.Roll
 	return done(), nil
 }
 
-// returnObstacle returns a problem of this member that would harm the containers that return to it. A turn that has
-// ended early without a reboot has none.
+// returnObstacle returns a problem of this member that would harm the containers that return to it.
 func (s *Service) returnObstacle(ctx context.Context, self *state.Member, r *state.Rollout) obstacle {
-	if r.Turn().Note != "" || self.Maintenance != state.MaintenanceEvacuated {
+	if self.Maintenance != state.MaintenanceEvacuated {
 		return obstacle{}
+	}
+	if s.cfg.Host.Busy() != "" {
+		return obstacle{text: "a hook is still running on " + self.Name, remedy: "let it end, or end it on that host"}
 	}
 	r = new(*r) // a skip must not hide the member's problems
 	r.Skipped = collect.Filter(r.Skipped, func(id string) bool { return id != self.ID })

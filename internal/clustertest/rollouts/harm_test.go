@@ -1,12 +1,14 @@
 package rollouts_test
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"time"
 
 	"incusd/api"
 	"incusd/internal/clustertest/fixture"
+	"incusd/internal/host/hooks"
 )
 
 func TestContainersDoNotReturnToAHostThatHasComeBackBroken(t *testing.T) {
@@ -91,5 +93,110 @@ func TestCanceledUpgradeDoesNotLetHealingStopTheContainersOfABrokenDaemon(t *tes
 		c.awaitStatus(api.RolloutCanceled)
 		c.Eventually("the next rollout starts", func() error { return c.tryStart(reboot("m1")) })
 		c.Consistently(time.Minute, "m2 is not healed", func() error { return fixture.CheckEqual(c.layout(), "m1:; m2: a*; m3:; m4:") })
+	})
+}
+
+func TestDaemonThatCrashesAfterItsInstallationIsNotHealedAndItsDowngradeClosesTheGate(t *testing.T) {
+	withCluster(t, 3, func(c *cluster) {
+		c.launch("a", "m2")
+		c.healQuickly()
+		m2, post := c.host("m2"), c.upgrade(newVersion)
+		post.Settle = "2s"
+		c.start(post)
+		c.await("past the turn of m2", func(r api.Rollout) bool { return r.Member == "m3" })
+		m2.Kill()
+		c.awaitPause("m2 is offline")
+		c.Consistently(15*time.Second, "m2 is not healed", func() error { return fixture.CheckEqual(c.layout(), "m1:; m2: a*; m3:") })
+
+		m2.Hooks.SetBuild(oldVersion)
+		c.boot(m2)
+		c.control(api.RolloutResume)
+		c.awaitPause("m2 runs version "+oldVersion+" instead of "+newVersion, "incus cluster rollout skip m2")
+		c.skip("m2")
+		c.awaitFinish("m2 m3 m1")
+		c.requireSteps("m2 skipped, m3 done, m1 done")
+	})
+}
+
+func TestInstallationWithoutAnExitStatusPausesAndIsRepeated(t *testing.T) {
+	// upgradeWith pauses an upgrade whose first hook brings the new version to m2, and then calls rest.
+	upgradeWith := func(c *cluster, rest func(), texts ...string) {
+		m2, post := c.host("m2"), c.upgrade(newVersion)
+		m2.Hooks.Set(hooks.Upgrade, func(hooks.Run) int {
+			m2.Hooks.SetBuild(newVersion)
+			rest()
+			return 1
+		})
+		post.Timeout = "15s"
+		c.start(post)
+		c.awaitPause(texts...)
+		c.installHooks(m2)
+	}
+	withEach(t, 3, map[string]func(*cluster){
+		"the status is lost": func(c *cluster) {
+			upgradeWith(c, c.host("m2").Hooks.Boot, "The hook upgrade on m2 was interrupted")
+			c.control(api.RolloutResume)
+			c.awaitFinish("m2 m3 m1")
+		},
+		"the hook outlasts the timeout": func(c *cluster) {
+			hook, exit := context.WithCancel(c.ctx)
+			defer exit()
+			upgradeWith(c, func() { <-hook.Done() }, "the hook upgrade is running", "must detach it")
+			exit()
+			c.control(api.RolloutResume)
+			c.awaitFinish("m2 m3 m1")
+		},
+	})
+}
+
+func TestEarlyEndOfATurnReturnsNoContainerToAnUnsafeHost(t *testing.T) {
+	// pauseIn pauses a reboot of m2 by a hook that calls work, and then fails.
+	pauseIn := func(c *cluster, hook string, work func()) {
+		c.excludeFromPlacement("m3")
+		c.launch("a", "m2")
+		c.host("m2").Hooks.Set(hook, func(hooks.Run) int { work(); return 1 })
+		post := reboot("m2")
+		post.Timeout = "10s"
+		c.start(post)
+		c.awaitPause(hook)
+	}
+	requireEvacuated := func(c *cluster, status, reason string) {
+		fixture.RequireMentions(c.t, errors.New(c.awaitStatus(status).Members[0].Note), reason, "stays evacuated")
+		c.requireLayout("m1: a*; m2 evacuated:; m3:")
+	}
+	withEach(t, 3, map[string]func(*cluster){
+		"skip while reboot runs": func(c *cluster) {
+			pauseIn(c, hooks.Reboot, func() { <-c.ctx.Done() })
+			c.skip("m2")
+			requireEvacuated(c, api.RolloutFinished, "a hook is still running on m2")
+		},
+		"cancel while before-reboot runs": func(c *cluster) {
+			pauseIn(c, hooks.BeforeReboot, func() { <-c.ctx.Done() })
+			c.control(api.RolloutCancel)
+			requireEvacuated(c, api.RolloutCanceled, "a hook is still running on m2")
+		},
+		"cancel after before-reboot has broken the host": func(c *cluster) {
+			broken := []api.HostProblem{{Severity: api.SeverityError, Code: "lxc_unavailable", Cause: "lxc-start fails"}}
+			pauseIn(c, hooks.BeforeReboot, func() { c.host("m2").HostProblems.Store(&broken) })
+			c.Advance(11 * time.Second) // the interval of the host's checks
+			c.control(api.RolloutCancel)
+			requireEvacuated(c, api.RolloutCanceled, "lxc_unavailable")
+		},
+	})
+}
+
+func TestEvacuationByAUserDuringTheStepRestoreIsKept(t *testing.T) {
+	withCluster(t, 3, func(c *cluster) {
+		c.excludeFromPlacement("m3")
+		c.launch("a", "m2")
+		reached := c.holdAt(decided, "m2", api.RolloutStepRestore)
+		c.start(reboot("m2"))
+		release := reached()
+		c.control(api.RolloutPause)
+		c.must(fixture.ChangeMemberState(c.Leader(), "m2", "evacuate"))
+		release(errors.New("the report is lost")) // the step is attempted again
+		c.control(api.RolloutResume)
+		c.awaitFinish("m2")
+		c.requireLayout("m1: a*; m2 evacuated:; m3:")
 	})
 }

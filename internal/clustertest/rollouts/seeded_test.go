@@ -52,6 +52,8 @@ type storm struct {
 	cuts          map[[2]*host]int
 	// pending counts the faults and requests that have not ended.
 	pending int
+	// repeats has the members whose failed installation a resumption may run once more.
+	repeats map[string]bool
 }
 
 // A moment is the first time that a member reaches a failpoint during a step of a turn.
@@ -124,6 +126,9 @@ func (s *storm) play() {
 	r := s.awaitRest()
 	for n := 0; n < 2 && r.Status == api.RolloutPaused; n++ {
 		s.logf("paused: %s", r.Reason)
+		s.stormMu.Lock()
+		s.repeats = map[string]bool{r.Member: r.Step == api.RolloutStepInstall}
+		s.stormMu.Unlock()
 		s.Eventually("the rollout resumes", func() error { return s.request(api.RolloutStatePost{Action: api.RolloutResume}) })
 		r = s.awaitRest()
 	}
@@ -280,11 +285,12 @@ func (s *storm) cutOneWay(from, to *host, lasts time.Duration) {
 // does not count, because no member can know of it.
 func (s *storm) checkTakedown(h *host) {
 	s.logf("a hook takes %s down", h.Host)
-	if slices.Contains(s.downedSoFar(), h.Host) {
-		s.t.Errorf("the rollout takes %s down twice", h.Host)
-	}
 	s.stormMu.Lock()
 	defer s.stormMu.Unlock()
+	if slices.Contains(s.downedSoFar(), h.Host) && !s.repeats[h.Host] {
+		s.t.Errorf("the rollout takes %s down twice", h.Host)
+	}
+	delete(s.repeats, h.Host)
 	view := s.newest()
 	isUp := func(id string) bool {
 		other := s.host(view.MemberName(id))

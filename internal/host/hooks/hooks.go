@@ -18,7 +18,6 @@ import (
 	"regexp"
 	"strconv"
 	"syscall"
-	"time"
 
 	"incusd/api"
 )
@@ -49,15 +48,13 @@ type Host struct {
 	isUnit, isPackaged bool
 	// program is the path from which the daemon was started.
 	program string
-	// begun is when the daemon started.
-	begun time.Time
 }
 
 var packagedCgroup = regexp.MustCompile(`(?m):/system\.slice/incus\.service(/|$)`)
 
 // New returns the Host of a daemon. runs is a directory that only the daemon writes; it is created when it is needed.
 func New(stateDir, runs string) *Host {
-	h := &Host{root: "/", begun: time.Now()}
+	h := &Host{root: "/"}
 	h.stateDir, _ = filepath.Abs(stateDir) // this fails only without a working directory, and then so has the daemon's start
 	h.runs, _ = filepath.Abs(runs)
 	h.program, _ = os.Executable()

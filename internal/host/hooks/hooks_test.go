@@ -247,9 +247,16 @@ func TestOutputCannotControlATerminal(t *testing.T) {
 	}
 }
 
-func TestOnlyALastingAncestorRunsTheDaemonInTheForeground(t *testing.T) {
-	started, old := &Host{begun: time.Now()}, &Host{}
-	if parent := os.Getppid(); started.isRunBy(parent) || !old.isRunBy(parent) || old.isRunBy(os.Getpid()) {
-		t.Error("the parent must count, but only after foregroundTime, and no other process")
+func TestExitStatusIsRecordedOnADiskThatTheHookHasFilled(t *testing.T) {
+	h := withHook(t, `head -c 2M /dev/zero >"$1"; exit 100`)
+	disk := t.TempDir()
+	if err := syscall.Mount("tmpfs", disk, "tmpfs", 0, "size=1m"); err != nil {
+		t.Skipf("cannot mount a tmpfs: %v", err)
+	}
+	t.Cleanup(func() { must(t, syscall.Unmount(disk, syscall.MNT_DETACH)) })
+	h.runs = filepath.Join(disk, "runs")
+	must(t, h.Start(t.Context(), Run{ID: "r-1", Hook: Upgrade, Package: filepath.Join(disk, "fill")}))
+	if got := h.await(t, "r-1"); got.State != Exited || got.ExitStatus != 100 {
+		t.Errorf("got %+v", got)
 	}
 }

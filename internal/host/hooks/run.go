@@ -34,8 +34,8 @@ const (
 	NotStarted State = iota
 	Running
 	Exited
-	// Lost says that no exit status will come: the hook was killed with the shell that awaited it, as by a reboot, or it runs this
-	// daemon in the foreground.
+	// Lost says that no exit status will come: the hook was killed with the shell that awaited it, as by a reboot, or the shell
+	// could not write the status.
 	Lost
 )
 
@@ -50,8 +50,6 @@ const (
 	// startTimeout limits the wait for systemd to start a unit.
 	startTimeout = 2 * time.Minute
 	startPoll    = 10 * time.Millisecond
-	// foregroundTime is how long a hook may outlast its start of the daemon before it counts as running that in the foreground.
-	foregroundTime = 20 * time.Second
 	// keptOutput is the length of a Result's output, in bytes.
 	keptOutput = 2000
 )
@@ -109,6 +107,10 @@ func (h *Host) writeScript(id string, command []string) (path string, err error)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", err
 	}
+	// The shell overwrites these blanks in place, which needs no space on a disk that the hook has filled.
+	if err := os.WriteFile(filepath.Join(dir, statusFile), []byte("    "), 0o600); err != nil {
+		return "", err
+	}
 	file := func(name string) string { return quote(filepath.Join(dir, name)) }
 	lines := []string{
 		"set -C", // a restart of the unit must not repeat the hook
@@ -116,7 +118,7 @@ func (h *Host) writeScript(id string, command []string) (path string, err error)
 		"unset NOTIFY_SOCKET WATCHDOG_PID WATCHDOG_USEC",
 		"export NEEDRESTART_SUSPEND=1 INCUS_DIR=" + quote(h.stateDir), // needrestart would restart the unit after an update of libc
 		strings.Join(collect.Map(command, quote), " ") + " </dev/null >" + file(outputFile) + " 2>&1",
-		"echo $? >" + file(statusFile),
+		"echo $? 1<>" + file(statusFile),
 	}
 	path = filepath.Join(dir, scriptFile)
 	return path, os.WriteFile(path, []byte(strings.Join(lines, "\n")+"\n"), 0o600)
@@ -159,25 +161,10 @@ func (h *Host) Result(id string) Result {
 	result := Result{State: Lost, ExitStatus: status, Output: readEnd(filepath.Join(dir, outputFile))}
 	if hasExited {
 		result.State = Exited
-	} else if strings.Contains(string(arguments), filepath.Join(id, scriptFile)) && !h.isRunBy(pid) {
+	} else if strings.Contains(string(arguments), filepath.Join(id, scriptFile)) {
 		result.State = Running
 	}
 	return result
-}
-
-// isRunBy reports whether a process has been an ancestor of this daemon for longer than a hook takes to check a daemon's start.
-func (h *Host) isRunBy(pid int) bool {
-	if time.Since(h.begun) < foregroundTime {
-		return false
-	}
-	ancestor := os.Getppid()
-	for ancestor > 1 && ancestor != pid {
-		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", ancestor)) // a process that has exited ends the search
-		_, rest, _ := strings.Cut(string(status), "\nPPid:\t")
-		parent, _, _ := strings.Cut(rest, "\n")
-		ancestor, _ = strconv.Atoi(parent)
-	}
-	return ancestor == pid
 }
 
 // Busy returns the directory of a run that has not ended; "" if there is none.
