@@ -96,6 +96,8 @@ func (g Guard) dial(ctx context.Context, network, host string) (net.Conn, error)
 	if g.Dial != nil {
 		return g.Dial(ctx, network, host)
 	}
+	// The first verification would read the system's authorities within the handshake's timeout, which takes a slow host seconds.
+	_, _ = x509.SystemCertPool() // the verification reports a failure
 	dialer := &net.Dialer{Timeout: 10 * time.Second}
 	if g.checksAddress(host) {
 		dialer.Control = func(_, address string, _ syscall.RawConn) error {
