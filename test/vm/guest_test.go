@@ -63,6 +63,8 @@ func shared(name string) string {
 type guest struct {
 	t    *testing.T
 	name string
+	// failure is the message of the command that has ended the test.
+	failure string
 }
 
 // newGuest returns server1 or server2 with the package newly installed and the daemon not initialized.
@@ -82,7 +84,7 @@ func newGuest(t *testing.T, name string) *guest {
 	t.Cleanup(func() {
 		if t.Failed() {
 			log, _ := g.try("journalctl -n 60 -o cat -u incus; tail -n 20 /var/lib/incus*/failover/guard.log || true; dmesg | tail -n 15")
-			t.Logf("--- logs of %s\n%s", name, log)
+			t.Logf("--- logs of %s\n%s\n%s", name, log, g.failure) // CI shows only the end of the output
 		}
 	})
 	return g
@@ -147,7 +149,8 @@ func (g *guest) control(args ...string) string {
 	output, err := control(g.name, args...)
 	last := args[len(args)-1]
 	if err != nil {
-		g.t.Fatalf("%s: %s: %v\n%s", g.name, last, err, output)
+		g.failure = fmt.Sprintf("%s: %s: %v\n%s", g.name, last, err, output)
+		g.t.Fatal(g.failure)
 	}
 	if took := time.Since(begun); took > 10*time.Second {
 		g.t.Logf("%s: %.60q took %s", g.name, last, took.Round(time.Second))
