@@ -33,6 +33,7 @@ func startWithoutNetworkChanges(cmd *exec.Cmd) error {
 			return
 		}
 		started <- cmd.Start()
+		select {} // the thread's exit would kill the children with a parent-death signal that it has started for other goroutines
 	}()
 	return <-started
 }
