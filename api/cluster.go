@@ -48,6 +48,9 @@ type ClusterMembersPost struct {
 	// Witness asks for a token that admits a witness: a member that votes, and has no instances, storage pools, networks
 	// or images. It excludes Replace. Incus does not have this field.
 	Witness bool `json:"witness,omitempty" yaml:"witness,omitempty"`
+	// MeshEndpoint is where the members of a mesh reach the new server; see SplitMeshEndpoint. Without it, the server must
+	// reach them. Incus does not have this field.
+	MeshEndpoint string `json:"mesh_endpoint,omitempty" yaml:"mesh_endpoint,omitempty"`
 }
 
 // ClusterMemberPost is POST /1.0/cluster/members/NAME: rename.
@@ -202,6 +205,8 @@ type ClusterMemberJoinToken struct {
 	// ExpiresAt is zero in tokens of old servers. It is only for people: the cluster itself knows when the token
 	// expires.
 	ExpiresAt time.Time `json:"expires_at" yaml:"expires_at"`
+	// Mesh is nil unless the cluster has a mesh. Incus does not have this field.
+	Mesh *Mesh `json:"mesh,omitempty" yaml:"mesh,omitempty"`
 }
 
 // ClusterDatabase is GET /internal/cluster/database: a member's copy of the replicated state. Incus does not have

@@ -50,6 +50,8 @@ type MemberReport struct {
 	CanReboot     bool   `json:"can_reboot,omitempty" yaml:"can_reboot,omitempty"`
 	// Host is nil if the member's build does not check its host.
 	Host *MemberHost `json:"host,omitempty" yaml:"host,omitempty"`
+	// Mesh is nil unless the member is part of a mesh.
+	Mesh *MeshMember `json:"mesh,omitempty" yaml:"mesh,omitempty"`
 	// RoundTripMS is the longest round trip between members that the member knows. The timeouts of its probes follow it.
 	// Releases before 0.5.0 omit it, and have fixed timeouts.
 	RoundTripMS *float64 `json:"round_trip_ms,omitempty" yaml:"round_trip_ms,omitempty"`

@@ -45,6 +45,8 @@ type JoinRequest struct {
 	CommandVersion int `json:"command_version"`
 	// Time is the server's wall clock.
 	Time time.Time `json:"time"`
+	// OnMesh says that the server has connected to the cluster's mesh with the identity of its token.
+	OnMesh bool `json:"on_mesh,omitempty"`
 }
 
 // String leaves out the token and the certificate.
@@ -89,6 +91,8 @@ type JoinReport struct {
 	// FormerMembers are the IDs of the members that the cluster has had, also before a restore. A server that knows one of
 	// them has belonged to this cluster. They are sent only for a replacement token, and an older member omits them.
 	FormerMembers []string `json:"former_members,omitempty"`
+	// Mesh has the members that the server must reach over the cluster's mesh; nil if there is none.
+	Mesh *Mesh `json:"mesh,omitempty"`
 }
 
 // JoinLeader is the leader of a cluster. It must be able to connect to a joining server, and the server to it.

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"encoding/json"
 	"fmt"
 	"time"
 )
@@ -60,6 +61,12 @@ func (op *Operation) JoinToken() (*ClusterMemberJoinToken, error) {
 	if at, isString := op.Metadata["expiresAt"].(string); isString {
 		if t.ExpiresAt, err = op.tokenExpiry(at); err != nil {
 			return nil, err
+		}
+	}
+	if mesh, ok := op.Metadata["mesh"]; ok {
+		text, _ := json.Marshal(mesh) // decoding null finds nothing
+		if err := json.Unmarshal(text, &t.Mesh); err != nil {
+			return nil, fmt.Errorf("operation %s: mesh: %w", op.ID, err)
 		}
 	}
 	return &t, nil

@@ -119,6 +119,7 @@ var extensions = [][]string{
 	},
 	{ // Rolling reboots and upgrades, which Incus does not have.
 		"cluster_rollout",
+		"cluster_mesh",
 	},
 	{ // Logging targets of the type webhook.
 		"server_logging_webhook",

@@ -317,6 +317,14 @@ var mayCall = map[string]Callers{
 	"GET /internal/cluster/rollout/packages/{id}": Member,
 	"GET /internal/cluster/rollout/host":          Member,
 	"GET /internal/cluster/rollout/status":        Member,
+
+	"GET /1.0/cluster/mesh":                  administrators,
+	"POST /internal/cluster/mesh/invitation": administrators,
+	"GET /internal/cluster/mesh/status":      Member,
+	"GET /internal/cluster/mesh/directory":   Member,
+	"GET /internal/cluster/mesh/direct":      Member,
+	"POST /internal/cluster/mesh/switch":     Member,
+	"POST /internal/cluster/mesh/trial":      Member,
 }
 
 // callers returns, for each kind of caller, a request with the right certificate.

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"incusd/internal/cluster/mesh"
 	"incusd/internal/cluster/rollout"
 	"incusd/internal/workload/catalog"
 
@@ -80,6 +81,7 @@ type Config struct {
 	Placement       *placement.Service
 	Evacuation      *evacuation.Service
 	Rollouts        *rollout.Service
+	Mesh            *mesh.Service
 	// CheckSubnets, if set, is network.CheckSubnets for this host and the members' addresses.
 	CheckSubnets func(ctx context.Context, before, next network.Network) (overlaps []string, err error)
 	// Failover answers the guards of members.

@@ -23,6 +23,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/cluster/mesh"
 	"incusd/internal/cluster/rollout"
 	"incusd/internal/config"
 	"incusd/internal/controller"
@@ -394,7 +395,7 @@ func bedOn(t testing.TB, store *fakeStore) *fixture {
 		Images: pictures, Audit: b.recorder(), RemoteCopies: remotecopy.New(remotecopy.Config{}),
 		Exports: exports.New(exports.Config{}), StoredBackups: exports.OpenStore(exports.StoreConfig{Dir: t.TempDir()}),
 		Instances: containers, VolumeSnapshots: snaps, Placement: placer, Moves: mover, Replication: replicas,
-		Evacuation: evacuator,
+		Evacuation: evacuator, Mesh: mesh.New(mesh.Config{Env: env, Peer: b.peer}),
 		Rollouts: rollout.New(rollout.Config{
 			Env: env, Dir: b.rollouts.dir, Host: &b.rollouts, Evacuation: evacuator, Peer: b.peer, Diagnose: doctor.Diagnose,
 			Backup:    func(_ context.Context, w io.Writer) error { return b.store.Local().Persist(w) },

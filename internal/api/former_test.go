@@ -54,6 +54,10 @@ func uses(t *testing.T) map[string]useOf {
 		"DELETE /1.0/backup-repositories/{name}/backups":                {"/1.0/backup-repositories/r/backups?id=BACKUP", ``, false},
 		"POST /1.0/backup-repositories/{name}/backups/{backup}/restore": {"/1.0/backup-repositories/r/backups/BACKUP/restore", `{"replace":true}`, false},
 
+		"POST /internal/cluster/mesh/invitation": {body: object(map[string]string{"token": (&api.ClusterMemberJoinToken{
+			ServerName: "a", Fingerprint: "f", Addresses: []string{"10.0.0.9:8443"}, Secret: "s",
+		}).String()})},
+
 		"POST /1.0/cluster/rollout":                 {body: `{"action":"reboot","members":["node2"]}`, cluster: true},
 		"POST /1.0/cluster/rollout/plan":            {body: `{"action":"reboot"}`, cluster: true},
 		"POST /1.0/cluster/rollout/state":           {body: `{"action":"pause"}`, cluster: true},

@@ -47,14 +47,15 @@ func (s *Server) membersPost(c *call, req api.ClusterMembersPost) (reply, error)
 	if _, err := clustered(s.cfg.Store.Local(), nil); err != nil {
 		return reply{}, err
 	}
-	issue := s.cfg.Tokens.Issue
+	issuer := s.cfg.Tokens.ForEndpoint(req.MeshEndpoint)
+	issue := issuer.Issue
 	switch {
 	case req.Replace && req.Witness:
 		return reply{}, api.Errorf(api.BadRequest, "The fields replace and witness exclude each other").WithHint("the replacement of a witness is a witness")
 	case req.Replace:
-		issue = s.cfg.Tokens.IssueReplacement
+		issue = issuer.IssueReplacement
 	case req.Witness:
-		issue = s.cfg.Tokens.IssueWitness
+		issue = issuer.IssueWitness
 	}
 	token, err := issue(c.Context(), req.ServerName, c.caller.requestor())
 	if err != nil {

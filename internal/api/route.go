@@ -110,7 +110,7 @@ type handler func(*Server, *call) (reply, error)
 
 // Routes returns the API, without what Incus has and this daemon does not have yet; see absentRoutes.
 func Routes() []Route {
-	return slices.Concat(routeTable(), objectRoutes(), offsiteRoutes(), rolloutRoutes(),
+	return slices.Concat(routeTable(), objectRoutes(), offsiteRoutes(), rolloutRoutes(), meshRoutes(),
 		backupRoutes("/1.0/instances/{name}", onInstanceBackups), backupRoutes(pathVolume, onVolumeBackups))
 }
 

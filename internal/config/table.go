@@ -55,6 +55,8 @@ var workingKeys = keys.Table{
 		"Lifetime of a join token; with a single space as the value, tokens never expire").UsualMonths(0),
 	keys.New("cluster.max_standby", between(0, 5), "2", "Maximum number of non-voters with the role `database-standby`"),
 	keys.New("cluster.max_voters", maxVoters, "3", "Maximum number of voters"),
+	keys.New("cluster.mesh", keys.Bool, "false",
+		"Whether the members are connected by an [encrypted mesh](mesh.md), which carries the overlays and reaches members behind NAT"),
 	keys.New(offlineThreshold, offlineSeconds, "20", "Seconds without a response after which a member is considered offline"),
 	keys.New("cluster.reboot_schedule", Schedule, "",
 		"When to [reboot](../how-to/maintenance.md#reboot-on-a-schedule) the members that need it, in the leader's time zone"),

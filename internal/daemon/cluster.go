@@ -54,6 +54,7 @@ func (d *Daemon) buildCluster() {
 		ConfigLock:     d.settings,
 		SetLocalConfig: d.settings.SetLocal,
 		Dial:           d.dialServer,
+		Mesh:           d.mesh,
 		VerifyNames:    d.cfg.Interfaces != nil,
 		Connect: func(address string, cert *x509.Certificate) join.Cluster {
 			return join.NewRemote(address, d.peers.Pinned("", trust.Fingerprint(cert)))

@@ -22,6 +22,7 @@ import (
 	restapi "incusd/internal/api"
 	"incusd/internal/cluster/identity"
 	"incusd/internal/cluster/lifecycle"
+	"incusd/internal/cluster/mesh"
 	"incusd/internal/cluster/presence"
 	"incusd/internal/cluster/rollout"
 	"incusd/internal/cluster/settings"
@@ -164,6 +165,7 @@ type Daemon struct {
 	announcer *presence.Announcer
 	clones    presence.CloneDetector
 	peers     *peer.Pool
+	mesh      *mesh.Service
 	// names is nil if the network is injected. dialServer opens the connections to other servers of the cluster.
 	names      *resolve.Cache
 	dialServer resolve.DialFunc
@@ -186,6 +188,7 @@ type Daemon struct {
 	applier     *entities.Applier
 	builder     *entities.Builder
 	forwarder   *forwards.Reconciler
+	lanCheck    *forwards.LANCheck
 	acls        *acls.Service
 	tunnels     *overlay.Planner
 	images      *images.Service
@@ -283,7 +286,9 @@ func newDaemon(cfg Config) *Daemon {
 // start opens all parts in order, and starts their loops. Stop may interrupt it, because the socket answers early and
 // the store may fail.
 func (d *Daemon) start() error {
-	for _, open := range []func() error{d.openLocal, d.loadNames, d.buildServices, d.serveUnix, d.openDatabase, d.replaceClonedKey, d.serveHTTPS} {
+	for _, open := range []func() error{
+		d.openLocal, d.loadNames, d.buildServices, d.serveUnix, d.startMesh, d.openDatabase, d.replaceClonedKey, d.serveHTTPS,
+	} {
 		if err := open(); err != nil {
 			return err
 		}
@@ -299,11 +304,13 @@ func (d *Daemon) start() error {
 	d.wg.Go(func() { presence.ClearStopping(d.ctx, d.env, d.stopping.Load) })
 	d.wg.Go(func() { d.clones.Run(d.ctx) })
 	d.wg.Go(func() { d.listeners.Run(d.ctx) })
+	d.wg.Go(func() { d.mesh.Run(d.ctx) })
 	d.wg.Go(func() { d.audit.Run(d.ctx) })
 	d.wg.Go(func() { d.applier.Run(d.ctx) })
 	d.wg.Go(func() { d.acls.Run(d.ctx) })
 	d.wg.Go(func() { overlay.Run(d.ctx, overlay.Config{Env: d.env, Planner: d.tunnels}) })
 	d.wg.Go(func() { d.forwarder.Run(d.ctx) })
+	d.wg.Go(func() { d.lanCheck.Run(d.ctx) })
 	d.wg.Go(func() {
 		isolation.Run(d.ctx, isolation.Config{Env: d.env, SetChain: d.host.Forwards.SetChain, Addresses: d.host.Addresses})
 	})
@@ -377,8 +384,9 @@ func (d *Daemon) buildServices() error {
 	d.admission = membership.NewAdmissions(d.env, d.current, d.peers, d.tokens, entities.Inventory{}, d.cfg.Membership)
 	d.buildEvacuation()
 	d.listeners = listen.NewReconciler(d.local.Config, d.cfg.Lookup, d.log)
+	d.buildMesh()
 	d.settings = settings.New(settings.Config{
-		Local: d.local, Env: d.env, Listen: d.listeners.Apply, ListenAgain: d.listeners.Reconcile,
+		Local: d.local, Env: d.env, Listen: d.listeners.Apply, ListenAgain: d.listeners.Reconcile, Prepare: d.mesh.Prepare,
 		Changed: func(e state.Event) { d.publisher.Lifecycle(e) },
 		Check: func(view *raftstore.View, local map[string]string) error {
 			return entities.CheckVolumeKeys(view, d.current.ID(), local)
@@ -432,6 +440,7 @@ func (d *Daemon) buildServices() error {
 		Placement:       d.placement,
 		Evacuation:      d.evacuation,
 		Rollouts:        d.rollouts,
+		Mesh:            d.mesh,
 		CheckSubnets:    d.checkSubnets,
 		Failover:        d.failover.Holder,
 		Resources:       hardware.Read,

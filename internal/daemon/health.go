@@ -25,7 +25,7 @@ func (d *Daemon) buildObservers() {
 	own := &doctor.Reporter{
 		Process: d.process, Begun: d.begun, Dir: d.cfg.Paths.Dir, Store: d.current.Store,
 		Certificates: func() []api.MemberCertificate { return d.keys.Certificates() }, // openLocal loads the keys
-		Addresses:    d.addressCheck(), PendingReboot: d.pendingReboot, Now: d.cfg.Now,
+		Addresses:    d.addressCheck(), PendingReboot: d.pendingReboot, Mesh: d.meshStatus, Now: d.cfg.Now,
 	}
 	if d.cfg.Host == nil { // with a monitor, the Reporter also sends probes through the kernel's interfaces
 		own.Host = d.monitor

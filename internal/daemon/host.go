@@ -8,6 +8,7 @@ import (
 	"os"
 
 	"incusd/api"
+	"incusd/internal/cluster/mesh"
 	"incusd/internal/cluster/rollout"
 	"incusd/internal/doctor/hostcheck"
 	"incusd/internal/durable/reserve"
@@ -18,6 +19,7 @@ import (
 	"incusd/internal/host/restic"
 	"incusd/internal/host/runtime"
 	"incusd/internal/host/storage"
+	"incusd/internal/host/wireguard"
 	"incusd/internal/state"
 	"incusd/internal/workload/acls"
 	"incusd/internal/workload/backups"
@@ -46,6 +48,7 @@ type Host struct {
 	NICs     instances.NICs
 	Forwards forwards.Host
 	ACLs     acls.Host
+	Mesh     mesh.Host
 	// Addresses is network.HostAddresses.
 	Addresses func() ([]netip.Addr, error)
 	// CheckSubnets and FindOverlaps compare bridges with the host's routes; see package network.
@@ -142,6 +145,7 @@ func (d *Daemon) openHost() *Host {
 		Networks:     networks,
 		NICs:         networks,
 		ACLs:         networks,
+		Mesh:         wireguard.New(paths.Dir, networks.SetChain),
 		Forwards:     forwards.Kernel{Manager: networks},
 		Addresses:    network.HostAddresses,
 		CheckSubnets: network.CheckSubnets,

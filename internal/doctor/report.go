@@ -35,7 +35,9 @@ type Reporter struct {
 	Host         *HostMonitor
 	// PendingReboot, if set, returns the fields PendingReboot and CanReboot of a report.
 	PendingReboot func() (string, bool)
-	Now           func() time.Time
+	// Mesh, if set, returns the field Mesh of a report.
+	Mesh func() *api.MeshMember
+	Now  func() time.Time
 }
 
 // Report reports about this member. It works without a quorum, and before the store is open. It tries to reach the
@@ -84,6 +86,9 @@ func (r *Reporter) report(reach func(*api.MemberReport, *raftstore.Store)) api.M
 			report.Name, report.ID, report.Address = m.Name, m.ID, m.Address
 		}
 		report.UnknownCaller = store.UnknownCaller()
+		if r.Mesh != nil {
+			report.Mesh = r.Mesh()
+		}
 		report.NeverSynced = !store.Synced()
 		if fenced := store.FenceReason(); fenced != nil {
 			report.ShutOut, report.ShutOutReason = fenced.Message, fenced.Reason

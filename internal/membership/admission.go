@@ -40,6 +40,7 @@ func (s *Admissions) Admit(ctx context.Context, fingerprint string, req AdmitReq
 		Address:        req.Address,
 		Architecture:   req.Architecture,
 		CommandVersion: req.CommandVersion,
+		MeshKey:        req.MeshKey,
 	}, nil)
 	if err != nil {
 		return nil, fmt.Errorf("admit %q: %w", req.Name, err)

@@ -47,6 +47,7 @@ func (s *Admissions) Preflight(ctx context.Context, caller, source string, req J
 	a.checkClock(s.env.Now(), s.set.MaxClockSkew)
 	a.checkVersion(view)
 	s.checkKey(ctx, view, a)
+	a.checkMesh(view)
 	if a.dialBack {
 		s.dialBack(ctx, view, a, source)
 	}
@@ -74,6 +75,9 @@ func (s *Admissions) Preflight(ctx context.Context, caller, source string, req J
 		if m.ID != a.replaces() {
 			report.Addresses = append(report.Addresses, m.Address)
 		}
+	}
+	if view.HasMesh() && a.token != nil {
+		report.Mesh = meshFor(view, a)
 	}
 	if report.Replacement {
 		for _, r := range view.Tombstones() {
@@ -228,6 +232,30 @@ func (a *applicant) checkAddress(view *raftstore.View) {
 			a.dialBack = false
 		}
 	}
+}
+
+// checkMesh makes the dial-back use the mesh, if the cluster has one. The server's cluster address may be behind NAT.
+func (a *applicant) checkMesh(view *raftstore.View) {
+	switch {
+	case !view.HasMesh():
+	case a.token == nil || a.req.Address != "" && !a.req.OnMesh:
+		a.add(state.ErrNotOnMesh())
+		a.dialBack = false
+	case a.dialBack:
+		_, port, _ := net.SplitHostPort(a.address) // MemberAddress has accepted it
+		a.address = net.JoinHostPort(state.InvitedIdentity(view.MeshPrefix(), a.token.Secret).Address.String(), port)
+	}
+}
+
+// meshFor returns the members that will be the peers of a joining server.
+func meshFor(view *raftstore.View, a *applicant) *api.Mesh {
+	mesh := &api.Mesh{Prefix: view.MeshPrefix().String()}
+	for _, m := range view.MeshMembers() {
+		if m.ID != a.replaces() {
+			mesh.Peers = append(mesh.Peers, m.MeshPeer())
+		}
+	}
+	return mesh
 }
 
 // replaces is the ID of the member whose place the server takes; "" if it takes none.

@@ -24,6 +24,8 @@ type AdmitRequest struct {
 	Address        string `json:"address"`
 	Architecture   string `json:"architecture"`
 	CommandVersion int    `json:"command_version"`
+	// MeshKey is the server's own public key, if it has connected to the cluster's mesh.
+	MeshKey string `json:"mesh_key,omitempty"`
 }
 
 // An Admission is what an admitted server needs to take part.

@@ -55,7 +55,7 @@ func (p *Pool) To(m *state.Member) http.RoundTripper {
 			known.transport.CloseIdleConnections()
 		}
 		p.forget()
-		known = &member{m.Fingerprint, m.Former, p.newTransport(p.cfg.Names, trust.MemberServerName, m.Fingerprint, m.Former)}
+		known = &member{m.Fingerprint, m.Former, p.newTransport(p.cfg.Names, m.ID, trust.MemberServerName, m.Fingerprint, m.Former)}
 		p.to[m.ID] = known
 	}
 	return known.transport
@@ -92,14 +92,20 @@ func (p *Pool) Close() {
 // Pinned returns a transport to a server whose certificate has one of the known fingerprints, or is endorsed by the key of
 // such a certificate. name is the server name in the TLS handshake.
 func (p *Pool) Pinned(name string, known ...string) *Transport {
-	return p.newTransport(nil, name, known...)
+	return p.newTransport(nil, "", name, known...)
 }
 
-// newTransport is Pinned. With names, the pin must identify one member, because a handshake verifies an address.
-func (p *Pool) newTransport(names *resolve.Cache, name string, known ...string) *Transport {
+// Direct returns a new transport that reaches m only at its cluster address, and never over the mesh.
+func (p *Pool) Direct(m *state.Member) *Transport {
+	return p.newTransport(p.cfg.Names, "", trust.MemberServerName, m.Fingerprint, m.Former)
+}
+
+// newTransport is Pinned. With names, the pin must identify one member, because a handshake verifies an address. With
+// that member's ID, the transport also uses the mesh.
+func (p *Pool) newTransport(names *resolve.Cache, id, name string, known ...string) *Transport {
 	pin := trust.Pin{Known: known, Own: p.cfg.Own, Now: p.cfg.Now, ServerName: name}
 	calls := &http.Transport{
-		DialTLSContext:        dialTLS(p.dialForCalls, names, pin, "h2", "http/1.1"),
+		DialTLSContext:        dialTLS(p.dialForCalls, names, id, pin, "h2", "http/1.1"),
 		ResponseHeaderTimeout: time.Minute,
 		IdleConnTimeout:       20 * time.Second,
 		MaxIdleConnsPerHost:   4,
@@ -110,7 +116,7 @@ func (p *Pool) newTransport(names *resolve.Cache, name string, known ...string) 
 	upgrades := calls.Clone()
 	upgrades.ForceAttemptHTTP2, upgrades.Protocols = false, new(http.Protocols)
 	upgrades.Protocols.SetHTTP1(true)
-	upgrades.DialTLSContext = dialTLS(p.cfg.Dial, names, pin, "http/1.1")
+	upgrades.DialTLSContext = dialTLS(p.cfg.Dial, names, id, pin, "http/1.1")
 	return &Transport{calls: calls, upgrades: upgrades}
 }
 
@@ -126,11 +132,11 @@ func (p *Pool) dialForCalls(ctx context.Context, network, address string) (net.C
 
 // dialTLS returns the function that opens the connections of a transport. The handshake is part of it, because only that
 // tells which of a name's addresses leads to the server.
-func dialTLS(dial resolve.DialFunc, names *resolve.Cache, pin trust.Pin, protocols ...string) resolve.DialFunc {
+func dialTLS(dial resolve.DialFunc, names *resolve.Cache, id string, pin trust.Pin, protocols ...string) resolve.DialFunc {
 	config := pin.TLS()
 	config.NextProtos = protocols
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
-		return resolve.Connect(ctx, names, address, func(ctx context.Context, address string) (net.Conn, error) {
+		return resolve.ConnectMember(ctx, names, id, address, func(ctx context.Context, address string) (net.Conn, error) {
 			raw, err := dial(ctx, network, address)
 			if err != nil {
 				return nil, err

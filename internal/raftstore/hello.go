@@ -182,7 +182,7 @@ func (s *Store) openInTurn(link Link, ctx context.Context, peer Peer, purpose st
 	// This limit is for a name that was never resolved. Each attempt has its own.
 	ctx, cancel := context.WithTimeout(ctx, 2*helloTime)
 	defer cancel()
-	return resolve.Connect(ctx, link.Names, peer.Address, func(ctx context.Context, address string) (*stream, error) {
+	return resolve.ConnectMember(ctx, link.Names, peer.ID, peer.Address, func(ctx context.Context, address string) (*stream, error) {
 		at := peer
 		at.Address = address
 		return s.openAddressInTurn(link, ctx, at, purpose)
@@ -241,7 +241,7 @@ type Link struct {
 
 // open opens a connection to peer. It blocks until the peer has accepted it or ctx ends.
 func (l Link) open(ctx context.Context, peer Peer, purpose string) (*stream, error) {
-	return resolve.Connect(ctx, l.Names, peer.Address, l.opener(peer, purpose))
+	return resolve.ConnectMember(ctx, l.Names, peer.ID, peer.Address, l.opener(peer, purpose))
 }
 
 // opener returns the function that opens a connection to peer at one of its IP addresses.

@@ -40,7 +40,7 @@ func (s *Store) Probe(ctx context.Context, id string) (time.Duration, error) {
 
 // openMeasured is Link.open that measures its round trips. Unlike openInTurn, it waits for no earlier handshake that hangs.
 func (s *Store) openMeasured(link Link, ctx context.Context, peer Peer, purpose string) (*stream, error) {
-	return resolve.Connect(ctx, link.Names, peer.Address, func(ctx context.Context, address string) (*stream, error) {
+	return resolve.ConnectMember(ctx, link.Names, peer.ID, peer.Address, func(ctx context.Context, address string) (*stream, error) {
 		return s.openStaggered(ctx, func(ctx context.Context) (*stream, error) {
 			return s.openAddressMeasured(ctx, link, peer, address, purpose)
 		})

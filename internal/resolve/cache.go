@@ -45,7 +45,7 @@ type CacheConfig struct {
 // or, for a name of this server, when this host has the address. A failed lookup or a wrong answer therefore never replaces
 // an address that works.
 //
-// Connect, Follow, Suggest and Verified accept a nil Cache, which leaves name resolution to the dialer.
+// Connect, ConnectMember, Follow, SetMeshPaths, Suggest and Verified accept a nil Cache, which leaves name resolution to the dialer.
 type Cache struct {
 	cfg CacheConfig
 	// changed wakes Run.
@@ -61,6 +61,9 @@ type record struct {
 	Verified netip.Addr `json:"verified,omitzero"`
 	// Answer is the result of the last successful query.
 	Answer []netip.Addr `json:"answer,omitempty"`
+	// Mesh and MeshHasWon are set in place of the others, in the entry of a member's ID; see ConnectMember.
+	Mesh       MeshPath `json:"mesh,omitzero"`
+	MeshHasWon bool     `json:"mesh_has_won,omitempty"`
 }
 
 type entry struct {
@@ -131,7 +134,7 @@ func (c *Cache) Run(ctx context.Context) {
 func (c *Cache) prune() map[string]record {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	maps.DeleteFunc(c.entries, func(_ string, e *entry) bool { return time.Since(e.used) > unusedTimeout })
+	maps.DeleteFunc(c.entries, func(_ string, e *entry) bool { return time.Since(e.used) > unusedTimeout && !e.Mesh.Address.IsValid() })
 	return collect.MapValues(c.entries, func(e *entry) record { return e.record })
 }
 
@@ -143,7 +146,7 @@ func (c *Cache) update(name string, change func(*entry)) {
 	before := e.record
 	e.used = time.Now()
 	change(e)
-	if e.Verified != before.Verified || !slices.Equal(e.Answer, before.Answer) {
+	if e.Verified != before.Verified || e.MeshHasWon != before.MeshHasWon || !slices.Equal(e.Answer, before.Answer) {
 		wait.Notify(c.changed)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 const (
@@ -33,7 +34,11 @@ type MemberAdmit struct {
 	Address        string `json:"address"`
 	Architecture   string `json:"architecture"`
 	CommandVersion int    `json:"command_version"`
+	// MeshKey is the server's own public key, in a cluster with a mesh.
+	MeshKey string `json:"mesh_key,omitempty"`
 }
+
+func (b *MemberAdmit) requires() Feature { return requiredIf(b.MeshKey != "", FeatureMesh) }
 
 // applyMemberAdmit writes the joining row. If the joiner cannot fix the cause of a rejection, the claim is released so
 // that the token is free for the next attempt. If it can, with another ID or another claim, the claim stays.
@@ -62,6 +67,7 @@ func applyMemberAdmit(tx *transaction, b *MemberAdmit) (any, error) {
 		JoinDeadline: tx.now.Add(JoinTime), Since: tx.now, Role: RoleSpare, Witness: t.Witness,
 		FailureDomain: DefaultFailureDomain, Groups: []string{DefaultGroup},
 	}
+	tx.admitToMesh(m, t, b.MeshKey)
 	if again {
 		m.Number = old.Number
 		tx.dropMember(old, b.ID)
@@ -100,7 +106,13 @@ func (tx *readTx) checkAdmission(b *MemberAdmit, t *Token) error {
 		return api.Errorf(api.VersionTooOld, "The joining server knows commands up to version %d, the cluster needs version %d",
 			b.CommandVersion, needed)
 	}
-	return nil
+	switch {
+	case !tx.view().HasMesh():
+		return nil
+	case b.MeshKey == "":
+		return ErrNotOnMesh()
+	}
+	return tx.checkMeshKey(b.ID, b.MeshKey)
 }
 
 func nameTaken(name string) error {
@@ -285,7 +297,11 @@ func (tx *transaction) replaceMember(m *Member, created map[string]EntityMember)
 	}
 	old = old.Clone()
 	old.Removal = nil // the member did not leave by itself, even if its removal had begun
+	own := m.Config   // the mesh endpoint of its token
 	m.Roles, m.Groups, m.Config = old.Roles, old.Groups, old.Config
+	if len(own) > 0 {
+		m.Config = collect.Merge(old.Config, own)
+	}
 	m.FailureDomain, m.Description = old.FailureDomain, old.Description
 	tx.endMovesOf(old.ID)
 	if err := tx.promoteLost(old.ID, created); err != nil {

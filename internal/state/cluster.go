@@ -2,6 +2,7 @@ package state
 
 import (
 	"cmp"
+	"time"
 
 	"github.com/hashicorp/go-memdb"
 
@@ -45,6 +46,11 @@ type Cluster struct {
 	// LongestTimeout is the longest that cluster.failover_timeout has been, and at least the default. Command version 4
 	// introduced it.
 	LongestTimeout lease.Timeout `json:"longest_timeout,omitempty"`
+	// Election is the automatic value of cluster.election_timeout; 0 on a LAN. Command version 5 introduced it.
+	Election time.Duration `json:"election,omitempty"`
+	// MeshEpoch counts the rotations of the cluster's key, after each of which the members replace their WireGuard keys. Command
+	// version 5 introduced it.
+	MeshEpoch int `json:"mesh_epoch,omitempty"`
 	// NextNumber is the wire number of the next member.
 	NextNumber int `json:"next_number"`
 	// Leader and Term are those of the last "leader.elected".
@@ -152,6 +158,11 @@ func applyClusterEnable(tx *transaction, b *ClusterEnable) (any, error) {
 		c.BootstrapID = hashOf(b.Certificate, tx.now)
 	}
 	clusterTable.put(tx, &c)
+	if tx.view().HasMesh() {
+		if err := tx.switchMesh(); err != nil {
+			return nil, err
+		}
+	}
 	tx.emit("cluster-enabled", source("/1.0/cluster", m.Name), nil)
 	return nil, nil
 }

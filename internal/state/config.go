@@ -70,6 +70,8 @@ func (b *ConfigSet) requires() Feature {
 		requiredIf(b.Set[FailoverTimeout] != "" || b.Set[FailoverGrace] != "", FeatureFailoverTiming),
 		requiredIf(b.Set[FailoverPaused] != "", FeatureFailover),
 		requiredIf(b.Set[RebootSchedule] != "", FeatureRollouts),
+		requiredIf(b.Set[MeshEnabled] != "", FeatureMesh),
+		requiredIf(b.Set[ElectionTimeout] != "", FeatureDistance),
 	)
 }
 
@@ -80,7 +82,7 @@ func applyConfigSet(tx *transaction, b *ConfigSet) (any, error) {
 	if err := checkConfig(b.Set); err != nil {
 		return nil, err
 	}
-	before := tx.counts.configSize
+	before, hadMesh := tx.counts.configSize, tx.view().HasMesh()
 	changed := b.Replace && tx.keepSettings(b.Set)
 	for _, key := range slices.Sorted(maps.Keys(b.Set)) {
 		if tx.setSetting(key, b.Set[key]) {
@@ -96,6 +98,11 @@ func applyConfigSet(tx *transaction, b *ConfigSet) (any, error) {
 	if size := tx.counts.configSize; size > MaxConfigSize && size > before && tx.has(FeatureConfigSizeLimit) {
 		return nil, api.Errorf(api.TooLarge, "The configuration would have %d bytes, the limit is %d", size, MaxConfigSize).
 			WithHint("unset or shorten keys that take much: incus config show")
+	}
+	if tx.view().HasMesh() != hadMesh {
+		if err := tx.switchMesh(); err != nil {
+			return nil, err
+		}
 	}
 	if changed {
 		tx.recordLongestTimeout()

@@ -21,7 +21,7 @@ var commands = byKind(
 	rotationCommands, snapshotCommands, tokenCommands, upgradeCommands, warningCommands,
 	isolationCommands, objectCommands(), instanceImageUpdateCommands,
 	missingDataCommands, volumeReplaceCommands, poolRedefineCommands, lineageCommands, lossCommands,
-	backupRepositoryCommands, backupStatusCommands, backupWindowCommands, rolloutCommands,
+	backupRepositoryCommands, backupStatusCommands, backupWindowCommands, rolloutCommands, meshCommands, electionCommands,
 )
 
 // bodyVersion is the only Command.Version that any release has written.

@@ -79,7 +79,7 @@ func samples() []sample {
 	invitation := token
 	invitation.Client = &ClientGrant{Restricted: true, Projects: []string{"default"}, Description: "text"}
 	returning := token
-	returning.Returns, returning.Witness = true, true
+	returning.Returns, returning.Witness, returning.MeshEndpoint = true, true, "203.0.113.7"
 	return []sample{
 		{KindClusterInit, 1, ClusterInit{ClusterID: "c1", Member: member}},
 		{KindClusterEnable, 1, ClusterEnable{MemberID: "id1", Name: "node1", Address: "10.0.0.1:8443", Certificate: "cert", Key: "key"}},
@@ -93,7 +93,7 @@ func samples() []sample {
 		{KindMemberRole, 1, MemberRole{Changes: []RoleChange{{ID: "id1", Role: RoleVoter}}}},
 		{KindMemberStopping, 1, MemberStopping{ID: "id1", Stopping: true}},
 		{KindMemberMaintenance, 1, MemberMaintenance{ID: "id1", From: MaintenanceEvacuating, To: MaintenanceEvacuated, Heal: true, Mode: "stop"}},
-		{KindMemberAdmit, 1, MemberAdmit{ID: "id2", Fingerprint: "fp2", Name: "node2", Address: "10.0.0.2:8443", Architecture: "x86_64", CommandVersion: 1}},
+		{KindMemberAdmit, 1, MemberAdmit{ID: "id2", Fingerprint: "fp2", Name: "node2", Address: "10.0.0.2:8443", Architecture: "x86_64", CommandVersion: 1, MeshKey: "k1"}},
 		{KindMemberActivate, 1, MemberActivate{ID: "id2", FormerID: "id1", By: &api.EventRequestor{Username: "carol", Protocol: "unix", Address: "@"}, Entities: map[string]EntityMember{
 			"e1": {Config: options, Status: EntityCreated, Reason: "text", Revision: 2, Mark: "id1"}}}},
 		{KindMemberAbort, 1, MemberAbort{ID: "id2", Fingerprint: "fp2"}},
@@ -264,6 +264,8 @@ func samples() []sample {
 			ID: "r1", Attempt: 2, Outcome: StepFailed, Text: "the hook has failed", Hint: "fix it", Exited: []string{"i1"}, BootID: "b1",
 			Hook: &api.RolloutHook{Name: "reboot", ExitStatus: new(1), Output: "denied"},
 		}},
+		{KindMeshReport, 1, MeshReport{Keys: map[string]MeshKeys{"id1": {Key: "k1", Next: "k2"}}}},
+		{KindClusterDistance, 1, ClusterDistance{Election: 1500 * time.Millisecond}},
 		{KindLossDismiss, 1, LossDismiss{ID: "i1"}},
 		{KindDataClaim, 1, DataClaim{ID: "i1", MemberID: "id1", Root: "r2"}},
 		{KindDataRefill, 1, DataRefill{ID: "i1", Generation: 2, Root: "r2", Empty: true}},
@@ -282,7 +284,7 @@ func samples() []sample {
 
 // additions names the newest golden file of each kind that got a field without a new version. The earlier files stay.
 var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate: "-former",
-	KindTokenIssue: "-witness", KindTokenGrant: "-replaces", KindMemberRemove: "-rotate", KindMemberReadmit: "-recovery", KindEntityReport: "-failed",
+	KindTokenIssue: "-mesh", KindMemberAdmit: "-mesh", KindTokenGrant: "-replaces", KindMemberRemove: "-rotate", KindMemberReadmit: "-recovery", KindEntityReport: "-failed",
 	KindMemberMaintenance: "-mode", KindEntityCreate: "-all", KindEntityUpdate: "-leases", KindImageUpdate: "-projects", KindImageCreate: "-projects", KindImageDelete: "-unused",
 	KindInstanceUpdate: "-generation", KindInstanceRename: "-generation", KindInstancePower: "-supersede", KindInstanceDelete: "-failure",
 	KindLeaseChange:    "-timeout",
@@ -303,7 +305,7 @@ func sampleCommand(t testing.TB, s sample) Command {
 
 // rowOnly has the fields of a member's row that no command has. The body of "cluster.init" has a whole Member, to
 // which these fields were added later.
-var rowOnly = []string{"Maintenance", "MaintenanceSince", "MaintenanceMode", "Stopping", "Removal", "Fenced", "Replacing", "Former", "Endorsements", "RootID", "MissingRoot", "SpareRoot", "Pending", "Held", "Failure", "BackupTag"}
+var rowOnly = []string{"Maintenance", "MaintenanceSince", "MaintenanceMode", "Stopping", "Removal", "Fenced", "Replacing", "Former", "Endorsements", "RootID", "MissingRoot", "SpareRoot", "Pending", "Held", "Failure", "BackupTag", "MeshKeys", "MeshInvited"}
 
 // invited is the field that only certificate add tokens have.
 const invited = "Client"
@@ -315,6 +317,8 @@ func requireFilled(t *testing.T, path string, v reflect.Value) {
 	case slices.Contains(rowOnly, path[strings.LastIndex(path, ".")+1:]):
 	case strings.HasSuffix(path, ".Token."+invited) && !strings.HasPrefix(path, KindTokenInvite):
 	case (strings.HasSuffix(path, ".Token.Returns") || strings.HasSuffix(path, ".Token.Witness")) && !strings.HasPrefix(path, KindTokenIssue):
+	case strings.HasSuffix(path, ".Token.Mesh"): // the command derives it
+	case strings.HasSuffix(path, ".Token.MeshEndpoint") && !strings.HasPrefix(path, KindTokenIssue):
 	case strings.HasSuffix(path, ".Member.Witness"): // a first member is never a witness
 	case path == KindImageReplace+".Image.ProjectProfiles": // inherited from the old build
 	case path == KindInstanceCreate+".Instance.Generation": // a new instance has its first owner

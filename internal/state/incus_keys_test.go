@@ -14,7 +14,7 @@ func TestKeysOfIncusAreAccepted(t *testing.T) {
 		t.Fatal(err)
 	}
 	for object, check := range map[string]func(config map[string]string) error{
-		"cluster":       checkMemberConfig,
+		"cluster":       new(readTx).checkMemberConfig,
 		"cluster_group": func(config map[string]string) error { return checkGroup(&Group{Config: config}) },
 		"network_forward": func(config map[string]string) error {
 			_, err := forwardConfig(config, netip.Addr{}, nil)

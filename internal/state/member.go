@@ -99,6 +99,10 @@ type Member struct {
 	// Fenced is the incarnation since which the member is fenced, because a recovery excluded it; otherwise 0. Its row
 	// stays until the member is removed or replaced.
 	Fenced int `json:"fenced,omitempty"`
+	// MeshKeys are zero until the cluster has had a mesh. MeshInvited is the address of the token with which the member has joined
+	// a mesh. The member keeps it, so that the connections of its join continue. Command version 5 introduced both.
+	MeshKeys    MeshKeys `json:"mesh_keys,omitzero"`
+	MeshInvited string   `json:"mesh_invited,omitempty"`
 }
 
 // memberTable holds both active and joining members, so that its indexes keep names, addresses and fingerprints unique
@@ -177,6 +181,10 @@ type MemberUpdate struct {
 	Groups        []string          `json:"groups"`
 }
 
+func (b *MemberUpdate) requires() Feature {
+	return requiredIf(b.Config[MeshPort] != "" || b.Config[MeshEndpoint] != "", FeatureMesh)
+}
+
 func applyMemberUpdate(tx *transaction, b *MemberUpdate) (any, error) {
 	m, ok := activeMember(tx.Txn, b.ID)
 	if !ok {
@@ -235,7 +243,7 @@ func checkMemberUpdate(tx *transaction, b *MemberUpdate) error {
 	if n := len(b.Description) + len(b.FailureDomain); n > MaxConfigValue {
 		return api.Errorf(api.TooLarge, "Description and failure domain have %d bytes, the limit is %d", n, MaxConfigValue)
 	}
-	return checkMemberConfig(b.Config)
+	return tx.checkMemberConfig(b.Config)
 }
 
 // othersAreClients reports whether all active members other than id have the role database-client.
@@ -245,13 +253,17 @@ func (tx *readTx) othersAreClients(id string) bool {
 	})
 }
 
-func checkMemberConfig(config map[string]string) error {
+func (tx *readTx) checkMemberConfig(config map[string]string) error {
 	if err := checkConfig(config); err != nil {
 		return err
 	}
 	for _, key := range slices.Sorted(maps.Keys(config)) {
 		switch {
 		case strings.HasPrefix(key, "user."):
+		case (key == MeshPort || key == MeshEndpoint) && tx.has(FeatureMesh):
+			if err := checkMeshSetting(key, config[key]); err != nil {
+				return err
+			}
 		case key != "scheduler.instance":
 			return api.Errorf(api.ConfigInvalid, "Invalid cluster configuration key %q", key)
 		case !slices.Contains([]string{"", "all", "group", "manual"}, config[key]):

@@ -157,6 +157,9 @@ func applyOverlayReport(tx *transaction, b *OverlayReport) (any, error) {
 	if old, ok := o.Tunnels[b.MemberID]; !ok || old == b.Tunnel {
 		return nil, nil
 	}
+	if e, ok := entityTable.get(tx.Txn, primary, b.NetworkID); ok && tx.onMesh(e, b.MemberID, b.Tunnel) != b.Tunnel {
+		return nil, nil // the report was made before the mesh was enabled
+	}
 	if _, err := netip.ParseAddr(b.Tunnel.Address); err != nil && b.Tunnel.Address != "" || b.Tunnel.MTU < 0 {
 		return nil, badRequest("Invalid tunnel address %.80q or MTU %d", b.Tunnel.Address, b.Tunnel.MTU)
 	}
@@ -252,7 +255,7 @@ func (tx *transaction) followNetwork(id string, e *Entity) (readdress bool, err 
 	}
 	next := &Overlay{NetworkID: id, Addressing: addressingOf(e), Tunnels: map[string]Tunnel{}}
 	for _, member := range e.memberIDs() {
-		next.Tunnels[member] = old.Tunnels[member]
+		next.Tunnels[member] = tx.onMesh(e, member, old.Tunnels[member])
 	}
 	for _, member := range slices.Sorted(maps.Keys(old.Tunnels)) {
 		_, stays := next.Tunnels[member]

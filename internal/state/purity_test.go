@@ -18,7 +18,8 @@ import (
 // allowedImports has the packages that use no clock, no random numbers, no network and no disk. Of "time" only types
 // and arithmetic are allowed.
 var allowedImports = []string{
-	"bufio", "bytes", "cmp", "crypto/sha256", "encoding/binary", "encoding/hex", "encoding/json", "errors", "fmt", "hash", "io",
+	"bufio", "bytes", "cmp", "crypto/ecdh", "crypto/sha256", "encoding/base64", "encoding/binary", "encoding/hex", "encoding/json",
+	"errors", "fmt", "hash", "io",
 	"log/slog", "maps", "net/netip", "net/url", "path", "regexp", "slices", "strconv", "strings", "sync", "sync/atomic", "time", "unicode", "unicode/utf8",
 	"github.com/hashicorp/go-memdb", "incusd/api", "incusd/internal/collect", "incusd/internal/config/aclrule", "incusd/internal/state/lease",
 }

@@ -96,6 +96,9 @@ func applyClusterCertificate(tx *transaction, b *ClusterCertificate) (any, error
 			return nil, err
 		}
 		c.Endorsements, c.RotateKey = nil, false
+		if tx.view().HasMesh() {
+			c.MeshEpoch++
+		}
 	} else {
 		tx.updateTokenFingerprints(b.Fingerprint)
 		c.Endorsements = tx.endorsed(c.Endorsements, Endorsement{c.Certificate, b.Endorsement, b.Until})
@@ -144,7 +147,10 @@ func (tx *transaction) reissueTokens(b *ClusterCertificate) error {
 		next := &Token{
 			Hash: r.NewHash, Secret: r.NewSecret, Name: t.Name, Operation: r.NewOperation, Issuer: t.Issuer, Fingerprint: b.Fingerprint,
 			Addresses: t.Addresses, CreatedAt: tx.now, ExpiresAt: t.ExpiresAt, Replaces: t.Replaces,
-			Client: t.Client,
+			Client: t.Client, Mesh: t.Mesh, MeshEndpoint: t.MeshEndpoint,
+		}
+		if tx.has(FeatureMesh) { // earlier versions have forgotten what the token admits
+			next.Returns, next.Witness = t.Returns, t.Witness
 		}
 		if err := checkToken(tx, next); err != nil {
 			return err

@@ -37,6 +37,9 @@ type Token struct {
 	Returns bool `json:"returns,omitempty"`
 	// Witness is true if the token admits a witness. Command version 3 introduced it.
 	Witness bool `json:"witness,omitempty"`
+	// Mesh names members of the cluster's mesh, and MeshEndpoint is where they reach the server. Command version 5 introduced both.
+	Mesh         *api.Mesh `json:"mesh,omitempty"`
+	MeshEndpoint string    `json:"mesh_endpoint,omitempty"`
 	// ClaimedBy is the fingerprint of the server that has claimed the token, until ClaimUntil. ClaimUntil is zero
 	// while that server has a joining row: the claim then lasts as long as the join. An ended token keeps ClaimedBy,
 	// so that this server can be told why it ended.
@@ -69,6 +72,11 @@ var tokenTable = &table[Token]{
 			c.tokens += n
 		} else {
 			c.tombstones += n
+		}
+	},
+	derive: func(tx *transaction, t *Token, _ int) {
+		if t.Mesh != nil { // its server is a peer of the mesh
+			tx.topics |= topicMembers
 		}
 	},
 	project: custom[Token]("moveGrants"),
@@ -162,7 +170,8 @@ type TokenIssue struct {
 }
 
 func (b *TokenIssue) requires() Feature {
-	return max(requiredIf(b.Token.Returns, FeatureAwaitedMembers), requiredIf(b.Token.Witness, FeatureWitnesses))
+	return max(requiredIf(b.Token.Returns, FeatureAwaitedMembers), requiredIf(b.Token.Witness, FeatureWitnesses),
+		requiredIf(b.Token.MeshEndpoint != "", FeatureMesh))
 }
 
 func applyTokenIssue(tx *transaction, b *TokenIssue) (any, error) {
@@ -183,6 +192,9 @@ func applyTokenIssue(tx *transaction, b *TokenIssue) (any, error) {
 			return nil, err
 		}
 	}
+	if err := checkMeshSetting(MeshEndpoint, b.Token.MeshEndpoint); err != nil {
+		return nil, err
+	}
 	if earlier, ok := tokenTable.get(tx.Txn, "name", b.Token.Name); ok {
 		tx.revoke(earlier)
 	}
@@ -193,6 +205,7 @@ func applyTokenIssue(tx *transaction, b *TokenIssue) (any, error) {
 		Hash: b.Token.Hash, Secret: b.Token.Secret, Name: b.Token.Name, Operation: b.Token.Operation, Issuer: b.Token.Issuer,
 		Fingerprint: b.Token.Fingerprint, Addresses: b.Token.Addresses, CreatedAt: b.Token.CreatedAt, ExpiresAt: b.Token.ExpiresAt,
 		Replaces: b.Token.Replaces, Returns: b.Token.Returns, Witness: b.Token.Witness,
+		Mesh: tx.view().MeshContacts(), MeshEndpoint: b.Token.MeshEndpoint,
 	}
 	return tx.putToken(t)
 }

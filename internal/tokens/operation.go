@@ -59,6 +59,12 @@ func Operation(t *state.Token, location string, withSecret bool) api.Operation {
 	if t.Witness {
 		op.Metadata["witness"] = true
 	}
+	if t.Mesh != nil {
+		op.Metadata["mesh"] = t.Mesh
+	}
+	if t.MeshEndpoint != "" {
+		op.Metadata["meshEndpoint"] = t.MeshEndpoint
+	}
 	if t.Client != nil {
 		op.Resources, op.Metadata = map[string][]string{}, invitationMetadata(t)
 	}

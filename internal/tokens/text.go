@@ -24,6 +24,7 @@ func Text(t *state.Token) *api.ClusterMemberJoinToken {
 		Addresses:   t.Addresses,
 		Secret:      t.Secret,
 		ExpiresAt:   t.ExpiresAt,
+		Mesh:        t.Mesh,
 	}
 }
 

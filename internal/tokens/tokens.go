@@ -27,6 +27,13 @@ type Service struct {
 	env controller.Env
 	// hashing limits the hashes of passwords that are computed at the same time to one.
 	hashing chan struct{}
+	// endpoint is the argument of ForEndpoint.
+	endpoint string
+}
+
+// ForEndpoint returns a service whose join tokens make the members of the mesh connect to an endpoint, unless that is empty.
+func (s *Service) ForEndpoint(endpoint string) *Service {
+	return &Service{env: s.env, hashing: s.hashing, endpoint: endpoint}
 }
 
 // New returns the service for the tokens in env.Store.
@@ -152,11 +159,31 @@ func (s *Service) draft(view *raftstore.View, name string, at place) (*state.Tok
 	if err := view.CheckTokenNameCase(token, token.CreatedAt); err != nil {
 		return nil, err
 	}
+	token.Mesh = view.MeshContacts()
+	if token.MeshEndpoint, err = s.meshEndpoint(view, token); err != nil {
+		return nil, err
+	}
 	token.Addresses = addresses(view, Text(token))
 	if len(token.Addresses) == 0 {
 		return nil, api.Errorf(api.NoAddress, "No member of the cluster has an address to put into a join token")
 	}
 	return token, nil
+}
+
+// meshEndpoint returns where the members reach the server of a token. A replacement is expected where its predecessor was.
+func (s *Service) meshEndpoint(view *raftstore.View, t *state.Token) (string, error) {
+	replaced, replaces := view.Member(t.Replaces)
+	switch {
+	case s.endpoint == "" && replaces && view.HasMesh():
+		return replaced.Config[state.MeshEndpoint], nil
+	case s.endpoint == "":
+		return "", nil
+	case !view.HasMesh():
+		return "", api.Errorf(api.BadRequest, "The cluster can only connect to a new server's address over a mesh").
+			WithHint("enable it first: incus config set cluster.mesh=true")
+	}
+	_, _, err := api.SplitMeshEndpoint(s.endpoint)
+	return s.endpoint, err
 }
 
 // newToken returns a token with a new secret, which expires as a configuration key says.

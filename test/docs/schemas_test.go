@@ -14,6 +14,9 @@ import (
 
 // memberKeys describes the keys of members, which the replicated store validates.
 var memberKeys = keys.Table{
+	keys.New("cluster.mesh_endpoint", keys.String, "",
+		"Public IP address or DNS name, with an optional UDP port, that a router forwards to the member's end of the [mesh](mesh.md)"),
+	keys.New("cluster.mesh_port", keys.Between(1, 65535), "", "UDP port on which the member's end of the mesh listens; by default that of its cluster address"),
 	keys.New("scheduler.instance", keys.OneOf("all", "group", "manual"), "all",
 		"Which new instances may be placed on the member: any, those that target it or one of its groups, or only those that target it"),
 }

@@ -113,6 +113,7 @@ func (a *attempt) admit(ctx context.Context) error {
 			Address:        a.req.ServerAddress,
 			Architecture:   a.cfg.Architecture,
 			CommandVersion: state.CommandVersion,
+			MeshKey:        a.meshKey,
 		})
 		return err
 	})
@@ -129,6 +130,7 @@ func (a *attempt) admit(ctx context.Context) error {
 	if err := a.cfg.Records.SetJoin(a.rec); err != nil {
 		return err
 	}
+	a.cfg.Mesh.Refresh(ctx)
 	return a.cfg.Failpoint.At(PointAdmitted)
 }
 
@@ -298,6 +300,7 @@ func (a *attempt) commit(ctx context.Context) error {
 	if err := a.cfg.Adopt(a.rec, a.database); err != nil {
 		return err
 	}
+	a.cfg.Mesh.Refresh(ctx)
 	membership.Settle(ctx, a.database)
 	return a.cfg.Failpoint.At(PointAdopted)
 }

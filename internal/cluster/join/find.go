@@ -65,6 +65,9 @@ func (a *attempt) withoutExcluded(addresses []string) []string {
 // target returns the addresses to try, and the known fingerprints. Each fingerprint must lead to the certificate that
 // the member shows. The token's fingerprint may be older than that of the certificate in the request.
 func (a *attempt) target() (addresses, known []string, err error) {
+	if a.meshKey != "" {
+		_, addresses = a.cfg.Mesh.Invited()
+	}
 	if a.req.ClusterAddress != "" {
 		addresses = append(addresses, a.req.ClusterAddress)
 	}

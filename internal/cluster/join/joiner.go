@@ -94,6 +94,15 @@ type Builder interface {
 	Make(ctx context.Context, rec *localstore.JoinRecord, view *raftstore.View, req api.ClusterPut) (map[string]state.EntityMember, error)
 }
 
+// A Mesh connects this server to the WireGuard mesh of the cluster that it joins; see mesh.Service.
+type Mesh interface {
+	Accept(ctx context.Context, secret string, mesh *api.Mesh, address string) error
+	Obstacles(ctx context.Context, mesh *api.Mesh) []api.Error
+	Invited() (key string, addresses []string)
+	Refresh(ctx context.Context)
+	Release(ctx context.Context)
+}
+
 // Config has the dependencies of a Joiner. All fields but Failpoint are required.
 type Config struct {
 	Records Records
@@ -118,6 +127,7 @@ type Config struct {
 	// Open opens the new database, creates it if necessary, and lets members reach it.
 	Open    func(rec *localstore.JoinRecord) (Database, error)
 	Builder Builder
+	Mesh    Mesh
 	// Discard deletes the database's directory, and the pools and networks that were created for it, after a join that
 	// failed. The database must be closed already.
 	Discard func(r localstore.Replica) error
@@ -157,6 +167,8 @@ type attempt struct {
 	formerID string // see Config.Vet
 	// checkedBy is the address of the member that has run the preflight.
 	checkedBy string
+	// meshKey is this server's own public key once it has connected to the cluster's mesh.
+	meshKey string
 }
 
 // foundMember is a member that a join talks to, with the cluster's certificate that the member has shown.
@@ -215,6 +227,7 @@ func (j *Joiner) Join(ctx context.Context, req api.ClusterPut, by *api.EventRequ
 		return a.explainListen(err)
 	}
 	defer release()
+	defer j.cfg.Mesh.Release(ctx)
 	if err := a.prepare(ctx); err != nil {
 		return err
 	}

@@ -69,6 +69,7 @@ func interrupted(t *testing.T, adopt func() error, contacts map[string]func(cont
 	}
 	open := new(int)
 	return New(Config{
+		Mesh:    noMesh{},
 		Records: n,
 		Own:     func() *trust.KeyPair { return pair },
 		Connect: func(address string, _ *x509.Certificate) Cluster { return contact{abort: contacts[address]} },
@@ -163,3 +164,10 @@ func TestFailedReplicaEndsTheFill(t *testing.T) {
 		}
 	})
 }
+
+// noMesh is the Mesh of a server whose token names none.
+type noMesh struct{ Mesh }
+
+func (noMesh) Invited() (string, []string) { return "", nil }
+func (noMesh) Refresh(context.Context)     {}
+func (noMesh) Release(context.Context)     {}

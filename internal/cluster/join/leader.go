@@ -40,7 +40,7 @@ func (a *attempt) watchLeader(ctx context.Context, w *leaderWatch, leader api.Jo
 	}
 	var err error
 	waits := a.database.Leader() == "" || !a.database.Synced()
-	if leader.Address != "" && leader.Address != a.checkedBy && waits {
+	if leader.Address != "" && leader.Address != a.checkedBy && waits && a.meshKey == "" { // the mesh has tested all links
 		err = a.testLeader(ctx, leader, a.found.Load().cert)
 	}
 	if err == nil || ctx.Err() != nil || a.database.Leader() != "" && !strings.Contains(err.Error(), pathmtu.Failure) {

@@ -22,6 +22,11 @@ func (a *attempt) prepare(ctx context.Context) error {
 		return err
 	}
 	a.progress("Contacting the cluster")
+	if a.token != nil && a.token.Mesh != nil {
+		if err := a.enterMesh(ctx, a.token.Mesh); err != nil {
+			return err
+		}
+	}
 	if err := a.find(ctx); err != nil {
 		return err
 	}
@@ -33,6 +38,47 @@ func (a *attempt) prepare(ctx context.Context) error {
 		return err
 	}
 	return a.cfg.Failpoint.At(PointPreflight)
+}
+
+// enterMesh connects this server to the members of a mesh, with the identity of its token.
+func (a *attempt) enterMesh(ctx context.Context, mesh *api.Mesh) error {
+	if err := a.cfg.Mesh.Accept(ctx, a.token.Secret, mesh, a.req.ServerAddress); err != nil {
+		return err
+	}
+	a.meshKey, _ = a.cfg.Mesh.Invited()
+	return nil
+}
+
+// askCluster runs the preflight. The token names only some members of a mesh, and may name none or former keys, so this server
+// first connects to those of a report.
+func (a *attempt) askCluster(ctx context.Context) (report *api.JoinReport, err error) {
+	ask := func(req api.JoinRequest) error {
+		return a.call(ctx, stepTimeout, func(ctx context.Context, cluster Cluster) (err error) {
+			report, err = cluster.Preflight(ctx, req)
+			return err
+		})
+	}
+	req := a.joinRequest()
+	if req.OnMesh {
+		req.Address = "" // the member that answers may not be a peer yet, and could not dial back
+	}
+	if err := ask(req); err != nil {
+		return nil, err
+	}
+	switch {
+	case report.Mesh == nil && req.OnMesh:
+		return nil, api.Errorf(api.JoinRefused, "The cluster no longer has the mesh of the join token").WithHint("issue a new token")
+	case report.Mesh == nil || a.token == nil:
+		return report, nil
+	}
+	if err := a.enterMesh(ctx, report.Mesh); err != nil {
+		return nil, err
+	}
+	if obstacles := a.cfg.Mesh.Obstacles(ctx, report.Mesh); len(obstacles) > 0 {
+		return nil, joinProblems(obstacles)
+	}
+	err = ask(a.joinRequest())
+	return report, err
 }
 
 func (a *attempt) readToken() error {
@@ -84,11 +130,7 @@ func (a *attempt) preflight(ctx context.Context) error {
 
 // checkWithCluster reports all problems in one error. newKey says that a new key would solve the problem.
 func (a *attempt) checkWithCluster(ctx context.Context) (newKey bool, err error) {
-	var report *api.JoinReport
-	err = a.call(ctx, stepTimeout, func(ctx context.Context, cluster Cluster) (err error) {
-		report, err = cluster.Preflight(ctx, a.joinRequest())
-		return err
-	})
+	report, err := a.askCluster(ctx)
 	if err != nil {
 		return false, fmt.Errorf("preflight check: %w", err)
 	}
@@ -116,7 +158,7 @@ func (a *attempt) checkWithCluster(ctx context.Context) (newKey bool, err error)
 // /etc/hosts, so the member that has run the preflight cannot speak for them. present has the members' addresses, which may
 // have changed since the token was issued.
 func (a *attempt) verifyNames(ctx context.Context, present []string) []api.Error {
-	if !a.cfg.VerifyNames || a.token == nil {
+	if !a.cfg.VerifyNames || a.token == nil || a.meshKey != "" {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, nameCheckTimeout)
@@ -159,5 +201,6 @@ func (a *attempt) joinRequest() api.JoinRequest {
 		Architecture:   a.cfg.Architecture,
 		CommandVersion: state.CommandVersion,
 		Time:           a.cfg.Now().UTC(),
+		OnMesh:         a.meshKey != "",
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"incusd/internal/collect"
 	"incusd/internal/localstore"
 	"incusd/internal/trust"
 	"incusd/internal/wait"
@@ -67,11 +68,10 @@ func (j *Joiner) queryOutcome(ctx context.Context, rec *localstore.JoinRecord) (
 	if err != nil {
 		return false, err
 	}
-	addresses := []string{rec.Contact}
+	_, inMesh := j.cfg.Mesh.Invited()
+	addresses := collect.Union([]string{rec.Contact}, inMesh...)
 	for _, p := range rec.Peers {
-		if p.Address != rec.Contact {
-			addresses = append(addresses, p.Address)
-		}
+		addresses = collect.Union(addresses, p.Address)
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

@@ -52,6 +52,7 @@ type Config struct {
 	SetLocalConfig func(set map[string]string) (undo func() error, err error)
 	Dial           func(ctx context.Context, network, address string) (net.Conn, error)
 	VerifyNames    bool // see join.Config
+	Mesh           join.Mesh
 	// Connect returns a client for the cluster at address, which must present cert.
 	Connect func(address string, cert *x509.Certificate) join.Cluster
 
@@ -103,6 +104,7 @@ func New(ctx context.Context, cfg Config) *Lifecycle {
 		Dial:         cfg.Dial,
 		Lookup:       cfg.Template.Lookup,
 		VerifyNames:  cfg.VerifyNames,
+		Mesh:         cfg.Mesh,
 		Connect:      cfg.Connect,
 		Listen:       l.holdAddress,
 		Open:         l.openJoining,

@@ -30,6 +30,8 @@ type Config struct {
 	ListenAgain func()
 	// Check refuses local keys that name something which this server does not have.
 	Check func(view *raftstore.View, local map[string]string) error
+	// Prepare tests changes of the cluster's keys on the members, before anything is changed.
+	Prepare func(ctx context.Context, cluster map[string]string) error
 	// Changed is called after a change that no other member learns of.
 	Changed func(state.Event)
 }
@@ -77,6 +79,9 @@ func (s *Settings) Update(ctx context.Context, set map[string]string, replace bo
 	}
 	local, cluster := config.Split(changes)
 	if err := s.checkLocal(view, local); err != nil {
+		return err
+	}
+	if err := s.cfg.Prepare(ctx, cluster); err != nil {
 		return err
 	}
 	undo, err := s.SetLocal(local)

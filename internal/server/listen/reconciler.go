@@ -1,6 +1,7 @@
 package listen
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -9,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"incusd/api"
@@ -40,6 +42,8 @@ type Reconciler struct {
 	retry  controller.Signal // wakes retryBinding
 	// loopback records, by host name, whether the last successful lookup has returned a loopback address.
 	loopback sync.Map
+	// mesh is the argument of the last SetMesh.
+	mesh atomic.Pointer[[]string]
 }
 
 // NewReconciler returns a Reconciler for the local configuration that localConfig returns.
@@ -104,7 +108,19 @@ func (r *Reconciler) lookUp(ctx context.Context, address string) (changed bool) 
 
 // httpsAddresses returns the addresses to listen on for a local configuration.
 func (r *Reconciler) httpsAddresses(local map[string]string) []string {
-	return []string{addressOf(local, config.CoreAddress), r.reachableAt(addressOf(local, config.ClusterAddress), local)}
+	configured := []string{addressOf(local, config.CoreAddress), r.reachableAt(addressOf(local, config.ClusterAddress), local)}
+	return append(configured, r.meshAddresses()...)
+}
+
+func (r *Reconciler) meshAddresses() []string { return *cmp.Or(r.mesh.Load(), new([]string)) }
+
+// SetMesh makes the server also listen on its addresses in the cluster's mesh. Run retries those that are unavailable.
+func (r *Reconciler) SetMesh(addresses []string) {
+	if slices.Equal(addresses, r.meshAddresses()) {
+		return
+	}
+	r.mesh.Store(&addresses)
+	_ = r.bind() // Unavailable has the error
 }
 
 func addressOf(local map[string]string, key string) string {
@@ -143,6 +159,9 @@ func (r *Reconciler) Apply(local map[string]string) error {
 	r.lookUp(context.Background(), addressOf(local, config.ClusterAddress))
 	https := r.httpsAddresses(local)
 	err := r.HTTPS.follow(func() []string { return https }, func(address string) bool {
+		if slices.Contains(r.meshAddresses(), address) {
+			return false
+		}
 		return address != addressOf(saved, config.CoreAddress) || config.Covers(address, addressOf(local, config.ClusterAddress))
 	})
 	if err != nil {

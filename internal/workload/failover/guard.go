@@ -5,7 +5,10 @@ import (
 	"crypto/x509"
 	"fmt"
 	"maps"
+	"net"
+	"net/netip"
 	"slices"
+	"strconv"
 	"time"
 
 	"incusd/internal/state"
@@ -115,10 +118,20 @@ func (o *Owner) envelope(view *state.View) (u guard.Update, err error) {
 	for _, m := range view.Members() {
 		u.Peers = append(u.Peers, guard.Peer{
 			ID: m.ID, Address: m.Address, IP: o.cfg.Names.Verified(m.Address), Fingerprint: m.Fingerprint, Former: m.Former,
-			Reader: slices.Contains(asked, m),
+			Mesh: meshAddress(view, m), Reader: slices.Contains(asked, m),
 		})
 	}
 	return u, nil
+}
+
+// meshAddress returns where a member's daemon listens in the mesh; the zero value without one.
+func meshAddress(view *state.View, m *state.Member) netip.AddrPort {
+	_, text, _ := net.SplitHostPort(m.Address)
+	port, err := strconv.ParseUint(text, 10, 16)
+	if err != nil || !view.HasMesh() {
+		return netip.AddrPort{}
+	}
+	return netip.AddrPortFrom(state.MeshAddress(view.MeshPrefix(), m.Number), uint16(port))
 }
 
 func (o *Owner) record(report guard.Report, at time.Time) {

@@ -43,9 +43,14 @@ func (p *peers) set(u Update) error {
 		p.own.Store(&tls.Certificate{Certificate: u.Chain, PrivateKey: key})
 		p.pool.Renew()
 	}
+	paths := map[string]resolve.MeshPath{}
 	for _, m := range u.Peers {
 		p.names.Suggest(m.Address, m.IP)
+		if m.Mesh.IsValid() {
+			paths[m.ID] = resolve.MeshPath{Address: m.Mesh}
+		}
 	}
+	p.names.SetMeshPaths(paths)
 	p.list.Store(&u.Peers)
 	return nil
 }

@@ -49,6 +49,8 @@ type Peer struct {
 	ID, Address, Fingerprint, Former string
 	// IP is where the daemon has reached the member, if Address has a host name.
 	IP netip.Addr
+	// Mesh is the member's address in the cluster's mesh, if there is one.
+	Mesh netip.AddrPort
 	// Reader says that the member is asked for reads.
 	Reader bool
 }

@@ -92,6 +92,9 @@ func (p *Planner) CheckMembers(ctx context.Context, view *state.View, project, n
 	if !exists || e.Deleting {
 		e = &state.Entity{}
 	}
+	if view.HasMesh() && (len(e.Members) == 0 || view.UsesMesh(e)) {
+		return nil
+	}
 	var onlyIPv4, onlyIPv6 []*state.Member
 	for _, m := range view.Hosts() {
 		found, _ := p.Lookup.Addresses(ctx, cmp.Or(e.Members[m.ID].Config["overlay.address"], hostOf(m.Address)))

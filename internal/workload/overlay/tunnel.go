@@ -30,17 +30,20 @@ type source struct {
 	member string
 	// address is the member's cluster address; empty on a standalone server. configured is its overlay.address.
 	address, configured string
-	reported            state.Tunnel
-	peers               []api.OverlayPeer
+	// mesh is the member's address in the mesh, if the overlay uses that.
+	mesh     netip.Addr
+	reported state.Tunnel
+	peers    []api.OverlayPeer
 }
 
 func (s source) equal(other source) bool {
 	return s.member == other.member && s.address == other.address && s.configured == other.configured &&
-		s.reported == other.reported && slices.Equal(s.peers, other.peers)
+		s.mesh == other.mesh && s.reported == other.reported && slices.Equal(s.peers, other.peers)
 }
 
 func sourceOf(view *state.View, e *state.Entity, member string) source {
 	s := source{member: member, configured: e.Members[member].Config["overlay.address"], peers: Peers(view, e, member)}
+	s.mesh = view.MeshTunnel(e, member)
 	if m, ok := view.Member(member); ok {
 		s.address = m.Address
 	}
@@ -50,10 +53,10 @@ func sourceOf(view *state.View, e *state.Entity, member string) source {
 	return s
 }
 
-// Peers returns the members of an overlay without the one with the ID except; nil if e is no overlay.
+// Peers returns the members of an overlay without the one with the ID except; nil if e is no overlay, or uses the mesh.
 func Peers(view *state.View, e *state.Entity, except string) (peers []api.OverlayPeer) {
 	row, ok := view.Overlay(e.ID)
-	if !ok || !e.IsOverlay() {
+	if !ok || !e.IsOverlay() || view.UsesMesh(e) {
 		return nil
 	}
 	for _, m := range view.Members() {
@@ -99,6 +102,9 @@ func (p *Planner) mayBeTranslated(s source, address netip.Addr) bool {
 // findTunnel returns this member's end of an overlay. Of several addresses it prefers those with the IP version of most
 // other members, then the reported one, then IPv4, so that members whose names have both versions agree.
 func (p *Planner) findTunnel(ctx context.Context, s source) (state.Tunnel, error) {
+	if s.mesh.IsValid() {
+		return p.meshTunnel(s)
+	}
 	if s.host() == "" {
 		return state.Tunnel{}, nil
 	}
@@ -130,6 +136,18 @@ func (p *Planner) findTunnel(ctx context.Context, s source) (state.Tunnel, error
 	peers = slices.DeleteFunc(peers, func(peer netip.Addr) bool { return peer.Is4() != public.Is4() })
 	mtu, _ := p.Host.UnderlayMTU(p.Host.RouteSource(append(peers, public)...)) // without a route the MTU is unknown
 	return state.Tunnel{Address: public.String(), MTU: mtu, Translated: true}, nil
+}
+
+func (p *Planner) meshTunnel(s source) (state.Tunnel, error) {
+	mtu, err := p.Host.UnderlayMTU(s.mesh)
+	switch {
+	case err != nil:
+		return state.Tunnel{}, api.Errorf(api.Unavailable, "The interface of the mesh is missing").WithHint("see incus cluster mesh")
+	case s.configured != "":
+		return state.Tunnel{}, api.Errorf(api.ConfigInvalid, "The overlay uses the mesh, because not all members have an overlay.address").
+			WithHint("set that key for the other members too, or unset it")
+	}
+	return state.Tunnel{Address: s.mesh.String(), MTU: mtu}, nil
 }
 
 // candidates returns the addresses that the member's tunnel could have. There are none if it needs no tunnel.

@@ -1,0 +1,184 @@
+package mesh
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/collect"
+	"incusd/internal/config"
+	"incusd/internal/host/wireguard"
+	"incusd/internal/peer"
+	"incusd/internal/state"
+)
+
+const (
+	// trialTime is how long the mesh of a trial stays up if its outcome never arrives.
+	trialTime = time.Minute
+	// stepTimeout limits one step of a trial on all members.
+	stepTimeout = pathTimeout + 2*callTimeout
+	// maxListed limits the obstacles in an error.
+	maxListed = 20
+)
+
+// A trial is a mesh that carries only probes, because cluster.mesh is not set yet.
+type trial struct {
+	layout layout
+	until  time.Time
+}
+
+// A TrialStep asks a member to bring up its interface with these peers, and to probe them.
+type TrialStep struct {
+	// Keys has the public keys of all members, by ID. It is empty in the first step, which collects them.
+	Keys map[string]state.MeshKeys `json:"keys,omitempty"`
+	// End removes the interface again.
+	End bool `json:"end,omitempty"`
+}
+
+// A TrialResult is a member's answer to a TrialStep.
+type TrialResult struct {
+	Key       string      `json:"key"`
+	Obstacles []api.Error `json:"obstacles,omitempty"`
+}
+
+// TrialEndpoint performs a step of a trial.
+var TrialEndpoint = peer.Post[TrialStep, TrialResult]("/internal/cluster/mesh/trial")
+
+// Prepare tests a change of the cluster's keys that enables or disables the mesh. It fails with all obstacles, and has then changed
+// nothing. After a success the members keep their new interfaces for trialTime, within which the caller commits the change.
+func (s *Service) Prepare(ctx context.Context, changes map[string]string) error {
+	value, isChanged := changes[state.MeshEnabled]
+	if !isChanged {
+		return nil
+	}
+	view, err := s.cfg.ReadWithin(ctx, callTimeout)
+	if err != nil {
+		return err
+	}
+	switch enables, _ := api.ParseBool(value); {
+	case enables == view.HasMesh():
+		return nil
+	case !view.Has(state.FeatureMesh):
+		return api.Errorf(api.UpgradeUnfinished, "The mesh needs release 0.5.0 or later on all members")
+	case enables:
+		return s.prepareMesh(ctx, view.View)
+	}
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	local := func() ([]api.Error, error) { return s.DirectObstacles(ctx), nil }
+	var obstacles []api.Error
+	for _, result := range DirectEndpoint.CallEach(ctx, s.cfg.Peer, view.MeshMembers(), peer.None{}, s.cfg.Store.ID(), local) {
+		obstacles = append(obstacles, withSilence(result.Member, result.Value, result.Err)...)
+	}
+	return refusal("disabled", obstacles)
+}
+
+func (s *Service) prepareMesh(ctx context.Context, view *state.View) error {
+	keys, obstacles := s.tryEverywhere(ctx, view, TrialStep{})
+	if len(keys) > 1 { // the members that have an interface, so that one attempt shows all obstacles
+		_, between := s.tryEverywhere(ctx, view, TrialStep{Keys: keys})
+		obstacles = collect.Union(obstacles, between...)
+	}
+	err := refusal("enabled", obstacles)
+	if err == nil && view.Cluster().Enabled {
+		err = s.cfg.ProposeWithin(ctx, callTimeout, state.KindMeshReport, state.MeshReport{Keys: keys}, nil)
+	}
+	if err != nil || !view.Cluster().Enabled {
+		s.tryEverywhere(context.WithoutCancel(ctx), view, TrialStep{End: true})
+	}
+	return err
+}
+
+// tryEverywhere performs a step on all members. It returns the keys of those without an obstacle, and the obstacles.
+func (s *Service) tryEverywhere(ctx context.Context, view *state.View, step TrialStep) (keys map[string]state.MeshKeys, obstacles []api.Error) {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	members := collect.Filter(view.MeshMembers(), func(m *state.Member) bool { return step.Keys == nil || step.Keys[m.ID].Key != "" })
+	local := func() (TrialResult, error) { return s.Try(ctx, step) }
+	keys = map[string]state.MeshKeys{}
+	for _, result := range TrialEndpoint.CallEach(ctx, s.cfg.Peer, members, step, s.cfg.Store.ID(), local) {
+		found := withSilence(result.Member, result.Value.Obstacles, result.Err)
+		if len(found) == 0 {
+			keys[result.Member.ID] = state.MeshKeys{Key: result.Value.Key}
+		}
+		obstacles = append(obstacles, found...)
+	}
+	return keys, obstacles
+}
+
+// withSilence returns the obstacles that a member has found, or the one that it has not answered.
+func withSilence(m *state.Member, found []api.Error, err error) []api.Error {
+	if err == nil {
+		return found
+	}
+	return []api.Error{*api.Errorf(api.MemberOffline, "%s cannot be checked: %v", m.Name, err).WithHint("start it, or remove it")}
+}
+
+// refusal returns the error that lists obstacles, each with its remedy; nil if there are none.
+func refusal(verb string, obstacles []api.Error) error {
+	if len(obstacles) == 0 {
+		return nil
+	}
+	lines := collect.Map(obstacles[:min(len(obstacles), maxListed)], func(o api.Error) string { return withHint(&o) })
+	if rest := len(obstacles) - len(lines); rest > 0 {
+		lines = append(lines, fmt.Sprintf("%d more", rest))
+	}
+	return api.Errorf(api.ConfigInvalid, "The mesh cannot be %s:\n  - %s", verb, strings.Join(lines, "\n  - ")).
+		WithHint("nothing was changed; remove the obstacles, then run the same command again")
+}
+
+// Try serves TrialEndpoint. Of each pair, the member with the lower number reports a missing path.
+func (s *Service) Try(ctx context.Context, step TrialStep) (TrialResult, error) {
+	view, err := s.cfg.ReadWithin(ctx, callTimeout)
+	if err != nil {
+		return TrialResult{}, err
+	}
+	l, key, err := s.changeTrial(ctx, view.View, step)
+	if err != nil {
+		problem := api.AsError(err)
+		if view.Cluster().Enabled {
+			problem = api.Errorf(problem.Reason, "%s: %v", l.self.Name, err).WithHint("%s", problem.Hint)
+		}
+		return TrialResult{Obstacles: []api.Error{*problem}}, nil
+	}
+	later := collect.Filter(l.peers, func(p api.MeshPeer) bool { return p.Number > l.self.Number })
+	silent, err := s.awaitPaths(ctx, later, len(later))
+	toSelf := "run: incus cluster set " + l.self.Name + " cluster.mesh_endpoint=PUBLIC-ADDRESS[:PORT]"
+	return TrialResult{Key: key, Obstacles: collect.Map(silent, func(p api.MeshPeer) api.Error { return *s.explainSilence(p, l.self.Name, toSelf) })}, err
+}
+
+// changeTrial applies a step to the interface, and returns its layout and public key.
+func (s *Service) changeTrial(ctx context.Context, view *state.View, step TrialStep) (l layout, key string, err error) {
+	defer s.lock()()
+	defer s.wake.Notify()
+	if step.End {
+		s.endTrial()
+		return l, "", s.reconcile(ctx)
+	}
+	id := s.cfg.Store.ID()
+	var members []*state.Member
+	for _, m := range view.MeshMembers() {
+		if keys, ok := step.Keys[m.ID]; ok || m.ID == id {
+			m = m.Clone()
+			m.MeshKeys = keys
+			members = append(members, m)
+		}
+	}
+	l = membersOf(view, members).layoutFor(id)
+	l.members = nil // the daemons do not use it yet
+	if !view.Cluster().Enabled {
+		l.self.Address, _ = config.FormingAddress(s.cfg.Local.Config()) // without one, the port is the default
+	}
+	s.trial = &trial{layout: l, until: time.Now().Add(trialTime)}
+	err = s.reconcile(ctx)
+	return l, wireguard.PublicKey(s.record.Key), err
+}
+
+func (s *Service) endTrial() {
+	if s.trial != nil && s.record.Directory.Prefix == "" {
+		s.cfg.Host.Unroute(s.trial.layout.prefix)
+	}
+	s.trial = nil
+}

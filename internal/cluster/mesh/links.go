@@ -1,0 +1,156 @@
+package mesh
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/collect"
+	"incusd/internal/host/wireguard"
+	"incusd/internal/wait"
+)
+
+const (
+	// lookupTimeout limits the resolution of an endpoint. A later answer serves the next round.
+	lookupTimeout = 500 * time.Millisecond
+	// forcedRetry is after how many failed rounds another endpoint is tried although the peer's packets arrive.
+	forcedRetry = 4
+	// pathTimeout is how long a new peer may take to answer: enough to try each of its endpoints twice.
+	pathTimeout = 12 * time.Second
+)
+
+// A link has the results of the probes of one peer.
+type link struct {
+	// failures counts the rounds since the last answer, and retries the endpoints that were tried meanwhile.
+	failures, retries int
+	roundTrip         time.Duration
+	// received is the peer's count of bytes after the previous round.
+	received int64
+	// directDue is when the peer's cluster address is tested again.
+	directDue time.Time
+}
+
+// observe records the result of a round, and reports whether the peer should be tried at another endpoint. While its packets
+// arrive, it has just made a handshake, which a new entry would discard.
+func (l *link) observe(roundTrip time.Duration, answered bool, received int64) (retry bool) {
+	isHeard := received > l.received
+	l.roundTrip, l.received = roundTrip, received
+	if answered {
+		l.failures, l.retries = 0, 0
+		return false
+	}
+	l.failures++
+	return !isHeard || l.failures%forcedRetry == 0
+}
+
+// current returns the layout of the last reconciliation, and the MTU.
+func (s *Service) current() (layout, int) {
+	defer s.lock()()
+	return s.layout, s.mtu
+}
+
+// probe pings all peers once, and tries another endpoint for each that is silent.
+func (s *Service) probe(ctx context.Context) {
+	l, _ := s.current()
+	// If the interface is missing, no peer answers, and the status has the cause.
+	roundTrips, _ := s.cfg.Host.Ping(ctx, l.addressOf(l.self), collect.Map(l.peers, l.addressOf), 0)
+	candidates := wait.All(l.peers, func(p api.MeshPeer) []netip.AddrPort {
+		if _, answered := roundTrips[l.addressOf(p)]; answered {
+			return nil
+		}
+		return s.resolve(ctx, p)
+	})
+	defer s.lock()()
+	if ctx.Err() != nil {
+		return
+	}
+	_ = s.apply(ctx) // it reads the peers' counters and endpoints; the interface's loop logs a failure
+	var changes []wireguard.Change
+	for i, p := range l.peers {
+		if s.layout.prefix != l.prefix || !slices.Contains(s.layout.peers, p) {
+			continue // its entry has changed during the round
+		}
+		address, entry := l.addressOf(p), s.device.Peers[keyInUse(p, s.device.Peers)]
+		known, observed := s.record.Routes[address], collect.Entry(&s.links, address)
+		roundTrip, answered := roundTrips[address]
+		wasUp := observed.failures == 0 && known.Endpoint.IsValid()
+		retry := observed.observe(roundTrip, answered, entry.Received)
+		if answered && entry.Endpoint.IsValid() {
+			known.Endpoint = entry.Endpoint
+			collect.Put(&s.record.Routes, address, known)
+		} else if !answered && wasUp && p.Number != 0 {
+			s.cfg.Log.Warn("a member does not answer in the mesh", "member", p.Name, "endpoint", known.Endpoint)
+		}
+		endpoints := collect.Filter(collect.Union([]netip.AddrPort{known.Endpoint}, candidates[i]...), netip.AddrPort.IsValid)
+		if retry && len(endpoints) > 0 {
+			if !wasUp && observed.retries == 0 {
+				observed.retries++ // the new entry has had the first endpoint
+			}
+			changes = append(changes, planRetry(l, p, endpoints[observed.retries%len(endpoints)])...)
+			observed.retries++
+			observed.received = 0
+		}
+	}
+	if s.device.Name != "" {
+		_ = s.cfg.Host.Apply(changes) // the next round tries again
+	}
+}
+
+// resolve returns the IP addresses and ports at which a peer may be.
+func (s *Service) resolve(ctx context.Context, p api.MeshPeer) (all []netip.AddrPort) {
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	for _, e := range endpointsOf(p) {
+		found, _ := s.cfg.Lookup.Addresses(ctx, e.host) // the other endpoints remain
+		for _, ip := range found {
+			all = append(all, netip.AddrPortFrom(ip.Unmap(), uint16(e.port)))
+		}
+	}
+	return all
+}
+
+// awaitPaths sends packets of the full size to peers, until enough have answered or pathTimeout has passed. It returns the others.
+func (s *Service) awaitPaths(ctx context.Context, peers []api.MeshPeer, enough int) (silent []api.MeshPeer, err error) {
+	l, mtu := s.current()
+	silent = slices.Clone(peers)
+	for deadline := time.Now().Add(pathTimeout); len(peers)-len(silent) < enough && time.Now().Before(deadline); {
+		roundTrips, err := s.cfg.Host.Ping(ctx, l.addressOf(l.self), collect.Map(silent, l.addressOf), mtu)
+		if err != nil {
+			return nil, err
+		}
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
+		silent = slices.DeleteFunc(silent, func(p api.MeshPeer) bool {
+			_, answered := roundTrips[l.addressOf(p)]
+			return answered
+		})
+	}
+	s.markUp(collect.Filter(peers, func(p api.MeshPeer) bool { return !slices.Contains(silent, p) }))
+	return silent, nil
+}
+
+// markUp corrects the links of peers that have just answered, whose last round may be from before they had an interface.
+func (s *Service) markUp(peers []api.MeshPeer) {
+	defer s.lock()()
+	for _, p := range peers {
+		collect.Entry(&s.links, s.layout.addressOf(p)).failures = 0
+	}
+	s.probeNow.Notify()
+}
+
+// explainSilence returns the obstacle between this server, which is called self, and a peer that awaitPaths has not reached.
+// toSelf says how to publish a forwarded port of this server.
+func (s *Service) explainSilence(p api.MeshPeer, self, toSelf string) *api.Error {
+	defer s.lock()()
+	if observed, ok := s.links[s.layout.addressOf(p)]; ok && observed.failures == 0 {
+		return api.Errorf(api.AddressUnreach, "The path between %s and %s drops the mesh's packets of %d bytes", self, p.Name, s.mtu+wireGuardOverhead).
+			WithHint("set the MTU of their network interfaces to that of the path, or let the path pass IP fragments")
+	}
+	return api.Errorf(api.AddressUnreach, "The mesh has no path between %s and %s", self, p.Name).
+		WithHint("allow UDP port %[1]d to %[2]s in the firewalls. If both are behind NAT, forward that port to %[2]s, and run: "+
+			"incus cluster set %[2]s cluster.mesh_endpoint=PUBLIC-ADDRESS[:PORT]; or forward UDP port %[3]d to %[4]s, and %[5]s",
+			udpPort(p), p.Name, udpPort(s.layout.self), self, toSelf)
+}

@@ -1,0 +1,112 @@
+package mesh
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+
+	"incusd/api"
+	"incusd/internal/collect"
+	"incusd/internal/host/wireguard"
+	"incusd/internal/state"
+)
+
+var testPrefix = netip.MustParsePrefix("fd00:1:2::/48")
+
+func describeChanges(changes []wireguard.Change) string {
+	return strings.Join(collect.Map(changes, func(c wireguard.Change) string {
+		switch {
+		case c.Remove:
+			return "-" + c.Key
+		case c.Endpoint.IsValid():
+			return fmt.Sprint(c.Key, c.Addresses, "@", c.Endpoint)
+		}
+		return fmt.Sprint(c.Key, c.Addresses)
+	}), " ")
+}
+
+func TestEntriesFollowThePeers(t *testing.T) {
+	own, roamed := state.MeshAddress(testPrefix, 2), netip.MustParseAddrPort("203.0.113.1:40000")
+	member := api.MeshPeer{Number: 2, Address: "192.168.1.11:8443", Key: "old"}
+	rotating, named, invited := member, member, api.MeshPeer{Key: "token", Invited: "fd00:1:2:8000::9", Endpoint: "203.0.113.7"}
+	rotating.NextKey = "new"
+	named.Address, named.Port, named.Endpoint = "b.lan:8443", 51820, "203.0.113.2"
+	working := wireguard.Peer{Addresses: []netip.Addr{own}, Endpoint: roamed, HasSession: true, HasKeepalive: true}
+	for name, c := range map[string]struct {
+		peer     api.MeshPeer
+		observed map[string]wireguard.Peer
+		last     netip.AddrPort
+		want     string
+	}{
+		"a new member":                        {peer: member, want: "old[fd00:1:2:2::2]@192.168.1.11:8443"},
+		"after a reboot":                      {peer: member, last: roamed, want: "old[fd00:1:2:2::2]@203.0.113.1:40000"},
+		"a name needs the resolver":           {peer: named, want: "old[fd00:1:2:2::2]@203.0.113.2:51820"},
+		"an invited server":                   {peer: invited, want: "token[fd00:1:2:8000::9]@203.0.113.7:8443"},
+		"a member's address in an invitation": {peer: api.MeshPeer{Key: "token", Invited: own.String()}, want: "token[]"},
+		"a roamed endpoint stays":             {peer: member, observed: map[string]wireguard.Peer{"old": working}},
+		"a removed member":                    {peer: member, observed: map[string]wireguard.Peer{"old": working, "gone": {}}, want: "-gone"},
+		"an announced key":                    {peer: rotating, observed: map[string]wireguard.Peer{"old": working}, want: "new[]"},
+		"the announced key is in use": {
+			peer: rotating, observed: map[string]wireguard.Peer{"old": working, "new": {HasSession: true, Endpoint: roamed}},
+			want: "old[] new[fd00:1:2:2::2]@203.0.113.1:40000",
+		},
+	} {
+		l := layout{prefix: testPrefix, peers: []api.MeshPeer{c.peer}}
+		if got := describeChanges(planPeers(l, c.observed, map[netip.Addr]route{own: {Endpoint: c.last}})); got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+	want := "-old old[fd00:1:2:2::2]@203.0.113.1:40000 -new new[]@203.0.113.1:40000"
+	if got := describeChanges(planRetry(layout{prefix: testPrefix}, rotating, roamed)); got != want {
+		t.Errorf("a retry: got %q, want %q", got, want)
+	}
+}
+
+func TestSilentPeerIsRetriedUnlessItsPacketsArrive(t *testing.T) {
+	var l link
+	for n, round := range []struct {
+		answered bool
+		received int64
+		retry    bool
+	}{{true, 10, false}, {false, 10, true}, {false, 20, false}, {false, 30, false}, {false, 40, true}, {true, 50, false}} {
+		if retry := l.observe(0, round.answered, round.received); retry != round.retry {
+			t.Errorf("round %d: retry is %t", n, retry)
+		}
+	}
+}
+
+func TestKeySwitchWaitsForThoseWhoCouldNotReturn(t *testing.T) {
+	self := &state.Member{ID: "self", Number: 2}
+	online, offline := state.Member{ID: "a", Name: "a", Number: 1}, state.Member{ID: "a", Name: "a", Number: 1, Offline: true}
+	earlier, later := online, online
+	earlier.MeshKeys.Next, later.MeshKeys.Next, later.Number = "next", "next", 3
+	for name, c := range map[string]struct {
+		other               state.Member
+		isInvited, isDirect bool
+		asked               int
+		waitsFor            string
+	}{
+		"an online member confirms":          {other: online, asked: 1},
+		"an offline member behind NAT":       {other: offline, waitsFor: "a is offline"},
+		"an offline member on the LAN":       {other: offline, isDirect: true},
+		"the key of a token":                 {other: offline, isInvited: true},
+		"a member with a lower number first": {other: earlier, waitsFor: "turn of a"},
+		"a member with a higher number last": {other: later, asked: 1},
+	} {
+		asked, waitsFor := planSwitch([]*state.Member{&c.other, self}, nil, self, c.isInvited, func(string) bool { return c.isDirect })
+		if len(asked) != c.asked || !strings.Contains(waitsFor, c.waitsFor) || (waitsFor == "") != (c.waitsFor == "") {
+			t.Errorf("%s: asks %d, and waits for %q", name, len(asked), waitsFor)
+		}
+	}
+	if _, waitsFor := planSwitch([]*state.Member{self}, []*state.Member{&online}, self, false, nil); waitsFor != "a is joining" {
+		t.Errorf("during a join, the switch waits for %q", waitsFor)
+	}
+}
+
+func TestRecoveredClusterHasTheNewerDirectory(t *testing.T) {
+	before, recovered := Directory{Incarnation: 1, Index: 90}, Directory{Incarnation: 2, Index: 40}
+	if !before.isOlderThan(recovered) || recovered.isOlderThan(before) || before.isOlderThan(before) {
+		t.Error("the order is wrong")
+	}
+}
