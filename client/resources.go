@@ -95,35 +95,40 @@ type JoinToken struct {
 // CreateJoinToken issues a token with which the server called name can join. An earlier token for that name is
 // revoked.
 func (c *Client) CreateJoinToken(ctx context.Context, name string) (*JoinToken, error) {
-	return c.createToken(ctx, api.ClusterMembersPost{ServerName: name})
+	return c.CreateMemberToken(ctx, api.ClusterMembersPost{ServerName: name})
 }
 
 // CreateWitnessToken is CreateJoinToken for a witness: a member that votes, and has no instances, storage pools, networks
 // or images. It fails with api.UpgradeUnfinished if a member does not support witnesses.
 func (c *Client) CreateWitnessToken(ctx context.Context, name string) (*JoinToken, error) {
-	op, err := c.issue(ctx, "join token", api.ClusterMembersPost{ServerName: name, Witness: true}, "cluster", "members")
-	if err != nil {
-		return nil, err
-	}
-	if op.Metadata["witness"] != true { // an older server ignores the field, and issues an ordinary token
-		_ = c.CancelOperation(ctx, op.ID) // nobody has seen its secret, and it expires
-		return nil, api.Errorf(api.UpgradeUnfinished, "The server does not support witnesses").WithHint("upgrade all members, then try again")
-	}
-	return joinToken(op)
+	return c.CreateMemberToken(ctx, api.ClusterMembersPost{ServerName: name, Witness: true})
 }
 
 // CreateReplacementToken issues a token with which a new server can take the place of the member called name, which
 // must be offline. An earlier token for that name is revoked.
 func (c *Client) CreateReplacementToken(ctx context.Context, name string) (*JoinToken, error) {
-	return c.createToken(ctx, api.ClusterMembersPost{ServerName: name, Replace: true})
+	return c.CreateMemberToken(ctx, api.ClusterMembersPost{ServerName: name, Replace: true})
 }
 
-func (c *Client) createToken(ctx context.Context, post api.ClusterMembersPost) (*JoinToken, error) {
+// CreateMemberToken issues a join token with any of the options in post. It fails with api.UpgradeUnfinished if the server does not
+// support a witness or a mesh endpoint that post asks for.
+func (c *Client) CreateMemberToken(ctx context.Context, post api.ClusterMembersPost) (*JoinToken, error) {
 	op, err := c.issue(ctx, "join token", post, "cluster", "members")
 	if err != nil {
 		return nil, err
 	}
-	return joinToken(op)
+	// An older server ignores the fields that it does not know, and issues an ordinary token.
+	var ignored string
+	switch endpoint, _ := op.Metadata["meshEndpoint"].(string); {
+	case post.Witness && op.Metadata["witness"] != true:
+		ignored = "witnesses"
+	case post.MeshEndpoint != "" && endpoint == "":
+		ignored = "a mesh"
+	default:
+		return joinToken(op)
+	}
+	_ = c.CancelOperation(ctx, op.ID) // nobody has seen its secret, and it expires
+	return nil, api.Errorf(api.UpgradeUnfinished, "The server does not support %s", ignored).WithHint("upgrade all members, then try again")
 }
 
 // issue requests a token and returns its operation. words name the kind of token in errors.

@@ -147,6 +147,7 @@ func clusterEndpoints() map[string]endpoint {
 		"PUT /1.0/cluster": describe("Bootstrap, join or leave a cluster", note("Bootstrap and join are operations. Leaving, with `enabled` false, is synchronous."),
 			accepts[api.ClusterPut](), async, done),
 		"PUT /1.0/cluster/certificate": describe("Replace the cluster certificate", accepts[api.ClusterCertificatePut](), done),
+		"GET /1.0/cluster/mesh":        describe("Get the links of the encrypted mesh", returns[api.ClusterMesh]()),
 
 		"GET /1.0/cluster/members":          describe("List cluster members", list[api.ClusterMember]()),
 		"POST /1.0/cluster/members":         describe("Issue a join token", note("The operation's metadata holds the token's fields."), accepts[api.ClusterMembersPost](), async),
@@ -502,6 +503,8 @@ func internalEndpoints() map[string]endpoint {
 		"POST /internal/cluster/rotate-key":      describe("Generate a new cluster key and certificate", done),
 		"GET /internal/cluster/address-trial": describe("Check an address for this server",
 			query("address", "string", "An IP address or DNS name, with an optional port."), returns[api.AddressTrial]()),
+		"POST /internal/cluster/mesh/invitation": describe("Connect this server to the mesh in a join token",
+			note("The response lists the members' addresses in the mesh."), accepts[api.MeshInvitationPost](), returns[[]string]()),
 		"GET /internal/cluster/data": describe("List the instances and volumes of a member",
 			query("member", "string", "A current or awaited member. Default: this server's disks, including data without records."), returns[api.MemberData]()),
 		"POST /internal/cluster/reset": describe("Reset this member to a standalone server",

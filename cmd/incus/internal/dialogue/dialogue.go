@@ -232,11 +232,11 @@ func (d *Dialogue) printIdentity(p *preseed.Preseed, report *api.JoinReport) {
 
 // joinByToken locates the cluster in the token and runs the preflight check.
 func (d *Dialogue) joinByToken(ctx context.Context, p *preseed.Preseed) (*api.JoinReport, error) {
-	member, certificate, err := d.app.FindMember(ctx, p.Token)
+	p.Cluster.ServerName, p.Cluster.ClusterToken = p.Token.ServerName, p.Token.String()
+	member, certificate, err := p.FindMember(ctx, d.app, d.client)
 	if err != nil {
 		return nil, err
 	}
-	p.Cluster.ServerName, p.Cluster.ClusterToken = p.Token.ServerName, p.Token.String()
 	return d.Preflight(ctx, p, member, certificate)
 }
 

@@ -33,7 +33,11 @@ func Bootstrap(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) er
 	if err := ap.validate(ctx, p); err != nil {
 		return err
 	}
-	if config := p.configFor(cluster.Enabled); len(config) > 0 {
+	config, enablesMesh := p.configFor(cluster.Enabled), false
+	if p.bootstraps() && !cluster.Enabled {
+		config, enablesMesh = CutMesh(config)
+	}
+	if len(config) > 0 {
 		ap.step("config", func() error {
 			server, _, err := c.Server(ctx)
 			if err != nil {
@@ -52,6 +56,9 @@ func Bootstrap(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) er
 	}
 	if p.bootstraps() && !cluster.Enabled {
 		ap.step("cluster", func() error { return enable(ctx, a, c, p.Cluster.ServerName, etag) })
+	}
+	if enablesMesh {
+		ap.step("mesh", func() error { return EnableMesh(ctx, c) })
 	}
 	for _, group := range p.ClusterGroups {
 		ap.step("cluster group "+group.Name, func() error { return ap.applyGroup(ctx, group) })
@@ -80,7 +87,7 @@ func Join(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
 	if isMember {
 		return rejoin(ctx, a, c, p)
 	}
-	put, err := resolveJoin(ctx, a, p)
+	put, err := resolveJoin(ctx, a, c, p)
 	if err != nil {
 		return err
 	}
@@ -142,7 +149,7 @@ func rejoin(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error
 	put.MemberConfig = withoutDrivers(a, put.MemberConfig)
 	put.ServerName = p.Token.ServerName
 	if put.DiscardMissing {
-		resolved, err := resolveJoin(ctx, a, p)
+		resolved, err := resolveJoin(ctx, a, c, p)
 		if err == nil {
 			err = p.announceLosses(ctx, a, c, resolved)
 		}
@@ -176,8 +183,8 @@ func appearsJoined(ctx context.Context, c *client.Client, token *api.ClusterMemb
 }
 
 // resolveJoin builds the join request from p, locating the cluster if p has only a token. It drops values that a
-// joining server cannot choose, and changes nothing.
-func resolveJoin(ctx context.Context, a *cli.App, p *Preseed) (*api.ClusterPut, error) {
+// joining server cannot choose, and changes nothing in the cluster.
+func resolveJoin(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) (*api.ClusterPut, error) {
 	put := p.Cluster.ClusterPut
 	put.ServerAddress = client.CanonicalAddress(put.ServerAddress)
 	put.MemberConfig = withoutDrivers(a, put.MemberConfig)
@@ -188,7 +195,7 @@ func resolveJoin(ctx context.Context, a *cli.App, p *Preseed) (*api.ClusterPut, 
 		put.ServerName = p.Token.ServerName
 	}
 	if put.ClusterCertificate == "" {
-		address, certificate, err := a.FindMember(ctx, p.Token)
+		address, certificate, err := p.FindMember(ctx, a, c)
 		if err != nil {
 			return nil, err
 		}

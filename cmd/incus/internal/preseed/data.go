@@ -33,7 +33,13 @@ func (p *Preseed) announceLosses(ctx context.Context, a *cli.App, c *client.Clie
 	if err != nil {
 		return err
 	}
-	report, err := a.Preflight(ctx, put.ClusterAddress, certificate, api.JoinRequest{
+	address := put.ClusterAddress
+	if p.joinsMesh() && p.Cluster.ClusterCertificate != "" { // the preseed names a member, which may answer only in the mesh
+		if found, _, err := p.FindMember(ctx, a, c); err == nil {
+			address = found
+		}
+	}
+	report, err := a.Preflight(ctx, address, certificate, api.JoinRequest{
 		Token: put.ClusterToken, Password: api.Secret(put.ClusterPassword), Name: put.ServerName, Certificate: server.Environment.Certificate,
 	})
 	if err != nil {

@@ -40,7 +40,7 @@ func memberType(a *cli.App) *resource.Type[api.ClusterMember, api.ClusterMemberP
 func NewCommand(a *cli.App) *cobra.Command {
 	members := memberType(a)
 	return cli.NewGroup("cluster", "Manage cluster members",
-		listCommand(a), members.ShowCommand(), infoCommand(a), doctorCommand(a), logCommand(a),
+		listCommand(a), members.ShowCommand(), infoCommand(a), doctorCommand(a), meshCommand(a), logCommand(a),
 		members.GetCommand(), members.SetCommand(), members.UnsetCommand(), members.EditCommand(),
 		renameCommand(a), roleCommand(a), groupCommand(a),
 		evacuateCommand(a), restoreCommand(a), rebootCommand(a), upgradeCommand(a), rolloutCommand(a),

@@ -84,11 +84,18 @@ func runJoin(ctx context.Context, a *cli.App, clusterArg, serverArg string) erro
 		return err
 	}
 	p.Token, p.Cluster.ClusterToken = &token.ClusterMemberJoinToken, token.String()
-	report, err := d.Preflight(ctx, p, address, certificate)
-	if err == nil {
-		err = d.ConfirmJoin(ctx, p, report)
+	confirm := func() error {
+		// The preflight uses the address of the remote: this client may be on another host than the server, and so outside the mesh.
+		if _, err := p.ConnectMesh(ctx, a, server); err != nil {
+			return err
+		}
+		report, err := d.Preflight(ctx, p, address, certificate)
+		if err != nil {
+			return err
+		}
+		return d.ConfirmJoin(ctx, p, report)
 	}
-	if err != nil {
+	if err := confirm(); err != nil {
 		// Only the first error matters. If the token cannot be revoked, it expires.
 		_ = cluster.CancelOperation(context.WithoutCancel(ctx), token.Operation)
 		return err

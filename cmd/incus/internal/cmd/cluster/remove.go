@@ -141,19 +141,20 @@ func emptyMember(ctx context.Context, a *cli.App, c *client.Client, name string)
 }
 
 func replaceCommand(a *cli.App) *cobra.Command {
-	return &cobra.Command{
+	var address string
+	cmd := &cobra.Command{
 		Use:   "replace [<remote>:]<member>",
 		Short: "Issue a join token that replaces a member, or lets it return",
 		Long: "Issue a join token that replaces a member, or lets it return.\n\n" +
 			"The member may be offline, fenced by a recovery, removed, or dropped by a restore. Use the token with\n" +
 			"\"incus admin init\" on the same server, or on a new one that has its disks. The server takes the\n" +
 			"member's name, instances and volumes, and running containers keep running. An offline member is\n" +
-			"removed only when the server joins, in the same step.",
+			"removed only when the server joins, in the same step.\n\n" + addressHelp,
 		Example:           "  incus cluster replace node3",
 		Args:              cli.ArgsRange(1, 1),
 		ValidArgsFunction: a.CompleteMembers(0),
 		RunE: clusterops.OnMember(a, func(ctx context.Context, c *client.Client, name string, _ []string) error {
-			token, err := c.CreateReplacementToken(ctx, name)
+			token, err := c.CreateMemberToken(ctx, api.ClusterMembersPost{ServerName: name, Replace: true, MeshEndpoint: address})
 			if err != nil {
 				return err
 			}
@@ -162,4 +163,6 @@ func replaceCommand(a *cli.App) *cobra.Command {
 			return nil
 		}),
 	}
+	registerAddress(cmd, &address)
+	return cmd
 }

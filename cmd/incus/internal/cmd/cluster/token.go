@@ -18,7 +18,7 @@ import (
 const maxDiagnosedAddresses = 5
 
 func addCommand(a *cli.App) *cobra.Command {
-	var name string
+	var name, address string
 	var witness bool
 	cmd := &cobra.Command{
 		Use:   "add [<remote>:]<name>",
@@ -27,8 +27,9 @@ func addCommand(a *cli.App) *cobra.Command {
 			"A token admits one server, once, before it expires. Issuing another token for the same name revokes\n" +
 			"the previous one.\n\n" +
 			"A witness votes, but has no instances, storage pools, networks or images, and needs no LXC. With one, a\n" +
-			"cluster of two servers survives the loss of either. It stores the whole cluster state and the cluster's key.",
-		Example: "  incus cluster add node2\n  incus cluster add tiebreaker --witness",
+			"cluster of two servers survives the loss of either. It stores the whole cluster state and the cluster's key.\n\n" +
+			addressHelp,
+		Example: "  incus cluster add node2\n  incus cluster add tiebreaker --witness\n  incus cluster add tiebreaker --witness --address 203.0.113.7",
 		Args:    cli.ArgsRange(0, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			arg := name
@@ -47,11 +48,7 @@ func addCommand(a *cli.App) *cobra.Command {
 			case member == "":
 				return api.Errorf(api.NameInvalid, "No name for the new member").WithHint("usage: %s", cmd.UseLine())
 			}
-			issue := c.CreateJoinToken
-			if witness {
-				issue = c.CreateWitnessToken
-			}
-			token, err := issue(cmd.Context(), member)
+			token, err := c.CreateMemberToken(cmd.Context(), api.ClusterMembersPost{ServerName: member, Witness: witness, MeshEndpoint: address})
 			if err != nil {
 				return err
 			}
@@ -65,7 +62,18 @@ func addCommand(a *cli.App) *cobra.Command {
 	}
 	cmd.Flags().StringVar(&name, "name", "", "`NAME` of the new member, as an alternative to the argument")
 	cmd.Flags().BoolVar(&witness, "witness", false, "Admit a witness, which only votes")
+	registerAddress(cmd, &address)
 	return cmd
+}
+
+const addressHelp = "In a cluster with a mesh, the joining server connects to the members' UDP ports. If it cannot reach\n" +
+	"them, as behind NAT, give --address: the members then connect to the server. The address becomes its\n" +
+	"cluster.mesh_endpoint."
+
+// registerAddress adds --address to a command that issues a join token.
+func registerAddress(cmd *cobra.Command, address *string) {
+	cmd.Flags().StringVar(address, "address", "", "`HOST[:PORT]` at which the members of a mesh reach the joining server by UDP")
+	cli.MustCompleteFlag(cmd, "address", cobra.NoFileCompletions)
 }
 
 func tokenColumns(a *cli.App) []listing.Column[client.JoinToken] {

@@ -180,7 +180,9 @@ func (s *participant) runPreseed(ctx context.Context, flags formFlags) error {
 		if s.address, err = s.chooseAddress(cmp.Or(flags.address, own.Address, file.InitiatorAddress), subnet); err != nil {
 			return err
 		}
-		return s.newInitiator(file, own).run(ctx)
+		h := s.newInitiator(file, own)
+		h.mesh = h.mesh || flags.mesh
+		return h.run(ctx)
 	}
 	if !isListed {
 		return api.Errorf(api.NotFound, "This server, %q, is not among the systems of the file: %s", s.name, strings.Join(cli.NamesOf(file.Systems, func(s formSystem) string { return s.Name }), ", ")).
@@ -220,9 +222,10 @@ func (s *participant) newInitiator(file *formFile, own formSystem) *initiator {
 		}
 	}
 	h.plan = &preseed.Preseed{
-		Config: file.Config, StoragePools: slices.Clone(file.StoragePools), Networks: slices.Clone(file.Networks), Profiles: file.Profiles,
+		StoragePools: slices.Clone(file.StoragePools), Networks: slices.Clone(file.Networks), Profiles: file.Profiles,
 		Projects: file.Projects, ClusterGroups: file.ClusterGroups, Certificates: file.Certificates, Source: file.source,
 	}
+	h.plan.Config, h.mesh = preseed.CutMesh(file.Config)
 	if own.Storage != nil && !slices.ContainsFunc(h.plan.StoragePools, func(p api.StoragePoolsPost) bool { return p.Name == localPool }) {
 		driver := dialogue.DefaultDriver(s.app, cli.StorageDrivers(s.server))
 		h.plan.StoragePools = append(h.plan.StoragePools, api.StoragePoolsPost{Name: localPool, Driver: driver})

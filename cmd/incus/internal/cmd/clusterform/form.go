@@ -27,6 +27,7 @@ type formFlags struct {
 	expect                   []string
 	preseed                  string // empty: not given; "-": stdin
 	timeout                  time.Duration
+	mesh                     bool
 }
 
 // A participant is this server in a session, as initiator or joiner.
@@ -55,6 +56,8 @@ func NewCommand(a *cli.App) *cobra.Command {
 			"Without a passphrase, this server opens a session and prints the command to run on the other\n" +
 			"servers. They discover the session by multicast and authenticate with the passphrase. You select the\n" +
 			"servers to admit and answer the storage and network questions once for all of them.\n\n" +
+			"With --mesh, the first server sets cluster.mesh=true after the others have joined. The mesh encrypts\n" +
+			"the overlays with WireGuard, and lets servers behind NAT join later.\n\n" +
 			"With --preseed, the command is non-interactive: pass the same file to every server.",
 		Example: "  incus cluster form\n  incus cluster form \"maple orbit violin cactus\"\n  incus cluster form --preseed < cluster.yaml\n  incus cluster form --expect server2,server3 --quiet",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -76,6 +79,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 	flags.StringVar(&f.address, "address", "", "Advertise `ADDRESS` to the other servers, if this one has several")
 	flags.StringVar(&f.name, "name", "", "Member `NAME` of this server (default: its host name)")
 	flags.StringVar(&f.initiator, "initiator-address", "", "`ADDRESS` of the initiator, for networks without multicast")
+	flags.BoolVar(&f.mesh, "mesh", false, "Connect the members by an encrypted mesh")
 	flags.DurationVar(&f.timeout, "timeout", f.timeout, "How long to wait for the other servers")
 	return cmd
 }
@@ -92,6 +96,8 @@ func (f *formFlags) validate(args []string) error {
 		return invalid("--expect is for the first server, a passphrase for the others")
 	case len(args) == 0 && f.initiator != "" && f.preseed == "":
 		return invalid("--initiator-address is for the other servers, together with the passphrase")
+	case len(args) > 0 && f.mesh:
+		return invalid("--mesh is for the first server, a passphrase for the others")
 	case f.timeout <= 0:
 		return invalid("--timeout must be positive, for example 10m")
 	}
@@ -143,7 +149,7 @@ func run(ctx context.Context, a *cli.App, f formFlags, passphrase string) error 
 	if s.address, err = s.chooseAddress(f.address, nil); err != nil {
 		return err
 	}
-	host := &initiator{participant: s, expect: f.expect}
+	host := &initiator{participant: s, expect: f.expect, mesh: f.mesh}
 	if len(f.expect) > 0 && !cluster.Enabled {
 		if host.plan, err = preseed.Auto(ctx, a, c, &preseed.AutoOptions{}); err != nil {
 			return err

@@ -35,6 +35,8 @@ type initiator struct {
 	plan *preseed.Preseed
 	// memberConfig holds the member-specific keys, by server name.
 	memberConfig map[string][]api.ClusterMemberConfigKey
+	// mesh enables the mesh after the joins, also in an existing cluster, so that a repeated command completes an interrupted one.
+	mesh bool
 }
 
 // A joinResult is the outcome of one server's join.
@@ -50,7 +52,7 @@ func (h *initiator) run(ctx context.Context) error {
 	}
 	if h.cluster.Enabled && h.expect != nil && len(missing) == 0 {
 		h.app.Noticef("All of them are members already.")
-		return nil
+		return h.enableMesh(ctx)
 	}
 	if err := h.open(ctx); err != nil {
 		return err
@@ -69,7 +71,28 @@ func (h *initiator) run(ctx context.Context) error {
 		reason = fmt.Sprintf("%s could not form the cluster: %v.", h.name, err)
 		return err
 	}
-	return h.report(ctx, results)
+	// A server that has failed to join must not leave the overlays of the others unencrypted.
+	meshErr := h.enableMesh(ctx)
+	if err := h.report(ctx, results); err != nil {
+		if meshErr != nil {
+			h.app.PrintProblem(api.AsError(meshErr))
+		}
+		return err
+	}
+	return meshErr
+}
+
+// enableMesh enables the mesh if that was requested. It comes last, so that one check covers all pairs of servers.
+func (h *initiator) enableMesh(ctx context.Context) error {
+	if !h.mesh {
+		return nil
+	}
+	h.app.Noticef("Enabling the mesh …")
+	err := preseed.EnableMesh(ctx, h.client)
+	if err != nil {
+		h.app.Warnf("the cluster is formed, but its mesh is not confirmed; fix the cause below, then run: incus config set cluster.mesh=true")
+	}
+	return err
 }
 
 // missing returns the expected servers that are not members yet.
@@ -330,11 +353,18 @@ func (h *initiator) askPreseed(ctx context.Context, chosen []session.Guest) (*pr
 // overlayQuestion defaults to no, because only the administrator knows whether the servers' network is trusted.
 const overlayQuestion = "Connect the bridge across all servers? This overlay uses unencrypted VXLAN on UDP port 4789 (yes/no) [default=no]: "
 
+// meshOverlayQuestion replaces overlayQuestion if the cluster gets a mesh.
+const meshOverlayQuestion = "Connect the bridge across all servers? This overlay uses the encrypted mesh (yes/no) [default=no]: "
+
 // askOverlay offers to turn a new bridge into an overlay. It is the last question, and the end of the input selects its
 // default, so that scripts need not answer it.
 func (h *initiator) askOverlay(ctx context.Context, p *preseed.Preseed) error {
+	question := overlayQuestion
+	if h.mesh {
+		question = meshOverlayQuestion
+	}
 	for _, bridge := range p.Networks {
-		connect, err := h.prompt.YesNo(ctx, overlayQuestion, false)
+		connect, err := h.prompt.YesNo(ctx, question, false)
 		switch {
 		case errors.Is(err, prompt.ErrInputEnded):
 			fmt.Fprintln(h.app.Stdout)
@@ -342,6 +372,9 @@ func (h *initiator) askOverlay(ctx context.Context, p *preseed.Preseed) error {
 			return err
 		case connect:
 			bridge.Config["bridge.mode"] = "overlay"
+			if !h.mesh {
+				h.app.Noticef("To encrypt it once the cluster is formed, run: incus config set cluster.mesh=true")
+			}
 		}
 	}
 	return nil
