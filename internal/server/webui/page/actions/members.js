@@ -19,7 +19,7 @@ import { lines, loaded, note } from "../widgets/parts.js";
 /** @param {string} name */
 export const tokenPage = (name) => pageURL("members") + path`?joining=${name}`;
 
-/** @type {(command: string, request: {server_name: string, witness?: boolean, replace?: boolean}) => Step} */
+/** @type {(command: string, request: {server_name: string, witness?: boolean, replace?: boolean, mesh_endpoint?: string}) => Step} */
 const tokenStep = (command, request) => ({
   command,
   async run(task) {
@@ -28,8 +28,8 @@ const tokenStep = (command, request) => ({
   },
 });
 
-/** @type {(namesWithToken: string[]) => Action} */
-export const addMember = (namesWithToken) => ({
+/** @type {(namesWithToken: string[], hasMesh: boolean) => Action} */
+export const addMember = (namesWithToken, hasMesh) => ({
   verb: "Add",
   subject: "a member",
   obstacle: needsAdministrator() || (isClustered() ? "" : "This server is not clustered. Form a cluster with: incus admin init"),
@@ -38,9 +38,15 @@ export const addMember = (namesWithToken) => ({
     textField("name", "Name of the new member", { required: true }),
     namesWithToken.includes(name.trim()) && html`<p class="doubt">This revokes the token that ${name} has.</p>`,
     checkField("witness", "A witness, which votes but runs no containers"),
+    hasMesh &&
+      textField("address", "Address of the new member", { help: "Only if it cannot reach the members, as when they are behind NAT." }),
   ],
-  steps: ({ name = "", witness }) => [
-    tokenStep(incus("", "cluster", "add", name.trim(), witness && "--witness"), { server_name: name.trim(), witness: Boolean(witness) }),
+  steps: ({ name = "", witness, address = "" }) => [
+    tokenStep(incus("", "cluster", "add", name.trim(), witness && "--witness", address.trim() && `--address=${address.trim()}`), {
+      server_name: name.trim(),
+      witness: Boolean(witness),
+      mesh_endpoint: address.trim() || undefined,
+    }),
   ],
 });
 

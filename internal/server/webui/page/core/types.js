@@ -95,4 +95,10 @@
  *   problems?: {message: string, hint?: string}[]}} RolloutPlan
  */
 
+/**
+ * @typedef {{to: string, up: boolean, endpoint?: string, round_trip_ms?: number}} MeshLink
+ * @typedef {{name: string, silent?: boolean, problem?: string, rotation?: string, links: MeshLink[] | null}} MeshMember
+ * @typedef {{enabled: boolean, members: MeshMember[] | null}} Mesh
+ */
+
 export {};

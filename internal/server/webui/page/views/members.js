@@ -1,10 +1,11 @@
-// The members, their join tokens, and their rollout.
+// The members, their join tokens, their mesh, and their rollout.
 
 import { addMember, revokeToken, tokenPage } from "../actions/members.js";
 import { reboot } from "../actions/rollouts.js";
 import { cluster, findMember, isAdministrator, isClustered, isDown } from "../core/cluster.js";
 import { date, isTime } from "../core/format.js";
 import { html } from "../core/html.js";
+import { useMesh } from "../core/mesh.js";
 import { useResource } from "../core/resource.js";
 import { hasRollouts, usePendingReboots, useRollout } from "../core/rollout.js";
 import { route } from "../core/router.js";
@@ -15,18 +16,19 @@ import { card, grid, heading, link, loaded, note, notice, toolbar } from "../wid
 import { table } from "../widgets/table.js";
 import { diagram, roleOf } from "./diagram.js";
 import { memberTable } from "./member_table.js";
+import { meshCard } from "./mesh.js";
 import { rolloutCard } from "./rollout.js";
 
 /** @import {Operation} from "../core/types.js" */
 
-/** @typedef {{serverName: string, fingerprint: string, addresses: string[], secret: string, expiresAt: string}} Token */
+/** @typedef {{serverName: string, fingerprint: string, addresses: string[], secret: string, expiresAt: string, mesh?: object}} Token */
 
 /** @param {Operation} operation */
 const tokenOf = (operation) => /** @type {Token} */ (operation.metadata);
 
 /** @param {Token} token */
-function encoded({ serverName, fingerprint, addresses, secret, expiresAt }) {
-  const json = JSON.stringify({ server_name: serverName, fingerprint, addresses, secret, expires_at: expiresAt });
+function encoded({ serverName, fingerprint, addresses, secret, expiresAt, mesh }) {
+  const json = JSON.stringify({ server_name: serverName, fingerprint, addresses, secret, expires_at: expiresAt, mesh: mesh ?? undefined });
   return btoa(String.fromCharCode(...new TextEncoder().encode(json)));
 }
 
@@ -76,7 +78,9 @@ export function Members() {
   const operations = useResource(hasTokens ? sources.operations : null);
   const containers = useResource(sources.containers);
   const tokens = operations.value?.filter((op) => op.class === "token" && op.status === "Running" && op.metadata?.serverName);
-  const add = addMember((tokens ?? []).map((op) => tokenOf(op).serverName));
+  const mesh = useMesh();
+  const namesWithToken = (tokens ?? []).map((op) => tokenOf(op).serverName);
+  const add = addMember(namesWithToken, Boolean(mesh.value?.enabled));
   const rollout = useRollout(2);
   const pendingReboots = usePendingReboots();
   const rebootButton = actionButton(reboot(rollout.value, [...pendingReboots.values()].some(Boolean)), { namesSubject: true });
@@ -92,6 +96,7 @@ export function Members() {
         pendingReboots,
       ),
     )}
+    ${meshCard(mesh)}
     ${
       isClustered() &&
       grid(

@@ -1,0 +1,41 @@
+// The encrypted network between the members.
+
+import { asAPIError, get } from "./api.js";
+import { cluster, isAdministrator, isClustered } from "./cluster.js";
+import { useResource } from "./resource.js";
+
+/** @import {Mesh, MeshLink} from "./types.js" */
+
+/**
+ * A Pair is the link between two members. forward and reverse are the observations of from and of to.
+ * @typedef {{from: string, to: string, state: "up" | "down" | "unknown", forward?: MeshLink, reverse?: MeshLink}} Pair
+ */
+
+const meshURL = "/1.0/cluster/mesh";
+
+/** @returns {Promise<Mesh>} an older member has no mesh, and does not know the URL */
+const loadMesh = () =>
+  get(meshURL).catch((error) => (asAPIError(error).status === 404 ? { enabled: false, members: [] } : Promise.reject(error)));
+
+/** useMesh has no value unless the client administers a cluster. Each load asks every member about every other one. */
+export function useMesh() {
+  const objects = cluster.value.members.length ** 2 / 2;
+  const source = { key: meshURL, seconds: 5, objects, ignoresEvents: true, load: loadMesh };
+  return useResource(isAdministrator() && isClustered() ? source : null);
+}
+
+/**
+ * pairsOf returns each pair of members once. A link is down if the probes of either member fail, as in incus cluster mesh.
+ * @type {(mesh: Mesh) => Pair[]}
+ */
+export function pairsOf(mesh) {
+  const members = mesh.members ?? [];
+  return members.flatMap((first, index) =>
+    members.slice(index + 1).map((second) => {
+      const forward = first.links?.find((link) => link.to === second.name);
+      const reverse = second.links?.find((link) => link.to === first.name);
+      const isDown = forward?.up === false || reverse?.up === false;
+      return { from: first.name, to: second.name, state: isDown ? "down" : forward || reverse ? "up" : "unknown", forward, reverse };
+    }),
+  );
+}
