@@ -199,7 +199,7 @@ const (
 )
 
 // timingFromEnvironment reads INCUS_ELECTION_TIMEOUT, in milliseconds. It is how long followers wait for the leader
-// (see raftstore.Timing).
+// (see raftstore.Timing), and overrides cluster.election_timeout.
 func timingFromEnvironment() (raftstore.Timing, error) {
 	text := os.Getenv("INCUS_ELECTION_TIMEOUT")
 	if text == "" {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"os"
 	"sync"
@@ -34,6 +35,8 @@ type link struct {
 	limit int
 	delay time.Duration
 	rate  int // bytes per second of each connection; 0 is without limit
+	// loss is the probability that a write must be sent again.
+	loss float64
 }
 
 // NewNetwork returns a network without hosts or faults.
@@ -91,6 +94,12 @@ func (n *Network) Forget(a, b string) {
 // Delay makes what from sends to to arrive later by d.
 func (n *Network) Delay(from, to string, d time.Duration) {
 	n.change(func() { n.link(from, to).delay = d })
+}
+
+// Lose drops each write from one host to another with a probability below 1. As with TCP, the write and what follows it on its
+// connection arrive after a retransmission timeout, which doubles with each further loss.
+func (n *Network) Lose(from, to string, probability float64) {
+	n.change(func() { n.link(from, to).loss = probability })
 }
 
 // Throttle lets each connection carry so many bytes per second from one host to another.
@@ -268,6 +277,9 @@ func (h *half) arrival(n int) time.Time {
 		}
 		h.carried = h.carried.Add(time.Duration(n) * time.Second / time.Duration(h.link.rate))
 		now = h.carried
+	}
+	for timeout := 200*time.Millisecond + 2*h.link.delay; rand.Float64() < h.link.loss; timeout *= 2 {
+		now = now.Add(timeout)
 	}
 	return now.Add(h.link.delay)
 }

@@ -42,6 +42,8 @@ var workingKeys = keys.Table{
 	keys.New(BackupsVolume, poolVolume, "", "Volume for new stored backups").Local(),
 
 	keys.New("backups.compression_algorithm", compressor, "gzip", "Compression algorithm for exports and stored backups"),
+	keys.New("cluster.election_timeout", electionTimeout, "auto",
+		"Milliseconds without a leader before an election; `auto` follows the [distance between the voters](members.md#distance)"),
 	keys.New("cluster.failover_grace", inUnits(time.Second, between(0, 86400)), "300",
 		"Seconds that automatic failover waits for a member to boot after all members have lost power; 0 disables the wait"),
 	keys.New("cluster.failover_paused", keys.Bool, "false",

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"regexp"
+	"strconv"
 	"strings"
 	"time"
 	"unicode"
@@ -76,6 +77,14 @@ var offlineSeconds = inUnits(time.Second, keys.IntegerWhere("more than 10", func
 	_, err := duration(time.Second).Parse(value)
 	return err
 }))
+
+// electionTimeout has the default as its minimum, because Raft cannot shorten the leader's lease while it runs.
+var electionTimeout = keys.Checked("`auto`, or 350 to 30000", func(value string) error {
+	if ms, err := strconv.Atoi(value); value != "auto" && (err != nil || ms < 350 || ms > 30000) {
+		return errors.New("Value must be auto, or milliseconds from 350 to 30000")
+	}
+	return nil
+})
 
 var maxVoters = keys.IntegerWhere("odd, at least 3", func(n int64, _ string) error {
 	if n < 3 || n%2 == 0 {

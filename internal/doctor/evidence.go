@@ -25,6 +25,7 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 	}
 	e.Clustered = view.Cluster().Enabled
 	e.Tenants = tenantsOf(view.View)
+	e.Elections = electionsOf(view.View)
 	if r, ok := view.Rollout(); ok {
 		e.Rollout = findings.Rollout{Action: r.Action, Status: r.Status, Failure: r.Failure, Next: cmp.Or(r.Hint, r.NextCommand()), Held: r.Held}
 	}
@@ -57,11 +58,15 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 			Name: m.Name, ID: m.ID, Address: m.Address, Role: membership.RoleOf(view, m), Voter: view.IsVoter(m.ID), Witness: m.Witness,
 			Offline: m.Offline, Maintenance: m.Maintenance, MaintenanceSince: m.MaintenanceSince, Stopping: m.Stopping,
 			Fenced: m.Fenced != 0, SplitBrain: view.SplitBrain[m.ID],
+			MeshPort: m.Config[state.MeshPort], MeshEndpoint: m.Config[state.MeshEndpoint],
 			Report: x.report, Problem: x.problem, Detail: x.detail, Offset: x.offset, Uncertainty: x.uncertainty, ClockKnown: x.clockKnown,
 			Slow: slow[m.ID], UnknownData: unknown[m.ID], Unhealthy: unhealthy[m.ID], Undelivered: undelivered[m.ID],
 			Replicas:    append(replicas[[2]string{state.WarnReplica, m.ID}], replicas[[2]string{state.WarnReplicaDiffers, m.ID}]...),
 			Diverged:    replicas[[2]string{state.WarnDiverged, m.ID}],
 			Unprotected: replicas[[2]string{state.WarnFailover, m.ID}],
+		}
+		if m.FailureDomain != state.DefaultFailureDomain {
+			row.Domain = m.FailureDomain
 		}
 		for _, i := range view.InstancesOn(m.ID) {
 			config, _ := view.Expand(i)
@@ -101,8 +106,7 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 	e.Overlays = map[string]findings.Overlay{}
 	for _, n := range view.Entities(state.EntityNetwork) {
 		if n.IsOverlay() {
-			ipv6 := n.Config["ipv6.address"]
-			e.Overlays[n.Name] = findings.Overlay{IPv6: ipv6 != "" && ipv6 != "none", Payload: view.OverlayPayload(n)}
+			e.Overlays[n.Name] = overlayOf(view.View, n)
 		}
 	}
 	for _, u := range entities.AllUnfinished(view) {

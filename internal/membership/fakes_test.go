@@ -341,6 +341,12 @@ func (b *fixture) CaughtUp(id string) bool {
 	return !b.lagging[id]
 }
 
+// Distance puts all members on one LAN.
+func (*fixture) Distance(string) (time.Duration, bool) { return time.Millisecond, true }
+
+// VoterDistances is never needed on a LAN.
+func (*fixture) VoterDistances(context.Context, string) ([]time.Duration, error) { return nil, nil }
+
 // BuildKnows returns the present version, except for members that run an older build.
 func (b *fixture) BuildKnows(id string) int {
 	b.mu.Lock()

@@ -39,6 +39,10 @@ type Raft interface {
 	CaughtUp(id string) bool
 	// BuildKnows is the highest command version that a member's build knows; 0 if the member has not said.
 	BuildKnows(id string) int
+	// Distance returns the shortest recent round trip to a member. measured is false if there are too few.
+	Distance(id string) (distance time.Duration, measured bool)
+	// VoterDistances asks a member for its distances to the other voters that answer it.
+	VoterDistances(ctx context.Context, id string) ([]time.Duration, error)
 }
 
 // A Leader runs the leader-only loops. It tracks liveness, plans roles, and reconciles Raft's configuration with the
@@ -68,6 +72,7 @@ func (l *Leader) Run(ctx context.Context) {
 	wg.Go(func() { t.maintainCertificate(ctx) })
 	wg.Go(func() { t.reconcileWarnings(ctx) })
 	wg.Go(func() { t.finishUpgrade(ctx) })
+	wg.Go(func() { t.followDistances(ctx) })
 	wg.Wait()
 }
 

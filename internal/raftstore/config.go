@@ -25,7 +25,8 @@ type Timing struct {
 	// Election is how long a follower waits for a message from the leader before it stands for election. The actual
 	// wait is up to twice as long, by chance. Default 350 ms: a fail-over then takes some 0.6 s, and a machine whose
 	// two cores are busy has no needless elections (at 100 ms it has). Less is faster and less stable. It is also the
-	// leader's lease: how long it remains the leader without a response from a majority.
+	// leader's lease: how long it remains the leader without a response from a majority. Unless it is set, the cluster
+	// state can raise it; see timeout.go.
 	Election time.Duration
 	// Call bounds one call to another member. A large call may take longer, as long as the other member keeps
 	// receiving it. Default 2 s.
@@ -49,7 +50,7 @@ func (t Timing) withDefaults() Timing {
 			*d = v
 		}
 	}
-	def(&t.Election, 350*time.Millisecond)
+	def(&t.Election, DefaultElection)
 	def(&t.Call, 2*time.Second)
 	def(&t.DiskStall, 3*time.Second)
 	def(&t.GiveUp, 10*t.Election)
@@ -168,6 +169,9 @@ type Config struct {
 	Logger *slog.Logger
 	// Host, if set, returns the last check of this host, which the leader collects with Health. It must not block.
 	Host func() *api.MemberHost
+
+	// given is Timing without its defaults.
+	given Timing
 }
 
 // These are the steps of a write at which Config.Reach is called.
@@ -213,6 +217,7 @@ func (c *Config) validate() error {
 	case c.Certificate == nil:
 		return errors.New("raftstore: no certificate")
 	}
+	c.given = c.Timing
 	c.Timing = c.Timing.withDefaults()
 	c.SnapshotEvery = cmp.Or(c.SnapshotEvery, 2048)
 	if c.Now == nil {

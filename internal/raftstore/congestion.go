@@ -13,7 +13,8 @@ import (
 // that message renew the lease in place of the late answer. Neither commits nor reads rely on the lease.
 //
 // Answers are also late on a long link. Raft sends a heartbeat only after the previous answer and a pause, which together can
-// outlast the lease and the follower's timeout. So the heartbeats to a distant voter overlap.
+// outlast the lease and the follower's timeout. So the heartbeats to a distant voter overlap. They also do under a raised election
+// timeout, so that a lost packet delays only one of them.
 
 const (
 	// maxPendingHeartbeats limits the overlap. Each heartbeat needs a connection of its own.
@@ -37,21 +38,21 @@ type heartbeatAnswer struct {
 }
 
 // sendHeartbeat sends a heartbeat, unless enough are pending, and returns the next answer. It succeeds without an answer while a
-// large message to that peer makes progress.
+// large message to that peer makes progress, and while the transport vouches for the peer.
 func (t *transport) sendHeartbeat(id string, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	election := t.store.cfg.Timing.Election
+	raftLease, vouched := t.store.cfg.Timing.Election, t.vouchesFor(id)
 	t.mu.Lock()
 	c := t.contact(id)
 	pending := c.heartbeats
 	c.heartbeats = nil
 	congestible := !c.nonVoter && !c.transfer.IsZero()
-	distant := !c.nonVoter && c.roundTrip > election/2
+	distant := !c.nonVoter && (c.roundTrip > raftLease/2 || vouched)
 	t.mu.Unlock()
 	for ; pending != nil && !distant && len(pending.answers) > 0; pending.count-- {
 		<-pending.answers // it would take the place of a heartbeat that the peer is waiting for
 	}
 	if pending == nil || pending.term != args.Term || pending.count == 0 {
-		if !congestible && !distant {
+		if !congestible && !distant && !vouched {
 			return t.exchange(id, args, resp)
 		}
 		pending = &pendingHeartbeats{term: args.Term, answers: make(chan heartbeatAnswer, maxPendingHeartbeats)}
@@ -69,15 +70,15 @@ func (t *transport) sendHeartbeat(id string, args *raft.AppendEntriesRequest, re
 		case answer := <-pending.answers:
 			pending.count--
 			*resp = answer.resp
-			if answer.err != nil && t.store.isReceiving(id) {
+			if answer.err != nil && (t.vouchesFor(id) || t.store.isReceiving(id)) {
 				return nil
 			}
 			return answer.err
-		case <-time.After(election / 4):
+		case <-time.After(raftLease / 4):
 		case <-t.store.closed:
 			return errStopped
 		}
-		if t.store.isReceiving(id) {
+		if t.vouchesFor(id) || t.store.isReceiving(id) {
 			*resp = raft.AppendEntriesResponse{}
 			return nil
 		}
@@ -97,7 +98,7 @@ func (t *transport) startHeartbeat(id string, args raft.AppendEntriesRequest, pe
 // may be a duplicate, but progressConn ends a message that stands still.
 func (s *Store) isReceiving(peer string) bool {
 	return slices.ContainsFunc(s.conns.all(), func(conn *trackedConn) bool {
-		return conn.peer == peer && unsent(conn) >= congestingBytes && ackedWithin(conn, ackSilenceFactor*s.cfg.Timing.Election)
+		return conn.peer == peer && unsent(conn) >= congestingBytes && ackedWithin(conn, ackSilenceFactor*s.timing().Election)
 	})
 }
 

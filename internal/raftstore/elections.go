@@ -37,7 +37,7 @@ func (s *Store) admitCandidate(header *raft.RPCHeader) {
 func (s *Store) withholdDemotion(peer string, req *raft.AppendEntriesRequest) error {
 	withheld := func(l *raft.Log) bool { return s.isUncommittedDemotion(peer, req.Term, l) }
 	if len(req.Entries) > 0 && withheld(req.Entries[0]) {
-		ctx, cancel := context.WithTimeout(s.ctx, s.cfg.Timing.Election)
+		ctx, cancel := context.WithTimeout(s.ctx, s.timing().Election)
 		defer cancel()
 		first := req.Entries[0].Index
 		if s.fsm.wait(ctx, first) == nil {

@@ -66,7 +66,7 @@ func (s *Store) TransferLeadership(ctx context.Context, to ...string) (leader st
 
 // yieldTo makes one attempt to end term in favor of the voter id, and returns why the attempt has ended.
 func (s *Store) yieldTo(ctx context.Context, term uint64, id string) error {
-	timeout := 2 * s.cfg.Timing.Election // of each step
+	timeout := 2 * s.timing().Election // of each step
 	if err := s.confirmAnswer(ctx, term, id, timeout); err != nil {
 		return err
 	}

@@ -23,7 +23,7 @@ type Health struct {
 	// Leader is the ID of the member that this one follows. If it is empty, there has been no leader for NoLeader.
 	Leader   string
 	NoLeader time.Duration
-	// Election is Timing.Election.
+	// Election is the election timeout that is in force.
 	Election time.Duration
 	// Voters has the IDs of the voters in the latest configuration of the log, committed or not.
 	Voters []string
@@ -61,7 +61,7 @@ func (s *Store) Health() Health {
 		AppliedIndex:  s.fsm.applied.Load(),
 		SnapshotIndex: s.snapshotIndex(),
 		Leader:        s.Leader(),
-		Election:      s.cfg.Timing.Election,
+		Election:      s.timing().Election,
 		Voters:        s.voters(),
 		DiskFull:      s.reserve.full(),
 		Pauses:        s.pauses.summary(time.Now(), timeAge),

@@ -64,7 +64,7 @@ func (s *Store) givenUp(start time.Time) bool {
 		return true
 	}
 	lost, since := s.leaderLost()
-	if !lost || time.Since(since) <= s.cfg.Timing.GiveUp {
+	if !lost || time.Since(since) <= s.timing().GiveUp {
 		return false
 	}
 	return s.isPartitioned() || time.Since(start) > s.cfg.Timing.StaleAfter
@@ -187,7 +187,7 @@ func (s *Store) startLeading() (stop func()) {
 		s.setLeader(s.cfg.ID)
 	}
 	var wg sync.WaitGroup
-	s.transport.forgetMatches()
+	s.transport.beginTerm()
 	wg.Go(func() { s.tellFenced(ctx) })
 	wg.Go(func() { s.watchProgress(ctx, term) })
 	wg.Go(func() { s.watchSilence(ended, term) })
@@ -263,7 +263,7 @@ func (s *Store) CaughtUp(id string) bool {
 	}
 	const slack = 64
 	last, match := s.transport.lastAnswer(id)
-	return time.Since(last) < s.cfg.Timing.Election*4 && match > 0 && match+slack >= s.raft.LastIndex()
+	return time.Since(last) < s.timing().Election*4 && match > 0 && match+slack >= s.raft.LastIndex()
 }
 
 // giveUpAt makes a future fail when closed is closed. Raft never answers the future of an entry that was committed while

@@ -29,7 +29,7 @@ type notice struct{ running, again bool }
 
 func (s *Store) sendNotices(id string, n *notice) {
 	for {
-		if last, _ := s.transport.lastAnswer(id); time.Since(last) < s.cfg.Timing.Election*2 {
+		if last, _ := s.transport.lastAnswer(id); time.Since(last) < s.timing().Election*2 {
 			term := s.raft.CurrentTerm()
 			// The conditions are those of leaderReadIndex: a command of this term is applied before the index is
 			// read, and this member still leads afterwards. Otherwise the index may be another leader's.

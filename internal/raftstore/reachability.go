@@ -67,7 +67,7 @@ func (s *Store) watchReachability() {
 
 // probePeers asks all other members at the same time, and returns those that did not answer within Timing.Election.
 func (s *Store) probePeers() map[string]bool {
-	ctx, cancel := context.WithTimeout(s.ctx, s.cfg.Timing.Election)
+	ctx, cancel := context.WithTimeout(s.ctx, s.timing().Election)
 	defer cancel()
 	var mu sync.Mutex
 	var wg sync.WaitGroup

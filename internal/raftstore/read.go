@@ -156,7 +156,7 @@ func (s *Store) readWhileUseful(ctx context.Context) (*View, error) {
 			since = time.Now()
 			return s.reserve.full()
 		}
-		timeout := s.cfg.Timing.GiveUp
+		timeout := s.timing().GiveUp
 		select {
 		case <-changed:
 			timeout *= 2
@@ -179,7 +179,7 @@ func (s *Store) isLeaderless() bool {
 // consecutive reads do not add up with a long election timeout.
 func (s *Store) expectsNoLeader() bool {
 	lost, since := s.leaderLost()
-	timeout := min(s.cfg.Timing.GiveUp, s.cfg.Timing.CatchUp/2)
+	timeout := min(s.timing().GiveUp, s.cfg.Timing.CatchUp/2)
 	return s.excluded() != nil || lost && (s.isPartitioned() || time.Since(since) > timeout)
 }
 

@@ -66,7 +66,7 @@ func (s *Store) updateSilence(term uint64, watched map[string]time.Time) (change
 	if s.silence.term > term {
 		return false
 	}
-	next := silentMembers(s.silence.since, answers, watched, time.Now(), quietFactor*s.cfg.Timing.Election)
+	next := silentMembers(s.silence.since, answers, watched, time.Now(), quietFactor*s.timing().Election)
 	changed = !sameMembers(next, s.silence.since)
 	s.silence.term, s.silence.since = term, next
 	return changed

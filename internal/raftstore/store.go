@@ -45,6 +45,8 @@ type Store struct {
 	conns     conns
 	// writing counts the writes to the log, the term and the vote that are in progress.
 	writing atomic.Int32
+	// election is the time.Duration that the cluster state asks for as the election timeout; see timing.
+	election atomic.Int64
 	// handshakes has a lock per address; see openInTurn.
 	handshakes lock.Mutex
 	// slowHandshakes has the addresses whose last handshake took Timing.Call or longer.
@@ -151,6 +153,7 @@ func (s *Store) start() error {
 		return err
 	}
 	s.learnRemoval(s.cfg.Removed)
+	s.election.Store(int64(electionOf(s.fsm.state.View())))
 	logs := &trailingLog{
 		LogStore: s.logs, entries: max(s.cfg.SnapshotEvery/2, 1), snapshots: s.disk.snapshots,
 		short: &s.reserve.short,
@@ -192,7 +195,7 @@ func (s *Store) start() error {
 	if err := s.electAlone(); err != nil {
 		return err
 	}
-	s.wg.Go(s.watchVote)
+	s.wg.Go(s.watchTimeouts)
 	return nil
 }
 
@@ -220,8 +223,8 @@ func (s *Store) raftConfig() (*raft.Config, <-chan bool) {
 	notify := make(chan bool, 16)
 	conf := raft.DefaultConfig()
 	conf.LocalID = raft.ServerID(s.cfg.ID)
-	conf.HeartbeatTimeout = s.cfg.Timing.Election
-	conf.ElectionTimeout = s.cfg.Timing.Election
+	conf.HeartbeatTimeout = s.timing().Election
+	conf.ElectionTimeout = s.timing().Election
 	conf.LeaderLeaseTimeout = s.cfg.Timing.Election
 	conf.CommitTimeout = commitRepeat
 	conf.SnapshotThreshold = s.cfg.SnapshotEvery // of entries; compact counts commands and bytes
@@ -313,40 +316,6 @@ func (s *Store) electAlone() error {
 		return err
 	}
 	return s.raft.ReloadConfig(normal)
-}
-
-// nonVoterFactor multiplies the heartbeat timeout of a non-voter. A non-voter never starts an election, and a new
-// leader contacts it at once. So it needs few heartbeats, which are most of the cost of a large idle cluster.
-const nonVoterFactor = 4
-
-// watchVote sets Raft's time-outs: long ones while this member has no vote, short ones while it has one, or does not
-// know yet.
-func (s *Store) watchVote() {
-	nonVoter := false
-	for {
-		view := s.fsm.state.View()
-		if now := len(view.Servers()) > 0 && !view.IsVoter(s.cfg.ID); now != nonVoter {
-			if err := s.setElectionTimeout(now); err != nil {
-				s.cfg.Logger.Error("cannot change Raft timeouts", "err", err)
-			}
-			nonVoter = now
-		}
-		select {
-		case <-view.WatchMembers():
-		case <-s.closed:
-			return
-		}
-	}
-}
-
-func (s *Store) setElectionTimeout(nonVoter bool) error {
-	set := s.raft.ReloadableConfig()
-	set.HeartbeatTimeout = s.cfg.Timing.Election
-	if nonVoter {
-		set.HeartbeatTimeout *= nonVoterFactor
-	}
-	set.ElectionTimeout = set.HeartbeatTimeout
-	return s.raft.ReloadConfig(set)
 }
 
 // Applied returns the index of the newest entry that the local database has applied: a command, or a change of who votes.

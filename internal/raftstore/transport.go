@@ -22,6 +22,7 @@ import (
 //     for up to ten seconds after the peer's return.
 //   - It sends fewer heartbeats, especially to peers without a vote; see pace.
 //   - It passes heartbeats to Raft's main goroutine, and answers none while the disk hangs; see receiveHeartbeat.
+//   - It extends the leader's lease to the election timeout; see vouchesFor.
 //   - It finds entries of a second leader in the same term; see checkEntries.
 //   - It tells this member's Raft of a commit without waiting for the next round of replication; see inject.
 //   - It keeps an election possible during a change of the voters; see admitCandidate and withholdDemotion.
@@ -38,6 +39,8 @@ type transport struct {
 
 	mu    sync.Mutex
 	peers map[string]*peerContact
+	// termBegan is when this member last became the leader.
+	termBegan time.Time
 	// answered receives a value when a peer answers again after a silence.
 	answered chan struct{}
 }
@@ -48,7 +51,7 @@ type peerContact struct {
 	match     uint64        // the highest index known to be in its log
 	back      chan struct{} // closed at the next answer; nil if nothing waits for it
 	gone      bool          // not in Raft's configuration any more
-	nonVoter  bool          // it has a longer heartbeat timeout; see watchVote
+	nonVoter  bool          // it has a longer heartbeat timeout; see raftTimeout
 	sent      time.Time     // when the last heartbeat was sent
 	transfer  time.Time     // when the call with entries or a snapshot that is in flight began; zero if there is none
 	roundTrip time.Duration // of the last heartbeat; 0 if that has failed
@@ -312,10 +315,11 @@ func (t *transport) answerTimes(now time.Time) map[string]Times {
 	return out
 }
 
-// forgetMatches is called when a term begins: entries that matched in an earlier term may be gone.
-func (t *transport) forgetMatches() {
+// beginTerm is called when this member begins to lead. Entries that matched in an earlier term may be gone.
+func (t *transport) beginTerm() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.termBegan = time.Now()
 	for _, c := range t.peers {
 		c.match, c.answers = 0, nil
 	}

@@ -56,7 +56,7 @@ func (s *Store) watchProgress(ctx context.Context, term uint64) {
 	var stalled time.Duration
 	var reached uint64
 	retried := false
-	for stalled < s.cfg.Timing.commitTimeout() {
+	for stalled < s.timing().commitTimeout() {
 		began := time.Now()
 		select {
 		case <-wait.Coalesced(s.cfg.Timing.Election):
@@ -76,7 +76,7 @@ func (s *Store) watchProgress(ctx context.Context, term uint64) {
 		default:
 			stalled += min(time.Since(began), s.cfg.Timing.Election) // a pause of this process does not count
 		}
-		if !retried && stalled > s.cfg.Timing.commitTimeout()/2 { // the proposer of a refused entry may have given up
+		if !retried && stalled > s.timing().commitTimeout()/2 { // the proposer of a refused entry may have given up
 			retried = s.spawn(func() { _ = s.declare(ctx, term) }) // its outcome shows as progress
 		}
 	}
@@ -98,15 +98,15 @@ func (s *Store) awaitEnd(join func()) error {
 	select {
 	case <-ended:
 		return nil
-	case <-time.After(s.cfg.Timing.commitTimeout()):
+	case <-time.After(s.timing().commitTimeout()):
 		return errors.New("the local database cannot be closed: one of its goroutines is stuck")
 	}
 }
 
 // abdicate ends this member's leadership of term.
 func (s *Store) abdicate(term uint64) {
-	timeout := s.cfg.Timing.commitTimeout()
-	until := time.Now().Add(s.cfg.Timing.GiveUp)
+	timeout := s.timing().commitTimeout()
+	until := time.Now().Add(s.timing().GiveUp)
 	previous := s.watchdog.abstainUntil.Swap(&until)
 	repeated := previous != nil && until.Sub(*previous) < relapseFactor*timeout
 	s.watchdog.abdicated.Store(term)

@@ -222,6 +222,7 @@ func fixOrIgnore(code string) string {
 // have the problem.
 var linkFindings = []findings.Code{
 	findings.OneWay, findings.LinkBroken, findings.LinkMTU, findings.MemberRefuses, findings.TunnelBlocked, findings.TunnelMTU,
+	findings.MeshLinkDown,
 }
 
 // findingObstacles returns the doctor's errors, and its findings about members that are behind. It omits the ignored codes, and

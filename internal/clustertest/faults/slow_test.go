@@ -18,12 +18,14 @@ import (
 func TestMemberBehindASlowNetworkIsNamedWithTheCause(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 3)
+		fixture.Must(t, fixture.SetConfig(c.Leader(), "cluster.election_timeout", "350")) // the threshold follows it
 		delay := func(d time.Duration) {
 			for _, other := range []string{"m1", "m2"} {
 				c.Net.Delay(other, "m3", d)
 				c.Net.Delay("m3", other, d)
 			}
 		}
+		const tooShort = "notice election_timeout"
 		delay(130 * time.Millisecond)
 		c.Advance(20 * time.Second) // the leader averages the round trips
 		w := fixture.RequireWarning(c, "Slow cluster member", api.WarningNew)
@@ -31,14 +33,14 @@ func TestMemberBehindASlowNetworkIsNamedWithTheCause(t *testing.T) {
 			t.Errorf("the warning is %+v", w)
 		}
 		for _, s := range c.Servers()[:2] {
-			if d := requireFindings(s, "warning member_slow m3"); !strings.Contains(d.Findings[0].Cause, "the cause is the network") {
+			if d := requireFindings(s, "warning member_slow m3", tooShort); !strings.Contains(d.Findings[0].Cause, "is the network") {
 				t.Errorf("%s finds %+v", s.Host, d.Findings)
 			}
 		}
 		delay(0)
 		c.Advance(20 * time.Second) // the leader averages the round trips
 		fixture.RequireWarning(c, "Slow cluster member", api.WarningResolved)
-		requireFindings(c.Leader())
+		requireFindings(c.Leader(), tooShort)
 	})
 }
 

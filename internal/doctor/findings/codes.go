@@ -34,6 +34,8 @@ const (
 	CertExpires       Code = "certificate_expires"
 	TooFewVoters      Code = "too_few_voters"
 	NoFaultTolerance  Code = "no_slack"
+	SiteHasQuorum     Code = "site_has_quorum"
+	ElectionTimeout   Code = "election_timeout"
 	Fenced            Code = "fenced"
 	Copied            Code = "copied"
 	SplitBrain        Code = "rival"
@@ -74,6 +76,12 @@ const (
 	TunnelMTU       Code = "tunnel_mtu"
 	TunnelUnchecked Code = "tunnel_unchecked"
 
+	MeshProblem        Code = "mesh_problem"
+	MeshLinkDown       Code = "mesh_link_down"
+	MeshUserspace      Code = "mesh_userspace"
+	MeshRotation       Code = "mesh_rotation"
+	OverlayUnencrypted Code = "overlay_unencrypted"
+
 	LXCUnavailable        Code = "lxc_unavailable"
 	IDRange               Code = "id_range"
 	CgroupMissing         Code = "cgroup_missing"
@@ -100,9 +108,10 @@ func Codes() []Code {
 		MemberStranded,
 		RemovalStuck, MaintenanceLong, NoneInService, EntityErrored, EntityPending, NoData, UnknownData,
 		ReplicaDegraded, DivergedCopy, Unprotected, ForwardDead, RouteCaptured, SubnetOverlap, TunnelBlocked, TunnelMTU, TunnelUnchecked,
+		MeshProblem, MeshLinkDown, MeshUserspace, MeshRotation, OverlayUnencrypted,
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, ACLUnenforced, HostUnchecked,
 		NotListening, PoolFailed, PoolDegraded, PoolCleanup, ZFSEncryption, ResticUnavailable, ProjectsConnected, ForeignNetwork, LANExposed,
 		BackupFailing, BackupRepository, BackupUnscheduled, InstanceUnhealthy, NotificationsDropped, AddressTemporary, RulesetFlush,
-		RolloutStopped, FormatHeld, RebootRequired, GroupSharesMember,
+		RolloutStopped, FormatHeld, RebootRequired, GroupSharesMember, SiteHasQuorum, ElectionTimeout,
 	}
 }

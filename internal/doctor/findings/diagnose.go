@@ -18,6 +18,8 @@ func Diagnose(e Evidence) []api.Finding {
 		d.quorum, d.addresses, d.unresponsive, d.slow, d.largePackets, d.links, d.tunnels, d.leaders, d.clocks, d.versions,
 		d.disks, d.lag, d.certificates, d.voters, d.transitions, d.awaited, d.entities, d.noData, d.unknownData, d.replicas,
 		d.forwards, d.hosts, d.backups, d.tenants, d.health, d.temporaryAddresses, d.rollout, d.reboots, d.placementGroups,
+		d.meshMembers, d.meshLinks, d.unencrypted,
+		d.sites, d.elections,
 		d.writes, // last, because it refers to the causes that the others have found
 	} {
 		check()

@@ -124,6 +124,94 @@ var cases = []struct {
 }{
 	{"nothing", 3, func(*Evidence) {}, nil, nil},
 	{"nothing in a large cluster", 20, func(*Evidence) {}, nil, nil},
+	{"two sites", 3, func(e *Evidence) { e.inDomains("home", "home") }, []string{"notice site_has_quorum m1 m2"}, nil},
+	{"distant voters", 3, func(e *Evidence) { e.Elections.Needed = time.Second }, []string{"warning election_timeout"}, nil},
+	{"a working mesh", 3, func(e *Evidence) { e.withMesh() }, nil, nil},
+	{
+		"a member's interface of the mesh is broken", 3,
+		func(e *Evidence) {
+			e.withMesh().meshDown("m1", "m2").meshDown("m2", "m1").blockTunnel("m1", "m2")
+			e.member("m2").Report.Mesh.Problem = "UDP port 8443 is in use"
+		},
+		[]string{"error mesh_problem m2"}, []string{"on m2: UDP port 8443 is in use"},
+	},
+	{
+		"the mesh's port of one member is closed", 3,
+		func(e *Evidence) {
+			e.withMesh().meshDown("m3", "m1", "m2").meshDown("m1", "m3").meshDown("m2", "m3").blockTunnel("m1", "m3")
+			e.member("m3").MeshPort = "51820"
+		},
+		[]string{"error mesh_link_down m3 m1 m2"},
+		[]string{"open UDP port 51820 of m3", "incus cluster set m3 cluster.mesh_endpoint=", "m1 (UDP port 8443) and m2"},
+	},
+	{
+		"only the probes of one member fail in the mesh", 3,
+		func(e *Evidence) { e.withMesh().meshDown("m1", "m2") },
+		[]string{"warning mesh_link_down m2 m1"}, []string{"firewall of m2 accept all traffic on iwg-m2"},
+	},
+	{
+		"two sites have lost their path", 3,
+		func(e *Evidence) {
+			e.withMesh().meshDown("m2", "m3").meshDown("m3", "m2")
+			e.broken("m2", "m3", api.ReachTimeout)
+			e.broken("m3", "m2", api.ReachTimeout)
+			e.member("m2").MeshEndpoint = "home.example.net"
+		},
+		[]string{"error link_broken m2 m3", "error mesh_link_down m2 m3"},
+		[]string{"down too: open UDP port 8443 of m2", "cluster.mesh_endpoint, home.example.net, is forwarded"},
+	},
+	{
+		"a firewall drops the cluster port in the mesh", 3,
+		func(e *Evidence) { e.withMesh().broken("m2", "m3", api.ReachTimeout) },
+		[]string{"error one_way m3 m2"}, []string{"accept TCP port 8443 on the interfaces iwg*"},
+	},
+	{
+		"a firewall drops VXLAN in the mesh", 3,
+		func(e *Evidence) { e.withMesh().blockTunnel("m1", "m2") },
+		[]string{"error tunnel_blocked m1 m2"}, []string{"UDP port 4789 in both directions for IPv6 on the mesh's interfaces"},
+	},
+	{
+		"the mesh drops large packets", 3,
+		func(e *Evidence) { e.withMesh().probe("m2", "m3").DroppedMTU = 1420 },
+		[]string{"error link_mtu m2 m3"}, []string{"the mesh's UDP packets of 1500 bytes"},
+	},
+	{
+		"a server of this site has the address of an unreachable member", 4,
+		func(e *Evidence) { e.withMesh().meshDown("m1", "m4").down("m4", api.ReachWrongServer) },
+		[]string{"error wrong_server m4"}, []string{"If m4 runs at another site", "open UDP port 8443 of m4"},
+	},
+	{
+		"a member of the mesh is offline", 4,
+		func(e *Evidence) { e.withMesh().meshDown("m1", "m4").down("m4", api.ReachTimeout) },
+		[]string{"error member_offline m4"}, []string{"check the host of m4", "If m4 runs at another site"},
+	},
+	{
+		"wireguard-go on a host and a witness, and a pending rotation", 3,
+		func(e *Evidence) {
+			e.withMesh().member("m3").Witness = true
+			e.member("m2").Report.Mesh.Implementation, e.member("m3").Report.Mesh.Implementation = api.MeshUserspace, api.MeshUserspace
+			e.member("m1").Report.Mesh.Rotation = "m4 is offline"
+		},
+		[]string{"notice mesh_rotation m1", "notice mesh_userspace m2"}, []string{"m4 is offline", "slower than the kernel's"},
+	},
+	{
+		"wireguard-go without an overlay", 3,
+		func(e *Evidence) {
+			e.withMesh().member("m2").Report.Mesh.Implementation = api.MeshUserspace
+			e.Overlays = nil
+		},
+		nil, nil,
+	},
+	{
+		"an overlay on public addresses", 3,
+		func(e *Evidence) { e.Overlays = map[string]Overlay{"net0": {Public: []string{"m2", "m3"}}, "lan0": {}} },
+		[]string{"notice overlay_unencrypted m2 m3"}, []string{"run `incus config set cluster.mesh=true`\n"},
+	},
+	{
+		"an overlay on public addresses beside the mesh", 3,
+		func(e *Evidence) { e.withMesh().Overlays["net0"] = Overlay{Pinned: true, Public: []string{"m2"}} },
+		[]string{"notice overlay_unencrypted m2"}, []string{"run `incus network unset net0 overlay.address --target m2`"},
+	},
 	{
 		"no member can write", 3,
 		func(e *Evidence) { e.wrote("m1", "m2", "m3") },

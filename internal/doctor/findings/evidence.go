@@ -26,6 +26,7 @@ type Evidence struct {
 	Awaited      []Awaited
 	Tenants      []Tenant
 	Rollout      Rollout
+	Elections    Elections
 	// WithoutData has the instances and volumes whose data are missing.
 	WithoutData []api.RecordWithoutData
 	// Backups and BackupRepositories have the messages of the open warnings about them.
@@ -36,11 +37,15 @@ type Evidence struct {
 	Overlays map[string]Overlay
 }
 
-// An Overlay has the settings of an overlay network that decide which MTU it can have.
+// An Overlay has the settings of an overlay network that decide its MTU and its encryption.
 type Overlay struct {
 	IPv6 bool
 	// Payload is the largest IP packet that the members' underlay interfaces carry without fragmentation.
 	Payload int
+	// Mesh is true if the tunnels run over the mesh. Pinned is true if every member has an overlay.address, which prevents that.
+	Mesh, Pinned bool
+	// Public has the members whose end of a tunnel has a public address.
+	Public []string
 }
 
 // Awaited is a member that a restore has dropped, with the number of its instances and volumes.
@@ -56,9 +61,13 @@ type Awaited struct {
 // A Member has what the state says about a member, and what the member itself has reported.
 type Member struct {
 	Name, ID, Address string
+	// MeshPort and MeshEndpoint are the member's keys cluster.mesh_port and cluster.mesh_endpoint.
+	MeshPort, MeshEndpoint string
 	// Role is voter, stand-by or spare. Voter is true while the member has a vote in Raft.
 	Role  string
 	Voter bool
+	// Domain is the failure domain; empty for the default one.
+	Domain string
 	// Witness is true for a member that runs no containers by design.
 	Witness bool
 	// Offline is set by the leader. Since is the time of the leader's last contact with the member.
@@ -124,8 +133,9 @@ func Checked() []string {
 
 // The thresholds of findings.
 const (
-	// electionTime is how long the cluster may be without a leader.
-	electionTime = 3 * time.Second
+	// electionTime is how long the cluster may be without a leader at defaultElection. It grows with the election timeout.
+	electionTime    = 3 * time.Second
+	defaultElection = 350 * time.Millisecond
 	// clockWarning is how far a clock may be off. Beyond clockError servers cannot join.
 	clockWarning = 5 * time.Second
 	clockError   = time.Minute
@@ -134,7 +144,8 @@ const (
 	slowMedianWrite = 100 * time.Millisecond
 	slowWrite       = 250 * time.Millisecond
 	minWrites       = 10
-	// slowHeartbeat bounds the 90th percentile of the heartbeats' round trips. At least minHeartbeats must have been measured.
+	// slowHeartbeat bounds the 90th percentile of the heartbeats' round trips at defaultElection, and grows with the election
+	// timeout. At least minHeartbeats must have been measured.
 	slowHeartbeat = 200 * time.Millisecond
 	minHeartbeats = 20
 	// longPause bounds the 90th percentile of a daemon's scheduling delay. At least minPauses must have been measured.

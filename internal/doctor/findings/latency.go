@@ -27,8 +27,21 @@ func (d *diagnosis) electionTimeoutStep() string {
 		return ""
 	}
 	enough := (3 * roundTrip).Truncate(time.Second) + time.Second
-	return fmt.Sprintf("round trips between members reach %s, and the election timeout is %s: "+
-		"set INCUS_ELECTION_TIMEOUT=%d in the environment of incusd on all members, and restart them", roundTrip, timeout, enough.Milliseconds())
+	cause := fmt.Sprintf("round trips between members reach %s, and the election timeout is %s: ", roundTrip, timeout)
+	variable := fmt.Sprintf("set INCUS_ELECTION_TIMEOUT=%d in the environment of incusd on all members, and restart them", enough.Milliseconds())
+	if _, leads := d.leader(); !leads {
+		return cause + variable
+	}
+	return cause + fmt.Sprintf("incus config set cluster.election_timeout=%d; if that fails or has no effect, ", enough.Milliseconds()) + variable
+}
+
+// scaled returns a threshold that holds at the default election timeout, in proportion to a member's longer timeout.
+func (m Member) scaled(threshold time.Duration) time.Duration {
+	if m.Report == nil || m.Report.Raft == nil {
+		return threshold
+	}
+	factor := max(float64(m.Report.Raft.ElectionTimeoutMS)/float64(defaultElection.Milliseconds()), 1)
+	return time.Duration(float64(threshold) * factor).Round(time.Millisecond)
 }
 
 // hasFastLinkWithout reports whether two voters other than the named one have a fast link. Otherwise no other leader would get

@@ -82,6 +82,8 @@ func (d *diagnosis) linkFinding(g linkGroup) {
 	all := append([]string{g.to}, g.from...)
 	detail := d.probes[link{g.from[0], g.to}].Detail
 	host, port := splitAddress(to.Address)
+	from, _ := d.member(g.from[0])
+	meshStep := meshConnectStep(from, to)
 	switch {
 	case g.problem == api.ReachWrongServer:
 		d.wrongServer(to, detail)
@@ -98,12 +100,12 @@ func (d *diagnosis) linkFinding(g linkGroup) {
 	case g.both:
 		d.add(d.linkSeverity(g), LinkBroken, all,
 			fmt.Sprintf("%s and %s cannot reach each other (%s), although they are running", g.to, list(g.from), problemTexts[g.problem]),
-			fmt.Sprintf("fix the network or the firewalls between %s and %s", g.to, list(g.from)))
+			cmp.Or(meshStep, fmt.Sprintf("fix the network or the firewalls between %s and %s", g.to, list(g.from))))
 	default:
 		d.add(d.linkSeverity(g), OneWay, all,
 			fmt.Sprintf("%s %s not reach %s at %s (%s), although %s is running%s", list(g.from), verb(g.from, "does", "do"), g.to, to.Address,
 				problemTexts[g.problem], g.to, d.reverseDirection(g)),
-			fmt.Sprintf("on %s, try: nc -vz %s %s; then check the firewalls and routes of %s", g.from[0], host, port, g.to))
+			cmp.Or(meshStep, fmt.Sprintf("on %s, try: nc -vz %s %s; then check the firewalls and routes of %s", g.from[0], host, port, g.to)))
 	}
 }
 

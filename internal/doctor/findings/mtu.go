@@ -55,9 +55,14 @@ func (d *diagnosis) largePackets() {
 		peer, _ := d.member(peers[0])
 		host, _ := splitAddress(peer.Address)
 		mtu := d.droppedMTU(name, peer.Name)
+		remedy := pathmtu.Remedy(host, mtu)
+		if m, _ := d.member(name); mtu == m.mesh().MTU || mtu == peer.mesh().MTU { // the connection was over the mesh
+			remedy = fmt.Sprintf("let the network carry the mesh's UDP packets of %d bytes, or their fragments; "+
+				"or lower the MTU of the interface with the cluster address, which the mesh follows", mtu+meshOverhead)
+		}
 		d.add(api.SeverityError, LinkMTU, append([]string{name}, peers...),
 			fmt.Sprintf("The network between %s and %s drops large packets: connections work with small packets, "+
 				"and stall with the MTU of %d bytes", name, list(peers), mtu),
-			fmt.Sprintf("on %s, %s", name, pathmtu.Remedy(host, mtu)))
+			fmt.Sprintf("on %s, %s", name, remedy))
 	}
 }

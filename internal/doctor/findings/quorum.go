@@ -194,7 +194,7 @@ func (d *diagnosis) leaders() {
 		switch {
 		case m.Report.Raft.Leader == leader.Name:
 			follow = append(follow, m.Name)
-		case m.Fenced, m.selfFenced(), wrote(m), m.Report.Raft.Leader == "" && noLeaderFor(m) < electionTime:
+		case m.Fenced, m.selfFenced(), wrote(m), m.Report.Raft.Leader == "" && noLeaderFor(m) < m.scaled(electionTime):
 		default:
 			if rest[m.Report.Raft.Leader] == nil {
 				order = append(order, m.Report.Raft.Leader)

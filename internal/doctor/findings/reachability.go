@@ -160,6 +160,9 @@ func (d *diagnosis) offline(m Member) {
 		severity = api.SeverityWarning
 		cause += "; it is evacuated"
 	}
+	if !m.Stopping {
+		next += d.meshCaveat(m)
+	}
 	d.add(severity, MemberOffline, []string{m.Name}, cause, next)
 }
 
@@ -168,6 +171,7 @@ func (d *diagnosis) wrongServer(m Member, detail string) {
 	if m.Offline && d.hasQuorum() {
 		next += "; if that server is " + m.Name + " with a new key or database, " + rejoinStep(m.Name)
 	}
+	next += d.meshCaveat(m) // two sites may use the same private addresses
 	d.add(api.SeverityError, WrongServer, []string{m.Name}, fmt.Sprintf("The server at %s is not %s (%s)", m.Address, m.Name, detail), next)
 }
 

@@ -53,7 +53,7 @@ func (d *diagnosis) heartbeats() heartbeats {
 	for _, p := range leader.Report.Peers {
 		if p.Heartbeats >= minHeartbeats {
 			beats.timed[p.Name] = p
-			if isLate(p) {
+			if beats.isLate(p) {
 				beats.late++
 			}
 		}
@@ -61,7 +61,9 @@ func (d *diagnosis) heartbeats() heartbeats {
 	return beats
 }
 
-func isLate(p api.PeerReach) bool { return milliseconds(p.HeartbeatP90MS) > slowHeartbeat }
+func (b heartbeats) isLate(p api.PeerReach) bool {
+	return milliseconds(p.HeartbeatP90MS) > b.leader.scaled(slowHeartbeat)
+}
 
 // symptom says what the heartbeats show of a member; "" if they are in time. If all members seem slow to the leader,
 // the leader itself is slow.
@@ -69,8 +71,9 @@ func (b heartbeats) symptom(m Member) string {
 	leaderIsSlow := b.late == len(b.timed) && (b.late > 1 || b.late == 1 && wasPaused(b.leader))
 	switch p := b.timed[m.Name]; {
 	case leaderIsSlow && m.Name == b.leader.Name:
-		return fmt.Sprintf("The leader %s receives all responses late: the 90th percentile of its heartbeats exceeds %s", m.Name, slowHeartbeat)
-	case !leaderIsSlow && isLate(p):
+		return fmt.Sprintf("The leader %s receives all responses late: the 90th percentile of its heartbeats exceeds %s", m.Name,
+			m.scaled(slowHeartbeat))
+	case !leaderIsSlow && b.isLate(p):
 		return fmt.Sprintf("%s responds slowly: the 90th percentile of the last %d heartbeats is %s", m.Name, p.Heartbeats,
 			rounded(p.HeartbeatP90MS))
 	}

@@ -15,13 +15,14 @@ type tunnelPath struct {
 }
 
 // tunnels reports, for each overlay, the tunnels that are blocked, too narrow or unverified. It ignores pairs of members
-// that cannot connect at all, which other findings cover.
+// that cannot connect at all, or whose link in the mesh is broken, which other findings cover.
 func (d *diagnosis) tunnels() {
 	byNetwork := map[string][]tunnelPath{}
 	for _, m := range d.reported() {
 		for _, t := range m.Report.Tunnels {
 			connected := slices.ContainsFunc(m.Report.Peers, func(p api.PeerReach) bool { return p.Name == t.Member && p.Reached })
-			if other, ok := d.member(t.Member); ok && other.Report != nil && connected {
+			other, _ := d.member(t.Member)
+			if other.Report != nil && connected && !(d.Overlays[t.Network].Mesh && isMeshBroken(m, other)) {
 				byNetwork[t.Network] = append(byNetwork[t.Network], tunnelPath{m.Name, t})
 			}
 		}
@@ -40,10 +41,13 @@ func (d *diagnosis) tunnels() {
 		}
 		if len(blocked) > 0 {
 			members, pairs := describePaths(blocked)
+			where := "between the members' tunnel addresses, on the hosts and in the network"
+			if d.Overlays[name].Mesh {
+				where = "for IPv6 on the mesh's interfaces iwg*, in the hosts' firewalls only"
+			}
 			d.add(api.SeverityError, TunnelBlocked, members,
 				fmt.Sprintf("The tunnel of network %s carries no traffic %s: UDP port %d is blocked", name, pairs, blocked[0].Port),
-				fmt.Sprintf("allow UDP port %d in both directions between the members' tunnel addresses, "+
-					"on the hosts and in the network; see docs/how-to/firewall.md", blocked[0].Port))
+				fmt.Sprintf("allow UDP port %d in both directions %s; see docs/how-to/firewall.md", blocked[0].Port, where))
 		}
 		if len(narrow) > 0 {
 			d.narrowTunnels(name, narrow)
