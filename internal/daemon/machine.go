@@ -27,6 +27,7 @@ import (
 func (d *Daemon) openMachine() {
 	d.openFailover()
 	d.forwarder = forwards.NewReconciler(d.env, d.host.Forwards, d.cfg.Paths.forwards(), d.failover.Expired)
+	d.lanCheck = forwards.NewLANCheck(d.env, d.host.Forwards, d.peers.To)
 	d.acls = acls.New(acls.Config{Env: d.env, Host: d.host.ACLs, Peer: d.peers.To})
 	locks := new(lock.Volumes)
 	needed := func(pool, volume string) string { return entities.VolumeKey(d.local.Config(), pool, volume) }
@@ -59,6 +60,7 @@ func (d *Daemon) openMachine() {
 	d.refills = refill.New(refill.Config{Env: d.env, Storage: d.host.Volumes, Snapshots: d.snapshots, Pool: pool})
 	replicas := replication.NewReplicas(replication.Config{
 		Env: d.env, Storage: d.host.Volumes, Volumes: d.entities, Pool: pool, Memory: d.host.Memory, Peer: d.peers.To,
+		LANObstacle: d.lanCheck.Obstacle,
 	})
 	departures := moves.LoadDepartures(d.local, d.log)
 	containers := instances.NewContainers(instances.Config{

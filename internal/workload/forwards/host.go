@@ -22,6 +22,8 @@ type Host interface {
 	RemoveAddress(a netip.Addr) error
 	Announce(addresses []netip.Addr) error
 	NeighborAt(ctx context.Context, a netip.Addr) net.HardwareAddr
+	IsAnswered(ctx context.Context, a netip.Addr) bool
+	InSubnet(a netip.Addr) bool
 }
 
 // Kernel is the Host that the daemon runs on.

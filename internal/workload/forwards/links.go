@@ -140,6 +140,24 @@ func (Kernel) NeighborAt(ctx context.Context, a netip.Addr) net.HardwareAddr {
 	return network.Resolve(ctx, link.Attrs().Index, a)
 }
 
+// IsAnswered reports whether a host answers for an address on the interface to which AddAddress would add it.
+func (Kernel) IsAnswered(ctx context.Context, a netip.Addr) bool {
+	const attempts = 3 // each sends a single packet
+	link, _ := routeTo(a)
+	for n := 0; link != nil && n < attempts; n++ {
+		if network.Resolve(ctx, link.Attrs().Index, a) != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// InSubnet reports whether an address is in the subnet of another address of the host.
+func (Kernel) InSubnet(a netip.Addr) bool {
+	all, _ := netlink.AddrList(nil, netlink.FAMILY_ALL) // without a list, no subnet is known
+	return slices.ContainsFunc(all, func(own netlink.Addr) bool { return own.Contains(a.AsSlice()) && !own.IP.Equal(a.AsSlice()) })
+}
+
 // EnableHairpin lets a port of one of the bridges receive its own frames. That is necessary only with br_netfilter, which
 // bridges a translated packet instead of routing it. A missing port is ignored.
 func (Kernel) EnableHairpin(port string, bridges []string) error {

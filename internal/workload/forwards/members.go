@@ -34,6 +34,8 @@ const (
 type Inspection struct {
 	// Local is true if the address is on one of the member's interfaces.
 	Local bool `json:"local,omitempty"`
+	// InSubnet is true if the address is local, and in one of the member's subnets. Releases before 0.5.0 omit it.
+	InSubnet bool `json:"in_subnet,omitempty"`
 	// Neighbor is the MAC address of another host that answers for the address.
 	Neighbor string `json:"neighbor,omitempty"`
 	// NoFirewall is true if nft is not installed.
@@ -52,6 +54,7 @@ func (s *Service) Inspect(ctx context.Context, a netip.Addr, floating bool) (Ins
 	}
 	present, err := host.Addresses()
 	found.Local = present[a]
+	found.InSubnet = found.Local && host.InSubnet(a)
 	if err == nil && !found.Local {
 		found.Neighbor = host.NeighborAt(ctx, a).String()
 	}

@@ -92,6 +92,9 @@ func (c *hostCheck) obstacle(ctx context.Context, r *state.Replication) string {
 	if err := c.instances.CheckTakeover(c.view, r.Instance); err != nil {
 		return api.AsError(err).Message
 	}
+	if obstacle := c.cfg.LANObstacle(c.view, r); obstacle != "" {
+		return obstacle
+	}
 	return c.memoryObstacle(r)
 }
 

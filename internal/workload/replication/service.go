@@ -58,6 +58,8 @@ type Config struct {
 	// Memory measures the memory of this host.
 	Memory func() (api.ResourcesMemory, error)
 	Peer   peer.Transports
+	// LANObstacle returns why this host could not serve the floating addresses of an instance; "" if it could.
+	LANObstacle func(view *state.View, r *state.Replication) string
 }
 
 // Failpoints. Each is named after the step that precedes it.

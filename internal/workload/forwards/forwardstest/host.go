@@ -17,6 +17,8 @@ type Host struct {
 	addresses sync.Map // has a key for each netip.Addr
 	// Listings counts the calls of Addresses, and Announcements the addresses that Announce has been given.
 	Listings, Announcements atomic.Int64
+	// Remote puts the host on a LAN of its own.
+	Remote atomic.Bool
 }
 
 // HasFirewall returns true.
@@ -64,6 +66,12 @@ func (h *Host) Announce(addresses []netip.Addr) error {
 	h.Announcements.Add(int64(len(addresses)))
 	return nil
 }
+
+// IsAnswered returns true unless the host is remote.
+func (h *Host) IsAnswered(context.Context, netip.Addr) bool { return !h.Remote.Load() }
+
+// InSubnet returns true.
+func (*Host) InSubnet(netip.Addr) bool { return true }
 
 // NeighborAt returns nil.
 func (*Host) NeighborAt(context.Context, netip.Addr) net.HardwareAddr { return nil }
