@@ -1540,6 +1540,26 @@ paths:
                 $ref: '#/components/schemas/AsyncResponse'
         default:
           $ref: '#/components/responses/Error'
+  /1.0/cluster/mesh:
+    get:
+      operationId: cluster_mesh_get
+      tags: [cluster]
+      summary: Get the links of the encrypted mesh
+      description: 'Access: unrestricted clients.'
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        $ref: '#/components/schemas/ClusterMesh'
+        default:
+          $ref: '#/components/responses/Error'
   /1.0/cluster/rollout:
     get:
       operationId: cluster_rollout_get
@@ -8549,6 +8569,35 @@ paths:
                           $ref: '#/components/schemas/ClusterEvacuationStep'
         default:
           $ref: '#/components/responses/Error'
+  /internal/cluster/mesh/invitation:
+    post:
+      operationId: internal_cluster_mesh_invitation_post
+      tags: [internal]
+      summary: Connect this server to the mesh in a join token
+      description: 'The response lists the members'' addresses in the mesh. Access: unrestricted clients.'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/MeshInvitationPost'
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: array
+                        nullable: true
+                        items:
+                          type: string
+        default:
+          $ref: '#/components/responses/Error'
   /internal/cluster/offsite-backup:
     post:
       operationId: internal_cluster_offsite_backup_post
@@ -9686,6 +9735,9 @@ components:
       description: 'ClusterMembersPost is POST /1.0/cluster/members: ask for a join token.'
       type: object
       properties:
+        mesh_endpoint:
+          description: '`mesh_endpoint` is where the members of a mesh reach the new server; see SplitMeshEndpoint. Without it, the server must reach them. Incus does not have this field.'
+          type: string
         replace:
           description: '`replace` asks for a token that admits a server in place of the offline or former member of that name. Incus does not have this field.'
           type: boolean
@@ -9694,6 +9746,19 @@ components:
         witness:
           description: '`witness` asks for a token that admits a witness: a member that votes, and has no instances, storage pools, networks or images. It excludes `replace`. Incus does not have this field.'
           type: boolean
+    ClusterMesh:
+      description: 'ClusterMesh is GET /1.0/cluster/mesh: the encrypted network between the members. Incus does not have this call.'
+      type: object
+      required: [enabled, members]
+      properties:
+        enabled:
+          description: '`enabled` is the value of cluster.mesh. `members` is empty without it.'
+          type: boolean
+        members:
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/MeshMember'
     ClusterPut:
       description: 'ClusterPut is PUT /1.0/cluster: bootstrap, join, or disable.'
       type: object
@@ -11430,6 +11495,12 @@ components:
         listens_on_all:
           description: '`listens_on_all` is true if the member listens on a wildcard address, so that a router may translate its address.'
           type: boolean
+        mesh:
+          description: '`mesh` is null unless the member is part of a mesh.'
+          type: object
+          nullable: true
+          allOf:
+            - $ref: '#/components/schemas/MeshMember'
         name:
           description: '`name` is empty while the server is not a member.'
           type: string
@@ -11501,6 +11572,68 @@ components:
           nullable: true
           items:
             type: string
+    MeshInvitationPost:
+      description: 'MeshInvitationPost is POST /internal/cluster/mesh/invitation: a server that is about to join connects to the mesh in its token. The response is a list of the members'' addresses there, each as host:port.'
+      type: object
+      properties:
+        server_address:
+          description: '`server_address` is the cluster address with which the server will join.'
+          type: string
+        token:
+          type: string
+    MeshLink:
+      description: A MeshLink is the result of a member's last probes of another one.
+      type: object
+      required: [to, up]
+      properties:
+        endpoint:
+          description: '`endpoint` is the IP address and UDP port to which the packets go; empty if none is known.'
+          type: string
+        round_trip_ms:
+          type: number
+          format: double
+        to:
+          type: string
+        up:
+          type: boolean
+    MeshMember:
+      description: A MeshMember is a member's end of the mesh, as that member observes it.
+      type: object
+      required: [name, address, port, public_key, links]
+      properties:
+        address:
+          description: '`address` is the member''s IPv6 address in the mesh, and `port` the UDP port on which it listens.'
+          type: string
+        implementation:
+          description: '`implementation` is MeshKernel or MeshUserspace.'
+          type: string
+        interface:
+          type: string
+        links:
+          description: '`links` has one entry for each other member.'
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/MeshLink'
+        mtu:
+          type: integer
+          format: int64
+        name:
+          type: string
+        port:
+          type: integer
+          format: int64
+        problem:
+          description: '`problem` says why the interface is not as it is configured.'
+          type: string
+        public_key:
+          type: string
+        rotation:
+          description: '`rotation` says what the replacement of the member''s key waits for; empty if none is pending.'
+          type: string
+        silent:
+          description: '`silent` is true if the member has not answered. The fields below are then empty.'
+          type: boolean
     MissingItem:
       description: A MissingItem is an instance or a custom volume that a cluster lacks. It has either a `restore` or a `problem`.
       type: object
