@@ -24,7 +24,7 @@ var decoders = map[string][]string{
 var unbounded = map[string][]string{
 	"the limit is in this file":                          {"bounded/bounded.go", "internal/compression/read.go"},
 	"a part of a text that package bounded has admitted": {"api/configmap.go"},
-	"a token, whose length is limited":                   {"api/tokentext.go"},
+	"a token, whose length is limited":                   {"api/jointoken.go", "api/tokentext.go"},
 	"the cluster's log, snapshots and events": {
 		"api/error.go", "internal/api/events.go", "internal/api/project_authorization.go", "internal/controller/env.go",
 		"internal/raftstore/excluded.go", "internal/state/entry.go", "internal/state/persist.go", "internal/tokens/invitation.go",
@@ -44,7 +44,7 @@ var unbounded = map[string][]string{
 		"internal/durable/durable.go", "internal/host/network/nic_record.go", "internal/host/network/retained.go",
 		"internal/host/proxy/record.go", "internal/host/storage/marker.go", "internal/localstore/file.go", "internal/localstore/hint.go",
 		"internal/raftstore/rollback.go", "internal/workload/failover/grace.go", "internal/workload/forwards/reconciler.go",
-		"internal/workload/instances/journal.go",
+		"internal/workload/instances/journal.go", "internal/cluster/mesh/service.go",
 	},
 }
 
