@@ -3,6 +3,7 @@ package api
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/gorilla/mux"
 
@@ -22,6 +24,9 @@ import (
 // A call is one request, with its caller and the names in its path.
 type call struct {
 	*http.Request
+	// lifetime ends when the caller leaves. Unlike the request's context, it has no time limit.
+	lifetime context.Context
+
 	caller caller
 	vars   map[string]string // as they are in the path, percent-encoded
 	query  url.Values
@@ -35,9 +40,16 @@ type call struct {
 
 func newCall(route *Route, r *http.Request, who caller) *call {
 	return &call{
-		Request: r, caller: who, vars: mux.Vars(r), query: r.URL.Query(), wasBehind: new(atomic.Bool),
+		Request: r, lifetime: r.Context(), caller: who, vars: mux.Vars(r), query: r.URL.Query(), wasBehind: new(atomic.Bool),
 		across: route.Method == http.MethodGet && acrossProjects[route.Path],
 	}
+}
+
+// extended returns the call's context with another time limit than that of its route.
+func (c *call) extended(limit time.Duration) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context()), limit)
+	context.AfterFunc(c.lifetime, cancel)
+	return ctx, cancel
 }
 
 // param returns a query parameter. It does not use FormValue, which would read a body sent by curl -d as a form.

@@ -235,5 +235,12 @@ func (s *Server) configure(c *call, set map[string]string, replace bool) (reply,
 	if c.givenETag() != "" {
 		match = func(current map[string]string) error { return c.ifMatch(config.Visible(current)) }
 	}
-	return empty, s.cfg.Settings.Update(c.Context(), set, replace, match, c.caller.requestor())
+	ctx := c.Context()
+	// The trial of the mesh waits longer than callTimeout before it reports a missing path.
+	if enables, _ := api.ParseBool(set[state.MeshEnabled]); enables && !s.cfg.Store.Local().HasMesh() {
+		var cancel context.CancelFunc
+		ctx, cancel = c.extended(provisioningTimeout)
+		defer cancel()
+	}
+	return empty, s.cfg.Settings.Update(ctx, set, replace, match, c.caller.requestor())
 }
