@@ -21,6 +21,8 @@ SATURATION  ?= 20m
 # How many seeds `make chaos` runs at a time, and how many faults each has.
 PARALLEL    = 3
 EPISODES    = 2
+# With MESH=1, each seed of `make chaos` has a mesh and a distant witness.
+MESH        =
 # The tests that `make test-vm` runs, as a pattern for `go test -run`; empty selects all.
 RUN         =
 
@@ -32,7 +34,7 @@ GOBUILD = GOGC=400 GOMEMLIMIT=1GiB CGO_ENABLED=0 $(GO) build $(COMPILE) -buildvc
 STATIC  = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) $(COMPILE)"
 
 .DEFAULT_GOAL := help
-.PHONY: help help-all build install uninstall package check test test-long test-tools test-vm lint apidiff deadcode fuzz histories liveness rollouts random chaos failures test-failover test-oci test-overload test-saturation bench demo demo-stop docs clean
+.PHONY: help help-all build install uninstall package check test test-long test-tools test-vm lint apidiff deadcode fuzz histories liveness rollouts random chaos failures test-failover test-oci test-overload test-saturation test-sites bench demo demo-stop docs clean
 
 # Prints the targets whose names match a regular expression, with their descriptions.
 describe = awk -F ':.*\#\# ' '/^($(1)):.*\#\# /{printf "  make %-15s %s\n", $$1, $$2}' Makefile
@@ -138,7 +140,7 @@ random: ## interleave disasters and container operations; SEEDS=7,100-199 select
 	RANDOM_SEEDS=$(or $(SEEDS),1-200) $(GO) test ./test/random -run TestMarkersSurvive -count=1 -v -timeout 24h
 
 chaos: build ## run databases in real containers under random commands and faults; SEEDS=7,100-199 selects the runs; needs root
-	INCUS_BIN_DIR="$(CURDIR)/bin" CHAOS_SEEDS=$(or $(SEEDS),1-50) CHAOS_EPISODES=$(EPISODES) \
+	INCUS_BIN_DIR="$(CURDIR)/bin" CHAOS_SEEDS=$(or $(SEEDS),1-50) CHAOS_EPISODES=$(EPISODES) CHAOS_MESH=$(MESH) \
 		$(GO) test ./test/hosts -run TestChaos -count=1 -v -parallel $(PARALLEL) -timeout 24h
 
 failures: build ## let one and two members fail at every step, in clusters of every size; takes hours
@@ -157,6 +159,9 @@ test-overload: build ## send every route its most expensive bodies, and check th
 
 test-saturation: build ## check that saturated CPUs cause no failover at the shortest timeout, for SATURATION (20m); needs root
 	INCUS_BIN_DIR="$(CURDIR)/bin" FAILOVER_SATURATION="$(SATURATION)" $(GO) test ./test/hosts -run TestSaturatedCPUs -count=1 -v -timeout 24h
+
+test-sites: build ## run the mesh behind each kind of NAT, and ten minutes of writes over a distant link; needs root
+	INCUS_BIN_DIR="$(CURDIR)/bin" SITES_ALL=1 $(GO) test ./test/hosts -run 'TestMeshInEachTopology|TestMeshElectsNoLeader' -count=1 -v -timeout 30m
 
 bench: build ## measure a cluster of three processes; prints a table
 	$(GO) run ./test/bench -bin bin $(BENCHFLAGS)

@@ -90,7 +90,7 @@ func (c *chaos) watch() {
 func (c *chaos) stalledBefore(at time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return slices.ContainsFunc(c.stalls, func(stall time.Time) bool { return at.Sub(stall).Abs() < 2*chaosTakeoverTime })
+	return slices.ContainsFunc(c.stalls, func(stall time.Time) bool { return at.Sub(stall).Abs() < 2*c.takeoverTime })
 }
 
 // sortedBoots returns the boots of a database, oldest first.

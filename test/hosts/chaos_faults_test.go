@@ -52,13 +52,13 @@ var chaosFaults = []chaosFault{
 
 // endure lets a fault last long enough for a takeover, which it must not cause.
 func (c *chaos) endure(heal func()) {
-	time.Sleep(probeTime + chaosTakeoverTime)
+	time.Sleep(probeTime + c.takeoverTime)
 	heal()
 }
 
 // briefly heals a fault at any stage of a takeover.
 func (c *chaos) briefly(heal func()) {
-	c.pause(0, chaosTakeoverTime)
+	c.pause(0, c.takeoverTime)
 	heal()
 }
 
@@ -123,7 +123,7 @@ func holderFailsDuringPartition(c *chaos, db *database) {
 	owner, holder := c.roles(db)
 	pool := c.poolOf(db)
 	reconnect := c.partition(owner)
-	c.pause(0, chaosTakeoverTime/3)
+	c.pause(0, c.takeoverTime/3)
 	repair := c.failPool(holder, pool)
 	c.endure(reconnect)
 	c.requireService(db)

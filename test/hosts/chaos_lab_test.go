@@ -26,7 +26,7 @@ const (
 	timelineFile = "timeline.log"
 	// chaosFailoverTimeout is a little above the minimum, because the seeds share the CPUs.
 	chaosFailoverTimeout = "cluster.failover_timeout=8"
-	// chaosTakeoverTime exceeds the time from a failure to the takeover.
+	// chaosTakeoverTime exceeds the time from a failure to the takeover with that timeout.
 	chaosTakeoverTime = 12 * time.Second
 	// maxChaosTimeout is the limit of chaosTimeout.
 	maxChaosTimeout = 10 * time.Minute
@@ -51,6 +51,10 @@ type chaos struct {
 	databases        []*database
 	episode          episode
 	summary          []string
+	// hasMesh selects two servers and a distant witness on a mesh, with the default timeouts of failover and elections.
+	hasMesh bool
+	// takeoverTime exceeds the time from a failure to the takeover.
+	takeoverTime time.Duration
 
 	// ctx ends with the test, and background has the goroutines that wait for that.
 	ctx        context.Context
@@ -87,6 +91,12 @@ func newChaos(t *testing.T, dir string, seed uint64) *chaos {
 	}
 
 	layout := pick(c.rng, []struct{ servers, witnesses int }{{3, 0}, {3, 0}, {3, 0}, {2, 1}, {4, 0}})
+	c.hasMesh, c.takeoverTime = os.Getenv("CHAOS_MESH") != "", chaosTakeoverTime
+	if c.hasMesh {
+		servers.Need(t, "wireguard-go")
+		layout.servers, layout.witnesses = 2, 1
+		c.env, c.takeoverTime = nil, takeoverTime
+	}
 	c.summary = []string{fmt.Sprintf("%d servers, %d witnesses", layout.servers, layout.witnesses)}
 	c.logf("seed %d: %s", seed, c.summary[0])
 	var hosts []*host
@@ -99,6 +109,9 @@ func newChaos(t *testing.T, dir string, seed uint64) *chaos {
 		hosts = append(hosts, c.members[n].host)
 	}
 	c.servers = c.members[:layout.servers]
+	if c.hasMesh {
+		c.members[layout.servers].distant(80*time.Millisecond, 1)
+	}
 	c.observer = newObserver(c.lab, hosts)
 	storage := c.outside().serveREST()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -119,6 +132,11 @@ func newChaos(t *testing.T, dir string, seed uint64) *chaos {
 func (c *chaos) form() {
 	first := c.members[0]
 	first.sh("incus config set core.https_address="+first.address+"; incus cluster enable "+first.name, "")
+	if c.hasMesh {
+		c.admin("config", "set", "cluster.mesh=true")
+	} else {
+		c.admin("config", "set", chaosFailoverTimeout)
+	}
 	for _, m := range c.members[1:] {
 		add := []string{"cluster", "add", "--quiet", m.name}
 		if !slices.Contains(c.servers, m) {
@@ -127,7 +145,6 @@ func (c *chaos) form() {
 		preseed := fmt.Sprintf("cluster: {enabled: true, server_address: %s, cluster_token: %q}", m.address, c.admin(add...))
 		m.feed(preseed, "admin", "init", "--preseed")
 	}
-	c.admin("config", "set", chaosFailoverTimeout)
 	for _, pool := range c.pools {
 		for _, m := range c.servers {
 			c.admin("storage", "create", pool, pool, "source="+m.pools[pool].source(), "--target", m.name)

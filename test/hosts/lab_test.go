@@ -125,6 +125,14 @@ type host struct {
 // host adds a machine with an address, such as 192.0.2.101, and starts its daemon.
 func (l *lab) host(name, address string) *host {
 	l.t.Helper()
+	h := l.attach(name, address)
+	h.start()
+	return h
+}
+
+// attach adds a machine whose daemon is not started.
+func (l *lab) attach(name, address string) *host {
+	l.t.Helper()
 	h := &host{lab: l, name: name, address: address, ns: newNamespace(l.t), state: filepath.Join(l.dir, name)}
 	h.links = l.at(h.ns)
 	hub := l.at(l.hub)
@@ -154,7 +162,6 @@ func (l *lab) host(name, address string) *host {
 		h.installHooks()
 	}
 	l.t.Cleanup(h.end)
-	h.start()
 	return h
 }
 
@@ -166,6 +173,7 @@ func (h *host) end() {
 		_, _, _ = h.exec("", filepath.Join(binaries.Dir, "incusd"), "shutdown")
 	}
 	h.stop()
+	h.endWireGuard()
 	for pid, what := range h.processes() {
 		if running {
 			h.t.Errorf("%s stopped and left process %d: %s", h.name, pid, what)

@@ -1,6 +1,7 @@
 package hosts
 
 import (
+	"math/rand/v2"
 	"net/netip"
 	"os"
 	"runtime"
@@ -17,6 +18,8 @@ import (
 type wire struct {
 	// delay is the time in each direction, as a time.Duration.
 	delay atomic.Int64
+	// lossPercent is the share of the frames that is lost in each direction.
+	lossPercent atomic.Int64
 	// maxOut and maxIn are the sizes of the largest IP packets that pass from and to the host; 0 is no limit.
 	maxOut, maxIn atomic.Int64
 	// limitedTo, if set, restricts these limits to the packets from and to one IPv4 address.
@@ -93,7 +96,7 @@ func (w *wire) carry(from, to *os.File, limit *atomic.Int64) {
 			if err != nil {
 				return
 			}
-			if !w.drops(buffer[ethernetHeader:n], limit.Load()) {
+			if !w.drops(buffer[ethernetHeader:n], limit.Load()) && rand.Int64N(100) >= w.lossPercent.Load() {
 				frames <- frame{append([]byte(nil), buffer[:n]...), time.Now().Add(time.Duration(w.delay.Load()))}
 			}
 		}
