@@ -179,7 +179,7 @@ func withoutComment(command string) string {
 }
 
 // observes matches the commands that change nothing. They are repeated until their output matches, as a reader would wait.
-var observes = regexp.MustCompile(`^(curl|ping) |^incus (\S+ ){0,3}(list|list-tokens|show|info|get|status|doctor|explain|log)( |$)`)
+var observes = regexp.MustCompile(`^(curl|ping) |^incus (\S+ ){0,3}(list|list-tokens|show|info|get|status|doctor|mesh|explain|log)( |$)`)
 
 // check runs a command. A wrong output fails the test but lets it continue, so that one run shows all that a page lacks.
 func (m *manual) check(h *host, s step) {
