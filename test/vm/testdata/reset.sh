@@ -14,7 +14,7 @@ vgs --noheadings -o name | xargs -r vgremove -ff
 losetup --detach-all
 for disk in /dev/vd{b,c,d}; do blkdiscard -f $disk; done
 ip -brief link show type bridge | awk '$1 != "lxcbr0" {print $1}' | xargs -rn1 ip link delete
-ip -brief link show | awk -F '[@ ]' '/^iv[hx]/ {print $1}' | xargs -rn1 ip link delete
+ip -brief link show | awk -F '[@ ]' '/^(iv[hx]|iwg)/ {print $1}' | xargs -rn1 ip link delete
 ip -oneline address show to 192.0.2.50 | awk '{print $4, "dev", $2}' | xargs -rL1 ip address delete
 ip -all netns delete
 if grep -q ENABLED=yes /etc/ufw/ufw.conf; then ufw --force reset; fi

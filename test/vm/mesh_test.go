@@ -1,0 +1,119 @@
+//go:build vm
+
+package vm
+
+import "testing"
+
+// underlayCounters counts the VXLAN packets that leave a guest outside the mesh, and the forged frames that reach a bridge.
+const underlayCounters = `nft -f - <<EOF
+table inet underlay {
+	counter clear {}
+	chain leaving { type filter hook postrouting priority 500; oifname != "iwg*" udp dport 4789 counter name clear; }
+}
+table bridge underlay {
+	counter forged {}
+	chain arriving { type filter hook prerouting priority -500; ether saddr 02:00:00:00:00:99 counter name forged; }
+}
+EOF`
+
+// forgeVXLAN sends a broadcast frame of the overlay to the LAN address of server1.
+const forgeVXLAN = `vni=$(ip -d link | grep -om1 'vxlan id [0-9]*' | cut -d' ' -f3)
+	printf "$(printf '08000000%06x00ffffffffffff02000000009988b5%092d' $vni 0 | sed 's/../\\x&/g')" >frame
+	for attempt in 1 2 3; do cat frame >/dev/udp/192.0.2.101/4789 || true; done`
+
+// awaitKernelMesh waits until the links have these states, and requires that all members use the kernel's WireGuard.
+func (g *guest) awaitKernelMesh(links string) {
+	g.t.Helper()
+	g.await("incus cluster mesh -f csv -c s | xargs", "^"+links+"$")
+	g.says("incus cluster mesh -f yaml | grep -o 'implementation: .*' | sort -u", "^implementation: kernel$")
+}
+
+func TestMeshEncryptsAnOverlay(t *testing.T) {
+	one, two := newPair(t, "dir", "incus network set incusbr0 bridge.mode=overlay")
+	one.sh("incus launch tiny a --target server1; incus launch tiny b --target server2; " + underlayCounters)
+	two.sh(underlayCounters)
+	address := one.await("incus list a -f csv -c 4", `^([\d.]+) `)
+	one.await("incus list b -f csv -c 4", `^[\d.]+ `)
+	two.sh("incus file pull b/bin/busybox /var/tmp/busybox")
+	ping := "nsenter -n -t " + two.await("incus info b", `PID: (\d+)`) + " /var/tmp/busybox ping -s 3000 "
+	two.sh("systemd-run --collect --unit traffic " + ping + address)
+	t.Cleanup(func() { two.sh("systemctl stop traffic") })
+	const clearText, forged = "nft list counter inet underlay clear", "nft list counter bridge underlay forged"
+	two.await(clearText, "packets [1-9]")
+	two.sh(forgeVXLAN)
+	one.await(forged, "packets [1-9]")
+
+	one.sh("incus config set cluster.mesh=true")
+	for _, g := range []*guest{one, two} {
+		g.await("bridge fdb | grep -o 'dst ..' | sort -u", "^dst fd$")
+		g.sh("nft reset counters")
+	}
+	check := func(links string) {
+		t.Helper()
+		one.awaitKernelMesh(links)
+		two.await(ping+"-c 1 -W 2 "+address, "1 packets received")
+		one.says(clearText, "packets 0 ")
+		two.says(clearText, "packets 0 ")
+	}
+	check("UP")
+	addWitness(one, two)
+	check("UP UP UP")
+
+	const keys = "incus cluster mesh -f yaml | grep public_key:"
+	one.sh(keys + " >old-keys; incus cluster rotate-key --yes")
+	one.await(keys+" | grep -cvFf old-keys", "^3$")
+	check("UP UP UP")
+
+	two.sh("ip link delete $(ip -o link show type wireguard | cut -d: -f2)")
+	check("UP UP UP")
+
+	two.sh("systemctl stop incus.socket incus")
+	two.await(ping+"-c 1 -W 2 "+address, "1 packets received")
+	one.await("incus cluster remove server2 --force --yes; incus cluster list -f csv -c n | xargs", "server1 tiebreaker$")
+	two.await(ping+"-c 3 -W 2 "+address, " 0 packets received")
+	two.says(clearText, "packets 0 ")
+	two.sh("nft flush ruleset; " + forgeVXLAN)
+	one.says(forged, "packets 0 ")
+}
+
+// cloudBehindRouter creates the namespaces router and cloud on server1. The guests reach the cloud's address 203.0.113.7 only
+// through the router's NAT, and the cloud has no route to them.
+const cloudBehindRouter = `ip netns add router; ip netns add cloud; sysctl -qw net.ipv4.ip_forward=1
+	ip link add uplink up type veth peer lan netns router; ip -n router link add wan up type veth peer eth0 netns cloud
+	ip address add 198.51.100.2/24 dev uplink; ip route add 203.0.113.0/24 via 198.51.100.1 src 192.0.2.101
+	ip netns exec cloud sh -ec 'ip link set lo up; ip link set eth0 up; ip address add 203.0.113.7/24 dev eth0'
+	ip netns exec router sh -ec 'ip link set lan up; sysctl -qw net.ipv4.ip_forward=1
+		ip address add 198.51.100.1/24 dev lan; ip address add 203.0.113.2/24 dev wan; ip route add default via 198.51.100.2
+		nft "table ip router {
+			chain outgoing { type nat hook postrouting priority srcnat; oifname wan masquerade; }
+			chain input { type filter hook input priority 0; iifname wan drop; }
+		}"'`
+
+func TestMeshJoinsAWitnessBehindNAT(t *testing.T) {
+	const witness, emulated = "INCUS_DIR=/srv/witness", "INCUS_ELECTION_TIMEOUT=2000"
+	one, two := newPair(t, "dir", "incus network set incusbr0 bridge.mode=overlay")
+	for _, g := range []*guest{two, one} {
+		g.sh("echo " + emulated + " >/etc/default/incusd; systemctl restart incus; incus admin waitready")
+	}
+	one.sh(cloudBehindRouter)
+	two.sh("ip route replace 203.0.113.0/24 via 192.0.2.101")
+	one.sh("systemd-run --collect --unit witness --service-type notify -p NetworkNamespacePath=/run/netns/cloud -E " +
+		witness + " -E " + emulated + " incusd")
+	t.Cleanup(func() { one.sh("systemctl stop witness") })
+
+	one.sh("incus config set cluster.mesh=true")
+	token := one.sh("incus cluster add -q tiebreaker --witness --address 203.0.113.7")
+	one.sh("ip netns exec cloud env " + witness + " sh -e <<'END'\n" + joinScript("203.0.113.7", token) + "\nEND")
+	one.awaitKernelMesh("UP UP UP")
+
+	one.sh(`incus launch tiny db --target server2; incus exec db -- sh -c 'echo replicated >/marker'
+		incus config set db replication.interval=1m replication.failover=auto`)
+	one.await("incus replica list -f csv -c ohf", "^server2,server1,PROTECTED$")
+	two.control("cut")
+	one.await("incus exec db -- cat /marker", "^replicated$")
+	two.control("up")
+	two.sh("ip route replace 203.0.113.0/24 via 192.0.2.101")
+	one.awaitKernelMesh("UP UP UP")
+	one.await("incus replica list -f csv -c ohf", "^server1,server2,PROTECTED$")
+	two.sh("ip route delete 203.0.113.0/24")
+}
