@@ -16,6 +16,9 @@ import (
 // reportTimeout bounds the lookup and the report of one tunnel.
 const reportTimeout = 10 * time.Second
 
+// meshRetry is the time between two attempts while the mesh lacks this member's address. After a join, another loop is adding it.
+const meshRetry = 250 * time.Millisecond
+
 // A reporter publishes this member's end of each overlay. It has its own goroutine, so that a slow resolver or a missing
 // quorum does not delay the forwarding entries.
 type reporter struct {
@@ -33,16 +36,28 @@ func (r *reporter) problem(id string) error {
 	return r.problems[id]
 }
 
+// awaitsMesh reports whether an overlay has found no interface of the mesh.
+func (r *reporter) awaitsMesh(sources map[string]source) bool {
+	for id, s := range sources {
+		if s.mesh.IsValid() && errors.Is(r.problem(id), api.Unavailable) {
+			return true
+		}
+	}
+	return false
+}
+
 func (r *reporter) run(ctx context.Context) {
 	var last map[string]source
 	repair := controller.Period{Length: repairInterval}
 	controller.Loop{Watch: controller.Entities}.Run(ctx, r.cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
 		sources := sourcesOf(pass.View.View, r.cfg.Store.ID())
-		if repair.Begin() || !maps.EqualFunc(sources, last, source.equal) {
+		if repair.Begin() || !maps.EqualFunc(sources, last, source.equal) || r.awaitsMesh(sources) {
 			r.reportAll(ctx, sources)
 		}
 		last = sources
-		if len(sources) > 0 {
+		if r.awaitsMesh(sources) {
+			pass.RepeatIn(meshRetry)
+		} else if len(sources) > 0 {
 			pass.RepeatAt(repair.End())
 		}
 		return nil
