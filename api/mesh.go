@@ -99,7 +99,8 @@ func SplitMeshEndpoint(endpoint string) (host string, port int, err error) {
 		port = int(number)
 	}
 	if ip, err := netip.ParseAddr(host); err == nil {
-		if ip = ip.Unmap(); ip.Zone() != "" || !ip.IsGlobalUnicast() && !ip.IsLoopback() {
+		ip = ip.Unmap()
+		if ip.Zone() != "" || !ip.IsGlobalUnicast() && !ip.IsLoopback() {
 			return "", 0, invalid
 		}
 		return ip.String(), port, nil

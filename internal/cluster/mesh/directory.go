@@ -49,7 +49,7 @@ func membersOf(view *state.View, members []*state.Member) Directory {
 		p := m.MeshPeer()
 		p.Offline = false // it would make each member write its local store
 		d.Peers = append(d.Peers, p)
-		d.Members[m.ID] = ClusterAddress(prefix, p)
+		d.Members[m.ID] = clusterAddress(prefix, p)
 	}
 	return d
 }
@@ -109,8 +109,8 @@ func (l layout) addressOf(p api.MeshPeer) netip.Addr {
 	return first
 }
 
-// ClusterAddress returns the address and port at which a member's daemon listens in the mesh.
-func ClusterAddress(prefix netip.Prefix, p api.MeshPeer) netip.AddrPort {
+// clusterAddress returns the address and port at which a member's daemon listens in the mesh.
+func clusterAddress(prefix netip.Prefix, p api.MeshPeer) netip.AddrPort {
 	return netip.AddrPortFrom(layout{prefix: prefix}.addressOf(p), uint16(clusterPort(p)))
 }
 

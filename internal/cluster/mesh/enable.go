@@ -146,7 +146,8 @@ func (s *Service) Try(ctx context.Context, step TrialStep) (TrialResult, error) 
 	later := collect.Filter(l.peers, func(p api.MeshPeer) bool { return p.Number > l.self.Number })
 	silent, err := s.awaitPaths(ctx, later, len(later))
 	toSelf := "run: incus cluster set " + l.self.Name + " cluster.mesh_endpoint=PUBLIC-ADDRESS[:PORT]"
-	return TrialResult{Key: key, Obstacles: collect.Map(silent, func(p api.MeshPeer) api.Error { return *s.explainSilence(p, l.self.Name, toSelf) })}, err
+	obstacles := collect.Map(silent, func(p api.MeshPeer) api.Error { return *s.explainSilence(p, l.self.Name, toSelf) })
+	return TrialResult{Key: key, Obstacles: obstacles}, err
 }
 
 // changeTrial applies a step to the interface, and returns its layout and public key.

@@ -32,7 +32,8 @@ type invitation struct {
 // Accept connects this server to a mesh with the identity of a token, or updates its peers. address is the cluster address with
 // which the server joins. Accept blocks until a member answers, and fails with api.AddressUnreach if none does.
 func (s *Service) Accept(ctx context.Context, secret string, mesh *api.Mesh, address string) error {
-	peers, err := s.invite(ctx, secret, mesh, config.CanonicalAddress(address, config.DefaultPort))
+	address = config.CanonicalAddress(address, config.DefaultPort)
+	peers, err := s.invite(ctx, secret, mesh, address)
 	if err != nil || len(peers) == 0 {
 		return err
 	}
@@ -44,17 +45,14 @@ func (s *Service) Accept(ctx context.Context, secret string, mesh *api.Mesh, add
 	if err != nil {
 		return err
 	}
-	if peers[0].Name == "" { // a token has no names
-		peers[0].Name = "MEMBER"
-	}
 	addresses := strings.Join(collect.Map(peers, func(p api.MeshPeer) string { return p.Address }), ", ")
 	return api.Errorf(api.AddressUnreach, "The mesh has no path between this server and the members in the join token (%s)", addresses).
-		WithHint("%s. The token may also have expired or been revoked; incus cluster list-tokens shows the current ones", s.explainToJoiner(peers[0]).Hint)
+		WithHint("the token may have expired or been revoked; see incus cluster list-tokens. Otherwise allow UDP port %d to the members in the "+
+			"firewalls. If they are behind NAT, allow or forward UDP port %d to this server, and %s; or forward a port to each member, "+
+			"and set its key cluster.mesh_endpoint", udpPort(peers[0]), udpPort(api.MeshPeer{Address: address}), reissueHint)
 }
 
-func (s *Service) explainToJoiner(p api.MeshPeer) *api.Error {
-	return s.explainSilence(p, "this server", "issue a new token with --address PUBLIC-ADDRESS[:PORT]")
-}
+const reissueHint = "issue a new token with --address PUBLIC-ADDRESS[:PORT]"
 
 // invite brings the interface up, and returns the peers. There are none if this server has joined with that token already.
 func (s *Service) invite(ctx context.Context, secret string, mesh *api.Mesh, address string) ([]api.MeshPeer, error) {
@@ -99,7 +97,7 @@ func (s *Service) Obstacles(ctx context.Context, mesh *api.Mesh) (obstacles []ap
 	if err != nil {
 		return []api.Error{*api.AsError(err)}
 	}
-	return collect.Map(silent, func(p api.MeshPeer) api.Error { return *s.explainToJoiner(p) })
+	return collect.Map(silent, func(p api.MeshPeer) api.Error { return *s.explainSilence(p, "this server", reissueHint) })
 }
 
 // Invited returns the public key that this server will have as a member, and the addresses of the members in the mesh, each as
@@ -110,7 +108,8 @@ func (s *Service) Invited() (key string, addresses []string) {
 	if invited == nil {
 		return "", nil
 	}
-	return wireguard.PublicKey(invited.OwnKey), collect.Map(invited.Peers, func(p api.MeshPeer) string { return ClusterAddress(invited.Prefix, p).String() })
+	addresses = collect.Map(invited.Peers, func(p api.MeshPeer) string { return clusterAddress(invited.Prefix, p).String() })
+	return wireguard.PublicKey(invited.OwnKey), addresses
 }
 
 // Refresh applies a change of the join's record at once.
@@ -143,7 +142,7 @@ func (s *Service) invitedLayout() layout {
 	if join, ok := s.cfg.Local.Join(); ok {
 		for _, member := range join.Peers {
 			if p, ok := collect.Find(l.peers, func(p api.MeshPeer) bool { return p.Address == member.Address }); ok && member.ID != "" {
-				l.members[member.ID] = ClusterAddress(l.prefix, p)
+				l.members[member.ID] = clusterAddress(l.prefix, p)
 			}
 		}
 	} else if s.layout.prefix == l.prefix {

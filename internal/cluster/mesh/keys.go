@@ -40,11 +40,15 @@ func (s *Service) maintainKeys(ctx context.Context, view *state.View) {
 		return
 	}
 	keys, ok := s.storedKeys(view)
-	if !ok || keys != self.MeshKeys && !s.publish(ctx, self.ID, keys) || keys.Next == "" {
+	if !ok {
+		return
+	}
+	isPublished := keys == self.MeshKeys || s.publish(ctx, self.ID, keys)
+	if !isPublished || keys.Next == "" {
 		return
 	}
 	waitsFor := s.announceSwitch(ctx, view, self, keys.Next)
-	if keys, ok = s.switchKey(ctx, waitsFor); ok {
+	if keys, switched := s.switchKey(ctx, waitsFor); switched {
 		s.cfg.Log.Info("replaced this member's WireGuard key")
 		s.publish(ctx, self.ID, keys)
 	}

@@ -99,7 +99,8 @@ func (i *Interface) configure(cfg Config) (Device, error) {
 		}
 		if observed.ListenPort != cfg.Port {
 			// WireGuard would close the port that works before it fails to open the new one.
-			if device.Problem = checkPort(cfg.Port); device.Problem == nil {
+			device.Problem = checkPort(cfg.Port)
+			if device.Problem == nil {
 				device.Port, change.ListenPort = cfg.Port, &cfg.Port
 			}
 		}
