@@ -56,7 +56,9 @@ func (s *Service) awaitUnavailable(ctx context.Context, before *state.Entity, ro
 	}
 	progressOf := func(view *raftstore.View, now *state.Entity) (waiting, failed []string) {
 		now = now.Clone()
-		maps.DeleteFunc(now.Members, func(id string, _ state.EntityMember) bool { return before.Members[id].Status != state.EntityUnavailable })
+		maps.DeleteFunc(now.Members, func(id string, _ state.EntityMember) bool {
+			return before.Members[id].Status != state.EntityUnavailable
+		})
 		return progress(view, now)
 	}
 	view, now, err := s.await(ctx, row, func(view *raftstore.View, now *state.Entity) []string {
