@@ -66,7 +66,11 @@ func (s *Server) execPost(c *call, view *raftstore.View, i *state.Instance, post
 		defer s.sockets.withdraw(offered)
 		ctx, distrust := s.whileTrusted(ctx, &c.caller)
 		defer distrust()
-		return streamExec(ctx, op, offered, start, metadata)
+		err := streamExec(ctx, op, offered, start, metadata)
+		if ctx.Err() != nil && s.cfg.Daemon.Stopping() { // the daemon has killed the command, or truncated its output
+			return api.Errorf(api.ShuttingDown, "Incus is shutting down")
+		}
+		return err
 	})
 	if err != nil {
 		s.sockets.withdraw(offered)

@@ -82,8 +82,9 @@ async function endingOf(operation) {
   try {
     /** @type {Operation} */
     const ended = await get(path`/1.0/operations/${operation.id}/wait?timeout=3`);
-    return { failure: ended.err, isLost: false };
+    return { failure: ended.err, isLost: ended.metadata?.reason === "shutting_down" };
   } catch (error) {
-    return endingAfter(error);
+    const { failure, isLost } = endingAfter(error);
+    return { failure, isLost: isLost || asAPIError(error).status === 404 }; // a restarted daemon has forgotten the operation
   }
 }
