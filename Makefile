@@ -89,7 +89,7 @@ test-tools: test-programs ## install the tools and Debian systems that some test
 	scripts/incus-root || [ "$$CI" != true ]
 	scripts/web install || [ "$$CI" != true ]
 
-test: ## run all tests except those of test-long and test-vm, and list the skipped ones; RACE=all uses the race detector in more
+test: ## run all tests except those of test-long and test-vm, and list the skipped ones; RACE=1 adds the race detector
 	@GOGC=400 $(MAKE) --no-print-directory -j2 test-programs build test-compile
 	GO="$(GO)" INCUS_BIN_DIR="$(CURDIR)/bin" scripts/test
 
