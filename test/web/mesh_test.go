@@ -10,6 +10,8 @@ import (
 )
 
 // The test edits the responses, because real links that are down, or far apart, need routers.
+//
+//test:long
 func TestMembersPageShowsTheMesh(t *testing.T) {
 	all := servers.New(t, binaries.Dir, 1)
 	servers.Form(all)
