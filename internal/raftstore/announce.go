@@ -58,7 +58,7 @@ func (s *Store) Others() []string { return s.peerIDs() }
 
 // ReachAt connects to address, and returns nil if the member with that ID has proved to be there. Otherwise it
 // returns the reason. It blocks for at most half of Timing.Call, so that another member that has asked for this by a
-// call still gets the answer.
+// call still gets the answer. A member that is reached only over the mesh may answer there.
 func (s *Store) ReachAt(ctx context.Context, id, address string) error {
 	peer, ok := s.peer(id)
 	if !ok {
@@ -67,11 +67,15 @@ func (s *Store) ReachAt(ctx context.Context, id, address string) error {
 	peer.Address = address
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timing.Call/2)
 	defer cancel()
-	conn, err := s.dialPeer(ctx, peer, purposeCall, Link.open)
+	open, overMesh := Link.openDirectly, s.cfg.Names.StaysOnMesh(id, address)
+	if overMesh {
+		open = Link.open
+	}
+	conn, err := s.dialPeer(ctx, peer, purposeCall, open)
 	if err != nil {
 		return api.Errorf(api.AddressUnreach, "%s", cmp.Or(s.cfg.Lookup.Explain(ctx, address, err), err.Error()))
 	}
-	if m, ok := s.fsm.state.View().Member(id); ok {
+	if m, ok := s.fsm.state.View().Member(id); ok && !overMesh {
 		s.overrides.found(id, m.Address, address)
 	}
 	return conn.Close()

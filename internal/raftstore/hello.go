@@ -48,6 +48,8 @@ type hello struct {
 	Lineage
 	// CommandVersion is the newest that the caller's build knows; 0 if the build is too old to say it.
 	CommandVersion int `json:"command_version,omitempty"`
+	// Copy is the process that the caller knows to be a copy of the member that it calls; see copies.
+	Copy int64 `json:"copy,omitempty"`
 }
 
 // A welcome answers a hello.
@@ -58,6 +60,8 @@ type welcome struct {
 	// Build is the version of the daemon that answers; empty if it is too old to have one.
 	Build string     `json:"build,omitempty"`
 	Error *api.Error `json:"error,omitempty"`
+	// Process identifies the run of the daemon that answers; 0 without a mesh.
+	Process int64 `json:"process,omitempty"`
 	// Removed is set if the caller is refused because it was removed.
 	Removed *state.Removed `json:"removed,omitempty"`
 }
@@ -107,8 +111,9 @@ func fingerprintOf(chain []*x509.Certificate) string {
 type stream struct {
 	net.Conn
 	r *bufio.Reader
-	// build is what the other side's welcome says about its daemon.
-	build peerBuild
+	// build and process are what the other side's welcome says about its daemon.
+	build   peerBuild
+	process int64
 }
 
 func (s *stream) Read(p []byte) (int, error) { return s.r.Read(p) }
@@ -155,8 +160,13 @@ func (s *Store) dialPeer(ctx context.Context, peer Peer, purpose string, open op
 	if err := s.excluded(); err != nil && purpose != purposeAdopt {
 		return nil, err
 	}
-	link := s.link()
+	link, dialed := s.link(), time.Now()
+	link.copied = s.copies.known(peer.ID)
 	st, err := open(link, ctx, peer, purpose)
+	if err == nil && s.copies.observe(peer.ID, st.process, dialed) {
+		st.Close() // the next hello tells it
+		return nil, api.Errorf(api.MemberCopied, "a copy of the member's host has answered")
+	}
 	if err == nil {
 		s.builds.Set(peer.ID, st.build)
 		return st, nil
@@ -237,11 +247,18 @@ type Link struct {
 
 	// padding enlarges the ClientHello; see pathmtu.Func.
 	padding []string
+	// copied is for hello.Copy.
+	copied int64
 }
 
 // open opens a connection to peer. It blocks until the peer has accepted it or ctx ends.
 func (l Link) open(ctx context.Context, peer Peer, purpose string) (*stream, error) {
 	return resolve.ConnectMember(ctx, l.Names, peer.ID, peer.Address, l.opener(peer, purpose))
+}
+
+// openDirectly is open without the mesh.
+func (l Link) openDirectly(ctx context.Context, peer Peer, purpose string) (*stream, error) {
+	return resolve.Connect(ctx, l.Names, peer.Address, l.opener(peer, purpose))
 }
 
 // opener returns the function that opens a connection to peer at one of its IP addresses.
@@ -265,6 +282,7 @@ func (l Link) handshake(ctx context.Context, raw net.Conn, peer Peer, purpose st
 	conn := tls.Client(raw, config)
 	st, err := openStream(ctx, conn, hello{
 		Cluster: l.ClusterID, From: l.ID, To: peer.ID, Purpose: purpose, Lineage: l.Lineage, CommandVersion: state.CommandVersion,
+		Copy: l.copied,
 	})
 	if err != nil {
 		conn.Close()
@@ -292,6 +310,7 @@ func openStream(ctx context.Context, conn *tls.Conn, h hello) (*stream, error) {
 		return nil, &refusedError{w}
 	}
 	st.build = peerBuild{version: cmp.Or(w.Build, buildinfo.Unnumbered), knows: w.CommandVersion}
+	st.process = w.Process
 	return st, conn.SetDeadline(time.Time{})
 }
 
@@ -346,6 +365,9 @@ func (e *Endpoint) welcome(h hello, chain []*x509.Certificate) (*Store, *welcome
 		answer.Lineage = s.lineage()
 		answer.CommandVersion = state.CommandVersion
 		answer.Build = buildinfo.Version()
+		if s.fsm.state.View().HasMesh() {
+			answer.Process = s.process
+		}
 	}
 	return s, answer
 }
@@ -391,6 +413,9 @@ func (s *Store) admitMember(h hello) *api.Error {
 	}
 	if refusal == nil && hasRow && m.Fenced != 0 && h.Incarnation < m.Fenced {
 		refusal = fencedBy(view) // the member was fenced, and comes back with an empty local database
+	}
+	if refusal == nil && h.Copy == s.process {
+		s.Fence(errCopy(view.MemberName(s.cfg.ID)))
 	}
 	if h.Purpose == purposeAdopt {
 		return nil // a member of an earlier lineage asks how it can follow this one

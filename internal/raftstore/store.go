@@ -69,6 +69,9 @@ type Store struct {
 	pauses       recentTimes
 	roundTrips   roundTrips
 	outcomes     writeOutcomes
+	copies       copies
+	// process identifies this run among the copies of a member.
+	process int64
 
 	// fenceReason is why this member is fenced; nil if it is not.
 	fenceReason atomic.Pointer[api.Error]
@@ -119,6 +122,7 @@ func newStore(cfg Config, d *disk) *Store {
 		disk:      d,
 		proposals: make(chan *proposal, 1024),
 		notices:   make(map[string]*notice),
+		process:   time.Now().UnixNano(),
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.leadership.changed = make(chan struct{})

@@ -2,8 +2,10 @@ package resolve
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net/netip"
+	"strings"
 
 	"incusd/internal/collect"
 	"incusd/internal/wait"
@@ -71,4 +73,11 @@ func ConnectMember[C io.Closer](ctx context.Context, c *Cache, id, address strin
 		c.update(id, func(e *entry) { e.MeshHasWon = result.ip == mesh })
 	}
 	return result.conn, result.err
+}
+
+// StaysOnMesh reports whether only the mesh leads to the member with that ID, and still would if its cluster address were address.
+// Another port would also move its end of the mesh.
+func (c *Cache) StaysOnMesh(id, address string) bool {
+	path, _ := c.meshPath(id)
+	return path.Address.IsValid() && !path.HasDirect && strings.HasSuffix(address, fmt.Sprint(":", path.Address.Port()))
 }
