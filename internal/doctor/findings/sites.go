@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // Elections has what the cluster state says about the election timeout.
@@ -47,6 +48,10 @@ func (d *diagnosis) elections() {
 	e := d.Elections
 	longer := fmt.Sprintf("incus config set cluster.failover_timeout=%.0f", e.FailoverTimeoutFor.Seconds())
 	const automatic = "incus config unset cluster.election_timeout"
+	overriding := collect.Filter(d.reported(), func(m Member) bool {
+		return m.Voter && m.Report.Raft != nil && m.Report.Raft.ElectionTimeoutMS > 0 &&
+			m.Report.Raft.ElectionTimeoutMS != e.Configured.Milliseconds()
+	})
 	switch {
 	case e.Configured > e.Limit:
 		next := automatic
@@ -56,6 +61,10 @@ func (d *diagnosis) elections() {
 		d.add(api.SeverityWarning, ElectionTimeout, nil,
 			fmt.Sprintf("cluster.election_timeout is %s, and cluster.failover_timeout allows %s: an election may freeze protected containers",
 				e.Configured, e.Limit), next)
+	case e.Configured > 0 && len(overriding) > 0:
+		d.add(api.SeverityNotice, ElectionTimeout, names(overriding),
+			fmt.Sprintf("cluster.election_timeout is %s, and has no effect on %s", e.Configured, list(names(overriding))),
+			"remove INCUS_ELECTION_TIMEOUT from the environment of incusd there, and restart it")
 	case e.Configured > 0 && e.Configured < e.Needed:
 		d.add(api.SeverityNotice, ElectionTimeout, nil,
 			fmt.Sprintf("The distance between the voters needs an election timeout of %s, and cluster.election_timeout is %s",

@@ -35,8 +35,11 @@ func TestSitesAndElectionTimeouts(t *testing.T) {
 		"auto is limited":      {timeouts(Elections{Needed: 2 * second, Limit: second, FailoverTimeoutFor: 16 * second}), "failover_timeout=16"},
 		"the key is too long":  {timeouts(Elections{Configured: 30 * second, Limit: 3 * second}), "may freeze protected containers"},
 		"the key is too short": {timeouts(Elections{Configured: second, Needed: 2 * second, Limit: 3 * second}), "unset cluster.election_timeout"},
-		"distant, not slow":    {lateAt(1500, 800), ""},
-		"distant and slow":     {lateAt(1500, 900), "m3 responds slowly"},
+		"the key is overridden": {func(e *Evidence) {
+			e.Elections, e.member("m2").Report.Raft.ElectionTimeoutMS = Elections{Configured: second, Limit: 3 * second}, 5000
+		}, "has no effect on m2"},
+		"distant, not slow": {lateAt(1500, 800), ""},
+		"distant and slow":  {lateAt(1500, 900), "m3 responds slowly"},
 	} {
 		e := healthy(3)
 		test.do(e)
