@@ -219,19 +219,28 @@ func (s *system) throughput(l *lan, containers [2]guest) error {
 			return err
 		}
 	}
-	for range transferRounds {
-		for row, ends := range map[string][2]guest{rowOverlay: containers, rowVXLAN: plain} {
+	ratio, err := s.compareTransfers(transferRounds, rowOverlay, containers, rowVXLAN, plain)
+	if err != nil {
+		return err
+	}
+	s.results.note("The overlay's throughput is %.2f of the hand-configured link's; the target is at least 0.9.", ratio)
+	return nil
+}
+
+// compareTransfers alternates between two paths, and returns the throughput of the first relative to the second.
+func (s *system) compareTransfers(rounds int, ourRow string, ours [2]guest, plainRow string, plain [2]guest) (float64, error) {
+	for range rounds {
+		for row, ends := range map[string][2]guest{ourRow: ours, plainRow: plain} {
 			took, err := transfer(ends[0], ends[1])
 			if err != nil {
-				return fmt.Errorf("%s: %w", row, err)
+				return 0, fmt.Errorf("%s: %w", row, err)
 			}
 			s.results.durations(row, took)
 		}
 	}
-	overlay, _, _ := s.results.cell(rowOverlay).result()
-	reference, _, _ := s.results.cell(rowVXLAN).result()
-	s.results.note("The overlay's throughput is %.2f of the hand-configured link's; the target is at least 0.9.", reference/overlay)
-	return nil
+	measured, _, _ := s.results.cell(ourRow).result()
+	reference, _, _ := s.results.cell(plainRow).result()
+	return reference / measured, nil
 }
 
 // transfer returns how long transferSize bytes take over one TCP connection.
