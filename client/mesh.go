@@ -15,7 +15,8 @@ func (c *Client) ClusterMesh(ctx context.Context) (*api.ClusterMesh, error) {
 }
 
 // AcceptMeshInvitation makes a server that is about to join connect to the mesh in its join token, which may take 20 seconds. It
-// returns the members' addresses in the mesh, which only that server's host can reach. The list may be empty.
+// returns the members' addresses in the mesh, which only that server's host can reach. The list may be empty. The server
+// leaves the mesh after a minute, unless it joins.
 func (c *Client) AcceptMeshInvitation(ctx context.Context, post api.MeshInvitationPost) ([]string, error) {
 	reply, err := c.Query(ctx, http.MethodPost, "/internal/cluster/mesh/invitation", post, "")
 	if errors.Is(err, api.NotFound) {

@@ -197,6 +197,12 @@ former cluster members by running "incus cluster remove <member-name> --force".
 
 Do you want to proceed? (yes/no): `
 
+const meshRecoveryWarning = `The mesh drops fenced members, so those at other sites may never learn of this recovery.
+If a majority of the former voters starts there, it continues the old cluster and accepts changes.
+Start them one at a time, and rejoin each with a token from "incus cluster replace".
+
+`
+
 func recoverCluster(cmd *cobra.Command, s *recovery.Server, quiet, force bool) error {
 	ctx, out := cmd.Context(), cmd.OutOrStdout()
 	names, err := daemon.DefaultPaths().SavedNames()
@@ -218,6 +224,9 @@ func recoverCluster(cmd *cobra.Command, s *recovery.Server, quiet, force bool) e
 		return refusal
 	}
 	fmt.Fprintf(out, "%s\nFormer members will be fenced; non-voters rejoin automatically.\n\n", recovery.Loss(found))
+	if s.HasMesh() {
+		fmt.Fprint(out, meshRecoveryWarning)
+	}
 	if !quiet {
 		if err := confirm(cmd, recoverQuestion, "Recover operation aborted"); err != nil {
 			return err

@@ -42,7 +42,7 @@ func (s *Server) meshInvitationPost(c *call, post api.MeshInvitationPost) (reply
 	if token.Mesh == nil {
 		return reply{metadata: addresses}, nil
 	}
-	if err := s.cfg.Mesh.Accept(c.Context(), token.Secret, token.Mesh, post.ServerAddress); err != nil {
+	if err := s.cfg.Mesh.Visit(c.Context(), token.Secret, token.Mesh, post.ServerAddress); err != nil {
 		return reply{}, err
 	}
 	_, invited := s.cfg.Mesh.Invited()

@@ -13,6 +13,7 @@ import (
 	"strconv"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 const (
@@ -111,9 +112,20 @@ func (v *View) MeshMembers() []*Member {
 	return slices.DeleteFunc(v.Members(), func(m *Member) bool { return m.Fenced != 0 })
 }
 
-// MeshContacts returns the members that a join token names; nil without a mesh. It prefers those that a server at another site
+// MeshOf returns the mesh as a join token describes it; nil if there is none.
+func (v *View) MeshOf(t *Token) *api.Mesh { return v.withInheritedPort(v.meshContacts(), t) }
+
+func (v *View) withInheritedPort(contacts *api.Mesh, t *Token) *api.Mesh {
+	replaced, replaces := v.Member(t.Replaces)
+	if contacts == nil || !replaces {
+		return contacts
+	}
+	return &api.Mesh{Prefix: contacts.Prefix, Peers: contacts.Peers, Port: replaced.MeshPeer().Port}
+}
+
+// meshContacts returns the members that a join token names; nil without a mesh. It prefers those that a server at another site
 // can reach.
-func (v *View) MeshContacts() *api.Mesh {
+func (v *View) meshContacts() *api.Mesh {
 	if !v.HasMesh() {
 		return nil
 	}
@@ -147,8 +159,11 @@ func contactRank(m *Member) (rank int) {
 
 // UsesMesh reports whether the tunnels of an overlay run over the mesh. They do unless every member has an overlay.address, so
 // that no single member's key can send the others' traffic in clear text.
-func (v *View) UsesMesh(e *Entity) bool {
-	return v.HasMesh() && slices.ContainsFunc(e.memberIDs(), func(id string) bool { return e.Members[id].Config["overlay.address"] == "" })
+func (v *View) UsesMesh(e *Entity) bool { return v.HasMesh() && !e.HasPinnedTunnels() }
+
+// HasPinnedTunnels reports whether every member has an overlay.address for a network.
+func (e *Entity) HasPinnedTunnels() bool {
+	return !slices.ContainsFunc(e.memberIDs(), func(id string) bool { return e.Members[id].Config["overlay.address"] == "" })
 }
 
 // MeshTunnel returns a member's tunnel address if an overlay uses the mesh; otherwise the zero value.
@@ -160,9 +175,13 @@ func (v *View) MeshTunnel(e *Entity, member string) netip.Addr {
 	return MeshAddress(v.MeshPrefix(), m.Number)
 }
 
-// onMesh returns the tunnel that a member has. Over the mesh that does not depend on its report, which may be late or outdated.
-func (tx *readTx) onMesh(e *Entity, member string, reported Tunnel) Tunnel {
-	if address := tx.view().MeshTunnel(e, member); address.IsValid() && address != reported.Addr() {
+// onMesh returns the tunnel that a member has in an overlay that uses the mesh. Its report may be late or outdated.
+func (tx *readTx) onMesh(member string, reported Tunnel) Tunnel {
+	m, ok := tx.view().Member(member)
+	if !ok {
+		return reported
+	}
+	if address := MeshAddress(tx.view().MeshPrefix(), m.Number); address != reported.Addr() {
 		return Tunnel{Address: address.String(), MTU: MaxMeshMTU}
 	}
 	return reported
@@ -187,11 +206,11 @@ func (tx *transaction) switchMesh() error {
 
 // refreshMeshContacts makes the live join tokens name the current keys when they are listed.
 func (tx *transaction) refreshMeshContacts() {
-	contacts := tx.view().MeshContacts()
+	contacts := tx.view().meshContacts()
 	for _, t := range tokenTable.list(tx.Txn, "name") {
 		if t.Client == nil {
 			t = t.Clone()
-			t.Mesh = contacts
+			t.Mesh = tx.view().withInheritedPort(contacts, t)
 			tokenTable.put(tx, t)
 		}
 	}
@@ -205,7 +224,10 @@ func (tx *readTx) admitToMesh(m *Member, t *Token, next string) {
 	invited := InvitedIdentity(tx.view().MeshPrefix(), t.Secret)
 	m.MeshKeys, m.MeshInvited = MeshKeys{Key: invited.PublicKey, Next: next}, invited.Address.String()
 	if t.MeshEndpoint != "" {
-		m.Config = map[string]string{MeshEndpoint: t.MeshEndpoint}
+		collect.Put(&m.Config, MeshEndpoint, t.MeshEndpoint)
+	}
+	if t.Mesh != nil && t.Mesh.Port != 0 {
+		collect.Put(&m.Config, MeshPort, strconv.Itoa(t.Mesh.Port))
 	}
 }
 

@@ -157,7 +157,8 @@ func applyOverlayReport(tx *transaction, b *OverlayReport) (any, error) {
 	if old, ok := o.Tunnels[b.MemberID]; !ok || old == b.Tunnel {
 		return nil, nil
 	}
-	if e, ok := entityTable.get(tx.Txn, primary, b.NetworkID); ok && tx.onMesh(e, b.MemberID, b.Tunnel) != b.Tunnel {
+	e, ok := entityTable.get(tx.Txn, primary, b.NetworkID)
+	if ok && tx.view().UsesMesh(e) && tx.onMesh(b.MemberID, b.Tunnel) != b.Tunnel {
 		return nil, nil // the report was made before the mesh was enabled
 	}
 	if _, err := netip.ParseAddr(b.Tunnel.Address); err != nil && b.Tunnel.Address != "" || b.Tunnel.MTU < 0 {
@@ -254,8 +255,12 @@ func (tx *transaction) followNetwork(id string, e *Entity) (readdress bool, err 
 		}
 	}
 	next := &Overlay{NetworkID: id, Addressing: addressingOf(e), Tunnels: map[string]Tunnel{}}
+	usesMesh := tx.view().UsesMesh(e)
 	for _, member := range e.memberIDs() {
-		next.Tunnels[member] = tx.onMesh(e, member, old.Tunnels[member])
+		next.Tunnels[member] = old.Tunnels[member]
+		if usesMesh {
+			next.Tunnels[member] = tx.onMesh(member, old.Tunnels[member])
+		}
 	}
 	for _, member := range slices.Sorted(maps.Keys(old.Tunnels)) {
 		_, stays := next.Tunnels[member]

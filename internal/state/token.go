@@ -205,7 +205,7 @@ func applyTokenIssue(tx *transaction, b *TokenIssue) (any, error) {
 		Hash: b.Token.Hash, Secret: b.Token.Secret, Name: b.Token.Name, Operation: b.Token.Operation, Issuer: b.Token.Issuer,
 		Fingerprint: b.Token.Fingerprint, Addresses: b.Token.Addresses, CreatedAt: b.Token.CreatedAt, ExpiresAt: b.Token.ExpiresAt,
 		Replaces: b.Token.Replaces, Returns: b.Token.Returns, Witness: b.Token.Witness,
-		Mesh: tx.view().MeshContacts(), MeshEndpoint: b.Token.MeshEndpoint,
+		Mesh: tx.view().MeshOf(&b.Token), MeshEndpoint: b.Token.MeshEndpoint,
 	}
 	return tx.putToken(t)
 }

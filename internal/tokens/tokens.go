@@ -159,7 +159,7 @@ func (s *Service) draft(view *raftstore.View, name string, at place) (*state.Tok
 	if err := view.CheckTokenNameCase(token, token.CreatedAt); err != nil {
 		return nil, err
 	}
-	token.Mesh = view.MeshContacts()
+	token.Mesh = view.MeshOf(token)
 	if token.MeshEndpoint, err = s.meshEndpoint(view, token); err != nil {
 		return nil, err
 	}

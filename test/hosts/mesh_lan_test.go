@@ -139,10 +139,13 @@ func TestMeshIsEnabledOnlyWithoutObstacles(t *testing.T) {
 	}))
 	defer squatter.Close()
 	l.faults.drop(three, "input", "udp dport 8443")
+	l.faults.drop(one, "input", "meta nfproto ipv6 udp dport 4789")
 	four.kill()
 	said := one.refused("", "config", "set", "cluster.mesh=true")
 	t.Log(said)
-	for _, obstacle := range []string{"two: UDP port 8443 is in use", "no path between one and three", "four cannot be checked"} {
+	for _, obstacle := range []string{
+		"two: UDP port 8443 is in use", "no path between one and three", "four cannot be checked", "blocks the tunnel's UDP port 4789",
+	} {
 		if !strings.Contains(said, obstacle) {
 			t.Errorf("the refusal lacks %q", obstacle)
 		}
@@ -153,6 +156,7 @@ func TestMeshIsEnabledOnlyWithoutObstacles(t *testing.T) {
 
 	l.step("enable")
 	two.incus("cluster", "set", "two", "cluster.mesh_port=51820")
+	l.faults.reconnect(one)
 	l.faults.reconnect(three)
 	four.sh("echo 1 >/proc/sys/net/ipv6/conf/default/disable_ipv6", "") // no obstacle
 	four.start()
@@ -162,7 +166,10 @@ func TestMeshIsEnabledOnlyWithoutObstacles(t *testing.T) {
 	one.awaitTunnels(4, 1350)
 
 	l.step("changed cluster address")
-	three.sh("ip address add 203.0.113.23/32 dev eth0; incus admin cluster set-address 203.0.113.23", "")
+	l.faults.drop(three, "input", "ip daddr 203.0.113.23")
+	three.sh("ip address add 203.0.113.23/32 dev eth0; ! incus admin cluster set-address 203.0.113.23:9443", "(?i)reach")
+	l.faults.reconnect(three)
+	three.sh("incus admin cluster set-address 203.0.113.23", "")
 	three.sh("ip -4 address flush dev eth0; ip address add 203.0.113.23/24 dev eth0", "")
 	l.eventually("the endpoint follows", func() error {
 		if links := l.awaitMesh()["one"].Links; !strings.Contains(fmt.Sprint(links), "203.0.113.23:8443") {

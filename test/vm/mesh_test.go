@@ -64,6 +64,12 @@ func TestMeshEncryptsAnOverlay(t *testing.T) {
 	one.await(keys+" | grep -cvFf old-keys", "^3$")
 	check("UP UP UP")
 
+	// The library splits a call with more than 32 changes, and a retry makes two for each silent peer.
+	one.sh("for n in $(seq 20); do incus cluster add -q silent$n --address 192.0.2.250:$n; done")
+	one.sh("sleep 15; nft add counter inet underlay silent; nft add rule inet underlay leaving ip daddr 192.0.2.250 counter name silent")
+	one.await("nft list counter inet underlay silent", `packets \d\d`) // the retries still have the endpoints
+	one.sh("for n in $(seq 20); do incus cluster revoke-token silent$n; done")
+
 	two.sh("ip link delete $(ip -o link show type wireguard | cut -d: -f2)")
 	check("UP UP UP")
 

@@ -1,6 +1,7 @@
 package join
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -22,12 +23,7 @@ func (a *attempt) prepare(ctx context.Context) error {
 		return err
 	}
 	a.progress("Contacting the cluster")
-	if a.token != nil && a.token.Mesh != nil {
-		if err := a.enterMesh(ctx, a.token.Mesh); err != nil {
-			return err
-		}
-	}
-	if err := a.find(ctx); err != nil {
+	if err := a.findOnAnyPath(ctx); err != nil {
 		return err
 	}
 	if err := a.cfg.Failpoint.At(PointFound); err != nil {
@@ -38,6 +34,22 @@ func (a *attempt) prepare(ctx context.Context) error {
 		return err
 	}
 	return a.cfg.Failpoint.At(PointPreflight)
+}
+
+// findOnAnyPath is find after the server has entered the mesh of its token. If the members have replaced the keys in the token, one
+// that answers at its cluster address names the new ones.
+func (a *attempt) findOnAnyPath(ctx context.Context) error {
+	var noPath error
+	if a.token != nil && a.token.Mesh != nil {
+		noPath = a.enterMesh(ctx, a.token.Mesh)
+	}
+	if noPath != nil && !errors.Is(noPath, api.AddressUnreach) {
+		return noPath
+	}
+	if err := a.find(ctx); err != nil {
+		return cmp.Or(noPath, err)
+	}
+	return nil
 }
 
 // enterMesh connects this server to the members of a mesh, with the identity of its token.

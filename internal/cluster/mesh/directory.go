@@ -2,15 +2,18 @@ package mesh
 
 import (
 	"cmp"
+	"maps"
 	"net"
 	"net/netip"
 	"reflect"
+	"slices"
 	"strconv"
 	"time"
 
 	"incusd/api"
 	"incusd/internal/collect"
 	"incusd/internal/config"
+	"incusd/internal/localstore"
 	"incusd/internal/state"
 )
 
@@ -27,16 +30,46 @@ type Directory struct {
 	Members map[string]netip.AddrPort `json:"members,omitempty"`
 }
 
-// directoryOf returns the directory of a view. The tokens are those that are live at the time now.
-func directoryOf(view *state.View, now time.Time) Directory {
+// directoryOf returns the directory that the member with that ID takes from a view. The tokens are those that are live at the time now.
+func directoryOf(view *state.View, id string, now time.Time) Directory {
 	if !view.HasMesh() {
 		return Directory{Incarnation: view.Cluster().Incarnation, Index: view.Index()}
 	}
-	d := membersOf(view, append(view.MeshMembers(), view.Joining()...))
+	members := append(view.MeshMembers(), view.Joining()...)
+	if self, ok := view.Member(id); ok && self.Fenced != 0 { // it needs its key again after its readmission
+		members = append(members, self)
+	}
+	d := membersOf(view, members)
 	live := collect.Filter(view.Tokens(), func(t *state.Token) bool { return t.Mesh != nil && t.Refusal(now) == nil && !t.Admitted() })
 	for _, t := range live[max(0, len(live)-MaxInvitations):] {
-		invited := state.InvitedIdentity(view.MeshPrefix(), t.Secret)
-		d.Peers = append(d.Peers, api.MeshPeer{Name: t.Name, Endpoint: t.MeshEndpoint, Key: invited.PublicKey, Invited: invited.Address.String()})
+		d.Peers = append(d.Peers, invitedBy(view, t))
+	}
+	return d
+}
+
+// invitedBy returns the server of a join token as a peer. A replacement at its predecessor's endpoint is expected at the same port.
+func invitedBy(view *state.View, t *state.Token) api.MeshPeer {
+	invited := state.InvitedIdentity(view.MeshPrefix(), t.Secret)
+	p := api.MeshPeer{Name: t.Name, Endpoint: t.MeshEndpoint, Port: t.Mesh.Port, Key: invited.PublicKey, Invited: invited.Address.String()}
+	if replaced, ok := view.Member(t.Replaces); ok && replaced.MeshPeer().Endpoint == p.Endpoint {
+		p.Port = udpPort(replaced.MeshPeer())
+	}
+	return p
+}
+
+// withMoves returns the directory with the addresses that an administrator has edited while there was no quorum.
+func (d Directory) withMoves(moved map[string]localstore.Move) Directory {
+	prefix, err := netip.ParsePrefix(d.Prefix)
+	if err != nil || len(moved) == 0 {
+		return d
+	}
+	d.Peers, d.Members = slices.Clone(d.Peers), maps.Clone(d.Members)
+	for id, move := range moved {
+		i := slices.IndexFunc(d.Peers, func(p api.MeshPeer) bool { return p.Address == move.From && clusterAddress(prefix, p) == d.Members[id] })
+		if i >= 0 {
+			d.Peers[i].Address = move.To
+			d.Members[id] = clusterAddress(prefix, d.Peers[i])
+		}
 	}
 	return d
 }

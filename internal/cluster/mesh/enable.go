@@ -9,6 +9,7 @@ import (
 	"incusd/api"
 	"incusd/internal/collect"
 	"incusd/internal/config"
+	"incusd/internal/host/firewall"
 	"incusd/internal/host/wireguard"
 	"incusd/internal/peer"
 	"incusd/internal/state"
@@ -147,7 +148,23 @@ func (s *Service) Try(ctx context.Context, step TrialStep) (TrialResult, error) 
 	silent, err := s.awaitPaths(ctx, later, len(later))
 	toSelf := "run: incus cluster set " + l.self.Name + " cluster.mesh_endpoint=PUBLIC-ADDRESS[:PORT]"
 	obstacles := collect.Map(silent, func(p api.MeshPeer) api.Error { return *s.explainSilence(p, l.self.Name, toSelf) })
+	obstacles = append(obstacles, blockedTunnels(ctx, view.View, l)...)
 	return TrialResult{Key: key, Obstacles: obstacles}, err
+}
+
+// blockedTunnels returns the overlays whose packets this host's firewall would drop in the mesh, although it may admit the probes.
+func blockedTunnels(ctx context.Context, view *state.View, l layout) []api.Error {
+	var bridges []firewall.Bridge
+	for _, e := range view.Entities(state.EntityNetwork) {
+		if e.IsOverlay() && !e.HasPinnedTunnels() && len(l.peers) > 0 {
+			tunnel := firewall.Tunnel{Local: l.addressOf(l.self), Peers: collect.Map(l.peers, l.addressOf), Port: e.OverlayPort()}
+			bridges = append(bridges, firewall.Bridge{Name: e.Name, Tunnel: tunnel})
+		}
+	}
+	blocks, _ := new(firewall.Checker).Check(ctx, bridges) // the doctor reports a firewall that cannot be read
+	return collect.Map(blocks, func(b firewall.Block) api.Error {
+		return *api.Errorf(api.AddressUnreach, "%s: over the mesh, %s", l.self.Name, b.Cause).WithHint("%s", b.Remedy)
+	})
 }
 
 // changeTrial applies a step to the interface, and returns its layout and public key.

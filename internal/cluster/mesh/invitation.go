@@ -2,6 +2,7 @@ package mesh
 
 import (
 	"context"
+	"math"
 	"net/netip"
 	"slices"
 	"strings"
@@ -14,8 +15,12 @@ import (
 	"incusd/internal/state"
 )
 
-// invitationTime is how long the mesh of a token stays up before its join begins, while a user answers questions.
-const invitationTime = 30 * time.Minute
+const (
+	// invitationTime limits the preflight of a join, which ends its invitation itself.
+	invitationTime = 30 * time.Minute
+	// visitTime is how long a client may use the mesh of a token. A member is cut off from its own mesh meanwhile.
+	visitTime = time.Minute
+)
 
 // An invitation is the mesh of a cluster that this server is joining. It is never changed, only replaced.
 type invitation struct {
@@ -32,8 +37,17 @@ type invitation struct {
 // Accept connects this server to a mesh with the identity of a token, or updates its peers. address is the cluster address with
 // which the server joins. Accept blocks until a member answers, and fails with api.AddressUnreach if none does.
 func (s *Service) Accept(ctx context.Context, secret string, mesh *api.Mesh, address string) error {
-	address = config.CanonicalAddress(address, config.DefaultPort)
-	peers, err := s.invite(ctx, secret, mesh, address)
+	return s.connect(ctx, secret, mesh, address, invitationTime)
+}
+
+// Visit is Accept for a client that asks the cluster before a join, and may never begin one.
+func (s *Service) Visit(ctx context.Context, secret string, mesh *api.Mesh, address string) error {
+	return s.connect(ctx, secret, mesh, address, visitTime)
+}
+
+func (s *Service) connect(ctx context.Context, secret string, mesh *api.Mesh, address string, stay time.Duration) error {
+	self := api.MeshPeer{Address: config.CanonicalAddress(address, config.DefaultPort), Port: mesh.Port}
+	peers, err := s.invite(ctx, secret, mesh, self, stay)
 	if err != nil || len(peers) == 0 {
 		return err
 	}
@@ -49,23 +63,24 @@ func (s *Service) Accept(ctx context.Context, secret string, mesh *api.Mesh, add
 	return api.Errorf(api.AddressUnreach, "The mesh has no path between this server and the members in the join token (%s)", addresses).
 		WithHint("the token may have expired or been revoked; see incus cluster list-tokens. Otherwise allow UDP port %d to the members in the "+
 			"firewalls. If they are behind NAT, allow or forward UDP port %d to this server, and %s; or forward a port to each member, "+
-			"and set its key cluster.mesh_endpoint", udpPort(peers[0]), udpPort(api.MeshPeer{Address: address}), reissueHint)
+			"and set its key cluster.mesh_endpoint", udpPort(peers[0]), udpPort(self), reissueHint)
 }
 
 const reissueHint = "issue a new token with --address PUBLIC-ADDRESS[:PORT]"
 
 // invite brings the interface up, and returns the peers. There are none if this server has joined with that token already.
-func (s *Service) invite(ctx context.Context, secret string, mesh *api.Mesh, address string) ([]api.MeshPeer, error) {
+func (s *Service) invite(ctx context.Context, secret string, mesh *api.Mesh, self api.MeshPeer, stay time.Duration) ([]api.MeshPeer, error) {
 	prefix, err := netip.ParsePrefix(mesh.Prefix)
 	isMember := func(p api.MeshPeer) bool { return p.Number > 0 && p.Key != "" }
 	peers := collect.Filter(mesh.Peers, isMember)
-	if err != nil || prefix.Bits() != 48 || prefix != prefix.Masked() || !prefix.Addr().IsPrivate() || len(peers) == 0 {
+	isPrefix := err == nil && prefix.Bits() == 48 && prefix == prefix.Masked() && prefix.Addr().IsPrivate()
+	if !isPrefix || len(peers) == 0 || mesh.Port < 0 || mesh.Port > math.MaxUint16 {
 		return nil, api.Errorf(api.TokenMalformed, "The mesh in the join token is invalid")
 	}
 	identity := state.InvitedIdentity(prefix, secret)
+	self.Invited = identity.Address.String()
 	next := &invitation{
-		Prefix: prefix, Self: api.MeshPeer{Address: address, Invited: identity.Address.String()}, Peers: peers,
-		Key: identity.PrivateKey, OwnKey: wireguard.NewKey(), until: time.Now().Add(invitationTime),
+		Prefix: prefix, Self: self, Peers: peers, Key: identity.PrivateKey, OwnKey: wireguard.NewKey(), until: time.Now().Add(stay),
 	}
 	defer s.lock()()
 	own, view := s.record.Directory.layoutFor(s.record.Member), s.cfg.Store.Local()

@@ -2,17 +2,19 @@ package mesh
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/host/wireguard"
 	"incusd/internal/peer"
 	"incusd/internal/state"
 )
 
 const (
-	// After a peer has announced its switch to the next key, the interface is read every switchPoll, for switchTime.
+	// After a peer has announced its switch to the next key, the interface is read every switchPoll, for at most switchTime.
 	switchPoll = 50 * time.Millisecond
 	switchTime = 3 * time.Second
 )
@@ -28,9 +30,17 @@ func (s *Service) ExpectSwitch(ctx context.Context, key string) error {
 	if !slices.ContainsFunc(s.saved.Directory.Peers, func(p api.MeshPeer) bool { return p.NextKey == key }) {
 		return api.Errorf(api.MemberBehind, "This member has not stored the key yet")
 	}
-	s.expectsSwitch = time.Now().Add(switchTime)
+	collect.Put(&s.expected, key, time.Now().Add(switchTime))
 	s.wake.Notify()
 	return nil
+}
+
+// expectsSwitch reports whether an announced key has not had its handshake yet. The caller holds the lock.
+func (s *Service) expectsSwitch() bool {
+	maps.DeleteFunc(s.expected, func(key string, until time.Time) bool {
+		return s.device.Peers[key].HasSession || time.Now().After(until)
+	})
+	return len(s.expected) > 0
 }
 
 // maintainKeys publishes this member's keys, and replaces them after a join or a rotation of the cluster's key.

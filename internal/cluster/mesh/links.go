@@ -17,6 +17,8 @@ const (
 	lookupTimeout = 500 * time.Millisecond
 	// forcedRetry is after how many failed rounds another endpoint is tried although the peer's packets arrive.
 	forcedRetry = 4
+	// maxRetries limits the entries that one round replaces. The kernel takes long for each, and a removal waits meanwhile.
+	maxRetries = 32
 	// pathTimeout is how long a new peer may take to answer: enough to try each of its endpoints twice.
 	pathTimeout = 12 * time.Second
 )
@@ -25,6 +27,7 @@ const (
 type link struct {
 	// failures counts the rounds since the last answer, and retries the endpoints that were tried meanwhile.
 	failures, retries int
+	retried           time.Time
 	roundTrip         time.Duration
 	// received is the peer's count of bytes after the previous round.
 	received int64
@@ -34,7 +37,7 @@ type link struct {
 
 // observe records the result of a round, and reports whether the peer should be tried at another endpoint. While its packets
 // arrive, it has just made a handshake, which a new entry would discard.
-func (l *link) observe(roundTrip time.Duration, answered bool, received int64) (retry bool) {
+func (l *link) observe(roundTrip time.Duration, answered bool, received int64) (isDue bool) {
 	isHeard := received > l.received
 	l.roundTrip, l.received = roundTrip, received
 	if answered {
@@ -45,19 +48,32 @@ func (l *link) observe(roundTrip time.Duration, answered bool, received int64) (
 	return !isHeard || l.failures%forcedRetry == 0
 }
 
-// current returns the layout of the last reconciliation, and the MTU.
-func (s *Service) current() (layout, int) {
+// current returns the layout of the last reconciliation, with the interface's UDP port and MTU.
+func (s *Service) current() (l layout, port, mtu int) {
 	defer s.lock()()
-	return s.layout, s.mtu
+	return s.layout, s.device.Port, s.mtu
 }
 
-// probe pings all peers once, and tries another endpoint for each that is silent.
+// A retry is a silent peer with the endpoints that it may have.
+type retry struct {
+	peer      api.MeshPeer
+	link      *link
+	endpoints []netip.AddrPort
+	// keepsSession says that the peer's packets arrive, so that its entry may carry traffic although the probes fail.
+	keepsSession bool
+}
+
+// probe pings all peers once, and tries another endpoint for those that are silent.
 func (s *Service) probe(ctx context.Context) {
-	l, _ := s.current()
+	l, port, _ := s.current()
 	// If the interface is missing, no peer answers, and the status has the cause.
 	roundTrips, _ := s.cfg.Host.Ping(ctx, l.addressOf(l.self), collect.Map(l.peers, l.addressOf), 0)
+	hasAnswered := func(p api.MeshPeer) bool {
+		_, answered := roundTrips[l.addressOf(p)]
+		return answered
+	}
 	candidates := wait.All(l.peers, func(p api.MeshPeer) []netip.AddrPort {
-		if _, answered := roundTrips[l.addressOf(p)]; answered {
+		if hasAnswered(p) {
 			return nil
 		}
 		return s.resolve(ctx, p)
@@ -67,35 +83,61 @@ func (s *Service) probe(ctx context.Context) {
 		return
 	}
 	_ = s.apply(ctx) // it reads the peers' counters and endpoints; the interface's loop logs a failure
-	var changes []wireguard.Change
+	var retries []retry
 	for i, p := range l.peers {
 		if s.layout.prefix != l.prefix || !slices.Contains(s.layout.peers, p) {
 			continue // its entry has changed during the round
 		}
-		address, entry := l.addressOf(p), s.device.Peers[keyInUse(p, s.device.Peers)]
-		known, observed := s.record.Routes[address], collect.Entry(&s.links, address)
-		roundTrip, answered := roundTrips[address]
-		wasUp := observed.failures == 0 && known.Endpoint.IsValid()
-		retry := observed.observe(roundTrip, answered, entry.Received)
-		if answered && entry.Endpoint.IsValid() {
-			known.Endpoint = entry.Endpoint
-			collect.Put(&s.record.Routes, address, known)
-		} else if !answered && wasUp && p.Number != 0 {
-			s.cfg.Log.Warn("a member does not answer in the mesh", "member", p.Name, "endpoint", known.Endpoint)
-		}
-		endpoints := collect.Filter(collect.Union([]netip.AddrPort{known.Endpoint}, candidates[i]...), netip.AddrPort.IsValid)
-		if retry && len(endpoints) > 0 {
-			if !wasUp && observed.retries == 0 {
-				observed.retries++ // the new entry has had the first endpoint
-			}
-			changes = append(changes, planRetry(l, p, endpoints[observed.retries%len(endpoints)])...)
-			observed.retries++
-			observed.received = 0
+		if r, isDue := s.recordProbe(p, roundTrips, candidates[i]); isDue {
+			retries = append(retries, r)
 		}
 	}
-	if s.device.Name != "" {
-		_ = s.cfg.Host.Apply(changes) // the next round tries again
+	if s.device.Name == "" {
+		return
 	}
+	if members := collect.Filter(l.peers, func(p api.MeshPeer) bool { return p.Number != 0 }); len(members) > 0 {
+		s.judgePort(port, slices.ContainsFunc(members, hasAnswered))
+	}
+	_ = s.cfg.Host.Apply(takeRetries(l, retries)) // the next round tries again
+}
+
+// recordProbe updates a peer's link and route, and reports whether a retry is due. The caller holds the lock.
+func (s *Service) recordProbe(p api.MeshPeer, roundTrips map[netip.Addr]time.Duration, candidates []netip.AddrPort) (retry, bool) {
+	address, entry := s.layout.addressOf(p), s.device.Peers[keyInUse(p, s.device.Peers)]
+	known, observed := s.record.Routes[address], collect.Entry(&s.links, address)
+	roundTrip, answered := roundTrips[address]
+	wasUp := observed.failures == 0 && known.Endpoint.IsValid()
+	keepsSession := entry.HasSession && entry.Received > observed.received && p.NextKey == ""
+	isDue := observed.observe(roundTrip, answered, entry.Received)
+	if answered && entry.Endpoint.IsValid() {
+		known.Endpoint = entry.Endpoint
+		collect.Put(&s.record.Routes, address, known)
+	} else if !answered && wasUp && p.Number != 0 {
+		s.cfg.Log.Warn("a member does not answer in the mesh", "member", p.Name, "endpoint", known.Endpoint)
+	}
+	endpoints := collect.Filter(collect.Union([]netip.AddrPort{known.Endpoint}, candidates...), netip.AddrPort.IsValid)
+	isDue = isDue && len(endpoints) > 0
+	if isDue && !wasUp && observed.retries == 0 {
+		observed.retries++ // the new entry has had the first endpoint
+	}
+	return retry{p, observed, endpoints, keepsSession}, isDue
+}
+
+// takeRetries returns the changes for those retries that have waited longest, and counts them.
+func takeRetries(l layout, retries []retry) (changes []wireguard.Change) {
+	slices.SortStableFunc(retries, func(a, b retry) int { return a.link.retried.Compare(b.link.retried) })
+	for _, r := range retries[:min(len(retries), maxRetries)] {
+		at := r.endpoints[r.link.retries%len(r.endpoints)]
+		r.link.retries++
+		r.link.retried = time.Now()
+		if r.keepsSession { // the peer's next packet corrects a wrong endpoint
+			changes = append(changes, wireguard.Change{Key: r.peer.Key, Addresses: l.addressesOf(r.peer), Endpoint: at})
+			continue
+		}
+		changes = append(changes, planRetry(l, r.peer, at)...)
+		r.link.received = 0
+	}
+	return changes
 }
 
 // resolve returns the IP addresses and ports at which a peer may be.
@@ -113,7 +155,7 @@ func (s *Service) resolve(ctx context.Context, p api.MeshPeer) (all []netip.Addr
 
 // awaitPaths sends packets of the full size to peers, until enough have answered or pathTimeout has passed. It returns the others.
 func (s *Service) awaitPaths(ctx context.Context, peers []api.MeshPeer, enough int) (silent []api.MeshPeer, err error) {
-	l, mtu := s.current()
+	l, _, mtu := s.current()
 	silent = slices.Clone(peers)
 	for deadline := time.Now().Add(pathTimeout); len(peers)-len(silent) < enough && time.Now().Before(deadline); {
 		roundTrips, err := s.cfg.Host.Ping(ctx, l.addressOf(l.self), collect.Map(silent, l.addressOf), mtu)

@@ -3,6 +3,7 @@ package mesh
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
@@ -108,5 +109,41 @@ func TestRecoveredClusterHasTheNewerDirectory(t *testing.T) {
 	before, recovered := Directory{Incarnation: 1, Index: 90}, Directory{Incarnation: 2, Index: 40}
 	if !before.isOlderThan(recovered) || recovered.isOlderThan(before) || before.isOlderThan(before) {
 		t.Error("the order is wrong")
+	}
+}
+
+func TestRetriesTakeTurnsAndSpareAWorkingSession(t *testing.T) {
+	l, endpoints := layout{prefix: testPrefix}, []netip.AddrPort{netip.MustParseAddrPort("203.0.113.1:8443")}
+	var silent []retry
+	for n := range maxRetries + 1 {
+		silent = append(silent, retry{peer: api.MeshPeer{Number: n + 1, Key: fmt.Sprint("k", n)}, link: &link{}, endpoints: endpoints})
+	}
+	if changes := takeRetries(l, silent); len(changes) != 2*maxRetries {
+		t.Errorf("the first round has %d changes", len(changes))
+	}
+	if first := takeRetries(l, silent)[0]; first.Key != fmt.Sprint("k", maxRetries) {
+		t.Errorf("the second round begins with %s", first.Key)
+	}
+	heard := retry{peer: api.MeshPeer{Number: 2, Key: "k"}, link: &link{}, endpoints: endpoints, keepsSession: true}
+	if got := describeChanges(takeRetries(l, []retry{heard})); got != "k[fd00:1:2:2::2]@203.0.113.1:8443" {
+		t.Errorf("a peer whose packets arrive gets %q", got)
+	}
+}
+
+func TestPortsAlternateUntilAMemberAnswers(t *testing.T) {
+	var c portChoice
+	after := func(answered bool, wanted int) int {
+		for range portRounds {
+			c.choose(wanted, 8443)
+			c.observe(answered)
+		}
+		return c.choose(wanted, 8443)
+	}
+	got := []int{after(false, 8443), after(false, 51820), after(false, 51820), after(false, 51820), after(true, 51820)}
+	if want := []int{8443, 8443, 51820, 8443, 8443}; !slices.Equal(got, want) || c.problem() == nil {
+		t.Errorf("the ports are %v, want %v; the problem is %v", got, want, c.problem())
+	}
+	if c.choose(51821, 8443) != 51821 || c.problem() != nil {
+		t.Error("another port is not tried at once")
 	}
 }

@@ -65,7 +65,7 @@ func (s *Service) reconcile(ctx context.Context) error {
 
 // follow takes the directory from a view, unless the record has a newer one: the view may still be replaying the log.
 func (s *Service) follow(view *state.View, id string) {
-	next := directoryOf(view, s.cfg.Now())
+	next := directoryOf(view, id, s.cfg.Now())
 	if s.record.Member == id && next.isOlderThan(s.record.Directory) {
 		return
 	}
@@ -83,7 +83,7 @@ func (s *Service) desired() layout {
 	if s.record.Invitation != nil {
 		return s.invitedLayout()
 	}
-	l := s.record.Directory.layoutFor(s.record.Member)
+	l := s.record.Directory.withMoves(s.cfg.Local.Moved()).layoutFor(s.record.Member)
 	switch {
 	case !l.exists() && s.trial != nil:
 		return s.trial.layout
@@ -122,16 +122,17 @@ func (s *Service) apply(ctx context.Context) error {
 	s.forgetOthers()
 	s.publishPaths()
 	s.device, s.problem = s.cfg.Host.Ensure(ctx, wireguard.Config{
-		PrivateKey: s.privateKey(), Port: udpPort(l.self), MTU: s.mtu, Prefix: l.prefix, Invited: state.InvitedPrefix(l.prefix),
+		PrivateKey: s.privateKey(), Port: s.portToUse(), MTU: s.mtu, Prefix: l.prefix, Invited: state.InvitedPrefix(l.prefix),
 		ClusterPort: clusterPort(l.self), Addresses: l.addressesOf(l.self),
 	})
 	if s.problem != nil {
 		return s.problem
 	}
-	if s.device.Problem != nil { // the rules that confine invited servers may be missing
+	if s.device.LacksRules {
 		s.layout.peers = collect.Filter(l.peers, func(p api.MeshPeer) bool { return p.Number != 0 })
 	}
-	s.problem = errors.Join(s.device.Problem, s.cfg.Host.Apply(planPeers(s.layout, s.device.Peers, s.record.Routes)))
+	unapplied := s.cfg.Host.Apply(planPeers(s.layout, s.device.Peers, s.record.Routes))
+	s.problem = errors.Join(s.device.Problem, s.port.problem(), unapplied)
 	return s.problem
 }
 
@@ -173,6 +174,7 @@ func (s *Service) tearDown(ctx context.Context) error {
 	}
 	s.record = record{Member: s.record.Member, Directory: s.record.Directory}
 	s.layout, s.device, s.problem, s.rotation = layout{}, wireguard.Device{}, nil, ""
+	s.port = portChoice{}
 	clear(s.links)
 	return s.save()
 }

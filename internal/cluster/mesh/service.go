@@ -66,6 +66,8 @@ type record struct {
 	Epoch   int        `json:"epoch,omitempty"`
 	// KeyIsInvited says that Key derives from the token with which this member has joined.
 	KeyIsInvited bool `json:"key_is_invited,omitempty"`
+	// Port is the last configured UDP port at which a member has answered.
+	Port int `json:"port,omitempty"`
 	// Routes is by the peer's address in the mesh.
 	Routes map[netip.Addr]route `json:"routes,omitempty"`
 	// Invitation is set while this server joins a cluster. It takes the place of Directory and Key.
@@ -98,10 +100,11 @@ type Service struct {
 	mtu     int
 	problem error
 	links   map[netip.Addr]*link
+	port    portChoice
 	// departed has the members that have just left, by ID.
 	departed map[string]departure
-	// expectsSwitch is until when a peer is about to use its next key.
-	expectsSwitch time.Time
+	// expected has the public keys that peers are about to use, each with the end of the wait for it.
+	expected map[string]time.Time
 	// rotation says what the switch to NextKey waits for.
 	rotation string
 }
@@ -141,7 +144,7 @@ func (s *Service) Run(ctx context.Context) {
 	loop.Run(ctx, s.cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
 		defer s.lock()()
 		err := s.reconcile(ctx)
-		if time.Now().Before(s.expectsSwitch) {
+		if s.expectsSwitch() {
 			pass.RepeatIn(switchPoll)
 		} else if s.layout.exists() {
 			pass.RepeatIn(interval)
@@ -184,7 +187,7 @@ func (s *Service) save() error {
 	if r.Key == "" && r.Invitation == nil {
 		r = record{} // a server without a mesh stores nothing
 	}
-	isSame := r.Member == old.Member && r.Key == old.Key && r.NextKey == old.NextKey && r.Epoch == old.Epoch &&
+	isSame := r.Member == old.Member && r.Key == old.Key && r.NextKey == old.NextKey && r.Epoch == old.Epoch && r.Port == old.Port &&
 		r.Invitation == old.Invitation && maps.Equal(r.Routes, old.Routes) && r.Directory.hasSamePeers(old.Directory)
 	if isSame {
 		return nil

@@ -76,6 +76,9 @@ func (s *Server) Survey(ctx context.Context, dial resolve.DialFunc, names *resol
 	}
 }
 
+// HasMesh reports whether the cluster has a mesh, which a recovery closes to the other members.
+func (s *Server) HasMesh() bool { return s.copy.Tables.View().HasMesh() }
+
 // followsSilentLeader reports whether members follow a leader that has not answered itself.
 func followsSilentLeader(found []Survivor) bool {
 	followed := ""

@@ -38,12 +38,12 @@ func errNoFirewall() error {
 	return api.Errorf(api.DriverUnavailable, "The firewall rules require nft, which is not installed").WithHint("install the nftables package")
 }
 
-// ensure installs a chain unless the desired state already has it.
+// ensure installs a chain unless both the desired state and the kernel have it.
 func (f *firewall) ensure(ctx context.Context, c chain) error {
 	f.Lock()
 	old, ok := f.chains[c.chainID]
 	f.Unlock()
-	if ok && old.hook == c.hook && slices.Equal(old.rules, c.rules) {
+	if ok && old.hook == c.hook && slices.Equal(old.rules, c.rules) && (c.table != bridgeTable || !isChainMissing(c.name)) {
 		return nil
 	}
 	return f.install(ctx, c)

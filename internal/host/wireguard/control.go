@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"syscall"
 	"time"
 
@@ -19,6 +20,9 @@ const (
 	callTimeout = 10 * time.Second
 	// keepalive keeps the mapping of a NAT open, also while no daemon sends probes.
 	keepalive = 25 * time.Second
+	// maxBatch is the number of changes in one call. The library splits a larger call for the kernel, and then drops the endpoint
+	// of an entry that the call has removed and added again.
+	maxBatch = 32
 )
 
 // NewKey returns a new private key.
@@ -167,8 +171,11 @@ func (i *Interface) Apply(changes []Change) error {
 		}
 		peers = append(peers, peer)
 	}
-	if len(peers) == 0 {
-		return nil
+	for batch := range slices.Chunk(peers, maxBatch) {
+		err := i.call(func(client *wgctrl.Client) error { return client.ConfigureDevice(i.name, wgtypes.Config{Peers: batch}) })
+		if err != nil {
+			return err
+		}
 	}
-	return i.call(func(client *wgctrl.Client) error { return client.ConfigureDevice(i.name, wgtypes.Config{Peers: peers}) })
+	return nil
 }

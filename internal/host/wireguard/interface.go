@@ -67,6 +67,8 @@ type Device struct {
 	Peers map[string]Peer
 	// Problem is a failure despite which the interface works: its firewall rules are missing, or it has its former port.
 	Problem error
+	// LacksRules says that nothing may confine the addresses in Config.Invited.
+	LacksRules bool
 }
 
 // Ensure creates the interface if necessary, and applies cfg. It changes nothing that already matches.
@@ -88,7 +90,7 @@ func (i *Interface) Ensure(ctx context.Context, cfg Config) (Device, error) {
 	if err := i.activate(link, cfg); err != nil {
 		return Device{}, err
 	}
-	device.Problem = errors.Join(device.Problem, unfiltered)
+	device.Problem, device.LacksRules = errors.Join(device.Problem, unfiltered), unfiltered != nil
 	return device, nil
 }
 

@@ -1,8 +1,10 @@
 package preseed
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
+	"errors"
 	"maps"
 	"slices"
 
@@ -33,13 +35,17 @@ func (p *Preseed) ConnectMesh(ctx context.Context, a *cli.App, c *client.Client)
 // FindMember locates a member of the cluster in the token, for the joining server c. A member behind NAT answers only in the
 // mesh, and a client on another host than c reaches only the token's addresses, so FindMember tries both.
 func (p *Preseed) FindMember(ctx context.Context, a *cli.App, c *client.Client) (string, *x509.Certificate, error) {
-	inMesh, err := p.ConnectMesh(ctx, a, c)
-	if err != nil {
-		return "", nil, err
+	inMesh, noPath := p.ConnectMesh(ctx, a, c)
+	if noPath != nil && !errors.Is(noPath, api.AddressUnreach) { // the token may have former keys, which the join replaces
+		return "", nil, noPath
 	}
 	search := *p.Token // the token itself must stay as it was issued
 	search.Addresses = slices.Concat(search.Addresses, inMesh)
-	return a.FindMember(ctx, &search)
+	address, certificate, err := a.FindMember(ctx, &search)
+	if err != nil {
+		return "", nil, cmp.Or(noPath, err)
+	}
+	return address, certificate, nil
 }
 
 // CutMesh returns config without cluster.mesh, and true, if that key enables the mesh. Only a cluster can have a mesh, so the
