@@ -58,6 +58,7 @@ func TestInstallingMemberHandsItsVoteOverAndIsNotHealed(t *testing.T) {
 		}
 		stop = b.keepAnswering(2)
 		within(t, 5*time.Second, "node2 returns", func() bool { return !b.member(2).Offline })
+		b.reportStep(state.StepDone)   // the last gate
 		<-time.After(11 * time.Minute) // its probation
 		stop()
 		within(t, 2*time.Minute, "healed at its next failure", func() bool { return b.member(2).Maintenance == state.MaintenanceEvacuated })
