@@ -12,6 +12,7 @@ import (
 	"incusd/bounded"
 	"incusd/internal/allowance"
 	daemonapi "incusd/internal/api"
+	"incusd/internal/cluster/mesh"
 	"incusd/internal/cluster/rollout"
 	"incusd/internal/config"
 	"incusd/internal/config/application"
@@ -55,6 +56,7 @@ var limits = map[string]string{
 	"Events waiting for a webhook, per member; the oldest are dropped":                    number(webhook.QueueLength),
 	"Cluster groups":                                             number(state.MaxGroups),
 	"Trusted client certificates":                                number(state.MaxCertificates),
+	"Join tokens that a mesh accepts; the newest count":          number(mesh.MaxInvitations),
 	"Valid tokens":                                               number(state.MaxTokens),
 	"Warnings; the oldest resolved one is evicted":               number(state.MaxWarnings),
 	"Audit log; the oldest entries are evicted":                  size(state.MaxAudit),
