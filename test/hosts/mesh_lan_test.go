@@ -86,6 +86,10 @@ func TestMeshKeepsAnOverlayEncrypted(t *testing.T) {
 	l.step("failure of the interface")
 	l.must(two.links.LinkDel(two.meshLink()))
 	traffic.awaitFlow("by a deleted interface")
+	two.sh("ip -6 route flush dev "+two.meshLink().Attrs().Name, "")
+	traffic.awaitFlow("by a deleted route")
+	two.sh("echo 1 >/proc/sys/net/ipv6/conf/"+two.meshLink().Attrs().Name+"/disable_ipv6", "")
+	traffic.awaitFlow("by a sysctl that disables IPv6")
 	if pid := one.wireGuardPID(); pid != 0 {
 		l.must(syscall.Kill(pid, syscall.SIGKILL))
 		one.eventually("another wireguard-go runs", poll.True(func() bool { return one.wireGuardPID() != pid && one.wireGuardPID() != 0 }))

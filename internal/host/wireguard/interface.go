@@ -29,8 +29,12 @@ import (
 	"incusd/internal/host/network"
 )
 
-// namePrefix begins the name of each mesh interface.
-const namePrefix = "iwg"
+const (
+	// namePrefix begins the name of each mesh interface.
+	namePrefix = "iwg"
+	// prefixMetric is the metric that the kernel gives the route of an IPv6 address.
+	prefixMetric = 256
+)
 
 // An Interface is the mesh interface of one daemon. It need not exist.
 type Interface struct {
@@ -159,13 +163,19 @@ func (i *Interface) activate(link netlink.Link, cfg Config) error {
 		}
 	}
 	if link.Attrs().Flags&net.FlagUp == 0 {
-		// The host may disable IPv6 on new interfaces. If this fails, so does the address.
-		_ = os.WriteFile("/proc/sys/net/ipv6/conf/"+i.name+"/disable_ipv6", []byte("0"), 0)
 		if err := netlink.LinkSetUp(link); err != nil {
 			return fmt.Errorf("bring %s up: %w", i.name, err)
 		}
 	}
-	return i.setAddresses(link, cfg)
+	if err := i.setAddresses(link, cfg); err != nil {
+		return err
+	}
+	// The kernel adds this route with an address, but not again after another program has deleted it.
+	route := netlink.Route{Dst: toIPNet(cfg.Prefix), LinkIndex: link.Attrs().Index, Priority: prefixMetric, Protocol: unix.RTPROT_KERNEL}
+	if err := netlink.RouteAdd(&route); err != nil && !errors.Is(err, syscall.EEXIST) {
+		return fmt.Errorf("add the route of %s: %w", i.name, err)
+	}
+	return nil
 }
 
 func (i *Interface) setAddresses(link netlink.Link, cfg Config) error {
@@ -184,6 +194,8 @@ func (i *Interface) setAddresses(link netlink.Link, cfg Config) error {
 		if slices.ContainsFunc(observed, matches) {
 			continue
 		}
+		// The host may disable IPv6 on new interfaces, or on all. If this fails, so does the address.
+		_ = os.WriteFile("/proc/sys/net/ipv6/conf/"+i.name+"/disable_ipv6", []byte("0"), 0)
 		if err := netlink.AddrReplace(link, &desired); err != nil {
 			return explainIPv6("add an address to "+i.name, err)
 		}
