@@ -9,10 +9,8 @@ import (
 // overlayOf returns the evidence about an overlay network.
 func overlayOf(view *state.View, n *state.Entity) findings.Overlay {
 	ipv6 := n.Config["ipv6.address"]
-	out := findings.Overlay{IPv6: ipv6 != "" && ipv6 != "none", Payload: view.OverlayPayload(n), Mesh: view.UsesMesh(n), Pinned: true}
-	for _, part := range n.Members {
-		out.Pinned = out.Pinned && part.Config["overlay.address"] != ""
-	}
+	out := findings.Overlay{IPv6: ipv6 != "" && ipv6 != "none", Payload: view.OverlayPayload(n), Mesh: view.UsesMesh(n)}
+	out.Pinned = n.HasPinnedTunnels()
 	if o, ok := view.Overlay(n.ID); ok && len(o.Tunnels) > 1 {
 		for _, m := range view.Members() {
 			if egress.IsPublic(o.Tunnels[m.ID].Addr()) {

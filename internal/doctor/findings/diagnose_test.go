@@ -213,6 +213,11 @@ var cases = []struct {
 		[]string{"notice overlay_unencrypted m2"}, []string{"run `incus network unset net0 overlay.address --target m2`"},
 	},
 	{
+		"an overlay on private addresses beside the mesh", 3,
+		func(e *Evidence) { e.withMesh().Overlays["net0"] = Overlay{Pinned: true} },
+		[]string{"notice overlay_unencrypted"}, []string{"not encrypted despite the mesh"},
+	},
+	{
 		"no member can write", 3,
 		func(e *Evidence) { e.wrote("m1", "m2", "m3") },
 		[]string{"error write_failed m1 m2 m3"}, []string{"(it failed)", "no cause was found", "restart incusd on m1"},

@@ -139,11 +139,16 @@ func (d *diagnosis) meshCaveat(m Member) string {
 		m.Name, meshPathStep(m, []Member{by}))
 }
 
-// unencrypted reports the overlays that send clear text between public addresses.
+// unencrypted reports the overlays that send clear text between public addresses, or beside a mesh.
 func (d *diagnosis) unencrypted() {
 	hasMesh := slices.ContainsFunc(d.Members, func(m Member) bool { return m.mesh().Name != "" })
 	for _, name := range slices.Sorted(maps.Keys(d.Overlays)) {
 		o := d.Overlays[name]
+		if hasMesh && o.Pinned && len(o.Public) == 0 {
+			d.add(api.SeverityNotice, OverlayUnencrypted, nil,
+				fmt.Sprintf("Network %s is not encrypted despite the mesh, because every member has an overlay.address for it", name),
+				fmt.Sprintf("to encrypt it, run `incus network unset %s overlay.address --target MEMBER` for each member", name))
+		}
 		if o.Mesh || len(o.Public) == 0 {
 			continue
 		}

@@ -145,7 +145,7 @@ func (p *Planner) meshTunnel(s source) (state.Tunnel, error) {
 		return state.Tunnel{}, api.Errorf(api.Unavailable, "The interface of the mesh is missing").WithHint("see incus cluster mesh")
 	case s.configured != "":
 		return state.Tunnel{}, api.Errorf(api.ConfigInvalid, "The overlay uses the mesh, because not all members have an overlay.address").
-			WithHint("set that key for the other members too, or unset it")
+			WithHint("unset that key; if all members have it, the overlay is not encrypted")
 	}
 	return state.Tunnel{Address: s.mesh.String(), MTU: mtu}, nil
 }
