@@ -326,6 +326,9 @@ func (s *Admissions) dialBack(ctx context.Context, view *raftstore.View, a *appl
 	case timedOut && connected:
 		a.add(api.Errorf(api.AddressUnreach, "Address %s accepted the connection, but did not finish the TLS handshake within %s", a.address, dialBackTimeout).
 			WithHint("check the address, the load on the joining server and the MTU between the servers; then join again"))
+	case timedOut && a.req.OnMesh && view.HasMesh():
+		a.add(api.Errorf(api.AddressUnreach, "The joining server's address in the mesh, %s, did not answer within %s", a.address, s.set.ProbeTimeout).
+			WithHint("let its firewall accept the traffic on the interfaces iwg*; see docs/how-to/firewall.md"))
 	case timedOut:
 		a.add(api.Errorf(api.AddressUnreach, "Address %s did not answer within %s", a.address, s.set.ProbeTimeout))
 	case err != nil:

@@ -144,8 +144,8 @@ func (s *Service) Try(ctx context.Context, step TrialStep) (TrialResult, error) 
 		}
 		return TrialResult{Obstacles: []api.Error{*problem}}, nil
 	}
-	later := collect.Filter(l.peers, func(p api.MeshPeer) bool { return p.Number > l.self.Number })
-	silent, err := s.awaitPaths(ctx, later, len(later))
+	silent, err := s.awaitPaths(ctx, l.peers, len(l.peers))
+	silent = collect.Filter(silent, func(p api.MeshPeer) bool { return p.Number > l.self.Number })
 	toSelf := "run: incus cluster set " + l.self.Name + " cluster.mesh_endpoint=PUBLIC-ADDRESS[:PORT]"
 	obstacles := collect.Map(silent, func(p api.MeshPeer) api.Error { return *s.explainSilence(p, l.self.Name, toSelf) })
 	obstacles = append(obstacles, blockedTunnels(ctx, view.View, l)...)
