@@ -73,7 +73,7 @@ func (d *Daemon) openMachine() {
 	d.moves = moves.New(moves.Config{
 		Env: d.env, Storage: d.host.Volumes, Pools: d.host.Pools, Departures: departures, Locks: locks, Pool: pool, Peer: d.peers.To,
 		Instances: containers, RecordVolume: d.entities.RecordMoved, SnapshotsInUse: d.snapshots.Pinned,
-		HasBackups: d.archives.Has, Needed: needed, Replicas: d.replication,
+		HasBackups: d.archives.Has, Needed: needed, Replicas: d.replication, CheckLAN: d.lanCheck.CheckArrival,
 	})
 	d.instances = instances.NewService(containers, d.moves)
 	d.volumes = volumes.New(volumes.Config{

@@ -127,6 +127,9 @@ func (tx *readTx) checkClusterPorts(f *Forward, listen netip.Addr) error {
 			return err
 		}
 	}
+	if err := tx.checkMeshUncapturedBy(f); err != nil {
+		return err
+	}
 	for _, o := range overlayTable.list(tx.Txn, primary) {
 		e, ok := entityTable.get(tx.Txn, primary, o.NetworkID)
 		isListenAddress := func(id string) bool { return o.Tunnels[id].Address == f.Listen }
@@ -134,6 +137,38 @@ func (tx *readTx) checkClusterPorts(f *Forward, listen netip.Addr) error {
 			if err := check("udp", uint16(e.OverlayPort()), "carries the tunnel of network "+e.Name); err != nil {
 				return err
 			}
+		}
+	}
+	return nil
+}
+
+// checkMeshUncapturedBy rejects a forward at an address of the mesh, or one that has a member's UDP port. A member's
+// cluster.mesh_endpoint may lead to any of its addresses.
+func (tx *readTx) checkMeshUncapturedBy(f *Forward) error {
+	view := tx.view()
+	if !view.HasMesh() {
+		return nil
+	}
+	listen, _ := parseForwardAddress(f.Listen)
+	if view.MeshPrefix().Contains(listen) {
+		return api.Errorf(api.Conflict, "The listen address %s belongs to the mesh", listen).WithHint("choose another address")
+	}
+	m, _ := tx.memberAt(listen)
+	if own, ok := view.Member(f.MemberID); ok && own.Config[MeshEndpoint] != "" && m == nil {
+		m = own
+	}
+	if m == nil || !f.captures("udp", m.meshPort()) {
+		return nil
+	}
+	return api.Errorf(api.Conflict, "The forward %s would capture UDP port %d, which carries the mesh of member %s", f.Listen, m.meshPort(), m.Name).
+		WithHint("forward other ports, without a default target, or choose another port with the member's key %s", MeshPort)
+}
+
+// checkMeshUncaptured applies checkMeshUncapturedBy to all forwards, after a change of the mesh.
+func (tx *readTx) checkMeshUncaptured() error {
+	for _, f := range forwardTable.list(tx.Txn, primary) {
+		if err := tx.checkMeshUncapturedBy(f); err != nil {
+			return err
 		}
 	}
 	return nil

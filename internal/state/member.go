@@ -203,9 +203,15 @@ func applyMemberUpdate(tx *transaction, b *MemberUpdate) (any, error) {
 	m.Roles = slices.DeleteFunc(slices.Clone(memberRoles), func(r string) bool { return !slices.Contains(b.Roles, r) })
 	m.FailureDomain = b.FailureDomain
 	m.Description = b.Description
+	movesMesh := m.Config[MeshPort] != b.Config[MeshPort] || m.Config[MeshEndpoint] != b.Config[MeshEndpoint]
 	m.Config = WithoutEmpty(b.Config)
 	m.Groups = sortedGroups(b.Groups)
 	memberTable.put(tx, m)
+	if movesMesh {
+		if err := tx.checkMeshUncaptured(); err != nil {
+			return nil, err
+		}
+	}
 	tx.emit("cluster-member-updated", source("/1.0/cluster/members", m.Name), nil)
 	return nil, nil
 }

@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
+	"strings"
 
 	"incusd/api"
 	"incusd/internal/collect"
@@ -107,6 +108,12 @@ func (m *Member) MeshPeer() api.MeshPeer {
 	return peer
 }
 
+// meshPort returns the member's UDP port.
+func (m *Member) meshPort() uint16 {
+	port, _ := strconv.ParseUint(cmp.Or(m.Config[MeshPort], m.Address[strings.LastIndexByte(m.Address, ':')+1:]), 10, 16) // both are valid
+	return uint16(port)
+}
+
 // MeshMembers returns the active members that take part in the mesh. A fenced member does not.
 func (v *View) MeshMembers() []*Member {
 	return slices.DeleteFunc(v.Members(), func(m *Member) bool { return m.Fenced != 0 })
@@ -195,6 +202,9 @@ func (tx *transaction) switchMesh() error {
 			return api.Errorf(api.Conflict, "Member %q has joined while the mesh was being checked", members[i].Name).
 				WithHint("run the command again when the join has ended")
 		}
+	}
+	if err := tx.checkMeshUncaptured(); err != nil {
+		return err
 	}
 	for _, o := range view.Overlays() {
 		tx.changed = append(tx.changed, o.NetworkID)

@@ -117,3 +117,27 @@ func TestMeshOfARestoredClusterReadmitsItsMembers(t *testing.T) {
 	c.joinWith(office, rebuilt.sh("incus cluster replace -q office", ""), office.address)
 	c.awaitRecovery("the restore")
 }
+
+//test:long
+func TestMeshAndForwardsLeaveEachOtherIntact(t *testing.T) {
+	i := newInternet(t)
+	home := i.lan("router", "203.0.113.2", keepsPorts)
+	one, two, cloud := home.server("one", "192.168.1.11"), home.server("two", "192.168.1.12"), i.server("cloud", "203.0.113.7")
+	l := i.bootstrap(one, enableMesh)
+	l.join(two, "")
+	l.join(cloud, "--address "+cloud.address)
+	l.launch("a", one)
+	l.launch("b", two) // the evacuation would prefer the empty member
+	one.addressOf("a")
+
+	l.step("a forward cannot take the port or an address of the mesh")
+	const addPorts = "incus network forward port add net0 203.0.113.7 udp --create "
+	one.sh("! "+addPorts+"8000-9000 a", "carries the mesh of member cloud")
+	one.sh(addPorts+"9001 a; ! incus cluster set cloud cluster.mesh_port=9001", "carries the mesh of member cloud")
+	one.sh("! incus network forward create net0 "+prefixOf(l.awaitMesh()["one"].Address).String()+"99", "belongs to the mesh")
+
+	l.step("a floating address stays on its LAN")
+	one.sh("incus network forward port add net0 192.168.1.50 tcp 80 a --create", "")
+	one.sh("! incus move a --target cloud --stateless --refresh", "not on the LAN of the floating address 192.168.1.50")
+	one.sh("incus cluster evacuate one --force >/dev/null; incus list a -f csv -c L", "(?m)^two$")
+}

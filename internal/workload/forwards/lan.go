@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"incusd/api"
 	"incusd/internal/controller"
 	"incusd/internal/peer"
 	"incusd/internal/state"
@@ -62,6 +63,21 @@ func (c *LANCheck) Obstacle(view *state.View, r *state.Replication) string {
 		}
 	}
 	return ""
+}
+
+// CheckArrival refuses the move of an instance to this member if a floating address would follow it to another site. It blocks for
+// some seconds at most per address.
+func (c *LANCheck) CheckArrival(ctx context.Context, view *state.View, instance, owner string) error {
+	if !view.HasMesh() || owner == c.env.Store.ID() {
+		return nil
+	}
+	for _, a := range FloatingAddresses(view, owner)[instance] {
+		if c.check(ctx, view, ownedAddress{owner, a}, lanResult{}).elsewhere {
+			return api.Errorf(api.Conflict, "Member %q is not on the LAN of the floating address %s", view.MemberName(c.env.Store.ID()), a).
+				WithHint("choose a member on that LAN, or remove the instance from the forward first; see incus network forward list")
+		}
+	}
+	return nil
 }
 
 // Run checks the addresses until ctx ends.

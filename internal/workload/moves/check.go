@@ -122,10 +122,13 @@ func (c *checker) checkTarget(ctx context.Context, begin state.MoveBegin) (Capac
 			return nil, err
 		}
 	}
-	if m.Change != nil {
-		err = c.cfg.Instances.CheckArrival(c.view, after, m.Subject())
+	if m.Change == nil {
+		return free, nil
 	}
-	return free, err
+	if err := c.cfg.Instances.CheckArrival(c.view, after, m.Subject()); err != nil {
+		return nil, err
+	}
+	return free, c.cfg.CheckLAN(ctx, c.view, m.Subject(), m.Source)
 }
 
 // checkPlace rejects a pool that is unavailable, or has data that an abort would delete. It adds the pool to free.

@@ -74,6 +74,8 @@ type Config struct {
 	HasBackups func(id string) bool
 	// Needed returns the setting of this server that names a custom volume of the default project, or "".
 	Needed func(pool, volume string) (setting string)
+	// CheckLAN refuses an instance of another member whose floating addresses this host cannot serve.
+	CheckLAN func(ctx context.Context, view *state.View, instance, owner string) error
 	// SnapshotsInUse reports whether a request reads the snapshots of an instance or a custom volume.
 	SnapshotsInUse func(id string) bool
 }
