@@ -52,6 +52,7 @@ type Cluster struct {
 func New(t testing.TB, size int) *Cluster {
 	t.Helper()
 	c := &Cluster{T: t, Net: NewNetwork()}
+	t.Cleanup(c.Net.deliverAll) // after the servers have stopped
 	for range size {
 		s := c.AddServer()
 		if len(c.servers) == 1 {

@@ -289,6 +289,18 @@ type chunk struct {
 	ready time.Time
 }
 
+// deliverAll ends the delay of all bytes under way. The virtual clock stops with its test, so their readers would wait for good.
+func (n *Network) deliverAll() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for h := range n.halves {
+		for i := range h.chunks {
+			h.chunks[i].ready = time.Time{}
+		}
+		h.moved.Broadcast()
+	}
+}
+
 // maxBuffered bounds what a sender may have under way, in bytes.
 const maxBuffered = 1 << 20
 

@@ -87,7 +87,6 @@ func TestElectionTimeoutFollowsTheDistance(t *testing.T) {
 
 func TestShortFailoverTimeoutLimitsTheElectionTimeout(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
-		t.Cleanup(func() { <-time.After(time.Second) }) // the last bytes of the stopped members arrive
 		c := clustertest.New(t, 3)
 		m1 := c.Servers()[0]
 		fixture.Must(t, fixture.SetConfig(m1, state.FailoverTimeout, "6"))
