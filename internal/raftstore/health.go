@@ -209,6 +209,20 @@ func (w *recentTimes) add(at time.Time, took time.Duration) {
 	w.mu.Unlock()
 }
 
+// discount shortens the times by their overlap with a pause of the process. They are remembered for longer than the pause, and
+// would otherwise be blamed on the disk.
+func (w *recentTimes) discount(stopped, resumed time.Time) {
+	if resumed.Sub(stopped) < latePause {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for i, s := range w.ring {
+		overlap := min(s.took, resumed.Sub(stopped), s.at.Sub(stopped), resumed.Sub(s.at.Add(-s.took)))
+		w.ring[i].took -= max(overlap, 0)
+	}
+}
+
 // summary sums up the times that are no older than age.
 func (w *recentTimes) summary(now time.Time, age time.Duration) Times {
 	w.mu.Lock()

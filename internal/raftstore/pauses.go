@@ -18,6 +18,7 @@ const (
 // that, so it tells a member that does not get to run from one that is far away.
 func (s *Store) watchPauses() {
 	var schedule pauseSchedule
+	var stopped, resumed time.Time // of the previous sample
 	for {
 		due := schedule.next(time.Now())
 		select {
@@ -25,6 +26,8 @@ func (s *Store) watchPauses() {
 			pause := time.Since(due)
 			s.pauses.add(due, pause)
 			schedule.record(pause)
+			s.log.recent.discount(stopped, resumed) // a write that has ended with that pause is recorded by now
+			stopped, resumed = due, due.Add(pause)
 		case <-s.closed:
 			return
 		}

@@ -41,3 +41,21 @@ func TestPeriodicStallCannotHideBetweenIdleSamples(t *testing.T) {
 		}
 	}
 }
+
+func TestPauseOfTheProcessDoesNotCountForAWrite(t *testing.T) {
+	const ms = time.Millisecond
+	stopped := time.Now()
+	for name, write := range map[string]struct{ ended, took, want time.Duration }{
+		"before":     {-10 * ms, 300 * ms, 300 * ms},
+		"around":     {401 * ms, 403 * ms, 3 * ms},
+		"still slow": {900 * ms, 1000 * ms, 600 * ms},
+		"after":      {800 * ms, 300 * ms, 300 * ms},
+	} {
+		var writes recentTimes
+		writes.add(stopped.Add(write.ended), write.took)
+		writes.discount(stopped, stopped.Add(400*ms))
+		if got := writes.summary(stopped.Add(time.Second), time.Minute).Max; got != write.want {
+			t.Errorf("%s: %s, want %s", name, got, write.want)
+		}
+	}
+}
