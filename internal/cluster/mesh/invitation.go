@@ -18,7 +18,7 @@ import (
 const (
 	// invitationTime limits the preflight of a join, which ends its invitation itself.
 	invitationTime = 30 * time.Minute
-	// visitTime is how long a client may use the mesh of a token. A member is cut off from its own mesh meanwhile.
+	// visitTime is how long a client may use the mesh of a token. A member is disconnected from its own mesh meanwhile.
 	visitTime = time.Minute
 )
 
