@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"net"
 	"net/netip"
 	"strconv"
@@ -59,6 +60,9 @@ type Mesh struct {
 	Port int `json:"port,omitempty" yaml:"port,omitempty"`
 }
 
+// DefaultPort is the port of an address that names none.
+const DefaultPort = 8443
+
 // A MeshPeer is a member, or a server that a join token invites.
 type MeshPeer struct {
 	Name string `json:"name,omitempty" yaml:"name,omitempty"`
@@ -75,6 +79,16 @@ type MeshPeer struct {
 	Invited string `json:"invited,omitempty" yaml:"invited,omitempty"`
 	Offline bool   `json:"offline,omitempty" yaml:"offline,omitempty"`
 }
+
+// ClusterPort returns the TCP port of the peer's daemon. A server that has no address yet is expected at the default port.
+func (p MeshPeer) ClusterPort() int {
+	_, text, _ := net.SplitHostPort(p.Address)
+	port, _ := strconv.Atoi(text)
+	return cmp.Or(port, DefaultPort)
+}
+
+// UDPPort returns the port on which the peer's WireGuard listens.
+func (p MeshPeer) UDPPort() int { return cmp.Or(p.Port, p.ClusterPort()) }
 
 // MeshInvitationPost is POST /internal/cluster/mesh/invitation: a server that is about to join connects to the mesh in its token.
 // The response is a list of the members' addresses there, each as host:port.

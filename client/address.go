@@ -10,10 +10,12 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"incusd/api"
 )
 
 // DefaultPort is the port of an address without a port.
-const DefaultPort = 8443
+const DefaultPort = api.DefaultPort
 
 // CanonicalAddress returns address as host:port, with port 8443 if it has none. An IPv6 address may have brackets or
 // not.

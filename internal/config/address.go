@@ -13,7 +13,7 @@ import (
 )
 
 // DefaultPort is the port of an HTTPS address without one.
-const DefaultPort = 8443
+const DefaultPort = api.DefaultPort
 
 // CanonicalAddress returns an address in the form host:port. If it has no port, it gets the given one. IPv6 addresses
 // may have brackets or not. An address without a host stands for all addresses of the host. The empty address stays

@@ -58,7 +58,7 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 			Name: m.Name, ID: m.ID, Address: m.Address, Role: membership.RoleOf(view, m), Voter: view.IsVoter(m.ID), Witness: m.Witness,
 			Offline: m.Offline, Maintenance: m.Maintenance, MaintenanceSince: m.MaintenanceSince, Stopping: m.Stopping,
 			Fenced: m.Fenced != 0, SplitBrain: view.SplitBrain[m.ID],
-			MeshPort: m.Config[state.MeshPort], MeshEndpoint: m.Config[state.MeshEndpoint],
+			MeshPort: m.MeshPeer().UDPPort(), MeshEndpoint: m.Config[state.MeshEndpoint],
 			Report: x.report, Problem: x.problem, Detail: x.detail, Offset: x.offset, Uncertainty: x.uncertainty, ClockKnown: x.clockKnown,
 			Slow: slow[m.ID], UnknownData: unknown[m.ID], Unhealthy: unhealthy[m.ID], Undelivered: undelivered[m.ID],
 			Replicas:    append(replicas[[2]string{state.WarnReplica, m.ID}], replicas[[2]string{state.WarnReplicaDiffers, m.ID}]...),

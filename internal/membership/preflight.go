@@ -249,7 +249,7 @@ func (a *applicant) checkMesh(view *raftstore.View) {
 
 // meshFor returns the members that will be the peers of a joining server.
 func meshFor(view *raftstore.View, a *applicant) *api.Mesh {
-	mesh := &api.Mesh{Prefix: view.MeshPrefix().String(), Port: view.MeshOf(a.token).Port}
+	mesh := &api.Mesh{Prefix: view.MeshPrefix().String(), Port: view.InheritedMeshPort(a.token)}
 	for _, m := range view.MeshMembers() {
 		if m.ID != a.replaces() {
 			mesh.Peers = append(mesh.Peers, m.MeshPeer())

@@ -157,10 +157,14 @@ func (tx *readTx) checkMeshUncapturedBy(f *Forward) error {
 	if own, ok := view.Member(f.MemberID); ok && own.Config[MeshEndpoint] != "" && m == nil {
 		m = own
 	}
-	if m == nil || !f.captures("udp", m.meshPort()) {
+	if m == nil {
 		return nil
 	}
-	return api.Errorf(api.Conflict, "The forward %s would capture UDP port %d, which carries the mesh of member %s", f.Listen, m.meshPort(), m.Name).
+	port := m.MeshPeer().UDPPort()
+	if !f.captures("udp", uint16(port)) {
+		return nil
+	}
+	return api.Errorf(api.Conflict, "The forward %s would capture UDP port %d, which carries the mesh of member %s", f.Listen, port, m.Name).
 		WithHint("forward other ports, without a default target, or choose another port with the member's key %s", MeshPort)
 }
 

@@ -11,7 +11,6 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
-	"strings"
 
 	"incusd/api"
 	"incusd/internal/collect"
@@ -108,12 +107,6 @@ func (m *Member) MeshPeer() api.MeshPeer {
 	return peer
 }
 
-// meshPort returns the member's UDP port.
-func (m *Member) meshPort() uint16 {
-	port, _ := strconv.ParseUint(cmp.Or(m.Config[MeshPort], m.Address[strings.LastIndexByte(m.Address, ':')+1:]), 10, 16) // both are valid
-	return uint16(port)
-}
-
 // MeshMembers returns the active members that take part in the mesh. A fenced member does not.
 func (v *View) MeshMembers() []*Member {
 	return slices.DeleteFunc(v.Members(), func(m *Member) bool { return m.Fenced != 0 })
@@ -122,12 +115,19 @@ func (v *View) MeshMembers() []*Member {
 // MeshOf returns the mesh as a join token describes it; nil if there is none.
 func (v *View) MeshOf(t *Token) *api.Mesh { return v.withInheritedPort(v.meshContacts(), t) }
 
-func (v *View) withInheritedPort(contacts *api.Mesh, t *Token) *api.Mesh {
-	replaced, replaces := v.Member(t.Replaces)
-	if contacts == nil || !replaces {
-		return contacts
+// InheritedMeshPort returns the cluster.mesh_port of the member that a token replaces; 0 if there is none.
+func (v *View) InheritedMeshPort(t *Token) int {
+	if replaced, replaces := v.Member(t.Replaces); replaces {
+		return replaced.MeshPeer().Port
 	}
-	return &api.Mesh{Prefix: contacts.Prefix, Peers: contacts.Peers, Port: replaced.MeshPeer().Port}
+	return 0
+}
+
+func (v *View) withInheritedPort(contacts *api.Mesh, t *Token) *api.Mesh {
+	if contacts == nil {
+		return nil
+	}
+	return &api.Mesh{Prefix: contacts.Prefix, Peers: contacts.Peers, Port: v.InheritedMeshPort(t)}
 }
 
 // meshContacts returns the members that a join token names; nil without a mesh. It prefers those that a server at another site

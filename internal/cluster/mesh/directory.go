@@ -7,12 +7,10 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
-	"strconv"
 	"time"
 
 	"incusd/api"
 	"incusd/internal/collect"
-	"incusd/internal/config"
 	"incusd/internal/localstore"
 	"incusd/internal/state"
 )
@@ -52,7 +50,7 @@ func invitedBy(view *state.View, t *state.Token) api.MeshPeer {
 	invited := state.InvitedIdentity(view.MeshPrefix(), t.Secret)
 	p := api.MeshPeer{Name: t.Name, Endpoint: t.MeshEndpoint, Port: t.Mesh.Port, Key: invited.PublicKey, Invited: invited.Address.String()}
 	if replaced, ok := view.Member(t.Replaces); ok && replaced.MeshPeer().Endpoint == p.Endpoint {
-		p.Port = udpPort(replaced.MeshPeer())
+		p.Port = replaced.MeshPeer().UDPPort()
 	}
 	return p
 }
@@ -144,17 +142,8 @@ func (l layout) addressOf(p api.MeshPeer) netip.Addr {
 
 // clusterAddress returns the address and port at which a member's daemon listens in the mesh.
 func clusterAddress(prefix netip.Prefix, p api.MeshPeer) netip.AddrPort {
-	return netip.AddrPortFrom(layout{prefix: prefix}.addressOf(p), uint16(clusterPort(p)))
+	return netip.AddrPortFrom(layout{prefix: prefix}.addressOf(p), uint16(p.ClusterPort()))
 }
-
-func clusterPort(p api.MeshPeer) int {
-	_, text, _ := net.SplitHostPort(p.Address) // an invited or standalone server has no address
-	port, _ := strconv.Atoi(text)
-	return cmp.Or(port, config.DefaultPort)
-}
-
-// udpPort returns the port on which a peer's WireGuard listens.
-func udpPort(p api.MeshPeer) int { return cmp.Or(p.Port, clusterPort(p)) }
 
 // An endpoint is an IP address or a host name, with a UDP port.
 type endpoint struct {
@@ -165,10 +154,10 @@ type endpoint struct {
 // endpointsOf returns where a peer may receive packets. Its cluster address is first, because that is the LAN's if there is one.
 func endpointsOf(p api.MeshPeer) (all []endpoint) {
 	if host, _, err := net.SplitHostPort(p.Address); err == nil {
-		all = append(all, endpoint{host, udpPort(p)})
+		all = append(all, endpoint{host, p.UDPPort()})
 	}
 	if host, port, err := api.SplitMeshEndpoint(p.Endpoint); err == nil {
-		all = collect.Union(all, endpoint{host, cmp.Or(port, udpPort(p))})
+		all = collect.Union(all, endpoint{host, cmp.Or(port, p.UDPPort())})
 	}
 	return all
 }

@@ -63,7 +63,7 @@ func (s *Service) connect(ctx context.Context, secret string, mesh *api.Mesh, ad
 	return api.Errorf(api.AddressUnreach, "The mesh has no path between this server and the members in the join token (%s)", addresses).
 		WithHint("the token may have expired or been revoked; see incus cluster list-tokens. Otherwise allow UDP port %d to the members in the "+
 			"firewalls. If they are behind NAT, allow or forward UDP port %d to this server, and %s; or forward a port to each member, "+
-			"and set its key cluster.mesh_endpoint", udpPort(peers[0]), udpPort(self), reissueHint)
+			"and set its key cluster.mesh_endpoint", peers[0].UDPPort(), self.UDPPort(), reissueHint)
 }
 
 const reissueHint = "issue a new token with --address PUBLIC-ADDRESS[:PORT]"

@@ -194,5 +194,5 @@ func (s *Service) explainSilence(p api.MeshPeer, self, toSelf string) *api.Error
 	return api.Errorf(api.AddressUnreach, "The mesh has no path between %s and %s", self, p.Name).
 		WithHint("allow UDP port %[1]d to %[2]s in the firewalls. If both are behind NAT, forward that port to %[2]s, and run: "+
 			"incus cluster set %[2]s cluster.mesh_endpoint=PUBLIC-ADDRESS[:PORT]; or forward UDP port %[3]d to %[4]s, and %[5]s",
-			udpPort(p), p.Name, udpPort(s.layout.self), self, toSelf)
+			p.UDPPort(), p.Name, s.layout.self.UDPPort(), self, toSelf)
 }

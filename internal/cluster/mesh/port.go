@@ -51,7 +51,7 @@ func (s *Service) portToUse() int {
 	if s.record.Invitation != nil { // the port has worked in another cluster
 		former = 0
 	}
-	return s.port.choose(udpPort(s.layout.self), former)
+	return s.port.choose(s.layout.self.UDPPort(), former)
 }
 
 // judgePort records whether a member has answered the probes that were sent from a port. The caller holds the lock.

@@ -58,7 +58,7 @@ func (s *Service) reconcile(ctx context.Context) error {
 	if slices.ContainsFunc(s.layout.peers, func(p api.MeshPeer) bool { return s.links[s.layout.addressOf(p)] == nil }) {
 		s.probeNow.Notify()
 	}
-	port := uint16(clusterPort(s.layout.self))
+	port := uint16(s.layout.self.ClusterPort())
 	s.cfg.Listen(collect.Map(s.layout.addressesOf(s.layout.self), func(a netip.Addr) string { return netip.AddrPortFrom(a, port).String() }))
 	return errors.Join(unsaved, err)
 }
@@ -123,7 +123,7 @@ func (s *Service) apply(ctx context.Context) error {
 	s.publishPaths()
 	s.device, s.problem = s.cfg.Host.Ensure(ctx, wireguard.Config{
 		PrivateKey: s.privateKey(), Port: s.portToUse(), MTU: s.mtu, Prefix: l.prefix, Invited: state.InvitedPrefix(l.prefix),
-		ClusterPort: clusterPort(l.self), Addresses: l.addressesOf(l.self),
+		ClusterPort: l.self.ClusterPort(), Addresses: l.addressesOf(l.self),
 	})
 	if s.problem != nil {
 		return s.problem

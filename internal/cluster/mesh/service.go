@@ -264,7 +264,7 @@ func (s *Service) Show(ctx context.Context, view *state.View) api.ClusterMesh {
 		}
 		p := answer.Member.MeshPeer()
 		shown.Members = append(shown.Members, api.MeshMember{
-			Name: p.Name, Address: state.MeshAddress(view.MeshPrefix(), p.Number).String(), Port: udpPort(p), PublicKey: p.Key,
+			Name: p.Name, Address: state.MeshAddress(view.MeshPrefix(), p.Number).String(), Port: p.UDPPort(), PublicKey: p.Key,
 			Silent: true, Links: []api.MeshLink{},
 		})
 	}

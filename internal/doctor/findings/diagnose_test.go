@@ -21,6 +21,7 @@ func healthy(n int) *Evidence {
 	for i := range n {
 		m := Member{
 			Name: fmt.Sprintf("m%d", i+1), ID: fmt.Sprintf("id%d", i+1), Address: fmt.Sprintf("10.0.0.%d:8443", i+1), Role: "spare", ClockKnown: true,
+			MeshPort: 8443,
 		}
 		if i < e.TargetVoters {
 			m.Role, m.Voter = "voter", true
@@ -139,7 +140,7 @@ var cases = []struct {
 		"the mesh's port of one member is closed", 3,
 		func(e *Evidence) {
 			e.withMesh().meshDown("m3", "m1", "m2").meshDown("m1", "m3").meshDown("m2", "m3").blockTunnel("m1", "m3")
-			e.member("m3").MeshPort = "51820"
+			e.member("m3").MeshPort = 51820
 		},
 		[]string{"error mesh_link_down m3 m1 m2"},
 		[]string{"open UDP port 51820 of m3", "incus cluster set m3 cluster.mesh_endpoint=", "m1 (UDP port 8443) and m2"},

@@ -61,8 +61,9 @@ type Awaited struct {
 // A Member has what the state says about a member, and what the member itself has reported.
 type Member struct {
 	Name, ID, Address string
-	// MeshPort and MeshEndpoint are the member's keys cluster.mesh_port and cluster.mesh_endpoint.
-	MeshPort, MeshEndpoint string
+	// MeshPort is the member's UDP port in the mesh, and MeshEndpoint its key cluster.mesh_endpoint.
+	MeshPort     int
+	MeshEndpoint string
 	// Role is voter, stand-by or spare. Voter is true while the member has a vote in Raft.
 	Role  string
 	Voter bool

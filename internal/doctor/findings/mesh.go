@@ -1,7 +1,6 @@
 package findings
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -19,12 +18,6 @@ func (m Member) mesh() api.MeshMember {
 		return api.MeshMember{}
 	}
 	return *m.Report.Mesh
-}
-
-// meshPort returns the UDP port of the member, which need not have answered.
-func (m Member) meshPort() string {
-	_, port := splitAddress(m.Address)
-	return cmp.Or(m.MeshPort, port)
 }
 
 // meshLink returns the result of the member's probes of another member; false if it has reported none.
@@ -107,9 +100,9 @@ func meshPathStep(m Member, peers []Member) string {
 	if m.MeshEndpoint != "" {
 		behindNAT = fmt.Sprintf("check that its cluster.mesh_endpoint, %s, is forwarded to that port", m.MeshEndpoint)
 	}
-	others := collect.Map(peers, func(p Member) string { return fmt.Sprintf("%s (UDP port %s)", p.Name, p.meshPort()) })
-	return fmt.Sprintf("open UDP port %s of %s in its firewalls; if it is behind NAT, %s. Or do the same for %s",
-		m.meshPort(), m.Name, behindNAT, list(others))
+	others := collect.Map(peers, func(p Member) string { return fmt.Sprintf("%s (UDP port %d)", p.Name, p.MeshPort) })
+	return fmt.Sprintf("open UDP port %d of %s in its firewalls; if it is behind NAT, %s. Or do the same for %s",
+		m.MeshPort, m.Name, behindNAT, list(others))
 }
 
 // meshConnectStep returns the next step if a member cannot connect to another one that runs; "" without a mesh. The cluster address
