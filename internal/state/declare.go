@@ -22,6 +22,7 @@ var commands = byKind(
 	isolationCommands, objectCommands(), instanceImageUpdateCommands,
 	missingDataCommands, volumeReplaceCommands, poolRedefineCommands, lineageCommands, lossCommands,
 	backupRepositoryCommands, backupStatusCommands, backupWindowCommands, rolloutCommands, meshCommands, electionCommands,
+	joinImportCommands,
 )
 
 // bodyVersion is the only Command.Version that any release has written.

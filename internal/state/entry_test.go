@@ -76,6 +76,22 @@ func samples() []sample {
 	set := AddressSet{Object: object, Addresses: []string{"10.0.0.0/8"}}
 	forward := Forward{ForwardKey: ForwardKey{NetworkID: "e1", Listen: "192.0.2.1", MemberID: "id1"}, Description: "text", Config: options,
 		Ports: []api.NetworkForwardPort{{Description: "text", Protocol: "tcp", ListenPort: "80", TargetPort: "81", TargetAddress: "10.0.0.2", SNAT: true}}}
+	image := Image{
+		ProjectProfiles: map[string][]string{"lab": {"web"}},
+		Project:         "web", Fingerprint: fingerprint, Filename: "tiny.tar.xz", Architecture: "x86_64", Size: 5, Public: true, AutoUpdate: true,
+		Properties: options, Profiles: []string{"default"}, Cached: true,
+		Source:    &ImageSource{Server: "https://images.example", Protocol: "simplestreams", Alias: "tiny", Certificate: "pem"},
+		CreatedAt: start, ExpiresAt: start, UploadedAt: start, LastUsedAt: start}
+	snapshots := []Snapshot{{
+		ID: "s1", Parent: "i1", Project: "p", Pool: "local", Name: "n", Phase: SnapshotCreated, Description: "d", Config: options,
+		CreatedAt: start, ExpiresAt: day, Size: 1, Run: start, CopiedFrom: "i0", ImportedFrom: []string{"i9"}, Startup: true, Parts: []SnapshotPart{{"s2", "local", "data"}}, Instance: &InstanceSnapshot{
+			Architecture: "x86_64", Ephemeral: true, Profiles: []string{"default"}, Devices: map[string]map[string]string{"d": options}, Image: "fp", LastUsedAt: start,
+		},
+	}}
+	recovered := EntityRecover{
+		ID: "e1", Kind: EntityVolume, Project: "p", Pool: "local", Name: "v", Type: "filesystem", Description: "d", Config: options, CreatedAt: time.Unix(1, 0).UTC(),
+		MemberID: "id2", MemberConfig: options, Mark: "id1",
+	}
 	invitation := token
 	invitation.Client = &ClientGrant{Restricted: true, Projects: []string{"default"}, Description: "text"}
 	returning := token
@@ -154,12 +170,7 @@ func samples() []sample {
 		{KindGroupUpdate, 1, GroupUpdate{Group: group, Members: []string{"id1"}, Expect: "hash", Strict: true}},
 		{KindGroupRename, 1, GroupRename{Name: "gpu", NewName: "fast"}},
 		{KindGroupDelete, 1, GroupDelete{Name: "gpu"}},
-		{KindImageCreate, 1, ImageCreate{MemberID: "id1", Aliases: []ImageAlias{alias}, Image: Image{
-			ProjectProfiles: map[string][]string{"lab": {"web"}},
-			Project:         "web", Fingerprint: fingerprint, Filename: "tiny.tar.xz", Architecture: "x86_64", Size: 5, Public: true, AutoUpdate: true,
-			Properties: options, Profiles: []string{"default"}, Cached: true,
-			Source:    &ImageSource{Server: "https://images.example", Protocol: "simplestreams", Alias: "tiny", Certificate: "pem"},
-			CreatedAt: start, ExpiresAt: start, UploadedAt: start, LastUsedAt: start}}},
+		{KindImageCreate, 1, ImageCreate{MemberID: "id1", Aliases: []ImageAlias{alias}, Image: image}},
 		{KindImageUpdate, 1, ImageUpdate{Project: "web", Fingerprint: fingerprint, Public: true, AutoUpdate: true, Properties: options,
 			ProjectProfiles: map[string][]string{"lab": {"web"}},
 			Profiles:        []string{"default"}, ExpiresAt: start, Keep: true, Source: &ImageSource{Server: "https://images.example", PublicOnly: true}, Expect: "hash"}},
@@ -202,12 +213,7 @@ func samples() []sample {
 			Snapshot: "update0", Failure: "it exited",
 		}},
 		{KindVolumeRestored, 1, VolumeRestored{ID: "v1", By: &api.EventRequestor{Username: "root", Protocol: "unix", Address: "@"}}},
-		{KindSnapshotAdd, 1, SnapshotAdd{Parent: "i1", Generation: 2, Recovered: true, Snapshots: []Snapshot{{
-			ID: "s1", Parent: "i1", Project: "p", Pool: "local", Name: "n", Phase: SnapshotCreated, Description: "d", Config: options,
-			CreatedAt: start, ExpiresAt: day, Size: 1, Run: start, CopiedFrom: "i0", ImportedFrom: []string{"i9"}, Startup: true, Parts: []SnapshotPart{{"s2", "local", "data"}}, Instance: &InstanceSnapshot{
-				Architecture: "x86_64", Ephemeral: true, Profiles: []string{"default"}, Devices: map[string]map[string]string{"d": options}, Image: "fp", LastUsedAt: start,
-			},
-		}}}},
+		{KindSnapshotAdd, 1, SnapshotAdd{Parent: "i1", Generation: 2, Recovered: true, Snapshots: snapshots}},
 		{KindSnapshotSettle, 1, SnapshotSettle{ID: "s1", Generation: 2, Gone: true, By: &api.EventRequestor{Username: "root", Protocol: "unix", Address: "@"}}},
 		{KindSnapshotDelete, 1, SnapshotDelete{ID: "s1", Generation: 2, Expired: true}},
 		{KindSnapshotRename, 1, SnapshotRename{ID: "s1", Name: "n"}},
@@ -265,6 +271,14 @@ func samples() []sample {
 			Hook: &api.RolloutHook{Name: "reboot", ExitStatus: new(1), Output: "denied"},
 		}},
 		{KindMeshReport, 1, MeshReport{Keys: map[string]MeshKeys{"id1": {Key: "k1", Next: "k2"}}}},
+		{KindJoinImport, 1, JoinImport{
+			MemberID: "id1", Project: &project, AddressSet: &set, ACLs: []ACL{acl},
+			Entity: &recovered, Profile: &profile, Image: &image, Alias: &alias,
+			Instance: &ImportedInstance{
+				Row: instance, Expanded: "hash", FormerName: "c0", Addresses: map[string][]string{"eth0": {"10.0.0.2"}},
+			},
+			Snapshots: snapshots, InOwnProject: true, Forward: &forward,
+		}},
 		{KindClusterDistance, 1, ClusterDistance{Election: 1500 * time.Millisecond}},
 		{KindLossDismiss, 1, LossDismiss{ID: "i1"}},
 		{KindDataClaim, 1, DataClaim{ID: "i1", MemberID: "id1", Root: "r2"}},
@@ -274,10 +288,7 @@ func samples() []sample {
 			Profiles: []string{"default"}, Config: options, Devices: map[string]map[string]string{"d": options}, Image: "fp", RootID: "r2",
 			CreatedAt: time.Unix(1, 0).UTC(), LastUsedAt: time.Unix(2, 0).UTC(),
 		}, Replaces: "r1"}},
-		{KindEntityRecover, 1, EntityRecover{
-			ID: "e1", Kind: EntityVolume, Project: "p", Pool: "local", Name: "v", Type: "filesystem", Description: "d", Config: options, CreatedAt: time.Unix(1, 0).UTC(),
-			MemberID: "id2", MemberConfig: options, Mark: "id1",
-		}},
+		{KindEntityRecover, 1, recovered},
 		{KindTokenGrant, 1, TokenGrant{Token: token, Fingerprint: "fp2", Certificate: "cert", Proved: true}},
 	}
 }

@@ -96,6 +96,7 @@ const (
 	FeatureDistance        Feature = 5 // cluster.election_timeout, and its automatic value
 	FeatureDockerDefaults  Feature = 5 // a new application container gets oci.defaults, which an older owner would ignore
 	FeatureForeignNetworks Feature = 5 // a restricted project cannot attach to the isolated networks of other projects
+	FeatureJoinWithData    Feature = 5 // a joining server imports its instances and volumes
 	FeatureLostData        Feature = 5 // losses and lineages are recorded, and a record without data can be resized
 	FeatureMesh            Feature = 5 // the WireGuard mesh, its keys and its invitations
 	FeatureNameCase        Feature = 5 // a new member name may not differ from another one only in case

@@ -211,15 +211,21 @@ func applyInstanceRename(tx *transaction, b *InstanceRename) (any, error) {
 	if err := cmp.Or(checkNotMoving(tx.Txn, i.ID), tx.checkInstanceName(i.Project, b.Name)); err != nil {
 		return nil, err
 	}
-	former, input := i.Name, tx.cloudInitInput(i)
+	renamed := tx.renamedInstance(i, b.Name)
+	instanceTable.put(tx, renamed)
+	tx.emitInstance(renamed, "renamed", map[string]any{"old_name": i.Name})
+	return nil, nil
+}
+
+// renamedInstance returns a copy of a row with another name, which the container learns at its next start.
+func (tx *readTx) renamedInstance(i *Instance, name string) *Instance {
+	input := tx.cloudInitInput(i)
 	i = i.Clone()
-	i.Name = b.Name
+	i.Name = name
 	if i.Config["volatile.apply_template"] == "" { // else it has never been started
 		i.setConfig(map[string]string{"volatile.apply_template": "rename"})
 	}
-	instanceTable.put(tx, tx.withCloudInitID(i, input))
-	tx.emitInstance(i, "renamed", map[string]any{"old_name": former})
-	return nil, nil
+	return tx.withCloudInitID(i, input)
 }
 
 // InstancePower is the body of "instance.power": the desired power state, and what the owner reports with

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/hashicorp/go-memdb"
 
@@ -103,4 +104,14 @@ func (v *View) NetworkTypes(project string) func(network string) string {
 		}
 		return ""
 	}
+}
+
+// LeaseHolder returns the MAC address of a dynamic lease or, for DHCPv6, its host name; "" for any other lease.
+func LeaseHolder(lease api.NetworkLease) string {
+	return keyIf(lease.Type == "dynamic", strings.ToLower(cmp.Or(lease.Hwaddr, lease.Hostname)))
+}
+
+// LeaseHolders returns the values of LeaseHolder for the leases of a NIC.
+func (i *Instance) LeaseHolders(name string, device map[string]string) []string {
+	return []string{strings.ToLower(i.HWAddr(name, device)), strings.ToLower(i.Name)}
 }
