@@ -37,6 +37,11 @@ type ClusterPut struct {
 	// DiscardMissing lets a server join with a replacement token although it lacks storage pools of its predecessor. The
 	// records of the instances and volumes in those pools are deleted. Incus does not have this field.
 	DiscardMissing bool `json:"discard_missing,omitempty" yaml:"discard_missing,omitempty"`
+	// KeepData lets a standalone server join with its instances, volumes and images. Rename gives some of its objects other names,
+	// and AllowRestart permits the restart of containers that get another name or network. Incus does not have these fields.
+	KeepData     bool         `json:"keep_data,omitempty" yaml:"keep_data,omitempty"`
+	Rename       []JoinRename `json:"rename,omitempty" yaml:"rename,omitempty"`
+	AllowRestart bool         `json:"allow_restart,omitempty" yaml:"allow_restart,omitempty"`
 }
 
 // ClusterMembersPost is POST /1.0/cluster/members: ask for a join token.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/x509"
 	"net/http"
+	"time"
 
 	"incusd/api"
 )
@@ -19,4 +20,18 @@ func Preflight(ctx context.Context, dial DialFunc, address string, certificate *
 	}
 	report := new(api.JoinReport)
 	return report, reply.Decode(report)
+}
+
+// dryRunTimeout exceeds the time limits of the checks of a join.
+const dryRunTimeout = 5 * time.Minute
+
+// DryRunJoin returns what a join would do with the server's data, and all reasons why it would be refused. It changes nothing, and
+// keeps the token valid. A server before release 0.5.0 fails with api.NotFound.
+func (c *Client) DryRunJoin(ctx context.Context, req api.JoinDryRunPost) (*api.JoinPlan, error) {
+	reply, err := c.query(ctx, dryRunTimeout, http.MethodPost, "/internal/cluster/join/dry-run", req, "")
+	if err != nil {
+		return nil, err
+	}
+	plan := new(api.JoinPlan)
+	return plan, reply.Decode(plan)
 }

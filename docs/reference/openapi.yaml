@@ -9763,6 +9763,8 @@ components:
       description: 'ClusterPut is PUT /1.0/cluster: bootstrap, join, or disable.'
       type: object
       properties:
+        allow_restart:
+          type: boolean
         cluster_address:
           description: '`cluster_address` is an existing member''s address. If it is not empty, the request is for a join.'
           type: string
@@ -9780,12 +9782,20 @@ components:
           type: boolean
         enabled:
           type: boolean
+        keep_data:
+          description: '`keep_data` lets a standalone server join with its instances, volumes and images. `rename` gives some of its objects other names, and `allow_restart` permits the restart of containers that get another name or network. Incus does not have these fields.'
+          type: boolean
         member_config:
           description: '`member_config` lists the member-specific keys that a joining server must give; never null.'
           type: array
           nullable: true
           items:
             $ref: '#/components/schemas/ClusterMemberConfigKey'
+        rename:
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/JoinRename'
         server_address:
           description: '`server_address` is the address at which other members reach this server.'
           type: string
@@ -11258,6 +11268,21 @@ components:
           nullable: true
           allOf:
             - $ref: '#/components/schemas/InstanceStatePut'
+    JoinRename:
+      description: A JoinRename gives an object of a server that joins with its data another name in the cluster. A storage pool, a network or a project may get the name of one of the cluster's, and is then merged with it.
+      type: object
+      properties:
+        entity:
+          description: '`entity` is storage-pool, network, project, profile, network-acl, network-address-set, storage-volume or instance. The words of a plan, such as pool, are accepted too.'
+          type: string
+        name:
+          description: '`name` is the present name. That of a volume may be POOL/NAME.'
+          type: string
+        new_name:
+          type: string
+        project:
+          description: '`project` is the object''s project on the joining server; empty for the default one.'
+          type: string
     MemberCertificate:
       description: MemberCertificate is a certificate that a member presents.
       type: object

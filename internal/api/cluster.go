@@ -37,10 +37,13 @@ func (s *Server) clusterPut(c *call, req api.ClusterPut) (reply, error) {
 	if c.isStandIn() { // this route ignores target=
 		return reply{}, s.errStandIn().WithHint("run the command on the member's host")
 	}
+	joins := req.ClusterAddress != "" || req.ClusterToken != ""
+	if err := req.CheckKeepData(); err != nil {
+		return reply{}, err
+	}
 	if !req.Enabled {
 		return s.leave(c, &req)
 	}
-	joins := req.ClusterAddress != "" || req.ClusterToken != ""
 	if err := checkName(&req); err != nil {
 		return reply{}, err
 	}
@@ -51,6 +54,11 @@ func (s *Server) clusterPut(c *call, req api.ClusterPut) (reply, error) {
 		}
 		if errors.Is(err, api.MemberRemoved) {
 			return reply{}, err
+		}
+		if req.KeepData { // a repeated request gets the failures of an interrupted one
+			if err := s.cfg.FinishJoin(c.Context()); err != nil {
+				return reply{}, err
+			}
 		}
 		return reply{}, s.errAlreadyClustered(&req)
 	}
@@ -137,25 +145,28 @@ func (s *Server) bootstrap(c *call, name string) (reply, error) {
 	})
 }
 
+// JoinOperation is the description of the operation that joins a cluster.
+const JoinOperation = "Joining cluster"
+
 // join makes this server a member of an existing cluster.
 func (s *Server) join(c *call, req api.ClusterPut) (reply, error) {
-	listen := config.Get(s.settings(), config.ClusterAddress)
-	if s.cfg.Store.Local().Cluster().Enabled {
-		listen = "" // the address of the former membership: the join replaces it, and nothing else can without a quorum
-	}
-	if err := checkJoin(listen, &req); err != nil {
+	if err := s.checkJoin(&req); err != nil {
 		return reply{}, err
 	}
 	s.warnAboutAddress(c, req.ServerAddress)
 	requestor := c.caller.requestor()
-	return s.form("Joining cluster", "join_progress", func(ctx context.Context, _ *operations.Op, progress func(string)) error {
+	return s.form(JoinOperation, "join_progress", func(ctx context.Context, _ *operations.Op, progress func(string)) error {
 		return s.cfg.Join(ctx, req, requestor, progress)
 	})
 }
 
 // checkJoin checks a request to join, as far as this server can do it alone: there must be a certificate or token of
-// the cluster, and an address that other members can reach here. listen, unless empty, must cover that address.
-func checkJoin(listen string, req *api.ClusterPut) error {
+// the cluster, and an address that other members can reach here.
+func (s *Server) checkJoin(req *api.ClusterPut) error {
+	listen := config.Get(s.settings(), config.ClusterAddress)
+	if s.cfg.Store.Local().Cluster().Enabled {
+		listen = "" // the address of the former membership: the join replaces it, and nothing else can without a quorum
+	}
 	if req.ClusterCertificate == "" && req.ClusterToken == "" {
 		return api.Errorf(api.BadRequest, "No target cluster member certificate provided")
 	}

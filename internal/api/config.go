@@ -51,6 +51,10 @@ type Config struct {
 	// they do, in words for people.
 	Bootstrap func(ctx context.Context, name string, requestor *api.EventRequestor, progress func(string)) error
 	Join      func(ctx context.Context, req api.ClusterPut, requestor *api.EventRequestor, progress func(string)) error
+	// DryRunJoin returns the plan and the problems of a join, and changes nothing.
+	DryRunJoin func(ctx context.Context, req api.JoinDryRunPost) (*api.JoinPlan, error)
+	// FinishJoin completes a join with data, and returns the failures that no request has returned yet.
+	FinishJoin func(ctx context.Context) error
 	// Reset makes this server an empty standalone one. It refuses on a member of a working cluster and, without
 	// force, on a member of a cluster that does not answer.
 	Reset           func(ctx context.Context, force bool) error

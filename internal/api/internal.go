@@ -91,13 +91,17 @@ func (s *Server) resetPost(c *call) (reply, error) {
 // /internal/cluster/join/preflight. It changes nothing. The token in the request gives the right to ask, so the same
 // limits hold as for redeeming a token.
 func (s *Server) joinPreflight(c *call, req api.JoinRequest) (reply, error) {
+	report, err := s.preflight(c, req)
+	return reply{metadata: report}, err
+}
+
+func (s *Server) preflight(c *call, req api.JoinRequest) (*api.JoinReport, error) {
 	if req.Token != "" || req.Password == "" { // the password has a limit of its own, for the whole cluster
 		if err := s.mayPreflight(c, req.Token); err != nil {
-			return reply{}, err
+			return nil, err
 		}
 	}
-	report, err := s.cfg.Admission.Preflight(c.Context(), c.caller.fingerprint, c.caller.address, req)
-	return reply{metadata: report}, err
+	return s.cfg.Admission.Preflight(c.Context(), c.caller.fingerprint, c.caller.address, req)
 }
 
 // mayPreflight refuses a caller who asks too often with the same token or key.

@@ -14,6 +14,7 @@ import (
 	"incusd/internal/config/support"
 	"incusd/internal/host/network"
 	"incusd/internal/peer"
+	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
@@ -87,14 +88,21 @@ func (s *Server) checkSubnets(c *call, project, kind, name string, config map[st
 	if !mayChange || !network.TraitsOf(kind).OwnsBridge || s.targetOf(c) != "" || !network.AddsSubnets(s.bridgeChange(name, config)) {
 		return nil
 	}
+	warnings, err := s.askSubnets(c.Context(), view, name, config)
+	support.Warn(c.Context(), warnings)
+	return err
+}
+
+// askSubnets returns the members' warnings about the subnets of a bridge, or the first refusal.
+func (s *Server) askSubnets(ctx context.Context, view *raftstore.View, name string, config map[string]string) (warnings []string, err error) {
 	query := url.Values{"name": {name}}
 	for _, key := range subnetKeys {
 		query.Set(key, config[key])
 	}
 	own := view.MemberName(s.cfg.Store.ID())
-	verdicts := map[string]subnetVerdict{own: s.subnetVerdict(c.Context(), name, config)}
+	verdicts := map[string]subnetVerdict{own: s.subnetVerdict(ctx, name, config)}
 	if verdicts[own].Refusal == nil {
-		for m, v := range askWithin(c.Context(), s, subnetCheckTimeout, s.online(view), getSubnetVerdict.With("?"+query.Encode())) {
+		for m, v := range askWithin(ctx, s, subnetCheckTimeout, s.online(view), getSubnetVerdict.With("?"+query.Encode())) {
 			verdicts[m.Name] = v
 		}
 	}
@@ -107,16 +115,15 @@ func (s *Server) checkSubnets(c *call, project, kind, name string, config map[st
 	having := map[string][]string{} // the members, by overlap
 	for _, member := range slices.Sorted(maps.Keys(verdicts)) {
 		if refusal := verdicts[member].Refusal; refusal != nil {
-			return api.Errorf(refusal.Reason, "Cannot configure network %q%s: %s", name, on(member), refusal.Message).WithHint("%s", refusal.Hint)
+			return nil, api.Errorf(refusal.Reason, "Cannot configure network %q%s: %s", name, on(member), refusal.Message).WithHint("%s", refusal.Hint)
 		}
 		for _, overlap := range verdicts[member].Overlaps {
 			having[overlap] = append(having[overlap], member)
 		}
 	}
 	for _, overlap := range slices.Sorted(maps.Keys(having)) {
-		support.Warn(c.Context(), []string{
-			fmt.Sprintf("%s%s; a host reaches the common addresses on only one of the two interfaces", overlap, on(having[overlap]...)),
-		})
+		warnings = append(warnings,
+			fmt.Sprintf("%s%s; a host reaches the common addresses on only one of the two interfaces", overlap, on(having[overlap]...)))
 	}
-	return nil
+	return warnings, nil
 }

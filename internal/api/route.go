@@ -361,6 +361,8 @@ func routeTable() []Route {
 		{"GET", "/internal/cluster/data", administrators, anyMember, (*Server).dataGet},
 		{"POST", "/internal/cluster/reset", local, provisioning, (*Server).resetPost},
 		{"POST", "/internal/cluster/join/preflight", anyone, anyMember, withBody((*Server).joinPreflight)},
+		{"POST", "/internal/cluster/join/plan", anyone, streaming, (*Server).joinPlan},
+		{"POST", "/internal/cluster/join/dry-run", administrators, longRunning, withBody((*Server).joinDryRun)},
 		{"POST", "/internal/cluster/join/admit", admitting, anyMember, withBody((*Server).joinAdmit)},
 		{"POST", "/internal/cluster/join/abort", Untrusted | admitting, anyMember, (*Server).joinAbort},
 	}

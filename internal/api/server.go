@@ -15,6 +15,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/doctor"
+	"incusd/internal/lock"
 	"incusd/internal/peer"
 	"incusd/internal/server/listen"
 )
@@ -44,6 +45,7 @@ type Server struct {
 	readTime time.Duration  // how long a client may take to read an answer
 	refusals rate.Sometimes // limits the log lines about untrusted clients
 	forming  atomic.Bool    // true while a bootstrap or join runs
+	planning lock.Mutex     // held while the join of another server is planned
 	relay    relay
 	sockets  sockets
 	consoles consoles

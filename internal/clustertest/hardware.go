@@ -205,6 +205,15 @@ func (h *Hardware) FindPool(context.Context, storage.Pool) (map[string]string, b
 // ReplacementConfig changes nothing.
 func (h *Hardware) ReplacementConfig(p storage.Pool) map[string]string { return p.Config }
 
+// PlanRename changes nothing.
+func (h *Hardware) PlanRename(p storage.Pool, _ string) (map[string]string, error) {
+	return p.Config, nil
+}
+
+func (h *Hardware) RenamePool(_ context.Context, before, next storage.Pool) error {
+	return h.update(pool(before), pool(next), next.Config)
+}
+
 // ReleasePool has nothing to release.
 func (h *Hardware) ReleasePool(context.Context, storage.Pool) error { return nil }
 

@@ -51,7 +51,7 @@ func (s *Server) host(cfg daemon.Config) *daemon.Host {
 		},
 	}
 	if s.realPools {
-		pools := daemon.NewStorage(cfg.Paths, cfg.Logger)
+		pools := daemon.NewStorage(cfg.Paths, cfg.Logger, nil)
 		host.Pools, host.Volumes = pools, faultyPools{pools, s}
 	}
 	return host

@@ -50,6 +50,7 @@ func (d *Daemon) buildCluster() {
 		Listeners:      d.listeners,
 		Builder:        d.builder,
 		JoinBuilder:    joinBuilder{d.builder, d},
+		Importer:       d.newImporter(),
 		Survey:         func(ctx context.Context) error { return d.refills.Survey(ctx) },
 		ConfigLock:     d.settings,
 		SetLocalConfig: d.settings.SetLocal,

@@ -408,6 +408,8 @@ func (d *Daemon) buildServices() error {
 		Tokens:          d.tokens,
 		Bootstrap:       d.lifecycle.Bootstrap,
 		Join:            d.lifecycle.Join,
+		DryRunJoin:      d.lifecycle.DryRunJoin,
+		FinishJoin:      d.lifecycle.FinishJoin,
 		Reset:           d.lifecycle.Reset,
 		Admission:       d.admission,
 		Leadership:      d.current,

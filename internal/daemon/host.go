@@ -116,16 +116,16 @@ type Proxies interface {
 	Run(ctx context.Context)
 }
 
-// NewStorage returns the storage drivers for a state directory.
-func NewStorage(paths Paths, log *slog.Logger) *storage.Manager {
-	return storage.New(storage.Config{Dir: paths.Dir, DatabaseDir: paths.database(), Log: log})
+// NewStorage returns the storage drivers for a state directory. onMove is storage.Config.OnMove.
+func NewStorage(paths Paths, log *slog.Logger, onMove func(from, to string) error) *storage.Manager {
+	return storage.New(storage.Config{Dir: paths.Dir, DatabaseDir: paths.database(), Log: log, OnMove: onMove})
 }
 
 // openHost returns the host that the daemon runs on.
 func (d *Daemon) openHost() *Host {
 	paths := d.cfg.Paths
-	pools := NewStorage(paths, d.log)
 	containers := runtime.New(paths.containers(), d.log)
+	pools := NewStorage(paths, d.log, containers.MovePaths)
 	lxc, _ := runtime.LXCVersion() // a host without LXC runs no containers, and says so when one is started
 	networks := network.New(network.Config{
 		Dir: paths.Dir, Log: d.log, MACPattern: d.macPattern, ContainerPID: d.containerPID, Peers: d.protectedPeers,

@@ -124,8 +124,8 @@ type joinBuilder struct {
 	daemon *Daemon
 }
 
-func (b joinBuilder) Check(ctx context.Context, report *api.JoinReport, req api.ClusterPut) []api.Error {
-	problems := b.Builder.Check(ctx, report, req)
+func (b joinBuilder) Check(ctx context.Context, report *api.JoinReport, req api.ClusterPut, kept []api.JoinKept) []api.Error {
+	problems := b.Builder.Check(ctx, report, req, kept)
 	// The builder does not know the members, and its hint is for a new network.
 	problems = slices.DeleteFunc(problems, func(p api.Error) bool { return errors.Is(&p, api.SubnetCaptures) })
 	ofMember := func(address string) endpoint { return endpoint{address, "the address of a member", false} }

@@ -63,8 +63,13 @@ type JoinRecord struct {
 	// Activating is set before this server asks the cluster to count it as a member. From then on only the cluster
 	// knows whether it does.
 	Activating bool `json:"activating"`
-	// Returning is true if this server rejoins with its data, which the join must keep.
-	Returning bool `json:"returning,omitempty"`
+	// Active is set once a server that imports its data knows that it is a member. The others then reach it in the mesh by its Number.
+	Active bool `json:"active,omitempty"`
+	Number int  `json:"number,omitempty"`
+	// KeepsData is true if this server joins or rejoins with its data, which the join must keep.
+	KeepsData bool `json:"returning,omitempty"`
+	// Committing is set before a join with a plan changes this host. From then on the join can only be completed.
+	Committing bool `json:"committing,omitempty"`
 }
 
 func (j *JoinRecord) clone() *JoinRecord {

@@ -37,6 +37,9 @@ func (a *attempt) enter(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		if err := a.prepareImport(ctx, view); err != nil {
+			return err
+		}
 		a.progress("Creating storage pools and networks")
 		created, err := a.build(ctx, view)
 		if err != nil {
@@ -92,7 +95,7 @@ func (a *attempt) admit(ctx context.Context) error {
 		ClusterCert: trust.EncodePEM(found.cert),
 		Contact:     found.address,
 		Started:     a.cfg.Now().UTC(),
-		Returning:   a.formerID != "",
+		KeepsData:   a.formerID != "" || a.req.KeepData,
 	}
 	if a.token != nil {
 		for _, addr := range a.token.Addresses {
@@ -234,7 +237,7 @@ func claimLost(err error) bool {
 func (a *attempt) build(ctx context.Context, view *raftstore.View) (map[string]state.EntityMember, error) {
 	ctx, cancel := context.WithTimeout(ctx, buildTimeout)
 	defer cancel()
-	created, err := a.cfg.Builder.Make(ctx, a.rec, view, a.req)
+	created, err := a.cfg.Builder.Make(ctx, a.rec, view, a.req, a.plan.Kept)
 	if err != nil {
 		return nil, err
 	}
@@ -251,22 +254,26 @@ func (a *attempt) synchronize(ctx context.Context) (*raftstore.View, error) {
 	if err := a.cfg.Failpoint.At(PointReady); err != nil {
 		return nil, err
 	}
-	view, err := a.firstRead(ctx)
+	view, err := FirstRead(ctx, a.database)
 	if err != nil {
 		return nil, fmt.Errorf("receive the cluster's state: %w", a.explainNoLeader(ctx, err))
 	}
-	if _, ok := view.Member(a.rec.Replica.ID); !ok {
+	self, ok := view.Member(a.rec.Replica.ID)
+	if !ok {
 		return nil, errAborted()
 	}
+	a.rec.Number = self.Number
 	return view, a.cfg.Failpoint.At(PointFilled)
 }
 
-// firstRead reads the new database. The database has had no leader since it was opened, so Read alone would give up on a
+// FirstRead reads the database of a join. The database has had no leader since it was opened, so Read alone would give up on a
 // leader whose first message is late.
-func (a *attempt) firstRead(ctx context.Context) (*raftstore.View, error) {
+func FirstRead(ctx context.Context, database Database) (*raftstore.View, error) {
+	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
+	defer cancel()
 	deadline := time.Now().Add(stepTimeout)
 	for {
-		view, err := a.database.Read(ctx)
+		view, err := database.Read(ctx)
 		if !errors.Is(err, api.NoQuorum) || time.Now().After(deadline) || !wait.Sleep(ctx, retryInterval) {
 			return view, err
 		}
@@ -297,7 +304,10 @@ func errAborted() error {
 
 // commit puts the synchronized database in use on this server.
 func (a *attempt) commit(ctx context.Context) error {
-	if err := a.cfg.Adopt(a.rec, a.database); err != nil {
+	if a.importsData() {
+		a.progress("Importing this server's instances and volumes")
+	}
+	if err := a.putInUse(ctx, a.rec, a.database); err != nil {
 		return err
 	}
 	a.cfg.Mesh.Refresh(ctx)

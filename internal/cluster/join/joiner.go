@@ -27,6 +27,7 @@ const (
 	stepTimeout      = 15 * time.Second // for one step, whichever member answers
 	callTimeout      = 8 * time.Second  // for one call to one member
 	nameCheckTimeout = 3 * time.Second  // for the other members to answer the check of host names
+	planTimeout      = 2 * time.Minute  // for a member to plan the import of this server's data
 	retryInterval    = 50 * time.Millisecond
 	syncTimeout      = 10 * time.Minute // to synchronize the new database
 	buildTimeout     = 10 * time.Minute // to create storage pools and networks on this server
@@ -57,6 +58,8 @@ const (
 // Cluster is one member of the cluster to join. Calls to it present this server's own key.
 type Cluster interface {
 	Preflight(ctx context.Context, req api.JoinRequest) (*api.JoinReport, error)
+	// Plan needs the same credentials as Preflight.
+	Plan(ctx context.Context, credentials api.JoinRequest, req PlanRequest) (api.JoinPlan, error)
 	Claim(ctx context.Context, req api.CertificatesPost) error
 	Admit(ctx context.Context, req membership.AdmitRequest) (*membership.Admission, error)
 	Abort(ctx context.Context, id string) (state.AbortResult, error)
@@ -86,12 +89,14 @@ type Records interface {
 // A Builder creates the cluster's storage pools and networks on this server.
 type Builder interface {
 	// Check returns everything that would keep the pools and networks from being created here with the given values of
-	// member-specific keys. It changes nothing.
-	Check(ctx context.Context, report *api.JoinReport, req api.ClusterPut) []api.Error
+	// member-specific keys. It changes nothing. Those in kept are not created.
+	Check(ctx context.Context, report *api.JoinReport, req api.ClusterPut, kept []api.JoinKept) []api.Error
 	// Make creates the pools and networks of view for the joining database, and returns what this server has of each, by
 	// ID. If one of them conflicts with something that the server had before, it is created after the join. If Make
 	// fails, it has removed everything that it created.
-	Make(ctx context.Context, rec *localstore.JoinRecord, view *raftstore.View, req api.ClusterPut) (map[string]state.EntityMember, error)
+	Make(
+		ctx context.Context, rec *localstore.JoinRecord, view *raftstore.View, req api.ClusterPut, kept []api.JoinKept,
+	) (map[string]state.EntityMember, error)
 }
 
 // A Mesh connects this server to the WireGuard mesh of the cluster that it joins; see mesh.Service.
@@ -113,7 +118,7 @@ type Config struct {
 	NewKey func(ctx context.Context) error
 	// Vet decides whether this server may give up its database for the cluster of report. If the server rejoins with its
 	// data, formerID is its current member ID. presented is the certificate of that cluster.
-	Vet func(report *api.JoinReport, presented *x509.Certificate) (formerID string, err error)
+	Vet func(report *api.JoinReport, presented *x509.Certificate, keepData bool) (formerID string, err error)
 	// Dial opens a plain connection to host:port.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 	// Lookup resolves the name of a member that cannot be reached, to explain the failure.
@@ -127,6 +132,7 @@ type Config struct {
 	// Open opens the new database, creates it if necessary, and lets members reach it.
 	Open    func(rec *localstore.JoinRecord) (Database, error)
 	Builder Builder
+	Data    Data
 	Mesh    Mesh
 	// Discard deletes the database's directory, and the pools and networks that were created for it, after a join that
 	// failed. The database must be closed already.
@@ -169,6 +175,9 @@ type attempt struct {
 	checkedBy string
 	// meshKey is this server's own public key once it has connected to the cluster's mesh.
 	meshKey string
+	// plan is the latest one for this server's data, and suggest is api.JoinDryRunPost.Suggest.
+	plan    api.JoinPlan
+	suggest bool
 }
 
 // foundMember is a member that a join talks to, with the cluster's certificate that the member has shown.

@@ -142,28 +142,45 @@ func (a *attempt) preflight(ctx context.Context) error {
 
 // checkWithCluster reports all problems in one error. newKey says that a new key would solve the problem.
 func (a *attempt) checkWithCluster(ctx context.Context) (newKey bool, err error) {
+	problems, newKey, err := a.findProblems(ctx)
+	if err != nil {
+		return false, err
+	}
+	if others := slices.DeleteFunc(slices.Clone(problems), isKeyProblem); newKey && a.mayReplaceKey() && len(others) > 0 {
+		return false, joinProblems(others) // the server will generate a new key when these problems are solved
+	}
+	return newKey, joinProblems(problems)
+}
+
+func isKeyProblem(p api.Error) bool { return p.Reason == api.CertTaken }
+
+func (a *attempt) mayReplaceKey() bool { return a.cfg.Own().Generated() || a.formerID != "" }
+
+// findProblems returns the problems that the cluster, the plan and this host have with the join. newKey is api.JoinReport.NewKey.
+func (a *attempt) findProblems(ctx context.Context) (problems []api.Error, newKey bool, err error) {
 	report, err := a.askCluster(ctx)
 	if err != nil {
-		return false, fmt.Errorf("preflight check: %w", err)
+		return nil, false, fmt.Errorf("preflight check: %w", err)
 	}
-	if a.formerID, err = a.cfg.Vet(report, a.found.Load().cert); err != nil {
-		return false, err
+	if a.formerID, err = a.cfg.Vet(report, a.found.Load().cert, a.req.KeepData); err != nil {
+		return nil, false, err
 	}
 	if len(report.Addresses) == 0 {
 		report.Addresses, _, _ = a.target() // find has accepted them
 	}
 	a.checkedBy = a.found.Load().address
 	a.nameLeader(report)
-	problems := append(report.Problems, a.cfg.Builder.Check(ctx, report, a.req)...)
+	if err := a.askForPlan(ctx); err != nil {
+		return nil, false, err
+	}
+	problems = slices.Concat(report.Problems, a.plan.Conflicts)
+	if !a.suggest { // a dialogue has yet to ask for the member's keys
+		problems = append(problems, a.cfg.Builder.Check(ctx, report, a.req, a.plan.Kept)...)
+	}
 	if len(report.Problems) == 0 {
 		problems = append(problems, a.verifyNames(ctx, report.Addresses)...)
 	}
-	isKey := func(p api.Error) bool { return p.Reason == api.CertTaken }
-	mayReplaceKey := a.cfg.Own().Generated() || a.formerID != ""
-	if others := slices.DeleteFunc(slices.Clone(problems), isKey); report.NewKey && mayReplaceKey && len(others) > 0 {
-		return false, joinProblems(others) // the server will generate a new key when these problems are solved
-	}
-	return report.NewKey, joinProblems(problems)
+	return problems, report.NewKey, nil
 }
 
 // verifyNames returns the problems of name resolution between this server and the token's other members. Each has its own

@@ -2,10 +2,13 @@ package join
 
 import (
 	"context"
+	"encoding/base64"
+	"encoding/json"
 	"errors"
 	"net/http"
 
 	"incusd/api"
+	"incusd/internal/cluster/merge"
 	"incusd/internal/membership"
 	"incusd/internal/peer"
 	"incusd/internal/state"
@@ -25,6 +28,43 @@ func (c *remote) Preflight(ctx context.Context, req api.JoinRequest) (*api.JoinR
 	return &out, c.post(ctx, "/internal/cluster/join/preflight", req, &out)
 }
 
+// HeaderRequest has the api.JoinRequest of a PlanRequest, as JSON in base64.
+const HeaderRequest = "X-Incus-Join"
+
+// MaxPlanRequest limits a PlanRequest, in bytes of JSON.
+const MaxPlanRequest = 64 << 20
+
+// A PlanRequest is the body of POST /internal/cluster/join/plan. The response is an api.JoinPlan.
+type PlanRequest struct {
+	merge.Request
+	Inventory merge.Inventory `json:"inventory"`
+}
+
+// ErrTooManyObjects returns the refusal of a PlanRequest that is too large.
+func ErrTooManyObjects() error {
+	return api.Errorf(api.TooLarge, "The records of this server's objects exceed %d MiB, the limit for a join", MaxPlanRequest>>20).
+		WithHint("delete old snapshots, or move some instances into the cluster first: incus move NAME REMOTE:")
+}
+
+func (c *remote) Plan(ctx context.Context, credentials api.JoinRequest, req PlanRequest) (plan api.JoinPlan, err error) {
+	header, err := json.Marshal(credentials)
+	if err != nil {
+		return plan, err
+	}
+	body, err := json.Marshal(req)
+	if err != nil {
+		return plan, err
+	}
+	if len(body) > MaxPlanRequest {
+		return plan, ErrTooManyObjects()
+	}
+	err = c.send(ctx, peer.Call{
+		Path: "/internal/cluster/join/plan", Body: json.RawMessage(body),
+		Header: http.Header{HeaderRequest: {base64.StdEncoding.EncodeToString(header)}},
+	}, &plan)
+	return plan, err
+}
+
 func (c *remote) Claim(ctx context.Context, req api.CertificatesPost) error {
 	return c.post(ctx, "/1.0/certificates", req, nil)
 }
@@ -39,9 +79,14 @@ func (c *remote) Abort(ctx context.Context, id string) (state.AbortResult, error
 	return out, c.post(ctx, "/internal/cluster/join/abort", map[string]string{"id": id}, &out)
 }
 
-// post makes a call. It returns a refusal exactly as the cluster gave it.
 func (c *remote) post(ctx context.Context, path string, body, out any) error {
-	err := peer.Do(ctx, c.way, peer.Call{Method: http.MethodPost, Address: c.address, Path: path, Body: body}, out)
+	return c.send(ctx, peer.Call{Path: path, Body: body}, out)
+}
+
+// send posts a call to the member. It returns a refusal exactly as the cluster gave it.
+func (c *remote) send(ctx context.Context, call peer.Call, out any) error {
+	call.Method, call.Address = http.MethodPost, c.address
+	err := peer.Do(ctx, c.way, call, out)
 	if broken := new(peer.ConnectionError); errors.As(err, &broken) {
 		return api.Errorf(api.Unavailable, "%v", err)
 	}

@@ -24,7 +24,7 @@ func (a *attempt) undo(ctx context.Context) (active, undone bool) {
 	case err == nil && active:
 		database := a.database
 		a.database = nil
-		if err := a.adopt(a.rec, database); err != nil {
+		if err := a.adopt(ctx, a.rec, database); err != nil {
 			a.cfg.Log.Error("this server is a member, but cannot switch to its database", "err", err)
 			return false, false
 		}
@@ -64,6 +64,9 @@ func (j *Joiner) closeOrLog(r Database) {
 // at the same time. If the answer is no, this join can never succeed any more. The question may be repeated: the
 // answer never changes.
 func (j *Joiner) queryOutcome(ctx context.Context, rec *localstore.JoinRecord) (active bool, err error) {
+	if rec.Committing {
+		return true, nil
+	}
 	cert, err := trust.ParseCertificate(rec.ClusterCert)
 	if err != nil {
 		return false, err
@@ -102,18 +105,30 @@ func (j *Joiner) queryOutcome(ctx context.Context, rec *localstore.JoinRecord) (
 
 // adopt puts the database of a successful join in use. If that fails, it closes the database, and the next attempt
 // opens it again.
-func (j *Joiner) adopt(rec *localstore.JoinRecord, r Database) error {
+func (j *Joiner) adopt(ctx context.Context, rec *localstore.JoinRecord, r Database) error {
 	if r == nil {
 		var err error
 		if r, err = j.cfg.Open(rec); err != nil {
 			return err
 		}
 	}
-	if err := j.cfg.Adopt(rec, r); err != nil {
+	if err := j.putInUse(ctx, rec, r); err != nil {
 		j.closeOrLog(r)
 		return err
 	}
 	return nil
+}
+
+// putInUse switches a member to its database. One with data needs the cluster until they are imported, also after a restart.
+func (j *Joiner) putInUse(ctx context.Context, rec *localstore.JoinRecord, r Database) error {
+	if rec.KeepsData && !rec.Active {
+		rec.Active = true
+		if err := j.cfg.Records.SetJoin(rec); err != nil {
+			return err
+		}
+		j.cfg.Mesh.Refresh(context.WithoutCancel(ctx))
+	}
+	return j.cfg.Adopt(rec, r)
 }
 
 // discard deletes what a failed join has left on this server.
@@ -160,7 +175,13 @@ func (j *Joiner) resumeOnce(ctx context.Context, rec *localstore.JoinRecord) err
 		j.cfg.Log.Info("dropped an interrupted join; the cluster was not reached", "err", err)
 		return j.discard(rec)
 	case active:
-		return j.adopt(rec, nil)
+		// The leader must reach this server for an import. A join without one succeeds even if the address is taken.
+		if release, err := j.cfg.Listen(rec.Address); err == nil {
+			defer release()
+		} else {
+			j.cfg.Log.Warn("cannot listen on the address of an interrupted join", "err", err)
+		}
+		return j.adopt(ctx, rec, nil)
 	}
 	j.cfg.Log.Info("an interrupted join was aborted", "name", rec.Name)
 	return j.discard(rec)

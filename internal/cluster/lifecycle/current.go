@@ -9,6 +9,7 @@ import (
 	"incusd/api"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // Current delegates to the database in use, so that services are unaffected when it is replaced. Calls in flight on a
@@ -16,6 +17,9 @@ import (
 type Current struct {
 	store         atomic.Pointer[raftstore.Store]
 	beforePropose func(*state.Command)
+	// frozen is the database that refuses commands, and proposing counts the calls of Propose; see Freeze.
+	frozen    atomic.Pointer[string]
+	proposing atomic.Int64
 
 	mu      sync.Mutex
 	swapped chan struct{} // closed and replaced at each swap
@@ -94,9 +98,29 @@ func (c *Current) Propose(ctx context.Context, cmd state.Command) (state.Result,
 	if err != nil {
 		return state.Result{}, err
 	}
+	c.proposing.Add(1)
+	defer c.proposing.Add(-1)
+	if id := c.frozen.Load(); id != nil && *id == s.ID() {
+		return state.Result{}, api.Errorf(api.Unavailable, "This server is joining a cluster with its data, and accepts no changes meanwhile").
+			WithHint("try again when the join has ended; an interrupted one ends when the cluster is reachable")
+	}
 	c.beforePropose(&cmd)
 	return s.Propose(ctx, cmd)
 }
+
+// Freeze makes Propose refuse all commands for the database in use, and waits for those in flight.
+func (c *Current) Freeze(ctx context.Context) error {
+	c.frozen.Store(new(c.ID()))
+	for c.proposing.Load() > 0 {
+		if !wait.Sleep(ctx, time.Millisecond) {
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// Thaw undoes Freeze.
+func (c *Current) Thaw() { c.frozen.Store(nil) }
 
 // read calls one of the read methods of the database in use.
 func (c *Current) read(

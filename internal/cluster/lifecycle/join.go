@@ -18,6 +18,42 @@ import (
 // Join makes this server a member of an existing cluster. It first waits for the work that a crash, a reset or a removal
 // has left. If an interrupted join with the same token turns out to have succeeded, Join succeeds too.
 func (l *Lifecycle) Join(ctx context.Context, req api.ClusterPut, requestor *api.EventRequestor, progress func(string)) error {
+	if err := l.beforeJoin(ctx, &req); err != nil {
+		return err
+	}
+	err := l.join(ctx, req, requestor, progress)
+	if err == nil && req.KeepData {
+		progress("Starting the networks, and restarting instances")
+		err = l.cfg.Importer.Finish(ctx)
+	}
+	if err != nil && !errors.Is(err, api.JoinRunning) {
+		l.resumeJoin()
+	}
+	return err
+}
+
+// FinishJoin is merge.Importer.Finish.
+func (l *Lifecycle) FinishJoin(ctx context.Context) error { return l.cfg.Importer.Finish(ctx) }
+
+// DryRunJoin returns the plan and the problems of a join, and changes nothing.
+func (l *Lifecycle) DryRunJoin(ctx context.Context, req api.JoinDryRunPost) (*api.JoinPlan, error) {
+	if err := l.beforeJoin(ctx, &req.ClusterPut); err != nil {
+		return nil, err
+	}
+	unblock, err := l.joiner.BeginSettled(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer unblock()
+	if l.hasJoinedWith(req.ClusterToken) {
+		return nil, api.Errorf(api.AlreadyClustered, "This server has already joined with that token, as %q", l.memberName())
+	}
+	defer l.cfg.Builder.JoinEnded()
+	return l.joiner.DryRun(ctx, req)
+}
+
+// beforeJoin waits for a reset, refuses a server that cannot use the request, and completes the request's addresses.
+func (l *Lifecycle) beforeJoin(ctx context.Context, req *api.ClusterPut) error {
 	l.awaitReset(ctx)
 	if store := l.current.Store(); store.Local().Cluster().Enabled {
 		if reason := store.FenceReason(); reason != nil && reason.Reason == api.MemberCopied {
@@ -31,11 +67,7 @@ func (l *Lifecycle) Join(ctx context.Context, req api.ClusterPut, requestor *api
 	if req.ClusterAddress != "" {
 		req.ClusterAddress = config.CanonicalAddress(req.ClusterAddress, config.DefaultPort)
 	}
-	err := l.join(ctx, req, requestor, progress)
-	if err != nil && !errors.Is(err, api.JoinRunning) {
-		l.resumeJoin()
-	}
-	return err
+	return nil
 }
 
 func (l *Lifecycle) join(ctx context.Context, req api.ClusterPut, requestor *api.EventRequestor, progress func(string)) error {
@@ -44,11 +76,10 @@ func (l *Lifecycle) join(ctx context.Context, req api.ClusterPut, requestor *api
 		return err
 	}
 	defer unblock()
-	view := l.current.Local()
-	clustered := view.Cluster().Enabled
-	if clustered && l.current.Excluded() == nil && joinedWith(view, l.current.ID(), req.ClusterToken) {
+	if l.hasJoinedWith(req.ClusterToken) {
 		return nil
 	}
+	clustered := l.current.Local().Cluster().Enabled
 	if err := l.revokeUncommittedReset(); err != nil {
 		return err
 	}
@@ -76,11 +107,12 @@ func (l *Lifecycle) join(ctx context.Context, req api.ClusterPut, requestor *api
 	return err
 }
 
-// joinedWith reports whether the member with that ID has joined with token.
-func joinedWith(view *raftstore.View, id, token string) bool {
+// hasJoinedWith reports whether this server is a member, and has become one with token.
+func (l *Lifecycle) hasJoinedWith(token string) bool {
+	view := l.current.Local()
 	parsed, err := api.ParseJoinToken(token)
-	self, ok := view.Member(id)
-	return err == nil && ok && self.Token == tokens.Hash(parsed.Secret)
+	self, ok := view.Member(l.current.ID())
+	return err == nil && ok && self.Token == tokens.Hash(parsed.Secret) && view.Cluster().Enabled && l.current.Excluded() == nil
 }
 
 // resumeJoin resolves an interrupted join, if there is one, in the background.
@@ -88,6 +120,7 @@ func (l *Lifecycle) resumeJoin() {
 	l.wg.Go(func() {
 		l.joiner.Resume(l.ctx)
 		l.cfg.Builder.JoinEnded()
+		l.cfg.Importer.Resume(l.ctx)
 		if l.cfg.Keys.Rejoining() {
 			if unblock, err := l.joiner.BeginSettled(l.ctx); err == nil { // otherwise another join runs, and settles the key
 				defer unblock()
@@ -144,18 +177,21 @@ func (l *Lifecycle) discardJoining(rep localstore.Replica) error {
 		l.log.Warn("cannot remove the pools and networks of a failed join; retrying", "err", err)
 	}
 	l.removeDir(rep.Dir)
-	return nil
+	return l.cfg.Importer.Abandon(rep.ID)
 }
 
 // commitJoin puts the filled database in use. After a crash before FinishJoin, the next start resumes the join.
 func (l *Lifecycle) commitJoin(rec *localstore.JoinRecord, r join.Database) error {
-	l.cfg.ConfigLock.Lock()
-	defer l.cfg.ConfigLock.Unlock()
 	next, ok := r.(*joiningDatabase)
 	if !ok {
 		return errors.New("not a database of this daemon")
 	}
-	if l.current.Local().Cluster().Enabled && !rec.Returning {
+	if err := l.importData(rec, next); err != nil {
+		return err
+	}
+	l.cfg.ConfigLock.Lock()
+	defer l.cfg.ConfigLock.Unlock()
+	if l.current.Local().Cluster().Enabled && !rec.KeepsData {
 		return api.Errorf(api.AlreadyClustered, "This server has become a member of another cluster, whose data a join would drop")
 	}
 	if err := l.local.SetConfig(l.addressKeys(rec.Address)); err != nil {
@@ -165,7 +201,10 @@ func (l *Lifecycle) commitJoin(rec *localstore.JoinRecord, r join.Database) erro
 		return err
 	}
 	l.flushCommitHint(next.Store)
-	if err := l.cfg.Builder.SetFates(fateAtJoin(l.current.ID(), rec.Returning)); err != nil {
+	if err := l.cfg.Builder.SetFates(fateAtJoin(l.current.ID(), rec.KeepsData)); err != nil {
+		return err
+	}
+	if err := l.cfg.Importer.Convert(l.ctx, next.Store); err != nil {
 		return err
 	}
 	if err := l.cfg.Builder.Adopt(next.Local(), next.ID()); err != nil {
@@ -177,6 +216,32 @@ func (l *Lifecycle) commitJoin(rec *localstore.JoinRecord, r join.Database) erro
 	l.passFailpoint(join.PointFinished)
 	l.swap(next.Store)
 	l.log.Info("joined the cluster", "name", rec.Name, "address", rec.Address)
+	return nil
+}
+
+// importData imports the rows of a join that has a plan, and then commits this server to the join.
+func (l *Lifecycle) importData(rec *localstore.JoinRecord, next *joiningDatabase) error {
+	hasPlan, err := l.cfg.Importer.Import(l.ctx, next.Store)
+	if err != nil || !hasPlan || rec.Committing {
+		return err
+	}
+	// The conversion needs the imported rows, also after a power cut and without a quorum.
+	if _, err := join.FirstRead(l.ctx, next); err != nil {
+		return err
+	}
+	if err := l.local.SetCommitHint(next.ID(), next.Applied()); err != nil {
+		return err
+	}
+	if err := l.local.SyncCommitHints(); err != nil {
+		return err
+	}
+	committing := *rec
+	committing.Committing = true
+	if err := l.local.SetJoin(&committing); err != nil {
+		return err
+	}
+	rec.Committing = true
+	l.cfg.Builder.Suspend()
 	return nil
 }
 

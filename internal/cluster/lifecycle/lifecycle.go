@@ -9,6 +9,7 @@ import (
 
 	"incusd/internal/cluster/identity"
 	"incusd/internal/cluster/join"
+	"incusd/internal/cluster/merge"
 	"incusd/internal/controller"
 	"incusd/internal/localstore"
 	"incusd/internal/membership"
@@ -44,6 +45,8 @@ type Config struct {
 	// Builder creates and removes the pools and networks of a database. A join calls it through JoinBuilder.
 	Builder     *entities.Builder
 	JoinBuilder join.Builder
+	// Importer brings this server's data into the cluster that it joins.
+	Importer *merge.Importer
 	// Survey marks this member's records without data. It fails while it cannot decide about all.
 	Survey func(ctx context.Context) error
 	// ConfigLock serializes changes of the local configuration.
@@ -109,6 +112,7 @@ func New(ctx context.Context, cfg Config) *Lifecycle {
 		Listen:       l.holdAddress,
 		Open:         l.openJoining,
 		Builder:      cfg.JoinBuilder,
+		Data:         cfg.Importer,
 		Discard:      l.discardJoining,
 		Adopt:        l.commitJoin,
 		Architecture: cfg.Architecture,

@@ -45,6 +45,9 @@ func (l *Lifecycle) Open() error {
 	l.current.notifySwap()
 	l.watchFailure(store)
 	l.sweep()
+	if err := l.cfg.Importer.Restore(l.ctx); err != nil {
+		return err
+	}
 	return l.initCluster(store, rep.ClusterID)
 }
 

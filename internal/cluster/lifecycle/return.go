@@ -16,8 +16,12 @@ import (
 // containers keep running, and nothing on its disks is deleted.
 
 // vetJoin implements join.Config.Vet.
-func (l *Lifecycle) vetJoin(report *api.JoinReport, presented *x509.Certificate) (formerID string, err error) {
+func (l *Lifecycle) vetJoin(report *api.JoinReport, presented *x509.Certificate, keepData bool) (formerID string, err error) {
 	view, self := l.current.Local(), l.current.ID()
+	if keepData && report.Witness && !report.Replacement {
+		return "", api.Errorf(api.InUse, "The token admits a witness, which cannot keep instances or volumes").
+			WithHint("use a token that was issued without --witness")
+	}
 	if data := view.DataOf(self); report.Witness && report.Replacement && len(data.Instances)+len(data.Volumes) > 0 {
 		return "", api.Errorf(api.InUse, "This server has instances or volumes, and the token replaces the witness %q", report.Name).
 			WithHint("%s", state.ReturnHint(cmp.Or(l.memberName(), "NAME")))
@@ -45,15 +49,17 @@ func (l *Lifecycle) vetJoin(report *api.JoinReport, presented *x509.Certificate)
 	switch {
 	case shared && report.Replacement: // it has disabled clustering, or recovered its pools into an empty database
 		return self, nil
-	case len(instances) == 0:
+	case keepData && report.Replacement:
+		return "", api.Errorf(api.InUse, "The token replaces the member %q, whose place a server with other data cannot take", report.Name).
+			WithHint("join under a new name: incus cluster add NAME")
+	case keepData, len(instances) == 0:
 		return "", nil
 	}
 	refusal := api.Errorf(api.InUse, "This server cannot join a cluster because it has instances: %s", state.InstanceNames(instances))
 	if shared {
 		return "", refusal.WithHint("%s", state.ReturnHint("NAME"))
 	}
-	return "", refusal.WithHint("move them into the cluster first: add it with incus remote add, then run incus move NAME REMOTE: for each; " +
-		"or bootstrap a cluster on this server: incus cluster enable NAME")
+	return "", refusal.WithHint("to join with them, run incus admin init, or set keep_data: true in the cluster section of the preseed")
 }
 
 // sharesHistory reports whether the cluster of report is this server's cluster, or was restored or rebuilt from it. A cluster
@@ -143,17 +149,17 @@ func (l *Lifecycle) leaveCommand() string {
 }
 
 // fateAtJoin returns the fates for a join that replaces the database old. A standalone server gives up its volumes by
-// joining. A returning server keeps everything.
-func fateAtJoin(old string, returning bool) func(localstore.Resource) localstore.Retention {
+// joining, unless it keeps its data, as a returning server does.
+func fateAtJoin(old string, keepsData bool) func(localstore.Resource) localstore.Retention {
 	return func(n localstore.Resource) localstore.Retention {
 		switch volume := n.Kind == state.EntityVolume; {
 		case n.Owner != old:
 			return n.Retention
-		case volume && returning:
+		case volume && keepsData:
 			return "" // only its record is deleted, unless it is adopted
 		case volume:
 			return localstore.RetentionDiscard
-		case returning && n.Done:
+		case keepsData && n.Done:
 			return localstore.RetentionKeep
 		}
 		return n.Retention

@@ -155,6 +155,9 @@ func (s *Service) invitedLayout() layout {
 	invited := s.record.Invitation
 	l := layout{prefix: invited.Prefix, self: invited.Self, peers: invited.Peers, members: map[string]netip.AddrPort{}}
 	if join, ok := s.cfg.Local.Join(); ok {
+		if join.Active {
+			l.self.Number = join.Number
+		}
 		for _, member := range join.Peers {
 			if p, ok := collect.Find(l.peers, func(p api.MeshPeer) bool { return p.Address == member.Address }); ok && member.ID != "" {
 				l.members[member.ID] = clusterAddress(l.prefix, p)

@@ -110,6 +110,23 @@ func createVLAN(name string, parent netlink.Link, id int, n Network) (netlink.Li
 
 func vlanMark(n Network) string { return "incus:" + n.ID }
 
+// passVLANs marks the VLAN interfaces of a network that has got another ID.
+func passVLANs(from, to Network) error {
+	if from.ID == to.ID {
+		return nil
+	}
+	for _, name := range to.driver().createdLinks(to) {
+		link, err := find(name)
+		if err == nil && link != nil && link.Attrs().Alias == vlanMark(from) {
+			err = netlink.LinkSetAlias(link, vlanMark(to))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // setParentMTU sets the network's MTU on the parent, and saves the original. If the network has no MTU, it restores
 // the saved one.
 func (m *Manager) setParentMTU(parent netlink.Link, n Network) error {

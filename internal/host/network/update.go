@@ -66,6 +66,9 @@ func (m *Manager) change(ctx context.Context, from, to Network, check bool) (mis
 			return nil, false, err
 		}
 	}
+	if err := passVLANs(from, to); err != nil {
+		return nil, true, err
+	}
 	d := to.driver()
 	if from.Name != to.Name {
 		err = m.removeOldName(ctx, from, to)
@@ -85,6 +88,9 @@ func (m *Manager) change(ctx context.Context, from, to Network, check bool) (mis
 // update stands, and Start reports the problem. So it does if an existing tunnel is degraded, since that may depend on
 // other members.
 func (m *Manager) restartServices(ctx context.Context, before, next Network) error {
+	if before.ID != next.ID { // the network has passed to another cluster
+		m.servers.stop(before.ID)
+	}
 	err := next.driver().startServices(ctx, m, next)
 	onlyTunnel := errors.As(err, new(DegradedError)) && isOverlay(before) && isOverlay(next)
 	if err == nil || !onlyTunnel && !m.sameServer(before, next) {

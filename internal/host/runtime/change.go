@@ -5,8 +5,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"reflect"
 	"slices"
+	"strings"
 
 	"incusd/internal/durable"
 )
@@ -273,4 +275,27 @@ func (c *live) undo(ctx context.Context, done []step) error {
 		}
 	}
 	return errors.Join(all...)
+}
+
+// MovePaths records that a directory of the host has been renamed, so that Change does not replace the mounts from below it.
+func (r *Runtime) MovePaths(from, to string) error {
+	move := func(path *string) {
+		if rest, isBelow := strings.CutPrefix(*path, from+"/"); isBelow {
+			*path = filepath.Join(to, rest)
+		}
+	}
+	names, err := r.Names()
+	for _, name := range names {
+		unlock := r.locks.Lock(name)
+		if now, unreadable := r.readRunning(name); unreadable == nil { // a stopped container has no live configuration
+			move(&now.Spec.Root)
+			for n := range now.Spec.Mounts {
+				move(&now.Spec.Mounts[n].Source)
+				move(&now.Spec.Mounts[n].Within)
+			}
+			err = errors.Join(err, now.save(r))
+		}
+		unlock()
+	}
+	return err
 }

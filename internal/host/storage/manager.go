@@ -24,6 +24,8 @@ type Config struct {
 	Log *slog.Logger
 	// DatabaseDir is on a disk whose last free space no write to a pool may take; see package reserve. It may be "".
 	DatabaseDir string
+	// OnMove is called when RenamePool has moved the directory of a pool. It may be nil.
+	OnMove func(from, to string) error
 }
 
 // A Manager manages the storage pools and volumes of this host. It is safe for concurrent use. Operations on one pool

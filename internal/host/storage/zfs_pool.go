@@ -233,6 +233,15 @@ func (d *zfsDriver) CheckPresent(ctx context.Context, p Pool) error {
 func (d *zfsDriver) UpdatePool(ctx context.Context, before, next Pool) (map[string]string, error) {
 	err := d.growLoop(ctx, before, next, func(string) error {
 		_, err := d.run(ctx, "zpool", "online", "-e", d.dataset(next), d.loopFile(next))
+		if err == nil {
+			return nil
+		}
+		// Until its next import, the zpool knows a renamed file only by its former path.
+		out, _ := d.run(ctx, "zpool", "list", "-H", "-g", "-v", "-o", "name", d.zpool(next))
+		if lines := strings.Split(strings.TrimSpace(out), "\n"); len(lines) == 2 {
+			guid, _, _ := strings.Cut(strings.TrimSpace(lines[1]), "\t")
+			_, err = d.run(ctx, "zpool", "online", "-e", d.dataset(next), guid)
+		}
 		return err
 	})
 	if err == nil && before.Config["size"] != next.Config["size"] {

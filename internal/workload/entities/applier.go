@@ -130,6 +130,9 @@ func (a *Applier) allIDs(view *raftstore.View) []string {
 
 // observe gathers the desired and recorded state of an entity.
 func (a *Applier) observe(view *raftstore.View, id string) entityState {
+	if a.machine.isSuspended(a.env.Store.ID()) {
+		return entityState{} // a full scan follows the swap
+	}
 	filling := a.machine.filling.Get(id) // before the record, which is complete before a successful request ends
 	record, recorded := a.machine.record(id)
 	// The record is read before the owners: a join is recorded before anything is created for it.

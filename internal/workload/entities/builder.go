@@ -49,18 +49,20 @@ func (b *Builder) ClusterID() string {
 }
 
 // Check returns the problems that Make would have; see Machine.CheckJoin.
-func (b *Builder) Check(ctx context.Context, report *api.JoinReport, req api.ClusterPut) []api.Error {
+func (b *Builder) Check(ctx context.Context, report *api.JoinReport, req api.ClusterPut, kept []api.JoinKept) []api.Error {
 	b.joining.Store(&report.ClusterID)
 	if report.Witness {
 		return misplacedOnWitness(req.MemberConfig)
 	}
 	// A member with command version 2 shows a replacement only by the pools' marks.
 	replacement := report.Replacement || slices.ContainsFunc(report.Entities, func(e api.JoinEntity) bool { return e.Mark != "" })
-	return b.applier.machine.CheckJoin(ctx, report.Entities, joinOptions(req, replacement))
+	return b.applier.machine.CheckJoin(ctx, report.Entities, joinOptions(req, replacement, kept))
 }
 
 // Make creates the entities in view for the joining database; see Machine.CreateForJoin.
-func (b *Builder) Make(ctx context.Context, rec *localstore.JoinRecord, view *raftstore.View, req api.ClusterPut) (map[string]state.EntityMember, error) {
+func (b *Builder) Make(
+	ctx context.Context, rec *localstore.JoinRecord, view *raftstore.View, req api.ClusterPut, kept []api.JoinKept,
+) (map[string]state.EntityMember, error) {
 	b.joining.Store(&rec.Replica.ClusterID)
 	if view.IsWitness(rec.Replica.ID) {
 		return nil, nil
@@ -70,11 +72,14 @@ func (b *Builder) Make(ctx context.Context, rec *localstore.JoinRecord, view *ra
 		token, ok := view.Token(self.Token)
 		replacement = ok && token.IsReplacement()
 	}
-	return b.applier.machine.CreateForJoin(ctx, rec.Replica.ID, view, joinOptions(req, replacement))
+	return b.applier.machine.CreateForJoin(ctx, rec.Replica.ID, view, joinOptions(req, replacement, kept))
 }
 
-func joinOptions(req api.ClusterPut, replacement bool) JoinOptions {
-	return JoinOptions{Values: req.MemberConfig, Replacement: replacement, DiscardMissing: req.DiscardMissing, Name: req.ServerName, Address: req.ServerAddress}
+func joinOptions(req api.ClusterPut, replacement bool, kept []api.JoinKept) JoinOptions {
+	return JoinOptions{
+		Values: req.MemberConfig, Replacement: replacement, DiscardMissing: req.DiscardMissing, Name: req.ServerName,
+		Address: req.ServerAddress, Kept: kept,
+	}
 }
 
 // SetFates records the fate of each entity on this host. It must be called before the database is replaced.

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/localstore"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -25,6 +26,8 @@ type JoinOptions struct {
 	Name string
 	// Address is the server's cluster address.
 	Address string
+	// Kept lists the pools and networks of which a server that joins with its data already has a part.
+	Kept []api.JoinKept
 }
 
 // CheckJoin returns every reason why a cluster's pools and networks could not be created or reused on this host. It
@@ -67,6 +70,10 @@ func (m *Machine) checkJoining(ctx context.Context, existing []localstore.Resour
 	if err := m.checkTunnel(ctx, j); err != nil {
 		return err
 	}
+	if own, isKept := j.kept(); isKept {
+		_, err := m.keptPart(j, own)
+		return err
+	}
 	j, err := m.locate(ctx, j)
 	if err != nil || j.reused != nil {
 		return err
@@ -107,6 +114,12 @@ func newJoining(g goal, entity api.JoinEntity, opt JoinOptions) (joining, error)
 }
 
 func (j joining) record() localstore.Resource { return j.goal.record() }
+
+// kept returns the ID of the server's own pool or network that becomes its part of the entity.
+func (j joining) kept() (own string, ok bool) {
+	found, ok := collect.Find(j.opt.Kept, func(k api.JoinKept) bool { return k.ID == j.goal.ID })
+	return found.OwnID, ok
+}
 
 func (j joining) queue() string { return j.driver.queue(j.goal.Pool, j.goal.Name) }
 
@@ -203,6 +216,9 @@ func (m *Machine) createAllForJoin(ctx context.Context, owner string, view *raft
 }
 
 func (m *Machine) createForJoin(ctx context.Context, existing []localstore.Resource, j joining) (state.EntityMember, error) {
+	if own, isKept := j.kept(); isKept {
+		return m.keptPart(j, own)
+	}
 	j, err := m.locate(ctx, j)
 	switch {
 	case err != nil:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 
 	"incusd/api"
 	"incusd/internal/collect"
@@ -47,6 +48,8 @@ type StorageDrivers interface {
 	FindPool(ctx context.Context, p storage.Pool) (config map[string]string, found bool, err error)
 	ReleasePool(ctx context.Context, p storage.Pool) error
 	ReplacementConfig(p storage.Pool) map[string]string
+	PlanRename(p storage.Pool, name string) (map[string]string, error)
+	RenamePool(ctx context.Context, before, next storage.Pool) error
 	UpdatePool(ctx context.Context, before, next storage.Pool) (map[string]string, error)
 	DeletePool(ctx context.Context, p storage.Pool) error
 	PoolResources(ctx context.Context, p storage.Pool) (*api.ResourcesStoragePool, error)
@@ -107,6 +110,8 @@ type Machine struct {
 	filling lock.Map[bool]
 	recheck func(id string)
 	health  poolHealth
+	// suspended has the ID of a database whose entities a join is converting; see Builder.Suspend.
+	suspended atomic.Pointer[string]
 }
 
 // NewMachine returns a Machine.

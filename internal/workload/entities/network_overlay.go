@@ -28,15 +28,13 @@ func leasesToKeep(view *raftstore.View, bridge *state.Entity, byMember map[strin
 					return nil, api.Errorf(api.Unavailable, "Cannot convert network %q: member %q has running instances on it and does not respond", bridge.Name, m.Name).
 						WithHint("their addresses must be checked for conflicts; retry when the member is online")
 				}
-				own[strings.ToLower(i.HWAddr(name, device))], own[strings.ToLower(i.Name)] = true, true
+				for _, holder := range i.LeaseHolders(name, device) {
+					own[holder] = true
+				}
 			}
 		}
 		for _, lease := range leases {
-			holder := lease.Hwaddr
-			if holder == "" { // DHCPv6
-				holder = strings.ToLower(lease.Hostname)
-			}
-			if lease.Type == "dynamic" && holder != "" && own[holder] {
+			if holder := state.LeaseHolder(lease); holder != "" && own[holder] {
 				kept[holder] = append(kept[holder], lease.Address)
 			}
 		}

@@ -26,7 +26,7 @@ func (m *Machine) poolOf(volume localstore.Resource) (storage.Pool, error) {
 // api.Unavailable if the pool is not there.
 func (m *Machine) Pool(owner, name string) (storage.Pool, error) {
 	for _, n := range m.cfg.Records.ResourcesNamed(state.EntityPool, name) {
-		if n.Owner == owner && n.Done {
+		if n.Owner == owner && n.Done && !m.isSuspended(owner) {
 			return poolFrom(n), nil
 		}
 	}
@@ -37,7 +37,7 @@ func (m *Machine) Pool(owner, name string) (storage.Pool, error) {
 func (m *Machine) Pools(owner string) []storage.Pool {
 	var all []storage.Pool
 	for _, n := range m.cfg.Records.Resources() {
-		if n.Kind == state.EntityPool && n.Owner == owner && n.Done {
+		if n.Kind == state.EntityPool && n.Owner == owner && n.Done && !m.isSuspended(owner) {
 			all = append(all, poolFrom(n))
 		}
 	}

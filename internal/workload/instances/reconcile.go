@@ -119,9 +119,10 @@ func (r *runner) decide(view *state.View, offline bool) (decision, error) {
 	d := desiredState(view, i, r.cfg.Store.ID())
 	d.offline, d.unsaved, d.unconfirmed = offline, record != nil, r.isUnconfirmed(view)
 	d.startsOffline = d.startsOffline && r.outdated == nil && !r.mayHaveLeft(r.id) && !r.mayBePromoted()
-	if d.evacuated || d.lacksData { // the end of either is a reason to try again
+	if d.evacuated || d.lacksData || r.database != r.cfg.Store.ID() { // the end of either, or a join, is a reason to try again
 		r.startFailures = 0
 	}
+	r.database = r.cfg.Store.ID()
 	if d.evacuated && d.running && d.owner == ownedHere { // also if an earlier daemon has stopped it, before a reboot
 		r.stoppedByDaemon = true
 	}

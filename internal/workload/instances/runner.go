@@ -35,10 +35,12 @@ type runner struct {
 	stoppedByDaemon bool
 	powerDecided    bool
 	startFailures   int
-	config          appliedConfig
-	trial           trialResult          // of the last image update
-	lastError       controller.LastError // of the reconciliation
-	retry           *time.Timer
+	// database is the ID of the database at the last decision.
+	database  string
+	config    appliedConfig
+	trial     trialResult          // of the last image update
+	lastError controller.LastError // of the reconciliation
+	retry     *time.Timer
 }
 
 // cleanup says which leftovers of a container are known to be gone. The zero value, after a daemon restart, knows of none.

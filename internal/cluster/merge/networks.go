@@ -1,0 +1,208 @@
+package merge
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	"incusd/api"
+	"incusd/internal/collect"
+	"incusd/internal/host/network"
+	"incusd/internal/state"
+	"incusd/internal/workload/entities"
+)
+
+// addressKeys hold the gateway and the subnet of a bridge.
+var addressKeys = []string{"ipv4.address", "ipv6.address"}
+
+func (p *planner) planNetworks() {
+	for _, own := range p.own.Networks {
+		r, w := refOf(&own), p.rewriterIn(own.Project)
+		next := own
+		next.Name = p.nameOf(r)
+		next.Config = rewriteKey(own.Config, state.ACLsKey, w.acl)
+		if theirs, exists := p.cluster.Network(own.Project, next.Name); exists {
+			p.mergeNetwork(r, &next, theirs)
+		} else {
+			p.importNetwork(r, &next, w.needs)
+		}
+	}
+}
+
+// importNetwork creates a bridge of the server for all members. own has the names of the cluster.
+func (p *planner) importNetwork(r ref, own *state.Entity, needs []string) {
+	if !network.TraitsOf(own.Type).OwnsBridge {
+		p.conflict(r, api.Errorf(api.Conflict, "the cluster has no network %q, and each member needs its own parent for one", own.Name).
+			WithHint("create it in the cluster first: incus network create %s --type %s parent=INTERFACE --target MEMBER for each member, "+
+				"and then without parent and --target", own.Name, own.Type))
+		return
+	}
+	p.checkUsable(own)
+	for _, theirs := range p.cluster.Entities(state.EntityNetwork) {
+		if subnet, overlaps := overlap(own, theirs); overlaps && !theirs.Deleting {
+			p.conflict(r, api.Errorf(api.Conflict, "its subnet %s overlaps with the cluster's network %q", subnet, theirs.Name).
+				WithHint("give one of them another subnet; or, to merge them, %s", r.renameHint(theirs.Name)))
+		}
+	}
+	p.add(r, needs, state.JoinImport{Entity: &state.EntityRecover{
+		ID: own.ID, Kind: own.Kind, Project: own.Project, Name: own.Name, Type: own.Type, Description: own.Description,
+		Config: own.Config, CreatedAt: own.CreatedAt, MemberConfig: own.Members[p.own.MemberID].Config,
+	}})
+	p.plan.Conversions = append(p.plan.Conversions, entities.Conversion{From: own.ID, To: own.ID})
+	if own.Name == r.name {
+		p.describe(r, "is created on all members")
+		return
+	}
+	p.describe(r, "keeps its subnet, and is created on all members as %q%s", own.Name, p.restartUsers(r, ""))
+}
+
+// overlap returns a subnet of the bridge a that has addresses in common with the bridge b.
+func overlap(a, b *state.Entity) (netip.Prefix, bool) {
+	for _, key := range addressKeys {
+		if subnet := gatewayOf(a, key).Masked(); subnet.Overlaps(gatewayOf(b, key)) {
+			return subnet, true
+		}
+	}
+	return netip.Prefix{}, false
+}
+
+// gatewayOf returns the address of a bridge with its prefix length; the zero value if it has none.
+func gatewayOf(e *state.Entity, key string) netip.Prefix {
+	gateway, _ := netip.ParsePrefix(e.Config[key])
+	return gateway
+}
+
+// mergeNetwork makes a network of the server its part of the cluster's. own has the names of the cluster.
+func (p *planner) mergeNetwork(r ref, own, theirs *state.Entity) {
+	keys := differingKeys(own.Config, theirs.Config)
+	// These keys protect the containers, or decide whom they reach.
+	essential := collect.Filter(keys, func(key string) bool { return key == "vlan" || strings.HasPrefix(key, "security.") })
+	switch {
+	case !theirs.Created || theirs.Deleting:
+		p.conflict(r, api.Errorf(api.Conflict, "the cluster's network %q is not complete", theirs.Name).
+			WithHint("finish its creation or its deletion first"))
+		return
+	case own.Type != theirs.Type:
+		p.conflict(r, api.Errorf(api.Conflict, "it has the type %s, and the cluster's network %q has the type %s", own.Type, theirs.Name, theirs.Type).
+			WithHint("%s", r.renameHint("NAME")))
+		return
+	case len(essential) > 0:
+		p.conflict(r, api.Errorf(api.Conflict, "it differs from the cluster's network %q in %s", theirs.Name, enumerate(essential)).
+			WithHint("set the same values on both; or, to keep them apart, %s", r.renameHint("NAME")))
+		return
+	}
+	p.keep(own, theirs)
+	effect := "becomes this member's part of the cluster's network " + `"` + theirs.Name + `"`
+	subnets := changedSubnets(own, theirs)
+	if len(subnets) > 0 {
+		effect = "takes the cluster's subnet " + enumerate(subnets)
+		p.checkStaticAddresses(r, theirs)
+		p.warnOfFormerAddresses(own, theirs)
+	}
+	p.warnOfFilters(r, theirs)
+	if others := collect.Filter(keys, func(key string) bool { return !slices.Contains(addressKeys, key) }); len(others) > 0 {
+		effect += ", with the cluster's values of " + enumerate(others)
+	}
+	if len(subnets) > 0 {
+		effect += p.restartUsers(r, ", with new addresses")
+	} else if theirs.Name != r.name && network.TraitsOf(own.Type).OwnsBridge {
+		effect += p.restartUsers(r, "")
+	}
+	p.describe(r, "%s", effect)
+}
+
+// changedSubnets describes the subnets of the bridge theirs that differ from those of own. Another gateway counts as a difference.
+func changedSubnets(own, theirs *state.Entity) (subnets []string) {
+	for _, key := range addressKeys {
+		switch next := gatewayOf(theirs, key); {
+		case next == gatewayOf(own, key):
+		case next.IsValid():
+			subnets = append(subnets, next.Masked().String())
+		default:
+			subnets = append(subnets, "without "+key)
+		}
+	}
+	return subnets
+}
+
+// checkStaticAddresses reports the NICs on the network r whose addresses are outside the subnets of the cluster's bridge.
+func (p *planner) checkStaticAddresses(r ref, theirs *state.Entity) {
+	p.eachDevice(func(i *state.Instance, name string, device map[string]string) {
+		if on, _ := p.networkOf(i.Project, device); on != r {
+			return
+		}
+		for _, key := range addressKeys {
+			static, err := netip.ParseAddr(state.WithoutPrefixLength(device[key]))
+			if err == nil && !gatewayOf(theirs, key).Contains(static) {
+				p.conflict(ref{kindInstance, i.Project, i.Name},
+					api.Errorf(api.Conflict, "the address %s of its device %q is outside the cluster's network %q", static, name, theirs.Name).
+						WithHint("unset the device's %s; or, to keep the subnet, %s", key, r.renameHint("NAME")))
+			}
+		}
+	})
+}
+
+// restartUsers restarts the running instances on a network, and returns the end of the network's line in the plan.
+func (p *planner) restartUsers(r ref, outcome string) string {
+	var users []string
+	p.eachDevice(func(i *state.Instance, _ string, device map[string]string) {
+		if on, _ := p.networkOf(i.Project, device); on != r {
+			return
+		}
+		p.restarts[i.ID] = true
+		if i.Running {
+			users = append(users, api.DataItem{Project: i.Project, Name: i.Name}.String())
+		}
+	})
+	switch users = slices.Compact(users); len(users) {
+	case 0:
+		return ""
+	case 1:
+		return "; " + users[0] + " restarts" + outcome
+	}
+	return "; " + enumerate(users) + " restart" + outcome
+}
+
+func (p *planner) importForwards() {
+	taken := map[string]bool{}
+	for _, theirs := range p.cluster.Entities(state.EntityNetwork) {
+		for _, f := range p.cluster.Forwards(theirs.ID) {
+			taken[f.Listen] = true
+		}
+	}
+	for _, f := range p.own.Forwards {
+		r := ref{kindForward, "", f.Listen}
+		own, _ := collect.Find(p.own.Networks, func(e state.Entity) bool { return e.ID == f.NetworkID })
+		if taken[f.Listen] {
+			p.conflict(r, api.Errorf(api.Conflict, "the cluster has a forward with that listen address").
+				WithHint("delete one of them: incus network forward delete %s %s", own.Name, f.Listen))
+		}
+		w := p.rewriterIn(own.Project)
+		theirs, exists := p.rehearsal.View().Network(own.Project, w.network(own.Name))
+		if !exists {
+			continue // the network has a conflict
+		}
+		p.checkTargets(r, &f, &own, theirs)
+		f.NetworkID = theirs.ID
+		if f.MemberID != "" || !theirs.IsOverlay() { // a floating address stays one
+			f.MemberID = p.req.MemberID
+		}
+		p.add(r, w.needs, state.JoinImport{Forward: &f})
+	}
+}
+
+// checkTargets reports a forward of the bridge own that would not lead to the same instances on the bridge theirs.
+func (p *planner) checkTargets(r ref, f *state.Forward, own, theirs *state.Entity) {
+	for _, target := range f.Targets() {
+		if p.lostAddresses[target] || !isInSubnets(target, theirs) {
+			p.conflict(r, api.Errorf(api.Conflict, "its target %s does not keep that address on the cluster's network %q", target, theirs.Name).
+				WithHint("delete it, and create it again after the join: incus network forward delete %s %s; or, to keep the subnet, %s",
+					own.Name, f.Listen, refOf(own).renameHint("NAME")))
+			return
+		}
+	}
+}
+
+func isInSubnets(address netip.Addr, bridge *state.Entity) bool {
+	return slices.ContainsFunc(addressKeys, func(key string) bool { return gatewayOf(bridge, key).Contains(address) })
+}

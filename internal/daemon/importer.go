@@ -1,0 +1,43 @@
+package daemon
+
+import (
+	"context"
+
+	"incusd/api"
+	restapi "incusd/internal/api"
+	"incusd/internal/cluster/merge"
+	"incusd/internal/state"
+)
+
+// joinShutdownSeconds is how long a container may take to shut down when a join restarts it.
+const joinShutdownSeconds = 120
+
+// newImporter constructs the service that brings this server's data into a cluster.
+func (d *Daemon) newImporter() *merge.Importer {
+	return merge.NewImporter(merge.Config{
+		Env: d.env, Freezer: d.current, Local: d.local, Builder: d.builder, Entities: d.entities, RunningTask: d.runningTask,
+		Dir: d.cfg.Paths.Dir,
+		PIDOf: func(id string) (int, error) {
+			now, err := d.host.Runtime.State(id)
+			return now.PID, err
+		},
+		Restart: func(ctx context.Context, view *state.View, i *state.Instance) error {
+			put := api.InstanceStatePut{Action: "restart", Timeout: new(joinShutdownSeconds)}
+			restart, err := d.instances.PrepareSetState(view, i, put, nil)
+			if err != nil {
+				return err
+			}
+			return restart(ctx, func(_, _ string) {})
+		},
+	})
+}
+
+// runningTask is merge.Config.RunningTask. Sessions, such as those of incus exec, continue during a join.
+func (d *Daemon) runningTask() string {
+	for _, op := range d.operations.List() {
+		if now := op.API(); now.Class == api.OperationClassTask && now.StatusCode == api.Running && now.Description != restapi.JoinOperation {
+			return now.Description
+		}
+	}
+	return ""
+}
