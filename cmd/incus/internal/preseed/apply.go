@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"strings"
+	"time"
 
 	"incusd/api"
 	"incusd/client"
@@ -87,7 +88,7 @@ func Join(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
 	if isMember {
 		return rejoin(ctx, a, c, p)
 	}
-	put, err := resolveJoin(ctx, a, c, p)
+	put, err := p.Request(ctx, a, c)
 	if err != nil {
 		return err
 	}
@@ -104,7 +105,7 @@ func Join(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
 	return err
 }
 
-// requestJoin sends the result of resolveJoin to the daemon, and waits for the join.
+// requestJoin sends the result of Request to the daemon, and waits for the join.
 func requestJoin(ctx context.Context, a *cli.App, c *client.Client, p *Preseed, put *api.ClusterPut) error {
 	if ignored := p.sections(); len(ignored) > 0 {
 		a.Warnf("ignored: %s. A joining server adopts the cluster's configuration", strings.Join(ignored, ", "))
@@ -112,7 +113,14 @@ func requestJoin(ctx context.Context, a *cli.App, c *client.Client, p *Preseed, 
 	if err := p.announceLosses(ctx, a, c, put); err != nil {
 		return err
 	}
-	op, err := c.UpdateCluster(ctx, *put, "")
+	var op *api.Operation
+	var err error
+	if put.KeepData && !p.Confirmed {
+		_, err = p.ShowPlan(ctx, a, c, api.JoinDryRunPost{ClusterPut: *put})
+	}
+	if err == nil {
+		op, err = c.UpdateCluster(ctx, *put, "")
+	}
 	if errors.Is(err, api.AlreadyClustered) { // the daemon may have finished an earlier attempt meanwhile
 		if isMember, checkErr := appearsJoined(ctx, c, p.Token); checkErr == nil && isMember {
 			return rejoin(ctx, a, c, p)
@@ -137,8 +145,12 @@ func (p *Preseed) listenOnWildcard(ctx context.Context, c *client.Client) (undo 
 	if err != nil || server.Config[key] == address {
 		return unchanged, err
 	}
-	set := func(value string) error { return cli.SetServerConfig(ctx, c, api.ConfigMap{key: value}) }
-	return func() error { return set(server.Config[key]) }, set(address)
+	undo = func() error { // also after Ctrl-C
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+		defer cancel()
+		return cli.SetServerConfig(ctx, c, api.ConfigMap{key: server.Config[key]})
+	}
+	return undo, cli.SetServerConfig(ctx, c, api.ConfigMap{key: address})
 }
 
 // rejoin is Join for a server that already has the member name and the cluster certificate. The daemon decides whether
@@ -149,7 +161,7 @@ func rejoin(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error
 	put.MemberConfig = withoutDrivers(a, put.MemberConfig)
 	put.ServerName = p.Token.ServerName
 	if put.DiscardMissing {
-		resolved, err := resolveJoin(ctx, a, c, p)
+		resolved, err := p.Request(ctx, a, c)
 		if err == nil {
 			err = p.announceLosses(ctx, a, c, resolved)
 		}
@@ -182,9 +194,9 @@ func appearsJoined(ctx context.Context, c *client.Client, token *api.ClusterMemb
 	return env.ServerClustered && env.ServerName == token.ServerName && env.CertificateFingerprint == token.Fingerprint, nil
 }
 
-// resolveJoin builds the join request from p, locating the cluster if p has only a token. It drops values that a
+// Request builds the join request from p, locating the cluster if p has only a token. It drops values that a
 // joining server cannot choose, and changes nothing in the cluster.
-func resolveJoin(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) (*api.ClusterPut, error) {
+func (p *Preseed) Request(ctx context.Context, a *cli.App, c *client.Client) (*api.ClusterPut, error) {
 	put := p.Cluster.ClusterPut
 	put.ServerAddress = client.CanonicalAddress(put.ServerAddress)
 	put.MemberConfig = withoutDrivers(a, put.MemberConfig)

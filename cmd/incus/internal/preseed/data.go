@@ -14,7 +14,7 @@ import (
 
 // announceLosses names the volumes and records that a join may delete. It leaves refusals to the daemon.
 func (p *Preseed) announceLosses(ctx context.Context, a *cli.App, c *client.Client, put *api.ClusterPut) error {
-	if p.Confirmed {
+	if p.Confirmed || put.KeepData && !put.DiscardMissing {
 		return nil
 	}
 	local, err := clusterops.DataOf(ctx, c, "")
@@ -45,7 +45,7 @@ func (p *Preseed) announceLosses(ctx context.Context, a *cli.App, c *client.Clie
 	if err != nil {
 		return nil
 	}
-	if !Returns(server, local, report) && !server.Environment.ServerClustered && len(local.Instances) == 0 {
+	if !put.KeepData && !Returns(server, local, report) && !server.Environment.ServerClustered && len(local.Instances) == 0 {
 		clusterops.PrintData(a, "Joining a cluster permanently deletes", local)
 	}
 	if put.DiscardMissing {

@@ -239,6 +239,9 @@ func fingerprintOf(c api.CertificatesPost) string {
 // ValidateCluster validates the cluster section without contacting a server.
 func (p *Preseed) ValidateCluster() error {
 	c := p.Cluster
+	if err := c.CheckKeepData(); err != nil {
+		return err
+	}
 	switch {
 	case p.Joins():
 		return p.validateJoin()
@@ -360,6 +363,9 @@ func (p *Preseed) Printable() any {
 		ClusterCertificate string                       `yaml:"cluster_certificate,omitempty"`
 		ClusterPassword    string                       `yaml:"cluster_password,omitempty"`
 		MemberConfig       []api.ClusterMemberConfigKey `yaml:"member_config,omitempty"`
+		KeepData           bool                         `yaml:"keep_data,omitempty"`
+		Rename             []api.JoinRename             `yaml:"rename,omitempty"`
+		AllowRestart       bool                         `yaml:"allow_restart,omitempty"`
 	}
 	out := struct {
 		Config       api.ConfigMap          `yaml:"config,omitempty"`
@@ -371,7 +377,8 @@ func (p *Preseed) Printable() any {
 	if c := p.Cluster; c != nil {
 		out.Cluster = &cluster{
 			ServerName: c.ServerName, Enabled: c.Enabled, ServerAddress: c.ServerAddress, ClusterToken: c.ClusterToken,
-			ClusterPassword: c.ClusterPassword, MemberConfig: c.MemberConfig,
+			ClusterPassword: c.ClusterPassword, MemberConfig: c.MemberConfig, KeepData: c.KeepData, Rename: c.Rename,
+			AllowRestart: c.AllowRestart,
 		}
 		if c.ClusterPassword != "" {
 			out.Cluster.ClusterAddress, out.Cluster.ClusterCertificate = c.ClusterAddress, c.ClusterCertificate

@@ -26,6 +26,8 @@ type Hello struct {
 	Disks []Disk `json:"disks,omitempty"`
 	// Version is the API version.
 	Version string `json:"version"`
+	// KeepsData says that the server joins with its data.
+	KeepsData bool `json:"keeps_data,omitempty"`
 }
 
 // A Disk is an empty disk of a server.

@@ -19,6 +19,7 @@ import (
 type initFlags struct {
 	auto, minimal, dump bool
 	discardMissing      bool
+	dryRun              bool
 	preseed             string // empty: not given; "-": stdin
 	preseed.AutoOptions
 }
@@ -35,9 +36,10 @@ func NewCommand(a *cli.App) *cobra.Command {
 		Use:   "init [--preseed [<file>|-]]",
 		Short: "Initialize a standalone server, or bootstrap or join a cluster",
 		Long: "Initialize a standalone server, or bootstrap or join a cluster.\n\n" +
-			"Without flags, the command is interactive and changes nothing until the last question is answered.",
+			"Without flags, the command is interactive and changes nothing until the last question is answered.\n" +
+			"A server that has instances keeps them when it joins; the command first shows what would change.",
 		Example: "  incus admin init\n  incus admin init --auto --storage-backend btrfs --storage-create-loop 20\n" +
-			"  incus admin init --preseed < server1.yaml",
+			"  incus admin init --preseed < server1.yaml\n  incus admin init --preseed --dry-run < join.yaml",
 		Args: cli.ArgsRange(0, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := f.validate(cmd, args); err != nil {
@@ -51,6 +53,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 	flags.BoolVar(&f.minimal, "minimal", false, "Initialize non-interactively with a minimal configuration")
 	flags.BoolVar(&f.dump, "dump", false, "Print the current configuration as preseed YAML")
 	flags.BoolVar(&f.discardMissing, "discard-missing", false, "When replacing a member, give up the instances and volumes in pools that this server lacks")
+	flags.BoolVar(&f.dryRun, "dry-run", false, "Check the join in the preseed and print its plan, without changing anything")
 	flags.StringVar(&f.preseed, "preseed", "", "Initialize from the preseed YAML in `FILE` (default or -: stdin)")
 	flags.Lookup("preseed").NoOptDefVal = "-"
 	flags.StringVar(&f.NetworkAddress, "network-address", "", "Listen on `ADDRESS` (with --auto)")
@@ -91,6 +94,8 @@ func (f *initFlags) validate(cmd *cobra.Command, args []string) error {
 		return errors.New("Configuration flags require --auto")
 	case f.discardMissing && (f.auto || f.minimal || f.dump):
 		return errDiscardWithoutJoin()
+	case f.dryRun && !preseed:
+		return errors.New("--dry-run requires --preseed")
 	case f.dump && (f.auto || f.minimal || preseed):
 		return errors.New("Can't use --dump with other flags")
 	case f.NetworkPort != 0 && f.NetworkAddress == "":
@@ -127,6 +132,12 @@ func run(ctx context.Context, a *cli.App, f initFlags) error {
 		p.Cluster.DiscardMissing = p.Cluster.DiscardMissing || f.discardMissing
 	} else if f.discardMissing || p.Cluster != nil && p.Cluster.DiscardMissing {
 		return errDiscardWithoutJoin()
+	}
+	if f.dryRun && !p.Joins() {
+		return api.Errorf(api.BadRequest, "--dry-run only applies to a join").WithHint("omit it, or add cluster_token to the preseed")
+	}
+	if f.dryRun {
+		return preseed.DryRun(ctx, a, c, p)
 	}
 	if err := preseed.Apply(ctx, a, c, p); err != nil {
 		return err

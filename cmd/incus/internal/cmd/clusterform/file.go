@@ -54,6 +54,10 @@ type formSystem struct {
 	Address string `yaml:"address"`
 	// MemberConfig holds the member-specific keys of pools and networks.
 	MemberConfig []api.ClusterMemberConfigKey `yaml:"member_config"`
+	// KeepData, Rename and AllowRestart are as in the preseed of a join.
+	KeepData     bool             `yaml:"keep_data"`
+	Rename       []api.JoinRename `yaml:"rename"`
+	AllowRestart bool             `yaml:"allow_restart"`
 	// Storage selects the disk of the pool "local", in MicroCloud's syntax.
 	Storage *struct {
 		Local *struct {
@@ -111,6 +115,12 @@ func (f *formFile) validate() error {
 		}
 		if s.Address != "" && cli.ValidateAddress(s.Address) != nil {
 			return invalid("line %d: systems: the address %q of %q is invalid", line, s.Address, s.Name)
+		}
+		if !s.KeepData && (len(s.Rename) > 0 || s.AllowRestart) {
+			return invalid("line %d: systems: rename and allow_restart of %q require keep_data: true", line, s.Name)
+		}
+		if s.KeepData && strings.EqualFold(s.Name, f.Initiator) {
+			return invalid("line %d: systems: keep_data does not apply to the initiator %q, which always keeps its data", line, s.Name)
 		}
 		if key := strings.ToLower(s.Name); seen[key] {
 			return invalid("line %d: systems: %q is listed more than once", line, s.Name)
@@ -188,6 +198,7 @@ func (s *participant) runPreseed(ctx context.Context, flags formFlags) error {
 		return api.Errorf(api.NotFound, "This server, %q, is not among the systems of the file: %s", s.name, strings.Join(cli.NamesOf(file.Systems, func(s formSystem) string { return s.Name }), ", ")).
 			WithHint("select this server's entry with --name")
 	}
+	s.system = own
 	search := session.Search{Passphrase: s.passphrase, Address: cmp.Or(flags.initiator, file.InitiatorAddress), From: localIPIn(subnet), KeepTrying: true}
 	return s.join(ctx, search, cmp.Or(flags.address, own.Address), file.Initiator)
 }

@@ -44,6 +44,10 @@ type participant struct {
 	timeout time.Duration
 	// unattended disables prompts. It is set with --preseed.
 	unattended bool
+	// system is the entry of a joiner in that file.
+	system formSystem
+	// asksForPlan says that the user confirms how this server joins with its instances.
+	asksForPlan bool
 }
 
 // NewCommand returns "incus cluster form".

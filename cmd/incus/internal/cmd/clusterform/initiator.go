@@ -37,6 +37,8 @@ type initiator struct {
 	memberConfig map[string][]api.ClusterMemberConfigKey
 	// mesh enables the mesh after the joins, also in an existing cluster, so that a repeated command completes an interrupted one.
 	mesh bool
+	// importing admits the servers with data one at a time, because the plan of each depends on the others' objects.
+	importing sync.Mutex
 }
 
 // A joinResult is the outcome of one server's join.
@@ -470,6 +472,10 @@ func (h *initiator) bootstrap(ctx context.Context, plan *preseed.Preseed) error 
 
 // admit issues a join token for a server and waits for the outcome of its join.
 func (h *initiator) admit(ctx context.Context, g session.Guest) error {
+	if g.KeepsData {
+		h.importing.Lock()
+		defer h.importing.Unlock()
+	}
 	token, err := h.client.CreateJoinToken(ctx, g.Name)
 	switch {
 	case errors.Is(err, api.NameTaken) && h.isMember(ctx, g.Name): // by this server's previous attempt, or by another server

@@ -15,6 +15,7 @@ import (
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/clusterops"
+	"incusd/cmd/incus/internal/dialogue"
 	"incusd/cmd/incus/internal/preseed"
 	"incusd/cmd/incus/internal/session"
 )
@@ -52,7 +53,7 @@ func (s *participant) join(ctx context.Context, search session.Search, address, 
 	if err != nil {
 		return err
 	}
-	hello := session.Hello{Name: s.name, Address: address, Disks: disks, Version: api.Version}
+	hello := session.Hello{Name: s.name, Address: address, Disks: disks, Version: api.Version, KeepsData: s.asksForPlan || s.system.KeepData}
 	if err := conn.Send(session.Message{Hello: &hello}); err != nil {
 		return err
 	}
@@ -149,12 +150,13 @@ func (s *participant) joinWithToken(ctx context.Context, conn *session.Conn, add
 	p := &preseed.Preseed{Cluster: &preseed.Cluster{}}
 	p.Cluster.Enabled, p.Cluster.ServerAddress = true, address
 	p.Cluster.ClusterToken, p.Cluster.MemberConfig = admission.Token, admission.MemberConfig
+	p.Cluster.KeepData, p.Cluster.Rename, p.Cluster.AllowRestart = s.system.KeepData, s.system.Rename, s.system.AllowRestart
 	var err error
 	if admission.Token == "" {
 		err = s.waitUntilMember(ctx)
-	} else if err = p.ValidateCluster(); err == nil {
+	} else {
 		s.app.OnProgress = func(progress string) { _ = conn.Send(session.Message{Progress: progress}) } // the join does not depend on the initiator
-		err = preseed.Join(ctx, s.app, s.client, p)
+		err = s.confirmAndJoin(ctx, p)
 	}
 	result := session.Result{}
 	if err != nil {
@@ -163,6 +165,20 @@ func (s *participant) joinWithToken(ctx context.Context, conn *session.Conn, add
 	}
 	_ = conn.Send(session.Message{Result: &result}) // on failure, the initiator polls the member list
 	return s.app.ReportSuccess(err, "This server is a member of the cluster, as %s.", s.name)
+}
+
+func (s *participant) confirmAndJoin(ctx context.Context, p *preseed.Preseed) (err error) {
+	if err := p.ValidateCluster(); err != nil {
+		return err
+	}
+	if s.asksForPlan {
+		s.app.OnProgress("Has instances; confirm the plan on that server")
+		d := dialogue.New(s.app, s.app.Prompter(), s.client, s.server)
+		if p.Cluster.MemberConfig, err = d.ConfirmPlan(ctx, p, p.Cluster.MemberConfig); err != nil {
+			return err
+		}
+	}
+	return preseed.Join(ctx, s.app, s.client, p)
 }
 
 // reportAlreadyMember handles a repeated command on a server that is already a member.
@@ -194,9 +210,21 @@ func otherMembers(members []string, own string) []string {
 }
 
 // confirmDataLoss asks for confirmation if this server has storage pools, which a join destroys. A preseed skips the
-// prompt, as in "incus admin init".
+// prompt, as in "incus admin init". A server with instances keeps its data, and asks later, when it has the plan.
 func (s *participant) confirmDataLoss(ctx context.Context) error {
 	if s.unattended {
+		return nil
+	}
+	local, err := clusterops.DataOf(ctx, s.client, "")
+	if err != nil {
+		return err
+	}
+	s.asksForPlan = dialogue.HasKnownInstances(local)
+	if s.asksForPlan {
+		if !s.app.StdinIsTerminal {
+			return api.Errorf(api.InUse, "This server has instances, and can join with them only after a confirmation").
+				WithHint("run the command on a terminal, or use --preseed with keep_data: true")
+		}
 		return nil
 	}
 	pools, err := s.client.StoragePools(ctx)
