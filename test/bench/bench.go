@@ -81,7 +81,7 @@ func (s step) announceAndRun(ctx context.Context) error {
 	return nil
 }
 
-const groupNames = "quick, cluster, writes, network, mesh, acls, containers, applications, health, backups, freezes, offsite, moves, " +
+const groupNames = "quick, cluster, writes, network, mesh, join, acls, containers, applications, health, backups, freezes, offsite, moves, " +
 	"replicas, failover, web, history, rolling, large or together"
 
 // steps returns the steps in order. Those from "cluster of three" to "restart after load" share their clusters. Methods
@@ -109,6 +109,7 @@ func (b *bench) steps() []step {
 		{"large configuration", b.ours.large, []string{"large"}},
 		{"overlay", b.ours.network, []string{"network"}},
 		{"mesh", b.ours.mesh, []string{"mesh"}},
+		{"join with data", b.ours.joinWithData, []string{"join"}},
 		{"network ACLs", b.ours.acls, []string{"acls"}},
 		{"containers", b.containers, []string{"containers", "quick"}},
 		{"health checks", b.healthChecks, []string{"health"}},

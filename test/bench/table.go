@@ -64,6 +64,7 @@ var rows = []row{
 	{"instance with overlay address 1000", "≤ 2 × the 100th"},
 	{"instance with overlay address 100: CPU of all members", ""},
 	{"instance with overlay address 1000: CPU of all members", "≤ 2 × the 100th"},
+	{rowJoinWithData, "≤ 10 s"},
 	{rowMeshEnabled, "≤ 5 s"},
 	{rowMesh, "≤ 1.11 × the next"},
 	{rowWireGuard, ""},

@@ -12,6 +12,7 @@ import (
 	"incusd/bounded"
 	"incusd/internal/allowance"
 	daemonapi "incusd/internal/api"
+	"incusd/internal/cluster/join"
 	"incusd/internal/cluster/mesh"
 	"incusd/internal/cluster/rollout"
 	"incusd/internal/config"
@@ -31,7 +32,8 @@ import (
 
 // limits has the numbers of the tables in docs/reference/limits.md, each by the words before it.
 var limits = map[string]string{
-	"Projects":                            number(state.MaxProjects),
+	"Projects": number(state.MaxProjects),
+	"Records of the objects with which a server joins, as JSON": size(join.MaxPlanRequest),
 	"Profiles":                            number(state.MaxProfiles),
 	"Storage volumes":                     number(state.MaxVolumes),
 	"Instances":                           number(state.MaxInstances),

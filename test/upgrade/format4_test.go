@@ -3,6 +3,7 @@ package upgrade
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
@@ -19,6 +20,7 @@ func TestFormat4IsUpgradedAndDowngraded(t *testing.T) {
 	t.Parallel()
 	released := buildReleased(t, release040)
 	t.Run("a cluster with applications", func(t *testing.T) { upgradeApplications(t, released) })
+	t.Run("a server that then joins", func(t *testing.T) { joinWithData(t, released) })
 	t.Run("a server alone", func(t *testing.T) { downgradeAlone(t, released) })
 }
 
@@ -258,4 +260,42 @@ func (s *services) checkCopy(target *servers.Server, name string, ids map[string
 	target.Incus("backup", "restore", name, ids[name], "--as", "copy", "--target", target.Name)
 	s.expect("file pull copy/data -", data)
 	s.incus("delete copy")
+}
+
+// joinWithData upgrades a standalone server of 0.4.0 under its running container, and joins a cluster with it.
+func joinWithData(t *testing.T, released string) {
+	servers.NeedContainers(t)
+	all := servers.New(t, released, 2)
+	member, s := all[0], all[1]
+	for _, each := range all {
+		each.Start()
+		each.Preseed("config: {core.https_address: %q}\nstorage_pools: [{name: local, driver: dir}]", each.Address)
+	}
+	member.Incus("cluster", "enable", member.Name)
+	s.Incus("storage", "volume", "create", "local", "data")
+	s.Incus("image", "import", servers.TinyImage(t), "--alias", "tiny")
+	s.Launch("tiny", "web", "--storage", "local")
+	s.Incus("storage", "volume", "attach", "local", "data", "web", "/data")
+	s.Incus("exec", "web", "--", "sh", "-c", "echo kept >/data/marker")
+	s.Incus("snapshot", "create", "web", "before")
+	list := []string{"list", "-f", "csv", "-c", "npS"}
+	before := s.Incus(list...)
+	s.Restart(binaries.Dir)
+	awaitNewestFormat(s)
+
+	preseed := filepath.Join(t.TempDir(), "join.yaml")
+	text := fmt.Sprintf("cluster: {enabled: true, server_address: %q, cluster_token: %q, keep_data: true}",
+		s.Address, member.Incus("cluster", "add", "-q", s.Name))
+	if err := os.WriteFile(preseed, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if output, err := s.Try(t.Context(), "admin", "init", "--preseed", preseed); !strings.Contains(fmt.Sprint(output, err), "0.5.0 or later on all") {
+		t.Fatalf("the join of a cluster of 0.4.0: %v\n%s", err, output)
+	}
+	member.Restart(binaries.Dir)
+	awaitNewestFormat(member)
+	s.Incus("admin", "init", "--preseed", preseed)
+	if after, marker := member.Incus(list...), member.Incus("exec", "web", "--", "cat", "/data/marker"); after != before || marker != "kept" {
+		t.Errorf("the list %q has become %q, and the volume has %q", before, after, marker)
+	}
 }
