@@ -14,7 +14,7 @@ func (m *manual) inUse(name, flags string) *host {
 	h := m.on(name)
 	h.sh("incus admin init --auto --network-address "+h.address+" "+flags, "")
 	if name != "server1" {
-		h.incus("image", "import", servers.TinyImage(m.t), "--alias", "debian/13")
+		h.incus("image", "import", servers.Image(m.t, "echo "+name+" >rootfs/build"), "--alias", "debian/13")
 	}
 	h.incus("launch", "debian/13", "web")
 	return h
@@ -79,7 +79,7 @@ func TestJoinedContainersMoveAndFailOver(t *testing.T) {
 			one.sh(names+contentScript, wantContent)
 			m.on("server3").sh(joinScript(one.sh("incus cluster add server3 --witness --quiet", ""), "192.0.2.103", ""), "")
 			one.awaitVoters()
-			one.sh(`incus move web-server2 --target server2 --stateless --refresh
+			one.sh(`incus move web-server2 --target server2 --stateless --refresh; incus config device remove web-server2 http
 				incus config set web-server2 replication.interval=1m replication.target=server1 replication.failover=auto`, "")
 			one.await("incus replica sync web-server2 && incus replica list -f csv -c f", "PROTECTED$")
 			m.powerOff(two) // only web-server2 runs there
