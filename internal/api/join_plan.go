@@ -2,7 +2,6 @@ package api
 
 import (
 	"encoding/base64"
-	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
@@ -44,7 +43,7 @@ func (s *Server) joinDryRun(c *call, req api.JoinDryRunPost) (reply, error) {
 func (s *Server) joinPlan(c *call) (reply, error) {
 	var credentials api.JoinRequest
 	header, err := base64.StdEncoding.DecodeString(c.Header.Get(join.HeaderRequest))
-	if err != nil || json.Unmarshal(header, &credentials) != nil {
+	if err != nil || bounded.Unmarshal(header, &credentials, maxUntrustedBody) != nil {
 		return reply{}, api.Errorf(api.TokenMalformed, "The request has no join token")
 	}
 	credentials.Address = "" // the preflight has connected to it

@@ -166,7 +166,8 @@ func (m *Importer) freezeWhenSettled(ctx context.Context) error {
 			if err := m.cfg.Freezer.Freeze(ctx); err != nil {
 				return err
 			}
-			if busy = m.busy(); busy == "" {
+			busy = m.busy()
+			if busy == "" {
 				return nil
 			}
 			m.cfg.Freezer.Thaw()

@@ -154,7 +154,8 @@ func (p *planner) restartUsers(r ref, outcome string) string {
 			users = append(users, api.DataItem{Project: i.Project, Name: i.Name}.String())
 		}
 	})
-	switch users = slices.Compact(users); len(users) {
+	users = slices.Compact(users)
+	switch len(users) {
 	case 0:
 		return ""
 	case 1:
