@@ -16,6 +16,7 @@ func TestEveryRouteRefusesACostlyBody(t *testing.T) {
 	// These routes pass their body on to a file, or to a reader that has its own limits.
 	streams := []string{
 		"POST " + pathVolume + "/files", "POST /1.0/instances/{name}/files", "PUT /internal/cluster/restore", "POST " + pathRollout + "/packages",
+		"POST /internal/cluster/join/plan",
 	}
 	b := newCluster(t, "node1")
 	body := `{"ingress":[` + strings.Repeat("{},", 70_000) + `{}]}`

@@ -46,6 +46,8 @@ var mayCall = map[string]Callers{
 	"POST /internal/recover/import":                UnixSocket,
 	"POST /internal/recover/discard":               UnixSocket,
 	"POST /internal/cluster/join/preflight":        anyone,
+	"POST /internal/cluster/join/plan":             anyone,
+	"POST /internal/cluster/join/dry-run":          administrators,
 	"POST /internal/cluster/join/admit":            Joiner | Member,
 	"POST /internal/cluster/join/abort":            Untrusted | Joiner | Member,
 	"PUT /internal/server-certificate":             UnixSocket,

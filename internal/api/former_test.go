@@ -286,7 +286,10 @@ func (b *fixture) all() string {
 }
 
 // changesNothing are the calls that never change anything.
-var changesNothing = map[string]bool{"POST /internal/cluster/join/preflight": true, "DELETE /1.0/instances/{name}/logs/{file}": true}
+var changesNothing = map[string]bool{
+	"POST /internal/cluster/join/preflight": true, "DELETE /1.0/instances/{name}/logs/{file}": true,
+	"POST /internal/cluster/join/plan": true, "POST /internal/cluster/join/dry-run": true,
+}
 
 // An administrator was removed a moment ago, and asks a member that has not heard of it.
 //

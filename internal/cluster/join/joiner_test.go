@@ -70,6 +70,7 @@ func interrupted(t *testing.T, adopt func() error, contacts map[string]func(cont
 	open := new(int)
 	return New(Config{
 		Mesh:    noMesh{},
+		Listen:  func(string) (func(), error) { return func() {}, nil },
 		Records: n,
 		Own:     func() *trust.KeyPair { return pair },
 		Connect: func(address string, _ *x509.Certificate) Cluster { return contact{abort: contacts[address]} },
