@@ -46,6 +46,8 @@ type MeshMember struct {
 type MeshLink struct {
 	To string `json:"to" yaml:"to"`
 	Up bool   `json:"up" yaml:"up"`
+	// DropsLarge is true if the link is up, but loses the packets that have the interface's MTU.
+	DropsLarge bool `json:"drops_large,omitempty" yaml:"drops_large,omitempty"`
 	// Endpoint is the IP address and UDP port to which the packets go; empty if none is known.
 	Endpoint    string  `json:"endpoint,omitempty" yaml:"endpoint,omitempty"`
 	RoundTripMS float64 `json:"round_trip_ms,omitempty" yaml:"round_trip_ms,omitempty"`

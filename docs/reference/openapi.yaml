@@ -11611,6 +11611,9 @@ components:
       type: object
       required: [to, up]
       properties:
+        drops_large:
+          description: '`drops_large` is true if the link is up, but loses the packets that have the interface''s MTU.'
+          type: boolean
         endpoint:
           description: '`endpoint` is the IP address and UDP port to which the packets go; empty if none is known.'
           type: string

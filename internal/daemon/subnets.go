@@ -58,6 +58,11 @@ func (d *Daemon) peersOf(ctx context.Context, view *state.View, members []*state
 		endpoints = append(endpoints, endpoint{keys[key], "this server's " + key, true})
 	}
 	peers := d.resolvePeers(ctx, endpoints)
+	for _, m := range members {
+		if view.HasMesh() && m.ID != own {
+			peers = append(peers, network.Peer{Address: state.MeshAddress(view.MeshPrefix(), m.Number), Role: "the mesh address of member " + m.Name})
+		}
+	}
 	for _, e := range view.Entities(state.EntityNetwork) {
 		o, ok := view.Overlay(e.ID)
 		if !ok {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/config/proxyaddr"
 )
 
 // forwardAt returns a forward with that listen address on a member or, if member is empty, on any; nil if there is none.
@@ -168,11 +169,36 @@ func (tx *readTx) checkMeshUncapturedBy(f *Forward) error {
 		WithHint("forward other ports, without a default target, or choose another port with the member's key %s", MeshPort)
 }
 
-// checkMeshUncaptured applies checkMeshUncapturedBy to all forwards, after a change of the mesh.
+// checkMeshUncaptured checks all forwards and proxy devices, after a change of the mesh.
 func (tx *readTx) checkMeshUncaptured() error {
 	for _, f := range forwardTable.list(tx.Txn, primary) {
 		if err := tx.checkMeshUncapturedBy(f); err != nil {
 			return err
+		}
+	}
+	view := tx.view()
+	if !view.HasMesh() {
+		return nil
+	}
+	for _, m := range view.MeshMembers() {
+		if err := view.checkMeshUnproxied(m); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkMeshUnproxied rejects a member's UDP port if a proxy device has it. One with nat=true holds no socket that the host would notice.
+func (v *View) checkMeshUnproxied(m *Member) error {
+	port := m.MeshPeer().UDPPort()
+	for _, i := range v.InstancesOn(m.ID) {
+		_, devices := v.Expand(i)
+		for _, name := range slices.Sorted(maps.Keys(devices)) {
+			listen, err := proxyaddr.Parse(devices[name]["listen"])
+			if isNAT, _ := api.ParseBool(devices[name]["nat"]); isNAT && err == nil && listen.Network == "udp" && listen.Ports.Contains(uint16(port)) {
+				return api.Errorf(api.Conflict, "The device %q of instance %q has UDP port %d, which carries the mesh of member %s", name, i.Name, port, m.Name).
+					WithHint("change the device, or choose another port with the member's key %s", MeshPort)
+			}
 		}
 	}
 	return nil

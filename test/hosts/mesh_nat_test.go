@@ -9,6 +9,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/testenv/poll"
+
+	"github.com/vishvananda/netlink"
 )
 
 // These tests run the mesh between sites, some of which are behind NAT.
@@ -215,4 +217,32 @@ func TestMeshElectsNoLeaderOverADistantLink(t *testing.T) {
 		t.Errorf("there was an election: %s became %s", term, now)
 	}
 	t.Logf("%d writes", writes)
+}
+
+//test:long
+func TestMeshWithstandsMistakesAtASite(t *testing.T) {
+	c := twoSitesWithOneSubnet(newInternet(t))
+	one, twin := c.members[0], c.members[2]
+	c.launch("a", one)
+	c.awaitMesh()
+	one.awaitVoters()
+
+	c.step("a forward at the site's public address")
+	one.incus("network", "forward", "create", "net0", "203.0.113.2", "target_address="+one.addressOf("a"))
+	twin.await("nft list ruleset", "daddr 203.0.113.2 ")
+	c.must(twin.links.ConntrackTableFlush(netlink.ConntrackTable))
+	c.dynamic.forgetConnections()
+	twin.await("busybox ping -c1 -w1 "+one.addressOf("a"), " 0% packet loss")
+	one.incus("network", "forward", "delete", "net0", "203.0.113.2")
+
+	c.step("a proxy device on the mesh's next port")
+	one.sh(fmt.Sprintf(`incus config device override a eth0 ipv4.address=%[1]s
+		incus config device add a p proxy nat=true listen=udp:%[2]s:51820 connect=udp:%[1]s:53
+		! incus cluster set one cluster.mesh_port=51820 2>&1`, one.addressOf("a"), one.address), `"a" has UDP port 51820`)
+
+	c.step("a port that only the LAN reaches")
+	c.awaitMesh()
+	one.incus("cluster", "set", "one", "cluster.mesh_port=51821")
+	one.await("incus cluster mesh 2>&1", "has returned to port 8443")
+	one.await("incus cluster mesh -f csv -c s 2>/dev/null | sort -u", "^UP$")
 }

@@ -2,6 +2,7 @@ package mesh
 
 import (
 	"context"
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -21,6 +22,8 @@ const (
 	maxRetries = 32
 	// pathTimeout is how long a new peer may take to answer: enough to try each of its endpoints twice.
 	pathTimeout = 12 * time.Second
+	// sizeInterval is how often a working link gets a probe with the interface's MTU. narrowAfter such losses in a row are no accident.
+	sizeInterval, narrowAfter = 30 * time.Second, 2
 )
 
 // A link has the results of the probes of one peer.
@@ -33,6 +36,9 @@ type link struct {
 	received int64
 	// directDue is when the peer's cluster address is tested again.
 	directDue time.Time
+	// narrowRounds counts the consecutive probes with the interface's MTU that were lost, and sizeDue is the time of the next.
+	narrowRounds int
+	sizeDue      time.Time
 }
 
 // observe records the result of a round, and reports whether the peer should be tried at another endpoint. While its packets
@@ -65,9 +71,10 @@ type retry struct {
 
 // probe pings all peers once, and tries another endpoint for those that are silent.
 func (s *Service) probe(ctx context.Context) {
-	l, port, _ := s.current()
+	l, port, mtu := s.current()
 	// If the interface is missing, no peer answers, and the status has the cause.
 	roundTrips, _ := s.cfg.Host.Ping(ctx, l.addressOf(l.self), collect.Map(l.peers, l.addressOf), 0)
+	s.probeSizes(ctx, l, slices.Collect(maps.Keys(roundTrips)), mtu)
 	hasAnswered := func(p api.MeshPeer) bool {
 		_, answered := roundTrips[l.addressOf(p)]
 		return answered
@@ -96,9 +103,29 @@ func (s *Service) probe(ctx context.Context) {
 		return
 	}
 	if members := collect.Filter(l.peers, func(p api.MeshPeer) bool { return p.Number != 0 }); len(members) > 0 {
-		s.judgePort(port, slices.ContainsFunc(members, hasAnswered))
+		s.judgePort(port, collect.Map(members, l.addressOf), collect.Map(collect.Filter(members, hasAnswered), l.addressOf))
 	}
 	_ = s.cfg.Host.Apply(takeRetries(l, retries)) // the next round tries again
+}
+
+// probeSizes sends packets with the interface's MTU to those of the answering peers that are due.
+func (s *Service) probeSizes(ctx context.Context, l layout, answering []netip.Addr, mtu int) {
+	unlock := s.lock()
+	due := collect.Filter(answering, func(a netip.Addr) bool { return s.links[a] != nil && time.Now().After(s.links[a].sizeDue) })
+	unlock()
+	if len(due) == 0 {
+		return
+	}
+	roundTrips, err := s.cfg.Host.Ping(ctx, l.addressOf(l.self), due, mtu)
+	defer s.lock()()
+	for _, a := range due {
+		observed := s.links[a]
+		if _, answered := roundTrips[a]; observed != nil && answered {
+			observed.narrowRounds, observed.sizeDue = 0, time.Now().Add(sizeInterval)
+		} else if observed != nil && err == nil {
+			observed.narrowRounds++
+		}
+	}
 }
 
 // recordProbe updates a peer's link and route, and reports whether a retry is due. The caller holds the lock.

@@ -101,6 +101,8 @@ type Service struct {
 	problem error
 	links   map[netip.Addr]*link
 	port    portChoice
+	// reached has the members that have last answered at the port in the record.
+	reached []netip.Addr
 	// departed has the members that have just left, by ID.
 	departed map[string]departure
 	// expected has the public keys that peers are about to use, each with the end of the wait for it.
@@ -229,6 +231,7 @@ func (s *Service) describe() *api.MeshMember {
 			continue
 		}
 		shown := api.MeshLink{To: p.Name, Up: observed.failures == 0, RoundTripMS: float64(observed.roundTrip.Microseconds()) / 1000}
+		shown.DropsLarge = shown.Up && observed.narrowRounds >= narrowAfter
 		if at := s.device.Peers[keyInUse(p, s.device.Peers)].Endpoint; at.IsValid() {
 			shown.Endpoint = at.String()
 		}

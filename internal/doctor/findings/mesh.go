@@ -43,8 +43,8 @@ func (d *diagnosis) meshMembers() {
 	for _, m := range d.reported() {
 		end := m.mesh()
 		if end.Problem != "" {
-			d.add(api.SeverityError, MeshProblem, []string{m.Name}, fmt.Sprintf("The mesh does not work on %s: %s", m.Name, end.Problem),
-				fmt.Sprintf("fix the cause on %s, whose daemon keeps retrying; its log has the details (journalctl -u incus)", m.Name))
+			d.add(api.SeverityError, MeshProblem, []string{m.Name}, fmt.Sprintf("The mesh is not as configured on %s: %s", m.Name, end.Problem),
+				fmt.Sprintf("fix the cause on %s; its log has the details (journalctl -u incus)", m.Name))
 		}
 		if end.Rotation != "" {
 			d.add(api.SeverityNotice, MeshRotation, []string{m.Name},
@@ -115,6 +115,9 @@ func meshConnectStep(from, to Member) string {
 		return "fix the finding " + string(MeshProblem) + " first"
 	case !probed:
 		return ""
+	case l.DropsLarge:
+		return fmt.Sprintf("their link in the mesh drops large packets, so let the network carry UDP packets of %d bytes, or lower the MTU "+
+			"of the interface with the cluster address at the narrow end", from.mesh().MTU+meshOverhead)
 	case l.Up:
 		return fmt.Sprintf("their link in the mesh is up, so let the firewalls of %s and %s accept TCP port %s on the interfaces iwg*",
 			from.Name, to.Name, port)

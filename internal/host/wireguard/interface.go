@@ -91,6 +91,7 @@ func (i *Interface) Ensure(ctx context.Context, cfg Config) (Device, error) {
 	} else if err != nil {
 		return Device{}, err
 	}
+	_ = i.setChain(ctx, i.untranslated(device.Port)) // a kernel without NAT has no forwards either
 	if err := i.activate(link, cfg); err != nil {
 		return Device{}, err
 	}
@@ -219,7 +220,7 @@ func (i *Interface) Remove(ctx context.Context) error {
 	if err != nil && !errors.As(err, new(netlink.LinkNotFoundError)) {
 		return fmt.Errorf("remove %s: %w", i.name, err)
 	}
-	chains := i.chains(Config{})
+	chains := append(i.chains(Config{}), i.untranslated(0))
 	for n := range chains {
 		chains[n].Rules = nil
 	}

@@ -33,6 +33,15 @@ func (i *Interface) chains(cfg Config) []network.Chain {
 	}
 }
 
+// untranslated returns the chain that protects the mesh's own packets from a forward at the public address of a site. The first
+// translation of a connection wins, also one that changes nothing.
+func (i *Interface) untranslated(port int) network.Chain {
+	return network.Chain{Name: network.ChainName("meshkeep.", i.name), Hook: "type nat hook output priority -102", Rules: []string{
+		fmt.Sprintf("meta nfproto ipv4 udp sport %d dnat ip to ip daddr", port),
+		fmt.Sprintf("meta nfproto ipv6 udp sport %d dnat ip6 to ip6 daddr", port),
+	}}
+}
+
 func (i *Interface) setChains(ctx context.Context, chains []network.Chain) error {
 	for _, c := range chains {
 		if err := i.setChain(ctx, c); err != nil {

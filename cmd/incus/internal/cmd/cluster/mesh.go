@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -64,6 +65,9 @@ func printMesh(a *cli.App, list *listing.Listing[meshPair], mesh *api.ClusterMes
 	if err := list.Print(a, meshPairs(mesh.Members)); err != nil {
 		return err
 	}
+	if slices.ContainsFunc(meshPairs(mesh.Members), func(p meshPair) bool { return p.state() == "DEGRADED" }) {
+		a.Warnf("a degraded link drops large packets; incus cluster doctor names the remedy")
+	}
 	for _, m := range mesh.Members {
 		if m.Silent {
 			a.Warnf("%s does not answer", m.Name)
@@ -112,6 +116,8 @@ func (p meshPair) state() string {
 	switch {
 	case p.forward.To == "":
 		return "UNKNOWN"
+	case p.isUp() && (p.forward.DropsLarge || p.reverse.DropsLarge):
+		return "DEGRADED"
 	case p.isUp():
 		return "UP"
 	}

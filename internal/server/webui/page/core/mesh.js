@@ -25,7 +25,7 @@ export function useMesh() {
 }
 
 /**
- * pairsOf returns each pair of members once. A link is down if the probes of either member fail, as in incus cluster mesh.
+ * pairsOf returns each pair of members once. A link is down if the small or the large probes of either member fail.
  * @type {(mesh: Mesh) => Pair[]}
  */
 export function pairsOf(mesh) {
@@ -34,7 +34,7 @@ export function pairsOf(mesh) {
     members.slice(index + 1).map((second) => {
       const forward = first.links?.find((link) => link.to === second.name);
       const reverse = second.links?.find((link) => link.to === first.name);
-      const isDown = forward?.up === false || reverse?.up === false;
+      const isDown = [forward, reverse].some((link) => link && (!link.up || link.drops_large));
       return { from: first.name, to: second.name, state: isDown ? "down" : forward || reverse ? "up" : "unknown", forward, reverse };
     }),
   );

@@ -96,7 +96,7 @@
  */
 
 /**
- * @typedef {{to: string, up: boolean, endpoint?: string, round_trip_ms?: number}} MeshLink
+ * @typedef {{to: string, up: boolean, drops_large?: boolean, endpoint?: string, round_trip_ms?: number}} MeshLink
  * @typedef {{name: string, silent?: boolean, problem?: string, rotation?: string, links: MeshLink[] | null}} MeshMember
  * @typedef {{enabled: boolean, members: MeshMember[] | null}} Mesh
  */
