@@ -92,7 +92,7 @@ func readPlanRequest(c *call) (*join.PlanRequest, error) {
 func (s *Server) checkImportedSubnets(c *call, view *raftstore.View, plan *merge.Plan) {
 	for _, step := range plan.Steps {
 		if e := step.Import.Entity; e != nil && e.Kind == state.EntityNetwork {
-			warnings, err := s.askSubnets(c.Context(), view, e.Name, e.Config)
+			warnings, err := s.askSubnets(c.Context(), view, e.Name, e.Config, true)
 			plan.Warnings = append(plan.Warnings, warnings...)
 			if err != nil {
 				plan.Conflicts = append(plan.Conflicts, *api.AsError(err))

@@ -31,6 +31,8 @@ var subnetKeys = []string{"ipv4.address", "ipv6.address", "ipv4.routes", "ipv6.r
 type subnetVerdict struct {
 	Refusal  *api.Error `json:"refusal,omitempty"`
 	Overlaps []string   `json:"overlaps,omitempty"`
+	// IsTaken says that an interface that is no managed network has the bridge's name.
+	IsTaken bool `json:"is_taken,omitempty"`
 }
 
 // bridgeChange returns a bridge as this member has it, and as it would be with config. before is zero for a new bridge.
@@ -59,7 +61,8 @@ func (s *Server) subnetVerdict(ctx context.Context, name string, config map[stri
 	if err != nil {
 		return subnetVerdict{Refusal: api.AsError(err)}
 	}
-	return subnetVerdict{Overlaps: overlaps}
+	interfaces, _ := s.cfg.Entities.Interfaces(ctx) // the creation reports a failure
+	return subnetVerdict{Overlaps: overlaps, IsTaken: slices.ContainsFunc(interfaces, func(n api.Network) bool { return n.Name == name })}
 }
 
 // subnetCheckGet answers checkSubnets of another member: GET /internal/networks/subnet-check?name=NAME&KEY=VALUE.
@@ -88,13 +91,16 @@ func (s *Server) checkSubnets(c *call, project, kind, name string, config map[st
 	if !mayChange || !network.TraitsOf(kind).OwnsBridge || s.targetOf(c) != "" || !network.AddsSubnets(s.bridgeChange(name, config)) {
 		return nil
 	}
-	warnings, err := s.askSubnets(c.Context(), view, name, config)
+	warnings, err := s.askSubnets(c.Context(), view, name, config, false)
 	support.Warn(c.Context(), warnings)
 	return err
 }
 
-// askSubnets returns the members' warnings about the subnets of a bridge, or the first refusal.
-func (s *Server) askSubnets(ctx context.Context, view *raftstore.View, name string, config map[string]string) (warnings []string, err error) {
+// askSubnets returns the members' warnings about the subnets of a bridge, or the first refusal. With isImported,
+// a taken name is one, because nobody could change it afterwards.
+func (s *Server) askSubnets(
+	ctx context.Context, view *raftstore.View, name string, config map[string]string, isImported bool,
+) (warnings []string, err error) {
 	query := url.Values{"name": {name}}
 	for _, key := range subnetKeys {
 		query.Set(key, config[key])
@@ -116,6 +122,10 @@ func (s *Server) askSubnets(ctx context.Context, view *raftstore.View, name stri
 	for _, member := range slices.Sorted(maps.Keys(verdicts)) {
 		if refusal := verdicts[member].Refusal; refusal != nil {
 			return nil, api.Errorf(refusal.Reason, "Cannot configure network %q%s: %s", name, on(member), refusal.Message).WithHint("%s", refusal.Hint)
+		}
+		if isImported && verdicts[member].IsTaken {
+			return nil, api.Errorf(api.Conflict, "network %q: %s has an interface of that name", name, member).
+				WithHint("give the network another name in a preseed, with an entry in the list rename")
 		}
 		for _, overlap := range verdicts[member].Overlaps {
 			having[overlap] = append(having[overlap], member)

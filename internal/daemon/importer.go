@@ -2,11 +2,14 @@ package daemon
 
 import (
 	"context"
+	"maps"
+	"slices"
 
 	"incusd/api"
 	restapi "incusd/internal/api"
 	"incusd/internal/cluster/merge"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances/spec"
 )
 
 // joinShutdownSeconds is how long a container may take to shut down when a join restarts it.
@@ -21,6 +24,7 @@ func (d *Daemon) newImporter() *merge.Importer {
 			now, err := d.host.Runtime.State(id)
 			return now.PID, err
 		},
+		CheckRestart: d.checkRestart,
 		Restart: func(ctx context.Context, view *state.View, i *state.Instance) error {
 			put := api.InstanceStatePut{Action: "restart", Timeout: new(joinShutdownSeconds)}
 			restart, err := d.instances.PrepareSetState(view, i, put, nil)
@@ -30,6 +34,20 @@ func (d *Daemon) newImporter() *merge.Importer {
 			return restart(ctx, func(_, _ string) {})
 		},
 	})
+}
+
+// checkRestart is merge.Config.CheckRestart.
+func (d *Daemon) checkRestart(view *state.View, i *state.Instance) error {
+	if now, err := d.host.Runtime.State(i.ID); err == nil && now.Status == api.Frozen && !now.Held {
+		return api.Errorf(api.InUse, "it is paused").WithHint("resume or stop it first")
+	}
+	_, devices := view.Expand(i)
+	for _, name := range slices.Sorted(maps.Keys(devices)) {
+		if err := spec.CheckSource(view, i, name, devices[name]); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // runningTask is merge.Config.RunningTask. Sessions, such as those of incus exec, continue during a join.

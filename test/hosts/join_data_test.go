@@ -2,6 +2,7 @@ package hosts
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"incusd/internal/config/application"
@@ -142,4 +143,21 @@ func TestServerBehindNATJoinsWithItsData(t *testing.T) {
 		"admin", "init", "--preseed")
 	l.awaitMesh()
 	one.sh("incus list -f csv -c npL", "^"+before+",office$")
+}
+
+func TestJoinRefusesWhatWouldFailAfterIt(t *testing.T) {
+	m := newManual(t, "").image()
+	defer m.deleteContainers()
+	one, two := m.inUse("server1", ""), m.inUse("server2", "")
+	one.sh("incus cluster enable server1; ip link add br7 type bridge", "")
+	two.sh(`incus network create br7; incus launch debian/13 paused; incus pause paused; mkdir $INCUS_DIR/gone
+		incus config device add web data disk source=$INCUS_DIR/gone path=/data; rmdir $INCUS_DIR/gone`, "")
+	refusal := two.refused(fmt.Sprintf(`cluster: {enabled: true, server_address: 192.0.2.102, cluster_token: %s, keep_data: true, allow_restart: true,
+  rename: [{entity: instance, name: web, new_name: web2}]}`, one.token("server2")), "admin", "init", "--preseed")
+	for _, want := range []string{"server1 has an interface of that name", "it is paused", "Missing source path"} {
+		if !strings.Contains(refusal, want) {
+			t.Errorf("the refusal lacks %q: %s", want, refusal)
+		}
+	}
+	two.sh("incus list -f csv -c ns", "^paused,FROZEN\nweb,RUNNING$")
 }

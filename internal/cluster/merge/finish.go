@@ -135,6 +135,9 @@ func (m *Importer) restart(ctx context.Context, view *state.View, i *state.Insta
 			return fmt.Errorf("it keeps running, because its network %q has failed", on.Name)
 		}
 	}
+	if err := m.cfg.CheckRestart(view, i); err != nil {
+		return err
+	}
 	return m.cfg.Restart(ctx, view, i)
 }
 
@@ -152,7 +155,7 @@ func errIncomplete(notImported, other []string) error {
 		return api.Errorf(api.Conflict, "This server has joined, but the cluster has changed meanwhile, and lacks some of its objects:%s",
 			list(append(notImported, other...))).
 			WithHint("their data are untouched, their containers keep running, and %s in the state directory has their settings; "+
-				"remove the causes, then run: incus admin recover", rejectedFile)
+				"remove the causes, run incus admin recover, and then restart those that the plan would have restarted", rejectedFile)
 	case len(other) > 0:
 		return api.Errorf(api.EntityFailed, "This server has joined with all its data, but the last steps have failed:%s", list(other)).
 			WithHint("remove the causes, then restart the affected instances: incus restart NAME")

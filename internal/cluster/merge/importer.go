@@ -61,6 +61,8 @@ type Config struct {
 	Dir string
 	// PIDOf returns the process ID of an instance's container; 0 if it is stopped.
 	PIDOf func(id string) (int, error)
+	// CheckRestart returns why Restart would fail, as far as that is known.
+	CheckRestart func(view *state.View, i *state.Instance) error
 	// Restart restarts the container of an instance.
 	Restart func(ctx context.Context, view *state.View, i *state.Instance) error
 }
@@ -126,6 +128,11 @@ func (m *Importer) Inventory(ctx context.Context) (*Inventory, error) {
 			return nil, fmt.Errorf("list the leases of network %q: %w", network.Name, err)
 		}
 		own.addLeases(view.View, &network, leases)
+	}
+	for _, i := range own.Instances {
+		if err := m.cfg.CheckRestart(view.View, &i); i.Running && err != nil {
+			collect.Put(&own.Unrestartable, i.ID, *api.AsError(err))
+		}
 	}
 	keys := m.cfg.Local.Config()
 	for _, volume := range own.Volumes {

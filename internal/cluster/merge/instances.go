@@ -120,6 +120,9 @@ func (p *planner) planRestarts() {
 		if p.restarts[i.ID] {
 			p.plan.Restarting[i.ID] = 0
 		}
+		if why, cannot := p.own.Unrestartable[i.ID]; cannot && p.restarts[i.ID] {
+			p.conflict(ref{kindInstance, i.Project, i.Name}, api.Errorf(why.Reason, "it must restart, but cannot: %s", why.Message).WithHint("%s", why.Hint))
+		}
 		if p.restarts[i.ID] && i.Running {
 			names = append(names, api.DataItem{Project: i.Project, Name: i.Name}.String())
 		}

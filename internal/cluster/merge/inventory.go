@@ -31,6 +31,8 @@ type Inventory struct {
 	Addresses map[string]map[string][]string `json:"addresses"`
 	// VolumeKeys has the server keys that name a volume, by the volume's ID.
 	VolumeKeys map[string]string `json:"volume_keys"`
+	// Unrestartable says why a running instance could not be restarted, by its ID.
+	Unrestartable map[string]api.Error `json:"unrestartable,omitempty"`
 	// NotImported is api.JoinPlan.NotImported.
 	NotImported []string `json:"not_imported"`
 }

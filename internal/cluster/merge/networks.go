@@ -7,10 +7,14 @@ import (
 
 	"incusd/api"
 	"incusd/internal/collect"
+	"incusd/internal/config/proxyaddr"
 	"incusd/internal/host/network"
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
 )
+
+// networksKey lists the networks that a restricted project may use.
+const networksKey = "restricted.networks.access"
 
 // addressKeys hold the gateway and the subnet of a bridge.
 var addressKeys = []string{"ipv4.address", "ipv6.address"}
@@ -90,6 +94,10 @@ func (p *planner) mergeNetwork(r ref, own, theirs *state.Entity) {
 		p.conflict(r, api.Errorf(api.Conflict, "it differs from the cluster's network %q in %s", theirs.Name, enumerate(essential)).
 			WithHint("set the same values on both; or, to keep them apart, %s", r.renameHint("NAME")))
 		return
+	case theirs.IsIsolated() && p.addsTenants(r, theirs):
+		p.conflict(r, api.Errorf(api.Conflict, "it would share the cluster's isolated network %q with other projects", theirs.Name).
+			WithHint("to keep them apart, %s", r.renameHint("NAME")))
+		return
 	}
 	p.keep(own, theirs)
 	effect := "becomes this member's part of the cluster's network " + `"` + theirs.Name + `"`
@@ -97,6 +105,7 @@ func (p *planner) mergeNetwork(r ref, own, theirs *state.Entity) {
 	if len(subnets) > 0 {
 		effect = "takes the cluster's subnet " + enumerate(subnets)
 		p.checkStaticAddresses(r, theirs)
+		p.checkProxies(r, own, theirs)
 		p.warnOfFormerAddresses(own, theirs)
 	}
 	p.warnOfFilters(r, theirs)
@@ -109,6 +118,17 @@ func (p *planner) mergeNetwork(r ref, own, theirs *state.Entity) {
 		effect += p.restartUsers(r, "")
 	}
 	p.describe(r, "%s", effect)
+}
+
+// addsTenants reports whether a project of the server has the network r, and the cluster has not given it the network theirs.
+func (p *planner) addsTenants(r ref, theirs *state.Entity) bool {
+	has := func(project *state.Project, network string) bool {
+		return slices.Contains(api.ParseList(project.Config[networksKey]), network)
+	}
+	return slices.ContainsFunc(p.own.Projects, func(own state.Project) bool {
+		merged, exists := p.cluster.Project(p.projectName(own.Name))
+		return has(&own, r.name) && (!exists || !has(merged, theirs.Name))
+	})
 }
 
 // changedSubnets describes the subnets of the bridge theirs that differ from those of own. Another gateway counts as a difference.
@@ -139,6 +159,28 @@ func (p *planner) checkStaticAddresses(r ref, theirs *state.Entity) {
 						WithHint("unset the device's %s; or, to keep the subnet, %s", key, r.renameHint("NAME")))
 			}
 		}
+	})
+}
+
+// checkProxies reports the proxy devices with an address in a subnet that the bridge own gives up.
+func (p *planner) checkProxies(r ref, own, theirs *state.Entity) {
+	p.eachDevice(func(i *state.Instance, name string, device map[string]string) {
+		for _, key := range []string{"listen", "connect"} {
+			if address, err := proxyaddr.Parse(device[key]); err == nil && isGivenUp(address.IP, own, theirs) {
+				p.conflict(ref{kindInstance, i.Project, i.Name},
+					api.Errorf(api.Conflict, "its device %q has the address %s, whose subnet is given up", name, address.IP).
+						WithHint("remove the device, and add it again after the join; or, to keep the subnet, %s", r.renameHint("NAME")))
+				return
+			}
+		}
+	})
+}
+
+// isGivenUp reports whether an address belongs to the bridge own, and changes when that becomes a part of theirs.
+func isGivenUp(address netip.Addr, own, theirs *state.Entity) bool {
+	return slices.ContainsFunc(addressKeys, func(key string) bool {
+		former, next := gatewayOf(own, key), gatewayOf(theirs, key)
+		return former.Contains(address) && (!next.Contains(address) || address == former.Addr() && address != next.Addr())
 	})
 }
 

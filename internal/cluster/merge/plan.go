@@ -152,7 +152,9 @@ func (p *planner) add(r ref, needs []string, body state.JoinImport) {
 func (p *planner) conflict(r ref, why *api.Error) {
 	p.failed[r.String()] = true
 	hint := why.Hint
-	if hint == "" {
+	if why.Reason == api.ProjectLimit {
+		hint = "raise the limit in the cluster; or, unless it is the project default, give the project another name with rename"
+	} else if hint == "" {
 		hint = "change or delete it on this server, or change the cluster"
 	}
 	p.plan.Conflicts = append(p.plan.Conflicts, *api.Errorf(why.Reason, "%s: %s", r, why.Message).WithHint("%s", hint))

@@ -259,6 +259,24 @@ func TestPlanFollowsTheRules(t *testing.T) {
 			},
 			conflicts: 2, restarts: 1, want: []string{"new_name: web-server3", "allow_restart: true"},
 		},
+		"proxy devices in a subnet that is given up": {
+			prepare: func(cluster, server *world) {
+				otherSubnet(cluster, server)
+				for name, listen := range map[string]string{"gateway": "10.3.0.1", "any": "0.0.0.0"} {
+					server.instance(state.Instance{Name: name, Devices: devices{"p": {"type": "proxy", "listen": "tcp:" + listen + ":80", "connect": "tcp:127.0.0.1:80"}}})
+				}
+			},
+			conflicts: 1, want: []string{`instance "gateway": its device "p" has the address 10.3.0.1`},
+		},
+		"a renamed team does not share the network of its namesake": {
+			prepare: func(cluster, server *world) {
+				for _, w := range []*world{cluster, server} {
+					w.bridge("shopnet", config{"ipv4.address": "10.7.0.1/24", "security.isolated": "true"})
+					w.project("shop", config{"features.profiles": "true", "restricted": "true", "restricted.networks.access": "shopnet"})
+				}
+			},
+			req: Request{Rename: rename("project", "shop", "shop2")}, conflicts: 1, want: []string{"{entity: network, name: shopnet"},
+		},
 		"bad renames": {
 			prepare: func(_, server *world) {
 				server.instance(state.Instance{Name: "a"})

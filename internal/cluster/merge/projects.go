@@ -58,7 +58,7 @@ func (p *planner) importProjects() {
 // projectConfig rewrites the keys of a project that name pools, networks and ACLs.
 func (p *planner) projectConfig(own *state.Project) map[string]string {
 	w := p.rewriterIn(api.DefaultProject)
-	config := rewriteKey(own.Config, "restricted.networks.access", w.network)
+	config := rewriteKey(own.Config, networksKey, w.network)
 	config = rewriteKey(config, "restricted.storage-pools.access", w.pool)
 	config = rewriteKey(config, "restricted.networks.acls", w.acl)
 	config = rewriteKey(config, "restricted.networks.subnets", func(entry string) string {

@@ -120,7 +120,7 @@ func (p *planner) importVolumes() {
 			p.describe(r, "is renamed to %q", row.Name)
 		}
 		if slices.ContainsFunc(p.cluster.Volumes(row.Pool, row.Project, row.Name), func(e *state.Entity) bool { return e.ID != own.ID }) {
-			p.describe(r, "keeps its name, which a volume of another member has too; commands for either need --target")
+			p.describe(r, "keeps its name, which a volume of another member has too; commands need --target, and moves or replicas to that member a rename")
 		}
 		p.warnOfBackups(r, own.Config)
 		p.add(r, w.needs, state.JoinImport{Entity: &row})

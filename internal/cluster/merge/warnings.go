@@ -1,6 +1,7 @@
 package merge
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
@@ -34,7 +35,7 @@ func (p *planner) warnOfBackups(r ref, config map[string]string) {
 		return
 	}
 	if _, err := p.cluster.BackupRepository(name); err != nil {
-		p.warn("The backups of the %s stop until the cluster has a repository %q: incus backup repo add", r, name)
+		p.warn("The backups of the %s stop until the cluster has a repository %q: incus backup repo add %[2]s --kit FILE", r, name)
 	} else {
 		p.warn("The backups of the %s go to the cluster's repository %q from now on", r, name)
 	}
@@ -65,16 +66,20 @@ func (p *planner) warnOfFilters(r ref, theirs *state.Entity) {
 		"privacy addresses in %s containers", r, affected)
 }
 
-// warnOfFormerAddresses warns of the ACLs and address sets that name addresses in a subnet that the bridge own gives up.
+// warnOfFormerAddresses warns of the profiles, ACLs and address sets that name addresses in a subnet that the bridge own gives up.
 func (p *planner) warnOfFormerAddresses(own, theirs *state.Entity) {
 	isFormer := func(entry string) bool {
 		addresses, ok := aclrule.ParseRange(entry)
-		return ok && slices.ContainsFunc(addressKeys, func(key string) bool {
-			former := gatewayOf(own, key).Masked()
-			return former != gatewayOf(theirs, key).Masked() && former.Contains(addresses.First) && former.Contains(addresses.Last)
-		})
+		return ok && isGivenUp(addresses.First, own, theirs) && isGivenUp(addresses.Last, own, theirs)
 	}
 	var stale []string
+	for _, profile := range p.own.Profiles {
+		if slices.ContainsFunc(slices.Collect(maps.Values(profile.Devices)), func(device map[string]string) bool {
+			return isFormer(device["ipv4.address"]) || isFormer(device["ipv6.address"])
+		}) {
+			stale = append(stale, ref{kindProfile, profile.Project, profile.Name}.String())
+		}
+	}
 	for _, set := range p.own.AddressSets {
 		if slices.ContainsFunc(set.Addresses, isFormer) {
 			stale = append(stale, ref{kindAddressSet, set.Project, set.Name}.String())

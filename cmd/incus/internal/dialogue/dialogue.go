@@ -28,6 +28,8 @@ type Dialogue struct {
 	server *api.Server
 	// discardMissing says that a join gives up the records of the pools that this server lacks.
 	discardMissing bool
+	// InUse may have the devices of the default profile, which the dialogue then replaces only on request.
+	InUse map[string]api.ConfigMap
 }
 
 // New returns a dialogue about server, which c is connected to.
@@ -190,6 +192,9 @@ func (d *Dialogue) ConfirmJoin(ctx context.Context, p *preseed.Preseed, report *
 	default:
 		if len(local.Instances) == 0 { // otherwise its pools have data that the database lacks, and stay
 			clusterops.PrintData(d.app, "Joining a cluster permanently deletes", local)
+			if len(local.Volumes) > 0 {
+				d.app.Noticef("To keep the volumes, join from a preseed with keep_data: true.")
+			}
 		}
 	}
 	if d.discardMissing {

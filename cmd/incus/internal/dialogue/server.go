@@ -60,7 +60,7 @@ func (d *Dialogue) AskStorage(ctx context.Context, p *preseed.Preseed, clustered
 	for _, kind := range []struct {
 		name, fallback string
 		remote         bool
-	}{{"local", "yes", false}, {"remote", "no", true}} {
+	}{{"local", d.defaultUnless("disk"), false}, {"remote", "no", true}} {
 		question := fmt.Sprintf("Do you want to configure a new %s storage pool? (yes/no) [default=%s]: ", kind.name, kind.fallback)
 		yes, err := d.YesNo(ctx, question, kind.fallback == "yes")
 		if err != nil {
@@ -223,7 +223,8 @@ func validateGiB(text string) error {
 // AskNetwork asks for a new bridge or an existing network. It returns the network device for the default profile.
 func (d *Dialogue) AskNetwork(ctx context.Context, p *preseed.Preseed, clustered bool) (api.ConfigMap, error) {
 	if !clustered {
-		yes, err := d.YesNo(ctx, "Would you like to create a new local network bridge? (yes/no) [default=yes]: ", true)
+		fallback := d.defaultUnless("nic")
+		yes, err := d.YesNo(ctx, "Would you like to create a new local network bridge? (yes/no) [default="+fallback+"]: ", fallback == "yes")
 		if err != nil {
 			return nil, err
 		}
@@ -345,4 +346,14 @@ func (d *Dialogue) askListenAddress(ctx context.Context, p *preseed.Preseed) err
 	}
 	p.SetConfig("core.https_address", address)
 	return nil
+}
+
+// defaultUnless returns the default answer to the offer of a new device: "no" if the server has one of that type in InUse.
+func (d *Dialogue) defaultUnless(deviceType string) string {
+	for _, device := range d.InUse {
+		if device["type"] == deviceType {
+			return "no"
+		}
+	}
+	return "yes"
 }

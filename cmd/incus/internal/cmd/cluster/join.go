@@ -105,5 +105,9 @@ func runJoin(ctx context.Context, a *cli.App, clusterArg, serverArg string) erro
 		tlsRemote.Successor = certificate
 		server = tlsRemote.Client(a.ClientOptions())
 	}
-	return preseed.Join(ctx, a, server, p)
+	if err := preseed.Join(ctx, a, server, p); err != nil || !p.Cluster.KeepData {
+		return err
+	}
+	a.Infof("%s has joined the cluster with its data.", p.Cluster.ServerName)
+	return nil
 }

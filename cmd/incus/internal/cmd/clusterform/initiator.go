@@ -336,6 +336,9 @@ func (h *initiator) toggle(name string, guests []session.Guest, unmarked map[str
 // askPreseed prompts for storage and networks, once for all servers.
 func (h *initiator) askPreseed(ctx context.Context, chosen []session.Guest) (*preseed.Preseed, error) {
 	d := dialogue.New(h.app, h.prompt, h.client, h.server)
+	if profile, _, err := h.client.Profile(ctx, api.DefaultProfile); err == nil { // it only selects default answers
+		d.InUse = profile.Devices
+	}
 	p := &preseed.Preseed{}
 	root, err := d.AskStorage(ctx, p, true)
 	if err != nil {
