@@ -118,6 +118,11 @@ func (s *Server) askSubnets(
 		}
 		return " on " + strings.Join(members, ", ")
 	}
+	for _, m := range view.Members() {
+		if _, answered := verdicts[m.Name]; isImported && !answered && !m.Witness {
+			warnings = append(warnings, fmt.Sprintf("Member %s was not checked for the name and the subnets of the network %q", m.Name, name))
+		}
+	}
 	having := map[string][]string{} // the members, by overlap
 	for _, member := range slices.Sorted(maps.Keys(verdicts)) {
 		if refusal := verdicts[member].Refusal; refusal != nil {

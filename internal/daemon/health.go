@@ -19,7 +19,12 @@ import (
 // buildObservers constructs the doctor and the metrics.
 func (d *Daemon) buildObservers() {
 	d.monitor = doctor.NewHostMonitor(func(ctx context.Context) []api.HostProblem {
-		hostProblems := d.host.Check(ctx, d.current.Local().View, d.current.ID())
+		id := d.current.ID()
+		hostProblems := d.host.Check(ctx, d.current.Local().View, id)
+		// At the end of a join, the host already follows the cluster's database.
+		if join, isJoining := d.local.Join(); isJoining && join.Committing || id != d.current.ID() {
+			hostProblems = nil
+		}
 		return slices.Concat(hostProblems, d.poolProblems(), d.listenerProblems(), d.subnetProblems(ctx))
 	})
 	own := &doctor.Reporter{

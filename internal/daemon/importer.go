@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -37,14 +38,24 @@ func (d *Daemon) newImporter() *merge.Importer {
 }
 
 // checkRestart is merge.Config.CheckRestart.
-func (d *Daemon) checkRestart(view *state.View, i *state.Instance) error {
+func (d *Daemon) checkRestart(ctx context.Context, view *state.View, i *state.Instance) error {
 	if now, err := d.host.Runtime.State(i.ID); err == nil && now.Status == api.Frozen && !now.Held {
 		return api.Errorf(api.InUse, "it is paused").WithHint("resume or stop it first")
 	}
-	_, devices := view.Expand(i)
+	config, devices := view.Expand(i)
+	if err := cmp.Or(spec.CheckStartable(config), spec.CheckDevices(view, i, devices)); err != nil {
+		return err
+	}
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
-		if err := spec.CheckSource(view, i, name, devices[name]); err != nil {
-			return err
+		device := devices[name]
+		// The parent of a physical NIC is in the container.
+		if !spec.IsAttachedNIC(device) || device["parent"] == "" || device["nictype"] == "physical" {
+			continue
+		}
+		interfaces, err := d.entities.Interfaces(ctx)
+		if err == nil && !slices.ContainsFunc(interfaces, func(n api.Network) bool { return n.Name == device["parent"] }) {
+			return api.Errorf(api.BadRequest, "the parent %q of its device %q does not exist", device["parent"], name).
+				WithHint("create the interface, or remove the device")
 		}
 	}
 	return nil

@@ -151,13 +151,16 @@ func TestJoinRefusesWhatWouldFailAfterIt(t *testing.T) {
 	one, two := m.inUse("server1", ""), m.inUse("server2", "")
 	one.sh("incus cluster enable server1; ip link add br7 type bridge", "")
 	two.sh(`incus network create br7; incus launch debian/13 paused; incus pause paused; mkdir $INCUS_DIR/gone
-		incus config device add web data disk source=$INCUS_DIR/gone path=/data; rmdir $INCUS_DIR/gone`, "")
+		incus config device add web data disk source=$INCUS_DIR/gone path=/data; rmdir $INCUS_DIR/gone
+		incus launch debian/13 guarded; incus config set guarded security.protection.start=true
+		ip link add br8 type bridge; incus launch debian/13 orphan; incus config device add orphan eth1 nic nictype=bridged parent=br8
+		ip link delete br8`, "")
 	refusal := two.refused(fmt.Sprintf(`cluster: {enabled: true, server_address: 192.0.2.102, cluster_token: %s, keep_data: true, allow_restart: true,
   rename: [{entity: instance, name: web, new_name: web2}]}`, one.token("server2")), "admin", "init", "--preseed")
-	for _, want := range []string{"server1 has an interface of that name", "it is paused", "Missing source path"} {
+	for _, want := range []string{"server1 has an interface of that name", "it is paused", "Missing source path", "startup protection", `parent "br8"`} {
 		if !strings.Contains(refusal, want) {
 			t.Errorf("the refusal lacks %q: %s", want, refusal)
 		}
 	}
-	two.sh("incus list -f csv -c ns", "^paused,FROZEN\nweb,RUNNING$")
+	two.sh("incus list -f csv -c ns", "^guarded,RUNNING\norphan,RUNNING\npaused,FROZEN\nweb,RUNNING$")
 }

@@ -135,7 +135,7 @@ func (m *Importer) restart(ctx context.Context, view *state.View, i *state.Insta
 			return fmt.Errorf("it keeps running, because its network %q has failed", on.Name)
 		}
 	}
-	if err := m.cfg.CheckRestart(view, i); err != nil {
+	if err := m.cfg.CheckRestart(ctx, view, i); err != nil {
 		return err
 	}
 	return m.cfg.Restart(ctx, view, i)
@@ -158,7 +158,7 @@ func errIncomplete(notImported, other []string) error {
 				"remove the causes, run incus admin recover, and then restart those that the plan would have restarted", rejectedFile)
 	case len(other) > 0:
 		return api.Errorf(api.EntityFailed, "This server has joined with all its data, but the last steps have failed:%s", list(other)).
-			WithHint("remove the causes, then restart the affected instances: incus restart NAME")
+			WithHint("remove the causes, then run incus start NAME; an instance that still runs may have no network until incus restart --force NAME")
 	}
 	return nil
 }

@@ -62,7 +62,7 @@ type Config struct {
 	// PIDOf returns the process ID of an instance's container; 0 if it is stopped.
 	PIDOf func(id string) (int, error)
 	// CheckRestart returns why Restart would fail, as far as that is known.
-	CheckRestart func(view *state.View, i *state.Instance) error
+	CheckRestart func(ctx context.Context, view *state.View, i *state.Instance) error
 	// Restart restarts the container of an instance.
 	Restart func(ctx context.Context, view *state.View, i *state.Instance) error
 }
@@ -130,7 +130,7 @@ func (m *Importer) Inventory(ctx context.Context) (*Inventory, error) {
 		own.addLeases(view.View, &network, leases)
 	}
 	for _, i := range own.Instances {
-		if err := m.cfg.CheckRestart(view.View, &i); i.Running && err != nil {
+		if err := m.cfg.CheckRestart(ctx, view.View, &i); i.Running && err != nil {
 			collect.Put(&own.Unrestartable, i.ID, *api.AsError(err))
 		}
 	}

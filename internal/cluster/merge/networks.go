@@ -120,15 +120,23 @@ func (p *planner) mergeNetwork(r ref, own, theirs *state.Entity) {
 	p.describe(r, "%s", effect)
 }
 
-// addsTenants reports whether a project of the server has the network r, and the cluster has not given it the network theirs.
-func (p *planner) addsTenants(r ref, theirs *state.Entity) bool {
+// addsTenants reports whether a project of the server has the network r, and the cluster has not given it the network theirs. A
+// project has r if it lists it or, where theirs is a tenant's, if it has a NIC there.
+func (p *planner) addsTenants(r ref, theirs *state.Entity) (adds bool) {
 	has := func(project *state.Project, network string) bool {
 		return slices.Contains(api.ParseList(project.Config[networksKey]), network)
 	}
-	return slices.ContainsFunc(p.own.Projects, func(own state.Project) bool {
-		merged, exists := p.cluster.Project(p.projectName(own.Name))
-		return has(&own, r.name) && (!exists || !has(merged, theirs.Name))
-	})
+	isStranger := func(project string) bool {
+		merged, exists := p.cluster.Project(p.projectName(project))
+		return !exists || !has(merged, theirs.Name)
+	}
+	if slices.ContainsFunc(p.cluster.Projects(), func(project *state.Project) bool { return has(project, theirs.Name) }) {
+		p.eachDevice(func(i *state.Instance, _ string, device map[string]string) {
+			on, _ := p.networkOf(i.Project, device)
+			adds = adds || on == r && isStranger(i.Project)
+		})
+	}
+	return adds || slices.ContainsFunc(p.own.Projects, func(own state.Project) bool { return has(&own, r.name) && isStranger(own.Name) })
 }
 
 // changedSubnets describes the subnets of the bridge theirs that differ from those of own. Another gateway counts as a difference.

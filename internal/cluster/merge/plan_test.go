@@ -277,6 +277,24 @@ func TestPlanFollowsTheRules(t *testing.T) {
 			},
 			req: Request{Rename: rename("project", "shop", "shop2")}, conflicts: 1, want: []string{"{entity: network, name: shopnet"},
 		},
+		"a tenant's isolated network is not shared with the default project": {
+			prepare: func(cluster, server *world) {
+				for _, w := range []*world{cluster, server} {
+					w.bridge("private", config{"ipv4.address": "10.7.0.1/24", "security.isolated": "true"})
+				}
+				cluster.project("acme", config{"features.profiles": "true", "restricted": "true", "restricted.networks.access": "private"})
+				server.instance(state.Instance{Name: "payroll", Devices: devices{"eth0": {"type": "nic", "network": "private"}}})
+			},
+			conflicts: 1, want: []string{`isolated network "private"`},
+		},
+		"keys that name an address in a subnet that is given up": {
+			prepare: func(cluster, server *world) {
+				otherSubnet(cluster, server)
+				server.instance(state.Instance{Name: "aaa", Config: config{"environment.DB": "110.3.0.9"}})
+				server.instance(state.Instance{Name: "app", Config: config{"environment.DB": "postgres://u@10.3.0.9:5432/db"}})
+			},
+			want: []string{`after the join in: instance "app"`},
+		},
 		"bad renames": {
 			prepare: func(_, server *world) {
 				server.instance(state.Instance{Name: "a"})

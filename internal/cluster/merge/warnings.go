@@ -2,6 +2,7 @@ package merge
 
 import (
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -66,19 +67,23 @@ func (p *planner) warnOfFilters(r ref, theirs *state.Entity) {
 		"privacy addresses in %s containers", r, affected)
 }
 
-// warnOfFormerAddresses warns of the profiles, ACLs and address sets that name addresses in a subnet that the bridge own gives up.
+// warnOfFormerAddresses warns of the objects that name addresses in a subnet that the bridge own gives up.
 func (p *planner) warnOfFormerAddresses(own, theirs *state.Entity) {
 	isFormer := func(entry string) bool {
 		addresses, ok := aclrule.ParseRange(entry)
 		return ok && isGivenUp(addresses.First, own, theirs) && isGivenUp(addresses.Last, own, theirs)
 	}
 	var stale []string
-	for _, profile := range p.own.Profiles {
-		if slices.ContainsFunc(slices.Collect(maps.Values(profile.Devices)), func(device map[string]string) bool {
-			return isFormer(device["ipv4.address"]) || isFormer(device["ipv6.address"])
-		}) {
-			stale = append(stale, ref{kindProfile, profile.Project, profile.Name}.String())
+	scan := func(r ref, config map[string]string, devices map[string]map[string]string) {
+		if slices.ContainsFunc(addressesIn(config, devices), isFormer) {
+			stale = append(stale, r.String())
 		}
+	}
+	for _, profile := range p.own.Profiles {
+		scan(ref{kindProfile, profile.Project, profile.Name}, profile.Config, profile.Devices)
+	}
+	for _, i := range p.own.Instances {
+		scan(ref{kindInstance, i.Project, i.Name}, i.Config, i.Devices)
 	}
 	for _, set := range p.own.AddressSets {
 		if slices.ContainsFunc(set.Addresses, isFormer) {
@@ -95,4 +100,21 @@ func (p *planner) warnOfFormerAddresses(own, theirs *state.Entity) {
 	if len(stale) > 0 {
 		p.warn("The former addresses of the network %q no longer match; update them after the join in: %s", own.Name, strings.Join(stale, ", "))
 	}
+}
+
+// addressPatterns match the IPv4 and the IPv6 addresses in a text, and some other words.
+var addressPatterns = []*regexp.Regexp{regexp.MustCompile(`\d+(\.\d+){3}(/\d+\b)?`), regexp.MustCompile(`[[:xdigit:]]+:[[:xdigit:]:]+(/\d+\b)?`)}
+
+// addressesIn returns what looks like an address or a subnet in the values that users have set.
+func addressesIn(config map[string]string, devices map[string]map[string]string) (found []string) {
+	for _, values := range append(slices.Collect(maps.Values(devices)), config) {
+		for key, value := range values {
+			for _, pattern := range addressPatterns {
+				if !strings.HasPrefix(key, "volatile.") {
+					found = append(found, pattern.FindAllString(value, -1)...)
+				}
+			}
+		}
+	}
+	return found
 }
