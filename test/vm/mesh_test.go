@@ -56,7 +56,7 @@ func TestMeshEncryptsAnOverlay(t *testing.T) {
 		two.says(clearText, "packets 0 ")
 	}
 	check("UP")
-	addWitness(one, two)
+	addCloudWitness(one, two)
 	check("UP UP UP")
 
 	const keys = "incus cluster mesh -f yaml | grep public_key:"
@@ -82,34 +82,43 @@ func TestMeshEncryptsAnOverlay(t *testing.T) {
 	one.says(forged, "packets 0 ")
 }
 
-// cloudBehindRouter creates the namespaces router and cloud on server1. The guests reach the cloud's address 203.0.113.7 only
+// cloudBehindRouter creates the namespaces router and cloud on server1. The guests reach the cloud's address 198.51.100.200 only
 // through the router's NAT, and the cloud has no route to them.
 const cloudBehindRouter = `ip netns add router; ip netns add cloud; sysctl -qw net.ipv4.ip_forward=1
 	ip link add uplink up type veth peer lan netns router; ip -n router link add wan up type veth peer eth0 netns cloud
-	ip address add 198.51.100.2/24 dev uplink; ip route add 203.0.113.0/24 via 198.51.100.1 src 192.0.2.101
-	ip netns exec cloud sh -ec 'ip link set lo up; ip link set eth0 up; ip address add 203.0.113.7/24 dev eth0'
+	ip address add 198.51.100.2/25 dev uplink; ip route add 198.51.100.128/25 via 198.51.100.1 src 192.0.2.101
+	ip netns exec cloud sh -ec 'ip link set lo up; ip link set eth0 up; ip address add 198.51.100.200/25 dev eth0'
 	ip netns exec router sh -ec 'ip link set lan up; sysctl -qw net.ipv4.ip_forward=1
-		ip address add 198.51.100.1/24 dev lan; ip address add 203.0.113.2/24 dev wan; ip route add default via 198.51.100.2
+		ip address add 198.51.100.1/25 dev lan; ip address add 198.51.100.129/25 dev wan; ip route add default via 198.51.100.2
 		nft "table ip router {
 			chain outgoing { type nat hook postrouting priority srcnat; oifname wan masquerade; }
 			chain input { type filter hook input priority 0; iifname wan drop; }
 		}"'`
 
-func TestMeshJoinsAWitnessBehindNAT(t *testing.T) {
+const routeToCloud = "ip route replace 198.51.100.128/25 via 192.0.2.101"
+
+// addCloudWitness joins a witness in the namespace cloud to a cluster with a mesh.
+func addCloudWitness(one, two *guest) {
 	const witness, emulated = "INCUS_DIR=/srv/witness", "INCUS_ELECTION_TIMEOUT=2000"
-	one, two := newPair(t, "dir", "incus network set incusbr0 bridge.mode=overlay")
 	for _, g := range []*guest{two, one} {
 		g.sh("echo " + emulated + " >/etc/default/incusd; systemctl restart incus; incus admin waitready")
 	}
 	one.sh(cloudBehindRouter)
-	two.sh("ip route replace 203.0.113.0/24 via 192.0.2.101")
+	two.sh(routeToCloud)
 	one.sh("systemd-run --collect --unit witness --service-type notify -p NetworkNamespacePath=/run/netns/cloud -E " +
 		witness + " -E " + emulated + " incusd")
-	t.Cleanup(func() { one.sh("systemctl stop witness") })
+	one.t.Cleanup(func() {
+		one.sh("systemctl stop witness; ip link delete uplink; ip netns delete cloud; ip netns delete router")
+		two.sh("ip route flush 198.51.100.128/25")
+	})
+	token := one.sh("incus cluster add -q tiebreaker --witness --address 198.51.100.200")
+	one.sh("ip netns exec cloud env " + witness + " sh -e <<'END'\n" + joinScript("198.51.100.200", token) + "\nEND")
+}
 
+func TestMeshJoinsAWitnessBehindNAT(t *testing.T) {
+	one, two := newPair(t, "dir", "incus network set incusbr0 bridge.mode=overlay")
 	one.sh("incus config set cluster.mesh=true")
-	token := one.sh("incus cluster add -q tiebreaker --witness --address 203.0.113.7")
-	one.sh("ip netns exec cloud env " + witness + " sh -e <<'END'\n" + joinScript("203.0.113.7", token) + "\nEND")
+	addCloudWitness(one, two)
 	one.awaitKernelMesh("UP UP UP")
 
 	one.sh(`incus launch tiny db --target server2; incus exec db -- sh -c 'echo replicated >/marker'
@@ -118,8 +127,7 @@ func TestMeshJoinsAWitnessBehindNAT(t *testing.T) {
 	two.control("cut")
 	one.await("incus exec db -- cat /marker", "^replicated$")
 	two.control("up")
-	two.sh("ip route replace 203.0.113.0/24 via 192.0.2.101")
+	two.sh(routeToCloud)
 	one.awaitKernelMesh("UP UP UP")
 	one.await("incus replica list -f csv -c ohf", "^server1,server2,PROTECTED$")
-	two.sh("ip route delete 203.0.113.0/24")
 }
