@@ -12,6 +12,7 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -379,7 +380,8 @@ func bedOn(t testing.TB, store *fakeStore) *fixture {
 	replicas := replication.New(held, runners)
 	mover := moves.New(moves.Config{Env: env, Replicas: replicas, Departures: departures, Instances: runners})
 	containers := instances.NewService(runners, mover)
-	forwarder := forwards.NewReconciler(env, new(forwardstest.Host), filepath.Join(t.TempDir(), "forwards.json"), func(string) bool { return false })
+	forwarder := forwards.NewReconciler(env, new(forwardstest.Host), filepath.Join(t.TempDir(), "forwards.json"),
+		func(string) bool { return false }, func(netip.Addr) bool { return false })
 	configured := withEntities(t, b)
 	placer := placement.New(placement.Config{
 		CheckACLs: filters.Check,

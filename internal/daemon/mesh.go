@@ -1,6 +1,9 @@
 package daemon
 
 import (
+	"context"
+	"net/netip"
+
 	"incusd/api"
 	"incusd/internal/cluster/mesh"
 )
@@ -18,3 +21,7 @@ func (d *Daemon) startMesh() error { return d.mesh.Start(d.ctx) }
 
 // meshStatus is for the doctor, which is constructed before the service.
 func (d *Daemon) meshStatus() *api.MeshMember { return d.mesh.Status() }
+
+func (d *Daemon) isMeshEndpoint(address netip.Addr) bool { return d.mesh.IsEndpoint(address) }
+
+func (d *Daemon) syncMesh(ctx context.Context) { d.mesh.Sync(ctx) }

@@ -226,6 +226,7 @@ func TestMeshWithstandsMistakesAtASite(t *testing.T) {
 	c.launch("a", one)
 	c.awaitMesh()
 	one.awaitVoters()
+	one.sh("! incus warning list --all | grep 'Network unavailable'", "")
 
 	c.step("a forward at the site's public address")
 	one.incus("network", "forward", "create", "net0", "203.0.113.2", "target_address="+one.addressOf("a"))
@@ -233,6 +234,12 @@ func TestMeshWithstandsMistakesAtASite(t *testing.T) {
 	c.must(twin.links.ConntrackTableFlush(netlink.ConntrackTable))
 	c.dynamic.forgetConnections()
 	twin.await("busybox ping -c1 -w1 "+one.addressOf("a"), " 0% packet loss")
+	one.incus("network", "forward", "delete", "net0", "203.0.113.2")
+
+	c.step("the same forward to a container at the other site")
+	c.launch("b", twin)
+	one.incus("network", "forward", "create", "net0", "203.0.113.2", "target_address="+twin.addressOf("b"))
+	twin.sh("! ip address | grep 203.0.113.2/ && busybox ping -c1 -w3 "+one.addressOf("a"), " 0% packet loss")
 	one.incus("network", "forward", "delete", "net0", "203.0.113.2")
 
 	c.step("a proxy device on the mesh's next port")
@@ -243,6 +250,16 @@ func TestMeshWithstandsMistakesAtASite(t *testing.T) {
 	c.step("a port that only the LAN reaches")
 	c.awaitMesh()
 	one.incus("cluster", "set", "one", "cluster.mesh_port=51821")
+	one.await("incus cluster mesh 2>&1", "has returned to port 8443")
+	one.await("incus cluster mesh -f csv -c s 2>/dev/null | sort -u", "^UP$")
+
+	c.step("a restart, and a forward on the former port")
+	one.incus("config", "device", "remove", "a", "p")
+	one.incus("network", "forward", "create", "net0", one.address, "--target", "one")
+	one.incus("network", "forward", "port", "add", "net0", one.address, "udp", "8443", one.addressOf("a"), "--target", "one")
+	one.stop()
+	c.must(one.links.ConntrackTableFlush(netlink.ConntrackTable))
+	one.start()
 	one.await("incus cluster mesh 2>&1", "has returned to port 8443")
 	one.await("incus cluster mesh -f csv -c s 2>/dev/null | sort -u", "^UP$")
 }

@@ -103,7 +103,7 @@ func (s *Service) probe(ctx context.Context) {
 		return
 	}
 	if members := collect.Filter(l.peers, func(p api.MeshPeer) bool { return p.Number != 0 }); len(members) > 0 {
-		s.judgePort(port, collect.Map(members, l.addressOf), collect.Map(collect.Filter(members, hasAnswered), l.addressOf))
+		s.judgePort(port, len(collect.Filter(members, hasAnswered)), len(members))
 	}
 	_ = s.cfg.Host.Apply(takeRetries(l, retries)) // the next round tries again
 }

@@ -130,20 +130,47 @@ func TestRetriesTakeTurnsAndSpareAWorkingSession(t *testing.T) {
 	}
 }
 
-func TestPortsAlternateUntilAMemberAnswers(t *testing.T) {
-	var c portChoice
-	after := func(answered bool, wanted int) int {
-		for range portRounds {
-			c.choose(wanted, 8443)
-			c.observe(answered)
+func TestThePortAtWhichMoreMembersAnswerIsKept(t *testing.T) {
+	const former, wanted, members = 8443, 51820, 3
+	for name, test := range map[string]struct {
+		atFormer, atWanted int
+		want               []int
+		isConfirmed        bool
+	}{
+		"all answer":                   {3, 3, []int{wanted, wanted, wanted}, true},
+		"the router lacks the port":    {3, 1, []int{former, former, former}, false},
+		"a member is offline":          {2, 2, []int{former, former, former}, false},
+		"the former port is closed":    {1, 2, []int{former, wanted, wanted}, false},
+		"nobody answers at either one": {0, 0, []int{former, wanted, former}, false},
+	} {
+		var c portChoice
+		var got []int
+		isConfirmed := false
+		for range test.want {
+			for range portRounds {
+				answering := map[int]int{former: test.atFormer, wanted: test.atWanted}[c.choose(wanted, former)]
+				isConfirmed = c.observe(answering, members) || isConfirmed
+			}
+			got = append(got, c.choose(wanted, former))
 		}
-		return c.choose(wanted, 8443)
+		if !slices.Equal(got, test.want) || isConfirmed != test.isConfirmed || (c.problem() != nil) != (got[2] == former) {
+			t.Errorf("%s: the ports are %v, want %v; confirmed: %t; the problem is %v", name, got, test.want, isConfirmed, c.problem())
+		}
+		if c.choose(51821, former) != 51821 || c.problem() != nil {
+			t.Errorf("%s: another port is not tried at once", name)
+		}
 	}
-	got := []int{after(false, 8443), after(false, 51820), after(false, 51820), after(false, 51820), after(true, 51820)}
-	if want := []int{8443, 8443, 51820, 8443, 8443}; !slices.Equal(got, want) || c.problem() == nil {
-		t.Errorf("the ports are %v, want %v; the problem is %v", got, want, c.problem())
+}
+
+func TestLargePacketsToANarrowerMemberAreNotExpected(t *testing.T) {
+	drops := func(to string) api.MeshLink { return api.MeshLink{To: to, Up: true, DropsLarge: true} }
+	members := []api.MeshMember{
+		{Name: "wide", MTU: 1420, Links: []api.MeshLink{drops("narrow"), drops("silent")}},
+		{Name: "narrow", MTU: 1350, Links: []api.MeshLink{drops("wide")}},
+		{Name: "silent"},
 	}
-	if c.choose(51821, 8443) != 51821 || c.problem() != nil {
-		t.Error("another port is not tried at once")
+	clearExpectedDrops(members)
+	if members[0].Links[0].DropsLarge || !members[0].Links[1].DropsLarge || !members[1].Links[0].DropsLarge {
+		t.Errorf("the members are %+v", members)
 	}
 }

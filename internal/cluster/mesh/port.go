@@ -1,23 +1,21 @@
 package mesh
 
-import (
-	"net/netip"
-	"slices"
+import "incusd/api"
 
-	"incusd/api"
-	"incusd/internal/collect"
-)
-
-// portRounds is after how many rounds without an answer a new UDP port is given up: enough for the peers to try each endpoint twice.
+// portRounds is after how many rounds a UDP port is given up: enough for the peers to try each endpoint twice.
 const portRounds = 6
 
-// A portChoice returns to the former UDP port if a member that has answered there is silent at a new one. A member that only
+// A portChoice returns to the former UDP port unless all members answer at a new one, or more than at the former. A member that only
 // the mesh reaches would otherwise never learn that the administrator has undone the change.
 type portChoice struct {
-	// wanted is the configured port, and former the last configured one at which a member has answered; 0 if there is none.
+	// wanted is the configured port, and former the last configured one that has worked; 0 if there is none.
 	wanted, former int
 	usesFormer     bool
-	silentRounds   int
+	// poorRounds counts the consecutive rounds in which the port in use was not the better one.
+	poorRounds int
+	// here is the most members that have answered in one of those rounds, and there the same for the other port, if hasSwitched.
+	here, there int
+	hasSwitched bool
 }
 
 // choose returns the port to listen on.
@@ -31,16 +29,32 @@ func (c *portChoice) choose(wanted, former int) int {
 	return wanted
 }
 
-// observe records a round of probes. While nobody answers, the cause may be another one, so the two ports alternate.
-func (c *portChoice) observe(answered bool) {
-	if answered || c.former == 0 || c.former == c.wanted {
-		c.silentRounds = 0
-		return
+// observe records how many of the members have answered a round of probes, and reports whether the wanted port is confirmed. While
+// nobody answers, the cause may be another one, so the two ports alternate.
+func (c *portChoice) observe(answering, members int) (isConfirmed bool) {
+	if c.former == 0 || c.former == c.wanted {
+		return answering > 0
 	}
-	c.silentRounds++
-	if c.silentRounds%portRounds == 0 {
-		c.usesFormer = !c.usesFormer
+	// A neighbor on the LAN says nothing about the port that a router forwards, so a tie keeps the former port.
+	isBetter := c.hasSwitched && answering > 0 && (answering > c.there || c.usesFormer && answering == c.there)
+	if answering == members || isBetter {
+		c.poorRounds, c.here = 0, 0
+		return !c.usesFormer && answering == members
 	}
+	c.poorRounds++
+	c.here = max(c.here, answering)
+	if c.poorRounds == portRounds {
+		*c = portChoice{wanted: c.wanted, former: c.former, usesFormer: !c.usesFormer, there: c.here, hasSwitched: true}
+	}
+	return false
+}
+
+// fallback returns the former port until the wanted one is confirmed, and then 0. The cluster state reserves only the wanted one.
+func (c *portChoice) fallback() int {
+	if c.former == c.wanted {
+		return 0
+	}
+	return c.former
 }
 
 func (c *portChoice) problem() error {
@@ -48,7 +62,8 @@ func (c *portChoice) problem() error {
 		return nil
 	}
 	return api.Errorf(api.AddressUnreach, "Not every member has reached UDP port %d, so the mesh has returned to port %d", c.wanted, c.former).
-		WithHint("open the new port in the firewalls, and restart the daemon; or set the member's key cluster.mesh_port=%d", c.former)
+		WithHint("open the new port in the firewalls, and restart the daemon while all members are online; "+
+			"or set the member's key cluster.mesh_port=%d", c.former)
 }
 
 // portToUse returns the UDP port for the present layout. The caller holds the lock.
@@ -60,20 +75,12 @@ func (s *Service) portToUse() int {
 	return s.port.choose(s.layout.self.UDPPort(), former)
 }
 
-// judgePort records which members have answered the probes that were sent from a port. The caller holds the lock.
-func (s *Service) judgePort(port int, members, answering []netip.Addr) {
+// judgePort records how many members have answered the probes that were sent from a port. The caller holds the lock.
+func (s *Service) judgePort(port, answering, members int) {
 	if port != s.device.Port || s.record.Invitation != nil {
 		return
 	}
-	if port == s.record.Port && !s.port.usesFormer {
-		s.reached = answering
-	}
-	// A neighbor on the LAN says nothing about the port that a router forwards.
-	expected := collect.Filter(s.reached, func(a netip.Addr) bool { return slices.Contains(members, a) })
-	lacksOne := port != s.record.Port && slices.ContainsFunc(expected, func(a netip.Addr) bool { return !slices.Contains(answering, a) })
-	answered := len(answering) > 0 && !lacksOne
-	s.port.observe(answered)
-	if answered && port == s.port.wanted {
+	if s.port.observe(answering, members) && port == s.port.wanted {
 		s.record.Port = port
 	}
 }

@@ -121,9 +121,10 @@ func (s *Service) apply(ctx context.Context) error {
 	s.layout, s.mtu = l, s.interfaceMTU(l)
 	s.forgetOthers()
 	s.publishPaths()
+	port := s.portToUse()
 	s.device, s.problem = s.cfg.Host.Ensure(ctx, wireguard.Config{
-		PrivateKey: s.privateKey(), Port: s.portToUse(), MTU: s.mtu, Prefix: l.prefix, Invited: state.InvitedPrefix(l.prefix),
-		ClusterPort: l.self.ClusterPort(), Addresses: l.addressesOf(l.self),
+		PrivateKey: s.privateKey(), Port: port, MTU: s.mtu, Prefix: l.prefix, Invited: state.InvitedPrefix(l.prefix),
+		ClusterPort: l.self.ClusterPort(), FallbackPort: s.port.fallback(), Addresses: l.addressesOf(l.self),
 	})
 	if s.problem != nil {
 		return s.problem

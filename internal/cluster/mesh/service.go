@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -66,7 +67,7 @@ type record struct {
 	Epoch   int        `json:"epoch,omitempty"`
 	// KeyIsInvited says that Key derives from the token with which this member has joined.
 	KeyIsInvited bool `json:"key_is_invited,omitempty"`
-	// Port is the last configured UDP port at which a member has answered.
+	// Port is the last configured UDP port that has worked; see portChoice.
 	Port int `json:"port,omitempty"`
 	// Routes is by the peer's address in the mesh.
 	Routes map[netip.Addr]route `json:"routes,omitempty"`
@@ -101,8 +102,6 @@ type Service struct {
 	problem error
 	links   map[netip.Addr]*link
 	port    portChoice
-	// reached has the members that have last answered at the port in the record.
-	reached []netip.Addr
 	// departed has the members that have just left, by ID.
 	departed map[string]departure
 	// expected has the public keys that peers are about to use, each with the end of the wait for it.
@@ -153,6 +152,12 @@ func (s *Service) Run(ctx context.Context) {
 		}
 		return err
 	})
+}
+
+// Sync reconciles the interface now. Run reports and retries a failure.
+func (s *Service) Sync(ctx context.Context) {
+	defer s.lock()()
+	_ = s.reconcile(ctx)
 }
 
 // repeat calls work every interval while there is a mesh, and when now yields a value.
@@ -213,6 +218,17 @@ func (s *Service) Status() *api.MeshMember {
 	return s.status.Load()
 }
 
+// IsEndpoint reports whether a peer was last reached at an address.
+func (s *Service) IsEndpoint(address netip.Addr) bool {
+	defer s.lock()()
+	for _, r := range s.record.Routes {
+		if r.Endpoint.Addr().Unmap() == address {
+			return true
+		}
+	}
+	return false
+}
+
 func (s *Service) describe() *api.MeshMember {
 	l := s.layout
 	if !l.exists() {
@@ -271,5 +287,21 @@ func (s *Service) Show(ctx context.Context, view *state.View) api.ClusterMesh {
 			Silent: true, Links: []api.MeshLink{},
 		})
 	}
+	clearExpectedDrops(shown.Members)
 	return shown
+}
+
+// clearExpectedDrops excuses the links to members with a lower MTU. The overlays have the lowest one, and so send no larger packets.
+func clearExpectedDrops(members []api.MeshMember) {
+	mtus := map[string]int{}
+	for _, m := range members {
+		mtus[m.Name] = m.MTU
+	}
+	for i, m := range members {
+		links := slices.Clone(m.Links) // this member's status is shared
+		for n, l := range links {
+			links[n].DropsLarge = l.DropsLarge && (mtus[l.To] == 0 || mtus[l.To] >= m.MTU)
+		}
+		members[i].Links = links
+	}
 }

@@ -54,6 +54,8 @@ func New(dir string, setChain func(context.Context, network.Chain) error) *Inter
 type Config struct {
 	PrivateKey api.Secret
 	Port, MTU  int
+	// FallbackPort is a UDP port that the interface has or may return to, and that forwards must not capture; 0 if there is none.
+	FallbackPort int
 	// Prefix has all addresses of the mesh. Those in Invited reach only the TCP port ClusterPort.
 	Prefix, Invited netip.Prefix
 	ClusterPort     int
@@ -91,7 +93,7 @@ func (i *Interface) Ensure(ctx context.Context, cfg Config) (Device, error) {
 	} else if err != nil {
 		return Device{}, err
 	}
-	_ = i.setChain(ctx, i.untranslated(device.Port)) // a kernel without NAT has no forwards either
+	_ = i.setChains(ctx, i.untranslated(device.Port, cfg.FallbackPort)) // a kernel without NAT has no forwards either
 	if err := i.activate(link, cfg); err != nil {
 		return Device{}, err
 	}
@@ -220,7 +222,7 @@ func (i *Interface) Remove(ctx context.Context) error {
 	if err != nil && !errors.As(err, new(netlink.LinkNotFoundError)) {
 		return fmt.Errorf("remove %s: %w", i.name, err)
 	}
-	chains := append(i.chains(Config{}), i.untranslated(0))
+	chains := append(i.chains(Config{}), i.untranslated(0, 0)...)
 	for n := range chains {
 		chains[n].Rules = nil
 	}

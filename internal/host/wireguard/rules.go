@@ -33,13 +33,19 @@ func (i *Interface) chains(cfg Config) []network.Chain {
 	}
 }
 
-// untranslated returns the chain that protects the mesh's own packets from a forward at the public address of a site. The first
-// translation of a connection wins, also one that changes nothing.
-func (i *Interface) untranslated(port int) network.Chain {
-	return network.Chain{Name: network.ChainName("meshkeep.", i.name), Hook: "type nat hook output priority -102", Rules: []string{
-		fmt.Sprintf("meta nfproto ipv4 udp sport %d dnat ip to ip daddr", port),
-		fmt.Sprintf("meta nfproto ipv6 udp sport %d dnat ip6 to ip6 daddr", port),
-	}}
+// untranslated returns the chains that protect the mesh's own packets from a forward at the public address of a site, or on the
+// fallback port. The first translation of a connection wins, also one that changes nothing.
+func (i *Interface) untranslated(port, fallback int) []network.Chain {
+	keep := func(match string) []string {
+		return []string{"meta nfproto ipv4 " + match + " dnat ip to ip daddr", "meta nfproto ipv6 " + match + " dnat ip6 to ip6 daddr"}
+	}
+	sent := network.Chain{Name: network.ChainName("meshkeep.", i.name), Hook: "type nat hook output priority -102"}
+	sent.Rules = keep(fmt.Sprintf("udp sport %d", port))
+	received := network.Chain{Name: network.ChainName("meshport.", i.name), Hook: "type nat hook prerouting priority -102"}
+	if fallback != 0 {
+		received.Rules = keep(fmt.Sprintf("udp dport %d fib daddr type local", fallback))
+	}
+	return []network.Chain{sent, received}
 }
 
 func (i *Interface) setChains(ctx context.Context, chains []network.Chain) error {

@@ -37,6 +37,8 @@ type Reconciler struct {
 	file string
 	// expired reports whether an instance has lost its failover lease.
 	expired func(instance string) bool
+	// isEndpoint reports whether this member reaches another one at an address, in the mesh.
+	isEndpoint func(netip.Addr) bool
 
 	mu sync.Mutex
 	// record is nil until the file has been read.
@@ -63,8 +65,8 @@ type record struct {
 }
 
 // NewReconciler returns a Reconciler that keeps its record in file.
-func NewReconciler(env controller.Env, host Host, file string, expired func(instance string) bool) *Reconciler {
-	return &Reconciler{env: env, host: host, file: file, expired: expired, fresh: controller.NewSignal()}
+func NewReconciler(env controller.Env, host Host, file string, expired func(instance string) bool, isEndpoint func(netip.Addr) bool) *Reconciler {
+	return &Reconciler{env: env, host: host, file: file, expired: expired, isEndpoint: isEndpoint, fresh: controller.NewSignal()}
 }
 
 // Run reconciles until ctx ends. Rules and addresses stay afterwards.
@@ -259,6 +261,10 @@ func without(addresses []netip.Addr, omitted map[netip.Addr]bool) []netip.Addr {
 func (r *Reconciler) add(ctx context.Context, view *raftstore.View, a netip.Addr, current bool) (bool, error) {
 	if !current && r.host.NeighborAt(ctx, a) != nil {
 		return false, nil // the address has moved, which a stale view does not show
+	}
+	if r.isEndpoint(a) { // the host would send the mesh's packets for that site to itself
+		r.env.Log.Warn("not announcing a floating address that is another member's endpoint in the mesh", "address", a)
+		return false, nil
 	}
 	link, err := r.host.AddAddress(a, clusterAddress(view, r.env.Store.ID()))
 	if errors.Is(err, errNoRoute) {

@@ -23,6 +23,8 @@ type Planner struct {
 	Lookup resolve.Func
 	// ListensOnAll reports whether a wildcard listener covers a cluster address.
 	ListensOnAll func(address string) bool
+	// SyncMesh makes the interface of the mesh match the local view. It may be nil.
+	SyncMesh func(context.Context)
 }
 
 // A source is the input from which a tunnel is determined.
@@ -103,7 +105,7 @@ func (p *Planner) mayBeTranslated(s source, address netip.Addr) bool {
 // other members, then the reported one, then IPv4, so that members whose names have both versions agree.
 func (p *Planner) findTunnel(ctx context.Context, s source) (state.Tunnel, error) {
 	if s.mesh.IsValid() {
-		return p.meshTunnel(s)
+		return p.meshTunnel(ctx, s)
 	}
 	if s.host() == "" {
 		return state.Tunnel{}, nil
@@ -138,8 +140,12 @@ func (p *Planner) findTunnel(ctx context.Context, s source) (state.Tunnel, error
 	return state.Tunnel{Address: public.String(), MTU: mtu, Translated: true}, nil
 }
 
-func (p *Planner) meshTunnel(s source) (state.Tunnel, error) {
+func (p *Planner) meshTunnel(ctx context.Context, s source) (state.Tunnel, error) {
 	mtu, err := p.Host.UnderlayMTU(s.mesh)
+	if err != nil && p.SyncMesh != nil { // the same log entry gives a new member its address and its overlays
+		p.SyncMesh(ctx)
+		mtu, err = p.Host.UnderlayMTU(s.mesh)
+	}
 	switch {
 	case err != nil:
 		return state.Tunnel{}, api.Errorf(api.Unavailable, "The interface of the mesh is missing").WithHint("see incus cluster mesh")
