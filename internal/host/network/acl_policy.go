@@ -25,6 +25,13 @@ type aclScope struct {
 	direction     aclrule.Direction
 }
 
+// A policyKey has everything that the name of a policy's chain depends on.
+type policyKey struct {
+	scope    aclScope
+	acls     string
+	fallback Default
+}
+
 // policyChain returns the name of the chain that decides about the packets of one direction, and adds it if necessary. It only
 // jumps to the chains of its ACLs, so that a changed rule rewrites one chain however many policies have it.
 func (r *aclRuleset) policyChain(table, bridge string, p Policy, direction aclrule.Direction) string {
@@ -35,10 +42,12 @@ func (r *aclRuleset) policyChain(table, bridge string, p Policy, direction aclru
 	if p.Fault != "" {
 		r.unresolved[p.Fault] = true
 	}
-	name := fmt.Sprintf("policy.%s.%s", direction, digest(bridge, p.ACLs, fallback))
-	if _, exists := r.chains[chainID{table, name}]; exists {
+	key := policyKey{scope, strings.Join(p.ACLs, " "), fallback}
+	if name, exists := r.policies[key]; exists {
 		return name
 	}
+	name := fmt.Sprintf("policy.%s.%s", direction, digest(bridge, p.ACLs, fallback))
+	r.policies[key] = name
 	for _, acl := range p.ACLs {
 		if err := r.addACL(scope, acl); err != nil {
 			r.unresolved[fmt.Sprintf("network ACL %.80q: %v", acl, err)] = true
