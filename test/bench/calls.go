@@ -102,7 +102,7 @@ func (b *bench) compare(ctx context.Context, name string, leaders, followers []e
 			}
 			e.results.durations(row, samples...)
 
-			before, err := cpuTimes(e.pids...)
+			before, err := totalCPU(e.pids...)
 			if err != nil {
 				return err
 			}
@@ -110,16 +110,12 @@ func (b *bench) compare(ctx context.Context, name string, leaders, followers []e
 			if err != nil {
 				return err
 			}
-			after, err := cpuTimes(e.pids...)
+			after, err := totalCPU(e.pids...)
 			if err != nil {
 				return err
 			}
-			var used time.Duration
-			for i := range after {
-				used += after[i] - before[i]
-			}
 			e.results.rate(row+", concurrent", load)
-			e.results.durations(row+", concurrent: CPU per call", used/time.Duration(max(len(load.latencies), 1)))
+			e.results.durations(row+", concurrent: CPU per call", (after-before)/time.Duration(max(len(load.latencies), 1)))
 			return nil
 		}
 	}

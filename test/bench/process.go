@@ -27,6 +27,15 @@ func cpuTimes(pids ...int) ([]time.Duration, error) {
 	return times, nil
 }
 
+// totalCPU returns the sum of cpuTimes.
+func totalCPU(pids ...int) (total time.Duration, err error) {
+	times, err := cpuTimes(pids...)
+	for _, t := range times {
+		total += t
+	}
+	return total, err
+}
+
 // resident returns the resident set size of a process, in bytes.
 func resident(pid int) (int64, error) {
 	return readSize(fmt.Sprintf("/proc/%d/status", pid), "VmRSS:")

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"runtime"
 	"slices"
@@ -16,6 +17,8 @@ const (
 	idlePeriod = 30 * time.Second
 	// scaleSamples is the number of timed lists and launches.
 	scaleSamples = 7
+	// launchEffects is the time after a launch in which the other members' work for it ends.
+	launchEffects = 3 * time.Second
 	// crowdedSize is the number of members above which their work on one host would cause elections. They then get a longer
 	// election timeout, and time to finish the work of one command before the next. All but the first databaseMembers, which
 	// vote or stand by, also get a lower priority.
@@ -26,6 +29,7 @@ const (
 	rowScaleMemory      = "at size: resident memory"
 	rowScaleList        = "at size: list of all containers, with addresses"
 	rowScaleLaunch      = "at size: launch"
+	rowScaleLaunchCPU   = "at size: CPU of all daemons for a launch, above their idle cost"
 	rowScaleRestart     = "at size: restart of a daemon, until its list has all containers running"
 	rowScaleJoin        = "at size: join of one more member"
 	rowScaleEvacuation  = "at size: evacuation of a member, per container"
@@ -67,12 +71,9 @@ func (s *system) awaitQuiet(ctx context.Context) error {
 	const window = 500 * time.Millisecond
 	last, deadline := time.Duration(0), time.Now().Add(10*time.Second)
 	return poll(ctx, window, func() (bool, error) {
-		times, err := cpuTimes(s.pids()...)
 		before := last
-		last = 0
-		for _, t := range times {
-			last += t
-		}
+		var err error
+		last, err = totalCPU(s.pids()...)
 		return last-before < window*time.Duration(runtime.NumCPU())*2/3 || time.Now().After(deadline), err
 	})
 }
@@ -126,7 +127,34 @@ func (s *system) commandsAtSize(ctx context.Context) error {
 	if err := timeCommand(ctx, []*system{s}, rowScaleList, scaleSamples, "list"); err != nil {
 		return err
 	}
-	return timeCommand(ctx, []*system{s}, rowScaleLaunch, scaleSamples, "launch -q dhcp NAME")
+	for n := range scaleSamples {
+		idle, err := s.cpuDuring(ctx, func() error { return nil })
+		if err != nil {
+			return err
+		}
+		started := time.Now()
+		busy, err := s.cpuDuring(ctx, func() error {
+			return timeCommand(ctx, []*system{s}, rowScaleLaunch, 1, fmt.Sprint("launch -q dhcp late", n))
+		})
+		if err != nil {
+			return err
+		}
+		s.results.durations(rowScaleLaunchCPU, busy-time.Duration(float64(idle)*float64(time.Since(started))/float64(launchEffects)))
+	}
+	return nil
+}
+
+// cpuDuring returns the CPU time of all daemons during a call, and for launchEffects after it.
+func (s *system) cpuDuring(ctx context.Context, call func() error) (time.Duration, error) {
+	before, err := totalCPU(s.pids()...)
+	if err != nil {
+		return 0, err
+	}
+	if err := errors.Join(call(), sleep(ctx, launchEffects)); err != nil {
+		return 0, err
+	}
+	after, err := totalCPU(s.pids()...)
+	return after - before, err
 }
 
 func (s *system) restartAtSize(ctx context.Context) error {

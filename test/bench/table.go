@@ -161,6 +161,7 @@ var rows = []row{
 	{rowScaleMemory, ""},
 	{rowScaleList, ""},
 	{rowScaleLaunch, ""},
+	{rowScaleLaunchCPU, ""},
 	{rowScaleRestart, ""},
 	{rowScaleEvacuation, ""},
 	{rowScaleJoin, ""},
