@@ -32,6 +32,16 @@ func (c *Client) InstanceSummaries(ctx context.Context, filter string, all bool)
 	return list[api.InstanceFull](ctx, c, query, "instances")
 }
 
+// InstanceAddresses is a faster InstanceSummaries, in which only the name, project, location, type, status, health, addresses and
+// SnapshotCount need to have values. The filter may name only the first five.
+func (c *Client) InstanceAddresses(ctx context.Context, filter string, all bool) ([]api.InstanceFull, error) {
+	query := url.Values{"filter": {filter}, "recursion": {"2"}, "snapshots": {"count"}, "summary": {"true"}}
+	if all {
+		query.Set("all-projects", "true")
+	}
+	return list[api.InstanceFull](ctx, c, query, "instances")
+}
+
 // Instance reads an instance, and the ETag for UpdateInstance.
 func (c *Client) Instance(ctx context.Context, name string) (*api.Instance, string, error) {
 	return one[api.Instance](ctx, c, "instances", name)

@@ -2530,6 +2530,10 @@ paths:
           in: query
           description: With `count`, `recursion=2` returns `snapshot_count` instead of the snapshots.
           schema: {type: string}
+        - name: summary
+          in: query
+          description: With `recursion=2`, only the name, project, location, type, status, health, addresses and `snapshot_count` have values, also for `filter`.
+          schema: {type: boolean}
         - name: recursion
           in: query
           description: With 1, return objects instead of URLs. With 2, include their runtime state.

@@ -42,7 +42,7 @@ func (s *Server) instanceMove(c *call, view *raftstore.View, i *state.Instance, 
 
 // runs reports whether an instance of this member should run, and has not been stopped by an evacuation or a failure.
 func (s *Server) runs(ctx context.Context, i *state.Instance) bool {
-	return i.Running && s.cfg.Instances.Status.States(ctx, []string{i.ID}, false)[i.ID].StatusCode != api.Stopped
+	return i.Running && s.cfg.Instances.Status.States(ctx, []string{i.ID}, instances.StatusOnly)[i.ID].StatusCode != api.Stopped
 }
 
 // moveRequest authorizes the destination of a move, and chooses its member.

@@ -12,6 +12,7 @@ import (
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances"
 )
 
 // getStates is where a member serves the runtime states of its instances.
@@ -36,7 +37,18 @@ func stateIn(all map[string]api.InstanceState, i *state.Instance) *api.InstanceS
 // states collects the runtime states of instances from their owners. Members that do not answer in time are left out.
 func (s *Server) states(ctx context.Context, view *raftstore.View, rows []*state.Instance, usage bool) map[string]api.InstanceState {
 	owners := slices.DeleteFunc(s.online(view), func(m *state.Member) bool { return !ownsAny(m.ID, rows) })
-	return s.collectStates(ctx, s.probeMembers(ctx, owners), rows, usage)
+	return s.collectStates(ctx, s.probeMembers(ctx, owners), rows, detailOf(usage, false))
+}
+
+// detailOf returns the detail of the states in a reply. A summary has only the addresses of the usage.
+func detailOf(usage, summary bool) instances.Detail {
+	switch {
+	case usage && summary:
+		return instances.WithAddresses
+	case usage:
+		return instances.WithUsage
+	}
+	return instances.StatusOnly
 }
 
 func ownsAny(member string, rows []*state.Instance) bool {
@@ -53,16 +65,21 @@ func (s *Server) probeMembers(ctx context.Context, members []*state.Member) func
 }
 
 // collectStates is states for members that are already being probed.
-func (s *Server) collectStates(ctx context.Context, responsive func() []*state.Member, rows []*state.Instance, usage bool) map[string]api.InstanceState {
+func (s *Server) collectStates(
+	ctx context.Context, responsive func() []*state.Member, rows []*state.Instance, detail instances.Detail,
+) map[string]api.InstanceState {
 	ids := make([]string, len(rows))
 	for n, i := range rows {
 		ids[n] = i.ID
 	}
 	all := map[string]api.InstanceState{}
 	if ownsAny(s.cfg.Store.ID(), rows) {
-		all = s.cfg.Instances.Status.States(ctx, ids, usage)
+		all = s.cfg.Instances.Status.States(ctx, ids, detail)
 	}
-	query := url.Values{"usage": {strconv.FormatBool(usage)}}
+	query := url.Values{"usage": {strconv.FormatBool(detail != instances.StatusOnly)}}
+	if detail == instances.WithAddresses { // an older member sends the whole usage
+		query.Set("summary", "true")
+	}
 	if len(ids) == 1 {
 		query.Set("id", ids[0])
 	} else if len(ids) <= maxStateIDs { // release 0.2.0 ignores this parameter, and sends all
@@ -82,5 +99,5 @@ func (s *Server) statesGet(c *call, _ peer.None) (map[string]api.InstanceState, 
 		return nil, err
 	}
 	query := c.URL.Query()
-	return s.cfg.Instances.Status.States(c.Context(), slices.Concat(query["id"], query["ids"]), usage), nil
+	return s.cfg.Instances.Status.States(c.Context(), slices.Concat(query["id"], query["ids"]), detailOf(usage, query.Has("summary"))), nil
 }

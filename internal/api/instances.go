@@ -40,8 +40,17 @@ func (s *Server) instancesGet(c *call) (reply, error) {
 	rows = narrowByName(rows, c.param("filter"))
 	var now map[string]api.InstanceState
 	full := c.param("recursion") == "2"
+	summary, err := boolean(c, "summary")
+	if err != nil {
+		return reply{}, err
+	}
 	if needsStates {
-		now = s.collectStates(c.Context(), responsive, rows, full)
+		now = s.collectStates(c.Context(), responsive, rows, detailOf(full, summary))
+	}
+	if full && summary {
+		return listed(c, view, rows, (*state.Instance).URL, func(i *state.Instance) api.InstanceFull {
+			return instances.ShowSummary(view.View, i, stateIn(now, i))
+		})
 	}
 	if full {
 		stored := s.instanceBackups(c.Context(), view, rows, now)

@@ -6,6 +6,7 @@ import (
 	"incusd/api"
 	"incusd/internal/cluster/rollout"
 	"incusd/internal/host/hooks"
+	"incusd/internal/workload/instances"
 )
 
 func (d *Daemon) buildRollouts() {
@@ -15,7 +16,7 @@ func (d *Daemon) buildRollouts() {
 		CheckHost: d.monitor.Latest, FirstRounds: d.replication.FirstRounds, Stopping: d.stopping.Load,
 		HostStopping: func() bool { return d.cfg.HostStopping != nil && d.cfg.HostStopping() },
 		States: func(ctx context.Context) map[string]api.InstanceState {
-			return d.instances.Status.States(ctx, nil, false)
+			return d.instances.Status.States(ctx, nil, instances.StatusOnly)
 		},
 	})
 }

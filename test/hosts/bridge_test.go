@@ -83,6 +83,19 @@ func TestStoppedContainersKeepTheirAddresses(t *testing.T) {
 	}
 }
 
+func TestListOfASummaryEqualsTheFullOne(t *testing.T) {
+	h := withContainers(t)
+	h.sh(`incus launch tiny a -n br0; incus launch tiny frozen -n br0 --ephemeral; incus launch tiny plain; incus init tiny stopped
+		incus snapshot create stopped; incus exec a -- ip address add 10.5.5.5/32 dev lo`, "")
+	h.addressOf("a")
+	h.addressOf("frozen")
+	h.incus("pause", "frozen")
+	summary := h.sh("incus list -f csv -c ns46tSH", `^a,RUNNING,10\.9\.0\.\d+ \(eth0\),`)
+	if full := h.sh("incus list -f csv -c ns46tSHd | sed 's/,$//'", ""); summary != full {
+		t.Errorf("the summary is\n%s\nand the full list\n%s", summary, full)
+	}
+}
+
 func TestBridgeKeysReachContainersAndTheHost(t *testing.T) {
 	h := withContainers(t)
 	h.sh(`incus network set br0 dns.mode=none; incus launch tiny a -n br0

@@ -14,18 +14,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ErrNotRunning is the error of Dial for a container that is stopped or frozen.
-var ErrNotRunning = errors.New("the container is stopped or frozen")
-
 // Dial opens a TCP connection from the network namespace of a running container. The connection has the container's addresses,
 // routes and packet filters, so it reaches only what the container can reach.
 func (r *Runtime) Dial(ctx context.Context, name string, to netip.AddrPort) (net.Conn, error) {
-	source, err := r.dialSource(name)
+	source, err := r.live(name)
 	if err != nil {
 		return nil, err
-	}
-	if source.cgroups.frozen() {
-		return nil, ErrNotRunning
 	}
 	family, address := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Addr: to.Addr().As16(), Port: int(to.Port())})
 	if to.Addr().Is4() {
@@ -40,32 +34,6 @@ func (r *Runtime) Dial(ctx context.Context, name string, to netip.AddrPort) (net
 		return nil, fmt.Errorf("connect to %s: %w", to, err)
 	}
 	return net.FileConn(socket)
-}
-
-// A dialSource is what Dial keeps of a running container, because finding it costs more than a connection.
-type dialSource struct {
-	init    *process
-	cgroups cgroups
-}
-
-// dialSource returns the source for the current run of a container. It fails with ErrNotRunning.
-func (r *Runtime) dialSource(name string) (*dialSource, error) {
-	if source := r.dialSources.Get(name); source != nil && !source.init.Exited() {
-		return source, nil
-	}
-	init, err := r.init(name)
-	if err != nil || init == nil {
-		return nil, cmp.Or(err, ErrNotRunning)
-	}
-	g, err := cgroupsOf(init.pid)
-	if err != nil {
-		init.Close()
-		return nil, err
-	}
-	// Another call may still use the source that this one replaces, so the garbage collector closes its handle.
-	source := &dialSource{init, g}
-	r.dialSources.Set(name, source)
-	return source, nil
 }
 
 // openSocket creates a non-blocking TCP socket in the network namespace of p, in which the socket stays. Unlike onOwnThread, it

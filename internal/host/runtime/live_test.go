@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
@@ -311,6 +312,22 @@ func TestLimitsChangeTogetherWhileTheContainerRuns(t *testing.T) {
 	has(before.Memory.Total, before.CPU.AllocatedTime, "without limits")
 }
 
+// requireAddressesOfUsage compares Addresses with Usage. It ignores link-local addresses, which may appear between the two.
+func requireAddressesOfUsage(t *testing.T, r *Runtime, s Spec) {
+	t.Helper()
+	u, err := r.Usage(s.Name)
+	must(t, err)
+	got, err := r.Addresses(s.Name)
+	must(t, err)
+	for name, full := range u.Network {
+		u.Network[name] = api.InstanceStateNetwork{Addresses: full.Addresses, Type: strings.TrimPrefix(full.Type, "broadcast")}
+	}
+	isLinkLocal := func(a api.InstanceStateAddress) bool { return a.Scope == "link" }
+	if diff := cmp.Diff(u.Network, got, cmpopts.IgnoreSliceElements(isLinkLocal)); diff != "" {
+		t.Error(diff)
+	}
+}
+
 func TestContainerHasItsInterfaces(t *testing.T) {
 	r, s := newContainer(t)
 	mac, err := net.ParseMAC("10:66:6a:00:00:01")
@@ -333,7 +350,17 @@ func TestContainerHasItsInterfaces(t *testing.T) {
 	if len(u.Network) != 2 || u.Network["lo"].Type != "loopback" {
 		t.Errorf("the interfaces are %+v", u.Network)
 	}
+	requireAddressesOfUsage(t, r, s)
+	run(t, r, s, shell("ip address add 10.1.2.4 peer 10.1.9.9 dev eth0; ip address add 10.5.5.5/32 dev lo; ip address add fd42::7/64 dev eth0"))
+	requireAddressesOfUsage(t, r, s)
+	must(t, r.Freeze(soon(t), s.Name))
+	if _, err := r.Addresses(s.Name); !errors.Is(err, ErrNotRunning) {
+		t.Errorf("the addresses of a frozen container: %v", err)
+	}
 	must(t, r.Kill(soon(t), s.Name))
+	if _, err := r.Addresses(s.Name); !errors.Is(err, ErrNotRunning) {
+		t.Errorf("the addresses of a stopped container: %v", err)
+	}
 	if _, err := netlink.LinkByName("given"); err != nil {
 		t.Error("the host did not get its interface back: ", err)
 	}

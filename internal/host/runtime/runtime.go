@@ -62,8 +62,9 @@ type Runtime struct {
 	serving serving
 	// holds has the locked heldFile of each container that this Runtime holds, by name.
 	holds sync.Map
-	// dialSources is the cache of Dial, by name.
-	dialSources lock.Map[*dialSource]
+	// liveContainers is the cache of live, by name.
+	liveContainers lock.Map[*liveContainer]
+	routeSocket    func() (routeSocket, error)
 	// lxcTimeout bounds the start and the cleanup of a container. LXC is killed when it expires.
 	lxcTimeout time.Duration
 }
@@ -92,7 +93,7 @@ func New(dir string, log *slog.Logger) *Runtime {
 	}
 	return &Runtime{
 		dir: dir, log: log, self: program{path: "/proc/self/exe"}, minimalInit: program{path: minimalInitPath},
-		lxcfs: lxcfsPath, lxcTimeout: 10 * time.Second,
+		lxcfs: lxcfsPath, lxcTimeout: 10 * time.Second, routeSocket: sync.OnceValues(openRouteSocket),
 	}
 }
 
@@ -588,7 +589,7 @@ func (r *Runtime) Remove(ctx context.Context, name string) error {
 	}
 	r.serving.end(name)
 	r.forget(name)
-	r.dialSources.Delete(name)
+	r.liveContainers.Delete(name)
 	if err := os.Remove("/run/lxc/lock" + lxcPath + "/." + r.lxcName(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

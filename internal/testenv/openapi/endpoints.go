@@ -408,7 +408,10 @@ func instanceEndpoints() map[string]endpoint {
 	const snapshot = one + "/snapshots/{snapshot}"
 	return map[string]endpoint{
 		"GET /1.0/instances": describe("List instances", project, allProjects,
-			query("snapshots", "string", "With `count`, `recursion=2` returns `snapshot_count` instead of the snapshots."), listWithState[api.Instance, api.InstanceFull]()),
+			query("snapshots", "string", "With `count`, `recursion=2` returns `snapshot_count` instead of the snapshots."),
+			query("summary", "boolean", "With `recursion=2`, only the name, project, location, type, status, health, addresses and "+
+				"`snapshot_count` have values, also for `filter`."),
+			listWithState[api.Instance, api.InstanceFull]()),
 		"POST /1.0/instances": describe("Create, copy or import an instance", project, importArchive,
 			header("X-Incus-pool", "string", "Storage pool for an imported instance."),
 			header("X-Incus-config", "string", "`KEY=VALUE` overrides for an imported instance, separated by spaces."),

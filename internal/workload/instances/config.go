@@ -47,6 +47,7 @@ type Runtime interface {
 	Release(name string) error
 	RunAgain(name string, wanted bool) error
 	State(name string) (runtime.State, error)
+	Addresses(name string) (map[string]api.InstanceStateNetwork, error)
 	Usage(name string) (api.InstanceState, error)
 	Metrics(name string) ([]runtime.Metric, error)
 	Wait(ctx context.Context, name string) (runtime.End, error)

@@ -21,15 +21,32 @@ func Show(view *state.View, i *state.Instance, now *api.InstanceState) api.Insta
 			Profiles: append([]string{}, i.Profiles...), Description: i.Description,
 		},
 		CreatedAt: i.CreatedAt, LastUsedAt: i.LastUsedAt, ExpandedConfig: config, ExpandedDevices: state.APIDevices(all),
-		Name: i.Name, Status: now.Status, StatusCode: now.StatusCode, Location: "none", Type: api.InstanceContainer, Project: i.Project,
+		Name: i.Name, Status: now.Status, StatusCode: now.StatusCode, Location: locationOf(view, i), Type: api.InstanceContainer, Project: i.Project,
 	}
 	if i.LastUsedAt.IsZero() {
 		out.LastUsedAt = time.Unix(0, 0).UTC()
 	}
-	if name := view.MemberName(i.MemberID); name != "" && view.Cluster().Enabled {
-		out.Location = name
-	}
 	return out
+}
+
+func locationOf(view *state.View, i *state.Instance) string {
+	if name := view.MemberName(i.MemberID); name != "" && view.Cluster().Enabled {
+		return name
+	}
+	return "none"
+}
+
+// ShowSummary returns what the default columns of incus list show of an instance.
+func ShowSummary(view *state.View, i *state.Instance, now *api.InstanceState) api.InstanceFull {
+	now = cmp.Or(now, &unknownState)
+	out := api.Instance{
+		Name: i.Name, Status: now.Status, StatusCode: now.StatusCode, Location: locationOf(view, i), Type: api.InstanceContainer, Project: i.Project,
+	}
+	out.Ephemeral = i.Ephemeral
+	if api.IsApplication(i.Config) {
+		out.Config = api.ConfigMap{api.ApplicationKey: "true"}
+	}
+	return api.InstanceFull{Instance: out, State: now, SnapshotCount: view.SnapshotCount(i.ID)}
 }
 
 // ShowFull returns an instance with its state.

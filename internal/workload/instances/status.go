@@ -17,9 +17,17 @@ type Status struct{ *host }
 // statusParallelism is how many containers States inspects at the same time.
 const statusParallelism = 4
 
-// States returns the state of this member's instances by ID: of those in ids, or of all if there are none. With usage, it
-// includes their resource usage, which takes longer.
-func (s Status) States(ctx context.Context, ids []string, usage bool) map[string]api.InstanceState {
+// A Detail selects what a state has besides the status and the health. Each takes longer than the one before.
+type Detail int
+
+const (
+	StatusOnly Detail = iota
+	WithAddresses
+	WithUsage
+)
+
+// States returns the state of this member's instances by ID: of those in ids, or of all if there are none.
+func (s Status) States(ctx context.Context, ids []string, detail Detail) map[string]api.InstanceState {
 	all := map[string]api.InstanceState{}
 	view := s.localView()
 	if !view.Loaded() {
@@ -42,7 +50,7 @@ func (s Status) States(ctx context.Context, ids []string, usage bool) map[string
 			break
 		}
 		group.Go(func() error {
-			now := s.state(ctx, view.View, i, usage)
+			now := s.state(ctx, view.View, i, detail)
 			mu.Lock()
 			defer mu.Unlock()
 			all[i.ID] = now
@@ -53,21 +61,29 @@ func (s Status) States(ctx context.Context, ids []string, usage bool) map[string
 	return all
 }
 
-func (s Status) state(ctx context.Context, view *state.View, i *state.Instance, usage bool) api.InstanceState {
-	var out api.InstanceState
-	var err error
-	if usage {
-		if out, err = s.cfg.Runtime.Usage(i.ID); err != nil {
-			s.cfg.Log.Debug("cannot read the usage of an instance", "instance", i.Name, "err", err) // it may just have exited
+// observe asks the runtime in the cheapest way that gives the detail.
+func (s Status) observe(i *state.Instance, detail Detail) (api.InstanceState, error) {
+	if detail == WithAddresses {
+		if network, err := s.cfg.Runtime.Addresses(i.ID); err == nil {
+			return api.InstanceState{StatusCode: api.Running, Network: network}, nil
 		}
 	}
-	if !usage || err != nil {
-		now, err := s.cfg.Runtime.State(i.ID)
-		if err != nil {
-			s.cfg.Log.Warn("cannot read the status of an instance", "instance", i.Name, "err", err)
-			return unknownState
+	if detail != StatusOnly {
+		out, err := s.cfg.Runtime.Usage(i.ID)
+		if err == nil {
+			return out, nil
 		}
-		out.StatusCode, out.PID, out.StartedAt = now.Status, int64(now.PID), now.StartedAt
+		s.cfg.Log.Debug("cannot read the usage of an instance", "instance", i.Name, "err", err) // it may just have exited
+	}
+	now, err := s.cfg.Runtime.State(i.ID)
+	return api.InstanceState{StatusCode: now.Status, PID: int64(now.PID), StartedAt: now.StartedAt}, err
+}
+
+func (s Status) state(ctx context.Context, view *state.View, i *state.Instance, detail Detail) api.InstanceState {
+	out, err := s.observe(i, detail)
+	if err != nil {
+		s.cfg.Log.Warn("cannot read the status of an instance", "instance", i.Name, "err", err)
+		return unknownState
 	}
 	if _, replicated := view.Replication(i.ID); replicated && out.StatusCode == api.Frozen { // a round's freeze is not shown
 		if now, err := s.cfg.Runtime.State(i.ID); err == nil && (now.Held || now.Status == api.Running) {
@@ -81,7 +97,7 @@ func (s Status) state(ctx context.Context, view *state.View, i *state.Instance, 
 	report := s.health.Report(i.ID)
 	out.Health, out.Restarts = report.Health, report.Restarts
 	out.LastExit = i.LastExit()
-	if !usage {
+	if detail != WithUsage {
 		return out
 	}
 	out.Disk = map[string]api.InstanceStateDisk{}

@@ -364,6 +364,13 @@ func (m *Host) State(name string) (runtime.State, error) {
 	return runtime.State{Status: api.Stopped}, nil
 }
 
+func (m *Host) Addresses(name string) (map[string]api.InstanceStateNetwork, error) {
+	if now, _ := m.State(name); now.Status != api.Running {
+		return nil, runtime.ErrNotRunning
+	}
+	return nil, nil
+}
+
 func (m *Host) Usage(name string) (api.InstanceState, error) {
 	now, err := m.State(name)
 	out := api.InstanceState{StatusCode: now.Status, PID: int64(now.PID), StartedAt: now.StartedAt}

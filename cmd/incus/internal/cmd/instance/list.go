@@ -108,6 +108,11 @@ func instanceColumns(a *cli.App, format table.Format) []listing.Column[instance]
 // stateColumns are the columns that require querying the instance's member.
 const stateColumns = "46DHmMNpSuU"
 
+// summaryColumns are the columns, and summaryFields the filters, for which client.InstanceAddresses suffices.
+const summaryColumns = "46eHLnRsSt,"
+
+var summaryFields = []string{"location", "name", "project", "status", "type"}
+
 // addresses returns the externally reachable addresses of one family, one per line.
 func addresses(s *api.InstanceState, family string) string {
 	var found []string
@@ -198,6 +203,8 @@ type instanceFilter struct {
 	addresses map[string]netip.Prefix
 	// health is HEALTHY, UNHEALTHY or empty. The server does not filter by it.
 	health string
+	// needsDetails is true if the expression has a field that is not in summaryFields.
+	needsDetails bool
 }
 
 // parseFilter parses list filters: name prefixes and property=value pairs.
@@ -224,6 +231,7 @@ func parseFilter(args []string) (instanceFilter, error) {
 				value = `"` + value + `"`
 			}
 			clauses = append(clauses, filterField(key)+" eq "+value)
+			f.needsDetails = f.needsDetails || !slices.Contains(summaryFields, filterField(key))
 		}
 	}
 	f.expression = strings.Join(clauses, " and ")
@@ -361,6 +369,9 @@ func listInstances(ctx context.Context, a *cli.App, remotes []string, filter ins
 	isObjects := format.Kind == table.JSON || format.Kind == table.YAML
 	needState = needState || len(filter.addresses) > 0 || filter.health != ""
 	fetch := func(c *client.Client) ([]api.InstanceFull, error) {
+		if needState && !isObjects && !filter.needsDetails && strings.Trim(flags.Columns, summaryColumns) == "" {
+			return c.InstanceAddresses(ctx, filter.expression, flags.AllProjects)
+		}
 		if needState && !isObjects {
 			return c.InstanceSummaries(ctx, filter.expression, flags.AllProjects)
 		}
