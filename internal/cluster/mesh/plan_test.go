@@ -140,7 +140,7 @@ func TestThePortAtWhichMoreMembersAnswerIsKept(t *testing.T) {
 		"all answer":                   {3, 3, []int{wanted, wanted, wanted}, true},
 		"the router lacks the port":    {3, 1, []int{former, former, former}, false},
 		"a member is offline":          {2, 2, []int{former, former, former}, false},
-		"the former port is closed":    {1, 2, []int{former, wanted, wanted}, false},
+		"the former port is closed":    {1, 2, []int{former, wanted, wanted, former, wanted, wanted, wanted, wanted, former}, false},
 		"nobody answers at either one": {0, 0, []int{former, wanted, former}, false},
 	} {
 		var c portChoice
@@ -153,12 +153,27 @@ func TestThePortAtWhichMoreMembersAnswerIsKept(t *testing.T) {
 			}
 			got = append(got, c.choose(wanted, former))
 		}
-		if !slices.Equal(got, test.want) || isConfirmed != test.isConfirmed || (c.problem() != nil) != (got[2] == former) {
+		if !slices.Equal(got, test.want) || isConfirmed != test.isConfirmed || (c.problem() != nil) != (got[len(got)-1] == former) {
 			t.Errorf("%s: the ports are %v, want %v; confirmed: %t; the problem is %v", name, got, test.want, isConfirmed, c.problem())
 		}
 		if c.choose(51821, former) != 51821 || c.problem() != nil {
 			t.Errorf("%s: another port is not tried at once", name)
 		}
+	}
+}
+
+func TestAnOutageDoesNotConfirmAPortThatOnlyTheLANReaches(t *testing.T) {
+	const former, wanted = 8443, 51820
+	var c portChoice
+	for range 2 * portRounds {
+		c.choose(wanted, former)
+		c.observe(0, 2)
+	}
+	for range 3 * portRounds {
+		c.observe(map[int]int{former: 2, wanted: 1}[c.choose(wanted, former)], 2)
+	}
+	if port := c.choose(wanted, former); port != former {
+		t.Errorf("the port is %d", port)
 	}
 }
 

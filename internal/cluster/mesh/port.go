@@ -11,11 +11,13 @@ type portChoice struct {
 	// wanted is the configured port, and former the last configured one that has worked; 0 if there is none.
 	wanted, former int
 	usesFormer     bool
-	// poorRounds counts the consecutive rounds in which the port in use was not the better one.
+	// poorRounds counts the consecutive rounds without a reason to stay at the port in use.
 	poorRounds int
 	// here is the most members that have answered in one of those rounds, and there the same for the other port, if hasSwitched.
 	here, there int
 	hasSwitched bool
+	// rechecks counts how often the wanted port was left although it was the better one.
+	rechecks int
 }
 
 // choose returns the port to listen on.
@@ -36,16 +38,21 @@ func (c *portChoice) observe(answering, members int) (isConfirmed bool) {
 		return answering > 0
 	}
 	// A neighbor on the LAN says nothing about the port that a router forwards, so a tie keeps the former port.
-	isBetter := c.hasSwitched && answering > 0 && (answering > c.there || c.usesFormer && answering == c.there)
-	if answering == members || isBetter {
+	if answering == members || c.usesFormer && answering > 0 && answering >= c.there {
 		c.poorRounds, c.here = 0, 0
-		return !c.usesFormer && answering == members
+		return !c.usesFormer
 	}
 	c.poorRounds++
 	c.here = max(c.here, answering)
-	if c.poorRounds == portRounds {
-		*c = portChoice{wanted: c.wanted, former: c.former, usesFormer: !c.usesFormer, there: c.here, hasSwitched: true}
+	// An outage may have spoiled the result of the former port, so that is measured again, ever more rarely.
+	isBetter := !c.usesFormer && c.hasSwitched && c.here > c.there
+	if c.poorRounds < portRounds || isBetter && c.poorRounds < 2*portRounds<<c.rechecks {
+		return false
 	}
+	if isBetter {
+		c.rechecks++
+	}
+	*c = portChoice{wanted: c.wanted, former: c.former, usesFormer: !c.usesFormer, there: c.here, hasSwitched: true, rechecks: c.rechecks}
 	return false
 }
 

@@ -218,7 +218,7 @@ func (s *Service) Status() *api.MeshMember {
 	return s.status.Load()
 }
 
-// IsEndpoint reports whether a peer was last reached at an address.
+// IsEndpoint reports whether a peer was last reached at an address, or has it in its key cluster.mesh_endpoint.
 func (s *Service) IsEndpoint(address netip.Addr) bool {
 	defer s.lock()()
 	for _, r := range s.record.Routes {
@@ -226,7 +226,9 @@ func (s *Service) IsEndpoint(address netip.Addr) bool {
 			return true
 		}
 	}
-	return false
+	return slices.ContainsFunc(s.layout.peers, func(p api.MeshPeer) bool {
+		return slices.ContainsFunc(endpointsOf(p), func(e endpoint) bool { return e.literal().Addr() == address })
+	})
 }
 
 func (s *Service) describe() *api.MeshMember {

@@ -152,9 +152,15 @@ func (r *Reconciler) pass(ctx context.Context, refresh bool) (current bool, err 
 	}
 	view, current := r.env.Store.Local(), r.current == member
 	p := planFor(view.View, member)
+	// With another member's endpoint as its own address, the host would send the mesh's packets for that site to itself.
+	endpoints := collect.Filter(p.floating, r.isEndpoint)
+	p.floating = without(p.floating, collect.Set(endpoints))
 	if refresh || !reflect.DeepEqual(p, r.applied) {
 		if refresh || !slices.Equal(p.bridges(), r.applied.bridges()) {
 			r.hairpins = nil
+		}
+		for _, a := range endpoints {
+			r.env.Log.Warn("not announcing a floating address that is another member's endpoint in the mesh", "address", a)
 		}
 		r.applied = plan{}
 		if err := r.apply(ctx, view, p, current, refresh); err != nil {
@@ -261,10 +267,6 @@ func without(addresses []netip.Addr, omitted map[netip.Addr]bool) []netip.Addr {
 func (r *Reconciler) add(ctx context.Context, view *raftstore.View, a netip.Addr, current bool) (bool, error) {
 	if !current && r.host.NeighborAt(ctx, a) != nil {
 		return false, nil // the address has moved, which a stale view does not show
-	}
-	if r.isEndpoint(a) { // the host would send the mesh's packets for that site to itself
-		r.env.Log.Warn("not announcing a floating address that is another member's endpoint in the mesh", "address", a)
-		return false, nil
 	}
 	link, err := r.host.AddAddress(a, clusterAddress(view, r.env.Store.ID()))
 	if errors.Is(err, errNoRoute) {
