@@ -49,7 +49,7 @@ func (d *Daemon) checkRestart(ctx context.Context, view *state.View, i *state.In
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
 		device := devices[name]
 		// The parent of a physical NIC is in the container.
-		if !spec.IsAttachedNIC(device) || device["parent"] == "" || device["nictype"] == "physical" {
+		if !spec.IsAttachedNIC(device) || device["parent"] == "" || device["nictype"] == "physical" || view.BridgeOf(i.Project, device) != nil {
 			continue
 		}
 		interfaces, err := d.entities.Interfaces(ctx)

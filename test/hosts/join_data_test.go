@@ -154,13 +154,21 @@ func TestJoinRefusesWhatWouldFailAfterIt(t *testing.T) {
 		incus config device add web data disk source=$INCUS_DIR/gone path=/data; rmdir $INCUS_DIR/gone
 		incus launch debian/13 guarded; incus config set guarded security.protection.start=true
 		ip link add br8 type bridge; incus launch debian/13 orphan; incus config device add orphan eth1 nic nictype=bridged parent=br8
-		ip link delete br8`, "")
+		ip link delete br8; ip link add br9 type bridge; incus network create mine
+		incus launch debian/13 plain; incus config device add plain eth0 nic nictype=bridged parent=incusbr0 name=eth0`, "")
 	refusal := two.refused(fmt.Sprintf(`cluster: {enabled: true, server_address: 192.0.2.102, cluster_token: %s, keep_data: true, allow_restart: true,
-  rename: [{entity: instance, name: web, new_name: web2}]}`, one.token("server2")), "admin", "init", "--preseed")
-	for _, want := range []string{"server1 has an interface of that name", "it is paused", "Missing source path", "startup protection", `parent "br8"`} {
+  rename: [{entity: instance, name: web, new_name: web2}, {entity: network, name: mine, new_name: br9}]}`, one.token("server2")),
+		"admin", "init", "--preseed")
+	if strings.Contains(refusal, `"plain"`) {
+		t.Errorf("a NIC whose parent is a managed bridge is refused: %s", refusal)
+	}
+	for _, want := range []string{
+		"server1 has an interface of that name", `this server has an interface "br9"`, "it is paused", "Missing source path", "startup protection",
+		`parent "br8"`,
+	} {
 		if !strings.Contains(refusal, want) {
 			t.Errorf("the refusal lacks %q: %s", want, refusal)
 		}
 	}
-	two.sh("incus list -f csv -c ns", "^guarded,RUNNING\norphan,RUNNING\npaused,FROZEN\nweb,RUNNING$")
+	two.sh("incus list -f csv -c ns", "^guarded,RUNNING\norphan,RUNNING\npaused,FROZEN\nplain,RUNNING\nweb,RUNNING$")
 }

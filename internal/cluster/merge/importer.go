@@ -134,6 +134,11 @@ func (m *Importer) Inventory(ctx context.Context) (*Inventory, error) {
 			collect.Put(&own.Unrestartable, i.ID, *api.AsError(err))
 		}
 	}
+	interfaces, err := m.cfg.Entities.Interfaces(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("list the host's interfaces: %w", err)
+	}
+	own.Interfaces = collect.Map(interfaces, func(n api.Network) string { return n.Name })
 	keys := m.cfg.Local.Config()
 	for _, volume := range own.Volumes {
 		if key := entities.VolumeKey(keys, volume.Pool, volume.Name); key != "" && volume.Project == api.DefaultProject {

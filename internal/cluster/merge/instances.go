@@ -8,6 +8,7 @@ import (
 	"incusd/api"
 	"incusd/internal/collect"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances/spec"
 )
 
 func (p *planner) importInstances() {
@@ -70,6 +71,25 @@ func (p *planner) importInstance(r ref, own *state.Instance) {
 	p.warnOfBackups(r, config)
 	p.add(r, w.needs, state.JoinImport{Instance: &body})
 	p.checkAddresses(r, own)
+	p.checkNICs(r, own.ID)
+}
+
+// checkNICs reports an imported instance with a NIC that the keys of the cluster's network would keep from starting.
+func (p *planner) checkNICs(r ref, id string) {
+	view := p.rehearsal.View()
+	i, exists := view.Instance(id)
+	if !exists || p.failed[r.String()] {
+		return
+	}
+	_, devices := view.Expand(i)
+	for _, name := range slices.Sorted(maps.Keys(devices)) {
+		if !spec.IsAttachedNIC(devices[name]) || view.BridgeOf(i.Project, devices[name]) == nil {
+			continue
+		}
+		if _, err := spec.NIC(view, i, name, devices[name]); err != nil {
+			p.conflict(r, api.Errorf(api.Conflict, "its device %q would not work in the cluster: %s", name, api.AsError(err).Message))
+		}
+	}
 }
 
 // checkAddresses reports the addresses that an imported instance has lost on an overlay with its former subnet.

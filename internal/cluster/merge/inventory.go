@@ -33,6 +33,8 @@ type Inventory struct {
 	VolumeKeys map[string]string `json:"volume_keys"`
 	// Unrestartable says why a running instance could not be restarted, by its ID.
 	Unrestartable map[string]api.Error `json:"unrestartable,omitempty"`
+	// Interfaces has the names of the host's interfaces, without the managed bridges.
+	Interfaces []string `json:"interfaces,omitempty"`
 	// NotImported is api.JoinPlan.NotImported.
 	NotImported []string `json:"not_imported"`
 }

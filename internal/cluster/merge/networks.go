@@ -42,6 +42,14 @@ func (p *planner) importNetwork(r ref, own *state.Entity, needs []string) {
 		return
 	}
 	p.checkUsable(own)
+	if slices.Contains(p.own.Interfaces, own.Name) {
+		p.conflict(r, api.Errorf(api.Conflict, "this server has an interface %q", own.Name).WithHint("%s", r.renameHint("NAME")))
+	}
+	listing, isListed := collect.Find(p.cluster.Projects(), func(project *state.Project) bool { return listsNetwork(project, own.Name) })
+	if isListed && own.IsIsolated() {
+		p.conflict(r, api.Errorf(api.Conflict, "it is isolated, and the cluster's project %q would gain access to it", listing.Name).
+			WithHint("remove %s from that project's %s; or %s", own.Name, networksKey, r.renameHint("NAME")))
+	}
 	for _, theirs := range p.cluster.Entities(state.EntityNetwork) {
 		if subnet, overlaps := overlap(own, theirs); overlaps && !theirs.Deleting {
 			p.conflict(r, api.Errorf(api.Conflict, "its subnet %s overlaps with the cluster's network %q", subnet, theirs.Name).
@@ -120,23 +128,24 @@ func (p *planner) mergeNetwork(r ref, own, theirs *state.Entity) {
 	p.describe(r, "%s", effect)
 }
 
+func listsNetwork(project *state.Project, network string) bool {
+	return slices.Contains(api.ParseList(project.Config[networksKey]), network)
+}
+
 // addsTenants reports whether a project of the server has the network r, and the cluster has not given it the network theirs. A
 // project has r if it lists it or, where theirs is a tenant's, if it has a NIC there.
 func (p *planner) addsTenants(r ref, theirs *state.Entity) (adds bool) {
-	has := func(project *state.Project, network string) bool {
-		return slices.Contains(api.ParseList(project.Config[networksKey]), network)
-	}
 	isStranger := func(project string) bool {
 		merged, exists := p.cluster.Project(p.projectName(project))
-		return !exists || !has(merged, theirs.Name)
+		return !exists || !listsNetwork(merged, theirs.Name)
 	}
-	if slices.ContainsFunc(p.cluster.Projects(), func(project *state.Project) bool { return has(project, theirs.Name) }) {
+	if slices.ContainsFunc(p.cluster.Projects(), func(project *state.Project) bool { return listsNetwork(project, theirs.Name) }) {
 		p.eachDevice(func(i *state.Instance, _ string, device map[string]string) {
 			on, _ := p.networkOf(i.Project, device)
 			adds = adds || on == r && isStranger(i.Project)
 		})
 	}
-	return adds || slices.ContainsFunc(p.own.Projects, func(own state.Project) bool { return has(&own, r.name) && isStranger(own.Name) })
+	return adds || slices.ContainsFunc(p.own.Projects, func(own state.Project) bool { return listsNetwork(&own, r.name) && isStranger(own.Name) })
 }
 
 // changedSubnets describes the subnets of the bridge theirs that differ from those of own. Another gateway counts as a difference.

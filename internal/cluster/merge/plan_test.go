@@ -287,6 +287,21 @@ func TestPlanFollowsTheRules(t *testing.T) {
 			},
 			conflicts: 1, want: []string{`isolated network "private"`},
 		},
+		"an isolated network that a tenant of the cluster lists": {
+			prepare: func(cluster, server *world) {
+				server.bridge("blognet", config{"ipv4.address": "10.7.0.1/24", "security.isolated": "true"})
+				cluster.project("wiki", config{"features.profiles": "true", "restricted": "true", "restricted.networks.access": "blognet"})
+			},
+			conflicts: 1, want: []string{`project "wiki" would gain access`},
+		},
+		"a NIC that the cluster's keys break": {
+			prepare: func(cluster, server *world) {
+				cluster.bridge("br1", config{"ipv6.address": "fd42::1/64", "ipv6.dhcp.stateful": "true"})
+				server.bridge("br1", config{"ipv6.address": "fd42::1/64"})
+				server.instance(state.Instance{Name: "web", Devices: devices{"eth0": {"type": "nic", "network": "br1", "security.ipv6_filtering": "true"}}})
+			},
+			conflicts: 1, want: []string{`instance "web": its device "eth0" would not work`},
+		},
 		"keys that name an address in a subnet that is given up": {
 			prepare: func(cluster, server *world) {
 				otherSubnet(cluster, server)
