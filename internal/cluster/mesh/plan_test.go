@@ -140,7 +140,8 @@ func TestThePortAtWhichMoreMembersAnswerIsKept(t *testing.T) {
 		"all answer":                   {3, 3, []int{wanted, wanted, wanted}, true},
 		"the router lacks the port":    {3, 1, []int{former, former, former}, false},
 		"a member is offline":          {2, 2, []int{former, former, former}, false},
-		"the former port is closed":    {1, 2, []int{former, wanted, wanted, former, wanted, wanted, wanted, wanted, former}, false},
+		"the former port is closed":    {1, 2, []int{former, wanted, wanted, wanted}, false},
+		"and has no neighbor":          {0, 1, []int{former, wanted, wanted, wanted}, false},
 		"nobody answers at either one": {0, 0, []int{former, wanted, former}, false},
 	} {
 		var c portChoice
@@ -162,18 +163,29 @@ func TestThePortAtWhichMoreMembersAnswerIsKept(t *testing.T) {
 	}
 }
 
-func TestAnOutageDoesNotConfirmAPortThatOnlyTheLANReaches(t *testing.T) {
+func TestAnOutageDoesNotFavorAPortThatOnlyTheLANReaches(t *testing.T) {
 	const former, wanted = 8443, 51820
-	var c portChoice
-	for range 2 * portRounds {
-		c.choose(wanted, former)
-		c.observe(0, 2)
+	for outage := 1; outage < 5*portRounds; outage++ {
+		var c portChoice
+		for _, rounds := range []struct{ n, atFormer, atWanted int }{{2 * portRounds, 2, 1}, {outage, 0, 0}, {3 * portRounds, 2, 1}} {
+			for range rounds.n {
+				c.observe(map[int]int{former: rounds.atFormer, wanted: rounds.atWanted}[c.choose(wanted, former)], 2)
+			}
+		}
+		if port := c.choose(wanted, former); port != former {
+			t.Errorf("after an outage of %d rounds, the port is %d", outage, port)
+		}
 	}
-	for range 3 * portRounds {
-		c.observe(map[int]int{former: 2, wanted: 1}[c.choose(wanted, former)], 2)
-	}
-	if port := c.choose(wanted, former); port != former {
-		t.Errorf("the port is %d", port)
+}
+
+func TestOnlyPublishedAndWorkingAddressesAreEndpoints(t *testing.T) {
+	s := New(Config{})
+	s.layout.peers = []api.MeshPeer{{Address: "192.168.1.50:8443", Endpoint: "203.0.113.3:40001"}, {Address: "192.168.1.51:8443"}}
+	s.record.Routes = map[netip.Addr]route{netip.MustParseAddr("fd00::2"): {Endpoint: netip.MustParseAddrPort("203.0.113.4:10772")}}
+	for address, want := range map[string]bool{"203.0.113.3": true, "203.0.113.4": true, "192.168.1.50": false, "192.168.1.51": false} {
+		if got := s.IsEndpoint(netip.MustParseAddr(address)); got != want {
+			t.Errorf("%s: got %t", address, got)
+		}
 	}
 }
 

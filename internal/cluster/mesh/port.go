@@ -13,11 +13,11 @@ type portChoice struct {
 	usesFormer     bool
 	// poorRounds counts the consecutive rounds without a reason to stay at the port in use.
 	poorRounds int
-	// here is the most members that have answered in one of those rounds, and there the same for the other port, if hasSwitched.
-	here, there int
-	hasSwitched bool
-	// rechecks counts how often the wanted port was left although it was the better one.
-	rechecks int
+	// here is the most members that have answered in one of those rounds. there is the same for the other port, if isComparable.
+	here, there  int
+	isComparable bool
+	// hasWorked says that the port in use was the better one for a while.
+	hasWorked bool
 }
 
 // choose returns the port to listen on.
@@ -38,21 +38,18 @@ func (c *portChoice) observe(answering, members int) (isConfirmed bool) {
 		return answering > 0
 	}
 	// A neighbor on the LAN says nothing about the port that a router forwards, so a tie keeps the former port.
-	if answering == members || c.usesFormer && answering > 0 && answering >= c.there {
-		c.poorRounds, c.here = 0, 0
-		return !c.usesFormer
+	isBetter := c.usesFormer && answering >= c.there || c.isComparable && answering > c.there
+	if answering == members || answering > 0 && isBetter {
+		c.poorRounds, c.here, c.hasWorked = 0, 0, true
+		return !c.usesFormer && answering == members
 	}
 	c.poorRounds++
 	c.here = max(c.here, answering)
-	// An outage may have spoiled the result of the former port, so that is measured again, ever more rarely.
-	isBetter := !c.usesFormer && c.hasSwitched && c.here > c.there
-	if c.poorRounds < portRounds || isBetter && c.poorRounds < 2*portRounds<<c.rechecks {
-		return false
+	if c.poorRounds == portRounds {
+		// Silence at both ports, or at one that has just worked, may be an outage, which says nothing about the port.
+		isOutage := c.here == 0 && (c.there == 0 || c.hasWorked)
+		*c = portChoice{wanted: c.wanted, former: c.former, usesFormer: !c.usesFormer, there: c.here, isComparable: !isOutage}
 	}
-	if isBetter {
-		c.rechecks++
-	}
-	*c = portChoice{wanted: c.wanted, former: c.former, usesFormer: !c.usesFormer, there: c.here, hasSwitched: true, rechecks: c.rechecks}
 	return false
 }
 

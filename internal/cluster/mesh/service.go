@@ -227,7 +227,8 @@ func (s *Service) IsEndpoint(address netip.Addr) bool {
 		}
 	}
 	return slices.ContainsFunc(s.layout.peers, func(p api.MeshPeer) bool {
-		return slices.ContainsFunc(endpointsOf(p), func(e endpoint) bool { return e.literal().Addr() == address })
+		host, _, _ := api.SplitMeshEndpoint(p.Endpoint) // not its cluster address, which may be in another site's private subnet
+		return endpoint{host: host}.literal().Addr() == address
 	})
 }
 
