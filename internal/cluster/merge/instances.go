@@ -83,7 +83,7 @@ func (p *planner) checkNICs(r ref, id string) {
 	}
 	_, devices := view.Expand(i)
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
-		if !spec.IsAttachedNIC(devices[name]) || view.BridgeOf(i.Project, devices[name]) == nil {
+		if !spec.IsAttachedNIC(devices[name]) || p.cluster.BridgeOf(i.Project, devices[name]) == nil {
 			continue
 		}
 		if _, err := spec.NIC(view, i, name, devices[name]); err != nil {
