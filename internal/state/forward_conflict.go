@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/config/proxyaddr"
 )
 
 // forwardAt returns a forward with that listen address on a member or, if member is empty, on any; nil if there is none.
@@ -194,8 +193,9 @@ func (v *View) checkMeshUnproxied(m *Member) error {
 	for _, i := range v.InstancesOn(m.ID) {
 		_, devices := v.Expand(i)
 		for _, name := range slices.Sorted(maps.Keys(devices)) {
-			listen, err := proxyaddr.Parse(devices[name]["listen"])
-			if isNAT, _ := api.ParseBool(devices[name]["nat"]); isNAT && err == nil && listen.Network == "udp" && listen.Ports.Contains(uint16(port)) {
+			listen := devices[name]["listen"]
+			ports, _ := api.ParsePorts(listen[strings.LastIndexByte(listen, ':')+1:]) // other devices have none
+			if isNAT, _ := api.ParseBool(devices[name]["nat"]); isNAT && strings.HasPrefix(listen, "udp:") && ports.Contains(uint16(port)) {
 				return api.Errorf(api.Conflict, "The device %q of instance %q has UDP port %d, which carries the mesh of member %s", name, i.Name, port, m.Name).
 					WithHint("change the device, or choose another port with the member's key %s", MeshPort)
 			}

@@ -18,7 +18,8 @@ type liveContainer struct {
 
 // live returns the current run of a container. It fails with ErrNotRunning.
 func (r *Runtime) live(name string) (c *liveContainer, err error) {
-	if c = r.liveContainers.Get(name); c == nil || c.init.Exited() {
+	c = r.liveContainers.Get(name)
+	if c == nil || c.init.Exited() {
 		if c, err = r.findLive(name); err != nil {
 			return nil, err
 		}

@@ -146,3 +146,12 @@ func (g keyGroup) isAcceptedBy(driver string) bool {
 func (g keyGroup) hasContent(contentType string) bool {
 	return g.content == "" || g.content == contentType
 }
+
+// Layout returns a driver with the cluster-wide keys that decide how it stores volumes. A pool can become a part of another one
+// only if they have the same layout.
+func Layout(driver string, config map[string]string) string {
+	if driver == "lvm" && isOff(config, "lvm.use_thinpool") {
+		return "lvm lvm.use_thinpool=false"
+	}
+	return driver
+}

@@ -13,15 +13,6 @@ import (
 	"incusd/internal/durable"
 )
 
-// Layout returns a driver with the cluster-wide keys that decide how it stores volumes. A pool can become a part of another one
-// only if they have the same layout.
-func Layout(driver string, config map[string]string) string {
-	if driver == "lvm" && isOff(config, "lvm.use_thinpool") {
-		return "lvm lvm.use_thinpool=false"
-	}
-	return driver
-}
-
 // AdoptedOwner returns the Owner under which a pool with any ID has the marker of p.
 func (p Pool) AdoptedOwner() string { return adoptedOwner(p.key()) }
 
