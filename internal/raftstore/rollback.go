@@ -106,10 +106,8 @@ func (s *Store) checkEntries(req *raft.AppendEntriesRequest) error {
 		if s.disk.db.GetLog(sent.Index, &here) != nil {
 			continue // the entry is only in a snapshot
 		}
-		if here.Term != sent.Term {
-			return nil // Raft sees the difference
-		}
-		if !sameEntry(&here, sent) {
+		// Raft sees a difference in the term, unless a snapshot covers the entry. The later entries are therefore compared too.
+		if here.Term == sent.Term && !sameEntry(&here, sent) {
 			return s.rollBackTerm(req, &here, last)
 		}
 	}

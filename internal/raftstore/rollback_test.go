@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 
 	"incusd/internal/raftstore"
 )
@@ -17,7 +18,7 @@ func TestMembersAgreeAfterOneGotAnOlderCopyOfItsFiles(t *testing.T) {
 		"from the log":      func(*node) {},
 		"from its snapshot": func(n *node) { must(t, n.store.Snapshot()) },
 	} {
-		t.Run(name, func(t *testing.T) {
+		runInVirtualTime(t, name, func(t *testing.T) {
 			c := newCluster(t, 3)
 			one, two, three := c.nodes[0], c.nodes[1], c.nodes[2]
 			must(t, c.set(one, "user.a", "1"))
@@ -71,21 +72,25 @@ func TestMembersAgreeAfterOneGotAnOlderCopyOfItsFiles(t *testing.T) {
 // The member with the older copy has also forgotten its votes. So the others elect a second leader in a term that
 // already had one, and Raft cannot tell the entries of the two apart.
 func TestSecondLeaderOfATermLeavesNoTwoTruths(t *testing.T) {
-	for name, later := range map[string]struct{ snapshot, election bool }{
+	for name, later := range map[string]struct{ snapshot, election, earlier bool }{
 		"while it leads":       {},
 		"after a snapshot":     {snapshot: true},
 		"after a third leader": {election: true},
+		"after a snapshot, with a lost entry of the earlier term": {snapshot: true, earlier: true},
 	} {
-		t.Run(name, func(t *testing.T) {
+		runInVirtualTime(t, name, func(t *testing.T) {
 			c := newCluster(t, 3)
 			one, two, three := c.nodes[0], c.nodes[1], c.nodes[2]
 			must(t, c.set(one, "user.a", "1"))
-			c.get(two, "user.a") // a copy without this entry would cause a second rollback
+			c.get(two, "user.a")
 			two.close()
 			night := filepath.Join(t.TempDir(), "night")
 			must(t, os.CopyFS(night, os.DirFS(two.dir)))
 			must(t, two.open(false, false))
 			three.close()
+			if later.earlier {
+				must(t, c.set(one, "user.a", "2"))
+			}
 			c.get(two, "user.a") // it is up to date, and can lead
 			must(t, one.store.Handover(c.ctx()))
 			must(t, c.set(one, "user.paid", "yes"))
@@ -113,8 +118,7 @@ func TestSecondLeaderOfATermLeavesNoTwoTruths(t *testing.T) {
 				t.Fatalf("it stops for another reason: %v", err)
 			}
 			for range 2 {
-				one.close()
-				must(t, one.open(false, false))
+				one.reopenAfterRollbacks()
 				if paid, b := c.get(one, "user.paid"), c.get(one, "user.b"); paid != "" || b != "4" {
 					t.Errorf("it has user.paid=%q and user.b=%q, the others have none and 4", paid, b)
 				}
@@ -127,4 +131,33 @@ func TestSecondLeaderOfATermLeavesNoTwoTruths(t *testing.T) {
 			}
 		})
 	}
+}
+
+// reopenAfterRollbacks reopens a node, and does so again if it rolls back further, as the daemon would. A handover may add an entry
+// to the earlier term, which a copy from before lacks too.
+func (n *node) reopenAfterRollbacks() {
+	n.t.Helper()
+	n.close()
+	must(n.t, n.open(false, false))
+	store, ctx := n.store, n.c.ctx()
+	read := make(chan error, 1)
+	go func() {
+		_, err := store.Read(ctx)
+		read <- err
+	}()
+	select {
+	case err := <-read:
+		must(n.t, err)
+	case err := <-store.Failed():
+		if !errors.As(err, new(*raftstore.RollbackError)) {
+			n.t.Fatalf("it stops for another reason: %v", err)
+		}
+		n.close()
+		must(n.t, n.open(false, false))
+	}
+}
+
+// runInVirtualTime keeps a busy host from causing elections, after which another member would roll back.
+func runInVirtualTime(t *testing.T, name string, test func(*testing.T)) {
+	t.Run(name, func(t *testing.T) { synctest.Test(t, test) })
 }
