@@ -107,10 +107,11 @@ func (m *merger) checkHas(pool, web, logs string, restarted ...string) error {
 	if !slices.Equal(data.Instances, want.Instances) || len(data.Volumes) != 2 || slices.ContainsFunc(data.Volumes, func(v api.DataItem) bool { return v.Unknown }) {
 		return errors.New(data.Describe())
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
+	m.mu.Lock() // not during the requests below: a goroutine that waits for a mutex stops virtual time
+	starts := slices.Clone(m.starts)
+	m.mu.Unlock()
 	var started []string
-	for _, id := range slices.Compact(slices.Clone(m.starts)) {
+	for _, id := range slices.Compact(starts) {
 		i, _ := m.server.StaleView().Instance(id)
 		started = append(started, i.Name)
 	}
