@@ -97,7 +97,7 @@ const (
 	anyMember Scope = iota
 	// thisMember: the answer is about one member, which target= may name.
 	thisMember
-	// provisioning is like anyMember, but members may have to create something, such as a file system.
+	// provisioning is like anyMember, but members may have to create something, such as a file system, or probe slow links.
 	provisioning
 	// longRunning is like anyMember, but the call may take as long as the caller is willing to wait.
 	longRunning
@@ -350,7 +350,7 @@ func routeTable() []Route {
 		{"DELETE", "/internal/unknown-images/{fingerprint}", administrators, thisMember, ofNamedMember(confirmed((*Server).imageDiscard))},
 		{"GET", "/internal/cluster/health", trusted, anyMember, withClusterView((*Server).healthGet)},
 		{"GET", "/internal/cluster/log", administrators, longRunning, (*Server).auditGet},
-		{"GET", "/internal/cluster/doctor", administrators, anyMember, (*Server).doctorGet},
+		{"GET", "/internal/cluster/doctor", administrators, provisioning, (*Server).doctorGet},
 		{"PUT", "/internal/cluster/address", administrators, thisMember, ofNamedMember(confirmed(withBody((*Server).addressPut)))},
 		{"GET", "/internal/cluster/address-trial", administrators, anyMember, (*Server).addressTrialGet},
 		{"GET", "/internal/cluster/members/{name}/evacuation", administrators, longRunning, onCurrentMember((*Server).evacuationGet)},
