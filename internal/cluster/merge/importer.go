@@ -130,7 +130,10 @@ func (m *Importer) Inventory(ctx context.Context) (*Inventory, error) {
 		own.addLeases(view.View, &network, leases)
 	}
 	for _, i := range own.Instances {
-		if err := m.cfg.CheckRestart(ctx, view.View, &i); i.Running && err != nil {
+		if !i.Running {
+			continue
+		}
+		if err := m.cfg.CheckRestart(ctx, view.View, &i); err != nil {
 			collect.Put(&own.Unrestartable, i.ID, *api.AsError(err))
 		}
 	}

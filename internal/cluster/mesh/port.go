@@ -34,7 +34,7 @@ func (c *portChoice) choose(wanted, former int) int {
 // observe records how many of the members have answered a round of probes, and reports whether the wanted port is confirmed. While
 // nobody answers, the cause may be another one, so the two ports alternate.
 func (c *portChoice) observe(answering, members int) (isConfirmed bool) {
-	if c.former == 0 || c.former == c.wanted {
+	if c.fallback() == 0 {
 		return answering > 0
 	}
 	// A neighbor on the LAN says nothing about the port that a router forwards, so a tie keeps the former port.
