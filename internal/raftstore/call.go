@@ -209,10 +209,14 @@ type client struct {
 const redialPause = 50 * time.Millisecond
 
 // call calls a method of the member with that ID. It blocks until the answer, the end of ctx, the end of the store,
-// or for at most Timing.Call. After an error the call may have been carried out all the same, except after
-// errUnreached.
+// or for at most Timing.Call; a proposal has proposalTimeout. After an error the call may have been carried out all the same,
+// except after errUnreached.
 func (s *Store) call(ctx context.Context, id, method string, args, reply any) error {
-	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timing.Call)
+	timeout := s.cfg.Timing.Call
+	if method == "Propose" {
+		timeout = s.proposalTimeout()
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	cl := s.clients.get(id)
 	c, err := cl.open(ctx, s, id)
@@ -240,7 +244,7 @@ func (s *Store) call(ctx context.Context, id, method string, args, reply any) er
 // callDedicated is like call, but uses a connection of its own. It is for args of many bytes: on the shared connection,
 // small calls would wait behind them, and take the connection for dead.
 func (s *Store) callDedicated(ctx context.Context, id, method string, args, reply any, bytes int) error {
-	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timing.Call+transferTime(bytes))
+	ctx, cancel := context.WithTimeout(ctx, s.proposalTimeout()+transferTime(bytes))
 	defer cancel()
 	conn, err := s.dial(ctx, id, purposeCall)
 	if err != nil {
@@ -262,6 +266,18 @@ func (s *Store) callDedicated(ctx context.Context, id, method string, args, repl
 	}
 }
 
+// proposalTimeout limits one attempt to bring a command to the leader. Its call takes one round trip, and the leader up to two
+// each for an earlier entry and for this one. A retry would queue behind the abandoned attempt, and time out as well.
+func (s *Store) proposalTimeout() time.Duration {
+	return Timeout{Least: s.cfg.Timing.Call, RoundTrips: 8}.At(s.RoundTrip())
+}
+
+// seemsDead reports whether a connection has been silent for longer than any call may take.
+func (s *Store) seemsDead(conn *monitoredConn) bool {
+	silent := conn.silentFor()
+	return silent >= s.cfg.Timing.Call && silent >= s.proposalTimeout() // the first test spares most calls the second
+}
+
 // errDropped means that the connection failed while the caller waited for it.
 var errDropped = errors.New("the connection failed")
 
@@ -277,7 +293,7 @@ func (c *clients) get(id string) *client {
 // open returns the connection. It blocks until there is one, the attempt failed, or ctx ends.
 func (cl *client) open(ctx context.Context, s *Store, id string) (*rpc.Client, error) {
 	cl.mu.Lock()
-	if cl.rpc != nil && cl.conn.silentFor() >= s.cfg.Timing.Call {
+	if cl.rpc != nil && s.seemsDead(cl.conn) {
 		cl.rpc.Close()
 		cl.rpc, cl.err = nil, nil
 	}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
@@ -171,3 +172,6 @@ func (s *Store) RequestVoteAsSuccessor(id string, term uint64) {
 	}
 	_ = s.transport.RequestVote(raft.ServerID(id), raft.ServerAddress(id), &request, &raft.RequestVoteResponse{})
 }
+
+// AssumeRoundTrip makes the network appear that slow to this member, for the next ten seconds.
+func (s *Store) AssumeRoundTrip(took time.Duration) { s.roundTrips.add("", "test", took) }
