@@ -13,9 +13,6 @@ import (
 	"incusd/internal/host/network"
 )
 
-// skipStatistics is RTEXT_FILTER_SKIP_STATS. The kernel would add up the counters of all CPUs for each interface.
-const skipStatistics = 1 << 3
-
 // Addresses returns the interfaces of a running container, with only their addresses and the type "loopback". It asks the kernel
 // without entering the container, which is much cheaper than Usage. It fails for a container that is stopped or frozen, or has
 // never had a NIC.
@@ -23,6 +20,9 @@ func (r *Runtime) Addresses(name string) (map[string]api.InstanceStateNetwork, e
 	live, err := r.live(name)
 	if err != nil {
 		return nil, err
+	}
+	if live.sharesNetwork { // the host's namespace may have an ID too, and its addresses are not the container's
+		return map[string]api.InstanceStateNetwork{}, nil
 	}
 	socket, err := r.routeSocket()
 	if err != nil {
@@ -122,10 +122,10 @@ func (s routeSocket) namespaceOf(pid int) (uint32, error) {
 	return 0, fmt.Errorf("the network namespace of process %d has no ID", pid)
 }
 
-// links returns the interfaces in a namespace.
+// links returns the interfaces in a namespace. With an IFLA_EXT_MASK to omit the statistics, the kernel would visit each of the
+// host's interfaces to size its reply.
 func (s routeSocket) links(id uint32) ([]routeReply, error) {
-	return s.query(unix.RTM_GETLINK, unix.NLM_F_DUMP, nl.NewIfInfomsg(unix.AF_UNSPEC),
-		map[int]uint32{unix.IFLA_TARGET_NETNSID: id, unix.IFLA_EXT_MASK: skipStatistics})
+	return s.query(unix.RTM_GETLINK, unix.NLM_F_DUMP, nl.NewIfInfomsg(unix.AF_UNSPEC), map[int]uint32{unix.IFLA_TARGET_NETNSID: id})
 }
 
 // addresses returns the IP addresses in a namespace, by the index of their interface.

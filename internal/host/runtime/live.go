@@ -14,6 +14,8 @@ var ErrNotRunning = errors.New("the container is stopped or frozen")
 type liveContainer struct {
 	init    *process
 	cgroups cgroups
+	// sharesNetwork is set while init is in the host's network namespace: early in a start, or because of raw.lxc.
+	sharesNetwork bool
 }
 
 // live returns the current run of a container. It fails with ErrNotRunning.
@@ -44,8 +46,8 @@ func (r *Runtime) findLive(name string) (*liveContainer, error) {
 		return nil, err
 	}
 	// Another call may still use the entry that this one replaces, so the garbage collector closes the handles.
-	c := &liveContainer{init, g}
-	if !os.SameFile(own, host) {
+	c := &liveContainer{init: init, cgroups: g, sharesNetwork: os.SameFile(own, host)}
+	if !c.sharesNetwork {
 		r.liveContainers.Set(name, c)
 	}
 	return c, nil

@@ -328,6 +328,16 @@ func requireAddressesOfUsage(t *testing.T, r *Runtime, s Spec) {
 	}
 }
 
+func TestContainerInTheHostsNetworkHasNoAddresses(t *testing.T) {
+	r, s := newContainer(t)
+	_ = netlink.SetNetNsIdByPid(os.Getpid(), 4711) // it fails if the list of another container has given the namespace an ID
+	s.IDs, s.Privileged, s.Raw = nil, true, "lxc.net =\nlxc.net.0.type = none"
+	start(t, r, s)
+	if got, err := r.Addresses(s.Name); err != nil || len(got) > 0 {
+		t.Errorf("got %v, %v", got, err)
+	}
+}
+
 func TestContainerHasItsInterfaces(t *testing.T) {
 	r, s := newContainer(t)
 	mac, err := net.ParseMAC("10:66:6a:00:00:01")
