@@ -154,7 +154,7 @@ func TestThePortAtWhichMoreMembersAnswerIsKept(t *testing.T) {
 			}
 			got = append(got, c.choose(wanted, former))
 		}
-		if !slices.Equal(got, test.want) || isConfirmed != test.isConfirmed || (c.problem() != nil) != (got[len(got)-1] == former) {
+		if !slices.Equal(got, test.want) || isConfirmed != test.isConfirmed || (c.problem() == nil) != isConfirmed {
 			t.Errorf("%s: the ports are %v, want %v; confirmed: %t; the problem is %v", name, got, test.want, isConfirmed, c.problem())
 		}
 		if c.choose(51821, former) != 51821 || c.problem() != nil {

@@ -18,6 +18,8 @@ type portChoice struct {
 	isComparable bool
 	// hasWorked says that the port in use was the better one for a while.
 	hasWorked bool
+	// isPartial says that the wanted port is kept although some member has not answered there.
+	isPartial bool
 }
 
 // choose returns the port to listen on.
@@ -41,6 +43,7 @@ func (c *portChoice) observe(answering, members int) (isConfirmed bool) {
 	isBetter := c.usesFormer && answering >= c.there || c.isComparable && answering > c.there
 	if answering == members || answering > 0 && isBetter {
 		c.poorRounds, c.here, c.hasWorked = 0, 0, true
+		c.isPartial = !c.usesFormer && answering < members
 		return !c.usesFormer && answering == members
 	}
 	c.poorRounds++
@@ -62,6 +65,11 @@ func (c *portChoice) fallback() int {
 }
 
 func (c *portChoice) problem() error {
+	if c.isPartial {
+		return api.Errorf(api.AddressUnreach, "Not every member has reached UDP port %d, and even fewer the former port %d", c.wanted, c.former).
+			WithHint("start the members that are offline, and open the new port in the firewalls; "+
+				"or set the member's key cluster.mesh_port=%d", c.former)
+	}
 	if !c.usesFormer {
 		return nil
 	}
