@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/rpc"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"incusd/api"
@@ -203,6 +204,8 @@ type client struct {
 	opening chan struct{}  // closed when the attempt in progress ends; nil if there is none
 	failed  time.Time      // when the last attempt to connect failed, with err
 	err     error
+	// proposals counts the proposals that wait for their answer.
+	proposals atomic.Int32
 }
 
 // redialPause is how long after a failed attempt callers get its error, without a new attempt.
@@ -212,8 +215,8 @@ const redialPause = 50 * time.Millisecond
 // or for at most Timing.Call; a proposal has proposalTimeout. After an error the call may have been carried out all the same,
 // except after errUnreached.
 func (s *Store) call(ctx context.Context, id, method string, args, reply any) error {
-	timeout := s.cfg.Timing.Call
-	if method == "Propose" {
+	timeout, isProposal := s.cfg.Timing.Call, method == "Propose"
+	if isProposal {
 		timeout = s.proposalTimeout()
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -223,12 +226,16 @@ func (s *Store) call(ctx context.Context, id, method string, args, reply any) er
 	if err != nil {
 		return fmt.Errorf("%w: %w", errUnreached, err)
 	}
+	if isProposal {
+		cl.proposals.Add(1)
+		defer cl.proposals.Add(-1)
+	}
 	call := c.Go(callService+"."+method, args, reply, make(chan *rpc.Call, 1))
 	select {
 	case <-call.Done:
 		err = call.Error
 	case <-ctx.Done():
-		if method == "Propose" {
+		if isProposal {
 			cl.withdraw(c)
 		}
 		return ctx.Err() // if the connection is dead, the next call finds that out
@@ -272,10 +279,12 @@ func (s *Store) proposalTimeout() time.Duration {
 	return Timeout{Least: s.cfg.Timing.Call, RoundTrips: 8}.At(s.RoundTrip())
 }
 
-// seemsDead reports whether a connection has been silent for longer than any call may take.
-func (s *Store) seemsDead(conn *monitoredConn) bool {
-	silent := conn.silentFor()
-	return silent >= s.cfg.Timing.Call && silent >= s.proposalTimeout() // the first test spares most calls the second
+// seemsDead reports whether the connection has been silent for longer than its calls may take. The caller holds the lock.
+func (cl *client) seemsDead(s *Store) bool {
+	if cl.proposals.Load() > 0 {
+		return cl.conn.silentFor() >= s.proposalTimeout()
+	}
+	return cl.conn.silentFor() >= s.cfg.Timing.Call
 }
 
 // errDropped means that the connection failed while the caller waited for it.
@@ -293,7 +302,7 @@ func (c *clients) get(id string) *client {
 // open returns the connection. It blocks until there is one, the attempt failed, or ctx ends.
 func (cl *client) open(ctx context.Context, s *Store, id string) (*rpc.Client, error) {
 	cl.mu.Lock()
-	if cl.rpc != nil && s.seemsDead(cl.conn) {
+	if cl.rpc != nil && cl.seemsDead(s) {
 		cl.rpc.Close()
 		cl.rpc, cl.err = nil, nil
 	}
