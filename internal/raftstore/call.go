@@ -88,6 +88,7 @@ func (c *calls) Propose(args *ProposeArgs, reply *ProposeReply) error {
 		reply.Result.Err = err
 		return nil
 	}
+	c.store.transport.demand(c.from)
 	*reply = c.store.lead(c.store.ctx, args.Command)
 	return nil
 }
@@ -127,6 +128,7 @@ func (c *calls) ReadIndex(_ *struct{}, reply *ReadIndexReply) error {
 	if err := c.known(); err != nil {
 		return err
 	}
+	c.store.transport.demand(c.from)
 	notice, err := c.store.leaderReadIndex(c.store.ctx)
 	if err != nil {
 		reply.Refused = err.Error()

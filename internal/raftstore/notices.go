@@ -29,6 +29,7 @@ type notice struct{ running, again bool }
 
 func (s *Store) sendNotices(id string, n *notice) {
 	for {
+		s.transport.awaitBatch(id)
 		if last, _ := s.transport.lastAnswer(id); time.Since(last) < s.timing().Election*2 {
 			term := s.raft.CurrentTerm()
 			// The conditions are those of leaderReadIndex: a command of this term is applied before the index is

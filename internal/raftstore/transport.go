@@ -21,6 +21,7 @@ import (
 //   - When a peer does not answer, it holds replication to that peer until it does. Raft's own back-off would sleep
 //     for up to ten seconds after the peer's return.
 //   - It sends fewer heartbeats, especially to peers without a vote; see pace.
+//   - It sends entries to spare members in batches; see batches.go.
 //   - It passes heartbeats to Raft's main goroutine, and answers none while the disk hangs; see receiveHeartbeat.
 //   - It extends the leader's lease to the election timeout; see vouchesFor.
 //   - It finds entries of a second leader in the same term; see checkEntries.
@@ -59,6 +60,7 @@ type peerContact struct {
 	heartbeats *pendingHeartbeats
 	// answers has the times that the peer took to answer heartbeats in this term; nil before its first answer.
 	answers *recentTimes
+	batch   batching
 }
 
 func newTransport(s *Store) *transport {
@@ -165,11 +167,17 @@ func (t *transport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, args *
 		t.pace(string(id), args.Term)
 		return t.sendHeartbeat(string(id), args, resp)
 	}
-	err := t.exchange(string(id), args, resp)
-	if err != nil {
-		t.awaitAnswer(string(id), args.Term)
+	if n := len(args.Entries); n > 0 && args.Entries[n-1].Index+maxBatchLag > t.store.raft.LastIndex() {
+		t.beginBatch(string(id))
 	}
-	return err
+	if err := t.exchange(string(id), args, resp); err != nil {
+		t.awaitAnswer(string(id), args.Term)
+		return err
+	}
+	if resp.Success {
+		t.awaitBatch(string(id)) // Raft builds the next request when this call returns
+	}
+	return nil
 }
 
 // exchange sends a request, and records its answer.
