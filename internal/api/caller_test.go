@@ -57,6 +57,7 @@ var mayCall = map[string]Callers{
 	"PUT /internal/cluster/restore":                UnixSocket,
 	"GET /internal/cluster/report":                 UnixSocket | Member,
 	"POST /internal/cluster/events":                Member,
+	"POST /internal/cluster/events/listeners":      Member,
 
 	"GET /1.0/instances/{name}/backups":                                             trusted,
 	"POST /1.0/instances/{name}/backups":                                            trusted,

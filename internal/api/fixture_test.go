@@ -77,6 +77,8 @@ func (f *fakeStore) Writable(ctx context.Context) error {
 
 func (f *fakeStore) RoundTrip() time.Duration { return 0 }
 
+func (f *fakeStore) Leadership() (string, time.Duration) { return f.ID(), 0 }
+
 func (f *fakeStore) Departed(context.Context, *state.Member) bool { return true }
 
 // Probe reaches every member.

@@ -6,11 +6,13 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/peer"
+	"incusd/internal/state"
 )
 
-// relayEvents receives the events that are not in the replicated log.
-var relayEvents = peer.Post[[]api.Event, peer.None]("/internal/cluster/events")
+// relayEvents receives the events that are not in the replicated log. The leader's reply says which members want them.
+var relayEvents = peer.Post[[]api.Event, audience]("/internal/cluster/events")
 
 const (
 	// relayTimeout bounds how long an unresponsive member delays later events.
@@ -61,18 +63,29 @@ func (r *relay) take() []api.Event {
 	return batch
 }
 
-// broadcastEvents sends events to all online members concurrently.
+// broadcastEvents sends events to the online members with a database role, and then to the spare ones that may have listeners.
 func (s *Server) broadcastEvents(batch []api.Event) {
-	view := s.cfg.Store.Local()
+	online := s.online(s.cfg.Store.Local())
+	replies := s.relayTo(collect.Filter(online, func(m *state.Member) bool { return m.Role != state.RoleSpare }), batch)
+	listening := s.knownAudience()
+	for _, reply := range replies {
+		if reply.IsKnown {
+			listening = reply
+		}
+	}
+	s.relayTo(collect.Filter(online, func(m *state.Member) bool { return m.Role == state.RoleSpare && listening.includes(m) }), batch)
+}
+
+func (s *Server) relayTo(members []*state.Member, batch []api.Event) map[*state.Member]audience {
 	ctx, cancel := context.WithTimeout(s.closing, relayTimeout)
 	defer cancel()
-	relayEvents.CallAll(ctx, s.cfg.Peer, s.online(view), batch)
+	return relayEvents.CallAll(ctx, s.cfg.Peer, members, batch)
 }
 
 // eventsPost publishes events of another member here.
-func (s *Server) eventsPost(_ *call, batch []api.Event) (peer.None, error) {
+func (s *Server) eventsPost(_ *call, batch []api.Event) (audience, error) {
 	for _, e := range batch {
 		s.cfg.Events.Publish(e)
 	}
-	return peer.None{}, nil
+	return s.knownAudience(), nil
 }

@@ -343,6 +343,7 @@ func routeTable() []Route {
 		serve(acls.LogEndpoint.With("{name}"), anyMember, (*Server).aclMemberLogGet),
 		serve(acls.ApplyEndpoint, anyMember, (*Server).aclsApply),
 		serve(relayEvents, anyMember, (*Server).eventsPost),
+		serve(registerListener, anyMember, (*Server).listenerPost),
 		{"GET", doctor.PathReport, Member | UnixSocket, anyMember, (*Server).reportGet},
 		serve(doctor.WriteEndpoint, anyMember, (*Server).writeCheckGet),
 		{"GET", images.PathFiles + "{fingerprint}", Member, anyMember, (*Server).imageFiles},

@@ -47,9 +47,12 @@ type Server struct {
 	forming  atomic.Bool    // true while a bootstrap or join runs
 	planning lock.Mutex     // held while the join of another server is planned
 	relay    relay
-	sockets  sockets
-	consoles consoles
-	writable writable
+	// registration is this member's with the leader, and registry has those of the others.
+	registration registration
+	registry     listenerRegistry
+	sockets      sockets
+	consoles     consoles
+	writable     writable
 
 	closing context.Context // ends with Close, and ends all streams
 	close   context.CancelFunc

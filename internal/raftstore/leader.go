@@ -29,6 +29,7 @@ type leadership struct {
 	lost    time.Time     // when the last leader was lost; at first, when the store was opened
 	changed chan struct{} // closed and replaced when leader changes
 	term    uint64        // the term that this member leads in, 0 if it does not
+	began   time.Time     // when this member began to lead in term
 	ended   chan struct{} // closed when this member stops leading in term
 	cancel  func()        // ends the context of the loops of term
 }
@@ -38,6 +39,17 @@ func (s *Store) Leader() string {
 	s.leadership.mu.Lock()
 	defer s.leadership.mu.Unlock()
 	return s.leadership.leader
+}
+
+// Leadership returns the result of Leader, and for how long this member has led in its term; 0 if it does not lead.
+func (s *Store) Leadership() (leader string, ledFor time.Duration) {
+	s.leadership.mu.Lock()
+	leader, term, began := s.leadership.leader, s.leadership.term, s.leadership.began
+	s.leadership.mu.Unlock()
+	if !s.leads(term) {
+		return leader, 0
+	}
+	return leader, time.Since(began)
 }
 
 // IsLeader reports whether this member believes that it leads.
@@ -182,6 +194,7 @@ func (s *Store) startLeading() (stop func()) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	s.leadership.mu.Lock()
 	s.leadership.term, s.leadership.ended, s.leadership.cancel = term, ended, cancel
+	s.leadership.began = time.Now()
 	s.leadership.mu.Unlock()
 	if s.leads(term) {
 		s.setLeader(s.cfg.ID)

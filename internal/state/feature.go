@@ -91,19 +91,20 @@ const (
 
 // Features of command version 5. It is unreleased, so new features belong here.
 const (
-	FeatureBackupOutcomes  Feature = 5 // every backup is recorded and compared with its repository; a rebuilt cluster marks its own
-	FeatureBootstrapID     Feature = 5 // Cluster.BootstrapID
-	FeatureDistance        Feature = 5 // cluster.election_timeout, and its automatic value
-	FeatureDockerDefaults  Feature = 5 // a new application container gets oci.defaults, which an older owner would ignore
-	FeatureForeignNetworks Feature = 5 // a restricted project cannot attach to the isolated networks of other projects
-	FeatureJoinWithData    Feature = 5 // a joining server imports its instances and volumes
-	FeatureLostData        Feature = 5 // losses and lineages are recorded, and a record without data can be resized
-	FeatureMesh            Feature = 5 // the WireGuard mesh, its keys and its invitations
-	FeatureNameCase        Feature = 5 // a new member name may not differ from another one only in case
-	FeatureProgramKeys     Feature = 5 // oci.command, empty and multi-line variables, and a health check as a list
-	FeatureRollouts        Feature = 5 // rolling reboots and upgrades, and cluster.reboot_schedule
-	FeatureTmpfsFailover   Feature = 5 // a tmpfs disk does not rule out automatic failover
-	FeatureTenantTmpfs     Feature = 5 // a restricted project that may attach volumes may attach tmpfs disks
+	FeatureBackupOutcomes   Feature = 5 // every backup is recorded and compared with its repository; a rebuilt cluster marks its own
+	FeatureBootstrapID      Feature = 5 // Cluster.BootstrapID
+	FeatureDistance         Feature = 5 // cluster.election_timeout, and its automatic value
+	FeatureDockerDefaults   Feature = 5 // a new application container gets oci.defaults, which an older owner would ignore
+	FeatureForeignNetworks  Feature = 5 // a restricted project cannot attach to the isolated networks of other projects
+	FeatureJoinWithData     Feature = 5 // a joining server imports its instances and volumes
+	FeatureListenerRegistry Feature = 5 // members with event listeners register with the leader
+	FeatureLostData         Feature = 5 // losses and lineages are recorded, and a record without data can be resized
+	FeatureMesh             Feature = 5 // the WireGuard mesh, its keys and its invitations
+	FeatureNameCase         Feature = 5 // a new member name may not differ from another one only in case
+	FeatureProgramKeys      Feature = 5 // oci.command, empty and multi-line variables, and a health check as a list
+	FeatureRollouts         Feature = 5 // rolling reboots and upgrades, and cluster.reboot_schedule
+	FeatureTmpfsFailover    Feature = 5 // a tmpfs disk does not rule out automatic failover
+	FeatureTenantTmpfs      Feature = 5 // a restricted project that may attach volumes may attach tmpfs disks
 )
 
 // Has reports whether every member supports a feature.

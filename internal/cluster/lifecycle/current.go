@@ -194,6 +194,14 @@ func (c *Current) RoundTrip() time.Duration {
 	return 0
 }
 
+// Leadership returns the leader's ID, and for how long this member has led; see raftstore.Store.Leadership.
+func (c *Current) Leadership() (leader string, ledFor time.Duration) {
+	if s := c.store.Load(); s != nil {
+		return s.Leadership()
+	}
+	return "", 0
+}
+
 // Probe contacts a member; see raftstore.Store.Probe.
 func (c *Current) Probe(ctx context.Context, id string) (time.Duration, error) {
 	s, err := c.get()
