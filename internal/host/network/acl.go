@@ -194,7 +194,7 @@ func (m *Manager) installACLs(ctx context.Context) error {
 	a := &m.acls
 	filtered := a.desired.filtered(a.nics)
 	a.strict = collect.Filter(a.strict, func(name string) bool { return slices.Contains(filtered, name) })
-	next := renderACLs(m.aclTable(), a.desired, a.nics, a.installed, a.strict...)
+	next := renderACLs(m.aclTable(), a.desired, a.nics, a.strict...)
 	if len(next.bridges) == 0 && !m.hasACLTable() {
 		a.installed = next
 		return nil
@@ -210,7 +210,7 @@ func (m *Manager) installACLs(ctx context.Context) error {
 	if a.installed == nil || a.err != nil || len(next.bridges) == 0 || m.runScript(ctx, next.scriptFrom(a.installed)) != nil {
 		maps.DeleteFunc(a.nics, func(hostName string, _ NIC) bool { return isGone(hostName) })
 		a.strict = filtered // a flush may be the reason for the replacement
-		next = renderACLs(m.aclTable(), a.desired, a.nics, next, a.strict...)
+		next = renderACLs(m.aclTable(), a.desired, a.nics, a.strict...)
 		if err := m.runScript(ctx, next.scriptFrom(nil)); err != nil {
 			return fmt.Errorf("install the rules of network ACLs: %w", err)
 		}
@@ -315,7 +315,7 @@ func (m *Manager) CheckACLs(ctx context.Context) error {
 	}
 	logged := Default{Action: "reject", Logged: true}
 	sample := NIC{HWAddr: "02:00:00:00:00:01", Parent: "lo", Settings: Settings{Policy: Policy{Ingress: logged, Egress: logged}}}
-	script := renderACLs(m.aclTable()+"_check", &ACLs{}, map[string]NIC{"lo": sample}, nil).scriptFrom(nil)
+	script := renderACLs(m.aclTable()+"_check", &ACLs{}, map[string]NIC{"lo": sample}).scriptFrom(nil)
 	if _, err := nft(ctx, script, "--check"); err != nil {
 		return fmt.Errorf("check the rules of network ACLs: %w", err)
 	}

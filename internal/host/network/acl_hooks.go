@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
 
 	"incusd/api"
@@ -26,12 +25,9 @@ var linkRules = []string{
 }
 
 // renderACLs returns the rules for the desired state and the plugged NICs. They are empty unless a bridge is filtered.
-// The filters of unchanged NICs are taken from previous, which may be nil.
-func renderACLs(table string, desired *ACLs, nics map[string]NIC, previous *aclRuleset, strict ...string) *aclRuleset {
-	previous = cmp.Or(previous, &aclRuleset{})
+func renderACLs(table string, desired *ACLs, nics map[string]NIC, strict ...string) *aclRuleset {
 	r := &aclRuleset{
-		inet: "inet " + table, netdev: "netdev " + table, group: logGroup(table), sets: map[chainID]nftSet{},
-		chains: make(map[chainID]chain, len(previous.chains)), filters: make(map[string][]chain, len(nics)), policies: map[policyKey]string{},
+		inet: "inet " + table, netdev: "netdev " + table, group: logGroup(table), chains: map[chainID]chain{}, sets: map[chainID]nftSet{},
 		desired: desired, bridges: desired.filtered(nics), ports: desired.ports(nics), unresolved: map[string]bool{}, strict: strict,
 	}
 	if len(r.bridges) == 0 {
@@ -49,39 +45,17 @@ func renderACLs(table string, desired *ACLs, nics map[string]NIC, previous *aclR
 	r.addSharedPortChains()
 	routed := collect.Filter(ports, func(p aclPort) bool { return len(p.routes) > 0 })
 	for _, p := range ports {
-		r.addPortFilters(p, routed, previous)
+		prefixes := p.prefixes(routed)
+		r.addSourceFilter(p, prefixes)
+		r.addDestinationFilter(p, prefixes)
 	}
 	r.addChecksum()
 	return r
 }
 
-// addPortFilters adds the chains of one NIC. Without routes, they depend on nothing else.
-func (r *aclRuleset) addPortFilters(p aclPort, routed []aclPort, previous *aclRuleset) {
-	var policy string
-	if p.policy.Filters() {
-		policy = r.policyChain(r.netdev, p.bridge, p.policy, aclrule.Ingress)
-	}
-	filters := previous.filters[p.hostName]
-	if filters == nil || len(p.routes) > 0 || !p.equal(previous.ports.plugged[p.hostName]) {
-		prefixes := p.prefixes(routed)
-		filters = r.sourceFilter(p, prefixes)
-		if policy != "" {
-			filters = append(filters, r.destinationFilter(p, prefixes, policy))
-		}
-	}
-	r.filters[p.hostName] = filters
-	for _, c := range filters {
-		r.chains[c.chainID] = c
-	}
-}
-
-func newACLChain(table, name, hook string, rules ...string) chain {
-	id := chainID{table, name}
-	return chain{chainID: id, hook: hook, rules: rules, checksum: checksumOf(id, rules...)}
-}
-
 func (r *aclRuleset) addChain(table, name, hook string, rules ...string) {
-	r.chains[chainID{table, name}] = newACLChain(table, name, hook, rules...)
+	id := chainID{table, name}
+	r.chains[id] = chain{chainID: id, hook: hook, rules: rules}
 }
 
 // addHooks adds the base chains of the inet table. Egress and ingress have separate ones, so that both must accept a packet.
@@ -193,10 +167,6 @@ func (r *aclRuleset) addDispatch(direction aclrule.Direction, ports []aclPort) {
 	}
 	verdicts := map[string]map[string]string{"ip": {}, "ip6": {}, "local.ip": {}, "local.ip6": {}, "route": {}}
 	lengths := map[string]int{} // of the routes
-	subnets := map[string][]netip.Prefix{}
-	for _, name := range r.bridges {
-		subnets[name] = r.desired.Networks[name].subnets()
-	}
 	for _, p := range ports {
 		verdict := "accept"
 		if p.policy.Filters() {
@@ -210,10 +180,11 @@ func (r *aclRuleset) addDispatch(direction aclrule.Direction, ports []aclPort) {
 				verdicts[kind][key] = verdict
 			}
 		}
+		subnets := r.desired.Networks[p.bridge].subnets()
 		for _, a := range p.addresses {
 			kind, key := headerOf(a), a.String()
-			if a.IsLinkLocalUnicast() || !inAny(subnets[p.bridge], a) {
-				kind, key = "local."+kind, strconv.Quote(p.bridge)+" . "+key
+			if a.IsLinkLocalUnicast() || !inAny(subnets, a) {
+				kind, key = "local."+kind, fmt.Sprintf("%q . %s", p.bridge, a)
 			}
 			assign(kind, key, a)
 		}
@@ -263,18 +234,20 @@ func (r *aclRuleset) addSharedPortChains() {
 		})...)
 }
 
-func (r *aclRuleset) portChain(p aclPort, hook string, rules []string) chain {
-	c := newACLChain(r.netdev, hook+"."+identifier(p.hostName), fmt.Sprintf("type filter hook %s device %q priority 1", hook, p.hostName), rules...)
-	c.link = p.hostName
-	return c
+func (r *aclRuleset) addPortChain(p aclPort, hook string, rules []string) {
+	id := chainID{r.netdev, hook + "." + identifier(p.hostName)}
+	r.chains[id] = chain{
+		chainID: id, hook: fmt.Sprintf("type filter hook %s device %q priority 1", hook, p.hostName), rules: rules, link: p.hostName,
+	}
 }
 
-// sourceFilter returns the chains that drop the packets of a NIC with another MAC or IP address. TCP, which carries most traffic
+// addSourceFilter adds the chain that drops the packets of a NIC with another MAC or IP address. TCP, which carries most traffic
 // and needs no other check, comes first. The rules have no anonymous sets, which every run of nft would load.
-func (r *aclRuleset) sourceFilter(p aclPort, prefixes []portPrefix) []chain {
+func (r *aclRuleset) addSourceFilter(p aclPort, prefixes []portPrefix) {
 	mac, _ := net.ParseMAC(p.mac)
 	if len(mac) != 6 {
-		return []chain{r.portChain(p, "ingress", []string{"drop"})}
+		r.addPortChain(p, "ingress", []string{"drop"})
+		return
 	}
 	var tcp, own, targets []string
 	for _, prefix := range prefixes {
@@ -294,19 +267,22 @@ func (r *aclRuleset) sourceFilter(p aclPort, prefixes []portPrefix) []chain {
 		}
 	}
 	advertised := "advertised." + identifier(p.hostName)
-	rules := slices.Concat(tcp, []string{
+	r.addChain(r.netdev, advertised, "", append(targets, "drop")...)
+	r.addPortChain(p, "ingress", slices.Concat(tcp, []string{
 		fmt.Sprintf("ether saddr != %s drop", mac),
 		"jump forbidden",
 		dropForeignDHCP(mac),
 		fmt.Sprintf("arp saddr ether != %s drop", mac),
 		"icmpv6 type nd-neighbor-advert jump " + advertised,
-	}, own, []string{"goto unconfigured"})
-	return []chain{newACLChain(r.netdev, advertised, "", append(targets, "drop")...), r.portChain(p, "ingress", rules)}
+	}, own, []string{"goto unconfigured"}))
 }
 
-// destinationFilter returns the chain for the packets to a NIC. Those for its addresses have passed its policy in the inet table.
+// addDestinationFilter adds the chain for the packets to a NIC. Those for its addresses have passed its policy in the inet table.
 // Broadcast and multicast have not, and meet a stateless copy of it.
-func (r *aclRuleset) destinationFilter(p aclPort, prefixes []portPrefix, policy string) chain {
+func (r *aclRuleset) addDestinationFilter(p aclPort, prefixes []portPrefix) {
+	if !p.policy.Filters() {
+		return
+	}
 	var rules []string
 	for _, prefix := range prefixes {
 		verdict := "accept"
@@ -315,7 +291,7 @@ func (r *aclRuleset) destinationFilter(p aclPort, prefixes []portPrefix, policy 
 		}
 		rules = append(rules, fmt.Sprintf("ether type %[1]s %[1]s daddr %[2]s %[3]s", headerOf(prefix.Addr()), prefix, verdict))
 	}
-	return r.portChain(p, "egress", append(rules, "jump link", "goto "+policy))
+	r.addPortChain(p, "egress", append(rules, "jump link", "goto "+r.policyChain(r.netdev, p.bridge, p.policy, aclrule.Ingress)))
 }
 
 // anyOf returns the nft expression that matches one of some values.

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/netip"
 	"os"
+	"reflect"
 	"slices"
 
 	"incusd/api"
@@ -19,12 +20,6 @@ type aclPort struct {
 	// addresses ends with the link-local one.
 	addresses []netip.Addr
 	routes    []netip.Prefix
-}
-
-func (p aclPort) equal(o aclPort) bool {
-	return p.container == o.container && p.bridge == o.bridge && p.hostName == o.hostName && p.mac == o.mac &&
-		slices.Equal(p.addresses, o.addresses) && slices.Equal(p.routes, o.routes) && slices.Equal(p.policy.ACLs, o.policy.ACLs) &&
-		p.policy.Ingress == o.policy.Ingress && p.policy.Egress == o.policy.Egress && p.policy.Fault == o.policy.Fault
 }
 
 // A portPrefix is an address or a route. It is a NIC's own, or a neighbor's route within one of the NIC's.
@@ -183,7 +178,7 @@ func (m *Manager) enforce(ctx context.Context, n NIC, hostName string) error {
 	}
 	// A change of a network adjusts each of its NICs, after SetACLs has installed the rules for all of them.
 	if !a.hasRulesOf(hostName) || a.err != nil ||
-		!a.desired.portOf(former, hostName, nil).equal(a.desired.portOf(n, hostName, nil)) {
+		!reflect.DeepEqual(a.desired.portOf(former, hostName, nil), a.desired.portOf(n, hostName, nil)) {
 		m.applyACLs(ctx)
 	}
 	return cmp.Or(a.desired.checkFilterable(a.nics, hostName), a.err)

@@ -25,13 +25,6 @@ type aclScope struct {
 	direction     aclrule.Direction
 }
 
-// A policyKey has everything that the name of a policy's chain depends on.
-type policyKey struct {
-	scope    aclScope
-	acls     string
-	fallback Default
-}
-
 // policyChain returns the name of the chain that decides about the packets of one direction, and adds it if necessary. It only
 // jumps to the chains of its ACLs, so that a changed rule rewrites one chain however many policies have it.
 func (r *aclRuleset) policyChain(table, bridge string, p Policy, direction aclrule.Direction) string {
@@ -42,12 +35,10 @@ func (r *aclRuleset) policyChain(table, bridge string, p Policy, direction aclru
 	if p.Fault != "" {
 		r.unresolved[p.Fault] = true
 	}
-	key := policyKey{scope, strings.Join(p.ACLs, " "), fallback}
-	if name, exists := r.policies[key]; exists {
+	name := fmt.Sprintf("policy.%s.%s", direction, digest(bridge, p.ACLs, fallback))
+	if _, exists := r.chains[chainID{table, name}]; exists {
 		return name
 	}
-	name := fmt.Sprintf("policy.%s.%s", direction, digest(bridge, p.ACLs, fallback))
-	r.policies[key] = name
 	for _, acl := range p.ACLs {
 		if err := r.addACL(scope, acl); err != nil {
 			r.unresolved[fmt.Sprintf("network ACL %.80q: %v", acl, err)] = true

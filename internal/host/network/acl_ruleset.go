@@ -4,7 +4,9 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"hash/maphash"
+	"hash/fnv"
+	"io"
+	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -18,9 +20,6 @@ type aclRuleset struct {
 	group  uint16
 	chains map[chainID]chain
 	sets   map[chainID]nftSet
-	// filters repeats the chains of each NIC, by the name of its host end. policies has the names of the policies' chains.
-	filters  map[string][]chain
-	policies map[policyKey]string
 
 	desired *ACLs
 	bridges []string
@@ -53,30 +52,25 @@ func digest(values ...any) string {
 // addChecksum adds an unused chain to each table, whose name derives from all other content. An outdated copy of the tables
 // therefore lacks a chain, which the comparison of the numbers of rules detects.
 func (r *aclRuleset) addChecksum() {
-	var sum uint64 // a sum does not depend on the order of the maps
-	for _, c := range r.chains {
-		sum += c.checksum
+	var sum uint64
+	hash := fnv.New64a()
+	add := func(id chainID, texts ...string) { // a sum does not depend on the order of the maps
+		hash.Reset()
+		_, _ = io.WriteString(hash, id.table+id.name+strings.Join(texts, "\n")) // a hash does not fail
+		sum += hash.Sum64()
+	}
+	for id, c := range r.chains {
+		add(id, c.rules...)
 	}
 	for id, s := range r.sets {
-		sum += checksumOf(id, s.ranges...)
+		add(id, s.ranges...)
 		for key, verdict := range s.verdicts {
-			sum += checksumOf(id, key, verdict)
+			add(id, key, verdict)
 		}
 	}
 	for _, table := range []string{r.inet, r.netdev} {
 		r.addChain(table, fmt.Sprintf("checksum.%016x", sum), "", "counter")
 	}
-}
-
-// checksumSeed differs for each daemon, which replaces the tables when it starts.
-var checksumSeed = maphash.MakeSeed()
-
-func checksumOf(id chainID, texts ...string) uint64 {
-	sum := maphash.Comparable(checksumSeed, id)
-	for _, text := range texts {
-		sum = maphash.Comparable(checksumSeed, sum+maphash.String(checksumSeed, text))
-	}
-	return sum
 }
 
 // enforces reports whether the ruleset has the rules that a port should have, apart from the addresses of other NICs.
@@ -85,7 +79,7 @@ func (r *aclRuleset) enforces(desired *ACLs, p aclPort) bool {
 		return !reflect.DeepEqual(r.desired.Rules[name], desired.Rules[name]) ||
 			!reflect.DeepEqual(r.desired.AddressSets, desired.AddressSets)
 	}
-	return p.equal(r.ports.plugged[p.hostName]) && !slices.ContainsFunc(p.policy.ACLs, differs)
+	return reflect.DeepEqual(r.ports.plugged[p.hostName], p) && !slices.ContainsFunc(p.policy.ACLs, differs)
 }
 
 // scriptFrom returns the nft commands that turn old into r. They mention only the chains and sets that differ. If old is nil,
@@ -153,9 +147,9 @@ func (s nftSet) scriptFrom(id chainID, old nftSet) (script string) {
 			stale = append(stale, key)
 		}
 	}
-	for key, verdict := range s.verdicts {
-		if verdict != old.verdicts[key] {
-			added = append(added, key+" : "+verdict)
+	for _, key := range slices.Sorted(maps.Keys(s.verdicts)) {
+		if s.verdicts[key] != old.verdicts[key] {
+			added = append(added, key+" : "+s.verdicts[key])
 		}
 	}
 	if len(stale) > 0 {

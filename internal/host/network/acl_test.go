@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"net"
 	"net/netip"
 	"os"
@@ -408,7 +407,7 @@ func TestKernelAcceptsEachKindOfRuleAndChange(t *testing.T) {
 			Rules: step.acls, AddressSets: l.acls.desired.AddressSets,
 			Networks: map[string]ACLNetwork{"br0": {Config: l.bridge.Config, Filtered: true, Policy: step.policy}},
 		}
-		next := renderACLs(l.aclTable(), desired, l.acls.nics, nil)
+		next := renderACLs(l.aclTable(), desired, l.acls.nics)
 		if len(next.unresolved) > 0 {
 			t.Fatalf("step %d: %v", n, next.unresolved)
 		}
@@ -437,43 +436,10 @@ func TestChangeOfOneRuleRewritesOnlyItsChains(t *testing.T) {
 				Settings: Settings{Host: Host{IPv4: fmt.Sprintf("10.77.%d.%d", 1+n>>8, n&255)}, Policy: policyWith("common", own)},
 			}
 		}
-		return renderACLs("t", desired, nics, nil)
+		return renderACLs("t", desired, nics)
 	}
 	if script := render(81).scriptFrom(render(80)); strings.Count(script, "\n")-strings.Count(script, " checksum.") != 4 {
 		t.Errorf("want a flush and a rule in each table:\n%.2000s", script)
-	}
-}
-
-func TestReusedFiltersEqualFreshOnes(t *testing.T) {
-	random := rand.New(rand.NewPCG(1, 2))
-	pick := func(values ...string) string { return values[random.IntN(len(values))] }
-	desired := &ACLs{Rules: map[string]ACL{"a": ingress("source=@internal"), "b": {}}, Networks: map[string]ACLNetwork{
-		"br0": {Filtered: true, Config: map[string]string{"ipv4.address": "10.77.0.1/24"}}, "br1": {Filtered: true},
-	}}
-	nics := map[string]NIC{}
-	var previous *aclRuleset
-	for step := range 2000 {
-		name := pick("v1", "v2", "v3")
-		n := nics[name]
-		switch random.IntN(6) {
-		case 0:
-			n.Parent = pick("br0", "br1")
-		case 1:
-			n.HWAddr = pick("02:00:00:00:00:01", "02:00:00:00:00:02")
-		case 2:
-			n.Settings.Host.IPv4 = "10.77.0." + name[1:] + pick("1", "2")
-		case 3:
-			n.Settings.Routes = strings.Fields(pick("", "", "10."+name[1:]+".0.0/16", "10.0.0.0/"+name[1:]))
-		case 4:
-			n.Settings.Policy = policyWith(strings.Fields(pick("a", "b", "a b", "missing"))...)
-		case 5:
-			n.Settings.Policy.Ingress.Action = pick("", "drop", "allow")
-		}
-		nics[name] = n
-		previous = renderACLs("t", desired, nics, previous)
-		if script := renderACLs("t", desired, nics, nil).scriptFrom(previous); script != "" {
-			t.Fatalf("step %d: a fresh ruleset differs by:\n%s", step, script)
-		}
 	}
 }
 
@@ -489,7 +455,7 @@ func TestNamedSubjects(t *testing.T) {
 		"b": {Filtered: true, NICs: map[NICKey]ACLNIC{
 			{"c2", "eth0"}: remote("02:00:00:00:00:02", "10.2.0.2", "web"), {"c3", "eth0"}: remote("02:00:00:00:00:03", "10.1.0.3", "web"),
 		}},
-	}}, nil, nil)
+	}}, nil)
 	for address, want := range map[string]string{
 		"10.1.0.2": "@internal web", "fe80::ff:fe00:1": "@internal web", "10.1.0.255": "@internal", "ff02::fb": "@internal",
 		"10.2.0.2": "@external web", "10.1.0.1": "@external", "10.1.0.254": "@external", "0.0.0.0": "@external", "2001:db8::1": "@external",

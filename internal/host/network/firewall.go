@@ -71,8 +71,6 @@ type chain struct {
 	rules []string
 	// link is the interface that the rules are for, if any, and networkID its network if it is a managed bridge.
 	link, networkID string
-	// checksum is set for the chains of ACLs; see addChecksum.
-	checksum uint64
 }
 
 // script returns the nft commands that create the chain, or replace its rules.
