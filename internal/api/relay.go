@@ -1,25 +1,26 @@
 package api
 
 import (
-	"context"
 	"sync"
 	"time"
 
 	"incusd/api"
 	"incusd/internal/collect"
 	"incusd/internal/peer"
+	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
 // relayEvents receives the events that are not in the replicated log. The leader's reply says which members want them.
 var relayEvents = peer.Post[[]api.Event, audience]("/internal/cluster/events")
 
-const (
-	// relayTimeout bounds how long an unresponsive member delays later events.
-	relayTimeout = 2 * time.Second
-	// relayQueue is how many events may wait. Further events are dropped.
-	relayQueue = 1000
-)
+// relayQueue is how many events may wait. Further events are dropped.
+const relayQueue = 1000
+
+// relayTimeout bounds how long an unresponsive member delays later events. A call may have to open a connection.
+func relayTimeout() raftstore.Timeout {
+	return raftstore.Timeout{Least: 2 * time.Second, RoundTrips: 6}
+}
 
 // A relay queues the events to be sent to the other members. A client may listen on one member and send requests to
 // another, for example through a load balancer.
@@ -63,21 +64,32 @@ func (r *relay) take() []api.Event {
 	return batch
 }
 
-// broadcastEvents sends events to the online members with a database role, and then to the spare ones that may have listeners.
+// broadcastEvents sends events to the online members. The spare ones come after the leader, which says who of them listens.
 func (s *Server) broadcastEvents(batch []api.Event) {
-	online := s.online(s.cfg.Store.Local())
-	replies := s.relayTo(collect.Filter(online, func(m *state.Member) bool { return m.Role != state.RoleSpare }), batch)
-	listening := s.knownAudience()
-	for _, reply := range replies {
-		if reply.IsKnown {
-			listening = reply
+	leaderID, _ := s.cfg.Store.Leadership()
+	var leader, spares, others []*state.Member
+	for _, m := range s.online(s.cfg.Store.Local()) {
+		switch {
+		case m.ID == leaderID:
+			leader = append(leader, m)
+		case m.Role == state.RoleSpare:
+			spares = append(spares, m)
+		default:
+			others = append(others, m)
 		}
 	}
-	s.relayTo(collect.Filter(online, func(m *state.Member) bool { return m.Role == state.RoleSpare && listening.includes(m) }), batch)
+	var sending sync.WaitGroup
+	defer sending.Wait()
+	sending.Go(func() { s.relayTo(others, batch) })
+	listening := s.knownAudience()
+	for _, reply := range s.relayTo(leader, batch) {
+		listening = reply
+	}
+	s.relayTo(collect.Filter(spares, listening.includes), batch)
 }
 
 func (s *Server) relayTo(members []*state.Member, batch []api.Event) map[*state.Member]audience {
-	ctx, cancel := context.WithTimeout(s.closing, relayTimeout)
+	ctx, cancel := relayTimeout().Start(s.closing, s.cfg.Store.RoundTrip)
 	defer cancel()
 	return relayEvents.CallAll(ctx, s.cfg.Peer, members, batch)
 }

@@ -12,7 +12,6 @@ import (
 	"incusd/internal/collect"
 	"incusd/internal/peer"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // Most members of a large cluster are spare, and have no listener. So a member with listeners registers with the leader, and
@@ -69,52 +68,64 @@ func (s *Server) knownAudience() audience {
 	return audience{IsKnown: true, Members: slices.Collect(maps.Keys(s.registry.renewed))}
 }
 
-// A registration is this member's side. Its lock is held during the call, so that a second listener waits for that too.
+// A registration is this member's last attempt to register. Its lock is held during the call, so that a second listener waits
+// for that too.
 type registration struct {
-	mu  sync.Mutex
-	due time.Time
+	mu sync.Mutex
+	// member is the ID that this server had, which a join changes, and leader the one that it called.
+	member, leader string
+	began          time.Time
+	failed         bool
 }
 
 // stayRegistered keeps this member registered until ctx ends. On a spare member it first blocks for one attempt. Other members
 // register only because they may become spare.
 func (s *Server) stayRegistered(ctx context.Context) {
 	if self, ok := s.cfg.Store.Local().Member(s.cfg.Store.ID()); ok && self.Role == state.RoleSpare {
-		s.registerIfDue()
+		if leader, _ := s.cfg.Store.Leadership(); leader == "" {
+			_, _ = s.cfg.Store.ReadOrStale(ctx) // it waits briefly for a leader; without one, nobody is skipped
+		}
+		s.registerIfDue(time.Now())
 	}
 	go func() {
 		for ctx.Err() == nil {
-			wait.Sleep(ctx, time.Until(s.registerIfDue()))
+			changed := s.cfg.Store.Local().WatchMembers()
+			s.registerIfDue(time.Now().Add(-registrationRetry))
+			select {
+			case <-changed:
+			case <-time.After(registrationRetry):
+			case <-ctx.Done():
+			}
 		}
 	}()
 }
 
-// registerIfDue returns when the next registration is due.
-func (s *Server) registerIfDue() time.Time {
+// registerIfDue registers this member unless the last attempt still counts. A failed one counts if it began after since.
+func (s *Server) registerIfDue(since time.Time) {
 	r := &s.registration
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if time.Now().Before(r.due) {
-		return r.due
+	member := s.cfg.Store.ID()
+	leader, _ := s.cfg.Store.Leadership()
+	counts := time.Since(r.began) < registrationRenewal
+	if r.failed {
+		counts = r.began.After(since)
 	}
-	if err := s.register(); err != nil && !errors.Is(err, api.NotFound) { // an older leader lacks the route, and needs none
-		r.due = time.Now().Add(registrationRetry)
-	} else {
-		r.due = time.Now().Add(registrationRenewal)
+	if leader == member || counts && r.member == member && r.leader == leader {
+		return
 	}
-	return r.due
+	r.member, r.leader, r.began = member, leader, time.Now()
+	err := s.register(member, leader)
+	r.failed = err != nil && !errors.Is(err, api.NotFound) // an older leader lacks the route, and skips nobody
 }
 
-func (s *Server) register() error {
-	id, _ := s.cfg.Store.Leadership()
-	if id == s.cfg.Store.ID() {
-		return nil
-	}
-	leader, ok := s.cfg.Store.Local().Member(id)
+func (s *Server) register(member, leaderID string) error {
+	leader, ok := s.cfg.Store.Local().Member(leaderID)
 	if !ok {
 		return api.NoQuorum
 	}
-	ctx, cancel := context.WithTimeout(s.closing, relayTimeout)
+	ctx, cancel := relayTimeout().Start(s.closing, s.cfg.Store.RoundTrip)
 	defer cancel()
-	_, err := registerListener.Call(ctx, s.cfg.Peer, leader, s.cfg.Store.ID())
+	_, err := registerListener.Call(ctx, s.cfg.Peer, leader, member)
 	return err
 }

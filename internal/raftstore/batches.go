@@ -1,17 +1,19 @@
 package raftstore
 
 import (
+	"slices"
+	"strings"
 	"time"
 
 	"incusd/internal/state"
 )
 
 // A spare member, which has no database role, gets entries and commit notices in batches. It then writes its log and runs its
-// loops once for a burst of commands, such as a launch, and not once for each.
+// loops once for a burst of commands, such as a launch, and not once for each. Only the frequent commands are held back; see mayLag.
 const (
 	// batchInterval is the least time between two batches, and so the most by which it delays a spare member's local view.
 	batchInterval = 250 * time.Millisecond
-	// demandTime is how long a member gets each entry at once after it has proposed a command or begun a linearizable read.
+	// demandTime is how long a member gets each entry at once after a demand.
 	demandTime = time.Second
 	// maxBatchLag is the number of further entries with which a member is catching up, and gets them without a delay.
 	maxBatchLag = 3
@@ -58,11 +60,32 @@ func (t *transport) awaitBatch(id string) {
 	}
 }
 
-// demand ends the batches to a peer that has a request waiting for an entry.
+// mayLag reports whether spare members may get a kind of command late. Others, such as the removal of a certificate, take effect
+// through each member's local view.
+func mayLag(kind string) bool {
+	return strings.HasPrefix(kind, "instance.") || kind == state.KindImageUse || kind == state.KindAuditRecord
+}
+
+// demandFor suspends the batches to all peers if a command must not lag.
+func (t *transport) demandFor(cmds []state.Command) {
+	if !slices.ContainsFunc(cmds, func(cmd state.Command) bool { return !mayLag(cmd.Kind) }) {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, c := range t.peers {
+		c.batch.suspend()
+	}
+}
+
+// demand suspends the batches to a peer that has a request waiting for an entry.
 func (t *transport) demand(id string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	b := &t.contact(id).batch
+	t.contact(id).batch.suspend()
+}
+
+func (b *batching) suspend() {
 	if b.released != nil {
 		close(b.released)
 	}

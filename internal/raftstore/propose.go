@@ -347,6 +347,7 @@ func (s *Store) append(batch []*proposal, release func()) {
 		answerAll(batch, ProposeReply{Result: state.Result{Err: api.Errorf(api.BadRequest, "encode the change: %v", err)}})
 		return
 	}
+	s.transport.demandFor(cmds)
 	future := s.raft.Apply(entry, s.cfg.Timing.Call)
 	s.spawn(func() {
 		defer release()

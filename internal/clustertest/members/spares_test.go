@@ -15,7 +15,7 @@ import (
 
 // clusterWithSpares returns a cluster of eight whose leader has led for a minute, and its three spare members.
 func clusterWithSpares(t *testing.T) (c *clustertest.Cluster, spares []*clustertest.Server) {
-	c = clustertest.New(t, 8)
+	c = fixture.NewClusterWithPool(t, 8, fixture.Unprepared)
 	c.Advance(time.Minute + 3*time.Second) // past the reads that all members make once a minute
 	for _, m := range c.Leader().View().Members() {
 		if m.Role == state.RoleSpare {
@@ -101,28 +101,39 @@ func TestVoterKeepsItsListenersWhenItBecomesSpare(t *testing.T) {
 	})
 }
 
-func TestSpareMembersGetEntriesInBatchesUnlessARequestWaits(t *testing.T) {
+func TestListenerOfAJoiningServerHearsTheOthersAtOnce(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c, spares := clusterWithSpares(t)
-		leader, reader, writer, idle := c.Leader(), spares[0], spares[1], spares[2]
+		joiner := c.AddServer()
+		heard := listenOn(t, joiner)
+		joiner.MustJoin(c.Leader())
+		requireHeard(t, c, spares[0], heard, "after the join")
+	})
+}
+
+func TestSpareMembersGetOnlyChangesOfInstancesInBatches(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c, spares := clusterWithSpares(t)
+		leader, reader, owner, idle := c.Leader(), spares[0], spares[1], spares[2]
 		began := time.Now()
-		for _, value := range []string{"1", "2", "3"} {
-			fixture.Must(t, fixture.SetConfig(leader, "user.a", value))
-			got, err := fixture.GetConfig(reader, "user.a")
-			fixture.Must(t, err)
-			fixture.Must(t, fixture.CheckEqual(got, value))
-			fixture.Must(t, fixture.SetConfig(writer, "user.b", value))
+		for _, name := range []string{"a", "b", "c"} {
+			fixture.LaunchOn(owner, name)
+			fixture.Must(t, reader.Do(c.Context(), "GET", "/1.0/instances/"+name, nil, nil))
 		}
 		if took := time.Since(began); took > 100*time.Millisecond {
 			t.Errorf("the requests have waited for %s", took)
 		}
-		hasLast := func() bool { return idle.StaleView().ConfigOf("user.b")["user.b"] == "3" }
-		if hasLast() {
+		if fixture.StaleInstanceRow(idle, "c") != nil {
 			t.Error("the idle member has got each entry at once")
 		}
 		c.Advance(600 * time.Millisecond)
-		if !hasLast() {
+		if fixture.StaleInstanceRow(idle, "c") == nil {
 			t.Error("the idle member lacks the last entry")
 		}
+
+		fixture.LaunchOn(owner, "d")
+		fixture.Must(t, fixture.SetConfig(leader, "user.a", "1"))
+		c.Advance(10 * time.Millisecond)
+		fixture.Must(t, fixture.CheckEqual(idle.StaleView().ConfigOf("user.a")["user.a"], "1"))
 	})
 }
