@@ -63,7 +63,7 @@ func (t *transport) awaitBatch(id string) {
 // mayLag reports whether spare members may get a kind of command late. Others, such as the removal of a certificate, take effect
 // through each member's local view.
 func mayLag(kind string) bool {
-	return strings.HasPrefix(kind, "instance.") || kind == state.KindImageUse || kind == state.KindAuditRecord
+	return strings.HasPrefix(kind, "instance.") || slices.Contains([]string{state.KindImageFiles, state.KindImageUse, state.KindAuditRecord}, kind)
 }
 
 // demandFor suspends the batches to all peers if a command must not lag.
