@@ -24,35 +24,15 @@ func (r *Runtime) Addresses(name string) (map[string]api.InstanceStateNetwork, e
 	if live.sharesNetwork { // the host's namespace may have an ID too, and its addresses are not the container's
 		return map[string]api.InstanceStateNetwork{}, nil
 	}
-	socket, err := r.routeSocket()
+	cache, err := r.addressCache()
 	if err != nil {
 		return nil, err
 	}
-	id, err := socket.namespaceOf(live.init.pid)
-	if err != nil {
-		return nil, err
-	}
-	links, err := socket.links(id)
-	if err != nil {
-		return nil, err
-	}
-	addresses, err := socket.addresses(id)
-	if err != nil {
-		return nil, err
-	}
+	all, err := cache.interfacesOf(live)
 	if live.init.Exited() { // the PID and the ID may have been reused
 		return nil, ErrNotRunning
 	}
-	all := map[string]api.InstanceStateNetwork{}
-	for _, link := range links {
-		header := nl.DeserializeIfInfomsg(link.header)
-		shown := api.InstanceStateNetwork{Addresses: addresses[uint32(header.Index)]}
-		if header.Flags&unix.IFF_LOOPBACK != 0 {
-			shown.Type = "loopback"
-		}
-		all[unix.ByteSliceToString(link.attributes[unix.IFLA_IFNAME])] = shown
-	}
-	return all, nil
+	return all, err
 }
 
 // A routeSocket queries other network namespaces by the IDs that they have in this one.
@@ -122,7 +102,29 @@ func (s routeSocket) namespaceOf(pid int) (uint32, error) {
 	return 0, fmt.Errorf("the network namespace of process %d has no ID", pid)
 }
 
-// links returns the interfaces in a namespace. With an IFLA_EXT_MASK to omit the statistics, the kernel would visit each of the
+// interfaces returns the interfaces in a namespace, with their addresses.
+func (s routeSocket) interfaces(id uint32) (interfaceStates, error) {
+	links, err := s.links(id)
+	if err != nil {
+		return nil, err
+	}
+	addresses, err := s.addresses(id)
+	if err != nil {
+		return nil, err
+	}
+	all := interfaceStates{}
+	for _, link := range links {
+		header := nl.DeserializeIfInfomsg(link.header)
+		shown := api.InstanceStateNetwork{Addresses: addresses[uint32(header.Index)]}
+		if header.Flags&unix.IFF_LOOPBACK != 0 {
+			shown.Type = "loopback"
+		}
+		all[unix.ByteSliceToString(link.attributes[unix.IFLA_IFNAME])] = shown
+	}
+	return all, nil
+}
+
+// links returns the links in a namespace. With an IFLA_EXT_MASK to omit the statistics, the kernel would visit each of the
 // host's interfaces to size its reply.
 func (s routeSocket) links(id uint32) ([]routeReply, error) {
 	return s.query(unix.RTM_GETLINK, unix.NLM_F_DUMP, nl.NewIfInfomsg(unix.AF_UNSPEC), map[int]uint32{unix.IFLA_TARGET_NETNSID: id})

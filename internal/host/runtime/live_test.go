@@ -363,6 +363,17 @@ func TestContainerHasItsInterfaces(t *testing.T) {
 	requireAddressesOfUsage(t, r, s)
 	run(t, r, s, shell("ip address add 10.1.2.4 peer 10.1.9.9 dev eth0; ip address add 10.5.5.5/32 dev lo; ip address add fd42::7/64 dev eth0"))
 	requireAddressesOfUsage(t, r, s)
+	for _, change := range []string{
+		"ip address del fd42::7/64 dev eth0", "ip link set eth0 down; ip link set eth0 name other", "ip address add 10.7.7.7/32 dev lo",
+	} {
+		run(t, r, s, shell(change))
+		requireAddressesOfUsage(t, r, s)
+	}
+	for mtu := range 5000 { // the host's events fill the queue, so that the container's is lost
+		must(t, netlink.LinkSetMTU(outer, 1400+mtu%2))
+	}
+	run(t, r, s, shell("ip address del 10.7.7.7/32 dev lo; ip link set other name eth0"))
+	requireAddressesOfUsage(t, r, s)
 	must(t, r.Freeze(soon(t), s.Name))
 	if _, err := r.Addresses(s.Name); !errors.Is(err, ErrNotRunning) {
 		t.Errorf("the addresses of a frozen container: %v", err)

@@ -64,7 +64,7 @@ type Runtime struct {
 	holds sync.Map
 	// liveContainers is the cache of live, by name.
 	liveContainers lock.Map[*liveContainer]
-	routeSocket    func() (routeSocket, error)
+	addressCache   func() (*addressCache, error)
 	// lxcTimeout bounds the start and the cleanup of a container. LXC is killed when it expires.
 	lxcTimeout time.Duration
 }
@@ -93,7 +93,7 @@ func New(dir string, log *slog.Logger) *Runtime {
 	}
 	return &Runtime{
 		dir: dir, log: log, self: program{path: "/proc/self/exe"}, minimalInit: program{path: minimalInitPath},
-		lxcfs: lxcfsPath, lxcTimeout: 10 * time.Second, routeSocket: sync.OnceValues(openRouteSocket),
+		lxcfs: lxcfsPath, lxcTimeout: 10 * time.Second, addressCache: sync.OnceValues(openAddressCache),
 	}
 }
 
