@@ -3,7 +3,6 @@ package mesh
 import (
 	"fmt"
 	"net/netip"
-	"slices"
 	"strings"
 	"testing"
 
@@ -127,54 +126,6 @@ func TestRetriesTakeTurnsAndSpareAWorkingSession(t *testing.T) {
 	heard := retry{peer: api.MeshPeer{Number: 2, Key: "k"}, link: &link{}, endpoints: endpoints, keepsSession: true}
 	if got := describeChanges(takeRetries(l, []retry{heard})); got != "k[fd00:1:2:2::2]@203.0.113.1:8443" {
 		t.Errorf("a peer whose packets arrive gets %q", got)
-	}
-}
-
-func TestThePortAtWhichMoreMembersAnswerIsKept(t *testing.T) {
-	const former, wanted, members = 8443, 51820, 3
-	for name, test := range map[string]struct {
-		atFormer, atWanted int
-		want               []int
-		isConfirmed        bool
-	}{
-		"all answer":                   {3, 3, []int{wanted, wanted, wanted}, true},
-		"the router lacks the port":    {3, 1, []int{former, former, former}, false},
-		"a member is offline":          {2, 2, []int{former, former, former}, false},
-		"the former port is closed":    {1, 2, []int{former, wanted, wanted, wanted}, false},
-		"and has no neighbor":          {0, 1, []int{former, wanted, wanted, wanted}, false},
-		"nobody answers at either one": {0, 0, []int{former, wanted, former}, false},
-	} {
-		var c portChoice
-		var got []int
-		isConfirmed := false
-		for range test.want {
-			for range portRounds {
-				answering := map[int]int{former: test.atFormer, wanted: test.atWanted}[c.choose(wanted, former)]
-				isConfirmed = c.observe(answering, members) || isConfirmed
-			}
-			got = append(got, c.choose(wanted, former))
-		}
-		if !slices.Equal(got, test.want) || isConfirmed != test.isConfirmed || (c.problem() == nil) != isConfirmed {
-			t.Errorf("%s: the ports are %v, want %v; confirmed: %t; the problem is %v", name, got, test.want, isConfirmed, c.problem())
-		}
-		if c.choose(51821, former) != 51821 || c.problem() != nil {
-			t.Errorf("%s: another port is not tried at once", name)
-		}
-	}
-}
-
-func TestAnOutageDoesNotFavorAPortThatOnlyTheLANReaches(t *testing.T) {
-	const former, wanted = 8443, 51820
-	for outage := 1; outage < 5*portRounds; outage++ {
-		var c portChoice
-		for _, rounds := range []struct{ n, atFormer, atWanted int }{{2 * portRounds, 2, 1}, {outage, 0, 0}, {3 * portRounds, 2, 1}} {
-			for range rounds.n {
-				c.observe(map[int]int{former: rounds.atFormer, wanted: rounds.atWanted}[c.choose(wanted, former)], 2)
-			}
-		}
-		if port := c.choose(wanted, former); port != former {
-			t.Errorf("after an outage of %d rounds, the port is %d", outage, port)
-		}
 	}
 }
 

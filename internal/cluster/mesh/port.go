@@ -2,58 +2,105 @@ package mesh
 
 import "incusd/api"
 
-// portRounds is after how many rounds a UDP port is given up: enough for the peers to try each endpoint twice.
-const portRounds = 6
+const (
+	// portRounds is after how many rounds a UDP port is given up: enough for the peers to try each endpoint twice.
+	portRounds = 6
+	// maxPortBackoff is how often the stay at the better port doubles, while the other one is tried again and again.
+	maxPortBackoff = 8
+)
 
 // A portChoice returns to the former UDP port unless all members answer at a new one, or more than at the former. A member that only
 // the mesh reaches would otherwise never learn that the administrator has undone the change.
+//
+// An outage makes a port look worse than it is, and never better. So each port counts with its best round, and the comparison holds
+// only once a port has reached as many members as answered before the change.
 type portChoice struct {
 	// wanted is the configured port, and former the last configured one that has worked; 0 if there is none.
 	wanted, former int
-	usesFormer     bool
-	// poorRounds counts the consecutive rounds without a reason to stay at the port in use.
-	poorRounds int
-	// here is the most members that have answered in one of those rounds. there is the same for the other port, if isComparable.
-	here, there  int
-	isComparable bool
-	// hasWorked says that the port in use was the better one for a while.
-	hasWorked bool
-	// isPartial says that the wanted port is kept although some member has not answered there.
-	isPartial bool
+	// before is how many members have answered before the change. atWanted and atFormer are the most in any round since.
+	before, atWanted, atFormer int
+	// switches counts the changes of the port in use, which is the former one if the number is odd.
+	switches int
+	// backoff is how often the stay at the better port has doubled.
+	backoff int
+	// rounds counts the rounds at the port in use, and poorRounds the latest of those with a reason to leave it.
+	rounds, poorRounds int
+	// lackedMember says that a member was silent at both ports. The wanted one is tried again when all answer.
+	lackedMember bool
 }
+
+func (c *portChoice) usesFormer() bool { return c.switches%2 == 1 }
 
 // choose returns the port to listen on.
 func (c *portChoice) choose(wanted, former int) int {
 	if wanted != c.wanted || former != c.former {
-		*c = portChoice{wanted: wanted, former: former}
+		c.begin(wanted, former)
 	}
-	if c.usesFormer {
+	if c.usesFormer() {
 		return former
 	}
 	return wanted
 }
 
-// observe records how many of the members have answered a round of probes, and reports whether the wanted port is confirmed. While
-// nobody answers, the cause may be another one, so the two ports alternate.
+func (c *portChoice) begin(wanted, former int) {
+	*c = portChoice{wanted: wanted, former: former, before: max(c.before, c.atWanted, c.atFormer)}
+}
+
+// observe records how many of the members have answered a round of probes, and reports whether the wanted port is confirmed.
 func (c *portChoice) observe(answering, members int) (isConfirmed bool) {
 	if c.fallback() == 0 {
+		c.before = answering
 		return answering > 0
 	}
+	c.before = min(c.before, members)
+	c.rounds++
+	if c.usesFormer() {
+		c.observeFormer(answering, members)
+		return false
+	}
+	c.atWanted = max(c.atWanted, answering)
 	// A neighbor on the LAN says nothing about the port that a router forwards, so a tie keeps the former port.
-	isBetter := c.usesFormer && answering >= c.there || c.isComparable && answering > c.there
-	if answering == members || answering > 0 && isBetter {
-		c.poorRounds, c.here, c.hasWorked = 0, 0, true
-		c.isPartial = !c.usesFormer && answering < members
-		return !c.usesFormer && answering == members
+	if answering == members || c.switches > 0 && answering > c.atFormer && answering >= c.before {
+		return true
+	}
+	c.countPoorRound(answering > 0 && c.atWanted > c.atFormer)
+	return false
+}
+
+func (c *portChoice) observeFormer(answering, members int) {
+	c.atFormer = max(c.atFormer, answering)
+	if c.rounds == portRounds {
+		c.lackedMember = c.atFormer < members && c.atFormer >= c.before
+	}
+	switch {
+	case c.lackedMember && answering == members:
+		c.poorRounds++
+		if c.poorRounds >= portRounds { // by now the member that has returned knows the wanted port
+			c.begin(c.wanted, c.former)
+		}
+	case answering == 0 || c.atFormer < max(c.before, c.atWanted):
+		c.countPoorRound(answering > 0 && c.atFormer >= c.atWanted)
+	default:
+		c.poorRounds = 0
+	}
+}
+
+// countPoorRound switches to the other port after enough poor rounds. A switch may interrupt the links that work, so each visit to
+// the better port is longer than the previous one.
+func (c *portChoice) countPoorRound(isBetter bool) {
+	limit := portRounds
+	if isBetter {
+		limit <<= c.backoff
 	}
 	c.poorRounds++
-	c.here = max(c.here, answering)
-	if c.poorRounds == portRounds {
-		// Silence at both ports, or at one that has just worked, may be an outage, which says nothing about the port.
-		isOutage := c.here == 0 && (c.there == 0 || c.hasWorked)
-		*c = portChoice{wanted: c.wanted, former: c.former, usesFormer: !c.usesFormer, there: c.here, isComparable: !isOutage}
+	if c.poorRounds < limit {
+		return
 	}
-	return false
+	if isBetter {
+		c.backoff = min(c.backoff+1, maxPortBackoff)
+	}
+	c.switches++
+	c.rounds, c.poorRounds, c.lackedMember = 0, 0, false
 }
 
 // fallback returns the former port until the wanted one is confirmed, and then 0. The cluster state reserves only the wanted one.
@@ -65,17 +112,16 @@ func (c *portChoice) fallback() int {
 }
 
 func (c *portChoice) problem() error {
-	if c.isPartial {
-		return api.Errorf(api.AddressUnreach, "Not every member has reached UDP port %d, and even fewer the former port %d", c.wanted, c.former).
-			WithHint("start the members that are offline, and open the new port in the firewalls; "+
-				"or set the member's key cluster.mesh_port=%d", c.former)
-	}
-	if !c.usesFormer {
+	switch {
+	case c.switches == 0:
 		return nil
+	case !c.usesFormer():
+		return api.Errorf(api.AddressUnreach, "Not every member has reached UDP port %d, nor the former port %d", c.wanted, c.former).
+			WithHint("open the new port in the firewalls, and start or remove the members that are offline")
 	}
 	return api.Errorf(api.AddressUnreach, "Not every member has reached UDP port %d, so the mesh has returned to port %d", c.wanted, c.former).
 		WithHint("open the new port in the firewalls, and restart the daemon while all members are online; "+
-			"or set the member's key cluster.mesh_port=%d", c.former)
+			"or, if the former port is still open, set the member's key cluster.mesh_port=%d", c.former)
 }
 
 // portToUse returns the UDP port for the present layout. The caller holds the lock.
