@@ -62,6 +62,9 @@ type MemberReport struct {
 	Tunnels []TunnelReach `json:"tunnels,omitempty" yaml:"tunnels,omitempty"`
 	// DeadTargets has the targets of network forwards that lead nowhere from this member.
 	DeadTargets []DeadTarget `json:"dead_targets,omitempty" yaml:"dead_targets,omitempty"`
+	// WithheldAddresses has the listen addresses of forwards that this member does not announce, because it reaches another member
+	// there in the mesh.
+	WithheldAddresses []string `json:"withheld_addresses,omitempty" yaml:"withheld_addresses,omitempty"`
 }
 
 // TunnelReach is the result of a probe through an overlay's tunnel to another member.

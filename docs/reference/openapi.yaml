@@ -11601,6 +11601,12 @@ components:
           nullable: true
           items:
             type: string
+        withheld_addresses:
+          description: '`withheld_addresses` has the listen addresses of forwards that this member does not announce, because it reaches another member there in the mesh.'
+          type: array
+          nullable: true
+          items:
+            type: string
     MeshInvitationPost:
       description: 'MeshInvitationPost is POST /internal/cluster/mesh/invitation: a server that is about to join connects to the mesh in its token. The response is a list of the members'' addresses there, each as host:port.'
       type: object

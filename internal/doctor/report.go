@@ -3,6 +3,7 @@ package doctor
 import (
 	"context"
 	"errors"
+	"net/netip"
 	"slices"
 	"sync"
 	"syscall"
@@ -37,6 +38,8 @@ type Reporter struct {
 	PendingReboot func() (string, bool)
 	// Mesh, if set, returns the field Mesh of a report.
 	Mesh func() *api.MeshMember
+	// Withheld, if set, returns the field WithheldAddresses.
+	Withheld func() []netip.Addr
 	Now  func() time.Time
 }
 
@@ -88,6 +91,9 @@ func (r *Reporter) report(reach func(*api.MemberReport, *raftstore.Store)) api.M
 		report.UnknownCaller = store.UnknownCaller()
 		if r.Mesh != nil {
 			report.Mesh = r.Mesh()
+		}
+		if r.Withheld != nil {
+			report.WithheldAddresses = collect.Map(r.Withheld(), netip.Addr.String)
 		}
 		report.NeverSynced = !store.Synced()
 		if fenced := store.FenceReason(); fenced != nil {

@@ -240,6 +240,7 @@ func TestMeshWithstandsMistakesAtASite(t *testing.T) {
 	c.launch("b", twin)
 	one.incus("network", "forward", "create", "net0", "203.0.113.2", "target_address="+twin.addressOf("b"))
 	twin.sh("! ip address | grep 203.0.113.2/ && busybox ping -c1 -w3 "+one.addressOf("a"), " 0% packet loss")
+	one.await("incus cluster doctor || true", "forward_dead: "+twin.name+" does not announce the forward 203.0.113.2")
 	one.incus("network", "forward", "delete", "net0", "203.0.113.2")
 
 	c.step("a proxy device on the mesh's next port")

@@ -16,6 +16,11 @@ func (d *diagnosis) forwards() {
 		}
 	}
 	for _, m := range d.reported() {
+		for _, address := range m.Report.WithheldAddresses {
+			d.add(api.SeverityWarning, ForwardDead, []string{m.Name},
+				fmt.Sprintf("%s does not announce the forward %s, because it reaches another member at that address", m.Name, address),
+				"delete the forward, and create it with an unused address of the members' LAN")
+		}
 		for _, t := range m.Report.DeadTargets {
 			votes[t]++
 			if !t.ClusterWide {

@@ -56,6 +56,7 @@ type Reconciler struct {
 	// fresh is signaled for a new floating address, and by Refresh, which also sets refreshWanted.
 	fresh         controller.Signal
 	refreshWanted atomic.Bool
+	withheld      atomic.Pointer[[]netip.Addr]
 }
 
 // A record lists what may exist on the host, so that a later daemon can remove it.
@@ -95,6 +96,14 @@ func (r *Reconciler) Run(ctx context.Context) {
 		}
 		return err
 	})
+}
+
+// Withheld returns the floating addresses that the last pass has left out, because they are other members' endpoints.
+func (r *Reconciler) Withheld() []netip.Addr {
+	if last := r.withheld.Load(); last != nil {
+		return *last
+	}
+	return nil
 }
 
 // Refresh makes Run repair and announce the floating addresses soon. It does not block.
@@ -143,6 +152,7 @@ func (r *Reconciler) pass(ctx context.Context, refresh bool) (current bool, err 
 	}
 	member := r.env.Store.ID()
 	if len(r.record.Networks)+len(r.record.Floating) == 0 && len(planFor(r.env.Store.Local().View, member).networks) == 0 {
+		r.withheld.Store(nil)
 		return true, nil
 	}
 	if r.current != member {
@@ -154,6 +164,7 @@ func (r *Reconciler) pass(ctx context.Context, refresh bool) (current bool, err 
 	p := planFor(view.View, member)
 	// With another member's endpoint as its own address, the host would send the mesh's packets for that site to itself.
 	endpoints := collect.Filter(p.floating, r.isEndpoint)
+	r.withheld.Store(&endpoints)
 	p.floating = without(p.floating, collect.Set(endpoints))
 	if refresh || !reflect.DeepEqual(p, r.applied) {
 		if refresh || !slices.Equal(p.bridges(), r.applied.bridges()) {
