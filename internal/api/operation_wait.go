@@ -3,7 +3,6 @@ package api
 import (
 	"bytes"
 	"context"
-	"errors"
 	"io"
 	"math"
 	"net/http"
@@ -25,7 +24,7 @@ func (s *Server) operationWait(c *call) (reply, error) {
 	}
 	f, _, err := s.findOperationWith(c, s.cfg.Operations.GetOrResult)
 	switch {
-	case errors.Is(err, api.MemberOffline) && c.param("secret") == "": // the same for every ID, and only for trusted callers
+	case err != nil && c.caller.kind&trusted != 0 && c.param("secret") == "": // the same for a hidden and a missing operation
 		return reply{}, err
 	case err != nil && !c.caller.admin():
 		return s.waitBySecret(c, seconds)

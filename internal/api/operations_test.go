@@ -328,7 +328,7 @@ func TestRestrictedClientFollowsTheOperationsOfItsProjects(t *testing.T) {
 		t.Errorf("it sees %v", got)
 	}
 	wantRefusal(t, b.do(request{method: "GET", path: at, cert: other}), 404, api.NotFound, "Operation not found")
-	wantRefusal(t, b.do(request{method: "GET", path: at + "/wait", cert: other}), 403, api.NotAuthorized, "not authorized")
+	wantRefusal(t, b.do(request{method: "GET", path: at + "/wait", cert: other}), 404, api.NotFound, "Operation not found")
 	if got := metadata[map[string][]string](t, b.do(request{method: "GET", path: "/1.0/operations", cert: other}), 200); len(got) != 0 {
 		t.Errorf("another client sees %v", got)
 	}
@@ -355,7 +355,8 @@ func TestOperationsAreForAdministrators(t *testing.T) {
 		}
 	}
 	wantRefusal(t, see("GET", operationURL(op.ID())), 404, api.NotFound, "Operation not found")
-	wantRefusal(t, see("GET", operationURL(op.ID())+"/wait"), 403, api.NotAuthorized, "not authorized")
+	wantRefusal(t, see("GET", operationURL(op.ID())+"/wait"), 404, api.NotFound, "Operation not found")
+	wantRefusal(t, see("GET", operationURL("lost-in-a-restart")+"/wait"), 404, api.NotFound, "Operation not found")
 	wantRefusal(t, see("DELETE", operationURL(op.ID())), 404, api.NotFound, "Operation not found")
 }
 
