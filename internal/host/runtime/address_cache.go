@@ -22,7 +22,8 @@ const (
 type interfaceStates = map[string]api.InstanceStateNetwork
 
 // An addressCache keeps the interfaces of each network namespace until the kernel reports a change there. The kernel queues the
-// event during the change, and each call first reads the queue, so no result is stale and nothing runs between two calls.
+// event during the change, and each call first reads the queue, so nothing has to run between two calls. The kernel reports a SLAAC
+// address only after its duplicate address detection, which is also when the address begins to work.
 type addressCache struct {
 	mu     sync.Mutex
 	routes routeSocket

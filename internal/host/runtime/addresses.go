@@ -120,6 +120,10 @@ func (s routeSocket) interfaces(id uint32) (interfaceStates, error) {
 			shown.Type = "loopback"
 		}
 		all[unix.ByteSliceToString(link.attributes[unix.IFLA_IFNAME])] = shown
+		delete(addresses, uint32(header.Index))
+	}
+	if len(addresses) > 0 { // the kernel silently ends a dump at a link whose message exceeds its buffer
+		return nil, errors.New("the kernel has not listed the link of an address")
 	}
 	return all, nil
 }
