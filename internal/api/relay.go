@@ -85,6 +85,7 @@ func (s *Server) broadcastEvents(batch []api.Event) {
 	for _, reply := range s.relayTo(leader, batch) {
 		listening = reply
 	}
+	listening.Members = append(listening.Members, s.registry.members()...)
 	s.relayTo(collect.Filter(spares, listening.includes), batch)
 }
 

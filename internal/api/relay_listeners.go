@@ -11,11 +11,13 @@ import (
 	"incusd/api"
 	"incusd/internal/collect"
 	"incusd/internal/peer"
+	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
 // Most members of a large cluster are spare, and have no listener. So a member with listeners registers with the leader, and
-// senders skip the other spare members. While the leader cannot know all registrations, every member gets every event.
+// senders skip the other spare members. While the leader cannot know all registrations, every member gets every event. A
+// member that cannot reach the leader registers with each of the others instead.
 
 // registerListener takes the ID of a member that has listeners.
 var registerListener = peer.Post[string, peer.None]("/internal/cluster/events/listeners")
@@ -37,7 +39,7 @@ func (a audience) includes(m *state.Member) bool {
 	return !a.IsKnown || slices.Contains(a.Members, m.ID)
 }
 
-// A listenerRegistry is the leader's side of the registrations.
+// A listenerRegistry has the registrations that this member has received.
 type listenerRegistry struct {
 	mu sync.Mutex
 	// renewed has the time of each member's last registration, by member ID.
@@ -62,10 +64,14 @@ func (s *Server) knownAudience() audience {
 	if ledFor < registrationLifetime || !s.cfg.Store.Local().Has(state.FeatureListenerRegistry) {
 		return audience{}
 	}
-	s.registry.mu.Lock()
-	defer s.registry.mu.Unlock()
-	maps.DeleteFunc(s.registry.renewed, func(_ string, at time.Time) bool { return time.Since(at) > registrationLifetime })
-	return audience{IsKnown: true, Members: slices.Collect(maps.Keys(s.registry.renewed))}
+	return audience{IsKnown: true, Members: s.registry.members()}
+}
+
+func (r *listenerRegistry) members() []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	maps.DeleteFunc(r.renewed, func(_ string, at time.Time) bool { return time.Since(at) > registrationLifetime })
+	return slices.Collect(maps.Keys(r.renewed))
 }
 
 // A registration is this member's last attempt to register. Its lock is held during the call, so that a second listener waits
@@ -76,15 +82,14 @@ type registration struct {
 	member, leader string
 	began          time.Time
 	failed         bool
+	// bypassed is when this member has last registered with the others.
+	bypassed time.Time
 }
 
 // stayRegistered keeps this member registered until ctx ends. On a spare member it first blocks for one attempt. Other members
 // register only because they may become spare.
 func (s *Server) stayRegistered(ctx context.Context) {
-	if self, ok := s.cfg.Store.Local().Member(s.cfg.Store.ID()); ok && self.Role == state.RoleSpare {
-		if leader, _ := s.cfg.Store.Leadership(); leader == "" {
-			_, _ = s.cfg.Store.ReadOrStale(ctx) // it waits briefly for a leader; without one, nobody is skipped
-		}
+	if isSpare(s.cfg.Store.Local(), s.cfg.Store.ID()) {
 		s.registerIfDue(time.Now())
 	}
 	go func() {
@@ -105,7 +110,10 @@ func (s *Server) registerIfDue(since time.Time) {
 	r := &s.registration
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	member := s.cfg.Store.ID()
+	member, view := s.cfg.Store.ID(), s.cfg.Store.Local()
+	if self, ok := view.Member(member); !ok || self.State != state.MemberActive {
+		return // the others would refuse the call
+	}
 	leader, _ := s.cfg.Store.Leadership()
 	counts := time.Since(r.began) < registrationRenewal
 	if r.failed {
@@ -114,18 +122,26 @@ func (s *Server) registerIfDue(since time.Time) {
 	if leader == member || counts && r.member == member && r.leader == leader {
 		return
 	}
-	r.member, r.leader, r.began = member, leader, time.Now()
-	err := s.register(member, leader)
-	r.failed = err != nil && !errors.Is(err, api.NotFound) // an older leader lacks the route, and skips nobody
+	r.member, r.leader, r.began, r.failed = member, leader, time.Now(), true
+	if row, ok := view.Member(leader); ok {
+		err := s.registerWith([]*state.Member{row})[0].Err
+		r.failed = err != nil && !errors.Is(err, api.NotFound) // an older leader lacks the route, and skips nobody
+	}
+	if r.failed && isSpare(view, member) && time.Since(r.bypassed) > registrationRenewal {
+		r.bypassed = time.Now()
+		s.registerWith(collect.Filter(s.online(view), func(m *state.Member) bool { return m.ID != leader }))
+	}
 }
 
-func (s *Server) register(member, leaderID string) error {
-	leader, ok := s.cfg.Store.Local().Member(leaderID)
-	if !ok {
-		return api.NoQuorum
-	}
+func (s *Server) registerWith(members []*state.Member) []peer.Result[peer.None] {
 	ctx, cancel := relayTimeout().Start(s.closing, s.cfg.Store.RoundTrip)
 	defer cancel()
-	_, err := registerListener.Call(ctx, s.cfg.Peer, leader, member)
-	return err
+	return peer.All(members, func(m *state.Member) (peer.None, error) {
+		return registerListener.Call(ctx, s.cfg.Peer, m, s.cfg.Store.ID())
+	})
+}
+
+func isSpare(view *raftstore.View, member string) bool {
+	m, ok := view.Member(member)
+	return ok && m.Role == state.RoleSpare
 }

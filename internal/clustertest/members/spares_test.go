@@ -86,6 +86,18 @@ func TestOnlySpareMembersWithListenersGetEvents(t *testing.T) {
 	})
 }
 
+func TestSpareMemberThatCannotReachTheLeaderGetsEvents(t *testing.T) {
+	for _, cutFor := range []time.Duration{0, 6 * time.Second} { // by then it knows no leader
+		fixture.Virtual(t, func(t *testing.T) {
+			c, spares := clusterWithSpares(t)
+			c.Net.Cut(spares[1].Host, c.Leader().Host)
+			c.Advance(cutFor)
+			requireHeard(t, c, spares[0], listenOn(t, spares[1]), fmt.Sprint("after ", cutFor))
+			c.Net.Heal()
+		})
+	}
+}
+
 func TestVoterKeepsItsListenersWhenItBecomesSpare(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c, spares := clusterWithSpares(t)
