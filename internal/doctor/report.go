@@ -40,7 +40,7 @@ type Reporter struct {
 	Mesh func() *api.MeshMember
 	// Withheld, if set, returns the field WithheldAddresses.
 	Withheld func() []netip.Addr
-	Now  func() time.Time
+	Now      func() time.Time
 }
 
 // Report reports about this member. It works without a quorum, and before the store is open. It tries to reach the
