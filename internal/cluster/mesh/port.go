@@ -43,8 +43,10 @@ func (c *portChoice) choose(wanted, former int) int {
 }
 
 func (c *portChoice) begin(wanted, former int) {
-	*c = portChoice{wanted: wanted, former: former, before: max(c.before, c.atWanted, c.atFormer)}
+	*c = portChoice{wanted: wanted, former: former, before: c.mostAnswering()}
 }
+
+func (c *portChoice) mostAnswering() int { return max(c.before, c.atWanted, c.atFormer) }
 
 // observe records how many of the members have answered a round of probes, and reports whether the wanted port is confirmed.
 func (c *portChoice) observe(answering, members int) (isConfirmed bool) {
@@ -120,7 +122,7 @@ func (c *portChoice) problem() error {
 			WithHint("open the new port in the firewalls, and start or remove the members that are offline")
 	}
 	return api.Errorf(api.AddressUnreach, "Not every member has reached UDP port %d, so the mesh has returned to port %d", c.wanted, c.former).
-		WithHint("open the new port in the firewalls, and restart the daemon while all members are online; "+
+		WithHint("open the new port in the firewalls, start the members that are down, and restart the daemon; "+
 			"or, if the former port is still open, set the member's key cluster.mesh_port=%d", c.former)
 }
 
@@ -129,6 +131,9 @@ func (s *Service) portToUse() int {
 	former := s.record.Port
 	if s.record.Invitation != nil { // the port has worked in another cluster
 		former = 0
+	}
+	if s.port == (portChoice{}) {
+		s.port.before = s.record.Answering
 	}
 	return s.port.choose(s.layout.self.UDPPort(), former)
 }
@@ -140,5 +145,9 @@ func (s *Service) judgePort(port, answering, members int) {
 	}
 	if s.port.observe(answering, members) && port == s.port.wanted {
 		s.record.Port = port
+	}
+	s.record.Answering = 0
+	if s.port.fallback() != 0 {
+		s.record.Answering = s.port.mostAnswering()
 	}
 }

@@ -110,3 +110,23 @@ func TestTheWantedPortIsTriedOnceMoreWhenAllMembersAnswer(t *testing.T) {
 		}
 	}
 }
+
+func TestARestartDuringAnOutageConfirmsNoPortThatOnlyTheLANReaches(t *testing.T) {
+	run := func(s *Service, rounds, atFormer, atWanted int) {
+		for range rounds {
+			s.device.Port = s.portToUse()
+			s.judgePort(s.device.Port, map[int]int{formerPort: atFormer, wantedPort: atWanted}[s.device.Port], 2)
+		}
+	}
+	first := New(Config{})
+	first.record.Port, first.layout.self.Port = formerPort, wantedPort
+	run(first, 3*portRounds, 2, 1)
+	second := New(Config{})
+	second.record, second.layout = first.record, first.layout
+	run(second, 2*portRounds, 0, 0)
+	run(second, portRounds, 1, 1)
+	run(second, 10*portRounds, 2, 1)
+	if second.record.Port != formerPort || second.portToUse() != formerPort {
+		t.Errorf("%+v", second.port)
+	}
+}

@@ -69,6 +69,8 @@ type record struct {
 	KeyIsInvited bool `json:"key_is_invited,omitempty"`
 	// Port is the last configured UDP port that has worked; see portChoice.
 	Port int `json:"port,omitempty"`
+	// Answering is how many members the better port must reach, during a change of the port.
+	Answering int `json:"answering,omitempty"`
 	// Routes is by the peer's address in the mesh.
 	Routes map[netip.Addr]route `json:"routes,omitempty"`
 	// Invitation is set while this server joins a cluster. It takes the place of Directory and Key.
