@@ -52,10 +52,22 @@ func (s *Server) listenerPost(_ *call, member string) (peer.None, error) {
 	if _, ok := view.Member(member); !ok {
 		return peer.None{}, api.MemberNotFound
 	}
-	s.registry.mu.Lock()
-	defer s.registry.mu.Unlock()
-	collect.Put(&s.registry.renewed, member, time.Now())
+	s.registry.renew(member)
 	return peer.None{}, nil
+}
+
+// registerForwarder registers the member that has forwarded a request. Its client may wait for the events of that request's
+// operation, and the member may have been cut off until this moment.
+func (s *Server) registerForwarder(c *caller) {
+	if m, ok := s.cfg.Store.Local().MemberByFingerprint(c.fingerprint); ok && m.Role == state.RoleSpare {
+		s.registry.renew(m.ID)
+	}
+}
+
+func (r *listenerRegistry) renew(member string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	collect.Put(&r.renewed, member, time.Now())
 }
 
 // knownAudience returns what this member knows about the listeners of the others.

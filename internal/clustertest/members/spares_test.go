@@ -46,13 +46,18 @@ func requireHeard(t *testing.T, c *clustertest.Cluster, on *clustertest.Server, 
 	t.Helper()
 	var op api.Operation
 	fixture.Must(t, on.Do(c.Context(), "POST", "/1.0/cluster/members/m8/state", map[string]string{"action": "evacuate"}, &op))
+	requireEnd(t, heard, op, when)
+	fixture.Must(t, fixture.ChangeMemberState(c.Leader(), "m8", "restore"))
+}
+
+func requireEnd(t *testing.T, heard <-chan api.Event, op api.Operation, when string) {
+	t.Helper()
 	for timeout := time.After(time.Second); ; {
 		select {
 		case e := <-heard:
 			var got api.Operation
 			fixture.Must(t, json.Unmarshal(e.Metadata, &got))
 			if got.ID == op.ID && got.StatusCode.IsFinal() {
-				fixture.Must(t, fixture.ChangeMemberState(c.Leader(), "m8", "restore"))
 				return
 			}
 		case <-timeout:
@@ -96,6 +101,21 @@ func TestSpareMemberThatCannotReachTheLeaderGetsEvents(t *testing.T) {
 			c.Net.Heal()
 		})
 	}
+}
+
+func TestLeaderSendsEventsToTheMemberThatHasForwardedTheRequest(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c, spares := clusterWithSpares(t)
+		leader, spare := c.Leader(), spares[1]
+		c.Net.Cut(spare.Host, leader.Host)
+		c.Advance(6 * time.Second)
+		heard := listenOn(t, spare)
+		c.Advance(10 * time.Millisecond)
+		c.Net.Heal() // before the next attempt to register
+		var op api.Operation
+		fixture.Must(t, spare.Do(c.Context(), "POST", "/1.0/instances?target="+leader.Host, fixture.EmptyInstance("a"), &op))
+		requireEnd(t, heard, op, "after a cut")
+	})
 }
 
 func TestVoterKeepsItsListenersWhenItBecomesSpare(t *testing.T) {
