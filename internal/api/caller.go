@@ -408,7 +408,7 @@ func (s *Server) onBehalf(r *http.Request, c caller) (caller, error) {
 	if len(values) == 0 {
 		return c, nil
 	}
-	s.registerForwarder(&c)
+	s.registerForwarder(c.fingerprint)
 	c.forwarded = true
 	c.protocol = values[0]
 	c.username = r.Header.Get(headerForwardedUsername)

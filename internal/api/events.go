@@ -67,7 +67,8 @@ func (s *Server) eventsGet(c *call) (reply, error) {
 		// The subscription comes before the upgrade, so that a connected client misses no event.
 		subscription := s.cfg.Events.Subscribe(types, scope.name, scope.all)
 		defer subscription.Close()
-		s.stayRegistered(r.Context())                                                           // the context ends when this function returns
+		// The request's context ends when this function returns.
+		s.stayRegistered(r.Context())
 		conn, err := websocket.Accept(w, r, &websocket.AcceptOptions{InsecureSkipVerify: true}) // the origin was checked
 		if err != nil {
 			s.cfg.Log.Debug("event listener failed", slog.String("address", c.caller.address), slog.Any("err", err))

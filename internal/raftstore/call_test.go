@@ -22,7 +22,7 @@ func TestSlowNetworkGivesAProposalTheTimeForItsRoundTrips(t *testing.T) {
 				case slow.Load() && point == raftstore.PointForward:
 					attempts.Add(1)
 				case slow.Load() && point == raftstore.PointCommitted:
-					time.Sleep(call * 3 / 2)
+					time.Sleep(call * 3 / 2)      // the injected delay, which outlasts an ordinary call
 					c.get(c.follower(), "user.a") // another call finds the connection silent
 				}
 				return nil
