@@ -34,6 +34,8 @@ type link struct {
 	roundTrip         time.Duration
 	// received is the peer's count of bytes after the previous round.
 	received int64
+	// isHalfOpen says that the peer's packets have arrived in the previous round, without a session.
+	isHalfOpen bool
 	// directDue is when the peer's cluster address is tested again.
 	directDue time.Time
 	// narrowRounds counts the consecutive probes with the interface's MTU that were lost, and sizeDue is the time of the next.
@@ -43,15 +45,21 @@ type link struct {
 
 // observe records the result of a round, and reports whether the peer should be tried at another endpoint. While its packets
 // arrive, it has just made a handshake, which a new entry would discard.
-func (l *link) observe(roundTrip time.Duration, answered bool, received int64) (isDue bool) {
-	isHeard := received > l.received
-	l.roundTrip, l.received = roundTrip, received
+//
+// Two handshakes that cross both fail, and so would the retries of two ends whose rounds are in step. The end that yields therefore
+// waits for one more round.
+func (l *link) observe(roundTrip time.Duration, answered bool, entry wireguard.Peer, yields bool) (isDue bool) {
+	isHeard, waits := entry.Received > l.received, yields && l.isHalfOpen
+	l.roundTrip, l.received, l.isHalfOpen = roundTrip, entry.Received, isHeard && !entry.HasSession
 	if answered {
 		l.failures, l.retries = 0, 0
 		return false
 	}
 	l.failures++
-	return !isHeard || l.failures%forcedRetry == 0
+	if isHeard {
+		return l.failures%forcedRetry == 0
+	}
+	return !waits
 }
 
 // current returns the layout of the last reconciliation, with the interface's UDP port and MTU.
@@ -135,7 +143,8 @@ func (s *Service) recordProbe(p api.MeshPeer, roundTrips map[netip.Addr]time.Dur
 	roundTrip, answered := roundTrips[address]
 	wasUp := observed.failures == 0 && known.Endpoint.IsValid()
 	keepsSession := entry.HasSession && entry.Received > observed.received && p.NextKey == ""
-	isDue := observed.observe(roundTrip, answered, entry.Received)
+	yields := address.Less(s.layout.addressOf(s.layout.self))
+	isDue := observed.observe(roundTrip, answered, entry, yields)
 	if answered && entry.Endpoint.IsValid() {
 		known.Endpoint = entry.Endpoint
 		collect.Put(&s.record.Routes, address, known)

@@ -70,8 +70,19 @@ func TestSilentPeerIsRetriedUnlessItsPacketsArrive(t *testing.T) {
 		received int64
 		retry    bool
 	}{{true, 10, false}, {false, 10, true}, {false, 20, false}, {false, 30, false}, {false, 40, true}, {true, 50, false}} {
-		if retry := l.observe(0, round.answered, round.received); retry != round.retry {
+		if retry := l.observe(0, round.answered, wireguard.Peer{Received: round.received, HasSession: true}, true); retry != round.retry {
 			t.Errorf("round %d: retry is %t", n, retry)
+		}
+	}
+}
+
+func TestOnlyOneEndRetriesAfterCrossedHandshakes(t *testing.T) {
+	for yields, want := range map[bool][]bool{false: {false, true, true}, true: {false, false, true}} {
+		var l link
+		for n := range want {
+			if retry := l.observe(0, false, wireguard.Peer{Received: 148}, yields); retry != want[n] {
+				t.Errorf("yields is %t, round %d: retry is %t", yields, n, retry)
+			}
 		}
 	}
 }
