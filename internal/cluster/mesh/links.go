@@ -36,6 +36,8 @@ type link struct {
 	received int64
 	// isHalfOpen says that the peer's packets have arrived in the previous round, without a session.
 	isHalfOpen bool
+	// hasYielded says that the previous round has postponed a retry.
+	hasYielded bool
 	// directDue is when the peer's cluster address is tested again.
 	directDue time.Time
 	// narrowRounds counts the consecutive probes with the interface's MTU that were lost, and sizeDue is the time of the next.
@@ -47,19 +49,22 @@ type link struct {
 // arrive, it has just made a handshake, which a new entry would discard.
 //
 // Two handshakes that cross both fail, and so would the retries of two ends whose rounds are in step. The end that yields therefore
-// waits for one more round.
+// postpones such a retry by one round.
 func (l *link) observe(roundTrip time.Duration, answered bool, entry wireguard.Peer, yields bool) (isDue bool) {
-	isHeard, waits := entry.Received > l.received, yields && l.isHalfOpen
+	isHeard, wasHalfOpen := entry.Received > l.received, l.isHalfOpen
 	l.roundTrip, l.received, l.isHalfOpen = roundTrip, entry.Received, isHeard && !entry.HasSession
 	if answered {
-		l.failures, l.retries = 0, 0
+		l.failures, l.retries, l.hasYielded = 0, 0, false
 		return false
 	}
 	l.failures++
-	if isHeard {
-		return l.failures%forcedRetry == 0
+	isDue = !isHeard || l.failures%forcedRetry == 0
+	if l.hasYielded {
+		l.hasYielded = false
+		return isDue || l.isHalfOpen
 	}
-	return !waits
+	l.hasYielded = isDue && yields && (wasHalfOpen || l.isHalfOpen)
+	return isDue && !l.hasYielded
 }
 
 // current returns the layout of the last reconciliation, with the interface's UDP port and MTU.

@@ -76,14 +76,38 @@ func TestSilentPeerIsRetriedUnlessItsPacketsArrive(t *testing.T) {
 	}
 }
 
+const initiationSize = 148
+
 func TestOnlyOneEndRetriesAfterCrossedHandshakes(t *testing.T) {
-	for yields, want := range map[bool][]bool{false: {false, true, true}, true: {false, false, true}} {
-		var l link
-		for n := range want {
-			if retry := l.observe(0, false, wireguard.Peer{Received: 148}, yields); retry != want[n] {
-				t.Errorf("yields is %t, round %d: retry is %t", yields, n, retry)
+	for silentRounds := range 2 * forcedRetry {
+		nextRetry := func(yields bool) int {
+			var l link
+			for range silentRounds {
+				l.observe(0, false, wireguard.Peer{}, yields)
 			}
+			for n := range forcedRetry {
+				if l.observe(0, false, wireguard.Peer{Received: initiationSize}, yields) {
+					return n
+				}
+			}
+			return -1
 		}
+		if first, second := nextRetry(false), nextRetry(true); second != first+1 {
+			t.Errorf("after %d silent rounds, the ends retry in rounds %d and %d", silentRounds, first, second)
+		}
+	}
+}
+
+func TestTheEndThatYieldsRetriesAlthoughInitiationsKeepArriving(t *testing.T) {
+	var l link
+	retries := 0
+	for n := range int64(20) {
+		if l.observe(0, false, wireguard.Peer{Received: (n/2 + 1) * initiationSize}, true) {
+			retries++
+		}
+	}
+	if retries < 9 {
+		t.Errorf("20 rounds have %d retries", retries)
 	}
 }
 
