@@ -1,6 +1,7 @@
 package api
 
 import (
+	"slices"
 	"sync"
 	"time"
 
@@ -68,7 +69,10 @@ func (r *relay) take() []api.Event {
 func (s *Server) broadcastEvents(batch []api.Event) {
 	leaderID, _ := s.cfg.Store.Leadership()
 	var leader, spares, others []*state.Member
-	for _, m := range s.online(s.cfg.Store.Local()) {
+	view, registered := s.cfg.Store.Local(), s.registry.members()
+	// A member that only the leader cannot reach is offline, and still serves clients.
+	partitioned := collect.Filter(view.Members(), func(m *state.Member) bool { return m.Offline && slices.Contains(registered, m.ID) })
+	for _, m := range append(s.online(view), partitioned...) {
 		switch {
 		case m.ID == leaderID:
 			leader = append(leader, m)
@@ -85,7 +89,7 @@ func (s *Server) broadcastEvents(batch []api.Event) {
 	for _, reply := range s.relayTo(leader, batch) {
 		listening = reply
 	}
-	listening.Members = append(listening.Members, s.registry.members()...)
+	listening.Members = append(listening.Members, registered...)
 	s.relayTo(collect.Filter(spares, listening.includes), batch)
 }
 

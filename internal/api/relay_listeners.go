@@ -57,9 +57,9 @@ func (s *Server) listenerPost(_ *call, member string) (peer.None, error) {
 }
 
 // registerForwarder registers the member that has forwarded a request. Its client may wait for the events of that request's
-// operation, and the member may have been partitioned until this moment.
+// operation, and the member may count as offline, or have been partitioned until this moment.
 func (s *Server) registerForwarder(fingerprint string) {
-	if m, ok := s.cfg.Store.Local().MemberByFingerprint(fingerprint); ok && m.Role == state.RoleSpare {
+	if m, ok := s.cfg.Store.Local().MemberByFingerprint(fingerprint); ok {
 		s.registry.renew(m.ID)
 	}
 }

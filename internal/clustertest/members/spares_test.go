@@ -118,6 +118,25 @@ func TestLeaderSendsEventsToTheMemberThatHasForwardedTheRequest(t *testing.T) {
 	})
 }
 
+func TestMemberThatCountsAsOfflineGetsTheEventsOfItsRequest(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c, spares := clusterWithSpares(t)
+		owner, spare := spares[0], spares[1]
+		var op api.Operation
+		fixture.Must(t, owner.Do(c.Context(), "POST", "/1.0/instances?target="+owner.Host, fixture.EmptyInstance("a"), &op))
+		c.Advance(2 * time.Second)
+		c.Net.Cut(spare.Host, c.Leader().Host)
+		defer c.Net.Heal()
+		c.Eventually("the member counts as offline", func() error {
+			m, _ := owner.View().MemberByName(spare.Host)
+			return fixture.CheckEqual(m.Offline, true)
+		})
+		heard := listenOn(t, spare)
+		fixture.Must(t, spare.Do(c.Context(), "PUT", "/1.0/instances/a/state", map[string]string{"action": "start"}, &op))
+		requireEnd(t, heard, op, "while offline")
+	})
+}
+
 func TestVoterKeepsItsListenersWhenItBecomesSpare(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c, spares := clusterWithSpares(t)
