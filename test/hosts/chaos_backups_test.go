@@ -2,6 +2,8 @@ package hosts
 
 import (
 	"errors"
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -86,6 +88,18 @@ func (db *database) missingFrom(b *backup) (missing []row) {
 	return missing
 }
 
+// expireLocks stands in for the 30 minutes after which restic removes the lock of a host that has lost power. Later locks stay.
+func (c *chaos) expireLocks() {
+	locks, _ := filepath.Glob(filepath.Join(c.dir, "outside/backups/cluster/locks/*")) // the pattern is valid
+	for _, lock := range locks {
+		info, err := os.Stat(lock)
+		if err == nil && slices.ContainsFunc(c.servers, func(m *machine) bool { return info.ModTime().Before(m.wentOff) }) {
+			c.logf("the lock of %s expires", info.ModTime().Format(time.TimeOnly))
+			c.must(os.RemoveAll(lock))
+		}
+	}
+}
+
 // requireSoundBackups requires that a cluster without faults backs up and restores each database, and that no backup is lost,
 // incomplete or damaged. The databases must have been audited since their last loss.
 func (c *chaos) requireSoundBackups() {
@@ -99,6 +113,7 @@ func (c *chaos) requireSoundBackups() {
 			return u.auditBackup(db, b)
 		})
 	}
+	c.expireLocks()
 	c.require("the repository is intact", func() error { // the maintenance window of a member that has died may still be open
 		_, err := c.runLogged("admin", c.responsive(), "backup", "verify", "offsite")
 		return err

@@ -33,6 +33,8 @@ type machine struct {
 	off   atomic.Bool
 	// impaired is set while a fault keeps the member from answering promptly.
 	impaired bool
+	// wentOff is when the machine was last powered off.
+	wentOff time.Time
 }
 
 // A poolDisk is the disk of a pool. btrfs is in a file on it, and so loses its unsynced data with the disk.
@@ -92,6 +94,7 @@ func (m *machine) powerOff(cut bool) {
 		}
 		return nil
 	})
+	m.wentOff = time.Now()
 	m.must(removeCgroups(m.state))
 	m.sh(`nft flush ruleset; ip address flush dev eth0
 		for link in $(ip -o link | cut -d' ' -f2 | cut -d@ -f1 | tr -d : | grep -vxE 'lo|eth0|eth1|lan'); do

@@ -46,7 +46,7 @@ func (s *Service) inWindow(ctx context.Context, ref state.BackupRepositoryRef, p
 		if !repeats {
 			return err
 		}
-		progress("waiting for running backups")
+		progress("waiting for a lock of a running or interrupted backup")
 		if !wait.Sleep(ctx, lockPause) {
 			return ctx.Err()
 		}
