@@ -78,7 +78,7 @@ package-%:
 	@BIN="$(BIN)" CROSSBIN="$(CROSSBIN)" GOARCH=$* DIST="$(DIST)" VERSION="$(VERSION)" scripts/package
 
 check: vet ## run the quick tests, go vet and the format check; make test runs the full suite
-	@PATH="$$PATH:/usr/sbin"; { command -v xz && command -v mkfs.ext4; } >/dev/null || scripts/install-packages xz-utils e2fsprogs
+	@scripts/test-tools check
 	GO="$(GO)" scripts/test quick
 
 .PHONY: test-programs
