@@ -50,7 +50,9 @@ func TestEverydayJobsNeedNoRawKeys(t *testing.T) {
 	servers.NeedContainers(t)
 	imageServer := serveImage(t)
 	s := newCluster(t, 1, 1)[0]
-	s.Incus("network", "create", "net0", "bridge.mode=overlay", "ipv4.address=10.7.0.1/24", "ipv6.address=none")
+	// The leases depend on random MAC addresses, so their range excludes the addresses that the jobs assign.
+	s.Incus("network", "create", "net0", "bridge.mode=overlay", "ipv4.address=10.7.0.1/24", "ipv6.address=none",
+		"ipv4.dhcp.ranges=10.7.0.100-10.7.0.200")
 	b := administrator(s)
 	run := func(name string, job func(*servers.Server, *browser)) {
 		t.Run(name, func(sub *testing.T) {
