@@ -202,10 +202,14 @@ func (u *user) restore(db *database) {
 	r := &restore{snapshot: s.requested, period: period{began: time.Now()}}
 	db.restores = append(db.restores, r)
 	db.mu.Unlock()
-	if u.incus("snapshot", "restore", db.name, s.name, "--diskonly="+pick(u.rng, []string{"true", "false"})) {
+	diskOnly := "--diskonly=" + pick(u.rng, []string{"true", "false"})
+	switch _, err := u.runLogged(u.name, u.anyMember(), "snapshot", "restore", db.name, s.name, diskOnly); {
+	case err == nil:
 		db.mu.Lock()
 		r.ended = time.Now()
 		db.mu.Unlock()
+	case strings.Contains(err.Error(), "the instance did not start"): // it stays stopped unless it is taken over
+		u.insist("already running", "start", db.name)
 	}
 }
 

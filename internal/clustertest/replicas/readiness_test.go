@@ -247,7 +247,29 @@ func TestOwnerWithAFailedPoolHandsOver(t *testing.T) {
 			c.t.Errorf("the cause is %q", cause)
 		}
 	}
+	// The pool fails after the command has stopped the container.
+	interrupted := func(command func(*failoverCluster) error) func(*failoverCluster) {
+		return func(c *failoverCluster) {
+			pool, errDisk := c.replication(c.id).Volumes[0].Pool, api.Errorf(api.Unavailable, "the disk has failed")
+			c.owner.Containers.FailOn(func(action, _ string) error {
+				if action != "start" {
+					return nil
+				}
+				c.owner.Hardware.FailPool(pool)
+				return errDisk
+			})
+			if err := command(c); !errors.Is(err, api.Unavailable) {
+				c.t.Fatalf("the command: %v", err)
+			}
+			handedOver(c)
+		}
+	}
 	failoverTest(t, 1, map[string]func(*failoverCluster){
+		"although a restart has stopped the container": interrupted(func(c *failoverCluster) error { return c.power("restart", true) }),
+		"although a restore has stopped the container": interrupted(func(c *failoverCluster) error {
+			fixture.Must(c.t, c.owner.Run(c.Context(), "POST", "/1.0/instances/db0/snapshots", api.InstanceSnapshotsPost{Name: "s"}))
+			return c.owner.Run(c.Context(), "PUT", "/1.0/instances/db0", api.InstancePut{Restore: "s"})
+		}),
 		"and the third member gets the next replica": func(c *failoverCluster) {
 			c.unpin()
 			failPool(c, c.owner)

@@ -278,7 +278,8 @@ func (r *runner) reportStart(ctx context.Context, i *state.Instance, event strin
 }
 
 // startAgain is the second half of a restart. If the start fails, the instance is recorded as stopped, and even an
-// ephemeral one is kept. A start that the daemon's exit or the store interrupts is left to the reconciler.
+// ephemeral one is kept. A start that the daemon's exit or the store interrupts is left to the reconciler. A protected
+// instance whose pool has failed stays wanted, so that the holder of its replica takes it over.
 func (r *runner) startAgain(ctx context.Context, view *state.View, i *state.Instance, by *api.EventRequestor) error {
 	err := r.start(ctx, view, i, "restarted", by)
 	if err == nil || !r.hasStartFailed(ctx, err) {
@@ -286,6 +287,9 @@ func (r *runner) startAgain(ctx context.Context, view *state.View, i *state.Inst
 	}
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
+	if r.cfg.Replicas.CheckPools(ctx, view, r.id) != nil {
+		return err
+	}
 	return errors.Join(err, r.recordStop(ctx, i, powerChange{event: "shutdown", by: by}))
 }
 
