@@ -285,11 +285,11 @@ func (r *runner) startAgain(ctx context.Context, view *state.View, i *state.Inst
 	if err == nil || !r.hasStartFailed(ctx, err) {
 		return err
 	}
-	ctx, cancel := cleanupContext(ctx)
-	defer cancel()
-	if r.cfg.Replicas.CheckPools(ctx, view, r.id) != nil {
+	if r.cfg.Replicas.CheckPools(r.ctx, view, r.id) != nil {
 		return err
 	}
+	ctx, cancel := cleanupContext(ctx)
+	defer cancel()
 	return errors.Join(err, r.recordStop(ctx, i, powerChange{event: "shutdown", by: by}))
 }
 

@@ -62,8 +62,12 @@ func (r *runner) cancelFailedStart(ctx context.Context, i *state.Instance, by *a
 	if status, err := r.status(r.id); err != nil || status != api.Stopped {
 		return err
 	}
-	// It would make the takeover final, which only an explicit stop may do.
-	if err := r.cfg.Store.Local().CheckTakeoverFinal(i.ID); err != nil {
+	// Only an explicit stop may make a takeover final, or prevent the one that a failed pool causes.
+	view := r.cfg.Store.Local().View
+	if err := view.CheckTakeoverFinal(i.ID); err != nil {
+		return err
+	}
+	if err := r.cfg.Replicas.CheckPools(ctx, view, r.id); err != nil {
 		return err
 	}
 	return r.cfg.Propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Generation: i.Generation}, by)
