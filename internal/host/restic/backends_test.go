@@ -337,11 +337,11 @@ func TestLocalRepositoryThatBlocksFailsInBoundedTime(t *testing.T) {
 
 func TestLimitedUploadMayTakeLongerThanTheTimeout(t *testing.T) {
 	f := newFixture(t)
-	f.configure(restic.Config{Timeout: 5 * time.Second})
+	f.configure(restic.Config{Timeout: 20 * time.Second}) // reading the snapshot back gets a tenth, also on a busy host
 	f.repo.UploadLimit = 256 << 10
 	start := time.Now()
-	f.save(tree(dirWith(t, 2<<20)))
-	if took := time.Since(start); took < 6*time.Second { // the first second's worth is free
+	f.save(tree(dirWith(t, 6<<20)))
+	if took := time.Since(start); took < 21*time.Second { // the first second's worth is free
 		t.Errorf("the upload took %v", took)
 	}
 }
