@@ -150,6 +150,20 @@ func (v *View) UnavailablePool(r *Replication, member string) (name string, fail
 	return name, false
 }
 
+// CheckNoHandoverDue fails if an instance has automatic failover, and one of its pools is unavailable on its owner.
+func (v *View) CheckNoHandoverDue(i *Instance) error {
+	r, ok := v.Replication(i.ID)
+	if !ok || !r.Protection.Auto {
+		return nil
+	}
+	pool, _ := v.UnavailablePool(r, r.Owner)
+	if pool == "" {
+		return nil
+	}
+	return api.Errorf(api.Unavailable, "Instance %q awaits its takeover, because storage pool %q is unavailable", i.Name, pool).
+		WithHint("see incus replica list, or cancel the takeover: incus stop %s --project %s", i.Name, i.Project)
+}
+
 // shouldRun reports whether a replicated instance is meant to run. One whose autostart has given up is not, unless the
 // cause may be an unavailable pool, which another member would not have.
 func (v *View) shouldRun(r *Replication, i *Instance) bool {

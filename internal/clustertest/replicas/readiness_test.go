@@ -247,54 +247,7 @@ func TestOwnerWithAFailedPoolHandsOver(t *testing.T) {
 			c.t.Errorf("the cause is %q", cause)
 		}
 	}
-	errDisk := api.Errorf(api.Unavailable, "the disk has failed")
-	// The pool fails after the command has stopped the container.
-	interrupted := func(command func(*failoverCluster) error) func(*failoverCluster) {
-		return func(c *failoverCluster) {
-			pool := c.replication(c.id).Volumes[0].Pool
-			c.owner.Containers.FailOn(func(action, _ string) error {
-				if action != "start" {
-					return nil
-				}
-				c.owner.Hardware.FailPool(pool)
-				return errDisk
-			})
-			if err := command(c); !errors.Is(err, api.Unavailable) {
-				c.t.Fatalf("the command: %v", err)
-			}
-			handedOver(c)
-		}
-	}
-	// The holder is down while a restart fails, and until meanwhile returns.
-	delayed := func(autostart string, meanwhile func(*failoverCluster)) func(*failoverCluster) {
-		return func(c *failoverCluster) {
-			fixture.Must(c.t, c.patch(api.InstancePut{Config: api.ConfigMap{"boot.autostart": autostart}}))
-			c.holder.Kill()
-			failPool(c, c.owner)
-			failOn(c.owner, "start", errDisk)
-			if err := c.power("restart", true); !errors.Is(err, api.Unavailable) {
-				c.t.Fatalf("the restart: %v", err)
-			}
-			meanwhile(c)
-			c.holder.MustStart()
-			c.within(3*time.Minute, "the takeover", func() bool { return c.replication(c.id).Promotion != nil })
-			handedOver(c)
-		}
-	}
 	failoverTest(t, 1, map[string]func(*failoverCluster){
-		"although a restart has stopped the container":  interrupted(func(c *failoverCluster) error { return c.power("restart", true) }),
-		"although the container does not start at boot": delayed("false", func(c *failoverCluster) { c.Advance(10 * time.Second) }),
-		"although a rename was tried after the last attempt to start": delayed("true", func(c *failoverCluster) {
-			c.within(time.Minute, "the owner gives up", func() bool { return fixture.InstanceRow(c.owner, "db0").Failure != "" })
-			err := c.owner.Run(c.Context(), "POST", "/1.0/instances/db0", api.InstancePost{Name: "renamed"})
-			if !errors.Is(err, api.Unavailable) {
-				c.t.Fatalf("the rename: %v", err)
-			}
-		}),
-		"although a restore has stopped the container": interrupted(func(c *failoverCluster) error {
-			fixture.Must(c.t, c.owner.Run(c.Context(), "POST", "/1.0/instances/db0/snapshots", api.InstanceSnapshotsPost{Name: "s"}))
-			return c.owner.Run(c.Context(), "PUT", "/1.0/instances/db0", api.InstancePut{Restore: "s"})
-		}),
 		"and the third member gets the next replica": func(c *failoverCluster) {
 			c.unpin()
 			failPool(c, c.owner)

@@ -46,6 +46,11 @@ func (r *runner) handleDelete(ctx context.Context, by *api.EventRequestor) error
 	if r.cfg.Snapshots.Pinned(i.ID) {
 		return errBusy(newOperation(opCopy))
 	}
+	if i.Running { // a refusal must not cancel its start or its takeover
+		if err := r.checkPool(ctx, view, i); err != nil {
+			return err
+		}
+	}
 	if r.run != nil && !r.run.autostarted.IsZero() {
 		r.run.stopRequested = true
 		err = r.kill(ctx, r.id)

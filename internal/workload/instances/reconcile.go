@@ -163,8 +163,7 @@ func (r *runner) nextRetry() (d time.Duration, ok bool) {
 
 func (r *runner) execute(ctx context.Context, d decision) error {
 	// A container that has died with its disk must stay wanted, or the holder of its replica would not take it over.
-	exited := d.step == stepRecordExit || d.step == stepRestart || d.step == stepDelayRestart
-	if exited && !r.run.stopRequested || d.step == stepStayStopped {
+	if exited := d.step == stepRecordExit || d.step == stepRestart || d.step == stepDelayRestart; exited && !r.run.stopRequested {
 		if err := r.cfg.Replicas.CheckPools(ctx, d.view, r.id); err != nil {
 			return err
 		}

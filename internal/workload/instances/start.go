@@ -278,19 +278,23 @@ func (r *runner) reportStart(ctx context.Context, i *state.Instance, event strin
 }
 
 // startAgain is the second half of a restart. If the start fails, the instance is recorded as stopped, and even an
-// ephemeral one is kept. A start that the daemon's exit or the store interrupts is left to the reconciler. A protected
-// instance whose pool has failed stays wanted, so that the holder of its replica takes it over.
+// ephemeral one is kept. A start that the daemon's exit or the store interrupts is left to the reconciler.
+//
+// An instance with automatic failover stays wanted, because the cause may be a pool whose failure is not known yet. Autostart
+// then tries it as after a boot, and the replicated state decides about a takeover.
 func (r *runner) startAgain(ctx context.Context, view *state.View, i *state.Instance, by *api.EventRequestor) error {
 	err := r.start(ctx, view, i, "restarted", by)
 	if err == nil || !r.hasStartFailed(ctx, err) {
 		return err
 	}
-	if r.cfg.Replicas.CheckPools(r.ctx, view, r.id) != nil {
-		return err
+	replication, isReplicated := view.Replication(r.id)
+	staysWanted := isReplicated && replication.Protection.Auto
+	if staysWanted {
+		r.stoppedByDaemon = true
 	}
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
-	return errors.Join(err, r.recordStop(ctx, i, powerChange{event: "shutdown", by: by}))
+	return errors.Join(err, r.recordStop(ctx, i, powerChange{running: staysWanted, event: "shutdown", by: by}))
 }
 
 // hasStartFailed reports whether the error of a start is final, and the container is stopped. Otherwise the daemon's exit or the

@@ -1,6 +1,7 @@
 package instances
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -62,12 +63,9 @@ func (r *runner) cancelFailedStart(ctx context.Context, i *state.Instance, by *a
 	if status, err := r.status(r.id); err != nil || status != api.Stopped {
 		return err
 	}
-	// Only an explicit stop may make a takeover final, or prevent the one that a failed pool causes.
+	// Only an explicit stop may make a takeover final, or prevent one.
 	view := r.cfg.Store.Local().View
-	if err := view.CheckTakeoverFinal(i.ID); err != nil {
-		return err
-	}
-	if err := r.cfg.Replicas.CheckPools(ctx, view, r.id); err != nil {
+	if err := cmp.Or(view.CheckTakeoverFinal(i.ID), view.CheckNoHandoverDue(i)); err != nil {
 		return err
 	}
 	return r.cfg.Propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Generation: i.Generation}, by)

@@ -45,10 +45,11 @@ func (c *scheduler) wantHandover(ctx context.Context, view *state.View, r *state
 	})
 }
 
-// CheckPools fails if the lease of an instance of this member is armed, and the disk of one of its pools has failed.
+// CheckPools fails if an instance of this member has automatic failover, and the disk of one of its pools has failed. The lease
+// need not be armed, because a takeover follows when its obstacle ends.
 func (s *Replicas) CheckPools(ctx context.Context, view *state.View, id string) error {
 	r, ok := view.Replication(id)
-	if !ok || !r.Protection.Armed {
+	if !ok || !r.Protection.Auto {
 		return nil
 	}
 	i, _ := view.Instance(id)
