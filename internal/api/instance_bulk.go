@@ -51,7 +51,7 @@ func (s *Server) instancesPut(c *call, view *raftstore.View, project string) (re
 		if m, ok := view.Member(i.MemberID); !known && ok && !m.Offline { // offline members are skipped
 			silent = append(silent, failedLine(i, api.Errorf(api.MemberOffline, "Cluster member %q is not responding", m.Name)))
 		}
-		if known && instances.ActionApplies(post.State.Action, current) {
+		if known && instances.ActionApplies(post.State.Action, i, current) {
 			urls = append(urls, i.URL())
 			byMember[i.MemberID] = append(byMember[i.MemberID], i)
 		}

@@ -160,8 +160,12 @@ func (v *View) CheckNoHandoverDue(i *Instance) error {
 	if pool == "" {
 		return nil
 	}
-	return api.Errorf(api.Unavailable, "Instance %q awaits its takeover, because storage pool %q is unavailable", i.Name, pool).
-		WithHint("see incus replica list, or cancel the takeover: incus stop %s --project %s", i.Name, i.Project)
+	effect := "prevent that"
+	if i.Ephemeral {
+		effect = "delete this ephemeral instance"
+	}
+	return api.Errorf(api.Unavailable, "Instance %q may be taken over, because storage pool %q is unavailable", i.Name, pool).
+		WithHint("see incus replica list; to %s: incus stop %s --project %s", effect, i.Name, i.Project)
 }
 
 // shouldRun reports whether a replicated instance is meant to run. One whose autostart has given up is not, unless the

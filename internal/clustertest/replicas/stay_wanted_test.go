@@ -109,6 +109,28 @@ func TestOnlyAStopPreventsTheTakeoverAfterAFailedPool(t *testing.T) {
 			c.owner.Hardware.FailPool(c.rootPool())
 			c.awaitHandover()
 		},
+		"a rename before the failure is reported": func(c *failoverCluster) {
+			c.failRestart()
+			c.awaitLastAttempt()
+			c.owner.Hardware.FailPool(c.rootPool())
+			err := c.owner.Run(c.Context(), "POST", "/1.0/instances/db0", api.InstancePost{Name: "renamed"})
+			if !errors.Is(err, api.Unavailable) {
+				c.t.Fatalf("the rename: %v", err)
+			}
+			c.awaitHandover()
+		},
+		"a restart with boot.autostart=false that the store interrupts": func(c *failoverCluster) {
+			c.setAutostart("false")
+			c.holder.Kill()
+			c.owner.Hardware.FailPool(c.rootPool())
+			failOn(c.owner, "start", api.Errorf(api.NoQuorum, "no leader"))
+			if err := c.power("restart", true); !errors.Is(err, api.NoQuorum) {
+				c.t.Fatalf("the restart: %v", err)
+			}
+			c.Advance(10 * time.Second)
+			c.holder.MustStart()
+			c.awaitHandover()
+		},
 		"a pause after a restart with boot.autostart=false": func(c *failoverCluster) {
 			c.setAutostart("false")
 			c.holder.Kill()
@@ -162,6 +184,15 @@ func TestProtectedContainerWhoseRestartFailsOnAHealthyPool(t *testing.T) {
 			c.within(time.Minute, "the start", func() bool {
 				return fixture.InstanceRow(c.owner, "db0").Config[state.PowerKey] == state.PowerRunning
 			})
+		},
+		"is stopped with all instances of its project": func(c *failoverCluster) {
+			c.failRestart()
+			c.awaitLastAttempt()
+			stop := api.InstancesPut{State: &api.InstanceStatePut{Action: "stop"}}
+			fixture.Must(c.t, c.third.Run(c.Context(), "PUT", "/1.0/instances", stop))
+			if fixture.InstanceRow(c.owner, "db0").Running {
+				c.t.Error("the container is still wanted")
+			}
 		},
 		"is not taken over, and can be renamed": func(c *failoverCluster) {
 			c.failRestart()

@@ -26,7 +26,7 @@ func CheckAction(put api.InstanceStatePut) error {
 }
 
 // ActionApplies reports whether a request for all instances of a project concerns one in this state.
-func ActionApplies(action string, now api.InstanceState) bool {
+func ActionApplies(action string, i *state.Instance, now api.InstanceState) bool {
 	status := now.StatusCode
 	switch {
 	case action == opStart:
@@ -34,7 +34,7 @@ func ActionApplies(action string, now api.InstanceState) bool {
 	case action == opUnfreeze:
 		return status == api.Frozen
 	case action == opStop && status == api.Stopped:
-		return now.AwaitsRestart()
+		return i.Running || now.AwaitsRestart() // it would be started again
 	}
 	return status == api.Running || status == api.Ready
 }

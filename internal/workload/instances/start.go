@@ -280,17 +280,17 @@ func (r *runner) reportStart(ctx context.Context, i *state.Instance, event strin
 // startAgain is the second half of a restart. If the start fails, the instance is recorded as stopped, and even an
 // ephemeral one is kept. A start that the daemon's exit or the store interrupts is left to the reconciler.
 //
-// An instance with automatic failover stays wanted, because the cause may be a pool whose failure is not known yet. Autostart
-// then tries it as after a boot, and the replicated state decides about a takeover.
+// With automatic failover, the desired state stays running, because the cause may be a pool whose failure is not known yet.
+// Autostart then tries the instance as after a boot, and the replicated state decides about a takeover.
 func (r *runner) startAgain(ctx context.Context, view *state.View, i *state.Instance, by *api.EventRequestor) error {
-	err := r.start(ctx, view, i, "restarted", by)
-	if err == nil || !r.hasStartFailed(ctx, err) {
-		return err
-	}
 	replication, isReplicated := view.Replication(r.id)
 	staysWanted := isReplicated && replication.Protection.Auto
 	if staysWanted {
-		r.stoppedByDaemon = true
+		r.stoppedByDaemon = true // until it runs
+	}
+	err := r.start(ctx, view, i, "restarted", by)
+	if err == nil || !r.hasStartFailed(ctx, err) {
+		return err
 	}
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()

@@ -68,6 +68,9 @@ func (r *runner) cancelFailedStart(ctx context.Context, i *state.Instance, by *a
 	if err := cmp.Or(view.CheckTakeoverFinal(i.ID), view.CheckNoHandoverDue(i)); err != nil {
 		return err
 	}
+	if err := r.cfg.Replicas.CheckPools(ctx, view, r.id); err != nil { // a failure may not be in the view yet
+		return err
+	}
 	return r.cfg.Propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Generation: i.Generation}, by)
 }
 
