@@ -9,6 +9,7 @@ type Detail string
 // The details that errors can have.
 const (
 	InstanceBusy      Detail = "instance_busy"      // another operation is running on the instance
+	AlreadyStopped    Detail = "already_stopped"    // the instance to stop or restart does not run
 	InstancesFailed   Detail = "instances_failed"   // a bulk request has failed; the message has a line for each instance
 	ExitedDuringMove  Detail = "exited_during_move" // the container has shut down or rebooted by itself
 	MemberHasData     Detail = "member_has_data"    // the member still owns instances or custom volumes
@@ -25,6 +26,7 @@ var legacyDetails = map[Detail]struct {
 	texts  []string
 }{
 	InstanceBusy:      {Conflict, []string{"Instance is busy"}},
+	AlreadyStopped:    {BadRequest, []string{"The instance is already stopped"}},
 	InstancesFailed:   {"", []string{"The following instances failed to update state:"}},
 	ExitedDuringMove:  {Conflict, []string{"has shut down or rebooted during its move"}},
 	MemberHasData:     {InUse, []string{"Node still has the following"}},

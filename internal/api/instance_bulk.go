@@ -103,7 +103,9 @@ func (s *Server) setLocalStates(ctx context.Context, view *raftstore.View, rows 
 	lines := make([]string, len(rows))
 	for n, i := range rows {
 		group.Go(func() error {
-			if err := s.setState(ctx, view, i, put, by); err != nil {
+			err := s.setState(ctx, view, i, put, by)
+			stoppedMeanwhile := errors.Is(err, api.AlreadyStopped) || i.Ephemeral && errors.Is(err, api.NotFound)
+			if err != nil && (put.Action != "stop" || !stoppedMeanwhile) {
 				lines[n] = failedLine(i, err)
 			}
 			return nil

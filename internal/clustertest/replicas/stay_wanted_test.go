@@ -205,3 +205,19 @@ func TestProtectedContainerWhoseRestartFailsOnAHealthyPool(t *testing.T) {
 		},
 	})
 }
+
+// The request races with the record of the exit. It usually selects the container, and then finds it stopped.
+func TestStopOfAllInstancesAcceptsOneThatHasJustExited(t *testing.T) {
+	exited := func(ephemeral bool) func(*failoverCluster) {
+		return func(c *failoverCluster) {
+			fixture.Must(c.t, c.owner.Run(c.Context(), "PATCH", "/1.0/instances/db0", map[string]any{"ephemeral": ephemeral}))
+			fixture.Must(c.t, c.owner.Containers.Kill(c.Context(), c.id))
+			stop := api.InstancesPut{State: &api.InstanceStatePut{Action: "stop"}}
+			fixture.Must(c.t, c.owner.Run(c.Context(), "PUT", "/1.0/instances", stop))
+			if i, exists := c.owner.View().Instance(c.id); exists && i.Running {
+				c.t.Error("the container is still wanted")
+			}
+		}
+	}
+	failoverTest(t, 1, map[string]func(*failoverCluster){"persistent": exited(false), "ephemeral": exited(true)})
+}

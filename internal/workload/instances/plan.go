@@ -68,8 +68,8 @@ type observed struct {
 	mayBeFrozen bool
 	// hasRun says that the container has been started on this host. It is observed only in the phase InstanceCreating.
 	hasRun bool
-	// stoppedByDaemon says that an evacuation, a move, a promotion, a restore or an update has left the container stopped. It
-	// then starts again even with boot.autostart=false.
+	// stoppedByDaemon says that an evacuation, a move, a promotion, a restore, an update or the restart of a protected
+	// container has left it stopped. It then starts again even with boot.autostart=false.
 	stoppedByDaemon bool
 	// powerDecided says that boot.autostart=true has had its effect, or that a request has overridden it.
 	powerDecided bool

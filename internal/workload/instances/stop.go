@@ -75,7 +75,7 @@ func (r *runner) cancelFailedStart(ctx context.Context, i *state.Instance, by *a
 }
 
 func errAlreadyStopped() error {
-	return api.Errorf(api.BadRequest, "The instance is already stopped").WithHint("nothing to do")
+	return api.Errorf(api.BadRequest, "The instance is already stopped").WithDetail(api.AlreadyStopped).WithHint("nothing to do")
 }
 
 // handleRestart stops an instance for a user and starts it again. A timeout of 0 kills it.
