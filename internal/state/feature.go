@@ -3,7 +3,7 @@ package state
 // CommandVersion is the newest set of commands and rules that this build can apply. Members exchange theirs when they
 // connect. When all members support a newer one, the leader writes that into their rows; see ClusterUpgrade.
 // It is N in the releases 0.N.x; see api.FormatTooNew.
-const CommandVersion = 5
+const CommandVersion = 6
 
 // A Feature is a command, field or rule that members of an older build lack. Its value is the command version that
 // introduced it. A feature takes effect only when every member supports that version, so that members of different builds
@@ -89,7 +89,7 @@ const (
 	FeatureVolumeGroups       Feature = 4 // an instance and its custom volumes are snapshotted and restored together
 )
 
-// Features of command version 5. It is unreleased, so new features belong here.
+// Features of command version 5 (release 0.5.0).
 const (
 	FeatureBackupOutcomes   Feature = 5 // every backup is recorded and compared with its repository; a rebuilt cluster marks its own
 	FeatureBootstrapID      Feature = 5 // Cluster.BootstrapID
@@ -105,6 +105,11 @@ const (
 	FeatureRollouts         Feature = 5 // rolling reboots and upgrades, and cluster.reboot_schedule
 	FeatureTmpfsFailover    Feature = 5 // a tmpfs disk does not rule out automatic failover
 	FeatureTenantTmpfs      Feature = 5 // a restricted project that may attach volumes may attach tmpfs disks
+)
+
+// Features of command version 6. It is unreleased, so new features belong here.
+const (
+	FeatureTokenLifetime Feature = 6 // the lifetime of a token cannot be given in months
 )
 
 // Has reports whether every member supports a feature.

@@ -25,7 +25,7 @@ var (
 )
 
 // newestReleased is the command version of the newest release. Checksums up to it are final.
-const newestReleased = 4
+const newestReleased = 5
 
 // interval is the minimum number of lines of a log between two checkpoints. Long logs have at most maxCheckpoints.
 const (
