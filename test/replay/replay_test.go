@@ -38,10 +38,11 @@ func TestRecordedLogsKeepTheirEffect(t *testing.T) {
 	if err != nil || len(paths) == 0 {
 		t.Fatalf("no logs in %s: %v", *logs, err)
 	}
-	accepted := map[string]bool{}
+	accepted, replayed := map[string]bool{}, 0
 	for _, path := range paths {
 		t.Run(filepath.Base(path), func(t *testing.T) {
 			got := replay(t, readLines(t, path), accepted)
+			replayed++
 			sumPath := strings.TrimSuffix(path, ".log") + ".sum"
 			want := readCheckpoints(t, sumPath)
 			for n, w := range want[:min(len(want), len(got))] {
@@ -56,7 +57,46 @@ func TestRecordedLogsKeepTheirEffect(t *testing.T) {
 			}
 		})
 	}
-	t.Logf("kinds of commands that were accepted at least once: %v", slices.Sorted(maps.Keys(accepted)))
+	if *logs != "testdata" || replayed < len(paths) {
+		return
+	}
+	for _, kind := range releasedKinds(t) {
+		if !accepted[kind] {
+			t.Errorf("no log has an accepted command %s of a released version; record one as doc.go describes", kind)
+		}
+	}
+}
+
+// releasedKinds returns the kinds of commands that the newest release can apply. Package state has a golden file of each
+// kind, and a golden snapshot of each release.
+func releasedKinds(t *testing.T) []string {
+	const golden = "../../internal/state/testdata"
+	read := func(path string) []byte {
+		data, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return data
+	}
+	released := state.New()
+	if err := released.Restore(bytes.NewReader(read(fmt.Sprintf("%s/snapshot/v%d.jsonl", golden, newestReleased)))); err != nil {
+		t.Fatal(err)
+	}
+	paths, _ := filepath.Glob(golden + "/command/*.json") // the pattern is valid
+	kinds := map[string]bool{}
+	for _, path := range paths {
+		commands, err := state.DecodeEntry(read(path))
+		if err != nil {
+			t.Fatalf("%s: %v", path, err)
+		}
+		if state.Check(&commands[0], released.View()) == nil {
+			kinds[commands[0].Kind] = true
+		}
+	}
+	if len(kinds) == 0 {
+		t.Fatalf("no released command in %s", golden)
+	}
+	return slices.Sorted(maps.Keys(kinds))
 }
 
 // A checkpoint holds the checksums after one line of a log.
@@ -65,7 +105,7 @@ type checkpoint struct {
 	output, tables, requests string
 }
 
-// replay applies a log to a new store. It adds the kinds of the accepted commands to accepted.
+// replay applies a log to a new store. It adds to accepted the kinds of the commands that a released version has accepted.
 func replay(t *testing.T, lines []string, accepted map[string]bool) []checkpoint {
 	store, output := state.New(), sha256.New()
 	every := max(interval, len(lines)/maxCheckpoints)
@@ -105,13 +145,14 @@ func applyLine(store *state.Store, line string, output hash.Hash, accepted map[s
 			return err
 		}
 		entry := []byte(strings.SplitN(argument, " ", 3)[2])
+		isReleased := store.View().CommandVersion() <= newestReleased
 		results, events, err := store.Apply(index, term, entry)
 		if err != nil {
 			return err
 		}
 		commands, _ := state.DecodeEntry(entry) // Apply has decoded it
 		for n, c := range commands {
-			if results[n].Err == nil {
+			if isReleased && results[n].Err == nil {
 				accepted[c.Kind] = true
 			}
 		}
