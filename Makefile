@@ -12,8 +12,8 @@ PREFIX      ?= /usr/local
 STATICCHECK ?= honnef.co/go/tools/cmd/staticcheck@v0.8.2
 DEADCODE    ?= golang.org/x/tools/cmd/deadcode@v0.52.0
 APIDIFF     ?= golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f
-# The release with whose Go API the public packages must be compatible: 0.4.0, whose API includes that of 0.3.0.
-API_RELEASE = cff31921f4feb9eb6bfaca46ec64153f2d85487a
+# The release with whose Go API the documented packages must be compatible: 0.5.0.
+API_RELEASE = ba70df058d4e864db48a07eb5f62ba700c6c31e1
 # How long `make fuzz` spends on each target.
 FUZZTIME    ?= 10s
 # How long `make test-saturation` keeps the CPUs busy.
@@ -118,7 +118,7 @@ lint: vet ## go vet, gofmt, staticcheck, shellcheck, and the types and style of 
 	shellcheck $$(grep -rlE '^#!.*sh$$' .ci scripts packaging)
 	scripts/web lint
 
-apidiff: ## check that the Go API of the public packages is compatible with 0.4.0; needs the git history
+apidiff: ## check that the Go API of the documented packages is compatible with 0.5.0; needs the git history
 	$(STATIC) GO="$(GO)" scripts/apidiff $(APIDIFF) $(API_RELEASE)
 
 deadcode: ## name functions that nothing reaches
