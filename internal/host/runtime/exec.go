@@ -1,7 +1,6 @@
 package runtime
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -18,6 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"incusd/api"
 	"incusd/bounded"
 	"incusd/internal/collect"
 	"incusd/internal/host/pidfd"
@@ -47,8 +47,10 @@ type Command struct {
 	// AsApplication gives the command the user, groups, directory and Defaults with which the container's Application was
 	// started. It has no effect in a system container.
 	AsApplication bool
-	// Dir is the working directory; HOME or the root if it is empty or inaccessible.
+	// Dir is the working directory. The command does not run if its user cannot enter it.
 	Dir string
+	// defaultDir is used if Dir is empty. If that is empty or inaccessible too, HOME or the root is.
+	defaultDir string
 	// Terminal allocates a pseudo-terminal, of Width and Height characters if they are not 0.
 	Terminal      bool
 	Width, Height int
@@ -73,7 +75,7 @@ func (c Command) helper() string {
 func (c Command) message() inside.Command {
 	return inside.Command{
 		Args: c.Args, Environment: c.Environment, ExtendPath: c.ExtendPath, User: c.User, Group: c.Group, Groups: c.Groups, Dir: c.Dir,
-		Terminal: c.Terminal, Width: c.Width, Height: c.Height, OwnGroup: c.OwnGroup,
+		DefaultDir: c.defaultDir, Terminal: c.Terminal, Width: c.Width, Height: c.Height, OwnGroup: c.OwnGroup,
 	}
 }
 
@@ -116,10 +118,10 @@ func (r *Runtime) Exec(ctx context.Context, name string, c Command) (*Process, e
 	ctx, cancel := context.WithTimeout(ctx, enterTimeout)
 	defer cancel()
 	p, err := r.enter(ctx, name, init.users(), c)
-	if err != nil {
+	if err != nil && !errors.Is(err, api.BadRequest) {
 		return nil, fmt.Errorf("run a command in the container: %w", err)
 	}
-	return p, nil
+	return p, err
 }
 
 // within applies Defaults and AsApplication for a container that was started with s.
@@ -128,13 +130,13 @@ func (c Command) within(s Spec) Command {
 	case s.Application != nil && c.AsApplication:
 		app := s.applicationStart()
 		c.User, c.Group, c.Groups = app.User, app.Group, app.Groups
-		c.Dir, c.Defaults = app.Dir, app.Environment
+		c.defaultDir, c.Defaults = app.Dir, app.Environment
 	case s.Application != nil:
 		if c.User == s.Application.UID {
 			c.Defaults = collect.Merge(c.Defaults, map[string]string{"HOME": s.Application.home()})
 		}
 		if s.Application.DockerDefaults {
-			c.Dir = cmp.Or(c.Dir, s.applicationStart().Dir)
+			c.defaultDir = s.applicationStart().Dir
 			c.Defaults = collect.Merge(c.Defaults, map[string]string{"HOSTNAME": s.Hostname})
 		}
 		if s.Application.DockerDefaults && c.Terminal {
@@ -210,7 +212,7 @@ func (r *Runtime) enter(ctx context.Context, name string, users IDs, c Command) 
 		// When the socket is closed, the helper in the container exits by itself.
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
-		if cause := firstError(logPath); cause != "" && ctx.Err() == nil {
+		if cause := firstError(logPath); cause != "" && ctx.Err() == nil && !errors.Is(err, api.BadRequest) {
 			err = errors.New(cause)
 		}
 		return nil, err
@@ -254,6 +256,10 @@ func (p *Process) begin(ctx context.Context, socket *net.UnixConn, c Command) er
 	var failure inside.Reply
 	if err := bounded.Unmarshal(reply[:n], &failure, bounded.Small); err != nil {
 		return err
+	}
+	if failure.IsOfDir {
+		return api.Errorf(api.BadRequest, "Cannot enter the working directory %.200q: %s", c.Dir, failure.Error).
+			WithHint("the command was not run; name a directory of the instance that the user %d may enter", c.User)
 	}
 	if failure.Error != "" {
 		return errors.New(failure.Error)

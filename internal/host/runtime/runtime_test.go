@@ -240,7 +240,7 @@ func TestCommandHasItsStreamsUserAndExitCode(t *testing.T) {
 		{Command{Args: []string{"/etc/inittab"}}, "", "", 126},
 		{Command{Args: []string{"id"}, User: 1000, Group: 100}, "uid=1000 gid=100\n", "", 0},
 		{Command{Args: []string{"pwd"}, Dir: "/tmp"}, "/tmp\n", "", 0},
-		{Command{Args: []string{"pwd"}, Dir: "/nowhere", Environment: map[string]string{"HOME": "/root"}}, "/root\n", "", 0},
+		{Command{Args: []string{"pwd"}, defaultDir: "/nowhere", Environment: map[string]string{"HOME": "/root"}}, "/root\n", "", 0},
 		{Command{Args: []string{"sh", "-c", `echo "$GIVEN|$OTHER|$container"`}, Environment: map[string]string{"OTHER": "new\nline"}}, " a 'b' \"c\" #d |new\nline|lxc\n", "", 0},
 		{Command{Args: []string{"sh", "-c", "echo written > /dev/stdout"}, User: 1000}, "written\n", "", 0},
 	} {

@@ -44,6 +44,7 @@ type Command struct {
 	User, Group   uint32
 	Groups        []uint32
 	Dir           string
+	DefaultDir    string
 	Terminal      bool
 	Width, Height int
 	OwnGroup      bool
@@ -52,6 +53,8 @@ type Command struct {
 // A Reply answers a Command. Error is empty if the process is ready to execute it.
 type Reply struct {
 	Error string `json:"error"`
+	// IsOfDir is true if Error says why the Dir of the command cannot be entered.
+	IsOfDir bool `json:"is_of_dir,omitempty"`
 }
 
 // Exec executes the command of Receive. It returns an exit code only if that fails.
@@ -81,9 +84,14 @@ func Receive() (c Command, ok bool) {
 	if err == nil {
 		terminal, err = c.prepare()
 	}
+	isOfDir := false
+	if err == nil {
+		err = c.enterDir()
+		isOfDir = err != nil
+	}
 	reply, control := []byte("{}"), []byte(nil)
 	if err != nil {
-		reply, _ = json.Marshal(Reply{err.Error()})
+		reply, _ = json.Marshal(Reply{Error: err.Error(), IsOfDir: isOfDir})
 	} else if terminal >= 0 {
 		control = unix.UnixRights(terminal)
 	}
@@ -162,12 +170,20 @@ func (c Command) prepare() (terminal int, err error) {
 	if err := syscall.Setuid(int(c.User)); err != nil {
 		return -1, fmt.Errorf("set UID %d: %w", c.User, err)
 	}
-	for _, dir := range []string{c.Dir, c.Environment["HOME"], "/"} {
-		if dir != "" && os.Chdir(dir) == nil {
+	return terminal, nil
+}
+
+// enterDir enters the working directory. A requested one has no fallback, because the command would act on other files.
+func (c Command) enterDir() error {
+	if c.Dir != "" {
+		return unix.Chdir(c.Dir)
+	}
+	for _, dir := range []string{c.DefaultDir, c.Environment["HOME"], "/"} {
+		if dir != "" && unix.Chdir(dir) == nil {
 			break
 		}
 	}
-	return terminal, nil
+	return nil
 }
 
 func (c Command) setGroups() error {
