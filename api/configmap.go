@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"strconv"
+	"strings"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -31,33 +32,11 @@ func (m ConfigMap) MarshalJSON() ([]byte, error) {
 // UnmarshalJSON accepts scalars of any type as strings.
 func (m *ConfigMap) UnmarshalJSON(data []byte) error {
 	var raw map[string]any
-	if err := json.Unmarshal(data, &raw); err != nil {
+	decoder := json.NewDecoder(bytes.NewReader(data))
+	decoder.UseNumber()
+	if err := decoder.Decode(&raw); err != nil {
 		return err
 	}
-	return m.fill(raw)
-}
-
-// UnmarshalYAML accepts scalars of any type as strings.
-func (m *ConfigMap) UnmarshalYAML(node *yaml.Node) error {
-	datesAsStrings(node)
-	var raw map[string]any
-	if err := node.Decode(&raw); err != nil {
-		return err
-	}
-	return m.fill(raw)
-}
-
-// datesAsStrings keeps the text of dates, also in merged mappings.
-func datesAsStrings(node *yaml.Node) {
-	if node.Tag == "!!timestamp" {
-		node.Tag = "!!str"
-	}
-	for _, child := range node.Content {
-		datesAsStrings(child)
-	}
-}
-
-func (m *ConfigMap) fill(raw map[string]any) error {
 	if raw == nil {
 		*m = nil
 		return nil
@@ -69,13 +48,7 @@ func (m *ConfigMap) fill(raw map[string]any) error {
 			out[k] = v
 		case bool:
 			out[k] = strconv.FormatBool(v)
-		case int:
-			out[k] = strconv.Itoa(v)
-		case int64:
-			out[k] = strconv.FormatInt(v, 10)
-		case uint64:
-			out[k] = strconv.FormatUint(v, 10)
-		case float64:
+		case json.Number:
 			out[k] = number(v)
 		case nil:
 			out[k] = ""
@@ -87,9 +60,24 @@ func (m *ConfigMap) fill(raw map[string]any) error {
 	return nil
 }
 
-// number writes a number of JSON as Incus does: one that no int64 holds has an exponent if it is large or small.
-func number(v float64) string {
-	if v == math.Trunc(v) && math.Abs(v) < 1<<63 {
+// UnmarshalYAML keeps each scalar as it is written, so that 012345 and 1.10 are not taken for numbers.
+func (m *ConfigMap) UnmarshalYAML(node *yaml.Node) error {
+	var texts map[string]string
+	if err := node.Decode(&texts); err != nil {
+		return err
+	}
+	*m = texts
+	return nil
+}
+
+// number returns the text of a number of JSON. An integer keeps all its digits. Encoders spell other numbers as they like, so
+// those get the form that Incus gives them, with an exponent if they are large or small.
+func number(n json.Number) string {
+	v, err := n.Float64()
+	switch {
+	case err != nil, !strings.ContainsAny(n.String(), ".eE"):
+		return n.String()
+	case v == math.Trunc(v) && math.Abs(v) < 1<<63:
 		return strconv.FormatFloat(v, 'f', -1, 64)
 	}
 	return strconv.FormatFloat(v, 'g', -1, 64)

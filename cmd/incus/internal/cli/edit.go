@@ -58,7 +58,6 @@ func EditObject[T any](ctx context.Context, a *App, object T, help string, updat
 // which would erase the object's values.
 func parseEdited[T any](a *App, data []byte) (T, error) {
 	object, doc, err := document.Read[T](data)
-	a.WarnDocument(doc)
 	if err == nil && doc.Empty() {
 		err = api.Errorf(api.BadRequest, "The text is empty; nothing was changed").
 			WithHint("give the whole object, as the show command prints it; to remove a key, omit it there or use the unset command")
@@ -114,17 +113,5 @@ func ReadObject[T any](a *App) (T, error) {
 	if err != nil {
 		return object, fmt.Errorf("read stdin: %w", err)
 	}
-	object, doc, err := document.Read[T](data)
-	a.WarnDocument(doc)
-	return object, err
-}
-
-// WarnDocument prints a warning for each value of doc that is not stored verbatim. doc may be nil.
-func (a *App) WarnDocument(doc *document.Document) {
-	if doc == nil {
-		return
-	}
-	for _, note := range doc.Notes {
-		a.Warnf("%s", note)
-	}
+	return document.Decode[T](data)
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
-	"strconv"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -21,17 +20,17 @@ const (
 )
 
 // conform checks a document against t and rejects whatever t cannot hold. It coerces values where that is unambiguous:
-// a quoted "true" becomes a boolean if t needs one. notes describe the values that are not stored verbatim.
-func conform(root *yaml.Node, t reflect.Type) (notes []string, err error) {
+// a quoted "true" becomes a boolean if t needs one.
+func conform(root *yaml.Node, t reflect.Type) error {
 	f := &checker{seen: map[visit]bool{}}
 	f.value(root, t, &location{t: t})
 	if len(f.errors) > maxErrors {
-		return nil, errors.New(strings.Join(sortedTexts(f.errors[:maxErrors]), "; ") + "; and more errors")
+		return errors.New(strings.Join(sortedTexts(f.errors[:maxErrors]), "; ") + "; and more errors")
 	}
 	if len(f.errors) > 0 {
-		return nil, errors.New(strings.Join(sortedTexts(f.errors), "; "))
+		return errors.New(strings.Join(sortedTexts(f.errors), "; "))
 	}
-	return sortedTexts(f.notes), nil
+	return nil
 }
 
 // sortedTexts formats diagnostics with their line numbers, in file order.
@@ -45,8 +44,8 @@ func sortedTexts(diagnostics []diagnostic) []string {
 }
 
 type checker struct {
-	errors, notes []diagnostic
-	seen          map[visit]bool
+	errors []diagnostic
+	seen   map[visit]bool
 }
 
 // A diagnostic is a message about one line.
@@ -203,7 +202,6 @@ func (f *checker) config(n *yaml.Node, t reflect.Type, p *location) {
 		}
 		if f.isScalar(value, here) {
 			f.tidy(value, here)
-			f.asText(value, key.Value)
 		}
 	})
 }
@@ -212,33 +210,6 @@ func (f *checker) config(n *yaml.Node, t reflect.Type, p *location) {
 func isTemplate(n *yaml.Node) bool {
 	keys := keysOf(n)
 	return len(keys) > 0 && keys[0].Kind == yaml.MappingNode && n.Style&yaml.FlowStyle != 0
-}
-
-// asText converts a number or date to its configuration string. As in Incus it is parsed as a number first, so 0644
-// becomes 420 and 1.10 becomes 1.1; a note reports this.
-func (f *checker) asText(n *yaml.Node, key string) {
-	text := n.Value
-	var number any
-	switch n.Tag {
-	case "!!int", "!!float":
-		if yamltext.Decode(n, &number) != nil {
-			return
-		}
-	case "!!timestamp":
-	default:
-		return
-	}
-	if float, isFloat := number.(float64); isFloat && float != float64(int64(float)) {
-		text = strconv.FormatFloat(float, 'g', -1, 64)
-	} else if isFloat {
-		text = strconv.FormatInt(int64(float), 10)
-	} else if number != nil {
-		text = fmt.Sprint(number)
-	}
-	if text != n.Value {
-		f.notes = append(f.notes, diagnostic{n.Line, fmt.Sprintf("YAML parses %s as a number, so %s is stored: quote it to keep it unchanged", redact(key, n.Value), redact(key, text))})
-	}
-	n.Tag, n.Value = "!!str", text
 }
 
 func (f *checker) isMapping(n *yaml.Node, p *location) bool {

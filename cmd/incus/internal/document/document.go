@@ -14,8 +14,6 @@ import (
 // A Document is a parsed YAML document with line information.
 type Document struct {
 	root *yaml.Node
-	// Notes are warnings about values that are not stored verbatim. Callers should display them.
-	Notes []string
 }
 
 // Decode decodes the single YAML document in a file. An empty file yields the zero T. Unknown keys and mismatched types
@@ -49,7 +47,7 @@ func read[T any](text string) (object T, doc *Document, err error) {
 	if doc, err = parse(text); err != nil || doc.Empty() {
 		return object, doc, err
 	}
-	if doc.Notes, err = conform(doc.root, reflect.TypeFor[T]()); err != nil {
+	if err := conform(doc.root, reflect.TypeFor[T]()); err != nil {
 		return object, doc, err
 	}
 	err = yamltext.Decode(doc.root, &object)

@@ -125,29 +125,16 @@ func TestCommonEncodingsAndPasteArtifactsAreAccepted(t *testing.T) {
 	}
 }
 
-// The values are those that Incus 7.3 stores for the same text. It refuses dates.
-func TestValuesAreStoredAsIncusStoresThem(t *testing.T) {
+func TestValuesStayAsWritten(t *testing.T) {
 	for text, want := range map[string]string{
-		"yes": "yes", "on": "on", "True": "true", "FALSE": "false", "~": "", "null": "", `"0700"`: "0700", "0700": "448", "0o17": "15", "0x1F": "31",
-		"08": "8", "1_000": "1000", "1e3": "1000", "1.10": "1.1", "3.0": "3", "0.00001": "1e-05", "1e21": "1e+21", "12:30": "12:30", "10GiB": "10GiB",
-		"18446744073709551615": "18446744073709551615", "2026-12-22": "2026-12-22", "“typed”": "“typed”",
+		"yes": "yes", "on": "on", "True": "True", "~": "", "null": "", "": "", `"0700"`: "0700", "012345": "012345", "0o17": "0o17", "0x1F": "0x1F",
+		"08": "08", "1_000": "1_000", "1e3": "1e3", "1.10": "1.10", "3.0": "3.0", "0.00001": "0.00001", "+49301": "+49301", ".inf": ".inf",
+		"12:30": "12:30", "10GiB": "10GiB", "123456789012345678901": "123456789012345678901", "2026-12-22": "2026-12-22", "“typed”": "“typed”",
 	} {
 		got, err := Decode[server]([]byte("config:\n  user.a: " + text + "\n"))
 		if err != nil || got.Config["user.a"] != want {
 			t.Errorf("%s: got %q, %v; want %q", text, got.Config["user.a"], err, want)
 		}
-	}
-}
-
-func TestNormalizedNumbersProduceANote(t *testing.T) {
-	_, doc, err := Read[server]([]byte("config:\n  a: 0644\n  b: 15\n  c: \"0644\"\n  d: 1.10\n  e: True\n  f: 2026-12-22\n  core.trust_password: 0123\nlimit: 010\n"))
-	want := []string{
-		"line 2: YAML parses 0644 as a number, so 420 is stored: quote it to keep it unchanged",
-		"line 5: YAML parses 1.10 as a number, so 1.1 is stored: quote it to keep it unchanged",
-		"line 8: YAML parses … as a number, so … is stored: quote it to keep it unchanged",
-	}
-	if diff := cmp.Diff(want, doc.Notes); diff != "" || err != nil {
-		t.Error(diff, err)
 	}
 }
 

@@ -344,7 +344,6 @@ func Read(a *cli.App, name string) (*Preseed, error) {
 	if err != nil {
 		return nil, err
 	}
-	a.WarnDocument(p.Source)
 	p.warnOfJoinFields(a)
 	if p.Source.Empty() {
 		a.Warnf("the preseed has no keys; nothing is changed")

@@ -176,7 +176,6 @@ func (s *participant) runPreseed(ctx context.Context, flags formFlags) error {
 	if err != nil {
 		return err
 	}
-	s.app.WarnDocument(file.source)
 	s.unattended, s.passphrase = true, file.SessionPassphrase
 	if seconds := max(file.LookupTimeout, file.SessionTimeout); seconds > 0 {
 		s.timeout = time.Duration(seconds) * time.Second
