@@ -32,6 +32,8 @@ var (
 	pem    = keys.String.As("PEM")
 	expiry = keys.Expiry.As("expiry expression, such as `3H` or `1d 12H`")
 
+	tokenExpiry = keys.Checked("expiry expression without months, such as `30M`, `3H` or `1d 12H`", checkTokenExpiry)
+
 	listener       = listenAddress(addressForm, AddressOptions{AllowDNS: true, AllowWildcard: true})
 	memberListener = listenAddress(addressForm+", no wildcard", AddressOptions{AllowDNS: true})
 
@@ -192,3 +194,14 @@ var Schedule = keys.Checked("cron expressions and aliases", func(value string) e
 	}
 	return err
 }).In(keys.FormatSchedule)
+
+// checkTokenExpiry refuses months. Most people mean minutes by their unit, and would get a token that lasts for years.
+func checkTokenExpiry(value string) error {
+	if _, err := keys.Expiry.Parse(value); err != nil {
+		return err
+	}
+	if doubt := api.ExpiryWarning(value, 0); doubt != "" {
+		return fmt.Errorf("%s, and for a long lifetime use days (d) or weeks (w)", doubt)
+	}
+	return nil
+}

@@ -42,6 +42,11 @@ func TestValidateNormalizesAndRefuses(t *testing.T) {
 		{key: "cluster.join_token_expiry", value: "5sec", wantErr: "Invalid expiry expression: expected whole numbers with the units " +
 			`S (seconds), M (minutes), H (hours), d (days), w (weeks), m (months) or y (years), each at most once, such as "24H" or "1d 12H"`},
 		{key: "cluster.join_token_expiry", value: "1d 12H", want: "1d 12H"},
+		{key: "cluster.join_token_expiry", value: " ", want: " "},
+		{key: "cluster.join_token_expiry", value: "30m",
+			wantErr: "the unit of 30m is months; for minutes, write 30M, and for a long lifetime use days (d) or weeks (w)"},
+		{key: "core.remote_token_expiry", value: "1H 1m",
+			wantErr: "the unit of 1m is months; for minutes, write 1M, and for a long lifetime use days (d) or weeks (w)"},
 		{key: "core.bgp_asn", value: "4294967295", wantErr: "Value must be between 0 and 4294967294"},
 		{key: "core.shutdown_action", value: "halt", wantErr: "Value must be one of shutdown, evacuate"},
 		{key: "core.bgp_routerid", value: "::1", wantErr: `Not an IPv4 address "::1"`},
