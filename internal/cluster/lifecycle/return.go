@@ -5,8 +5,10 @@ import (
 	"context"
 	"crypto/x509"
 	"slices"
+	"strings"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/localstore"
 	"incusd/internal/state"
 	"incusd/internal/trust"
@@ -45,21 +47,32 @@ func (l *Lifecycle) vetJoin(report *api.JoinReport, presented *x509.Certificate,
 		return self, nil
 	}
 	shared := l.sharesEntity(report)
-	instances := view.InstancesOn(self)
+	data := namesOfData(view.View, self)
 	switch {
 	case shared && report.Replacement: // it has disabled clustering, or recovered its pools into an empty database
 		return self, nil
 	case keepData && report.Replacement:
 		return "", api.Errorf(api.InUse, "The token replaces the member %q, whose place a server with other data cannot take", report.Name).
 			WithHint("join under a new name: incus cluster add NAME")
-	case keepData, len(instances) == 0:
+	case keepData, data == "":
 		return "", nil
 	}
-	refusal := api.Errorf(api.InUse, "This server cannot join a cluster because it has instances: %s", state.InstanceNames(instances))
+	refusal := api.Errorf(api.InUse, "This server cannot join a cluster because it has %s", data)
 	if shared {
 		return "", refusal.WithHint("%s", state.ReturnHint("NAME"))
 	}
 	return "", refusal.WithHint("to join with them, run incus admin init, or set keep_data: true in the cluster section of the preseed")
+}
+
+// namesOfData names a member's instances or, if it has none, its custom volumes. It returns "" if it has neither.
+func namesOfData(view *state.View, member string) string {
+	if instances := view.InstancesOn(member); len(instances) > 0 {
+		return "instances: " + state.InstanceNames(instances)
+	}
+	if volumes := view.DataOf(member).Volumes; len(volumes) > 0 {
+		return "volumes: " + strings.Join(collect.Map(volumes, func(v api.DataItem) string { return v.Name }), ", ")
+	}
+	return ""
 }
 
 // sharesHistory reports whether the cluster of report is this server's cluster, or was restored or rebuilt from it. A cluster
@@ -148,17 +161,15 @@ func (l *Lifecycle) leaveCommand() string {
 	return "incus admin cluster reset"
 }
 
-// fateAtJoin returns the fates for a join that replaces the database old. A standalone server gives up its volumes by
-// joining, unless it keeps its data, as a returning server does.
+// fateAtJoin returns the fates for a join that replaces the database old. A join never deletes a volume, not even one that
+// was created after vetJoin.
 func fateAtJoin(old string, keepsData bool) func(localstore.Resource) localstore.Retention {
 	return func(n localstore.Resource) localstore.Retention {
-		switch volume := n.Kind == state.EntityVolume; {
+		switch {
 		case n.Owner != old:
 			return n.Retention
-		case volume && keepsData:
+		case n.Kind == state.EntityVolume:
 			return "" // only its record is deleted, unless it is adopted
-		case volume:
-			return localstore.RetentionDiscard
 		case keepsData && n.Done:
 			return localstore.RetentionKeep
 		}

@@ -330,3 +330,24 @@ func TestServerThatIsRemovedDuringItsImportStaysStandalone(t *testing.T) {
 		m.requireStandalone()
 	})
 }
+
+func TestServerWithOnlyVolumesJoinsOnlyWithThem(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		m := newMerger(t, 1)
+		fixture.Must(t, m.server.Run(m.Context(), "PUT", "/1.0/instances", api.InstancesPut{State: &api.InstanceStatePut{Action: "stop", Force: true}}))
+		for _, name := range []string{"web", "db", "off"} {
+			fixture.Must(t, m.server.Run(m.Context(), "DELETE", "/1.0/instances/"+name, nil))
+		}
+		put := api.ClusterPut{Cluster: api.Cluster{Enabled: true}, ServerAddress: m.server.Address(), ClusterToken: m.token}
+		fixture.RequireMentions(t, m.server.Run(m.Context(), "PUT", "/1.0/cluster", put), "has volumes: data, logs")
+
+		put.KeepData, put.Rename = true, m.request().Rename[:1]
+		fixture.Must(t, m.server.Run(m.Context(), "PUT", "/1.0/cluster", put))
+		m.Eventually("the cluster has the volume", func() error {
+			if text, err := os.ReadFile(m.marker("local", "data")); string(text) != "data" {
+				return fmt.Errorf("it has %q: %w", text, err)
+			}
+			return m.member.Do(m.Context(), "GET", "/1.0/storage-pools/local/volumes/custom/data", nil, nil)
+		})
+	})
+}

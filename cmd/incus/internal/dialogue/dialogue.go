@@ -178,7 +178,7 @@ func (d *Dialogue) ConfirmJoin(ctx context.Context, p *preseed.Preseed, report *
 		question = "This server keeps its instances and volumes, and adopts the cluster's configuration, continue? (yes/no) [default=no] "
 	case d.server.Environment.ServerClustered:
 		return d.errNotReplacement(ctx, p)
-	case HasKnownInstances(local):
+	case HasKnownData(local):
 		keys, err := d.ConfirmPlan(ctx, p, report.MemberConfig)
 		if err != nil {
 			return err
@@ -188,14 +188,6 @@ func (d *Dialogue) ConfirmJoin(ctx context.Context, p *preseed.Preseed, report *
 	case report.Replacement && !report.Witness:
 		fmt.Fprintf(d.Out, "It replaces the former %s. Storage pools of that member that are on this server's disks are reused with their data,\n"+
 			"and an empty source selects the former one. The next question is only about what this server has now.\n", report.Name)
-		fallthrough
-	default:
-		if len(local.Instances) == 0 { // otherwise its pools have data that the database lacks, and stay
-			clusterops.PrintData(d.app, "Joining a cluster permanently deletes", local)
-			if len(local.Volumes) > 0 {
-				d.app.Noticef("To keep the volumes, join from a preseed with keep_data: true.")
-			}
-		}
 	}
 	if d.discardMissing {
 		preseed.PrintDiscarded(d.app, report)

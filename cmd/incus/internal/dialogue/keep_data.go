@@ -9,9 +9,9 @@ import (
 	"incusd/cmd/incus/internal/preseed"
 )
 
-// HasKnownInstances reports whether a server's database has instances. A join then keeps the server's data.
-func HasKnownInstances(local *api.MemberData) bool {
-	return slices.ContainsFunc(local.Instances, func(d api.DataItem) bool { return !d.Unknown })
+// HasKnownData reports whether a server's database has instances or custom volumes. A join then keeps the server's data.
+func HasKnownData(local *api.MemberData) bool {
+	return slices.ContainsFunc(slices.Concat(local.Instances, local.Volumes), func(d api.DataItem) bool { return !d.Unknown })
 }
 
 // ConfirmPlan shows how the server would join with its data, and asks the user to confirm that. p gets the renames and the

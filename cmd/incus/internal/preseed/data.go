@@ -12,17 +12,9 @@ import (
 	"incusd/cmd/incus/internal/clusterops"
 )
 
-// announceLosses names the volumes and records that a join may delete. It leaves refusals to the daemon.
+// announceLosses names the records that a join with discard_missing may delete. It leaves refusals to the daemon.
 func (p *Preseed) announceLosses(ctx context.Context, a *cli.App, c *client.Client, put *api.ClusterPut) error {
-	if p.Confirmed || put.KeepData && !put.DiscardMissing {
-		return nil
-	}
-	local, err := clusterops.DataOf(ctx, c, "")
-	if err != nil {
-		return err
-	}
-	local.Volumes = slices.DeleteFunc(local.Volumes, func(v api.DataItem) bool { return v.Unknown })
-	if len(local.Volumes) == 0 && !put.DiscardMissing {
+	if p.Confirmed || !put.DiscardMissing {
 		return nil
 	}
 	server, _, err := c.Server(ctx)
@@ -42,13 +34,7 @@ func (p *Preseed) announceLosses(ctx context.Context, a *cli.App, c *client.Clie
 	report, err := a.Preflight(ctx, address, certificate, api.JoinRequest{
 		Token: put.ClusterToken, Password: api.Secret(put.ClusterPassword), Name: put.ServerName, Certificate: server.Environment.Certificate,
 	})
-	if err != nil {
-		return nil
-	}
-	if !put.KeepData && !Returns(server, local, report) && !server.Environment.ServerClustered && len(local.Instances) == 0 {
-		clusterops.PrintData(a, "Joining a cluster permanently deletes", local)
-	}
-	if put.DiscardMissing {
+	if err == nil {
 		PrintDiscarded(a, report)
 	}
 	return nil

@@ -210,7 +210,7 @@ func otherMembers(members []string, own string) []string {
 }
 
 // confirmDataLoss asks for confirmation if this server has storage pools, which a join destroys. A preseed skips the
-// prompt, as in "incus admin init". A server with instances keeps its data, and asks later, when it has the plan.
+// prompt, as in "incus admin init". A server with instances or volumes keeps them, and asks later, when it has the plan.
 func (s *participant) confirmDataLoss(ctx context.Context) error {
 	if s.unattended {
 		return nil
@@ -219,10 +219,10 @@ func (s *participant) confirmDataLoss(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.asksForPlan = dialogue.HasKnownInstances(local)
+	s.asksForPlan = dialogue.HasKnownData(local)
 	if s.asksForPlan {
 		if !s.app.StdinIsTerminal {
-			return api.Errorf(api.InUse, "This server has instances, and can join with them only after a confirmation").
+			return api.Errorf(api.InUse, "This server has instances or volumes, and can join with them only after a confirmation").
 				WithHint("run the command on a terminal, or use --preseed with keep_data: true")
 		}
 		return nil
@@ -234,7 +234,7 @@ func (s *participant) confirmDataLoss(ctx context.Context) error {
 	names := cli.NamesOf(pools, func(p api.StoragePool) string { return p.Name })
 	if !s.app.StdinIsTerminal {
 		return api.Errorf(api.Conflict, "This server has storage pools (%s), which are lost when it joins a cluster", strings.Join(names, ", ")).
-			WithHint("export the volumes that you need; then run the command on a terminal to confirm the loss, or delete the pools")
+			WithHint("run the command on a terminal to confirm the loss, or delete the pools")
 	}
 	yes, err := s.app.Prompter().YesNo(ctx, fmt.Sprintf("This server has storage pools (%s). All existing data is lost when joining a cluster, continue? (yes/no) [default=no] ", strings.Join(names, ", ")), false)
 	if err == nil && !yes {
