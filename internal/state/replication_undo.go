@@ -149,7 +149,7 @@ func (tx *transaction) followTakeover(r *Replication, i *Instance) {
 	for _, s := range tx.snapshots {
 		switch {
 		case !r.Covers(s.Parent, s.Pool), slices.Contains(r.Takeover.Taken, s.ID):
-		case tx.cmd.Kind == KindSnapshotCreate && s.Startup:
+		case tx.cmd.Kind == KindSnapshotCreate && (s.Startup || s.ScheduledPart):
 			next := *r.Takeover
 			next.Taken = append(slices.Clone(next.Taken), s.ID)
 			r.Takeover = &next

@@ -9,6 +9,9 @@ import (
 	"incusd/api"
 )
 
+// FeatureScheduledParts is Snapshot.ScheduledPart.
+const FeatureScheduledParts Feature = 6
+
 // A SnapshotPart is the snapshot of a custom volume that was taken at the same moment as that of an instance. It has a row of its
 // own, and does not know of the instance's snapshot, so it can be renamed, moved or deleted like any other.
 type SnapshotPart struct {
@@ -29,7 +32,9 @@ func (tx *transaction) createParts(p Subject, s *Snapshot, volumes map[string]st
 		if err != nil {
 			return err
 		}
-		if _, err := applySnapshotCreate(tx, &SnapshotCreate{ID: volumes[id], Parent: id, Pattern: s.Name, ExpiresAt: s.ExpiresAt}); err != nil {
+		part := SnapshotCreate{ID: volumes[id], Parent: id, Pattern: s.Name, ExpiresAt: s.ExpiresAt}
+		part.scheduledPart = s.IsScheduled() && tx.has(FeatureScheduledParts)
+		if _, err := applySnapshotCreate(tx, &part); err != nil {
 			return err
 		}
 		s.Parts = append(s.Parts, SnapshotPart{ID: volumes[id], Pool: e.Pool, Volume: e.Name})

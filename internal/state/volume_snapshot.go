@@ -55,6 +55,8 @@ type Snapshot struct {
 	Startup bool `json:"startup,omitempty"`
 	// Parts are the snapshots of custom volumes that were taken with that of an instance. Command version 4 introduced it.
 	Parts []SnapshotPart `json:"parts,omitempty"`
+	// ScheduledPart is true for a part of an instance's scheduled snapshot. Command version 6 introduced it.
+	ScheduledPart bool `json:"scheduled_part,omitempty"`
 }
 
 // UnknownOrigin stands for the parent of an archive that does not name it.
@@ -69,7 +71,7 @@ func (s *Snapshot) Origins() []string {
 }
 
 // IsScheduled reports whether the parent's own snapshots.schedule took the snapshot.
-func (s *Snapshot) IsScheduled() bool { return s.Startup || !s.Run.IsZero() }
+func (s *Snapshot) IsScheduled() bool { return s.Startup || !s.Run.IsZero() || s.ScheduledPart }
 
 // An InstanceSnapshot holds the fields that an Instance had, besides its description and configuration.
 type InstanceSnapshot struct {
@@ -212,14 +214,30 @@ func (v *View) UnsettledSnapshots(parent string) []*Snapshot {
 	return snapshotTable.withPrefix(v.txn, "unsettled", keyIf(parent != "", parent+separator))
 }
 
-// ExpiredSnapshots returns the complete snapshots of all members that have expired by now.
+// ExpiredSnapshots returns the complete snapshots of all members that have expired by now. The newest snapshot of a
+// schedule does not expire, because the schedule may have paused or failed since.
 func (v *View) ExpiredSnapshots(now time.Time) (expired []*Snapshot) {
 	rows, err := v.txn.Get(snapshotTable.name, "expiry")
 	must(err)
 	for obj := rows.Next(); obj != nil && !obj.(*Snapshot).ExpiresAt.After(now); obj = rows.Next() {
-		expired = append(expired, obj.(*Snapshot))
+		if s := obj.(*Snapshot); !s.IsScheduled() || hasSuccessor(v.txn, s) {
+			expired = append(expired, s)
+		}
 	}
 	return expired
+}
+
+// hasSuccessor reports whether the schedule that took s has completed a newer snapshot. A volume can have snapshots of two
+// schedules: its own, and that of its instance.
+func hasSuccessor(txn *memdb.Txn, s *Snapshot) bool {
+	rows, err := txn.GetReverse(snapshotTable.name, "age_prefix", s.Parent+separator)
+	must(err)
+	for obj := rows.Next(); obj != nil && obj.(*Snapshot).ID != s.ID; obj = rows.Next() {
+		if newer := obj.(*Snapshot); newer.Phase == SnapshotCreated && newer.IsScheduled() && newer.ScheduledPart == s.ScheduledPart {
+			return true
+		}
+	}
+	return false
 }
 
 // SnapshotURL returns a snapshot's URL in the API. That of a volume's snapshot does not name the member.

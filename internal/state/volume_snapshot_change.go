@@ -51,6 +51,9 @@ type SnapshotCreate struct {
 	Startup bool `json:"startup,omitempty"`
 	// Volumes has the IDs of the Snapshot.Parts, by those of their custom volumes. Command version 4 introduced it.
 	Volumes map[string]string `json:"volumes,omitempty"`
+
+	// scheduledPart is Snapshot.ScheduledPart. Only createParts sets it.
+	scheduledPart bool
 }
 
 func (b *SnapshotCreate) requires() Feature {
@@ -72,7 +75,7 @@ func applySnapshotCreate(tx *transaction, b *SnapshotCreate) (any, error) {
 		return nil, refuse(api.PreconditionFail)
 	}
 	s := Snapshot{ID: b.ID, Name: b.Name, Phase: SnapshotCreating, CreatedAt: tx.now, ExpiresAt: b.ExpiresAt, Run: b.Run, Size: p.Size}
-	s.Startup = b.Startup
+	s.Startup, s.ScheduledPart = b.Startup, b.scheduledPart
 	if s.Name == "" {
 		s.Name = nextSnapshotName(tx.Txn, p.ID, b.Pattern)
 	}
@@ -130,7 +133,7 @@ func applySnapshotAdd(tx *transaction, b *SnapshotAdd) (any, error) {
 		if s.Phase != SnapshotCreating && s.Phase != SnapshotCreated || (s.Instance == nil) != (p.Instance == nil) {
 			return nil, badRequest("Snapshot %.80q does not fit %s", s.Name, p)
 		}
-		s.Run = time.Time{}
+		s.Run, s.ScheduledPart = time.Time{}, false
 		s.Size = adoptedSize(p, s.Size)
 		if s.CreatedAt.IsZero() {
 			s.CreatedAt = tx.now

@@ -278,8 +278,11 @@ func TestScheduleCatchesUpOnceAndWarnsOfFailures(t *testing.T) {
 
 		c.MustRun("PUT", "/c1/state", api.InstanceStatePut{Action: "stop"})
 		c.Advance(3 * time.Minute)
-		c.RequireSnapshots("c1", "")
+		c.RequireSnapshots("c1", "snap2") // the newest one outlasts its expiry
 		c.MustRun("PUT", "/c1/state", api.InstanceStatePut{Action: "start"})
-		c.RequireSnapshots("c1", "snap0")
+		c.RequireSnapshots("c1", "snap2 snap3")
+		c.MustRun("PUT", "/c1/state", api.InstanceStatePut{Action: "stop"})
+		c.Advance(time.Minute)
+		c.RequireSnapshots("c1", "snap3")
 	})
 }

@@ -239,3 +239,50 @@ func TestOtherUsersOfAVolumeAreFrozenAndKeptFromItsRestore(t *testing.T) {
 		c.require("then", 6)
 	})
 }
+
+func TestScheduledSnapshotsHaveTheOwnVolumesAndTheNewestStays(t *testing.T) {
+	for _, schedule := range []string{"* * * * *", "@startup"} {
+		t.Run(schedule, func(t *testing.T) {
+			fixture.Virtual(t, func(t *testing.T) {
+				c := newGroupFixture(t, fixture.Unprepared)
+				for name, config := range map[string]api.ConfigMap{"shared": nil, "cache": {"snapshots.schedule": "@never"}} {
+					post := api.StorageVolumesPost{Name: name}
+					post.Config = config
+					fixture.Must(t, c.Owner.Do(c.Context(), "POST", fixture.CustomVolumes, post, nil))
+					disk := api.ConfigMap{"type": "disk", "pool": "local", "source": name, "path": "/" + name}
+					fixture.Must(t, c.Owner.Do(c.Context(), "PATCH", "/1.0/instances/c1", map[string]any{"devices": map[string]any{name: disk}}, nil))
+				}
+				c.launch("c2", "shared")
+				c.Set(api.ConfigMap{"snapshots.schedule": schedule, "snapshots.expiry": "2M", "snapshots.pattern": "auto%d"})
+				c.MustRun("POST", "/c1/snapshots", api.InstanceSnapshotsPost{Name: "manual"})
+				for range 2 {
+					fixture.Must(t, c.power("c1", "restart"))
+					c.Advance(time.Minute)
+				}
+				fixture.Must(t, c.power("c1", "stop"))
+				c.Advance(4 * time.Minute)
+
+				if all := c.Owner.View().Snapshots(fixture.InstanceRow(c.Owner, "c1").ID); len(all) != 2 || all[0].Name != "manual" {
+					t.Fatalf("%d snapshots are left, want the manual one and the newest", len(all))
+				}
+				var kept api.InstanceSnapshot
+				fixture.Must(t, c.Owner.Do(c.Context(), "GET", "/1.0/instances/c1/snapshots/auto1", nil, &kept))
+				slices.SortFunc(kept.Volumes, func(a, b api.InstanceSnapshotVolume) int { return strings.Compare(a.Name, b.Name) })
+				if got := fmt.Sprint(kept.Volumes); got != "[{local data auto1} {local logs auto1}]" {
+					t.Fatalf("the snapshot has the volumes %s", got)
+				}
+				c.write("later")
+				c.Set(api.ConfigMap{"snapshots.schedule": ""})
+				fixture.Must(t, c.restore("auto1"))
+				for _, file := range c.files() {
+					if text, _ := os.ReadFile(file); string(text) != "then" {
+						t.Errorf("%s has %q after the restore", file, text)
+					}
+				}
+				if logs := c.Owner.View().Volumes("local", "default", "logs")[0]; c.Owner.View().SnapshotCount(logs.ID) != 1 {
+					t.Error("the older part has not expired")
+				}
+			})
+		})
+	}
+}

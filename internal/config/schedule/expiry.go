@@ -7,10 +7,11 @@ import (
 	"incusd/api"
 )
 
-// Expiry returns when a snapshot that is created now expires by its parent's keys; zero for never.
+// Expiry returns when a snapshot that is created now expires by its parent's keys; zero for never. Beside a schedule,
+// snapshots.expiry is the retention of that schedule, and does not apply to a manual snapshot.
 func Expiry(keys map[string]string, manual bool, now time.Time) (time.Time, error) {
 	key := "snapshots.expiry"
-	if manual && keys[key+".manual"] != "" {
+	if manual && (keys[key+".manual"] != "" || keys["snapshots.schedule"] != "") {
 		key += ".manual"
 	}
 	at, err := api.Expiry(keys[key], now)

@@ -118,6 +118,13 @@ func TestExpiry(t *testing.T) {
 	if !scheduled.Equal(now.AddDate(0, 0, 1)) || !manual.IsZero() {
 		t.Errorf("a scheduled snapshot expires at %v, and a manual one at %v", scheduled, manual)
 	}
+	delete(keys, "snapshots.expiry.manual")
+	withoutSchedule, _ := Expiry(keys, true, now)
+	keys["snapshots.schedule"] = "@daily"
+	withSchedule, _ := Expiry(keys, true, now)
+	if !withoutSchedule.Equal(scheduled) || !withSchedule.IsZero() {
+		t.Errorf("a manual snapshot expires at %v, and beside a schedule at %v", withoutSchedule, withSchedule)
+	}
 }
 
 func FuzzKeys(f *testing.F) {

@@ -3,6 +3,7 @@ package instances
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"incusd/api"
@@ -78,10 +79,18 @@ func (s Snapshots) create(ctx, waiting context.Context, id string, req snapshots
 	return name, err
 }
 
-// snapshot takes a snapshot of the root volume alone.
+// snapshot takes a snapshot of the root volume. A scheduled one also has the volumes that no other instance uses, unless their own
+// schedule is @never.
 func (r *runner) snapshot(ctx context.Context, view *state.View, i *state.Instance, req snapshots.Request) (string, error) {
 	reader := readLock{r: r, op: r.op}
-	return reader.snapshotGroup(ctx, view, i, noVolumes, req)
+	if !req.IsScheduled() || !view.Has(state.FeatureScheduledParts) {
+		return reader.snapshotGroup(ctx, view, i, noVolumes, req)
+	}
+	include := func(volume *state.Entity) bool {
+		parent, _ := view.Subject(volume.ID)
+		return isOnlyUser(view, i, volume) && !strings.EqualFold(parent.Config["snapshots.schedule"], "@never")
+	}
+	return reader.snapshotGroup(ctx, view, i, include, req)
 }
 
 // snapshotBeforeStart takes the snapshot that the schedule @startup asks for.

@@ -29,6 +29,9 @@ type Request struct {
 	startup bool
 }
 
+// IsScheduled reports whether a schedule has made the request.
+func (r Request) IsScheduled() bool { return r.startup || !r.run.IsZero() }
+
 // Name validates a requested name or, if that is empty, predicts the generated one. A concurrent request may take it first.
 func (s *Service) Name(view *state.View, parent state.Subject, requested string) (string, error) {
 	if requested != "" {
