@@ -258,7 +258,7 @@ func TestApplicationHasItsDirectoryUsersAndHostFiles(t *testing.T) {
 	h.incus("launch", "app", "c", "-c", "oci.hosts=db=192.0.2.7")
 	h.sh("incus exec c -- pwd; incus exec c --cwd /tmp -- pwd", "^/srv\n/tmp$")
 	h.sh("! incus exec c --cwd /nowhere -- pwd", `^Error: Cannot enter the working directory "/nowhere": no such file or directory$`)
-	h.sh("incus exec c -- mkdir -m 700 /tmp/private; ! incus exec c -t --user 7 --cwd /tmp/private -- pwd", "^Error: Cannot enter .*permission denied")
+	h.sh("! incus exec c -t --user 7 --cwd /proc/1/fd -- pwd", "^Error: Cannot enter .*permission denied")
 	h.sh(`for user in www-data www-data:audio '33 --group audio'; do incus exec c --user $user -- sh -c 'echo $(id -u; id -g) $HOME'; done`,
 		"^33 34 /var/www\n33 29 /var/www\n33 29 /$")
 	h.sh("! incus launch app unmapped -c oci.uid=1516583083", "lacks user 1516583083.*raw.idmap")
