@@ -149,8 +149,12 @@ func keepWhatIsInUse(m *machine) {
 		"(?s)a container still uses it.*server.key")
 }
 
+// purge purges the package, recovers the container with a new installation, and purges the package again without it.
 func purge(m *machine) {
 	m.sh(`mkdir /srv/disk "/var/lib/incus/my disk"; touch /srv/disk/photo; mount --bind /srv/disk "/var/lib/incus/my disk"`)
-	m.says("dpkg --purge incusd", "(?s)Deleting /var/lib/incus: .*/var/lib/incus/storage-pools")
+	m.says("dpkg --purge incusd", "(?s)are kept:.*/var/lib/incus/storage-pools/default.*incus admin recover --pool default,dir")
+	m.install("1.0.1")
+	m.says("incus admin recover --yes --pool default,dir >/dev/null; incus list -c n -f csv", "^on-"+m.name+"$")
+	m.sh("incus delete --force on-" + m.name + "; dpkg --purge incusd")
 	m.says("ls /srv/disk; find /etc /usr /var/lib -name '*incus*'; "+processes, "^photo\n0$")
 }

@@ -67,7 +67,7 @@ func TestOffsiteBackups(t *testing.T) {
 		g.await(listVolumes, "^$")
 	})
 	g.run("rebuild with exchanged drivers", func(g *guest) {
-		g.sh("dpkg --purge incusd; test ! -e /var/lib/incus; dpkg --install /share/incusd.deb")
+		g.sh("dpkg --purge incusd; rm -rf /var/lib/incus; dpkg --install /share/incusd.deb")
 		g.sh(`incus admin cluster restore --kit kit.txt --yes \
 				--pool default=lvm,source=/dev/vdb,volume.size=64MiB --pool thin=zfs,source=/dev/vdc
 			incus backup restore --missing`)

@@ -25,7 +25,7 @@ func TestRejoinAfterARestore(t *testing.T) {
 		for v in early late; do volume move $p/$v $p/$v --target-project other; done`))
 
 	two.sh("systemctl stop incus.socket incus.service")
-	one.sh("dpkg --purge incusd; test ! -e /var/lib/incus; ip link delete incusbr0; dpkg --install /share/incusd.deb")
+	one.sh("dpkg --purge incusd; rm -rf /var/lib/incus; ip link delete incusbr0; dpkg --install /share/incusd.deb")
 	one.sh("incus admin cluster restore cluster.backup --name server1 --yes")
 	two.sh("systemctl start incus.socket incus.service")
 	two.sh(joinScript("192.0.2.102", one.sh("incus cluster replace -q server2")))

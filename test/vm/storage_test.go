@@ -71,6 +71,11 @@ func TestRecoveryFromPools(t *testing.T) {
 		g.sh("incus admin recover --yes " + pools + "; incus start --all")
 		check(g)
 	})
+	g.run("after a purge", func(g *guest) {
+		g.says("incus stop --all --force; dpkg --purge incusd", "recover --pool dir,dir --pool btrfs,btrfs --pool default,zfs --pool thin,lvm\n")
+		g.sh("dpkg --install /share/incusd.deb; incus admin recover --yes " + pools + "; incus start --all")
+		check(g)
+	})
 	g.run("deletion", func(g *guest) {
 		g.sh(eachPool("incus delete -f on-$p; incus storage volume delete $p my-data; incus storage delete $p"))
 		g.says("(zpool list -Ho name; vgs --noheadings -o name; losetup --all) | xargs", "^$")
@@ -118,9 +123,10 @@ func TestStorage(t *testing.T) {
 		g.sh("incus start stranded")
 	})
 	g.run("purge", func(g *guest) {
-		g.sh("dpkg --purge incusd; test ! -e /var/lib/incus")
+		g.sh("dpkg --purge incusd; test ! -e /var/lib/incus/database")
 		g.says("(zpool list -Ho name | grep -vx disk || true; vgs --noheadings -o name; losetup --all) | xargs", "^thick$")
-		g.sh("dpkg --install /share/incusd.deb; incus storage create default zfs; incus storage create thin lvm size=1GiB")
+		g.sh("rm -rf /var/lib/incus; dpkg --install /share/incusd.deb")
+		g.sh("incus storage create default zfs; incus storage create thin lvm size=1GiB")
 	})
 }
 

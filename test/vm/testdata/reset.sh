@@ -7,6 +7,8 @@ if [ -e /usr/bin/incus ]; then
     timeout 120 incus stop --all --force || true
 fi
 dpkg --purge incusd
+[ ! -e /var/lib/incus/database ]
+rm -rf /var/lib/incus
 if [ -e /sys/module/zfs ]; then
     zpool list -Ho name | xargs -rn1 zpool destroy -f
 fi
@@ -22,4 +24,3 @@ nft flush ruleset
 find /sys/fs/cgroup -depth -type d -path '/sys/fs/cgroup/lxc.*' -delete || true # a purge can leave empty ones
 rm -rf /etc/default/incusd /root/.config/incus /root/* /srv/*
 dmesg --clear
-[ ! -e /var/lib/incus ]
