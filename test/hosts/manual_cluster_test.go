@@ -117,7 +117,7 @@ func TestManualUpgrade(t *testing.T) {
 	var err error
 	m.replace["incusd_0.6.0_amd64.deb"], err = hookenv.Package(t.TempDir(), binaries.Dir, "0.6.0")
 	m.must(err)
-	m.varies = []string{`0\.5\.0\S*`} // the version of this tree
+	m.varies = []string{`0\.5\.0|0\.6\.0~dev\S*`} // this tree plays the former release
 	m.rolloutCluster().serveRollouts()
 	m.run()
 }
