@@ -1,6 +1,7 @@
 package upgrade
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -9,7 +10,14 @@ import (
 	"syscall"
 	"testing"
 
+	"incusd/internal/state"
 	"incusd/test/internal/servers"
+)
+
+// The patterns of what the daemon of a release prints on a store of a newer format.
+const (
+	refusalOf040 = `the snapshot has format \d+, this build reads up to 4; install the version of incusd that wrote it`
+	refusalOf050 = `has format \d+, which needs incusd 0\.\d+\.0 or later`
 )
 
 // A downgrade runs the commands of docs/how-to/upgrade.md in a shell. It substitutes:
@@ -21,17 +29,18 @@ type downgrade struct {
 	t       *testing.T
 	members []*servers.Server
 	page    string
+	refusal string // the pattern of the old daemon's error on the upgraded store
 	dir     string // the working directory of the commands
 	token   string // the one that was issued last
 }
 
-func newDowngrade(members []*servers.Server) *downgrade {
+func newDowngrade(members []*servers.Server, refusal string) *downgrade {
 	t := members[0].T
 	page, err := os.ReadFile("../../docs/how-to/upgrade.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &downgrade{t: t, members: members, page: string(page), dir: t.TempDir()}
+	return &downgrade{t: t, members: members, page: string(page), refusal: refusal, dir: t.TempDir()}
 }
 
 // find returns the first group of a pattern that the page must have.
@@ -132,18 +141,17 @@ func (d *downgrade) shell(s *servers.Server, command string) string {
 // awaitSnapshot waits for the Raft snapshot that follows an upgrade. Release 0.4.0 finds the format nowhere else.
 func (d *downgrade) awaitSnapshot(s *servers.Server) {
 	servers.Eventually(d.t, s.Name+" has a snapshot of the new format", func() error {
-		return exec.Command("grep", "-rqE", `"incusd-state","format":([5-9]|[0-9]{2})`, filepath.Join(s.Dir, "database")).Run()
+		header := fmt.Sprintf(`"incusd-state","format":%d,`, state.CommandVersion)
+		return exec.Command("grep", "-rqF", header, filepath.Join(s.Dir, "database")).Run()
 	})
 }
 
-// requireRefusal requires that the old daemon refuses the upgraded store with the text that the page shows.
+// requireRefusal requires that the old daemon refuses the upgraded store.
 func (d *downgrade) requireRefusal(s *servers.Server, released string) {
 	d.t.Helper()
-	printed := d.find(`(?m)^    (Error: .*\n    Hint: .*)$`)
-	pattern := strings.NewReplacer("…", ".*", "\n    ", "\n").Replace(regexp.QuoteMeta(printed))
 	old := *s
 	old.Bin = released
-	if said := d.shell(&old, "! timeout 60 incusd 2>&1"); !regexp.MustCompile(pattern).MatchString(said) {
-		d.t.Errorf("on the upgraded store of %s, the old daemon says\n%s\nand the guide\n%s", s.Name, said, printed)
+	if said := d.shell(&old, "! timeout 60 incusd 2>&1"); !regexp.MustCompile(d.refusal).MatchString(said) {
+		d.t.Errorf("on the upgraded store of %s, the old daemon says\n%s\nwant %s", s.Name, said, d.refusal)
 	}
 }

@@ -21,7 +21,7 @@ func TestFormat4IsUpgradedAndDowngraded(t *testing.T) {
 	released := buildReleased(t, release040)
 	t.Run("a cluster with applications", func(t *testing.T) { upgradeApplications(t, released) })
 	t.Run("a server that then joins", func(t *testing.T) { joinWithData(t, released) })
-	t.Run("a server alone", func(t *testing.T) { downgradeAlone(t, released) })
+	t.Run("a server alone", func(t *testing.T) { downgradeAlone(t, released, refusalOf040) })
 }
 
 // upgradeApplications takes a cluster of 0.4.0 to the present build and back, and checks its services in each state.
@@ -37,7 +37,7 @@ func upgradeApplications(t *testing.T, released string) {
 	s.check()
 	releasedBackups := s.backUp("released")
 	before := content(t, first)
-	guide := newDowngrade(members)
+	guide := newDowngrade(members, refusalOf040)
 	guide.backUp()
 
 	// Each build restores the backups of the other one. A member can return to the old build while the cluster is mixed.
@@ -87,7 +87,7 @@ func upgradeApplications(t *testing.T, released string) {
 }
 
 // downgradeAlone follows the downgrade on a server that is no cluster. The present build then restores the same backup.
-func downgradeAlone(t *testing.T, released string) {
+func downgradeAlone(t *testing.T, released, refusal string) {
 	all := servers.New(t, released, 2)
 	s, spare := all[0], all[1]
 	s.Start()
@@ -95,7 +95,7 @@ func downgradeAlone(t *testing.T, released string) {
 	s.Incus("storage", "volume", "create", "local", "photos")
 	s.Incus("profile", "create", "web")
 	before := content(t, s)
-	guide := newDowngrade(all[:1])
+	guide := newDowngrade(all[:1], refusal)
 	guide.backUp()
 	s.Restart(binaries.Dir)
 	awaitNewestFormat(s)

@@ -14,6 +14,7 @@ const (
 	release020 = "919139ca7fdb9337913fda25cd209c3c4b8bf37a" // store format 2
 	release030 = "8d79d808b0d4a8cfb551261d56f4ae2ed6dd1dd6" // store format 3
 	release040 = "cff31921f4feb9eb6bfaca46ec64153f2d85487a" // store format 4
+	release050 = "ba70df058d4e864db48a07eb5f62ba700c6c31e1" // store format 5
 )
 
 // sourceTree is the top directory of the repository.
@@ -26,7 +27,7 @@ func hasCommit(commit string) bool {
 
 // downloadModules fills the module cache for buildReleased, which runs in a network namespace without a route to the module proxy.
 func downloadModules() error {
-	for _, released := range []string{release010, release020, release030, release040} {
+	for _, released := range []string{release010, release020, release030, release040, release050} {
 		if !hasCommit(released) {
 			continue
 		}
