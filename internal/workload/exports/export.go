@@ -102,7 +102,10 @@ type source struct {
 	pool      storage.Pool
 	volume    storage.Volume
 	snapshots []*state.Snapshot
-	// quiesce freezes the writers of the volume if its snapshot needs that. release thaws them and unlocks an instance.
+	// read calls its argument with the content of the volume at one moment.
+	read func(context.Context, func(path string) error) error
+	// quiesce freezes the writers of the volume if the snapshot of an optimized export needs that.
+	// release thaws them and unlocks an instance.
 	quiesce func(context.Context) (release func(), err error)
 	close   func()
 }
@@ -114,7 +117,7 @@ func (e *Export) open(ctx context.Context) (*source, error) {
 		if err != nil {
 			return nil, err
 		}
-		from := e.describe(v.View, &source{pool: v.Pool, volume: v.Volume, quiesce: v.Quiesce, close: v.Close})
+		from := e.describe(v.View, &source{pool: v.Pool, volume: v.Volume, read: v.Read, quiesce: v.Quiesce, close: v.Close})
 		from.describeVolume(v.Row)
 		return from, nil
 	}
@@ -122,7 +125,7 @@ func (e *Export) open(ctx context.Context) (*source, error) {
 	if err != nil {
 		return nil, err
 	}
-	from := e.describe(i.View, &source{pool: i.Pool, volume: i.Volume, quiesce: i.Quiesce, close: i.Close})
+	from := e.describe(i.View, &source{pool: i.Pool, volume: i.Volume, read: i.Read, quiesce: i.Quiesce, close: i.Close})
 	from.describeInstance(i.View, i.Row)
 	return from, nil
 }
@@ -199,13 +202,23 @@ func (from *source) describeVolume(row *state.Entity) {
 	}
 }
 
+// write writes the archive. A plain one begins only when its files are captured, so that a full pool is an ordinary error.
 func (e *Export) write(ctx context.Context, from *source, to io.Writer) error {
+	if from.index.Optimized {
+		return e.writeArchive(ctx, from, to, func(w *format.Writer) error { return e.writeStreams(ctx, from, w) })
+	}
+	return from.read(ctx, func(current string) error {
+		return e.writeArchive(ctx, from, to, func(w *format.Writer) error { return e.writeFiles(ctx, from, current, w) })
+	})
+}
+
+func (e *Export) writeArchive(ctx context.Context, from *source, to io.Writer, fill func(*format.Writer) error) error {
 	compressed, err := e.algorithm.NewWriter(ctx, to)
 	if err != nil {
 		return err
 	}
 	buffered := bufio.NewWriterSize(compressed, 128<<10)
-	if err = e.writeTar(ctx, from, buffered); err == nil {
+	if err = writeTar(from.index, buffered, fill); err == nil {
 		err = buffered.Flush()
 	}
 	if err != nil {
@@ -215,29 +228,23 @@ func (e *Export) write(ctx context.Context, from *source, to io.Writer) error {
 	return compressed.Close()
 }
 
-func (e *Export) writeTar(ctx context.Context, from *source, to io.Writer) error {
-	w, err := format.NewWriter(to, from.index)
+func writeTar(index *format.Index, to io.Writer, fill func(*format.Writer) error) error {
+	w, err := format.NewWriter(to, index)
 	if err != nil {
 		return err
 	}
-	if from.index.Optimized {
-		err = e.writeStreams(ctx, from, w)
-	} else {
-		err = e.writeFiles(ctx, from, w)
-	}
-	if err != nil {
+	if err := fill(w); err != nil {
 		return err
 	}
 	return w.Close()
 }
 
-func (e *Export) writeFiles(ctx context.Context, from *source, w *format.Writer) error {
+// writeFiles adds the snapshots, and then the content at the path current.
+func (e *Export) writeFiles(ctx context.Context, from *source, current string, w *format.Writer) error {
 	cfg := &e.service.cfg
-	add := func(s format.State, v storage.Volume, release func()) error {
-		return cfg.Storage.ReadVolume(ctx, from.pool, v, release, func(path string) error { return w.Add(ctx, s, path) })
-	}
 	for n, snap := range from.snapshots {
-		switch err := add(format.State(n), from.volume.Snapshot(snap.ID), nil); {
+		add := func(path string) error { return w.Add(ctx, format.State(n), path) }
+		switch err := cfg.Storage.ReadVolume(ctx, from.pool, from.volume.Snapshot(snap.ID), nil, add); {
 		case errors.Is(err, api.TooLarge):
 			return api.Errorf(api.TooLarge, "Snapshot %q: %v", snap.Name, err).
 				WithHint("export without snapshots, or with --optimized-storage")
@@ -245,21 +252,7 @@ func (e *Export) writeFiles(ctx context.Context, from *source, w *format.Writer)
 			return cfg.Snapshots.Explain(ctx, snap, err)
 		}
 	}
-	release, err := e.prepareSnapshot(ctx, from)
-	if err != nil {
-		return err
-	}
-	defer release()
-	return add(from.index.Current(), from.volume, release)
-}
-
-// prepareSnapshot quiesces a volume that is exported from a snapshot, until release is called. A volume that is read in place is
-// not frozen, since the client decides how long that takes.
-func (e *Export) prepareSnapshot(ctx context.Context, from *source) (release func(), err error) {
-	if !e.service.cfg.Storage.AtomicSnapshots(from.pool) {
-		return func() {}, nil
-	}
-	return from.quiesce(ctx)
+	return w.Add(ctx, from.index.Current(), current)
 }
 
 func (e *Export) writeStreams(ctx context.Context, from *source, w *format.Writer) (err error) {
@@ -272,7 +265,7 @@ func (e *Export) writeStreams(ctx context.Context, from *source, w *format.Write
 	named := collect.Map(from.snapshots, func(snap *state.Snapshot) storage.NamedSnapshot {
 		return storage.NamedSnapshot{Name: snap.Name, ID: snap.ID}
 	})
-	release, err := e.prepareSnapshot(ctx, from)
+	release, err := from.quiesce(ctx)
 	if err != nil {
 		return err
 	}

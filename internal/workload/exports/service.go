@@ -3,6 +3,7 @@
 // Invariants:
 //
 //   - An archive is streamed; only a stored backup, and an upload whose entries are in another order, is written to a file.
+//   - An archive has the files of one moment, also if their container runs.
 //   - An export that fails lacks the end of its tar and of its compression, so no reader takes it for complete.
 //   - An import validates the archive's configuration before it unpacks any data, and succeeds only after the archive's last
 //     byte. The services that record the instance or volume delete the remains of a failure or a crash.
@@ -30,7 +31,6 @@ import (
 
 // Storage reads and writes volumes in this member's pools; *storage.Manager implements it.
 type Storage interface {
-	AtomicSnapshots(p storage.Pool) bool
 	NativeFormat(p storage.Pool) storage.NativeFormat
 	ReadVolume(ctx context.Context, p storage.Pool, v storage.Volume, release func(), read func(path string) error) error
 	SendNative(ctx context.Context, p storage.Pool, v storage.Volume, snapshots []storage.NamedSnapshot, backupFile []byte, release func(), w *tar.Writer) error
