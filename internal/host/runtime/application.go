@@ -65,8 +65,6 @@ type Application struct {
 	NoTerminal, NoInit, DockerDefaults bool
 	// Network is the initial configuration; see SetNetwork.
 	Network Network `json:"-"`
-	// WriteGuards apply only to Runtime.Files.
-	WriteGuards []WriteGuard `json:"-"`
 }
 
 // isInit reports whether the application is an init system, which must be PID 1.

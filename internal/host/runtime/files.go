@@ -32,18 +32,16 @@ const filePacket = 128 << 10
 // from the program's own, and follows them through snapshots, moves and backups.
 const PushedAttribute = "user.incus.pushed"
 
-// markArgument makes the SFTP server set PushedAttribute. The guardArguments follow it.
-const markArgument = "--mark"
-
-// stoppedArgument precedes markArgument if the container is stopped.
-const stoppedArgument = "--stopped"
+// The arguments of the SFTP server. markArgument makes it set PushedAttribute, and stoppedArgument says that the container is stopped.
+// guardsArgument is the last, and the guardArguments follow it.
+const markArgument, stoppedArgument, guardsArgument = "--mark", "--stopped", "--guards"
 
 // Files opens an SFTP version 3 session on a container's files. ctx bounds only the start.
 //
 // The server runs inside the container, so that no path or link can escape it. If the container is stopped, the server
 // has the container's root file system and ID map and no privileges on the host, and it is stopped when the container
-// starts. Only Name, Root, Privileged and IDs of s are used. If s has an Application, written files get PushedAttribute,
-// and its WriteGuards apply.
+// starts. Only Name, Root, Privileged, IDs and WriteGuards of s are used. If s has an Application, written files get
+// PushedAttribute.
 func (r *Runtime) Files(ctx context.Context, s Spec) (io.ReadWriteCloser, error) {
 	c := Command{Args: []string{"sftp"}, Dir: "/", Files: true}
 	init, err := r.init(s.Name)
@@ -58,12 +56,13 @@ func (r *Runtime) Files(ctx context.Context, s Spec) (io.ReadWriteCloser, error)
 		return nil, err
 	}
 	if s.Application != nil {
-		if init == nil {
-			c.Args = append(c.Args, stoppedArgument)
-		}
 		c.Args = append(c.Args, markArgument)
-		c.Args = append(c.Args, guardArguments(s.Application.WriteGuards, init != nil)...)
 	}
+	if init == nil {
+		c.Args = append(c.Args, stoppedArgument)
+	}
+	c.Args = append(c.Args, guardsArgument)
+	c.Args = append(c.Args, guardArguments(s.WriteGuards, init != nil)...)
 	var p *Process
 	if init != nil {
 		init.Close()
@@ -219,10 +218,9 @@ func ServeFiles() int {
 	}
 	unix.Umask(0o022)
 	layer := newSyncLayer(os.Stdin, os.Stdout)
-	if n := slices.Index(c.Args, markArgument); n >= 0 {
-		layer.marks = true
-		layer.stopped = slices.Contains(c.Args[:n], stoppedArgument)
-		layer.guards = newPathGuards(c.Args[n+1:])
+	if n := slices.Index(c.Args, guardsArgument); n >= 0 {
+		layer.marks = slices.Contains(c.Args[:n], markArgument)
+		layer.guards = newPathGuards(c.Args[n+1:], slices.Contains(c.Args[:n], stoppedArgument))
 	}
 	if err := serveSFTP(layer); err != nil && !errors.Is(err, io.EOF) {
 		fmt.Fprintln(os.Stderr, err)

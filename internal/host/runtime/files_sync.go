@@ -20,12 +20,15 @@ const (
 	sftpVersion  = 2
 	sftpOpen     = 3
 	sftpClose    = 4
+	sftpLstat    = 7
 	sftpSetstat  = 9
 	sftpOpendir  = 11
 	sftpRemove   = 13
 	sftpMkdir    = 14
 	sftpRmdir    = 15
+	sftpStat     = 17
 	sftpRename   = 18
+	sftpReadlink = 19
 	sftpSymlink  = 20
 	sftpStatus   = 101
 	sftpHandle   = 102
@@ -54,8 +57,6 @@ type syncLayer struct {
 	// marks says that files get PushedAttribute when they are opened for writing.
 	marks  bool
 	guards pathGuards
-	// stopped says that only the root disk is mounted.
-	stopped bool
 
 	mu sync.Mutex
 	// pending has the requests whose responses matter, by ID.
@@ -117,7 +118,7 @@ func (l *syncLayer) Read(p []byte) (int, error) {
 		if _, err := io.ReadFull(l.in, packet[4:]); err != nil {
 			return 0, err
 		}
-		if refusal := l.guards.check(packet[4], packet[5:], l.stopped); refusal != "" {
+		if refusal := l.guards.check(packet[4], packet[5:]); refusal != "" {
 			packet = l.refuse(packet[5:], refusal)
 		} else {
 			l.observe(packet[4], packet[5:])

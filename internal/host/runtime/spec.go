@@ -42,6 +42,8 @@ type Spec struct {
 	CgroupVersion string
 	// ForceMemory makes Change lower the memory limit even if that kills processes of the container.
 	ForceMemory bool `json:"-"`
+	// WriteGuards apply only to Runtime.Files.
+	WriteGuards []WriteGuard `json:"-"`
 	// Nesting lets containers run inside.
 	Nesting bool
 	// Raw has lines of LXC's configuration. They come last, so they take precedence.

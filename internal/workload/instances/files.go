@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"time"
 
 	"incusd/api"
 	"incusd/internal/host/runtime"
@@ -30,7 +29,6 @@ func (f Files) connect(ctx context.Context, id string) (_ io.ReadWriteCloser, is
 	if err != nil {
 		return nil, false, err
 	}
-	guards := f.writeGuards(ctx, view, i)
 	before, entered, err := f.awaitThaw(ctx, i)
 	if err != nil {
 		return nil, false, err
@@ -49,8 +47,9 @@ func (f Files) connect(ctx context.Context, id string) (_ io.ReadWriteCloser, is
 	}
 	config, _ := view.Expand(i)
 	base := spec.Base(config, i, rootDir)
+	base.WriteGuards = writeGuards(view, i)
 	if i.IsApplication() {
-		base.Application = &runtime.Application{WriteGuards: guards}
+		base.Application = &runtime.Application{}
 	}
 	session, err := f.cfg.Runtime.Files(ctx, base)
 	if after, _ := f.cfg.Runtime.State(i.ID); err != nil || before.PID != 0 && after.PID == before.PID { // it runs inside the container
@@ -60,35 +59,34 @@ func (f Files) connect(ctx context.Context, id string) (_ io.ReadWriteCloser, is
 	return countedSession{session, leave}, false, nil
 }
 
-// guardTimeout bounds the wait of writeGuards for busy volumes, which then count as filled.
-const guardTimeout = 10 * time.Second
-
-// writeGuards returns the guards for the disks of an application container. A session on a stopped container has only the root
-// disk, so the next start would hide a file at the path of another disk.
-func (f Files) writeGuards(ctx context.Context, view *state.View, i *state.Instance) (guards []runtime.WriteGuard) {
-	if !i.IsApplication() {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, guardTimeout)
-	defer cancel()
-	status, _ := f.status(i.ID) // Open reports a failure
+// writeGuards returns the guards for the disks of a container. A session on a stopped container has only the root disk, so the
+// next start would hide a file at the path of another disk.
+func writeGuards(view *state.View, i *state.Instance) (guards []runtime.WriteGuard) {
 	_, devices := view.Expand(i)
 	for name, device := range devices {
 		guard := runtime.WriteGuard{Path: mountPoint(device)}
-		if guard.Path == "" {
+		if guard.Path == "" || isLeftOut(view, i, device) {
 			continue
 		}
-		if !spec.IsOptional(device) {
-			guard.Stopped, guard.Running = writeRefusals(name, device)
-		}
-		if !isActive(status) && guard.Running == "" {
-			if isEmpty, _ := f.diskSource(view, i, device).needsSeed(ctx); isEmpty { // the start copies the file into the volume
-				guard.Stopped = ""
-			}
+		guard.Stopped, guard.Running = writeRefusals(name, device)
+		if !i.IsApplication() || spec.IsOptional(device) { // the container may have something else mounted there
+			guard.Running = ""
 		}
 		guards = append(guards, guard)
 	}
 	return guards
+}
+
+// isLeftOut reports whether a disk is optional and lacks its source, so that a start would not mount it.
+func isLeftOut(view *state.View, i *state.Instance, device map[string]string) bool {
+	switch {
+	case !spec.IsOptional(device):
+		return false
+	case state.IsVolumeDevice(device):
+		_, err := view.VolumeFor(i, device)
+		return err != nil
+	}
+	return spec.IsMissing(view, i, device)
 }
 
 // writeRefusals returns the messages of a disk's runtime.WriteGuard. They have no quotes, which SFTP clients would escape.

@@ -18,14 +18,19 @@ import (
 
 // CheckSource refuses a required disk whose source does not exist on this host.
 func CheckSource(view *state.View, i *state.Instance, name string, device map[string]string) error {
-	if device["type"] != "disk" || !filepath.IsAbs(device["source"]) || IsOptional(device) || isFalse(device["attached"]) {
+	if device["type"] != "disk" || IsOptional(device) || isFalse(device["attached"]) {
 		return nil
 	}
-	if isMissing(device["source"], view.DiskBaseDir(i.Project, device["source"])) {
+	if IsMissing(view, i, device) {
 		return api.Errorf(api.BadRequest, "Missing source path %q for disk %q", device["source"], name).
 			WithHint("create it on the instance's member, or set required=false")
 	}
 	return nil
+}
+
+// IsMissing reports whether the source of a disk is a path that does not exist on this host.
+func IsMissing(view *state.View, i *state.Instance, device map[string]string) bool {
+	return filepath.IsAbs(device["source"]) && isMissing(device["source"], view.DiskBaseDir(i.Project, device["source"]))
 }
 
 // isMissing reports whether a host path does not exist. If dir is not empty, symbolic links are not followed out of it:

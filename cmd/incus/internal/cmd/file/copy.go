@@ -233,7 +233,6 @@ func pullCommand(t *tree) *cobra.Command {
 		Args:    cli.ArgsRange(2, -1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return withSessions(cmd.Context(), t, func(r *sftpSessions) error {
-				r.recursive = flags.recursive
 				return pullAll(cmd.Context(), t.app, r, args[:len(args)-1], args[len(args)-1], flags)
 			})
 		},

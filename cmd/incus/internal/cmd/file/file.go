@@ -24,15 +24,11 @@ import (
 type sftpSessions struct {
 	tree *tree
 	open map[string]*sftp.Client // by the part of the argument before the path
-	// unmounted has the result of unmountedDisks for each session, until a warning has named them.
-	unmounted map[string]map[string]api.ConfigMap
-	// recursive says that the command also reads everything beneath its paths.
-	recursive bool
 }
 
 // withSessions calls do and then closes the sessions that it opened.
 func withSessions(ctx context.Context, t *tree, do func(*sftpSessions) error) error {
-	r := &sftpSessions{tree: t, open: map[string]*sftp.Client{}, unmounted: map[string]map[string]api.ConfigMap{}}
+	r := &sftpSessions{tree: t, open: map[string]*sftp.Client{}}
 	defer func() {
 		for _, files := range r.open {
 			files.Close()
@@ -70,7 +66,6 @@ func (r *sftpSessions) resolve(ctx context.Context, arg string) (*sftp.Client, s
 	if err := r.connect(ctx, instance); err != nil {
 		return nil, "", err
 	}
-	r.warnOfUnmounted(instance, remotePath)
 	return r.open[instance], remotePath, nil
 }
 
@@ -89,11 +84,11 @@ func (r *sftpSessions) connect(ctx context.Context, name string) error {
 		return fmt.Errorf("open the files of %s: %w", name, err)
 	}
 	r.open[name] = files
-	if r.tree.hasDisks {
-		r.unmounted[name] = unmountedDisks(ctx, r.tree.app, name)
-	}
 	return nil
 }
+
+// IsWithin reports whether the clean, absolute path name is dir, or is beneath it.
+func IsWithin(name, dir string) bool { return dir == "/" || strings.HasPrefix(name+"/", dir+"/") }
 
 // attrs are the owner and mode of a file. A negative value leaves that attribute unchanged.
 type attrs struct{ uid, gid, mode int }

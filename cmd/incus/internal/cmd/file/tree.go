@@ -20,8 +20,6 @@ type tree struct {
 	open func(ctx context.Context, name string) (io.ReadWriteCloser, error)
 	// closedHint explains a session that the server has ended.
 	closedHint string
-	// hasDisks is true for instances.
-	hasDisks bool
 }
 
 // examples returns a help section. An @ stands for the instance or volume.
@@ -38,7 +36,7 @@ func (t *tree) isRemote(name string) bool {
 // NewCommand returns "incus file".
 func NewCommand(a *cli.App) *cobra.Command {
 	t := &tree{
-		app: a, command: "incus file", noun: "an instance", argument: "[<remote>:]<instance>", sample: "web1", hasDisks: true,
+		app: a, command: "incus file", noun: "an instance", argument: "[<remote>:]<instance>", sample: "web1",
 		closedHint: "the instance was stopped, started, replaced or deleted during the transfer, or its server was; see incus list",
 		open: func(ctx context.Context, arg string) (io.ReadWriteCloser, error) {
 			c, name, err := a.ConnectInstance(arg)
