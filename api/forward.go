@@ -40,4 +40,9 @@ type NetworkForward struct {
 	Location string `json:"location" yaml:"location"`
 	// AnnouncedBy is the member that holds the address of a cluster-wide forward, if any. Incus does not have this field.
 	AnnouncedBy string `json:"announced_by,omitempty" yaml:"announced_by,omitempty"`
+	// TargetInstances has the URL of the instance at each target address of an overlay. Incus does not have this field.
+	TargetInstances map[string]string `json:"target_instances,omitempty" yaml:"target_instances,omitempty"`
+	// DeadTargets are the target addresses of an overlay whose instance or NIC was deleted. A new port specification replaces one
+	// with such a target if they share a listen port. Incus does not have this field.
+	DeadTargets []string `json:"dead_targets,omitempty" yaml:"dead_targets,omitempty"`
 }

@@ -1,6 +1,8 @@
 package api
 
 import (
+	"maps"
+
 	"incusd/api"
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
@@ -21,6 +23,13 @@ func (s *Server) forwardRef(c *call, project string) forwards.Ref {
 	}
 }
 
+// showForward returns a forward without the instances of projects that the caller may not use.
+func showForward(c *call, view *raftstore.View, row *state.Forward) api.NetworkForward {
+	f := forwards.Show(view, row)
+	maps.DeleteFunc(f.TargetInstances, func(_, instance string) bool { return len(c.caller.visible([]string{instance})) == 0 })
+	return f
+}
+
 // networkForwardsGet lists a network's forwards on all members: GET /1.0/networks/NAME/forwards. Like its leases, they are
 // hidden from a client that may only use the network.
 func (s *Server) networkForwardsGet(c *call, view *raftstore.View, scope projectScope) (reply, error) {
@@ -30,7 +39,7 @@ func (s *Server) networkForwardsGet(c *call, view *raftstore.View, scope project
 	}
 	rows = within(&c.caller, rows, func(*state.Forward) string { return network.Project })
 	return listed(c, view, rows, func(f *state.Forward) string { return f.URL(network) },
-		func(f *state.Forward) api.NetworkForward { return forwards.Show(view, f) })
+		func(f *state.Forward) api.NetworkForward { return showForward(c, view, f) })
 }
 
 // networkForwardGet shows a forward: GET /1.0/networks/NAME/forwards/ADDRESS.
@@ -42,7 +51,7 @@ func (s *Server) networkForwardGet(c *call, view *raftstore.View, scope projectS
 	if err != nil {
 		return reply{}, unlessStale(view, api.AsError(err))
 	}
-	f := forwards.Show(view, row)
+	f := showForward(c, view, row)
 	return ok(view, f).tag(forwardTag(f)), nil
 }
 

@@ -108,6 +108,7 @@ func Show(view *raftstore.View, f *state.Forward) api.NetworkForward {
 		ListenAddress:     f.Listen, Location: view.MemberName(f.MemberID), AnnouncedBy: view.MemberName(Holder(view.View, f)),
 	}
 	maps.Copy(out.Config, f.Config)
+	describeTargets(view.View, f, &out)
 	return out
 }
 
@@ -175,8 +176,13 @@ func (s *Service) Update(ctx context.Context, ref Ref, change func(api.NetworkFo
 			return err
 		}
 		next, err := resolveNames(ctx, view, ref, f.ForwardKey, put)
+		if err != nil {
+			return failed("updating", err)
+		}
+		replaced := replaceDeadPorts(view.View, f, &next)
+		err = s.commit(ctx, f.ForwardKey, state.KindForwardUpdate, state.ForwardUpdate{Forward: next, Expect: f.Hash()}, by)
 		if err == nil {
-			err = s.commit(ctx, f.ForwardKey, state.KindForwardUpdate, state.ForwardUpdate{Forward: next, Expect: f.Hash()}, by)
+			support.Warn(ctx, replaced)
 		}
 		return controller.MarkStale(failed("updating", err))
 	})

@@ -3,6 +3,7 @@ package network
 import (
 	"context"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -134,7 +135,16 @@ func forwardColumns() []listing.Column[api.NetworkForward] {
 }
 
 func forwardListCommand(a *cli.App) *cobra.Command {
-	cmd := locatedListCommand(a, "list", "List the forwards of a network", forwardColumns(), "ldDpL", (*client.Client).NetworkForwards)
+	fetch := func(c *client.Client, ctx context.Context, network string) ([]api.NetworkForward, error) {
+		all, err := c.NetworkForwards(ctx, network)
+		for _, f := range all {
+			if len(f.DeadTargets) > 0 {
+				a.Warnf("%s leads to %s, which no instance has any more", f.ListenAddress, strings.Join(f.DeadTargets, ", "))
+			}
+		}
+		return all, err
+	}
+	cmd := locatedListCommand(a, "list", "List the forwards of a network", forwardColumns(), "ldDpL", fetch)
 	cmd.Aliases = []string{"ls"}
 	cmd.Long = cmd.Short + " on all members. Cluster-wide forwards have no location.\n\n" + listing.ColumnHelp(forwardColumns())
 	cmd.Example = "  incus network forward list incusbr0\n  incus network forward list incusbr0 -c lDa"
